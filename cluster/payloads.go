@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -39,6 +38,7 @@ type payloadFiles struct {
 	fatal func(error)
 
 	last     *payloadFile // that is being filled; nil: none
+	buffer   []byte       // in which Keep joins payloads
 	writing  atomic.Bool  // a part of a file is on its way to the disk
 	writeOut func(file *os.File, offset, size int64)
 	failed   time.Time // when the disk last did not take a payload; zero: it takes them
@@ -61,7 +61,14 @@ func (p *payloadFiles) Keep(payloads [][]byte) fsm.StoredPayloads {
 	if !p.failed.IsZero() && time.Since(p.failed) < payloadRetry {
 		return nil
 	}
-	stored, err := p.append(slices.Concat(payloads...))
+	data := p.buffer[:0]
+	for _, payload := range payloads {
+		data = append(data, payload...)
+	}
+	if cap(data) <= payloadWrite {
+		p.buffer = data
+	}
+	stored, err := p.append(data)
 	switch {
 	case err != nil && p.failed.IsZero():
 		p.log.Warn("payloads of waiting jobs stay in memory until the disk takes them", "error", err)
@@ -132,14 +139,12 @@ type storedPayloads struct {
 
 // Read implements fsm.StoredPayloads. If the disk can't read, this process ends: the next one makes the
 // payloads anew.
-func (s *storedPayloads) Read(offset, size int) []byte {
-	data := make([]byte, size)
+func (s *storedPayloads) Read(data []byte, offset int) {
 	if _, err := s.file.ReadAt(data, s.at+int64(offset)); err != nil {
 		err = &fault.RestartError{Err: fmt.Errorf("the payload of a job can't be read: %w", err)}
 		s.file.fatal(err)
 		panic(err)
 	}
-	return data
 }
 
 // Free implements fsm.StoredPayloads.

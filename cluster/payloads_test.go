@@ -93,7 +93,8 @@ func TestUnreadablePayload(t *testing.T) {
 	var reason error
 	files := newPayloadFiles(Config{DataDir: t.TempDir(), Logger: hclog.NewNullLogger()}, func(err error) { reason = err })
 	stored := files.Keep([][]byte{[]byte("pay"), nil, []byte("load")})
-	if got := stored.Read(1, 3); string(got) != "ayl" {
+	got := make([]byte, 3)
+	if stored.Read(got, 1); string(got) != "ayl" {
 		t.Errorf("read %q", got)
 	}
 	if err := files.last.Close(); err != nil {
@@ -104,5 +105,5 @@ func TestUnreadablePayload(t *testing.T) {
 			t.Errorf("the node goes on, or ends for good: %v", reason)
 		}
 	}()
-	stored.Read(1, 3)
+	stored.Read(got, 1)
 }

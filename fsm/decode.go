@@ -14,9 +14,7 @@ import (
 // life by hand, with a fifth of the allocations: each node decodes each job. What is unusual in a
 // command leaves it to protobuf. One caller at a time.
 type BatchReader struct {
-	// names that came last, each at a place that its bytes choose. Most are those of a few users, queues
-	// and kinds.
-	names [64]string
+	names recentNames
 }
 
 // Read an entry.
@@ -125,7 +123,7 @@ func (r *BatchReader) command(data []byte, rooms *commandRooms) *logv1.Command {
 		case 1<<3 | bytesField:
 			repeat = f.bytes
 		case 31<<3 | bytesField:
-			by = r.name(&f)
+			by = r.names.text(&f)
 		default:
 			f.odd = kind != 0 // of two, protobuf takes the last
 			kind, op = f.tag, f.bytes
@@ -201,10 +199,11 @@ func readFinish(data []byte, room *finishRoom) bool {
 			into.Fence = f.number
 		case 3<<3 | bytesField:
 			room.outcome.Success, into.Outcome = &room.success, &room.outcome
-			f.odd = !f.only(1<<3|bytesField, func(result *fieldReader) { room.success.Result = result.copied() })
+			result := f.only(1<<3 | bytesField)
+			room.success.Result = result.copied()
 		case 6<<3 | bytesField:
 			into.Next = &room.next
-			f.odd = !f.only(1<<3|varintField, func(lane *fieldReader) { room.next.Lane = uint32(lane.number) })
+			room.next.Lane = uint32(f.only(1<<3 | varintField).number)
 		default:
 			f.odd = true
 		}
@@ -240,11 +239,11 @@ func (r *BatchReader) job(data []byte, into *logv1.NewJob) bool {
 	for f.next() {
 		switch f.tag {
 		case 1<<3 | bytesField:
-			into.Kind = r.name(&f)
+			into.Kind = r.names.text(&f)
 		case 2<<3 | bytesField:
-			into.Queue = r.name(&f)
+			into.Queue = r.names.text(&f)
 		case 3<<3 | bytesField:
-			into.User = r.name(&f)
+			into.User = r.names.text(&f)
 		case 4<<3 | varintField:
 			into.Priority = int32(f.number)
 		case 5<<3 | bytesField:
@@ -262,7 +261,7 @@ func (r *BatchReader) job(data []byte, into *logv1.NewJob) bool {
 		case 13<<3 | varintField:
 			into.InsertFront = f.number != 0
 		case 14<<3 | bytesField:
-			into.Coordinator = r.name(&f)
+			into.Coordinator = r.names.text(&f)
 		default:
 			f.odd = true
 		}
@@ -270,13 +269,17 @@ func (r *BatchReader) job(data []byte, into *logv1.NewJob) bool {
 	return !f.odd
 }
 
-// name is text that comes often.
-func (r *BatchReader) name(f *fieldReader) string {
+// recentNames caches the names that came last, by a hash of their bytes. Most are those of a few users,
+// queues and kinds.
+type recentNames [64]string
+
+// text of a field, without a copy if it is in the cache.
+func (r *recentNames) text(f *fieldReader) string {
 	b := f.bytes
 	if len(b) == 0 {
 		return ""
 	}
-	known := &r.names[(len(b)*31+int(b[len(b)-1])*7+int(b[0]))%len(r.names)]
+	known := &r[(len(b)*31+int(b[len(b)-1])*7+int(b[0]))%len(r)]
 	if string(b) == *known {
 		return *known
 	}
@@ -353,14 +356,11 @@ func (f *fieldReader) count() (n int) {
 	return n
 }
 
-// only reads the message in the present field, which has at most this field; false: it is odd.
-func (f *fieldReader) only(tag uint64, read func(*fieldReader)) bool {
+// only reads the message in the present field. If it has a field with another tag, f becomes odd.
+func (f *fieldReader) only(tag uint64) fieldReader {
 	inner := fieldReader{data: f.bytes}
-	if inner.next() {
-		read(&inner)
-		inner.odd = inner.tag != tag || len(inner.data) > 0
-	}
-	return !inner.odd
+	f.odd = inner.next() && (inner.tag != tag || len(inner.data) > 0) || inner.odd
+	return inner
 }
 
 // copied bytes of the present field: the entry is not kept.

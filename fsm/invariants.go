@@ -444,7 +444,7 @@ func checkSteps(r *jobRec) error {
 	if len(r.steps) == 0 {
 		return nil
 	}
-	if p, err := readSteps(r.steps); err != nil || len(p.steps) > mostSteps || len(p.steps) == 0 {
+	if p, err := readSteps(r.steps, make([][]byte, 0, 4)); err != nil || len(p.steps) > mostSteps || len(p.steps) == 0 {
 		return fmt.Errorf("job %d has %d steps: %v", r.job.Id, len(p.steps), err)
 	} else if !p.readable() {
 		return fmt.Errorf("a step of job %d cannot be read", r.job.Id)

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"encoding/binary"
+	"slices"
 
 	"google.golang.org/protobuf/proto"
 
@@ -9,8 +10,8 @@ import (
 )
 
 // An encoded record is: its length (4 bytes), a bit for each field that it has (4 bytes), state, kind,
-// queue, then the fields in the order of these constants. Fields that are zero are left out. Names are
-// numbers of strings in the page. This form never leaves the process: a snapshot holds protobuf.
+// queue, then the fields in the order of these constants. Fields that are zero are left out. For names
+// see appendName. This form never leaves the process: a snapshot holds protobuf.
 const (
 	hasUser = iota
 	hasPriority
@@ -64,7 +65,7 @@ func (w *recordWriter) number(field int, n uint64) {
 func (w *recordWriter) name(field int, name string) {
 	if name != "" {
 		w.has |= 1 << field
-		w.data = binary.AppendUvarint(w.data, w.page.nameNumber(name))
+		w.appendName(name)
 	}
 }
 
@@ -81,22 +82,23 @@ func (w *recordWriter) bytes(field int, data []byte) {
 	}
 }
 
-// nameNumber finds a name among the first and the last names of the page, or adds it. Neighbours have
-// most names in common, and one that is there twice does no harm.
-func (p *jobPage) nameNumber(name string) uint64 {
-	const few = 8
-	for i, known := range p.names[:min(few, len(p.names))] {
-		if known == name {
-			return uint64(i)
-		}
+// maxPageNames is how many names the records of a page share. Each is a pointer that the garbage
+// collector follows, so a page whose jobs all have different users must not keep one for each.
+const maxPageNames = 16
+
+// appendName appends the index of a name that the page shares. Any other name is written out, after
+// its length plus maxPageNames.
+func (w *recordWriter) appendName(name string) {
+	p := w.page
+	at := slices.Index(p.names, name)
+	if at < 0 && len(p.names) < maxPageNames {
+		at, p.names = len(p.names), append(p.names, name)
 	}
-	for i := len(p.names) - 1; i >= max(few, len(p.names)-few); i-- {
-		if p.names[i] == name {
-			return uint64(i)
-		}
+	if at >= 0 {
+		w.data = append(w.data, byte(at))
+		return
 	}
-	p.names = append(p.names, name)
-	return uint64(len(p.names) - 1)
+	w.data = append(binary.AppendUvarint(w.data, uint64(maxPageNames+len(name))), name...)
 }
 
 // encode appends a record without the id and the payload of its job. It has no exclusions.
@@ -104,8 +106,8 @@ func (p *jobPage) encode(data []byte, r *jobRec) []byte {
 	j, start := r.job, len(data)
 	w := recordWriter{page: p, data: append(data, make([]byte, recordHead)...)}
 	w.data = binary.AppendUvarint(w.data, uint64(j.State))
-	w.data = binary.AppendUvarint(w.data, p.nameNumber(j.Kind))
-	w.data = binary.AppendUvarint(w.data, p.nameNumber(j.Queue))
+	w.appendName(j.Kind)
+	w.appendName(j.Queue)
 	w.name(hasUser, j.User)
 	w.number(hasPriority, uint64(uint32(j.Priority<<1^j.Priority>>31))) // zigzag: small negative ones are short too
 	w.number(hasPayload, uint64(r.payload))
@@ -151,7 +153,8 @@ func (w *recordWriter) schedule(j *logv1.Job) {
 		return
 	}
 	w.has |= 1 << hasSchedule
-	for _, n := range [...]uint64{w.page.nameNumber(j.Schedule), j.ScheduleId, uint64(j.FireMs), uint64(j.FireCause)} {
+	w.appendName(j.Schedule)
+	for _, n := range [...]uint64{j.ScheduleId, uint64(j.FireMs), uint64(j.FireCause)} {
 		w.data = binary.AppendUvarint(w.data, n)
 	}
 }
@@ -163,8 +166,8 @@ func (w *recordWriter) labels(list []*logv1.Label) {
 	}
 	w.number(hasLabels, uint64(len(list)))
 	for _, l := range list {
-		w.data = binary.AppendUvarint(w.data, w.page.nameNumber(l.GetKey()))
-		w.data = binary.AppendUvarint(w.data, w.page.nameNumber(l.GetValue()))
+		w.appendName(l.GetKey())
+		w.appendName(l.GetValue())
 	}
 }
 
@@ -237,7 +240,17 @@ func (r *recordReader) name(field int) string {
 	if !r.is(field) {
 		return ""
 	}
-	return r.page.names[r.next()]
+	return r.nextName()
+}
+
+func (r *recordReader) nextName() string {
+	n := r.next()
+	if n < maxPageNames {
+		return r.page.names[n]
+	}
+	name := string(r.data[:n-maxPageNames])
+	r.data = r.data[len(name):]
+	return name
 }
 
 // bytes returns a part of the page's data.
@@ -259,7 +272,7 @@ func (r *recordReader) take() []byte {
 func (p *jobPage) kindOf(data []byte) string {
 	r := recordReader{page: p, data: data[recordHead:]}
 	r.next()
-	return p.names[r.next()]
+	return r.nextName()
 }
 
 // decode reads the record with which data begins. It overwrites every field but the id.
@@ -267,7 +280,7 @@ func (p *jobPage) decode(data []byte, into *jobRec) {
 	r := recordReader{page: p, data: data[recordHead:], has: binary.LittleEndian.Uint32(data[4:])}
 	j := into.job
 	j.State = logv1.State(r.next())
-	j.Kind, j.Queue = p.names[r.next()], p.names[r.next()]
+	j.Kind, j.Queue = r.nextName(), r.nextName()
 	j.User = r.name(hasUser)
 	priority := uint32(r.number(hasPriority))
 	j.Priority = int32(priority>>1) ^ -int32(priority&1)
@@ -294,7 +307,7 @@ func (p *jobPage) decode(data []byte, into *jobRec) {
 	j.Coordinator = r.name(hasCoordinator)
 	j.FirstDueMs = int64(r.number(hasFirstDue))
 	if j.Schedule, j.ScheduleId, j.FireMs, j.FireCause = "", 0, 0, 0; r.is(hasSchedule) {
-		j.Schedule, j.ScheduleId, j.FireMs, j.FireCause = p.names[r.next()], r.next(), int64(r.next()), logv1.FireCause(r.next())
+		j.Schedule, j.ScheduleId, j.FireMs, j.FireCause = r.nextName(), r.next(), int64(r.next()), logv1.FireCause(r.next())
 	}
 	j.By = r.name(hasBy)
 	j.CancelledBy = r.name(hasCancelledBy)
@@ -314,7 +327,7 @@ func (r *recordReader) labels() []*logv1.Label {
 	}
 	room, list := make([]logv1.Label, n), make([]*logv1.Label, n)
 	for i := range list {
-		room[i].Key, room[i].Value = r.page.names[r.next()], r.page.names[r.next()]
+		room[i].Key, room[i].Value = r.nextName(), r.nextName()
 		list[i] = &room[i]
 	}
 	return list

@@ -15,7 +15,7 @@ import (
 //
 // There may be millions of jobs, so most records are stored encoded, in some 50 bytes without
 // pointers that the garbage collector would have to follow. 64 jobs with neighbouring ids share a
-// page, which holds their encoded records in one slice and each name that they use once. A record is
+// page, which holds their encoded records in one slice and the names that they share. A record is
 // decoded whenever it is read. Jobs that run, or that a worker failed, are few and read often: their
 // records are kept decoded.
 type jobTable struct {
@@ -24,6 +24,7 @@ type jobTable struct {
 	// Jobs that are not final, and those that are.
 	active, final int
 	filling       uint64 // the page to which the last new job was added
+	scratch       []byte // buffer in which write encodes a record
 
 	store    PayloadStore // nil: all payloads stay in memory
 	loose    int          // bytes of payloads that are not in the store
@@ -43,7 +44,7 @@ func newJobTable(store PayloadStore) *jobTable {
 // copy returns a copy of the table. From now on both copy a page before they change it.
 func (t *jobTable) copy() *jobTable {
 	next := *t
-	next.pages, next.owner = t.pages.Copy(), new(tableOwner)
+	next.pages, next.owner, next.scratch = t.pages.Copy(), new(tableOwner), nil
 	t.owner = new(tableOwner)
 	return &next
 }
@@ -65,7 +66,6 @@ type jobPage struct {
 	data          []byte
 	unused        int // bytes in data of records that were replaced or dropped
 	names         []string
-	maxNames      int // with more names the page is encoded anew, without those that no record uses
 	apart         []apartJob
 	loose         *[pageJobs][]byte // payloads in memory; nil: none
 	packed        []*packedPayloads // the others
@@ -81,10 +81,7 @@ type apartJob struct {
 
 const (
 	leastLong   = 1 << 10 // bytes of a long record
-	leastNames  = 1 << 10
 	leastUnused = 512
-	leastData   = 512
-	usualRecord = 256 // most records are shorter
 )
 
 // placeOf a job in the table.
@@ -181,7 +178,9 @@ func (t *jobTable) set(r *jobRec) {
 	page, slot := placeOf(r.job.Id)
 	p := t.own(page)
 	bit := uint64(1) << slot
+	expected := len(p.apart) // running jobs will be written soon
 	if !p.has(slot) {
+		expected = pageJobs - slot
 		if page != t.filling {
 			t.complete(t.filling)
 			t.filling = page
@@ -193,7 +192,7 @@ func (t *jobTable) set(r *jobRec) {
 		t.whole(r)
 		p.apart = append(p.apart, apartJob{slot: slot, rec: r})
 	} else {
-		p.write(slot, r)
+		t.write(p, slot, r, expected)
 	}
 	if isFinal(r.job.State) {
 		p.final |= bit
@@ -208,10 +207,8 @@ func (t *jobTable) set(r *jobRec) {
 // complete frees the room that a page has for more jobs. It also packs the oldest payloads: jobs that
 // wait only for a moment are claimed before it is their turn.
 func (t *jobTable) complete(page uint64) {
-	if t.on(page) != &noPage {
-		p := t.own(page)
-		p.fit(0)
-		p.names = slices.Clone(p.names)
+	if p := t.on(page); cap(p.data)-len(p.data) > len(p.data)/8 {
+		t.own(page).fit(0)
 	}
 	for t.loose > t.maxLoose && t.store != nil && t.packed <= page {
 		if p := t.on(t.packed); p.loose != nil && !t.pack(t.own(t.packed)) {
@@ -251,10 +248,8 @@ func (t *jobTable) own(page uint64) *jobPage {
 	if ok && p.owner == t.owner {
 		return p
 	}
-	next := &jobPage{owner: t.owner, maxNames: leastNames}
-	if !ok {
-		next.data = make([]byte, 0, leastData)
-	} else {
+	next := &jobPage{owner: t.owner}
+	if ok {
 		*next = *p
 		next.owner, next.apart = t.owner, slices.Clone(p.apart)
 		next.data, next.names = slices.Clip(p.data), slices.Clip(p.names) // so that append copies them
@@ -291,20 +286,22 @@ func (t *jobTable) clear(p *jobPage, slot int) {
 	p.unused += recordLen(p.data[p.at[slot]:])
 }
 
-// write encodes a record. The caller sets the job's bit in active or final.
-func (p *jobPage) write(slot int, r *jobRec) {
-	if len(p.names) > p.maxNames {
-		p.renew()
+// write encodes a record. If the page has to grow, it gets room for the expected number of such
+// records. The caller sets the job's bit in active or final.
+func (t *jobTable) write(p *jobPage, slot int, r *jobRec, expected int) {
+	record := p.encode(t.scratch[:0], r)
+	if cap(record) <= mostScratch {
+		t.scratch = record
 	}
-	if len(r.job.Result)+len(r.job.Error)+len(r.steps) > leastLong {
-		p.apart = append(p.apart, apartJob{slot: slot, long: p.encode(nil, r)})
+	if len(record) > leastLong {
+		p.apart = append(p.apart, apartJob{slot: slot, long: slices.Clone(record)})
 		return
 	}
-	if cap(p.data)-len(p.data) < usualRecord {
-		p.fit(max(leastData, len(p.data)-p.unused)) // append alone would copy far more often
+	if cap(p.data)-len(p.data) < len(record) {
+		p.fit(max(len(record)*max(expected, 1), (len(p.data)-p.unused)/2))
 	}
 	p.at[slot] = uint32(len(p.data))
-	p.data = p.encode(p.data, r)
+	p.data = append(p.data, record...)
 }
 
 // tidy drops unused bytes once they are more than the others.
@@ -316,7 +313,7 @@ func (p *jobPage) tidy() {
 
 // fit copies the records into a slice that has room for so many more bytes.
 func (p *jobPage) fit(room int) {
-	data := make([]byte, 0, len(p.data)-p.unused+room)
+	data := slices.Grow([]byte(nil), len(p.data)-p.unused+room) // with what the allocator rounds up
 	for slot := range p.inData() {
 		record := p.data[p.at[slot]:]
 		p.at[slot] = uint32(len(data))
@@ -344,42 +341,24 @@ func eachBit(set uint64) iter.Seq[int] {
 	}
 }
 
-// renew encodes all records anew, with the names that they use.
-func (p *jobPage) renew() {
-	old, room := *p, newRec()
-	p.names, p.data, p.unused = nil, nil, 0
-	for slot := range old.inData() {
-		old.decode(old.data[old.at[slot]:], room)
-		p.at[slot] = uint32(len(p.data))
-		p.data = p.encode(p.data, room)
-	}
-	for i, a := range p.apart {
-		if a.long != nil {
-			old.decode(a.long, room)
-			p.apart[i].long = p.encode(nil, room)
-		}
-	}
-	p.maxNames = max(leastNames, 2*len(p.names))
-}
-
 // scan visits either the final jobs or the others, in the order of their ids. A record is valid only
 // during the visit, and has its payload only if the caller asks for it.
 func (t *jobTable) scan(final, payload bool, visit func(id uint64, r *jobRec) bool) {
 	room := newRec()
+	var payloads pagePayloads
 	t.pages.Scan(func(page uint64, p *jobPage) bool {
 		which := p.active
 		if final {
 			which = p.final
 		}
-		if payload && which != 0 && len(p.packed) > 0 { // read them at once
-			next, _ := p.unpacked(func(*packedPayloads) bool { return true })
-			p = &next
+		if payload && which != 0 {
+			payloads.read(p, p.packed)
 		}
 		for slot := range eachBit(which) {
 			id := page*pageJobs + uint64(slot)
 			r := p.read(id, slot, room)
 			if payload && len(r.job.Payload) != r.payload {
-				r.job.Payload = p.payload(slot)
+				r.job.Payload = payloads.of[slot]
 			}
 			if !visit(id, r) {
 				return false

@@ -1,7 +1,9 @@
 package fsm
 
 import (
+	"bytes"
 	"fmt"
+	"io"
 	"maps"
 	"math/rand/v2"
 	"runtime"
@@ -44,10 +46,8 @@ type heapPiece struct {
 	at   int
 }
 
-func (p heapPiece) Read(offset, size int) []byte {
-	return slices.Clone(p.room.data[p.at+offset : p.at+offset+size])
-}
-func (p heapPiece) Free(size int) { p.room.free += size }
+func (p heapPiece) Read(data []byte, offset int) { copy(data, p.room.data[p.at+offset:]) }
+func (p heapPiece) Free(size int)                { p.room.free += size }
 func (p heapPiece) Sparse() bool {
 	return len(p.room.data) >= heapRoomBytes && p.room.free > len(p.room.data)/4*3
 }
@@ -311,4 +311,30 @@ func TestWaitingJobsAreSmall(t *testing.T) {
 		t.Logf("a job takes %d bytes", each)
 	}
 	runtime.KeepAlive(table)
+}
+
+// TestJobFrames: a job in a snapshot has the bytes that protobuf writes, with any value in any field.
+func TestJobFrames(t *testing.T) {
+	d := &drawnJobs{t: t, rng: rand.New(rand.NewPCG(1, 0)), jobs: newJobTable(nil), want: map[uint64]*logv1.JobRecord{}}
+	for id := uint64(1); id <= 5000; id++ {
+		d.set(d.draw(id, make([]byte, d.rng.IntN(20_000)>>d.rng.IntN(16))))
+	}
+	plain := 0
+	for _, final := range []bool{false, true} {
+		d.jobs.scan(final, true, func(id uint64, r *jobRec) bool {
+			got, want := newEncoder(io.Discard, Rules), newEncoder(io.Discard, Rules)
+			got.job(kindJob, r, &logv1.JobRecord{})
+			want.frame(kindJob, d.want[id])
+			if len(want.buf) == 0 || !bytes.Equal(got.buf, want.buf) {
+				t.Fatalf("%v is written as\n%x, want\n%x", d.want[id], got.buf, want.buf)
+			}
+			if isPlainRecord(r) {
+				plain++
+			}
+			return true
+		})
+	}
+	if plain < 200 {
+		t.Errorf("only %d records were written by hand", plain)
+	}
 }

@@ -15,8 +15,8 @@ type PayloadStore interface {
 
 // StoredPayloads are what a store keeps of one call of Keep, until nothing refers to them.
 type StoredPayloads interface {
-	// Read size bytes from an offset on. It may run at the same time as anything else.
-	Read(offset, size int) []byte
+	// Read fills data with the bytes from an offset on. It may run at the same time as anything else.
+	Read(data []byte, offset int)
 	// Free says that size bytes are not needed by the machine any more. Snapshots may still read them.
 	Free(size int)
 	// Sparse reports whether the store could free much room if the rest moved elsewhere.
@@ -48,33 +48,63 @@ func (p *jobPage) payload(slot int) []byte {
 	}
 	for _, packed := range p.packed {
 		if size := packed.size(slot); size > 0 {
-			return packed.Read(int(packed.at[slot]), size)
+			data := make([]byte, size)
+			packed.Read(data, int(packed.at[slot]))
+			return data
 		}
 	}
 	return nil
 }
 
-// unpacked is a copy of the page that has the payloads of some pieces in memory. Those of a piece share one slice.
-func (p *jobPage) unpacked(which func(*packedPayloads) bool) (next jobPage, size int) {
-	next, loose := *p, [pageJobs][]byte{}
-	if p.loose != nil {
-		loose = *p.loose
+// pagePayloads reads the payloads of one page after another into the same buffer.
+type pagePayloads struct {
+	of     [pageJobs][]byte // by slot; valid until the next read
+	buffer []byte
+}
+
+// read collects the payloads that a page has in memory or in the given pieces. It returns how many
+// bytes of them came from the store.
+func (r *pagePayloads) read(p *jobPage, pieces []*packedPayloads) (size int) {
+	if clear(r.of[:]); p.loose != nil {
+		r.of = *p.loose
 	}
-	next.loose, next.packed = &loose, nil
-	for _, packed := range p.packed {
-		if !which(packed) {
-			next.packed = append(next.packed, packed)
-			continue
-		}
-		data := packed.Read(0, int(packed.at[pageJobs]))
+	total := 0
+	for _, packed := range pieces {
+		total += int(packed.at[pageJobs])
+	}
+	r.buffer = slices.Grow(r.buffer[:0], total)
+	rest := r.buffer[:total]
+	for _, packed := range pieces {
+		data := rest[:packed.at[pageJobs]]
+		rest = rest[len(data):]
+		packed.Read(data, 0)
 		for slot := range eachBit(p.active | p.final) {
 			if from, to := packed.at[slot], packed.at[slot+1]; from < to {
-				loose[slot] = data[from:to:to]
+				r.of[slot] = data[from:to:to]
 				size += int(to - from)
 			}
 		}
 	}
-	return next, size
+	return size
+}
+
+// unpackSparse moves the payloads of sparse pieces back into memory, and returns their size.
+func (p *jobPage) unpackSparse() (size int) {
+	var sparse, kept []*packedPayloads
+	for _, packed := range p.packed {
+		if packed.Sparse() {
+			sparse = append(sparse, packed)
+		} else {
+			kept = append(kept, packed)
+		}
+	}
+	var payloads pagePayloads
+	size = payloads.read(p, sparse)
+	p.loose, p.packed = new([pageJobs][]byte), kept
+	for slot, payload := range payloads.of {
+		p.loose[slot] = bytes.Clone(payload) // so that one job doesn't keep the whole buffer alive
+	}
+	return size
 }
 
 func (t *jobTable) keepPayload(p *jobPage, slot int, payload []byte) {
@@ -137,13 +167,9 @@ func (t *jobTable) sweep() {
 	moved := 0
 	for _, page := range pages {
 		p := t.on(page)
-		if sparse := (*packedPayloads).Sparse; slices.ContainsFunc(p.packed, sparse) {
+		if slices.ContainsFunc(p.packed, (*packedPayloads).Sparse) {
 			p = t.own(page)
-			next, size := p.unpacked(sparse)
-			for slot, payload := range next.loose {
-				next.loose[slot] = bytes.Clone(payload) // what it shares a slice with may be gone
-			}
-			*p = next
+			size := p.unpackSparse()
 			t.loose += size
 			moved += size
 		}

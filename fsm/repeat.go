@@ -3,6 +3,7 @@ package fsm
 import (
 	"crypto/sha256"
 	"encoding/binary"
+	"slices"
 	"strconv"
 
 	"google.golang.org/protobuf/encoding/protowire"
@@ -39,8 +40,9 @@ func answerBytes(res *logv1.Result) int64 {
 
 var deterministic = proto.MarshalOptions{Deterministic: true}
 
-// mostScratch is how many bytes of room for encoding are kept between two commands.
-const mostScratch = 64 << 10
+// mostScratch is how many bytes of room for encoding are kept between two commands. An enqueue of
+// 1,000 jobs of usual size fits.
+const mostScratch = 1 << 20
 
 func (m *Machine) hashOf(msg proto.Message) digest {
 	data, err := deterministic.MarshalAppend(m.scratch[:0], msg)
@@ -163,7 +165,7 @@ func (m *Machine) dropBelow(session, from, lowest uint64) {
 
 // dropAnswers forgets the answers of a session to numbers below lowest.
 func (m *Machine) dropAnswers(session, lowest uint64) {
-	var gone []answer
+	gone := make([]answer, 0, 64) // on the stack
 	m.answers.Ascend(answer{session: session}, func(a answer) bool {
 		if a.session != session || a.number >= lowest {
 			return false
@@ -315,6 +317,11 @@ func appendCommand(b []byte, c *logv1.Command) ([]byte, bool) {
 }
 
 func appendEnqueue(b []byte, e *logv1.Enqueue) ([]byte, bool) {
+	payloads := 0
+	for _, n := range e.GetJobs() {
+		payloads += len(n.GetPayload())
+	}
+	b = slices.Grow(b, payloads) // append alone would copy a large command many times
 	for _, n := range e.GetJobs() {
 		if len(n.GetLabels()) > 0 || n.GetLimits() != nil || !isKnown(n) {
 			return b, false

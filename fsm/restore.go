@@ -22,7 +22,7 @@ func RestoreWith(r io.Reader, store PayloadStore) (*Machine, error) {
 	if err != nil {
 		return nil, err
 	}
-	m, shared := &Machine{facts: emptyFacts(0, store)}, sharedNames{}
+	m, names := &Machine{facts: emptyFacts(0, store)}, new(recentNames)
 	for last := kind(0); ; {
 		k, body, err := d.next()
 		if err != nil {
@@ -35,7 +35,7 @@ func RestoreWith(r io.Reader, store PayloadStore) (*Machine, error) {
 			return nil, d.damaged("a record stands in the wrong place")
 		}
 		last = k
-		if err := m.load(k, body, shared); err != nil {
+		if err := m.load(k, body, names); err != nil {
 			return nil, d.damaged(err.Error())
 		}
 		if m.rules != d.version || k >= kindSchedule && d.version < 5 || k >= kindAPIKey && d.version < 7 {
@@ -65,7 +65,7 @@ func decode[T proto.Message](body []byte, msg T) (T, error) {
 }
 
 // load stores one record.
-func (m *Machine) load(k kind, body []byte, shared sharedNames) error {
+func (m *Machine) load(k kind, body []byte, names *recentNames) error {
 	switch k {
 	case kindHeader:
 		h, err := decode(body, &logv1.HeaderRecord{})
@@ -86,15 +86,13 @@ func (m *Machine) load(k kind, body []byte, shared sharedNames) error {
 			q.Settings = &logv1.QueueSettings{}
 		}
 		m.queues.Load(q.GetName(), q)
-		shared[q.GetName()] = q.GetName()
 		return err
 	case kindUser:
 		u, err := decode(body, &logv1.UserRecord{})
 		m.users.Load(u.GetName(), u.GetIdleSinceMs())
-		shared[u.GetName()] = u.GetName()
 		return err
 	case kindJob, kindFinal:
-		return m.loadJob(body, k == kindFinal, shared)
+		return m.loadJob(body, k == kindFinal, names)
 	case kindSession, kindEnded:
 		r, err := decode(body, &logv1.SessionRecord{})
 		s := &session{id: r.GetId(), name: r.GetName(), nonce: r.GetNonce(), worker: r.GetWorker(), user: r.GetUser(), lanes: r.GetLanes(),
@@ -247,6 +245,9 @@ func (r *restoring) enlist(rec *jobRec) error {
 		return fmt.Errorf("the user of job %d is not busy", j.Id)
 	}
 	u.busy++
+	if !keepsDecoded(rec) { // then rec is a temporary copy
+		j.User = u.name // all indexes share one string
+	}
 	if j.ScheduleId != 0 {
 		m.instanceBegins(j)
 	}

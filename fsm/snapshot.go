@@ -46,11 +46,18 @@ func (s *Snapshot) WriteTo(w io.Writer) (int64, error) {
 
 // Digest is the SHA-256 of the bytes that WriteTo writes.
 func (s *Snapshot) Digest() ([32]byte, error) {
-	h := sha256.New()
-	if _, err := s.WriteTo(h); err != nil {
-		return [32]byte{}, err
+	_, sum, err := s.Measure()
+	return sum, err
+}
+
+// Measure returns the number and the SHA-256 of the bytes that WriteTo writes.
+func (s *Snapshot) Measure() (size int64, sum [32]byte, err error) {
+	e := newEncoder(io.Discard, s.rules)
+	s.write(e)
+	if size, err = e.finish(); err != nil {
+		return 0, sum, err
 	}
-	return [32]byte(h.Sum(nil)), nil
+	return size, [32]byte(e.sum.Sum(nil)), nil
 }
 
 // write puts every record into its frame, kind after kind, in key order.
@@ -66,8 +73,8 @@ func (s *Snapshot) write(e *encoder) {
 		user.Name, user.IdleSinceMs = name, since
 		return e.frame(kindUser, user)
 	})
-	s.jobs.scan(false, true, func(_ uint64, r *jobRec) bool { return e.frame(kindJob, r.record(job)) })
-	s.jobs.scan(true, true, func(_ uint64, r *jobRec) bool { return e.frame(kindFinal, r.record(job)) })
+	s.jobs.scan(false, true, func(_ uint64, r *jobRec) bool { return e.job(kindJob, r, job) })
+	s.jobs.scan(true, true, func(_ uint64, r *jobRec) bool { return e.job(kindFinal, r, job) })
 	s.sessions.Scan(func(id uint64, one *session) bool {
 		p, _ := s.pulses.Get(id)
 		return e.frame(kindSession, one.record(p))
@@ -173,28 +180,29 @@ func frameSum(head, body []byte) uint32 {
 
 // encoder writes frames. The first error stays.
 type encoder struct {
-	w       *bufio.Writer
-	sum     hash.Hash
+	w       io.Writer
+	sum     hash.Hash // of all that was written
 	written int64
 	frames  uint64
-	buf     []byte
+	buf     []byte // frames that are not written yet
 	err     error
 }
 
+// flushBytes of frames are hashed and written at once.
+const flushBytes = 64 << 10
+
 func newEncoder(w io.Writer, version uint32) *encoder {
-	e := &encoder{w: bufio.NewWriterSize(w, 64<<10), sum: sha256.New()}
-	e.put(binary.BigEndian.AppendUint32([]byte(magic), version))
-	return e
+	return &encoder{w: w, sum: sha256.New(), buf: binary.BigEndian.AppendUint32([]byte(magic), version)}
 }
 
-func (e *encoder) put(data []byte) {
-	if e.err != nil {
-		return
+func (e *encoder) flush() {
+	if e.err == nil && len(e.buf) > 0 {
+		e.sum.Write(e.buf)
+		var n int
+		n, e.err = e.w.Write(e.buf)
+		e.written += int64(n)
 	}
-	e.sum.Write(data)
-	n, err := e.w.Write(data)
-	e.written += int64(n)
-	e.err = err
+	e.buf = e.buf[:0]
 }
 
 // frame writes one record and reports whether to go on.
@@ -202,26 +210,42 @@ func (e *encoder) frame(k kind, msg proto.Message) bool {
 	if e.err != nil {
 		return false
 	}
-	var err error
-	e.buf = append(e.buf[:0], make([]byte, frameHead)...)
-	if e.buf, err = deterministic.MarshalAppend(e.buf, msg); err != nil {
-		e.err = err
-		return false
+	start := e.openFrame()
+	e.buf, e.err = deterministic.MarshalAppend(e.buf, msg)
+	return e.err == nil && e.closeFrame(k, start)
+}
+
+// job is frame for the record of a job. It may overwrite room.
+func (e *encoder) job(k kind, r *jobRec, room *logv1.JobRecord) bool {
+	if !isPlainRecord(r) {
+		return e.frame(k, r.record(room))
 	}
-	head, body := e.buf[:frameHead], e.buf[frameHead:]
+	start := e.openFrame()
+	e.buf = appendJobRecord(e.buf, r)
+	return e.closeFrame(k, start)
+}
+
+// openFrame leaves room for the head of a frame, which closeFrame fills in.
+func (e *encoder) openFrame() (start int) {
+	e.buf = append(e.buf, make([]byte, frameHead)...)
+	return len(e.buf) - frameHead
+}
+
+func (e *encoder) closeFrame(k kind, start int) bool {
+	head, body := e.buf[start:start+frameHead], e.buf[start+frameHead:]
 	head[0] = byte(k)
 	binary.BigEndian.PutUint32(head[1:], uint32(len(body)))
 	binary.BigEndian.PutUint32(head[5:], frameSum(head, body))
-	e.put(e.buf)
-	e.frames++
+	if e.frames++; len(e.buf) >= flushBytes {
+		e.flush()
+	}
 	return e.err == nil
 }
 
 func (e *encoder) finish() (int64, error) {
+	e.flush()
 	e.frame(kindEnd, &logv1.EndRecord{Records: e.frames, Sha256: e.sum.Sum(nil)})
-	if e.err == nil {
-		e.err = e.w.Flush()
-	}
+	e.flush()
 	return e.written, e.err
 }
 

@@ -74,7 +74,7 @@ func appendNumber(b []byte, field protowire.Number, n uint64) []byte {
 func appendStep(room, old, one []byte) []byte {
 	head, kept := old, []byte(nil)
 	if len(old) >= mostSteps*leastStep {
-		if parts, err := readSteps(old); err == nil && len(parts.steps) >= mostSteps {
+		if parts, err := readSteps(old, nil); err == nil && len(parts.steps) >= mostSteps {
 			head, kept = parts.withoutSecond()
 		}
 	}
@@ -125,8 +125,10 @@ func (p stepParts) readable() bool {
 	return true
 }
 
-// readSteps takes an encoded list apart; a list that appendStep did not make is an error.
-func readSteps(b []byte) (p stepParts, err error) {
+// readSteps takes an encoded list apart; a list that appendStep did not make is an error. The steps are
+// appended to room.
+func readSteps(b []byte, room [][]byte) (p stepParts, err error) {
+	p.steps = room
 	wrong := func() (stepParts, error) { return stepParts{}, fmt.Errorf("the steps of a job cannot be read") }
 	for at := 0; at < len(b); {
 		field, kind, n := protowire.ConsumeTag(b[at:])

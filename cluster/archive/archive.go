@@ -71,15 +71,14 @@ func badf(format string, values ...any) error { return &Error{fmt.Sprintf(format
 
 // Write an archive. Format, StateBytes and StateDigest of the header are filled in here, for which the state is written twice: once to measure it.
 func Write(w io.Writer, h Header, state State) (Header, error) {
-	sum := sha256.New()
-	size, err := state.WriteTo(sum)
+	size, sum, err := measure(state)
 	if err != nil {
 		return h, err
 	}
 	if size > maxState {
 		return h, fmt.Errorf("the state has %d bytes, an archive holds %d at most", size, int64(maxState))
 	}
-	h.Format, h.StateBytes, h.StateDigest = Format, size, hex.EncodeToString(sum.Sum(nil))
+	h.Format, h.StateBytes, h.StateDigest = Format, size, hex.EncodeToString(sum[:])
 	text, err := json.Marshal(h)
 	if err != nil {
 		return h, err
@@ -102,6 +101,16 @@ func Write(w io.Writer, h Header, state State) (Header, error) {
 	}
 	_, err = w.Write(whole.Sum(nil))
 	return h, err
+}
+
+// measure returns the size and the SHA-256 of a state.
+func measure(state State) (int64, [sha256.Size]byte, error) {
+	if snapshot, ok := state.(*fsm.Snapshot); ok { // it hashes its bytes anyway
+		return snapshot.Measure()
+	}
+	sum := sha256.New()
+	size, err := state.WriteTo(sum)
+	return size, [sha256.Size]byte(sum.Sum(nil)), err
 }
 
 // Read a whole archive, up to the end of r, and verify all of it. *Error: it is not one, or not whole, or not of this version; other errors are
