@@ -62,13 +62,15 @@ func (n *Node) lead() (*leadership, error) {
 
 // propose is the proposer: one goroutine, one batch in flight, until ctx ends.
 func (l *leadership) propose() {
+	var spare []fsm.Event
 	for l.waitWork() {
 		b := l.pack()
 		if b == nil {
 			continue
 		}
 		began := time.Now()
-		outcome, err := l.commit(b)
+		outcome, err := l.commit(b, spare)
+		spare = outcome.Events
 		if err != nil {
 			l.refuse(b, err)
 			l.pause(refusedPause)
@@ -136,8 +138,9 @@ func (l *leadership) pause(d time.Duration) {
 	}
 }
 
-// commit one batch: stamped, replicated and applied here. The error is one of this package.
-func (l *leadership) commit(b *batch) (fsm.Outcome, error) {
+// commit one batch: stamped, replicated and applied here. The error is one of this package. The
+// events of the outcome may overwrite spare, even after an error.
+func (l *leadership) commit(b *batch, spare []fsm.Event) (fsm.Outcome, error) {
 	clock := l.node.config.Clock
 	b.entry.Rules = l.rules.Load()
 	b.entry.NowMs = clock.WallMillis()
@@ -147,7 +150,7 @@ func (l *leadership) commit(b *batch) (fsm.Outcome, error) {
 	if err != nil {                                                          // nothing of it went anywhere
 		return fsm.Outcome{}, fmt.Errorf("%w: a command cannot be written: %w", ErrNotLeader, err)
 	}
-	f := &flight{first: &data[0], batch: &b.entry, done: make(chan fsm.Outcome, 1)}
+	f := &flight{first: &data[0], batch: &b.entry, done: make(chan fsm.Outcome, 1), spare: spare}
 	l.node.machine.flight.Store(f)
 	answered := make(chan error, 1)
 	go func() { answered <- l.node.raft.Apply(data, 0).Error() }()

@@ -86,7 +86,9 @@ func (f *fields) text(field, value string, most int) {
 }
 
 func (f *fields) requiredText(field, value string, most int, why string) {
-	f.check(value != "", field, "missing", why+"; give 1 to "+strconv.Itoa(most)+" bytes of UTF-8")
+	if value == "" { // not check: it would build the sentence for every job
+		f.wrong(field, "missing", why+"; give 1 to "+strconv.Itoa(most)+" bytes of UTF-8")
+	}
 	f.text(field, value, most)
 }
 

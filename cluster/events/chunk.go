@@ -31,11 +31,15 @@ func (k *keptEvent) position() Position { return Position{k.epoch, k.index, k.pl
 
 // write an event.
 func (c *chunk) write(at int, e *fsm.Event, position Position, wallMs int64, texts *texts) {
+	var last keptEvent
+	if at > 0 {
+		last = c.events[at-1]
+	}
 	c.events[at] = keptEvent{
 		index: position.Index, wallMs: wallMs, job: e.Job, fence: e.Fence, session: e.Session,
 		epoch: position.Epoch, place: position.Place, lane: e.Lane,
-		queue: texts.number(e.Queue), user: texts.number(e.User), worker: texts.number(e.Worker),
-		schedule: texts.number(e.Schedule), by: texts.number(e.By),
+		queue: texts.number(e.Queue, last.queue), user: texts.number(e.User, last.user), worker: texts.number(e.Worker, last.worker),
+		schedule: texts.number(e.Schedule, last.schedule), by: texts.number(e.By, last.by),
 		kind: e.Kind, state: uint8(e.State),
 	}
 	if e.Tick != nil {
@@ -44,6 +48,16 @@ func (c *chunk) write(at int, e *fsm.Event, position Position, wallMs int64, tex
 		}
 		c.ticks[at] = e.Tick
 	}
+}
+
+// size is what an event counts against the ring's bound in bytes.
+func (c *chunk) size(at int) int {
+	k := &c.events[at]
+	bytes := eventBytes + len(c.texts[k.queue]) + len(c.texts[k.user]) + len(c.texts[k.worker]) + len(c.texts[k.schedule])
+	if c.ticks != nil && c.ticks[at] != nil {
+		bytes += tickBytes
+	}
+	return bytes
 }
 
 // texts finds the numbers of the texts of one chunk.
@@ -61,10 +75,13 @@ func (t *texts) begin(c *chunk) {
 	t.of, c.texts = c, append(c.texts[:0], "")
 }
 
-// number of a text, which is added if it is new.
-func (t *texts) number(text string) uint16 {
+// number of a text, which is added if it is new. Trying the likely number first saves most lookups.
+func (t *texts) number(text string, likely uint16) uint16 {
 	if text == "" {
 		return 0
+	}
+	if t.of.texts[likely] == text {
+		return likely
 	}
 	n, known := t.numbers[text]
 	if !known {

@@ -95,13 +95,15 @@ func (r *ring) append(o *fsm.Outcome) {
 		}
 		at := r.chunkOf(r.next)
 		if r.next%chunkEvents == 0 {
-			*at, r.spare = cmp.Or(r.spare, new(chunk)), nil
+			if *at, r.spare = r.spare, nil; *at == nil {
+				*at = new(chunk)
+			}
 			r.texts.begin(*at)
 		}
 		r.end = Position{o.Epoch, o.Index, e.Place}
 		(*at).write(int(r.next%chunkEvents), e, r.end, o.WallMs, &r.texts)
+		r.bytes += (*at).size(int(r.next % chunkEvents))
 		r.next++
-		r.bytes += sizeOf(e)
 	}
 	for r.bytes > r.mostBytes && r.first < r.next {
 		r.drop()
@@ -110,24 +112,14 @@ func (r *ring) append(o *fsm.Outcome) {
 
 // drop the oldest event. The caller holds mu.
 func (r *ring) drop() {
-	var e Event
-	r.event(r.first, &e)
-	r.floor = e.Position
-	r.bytes -= sizeOf(&e.Event)
+	at, place := r.chunkOf(r.first), int(r.first%chunkEvents)
+	r.floor = (*at).events[place].position()
+	r.bytes -= (*at).size(place)
 	if r.first++; r.first%chunkEvents == 0 {
-		at := r.chunkOf(r.first - 1)
 		*at, r.spare = nil, *at
 		clear(r.spare.texts)
 		r.spare.ticks = nil
 	}
-}
-
-func sizeOf(e *fsm.Event) int {
-	bytes := eventBytes + len(e.Queue) + len(e.User) + len(e.Worker) + len(e.Schedule)
-	if e.Tick != nil {
-		bytes += tickBytes
-	}
-	return bytes
 }
 
 // restore empties the ring: the state is that of a snapshot now, which says nothing of how it came to be.
