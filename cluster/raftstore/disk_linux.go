@@ -33,3 +33,16 @@ func WriteOut(file *os.File, offset, size int64) {
 	}
 	_ = syscall.SyncFileRange(fd, offset, size, write)
 }
+
+// syncData is fsync without the metadata that reading the file doesn't need, such as its times.
+func syncData(file *os.File) error {
+	for {
+		err := syscall.Fdatasync(int(file.Fd()))
+		if err == nil {
+			return nil
+		}
+		if !errors.Is(err, syscall.EINTR) {
+			return &os.PathError{Op: "fdatasync", Path: file.Name(), Err: err}
+		}
+	}
+}

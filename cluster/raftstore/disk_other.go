@@ -11,3 +11,5 @@ func allocate(file *os.File, size int64) error { return fill(file, size) }
 
 // WriteOut is left to the system here.
 func WriteOut(*os.File, int64, int64) {}
+
+func syncData(file *os.File) error { return file.Sync() }

@@ -9,6 +9,8 @@
 //	writeBehind  lets a leader send entries while its disk still writes them
 //	failStop     ends the node when its disk fails or hangs
 //
+// Below raft-wal, segmentFiles lets an append wait for the disk once.
+//
 // # Known issues of hashicorp/raft v1.7.3
 //
 // Each would hurt, and each has a counter-measure with a test.

@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	wal "github.com/hashicorp/raft-wal"
+	"github.com/hashicorp/raft-wal/segment"
 	"go.etcd.io/bbolt"
 
 	"github.com/fairlane-scheduler/fairlane/cluster/durable"
@@ -166,7 +167,7 @@ func openWAL(c Config) (store *wal.WAL, err error) {
 	if err := checkSegments(dir); err != nil {
 		return nil, err
 	}
-	store, err = wal.Open(dir, wal.WithLogger(c.Logger.Named("wal")))
+	store, err = wal.Open(dir, wal.WithLogger(c.Logger.Named("wal")), wal.WithSegmentFiler(segment.NewFiler(dir, &segmentFiles{})))
 	if err != nil {
 		return nil, fault.OfData(fmt.Errorf("cluster: open the log in %s: %w", dir, err))
 	}
