@@ -53,14 +53,15 @@ func (h *heap) look() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	now, live, allocated := time.Now(), heapMetric("/gc/heap/live:bytes"), heapMetric("/gc/heap/allocs:bytes")
-	percent, least := heapPercent(live, uint64(float64(allocated-h.allocated)/max(now.Sub(h.collected).Seconds(), 1e-3)))
+	perSecond := uint64(float64(allocated-h.allocated) / max(now.Sub(h.collected).Seconds(), 1e-3))
+	percent, least := heapPercent(live, perSecond)
 	h.collected, h.allocated = now, allocated
 	if apart := percent - h.percent; apart > h.percent/4 || -apart > h.percent/4 { // each change stops the process for a moment
 		h.percent = percent
 		debug.SetGCPercent(percent)
 	}
 	if h.rest.Stop(); !least {
-		h.rest.Reset(time.Duration(heapRest*untilNext(live)) * time.Second)
+		h.rest.Reset(untilRest(live, perSecond, h.percent))
 	}
 	sign := new([4]uint64) // large enough not to share its place with objects that live
 	runtime.AddCleanup(sign, (*heap).look, h)
@@ -77,6 +78,14 @@ func heapPercent(live, perSecond uint64) (percent int, least bool) {
 	}
 	growth := min(max(perSecond*untilNext(live), lowest), most)
 	return int(growth * 100 / live), growth <= lowest
+}
+
+// untilRest is how long after a collection the load counts as over, unless another collection comes. The end
+// of a heavy load is noticed sooner, but a short pause in it doesn't count.
+func untilRest(live, perSecond uint64, percent int) time.Duration {
+	usual := float64(untilNext(live))
+	expected := float64(live) * float64(percent) / 100 / float64(max(perSecond, 1))
+	return time.Duration(heapRest * min(max(expected, usual/4), usual) * float64(time.Second))
 }
 
 // untilNext gives the seconds between two collections of a server that isn't busy.

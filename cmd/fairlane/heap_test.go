@@ -1,6 +1,9 @@
 package main
 
-import "testing"
+import (
+	"testing"
+	"time"
+)
 
 // TestHeapPercent: the heap of a busy server grows to the floor or by half of what is live, that of an idle one by little.
 func TestHeapPercent(t *testing.T) {
@@ -16,6 +19,23 @@ func TestHeapPercent(t *testing.T) {
 	} {
 		if got, least := heapPercent(c.live, c.perSecond); got != c.want || least != c.least {
 			t.Errorf("%d MiB live, %d MiB each second: %d percent, %v; want %d, %v", c.live/mb, c.perSecond/mb, got, least, c.want, c.least)
+		}
+	}
+}
+
+// TestUntilRest: memory goes back soon after a heavy load, and later if a collection is costly.
+func TestUntilRest(t *testing.T) {
+	const mb = 1 << 20
+	for _, c := range []struct {
+		live, perSecond uint64
+		percent         int
+		want            time.Duration
+	}{
+		{32 * mb, 1000 * mb, 100, time.Second / 2}, {32 * mb, 64 * mb, 100, time.Second}, {32 * mb, 8 * mb, 25, 2 * time.Second},
+		{32 * mb, 0, 25, 2 * time.Second}, {320 * mb, 1000 * mb, 50, 5 * time.Second},
+	} {
+		if got := untilRest(c.live, c.perSecond, c.percent); got != c.want {
+			t.Errorf("%d MiB live, %d MiB each second: %v, want %v", c.live/mb, c.perSecond/mb, got, c.want)
 		}
 	}
 }
