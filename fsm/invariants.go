@@ -17,7 +17,7 @@ import (
 func (m *Machine) CheckInvariants() error {
 	c := &check{m: m, claims: map[uint64]uint64{}, queues: map[string]*queueLive{}, users: make(map[string]*userLive, len(m.userLive)), oldest: map[string]scheduler.Job{},
 		numbers: map[uint64]bool{}, coordinators: map[string]*coordinatorCheck{}}
-	for _, step := range []func() error{c.checkClaims, c.checkJobs, c.checkQueues, c.checkUsers, c.checkSessions, c.checkCoordinators,
+	for _, step := range []func() error{c.checkClaims, c.checkScheduleRecords, c.checkJobs, c.checkQueues, c.checkUsers, c.checkSessions, c.checkCoordinators,
 		c.checkDecisions, c.checkOutput, c.checkSchedules, c.checkKeys, c.checkBytes, c.checkIdentity} {
 		if err := step(); err != nil {
 			return fmt.Errorf("broken invariant: %w", err)
@@ -168,6 +168,9 @@ func (c *check) checkJob(id uint64, r *jobRec, final bool) error {
 	if err := checkSteps(r); err != nil {
 		return err
 	}
+	if err := c.checkInstance(j); err != nil {
+		return err
+	}
 	if final && !claimed {
 		c.past++
 		if _, ok := c.m.history.Get(stamp{j.FinishedMs, id}); !ok {
@@ -175,7 +178,9 @@ func (c *check) checkJob(id uint64, r *jobRec, final bool) error {
 		}
 		return nil
 	}
-	c.user(j.User).busy++
+	if j.State != pending { // checkUsers adds those
+		c.user(j.User).busy++
+	}
 	c.coordinatedJob(j)
 	return nil
 }
@@ -229,6 +234,11 @@ func (c *check) checkQueues() error {
 
 func (c *check) checkUsers() error {
 	m := c.m
+	for _, q := range c.queues { // sums, so the order does not show
+		for name, in := range q.users {
+			c.user(name).busy += in.waits
+		}
+	}
 	for _, name := range sortedKeys(c.users) {
 		want, have := c.users[name], m.userLive[name]
 		since, known := m.users.Get(name)

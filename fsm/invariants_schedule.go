@@ -14,10 +14,9 @@ type scheduleCount struct {
 	newest           *logv1.TickRecord
 }
 
-// checkSchedules counts instances, waiting ticks and records anew, and compares the indexes: at most one backlog job each.
+// checkSchedules counts waiting ticks and records anew, and compares the indexes: at most one backlog job each.
 func (c *check) checkSchedules() error {
-	c.schedules = map[uint64]*scheduleCount{}
-	for _, step := range []func() error{c.checkScheduleRecords, c.checkInstances, c.checkWaiting, c.checkTicks, c.checkScheduleLive} {
+	for _, step := range []func() error{c.checkWaiting, c.checkTicks, c.checkScheduleLive} {
 		if err := step(); err != nil {
 			return err
 		}
@@ -27,6 +26,7 @@ func (c *check) checkSchedules() error {
 
 func (c *check) checkScheduleRecords() (err error) {
 	m := c.m
+	c.schedules = map[uint64]*scheduleCount{}
 	queues, fires := map[string]int{}, 0
 	m.schedules.Scan(func(name string, r *scheduleRec) bool {
 		p := &logv1.PutSchedule{Schedule: r.def, OffsetMs: r.offset, AnchorMs: r.anchor, NextMs: r.next}
@@ -61,34 +61,25 @@ func (c *check) checkScheduleRecords() (err error) {
 	return err
 }
 
-// checkInstances looks at the jobs of schedules.
-func (c *check) checkInstances() (err error) {
-	look := func(id uint64, r *jobRec) bool {
-		j := r.job
-		made := j.ScheduleId != 0
-		if made != (j.Schedule != "") || made != (j.FireCause != 0) || j.ScheduleId > c.m.lastSchedule ||
-			j.FireCause < 0 || j.FireCause > logv1.FireCause_FIRE_CAUSE_TRIGGER {
-			err = fmt.Errorf("job %d is of schedule %d, %q, by cause %d", id, j.ScheduleId, j.Schedule, j.FireCause)
-			return false
-		}
-		n := c.schedules[j.ScheduleId]
-		if !made || n == nil || isFinal(j.State) && c.claims[id] == 0 {
-			return true
-		}
-		n.instances++
-		if inBacklog(j.FireCause) {
-			if n.backlog != 0 {
-				err = fmt.Errorf("jobs %d and %d are both of the backlog of schedule %q", n.backlog, id, j.Schedule)
-			}
-			n.backlog = id
-		}
-		return err == nil
+// checkInstance counts a job for the schedule that made it, if there is one.
+func (c *check) checkInstance(j *logv1.Job) error {
+	made := j.ScheduleId != 0
+	if made != (j.Schedule != "") || made != (j.FireCause != 0) || j.ScheduleId > c.m.lastSchedule ||
+		j.FireCause < 0 || j.FireCause > logv1.FireCause_FIRE_CAUSE_TRIGGER {
+		return fmt.Errorf("job %d is of schedule %d, %q, by cause %d", j.Id, j.ScheduleId, j.Schedule, j.FireCause)
 	}
-	c.m.jobs.scan(false, false, look)
-	if err == nil {
-		c.m.jobs.scan(true, false, look)
+	n := c.schedules[j.ScheduleId]
+	if !made || n == nil || isFinal(j.State) && c.claims[j.Id] == 0 {
+		return nil
 	}
-	return err
+	n.instances++
+	if inBacklog(j.FireCause) {
+		if n.backlog != 0 {
+			return fmt.Errorf("jobs %d and %d are both of the backlog of schedule %q", n.backlog, j.Id, j.Schedule)
+		}
+		n.backlog = j.Id
+	}
+	return nil
 }
 
 func (c *check) checkWaiting() (err error) {

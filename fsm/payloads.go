@@ -25,7 +25,7 @@ type StoredPayloads interface {
 
 const (
 	// maxLoose bytes of payloads stay in memory: few waiting jobs cost no store anything.
-	maxLoose = 4 << 20
+	maxLoose = 2 << 20
 	// leastLarge bytes of a payload are stored alone.
 	leastLarge = 64 << 10
 	// sweepPages is how many pages one batch looks at, and sweepBytes about how much it moves.

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -214,6 +215,15 @@ func (m *Machine) rebuildJobs() (err error) {
 			return err
 		}
 	}
+	for _, q := range m.queueLive { // sums, so the order does not show
+		for name, in := range q.users {
+			u := m.userLive[name]
+			if u == nil {
+				return errors.New("the user of a pending job is not busy")
+			}
+			u.busy += in.waits
+		}
+	}
 	return nil
 }
 
@@ -240,13 +250,12 @@ func (r *restoring) enlist(rec *jobRec) error {
 		q.history.Set(stamp{j.FinishedMs, j.Id})
 		return nil
 	}
-	u := m.userLive[j.User]
-	if u == nil {
-		return fmt.Errorf("the user of job %d is not busy", j.Id)
-	}
-	u.busy++
-	if !keepsDecoded(rec) { // then rec is a temporary copy
-		j.User = u.name // all indexes share one string
+	if j.State != pending { // rebuildJobs adds those, with one lookup for each user
+		u := m.userLive[j.User]
+		if u == nil {
+			return fmt.Errorf("the user of job %d is not busy", j.Id)
+		}
+		u.busy++
 	}
 	if j.ScheduleId != 0 {
 		m.instanceBegins(j)
