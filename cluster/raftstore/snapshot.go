@@ -131,6 +131,9 @@ const (
 	paceSlice = 256 << 10
 	// paceMost is the longest pause after a slice. It bounds how much a pause adds to a snapshot: 20 ms for each 256 KiB.
 	paceMost = 20 * time.Millisecond
+	// paceCredit is how much of a pause that took too long is taken off the next ones. Go's timers are
+	// up to a millisecond late, which is as long as a slice takes.
+	paceCredit = time.Millisecond
 	// paceFlush bytes are handed to the disk at once.
 	paceFlush = 4 << 20
 )
@@ -144,8 +147,9 @@ type paced struct {
 	rest  func(time.Duration)
 
 	written, flushed int64
-	slice            int64     // bytes since the last rest
-	begun            time.Time // when the slice began; zero: at the next write
+	slice            int64         // bytes since the last rest
+	begun            time.Time     // when the slice began; zero: at the next write
+	owed             time.Duration // rest that is due; negative after one that took too long
 }
 
 func (p *paced) Write(data []byte) (int, error) {
@@ -162,7 +166,12 @@ func (p *paced) Write(data []byte) (int, error) {
 		p.flush(p.flushed, size)
 		p.flushed = p.written
 	}
-	p.rest(min(time.Since(p.begun), paceMost))
+	now := time.Now()
+	if p.owed += min(now.Sub(p.begun), paceMost); p.owed > 0 {
+		p.rest(p.owed)
+		p.owed = max(p.owed-time.Since(now), -paceCredit)
+		p.owed = min(p.owed, 0) // a rest ends early when the node closes
+	}
 	p.slice, p.begun = 0, time.Now()
 	return n, nil
 }
