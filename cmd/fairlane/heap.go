@@ -24,8 +24,10 @@ const (
 	leastPercent = 10
 	// heapRest times the expected time between collections have passed without one: the server has less to do.
 	heapRest = 2
-	// eachSecond: with so many more live bytes, collections are a second further apart.
-	eachSecond = 32 << 20
+	// smallHeap is how many live bytes are cheap enough to collect each second.
+	smallHeap = 32 << 20
+	// maxSecondsApart bounds untilNext.
+	maxSecondsApart = 30
 )
 
 // heap sets how much the heap of this process grows until it is collected.
@@ -88,8 +90,12 @@ func untilRest(live, perSecond uint64, percent int) time.Duration {
 	return time.Duration(heapRest * min(max(expected, usual/4), usual) * float64(time.Second))
 }
 
-// untilNext gives the seconds between two collections of a server that isn't busy.
-func untilNext(live uint64) uint64 { return max(1, live/eachSecond) }
+// untilNext gives the seconds between two collections of a server that isn't busy. Collecting a large
+// heap delays many calls, so it must be rare enough to stay out of their 99th percentile.
+func untilNext(live uint64) uint64 {
+	times := max(1, live/smallHeap)
+	return min(times*times, maxSecondsApart)
+}
 
 func heapMetric(name string) uint64 {
 	sample := []metrics.Sample{{Name: name}}

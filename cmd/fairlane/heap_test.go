@@ -15,7 +15,7 @@ func TestHeapPercent(t *testing.T) {
 	}{
 		{0, 1000 * mb, 6300, false}, {10 * mb, 1000 * mb, 540, false}, {32 * mb, 1000 * mb, 100, false}, {64 * mb, 1000 * mb, 50, false}, {1000 * mb, 1000 * mb, 50, false},
 		{0, 0, 600, true}, {10 * mb, 0, 60, true}, {60 * mb, 2 * mb, 10, true}, {1000 * mb, 3 * mb, 10, true},
-		{30 * mb, 10 * mb, 33, false}, {50 * mb, 10 * mb, 20, false}, {200 * mb, 6 * mb, 18, false}, {1000 * mb, 200 * mb, 50, false},
+		{30 * mb, 10 * mb, 33, false}, {50 * mb, 10 * mb, 20, false}, {100 * mb, 2 * mb, 18, false}, {200 * mb, 2 * mb, 30, false}, {1000 * mb, 200 * mb, 50, false},
 	} {
 		if got, least := heapPercent(c.live, c.perSecond); got != c.want || least != c.least {
 			t.Errorf("%d MiB live, %d MiB each second: %d percent, %v; want %d, %v", c.live/mb, c.perSecond/mb, got, least, c.want, c.least)
@@ -32,7 +32,7 @@ func TestUntilRest(t *testing.T) {
 		want            time.Duration
 	}{
 		{32 * mb, 1000 * mb, 100, time.Second / 2}, {32 * mb, 64 * mb, 100, time.Second}, {32 * mb, 8 * mb, 25, 2 * time.Second},
-		{32 * mb, 0, 25, 2 * time.Second}, {320 * mb, 1000 * mb, 50, 5 * time.Second},
+		{32 * mb, 0, 25, 2 * time.Second}, {320 * mb, 1000 * mb, 50, 15 * time.Second},
 	} {
 		if got := untilRest(c.live, c.perSecond, c.percent); got != c.want {
 			t.Errorf("%d MiB live, %d MiB each second: %v, want %v", c.live/mb, c.perSecond/mb, got, c.want)
