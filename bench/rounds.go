@@ -35,7 +35,7 @@ type step struct {
 
 	own    bool   // only Fairlane has it
 	slow   bool   // not with --quick
-	rounds int    // in how many it is measured at most; 0: in all
+	rounds int    // in how many it is measured at most, except with --aims; 0: in all
 	group  string // of the systems that it is for
 }
 
@@ -198,7 +198,7 @@ func findSystems(ctx context.Context, o options, dir string, progress io.Writer)
 func plan(o options, systems []system) (all [][]*turn) {
 	for round := range o.rounds {
 		for _, s := range steps {
-			if !o.wants(s) || s.rounds > 0 && round >= s.rounds {
+			if !o.wants(s) || !o.aims && s.rounds > 0 && round >= s.rounds {
 				continue
 			}
 			var turns []*turn

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"regexp"
 	"slices"
@@ -195,6 +196,19 @@ func (q *fakeQueue) work(ctx context.Context, _, _ int, started func([]byte), fi
 			finished(1)
 		case <-ctx.Done():
 			return nil
+		}
+	}
+}
+
+// TestAimsInEveryRound: with --aims, the long measurements are medians of all rounds too.
+func TestAimsInEveryRound(t *testing.T) {
+	for flag, want := range map[string]int{"--aims=true": 5 + 5 + 5, "--aims=false": 1 + 2 + 1} {
+		o, err := parse([]string{flag, "--steps", "claim 200k|idle|slow 1ms"}, io.Discard)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := len(plan(o, []system{{name: fairlaneWAL}})); got != want {
+			t.Errorf("%s: %d measurements, want %d", flag, got, want)
 		}
 	}
 }

@@ -56,7 +56,28 @@ func TestScaleBacklog(t *testing.T) {
 			n.Kill()
 		}
 	}
+	clusters[len(clusters)-1].pacedClaims(ctx, t, rounds*inRound)
 	clusters[len(clusters)-1].comesBack(ctx, t)
+}
+
+// pacedClaims measures claims at 200 jobs a second. Calls without a pause use all processors, and a host
+// that enforces a CPU quota then stops the whole machine for milliseconds: their p99 measures the host.
+func (b *backlog) pacedClaims(ctx context.Context, t *testing.T, count int) {
+	t.Helper()
+	pace := time.NewTicker(time.Second / 200)
+	defer pace.Stop()
+	var claims []time.Duration
+	for range count {
+		<-pace.C
+		claim, _, _, err := b.cycle(ctx)
+		if err != nil {
+			t.Fatal(err)
+		}
+		claims = append(claims, claim)
+	}
+	slices.Sort(claims)
+	t.Logf("%d jobs of %d users wait, 200 jobs/s: claim %s", b.jobs, b.users, percentiles(claims))
+	b.checkWaiting(ctx, t)
 }
 
 // checkWaiting: none was lost and none is there twice.
