@@ -150,7 +150,7 @@ func (o options) wantsSlowDisk() bool {
 
 // extra steps are not needed for an aim.
 func (s step) extra() bool {
-	return s.group != groupQueues || s.name == "claim 10k" || s.name == "claim 1M"
+	return s.group != groupQueues && s.group != groupReferences || s.name == "claim 10k" || s.name == "claim 1M"
 }
 
 // findSystems gives those that are asked for and installed here, and a sentence for each that is not.

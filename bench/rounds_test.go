@@ -200,14 +200,14 @@ func (q *fakeQueue) work(ctx context.Context, _, _ int, started func([]byte), fi
 	}
 }
 
-// TestAimsInEveryRound: with --aims, the long measurements are medians of all rounds too.
+// TestAimsInEveryRound: with --aims, the long measurements are medians of all rounds too, as are the references.
 func TestAimsInEveryRound(t *testing.T) {
-	for flag, want := range map[string]int{"--aims=true": 5 + 5 + 5, "--aims=false": 1 + 2 + 1} {
-		o, err := parse([]string{flag, "--steps", "claim 200k|idle|slow 1ms"}, io.Discard)
+	for flag, want := range map[string]int{"--aims=true": 5 + 5 + 5 + 5, "--aims=false": 1 + 2 + 1 + 5} {
+		o, err := parse([]string{flag, "--steps", "claim 200k|idle|slow 1ms|echo"}, io.Discard)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := len(plan(o, []system{{name: fairlaneWAL}})); got != want {
+		if got := len(plan(o, []system{{name: fairlaneWAL}, {name: echoName, group: groupReferences}})); got != want {
 			t.Errorf("%s: %d measurements, want %d", flag, got, want)
 		}
 	}
