@@ -39,6 +39,7 @@ type backlog struct {
 	jobs, users int
 	next        int // number of the next job that is enqueued
 	leader      *harness.Node
+	api         harness.API // of the leader; made once, or collecting its garbage would show in the latencies
 	worker      *harness.Worker
 	session     *harness.Session // of the filling: what is sent again is done once
 }
@@ -65,6 +66,7 @@ func startBacklog(ctx context.Context, t *testing.T, o harness.Options, jobs, us
 	if b.leader, _, err = b.Leader(ctx); err != nil {
 		t.Fatal(err)
 	}
+	b.api = b.leader.Dial()
 	if b.worker, err = b.Register(ctx, "scale", "scale:64"); err != nil {
 		t.Fatal(err)
 	}
@@ -111,7 +113,7 @@ func (b *backlog) fill(ctx context.Context, jobs int) error {
 
 // cycle claims, finishes and enqueues one job, unary calls one after the other, and gives what each took. As many jobs wait as before.
 func (b *backlog) cycle(ctx context.Context) (claim, finish, enqueue time.Duration, err error) {
-	api := b.leader.Dial()
+	api := b.api
 	number := b.worker.Begin()
 	defer b.worker.End(number)
 	begin := time.Now()
