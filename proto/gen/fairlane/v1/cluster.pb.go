@@ -530,13 +530,15 @@ func (x *StatusResponse) GetStateMs() int64 {
 
 // Disk of a node: how long its last writes of the log took, fsync included, and its room.
 type Disk struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Writes        int64                  `protobuf:"varint,1,opt,name=writes,proto3" json:"writes,omitempty"`
-	P50Us         int64                  `protobuf:"varint,2,opt,name=p50_us,json=p50Us,proto3" json:"p50_us,omitempty"`
-	P99Us         int64                  `protobuf:"varint,3,opt,name=p99_us,json=p99Us,proto3" json:"p99_us,omitempty"`
-	MaxUs         int64                  `protobuf:"varint,4,opt,name=max_us,json=maxUs,proto3" json:"max_us,omitempty"`
-	FreeBytes     uint64                 `protobuf:"varint,5,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
-	TotalBytes    uint64                 `protobuf:"varint,6,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Writes     int64                  `protobuf:"varint,1,opt,name=writes,proto3" json:"writes,omitempty"`
+	P50Us      int64                  `protobuf:"varint,2,opt,name=p50_us,json=p50Us,proto3" json:"p50_us,omitempty"`
+	P99Us      int64                  `protobuf:"varint,3,opt,name=p99_us,json=p99Us,proto3" json:"p99_us,omitempty"`
+	MaxUs      int64                  `protobuf:"varint,4,opt,name=max_us,json=maxUs,proto3" json:"max_us,omitempty"`
+	FreeBytes  uint64                 `protobuf:"varint,5,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
+	TotalBytes uint64                 `protobuf:"varint,6,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
+	// shortage says why this node's disk has too little space for new jobs; empty if it has enough.
+	Shortage      string `protobuf:"bytes,7,opt,name=shortage,proto3" json:"shortage,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -611,6 +613,13 @@ func (x *Disk) GetTotalBytes() uint64 {
 		return x.TotalBytes
 	}
 	return 0
+}
+
+func (x *Disk) GetShortage() string {
+	if x != nil {
+		return x.Shortage
+	}
+	return ""
 }
 
 type Certificate struct {
@@ -4336,7 +4345,7 @@ const file_fairlane_v1_cluster_proto_rawDesc = "" +
 	"gossipKeys\x12\x1b\n" +
 	"\tlog_level\x18\x1f \x01(\tR\blogLevel\x12%\n" +
 	"\x0esnapshot_index\x18  \x01(\x04R\rsnapshotIndex\x12\x19\n" +
-	"\bstate_ms\x18! \x01(\x03R\astateMs\"\xa3\x01\n" +
+	"\bstate_ms\x18! \x01(\x03R\astateMs\"\xbf\x01\n" +
 	"\x04Disk\x12\x16\n" +
 	"\x06writes\x18\x01 \x01(\x03R\x06writes\x12\x15\n" +
 	"\x06p50_us\x18\x02 \x01(\x03R\x05p50Us\x12\x15\n" +
@@ -4345,7 +4354,8 @@ const file_fairlane_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"free_bytes\x18\x05 \x01(\x04R\tfreeBytes\x12\x1f\n" +
 	"\vtotal_bytes\x18\x06 \x01(\x04R\n" +
-	"totalBytes\"_\n" +
+	"totalBytes\x12\x1a\n" +
+	"\bshortage\x18\a \x01(\tR\bshortage\"_\n" +
 	"\vCertificate\x12\x18\n" +
 	"\asubject\x18\x01 \x01(\tR\asubject\x12\x14\n" +
 	"\x05roles\x18\x02 \x03(\tR\x05roles\x12 \n" +
