@@ -141,6 +141,11 @@ func (l *leadership) pause(d time.Duration) {
 // commit one batch: stamped, replicated and applied here. The error is one of this package. The
 // events of the outcome may overwrite spare, even after an error.
 func (l *leadership) commit(b *batch, spare []fsm.Event) (fsm.Outcome, error) {
+	l.node.proposing.Lock()
+	defer l.node.proposing.Unlock()
+	if l.ctx.Err() != nil { // the leadership ended while a restore held the lock
+		return fsm.Outcome{}, ErrNotLeader
+	}
 	clock := l.node.config.Clock
 	b.entry.Rules = l.rules.Load()
 	b.entry.NowMs = clock.WallMillis()
