@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -50,6 +51,8 @@ type Disk struct {
 	dir    string
 	limits DiskConfig
 	log    hclog.Logger
+	// segmentRoom is how many preallocated bytes raft-wal's tail segment has left.
+	segmentRoom atomic.Int64
 
 	mu      sync.Mutex
 	newest  []time.Duration // a ring
@@ -69,6 +72,9 @@ func newDisk(dir string, limits DiskConfig, log hclog.Logger) *Disk {
 	limits.LowWater, limits.Reserve = cmp.Or(limits.LowWater, 256<<20), cmp.Or(limits.Reserve, 64<<20)
 	return &Disk{dir: dir, limits: limits, log: log.Named("disk")}
 }
+
+// setSegmentRoom records how many preallocated bytes the tail segment has left.
+func (d *Disk) setSegmentRoom(bytes int64) { d.segmentRoom.Store(max(bytes, 0)) }
 
 // wrote one write of the log that took so long, fsync included.
 func (d *Disk) wrote(took time.Duration) {
