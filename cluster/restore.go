@@ -43,13 +43,39 @@ func (e *ForeignError) Error() string {
 type Restored struct {
 	Header archive.Header
 	Epoch  uint32
+	// Keys is what happened to the API keys, the auth mode and the audit trail.
+	Keys *RestoredKeys
+}
+
+// RestoreOptions are the choices of a restore. The zero value restores a backup of this cluster.
+type RestoreOptions struct {
+	// FromCluster is the ID of the cluster that the backup must be of; empty: this one.
+	FromCluster string
+	// KeysFrom is KeysFromCluster or KeysFromBackup. If it is empty, a backup of this cluster keeps
+	// the current keys, and a backup of another cluster brings its own but never lowers the auth mode.
+	KeysFrom string
+	// By names the caller in the audit trail.
+	By string
+	// DryRun makes every check and reports what would change. Restored.Epoch is then 0.
+	DryRun bool
+	// Permit, if not nil, may refuse the restore with an error, which is returned unchanged. The
+	// state does not change between this call and the restore.
+	Permit func(*RestoredKeys) error
 }
 
 // Restore replaces the state of the cluster by that of an archive, on the leader. All of in is read and verified before anything changes. from is
 // the id of the cluster that the archive must be of; empty: this one. All claims and sessions end, and the epoch rises, so no former fence counts
-// any longer. Errors after which nothing is changed: *archive.Error, *ForeignError, *RestoreError, ErrNotLeader, those of in.
+// any longer. No job ID is issued again. Errors after which nothing is changed: *archive.Error, *ForeignError, *RestoreError, ErrNotLeader, those of in.
 // ErrUnknownOutcome: this node no longer knows, and has stopped if it is not sure to agree with the others.
 func (n *Node) Restore(ctx context.Context, in io.Reader, from string) (Restored, error) {
+	return n.RestoreWith(ctx, in, RestoreOptions{FromCluster: from})
+}
+
+// RestoreWith is Restore with options.
+func (n *Node) RestoreWith(ctx context.Context, in io.Reader, options RestoreOptions) (Restored, error) {
+	if from := options.KeysFrom; from != "" && from != KeysFromCluster && from != KeysFromBackup {
+		return Restored{}, &RestoreError{fmt.Sprintf("keys cannot come from %q", from), "Choose cluster or backup."}
+	}
 	if !n.restoring.TryLock() {
 		return Restored{}, &RestoreError{"another restore is going on", "Wait until it has ended."}
 	}
@@ -62,47 +88,91 @@ func (n *Node) Restore(ctx context.Context, in io.Reader, from string) (Restored
 		return Restored{}, err
 	}
 	n.awaitFormed(ctx, header.Rules)
-	if state, err = n.reopen(header, state, from); err != nil {
+	if err := n.votersAnswer(); err != nil { // first: without a majority the pause would not end
 		return Restored{}, err
 	}
-	if err := n.votersAnswer(); err != nil {
+	term, resume, err := n.pauseWrites(ctx)
+	if err != nil {
 		return Restored{}, err
 	}
-	if err := n.replaceState(ctx, state); err != nil {
+	defer resume()
+	o, keys, err := n.planRestore(header, state, options)
+	if err != nil {
 		return Restored{}, err
 	}
-	n.log.Warn("the state was replaced by that of an archive", "cluster", header.ClusterID, "index", header.Index, "epoch", state.Epoch())
-	return Restored{Header: header, Epoch: state.Epoch()}, nil
+	if options.DryRun {
+		return Restored{Header: header, Keys: keys}, nil
+	}
+	if state, err = fsm.Reopen(state, o); err != nil {
+		return Restored{}, &archive.Error{Why: err.Error()}
+	}
+	if err := n.replaceState(ctx, state, term); err != nil {
+		return Restored{}, err
+	}
+	n.log.Warn("the state was replaced by that of an archive", "cluster", header.ClusterID, "index", header.Index, "epoch", state.Epoch(),
+		"by", options.By, "keys_from", keys.From, "auth", keys.AuthAfter)
+	return Restored{Header: header, Epoch: state.Epoch(), Keys: keys}, nil
 }
 
-// reopen the state of an archive for this cluster, if it may be restored here.
-func (n *Node) reopen(h archive.Header, state *fsm.Machine, from string) (*fsm.Machine, error) {
+// pauseWrites stops the proposer until resume is called. When it returns, this node's state holds
+// every committed entry, and stays unchanged as long as the node leads in the returned term.
+// Without the pause, a key that is revoked while a restore is prepared would be valid after it.
+func (n *Node) pauseWrites(ctx context.Context) (term uint64, resume func(), err error) {
+	n.proposing.Lock()
+	n.replacing.Store(true)
+	resume = func() {
+		n.replacing.Store(false)
+		n.proposing.Unlock()
+	}
+	term = n.raft.CurrentTerm()
+	applied := make(chan error, 1)
+	go func() { applied <- n.raft.Barrier(0).Error() }()
+	select {
+	case err = <-applied:
+		if err == nil {
+			return term, resume, nil
+		}
+		err = ErrNotLeader
+	case <-ctx.Done():
+		err = ctx.Err()
+	case <-n.life.Done():
+		err = ErrShutdown
+	}
+	resume()
+	return 0, nil, err
+}
+
+// planRestore decides how the state of an archive is reopened in this cluster, if it may be.
+func (n *Node) planRestore(h archive.Header, state *fsm.Machine, options RestoreOptions) (fsm.Reopening, *RestoredKeys, error) {
 	var epoch uint32
 	var nodes []*logv1.SetNode
-	o := fsm.Reopening{}
-	n.View(func(m *fsm.Machine) {
+	var current keySet
+	o := fsm.Reopening{NowMs: n.config.Clock.WallMillis(), By: options.By}
+	n.machine.alone(func(m *fsm.Machine) {
+		o.Replaces, current = m.Snapshot(), keysOf(m)
 		epoch, nodes, o.Removed = m.Epoch(), m.Nodes(), slices.Clone(m.RemovedNodes())
 		o.ClusterID, o.ClusterName = m.ClusterID()
 	})
 	if l := n.leading.Load(); o.ClusterID == "" && l != nil && l.rules.Load() >= namingRules {
-		return nil, &RestoreError{"the cluster is just getting its id", "Try again in a few seconds."}
+		return o, nil, &RestoreError{"the cluster is just getting its id", "Try again in a few seconds."}
 	}
 	own, archived := named(o.ClusterID), named(h.ClusterID)
-	if wanted := from; archived != wanted && (wanted != "" || archived != own) {
-		return nil, &ForeignError{Archive: archived, Cluster: own}
+	if wanted := options.FromCluster; archived != wanted && (wanted != "" || archived != own) {
+		return o, nil, &ForeignError{Archive: archived, Cluster: own}
 	}
 	for _, server := range n.servers() {
 		if can, _ := n.rulesOf(nodes, string(server.ID)); can < h.Rules {
-			return nil, &RestoreError{fmt.Sprintf("the archive needs rules %d, node %s can apply %d", h.Rules, server.ID, can), "Upgrade every node first."}
+			return o, nil, &RestoreError{fmt.Sprintf("the archive needs rules %d, node %s can apply %d", h.Rules, server.ID, can), "Upgrade every node first."}
 		}
 	}
 	o.Nodes = nodes
-	o.Epoch = fsm.NextEpoch(max(epoch, state.Epoch()), n.config.Clock.WallMillis())
-	reopened, err := fsm.Reopen(state, o)
-	if err != nil {
-		return nil, &archive.Error{Why: err.Error()}
+	o.Epoch = fsm.NextEpoch(max(epoch, state.Epoch()), o.NowMs)
+	keys := chooseKeys(&o, current, keysOf(state), options.KeysFrom, archived == own)
+	o.Note = restoreNote(h, keys)
+	if options.Permit != nil {
+		return o, keys, options.Permit(keys)
 	}
-	return reopened, nil
+	return o, keys, nil
 }
 
 func named(clusterID string) string {
@@ -131,11 +201,17 @@ func (n *Node) votersAnswer() error {
 //
 // Between raft's taking it and its reaching a majority this node alone has it. Were it to end or lose its leadership there, it would come back with
 // a state that the others may not have, and raft would not notice. So a file says in the meantime that this node must not start again.
-func (n *Node) replaceState(ctx context.Context, state *fsm.Machine) error {
+func (n *Node) replaceState(ctx context.Context, state *fsm.Machine, term uint64) error {
 	snapshot := state.Snapshot()
 	size, err := snapshot.WriteTo(io.Discard)
 	if err != nil {
 		return err
+	}
+	if err := errors.Join(ctx.Err(), n.votersAnswer()); err != nil {
+		return err
+	}
+	if n.raft.CurrentTerm() != term { // another leader may have changed the state
+		return ErrNotLeader
 	}
 	alone := len(n.servers()) == 1
 	if !alone {
@@ -143,8 +219,6 @@ func (n *Node) replaceState(ctx context.Context, state *fsm.Machine) error {
 			return fmt.Errorf("cluster: restore: %w", err)
 		}
 	}
-	n.replacing.Store(true)
-	defer n.replacing.Store(false)
 	read, write := io.Pipe()
 	written := make(chan struct{})
 	go func() {
@@ -154,7 +228,7 @@ func (n *Node) replaceState(ctx context.Context, state *fsm.Machine) error {
 	}()
 	done := make(chan error, 1)
 	go func() {
-		meta := &raft.SnapshotMeta{Version: raft.SnapshotVersionMax, Index: state.AppliedIndex(), Term: n.raft.CurrentTerm(), Size: size}
+		meta := &raft.SnapshotMeta{Version: raft.SnapshotVersionMax, Index: state.AppliedIndex(), Term: term, Size: size}
 		done <- n.raft.Restore(meta, read, 0)
 	}()
 	select {
@@ -170,7 +244,7 @@ func (n *Node) replaceState(ctx context.Context, state *fsm.Machine) error {
 	if alone {
 		return nil
 	}
-	return errors.Join(raftstore.ClearRestore(n.config.DataDir), ctx.Err())
+	return raftstore.ClearRestore(n.config.DataDir)
 }
 
 // notRestored sorts an error of raft: either its state is the former one and nothing happened, or this node must not go on.

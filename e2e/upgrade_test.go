@@ -15,7 +15,7 @@ import (
 const formerVersion = "e439b8b"
 
 // risenRules are those of this version.
-const risenRules = 7
+const risenRules = 8
 
 // TestRollingUpgrade: a cluster of the former version is upgraded node by node under load, with one step back in between, and then lets in nobody without an
 // API key. Nothing is lost, a schedule goes on, all nodes have one digest at every stage, and the rules rise when the last node is upgraded, not before.

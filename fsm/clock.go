@@ -32,6 +32,9 @@ func (m *Machine) setClock(c *logv1.SetClock, res *logv1.Result) {
 	}
 	before := m.wall
 	m.wall = c.GetNowMs()
+	if m.rules >= 8 {
+		m.clockSet = m.wall
+	}
 	m.record("set_clock", "now_ms", decimal(m.wall), "before_ms", decimal(before))
 	m.apiKeys.Scan(func(name string, k *logv1.ApiKey) bool { m.indexKey(name, k); return true }) // those that had expired are valid again
 	m.excluded.Scan(func(x lapse) bool {                                                         // exclusions that had run out hold again, so they end again
@@ -120,6 +123,9 @@ func (m *Machine) NextTimers() (wallMs, leaseMs int64, hasWall, hasLease bool) {
 	for _, tree := range []*btree.BTreeG[nameStamp]{m.keyEnds, m.idleEnds, m.retainEnds, m.apiKeyEnds} {
 		first, ok := tree.Min()
 		note(&wallMs, &hasWall, max(first.at, 0), ok)
+	}
+	if _, at, ok := m.nextEviction(); ok && at > m.wall { // if it is due, any next batch does it first
+		note(&wallMs, &hasWall, at, true)
 	}
 	note(&wallMs, &hasWall, m.wall, m.stalled.Len() > 0) // waiting ticks that a bounded pump left over
 	for _, tree := range []*btree.BTreeG[stamp]{m.leaseEnds, m.sessionEnds} {

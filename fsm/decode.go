@@ -310,7 +310,7 @@ func (f *fieldReader) next() bool {
 	}
 	f.tag = f.varint()
 	bit := uint64(1) << (f.tag >> 3 & 63)
-	f.odd = f.odd || f.seen&bit != 0 && f.tag != f.repeated || f.tag>>3 > 63
+	f.odd = f.odd || f.seen&bit != 0 && f.tag != f.repeated || f.tag>>3 > 63 || f.tag>>3 == 0
 	f.seen |= bit
 	switch f.tag & 7 {
 	case varintField:

@@ -29,6 +29,7 @@
 //	limits.go         bounds of what is stored; the defaults are in settings.go
 //	reads.go, why*.go questions about the state; an Insight answers them beside Apply
 //	snapshot, restore how the state is written and read, and checked while it is read
+//	carryover.go      what a restored or recovered state inherits: unused job IDs, API keys
 //	invariants*.go    what is always true; tests and restores check it
 //
 // Which waiting job a worker gets next is decided by package scheduler.
@@ -77,6 +78,8 @@
 //	   those of a deleted queue; the front is before what a coordinator holds back; a repeated
 //	   finish is known after the job's next claims
 //	7  API keys and what binds them, who sent a command, the audit record, the setting auth
+//	8  finished jobs are kept for 10 s even when the state is nearly full; job IDs stay below 2^53;
+//	   a snapshot records how many IDs a restore skipped
 //
 // No other number stands in data that commit e439b8b or a later one wrote. Needs says which one a
 // command needs.

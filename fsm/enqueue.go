@@ -216,6 +216,9 @@ func (m *Machine) room(p planned, size int64, newUser bool) *logv1.Refusal {
 	if r := full("max_jobs", int64(m.jobs.len())+p.jobs, m.settings.GetMaxJobs()); r != nil {
 		return r
 	}
+	if r := full("job_ids", int64(m.lastJob)+p.jobs, maxJobID); r != nil && m.rules >= 8 {
+		return r
+	}
 	if m.bytes+p.bytes+size > m.settings.GetMaxStateBytes() {
 		return refuse(logv1.Reason_REASON_STATE_FULL, "limit", "max_state_bytes", "value", decimal(m.bytes), "most", decimal(m.settings.GetMaxStateBytes()))
 	}

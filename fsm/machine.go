@@ -45,6 +45,8 @@ type facts struct {
 	monotonic    int64
 	started      bool // a batch was applied, so leadership and monotonic mean something
 	lastJob      uint64
+	skippedJobs  uint64 // IDs up to lastJob that no job of this state ever had; 0 before rules 8
+	clockSet     int64  // the time to which wall was last set back; 0 before rules 8
 	lastPlace    uint64
 	lastClaim    uint64 // counter below the epoch in a fence
 	lastSession  uint64

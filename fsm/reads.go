@@ -204,7 +204,7 @@ type Totals struct {
 func (m *Machine) Totals() Totals {
 	return Totals{Jobs: m.jobs.active, Final: m.jobs.final, Claims: m.claims.Len(), Sessions: m.sessions.Len(), Queues: int(m.queuesThere()),
 		Users: m.users.Len(), Keys: m.keys.Len(), Bytes: m.bytes,
-		Workers: len(m.byName), Enqueued: m.lastJob, Claimed: m.lastClaim, Finished: m.finished}
+		Workers: len(m.byName), Enqueued: m.lastJob - m.skippedJobs, Claimed: m.lastClaim, Finished: m.finished}
 }
 
 // LastFence is the highest fence of this epoch so far.

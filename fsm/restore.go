@@ -77,6 +77,10 @@ func (m *Machine) load(k kind, body []byte, names *recentNames) error {
 		m.finished, m.rules = h.GetFinished(), max(h.GetRules(), 1)
 		m.lastSchedule, m.lastTick, m.deletedRev = h.GetLastSchedule(), h.GetLastTick(), h.GetDeletedRevision()
 		m.clusterID, m.clusterName, m.removed = h.GetClusterId(), h.GetClusterName(), h.GetRemovedNodes()
+		m.skippedJobs, m.clockSet = h.GetSkippedJobs(), h.GetClockSetMs()
+		if m.skippedJobs > m.lastJob || m.clockSet < 0 || m.rules < 8 && (m.skippedJobs != 0 || m.clockSet != 0) {
+			return fmt.Errorf("the header has %d skipped job IDs and a clock set to %d, which is impossible", m.skippedJobs, m.clockSet)
+		}
 		if h.GetRules() == 1 {
 			return fmt.Errorf("rules 1 are written in the header")
 		}
@@ -377,9 +381,23 @@ type Reopening struct {
 	Nodes                  []*logv1.SetNode
 	ClusterID, ClusterName string
 	Removed                []string
+
+	// NowMs is the current time in Unix milliseconds. The next job ID is derived from it, so that it
+	// is above the IDs of a lost future that nobody knows. With 0, the clock skips no IDs.
+	NowMs int64
+	// Replaces is the state that the cluster has now, or nil if it is lost. Its rules, its index and
+	// its counters are lower limits for the reopened state.
+	Replaces *Snapshot
+	// KeepKeys takes the API keys, the auth mode and the audit records from Replaces.
+	KeepKeys bool
+	// Auth sets the auth mode, unless it is unspecified. It needs rules 7.
+	Auth logv1.Auth
+	// Note is added to the audit records, with By as its author. It is ignored before rules 7.
+	Note *logv1.Note
+	By   string
 }
 
-// Reopen is the state in which a cluster goes on after a restore from a backup or a recovery: the same facts at the same index in a higher
+// Reopen is the state in which a cluster goes on after a restore from a backup or a recovery: the same facts in a higher
 // epoch. All claims and sessions end, with the stored answers: what they hold may be done by others since, or never was. Jobs that ran wait
 // again in their old place, not charged; those that were cancelled are history. Numbers of claims begin anew below the new epoch, and those of
 // sessions above it, so no former one comes again. m stays as it is; it must not Apply meanwhile. An error says which value is wrong.
@@ -401,6 +419,9 @@ func Reopen(m *Machine, o Reopening) (*Machine, error) {
 	n.nodes, n.clusterID, n.clusterName, n.removed = nodes, o.ClusterID, o.ClusterName, slices.Clone(o.Removed)
 	if n.clusterID != "" || len(n.removed) > 0 {
 		n.rules = max(n.rules, 5)
+	}
+	if err := n.carryOver(o); err != nil {
+		return nil, fmt.Errorf("the state cannot be reopened: %w", err)
 	}
 	if err := n.rebuild(); err != nil { // instances may have ended: what waits behind them is found
 		return nil, fmt.Errorf("the state cannot be reopened: %w", err)

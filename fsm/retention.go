@@ -17,16 +17,41 @@ func (m *Machine) runRetention() {
 		oldest, _ := m.queueLive[first.name].history.Min()
 		left -= m.deleteJob(oldest.id)
 	}
-	for left > 0 && m.crowded() {
-		oldest, ok := m.history.Min()
-		if !ok {
+	for {
+		id, at, ok := m.nextEviction()
+		if !ok || at > m.wall {
 			break
 		}
-		left -= m.deleteJob(oldest.id)
+		if left <= 0 {
+			m.batch.out.More = true
+			return
+		}
+		left -= m.deleteJob(id)
 	}
-	if first, ok := m.retainEnds.Min(); left <= 0 && (ok && first.at <= m.wall || m.crowded() && m.history.Len() > 0) {
+	if first, ok := m.retainEnds.Min(); left <= 0 && ok && first.at <= m.wall {
 		m.batch.out.More = true
 	}
+}
+
+// nextEviction returns the finished job that a crowded state deletes next, and the earliest wall
+// time at which it may. ok is false if the state is not crowded or has no history.
+func (m *Machine) nextEviction() (id uint64, atMillis int64, ok bool) {
+	if !m.crowded() || m.history.Len() == 0 {
+		return 0, 0, false
+	}
+	oldest, _ := m.history.Min()
+	if m.rules < 8 {
+		return oldest.id, math.MinInt64, true
+	}
+	id, atMillis = oldest.id, later(oldest.at, leastKept)
+	// A finish time in the future comes from a clock that was set back since. Such a job finished
+	// before that correction, and must not hold its space until the wrong time arrives.
+	if newest, _ := m.history.Max(); atMillis > m.wall && newest.at > m.wall {
+		if at := later(m.clockSet, leastKept); at < atMillis {
+			return newest.id, at, true
+		}
+	}
+	return id, atMillis, true
 }
 
 // crowded: less than an eighth of the room for state is left, so history gives way before enqueues must be refused.

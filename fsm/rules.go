@@ -8,13 +8,15 @@ import (
 
 // Rules is the highest number of the meaning of a batch that this version knows. What an entry of
 // the log means never changes; see "Rules" in the comment of this package.
-const Rules = 7
+const Rules = 8
 
 // KnownRules are the highest that this version applies, up to most; 0: there are none.
 func KnownRules(most uint32) uint32 {
 	switch {
 	case most >= Rules:
 		return Rules
+	case most >= 7:
+		return 7
 	case most >= 6:
 		return 6
 	case most >= 5:

@@ -109,6 +109,9 @@ func (p stepParts) readable() bool {
 			if field, kind, n = protowire.ConsumeTag(body); n < 0 || (kind == protowire.BytesType) != (field == stepWorker || field == stepBy) {
 				return false
 			}
+			if field > protowire.MaxValidNumber { // ConsumeTag accepts these, and Unmarshal does not
+				return false
+			}
 			size := protowire.ConsumeFieldValue(field, kind, body[n:])
 			if size < 0 {
 				return false

@@ -5,12 +5,14 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"net/url"
 	"strconv"
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/cluster"
 	"github.com/fairlane-scheduler/fairlane/cluster/archive"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
+	"github.com/fairlane-scheduler/fairlane/rpc/access"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
@@ -32,6 +34,10 @@ type restoreAnswer struct {
 	Digest string       `json:"digest"`
 	Equal  bool         `json:"equal"`
 	Nodes  []nodeDigest `json:"nodes"`
+	// Keys says what happened to the API keys, the auth mode and the audit trail.
+	Keys *cluster.RestoredKeys `json:"keys"`
+	// DryRun: nothing was changed, and only Archive and Keys are set.
+	DryRun bool `json:"dry_run,omitempty"`
 }
 
 type nodeDigest struct {
@@ -91,11 +97,14 @@ func (s *server) captureOnce(ctx context.Context) (cluster.Captured, error) {
 // restoreSnapshot serves POST /v1/snapshot on the leader; other nodes say where it is.
 func (s *server) restoreSnapshot(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-store")
-	for name := range r.URL.Query() {
-		if name != "from_cluster" {
-			s.plainError(w, r, rpcerr.New(rpcerr.InvalidArgument, "field", strconv.Quote(rpcerr.Shorten(name)), "value", "not a parameter", "want", "give from_cluster or nothing"))
-			return
-		}
+	options, err := restoreOptions(r.URL.Query())
+	if err != nil {
+		s.plainError(w, r, err)
+		return
+	}
+	if caller := access.From(r.Context()); caller != nil {
+		options.By = caller.Name
+		options.Permit = func(keys *cluster.RestoredKeys) error { return permitRestore(caller, keys) }
 	}
 	body := &pacedReader{r: http.MaxBytesReader(w, r.Body, archive.MaxBytes), control: http.NewResponseController(w)}
 	if err := s.mayRestore(r); err != nil {
@@ -105,14 +114,19 @@ func (s *server) restoreSnapshot(w http.ResponseWriter, r *http.Request) {
 		s.plainError(w, r, err)
 		return
 	}
-	restored, err := s.node.Restore(r.Context(), body, r.URL.Query().Get("from_cluster"))
+	restored, err := s.node.RestoreWith(r.Context(), body, options)
 	if err != nil {
 		_ = body.drain()
 		s.plainError(w, r, s.restoreFailure(body, err))
 		return
 	}
+	if options.DryRun {
+		writeJSON(w, http.StatusOK, restoreAnswer{Archive: restored.Header, Keys: restored.Keys, DryRun: true})
+		return
+	}
 	// The state is replaced: who asked may have gone, but what is found out is worth the log.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), restoreTime)
+	// The node compares in its own name, because the restore may have removed the caller's key.
+	ctx, cancel := context.WithTimeout(access.With(context.WithoutCancel(r.Context()), nil), restoreTime)
 	defer cancel()
 	answer, err := s.compareRestored(ctx, restored)
 	if err != nil {
@@ -123,6 +137,45 @@ func (s *server) restoreSnapshot(w http.ResponseWriter, r *http.Request) {
 		s.log.Error("after a restore the nodes were not found equal", "index", answer.Index, "nodes", answer.Nodes)
 	}
 	writeJSON(w, http.StatusOK, answer)
+}
+
+// restoreOptions reads the query parameters of a restore.
+func restoreOptions(query url.Values) (options cluster.RestoreOptions, err error) {
+	var f fields
+	for name, values := range query {
+		value := values[0]
+		shown := strconv.Quote(rpcerr.Shorten(value))
+		switch name {
+		case "from_cluster":
+			options.FromCluster = value
+		case "keys_from":
+			f.check(len(values) == 1 && (value == cluster.KeysFromCluster || value == cluster.KeysFromBackup), name, shown, "give cluster or backup, once")
+			options.KeysFrom = value
+		case "dry_run":
+			f.check(len(values) == 1 && (value == "true" || value == "false"), name, shown, "give true or false, once")
+			options.DryRun = value == "true"
+		default:
+			f.check(false, strconv.Quote(rpcerr.Shorten(name)), "not a parameter", "give only from_cluster, keys_from and dry_run")
+		}
+	}
+	return options, f.result()
+}
+
+// permitRestore checks the caller against the keys and the auth mode that the restore replaces.
+// Both may have changed during the upload, after the guard admitted the request.
+func permitRestore(caller *access.Caller, keys *cluster.RestoredKeys) error {
+	switch {
+	case hasEnded(caller):
+		return keyEnded(caller.Name)
+	case keys.AuthBefore != "on":
+		return nil
+	case caller.Name == "":
+		return rpcerr.New(rpcerr.NoKey)
+	case keys.Changes() && caller.Roles&access.Admins == 0:
+		return rpcerr.New(rpcerr.NotPermitted, "method", "a restore that changes API keys or the auth mode (--keys-from cluster keeps both)",
+			"role", access.Admin.String(), "roles", caller.Roles.String())
+	}
+	return nil
 }
 
 // mayRestore refuses what needs no look at the archive. Before it sends anything of this content type to a stranger a browser asks, and gets no
@@ -156,7 +209,7 @@ func (s *server) restoreFailure(body *pacedReader, err error) error {
 
 // compareRestored asks every member for its digest behind the restore.
 func (s *server) compareRestored(ctx context.Context, restored cluster.Restored) (restoreAnswer, error) {
-	out := restoreAnswer{Archive: restored.Header, Epoch: restored.Epoch}
+	out := restoreAnswer{Archive: restored.Header, Epoch: restored.Epoch, Keys: restored.Keys}
 	compared, err := s.verify(ctx, &v1.VerifyRequest{WaitMs: digestWait.Milliseconds()})
 	if err != nil {
 		return out, err

@@ -31,6 +31,7 @@ type Recovered struct {
 
 // Recover makes a cluster of one node out of the data directory of a node that does not run, after a majority was lost for good. The
 // directory is copied first, beside itself. All entries of its log count, committed or not; all claims and sessions end, and the epoch rises.
+// Job IDs continue above all that the cluster issued, including those in entries that this node lacks.
 // The other nodes must not come back with their data: they would form a second cluster.
 func Recover(dir string, logger hclog.Logger) (_ Recovered, err error) {
 	survey, err := Look(dir)
@@ -92,7 +93,8 @@ func (r *recovery) Snapshot() (raft.FSMSnapshot, error) {
 	if r.err != nil {
 		return nil, r.err
 	}
-	o := fsm.Reopening{Epoch: fsm.NextEpoch(r.state.Epoch(), r.nowMs)}
+	o := fsm.Reopening{Epoch: fsm.NextEpoch(r.state.Epoch(), r.nowMs), NowMs: r.nowMs}
+	o.Note = &logv1.Note{Action: "recover_cluster", About: []*logv1.Param{{Key: "node_id", Value: r.survey.NodeID}}}
 	o.ClusterID, o.ClusterName = r.state.ClusterID()
 	if own := recordOf(r.state, r.survey.NodeID); own != nil {
 		o.Nodes = []*logv1.SetNode{own}

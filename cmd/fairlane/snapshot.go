@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"net/url"
 	"os"
@@ -16,6 +17,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/fairlane-scheduler/fairlane/cluster"
 	"github.com/fairlane-scheduler/fairlane/cluster/archive"
 	"github.com/fairlane-scheduler/fairlane/cluster/durable"
 )
@@ -166,30 +168,102 @@ func newSnapshotRestoreCmd(a *app) *cobra.Command {
 sessions end: workers register again, and the jobs that ran wait again in their old place. Every voter must be reachable.
 The leader checks all of the archive before anything changes, and compares the state of all nodes afterwards. An archive
 of another cluster is refused unless that is named with --from-cluster; archives from before clusters had ids are of
-cluster "unnamed". The members, and the name and id of the cluster, stay as they are.`,
+cluster "unnamed". The members, and the name and id of the cluster, stay as they are. No job ID is issued twice: new jobs
+get much larger IDs.
+
+A backup of this cluster keeps the current API keys, auth mode and audit trail. A backup of another cluster brings its own
+keys and audit trail, and the stricter of the two auth modes applies. --keys-from overrides both defaults. With auth on,
+a restore that changes keys or the auth mode needs the admin role.`,
 		Example: "  fairlane snapshot restore monday.archive\n  fairlane snapshot restore monday.archive --from-cluster 1b4e28ba-2fa1-41d2-883f-0016d3cca427 --yes",
 	}
 	from := cmd.Flags().String("from-cluster", "", "`id` of the other cluster that the archive is of")
+	keysFrom := cmd.Flags().String("keys-from", "", "`source` of the API keys, auth mode and audit trail: cluster or backup "+
+		"(default: cluster, or backup if the backup is of another cluster)")
 	yes := cmd.Flags().Bool("yes", false, "do not ask")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		query := url.Values{}
+		if *from != "" {
+			query.Set("from_cluster", *from)
+		}
+		switch *keysFrom {
+		case "":
+		case cluster.KeysFromCluster, cluster.KeysFromBackup:
+			query.Set("keys_from", *keysFrom)
+		default:
+			return usagef("--keys-from %q: want cluster or backup", *keysFrom)
+		}
 		header, err := a.readArchive(args[0])
 		if err != nil {
 			return err
 		}
 		if !*yes {
-			if err := a.askRestore(header); err != nil {
+			if err := a.askRestore(cmd.Context(), args[0], header, query); err != nil {
 				return err
 			}
 		}
-		return restoreArchive(cmd.Context(), a, args[0], *from)
+		return restoreArchive(cmd.Context(), a, args[0], query)
 	}
 	return cmd
 }
 
-func (a *app) askRestore(h archive.Header) error {
-	fmt.Fprintf(a.err, "The state of the cluster at %s is replaced by that of %q at index %d, made %s.\nWhat happened since is gone, all claims and sessions end. ",
+// askRestore shows what the restore would change, as a dry run on the leader reports it, and asks
+// for confirmation.
+func (a *app) askRestore(ctx context.Context, path string, h archive.Header, query url.Values) error {
+	dry := maps.Clone(query)
+	dry.Set("dry_run", "true")
+	var plan restored
+	if err := sendArchive(ctx, a, path, dry, &plan); err != nil && (!isUnknownParameter(err) || query.Has("keys_from")) {
+		return explainOldLeader(err)
+	}
+	fmt.Fprintf(a.err, "The state of the cluster at %s is replaced by that of %q at index %d, made %s.\nWhat happened since is gone, all claims and sessions end.\n",
 		shownAddresses(a.endpoints, ", "), h.ClusterName, h.Index, instant(h.MadeMs))
+	for _, line := range keyChanges(plan.Keys) {
+		fmt.Fprintf(a.err, "  %s: %s\n", line[0], line[1])
+	}
 	return a.askWord("restore")
+}
+
+// isUnknownParameter reports whether the leader refused a query parameter. This command sends only
+// valid ones, so the leader runs a version without dry_run and keys_from.
+func isUnknownParameter(err error) bool { return describe(err).Reason == "INVALID_ARGUMENT" }
+
+func explainOldLeader(err error) error {
+	if isUnknownParameter(err) {
+		return fmt.Errorf("nothing was restored: the leader runs an older version, which has no --keys-from. Upgrade every node first: %w", err)
+	}
+	return err
+}
+
+// keyChanges describes what a restore does to keys and authentication, as labels and texts. k is
+// nil if the leader is too old to report it.
+func keyChanges(k *cluster.RestoredKeys) [][2]string {
+	if k == nil {
+		return [][2]string{{"warning", "the leader runs an older version, which takes the API keys, auth mode and audit trail from the backup " +
+			"and reuses job IDs. Keys revoked since the backup become valid again"}}
+	}
+	source := "kept as they are"
+	if k.From == cluster.KeysFromBackup {
+		source = "replaced by those of the backup"
+	}
+	auth := "stays " + k.AuthAfter
+	if k.AuthAfter != k.AuthBefore {
+		auth = "changes from " + k.AuthBefore + " to " + k.AuthAfter
+	} else if k.AuthBackup != k.AuthAfter {
+		auth += " (the backup has " + k.AuthBackup + ")"
+	}
+	lines := [][2]string{{"keys and audit trail", source}, {"auth mode", auth}}
+	list := func(label string, names []string) {
+		if len(names) > 0 {
+			lines = append(lines, [2]string{label, strings.Join(names, ", ")})
+		}
+	}
+	list("keys added (even if revoked)", k.Added)
+	list("keys removed", k.Removed)
+	list("keys changed", k.Changed)
+	if k.NoAdmin {
+		lines = append(lines, [2]string{"warning", "auth is on and the backup has no valid admin key. Create one on a node: fairlane key create NAME --role admin --data DIR"})
+	}
+	return lines
 }
 
 // restored is what the leader answers.
@@ -204,16 +278,20 @@ type restored struct {
 		Digest  string `json:"digest,omitempty"`
 		Problem string `json:"problem,omitempty"`
 	} `json:"nodes"`
+	Keys *cluster.RestoredKeys `json:"keys,omitempty"`
 }
 
-func restoreArchive(ctx context.Context, a *app, path, from string) error {
+func restoreArchive(ctx context.Context, a *app, path string, query url.Values) error {
 	var out restored
-	if err := sendArchive(ctx, a, path, from, &out); err != nil {
-		return err
+	if err := sendArchive(ctx, a, path, query, &out); err != nil {
+		return explainOldLeader(err)
 	}
 	err := a.printJSON(out, func(w io.Writer) {
 		row(w, "restored", fmt.Sprintf("index %d of cluster %s", out.Archive.Index, out.Archive.ClusterName))
 		row(w, "epoch", out.Epoch)
+		for _, line := range keyChanges(out.Keys) {
+			row(w, line[0], line[1])
+		}
 		row(w, "compared at index", out.Index)
 		for _, node := range out.Nodes {
 			row(w, "node "+node.NodeID, node.Digest+node.Problem)
@@ -226,14 +304,14 @@ func restoreArchive(ctx context.Context, a *app, path, from string) error {
 }
 
 // sendArchive to the leader: the first endpoint that answers is it, or says where it is.
-func sendArchive(ctx context.Context, a *app, path, from string, out *restored) error {
+func sendArchive(ctx context.Context, a *app, path string, query url.Values, out *restored) error {
 	targets := a.endpoints
 	var last error
 	for try := 0; try < restoreTries; try++ {
 		if len(targets) == 0 {
 			break
 		}
-		err := sendTo(ctx, a, targets[0], path, from, out)
+		err := sendTo(ctx, a, targets[0], path, query, out)
 		if err == nil {
 			return nil
 		}
@@ -256,7 +334,7 @@ func sendArchive(ctx context.Context, a *app, path, from string, out *restored) 
 }
 
 // sendTo posts an archive to one node.
-func sendTo(ctx context.Context, a *app, endpoint, path, from string, out *restored) error {
+func sendTo(ctx context.Context, a *app, endpoint, path string, query url.Values, out *restored) error {
 	file, err := os.Open(path)
 	if err != nil {
 		return err
@@ -267,8 +345,8 @@ func sendTo(ctx context.Context, a *app, endpoint, path, from string, out *resto
 		return err
 	}
 	address := a.baseURL(endpoint) + "/v1/snapshot"
-	if from != "" {
-		address += "?from_cluster=" + url.QueryEscape(from)
+	if len(query) > 0 {
+		address += "?" + query.Encode()
 	}
 	request, err := http.NewRequestWithContext(ctx, http.MethodPost, address, file)
 	if err != nil {
@@ -283,6 +361,9 @@ func sendTo(ctx context.Context, a *app, endpoint, path, from string, out *resto
 	}
 	defer response.Body.Close()
 	if err := json.NewDecoder(response.Body).Decode(out); err != nil {
+		if query.Has("dry_run") {
+			return fmt.Errorf("nothing was restored: the response to the dry run cannot be read: %w", err)
+		}
 		return fmt.Errorf("the archive was restored, but the answer cannot be read: %w", err)
 	}
 	return nil

@@ -315,8 +315,12 @@ type HeaderRecord struct {
 	RemovedNodes []string `protobuf:"bytes,20,rep,name=removed_nodes,json=removedNodes,proto3" json:"removed_nodes,omitempty"`
 	// Since rules 5: the highest revision of all schedules that were deleted; the next new one begins above it.
 	DeletedRevision uint64 `protobuf:"varint,21,opt,name=deleted_revision,json=deletedRevision,proto3" json:"deleted_revision,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Since rules 8: how many job IDs up to last_job were skipped by restores and recoveries.
+	SkippedJobs uint64 `protobuf:"varint,22,opt,name=skipped_jobs,json=skippedJobs,proto3" json:"skipped_jobs,omitempty"`
+	// Since rules 8: the time to which the wall clock was last set back; 0: it never was.
+	ClockSetMs    int64 `protobuf:"varint,23,opt,name=clock_set_ms,json=clockSetMs,proto3" json:"clock_set_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *HeaderRecord) Reset() {
@@ -492,6 +496,20 @@ func (x *HeaderRecord) GetRemovedNodes() []string {
 func (x *HeaderRecord) GetDeletedRevision() uint64 {
 	if x != nil {
 		return x.DeletedRevision
+	}
+	return 0
+}
+
+func (x *HeaderRecord) GetSkippedJobs() uint64 {
+	if x != nil {
+		return x.SkippedJobs
+	}
+	return 0
+}
+
+func (x *HeaderRecord) GetClockSetMs() int64 {
+	if x != nil {
+		return x.ClockSetMs
 	}
 	return 0
 }
@@ -2359,7 +2377,7 @@ var File_fairlane_log_v1_record_proto protoreflect.FileDescriptor
 
 const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\n" +
-	"\x1cfairlane/log/v1/record.proto\x12\x0ffairlane.log.v1\x1a\x1bfairlane/log/v1/batch.proto\"\xab\x05\n" +
+	"\x1cfairlane/log/v1/record.proto\x12\x0ffairlane.log.v1\x1a\x1bfairlane/log/v1/batch.proto\"\xf0\x05\n" +
 	"\fHeaderRecord\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\rR\x05epoch\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x17\n" +
@@ -2387,7 +2405,10 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"cluster_id\x18\x12 \x01(\tR\tclusterId\x12!\n" +
 	"\fcluster_name\x18\x13 \x01(\tR\vclusterName\x12#\n" +
 	"\rremoved_nodes\x18\x14 \x03(\tR\fremovedNodes\x12)\n" +
-	"\x10deleted_revision\x18\x15 \x01(\x04R\x0fdeletedRevision\"\x8f\x01\n" +
+	"\x10deleted_revision\x18\x15 \x01(\x04R\x0fdeletedRevision\x12!\n" +
+	"\fskipped_jobs\x18\x16 \x01(\x04R\vskippedJobs\x12 \n" +
+	"\fclock_set_ms\x18\x17 \x01(\x03R\n" +
+	"clockSetMs\"\x8f\x01\n" +
 	"\vQueueRecord\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12:\n" +
 	"\bsettings\x18\x02 \x01(\v2\x1e.fairlane.log.v1.QueueSettingsR\bsettings\x12\x16\n" +
