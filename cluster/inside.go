@@ -31,6 +31,16 @@ func (n *Node) DialInside(ctx context.Context, _, address string) (net.Conn, err
 	return n.wire.DialNode(serviceCalls, "", address, limit)
 }
 
+// DialMember is DialInside for a process that runs no node. bundle is nil without TLS. It returns a
+// *StrangerError if the node at the address belongs to another cluster than clusterID.
+func DialMember(bundle *certs.Bundle, clusterID, raftAddress string) (net.Conn, error) {
+	s := &stream{self: &Self{ClusterID: func() string { return clusterID }}}
+	if bundle != nil {
+		s.tls = bundle.ClusterClient()
+	}
+	return s.dialNode(serviceCalls, "", raftAddress, insideTime)
+}
+
 // LeaderInside gives the address of the leader's port between nodes. serves: it is another node and takes calls there.
 func (n *Node) LeaderInside() (raftAddress string, serves bool) {
 	at, id := n.raft.LeaderWithID()

@@ -53,7 +53,7 @@ func setAside(dir string) error {
 		return fmt.Errorf("cluster: set the data of the removed node aside: %w", err)
 	}
 	for _, entry := range entries {
-		if name := entry.Name(); name != removedFile && !strings.HasPrefix(name, asidePrefix) {
+		if name := entry.Name(); name != removedFile && !outlivesNode(name) {
 			err = errors.Join(err, durable.Move(filepath.Join(dir, name), aside))
 		}
 	}
@@ -64,6 +64,12 @@ func setAside(dir string) error {
 		return fmt.Errorf("cluster: set the data of the removed node aside: %w", err)
 	}
 	return nil
+}
+
+// outlivesNode reports whether an entry of a data directory stays when the node's data is set aside:
+// earlier copies, the record of a repair, and the directory that the file system owns.
+func outlivesNode(name string) bool {
+	return strings.HasPrefix(name, asidePrefix) || strings.HasPrefix(name, "corrupt-") || name == "repair" || name == "lost+found"
 }
 
 // watchRemoval ends this node once the configurations that it applies no longer have it, and the newest that it knows has not either. A node

@@ -23,6 +23,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/cluster"
 	"github.com/fairlane-scheduler/fairlane/cluster/certs"
 	"github.com/fairlane-scheduler/fairlane/cluster/owner"
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/repair"
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	"github.com/fairlane-scheduler/fairlane/internal/endpoint"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
@@ -62,6 +63,7 @@ type node struct {
 	options  nodeOptions
 	fresh    bool              // the node was in no cluster before
 	admins   *net.UnixListener // nil: there is none
+	repairer *repair.Repairer  // nil: a development node
 }
 
 // openNode opens the listener first: with port 0 the address that other nodes are told is not known before.
@@ -112,6 +114,9 @@ func (n *node) run(ctx context.Context) error {
 	life.Go(func() error { return n.serveAdmins(ended, handler) })
 	life.Go(func() error { return n.enter(ended) })
 	life.Go(func() error { n.findOthers(ended); return nil })
+	if n.repairer != nil {
+		life.Go(func() error { n.repairer.RecordMembers(ended, n.cluster); return nil })
+	}
 	life.Go(func() error {
 		select {
 		case <-n.cluster.Left():
@@ -168,6 +173,11 @@ func (n *node) firstKey(ctx context.Context, out io.Writer) {
 
 // enter the cluster, unless this node was there already: it forms one with others, or asks one to add it.
 func (n *node) enter(ctx context.Context) error {
+	if n.repairer != nil {
+		if err := n.repairer.Join(ctx, n.cluster); err != nil {
+			return unlessStopped(err)
+		}
+	}
 	var err error
 	switch {
 	case n.expect > 0 && n.cluster.Fresh():

@@ -38,6 +38,7 @@ var settings = []config.Setting{
 	{Flag: "bootstrap-expect", Env: "FAIRLANE_BOOTSTRAP_EXPECT", Key: "node.bootstrap_expect"},
 	{Flag: "promote-after", Env: "FAIRLANE_PROMOTE_AFTER", Key: "node.promote_after"},
 	{Flag: "dead-after", Env: "FAIRLANE_DEAD_AFTER", Key: "node.dead_after"},
+	{Flag: "repair", Env: "FAIRLANE_REPAIR", Key: "node.repair"},
 	{Flag: "disk-low-water", Env: "FAIRLANE_DISK_LOW_WATER", Key: "node.disk_low_water"},
 	{Flag: "disk-reserve", Env: "FAIRLANE_DISK_RESERVE", Key: "node.disk_reserve"},
 	{Flag: "operator-listen", Env: "FAIRLANE_OPERATOR_LISTEN", Key: "node.operator_listen"},

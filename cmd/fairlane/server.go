@@ -17,6 +17,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/cluster"
 	"github.com/fairlane-scheduler/fairlane/cluster/fault"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/process"
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/repair"
 	"github.com/fairlane-scheduler/fairlane/internal/endpoint"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc"
@@ -30,6 +31,7 @@ type serverFlags struct {
 	insecure      bool
 	logLevel      string
 	readyFile     string
+	repair        string
 
 	diskLowWater, diskReserve string
 	operatorListen            string
@@ -45,6 +47,11 @@ func serverCmd(a *app, f *serverFlags) *cobra.Command {
 --bootstrap, and each further one --join. All of it may stay in place for later starts. With --tls-ca, --tls-cert and --tls-key both
 ports speak TLS only. SIGHUP reads certificates and gossip keys again. SIGTERM hands leadership over, answers what waits, closes the stores and ends; a second one ends
 at once.
+
+With --repair auto, a node that finds its data corrupt asks the leader to remove it. Once the other voters have committed that, it moves its data
+to corrupt-TIME in the data directory and joins as a new member. It waits while the others have no majority, and it never bootstraps. It exits
+with status 70 instead if the cluster has fewer than three voters, if its node ID is in doubt, or if two such copies already exist. A node that
+finds corruption while it runs exits with status 75 and repairs itself at the next start.
 
 Exit codes tell a supervisor what to do. 70: this node must not go on, since it was removed or its data are damaged or of a newer version. 78: the
 configuration is wrong, or names what this user can't read or write. Both need an operator; after any other code start the node again.`,
@@ -70,6 +77,7 @@ configuration is wrong, or names what this user can't read or write. Both need a
 	flags.DurationVar(&m.Timing.PromoteAfter, "promote-after", m.Timing.PromoteAfter, "how long a node that joins must be healthy before it votes; 0: 10s")
 	flags.DurationVar(&m.Timing.DeadAfter, "dead-after", m.Timing.DeadAfter, "without a sign of life so long a voter is dead, and is removed when a successor votes; 0: 1m")
 	flags.BoolVar(&m.Rejoin, "rejoin", false, "this node was removed: set its data aside and begin anew")
+	flags.StringVar(&f.repair, "repair", repairOff, "`mode` for corrupt data: auto sets it aside and joins as a new member; off exits with status 70")
 	flags.StringVar(&m.Gossip.Listen, "gossip", "", "`address` for gossip, UDP and TCP; off: none; default: the host of --raft, and the port after its port")
 	flags.StringVar(&m.Gossip.Advertise, "gossip-advertise", "", "`address` at which others reach gossip; default: where it listens")
 	flags.StringVar(&m.Gossip.KeyFile, "gossip-keys", "", "`file` of keys for gossip, one on a line, the first one encrypts")
@@ -114,7 +122,7 @@ func (f serverFlags) complete(a *app) (nodeOptions, error) {
 	bundle, err := a.loadCerts(o.machine.ClusterName)
 	o.machine.Certs = bundle
 	open := f.insecure || bundle != nil
-	problems = append(problems, err, o.api.check(open), o.raft.check(open), checkLogStore(o.logStore))
+	problems = append(problems, err, o.api.check(open), o.raft.check(open), checkLogStore(o.logStore), checkRepair(f.repair))
 	for flag, field := range map[string]*uint64{"disk-low-water": &o.machine.Disk.LowWater, "disk-reserve": &o.machine.Disk.Reserve} {
 		text := f.diskLowWater
 		if flag == "disk-reserve" {
@@ -211,9 +219,14 @@ func runServer(cmd *cobra.Command, a *app, f serverFlags) error {
 	}
 	defer operator.close()
 	keepHeap()
-	n, err := startNode(cmd.Context(), o)
+	repairer, err := repair.Open(cmd.Context(), repairConfig(a, f, o))
+	if err != nil {
+		return unlessStopped(err)
+	}
+	defer repairer.Close()
+	n, err := startOrRepair(cmd.Context(), o, repairer)
 	if n == nil {
-		return err
+		return unlessStopped(err)
 	}
 	line := fmt.Sprintf("listening api=%s raft=%s\n", n.api, n.raft)
 	if f.readyFile != "" {
@@ -232,6 +245,14 @@ func runServer(cmd *cobra.Command, a *app, f serverFlags) error {
 	defer telling.Wait()
 	defer stop()
 	return n.run(ctx)
+}
+
+// unlessStopped drops the error of a start that a signal interrupted, which is a normal exit.
+func unlessStopped(err error) error {
+	if errors.Is(err, context.Canceled) {
+		return nil
+	}
+	return err
 }
 
 // fatal ends the process of a node that must not run any longer. It does not return: whoever calls it relies on that.

@@ -43,6 +43,7 @@ type nodeTable struct {
 	BootstrapExpect *int64  `toml:"bootstrap_expect"`
 	PromoteAfter    *string `toml:"promote_after"`
 	DeadAfter       *string `toml:"dead_after"`
+	Repair          *string `toml:"repair"`
 	DiskLowWater    *string `toml:"disk_low_water"`
 	DiskReserve     *string `toml:"disk_reserve"`
 	OperatorListen  *string `toml:"operator_listen"`

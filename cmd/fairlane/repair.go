@@ -1,0 +1,78 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/repair"
+)
+
+// Values of --repair.
+const (
+	repairAuto = "auto"
+	repairOff  = "off"
+)
+
+func checkRepair(mode string) error {
+	if mode != repairAuto && mode != repairOff {
+		return usagef("--repair %q: want auto or off", mode)
+	}
+	return nil
+}
+
+// repairConfig describes a server to package repair.
+func repairConfig(a *app, f serverFlags, o nodeOptions) repair.Config {
+	configVariable, _ := a.env("FAIRLANE_CONFIG")
+	return repair.Config{
+		Dir: o.data, Auto: f.repair == repairAuto, Rejoin: o.machine.Rejoin, JoinAddresses: o.join, Certs: o.machine.Certs, Logger: o.logger,
+		Keep: []string{
+			cmp.Or(a.configPath, configVariable), a.tls.CA, a.tls.Cert, a.tls.Key, o.machine.Gossip.KeyFile, o.machine.Backup.Dir,
+			f.readyFile, strings.TrimPrefix(f.operatorListen, unixPrefix),
+		},
+		Waiting: func(why string) { notify("STATUS=Repairing: " + strings.ReplaceAll(why, "\n", " ")) },
+	}
+}
+
+// startOrRepair is startNode for a server, which repairs its data directory first if it has to.
+func startOrRepair(ctx context.Context, o nodeOptions, r *repair.Repairer) (*node, error) {
+	exit := o.onFatal
+	o.onFatal = func(err error) { exit(r.Fatal(err)) }
+	// Repair refuses a second time in one process, which ends the loop.
+	err := withExtendedTimeout(func() error { return r.Resume(ctx) })
+	for err == nil {
+		if (o.bootstrap || o.machine.BootstrapExpect > 0) && !r.MayBootstrap() {
+			o.logger.Warn("--bootstrap and --bootstrap-expect are ignored, because a repair shows that this node's cluster already exists", "data", o.data)
+			// Together with --rejoin, --bootstrap is refused with a message of its own.
+			o.bootstrap, o.machine.BootstrapExpect = o.bootstrap && o.machine.Rejoin, 0
+		}
+		n, cause := startNode(ctx, o)
+		if n != nil {
+			n.repairer, n.fresh = r, n.fresh && r.MayBootstrap()
+			r.Opened()
+		}
+		if cause == nil {
+			return n, nil
+		}
+		err = withExtendedTimeout(func() error { return r.Repair(ctx, cause) })
+	}
+	return nil, err
+}
+
+// withExtendedTimeout keeps systemd from timing the start out while work runs.
+func withExtendedTimeout(work func() error) error {
+	done := make(chan error, 1)
+	go func() { done <- work() }()
+	tick := time.NewTicker(progressEvery)
+	defer tick.Stop()
+	for {
+		select {
+		case err := <-done:
+			return err
+		case <-tick.C:
+			notify(fmt.Sprintf("EXTEND_TIMEOUT_USEC=%d", progressExtends.Microseconds()))
+		}
+	}
+}
