@@ -320,9 +320,20 @@ func TestRemovedNodeEnds(t *testing.T) {
 	if _, err := Open(w.config(dir)); !errors.As(err, &removed) || removed.ID != id || !strings.Contains(err.Error(), "--rejoin") {
 		t.Fatalf("a removed node was started again: %v", err)
 	}
+	staying := []string{"lost+found", "corrupt-20260101T000000.000000Z", "repair"}
+	for _, name := range staying {
+		if err := os.Mkdir(filepath.Join(dir, name), 0o700); err != nil {
+			t.Fatal(err)
+		}
+	}
 	c = w.config(dir)
 	c.Rejoin = true
 	again := w.start(c)
+	for _, name := range staying {
+		if _, err := os.Stat(filepath.Join(dir, name)); err != nil {
+			t.Errorf("--rejoin moved %s: %v", name, err)
+		}
+	}
 	w.nodes = append(w.nodes, again)
 	if again.ID() == id {
 		t.Error("the node came back under its old id")

@@ -38,19 +38,22 @@ func repairConfig(a *app, f serverFlags, o nodeOptions) repair.Config {
 
 // startOrRepair is startNode for a server, which repairs its data directory first if it has to.
 func startOrRepair(ctx context.Context, o nodeOptions, r *repair.Repairer) (*node, error) {
-	exit := o.onFatal
+	exit, bootstraps := o.onFatal, o.bootstrap || o.machine.BootstrapExpect > 0
 	o.onFatal = func(err error) { exit(r.Fatal(err)) }
 	// Repair refuses a second time in one process, which ends the loop.
 	err := withExtendedTimeout(func() error { return r.Resume(ctx) })
 	for err == nil {
-		if (o.bootstrap || o.machine.BootstrapExpect > 0) && !r.MayBootstrap() {
-			o.logger.Warn("--bootstrap and --bootstrap-expect are ignored, because a repair shows that this node's cluster already exists", "data", o.data)
+		repaired := !r.MayBootstrap()
+		if repaired {
 			// Together with --rejoin, --bootstrap is refused with a message of its own.
 			o.bootstrap, o.machine.BootstrapExpect = o.bootstrap && o.machine.Rejoin, 0
 		}
 		n, cause := startNode(ctx, o)
 		if n != nil {
-			n.repairer, n.fresh = r, n.fresh && r.MayBootstrap()
+			if repaired && bootstraps && n.fresh {
+				o.logger.Warn("--bootstrap and --bootstrap-expect are ignored: the data directory holds a repair or a corrupt-TIME copy, so its cluster already exists")
+			}
+			n.repairer, n.fresh = r, n.fresh && !repaired
 			r.Opened()
 		}
 		if cause == nil {

@@ -72,7 +72,7 @@ func (r *Repairer) tryRemoval(ctx context.Context) (why string, err error) {
 	case s.status == nil:
 		return "no other member is reachable: " + strings.Join(s.problems, "; "), nil
 	case s.leader == nil:
-		return "the other members have no leader, which takes a majority of the voters: " + strings.Join(s.problems, "; "), nil
+		return strings.TrimSuffix("the other members have no leader, which takes a majority of the voters: "+strings.Join(s.problems, "; "), ": "), nil
 	}
 	return r.askLeader(ctx, s)
 }

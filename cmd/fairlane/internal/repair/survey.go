@@ -95,6 +95,12 @@ func (r *Repairer) survey(ctx context.Context, id identity) survey {
 		}
 		addresses = union(addresses, peersOf(status, id.NodeID))
 	}
+	for _, m := range s.status.GetMembers() {
+		if m.GetNodeId() == id.NodeID {
+			// Normally nothing listens there: it is the address of this process.
+			_, _ = s.visit(ctx, r.dial(id.ClusterID, m.GetRaftAddress()), id)
+		}
+	}
 	if s.status == nil {
 		s.problems = append(s.problems, problems...)
 	}
