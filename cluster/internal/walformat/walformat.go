@@ -1,0 +1,170 @@
+// Package walformat verifies the segment files of raft-wal. The library writes checksums, but it
+// only ever checks that of the last write.
+//
+// A segment is a 32-byte header followed by batches. A batch is one write and one sync: entry
+// frames, an index frame if the batch seals the segment, and a commit frame with the CRC-32C of
+// everything since the previous commit frame. Frames are aligned to 8 bytes. The rest of the file is
+// zeros.
+package walformat
+
+import (
+	"encoding/binary"
+	"errors"
+	"hash/crc32"
+	"io"
+
+	"github.com/hashicorp/raft-wal/segment"
+	"github.com/hashicorp/raft-wal/types"
+)
+
+const (
+	// HeaderBytes is the size of the file header, which is written with the first batch.
+	HeaderBytes = 32
+	// frameHeaderBytes are the type (1), zeros (3), and the length or checksum (4).
+	frameHeaderBytes = 8
+	// An entry ends with an empty extension field and a timestamp.
+	minEntryTrailer, maxEntryTrailer = 16, 17
+)
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// ErrChecksum reports that an entry has changed since it was written or verified.
+var ErrChecksum = errors.New("its checksum is wrong")
+
+// Entry locates an encoded log entry in a segment.
+type Entry struct{ offset, size, checksum uint32 }
+
+// Read returns the encoded entry, or ErrChecksum.
+func (e Entry) Read(file io.ReaderAt) ([]byte, error) {
+	data := make([]byte, e.size)
+	if n, err := file.ReadAt(data, int64(e.offset)); err != nil && !errors.Is(err, io.EOF) {
+		return nil, err
+	} else if n < len(data) || crc32.Checksum(data, castagnoli) != e.checksum {
+		return nil, ErrChecksum
+	}
+	return data, nil
+}
+
+// Contents describes the valid batches at the start of a segment.
+type Contents struct {
+	// Entries[i] has the log index BaseIndex + i.
+	Entries []Entry
+	// The last valid batch is the bytes [LastBatch, End).
+	LastBatch, End int
+	// IndexStart is the offset of the index in a sealed segment, or 0 if no valid batch seals it.
+	IndexStart uint64
+}
+
+// Scan verifies the batches of a segment up to the first invalid one.
+func Scan(data []byte, baseIndex uint64) Contents {
+	var c Contents
+	for c.IndexStart == 0 && c.scanBatch(data, max(c.End, HeaderBytes), baseIndex) {
+	}
+	return c
+}
+
+// scanBatch adds the batch whose first frame is at the given offset, if it is valid.
+func (c *Contents) scanBatch(data []byte, at int, baseIndex uint64) bool {
+	entries, indexStart := c.Entries, uint64(0)
+	for {
+		kind, body, next := frameAt(data, at)
+		switch kind {
+		case segment.FrameEntry:
+			if index, _ := binary.Uvarint(body); index != baseIndex+uint64(len(entries)) || indexStart != 0 {
+				return false
+			}
+			entries = append(entries, entryOf(at, body))
+		case segment.FrameIndex:
+			if indexStart != 0 {
+				return false
+			}
+			indexStart = uint64(at + frameHeaderBytes)
+		case segment.FrameCommit:
+			if at == c.End || crc32.Checksum(data[c.End:at], castagnoli) != binary.LittleEndian.Uint32(data[at+4:]) {
+				return false
+			}
+			*c = Contents{Entries: entries, LastBatch: c.End, End: next, IndexStart: indexStart}
+			return true
+		default:
+			return false
+		}
+		at = next
+	}
+}
+
+// Append returns the contents after raft-wal has written the entries as one batch. It doesn't
+// account for an index frame, since nothing follows the batch that has one.
+func (c Contents) Append(batch []types.LogEntry) Contents {
+	at := max(c.End, HeaderBytes)
+	for _, e := range batch {
+		c.Entries = append(c.Entries, entryOf(at, e.Data))
+		at += frameBytes(len(e.Data))
+	}
+	c.LastBatch, c.End = c.End, at+frameHeaderBytes
+	return c
+}
+
+// FollowedByValidBatch reports whether a valid batch comes after the invalid bytes at c.End. A batch
+// is written only after the previous one is synced, so those bytes are then corrupt, not torn.
+func (c Contents) FollowedByValidBatch(data []byte, baseIndex uint64) bool {
+	firstLost := baseIndex + uint64(len(c.Entries))
+	inStep := true // at is known to be the start of a frame
+	for at := max(c.End, HeaderBytes); at < len(data); {
+		kind, body, next := frameAt(data, at)
+		index, isEntry := uint64(0), false
+		if kind == segment.FrameEntry {
+			index, isEntry = entryIndex(body, binary.LittleEndian.Uint32(data[at+4:]))
+		}
+		if isEntry && index > firstLost || kind == segment.FrameIndex {
+			if later := (Contents{End: at}); later.scanBatch(data, at, index) {
+				return true
+			}
+		}
+		// An entry's payload is chosen by a client and may look like a batch, so it is skipped.
+		if inStep = inStep && isEntry; inStep {
+			at = next
+		} else {
+			at += frameHeaderBytes
+		}
+	}
+	return false
+}
+
+// entryIndex returns the log index of an encoded entry, and whether the length in the entry agrees
+// with the length of its frame.
+func entryIndex(body []byte, frameLength uint32) (index uint64, ok bool) {
+	var fields [4]uint64 // index, term, type, length of the data
+	rest := uint64(frameLength)
+	for i := range fields {
+		value, n := binary.Uvarint(body)
+		if n <= 0 {
+			return 0, false
+		}
+		fields[i], body, rest = value, body[n:], rest-uint64(n)
+	}
+	trailer := rest - fields[3]
+	return fields[0], trailer >= minEntryTrailer && trailer <= maxEntryTrailer
+}
+
+// frameAt returns the frame at an offset and the offset of the next one. Its kind is FrameInvalid if
+// there is none. The body is cut short if the data ends inside it.
+func frameAt(data []byte, at int) (kind uint8, body []byte, next int) {
+	if at+frameHeaderBytes > len(data) {
+		return segment.FrameInvalid, nil, 0
+	}
+	start := at + frameHeaderBytes
+	switch word, size := binary.LittleEndian.Uint32(data[at:]), binary.LittleEndian.Uint32(data[at+4:]); {
+	case word == uint32(segment.FrameCommit):
+		return segment.FrameCommit, nil, start
+	case word != uint32(segment.FrameEntry) && word != uint32(segment.FrameIndex), size > segment.MaxEntrySize:
+		return segment.FrameInvalid, nil, 0
+	default:
+		return uint8(word), data[start:min(start+int(size), len(data))], at + frameBytes(int(size))
+	}
+}
+
+func frameBytes(bodyBytes int) int { return frameHeaderBytes + (bodyBytes+7)&^7 }
+
+func entryOf(frame int, body []byte) Entry {
+	return Entry{offset: uint32(frame + frameHeaderBytes), size: uint32(len(body)), checksum: crc32.Checksum(body, castagnoli)}
+}
