@@ -15,8 +15,8 @@ import (
 	"github.com/hashicorp/raft"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/fairlane-scheduler/fairlane/cluster/durable"
 	"github.com/fairlane-scheduler/fairlane/cluster/fault"
+	"github.com/fairlane-scheduler/fairlane/cluster/internal/checksum"
 	"github.com/fairlane-scheduler/fairlane/cluster/raftstore"
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
@@ -125,7 +125,7 @@ func (n *Node) adopt(id string) bool {
 }
 
 func writeCluster(dir, id, name string) error {
-	if err := durable.WriteFile(filepath.Join(dir, raftstore.ClusterFile), id+"\n"+name+"\n"); err != nil {
+	if err := checksum.WriteFile(filepath.Join(dir, raftstore.ClusterFile), id+"\n"+name+"\n"); err != nil {
 		return fmt.Errorf("cluster: write down the cluster: %w", err)
 	}
 	return nil
@@ -133,9 +133,16 @@ func writeCluster(dir, id, name string) error {
 
 // readCluster gives what clusterFile says; empty: there is none.
 func readCluster(dir string) (id, name string, err error) {
-	text, err := os.ReadFile(filepath.Join(dir, raftstore.ClusterFile))
+	path := filepath.Join(dir, raftstore.ClusterFile)
+	text, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return "", "", nil
+	}
+	if err == nil {
+		err = checksum.Verify(path, string(text))
+	}
+	if errors.Is(err, checksum.ErrMismatch) {
+		return "", "", &raftstore.DamageError{Path: path, Cause: err}
 	}
 	if err != nil {
 		return "", "", fmt.Errorf("cluster: read the name of the cluster: %w", err)
@@ -266,7 +273,7 @@ func checkClusterName(c Config) error {
 
 func sameCluster(c Config, id, name string) error {
 	if _, err := uuid.Parse(id); err != nil || name == "" {
-		return &fault.DataError{Err: fmt.Errorf("cluster: %s doesn't say to which cluster the data belong. %s", filepath.Join(c.DataDir, raftstore.ClusterFile), fault.ReplaceData)}
+		return &raftstore.DamageError{Path: filepath.Join(c.DataDir, raftstore.ClusterFile), Cause: errors.New("it doesn't say to which cluster the data belong")}
 	}
 	if name == c.ClusterName {
 		return nil

@@ -13,17 +13,16 @@ import (
 
 // passing says which files make names by themselves, because nothing is lost with them.
 var passing = map[string]string{
-	"cluster/raftstore/disk.go":    "the reserve is made again",
-	"cluster/raftstore/offline.go": "a copy for reading",
-	"cmd/fairlane/debug.go":        "a report, which can be made again",
-	"cmd/fairlane/dev.go":          "data of a cluster for trying out",
-	"cmd/fairlane/node.go":         "the ready file holds for this process",
-	"cmd/fairlane/internal/demo":   "data of a cluster for trying out",
-	"cmd/fairlane/internal/fleet":  "data of a cluster for trying out",
-	"internal/endpoint/socket.go":  "a socket lives as long as its process",
-	"cluster/payloads.go":          "the log and the snapshot make payloads anew",
-	"cluster/durable":              "this package",
-	"cluster/owner":                "called by this package",
+	"cluster/raftstore/disk.go":   "the reserve is made again",
+	"cmd/fairlane/debug.go":       "a report, which can be made again",
+	"cmd/fairlane/dev.go":         "data of a cluster for trying out",
+	"cmd/fairlane/node.go":        "the ready file holds for this process",
+	"cmd/fairlane/internal/demo":  "data of a cluster for trying out",
+	"cmd/fairlane/internal/fleet": "data of a cluster for trying out",
+	"internal/endpoint/socket.go": "a socket lives as long as its process",
+	"cluster/payloads.go":         "the log and the snapshot make payloads anew",
+	"cluster/durable":             "this package",
+	"cluster/owner":               "called by this package",
 }
 
 // names of package os that this package has instead; what the others make, this package must finish.

@@ -58,7 +58,11 @@ func BlameData(dir string, err *error) (done func()) {
 	former := debug.SetPanicOnFault(true)
 	return func() {
 		debug.SetPanicOnFault(former)
-		if cause := recover(); cause != nil {
+		cause := recover()
+		// raft panics with the error of a store, which may say more.
+		if known, ok := cause.(error); ok && (errors.As(known, new(*DataError)) || errors.As(known, new(*RestartError))) {
+			*err = known
+		} else if cause != nil {
 			*err = &DataError{fmt.Errorf("cluster: the data in %s can't be read: %v. %s", dir, cause, ReplaceData)}
 		}
 	}
@@ -74,5 +78,5 @@ func ExitCode(err error) int {
 }
 
 // ReplaceData is what to do with damaged data.
-const ReplaceData = "Keep the directory to look into it, and start this node with an empty one: it joins the others anew. " +
-	"If there are no others, restore a backup"
+const ReplaceData = "If a majority of the voters is intact, move the data directory away and start this node with an empty one, " +
+	"with --join and without --bootstrap or --bootstrap-expect. Otherwise keep the directory and restore a backup into a new cluster"

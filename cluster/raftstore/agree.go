@@ -10,7 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/fairlane-scheduler/fairlane/cluster/durable"
+	"github.com/fairlane-scheduler/fairlane/cluster/internal/checksum"
 )
 
 // Log keeps the log in agreement with the newest snapshot. raft keeps a log that contradicts the
@@ -195,6 +195,11 @@ func (s *Snapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	if err != nil {
 		return nil, nil, s.failed(err)
 	}
+	if s.dir != "" {
+		if err := verifyMeta(filepath.Join(s.dir, id), meta); err != nil {
+			return nil, nil, s.failed(errors.Join(err, state.Close()))
+		}
+	}
 	return meta, state, nil
 }
 
@@ -213,7 +218,8 @@ func (s *Snapshots) Create(version raft.SnapshotVersion, index, term uint64, con
 	}
 	kept := &snapshotSink{SnapshotSink: sink, log: s.log, index: index, term: term}
 	if s.dir != "" {
-		kept.dir = filepath.Join(s.dir, sink.ID())
+		kept.temporary = filepath.Join(s.dir, sink.ID()+temporarySuffix)
+		kept.meta = metaText(&raft.SnapshotMeta{Version: version, ID: sink.ID(), Index: index, Term: term, Configuration: configuration, ConfigurationIndex: configurationIndex})
 	}
 	return kept, nil
 }
@@ -221,18 +227,22 @@ func (s *Snapshots) Create(version raft.SnapshotVersion, index, term uint64, con
 type snapshotSink struct {
 	raft.SnapshotSink
 	log         *Log
-	dir         string // empty: none
+	temporary   string // its directory until Close; empty: none
+	meta        string // what the checksum of meta.json covers
 	index, term uint64
+	sealed      bool // raft closes a sink twice
 }
 
 func (s *snapshotSink) Close() error {
+	if s.temporary != "" && !s.sealed {
+		s.sealed = true
+		// This also syncs the names in the directory, which raft doesn't do before it renames it.
+		if err := checksum.Add(filepath.Join(s.temporary, snapshotMetaFile), s.meta); err != nil {
+			return errors.Join(fmt.Errorf("cluster: write the checksum of a snapshot: %w", err), s.Cancel())
+		}
+	}
 	if err := s.SnapshotSink.Close(); err != nil {
 		return err
-	}
-	if s.dir != "" {
-		if err := durable.SyncDirectory(s.dir); err != nil { // raft stores the name of the directory alone
-			return fmt.Errorf("cluster: a snapshot is not durable: %w", err)
-		}
 	}
 	if err := s.log.snapshotKept(s.index, s.term); err != nil {
 		return fmt.Errorf("cluster: the log does not agree with a snapshot: %w", err)

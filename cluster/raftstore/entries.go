@@ -38,6 +38,10 @@ func (e *NoEntryError) Error() string {
 // ReadEntries from an index up to last, over gaps: earlier versions left one in raft-boltdb when
 // an archive was restored. A log that was cut meanwhile ends the list.
 func ReadEntries(log raft.LogStore, from, last uint64, limit int, commit uint64) (list []LogRecord, err error) {
+	return readEntries(log, from, last, limit, commit)
+}
+
+func readEntries(log logReader, from, last uint64, limit int, commit uint64) (list []LogRecord, err error) {
 	bytes := 0
 	for at := from; at <= last && at > 0 && len(list) < limit && bytes < mostLogBytes; at++ {
 		var entry raft.Log
@@ -60,7 +64,7 @@ func ReadEntries(log raft.LogStore, from, last uint64, limit int, commit uint64)
 // behindGap finds an entry with none right before it, behind a missing one; 0: there is none up to
 // last. It looks in growing steps and then goes back by halves, so it reads few entries. Of several
 // gaps it may pass over what lies between them: that belongs to a state that was replaced twice.
-func behindGap(log raft.LogStore, missing, last uint64) (uint64, error) {
+func behindGap(log logReader, missing, last uint64) (uint64, error) {
 	found := uint64(0)
 	for step := uint64(1); found == 0 || found-missing > 1; {
 		at := min(missing+step, last)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/cluster/durable"
 	"github.com/fairlane-scheduler/fairlane/cluster/fault"
+	"github.com/fairlane-scheduler/fairlane/cluster/internal/checksum"
 )
 
 // The two places where the log can lie.
@@ -42,18 +43,14 @@ const (
 // node that moves stays itself, and a wiped one is another.
 func Identity(dir string) (string, error) {
 	id, err := NodeID(dir)
-	switch unread := (*fs.PathError)(nil); {
-	case errors.Is(err, fs.ErrNotExist):
-	case err == nil, errors.As(err, &unread):
+	if !errors.Is(err, fs.ErrNotExist) {
 		return id, err
-	default:
-		return "", &fault.DataError{Err: fmt.Errorf("%w. %s", err, fault.ReplaceData)}
 	}
 	if name, ok := firstOf(dir, stableFile, boltLogFile, walDirectory); ok {
-		return "", &fault.DataError{Err: fmt.Errorf("cluster: %s holds %s but no %s: a part of a node's data. %s", dir, name, identityFile, fault.ReplaceData)}
+		return "", &DamageError{Path: filepath.Join(dir, identityFile), Cause: fmt.Errorf("the directory holds %s but no %s: a part of a node's data", name, identityFile)}
 	}
 	id = uuid.NewString()
-	return id, durable.WriteFile(filepath.Join(dir, identityFile), id+"\n")
+	return id, checksum.WriteFile(filepath.Join(dir, identityFile), id+"\n")
 }
 
 // NodeID of a data directory.
@@ -65,9 +62,46 @@ func NodeID(dir string) (string, error) {
 	}
 	id, err := uuid.Parse(strings.TrimSpace(string(text)))
 	if err != nil {
-		return "", fmt.Errorf("cluster: %s holds no node id: %w", path, err)
+		return "", &DamageError{Path: path, Cause: fmt.Errorf("it holds no node id: %w", err)}
+	}
+	if err := checksum.Verify(path, id.String()+"\n"); err != nil {
+		return "", damageOf(path, err)
 	}
 	return id.String(), nil
+}
+
+// identityFiles returns the verified contents of node_id and cluster, by path, if they exist.
+func identityFiles(dir string) (map[string]string, error) {
+	files := make(map[string]string)
+	switch id, err := NodeID(dir); {
+	case err == nil:
+		files[filepath.Join(dir, identityFile)] = id + "\n"
+	case !errors.Is(err, fs.ErrNotExist):
+		return nil, err
+	}
+	path := filepath.Join(dir, ClusterFile)
+	text, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return files, nil
+	}
+	if err == nil {
+		files[path], err = string(text), checksum.Verify(path, string(text))
+	}
+	return files, damageOf(path, err)
+}
+
+// addChecksums to the identity files that an older version wrote.
+func addChecksums(dir string) error {
+	files, err := identityFiles(dir)
+	if err != nil {
+		return err
+	}
+	for path, content := range files {
+		if err := checksum.Add(path, content); err != nil {
+			return fmt.Errorf("cluster: write the checksum of %s: %w", path, err)
+		}
+	}
+	return nil
 }
 
 // checkStore refuses a data directory in which the other store's log lies: this node would start without its past.
@@ -95,7 +129,7 @@ func checkWhole(dir, store string) error {
 	}
 	for _, name := range []string{stableFile, log} {
 		if info, err := os.Stat(filepath.Join(dir, name)); errors.Is(err, fs.ErrNotExist) || err == nil && info.Size() == 0 {
-			return &fault.DataError{Err: fmt.Errorf("cluster: %s is missing or empty in %s, which has the data of a node. %s", name, dir, fault.ReplaceData)}
+			return &DamageError{Path: filepath.Join(dir, name), Cause: errors.New("it is missing or empty, and the directory has the data of a node")}
 		}
 	}
 	return nil
@@ -120,7 +154,19 @@ func (e *UnconfirmedError) Error() string {
 
 // MarkRestore notes that this node alone has a restored state, until ClearRestore.
 func MarkRestore(dir string, epoch uint32) error {
-	return durable.WriteFile(filepath.Join(dir, restoringFile), fmt.Sprintf("epoch %d\n", epoch))
+	return durable.WriteFile(filepath.Join(dir, restoringFile), fmt.Sprintf("epoch %d\n%s", epoch, newestSnapshotLine(dir)))
+}
+
+// newestSnapshotLine names the newest snapshot, for the mark of a restore.
+func newestSnapshotLine(dir string) string {
+	switch list, err := listSnapshots(filepath.Join(dir, snapshotDirectory)); {
+	case err != nil:
+		return ""
+	case len(list) == 0:
+		return "no snapshot\n"
+	default:
+		return "snapshot " + list[0].ID + "\n"
+	}
 }
 
 // ClearRestore takes the mark back.
@@ -129,9 +175,14 @@ func ClearRestore(dir string) error { return durable.Remove(filepath.Join(dir, r
 // Unconfirmed is the error of a node that ends with the mark.
 func Unconfirmed(dir string) error { return &UnconfirmedError{filepath.Join(dir, restoringFile)} }
 
-// checkRestored refuses to start where a restore was left half done.
+// checkRestored refuses to start where a restore was left half done. A restore takes effect with its
+// snapshot, so the node can start if it has stored none since the mark.
 func checkRestored(dir string) error {
-	if _, there := firstOf(dir, restoringFile); there {
+	mark, err := os.ReadFile(filepath.Join(dir, restoringFile))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if _, before, _ := strings.Cut(string(mark), "\n"); before == "" || before != newestSnapshotLine(dir) {
 		return Unconfirmed(dir)
 	}
 	return nil

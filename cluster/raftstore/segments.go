@@ -2,11 +2,14 @@ package raftstore
 
 import (
 	"errors"
+	"io"
 	"os"
 	"path/filepath"
+	"syscall"
 
 	walfs "github.com/hashicorp/raft-wal/fs"
 	"github.com/hashicorp/raft-wal/types"
+	"golang.org/x/sys/unix"
 
 	"github.com/fairlane-scheduler/fairlane/cluster/durable"
 )
@@ -21,18 +24,76 @@ const (
 var zeros [zeroAheadBytes]byte
 
 // segmentFiles is raft-wal's file system with cheaper appends. The files have the same bytes.
-type segmentFiles struct{ walfs.FS }
+type segmentFiles struct {
+	walfs.FS
+	disk *Disk // nil: there is no reserve
+}
 
 // Create implements types.VFS.
 func (s *segmentFiles) Create(dir, name string, size uint64) (types.WritableFile, error) {
-	file, err := s.FS.Create(dir, name, size)
-	if err != nil {
-		return nil, err
-	}
-	if err := file.Close(); err != nil {
+	if err := createSegment(filepath.Join(dir, name), uint32(size), s.disk); err != nil {
 		return nil, err
 	}
 	return s.OpenWriter(dir, name)
+}
+
+// createSegment makes sure that a segment durably exists at its full size. It preallocates the file
+// if the disk has space for all of it. Otherwise the log can still use the space that is left.
+func createSegment(path string, size uint32, disk *Disk) error {
+	return disk.withReserve(func() error {
+		file, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o600)
+		if err != nil {
+			return err
+		}
+		end, err := file.Seek(0, io.SeekEnd)
+		if err == nil && end == 0 && allocate(file, int64(size)) != nil {
+			err = file.Truncate(0) // releases a partial allocation
+		}
+		if err == nil && end < int64(size) {
+			err = file.Truncate(int64(size))
+		}
+		if err != nil {
+			return errors.Join(err, file.Close())
+		}
+		return durable.Close(file)
+	})
+}
+
+// withReserve runs a write that can be repeated. If the disk is full, it releases the reserve and
+// retries once.
+func (d *Disk) withReserve(write func() error) error {
+	err := write()
+	if d != nil && errors.Is(err, syscall.ENOSPC) && d.giveUpReserve() {
+		d.log.Warn("the disk is full: the reserve file was released", "error", err)
+		return write()
+	}
+	return err
+}
+
+// allocatedBytes returns how much disk space a file occupies, or 0 if that is unknown.
+func allocatedBytes(file *os.File) int64 {
+	var stat syscall.Stat_t
+	if syscall.Fstat(int(file.Fd()), &stat) != nil {
+		return 0
+	}
+	return stat.Blocks * 512
+}
+
+// dataEnd returns an offset after which a file has only zeros, which saves reading the unused part
+// of a segment. It is the size of the file if the file system can't tell.
+func dataEnd(file *os.File, size int64) int64 {
+	for end := int64(0); ; {
+		start, err := file.Seek(end, unix.SEEK_DATA)
+		if errors.Is(err, syscall.ENXIO) {
+			return end
+		}
+		if err == nil {
+			end, err = file.Seek(start, unix.SEEK_HOLE)
+		}
+		if err != nil || end >= size || end <= start {
+			return size
+		}
+	}
 }
 
 // OpenWriter implements types.VFS.
@@ -45,7 +106,7 @@ func (s *segmentFiles) OpenWriter(dir, name string) (types.WritableFile, error) 
 	if err != nil {
 		return nil, errors.Join(err, file.Close())
 	}
-	return &segmentFile{File: file, size: info.Size()}, nil
+	return &segmentFile{File: file, disk: s.disk, size: info.Size()}, nil
 }
 
 // segmentFile is a segment to which raft-wal appends, from one goroutine at a time.
@@ -55,33 +116,28 @@ func (s *segmentFiles) OpenWriter(dir, name string) (types.WritableFile, error) 
 // With blocks that were filled with zeros before, fdatasync has only the data to write.
 type segmentFile struct {
 	*os.File
+	disk    *Disk
 	size    int64 // as preallocated
 	written int64 // end of all that this process wrote, zeros included
-	synced  bool  // the file and its name are durable
 }
 
 // WriteAt appends: raft-wal needs nothing after the end of a write, and reads zeros as the end of the log.
-func (f *segmentFile) WriteAt(data []byte, offset int64) (int, error) {
-	n, err := f.File.WriteAt(data, offset)
+func (f *segmentFile) WriteAt(data []byte, offset int64) (n int, err error) {
+	err = f.disk.withReserve(func() error {
+		n, err = f.File.WriteAt(data, offset)
+		return err
+	})
 	end := offset + int64(n)
 	if err != nil || end <= f.written {
 		return n, err
 	}
 	f.written = end
 	if n <= maxSmallWriteBytes && end < f.size {
-		var ahead int
-		ahead, err = f.File.WriteAt(zeros[:min(zeroAheadBytes, f.size-end)], end)
+		ahead, _ := f.File.WriteAt(zeros[:min(zeroAheadBytes, f.size-end)], end) // only an optimization
 		f.written += int64(ahead)
 	}
-	return n, err
+	return n, nil
 }
 
-// Sync makes all writes durable, and the first time also the name of the file.
-func (f *segmentFile) Sync() error {
-	if f.synced {
-		return syncData(f.File)
-	}
-	err := errors.Join(f.File.Sync(), durable.SyncDirectory(filepath.Dir(f.Name())))
-	f.synced = err == nil
-	return err
-}
+// Sync makes all writes durable. The name of the file is durable since createSegment.
+func (f *segmentFile) Sync() error { return syncData(f.File) }

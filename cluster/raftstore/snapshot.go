@@ -1,103 +1,14 @@
 package raftstore
 
 import (
-	"encoding/json"
 	"errors"
-	"fmt"
-	"hash/crc64"
 	"io"
-	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
 	"time"
 
 	"github.com/hashicorp/raft"
 )
-
-// diskSnapshot is one in raft's file store.
-type diskSnapshot struct {
-	raft.SnapshotMeta
-	CRC  []byte
-	path string
-}
-
-// newestSnapshot of a data directory by its name, which says term, index and time. nil: there is none.
-// raft's file store passes over a snapshot that it cannot read and takes an older one.
-func newestSnapshot(dir string) (*diskSnapshot, error) {
-	list, err := os.ReadDir(filepath.Join(dir, snapshotDirectory))
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("cluster: the snapshots: %w", err)
-	}
-	var newest raft.SnapshotMeta
-	for _, entry := range list {
-		meta := raft.SnapshotMeta{ID: entry.Name()}
-		var ms uint64
-		if n, _ := fmt.Sscanf(meta.ID, "%d-%d-%d", &meta.Term, &meta.Index, &ms); n != 3 || !entry.IsDir() || strings.HasSuffix(meta.ID, temporarySuffix) {
-			continue
-		}
-		if newest.ID == "" || newer(meta, newest) {
-			newest = meta
-		}
-	}
-	if newest.ID == "" {
-		return nil, nil
-	}
-	found := &diskSnapshot{path: filepath.Join(dir, snapshotDirectory, newest.ID)}
-	meta := filepath.Join(found.path, snapshotMetaFile)
-	text, err := os.ReadFile(meta)
-	if err == nil {
-		err = json.Unmarshal(text, found)
-	}
-	if err == nil && (found.ID != newest.ID || found.Index != newest.Index || found.Term != newest.Term) {
-		err = fmt.Errorf("it is of snapshot %q", found.ID)
-	}
-	if err != nil {
-		return found, &DamageError{Path: meta, Cause: err}
-	}
-	return found, nil
-}
-
-// open the state, once its checksum is verified.
-func (s *diskSnapshot) open() (io.ReadCloser, error) {
-	path := filepath.Join(s.path, snapshotStateFile)
-	file, err := os.Open(path)
-	if err != nil {
-		return nil, &DamageError{Path: path, Cause: err}
-	}
-	sum := crc64.New(crc64.MakeTable(crc64.ECMA))
-	if _, err = io.Copy(sum, file); err == nil && string(sum.Sum(nil)) != string(s.CRC) {
-		err = errors.New("its checksum is wrong")
-	}
-	if err != nil {
-		return nil, errors.Join(&DamageError{Path: path, Cause: err}, file.Close())
-	}
-	_, err = file.Seek(0, io.SeekStart)
-	return file, err
-}
-
-// removeHalfWritten deletes the snapshots that a former process did not finish. raft never does.
-func removeHalfWritten(dir string) error {
-	half, err := filepath.Glob(filepath.Join(dir, snapshotDirectory, "*"+temporarySuffix))
-	for _, path := range half {
-		err = errors.Join(err, os.RemoveAll(path))
-	}
-	if err != nil {
-		return fmt.Errorf("cluster: delete a half-written snapshot: %w", err)
-	}
-	return nil
-}
-
-// newer is the order in which raft takes snapshots: by term, then index, then name.
-func newer(a, b raft.SnapshotMeta) bool {
-	switch {
-	case a.Term != b.Term:
-		return a.Term > b.Term
-	case a.Index != b.Index:
-		return a.Index > b.Index
-	}
-	return a.ID > b.ID
-}
 
 // State is what raft writes into a snapshot, while the node goes on.
 type State struct {

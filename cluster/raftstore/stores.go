@@ -12,9 +12,6 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
-	wal "github.com/hashicorp/raft-wal"
-	"github.com/hashicorp/raft-wal/segment"
-	"go.etcd.io/bbolt"
 
 	"github.com/fairlane-scheduler/fairlane/cluster/durable"
 	"github.com/fairlane-scheduler/fairlane/cluster/fault"
@@ -38,6 +35,8 @@ type Config struct {
 	Logger     hclog.Logger
 	// Fatal is told why the node must not go on. It may return.
 	Fatal func(error)
+
+	segmentBytes int // of raft-wal, for tests; 0: 64 MiB
 }
 
 // Stores of a node. raft-boltdb always holds term and vote; the log lies where Config.LogStore says.
@@ -48,6 +47,8 @@ type Stores struct {
 	Disk      *Disk
 	dir       string // of the node's data
 	logPath   string
+	stable    *stableStore
+	bolt      *raftboltdb.BoltStore // nil unless it has the log
 	closers   []io.Closer
 }
 
@@ -64,10 +65,18 @@ func Open(c Config) (*Stores, error) {
 	}
 	disk := newDisk(c.Dir, c.Disk, c.Logger)
 	s, err := disk.openWithReserve(func() (*Stores, error) { return openAll(c, disk) })
-	if err == nil {
-		disk.KeepReserve()
+	if err != nil {
+		return nil, err
 	}
-	return s, err
+	// Checked again with the lock held: the process that had it may have stored the snapshot since.
+	if err = checkRestored(c.Dir); err == nil {
+		err = ClearRestore(c.Dir)
+	}
+	if err != nil {
+		return nil, errors.Join(err, s.Close())
+	}
+	disk.KeepReserve()
+	return s, nil
 }
 
 // OpenToRecover opens stores as they are, also after a restore that was not confirmed.
@@ -83,46 +92,86 @@ func openAll(c Config, disk *Disk) (_ *Stores, err error) {
 			err = errors.Join(err, s.Close())
 		}
 	}()
-	stable, err := openBolt(filepath.Join(c.Dir, stableFile))
-	if err != nil {
+	if s.stable, err = openStable(c, disk); err != nil {
 		return nil, err
 	}
-	s.closers = append(s.closers, stable) // From here on no other process has these data.
+	s.closers = append(s.closers, s.stable) // From here on no other process has these data.
 	if err := removeHalfWritten(c.Dir); err != nil {
 		return nil, err
 	}
-	var log raft.LogStore
-	s.logPath = filepath.Join(c.Dir, walDirectory)
-	if c.LogStore == Bolt {
-		s.logPath = filepath.Join(c.Dir, boltLogFile)
-		bolt, err := openBolt(s.logPath)
-		if err != nil {
-			return nil, err
-		}
-		log, s.closers = bolt, append(s.closers, bolt)
-	} else {
-		ahead, err := openWAL(c)
-		if err != nil {
-			return nil, err
-		}
-		log, s.closers = ahead, append(s.closers, ahead)
+	log, err := s.openLog(c)
+	if err != nil {
+		return nil, err
+	}
+	if err := addChecksums(c.Dir); err != nil {
+		return nil, err
 	}
 	files, err := raft.NewFileSnapshotStoreWithLogger(c.Dir, keptSnapshots, c.Logger.Named("snapshot"))
 	if err != nil {
 		return nil, fmt.Errorf("cluster: open the snapshots: %w", err)
 	}
-	s.layer(&failStop{LogStore: log, disk: disk, stall: cmp.Or(c.WriteStall, 5*time.Second), fatal: c.Fatal}, stable, files)
+	s.closers = append(s.closers, closerFunc(func() error { s.noteEnd(log, c.Logger); return nil }))
+	s.layer(&failStop{LogStore: &failOnRead{log, c.Fatal}, disk: disk, stall: cmp.Or(c.WriteStall, 5*time.Second), fatal: c.Fatal}, s.stable, files)
 	s.Snapshots.dir = filepath.Join(c.Dir, snapshotDirectory)
 	for _, dir := range []string{c.Dir, filepath.Join(c.Dir, walDirectory), s.Snapshots.dir} { // The libraries don't.
 		if err := durable.SyncDirectory(dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return nil, fmt.Errorf("cluster: %w", err)
 		}
 	}
-	if err := s.compare(); err != nil {
-		return nil, err
-	}
 	return s, agreeAtStart(s.Log, files)
 }
+
+// openLog verifies the data directory, and only then opens the log for writing.
+func (s *Stores) openLog(c Config) (raft.LogStore, error) {
+	in, err := inspect(c.Dir, c.LogStore, s.stable.records, func(string, int64, int64) {})
+	if err != nil {
+		return nil, err
+	}
+	s.logPath = in.logPath
+	if err := errors.Join(in.compare(), in.log.Close()); err != nil {
+		return nil, err
+	}
+	// A killed process may have left a snapshot or a list of segments only in the page cache. They
+	// must be durable before anything is deleted that they replace.
+	if err := in.snapshot.sync(); err != nil {
+		return nil, err
+	}
+	if err := s.stable.begin(in.last > 0 || in.snapshot.Index > 0); err != nil {
+		return nil, fmt.Errorf("cluster: write %s: %w", filepath.Join(c.Dir, stableFile), err)
+	}
+	if c.LogStore != Bolt {
+		log, err := openWAL(c, in.log.(*scannedWAL), s.Disk)
+		if err != nil {
+			return nil, err
+		}
+		s.closers = append(s.closers, log)
+		return log, nil
+	}
+	if err := createBolt(s.logPath, boltLogs, boltConf); err != nil {
+		return nil, err
+	}
+	if s.bolt, err = openBolt(s.logPath); err != nil {
+		return nil, err
+	}
+	s.closers = append(s.closers, s.bolt)
+	return &boltLog{s.bolt, s.logPath}, nil
+}
+
+// noteEnd records where the log ends at a shutdown. The next start can then tell a corrupt last
+// write from a torn one.
+func (s *Stores) noteEnd(log logReader, logger hclog.Logger) {
+	last, err := log.LastIndex()
+	if err == nil {
+		err = s.stable.setOnce(keyClosedAt, numberBytes(last))
+	}
+	if err != nil {
+		logger.Warn("the end of the log was not recorded", "error", err)
+	}
+}
+
+type closerFunc func() error
+
+func (f closerFunc) Close() error { return f() }
 
 // layer puts what this package adds between raft and the stores.
 func (s *Stores) layer(log raft.LogStore, stable raft.StableStore, snapshots raft.SnapshotStore) {
@@ -137,41 +186,6 @@ func Over(log raft.LogStore, stable raft.StableStore, snapshots raft.SnapshotSto
 	s := &Stores{}
 	s.layer(log, stable, snapshots)
 	return s, agreeAtStart(s.Log, snapshots)
-}
-
-func openBolt(path string) (store *raftboltdb.BoltStore, err error) {
-	defer fault.BlameData(path, &err)()
-	if err := checkLength(path); err != nil {
-		return nil, err
-	}
-	store, err = raftboltdb.New(raftboltdb.Options{
-		Path:                    path,
-		BoltOptions:             &bbolt.Options{Timeout: openTimeout, NoFreelistSync: true, FreelistType: bbolt.FreelistMapType},
-		MsgpackUseNewTimeFormat: true,
-	})
-	if errors.Is(err, bbolt.ErrTimeout) {
-		return nil, fmt.Errorf("cluster: %s is in use: does another fairlane run on this data directory?", path)
-	}
-	if err != nil {
-		return nil, fault.OfData(fmt.Errorf("cluster: open %s: %w", path, err))
-	}
-	return store, nil
-}
-
-func openWAL(c Config) (store *wal.WAL, err error) {
-	dir := filepath.Join(c.Dir, walDirectory)
-	defer fault.BlameData(dir, &err)()
-	if err := durable.MkdirAll(dir, 0o700); err != nil {
-		return nil, err
-	}
-	if err := checkSegments(dir); err != nil {
-		return nil, err
-	}
-	store, err = wal.Open(dir, wal.WithLogger(c.Logger.Named("wal")), wal.WithSegmentFiler(segment.NewFiler(dir, &segmentFiles{})))
-	if err != nil {
-		return nil, fault.OfData(fmt.Errorf("cluster: open the log in %s: %w", dir, err))
-	}
-	return store, nil
 }
 
 // Close in the reverse order of opening; may be repeated.

@@ -1,0 +1,157 @@
+package raftstore
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"hash/crc64"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/fairlane-scheduler/fairlane/cluster/durable"
+	"github.com/fairlane-scheduler/fairlane/cluster/internal/checksum"
+)
+
+// diskSnapshot is one in raft's file store.
+type diskSnapshot struct {
+	raft.SnapshotMeta
+	CRC  []byte
+	path string
+}
+
+// listSnapshots returns the snapshots in a directory, newest first. Only what their names say is
+// set: ID, term and index.
+func listSnapshots(dir string) (list []*diskSnapshot, err error) {
+	entries, err := os.ReadDir(dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("cluster: the snapshots: %w", err)
+	}
+	for _, entry := range entries {
+		meta := raft.SnapshotMeta{ID: entry.Name()}
+		var ms uint64
+		if n, _ := fmt.Sscanf(meta.ID, "%d-%d-%d", &meta.Term, &meta.Index, &ms); n != 3 || !entry.IsDir() || strings.HasSuffix(meta.ID, temporarySuffix) {
+			continue
+		}
+		list = append(list, &diskSnapshot{SnapshotMeta: meta, path: filepath.Join(dir, meta.ID)})
+	}
+	slices.SortFunc(list, func(a, b *diskSnapshot) int {
+		if newer(a.SnapshotMeta, b.SnapshotMeta) {
+			return -1
+		}
+		return 1
+	})
+	return list, nil
+}
+
+// newestSnapshot of a data directory by its name, which says term, index and time. nil: there is none.
+// raft's file store passes over a snapshot that it cannot read and takes an older one.
+func newestSnapshot(dir string) (*diskSnapshot, error) {
+	list, err := listSnapshots(filepath.Join(dir, snapshotDirectory))
+	if len(list) == 0 {
+		return nil, err
+	}
+	return list[0], list[0].readMeta()
+}
+
+// readMeta reads and verifies meta.json. On an error, s is unchanged.
+func (s *diskSnapshot) readMeta() error {
+	path := filepath.Join(s.path, snapshotMetaFile)
+	found := diskSnapshot{path: s.path}
+	text, err := os.ReadFile(path)
+	if err == nil {
+		err = json.Unmarshal(text, &found)
+	}
+	if err == nil && (found.ID != s.ID || found.Index != s.Index || found.Term != s.Term || found.Version != raft.SnapshotVersionMax) {
+		err = fmt.Errorf("it describes snapshot %q, of term %d, index %d and version %d", found.ID, found.Term, found.Index, found.Version)
+	}
+	if err == nil {
+		err = verifyMeta(s.path, &found.SnapshotMeta)
+	}
+	if err == nil {
+		*s = found
+	}
+	return damageOf(path, err)
+}
+
+// verifyMeta checks the metadata of the snapshot in a directory. raft's own checksum covers only the
+// state, and not the members of the cluster.
+func verifyMeta(dir string, meta *raft.SnapshotMeta) error {
+	path, statePath := filepath.Join(dir, snapshotMetaFile), filepath.Join(dir, snapshotStateFile)
+	if err := checksum.Verify(path, metaText(meta)); err != nil {
+		return damageOf(path, err)
+	}
+	state, err := os.Stat(statePath)
+	if err == nil && state.Size() != meta.Size {
+		err = fmt.Errorf("it has %d bytes, and %s says %d", state.Size(), snapshotMetaFile, meta.Size)
+	}
+	return damageOf(statePath, err)
+}
+
+// metaText is what the checksum of meta.json covers. The size and checksum of the state are compared
+// with the state instead.
+func metaText(meta *raft.SnapshotMeta) string {
+	text := fmt.Sprintf("%d %q %d %d %d\n", meta.Version, meta.ID, meta.Term, meta.Index, meta.ConfigurationIndex)
+	for _, server := range meta.Configuration.Servers {
+		text += fmt.Sprintf("%d %q %q\n", server.Suffrage, server.ID, server.Address)
+	}
+	return text
+}
+
+// open the state, once its checksum is verified.
+func (s *diskSnapshot) open() (io.ReadCloser, error) { return s.openWatched(io.Discard) }
+
+// openWatched is open, and copies the state to watcher while it is verified.
+func (s *diskSnapshot) openWatched(watcher io.Writer) (io.ReadCloser, error) {
+	path := filepath.Join(s.path, snapshotStateFile)
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, damageOf(path, err)
+	}
+	sum := crc64.New(crc64.MakeTable(crc64.ECMA))
+	if _, err = io.Copy(io.MultiWriter(sum, watcher), file); err == nil && !bytes.Equal(sum.Sum(nil), s.CRC) {
+		err = fmt.Errorf("it doesn't match its checksum in %s", snapshotMetaFile)
+	}
+	if err != nil {
+		return nil, errors.Join(damageOf(path, err), file.Close())
+	}
+	_, err = file.Seek(0, io.SeekStart)
+	return file, err
+}
+
+// sync makes the names of a snapshot durable. Its contents were synced before it got its name.
+func (s *diskSnapshot) sync() error {
+	if s.path == "" {
+		return nil
+	}
+	return errors.Join(durable.SyncDirectory(s.path), durable.SyncDirectory(filepath.Dir(s.path)))
+}
+
+// removeHalfWritten deletes the snapshots that a former process did not finish. raft never does.
+func removeHalfWritten(dir string) error {
+	half, err := filepath.Glob(filepath.Join(dir, snapshotDirectory, "*"+temporarySuffix))
+	for _, path := range half {
+		err = errors.Join(err, os.RemoveAll(path))
+	}
+	if err != nil {
+		return fmt.Errorf("cluster: delete a half-written snapshot: %w", err)
+	}
+	return nil
+}
+
+// newer is the order in which raft takes snapshots: by term, then index, then name.
+func newer(a, b raft.SnapshotMeta) bool {
+	switch {
+	case a.Term != b.Term:
+		return a.Term > b.Term
+	case a.Index != b.Index:
+		return a.Index > b.Index
+	}
+	return a.ID > b.ID
+}

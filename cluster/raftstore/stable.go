@@ -1,0 +1,124 @@
+package raftstore
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
+
+	"github.com/fairlane-scheduler/fairlane/cluster/durable"
+)
+
+// Keys of stable.db beside those of the vote.
+var (
+	// keyCurrentTerm is raft's own.
+	keyCurrentTerm = []byte("CurrentTerm")
+	// keyApplied is an index that this node has applied, so its log or snapshot reaches that far.
+	keyApplied = []byte("Applied")
+	// keyClosedAt is the last index of the log at a clean shutdown. It is deleted at the next start.
+	keyClosedAt = []byte("ClosedAt")
+)
+
+// stableStore is raft's StableStore in the format of raft-boltdb. Its file lock is the lock of the
+// data directory.
+type stableStore struct {
+	*table
+	fatal func(error)
+}
+
+func openStable(c Config, disk *Disk) (*stableStore, error) {
+	path := filepath.Join(c.Dir, stableFile)
+	t, err := openTable(path, disk, boltConf, boltLogs)
+	if _, used := firstOf(c.Dir, ClusterFile, boltLogFile, walDirectory, snapshotDirectory); !used && errors.As(err, new(*DamageError)) {
+		// This file is created first and is still unused, so its creation was interrupted.
+		if err = os.Truncate(path, 0); err == nil {
+			t, err = openTable(path, disk, boltConf, boltLogs)
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	if err := durable.SyncDirectory(c.Dir); err != nil {
+		return nil, errors.Join(err, t.Close())
+	}
+	return &stableStore{t, c.Fatal}, nil
+}
+
+// Set stops the node if the write fails: raft would panic or ignore the error.
+func (s *stableStore) Set(key, value []byte) error {
+	err := s.set(key, value)
+	if err != nil {
+		if !errors.As(err, new(*DamageError)) {
+			err = s.disk.broken("a write of the term or vote", err)
+		}
+		s.fatal(err)
+	}
+	return err
+}
+
+func (s *stableStore) Get(key []byte) ([]byte, error) {
+	value, ok := s.get(key)
+	if !ok {
+		return nil, raftboltdb.ErrKeyNotFound
+	}
+	return value, nil
+}
+
+func (s *stableStore) SetUint64(key []byte, value uint64) error {
+	return s.Set(key, numberBytes(value))
+}
+
+func (s *stableStore) GetUint64(key []byte) (uint64, error) {
+	value, err := s.Get(key)
+	if err != nil {
+		return 0, err
+	}
+	return numberIn(value), nil
+}
+
+// begin starts a run on verified data. Its write also syncs what a killed process left in the page
+// cache, and adds the checksum to a file that an older version wrote.
+func (s *stableStore) begin(hasState bool) error {
+	// Bootstrapping writes term 1 and then the first entry. After a crash between the two, raft would
+	// never bootstrap again. Nobody votes in term 1, so it is safe to forget.
+	if term, _ := s.get(keyCurrentTerm); !hasState && numberIn(term) == 1 {
+		if err := s.set(keyCurrentTerm, nil); err != nil {
+			return err
+		}
+	}
+	return s.set(keyClosedAt, nil)
+}
+
+// noteApplied raises the applied index. It never falls, although the state starts from the
+// snapshot again after a restart.
+func (s *stableStore) noteApplied(index uint64) error {
+	if noted, _ := s.get(keyApplied); index <= numberIn(noted) {
+		return nil
+	}
+	return s.setOnce(keyApplied, numberBytes(index))
+}
+
+// checkNumbers checks the records that are numbers. Only a file without a checksum can fail.
+func (r records) checkNumbers() error {
+	for _, key := range [][]byte{keyCurrentTerm, keyApplied} {
+		if value, ok := r.values[string(key)]; ok && len(value) != 8 {
+			return fmt.Errorf("its record %s has %d bytes", key, len(value))
+		}
+	}
+	return nil
+}
+
+func (r records) number(key []byte) uint64 { return numberIn(r.values[string(key)]) }
+
+func numberBytes(n uint64) []byte { return binary.BigEndian.AppendUint64(nil, n) }
+
+// numberIn decodes numberBytes. A missing record is 0.
+func numberIn(value []byte) uint64 {
+	if len(value) != 8 {
+		return 0
+	}
+	return binary.BigEndian.Uint64(value)
+}

@@ -1,0 +1,155 @@
+package raftstore
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+
+	"go.etcd.io/bbolt"
+
+	"github.com/fairlane-scheduler/fairlane/cluster/internal/checksum"
+)
+
+// keyChecksum holds the ID of the transaction that wrote it, a checksum of all other keys and
+// values, and a checksum of those two. An older version ignores the key, so the transaction ID
+// shows whether one has written to the table since.
+const keyChecksum = "Checksum"
+
+// records are the contents of a table.
+type records struct {
+	values map[string][]byte
+	// verified is false if the table is new or was last written by a version without checksums.
+	verified bool
+}
+
+// readRecords reads and verifies a table. The caller holds the lock of the data directory.
+func readRecords(path, bucket string) (records, error) {
+	r := records{values: make(map[string][]byte)}
+	var buckets []string
+	txID, err := walkBolt(path, func(name, key, value []byte) error {
+		if key == nil {
+			buckets = append(buckets, string(name))
+		} else if string(name) == bucket {
+			r.values[string(key)] = bytes.Clone(value)
+		}
+		return nil
+	})
+	if err != nil {
+		return r, err
+	}
+	if len(buckets) > 0 && !slices.Contains(buckets, bucket) {
+		return r, &DamageError{Path: path, Cause: fmt.Errorf("its bucket %q is missing", bucket)}
+	}
+	stored, ok := r.values[keyChecksum]
+	if !ok {
+		return r, nil
+	}
+	delete(r.values, keyChecksum)
+	r.verified = bytes.Equal(stored, checksumRecord(txID, r.values))
+	outdated := len(stored) == 16 && binary.BigEndian.Uint32(stored[12:]) == checksum.Of(stored[:12]) && binary.BigEndian.Uint64(stored) < txID
+	if !r.verified && !outdated {
+		return r, &DamageError{Path: path, Cause: errChecksum}
+	}
+	return r, nil
+}
+
+func checksumRecord(txID uint64, values map[string][]byte) []byte {
+	var all []byte
+	for _, key := range slices.Sorted(maps.Keys(values)) {
+		all = fmt.Appendf(all, "%q %x\n", key, values[key])
+	}
+	record := binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(nil, txID), checksum.Of(all))
+	return binary.BigEndian.AppendUint32(record, checksum.Of(record))
+}
+
+// table is a small bbolt file with a checksum: stable.db or raft-wal's list of segments. It is read
+// once and then served from memory. It is safe for concurrent use.
+type table struct {
+	db *bbolt.DB
+	// buckets[0] has the records. Older versions expect the others to exist.
+	buckets []string
+	disk    *Disk
+
+	mu sync.Mutex
+	records
+}
+
+// openTable locks and verifies a table without changing it. It creates the file if there is none.
+func openTable(path string, disk *Disk, buckets ...string) (t *table, err error) {
+	defer blame(path, &err)()
+	if err := checkBolt(path); err != nil {
+		return nil, err
+	}
+	db, err := bbolt.Open(path, 0o600, boltOptions())
+	if err != nil {
+		return nil, boltError(path, err)
+	}
+	r, err := readRecords(path, buckets[0])
+	if err != nil {
+		return nil, errors.Join(err, db.Close())
+	}
+	return &table{db: db, buckets: buckets, disk: disk, records: r}, nil
+}
+
+func (t *table) get(key []byte) ([]byte, bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	value, ok := t.values[string(key)]
+	return bytes.Clone(value), ok
+}
+
+// set durably stores a value; nil deletes the key.
+//
+// It commits twice. If its newer meta page is corrupt, bbolt silently uses the previous transaction,
+// so that one must have the value too.
+func (t *table) set(key []byte, value []byte) error {
+	if err := t.setOnce(key, value); err != nil {
+		return err
+	}
+	return t.setOnce(key, value)
+}
+
+// setOnce is set for a value that may be lost, or that the previous transaction already has.
+func (t *table) setOnce(key []byte, value []byte) (err error) {
+	defer blame(t.db.Path(), &err)()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	values := maps.Clone(t.values)
+	if delete(values, string(key)); value != nil {
+		values[string(key)] = bytes.Clone(value)
+	}
+	err = t.disk.withReserve(func() error {
+		return t.db.Update(func(tx *bbolt.Tx) error { return t.write(tx, values) })
+	})
+	if err == nil {
+		t.values = values
+	}
+	return err
+}
+
+// write replaces all records, so that none is copied unverified from the file.
+func (t *table) write(tx *bbolt.Tx, values map[string][]byte) error {
+	if err := createBuckets(tx, t.buckets); err != nil {
+		return err
+	}
+	if err := tx.DeleteBucket([]byte(t.buckets[0])); err != nil {
+		return err
+	}
+	bucket, err := tx.CreateBucket([]byte(t.buckets[0]))
+	if err != nil {
+		return err
+	}
+	for key, value := range values {
+		if err := bucket.Put([]byte(key), value); err != nil {
+			return err
+		}
+	}
+	return bucket.Put([]byte(keyChecksum), checksumRecord(uint64(tx.ID()), values))
+}
+
+// Close releases the lock.
+func (t *table) Close() error { return t.db.Close() }

@@ -1,0 +1,220 @@
+package raftstore
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync/atomic"
+
+	"github.com/hashicorp/raft"
+	wal "github.com/hashicorp/raft-wal"
+	"github.com/hashicorp/raft-wal/metadb"
+	"github.com/hashicorp/raft-wal/segment"
+	"github.com/hashicorp/raft-wal/types"
+
+	"github.com/fairlane-scheduler/fairlane/cluster/durable"
+	"github.com/fairlane-scheduler/fairlane/cluster/internal/walformat"
+)
+
+// walLog is the log in raft-wal, with every read verified.
+type walLog struct {
+	*wal.WAL
+	list *segmentList
+}
+
+// openWAL repairs a scanned log and opens it for writing.
+func openWAL(c Config, scanned *scannedWAL, disk *Disk) (_ *walLog, err error) {
+	dir := scanned.dir
+	defer blame(dir, &err)()
+	if err := durable.MkdirAll(dir, 0o700); err != nil {
+		return nil, err
+	}
+	path, buckets := filepath.Join(dir, metadb.FileName), []string{metadb.MetaBucket, metadb.StableBucket}
+	if err := createBolt(path, buckets...); err != nil {
+		return nil, err
+	}
+	t, err := openTable(path, disk, buckets...)
+	if err != nil {
+		return nil, err
+	}
+	list := &segmentList{table: t, dir: dir}
+	// The list must be durable before the repair deletes a file that it no longer has.
+	err = t.db.Sync()
+	if err == nil {
+		list.opening, err = scanned.repair(disk, c.Logger.Named("wal"))
+	}
+	if err == nil {
+		err = list.CommitState(list.opening)
+	}
+	var log *wal.WAL
+	if err == nil {
+		filer := &verifyingFiler{segment.NewFiler(dir, &segmentFiles{disk: disk}), dir, disk, make(map[uint64]walformat.Contents)}
+		for _, s := range scanned.segments {
+			filer.scanned[s.ID] = s.Contents
+		}
+		log, err = wal.Open(dir, wal.WithLogger(c.Logger.Named("wal")), wal.WithMetaStore(list), wal.WithSegmentFiler(filer), wal.WithSegmentSize(c.segmentBytes))
+	}
+	if err != nil {
+		return nil, errors.Join(damageOf(dir, err), t.Close())
+	}
+	return &walLog{log, list}, nil
+}
+
+func (l *walLog) StoreLog(entry *raft.Log) error { return l.StoreLogs([]*raft.Log{entry}) }
+
+func (l *walLog) StoreLogs(entries []*raft.Log) error {
+	// An older leader on raft-boltdb forwards the checksums that it finds in its log.
+	if slices.ContainsFunc(entries, func(e *raft.Log) bool { return len(e.Extensions) > 0 }) {
+		entries = withExtensions(entries, func(*raft.Log) []byte { return nil })
+	}
+	err := l.WAL.StoreLogs(entries)
+	// raft-wal rotates in the background, and only logs why that failed.
+	if cause := l.list.failure.Load(); cause != nil && errors.Is(err, wal.ErrSealed) {
+		return fmt.Errorf("start a new segment: %w", *cause)
+	}
+	return err
+}
+
+// Close waits for a rotation in progress. raft-wal would abandon it, and older versions can't open
+// the log then.
+func (l *walLog) Close() error {
+	return errors.Join(l.DeleteRange(math.MaxUint64, math.MaxUint64), l.WAL.Close())
+}
+
+// segmentList is raft-wal's MetaStore with a checksum. It creates a segment's file before it lists
+// the segment, so a listed file that is missing or short has lost data.
+type segmentList struct {
+	*table
+	dir     string
+	opening types.PersistentState
+	failure atomic.Pointer[error] // of the last failed commit
+}
+
+// Load implements types.MetaStore.
+func (l *segmentList) Load(string) (types.PersistentState, error) { return l.opening, nil }
+
+// CommitState implements types.MetaStore.
+func (l *segmentList) CommitState(state types.PersistentState) error {
+	text, err := json.Marshal(state)
+	if n := len(state.Segments); n > 0 && err == nil {
+		tail := state.Segments[n-1]
+		err = createSegment(filepath.Join(l.dir, segment.FileName(tail)), tail.SizeLimit, l.disk)
+	}
+	if err == nil {
+		err = l.set([]byte(metadb.MetaKey), text)
+	}
+	if err != nil {
+		l.failure.Store(&err)
+	}
+	return err
+}
+
+// GetStable implements types.MetaStore. Term and vote are in stable.db.
+func (*segmentList) GetStable([]byte) ([]byte, error) { return nil, errors.ErrUnsupported }
+
+// SetStable implements types.MetaStore.
+func (*segmentList) SetStable(_, _ []byte) error { return errors.ErrUnsupported }
+
+// verifyingFiler leaves writing to raft-wal, and replaces its readers by ones that verify each entry.
+type verifyingFiler struct {
+	*segment.Filer
+	dir  string
+	disk *Disk
+	// scanned has the contents of the segments that wal.Open has yet to open, by ID.
+	scanned map[uint64]walformat.Contents
+}
+
+// Create implements types.SegmentFiler. segmentList has created the file already.
+func (f *verifyingFiler) Create(info types.SegmentInfo) (types.SegmentWriter, error) {
+	return f.RecoverTail(info)
+}
+
+// RecoverTail implements types.SegmentFiler.
+func (f *verifyingFiler) RecoverTail(info types.SegmentInfo) (types.SegmentWriter, error) {
+	reader, err := f.open(info)
+	if err != nil {
+		return nil, err
+	}
+	writer, err := f.Filer.RecoverTail(info)
+	if err != nil {
+		return nil, errors.Join(damageOf(reader.file.Name(), err), reader.Close())
+	}
+	w := &segmentWriter{writer, reader, f.disk, min(allocatedBytes(reader.file), int64(info.SizeLimit))}
+	f.disk.setSegmentRoom(w.allocated - int64(reader.contents.Load().End))
+	if n := uint64(len(reader.contents.Load().Entries)); max(writer.LastIndex()+1, info.BaseIndex) != info.BaseIndex+n {
+		err := fmt.Errorf("it ends at entry %d, after %d entries were verified", writer.LastIndex(), n)
+		return nil, errors.Join(&DamageError{Path: reader.file.Name(), Cause: err}, w.Close())
+	}
+	return w, nil
+}
+
+// Open implements types.SegmentFiler.
+func (f *verifyingFiler) Open(info types.SegmentInfo) (types.SegmentReader, error) {
+	return f.open(info)
+}
+
+func (f *verifyingFiler) open(info types.SegmentInfo) (*segmentReader, error) {
+	file, err := os.Open(filepath.Join(f.dir, segment.FileName(info)))
+	if err != nil {
+		return nil, err
+	}
+	r, contents := &segmentReader{file: file, info: info}, f.scanned[info.ID]
+	delete(f.scanned, info.ID)
+	r.contents.Store(&contents)
+	return r, nil
+}
+
+type segmentReader struct {
+	file     *os.File
+	info     types.SegmentInfo
+	contents atomic.Pointer[walformat.Contents]
+}
+
+// GetLog implements types.SegmentReader.
+func (r *segmentReader) GetLog(index uint64) (*types.PooledBuffer, error) {
+	if index < r.info.MinIndex {
+		return nil, raft.ErrLogNotFound
+	}
+	data, err := readEntry(r.file.Name(), r.file, r.contents.Load().Entries, r.info.BaseIndex, index)
+	if err != nil {
+		return nil, err
+	}
+	return &types.PooledBuffer{Bs: data}, nil
+}
+
+func (r *segmentReader) Close() error { return r.file.Close() }
+
+type segmentWriter struct {
+	types.SegmentWriter
+	reader    *segmentReader
+	disk      *Disk
+	allocated int64 // bytes of the file that were reserved on the disk when it was opened
+}
+
+// Append implements types.SegmentWriter. The reader learns of the entries first, so that it has them
+// as soon as LastIndex includes them.
+func (w *segmentWriter) Append(entries []types.LogEntry) error {
+	before := w.reader.contents.Load()
+	after := before.Append(entries)
+	w.reader.contents.Store(&after)
+	if err := w.SegmentWriter.Append(entries); err != nil {
+		w.reader.contents.Store(before)
+		return err
+	}
+	w.disk.setSegmentRoom(w.allocated - int64(after.End))
+	return nil
+}
+
+// GetLog implements types.SegmentReader.
+func (w *segmentWriter) GetLog(index uint64) (*types.PooledBuffer, error) {
+	if index > w.LastIndex() {
+		return nil, raft.ErrLogNotFound
+	}
+	return w.reader.GetLog(index)
+}
+
+func (w *segmentWriter) Close() error { return errors.Join(w.SegmentWriter.Close(), w.reader.Close()) }
