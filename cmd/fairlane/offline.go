@@ -16,8 +16,8 @@ import (
 )
 
 func newOfflineCmd(a *app) *cobra.Command {
-	cmd := &cobra.Command{Use: "offline", Short: "Look at data directories of nodes that do not run, and recover one after a majority was lost"}
-	cmd.AddCommand(newOfflineInspectCmd(a), newOfflineRecoverCmd(a))
+	cmd := &cobra.Command{Use: "offline", Short: "Inspect and verify the data directories of stopped nodes, and recover one after a majority was lost"}
+	cmd.AddCommand(newOfflineInspectCmd(a), newOfflineVerifyCmd(a), newOfflineRecoverCmd(a))
 	return cmd
 }
 
