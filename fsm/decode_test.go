@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/fairlane-scheduler/fairlane/fsm"
@@ -35,6 +36,40 @@ func TestBatchReader(t *testing.T) {
 			}
 		}
 		return nil
+	})
+}
+
+// FuzzBatchReader checks that BatchReader and protobuf accept the same input and decode it equally.
+func FuzzBatchReader(f *testing.F) {
+	for seed := uint64(1); seed <= 20; seed++ {
+		h, m := newHistory(seed), fsm.New()
+		for range 8 {
+			b := h.batch()
+			h.observe(b, m.Apply(h.index, b))
+			f.Add(wire(b))
+		}
+	}
+	// Invalid fields, before and after a valid claim in a command, and inside the claim.
+	claim := []byte{7<<3 | 2, 2, 1 << 3, 1}
+	for _, bad := range [][]byte{
+		{0, 0}, {2, 0}, {1, 0, 0, 0, 0, 0, 0, 0, 0}, {0x80, 0, 0}, // field number 0
+		{0x80, 0x80, 0x80, 0x80, 0x10, 0}, // field number 2^29
+		{1<<3 | 4}, {1<<3 | 6},            // wire types
+		{2 << 3, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 2}, // a varint of 65 bits
+		{0xfa, 1, 1, 0xff}, // text that is not UTF-8
+	} {
+		f.Add(bad)
+		for _, command := range [][]byte{slices.Concat(bad, claim), slices.Concat(claim, bad), protowire.AppendBytes(claim[:1:1], bad)} {
+			f.Add(protowire.AppendBytes([]byte{5<<3 | 2}, command))
+		}
+	}
+	f.Fuzz(func(t *testing.T, data []byte) {
+		var r fsm.BatchReader
+		for range 2 { // the second time with cached names
+			if err := readsLikeProtobuf(&r, data); err != nil {
+				t.Fatal(err)
+			}
+		}
 	})
 }
 

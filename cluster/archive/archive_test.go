@@ -9,6 +9,7 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
+	"math/rand/v2"
 	"runtime"
 	"strings"
 	"testing"
@@ -74,6 +75,34 @@ func TestDamaged(t *testing.T) {
 	}
 	refused(t, "appended", 0, append(bytes.Clone(whole), 0))
 	refused(t, "twice", 0, append(bytes.Clone(whole), whole...))
+}
+
+// TestCorruptionSweep applies single disk faults to an archive of many sectors. A quarter of them
+// hit the header, which has fields that only the final checksum protects.
+func TestCorruptionSweep(t *testing.T) {
+	const sector = 512
+	m := fsm.New()
+	jobs := &logv1.Enqueue{}
+	for range 100 {
+		jobs.Jobs = append(jobs.Jobs, &logv1.NewJob{Kind: "k", Payload: bytes.Repeat([]byte("pay 1000 "), 100)})
+	}
+	m.Apply(7, &logv1.Batch{Rules: fsm.Rules, NowMs: 1, Commands: []*logv1.Command{{Op: &logv1.Command_Enqueue{Enqueue: jobs}}}})
+	whole, _ := writeOf(t, m)
+	headerBytes := bytes.Index(whole, []byte("FAIRLANE"))
+	random := rand.New(rand.NewPCG(1, 1))
+	for i := range 300 {
+		at := random.IntN(len(whole))
+		if i%4 == 0 {
+			at = random.IntN(headerBytes)
+		}
+		flipped, zeroed := bytes.Clone(whole), bytes.Clone(whole)
+		flipped[at] ^= 1 << random.IntN(8)
+		start := at / sector * sector
+		clear(zeroed[start:min(start+sector, len(whole))])
+		refused(t, "a flipped bit", at, flipped)
+		refused(t, "a zeroed sector", at, zeroed)
+		refused(t, "a truncation", at, whole[:at])
+	}
 }
 
 func refused(t *testing.T, what string, at int, data []byte) {
