@@ -121,13 +121,15 @@ func (p formerProgram) look(ctx context.Context) map[string]string {
 // the former version see it as they did and go on working: a job that ran meanwhile ends in its first attempt.
 func TestFormerDataOpen(t *testing.T) {
 	t.Parallel()
-	former := buildFormer(t)
-	for _, store := range harness.LogStores {
-		for _, batches := range []int{100_000, 5} {
-			t.Run(fmt.Sprintf("%s/snapshot every %d", store, batches), func(t *testing.T) {
-				t.Parallel()
-				openFormer(t, former, harness.Options{Nodes: 1, Binary: former, LogStore: store, Env: []string{harness.SnapshotEvery(batches)}})
-			})
+	for _, commit := range []string{firstRelease, lastRelease} {
+		for _, store := range harness.LogStores {
+			for _, batches := range []int{100_000, 5} {
+				t.Run(fmt.Sprintf("%s/%s/snapshot every %d", commit, store, batches), func(t *testing.T) {
+					t.Parallel()
+					former := buildFormer(t, commit)
+					openFormer(t, former, harness.Options{Nodes: 1, Binary: former, LogStore: store, Env: []string{harness.SnapshotEvery(batches)}})
+				})
+			}
 		}
 	}
 }

@@ -3,7 +3,10 @@ package e2e
 import (
 	"context"
 	"fmt"
+	"path/filepath"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -11,18 +14,29 @@ import (
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
-// formerVersion is the release before this one, the last commit of rules 5.
-const formerVersion = "e439b8b"
+// The releases whose data and nodes this version must work with.
+const (
+	firstRelease = "e439b8b" // rules 5
+	lastRelease  = "fc34218" // rules 7
+)
 
 // risenRules are those of this version.
 const risenRules = 8
 
-// TestRollingUpgrade: a cluster of the former version is upgraded node by node under load, with one step back in between, and then lets in nobody without an
+// TestRollingUpgrade: a cluster of the former version is upgraded node by node under load, with a rollback of one node in between, and then lets in nobody without an
 // API key. Nothing is lost, a schedule goes on, all nodes have one digest at every stage, and the rules rise when the last node is upgraded, not before.
 func TestRollingUpgrade(t *testing.T) {
 	t.Parallel()
-	former := buildFormer(t)
-	cluster := harness.Start(t, harness.Options{Binary: former})
+	t.Run(firstRelease, func(t *testing.T) { upgradeRolling(t, firstRelease, "") })
+	for _, store := range harness.LogStores {
+		t.Run(lastRelease+"/"+store, func(t *testing.T) { upgradeRolling(t, lastRelease, store) })
+	}
+}
+
+func upgradeRolling(t *testing.T, commit, store string) {
+	t.Parallel()
+	former := buildFormer(t, commit)
+	cluster := harness.Start(t, harness.Options{Binary: former, LogStore: store, Env: []string{harness.SnapshotEvery(200)}})
 	ctx, cancel := context.WithTimeout(context.Background(), 4*time.Minute)
 	t.Cleanup(cancel)
 	jobs := &upgradeLoad{cluster: cluster}
@@ -30,9 +44,10 @@ func TestRollingUpgrade(t *testing.T) {
 	ticking := startTicking(ctx, t, cluster)
 	kinds := startKinds(ctx, t, cluster)
 	for _, step := range []struct {
-		node int
-		to   string
-	}{{2, ""}, {2, former}, {2, ""}, {0, ""}, {1, ""}} {
+		node  int
+		to    string
+		leads bool
+	}{{2, "", true}, {2, former, true}, {2, "", false}, {0, "", false}, {1, "", false}} {
 		node := cluster.Nodes[step.node]
 		if err := node.Stop(15 * time.Second); err != nil {
 			t.Fatal(err)
@@ -41,7 +56,11 @@ func TestRollingUpgrade(t *testing.T) {
 		if err := cluster.Restart(ctx, node); err != nil {
 			t.Fatal(err)
 		}
-		_ = sleep(ctx, 1500*time.Millisecond)
+		if step.leads {
+			leadAndSnapshot(ctx, t, cluster, node)
+		}
+		acknowledged := jobs.count.Load()
+		await(ctx, t, "the cluster takes jobs", func() bool { return jobs.count.Load() >= acknowledged+50 })
 		cluster.CheckDigests(t)
 		// With the last node the rules may have risen already.
 		if _, status, err := cluster.Leader(ctx); err != nil || step.node != 1 && status.GetClusterRules() >= risenRules {
@@ -66,15 +85,75 @@ func TestRollingUpgrade(t *testing.T) {
 	cluster.CheckDigests(t)
 }
 
-// buildFormer builds the former version from its commit.
-func buildFormer(t *testing.T) string {
+// makeLeader transfers the leadership to a node.
+func makeLeader(ctx context.Context, t *testing.T, cluster *harness.Cluster, node *harness.Node) (status *fairlanev1.StatusResponse) {
 	t.Helper()
-	path, err := harness.FormerBinary(formerVersion)
+	await(ctx, t, fmt.Sprintf("node %d leads", node.Number), func() bool {
+		var err error
+		if status, err = node.Dial().Cluster.Status(ctx, &fairlanev1.StatusRequest{}); err != nil {
+			return false
+		}
+		if status.GetRole() != "leader" { // a transfer that fails is tried again
+			_, _ = cluster.At(node).Cluster.TransferLeadership(ctx, &fairlanev1.TransferLeadershipRequest{NodeId: status.GetNodeId()})
+		}
+		return status.GetRole() == "leader"
+	})
+	return status
+}
+
+// leadAndSnapshot makes a node under load write every kind of file with its current binary: a vote
+// and a term, log entries as the leader, a snapshot, and log entries after that snapshot.
+func leadAndSnapshot(ctx context.Context, t *testing.T, cluster *harness.Cluster, node *harness.Node) {
+	t.Helper()
+	elected := makeLeader(ctx, t, cluster, node)
+	await(ctx, t, fmt.Sprintf("node %d writes a snapshot", node.Number), func() bool {
+		status, err := node.Dial().Cluster.Status(ctx, &fairlanev1.StatusRequest{})
+		return err == nil && status.GetSnapshotIndex() > elected.GetLastIndex() && status.GetAppliedIndex() > status.GetSnapshotIndex()
+	})
+}
+
+// TestRestoreDuringUpgrade: nodes of the last release load the state that an upgraded leader
+// restores, agree with it, and continue its job IDs.
+func TestRestoreDuringUpgrade(t *testing.T) {
+	t.Parallel()
+	cluster := harness.Start(t, harness.Options{Binary: buildFormer(t, lastRelease)})
+	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
+	t.Cleanup(cancel)
+	file, upgraded := filepath.Join(t.TempDir(), "backup"), cluster.Nodes[2]
+	waitNamed(ctx, t, upgraded, file)
+	upgraded.Kill()
+	upgraded.Binary = ""
+	if err := cluster.Restart(ctx, upgraded); err != nil {
+		t.Fatal(err)
+	}
+	lost := enqueueOnce(ctx, t, cluster, "lost")
+	makeLeader(ctx, t, cluster, upgraded)
+	var result restoreResult
+	told(ctx, t, &result, "snapshot", "restore", file, "--yes", "-e", upgraded.API) // fails if the digests differ
+	status := makeLeader(ctx, t, cluster, cluster.Nodes[0])
+	if id := enqueueOnce(ctx, t, cluster, "next"); id <= lost || status.GetClusterRules() >= risenRules {
+		t.Errorf("job %d follows job %d, under rules %d", id, lost, status.GetClusterRules())
+	}
+	cluster.CheckDigests(t)
+
+	// An old leader cannot keep the keys, and the command says so before it asks.
+	if _, errs, code := runBinary(ctx, t, "snapshot", "restore", file, "-e", upgraded.API); code != 2 || !strings.Contains(errs, "become valid again") {
+		t.Errorf("confirmation with an old leader: exit code %d, %s", code, errs)
+	}
+	if _, errs, code := runBinary(ctx, t, "snapshot", "restore", file, "--yes", "--keys-from", "cluster", "-e", upgraded.API); code == 0 || !strings.Contains(errs, "Upgrade every node") {
+		t.Errorf("--keys-from with an old leader: exit code %d, %s", code, errs)
+	}
+}
+
+// buildFormer builds a former version from its commit.
+func buildFormer(t *testing.T, commit string) string {
+	t.Helper()
+	path, err := harness.FormerBinary(commit)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if path == "" {
-		t.Skipf("commit %s is not in this clone (a shallow one?): the former version cannot be built", formerVersion)
+		t.Skipf("commit %s is not in this clone (a shallow one?): the former version cannot be built", commit)
 	}
 	return path
 }
@@ -83,6 +162,7 @@ func buildFormer(t *testing.T) string {
 type upgradeLoad struct {
 	cluster *harness.Cluster
 	ids     []uint64
+	count   atomic.Int64 // of ids, for other goroutines
 }
 
 func (l *upgradeLoad) start(ctx context.Context, t *testing.T) (stop func()) {
@@ -118,6 +198,7 @@ func (l *upgradeLoad) start(ctx context.Context, t *testing.T) (stop func()) {
 				return
 			}
 			l.ids = append(l.ids, answer.GetId())
+			l.count.Add(1)
 			_ = sleep(ctx, 4*time.Millisecond)
 		}
 	})

@@ -15,7 +15,10 @@ type build struct {
 	err  error
 }
 
-var built, builtFormer build
+var (
+	built       build
+	builtFormer sync.Map // *build by commit
+)
 
 // Binary builds ./cmd/fairlane once for each test process and gives its path. FAIRLANE_E2E_BINARY names one that is
 // there already; it must have been built with -tags failpoint.
@@ -31,11 +34,18 @@ func Binary() (string, error) {
 }
 
 // FormerBinary builds ./cmd/fairlane of an earlier commit once for each test process and gives its path. It is empty when this
-// clone doesn't hold the commit, as a shallow one may not. FAIRLANE_E2E_FORMER names one that is there already.
+// clone doesn't hold the commit, as a shallow one may not. FAIRLANE_E2E_FORMER_<commit> names one that is there
+// already; for e439b8b, FAIRLANE_E2E_FORMER does too.
 func FormerBinary(commit string) (string, error) {
-	builtFormer.once.Do(func() {
-		if given := os.Getenv("FAIRLANE_E2E_FORMER"); given != "" {
-			builtFormer.path, builtFormer.err = filepath.Abs(given)
+	entry, _ := builtFormer.LoadOrStore(commit, &build{})
+	b := entry.(*build)
+	b.once.Do(func() {
+		given := os.Getenv("FAIRLANE_E2E_FORMER_" + commit)
+		if given == "" && commit == "e439b8b" {
+			given = os.Getenv("FAIRLANE_E2E_FORMER")
+		}
+		if given != "" {
+			b.path, b.err = filepath.Abs(given)
 			return
 		}
 		if exec.Command("git", "-C", "..", "cat-file", "-e", commit+"^{commit}").Run() != nil {
@@ -43,7 +53,7 @@ func FormerBinary(commit string) (string, error) {
 		}
 		source, err := os.MkdirTemp("", "fairlane-e2e-source-")
 		if err != nil {
-			builtFormer.err = err
+			b.err = err
 			return
 		}
 		defer func() { _ = os.RemoveAll(source) }()
@@ -53,13 +63,13 @@ func FormerBinary(commit string) (string, error) {
 			exec.Command("tar", "xf", archive, "-C", source),
 		} {
 			if out, err := step.CombinedOutput(); err != nil {
-				builtFormer.err = fmt.Errorf("%v: %w\n%s", step.Args, err, out)
+				b.err = fmt.Errorf("%v: %w\n%s", step.Args, err, out)
 				return
 			}
 		}
-		builtFormer.from(source)
+		b.from(source)
 	})
-	return builtFormer.path, builtFormer.err
+	return b.path, b.err
 }
 
 // from builds the sources in the folder.
@@ -77,7 +87,11 @@ func (b *build) from(source string) {
 
 // RemoveBinary removes what Binary and FormerBinary built. TestMain calls it last.
 func RemoveBinary() {
-	for _, b := range []*build{&built, &builtFormer} {
+	builds := []*build{&built}
+	for _, entry := range builtFormer.Range {
+		builds = append(builds, entry.(*build))
+	}
+	for _, b := range builds {
 		if b.dir != "" {
 			_ = os.RemoveAll(b.dir)
 		}
