@@ -234,15 +234,48 @@ func TestForeignRestore(t *testing.T) {
 	}
 }
 
-// TestHalfRestored: a node that ended between raft's taking a restore and a majority's does not start again.
+// TestRevokeJustBeforeRestore: after the current keys were read for a restore, no revocation is
+// acknowledged and then undone.
+func TestRevokeJustBeforeRestore(t *testing.T) {
+	beside(t)
+	w := newWorld(t, raftstore.WAL, 1, nil)
+	w.named()
+	n := w.leader()
+	w.propose(n, &logv1.Command{Op: &logv1.Command_PutKey{PutKey: &logv1.PutKey{Key: &logv1.ApiKey{Name: "k", Roles: []logv1.Role{logv1.Role_ROLE_WORKER}}}}})
+	whole, _ := w.save(n)
+	var revoked error
+	_, err := n.RestoreWith(w.limit(time.Minute), bytes.NewReader(whole), RestoreOptions{Permit: func(*RestoredKeys) error {
+		_, revoked = n.Propose(w.limit(300*time.Millisecond), &logv1.Command{Op: &logv1.Command_RevokeKey{RevokeKey: &logv1.RevokeKey{Name: "k"}}})
+		return nil
+	}})
+	if err != nil || revoked == nil {
+		t.Errorf("the restore: %v; the revocation during it: %v, want a timeout", err, revoked)
+	}
+}
+
+// TestHalfRestored: a node that stopped after raft stored a restored state, and before a majority
+// had it, does not start again. If it stopped before the snapshot was stored, it does.
 func TestHalfRestored(t *testing.T) {
 	beside(t)
 	w := newWorld(t, raftstore.WAL, 1, nil)
 	n := w.leader()
-	w.close(n)
-	if err := raftstore.MarkRestore(n.config.DataDir, 9); err != nil {
-		t.Fatal(err)
+	mark := func() {
+		if err := raftstore.MarkRestore(n.config.DataDir, 9); err != nil {
+			t.Fatal(err)
+		}
 	}
+	w.close(n)
+	mark()
+	w.nodes[0] = w.reopen(n)
+	if _, err := os.Stat(filepath.Join(n.config.DataDir, "restoring")); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("the mark of a restore that stored nothing: %v", err)
+	}
+
+	n = w.leader()
+	mark()
+	w.propose(n, enqueueIn(1))
+	w.until("a snapshot", func() bool { return n.raft.Snapshot().Error() == nil })
+	w.close(n)
 	if _, err := Open(n.config); err == nil || !strings.Contains(err.Error(), "was not confirmed") {
 		t.Fatalf("opened: %v", err)
 	}

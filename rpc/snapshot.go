@@ -97,12 +97,13 @@ func (s *server) captureOnce(ctx context.Context) (cluster.Captured, error) {
 // restoreSnapshot serves POST /v1/snapshot on the leader; other nodes say where it is.
 func (s *server) restoreSnapshot(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-store")
-	options, err := restoreOptions(r.URL.Query())
+	options, err := restoreOptions(r.URL.RawQuery)
 	if err != nil {
 		s.plainError(w, r, err)
 		return
 	}
-	if caller := access.From(r.Context()); caller != nil {
+	caller := access.From(r.Context())
+	if caller != nil {
 		options.By = caller.Name
 		options.Permit = func(keys *cluster.RestoredKeys) error { return permitRestore(caller, keys) }
 	}
@@ -115,6 +116,9 @@ func (s *server) restoreSnapshot(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	restored, err := s.node.RestoreWith(r.Context(), body, options)
+	if errors.Is(err, context.Canceled) && hasEnded(caller) { // the request ends with its key
+		err = keyEnded(caller.Name)
+	}
 	if err != nil {
 		_ = body.drain()
 		s.plainError(w, r, s.restoreFailure(body, err))
@@ -140,8 +144,10 @@ func (s *server) restoreSnapshot(w http.ResponseWriter, r *http.Request) {
 }
 
 // restoreOptions reads the query parameters of a restore.
-func restoreOptions(query url.Values) (options cluster.RestoreOptions, err error) {
+func restoreOptions(rawQuery string) (options cluster.RestoreOptions, err error) {
 	var f fields
+	query, err := url.ParseQuery(rawQuery) // URL.Query would drop a malformed dry_run, and restore
+	f.check(err == nil, "query", strconv.Quote(rpcerr.Shorten(rawQuery)), "give NAME=VALUE pairs, joined by &")
 	for name, values := range query {
 		value := values[0]
 		shown := strconv.Quote(rpcerr.Shorten(value))

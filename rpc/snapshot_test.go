@@ -3,15 +3,19 @@ package rpc
 import (
 	"bytes"
 	"encoding/json"
+	"io"
 	"net/http"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/cluster"
 	"github.com/fairlane-scheduler/fairlane/cluster/archive"
+	"github.com/fairlane-scheduler/fairlane/fsm"
+	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
@@ -38,7 +42,8 @@ func TestSnapshotOverHTTP(t *testing.T) {
 	if status != http.StatusServiceUnavailable || !strings.Contains(string(text), `"NOT_LEADER"`) || !strings.Contains(string(text), nodes[0].url) {
 		t.Errorf("at a follower: %d %s", status, text)
 	}
-	for query, want := range map[string]string{"?force=1": "INVALID_ARGUMENT", "?from_cluster=x": "FOREIGN_ARCHIVE"} {
+	for query, want := range map[string]string{"?force=1": "INVALID_ARGUMENT", "?from_cluster=x": "FOREIGN_ARCHIVE",
+		"?keys_from=x": "INVALID_ARGUMENT", "?dry_run=1": "INVALID_ARGUMENT", "?dry_run=false&dry_run=true": "INVALID_ARGUMENT", "?dry_run=true;": "INVALID_ARGUMENT"} {
 		if _, text := nodes[0].fetch(t, http.MethodPost, "/v1/snapshot"+query, bytes.NewReader(whole)); !strings.Contains(string(text), want) {
 			t.Errorf("%s: %s", query, text)
 		}
@@ -82,6 +87,111 @@ func TestSnapshotOverHTTP(t *testing.T) {
 		}
 	case <-time.After(10 * time.Second):
 		t.Error("the parked claim of a state that is gone is never answered")
+	}
+}
+
+// TestWaitAcrossRestore: an open wait for a job that the restore drops fails, on every node, without
+// waiting for its timeout.
+func TestWaitAcrossRestore(t *testing.T) {
+	nodes, ctx := startThree(t), limited(t)
+	waitUntil(t, ctx, "the cluster has an id", func() bool { return nodes[0].clusterID() != "" })
+	_, backup := nodes[0].fetch(t, http.MethodGet, "/v1/snapshot", nil)
+	job, err := nodes[0].jobs().Enqueue(ctx, &v1.EnqueueRequest{Job: &v1.NewJob{Kind: "k"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	ended := make(chan error, len(nodes))
+	for _, node := range nodes {
+		waitUntil(t, ctx, "the node has caught up", node.CaughtUp)
+		go func() {
+			_, err := node.jobs().Wait(ctx, &v1.WaitRequest{Id: job.GetId(), WaitMs: 30_000})
+			ended <- err
+		}()
+	}
+	stacks := make([]byte, 8<<20)
+	waitUntil(t, ctx, "the waits are open", func() bool {
+		return bytes.Count(stacks[:runtime.Stack(stacks, true)], []byte("events.(*Watch).Wait(")) >= len(nodes)
+	})
+	if status, text := nodes[0].fetch(t, http.MethodPost, "/v1/snapshot", bytes.NewReader(backup)); status != http.StatusOK {
+		t.Fatalf("%d %s", status, text)
+	}
+	for range nodes {
+		if err := <-ended; reasonOf(err) != rpcerr.UnknownJob {
+			t.Errorf("the wait ended with %v", err)
+		}
+	}
+}
+
+// lateReader runs before on its first Read.
+type lateReader struct {
+	io.Reader
+	before func()
+}
+
+func (r *lateReader) Read(p []byte) (int, error) {
+	if r.before != nil {
+		r.before()
+		r.before = nil
+	}
+	return r.Reader.Read(p)
+}
+
+// TestKeysChangeDuringUpload: a restore is judged by the keys and the auth mode at its end, not by
+// those with which the request was admitted.
+func TestKeysChangeDuringUpload(t *testing.T) {
+	for name, c := range map[string]struct {
+		auth   logv1.Auth
+		query  string
+		revoke string // empty: auth is turned on, and the caller has no key
+		want   string
+	}{
+		"another key is revoked":      {logv1.Auth_AUTH_ON, "", "ana", `"equal":true`},
+		"the backup would revive it":  {logv1.Auth_AUTH_ON, "?keys_from=backup", "ana", "NOT_PERMITTED"},
+		"the caller's key is revoked": {logv1.Auth_AUTH_ON, "", "ops", "KEY_ENDED"},
+		"auth is turned on":           {logv1.Auth_AUTH_OFF, "", "", "NO_KEY"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			node, ctx := startNode(t), limited(t)
+			node.makeKey(t, clientKey("ana"))
+			secret := node.makeKey(t, &logv1.ApiKey{Name: "ops", Roles: []logv1.Role{logv1.Role_ROLE_OPERATOR}})
+			node.setAuth(t, c.auth)
+			client := &http.Client{Transport: bearer(secret)}
+			if c.revoke == "" {
+				client.Transport = bearer("")
+			}
+			saved, err := client.Get(node.url + "/v1/snapshot")
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer saved.Body.Close()
+			request, err := http.NewRequestWithContext(ctx, http.MethodPost, node.url+"/v1/snapshot"+c.query, &lateReader{saved.Body, func() {
+				if c.revoke == "" {
+					node.setAuth(t, logv1.Auth_AUTH_ON)
+				} else {
+					node.revokeKey(t, c.revoke)
+				}
+			}})
+			if err != nil {
+				t.Fatal(err)
+			}
+			request.Header.Set("Content-Type", archive.ContentType)
+			request.Header.Set("Expect", "100-continue") // the body is read once the request is admitted
+			request.TransferEncoding = []string{"chunked"}
+			response, err := client.Do(request)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer response.Body.Close()
+			text, err := io.ReadAll(response.Body)
+			if err != nil || !strings.Contains(string(text), c.want) {
+				t.Errorf("%s, %v; want %s", text, err, c.want)
+			}
+			node.View(func(m *fsm.Machine) {
+				if m.Key(c.revoke) != nil || m.Auth() != logv1.Auth_AUTH_ON || (m.Epoch() > 1) != (response.StatusCode == http.StatusOK) {
+					t.Errorf("after %s: key %v, auth %v, epoch %d", response.Status, m.Key(c.revoke), m.Auth(), m.Epoch())
+				}
+			})
+		})
 	}
 }
 

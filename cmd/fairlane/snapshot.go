@@ -229,7 +229,7 @@ func isUnknownParameter(err error) bool { return describe(err).Reason == "INVALI
 
 func explainOldLeader(err error) error {
 	if isUnknownParameter(err) {
-		return fmt.Errorf("nothing was restored: the leader runs an older version, which has no --keys-from. Upgrade every node first: %w", err)
+		return errors.New("nothing was restored: the leader runs an older version, which has no --keys-from. Upgrade every node first")
 	}
 	return err
 }
