@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/repair"
@@ -38,8 +39,7 @@ func repairConfig(a *app, f serverFlags, o nodeOptions) repair.Config {
 
 // startOrRepair is startNode for a server, which repairs its data directory first if it has to.
 func startOrRepair(ctx context.Context, o nodeOptions, r *repair.Repairer) (*node, error) {
-	exit, bootstraps := o.onFatal, o.bootstrap || o.machine.BootstrapExpect > 0
-	o.onFatal = func(err error) { exit(r.Fatal(err)) }
+	bootstraps := o.bootstrap || o.machine.BootstrapExpect > 0
 	// Repair refuses a second time in one process, which ends the loop.
 	err := withExtendedTimeout(func() error { return r.Resume(ctx) })
 	for err == nil {
@@ -48,7 +48,7 @@ func startOrRepair(ctx context.Context, o nodeOptions, r *repair.Repairer) (*nod
 			// Together with --rejoin, --bootstrap is refused with a message of its own.
 			o.bootstrap, o.machine.BootstrapExpect = o.bootstrap && o.machine.Rejoin, 0
 		}
-		n, cause := startNode(ctx, o)
+		n, cause := startWatched(ctx, o, r)
 		if n != nil {
 			if repaired && bootstraps && n.fresh {
 				o.logger.Warn("--bootstrap and --bootstrap-expect are ignored: the data directory holds a repair or a corrupt-TIME copy, so its cluster already exists")
@@ -62,6 +62,35 @@ func startOrRepair(ctx context.Context, o nodeOptions, r *repair.Repairer) (*nod
 		err = withExtendedTimeout(func() error { return r.Repair(ctx, cause) })
 	}
 	return nil, err
+}
+
+// startWatched is startNode with the node's fatal errors passed through the repairer. A store also
+// reports corruption that way while the node opens. The open then fails and its error is returned,
+// so that this process can do the repair.
+func startWatched(ctx context.Context, o nodeOptions, r *repair.Repairer) (*node, error) {
+	var mu sync.Mutex
+	var found, restart error
+	exit, opening := o.onFatal, true
+	o.onFatal = func(cause error) {
+		mu.Lock()
+		defer mu.Unlock()
+		recorded, err := r.Fatal(cause)
+		if !recorded || !opening {
+			exit(err)
+		}
+		found, restart = cause, err
+	}
+	n, err := startNode(ctx, o)
+	mu.Lock()
+	defer mu.Unlock()
+	opening = false
+	switch {
+	case found == nil:
+		return n, err
+	case n != nil || err == nil: // raft is running, or may still start
+		exit(restart)
+	}
+	return nil, found
 }
 
 // withExtendedTimeout keeps systemd from timing the start out while work runs.

@@ -2,7 +2,6 @@ package repair
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -13,7 +12,6 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/fairlane-scheduler/fairlane/cluster"
-	"github.com/fairlane-scheduler/fairlane/cluster/fault"
 	"github.com/fairlane-scheduler/fairlane/cluster/raftstore"
 )
 
@@ -101,23 +99,6 @@ func (r *Repairer) identify(corrupt string) (identity, error) {
 		id.Peers = union(id.Peers, witness.Peers)
 	}
 	return id, nil
-}
-
-// loggedPeers reads the raft addresses of the other members from the stores, if they are readable.
-func loggedPeers(dir, self string) (peers []string, err error) {
-	defer fault.BlameData(dir, &err)()
-	data, err := raftstore.OpenOffline(dir)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, data.Close()) }()
-	members, _, _, err := data.Members()
-	for _, m := range members {
-		if m.ID != self {
-			peers = append(peers, m.RaftAddress)
-		}
-	}
-	return peers, err
 }
 
 // union appends the addresses of more that list does not have.

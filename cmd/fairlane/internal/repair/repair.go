@@ -171,25 +171,25 @@ func (r *Repairer) Opened() {
 	}
 }
 
-// Fatal handles the error that stops a running node, and returns the error to exit with. If the next
-// start can repair the node, it records that and returns a *fault.RestartError.
-func (r *Repairer) Fatal(cause error) error {
+// Fatal handles the error that stops a running node, and returns the error to exit with. If the node
+// can be repaired it records that for the next start, and the error is a *fault.RestartError.
+func (r *Repairer) Fatal(cause error) (recorded bool, exit error) {
 	damage := corruption(cause)
 	if !r.Auto || damage == nil {
-		return cause
+		return false, cause
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err := r.begin(damage); err != nil {
-		return err
+		return false, err
 	}
 	if err := r.check(); err != nil {
-		return err
+		return false, err
 	}
 	if err := r.enter(stageFound); err != nil {
-		return fmt.Errorf("%w. Automatic repair is not possible: %w", cause, err)
+		return false, fmt.Errorf("%w. Automatic repair is not possible: %w", cause, err)
 	}
-	return &fault.RestartError{Err: fmt.Errorf("%s is corrupt: %s. Start this node again to begin the repair", r.state.Path, r.state.Cause)}
+	return true, &fault.RestartError{Err: fmt.Errorf("%s is corrupt: %s. Start this node again to begin the repair", r.state.Path, r.state.Cause)}
 }
 
 // corruption returns nil unless err calls for a repair.
@@ -240,13 +240,6 @@ func (r *Repairer) check() error {
 func (r *Repairer) run(ctx context.Context) error {
 	if err := r.check(); err != nil {
 		return err
-	}
-	if len(r.state.Peers) == 0 {
-		peers, err := loggedPeers(r.Dir, r.state.NodeID)
-		if err != nil {
-			r.Logger.Debug("the members can't be read from the corrupt data", "error", err)
-		}
-		r.state.Peers = peers
 	}
 	if len(r.state.Peers) == 0 && len(r.JoinAddresses) == 0 {
 		return r.refuse("no other member is known, so this may be the only copy of the data. If the cluster has other nodes, start this one with --join and " +

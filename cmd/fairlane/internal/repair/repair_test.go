@@ -371,6 +371,12 @@ func TestRepairDoesNotProceed(t *testing.T) {
 	}
 }
 
+// fatal returns the error that a running node exits with.
+func fatal(r *Repairer, cause error) error {
+	_, err := r.Fatal(cause)
+	return err
+}
+
 func TestOnlyCorruptionIsRepaired(t *testing.T) {
 	w := newWorld(t)
 	before := w.files()
@@ -381,12 +387,12 @@ func TestOnlyCorruptionIsRepaired(t *testing.T) {
 		errors.Join(&cluster.RemovedError{ID: w.old}, w.damage("stable.db")),
 		fs.ErrPermission,
 	} {
-		if !errors.Is(r.Repair(ctx, cause), cause) || !errors.Is(r.Fatal(cause), cause) {
+		if !errors.Is(r.Repair(ctx, cause), cause) || !errors.Is(fatal(r, cause), cause) {
 			t.Errorf("%v was handled", cause)
 		}
 	}
 	r.Auto = false
-	if cause := w.damage("stable.db"); !errors.Is(r.Repair(ctx, cause), cause) || !errors.Is(r.Fatal(cause), cause) {
+	if cause := w.damage("stable.db"); !errors.Is(r.Repair(ctx, cause), cause) || !errors.Is(fatal(r, cause), cause) {
 		t.Error("corruption was handled with automatic repair off")
 	}
 	if !maps.Equal(before, w.files()) || w.requests > 0 {
@@ -401,7 +407,7 @@ func TestCorruptionAtRunTime(t *testing.T) {
 	exit := func(file string) int {
 		_, r := w.open(true)
 		defer r.Close()
-		return fault.ExitCode(r.Fatal(w.damage(file)))
+		return fault.ExitCode(fatal(r, w.damage(file)))
 	}
 	before := w.files()
 	if refused, noted := exit("node_id"), exit("wal/1.wal"); refused != fault.ExitFatal || noted != fault.ExitRestart {
@@ -421,7 +427,7 @@ func TestCorruptionAtRunTime(t *testing.T) {
 	if w.read(nodeIDFile) != "" {
 		t.Fatal("the old node would be opened")
 	}
-	if err := r.Fatal(w.damage("wal/1.wal")); fault.ExitCode(err) != fault.ExitFatal || !strings.Contains(err.Error(), "corrupt again") {
+	if err := fatal(r, w.damage("wal/1.wal")); fault.ExitCode(err) != fault.ExitFatal || !strings.Contains(err.Error(), "corrupt again") {
 		t.Errorf("corruption before the join: %v", err)
 	}
 	w.must(w.start(ctx, r))
