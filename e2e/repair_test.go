@@ -134,8 +134,8 @@ func (r *repairRun) copies(n *harness.Node) []string {
 	return found
 }
 
-// kill waits until the node has recorded the addresses of the others, and then kills it.
-func (r *repairRun) kill(n *harness.Node) {
+// awaitRecord waits until the node has recorded the addresses of the others.
+func (r *repairRun) awaitRecord(n *harness.Node) {
 	r.t.Helper()
 	r.until("the record of the members", func() bool {
 		text, _ := os.ReadFile(repairData(n, "members"))
@@ -143,6 +143,11 @@ func (r *repairRun) kill(n *harness.Node) {
 			return other != n && !bytes.Contains(text, []byte(other.Raft))
 		})
 	})
+}
+
+func (r *repairRun) kill(n *harness.Node) {
+	r.t.Helper()
+	r.awaitRecord(n)
 	n.Kill()
 }
 
@@ -262,7 +267,7 @@ func TestRepairAtRunTime(t *testing.T) {
 	n, _, err := r.Leader(r.ctx)
 	r.must(err)
 	old := r.nodeID(n)
-	r.until("the record of the members", func() bool { _, err := os.Stat(repairData(n, "members")); return err == nil })
+	r.awaitRecord(n)
 	r.flipBit(n)
 	if _, err := n.Dial().Cluster.ReadLog(r.ctx, &fairlanev1.ReadLogRequest{From: 1, Limit: 1000}); err == nil {
 		t.Fatal("the corrupt entry was served")
