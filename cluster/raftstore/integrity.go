@@ -129,7 +129,11 @@ func (s *Stores) Explain(err, unrestored error) error {
 		return withRepair(newestErr, newest, s.Log)
 	case newest == nil:
 	case unread != nil:
-		return withRepair(damageOf(filepath.Join(newest.path, snapshotStateFile), *unread), newest, s.Log)
+		cause := *unread
+		if precise := newest.verify(io.Discard); precise != nil {
+			cause = precise
+		}
+		return withRepair(damageOf(newest.path, cause), newest, s.Log)
 	case errors.As(unrestored, new(*fault.RestartError)):
 		return unrestored
 	case unrestored != nil:

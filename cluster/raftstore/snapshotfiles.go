@@ -105,24 +105,26 @@ func metaText(meta *raft.SnapshotMeta) string {
 }
 
 // open the state, once its checksum is verified.
-func (s *diskSnapshot) open() (io.ReadCloser, error) { return s.openWatched(io.Discard) }
+func (s *diskSnapshot) open() (io.ReadCloser, error) {
+	if err := s.verify(io.Discard); err != nil {
+		return nil, err
+	}
+	return os.Open(filepath.Join(s.path, snapshotStateFile))
+}
 
-// openWatched is open, and copies the state to watcher while it is verified.
-func (s *diskSnapshot) openWatched(watcher io.Writer) (io.ReadCloser, error) {
+// verify checks the checksum of the state, and copies the state to watcher meanwhile.
+func (s *diskSnapshot) verify(watcher io.Writer) error {
 	path := filepath.Join(s.path, snapshotStateFile)
 	file, err := os.Open(path)
 	if err != nil {
-		return nil, damageOf(path, err)
+		return damageOf(path, err)
 	}
+	defer file.Close()
 	sum := crc64.New(crc64.MakeTable(crc64.ECMA))
 	if _, err = io.Copy(io.MultiWriter(sum, watcher), file); err == nil && !bytes.Equal(sum.Sum(nil), s.CRC) {
 		err = fmt.Errorf("it doesn't match its checksum in %s", snapshotMetaFile)
 	}
-	if err != nil {
-		return nil, errors.Join(damageOf(path, err), file.Close())
-	}
-	_, err = file.Seek(0, io.SeekStart)
-	return file, err
+	return damageOf(path, err)
 }
 
 // sync makes the names of a snapshot durable. Its contents were synced before it got its name.

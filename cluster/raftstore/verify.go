@@ -3,7 +3,6 @@ package raftstore
 import (
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"path/filepath"
 
@@ -88,10 +87,7 @@ func (v *Verified) readSnapshots(in *inspection, progress func(path string, done
 	for i, snapshot := range list {
 		err := snapshot.readMeta()
 		if err == nil {
-			var state io.ReadCloser
-			if state, err = snapshot.openWatched(&snapshotProgress{of: snapshot, report: progress}); err == nil {
-				err = state.Close()
-			}
+			err = snapshot.verify(&snapshotProgress{of: snapshot, report: progress})
 		}
 		if damage, ok := errors.AsType[*DamageError](err); ok && i > 0 {
 			damage.Todo = fmt.Sprintf("The node has a newer snapshot and starts without this one: delete %s", snapshot.path)
