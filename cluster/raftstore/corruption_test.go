@@ -257,6 +257,26 @@ func TestOutdatedListOfSegments(t *testing.T) {
 	}
 }
 
+// bbolt falls back to its other meta page without an error. That must not undo a vote or a truncation.
+func TestCorruptMetaPage(t *testing.T) {
+	w := usedNode(t, WAL)
+	must(t, w.run("tv"))
+	killed := copyOf(t, w.dir)
+	must(t, w.Close())
+	for _, name := range []string{stableFile, filepath.Join(walDirectory, "wal-meta.db")} {
+		for page := range 2 {
+			files := maps.Clone(killed)
+			files[name] = bytes.Clone(killed[name])
+			files[name][page*os.Getpagesize()+40] ^= 1
+			files.write(t, w.dir)
+			got, err := readNode(w.dir, WAL)
+			if err = errors.Join(err, got.between(w.now, w.now)); err != nil {
+				t.Errorf("%s, page %d: %v", name, page, err)
+			}
+		}
+	}
+}
+
 // The remedy for a corrupt segment that a snapshot covers works, and loses nothing.
 func TestCorruptSegmentBeforeTheSnapshot(t *testing.T) {
 	w := usedNode(t, WAL)
@@ -306,8 +326,13 @@ func TestTornEntryThatContainsALog(t *testing.T) {
 		name := strings.TrimPrefix(segmentsOf(t, dir)[0], dir+"/")
 		before[name], _, _ = bytes.Cut(copyOf(t, dir)[name], []byte("ends here"))
 		before.write(t, dir)
+		torn, tornErr := Verify(dir, func(string, int64, int64) {})
 		if got, err := readNode(dir, WAL); err != nil || got.end() != 1 {
 			t.Errorf("padding %d: the log ends at %d: %v", padding, got.end(), err)
+		}
+		repaired, err := Verify(dir, func(string, int64, int64) {})
+		if must(t, errors.Join(tornErr, err)); torn.TornBytes < len(payload) || repaired.TornBytes != 0 {
+			t.Errorf("padding %d: %d torn bytes before the start, and %d after it", padding, torn.TornBytes, repaired.TornBytes)
 		}
 	}
 }
