@@ -1,12 +1,16 @@
 package main
 
 import (
+	"errors"
+	"fmt"
 	"os"
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
 	"sync"
 	"time"
+
+	"github.com/KimMachineGun/automemlimit/memlimit"
 )
 
 // A server under load lets its heap grow to one and a half times what is live, so that it seldom
@@ -39,14 +43,28 @@ type heap struct {
 	rest      *time.Timer
 }
 
-// keepHeap does so for the life of the process. GOGC in the environment wins: then nothing is changed.
+// keepHeap does so for the life of the process. GOGC in the environment wins: then only the
+// memory limit is set.
 func keepHeap() {
+	if err := limitMemory(memlimit.FromCgroup); err != nil {
+		fmt.Fprintf(os.Stderr, "fairlane: the container's memory limit is ignored: %v. Set GOMEMLIMIT instead.\n", err)
+	}
 	if os.Getenv("GOGC") != "" {
 		return
 	}
 	h := &heap{percent: 100, collected: time.Now()}
 	h.rest = time.AfterFunc(heapRest*time.Second, debug.FreeOSMemory)
 	h.look()
+}
+
+// limitMemory sets Go's soft memory limit to 90% of the cgroup's, unless GOMEMLIMIT is set. The
+// rest is left for memory that Go does not manage.
+func limitMemory(cgroup memlimit.Provider) error {
+	_, err := memlimit.Set(memlimit.WithProvider(cgroup))
+	if errors.Is(err, memlimit.ErrNoCgroup) || errors.Is(err, memlimit.ErrCgroupsNotSupported) || errors.Is(err, os.ErrNotExist) {
+		return nil
+	}
+	return err
 }
 
 // look runs after each garbage collection: it leaves an object without references, and Go calls it when the

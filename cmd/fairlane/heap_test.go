@@ -1,8 +1,13 @@
 package main
 
 import (
+	"errors"
+	"math"
+	"runtime/debug"
 	"testing"
 	"time"
+
+	"github.com/KimMachineGun/automemlimit/memlimit"
 )
 
 // TestHeapPercent: the heap of a busy server grows to the floor or by half of what is live, that of an idle one by little.
@@ -36,6 +41,32 @@ func TestUntilRest(t *testing.T) {
 	} {
 		if got := untilRest(c.live, c.perSecond, c.percent); got != c.want {
 			t.Errorf("%d MiB live, %d MiB each second: %v, want %v", c.live/mb, c.perSecond/mb, got, c.want)
+		}
+	}
+}
+
+// TestLimitMemory: the cgroup's limit applies unless GOMEMLIMIT is set, and having none is not an error.
+func TestLimitMemory(t *testing.T) {
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(-1))
+	const limit = 100 << 30
+	unreadable := errors.New("unreadable")
+	for _, c := range []struct {
+		variable       string
+		cause, wantErr error
+		want           int64
+	}{
+		{"", nil, nil, 90 << 30},
+		{"off", nil, nil, math.MaxInt64},
+		{"", memlimit.ErrNoLimit, nil, math.MaxInt64},
+		{"", memlimit.ErrNoCgroup, nil, math.MaxInt64},
+		{"", memlimit.ErrCgroupsNotSupported, nil, math.MaxInt64},
+		{"", unreadable, unreadable, math.MaxInt64},
+	} {
+		t.Setenv("GOMEMLIMIT", c.variable)
+		debug.SetMemoryLimit(math.MaxInt64)
+		err := limitMemory(func() (uint64, error) { return limit, c.cause })
+		if got := debug.SetMemoryLimit(-1); got != c.want || !errors.Is(err, c.wantErr) {
+			t.Errorf("%+v: the limit is %d, error %v", c, got, err)
 		}
 	}
 }
