@@ -1,17 +1,22 @@
 package cluster
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"os"
 	"path/filepath"
+	"slices"
+	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/fairlane-scheduler/fairlane/cluster/fault"
-	"github.com/fairlane-scheduler/fairlane/cluster/raftstore"
+	"github.com/fairlane-scheduler/fairlane/cluster/internal/diskio"
 	"github.com/fairlane-scheduler/fairlane/fsm"
 )
 
@@ -22,7 +27,18 @@ const (
 	// of megabytes, and all writes of the log would wait meanwhile.
 	payloadWrite = 1 << 20
 	// payloadRetry is how long payloads stay in memory after the disk did not take one.
-	payloadRetry = time.Minute
+	payloadRetry = 100 * time.Millisecond
+	// payloadBlock bytes share one checksum. Checksums take 0.4% of the payloads' size in memory,
+	// and reading one payload reads less than two blocks beyond it.
+	payloadBlock = 1 << 10
+)
+
+var (
+	castagnoli = crc32.MakeTable(crc32.Castagnoli)
+	// blockBuffers hold whole blocks while a part of them is read.
+	blockBuffers = sync.Pool{New: func() any { return new([]byte) }}
+
+	errNoPayloadRoom = errors.New("the log needs the remaining disk space")
 )
 
 // payloadFiles keep payloads of waiting jobs out of the node's memory. They are no part of its durable
@@ -33,15 +49,32 @@ const (
 // Only raft's goroutine for the machine calls Keep.
 type payloadFiles struct {
 	dir   string
-	disk  raftstore.DiskConfig
+	stall time.Duration
 	log   hclog.Logger
 	fatal func(error)
+	// hasRoom reports whether the disk can spare size bytes.
+	hasRoom   func(size int64) bool
+	writeAt   func(file *os.File, data []byte, offset int64) (int, error)
+	writeBack func(file *os.File, offset, size int64) error
 
-	last     *payloadFile // that is being filled; nil: none
-	buffer   []byte       // in which Keep joins payloads
-	writing  atomic.Bool  // a part of a file is on its way to the disk
-	writeOut func(file *os.File, offset, size int64)
-	failed   time.Time // when the disk last did not take a payload; zero: it takes them
+	last    *payloadFile // that is being filled; nil: none
+	buffer  []byte       // in which Keep joins payloads
+	granted int64        // bytes that may be written before hasRoom is asked again
+	failed  time.Time    // when the disk last did not take a payload; zero: it takes them
+
+	mu    sync.Mutex
+	dirty []dirtyRange // guarded by mu; flush runs while it is not empty
+
+	// opening guards the name that a file has for a moment.
+	opening sync.Mutex
+	// unwritable is set when a write failed although the disk seemed to have space.
+	unwritable atomic.Bool
+}
+
+// dirtyRange is a part of a file that awaits write-back.
+type dirtyRange struct {
+	file     *os.File
+	from, to int64
 }
 
 // payloadFile is a file without a name. Raft's goroutine alone uses the numbers.
@@ -49,14 +82,18 @@ type payloadFile struct {
 	*os.File
 	size, free int64
 	handed     int64 // bytes that were handed to the disk
-	fatal      func(error)
+	owner      *payloadFiles
 }
 
 func newPayloadFiles(c Config, fatal func(error)) *payloadFiles {
-	return &payloadFiles{dir: c.DataDir, disk: c.Disk, log: c.Logger.Named("payloads"), fatal: fatal, writeOut: raftstore.WriteOut}
+	return &payloadFiles{
+		dir: c.DataDir, stall: cmp.Or(c.Timing.WriteStall, diskio.DefaultStall), log: c.Logger.Named("payloads"), fatal: fatal,
+		hasRoom: func(int64) bool { return true }, writeAt: (*os.File).WriteAt, writeBack: diskio.WriteBack,
+	}
 }
 
-// Keep implements fsm.PayloadStore. While the disk is full or fails, payloads stay in memory.
+// Keep implements fsm.PayloadStore. While the disk is full or fails, payloads stay in memory. The
+// node then reports a shortage, which stops new jobs.
 func (p *payloadFiles) Keep(payloads [][]byte) fsm.StoredPayloads {
 	if !p.failed.IsZero() && time.Since(p.failed) < payloadRetry {
 		return nil
@@ -76,7 +113,11 @@ func (p *payloadFiles) Keep(payloads [][]byte) fsm.StoredPayloads {
 		p.log.Info("the disk takes payloads of waiting jobs again")
 	}
 	if err != nil {
-		p.last, p.failed = nil, time.Now()
+		p.granted, p.failed = 0, time.Now()
+		p.unwritable.Store(!errors.Is(err, errNoPayloadRoom))
+		if errors.Is(err, syscall.EIO) {
+			p.exit("cannot be written", err)
+		}
 		return nil
 	}
 	p.failed = time.Time{}
@@ -84,42 +125,92 @@ func (p *payloadFiles) Keep(payloads [][]byte) fsm.StoredPayloads {
 }
 
 func (p *payloadFiles) append(data []byte) (*storedPayloads, error) {
+	defer diskio.Watch(p.stall, p.stalled)()
+	size := int64(len(data))
+	if p.granted < size {
+		if p.granted = max(size, payloadWrite); !p.hasRoom(p.granted) {
+			return nil, errNoPayloadRoom
+		}
+	}
+	p.granted -= size
 	if p.last == nil || p.last.size >= payloadFileBytes {
-		file, err := p.open(len(data))
+		file, err := p.open()
 		if err != nil {
 			return nil, err
 		}
-		p.last = &payloadFile{File: file, fatal: p.fatal}
+		p.last = &payloadFile{File: file, owner: p}
 	}
 	f := p.last
-	if _, err := f.WriteAt(data, f.size); err != nil {
-		return nil, err
+	if _, err := p.writeAt(f.File, data, f.size); err != nil {
+		return nil, err // The next write overwrites whatever this one left.
 	}
-	stored := &storedPayloads{f, f.size}
-	f.size += int64(len(data))
+	stored := &storedPayloads{file: f, at: f.size, size: len(data)}
+	stored.sums = make([]uint32, 0, (len(data)+payloadBlock-1)/payloadBlock)
+	for block := range slices.Chunk(data, payloadBlock) {
+		stored.sums = append(stored.sums, crc32.Checksum(block, castagnoli))
+	}
+	f.size += size
 	p.handOver(f)
 	return stored, nil
 }
 
-// handOver begins to write to the disk what was added to a file, unless a write is under way: the next call
-// takes more then.
+// handOver queues what was added to a file for write-back, and starts flush unless it runs.
 func (p *payloadFiles) handOver(f *payloadFile) {
-	if f.size-f.handed < payloadWrite || !p.writing.CompareAndSwap(false, true) {
+	if f.size-f.handed < payloadWrite && f.size < payloadFileBytes {
 		return
 	}
-	offset, size := f.handed, f.size-f.handed
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.dirty = append(p.dirty, dirtyRange{f.File, f.handed, f.size}); len(p.dirty) == 1 {
+		go p.flush()
+	}
 	f.handed = f.size
-	go func() {
-		p.writeOut(f.File, offset, size)
-		p.writing.Store(false)
-	}()
+}
+
+// flush writes back the queued ranges. It does so in small steps, so that a long queue is not
+// mistaken for a stall. An error stops the node: the kernel may drop pages that it could not write.
+func (p *payloadFiles) flush() {
+	step := func(file *os.File, offset, size int64) {
+		done := diskio.Watch(p.stall, p.stalled)
+		err := p.writeBack(file, offset, size)
+		done()
+		if err != nil {
+			p.exit("cannot be written", err)
+		}
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for len(p.dirty) > 0 {
+		r := p.dirty[0]
+		p.mu.Unlock()
+		for at := r.from; at < r.to; at += 2 * payloadWrite {
+			step(r.file, at, min(r.to-at, 2*payloadWrite))
+		}
+		if r.to >= payloadFileBytes {
+			step(r.file, r.to, 0) // Only waiting for the last write reveals its error.
+		}
+		p.mu.Lock()
+		p.dirty = slices.Delete(p.dirty, 0, 1)
+	}
+}
+
+func (p *payloadFiles) stalled() {
+	p.exit("cannot be written", fmt.Errorf("a write did not end within %v: the disk hangs", p.stall))
+}
+
+// exit stops the node with the status that asks for a restart.
+func (p *payloadFiles) exit(problem string, cause error) { p.fatal(p.restartError(problem, cause)) }
+
+func (p *payloadFiles) restartError(problem string, cause error) error {
+	return &fault.RestartError{Err: fmt.Errorf(
+		"a temporary payload file in %s %s: %w. Restart the node, which rebuilds the file from the snapshot and the log, and check the disk",
+		p.dir, problem, cause)}
 }
 
 // open makes a file and deletes its name.
-func (p *payloadFiles) open(size int) (*os.File, error) {
-	if !raftstore.HasRoom(p.dir, p.disk, uint64(max(size, payloadFileBytes))) {
-		return nil, errors.New("the disk has no room beside what the log needs")
-	}
+func (p *payloadFiles) open() (*os.File, error) {
+	p.opening.Lock()
+	defer p.opening.Unlock()
 	path := filepath.Join(p.dir, "payloads.tmp")
 	file, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
@@ -131,20 +222,71 @@ func (p *payloadFiles) open(size int) (*os.File, error) {
 	return file, nil
 }
 
-// storedPayloads begin at an offset of a file.
+// check returns why payloads cannot be written, such as an exceeded quota, or nil. It tests the
+// disk itself after a failure, because Keep is not called while enqueues are refused. It may run
+// concurrently with Keep.
+func (p *payloadFiles) check() error {
+	if !p.unwritable.Load() {
+		return nil
+	}
+	file, err := p.open()
+	if err != nil {
+		return err
+	}
+	_, err = p.writeAt(file, make([]byte, payloadWrite), 0)
+	if err = errors.Join(err, file.Close()); err == nil {
+		p.unwritable.Store(false)
+	}
+	return err
+}
+
+// storedPayloads are size bytes at an offset of a file.
 type storedPayloads struct {
 	file *payloadFile
 	at   int64
+	size int
+	sums []uint32 // CRC-32C of each block; the last block may be short
 }
 
-// Read implements fsm.StoredPayloads. If the disk can't read, this process ends: the next one makes the
-// payloads anew.
+// Read implements fsm.StoredPayloads. It never returns bytes other than those that were written:
+// the process exits instead, and the next one rebuilds the files.
 func (s *storedPayloads) Read(data []byte, offset int) {
-	if _, err := s.file.ReadAt(data, s.at+int64(offset)); err != nil {
-		err = &fault.RestartError{Err: fmt.Errorf("the payload of a job can't be read: %w", err)}
-		s.file.fatal(err)
+	if err := s.read(data, offset); err != nil {
+		clear(data)
+		err = s.file.owner.restartError("is corrupt or unreadable", err)
+		s.file.owner.fatal(err)
 		panic(err)
 	}
+}
+
+func (s *storedPayloads) read(data []byte, offset int) error {
+	from := offset / payloadBlock * payloadBlock
+	to := min((offset+len(data)+payloadBlock-1)/payloadBlock*payloadBlock, s.size)
+	if to-from == len(data) {
+		return s.readBlocks(data, from)
+	}
+	buffer := blockBuffers.Get().(*[]byte)
+	defer blockBuffers.Put(buffer)
+	*buffer = slices.Grow((*buffer)[:0], to-from)[:to-from]
+	if err := s.readBlocks(*buffer, from); err != nil {
+		return err
+	}
+	copy(data, (*buffer)[offset-from:])
+	return nil
+}
+
+// readBlocks reads and verifies whole blocks.
+func (s *storedPayloads) readBlocks(data []byte, offset int) error {
+	if _, err := s.file.ReadAt(data, s.at+int64(offset)); err != nil {
+		return err
+	}
+	for block := range slices.Chunk(data, payloadBlock) {
+		if crc32.Checksum(block, castagnoli) != s.sums[offset/payloadBlock] {
+			return fmt.Errorf("checksum mismatch at offset %d", s.at+int64(offset))
+		}
+		offset += payloadBlock
+	}
+	return nil
 }
 
 // Free implements fsm.StoredPayloads.

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"os"
 	"syscall"
+
+	"github.com/fairlane-scheduler/fairlane/cluster/internal/diskio"
 )
 
 // roomOf the file system that holds a directory: what this process may still use, and all of it.
@@ -26,12 +28,7 @@ func allocate(file *os.File, size int64) error {
 // WriteOut begins to write a part of a file to the disk, and waits until what is before it is there, so that little is under way at any time. It
 // promises nothing: fsync does.
 func WriteOut(file *os.File, offset, size int64) {
-	const waitBefore, write, waitAfter = 1, 2, 4
-	fd := int(file.Fd())
-	if offset > 0 {
-		_ = syscall.SyncFileRange(fd, 0, offset, waitBefore|write|waitAfter)
-	}
-	_ = syscall.SyncFileRange(fd, offset, size, write)
+	_ = diskio.WriteBack(file, offset, size) // The fsync that follows reports errors.
 }
 
 // syncData is fsync without the metadata that reading the file doesn't need, such as its times.

@@ -8,11 +8,8 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/fairlane-scheduler/fairlane/cluster/fault"
+	"github.com/fairlane-scheduler/fairlane/cluster/internal/diskio"
 )
-
-// stallLooks is how often a write is looked at until it counts as stalled. Each look counts the same part of the time
-// however long ago the one before was, so a process that was frozen is not taken for a disk that hangs.
-const stallLooks = 10
 
 // failStop ends the node when its log cannot be written, or when one write stalls. raft itself would go on: a leader whose
 // disk hangs keeps its followers quiet and answers nobody.
@@ -26,7 +23,7 @@ type failStop struct {
 func (s *failStop) StoreLog(log *raft.Log) error { return s.StoreLogs([]*raft.Log{log}) }
 
 func (s *failStop) StoreLogs(logs []*raft.Log) error {
-	done := s.watch()
+	done := s.watch("a write of the log")
 	began := time.Now()
 	err := hookWrite()
 	if err == nil {
@@ -42,7 +39,9 @@ func (s *failStop) StoreLogs(logs []*raft.Log) error {
 }
 
 func (s *failStop) DeleteRange(lowest, highest uint64) error {
+	done := s.watch("the truncation of the log")
 	err := s.LogStore.DeleteRange(lowest, highest)
+	done()
 	if err != nil {
 		err = s.disk.broken("the truncation of the log", err)
 		s.fatal(err)
@@ -57,33 +56,10 @@ func (s *failStop) IsMonotonic() bool {
 }
 
 // watch a write that starts now; the caller calls done when it is over.
-func (s *failStop) watch() (done func()) {
-	var (
-		mu    sync.Mutex
-		over  bool
-		looks int
-		timer *time.Timer
-	)
-	mu.Lock()
-	defer mu.Unlock()
-	timer = time.AfterFunc(s.stall/stallLooks, func() {
-		mu.Lock()
-		defer mu.Unlock()
-		if over {
-			return
-		}
-		if looks++; looks < stallLooks {
-			timer.Reset(s.stall / stallLooks)
-			return
-		}
-		s.fatal(&fault.RestartError{Err: fmt.Errorf("a write of the log did not end within %v: the disk hangs", s.stall)})
+func (s *failStop) watch(what string) (done func()) {
+	return diskio.Watch(s.stall, func() {
+		s.fatal(&fault.RestartError{Err: fmt.Errorf("%s did not end within %v: the disk hangs", what, s.stall)})
 	})
-	return func() {
-		timer.Stop()
-		mu.Lock()
-		over = true
-		mu.Unlock()
-	}
 }
 
 // logCacheBytes bounds the cache by bytes, since entries differ in size. The largest usual entry fits 8 times. For a

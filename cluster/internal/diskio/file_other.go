@@ -1,0 +1,14 @@
+//go:build !linux
+
+package diskio
+
+import (
+	"io/fs"
+	"os"
+)
+
+// WriteBack leaves write-back to the operating system.
+func WriteBack(*os.File, int64, int64) error { return nil }
+
+// Allocated returns the size of a file.
+func Allocated(info fs.FileInfo) int64 { return info.Size() }
