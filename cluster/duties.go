@@ -36,6 +36,8 @@ type leadership struct {
 	lazy   queue         // output
 	room   chan struct{} // closed when urgent has room again; nil while nobody waits
 	want   int
+	// flying are the commands of the batch in flight.
+	flying []*pending
 	// inHandOff: raft refused the last batch because of a transfer of leadership.
 	inHandOff bool
 	parking

@@ -52,12 +52,17 @@ func (e *RemovedError) Error() string {
 	return fmt.Sprintf("node %s was removed from the cluster", e.ID)
 }
 
-// BusyError says that this attempt did nothing, because the queue of commands is full.
+// BusyError says that this attempt did nothing, because the queue of commands or a disk is full.
 type BusyError struct {
 	RetryAfter time.Duration
+	// Shortage describes the disk of node NodeID. Both are empty unless the cause is disk space.
+	NodeID, Shortage string
 }
 
 func (e *BusyError) Error() string {
+	if e.Shortage != "" {
+		return fmt.Sprintf("node %s is low on disk space: %s", e.NodeID, e.Shortage)
+	}
 	return fmt.Sprintf("the leader's queue of commands is full: retry after %v", e.RetryAfter)
 }
 

@@ -47,6 +47,10 @@ type health struct {
 
 	clock clockJudgement
 	disk  string // why the disk keeps this node from leading; empty: it does not
+
+	shortage   string                // why this node's disk has too little space for new jobs
+	shortSince time.Time             // valid during a shortage
+	disks      map[string]diskReport // by ID; only a leader asks
 }
 
 type heard struct {
@@ -133,12 +137,6 @@ func (n *Node) NotLeading() string {
 func (n *Node) watchHealth() {
 	ticker := time.NewTicker(healthLook)
 	defer ticker.Stop()
-	if n.stores.Disk.GaveUpReserve() {
-		select { // a snapshot lets raft drop the log that fills the disk
-		case n.machine.full <- struct{}{}:
-		default:
-		}
-	}
 	for looks := 1; ; looks++ {
 		looked := time.Now()
 		n.judge()
@@ -162,7 +160,9 @@ func (n *Node) judge() {
 	low := n.stores.Disk.Look()
 	servers := n.servers()
 	n.health.mu.Lock()
-	n.health.disk = low
+	if n.health.disk = low; n.health.hasLastingShortage() {
+		n.health.disk = n.health.shortage
+	}
 	n.health.keepOnly(servers)
 	n.health.judgeClock(n.id, servers)
 	n.health.mu.Unlock()
@@ -185,6 +185,11 @@ func (h *health) keepOnly(servers []raft.Server) {
 			delete(h.heard, id)
 		}
 	}
+	for id := range h.disks {
+		if !members[id] {
+			delete(h.disks, id)
+		}
+	}
 	for id := range h.missed {
 		if !members[id] {
 			delete(h.missed, id)
@@ -193,7 +198,8 @@ func (h *health) keepOnly(servers []raft.Server) {
 }
 
 // heir is the voter to give the leadership to: one that answers and that nothing keeps from leading, of these the one with most of the log.
-// For the sake of the clock alone one will do whose clock is right.
+// For the sake of the clock alone one will do whose clock is right. During a shortage, so will one
+// that is below its low-water mark but can still accept jobs.
 func (n *Node) heir(forClock bool) (raft.Server, bool) {
 	servers := n.servers()
 	n.health.mu.Lock()
@@ -206,7 +212,7 @@ func (n *Node) heir(forClock bool) (raft.Server, bool) {
 		if string(server.ID) == n.id || !isVoter(server) || !known || n.health.missed[string(server.ID)] > 0 || time.Since(h.at) > heardAge || !n.health.clockFits(h) {
 			continue
 		}
-		if h.NotLeading && !forClock {
+		if h.NotLeading && !forClock && (!n.health.hasLastingShortage() || !n.health.hasSpace(h.ID)) {
 			continue
 		}
 		has := n.wire.contact(server.ID).lastIndex

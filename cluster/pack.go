@@ -155,11 +155,13 @@ func (l *leadership) admit(ctx context.Context, p *pending) error {
 			return err
 		}
 	}
-	switch {
+	switch noSpace := l.checkSpace(p); {
 	case l.closed != nil:
 		return l.closed
 	case fsm.Needs(p.command) > l.rules.Load():
 		return l.tooOld(fsm.Needs(p.command))
+	case noSpace != nil:
+		return noSpace
 	case p.urgent:
 		l.urgent.push(p)
 	case p.lazy:
@@ -285,6 +287,7 @@ func (l *leadership) pack() *batch {
 	if len(b.pending) == 0 && len(b.readers) == 0 && time.Now().Before(l.nextTick) {
 		return nil
 	}
+	l.flying = b.pending
 	b.entry.Commands = make([]*logv1.Command, len(b.pending))
 	for i, p := range b.pending {
 		b.entry.Commands[i] = p.command
@@ -336,10 +339,17 @@ func (l *leadership) takeUrgent(b *batch) {
 
 // takeNormal adds commands and returns claims, which go behind them. A claim for which nothing is there is parked.
 func (l *leadership) takeNormal(m *fsm.Machine, b *batch) (claims []*pending) {
+	refusal := l.node.refusal.Load()
 	for len(l.normal.list) > 0 {
 		p := l.normal.list[0]
 		if p.where == isAnswered {
 			l.normal.pop()
+			continue
+		}
+		if refusal != nil && refuses(m, p) {
+			l.normal.pop()
+			l.node.refused.Add(1)
+			l.answer(p, answer{err: refusal})
 			continue
 		}
 		if p.claim != nil && p.waits && mayPark(m, p) {

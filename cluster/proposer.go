@@ -68,6 +68,11 @@ func (l *leadership) propose() {
 		if b == nil {
 			continue
 		}
+		if err := l.checkLog(b); err != nil {
+			l.refuseUnlogged(b, err)
+			l.pause(refusedPause)
+			continue
+		}
 		began := time.Now()
 		outcome, err := l.commit(b, spare)
 		spare = outcome.Events
@@ -191,6 +196,7 @@ func (l *leadership) refuse(b *batch, err error) {
 	}
 	l.rescanAll() // if this leadership goes on, others get what these claims were woken for
 	l.noteRefusal(err)
+	l.flying = nil
 	l.nextTick = time.Now().Add(refusedPause)
 }
 
@@ -200,7 +206,7 @@ func (l *leadership) settle(b *batch, outcome fsm.Outcome) (answers, queued int)
 	l.mu.Lock()
 	defer l.unlock()
 	queued = l.queued()
-	l.inHandOff = false
+	l.inHandOff, l.flying = false, nil
 	l.node.View(func(m *fsm.Machine) {
 		var missed []wish
 		var granted map[wish]bool

@@ -148,7 +148,7 @@ func diskFaults(t *testing.T, store string) {
 	n = leader()
 	f.set(n, "full")
 	t.Logf("%s: the disk is full: the next command took %v", store, enqueue(fullBound))
-	ends(n, "0 bytes")
+	ends(n, "no space left")
 	if _, err := os.Stat(filepath.Join(n.Dir, "data", "reserve")); err == nil {
 		t.Error("the reserve was not given up")
 	}

@@ -64,8 +64,22 @@ func diskAnswer(d raftstore.DiskStatus) *v1.Disk {
 	}
 	return &v1.Disk{
 		Writes: d.Writes, P50Us: d.P50.Microseconds(), P99Us: d.P99.Microseconds(), MaxUs: d.Max.Microseconds(),
-		FreeBytes: d.FreeBytes, TotalBytes: d.OfBytes,
+		FreeBytes: d.FreeBytes, TotalBytes: d.OfBytes, Shortage: d.Shortage,
 	}
+}
+
+// askShortage returns why a member has too little disk space for new jobs. A node of an older
+// version never reports a shortage.
+func (s *server) askShortage(ctx context.Context, member cluster.Member) (string, error) {
+	p, err := s.memberPeer(member)
+	if err != nil {
+		return "", err
+	}
+	status, err := p.Status(ctx, &v1.StatusRequest{})
+	if err == nil && status.GetNodeId() != member.ID {
+		err = fmt.Errorf("node %s responds at the address of node %s", status.GetNodeId(), member.ID)
+	}
+	return status.GetDisk().GetShortage(), err
 }
 
 // instantMillis of Unix time; 0: not known.

@@ -120,6 +120,7 @@ func NewHandler(node *cluster.Node, cfg Config) (handler http.Handler, release f
 	follower.Go(func() { node.KeepCaughtUp(ctx, s.committed) })
 	follower.Go(func() { s.announce(ctx) })
 	follower.Go(func() { s.neighbours(ctx) })
+	follower.Go(func() { node.WatchDisks(ctx, s.askShortage) })
 	handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		// Nearly every request; the pattern "/" would find the same. Only CONNECT has no path, and fits no pattern.
 		if _, known := gate.methods[r.URL.Path]; known || r.URL.Path == "" {

@@ -35,6 +35,7 @@ type metrics struct {
 	jobs, stateBytes                          *prometheus.Desc
 	schedules, ticks, lateness, overdue       *prometheus.Desc
 	writes, diskFree, clockOffset, mayLead    *prometheus.Desc
+	diskShortage, diskRefusals                *prometheus.Desc
 	backupSuccess, backupFailures             *prometheus.Desc
 	certExpiry                                *prometheus.Desc
 }
@@ -70,6 +71,8 @@ func describeMetrics(node *cluster.Node, bundle *certs.Bundle, workStreams *atom
 		overdue:      describe("schedule_overdue_seconds", "How long the schedule that has been due for longest in this node's state has not fired; 0: none is due."),
 		writes:       describe("log_write_seconds", "Writes of this node's log, fsync included."),
 		diskFree:     describe("disk_free_bytes", "Free room on the disk of the data directory."),
+		diskShortage: describe("disk_shortage", "1 while this node has too little disk space for new jobs, else 0."),
+		diskRefusals: describe("disk_refusals_total", "Commands that this node refused, as the leader, for lack of disk space."),
 		clockOffset:  describe("clock_offset_seconds", "This node's wall clock against the median of the voters that answer; positive: ahead. Missing: not known."),
 		mayLead:      describe("may_lead", "0 while this node's disk or clock keeps it from leading, else 1."),
 		backupSuccess: describe("backup_last_success_timestamp_seconds",
@@ -86,7 +89,7 @@ func (m *metrics) Describe(out chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		m.isLeader, m.appliedIndex, m.commitIndex, m.term, m.parked, m.queued, m.jobs, m.stateBytes, m.schedules, m.ticks, m.lateness, m.overdue,
 		m.writes, m.diskFree, m.clockOffset, m.mayLead, m.certExpiry,
-		m.backupSuccess, m.backupFailures, m.streams,
+		m.backupSuccess, m.backupFailures, m.streams, m.diskShortage, m.diskRefusals,
 	} {
 		out <- d
 	}
@@ -153,6 +156,12 @@ func (m *metrics) collectHealth(out chan<- prometheus.Metric, status cluster.Sta
 		out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value)
 	}
 	gauge(m.diskFree, float64(status.Disk.FreeBytes))
+	short := 0.0
+	if status.Disk.Shortage != "" {
+		short = 1
+	}
+	gauge(m.diskShortage, short)
+	out <- prometheus.MustNewConstMetric(m.diskRefusals, prometheus.CounterValue, float64(status.DiskRefusals))
 	if status.ClockKnown {
 		gauge(m.clockOffset, status.ClockOffset.Seconds())
 	}

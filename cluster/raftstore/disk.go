@@ -44,6 +44,8 @@ type DiskStatus struct {
 	Writes             int64
 	P50, P99, Max      time.Duration
 	FreeBytes, OfBytes uint64
+	// Shortage says why the disk has too little space for new jobs. It is empty if there is enough.
+	Shortage string
 }
 
 // Disk measures the writes of the log and the room of the data directory, and keeps the reserve.

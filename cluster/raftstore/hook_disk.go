@@ -14,7 +14,7 @@ import (
 const diskLook = 50 * time.Millisecond
 
 // diskFault is what FAIRLANE_DISK_FILE says: "stall" holds writes of the log for as long as it says so, "slow 2ms" makes each take that much longer,
-// "full" lets them fail, "free N" makes N bytes all that is free. No file: the disk is sound.
+// "full" lets them fail although the disk reports free space, "free N" makes N bytes all that is free. No file: the disk is sound.
 func diskFault() []string {
 	path := os.Getenv("FAIRLANE_DISK_FILE")
 	if path == "" {
@@ -47,10 +47,7 @@ func hookWrite() error {
 // hookRoom is the room of the disk that holds a directory.
 func hookRoom(dir string) (free, of uint64, ok bool) {
 	free, of, ok = roomOf(dir)
-	switch words := diskFault(); {
-	case len(words) > 0 && words[0] == "full":
-		free = 0
-	case len(words) > 1 && words[0] == "free":
+	if words := diskFault(); len(words) > 1 && words[0] == "free" {
 		if n, err := strconv.ParseUint(words[1], 10, 64); err == nil {
 			free = n
 		}

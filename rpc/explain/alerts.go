@@ -145,7 +145,12 @@ func nodeAlerts(s *Situation, node *v1.NodeReport) (list []*v1.Alert) {
 			Level: v1.AlertLevel_ALERT_LEVEL_BAD, Kind: "node_away", NodeId: id, Title: name + " is away.", Detail: detail + " " + upperFirst(strings.TrimSuffix(node.GetUnreachable(), ".")) + ".",
 		}}
 	}
-	if disk := status.GetDisk(); disk.GetTotalBytes() > 0 && disk.GetFreeBytes()*100 < disk.GetTotalBytes()*lowDiskShare {
+	if disk := status.GetDisk(); disk.GetShortage() != "" {
+		list = append(list, &v1.Alert{
+			Level: v1.AlertLevel_ALERT_LEVEL_BAD, Kind: "disk_low", NodeId: id, Title: name + " has too little disk space for new jobs.",
+			Detail: disk.GetShortage() + ". Enqueues are refused unless the leader and a majority of the voters have space. Free space on that disk, or shorten retention.",
+		})
+	} else if disk.GetTotalBytes() > 0 && disk.GetFreeBytes()*100 < disk.GetTotalBytes()*lowDiskShare {
 		list = append(list, &v1.Alert{
 			Level: v1.AlertLevel_ALERT_LEVEL_LOOK, Kind: "disk_low", NodeId: id,
 			Title: fmt.Sprintf("%s has %d%% of its disk left, %d MiB.", name, disk.GetFreeBytes()*100/disk.GetTotalBytes(), disk.GetFreeBytes()>>20),

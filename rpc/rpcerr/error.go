@@ -206,11 +206,13 @@ func fullWords(refusal *logv1.Refusal, most int64) []string {
 	switch limit {
 	case "max_queues":
 		todo = "Delete queues that are not needed: fairlane queue delete QUEUE. Or " + raise
+	case "job_ids":
+		things, todo = "job IDs", "Job IDs stay below 2^53 and this cluster has used them all. Move new work to a new cluster."
 	case "max_jobs":
-		todo = "Wait until jobs have ended, or cancel some: fairlane job cancel --all-matching --queue QUEUE. Or " + raise
+		todo = "Finished jobs are deleted after 10 s to free space, so a retry may succeed. Wait until jobs have ended, or cancel some: fairlane job cancel --all-matching --queue QUEUE. Or " + raise
 	case "max_state_bytes":
 		things = "bytes of state"
-		todo = "Wait until jobs have ended, or cancel some: fairlane job cancel --all-matching --queue QUEUE. Or " + raise
+		todo = "Finished jobs are deleted after 10 s to free space, so a retry may succeed. Wait until jobs have ended, or cancel some: fairlane job cancel --all-matching --queue QUEUE. Or " + raise
 	case "max_schedules":
 		todo = "Delete schedules that are not needed: fairlane schedule delete SCHEDULE. Or " + raise
 	case "max_users":
@@ -245,6 +247,9 @@ func stateWords(state string) string {
 func (e *Entry) sentence(values map[string]string) string {
 	var out strings.Builder
 	rest := e.Template
+	if e.Reason == Busy && values["disk"] != "" {
+		rest = diskTemplate
+	}
 	for rest != "" {
 		open := strings.IndexByte(rest, '[')
 		if open < 0 {
@@ -290,7 +295,7 @@ func fill(template string, values map[string]string) (text string, whole bool) {
 // shown is a value as an error has it. Words that say what is right or what to do are of no use when their end is missing.
 func shown(key, value string) string {
 	switch key {
-	case "want", "why", "todo":
+	case "want", "why", "todo", "disk":
 		return bounded(value, maxWordsBytes)
 	}
 	return Shorten(value)

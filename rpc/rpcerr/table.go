@@ -91,6 +91,11 @@ type Entry struct {
 	Template string
 }
 
+// diskTemplate is the sentence of Busy when the cause is disk space. That has no reason of its own,
+// because released clients do not retry a reason that they do not know.
+const diskTemplate = "node {node_id} is low on disk space: {disk}. This attempt did nothing. Try again in {retry_ms} ms. " +
+	"If the error persists, free space on that disk, or shrink the state: finished jobs count until their retention ends."
+
 // Table is every error that a call can get, ordered by code.
 var Table = []Entry{
 	{NotLeader, "FL1101", connect.CodeUnavailable, true,

@@ -70,6 +70,7 @@ in [ ] is left out when its value is not known. This page is written from the ta
 		}
 		fmt.Fprintf(&out, "| %s | %s | %s | %d | %s | %s |\n", e.Code, e.Reason, e.Connect, httpStatus(e.Connect), retry, e.Template)
 	}
+	fmt.Fprintf(&out, "\nWhen the cause of BUSY is disk space, its metadata has the key `disk` and the sentence is:\n\n> %s\n", diskTemplate)
 	return out.Bytes()
 }
 

@@ -1,0 +1,33 @@
+package fsm
+
+import logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
+
+// The leader uses these reads to manage its disk space. They decide no outcome.
+
+// snapshotJobOverhead is about what a job takes in a snapshot beside its own bytes.
+const snapshotJobOverhead = 128
+
+// SnapshotBytes estimates the size of a snapshot of the state, erring on the high side.
+func (m *Machine) SnapshotBytes() int64 {
+	return m.bytes - int64(m.jobs.len())*(jobOverhead-snapshotJobOverhead)
+}
+
+// IsRepeat reports whether the state already holds the outcome of a command, so that applying it
+// adds no job: its session has a result for its number, or all its jobs have known idempotency keys.
+func (m *Machine) IsRepeat(c *logv1.Command) bool {
+	if r := c.GetRepeat(); r != nil && m.Answered(SessionID(r.GetSession()), r.GetNumber()) {
+		return true
+	}
+	jobs := c.GetEnqueue().GetJobs()
+	key, _ := m.judge(c.GetBy(), c)
+	for _, job := range jobs {
+		user := job.GetUser()
+		if key != nil {
+			user = userOf(key, job)
+		}
+		if !has(m.keys, keyOf(&logv1.NewJob{User: user, IdempotencyKey: job.GetIdempotencyKey()})) {
+			return false
+		}
+	}
+	return len(jobs) > 0
+}
