@@ -5,7 +5,6 @@ import (
 	"path/filepath"
 
 	"github.com/hashicorp/go-hclog"
-	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 
 	"github.com/fairlane-scheduler/fairlane/cluster/internal/space"
 )
@@ -26,15 +25,10 @@ func (s *Stores) Files() space.Files {
 		Free:    func() (uint64, uint64, bool) { return hookRoom(s.dir) },
 		Reserve: s.Disk.reserveBytes, ReleaseReserve: s.Disk.giveUpReserve,
 	}
-	if files.Bolt = filepath.Base(s.logPath) == boltLogFile; !files.Bolt {
-		return files
-	}
-	for _, closer := range s.closers { // The log's store is the last one.
-		if bolt, ok := closer.(*raftboltdb.BoltStore); ok {
-			files.Unused = func() int64 {
-				stats := bolt.Stats()
-				return int64(stats.FreePageN+stats.PendingPageN) * int64(os.Getpagesize())
-			}
+	if files.Bolt = s.bolt != nil; files.Bolt {
+		files.Unused = func() int64 {
+			stats := s.bolt.Stats()
+			return int64(stats.FreePageN+stats.PendingPageN) * int64(os.Getpagesize())
 		}
 	}
 	return files

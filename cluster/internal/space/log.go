@@ -21,6 +21,8 @@ const (
 	entryOverhead = 256
 	// burstBytes is how much the log may grow while another writer is between two checks.
 	burstBytes = 8 << 20
+	// truncationBytes must be free to replace the log's tail, which gives up the rest of a segment.
+	truncationBytes = indexBytes + burstBytes
 )
 
 // appendNeeds returns the free bytes that appending size bytes may take.
@@ -31,7 +33,7 @@ func (m *Manager) appendNeeds(size int64) int64 {
 	case m.files.Unused() >= size+indexBytes:
 		return 0 // The segment is preallocated.
 	}
-	return size + segmentBytes + metadataBytes
+	return size + indexBytes + metadataBytes // A new segment that does not fit grows as it is written.
 }
 
 // logShare returns the free bytes that other writers leave to the log.
@@ -88,9 +90,8 @@ func (g *guardedLog) DeleteRange(lowest, highest uint64) error {
 		return err
 	}
 	if highest >= last {
-		// raft-wal starts a new segment after a truncation.
-		if lowest > first && lowest <= last && !g.manager.obtain(segmentBytes+metadataBytes) {
-			return g.manager.full("its log", segmentBytes+metadataBytes)
+		if lowest > first && lowest <= last && !g.manager.obtain(truncationBytes) {
+			return g.manager.full("its log", truncationBytes)
 		}
 		g.truncated.Store(true)
 	}

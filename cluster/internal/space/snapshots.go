@@ -76,11 +76,7 @@ func (m *Manager) deleteOldSnapshots() error {
 		return err
 	}
 	for _, dir := range complete[1:] {
-		// After a crash, the next start deletes a temporary directory.
-		if err := os.Rename(dir, dir+temporarySuffix); err != nil {
-			return err
-		}
-		if err := os.RemoveAll(dir + temporarySuffix); err != nil {
+		if err := os.RemoveAll(dir); err != nil {
 			return err
 		}
 	}
@@ -107,9 +103,9 @@ func (g guardedSnapshots) Create(version raft.SnapshotVersion, index, term uint6
 	if err != nil {
 		return nil, err
 	}
-	guarded := &guardedSink{manager: m, replacesLog: index > last}
-	var expected int64 // The size of a snapshot from elsewhere is unknown.
-	if !guarded.replacesLog {
+	guarded := &guardedSink{manager: m}
+	var expected int64 // The size of a snapshot from the leader or a backup is unknown.
+	if index <= last {
 		expected = m.snapshotBytes.Load()
 	}
 	if err := guarded.require(expected); err != nil {
@@ -131,19 +127,12 @@ func (g guardedSnapshots) Create(version raft.SnapshotVersion, index, term uint6
 type guardedSink struct {
 	raft.SnapshotSink
 	manager *Manager
-	// replacesLog is set for a snapshot from the leader or a backup. The log starts a new segment
-	// after it.
-	replacesLog bool
-	granted     int64 // bytes that may be written before the next check
+	granted int64 // bytes that may be written before the next check
 }
 
 // require returns an error unless size more bytes fit.
 func (s *guardedSink) require(size int64) error {
-	needs := size + s.manager.logShare()
-	if s.replacesLog && !s.manager.files.Bolt {
-		needs = max(needs, size+segmentBytes+burstBytes)
-	}
-	if !s.manager.obtain(needs) {
+	if needs := size + s.manager.logShare(); !s.manager.obtain(needs) {
 		return s.manager.full("a snapshot", needs)
 	}
 	return nil

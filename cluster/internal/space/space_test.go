@@ -192,9 +192,9 @@ func TestAppends(t *testing.T) {
 		fits, keepsReserve    bool
 	}{
 		"preallocated":       {0, 64 * mib, 20 * mib, command, true, true},
-		"next segment fits":  {70 * mib, 64 * mib, 0, command, true, true},
-		"needs the reserve":  {10 * mib, 64 * mib, 0, command, true, false},
-		"reserve is useless": {0, 64 * mib, 0, command, false, true},
+		"space is free":      {20 * mib, 64 * mib, 0, command, true, true},
+		"needs the reserve":  {0, 64 * mib, 0, command, true, false},
+		"reserve is useless": {0, 2 * mib, 0, command, false, true},
 		"last bytes":         {0, mib, indexBytes + 1000, command, false, true},
 		"election":           {0, mib, indexBytes + 1000, noop, true, true},
 	} {
