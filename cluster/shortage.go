@@ -147,7 +147,7 @@ func refuses(m *fsm.Machine, p *pending) bool { return addsJobs(p.command) && !m
 // again, but it does not run while a batch waits for full disks. The caller holds mu.
 func (l *leadership) checkSpace(p *pending) (err error) {
 	refusal := l.node.refusal.Load()
-	if refusal == nil || slices.ContainsFunc(l.flying, p.mayRepeat) {
+	if refusal == nil || !addsJobs(p.command) || slices.ContainsFunc(l.flying, p.mayRepeat) {
 		return nil
 	}
 	l.node.View(func(m *fsm.Machine) {

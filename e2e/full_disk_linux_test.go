@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -39,18 +40,16 @@ func TestFullDisk(t *testing.T) {
 	if *full {
 		rounds, setups = 10, append(setups, [2]string{"tmpfs", "raft-wal"}, [2]string{"ext4", "raft-boltdb"})
 	}
-	for _, setup := range setups {
+	for i, setup := range setups {
 		t.Run(setup[0]+"/"+setup[1], func(t *testing.T) {
 			d := startSmallDisks(t, setup[0], setup[1])
 			var slowest time.Duration
 			for round := range rounds {
-				if round > 0 {
-					d.forgetFinishedJobs()
-				}
-				d.fillWithJobs()
+				d.fillWithJobs((i+round)%2 == 0)
 				slowest = max(slowest, d.fillWithForeignFiles())
 				d.drain()
 				d.CheckDigests(t)
+				t.Logf("round %d passed", round+1)
 			}
 			t.Logf("%d rounds: %d jobs acknowledged and run, %d requests refused, %d restarts, serving again after %v at most",
 				rounds, len(d.acknowledged), d.refusals.Load(), d.restarts, slowest.Round(time.Millisecond))
@@ -77,6 +76,11 @@ func TestSmallDisk(t *testing.T) {
 			d.drain()
 			if d.restarts > 0 {
 				t.Errorf("%d nodes exited", d.restarts)
+			}
+			for _, n := range d.Nodes {
+				if log, err := os.ReadFile(n.LogPath()); err != nil || bytes.Contains(log, []byte("stay in memory")) {
+					t.Errorf("node %d kept payloads in memory: %v", n.Number, err)
+				}
 			}
 			t.Logf("%d jobs acknowledged and run, %d requests refused while a snapshot was written", len(d.acknowledged), d.refusals.Load())
 		})
@@ -288,41 +292,46 @@ func (d *smallDisks) shortNodes() (count int) {
 	return count
 }
 
-// fillWithJobs enqueues until the cluster refuses, and drains the backlog while it does.
-func (d *smallDisks) fillWithJobs() {
+// fillWithJobs enqueues until the cluster refuses, and drains the backlog while it does. Unless
+// onLeader is set, the leader has plenty of space and must learn of the shortage from the others.
+func (d *smallDisks) fillWithJobs(onLeader bool) {
 	d.t.Helper()
-	for _, n := range d.Nodes {
-		d.occupy(n, 160<<20)
+	nodes := d.Nodes
+	if !onLeader {
+		nodes = d.followers()
 	}
+	for _, n := range nodes {
+		d.occupy(n, 130<<20)
+	}
+	d.refusal.Store(nil)
 	restarts := d.restarts
 	stop := d.load(64<<10, false)
 	d.await("a lasting shortage", func() bool { return d.shortNodes() >= 2 })
 	stop()
-	if refusal := d.refusal.Load(); refusal == nil || !strings.Contains(*refusal, d.Dir) {
-		d.t.Fatalf("no refusal names a disk: %v", refusal)
+	refusal := d.refusal.Load()
+	if refusal == nil || !slices.ContainsFunc(nodes, func(n *harness.Node) bool { return strings.Contains(*refusal, dataDir(n)) }) {
+		d.t.Fatal("no refusal names a full disk")
 	}
 	if id := d.enqueue(d.large); id != d.largeID {
 		d.t.Errorf("a repeated enqueue returns job %d, want %d", id, d.largeID)
 	}
 	d.drain()
-	for _, n := range d.Nodes {
+	d.forgetFinishedJobs()
+	d.await("the drained nodes to free their own space", func() bool { return d.shortNodes() == 0 })
+	d.enqueue(d.newJob(1 << 10))
+	for _, n := range nodes {
 		if !n.Running() || d.restarts > restarts {
 			d.t.Fatal("a node exited, although nothing else writes to its disk")
 		}
 		d.must(os.Remove(foreignFile(n)))
 	}
-	d.enqueue(d.newJob(1 << 10))
 }
 
 // fillWithForeignFiles takes the last byte of one follower's disk and then of the others. It
 // returns how long the cluster took to accept a job after the files were deleted.
 func (d *smallDisks) fillWithForeignFiles() time.Duration {
 	d.t.Helper()
-	ctx, cancel := context.WithTimeout(d.t.Context(), diskPatience)
-	defer cancel()
-	d.await("the shortage to end", func() bool { return d.shortNodes() == 0 })
-	followers, err := d.Followers(ctx)
-	d.must(err)
+	followers := d.followers()
 	stop := d.load(1<<10, true)
 	defer stop()
 
@@ -353,6 +362,15 @@ func (d *smallDisks) fillWithForeignFiles() time.Duration {
 		return err == nil
 	})
 	return took
+}
+
+func (d *smallDisks) followers() []*harness.Node {
+	d.t.Helper()
+	ctx, cancel := context.WithTimeout(d.t.Context(), diskPatience)
+	defer cancel()
+	followers, err := d.Followers(ctx)
+	d.must(err)
+	return followers
 }
 
 func foreignFile(n *harness.Node) string { return filepath.Join(dataDir(n), "foreign") }

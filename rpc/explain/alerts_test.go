@@ -99,3 +99,12 @@ func TestAlerts(t *testing.T) {
 		t.Errorf("worst first: %v", all)
 	}
 }
+
+// TestShortageAlert: a shortage is an alert even if a large share of the disk is free.
+func TestShortageAlert(t *testing.T) {
+	disk := &v1.Disk{FreeBytes: 200 << 20, TotalBytes: 600 << 20, Shortage: "/data needs 9 MiB more"}
+	list := Alerts(&Situation{LeaderID: "a", Nodes: []*v1.NodeReport{{Member: &v1.Member{NodeId: "a"}, Status: &v1.StatusResponse{Disk: disk}}}})
+	if len(list) != 1 || list[0].GetLevel() != v1.AlertLevel_ALERT_LEVEL_BAD || list[0].GetNodeId() != "a" || !strings.Contains(list[0].GetDetail(), disk.GetShortage()) {
+		t.Errorf("alerts: %v", list)
+	}
+}
