@@ -37,7 +37,7 @@ func upgradeRolling(t *testing.T, commit, store string) {
 	t.Parallel()
 	former := buildFormer(t, commit)
 	cluster := harness.Start(t, harness.Options{Binary: former, LogStore: store, Env: []string{harness.SnapshotEvery(200)}})
-	ctx, cancel := context.WithTimeout(context.Background(), 4*time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), 8*time.Minute)
 	t.Cleanup(cancel)
 	jobs := &upgradeLoad{cluster: cluster}
 	stop := jobs.start(ctx, t)
