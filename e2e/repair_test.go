@@ -219,7 +219,7 @@ func (r *repairRun) expectExit(n *harness.Node, status int, words string) {
 	}
 }
 
-// A leader that has only --bootstrap in its flags, and then a follower, repair themselves under load.
+// A leader with only --bootstrap in its flags, and then a follower, repair themselves under load.
 func TestRepairUnderLoad(t *testing.T) {
 	t.Parallel()
 	for name, o := range map[string]harness.Options{
