@@ -301,7 +301,7 @@ func (d *smallDisks) fillWithJobs(onLeader bool) {
 		nodes = d.followers()
 	}
 	for _, n := range nodes {
-		d.occupy(n, 130<<20)
+		d.occupy(n, 150<<20) // enough for an empty state, however full the last segment is
 	}
 	d.refusal.Store(nil)
 	restarts := d.restarts

@@ -132,6 +132,9 @@ func (m *Manager) measure(next int64) usage {
 // worthSnapshot weighs what a snapshot frees against the spare space, so that the log can still
 // grow while the snapshot is written.
 func (m *Manager) worthSnapshot(u usage, applied uint64, next int64) bool {
+	if m.short && u.newest-next >= max(next, metadataBytes) {
+		return true // The state has halved, and even a small gain may end the shortage.
+	}
 	_, log := m.deletable(applied)
 	gain := log + max(0, u.newest-next)
 	if m.files.Bolt {

@@ -145,6 +145,7 @@ func TestVerdict(t *testing.T) {
 		"nothing to gain":        {400, 100, 100, 1, false, false},
 		"state is too large":     {400, 150, 150, 1, false, true},
 		"the snapshot won't fit": {350, 150, 100, 2, false, true},
+		"a small gain helps":     {150, 1, 15, 1, true, true},
 		"the state has shrunk":   {280, 1, 150, 1, true, true},
 	} {
 		d := newDisk(t, c.size*mib, c.segments)
