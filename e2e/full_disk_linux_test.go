@@ -42,6 +42,7 @@ func TestFullDisk(t *testing.T) {
 	}
 	for i, setup := range setups {
 		t.Run(setup[0]+"/"+setup[1], func(t *testing.T) {
+			t.Parallel()
 			d := startSmallDisks(t, setup[0], setup[1])
 			var slowest time.Duration
 			for round := range rounds {
@@ -60,18 +61,19 @@ func TestFullDisk(t *testing.T) {
 // TestSmallDisk: with default settings, nodes with 100 MB of state on 600 MiB disks keep accepting
 // jobs while they write more log than the disks hold.
 func TestSmallDisk(t *testing.T) {
-	stores := harness.LogStores[:1]
-	if *full {
-		stores = harness.LogStores
+	if !*full {
+		t.Skip("writes several GiB: run it as root with -chaos.full")
 	}
-	for _, store := range stores {
+	for _, store := range harness.LogStores {
 		t.Run(store, func(t *testing.T) {
 			d := startSmallDisks(t, "ext4", store)
 			for range 100 {
 				d.enqueue(d.newJob(1_000_000))
 			}
 			stop := d.load(1<<10, true)
-			d.await("more log than a disk holds", func() bool { return d.resent.Load() > smallDiskBytes })
+			for target := int64(0); target <= smallDiskBytes; target += 50 << 20 {
+				d.await("the log to grow", func() bool { return d.resent.Load() > target })
+			}
 			stop()
 			d.drain()
 			if d.restarts > 0 {
