@@ -1,7 +1,8 @@
 // Package raftstore keeps the log, the vote and the snapshots of a node, refuses data that lost
 // something, and works around what hashicorp/raft does wrong.
 //
-// The log lies in raft-wal or in raft-boltdb. Term and vote always lie in raft-boltdb. What raft
+// The log lies in raft-wal or in raft-boltdb. Term and vote are in stable.db, in the format of
+// raft-boltdb. What raft
 // writes to the log goes through four layers, from top to bottom:
 //
 //	Log          agrees with the newest snapshot
@@ -9,7 +10,25 @@
 //	writeBehind  lets a leader send entries while its disk still writes them
 //	failStop     ends the node when its disk fails or hangs
 //
-// Below raft-wal, segmentFiles lets an append wait for the disk once.
+// Below them, walLog or boltLog verifies each entry that is read, and failOnRead stops the node if one
+// is corrupt. Below raft-wal, segmentFiles lets an append wait for the disk once.
+//
+// # Opening a data directory
+//
+// Open verifies first (integrity.go, walscan.go) and repairs afterwards (walrepair.go), so a refused
+// start leaves the evidence in place. Verify and OpenOffline run the same checks without the repair.
+// The files keep the libraries' formats, and checksums are stored where older versions don't look.
+//
+// # Known issues of raft-wal v0.4.2 and bbolt
+//
+//   - raft-wal never completes a rotation that a crash interrupted, and remembers an index frame even
+//     if its write was torn. Every append then fails with "segment is sealed" (walrepair.go).
+//   - It leaves the remains of a torn write after the log, and doesn't sync what it recovered.
+//   - It verifies only the last write, and takes any zeroed frame for the end of the log (walscan.go).
+//   - It lists a segment before it creates the file, so it can't notice that the file was lost. It
+//     only logs a failed rotation, and Close abandons one in progress (wal.go).
+//   - bbolt falls back to its previous transaction if a meta page is corrupt (table.go), and has no
+//     checksums for its other pages (bolt.go, boltlog.go). Its first write isn't atomic.
 //
 // # Known issues of hashicorp/raft v1.7.3
 //

@@ -39,7 +39,7 @@ type Config struct {
 	segmentBytes int // of raft-wal, for tests; 0: 64 MiB
 }
 
-// Stores of a node. raft-boltdb always holds term and vote; the log lies where Config.LogStore says.
+// Stores of a node. stable.db always holds term and vote; the log lies where Config.LogStore says.
 type Stores struct {
 	Log       *Log
 	Stable    raft.StableStore
