@@ -116,6 +116,7 @@ dev: build ## a development cluster on http://127.0.0.1:7171
 e2e: ## the long tests: real processes, SIGKILL, both log stores; random histories of parked claims and lost power (an hour)
 	$(GO) test -count=1 -timeout 20m ./cluster -run TestNoJobWaits -stage.count 5000
 	$(GO) test -count=1 -timeout 20m ./cluster -run TestPower -power.count 5000
+	$(GO) test -count=1 -timeout 60m ./cluster/raftstore -run 'Crash|Recovered|Sweep' -crash.all -sweep.faults 2500
 	$(GO) test -count=1 -timeout 120m -v $(E2E_FLAGS) ./e2e -chaos.full
 	$(MAKE) sdk SCENARIO_FLAGS=-long
 
