@@ -114,7 +114,7 @@ var elsewhere = map[string]string{
 	"cluster remove": "needs several nodes", "cluster promote": "needs several nodes", "cluster demote": "needs several nodes",
 	"cluster transfer": "needs several nodes", "cluster leave": "needs several nodes", "cluster set-clock": "needs a clock that is ahead",
 	"snapshot restore": "ends the state", "offline inspect": "needs a node that is stopped", "offline recover": "needs a node that is stopped",
-	"trace save": "needs a node that is stopped", "bench enqueue": "makes load", "bench claim": "makes load", "bench cycle": "makes load",
+	"trace save": "needs a node that is stopped", "offline verify": "needs a node that is stopped", "bench enqueue": "makes load", "bench claim": "makes load", "bench cycle": "makes load",
 	"bench latency": "makes load",
 	"key create":    "TestKeys", "key list": "TestKeys", "key get": "TestKeys", "key set": "TestKeys", "key rotate": "TestKeys", "key revoke": "TestKeys",
 	"key whoami": "TestKeys", "key apply": "TestKeys", "auth": "TestKeys", "audit": "TestKeys",
