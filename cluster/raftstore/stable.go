@@ -32,8 +32,7 @@ type stableStore struct {
 func openStable(c Config, disk *Disk) (*stableStore, error) {
 	path := filepath.Join(c.Dir, stableFile)
 	t, err := openTable(path, disk, boltConf, boltLogs)
-	if _, used := firstOf(c.Dir, ClusterFile, boltLogFile, walDirectory, snapshotDirectory); !used && errors.As(err, new(*DamageError)) {
-		// This file is created first and is still unused, so its creation was interrupted.
+	if errors.As(err, new(*DamageError)) && creationWasInterrupted(c.Dir) {
 		if err = os.Truncate(path, 0); err == nil {
 			t, err = openTable(path, disk, boltConf, boltLogs)
 		}
@@ -45,6 +44,16 @@ func openStable(c Config, disk *Disk) (*stableStore, error) {
 		return nil, errors.Join(err, t.Close())
 	}
 	return &stableStore{t, c.Fatal}, nil
+}
+
+// creationWasInterrupted reports whether stable.db is what a crash leaves of bbolt's first write: at
+// most four pages, the first with the ID 0. The file is created before any other store.
+func creationWasInterrupted(dir string) bool {
+	if _, used := firstOf(dir, ClusterFile, boltLogFile, walDirectory, snapshotDirectory); used {
+		return false
+	}
+	data, err := os.ReadFile(filepath.Join(dir, stableFile))
+	return err == nil && len(data) <= 4*os.Getpagesize() && len(trimZeros(data[:min(8, len(data))])) == 0
 }
 
 // Set stops the node if the write fails: raft would panic or ignore the error.
