@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 	"sync/atomic"
 
 	"github.com/hashicorp/raft"
@@ -168,6 +169,9 @@ func (f *verifyingFiler) open(info types.SegmentInfo) (*segmentReader, error) {
 	return r, nil
 }
 
+// entryBuffers hold an encoded entry until raft-wal has decoded it.
+var entryBuffers = sync.Pool{New: func() any { return new([]byte) }}
+
 type segmentReader struct {
 	file     *os.File
 	info     types.SegmentInfo
@@ -179,11 +183,14 @@ func (r *segmentReader) GetLog(index uint64) (*types.PooledBuffer, error) {
 	if index < r.info.MinIndex {
 		return nil, raft.ErrLogNotFound
 	}
-	data, err := readEntry(r.file.Name(), r.file, r.contents.Load().Entries, r.info.BaseIndex, index)
+	buffer := entryBuffers.Get().(*[]byte)
+	data, err := readEntry(r.file, r.contents.Load().Entries, r.info.BaseIndex, index, *buffer)
 	if err != nil {
+		entryBuffers.Put(buffer)
 		return nil, err
 	}
-	return &types.PooledBuffer{Bs: data}, nil
+	*buffer = data
+	return &types.PooledBuffer{Bs: data, CloseFn: func() { entryBuffers.Put(buffer) }}, nil
 }
 
 func (r *segmentReader) Close() error { return r.file.Close() }

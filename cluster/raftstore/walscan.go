@@ -2,13 +2,14 @@ package raftstore
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 
 	"github.com/hashicorp/raft"
@@ -16,9 +17,12 @@ import (
 	"github.com/hashicorp/raft-wal/metadb"
 	"github.com/hashicorp/raft-wal/segment"
 	"github.com/hashicorp/raft-wal/types"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/fairlane-scheduler/fairlane/cluster/internal/walformat"
 )
+
+const maxParallelScans = 4
 
 // scannedWAL is a log of raft-wal whose checksums were verified. Scanning changes no file.
 type scannedWAL struct {
@@ -71,16 +75,22 @@ func scanWAL(dir string, snapshotIndex uint64, progress func(path string, done, 
 	if err := w.findUnlisted(); err != nil {
 		return nil, err
 	}
-	var buffer []byte
+	var scanning errgroup.Group
+	scanning.SetLimit(min(runtime.GOMAXPROCS(0), maxParallelScans))
+	errs := make([]error, len(w.segments))
 	for i, s := range w.segments {
 		progress(s.path, int64(i), int64(len(w.segments)))
-		err := damageOf(s.path, s.scan(&buffer, verified))
-		if damage, ok := errors.AsType[*DamageError](err); ok && s.coveredBy(snapshotIndex) {
-			damage.Todo = "The newest snapshot holds all of its entries: move this file out of the data directory and start again"
-		}
-		if err != nil {
-			return nil, err
-		}
+		scanning.Go(func() error {
+			errs[i] = damageOf(s.path, s.scan(verified))
+			if damage, ok := errors.AsType[*DamageError](errs[i]); ok && s.coveredBy(snapshotIndex) {
+				damage.Todo = "The newest snapshot holds all of its entries: move this file out of the data directory and start again"
+			}
+			return errs[i]
+		})
+	}
+	if scanning.Wait() != nil {
+		slices.Reverse(errs) // The remedy for an older segment is of no use if a newer one is corrupt too.
+		return nil, cmp.Or(errs...)
 	}
 	return w, nil
 }
@@ -143,7 +153,7 @@ func (w *scannedWAL) findUnlisted() error {
 
 // scan verifies the segment. If preallocated is true, the file was synced at its full size before
 // it was listed. Older versions list it first, so a crash may have left it missing or short.
-func (s *scannedSegment) scan(buffer *[]byte, preallocated bool) error {
+func (s *scannedSegment) scan(preallocated bool) error {
 	file, err := os.Open(s.path)
 	if errors.Is(err, fs.ErrNotExist) && s.isTail() && !preallocated {
 		return nil
@@ -159,19 +169,16 @@ func (s *scannedSegment) scan(buffer *[]byte, preallocated bool) error {
 	if s.isTail() && preallocated && info.Size() < int64(s.SizeLimit) {
 		return fmt.Errorf("it has %d bytes, and should have %d", info.Size(), s.SizeLimit)
 	}
-	size := int(dataEnd(file, info.Size()))
-	*buffer = slices.Grow((*buffer)[:0], size)
-	data := (*buffer)[:size]
-	if _, err := file.ReadAt(data, 0); err != nil {
+	var rest []byte
+	if s.Contents, rest, err = walformat.Scan(file, int(dataEnd(file, info.Size())), s.BaseIndex); err != nil {
 		return err
 	}
-	s.Contents = walformat.Scan(data, s.BaseIndex)
 	next := s.BaseIndex + uint64(len(s.Entries))
 	if s.isTail() {
-		s.tornBytes = len(trimZeros(data[s.End:]))
+		s.tornBytes = len(trimZeros(rest))
 	}
 	// The commit frame of a valid batch can end with zeros.
-	written := data[:min(size, s.End+s.tornBytes+8)]
+	written := rest[:min(len(rest), s.tornBytes+8)]
 	if next <= s.lastIndex() || next < s.MinIndex || s.tornBytes > 0 && s.FollowedByValidBatch(written, s.BaseIndex) {
 		return fmt.Errorf("log entry %d, written at byte %d: %w", next, s.End, errChecksum)
 	}
@@ -187,17 +194,17 @@ func trimZeros(data []byte) []byte {
 	return bytes.TrimRight(data, "\x00")
 }
 
-// readEntry returns the encoded entry with the given position in the segment.
-func readEntry(path string, file io.ReaderAt, entries []walformat.Entry, baseIndex, index uint64) ([]byte, error) {
+// readEntry returns an encoded entry of a segment, in buffer if that is large enough.
+func readEntry(file *os.File, entries []walformat.Entry, baseIndex, index uint64, buffer []byte) ([]byte, error) {
 	if index < baseIndex || index-baseIndex >= uint64(len(entries)) {
 		return nil, raft.ErrLogNotFound
 	}
-	data, err := entries[index-baseIndex].Read(file)
+	data, err := entries[index-baseIndex].Read(file, buffer)
 	if errors.Is(err, os.ErrClosed) { // The segment was deleted meanwhile.
 		return nil, raft.ErrLogNotFound
 	}
 	if err != nil {
-		return nil, damageOf(path, fmt.Errorf("log entry %d: %w", index, err))
+		return nil, damageOf(file.Name(), fmt.Errorf("log entry %d: %w", index, err))
 	}
 	return data, nil
 }
@@ -223,7 +230,7 @@ func (w *scannedWAL) GetLog(index uint64, entry *raft.Log) error {
 		if index < s.MinIndex || index > s.lastIndex() {
 			continue
 		}
-		data, err := readEntry(s.path, s.file, s.Entries, s.BaseIndex, index)
+		data, err := readEntry(s.file, s.Entries, s.BaseIndex, index, nil)
 		if err != nil {
 			return err
 		}

@@ -12,6 +12,7 @@ import (
 	"errors"
 	"hash/crc32"
 	"io"
+	"slices"
 
 	"github.com/hashicorp/raft-wal/segment"
 	"github.com/hashicorp/raft-wal/types"
@@ -24,6 +25,8 @@ const (
 	frameHeaderBytes = 8
 	// An entry ends with an empty extension field and a timestamp.
 	minEntryTrailer, maxEntryTrailer = 16, 17
+	// windowBytes are read at a time, unless a batch is larger. They fit into the CPU's cache.
+	windowBytes = 1 << 20
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -34,9 +37,9 @@ var ErrChecksum = errors.New("its checksum is wrong")
 // Entry locates an encoded log entry in a segment.
 type Entry struct{ offset, size, checksum uint32 }
 
-// Read returns the encoded entry, or ErrChecksum.
-func (e Entry) Read(file io.ReaderAt) ([]byte, error) {
-	data := make([]byte, e.size)
+// Read returns the encoded entry, or ErrChecksum. It uses buffer if that is large enough.
+func (e Entry) Read(file io.ReaderAt, buffer []byte) ([]byte, error) {
+	data := slices.Grow(buffer[:0], int(e.size))[:e.size]
 	if n, err := file.ReadAt(data, int64(e.offset)); err != nil && !errors.Is(err, io.EOF) {
 		return nil, err
 	} else if n < len(data) || crc32.Checksum(data, castagnoli) != e.checksum {
@@ -55,35 +58,51 @@ type Contents struct {
 	IndexStart uint64
 }
 
-// Scan verifies the batches of a segment up to the first invalid one.
-func Scan(data []byte, baseIndex uint64) Contents {
-	var c Contents
-	for c.IndexStart == 0 && c.scanBatch(data, max(c.End, HeaderBytes), baseIndex) {
+// Scan verifies the batches in the first size bytes of a segment, up to the first invalid one. rest
+// has the bytes from c.End on.
+func Scan(file io.ReaderAt, size int, baseIndex uint64) (c Contents, rest []byte, err error) {
+	var buffer []byte
+	for window := windowBytes; ; {
+		start, length := c.End, min(window, size-c.End)
+		buffer = slices.Grow(buffer[:0], length)[:length]
+		if _, err := file.ReadAt(buffer, int64(start)); err != nil {
+			return c, nil, err
+		}
+		for c.IndexStart == 0 && c.scanBatch(buffer[c.End-start:], baseIndex) {
+		}
+		if start+length == size {
+			return c, buffer[c.End-start:], nil
+		}
+		if c.End == start {
+			window *= 2
+		}
 	}
-	return c
 }
 
-// scanBatch adds the batch whose first frame is at the given offset, if it is valid.
-func (c *Contents) scanBatch(data []byte, at int, baseIndex uint64) bool {
+// firstFrame returns where the next batch has its first frame, relative to c.End.
+func (c Contents) firstFrame() int { return max(HeaderBytes-c.End, 0) }
+
+// scanBatch adds the next batch if it is valid. data starts at c.End.
+func (c *Contents) scanBatch(data []byte, baseIndex uint64) bool {
 	entries, indexStart := c.Entries, uint64(0)
-	for {
+	for at := c.firstFrame(); ; {
 		kind, body, next := frameAt(data, at)
 		switch kind {
 		case segment.FrameEntry:
-			if index, _ := binary.Uvarint(body); index != baseIndex+uint64(len(entries)) || indexStart != 0 {
+			if index, _ := binary.Uvarint(body); index != baseIndex+uint64(len(entries)) || indexStart != 0 || next > len(data) {
 				return false
 			}
-			entries = append(entries, entryOf(at, body))
+			entries = append(entries, entryOf(c.End+at, body))
 		case segment.FrameIndex:
 			if indexStart != 0 {
 				return false
 			}
-			indexStart = uint64(at + frameHeaderBytes)
+			indexStart = uint64(c.End + at + frameHeaderBytes)
 		case segment.FrameCommit:
-			if at == c.End || crc32.Checksum(data[c.End:at], castagnoli) != binary.LittleEndian.Uint32(data[at+4:]) {
+			if at == 0 || crc32.Checksum(data[:at], castagnoli) != binary.LittleEndian.Uint32(data[at+4:]) {
 				return false
 			}
-			*c = Contents{Entries: entries, LastBatch: c.End, End: next, IndexStart: indexStart}
+			*c = Contents{Entries: entries, LastBatch: c.End, End: c.End + next, IndexStart: indexStart}
 			return true
 		default:
 			return false
@@ -95,7 +114,7 @@ func (c *Contents) scanBatch(data []byte, at int, baseIndex uint64) bool {
 // Append returns the contents after raft-wal has written the entries as one batch. It doesn't
 // account for an index frame, since nothing follows the batch that has one.
 func (c Contents) Append(batch []types.LogEntry) Contents {
-	at := max(c.End, HeaderBytes)
+	at := c.End + c.firstFrame()
 	for _, e := range batch {
 		c.Entries = append(c.Entries, entryOf(at, e.Data))
 		at += frameBytes(len(e.Data))
@@ -106,17 +125,18 @@ func (c Contents) Append(batch []types.LogEntry) Contents {
 
 // FollowedByValidBatch reports whether a valid batch comes after the invalid bytes at c.End. A batch
 // is written only after the previous one is synced, so those bytes are then corrupt, not torn.
+// data starts at c.End.
 func (c Contents) FollowedByValidBatch(data []byte, baseIndex uint64) bool {
 	firstLost := baseIndex + uint64(len(c.Entries))
 	inStep := true // at is known to be the start of a frame
-	for at := max(c.End, HeaderBytes); at < len(data); {
+	for at := c.firstFrame(); at < len(data); {
 		kind, body, next := frameAt(data, at)
 		index, isEntry := uint64(0), false
 		if kind == segment.FrameEntry {
 			index, isEntry = entryIndex(body, binary.LittleEndian.Uint32(data[at+4:]))
 		}
 		if isEntry && index > firstLost || kind == segment.FrameIndex {
-			if later := (Contents{End: at}); later.scanBatch(data, at, index) {
+			if later := (Contents{End: c.End + at}); later.scanBatch(data[at:], index) {
 				return true
 			}
 		}
