@@ -9,7 +9,6 @@ import (
 
 	walfs "github.com/hashicorp/raft-wal/fs"
 	"github.com/hashicorp/raft-wal/types"
-	"golang.org/x/sys/unix"
 
 	"github.com/fairlane-scheduler/fairlane/cluster/durable"
 )
@@ -77,23 +76,6 @@ func allocatedBytes(file *os.File) int64 {
 		return 0
 	}
 	return stat.Blocks * 512
-}
-
-// dataEnd returns an offset after which a file has only zeros, which saves reading the unused part
-// of a segment. It is the size of the file if the file system can't tell.
-func dataEnd(file *os.File, size int64) int64 {
-	for end := int64(0); ; {
-		start, err := file.Seek(end, unix.SEEK_DATA)
-		if errors.Is(err, syscall.ENXIO) {
-			return end
-		}
-		if err == nil {
-			end, err = file.Seek(start, unix.SEEK_HOLE)
-		}
-		if err != nil || end >= size || end <= start {
-			return size
-		}
-	}
 }
 
 // OpenWriter implements types.VFS.

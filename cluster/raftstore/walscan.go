@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
+	"syscall"
 
 	"github.com/hashicorp/raft"
 	wal "github.com/hashicorp/raft-wal"
@@ -18,6 +19,7 @@ import (
 	"github.com/hashicorp/raft-wal/segment"
 	"github.com/hashicorp/raft-wal/types"
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
 
 	"github.com/fairlane-scheduler/fairlane/cluster/internal/walformat"
 )
@@ -169,20 +171,55 @@ func (s *scannedSegment) scan(preallocated bool) error {
 	if s.isTail() && preallocated && info.Size() < int64(s.SizeLimit) {
 		return fmt.Errorf("it has %d bytes, and should have %d", info.Size(), s.SizeLimit)
 	}
-	var rest []byte
-	if s.Contents, rest, err = walformat.Scan(file, int(dataEnd(file, info.Size())), s.BaseIndex); err != nil {
+	used, err := usedBytes(file, info.Size())
+	if err != nil {
 		return err
 	}
-	next := s.BaseIndex + uint64(len(s.Entries))
-	if s.isTail() {
-		s.tornBytes = len(trimZeros(rest))
+	var rest []byte
+	if s.Contents, rest, err = walformat.Scan(file, int(used), s.BaseIndex); err != nil {
+		return err
 	}
-	// The commit frame of a valid batch can end with zeros.
-	written := rest[:min(len(rest), s.tornBytes+8)]
-	if next <= s.lastIndex() || next < s.MinIndex || s.tornBytes > 0 && s.FollowedByValidBatch(written, s.BaseIndex) {
+	if s.isTail() {
+		s.tornBytes = len(rest)
+	}
+	next := s.BaseIndex + uint64(len(s.Entries))
+	if next <= s.lastIndex() || next < s.MinIndex || s.isTail() && s.FollowedByValidBatch(rest, s.BaseIndex) {
 		return fmt.Errorf("log entry %d, written at byte %d: %w", next, s.End, errChecksum)
 	}
 	return nil
+}
+
+// usedBytes returns the size of a segment without the zeros after its last frame.
+func usedBytes(file *os.File, size int64) (int64, error) {
+	buffer := make([]byte, zeroAheadBytes)
+	for end := lastHole(file, size); end > 0; {
+		start := max(0, end-zeroAheadBytes)
+		if _, err := file.ReadAt(buffer[:end-start], start); err != nil {
+			return 0, err
+		}
+		if n := len(trimZeros(buffer[:end-start])); n > 0 {
+			return min(size, (start+int64(n)+7)&^7), nil // A frame is aligned, and can end with zeros.
+		}
+		end = start
+	}
+	return 0, nil
+}
+
+// lastHole returns the offset of the hole at the end of a file, or its size if the file system
+// reports none. Preallocated space that was never written counts as a hole.
+func lastHole(file *os.File, size int64) int64 {
+	for end := int64(0); ; {
+		start, err := file.Seek(end, unix.SEEK_DATA)
+		if errors.Is(err, syscall.ENXIO) {
+			return end
+		}
+		if err == nil {
+			end, err = file.Seek(start, unix.SEEK_HOLE)
+		}
+		if err != nil || end >= size || end <= start {
+			return size
+		}
+	}
 }
 
 // trimZeros is bytes.TrimRight of zeros, but fast enough for a whole segment.
