@@ -23,8 +23,9 @@ const (
 	HeaderBytes = 32
 	// frameHeaderBytes are the type (1), zeros (3), and the length or checksum (4).
 	frameHeaderBytes = 8
-	// An entry ends with an empty extension field and a timestamp.
-	minEntryTrailer, maxEntryTrailer = 16, 17
+	// An entry ends with an extension field and a timestamp. The field is empty, unless an older
+	// version has stored a checksum that it received from a leader on raft-boltdb.
+	minEntryTrailer, maxEntryTrailer = 16, 21
 	// windowBytes are read at a time, unless a batch is larger. They fit into the CPU's cache.
 	windowBytes = 1 << 20
 )
