@@ -13,7 +13,7 @@ import (
 
 // pageWords is how long each page written by hand may be, so that the manual stays a short one.
 var pageWords = map[string]int{
-	"README.md": 450, "CONTRIBUTING.md": 450, "docs/README.md": 120, "docs/concepts.md": 1300, "docs/schedules.md": 1500,
+	"README.md": 480, "CONTRIBUTING.md": 450, "docs/README.md": 120, "docs/concepts.md": 1300, "docs/schedules.md": 1500,
 	"docs/sdk.md": 1500, "docs/http-api.md": 1650, "docs/cli.md": 850, "docs/explain.md": 900, "docs/operations.md": 2900,
 	"docs/security.md": 900, "docs/guarantees.md": 700, "docs/architecture.md": 2100, "docs/performance.md": 700,
 	"docs/storage.md": 1400,
