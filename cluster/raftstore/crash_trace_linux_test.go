@@ -79,7 +79,8 @@ func (r *recorder) look() {
 		}
 		var now inode
 		if entries, err := os.ReadDir(path); err == nil {
-			now.names, tree[number] = make(map[string]int), tree[number]
+			now.names = make(map[string]int)
+			tree[number] = now // takes the number before its children take theirs
 			for _, entry := range entries {
 				if child, ok := look(filepath.Join(path, entry.Name())); ok {
 					now.names[entry.Name()] = child
