@@ -39,12 +39,6 @@ func nodeCerts(t *testing.T) *certs.Bundle {
 
 // TestNodeSaysWhyItCannotJoin: its status names the address, the reason and what to do, and it asks on.
 func TestNodeSaysWhyItCannotJoin(t *testing.T) {
-	closed, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	nobody := closed.Addr().String()
-	closed.Close()
 	web := httptest.NewServer(http.NotFoundHandler())
 	defer web.Close()
 	silent, err := net.Listen("tcp", "127.0.0.1:0") // the kernel takes connections, and nobody answers
@@ -52,6 +46,13 @@ func TestNodeSaysWhyItCannotJoin(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer silent.Close()
+	// The local port of a connection refuses others, and no listener is given it while it is in use.
+	held, err := net.Dial("tcp", silent.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer held.Close()
+	nobody := held.LocalAddr().String()
 	own, foreign := nodeCerts(t), nodeCerts(t)
 	plain, secure := startNode(t), startNode(t, func(c *cluster.Config, r *Config) { c.Certs, r.Certs = own, own })
 	secured := serveTLS(t, secure, own)
