@@ -95,10 +95,16 @@ func (r *run) doom(ctx context.Context, command string) error {
 	if err != nil {
 		return err
 	}
-	err = r.cluster.Any(ctx, func(ctx context.Context, api harness.API) error {
-		_, err := api.Cluster.TransferLeadership(ctx, &fairlanev1.TransferLeadershipRequest{NodeId: status.GetNodeId()})
-		return err
-	})
+	// A transfer has one election timeout, which a node that has just restarted can miss.
+	for range 5 {
+		err = r.cluster.Any(ctx, func(ctx context.Context, api harness.API) error {
+			_, err := api.Cluster.TransferLeadership(ctx, &fairlanev1.TransferLeadershipRequest{NodeId: status.GetNodeId()})
+			return err
+		})
+		if harness.Reason(err) != "TRANSFER_FAILED" {
+			break
+		}
+	}
 	if err != nil {
 		return err
 	}
