@@ -95,8 +95,11 @@ func (r *run) doom(ctx context.Context, command string) error {
 	if err != nil {
 		return err
 	}
-	// A transfer has one election timeout, which a node that has just restarted can miss.
-	for range 5 {
+	// A transfer fails until the leader reaches the node again. If an earlier scenario kept the node
+	// down, raft's replication to it backs off for up to 10 s.
+	retry := time.NewTicker(250 * time.Millisecond)
+	defer retry.Stop()
+	for range 120 {
 		err = r.cluster.Any(ctx, func(ctx context.Context, api harness.API) error {
 			_, err := api.Cluster.TransferLeadership(ctx, &fairlanev1.TransferLeadershipRequest{NodeId: status.GetNodeId()})
 			return err
@@ -104,6 +107,7 @@ func (r *run) doom(ctx context.Context, command string) error {
 		if harness.Reason(err) != "TRANSFER_FAILED" {
 			break
 		}
+		<-retry.C
 	}
 	if err != nil {
 		return err
