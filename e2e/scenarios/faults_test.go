@@ -95,8 +95,7 @@ func (r *run) doom(ctx context.Context, command string) error {
 	if err != nil {
 		return err
 	}
-	// A transfer fails until the leader reaches the node again. If an earlier scenario kept the node
-	// down, raft's replication to it backs off for up to 10 s.
+	// A transfer to a node that has just restarted can time out, and may still take effect.
 	retry := time.NewTicker(250 * time.Millisecond)
 	defer retry.Stop()
 	for range 120 {
@@ -104,6 +103,9 @@ func (r *run) doom(ctx context.Context, command string) error {
 			_, err := api.Cluster.TransferLeadership(ctx, &fairlanev1.TransferLeadershipRequest{NodeId: status.GetNodeId()})
 			return err
 		})
+		if !heir.Running() { // It has led and reached its failpoint, which mend verifies.
+			err = nil
+		}
 		if harness.Reason(err) != "TRANSFER_FAILED" {
 			break
 		}
