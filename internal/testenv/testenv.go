@@ -1,0 +1,79 @@
+// Package testenv decides whether a test can run here. Every skip goes through it, so that
+// `make test` can list what it skipped and how to run it, and so that CI skips nothing unnoticed.
+package testenv
+
+import (
+	"os"
+	"os/exec"
+	"runtime"
+	"testing"
+)
+
+// skip prints the line that internal/testenv/report groups skipped tests by.
+func skip(t testing.TB, reason, remedy string) {
+	t.Helper()
+	t.Skipf("skipped: %s; to run it: %s", reason, remedy)
+}
+
+// Long skips a test under -short: it is left to `make test-all`.
+func Long(t testing.TB) {
+	t.Helper()
+	if testing.Short() {
+		skip(t, "long test", "make test-all")
+	}
+}
+
+// Missing skips a test because this machine lacks what, such as "curl". The remedy says how to get
+// it. If the environment variable CI is set, the test fails instead.
+func Missing(t testing.TB, what, remedy string) {
+	t.Helper()
+	if os.Getenv("CI") != "" {
+		t.Fatalf("CI must provide %s: %s", what, remedy)
+	}
+	skip(t, "needs "+what, remedy)
+}
+
+// Program returns the path of the named program, or calls Missing.
+func Program(t testing.TB, name, remedy string) string {
+	t.Helper()
+	path, err := exec.LookPath(name)
+	if err != nil {
+		Missing(t, name, remedy)
+	}
+	return path
+}
+
+// Unprivileged skips a test because this process lacks a privilege, such as "permission to mount
+// file systems". Unlike Missing it also skips in CI, whose container may not grant the privilege,
+// unless the environment variable CI_PRIVILEGED is set.
+func Unprivileged(t testing.TB, privilege string) {
+	t.Helper()
+	const remedy = "make test-all as root, outside a restricted container"
+	if os.Getenv("CI_PRIVILEGED") != "" {
+		t.Fatalf("CI_PRIVILEGED is set, but this process lacks %s", privilege)
+	}
+	skip(t, "needs "+privilege, remedy)
+}
+
+// Linux skips a test on other systems, because it uses a feature of Linux such as "/proc".
+func Linux(t testing.TB, feature string) {
+	t.Helper()
+	if runtime.GOOS != "linux" {
+		skip(t, "needs "+feature, "use Linux")
+	}
+}
+
+// Manual skips a test that neither `make test` nor `make test-all` runs, such as a measurement
+// that takes an hour. The command is the one that runs it.
+func Manual(t testing.TB, command string) {
+	t.Helper()
+	skip(t, "runs only on request", command)
+}
+
+// Size returns short under -short and full otherwise. Use it for numbers of seeds, rounds or jobs.
+func Size[T any](short, full T) T {
+	if testing.Short() {
+		return short
+	}
+	return full
+}
