@@ -57,7 +57,7 @@ func (m *Machine) apply(index uint64, b *logv1.Batch) Outcome {
 	m.batch.by, m.batch.key = "", nil
 	m.pumpSchedules()
 	m.gatherReady()
-	m.jobs.sweep()
+	m.jobs.Sweep()
 	out := m.batch.out
 	out.Results, out.WallMs, out.Outputs = results, m.wall, m.grown()
 	m.batch = m.batch.nextBatch()

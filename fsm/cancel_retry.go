@@ -3,6 +3,7 @@ package fsm
 import (
 	"strconv"
 
+	"github.com/fairlane-scheduler/fairlane/fsm/internal/jobstore"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
@@ -16,22 +17,22 @@ func (m *Machine) cancel(id uint64, res *logv1.Result) {
 // cancelJob ends a waiting job for good. A running one is cancelled at once too, but its claim lives on, and holds its slot, until the
 // worker lets go or the lease or run limit ends. Of two racing cancels exactly one says that it did it.
 func (m *Machine) cancelJob(id uint64) (did bool, state logv1.State, refusal *logv1.Refusal) {
-	old, ok := m.jobs.find(id)
+	old, ok := m.jobs.Find(id)
 	if !ok {
 		return false, none, refuse(logv1.Reason_REASON_UNKNOWN_JOB, "job", number(id))
 	}
-	if isFinal(old.job.State) {
-		return false, old.job.State, nil
+	if isFinal(old.Job.State) {
+		return false, old.Job.State, nil
 	}
-	rec := old.edit()
-	rec.job.CancelledBy = m.batch.by
+	rec := old.Edit()
+	rec.Job.CancelledBy = m.batch.by
 	m.note(rec, logv1.StepKind_STEP_KIND_CANCELLED, 0)
-	if old.job.State == running {
-		c, _ := m.claims.Get(old.job.Fence)
+	if old.Job.State == running {
+		c, _ := m.claims.Get(old.Job.Fence)
 		m.news(c.session)
 	}
-	m.end(old, rec, cancelled, old.job.State == running)
-	m.jobEvent(JobCancelled, rec.job)
+	m.end(old, rec, cancelled, old.Job.State == running)
+	m.jobEvent(JobCancelled, rec.Job)
 	return true, cancelled, nil
 }
 
@@ -45,19 +46,19 @@ func (m *Machine) retry(id uint64, res *logv1.Result) {
 // retryJob enqueues a failed, timed out or cancelled job once more, as a new job. Both link to each other. It keeps its coordinator, where it
 // is due now, and is of no schedule.
 func (m *Machine) retryJob(id uint64) (made uint64, refusal *logv1.Refusal) {
-	old, ok := m.jobs.find(id)
+	old, ok := m.jobs.Find(id)
 	if !ok {
 		return 0, refuse(logv1.Reason_REASON_UNKNOWN_JOB, "job", number(id))
 	}
-	switch old.job.State {
+	switch old.Job.State {
 	case failed, timedOut, cancelled:
 	default:
-		return 0, refuse(logv1.Reason_REASON_WRONG_STATE, "job", number(id), "state", stateName(old.job.State))
+		return 0, refuse(logv1.Reason_REASON_WRONG_STATE, "job", number(id), "state", stateName(old.Job.State))
 	}
-	rec := newRec()
-	j := rec.job
-	copyJob(j, m.jobs.whole(old))
-	rec.payload = old.payload
+	rec := jobstore.NewRecord()
+	j := rec.Job
+	jobstore.CopyJob(j, m.jobs.Whole(old))
+	rec.Payload = old.Payload
 	j.Attempt, j.Charged, j.StartedMs, j.FinishedMs, j.Fence, j.Worker, j.Lane = 0, 0, 0, 0, 0, "", 0
 	j.Result, j.Error, j.RetriedAs, j.DueMs, j.Progress = nil, "", 0, 0, nil
 	j.RetryOf, j.EnqueuedMs, j.By, j.CancelledBy = id, m.wall, m.batch.by, ""
@@ -65,15 +66,15 @@ func (m *Machine) retryJob(id uint64) (made uint64, refusal *logv1.Refusal) {
 	if j.Coordinator != "" || j.FirstDueMs != 0 {
 		j.FirstDueMs = m.wall
 	}
-	if refusal = firstOf(m.roomForQueue(nil, j.Queue), m.room(planned{}, jobBytes(j), !has(m.users, j.User))); refusal != nil {
+	if refusal = firstOf(m.roomForQueue(nil, j.Queue), m.room(planned{}, jobstore.JobBytes(j), !has(m.users, j.User))); refusal != nil {
 		return 0, refusal
 	}
 	if !m.hasQueue(j.Queue) {
 		m.makeQueue(&logv1.QueueRecord{Name: j.Queue, Settings: &logv1.QueueSettings{}})
 	}
 	m.addJob(rec, 0)
-	link := old.edit()
-	link.job.RetriedAs = j.Id
+	link := old.Edit()
+	link.Job.RetriedAs = j.Id
 	m.note(link, logv1.StepKind_STEP_KIND_RETRIED_BY_HAND, 0)
 	m.put(old, link)
 	return j.Id, nil
@@ -115,9 +116,9 @@ func (m *Machine) retryOfMany(id uint64, out *logv1.ManyOutcome) {
 	if out.Refusal = m.mayChange(id); out.Refusal != nil {
 		return
 	}
-	if old, ok := m.jobs.find(id); ok {
-		out.State = old.job.State
-		if next := old.job.RetriedAs; next != 0 {
+	if old, ok := m.jobs.Find(id); ok {
+		out.State = old.Job.State
+		if next := old.Job.RetriedAs; next != 0 {
 			out.Refusal = refuse(logv1.Reason_REASON_WRONG_STATE, "job", number(id), "state", "retried_as_"+number(next))
 			return
 		}

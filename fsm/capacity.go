@@ -1,6 +1,9 @@
 package fsm
 
-import logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
+import (
+	"github.com/fairlane-scheduler/fairlane/fsm/internal/jobstore"
+	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
+)
 
 // The leader uses these reads to manage its disk space. They decide no outcome.
 
@@ -9,7 +12,7 @@ const snapshotJobOverhead = 128
 
 // SnapshotBytes estimates the size of a snapshot of the state, erring on the high side.
 func (m *Machine) SnapshotBytes() int64 {
-	return m.bytes - int64(m.jobs.len())*(jobOverhead-snapshotJobOverhead)
+	return m.bytes - int64(m.jobs.Len())*(jobstore.JobOverhead-snapshotJobOverhead)
 }
 
 // IsRepeat reports whether the state already holds the outcome of a command, so that applying it

@@ -65,15 +65,15 @@ func (m *Machine) offer(s *session, lane uint32) scheduler.Offer {
 }
 
 func (m *Machine) take(s *session, lane uint32, pick scheduler.Pick, out *logv1.ClaimResult) {
-	old, ok := m.jobs.look(uint64(pick.Job.ID), m.looked.room())
+	old, ok := m.jobs.Look(uint64(pick.Job.ID), m.looked.Room())
 	if !ok {
 		panic("broken invariant: the board holds a job that is not waiting")
 	}
 	m.lastClaim++
 	fence := uint64(m.LastFence())
-	rec := old.edit()
-	j := m.jobs.whole(rec)
-	if rec.finish != nil {
+	rec := old.Edit()
+	j := m.jobs.Whole(rec)
+	if rec.Finish != nil {
 		m.retireFinish(rec)
 	}
 	j.State, j.Fence, j.Worker, j.Lane, j.StartedMs = running, fence, s.name, lane, m.wall
@@ -106,7 +106,7 @@ func (m *Machine) take(s *session, lane uint32, pick scheduler.Pick, out *logv1.
 	} else {
 		before, _ = m.turns.Get(turn{user: j.User, line: pick.Line})
 	}
-	m.decide(s, pick, old.job, j, before.fence, waiting)
+	m.decide(s, pick, old.Job, j, before.fence, waiting)
 	m.jobEvent(JobClaimed, j)
 	out.Fence, out.Job, out.LeaseMs, out.HeartbeatMs, out.MaxRunMs = fence, j, c.lease, l.heartbeat(), maxRun
 }
@@ -156,7 +156,7 @@ func (m *Machine) held(session, fence uint64) (claim, *jobRec, bool) {
 }
 
 func (m *Machine) claimed(c claim) *jobRec {
-	rec, ok := m.jobs.find(c.job)
+	rec, ok := m.jobs.Find(c.job)
 	if !ok {
 		panic("broken invariant: a live claim without its job")
 	}

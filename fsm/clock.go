@@ -38,7 +38,7 @@ func (m *Machine) setClock(c *logv1.SetClock, res *logv1.Result) {
 	m.record("set_clock", "now_ms", decimal(m.wall), "before_ms", decimal(before))
 	m.apiKeys.Scan(func(name string, k *logv1.ApiKey) bool { m.indexKey(name, k); return true }) // those that had expired are valid again
 	m.excluded.Scan(func(x lapse) bool {                                                         // exclusions that had run out hold again, so they end again
-		if rec, ok := m.jobs.findActive(x.job); ok && rec.job.State == pending {
+		if rec, ok := m.jobs.FindActive(x.job); ok && rec.Job.State == pending {
 			m.stampExclusions(rec)
 		}
 		return true
@@ -71,8 +71,8 @@ func (m *Machine) runTimers() {
 		m.news(s.id)
 	})
 	runDue(m, m.dues, m.wall, func(s stamp) int64 { return s.at }, func(s stamp) {
-		old, _ := m.jobs.findActive(s.id)
-		rec := old.edit()
+		old, _ := m.jobs.FindActive(s.id)
+		rec := old.Edit()
 		m.note(rec, logv1.StepKind_STEP_KIND_DUE, 0)
 		m.pend(old, rec, true)
 	})

@@ -17,7 +17,7 @@
 //	enqueue, claim, finish, cancel_retry, lease, session, queue, settings, output, schedule_*, keys
 //	                  one file for each family of commands
 //	job.go            the states of a job and the moves between them
-//	jobtable, jobcode how jobs lie in memory; payloads.go: where their payloads are
+//	internal/jobstore how jobs and their payloads are stored; the hand-written codecs
 //	finish.go         how a run ends, and how long a retry waits
 //	lease.go          when a claim ends by itself
 //	clock.go          the two clocks and all timers
@@ -41,7 +41,7 @@
 //
 // A stored record is the protobuf message of the log itself, so a snapshot, a stored result and the
 // state share it, and nothing is converted. It is never changed: an edit stores a new one. Jobs are the
-// exception, as there may be millions: unless they run they are encoded, see type jobTable.
+// exception, as there may be millions: unless they run they are encoded, see jobstore.Table.
 //
 // The facts lie in B-trees because these copy in O(1) and are read in the order of their keys: writing
 // a snapshot does not stop the machine, and its bytes are the same on every node.

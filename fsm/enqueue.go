@@ -5,6 +5,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/fairlane-scheduler/fairlane/fsm/internal/jobstore"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	"github.com/fairlane-scheduler/fairlane/scheduler"
 )
@@ -54,7 +55,7 @@ func (m *Machine) enqueueOne(n *logv1.NewJob, out *logv1.EnqueueOutcome) {
 		return
 	}
 	rec := m.jobOf(n)
-	j := rec.job
+	j := rec.Job
 	if n.GetInsertFront() {
 		j.Priority = 1
 		if top, found := m.frontPriority(j.Queue, j.User); found {
@@ -98,8 +99,8 @@ func (m *Machine) beforeHead(coordinator string) int64 {
 	if !waits {
 		return math.MaxInt64
 	}
-	head, _ := m.jobs.findActive(uint64(id))
-	return head.job.FirstDueMs - 1
+	head, _ := m.jobs.FindActive(uint64(id))
+	return head.Job.FirstDueMs - 1
 }
 
 // jobOf is the job that was admitted, without what addJob fills in. It makes the queue. The record is valid until the next call.
@@ -108,9 +109,9 @@ func (m *Machine) jobOf(n *logv1.NewJob) *jobRec {
 	if !m.hasQueue(queue) {
 		m.makeQueue(&logv1.QueueRecord{Name: queue, Settings: &logv1.QueueSettings{}})
 	}
-	rec := m.newJob.empty()
-	j := rec.job
-	rec.payload = len(n.GetPayload())
+	rec := m.newJob.Empty()
+	j := rec.Job
+	rec.Payload = len(n.GetPayload())
 	j.Kind, j.Queue, j.User, j.Priority, j.Payload = n.GetKind(), queue, n.GetUser(), n.GetPriority(), n.GetPayload()
 	j.PayloadIsJson, j.MemoryBytes, j.EnqueuedMs, j.Labels, j.Limits = n.GetPayloadIsJson(), n.GetMemoryBytes(), m.wall, n.GetLabels(), n.GetLimits()
 	j.By = m.batch.by
@@ -119,7 +120,7 @@ func (m *Machine) jobOf(n *logv1.NewJob) *jobRec {
 
 // addJob stores a new job: scheduled if its due time is to come, else pending.
 func (m *Machine) addJob(rec *jobRec, due int64) {
-	j := rec.job
+	j := rec.Job
 	m.lastJob++
 	m.lastPlace++
 	j.Id, j.Place, j.MaxAttempts = m.lastJob, m.lastPlace, m.limitsOf(j).maxAttempts()
@@ -213,7 +214,7 @@ func (m *Machine) roomForQueue(p *plan, queue string) *logv1.Refusal {
 
 // room checks the numbers and bytes of the state for one more job.
 func (m *Machine) room(p planned, size int64, newUser bool) *logv1.Refusal {
-	if r := full("max_jobs", int64(m.jobs.len())+p.jobs, m.settings.GetMaxJobs()); r != nil {
+	if r := full("max_jobs", int64(m.jobs.Len())+p.jobs, m.settings.GetMaxJobs()); r != nil {
 		return r
 	}
 	if r := full("job_ids", int64(m.lastJob)+p.jobs, maxJobID); r != nil && m.rules >= 8 {
@@ -228,9 +229,9 @@ func (m *Machine) room(p planned, size int64, newUser bool) *logv1.Refusal {
 	return nil
 }
 
-// newJobBytes are the jobBytes of the job that it would be.
+// newJobBytes are the JobBytes of the job that it would be.
 func newJobBytes(n *logv1.NewJob) int64 {
-	return int64(jobOverhead+len(n.GetKind())+len(queueName(n))+len(n.GetUser())+len(n.GetPayload())+len(n.GetCoordinator())) + labelBytes(n.GetLabels())
+	return int64(jobstore.JobOverhead+len(n.GetKind())+len(queueName(n))+len(n.GetUser())+len(n.GetPayload())+len(n.GetCoordinator())) + jobstore.LabelBytes(n.GetLabels())
 }
 
 func checkNewJob(n *logv1.NewJob) *logv1.Refusal {

@@ -250,8 +250,8 @@ func (m *Machine) gatherReady() {
 			continue
 		}
 		if !r.known {
-			rec, _ := m.jobs.findActive(r.id)
-			r.kind = readyKindOf(rec.job)
+			rec, _ := m.jobs.FindActive(r.id)
+			r.kind = readyKindOf(rec.Job)
 		}
 		k := r.kind
 		if !byKind {

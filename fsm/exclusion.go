@@ -37,16 +37,16 @@ func lapsesOf(tree *btree.BTreeG[lapse], worker string) (list []lapse) {
 // exclude notes in an edit of a job that the worker failed or lost it. It counts from when the job is pending again.
 func (m *Machine) exclude(rec *jobRec, worker string) {
 	m.lastExcluded++
-	list := make([]*logv1.ExclusionRecord, 0, len(rec.exclusions)+1)
-	for _, x := range rec.exclusions {
+	list := make([]*logv1.ExclusionRecord, 0, len(rec.Exclusions)+1)
+	for _, x := range rec.Exclusions {
 		if x.GetWorker() == worker {
-			m.excluded.Delete(lapse{worker, x.GetAge(), rec.job.Id})
+			m.excluded.Delete(lapse{worker, x.GetAge(), rec.Job.Id})
 			continue
 		}
 		list = append(list, x)
 	}
-	rec.exclusions = append(list, &logv1.ExclusionRecord{Worker: worker, Age: m.lastExcluded})
-	m.excluded.Set(lapse{worker, m.lastExcluded, rec.job.Id})
+	rec.Exclusions = append(list, &logv1.ExclusionRecord{Worker: worker, Age: m.lastExcluded})
+	m.excluded.Set(lapse{worker, m.lastExcluded, rec.Job.Id})
 }
 
 // liftOldest keeps the worker within its bound.
@@ -56,53 +56,53 @@ func (m *Machine) liftOldest(worker string) {
 		return
 	}
 	m.excluded.Delete(list[0])
-	old, ok := m.jobs.findActive(list[0].job)
+	old, ok := m.jobs.FindActive(list[0].job)
 	if !ok {
 		panic("broken invariant: a worker is excluded from a job that does not wait or run")
 	}
-	rec := old.edit()
-	rec.exclusions = slices.DeleteFunc(slices.Clone(old.exclusions), func(x *logv1.ExclusionRecord) bool { return x.GetWorker() == worker })
-	if old.job.State == pending {
+	rec := old.Edit()
+	rec.Exclusions = slices.DeleteFunc(slices.Clone(old.Exclusions), func(x *logv1.ExclusionRecord) bool { return x.GetWorker() == worker })
+	if old.Job.State == pending {
 		m.unstampExclusions(old)
 		m.stampExclusions(rec)
-		m.noteReady(rec.job.Id, rec.job)
+		m.noteReady(rec.Job.Id, rec.Job)
 	}
 	m.put(old, rec)
 }
 
 // renewExclusions makes every exclusion of the job count from now: it becomes pending.
 func (m *Machine) renewExclusions(rec *jobRec) {
-	if len(rec.exclusions) == 0 {
+	if len(rec.Exclusions) == 0 {
 		return
 	}
-	until := later(m.wall, m.windowOf(rec.job))
-	list := make([]*logv1.ExclusionRecord, len(rec.exclusions))
-	for i, x := range rec.exclusions {
+	until := later(m.wall, m.windowOf(rec.Job))
+	list := make([]*logv1.ExclusionRecord, len(rec.Exclusions))
+	for i, x := range rec.Exclusions {
 		list[i] = &logv1.ExclusionRecord{Worker: x.GetWorker(), UntilMs: until, Age: x.GetAge()}
 	}
-	rec.exclusions = list
+	rec.Exclusions = list
 }
 
 func (m *Machine) stampExclusions(rec *jobRec) {
-	for _, x := range rec.exclusions {
+	for _, x := range rec.Exclusions {
 		if x.GetUntilMs() > m.wall {
-			m.exclEnds.Set(stamp{x.GetUntilMs(), rec.job.Id})
+			m.exclEnds.Set(stamp{x.GetUntilMs(), rec.Job.Id})
 		}
 	}
 }
 
 func (m *Machine) unstampExclusions(rec *jobRec) {
-	for _, x := range rec.exclusions {
-		m.exclEnds.Delete(stamp{x.GetUntilMs(), rec.job.Id})
+	for _, x := range rec.Exclusions {
+		m.exclEnds.Delete(stamp{x.GetUntilMs(), rec.Job.Id})
 	}
 }
 
 // dropExclusions forgets all of a job that becomes final; rec is an edit.
 func (m *Machine) dropExclusions(rec *jobRec) {
-	for _, x := range rec.exclusions {
-		m.excluded.Delete(lapse{x.GetWorker(), x.GetAge(), rec.job.Id})
+	for _, x := range rec.Exclusions {
+		m.excluded.Delete(lapse{x.GetWorker(), x.GetAge(), rec.Job.Id})
 	}
-	rec.exclusions = nil
+	rec.Exclusions = nil
 }
 
 // excludedFrom lists the jobs that this worker must not get now, at most 100.
@@ -111,8 +111,8 @@ func (m *Machine) excludedFrom(s *session) (out []JobID) {
 		return nil
 	}
 	for _, x := range lapsesOf(m.excluded, s.name) {
-		rec, ok := m.jobs.findActive(x.job)
-		if ok && rec.job.State == pending && m.excludes(rec, s.name) && m.othersServe(rec) {
+		rec, ok := m.jobs.FindActive(x.job)
+		if ok && rec.Job.State == pending && m.excludes(rec, s.name) && m.othersServe(rec) {
 			out = append(out, JobID(x.job))
 		}
 	}
@@ -121,7 +121,7 @@ func (m *Machine) excludedFrom(s *session) (out []JobID) {
 
 // excludes: the worker's exclusion from this job has not run out.
 func (m *Machine) excludes(rec *jobRec, worker string) bool {
-	for _, x := range rec.exclusions {
+	for _, x := range rec.Exclusions {
 		if x.GetWorker() == worker {
 			return x.GetUntilMs() > m.wall
 		}
@@ -132,8 +132,8 @@ func (m *Machine) excludes(rec *jobRec, worker string) bool {
 // othersServe: a live worker that neither drains nor is excluded handles this job's kind and has a lane for its queue and user. The number of all that serve it
 // is kept; those that are excluded are taken away.
 func (m *Machine) othersServe(rec *jobRec) bool {
-	n := servedBy(m.cover, m.board.ScopesFor(rec.job.Queue, rec.job.User, rec.job.Kind), rec.job)
-	for _, x := range rec.exclusions {
+	n := servedBy(m.cover, m.board.ScopesFor(rec.Job.Queue, rec.Job.User, rec.Job.Kind), rec.Job)
+	for _, x := range rec.Exclusions {
 		if x.GetUntilMs() <= m.wall {
 			continue
 		}
@@ -141,7 +141,7 @@ func (m *Machine) othersServe(rec *jobRec) bool {
 		if !live {
 			continue
 		}
-		if s, _ := m.sessions.Get(id); s.serves(rec.job) {
+		if s, _ := m.sessions.Get(id); s.serves(rec.Job) {
 			n--
 		}
 	}

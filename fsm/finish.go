@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"slices"
 
+	"github.com/fairlane-scheduler/fairlane/fsm/internal/jobstore"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
@@ -22,7 +23,7 @@ func (m *Machine) finish(f *logv1.Finish, r *finishReply) {
 	out := &r.out
 	c, old, ok := m.held(s.id, f.GetFence())
 	if ok {
-		if res.Refusal = m.takeRest(f.GetRest(), old.job); res.Refusal != nil {
+		if res.Refusal = m.takeRest(f.GetRest(), old.Job); res.Refusal != nil {
 			return
 		}
 	}
@@ -32,23 +33,23 @@ func (m *Machine) finish(f *logv1.Finish, r *finishReply) {
 		m.finishAgain(f.GetFence(), hash, out)
 		return
 	}
-	m.drop(f.GetFence(), c, old.job)
+	m.drop(f.GetFence(), c, old.Job)
 	m.finishes.set(f.GetFence(), c.job)
 	m.finished++
-	var room *finishedRec
+	var room *jobstore.FinishedRecord
 	if f.GetSuccess() != nil { // the job is final, so its record is stored encoded
 		room = &m.ending
 	}
-	rec := old.editFinish(room)
-	rec.finish.Fence, rec.finish.Hash, rec.finish.Cancelled = f.GetFence(), hash, old.job.State == cancelled
-	if rec.finish.Cancelled {
+	rec := old.EditFinish(room)
+	rec.Finish.Fence, rec.Finish.Hash, rec.Finish.Cancelled = f.GetFence(), hash, old.Job.State == cancelled
+	if rec.Finish.Cancelled {
 		m.note(rec, logv1.StepKind_STEP_KIND_LET_GO, 0)
 		m.put(old, rec)
-		m.settle(rec.job)
+		m.settle(rec.Job)
 	} else {
 		m.outcome(f, old, rec)
 	}
-	out.State, out.Cancelled = rec.job.State, rec.finish.Cancelled
+	out.State, out.Cancelled = rec.Job.State, rec.Finish.Cancelled
 }
 
 // outcomeHash tells a repeated finish from another one. The slice must not be changed. Most outcomes are like the one before (no result), and
@@ -69,8 +70,8 @@ func (m *Machine) outcomeHash(f *logv1.Finish) []byte {
 func (m *Machine) finishAgain(fence uint64, hash []byte, out *logv1.FinishResult) {
 	id, ok := m.finishes.get(fence)
 	if ok {
-		rec, _ := m.jobs.find(id)
-		for f := range rec.finished {
+		rec, _ := m.jobs.Find(id)
+		for f := range rec.Finished {
 			if f.GetFence() == fence && bytes.Equal(f.GetHash(), hash) {
 				out.State, out.Cancelled = f.GetState(), f.GetCancelled()
 				return
@@ -82,23 +83,23 @@ func (m *Machine) finishAgain(fence uint64, hash []byte, out *logv1.FinishResult
 
 // retireFinish makes room for the finish of the claim that begins. rec is an edit that is not stored yet.
 func (m *Machine) retireFinish(rec *jobRec) {
-	last := rec.finish
-	rec.finish = nil
+	last := rec.Finish
+	rec.Finish = nil
 	if m.batch.rules < 6 {
 		m.finishes.drop(last.GetFence())
 		return
 	}
-	keep := rec.before()
+	keep := rec.Before()
 	if len(keep) == mostEarlier {
 		m.finishes.drop(keep[0].GetFence())
 		keep = keep[1:]
 	}
-	rec.earlier = finishesBefore(append(slices.Clip(keep), last)) // a copy: the old record has the other one
+	rec.Earlier = jobstore.FinishesBefore(append(slices.Clip(keep), last)) // a copy: the old record has the other one
 }
 
 // outcome moves the job of a claim that just ended.
 func (m *Machine) outcome(f *logv1.Finish, old, rec *jobRec) {
-	j := rec.job
+	j := rec.Job
 	switch o := f.GetOutcome().(type) {
 	case *logv1.Finish_Success:
 		j.Result, j.Error = o.Success.GetResult(), ""
@@ -139,7 +140,7 @@ type ending struct {
 
 // again follows a failed or lost run, which is charged already: another attempt after the delay, or the final state.
 func (m *Machine) again(old, rec *jobRec, delay int64, how ending) {
-	j := rec.job
+	j := rec.Job
 	if how.never || j.Charged >= m.limitsOf(j).maxAttempts() {
 		m.note(rec, how.last, 0)
 		m.end(old, rec, how.state, false)
@@ -162,10 +163,10 @@ func (m *Machine) again(old, rec *jobRec, delay int64, how ending) {
 
 // endCancelled is the end of the claim of a job that was cancelled while it ran.
 func (m *Machine) endCancelled(old *jobRec, kind logv1.StepKind) {
-	rec := old.edit()
+	rec := old.Edit()
 	m.note(rec, kind, 0)
 	m.put(old, rec)
-	m.settle(old.job)
+	m.settle(old.Job)
 }
 
 // claimEvent tells how a claim ended; state is the job's after it.
@@ -198,15 +199,15 @@ func (m *Machine) release(r *logv1.Release, res *logv1.Result) {
 func (m *Machine) giveBack(fence uint64) logv1.ClaimStatus {
 	c, _ := m.claims.Get(fence)
 	old := m.claimed(c)
-	m.drop(fence, c, old.job)
-	if old.job.State == cancelled {
+	m.drop(fence, c, old.Job)
+	if old.Job.State == cancelled {
 		m.endCancelled(old, logv1.StepKind_STEP_KIND_LET_GO)
 		return logv1.ClaimStatus_CLAIM_STATUS_CANCELLED
 	}
-	rec := old.edit()
+	rec := old.Edit()
 	m.note(rec, logv1.StepKind_STEP_KIND_RELEASED, 0)
 	m.pend(old, rec, false)
-	m.claimEvent(JobReleased, fence, c, old.job, pending)
+	m.claimEvent(JobReleased, fence, c, old.Job, pending)
 	return logv1.ClaimStatus_CLAIM_STATUS_OK
 }
 

@@ -72,23 +72,23 @@ func (c *check) user(name string) *userLive {
 func (c *check) checkClaims() (err error) {
 	m := c.m
 	m.claims.Scan(func(fence uint64, cl claim) bool {
-		rec, ok := m.jobs.find(cl.job)
+		rec, ok := m.jobs.Find(cl.job)
 		switch {
 		case !ok:
 			err = fmt.Errorf("claim %d without its job", fence)
 		case c.claims[cl.job] != 0:
 			err = fmt.Errorf("job %d has two live claims", cl.job)
-		case rec.job.Fence != fence || rec.job.State != running && rec.job.State != cancelled:
-			err = fmt.Errorf("claim %d of job %d, which is %v with fence %d", fence, cl.job, rec.job.State, rec.job.Fence)
+		case rec.Job.Fence != fence || rec.Job.State != running && rec.Job.State != cancelled:
+			err = fmt.Errorf("claim %d of job %d, which is %v with fence %d", fence, cl.job, rec.Job.State, rec.Job.Fence)
 		default:
 			if _, ok := m.leaseEnds.Get(stamp{cl.end(), fence}); !ok {
 				err = fmt.Errorf("claim %d has no timer", fence)
 			}
 			c.claims[cl.job] = fence
-			c.queue(rec.job.Queue).running++
-			c.queue(rec.job.Queue).user(rec.job.User).running++
-			c.user(rec.job.User).running++
-			err = c.coordinatedClaim(fence, rec.job)
+			c.queue(rec.Job.Queue).running++
+			c.queue(rec.Job.Queue).user(rec.Job.User).running++
+			c.user(rec.Job.User).running++
+			err = c.coordinatedClaim(fence, rec.Job)
 		}
 		return err == nil
 	})
@@ -106,9 +106,9 @@ func (c *check) checkJobs() (err error) {
 			return err == nil
 		}
 	}
-	m.jobs.scan(false, false, look(false))
+	m.jobs.Scan(false, false, look(false))
 	if err == nil {
-		m.jobs.scan(true, false, look(true))
+		m.jobs.Scan(true, false, look(true))
 	}
 	switch {
 	case err != nil:
@@ -127,13 +127,13 @@ func (c *check) checkJobs() (err error) {
 }
 
 func (c *check) checkJob(id uint64, r *jobRec, final bool) error {
-	m, j := c.m, r.job
+	m, j := c.m, r.Job
 	_, claimed := c.claims[id]
 	onBoard := m.board.Has(JobID(id))
 	q := c.queue(j.Queue)
 	q.counts[j.State]++
-	c.bytes += r.size()
-	for f := range r.finished {
+	c.bytes += r.Size()
+	for f := range r.Finished {
 		c.ended++
 		if job, _ := m.finishes.get(f.GetFence()); job != id {
 			return fmt.Errorf("the finish of job %d is not indexed", id)
@@ -159,7 +159,7 @@ func (c *check) checkJob(id uint64, r *jobRec, final bool) error {
 			c.oldest[j.Queue] = boardJob(j)
 		}
 	}
-	for _, x := range r.exclusions {
+	for _, x := range r.Exclusions {
 		c.lapses++
 		if _, ok := m.excluded.Get(lapse{x.GetWorker(), x.GetAge(), id}); final || !ok {
 			return fmt.Errorf("an exclusion of job %d is not indexed", id)
@@ -271,9 +271,9 @@ func (c *check) checkSessions() (err error) {
 				err = fmt.Errorf("session %d lists claim %d", id, fence)
 				return false
 			}
-			rec, _ := m.jobs.find(cl.job)
+			rec, _ := m.jobs.Find(cl.job)
 			use[cl.lane].slots++
-			use[cl.lane].memory += scheduler.SizeOf(rec.job.MemoryBytes).Bytes()
+			use[cl.lane].memory += scheduler.SizeOf(rec.Job.MemoryBytes).Bytes()
 		}
 		for i, l := range s.lanes {
 			if use[i] != live.lanes[i] || use[i].slots > l.GetSlots() || l.GetMemoryBytes() > 0 && use[i].memory > l.GetMemoryBytes() {
@@ -388,8 +388,8 @@ func (c *check) checkOutput() (err error) {
 	var chunks []piece
 	m.chunks.Scan(func(p piece) bool { chunks = append(chunks, p); return true })
 	m.streams.Scan(func(last piece) bool {
-		rec, ok := m.jobs.find(last.job)
-		if !ok || last.attempt < 1 || last.attempt > rec.job.Attempt || len(last.data) >= leastChunk || last.offset >= farOffset {
+		rec, ok := m.jobs.Find(last.job)
+		if !ok || last.attempt < 1 || last.attempt > rec.Job.Attempt || len(last.data) >= leastChunk || last.offset >= farOffset {
 			err = fmt.Errorf("a stream of attempt %d of job %d, with a last piece of %d bytes at %d", last.attempt, last.job, len(last.data), last.offset)
 			return false
 		}
@@ -451,13 +451,13 @@ func (c *check) checkDecisions() (err error) {
 
 // checkSteps of one job.
 func checkSteps(r *jobRec) error {
-	if len(r.steps) == 0 {
+	if len(r.Steps) == 0 {
 		return nil
 	}
-	if p, err := readSteps(r.steps, make([][]byte, 0, 4)); err != nil || len(p.steps) > mostSteps || len(p.steps) == 0 {
-		return fmt.Errorf("job %d has %d steps: %v", r.job.Id, len(p.steps), err)
+	if p, err := readSteps(r.Steps, make([][]byte, 0, 4)); err != nil || len(p.steps) > mostSteps || len(p.steps) == 0 {
+		return fmt.Errorf("job %d has %d steps: %v", r.Job.Id, len(p.steps), err)
 	} else if !p.readable() {
-		return fmt.Errorf("a step of job %d cannot be read", r.job.Id)
+		return fmt.Errorf("a step of job %d cannot be read", r.Job.Id)
 	}
 	return nil
 }

@@ -194,7 +194,7 @@ func (m *Machine) ownsSession(k *logv1.ApiKey, id uint64) *logv1.Refusal {
 }
 
 func (m *Machine) ownsJob(k *logv1.ApiKey, id uint64) *logv1.Refusal {
-	if rec, ok := m.jobs.find(id); ok && !ownsUser(k, rec.job.User) {
+	if rec, ok := m.jobs.Find(id); ok && !ownsUser(k, rec.Job.User) {
 		return notYours(k, "job")
 	}
 	return nil

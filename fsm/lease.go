@@ -63,7 +63,7 @@ func (m *Machine) renew(fence uint64, c claim, rec *jobRec) logv1.ClaimStatus {
 		m.leaseEnds.Set(stamp{c.end(), fence})
 		m.leaseEnds.Delete(stamp{before, fence})
 	}
-	if rec.job.State == cancelled {
+	if rec.Job.State == cancelled {
 		return logv1.ClaimStatus_CLAIM_STATUS_CANCELLED
 	}
 	return logv1.ClaimStatus_CLAIM_STATUS_OK
@@ -85,16 +85,16 @@ var (
 func (m *Machine) lose(fence uint64, why loss) {
 	c, _ := m.claims.Get(fence)
 	old := m.claimed(c)
-	m.drop(fence, c, old.job)
+	m.drop(fence, c, old.Job)
 	m.news(c.session)
-	if old.job.State == cancelled {
+	if old.Job.State == cancelled {
 		m.endCancelled(old, why.last)
-		m.claimEvent(why.event, fence, c, old.job, cancelled)
+		m.claimEvent(why.event, fence, c, old.Job, cancelled)
 		return
 	}
-	rec := old.edit()
-	rec.job.Charged++
-	never := m.onTimeout(rec.job) == logv1.OnTimeout_ON_TIMEOUT_FAIL
+	rec := old.Edit()
+	rec.Job.Charged++
+	never := m.onTimeout(rec.Job) == logv1.OnTimeout_ON_TIMEOUT_FAIL
 	m.again(old, rec, 0, ending{state: timedOut, never: never, retry: why.retry, last: why.last})
-	m.claimEvent(why.event, fence, c, old.job, rec.job.State)
+	m.claimEvent(why.event, fence, c, old.Job, rec.Job.State)
 }

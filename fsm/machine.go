@@ -3,6 +3,7 @@ package fsm
 import (
 	"github.com/tidwall/btree"
 
+	"github.com/fairlane-scheduler/fairlane/fsm/internal/jobstore"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	"github.com/fairlane-scheduler/fairlane/scheduler"
 )
@@ -26,8 +27,8 @@ type Machine struct {
 	scratch []byte      // room for encoding; it says nothing
 	parts   []claimPart // room of Apply: empty between two batches
 	// room for the record of a new job and for one that is looked at: they say nothing.
-	newJob, looked ownRec
-	ending         finishedRec
+	newJob, looked jobstore.OwnRecord
+	ending         jobstore.FinishedRecord
 	steps          []byte // of one of them
 	// room for the next records of decisions, and for the events of the next batch.
 	newDecisions []logv1.DecisionRecord
@@ -56,7 +57,7 @@ type facts struct {
 	settings     *logv1.Settings // every field is set but MaxOutputBytes, MaxSchedules and Auth
 
 	queues   *btree.Map[string, *logv1.QueueRecord]
-	jobs     *jobTable
+	jobs     *jobstore.Table
 	claims   *btree.Map[uint64, claim] // by fence: the live ones
 	sessions *btree.Map[uint64, *session]
 	pulses   *btree.Map[uint64, pulse] // keys = those of sessions
@@ -159,7 +160,7 @@ func NewWith(store PayloadStore) *Machine {
 func emptyFacts(epoch uint32, store PayloadStore) facts {
 	return facts{
 		epoch: epoch, rules: 1,
-		queues: new(btree.Map[string, *logv1.QueueRecord]), jobs: newJobTable(store),
+		queues: new(btree.Map[string, *logv1.QueueRecord]), jobs: jobstore.NewTable(store),
 		claims: new(btree.Map[uint64, claim]), sessions: new(btree.Map[uint64, *session]), pulses: new(btree.Map[uint64, pulse]),
 		ended: new(btree.Map[uint64, *session]), answers: newTree(answerLess), keys: new(btree.Map[string, *logv1.KeyRecord]),
 		turns: newTree(turnLess), users: new(btree.Map[string, int64]), nodes: new(btree.Map[string, *logv1.SetNode]),

@@ -44,7 +44,7 @@ func (m *Machine) outputPart(session uint64, p *logv1.OutputPart) *logv1.OutputS
 	if !ok {
 		return &logv1.OutputStatus{Status: logv1.ClaimStatus_CLAIM_STATUS_LOST}
 	}
-	j := old.job
+	j := old.Job
 	out := &logv1.OutputStatus{Status: m.renew(p.GetFence(), c, old), End: m.endOf(j.Id, j.Attempt)}
 	if j.State == cancelled {
 		return out
@@ -58,8 +58,8 @@ func (m *Machine) outputPart(session uint64, p *logv1.OutputPart) *logv1.OutputS
 		out.End += uint64(len(fresh))
 	}
 	if p.GetProgress() != nil {
-		rec := old.edit()
-		rec.job.Progress = &logv1.Progress{Ppm: p.GetProgress().GetPpm(), Message: p.GetProgress().GetMessage(), AtMs: m.wall}
+		rec := old.Edit()
+		rec.Job.Progress = &logv1.Progress{Ppm: p.GetProgress().GetPpm(), Message: p.GetProgress().GetMessage(), AtMs: m.wall}
 		m.put(old, rec)
 	}
 	if len(fresh) > 0 || p.GetProgress() != nil {
@@ -337,11 +337,11 @@ type OutputPiece struct {
 // Output reads from an offset of the output of an attempt (0: the newest one), at most so many bytes. An offset beyond the end reads at the
 // end. Its cost is that of the pieces that it returns. False: there is no such job.
 func (m *Machine) Output(id JobID, attempt int32, offset uint64, most int) (OutputPiece, bool) {
-	rec, ok := m.jobs.find(uint64(id))
+	rec, ok := m.jobs.Find(uint64(id))
 	if !ok {
 		return OutputPiece{}, false
 	}
-	j := rec.job
+	j := rec.Job
 	if attempt == 0 {
 		attempt = j.Attempt
 	}

@@ -246,8 +246,8 @@ func (m *Machine) statusOf(rec *logv1.QueueRecord) QueueStatus {
 	q := m.queueLive[name]
 	s := QueueStatus{Queue: m.queueView(rec), Users: int64(len(q.users)), LiveClaims: q.running, OldestWaitMs: -1}
 	if id, waits := m.board.Oldest(name); waits {
-		oldest, _ := m.jobs.findActive(uint64(id))
-		s.Oldest, s.OldestWaitMs = oldest.job, m.waited(oldest.job)
+		oldest, _ := m.jobs.FindActive(uint64(id))
+		s.Oldest, s.OldestWaitMs = oldest.Job, m.waited(oldest.Job)
 	}
 	_, s.HasWork = m.board.Next(scheduler.Offer{Chain: []string{name}})
 	return s
@@ -320,8 +320,8 @@ func (i *Insight) QueueUsers(queue, after string, limit int) (users []QueueUser,
 	limit = max(limit, 2) // a page that ends with the user "" could not be followed by another
 	running, everywhere := i.runningIn(queue)
 	for _, w := range i.roll.UsersIn(queue, after, limit+1) {
-		oldest, _ := i.jobs.findActive(uint64(w.Oldest))
-		users = append(users, QueueUser{User: w.User, Pending: int64(w.Jobs), OldestWaitMs: i.waited(oldest.job)})
+		oldest, _ := i.jobs.FindActive(uint64(w.Oldest))
+		users = append(users, QueueUser{User: w.User, Pending: int64(w.Jobs), OldestWaitMs: i.waited(oldest.Job)})
 	}
 	waiting := slices.Clone(users) // by name
 	for _, user := range sortedKeys(running) {
@@ -415,9 +415,9 @@ func (i *Insight) OldestOf(queue string, users []QueueUser) {
 		names[u.User], users[at].OldestWaitMs = at, -1
 	}
 	i.roll.OldestIn(queue, func(user string) bool { _, asked := names[user]; return asked }, func(user string, id JobID) {
-		rec, _ := i.jobs.findActive(uint64(id))
-		if at := names[user]; oldest[at] == nil || rec.job.Place < oldest[at].Place {
-			oldest[at], users[at].OldestWaitMs = rec.job, i.waited(rec.job)
+		rec, _ := i.jobs.FindActive(uint64(id))
+		if at := names[user]; oldest[at] == nil || rec.Job.Place < oldest[at].Place {
+			oldest[at], users[at].OldestWaitMs = rec.Job, i.waited(rec.Job)
 		}
 	})
 }
@@ -427,7 +427,7 @@ func (i *Insight) runningIn(queue string) (in, everywhere map[string]int64) {
 	in, everywhere = map[string]int64{}, map[string]int64{}
 	m := i.reader()
 	i.claims.Scan(func(_ uint64, c claim) bool {
-		j := m.claimed(c).job
+		j := m.claimed(c).Job
 		if j.Queue == queue {
 			in[j.User]++
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/tidwall/btree"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/fairlane-scheduler/fairlane/fsm/internal/jobstore"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	"github.com/fairlane-scheduler/fairlane/scheduler"
 )
@@ -42,13 +43,13 @@ func (i *Insight) Epoch() uint32 { return i.epoch }
 // Ended visits the final jobs that ended at or after an instant and before another one, in the order of their ends. A message has no payload, is valid
 // during the visit alone, and must not be changed.
 func (i *Insight) Ended(fromMs, beforeMs int64, visit func(*logv1.Job)) {
-	room := newRec()
+	room := jobstore.NewRecord()
 	i.history.Ascend(stamp{at: fromMs}, func(s stamp) bool {
 		if s.at >= beforeMs {
 			return false
 		}
-		if rec, ok := i.jobs.look(s.id, room); ok {
-			visit(rec.job)
+		if rec, ok := i.jobs.Look(s.id, room); ok {
+			visit(rec.Job)
 		}
 		return true
 	})
@@ -109,11 +110,11 @@ func (m *Machine) Offer(id SessionID, lane uint32) (scheduler.Offer, bool) {
 
 // Job returns a job. The message must not be changed.
 func (m *Machine) Job(id JobID) (*logv1.Job, bool) {
-	rec, ok := m.jobs.find(uint64(id))
+	rec, ok := m.jobs.Find(uint64(id))
 	if !ok {
 		return nil, false
 	}
-	return m.jobs.whole(rec), true
+	return m.jobs.Whole(rec), true
 }
 
 // Queue returns a queue with its counts.
@@ -202,7 +203,7 @@ type Totals struct {
 
 // Totals counts what the state holds.
 func (m *Machine) Totals() Totals {
-	return Totals{Jobs: m.jobs.active, Final: m.jobs.final, Claims: m.claims.Len(), Sessions: m.sessions.Len(), Queues: int(m.queuesThere()),
+	return Totals{Jobs: m.jobs.Active, Final: m.jobs.Final, Claims: m.claims.Len(), Sessions: m.sessions.Len(), Queues: int(m.queuesThere()),
 		Users: m.users.Len(), Keys: m.keys.Len(), Bytes: m.bytes,
 		Workers: len(m.byName), Enqueued: m.lastJob - m.skippedJobs, Claimed: m.lastClaim, Finished: m.finished}
 }
@@ -305,8 +306,8 @@ func (i *Insight) page(f JobFilter, most int) (list []*logv1.Job, next JobID) {
 		looked++
 		next = JobID(j.Id)
 		if f.matches(j) {
-			rec, _ := i.jobs.find(j.Id)
-			list = append(list, i.jobs.whole(rec))
+			rec, _ := i.jobs.Find(j.Id)
+			list = append(list, i.jobs.Whole(rec))
 		}
 		return true
 	})
@@ -335,7 +336,7 @@ func (i *Insight) walk(f *JobFilter, visit func(*logv1.Job) bool) {
 	}
 	active, final := f.halves()
 	for _, r := range f.ranges(i.lastJob) {
-		if !i.jobs.down(r.least, r.most, active, final, func(rec *jobRec) bool { return visit(rec.job) }) {
+		if !i.jobs.Down(r.least, r.most, active, final, func(rec *jobRec) bool { return visit(rec.Job) }) {
 			return
 		}
 	}
@@ -353,7 +354,7 @@ func (i *Insight) walkRunning(f *JobFilter, visit func(*logv1.Job) bool) {
 	})
 	slices.Sort(ids)
 	for _, id := range slices.Backward(ids) {
-		if rec, ok := i.jobs.findActive(id); ok && !visit(rec.job) { // the others were cancelled
+		if rec, ok := i.jobs.FindActive(id); ok && !visit(rec.Job) { // the others were cancelled
 			return
 		}
 	}
@@ -386,21 +387,21 @@ func (i *Insight) Line(j *logv1.Job) string {
 
 // Job returns a job. The message must not be changed.
 func (i *Insight) Job(id JobID) (*logv1.Job, bool) {
-	rec, ok := i.jobs.find(uint64(id))
+	rec, ok := i.jobs.Find(uint64(id))
 	if !ok {
 		return nil, false
 	}
-	return i.jobs.whole(rec), true
+	return i.jobs.Whole(rec), true
 }
 
 // Steps of a job's past, oldest first; without one: none were kept, or there is no such job.
 func (i *Insight) Steps(id JobID) *logv1.Steps {
 	out := &logv1.Steps{}
-	rec, ok := i.jobs.find(uint64(id))
+	rec, ok := i.jobs.Find(uint64(id))
 	if !ok {
 		return out
 	}
-	if err := proto.Unmarshal(rec.steps, out); err != nil {
+	if err := proto.Unmarshal(rec.Steps, out); err != nil {
 		panic("broken invariant: the steps of a job cannot be read: " + err.Error())
 	}
 	return out
@@ -472,7 +473,7 @@ func (m *Machine) previewFull(s *session, lane uint32, n int) []OrderedJob {
 		if c.lane != lane {
 			continue
 		}
-		j := m.claimed(c).job
+		j := m.claimed(c).Job
 		o := m.offer(s, lane)
 		o.FreeBytes += scheduler.SizeOf(j.MemoryBytes).Bytes()
 		m.countRunning(j.Queue, j.User, -1)
@@ -490,8 +491,8 @@ func (m *Machine) preview(o scheduler.Offer, n int) []OrderedJob {
 	picks := m.board.Preview(o, min(n, mostPreviewed))
 	out := make([]OrderedJob, len(picks))
 	for i, pick := range picks {
-		rec, _ := m.jobs.findActive(uint64(pick.Job.ID))
-		out[i] = OrderedJob{Job: m.jobs.whole(rec), Line: pick.Line, Position: pick.Position, WaitMs: m.waited(rec.job)}
+		rec, _ := m.jobs.FindActive(uint64(pick.Job.ID))
+		out[i] = OrderedJob{Job: m.jobs.Whole(rec), Line: pick.Line, Position: pick.Position, WaitMs: m.waited(rec.Job)}
 	}
 	return out
 }

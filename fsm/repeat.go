@@ -2,13 +2,13 @@ package fsm
 
 import (
 	"crypto/sha256"
-	"encoding/binary"
 	"slices"
 	"strconv"
 
-	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/fairlane-scheduler/fairlane/fsm/internal/jobstore"
+	"github.com/fairlane-scheduler/fairlane/fsm/internal/wire"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
@@ -33,16 +33,12 @@ func answerBytes(res *logv1.Result) int64 {
 		claim = f.GetNext()
 	}
 	if j := claim.GetJob(); j != nil {
-		n += jobBytes(j)
+		n += jobstore.JobBytes(j)
 	}
 	return n + 16*int64(len(res.GetEnqueue().GetOutcomes())) + 128*int64(len(res.GetMany().GetOutcomes()))
 }
 
 var deterministic = proto.MarshalOptions{Deterministic: true}
-
-// mostScratch is how many bytes of room for encoding are kept between two commands. An enqueue of
-// 1,000 jobs of usual size fits.
-const mostScratch = 1 << 20
 
 func (m *Machine) hashOf(msg proto.Message) digest {
 	data, err := deterministic.MarshalAppend(m.scratch[:0], msg)
@@ -54,7 +50,7 @@ func (m *Machine) hashOf(msg proto.Message) digest {
 
 // sum of what was encoded into the scratch room.
 func (m *Machine) sum(data []byte) digest {
-	if cap(data) <= mostScratch {
+	if cap(data) <= wire.MaxScratch {
 		m.scratch = data[:0]
 	}
 	return sha256.Sum256(data)
@@ -196,11 +192,11 @@ type reply struct {
 func (r *reply) short() *reply {
 	enqueue := r.result.GetEnqueue()
 	outcomes := enqueue.GetOutcomes()
-	if len(outcomes) < 2 || r.result.GetRefusal() != nil || !isKnown(r.result) || !isKnown(enqueue) {
+	if len(outcomes) < 2 || r.result.GetRefusal() != nil || !wire.IsKnown(r.result) || !wire.IsKnown(enqueue) {
 		return r
 	}
 	for i, o := range outcomes {
-		if o.GetRefusal() != nil || o.GetDeduplicated() || o.GetJob() != outcomes[0].GetJob()+uint64(i) || !isKnown(o) {
+		if o.GetRefusal() != nil || o.GetDeduplicated() || o.GetJob() != outcomes[0].GetJob()+uint64(i) || !wire.IsKnown(o) {
 			return r
 		}
 	}
@@ -294,21 +290,21 @@ func appendCommand(b []byte, c *logv1.Command) ([]byte, bool) {
 	start, ok := len(b), false
 	switch op := c.GetOp().(type) {
 	case *logv1.Command_Enqueue:
-		b = openMessage(b, 6)
+		b = wire.OpenMessage(b, 6)
 		at := len(b)
 		b, ok = appendEnqueue(b, op.Enqueue)
-		b = closeMessage(b, at)
+		b = wire.CloseMessage(b, at)
 	case *logv1.Command_Claim:
-		b = openMessage(b, 7)
+		b = wire.OpenMessage(b, 7)
 		at := len(b)
-		b = appendNumber(b, 1, op.Claim.GetSession())
-		b = appendNumber(b, 2, uint64(op.Claim.GetLane()))
-		b, ok = closeMessage(b, at), isKnown(op.Claim)
+		b = wire.AppendNumber(b, 1, op.Claim.GetSession())
+		b = wire.AppendNumber(b, 2, uint64(op.Claim.GetLane()))
+		b, ok = wire.CloseMessage(b, at), wire.IsKnown(op.Claim)
 	case *logv1.Command_Finish:
-		b = openMessage(b, 9)
+		b = wire.OpenMessage(b, 9)
 		at := len(b)
 		b, ok = appendFinish(b, op.Finish)
-		b = closeMessage(b, at)
+		b = wire.CloseMessage(b, at)
 	}
 	if !ok {
 		return b[:start], false
@@ -323,88 +319,53 @@ func appendEnqueue(b []byte, e *logv1.Enqueue) ([]byte, bool) {
 	}
 	b = slices.Grow(b, payloads) // append alone would copy a large command many times
 	for _, n := range e.GetJobs() {
-		if len(n.GetLabels()) > 0 || n.GetLimits() != nil || !isKnown(n) {
+		if len(n.GetLabels()) > 0 || n.GetLimits() != nil || !wire.IsKnown(n) {
 			return b, false
 		}
-		b = openMessage(b, 1)
+		b = wire.OpenMessage(b, 1)
 		at := len(b)
-		b = appendText(b, 1, n.GetKind())
-		b = appendText(b, 2, n.GetQueue())
-		b = appendText(b, 3, n.GetUser())
-		b = appendNumber(b, 4, uint64(int64(n.GetPriority())))
-		b = appendText(b, 5, n.GetPayload())
-		b = appendFlag(b, 6, n.GetPayloadIsJson())
-		b = appendNumber(b, 7, n.GetMemoryBytes())
-		b = appendNumber(b, 8, uint64(n.GetDelayMs()))
-		b = appendNumber(b, 9, uint64(n.GetRunAtMs()))
-		b = appendText(b, 10, n.GetIdempotencyKey())
-		b = appendFlag(b, 13, n.GetInsertFront())
-		b = appendText(b, 14, n.GetCoordinator())
-		b = closeMessage(b, at)
+		b = wire.AppendText(b, 1, n.GetKind())
+		b = wire.AppendText(b, 2, n.GetQueue())
+		b = wire.AppendText(b, 3, n.GetUser())
+		b = wire.AppendNumber(b, 4, uint64(int64(n.GetPriority())))
+		b = wire.AppendText(b, 5, n.GetPayload())
+		b = wire.AppendFlag(b, 6, n.GetPayloadIsJson())
+		b = wire.AppendNumber(b, 7, n.GetMemoryBytes())
+		b = wire.AppendNumber(b, 8, uint64(n.GetDelayMs()))
+		b = wire.AppendNumber(b, 9, uint64(n.GetRunAtMs()))
+		b = wire.AppendText(b, 10, n.GetIdempotencyKey())
+		b = wire.AppendFlag(b, 13, n.GetInsertFront())
+		b = wire.AppendText(b, 14, n.GetCoordinator())
+		b = wire.CloseMessage(b, at)
 	}
-	return appendFlag(b, 2, e.GetAllOrNothing()), isKnown(e)
+	return wire.AppendFlag(b, 2, e.GetAllOrNothing()), wire.IsKnown(e)
 }
 
 func appendFinish(b []byte, f *logv1.Finish) ([]byte, bool) {
 	if f.GetRest() != nil {
 		return b, false
 	}
-	b = appendNumber(b, 1, f.GetSession())
-	b = appendNumber(b, 2, f.GetFence())
+	b = wire.AppendNumber(b, 1, f.GetSession())
+	b = wire.AppendNumber(b, 2, f.GetFence())
 	if next := f.GetNext(); next != nil {
-		b = openMessage(b, 6)
+		b = wire.OpenMessage(b, 6)
 		at := len(b)
-		b = closeMessage(appendNumber(b, 1, uint64(next.GetLane())), at)
-		if !isKnown(next) {
+		b = wire.CloseMessage(wire.AppendNumber(b, 1, uint64(next.GetLane())), at)
+		if !wire.IsKnown(next) {
 			return b, false
 		}
 	}
 	b, ok := appendOutcome(b, f) // protobuf writes a oneof behind the other fields
-	return b, ok && isKnown(f)
+	return b, ok && wire.IsKnown(f)
 }
 
 // appendOutcome is a Finish with nothing but its outcome.
 func appendOutcome(b []byte, f *logv1.Finish) ([]byte, bool) {
 	o, ok := f.GetOutcome().(*logv1.Finish_Success)
-	if !ok || !isKnown(o.Success) {
+	if !ok || !wire.IsKnown(o.Success) {
 		return b, false
 	}
-	b = openMessage(b, 3)
+	b = wire.OpenMessage(b, 3)
 	at := len(b)
-	return closeMessage(appendText(b, 1, o.Success.GetResult()), at), true
-}
-
-// isKnown: a message has no fields of a later version.
-func isKnown(m proto.Message) bool { return len(m.ProtoReflect().GetUnknown()) == 0 }
-
-// openMessage begins a field that is a message, with room for a short length.
-func openMessage(b []byte, field protowire.Number) []byte {
-	return append(protowire.AppendTag(b, field, protowire.BytesType), 0)
-}
-
-// closeMessage writes the length of the message that begins at a position, before it.
-func closeMessage(b []byte, at int) []byte {
-	n := len(b) - at
-	if more := protowire.SizeVarint(uint64(n)) - 1; more > 0 {
-		var room [binary.MaxVarintLen64]byte
-		b = append(b, room[:more]...)
-		copy(b[at+more:], b[at:at+n])
-	}
-	binary.PutUvarint(b[at-1:], uint64(n))
-	return b
-}
-
-func appendText[T string | []byte](b []byte, field protowire.Number, text T) []byte {
-	if len(text) == 0 {
-		return b
-	}
-	b = protowire.AppendVarint(protowire.AppendTag(b, field, protowire.BytesType), uint64(len(text)))
-	return append(b, text...)
-}
-
-func appendFlag(b []byte, field protowire.Number, set bool) []byte {
-	if !set {
-		return b
-	}
-	return append(protowire.AppendTag(b, field, protowire.VarintType), 1)
+	return wire.CloseMessage(wire.AppendText(b, 1, o.Success.GetResult()), at), true
 }

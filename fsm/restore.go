@@ -9,6 +9,7 @@ import (
 	"github.com/tidwall/btree"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/fairlane-scheduler/fairlane/fsm/internal/jobstore"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	"github.com/fairlane-scheduler/fairlane/scheduler"
 )
@@ -23,7 +24,7 @@ func RestoreWith(r io.Reader, store PayloadStore) (*Machine, error) {
 	if err != nil {
 		return nil, err
 	}
-	m, names := &Machine{facts: emptyFacts(0, store)}, new(recentNames)
+	m, names := &Machine{facts: emptyFacts(0, store)}, new(jobstore.RecentNames)
 	for last := kind(0); ; {
 		k, body, err := d.next()
 		if err != nil {
@@ -66,7 +67,7 @@ func decode[T proto.Message](body []byte, msg T) (T, error) {
 }
 
 // load stores one record.
-func (m *Machine) load(k kind, body []byte, names *recentNames) error {
+func (m *Machine) load(k kind, body []byte, names *jobstore.RecentNames) error {
 	switch k {
 	case kindHeader:
 		h, err := decode(body, &logv1.HeaderRecord{})
@@ -214,7 +215,7 @@ func (m *Machine) rebuildJobs() (err error) {
 	m.claims.Scan(func(_ uint64, c claim) bool { r.claimed[c.job] = true; return true })
 	m.board.Reserve(len(m.userLive))
 	for _, final := range []bool{false, true} {
-		m.jobs.scan(final, false, func(_ uint64, rec *jobRec) bool { err = r.enlist(rec); return err == nil })
+		m.jobs.Scan(final, false, func(_ uint64, rec *jobRec) bool { err = r.enlist(rec); return err == nil })
 		if err != nil {
 			return err
 		}
@@ -233,7 +234,7 @@ func (m *Machine) rebuildJobs() (err error) {
 
 // enlist makes what is derived of one job.
 func (r *restoring) enlist(rec *jobRec) error {
-	m, j := r.m, rec.job
+	m, j := r.m, rec.Job
 	if r.live == nil || j.Queue != r.queue {
 		r.queue, r.live = j.Queue, m.queueLive[j.Queue]
 	}
@@ -242,11 +243,11 @@ func (r *restoring) enlist(rec *jobRec) error {
 		return fmt.Errorf("job %d has no queue", j.Id)
 	}
 	q.counts[j.State]++
-	m.bytes += rec.size()
-	for f := range rec.finished {
+	m.bytes += rec.Size()
+	for f := range rec.Finished {
 		m.finishes.set(f.GetFence(), j.Id)
 	}
-	for _, x := range rec.exclusions {
+	for _, x := range rec.Exclusions {
 		m.excluded.Set(lapse{x.GetWorker(), x.GetAge(), j.Id})
 	}
 	if isFinal(j.State) && !r.claimed[j.Id] {
@@ -271,8 +272,8 @@ func (r *restoring) enlist(rec *jobRec) error {
 
 func (m *Machine) rebuildClaims() (err error) {
 	m.claims.Scan(func(fence uint64, c claim) bool {
-		rec, ok := m.jobs.find(c.job)
-		if !ok || rec.job.Fence != fence || rec.job.State != running && rec.job.State != cancelled {
+		rec, ok := m.jobs.Find(c.job)
+		if !ok || rec.Job.Fence != fence || rec.Job.State != running && rec.Job.State != cancelled {
 			err = fmt.Errorf("claim %d has no job that runs", fence)
 			return false
 		}
@@ -280,7 +281,7 @@ func (m *Machine) rebuildClaims() (err error) {
 			err = fmt.Errorf("claim %d is of a lane that its session does not have", fence)
 			return false
 		}
-		m.enlistClaim(fence, c, rec.job)
+		m.enlistClaim(fence, c, rec.Job)
 		return true
 	})
 	m.sessions.Scan(func(id uint64, _ *session) bool { m.indexSession(id); return true })
@@ -453,4 +454,28 @@ func (m *Machine) endAll() {
 		m.close(s, false)
 	}
 	m.batch = current{}
+}
+
+// loadJob stores the record of a job.
+func (m *Machine) loadJob(body []byte, final bool, names *jobstore.RecentNames) error {
+	rec := m.newJob.Empty()
+	r := &logv1.JobRecord{Job: rec.Job}
+	if !jobstore.ReadJobRecord(body, r, names) {
+		rec = m.newJob.Empty()
+		r = &logv1.JobRecord{Job: rec.Job}
+		if err := (proto.UnmarshalOptions{Merge: true}).Unmarshal(body, r); err != nil {
+			return err
+		}
+	}
+	j := rec.Job
+	if j.State <= none || j.State > cancelled || isFinal(j.State) != final || m.jobs.Has(j.Id) {
+		return fmt.Errorf("the record of job %d is empty, a second one, or has the wrong state", j.GetId())
+	}
+	rec.Payload, rec.Exclusions, rec.Finish, rec.Steps, rec.Earlier = len(j.Payload), r.GetExclusions(), r.GetFinish(), r.GetSteps(), jobstore.FinishesBefore(r.GetEarlier())
+	if jobstore.KeepsDecoded(rec) {
+		rec = rec.Edit()
+		rec.Steps = slices.Clone(rec.Steps)
+	}
+	m.jobs.Set(rec)
+	return nil
 }

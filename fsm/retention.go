@@ -57,7 +57,7 @@ func (m *Machine) nextEviction() (id uint64, atMillis int64, ok bool) {
 // crowded: less than an eighth of the room for state is left, so history gives way before enqueues must be refused.
 func (m *Machine) crowded() bool {
 	jobs := m.settings.GetMaxJobs()
-	return m.shortOfBytes() || int64(m.jobs.len()) > jobs-jobs/8
+	return m.shortOfBytes() || int64(m.jobs.Len()) > jobs-jobs/8
 }
 
 func (m *Machine) shortOfBytes() bool {
@@ -89,18 +89,18 @@ func (m *Machine) indexRetention(name string, q *queueLive) {
 
 // deleteJob forgets a job of the history and its output, and says how much work that was, of the bound of a batch.
 func (m *Machine) deleteJob(id uint64) (work int) {
-	rec, ok := m.jobs.look(id, m.looked.room())
-	if !ok || !isFinal(rec.job.State) {
+	rec, ok := m.jobs.Look(id, m.looked.Room())
+	if !ok || !isFinal(rec.Job.State) {
 		panic("broken invariant: the history names a job that is not final")
 	}
-	m.jobs.drop(rec)
-	j := rec.job
-	for f := range rec.finished {
+	m.jobs.Drop(rec)
+	j := rec.Job
+	for f := range rec.Finished {
 		m.finishes.drop(f.GetFence())
 	}
 	q := m.queueLive[j.Queue]
 	q.counts[j.State]--
-	m.bytes -= rec.size()
+	m.bytes -= rec.Size()
 	m.history.Delete(stamp{j.FinishedMs, id})
 	q.history.Delete(stamp{j.FinishedMs, id})
 	m.indexRetention(j.Queue, q)

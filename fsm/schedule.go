@@ -3,6 +3,7 @@ package fsm
 import (
 	"strings"
 
+	"github.com/fairlane-scheduler/fairlane/fsm/internal/jobstore"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
@@ -85,7 +86,7 @@ func (r *scheduleRec) size() int64 { return scheduleBytes(r.def) }
 
 func scheduleBytes(s *logv1.Schedule) int64 {
 	t := s.GetTemplate()
-	return scheduleOverhead + jobBytes(&logv1.Job{Kind: t.GetKind(), Queue: queueName(t), User: t.GetUser(), Payload: t.GetPayload(),
+	return scheduleOverhead + jobstore.JobBytes(&logv1.Job{Kind: t.GetKind(), Queue: queueName(t), User: t.GetUser(), Payload: t.GetPayload(),
 		Labels: t.GetLabels()}) + int64(2*len(s.GetName())+len(s.GetSpec())+len(s.GetZone())+len(s.GetGroup())+
 		len(s.GetDescription())+len(t.GetCoordinator()))
 }
@@ -255,19 +256,19 @@ func (i *Insight) Instances(name string, limit int) (list []*logv1.Job) {
 	}
 	claimed := make(map[uint64]bool)
 	i.claims.Scan(func(_ uint64, c claim) bool {
-		if rec, ok := i.jobs.find(c.job); ok && rec.job.ScheduleId == schedule.id {
-			list, claimed[c.job] = append(list, i.jobs.whole(rec)), true
+		if rec, ok := i.jobs.Find(c.job); ok && rec.Job.ScheduleId == schedule.id {
+			list, claimed[c.job] = append(list, i.jobs.Whole(rec)), true
 		}
 		return len(list) < limit
 	})
 	looked := 0
-	i.jobs.down(0, i.lastJob, true, false, func(rec *jobRec) bool {
+	i.jobs.Down(0, i.lastJob, true, false, func(rec *jobRec) bool {
 		if looked++; len(list) >= limit || looked > mostScanned {
 			return false
 		}
-		if rec.job.ScheduleId == schedule.id && !claimed[rec.job.Id] {
-			mine, _ := i.jobs.find(rec.job.Id)
-			list = append(list, i.jobs.whole(mine))
+		if rec.Job.ScheduleId == schedule.id && !claimed[rec.Job.Id] {
+			mine, _ := i.jobs.Find(rec.Job.Id)
+			list = append(list, i.jobs.Whole(mine))
 		}
 		return true
 	})

@@ -332,7 +332,7 @@ func (s *scheduleStep) fire(t tick) *logv1.Refusal {
 	}
 	s.flush()
 	rec := m.jobOf(n)
-	j := rec.job
+	j := rec.Job
 	j.Schedule, j.ScheduleId, j.FireMs, j.FireCause = s.rec.name(), s.rec.id, t.fire, t.cause
 	j.Coordinator, j.FirstDueMs = n.GetCoordinator(), t.fire+s.rec.offset
 	late := s.late(t.fire)

@@ -149,7 +149,7 @@ func (m *Machine) handled(names []string) *scheduler.Scope {
 
 // kindOf a job that is not final.
 func (m *Machine) kindOf(id JobID) string {
-	return m.jobs.kind(uint64(id))
+	return m.jobs.Kind(uint64(id))
 }
 
 func (m *Machine) openSession(o *logv1.OpenSession, res *logv1.Result) {

@@ -14,6 +14,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/fairlane-scheduler/fairlane/fsm/internal/jobstore"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
@@ -25,7 +26,7 @@ type Snapshot struct {
 // Snapshot copies every tree in O(1). It must not run at the same time as Apply or as another Snapshot.
 func (m *Machine) Snapshot() *Snapshot {
 	f := m.facts
-	f.queues, f.jobs, f.claims = m.queues.Copy(), m.jobs.copy(), m.claims.Copy()
+	f.queues, f.jobs, f.claims = m.queues.Copy(), m.jobs.Copy(), m.claims.Copy()
 	f.sessions, f.pulses, f.ended = m.sessions.Copy(), m.pulses.Copy(), m.ended.Copy()
 	f.answers, f.keys, f.turns, f.users, f.nodes = m.answers.Copy(), m.keys.Copy(), m.turns.Copy(), m.users.Copy(), m.nodes.Copy()
 	f.decisions, f.chunks, f.streams = m.decisions.Copy(), m.chunks.Copy(), m.streams.Copy()
@@ -73,8 +74,8 @@ func (s *Snapshot) write(e *encoder) {
 		user.Name, user.IdleSinceMs = name, since
 		return e.frame(kindUser, user)
 	})
-	s.jobs.scan(false, true, func(_ uint64, r *jobRec) bool { return e.job(kindJob, r, job) })
-	s.jobs.scan(true, true, func(_ uint64, r *jobRec) bool { return e.job(kindFinal, r, job) })
+	s.jobs.Scan(false, true, func(_ uint64, r *jobRec) bool { return e.job(kindJob, r, job) })
+	s.jobs.Scan(true, true, func(_ uint64, r *jobRec) bool { return e.job(kindFinal, r, job) })
 	s.sessions.Scan(func(id uint64, one *session) bool {
 		p, _ := s.pulses.Get(id)
 		return e.frame(kindSession, one.record(p))
@@ -108,12 +109,6 @@ func headerRules(rules uint32) uint32 {
 		return 0
 	}
 	return rules
-}
-
-// record fills the message, all of it.
-func (r *jobRec) record(into *logv1.JobRecord) proto.Message {
-	into.Job, into.Exclusions, into.Finish, into.Steps, into.Earlier = r.job, r.exclusions, r.finish, r.steps, r.before()
-	return into
 }
 
 func (s *session) record(p pulse) proto.Message {
@@ -217,11 +212,11 @@ func (e *encoder) frame(k kind, msg proto.Message) bool {
 
 // job is frame for the record of a job. It may overwrite room.
 func (e *encoder) job(k kind, r *jobRec, room *logv1.JobRecord) bool {
-	if !isPlainRecord(r) {
-		return e.frame(k, r.record(room))
+	if !jobstore.IsPlainRecord(r) {
+		return e.frame(k, r.Message(room))
 	}
 	start := e.openFrame()
-	e.buf = appendJobRecord(e.buf, r)
+	e.buf = jobstore.AppendJobRecord(e.buf, r)
 	return e.closeFrame(k, start)
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/encoding/protowire"
 
+	"github.com/fairlane-scheduler/fairlane/fsm/internal/wire"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	"github.com/fairlane-scheduler/fairlane/scheduler"
 )
@@ -40,34 +41,27 @@ const (
 // note appends a step to an edit, before what its claim was is cleared. until: the instant that the job waits for; 0: none.
 func (m *Machine) note(rec *jobRec, kind logv1.StepKind, until int64) {
 	var space [512]byte // more than the longest step, so it stays off the heap
-	one := appendNumber(space[:0], stepKind, uint64(kind))
-	one = appendNumber(one, stepIndex, m.index)
-	one = appendNumber(one, stepAt, uint64(m.wall))
-	if j := rec.job; j.Fence != 0 && kind != logv1.StepKind_STEP_KIND_RETRIED_BY_HAND {
+	one := wire.AppendNumber(space[:0], stepKind, uint64(kind))
+	one = wire.AppendNumber(one, stepIndex, m.index)
+	one = wire.AppendNumber(one, stepAt, uint64(m.wall))
+	if j := rec.Job; j.Fence != 0 && kind != logv1.StepKind_STEP_KIND_RETRIED_BY_HAND {
 		if j.Worker != "" {
 			one = protowire.AppendString(protowire.AppendTag(one, stepWorker, protowire.BytesType), j.Worker)
 		}
-		one = appendNumber(one, stepLane, uint64(j.Lane))
-		one = appendNumber(one, stepFence, j.Fence)
-		one = appendNumber(one, stepAttempt, uint64(j.Attempt))
+		one = wire.AppendNumber(one, stepLane, uint64(j.Lane))
+		one = wire.AppendNumber(one, stepFence, j.Fence)
+		one = wire.AppendNumber(one, stepAttempt, uint64(j.Attempt))
 	}
-	one = appendNumber(one, stepUntil, uint64(until))
-	one = appendText(one, stepBy, m.batch.by)
-	if rec != &m.newJob.jobRec && rec != &m.ending.jobRec {
-		rec.steps = appendStep(nil, rec.steps, one)
+	one = wire.AppendNumber(one, stepUntil, uint64(until))
+	one = wire.AppendText(one, stepBy, m.batch.by)
+	if rec != &m.newJob.Record && rec != &m.ending.Record {
+		rec.Steps = appendStep(nil, rec.Steps, one)
 		return
 	}
-	rec.steps = appendStep(m.steps, rec.steps, one) // these are stored encoded
-	if m.steps = rec.steps[:0]; cap(m.steps) > mostScratch {
+	rec.Steps = appendStep(m.steps, rec.Steps, one) // these are stored encoded
+	if m.steps = rec.Steps[:0]; cap(m.steps) > wire.MaxScratch {
 		m.steps = nil
 	}
-}
-
-func appendNumber(b []byte, field protowire.Number, n uint64) []byte {
-	if n == 0 {
-		return b
-	}
-	return protowire.AppendVarint(protowire.AppendTag(b, field, protowire.VarintType), n)
 }
 
 // appendStep returns a slice in the room, or a new one: the old one belongs to a record that others may read.
@@ -91,7 +85,7 @@ type stepParts struct {
 
 // withoutSecond gives what comes before the second step, with one more dropped, and what comes after it.
 func (p stepParts) withoutSecond() (head, kept []byte) {
-	head = append(appendNumber(nil, stepsDropped, p.dropped+1), p.steps[0]...)
+	head = append(wire.AppendNumber(nil, stepsDropped, p.dropped+1), p.steps[0]...)
 	for _, s := range p.steps[2:] {
 		kept = append(kept, s...)
 	}

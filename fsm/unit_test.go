@@ -11,6 +11,8 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/fairlane-scheduler/fairlane/fsm/internal/jobstore"
+	"github.com/fairlane-scheduler/fairlane/fsm/internal/wire"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
@@ -48,7 +50,7 @@ func TestCopyJob(t *testing.T) {
 		}
 	}
 	c := &logv1.Job{}
-	if copyJob(c, j); !proto.Equal(c, j) {
+	if jobstore.CopyJob(c, j); !proto.Equal(c, j) {
 		t.Fatalf("got %v, want %v", c, j)
 	}
 }
@@ -122,7 +124,7 @@ func TestForgetUser(t *testing.T) {
 
 // Two records that go on from the same one do not write into each other: neither steps nor output share what is behind their end.
 func TestRecordsDoNotShare(t *testing.T) {
-	one := func(n uint64) []byte { return appendNumber(nil, stepIndex, n) }
+	one := func(n uint64) []byte { return wire.AppendNumber(nil, stepIndex, n) }
 	var old []byte
 	for n := range uint64(30) { // at every length: some leave room behind their end
 		first := appendStep(nil, old, one(100+n))
@@ -143,12 +145,12 @@ func TestRecordsDoNotShare(t *testing.T) {
 func TestStepsByHand(t *testing.T) {
 	m := New()
 	m.batch.rules, m.wall = 2, 77
-	rec := &jobRec{job: &logv1.Job{Fence: 1<<40 + 5, Worker: "w", Lane: 3, Attempt: 2}}
+	rec := &jobRec{Job: &logv1.Job{Fence: 1<<40 + 5, Worker: "w", Lane: 3, Attempt: 2}}
 	for n := 1; n <= 200; n++ {
 		m.index = uint64(n)
 		m.note(rec, logv1.StepKind_STEP_KIND_SNOOZED, 99)
 		got := &logv1.Steps{}
-		if err := proto.Unmarshal(rec.steps, got); err != nil {
+		if err := proto.Unmarshal(rec.Steps, got); err != nil {
 			t.Fatal(err)
 		}
 		last := got.GetSteps()[len(got.GetSteps())-1]
@@ -187,8 +189,8 @@ func TestReopenChangesNothing(t *testing.T) {
 		t.Fatalf("%d answers are stored", m.answers.Len())
 	}
 	texts := func() (list []*byte) {
-		m.jobs.scan(false, false, func(_ uint64, r *jobRec) bool {
-			list = append(list, unsafe.StringData(r.job.Kind), unsafe.StringData(r.job.Queue), unsafe.StringData(r.job.User))
+		m.jobs.Scan(false, false, func(_ uint64, r *jobRec) bool {
+			list = append(list, unsafe.StringData(r.Job.Kind), unsafe.StringData(r.Job.Queue), unsafe.StringData(r.Job.User))
 			return true
 		})
 		return list

@@ -128,15 +128,15 @@ type Change struct {
 // Cost: one pass over the waiting jobs, one over the live claims and one over the sessions, then a step per user for each lane compared.
 func (i *Insight) Why(id JobID) (*WhyAnswer, bool) {
 	m := i.reader()
-	rec, ok := m.jobs.find(uint64(id))
+	rec, ok := m.jobs.Find(uint64(id))
 	if !ok {
 		return nil, false
 	}
-	a := &WhyAnswer{Job: i.jobs.whole(rec), Index: i.index, ClockMs: i.wall, Steps: i.Steps(id)}
-	if rec.job.State != pending && rec.job.State != scheduled {
+	a := &WhyAnswer{Job: i.jobs.Whole(rec), Index: i.index, ClockMs: i.wall, Steps: i.Steps(id)}
+	if rec.Job.State != pending && rec.Job.State != scheduled {
 		return a, true
 	}
-	q := &inquiry{Insight: i, m: m, rec: rec, job: rec.job, answer: a, use: i.usage(0), due: i.wall}
+	q := &inquiry{Insight: i, m: m, rec: rec, job: rec.Job, answer: a, use: i.usage(0), due: i.wall}
 	q.then = q.use
 	q.bindGates()
 	q.lookAtLanes()

@@ -27,13 +27,13 @@ func (i *Insight) Reasons() *Reasons {
 // Of a job that waits: what binds it, as Why says it, but nothing of the jobs that go first, of its past, or of changes. Lane is one that could take
 // the job; nil: none could, so it waits until somebody changes something. nil: the job does not wait.
 func (r *Reasons) Of(id JobID) *WhyAnswer {
-	rec, ok := r.insight.jobs.findActive(uint64(id))
-	if !ok || rec.job.State == running {
+	rec, ok := r.insight.jobs.FindActive(uint64(id))
+	if !ok || rec.Job.State == running {
 		return nil
 	}
-	j := rec.job
+	j := rec.Job
 	key := likeness{j.Queue, j.User, j.Kind, scheduler.SizeOf(j.MemoryBytes)}
-	alike := j.State == pending && j.Coordinator == "" && len(rec.exclusions) == 0
+	alike := j.State == pending && j.Coordinator == "" && len(rec.Exclusions) == 0
 	if found := r.known[key]; alike && found != nil {
 		answer := *found
 		answer.Job = j

@@ -96,7 +96,7 @@ func (i *Insight) liveWorkers() *fleet {
 
 // excludedUntil says until when the worker does not get the job; 0: it may. A scheduled job's exclusions count from when it is pending.
 func (q *inquiry) excludedUntil(s *session) int64 {
-	for _, x := range q.rec.exclusions {
+	for _, x := range q.rec.Exclusions {
 		if x.GetWorker() != s.name {
 			continue
 		}
@@ -115,17 +115,17 @@ func (q *inquiry) excludedUntil(s *session) int64 {
 func (q *inquiry) othersServe(rec *jobRec, wall int64) bool {
 	var scopes []*scheduler.Scope
 	for _, scope := range q.scopes { // only summed up
-		if scope.Has(rec.job.Queue, rec.job.User, rec.job.Kind) {
+		if scope.Has(rec.Job.Queue, rec.Job.User, rec.Job.Kind) {
 			scopes = append(scopes, scope)
 		}
 	}
-	n := servedBy(q.cover, scopes, rec.job)
-	for _, x := range rec.exclusions {
+	n := servedBy(q.cover, scopes, rec.Job)
+	for _, x := range rec.Exclusions {
 		active := x.GetUntilMs() > wall
 		if rec == q.rec && q.job.State == scheduled {
 			active = later(q.due, q.m.windowOf(q.job)) > wall
 		}
-		if s := q.byName[x.GetWorker()]; active && s != nil && s.serves(rec.job) {
+		if s := q.byName[x.GetWorker()]; active && s != nil && s.serves(rec.Job) {
 			n--
 		}
 	}
@@ -212,7 +212,7 @@ func (q *inquiry) endOldest(list []*candidate) {
 		q.claims.Scan(func(fence uint64, cl claim) bool {
 			key := laneKey{cl.session, cl.lane}
 			if c := lacking[key]; c != nil && fence != q.busy {
-				j := q.m.claimed(cl).job
+				j := q.m.claimed(cl).Job
 				c.ended = append(c.ended, j)
 				c.use.slots--
 				c.use.memory -= scheduler.SizeOf(j.MemoryBytes).Bytes()
@@ -239,11 +239,11 @@ func (c *candidate) takes(bytes uint64) bool {
 // excludedFrom is what Machine.excludedFrom says at a time.
 func (q *inquiry) excludedFrom(s *session, wall int64) (out []JobID) {
 	for _, x := range lapsesOf(q.excluded, s.name) {
-		rec, ok := q.jobs.findActive(x.job)
-		if !ok || rec.job.State != pending || !q.othersServe(rec, wall) {
+		rec, ok := q.jobs.FindActive(x.job)
+		if !ok || rec.Job.State != pending || !q.othersServe(rec, wall) {
 			continue
 		}
-		for _, e := range rec.exclusions {
+		for _, e := range rec.Exclusions {
 			if e.GetWorker() == s.name && e.GetUntilMs() > wall {
 				out = append(out, JobID(x.job))
 			}
@@ -281,7 +281,7 @@ func (i *Insight) usage(without uint64) *usage {
 		use.slots++
 		s, live := i.sessions.Get(c.session)
 		if limited || live && s.lanes[c.lane].GetMemoryBytes() > 0 {
-			j := m.claimed(c).job
+			j := m.claimed(c).Job
 			use.memory += scheduler.SizeOf(j.MemoryBytes).Bytes()
 			u.queues[j.Queue]++
 			u.users[j.User]++

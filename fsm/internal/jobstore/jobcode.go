@@ -1,4 +1,4 @@
-package fsm
+package jobstore
 
 import (
 	"encoding/binary"
@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/fairlane-scheduler/fairlane/fsm/internal/wire"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
@@ -102,15 +103,15 @@ func (w *recordWriter) appendName(name string) {
 }
 
 // encode appends a record without the id and the payload of its job. It has no exclusions.
-func (p *jobPage) encode(data []byte, r *jobRec) []byte {
-	j, start := r.job, len(data)
+func (p *jobPage) encode(data []byte, r *Record) []byte {
+	j, start := r.Job, len(data)
 	w := recordWriter{page: p, data: append(data, make([]byte, recordHead)...)}
 	w.data = binary.AppendUvarint(w.data, uint64(j.State))
 	w.appendName(j.Kind)
 	w.appendName(j.Queue)
 	w.name(hasUser, j.User)
 	w.number(hasPriority, uint64(uint32(j.Priority<<1^j.Priority>>31))) // zigzag: small negative ones are short too
-	w.number(hasPayload, uint64(r.payload))
+	w.number(hasPayload, uint64(r.Payload))
 	w.flag(isJSON, j.PayloadIsJson)
 	w.flag(placedAtEnqueue, j.PlacedMs == j.EnqueuedMs)
 	w.number(hasMemory, j.MemoryBytes)
@@ -140,8 +141,8 @@ func (p *jobPage) encode(data []byte, r *jobRec) []byte {
 	w.name(hasBy, j.By)
 	w.name(hasCancelledBy, j.CancelledBy)
 	w.labels(j.Labels)
-	w.bytes(hasSteps, r.steps)
-	w.finish(r.finish)
+	w.bytes(hasSteps, r.Steps)
+	w.finish(r.Finish)
 	w.others(r)
 	binary.LittleEndian.PutUint32(w.data[start:], uint32(len(w.data)-start))
 	binary.LittleEndian.PutUint32(w.data[start+4:], w.has)
@@ -173,7 +174,7 @@ func (w *recordWriter) labels(list []*logv1.Label) {
 
 func plainLabels(list []*logv1.Label) bool {
 	for _, l := range list {
-		if !isKnown(l) {
+		if !wire.IsKnown(l) {
 			return false
 		}
 	}
@@ -193,13 +194,13 @@ func (w *recordWriter) finish(f *logv1.FinishRecord) {
 	w.data = append(binary.AppendUvarint(w.data, uint64(len(f.GetHash()))), f.GetHash()...)
 }
 
-func (w *recordWriter) others(r *jobRec) {
-	j := r.job
+func (w *recordWriter) others(r *Record) {
+	j := r.Job
 	strange := len(j.Labels) > 0 && w.has>>hasLabels&1 == 0
-	if j.Limits == nil && j.Progress == nil && r.earlier == nil && !strange {
+	if j.Limits == nil && j.Progress == nil && r.Earlier == nil && !strange {
 		return
 	}
-	few := &logv1.JobRecord{Job: &logv1.Job{Limits: j.Limits, Progress: j.Progress}, Earlier: r.before()}
+	few := &logv1.JobRecord{Job: &logv1.Job{Limits: j.Limits, Progress: j.Progress}, Earlier: r.Before()}
 	if strange {
 		few.Job.Labels = j.Labels
 	}
@@ -276,15 +277,15 @@ func (p *jobPage) kindOf(data []byte) string {
 }
 
 // decode reads the record with which data begins. It overwrites every field but the id.
-func (p *jobPage) decode(data []byte, into *jobRec) {
+func (p *jobPage) decode(data []byte, into *Record) {
 	r := recordReader{page: p, data: data[recordHead:], has: binary.LittleEndian.Uint32(data[4:])}
-	j := into.job
+	j := into.Job
 	j.State = logv1.State(r.next())
 	j.Kind, j.Queue = r.nextName(), r.nextName()
 	j.User = r.name(hasUser)
 	priority := uint32(r.number(hasPriority))
 	j.Priority = int32(priority>>1) ^ -int32(priority&1)
-	j.Payload, into.payload, j.PayloadIsJson = nil, int(r.number(hasPayload)), r.is(isJSON)
+	j.Payload, into.Payload, j.PayloadIsJson = nil, int(r.number(hasPayload)), r.is(isJSON)
 	j.MemoryBytes = r.number(hasMemory)
 	j.Attempt = int32(r.number(hasAttempt))
 	j.Charged = int32(r.number(hasCharged))
@@ -312,9 +313,9 @@ func (p *jobPage) decode(data []byte, into *jobRec) {
 	j.By = r.name(hasBy)
 	j.CancelledBy = r.name(hasCancelledBy)
 	j.Labels = r.labels()
-	into.steps = r.bytes(hasSteps)
-	into.finish = r.finish()
-	into.exclusions, into.earlier, j.Limits, j.Progress = nil, nil, nil, nil
+	into.Steps = r.bytes(hasSteps)
+	into.Finish = r.finish()
+	into.Exclusions, into.Earlier, j.Limits, j.Progress = nil, nil, nil, nil
 	if r.is(hasOthers) {
 		r.others(into)
 	}
@@ -343,14 +344,14 @@ func (r *recordReader) finish() *logv1.FinishRecord {
 	return f
 }
 
-func (r *recordReader) others(into *jobRec) {
+func (r *recordReader) others(into *Record) {
 	few := &logv1.JobRecord{}
 	if err := proto.Unmarshal(r.take(), few); err != nil {
 		panic("broken invariant: the record of a job cannot be decoded: " + err.Error())
 	}
-	into.earlier = finishesBefore(few.GetEarlier())
-	into.job.Limits, into.job.Progress = few.GetJob().GetLimits(), few.GetJob().GetProgress()
+	into.Earlier = FinishesBefore(few.GetEarlier())
+	into.Job.Limits, into.Job.Progress = few.GetJob().GetLimits(), few.GetJob().GetProgress()
 	if len(few.GetJob().GetLabels()) > 0 {
-		into.job.Labels = few.GetJob().GetLabels()
+		into.Job.Labels = few.GetJob().GetLabels()
 	}
 }

@@ -1,4 +1,4 @@
-package fsm
+package jobstore
 
 import (
 	"bytes"
@@ -107,7 +107,7 @@ func (p *jobPage) unpackSparse() (size int) {
 	return size
 }
 
-func (t *jobTable) keepPayload(p *jobPage, slot int, payload []byte) {
+func (t *Table) keepPayload(p *jobPage, slot int, payload []byte) {
 	if len(payload) == 0 {
 		return
 	}
@@ -121,7 +121,7 @@ func (t *jobTable) keepPayload(p *jobPage, slot int, payload []byte) {
 }
 
 // dropPayload of a job that is deleted.
-func (t *jobTable) dropPayload(p *jobPage, slot int) {
+func (t *Table) dropPayload(p *jobPage, slot int) {
 	if p.loose != nil && p.loose[slot] != nil {
 		t.loose -= len(p.loose[slot])
 		p.loose[slot] = nil
@@ -136,7 +136,7 @@ func (t *jobTable) dropPayload(p *jobPage, slot int) {
 }
 
 // pack stores the loose payloads of a page if there are too many in all. It reports whether the store took them.
-func (t *jobTable) pack(p *jobPage) bool {
+func (t *Table) pack(p *jobPage) bool {
 	if t.loose <= t.maxLoose || p.loose == nil || t.store == nil {
 		return true
 	}
@@ -153,9 +153,9 @@ func (t *jobTable) pack(p *jobPage) bool {
 	return true
 }
 
-// sweep packs payloads that the store did not take before, and moves those out of its sparse places. It
+// Sweep packs payloads that the store did not take before, and moves those out of its sparse places. It
 // does a part of that after each batch.
-func (t *jobTable) sweep() {
+func (t *Table) Sweep() {
 	if !t.sweeping {
 		return
 	}

@@ -1,9 +1,8 @@
-package fsm
+package jobstore
 
 import (
 	"bytes"
 	"fmt"
-	"io"
 	"maps"
 	"math/rand/v2"
 	"runtime"
@@ -14,6 +13,11 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
+)
+
+const (
+	pending   = logv1.State_STATE_PENDING
+	cancelled = logv1.State_STATE_CANCELLED
 )
 
 // heapStore keeps payloads in memory and behaves like one of files: pieces share a room of 64 KiB.
@@ -107,7 +111,7 @@ func drawValue(rng *rand.Rand, f protoreflect.FieldDescriptor) protoreflect.Valu
 type drawnJobs struct {
 	t    *testing.T
 	rng  *rand.Rand
-	jobs *jobTable
+	jobs *Table
 	want map[uint64]*logv1.JobRecord
 	last uint64
 }
@@ -142,45 +146,45 @@ func (d *drawnJobs) step() {
 	default:
 		for range min(len(ids), 1+d.rng.IntN(8)) {
 			id := ids[d.rng.IntN(len(ids))]
-			if rec, ok := d.jobs.find(id); ok {
-				d.jobs.drop(rec)
+			if rec, ok := d.jobs.Find(id); ok {
+				d.jobs.Drop(rec)
 				delete(d.want, id)
 			}
 		}
 	}
-	d.jobs.sweep()
+	d.jobs.Sweep()
 }
 
 func (d *drawnJobs) set(want *logv1.JobRecord) {
 	id := want.GetJob().GetId()
 	r := proto.CloneOf(want)
-	d.jobs.set(&jobRec{job: r.GetJob(), payload: len(r.GetJob().GetPayload()), exclusions: r.GetExclusions(), finish: r.GetFinish(),
-		steps: r.GetSteps(), earlier: finishesBefore(r.GetEarlier())})
+	d.jobs.Set(&Record{Job: r.GetJob(), Payload: len(r.GetJob().GetPayload()), Exclusions: r.GetExclusions(), Finish: r.GetFinish(),
+		Steps: r.GetSteps(), Earlier: FinishesBefore(r.GetEarlier())})
 	d.want[id] = want
 }
 
 // check that a table holds these records, in both directions and one by one.
-func (d *drawnJobs) check(jobs *jobTable, want map[uint64]*logv1.JobRecord) {
+func (d *drawnJobs) check(jobs *Table, want map[uint64]*logv1.JobRecord) {
 	d.t.Helper()
 	seen := 0
 	for _, final := range []bool{false, true} {
-		jobs.scan(final, true, func(id uint64, r *jobRec) bool {
+		jobs.Scan(final, true, func(id uint64, r *Record) bool {
 			seen++
-			if got := r.record(&logv1.JobRecord{}); !proto.Equal(got, want[id]) || isFinal(r.job.State) != final {
+			if got := r.Message(&logv1.JobRecord{}); !proto.Equal(got, want[id]) || IsFinal(r.Job.State) != final {
 				d.t.Fatalf("job %d is\n%v, should be\n%v", id, got, want[id])
 			}
 			return true
 		})
 	}
-	if seen != len(want) || jobs.len() != len(want) {
-		d.t.Fatalf("%d jobs, counted %d, should be %d", seen, jobs.len(), len(want))
+	if seen != len(want) || jobs.Len() != len(want) {
+		d.t.Fatalf("%d jobs, counted %d, should be %d", seen, jobs.Len(), len(want))
 	}
 	before := d.last + 1
-	jobs.down(5, d.last, true, true, func(r *jobRec) bool {
-		if want[r.job.Id] == nil || r.job.Id >= before || r.job.Id < 5 {
-			d.t.Fatalf("job %d comes after job %d", r.job.Id, before)
+	jobs.Down(5, d.last, true, true, func(r *Record) bool {
+		if want[r.Job.Id] == nil || r.Job.Id >= before || r.Job.Id < 5 {
+			d.t.Fatalf("job %d comes after job %d", r.Job.Id, before)
 		}
-		before, seen = r.job.Id, seen-1
+		before, seen = r.Job.Id, seen-1
 		return true
 	})
 	for id := range uint64(5) {
@@ -192,12 +196,12 @@ func (d *drawnJobs) check(jobs *jobTable, want map[uint64]*logv1.JobRecord) {
 		d.t.Fatalf("%d jobs were not met from the highest down", seen)
 	}
 	for id, r := range want {
-		rec, ok := jobs.find(id)
-		if !ok || !proto.Equal(jobs.whole(rec), r.GetJob()) || jobs.kind(id) != r.GetJob().GetKind() {
+		rec, ok := jobs.Find(id)
+		if !ok || !proto.Equal(jobs.Whole(rec), r.GetJob()) || jobs.Kind(id) != r.GetJob().GetKind() {
 			d.t.Fatalf("job %d is not found as it was stored", id)
 		}
-		if want := jobBytes(r.GetJob()) + int64(len(r.GetSteps())); rec.size() != want {
-			d.t.Fatalf("job %d counts %d bytes, should count %d", id, rec.size(), want)
+		if want := JobBytes(r.GetJob()) + int64(len(r.GetSteps())); rec.Size() != want {
+			d.t.Fatalf("job %d counts %d bytes, should count %d", id, rec.Size(), want)
 		}
 	}
 }
@@ -207,17 +211,17 @@ func (d *drawnJobs) check(jobs *jobTable, want map[uint64]*logv1.JobRecord) {
 func TestJobTable(t *testing.T) {
 	for seed := range uint64(8) {
 		store := &heapStore{}
-		d := &drawnJobs{t: t, rng: rand.New(rand.NewPCG(seed, 0)), jobs: newJobTable(store), want: map[uint64]*logv1.JobRecord{}}
+		d := &drawnJobs{t: t, rng: rand.New(rand.NewPCG(seed, 0)), jobs: NewTable(store), want: map[uint64]*logv1.JobRecord{}}
 		d.jobs.maxLoose = int(seed%3) * 10_000
 		type copied struct {
-			jobs *jobTable
+			jobs *Table
 			want map[uint64]*logv1.JobRecord
 		}
 		var copies []copied
 		for n := range 2000 {
 			d.step()
 			if n%200 == 0 {
-				copies = append(copies, copied{d.jobs.copy(), maps.Clone(d.want)})
+				copies = append(copies, copied{d.jobs.Copy(), maps.Clone(d.want)})
 			}
 			store.broken = n/100%7 == 6
 		}
@@ -226,10 +230,10 @@ func TestJobTable(t *testing.T) {
 			d.check(c.jobs, c.want)
 		}
 		for id := range d.want {
-			rec, _ := d.jobs.find(id)
-			d.jobs.drop(rec)
+			rec, _ := d.jobs.Find(id)
+			d.jobs.Drop(rec)
 		}
-		if d.jobs.len() != 0 || d.jobs.pages.Len() != 0 || d.jobs.loose != 0 {
+		if d.jobs.Len() != 0 || d.jobs.pages.Len() != 0 || d.jobs.loose != 0 {
 			t.Errorf("of no jobs %d pages and %d bytes of payloads are left", d.jobs.pages.Len(), d.jobs.loose)
 		}
 	}
@@ -237,21 +241,21 @@ func TestJobTable(t *testing.T) {
 
 // TestSparsePayloads: a few jobs that stay do not hold the room of all those that came with them.
 func TestSparsePayloads(t *testing.T) {
-	jobs := newJobTable(&heapStore{})
+	jobs := NewTable(&heapStore{})
 	jobs.maxLoose = 0
 	for id := uint64(1); id <= 50*pageJobs; id++ {
-		jobs.set(&jobRec{job: &logv1.Job{Id: id, State: pending, Payload: make([]byte, 500)}, payload: 500})
+		jobs.Set(&Record{Job: &logv1.Job{Id: id, State: pending, Payload: make([]byte, 500)}, Payload: 500})
 	}
 	for id := uint64(1); id <= 50*pageJobs; id++ {
-		if rec, _ := jobs.find(id); id%pageJobs != 7 {
-			jobs.drop(rec)
+		if rec, _ := jobs.Find(id); id%pageJobs != 7 {
+			jobs.Drop(rec)
 		}
 	}
 	if !jobs.sweeping {
 		t.Fatal("no place is sparse")
 	}
 	for jobs.sweeping {
-		jobs.sweep()
+		jobs.Sweep()
 	}
 	sparse := map[*heapRoom]bool{}
 	jobs.pages.Scan(func(_ uint64, p *jobPage) bool {
@@ -265,8 +269,8 @@ func TestSparsePayloads(t *testing.T) {
 	if len(sparse) > 1 { // one became full while payloads were moved to it
 		t.Errorf("%d sparse places are still used", len(sparse))
 	}
-	jobs.scan(false, true, func(id uint64, r *jobRec) bool {
-		if len(r.job.Payload) != 500 {
+	jobs.Scan(false, true, func(id uint64, r *Record) bool {
+		if len(r.Job.Payload) != 500 {
 			t.Errorf("job %d has lost its payload", id)
 		}
 		return true
@@ -275,10 +279,10 @@ func TestSparsePayloads(t *testing.T) {
 
 // TestOldestPayloadsArePacked: the newest stay in memory, as their jobs are often claimed at once.
 func TestOldestPayloadsArePacked(t *testing.T) {
-	jobs := newJobTable(&heapStore{})
+	jobs := NewTable(&heapStore{})
 	jobs.maxLoose = 10 * pageJobs * 100
 	for id := uint64(1); id <= 50*pageJobs; id++ {
-		jobs.set(&jobRec{job: &logv1.Job{Id: id, State: pending, Payload: make([]byte, 100)}, payload: 100})
+		jobs.Set(&Record{Job: &logv1.Job{Id: id, State: pending, Payload: make([]byte, 100)}, Payload: 100})
 	}
 	for page := range uint64(50) {
 		if loose := jobs.on(page).loose != nil; loose != (page >= 40) {
@@ -300,9 +304,9 @@ func TestWaitingJobsAreSmall(t *testing.T) {
 	for i := range names {
 		names[i] = fmt.Sprintf("user-%06d", i)
 	}
-	steps, before, table := make([]byte, 18), heap(), newJobTable(nil)
+	steps, before, table := make([]byte, 18), heap(), NewTable(nil)
 	for id := uint64(1); id <= jobs; id++ {
-		table.set(&jobRec{steps: steps, job: &logv1.Job{Id: id, Kind: "mail.send", Queue: "default", User: names[id%users], State: pending, MaxAttempts: 3,
+		table.Set(&Record{Steps: steps, Job: &logv1.Job{Id: id, Kind: "mail.send", Queue: "default", User: names[id%users], State: pending, MaxAttempts: 3,
 			EnqueuedMs: 1_700_000_000_000, PlacedMs: 1_700_000_000_000, Place: id}})
 	}
 	if each := (heap() - before) / jobs; each > 80 {
@@ -315,21 +319,20 @@ func TestWaitingJobsAreSmall(t *testing.T) {
 
 // TestJobFrames: a job in a snapshot has the bytes that protobuf writes, with any value in any field.
 func TestJobFrames(t *testing.T) {
-	d := &drawnJobs{t: t, rng: rand.New(rand.NewPCG(1, 0)), jobs: newJobTable(nil), want: map[uint64]*logv1.JobRecord{}}
+	d := &drawnJobs{t: t, rng: rand.New(rand.NewPCG(1, 0)), jobs: NewTable(nil), want: map[uint64]*logv1.JobRecord{}}
 	for id := uint64(1); id <= 5000; id++ {
 		d.set(d.draw(id, make([]byte, d.rng.IntN(20_000)>>d.rng.IntN(16))))
 	}
 	plain := 0
 	for _, final := range []bool{false, true} {
-		d.jobs.scan(final, true, func(id uint64, r *jobRec) bool {
-			got, want := newEncoder(io.Discard, Rules), newEncoder(io.Discard, Rules)
-			got.job(kindJob, r, &logv1.JobRecord{})
-			want.frame(kindJob, d.want[id])
-			if len(want.buf) == 0 || !bytes.Equal(got.buf, want.buf) {
-				t.Fatalf("%v is written as\n%x, want\n%x", d.want[id], got.buf, want.buf)
+		d.jobs.Scan(final, true, func(id uint64, r *Record) bool {
+			if !IsPlainRecord(r) {
+				return true
 			}
-			if isPlainRecord(r) {
-				plain++
+			plain++
+			want, err := proto.MarshalOptions{Deterministic: true}.Marshal(d.want[id])
+			if got := AppendJobRecord(nil, r); err != nil || !bytes.Equal(got, want) {
+				t.Fatalf("%v is written as\n%x, want\n%x, %v", d.want[id], got, want, err)
 			}
 			return true
 		})

@@ -1,4 +1,4 @@
-package fsm
+package jobstore
 
 import (
 	"encoding/binary"
@@ -8,21 +8,22 @@ import (
 
 	"github.com/tidwall/btree"
 
+	"github.com/fairlane-scheduler/fairlane/fsm/internal/wire"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
-// jobTable holds the records of all jobs by their ids. It copies in O(1), like the B-trees beside it.
+// Table holds the records of all jobs by their ids. It copies in O(1), like the B-trees beside it.
 //
 // There may be millions of jobs, so most records are stored encoded, in some 50 bytes without
 // pointers that the garbage collector would have to follow. 64 jobs with neighbouring ids share a
 // page, which holds their encoded records in one slice and the names that they share. A record is
 // decoded whenever it is read. Jobs that run, or that a worker failed, are few and read often: their
 // records are kept decoded.
-type jobTable struct {
+type Table struct {
 	pages *btree.Map[uint64, *jobPage] // by id / pageJobs; none is empty
 	owner *tableOwner                  // of the pages that no copy of the table shares
 	// Jobs that are not final, and those that are.
-	active, final int
+	Active, Final int
 	filling       uint64 // the page to which the last new job was added
 	scratch       []byte // buffer in which write encodes a record
 
@@ -37,20 +38,20 @@ type jobTable struct {
 // tableOwner is only compared by its address.
 type tableOwner struct{ _ byte }
 
-func newJobTable(store PayloadStore) *jobTable {
-	return &jobTable{pages: new(btree.Map[uint64, *jobPage]), owner: new(tableOwner), store: store, maxLoose: maxLoose}
+func NewTable(store PayloadStore) *Table {
+	return &Table{pages: new(btree.Map[uint64, *jobPage]), owner: new(tableOwner), store: store, maxLoose: maxLoose}
 }
 
-// copy returns a copy of the table. From now on both copy a page before they change it.
-func (t *jobTable) copy() *jobTable {
+// Copy returns a copy of the table. From now on both copy a page before they change it.
+func (t *Table) Copy() *Table {
 	next := *t
 	next.pages, next.owner, next.scratch = t.pages.Copy(), new(tableOwner), nil
 	t.owner = new(tableOwner)
 	return &next
 }
 
-// len is the number of all jobs.
-func (t *jobTable) len() int { return t.active + t.final }
+// Len is the number of all jobs.
+func (t *Table) Len() int { return t.Active + t.Final }
 
 const pageJobs = 64
 
@@ -75,7 +76,7 @@ type jobPage struct {
 // it is not copied with its neighbours.
 type apartJob struct {
 	slot int
-	rec  *jobRec // nil: the record is long
+	rec  *Record // nil: the record is long
 	long []byte
 }
 
@@ -89,7 +90,7 @@ func placeOf(id uint64) (page uint64, slot int) { return id / pageJobs, int(id %
 
 func (p *jobPage) has(slot int) bool { return (p.active|p.final)>>slot&1 != 0 }
 
-func (t *jobTable) has(id uint64) bool {
+func (t *Table) Has(id uint64) bool {
 	page, slot := placeOf(id)
 	return t.on(page).has(slot)
 }
@@ -103,11 +104,11 @@ func (p *jobPage) apartAt(slot int) int {
 	return -1
 }
 
-// find returns the record of a job. Its payload may be missing: see whole.
-func (t *jobTable) find(id uint64) (*jobRec, bool) { return t.look(id, nil) }
+// Find returns the record of a job. Its payload may be missing: see Whole.
+func (t *Table) Find(id uint64) (*Record, bool) { return t.Look(id, nil) }
 
-// findActive is find for a job that is not final.
-func (t *jobTable) findActive(id uint64) (*jobRec, bool) {
+// FindActive is Find for a job that is not final.
+func (t *Table) FindActive(id uint64) (*Record, bool) {
 	page, slot := placeOf(id)
 	p := t.on(page)
 	if p.active>>slot&1 == 0 {
@@ -118,15 +119,15 @@ func (t *jobTable) findActive(id uint64) (*jobRec, bool) {
 
 var noPage jobPage
 
-func (t *jobTable) on(page uint64) *jobPage {
+func (t *Table) on(page uint64) *jobPage {
 	if p, ok := t.pages.Get(page); ok {
 		return p
 	}
 	return &noPage
 }
 
-// look is find with room for a decoded record, which is overwritten. Without room one is allocated.
-func (t *jobTable) look(id uint64, room *jobRec) (*jobRec, bool) {
+// Look is Find with room for a decoded record, which is overwritten. Without room one is allocated.
+func (t *Table) Look(id uint64, room *Record) (*Record, bool) {
 	page, slot := placeOf(id)
 	p := t.on(page)
 	if !p.has(slot) {
@@ -135,8 +136,8 @@ func (t *jobTable) look(id uint64, room *jobRec) (*jobRec, bool) {
 	return p.read(id, slot, room), true
 }
 
-// read the record of a job that is there; see look.
-func (p *jobPage) read(id uint64, slot int, room *jobRec) *jobRec {
+// read the record of a job that is there; see Look.
+func (p *jobPage) read(id uint64, slot int, room *Record) *Record {
 	var data []byte
 	if at := p.apartAt(slot); at < 0 {
 		data = p.data[p.at[slot]:]
@@ -144,38 +145,40 @@ func (p *jobPage) read(id uint64, slot int, room *jobRec) *jobRec {
 		return p.apart[at].rec
 	}
 	if room == nil {
-		room = newRec()
+		room = NewRecord()
 	}
 	p.decode(data, room)
-	room.job.Id = id
+	room.Job.Id = id
 	return room
 }
 
-// kind returns the kind of a job that is in the table.
-func (t *jobTable) kind(id uint64) string {
+// Kind returns the kind of a job that is in the table.
+func (t *Table) Kind(id uint64) string {
 	page, slot := placeOf(id)
 	p := t.on(page)
 	if p.apartAt(slot) >= 0 {
-		return p.read(id, slot, nil).job.Kind
+		return p.read(id, slot, nil).Job.Kind
 	}
 	return p.kindOf(p.data[p.at[slot]:])
 }
 
-// whole fills in the payload of a record that was found, and returns its job.
-func (t *jobTable) whole(r *jobRec) *logv1.Job {
-	if len(r.job.Payload) != r.payload { // then the record was decoded for the caller, who may change it
-		page, slot := placeOf(r.job.Id)
-		r.job.Payload = t.on(page).payload(slot)
+// Whole fills in the payload of a record that was found, and returns its job.
+func (t *Table) Whole(r *Record) *logv1.Job {
+	if len(r.Job.Payload) != r.Payload { // then the record was decoded for the caller, who may change it
+		page, slot := placeOf(r.Job.Id)
+		r.Job.Payload = t.on(page).payload(slot)
 	}
-	return r.job
+	return r.Job
 }
 
-// keepsDecoded: the table keeps r itself, not an encoded copy.
-func keepsDecoded(r *jobRec) bool { return r.job.State == running || len(r.exclusions) > 0 }
+// KeepsDecoded: the table keeps r itself, not an encoded copy.
+func KeepsDecoded(r *Record) bool {
+	return r.Job.State == logv1.State_STATE_RUNNING || len(r.Exclusions) > 0
+}
 
-// set stores the record of a job. The payload is stored only with a new job, as it never changes.
-func (t *jobTable) set(r *jobRec) {
-	page, slot := placeOf(r.job.Id)
+// Set stores the record of a job. The payload is stored only with a new job, as it never changes.
+func (t *Table) Set(r *Record) {
+	page, slot := placeOf(r.Job.Id)
 	p := t.own(page)
 	bit := uint64(1) << slot
 	expected := len(p.apart) // running jobs will be written soon
@@ -185,28 +188,28 @@ func (t *jobTable) set(r *jobRec) {
 			t.complete(t.filling)
 			t.filling = page
 		}
-		t.keepPayload(p, slot, r.job.Payload)
+		t.keepPayload(p, slot, r.Job.Payload)
 	}
 	t.clear(p, slot)
-	if keepsDecoded(r) {
-		t.whole(r)
+	if KeepsDecoded(r) {
+		t.Whole(r)
 		p.apart = append(p.apart, apartJob{slot: slot, rec: r})
 	} else {
 		t.write(p, slot, r, expected)
 	}
-	if isFinal(r.job.State) {
+	if IsFinal(r.Job.State) {
 		p.final |= bit
-		t.final++
+		t.Final++
 	} else {
 		p.active |= bit
-		t.active++
+		t.Active++
 	}
 	p.tidy()
 }
 
 // complete frees the room that a page has for more jobs. It also packs the oldest payloads: jobs that
 // wait only for a moment are claimed before it is their turn.
-func (t *jobTable) complete(page uint64) {
+func (t *Table) complete(page uint64) {
 	if p := t.on(page); cap(p.data)-len(p.data) > len(p.data)/8 {
 		t.own(page).fit(0)
 	}
@@ -219,7 +222,7 @@ func (t *jobTable) complete(page uint64) {
 }
 
 // nextPage finds the page after one. If there is none yet, it may be the next number.
-func (t *jobTable) nextPage(page uint64) (next uint64) {
+func (t *Table) nextPage(page uint64) (next uint64) {
 	next = page + 1
 	t.pages.Ascend(next, func(found uint64, _ *jobPage) bool {
 		next = found
@@ -228,9 +231,9 @@ func (t *jobTable) nextPage(page uint64) (next uint64) {
 	return next
 }
 
-// drop deletes a job that is in the table.
-func (t *jobTable) drop(r *jobRec) {
-	page, slot := placeOf(r.job.Id)
+// Drop deletes a job that is in the table.
+func (t *Table) Drop(r *Record) {
+	page, slot := placeOf(r.Job.Id)
 	p := t.own(page)
 	t.dropPayload(p, slot)
 	t.clear(p, slot)
@@ -243,7 +246,7 @@ func (t *jobTable) drop(r *jobRec) {
 
 // own returns a page that may be changed. It copies the page if another table shares it, and makes it if
 // there is none.
-func (t *jobTable) own(page uint64) *jobPage {
+func (t *Table) own(page uint64) *jobPage {
 	p, ok := t.pages.Get(page)
 	if ok && p.owner == t.owner {
 		return p
@@ -263,13 +266,13 @@ func (t *jobTable) own(page uint64) *jobPage {
 }
 
 // clear deletes the record of a job, if there is one.
-func (t *jobTable) clear(p *jobPage, slot int) {
+func (t *Table) clear(p *jobPage, slot int) {
 	bit := uint64(1) << slot
 	switch {
 	case p.active&bit != 0:
-		t.active--
+		t.Active--
 	case p.final&bit != 0:
-		t.final--
+		t.Final--
 	default:
 		return
 	}
@@ -288,9 +291,9 @@ func (t *jobTable) clear(p *jobPage, slot int) {
 
 // write encodes a record. If the page has to grow, it gets room for the expected number of such
 // records. The caller sets the job's bit in active or final.
-func (t *jobTable) write(p *jobPage, slot int, r *jobRec, expected int) {
+func (t *Table) write(p *jobPage, slot int, r *Record, expected int) {
 	record := p.encode(t.scratch[:0], r)
-	if cap(record) <= mostScratch {
+	if cap(record) <= wire.MaxScratch {
 		t.scratch = record
 	}
 	if len(record) > leastLong {
@@ -341,10 +344,10 @@ func eachBit(set uint64) iter.Seq[int] {
 	}
 }
 
-// scan visits either the final jobs or the others, in the order of their ids. A record is valid only
+// Scan visits either the final jobs or the others, in the order of their ids. A record is valid only
 // during the visit, and has its payload only if the caller asks for it.
-func (t *jobTable) scan(final, payload bool, visit func(id uint64, r *jobRec) bool) {
-	room := newRec()
+func (t *Table) Scan(final, payload bool, visit func(id uint64, r *Record) bool) {
+	room := NewRecord()
 	var payloads pagePayloads
 	t.pages.Scan(func(page uint64, p *jobPage) bool {
 		which := p.active
@@ -357,8 +360,8 @@ func (t *jobTable) scan(final, payload bool, visit func(id uint64, r *jobRec) bo
 		for slot := range eachBit(which) {
 			id := page*pageJobs + uint64(slot)
 			r := p.read(id, slot, room)
-			if payload && len(r.job.Payload) != r.payload {
-				r.job.Payload = payloads.of[slot]
+			if payload && len(r.Job.Payload) != r.Payload {
+				r.Job.Payload = payloads.of[slot]
 			}
 			if !visit(id, r) {
 				return false
@@ -368,10 +371,10 @@ func (t *jobTable) scan(final, payload bool, visit func(id uint64, r *jobRec) bo
 	})
 }
 
-// down visits jobs from id most down to least, both included, until visit returns false. A record is
+// Down visits jobs from id most down to least, both included, until visit returns false. A record is
 // valid only during the visit.
-func (t *jobTable) down(least, most uint64, active, final bool, visit func(r *jobRec) bool) (more bool) {
-	room := newRec()
+func (t *Table) Down(least, most uint64, active, final bool, visit func(r *Record) bool) (more bool) {
+	room := NewRecord()
 	more = true
 	t.pages.Descend(most/pageJobs, func(page uint64, p *jobPage) bool {
 		if page < least/pageJobs {

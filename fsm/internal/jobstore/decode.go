@@ -1,4 +1,4 @@
-package fsm
+package jobstore
 
 import (
 	"encoding/binary"
@@ -14,7 +14,7 @@ import (
 // life by hand, with a fifth of the allocations: each node decodes each job. What is unusual in a
 // command leaves it to protobuf. One caller at a time.
 type BatchReader struct {
-	names recentNames
+	names RecentNames
 }
 
 // Read an entry.
@@ -269,12 +269,12 @@ func (r *BatchReader) job(data []byte, into *logv1.NewJob) bool {
 	return !f.odd
 }
 
-// recentNames caches the names that came last, by a hash of their bytes. Most are those of a few users,
+// RecentNames caches the names that came last, by a hash of their bytes. Most are those of a few users,
 // queues and kinds.
-type recentNames [64]string
+type RecentNames [64]string
 
 // text of a field, without a copy if it is in the cache.
-func (r *recentNames) text(f *fieldReader) string {
+func (r *RecentNames) text(f *fieldReader) string {
 	b := f.bytes
 	if len(b) == 0 {
 		return ""
