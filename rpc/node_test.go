@@ -110,11 +110,21 @@ func openNode(t testing.TB, bootstrap bool, edits ...edit) *testNode {
 	return out
 }
 
+// endWhenIdle is a request header that makes a test's node cancel a stream at its first flush. The
+// handler still sends what it has, and returns where it would wait for more.
+const endWhenIdle = "Test-End-When-Idle"
+
 // labelled fails the test when a node refuses anything without the headers that say why. So each test of a refusal checks them.
 func labelled(t testing.TB, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		flushed := func() {}
+		if r.Header.Get(endWhenIdle) != "" {
+			ctx, cancel := context.WithCancel(r.Context())
+			defer cancel()
+			r, flushed = r.WithContext(ctx), cancel
+		}
 		if r.URL.Path != "/readyz" { // it says why in a form of its own
-			w = &labelWriter{w, t, r}
+			w = &labelWriter{w, t, r, flushed}
 		}
 		next.ServeHTTP(w, r)
 	})
@@ -122,8 +132,9 @@ func labelled(t testing.TB, next http.Handler) http.Handler {
 
 type labelWriter struct {
 	http.ResponseWriter
-	t testing.TB
-	r *http.Request
+	t       testing.TB
+	r       *http.Request
+	flushed func()
 }
 
 func (w *labelWriter) WriteHeader(status int) {
@@ -135,7 +146,11 @@ func (w *labelWriter) WriteHeader(status int) {
 	w.ResponseWriter.WriteHeader(status)
 }
 
-func (w *labelWriter) Flush()                      { _ = http.NewResponseController(w.ResponseWriter).Flush() }
+func (w *labelWriter) Flush() {
+	_ = http.NewResponseController(w.ResponseWriter).Flush()
+	w.flushed()
+}
+
 func (w *labelWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
 func (n *testNode) queues() fairlanev1connect.QueueServiceClient {

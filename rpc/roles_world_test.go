@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/http"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -41,8 +42,8 @@ type things struct {
 	unclaimed []string
 }
 
-func newWorld(t *testing.T) *world {
-	node := startNode(t)
+func newWorld(t *testing.T, edits ...edit) *world {
+	node := startNode(t, edits...)
 	w := &world{testNode: node, admin: node.admin(t)}
 	w.setAuth(t, logv1.Auth_AUTH_ON)
 	for _, queue := range []string{"work", "spare", "q"} {
@@ -201,15 +202,24 @@ func (of *things) fill(text string) string {
 		"{held}", id(of.held), "{failed}", id(of.failed), "{session}", id(of.session), "{fence}", id(of.fence), "{index}", id(of.index)).Replace(text)
 }
 
-// streamTime for which a stream is read from its first byte on.
-const streamTime = 100 * time.Millisecond
-
-// send a request in JSON as protobuf, so that every text of the response can be read in its bytes. Streams are read for a while. Plain paths take the body as
-// their query, or as the whole path.
-func (w *world) send(t *testing.T, as *http.Client, name, body string) (status int, answer []byte) {
+// parseRequest reads the request of a method from JSON.
+func parseRequest(t *testing.T, method protoreflect.MethodDescriptor, body string) proto.Message {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
-	defer cancel()
+	kind, err := protoregistry.GlobalTypes.FindMessageByName(method.Input().FullName())
+	if err != nil {
+		t.Fatal(err)
+	}
+	request := kind.New().Interface()
+	if err := protojson.Unmarshal([]byte(body), request); err != nil {
+		t.Fatalf("%s %s: %v", method.Name(), body, err)
+	}
+	return request
+}
+
+// newRequest encodes a request in JSON as protobuf, so that every text of the response can be read
+// in its bytes. Plain paths take the body as their query, or as the whole path.
+func (w *world) newRequest(ctx context.Context, t *testing.T, name, body string) *http.Request {
+	t.Helper()
 	verb, path, plain := strings.Cut(name, " ")
 	if strings.HasPrefix(body, "/") { // the path has an {id}
 		path, body = body, ""
@@ -222,15 +232,7 @@ func (w *world) send(t *testing.T, as *http.Client, name, body string) (status i
 			t.Fatal(err)
 		}
 		method := descriptor.(protoreflect.MethodDescriptor)
-		kind, err := protoregistry.GlobalTypes.FindMessageByName(method.Input().FullName())
-		if err != nil {
-			t.Fatal(err)
-		}
-		request := kind.New().Interface()
-		if err := protojson.Unmarshal([]byte(body), request); err != nil {
-			t.Fatalf("%s %s: %v", name, body, err)
-		}
-		if payload, err = proto.Marshal(request); err != nil {
+		if payload, err = proto.Marshal(parseRequest(t, method, body)); err != nil {
 			t.Fatal(err)
 		}
 		if method.IsStreamingServer() {
@@ -242,12 +244,25 @@ func (w *world) send(t *testing.T, as *http.Client, name, body string) (status i
 		t.Fatal(err)
 	}
 	request.Header.Set("Content-Type", contentType)
-	if name == "WorkerService/Work" { // its requests are a stream too
-		if key, has := as.Transport.(bearer); has {
-			as = &http.Client{Transport: overHTTP2{key, h2c(t).Transport}}
-		} else {
-			as = h2c(t)
-		}
+	return request
+}
+
+// send makes a call with extra headers, given as pairs of name and value. A stream is read until
+// it has nothing more to send: see endWhenIdle.
+func (w *world) send(t *testing.T, as *http.Client, name, body string, header ...string) (status int, answer []byte) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	request := w.newRequest(ctx, t, name, body)
+	for pair := range slices.Chunk(header, 2) {
+		request.Header.Set(pair[0], pair[1])
+	}
+	if name != "WorkerService/Work" {
+		request.Header.Set(endWhenIdle, "1")
+	} else if key, has := as.Transport.(bearer); has { // its requests are a stream too, and it ends with them
+		as = &http.Client{Transport: overHTTP2{key, h2c(t).Transport}}
+	} else {
+		as = h2c(t)
 	}
 	response, err := as.Do(request)
 	if err != nil {
@@ -255,14 +270,10 @@ func (w *world) send(t *testing.T, as *http.Client, name, body string) (status i
 		return 0, nil
 	}
 	defer response.Body.Close()
-	if contentType != asProto || strings.HasSuffix(path, "/events") {
-		first := make([]byte, 1)
-		_, _ = io.ReadFull(response.Body, first)
-		answer = first
-		time.AfterFunc(streamTime, cancel)
+	if answer, err = io.ReadAll(response.Body); err != nil {
+		t.Errorf("%s %s: %v after %q", name, body, err, answer)
 	}
-	rest, _ := io.ReadAll(response.Body)
-	return response.StatusCode, readable(append(answer, rest...))
+	return response.StatusCode, readable(answer)
 }
 
 var inBase64 = regexp.MustCompile(`[A-Za-z0-9+/]{12,}`)

@@ -2,7 +2,6 @@ package rpc
 
 import (
 	"context"
-	"reflect"
 
 	"connectrpc.com/connect"
 
@@ -43,7 +42,7 @@ type shownStream struct {
 }
 
 func (c *shownStream) Send(message any) error {
-	if !reflect.ValueOf(message).IsNil() { // that sends the head of the response
+	if message != nil { // nil sends only the response headers
 		message = access.Show(c.caller, c.server, message)
 	}
 	return c.StreamingHandlerConn.Send(message)
