@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -283,7 +284,7 @@ func TestEnqueueMany(t *testing.T) {
 
 // TestRefusedConnection: over real sockets a refused connection is known to have done nothing.
 func TestRefusedConnection(t *testing.T) {
-	c, err := Connect("127.0.0.1:1")
+	c, err := Connect(testenv.RefusingAddress())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,6 +12,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 )
 
 // overSockets runs a hundred jobs over real connections with a fake that offers these protocols, and gives how many connections were opened, how many
@@ -92,7 +94,7 @@ func (b *lockedBuffer) String() string {
 
 func plainly(server *httptest.Server) Config {
 	// The first address is dead: everything goes to the second.
-	return Config{Endpoints: []string{"127.0.0.1:1", server.URL}}
+	return Config{Endpoints: []string{testenv.RefusingAddress(), server.URL}}
 }
 
 // TestOverSockets: over real connections a hundred jobs run, few connections are opened and kept, one carries the stream, and nothing is left behind.

@@ -13,6 +13,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/cluster/fault"
 	"github.com/fairlane-scheduler/fairlane/cluster/raftstore"
 	"github.com/fairlane-scheduler/fairlane/fsm"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 )
 
 // voters of the cluster, as its leader knows them.
@@ -312,7 +313,7 @@ func TestRemovedNodeEnds(t *testing.T) {
 	case <-time.After(10 * time.Second):
 		t.Fatal("the removed node goes on")
 	}
-	if err := w.nodes[0].AddNode(w.limit(10*time.Second), id, "127.0.0.1:1", "", fsm.Rules); !errors.As(err, &removed) {
+	if err := w.nodes[0].AddNode(w.limit(10*time.Second), id, testenv.RefusingAddress(), "", fsm.Rules); !errors.As(err, &removed) {
 		t.Errorf("the leader takes a removed node in: %v", err)
 	}
 	w.close(node)

@@ -9,6 +9,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/cluster/gossip"
 	"github.com/fairlane-scheduler/fairlane/cluster/raftstore"
 	"github.com/fairlane-scheduler/fairlane/fsm"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
@@ -47,10 +48,10 @@ func TestRollingUpgrade(t *testing.T) {
 		l := w.leader().leading.Load()
 		return l != nil && l.rules.Load() == fsm.Rules
 	})
-	if err := w.leader().AddNode(w.limit(5*time.Second), "old", "127.0.0.1:1", "", fsm.Rules-1); !isRules(err) {
+	if err := w.leader().AddNode(w.limit(5*time.Second), "old", testenv.RefusingAddress(), "", fsm.Rules-1); !isRules(err) {
 		t.Errorf("a node of the former version is taken in: %v", err)
 	}
-	if err := w.leader().AddNode(w.limit(5*time.Second), "silent", "127.0.0.1:1", "", 0); !isRules(err) {
+	if err := w.leader().AddNode(w.limit(5*time.Second), "silent", testenv.RefusingAddress(), "", 0); !isRules(err) {
 		t.Errorf("a node of a version before that is taken in: %v", err)
 	}
 	if err := proposeNew(w, w.leader()); err != nil {

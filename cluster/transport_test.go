@@ -8,6 +8,8 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
+
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 )
 
 // What is done about the faults of hashicorp/raft between nodes: see package raftstore.
@@ -44,7 +46,7 @@ func TestHeartbeatsTakeTheCommonDoor(t *testing.T) {
 // #612: pipelined appends can wedge the replication to a follower. So there are none.
 func TestNoPipeline(t *testing.T) {
 	w := testTransport(t)
-	if _, err := w.AppendEntriesPipeline("to", "127.0.0.1:1"); !errors.Is(err, raft.ErrPipelineReplicationNotSupported) {
+	if _, err := w.AppendEntriesPipeline("to", raft.ServerAddress(testenv.RefusingAddress())); !errors.Is(err, raft.ErrPipelineReplicationNotSupported) {
 		t.Errorf("a pipeline opens: %v", err)
 	}
 }

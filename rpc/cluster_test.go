@@ -15,6 +15,7 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/cluster"
 	"github.com/fairlane-scheduler/fairlane/fsm"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
@@ -235,7 +236,7 @@ func TestLeave(t *testing.T) {
 	for _, n := range nodes[1:] {
 		waitUntil(t, ctx, "two members", func() bool { return len(n.Status().Members) == 2 })
 	}
-	_, err := nodes[1].cluster().Join(ctx, &v1.JoinRequest{NodeId: leader.ID(), RaftAddress: "127.0.0.1:1", ApiAddress: "127.0.0.1:2", Rules: fsm.Rules})
+	_, err := nodes[1].cluster().Join(ctx, &v1.JoinRequest{NodeId: leader.ID(), RaftAddress: testenv.RefusingAddress(), ApiAddress: testenv.RefusingAddress(), Rules: fsm.Rules})
 	if reason, _, _ := rpcerr.ReasonOf(err); reason != rpcerr.NodeRemoved {
 		t.Errorf("the node that left joined: %v", err)
 	}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/cluster"
 	"github.com/fairlane-scheduler/fairlane/cluster/certs"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
@@ -46,13 +47,7 @@ func TestNodeSaysWhyItCannotJoin(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer silent.Close()
-	// The local port of a connection refuses others, and no listener is given it while it is in use.
-	held, err := net.Dial("tcp", silent.Addr().String())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer held.Close()
-	nobody := held.LocalAddr().String()
+	nobody := testenv.RefusingAddress()
 	own, foreign := nodeCerts(t), nodeCerts(t)
 	plain, secure := startNode(t), startNode(t, func(c *cluster.Config, r *Config) { c.Certs, r.Certs = own, own })
 	secured := serveTLS(t, secure, own)

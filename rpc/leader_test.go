@@ -19,6 +19,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/fairlane-scheduler/fairlane/cluster"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
@@ -195,7 +196,7 @@ func TestForwardThatBreaksIsUnknown(t *testing.T) {
 	go func() {
 		<-reached
 		// The watcher must have seen the frozen one lead before it can see a change.
-		time.AfterFunc(2*leaderLook, func() { lead.follow("127.0.0.1:1") })
+		time.AfterFunc(2*leaderLook, func() { lead.follow(testenv.RefusingAddress()) })
 	}()
 	_, err = client.Cancel(t.Context(), cancelOne)
 	wantReason(t, err, rpcerr.UnknownOutcome)
@@ -221,12 +222,12 @@ func TestNoLeader(t *testing.T) {
 
 func TestForwardedCallIsNotForwarded(t *testing.T) {
 	lead, s, client := forwarding(t, 5*time.Second)
-	lead.follow("127.0.0.1:1")
+	lead.follow(testenv.RefusingAddress())
 	_ = s
 	ctx, info := connect.NewClientContext(t.Context())
 	info.RequestHeader().Set(forwardedHeader, "1")
 	_, err := client.Cancel(ctx, cancelOne)
-	if metadata := wantReason(t, err, rpcerr.NotLeader); metadata["leader_url"] != "http://127.0.0.1:1" {
+	if metadata := wantReason(t, err, rpcerr.NotLeader); metadata["leader_url"] != "http://"+testenv.RefusingAddress() {
 		t.Errorf("metadata %v", metadata)
 	}
 }

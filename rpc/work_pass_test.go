@@ -11,6 +11,7 @@ import (
 	"connectrpc.com/connect"
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
@@ -63,9 +64,9 @@ func TestPassedStreamOfAFormerLeader(t *testing.T) {
 	if stream.first.GetLeaderUrl() != "http://"+address {
 		t.Errorf("leader_url is %q", stream.first.GetLeaderUrl())
 	}
-	lead.follow("127.0.0.1:1")
+	lead.follow(testenv.RefusingAddress())
 	s.peers.leave(door{address: address})
-	if metadata := wantReason(t, stream.end(), rpcerr.NotLeader); metadata["leader_url"] != "http://127.0.0.1:1" {
+	if metadata := wantReason(t, stream.end(), rpcerr.NotLeader); metadata["leader_url"] != "http://"+testenv.RefusingAddress() {
 		t.Errorf("metadata %v", metadata)
 	}
 }
@@ -113,7 +114,7 @@ func TestPassedStreamWaitsForALeader(t *testing.T) {
 	if err := stream.Send(&v1.WorkRequest{Session: 9}); err != nil {
 		t.Fatal(err)
 	}
-	lead.follow("127.0.0.1:1") // nobody listens there
+	lead.follow(testenv.RefusingAddress()) // nobody listens there
 	lead.follow(leader.start(t))
 	if _, err := stream.Receive(); err != nil {
 		t.Fatal(err)

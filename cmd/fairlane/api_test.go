@@ -20,6 +20,7 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/client"
 	"github.com/fairlane-scheduler/fairlane/cluster/certs"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -208,7 +209,7 @@ func TestNoLeader(t *testing.T) {
 // TestSecondEndpoint: a node that is down does not matter while another one answers.
 func TestSecondEndpoint(t *testing.T) {
 	endpoint := (&fakeNode{leader: "n-1"}).start(t)
-	code, out, errs := cli{env: map[string]string{"FAIRLANE_ENDPOINTS": "127.0.0.1:1," + endpoint}}.run(t, "cluster", "status")
+	code, out, errs := cli{env: map[string]string{"FAIRLANE_ENDPOINTS": testenv.RefusingAddress() + "," + endpoint}}.run(t, "cluster", "status")
 	if code != exitOK || !strings.Contains(out, "n-1") {
 		t.Errorf("exit code %d, %q %q", code, out, errs)
 	}

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 )
 
 // TestBenchUsage: what cannot be measured is refused with exit code 2, before anything is started or asked.
@@ -46,7 +48,7 @@ func TestBenchUsage(t *testing.T) {
 
 // TestBenchUnreachable is exit code 3, and says what to do.
 func TestBenchUnreachable(t *testing.T) {
-	code, out, errs := cli{}.run(t, "bench", "enqueue", "-e", "127.0.0.1:1", "--patience", "200ms")
+	code, out, errs := cli{}.run(t, "bench", "enqueue", "-e", testenv.RefusingAddress(), "--patience", "200ms")
 	if code != exitUnreachable || out != "" || !strings.Contains(errs, "--endpoints") || !strings.Contains(errs, "--self") {
 		t.Errorf("exit code %d, %q %q", code, out, errs)
 	}

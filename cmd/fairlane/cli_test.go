@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/internal/leak"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 )
 
 // beMain in the environment makes this test binary the command that it tests.
@@ -242,7 +243,7 @@ func TestUnreachable(t *testing.T) {
 		"schedule list", "schedule get n", "schedule put n --spec @daily --kind k", "schedule delete n --yes", "schedule pause n", "schedule resume n", "schedule trigger n",
 		"schedule backfill n --from 2h --to 1h", "schedule history n", "schedule next n", "schedule next --spec @daily", "coordinator list", "coordinator get c", "work -- true",
 	} {
-		code, _, errs := cli{}.run(t, append([]string{"-e", "127.0.0.1:1"}, strings.Fields(args)...)...)
+		code, _, errs := cli{}.run(t, append([]string{"-e", testenv.RefusingAddress()}, strings.Fields(args)...)...)
 		if code != exitUnreachable || !strings.Contains(errs, "--endpoints") {
 			t.Errorf("%s: exit code %d, %q", args, code, errs)
 		}
@@ -250,7 +251,7 @@ func TestUnreachable(t *testing.T) {
 }
 
 func TestErrorsAsJSON(t *testing.T) {
-	code, out, errs := cli{}.run(t, "job", "list", "-o", "json", "-e", "127.0.0.1:1")
+	code, out, errs := cli{}.run(t, "job", "list", "-o", "json", "-e", testenv.RefusingAddress())
 	var got struct{ Error description }
 	if err := json.Unmarshal([]byte(errs), &got); err != nil || out != "" {
 		t.Fatalf("%v: out %q, errors %q", err, out, errs)

@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
 )
@@ -78,7 +79,7 @@ func TestMemberVerbs(t *testing.T) {
 			t.Errorf("%s sent %v, want %v", c.args, fake.got, c.sent)
 		}
 	}
-	if code, _, errs := (cli{}).run(t, "cluster", "leave", "-e", "127.0.0.1:1,127.0.0.1:2"); code != exitUsage || !strings.Contains(errs, "name the one that leaves") {
+	if code, _, errs := (cli{}).run(t, "cluster", "leave", "-e", testenv.RefusingAddress()+","+testenv.RefusingAddress()); code != exitUsage || !strings.Contains(errs, "name the one that leaves") {
 		t.Errorf("leave of two: exit code %d, %q", code, errs)
 	}
 }

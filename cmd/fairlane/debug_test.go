@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -74,7 +75,7 @@ func TestSeeingOneNode(t *testing.T) {
 	}
 	// Nobody answers: what there is to say is still written, and the errors do not repeat a password.
 	lost := filepath.Join(t.TempDir(), "lost.tar.gz")
-	code, out, errs := cli{}.run(t, "debug", "bundle", "--file", lost, "-e", "http://u:"+canary+"@127.0.0.1:1", "--timeout", "1s")
+	code, out, errs := cli{}.run(t, "debug", "bundle", "--file", lost, "-e", "http://u:"+canary+"@"+testenv.RefusingAddress(), "--timeout", "1s")
 	if parts = unpack(t, lost); code != 0 || !strings.Contains(errs, "errors.txt") || len(parts["bundle.json"]) == 0 ||
 		!strings.Contains(string(parts["errors.txt"]), "status.json") || strings.Contains(string(parts["errors.txt"]), canary) {
 		t.Errorf("%d %s %s %s", code, out, errs, parts["errors.txt"])
@@ -103,7 +104,7 @@ func checks(t *testing.T, api string) {
 		{"check workers", 1, "which no worker takes"},
 		{"check workers --format prometheus", 1, `fairlane_check_state{check="workers"} 1`},
 		{"check workers --warn 2 --crit 1 --format json", 2, `"state": "critical"`},
-		{"check cluster -e 127.0.0.1:1", 3, "UNKNOWN: no node answers"},
+		{"check cluster -e " + testenv.RefusingAddress(), 3, "UNKNOWN: no node answers"},
 	} {
 		args := strings.Fields(c.args)
 		if !strings.Contains(c.args, "-e ") {

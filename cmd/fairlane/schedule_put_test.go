@@ -11,6 +11,7 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/client"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/schedulefile"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -253,7 +254,7 @@ func TestPutFileErrors(t *testing.T) {
 		"[[schedule]]\nname='n'\nspec='@daily'\nkind='k'\n": `--prune deletes schedules of the file's group only: begin the file with group = "..."`,
 	} {
 		path := file(t, "f.toml", text)
-		code, _, errs := cli{}.run(t, "schedule", "put", "--prune", "--yes", "-f", path, "-e", "127.0.0.1:1")
+		code, _, errs := cli{}.run(t, "schedule", "put", "--prune", "--yes", "-f", path, "-e", testenv.RefusingAddress())
 		if code != exitUsage || !strings.HasPrefix(errs, "fairlane: "+path) || !strings.Contains(errs, want) {
 			t.Errorf("%q: exit code %d, %q", text, code, errs)
 		}

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/schedulefile"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -372,7 +373,7 @@ func TestPutManyUnserved(t *testing.T) {
 	if code != exitOK || errs != "warning: n0, n1 and 3 more: no live worker has a lane for queue unserved\n" || f.names() != "n0@1 n1@1 n2@1 n3@1 n4@1" {
 		t.Errorf("exit code %d %q, %s", code, errs, f.names())
 	}
-	code, _, errs = cli{in: "[[schedule]]\nname=5\n"}.run(t, "schedule", "put", "-f", "-", "--yes", "-e", "127.0.0.1:1")
+	code, _, errs = cli{in: "[[schedule]]\nname=5\n"}.run(t, "schedule", "put", "-f", "-", "--yes", "-e", testenv.RefusingAddress())
 	if code != exitUsage || !strings.HasPrefix(errs, "fairlane: standard input:2:1: name = 5: ") {
 		t.Errorf("exit code %d %q", code, errs)
 	}
@@ -513,7 +514,7 @@ func TestScheduleAsTOML(t *testing.T) {
 // TestTOMLElsewhere: no other verb has it.
 func TestTOMLElsewhere(t *testing.T) {
 	for _, args := range []string{"job list -o toml", "schedule history n -o toml"} {
-		code, _, errs := cli{}.run(t, append(strings.Fields(args), "-e", "127.0.0.1:1")...)
+		code, _, errs := cli{}.run(t, append(strings.Fields(args), "-e", testenv.RefusingAddress())...)
 		if code != exitUsage || !strings.Contains(errs, "--output toml: only schedule get and schedule list have it; want table or json") {
 			t.Errorf("%s: exit code %d %q", args, code, errs)
 		}

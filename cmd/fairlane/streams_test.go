@@ -13,6 +13,7 @@ import (
 	"connectrpc.com/connect"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -119,7 +120,7 @@ func TestFollowGivesUp(t *testing.T) {
 // TestFollowPastADeadNode: a node that is down does not matter while another one answers, even if that one breaks at first.
 func TestFollowPastADeadNode(t *testing.T) {
 	node := outputOf(nil, []*output{{Attempt: 1, Data: []byte("all"), State: stateSucceeded, Last: true}})
-	code, out, errs := cli{}.run(t, "job", "logs", "7", "-f", "-e", "127.0.0.1:1", "-e", node.start(t))
+	code, out, errs := cli{}.run(t, "job", "logs", "7", "-f", "-e", testenv.RefusingAddress(), "-e", node.start(t))
 	if code != exitOK || out != "all" {
 		t.Errorf("exit code %d, %q %q", code, out, errs)
 	}

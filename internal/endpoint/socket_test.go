@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 )
 
 // TestSocket: a socket in a directory with a long name answers under its address, is closed to others, replaces what a killed process left, and
@@ -33,7 +35,7 @@ func TestSocket(t *testing.T) {
 		}
 		server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "here") })}
 		go server.Serve(listener)
-		t.Setenv("HTTP_PROXY", "http://127.0.0.1:1")
+		t.Setenv("HTTP_PROXY", "http://"+testenv.RefusingAddress())
 		transport := WithSockets(&http.Transport{Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true})
 		address, err := Parse("unix:" + path)
 		if err != nil {
