@@ -13,12 +13,14 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -43,15 +45,21 @@ type restoreResult struct {
 	} `json:"nodes"`
 }
 
-// runBinary runs the binary; its exit code is 0 unless said otherwise.
+// runBinary runs the binary with the operator's key. Restoring another cluster's backup replaces
+// the API keys, so that gets the admin's.
 func runBinary(ctx context.Context, t *testing.T, args ...string) (stdout, stderr string, code int) {
 	t.Helper()
+	role := harness.RoleOperator
+	if slices.Contains(args, "--from-cluster") || slices.Contains(args, "--keys-from") {
+		role = harness.RoleAdmin
+	}
 	binary, err := harness.Binary()
 	if err != nil {
 		t.Fatal(err)
 	}
 	var out, errs bytes.Buffer
 	cmd := exec.CommandContext(ctx, binary, args...)
+	cmd.Env = append(os.Environ(), "FAIRLANE_API_KEY="+harness.Secret(role))
 	cmd.Stdout, cmd.Stderr = &out, &errs
 	err = cmd.Run()
 	var exit *exec.ExitError
@@ -142,6 +150,7 @@ func waitNamed(ctx context.Context, t *testing.T, node *harness.Node, file strin
 // TestBackupUnderLoad is C4: an archive that was saved under load has the digest of all nodes at its index; restored into a new cluster it brings
 // every job that was acknowledged before, and no session or fence of before counts there. Then it is restored into its own cluster, under load.
 func TestBackupUnderLoad(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
 	t.Cleanup(cancel)
@@ -281,6 +290,7 @@ func refusedClaim(ctx context.Context, t *testing.T, cluster *harness.Cluster, o
 
 // TestBadArchives is the other half of C4: what was damaged, cut, or is something else is refused, by the file and by the node, and nothing changes.
 func TestBadArchives(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	t.Cleanup(cancel)
@@ -334,6 +344,7 @@ func post(ctx context.Context, t *testing.T, node *harness.Node, data []byte) st
 		t.Fatal(err)
 	}
 	request.Header.Set("Content-Type", "application/vnd.fairlane.archive")
+	request.Header.Set("Authorization", "Bearer "+harness.Secret(harness.RoleOperator))
 	transport := &http.Transport{DisableKeepAlives: true}
 	defer transport.CloseIdleConnections()
 	response, err := transport.RoundTrip(request)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -83,6 +84,7 @@ func (b *burst) claim(ctx context.Context, connection int, request *fairlanev1.C
 // TestCapacityOne: of 200 simultaneous claims on 50 connections over three nodes for one free slot exactly one gets a
 // job, in every round, also in those through which the leader is killed.
 func TestCapacityOne(t *testing.T) {
+	testenv.Long(t)
 	rounds, killEvery := 30, 15
 	if !*full {
 		t.Parallel()
@@ -135,6 +137,7 @@ func TestCapacityOne(t *testing.T) {
 
 // TestCapacityN: bursts of claims for lanes with room for k jobs get exactly k, lane by lane.
 func TestCapacityN(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	rounds := 5
 	if *full {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
-	"testing"
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
@@ -15,26 +14,6 @@ import (
 
 // keyRefusals are the reasons by which a caller whose key is no more is refused.
 var keyRefusals = []string{"BAD_KEY", "KEY_ENDED"}
-
-// lock the cluster: producers and workers get a key with their role alone. The function given back closes their connections.
-func (c *chaos) lock(ctx context.Context, t *testing.T) (unlock func()) {
-	t.Helper()
-	if _, err := c.cluster.Lock(ctx); err != nil {
-		t.Fatal(err)
-	}
-	as := func(key *fairlanev1.Key) (*harness.Cluster, func()) {
-		key.CallsPerSecond = -1
-		secret, err := c.cluster.PutKey(ctx, key)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return c.cluster.As(secret)
-	}
-	var closeClients, closeWorkers func()
-	c.clients, closeClients = as(&fairlanev1.Key{Name: "producers", Roles: []fairlanev1.Role{fairlanev1.Role_ROLE_CLIENT}, Users: []string{"*"}})
-	c.workers, closeWorkers = as(&fairlanev1.Key{Name: "workers", Roles: []fairlanev1.Role{fairlanev1.Role_ROLE_WORKER}})
-	return func() { closeClients(); closeWorkers() }
-}
 
 // revoke makes keys and revokes them, while leaders come and go. Once the revocation is answered, no node takes a command of that key: a claim that
 // waited has ended, and another session isn't opened.

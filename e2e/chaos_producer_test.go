@@ -24,7 +24,7 @@ type producer struct {
 }
 
 func (c *chaos) produce(ctx context.Context, rng *rand.Rand) error {
-	session, err := c.clients.OpenSession(ctx, rng.Uint64()|1)
+	session, err := c.cluster.OpenSession(ctx, rng.Uint64()|1)
 	if err != nil {
 		return err
 	}
@@ -53,7 +53,7 @@ func (c *chaos) produce(ctx context.Context, rng *rand.Rand) error {
 
 // send sends a call until its outcome is known, beginning at a random node.
 func (p *producer) send(ctx context.Context, call func(context.Context, harness.API) error) error {
-	return p.clients.AnyFrom(ctx, p.rng.IntN(3), 0, call)
+	return p.cluster.AnyFrom(ctx, p.rng.IntN(3), 0, call)
 }
 
 func (p *producer) newJob() *fairlanev1.NewJob {

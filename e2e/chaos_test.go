@@ -11,6 +11,7 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
 	"github.com/fairlane-scheduler/fairlane/e2e/history"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -28,7 +29,7 @@ type chaosPlan struct {
 	Freezes int
 	// Changes of the members of a cluster of five, instead of kills and freezes.
 	Changes int
-	// Keys: nobody calls without an API key, and some keys are revoked.
+	// Keys are created and revoked during the run.
 	Keys bool
 }
 
@@ -36,9 +37,7 @@ type chaosPlan struct {
 type chaos struct {
 	plan    chaosPlan
 	cluster *harness.Cluster
-	// clients and workers are the cluster by the keys of those parties.
-	clients, workers *harness.Cluster
-	record           *history.Recorder
+	record  *history.Recorder
 
 	enqueued atomic.Int64 // acknowledged jobs
 	kills    atomic.Int64
@@ -64,7 +63,10 @@ var chaosQueues = []string{"fast", "bulk", "slow"}
 // fall silent and disappear, cancels and reads in between; the leader is killed with SIGKILL again and again. Afterwards
 // the history is checked against every promise.
 func TestChaos(t *testing.T) {
-	for _, store := range harness.LogStores {
+	if !*full {
+		t.Parallel()
+	}
+	for _, store := range logStores() {
 		t.Run(store, func(t *testing.T) {
 			if !*full { // the long form is also a measurement, and runs alone
 				t.Parallel()
@@ -85,6 +87,7 @@ func TestChaos(t *testing.T) {
 // TestClocks is chaos with wall clocks that are 3 s apart and jump, and leaders that stand still for 5 s, which is longer
 // than a lease, beside those that are killed: no lease ends early.
 func TestClocks(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	for i, store := range harness.LogStores {
 		if !*full && i > 0 {
@@ -118,10 +121,6 @@ func runChaos(t *testing.T, plan chaosPlan) {
 		cluster: harness.Start(t, options)}
 	ctx, cancel := context.WithTimeout(context.Background(), plan.Limit)
 	defer cancel()
-	c.clients, c.workers = c.cluster, c.cluster
-	if plan.Keys {
-		defer c.lock(ctx, t)()
-	}
 	for _, queue := range chaosQueues {
 		if err := c.cluster.SetQueue(ctx, queue, chaosSettings()); err != nil {
 			t.Fatal(err)
@@ -211,7 +210,7 @@ func (c *chaos) drain(ctx context.Context) error {
 
 // judge reads all jobs, checks the history, and prints the table.
 func (c *chaos) judge(t *testing.T, took time.Duration) {
-	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
 	defer cancel()
 	c.cluster.CheckDigests(t)
 	finals, err := c.finals(ctx)

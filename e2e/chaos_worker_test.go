@@ -29,7 +29,7 @@ type life struct {
 // that the cluster, not the worker, keeps the limit.
 func (c *chaos) work(ctx context.Context, rng *rand.Rand, name, lanes string) error {
 	for !c.drained.Load() {
-		worker, err := c.workers.Register(ctx, name, lanes)
+		worker, err := c.cluster.Register(ctx, name, lanes)
 		if err != nil {
 			return fmt.Errorf("register: %w", err)
 		}

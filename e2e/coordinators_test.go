@@ -13,12 +13,14 @@ import (
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
 // shop is the program in examples/coordinators.
 type shop struct {
 	binary, db, log string
+	secret          string  // it declares its schedules and runs their jobs
 	pace            float64 // factor of all its times
 	cluster         *harness.Cluster
 }
@@ -37,6 +39,7 @@ type shopFound struct {
 // by SIGKILL, while leaders are killed too. No two members of one coordinator ever meet, a member that always fails leaves the rest alone,
 // every stop ends in time, and all members run again after the last start (E4).
 func TestCoordinators(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	if !*full {
 		runShop(t, 0.1, 8)
@@ -53,6 +56,7 @@ func runShop(t *testing.T, pace float64, restarts int) {
 	run.cluster = harness.Start(t, harness.Options{})
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute+run.paced(10*time.Minute))
 	t.Cleanup(cancel)
+	run.secret = secretOf(ctx, t, run.cluster, &fairlanev1.Key{Name: "shop", Roles: roles(asClient, asWorker), Users: []string{"*"}})
 	for i := range restarts {
 		began := time.Now()
 		program := run.start(t)
@@ -122,7 +126,8 @@ func (s *shop) start(t *testing.T) *exec.Cmd {
 	defer log.Close()
 	program := exec.Command(s.binary, "-servers", strings.Join(s.cluster.Addresses(), ","), "-db", s.db, "-pace", fmt.Sprint(s.pace), "-busy", s.paced(4*time.Second).String())
 	program.Stdout, program.Stderr = log, log
-	program.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	program.Env = append(os.Environ(), "FAIRLANE_API_KEY="+s.secret)
+	harness.KillWithParent(program)
 	if err := program.Start(); err != nil {
 		t.Fatal(err)
 	}

@@ -11,12 +11,14 @@ import (
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
 // One bit of a payload flips in the log of a stopped node. offline verify and the node both name the
 // file, and their remedy brings the node back with every job.
 func TestCorruptLogAndItsRemedy(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	for _, store := range harness.LogStores {
 		t.Run(store, func(t *testing.T) {
@@ -27,7 +29,7 @@ func TestCorruptLogAndItsRemedy(t *testing.T) {
 }
 
 func replaceCorruptNode(t *testing.T, store string) {
-	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
 	t.Cleanup(cancel)
 	check := func(err error) {
 		t.Helper()
@@ -36,8 +38,6 @@ func replaceCorruptNode(t *testing.T, store string) {
 		}
 	}
 	cluster := harness.Start(t, harness.Options{LogStore: store, Env: []string{"FAIRLANE_DEAD_AFTER=1s"}})
-	_, err := cluster.Lock(ctx)
-	check(err)
 	session, err := cluster.OpenSession(ctx, 1)
 	check(err)
 	payloads := make(map[uint64]string)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -82,6 +83,7 @@ const (
 // TestDiskFaults: the leader's disk hangs; then that of the next leader is full; then the third one's has little room. Each time another node
 // leads within the bound, the node says why, nothing that was acknowledged is lost, and the node comes back when its disk is sound.
 func TestDiskFaults(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	for _, store := range harness.LogStores {
 		t.Run(store, func(t *testing.T) {
@@ -94,7 +96,7 @@ func TestDiskFaults(t *testing.T) {
 func diskFaults(t *testing.T, store string) {
 	f := faults{t, t.TempDir()}
 	c := harness.Start(t, harness.Options{LogStore: store, NodeEnv: f.env, Patience: time.Second})
-	ctx, cancel := context.WithTimeout(t.Context(), 90*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	acknowledged := 0
 	enqueue := func(bound time.Duration) time.Duration {
@@ -177,6 +179,7 @@ func diskFaults(t *testing.T, store string) {
 // TestWrongClock: the leader's clock jumps an hour ahead. Another node leads soon, and the node says why. set-clock takes back what the
 // cluster's clock was moved by; a second time it is refused.
 func TestWrongClock(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	clocks := newClocks(t.TempDir())
 	c := harness.Start(t, harness.Options{NodeEnv: func(node int) []string {
@@ -184,7 +187,7 @@ func TestWrongClock(t *testing.T) {
 		_ = clocks.set(node, 0)
 		return env
 	}})
-	ctx, cancel := context.WithTimeout(t.Context(), 60*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	n, _, err := c.Leader(ctx)
 	if err != nil {

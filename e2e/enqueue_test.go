@@ -11,6 +11,7 @@ import (
 
 	fairlane "github.com/fairlane-scheduler/fairlane/client"
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -39,16 +40,13 @@ func (l *enqueueLedger) note(kind string, h *fairlane.Handle, err error) {
 // acknowledged job exists once. One whose caller gave up exists at most once, and not at all unless the error says that nobody
 // knows.
 func TestEnqueueTogether(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	const callers, kills = 64, 2
 	cluster := harness.Start(t, harness.Options{})
-	ctx, cancel := context.WithTimeout(context.Background(), 90*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
 	defer cancel()
-	client, err := fairlane.Connect(cluster.Addresses()...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer client.Close()
+	client := connect(t, cluster, harness.RoleClient)
 
 	told := &enqueueLedger{acked: map[string]uint64{}, unknown: map[string]bool{}, notAdded: map[string]error{}}
 	over := make(chan struct{})

@@ -127,7 +127,7 @@ func TestFormerDataOpen(t *testing.T) {
 				t.Run(fmt.Sprintf("%s/%s/snapshot every %d", commit, store, batches), func(t *testing.T) {
 					t.Parallel()
 					former := buildFormer(t, commit)
-					openFormer(t, former, harness.Options{Nodes: 1, Binary: former, LogStore: store, Env: []string{harness.SnapshotEvery(batches)}})
+					openFormer(t, former, harness.Options{Keyless: "the first release has no API keys", Nodes: 1, Binary: former, LogStore: store, Env: []string{harness.SnapshotEvery(batches)}})
 				})
 			}
 		}

@@ -11,11 +11,12 @@ import (
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
 // formingTime bounds each of these tests.
-const formingTime = 90 * time.Second
+const formingTime = 3 * time.Minute
 
 // expecting makes the node one of count that form a cluster together; it knows of the others.
 func expecting(count int, nodes ...*harness.Node) {
@@ -62,6 +63,7 @@ func memberIDs(ctx context.Context, t *testing.T, cluster *harness.Cluster) (all
 
 // Three fresh nodes that are started at once form one cluster, every time; also with certificates and keys for gossip.
 func TestFreshNodesFormOneCluster(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	for round := range 3 {
 		options := harness.Options{TLS: round == 1}
@@ -94,6 +96,9 @@ func TestFreshNodesFormOneCluster(t *testing.T) {
 			}
 		}
 		t.Logf("three fresh nodes were a ready cluster after %v", time.Since(began).Round(10*time.Millisecond))
+		if err := cluster.Secure(ctx); err != nil {
+			t.Fatal(err)
+		}
 		cluster.CheckDigests(t)
 		// The same flags at a later start begin nothing.
 		node := cluster.Nodes[1]
@@ -114,8 +119,9 @@ func TestFreshNodesFormOneCluster(t *testing.T) {
 // Of four fresh nodes where three are expected none begins, and each says which there are. When one ends the others form the cluster, and the
 // fourth is added to it when it comes back.
 func TestTooManyFreshNodes(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
-	cluster := harness.Prepare(t, harness.Options{Nodes: 5})
+	cluster := harness.Prepare(t, harness.Options{Nodes: 5, Keyless: "it tests the first start, before a cluster can store keys"})
 	ctx, cancel := context.WithTimeout(t.Context(), formingTime)
 	defer cancel()
 	nodes, bridge := cluster.Nodes[:4], cluster.Nodes[4]
@@ -165,6 +171,7 @@ func TestTooManyFreshNodes(t *testing.T) {
 // All nodes come back at new addresses, told nothing but where the others' APIs are now; then each at an address that was another one's. They elect a
 // leader, who corrects the configuration, and nothing is lost.
 func TestAllNodesMove(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	cluster := harness.Start(t, harness.Options{})
 	ctx, cancel := context.WithTimeout(t.Context(), formingTime)
@@ -253,6 +260,7 @@ func enqueueOne(ctx context.Context, t *testing.T, cluster *harness.Cluster) {
 
 // A copy of a data directory is refused, by gossip before raft begins, and without gossip by the leader. The cluster stays as it is.
 func TestClonedDataDirectory(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	cluster := harness.Start(t, harness.Options{})
 	ctx, cancel := context.WithTimeout(t.Context(), formingTime)

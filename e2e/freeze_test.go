@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 )
 
 // frozenPatience keeps a call from waiting long for a frozen node.
@@ -15,6 +16,7 @@ const frozenPatience = time.Second
 // TestLeaderFrozen: the leader stands still (SIGSTOP) for 5 s, longer than the leases of 3 s. Workers that go on beating
 // at the other nodes keep every claim; the claims of a silent one end, not before their length.
 func TestLeaderFrozen(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	b := newLeaseBench(t, harness.Options{Patience: frozenPatience})
 	const jobs = 10
@@ -86,6 +88,7 @@ func TestLeaderFrozen(t *testing.T) {
 // the thaw are accepted, though three leases would have fitted into the pause. Three nodes elect a leader anew, and a
 // cluster of one goes on under the same one.
 func TestAllFrozen(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	for _, store := range harness.LogStores {
 		for _, nodes := range []int{1, 3} {

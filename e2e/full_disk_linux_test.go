@@ -21,6 +21,7 @@ import (
 
 	fairlane "github.com/fairlane-scheduler/fairlane/client"
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -36,6 +37,7 @@ const (
 // file. Once there is space the cluster serves again, and every acknowledged job runs with its
 // payload. With -chaos.full it runs ten rounds on each file system and log store.
 func TestFullDisk(t *testing.T) {
+	testenv.Long(t)
 	rounds, setups := 1, [][2]string{{"ext4", "raft-wal"}, {"tmpfs", "raft-boltdb"}}
 	if *full {
 		rounds, setups = 10, append(setups, [2]string{"tmpfs", "raft-wal"}, [2]string{"ext4", "raft-boltdb"})
@@ -62,7 +64,7 @@ func TestFullDisk(t *testing.T) {
 // jobs while they write more log than the disks hold.
 func TestSmallDisk(t *testing.T) {
 	if !*full {
-		t.Skip("writes several GiB: run it as root with -chaos.full")
+		testenv.Manual(t, "make e2e, as root")
 	}
 	for _, store := range harness.LogStores {
 		t.Run(store, func(t *testing.T) {
@@ -92,8 +94,7 @@ func TestSmallDisk(t *testing.T) {
 // smallDisks is a cluster with authentication whose nodes each have a small file system.
 type smallDisks struct {
 	*harness.Cluster
-	t      *testing.T
-	secret string
+	t *testing.T
 
 	keys     atomic.Uint64
 	resent   atomic.Int64 // bytes that grew the log but not the state
@@ -110,7 +111,7 @@ type smallDisks struct {
 func dataDir(n *harness.Node) string { return filepath.Join(n.Dir, "data") }
 
 func startSmallDisks(t *testing.T, fileSystem, store string) *smallDisks {
-	d := &smallDisks{Cluster: harness.Prepare(t, harness.Options{LogStore: store}), t: t, acknowledged: map[uint64]string{}, ran: map[uint64]string{}}
+	d := &smallDisks{Cluster: harness.Prepare(t, harness.Options{LogStore: store, Plain: true}), t: t, acknowledged: map[uint64]string{}, ran: map[uint64]string{}}
 	for _, n := range d.Nodes {
 		mountSmallDisk(t, fileSystem, dataDir(n))
 		t.Cleanup(n.Kill) // before its disk is unmounted
@@ -119,9 +120,7 @@ func startSmallDisks(t *testing.T, fileSystem, store string) *smallDisks {
 	ctx, cancel := context.WithTimeout(t.Context(), diskPatience)
 	defer cancel()
 	d.must(d.WaitVoters(ctx))
-	var err error
-	d.secret, err = d.Lock(ctx)
-	d.must(err)
+	d.must(d.Secure(ctx))
 	d.large = d.newJob(512 << 10)
 	d.largeID = d.enqueue(d.large)
 	return d
@@ -132,16 +131,18 @@ func mountSmallDisk(t *testing.T, fileSystem, dir string) {
 	disk.run("mkdir", "-p", dir)
 	args := []string{"-t", "tmpfs", "-o", fmt.Sprintf("size=%d,mode=700", smallDiskBytes), "tmpfs", dir}
 	if fileSystem == "ext4" {
-		if _, err := exec.LookPath("mkfs.ext4"); err != nil && !*full {
-			t.Skip(err)
+		if os.Geteuid() != 0 {
+			testenv.Unprivileged(t, "permission to mount file systems")
 		}
+		testenv.Program(t, "mkfs.ext4", "install e2fsprogs")
 		disk.run("mkfs.ext4", "-q", disk.image, fmt.Sprintf("%dk", smallDiskBytes>>10))
 		args = []string{"-o", "loop", disk.image, dir}
 	}
 	if out, err := exec.Command("mount", args...).CombinedOutput(); err != nil && *full {
 		t.Fatalf("mount: %v: %s", err, out)
 	} else if err != nil {
-		t.Skipf("mounts file systems, which needs root outside an unprivileged container: %s", out)
+		t.Logf("mount: %s", out)
+		testenv.Unprivileged(t, "permission to mount file systems")
 	}
 	t.Cleanup(func() { disk.run("umount", dir) })
 }
@@ -244,7 +245,7 @@ func (d *smallDisks) load(size int, resend bool) (stop func()) {
 // drain runs a worker until every acknowledged job has finished with the right payload.
 func (d *smallDisks) drain() {
 	d.t.Helper()
-	client, err := fairlane.Open(fairlane.Config{Endpoints: d.Addresses(), APIKey: d.secret, Logger: slog.New(slog.DiscardHandler)})
+	client, err := fairlane.Open(fairlane.Config{Endpoints: d.Addresses(), APIKey: harness.Secret(harness.RoleWorker), Logger: slog.New(slog.DiscardHandler)})
 	d.must(err)
 	defer client.Close()
 	worker := fairlane.NewWorker(client, fairlane.Lanes("q:32"))

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -27,6 +28,7 @@ func writeKeys(t *testing.T, path string, keys ...string) {
 
 // Two clusters with different names on one network, with the same keys: a node of one that asks the other is refused, and nothing changes there.
 func TestTwoClustersOnOneNetwork(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	keys := filepath.Join(t.TempDir(), "keys")
 	writeKeys(t, keys, gossipKey(1))
@@ -79,6 +81,7 @@ func waitLog(ctx context.Context, t *testing.T, n *harness.Node, words string) {
 // The keys of gossip are changed under load, in the three steps of the handbook: nothing is refused and no job is lost. A node with the former key
 // alone is refused then, and told so once.
 func TestGossipKeysRotate(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	dir := t.TempDir()
 	file := func(node int) string { return filepath.Join(dir, string(rune('a'+node))) }

@@ -2,28 +2,29 @@ package e2e
 
 import (
 	"context"
-	"errors"
 	"os"
 	"os/exec"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 )
 
 // documentAddress is where the documents say that a node listens.
 const documentAddress = "127.0.0.1:7171"
 
-// curlTimeUp is curl's exit code when --max-time is over.
-const curlTimeUp = 28
+// curlMethod finds the method that a command calls.
+var curlMethod = regexp.MustCompile(`/fairlane\.v1\.\w+/\w+`)
 
 // TestDocumentedCurl runs the curl commands of docs/http-api.md against a fresh cluster, in their order, each at another node. All
 // must be answered with success, or with events if it asks for a stream.
 func TestDocumentedCurl(t *testing.T) {
-	if _, err := exec.LookPath("curl"); err != nil {
-		t.Fatal("curl is missing: .ci/run installs it")
-	}
+	testenv.Long(t)
+	testenv.Program(t, "curl", "install curl")
+	t.Parallel()
 	document, err := os.ReadFile("../docs/http-api.md")
 	if err != nil {
 		t.Fatal(err)
@@ -33,7 +34,7 @@ func TestDocumentedCurl(t *testing.T) {
 		t.Fatal("docs/http-api.md shows no curl command")
 	}
 	cluster := harness.Start(t, harness.Options{})
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
 	defer cancel()
 	for i, command := range commands {
 		node := cluster.Nodes[i%len(cluster.Nodes)]
@@ -41,32 +42,56 @@ func TestDocumentedCurl(t *testing.T) {
 			t.Errorf("it does not ask %s: %s", documentAddress, command)
 			continue
 		}
-		// A refusal fails the command, and its text is still seen.
-		script := "curl() { command curl --fail-with-body --max-time 20 \"$@\"; }\n" +
-			strings.ReplaceAll(command, documentAddress, node.API)
-		if strings.HasPrefix(command, "curl -N ") {
-			script = strings.Replace(script, "--max-time 20", "--max-time 2", 1)
-		}
-		out, err := exec.CommandContext(ctx, "sh", "-euc", script).CombinedOutput()
+		out, err := runCurl(ctx, strings.ReplaceAll(command, documentAddress, node.API))
 		t.Logf("%s\n%s", command, out)
-		said := "id: "
-		if strings.Contains(command, "after=0") {
-			said = "event: job_finished"
-		}
-		if exit := (*exec.ExitError)(nil); strings.HasPrefix(command, "curl -N ") && errors.As(err, &exit) && exit.ExitCode() == curlTimeUp &&
-			strings.Contains(string(out), said) {
-			err = nil // a stream has no end of its own, and it said what there was to say
-		}
 		if err != nil {
 			t.Errorf("%v: %s\n%s", err, command, out)
 		}
 		// An answer can be a success and still carry bad news.
 		for _, bad := range []string{`"error"`, "STATUS_LOST", "EMPTY_REASON", `"code"`} {
-			if strings.Contains(string(out), bad) {
+			if strings.Contains(out, bad) {
 				t.Errorf("the answer says %s: %s\n%s", bad, command, out)
 			}
 		}
 	}
+}
+
+// runCurl runs a documented command with the header that the page tells readers to add, and the
+// key of the least role. A stream has no end, so it is stopped at the event that it must deliver.
+func runCurl(ctx context.Context, command string) (string, error) {
+	role := harness.RoleViewer
+	if method := curlMethod.FindString(command); method != "" {
+		var err error
+		if role, err = harness.LeastRole(method); err != nil {
+			return "", err
+		}
+	}
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	// --fail-with-body makes a refusal fail the command and still prints its text.
+	curl := exec.CommandContext(ctx, "sh", "-euc", `curl() { exec env curl --fail-with-body -H "Authorization: Bearer $FAIRLANE_API_KEY" "$@"; }; `+command)
+	curl.Env = append(os.Environ(), "FAIRLANE_API_KEY="+harness.Secret(role))
+	out := new(printed)
+	curl.Stdout, curl.Stderr = out, out
+	if err := curl.Start(); err != nil {
+		return "", err
+	}
+	exited := make(chan error, 1)
+	go func() { exited <- curl.Wait() }()
+	event := "id: "
+	if strings.Contains(command, "after=0") {
+		event = "event: job_finished"
+	}
+	for !strings.HasPrefix(command, "curl -N ") || !strings.Contains(out.String(), event) {
+		select {
+		case err := <-exited:
+			return out.String(), err
+		case <-time.After(20 * time.Millisecond):
+		}
+	}
+	stop()
+	<-exited
+	return out.String(), nil
 }
 
 // curlCommands gives the commands that begin with curl in the sh and console blocks of a document. A line that ends with

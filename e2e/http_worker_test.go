@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -72,21 +73,19 @@ func documentedWorker(t *testing.T, dir string) string {
 // TestDocumentedWorker runs the worker of docs/http-api.md with an API key while leaders are killed: each job runs once. A cancelled and a lost job are stopped.
 // SIGTERM lets the last one end.
 func TestDocumentedWorker(t *testing.T) {
+	testenv.Long(t)
+	python := testenv.Program(t, "python3", "install Python 3")
 	t.Parallel()
 	c := harness.Start(t, harness.Options{})
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
-	if _, err := c.Lock(ctx); err != nil {
-		t.Fatal(err)
-	}
-	secret := secretOf(ctx, t, c, &fairlanev1.Key{Name: "python", Roles: roles(asWorker), Users: []string{"*"}})
 	dir := t.TempDir()
 	program := documentedWorker(t, dir)
 	start := func() *httpWorker {
-		w := &httpWorker{example{t, c, "python3"}.command(ctx, secret, program), new(printed), make(chan error, 1)}
+		w := &httpWorker{example{t, c, python}.command(ctx, harness.Secret(harness.RoleWorker), program), new(printed), make(chan error, 1)}
 		w.Stdout, w.Stderr = w.out, w.out
 		w.Env = append(w.Env, "RUNS="+dir)
-		w.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+		harness.KillWithParent(w.Cmd)
 		if err := w.Start(); err != nil {
 			t.Fatal(err)
 		}

@@ -41,7 +41,7 @@ var rules = map[string]rule{
 	"internal":  {},
 	"proto":     {ours: []string{"proto/gen"}},
 	"cmd":       {all: true},
-	"e2e":       {ours: []string{"client", "internal/leak", publicGen}},
+	"e2e":       {ours: []string{"client", "internal/endpoint", "internal/leak", "internal/testenv", publicGen}},
 	"bench":     {},
 	"examples":  {ours: []string{"client"}},
 }

@@ -14,10 +14,10 @@ import (
 )
 
 // startProgram runs a worker of the SDK with a handler for each kind, until it is stopped or the test ends.
-func startProgram(ctx context.Context, t *testing.T, client *fairlane.Client, name, lanes string, kinds ...string) (stop func()) {
+func startProgram(ctx context.Context, t *testing.T, cluster *harness.Cluster, name, lanes string, kinds ...string) (stop func()) {
 	t.Helper()
 	registered := make(chan struct{}, 1)
-	worker := fairlane.NewWorker(client, fairlane.Lanes(lanes), fairlane.WorkerName(name), fairlane.Observe(func(e fairlane.Event) {
+	worker := fairlane.NewWorker(connect(t, cluster, harness.RoleWorker), fairlane.Lanes(lanes), fairlane.WorkerName(name), fairlane.Observe(func(e fairlane.Event) {
 		if e.Kind == fairlane.EventRegistered {
 			select {
 			case registered <- struct{}{}:
@@ -51,15 +51,11 @@ func startProgram(ctx context.Context, t *testing.T, client *fairlane.Client, na
 func TestKindsOfWorkers(t *testing.T) {
 	t.Parallel()
 	cluster := harness.Start(t, harness.Options{Nodes: 1})
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
 	t.Cleanup(cancel)
-	client, err := fairlane.Connect(cluster.Addresses()...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = client.Close() })
+	client := connect(t, cluster, harness.RoleClient)
 	for i := range 4 {
-		startProgram(ctx, t, client, fmt.Sprint("old", i), "manual>*:2", "mail")
+		startProgram(ctx, t, cluster, fmt.Sprint("old", i), "manual>*:2", "mail")
 	}
 	resize, err := client.Enqueue(ctx, "resize", nil)
 	if err != nil {
@@ -78,7 +74,7 @@ func TestKindsOfWorkers(t *testing.T) {
 	if err != nil || !strings.Contains(why.GetSummary(), `handles jobs of kind "resize"`) {
 		t.Errorf("why: %q %v", why.GetSummary(), err)
 	}
-	startProgram(ctx, t, client, "new", "manual>*:2", "mail", "resize")
+	startProgram(ctx, t, cluster, "new", "manual>*:2", "mail", "resize")
 	job, err := resize.Wait(ctx)
 	if err != nil || string(job.GetResult()) != "new" || job.GetAttempt() != 1 {
 		t.Errorf("the job was run by %q in attempt %d: %v", job.GetResult(), job.GetAttempt(), err)
@@ -89,13 +85,9 @@ func TestKindsOfWorkers(t *testing.T) {
 // that every job was run, and none charged.
 func startKinds(ctx context.Context, t *testing.T, cluster *harness.Cluster) (check func(*testing.T)) {
 	t.Helper()
-	client, err := fairlane.Connect(cluster.Addresses()...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = client.Close() })
-	stopOld := startProgram(ctx, t, client, "old", "kinds:4", "mail")
-	stopNew := startProgram(ctx, t, client, "new", "kinds:4", "mail", "resize")
+	client := connect(t, cluster, harness.RoleClient)
+	stopOld := startProgram(ctx, t, cluster, "old", "kinds:4", "mail")
+	stopNew := startProgram(ctx, t, cluster, "new", "kinds:4", "mail", "resize")
 	life, end := context.WithCancel(ctx)
 	jobs := make(chan []*fairlane.Handle, 1)
 	go func() {

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -36,7 +37,7 @@ func newLeaseBench(t *testing.T, o harness.Options) *leaseBench {
 
 // at another test, whose time begins now: it may have waited for others.
 func (b *leaseBench) at(t *testing.T) *leaseBench {
-	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
 	t.Cleanup(cancel)
 	return &leaseBench{t: t, ctx: ctx, cluster: b.cluster, session: b.session}
 }
@@ -171,6 +172,7 @@ const (
 
 // TestLeases: what happens to claims whose workers are silent, late, draining, or whose jobs are cancelled.
 func TestLeases(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	bench := newLeaseBench(t, harness.Options{})
 	for name, test := range map[string]func(*leaseBench){

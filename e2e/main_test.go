@@ -5,16 +5,30 @@ import (
 	"fmt"
 	"os"
 	"testing"
+	"time"
 
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
 	"github.com/fairlane-scheduler/fairlane/internal/leak"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 )
 
-// full turns on the long forms that `make e2e` runs. The short ones are part of `make test`.
+// full turns on the long forms that `make e2e` runs. The others are part of `make test-all`.
 var full = flag.Bool("chaos.full", false, "run the long forms: 20,000 jobs and 20 leader kills on each log store, 1,000 rounds of bursts")
 
 // seedFlag repeats a run's choices. It does not repeat its timing: these are real processes.
 var seedFlag = flag.Uint64("chaos.seed", 0, "seed of the random choices; 0 draws one")
+
+// logStores returns the log stores of this tier: only the default one under -short.
+func logStores() []string { return testenv.Size(harness.LogStores[:1], harness.LogStores) }
+
+// target returns a limit on elapsed time that only the long forms enforce. Otherwise the limit is
+// a minute, which only ends a hang.
+func target(limit time.Duration) time.Duration {
+	if *full {
+		return limit
+	}
+	return time.Minute
+}
 
 func TestMain(m *testing.M) {
 	flag.Parse()
@@ -22,6 +36,8 @@ func TestMain(m *testing.M) {
 	if f := flag.Lookup("test.parallel"); f.Value.String() == f.DefValue {
 		_ = f.Value.Set("6")
 	}
+	// The race detector otherwise delays the exit of every command by a second.
+	_ = os.Setenv("GORACE", "atexit_sleep_ms=0 "+os.Getenv("GORACE"))
 	// A cold build takes a minute, which no test's deadline may hold.
 	if _, err := harness.Binary(); err != nil {
 		fmt.Fprintln(os.Stderr, err)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
 	"github.com/fairlane-scheduler/fairlane/e2e/history"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -29,6 +30,7 @@ const (
 // demoted and promoted, the leader is removed twice, a dead voter is replaced by its successor, a node leaves. Every removed node ends by itself and
 // comes back as another. Afterwards the history is checked as in TestChaos, and in the long form, which runs alone, no time without a leader was longer than 3 s.
 func TestMembership(t *testing.T) {
+	testenv.Long(t)
 	if !*full {
 		t.Parallel()
 	}

@@ -7,11 +7,11 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 )
 
 // network is three machines and a caller, each a network namespace with a cable to one switch. Making it needs root.
@@ -76,7 +76,8 @@ func (n *network) start(move int) {
 		if err != nil {
 			n.t.Fatal(err)
 		}
-		cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = log, log, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+		cmd.Stdout, cmd.Stderr = log, log
+		harness.KillWithParent(cmd)
 		if err := cmd.Start(); err != nil {
 			n.t.Fatal(err)
 		}
@@ -86,10 +87,11 @@ func (n *network) start(move int) {
 }
 
 func (n *network) kill() {
-	for _, node := range n.nodes {
+	for i, node := range n.nodes {
 		if node != nil && node.ProcessState == nil {
 			_ = node.Process.Kill()
 			_ = node.Wait()
+			harness.CheckLog(n.t, filepath.Join(n.dir, fmt.Sprintf("node%d.log", i)))
 		}
 	}
 }
@@ -121,16 +123,24 @@ func (n *network) until(ctx context.Context, args ...string) string {
 // TestOwnMachines: three nodes with addresses of their own, under certificates and gossip keys, form a cluster; all move to new addresses at once; the
 // leader's cable is pulled and plugged in again.
 func TestOwnMachines(t *testing.T) {
+	testenv.Long(t)
+	testenv.Linux(t, "network namespaces")
+	if os.Geteuid() != 0 {
+		testenv.Unprivileged(t, "permission to create network namespaces")
+	}
+	testenv.Program(t, "ip", "install iproute2")
+	t.Parallel()
 	binary, err := harness.Binary()
 	if err != nil {
 		t.Fatal(err)
 	}
 	n := &network{t: t, prefix: fmt.Sprintf("fl%dn", os.Getpid()), binary: binary, dir: t.TempDir()}
 	if err := n.build(); err != nil {
-		t.Skipf("no network namespaces here: %v", err)
+		t.Log(err)
+		testenv.Unprivileged(t, "permission to create network namespaces")
 	}
 	t.Cleanup(n.kill)
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	certs := []string{"tls", "init", "--dir", filepath.Join(n.dir, "tls")}
 	for i := 1; i <= 3; i++ {

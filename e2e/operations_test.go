@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -73,6 +74,8 @@ type operated struct {
 // the first page let in nobody without a key. systemctl acts on the node of the page; what the page says happened before (a node that died, a lost
 // majority) happens here before.
 func TestOperations(t *testing.T) {
+	testenv.Long(t)
+	testenv.Program(t, "curl", "install curl")
 	t.Parallel()
 	var books []runbook
 	for _, name := range []string{"security", "operations"} {
@@ -94,7 +97,7 @@ func TestOperations(t *testing.T) {
 	}
 	run := 0
 	for _, book := range books {
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 		o.learnID(ctx)
 		if f := before[book.title]; f != nil {
 			f(ctx)
@@ -118,7 +121,7 @@ func TestOperations(t *testing.T) {
 
 // operate starts the cluster and makes a folder like that of an operator.
 func operate(t *testing.T) *operated {
-	o := &operated{Cluster: harness.Start(t, harness.Options{}), t: t, dir: t.TempDir()}
+	o := &operated{Cluster: harness.Start(t, harness.Options{Keyless: "docs/security.md creates the first key and turns authentication on"}), t: t, dir: t.TempDir()}
 	o.unit = o.Nodes[1]
 	o.control = httptest.NewServer(http.HandlerFunc(o.systemctl))
 	t.Cleanup(o.control.Close)

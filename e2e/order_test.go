@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -206,6 +207,7 @@ func (o *orderTable) pause(queue string, on bool) {
 // TestTurnKept: the turn is state of the cluster. It survives the death of the leader, and of all nodes at once after
 // each has made a snapshot.
 func TestTurnKept(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	o := newOrderTable(t, harness.LogStores[1], harness.SnapshotEvery(10))
 	worker := o.worker("w", "q:1")
@@ -270,6 +272,7 @@ func (o *orderTable) killSoon(after time.Duration) chan *harness.Node {
 // TestOrderThroughKills: the same calls, one after the other, give the same jobs and the same fences in the same order,
 // whether leaders are killed under them or not.
 func TestOrderThroughKills(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	calls, kills := 300, 2
 	if *full {

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -67,7 +68,7 @@ func (d imageDisk) remount() {
 // without help, agree, and have every acknowledged job with its payload.
 func TestPowerLoss(t *testing.T) {
 	if !*full || os.Geteuid() != 0 {
-		t.Skip("mounts file systems: run it as root with -chaos.full")
+		testenv.Manual(t, "make e2e, as root")
 	}
 	for _, store := range harness.LogStores {
 		t.Run(store, func(t *testing.T) { powerLoss(t, store) })
@@ -100,6 +101,9 @@ func powerLoss(t *testing.T, store string) {
 		}
 	}
 	start()
+	if err := c.Secure(ctx); err != nil {
+		t.Fatal(err)
+	}
 	var jobs []acknowledgedJob
 	for loss := range uint64(losses) {
 		jobs = append(jobs, enqueueUntil(ctx, t, c, loss, func() {

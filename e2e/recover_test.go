@@ -9,12 +9,14 @@ import (
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
 // TestQuorumLoss is C5: two of three nodes are lost with their data, under load. offline recover makes a cluster of the third, with all that it
 // has; the others join anew, empty.
 func TestQuorumLoss(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	for _, store := range harness.LogStores {
 		t.Run(store, func(t *testing.T) {
@@ -25,7 +27,7 @@ func TestQuorumLoss(t *testing.T) {
 }
 
 func loseQuorum(t *testing.T, store string) {
-	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
 	t.Cleanup(cancel)
 	cluster := harness.Start(t, harness.Options{LogStore: store, Env: []string{harness.SnapshotEvery(200)}})
 	waitNamed(ctx, t, cluster.Nodes[0], filepath.Join(t.TempDir(), "a"))

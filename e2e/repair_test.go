@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -41,13 +42,11 @@ func startRepairRun(t *testing.T, o harness.Options) *repairRun {
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
 	t.Cleanup(cancel)
 	r := &repairRun{Cluster: harness.Start(t, o), t: t, ctx: ctx, jobs: make(map[uint64]string)}
-	_, err := r.Lock(ctx)
-	r.must(err)
 	r.must(r.enqueue(0, "marker", repairMarker))
 	for i := range 20 { // so that the marker is not in the last write, which may be torn
 		r.must(r.enqueue(i, fmt.Sprint("after-", i), "x"))
 	}
-	_, err = r.Digests(ctx) // every node has all of it
+	_, err := r.Digests(ctx) // every node has all of it
 	r.must(err)
 	return r
 }
@@ -221,6 +220,7 @@ func (r *repairRun) expectExit(n *harness.Node, status int, words string) {
 
 // A leader with only --bootstrap in its flags, and then a follower, repair themselves under load.
 func TestRepairUnderLoad(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	for name, o := range map[string]harness.Options{
 		"raft-wal with TLS":          {LogStore: "raft-wal", TLS: true},
@@ -257,6 +257,7 @@ func TestRepairUnderLoad(t *testing.T) {
 
 // Corruption that a running node finds leads to status 75, and the next start repairs it.
 func TestRepairAtRunTime(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	r := startRepairRun(t, harness.Options{Env: []string{repairAuto}})
 	for i := range 48 { // pushes the marker out of the log's cache
@@ -294,6 +295,7 @@ func (r *repairRun) checksums(n *harness.Node) map[string][sha256.Size]byte {
 // With two of three nodes corrupt, both wait and keep their data. Once one of them is fixed by
 // hand, the other repairs itself.
 func TestRepairNeedsAMajority(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	r := startRepairRun(t, harness.Options{Env: []string{repairAuto}})
 	followers, err := r.Followers(r.ctx)
@@ -348,6 +350,7 @@ func TestRepairNeedsAMajority(t *testing.T) {
 
 // A cluster of one or two voters can't spare a node.
 func TestRepairRefusesSmallClusters(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	for nodes, words := range map[int]string{1: "may be the only copy", 2: "only two voters"} {
 		t.Run(fmt.Sprint(nodes), func(t *testing.T) {
@@ -369,6 +372,7 @@ func TestRepairRefusesSmallClusters(t *testing.T) {
 // A node repairs itself twice and then asks for an operator. Without --repair it changes nothing,
 // and the manual remedy works for a node that had --bootstrap in its flags.
 func TestRepairIsLimited(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	// A new voter succeeds an old one only if that has been unresponsive for 3 s at the promotion.
 	r := startRepairRun(t, harness.Options{Env: []string{"FAIRLANE_PROMOTE_AFTER=3500ms", "FAIRLANE_DEAD_AFTER=4s"}})
@@ -401,6 +405,7 @@ func TestRepairIsLimited(t *testing.T) {
 // A node that is killed after it has set its data aside joins its own cluster at the next start,
 // although its flags say --bootstrap or --bootstrap-expect and --repair is off.
 func TestRepairResumesWithoutBootstrap(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	r := startRepairRun(t, harness.Options{})
 	n, others := r.Nodes[0], r.Nodes[1:]

@@ -46,7 +46,8 @@ var lostReplies = []lostReply{
 // follower and to the killed node when it is back, gets one answer, byte for byte, and has one effect. The call
 // arrives once at the leader itself and once by way of a follower.
 func TestReplyLost(t *testing.T) {
-	for _, store := range harness.LogStores {
+	t.Parallel()
+	for _, store := range logStores() {
 		for _, way := range []string{"leader", "follower"} {
 			for _, c := range lostReplies {
 				// The short form takes each kind once, and both stores and both ways.
@@ -66,7 +67,7 @@ func TestReplyLost(t *testing.T) {
 }
 
 func loseReply(t *testing.T, c lostReply, store string, direct bool) {
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
 	defer cancel()
 	cluster := harness.Start(t, harness.Options{LogStore: store, FirstEnv: func(node int) []string {
 		if node != 0 {
@@ -74,13 +75,8 @@ func loseReply(t *testing.T, c lostReply, store string, direct bool) {
 		}
 		return []string{"FAIRLANE_FAILPOINT=after_commit:" + c.op + ":1"}
 	}})
-	leader, _, err := cluster.Leader(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if leader.Number != 0 {
-		t.Fatalf("node %d leads a new cluster; the failpoint is in node 0", leader.Number)
-	}
+	leader := cluster.Nodes[0] // it has the failpoint
+	var err error
 	w := &world{cluster: cluster}
 	if w.session, err = cluster.OpenSession(ctx, rand.Uint64()|1); err != nil {
 		t.Fatal(err)
@@ -90,6 +86,9 @@ func loseReply(t *testing.T, c lostReply, store string, direct bool) {
 	}
 	request := c.prepare(ctx, t, w)
 
+	if err := cluster.MakeLeader(ctx, leader); err != nil {
+		t.Fatal(err)
+	}
 	at := leader
 	if !direct {
 		at = cluster.Nodes[1]

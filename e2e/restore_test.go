@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -28,6 +29,7 @@ func enqueueOnce(ctx context.Context, t *testing.T, cluster *harness.Cluster, ke
 // TestJobIDsAreNeverReused follows one backup through repeated restores, a replacement cluster and
 // the recovery of a node that missed the newest jobs. Every ID is higher than all before it.
 func TestJobIDsAreNeverReused(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
 	t.Cleanup(cancel)

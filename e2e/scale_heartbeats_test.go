@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -33,6 +34,7 @@ type heldClaims struct {
 // TestScaleHeartbeats: workers that hold five jobs each send their heartbeats at the default interval. It says what that costs in commands, log
 // entries and CPU, and what a claim takes meanwhile and without, in turns.
 func TestScaleHeartbeats(t *testing.T) {
+	testenv.Long(t)
 	workers, every, spell, turns := 200, 2*time.Second, time.Second, 1
 	if *scaleFull {
 		workers, every, spell, turns = 10_000, beatEvery, 10*time.Second, 3

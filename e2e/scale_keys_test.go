@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -31,17 +32,16 @@ type keyCost struct {
 // TestScaleKeyCost: jobs/s, and the time from enqueue to start, with API keys and without, in turns at one cluster. The aim is a difference of 3 % at most.
 func TestScaleKeyCost(t *testing.T) {
 	if !*scaleFull {
-		t.Skip("figures of a short run say nothing: -scale.full")
+		testenv.Manual(t, "make scale")
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 15*time.Minute)
 	defer cancel()
-	c := harness.Start(t, harness.Options{})
+	c := harness.Start(t, harness.Options{Plain: true})
 	keepFew(ctx, t, c)
 	if err := c.SetQueue(ctx, "cost", &fairlanev1.QueueSettings{}); err != nil {
 		t.Fatal(err)
 	}
 	secret := secretOf(ctx, t, c, &fairlanev1.Key{Name: "load", Roles: roles(asClient, asWorker), Users: []string{"*"}, CallsPerSecond: -1})
-	c.UseKey(secretOf(ctx, t, c, &fairlanev1.Key{Name: "tests", Roles: roles(fairlanev1.Role_ROLE_ADMIN)}))
 	for name, load := range map[string][]string{
 		"calls":   {"cycle", "--producers", "64", "--workers", "64"},
 		"sdk":     {"cycle", "--sdk", "--producers", "128", "--workers", "128"},
@@ -85,7 +85,7 @@ func runKeyCost(ctx context.Context, t *testing.T, c *harness.Cluster, auth fair
 	if err := c.SetAuth(ctx, auth); err != nil {
 		t.Fatal(err)
 	}
-	binary, err := harness.Binary()
+	binary, err := harness.PlainBinary()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -119,6 +119,7 @@ func finishedJobs(ctx context.Context, t *testing.T, c *harness.Cluster) uint64 
 // TestScaleFlood: callers with one key send as much as they can, whatever they are told, and the claims of others take at most three times as long as usual
 // at their p99. The short form has a smaller limit and doesn't judge the times.
 func TestScaleFlood(t *testing.T) {
+	testenv.Long(t)
 	callers, spell, turns, limit := 16, time.Second, 1, int64(1)
 	if *scaleFull {
 		callers, spell, turns, limit = 64, 10*time.Second, 5, 0
@@ -126,9 +127,6 @@ func TestScaleFlood(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	defer cancel()
 	b := startBacklog(ctx, t, harness.Options{}, 2000, 100)
-	if _, err := b.Lock(ctx); err != nil {
-		t.Fatal(err)
-	}
 	secret := secretOf(ctx, t, b.Cluster, &fairlanev1.Key{Name: "flood", Roles: roles(asClient), Users: []string{"*"}, CallsPerSecond: limit})
 	flood, hangUp := b.As(secret)
 	defer hangUp()
@@ -175,7 +173,7 @@ func TestScaleFlood(t *testing.T) {
 
 // pourFrom processes of low priority, one for each node, as many enqueues as the nodes take; it gives their number.
 func pourFrom(ctx context.Context, t *testing.T, c *harness.Cluster, secret string, callers int, spell time.Duration) int64 {
-	binary, err := harness.Binary()
+	binary, err := harness.PlainBinary()
 	if err != nil {
 		t.Error(err)
 		return 0

@@ -12,11 +12,12 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
 // scaleFull turns on the sizes that `make scale` measures: a million jobs, ten thousand workers. The short form, which is part of
-// `make test`, goes the same way with a few thousand and claims nothing about speed.
+// `make test-all`, goes the same way with a few thousand and claims nothing about speed.
 var scaleFull = flag.Bool("scale.full", false, "measure at full size: 1,000,000 waiting jobs of 100,000 users, 10,000 workers")
 
 // scalePayload is what each job of these tests carries: 256 bytes.
@@ -59,7 +60,8 @@ func keepFew(ctx context.Context, t *testing.T, cluster *harness.Cluster) {
 // startBacklog forms a cluster and fills it. The default limits of a cluster hold a million such jobs.
 func startBacklog(ctx context.Context, t *testing.T, o harness.Options, jobs, users int) *backlog {
 	t.Helper()
-	o.Patience = time.Minute
+	testenv.Linux(t, "/proc")
+	o.Patience, o.Plain = time.Minute, true
 	b := &backlog{Cluster: harness.Start(t, o), jobs: jobs, users: users}
 	keepFew(ctx, t, b.Cluster)
 	var err error

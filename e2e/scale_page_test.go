@@ -7,11 +7,13 @@ import (
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
 // TestScalePage: how long the calls of the web page take while very many jobs of many users wait.
 func TestScalePage(t *testing.T) {
+	testenv.Long(t)
 	jobs, users, rounds := 5000, 500, 2
 	if *scaleFull {
 		jobs, users, rounds = 1_000_000, 10_000, 10

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -15,6 +16,7 @@ import (
 // an enqueue takes, from the instant at which it was due, while a snapshot is written and while none is; and at full size it holds that the log is cut
 // behind the snapshots and that old ones go, so that the disk does not fill (B4).
 func TestScaleSnapshots(t *testing.T) {
+	testenv.Long(t)
 	jobs, users, rate, wanted, every := 12_000, 1200, 100, 3, 100 // too few batches for a cut of the log
 	if *scaleFull {
 		jobs, users, rate, wanted, every = 1_000_000, 100_000, 500, 6, 4000

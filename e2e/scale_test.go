@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -17,6 +18,7 @@ import (
 // same time and take turns, so that a neighbour on the machine shows in all of them. Then a node of the largest is killed and comes back:
 // from its snapshot, and from the log alone (B4).
 func TestScaleBacklog(t *testing.T) {
+	testenv.Long(t)
 	sizes, rounds, inRound := [][2]int{{500, 50}, {2000, 200}, {12_000, 1200}}, 2, 20
 	if *scaleFull {
 		sizes, rounds, inRound = [][2]int{{10_000, 1000}, {200_000, 20_000}, {1_000_000, 100_000}}, 10, 300

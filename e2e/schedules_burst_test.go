@@ -9,12 +9,14 @@ import (
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
 // TestSchedulesAtOnce: many schedules that are due in the same second all fire, each once, while another queue is worked on. It says how late
 // they were, and what a job of the other queue waited for its claim before and meanwhile (E5).
 func TestSchedulesAtOnce(t *testing.T) {
+	testenv.Long(t)
 	count := 1500
 	if *full {
 		count = 10_000

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -38,6 +39,7 @@ type tick struct {
 // and trigger. Every grid time is in exactly one of fired, missed, skipped and coalesced, none fired twice, and every job that a worker got
 // is one of those that fired (E2).
 func TestSchedules(t *testing.T) {
+	testenv.Long(t)
 	if !*full { // the long form is also a measurement, and runs alone
 		t.Parallel()
 	}

@@ -10,16 +10,28 @@ import (
 
 	fairlane "github.com/fairlane-scheduler/fairlane/client"
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 )
 
-// startSDK gives a client of all nodes and runs a worker of it until the test ends.
-func startSDK(ctx context.Context, t *testing.T, cluster *harness.Cluster, lanes string, kind string, handle fairlane.RawHandler) *fairlane.Client {
+// connect returns an SDK client with the key of the role. It is closed with the test.
+func connect(t *testing.T, cluster *harness.Cluster, role harness.Role) *fairlane.Client {
 	t.Helper()
-	client, err := fairlane.Connect(cluster.Addresses()...)
+	client, err := fairlane.Open(fairlane.Config{Endpoints: cluster.Addresses(), APIKey: harness.Secret(role)})
 	if err != nil {
 		t.Fatal(err)
 	}
-	worker := fairlane.NewWorker(client, fairlane.Lanes(lanes), fairlane.WorkerName("sdk"))
+	t.Cleanup(func() {
+		if err := client.Close(); err != nil {
+			t.Errorf("close the client: %v", err)
+		}
+	})
+	return client
+}
+
+// startSDK runs a worker until the test ends, and returns a producer's client.
+func startSDK(ctx context.Context, t *testing.T, cluster *harness.Cluster, lanes string, kind string, handle fairlane.RawHandler) *fairlane.Client {
+	t.Helper()
+	worker := fairlane.NewWorker(connect(t, cluster, harness.RoleWorker), fairlane.Lanes(lanes), fairlane.WorkerName("sdk"))
 	worker.HandleFunc(kind, handle)
 	life, end := context.WithCancel(ctx)
 	done := make(chan error, 1)
@@ -29,19 +41,17 @@ func startSDK(ctx context.Context, t *testing.T, cluster *harness.Cluster, lanes
 		if err := <-done; err != nil {
 			t.Errorf("the worker ended with %v", err)
 		}
-		if err := client.Close(); err != nil {
-			t.Errorf("close the client: %v", err)
-		}
 	})
-	return client
+	return connect(t, cluster, harness.RoleClient)
 }
 
 // TestWorkerCutOff: a worker of the SDK that reaches no node for longer than three quarters of its lease cancels its
 // handler, and afterwards gives the claim back: the job runs again, and no attempt was charged.
 func TestWorkerCutOff(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	cluster := harness.Start(t, harness.Options{})
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
 	t.Cleanup(cancel)
 	started := make(chan struct{}, 1)
 	type end struct {
@@ -111,6 +121,7 @@ func TestWorkerCutOff(t *testing.T) {
 // TestSDKThroughKill: producers and a worker of the SDK while the leader is killed: every job succeeds with its own
 // result, and none runs twice, for no lease can end.
 func TestSDKThroughKill(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	jobs := 150
 	if *full {

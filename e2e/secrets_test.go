@@ -14,25 +14,25 @@ import (
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
 // TestNoSecretIsKept: API keys and the cookie of a browser go through a cluster that logs all it can, makes snapshots and backups, and is looked at with every
 // command. Afterwards none of them lies in any file, in any form. The payload of a job does, so the search works.
 func TestNoSecretIsKept(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	root := t.TempDir()
 	c := harness.Start(t, harness.Options{Env: []string{harness.SnapshotEvery(40), "FAIRLANE_LOG_LEVEL=trace", "FAIRLANE_BACKUP_EVERY=1s"},
 		NodeEnv: func(node int) []string { return []string{fmt.Sprintf("FAIRLANE_BACKUP_DIR=%s/backup%d", root, node)} }})
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
-	admin, err := c.Lock(ctx)
-	if err != nil {
-		t.Fatal(err)
-	}
+	admin := harness.Secret(harness.RoleAdmin)
 	client := secretOf(ctx, t, c, &fairlanev1.Key{Name: "web", Roles: roles(asClient), Users: []string{"*"}})
 	secrets := map[string]string{
-		"the admin's key": admin, "the client's key": client, "the worker's key": secretOf(ctx, t, c, &fairlanev1.Key{Name: "hands", Roles: roles(asWorker)}),
+		"the admin's key": admin, "the client's key": client, "the worker's key": harness.Secret(harness.RoleWorker),
+		"the viewer's key": harness.Secret(harness.RoleViewer), "the operator's key": harness.Secret(harness.RoleOperator),
 		"an unknown key": harness.NewSecret(), "a key that was cut off": harness.NewSecret()[:40], "a foreign password": "Pw7" + harness.NewSecret()[4:30],
 	}
 	canary := "canary-of-this-test-" + harness.NewSecret()[4:20]

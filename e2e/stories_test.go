@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -115,14 +116,12 @@ func await(ctx context.Context, t *testing.T, what string, so func() bool) {
 // TestVolunteers runs examples/volunteers. Two workers whose keys are good for one queue ask for every queue, and get jobs of that one alone. One key is
 // revoked while its worker has a job: the other worker gets that job, no attempt is charged, and the first gets nothing more, by the next leader neither.
 func TestVolunteers(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	built := buildExample(t, "volunteers")
 	c := harness.Start(t, harness.Options{})
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
-	if _, err := c.Lock(ctx); err != nil {
-		t.Fatal(err)
-	}
 	program := example{t, c, built}
 	secret := map[string]string{"site": secretOf(ctx, t, c, &fairlanev1.Key{Name: "site", Roles: roles(asClient), Users: []string{"*"}})}
 	for _, name := range []string{"mia", "tom"} {
@@ -199,14 +198,12 @@ func TestVolunteers(t *testing.T) {
 // TestStudio runs examples/studio: three people and an admin share a queue. Each sees his pictures whole and the others' redacted, counts as "own of all",
 // and cancels none but his own.
 func TestStudio(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	built := buildExample(t, "studio")
 	c := harness.Start(t, harness.Options{Nodes: 1})
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
-	if _, err := c.Lock(ctx); err != nil {
-		t.Fatal(err)
-	}
 	program := example{t, c, built}
 	people := []string{"ana", "ben", "cleo"}
 	secret := map[string]string{"painter": secretOf(ctx, t, c, &fairlanev1.Key{Name: "painter", Roles: roles(asWorker), Queues: []string{"pictures"}})}
@@ -240,11 +237,13 @@ func TestStudio(t *testing.T) {
 			}
 		}
 	}
-	boss, err := c.OpenSession(ctx, 7)
+	admin, hangUp := c.As(harness.Secret(harness.RoleAdmin))
+	defer hangUp()
+	boss, err := admin.OpenSession(ctx, 7)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := c.Cancel(ctx, boss, jobs["cleo"][0]); err != nil {
+	if _, err := admin.Cancel(ctx, boss, jobs["cleo"][0]); err != nil {
 		t.Errorf("the admin cancels a picture: %v", err)
 	}
 	program.start(ctx, secret["painter"], "print")
@@ -256,7 +255,7 @@ func TestStudio(t *testing.T) {
 		defer hangUp()
 		checkStudioList(ctx, t, person, name, jobs)
 	}
-	if job, err := c.Get(ctx, jobs["cleo"][0]); err != nil || job.GetCancelledBy() != "tests" || job.GetBy() != "cleo" {
+	if job, err := c.Get(ctx, jobs["cleo"][0]); err != nil || job.GetCancelledBy() != "admin" || job.GetBy() != "cleo" {
 		t.Errorf("job %v was enqueued by %q and cancelled by %q: %v", job.GetId(), job.GetBy(), job.GetCancelledBy(), err)
 	}
 }

@@ -12,6 +12,7 @@ import (
 
 	fairlane "github.com/fairlane-scheduler/fairlane/client"
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 )
 
 // streamPlan is a run of TestStreams.
@@ -37,7 +38,7 @@ func TestStreams(t *testing.T) {
 			"kills": {jobs: 100, tokens: 1000, gap: 30 * time.Millisecond, killEvery: 5 * time.Second},
 		}
 	}
-	for _, name := range []string{"quiet", "kills"} {
+	for _, name := range testenv.Size([]string{"quiet"}, []string{"quiet", "kills"}) {
 		t.Run(name, func(t *testing.T) { runStreams(t, plans[name]) })
 	}
 }

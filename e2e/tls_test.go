@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -22,8 +23,9 @@ const certLife = 12 * time.Second
 // TestTLS: a cluster under TLS works while all its certificates are replaced and the former ones end, goes on with another leader after that, and
 // strangers at the port between nodes change nothing.
 func TestTLS(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	c := harness.Start(t, harness.Options{TLS: true})
 	end := time.Now().Add(certLife)

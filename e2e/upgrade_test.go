@@ -36,7 +36,7 @@ func TestRollingUpgrade(t *testing.T) {
 func upgradeRolling(t *testing.T, commit, store string) {
 	t.Parallel()
 	former := buildFormer(t, commit)
-	cluster := harness.Start(t, harness.Options{Binary: former, LogStore: store, Env: []string{harness.SnapshotEvery(200)}})
+	cluster := harness.Start(t, harness.Options{Keyless: "it turns authentication on after the upgrade", Binary: former, LogStore: store, Env: []string{harness.SnapshotEvery(200)}})
 	ctx, cancel := context.WithTimeout(context.Background(), 8*time.Minute)
 	t.Cleanup(cancel)
 	jobs := &upgradeLoad{cluster: cluster}
@@ -116,7 +116,7 @@ func leadAndSnapshot(ctx context.Context, t *testing.T, cluster *harness.Cluster
 // restores, agree with it, and continue its job IDs.
 func TestRestoreDuringUpgrade(t *testing.T) {
 	t.Parallel()
-	cluster := harness.Start(t, harness.Options{Binary: buildFormer(t, lastRelease)})
+	cluster := harness.Start(t, harness.Options{Keyless: "it tests a restore that replaces the keys", Binary: buildFormer(t, lastRelease)})
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
 	t.Cleanup(cancel)
 	file, upgraded := filepath.Join(t.TempDir(), "backup"), cluster.Nodes[2]

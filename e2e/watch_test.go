@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -40,6 +41,7 @@ type watcher struct {
 // TestWatches: watchers on all nodes, resumed on random nodes through failovers, together and each alone see exactly the
 // events that a replay of the log has: no gap, no repeat.
 func TestWatches(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	failovers := 2
 	if *full {

@@ -10,17 +10,20 @@ import (
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
 // TestManyWatchers: very many watchers of one queue share the work. It prints what they cost in memory and CPU, and what
 // claims take with and without them, in one run.
 func TestManyWatchers(t *testing.T) {
+	testenv.Long(t)
 	watchers, measured := 600, 2*time.Second
 	if *full {
 		watchers, measured = 10_000, 15*time.Second
 	}
-	cluster := harness.Start(t, harness.Options{})
+	testenv.Linux(t, "/proc")
+	cluster := harness.Start(t, harness.Options{Plain: true})
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Minute)
 	t.Cleanup(cancel)
 	worker, err := cluster.Register(ctx, "w", "watched:1")

@@ -14,6 +14,7 @@ import (
 	fairlane "github.com/fairlane-scheduler/fairlane/client"
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
 	"github.com/fairlane-scheduler/fairlane/e2e/history"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 )
 
 // streamLog is where the worker of the test says what it repairs. Safe for many goroutines.
@@ -68,6 +69,7 @@ func (r *runsRecorder) observe(e fairlane.Event) {
 // TestStreamThroughKills: a worker on a stream with 32 slots while the leader is killed twice under load. No job is lost, none runs twice, each has one
 // attempt, no handler's context ends, and the worker makes no single calls.
 func TestStreamThroughKills(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	jobs, producers, limit := 3000, 8, 3*time.Minute
 	if *full { // beside five others that are as long
@@ -77,7 +79,7 @@ func TestStreamThroughKills(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	t.Cleanup(cancel)
 	log, record := &streamLog{}, &runsRecorder{Recorder: history.NewRecorder(), returned: map[fairlane.Fence]int64{}}
-	client, err := fairlane.Open(fairlane.Config{Endpoints: cluster.Addresses(), Logger: slog.New(slog.NewTextHandler(log, nil))})
+	client, err := fairlane.Open(fairlane.Config{Endpoints: cluster.Addresses(), APIKey: harness.Secret(harness.RoleWorker), Logger: slog.New(slog.NewTextHandler(log, nil))})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -97,7 +99,7 @@ func TestStreamThroughKills(t *testing.T) {
 	go func() { done <- worker.Run(life) }()
 	defer end()
 
-	handles := enqueueThroughKills(ctx, t, cluster, client, record, jobs, producers)
+	handles := enqueueThroughKills(ctx, t, cluster, connect(t, cluster, harness.RoleClient), record, jobs, producers)
 	finals := map[uint64]history.FinalJob{}
 	var mu sync.Mutex
 	err = each(ctx, 16, handles, func(ctx context.Context, h *fairlane.Handle) error {

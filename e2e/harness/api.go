@@ -48,7 +48,8 @@ func dial(client *http.Client, base string) API {
 // DialApart gives the services at this node over one HTTP/2 connection of its own. close gives it back.
 func (n *Node) DialApart() (api API, close func()) {
 	client := newSingleClient()
-	client.Transport.(*keyed).secret.Store(n.cluster.http.Transport.(*keyed).secret.Load())
+	client.Transport.(*keyed).secret.Store(n.cluster.keys().secret.Load())
+	client.Transport.(*keyed).byRole.Store(n.cluster.keys().byRole.Load())
 	return dial(client, n.URL()), client.CloseIdleConnections
 }
 
@@ -125,7 +126,7 @@ func Passing(err error) bool {
 		return passingReasons[reason]
 	}
 	switch connect.CodeOf(err) {
-	case connect.CodeInvalidArgument, connect.CodeUnimplemented, connect.CodePermissionDenied, connect.CodeNotFound:
+	case connect.CodeInvalidArgument, connect.CodeUnimplemented, connect.CodePermissionDenied, connect.CodeUnauthenticated, connect.CodeNotFound:
 		return false
 	}
 	return true

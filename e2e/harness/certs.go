@@ -64,7 +64,7 @@ func (c *Cluster) makeCerts() error {
 		return err
 	}
 	c.tls = settings
-	c.http.Transport.(*keyed).TLSClientConfig = settings
+	c.keys().TLSClientConfig = settings
 	return nil
 }
 

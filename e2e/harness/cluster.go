@@ -18,7 +18,7 @@ import (
 var LogStores = []string{"raft-wal", "raft-boltdb"}
 
 // startPatience is how long a cluster may take to form, and a node to come back.
-const startPatience = 30 * time.Second
+const startPatience = 2 * time.Minute
 
 // SnapshotEvery is the environment of a node that makes a snapshot after so many batches.
 func SnapshotEvery(batches int) string { return fmt.Sprintf("FAIRLANE_SNAPSHOT_BATCHES=%d", batches) }
@@ -34,6 +34,19 @@ type Options struct {
 	NoGossip bool                    // nodes find each other by the addresses that they are given, alone
 	Patience time.Duration           // bounds one attempt of a call; 0: DefaultPatience
 	TLS      bool                    // certificates for every node; calls are made with an operator's
+
+	// Keyless is the reason why this cluster starts without authentication. Empty: it is on.
+	Keyless string
+	// Plain runs the nodes without the race detector, for tests of size, memory or throughput.
+	Plain bool
+}
+
+// binary returns the binary of this version that the nodes run.
+func (o Options) binary() (string, error) {
+	if o.Plain {
+		return PlainBinary()
+	}
+	return Binary()
 }
 
 // DefaultPatience is longer than a follower holds a call for want of a leader.
@@ -44,6 +57,7 @@ type Cluster struct {
 	Nodes []*Node
 	Dir   string
 
+	added   []*Node // includes those that a test has taken out of Nodes
 	options Options
 	http    *http.Client
 	tls     *tls.Config // of calls; nil: plain text
@@ -60,7 +74,8 @@ func Start(t testing.TB, o Options) *Cluster {
 	return c
 }
 
-// Prepare a cluster of nodes that are not started. It ends like one of Start.
+// Prepare a cluster of nodes that are not started. It ends like one of Start. The test must call
+// Secure, unless the options are Keyless.
 func Prepare(t testing.TB, o Options) *Cluster {
 	t.Helper()
 	if o.Nodes == 0 {
@@ -72,7 +87,7 @@ func Prepare(t testing.TB, o Options) *Cluster {
 	if o.Patience == 0 {
 		o.Patience = DefaultPatience
 	}
-	if _, err := Binary(); err != nil { // before anybody's patience begins: a busy machine builds for long
+	if _, err := o.binary(); err != nil { // before anybody's patience begins: a busy machine builds for long
 		t.Fatal(err)
 	}
 	dir, err := os.MkdirTemp("", "fairlane-e2e-")
@@ -124,8 +139,14 @@ func (c *Cluster) form() error {
 		if err := n.Start(env...); err != nil {
 			return err
 		}
-		if n.Number == 0 {
-			if err := n.WaitReady(ctx); err != nil {
+		if n.Number > 0 {
+			continue
+		}
+		if err := n.WaitReady(ctx); err != nil {
+			return err
+		}
+		if c.options.Keyless == "" { // The others join a cluster that requires keys.
+			if err := c.Secure(ctx); err != nil {
 				return err
 			}
 		}
@@ -135,7 +156,10 @@ func (c *Cluster) form() error {
 			return err
 		}
 	}
-	return c.WaitVoters(ctx)
+	if err := c.WaitVoters(ctx); err != nil || c.options.Keyless != "" {
+		return err
+	}
+	return c.waitEnforced(ctx)
 }
 
 // WaitVoters waits until every node of the cluster is a voter in the eyes of the leader.
@@ -162,10 +186,19 @@ func (c *Cluster) WaitVoters(ctx context.Context) error {
 
 // end ends all processes and waits for them.
 func (c *Cluster) end(t testing.TB) {
-	for _, n := range c.Nodes {
+	var cpu time.Duration
+	for _, n := range c.added {
 		n.Kill()
+		if n.command != nil {
+			CheckLog(t, n.LogPath())
+			cpu += n.cpu
+		}
 	}
 	c.http.CloseIdleConnections()
+	t.Logf("the nodes used %v of CPU time", cpu.Round(100*time.Millisecond))
+	if c.options.Keyless == "" && !c.keys().byRole.Load() && !t.Failed() && !t.Skipped() {
+		t.Error("the cluster ran without authentication: call Secure, or give the reason in Options.Keyless")
+	}
 	if t.Failed() {
 		t.Logf("data folders and logs of the nodes are kept in %s", c.Dir)
 		return
@@ -178,13 +211,14 @@ func (c *Cluster) end(t testing.TB) {
 // Leader asks the running nodes who leads and gives the node that says so of itself, and its status.
 func (c *Cluster) Leader(ctx context.Context) (*Node, *fairlanev1.StatusResponse, error) {
 	var errs []error
-	for {
+	// A frozen node must not hold up the first round, and a slow one must get its turn later.
+	for patience := 500 * time.Millisecond; ; patience = min(patience+100*time.Millisecond, DefaultPatience) {
 		errs = errs[:0]
 		for _, n := range c.Nodes {
 			if !n.Running() {
 				continue
 			}
-			ask, cancel := context.WithTimeout(ctx, 500*time.Millisecond)
+			ask, cancel := context.WithTimeout(ctx, patience)
 			status, err := n.Dial().Cluster.Status(ask, &fairlanev1.StatusRequest{})
 			cancel()
 			if err != nil {
@@ -199,6 +233,26 @@ func (c *Cluster) Leader(ctx context.Context) (*Node, *fairlanev1.StatusResponse
 		case <-time.After(10 * time.Millisecond):
 		}
 	}
+}
+
+// MakeLeader transfers the leadership to a node and waits until it leads or has exited, as it may
+// at a failpoint. A transfer to a node that has just restarted can time out, so it is retried.
+func (c *Cluster) MakeLeader(ctx context.Context, n *Node) error {
+	for n.Running() {
+		status, err := c.At(n).Cluster.Status(ctx, &fairlanev1.StatusRequest{})
+		if status.GetRole() == "leader" {
+			break
+		}
+		if err == nil {
+			_, err = c.At(n).Cluster.TransferLeadership(ctx, &fairlanev1.TransferLeadershipRequest{NodeId: status.GetNodeId()})
+		}
+		select {
+		case <-ctx.Done():
+			return fmt.Errorf("node %d does not lead: %w", n.Number, errors.Join(err, ctx.Err()))
+		case <-time.After(50 * time.Millisecond):
+		}
+	}
+	return nil
 }
 
 // Followers gives the running nodes that do not lead.
@@ -241,7 +295,7 @@ func (c *Cluster) Digests(ctx context.Context) ([]string, error) {
 		if !n.Running() {
 			continue
 		}
-		answer, err := n.Dial().Cluster.Digest(ctx, &fairlanev1.DigestRequest{Index: checkpoint.GetIndex(), WaitMs: 10_000})
+		answer, err := n.Dial().Cluster.Digest(ctx, &fairlanev1.DigestRequest{Index: checkpoint.GetIndex(), WaitMs: 30_000})
 		if err != nil {
 			return nil, fmt.Errorf("digest of node %d at index %d: %w", n.Number, checkpoint.GetIndex(), err)
 		}

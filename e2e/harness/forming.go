@@ -21,7 +21,7 @@ func (c *Cluster) Add() (*Node, error) {
 	if err := n.Move(); err != nil {
 		return nil, err
 	}
-	c.Nodes = append(c.Nodes, n)
+	c.Nodes, c.added = append(c.Nodes, n), append(c.added, n)
 	return n, nil
 }
 
@@ -84,7 +84,7 @@ func containsAll(text string, words []string) bool {
 }
 
 func (n *Node) reason(ctx context.Context) (string, error) {
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+n.API+"/readyz", nil)
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, n.URL()+"/readyz", nil)
 	if err != nil {
 		return "", err
 	}

@@ -27,6 +27,7 @@ type Node struct {
 	cluster *Cluster
 	command *exec.Cmd     // nil before the first start
 	exited  chan struct{} // closed when the process has ended
+	cpu     time.Duration // used by the processes that have exited
 }
 
 // serverArgs is the one place that knows the flags of `fairlane server`.
@@ -60,7 +61,7 @@ func (n *Node) Start(env ...string) error {
 	binary := n.Binary
 	if binary == "" {
 		var err error
-		if binary, err = Binary(); err != nil {
+		if binary, err = n.cluster.options.binary(); err != nil {
 			return err
 		}
 	}
@@ -82,8 +83,7 @@ func (n *Node) Start(env ...string) error {
 		command.Env = append(command.Env, n.cluster.options.NodeEnv(n.Number)...)
 	}
 	command.Env = append(command.Env, env...)
-	// Should the test process die without cleaning up, the kernel ends its servers.
-	command.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	KillWithParent(command)
 	if err := command.Start(); err != nil {
 		return err
 	}
@@ -91,6 +91,7 @@ func (n *Node) Start(env ...string) error {
 	n.command, n.exited = command, exited
 	go func() {
 		_ = command.Wait()
+		n.cpu += command.ProcessState.UserTime() + command.ProcessState.SystemTime()
 		close(exited)
 	}()
 	return nil

@@ -1,6 +1,7 @@
 package scenarios
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
 	"encoding/json"
@@ -9,6 +10,8 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+
+	"github.com/fairlane-scheduler/fairlane/e2e/harness"
 )
 
 // call is a step that asks a process for something, perhaps several times.
@@ -111,8 +114,8 @@ func (c *call) once(ctx context.Context, i int) (any, error) {
 	if with == nil {
 		with = map[string]any{}
 	}
-	if c.name == "client" && with["endpoints"] == nil {
-		with["endpoints"] = c.run.cluster.Addresses()
+	if err := c.authenticate(ctx, with); err != nil {
+		return nil, err
 	}
 	if err := payloads(with); err != nil {
 		return nil, err
@@ -132,6 +135,30 @@ func (c *call) once(ctx context.Context, i int) (any, error) {
 		return readable(value)
 	}
 	return value, nil
+}
+
+// authenticate gives a new client the key of its "role", and a worker a client with the worker's
+// key. The default role is client; "none" sends no key.
+func (c *call) authenticate(ctx context.Context, with map[string]any) error {
+	switch {
+	case c.name == "client":
+		role, _ := with["role"].(string)
+		delete(with, "role")
+		for field, value := range c.run.client("", cmp.Or(harness.Role(role), harness.RoleClient)) {
+			if with[field] == nil {
+				with[field] = value
+			}
+		}
+		if role == "none" {
+			delete(with, "key")
+		}
+	case (c.name == "worker" || c.name == "run") && with["client"] == nil:
+		name := fmt.Sprint("worker ", with["name"])
+		with["client"] = name
+		_, err := c.process.call(ctx, "client", c.run.client(name, harness.RoleWorker))
+		return err
+	}
+	return nil
 }
 
 // payloads turns "do" into the payload that tells a handler what to do, in a job and in those inside of it.

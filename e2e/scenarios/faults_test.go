@@ -91,31 +91,8 @@ func (r *run) doom(ctx context.Context, command string) error {
 	if err := r.cluster.Restart(ctx, heir, "FAIRLANE_FAILPOINT=after_commit:"+command+":1"); err != nil {
 		return err
 	}
-	status, err := heir.Dial().Cluster.Status(ctx, &fairlanev1.StatusRequest{})
-	if err != nil {
-		return err
-	}
-	// A transfer to a node that has just restarted can time out, and may still take effect.
-	retry := time.NewTicker(250 * time.Millisecond)
-	defer retry.Stop()
-	for range 120 {
-		err = r.cluster.Any(ctx, func(ctx context.Context, api harness.API) error {
-			_, err := api.Cluster.TransferLeadership(ctx, &fairlanev1.TransferLeadershipRequest{NodeId: status.GetNodeId()})
-			return err
-		})
-		if !heir.Running() { // It has led and reached its failpoint, which mend verifies.
-			err = nil
-		}
-		if harness.Reason(err) != "TRANSFER_FAILED" {
-			break
-		}
-		<-retry.C
-	}
-	if err != nil {
-		return err
-	}
-	r.doomed = heir
-	return nil
+	r.doomed = heir // It may reach its failpoint at once; mend verifies that it did.
+	return r.cluster.MakeLeader(ctx, heir)
 }
 
 // mend starts and thaws all nodes and heals their network. A node that was to be killed by a call has to be dead by then.

@@ -13,6 +13,8 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/fairlane-scheduler/fairlane/e2e/harness"
 )
 
 // language is an SDK under test: the command of its adapter.
@@ -79,8 +81,8 @@ func startProcess(l language, name, dir string) (*process, error) {
 	}
 	defer log.Close()
 	p.command.Stderr = log
-	p.command.Env = append(os.Environ(), l.env...)
-	p.command.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	p.command.Env = append(append(os.Environ(), "FAIRLANE_API_KEY=", "FAIRLANE_API_KEY_FILE="), l.env...)
+	harness.KillWithParent(p.command)
 	if p.in, err = p.command.StdinPipe(); err != nil {
 		return nil, err
 	}

@@ -223,8 +223,13 @@ func (r *run) start(ctx context.Context, name string, other bool) error {
 	}
 	r.processes[name] = p
 	r.order = append(r.order, name)
-	_, err = p.call(ctx, "client", map[string]any{"endpoints": r.cluster.Addresses()})
+	_, err = p.call(ctx, "client", r.client("", harness.RoleClient))
 	return err
+}
+
+// client returns the options of a client that knows all nodes and has the key of a role.
+func (r *run) client(name string, role harness.Role) map[string]any {
+	return map[string]any{"name": name, "endpoints": r.cluster.Addresses(), "key": harness.Secret(role)}
 }
 
 // speak is a step about a process: [background] [times N | together N] NAME CALL {...} [-> NAME | fails REASON | may fail REASON].

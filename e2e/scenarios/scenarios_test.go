@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 )
 
 var (
@@ -40,6 +41,7 @@ func TestMain(m *testing.M) {
 }
 
 func TestScenarios(t *testing.T) {
+	testenv.Long(t)
 	all, err := readScenarios(*folder)
 	if err != nil {
 		t.Fatal(err)
