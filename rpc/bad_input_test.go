@@ -188,9 +188,9 @@ func TestBadInput(t *testing.T) {
 				bad = bad.asStream()
 			}
 			switch right := rights[pathOf(method)]; {
-			case !right.known:
+			case !right.Known:
 				checkBad(t, node.url+"/fairlane.v1."+name, bad)
-			case right.roles == access.Node:
+			case right.Roles == access.Node:
 				checkBad(t, "http://"+node.Status().RaftAddress+"/fairlane.v1."+name, bad, inside)
 			default:
 				checkBad(t, node.url+"/fairlane.v1."+name, bad, admin)

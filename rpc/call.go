@@ -20,6 +20,7 @@ import (
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/access"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/auth"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
@@ -201,10 +202,10 @@ func (c *call[Req, Resp]) plain(s *server, r *http.Request, codec connect.Codec)
 		resp, err = c.serve(ctx, s, req)
 		return resp, asTold(ctx, err)
 	}
-	bound, stop := whileAllowed(ctx)
+	bound, stop := auth.WhileAllowed(ctx)
 	defer stop()
 	resp, err = c.serve(bound, s, req)
-	return resp, asTold(ctx, whyEnded(bound, err))
+	return resp, asTold(ctx, auth.WhyEnded(bound, err))
 }
 
 // serve a call at the node that was asked.

@@ -8,28 +8,8 @@ import (
 
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/access"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/auth"
 )
-
-func TestCallerBetweenNodes(t *testing.T) {
-	for _, c := range []*access.Caller{
-		stranger, {Name: "ci.main", Roles: access.Client | access.Worker}, {Name: "certificate:Ana; x=1\r\nÄ", Roles: access.Operator}, {Name: "socket:root", Roles: access.Admin},
-	} {
-		text := writeCaller(c)
-		if got := readCaller(text); *got != *c {
-			t.Errorf("%q: got %+v, want %+v", text, got, c)
-		}
-		for _, b := range []byte(text) {
-			if b < ' ' || b > '~' {
-				t.Errorf("%q cannot stand in a header", text)
-			}
-		}
-	}
-	for _, text := range []string{"", "node", "32", "32;0", "256;0;x", "-1;0;x", "32;2;x", "1;0;%zz"} {
-		if got := readCaller(text); *got != (access.Caller{}) {
-			t.Errorf("%q: got %+v", text, got)
-		}
-	}
-}
 
 // TestCallerGoesAlong: the leader knows who made a call that another node passed on, and believes nobody else.
 func TestCallerGoesAlong(t *testing.T) {
@@ -37,7 +17,7 @@ func TestCallerGoesAlong(t *testing.T) {
 	lead, s, _ := forwarding(t, 0)
 	leader := &leaderThat{cancel: func(ctx context.Context) (*v1.CancelResponse, error) {
 		info, _ := connect.CallInfoForHandlerContext(ctx)
-		seen <- readCaller(info.RequestHeader().Get(callerHeader))
+		seen <- auth.ReadCaller(info.RequestHeader().Get(auth.CallerHeader))
 		return &v1.CancelResponse{}, nil
 	}}
 	address := leader.start(t)

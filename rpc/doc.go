@@ -2,7 +2,7 @@
 //
 // # The way of a call
 //
-// A call passes the guard (who calls, and whether he may: guard.go), the gate (its HTTP method, content type and size: gate.go), the codec (unknown JSON fields and broken
+// A call passes the guard (who calls, and whether he may: internal/auth), the gate (its HTTP method, content type and size: gate.go), the codec (unknown JSON fields and broken
 // messages become errors with a code: codec.go) and the check of its fields. Then it is answered in one of the ways of
 // call.go. Most calls become a command of the log: the leader proposes it; any other node sends the call, not the command,
 // to the leader, once. The response is made of the stored result alone, and messages are marshalled deterministically, so a
@@ -17,10 +17,8 @@
 //
 // # Callers
 //
-// The guard knows a caller by the secret of an API key (keyring.go), a browser's session (session.go), a certificate, or the socket in the data directory. A
-// call that is passed on names its caller in a header, which is believed from another node alone; the leader looks the key up again. The name goes into the log
-// with each command, and the machine judges it by the limits of the key. What takes long ends with the key (life.go). What else stands between a stranger and a
-// node: rates.go, connections.go and, for web pages, browser.go.
+// Package internal/auth identifies callers and checks their roles. session.go signs browsers in
+// and out, keys.go manages API keys, and connections.go limits open connections.
 //
 // # Errors
 //

@@ -174,8 +174,19 @@ const (
 	strangerTime  = 2 * time.Second
 )
 
-// turnAway a caller before his body is read. He costs less than with refuse.
-func (g *gate) turnAway(w http.ResponseWriter, r *http.Request, err *connect.Error) {
+// Procedure implements auth.Gate.
+func (g *gate) Procedure(path string) (waits, known bool) {
+	called, known := g.methods[path]
+	return called.waits, known
+}
+
+// Refuse implements auth.Gate.
+func (g *gate) Refuse(w http.ResponseWriter, r *http.Request, err *connect.Error) {
+	g.refuse(w, r, g.statusOf(r, err), err)
+}
+
+// TurnAway a caller before his body is read. He costs less than with refuse.
+func (g *gate) TurnAway(w http.ResponseWriter, r *http.Request, err *connect.Error) {
 	switch reason, metadata, _ := rpcerr.ReasonOf(err); {
 	case err.Code() == connect.CodeUnauthenticated:
 		w.Header().Set("WWW-Authenticate", `Bearer realm="fairlane"`)
@@ -197,7 +208,7 @@ func (g *gate) turnAway(w http.ResponseWriter, r *http.Request, err *connect.Err
 		}
 		r.Body = http.NoBody
 	}
-	g.refuse(w, r, g.statusOf(r, err), err)
+	g.Refuse(w, r, err)
 }
 
 // statusOf an error for a path that is none of Connect's, whose error writer would guess; 0: it is one.

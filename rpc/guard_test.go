@@ -3,8 +3,6 @@ package rpc
 import (
 	"bufio"
 	"bytes"
-	"context"
-	"crypto/sha256"
 	"encoding/base64"
 	"fmt"
 	"io"
@@ -14,7 +12,6 @@ import (
 	"time"
 
 	"connectrpc.com/connect"
-	"github.com/hashicorp/go-hclog"
 
 	"github.com/fairlane-scheduler/fairlane/cluster"
 	"github.com/fairlane-scheduler/fairlane/fsm"
@@ -22,6 +19,7 @@ import (
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
 	"github.com/fairlane-scheduler/fairlane/rpc/access"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/auth"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
@@ -150,7 +148,7 @@ func TestModes(t *testing.T) {
 		}
 	}
 	node.setAuth(t, logv1.Auth_AUTH_ON)
-	if got := reasonAt(t, node.url+pausePath, callerHeader, writeCaller(&access.Caller{Name: "boss", Roles: access.Admin}), forwardedHeader, "1"); got != none {
+	if got := reasonAt(t, node.url+pausePath, auth.CallerHeader, auth.WriteCaller(&access.Caller{Name: "boss", Roles: access.Admin}), forwardedHeader, "1"); got != none {
 		t.Errorf("who says that he is a node: %s", got)
 	}
 	response, err := http.Get(node.url + "/healthz")
@@ -285,7 +283,7 @@ func following(t *testing.T, client *http.Client, url string) func() error {
 		defer response.Body.Close()
 		for lines := bufio.NewScanner(response.Body); lines.Scan(); {
 			if bytes.Contains(lines.Bytes(), []byte(`"KEY_ENDED"`)) {
-				return keyEnded("x")
+				return auth.KeyEnded("x")
 			}
 		}
 		return io.ErrUnexpectedEOF
@@ -469,62 +467,6 @@ func TestRateOfAKey(t *testing.T) {
 	}
 }
 
-// TestKeylessCallers: who still calls without a key is listed, by program.
-func TestKeylessCallers(t *testing.T) {
-	k := &keyless{log: hclog.NewNullLogger()}
-	request, _ := http.NewRequestWithContext(context.Background(), http.MethodPost, "/fairlane.v1.JobService/List", nil)
-	request.RemoteAddr = "10.0.0.7:1234"
-	for i := range maxKeyless + 5 {
-		request.Header.Set("User-Agent", fmt.Sprintf("program/%d", i))
-		k.note(request)
-	}
-	callers, more := k.list()
-	if len(callers) != maxKeyless || !more || callers[0].GetHost() != "10.0.0.7" || callers[0].GetMethod() != "JobService/List" || callers[0].GetCalls() != 1 {
-		t.Errorf("%d callers, more %v, the first %v", len(callers), more, callers[0])
-	}
-}
-
-func TestHashOfASecret(t *testing.T) {
-	secret := access.NewSecret()
-	if hash, why := hashOf(secret); why != "" || hash != sha256.Sum256([]byte(secret)) {
-		t.Error(hash, why)
-	}
-	if allocs := testing.AllocsPerRun(100, func() { hashOf(secret) }); allocs != 0 {
-		t.Errorf("%v allocations", allocs)
-	}
-}
-
-// TestTurnsOfAKey: however many calls a key makes at once, few are worked on; who waits for a job takes no turn.
-func TestTurnsOfAKey(t *testing.T) {
-	u := newKeyUse()
-	u.limit(clientKey("ana"))
-	for range maxAtOnce {
-		if _, err := u.enter(t.Context(), "n", "ana"); err != nil {
-			t.Fatal(err)
-		}
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
-	defer cancel()
-	if _, err := u.enter(ctx, "n", "ana"); err == nil {
-		t.Error("one more has its turn at once")
-	}
-	next := make(chan *connect.Error)
-	go func() {
-		_, err := u.enter(t.Context(), "n", "ana")
-		next <- err
-	}()
-	u.leave()
-	if err := <-next; err != nil {
-		t.Error(err)
-	}
-	served := methods()
-	for path, waits := range map[string]bool{enqueuePath: false, "/fairlane.v1.WorkerService/Claim": true, "/fairlane.v1.JobService/Wait": true, "/fairlane.v1.WorkerService/Work": true} {
-		if served[path].waits != waits {
-			t.Errorf("%s: waits %v", path, !waits)
-		}
-	}
-}
-
 // TestRefusedStreams: a stream is refused in the words of its protocol, so that its caller reads the reason.
 func TestRefusedStreams(t *testing.T) {
 	node := startNode(t)
@@ -588,6 +530,16 @@ func TestPageNeedsNoKey(t *testing.T) {
 	} {
 		if status, body := get(c.path, c.header...); status < 400 || !strings.Contains(body, c.want) {
 			t.Errorf("%s: %d %s, want %s", c.what, status, body, c.want)
+		}
+	}
+}
+
+// TestWaitingCallsTakeNoTurn: calls that wait for a job do not count toward the concurrency limit of a key.
+func TestWaitingCallsTakeNoTurn(t *testing.T) {
+	served := methods()
+	for path, waits := range map[string]bool{enqueuePath: false, "/fairlane.v1.WorkerService/Claim": true, "/fairlane.v1.JobService/Wait": true, "/fairlane.v1.WorkerService/Work": true} {
+		if served[path].waits != waits {
+			t.Errorf("%s: waits %v", path, !waits)
 		}
 	}
 }

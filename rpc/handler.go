@@ -17,6 +17,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/cluster/certs"
 	"github.com/fairlane-scheduler/fairlane/rpc/access"
 	"github.com/fairlane-scheduler/fairlane/rpc/failures"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/auth"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 	"github.com/fairlane-scheduler/fairlane/ui"
 )
@@ -44,6 +45,9 @@ type Config struct {
 	idleTick time.Duration
 }
 
+// CheckOrigin returns an error if origin is not valid in Config.AllowedOrigins.
+func CheckOrigin(origin string) error { return auth.CheckOrigin(origin) }
+
 // server is what all services share. Its methods may be called at the same time.
 type server struct {
 	node       *cluster.Node
@@ -56,8 +60,8 @@ type server struct {
 	writer     *connect.ErrorWriter
 	peers      *peers
 	certs      *certs.Bundle // nil: no TLS
-	keys       *keyring
-	keyless    *keyless
+	keys       *auth.Keyring
+	keyless    *auth.Keyless
 	failures   *failures.Counts
 	nodes      knownNodes
 	metrics    http.Handler
@@ -94,7 +98,7 @@ func NewHandler(node *cluster.Node, cfg Config) (handler http.Handler, release f
 	for _, row := range api {
 		if p, ok := row.route.(plain); ok {
 			mux.HandleFunc(p.pattern, func(w http.ResponseWriter, r *http.Request) {
-				bound, stop := whileAllowed(r.Context())
+				bound, stop := auth.WhileAllowed(r.Context())
 				defer stop()
 				p.serve(s, w, r.WithContext(bound))
 			})
@@ -103,17 +107,17 @@ func NewHandler(node *cluster.Node, cfg Config) (handler http.Handler, release f
 	known := rights()
 	if cfg.Dev != nil {
 		for _, path := range []string{"/v1/dev", "/v1/dev/example", "/v1/dev/kill"} {
-			known[path] = right{roles: access.Operators}
+			known[path] = auth.Right{Roles: access.Operators}
 			mux.Handle(path, cfg.Dev)
 		}
 	}
 	ctx, stop := context.WithCancel(context.Background())
-	s.keyless = &keyless{log: s.log}
+	s.keyless = &auth.Keyless{Log: s.log}
 	s.failures = failures.New(node.Insight)
-	s.keys = newKeyring(ctx, node.ID(), node, s.learnKeys)
-	unwatch := node.WatchKeys(s.keys.change)
+	s.keys = auth.NewKeyring(ctx, node.ID(), node, s.learnKeys)
+	unwatch := node.WatchKeys(s.keys.Change)
 	var follower sync.WaitGroup
-	follower.Go(s.keys.watch)
+	follower.Go(s.keys.Watch)
 	follower.Go(func() { s.failures.Follow(ctx) })
 	follower.Go(func() { s.tellUses(ctx) })
 	follower.Go(func() { s.followLeader(ctx) })
@@ -135,8 +139,11 @@ func NewHandler(node *cluster.Node, cfg Config) (handler http.Handler, release f
 		}
 		return r.URL.Path // CONNECT has none
 	}
-	guard := &guard{next: handler, pathOf: pathOf, gate: gate, certs: cfg.Certs, rights: known, keys: s.keys, keyless: s.keyless, pages: newPages(addressesOf(node), cfg.AllowedHosts, cfg.AllowedOrigins), cookie: s.cookieName, site: ui.New()}
-	return guard.pages.share(guard), func() {
+	guard := &auth.Guard{
+		Next: handler, PathOf: pathOf, Gate: gate, Node: node.ID(), Certs: cfg.Certs, Rights: known, Keys: s.keys, Keyless: s.keyless,
+		Pages: auth.NewPages(addressesOf(node), cfg.AllowedHosts, cfg.AllowedOrigins, indexHeader, leaderHeader), Cookie: s.cookieName, Site: ui.New(),
+	}
+	return guard.Pages.Share(guard), func() {
 		stop()
 		unwatch()
 		follower.Wait()

@@ -161,7 +161,7 @@ func (j *joiner) askOne(ctx context.Context, address string) error {
 		return errors.New("that node belongs to no cluster yet: begin one with --bootstrap on the first node, or with --bootstrap-expect on all of them")
 	}
 	_, err = there.Join(ctx, joinRequest(j.node))
-	if isReason(err, rpcerr.NoKey) { // without certificates, who reaches the port between nodes is a node
+	if reason, _, _ := rpcerr.ReasonOf(err); reason == rpcerr.NoKey { // without certificates, who reaches the port between nodes is a node
 		client, close := insideClient(j.node, joinTime)
 		defer close()
 		_, err = dial(client, "http://"+who.GetRaftAddress()).Join(ctx, joinRequest(j.node))

@@ -251,7 +251,7 @@ func (s *server) whoAmI(ctx context.Context, _ *v1.WhoAmIRequest) (*v1.WhoAmIRes
 
 // listKeyless lists who called this node without a key.
 func (s *server) listKeyless(context.Context, *v1.ListKeylessRequest) (*v1.ListKeylessResponse, error) {
-	callers, more := s.keyless.list()
+	callers, more := s.keyless.List()
 	return &v1.ListKeylessResponse{NodeId: s.node.ID(), Callers: callers, More: more}, nil
 }
 
@@ -370,60 +370,4 @@ func (s *server) keyAnswer(key *logv1.ApiKey) *v1.Key {
 		}
 	}
 	return out
-}
-
-const (
-	// tellUsesEvery so long this node tells the leader which keys were used, and repeatUseAfter so long again of the same key.
-	tellUsesEvery  = time.Minute
-	repeatUseAfter = 10 * time.Minute
-)
-
-// useKeys is for nodes.
-var useKeys = logged(checkUseKeys, useKeysCommand, nil, useKeysResponse, (*peer).UseKeys)
-
-// learnKeys returns once this node's own state holds every key that was made before.
-func (s *server) learnKeys(ctx context.Context) error {
-	index, err := s.committed(ctx)
-	if err != nil {
-		return err
-	}
-	return s.failure(s.node.WaitApplied(ctx, index))
-}
-
-// tellUses of keys to the leader now and then, until ctx ends.
-func (s *server) tellUses(ctx context.Context) {
-	look := time.NewTicker(tellUsesEvery)
-	defer look.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-look.C:
-		}
-		uses, told := s.keys.news()
-		if len(uses) == 0 {
-			continue
-		}
-		if _, err := useKeys.serve(ctx, s, &v1.UseKeysRequest{Uses: uses}); err != nil {
-			s.log.Debug("the leader was not told which keys are in use", "error", err)
-			continue
-		}
-		told()
-	}
-}
-
-// news are uses of keys that the leader does not know. told notes that it does.
-func (k *keyring) news() (uses []*v1.KeyUse, told func()) {
-	var of []*keyUse
-	for name, p := range k.current().byName {
-		last, before := p.use.lastMs.Load(), p.use.toldMs.Load()
-		if last != 0 && last-before >= repeatUseAfter.Milliseconds() && len(uses) < fsm.MaxKeyUses {
-			uses, of = append(uses, &v1.KeyUse{Name: name, AtMs: last}), append(of, p.use)
-		}
-	}
-	return uses, func() {
-		for i, use := range of {
-			use.toldMs.Store(uses[i].GetAtMs())
-		}
-	}
 }

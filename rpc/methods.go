@@ -12,6 +12,7 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/cluster/certs"
 	"github.com/fairlane-scheduler/fairlane/rpc/access"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/auth"
 )
 
 // role that a trusted caller's certificate must have at least (see access.Caller): what everybody may do as long as no key is needed. Without TLS nobody
@@ -233,21 +234,13 @@ func methods() map[string]method {
 	return out
 }
 
-// right to call a method: see api.
-type right struct {
-	roles access.Role
-	needs role
-	// known: it takes who has shown who he is, in each mode: it is about keys.
-	known bool
-}
-
 // rights by path.
-func rights() map[string]right {
-	out := make(map[string]right)
+func rights() map[string]auth.Right {
+	out := make(map[string]auth.Right)
 	for _, row := range api {
 		path := row.route.path()
 		known := row.roles == access.Admins || row.roles == access.Node && strings.HasPrefix(path, "/fairlane.v1.KeyService/")
-		out[path] = right{row.roles, row.needs, known}
+		out[path] = auth.Right{Roles: row.roles, Needs: string(row.needs), Known: known}
 	}
 	return out
 }

@@ -38,7 +38,7 @@ func TestEveryMethodIsServed(t *testing.T) {
 func TestWhoMayCall(t *testing.T) {
 	var got []string
 	for path, right := range rights() {
-		if role := right.needs; role != everybody {
+		if role := role(right.Needs); role != everybody {
 			got = append(got, string(role)+":"+strings.TrimPrefix(strings.TrimPrefix(path, "/fairlane.v1.ClusterService/"), "/fairlane.v1."))
 		}
 	}
@@ -88,7 +88,7 @@ func TestRoles(t *testing.T) {
 		}
 		client := &http.Client{Transport: &http.Transport{TLSClientConfig: settings, DisableKeepAlives: true}}
 		for path, right := range rights() {
-			role := right.needs
+			role := role(right.Needs)
 			if role == everybody {
 				continue
 			}
@@ -97,7 +97,7 @@ func TestRoles(t *testing.T) {
 			got := post(t, client, "https://"+address+path)
 			if refused := strings.Contains(got, "NOT_PERMITTED"); refused == allowed {
 				t.Errorf("%s at %s: %s", who, path, got)
-			} else if refused && !strings.Contains(got, string(role)) && !(right.roles == access.Admins && strings.Contains(got, "role admin")) {
+			} else if refused && !strings.Contains(got, string(role)) && !(right.Roles == access.Admins && strings.Contains(got, "role admin")) {
 				t.Errorf("%s at %s does not say which role it needs: %s", who, path, got)
 			}
 		}

@@ -89,7 +89,7 @@ func (n *testNode) ask(t *testing.T, method protoreflect.MethodDescriptor) strin
 }
 
 // needsKnown: who shows nothing is refused before anything is looked at.
-func needsKnown(method protoreflect.MethodDescriptor) bool { return rights()[pathOf(method)].known }
+func needsKnown(method protoreflect.MethodDescriptor) bool { return rights()[pathOf(method)].Known }
 
 func eachMethod(visit func(name string, method protoreflect.MethodDescriptor)) {
 	protoregistry.GlobalFiles.RangeFilesByPackage("fairlane.v1", func(file protoreflect.FileDescriptor) bool {

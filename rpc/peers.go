@@ -20,11 +20,12 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/cluster/certs"
 	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/auth"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
 // forwardedHeader marks a call that a node sent to the leader; such a call is never sent on.
-const forwardedHeader = "Fairlane-Forwarded"
+const forwardedHeader = auth.ForwardedHeader
 
 // leaderHeader of an answer that another node, the leader, gave: the base URL of its API. Clients that can reach it save a hop.
 const leaderHeader = "Fairlane-Leader"
@@ -181,7 +182,7 @@ func (forwarded) WrapStreamingClient(next connect.StreamingClientFunc) connect.S
 	return func(ctx context.Context, spec connect.Spec) connect.StreamingClientConn {
 		conn := next(ctx, spec)
 		conn.RequestHeader().Set(forwardedHeader, "1")
-		tellCaller(ctx, conn.RequestHeader())
+		auth.TellCaller(ctx, conn.RequestHeader())
 		return conn
 	}
 }
@@ -193,7 +194,7 @@ func (forwarded) WrapStreamingHandler(next connect.StreamingHandlerFunc) connect
 func (forwarded) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 	return func(ctx context.Context, request connect.AnyRequest) (connect.AnyResponse, error) {
 		request.Header().Set(forwardedHeader, "1")
-		tellCaller(ctx, request.Header())
+		auth.TellCaller(ctx, request.Header())
 		return next(ctx, request)
 	}
 }

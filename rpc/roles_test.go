@@ -167,7 +167,7 @@ func TestTrusted(t *testing.T) {
 		w.setAuth(t, auth)
 		for _, row := range api {
 			name, want := nameOf(row.route), everything
-			if rights()[row.route.path()].known {
+			if rights()[row.route.path()].Known {
 				want = refusedRole
 			}
 			if name == alertsOfNow || strings.HasPrefix(name, "WorkerService/") || strings.HasSuffix(name, "/v1/session") {

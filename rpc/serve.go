@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/fairlane-scheduler/fairlane/cluster/certs"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/auth"
 )
 
 // drainTime is how long running calls may still take once serving ends. Parked claims are answered by the node's shutdown.
@@ -37,7 +38,7 @@ func NewServer(handler http.Handler) *http.Server {
 		ConnState:         open.follow,
 		Handler:           handler,
 		Protocols:         protocols,
-		ConnContext:       rememberOrigin,
+		ConnContext:       auth.RememberOrigin,
 		ReadHeaderTimeout: 10 * time.Second,
 		IdleTimeout:       3 * time.Minute,
 		MaxHeaderBytes:    64 << 10,

@@ -11,6 +11,7 @@ import (
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/access"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/auth"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
@@ -24,22 +25,6 @@ const sessionTime = 12 * time.Hour
 func (s *server) cookieName() string {
 	id, _ := s.node.Cluster()
 	return "fairlane-" + strings.SplitN(id, "-", 2)[0]
-}
-
-// sessionOf a browser by its cookie.
-func (g *guard) sessionOf(r *http.Request) (secret string, found bool) {
-	if r.Header["Cookie"] == nil {
-		return "", false
-	}
-	cookie, err := r.Cookie(g.cookie())
-	return valueOf(cookie), err == nil
-}
-
-func valueOf(cookie *http.Cookie) string {
-	if cookie == nil {
-		return ""
-	}
-	return cookie.Value
 }
 
 // beginSession serves POST /v1/session.
@@ -65,7 +50,7 @@ func (s *server) beginSession(w http.ResponseWriter, r *http.Request) {
 func (s *server) endSession(w http.ResponseWriter, r *http.Request) {
 	cookie, _ := r.Cookie(s.cookieName())
 	c := access.From(r.Context())
-	if hash, why := hashOf(valueOf(cookie)); why == "" && c != nil && c.Key != nil {
+	if hash, why := auth.HashOf(auth.CookieValue(cookie)); why == "" && c != nil && c.Key != nil {
 		ctx := access.With(context.WithoutCancel(r.Context()), nil) // the call ends its own right to go on
 		if _, err := keepSession.serve(ctx, s, &v1.KeepSessionRequest{Name: c.Name, SecretSha256: hex.EncodeToString(hash[:])}); err != nil {
 			s.plainError(w, r, err)

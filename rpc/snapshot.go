@@ -13,6 +13,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/cluster/archive"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/access"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/auth"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
@@ -116,8 +117,8 @@ func (s *server) restoreSnapshot(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	restored, err := s.node.RestoreWith(r.Context(), body, options)
-	if errors.Is(err, context.Canceled) && hasEnded(caller) { // the request ends with its key
-		err = keyEnded(caller.Name)
+	if errors.Is(err, context.Canceled) && auth.HasEnded(caller) { // the request ends with its key
+		err = auth.KeyEnded(caller.Name)
 	}
 	if err != nil {
 		_ = body.drain()
@@ -171,8 +172,8 @@ func restoreOptions(rawQuery string) (options cluster.RestoreOptions, err error)
 // Both may have changed during the upload, after the guard admitted the request.
 func permitRestore(caller *access.Caller, keys *cluster.RestoredKeys) error {
 	switch {
-	case hasEnded(caller):
-		return keyEnded(caller.Name)
+	case auth.HasEnded(caller):
+		return auth.KeyEnded(caller.Name)
 	case keys.AuthBefore != "on":
 		return nil
 	case caller.Name == "":

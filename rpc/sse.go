@@ -15,6 +15,7 @@ import (
 	"connectrpc.com/connect"
 
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/auth"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
@@ -48,7 +49,7 @@ func (s *server) plainStream(w http.ResponseWriter, r *http.Request, err error, 
 	w.Header().Set("Cache-Control", "no-store")
 	stream := &sseStream{out: newStreamWriter(w, s.writeTime), contentType: contentType}
 	if err == nil {
-		err = whyEnded(r.Context(), s.guarded(r, stream, run))
+		err = auth.WhyEnded(r.Context(), s.guarded(r, stream, run))
 	}
 	switch {
 	case err == nil || stream.broken || errors.Is(context.Cause(r.Context()), context.Canceled):

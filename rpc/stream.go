@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/fairlane-scheduler/fairlane/cluster/events"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/auth"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
@@ -65,10 +66,10 @@ func (checks) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 			response, err := next(ctx, request)
 			return response, asTold(ctx, err)
 		}
-		bound, stop := whileAllowed(ctx)
+		bound, stop := auth.WhileAllowed(ctx)
 		defer stop()
 		response, err := next(bound, request)
-		return response, asTold(ctx, whyEnded(bound, err))
+		return response, asTold(ctx, auth.WhyEnded(bound, err))
 	})
 }
 
@@ -78,12 +79,12 @@ func (checks) WrapStreamingClient(next connect.StreamingClientFunc) connect.Stre
 
 func (checks) WrapStreamingHandler(next connect.StreamingHandlerFunc) connect.StreamingHandlerFunc {
 	return func(ctx context.Context, conn connect.StreamingHandlerConn) error {
-		bound, stop := whileAllowed(ctx)
+		bound, stop := auth.WhileAllowed(ctx)
 		defer stop()
 		if conn.Spec().StreamType == connect.StreamTypeBidi {
-			return asTold(ctx, whyEnded(bound, next(bound, &checkedStream{conn})))
+			return asTold(ctx, auth.WhyEnded(bound, next(bound, &checkedStream{conn})))
 		}
-		return asTold(ctx, whyEnded(bound, next(bound, &checkedConn{StreamingHandlerConn: conn})))
+		return asTold(ctx, auth.WhyEnded(bound, next(bound, &checkedConn{StreamingHandlerConn: conn})))
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/access"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/auth"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
@@ -77,7 +78,7 @@ func (s *server) workAt(ctx context.Context, stream *workConn) (err error, nothi
 		}
 		defer line.Close()
 		caller := access.From(ctx)
-		w := &workStream{server: s, stream: stream, line: line, ready: ready, caller: caller, use: s.keys.useOf(caller), room: make(chan struct{}, 1),
+		w := &workStream{server: s, stream: stream, line: line, ready: ready, caller: caller, use: s.keys.UseOf(caller), room: make(chan struct{}, 1),
 			news: make(chan struct{}, 1), calls: make(map[uint64]*workCall)}
 		return w.run(ctx), false
 	}
@@ -101,7 +102,7 @@ type workStream struct {
 	news chan struct{}
 
 	caller *access.Caller
-	use    *keyUse // nil: the caller has no key
+	use    *auth.KeyUse // nil: the caller has no key
 
 	// Of the reader alone.
 	session   uint64
@@ -191,7 +192,7 @@ func (w *workStream) take(ctx context.Context, message *v1.WorkRequest) error {
 		return err
 	}
 	if w.use != nil {
-		w.use.spend(ctx, len(tickets))
+		w.use.Spend(ctx, len(tickets))
 	}
 	if len(tickets) > 0 {
 		w.line.Submit(ctx, tickets)
@@ -304,7 +305,7 @@ func (w *workStream) write(ctx context.Context) error {
 		w.mu.Unlock()
 		var lost error
 		tickets, lost = w.line.Take(tickets[:0])
-		if hasEnded(w.caller) {
+		if auth.HasEnded(w.caller) {
 			return w.failure(context.Canceled) // the interceptor says why
 		}
 		if err := w.send(tickets); err != nil {

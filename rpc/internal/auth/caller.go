@@ -1,4 +1,4 @@
-package rpc
+package auth
 
 import (
 	"context"
@@ -14,8 +14,11 @@ import (
 	"github.com/fairlane-scheduler/fairlane/rpc/access"
 )
 
-// callerHeader of a call that a node passes on says who made it. It is believed from another node alone.
-const callerHeader = "Fairlane-Caller"
+// CallerHeader of a call that a node passes on says who made it. It is believed from another node alone.
+const CallerHeader = "Fairlane-Caller"
+
+// ForwardedHeader marks a forwarded request. With TLS, the guard removes it unless a node sent it.
+const ForwardedHeader = "Fairlane-Forwarded"
 
 // stranger has shown nothing, where that is allowed.
 var stranger = &access.Caller{Trusted: true}
@@ -32,8 +35,8 @@ type fromNode interface{ TLS() *tls.ConnectionState }
 
 type originKey struct{}
 
-// rememberOrigin of a connection for originOf.
-func rememberOrigin(ctx context.Context, conn net.Conn) context.Context {
+// RememberOrigin of a connection for originOf.
+func RememberOrigin(ctx context.Context, conn net.Conn) context.Context {
 	if s, ok := conn.(fromNode); ok {
 		return context.WithValue(ctx, originKey{}, &origin{inside: true, tls: s.TLS()})
 	}
@@ -80,15 +83,15 @@ func certified(bundle *certs.Bundle, state *tls.ConnectionState) (c *access.Call
 	return c, key
 }
 
-// tellCaller adds the caller of a call to the header with which this node passes it on. The node's own calls have none.
-func tellCaller(ctx context.Context, header http.Header) {
+// TellCaller adds the caller of a call to the header with which this node passes it on. The node's own calls have none.
+func TellCaller(ctx context.Context, header http.Header) {
 	if c := access.From(ctx); c != nil {
-		header.Set(callerHeader, writeCaller(c))
+		header.Set(CallerHeader, WriteCaller(c))
 	}
 }
 
-// writeCaller gives roles, trust and name.
-func writeCaller(c *access.Caller) string {
+// WriteCaller gives roles, trust and name.
+func WriteCaller(c *access.Caller) string {
 	trusted := ";0;"
 	if c.Trusted {
 		trusted = ";1;"
@@ -96,8 +99,8 @@ func writeCaller(c *access.Caller) string {
 	return strconv.Itoa(int(c.Roles)) + trusted + url.QueryEscape(c.Name)
 }
 
-// readCaller is the opposite of writeCaller. What no node would write is a caller who may do nothing.
-func readCaller(text string) *access.Caller {
+// ReadCaller is the opposite of writeCaller. What no node would write is a caller who may do nothing.
+func ReadCaller(text string) *access.Caller {
 	part := strings.SplitN(text, ";", 3)
 	if len(part) != 3 || part[1] != "0" && part[1] != "1" {
 		return &access.Caller{}
@@ -135,8 +138,8 @@ func shownSecret(h http.Header) (secret string, shown bool) {
 	return password, true
 }
 
-// hashOf a secret, or why it can't be one.
-func hashOf(secret string) (hash digest, why string) {
+// HashOf a secret, or why it can't be one.
+func HashOf(secret string) (hash Digest, why string) {
 	switch {
 	case !strings.HasPrefix(secret, access.SecretPrefix):
 		return hash, "keys begin with " + access.SecretPrefix + ", and this doesn't"

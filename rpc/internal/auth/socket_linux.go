@@ -1,4 +1,4 @@
-package rpc
+package auth
 
 import "golang.org/x/sys/unix"
 

@@ -1,5 +1,5 @@
 //go:build !linux && !darwin
 
-package rpc
+package auth
 
 func peerID(int) (id uint32, known bool) { return 0, false }

@@ -1,4 +1,4 @@
-package rpc
+package auth
 
 import (
 	"context"
@@ -7,8 +7,8 @@ import (
 	"github.com/fairlane-scheduler/fairlane/rpc/access"
 )
 
-// whileAllowed gives a context for what takes long. It ends with the caller's key; stop it.
-func whileAllowed(ctx context.Context) (bound context.Context, stop func()) {
+// WhileAllowed gives a context for what takes long. It ends with the caller's key; stop it.
+func WhileAllowed(ctx context.Context) (bound context.Context, stop func()) {
 	c := access.From(ctx)
 	if c == nil || c.Life == nil {
 		return ctx, func() {}
@@ -26,15 +26,15 @@ type endOfKey struct{ name string }
 
 func (e *endOfKey) Error() string { return "API key " + e.name + " has ended" }
 
-// whyEnded is the error of what took long: if the caller's key ended, that.
-func whyEnded(ctx context.Context, err error) error {
-	if c := access.From(ctx); err != nil && hasEnded(c) {
+// WhyEnded is the error of what took long: if the caller's key ended, that.
+func WhyEnded(ctx context.Context, err error) error {
+	if c := access.From(ctx); err != nil && HasEnded(c) {
 		if ended := (*endOfKey)(nil); errors.As(context.Cause(c.Life), &ended) {
-			return keyEnded(ended.name)
+			return KeyEnded(ended.name)
 		}
 	}
 	return err
 }
 
-// hasEnded tells whether a caller's key has.
-func hasEnded(c *access.Caller) bool { return c != nil && c.Life != nil && c.Life.Err() != nil }
+// HasEnded tells whether a caller's key has.
+func HasEnded(c *access.Caller) bool { return c != nil && c.Life != nil && c.Life.Err() != nil }

@@ -1,4 +1,4 @@
-package rpc
+package auth
 
 import (
 	"context"
@@ -14,6 +14,7 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
+	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/access"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
@@ -26,10 +27,12 @@ const (
 	// looksPerSecond at the leader for keys that this node does not know, and how many may come at once.
 	looksPerSecond, mostLooks = 2, 10
 	seekTime                  = 10 * time.Second
+	// repeatUseAfter is how long a node waits before it reports the use of the same key again.
+	repeatUseAfter = 10 * time.Minute
 )
 
-// digest of a secret, as the state has it.
-type digest [sha256.Size]byte
+// Digest of a secret, as the state has it.
+type Digest [sha256.Size]byte
 
 // proof is a valid secret of a key, or the key itself for those who are known by its name.
 type proof struct {
@@ -38,7 +41,7 @@ type proof struct {
 	expiresMs int64
 	session   bool // of a browser
 	end       context.CancelCauseFunc
-	use       *keyUse
+	use       *KeyUse
 }
 
 func (p *proof) over(nowMs int64) bool { return p.expiresMs != 0 && nowMs >= p.expiresMs }
@@ -47,10 +50,10 @@ func (p *proof) over(nowMs int64) bool { return p.expiresMs != 0 && nowMs >= p.e
 type ring struct {
 	change   uint64 // of keyring.changes
 	auth     logv1.Auth
-	bySecret map[digest]*proof
+	bySecret map[Digest]*proof
 	byName   map[string]*proof
 	// ended secrets, with the names of their keys.
-	ended map[digest]string
+	ended map[Digest]string
 	// expiresMs is when the first secret ends; 0: none does.
 	expiresMs int64
 }
@@ -61,8 +64,8 @@ type keyState interface {
 	Auth(*fsm.Machine) logv1.Auth
 }
 
-// keyring knows the keys of this node's own state. Who looks one up takes no lock unless keys have changed.
-type keyring struct {
+// Keyring knows the keys of this node's own state. Who looks one up takes no lock unless keys have changed.
+type Keyring struct {
 	life  context.Context
 	node  string // id
 	state keyState
@@ -76,7 +79,7 @@ type keyring struct {
 	mu      sync.Mutex // of who makes a ring
 	seeking struct {
 		sync.Mutex
-		unknown map[digest]struct{} // in this ring; nil: none yet
+		unknown map[Digest]struct{} // in this ring; nil: none yet
 		next    *look
 		waiting int
 		running sync.WaitGroup
@@ -90,15 +93,15 @@ type look struct {
 	err  *connect.Error
 }
 
-func newKeyring(life context.Context, node string, state keyState, catchUp func(context.Context) error) *keyring {
-	k := &keyring{life: life, node: node, state: state, catchUp: catchUp, changed: make(chan struct{}, 1), pace: rate.NewLimiter(looksPerSecond, mostLooks)}
+func NewKeyring(life context.Context, node string, state keyState, catchUp func(context.Context) error) *Keyring {
+	k := &Keyring{life: life, node: node, state: state, catchUp: catchUp, changed: make(chan struct{}, 1), pace: rate.NewLimiter(looksPerSecond, mostLooks)}
 	k.now.Store(&ring{})
-	k.change()
+	k.Change()
 	return k
 }
 
-// change is called when keys have changed, before anybody hears of it. So what ends with a key ends first, and is not told that its session has.
-func (k *keyring) change() {
+// Change is called when keys have changed, before anybody hears of it. So what ends with a key ends first, and is not told that its session has.
+func (k *Keyring) Change() {
 	k.changes.Add(1)
 	k.current()
 	select {
@@ -108,15 +111,15 @@ func (k *keyring) change() {
 }
 
 // current ring.
-func (k *keyring) current() *ring {
+func (k *Keyring) current() *ring {
 	if r := k.now.Load(); r.change == k.changes.Load() {
 		return r
 	}
 	return k.renew()
 }
 
-// watch for changes and for keys that expire, so that streams end with them.
-func (k *keyring) watch() {
+// Watch for changes and for keys that expire, so that streams end with them.
+func (k *Keyring) Watch() {
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
 	defer k.seeking.running.Wait()
@@ -136,13 +139,13 @@ func (k *keyring) watch() {
 	}
 }
 
-func (k *keyring) untilExpiry() (wait time.Duration, expires bool) {
+func (k *Keyring) untilExpiry() (wait time.Duration, expires bool) {
 	at := k.current().expiresMs
 	return min(time.Hour, max(time.Millisecond, time.Until(time.UnixMilli(at)))), at != 0
 }
 
 // renew the ring from the state. What is no longer valid ends, with the streams and the waiting calls that began with it.
-func (k *keyring) renew() *ring {
+func (k *Keyring) renew() *ring {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	former, change := k.now.Load(), k.changes.Load()
@@ -158,20 +161,20 @@ func (k *keyring) renew() *ring {
 			return true
 		})
 	})
-	next.byName, next.bySecret, next.ended = make(map[string]*proof, len(keys)), make(map[digest]*proof, len(keys)), make(map[digest]string)
+	next.byName, next.bySecret, next.ended = make(map[string]*proof, len(keys)), make(map[Digest]*proof, len(keys)), make(map[Digest]string)
 	now := time.Now().UnixMilli()
 	for _, key := range keys {
 		own := newProof(former.byName[key.GetName()], key, key.GetExpiresMs(), nil)
 		if own.over(now) {
 			for _, secret := range key.GetSecrets() {
-				next.remember(digest(secret.GetHash()), key.GetName())
+				next.remember(Digest(secret.GetHash()), key.GetName())
 			}
 			continue
 		}
 		next.byName[key.GetName()] = own
 		next.expects(own.expiresMs)
 		for _, secret := range key.GetSecrets() {
-			hash := digest(secret.GetHash())
+			hash := Digest(secret.GetHash())
 			expires := secret.GetExpiresMs()
 			if at := key.GetExpiresMs(); at != 0 && (expires == 0 || at < expires) {
 				expires = at
@@ -213,7 +216,7 @@ func (r *ring) expects(expiresMs int64) {
 	}
 }
 
-func (r *ring) remember(hash digest, name string) {
+func (r *ring) remember(hash Digest, name string) {
 	if r.bySecret[hash] == nil && len(r.ended) < maxEnded {
 		r.ended[hash] = name
 	}
@@ -221,7 +224,7 @@ func (r *ring) remember(hash digest, name string) {
 
 // newProof of a key. What began with the former one goes on with this one, unless the key may do less now. use is that of the key; nil: this is the key
 // itself.
-func newProof(former *proof, key *logv1.ApiKey, expiresMs int64, use *keyUse) *proof {
+func newProof(former *proof, key *logv1.ApiKey, expiresMs int64, use *KeyUse) *proof {
 	p := &proof{caller: access.Caller{Name: key.GetName(), Key: key}, expiresMs: expiresMs, use: use}
 	for _, role := range key.GetRoles() {
 		p.caller.Roles |= access.Role(1) << (role - logv1.Role_ROLE_VIEWER)
@@ -249,7 +252,7 @@ func (p *proof) endUnless(next *proof) {
 	}
 }
 
-func keyEnded(name string) *connect.Error { return rpcerr.New(rpcerr.KeyEnded, "key", name) }
+func KeyEnded(name string) *connect.Error { return rpcerr.New(rpcerr.KeyEnded, "key", name) }
 
 // narrowed tells whether a key may do less than before.
 func narrowed(before, now *logv1.ApiKey) bool {
@@ -274,7 +277,7 @@ func narrowed(before, now *logv1.ApiKey) bool {
 
 // find the proof of a secret; nil without an error: there is none. A key that this node does not know may have been made a moment ago at another node: then
 // the leader is asked, rarely, for all who wait. patient: wait for that; else the answer may be that there is no such key.
-func (k *keyring) find(ctx context.Context, hash digest, patient bool) (*proof, *connect.Error) {
+func (k *Keyring) find(ctx context.Context, hash Digest, patient bool) (*proof, *connect.Error) {
 	p, err := k.known(hash)
 	if p != nil || err != nil {
 		return p, err
@@ -292,22 +295,22 @@ func (k *keyring) find(ctx context.Context, hash digest, patient bool) (*proof, 
 }
 
 // known proof of a secret, or the error for one that has ended.
-func (k *keyring) known(hash digest) (*proof, *connect.Error) {
+func (k *Keyring) known(hash Digest) (*proof, *connect.Error) {
 	r := k.current()
 	if p := r.bySecret[hash]; p != nil {
 		if p.over(time.Now().UnixMilli()) {
-			return nil, keyEnded(p.caller.Name)
+			return nil, KeyEnded(p.caller.Name)
 		}
 		return p, nil
 	}
 	if name, ended := r.ended[hash]; ended {
-		return nil, keyEnded(name)
+		return nil, KeyEnded(name)
 	}
 	return nil, nil
 }
 
 // named key that another node names, which may know it a moment earlier.
-func (k *keyring) named(ctx context.Context, name string) (*proof, *connect.Error) {
+func (k *Keyring) named(ctx context.Context, name string) (*proof, *connect.Error) {
 	p := k.current().byName[name]
 	if p == nil {
 		if err := k.seek(ctx, true); err != nil {
@@ -316,29 +319,29 @@ func (k *keyring) named(ctx context.Context, name string) (*proof, *connect.Erro
 		p = k.current().byName[name]
 	}
 	if p == nil || p.over(time.Now().UnixMilli()) {
-		return nil, keyEnded(name)
+		return nil, KeyEnded(name)
 	}
 	return p, nil
 }
 
-func (k *keyring) isUnknown(hash digest) bool {
+func (k *Keyring) isUnknown(hash Digest) bool {
 	k.seeking.Lock()
 	defer k.seeking.Unlock()
 	_, unknown := k.seeking.unknown[hash]
 	return unknown
 }
 
-func (k *keyring) noteUnknown(hash digest) {
+func (k *Keyring) noteUnknown(hash Digest) {
 	k.seeking.Lock()
 	defer k.seeking.Unlock()
 	if k.seeking.unknown == nil || len(k.seeking.unknown) >= maxUnknown {
-		k.seeking.unknown = make(map[digest]struct{})
+		k.seeking.unknown = make(map[Digest]struct{})
 	}
 	k.seeking.unknown[hash] = struct{}{}
 }
 
 // seek returns once the state holds every key that was made before.
-func (k *keyring) seek(ctx context.Context, patient bool) *connect.Error {
+func (k *Keyring) seek(ctx context.Context, patient bool) *connect.Error {
 	s := &k.seeking
 	s.Lock()
 	switch {
@@ -370,7 +373,7 @@ func (k *keyring) seek(ctx context.Context, patient bool) *connect.Error {
 }
 
 // look at the leader once the pace allows it. Who comes from then on waits for another look.
-func (k *keyring) look(l *look) {
+func (k *Keyring) look(l *look) {
 	defer close(l.done)
 	ctx, cancel := context.WithTimeout(k.life, seekTime)
 	defer cancel()
@@ -383,8 +386,8 @@ func (k *keyring) look(l *look) {
 	}
 }
 
-// useOf a caller's key; nil: he has none.
-func (k *keyring) useOf(c *access.Caller) *keyUse {
+// UseOf a caller's key; nil: he has none.
+func (k *Keyring) UseOf(c *access.Caller) *KeyUse {
 	if c == nil || c.Key == nil {
 		return nil
 	}
@@ -392,4 +395,20 @@ func (k *keyring) useOf(c *access.Caller) *keyUse {
 		return p.use
 	}
 	return nil
+}
+
+// News are uses of keys that the leader does not know. told notes that it does.
+func (k *Keyring) News() (uses []*v1.KeyUse, told func()) {
+	var of []*KeyUse
+	for name, p := range k.current().byName {
+		last, before := p.use.lastMs.Load(), p.use.toldMs.Load()
+		if last != 0 && last-before >= repeatUseAfter.Milliseconds() && len(uses) < fsm.MaxKeyUses {
+			uses, of = append(uses, &v1.KeyUse{Name: name, AtMs: last}), append(of, p.use)
+		}
+	}
+	return uses, func() {
+		for i, use := range of {
+			use.toldMs.Store(uses[i].GetAtMs())
+		}
+	}
 }

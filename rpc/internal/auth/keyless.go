@@ -1,4 +1,4 @@
-package rpc
+package auth
 
 import (
 	"net"
@@ -23,9 +23,9 @@ const (
 	keylessLines = 100
 )
 
-// keyless are those who call this node without a key while that is allowed.
-type keyless struct {
-	log hclog.Logger
+// Keyless are those who call this node without a key while that is allowed.
+type Keyless struct {
+	Log hclog.Logger
 
 	mu     sync.Mutex
 	known  map[keylessID]*keylessCaller
@@ -43,7 +43,7 @@ type keylessCaller struct {
 }
 
 // note a call.
-func (k *keyless) note(r *http.Request) {
+func (k *Keyless) note(r *http.Request) {
 	host, _, err := net.SplitHostPort(r.RemoteAddr)
 	if err != nil {
 		host = r.RemoteAddr
@@ -66,12 +66,12 @@ func (k *keyless) note(r *http.Request) {
 	}
 	k.mu.Unlock()
 	if tell {
-		k.log.Warn("a program calls without an API key, and would be refused with auth on", "host", host, "program", id.program, "method", r.URL.Path)
+		k.Log.Warn("a program calls without an API key, and would be refused with auth on", "host", host, "program", id.program, "method", r.URL.Path)
 	}
 }
 
 // add a caller. The caller holds mu.
-func (k *keyless) add(id keylessID) *keylessCaller {
+func (k *Keyless) add(id keylessID) *keylessCaller {
 	if k.known == nil {
 		k.known = make(map[keylessID]*keylessCaller)
 	}
@@ -91,8 +91,8 @@ func (k *keyless) add(id keylessID) *keylessCaller {
 	return c
 }
 
-// list them, who called last first. more: others were forgotten.
-func (k *keyless) list() (callers []*v1.KeylessCaller, more bool) {
+// List them, who called last first. more: others were forgotten.
+func (k *Keyless) List() (callers []*v1.KeylessCaller, more bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for id, c := range k.known {

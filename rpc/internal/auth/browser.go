@@ -1,4 +1,4 @@
-package rpc
+package auth
 
 import (
 	"fmt"
@@ -20,8 +20,8 @@ import (
 // privateSuffixes of host names that the public DNS does not have. So no stranger can give such a name to a page of his.
 var privateSuffixes = []string{".localhost", ".local", ".internal", ".svc", ".test", ".home.arpa", ".cluster.local"}
 
-// pages decides what web pages may do here. A program is no page: it sends none of the headers below.
-type pages struct {
+// Pages decides what web pages may do here. A program is no page: it sends none of the headers below.
+type Pages struct {
 	hosts  []string // in lower case; besides those that hasPrivateName knows
 	cross  http.CrossOriginProtection
 	shared *cors.Cors // nil: no page of another origin may read anything
@@ -35,9 +35,10 @@ func CheckOrigin(origin string) error {
 	return nil
 }
 
-// newPages for a node with these names of its own. origins are those of pages that may call it from elsewhere.
-func newPages(own, hosts, origins []string) *pages {
-	p := &pages{}
+// NewPages for a node with these names of its own. origins are those of pages that may call it from elsewhere.
+// They may send requestHeader and read responseHeader, besides the headers of the protocols.
+func NewPages(own, hosts, origins []string, requestHeader, responseHeader string) *Pages {
+	p := &Pages{}
 	if name, err := os.Hostname(); err == nil {
 		own = append(own, name)
 	}
@@ -51,8 +52,8 @@ func newPages(own, hosts, origins []string) *pages {
 	}
 	if len(origins) > 0 {
 		p.shared = cors.New(cors.Options{
-			AllowedOrigins: origins, AllowedMethods: connectcors.AllowedMethods(), AllowedHeaders: append(connectcors.AllowedHeaders(), "Authorization", "Last-Event-ID", indexHeader),
-			ExposedHeaders: append(connectcors.ExposedHeaders(), leaderHeader, rpcerr.ReasonHeader, rpcerr.CodeHeader, "Retry-After"), MaxAge: 7200,
+			AllowedOrigins: origins, AllowedMethods: connectcors.AllowedMethods(), AllowedHeaders: append(connectcors.AllowedHeaders(), "Authorization", "Last-Event-ID", requestHeader),
+			ExposedHeaders: append(connectcors.ExposedHeaders(), responseHeader, rpcerr.ReasonHeader, rpcerr.CodeHeader, "Retry-After"), MaxAge: 7200,
 		})
 	}
 	return p
@@ -76,7 +77,7 @@ func isPage(h http.Header) bool {
 // node then belongs to his page), and that it changes nothing from elsewhere. connect: the path is one of the protos, whose content types no page sends elsewhere
 // without being allowed to.
 // No page has anything to do inside, at the port between nodes.
-func (p *pages) check(r *http.Request, connect, inside bool) *connect.Error {
+func (p *Pages) check(r *http.Request, connect, inside bool) *connect.Error {
 	if inside {
 		return rpcerr.New(rpcerr.ForeignPage, "why", "this port is for nodes", "todo", "Use the port of the API")
 	}
@@ -91,7 +92,7 @@ func (p *pages) check(r *http.Request, connect, inside bool) *connect.Error {
 }
 
 // sameOrigin refuses changes by pages of other origins than this node's, unless they are allowed.
-func (p *pages) sameOrigin(r *http.Request) *connect.Error {
+func (p *Pages) sameOrigin(r *http.Request) *connect.Error {
 	if p.cross.Check(r) == nil {
 		return nil
 	}
@@ -101,7 +102,7 @@ func (p *pages) sameOrigin(r *http.Request) *connect.Error {
 }
 
 // ownPage refuses a change by a browser's session unless a page of this node asks for it. Cookies come along by themselves.
-func (p *pages) ownPage(r *http.Request) *connect.Error {
+func (p *Pages) ownPage(r *http.Request) *connect.Error {
 	if r.Method == http.MethodGet || r.Method == http.MethodHead || r.Header.Get("Sec-Fetch-Site") == "same-origin" {
 		return nil
 	}
@@ -121,8 +122,8 @@ func hasPrivateName(host string) bool {
 	return slices.ContainsFunc(privateSuffixes, func(suffix string) bool { return strings.HasSuffix(host, suffix) })
 }
 
-// share answers with the pages of allowed origins.
-func (p *pages) share(next http.Handler) http.Handler {
+// Share answers with the pages of allowed origins.
+func (p *Pages) Share(next http.Handler) http.Handler {
 	if p.shared == nil {
 		return next
 	}

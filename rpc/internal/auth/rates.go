@@ -1,4 +1,4 @@
-package rpc
+package auth
 
 import (
 	"context"
@@ -39,8 +39,8 @@ const (
 	maxInTurn = 4096
 )
 
-// keyUse is what a node remembers of the use of a key. All its secrets share it.
-type keyUse struct {
+// KeyUse is what a node remembers of the use of a key. All its secrets share it.
+type KeyUse struct {
 	lastMs  atomic.Int64
 	toldMs  atomic.Int64 // lastMs as the leader knows it
 	limiter atomic.Pointer[rate.Limiter]
@@ -49,7 +49,7 @@ type keyUse struct {
 	inTurn  atomic.Int32
 }
 
-func newKeyUse() *keyUse { return &keyUse{atOnce: make(chan struct{}, maxAtOnce)} }
+func newKeyUse() *KeyUse { return &KeyUse{atOnce: make(chan struct{}, maxAtOnce)} }
 
 // callsPerSecond that a key may make at one node.
 func callsPerSecond(key *logv1.ApiKey) int64 {
@@ -71,7 +71,7 @@ func callsPerSecond(key *logv1.ApiKey) int64 {
 }
 
 // limit the calls of a key as it is now.
-func (u *keyUse) limit(key *logv1.ApiKey) {
+func (u *KeyUse) limit(key *logv1.ApiKey) {
 	n := callsPerSecond(key)
 	switch before := u.limiter.Load(); {
 	case n == noCallLimit:
@@ -83,7 +83,7 @@ func (u *keyUse) limit(key *logv1.ApiKey) {
 
 // take a call with a body of so many bytes. What comes too fast waits a little, so that a program which waits for answers slows down by itself. What comes much
 // too fast is refused after that.
-func (u *keyUse) take(ctx context.Context, node, name string, bytes int64) *connect.Error {
+func (u *KeyUse) take(ctx context.Context, node, name string, bytes int64) *connect.Error {
 	now := time.Now()
 	u.lastMs.Store(now.UnixMilli())
 	limiter := u.limiter.Load()
@@ -103,14 +103,14 @@ func (u *keyUse) take(ctx context.Context, node, name string, bytes int64) *conn
 	return u.tooMany(node, name, limiter, wait)
 }
 
-func (u *keyUse) tooMany(node, name string, limiter *rate.Limiter, wait time.Duration) *connect.Error {
+func (u *KeyUse) tooMany(node, name string, limiter *rate.Limiter, wait time.Duration) *connect.Error {
 	retry := min(max(wait, leastRetry), mostRetry)
 	return rpcerr.After(rpcerr.TooManyCalls, retry, "key", name, "most", strconv.FormatFloat(float64(limiter.Limit()), 'f', 0, 64),
 		"node_id", node, "retry_ms", strconv.FormatInt(retry.Milliseconds(), 10))
 }
 
 // enter returns when it is a call's turn; call leave at its end. It is for calls that don't wait for anything but the log.
-func (u *keyUse) enter(ctx context.Context, node, name string) (leave func(), err *connect.Error) {
+func (u *KeyUse) enter(ctx context.Context, node, name string) (leave func(), err *connect.Error) {
 	limiter := u.limiter.Load()
 	if limiter == nil {
 		return func() {}, nil
@@ -132,10 +132,10 @@ func (u *keyUse) enter(ctx context.Context, node, name string) (leave func(), er
 	}
 }
 
-func (u *keyUse) leave() { <-u.atOnce }
+func (u *KeyUse) leave() { <-u.atOnce }
 
-// spend so many calls that came together on a stream. It refuses nothing: the stream is read on when they are paid for.
-func (u *keyUse) spend(ctx context.Context, calls int) {
+// Spend so many calls that came together on a stream. It refuses nothing: the stream is read on when they are paid for.
+func (u *KeyUse) Spend(ctx context.Context, calls int) {
 	now := time.Now()
 	u.lastMs.Store(now.UnixMilli())
 	if limiter := u.limiter.Load(); limiter != nil {
