@@ -81,7 +81,7 @@ type quietTransport struct{ *raft.NetworkTransport }
 
 func (quietTransport) SetHeartbeatHandler(func(raft.RPC)) {}
 
-// start with the settings of cluster/config.go, cluster/stores.go and cluster/transport.go.
+// start with the settings of cluster/config.go, cluster/stores.go and cluster/internal/transport.
 func (n raftNode) start() (*raft.Raft, error) {
 	logger := hclog.New(&hclog.LoggerOptions{Level: hclog.Warn, Output: os.Stderr})
 	stable, err := openBolt(filepath.Join(n.Dir, "stable.db"))

@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/fairlane-scheduler/fairlane/cluster/internal/transport"
 	"github.com/fairlane-scheduler/fairlane/cluster/raftstore"
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
@@ -82,7 +83,7 @@ func bareRaft(b *testing.B, store string) (leader *raft.Raft) {
 		if err != nil {
 			b.Fatal(err)
 		}
-		wire, err := openTransport(wireConfig{Listen: c.RaftListen, Logger: c.Logger})
+		wire, err := transport.Open(transport.Config{Listen: c.RaftListen, Logger: c.Logger})
 		if err != nil {
 			b.Fatal(err)
 		}

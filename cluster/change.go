@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/fairlane-scheduler/fairlane/cluster/internal/transport"
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
@@ -63,8 +64,8 @@ func (n *Node) PromoteNode(ctx context.Context, id string, expected uint64) (uin
 		if isVoter(server) {
 			return nil
 		}
-		if contact := n.wire.contact(server.ID); !n.answers(server.ID) || contact.lastIndex+promoteBehind < n.raft.LastIndex() {
-			why := fmt.Sprintf("it answered last %s ago and its log reaches %d of %d", ago(contact.answered), contact.lastIndex, n.raft.LastIndex())
+		if contact := n.wire.Contact(server.ID); !n.answers(server.ID) || contact.LastIndex+promoteBehind < n.raft.LastIndex() {
+			why := fmt.Sprintf("it answered last %s ago and its log reaches %d of %d", ago(contact.Answered), contact.LastIndex, n.raft.LastIndex())
 			return &UnsafeChangeError{Change: "promotion", ID: id, Why: why, Todo: "Wait until it has caught up; fairlane cluster status shows how far it is."}
 		}
 		if err := n.waitQuorum(ctx, "promotion", id, r.with(server.ID, raft.Voter)); err != nil {
@@ -122,7 +123,7 @@ func (n *Node) TransferLeadership(ctx context.Context, id string) (leader string
 			return &TransferError{ID: id, Why: "it is no voter"}
 		}
 		if !n.answers(server.ID) {
-			return &TransferError{ID: id, Why: fmt.Sprintf("it answered last %s ago", ago(n.wire.contact(server.ID).answered))}
+			return &TransferError{ID: id, Why: fmt.Sprintf("it answered last %s ago", ago(n.wire.Contact(server.ID).Answered))}
 		}
 		return n.transfer(ctx, server)
 	})
@@ -289,7 +290,7 @@ func (n *Node) yield(ctx context.Context, r roster) error {
 		return &TransferError{Why: fmt.Sprintf("no other voter answered in the last %v", healthyAge)}
 	}
 	return n.transfer(ctx, slices.MaxFunc(voters, func(a, b raft.Server) int {
-		return cmp.Or(cmp.Compare(n.wire.contact(a.ID).lastIndex, n.wire.contact(b.ID).lastIndex), cmp.Compare(a.ID, b.ID))
+		return cmp.Or(cmp.Compare(n.wire.Contact(a.ID).LastIndex, n.wire.Contact(b.ID).LastIndex), cmp.Compare(a.ID, b.ID))
 	}))
 }
 
@@ -318,11 +319,8 @@ func ago(at time.Time) string {
 // nowhereOf gives the address of a node in the configuration between that somebody else was found at its former one and that its own is corrected: raft
 // wants every address once, and nodes may have changed places in a circle. Meanwhile raft calls the node where gossip says it is.
 func nowhereOf(id raft.ServerID) raft.ServerAddress {
-	return raft.ServerAddress(string(id) + movedAway)
+	return raft.ServerAddress(string(id) + transport.MovedAway)
 }
-
-// movedAway ends such an address. It is never looked up.
-const movedAway = ".moved:0"
 
 // vacate the address for the node that is there now, and give the members as they are then. sure: nobody else can be there. Else the former holder
 // must live elsewhere, as gossip knows. The caller holds the members.

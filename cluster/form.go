@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/fairlane-scheduler/fairlane/cluster/gossip"
+	"github.com/fairlane-scheduler/fairlane/cluster/internal/transport"
 	"github.com/fairlane-scheduler/fairlane/cluster/logonce"
 )
 
@@ -108,7 +109,7 @@ func (n *Node) soughtBy(h Hello) {
 	n.outside.soughtAt = time.Now()
 	n.outside.sought = fmt.Sprintf("cluster %s looks for its node %s at this address, and this node began a cluster of its own. "+
 		"If its disk was emptied, start it with an empty data directory and with --join of the others instead of --bootstrap. "+
-		"If the new cluster is wanted, remove that node from the other one (fairlane cluster remove)", clipped(h.Cluster), clipped(h.To))
+		"If the new cluster is wanted, remove that node from the other one (fairlane cluster remove)", transport.Clipped(h.Cluster), transport.Clipped(h.To))
 	if len(n.servers()) == 1 && n.outside.told.IsNew(n.outside.sought) {
 		n.log.Warn("this node began a second cluster", "why", n.outside.sought)
 	}

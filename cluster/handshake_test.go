@@ -17,6 +17,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
+	"github.com/fairlane-scheduler/fairlane/cluster/internal/transport"
 	"github.com/fairlane-scheduler/fairlane/cluster/raftstore"
 )
 
@@ -26,7 +27,7 @@ func TestHandshakeRefusesStrangers(t *testing.T) {
 	other := newWorld(t, raftstore.WAL, 1, nil)
 	a, b := newWorld(t, raftstore.WAL, 1, nil).nodes[0], other.nodes[0]
 	at := b.Status().RaftAddress
-	for _, c := range []struct{ service, id string }{{serviceRaft, b.ID()}, {serviceRaft, a.ID()}, {serviceCalls, ""}, {serviceCalls, b.ID()}} {
+	for _, c := range []struct{ service, id string }{{transport.ServiceRaft, b.ID()}, {transport.ServiceRaft, a.ID()}, {transport.ServiceCalls, ""}, {transport.ServiceCalls, b.ID()}} {
 		var refused *StrangerError
 		_, err := a.wire.DialNode(c.service, c.id, at, 5*time.Second)
 		if !errors.As(err, &refused) || !refused.Foreign() || refused.Own != a.clusterID() || refused.Other != b.clusterID() || refused.Found != b.ID() {
@@ -34,17 +35,17 @@ func TestHandshakeRefusesStrangers(t *testing.T) {
 		}
 	}
 	var refused *StrangerError
-	if _, err := b.wire.DialNode(serviceRaft, a.ID(), at, 5*time.Second); !errors.As(err, &refused) || refused.Foreign() || refused.Found != b.ID() {
+	if _, err := b.wire.DialNode(transport.ServiceRaft, a.ID(), at, 5*time.Second); !errors.As(err, &refused) || refused.Foreign() || refused.Found != b.ID() {
 		t.Errorf("another node at the address: %v", err)
 	}
 	other.untilRules() // the state remembers removals
 	if err := b.forget(t.Context(), "gone"); err != nil {
 		t.Fatal(err)
 	}
-	if refused := b.receive(Hello{serviceRaft, "gone", b.ID(), b.clusterID()}); refused == nil || !refused.Removed {
+	if refused := b.receive(Hello{Service: transport.ServiceRaft, From: "gone", To: b.ID(), Cluster: b.clusterID()}); refused == nil || !refused.Removed {
 		t.Errorf("a removed node: %v", refused)
 	}
-	if refused := b.receive(Hello{serviceCalls, "gone", "", b.clusterID()}); refused != nil {
+	if refused := b.receive(Hello{Service: transport.ServiceCalls, From: "gone", To: "", Cluster: b.clusterID()}); refused != nil {
 		t.Errorf("a removed node cannot ask whether it was removed: %v", refused)
 	}
 	for _, text := range []string{"CONNECT /else HTTP/1.1\r\n\r\n", "CONNECT " + strings.Repeat("x", 8<<10), "CONNECT /raft HTTP/1.1\r\n\r\nmore"} {
@@ -85,7 +86,7 @@ func TestEmptiedDiskAtTheSameAddress(t *testing.T) {
 			}
 			w.join(fresh)
 			m, _ := w.member(gone.ID())
-			if _, err := w.leader().wire.DialNode(serviceRaft, gone.ID(), m.RaftAddress, time.Second); err == nil || !strings.Contains(err.Error(), "not known") {
+			if _, err := w.leader().wire.DialNode(transport.ServiceRaft, gone.ID(), m.RaftAddress, time.Second); err == nil || !strings.Contains(err.Error(), "not known") {
 				t.Errorf("the former node is looked for at %s: %v", m.RaftAddress, err)
 			}
 			w.until("the node to vote", func() bool { m, _ := w.member(fresh.ID()); return m.Voter })
@@ -158,13 +159,13 @@ func TestClusterIsKnownAtOnce(t *testing.T) {
 func TestFreshNodeAdoptsOneCluster(t *testing.T) {
 	w := &world{t: t, store: raftstore.WAL}
 	fresh := w.start(w.config(t.TempDir()))
-	if refused := fresh.receive(Hello{serviceRaft, "x", fresh.ID(), "one"}); refused != nil {
+	if refused := fresh.receive(Hello{Service: transport.ServiceRaft, From: "x", To: fresh.ID(), Cluster: "one"}); refused != nil {
 		t.Fatal(refused)
 	}
 	if id, _, _ := readCluster(fresh.config.DataDir); id != "one" {
 		t.Errorf("the id on the disk is %q", id)
 	}
-	if refused := fresh.receive(Hello{serviceRaft, "y", fresh.ID(), "two"}); refused == nil || !refused.Foreign() {
+	if refused := fresh.receive(Hello{Service: transport.ServiceRaft, From: "y", To: fresh.ID(), Cluster: "two"}); refused == nil || !refused.Foreign() {
 		t.Errorf("a second cluster: %v", refused)
 	}
 }
@@ -198,7 +199,7 @@ func TestMixedDirectoryEnds(t *testing.T) {
 func TestFormerLeaderMustKnowTheNode(t *testing.T) {
 	w := &world{t: t, store: raftstore.WAL}
 	fresh := w.start(w.config(t.TempDir()))
-	former, err := openTransport(wireConfig{Listen: "127.0.0.1:0", Logger: hclog.NewNullLogger()})
+	former, err := transport.Open(transport.Config{Listen: "127.0.0.1:0", Logger: hclog.NewNullLogger()})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -215,7 +215,7 @@ func (n *Node) heir(forClock bool) (raft.Server, bool) {
 		if h.NotLeading && !forClock && (!n.health.hasLastingShortage() || !n.health.hasSpace(h.ID)) {
 			continue
 		}
-		has := n.wire.contact(server.ID).lastIndex
+		has := n.wire.Contact(server.ID).LastIndex
 		if better := !h.NotLeading && !fit; !found || better || h.NotLeading != fit && has > most {
 			best, found, fit, most = server, true, !h.NotLeading, has
 		}

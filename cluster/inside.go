@@ -6,8 +6,19 @@ import (
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/cluster/certs"
+	"github.com/fairlane-scheduler/fairlane/cluster/internal/transport"
 	"github.com/fairlane-scheduler/fairlane/fsm"
 )
+
+// Hello is what the caller of the port between nodes sends first: the IDs of nodes and a cluster.
+type Hello = transport.Hello
+
+// Self describes the node behind a transport.
+type Self = transport.Self
+
+// StrangerError reports a refused connection: the node at the address is not the intended one, or
+// the two nodes do not belong to the same cluster. Nothing was sent.
+type StrangerError = transport.StrangerError
 
 // InsideRules are the lowest of a node that serves calls on the port between nodes; older ones serve them at their API only.
 const InsideRules = 5
@@ -28,17 +39,13 @@ func (n *Node) DialInside(ctx context.Context, _, address string) (net.Conn, err
 	if deadline, ok := ctx.Deadline(); ok {
 		limit = min(limit, time.Until(deadline))
 	}
-	return n.wire.DialNode(serviceCalls, "", address, limit)
+	return n.wire.DialNode(transport.ServiceCalls, "", address, limit)
 }
 
 // DialMember is DialInside for a process that runs no node. bundle is nil without TLS. It returns a
 // *StrangerError if the node at the address belongs to another cluster than clusterID.
 func DialMember(bundle *certs.Bundle, clusterID, raftAddress string) (net.Conn, error) {
-	s := &stream{self: &Self{ClusterID: func() string { return clusterID }}}
-	if bundle != nil {
-		s.tls = bundle.ClusterClient()
-	}
-	return s.dialNode(serviceCalls, "", raftAddress, insideTime)
+	return transport.DialMember(bundle, clusterID, raftAddress, insideTime)
 }
 
 // LeaderInside gives the address of the leader's port between nodes. serves: it is another node and takes calls there.
@@ -64,11 +71,11 @@ func (n *Node) receive(h Hello) *StrangerError {
 			n.soughtBy(h)
 		}
 		return refused
-	case h.Service == serviceRaft && n.WasRemoved(h.From):
+	case h.Service == transport.ServiceRaft && n.WasRemoved(h.From):
 		// After a recovery of one node the others may still run, with a log that is no longer this cluster's.
 		refused.Removed = true
 		return refused
-	case h.Service == serviceRaft && h.Cluster != "":
+	case h.Service == transport.ServiceRaft && h.Cluster != "":
 		if !n.adopt(h.Cluster) {
 			refused.Other = n.clusterID()
 			return refused

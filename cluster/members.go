@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/fairlane-scheduler/fairlane/cluster/internal/transport"
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
@@ -77,7 +78,7 @@ func (n *Node) checkAddress(id, raftAddress string, rules uint32) (there bool, e
 	if member, _ := serverOf(n.servers(), raft.ServerID(id)); rules < InsideRules || string(member.Address) == raftAddress || n.wasRemoved(id) {
 		return false, nil
 	}
-	conn, err := n.wire.DialNode(serviceCalls, id, raftAddress, insideTime)
+	conn, err := n.wire.DialNode(transport.ServiceCalls, id, raftAddress, insideTime)
 	if err != nil {
 		return false, &UnsafeChangeError{
 			Change: "joining", ID: id, Why: fmt.Sprintf("the leader does not reach it at its raft address %s: %v", raftAddress, err),
@@ -275,7 +276,7 @@ func (r roster) with(id raft.ServerID, suffrage raft.ServerSuffrage) []raft.Serv
 
 // answers tells whether a node answered this leader a short while ago.
 func (n *Node) answers(id raft.ServerID) bool {
-	return string(id) == n.id || time.Since(n.wire.contact(id).answered) <= healthyAge
+	return string(id) == n.id || time.Since(n.wire.Contact(id).Answered) <= healthyAge
 }
 
 // record of a node in the replicated state; nil: none.

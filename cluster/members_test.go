@@ -249,7 +249,7 @@ func TestDeadVoterIsReplaced(t *testing.T) {
 	leader, dead := w.leader(), w.followers()[0]
 	w.close(dead)
 	w.until("the leader to miss a voter", func() bool { return !leader.answers(raft.ServerID(dead.ID())) })
-	w.until("it to count as dead", func() bool { return time.Since(leader.wire.contact(raft.ServerID(dead.ID())).answered) > 5*time.Second })
+	w.until("it to count as dead", func() bool { return time.Since(leader.wire.Contact(raft.ServerID(dead.ID())).Answered) > 5*time.Second })
 	if _, in := w.member(dead.ID()); !in {
 		t.Fatal("a dead voter without a successor was removed")
 	}

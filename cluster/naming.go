@@ -17,6 +17,7 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/cluster/fault"
 	"github.com/fairlane-scheduler/fairlane/cluster/internal/checksum"
+	"github.com/fairlane-scheduler/fairlane/cluster/internal/transport"
 	"github.com/fairlane-scheduler/fairlane/cluster/raftstore"
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
@@ -114,7 +115,7 @@ func (n *Node) adopt(id string) bool {
 	n.belongs.Lock()
 	defer n.belongs.Unlock()
 	if n.belongs.id != "" || !n.Fresh() { // data without an id are of a cluster that had none yet
-		return !areForeign(n.belongs.id, id)
+		return !transport.AreForeign(n.belongs.id, id)
 	}
 	if err := writeCluster(n.config.DataDir, id, n.config.ClusterName); err != nil {
 		n.log.Warn("the id of the cluster was not written down", "error", err)
@@ -247,7 +248,7 @@ func (n *Node) noteCluster(id, name string) bool {
 	switch {
 	case err == nil && known == id && called == name:
 		return true
-	case err == nil && areForeign(known, id):
+	case err == nil && transport.AreForeign(known, id):
 		n.fatal(&MixedError{Dir: n.config.DataDir, Own: known, Other: id})
 		return true
 	}

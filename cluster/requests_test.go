@@ -6,6 +6,7 @@ import (
 	"net"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -14,15 +15,16 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/fairlane-scheduler/fairlane/cluster/fault"
+	"github.com/fairlane-scheduler/fairlane/cluster/internal/transport"
 	"github.com/fairlane-scheduler/fairlane/cluster/raftstore"
 )
 
 // What is done about raft's departures from the Raft paper, against real raft over TCP.
 
 // otherTransport is that of a node which is not there.
-func otherTransport(t *testing.T, id string) *transport {
-	wire, err := openTransport(wireConfig{
-		Listen: "127.0.0.1:0", Logger: hclog.NewNullLogger(),
+func otherTransport(t *testing.T, id string, log *raftstore.Log) *transport.Transport {
+	wire, err := transport.Open(transport.Config{
+		Listen: "127.0.0.1:0", Log: log, Logger: hclog.NewNullLogger(),
 		Self: &Self{ID: id, ClusterID: func() string { return "" }, Fresh: func() bool { return true }, Receive: func(Hello) *StrangerError { return nil }},
 	})
 	if err != nil {
@@ -70,7 +72,7 @@ func TestLateSnapshotTakesNothing(t *testing.T) {
 			request, state := w.snapshotOf(leader, leader.raft.CurrentTerm())
 			defer state.Close()
 			var answer raft.InstallSnapshotResponse
-			if err := otherTransport(t, leader.ID()).InstallSnapshot("", follower.wire.LocalAddr(), request, &answer, state); err != nil || !answer.Success {
+			if err := otherTransport(t, leader.ID(), nil).InstallSnapshot("", follower.wire.LocalAddr(), request, &answer, state); err != nil || !answer.Success {
 				t.Fatal(answer, err)
 			}
 			var entry raft.Log
@@ -97,7 +99,7 @@ func TestRequestsThatReachIntoASnapshot(t *testing.T) {
 			defer state.Close()
 			ended := make(chan error, 1)
 			w.edit = func(c *Config) { c.OnFatal = func(err error) { ended <- err } }
-			follower, leader := w.open(t.TempDir(), false), otherTransport(t, w.nodes[0].ID())
+			follower, leader := w.open(t.TempDir(), false), otherTransport(t, w.nodes[0].ID(), nil)
 			var installed raft.InstallSnapshotResponse
 			if err := leader.InstallSnapshot("", follower.wire.LocalAddr(), snapshot, &installed, state); err != nil || !installed.Success {
 				t.Fatal(installed, err)
@@ -242,11 +244,11 @@ func TestVoteLossIsAwaitedFromItsFirstMoment(t *testing.T) {
 	id := raft.ServerID(w.leader().id)
 	taken := &raft.Log{Index: leader.LastIndex() + 1000, Term: leader.CurrentTerm(), Type: raft.LogConfiguration, Data: raft.EncodeConfiguration(raft.Configuration{})}
 	request := &raft.AppendEntriesRequest{Term: leader.CurrentTerm(), Entries: []*raft.Log{taken}}
-	if err := awaitVoteLoss(leader, id, request); !errors.Is(err, errVoteLoss) {
+	if err := w.leader().wire.Correct(id, request); !errors.Is(err, transport.ErrVoteLoss) {
 		t.Errorf("an entry of this term went out before its commit: %v", err)
 	}
 	taken.Term-- // Of a former leader: a later configuration gave the vote back.
-	if err := awaitVoteLoss(leader, id, request); err != nil {
+	if err := w.leader().wire.Correct(id, request); err != nil {
 		t.Error(err)
 	}
 }
@@ -297,7 +299,7 @@ func TestLeaderStaysWhileOthersInstall(t *testing.T) {
 		data, stream := io.Pipe()
 		streams = append(streams, stream)
 		sending.Go(func() {
-			_ = otherTransport(t, leader.ID()).InstallSnapshot("", follower.wire.LocalAddr(), request, &raft.InstallSnapshotResponse{}, data)
+			_ = otherTransport(t, leader.ID(), nil).InstallSnapshot("", follower.wire.LocalAddr(), request, &raft.InstallSnapshotResponse{}, data)
 		})
 		w.until("raft to wait for the snapshot", func() bool {
 			begun, _ := filepath.Glob(filepath.Join(follower.config.DataDir, "snapshots", "*.tmp"))
@@ -325,8 +327,7 @@ func TestLeaderStaysWhileOthersInstall(t *testing.T) {
 func TestHeartbeatsWhileRaftIsBusy(t *testing.T) {
 	w := newWorld(t, raftstore.WAL, 1, nil)
 	term := w.leader().raft.CurrentTerm()
-	busy, leader := otherTransport(t, "busy"), otherTransport(t, "leader")
-	busy.log = w.leader().stores.Log
+	busy, leader := otherTransport(t, "busy", w.leader().stores.Log), otherTransport(t, "leader", nil)
 	busy.Started(w.leader().raft) // it is asked for the term alone
 	busy.Serve()
 	requests := busy.Consumer()
@@ -365,4 +366,31 @@ func TestHeartbeatsWhileRaftIsBusy(t *testing.T) {
 	if err := errors.Join(<-appended, <-later); err != nil {
 		t.Error(err)
 	}
+}
+
+// A node that is down costs its leader one line of the log, and another one when it answers again.
+func TestSilentNodeIsLoggedOnce(t *testing.T) {
+	var log lines
+	w := newWorld(t, raftstore.WAL, 3, func(c *Config) { c.Logger = hclog.New(&hclog.LoggerOptions{Level: hclog.Warn, Output: &log}) })
+	leader, gone := w.leader(), w.followers()[0]
+	lines := func() (about []string) {
+		for _, line := range log.all() {
+			if strings.Contains(line, gone.ID()) && strings.Contains(line, "answer") || strings.Contains(line, "failed to") && strings.Contains(line, gone.Status().RaftAddress) {
+				about = append(about, line)
+			}
+		}
+		return about
+	}
+	before := len(lines())
+	w.close(gone)
+	w.until("the leader to miss it", func() bool { return !leader.answers(raft.ServerID(gone.ID())) }) // after 3 s and some dozen attempts
+	if got := lines()[before:]; len(got) != 1 || !strings.Contains(got[0], "does not answer") {
+		t.Errorf("%d lines, want 1:\n%s", len(got), strings.Join(got, "\n"))
+	}
+	for i, n := range w.nodes {
+		if n == gone {
+			w.nodes[i] = w.reopen(gone)
+		}
+	}
+	w.until("the log to say that it is back", func() bool { return strings.Contains(strings.Join(lines()[before:], "\n"), "answers again") })
 }

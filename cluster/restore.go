@@ -186,7 +186,7 @@ func named(clusterID string) string {
 func (n *Node) votersAnswer() error {
 	var silent []string
 	for _, server := range n.servers() {
-		if isVoter(server) && string(server.ID) != n.id && time.Since(n.wire.contact(server.ID).at) > restoreContact {
+		if isVoter(server) && string(server.ID) != n.id && time.Since(n.wire.Contact(server.ID).At) > restoreContact {
 			silent = append(silent, string(server.ID))
 		}
 	}

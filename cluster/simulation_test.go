@@ -17,6 +17,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
+	"github.com/fairlane-scheduler/fairlane/cluster/internal/transport"
 	"github.com/fairlane-scheduler/fairlane/cluster/raftstore"
 )
 
@@ -69,7 +70,8 @@ type simProcess struct {
 	n      *simNode
 	raft   *raft.Raft
 	stores *raftstore.Stores
-	wire   *transport // corrects requests; it has no network
+	wire   *transport.Transport // corrects requests; it has no network
+	ended  chan struct{}
 	calls  chan raft.RPC
 
 	// Guarded by n.mu.
@@ -99,14 +101,14 @@ func (w *simulation) fail(format string, args ...any) {
 }
 
 func (n *simNode) start() {
-	p := &simProcess{n: n, calls: make(chan raft.RPC), own: make(map[uint64]bool)}
+	p := &simProcess{n: n, calls: make(chan raft.RPC), ended: make(chan struct{}), own: make(map[uint64]bool)}
 	stores, err := raftstore.Over(p, p, simSnapshots{p})
 	if err != nil {
 		n.w.fail("start: %v", err)
 		return
 	}
 	p.stores = stores
-	p.wire = &transport{stream: &stream{}, log: stores.Log, requests: p.calls, received: make(chan raft.RPC), closing: make(chan struct{}), fatal: func(err error) { n.w.fail("node %d ends: %v", n.id, err) }}
+	p.wire = transport.Detached(p.calls, p.ended, stores.Log, func(err error) { n.w.fail("node %d ends: %v", n.id, err) })
 	timing := Timing{Heartbeat: 100 * time.Millisecond, Election: 100 * time.Millisecond, LeaderLease: 100 * time.Millisecond, SnapshotBatches: 25, SnapshotInterval: 100 * time.Millisecond, TrailingLogs: 10}
 	c := Config{Timing: timing, Logger: n.w.log.Named(strconv.Itoa(n.id))}.raft(strconv.Itoa(n.id))
 	if known, err := raft.HasExistingState(stores.Log, stores.Stable, stores.Snapshots); err != nil {
@@ -126,7 +128,6 @@ func (n *simNode) start() {
 	}
 	stores.Log.WriteBehind(func() bool { return p.raft.State() == raft.Leader })
 	p.wire.Started(p.raft)
-	go p.wire.receive()
 	n.w.mu.Lock()
 	defer n.w.mu.Unlock()
 	n.process = p
@@ -148,7 +149,7 @@ func (n *simNode) stop() {
 	}
 	n.writing = nil
 	n.mu.Unlock()
-	close(p.wire.closing)
+	close(p.ended)
 	p.raft.Shutdown()
 	go p.stores.Close()
 }
@@ -424,7 +425,7 @@ func ask[R any](p *simProcess, target raft.ServerAddress, command any, data io.R
 
 func (p *simProcess) AppendEntries(id raft.ServerID, target raft.ServerAddress, request *raft.AppendEntriesRequest, answer *raft.AppendEntriesResponse) error {
 	own := *request // the receiver corrects it too
-	if err := p.wire.correct(id, &own); err != nil {
+	if err := p.wire.Correct(id, &own); err != nil {
 		return err
 	}
 	return ask(p, target, &own, nil, answer)
@@ -450,7 +451,7 @@ func (p *simProcess) AppendEntriesPipeline(raft.ServerID, raft.ServerAddress) (r
 	return nil, raft.ErrPipelineReplicationNotSupported
 }
 
-func (p *simProcess) Consumer() <-chan raft.RPC                               { return p.wire.received }
+func (p *simProcess) Consumer() <-chan raft.RPC                               { return p.wire.Consumer() }
 func (p *simProcess) LocalAddr() raft.ServerAddress                           { return raft.ServerAddress(strconv.Itoa(p.n.id)) }
 func (p *simProcess) EncodePeer(_ raft.ServerID, a raft.ServerAddress) []byte { return []byte(a) }
 func (p *simProcess) DecodePeer(b []byte) raft.ServerAddress                  { return raft.ServerAddress(b) }

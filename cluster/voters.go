@@ -6,6 +6,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/fairlane-scheduler/fairlane/cluster/internal/transport"
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
@@ -31,9 +32,9 @@ func newPatience() *patience {
 }
 
 // silence of a node so far, as this leader has seen it.
-func (p *patience) silence(c contact) time.Duration {
-	if c.answered.After(p.began) {
-		return time.Since(c.answered)
+func (p *patience) silence(c transport.Contact) time.Duration {
+	if c.Answered.After(p.began) {
+		return time.Since(c.Answered)
 	}
 	return time.Since(p.began)
 }
@@ -43,7 +44,7 @@ func (l *leadership) keepMembers() {
 	n := l.node
 	own := &logv1.SetNode{Id: n.id, RaftAddress: string(n.wire.LocalAddr()), ApiAddress: n.config.APIAdvertise, Rules: n.ownRules()}
 	recorded := false
-	n.wire.forget()
+	n.wire.Forget()
 	p := newPatience()
 	timer := time.NewTimer(memberLook)
 	defer timer.Stop()
@@ -112,8 +113,8 @@ func (l *leadership) moveSelf(r roster, server raft.Server) bool {
 // promote a node that was caught up and healthy for Timing.PromoteAfter, unless an operator demoted it.
 func (l *leadership) promote(r roster, server raft.Server, p *patience) bool {
 	n := l.node
-	contact := n.wire.contact(server.ID)
-	if isVoter(server) || time.Since(contact.at) > contactAge || contact.lastIndex+promoteBehind < n.raft.LastIndex() || n.record(string(server.ID)).GetDemoted() {
+	contact := n.wire.Contact(server.ID)
+	if isVoter(server) || time.Since(contact.At) > contactAge || contact.LastIndex+promoteBehind < n.raft.LastIndex() || n.record(string(server.ID)).GetDemoted() {
 		delete(p.healthy, server.ID)
 		return false
 	}
@@ -154,7 +155,7 @@ func (l *leadership) succeed(r roster, successor raft.Server, p *patience) error
 		if marked == string(successor.ID) {
 			return nil // of a former attempt
 		}
-		if silence := p.silence(n.wire.contact(server.ID)); isVoter(server) && string(server.ID) != n.id && marked == "" && silence > longest {
+		if silence := p.silence(n.wire.Contact(server.ID)); isVoter(server) && string(server.ID) != n.id && marked == "" && silence > longest {
 			dead, longest = server, silence
 		}
 	}
@@ -167,7 +168,7 @@ func (l *leadership) succeed(r roster, successor raft.Server, p *patience) error
 // revive a voter that answers again: it needs no successor.
 func (l *leadership) revive(_ roster, server raft.Server) bool {
 	n := l.node
-	if time.Since(n.wire.contact(server.ID).answered) > contactAge || n.record(string(server.ID)).GetSuccessor() == "" {
+	if time.Since(n.wire.Contact(server.ID).Answered) > contactAge || n.record(string(server.ID)).GetSuccessor() == "" {
 		return false
 	}
 	n.log.Info("a voter that was silent answers again and stays", "node", server.ID)
@@ -180,7 +181,7 @@ func (l *leadership) revive(_ roster, server raft.Server) bool {
 // replace a dead voter: remove it once its successor votes and answers.
 func (l *leadership) replace(r roster, server raft.Server, p *patience) bool {
 	n := l.node
-	if !isVoter(server) || p.silence(n.wire.contact(server.ID)) < n.config.Timing.DeadAfter {
+	if !isVoter(server) || p.silence(n.wire.Contact(server.ID)) < n.config.Timing.DeadAfter {
 		return false
 	}
 	successor, known := serverOf(r.servers, raft.ServerID(n.record(string(server.ID)).GetSuccessor()))

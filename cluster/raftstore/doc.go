@@ -52,7 +52,7 @@
 // # Where the library departs from the Raft paper
 //
 // Requests between nodes are corrected before they are sent and when they arrive, so one side of an
-// older version does no harm (requests.go of package cluster).
+// older version does no harm (requests.go of package transport).
 //
 //   - A follower commits up to the end of its log, not up to the last entry that the request compared
 //     (figure 2), and applies entries that were never committed. The leader's commit index is lowered.

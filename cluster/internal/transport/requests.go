@@ -1,4 +1,4 @@
-package cluster
+package transport
 
 import (
 	"bytes"
@@ -22,10 +22,10 @@ const (
 	voteLossWait = time.Second
 )
 
-var errVoteLoss = errors.New("cluster: a configuration that takes this node's vote is not committed yet")
+var ErrVoteLoss = errors.New("cluster: a configuration that takes this node's vote is not committed yet")
 
-// correct a request before it is sent to node id.
-func (t *transport) correct(id raft.ServerID, request *raft.AppendEntriesRequest) error {
+// Correct a request before it is sent to node id.
+func (t *Transport) Correct(id raft.ServerID, request *raft.AppendEntriesRequest) error {
 	if err := awaitVoteLoss(t.raft.Load(), id, request); err != nil {
 		return err
 	}
@@ -57,7 +57,7 @@ func awaitVoteLoss(leader *raft.Raft, id raft.ServerID, request *raft.AppendEntr
 				break
 			}
 			if leader.State() != raft.Leader || time.Now().After(end) {
-				return errVoteLoss // raft tries again as long as it leads.
+				return ErrVoteLoss // raft tries again as long as it leads.
 			}
 		}
 	}
@@ -69,7 +69,7 @@ func hasVote(c raft.Configuration, id raft.ServerID) bool {
 }
 
 // Consumer gives raft the requests of other nodes, corrected.
-func (t *transport) Consumer() <-chan raft.RPC {
+func (t *Transport) Consumer() <-chan raft.RPC {
 	t.consume.Do(func() { go t.receive() })
 	return t.received
 }
@@ -77,7 +77,7 @@ func (t *transport) Consumer() <-chan raft.RPC {
 // receive corrects requests until the transport closes. It passes them on one at a time, which costs
 // nothing: raft answers one before it takes the next. So no snapshot is installed between the
 // correction of a request and its answer.
-func (t *transport) receive() {
+func (t *Transport) receive() {
 	for {
 		if len(t.later) > 0 {
 			rpc := t.later[0]
@@ -94,7 +94,7 @@ func (t *transport) receive() {
 	}
 }
 
-func (t *transport) handle(rpc raft.RPC) {
+func (t *Transport) handle(rpc raft.RPC) {
 	if err := t.checkSender(rpc.Command); err != nil {
 		rpc.Respond(nil, err)
 		return
@@ -123,7 +123,7 @@ func (t *transport) handle(rpc raft.RPC) {
 // ask raft to handle a request. ok is false when the transport is closed. A slow disk or a large snapshot can
 // keep raft busy for long. Meanwhile the transport answers the heartbeats of the leader that sent the request,
 // so that it stays the leader. Other requests wait.
-func (t *transport) ask(command any, data io.Reader) (r raft.RPCResponse, ok bool) {
+func (t *Transport) ask(command any, data io.Reader) (r raft.RPCResponse, ok bool) {
 	response := make(chan raft.RPCResponse, 1)
 	select {
 	case t.received <- raft.RPC{Command: command, Reader: data, RespChan: response}:
@@ -146,7 +146,7 @@ func (t *transport) ask(command any, data io.Reader) (r raft.RPCResponse, ok boo
 
 // answerHeartbeat answers a heartbeat if it comes from the leader whose request keeps raft busy, in the same term.
 // It is safe: raft handles one request at a time, so this node can't have voted in a later term.
-func (t *transport) answerHeartbeat(rpc raft.RPC, busy any) bool {
+func (t *Transport) answerHeartbeat(rpc raft.RPC, busy any) bool {
 	request, ok := rpc.Command.(*raft.AppendEntriesRequest)
 	if !ok || !isHeartbeat(request) {
 		return false
@@ -169,7 +169,7 @@ func (t *transport) answerHeartbeat(rpc raft.RPC, busy any) bool {
 }
 
 // progress of raft: the index up to which the log is applied, and the term; zero while raft starts.
-func (t *transport) progress() (applied, term uint64) {
+func (t *Transport) progress() (applied, term uint64) {
 	if r := t.raft.Load(); r != nil {
 		return r.AppliedIndex(), r.CurrentTerm()
 	}
@@ -179,7 +179,7 @@ func (t *transport) progress() (applied, term uint64) {
 // skipSnapshot answers a request to install a snapshot of which this node has everything: it came
 // late, or twice. raft would go back to that state and delete the entries behind it, which the leader
 // may count as stored here. The paper keeps them (figure 13, rule 6). What remains is a heartbeat.
-func (t *transport) skipSnapshot(rpc raft.RPC, request *raft.InstallSnapshotRequest) {
+func (t *Transport) skipSnapshot(rpc raft.RPC, request *raft.InstallSnapshotRequest) {
 	r, ok := t.ask(&raft.AppendEntriesRequest{RPCHeader: request.RPCHeader, Term: request.Term, Leader: request.Leader}, nil)
 	if !ok {
 		return

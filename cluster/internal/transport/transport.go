@@ -1,4 +1,4 @@
-package cluster
+package transport
 
 import (
 	"cmp"
@@ -27,10 +27,10 @@ const (
 	transportPool    = 3 // connections kept for each node
 )
 
-// transport is raft's TCP transport with three differences. raft's fast path for heartbeats is off, since it can make
+// Transport is raft's TCP transport with three differences. raft's fast path for heartbeats is off, since it can make
 // replicas diverge: heartbeats go through the same door as appends. It remembers how far each node's log reached, for the
 // promotion of nodes that join. And it corrects requests in both directions: see requests.go.
-type transport struct {
+type Transport struct {
 	*raft.NetworkTransport
 	port   *port
 	stream *stream
@@ -46,28 +46,28 @@ type transport struct {
 	closing  chan struct{}
 	closed   sync.Once
 
-	sending    atomic.Int32 // snapshots to other nodes
+	Sending    atomic.Int32 // snapshots to other nodes
 	silences   silences
 	commits    commits
 	heartbeats heartbeats
 
 	mu      sync.Mutex
-	reached map[raft.ServerID]contact
+	reached map[raft.ServerID]Contact
 }
 
 // finder gives the present address of a node whose address in the configuration is the given one. It fails when that address is another node's
 // now: raft does not say whom it talks to, and the other's answers would be taken for the node's.
 type finder func(id raft.ServerID, configured raft.ServerAddress) (raft.ServerAddress, error)
 
-// contact is what a node answered to this leader.
-type contact struct {
-	lastIndex uint64
-	at        time.Time // of the last good answer
-	answered  time.Time // of the last answer of any kind: it is there
+// Contact is what a node answered to this leader.
+type Contact struct {
+	LastIndex uint64
+	At        time.Time // of the last good answer
+	Answered  time.Time // of the last answer of any kind: it is there
 }
 
-// wireConfig says where a transport listens, and what is behind it.
-type wireConfig struct {
+// Config says where a transport listens, and what is behind it.
+type Config struct {
 	// Listen address; port 0 takes a free one. Advertise is what other nodes are told; empty: where it listens.
 	Listen, Advertise string
 	Certs             *certs.Bundle // nil: no TLS
@@ -80,8 +80,8 @@ type wireConfig struct {
 	Logger hclog.Logger
 }
 
-// openTransport listens for the other nodes. Their handshakes wait until Serve.
-func openTransport(c wireConfig) (*transport, error) {
+// Open listens for the other nodes. Their handshakes wait until Serve.
+func Open(c Config) (*Transport, error) {
 	listener, err := net.Listen("tcp", c.Listen)
 	if err != nil {
 		return nil, fmt.Errorf("cluster: raft listens on %s: %w", c.Listen, err)
@@ -97,7 +97,7 @@ func openTransport(c wireConfig) (*transport, error) {
 	}
 	port := openPort(listener, server, c.Self, c.Logger.Named("port"))
 	layer := &stream{Listener: port.raft, advertise: address(advertise), tls: client, self: c.Self}
-	t := &transport{
+	t := &Transport{
 		port: port, stream: layer, log: c.Log, fatal: c.Fatal, received: make(chan raft.RPC), closing: make(chan struct{}),
 		where: func(id raft.ServerID, configured raft.ServerAddress) (raft.ServerAddress, error) {
 			at, err := configured, error(nil)
@@ -111,10 +111,10 @@ func openTransport(c wireConfig) (*transport, error) {
 			MaxPool:         transportPool,
 			MaxRPCsInFlight: 1, // more can wedge a follower
 			Timeout:         transportTimeout,
-			Logger:          newRaftLog(c.Logger.Named("transport")),
+			Logger:          NewRaftLog(c.Logger.Named("transport")),
 		}),
 		silences: silences{log: c.Logger},
-		reached:  make(map[raft.ServerID]contact),
+		reached:  make(map[raft.ServerID]Contact),
 	}
 	t.requests = t.NetworkTransport.Consumer()
 	t.commits = commits{
@@ -126,32 +126,38 @@ func openTransport(c wireConfig) (*transport, error) {
 	return t, nil
 }
 
+// Detached returns a transport without a network, for simulations. Only Correct, Consumer and
+// Started may be called. It passes requests on to raft until closing is closed.
+func Detached(requests <-chan raft.RPC, closing chan struct{}, log *raftstore.Log, fatal func(error)) *Transport {
+	return &Transport{stream: &stream{}, log: log, requests: requests, received: make(chan raft.RPC), closing: closing, fatal: fatal}
+}
+
 // Serve the handshakes of other nodes from now on. Once.
-func (t *transport) Serve() { close(t.port.opened) }
+func (t *Transport) Serve() { close(t.port.opened) }
 
 // Calls gives the connections of other nodes that speak HTTP.
-func (t *transport) Calls() net.Listener { return t.port.calls }
+func (t *Transport) Calls() net.Listener { return t.port.calls }
 
 // Started says which raft takes the requests.
-func (t *transport) Started(r *raft.Raft) { t.raft.Store(r) }
+func (t *Transport) Started(r *raft.Raft) { t.raft.Store(r) }
 
 // DialNode connects to the node with this id at the address; an empty id takes any node. It returns a
 // *StrangerError if another node is there, or one of another cluster.
-func (t *transport) DialNode(service, id, address string, limit time.Duration) (net.Conn, error) {
+func (t *Transport) DialNode(service, id, address string, limit time.Duration) (net.Conn, error) {
 	return t.stream.dialNode(service, id, address, limit)
 }
 
 // SetHeartbeatHandler does nothing: see transport.
-func (t *transport) SetHeartbeatHandler(func(raft.RPC)) {}
+func (t *Transport) SetHeartbeatHandler(func(raft.RPC)) {}
 
 // AppendEntries also remembers how far the node's log is known to equal the leader's. A heartbeat names no entry and proves nothing of
 // the log: a node whose tail diverges answers it too.
-func (t *transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, request *raft.AppendEntriesRequest, answer *raft.AppendEntriesResponse) error {
+func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, request *raft.AppendEntriesRequest, answer *raft.AppendEntriesResponse) error {
 	at, err := t.where(id, target)
 	if err != nil {
 		return err
 	}
-	if err := t.correct(id, request); err != nil {
+	if err := t.Correct(id, request); err != nil {
 		return err
 	}
 	if r := t.raft.Load(); r != nil && isHeartbeat(request) {
@@ -163,13 +169,13 @@ func (t *transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, r
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	known := t.reached[id]
-	known.answered = time.Now()
+	known.Answered = time.Now()
 	if answer.Success {
 		matched := request.PrevLogEntry
 		if n := len(request.Entries); n > 0 {
 			matched = request.Entries[n-1].Index
 		}
-		known.lastIndex, known.at = max(matched, known.lastIndex), known.answered
+		known.LastIndex, known.At = max(matched, known.LastIndex), known.Answered
 	}
 	t.reached[id] = known
 	if answer.Success {
@@ -180,7 +186,7 @@ func (t *transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, r
 
 // send a request, and at once again over connections that the other node has closed: it restarted
 // since they were used. raft would wait for commitRepeat, and a new leader's first entry with it.
-func (t *transport) send(id raft.ServerID, at raft.ServerAddress, request *raft.AppendEntriesRequest, answer *raft.AppendEntriesResponse) error {
+func (t *Transport) send(id raft.ServerID, at raft.ServerAddress, request *raft.AppendEntriesRequest, answer *raft.AppendEntriesResponse) error {
 	err := t.NetworkTransport.AppendEntries(id, at, request, answer)
 	for left := transportPool; left > 0 && isHangUp(err); left-- {
 		err = t.NetworkTransport.AppendEntries(id, at, request, answer)
@@ -193,7 +199,7 @@ func isHangUp(err error) bool {
 }
 
 // committed gives the index up to which followers may hear of commits, and whether this node leads in a term.
-func (t *transport) committed(term uint64) (index uint64, leads bool) {
+func (t *Transport) committed(term uint64) (index uint64, leads bool) {
 	r := t.raft.Load()
 	if r == nil || t.IsShutdown() {
 		return 0, false
@@ -203,7 +209,7 @@ func (t *transport) committed(term uint64) (index uint64, leads bool) {
 }
 
 // heardOf takes down whether a node answered, and gives the error back.
-func (t *transport) heardOf(id raft.ServerID, at raft.ServerAddress, err error) error {
+func (t *Transport) heardOf(id raft.ServerID, at raft.ServerAddress, err error) error {
 	if err == nil || !t.IsShutdown() {
 		_, address, _ := strings.Cut(string(at), idMark)
 		t.silences.heard(id, address, err)
@@ -212,17 +218,17 @@ func (t *transport) heardOf(id raft.ServerID, at raft.ServerAddress, err error) 
 }
 
 // heard an answer of a node.
-func (t *transport) heard(id raft.ServerID) {
+func (t *Transport) heard(id raft.ServerID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	known := t.reached[id]
-	known.answered = time.Now()
+	known.Answered = time.Now()
 	t.reached[id] = known
 }
 
 // The methods of raft's transport that name a node look for it first.
 
-func (t *transport) RequestVote(id raft.ServerID, target raft.ServerAddress, request *raft.RequestVoteRequest, answer *raft.RequestVoteResponse) error {
+func (t *Transport) RequestVote(id raft.ServerID, target raft.ServerAddress, request *raft.RequestVoteRequest, answer *raft.RequestVoteResponse) error {
 	at, err := t.where(id, target)
 	if err != nil {
 		return err
@@ -231,7 +237,7 @@ func (t *transport) RequestVote(id raft.ServerID, target raft.ServerAddress, req
 }
 
 // RequestPreVote makes the transport one that raft asks for its vote before the vote.
-func (t *transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, request *raft.RequestPreVoteRequest, answer *raft.RequestPreVoteResponse) error {
+func (t *Transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, request *raft.RequestPreVoteRequest, answer *raft.RequestPreVoteResponse) error {
 	at, err := t.where(id, target)
 	if err != nil {
 		return err
@@ -240,13 +246,13 @@ func (t *transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, 
 }
 
 // InstallSnapshot sends a snapshot, and remembers that the node answered.
-func (t *transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, request *raft.InstallSnapshotRequest, answer *raft.InstallSnapshotResponse, data io.Reader) error {
+func (t *Transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, request *raft.InstallSnapshotRequest, answer *raft.InstallSnapshotResponse, data io.Reader) error {
 	at, err := t.where(id, target)
 	if err != nil {
 		return err
 	}
-	t.sending.Add(1)
-	defer t.sending.Add(-1)
+	t.Sending.Add(1)
+	defer t.Sending.Add(-1)
 	err = t.NetworkTransport.InstallSnapshot(id, at, request, answer, data)
 	if err == nil {
 		t.heard(id)
@@ -255,7 +261,7 @@ func (t *transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress,
 }
 
 // TimeoutNow hands leadership over.
-func (t *transport) TimeoutNow(id raft.ServerID, target raft.ServerAddress, request *raft.TimeoutNowRequest, answer *raft.TimeoutNowResponse) error {
+func (t *Transport) TimeoutNow(id raft.ServerID, target raft.ServerAddress, request *raft.TimeoutNowRequest, answer *raft.TimeoutNowResponse) error {
 	at, err := t.where(id, target)
 	if err != nil {
 		return err
@@ -264,7 +270,7 @@ func (t *transport) TimeoutNow(id raft.ServerID, target raft.ServerAddress, requ
 }
 
 // AppendEntriesPipeline is refused by the transport anyway: see MaxRPCsInFlight.
-func (t *transport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAddress) (raft.AppendPipeline, error) {
+func (t *Transport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAddress) (raft.AppendPipeline, error) {
 	at, err := t.where(id, target)
 	if err != nil {
 		return nil, err
@@ -272,23 +278,23 @@ func (t *transport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAd
 	return t.NetworkTransport.AppendEntriesPipeline(id, at)
 }
 
-// forget how far the logs of nodes reached in a former leadership of this node. That they answered stays true.
-func (t *transport) forget() {
+// Forget how far the logs of nodes reached in a former leadership of this node. That they answered stays true.
+func (t *Transport) Forget() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for id, known := range t.reached {
-		t.reached[id] = contact{answered: known.answered}
+		t.reached[id] = Contact{Answered: known.Answered}
 	}
 }
 
-func (t *transport) contact(id raft.ServerID) contact {
+func (t *Transport) Contact(id raft.ServerID) Contact {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.reached[id]
 }
 
 // Close ends connections in both directions; raft's own waits for the other nodes to close theirs. May be repeated.
-func (t *transport) Close() error {
+func (t *Transport) Close() error {
 	t.closed.Do(func() { close(t.closing) })
 	err := t.NetworkTransport.Close()
 	t.CloseStreams()
@@ -308,7 +314,7 @@ func (s *stream) Addr() net.Addr { return s.advertise }
 
 // open a connection, with TLS if this node has it.
 func (s *stream) open(target string, timeout time.Duration) (net.Conn, error) {
-	if node, gone := strings.CutSuffix(target, movedAway); gone {
+	if node, gone := strings.CutSuffix(target, MovedAway); gone {
 		return nil, fmt.Errorf("the address of node %s is not known: another node has its former one", node)
 	}
 	conn, err := hookDial(raft.ServerAddress(target), timeout)
@@ -330,3 +336,7 @@ type address string
 
 func (address) Network() string  { return "tcp" }
 func (a address) String() string { return string(a) }
+
+// MovedAway ends the placeholder address of a node whose own address another node has taken.
+// It is never looked up.
+const MovedAway = ".moved:0"

@@ -1,4 +1,4 @@
-package cluster
+package transport
 
 import (
 	"errors"
@@ -14,8 +14,8 @@ import (
 
 // What is done about the faults of hashicorp/raft between nodes: see package raftstore.
 
-func testTransport(t *testing.T) *transport {
-	w, err := openTransport(wireConfig{Listen: "127.0.0.1:0", Logger: hclog.NewNullLogger()})
+func testTransport(t *testing.T) *Transport {
+	w, err := Open(Config{Listen: "127.0.0.1:0", Logger: hclog.NewNullLogger()})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -73,7 +73,7 @@ func TestAppendAfterARestart(t *testing.T) {
 			t.Fatal(err)
 		}
 		var err error
-		if to, err = openTransport(wireConfig{Listen: at, Logger: hclog.NewNullLogger()}); err != nil {
+		if to, err = Open(Config{Listen: at, Logger: hclog.NewNullLogger()}); err != nil {
 			t.Fatal(err)
 		}
 	}

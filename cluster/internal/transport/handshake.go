@@ -1,4 +1,4 @@
-package cluster
+package transport
 
 import (
 	"bufio"
@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/fairlane-scheduler/fairlane/cluster/certs"
 )
 
 // Each connection to the port between nodes begins with a handshake. Raft's messages name neither the node that they are meant for nor its
@@ -29,8 +31,8 @@ import (
 // else, and is asked who it is before it gets raft's messages.
 
 const (
-	serviceRaft  = "/raft"
-	serviceCalls = "/calls"
+	ServiceRaft  = "/raft"
+	ServiceCalls = "/calls"
 
 	fromHeader    = "Fairlane-From"
 	toHeader      = "Fairlane-To"
@@ -85,10 +87,10 @@ func (e *StrangerError) Error() string {
 }
 
 // Foreign tells whether the two nodes belong to different clusters.
-func (e *StrangerError) Foreign() bool { return areForeign(e.Own, e.Other) }
+func (e *StrangerError) Foreign() bool { return AreForeign(e.Own, e.Other) }
 
-// areForeign compares the ids of two clusters. A node that knows of no cluster yet is no foreigner.
-func areForeign(a, b string) bool { return a != "" && b != "" && a != b }
+// AreForeign compares the ids of two clusters. A node that knows of no cluster yet is no foreigner.
+func AreForeign(a, b string) bool { return a != "" && b != "" && a != b }
 
 // shake answers the handshake of a connection and gives who serves it; nil: it was refused.
 func (p *port) shake(conn net.Conn) *handed {
@@ -98,7 +100,7 @@ func (p *port) shake(conn net.Conn) *handed {
 		return nil
 	}
 	h := Hello{request.URL.Path, request.Header.Get(fromHeader), request.Header.Get(toHeader), request.Header.Get(clusterHeader)}
-	to := map[string]*handed{serviceRaft: p.raft, serviceCalls: p.calls}[h.Service]
+	to := map[string]*handed{ServiceRaft: p.raft, ServiceCalls: p.calls}[h.Service]
 	if to == nil {
 		return nil
 	}
@@ -125,7 +127,7 @@ func (p *port) shake(conn net.Conn) *handed {
 	if _, err := conn.Write(out.Bytes()); err != nil || refused != nil {
 		return nil
 	}
-	if h.Service == serviceRaft {
+	if h.Service == ServiceRaft {
 		p.senders.greeted(h.From)
 	}
 	return to
@@ -135,15 +137,15 @@ func (p *port) shake(conn net.Conn) *handed {
 func (p *port) explain(h Hello, e *StrangerError) string {
 	switch {
 	case e.Foreign():
-		return fmt.Sprintf("node %s belongs to cluster %s, and this one to cluster %s", clipped(h.From), clipped(e.Own), e.Other)
+		return fmt.Sprintf("node %s belongs to cluster %s, and this one to cluster %s", Clipped(h.From), Clipped(e.Own), e.Other)
 	case e.Removed:
-		return fmt.Sprintf("node %s was removed from the cluster", clipped(h.From))
+		return fmt.Sprintf("node %s was removed from the cluster", Clipped(h.From))
 	}
-	return fmt.Sprintf("node %s looks for node %s, and this is node %s", clipped(h.From), clipped(h.To), e.Found)
+	return fmt.Sprintf("node %s looks for node %s, and this is node %s", Clipped(h.From), Clipped(h.To), e.Found)
 }
 
-// clipped keeps what a stranger sent from filling the log.
-func clipped(text string) string { return fmt.Sprintf("%.36q", text) }
+// Clipped keeps what a stranger sent from filling the log.
+func Clipped(text string) string { return fmt.Sprintf("%.36q", text) }
 
 // errNoHandshake says that the other node is of a version without the handshake, or no node at all.
 var errNoHandshake = errors.New("no handshake")
@@ -205,13 +207,22 @@ func (s *stream) dialNode(service, id, address string, limit time.Duration) (net
 	return s.open(address, time.Until(end))
 }
 
+// DialMember connects a process that runs no node to the calls of a node of the cluster.
+func DialMember(bundle *certs.Bundle, clusterID, raftAddress string, limit time.Duration) (net.Conn, error) {
+	s := &stream{self: &Self{ClusterID: func() string { return clusterID }}}
+	if bundle != nil {
+		s.tls = bundle.ClusterClient()
+	}
+	return s.dialNode(ServiceCalls, "", raftAddress, limit)
+}
+
 // askFormer asks a node of a version without the handshake who it is.
 func (s *stream) askFormer(h Hello, address string, end time.Time) error {
 	var said struct{ NodeID, ClusterID string }
 	if err := s.askInside(address, "Introduce", end, &said); err != nil {
 		return err
 	}
-	if said.NodeID != h.To || areForeign(h.Cluster, said.ClusterID) {
+	if said.NodeID != h.To || AreForeign(h.Cluster, said.ClusterID) {
 		return &StrangerError{Address: address, Wanted: h.To, Found: said.NodeID, Own: h.Cluster, Other: said.ClusterID}
 	}
 	return nil
@@ -270,7 +281,7 @@ func (s *senders) greeted(id string) {
 
 // checkSender refuses a message of raft that came without a handshake, from a node of a former version, if it is not meant for this node: the sender does not
 // have it among its members, or is of another cluster. It asks each sender once.
-func (t *transport) checkSender(message any) error {
+func (t *Transport) checkSender(message any) error {
 	from, ok := message.(raft.WithRPCHeader)
 	self := t.stream.self
 	switch {
@@ -300,7 +311,7 @@ func (t *transport) checkSender(message any) error {
 	case err != nil && !self.Fresh():
 		return nil // It cannot say it now. A member goes on, and asks with the next message.
 	case err != nil:
-	case areForeign(own, said.ClusterID):
+	case AreForeign(own, said.ClusterID):
 		err = &StrangerError{Address: string(header.Addr), Found: string(header.ID), Own: own, Other: said.ClusterID}
 	case !isMember:
 		err = fmt.Errorf("node %s is here, which is no member of the cluster of node %s", self.ID, header.ID)
@@ -334,5 +345,5 @@ func (s *stream) Dial(target raft.ServerAddress, limit time.Duration) (net.Conn,
 	case s.self == nil: // a transport without a node around it, in tests
 		return s.open(address, limit)
 	}
-	return s.dialNode(serviceRaft, id, address, limit)
+	return s.dialNode(ServiceRaft, id, address, limit)
 }

@@ -1,4 +1,4 @@
-package cluster
+package transport
 
 import (
 	"sync"
@@ -11,9 +11,9 @@ const (
 	// commitDelay is how long a leader waits for another entry, which would tell a follower what is
 	// committed, before it says so alone. What a follower's readers and watchers see is that much behind.
 	commitDelay = 10 * time.Millisecond
-	// commitRepeat is raft's CommitTimeout: how often a leader says the same again, news or not. It
+	// CommitRepeat is raft's CommitTimeout: how often a leader says the same again, news or not. It
 	// is for what was lost on the way. Each time costs as much as a log entry without its fsync.
-	commitRepeat = 500 * time.Millisecond
+	CommitRepeat = 500 * time.Millisecond
 )
 
 // commits tells followers that their last entries are committed. A follower learns it from the next

@@ -1,4 +1,4 @@
-package cluster
+package transport
 
 import (
 	"sync"
@@ -37,7 +37,7 @@ type repeated struct {
 	left       int
 }
 
-func newRaftLog(log hclog.Logger) hclog.Logger {
+func NewRaftLog(log hclog.Logger) hclog.Logger {
 	return &raftLog{Logger: log, lines: make(map[string]*repeated)}
 }
 

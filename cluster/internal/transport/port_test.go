@@ -1,10 +1,12 @@
-package cluster
+package transport
 
 import (
+	"bytes"
 	"crypto/tls"
 	"net"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -57,7 +59,7 @@ func stranger(t testing.TB, f certs.Files, most uint16) *tls.Config {
 // TestPortRefusesStrangers: who has no certificate of a node of this cluster is refused before a byte of his is read, and logged once; nodes are
 // served meanwhile.
 func TestPortRefusesStrangers(t *testing.T) {
-	beside(t)
+	t.Parallel()
 	a, dir := newAuthority(t, "prod")
 	node := certs.Party{Name: "n1", Role: certs.RoleNode, Hosts: []string{"127.0.0.1"}}
 	files := paper(t, a, dir, "prod", node)
@@ -142,4 +144,22 @@ func welcome(t *testing.T, p *port, bundle *certs.Bundle) {
 	if _, err := accepted.Read(first[:]); err != nil || first[0] != 7 {
 		t.Errorf("read %v %v", first, err)
 	}
+}
+
+// lines collects a log.
+type lines struct {
+	mu   sync.Mutex
+	text bytes.Buffer
+}
+
+func (l *lines) Write(p []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.text.Write(p)
+}
+
+func (l *lines) all() []string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return strings.Split(strings.TrimSpace(l.text.String()), "\n")
 }
