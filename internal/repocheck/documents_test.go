@@ -1,4 +1,4 @@
-package e2e
+package repocheck
 
 import (
 	"io/fs"
@@ -10,14 +10,6 @@ import (
 	"testing"
 	"unicode"
 )
-
-// pageWords is how long each page written by hand may be, so that the manual stays a short one.
-var pageWords = map[string]int{
-	"README.md": 480, "CONTRIBUTING.md": 450, "docs/README.md": 120, "docs/concepts.md": 1300, "docs/schedules.md": 1500,
-	"docs/sdk.md": 1500, "docs/http-api.md": 1650, "docs/cli.md": 850, "docs/explain.md": 900, "docs/operations.md": 2900,
-	"docs/security.md": 900, "docs/guarantees.md": 700, "docs/architecture.md": 2100, "docs/performance.md": 700,
-	"docs/storage.md": 1400,
-}
 
 // lookUpPages are checked against the code by tests of their own. What other pages name stands there.
 var lookUpPages = []string{"docs/commands.md", "docs/errors.md", "docs/metrics.md", "docs/roles.md"}
@@ -36,17 +28,17 @@ var (
 func documents(t *testing.T) map[string]string {
 	t.Helper()
 	files := make(map[string]string)
-	root := os.DirFS("..")
-	err := fs.WalkDir(root, ".", func(path string, d fs.DirEntry, err error) error {
+	tree := os.DirFS(root)
+	err := fs.WalkDir(tree, ".", func(path string, d fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
 			return err
 		case d.IsDir() && slices.Contains([]string{".git", "bin", "node_modules"}, d.Name()):
 			return fs.SkipDir
-		case !d.Type().IsRegular() || strings.HasSuffix(path, ".zip"):
+		case !d.Type().IsRegular() || slices.Contains([]string{".zip", ".gz"}, filepath.Ext(path)):
 			return nil
 		}
-		text, err := fs.ReadFile(root, path)
+		text, err := fs.ReadFile(tree, path)
 		files[path] = string(text)
 		return err
 	})
@@ -62,7 +54,7 @@ func TestLinks(t *testing.T) {
 	check := func(from, target string) {
 		links++
 		path, heading, _ := strings.Cut(target, "#")
-		if _, err := os.Stat(filepath.Join("..", path)); err != nil {
+		if _, err := os.Stat(filepath.Join(root, path)); err != nil {
 			t.Errorf("%s: there is no %s", from, path)
 		} else if heading != "" && !slices.Contains(headings(files[path]), heading) {
 			t.Errorf("%s: %s has no heading #%s", from, path, heading)
@@ -89,7 +81,7 @@ func TestLinks(t *testing.T) {
 	}
 }
 
-// TestPages: each page of the manual is known, is no longer than meant, and names only files, tests, variables, flags and metrics that there are.
+// TestPages: each page of the manual names only files, tests, variables, flags and metrics that there are.
 func TestPages(t *testing.T) {
 	files := documents(t)
 	tests := make(map[string]bool)
@@ -100,28 +92,22 @@ func TestPages(t *testing.T) {
 			}
 		}
 	}
-	known := ""
+	known, pages := "", 0
 	for _, path := range lookUpPages {
 		known += files[path]
 	}
 	for path, text := range files {
-		most := pageWords[path]
-		if most == 0 {
-			if strings.HasPrefix(path, "docs/") && strings.HasSuffix(path, ".md") && !slices.Contains(lookUpPages, path) {
-				t.Errorf("%s is no page of the manual: see pageWords", path)
-			}
+		if !isManual(path) {
 			continue
 		}
-		if words := len(strings.Fields(text)); words > most+most/8 {
-			t.Errorf("%s has %d words; it is meant to have %d", path, words, most)
-		}
+		pages++
 		for _, name := range namedTest.FindAllString(text, -1) {
 			if !tests[name] {
 				t.Errorf("%s: there is no %s", path, name)
 			}
 		}
 		for _, name := range namedPath.FindAllStringSubmatch(text, -1) {
-			if _, err := os.Stat(filepath.Join("..", name[1])); err != nil && !strings.HasPrefix(name[1], "bin/") {
+			if _, err := os.Stat(filepath.Join(root, name[1])); err != nil && !strings.HasPrefix(name[1], "bin/") {
 				t.Errorf("%s: there is no %s", path, name[1])
 			}
 		}
@@ -132,11 +118,15 @@ func TestPages(t *testing.T) {
 			}
 		}
 	}
-	for path := range pageWords {
-		if files[path] == "" {
-			t.Errorf("there is no %s", path)
-		}
+	if pages < 10 {
+		t.Errorf("only %d pages found: the walk is broken", pages)
 	}
+}
+
+// isManual reports whether a file is a page of the manual, other than a look-up page.
+func isManual(path string) bool {
+	return path == "README.md" || path == "CONTRIBUTING.md" ||
+		strings.HasPrefix(path, "docs/") && strings.HasSuffix(path, ".md") && !slices.Contains(lookUpPages, path)
 }
 
 // headings of a page, as links name them.

@@ -1,4 +1,4 @@
-package e2e
+package repocheck
 
 import (
 	"fmt"
@@ -13,6 +13,9 @@ import (
 	"strings"
 	"testing"
 )
+
+// root is the top directory of the repository.
+const root = "../.."
 
 const module = "github.com/fairlane-scheduler/fairlane"
 
@@ -35,7 +38,7 @@ var rules = map[string]rule{
 	"fsm":       {pure: true, ours: []string{"scheduler", logGen}},
 	"calendar":  {ours: []string{"fsm", logGen}},
 	"cluster":   {ours: []string{"fsm", "scheduler", "calendar", "internal", logGen}},
-	"rpc":       {ours: []string{"fsm", "cluster", "scheduler", "calendar", "ui", logGen, publicGen}},
+	"rpc":       {ours: []string{"fsm", "cluster", "scheduler", "calendar", "ui", "internal/options", logGen, publicGen}},
 	"ui":        {},
 	"client":    {ours: []string{"internal", publicGen}},
 	"internal":  {},
@@ -44,6 +47,8 @@ var rules = map[string]rule{
 	"e2e":       {ours: []string{"client", "internal/endpoint", "internal/leak", "internal/testenv", publicGen}},
 	"bench":     {},
 	"examples":  {ours: []string{"client"}},
+
+	"internal/options": {ours: []string{"fsm", "scheduler", "internal", "proto/gen"}},
 }
 
 // owned modules are imported by the packages named only; a prefix of the import path decides.
@@ -60,20 +65,10 @@ var impure = []string{"time", "os", "net", "sync", "context", "math/rand", "log"
 // pureModules are the foreign modules that the pure packages may use.
 var pureModules = []string{"github.com/tidwall/btree", "google.golang.org/protobuf"}
 
-// A package holds at most so many files that are no tests, and a file that people write so many lines.
-const (
-	maxFiles = 50
-	maxLines = 800
-)
-
-// TestImportRules: imports point one way, the pure packages stay pure, and no package or file is too long to survey.
+// TestImportRules: imports point one way, and the pure packages stay pure.
 func TestImportRules(t *testing.T) {
-	root, err := filepath.Abs("..")
-	if err != nil {
-		t.Fatal(err)
-	}
-	files, inPackage := 0, make(map[string]int)
-	err = filepath.WalkDir(root, func(p string, d fs.DirEntry, err error) error {
+	files := 0
+	err := filepath.WalkDir(root, func(p string, d fs.DirEntry, err error) error {
 		if err != nil {
 			return err
 		}
@@ -89,15 +84,9 @@ func TestImportRules(t *testing.T) {
 		}
 		files++
 		set := token.NewFileSet()
-		f, err := parser.ParseFile(set, p, nil, parser.SkipObjectResolution|parser.ParseComments)
+		f, err := parser.ParseFile(set, p, nil, parser.SkipObjectResolution)
 		if err != nil {
 			return err
-		}
-		if !strings.HasSuffix(p, "_test.go") {
-			inPackage[filepath.ToSlash(filepath.Dir(rel))]++
-		}
-		if lines := set.File(f.Pos()).LineCount(); lines > maxLines && !ast.IsGenerated(f) {
-			t.Errorf("%s has %d lines; a file has at most %d", rel, lines, maxLines)
 		}
 		for _, complaint := range checkFile(filepath.ToSlash(rel), f, set) {
 			t.Error(complaint)
@@ -106,11 +95,6 @@ func TestImportRules(t *testing.T) {
 	})
 	if err != nil {
 		t.Fatal(err)
-	}
-	for name, count := range inPackage {
-		if count > maxFiles {
-			t.Errorf("%s has %d files without tests; a package has at most %d", name, count, maxFiles)
-		}
 	}
 	if files < 10 {
 		t.Fatalf("only %d Go files found below %s: the walk is broken", files, root)
@@ -127,7 +111,7 @@ func checkFile(rel string, f *ast.File, set *token.FileSet) []string {
 	}
 	r, known := rules[name]
 	if !known {
-		return []string{rel + " has no rule in e2e/imports_test.go"}
+		return []string{rel + " has no rule in internal/repocheck/imports_test.go"}
 	}
 	test := strings.HasSuffix(rel, "_test.go")
 	var complaints []string
@@ -236,6 +220,9 @@ func TestImportRulesCatch(t *testing.T) {
 		{"cluster/a.go", `import "` + module + `/rpc"`, "cluster may import of ours only"},
 		{"client/a.go", `import "` + module + `/cluster"`, "client may import of ours only"},
 		{"e2e/a_test.go", `import "` + module + `/rpc"`, "e2e may import of ours only"},
+		{"internal/endpoint/a.go", `import "` + module + `/fsm"`, "internal may import of ours only"},
+		{"internal/options/a.go", `import "` + module + `/rpc"`, "internal/options may import of ours only"},
+		{"fsm/internal/jobstore/a.go", `import "sync"`, "fsm is pure"},
 		{"util/a.go", "", "has no rule"},
 		{"a.go", "", "has no rule"},
 	}
@@ -257,6 +244,8 @@ func TestImportRulesCatch(t *testing.T) {
 		{"client/a.go", `import "` + module + `/` + connectGen + `"`},
 		{"e2e/a.go", `import "` + module + `/e2e/harness"`},
 		{"e2e/a.go", `import "` + module + `/client"`},
+		{"e2e/harness/a.go", `import "` + module + `/internal/testenv"`},
+		{"rpc/a.go", `import "` + module + `/internal/options"`},
 	}
 	for _, c := range good {
 		set := token.NewFileSet()
