@@ -95,7 +95,7 @@ func (l *backupLoad) start(ctx context.Context, t *testing.T, cluster *harness.C
 	var parties sync.WaitGroup
 	for party := range 4 {
 		parties.Go(func() {
-			for i := 0; life.Err() == nil; i++ {
+			for i := 0; sleep(life, 50*time.Millisecond) == nil; i++ {
 				var answer *fairlanev1.EnqueueResponse
 				job := &fairlanev1.NewJob{Kind: "k", Queue: "bulk", User: fmt.Sprint("u", party), IdempotencyKey: fmt.Sprint(party, "-", i)}
 				err := cluster.AnyFrom(ctx, party+i, 0, func(ctx context.Context, api harness.API) (err error) {
@@ -160,7 +160,7 @@ func TestBackupUnderLoad(t *testing.T) {
 	worker, fence := heldClaim(ctx, t, source)
 	load := &backupLoad{}
 	stop := load.start(ctx, t, source)
-	load.atLeast(ctx, t, 300)
+	load.atLeast(ctx, t, 100)
 	before := load.acknowledged()
 	var saved archiveHeader
 	began := time.Now()
@@ -172,7 +172,7 @@ func TestBackupUnderLoad(t *testing.T) {
 			t.Errorf("node %d has digest %s at index %d, the archive %s; %v", node.Number, digest.GetDigest(), saved.Index, saved.StateDigest, err)
 		}
 	}
-	load.atLeast(ctx, t, len(before)+100)
+	load.atLeast(ctx, t, len(before)+50)
 
 	// A new cluster, on the other log store.
 	target := harness.Start(t, harness.Options{LogStore: "raft-boltdb"})

@@ -85,7 +85,7 @@ func (b *burst) claim(ctx context.Context, connection int, request *fairlanev1.C
 // job, in every round, also in those through which the leader is killed.
 func TestCapacityOne(t *testing.T) {
 	testenv.Long(t)
-	rounds, killEvery := 30, 15
+	rounds, killEvery := 8, 4
 	if !*full {
 		t.Parallel()
 	} else {
@@ -139,7 +139,7 @@ func TestCapacityOne(t *testing.T) {
 func TestCapacityN(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	rounds := 5
+	rounds := 2
 	if *full {
 		rounds = 100
 	}

@@ -87,6 +87,7 @@ func (p *producer) enqueue(ctx context.Context) error {
 	p.mine = append(p.mine, answer.GetId())
 	if p.rng.IntN(20) == 0 {
 		op.Again = true
+		p.repeats.Add(1)
 		if _, err := ask(); err != nil {
 			return fmt.Errorf("enqueue again: %w", err)
 		}

@@ -43,6 +43,8 @@ type chaos struct {
 	kills    atomic.Int64
 	faults   atomic.Int64 // kills and freezes
 	revoked  atomic.Int64 // API keys
+	late     atomic.Int64 // finishes that were refused
+	repeats  atomic.Int64 // enqueues that were sent again
 	drained  atomic.Bool  // nothing waits and nothing runs: workers may go
 	parties  atomic.Int64
 
@@ -71,9 +73,9 @@ func TestChaos(t *testing.T) {
 			if !*full { // the long form is also a measurement, and runs alone
 				t.Parallel()
 			}
-			plan := chaosPlan{Store: store, Seed: *seedFlag, Jobs: 1000, Kills: 2, PerSecond: 300, Limit: 4 * time.Minute, Keys: store == harness.LogStores[0]}
+			plan := chaosPlan{Store: store, Seed: *seedFlag, Jobs: 500, Kills: 2, PerSecond: 100, Limit: 4 * time.Minute, Keys: store == harness.LogStores[0]}
 			if *full {
-				plan.Jobs, plan.Kills, plan.Limit = 20_000, 22, 10*time.Minute
+				plan.Jobs, plan.Kills, plan.PerSecond, plan.Limit = 20_000, 22, 300, 10*time.Minute
 			}
 			if plan.Seed == 0 {
 				plan.Seed = rand.Uint64()
@@ -176,9 +178,10 @@ func chaosSettings() *fairlanev1.QueueSettings {
 		LeaseMs: &lease, HeartbeatMs: &heartbeat, MaxAttempts: &attempts, BackoffFirstMs: &none, ExclusionWindowMs: &none}}
 }
 
-// wanted reports whether producers go on.
+// wanted reports whether producers go on: until the run has had everything that judge requires.
 func (c *chaos) wanted() bool {
-	return c.enqueued.Load() < int64(c.plan.Jobs) || c.faults.Load() < int64(c.plan.Kills+c.plan.Freezes+c.plan.Changes)
+	return c.late.Load() == 0 || c.repeats.Load() == 0 ||
+		c.enqueued.Load() < int64(c.plan.Jobs) || c.faults.Load() < int64(c.plan.Kills+c.plan.Freezes+c.plan.Changes)
 }
 
 // drain waits until no job is waiting or running, and lets the workers go.
@@ -228,7 +231,7 @@ func (c *chaos) judge(t *testing.T, took time.Duration) {
 	if result.Acknowledged < c.plan.Jobs || int(c.kills.Load()) < c.plan.Kills {
 		t.Errorf("the run is too small: %d jobs, %d kills", result.Acknowledged, c.kills.Load())
 	}
-	if c.plan.Jobs >= 1000 && (result.Repeats == 0 || result.LostClaims == 0) {
+	if result.Repeats == 0 || result.LostClaims == 0 {
 		t.Errorf("the run is too tame: %d repeats, %d late finishes refused", result.Repeats, result.LostClaims)
 	}
 	if c.plan.Keys && c.revoked.Load() == 0 {

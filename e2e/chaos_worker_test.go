@@ -180,6 +180,7 @@ func (l *life) finish(ctx context.Context, op history.Op, request *fairlanev1.Fi
 		op.Outcome = outcomeOf(err)
 	case reason == "LOST_CLAIM":
 		op.Outcome = history.Lost
+		l.late.Add(1)
 	case reason != "":
 		op.Outcome, err = history.Refused, errors.New(answer.GetError().GetMessage())
 	case answer.GetCancelled():

@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync/atomic"
+	"testing"
 	"time"
 )
 
@@ -50,4 +51,20 @@ func (c *clocks) strobe(ctx context.Context, rng *rand.Rand, done *atomic.Bool) 
 		}
 	}
 	return nil
+}
+
+// sharedClock is one wall clock for all nodes of a cluster. A test prepares schedules that are due
+// in an hour and then moves the clock, so that it need not guess how long preparing takes.
+type sharedClock struct{ *clocks }
+
+func (c sharedClock) env() string { return "FAIRLANE_CLOCK_FILE=" + c.file(0) }
+
+// jumpTo moves the clock to a time, and returns how far it is then ahead of this process.
+func (c sharedClock) jumpTo(t *testing.T, to time.Time) time.Duration {
+	t.Helper()
+	ahead := time.Until(to)
+	if err := c.set(0, ahead); err != nil {
+		t.Fatal(err)
+	}
+	return ahead
 }

@@ -57,7 +57,7 @@ func runShop(t *testing.T, pace float64, restarts int) {
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute+run.paced(10*time.Minute))
 	t.Cleanup(cancel)
 	run.secret = secretOf(ctx, t, run.cluster, &fairlanev1.Key{Name: "shop", Roles: roles(asClient, asWorker), Users: []string{"*"}})
-	for i := range restarts {
+	for i := 0; i < restarts || run.broken(t) == 0; i++ { // until a SIGKILL has met a running member
 		began := time.Now()
 		program := run.start(t)
 		_ = sleep(ctx, run.paced(time.Duration(12+i%3*7)*time.Second))
@@ -67,8 +67,8 @@ func runShop(t *testing.T, pace float64, restarts int) {
 		how := syscall.SIGTERM
 		if i%2 == 1 {
 			how = syscall.SIGKILL
-			run.waitForRun(ctx, t)
 		}
+		run.waitForRun(ctx, t) // It handles signals by then.
 		run.stop(t, program, how, fmt.Sprintf("restart %d, %v after its start", i, time.Since(began).Round(time.Millisecond)))
 	}
 	last := time.Now()
@@ -77,10 +77,6 @@ func runShop(t *testing.T, pace float64, restarts int) {
 	run.checkVisible(ctx, t)
 	run.stop(t, program, syscall.SIGTERM, "the end")
 	found = run.look(t)
-	broken := 0
-	for _, m := range found.Members {
-		broken += m.Broken
-	}
 	t.Logf("%d restarts: %d overlaps; runs that ended, that failed, whose process died: %v; of %d orders %d archived, %d reported", restarts, found.Overlaps,
 		found.Members, found.Ordered, found.Archived, found.Reported)
 	if found.Overlaps > 0 {
@@ -93,9 +89,6 @@ func runShop(t *testing.T, pace float64, restarts int) {
 		if name != "upkeep/push-to-partner" && m.Failed > 0 {
 			t.Errorf("%s failed: %+v", name, m)
 		}
-	}
-	if broken == 0 {
-		t.Error("the run is invalid: no SIGKILL met a member that ran")
 	}
 	if found.Archived == 0 || found.Reported == 0 || found.Ordered != found.Open+found.Archived {
 		t.Errorf("of %d orders %d are open and %d archived", found.Ordered, found.Open, found.Archived)
@@ -146,7 +139,7 @@ func (s *shop) stop(t *testing.T, program *exec.Cmd, how syscall.Signal, when st
 			text, _ := os.ReadFile(s.log)
 			t.Errorf("%s: %v\n%s", when, err, text)
 		}
-	case <-time.After(20 * time.Second):
+	case <-time.After(target(20 * time.Second)):
 		_ = program.Process.Kill()
 		<-ended
 		t.Fatalf("%s: it hangs", when)
@@ -163,6 +156,15 @@ func (s *shop) look(t *testing.T) (found shopFound) {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	return found
+}
+
+// broken counts the runs whose process died.
+func (s *shop) broken(t *testing.T) (runs int) {
+	t.Helper()
+	for _, m := range s.look(t).Members {
+		runs += m.Broken
+	}
+	return runs
 }
 
 // waitForRun until a member is at work that was not when the wait began.

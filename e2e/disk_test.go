@@ -81,7 +81,7 @@ const (
 )
 
 // TestDiskFaults: the leader's disk hangs; then that of the next leader is full; then the third one's has little room. Each time another node
-// leads within the bound, the node says why, nothing that was acknowledged is lost, and the node comes back when its disk is sound.
+// leads (within the bound in the long form), the node says why, nothing that was acknowledged is lost, and the node comes back when its disk is sound.
 func TestDiskFaults(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
@@ -101,7 +101,7 @@ func diskFaults(t *testing.T, store string) {
 	acknowledged := 0
 	enqueue := func(bound time.Duration) time.Duration {
 		t.Helper()
-		began := time.Now()
+		began, bound := time.Now(), target(bound)
 		limit, cancel := context.WithTimeout(ctx, bound)
 		defer cancel()
 		key := "job" + time.Now().Format(time.RFC3339Nano)
@@ -159,13 +159,13 @@ func diskFaults(t *testing.T, store string) {
 	n = leader()
 	f.set(n, "free 1000000")
 	began := time.Now()
-	waitFor(t, lowBound, "a leader with room", func(ctx context.Context) bool {
+	waitFor(t, target(lowBound), "a leader with room", func(ctx context.Context) bool {
 		said, err := readyz(ctx, n)
 		return err == nil && said.Role == "follower" && strings.Contains(said.NotLeading, "976 KiB free")
 	})
 	t.Logf("%s: little room: %v to another leader; the next command took %v", store, time.Since(began), enqueue(fullBound))
 	f.set(n, "")
-	waitFor(t, lowBound, "the node to be fit again", func(ctx context.Context) bool {
+	waitFor(t, target(lowBound), "the node to be fit again", func(ctx context.Context) bool {
 		said, err := readyz(ctx, n)
 		return err == nil && said.Ready && said.Voter && said.NotLeading == ""
 	})
@@ -197,7 +197,7 @@ func TestWrongClock(t *testing.T) {
 		t.Fatal(err)
 	}
 	began := time.Now()
-	waitFor(t, 6*time.Second, "another leader", func(ctx context.Context) bool {
+	waitFor(t, target(6*time.Second), "another leader", func(ctx context.Context) bool {
 		// Commands carry the wrong time into the cluster.
 		_, _ = n.Dial().Cluster.Checkpoint(ctx, &fairlanev1.CheckpointRequest{})
 		said, err := readyz(ctx, n)
@@ -222,7 +222,7 @@ func TestWrongClock(t *testing.T) {
 	if err := clocks.set(n.Number, 0); err != nil {
 		t.Fatal(err)
 	}
-	waitFor(t, 6*time.Second, "the node to be fit again", func(ctx context.Context) bool {
+	waitFor(t, target(6*time.Second), "the node to be fit again", func(ctx context.Context) bool {
 		said, err := readyz(ctx, n)
 		return err == nil && said.NotLeading == ""
 	})

@@ -21,6 +21,8 @@ func TestLeaderFrozen(t *testing.T) {
 	b := newLeaseBench(t, harness.Options{Patience: frozenPatience})
 	const jobs = 10
 	beating, silent, other := b.worker("beating", "kept:10"), b.worker("mute", "given:10"), b.worker("heir", "given:10")
+	b.lease("kept", shortLease)
+	b.lease("given", shortLease)
 	for range jobs {
 		b.enqueue("kept", nil)
 		b.enqueue("given", nil)
@@ -33,7 +35,9 @@ func TestLeaderFrozen(t *testing.T) {
 	for _, claim := range b.claims(silent, jobs) {
 		given[claim.job()] = claim
 	}
+	b.lease("given", time.Hour)
 	var kept []uint64
+	renewed := time.Now() // no lease of a kept claim began before this
 	for _, claim := range b.claims(beating, jobs) {
 		kept = append(kept, claim.GetFence())
 	}
@@ -48,7 +52,7 @@ func TestLeaderFrozen(t *testing.T) {
 	var heirs sync.WaitGroup
 	heirs.Go(func() {
 		for range jobs {
-			answer, err := other.Claim(b.ctx, 0, 20*time.Second)
+			answer, err := other.Claim(b.ctx, 0, 30*time.Second)
 			if err != nil || answer.GetClaim() == nil {
 				t.Errorf("claim what the silent worker had: %v %v", answer, err)
 				return
@@ -59,16 +63,26 @@ func TestLeaderFrozen(t *testing.T) {
 			}
 		}
 	})
+	// A stalled machine can make a heartbeat late. A claim may be lost then, but never earlier.
+	lost := make(map[uint64]bool)
+	lose := func(fence uint64, how any) {
+		if since := time.Since(renewed); !lost[fence] && since < shortLease {
+			t.Errorf("claim %d was lost %v after its last heartbeat: %v", fence, since, how)
+		}
+		lost[fence] = true
+	}
 	for frozen := true; frozen; {
+		sent := time.Now()
 		answer, err := beating.Heartbeat(b.ctx, kept...)
 		if err != nil {
-			t.Fatal(err)
+			t.Error(err)
 		}
 		for i, status := range answer.GetStatuses() {
 			if status != statusOK {
-				t.Fatalf("claim %d of a worker that beats is %v", i, status)
+				lose(kept[i], status)
 			}
 		}
+		renewed = sent
 		select {
 		case <-thawed:
 			frozen = false
@@ -77,15 +91,16 @@ func TestLeaderFrozen(t *testing.T) {
 	}
 	for _, fence := range kept {
 		if answer := b.succeed(beating, fence); answer.GetError() != nil || answer.GetState() != stateSucceeded {
-			t.Errorf("finish after the thaw: %v", answer)
+			lose(fence, answer)
 		}
 	}
+	t.Logf("%d of %d claims were lost to late heartbeats", len(lost), jobs)
 	heirs.Wait()
 	b.cluster.CheckDigests(t)
 }
 
-// TestAllFrozen: all nodes stand still for 10 s. To the leases next to no time has passed: a heartbeat and a finish after
-// the thaw are accepted, though three leases would have fitted into the pause. Three nodes elect a leader anew, and a
+// TestAllFrozen: all nodes stand still for 20 s. To the leases next to no time has passed: a heartbeat and a finish after
+// the thaw are accepted, though the pause was longer than the lease. Three nodes elect a leader anew, and a
 // cluster of one goes on under the same one.
 func TestAllFrozen(t *testing.T) {
 	testenv.Long(t)
@@ -103,6 +118,7 @@ func TestAllFrozen(t *testing.T) {
 func freezeAll(b *leaseBench) {
 	const jobs = 2
 	worker := b.worker("w", fmt.Sprintf("q:%d", 2*jobs))
+	b.lease("q", 18*time.Second)
 	var beaten, unbeaten []uint64
 	for range 2 * jobs {
 		b.enqueue("q", nil)
@@ -119,7 +135,7 @@ func freezeAll(b *leaseBench) {
 			b.t.Fatal(err)
 		}
 	}
-	if err := sleep(b.ctx, 10*time.Second); err != nil {
+	if err := sleep(b.ctx, 20*time.Second); err != nil {
 		b.t.Fatal(err)
 	}
 	for _, node := range b.cluster.Nodes {

@@ -26,31 +26,34 @@ type leaseBench struct {
 }
 
 func newLeaseBench(t *testing.T, o harness.Options) *leaseBench {
-	b := (&leaseBench{cluster: harness.Start(t, o)}).at(t)
-	session, err := b.cluster.OpenSession(b.ctx, rand.Uint64()|1)
-	if err != nil {
-		t.Fatal(err)
-	}
-	b.session = session
-	return b
+	return (&leaseBench{cluster: harness.Start(t, o)}).at(t)
 }
 
-// at another test, whose time begins now: it may have waited for others.
+// at another test, whose time and session begin now: it may have waited for others.
 func (b *leaseBench) at(t *testing.T) *leaseBench {
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
 	t.Cleanup(cancel)
-	return &leaseBench{t: t, ctx: ctx, cluster: b.cluster, session: b.session}
+	session, err := b.cluster.OpenSession(ctx, rand.Uint64()|1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return &leaseBench{t: t, ctx: ctx, cluster: b.cluster, session: session}
 }
 
-// shortLimits are those of a job with the shortest lease.
-func shortLimits() *fairlanev1.JobLimits {
-	return &fairlanev1.JobLimits{LeaseMs: proto.Int64(shortLease.Milliseconds()), HeartbeatMs: proto.Int64(1000), BackoffFirstMs: proto.Int64(0)}
+// lease sets the lease of the queue's future claims. Tests shorten it only for a claim that is
+// meant to expire, so that no other claim depends on the speed of the machine.
+func (b *leaseBench) lease(queue string, lease time.Duration) {
+	b.t.Helper()
+	limits := &fairlanev1.JobLimits{LeaseMs: proto.Int64(lease.Milliseconds())}
+	if err := b.cluster.SetQueue(b.ctx, queue, &fairlanev1.QueueSettings{Limits: limits}); err != nil {
+		b.t.Fatal(err)
+	}
 }
 
-// enqueue adds a job with the shortest lease; change may be nil.
+// enqueue adds a job with its queue's lease and no backoff; change may be nil.
 func (b *leaseBench) enqueue(queue string, change func(*fairlanev1.NewJob)) uint64 {
 	b.t.Helper()
-	job := &fairlanev1.NewJob{Kind: "lease", Queue: queue, Limits: shortLimits()}
+	job := &fairlanev1.NewJob{Kind: "lease", Queue: queue, Limits: &fairlanev1.JobLimits{BackoffFirstMs: proto.Int64(0)}}
 	if change != nil {
 		change(job)
 	}
@@ -196,12 +199,14 @@ func TestLeases(t *testing.T) {
 // what the first says afterwards changes nothing.
 func testSilentWorker(b *leaseBench) {
 	silent, other := b.worker("silent", "silence:1"), b.worker("other", "silence:1")
+	b.lease("silence", shortLease)
 	id := b.enqueue("silence", nil)
 	first := b.claim(silent, 0)
+	b.lease("silence", time.Hour)
 	second := b.claim(other, 20*time.Second)
 	if length := second.back.Sub(first.call); length < shortLease {
 		b.t.Errorf("the lease of %v was over after %v", shortLease, length)
-	} else if length > shortLease+3*time.Second {
+	} else if length > target(shortLease+3*time.Second) {
 		b.t.Errorf("the job came back only after %v", length)
 	}
 	if second.job() != id || second.GetFence() <= first.GetFence() || second.GetJob().GetAttempt() != 2 {
@@ -238,7 +243,7 @@ func testRunLimit(b *leaseBench) {
 	})
 	claim := b.claim(worker, 0)
 	for b.beat(worker, claim.GetFence()) == statusOK {
-		if time.Since(claim.back) > limit+5*time.Second {
+		if time.Since(claim.back) > target(limit+5*time.Second) {
 			b.t.Fatalf("it still runs %v after its claim", time.Since(claim.back))
 		}
 		if err := sleep(b.ctx, 200*time.Millisecond); err != nil {
@@ -254,7 +259,8 @@ func testRunLimit(b *leaseBench) {
 // testExclusion: a worker that failed a job gets the younger ones, and another worker gets that job.
 func testExclusion(b *leaseBench) {
 	failing, other := b.worker("failing", "exclude:1"), b.worker("able", "exclude:1")
-	first, second := b.enqueue("exclude", nil), b.enqueue("exclude", nil)
+	exclude := func(job *fairlanev1.NewJob) { job.Limits.ExclusionWindowMs = proto.Int64(time.Hour.Milliseconds()) }
+	first, second := b.enqueue("exclude", exclude), b.enqueue("exclude", nil)
 	claim := b.claim(failing, 0)
 	if claim.job() != first {
 		b.t.Fatalf("claimed %d, want %d", claim.job(), first)
@@ -372,11 +378,15 @@ func testRacingCancels(b *leaseBench) {
 // testOneNameTwice: a second process with the name of a live one ends its session; its claim lives on until its lease is
 // over, or is lost at once when the caller knows that the first process is gone.
 func testOneNameTwice(b *leaseBench) {
-	first := b.worker("twin", "twin:1")
+	first := b.worker("twin", "twin:2")
+	b.lease("twin", time.Hour)
+	kept := b.enqueue("twin", nil)
+	b.claim(first, 0)
+	b.lease("twin", shortLease)
 	id := b.enqueue("twin", nil)
 	claim := b.claim(first, 0)
-	second := b.worker("twin", "twin:1")
-	b.noClaim(second, fairlanev1.EmptyReason_EMPTY_REASON_NOTHING)
+	b.lease("twin", time.Hour)
+	second := b.worker("twin", "twin:2")
 	if _, err := first.Claim(b.ctx, 0, 0); harness.Reason(err) != "SESSION_REPLACED" {
 		b.t.Errorf("a claim by the first process: %v", err)
 	}
@@ -384,12 +394,14 @@ func testOneNameTwice(b *leaseBench) {
 	if length := late.back.Sub(claim.call); length < shortLease || late.job() != id {
 		b.t.Errorf("after %v of a lease of %v: %v", length, shortLease, late.Claim)
 	}
+	b.noClaim(second, fairlanev1.EmptyReason_EMPTY_REASON_NOTHING)
+	b.state(kept, fairlanev1.JobState_JOB_STATE_RUNNING)
+	b.cancel(kept)
 	third, err := b.cluster.RegisterAs(b.ctx, &fairlanev1.RegisterRequest{Name: "twin", Nonce: rand.Uint64() | 1, Lanes: "twin:1", FormerGone: true})
 	if err != nil {
 		b.t.Fatal(err)
 	}
-	begin := time.Now()
-	if last := b.claim(third, 20*time.Second); last.job() != id || time.Since(begin) > shortLease-time.Second {
-		b.t.Errorf("after %v: %v", time.Since(begin), last.Claim)
+	if last := b.claim(third, 20*time.Second); last.job() != id { // an hour before its lease expires
+		b.t.Errorf("the third process claimed %v", last.Claim)
 	}
 }

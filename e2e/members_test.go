@@ -20,8 +20,8 @@ const (
 	memberChanges = 25
 	// deadAfter is how long a voter is silent in these runs before it is replaced.
 	deadAfter = "FAIRLANE_DEAD_AFTER=4s"
-	// mostLeaderless is how long nobody may lead while the members change, and mostLeaderlessBeside while other tests run beside it.
-	mostLeaderless, mostLeaderlessBeside = 3 * time.Second, 20 * time.Second
+	// mostLeaderless is how long nobody may lead while the members change.
+	mostLeaderless = 3 * time.Second
 	// exitRemoved is the exit code of a node that was removed.
 	exitRemoved = 70
 )
@@ -35,6 +35,9 @@ func TestMembership(t *testing.T) {
 		t.Parallel()
 	}
 	plan := chaosPlan{Store: harness.LogStores[0], Seed: *seedFlag, Jobs: 1000, Changes: memberChanges, PerSecond: 100, Limit: 3 * time.Minute}
+	if !*full {
+		plan.Jobs, plan.PerSecond = 300, 20
+	}
 	if plan.Seed == 0 {
 		plan.Seed = rand.Uint64()
 	}
@@ -62,11 +65,7 @@ func (c *chaos) changeMembers(ctx context.Context, _ *rand.Rand) error {
 	c.mu.Lock()
 	c.leaderless = append(c.leaderless, unled, longest)
 	c.mu.Unlock()
-	most := mostLeaderlessBeside
-	if *full { // alone
-		most = mostLeaderless
-	}
-	if longest > most {
+	if longest > target(mostLeaderless) {
 		return fmt.Errorf("no enqueue was acknowledged for %v", longest)
 	}
 	return nil
@@ -266,15 +265,11 @@ func (c *chaos) leave(ctx context.Context) error {
 }
 
 func (c *chaos) transfer(ctx context.Context) error {
-	leader, _, err := c.cluster.Leader(ctx)
+	followers, err := c.cluster.Followers(ctx)
 	if err != nil {
 		return err
 	}
-	answer, err := leader.Dial().Cluster.TransferLeadership(ctx, &fairlanev1.TransferLeadershipRequest{})
-	if err != nil {
-		return fmt.Errorf("transfer: %w", err)
-	}
-	return c.until(ctx, "the new leader", func(s *fairlanev1.StatusResponse) bool { return s.GetNodeId() == answer.GetLeaderId() })
+	return c.cluster.MakeLeader(ctx, followers[0])
 }
 
 // shrink to three.

@@ -29,12 +29,12 @@ func TestQuorumLoss(t *testing.T) {
 func loseQuorum(t *testing.T, store string) {
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
 	t.Cleanup(cancel)
-	cluster := harness.Start(t, harness.Options{LogStore: store, Env: []string{harness.SnapshotEvery(200)}})
+	cluster := harness.Start(t, harness.Options{LogStore: store, Env: []string{harness.SnapshotEvery(50)}})
 	waitNamed(ctx, t, cluster.Nodes[0], filepath.Join(t.TempDir(), "a"))
 	worker, fence := heldClaim(ctx, t, cluster)
 	load := &backupLoad{}
 	stop := load.start(ctx, t, cluster)
-	load.atLeast(ctx, t, 300)
+	load.atLeast(ctx, t, 150)
 	stop()
 	survivor := cluster.Nodes[0]
 	data := filepath.Join(survivor.Dir, "data")

@@ -29,6 +29,12 @@ type keyCost struct {
 	cpu float64
 }
 
+const (
+	// cpuFigure is the figure that TestScaleKeyCost judges, because other load moves it least.
+	cpuFigure   = "µs of the nodes' processors for a job"
+	mostKeyCost = 1.03
+)
+
 // TestScaleKeyCost: jobs/s, and the time from enqueue to start, with API keys and without, in turns at one cluster. The aim is a difference of 3 % at most.
 func TestScaleKeyCost(t *testing.T) {
 	if !*scaleFull {
@@ -65,13 +71,16 @@ func compareKeyCost(ctx context.Context, t *testing.T, c *harness.Cluster, secre
 	}
 	for what, of := range map[string]func(keyCost) float64{
 		"jobs/s": func(k keyCost) float64 { return k.PerSecond }, "p50 to start, ms": func(k keyCost) float64 { return k.Start.P50 },
-		"µs of the nodes' processors for a job": func(k keyCost) float64 { return k.cpu },
+		cpuFigure: func(k keyCost) float64 { return k.cpu },
 	} {
 		var ratios, a, b []float64
 		for i := range with {
 			a, b, ratios = append(a, of(without[i])), append(b, of(with[i])), append(ratios, of(with[i])/of(without[i]))
 		}
 		t.Logf("%s: without keys %.2f, with keys %.2f; with/without in pairs %.3f (%.3f to %.3f)", what, median(a), median(b), median(ratios), slices.Min(ratios), slices.Max(ratios))
+		if cost := median(ratios); what == cpuFigure && load[0] == "cycle" && cost > mostKeyCost {
+			t.Errorf("keys cost %.3f times the CPU time, want at most %.2f", cost, mostKeyCost)
+		}
 	}
 }
 
@@ -132,13 +141,12 @@ func TestScaleFlood(t *testing.T) {
 	defer hangUp()
 	var sent, slowed atomic.Int64
 	pour := func(ctx context.Context) {
-		ctx, cancel := context.WithTimeout(ctx, spell)
-		defer cancel()
+		end := time.Now().Add(spell)
 		var all sync.WaitGroup
 		for caller := range callers {
 			all.Go(func() {
 				api := flood.Nodes[caller%len(flood.Nodes)]
-				for ctx.Err() == nil {
+				for ctx.Err() == nil && (time.Now().Before(end) || slowed.Load() == 0) {
 					_, err := flood.At(api).Jobs.Enqueue(ctx, &fairlanev1.EnqueueRequest{Job: &fairlanev1.NewJob{Kind: "k", Queue: "flood"}})
 					sent.Add(1)
 					if harness.Reason(err) == "TOO_MANY_CALLS" {

@@ -17,50 +17,46 @@ import (
 // they were, and what a job of the other queue waited for its claim before and meanwhile (E5).
 func TestSchedulesAtOnce(t *testing.T) {
 	testenv.Long(t)
-	count := 1500
+	count, probeEvery := 1500, 20*time.Millisecond
 	if *full {
-		count = 10_000
+		count, probeEvery = 10_000, 2*time.Millisecond
+	} else {
+		t.Parallel()
 	}
-	cluster := harness.Start(t, harness.Options{})
+	clock := sharedClock{newClocks(t.TempDir())}
+	cluster := harness.Start(t, harness.Options{Plain: true, Env: []string{clock.env()}})
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
 	t.Cleanup(cancel)
 	names := make([]string, count)
 	for i := range names {
 		names[i] = fmt.Sprintf("burst-%05d", i)
 	}
-	put := func(names []string, at time.Time) time.Duration {
-		begin := time.Now()
-		err := each(ctx, 64, names, func(ctx context.Context, name string) error {
-			return cluster.Any(ctx, func(ctx context.Context, api harness.API) error {
-				_, err := api.Schedules.PutSchedule(ctx, &fairlanev1.PutScheduleRequest{Schedule: &fairlanev1.Schedule{
-					Name: name, Spec: "@at " + at.UTC().Format(time.RFC3339), Job: &fairlanev1.NewJob{Kind: "burst", Queue: "burst"}}})
-				return err
-			})
+	begin := time.Now()
+	at := begin.Add(time.Hour).Truncate(time.Second)
+	err := each(ctx, 64, names, func(ctx context.Context, name string) error {
+		return cluster.Any(ctx, func(ctx context.Context, api harness.API) error {
+			_, err := api.Schedules.PutSchedule(ctx, &fairlanev1.PutScheduleRequest{Schedule: &fairlanev1.Schedule{
+				Name: name, Spec: "@at " + at.UTC().Format(time.RFC3339), Job: &fairlanev1.NewJob{Kind: "burst", Queue: "burst"}}})
+			return err
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
-		return time.Since(begin)
+	})
+	if err != nil {
+		t.Fatal(err)
 	}
-	tenth := put(names[:count/10], time.Now().Add(time.Hour)) // tells how much time all of them need
-	at := time.Now().Add(20*tenth + 4*time.Second).Truncate(time.Second)
-	putting := put(names, at)
-	if time.Until(at) < 2*time.Second {
-		t.Fatalf("the run is invalid: %d schedules were put in %v, which is too late", count, putting)
-	}
-	probe := newProbe(ctx, t, cluster)
+	putting := time.Since(begin)
+
+	probe := newProbe(ctx, t, cluster, probeEvery)
+	at = at.Add(-clock.jumpTo(t, at.Add(-2*time.Second)))
 	_ = sleep(ctx, time.Until(at))
-	before := probe.cut()
+	before := probe.cut(ctx, t)
 	fired, worst := firedAll(ctx, t, cluster, names)
-	during := probe.cut()
+	during := probe.cut(ctx, t)
 	probe.stop()
+
 	t.Logf("%d schedules put in %v (%.0f/s); due at once: all fired %v after the instant, by the totals the last was %v late", count, putting.Round(time.Millisecond),
 		float64(count)/putting.Seconds(), fired.Sub(at).Round(time.Millisecond), time.Duration(worst)*time.Millisecond)
-	t.Logf("enqueue to claim of another queue, 500 jobs/s: before p50 %v, p99 %v; meanwhile p50 %v, p99 %v, worst %v (%d jobs)",
-		quantile(before, 50), quantile(before, 99), quantile(during, 50), quantile(during, 99), quantile(during, 100), len(during))
-	if len(before) == 0 || len(during) == 0 {
-		t.Errorf("the run is invalid: %d jobs of the other queue were claimed before, %d meanwhile", len(before), len(during))
-	}
+	t.Logf("enqueue to claim of another queue, %d jobs/s: before p50 %v, p99 %v; meanwhile p50 %v, p99 %v, worst %v (%d jobs)",
+		time.Second/probeEvery, quantile(before, 50), quantile(before, 99), quantile(during, 50), quantile(during, 99), quantile(during, 100), len(during))
 	queue, err := cluster.Nodes[0].Dial().Queues.GetQueue(ctx, &fairlanev1.GetQueueRequest{Name: "burst"})
 	if err != nil || queue.GetQueue().GetCounts().GetPending() != int64(count) {
 		t.Errorf("%d jobs wait, want %d (%v)", queue.GetQueue().GetCounts().GetPending(), count, err)
@@ -95,14 +91,14 @@ func firedAll(ctx context.Context, t *testing.T, cluster *harness.Cluster, names
 	return at, worstMs
 }
 
-// probe enqueues 500 jobs a second into a queue of its own and measures how long after that a parked worker has each.
+// probe enqueues jobs at a fixed rate into a queue of its own and measures how long after that a parked worker has each.
 type probe struct {
 	mu    sync.Mutex
 	waits []time.Duration
 	stop  func()
 }
 
-func newProbe(ctx context.Context, t *testing.T, cluster *harness.Cluster) *probe {
+func newProbe(ctx context.Context, t *testing.T, cluster *harness.Cluster, every time.Duration) *probe {
 	t.Helper()
 	worker, err := cluster.Register(ctx, "probe", "probe:64")
 	if err != nil {
@@ -132,7 +128,7 @@ func newProbe(ctx context.Context, t *testing.T, cluster *harness.Cluster) *prob
 	}
 	api := leader.Dial()
 	parties.Go(func() {
-		beat := time.NewTicker(2 * time.Millisecond)
+		beat := time.NewTicker(every)
 		defer beat.Stop()
 		for {
 			select {
@@ -152,12 +148,15 @@ func newProbe(ctx context.Context, t *testing.T, cluster *harness.Cluster) *prob
 	return p
 }
 
-// cut gives the waits since the last cut.
-func (p *probe) cut() []time.Duration {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	out := p.waits
-	p.waits = nil
+// cut returns the waits since the last cut, as soon as there is one.
+func (p *probe) cut(ctx context.Context, t *testing.T) (out []time.Duration) {
+	t.Helper()
+	await(ctx, t, "a job of the other queue is claimed", func() bool {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		out, p.waits = p.waits, nil
+		return len(out) > 0
+	})
 	slices.Sort(out)
 	return out
 }

@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -18,9 +19,10 @@ import (
 // story is what the events say of the schedules.
 type story struct {
 	*watcher
-	cancel context.CancelFunc
-	done   chan struct{}
-	events []*fairlanev1.Event // of ticks
+	cancel    context.CancelFunc
+	done      chan struct{}
+	newestJob atomic.Uint64
+	events    []*fairlanev1.Event // of ticks
 }
 
 // followStory follows all events, from the first, on random nodes.
@@ -30,6 +32,7 @@ func followStory(ctx context.Context, cluster *harness.Cluster, rng *rand.Rand) 
 		if e.GetTicks() > 0 {
 			s.events = append(s.events, e)
 		}
+		s.newestJob.Store(s.newest)
 	}
 	life, cancel := context.WithCancel(ctx)
 	s.cancel = cancel
@@ -47,9 +50,10 @@ func followStory(ctx context.Context, cluster *harness.Cluster, rng *rand.Rand) 
 }
 
 // end follows on until what happened before the call was seen.
-func (s *story) end(ctx context.Context, t *testing.T) *story {
+func (s *story) end(ctx context.Context, t *testing.T, cluster *harness.Cluster) *story {
 	t.Helper()
-	_ = sleep(ctx, 7*time.Second) // longer than an attempt: the last began after the last event, at a node that is up to date
+	marker := enqueueOnce(ctx, t, cluster, "end")
+	await(ctx, t, "the watcher sees the last job", func() bool { return s.newestJob.Load() >= marker })
 	s.cancel()
 	<-s.done
 	if len(s.resets) > 0 {

@@ -22,6 +22,7 @@ type ticking struct {
 	schedules []*fairlanev1.Schedule
 	first     time.Time // grid of all of them
 	last      time.Time // inclusive
+	ends      time.Time // last, by the clock of this process
 
 	kills, freezes, cuts, pauses, triggers atomic.Int64
 
@@ -44,7 +45,7 @@ func TestSchedules(t *testing.T) {
 		t.Parallel()
 	}
 	stores := harness.LogStores[:1]
-	count, longest, lasts := 150, 7, 25*time.Second // with longer periods little would be due while nobody leads
+	count, longest, lasts := 70, 7, 25*time.Second // with longer periods little would be due while nobody leads
 	if *full {
 		stores, count, longest, lasts = harness.LogStores, 1000, 60, 10*time.Minute
 	}
@@ -54,18 +55,20 @@ func TestSchedules(t *testing.T) {
 }
 
 func runSchedules(t *testing.T, store string, count, longest int, lasts time.Duration) {
-	run := &ticking{seed: *seedFlag, cluster: harness.Start(t, harness.Options{LogStore: store}), runs: map[tick]map[uint64]bool{}}
+	clock := sharedClock{newClocks(t.TempDir())}
+	run := &ticking{seed: *seedFlag, cluster: harness.Start(t, harness.Options{LogStore: store, Env: []string{clock.env()}}), runs: map[tick]map[uint64]bool{}}
 	if run.seed == 0 {
 		run.seed = rand.Uint64()
 	}
 	t.Logf("seed %d", run.seed)
 	ctx, cancel := context.WithTimeout(context.Background(), lasts+3*time.Minute)
 	t.Cleanup(cancel)
-	run.first = time.Now().Add(5 * time.Second).Truncate(time.Second)
+	run.first = time.Now().Add(time.Hour).Truncate(time.Second)
 	run.last = run.first.Add(lasts)
 	if err := run.put(ctx, count, longest); err != nil {
 		t.Fatal(err)
 	}
+	run.ends = run.last.Add(-clock.jumpTo(t, run.first.Add(-time.Second)))
 	story := followStory(ctx, run.cluster, rand.New(rand.NewPCG(run.seed, 2)))
 	stopWork := run.work(ctx, t)
 	var parties sync.WaitGroup
@@ -74,7 +77,7 @@ func runSchedules(t *testing.T, store string, count, longest int, lasts time.Dur
 	parties.Wait()
 	statuses := run.rest(ctx, t)
 	stopWork()
-	run.check(t, statuses, story.end(ctx, t))
+	run.check(t, statuses, story.end(ctx, t, run.cluster))
 	run.cluster.CheckDigests(t)
 }
 
@@ -189,7 +192,7 @@ func (r *ticking) nemesis(ctx context.Context, t *testing.T, rng *rand.Rand) {
 			t.Error(err)
 			return
 		}
-		if time.Until(r.last) < 3*time.Second {
+		if round >= 4 && time.Until(r.ends) < 3*time.Second { // Each kind of fault has had its turn.
 			return
 		}
 		node, _, err := r.cluster.Leader(ctx)
@@ -238,7 +241,7 @@ func (r *ticking) fault(ctx context.Context, kind int, leader *harness.Node, lon
 
 // operate pauses, resumes and triggers schedules until the grid is nearly over, and leaves none paused.
 func (r *ticking) operate(ctx context.Context, t *testing.T, rng *rand.Rand) {
-	for turn := 0; time.Until(r.last) > 4*time.Second; turn++ {
+	for turn := 0; time.Until(r.ends) > 4*time.Second || r.triggers.Load() == 0 || r.pauses.Load() == 0; turn++ {
 		s := r.schedules[rng.IntN(len(r.schedules))].GetName()
 		var err error
 		switch turn % 3 {

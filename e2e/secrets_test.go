@@ -50,6 +50,16 @@ func TestNoSecretIsKept(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = worker.Process.Kill(); _ = worker.Wait() }()
+	// The trace begins with the state, so it holds the canary however few calls fall into its time.
+	session, err := c.OpenSession(ctx, 2)
+	if err != nil {
+		t.Fatal(err)
+	}
+	job := &fairlanev1.NewJob{Kind: "k", User: "ana", Payload: &fairlanev1.NewJob_Json{Json: `"` + canary + `"`}}
+	if _, err := c.Enqueue(ctx, session, job); err != nil {
+		t.Fatal(err)
+	}
+	c.CheckDigests(t) // every node has it
 	trace := o.command(ctx, "trace", "record", filepath.Join(o.dir, "trace"), "--for", "4s")
 	traced := make(chan error, 1)
 	go func() { traced <- trace.Run() }()
@@ -65,13 +75,13 @@ func TestNoSecretIsKept(t *testing.T) {
 	secrets["the rotated key"] = strings.TrimSpace(o.run(ctx, "", "key", "rotate", "web"))
 	site, hangUp := c.As(client)
 	defer hangUp()
-	session, err := site.OpenSession(ctx, 1)
+	session, err = site.OpenSession(ctx, 1)
 	if err != nil {
 		t.Fatal(err)
 	}
 	var last uint64
 	for range 60 {
-		made, err := site.Enqueue(ctx, session, &fairlanev1.NewJob{Kind: "k", User: "ana", Payload: &fairlanev1.NewJob_Json{Json: `"` + canary + `"`}})
+		made, err := site.Enqueue(ctx, session, job)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -59,7 +60,7 @@ func (p *printed) String() string {
 }
 
 // start a process that ends with the test; done is closed when it has ended.
-func (e example) start(ctx context.Context, secret string, args ...string) (out *printed, done <-chan struct{}) {
+func (e example) start(ctx context.Context, secret string, args ...string) (out *printed, process *os.Process, done <-chan struct{}) {
 	e.t.Helper()
 	out = new(printed)
 	c := e.command(ctx, secret, args...)
@@ -70,7 +71,7 @@ func (e example) start(ctx context.Context, secret string, args ...string) (out 
 	ended := make(chan struct{})
 	go func() { _ = c.Wait(); close(ended) }()
 	e.t.Cleanup(func() { _ = c.Process.Kill(); <-ended })
-	return out, ended
+	return out, c.Process, ended
 }
 
 func roles(r ...fairlanev1.Role) []fairlanev1.Role { return r }
@@ -146,21 +147,35 @@ func TestVolunteers(t *testing.T) {
 		questions = append(questions, ask("chat"))
 	}
 
-	mia, miaEnded := program.start(ctx, secret["mia"], "help")
+	mia, miaProcess, miaEnded := program.start(ctx, secret["mia"], "help")
 	var had uint64
-	await(ctx, t, "Mia gets the third question", func() bool {
+	signal := func(s syscall.Signal) {
+		if err := miaProcess.Signal(s); err != nil {
+			t.Fatal(err)
+		}
+	}
+	// Freeze her in the middle of a job, so that she cannot finish it before the revocation.
+	await(ctx, t, "Mia works on the third question or a later one", func() bool {
 		lines := strings.Split(mia.String(), "\n")
 		if len(lines) < 4 {
 			return false
 		}
-		_, err := fmt.Sscanf(lines[2], "question %d:", &had)
-		return err == nil
+		signal(syscall.SIGSTOP)
+		if _, err := fmt.Sscanf(lines[len(lines)-2], "question %d:", &had); err != nil {
+			t.Fatalf("%v:\n%s", err, mia)
+		}
+		if job, err := c.Get(ctx, had); err == nil && job.GetState() == fairlanev1.JobState_JOB_STATE_RUNNING {
+			return true
+		}
+		signal(syscall.SIGCONT)
+		return false
 	})
 	if err := c.RevokeKey(ctx, "mia"); err != nil {
 		t.Fatal(err)
 	}
 	seen := strings.Count(mia.String(), "question")
-	tom, _ := program.start(ctx, secret["tom"], "help")
+	signal(syscall.SIGCONT)
+	tom, _, _ := program.start(ctx, secret["tom"], "help")
 	if said := program.run(ctx, secret["site"], "ask", "ben", "Who?"); said != "You said: who?" {
 		t.Errorf("the site was told %q", said)
 	}

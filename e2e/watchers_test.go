@@ -75,6 +75,7 @@ func TestManyWatchers(t *testing.T) {
 	}
 	frames.Store(0)
 	during := measureCycles(ctx, t, cluster, worker, measured)
+	await(ctx, t, "a watcher gets a frame", func() bool { return frames.Load() > 0 })
 	seen := frames.Load()
 	end()
 	readers.Wait()
@@ -82,7 +83,7 @@ func TestManyWatchers(t *testing.T) {
 		watchers, apart, seen, float64(seen)/measured.Seconds(), cut.Load())
 	t.Logf("without them: %v", before)
 	t.Logf("with them:    %v", during)
-	if cut.Load() > 0 || seen == 0 {
+	if cut.Load() > 0 {
 		t.Errorf("%d watches were cut off, %d frames", cut.Load(), seen)
 	}
 }

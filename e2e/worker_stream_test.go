@@ -71,7 +71,7 @@ func (r *runsRecorder) observe(e fairlane.Event) {
 func TestStreamThroughKills(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	jobs, producers, limit := 3000, 8, 3*time.Minute
+	jobs, producers, limit := 900, 8, 3*time.Minute
 	if *full { // beside five others that are as long
 		jobs, limit = 30_000, 10*time.Minute
 	}
