@@ -106,3 +106,12 @@ func (c *Cluster) SetAuth(ctx context.Context, auth fairlanev1.Auth) error {
 		return err
 	})
 }
+
+// Lock turns authentication on, sends the admin's key with all calls, and returns its secret.
+//
+// Deprecated: Start turns authentication on. After Prepare, use Secure.
+func (c *Cluster) Lock(ctx context.Context) (secret string, err error) {
+	err = c.Secure(ctx)
+	c.UseKey(Secret(RoleAdmin))
+	return Secret(RoleAdmin), err
+}

@@ -11,7 +11,7 @@ import (
 // Ports lie below the range from which Linux takes the ports of outgoing connections: else a connection of a test could
 // sit on the port of a node that is about to start again.
 const (
-	lowestPort  = 12000
+	lowestPort  = 20000 // below it are the ports of testenv.ReservedAddress
 	highestPort = 32000
 )
 

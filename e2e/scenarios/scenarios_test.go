@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -40,6 +41,9 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
+// clustersPerLanguage play scenarios concurrently, because a scenario mostly waits.
+const clustersPerLanguage = 2
+
 func TestScenarios(t *testing.T) {
 	testenv.Long(t)
 	all, err := readScenarios(*folder)
@@ -54,10 +58,21 @@ func TestScenarios(t *testing.T) {
 		other := tested[(i+1)%len(tested)]
 		t.Run(l.name, func(t *testing.T) {
 			t.Parallel()
-			clock := filepath.Join(t.TempDir(), "clock")
-			cluster := harness.Start(t, harness.Options{Env: []string{"FAIRLANE_CLOCK_FILE=" + clock}})
+			next := make(chan scenario, len(all))
 			for _, s := range all {
-				t.Run(s.name, func(t *testing.T) { play(t, l, other, s, cluster, clock) })
+				next <- s
+			}
+			close(next)
+			var players sync.WaitGroup
+			defer players.Wait()
+			for range clustersPerLanguage {
+				clock := filepath.Join(t.TempDir(), "clock")
+				cluster := harness.Start(t, harness.Options{Env: []string{"FAIRLANE_CLOCK_FILE=" + clock}})
+				players.Go(func() {
+					for s := range next {
+						t.Run(s.name, func(t *testing.T) { play(t, l, other, s, cluster, clock) })
+					}
+				})
 			}
 		})
 	}
