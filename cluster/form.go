@@ -103,7 +103,7 @@ func (n *Node) notJoinedYet() (why string, foreign bool) {
 
 // soughtBy notes that a node of another cluster looks for a member of its own at this node's address.
 // That happens when a disk was emptied and the node then started with --bootstrap.
-func (n *Node) soughtBy(h Hello) {
+func (n *Node) soughtBy(h transport.Hello) {
 	n.outside.Lock()
 	defer n.outside.Unlock()
 	n.outside.soughtAt = time.Now()

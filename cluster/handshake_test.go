@@ -28,13 +28,13 @@ func TestHandshakeRefusesStrangers(t *testing.T) {
 	a, b := newWorld(t, raftstore.WAL, 1, nil).nodes[0], other.nodes[0]
 	at := b.Status().RaftAddress
 	for _, c := range []struct{ service, id string }{{transport.ServiceRaft, b.ID()}, {transport.ServiceRaft, a.ID()}, {transport.ServiceCalls, ""}, {transport.ServiceCalls, b.ID()}} {
-		var refused *StrangerError
+		var refused *transport.StrangerError
 		_, err := a.wire.DialNode(c.service, c.id, at, 5*time.Second)
 		if !errors.As(err, &refused) || !refused.Foreign() || refused.Own != a.clusterID() || refused.Other != b.clusterID() || refused.Found != b.ID() {
 			t.Errorf("%+v of another cluster: %v", c, err)
 		}
 	}
-	var refused *StrangerError
+	var refused *transport.StrangerError
 	if _, err := b.wire.DialNode(transport.ServiceRaft, a.ID(), at, 5*time.Second); !errors.As(err, &refused) || refused.Foreign() || refused.Found != b.ID() {
 		t.Errorf("another node at the address: %v", err)
 	}
@@ -42,10 +42,10 @@ func TestHandshakeRefusesStrangers(t *testing.T) {
 	if err := b.forget(t.Context(), "gone"); err != nil {
 		t.Fatal(err)
 	}
-	if refused := b.receive(Hello{Service: transport.ServiceRaft, From: "gone", To: b.ID(), Cluster: b.clusterID()}); refused == nil || !refused.Removed {
+	if refused := b.receive(transport.Hello{Service: transport.ServiceRaft, From: "gone", To: b.ID(), Cluster: b.clusterID()}); refused == nil || !refused.Removed {
 		t.Errorf("a removed node: %v", refused)
 	}
-	if refused := b.receive(Hello{Service: transport.ServiceCalls, From: "gone", To: "", Cluster: b.clusterID()}); refused != nil {
+	if refused := b.receive(transport.Hello{Service: transport.ServiceCalls, From: "gone", To: "", Cluster: b.clusterID()}); refused != nil {
 		t.Errorf("a removed node cannot ask whether it was removed: %v", refused)
 	}
 	for _, text := range []string{"CONNECT /else HTTP/1.1\r\n\r\n", "CONNECT " + strings.Repeat("x", 8<<10), "CONNECT /raft HTTP/1.1\r\n\r\nmore"} {
@@ -159,13 +159,13 @@ func TestClusterIsKnownAtOnce(t *testing.T) {
 func TestFreshNodeAdoptsOneCluster(t *testing.T) {
 	w := &world{t: t, store: raftstore.WAL}
 	fresh := w.start(w.config(t.TempDir()))
-	if refused := fresh.receive(Hello{Service: transport.ServiceRaft, From: "x", To: fresh.ID(), Cluster: "one"}); refused != nil {
+	if refused := fresh.receive(transport.Hello{Service: transport.ServiceRaft, From: "x", To: fresh.ID(), Cluster: "one"}); refused != nil {
 		t.Fatal(refused)
 	}
 	if id, _, _ := readCluster(fresh.config.DataDir); id != "one" {
 		t.Errorf("the id on the disk is %q", id)
 	}
-	if refused := fresh.receive(Hello{Service: transport.ServiceRaft, From: "y", To: fresh.ID(), Cluster: "two"}); refused == nil || !refused.Foreign() {
+	if refused := fresh.receive(transport.Hello{Service: transport.ServiceRaft, From: "y", To: fresh.ID(), Cluster: "two"}); refused == nil || !refused.Foreign() {
 		t.Errorf("a second cluster: %v", refused)
 	}
 }

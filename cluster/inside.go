@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"net"
 	"time"
 
@@ -10,15 +11,22 @@ import (
 	"github.com/fairlane-scheduler/fairlane/fsm"
 )
 
-// Hello is what the caller of the port between nodes sends first: the IDs of nodes and a cluster.
-type Hello = transport.Hello
-
-// Self describes the node behind a transport.
-type Self = transport.Self
-
 // StrangerError reports a refused connection: the node at the address is not the intended one, or
 // the two nodes do not belong to the same cluster. Nothing was sent.
-type StrangerError = transport.StrangerError
+type StrangerError transport.StrangerError
+
+func (e *StrangerError) Error() string { return (*transport.StrangerError)(e).Error() }
+
+// Foreign reports whether the two nodes belong to different clusters.
+func (e *StrangerError) Foreign() bool { return (*transport.StrangerError)(e).Foreign() }
+
+// dialed converts the transport's refusal to the type that callers of this package can match.
+func dialed(conn net.Conn, err error) (net.Conn, error) {
+	if refused, ok := errors.AsType[*transport.StrangerError](err); ok {
+		return nil, (*StrangerError)(refused)
+	}
+	return conn, err
+}
 
 // InsideRules are the lowest of a node that serves calls on the port between nodes; older ones serve them at their API only.
 const InsideRules = 5
@@ -39,13 +47,13 @@ func (n *Node) DialInside(ctx context.Context, _, address string) (net.Conn, err
 	if deadline, ok := ctx.Deadline(); ok {
 		limit = min(limit, time.Until(deadline))
 	}
-	return n.wire.DialNode(transport.ServiceCalls, "", address, limit)
+	return dialed(n.wire.DialNode(transport.ServiceCalls, "", address, limit))
 }
 
 // DialMember is DialInside for a process that runs no node. bundle is nil without TLS. It returns a
 // *StrangerError if the node at the address belongs to another cluster than clusterID.
 func DialMember(bundle *certs.Bundle, clusterID, raftAddress string) (net.Conn, error) {
-	return transport.DialMember(bundle, clusterID, raftAddress, insideTime)
+	return dialed(transport.DialMember(bundle, clusterID, raftAddress, insideTime))
 }
 
 // LeaderInside gives the address of the leader's port between nodes. serves: it is another node and takes calls there.
@@ -63,8 +71,8 @@ func (n *Node) LeaderInside() (raftAddress string, serves bool) {
 }
 
 // receive decides whether a connection to this node may go on; nil: it may. Its caller may be anybody who reaches the port.
-func (n *Node) receive(h Hello) *StrangerError {
-	refused := &StrangerError{Wanted: h.To, Found: n.id, Own: h.Cluster, Other: n.clusterID()}
+func (n *Node) receive(h transport.Hello) *transport.StrangerError {
+	refused := &transport.StrangerError{Wanted: h.To, Found: n.id, Own: h.Cluster, Other: n.clusterID()}
 	switch another := h.To != "" && h.To != n.id; {
 	case refused.Foreign(), another:
 		if refused.Foreign() && another {

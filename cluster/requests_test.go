@@ -25,7 +25,7 @@ import (
 func otherTransport(t *testing.T, id string, log *raftstore.Log) *transport.Transport {
 	wire, err := transport.Open(transport.Config{
 		Listen: "127.0.0.1:0", Log: log, Logger: hclog.NewNullLogger(),
-		Self: &Self{ID: id, ClusterID: func() string { return "" }, Fresh: func() bool { return true }, Receive: func(Hello) *StrangerError { return nil }},
+		Self: &transport.Self{ID: id, ClusterID: func() string { return "" }, Fresh: func() bool { return true }, Receive: func(transport.Hello) *transport.StrangerError { return nil }},
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -160,7 +160,7 @@ func NewWith(store PayloadStore) *Machine {
 func emptyFacts(epoch uint32, store PayloadStore) facts {
 	return facts{
 		epoch: epoch, rules: 1,
-		queues: new(btree.Map[string, *logv1.QueueRecord]), jobs: jobstore.NewTable(store),
+		queues: new(btree.Map[string, *logv1.QueueRecord]), jobs: newJobTable(store),
 		claims: new(btree.Map[uint64, claim]), sessions: new(btree.Map[uint64, *session]), pulses: new(btree.Map[uint64, pulse]),
 		ended: new(btree.Map[uint64, *session]), answers: newTree(answerLess), keys: new(btree.Map[string, *logv1.KeyRecord]),
 		turns: newTree(turnLess), users: new(btree.Map[string, int64]), nodes: new(btree.Map[string, *logv1.SetNode]),

@@ -1,14 +1,43 @@
 package fsm
 
-import "github.com/fairlane-scheduler/fairlane/fsm/internal/jobstore"
+import (
+	"github.com/fairlane-scheduler/fairlane/fsm/internal/jobstore"
+	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
+)
 
-// PayloadStore keeps job payloads outside of the memory that the garbage collector manages. It is
-// not part of the state: a snapshot holds all payloads, and is the same with any store or none.
-type PayloadStore = jobstore.PayloadStore
+// PayloadStore keeps payloads of jobs outside of the memory that the garbage collector manages. It is no
+// part of the state: a snapshot holds all payloads, and is the same with any store or none.
+type PayloadStore interface {
+	// Keep a copy of the payloads, one behind the other. nil: it can't now, and they stay in memory. Then
+	// it must answer quickly, as it is asked again after each batch.
+	Keep(payloads [][]byte) StoredPayloads
+}
 
-// StoredPayloads are the payloads that a PayloadStore keeps for one call of Keep.
-type StoredPayloads = jobstore.StoredPayloads
+// StoredPayloads are what a store keeps of one call of Keep, until nothing refers to them.
+type StoredPayloads interface {
+	// Read fills data with the bytes from an offset on. It may run at the same time as anything else.
+	Read(data []byte, offset int)
+	// Free says that size bytes are not needed by the machine any more. Snapshots may still read them.
+	Free(size int)
+	// Sparse reports whether the store could free much room if the rest moved elsewhere.
+	Sparse() bool
+}
 
-// BatchReader decodes log entries: Read returns the same batch as proto.Unmarshal, with fewer
-// allocations. The zero value is ready to use. It is not safe for concurrent use.
-type BatchReader = jobstore.BatchReader
+// tableStore adapts the result type of Keep, which is called once per page of jobs.
+type tableStore struct{ store PayloadStore }
+
+func (s tableStore) Keep(payloads [][]byte) jobstore.StoredPayloads { return s.store.Keep(payloads) }
+
+func newJobTable(store PayloadStore) *jobstore.Table {
+	if store == nil {
+		return jobstore.NewTable(nil)
+	}
+	return jobstore.NewTable(tableStore{store})
+}
+
+// BatchReader decodes log entries with fewer allocations than proto.Unmarshal, and with the same
+// result. The zero value is ready to use. It is not safe for concurrent use.
+type BatchReader struct{ reader jobstore.BatchReader }
+
+// Read decodes an entry.
+func (r *BatchReader) Read(data []byte) (*logv1.Batch, error) { return r.reader.Read(data) }

@@ -5,21 +5,15 @@ import (
 	"slices"
 )
 
-// PayloadStore keeps payloads of jobs outside of the memory that the garbage collector manages. It is no
-// part of the state: a snapshot holds all payloads, and is the same with any store or none.
+// PayloadStore is fsm.PayloadStore, which documents the methods.
 type PayloadStore interface {
-	// Keep a copy of the payloads, one behind the other. nil: it can't now, and they stay in memory. Then
-	// it must answer quickly, as it is asked again after each batch.
 	Keep(payloads [][]byte) StoredPayloads
 }
 
-// StoredPayloads are what a store keeps of one call of Keep, until nothing refers to them.
+// StoredPayloads is fsm.StoredPayloads, which documents the methods.
 type StoredPayloads interface {
-	// Read fills data with the bytes from an offset on. It may run at the same time as anything else.
 	Read(data []byte, offset int)
-	// Free says that size bytes are not needed by the machine any more. Snapshots may still read them.
 	Free(size int)
-	// Sparse reports whether the store could free much room if the rest moved elsewhere.
 	Sparse() bool
 }
 
