@@ -3,9 +3,11 @@
 package testenv
 
 import (
+	"flag"
 	"os"
 	"os/exec"
 	"runtime"
+	"strconv"
 	"testing"
 )
 
@@ -76,4 +78,29 @@ func Size[T any](short, full T) T {
 		return short
 	}
 	return full
+}
+
+// FlagDefault sets a flag of the test binary to Size(short, full), unless the command line sets
+// it. Call it in TestMain.
+func FlagDefault(name string, short, full int) {
+	if !flag.Parsed() {
+		flag.Parse()
+	}
+	given := false
+	flag.Visit(func(f *flag.Flag) { given = given || f.Name == name })
+	if given {
+		return
+	}
+	if err := flag.Set(name, strconv.Itoa(Size(short, full))); err != nil {
+		panic(err)
+	}
+}
+
+// WithoutRace skips a test that the race detector would falsify or slow down too much. The
+// Makefile must run it without the detector; `make test` does unless the test is long.
+func WithoutRace(t testing.TB) {
+	t.Helper()
+	if Race {
+		skip(t, "not for the race detector", "make test-all runs it without")
+	}
 }
