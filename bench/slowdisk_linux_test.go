@@ -12,7 +12,8 @@ import (
 func TestSlowDisk(t *testing.T) {
 	disk, err := newSlowDisk()
 	if err != nil {
-		t.Skip(err)
+		// This module cannot import package testenv, so it prints the same line.
+		t.Skipf("skipped: %v; to run it: use Linux 5.19 or newer, outside a restricted container", err)
 	}
 	defer disk.close()
 	path := filepath.Join(t.TempDir(), "file")

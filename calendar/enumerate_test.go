@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 )
 
 // The slow reading of a spec, from its definition alone. It shares nothing with the package but the text of the spec and the zone data: a spec is drawn
@@ -177,6 +179,7 @@ var zonesWithHabits = []string{
 // TestAgainstTheWalk compares random specs over ten years with the slow reading, in two random zones. CALENDAR_SPECS=2 takes
 // so many specs in every zone, which is minutes of work; CALENDAR_SEED says which.
 func TestAgainstTheWalk(t *testing.T) {
+	testenv.Long(t)
 	r := seeded(t)
 	zones := slices.Clone(zonesWithHabits)
 	r.Shuffle(len(zones), func(i, j int) { zones[i], zones[j] = zones[j], zones[i] })
@@ -270,7 +273,7 @@ func aroundChanges(t *testing.T, r *rand.Rand, n int, look func(z *zone, w *walk
 
 // TestChangesOfAllZones compares around changes of the clock with the slow reading, and what is said of the times.
 func TestChangesOfAllZones(t *testing.T) {
-	r, notes, n := seeded(t), map[string]int{}, 60
+	r, notes, n := seeded(t), map[string]int{}, testenv.Size(15, 60)
 	if os.Getenv("CALENDAR_SPECS") != "" {
 		n = 300
 	}

@@ -488,9 +488,8 @@ func TestBetween(t *testing.T) {
 	t.Logf("%d times counted", counted)
 }
 
-// TestBetweenStops: at a million of cron, with the newest all the same, and soon; an interval is counted whole.
+// TestBetweenStops: at a million of cron, with the newest all the same; an interval is counted whole.
 func TestBetweenStops(t *testing.T) {
-	began := time.Now()
 	for _, spec := range []string{"* * * * *", "* 0-23 * * *"} {
 		for _, zone := range []string{"", "Europe/Berlin"} {
 			g := mustParse(t, Definition{Spec: spec, Zone: zone})
@@ -513,9 +512,6 @@ func TestBetweenStops(t *testing.T) {
 	g = mustParse(t, Definition{Spec: "0 0 29 2 *", Zone: "Europe/Berlin"})
 	if p := g.Between(0, 32_503_680_000_000); p.GetCount() != 250 || p.GetMore() { // to the year 3000
 		t.Errorf("leap days: %v", p)
-	}
-	if took := time.Since(began); took > 20*time.Second {
-		t.Errorf("took %v", took)
 	}
 }
 

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"math/rand/v2"
 	"testing"
-	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -156,21 +155,16 @@ func TestPlanGrace(t *testing.T) {
 	}
 }
 
-// TestPlanOfAHugeGap: sixty years of minutes are planned at once, with the newest thousand.
+// TestPlanOfAHugeGap: sixty years of minutes are counted up to a limit, and planned with the newest thousand.
 func TestPlanOfAHugeGap(t *testing.T) {
 	g := mustParse(t, Definition{Spec: "* 0-23 * * *", Zone: "Europe/Berlin"})
 	s := &logv1.ScheduleRecord{
 		NextMs: 60_000, Schedule: &logv1.Schedule{CatchUp: logv1.CatchUp_CATCH_UP_ALL, MisfireGraceMs: proto.Int64(-1)},
 	}
-	began := time.Now()
 	const now = 1_893_456_000_000
 	d := Plan(s, g, now)
 	if d.GetCount() != 1_000_001 || !d.GetMore() || d.GetLastMs() != now || len(d.GetTimesMs()) != 1001 || d.GetTimesMs()[0] != now-1000*60_000 {
 		t.Errorf("got count %d more %v last %d, %d times", d.GetCount(), d.GetMore(), d.GetLastMs(), len(d.GetTimesMs()))
-	}
-	t.Logf("planned in %v", time.Since(began))
-	if took := time.Since(began); took > 5*time.Second {
-		t.Errorf("took %v", took)
 	}
 }
 

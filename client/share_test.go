@@ -11,6 +11,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 )
 
 // crowd makes each job share its call, as when many goroutines enqueue.
@@ -222,7 +224,7 @@ func TestSharedOneLeaves(t *testing.T) {
 // TestEnqueueAtRandom: through everything that goes wrong, many goroutines that use the client add each job once, learn of
 // each bad one, and get rising ids.
 func TestEnqueueAtRandom(t *testing.T) {
-	for seed := range uint64(20) {
+	for seed := range testenv.Size[uint64](3, 20) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			inWorld(t, func(t *testing.T, w *world) {
 				dice := rand.New(rand.NewPCG(seed, 1))

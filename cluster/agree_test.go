@@ -14,7 +14,7 @@ import (
 // A node comes back with a long tail of entries that the others never had, and gets a snapshot of an index inside that tail: it follows on
 // (hashicorp/raft #697).
 func TestSnapshotInsideADivergentTail(t *testing.T) {
-	for _, store := range everyStore {
+	for _, store := range logStores(t) {
 		t.Run(store, func(t *testing.T) {
 			w := newWorld(t, store, 3, func(c *Config) { c.Timing.TrailingLogs = 1 })
 			old := w.leader()
@@ -76,7 +76,7 @@ func addTail(t *testing.T, c Config, entries uint64) uint64 {
 
 // The log of a node goes on behind a restored state without a gap, also when an older version left one.
 func TestRestoreLeavesNoGap(t *testing.T) {
-	for _, store := range everyStore {
+	for _, store := range logStores(t) {
 		t.Run(store, func(t *testing.T) {
 			w := newWorld(t, store, 1, nil)
 			w.named()

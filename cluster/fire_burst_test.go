@@ -14,6 +14,7 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/cluster/raftstore"
 	"github.com/fairlane-scheduler/fairlane/fsm"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
@@ -41,9 +42,8 @@ func sums(n *Node) (totals *logv1.ScheduleTotals) {
 
 // Ten thousand schedules are due in the same second: all fire, each once, in the order of their names, in batches within their bounds.
 func TestTenThousandAtOnce(t *testing.T) {
-	if raceEnabled {
-		t.Skip("takes long with the race detector; make test runs it without")
-	}
+	testenv.Long(t)
+	testenv.WithoutRace(t)
 	alone(t)
 	const count = 10_000
 	clock := newHandClock(noon)

@@ -12,6 +12,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/calendar"
 	"github.com/fairlane-scheduler/fairlane/cluster/raftstore"
 	"github.com/fairlane-scheduler/fairlane/fsm"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
@@ -105,7 +106,7 @@ func (w *world) fired(n *Node, name string, count uint64) {
 
 // A cluster without a session or any caller fires, at the time and not before.
 func TestScheduleFiresByItself(t *testing.T) {
-	for _, store := range everyStore {
+	for _, store := range logStores(t) {
 		t.Run(store, func(t *testing.T) {
 			clock := newHandClock(noon)
 			w := newWorld(t, store, 3, func(c *Config) { c.Clock = clock })
@@ -141,20 +142,19 @@ func TestScheduleFiresByItself(t *testing.T) {
 
 // A schedule that is put so that it is due at once does not wait for the next look of the duty.
 func TestChangesFireAtOnce(t *testing.T) {
-	alone(t)
 	w := newWorld(t, raftstore.WAL, 1, func(c *Config) { c.Clock = newHandClock(noon) })
 	n := w.nodes[0]
-	w.put(n, minutely("later", noon+3_600_000))
-	began := time.Now()
-	const puts = 20
-	for i := range puts {
-		name := fmt.Sprintf("now%d", i)
-		w.put(n, minutely(name, noon))
-		w.fired(n, name, 1)
+	w.put(n, minutely("first", noon))
+	w.fired(n, "first", 1)
+	// With the duty stopped, the signal that would have woken it stays in its channel.
+	l := n.leading.Load()
+	l.stopFiring()
+	select {
+	case <-l.fires.earlier:
+	default:
 	}
-	if took := time.Since(began); took > puts*fireLook/4 { // looking alone takes twice that
-		t.Errorf("%d schedules that were due at once took %v", puts, took)
-	}
+	w.put(n, minutely("second", noon))
+	w.until("the signal for the duty", func() bool { return len(l.fires.earlier) == 1 })
 }
 
 // A clock that was set forward without anybody saying so is noticed by the next look.
@@ -246,6 +246,7 @@ func TestSameFireByTwoLeaders(t *testing.T) {
 
 // A leader that comes late applies the rules of catching up to what was missed, once.
 func TestLateLeaderCatchesUp(t *testing.T) {
+	testenv.Long(t)
 	clock := newHandClock(noon)
 	w := newWorld(t, raftstore.WAL, 3, func(c *Config) { c.Clock = clock })
 	n := w.leader()
@@ -289,6 +290,7 @@ func TestLateLeaderCatchesUp(t *testing.T) {
 
 // Every time of the grid has one outcome, and each run one job, while leaders hand over and fall silent.
 func TestEveryTickOnceWhileLeadersChange(t *testing.T) {
+	testenv.Long(t)
 	w := newWorld(t, raftstore.WAL, 3, nil)
 	n := w.leader()
 	const schedules = 20

@@ -15,6 +15,8 @@ import (
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
+// `make test-all` runs the tests with this build tag by the word Failpoint in their names.
+
 // The third committed batch with an enqueue kills the process before its caller is answered.
 func TestFailpointKillsBeforeTheAnswer(t *testing.T) {
 	if os.Getenv("FAIRLANE_FAILPOINT") != "" {
@@ -35,15 +37,15 @@ func TestFailpointKillsBeforeTheAnswer(t *testing.T) {
 	}
 }
 
-func TestClockFileShiftsTheWallClock(t *testing.T) {
+func TestFailpointClockFileShiftsTheWallClock(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "clock")
 	t.Setenv("FAIRLANE_CLOCK_FILE", path)
 	if err := os.WriteFile(path, []byte("-3000 1\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	shifted, system := newClock().WallMillis(), systemClock{}.WallMillis()
-	if off := system - shifted; off < 2900 || off > 3100 {
-		t.Errorf("the clock is %d ms behind, want 3000", off)
+	before, shifted, after := systemClock{}.WallMillis(), newClock().WallMillis(), systemClock{}.WallMillis()
+	if shifted < before-3000 || shifted > after-3000 {
+		t.Errorf("the clock reads %d, want 3000 less than %d to %d", shifted, before, after)
 	}
 	if holds(&logv1.Batch{Commands: []*logv1.Command{enqueue(1)}}, "Claim") {
 		t.Error("an enqueue is taken for a claim")

@@ -41,7 +41,7 @@ var unchecked = map[string]bool{"log.db": true, "stable.db": true, "wal/wal-meta
 // Every file of a data directory, damaged in every way: the node starts with its whole state, or says
 // which file is damaged. It never starts with less.
 func TestDamagedFiles(t *testing.T) {
-	for _, store := range everyStore {
+	for _, store := range logStores(t) {
 		t.Run(store, func(t *testing.T) {
 			beside(t)
 			w, whole := snapshotted(t, store, 2)

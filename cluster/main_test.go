@@ -6,9 +6,13 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/fairlane-scheduler/fairlane/internal/leak"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 )
 
 func TestMain(m *testing.M) {
+	testenv.FlagDefault("test.parallel", 8, 8) // most tests wait for elections
+	testenv.FlagDefault("stage.count", 20, 200)
+	testenv.FlagDefault("power.count", 5, 30)
 	// raft never answers some of what it was asked at the moment of its shutdown.
 	leak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/fairlane-scheduler/fairlane/cluster.await.func1"),
 		goleak.IgnoreAnyFunction("github.com/fairlane-scheduler/fairlane/cluster.(*leadership).commit.func1"),

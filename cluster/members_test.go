@@ -119,6 +119,7 @@ func TestRaftComparesToo(t *testing.T) {
 
 // While one of three voters is gone, none of the others can be removed or demoted; the one that is gone can.
 func TestUnsafeChangesAreRefused(t *testing.T) {
+	testenv.Long(t)
 	alone(t)
 	w := newWorld(t, raftstore.WAL, 3, nil)
 	w.untilRules()
@@ -243,6 +244,7 @@ func TestRemovalIsFinished(t *testing.T) {
 
 // A dead voter stays until a successor votes, and goes then.
 func TestDeadVoterIsReplaced(t *testing.T) {
+	testenv.Long(t)
 	alone(t)
 	w := newWorld(t, raftstore.WAL, 3, func(c *Config) { c.Timing.DeadAfter = 4 * time.Second })
 	w.untilRules()
@@ -265,6 +267,7 @@ func TestDeadVoterIsReplaced(t *testing.T) {
 
 // A voter that comes back after a successor has come stays.
 func TestRevivedVoterStays(t *testing.T) {
+	testenv.Long(t)
 	alone(t)
 	w := newWorld(t, raftstore.WAL, 3, func(c *Config) { c.Timing.DeadAfter = time.Hour })
 	w.untilRules()

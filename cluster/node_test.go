@@ -16,7 +16,7 @@ import (
 )
 
 func TestThreeNodesDoAJob(t *testing.T) {
-	for _, store := range everyStore {
+	for _, store := range logStores(t) {
 		t.Run(store, func(t *testing.T) {
 			w := newWorld(t, store, 3, nil)
 			leader := w.leader()
@@ -37,7 +37,7 @@ func TestThreeNodesDoAJob(t *testing.T) {
 				if n == leader {
 					continue
 				}
-				if _, err := n.Propose(w.limit(time.Second), enqueue(1)); !errors.Is(err, ErrNotLeader) {
+				if _, err := n.Propose(w.limit(20*time.Second), enqueue(1)); !errors.Is(err, ErrNotLeader) {
 					t.Errorf("a follower answered a command with %v", err)
 				}
 				w.until("the leader's API address", func() bool {
@@ -53,7 +53,7 @@ func TestThreeNodesDoAJob(t *testing.T) {
 // Callers go on while the leader hands over again and again. Each is told for every command that it was done, that it was
 // not, or that nobody knows; what was done is there at the end, on every node.
 func TestNothingAcknowledgedIsLostWhileLeadersChange(t *testing.T) {
-	for _, store := range everyStore {
+	for _, store := range logStores(t) {
 		t.Run(store, func(t *testing.T) {
 			w := newWorld(t, store, 3, nil)
 			ctx := w.limit(30 * time.Second)
@@ -137,7 +137,7 @@ func TestNothingAcknowledgedIsLostWhileLeadersChange(t *testing.T) {
 }
 
 func TestRestartKeepsState(t *testing.T) {
-	for _, store := range everyStore {
+	for _, store := range logStores(t) {
 		for _, snapshot := range []bool{false, true} {
 			t.Run(store, func(t *testing.T) {
 				w := newWorld(t, store, 1, nil)
@@ -184,7 +184,7 @@ func TestSnapshotByBytes(t *testing.T) {
 
 // A node that was away while the log was cut gets a snapshot and ends with the same state.
 func TestFollowerCatchesUpBySnapshot(t *testing.T) {
-	for _, store := range everyStore {
+	for _, store := range logStores(t) {
 		t.Run(store, func(t *testing.T) {
 			w := newWorld(t, store, 1, func(c *Config) { c.Timing.TrailingLogs = 1 })
 			for range 30 {

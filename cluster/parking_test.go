@@ -11,6 +11,7 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/cluster/raftstore"
 	"github.com/fairlane-scheduler/fairlane/fsm"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
@@ -28,7 +29,7 @@ func (w *world) quiet(n *Node) (last uint64) {
 
 // A claim for which nothing is there costs no log entry; the enqueue that it waits for hands out the job in the same one.
 func TestParkedClaimWakesInTheBatchOfTheEnqueue(t *testing.T) {
-	for _, store := range everyStore {
+	for _, store := range logStores(t) {
 		t.Run(store, func(t *testing.T) {
 			w := newWorld(t, store, 1, nil)
 			n := w.nodes[0]
@@ -251,7 +252,7 @@ func TestNoJobWaitsForAParkedClaim(t *testing.T) {
 		first = rand.Uint64()
 	}
 	count := uint64(*stageCount)
-	if raceEnabled {
+	if testenv.Race {
 		count = min(count, 20)
 	}
 	t.Logf("seeds %d to %d", first, first+count-1)

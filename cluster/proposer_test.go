@@ -13,6 +13,7 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/cluster/raftstore"
 	"github.com/fairlane-scheduler/fairlane/fsm"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
@@ -226,7 +227,7 @@ func TestGatheredJobTakesAboutOneEntry(t *testing.T) {
 	alone(t)
 	w, leader := patient(t)
 	session := w.worker(leader, "worker", 1)
-	const jobs = 500
+	jobs := testenv.Size(100, 500)
 	before := leader.raft.LastIndex()
 	together(2, func(i int) {
 		if i == 0 {
@@ -236,8 +237,8 @@ func TestGatheredJobTakesAboutOneEntry(t *testing.T) {
 		}
 	})
 	entries := leader.raft.LastIndex() - before
-	t.Logf("%.3f entries a job", float64(entries)/jobs)
-	if entries > jobs*110/100 {
+	t.Logf("%.3f entries a job", float64(entries)/float64(jobs))
+	if entries > uint64(jobs)*110/100 {
 		t.Errorf("%d jobs took %d log entries", jobs, entries)
 	}
 }
@@ -278,9 +279,7 @@ func work(t *testing.T, n *Node, session uint64, jobs int) {
 
 // What the proposer itself allocates for a command: from its caller to the bytes of the entry, and back.
 func TestAllocationsOfTheProposer(t *testing.T) {
-	if raceEnabled {
-		t.Skip("the race detector allocates too")
-	}
+	testenv.WithoutRace(t) // it allocates too
 	alone(t)
 	l := blocked(t)
 	l.nextTick = time.Now().Add(time.Hour)

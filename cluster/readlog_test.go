@@ -15,7 +15,7 @@ import (
 
 // TestReadLog: the log of a running node and of a stopped one say the same, from the first entry, a configuration, to the last.
 func TestReadLog(t *testing.T) {
-	for _, store := range everyStore {
+	for _, store := range logStores(t) {
 		t.Run(store, func(t *testing.T) {
 			w := newWorld(t, store, 1, nil)
 			n := w.nodes[0]
@@ -119,10 +119,10 @@ func TestReadLogCompacted(t *testing.T) {
 		t.Fatal(err)
 	}
 	var gone *raftstore.NoEntryError
-	if _, err := n.ReadLog(w.limit(time.Second), 1, 5, 0); !errors.As(err, &gone) || gone.First < 5 {
+	if _, err := n.ReadLog(w.limit(20*time.Second), 1, 5, 0); !errors.As(err, &gone) || gone.First < 5 {
 		t.Fatal(err)
 	}
-	if page, err := n.ReadLog(w.limit(time.Second), 0, 500, 0); err != nil || len(page.Entries) == 0 || page.Entries[0].Index != page.First {
+	if page, err := n.ReadLog(w.limit(20*time.Second), 0, 500, 0); err != nil || len(page.Entries) == 0 || page.Entries[0].Index != page.First {
 		t.Fatal(page, err)
 	}
 }
@@ -179,12 +179,12 @@ func TestReadLogOverAGap(t *testing.T) {
 		n := w.reopen(w.nodes[0])
 		w.nodes[0] = n
 		w.leader()
-		page, err := n.ReadLog(w.limit(time.Second), 0, 500, 0)
+		page, err := n.ReadLog(w.limit(20*time.Second), 0, 500, 0)
 		if err != nil {
 			t.Fatal(err)
 		}
 		whole(page.Entries, page.Last)
-		if _, err := n.ReadLog(w.limit(time.Second), gap[0], 1, 0); !errors.As(err, &gone) || gone.First != gap[1]+1 {
+		if _, err := n.ReadLog(w.limit(20*time.Second), gap[0], 1, 0); !errors.As(err, &gone) || gone.First != gap[1]+1 {
 			t.Error(err)
 		}
 	}

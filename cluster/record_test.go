@@ -186,7 +186,7 @@ func TestRecordingEnds(t *testing.T) {
 
 // TestOffline: the disk of a stopped node replays to the state that it had, on both stores, with and without a snapshot, and is not changed.
 func TestOffline(t *testing.T) {
-	for _, store := range everyStore {
+	for _, store := range logStores(t) {
 		for _, snapshot := range []bool{false, true} {
 			name := store + " without a snapshot"
 			if snapshot {

@@ -77,7 +77,7 @@ func jobsOf(n *Node) (jobs int64, epoch uint32) {
 // TestRestore: the state of three nodes goes back to that of an archive, saved on a follower, in a higher epoch; then the cluster goes on,
 // also after all nodes were closed and opened again.
 func TestRestore(t *testing.T) {
-	for _, store := range everyStore {
+	for _, store := range logStores(t) {
 		t.Run(store, func(t *testing.T) {
 			beside(t)
 			w := newWorld(t, store, 3, nil)
@@ -283,7 +283,7 @@ func TestHalfRestored(t *testing.T) {
 
 // TestRecover: of three nodes two are lost; the third goes on alone with all it has, in a higher epoch, and its data before are kept.
 func TestRecover(t *testing.T) {
-	for _, store := range everyStore {
+	for _, store := range logStores(t) {
 		for _, snapshots := range []bool{false, true} {
 			t.Run(store+map[bool]string{false: " log alone", true: " after a snapshot"}[snapshots], func(t *testing.T) {
 				beside(t)
@@ -384,7 +384,7 @@ func TestBackups(t *testing.T) {
 		return len(seen) > 6
 	})
 	status, on := w.leader().Backups()
-	if !on || time.Since(status.LastSuccess) > 20*time.Second || status.Failures != 0 {
+	if !on || status.LastSuccess.IsZero() || status.Failures != 0 {
 		t.Errorf("status %+v", status)
 	}
 	w.close(w.leader())

@@ -11,11 +11,14 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/cluster/fault"
 	"github.com/fairlane-scheduler/fairlane/cluster/raftstore"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 )
 
 // #696: a transfer of leadership can leave a flag behind that is never taken back: when the node leads again, raft refuses everything from it,
 // and the others follow it. The flag is set here by hand, since raft loses it only in a race. Such a leader ends its process, which may start again.
 func TestStuckTransferEndsTheProcess(t *testing.T) {
+	testenv.Long(t)
+	beside(t)
 	stick := func(n *Node) {
 		flag := reflect.ValueOf(n.raft).Elem().FieldByName("leaderState").FieldByName("leadershipTransferInProgress")
 		atomic.StoreInt32((*int32)(unsafe.Pointer(flag.UnsafeAddr())), 1)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/cluster/raftstore"
 	"github.com/fairlane-scheduler/fairlane/fsm"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
@@ -26,6 +27,13 @@ func boltLog(dir string) (*raftboltdb.BoltStore, error) {
 
 // everyStore lists the log stores that every test of the whole runs on.
 var everyStore = []string{raftstore.WAL, raftstore.Bolt}
+
+// logStores returns the log stores to run a test on, only the default one under -short, and lets
+// the test run beside others.
+func logStores(t testing.TB) []string {
+	beside(t)
+	return testenv.Size(everyStore[:1], everyStore)
+}
 
 // world is a cluster of this process: real raft, disks and sockets.
 type world struct {
@@ -80,7 +88,7 @@ func alone(t testing.TB) { placed.Store(t, true) }
 
 func (w *world) config(dir string) Config {
 	c := Config{
-		DataDir: dir, LogStore: w.store, RaftListen: "127.0.0.1:0", APIAdvertise: "api-of-" + dir,
+		DataDir: dir, LogStore: w.store, RaftListen: testenv.ReservedAddress(w.t), APIAdvertise: "api-of-" + dir,
 		Logger:  hclog.New(&hclog.LoggerOptions{Level: hclog.Error, Output: w.t.Output()}),
 		OnFatal: func(err error) { w.t.Error("node ended: ", err) },
 		Timing:  Timing{PromoteAfter: 300 * time.Millisecond},

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/fairlane-scheduler/fairlane/fsm"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
@@ -62,9 +63,7 @@ func claimOf(session uint64) *logv1.Command {
 // TestApplyAllocations holds what Apply allocates for a numbered command that is alone in its batch: its results, what it stores, and what the batch
 // itself needs (its results and events). Nodes of the trees that split now and then are rounded away. A budget is what was reached and at most one more.
 func TestApplyAllocations(t *testing.T) {
-	if raced {
-		t.Skip("the race detector allocates too")
-	}
+	testenv.WithoutRace(t) // it allocates too
 	s := newSpender(t, 1_000, 10, 1)
 	var results []*logv1.Result
 	measure := func(name string, budget float64, one func(i int) *logv1.Command) []*logv1.Result {
@@ -108,9 +107,7 @@ func TestApplyAllocations(t *testing.T) {
 
 // TestPauseReadsNoUsers: what a pause costs does not depend on how many users wait in the queue.
 func TestPauseReadsNoUsers(t *testing.T) {
-	if raced {
-		t.Skip("the race detector allocates too")
-	}
+	testenv.WithoutRace(t) // it allocates too
 	cost := func(users int) float64 {
 		m, index := fsm.New(), uint64(0)
 		apply := func(c *logv1.Command) *logv1.Result {

@@ -19,7 +19,7 @@ import (
 )
 
 var (
-	histories = flag.Int("histories", defaultHistories, "random histories of every random test; the full form is 10,000")
+	histories = flag.Int("histories", 300, "random histories of every random test; the full form is 10,000")
 	firstSeed = flag.Uint64("seed", 1, "first seed of the random tests")
 	batches   = flag.Int("batches", 80, "batches of a random history")
 )

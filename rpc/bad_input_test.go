@@ -170,6 +170,7 @@ const asJSON, asProto = "application/json", "application/proto"
 // broken JSON and protobuf, other content types, other HTTP methods and bodies that are too large. Each must get an error of
 // the table, and the machine must not have moved.
 func TestBadInput(t *testing.T) {
+	t.Parallel()
 	node := startNode(t)
 	admin, inside, rights := node.admin(t).Transport, &http.Transport{DialContext: node.DialInside}, rights()
 	defer inside.CloseIdleConnections()

@@ -67,6 +67,7 @@ func endOfStream(t *testing.T, body []byte) []byte {
 
 // TestBadEnvelopes: what can be wrong around the message of a stream.
 func TestBadEnvelopes(t *testing.T) {
+	t.Parallel()
 	node := startNode(t)
 	before := node.fingerprint(t)
 	good := envelope(0, []byte(`{"id":"1"}`))
@@ -101,6 +102,7 @@ func TestBadEnvelopes(t *testing.T) {
 
 // TestBadOutput: what only AppendOutput can have.
 func TestBadOutput(t *testing.T) {
+	t.Parallel()
 	node := startNode(t)
 	before := node.fingerprint(t)
 	many := &v1.AppendOutputRequest{Session: 1}
@@ -121,6 +123,7 @@ func TestBadOutput(t *testing.T) {
 
 // TestSlowReader: a connection whose reader does not read is ended, over HTTP/1.1 and HTTP/2.
 func TestSlowReader(t *testing.T) {
+	t.Parallel()
 	ended := make(chan error, 1)
 	handler := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		out := newStreamWriter(w, 50*time.Millisecond)
@@ -169,6 +172,7 @@ func serve(t *testing.T, handler http.Handler) string {
 
 // TestBadWork: what ends a worker's stream. What came before it is answered, and nothing of the message is done.
 func TestBadWork(t *testing.T) {
+	t.Parallel()
 	node := startNode(t)
 	session := node.worker(t, "w", 5000)
 	claims := func(from, to uint64) []*v1.WorkCall {
@@ -244,6 +248,7 @@ func openWithout(t *testing.T, url string) *testStream {
 
 // TestBadWorkEnvelopes: what can be wrong around the messages, and that HTTP/1.1 cannot carry them.
 func TestBadWorkEnvelopes(t *testing.T) {
+	t.Parallel()
 	node := startNode(t)
 	url := node.url + "/fairlane.v1.WorkerService/Work"
 	good := envelope(0, []byte(`{"session":"1"}`))
@@ -283,6 +288,7 @@ func TestBadWorkEnvelopes(t *testing.T) {
 
 // TestMessageThatDoesNotCome: a stream may be silent for long, but not in the midst of a message.
 func TestMessageThatDoesNotCome(t *testing.T) {
+	t.Parallel()
 	const path = "/fairlane.v1.WorkerService/Work"
 	got := make(chan *v1.WorkRequest, 9)
 	handler := connect.NewBidiStreamHandler(path, func(_ context.Context, s *connect.BidiStream[v1.WorkRequest, v1.WorkResponse]) error {
@@ -342,6 +348,7 @@ func TestMessageThatDoesNotCome(t *testing.T) {
 
 // TestSlowWorker: a stream whose worker does not read is ended, and loses nothing: the same numbers get their answers in another one.
 func TestSlowWorker(t *testing.T) {
+	t.Parallel()
 	const jobs = 64
 	node := startNode(t, func(_ *cluster.Config, c *Config) { c.WriteTime = 2 * time.Second })
 	session := node.worker(t, "w", jobs)

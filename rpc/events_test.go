@@ -88,6 +88,7 @@ func work(t *testing.T, node *testNode, rounds int) {
 
 // TestEventsOnAnyNode: a watch that goes on at another node every few events sees what the others saw, once and in order.
 func TestEventsOnAnyNode(t *testing.T) {
+	t.Parallel()
 	nodes := startThree(t)
 	ctx := limited(t)
 	const rounds = 12
@@ -149,6 +150,7 @@ func TestEventsOnAnyNode(t *testing.T) {
 
 // TestEventFilters: by job, queue, user and state; what does not match still moves the id.
 func TestEventFilters(t *testing.T) {
+	t.Parallel()
 	node := startNode(t, func(_ *cluster.Config, c *Config) { c.idleTick = 20 * time.Millisecond })
 	ctx := limited(t)
 	for _, job := range []*v1.NewJob{{Kind: "k", Queue: "a", User: "ana"}, {Kind: "k", Queue: "b", User: "ana"}, {Kind: "k", Queue: "a", User: "bo"}} {
@@ -208,6 +210,7 @@ func TestEventFilters(t *testing.T) {
 
 // TestEventsLost: too far behind, another epoch, and a watch that is slower than the log.
 func TestEventsLost(t *testing.T) {
+	t.Parallel()
 	node := startNode(t, func(c *cluster.Config, _ *Config) { c.KeepEvents = 4 })
 	ctx := limited(t)
 	enqueueMany := func(n int) {
@@ -250,6 +253,7 @@ func TestEventsLost(t *testing.T) {
 
 // TestWatchJob on another node than the one that took the job: from the beginning to the end, and resumed.
 func TestWatchJob(t *testing.T) {
+	t.Parallel()
 	nodes := startThree(t)
 	ctx := limited(t)
 	r := claimOne(t, nodes[0], "w")
@@ -303,6 +307,7 @@ func TestWatchJob(t *testing.T) {
 
 // TestWatchQueue: the queue now, and each time that its counts changed.
 func TestWatchQueue(t *testing.T) {
+	t.Parallel()
 	nodes := startThree(t)
 	ctx := limited(t)
 	for i := range 3 { // the queue is made at one node and watched at another
@@ -330,6 +335,7 @@ func TestWatchQueue(t *testing.T) {
 
 // TestStreamsEndWithTheNode: every watch is told that its node goes.
 func TestStreamsEndWithTheNode(t *testing.T) {
+	t.Parallel()
 	node := startNode(t)
 	r := claimOne(t, node, "w")
 	stream, err := node.jobs().StreamOutput(limited(t), &v1.StreamOutputRequest{Id: r.job, Follow: true})
@@ -405,6 +411,7 @@ func (r *sseReader) event() map[string]string {
 }
 
 func TestSSE(t *testing.T) {
+	t.Parallel()
 	nodes := startThree(t)
 	ctx := limited(t)
 	all := openSSE(t, nodes[0].url+"/v1/events", "")
@@ -453,6 +460,7 @@ func TestSSE(t *testing.T) {
 
 // TestSSEBeats: a connection without events is not silent, and its id moves.
 func TestSSEBeats(t *testing.T) {
+	t.Parallel()
 	node := startNode(t, func(_ *cluster.Config, c *Config) { c.idleTick = 10 * time.Millisecond })
 	quiet := openSSE(t, node.url+"/v1/events?queue=other", "")
 	first := quiet.block()
@@ -473,6 +481,7 @@ func TestSSEBeats(t *testing.T) {
 }
 
 func TestSSEBadInput(t *testing.T) {
+	t.Parallel()
 	node := startNode(t)
 	before := node.fingerprint(t)
 	for query, want := range map[string]struct {

@@ -12,6 +12,7 @@ import (
 
 // TestShownThroughAnyNode: the leader shows a caller the same, and refuses him the same, whichever node he asked.
 func TestShownThroughAnyNode(t *testing.T) {
+	t.Parallel()
 	nodes, ctx := startThree(t), limited(t)
 	ana := withKey(nodes[0].makeKey(t, clientKey("ana")))
 	own := nodes[0].enqueue(t, "work", "ana")[0]
@@ -48,6 +49,7 @@ func (n *testNode) lookKey(name string) (known bool) {
 
 // TestNoProgressOfOthers: who watches somebody else's job hears of its states, and not when it makes progress.
 func TestNoProgressOfOthers(t *testing.T) {
+	t.Parallel()
 	w, ctx := newWorld(t), limited(t)
 	ana, ben := w.user(t, "uana"), w.user(t, "uben")
 	watch, err := fairlanev1connect.NewJobServiceClient(withKey(ana.client), w.url).WatchJob(ctx, &v1.WatchJobRequest{Id: ben.held})

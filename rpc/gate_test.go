@@ -36,6 +36,7 @@ func gated(t *testing.T, get func(context.Context, *v1.GetRequest) (*v1.GetRespo
 }
 
 func TestBodyThatDoesNotCome(t *testing.T) {
+	t.Parallel()
 	address := gated(t, func(context.Context, *v1.GetRequest) (*v1.GetResponse, error) {
 		t.Error("the handler ran")
 		return &v1.GetResponse{}, nil
@@ -59,6 +60,7 @@ func TestBodyThatDoesNotCome(t *testing.T) {
 
 // TestCallOutlivesTheBodysTime: the time limit is for the body alone; a parked call takes longer, on the same connection.
 func TestCallOutlivesTheBodysTime(t *testing.T) {
+	t.Parallel()
 	address := gated(t, func(ctx context.Context, _ *v1.GetRequest) (*v1.GetResponse, error) {
 		select {
 		case <-ctx.Done():
@@ -76,6 +78,7 @@ func TestCallOutlivesTheBodysTime(t *testing.T) {
 
 // TestStreamOutlivesTheBodysTime: so does a stream, and the time that its messages have does not stay on the connection.
 func TestStreamOutlivesTheBodysTime(t *testing.T) {
+	t.Parallel()
 	const path = "/fairlane.v1.JobService/WatchJob"
 	stream := connect.NewServerStreamHandlerSimple(path, func(ctx context.Context, _ *v1.WatchJobRequest, s *connect.ServerStream[v1.WatchJobResponse]) error {
 		for range 2 {
@@ -140,6 +143,7 @@ func h2c(t testing.TB) *http.Client {
 // TestOnePort sends one job through all protocols: enqueued with JSON, claimed with gRPC, finished with Connect, read with
 // gRPC-Web and with a plain GET.
 func TestOnePort(t *testing.T) {
+	t.Parallel()
 	node := startNode(t)
 	ctx := t.Context()
 	status, answer := curl(t, node.url+"/fairlane.v1.JobService/Enqueue", `{"job":{"kind":"greet","json":"{\"to\":\"Ana\"}","labels":{"a":"b"}}}`)
@@ -192,6 +196,7 @@ func TestOnePort(t *testing.T) {
 
 // TestConnectMethod: a request without a path, as for a proxy, is refused like others.
 func TestConnectMethod(t *testing.T) {
+	t.Parallel()
 	node := startNode(t)
 	connection, err := net.Dial("tcp", strings.TrimPrefix(node.url, "http://"))
 	if err != nil {
@@ -211,6 +216,7 @@ func TestConnectMethod(t *testing.T) {
 
 // TestBadProtocol: what is wrong about a request before its body, and errors in gRPC.
 func TestBadProtocol(t *testing.T) {
+	t.Parallel()
 	node := startNode(t)
 	before := node.fingerprint(t)
 	for _, c := range []struct {
@@ -294,6 +300,7 @@ func TestPanic(t *testing.T) {
 }
 
 func TestHealth(t *testing.T) {
+	t.Parallel()
 	node := startNode(t)
 	for path, want := range map[string]int{"/healthz": 200, "/readyz": 200, "/readyz?leader": 200} {
 		response, err := http.Get(node.url + path)

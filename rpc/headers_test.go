@@ -11,6 +11,7 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
@@ -78,8 +79,10 @@ func TestEveryErrorIsLabelled(t *testing.T) {
 
 // TestLostClaimFailsCurl: a shell script that asks for it notices a lost claim and a cancelled job by the exit code of curl, through any node.
 func TestLostClaimFailsCurl(t *testing.T) {
-	if _, err := exec.LookPath("curl"); err != nil {
-		t.Fatal("curl is missing: .ci/run installs it")
+	t.Parallel()
+	testenv.Program(t, "curl", "install curl")
+	if out, _ := exec.Command("curl", "-s", "-w", "%header{x}", "file:///dev/null").CombinedOutput(); len(out) > 0 {
+		testenv.Missing(t, "curl 7.84 or newer", "upgrade curl")
 	}
 	nodes := startThree(t)
 	lost := claimOne(t, nodes[0], "w")

@@ -118,6 +118,7 @@ func textsOf(request string) (texts []string) {
 // TestNothingOfOthers: users do at random what their keys allow. Then each caller asks each method, each stream, the events and the metrics about anybody's
 // things: no answer, and no error, holds a text of a user that is not his.
 func TestNothingOfOthers(t *testing.T) {
+	t.Parallel()
 	for seed := range uint64(2) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			random := rand.New(rand.NewPCG(seed, 15))
@@ -183,6 +184,7 @@ func TestNothingOfOthers(t *testing.T) {
 
 // TestWaitForOthers: who waits for somebody else's job learns that it has ended, and no more.
 func TestWaitForOthers(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	ana, ben := w.user(t, "uana"), w.user(t, "uben")
 	const waits = 16 // some of them hear of the end while they wait
@@ -204,6 +206,7 @@ func TestWaitForOthers(t *testing.T) {
 
 // TestWhyCountsOthers: a job's place in its line counts the users ahead and names none.
 func TestWhyCountsOthers(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	ana, ben := w.user(t, "uana"), w.user(t, "uben")
 	w.must(t, w.admin, "WorkerService/Register", `{"name":"idle","nonce":"1","lanes":"spare:1 *:1"}`)
@@ -218,6 +221,7 @@ func TestWhyCountsOthers(t *testing.T) {
 
 // TestFiltersTellNothing: by a filter that others' jobs do not show, nobody finds out which of them it matches, nor by whether a next page follows.
 func TestFiltersTellNothing(t *testing.T) {
+	t.Parallel()
 	w, ctx := newWorld(t), limited(t)
 	ana, ben := w.user(t, "uana"), w.user(t, "uben")
 	jobs := fairlanev1connect.NewJobServiceClient(withKey(ana.client), w.url)

@@ -32,6 +32,7 @@ func (n *testNode) enqueue(t *testing.T, queue string, users ...string) (ids []u
 // TestWhyAndOrderOnAllNodes: every node explains a job in the same bytes at the same index, and previews the same order; through each
 // of them Why answers as the leader does.
 func TestWhyAndOrderOnAllNodes(t *testing.T) {
+	t.Parallel()
 	nodes := startThree(t)
 	ctx := t.Context()
 	ids := nodes[1].enqueue(t, "manual", "ana", "ana", "ben", "", "ben")
@@ -88,6 +89,7 @@ func TestWhyAndOrderOnAllNodes(t *testing.T) {
 
 // TestWhyIsLinearizable: what one node acknowledged is in the answer of the next, at once.
 func TestWhyIsLinearizable(t *testing.T) {
+	t.Parallel()
 	nodes := startThree(t)
 	ctx := t.Context()
 	for i := range 20 {
@@ -104,6 +106,7 @@ func TestWhyIsLinearizable(t *testing.T) {
 
 // TestPreviewAndUsers of one node, and the status of its queue.
 func TestPreviewAndUsers(t *testing.T) {
+	t.Parallel()
 	node := startNode(t)
 	ctx := t.Context()
 	ids := node.enqueue(t, "manual", "ana", "ben", "ana", "cho")
@@ -135,6 +138,7 @@ func TestPreviewAndUsers(t *testing.T) {
 
 // TestMostAndAll: of many queues and workers a caller gets the most important, and how many there are.
 func TestMostAndAll(t *testing.T) {
+	t.Parallel()
 	node := startNode(t)
 	ctx := t.Context()
 	for _, queue := range []string{"c", "a", "b"} { // in the order in which they wait
@@ -186,6 +190,7 @@ func TestMostAndAll(t *testing.T) {
 
 // TestExplainIndex: the index of a claim's answer explains that claim.
 func TestExplainIndex(t *testing.T) {
+	t.Parallel()
 	node := startNode(t)
 	ctx := t.Context()
 	id := node.enqueue(t, "manual", "ana")[0]

@@ -40,6 +40,7 @@ func nodeCerts(t *testing.T) *certs.Bundle {
 
 // TestNodeSaysWhyItCannotJoin: its status names the address, the reason and what to do, and it asks on.
 func TestNodeSaysWhyItCannotJoin(t *testing.T) {
+	t.Parallel()
 	web := httptest.NewServer(http.NotFoundHandler())
 	defer web.Close()
 	silent, err := net.Listen("tcp", "127.0.0.1:0") // the kernel takes connections, and nobody answers
@@ -104,6 +105,7 @@ func TestNodeSaysWhyItCannotJoin(t *testing.T) {
 
 // TestDataOfAnotherClusterStayOut: a node of a former version may ask before it says to which cluster its data belong. The leader looks itself.
 func TestDataOfAnotherClusterStayOut(t *testing.T) {
+	t.Parallel()
 	own, other := startNode(t), startNode(t)
 	request := joinRequest(other.Node)
 	request.ClusterId = ""
@@ -134,6 +136,7 @@ func TestWhyUnreached(t *testing.T) {
 
 // A node that has a cluster's data is not told to begin a new cluster when the others lost theirs.
 func TestMemberAsksNodesWithoutData(t *testing.T) {
+	t.Parallel()
 	member, empty := startNode(t), openNode(t, false)
 	j, close := newJoiner(member.Node, nil)
 	defer close()

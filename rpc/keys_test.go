@@ -26,7 +26,7 @@ func (b bearer) RoundTrip(r *http.Request) (*http.Response, error) {
 		r = r.Clone(r.Context())
 		r.Header.Set("Authorization", "Bearer "+string(b))
 	}
-	return http.DefaultTransport.RoundTrip(r)
+	return http.DefaultClient.Transport.RoundTrip(r)
 }
 
 // makeKey writes a key into the log, as the socket of the data directory would.
@@ -47,6 +47,7 @@ func (n *testNode) admin(t testing.TB) *http.Client {
 
 // TestKeyLife: a key is made, changed, rotated, listed and revoked; its secret is told once, and only its hash is kept.
 func TestKeyLife(t *testing.T) {
+	t.Parallel()
 	node, ctx := startNode(t), limited(t)
 	keys := fairlanev1connect.NewKeyServiceClient(node.admin(t), node.url)
 	ana := &v1.Key{Name: "ana", Roles: []v1.Role{v1.Role_ROLE_CLIENT}}
@@ -106,6 +107,7 @@ func TestKeyLife(t *testing.T) {
 
 // TestOwnSecret: a caller who makes the secret sends its hash alone. The same hash again changes nothing, another one begins a rotation.
 func TestOwnSecret(t *testing.T) {
+	t.Parallel()
 	node, ctx := startNode(t), limited(t)
 	keys := fairlanev1connect.NewKeyServiceClient(node.admin(t), node.url)
 	hashOf := func(secret string) string { hash := access.Hash(secret); return hex.EncodeToString(hash[:]) }
@@ -133,6 +135,7 @@ func TestOwnSecret(t *testing.T) {
 }
 
 func TestBadKeys(t *testing.T) {
+	t.Parallel()
 	node, ctx := startNode(t), limited(t)
 	keys := fairlanev1connect.NewKeyServiceClient(node.admin(t), node.url)
 	client, worker := v1.Role_ROLE_CLIENT, v1.Role_ROLE_WORKER
@@ -166,6 +169,7 @@ func (n *testNode) note(t *testing.T, action, name string) {
 
 // TestAuditIsListed by pages, the newest first.
 func TestAuditIsListed(t *testing.T) {
+	t.Parallel()
 	node, ctx := startNode(t), limited(t)
 	keys := fairlanev1connect.NewKeyServiceClient(node.admin(t), node.url)
 	for _, name := range []string{"one", "two", "three"} {
@@ -192,6 +196,7 @@ func TestAuditIsListed(t *testing.T) {
 
 // TestAuthSetting: it is shown as it is set, and turning it on without an admin key warns.
 func TestAuthSetting(t *testing.T) {
+	t.Parallel()
 	node, ctx := startNode(t), limited(t)
 	set := func(secret string, auth v1.Auth) (*v1.SetSettingsResponse, error) {
 		client := fairlanev1connect.NewClusterServiceClient(&http.Client{Transport: bearer(secret)}, node.url)

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -104,7 +103,8 @@ func wantReason(t *testing.T, err error, want rpcerr.Reason) map[string]string {
 }
 
 func TestForwardPassesErrorsAsTheyCame(t *testing.T) {
-	lead, _, client := forwarding(t, time.Second)
+	t.Parallel()
+	lead, _, client := forwarding(t, time.Minute)
 	sent := rpcerr.New(rpcerr.WrongState, "job", "1", "state", "running", "z", "1", "a", "2")
 	leader := &leaderThat{cancel: func(ctx context.Context) (*v1.CancelResponse, error) {
 		if !wasForwarded(ctx) {
@@ -126,18 +126,14 @@ func TestForwardPassesErrorsAsTheyCame(t *testing.T) {
 }
 
 func TestForwardGoesOnOnlyWhenNothingWasDone(t *testing.T) {
+	t.Parallel()
 	done := &leaderThat{cancel: func(context.Context) (*v1.CancelResponse, error) { return &v1.CancelResponse{Cancelled: true}, nil }}
-	lead, _, client := forwarding(t, 5*time.Second)
+	lead, _, client := forwarding(t, time.Minute)
 	doneAt := done.start(t)
 	for name, former := range map[string]func(t *testing.T) string{
 		"refused connection": func(t *testing.T) string {
-			listener, err := net.Listen("tcp", "127.0.0.1:0")
-			if err != nil {
-				t.Fatal(err)
-			}
-			listener.Close()
 			time.AfterFunc(100*time.Millisecond, func() { lead.follow(doneAt) })
-			return listener.Addr().String()
+			return testenv.RefusingAddress()
 		},
 		"not the leader any more": func(t *testing.T) string {
 			return (&leaderThat{cancel: func(context.Context) (*v1.CancelResponse, error) {
@@ -164,7 +160,8 @@ func TestForwardGoesOnOnlyWhenNothingWasDone(t *testing.T) {
 }
 
 func TestForwardThatBreaksIsUnknown(t *testing.T) {
-	lead, s, client := forwarding(t, 5*time.Second)
+	t.Parallel()
+	lead, s, client := forwarding(t, time.Minute)
 	var calls atomic.Int32
 	breaks := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
 		calls.Add(1)
@@ -205,6 +202,7 @@ func TestForwardThatBreaksIsUnknown(t *testing.T) {
 }
 
 func TestNoLeader(t *testing.T) {
+	t.Parallel()
 	_, _, client := forwarding(t, 50*time.Millisecond)
 	began := time.Now()
 	_, err := client.Cancel(t.Context(), cancelOne)
@@ -221,7 +219,8 @@ func TestNoLeader(t *testing.T) {
 }
 
 func TestForwardedCallIsNotForwarded(t *testing.T) {
-	lead, s, client := forwarding(t, 5*time.Second)
+	t.Parallel()
+	lead, s, client := forwarding(t, time.Minute)
 	lead.follow(testenv.RefusingAddress())
 	_ = s
 	ctx, info := connect.NewClientContext(t.Context())
@@ -233,7 +232,8 @@ func TestForwardedCallIsNotForwarded(t *testing.T) {
 }
 
 func TestFailuresOfTheNode(t *testing.T) {
-	_, s, _ := forwarding(t, time.Second)
+	t.Parallel()
+	_, s, _ := forwarding(t, time.Minute)
 	for _, c := range []struct {
 		err  error
 		want rpcerr.Reason
@@ -283,6 +283,7 @@ func (n *testNode) leaderNamed(t *testing.T) (success, refusal string) {
 // TestAnswersNameTheLeader: what a node passed on says where the leader is, refusals too; the leader's own answers say nothing; and so it is
 // after a change.
 func TestAnswersNameTheLeader(t *testing.T) {
+	t.Parallel()
 	nodes := startThree(t)
 	check := func(nodes []*testNode) {
 		t.Helper()
@@ -333,6 +334,7 @@ func leaderOf(t *testing.T, nodes []*testNode) (leader *testNode) {
 
 // TestLeaderIsNotNamedInVain: a call that another node did not answer names none, for it was perhaps that node's end.
 func TestLeaderIsNotNamedInVain(t *testing.T) {
+	t.Parallel()
 	lead, _, client := forwarding(t, 50*time.Millisecond)
 	leader := &leaderThat{cancel: func(context.Context) (*v1.CancelResponse, error) {
 		return nil, rpcerr.New(rpcerr.NotLeader, "node_id", "x")
@@ -368,6 +370,7 @@ func (n *testNode) call(t *testing.T, method string, request proto.Message) stri
 // TestRepeatedAnswersAreEqualBytes sends every protected call once, and then again at each node, also after the leader
 // is gone. Enqueue, Claim, Finish with its next claim, Release, Cancel, Retry, and refusals.
 func TestRepeatedAnswersAreEqualBytes(t *testing.T) {
+	t.Parallel()
 	nodes := startThree(t)
 	ctx := t.Context()
 	session, err := nodes[1].jobs().OpenSession(ctx, &v1.OpenSessionRequest{Nonce: 1})
@@ -439,6 +442,7 @@ func TestRepeatedAnswersAreEqualBytes(t *testing.T) {
 
 // TestReadYourWrites: what one node acknowledged is seen at once through every other.
 func TestReadYourWrites(t *testing.T) {
+	t.Parallel()
 	nodes := startThree(t)
 	ctx := t.Context()
 	for i := range 30 {
@@ -474,6 +478,7 @@ func TestReadYourWrites(t *testing.T) {
 // TestWaitAndParkedClaimOverFollowers: a claim that waits through one node gets the job enqueued through another, and a
 // Wait through the third returns with its end.
 func TestWaitAndParkedClaimOverFollowers(t *testing.T) {
+	t.Parallel()
 	nodes := startThree(t)
 	ctx := t.Context()
 	worker, err := nodes[1].workers().Register(ctx, &v1.RegisterRequest{Name: "w", Nonce: 2, Lanes: "*:1"})
@@ -526,6 +531,7 @@ func TestWaitAndParkedClaimOverFollowers(t *testing.T) {
 
 // TestDigestsOfAllNodes: Checkpoint and Digest through the API.
 func TestDigestsOfAllNodes(t *testing.T) {
+	t.Parallel()
 	nodes := startThree(t)
 	ctx := t.Context()
 	if _, err := nodes[1].jobs().Enqueue(ctx, &v1.EnqueueRequest{Job: &v1.NewJob{Kind: "k"}}); err != nil {

@@ -20,6 +20,7 @@ func repeatUser(user string, n int) []string { return slices.Repeat([]string{use
 // TestBulkSteps: a dry run counts and changes nothing; steps through any node change every match once and nothing else; jobs that were run
 // again are not met by a later step, nor by a repeated one.
 func TestBulkSteps(t *testing.T) {
+	t.Parallel()
 	nodes := startThree(t)
 	ctx := t.Context()
 	mine := nodes[0].enqueue(t, "manual", repeatUser("ana", 25)...)
@@ -83,6 +84,7 @@ func TestBulkSteps(t *testing.T) {
 
 // TestFilters: every field of the filter narrows, in lists and in bulk.
 func TestFilters(t *testing.T) {
+	t.Parallel()
 	node := startNode(t)
 	ctx := t.Context()
 	ids := node.enqueue(t, "manual", append(repeatUser("ana", 11), "ben")...)
@@ -138,6 +140,7 @@ func TestFilterOfALaterVersion(t *testing.T) {
 
 // TestBulkThatBreaksIsUnknown: a step that reached the leader and was not answered may have been done; a dry run, and Why, are asked again.
 func TestBulkThatBreaksIsUnknown(t *testing.T) {
+	t.Parallel()
 	lead, _, client := forwarding(t, 200*time.Millisecond)
 	var calls atomic.Int32
 	breaks := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {

@@ -56,6 +56,7 @@ func TestWhoMayCall(t *testing.T) {
 
 // TestRoles: with TLS every path that needs a role is refused, before its body is decoded, to who has not got it; the rest is open to all.
 func TestRoles(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	authority, err := certs.NewAuthority("fairlane", time.Hour)
 	if err != nil {

@@ -43,6 +43,7 @@ func scrape(t *testing.T, n *testNode) map[string]string {
 }
 
 func TestMetrics(t *testing.T) {
+	t.Parallel()
 	n := startNode(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
@@ -111,6 +112,7 @@ func TestMetrics(t *testing.T) {
 
 // Every reason is shown from the start, under the result that the machine gives it: a rate over what came all at once would see nothing else.
 func TestMetricsOfAllTickReasons(t *testing.T) {
+	t.Parallel()
 	got := scrape(t, startNode(t))
 	shown := 0
 	for name, value := range got {
@@ -127,6 +129,7 @@ func TestMetricsOfAllTickReasons(t *testing.T) {
 
 // A schedule that is due and does not fire shows, whatever the reason.
 func TestMetricOfOverdueSchedules(t *testing.T) {
+	t.Parallel()
 	n := startNode(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()

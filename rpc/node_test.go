@@ -17,6 +17,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/cluster/archive"
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	"github.com/fairlane-scheduler/fairlane/internal/leak"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
@@ -70,7 +71,7 @@ func openNode(t testing.TB, bootstrap bool, edits ...edit) *testNode {
 	}
 	logger := hclog.New(&hclog.LoggerOptions{Level: hclog.Error, Output: t.Output()})
 	settings := cluster.Config{
-		DataDir: t.TempDir(), LogStore: "raft-wal", RaftListen: "127.0.0.1:0", APIAdvertise: listener.Addr().String(),
+		DataDir: t.TempDir(), LogStore: "raft-wal", RaftListen: testenv.ReservedAddress(t), APIAdvertise: listener.Addr().String(),
 		Bootstrap: bootstrap, Logger: logger, OnFatal: func(err error) { t.Error(err) },
 		Timing: cluster.Timing{PromoteAfter: 300 * time.Millisecond},
 	}
@@ -216,7 +217,7 @@ func waitUntil(t testing.TB, ctx context.Context, what string, ok func() bool) {
 	}
 }
 
-// limited gives a context that ends with the test, at the latest in 30 s.
+// limited gives a context that ends with the test, at the latest in two minutes.
 func limited(t *testing.T) context.Context {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
@@ -286,6 +287,9 @@ func (n *testNode) fingerprint(t testing.TB) fingerprint {
 }
 
 func TestMain(m *testing.M) {
+	testenv.FlagDefault("test.parallel", 8, 8) // most tests wait for elections and disks
+	// Closing an httptest.Server resets the default transport, under the feet of parallel tests.
+	http.DefaultClient.Transport = new(http.Transport)
 	// raft never answers some of what it was asked at the moment of its shutdown.
 	leak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/fairlane-scheduler/fairlane/cluster.await.func1"),
 		goleak.IgnoreAnyFunction("github.com/fairlane-scheduler/fairlane/cluster.(*leadership).commit.func1"))

@@ -39,6 +39,7 @@ func readAll(t *testing.T, stream *connect.ServerStreamForClient[v1.StreamOutput
 // TestOutput of three attempts, appended through all nodes and read through all of them: a reader from the beginning, one that comes
 // late, one that goes on from where another node left it, and all protocols.
 func TestOutput(t *testing.T) {
+	t.Parallel()
 	nodes := startThree(t)
 	ctx := limited(t)
 	r := claimOne(t, nodes[0], "w")
@@ -114,6 +115,7 @@ func TestOutput(t *testing.T) {
 
 // TestOutputTells skipped bytes and progress.
 func TestOutputTells(t *testing.T) {
+	t.Parallel()
 	node := startNode(t)
 	r := claimOne(t, node, "w")
 	piece := string(bytes.Repeat([]byte("x"), 1<<20))

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 
 	"github.com/fairlane-scheduler/fairlane/cluster"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -108,7 +109,8 @@ func eachMethod(visit func(name string, method protoreflect.MethodDescriptor)) {
 // committed, and its state is empty. No method says so as if it were true. While the node catches up no
 // read lacks anything, and once it is ready it has everything.
 func TestNoAnswerFromAStateThatIsBehind(t *testing.T) {
-	for _, store := range []string{"raft-wal", "raft-boltdb"} {
+	t.Parallel()
+	for _, store := range testenv.Size([]string{"raft-wal"}, []string{"raft-wal", "raft-boltdb"}) {
 		t.Run(store, func(t *testing.T) {
 			t.Parallel()
 			var nodes [2]*testNode
@@ -195,6 +197,18 @@ func TestNoAnswerFromAStateThatIsBehind(t *testing.T) {
 // TestReadsWithoutLeader: with the header Fairlane-Index a node answers reads from its own state. So it shows what it had when the others are
 // gone, and a caller who goes from node to node never sees what was before his last change.
 func TestReadsWithoutLeader(t *testing.T) {
+	t.Parallel()
+	for range 5 {
+		if readsWithoutLeader(t) {
+			return
+		}
+	}
+	t.Error("a node that loses its leader no longer counts as caught up")
+}
+
+// readsWithoutLeader returns false if it has to be repeated: a node whose process was paused for a
+// second does not trust its own state until it has asked a leader.
+func readsWithoutLeader(t *testing.T) bool {
 	nodes := startThree(t)
 	ctx := limited(t)
 	last := nodes[2]
@@ -229,7 +243,7 @@ func TestReadsWithoutLeader(t *testing.T) {
 	}
 	waitUntil(t, ctx, "the last node knows of no leader", func() bool { _, _, known := last.Leader(); return !known })
 	if !last.CaughtUp() {
-		t.Skip("the process stood still for a second: then a node doesn't trust its own state until it has asked a leader")
+		return false
 	}
 	job := `{"id":"` + number(made.GetId()) + `"}`
 	for method, call := range map[string][2]string{
@@ -249,4 +263,5 @@ func TestReadsWithoutLeader(t *testing.T) {
 	if status, got := read("JobService/Get", job, "now"); status != http.StatusBadRequest {
 		t.Errorf("an index that is none: %d %s", status, got)
 	}
+	return true
 }

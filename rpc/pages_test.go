@@ -20,6 +20,7 @@ import (
 // TestPagesStaySmall fills a node until every list is longer than a page may be, or has as many items as a
 // page may have. No page has more than 1 MiB, and the pages together hold everything once.
 func TestPagesStaySmall(t *testing.T) {
+	t.Parallel()
 	node := startNode(t)
 	ctx := limited(t)
 	long := func(i, size int) string { return fmt.Sprintf("%05d_%s", i, strings.Repeat("x", size-6)) }

@@ -11,6 +11,7 @@ import (
 
 // TestRefusals: calls that are well formed and that the machine refuses. The sentence has every value that it needs.
 func TestRefusals(t *testing.T) {
+	t.Parallel()
 	node := startNode(t)
 	ctx := t.Context()
 	jobs, workers := node.jobs(), node.workers()

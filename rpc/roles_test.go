@@ -73,6 +73,7 @@ func matched(answer []byte) uint64 {
 // TestRolesPage calls each method with each role on the caller's own things and on somebody else's, against a node. What comes out is the page, and who is
 // refused stands in the table of methods.
 func TestRolesPage(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	ana, ben := w.user(t, "uana"), w.user(t, "uben")
 	key := func(role logv1.Role) *http.Client {
@@ -161,6 +162,7 @@ const alertsOfNow = "ClusterService/ListAlerts"
 
 // TestTrusted: while no key is needed, who shows none may do and see what everybody could before there were keys. Only what is about keys is refused.
 func TestTrusted(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t)
 	ben := w.user(t, "uben")
 	for _, auth := range []logv1.Auth{logv1.Auth_AUTH_OFF, logv1.Auth_AUTH_WARN} {

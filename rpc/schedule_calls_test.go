@@ -18,6 +18,7 @@ import (
 
 // TestScheduleLife: pause, trigger, backfill, resume, history, delete.
 func TestScheduleLife(t *testing.T) {
+	t.Parallel()
 	node := startNode(t)
 	ctx := t.Context()
 	calls := node.schedules()
@@ -94,6 +95,7 @@ func TestScheduleLife(t *testing.T) {
 
 // TestPassedTicks: the fire times that come while a schedule is paused, and those that an edit takes, are recorded; none is lost or fires twice.
 func TestPassedTicks(t *testing.T) {
+	t.Parallel()
 	node := startNode(t)
 	ctx := t.Context()
 	every := &v1.Schedule{Name: "s", Spec: "@every 1s", StartMs: 1_700_000_000_000, MaxInstances: 1000, Job: &v1.NewJob{Kind: "k"}}
@@ -140,6 +142,7 @@ func TestPassedTicks(t *testing.T) {
 
 // TestSchedulePages: by prefix and group, page by page; long payloads are left out of lists alone.
 func TestSchedulePages(t *testing.T) {
+	t.Parallel()
 	node := startNode(t)
 	ctx := t.Context()
 	for i, name := range []string{"a", "b/1", "b/2", "b/3", "c"} {
@@ -177,6 +180,7 @@ func TestSchedulePages(t *testing.T) {
 
 // TestPreview: what a definition means, and when a schedule fires next, in its zone and with the changes of its clock.
 func TestPreview(t *testing.T) {
+	t.Parallel()
 	node := startNode(t)
 	ctx := t.Context()
 	from := time.Date(2026, 3, 28, 12, 0, 0, 0, time.UTC).UnixMilli()
@@ -203,6 +207,7 @@ func TestPreview(t *testing.T) {
 
 // TestWarnings about what is allowed and perhaps not meant.
 func TestWarnings(t *testing.T) {
+	t.Parallel()
 	node := startNode(t)
 	if _, err := node.workers().Register(t.Context(), &v1.RegisterRequest{Name: "w", Nonce: 2, Lanes: "mail:1@1GiB", User: "ana"}); err != nil {
 		t.Fatal(err)
@@ -231,6 +236,7 @@ func TestWarnings(t *testing.T) {
 
 // TestCoordinators: what runs, what waits behind it in order, and who its members are.
 func TestCoordinators(t *testing.T) {
+	t.Parallel()
 	node := startNode(t)
 	ctx := t.Context()
 	member := yearly("member")
@@ -276,6 +282,7 @@ func TestCoordinators(t *testing.T) {
 
 // TestScheduleEvents: a watch of one schedule gets its changes, its ticks and its jobs, and nothing else.
 func TestScheduleEvents(t *testing.T) {
+	t.Parallel()
 	node := startNode(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
@@ -316,6 +323,7 @@ func TestScheduleEvents(t *testing.T) {
 // TestSchedulesThroughAnyNode: a follower forwards, what one node acknowledged is seen through the next at once, and a repeated call gets the
 // same bytes through every node, also after the schedule has changed and after it is gone.
 func TestSchedulesThroughAnyNode(t *testing.T) {
+	t.Parallel()
 	nodes := startThree(t)
 	ctx := t.Context()
 	for i := range 6 {

@@ -55,6 +55,7 @@ func (n *testNode) allSchedules(t *testing.T) string {
 
 // TestPutIsIdempotent: what means the same changes nothing, however it is spelled; a change says what it changes, and a dry run says so before.
 func TestPutIsIdempotent(t *testing.T) {
+	t.Parallel()
 	node := startNode(t)
 	first := yearly("nightly")
 	first.Job.Labels = map[string]string{"b": "2", "a": "1"}
@@ -103,6 +104,7 @@ func TestPutIsIdempotent(t *testing.T) {
 
 // TestPutExpectedRevision: a caller who has seen another revision changes nothing, also in a dry run.
 func TestPutExpectedRevision(t *testing.T) {
+	t.Parallel()
 	node := startNode(t)
 	ctx := t.Context()
 	node.put(t, yearly("s"))
@@ -128,6 +130,7 @@ func TestPutExpectedRevision(t *testing.T) {
 // TestPutsRace: of many that change one schedule at the same time each is done, one after the other: what the leader computed for a former
 // revision is computed again.
 func TestPutsRace(t *testing.T) {
+	t.Parallel()
 	node := startNode(t)
 	node.put(t, yearly("s"))
 	const callers = 8
@@ -149,6 +152,7 @@ func TestPutsRace(t *testing.T) {
 
 // TestOneOff: it fires once, and is over. The same definition is still unchanged then; one that could never fire is refused.
 func TestOneOff(t *testing.T) {
+	t.Parallel()
 	node := startNode(t)
 	at := time.Now().Add(1200 * time.Millisecond).Truncate(time.Second).Add(time.Second)
 	once := &v1.Schedule{Name: "once", Spec: "@at " + at.UTC().Format(time.RFC3339), Job: &v1.NewJob{Kind: "k", Coordinator: "c"}}
@@ -190,6 +194,7 @@ func TestOneOff(t *testing.T) {
 
 // TestScheduleRefusals: calls about schedules that are refused. The sentence says which field, which value and what would be right.
 func TestScheduleRefusals(t *testing.T) {
+	t.Parallel()
 	node := startNode(t)
 	ctx := t.Context()
 	node.put(t, yearly("y"))
@@ -259,6 +264,7 @@ func TestScheduleRefusals(t *testing.T) {
 
 // TestMaxSchedules: the cluster says how many schedules may be, and refuses more.
 func TestMaxSchedules(t *testing.T) {
+	t.Parallel()
 	node := startNode(t)
 	ctx := t.Context()
 	settings, err := node.cluster().GetSettings(ctx, &v1.GetSettingsRequest{})
@@ -278,6 +284,7 @@ func TestMaxSchedules(t *testing.T) {
 
 // TestCreateOnly: of many who make one schedule of a name, one does, and nobody's definition is written over.
 func TestCreateOnly(t *testing.T) {
+	t.Parallel()
 	node := startNode(t)
 	ctx := t.Context()
 	const callers = 8
@@ -315,6 +322,7 @@ func TestCreateOnly(t *testing.T) {
 
 // TestCreateOnlyRepeated: a call that is sent again after its answer was lost is not refused because of its own work.
 func TestCreateOnlyRepeated(t *testing.T) {
+	t.Parallel()
 	node := startNode(t)
 	session, err := node.jobs().OpenSession(t.Context(), &v1.OpenSessionRequest{Nonce: 1})
 	if err != nil {
@@ -331,6 +339,7 @@ func TestCreateOnlyRepeated(t *testing.T) {
 
 // TestChangeWarnings: what a change does beside its fields is said before it is made.
 func TestChangeWarnings(t *testing.T) {
+	t.Parallel()
 	node := startNode(t)
 	every := &v1.Schedule{Name: "e", Spec: "@every 1h", Group: "files", Job: &v1.NewJob{Kind: "k"}}
 	says := func(s *v1.Schedule) string {
@@ -375,6 +384,7 @@ func TestChangeWarnings(t *testing.T) {
 // TestChangeKeepsTimes: a change that leaves spec, zone, start, end, jitter and spread as they are leaves the times as they are, whatever the clock says
 // then: of an interval without a start, and of a tick that is due.
 func TestChangeKeepsTimes(t *testing.T) {
+	t.Parallel()
 	node := startNode(t)
 	every := &v1.Schedule{Name: "e", Spec: "@every 1s", MaxInstances: 1000, Job: &v1.NewJob{Kind: "k"}}
 	node.put(t, every)
@@ -404,6 +414,7 @@ func TestChangeKeepsTimes(t *testing.T) {
 
 // TestPreviewWords say what the times depend on beside the spec.
 func TestPreviewWords(t *testing.T) {
+	t.Parallel()
 	node := startNode(t)
 	start := time.Date(2027, 1, 31, 8, 0, 0, 0, time.UTC).UnixMilli()
 	for want, s := range map[string]*v1.Schedule{

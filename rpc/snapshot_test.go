@@ -23,6 +23,7 @@ import (
 // TestSnapshotOverHTTP: a follower gives an archive of the state at a checkpoint, the leader alone takes one, and says what it made of it. A call
 // that waited on the leader is answered.
 func TestSnapshotOverHTTP(t *testing.T) {
+	t.Parallel()
 	nodes := startThree(t)
 	ctx := t.Context()
 	waitUntil(t, ctx, "the cluster has an id", func() bool { return nodes[0].clusterID() != "" }) // archives of before are of none
@@ -93,6 +94,7 @@ func TestSnapshotOverHTTP(t *testing.T) {
 // TestWaitAcrossRestore: an open wait for a job that the restore drops fails, on every node, without
 // waiting for its timeout.
 func TestWaitAcrossRestore(t *testing.T) {
+	t.Parallel()
 	nodes, ctx := startThree(t), limited(t)
 	waitUntil(t, ctx, "the cluster has an id", func() bool { return nodes[0].clusterID() != "" })
 	_, backup := nodes[0].fetch(t, http.MethodGet, "/v1/snapshot", nil)
@@ -139,6 +141,7 @@ func (r *lateReader) Read(p []byte) (int, error) {
 // TestKeysChangeDuringUpload: a restore is judged by the keys and the auth mode at its end, not by
 // those with which the request was admitted.
 func TestKeysChangeDuringUpload(t *testing.T) {
+	t.Parallel()
 	for name, c := range map[string]struct {
 		auth   logv1.Auth
 		query  string
@@ -207,6 +210,7 @@ func hexByte(b byte) string {
 
 // TestBackupMetrics: they are there when the node writes archives, and say when it last did.
 func TestBackupMetrics(t *testing.T) {
+	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "backups")
 	node := startNode(t, func(c *cluster.Config, _ *Config) {
 		c.Backup = cluster.BackupConfig{Dir: dir, Every: 20 * time.Millisecond}

@@ -15,6 +15,7 @@ import (
 
 // TestSocket: who may open the socket of the data directory is an admin, with or without a valid key, and known by his name.
 func TestSocket(t *testing.T) {
+	t.Parallel()
 	node := startNode(t)
 	node.setAuth(t, logv1.Auth_AUTH_ON)
 	path := filepath.Join(t.TempDir(), "admin.sock")

@@ -40,6 +40,7 @@ func readOutput(t *testing.T, events *sseReader) (text, state, last string) {
 
 // TestOutputAsEvents of two attempts, read through a follower: letters come whole, other bytes as they are, and a reader goes on at another node.
 func TestOutputAsEvents(t *testing.T) {
+	t.Parallel()
 	nodes := startThree(t)
 	r := claimOne(t, nodes[0], "w")
 	path := "/v1/jobs/" + number(r.job) + "/output"
@@ -98,6 +99,7 @@ func TestOutputAsEvents(t *testing.T) {
 
 // TestRawOutput: without events a reader gets the bytes themselves, and a broken connection when they are void.
 func TestRawOutput(t *testing.T) {
+	t.Parallel()
 	node := startNode(t)
 	r := claimOne(t, node, "w")
 	path := "/v1/jobs/" + number(r.job) + "/output"
@@ -132,6 +134,7 @@ func TestRawOutput(t *testing.T) {
 
 // TestJobAsEvents: each change of a job through any node, and the job in JSON for who asks for no events.
 func TestJobAsEvents(t *testing.T) {
+	t.Parallel()
 	nodes := startThree(t)
 	r := claimOne(t, nodes[0], "w")
 	path := "/v1/jobs/" + number(r.job)
@@ -164,6 +167,7 @@ func TestJobAsEvents(t *testing.T) {
 
 // TestJobPathsBadInput: each refusal names what is wrong.
 func TestJobPathsBadInput(t *testing.T) {
+	t.Parallel()
 	node := startNode(t)
 	r := claimOne(t, node, "w")
 	job := "/v1/jobs/" + number(r.job)

@@ -62,6 +62,7 @@ func replayed(t *testing.T, stream *connect.ServerStreamForClient[v1.RecordTrace
 
 // TestRecordTrace: a follower records while jobs come; the replay gives the digest of the end.
 func TestRecordTrace(t *testing.T) {
+	t.Parallel()
 	nodes := startThree(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	loaded := make(chan struct{})
@@ -89,6 +90,7 @@ func TestRecordTrace(t *testing.T) {
 
 // TestRecordTraceRefusals: what is asked wrongly, a third recording, and a node that ends.
 func TestRecordTraceRefusals(t *testing.T) {
+	t.Parallel()
 	node := startNode(t)
 	open := func(ms int64) *connect.ServerStreamForClient[v1.RecordTraceResponse] {
 		stream, err := node.cluster().RecordTrace(t.Context(), &v1.RecordTraceRequest{ForMs: ms})
@@ -125,6 +127,7 @@ func TestRecordTraceRefusals(t *testing.T) {
 
 // TestRecordTraceLeaves: a caller that goes away frees the place of its recording.
 func TestRecordTraceLeaves(t *testing.T) {
+	t.Parallel()
 	node := startNode(t)
 	for range 5 {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)

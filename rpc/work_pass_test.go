@@ -56,6 +56,7 @@ func stands(ctx context.Context, stream *workConn) error {
 
 // TestPassedStreamOfAFormerLeader: a leader that is frozen does not answer; the stream ends when another one leads.
 func TestPassedStreamOfAFormerLeader(t *testing.T) {
+	t.Parallel()
 	lead, s, url := passing(t, time.Second)
 	leader := &workerLeader{work: stands}
 	address := leader.start(t)
@@ -73,6 +74,7 @@ func TestPassedStreamOfAFormerLeader(t *testing.T) {
 
 // TestPassedStreamBreaks: nobody knows what became of the calls.
 func TestPassedStreamBreaks(t *testing.T) {
+	t.Parallel()
 	lead, _, url := passing(t, time.Second)
 	_, handler := fairlanev1connect.NewWorkerServiceHandler(&workerLeader{work: stands})
 	served := httptest.NewUnstartedServer(handler)
@@ -88,6 +90,7 @@ func TestPassedStreamBreaks(t *testing.T) {
 
 // TestPassedStreamWaitsForALeader: while none is known, or the one that is does not lead yet; but not for ever.
 func TestPassedStreamWaitsForALeader(t *testing.T) {
+	t.Parallel()
 	lead, _, url := passing(t, 20*time.Second)
 	leader := &workerLeader{}
 	leader.work = func(ctx context.Context, stream *workConn) error {
@@ -130,6 +133,7 @@ func TestPassedStreamWaitsForALeader(t *testing.T) {
 
 // TestPassedStreamToAnOldLeader: one that does not know Work says so, and the worker falls back.
 func TestPassedStreamToAnOldLeader(t *testing.T) {
+	t.Parallel()
 	lead, _, url := passing(t, 20*time.Second)
 	lead.follow(serve(t, http.NotFoundHandler())[len("http://"):])
 	if err := dialStream(t, h2c(t), url).end(); connect.CodeOf(err) != connect.CodeUnimplemented {
@@ -139,6 +143,7 @@ func TestPassedStreamToAnOldLeader(t *testing.T) {
 
 // TestPassedMessageTooLarge: this node finds it, and the leader's part of the stream ends.
 func TestPassedMessageTooLarge(t *testing.T) {
+	t.Parallel()
 	lead, _, url := passing(t, time.Second)
 	ended := make(chan struct{})
 	leader := &workerLeader{work: func(ctx context.Context, stream *workConn) error {

@@ -139,6 +139,7 @@ func (n *testNode) enqueueMany(t testing.TB, count int) *v1.EnqueueManyResponse 
 
 // TestStreamOfClaims: a claim that waits gets its job in the log entry of the enqueue, and settled ones are answered with nothing.
 func TestStreamOfClaims(t *testing.T) {
+	t.Parallel()
 	node := startNode(t)
 	s := openStream(t, h2c(t), node.url, node.worker(t, "w", 3))
 	s.send(1, claimCall(1, 1), claimCall(2, 60_000), claimCall(3, 5), claimCall(4, 0))
@@ -177,6 +178,7 @@ func TestStreamOfClaims(t *testing.T) {
 
 // TestStreamOfFinishes: many finishes in one message share log entries and messages, and each brings the next job.
 func TestStreamOfFinishes(t *testing.T) {
+	t.Parallel()
 	const slots = 50
 	node := startNode(t)
 	s := openStream(t, h2c(t), node.url, node.worker(t, "w", slots))
@@ -208,6 +210,7 @@ func TestStreamOfFinishes(t *testing.T) {
 
 // TestStreamAnswersAreThoseOfCalls: what a call gets in a stream is what it gets alone, refusals too.
 func TestStreamAnswersAreThoseOfCalls(t *testing.T) {
+	t.Parallel()
 	node := startNode(t)
 	session := node.worker(t, "w", 2)
 	s := openStream(t, h2c(t), node.url, session)
@@ -282,6 +285,7 @@ func TestStreamAnswersAreThoseOfCalls(t *testing.T) {
 
 // TestStreamBreaksAfterTheFinish: what a broken stream left unanswered is sent again by number, in another stream or alone.
 func TestStreamBreaksAfterTheFinish(t *testing.T) {
+	t.Parallel()
 	node := startNode(t)
 	session := node.worker(t, "w", 1)
 	node.enqueueMany(t, 2)
@@ -306,6 +310,7 @@ func TestStreamBreaksAfterTheFinish(t *testing.T) {
 
 // TestStreamsOverAllProtocols: Connect with protobuf and JSON, and gRPC.
 func TestStreamsOverAllProtocols(t *testing.T) {
+	t.Parallel()
 	node := startNode(t)
 	session := node.worker(t, "w", 9)
 	for name, options := range map[string][]connect.ClientOption{
@@ -333,6 +338,7 @@ func openAt(t *testing.T, node *testNode, session uint64) *testStream {
 
 // TestStreamThroughAFollower: it passes everything on, says where the leader is, and ends the stream when another node leads.
 func TestStreamThroughAFollower(t *testing.T) {
+	t.Parallel()
 	nodes := startThree(t)
 	var leader, follower, third *testNode
 	for _, node := range nodes {
@@ -435,6 +441,7 @@ func (panics) WrapStreamingHandler(next connect.StreamingHandlerFunc) connect.St
 
 // TestPanicOfAStream ends that stream, on the leader and on a node that passes it on, and not the process.
 func TestPanicOfAStream(t *testing.T) {
+	t.Parallel()
 	node := startNode(t)
 	lead := &follower{}
 	passing := &server{lead: lead, log: hclog.NewNullLogger(), leaderWait: time.Second, peers: newPeers(nil, nil)}
@@ -453,6 +460,7 @@ func TestPanicOfAStream(t *testing.T) {
 
 // TestUnreadStream: a stream that the server does not read leaves the others of its connection their room.
 func TestUnreadStream(t *testing.T) {
+	t.Parallel()
 	const path, messages = "/fairlane.v1.WorkerService/Work", 32 // many, so that the unread stream has taken what it can get by then
 	var others atomic.Bool
 	leave := make(chan struct{})
@@ -511,6 +519,7 @@ func TestUnreadStream(t *testing.T) {
 
 // TestStreamEndsWithTheNode: a silent stream on the leader ends at once when the node shuts down, though its worker sends nothing.
 func TestStreamEndsWithTheNode(t *testing.T) {
+	t.Parallel()
 	node := startNode(t)
 	s := openStream(t, h2c(t), node.url, node.worker(t, "w", 1))
 	node.stop()

@@ -99,6 +99,7 @@ func until(t *testing.T, what string, done func() bool) {
 
 // Nodes find each other through one seed, and again, by what they remembered, without any.
 func TestGossipFindsOthers(t *testing.T) {
+	t.Parallel()
 	a := startChat(t, chatOptions{})
 	dir, id := t.TempDir(), uuid.NewString()
 	b, _, err := chatOptions{dir: dir, id: id, seeds: []string{a.address}}.open(t)
@@ -128,6 +129,7 @@ func TestGossipFindsOthers(t *testing.T) {
 
 // What is not of this cluster is refused, logged once for each kind, and changes nothing: garbage, other labels, other keys, another cluster of the same name.
 func TestGossipRefusesStrangers(t *testing.T) {
+	t.Parallel()
 	own := uuid.NewString()
 	a := startChat(t, chatOptions{key: keyLine(1, 32), cluster: own})
 	b := startChat(t, chatOptions{key: keyLine(1, 32), cluster: own, seeds: []string{a.address}})
@@ -174,6 +176,7 @@ func TestGossipRefusesStrangers(t *testing.T) {
 
 // A copy of a data directory is refused before raft begins. When it is too late for that both say it.
 func TestGossipRefusesCopy(t *testing.T) {
+	t.Parallel()
 	other := startChat(t, chatOptions{})
 	a := startChat(t, chatOptions{seeds: []string{other.address}})
 	until(t, "they know each other", func() bool { return len(other.Members()) == 1 })

@@ -100,6 +100,7 @@ func manyKeys(n int) string {
 // After any change of the file the first key encrypts, all of the file decrypt, and no other; a slice that a packet is being tried with stays as it
 // was. A file with a fault changes nothing.
 func TestGossipKeysChange(t *testing.T) {
+	t.Parallel()
 	path := filepath.Join(t.TempDir(), "keys")
 	write := func(fills ...byte) {
 		t.Helper()

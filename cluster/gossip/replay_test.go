@@ -47,6 +47,7 @@ func (fixedMeta) MergeRemoteState([]byte, bool)          {}
 
 // Packets of a node that left, recorded with the right key and label, do not bring it back.
 func TestGossipReplayed(t *testing.T) {
+	t.Parallel()
 	key := keyLine(7, 32)
 	a := startChat(t, chatOptions{key: key})
 	id := uuid.NewString()

@@ -12,6 +12,8 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
+
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 )
 
 var crashAll = flag.Bool("crash.all", false, "test every crash point in every way, instead of a sample")
@@ -119,8 +121,8 @@ func (c *crashTest) record(from crashPoint, script string, libraries bool) (poin
 		}
 		points, last, lastText = append(points, now), now, text
 	})
-	if errors.Is(err, errNoPtrace) && os.Getenv("CI") == "" {
-		c.Skip(err)
+	if errors.Is(err, errNoPtrace) {
+		testenv.Missing(c, "ptrace", "run it where a process may trace its children")
 	}
 	if err != nil {
 		c.Fatalf("seed %d: %v", *faultSeed, err)
@@ -204,6 +206,7 @@ func emptyDisk() crashPoint {
 
 // A node that crashes after any system call opens, has everything it acknowledged, and accepts writes.
 func TestCrashPoints(t *testing.T) {
+	testenv.Long(t)
 	forEachStore(t, func(c *crashTest) {
 		c.explore(c.record(emptyDisk(), "vaaaaaavtaacaaasaaaaatvaaaocaasaaviaaaaacraaaas", false))
 	})
@@ -211,6 +214,7 @@ func TestCrashPoints(t *testing.T) {
 
 // The same holds for a directory that the libraries alone were writing when they crashed.
 func TestCrashPointsOfOlderVersions(t *testing.T) {
+	testenv.Long(t)
 	forEachStore(t, func(c *crashTest) {
 		start := c.record(emptyDisk(), "va", false)
 		c.explore(c.record(start[len(start)-1], "aaaaaavtaaaaaatvaaaaa", true))
@@ -219,6 +223,7 @@ func TestCrashPointsOfOlderVersions(t *testing.T) {
 
 // Entries that a killed process left in the page cache are durable once the next one has opened them.
 func TestRecoveredEntriesAreDurable(t *testing.T) {
+	testenv.Long(t)
 	forEachStore(t, func(c *crashTest) {
 		for _, p := range c.record(emptyDisk(), "vaaaa", false) {
 			if p.call != "write" || p.Step != "append" || c.store == Bolt && !c.sample(3) {

@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/fairlane-scheduler/fairlane/cluster/fault"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 )
 
 func testDisk(t *testing.T, limits DiskConfig) *Disk {
@@ -44,9 +45,10 @@ func TestDiskMeasuresWrites(t *testing.T) {
 // Below the low water a node does not lead, with the numbers in the reason; it may again when a quarter more is free.
 func TestLowWater(t *testing.T) {
 	d := testDisk(t, DiskConfig{})
+	testenv.Linux(t, "the free space of a disk")
 	free, _, ok := hookRoom(d.dir)
 	if !ok {
-		t.Skip("the room of a disk is not known on this system")
+		t.Fatal("the free space of the disk is not known")
 	}
 	d.limits.LowWater = free / 2
 	if why := d.Look(); why != "" {

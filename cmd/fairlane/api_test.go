@@ -18,7 +18,7 @@ import (
 
 	"connectrpc.com/connect"
 
-	"github.com/fairlane-scheduler/fairlane/client"
+	fairlane "github.com/fairlane-scheduler/fairlane/client"
 	"github.com/fairlane-scheduler/fairlane/cluster/certs"
 	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
@@ -154,6 +154,7 @@ func TestWrongKindOfAnswer(t *testing.T) {
 
 // TestPortOfGossip closes every connection without a word, and is told as a port that is perhaps the wrong one.
 func TestPortOfGossip(t *testing.T) {
+	t.Parallel()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -169,7 +170,7 @@ func TestPortOfGossip(t *testing.T) {
 			_ = conn.Close()
 		}
 	}()
-	code, _, errs := cli{}.run(t, "job", "list", "--timeout", "300ms", "-e", listener.Addr().String())
+	code, _, errs := cli{}.run(t, "job", "list", "--timeout", "2s", "-e", listener.Addr().String())
 	if code != exitUnreachable || !strings.Contains(errs, "that is not the port of the API") {
 		t.Errorf("exit code %d, %q", code, errs)
 	}

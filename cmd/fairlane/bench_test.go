@@ -56,9 +56,7 @@ func TestBenchUnreachable(t *testing.T) {
 
 // TestBenchSelf: short runs against clusters of their own give every figure, keep every job and leave nothing behind.
 func TestBenchSelf(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts clusters of three processes")
-	}
+	testenv.Long(t)
 	temp := t.TempDir()
 	t.Setenv("TMPDIR", temp)
 	t.Setenv(beMain, "1")
@@ -99,6 +97,7 @@ func TestBenchSelf(t *testing.T) {
 
 // TestBenchRunning: against a running cluster, as a table; the queue is gone afterwards, and a used one is not touched.
 func TestBenchRunning(t *testing.T) {
+	t.Parallel()
 	_, api := server(t, t.TempDir(), "raft-wal")
 	args := func(more ...string) []string {
 		return append([]string{"bench", "-e", api, "--warmup", "100ms", "--duration", "300ms"}, more...)

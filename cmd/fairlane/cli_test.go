@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"maps"
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -27,6 +28,9 @@ func TestMain(m *testing.M) {
 	if err := os.Setenv("GORACE", "atexit_sleep_ms=0 "+os.Getenv("GORACE")); err != nil {
 		panic(err)
 	}
+	testenv.FlagDefault("test.parallel", 6, 6) // most tests wait for other processes
+	// Closing an httptest.Server resets the default transport, under the feet of parallel tests.
+	http.DefaultClient.Transport = new(http.Transport)
 	leak.VerifyTestMain(m)
 }
 

@@ -90,7 +90,6 @@ func serveMembers(t *testing.T, f *fakeMembers) (endpoint string) {
 	mux.Handle(fairlanev1connect.NewClusterServiceHandler(f))
 	server := httptest.NewServer(mux)
 	t.Cleanup(func() {
-		http.DefaultClient.CloseIdleConnections()
 		server.Close()
 	})
 	return strings.TrimPrefix(server.URL, "http://")

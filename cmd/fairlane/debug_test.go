@@ -80,7 +80,6 @@ func TestSeeingOneNode(t *testing.T) {
 		!strings.Contains(string(parts["errors.txt"]), "status.json") || strings.Contains(string(parts["errors.txt"]), canary) {
 		t.Errorf("%d %s %s %s", code, out, errs, parts["errors.txt"])
 	}
-	http.DefaultClient.CloseIdleConnections()
 }
 
 // checks of a node with one waiting job that no worker takes.

@@ -16,6 +16,7 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/cluster/certs"
 	"github.com/fairlane-scheduler/fairlane/cluster/fault"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 )
 
 const deployed = "../../deploy/"
@@ -62,11 +63,11 @@ func TestUnit(t *testing.T) {
 	if err != nil || found.ParseFlags(rest) != nil || found.Name() != "server" {
 		t.Errorf("ExecStart=%s: %v", values["ExecStart"], err)
 	}
-	analyze, err := exec.LookPath("systemd-analyze")
-	if err != nil {
-		t.Log("systemd-analyze is not here: the unit was read by this test alone")
-		return
-	}
+}
+
+func TestSystemdAcceptsTheUnit(t *testing.T) {
+	testenv.Linux(t, "systemd")
+	analyze := testenv.Program(t, "systemd-analyze", "install systemd")
 	out, err := exec.Command(analyze, "verify", deployed+"fairlane.service").CombinedOutput()
 	for line := range strings.Lines(string(out)) { // the program and the user need not be on this machine
 		if strings.Contains(line, "fairlane.service") && !strings.Contains(line, "is not executable") {
@@ -77,6 +78,7 @@ func TestUnit(t *testing.T) {
 
 // TestWhichEndsAreRestarted starts real nodes with all that can be wrong. Another start follows where it can find the cause gone.
 func TestWhichEndsAreRestarted(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	in := func(name string) string { return filepath.Join(dir, name) }
 	write := func(name, text string) string {
@@ -155,8 +157,11 @@ func TestWhichEndsAreRestarted(t *testing.T) {
 	} {
 		ends(t, c.cause, c.code, append([]string{"--data", in("data"), "--listen", "127.0.0.1:0", "--raft", "127.0.0.1:0", "--gossip", "off"}, c.args...)...)
 	}
+}
+
+func TestBadVariableIsNotRestarted(t *testing.T) {
 	t.Setenv("FAIRLANE_BACKUP_KEEP", "many")
-	ends(t, "variable", exitConfig, "--data", in("data"))
+	ends(t, "variable", exitConfig, "--data", t.TempDir())
 }
 
 // ends starts a node that must end by itself with the code.
@@ -170,6 +175,7 @@ func ends(t *testing.T, cause string, want int, args ...string) {
 
 // TestUnitKnowsTheCodes: the unit keeps systemd from starting a node again after the two codes that need an operator, and after no other.
 func TestUnitKnowsTheCodes(t *testing.T) {
+	t.Parallel()
 	prevented := strings.Fields(unit(t)["RestartPreventExitStatus"])
 	slices.Sort(prevented)
 	if want := []string{strconv.Itoa(exitFatal), strconv.Itoa(exitConfig)}; !slices.Equal(prevented, want) {
@@ -232,7 +238,7 @@ func TestNotify(t *testing.T) {
 // runs on all of them.
 func TestRootMakesFilesForTheService(t *testing.T) {
 	if os.Geteuid() != 0 {
-		t.Skip("only root can make files for others")
+		testenv.Unprivileged(t, "root")
 	}
 	const service = 64321
 	open := t.TempDir()

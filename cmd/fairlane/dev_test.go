@@ -18,6 +18,7 @@ import (
 
 // TestDev: the cluster says where its page is. The page's button ends the leader, which comes back, and the example survives it.
 func TestDev(t *testing.T) {
+	t.Parallel()
 	port := freePorts(t)
 	dev := start(t, "dev", "--port", port, "--example")
 	banner := ""
@@ -28,7 +29,6 @@ func TestDev(t *testing.T) {
 		if code := dev.stop(t, syscall.SIGTERM); code != exitOK {
 			t.Errorf("dev ended with %d", code)
 		}
-		http.DefaultClient.CloseIdleConnections()
 	})
 	first := "http://127.0.0.1:" + port
 	if !strings.Contains(banner, "Page        "+first+"/\n") {
@@ -85,6 +85,7 @@ func TestDev(t *testing.T) {
 
 // TestTop shows what needs somebody, and as JSON all of it.
 func TestTop(t *testing.T) {
+	t.Parallel()
 	_, api := server(t, t.TempDir(), "raft-wal")
 	if code, _, errs := (cli{}).run(t, "enqueue", "hello", "-e", api, "--queue", "letters"); code != exitOK {
 		t.Fatal(errs)
@@ -104,7 +105,7 @@ func TestTop(t *testing.T) {
 func freePorts(t *testing.T) string {
 	t.Helper()
 	for range 100 {
-		first, free := 20_000+rand.IntN(10_000), true
+		first, free := 8_100+rand.IntN(1_500), true // below the ports of other tests, and of the kernel
 		for _, port := range []int{first, first + 1, first + 2, first + devRaftOffset, first + devRaftOffset + 1, first + devRaftOffset + 2} {
 			listener, err := net.Listen("tcp", local(port))
 			if free = free && err == nil; err == nil {

@@ -29,6 +29,7 @@ var pages = []string{"../../README.md", "../../docs/concepts.md", "../../docs/sc
 
 // TestExamplesRun: the examples of every --help and of the manual run as they stand, by a shell, with the files and jobs that they name.
 func TestExamplesRun(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	_, api := server(t, filepath.Join(dir, "data"), "raft-wal")
 	lines := examplesOf(newRoot(newApp(nil, io.Discard, io.Discard, nil)))
@@ -107,6 +108,7 @@ func TestExamplesRun(t *testing.T) {
 
 // TestSDKProgram runs the program at the top of docs/sdk.md against a node.
 func TestSDKProgram(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	_, api := server(t, filepath.Join(dir, "data"), "raft-wal")
 	page, err := os.ReadFile("../../docs/sdk.md")
@@ -130,6 +132,7 @@ func TestSDKProgram(t *testing.T) {
 
 // TestEncryptionExample runs the program in examples/encryption: the node has neither the payload nor the result of its job in the clear.
 func TestEncryptionExample(t *testing.T) {
+	t.Parallel()
 	_, api := server(t, filepath.Join(t.TempDir(), "data"), "raft-wal")
 	cmd := exec.CommandContext(t.Context(), "go", "run", "../../examples/encryption")
 	cmd.Env = append(os.Environ(), "FAIRLANE_ENDPOINTS="+api, "CODEC_KEYS=1="+strings.Repeat("abcd", 11))

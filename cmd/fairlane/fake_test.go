@@ -55,10 +55,7 @@ func (f *fakeNode) start(t *testing.T) (endpoint string) {
 	mux.Handle(fairlanev1connect.NewEventServiceHandler(f))
 	mux.Handle(fairlanev1connect.NewScheduleServiceHandler(f))
 	server := httptest.NewServer(mux)
-	t.Cleanup(func() {
-		http.DefaultClient.CloseIdleConnections()
-		server.Close()
-	})
+	t.Cleanup(server.Close)
 	return strings.TrimPrefix(server.URL, "http://")
 }
 

@@ -45,6 +45,7 @@ func (k keyring) make(by, name string, args ...string) {
 
 // TestKeys: the first key comes through the socket, others from it; each says who may do what, until it is changed, rotated or revoked.
 func TestKeys(t *testing.T) {
+	t.Parallel()
 	data := filepath.Join(t.TempDir(), strings.Repeat("long", 30)) // a socket's path has no room for it
 	_, api := server(t, data, "raft-wal")
 	k := keyring{t, api, map[string]string{}}
@@ -109,6 +110,7 @@ func TestKeys(t *testing.T) {
 
 // TestKeyApply: a file declares keys; what is the same is left alone, and what leaves the file is revoked when that is asked for.
 func TestKeyApply(t *testing.T) {
+	t.Parallel()
 	data := filepath.Join(t.TempDir(), "data")
 	server(t, data, "raft-wal")
 	apply := func(want int, text string, args ...string) (string, string) {
@@ -171,6 +173,7 @@ func TestWorkHidesItsKey(t *testing.T) {
 
 // TestNewClusterWithTLS: callers of a new cluster that others reach need a key, and its first node says how the first one is made.
 func TestNewClusterWithTLS(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	certs := filepath.Join(dir, "certs")
 	expect(t, exitOK, "tls", "init", "--dir", certs, "--node", "localhost,127.0.0.1")
@@ -198,6 +201,7 @@ func TestNewClusterWithTLS(t *testing.T) {
 // TestWorkerWhoseKeyEnds: a worker gets what its key allows, goes on when that becomes less, and ends with the reason when the key is revoked. Its job
 // goes back uncharged.
 func TestWorkerWhoseKeyEnds(t *testing.T) {
+	t.Parallel()
 	data := filepath.Join(t.TempDir(), "data")
 	_, api := server(t, data, "raft-wal")
 	k := keyring{t, api, map[string]string{}}

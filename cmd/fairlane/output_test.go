@@ -125,6 +125,7 @@ var manySpaces = regexp.MustCompile(` {2,}`)
 // TestStandardOutputIsTheResult: scripts read the standard output of every verb, so that a note, a question or a hint is on the error output, and -o
 // json prints JSON and nothing else. Each verb is run twice in both ways, so that repeated calls are in it too.
 func TestStandardOutputIsTheResult(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	_, api := server(t, filepath.Join(dir, "data"), "raft-wal")
 	run := func(line string, more ...string) (int, string, string) {

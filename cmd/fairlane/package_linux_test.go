@@ -10,11 +10,14 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 )
 
 // TestPackage installs the Debian package on a copy of this machine's system. A node runs there as the unit says, and its configuration and its
 // data outlive an upgrade and the removal.
 func TestPackage(t *testing.T) {
+	testenv.Long(t)
 	root := copyOfSystem(t)
 	in := func(name string) string { return filepath.Join(root, name) }
 	run := func(args ...string) string {
@@ -106,17 +109,16 @@ func TestPackage(t *testing.T) {
 func copyOfSystem(t *testing.T) string {
 	t.Helper()
 	if os.Geteuid() != 0 {
-		t.Skip("only root can install packages")
+		testenv.Unprivileged(t, "root")
 	}
 	for _, program := range []string{"dpkg", "dpkg-deb", "chroot"} {
-		if _, err := exec.LookPath(program); err != nil {
-			t.Skip(err)
-		}
+		testenv.Program(t, program, "use Debian or a system derived from it")
 	}
 	// The mounts belong to this thread and to the processes that it starts. It is never unlocked, so it ends with the test.
 	runtime.LockOSThread()
 	if err := syscall.Unshare(syscall.CLONE_NEWNS); err != nil {
-		t.Skipf("this machine gives no mounts of one's own: %v", err)
+		t.Log(err)
+		testenv.Unprivileged(t, "permission to mount file systems")
 	}
 	const base = "/mnt"
 	root := base + "/root"
@@ -132,7 +134,8 @@ func copyOfSystem(t *testing.T) string {
 		func() error { return syscall.Mount("proc", root+"/proc", "proc", 0, "") },
 	} {
 		if err := step(); err != nil {
-			t.Skipf("this machine's files can't be copied by an overlay: %v", err)
+			t.Log(err)
+			testenv.Unprivileged(t, "permission to mount file systems")
 		}
 	}
 	return root

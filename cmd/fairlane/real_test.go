@@ -6,7 +6,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -19,6 +18,7 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/process"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/schedulefile"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 )
 
 // program is this test binary, run as the command that it tests.
@@ -87,7 +87,7 @@ func (p *program) line(t *testing.T) string {
 	select {
 	case text := <-got:
 		return text
-	case <-time.After(20 * time.Second):
+	case <-time.After(time.Minute):
 		t.Fatalf("no line of output; errors: %s", p.err)
 		return ""
 	}
@@ -113,10 +113,10 @@ func (p *program) wait(t *testing.T) int {
 	}()
 	select {
 	case <-ended:
-	case <-time.After(20 * time.Second):
+	case <-time.After(time.Minute):
 		_ = process.Signal(p.Cmd, syscall.SIGKILL)
 		<-ended
-		t.Fatalf("did not end within 20 s; errors: %s", p.err)
+		t.Fatalf("did not end within a minute; errors: %s", p.err)
 	}
 	return p.ProcessState.ExitCode()
 }
@@ -129,14 +129,15 @@ func server(t *testing.T, data, store string, more ...string) (*program, string)
 	if _, err := fmt.Sscanf(p.line(t), "listening api=%s raft=%s", &api, &raft); err != nil {
 		t.Fatalf("%v; errors: %s", err, p.err)
 	}
-	t.Cleanup(http.DefaultClient.CloseIdleConnections)
 	return p, api
 }
 
 // TestServer: a node of its own from the first start to the second, on both log stores, by the verbs that people use.
 func TestServer(t *testing.T) {
-	for _, store := range []string{"raft-wal", "raft-boltdb"} {
+	t.Parallel()
+	for _, store := range testenv.Size([]string{"raft-wal"}, []string{"raft-wal", "raft-boltdb"}) {
 		t.Run(store, func(t *testing.T) {
+			t.Parallel()
 			dir := t.TempDir()
 			ready := filepath.Join(dir, "ready")
 			node, api := server(t, filepath.Join(dir, "data"), store, "--ready-file", ready)
@@ -208,6 +209,7 @@ func TestServer(t *testing.T) {
 
 // TestWork: the command of work -- CMD runs for each job; its exit code decides; a cancelled job's command ends.
 func TestWork(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	_, api := server(t, filepath.Join(dir, "data"), "raft-wal")
 	fl := func(want int, args ...string) string {
@@ -222,8 +224,7 @@ func TestWork(t *testing.T) {
 		slow) echo begun >>"$BEGUN"; sleep 1000;;
 	esac`
 	begun := filepath.Join(dir, "begun")
-	t.Setenv("BEGUN", begun)
-	worker := start(t, "work", "--lanes", "manual>*:2", "--worker-name", "w1", "-e", api, "--grace", "1s", "--kill-after", "1s", "--", "sh", "-c", script)
+	worker := start(t, "work", "--lanes", "manual>*:2", "--worker-name", "w1", "-e", api, "--grace", "1s", "--kill-after", "1s", "--", "env", "BEGUN="+begun, "sh", "-c", script)
 
 	if out := fl(0, "enqueue", "echo", `{"n":1}`, "--user", "ana", "--queue", "manual", "--wait"); !strings.Contains(out, `{"n":1} 1 ana manual`) {
 		t.Errorf("echo:\n%s", out)
@@ -255,6 +256,7 @@ func TestWork(t *testing.T) {
 
 // TestJobOfAQueueThatKeepsNone: whoever waits for a job learns how it ended, and reads its output, also when its queue keeps no jobs.
 func TestJobOfAQueueThatKeepsNone(t *testing.T) {
+	t.Parallel()
 	_, api := server(t, filepath.Join(t.TempDir(), "data"), "raft-wal")
 	fl := func(want int, args ...string) string {
 		t.Helper()
@@ -281,7 +283,7 @@ func TestJobOfAQueueThatKeepsNone(t *testing.T) {
 // eventually waits for something that another process does.
 func eventually(t *testing.T, what string, is func() bool) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	look := time.NewTicker(20 * time.Millisecond)
 	defer look.Stop()
@@ -289,16 +291,14 @@ func eventually(t *testing.T, what string, is func() bool) {
 		select {
 		case <-look.C:
 		case <-ctx.Done():
-			t.Fatalf("not within 20 s: %s", what)
+			t.Fatalf("not within a minute: %s", what)
 		}
 	}
 }
 
 // TestDemo: the demonstration in small, with one kill, keeps every promise and leaves nothing behind.
 func TestDemo(t *testing.T) {
-	if testing.Short() {
-		t.Skip("starts five processes")
-	}
+	testenv.Long(t)
 	temp := t.TempDir()
 	t.Setenv("TMPDIR", temp)
 	t.Setenv(beMain, "1")
@@ -313,6 +313,7 @@ func TestDemo(t *testing.T) {
 
 // TestSecondSignal: the first signal drains the worker, which waits for its command; the second one ends both at once, and what the command started.
 func TestSecondSignal(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	_, api := server(t, filepath.Join(dir, "data"), "raft-wal")
 	begun := filepath.Join(dir, "begun")
@@ -367,6 +368,7 @@ func TestOnAbort(t *testing.T) {
 
 // TestSchedulesByHand on a real node.
 func TestSchedulesByHand(t *testing.T) {
+	t.Parallel()
 	_, api := server(t, filepath.Join(t.TempDir(), "data"), "raft-wal")
 	fl := func(want int, args ...string) string {
 		t.Helper()
@@ -439,6 +441,7 @@ func everyField(t *testing.T, fl func(int, ...string) string) {
 
 // TestSchedules on a real node: a file is put twice, its jobs run under their coordinator and know what made them, and what is gone from the file is pruned.
 func TestSchedules(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	_, api := server(t, filepath.Join(dir, "data"), "raft-wal")
 	fl := func(want int, args ...string) string {

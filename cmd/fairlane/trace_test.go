@@ -2,6 +2,7 @@ package main
 
 import (
 	"encoding/json"
+	"flag"
 	"fmt"
 	"net/http"
 	"os"
@@ -11,11 +12,13 @@ import (
 	"testing"
 
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/simulate"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
 // TestTrace of a real node: recorded while jobs come, verified, read; a changed byte and a running node's disk are refused.
 func TestTrace(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	data, file, later := filepath.Join(dir, "data"), filepath.Join(dir, "live"), filepath.Join(dir, "saved")
 	node, api := server(t, data, "raft-boltdb")
@@ -170,15 +173,41 @@ func measured(s simulate.Side) measure {
 // near: within so many parts of one of each other.
 func near(a, b, part float64) bool { return a < b*(1+part) && b < a*(1+part) }
 
-// TestWhatIf: what the simulation of a recorded run says of other lanes is what a real run with those lanes gives.
+var measureWhatIf = flag.Bool("whatif", false, "compare simulated and real times; needs an idle machine")
+
+// TestWhatIf simulates a recorded run with the same lanes and with lanes that help each other. The
+// jobs keep their recorded run times, so the results hold however slow the machine was.
+func TestWhatIf(t *testing.T) {
+	t.Parallel()
+	testenv.Long(t)
+	recorded := realRun(t, lanesApart)
+	model := simulated(t, recorded, "--resimulate")
+	was, again, says := model.Recorded, *model.Simulated, *simulated(t, recorded, "--lanes", "w="+lanesHelping).Simulated
+	for i, want := range []int64{jobsInA, jobsInB} {
+		if is := again.Lanes[i]; is.Claims != want || was.Lanes[i].Claims != want || is.BusyMs != was.Lanes[i].BusyMs {
+			t.Errorf("lane %d: recorded %+v, simulated %+v, want %d claims and equal times", i, was.Lanes[i], is, want)
+		}
+	}
+	if longest := max(again.Lanes[0].BusyMs, again.Lanes[1].BusyMs); again.MakespanMs < longest || again.MakespanMs > was.MakespanMs {
+		t.Errorf("simulated makespan %d ms, want %d to %d", again.MakespanMs, longest, was.MakespanMs)
+	}
+	a, b := says.Lanes[0], says.Lanes[1]
+	if a.Claims+b.Claims != jobsInA+jobsInB || b.Claims <= jobsInB || says.MakespanMs >= again.MakespanMs {
+		t.Errorf("lanes that help each other gain nothing: %+v, before %+v", says, again)
+	}
+}
+
+const lanesApart, lanesHelping = "a:1 b:1", "a>b:1 b>a:1"
+
+// TestWhatIfAgainstRealTimes: what the simulation of a recorded run says of other lanes is what a real run with those lanes gives.
 //
 // Bounds: a slot is free for about a millisecond between two jobs, of 100, which the model leaves out, and on a loaded machine for
 // several; hence 15 %. The gain to be seen is 60 %.
-func TestWhatIf(t *testing.T) {
-	if testing.Short() {
-		t.Skip("runs 120 jobs of 100 ms")
+func TestWhatIfAgainstRealTimes(t *testing.T) {
+	if !*measureWhatIf {
+		testenv.Manual(t, "make e2e")
 	}
-	const before, after = "a:1 b:1", "a>b:1 b>a:1"
+	const before, after = lanesApart, lanesHelping
 	recorded := realRun(t, before)
 	what := simulated(t, recorded, "--lanes", "w="+after)
 	model := simulated(t, recorded, "--resimulate")

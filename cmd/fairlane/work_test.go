@@ -15,8 +15,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/fairlane-scheduler/fairlane/client"
+	fairlane "github.com/fairlane-scheduler/fairlane/client"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/shell"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 )
 
 func TestJobEnv(t *testing.T) {
@@ -82,6 +83,9 @@ echo $a >>"$PIDS.new"; echo $$ >>"$PIDS.new"; mv "$PIDS.new" "$PIDS"
 // TestNothingOutlivesItsRun: however a run ends, no process of its command is left, whatever it has called. After a success alone, one that has called
 // setsid lives on.
 func TestNothingOutlivesItsRun(t *testing.T) {
+	t.Parallel()
+	testenv.Linux(t, "child subreapers")
+	testenv.Program(t, "setsid", "install util-linux")
 	dir := t.TempDir()
 	_, api := server(t, filepath.Join(dir, "data"), "raft-wal")
 	fl := func(args ...string) string {
@@ -99,20 +103,20 @@ func TestNothingOutlivesItsRun(t *testing.T) {
 		lives   int
 	}{
 		"cancel":     {script: "wait", end: func(_ *program, job string) { fl("job", "cancel", job) }},
-		"time limit": {script: "wait", enqueue: []string{"--max-run", "2s"}, end: func(*program, string) {}},
+		"time limit": {script: "wait", enqueue: []string{"--max-run", "5s"}, end: func(*program, string) {}},
 		"stop":       {script: "wait", end: func(w *program, _ string) { w.stop(t, syscall.SIGTERM) }},
 		"SIGKILL":    {script: "wait", end: func(w *program, _ string) { w.stop(t, syscall.SIGKILL) }},
 		"failure":    {script: "exit 3", end: func(*program, string) {}},
 		"success":    {script: "exit 0", end: func(*program, string) {}, lives: 2},
 	} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			queue := strings.ReplaceAll(strings.ToLower(name), " ", "_")
 			pids := filepath.Join(t.TempDir(), "pids")
 			if err := os.WriteFile(pids+".new", nil, 0o600); err != nil {
 				t.Fatal(err)
 			}
-			t.Setenv("PIDS", pids)
-			worker := start(t, "work", "-e", api, "--lanes", queue+":1", "--grace", "100ms", "--kill-after", "300ms", "--", "sh", "-c", family+c.script)
+			worker := start(t, "work", "-e", api, "--lanes", queue+":1", "--grace", "100ms", "--kill-after", "300ms", "--", "env", "PIDS="+pids, "sh", "-c", family+c.script)
 			job := fl(append([]string{"enqueue", "k", "--queue", queue, "--max-attempts", "1"}, c.enqueue...)...)
 			eventually(t, "the command began", func() bool { _, err := os.Stat(pids); return err == nil })
 			text, err := os.ReadFile(pids)
@@ -145,6 +149,7 @@ func TestNothingOutlivesItsRun(t *testing.T) {
 // TestSignalToWorkerAndCommand: a worker and its command that are told to stop together, in whatever order and however the command takes it, give the job
 // back uncharged.
 func TestSignalToWorkerAndCommand(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	_, api := server(t, filepath.Join(dir, "data"), "raft-wal")
 	for i, c := range []struct {
@@ -194,6 +199,7 @@ func TestSignalToWorkerAndCommand(t *testing.T) {
 // TestCommandThatCannotStart: a worker whose command can't be started ends before its first claim; one whose program goes away while it runs
 // gives its jobs back uncharged and says so, until the program is there again.
 func TestCommandThatCannotStart(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	_, api := server(t, filepath.Join(dir, "data"), "raft-wal")
 	fl := func(args ...string) string {
@@ -218,6 +224,8 @@ func TestCommandThatCannotStart(t *testing.T) {
 
 	program := filepath.Join(dir, "convert.sh")
 	write := func(text string) {
+		syscall.ForkLock.RLock() // a child that inherited the open file would make it "text file busy"
+		defer syscall.ForkLock.RUnlock()
 		if err := os.WriteFile(program+".new", []byte(text), 0o755); err != nil {
 			t.Fatal(err)
 		}
@@ -235,17 +243,18 @@ func TestCommandThatCannotStart(t *testing.T) {
 	eventually(t, "the worker says what is wrong", func() bool { return strings.Contains(worker.err.String(), "CRLF") })
 	eventually(t, "the job is given back", func() bool { return strings.Contains(fl("job", "get", id), "pending") })
 	write("#!/bin/sh\n")
-	began := time.Now()
 	if out := fl("job", "wait", id); !strings.Contains(out, "succeeded") || !strings.Contains(out, "1 of 1 charged") && !strings.Contains(out, "0 of 1 charged") {
-		t.Errorf("%v after the program is whole again:\n%s", time.Since(began), out)
+		t.Errorf("after the program is whole again:\n%s", out)
 	}
 }
 
 // TestProcessOne: a worker that is process 1 of a container, here of one that sees the processes of the machine under other numbers, collects what ends after its
 // run, and a cancel still ends everything.
 func TestProcessOne(t *testing.T) {
-	if err := exec.Command("unshare", "--pid", "--fork", "true").Run(); err != nil {
-		t.Skipf("no process namespaces here: %v", err)
+	t.Parallel()
+	testenv.Linux(t, "PID namespaces")
+	if err := exec.Command(testenv.Program(t, "unshare", "install util-linux"), "--pid", "--fork", "true").Run(); err != nil {
+		testenv.Unprivileged(t, "permission to create PID namespaces")
 	}
 	dir := t.TempDir()
 	_, api := server(t, filepath.Join(dir, "data"), "raft-wal")

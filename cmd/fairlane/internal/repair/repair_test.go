@@ -18,6 +18,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/cluster"
 	"github.com/fairlane-scheduler/fairlane/cluster/fault"
 	"github.com/fairlane-scheduler/fairlane/cluster/raftstore"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
@@ -281,6 +282,7 @@ func (w *world) checkRepaired() {
 // The process dies after every step of a repair, and again after every step of the resumed one,
 // which runs with automatic repair on and off.
 func TestCrashAtEveryStep(t *testing.T) {
+	testenv.Long(t)
 	points := 0
 	for _, auto := range []bool{true, false} {
 	firstCrash:

@@ -8,6 +8,8 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 )
 
 // TestCheck: each way in which a command cannot be started is found without running it, and named. Run says the same of a job's run.
@@ -106,9 +108,7 @@ func TestCheck(t *testing.T) {
 
 // TestDeletedFolder: a deploy that removes the folder in which the worker runs does not fail jobs.
 func TestDeletedFolder(t *testing.T) {
-	if runtime.GOOS != "linux" {
-		t.Skip("Linux lets a folder be deleted in which a process runs")
-	}
+	testenv.Linux(t, "the deletion of a working directory")
 	dir := filepath.Join(t.TempDir(), "release")
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		t.Fatal(err)
