@@ -1,4 +1,5 @@
-# Everything here works on a bare machine with Go; the race detector also needs a C compiler.
+# `make build` and `make test` need only Go. CONTRIBUTING.md lists what the other targets need.
+# Keep this file working with GNU make 3.81, which macOS ships.
 
 GO ?= go
 BIN := $(CURDIR)/bin
@@ -12,8 +13,10 @@ GOLANGCI_LINT_VERSION         := v2.12.2
 LINT := $(BIN)/golangci-lint-$(GOLANGCI_LINT_VERSION)/golangci-lint
 # npm has buf as a program; without npm it is compiled.
 BUF  := $(if $(shell command -v npx),npx --yes @bufbuild/buf@$(BUF_VERSION),$(GO) run github.com/bufbuild/buf/cmd/buf@v$(BUF_VERSION))
-# golangci-lint looks at lines that this commit doesn't have, and proto/ breaks none of its programs. A shallow clone fetches it.
-LINT_SINCE := e439b8b061e446f66802f24b02e2a91cb4d2e15f
+
+# Runs go test without its result cache, shows progress and failures, and lists the skipped tests.
+REPORT := $(GO) run ./internal/testenv/report
+TEST   := $(REPORT) $(GO) test -json -count=1 -shuffle=on
 
 DEMO_FLAGS  ?=
 DEV_FLAGS   ?=
@@ -24,7 +27,8 @@ BENCH       ?= .
 BENCH_FLAGS ?=
 
 .DEFAULT_GOAL := help
-.PHONY: help build test race sdk sdk-python sdk-js scenarios ui lint lint-new generate check-generate tools zones demo dev release e2e scale bench gobench clean
+.PHONY: help build test test-all test-rest race race-e2e sdk sdk-python sdk-js scenarios ui
+.PHONY: lint lint-new cross generate check-generate tools zones demo dev release e2e scale bench gobench clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -43,9 +47,32 @@ release: build ## what users install, into bin/release: static programs, Debian 
 	cp deploy/Dockerfile $(BIN)/release/
 	cd $(BIN)/release && sha256sum * >SHA256SUMS
 
-test: race ## every test with the race detector, shuffled; the e2e tests last, alone, in their short form
-	cd bench && $(GO) test -race -shuffle=on -timeout 10m $(TEST_FLAGS) ./...
-	$(GO) test -race -shuffle=on -p 1 -parallel 4 -timeout 20m $(TEST_FLAGS) $$($(GO) list ./e2e/... | grep -v /scenarios)
+# Many tests wait more than they compute, so more packages run concurrently than there are cores.
+test: ## the short tests of every package; needs only Go
+	$(TEST) -short -p 4 -timeout 10m $(TEST_FLAGS) ./...
+
+test-all: test ## make test, then make test-rest
+	$(MAKE) --no-print-directory test-rest
+
+test-rest: ## long tests, the race detector, both log stores, failpoints, bench/, SDKs, dashboard, scenarios
+	$(MAKE) --no-print-directory race
+	$(MAKE) --no-print-directory race-e2e
+	$(MAKE) --no-print-directory $(if $(filter output-sync,$(.FEATURES)),-j 3 --output-sync=target) sdk-python sdk-js ui
+	$(MAKE) --no-print-directory scenarios
+
+# These packages start no goroutines, so their random tests run without the race detector, and with
+# it only the tests that read a copy in another goroutine. The longest packages start first.
+PURE := fsm scheduler calendar cmd/fairlane/internal/simulate
+race: ## the long form of every test outside e2e/, with the race detector
+	$(TEST) -race -vet=off -p 4 -timeout 20m $(TEST_FLAGS) ./cluster ./rpc ./client ./cmd/fairlane \
+		$$($(GO) list ./... | grep -v -e /e2e -e /testenv/report $(PURE:%=-e /%$$))
+	$(TEST) -race -vet=off -timeout 10m $(TEST_FLAGS) -run 'OfOneMoment|IsACopy' ./fsm ./scheduler
+	$(TEST) -timeout 20m $(TEST_FLAGS) $(PURE:%=./%)
+	$(TEST) -tags failpoint -vet=off -timeout 10m $(TEST_FLAGS) -run 'Failpoint|TenThousand|NoJobWaits' ./cluster
+	$(REPORT) $(GO) test -C bench -json -count=1 -shuffle=on -race -timeout 10m $(TEST_FLAGS) ./...
+
+race-e2e: ## the e2e tests, with the race detector in the tests and in the servers
+	$(TEST) -race -vet=off -p 1 -timeout 20m $(TEST_FLAGS) $$($(GO) list ./e2e/... | grep -v /scenarios)
 
 sdk: sdk-python sdk-js ## types, style and tests of the packages for Python and TypeScript, then the scenarios
 	$(MAKE) --no-print-directory scenarios
@@ -58,34 +85,27 @@ sdk-js: build
 
 # The package for TypeScript must be built: make sdk-js does it.
 scenarios: ## what every SDK promises, played in Go, Python and TypeScript against real clusters while leaders die
-	$(GO) test -count=1 -timeout 60m -v ./e2e/scenarios -languages go,python,js $(SCENARIO_FLAGS)
+	$(REPORT) $(GO) test -json -count=1 -timeout 60m ./e2e/scenarios -languages go,python,js $(SCENARIO_FLAGS)
 
 ui: build ## the web page: types, style, the built files, and its tests in Chromium
 	FAIRLANE_BINARY=$(BIN)/fairlane ui/ci
 
-# fsm, scheduler, calendar and what simulates them start no goroutine: their random tests run without the race detector,
-# and with it only the tests that read a copy in another goroutine. The longest packages start first. Many tests
-# wait more than they compute, so more packages run at once than there are cores.
-PURE := fsm scheduler calendar cmd/fairlane/internal/simulate
-race: ## the same without the e2e tests
-	$(GO) test -race -shuffle=on -p 4 -parallel 4 -timeout 20m $(TEST_FLAGS) ./cluster ./rpc ./client ./cmd/fairlane \
-		$$($(GO) list ./... | grep -v -e /e2e $(PURE:%=-e /%$$))
-	$(GO) test -race -timeout 10m $(TEST_FLAGS) -run 'OfOneMoment|IsACopy' ./fsm ./scheduler
-	$(GO) test -shuffle=on -timeout 20m $(TEST_FLAGS) $(PURE:%=./%)
-	$(GO) test -shuffle=on -timeout 5m $(TEST_FLAGS) -run 'Allocations|TenThousand|NoJobWaits' ./client ./cluster
-
-lint: ## gofmt, golangci-lint (with go vet) on all that is newer than LINT_SINCE, and buf on proto/
+lint: lint-new cross ## gofmt, go mod tidy, golangci-lint, buf, API compatibility, cross-compilation
 	@unformatted=$$(gofmt -l .); if [ -n "$$unformatted" ]; then echo "gofmt: $$unformatted"; exit 1; fi
 	$(GO) mod tidy -diff
-	@if git cat-file -e '$(LINT_SINCE)^{commit}' 2>/dev/null || GIT_TERMINAL_PROMPT=0 git fetch -q --depth 1 origin $(LINT_SINCE); then \
-		$(MAKE) --no-print-directory lint-new; \
-	else echo "skipped golangci-lint and buf breaking: this clone has no commit $(LINT_SINCE) and can't fetch it"; fi
 	cd proto && $(BUF) lint
+	$(wildcard .ci/apidiff)
 
+# Neither check needs git history. CONTRIBUTING.md says how to update the two files that replace it.
 lint-new: $(LINT)
-	.ci/lint $(LINT) $(LINT_SINCE)
-	cd bench && ../.ci/lint $(LINT) $(LINT_SINCE)
-	git archive $(LINT_SINCE) proto | (cd proto && $(BUF) breaking --against '-#format=tar,subdir=proto')
+	.ci/lint $(LINT)
+	cd bench && ../.ci/lint $(LINT)
+	cd proto && $(BUF) breaking --against ../.ci/released.binpb
+
+cross: ## vet everything, tests included, for macOS, and the Go client for Windows
+	GOOS=darwin GOARCH=arm64 $(GO) vet ./...
+	GOOS=darwin GOARCH=arm64 $(GO) vet -C bench ./...
+	GOOS=windows GOARCH=amd64 $(GO) vet ./client/...
 
 $(LINT): # where micromamba is there, conda-forge's program saves minutes of compiling
 	if command -v micromamba >/dev/null && \
@@ -100,9 +120,10 @@ tools: ## the pinned code generators, into bin/
 generate: tools ## Go code from proto/
 	cd proto && PATH="$(BIN):$$PATH" $(BUF) generate
 
-check-generate: generate ## fails when the committed generated code is not what generate makes
-	@changed=$$(git status --porcelain -- proto/gen); if [ -n "$$changed" ]; then \
-		echo "generated code differs from proto/; commit what make generate made:"; echo "$$changed"; exit 1; fi
+check-generate: tools ## fails when proto/gen is not what make generate writes; Go tests check the other generated files
+	rm -rf $(BIN)/generated
+	cd proto && PATH="$(BIN):$$PATH" $(BUF) generate --output $(BIN)/generated
+	@diff -r -q $(BIN)/generated/gen proto/gen || { echo "proto/gen is out of date: run make generate"; exit 1; }
 
 zones: ## the zone data that are embedded, from the Go distribution in use
 	cp "$$($(GO) env GOROOT)/lib/time/zoneinfo.zip" calendar/zoneinfo.zip
@@ -117,6 +138,7 @@ e2e: ## the long tests: real processes, SIGKILL, both log stores; random histori
 	$(GO) test -count=1 -timeout 20m ./cluster -run TestNoJobWaits -stage.count 5000
 	$(GO) test -count=1 -timeout 20m ./cluster -run TestPower -power.count 5000
 	$(GO) test -count=1 -timeout 60m ./cluster/raftstore -run 'Crash|Recovered|Sweep' -crash.all -sweep.faults 2500
+	$(GO) test -count=1 ./cmd/fairlane -run TestWhatIf -whatif
 	$(GO) test -count=1 -timeout 120m -v $(E2E_FLAGS) ./e2e -chaos.full
 	$(MAKE) sdk SCENARIO_FLAGS=-long
 
