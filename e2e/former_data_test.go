@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 )
 
 // formerProgram is the command line of the former version against one cluster.
@@ -120,6 +121,7 @@ func (p formerProgram) look(ctx context.Context) map[string]string {
 // TestFormerDataOpen: what the former version stored, from its log alone or with a snapshot, opens whole in this version, and programs of
 // the former version see it as they did and go on working: a job that ran meanwhile ends in its first attempt.
 func TestFormerDataOpen(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	for _, commit := range []string{firstRelease, lastRelease} {
 		for _, store := range harness.LogStores {

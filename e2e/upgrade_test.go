@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -26,6 +27,7 @@ const risenRules = 8
 // TestRollingUpgrade: a cluster of the former version is upgraded node by node under load, with a rollback of one node in between, and then lets in nobody without an
 // API key. Nothing is lost, a schedule goes on, all nodes have one digest at every stage, and the rules rise when the last node is upgraded, not before.
 func TestRollingUpgrade(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	t.Run(firstRelease, func(t *testing.T) { upgradeRolling(t, firstRelease, "") })
 	for _, store := range harness.LogStores {
@@ -115,6 +117,7 @@ func leadAndSnapshot(ctx context.Context, t *testing.T, cluster *harness.Cluster
 // TestRestoreDuringUpgrade: nodes of the last release load the state that an upgraded leader
 // restores, agree with it, and continue its job IDs.
 func TestRestoreDuringUpgrade(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	cluster := harness.Start(t, harness.Options{Keyless: "it tests a restore that replaces the keys", Binary: buildFormer(t, lastRelease)})
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
@@ -153,7 +156,7 @@ func buildFormer(t *testing.T, commit string) string {
 		t.Fatal(err)
 	}
 	if path == "" {
-		t.Skipf("commit %s is not in this clone (a shallow one?): the former version cannot be built", commit)
+		testenv.Missing(t, "commit "+commit, "use a full git clone, or set FAIRLANE_E2E_FORMER_"+commit+" to its binary")
 	}
 	return path
 }
