@@ -65,7 +65,7 @@ func TestHandshakeRefusesStrangers(t *testing.T) {
 // A node whose disk was emptied comes back under its old address as another node. It takes nothing that was meant for the former one, and is a member
 // again without anybody's help.
 func TestEmptiedDiskAtTheSameAddress(t *testing.T) {
-	for _, store := range everyStore {
+	for _, store := range logStores(t) {
 		t.Run(store, func(t *testing.T) {
 			w := newWorld(t, store, 3, nil)
 			w.untilRules()
@@ -98,7 +98,7 @@ func TestEmptiedDiskAtTheSameAddress(t *testing.T) {
 // A node whose disk was emptied and that starts with --bootstrap begins a second cluster beside its
 // former one. It isn't ready while that one looks for it, and its log says why.
 func TestEmptiedDiskWithBootstrap(t *testing.T) {
-	for _, store := range everyStore {
+	for _, store := range logStores(t) {
 		t.Run(store, func(t *testing.T) {
 			w := newWorld(t, store, 3, nil)
 			w.untilRules()
@@ -129,7 +129,7 @@ func TestEmptiedDiskWithBootstrap(t *testing.T) {
 
 // A node knows from its start to which cluster its data belong, before anybody leads, and also if the file with the id is missing.
 func TestClusterIsKnownAtOnce(t *testing.T) {
-	for _, store := range everyStore {
+	for _, store := range logStores(t) {
 		t.Run(store, func(t *testing.T) {
 			w := newWorld(t, store, 2, nil)
 			w.until("the cluster to be named", func() bool { id, _ := w.nodes[1].Cluster(); return id != "" })

@@ -54,7 +54,7 @@ func (w *world) snapshotOf(n *Node, term uint64) (*raft.InstallSnapshotRequest, 
 
 // A snapshot that was sent before, and arrives after the entries behind it, takes nothing from the follower: neither of its state nor of its log.
 func TestLateSnapshotTakesNothing(t *testing.T) {
-	for _, store := range everyStore {
+	for _, store := range logStores(t) {
 		t.Run(store, func(t *testing.T) {
 			w := newWorld(t, store, 3, nil)
 			leader := w.leader()
@@ -88,7 +88,7 @@ func TestLateSnapshotTakesNothing(t *testing.T) {
 // A follower that was sent a snapshot has nothing else in its log. What a request says of entries in
 // the snapshot is right all the same, unless it contradicts the snapshot.
 func TestRequestsThatReachIntoASnapshot(t *testing.T) {
-	for _, store := range everyStore {
+	for _, store := range logStores(t) {
 		t.Run(store, func(t *testing.T) {
 			w := newWorld(t, store, 1, nil)
 			w.propose(w.nodes[0], enqueue(1))
