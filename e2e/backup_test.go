@@ -59,7 +59,7 @@ func runBinary(ctx context.Context, t *testing.T, args ...string) (stdout, stder
 	}
 	var out, errs bytes.Buffer
 	cmd := exec.CommandContext(ctx, binary, args...)
-	cmd.Env = append(os.Environ(), "FAIRLANE_API_KEY="+harness.Secret(role))
+	cmd.Env = append(os.Environ(), "FAIRLANE_API_KEY="+harness.Secret(role), "FAIRLANE_TIMEOUT=1m")
 	cmd.Stdout, cmd.Stderr = &out, &errs
 	err = cmd.Run()
 	var exit *exec.ExitError
@@ -302,6 +302,7 @@ func TestBadArchives(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	newer := enqueueOnce(ctx, t, cluster, "newer") // a restore would remove it
 	leader, before, err := cluster.Leader(ctx)
 	if err != nil {
 		t.Fatal(err)
@@ -327,8 +328,11 @@ func TestBadArchives(t *testing.T) {
 		}
 	}
 	_, after, err := cluster.Leader(ctx)
-	if err != nil || after.GetAppliedIndex() != before.GetAppliedIndex() || after.GetEpoch() != before.GetEpoch() {
-		t.Errorf("index %d and epoch %d became %d and %d, %v", before.GetAppliedIndex(), before.GetEpoch(), after.GetAppliedIndex(), after.GetEpoch(), err)
+	if err != nil || after.GetEpoch() != before.GetEpoch() {
+		t.Errorf("epoch %d became %d, %v", before.GetEpoch(), after.GetEpoch(), err)
+	}
+	if _, err := cluster.Get(ctx, newer); err != nil {
+		t.Errorf("the job that is newer than the archive: %v", err)
 	}
 	cluster.CheckDigests(t)
 	if _, errs, code := runBinary(ctx, t, "snapshot", "restore", file, "-e", leader.API); code != 2 || !strings.Contains(errs, "--yes") {

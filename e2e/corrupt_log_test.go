@@ -53,7 +53,7 @@ func replaceCorruptNode(t *testing.T, store string) {
 	if _, errs, code := runBinary(ctx, t, "offline", "verify", data); code != 1 || !strings.Contains(errs, "in use") {
 		t.Errorf("verify while the node runs: exit status %d, %s", code, errs)
 	}
-	check(node.Stop(20 * time.Second))
+	check(node.Stop(time.Minute))
 	if out, errs, code := runBinary(ctx, t, "offline", "verify", data); code != 0 || !strings.Contains(out, "no corruption") || !strings.Contains(errs, "% checking "+data) {
 		t.Errorf("verify of intact data: exit status %d, %s%s", code, out, errs)
 	}

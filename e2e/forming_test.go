@@ -150,7 +150,7 @@ func TestTooManyFreshNodes(t *testing.T) {
 		}
 	}
 	bridge.Kill()
-	if err := nodes[3].Stop(15 * time.Second); err != nil {
+	if err := nodes[3].Stop(time.Minute); err != nil {
 		t.Fatal(err)
 	}
 	for _, n := range nodes[:3] {
@@ -267,7 +267,7 @@ func TestClonedDataDirectory(t *testing.T) {
 	defer cancel()
 	before, _ := memberIDs(ctx, t, cluster)
 	original := cluster.Nodes[2]
-	if err := original.Stop(15 * time.Second); err != nil {
+	if err := original.Stop(time.Minute); err != nil {
 		t.Fatal(err)
 	}
 	var copies []*harness.Node

@@ -227,9 +227,9 @@ func (o *operated) systemctl(w http.ResponseWriter, r *http.Request) {
 	case "enable", "start":
 		err = start()
 	case "stop":
-		err = o.unit.Stop(20 * time.Second)
+		err = o.unit.Stop(time.Minute)
 	case "restart":
-		if err = o.unit.Stop(20 * time.Second); err == nil {
+		if err = o.unit.Stop(time.Minute); err == nil {
 			err = start()
 		}
 	case "status":

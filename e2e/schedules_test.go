@@ -93,6 +93,12 @@ func (r *ticking) put(ctx context.Context, count, longest int) error {
 			MaxInstances: int32(1 + rng.IntN(2)), Overlap: fairlanev1.Overlap(1 + rng.IntN(2)), Spread: rng.IntN(3) == 0,
 			Job: &fairlanev1.NewJob{Kind: "quick", Queue: "ticks", User: fmt.Sprintf("u%d", i%7)},
 		}
+		switch i { // Two schedules of one second miss and coalesce ticks in an outage, whatever the seed.
+		case 0:
+			s.MisfireGraceMs, s.CatchUp = grace[1], fairlanev1.CatchUp_CATCH_UP_ALL
+		case longest:
+			s.MisfireGraceMs, s.CatchUp = grace[3], fairlanev1.CatchUp_CATCH_UP_LATEST
+		}
 		if rng.IntN(4) == 0 {
 			s.JitterMs = int64(1 + rng.IntN(900))
 		}

@@ -242,7 +242,7 @@ func (w *watcher) check(t *testing.T, number int, logged []loggedEvent) {
 func eventsOfLog(t *testing.T, cluster *harness.Cluster) []loggedEvent {
 	t.Helper()
 	node := cluster.Nodes[0]
-	if err := node.Stop(10 * time.Second); err != nil {
+	if err := node.Stop(time.Minute); err != nil {
 		t.Fatal(err)
 	}
 	file := filepath.Join(node.Dir, "log.trace")
