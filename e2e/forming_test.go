@@ -173,7 +173,9 @@ func TestTooManyFreshNodes(t *testing.T) {
 func TestAllNodesMove(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	cluster := harness.Start(t, harness.Options{})
+	// Plain: hashicorp/raft 1.7.3 reads a peer's ID without its lock (updateLastAppended) while an
+	// address change rewrites the peer with the same ID, and the race detector reports that.
+	cluster := harness.Start(t, harness.Options{Plain: true})
 	ctx, cancel := context.WithTimeout(t.Context(), formingTime)
 	defer cancel()
 	const jobs = 20

@@ -130,7 +130,7 @@ func TestOwnMachines(t *testing.T) {
 	}
 	testenv.Program(t, "ip", "install iproute2")
 	t.Parallel()
-	binary, err := harness.Binary()
+	binary, err := harness.PlainBinary() // Addresses change: see TestAllNodesMove.
 	if err != nil {
 		t.Fatal(err)
 	}
