@@ -79,7 +79,7 @@ func TestMemberVerbs(t *testing.T) {
 			t.Errorf("%s sent %v, want %v", c.args, fake.got, c.sent)
 		}
 	}
-	if code, _, errs := (cli{}).run(t, "cluster", "leave", "-e", testenv.RefusingAddress()+","+testenv.RefusingAddress()); code != exitUsage || !strings.Contains(errs, "name the one that leaves") {
+	if code, _, errs := (cli{}).run(t, "cluster", "leave", "-e", testenv.RefusingAddress()+","+testenv.ReservedAddress(t)); code != exitUsage || !strings.Contains(errs, "name the one that leaves") {
 		t.Errorf("leave of two: exit code %d, %q", code, errs)
 	}
 }
