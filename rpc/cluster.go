@@ -5,7 +5,6 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"strconv"
 	"time"
@@ -15,6 +14,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/cluster"
 	"github.com/fairlane-scheduler/fairlane/cluster/raftstore"
 	"github.com/fairlane-scheduler/fairlane/fsm"
+	"github.com/fairlane-scheduler/fairlane/internal/options"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/access"
@@ -125,29 +125,8 @@ func checkSetSettings(r *v1.SetSettingsRequest) error {
 		f.wrong("settings", "missing", "give the settings to change")
 		return f.result()
 	}
-	if s.DefaultMode != nil {
-		f.enum("settings.default_mode", int32(s.GetDefaultMode()), v1.QueueMode_name)
-		f.check(s.GetDefaultMode() != v1.QueueMode_QUEUE_MODE_UNSPECIFIED, "settings.default_mode", "QUEUE_MODE_UNSPECIFIED", "give one of "+enumNames(v1.QueueMode_name))
-	}
-	f.limits("settings.limits", s.GetLimits())
-	f.optional("settings.retention_ms", s.RetentionMs, 0, fsm.MaxDurationMs, "ms (0: keep none)")
-	f.optional("settings.retention_jobs", s.RetentionJobs, 0, math.MaxInt64, "jobs (0: keep none)")
-	f.optional("settings.max_running_per_user", s.MaxRunningPerUser, 0, math.MaxInt64, "jobs (0: no limit)")
-	for _, most := range []struct {
-		field string
-		value *int64
-	}{
-		{"max_state_bytes", s.MaxStateBytes}, {"max_jobs", s.MaxJobs}, {"max_sessions", s.MaxSessions},
-		{"max_queues", s.MaxQueues}, {"max_users", s.MaxUsers}, {"max_idempotency_keys", s.MaxIdempotencyKeys},
-		{"max_schedules", s.MaxSchedules},
-	} {
-		f.optional("settings."+most.field, most.value, 1, math.MaxInt64, "as limit of the whole cluster")
-	}
-	if s.Auth != nil {
-		f.enum("settings.auth", int32(s.GetAuth()), v1.Auth_name)
-		f.check(s.GetAuth() != v1.Auth_AUTH_UNSPECIFIED, "settings.auth", "AUTH_UNSPECIFIED", "give one of "+enumNames(v1.Auth_name))
-	}
-	f.optional("settings.max_output_bytes", s.MaxOutputBytes, 0, fsm.MostOutputBytes, "bytes of output of one job (0: keep none)")
+	f.ownOptions("settings", options.Cluster, s)
+	f.nestedOptions("settings", options.Cluster, s)
 	return f.result()
 }
 

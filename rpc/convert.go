@@ -34,7 +34,7 @@ func newJobFrom(job *v1.NewJob) *logv1.NewJob {
 	out := &logv1.NewJob{
 		Kind: job.GetKind(), Queue: job.GetQueue(), User: job.GetUser(), Priority: job.GetPriority(),
 		MemoryBytes: job.GetMemoryBytes(), DelayMs: job.GetDelayMs(), RunAtMs: job.GetRunAtMs(),
-		IdempotencyKey: job.GetIdempotencyKey(), Limits: limitsFrom(job.GetLimits()),
+		IdempotencyKey: job.GetIdempotencyKey(), Limits: limitsFrom(job),
 		Labels: labelsFrom(job.GetLabels()), InsertFront: job.GetInsertFront(), Coordinator: job.GetCoordinator(),
 	}
 	if out.Queue == "" {
@@ -74,56 +74,10 @@ func filterFrom(f *v1.JobFilter) fsm.JobFilter {
 	return out
 }
 
-func limitsFrom(l *v1.JobLimits) *logv1.Limits {
-	if l == nil {
-		return nil
-	}
-	out := &logv1.Limits{
-		LeaseMs: l.LeaseMs, HeartbeatMs: l.HeartbeatMs, MaxAttempts: l.MaxAttempts,
-		BackoffFirstMs: l.BackoffFirstMs, BackoffFactorPercent: l.BackoffFactorPercent, BackoffMostMs: l.BackoffMostMs,
-		MaxRunMs: l.MaxRunMs, ExclusionWindowMs: l.ExclusionWindowMs,
-	}
-	if l.OnTimeout != nil {
-		out.OnTimeout = logv1.OnTimeout(l.GetOnTimeout()).Enum()
-	}
-	return out
-}
-
 func lanesFrom(lanes []scheduler.Lane) []*logv1.Lane {
 	out := make([]*logv1.Lane, len(lanes))
 	for i, lane := range lanes {
 		out[i] = &logv1.Lane{Chain: lane.Chain, Slots: lane.Slots, MemoryBytes: lane.MemoryBytes}
-	}
-	return out
-}
-
-func queueSettingsFrom(s *v1.QueueSettings) *logv1.QueueSettings {
-	if s == nil {
-		return nil
-	}
-	out := &logv1.QueueSettings{
-		Limits: limitsFrom(s.GetLimits()), MaxRunning: s.MaxRunning, MaxRunningPerUser: s.MaxRunningPerUser,
-		RetentionMs: s.RetentionMs, RetentionJobs: s.RetentionJobs,
-	}
-	if s.Mode != nil {
-		out.Mode = logv1.Mode(s.GetMode()).Enum()
-	}
-	return out
-}
-
-func settingsFrom(s *v1.Settings) *logv1.Settings {
-	out := &logv1.Settings{
-		MultiUser: s.MultiUser, CreateQueues: s.CreateQueues, Limits: limitsFrom(s.GetLimits()),
-		RetentionMs: s.RetentionMs, RetentionJobs: s.RetentionJobs, MaxRunningPerUser: s.MaxRunningPerUser,
-		MaxStateBytes: s.MaxStateBytes, MaxJobs: s.MaxJobs, MaxSessions: s.MaxSessions,
-		MaxQueues: s.MaxQueues, MaxUsers: s.MaxUsers, MaxIdempotencyKeys: s.MaxIdempotencyKeys, MaxOutputBytes: s.MaxOutputBytes,
-		MaxSchedules: s.MaxSchedules,
-	}
-	if s.DefaultMode != nil {
-		out.DefaultMode = logv1.Mode(s.GetDefaultMode()).Enum()
-	}
-	if s.Auth != nil {
-		out.Auth = logv1.Auth(s.GetAuth()).Enum()
 	}
 	return out
 }
@@ -157,6 +111,7 @@ func jobSummary(job *logv1.Job) *v1.Job {
 		Coordinator: job.GetCoordinator(), Schedule: job.GetSchedule(), FireMs: job.GetFireMs(), FireCause: explain.FireCause(job.GetFireCause()),
 		By: job.GetBy(), CancelledBy: job.GetCancelledBy(),
 	}
+	out.Limits, out.Options = limitsAnswer(job.GetLimits())
 	if len(job.GetLabels()) > 0 {
 		out.Labels = make(map[string]string, len(job.GetLabels()))
 		for _, label := range job.GetLabels() {
@@ -187,64 +142,11 @@ func queueStatusAnswer(status fsm.QueueStatus) *v1.Queue {
 	return out
 }
 
-func queueSettingsAnswer(s *logv1.QueueSettings) *v1.QueueSettings {
-	if s == nil {
-		return nil
-	}
-	out := &v1.QueueSettings{
-		Limits: limitsAnswer(s.GetLimits()), MaxRunning: s.MaxRunning, MaxRunningPerUser: s.MaxRunningPerUser,
-		RetentionMs: s.RetentionMs, RetentionJobs: s.RetentionJobs,
-	}
-	if s.Mode != nil {
-		out.Mode = v1.QueueMode(s.GetMode()).Enum()
-	}
-	return out
-}
-
-func limitsAnswer(l *logv1.Limits) *v1.JobLimits {
-	if l == nil {
-		return nil
-	}
-	out := &v1.JobLimits{
-		LeaseMs: l.LeaseMs, HeartbeatMs: l.HeartbeatMs, MaxAttempts: l.MaxAttempts,
-		BackoffFirstMs: l.BackoffFirstMs, BackoffFactorPercent: l.BackoffFactorPercent, BackoffMostMs: l.BackoffMostMs,
-		MaxRunMs: l.MaxRunMs, ExclusionWindowMs: l.ExclusionWindowMs,
-	}
-	if l.OnTimeout != nil {
-		out.OnTimeout = v1.OnTimeout(l.GetOnTimeout()).Enum()
-	}
-	return out
-}
-
 func countsAnswer(c *logv1.Counts) *v1.QueueCounts {
 	return &v1.QueueCounts{
 		Scheduled: c.GetScheduled(), Pending: c.GetPending(), Running: c.GetRunning(), Succeeded: c.GetSucceeded(),
 		Failed: c.GetFailed(), TimedOut: c.GetTimedOut(), Cancelled: c.GetCancelled(),
 	}
-}
-
-func settingsAnswer(s *logv1.Settings) *v1.Settings {
-	out := &v1.Settings{
-		MultiUser: s.MultiUser, CreateQueues: s.CreateQueues, Limits: limitsAnswer(s.GetLimits()),
-		RetentionMs: s.RetentionMs, RetentionJobs: s.RetentionJobs, MaxRunningPerUser: s.MaxRunningPerUser,
-		MaxStateBytes: s.MaxStateBytes, MaxJobs: s.MaxJobs, MaxSessions: s.MaxSessions,
-		MaxQueues: s.MaxQueues, MaxUsers: s.MaxUsers, MaxIdempotencyKeys: s.MaxIdempotencyKeys, MaxOutputBytes: s.MaxOutputBytes,
-		MaxSchedules: s.MaxSchedules,
-	}
-	// The settings that a fresh state does not hold.
-	if out.MaxOutputBytes == nil {
-		out.MaxOutputBytes = proto.Int64(fsm.DefaultOutputBytes)
-	}
-	if out.MaxSchedules == nil {
-		out.MaxSchedules = proto.Int64(fsm.DefaultSchedules)
-	}
-	if s.DefaultMode != nil {
-		out.DefaultMode = v1.QueueMode(s.GetDefaultMode()).Enum()
-	}
-	if s.Auth != nil {
-		out.Auth = v1.Auth(s.GetAuth()).Enum()
-	}
-	return out
 }
 
 // scheduleFrom gives the normal form of a checked definition, by which schedules are compared: two definitions that mean the same by their
@@ -285,8 +187,9 @@ func scheduleAnswer(s *logv1.Schedule) *v1.Schedule {
 func templateAnswer(job *logv1.NewJob) *v1.NewJob {
 	out := &v1.NewJob{
 		Kind: job.GetKind(), Queue: job.GetQueue(), User: job.GetUser(), Priority: job.GetPriority(), MemoryBytes: job.GetMemoryBytes(),
-		Limits: limitsAnswer(job.GetLimits()), Coordinator: job.GetCoordinator(),
+		Coordinator: job.GetCoordinator(),
 	}
+	out.Limits, out.Options = limitsAnswer(job.GetLimits())
 	if job.GetPayloadIsJson() {
 		out.Payload = &v1.NewJob_Json{Json: string(job.GetPayload())}
 	} else if len(job.GetPayload()) > 0 {

@@ -11,6 +11,7 @@ import (
 	"connectrpc.com/connect"
 
 	"github.com/fairlane-scheduler/fairlane/fsm"
+	"github.com/fairlane-scheduler/fairlane/internal/options"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/explain"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
@@ -164,12 +165,6 @@ func (f *fields) optional(field string, value *int64, least, most int64, unit st
 	}
 }
 
-func (f *fields) optional32(field string, value *int32, least, most int64, unit string) {
-	if value != nil {
-		f.between(field, int64(*value), least, most, unit)
-	}
-}
-
 // enum checks that a number has a name; the names are what protobuf generated.
 func (f *fields) enum(field string, value int32, names map[int32]string) {
 	if _, known := names[value]; !known {
@@ -205,7 +200,8 @@ func (f *fields) newJob(at string, job *v1.NewJob) {
 	f.jobFields(at, job)
 }
 
-// jobFields checks what may be left out of a new job.
+// jobFields checks what may be left out of a new job. The fields of NewJob itself are read directly
+// rather than through the option table, because every enqueue passes here.
 func (f *fields) jobFields(at string, job *v1.NewJob) {
 	f.queue(at+".queue", job.GetQueue())
 	f.text(at+".user", job.GetUser(), fsm.MaxTextBytes)
@@ -223,7 +219,7 @@ func (f *fields) jobFields(at string, job *v1.NewJob) {
 	f.between(at+".run_at_ms", job.GetRunAtMs(), 0, fsm.MaxInstantMs, "ms since 1970")
 	f.check(job.GetDelayMs() == 0 || job.GetRunAtMs() == 0, at+".run_at_ms", "given together with delay_ms", "give one of the two")
 	f.text(at+".idempotency_key", job.GetIdempotencyKey(), fsm.MaxKeyBytes)
-	f.limits(at+".limits", job.GetLimits())
+	f.nestedOptions(at, options.Job, job)
 	f.labels(at+".labels", job.GetLabels())
 	f.longName(at+".coordinator", job.GetCoordinator())
 }
@@ -235,28 +231,6 @@ func (f *fields) labels(at string, labels map[string]string) {
 		f.text(at+": a key", key, fsm.MaxTextBytes)
 		f.text(at+": a value", value, fsm.MaxLabelBytes)
 	}
-}
-
-// limits of a job, or a queue's or the cluster's defaults.
-func (f *fields) limits(at string, l *v1.JobLimits) {
-	if l == nil {
-		return
-	}
-	f.optional(at+".lease_ms", l.LeaseMs, fsm.MinLeaseMs, fsm.MaxDurationMs, "ms")
-	f.optional(at+".heartbeat_ms", l.HeartbeatMs, fsm.MinHeartbeatMs, fsm.MaxDurationMs, "ms")
-	if l.LeaseMs != nil && l.HeartbeatMs != nil {
-		f.check(l.GetLeaseMs() >= 3*l.GetHeartbeatMs(), at+".lease_ms", strconv.FormatInt(l.GetLeaseMs(), 10),
-			"give at least three heartbeats, "+strconv.FormatInt(3*l.GetHeartbeatMs(), 10)+" ms")
-	}
-	f.optional32(at+".max_attempts", l.MaxAttempts, 1, fsm.MaxAttempts, "attempts")
-	f.optional(at+".backoff_first_ms", l.BackoffFirstMs, 0, fsm.MaxDurationMs, "ms")
-	f.optional32(at+".backoff_factor_percent", l.BackoffFactorPercent, 100, fsm.MaxFactorPercent, "percent (200 is x2)")
-	f.optional(at+".backoff_most_ms", l.BackoffMostMs, 0, fsm.MaxDurationMs, "ms")
-	if l.OnTimeout != nil {
-		f.enum(at+".on_timeout", int32(l.GetOnTimeout()), v1.OnTimeout_name)
-	}
-	f.optional(at+".max_run_ms", l.MaxRunMs, 0, fsm.MaxDurationMs, "ms (0: no limit)")
-	f.optional(at+".exclusion_window_ms", l.ExclusionWindowMs, 0, fsm.MaxDurationMs, "ms (0: never)")
 }
 
 // repeat numbers; a number without a session, or below the lowest open one, protects nothing.
@@ -334,21 +308,9 @@ func (f *fields) schedule(at string, s *v1.Schedule) {
 	}
 	f.longName(at+".name", s.GetName())
 	f.text(at+".spec", s.GetSpec(), fsm.MaxSpecBytes)
-	f.text(at+".zone", s.GetZone(), fsm.MaxZoneBytes)
-	f.between(at+".start_ms", s.GetStartMs(), 0, fsm.MaxInstantMs, "ms since 1970 (0: from its creation)")
-	f.between(at+".end_ms", s.GetEndMs(), 0, fsm.MaxInstantMs, "ms since 1970 (0: no end)")
+	f.ownOptions(at, options.Schedule, s)
 	f.check(s.GetEndMs() == 0 || s.GetStartMs() <= s.GetEndMs(), at+".end_ms", decimal(s.GetEndMs())+" ("+utcText(s.GetEndMs())+")",
 		"give a time that is not before start_ms, "+decimal(s.GetStartMs())+" ("+utcText(s.GetStartMs())+")")
-	f.between(at+".jitter_ms", s.GetJitterMs(), 0, fsm.MaxDurationMs, "ms")
-	if grace := s.MisfireGraceMs; grace != nil && *grace != -1 {
-		f.between(at+".misfire_grace_ms", *grace, 1, fsm.MaxDurationMs, "ms; or -1: never missed; or leave it out: the larger of 60 s and one period")
-	}
-	f.enum(at+".catch_up", int32(s.GetCatchUp()), v1.CatchUp_name)
-	f.between(at+".max_instances", int64(s.GetMaxInstances()), 0, fsm.MaxInstances, "instances (0: 1)")
-	f.enum(at+".overlap", int32(s.GetOverlap()), v1.Overlap_name)
-	f.between(at+".min_interval_ms", s.GetMinIntervalMs(), 0, fsm.MaxDurationMs, "ms (0: none)")
-	f.longName(at+".group", s.GetGroup())
-	f.text(at+".description", s.GetDescription(), fsm.MaxDescriptionBytes)
 	f.text(at+".job.kind", s.GetJob().GetKind(), fsm.MaxTextBytes)
 	f.jobFields(at+".job", s.GetJob())
 }
@@ -359,6 +321,7 @@ func (f *fields) template(at string, job *v1.NewJob) {
 	f.check(job.GetRunAtMs() == 0, at+".run_at_ms", decimal(job.GetRunAtMs()), `leave it out: the schedule says when its jobs run; "@at ..." runs once`)
 	f.check(job.GetIdempotencyKey() == "", at+".idempotency_key", strconv.Quote(job.GetIdempotencyKey()), "leave it out: each fire time runs at most once already")
 	f.check(!job.GetInsertFront(), at+".insert_front", "true", "leave it out, and give a priority")
+	f.inScope(at+".options", options.Schedule, job.GetOptions())
 }
 
 func decimal(n int64) string { return strconv.FormatInt(n, 10) }

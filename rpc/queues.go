@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/fairlane-scheduler/fairlane/fsm"
+	"github.com/fairlane-scheduler/fairlane/internal/options"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/access"
@@ -99,16 +100,8 @@ func (s *server) getQueue(ctx context.Context, r *v1.GetQueueRequest) (*v1.GetQu
 func checkSetQueue(r *v1.SetQueueRequest) error {
 	var f fields
 	f.requiredQueue("name", r.GetName())
-	if s := r.GetSettings(); s != nil {
-		if s.Mode != nil {
-			f.enum("settings.mode", int32(s.GetMode()), v1.QueueMode_name)
-		}
-		f.limits("settings.limits", s.GetLimits())
-		f.optional("settings.max_running", s.MaxRunning, 0, math.MaxInt64, "jobs (0: no limit)")
-		f.optional("settings.max_running_per_user", s.MaxRunningPerUser, 0, math.MaxInt64, "jobs (0: no limit)")
-		f.optional("settings.retention_ms", s.RetentionMs, 0, fsm.MaxDurationMs, "ms (0: keep none)")
-		f.optional("settings.retention_jobs", s.RetentionJobs, 0, math.MaxInt64, "jobs (0: keep none)")
-	}
+	f.ownOptions("settings", options.Queue, r.GetSettings())
+	f.nestedOptions("settings", options.Queue, r.GetSettings())
 	f.repeat("repeat", r.GetRepeat())
 	return f.result()
 }

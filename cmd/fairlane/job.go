@@ -127,6 +127,7 @@ func jobDetails(w io.Writer, j *fairlanev1.Job) {
 	if j.GetMemoryBytes() != 0 {
 		row(w, "memory", input.SizeText(j.GetMemoryBytes()))
 	}
+	optional(w, "limits", limitsText(j.GetLimits(), j.GetOptions()))
 	if j.GetRetryOf() != 0 {
 		row(w, "retry of", j.GetRetryOf())
 	}

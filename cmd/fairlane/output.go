@@ -176,19 +176,6 @@ func parseState(name string) (fairlanev1.JobState, error) {
 // modeName is the mode as people write it; a queue without one of its own says so.
 func modeName(m fairlanev1.QueueMode) string { return input.Word(m, "default") }
 
-// parseMode is the inverse of modeName.
-func parseMode(name string) (fairlanev1.QueueMode, error) {
-	switch name {
-	case "round_robin":
-		return fairlanev1.QueueMode_QUEUE_MODE_ROUND_ROBIN, nil
-	case "fifo":
-		return fairlanev1.QueueMode_QUEUE_MODE_FIFO, nil
-	case "default":
-		return fairlanev1.QueueMode_QUEUE_MODE_UNSPECIFIED, nil
-	}
-	return 0, usagef("--mode %q: want round_robin, fifo or default", name)
-}
-
 // somebodyElse owns what a caller sees in part only.
 const somebodyElse = "(somebody else)"
 

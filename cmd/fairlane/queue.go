@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/input"
+	"github.com/fairlane-scheduler/fairlane/internal/options"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
 )
@@ -73,37 +73,11 @@ func newQueueSetCmd(a *app) *cobra.Command {
 	set := &cobra.Command{
 		Use: "set QUEUE", Short: "Change settings of a queue; makes the queue when there is none", Args: cobra.ExactArgs(1),
 	}
-	mode := set.Flags().String("mode", "", "round_robin, fifo, or default: the cluster's mode")
-	limits := limitFlags(set)
-	maxRunning := set.Flags().Int64("max-running", 0, "most jobs of the queue that run at once over all workers; 0: no limit")
-	perUser := set.Flags().Int64("max-running-per-user", 0, "most jobs of one user in the queue that run at once; 0: no limit")
-	retention := set.Flags().Duration("retention", 0, "how long jobs that have ended are kept; at least 10s")
-	retentionJobs := set.Flags().Int64("retention-jobs", 0, "how many jobs that have ended are kept, beside those of the last 10s")
+	input.AddOptionFlags(set.Flags(), options.Queue)
 	set.RunE = func(cmd *cobra.Command, args []string) error {
-		given := cmd.Flags().Changed
-		own, err := limits(cmd)
-		if err != nil {
-			return err
-		}
-		settings := &fairlanev1.QueueSettings{Limits: own}
-		if given("mode") {
-			m, err := parseMode(*mode)
-			if err != nil {
-				return err
-			}
-			settings.Mode = &m
-		}
-		if given("max-running") {
-			settings.MaxRunning = maxRunning
-		}
-		if given("max-running-per-user") {
-			settings.MaxRunningPerUser = perUser
-		}
-		if given("retention") {
-			settings.RetentionMs = proto.Int64(retention.Milliseconds())
-		}
-		if given("retention-jobs") {
-			settings.RetentionJobs = retentionJobs
+		settings := &fairlanev1.QueueSettings{}
+		if err := input.ReadOptionFlags(cmd.Flags(), options.Queue, settings); err != nil {
+			return usageError(err)
 		}
 		return show(cmd, a, queuesOf, fairlanev1connect.QueueServiceClient.SetQueue, &fairlanev1.SetQueueRequest{Name: args[0], Settings: settings},
 			func(w io.Writer, res *fairlanev1.SetQueueResponse) {
@@ -186,26 +160,17 @@ func queueTable(w io.Writer, queues ...*fairlanev1.Queue) {
 
 // queueSettings shows those settings of a queue that are its own; the others are the cluster's.
 func queueSettings(w io.Writer, s *fairlanev1.QueueSettings) {
-	if s == nil {
-		return
-	}
-	own := func(name string, v *int64, unit string) {
-		if v != nil {
-			row(w, name, *v, unit)
+	for _, o := range options.In(options.Queue) {
+		value := input.OptionValue(o, s)
+		switch number, _ := o.Get(s); {
+		case value == nil || o.Name == "mode": // both commands show the mode above
+		case o.Unit == options.Duration:
+			row(w, strings.TrimSuffix(o.Field, "_ms"), number.Int(), "ms")
+		case o.Of == "jobs":
+			row(w, strings.TrimSuffix(o.Field, "_jobs"), value, "jobs")
+		default:
+			row(w, o.Field, printable(fmt.Append(nil, value)))
 		}
-	}
-	own("max_running", s.MaxRunning, "jobs")
-	own("max_running_per_user", s.MaxRunningPerUser, "jobs")
-	own("retention", s.RetentionMs, "ms")
-	own("retention", s.RetentionJobs, "jobs")
-	for _, limit := range input.Limits {
-		if limit.IsDuration() && limit.Of(s.GetLimits()) != nil {
-			_, ms := input.Field(s.GetLimits(), limit.Name)
-			row(w, strings.TrimSuffix(limit.Name, "_ms"), ms.Int(), "ms")
-		}
-	}
-	if l := s.GetLimits(); l != nil && l.MaxAttempts != nil {
-		row(w, "max_attempts", l.GetMaxAttempts())
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/input"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/schedulefile"
+	"github.com/fairlane-scheduler/fairlane/internal/options"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
 )
@@ -211,7 +212,7 @@ func scheduleDetails(w io.Writer, s *fairlanev1.ScheduleStatus) {
 	if j.GetMemoryBytes() != 0 {
 		row(w, "memory", input.SizeText(j.GetMemoryBytes()))
 	}
-	optional(w, "limits", limitsText(j.GetLimits()))
+	optional(w, "limits", limitsText(j.GetLimits(), j.GetOptions()))
 	if s.GetLastStartMs() != 0 {
 		row(w, "last start", fmt.Sprintf("%s, job %d", instant(s.GetLastStartMs()), s.GetLastJob()))
 	}
@@ -234,12 +235,13 @@ func labelsText(labels map[string]string) string {
 	return strings.Join(out, " ")
 }
 
-// limitsText has the limits of a job that are set, under the names that they have in a file.
-func limitsText(l *fairlanev1.JobLimits) string {
+// limitsText has the nested options of a job that are set, under the names that they have in a file.
+func limitsText(limits *fairlanev1.JobLimits, more *fairlanev1.JobOptions) string {
 	var out []string
-	for _, limit := range input.Limits {
-		if value := limit.Of(l); value != nil {
-			out = append(out, fmt.Sprintf("%s %v", limit.Key, value))
+	job := &fairlanev1.NewJob{Limits: limits, Options: more}
+	for _, o := range options.In(options.Job) {
+		if value := input.OptionValue(o, job); value != nil {
+			out = append(out, o.Name+" "+printable(fmt.Append(nil, value)))
 		}
 	}
 	return strings.Join(out, ", ")

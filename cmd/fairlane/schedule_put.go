@@ -14,6 +14,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/client"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/input"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/schedulefile"
+	"github.com/fairlane-scheduler/fairlane/internal/options"
 )
 
 type schedulePut struct {
@@ -161,10 +162,10 @@ func (a *app) payloadFlag(cmd *cobra.Command) (string, error) {
 
 // flagName of a field: catch_up is --catch-up, labels --label as for a job, the payload --json.
 func flagName(key string) string {
-	switch key {
-	case "labels":
-		return "label"
-	case "payload":
+	if o, ok := options.Find(options.Schedule, func(o options.Option) bool { return o.Name == key }); ok {
+		return o.Flag
+	}
+	if key == "payload" {
 		return "json"
 	}
 	return strings.ReplaceAll(key, "_", "-")

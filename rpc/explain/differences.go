@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/fairlane-scheduler/fairlane/internal/options"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
@@ -52,46 +53,31 @@ var scheduleFields = append([]scheduleField{
 	{name: "job.labels", text: ofJob(labelsText)},
 }, limitFields()...)
 
-// limitFields of the job: a limit of 0 is not the same as none.
+// limitFields are the nested options of the job, in the order of their fields. A value of 0 is not
+// the same as none.
 func limitFields() (out []scheduleField) {
-	span, plain := exactSpan, func(n int64) string { return strconv.FormatInt(n, 10) }
-	for _, limit := range []struct {
-		name  string
-		value func(*logv1.Limits) *int64
-		text  func(int64) string
-	}{
-		{"lease_ms", func(l *logv1.Limits) *int64 { return l.LeaseMs }, span},
-		{"heartbeat_ms", func(l *logv1.Limits) *int64 { return l.HeartbeatMs }, span},
-		{"max_attempts", func(l *logv1.Limits) *int64 { return wide(l.MaxAttempts) }, plain},
-		{"backoff_first_ms", func(l *logv1.Limits) *int64 { return l.BackoffFirstMs }, span},
-		{"backoff_factor_percent", func(l *logv1.Limits) *int64 { return wide(l.BackoffFactorPercent) }, plain},
-		{"backoff_most_ms", func(l *logv1.Limits) *int64 { return l.BackoffMostMs }, span},
-		{"on_timeout", func(l *logv1.Limits) *int64 { return wide(l.OnTimeout) }, func(n int64) string {
-			return strings.ToLower(strings.TrimPrefix(logv1.OnTimeout(n).String(), "ON_TIMEOUT_"))
-		}},
-		{"max_run_ms", func(l *logv1.Limits) *int64 { return l.MaxRunMs }, span},
-		{"exclusion_window_ms", func(l *logv1.Limits) *int64 { return l.ExclusionWindowMs }, span},
-	} {
-		out = append(out, scheduleField{name: "job.limits." + limit.name, text: func(s *logv1.Schedule) string {
-			limits := s.GetTemplate().GetLimits()
-			if limits == nil {
+	fields := (&logv1.Limits{}).ProtoReflect().Descriptor().Fields()
+	for i := range fields.Len() {
+		field := fields.Get(i)
+		o, applies := options.Find(options.Schedule, func(o options.Option) bool { return o.Nested() && o.Field == string(field.Name()) })
+		if !applies {
+			continue
+		}
+		out = append(out, scheduleField{name: o.PathText(), text: func(s *logv1.Schedule) string {
+			limits := s.GetTemplate().GetLimits().ProtoReflect()
+			switch value := limits.Get(field); {
+			case !limits.Has(field):
 				return ""
+			case o.Unit == options.Duration:
+				return exactSpan(value.Int())
+			case o.Unit == options.Word:
+				return options.EnumWord(field.Enum(), value.Enum())
+			default:
+				return plainText(value.String())
 			}
-			if value := limit.value(limits); value != nil {
-				return limit.text(*value)
-			}
-			return ""
 		}})
 	}
 	return out
-}
-
-func wide[N ~int32](value *N) *int64 {
-	if value == nil {
-		return nil
-	}
-	out := int64(*value)
-	return &out
 }
 
 // Differences of two normal forms, one for each field; from is nil when there was none.

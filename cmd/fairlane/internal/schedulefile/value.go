@@ -5,16 +5,45 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
+	"google.golang.org/protobuf/reflect/protoreflect"
+
 	"github.com/fairlane-scheduler/fairlane/client"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/input"
+	"github.com/fairlane-scheduler/fairlane/internal/options"
 )
 
 // Values are what TOML has (string, int64, float64, bool, time.Time, []any, map[string]any) or what a flag gives. Each reader's error says
 // what would be right.
+
+// readOption reads a value in the form that Option.Set takes.
+func readOption(o options.Option, v any) (any, error) {
+	switch o.Unit {
+	case options.Count:
+		if n, ok := v.(int64); ok && o.Descriptor().Kind() != protoreflect.Int32Kind {
+			return n, nil
+		}
+		return readNumber(v)
+	case options.Duration:
+		d, err := readDuration(v)
+		return d.Milliseconds(), err
+	case options.Size:
+		size, err := readMemory(v)
+		return int64(size), err
+	case options.Bool:
+		return readTruth(v)
+	case options.Word:
+		word, err := readOneOf(v, o.Words()...)
+		return int64(slices.Index(o.Words(), word) + 1), err
+	case options.Labels:
+		return readLabels(v)
+	}
+	return readText(v)
+}
 
 func readText(v any) (string, error) {
 	if text, ok := v.(string); ok {

@@ -19,7 +19,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/calendar"
 	"github.com/fairlane-scheduler/fairlane/client"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/input"
-	"github.com/fairlane-scheduler/fairlane/fsm"
+	"github.com/fairlane-scheduler/fairlane/internal/options"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -132,49 +132,25 @@ type Said struct {
 // default. The schedule is one that the cluster gave. A field that this version does not know is an error: it would be lost.
 func Of(s *fairlanev1.Schedule) ([]Said, error) {
 	j := s.GetJob()
-	for _, m := range []protoreflect.Message{s.ProtoReflect(), j.ProtoReflect(), j.GetLimits().ProtoReflect()} {
+	for _, m := range []protoreflect.Message{s.ProtoReflect(), j.ProtoReflect(), j.GetLimits().ProtoReflect(), j.GetOptions().ProtoReflect()} {
 		if len(m.GetUnknown()) > 0 {
 			return nil, fmt.Errorf("schedule %s has a field that this version does not know, and which would be lost. Use the version of the cluster's nodes", s.GetName())
 		}
 	}
 	var out said
-	out.text("spec", s.GetSpec(), "")
-	out.text("zone", s.GetZone(), "UTC")
-	out.instant("start", s.GetStartMs(), s.GetZone())
-	out.instant("end", s.GetEndMs(), s.GetZone())
-	out.duration("jitter", s.GetJitterMs())
-	if s.GetSpread() {
-		out.add("spread", true)
+	for _, field := range Fields {
+		o, isOption := options.Find(options.Schedule, func(o options.Option) bool { return o.Name == field.Key })
+		switch {
+		case field.Key == "spec":
+			out.text("spec", s.GetSpec())
+		case field.Key == "kind":
+			out.text("kind", j.GetKind())
+		case field.Key == "payload":
+			out.payload(j)
+		case isOption:
+			out.option(o, s)
+		}
 	}
-	switch grace := s.MisfireGraceMs; {
-	case grace == nil:
-	case *grace < 0:
-		out.add("misfire_grace", "unlimited")
-	default:
-		out.add("misfire_grace", input.DurationText(*grace))
-	}
-	out.text("catch_up", input.Word(s.GetCatchUp(), ""), "latest")
-	if n := s.GetMaxInstances(); n > 1 {
-		out.add("max_instances", int64(n))
-	}
-	out.text("overlap", input.Word(s.GetOverlap(), ""), "skip")
-	out.duration("min_interval", s.GetMinIntervalMs())
-	out.text("coordinator", j.GetCoordinator(), "")
-	out.text("description", s.GetDescription(), "")
-	out.text("kind", j.GetKind(), "")
-	out.text("queue", j.GetQueue(), fsm.DefaultQueue)
-	out.text("user", j.GetUser(), "")
-	if n := j.GetPriority(); n != 0 {
-		out.add("priority", int64(n))
-	}
-	out.payload(j)
-	if n := j.GetMemoryBytes(); n != 0 {
-		out.add("memory", input.SizeText(n))
-	}
-	if labels := j.GetLabels(); len(labels) > 0 {
-		out.add("labels", labels)
-	}
-	out.limits(j.GetLimits())
 	return out, nil
 }
 
@@ -182,23 +158,25 @@ type said []Said
 
 func (s *said) add(key string, value any) { *s = append(*s, Said{key, value}) }
 
-func (s *said) text(key, value, usual string) {
-	if value != "" && value != usual {
+func (s *said) text(key, value string) {
+	if value != "" {
 		s.add(key, value)
 	}
 }
 
-func (s *said) duration(key string, ms int64) {
-	if ms != 0 {
-		s.add(key, input.DurationText(ms))
+// option is left out if it has its default. A nested one is not, since it overrides the queue's.
+func (s *said) option(o options.Option, of *fairlanev1.Schedule) {
+	switch value := input.OptionValue(o, of); {
+	case value == nil || !o.Nested() && fmt.Sprint(value) == o.Default:
+	case o.Unit == options.Time:
+		s.instant(o.Name, value.(int64), of.GetZone())
+	default:
+		s.add(o.Name, value)
 	}
 }
 
 // instant with the offset of the zone.
 func (s *said) instant(key string, ms int64, zone string) {
-	if ms == 0 {
-		return
-	}
 	at := time.UnixMilli(ms).UTC()
 	if grid, err := calendar.Parse(calendar.Definition{Spec: "@hourly", Zone: zone}); err == nil {
 		if local, err := time.Parse(time.RFC3339Nano, grid.Local(ms)); err == nil && local.Equal(at) { // an offset has whole minutes in a file
@@ -206,14 +184,6 @@ func (s *said) instant(key string, ms int64, zone string) {
 		}
 	}
 	s.add(key, at)
-}
-
-func (s *said) limits(l *fairlanev1.JobLimits) {
-	for _, limit := range input.Limits {
-		if value := limit.Of(l); value != nil {
-			s.add(limit.Key, value)
-		}
-	}
 }
 
 // payload in the first of its forms that gives the same bytes: values of TOML, text, the exact JSON text or the exact bytes.

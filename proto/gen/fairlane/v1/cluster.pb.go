@@ -909,7 +909,9 @@ type Settings struct {
 	// max_schedules; default 100,000.
 	MaxSchedules *int64 `protobuf:"varint,15,opt,name=max_schedules,json=maxSchedules,proto3,oneof" json:"max_schedules,omitempty"`
 	// auth says whether callers need an API key or a certificate.
-	Auth          *Auth `protobuf:"varint,16,opt,name=auth,proto3,enum=fairlane.v1.Auth,oneof" json:"auth,omitempty"`
+	Auth *Auth `protobuf:"varint,16,opt,name=auth,proto3,enum=fairlane.v1.Auth,oneof" json:"auth,omitempty"`
+	// options of jobs for which neither the job nor its queue has a value.
+	Options       *JobOptions `protobuf:"bytes,17,opt,name=options,proto3" json:"options,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1054,6 +1056,13 @@ func (x *Settings) GetAuth() Auth {
 		return *x.Auth
 	}
 	return Auth_AUTH_UNSPECIFIED
+}
+
+func (x *Settings) GetOptions() *JobOptions {
+	if x != nil {
+		return x.Options
+	}
+	return nil
 }
 
 type GetSettingsRequest struct {
@@ -4381,7 +4390,7 @@ const file_fairlane_v1_cluster_proto_rawDesc = "" +
 	"\aclaimed\x18\b \x01(\x04R\aclaimed\x12\x1a\n" +
 	"\bfinished\x18\t \x01(\x04R\bfinished\x12*\n" +
 	"\x03own\x18\n" +
-	" \x01(\v2\x18.fairlane.v1.QueueCountsR\x03own\"\xd0\a\n" +
+	" \x01(\v2\x18.fairlane.v1.QueueCountsR\x03own\"\x83\b\n" +
 	"\bSettings\x12>\n" +
 	"\fdefault_mode\x18\x01 \x01(\x0e2\x16.fairlane.v1.QueueModeH\x00R\vdefaultMode\x88\x01\x01\x12\"\n" +
 	"\n" +
@@ -4402,7 +4411,8 @@ const file_fairlane_v1_cluster_proto_rawDesc = "" +
 	"\x14max_idempotency_keys\x18\r \x01(\x03H\vR\x12maxIdempotencyKeys\x88\x01\x01\x12-\n" +
 	"\x10max_output_bytes\x18\x0e \x01(\x03H\fR\x0emaxOutputBytes\x88\x01\x01\x12(\n" +
 	"\rmax_schedules\x18\x0f \x01(\x03H\rR\fmaxSchedules\x88\x01\x01\x12*\n" +
-	"\x04auth\x18\x10 \x01(\x0e2\x11.fairlane.v1.AuthH\x0eR\x04auth\x88\x01\x01B\x0f\n" +
+	"\x04auth\x18\x10 \x01(\x0e2\x11.fairlane.v1.AuthH\x0eR\x04auth\x88\x01\x01\x121\n" +
+	"\aoptions\x18\x11 \x01(\v2\x17.fairlane.v1.JobOptionsR\aoptionsB\x0f\n" +
 	"\r_default_modeB\r\n" +
 	"\v_multi_userB\x10\n" +
 	"\x0e_create_queuesB\x0f\n" +
@@ -4770,7 +4780,8 @@ var file_fairlane_v1_cluster_proto_goTypes = []any{
 	(*QueueCounts)(nil),                // 63: fairlane.v1.QueueCounts
 	(QueueMode)(0),                     // 64: fairlane.v1.QueueMode
 	(*JobLimits)(nil),                  // 65: fairlane.v1.JobLimits
-	(*Position)(nil),                   // 66: fairlane.v1.Position
+	(*JobOptions)(nil),                 // 66: fairlane.v1.JobOptions
+	(*Position)(nil),                   // 67: fairlane.v1.Position
 }
 var file_fairlane_v1_cluster_proto_depIdxs = []int32{
 	7,  // 0: fairlane.v1.StatusResponse.members:type_name -> fairlane.v1.Member
@@ -4782,74 +4793,75 @@ var file_fairlane_v1_cluster_proto_depIdxs = []int32{
 	64, // 6: fairlane.v1.Settings.default_mode:type_name -> fairlane.v1.QueueMode
 	65, // 7: fairlane.v1.Settings.limits:type_name -> fairlane.v1.JobLimits
 	0,  // 8: fairlane.v1.Settings.auth:type_name -> fairlane.v1.Auth
-	9,  // 9: fairlane.v1.GetSettingsResponse.settings:type_name -> fairlane.v1.Settings
-	9,  // 10: fairlane.v1.SetSettingsRequest.settings:type_name -> fairlane.v1.Settings
-	9,  // 11: fairlane.v1.SetSettingsResponse.settings:type_name -> fairlane.v1.Settings
-	66, // 12: fairlane.v1.SetSettingsResponse.position:type_name -> fairlane.v1.Position
-	26, // 13: fairlane.v1.ListNodesResponse.nodes:type_name -> fairlane.v1.NodeReport
-	7,  // 14: fairlane.v1.NodeReport.member:type_name -> fairlane.v1.Member
-	4,  // 15: fairlane.v1.NodeReport.status:type_name -> fairlane.v1.StatusResponse
-	29, // 16: fairlane.v1.VerifyResponse.digests:type_name -> fairlane.v1.NodeDigest
-	46, // 17: fairlane.v1.ReadLogResponse.entries:type_name -> fairlane.v1.LogEntry
-	51, // 18: fairlane.v1.ExplainIndexResponse.decisions:type_name -> fairlane.v1.Decision
-	54, // 19: fairlane.v1.RecordTraceResponse.entry:type_name -> fairlane.v1.TraceEntry
-	55, // 20: fairlane.v1.RecordTraceResponse.end:type_name -> fairlane.v1.TraceEnd
-	58, // 21: fairlane.v1.ListLeaderChangesResponse.changes:type_name -> fairlane.v1.LeaderChange
-	59, // 22: fairlane.v1.LeaderChange.late:type_name -> fairlane.v1.LateFire
-	1,  // 23: fairlane.v1.LeaderChange.cause:type_name -> fairlane.v1.LeaderChangeCause
-	62, // 24: fairlane.v1.ListAlertsResponse.alerts:type_name -> fairlane.v1.Alert
-	2,  // 25: fairlane.v1.Alert.level:type_name -> fairlane.v1.AlertLevel
-	3,  // 26: fairlane.v1.ClusterService.Status:input_type -> fairlane.v1.StatusRequest
-	10, // 27: fairlane.v1.ClusterService.GetSettings:input_type -> fairlane.v1.GetSettingsRequest
-	12, // 28: fairlane.v1.ClusterService.SetSettings:input_type -> fairlane.v1.SetSettingsRequest
-	14, // 29: fairlane.v1.ClusterService.Checkpoint:input_type -> fairlane.v1.CheckpointRequest
-	16, // 30: fairlane.v1.ClusterService.Digest:input_type -> fairlane.v1.DigestRequest
-	18, // 31: fairlane.v1.ClusterService.Join:input_type -> fairlane.v1.JoinRequest
-	20, // 32: fairlane.v1.ClusterService.Introduce:input_type -> fairlane.v1.IntroduceRequest
-	22, // 33: fairlane.v1.ClusterService.ConfirmBootstrap:input_type -> fairlane.v1.ConfirmBootstrapRequest
-	24, // 34: fairlane.v1.ClusterService.ListNodes:input_type -> fairlane.v1.ListNodesRequest
-	27, // 35: fairlane.v1.ClusterService.Verify:input_type -> fairlane.v1.VerifyRequest
-	30, // 36: fairlane.v1.ClusterService.RemoveNode:input_type -> fairlane.v1.RemoveNodeRequest
-	32, // 37: fairlane.v1.ClusterService.PromoteNode:input_type -> fairlane.v1.PromoteNodeRequest
-	34, // 38: fairlane.v1.ClusterService.DemoteNode:input_type -> fairlane.v1.DemoteNodeRequest
-	36, // 39: fairlane.v1.ClusterService.TransferLeadership:input_type -> fairlane.v1.TransferLeadershipRequest
-	38, // 40: fairlane.v1.ClusterService.Leave:input_type -> fairlane.v1.LeaveRequest
-	40, // 41: fairlane.v1.ClusterService.SetClock:input_type -> fairlane.v1.SetClockRequest
-	42, // 42: fairlane.v1.ClusterService.SetLogLevel:input_type -> fairlane.v1.SetLogLevelRequest
-	44, // 43: fairlane.v1.ClusterService.ReadLog:input_type -> fairlane.v1.ReadLogRequest
-	47, // 44: fairlane.v1.ClusterService.ReadIndex:input_type -> fairlane.v1.ReadIndexRequest
-	49, // 45: fairlane.v1.ClusterService.ExplainIndex:input_type -> fairlane.v1.ExplainIndexRequest
-	56, // 46: fairlane.v1.ClusterService.ListLeaderChanges:input_type -> fairlane.v1.ListLeaderChangesRequest
-	60, // 47: fairlane.v1.ClusterService.ListAlerts:input_type -> fairlane.v1.ListAlertsRequest
-	52, // 48: fairlane.v1.ClusterService.RecordTrace:input_type -> fairlane.v1.RecordTraceRequest
-	4,  // 49: fairlane.v1.ClusterService.Status:output_type -> fairlane.v1.StatusResponse
-	11, // 50: fairlane.v1.ClusterService.GetSettings:output_type -> fairlane.v1.GetSettingsResponse
-	13, // 51: fairlane.v1.ClusterService.SetSettings:output_type -> fairlane.v1.SetSettingsResponse
-	15, // 52: fairlane.v1.ClusterService.Checkpoint:output_type -> fairlane.v1.CheckpointResponse
-	17, // 53: fairlane.v1.ClusterService.Digest:output_type -> fairlane.v1.DigestResponse
-	19, // 54: fairlane.v1.ClusterService.Join:output_type -> fairlane.v1.JoinResponse
-	21, // 55: fairlane.v1.ClusterService.Introduce:output_type -> fairlane.v1.IntroduceResponse
-	23, // 56: fairlane.v1.ClusterService.ConfirmBootstrap:output_type -> fairlane.v1.ConfirmBootstrapResponse
-	25, // 57: fairlane.v1.ClusterService.ListNodes:output_type -> fairlane.v1.ListNodesResponse
-	28, // 58: fairlane.v1.ClusterService.Verify:output_type -> fairlane.v1.VerifyResponse
-	31, // 59: fairlane.v1.ClusterService.RemoveNode:output_type -> fairlane.v1.RemoveNodeResponse
-	33, // 60: fairlane.v1.ClusterService.PromoteNode:output_type -> fairlane.v1.PromoteNodeResponse
-	35, // 61: fairlane.v1.ClusterService.DemoteNode:output_type -> fairlane.v1.DemoteNodeResponse
-	37, // 62: fairlane.v1.ClusterService.TransferLeadership:output_type -> fairlane.v1.TransferLeadershipResponse
-	39, // 63: fairlane.v1.ClusterService.Leave:output_type -> fairlane.v1.LeaveResponse
-	41, // 64: fairlane.v1.ClusterService.SetClock:output_type -> fairlane.v1.SetClockResponse
-	43, // 65: fairlane.v1.ClusterService.SetLogLevel:output_type -> fairlane.v1.SetLogLevelResponse
-	45, // 66: fairlane.v1.ClusterService.ReadLog:output_type -> fairlane.v1.ReadLogResponse
-	48, // 67: fairlane.v1.ClusterService.ReadIndex:output_type -> fairlane.v1.ReadIndexResponse
-	50, // 68: fairlane.v1.ClusterService.ExplainIndex:output_type -> fairlane.v1.ExplainIndexResponse
-	57, // 69: fairlane.v1.ClusterService.ListLeaderChanges:output_type -> fairlane.v1.ListLeaderChangesResponse
-	61, // 70: fairlane.v1.ClusterService.ListAlerts:output_type -> fairlane.v1.ListAlertsResponse
-	53, // 71: fairlane.v1.ClusterService.RecordTrace:output_type -> fairlane.v1.RecordTraceResponse
-	49, // [49:72] is the sub-list for method output_type
-	26, // [26:49] is the sub-list for method input_type
-	26, // [26:26] is the sub-list for extension type_name
-	26, // [26:26] is the sub-list for extension extendee
-	0,  // [0:26] is the sub-list for field type_name
+	66, // 9: fairlane.v1.Settings.options:type_name -> fairlane.v1.JobOptions
+	9,  // 10: fairlane.v1.GetSettingsResponse.settings:type_name -> fairlane.v1.Settings
+	9,  // 11: fairlane.v1.SetSettingsRequest.settings:type_name -> fairlane.v1.Settings
+	9,  // 12: fairlane.v1.SetSettingsResponse.settings:type_name -> fairlane.v1.Settings
+	67, // 13: fairlane.v1.SetSettingsResponse.position:type_name -> fairlane.v1.Position
+	26, // 14: fairlane.v1.ListNodesResponse.nodes:type_name -> fairlane.v1.NodeReport
+	7,  // 15: fairlane.v1.NodeReport.member:type_name -> fairlane.v1.Member
+	4,  // 16: fairlane.v1.NodeReport.status:type_name -> fairlane.v1.StatusResponse
+	29, // 17: fairlane.v1.VerifyResponse.digests:type_name -> fairlane.v1.NodeDigest
+	46, // 18: fairlane.v1.ReadLogResponse.entries:type_name -> fairlane.v1.LogEntry
+	51, // 19: fairlane.v1.ExplainIndexResponse.decisions:type_name -> fairlane.v1.Decision
+	54, // 20: fairlane.v1.RecordTraceResponse.entry:type_name -> fairlane.v1.TraceEntry
+	55, // 21: fairlane.v1.RecordTraceResponse.end:type_name -> fairlane.v1.TraceEnd
+	58, // 22: fairlane.v1.ListLeaderChangesResponse.changes:type_name -> fairlane.v1.LeaderChange
+	59, // 23: fairlane.v1.LeaderChange.late:type_name -> fairlane.v1.LateFire
+	1,  // 24: fairlane.v1.LeaderChange.cause:type_name -> fairlane.v1.LeaderChangeCause
+	62, // 25: fairlane.v1.ListAlertsResponse.alerts:type_name -> fairlane.v1.Alert
+	2,  // 26: fairlane.v1.Alert.level:type_name -> fairlane.v1.AlertLevel
+	3,  // 27: fairlane.v1.ClusterService.Status:input_type -> fairlane.v1.StatusRequest
+	10, // 28: fairlane.v1.ClusterService.GetSettings:input_type -> fairlane.v1.GetSettingsRequest
+	12, // 29: fairlane.v1.ClusterService.SetSettings:input_type -> fairlane.v1.SetSettingsRequest
+	14, // 30: fairlane.v1.ClusterService.Checkpoint:input_type -> fairlane.v1.CheckpointRequest
+	16, // 31: fairlane.v1.ClusterService.Digest:input_type -> fairlane.v1.DigestRequest
+	18, // 32: fairlane.v1.ClusterService.Join:input_type -> fairlane.v1.JoinRequest
+	20, // 33: fairlane.v1.ClusterService.Introduce:input_type -> fairlane.v1.IntroduceRequest
+	22, // 34: fairlane.v1.ClusterService.ConfirmBootstrap:input_type -> fairlane.v1.ConfirmBootstrapRequest
+	24, // 35: fairlane.v1.ClusterService.ListNodes:input_type -> fairlane.v1.ListNodesRequest
+	27, // 36: fairlane.v1.ClusterService.Verify:input_type -> fairlane.v1.VerifyRequest
+	30, // 37: fairlane.v1.ClusterService.RemoveNode:input_type -> fairlane.v1.RemoveNodeRequest
+	32, // 38: fairlane.v1.ClusterService.PromoteNode:input_type -> fairlane.v1.PromoteNodeRequest
+	34, // 39: fairlane.v1.ClusterService.DemoteNode:input_type -> fairlane.v1.DemoteNodeRequest
+	36, // 40: fairlane.v1.ClusterService.TransferLeadership:input_type -> fairlane.v1.TransferLeadershipRequest
+	38, // 41: fairlane.v1.ClusterService.Leave:input_type -> fairlane.v1.LeaveRequest
+	40, // 42: fairlane.v1.ClusterService.SetClock:input_type -> fairlane.v1.SetClockRequest
+	42, // 43: fairlane.v1.ClusterService.SetLogLevel:input_type -> fairlane.v1.SetLogLevelRequest
+	44, // 44: fairlane.v1.ClusterService.ReadLog:input_type -> fairlane.v1.ReadLogRequest
+	47, // 45: fairlane.v1.ClusterService.ReadIndex:input_type -> fairlane.v1.ReadIndexRequest
+	49, // 46: fairlane.v1.ClusterService.ExplainIndex:input_type -> fairlane.v1.ExplainIndexRequest
+	56, // 47: fairlane.v1.ClusterService.ListLeaderChanges:input_type -> fairlane.v1.ListLeaderChangesRequest
+	60, // 48: fairlane.v1.ClusterService.ListAlerts:input_type -> fairlane.v1.ListAlertsRequest
+	52, // 49: fairlane.v1.ClusterService.RecordTrace:input_type -> fairlane.v1.RecordTraceRequest
+	4,  // 50: fairlane.v1.ClusterService.Status:output_type -> fairlane.v1.StatusResponse
+	11, // 51: fairlane.v1.ClusterService.GetSettings:output_type -> fairlane.v1.GetSettingsResponse
+	13, // 52: fairlane.v1.ClusterService.SetSettings:output_type -> fairlane.v1.SetSettingsResponse
+	15, // 53: fairlane.v1.ClusterService.Checkpoint:output_type -> fairlane.v1.CheckpointResponse
+	17, // 54: fairlane.v1.ClusterService.Digest:output_type -> fairlane.v1.DigestResponse
+	19, // 55: fairlane.v1.ClusterService.Join:output_type -> fairlane.v1.JoinResponse
+	21, // 56: fairlane.v1.ClusterService.Introduce:output_type -> fairlane.v1.IntroduceResponse
+	23, // 57: fairlane.v1.ClusterService.ConfirmBootstrap:output_type -> fairlane.v1.ConfirmBootstrapResponse
+	25, // 58: fairlane.v1.ClusterService.ListNodes:output_type -> fairlane.v1.ListNodesResponse
+	28, // 59: fairlane.v1.ClusterService.Verify:output_type -> fairlane.v1.VerifyResponse
+	31, // 60: fairlane.v1.ClusterService.RemoveNode:output_type -> fairlane.v1.RemoveNodeResponse
+	33, // 61: fairlane.v1.ClusterService.PromoteNode:output_type -> fairlane.v1.PromoteNodeResponse
+	35, // 62: fairlane.v1.ClusterService.DemoteNode:output_type -> fairlane.v1.DemoteNodeResponse
+	37, // 63: fairlane.v1.ClusterService.TransferLeadership:output_type -> fairlane.v1.TransferLeadershipResponse
+	39, // 64: fairlane.v1.ClusterService.Leave:output_type -> fairlane.v1.LeaveResponse
+	41, // 65: fairlane.v1.ClusterService.SetClock:output_type -> fairlane.v1.SetClockResponse
+	43, // 66: fairlane.v1.ClusterService.SetLogLevel:output_type -> fairlane.v1.SetLogLevelResponse
+	45, // 67: fairlane.v1.ClusterService.ReadLog:output_type -> fairlane.v1.ReadLogResponse
+	48, // 68: fairlane.v1.ClusterService.ReadIndex:output_type -> fairlane.v1.ReadIndexResponse
+	50, // 69: fairlane.v1.ClusterService.ExplainIndex:output_type -> fairlane.v1.ExplainIndexResponse
+	57, // 70: fairlane.v1.ClusterService.ListLeaderChanges:output_type -> fairlane.v1.ListLeaderChangesResponse
+	61, // 71: fairlane.v1.ClusterService.ListAlerts:output_type -> fairlane.v1.ListAlertsResponse
+	53, // 72: fairlane.v1.ClusterService.RecordTrace:output_type -> fairlane.v1.RecordTraceResponse
+	50, // [50:73] is the sub-list for method output_type
+	27, // [27:50] is the sub-list for method input_type
+	27, // [27:27] is the sub-list for extension type_name
+	27, // [27:27] is the sub-list for extension extendee
+	0,  // [0:27] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_v1_cluster_proto_init() }

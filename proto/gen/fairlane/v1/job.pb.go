@@ -408,7 +408,8 @@ type NewJob struct {
 	InsertFront bool `protobuf:"varint,13,opt,name=insert_front,json=insertFront,proto3" json:"insert_front,omitempty"`
 	// coordinator: jobs and schedules of one name run strictly one after the other, over all queues, in the order in which they were due.
 	// Letters, digits, _, -, . and /, at most 128 bytes.
-	Coordinator   string `protobuf:"bytes,14,opt,name=coordinator,proto3" json:"coordinator,omitempty"`
+	Coordinator   string      `protobuf:"bytes,14,opt,name=coordinator,proto3" json:"coordinator,omitempty"`
+	Options       *JobOptions `protobuf:"bytes,15,opt,name=options,proto3" json:"options,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -552,6 +553,13 @@ func (x *NewJob) GetCoordinator() string {
 	return ""
 }
 
+func (x *NewJob) GetOptions() *JobOptions {
+	if x != nil {
+		return x.Options
+	}
+	return nil
+}
+
 type isNewJob_Payload interface {
 	isNewJob_Payload()
 }
@@ -567,6 +575,44 @@ type NewJob_Data struct {
 func (*NewJob_Json) isNewJob_Payload() {}
 
 func (*NewJob_Data) isNewJob_Payload() {}
+
+// JobOptions holds every job option that is not a field of NewJob or JobLimits. New options are
+// added here; docs/options.md lists all of them. A node refuses an option that it does not know.
+type JobOptions struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JobOptions) Reset() {
+	*x = JobOptions{}
+	mi := &file_fairlane_v1_job_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JobOptions) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JobOptions) ProtoMessage() {}
+
+func (x *JobOptions) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_v1_job_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JobOptions.ProtoReflect.Descriptor instead.
+func (*JobOptions) Descriptor() ([]byte, []int) {
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{2}
+}
 
 // JobLimits are limits of one job or the defaults of a queue. A field left out is inherited.
 type JobLimits struct {
@@ -592,7 +638,7 @@ type JobLimits struct {
 
 func (x *JobLimits) Reset() {
 	*x = JobLimits{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[2]
+	mi := &file_fairlane_v1_job_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -604,7 +650,7 @@ func (x *JobLimits) String() string {
 func (*JobLimits) ProtoMessage() {}
 
 func (x *JobLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[2]
+	mi := &file_fairlane_v1_job_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -617,7 +663,7 @@ func (x *JobLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobLimits.ProtoReflect.Descriptor instead.
 func (*JobLimits) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{2}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *JobLimits) GetLeaseMs() int64 {
@@ -738,14 +784,17 @@ type Job struct {
 	// line that gave the claim, the queue's or "*"; in lists. Of a claim that has ended only while it is known; see ExplainIndex.
 	Line string `protobuf:"bytes,35,opt,name=line,proto3" json:"line,omitempty"`
 	// wait_reason says in a few words what a waiting job waits for; in lists, if asked for. Why says all of it.
-	WaitReason    string `protobuf:"bytes,36,opt,name=wait_reason,json=waitReason,proto3" json:"wait_reason,omitempty"`
+	WaitReason string `protobuf:"bytes,36,opt,name=wait_reason,json=waitReason,proto3" json:"wait_reason,omitempty"`
+	// limits and options that the job was enqueued with, without those that it inherits.
+	Limits        *JobLimits  `protobuf:"bytes,37,opt,name=limits,proto3" json:"limits,omitempty"`
+	Options       *JobOptions `protobuf:"bytes,38,opt,name=options,proto3" json:"options,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[3]
+	mi := &file_fairlane_v1_job_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -757,7 +806,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[3]
+	mi := &file_fairlane_v1_job_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -770,7 +819,7 @@ func (x *Job) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job.ProtoReflect.Descriptor instead.
 func (*Job) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{3}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Job) GetId() uint64 {
@@ -1036,6 +1085,20 @@ func (x *Job) GetWaitReason() string {
 	return ""
 }
 
+func (x *Job) GetLimits() *JobLimits {
+	if x != nil {
+		return x.Limits
+	}
+	return nil
+}
+
+func (x *Job) GetOptions() *JobOptions {
+	if x != nil {
+		return x.Options
+	}
+	return nil
+}
+
 type isJob_Payload interface {
 	isJob_Payload()
 }
@@ -1065,7 +1128,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[4]
+	mi := &file_fairlane_v1_job_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1077,7 +1140,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[4]
+	mi := &file_fairlane_v1_job_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1090,7 +1153,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{4}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Progress) GetFraction() float64 {
@@ -1126,7 +1189,7 @@ type OpenSessionRequest struct {
 
 func (x *OpenSessionRequest) Reset() {
 	*x = OpenSessionRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[5]
+	mi := &file_fairlane_v1_job_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1138,7 +1201,7 @@ func (x *OpenSessionRequest) String() string {
 func (*OpenSessionRequest) ProtoMessage() {}
 
 func (x *OpenSessionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[5]
+	mi := &file_fairlane_v1_job_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1151,7 +1214,7 @@ func (x *OpenSessionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenSessionRequest.ProtoReflect.Descriptor instead.
 func (*OpenSessionRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{5}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *OpenSessionRequest) GetNonce() uint64 {
@@ -1177,7 +1240,7 @@ type OpenSessionResponse struct {
 
 func (x *OpenSessionResponse) Reset() {
 	*x = OpenSessionResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[6]
+	mi := &file_fairlane_v1_job_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1189,7 +1252,7 @@ func (x *OpenSessionResponse) String() string {
 func (*OpenSessionResponse) ProtoMessage() {}
 
 func (x *OpenSessionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[6]
+	mi := &file_fairlane_v1_job_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1202,7 +1265,7 @@ func (x *OpenSessionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenSessionResponse.ProtoReflect.Descriptor instead.
 func (*OpenSessionResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{6}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *OpenSessionResponse) GetSession() uint64 {
@@ -1222,7 +1285,7 @@ type EnqueueRequest struct {
 
 func (x *EnqueueRequest) Reset() {
 	*x = EnqueueRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[7]
+	mi := &file_fairlane_v1_job_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1234,7 +1297,7 @@ func (x *EnqueueRequest) String() string {
 func (*EnqueueRequest) ProtoMessage() {}
 
 func (x *EnqueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[7]
+	mi := &file_fairlane_v1_job_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1247,7 +1310,7 @@ func (x *EnqueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueRequest.ProtoReflect.Descriptor instead.
 func (*EnqueueRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{7}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *EnqueueRequest) GetJob() *NewJob {
@@ -1276,7 +1339,7 @@ type EnqueueResponse struct {
 
 func (x *EnqueueResponse) Reset() {
 	*x = EnqueueResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[8]
+	mi := &file_fairlane_v1_job_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1288,7 +1351,7 @@ func (x *EnqueueResponse) String() string {
 func (*EnqueueResponse) ProtoMessage() {}
 
 func (x *EnqueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[8]
+	mi := &file_fairlane_v1_job_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1301,7 +1364,7 @@ func (x *EnqueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueResponse.ProtoReflect.Descriptor instead.
 func (*EnqueueResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{8}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *EnqueueResponse) GetId() uint64 {
@@ -1336,7 +1399,7 @@ type EnqueueManyRequest struct {
 
 func (x *EnqueueManyRequest) Reset() {
 	*x = EnqueueManyRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[9]
+	mi := &file_fairlane_v1_job_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1348,7 +1411,7 @@ func (x *EnqueueManyRequest) String() string {
 func (*EnqueueManyRequest) ProtoMessage() {}
 
 func (x *EnqueueManyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[9]
+	mi := &file_fairlane_v1_job_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1361,7 +1424,7 @@ func (x *EnqueueManyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueManyRequest.ProtoReflect.Descriptor instead.
 func (*EnqueueManyRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{9}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *EnqueueManyRequest) GetJobs() []*NewJob {
@@ -1396,7 +1459,7 @@ type EnqueueManyResponse struct {
 
 func (x *EnqueueManyResponse) Reset() {
 	*x = EnqueueManyResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[10]
+	mi := &file_fairlane_v1_job_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1408,7 +1471,7 @@ func (x *EnqueueManyResponse) String() string {
 func (*EnqueueManyResponse) ProtoMessage() {}
 
 func (x *EnqueueManyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[10]
+	mi := &file_fairlane_v1_job_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1421,7 +1484,7 @@ func (x *EnqueueManyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueManyResponse.ProtoReflect.Descriptor instead.
 func (*EnqueueManyResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{10}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *EnqueueManyResponse) GetResults() []*EnqueueOutcome {
@@ -1450,7 +1513,7 @@ type EnqueueOutcome struct {
 
 func (x *EnqueueOutcome) Reset() {
 	*x = EnqueueOutcome{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[11]
+	mi := &file_fairlane_v1_job_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1462,7 +1525,7 @@ func (x *EnqueueOutcome) String() string {
 func (*EnqueueOutcome) ProtoMessage() {}
 
 func (x *EnqueueOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[11]
+	mi := &file_fairlane_v1_job_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1475,7 +1538,7 @@ func (x *EnqueueOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueOutcome.ProtoReflect.Descriptor instead.
 func (*EnqueueOutcome) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{11}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *EnqueueOutcome) GetId() uint64 {
@@ -1514,7 +1577,7 @@ type ErrorBody struct {
 
 func (x *ErrorBody) Reset() {
 	*x = ErrorBody{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[12]
+	mi := &file_fairlane_v1_job_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1526,7 +1589,7 @@ func (x *ErrorBody) String() string {
 func (*ErrorBody) ProtoMessage() {}
 
 func (x *ErrorBody) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[12]
+	mi := &file_fairlane_v1_job_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1539,7 +1602,7 @@ func (x *ErrorBody) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ErrorBody.ProtoReflect.Descriptor instead.
 func (*ErrorBody) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{12}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ErrorBody) GetCode() string {
@@ -1581,7 +1644,7 @@ type Position struct {
 
 func (x *Position) Reset() {
 	*x = Position{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[13]
+	mi := &file_fairlane_v1_job_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1593,7 +1656,7 @@ func (x *Position) String() string {
 func (*Position) ProtoMessage() {}
 
 func (x *Position) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[13]
+	mi := &file_fairlane_v1_job_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1606,7 +1669,7 @@ func (x *Position) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Position.ProtoReflect.Descriptor instead.
 func (*Position) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{13}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Position) GetIndex() uint64 {
@@ -1632,7 +1695,7 @@ type GetRequest struct {
 
 func (x *GetRequest) Reset() {
 	*x = GetRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[14]
+	mi := &file_fairlane_v1_job_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1644,7 +1707,7 @@ func (x *GetRequest) String() string {
 func (*GetRequest) ProtoMessage() {}
 
 func (x *GetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[14]
+	mi := &file_fairlane_v1_job_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1657,7 +1720,7 @@ func (x *GetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRequest.ProtoReflect.Descriptor instead.
 func (*GetRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{14}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *GetRequest) GetId() uint64 {
@@ -1678,7 +1741,7 @@ type GetResponse struct {
 
 func (x *GetResponse) Reset() {
 	*x = GetResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[15]
+	mi := &file_fairlane_v1_job_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1690,7 +1753,7 @@ func (x *GetResponse) String() string {
 func (*GetResponse) ProtoMessage() {}
 
 func (x *GetResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[15]
+	mi := &file_fairlane_v1_job_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1703,7 +1766,7 @@ func (x *GetResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetResponse.ProtoReflect.Descriptor instead.
 func (*GetResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{15}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *GetResponse) GetJob() *Job {
@@ -1731,7 +1794,7 @@ type WaitRequest struct {
 
 func (x *WaitRequest) Reset() {
 	*x = WaitRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[16]
+	mi := &file_fairlane_v1_job_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1743,7 +1806,7 @@ func (x *WaitRequest) String() string {
 func (*WaitRequest) ProtoMessage() {}
 
 func (x *WaitRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[16]
+	mi := &file_fairlane_v1_job_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1756,7 +1819,7 @@ func (x *WaitRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitRequest.ProtoReflect.Descriptor instead.
 func (*WaitRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{16}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *WaitRequest) GetId() uint64 {
@@ -1783,7 +1846,7 @@ type WaitResponse struct {
 
 func (x *WaitResponse) Reset() {
 	*x = WaitResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[17]
+	mi := &file_fairlane_v1_job_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1795,7 +1858,7 @@ func (x *WaitResponse) String() string {
 func (*WaitResponse) ProtoMessage() {}
 
 func (x *WaitResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[17]
+	mi := &file_fairlane_v1_job_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1808,7 +1871,7 @@ func (x *WaitResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitResponse.ProtoReflect.Descriptor instead.
 func (*WaitResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{17}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *WaitResponse) GetJob() *Job {
@@ -1850,7 +1913,7 @@ type JobFilter struct {
 
 func (x *JobFilter) Reset() {
 	*x = JobFilter{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[18]
+	mi := &file_fairlane_v1_job_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1862,7 +1925,7 @@ func (x *JobFilter) String() string {
 func (*JobFilter) ProtoMessage() {}
 
 func (x *JobFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[18]
+	mi := &file_fairlane_v1_job_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1875,7 +1938,7 @@ func (x *JobFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobFilter.ProtoReflect.Descriptor instead.
 func (*JobFilter) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{18}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *JobFilter) GetQueue() string {
@@ -1965,7 +2028,7 @@ type ListRequest struct {
 
 func (x *ListRequest) Reset() {
 	*x = ListRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[19]
+	mi := &file_fairlane_v1_job_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1977,7 +2040,7 @@ func (x *ListRequest) String() string {
 func (*ListRequest) ProtoMessage() {}
 
 func (x *ListRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[19]
+	mi := &file_fairlane_v1_job_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1990,7 +2053,7 @@ func (x *ListRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRequest.ProtoReflect.Descriptor instead.
 func (*ListRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{19}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ListRequest) GetFilter() *JobFilter {
@@ -2042,7 +2105,7 @@ type ListResponse struct {
 
 func (x *ListResponse) Reset() {
 	*x = ListResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[20]
+	mi := &file_fairlane_v1_job_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2054,7 +2117,7 @@ func (x *ListResponse) String() string {
 func (*ListResponse) ProtoMessage() {}
 
 func (x *ListResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[20]
+	mi := &file_fairlane_v1_job_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2067,7 +2130,7 @@ func (x *ListResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListResponse.ProtoReflect.Descriptor instead.
 func (*ListResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{20}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ListResponse) GetJobs() []*Job {
@@ -2101,7 +2164,7 @@ type CancelRequest struct {
 
 func (x *CancelRequest) Reset() {
 	*x = CancelRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[21]
+	mi := &file_fairlane_v1_job_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2113,7 +2176,7 @@ func (x *CancelRequest) String() string {
 func (*CancelRequest) ProtoMessage() {}
 
 func (x *CancelRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[21]
+	mi := &file_fairlane_v1_job_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2126,7 +2189,7 @@ func (x *CancelRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelRequest.ProtoReflect.Descriptor instead.
 func (*CancelRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{21}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *CancelRequest) GetId() uint64 {
@@ -2155,7 +2218,7 @@ type CancelResponse struct {
 
 func (x *CancelResponse) Reset() {
 	*x = CancelResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[22]
+	mi := &file_fairlane_v1_job_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2167,7 +2230,7 @@ func (x *CancelResponse) String() string {
 func (*CancelResponse) ProtoMessage() {}
 
 func (x *CancelResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[22]
+	mi := &file_fairlane_v1_job_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2180,7 +2243,7 @@ func (x *CancelResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelResponse.ProtoReflect.Descriptor instead.
 func (*CancelResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{22}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *CancelResponse) GetCancelled() bool {
@@ -2214,7 +2277,7 @@ type RetryRequest struct {
 
 func (x *RetryRequest) Reset() {
 	*x = RetryRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[23]
+	mi := &file_fairlane_v1_job_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2226,7 +2289,7 @@ func (x *RetryRequest) String() string {
 func (*RetryRequest) ProtoMessage() {}
 
 func (x *RetryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[23]
+	mi := &file_fairlane_v1_job_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2239,7 +2302,7 @@ func (x *RetryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryRequest.ProtoReflect.Descriptor instead.
 func (*RetryRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{23}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *RetryRequest) GetId() uint64 {
@@ -2267,7 +2330,7 @@ type RetryResponse struct {
 
 func (x *RetryResponse) Reset() {
 	*x = RetryResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[24]
+	mi := &file_fairlane_v1_job_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2279,7 +2342,7 @@ func (x *RetryResponse) String() string {
 func (*RetryResponse) ProtoMessage() {}
 
 func (x *RetryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[24]
+	mi := &file_fairlane_v1_job_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2292,7 +2355,7 @@ func (x *RetryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryResponse.ProtoReflect.Descriptor instead.
 func (*RetryResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{24}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *RetryResponse) GetId() uint64 {
@@ -2325,7 +2388,7 @@ type CancelManyRequest struct {
 
 func (x *CancelManyRequest) Reset() {
 	*x = CancelManyRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[25]
+	mi := &file_fairlane_v1_job_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2337,7 +2400,7 @@ func (x *CancelManyRequest) String() string {
 func (*CancelManyRequest) ProtoMessage() {}
 
 func (x *CancelManyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[25]
+	mi := &file_fairlane_v1_job_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2350,7 +2413,7 @@ func (x *CancelManyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelManyRequest.ProtoReflect.Descriptor instead.
 func (*CancelManyRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{25}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *CancelManyRequest) GetFilter() *JobFilter {
@@ -2398,7 +2461,7 @@ type CancelManyResponse struct {
 
 func (x *CancelManyResponse) Reset() {
 	*x = CancelManyResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[26]
+	mi := &file_fairlane_v1_job_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2410,7 +2473,7 @@ func (x *CancelManyResponse) String() string {
 func (*CancelManyResponse) ProtoMessage() {}
 
 func (x *CancelManyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[26]
+	mi := &file_fairlane_v1_job_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2423,7 +2486,7 @@ func (x *CancelManyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelManyResponse.ProtoReflect.Descriptor instead.
 func (*CancelManyResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{26}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *CancelManyResponse) GetMatched() uint64 {
@@ -2473,7 +2536,7 @@ type RetryManyRequest struct {
 
 func (x *RetryManyRequest) Reset() {
 	*x = RetryManyRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[27]
+	mi := &file_fairlane_v1_job_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2485,7 +2548,7 @@ func (x *RetryManyRequest) String() string {
 func (*RetryManyRequest) ProtoMessage() {}
 
 func (x *RetryManyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[27]
+	mi := &file_fairlane_v1_job_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2498,7 +2561,7 @@ func (x *RetryManyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryManyRequest.ProtoReflect.Descriptor instead.
 func (*RetryManyRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{27}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *RetryManyRequest) GetFilter() *JobFilter {
@@ -2544,7 +2607,7 @@ type RetryManyResponse struct {
 
 func (x *RetryManyResponse) Reset() {
 	*x = RetryManyResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[28]
+	mi := &file_fairlane_v1_job_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2556,7 +2619,7 @@ func (x *RetryManyResponse) String() string {
 func (*RetryManyResponse) ProtoMessage() {}
 
 func (x *RetryManyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[28]
+	mi := &file_fairlane_v1_job_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2569,7 +2632,7 @@ func (x *RetryManyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryManyResponse.ProtoReflect.Descriptor instead.
 func (*RetryManyResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{28}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RetryManyResponse) GetMatched() uint64 {
@@ -2623,7 +2686,7 @@ type WhyRequest struct {
 
 func (x *WhyRequest) Reset() {
 	*x = WhyRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[29]
+	mi := &file_fairlane_v1_job_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2635,7 +2698,7 @@ func (x *WhyRequest) String() string {
 func (*WhyRequest) ProtoMessage() {}
 
 func (x *WhyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[29]
+	mi := &file_fairlane_v1_job_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2648,7 +2711,7 @@ func (x *WhyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhyRequest.ProtoReflect.Descriptor instead.
 func (*WhyRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{29}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *WhyRequest) GetId() uint64 {
@@ -2690,7 +2753,7 @@ type WhyResponse struct {
 
 func (x *WhyResponse) Reset() {
 	*x = WhyResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[30]
+	mi := &file_fairlane_v1_job_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2702,7 +2765,7 @@ func (x *WhyResponse) String() string {
 func (*WhyResponse) ProtoMessage() {}
 
 func (x *WhyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[30]
+	mi := &file_fairlane_v1_job_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2715,7 +2778,7 @@ func (x *WhyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhyResponse.ProtoReflect.Descriptor instead.
 func (*WhyResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{30}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *WhyResponse) GetId() uint64 {
@@ -2822,7 +2885,7 @@ type LaneRef struct {
 
 func (x *LaneRef) Reset() {
 	*x = LaneRef{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[31]
+	mi := &file_fairlane_v1_job_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2834,7 +2897,7 @@ func (x *LaneRef) String() string {
 func (*LaneRef) ProtoMessage() {}
 
 func (x *LaneRef) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[31]
+	mi := &file_fairlane_v1_job_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2847,7 +2910,7 @@ func (x *LaneRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneRef.ProtoReflect.Descriptor instead.
 func (*LaneRef) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{31}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *LaneRef) GetWorker() string {
@@ -2901,7 +2964,7 @@ type LinePlace struct {
 
 func (x *LinePlace) Reset() {
 	*x = LinePlace{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[32]
+	mi := &file_fairlane_v1_job_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2913,7 +2976,7 @@ func (x *LinePlace) String() string {
 func (*LinePlace) ProtoMessage() {}
 
 func (x *LinePlace) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[32]
+	mi := &file_fairlane_v1_job_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2926,7 +2989,7 @@ func (x *LinePlace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinePlace.ProtoReflect.Descriptor instead.
 func (*LinePlace) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{32}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *LinePlace) GetLine() string {
@@ -2996,7 +3059,7 @@ type UserAhead struct {
 
 func (x *UserAhead) Reset() {
 	*x = UserAhead{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[33]
+	mi := &file_fairlane_v1_job_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3008,7 +3071,7 @@ func (x *UserAhead) String() string {
 func (*UserAhead) ProtoMessage() {}
 
 func (x *UserAhead) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[33]
+	mi := &file_fairlane_v1_job_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3021,7 +3084,7 @@ func (x *UserAhead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserAhead.ProtoReflect.Descriptor instead.
 func (*UserAhead) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{33}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *UserAhead) GetUser() string {
@@ -3062,7 +3125,7 @@ type Constraint struct {
 
 func (x *Constraint) Reset() {
 	*x = Constraint{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[34]
+	mi := &file_fairlane_v1_job_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3074,7 +3137,7 @@ func (x *Constraint) String() string {
 func (*Constraint) ProtoMessage() {}
 
 func (x *Constraint) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[34]
+	mi := &file_fairlane_v1_job_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3087,7 +3150,7 @@ func (x *Constraint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Constraint.ProtoReflect.Descriptor instead.
 func (*Constraint) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{34}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Constraint) GetKind() ConstraintKind {
@@ -3199,7 +3262,7 @@ type Change struct {
 
 func (x *Change) Reset() {
 	*x = Change{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[35]
+	mi := &file_fairlane_v1_job_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3211,7 +3274,7 @@ func (x *Change) String() string {
 func (*Change) ProtoMessage() {}
 
 func (x *Change) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[35]
+	mi := &file_fairlane_v1_job_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3224,7 +3287,7 @@ func (x *Change) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Change.ProtoReflect.Descriptor instead.
 func (*Change) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{35}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Change) GetKind() ChangeKind {
@@ -3313,7 +3376,7 @@ type Step struct {
 
 func (x *Step) Reset() {
 	*x = Step{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[36]
+	mi := &file_fairlane_v1_job_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3325,7 +3388,7 @@ func (x *Step) String() string {
 func (*Step) ProtoMessage() {}
 
 func (x *Step) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[36]
+	mi := &file_fairlane_v1_job_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3338,7 +3401,7 @@ func (x *Step) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Step.ProtoReflect.Descriptor instead.
 func (*Step) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{36}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Step) GetRule() string {
@@ -3422,7 +3485,7 @@ type WatchJobRequest struct {
 
 func (x *WatchJobRequest) Reset() {
 	*x = WatchJobRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[37]
+	mi := &file_fairlane_v1_job_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3434,7 +3497,7 @@ func (x *WatchJobRequest) String() string {
 func (*WatchJobRequest) ProtoMessage() {}
 
 func (x *WatchJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[37]
+	mi := &file_fairlane_v1_job_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3447,7 +3510,7 @@ func (x *WatchJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchJobRequest.ProtoReflect.Descriptor instead.
 func (*WatchJobRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{37}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *WatchJobRequest) GetId() uint64 {
@@ -3477,7 +3540,7 @@ type WatchJobResponse struct {
 
 func (x *WatchJobResponse) Reset() {
 	*x = WatchJobResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[38]
+	mi := &file_fairlane_v1_job_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3489,7 +3552,7 @@ func (x *WatchJobResponse) String() string {
 func (*WatchJobResponse) ProtoMessage() {}
 
 func (x *WatchJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[38]
+	mi := &file_fairlane_v1_job_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3502,7 +3565,7 @@ func (x *WatchJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchJobResponse.ProtoReflect.Descriptor instead.
 func (*WatchJobResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{38}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *WatchJobResponse) GetJob() *Job {
@@ -3540,7 +3603,7 @@ type StreamOutputRequest struct {
 
 func (x *StreamOutputRequest) Reset() {
 	*x = StreamOutputRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[39]
+	mi := &file_fairlane_v1_job_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3552,7 +3615,7 @@ func (x *StreamOutputRequest) String() string {
 func (*StreamOutputRequest) ProtoMessage() {}
 
 func (x *StreamOutputRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[39]
+	mi := &file_fairlane_v1_job_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3565,7 +3628,7 @@ func (x *StreamOutputRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamOutputRequest.ProtoReflect.Descriptor instead.
 func (*StreamOutputRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{39}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *StreamOutputRequest) GetId() uint64 {
@@ -3616,7 +3679,7 @@ type StreamOutputResponse struct {
 
 func (x *StreamOutputResponse) Reset() {
 	*x = StreamOutputResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[40]
+	mi := &file_fairlane_v1_job_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3628,7 +3691,7 @@ func (x *StreamOutputResponse) String() string {
 func (*StreamOutputResponse) ProtoMessage() {}
 
 func (x *StreamOutputResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[40]
+	mi := &file_fairlane_v1_job_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3641,7 +3704,7 @@ func (x *StreamOutputResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamOutputResponse.ProtoReflect.Descriptor instead.
 func (*StreamOutputResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{40}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *StreamOutputResponse) GetAttempt() int32 {
@@ -3707,7 +3770,7 @@ type ListFailuresRequest struct {
 
 func (x *ListFailuresRequest) Reset() {
 	*x = ListFailuresRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[41]
+	mi := &file_fairlane_v1_job_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3719,7 +3782,7 @@ func (x *ListFailuresRequest) String() string {
 func (*ListFailuresRequest) ProtoMessage() {}
 
 func (x *ListFailuresRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[41]
+	mi := &file_fairlane_v1_job_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3732,7 +3795,7 @@ func (x *ListFailuresRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFailuresRequest.ProtoReflect.Descriptor instead.
 func (*ListFailuresRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{41}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ListFailuresRequest) GetQueue() string {
@@ -3771,7 +3834,7 @@ type ListFailuresResponse struct {
 
 func (x *ListFailuresResponse) Reset() {
 	*x = ListFailuresResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[42]
+	mi := &file_fairlane_v1_job_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3783,7 +3846,7 @@ func (x *ListFailuresResponse) String() string {
 func (*ListFailuresResponse) ProtoMessage() {}
 
 func (x *ListFailuresResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[42]
+	mi := &file_fairlane_v1_job_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3796,7 +3859,7 @@ func (x *ListFailuresResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFailuresResponse.ProtoReflect.Descriptor instead.
 func (*ListFailuresResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{42}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ListFailuresResponse) GetEnded() int64 {
@@ -3853,7 +3916,7 @@ type FailureGroup struct {
 
 func (x *FailureGroup) Reset() {
 	*x = FailureGroup{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[43]
+	mi := &file_fairlane_v1_job_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3865,7 +3928,7 @@ func (x *FailureGroup) String() string {
 func (*FailureGroup) ProtoMessage() {}
 
 func (x *FailureGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[43]
+	mi := &file_fairlane_v1_job_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3878,7 +3941,7 @@ func (x *FailureGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailureGroup.ProtoReflect.Descriptor instead.
 func (*FailureGroup) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{43}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *FailureGroup) GetError() string {
@@ -3941,7 +4004,7 @@ type FailureHour struct {
 
 func (x *FailureHour) Reset() {
 	*x = FailureHour{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[44]
+	mi := &file_fairlane_v1_job_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3953,7 +4016,7 @@ func (x *FailureHour) String() string {
 func (*FailureHour) ProtoMessage() {}
 
 func (x *FailureHour) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[44]
+	mi := &file_fairlane_v1_job_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3966,7 +4029,7 @@ func (x *FailureHour) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailureHour.ProtoReflect.Descriptor instead.
 func (*FailureHour) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{44}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *FailureHour) GetFromMs() int64 {
@@ -3998,7 +4061,7 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\x06Repeat\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\x12\x16\n" +
-	"\x06lowest\x18\x03 \x01(\x04R\x06lowest\"\x85\x04\n" +
+	"\x06lowest\x18\x03 \x01(\x04R\x06lowest\"\xb8\x04\n" +
 	"\x06NewJob\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x12\n" +
@@ -4014,11 +4077,14 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\x06limits\x18\v \x01(\v2\x16.fairlane.v1.JobLimitsR\x06limits\x127\n" +
 	"\x06labels\x18\f \x03(\v2\x1f.fairlane.v1.NewJob.LabelsEntryR\x06labels\x12!\n" +
 	"\finsert_front\x18\r \x01(\bR\vinsertFront\x12 \n" +
-	"\vcoordinator\x18\x0e \x01(\tR\vcoordinator\x1a9\n" +
+	"\vcoordinator\x18\x0e \x01(\tR\vcoordinator\x121\n" +
+	"\aoptions\x18\x0f \x01(\v2\x17.fairlane.v1.JobOptionsR\aoptions\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\t\n" +
-	"\apayload\"\xcf\x04\n" +
+	"\apayload\"\f\n" +
+	"\n" +
+	"JobOptions\"\xcf\x04\n" +
 	"\tJobLimits\x12\x1e\n" +
 	"\blease_ms\x18\x01 \x01(\x03H\x00R\aleaseMs\x88\x01\x01\x12&\n" +
 	"\fheartbeat_ms\x18\x02 \x01(\x03H\x01R\vheartbeatMs\x88\x01\x01\x12&\n" +
@@ -4039,7 +4105,7 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\x10_backoff_most_msB\r\n" +
 	"\v_on_timeoutB\r\n" +
 	"\v_max_run_msB\x16\n" +
-	"\x14_exclusion_window_ms\"\xc0\b\n" +
+	"\x14_exclusion_window_ms\"\xa3\t\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x14\n" +
@@ -4083,7 +4149,9 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\bredacted\x18\" \x01(\bR\bredacted\x12\x12\n" +
 	"\x04line\x18# \x01(\tR\x04line\x12\x1f\n" +
 	"\vwait_reason\x18$ \x01(\tR\n" +
-	"waitReason\x1a9\n" +
+	"waitReason\x12.\n" +
+	"\x06limits\x18% \x01(\v2\x16.fairlane.v1.JobLimitsR\x06limits\x121\n" +
+	"\aoptions\x18& \x01(\v2\x17.fairlane.v1.JobOptionsR\aoptions\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\t\n" +
@@ -4391,7 +4459,7 @@ func file_fairlane_v1_job_proto_rawDescGZIP() []byte {
 }
 
 var file_fairlane_v1_job_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_fairlane_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 49)
+var file_fairlane_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 50)
 var file_fairlane_v1_job_proto_goTypes = []any{
 	(JobState)(0),                // 0: fairlane.v1.JobState
 	(OnTimeout)(0),               // 1: fairlane.v1.OnTimeout
@@ -4399,134 +4467,138 @@ var file_fairlane_v1_job_proto_goTypes = []any{
 	(ChangeKind)(0),              // 3: fairlane.v1.ChangeKind
 	(*Repeat)(nil),               // 4: fairlane.v1.Repeat
 	(*NewJob)(nil),               // 5: fairlane.v1.NewJob
-	(*JobLimits)(nil),            // 6: fairlane.v1.JobLimits
-	(*Job)(nil),                  // 7: fairlane.v1.Job
-	(*Progress)(nil),             // 8: fairlane.v1.Progress
-	(*OpenSessionRequest)(nil),   // 9: fairlane.v1.OpenSessionRequest
-	(*OpenSessionResponse)(nil),  // 10: fairlane.v1.OpenSessionResponse
-	(*EnqueueRequest)(nil),       // 11: fairlane.v1.EnqueueRequest
-	(*EnqueueResponse)(nil),      // 12: fairlane.v1.EnqueueResponse
-	(*EnqueueManyRequest)(nil),   // 13: fairlane.v1.EnqueueManyRequest
-	(*EnqueueManyResponse)(nil),  // 14: fairlane.v1.EnqueueManyResponse
-	(*EnqueueOutcome)(nil),       // 15: fairlane.v1.EnqueueOutcome
-	(*ErrorBody)(nil),            // 16: fairlane.v1.ErrorBody
-	(*Position)(nil),             // 17: fairlane.v1.Position
-	(*GetRequest)(nil),           // 18: fairlane.v1.GetRequest
-	(*GetResponse)(nil),          // 19: fairlane.v1.GetResponse
-	(*WaitRequest)(nil),          // 20: fairlane.v1.WaitRequest
-	(*WaitResponse)(nil),         // 21: fairlane.v1.WaitResponse
-	(*JobFilter)(nil),            // 22: fairlane.v1.JobFilter
-	(*ListRequest)(nil),          // 23: fairlane.v1.ListRequest
-	(*ListResponse)(nil),         // 24: fairlane.v1.ListResponse
-	(*CancelRequest)(nil),        // 25: fairlane.v1.CancelRequest
-	(*CancelResponse)(nil),       // 26: fairlane.v1.CancelResponse
-	(*RetryRequest)(nil),         // 27: fairlane.v1.RetryRequest
-	(*RetryResponse)(nil),        // 28: fairlane.v1.RetryResponse
-	(*CancelManyRequest)(nil),    // 29: fairlane.v1.CancelManyRequest
-	(*CancelManyResponse)(nil),   // 30: fairlane.v1.CancelManyResponse
-	(*RetryManyRequest)(nil),     // 31: fairlane.v1.RetryManyRequest
-	(*RetryManyResponse)(nil),    // 32: fairlane.v1.RetryManyResponse
-	(*WhyRequest)(nil),           // 33: fairlane.v1.WhyRequest
-	(*WhyResponse)(nil),          // 34: fairlane.v1.WhyResponse
-	(*LaneRef)(nil),              // 35: fairlane.v1.LaneRef
-	(*LinePlace)(nil),            // 36: fairlane.v1.LinePlace
-	(*UserAhead)(nil),            // 37: fairlane.v1.UserAhead
-	(*Constraint)(nil),           // 38: fairlane.v1.Constraint
-	(*Change)(nil),               // 39: fairlane.v1.Change
-	(*Step)(nil),                 // 40: fairlane.v1.Step
-	(*WatchJobRequest)(nil),      // 41: fairlane.v1.WatchJobRequest
-	(*WatchJobResponse)(nil),     // 42: fairlane.v1.WatchJobResponse
-	(*StreamOutputRequest)(nil),  // 43: fairlane.v1.StreamOutputRequest
-	(*StreamOutputResponse)(nil), // 44: fairlane.v1.StreamOutputResponse
-	(*ListFailuresRequest)(nil),  // 45: fairlane.v1.ListFailuresRequest
-	(*ListFailuresResponse)(nil), // 46: fairlane.v1.ListFailuresResponse
-	(*FailureGroup)(nil),         // 47: fairlane.v1.FailureGroup
-	(*FailureHour)(nil),          // 48: fairlane.v1.FailureHour
-	nil,                          // 49: fairlane.v1.NewJob.LabelsEntry
-	nil,                          // 50: fairlane.v1.Job.LabelsEntry
-	nil,                          // 51: fairlane.v1.ErrorBody.MetadataEntry
-	nil,                          // 52: fairlane.v1.JobFilter.LabelsEntry
+	(*JobOptions)(nil),           // 6: fairlane.v1.JobOptions
+	(*JobLimits)(nil),            // 7: fairlane.v1.JobLimits
+	(*Job)(nil),                  // 8: fairlane.v1.Job
+	(*Progress)(nil),             // 9: fairlane.v1.Progress
+	(*OpenSessionRequest)(nil),   // 10: fairlane.v1.OpenSessionRequest
+	(*OpenSessionResponse)(nil),  // 11: fairlane.v1.OpenSessionResponse
+	(*EnqueueRequest)(nil),       // 12: fairlane.v1.EnqueueRequest
+	(*EnqueueResponse)(nil),      // 13: fairlane.v1.EnqueueResponse
+	(*EnqueueManyRequest)(nil),   // 14: fairlane.v1.EnqueueManyRequest
+	(*EnqueueManyResponse)(nil),  // 15: fairlane.v1.EnqueueManyResponse
+	(*EnqueueOutcome)(nil),       // 16: fairlane.v1.EnqueueOutcome
+	(*ErrorBody)(nil),            // 17: fairlane.v1.ErrorBody
+	(*Position)(nil),             // 18: fairlane.v1.Position
+	(*GetRequest)(nil),           // 19: fairlane.v1.GetRequest
+	(*GetResponse)(nil),          // 20: fairlane.v1.GetResponse
+	(*WaitRequest)(nil),          // 21: fairlane.v1.WaitRequest
+	(*WaitResponse)(nil),         // 22: fairlane.v1.WaitResponse
+	(*JobFilter)(nil),            // 23: fairlane.v1.JobFilter
+	(*ListRequest)(nil),          // 24: fairlane.v1.ListRequest
+	(*ListResponse)(nil),         // 25: fairlane.v1.ListResponse
+	(*CancelRequest)(nil),        // 26: fairlane.v1.CancelRequest
+	(*CancelResponse)(nil),       // 27: fairlane.v1.CancelResponse
+	(*RetryRequest)(nil),         // 28: fairlane.v1.RetryRequest
+	(*RetryResponse)(nil),        // 29: fairlane.v1.RetryResponse
+	(*CancelManyRequest)(nil),    // 30: fairlane.v1.CancelManyRequest
+	(*CancelManyResponse)(nil),   // 31: fairlane.v1.CancelManyResponse
+	(*RetryManyRequest)(nil),     // 32: fairlane.v1.RetryManyRequest
+	(*RetryManyResponse)(nil),    // 33: fairlane.v1.RetryManyResponse
+	(*WhyRequest)(nil),           // 34: fairlane.v1.WhyRequest
+	(*WhyResponse)(nil),          // 35: fairlane.v1.WhyResponse
+	(*LaneRef)(nil),              // 36: fairlane.v1.LaneRef
+	(*LinePlace)(nil),            // 37: fairlane.v1.LinePlace
+	(*UserAhead)(nil),            // 38: fairlane.v1.UserAhead
+	(*Constraint)(nil),           // 39: fairlane.v1.Constraint
+	(*Change)(nil),               // 40: fairlane.v1.Change
+	(*Step)(nil),                 // 41: fairlane.v1.Step
+	(*WatchJobRequest)(nil),      // 42: fairlane.v1.WatchJobRequest
+	(*WatchJobResponse)(nil),     // 43: fairlane.v1.WatchJobResponse
+	(*StreamOutputRequest)(nil),  // 44: fairlane.v1.StreamOutputRequest
+	(*StreamOutputResponse)(nil), // 45: fairlane.v1.StreamOutputResponse
+	(*ListFailuresRequest)(nil),  // 46: fairlane.v1.ListFailuresRequest
+	(*ListFailuresResponse)(nil), // 47: fairlane.v1.ListFailuresResponse
+	(*FailureGroup)(nil),         // 48: fairlane.v1.FailureGroup
+	(*FailureHour)(nil),          // 49: fairlane.v1.FailureHour
+	nil,                          // 50: fairlane.v1.NewJob.LabelsEntry
+	nil,                          // 51: fairlane.v1.Job.LabelsEntry
+	nil,                          // 52: fairlane.v1.ErrorBody.MetadataEntry
+	nil,                          // 53: fairlane.v1.JobFilter.LabelsEntry
 }
 var file_fairlane_v1_job_proto_depIdxs = []int32{
-	6,  // 0: fairlane.v1.NewJob.limits:type_name -> fairlane.v1.JobLimits
-	49, // 1: fairlane.v1.NewJob.labels:type_name -> fairlane.v1.NewJob.LabelsEntry
-	1,  // 2: fairlane.v1.JobLimits.on_timeout:type_name -> fairlane.v1.OnTimeout
-	0,  // 3: fairlane.v1.Job.state:type_name -> fairlane.v1.JobState
-	50, // 4: fairlane.v1.Job.labels:type_name -> fairlane.v1.Job.LabelsEntry
-	8,  // 5: fairlane.v1.Job.progress:type_name -> fairlane.v1.Progress
-	5,  // 6: fairlane.v1.EnqueueRequest.job:type_name -> fairlane.v1.NewJob
-	4,  // 7: fairlane.v1.EnqueueRequest.repeat:type_name -> fairlane.v1.Repeat
-	17, // 8: fairlane.v1.EnqueueResponse.position:type_name -> fairlane.v1.Position
-	5,  // 9: fairlane.v1.EnqueueManyRequest.jobs:type_name -> fairlane.v1.NewJob
-	4,  // 10: fairlane.v1.EnqueueManyRequest.repeat:type_name -> fairlane.v1.Repeat
-	15, // 11: fairlane.v1.EnqueueManyResponse.results:type_name -> fairlane.v1.EnqueueOutcome
-	17, // 12: fairlane.v1.EnqueueManyResponse.position:type_name -> fairlane.v1.Position
-	16, // 13: fairlane.v1.EnqueueOutcome.error:type_name -> fairlane.v1.ErrorBody
-	51, // 14: fairlane.v1.ErrorBody.metadata:type_name -> fairlane.v1.ErrorBody.MetadataEntry
-	7,  // 15: fairlane.v1.GetResponse.job:type_name -> fairlane.v1.Job
-	7,  // 16: fairlane.v1.WaitResponse.job:type_name -> fairlane.v1.Job
-	0,  // 17: fairlane.v1.JobFilter.states:type_name -> fairlane.v1.JobState
-	52, // 18: fairlane.v1.JobFilter.labels:type_name -> fairlane.v1.JobFilter.LabelsEntry
-	22, // 19: fairlane.v1.ListRequest.filter:type_name -> fairlane.v1.JobFilter
-	7,  // 20: fairlane.v1.ListResponse.jobs:type_name -> fairlane.v1.Job
-	4,  // 21: fairlane.v1.CancelRequest.repeat:type_name -> fairlane.v1.Repeat
-	0,  // 22: fairlane.v1.CancelResponse.state:type_name -> fairlane.v1.JobState
-	17, // 23: fairlane.v1.CancelResponse.position:type_name -> fairlane.v1.Position
-	4,  // 24: fairlane.v1.RetryRequest.repeat:type_name -> fairlane.v1.Repeat
-	17, // 25: fairlane.v1.RetryResponse.position:type_name -> fairlane.v1.Position
-	22, // 26: fairlane.v1.CancelManyRequest.filter:type_name -> fairlane.v1.JobFilter
-	17, // 27: fairlane.v1.CancelManyResponse.position:type_name -> fairlane.v1.Position
-	22, // 28: fairlane.v1.RetryManyRequest.filter:type_name -> fairlane.v1.JobFilter
-	17, // 29: fairlane.v1.RetryManyResponse.position:type_name -> fairlane.v1.Position
-	16, // 30: fairlane.v1.RetryManyResponse.refused:type_name -> fairlane.v1.ErrorBody
-	0,  // 31: fairlane.v1.WhyResponse.state:type_name -> fairlane.v1.JobState
-	36, // 32: fairlane.v1.WhyResponse.lines:type_name -> fairlane.v1.LinePlace
-	38, // 33: fairlane.v1.WhyResponse.constraints:type_name -> fairlane.v1.Constraint
-	39, // 34: fairlane.v1.WhyResponse.start:type_name -> fairlane.v1.Change
-	35, // 35: fairlane.v1.WhyResponse.lane:type_name -> fairlane.v1.LaneRef
-	40, // 36: fairlane.v1.WhyResponse.steps:type_name -> fairlane.v1.Step
-	37, // 37: fairlane.v1.LinePlace.users:type_name -> fairlane.v1.UserAhead
-	2,  // 38: fairlane.v1.Constraint.kind:type_name -> fairlane.v1.ConstraintKind
-	35, // 39: fairlane.v1.Constraint.lane:type_name -> fairlane.v1.LaneRef
-	3,  // 40: fairlane.v1.Change.kind:type_name -> fairlane.v1.ChangeKind
-	7,  // 41: fairlane.v1.WatchJobResponse.job:type_name -> fairlane.v1.Job
-	8,  // 42: fairlane.v1.StreamOutputResponse.progress:type_name -> fairlane.v1.Progress
-	0,  // 43: fairlane.v1.StreamOutputResponse.state:type_name -> fairlane.v1.JobState
-	47, // 44: fairlane.v1.ListFailuresResponse.failures:type_name -> fairlane.v1.FailureGroup
-	48, // 45: fairlane.v1.ListFailuresResponse.hours:type_name -> fairlane.v1.FailureHour
-	9,  // 46: fairlane.v1.JobService.OpenSession:input_type -> fairlane.v1.OpenSessionRequest
-	11, // 47: fairlane.v1.JobService.Enqueue:input_type -> fairlane.v1.EnqueueRequest
-	13, // 48: fairlane.v1.JobService.EnqueueMany:input_type -> fairlane.v1.EnqueueManyRequest
-	18, // 49: fairlane.v1.JobService.Get:input_type -> fairlane.v1.GetRequest
-	20, // 50: fairlane.v1.JobService.Wait:input_type -> fairlane.v1.WaitRequest
-	23, // 51: fairlane.v1.JobService.List:input_type -> fairlane.v1.ListRequest
-	25, // 52: fairlane.v1.JobService.Cancel:input_type -> fairlane.v1.CancelRequest
-	27, // 53: fairlane.v1.JobService.Retry:input_type -> fairlane.v1.RetryRequest
-	29, // 54: fairlane.v1.JobService.CancelMany:input_type -> fairlane.v1.CancelManyRequest
-	31, // 55: fairlane.v1.JobService.RetryMany:input_type -> fairlane.v1.RetryManyRequest
-	33, // 56: fairlane.v1.JobService.Why:input_type -> fairlane.v1.WhyRequest
-	45, // 57: fairlane.v1.JobService.ListFailures:input_type -> fairlane.v1.ListFailuresRequest
-	41, // 58: fairlane.v1.JobService.WatchJob:input_type -> fairlane.v1.WatchJobRequest
-	43, // 59: fairlane.v1.JobService.StreamOutput:input_type -> fairlane.v1.StreamOutputRequest
-	10, // 60: fairlane.v1.JobService.OpenSession:output_type -> fairlane.v1.OpenSessionResponse
-	12, // 61: fairlane.v1.JobService.Enqueue:output_type -> fairlane.v1.EnqueueResponse
-	14, // 62: fairlane.v1.JobService.EnqueueMany:output_type -> fairlane.v1.EnqueueManyResponse
-	19, // 63: fairlane.v1.JobService.Get:output_type -> fairlane.v1.GetResponse
-	21, // 64: fairlane.v1.JobService.Wait:output_type -> fairlane.v1.WaitResponse
-	24, // 65: fairlane.v1.JobService.List:output_type -> fairlane.v1.ListResponse
-	26, // 66: fairlane.v1.JobService.Cancel:output_type -> fairlane.v1.CancelResponse
-	28, // 67: fairlane.v1.JobService.Retry:output_type -> fairlane.v1.RetryResponse
-	30, // 68: fairlane.v1.JobService.CancelMany:output_type -> fairlane.v1.CancelManyResponse
-	32, // 69: fairlane.v1.JobService.RetryMany:output_type -> fairlane.v1.RetryManyResponse
-	34, // 70: fairlane.v1.JobService.Why:output_type -> fairlane.v1.WhyResponse
-	46, // 71: fairlane.v1.JobService.ListFailures:output_type -> fairlane.v1.ListFailuresResponse
-	42, // 72: fairlane.v1.JobService.WatchJob:output_type -> fairlane.v1.WatchJobResponse
-	44, // 73: fairlane.v1.JobService.StreamOutput:output_type -> fairlane.v1.StreamOutputResponse
-	60, // [60:74] is the sub-list for method output_type
-	46, // [46:60] is the sub-list for method input_type
-	46, // [46:46] is the sub-list for extension type_name
-	46, // [46:46] is the sub-list for extension extendee
-	0,  // [0:46] is the sub-list for field type_name
+	7,  // 0: fairlane.v1.NewJob.limits:type_name -> fairlane.v1.JobLimits
+	50, // 1: fairlane.v1.NewJob.labels:type_name -> fairlane.v1.NewJob.LabelsEntry
+	6,  // 2: fairlane.v1.NewJob.options:type_name -> fairlane.v1.JobOptions
+	1,  // 3: fairlane.v1.JobLimits.on_timeout:type_name -> fairlane.v1.OnTimeout
+	0,  // 4: fairlane.v1.Job.state:type_name -> fairlane.v1.JobState
+	51, // 5: fairlane.v1.Job.labels:type_name -> fairlane.v1.Job.LabelsEntry
+	9,  // 6: fairlane.v1.Job.progress:type_name -> fairlane.v1.Progress
+	7,  // 7: fairlane.v1.Job.limits:type_name -> fairlane.v1.JobLimits
+	6,  // 8: fairlane.v1.Job.options:type_name -> fairlane.v1.JobOptions
+	5,  // 9: fairlane.v1.EnqueueRequest.job:type_name -> fairlane.v1.NewJob
+	4,  // 10: fairlane.v1.EnqueueRequest.repeat:type_name -> fairlane.v1.Repeat
+	18, // 11: fairlane.v1.EnqueueResponse.position:type_name -> fairlane.v1.Position
+	5,  // 12: fairlane.v1.EnqueueManyRequest.jobs:type_name -> fairlane.v1.NewJob
+	4,  // 13: fairlane.v1.EnqueueManyRequest.repeat:type_name -> fairlane.v1.Repeat
+	16, // 14: fairlane.v1.EnqueueManyResponse.results:type_name -> fairlane.v1.EnqueueOutcome
+	18, // 15: fairlane.v1.EnqueueManyResponse.position:type_name -> fairlane.v1.Position
+	17, // 16: fairlane.v1.EnqueueOutcome.error:type_name -> fairlane.v1.ErrorBody
+	52, // 17: fairlane.v1.ErrorBody.metadata:type_name -> fairlane.v1.ErrorBody.MetadataEntry
+	8,  // 18: fairlane.v1.GetResponse.job:type_name -> fairlane.v1.Job
+	8,  // 19: fairlane.v1.WaitResponse.job:type_name -> fairlane.v1.Job
+	0,  // 20: fairlane.v1.JobFilter.states:type_name -> fairlane.v1.JobState
+	53, // 21: fairlane.v1.JobFilter.labels:type_name -> fairlane.v1.JobFilter.LabelsEntry
+	23, // 22: fairlane.v1.ListRequest.filter:type_name -> fairlane.v1.JobFilter
+	8,  // 23: fairlane.v1.ListResponse.jobs:type_name -> fairlane.v1.Job
+	4,  // 24: fairlane.v1.CancelRequest.repeat:type_name -> fairlane.v1.Repeat
+	0,  // 25: fairlane.v1.CancelResponse.state:type_name -> fairlane.v1.JobState
+	18, // 26: fairlane.v1.CancelResponse.position:type_name -> fairlane.v1.Position
+	4,  // 27: fairlane.v1.RetryRequest.repeat:type_name -> fairlane.v1.Repeat
+	18, // 28: fairlane.v1.RetryResponse.position:type_name -> fairlane.v1.Position
+	23, // 29: fairlane.v1.CancelManyRequest.filter:type_name -> fairlane.v1.JobFilter
+	18, // 30: fairlane.v1.CancelManyResponse.position:type_name -> fairlane.v1.Position
+	23, // 31: fairlane.v1.RetryManyRequest.filter:type_name -> fairlane.v1.JobFilter
+	18, // 32: fairlane.v1.RetryManyResponse.position:type_name -> fairlane.v1.Position
+	17, // 33: fairlane.v1.RetryManyResponse.refused:type_name -> fairlane.v1.ErrorBody
+	0,  // 34: fairlane.v1.WhyResponse.state:type_name -> fairlane.v1.JobState
+	37, // 35: fairlane.v1.WhyResponse.lines:type_name -> fairlane.v1.LinePlace
+	39, // 36: fairlane.v1.WhyResponse.constraints:type_name -> fairlane.v1.Constraint
+	40, // 37: fairlane.v1.WhyResponse.start:type_name -> fairlane.v1.Change
+	36, // 38: fairlane.v1.WhyResponse.lane:type_name -> fairlane.v1.LaneRef
+	41, // 39: fairlane.v1.WhyResponse.steps:type_name -> fairlane.v1.Step
+	38, // 40: fairlane.v1.LinePlace.users:type_name -> fairlane.v1.UserAhead
+	2,  // 41: fairlane.v1.Constraint.kind:type_name -> fairlane.v1.ConstraintKind
+	36, // 42: fairlane.v1.Constraint.lane:type_name -> fairlane.v1.LaneRef
+	3,  // 43: fairlane.v1.Change.kind:type_name -> fairlane.v1.ChangeKind
+	8,  // 44: fairlane.v1.WatchJobResponse.job:type_name -> fairlane.v1.Job
+	9,  // 45: fairlane.v1.StreamOutputResponse.progress:type_name -> fairlane.v1.Progress
+	0,  // 46: fairlane.v1.StreamOutputResponse.state:type_name -> fairlane.v1.JobState
+	48, // 47: fairlane.v1.ListFailuresResponse.failures:type_name -> fairlane.v1.FailureGroup
+	49, // 48: fairlane.v1.ListFailuresResponse.hours:type_name -> fairlane.v1.FailureHour
+	10, // 49: fairlane.v1.JobService.OpenSession:input_type -> fairlane.v1.OpenSessionRequest
+	12, // 50: fairlane.v1.JobService.Enqueue:input_type -> fairlane.v1.EnqueueRequest
+	14, // 51: fairlane.v1.JobService.EnqueueMany:input_type -> fairlane.v1.EnqueueManyRequest
+	19, // 52: fairlane.v1.JobService.Get:input_type -> fairlane.v1.GetRequest
+	21, // 53: fairlane.v1.JobService.Wait:input_type -> fairlane.v1.WaitRequest
+	24, // 54: fairlane.v1.JobService.List:input_type -> fairlane.v1.ListRequest
+	26, // 55: fairlane.v1.JobService.Cancel:input_type -> fairlane.v1.CancelRequest
+	28, // 56: fairlane.v1.JobService.Retry:input_type -> fairlane.v1.RetryRequest
+	30, // 57: fairlane.v1.JobService.CancelMany:input_type -> fairlane.v1.CancelManyRequest
+	32, // 58: fairlane.v1.JobService.RetryMany:input_type -> fairlane.v1.RetryManyRequest
+	34, // 59: fairlane.v1.JobService.Why:input_type -> fairlane.v1.WhyRequest
+	46, // 60: fairlane.v1.JobService.ListFailures:input_type -> fairlane.v1.ListFailuresRequest
+	42, // 61: fairlane.v1.JobService.WatchJob:input_type -> fairlane.v1.WatchJobRequest
+	44, // 62: fairlane.v1.JobService.StreamOutput:input_type -> fairlane.v1.StreamOutputRequest
+	11, // 63: fairlane.v1.JobService.OpenSession:output_type -> fairlane.v1.OpenSessionResponse
+	13, // 64: fairlane.v1.JobService.Enqueue:output_type -> fairlane.v1.EnqueueResponse
+	15, // 65: fairlane.v1.JobService.EnqueueMany:output_type -> fairlane.v1.EnqueueManyResponse
+	20, // 66: fairlane.v1.JobService.Get:output_type -> fairlane.v1.GetResponse
+	22, // 67: fairlane.v1.JobService.Wait:output_type -> fairlane.v1.WaitResponse
+	25, // 68: fairlane.v1.JobService.List:output_type -> fairlane.v1.ListResponse
+	27, // 69: fairlane.v1.JobService.Cancel:output_type -> fairlane.v1.CancelResponse
+	29, // 70: fairlane.v1.JobService.Retry:output_type -> fairlane.v1.RetryResponse
+	31, // 71: fairlane.v1.JobService.CancelMany:output_type -> fairlane.v1.CancelManyResponse
+	33, // 72: fairlane.v1.JobService.RetryMany:output_type -> fairlane.v1.RetryManyResponse
+	35, // 73: fairlane.v1.JobService.Why:output_type -> fairlane.v1.WhyResponse
+	47, // 74: fairlane.v1.JobService.ListFailures:output_type -> fairlane.v1.ListFailuresResponse
+	43, // 75: fairlane.v1.JobService.WatchJob:output_type -> fairlane.v1.WatchJobResponse
+	45, // 76: fairlane.v1.JobService.StreamOutput:output_type -> fairlane.v1.StreamOutputResponse
+	63, // [63:77] is the sub-list for method output_type
+	49, // [49:63] is the sub-list for method input_type
+	49, // [49:49] is the sub-list for extension type_name
+	49, // [49:49] is the sub-list for extension extendee
+	0,  // [0:49] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_v1_job_proto_init() }
@@ -4538,8 +4610,8 @@ func file_fairlane_v1_job_proto_init() {
 		(*NewJob_Json)(nil),
 		(*NewJob_Data)(nil),
 	}
-	file_fairlane_v1_job_proto_msgTypes[2].OneofWrappers = []any{}
-	file_fairlane_v1_job_proto_msgTypes[3].OneofWrappers = []any{
+	file_fairlane_v1_job_proto_msgTypes[3].OneofWrappers = []any{}
+	file_fairlane_v1_job_proto_msgTypes[4].OneofWrappers = []any{
 		(*Job_Json)(nil),
 		(*Job_Data)(nil),
 	}
@@ -4549,7 +4621,7 @@ func file_fairlane_v1_job_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fairlane_v1_job_proto_rawDesc), len(file_fairlane_v1_job_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   49,
+			NumMessages:   50,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

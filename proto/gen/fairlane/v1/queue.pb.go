@@ -83,6 +83,8 @@ type QueueSettings struct {
 	// retention of final jobs: for how long, and how many. Each is kept for 10 s at least, so that whoever waits for it learns how it ended.
 	RetentionMs   *int64 `protobuf:"varint,5,opt,name=retention_ms,json=retentionMs,proto3,oneof" json:"retention_ms,omitempty"`
 	RetentionJobs *int64 `protobuf:"varint,6,opt,name=retention_jobs,json=retentionJobs,proto3,oneof" json:"retention_jobs,omitempty"`
+	// options of the queue's jobs that have none of their own.
+	Options       *JobOptions `protobuf:"bytes,7,opt,name=options,proto3" json:"options,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -157,6 +159,13 @@ func (x *QueueSettings) GetRetentionJobs() int64 {
 		return *x.RetentionJobs
 	}
 	return 0
+}
+
+func (x *QueueSettings) GetOptions() *JobOptions {
+	if x != nil {
+		return x.Options
+	}
+	return nil
 }
 
 type Queue struct {
@@ -1668,7 +1677,7 @@ var File_fairlane_v1_queue_proto protoreflect.FileDescriptor
 
 const file_fairlane_v1_queue_proto_rawDesc = "" +
 	"\n" +
-	"\x17fairlane/v1/queue.proto\x12\vfairlane.v1\x1a\x15fairlane/v1/job.proto\"\xf6\x02\n" +
+	"\x17fairlane/v1/queue.proto\x12\vfairlane.v1\x1a\x15fairlane/v1/job.proto\"\xa9\x03\n" +
 	"\rQueueSettings\x12/\n" +
 	"\x04mode\x18\x01 \x01(\x0e2\x16.fairlane.v1.QueueModeH\x00R\x04mode\x88\x01\x01\x12.\n" +
 	"\x06limits\x18\x02 \x01(\v2\x16.fairlane.v1.JobLimitsR\x06limits\x12$\n" +
@@ -1676,7 +1685,8 @@ const file_fairlane_v1_queue_proto_rawDesc = "" +
 	"maxRunning\x88\x01\x01\x124\n" +
 	"\x14max_running_per_user\x18\x04 \x01(\x03H\x02R\x11maxRunningPerUser\x88\x01\x01\x12&\n" +
 	"\fretention_ms\x18\x05 \x01(\x03H\x03R\vretentionMs\x88\x01\x01\x12*\n" +
-	"\x0eretention_jobs\x18\x06 \x01(\x03H\x04R\rretentionJobs\x88\x01\x01B\a\n" +
+	"\x0eretention_jobs\x18\x06 \x01(\x03H\x04R\rretentionJobs\x88\x01\x01\x121\n" +
+	"\aoptions\x18\a \x01(\v2\x17.fairlane.v1.JobOptionsR\aoptionsB\a\n" +
 	"\x05_modeB\x0e\n" +
 	"\f_max_runningB\x17\n" +
 	"\x15_max_running_per_userB\x0f\n" +
@@ -1850,51 +1860,53 @@ var file_fairlane_v1_queue_proto_goTypes = []any{
 	(*WatchQueueRequest)(nil),      // 23: fairlane.v1.WatchQueueRequest
 	(*WatchQueueResponse)(nil),     // 24: fairlane.v1.WatchQueueResponse
 	(*JobLimits)(nil),              // 25: fairlane.v1.JobLimits
-	(*Repeat)(nil),                 // 26: fairlane.v1.Repeat
-	(*Position)(nil),               // 27: fairlane.v1.Position
+	(*JobOptions)(nil),             // 26: fairlane.v1.JobOptions
+	(*Repeat)(nil),                 // 27: fairlane.v1.Repeat
+	(*Position)(nil),               // 28: fairlane.v1.Position
 }
 var file_fairlane_v1_queue_proto_depIdxs = []int32{
 	0,  // 0: fairlane.v1.QueueSettings.mode:type_name -> fairlane.v1.QueueMode
 	25, // 1: fairlane.v1.QueueSettings.limits:type_name -> fairlane.v1.JobLimits
-	1,  // 2: fairlane.v1.Queue.settings:type_name -> fairlane.v1.QueueSettings
-	3,  // 3: fairlane.v1.Queue.counts:type_name -> fairlane.v1.QueueCounts
-	3,  // 4: fairlane.v1.Queue.own:type_name -> fairlane.v1.QueueCounts
-	2,  // 5: fairlane.v1.ListQueuesResponse.queues:type_name -> fairlane.v1.Queue
-	2,  // 6: fairlane.v1.GetQueueResponse.queue:type_name -> fairlane.v1.Queue
-	1,  // 7: fairlane.v1.SetQueueRequest.settings:type_name -> fairlane.v1.QueueSettings
-	26, // 8: fairlane.v1.SetQueueRequest.repeat:type_name -> fairlane.v1.Repeat
-	2,  // 9: fairlane.v1.SetQueueResponse.queue:type_name -> fairlane.v1.Queue
-	27, // 10: fairlane.v1.SetQueueResponse.position:type_name -> fairlane.v1.Position
-	27, // 11: fairlane.v1.PauseQueueResponse.position:type_name -> fairlane.v1.Position
-	27, // 12: fairlane.v1.ResumeQueueResponse.position:type_name -> fairlane.v1.Position
-	27, // 13: fairlane.v1.DeleteQueueResponse.position:type_name -> fairlane.v1.Position
-	18, // 14: fairlane.v1.ListQueueUsersResponse.users:type_name -> fairlane.v1.QueueUser
-	22, // 15: fairlane.v1.PreviewOrderResponse.jobs:type_name -> fairlane.v1.PreviewedJob
-	21, // 16: fairlane.v1.PreviewOrderResponse.past:type_name -> fairlane.v1.PastTurn
-	2,  // 17: fairlane.v1.WatchQueueResponse.queue:type_name -> fairlane.v1.Queue
-	4,  // 18: fairlane.v1.QueueService.ListQueues:input_type -> fairlane.v1.ListQueuesRequest
-	6,  // 19: fairlane.v1.QueueService.GetQueue:input_type -> fairlane.v1.GetQueueRequest
-	8,  // 20: fairlane.v1.QueueService.SetQueue:input_type -> fairlane.v1.SetQueueRequest
-	10, // 21: fairlane.v1.QueueService.PauseQueue:input_type -> fairlane.v1.PauseQueueRequest
-	12, // 22: fairlane.v1.QueueService.ResumeQueue:input_type -> fairlane.v1.ResumeQueueRequest
-	16, // 23: fairlane.v1.QueueService.ListQueueUsers:input_type -> fairlane.v1.ListQueueUsersRequest
-	19, // 24: fairlane.v1.QueueService.PreviewOrder:input_type -> fairlane.v1.PreviewOrderRequest
-	23, // 25: fairlane.v1.QueueService.WatchQueue:input_type -> fairlane.v1.WatchQueueRequest
-	14, // 26: fairlane.v1.QueueService.DeleteQueue:input_type -> fairlane.v1.DeleteQueueRequest
-	5,  // 27: fairlane.v1.QueueService.ListQueues:output_type -> fairlane.v1.ListQueuesResponse
-	7,  // 28: fairlane.v1.QueueService.GetQueue:output_type -> fairlane.v1.GetQueueResponse
-	9,  // 29: fairlane.v1.QueueService.SetQueue:output_type -> fairlane.v1.SetQueueResponse
-	11, // 30: fairlane.v1.QueueService.PauseQueue:output_type -> fairlane.v1.PauseQueueResponse
-	13, // 31: fairlane.v1.QueueService.ResumeQueue:output_type -> fairlane.v1.ResumeQueueResponse
-	17, // 32: fairlane.v1.QueueService.ListQueueUsers:output_type -> fairlane.v1.ListQueueUsersResponse
-	20, // 33: fairlane.v1.QueueService.PreviewOrder:output_type -> fairlane.v1.PreviewOrderResponse
-	24, // 34: fairlane.v1.QueueService.WatchQueue:output_type -> fairlane.v1.WatchQueueResponse
-	15, // 35: fairlane.v1.QueueService.DeleteQueue:output_type -> fairlane.v1.DeleteQueueResponse
-	27, // [27:36] is the sub-list for method output_type
-	18, // [18:27] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	26, // 2: fairlane.v1.QueueSettings.options:type_name -> fairlane.v1.JobOptions
+	1,  // 3: fairlane.v1.Queue.settings:type_name -> fairlane.v1.QueueSettings
+	3,  // 4: fairlane.v1.Queue.counts:type_name -> fairlane.v1.QueueCounts
+	3,  // 5: fairlane.v1.Queue.own:type_name -> fairlane.v1.QueueCounts
+	2,  // 6: fairlane.v1.ListQueuesResponse.queues:type_name -> fairlane.v1.Queue
+	2,  // 7: fairlane.v1.GetQueueResponse.queue:type_name -> fairlane.v1.Queue
+	1,  // 8: fairlane.v1.SetQueueRequest.settings:type_name -> fairlane.v1.QueueSettings
+	27, // 9: fairlane.v1.SetQueueRequest.repeat:type_name -> fairlane.v1.Repeat
+	2,  // 10: fairlane.v1.SetQueueResponse.queue:type_name -> fairlane.v1.Queue
+	28, // 11: fairlane.v1.SetQueueResponse.position:type_name -> fairlane.v1.Position
+	28, // 12: fairlane.v1.PauseQueueResponse.position:type_name -> fairlane.v1.Position
+	28, // 13: fairlane.v1.ResumeQueueResponse.position:type_name -> fairlane.v1.Position
+	28, // 14: fairlane.v1.DeleteQueueResponse.position:type_name -> fairlane.v1.Position
+	18, // 15: fairlane.v1.ListQueueUsersResponse.users:type_name -> fairlane.v1.QueueUser
+	22, // 16: fairlane.v1.PreviewOrderResponse.jobs:type_name -> fairlane.v1.PreviewedJob
+	21, // 17: fairlane.v1.PreviewOrderResponse.past:type_name -> fairlane.v1.PastTurn
+	2,  // 18: fairlane.v1.WatchQueueResponse.queue:type_name -> fairlane.v1.Queue
+	4,  // 19: fairlane.v1.QueueService.ListQueues:input_type -> fairlane.v1.ListQueuesRequest
+	6,  // 20: fairlane.v1.QueueService.GetQueue:input_type -> fairlane.v1.GetQueueRequest
+	8,  // 21: fairlane.v1.QueueService.SetQueue:input_type -> fairlane.v1.SetQueueRequest
+	10, // 22: fairlane.v1.QueueService.PauseQueue:input_type -> fairlane.v1.PauseQueueRequest
+	12, // 23: fairlane.v1.QueueService.ResumeQueue:input_type -> fairlane.v1.ResumeQueueRequest
+	16, // 24: fairlane.v1.QueueService.ListQueueUsers:input_type -> fairlane.v1.ListQueueUsersRequest
+	19, // 25: fairlane.v1.QueueService.PreviewOrder:input_type -> fairlane.v1.PreviewOrderRequest
+	23, // 26: fairlane.v1.QueueService.WatchQueue:input_type -> fairlane.v1.WatchQueueRequest
+	14, // 27: fairlane.v1.QueueService.DeleteQueue:input_type -> fairlane.v1.DeleteQueueRequest
+	5,  // 28: fairlane.v1.QueueService.ListQueues:output_type -> fairlane.v1.ListQueuesResponse
+	7,  // 29: fairlane.v1.QueueService.GetQueue:output_type -> fairlane.v1.GetQueueResponse
+	9,  // 30: fairlane.v1.QueueService.SetQueue:output_type -> fairlane.v1.SetQueueResponse
+	11, // 31: fairlane.v1.QueueService.PauseQueue:output_type -> fairlane.v1.PauseQueueResponse
+	13, // 32: fairlane.v1.QueueService.ResumeQueue:output_type -> fairlane.v1.ResumeQueueResponse
+	17, // 33: fairlane.v1.QueueService.ListQueueUsers:output_type -> fairlane.v1.ListQueueUsersResponse
+	20, // 34: fairlane.v1.QueueService.PreviewOrder:output_type -> fairlane.v1.PreviewOrderResponse
+	24, // 35: fairlane.v1.QueueService.WatchQueue:output_type -> fairlane.v1.WatchQueueResponse
+	15, // 36: fairlane.v1.QueueService.DeleteQueue:output_type -> fairlane.v1.DeleteQueueResponse
+	28, // [28:37] is the sub-list for method output_type
+	19, // [19:28] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_v1_queue_proto_init() }

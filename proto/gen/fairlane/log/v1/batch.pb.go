@@ -1861,6 +1861,8 @@ func (x *Deregister) GetSession() uint64 {
 	return 0
 }
 
+// Limits holds the nested options of a job, or the defaults of a queue or the cluster: the fields of
+// the API's JobLimits and JobOptions, under the same names. Each field has a row in fsm/options.go.
 type Limits struct {
 	state                protoimpl.MessageState `protogen:"open.v1"`
 	LeaseMs              *int64                 `protobuf:"varint,1,opt,name=lease_ms,json=leaseMs,proto3,oneof" json:"lease_ms,omitempty"`

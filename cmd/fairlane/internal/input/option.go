@@ -1,0 +1,133 @@
+package input
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/spf13/pflag"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/fairlane-scheduler/fairlane/internal/options"
+)
+
+// OptionValue returns an option of a message as a schedule file writes it: a string, an int64, a
+// bool or a map of labels. A time is its Unix milliseconds. It returns nil if the option is not set.
+func OptionValue(o options.Option, m proto.Message) any {
+	value, set := o.Get(m)
+	if !set {
+		return nil
+	}
+	switch o.Unit {
+	case options.Count, options.Time:
+		return options.Int(value)
+	case options.Duration:
+		if o.Unlimited && options.Int(value) < 0 {
+			return "unlimited"
+		}
+		return DurationText(options.Int(value))
+	case options.Size:
+		return SizeText(uint64(options.Int(value)))
+	case options.Word:
+		if value.Enum() == 0 {
+			return nil
+		}
+		return options.EnumWord(o.Descriptor().Enum(), value.Enum())
+	case options.Labels:
+		labels := map[string]string{}
+		for key, text := range value.Map().Range {
+			labels[key.String()] = text.String()
+		}
+		return labels
+	}
+	return value.Interface()
+}
+
+// OptionUsage returns the help of an option's flag. The word in back quotes names its argument.
+func OptionUsage(o options.Option) string {
+	switch {
+	case o.Unit == options.Time && o.Scopes&options.Job == 0:
+		return o.Usage() + "; a `time` in the schedule's zone (2027-01-31T09:00) or with an offset (2027-01-31T09:00:00+01:00)"
+	case o.Unit == options.Time:
+		return o.Usage() + "; a `time` such as 2026-12-24T18:00:00Z or \"2026-12-24T18:00 Europe/Berlin\""
+	case o.Unit == options.Size:
+		return o.Usage() + "; a `size` such as 512MiB"
+	case o.Unit == options.Labels:
+		return o.Usage() + "; `name=value`, any number of them"
+	case o.Unlimited:
+		return o.Usage() + "; may be unlimited"
+	}
+	return o.Usage()
+}
+
+// AddOptionFlags adds a flag for each option of a scope.
+func AddOptionFlags(flags *pflag.FlagSet, scope options.Scope) {
+	for _, o := range options.In(scope) {
+		switch usage := OptionUsage(o); {
+		case o.Unit == options.Count && o.Descriptor().Kind() == protoreflect.Int32Kind:
+			flags.Int32(o.Flag, 0, usage)
+		case o.Unit == options.Count:
+			flags.Int64(o.Flag, 0, usage)
+		case o.Unit == options.Duration:
+			flags.Duration(o.Flag, 0, usage)
+		case o.Unit == options.Bool:
+			flags.Bool(o.Flag, false, usage)
+		case o.Unit == options.Labels:
+			flags.StringToString(o.Flag, nil, usage)
+		default:
+			flags.String(o.Flag, "", usage)
+		}
+	}
+}
+
+// ReadOptionFlags sets in m the options whose flags were given. The cluster checks their bounds.
+func ReadOptionFlags(flags *pflag.FlagSet, scope options.Scope, m proto.Message) error {
+	for _, o := range options.In(scope) {
+		// Scripts pass an empty variable for a job option that they leave out.
+		text := flags.Lookup(o.Flag).Value.String()
+		if !flags.Changed(o.Flag) || text == "" && o.Scopes&options.Job != 0 {
+			continue
+		}
+		value, err := flagValue(flags, o, text)
+		if err != nil {
+			return fmt.Errorf("--%s %q: %w", o.Flag, text, err)
+		}
+		o.Set(m, value)
+	}
+	return nil
+}
+
+func flagValue(flags *pflag.FlagSet, o options.Option, text string) (any, error) {
+	switch o.Unit {
+	case options.Count:
+		value, err := parseValue(o.Descriptor(), text)
+		return value.Interface(), err
+	case options.Duration:
+		d, err := flags.GetDuration(o.Flag)
+		return d.Milliseconds(), err
+	case options.Time:
+		local, err := ParseTime(text)
+		if err != nil {
+			return nil, err
+		}
+		at, err := local.In("", false)
+		return at.UnixMilli(), err
+	case options.Size:
+		size, err := Size(text)
+		return int64(size), err
+	case options.Bool:
+		return flags.GetBool(o.Flag)
+	case options.Word:
+		words := o.Words()
+		if at := slices.Index(words, text); at >= 0 || o.Zero != "" && text == "default" {
+			return int64(at + 1), nil
+		}
+		if o.Zero != "" {
+			words = append(words, "default")
+		}
+		return nil, fmt.Errorf("want %s", options.Alternatives(words))
+	case options.Labels:
+		return flags.GetStringToString(o.Flag)
+	}
+	return text, nil
+}

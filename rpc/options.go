@@ -1,0 +1,165 @@
+package rpc
+
+import (
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/fairlane-scheduler/fairlane/fsm"
+	"github.com/fairlane-scheduler/fairlane/internal/options"
+	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
+	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
+)
+
+// Options and settings are validated by the table in internal/options, and converted between the
+// API and the log by field name, so a new option needs no change here.
+
+// withOptions is a NewJob, QueueSettings or Settings.
+type withOptions interface {
+	proto.Message
+	GetLimits() *v1.JobLimits
+	GetOptions() *v1.JobOptions
+}
+
+// ownOptions checks the fields of a scope's message, without those of its nested messages.
+func (f *fields) ownOptions(at string, scope options.Scope, m proto.Message) {
+	f.optionsOf(at, scope, m, false)
+}
+
+// nestedOptions checks the JobLimits and JobOptions of a scope's message.
+func (f *fields) nestedOptions(at string, scope options.Scope, m withOptions) {
+	l, more := m.GetLimits(), m.GetOptions()
+	if l == nil && more == nil {
+		return
+	}
+	f.optionsOf(at, scope, m, true)
+	if l != nil && l.LeaseMs != nil && l.HeartbeatMs != nil && l.GetLeaseMs() < 3*l.GetHeartbeatMs() {
+		f.wrong(at+".limits.lease_ms", decimal(l.GetLeaseMs()), "give at least three heartbeats, "+decimal(3*l.GetHeartbeatMs())+" ms")
+	}
+	f.inScope(at+".options", scope, more)
+}
+
+// inScope refuses options that would otherwise be ignored: those of a later version, and those that
+// have no meaning in this scope.
+func (f *fields) inScope(at string, scope options.Scope, m *v1.JobOptions) {
+	f.check(len(m.ProtoReflect().GetUnknown()) == 0, at, "given with an option that this node does not know", "leave it out, or upgrade the cluster")
+	for field := range m.ProtoReflect().Range {
+		if _, known := options.Find(scope, func(o options.Option) bool { return o.Descriptor() == field }); !known {
+			f.wrong(at+"."+string(field.Name()), "given", "leave it out here; docs/options.md says where it applies")
+		}
+	}
+}
+
+func (f *fields) optionsOf(at string, scope options.Scope, m proto.Message, nested bool) {
+	all := options.In(scope)
+	for i := range all {
+		o := &all[i]
+		if nested && !o.Nested() || !nested && o.Parent() != "" {
+			continue
+		}
+		if value, set := o.Get(m); set && !inBounds(o, value) {
+			f.option(at+"."+o.PathText(), o, value)
+		}
+	}
+}
+
+// inBounds is a shortcut for valid numbers that builds no field name.
+func inBounds(o *options.Option, value protoreflect.Value) bool {
+	switch o.Unit {
+	case options.Count, options.Duration, options.Time, options.Size:
+		n := options.Int(value)
+		return n >= o.Min && n <= o.Max || o.Unlimited && n == -1
+	}
+	return false
+}
+
+func (f *fields) option(field string, o *options.Option, value protoreflect.Value) {
+	switch o.Unit {
+	case options.Count, options.Duration, options.Time, options.Size:
+		f.between(field, options.Int(value), o.Min, o.Max, unitText(o))
+	case options.Word:
+		values, names := o.Descriptor().Enum().Values(), map[int32]string{}
+		for i := range values.Len() {
+			names[int32(values.Get(i).Number())] = string(values.Get(i).Name())
+		}
+		f.enum(field, int32(value.Enum()), names)
+		f.check(options.Int(value) >= o.Min, field, names[0], "give one of "+enumNames(names))
+	case options.Text:
+		f.text(field, value.String(), int(o.Max))
+	case options.Name:
+		f.longName(field, value.String())
+	}
+}
+
+// unitText ends the advice about a number that is out of bounds.
+func unitText(o *options.Option) string {
+	unit := map[options.Unit]string{options.Count: o.Of, options.Duration: "ms", options.Time: "ms since 1970", options.Size: "bytes"}[o.Unit]
+	switch {
+	case o.Zero != "":
+		return unit + " (0: " + o.Zero + ")"
+	case o.Unlimited:
+		return unit + " (or -1: unlimited)"
+	}
+	return unit
+}
+
+// copyFields sets the fields of to that from has under the same name, except nested messages.
+func copyFields[T proto.Message](to T, from proto.Message) T {
+	out := to.ProtoReflect()
+	fields := out.Descriptor().Fields()
+	from.ProtoReflect().Range(func(field protoreflect.FieldDescriptor, value protoreflect.Value) bool {
+		if same := fields.ByName(field.Name()); same != nil && same.Message() == nil {
+			out.Set(same, value)
+		}
+		return true
+	})
+	return to
+}
+
+// limitsFrom merges JobLimits and JobOptions into the one nested message that the log has for both.
+func limitsFrom(m withOptions) *logv1.Limits {
+	l, more := m.GetLimits(), m.GetOptions()
+	if l == nil && (more == nil || proto.Size(more) == 0) {
+		return nil
+	}
+	return copyFields(copyFields(&logv1.Limits{}, l), more)
+}
+
+// limitsAnswer is the inverse of limitsFrom.
+func limitsAnswer(l *logv1.Limits) (*v1.JobLimits, *v1.JobOptions) {
+	if l == nil {
+		return nil, nil
+	}
+	more := copyFields(&v1.JobOptions{}, l)
+	if proto.Size(more) == 0 {
+		more = nil
+	}
+	return copyFields(&v1.JobLimits{}, l), more
+}
+
+func queueSettingsFrom(s *v1.QueueSettings) *logv1.QueueSettings {
+	if s == nil {
+		return nil
+	}
+	return copyFields(&logv1.QueueSettings{Limits: limitsFrom(s)}, s)
+}
+
+func queueSettingsAnswer(s *logv1.QueueSettings) *v1.QueueSettings {
+	if s == nil {
+		return nil
+	}
+	out := copyFields(&v1.QueueSettings{}, s)
+	out.Limits, out.Options = limitsAnswer(s.GetLimits())
+	return out
+}
+
+func settingsFrom(s *v1.Settings) *logv1.Settings {
+	return copyFields(&logv1.Settings{Limits: limitsFrom(s)}, s)
+}
+
+func settingsAnswer(s *logv1.Settings) *v1.Settings {
+	// A fresh state does not hold these two.
+	defaults := &v1.Settings{MaxOutputBytes: proto.Int64(fsm.DefaultOutputBytes), MaxSchedules: proto.Int64(fsm.DefaultSchedules)}
+	out := copyFields(defaults, s)
+	out.Limits, out.Options = limitsAnswer(s.GetLimits())
+	return out
+}
