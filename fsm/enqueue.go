@@ -231,7 +231,8 @@ func (m *Machine) room(p planned, size int64, newUser bool) *logv1.Refusal {
 
 // newJobBytes are the JobBytes of the job that it would be.
 func newJobBytes(n *logv1.NewJob) int64 {
-	return int64(jobstore.JobOverhead+len(n.GetKind())+len(queueName(n))+len(n.GetUser())+len(n.GetPayload())+len(n.GetCoordinator())) + jobstore.LabelBytes(n.GetLabels())
+	return int64(jobstore.JobOverhead+len(n.GetKind())+len(queueName(n))+len(n.GetUser())+len(n.GetPayload())+len(n.GetCoordinator())) + jobstore.LabelBytes(n.GetLabels()) +
+		jobstore.OptionBytes(n.GetLimits())
 }
 
 func checkNewJob(n *logv1.NewJob) *logv1.Refusal {

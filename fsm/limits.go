@@ -114,55 +114,6 @@ func within(field string, n *int64, least, most int64) *logv1.Refusal {
 	return invalid(field, decimal(*n), decimal(least)+".."+decimal(most))
 }
 
-func within32(field string, n *int32, least, most int64) *logv1.Refusal {
-	if n == nil {
-		return nil
-	}
-	wide := int64(*n)
-	return within(field, &wide, least, most)
-}
-
-func checkLimits(l *logv1.Limits) *logv1.Refusal {
-	if l == nil {
-		return nil
-	}
-	if t := l.GetOnTimeout(); t < 0 || t > logv1.OnTimeout_ON_TIMEOUT_FAIL {
-		return invalid("on_timeout", decimal(int64(t)), "retry or fail")
-	}
-	return firstOf(within("lease_ms", l.LeaseMs, MinLeaseMs, mostMillis), within("heartbeat_ms", l.HeartbeatMs, MinHeartbeatMs, mostMillis),
-		within32("max_attempts", l.MaxAttempts, 1, mostAttempts), within("backoff_first_ms", l.BackoffFirstMs, 0, mostMillis),
-		within32("backoff_factor_percent", l.BackoffFactorPercent, 100, mostFactorPercent), within("backoff_most_ms", l.BackoffMostMs, 0, mostMillis),
-		within("max_run_ms", l.MaxRunMs, 0, mostMillis), within("exclusion_window_ms", l.ExclusionWindowMs, 0, mostMillis))
-}
-
-func checkMode(mode logv1.Mode) *logv1.Refusal {
-	if mode < 0 || mode > logv1.Mode_MODE_FIFO {
-		return invalid("mode", decimal(int64(mode)), "round_robin or fifo")
-	}
-	return nil
-}
-
-func checkQueueSettings(s *logv1.QueueSettings) *logv1.Refusal {
-	if s == nil {
-		return nil
-	}
-	return firstOf(checkMode(s.GetMode()), checkLimits(s.GetLimits()), within("max_running", s.MaxRunning, 0, mostMillis),
-		within("max_running_per_user", s.MaxRunningPerUser, 0, mostMillis), within("retention_ms", s.RetentionMs, 0, mostMillis),
-		within("retention_jobs", s.RetentionJobs, 0, mostMillis))
-}
-
-func checkSettings(s *logv1.Settings) *logv1.Refusal {
-	if s == nil {
-		return nil
-	}
-	return firstOf(checkMode(s.GetDefaultMode()), checkLimits(s.GetLimits()), within("retention_ms", s.RetentionMs, 0, mostMillis),
-		within("retention_jobs", s.RetentionJobs, 0, mostMillis), within("max_running_per_user", s.MaxRunningPerUser, 0, mostMillis),
-		within("max_state_bytes", s.MaxStateBytes, 0, mostMillis), within("max_jobs", s.MaxJobs, 0, mostMillis),
-		within("max_sessions", s.MaxSessions, 0, mostMillis), within("max_queues", s.MaxQueues, 0, mostMillis),
-		within("max_users", s.MaxUsers, 0, mostMillis), within("max_idempotency_keys", s.MaxIdempotencyKeys, 0, mostMillis),
-		within("max_output_bytes", s.MaxOutputBytes, 0, MostOutputBytes))
-}
-
 func (m *Machine) checkRegister(r *logv1.Register) *logv1.Refusal {
 	if m.batch.rules >= 6 {
 		if n := len(r.GetKinds()); n > MaxKinds {

@@ -19,7 +19,7 @@ func (m *Machine) setQueue(c *logv1.SetQueue, res *logv1.Result) {
 		res.Refusal = invalid("name", c.GetName(), "name")
 		return
 	}
-	if res.Refusal = checkQueueSettings(c.GetSettings()); res.Refusal != nil {
+	if res.Refusal = queueBounds.check(c.GetSettings().ProtoReflect()); res.Refusal != nil {
 		return
 	}
 	old, ok := m.queue(c.GetName())

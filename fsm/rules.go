@@ -31,23 +31,26 @@ func KnownRules(most uint32) uint32 {
 func Needs(c *logv1.Command) uint32 {
 	switch op := c.GetOp().(type) {
 	case *logv1.Command_Enqueue:
+		rules := uint32(2)
 		for _, n := range op.Enqueue.GetJobs() {
-			if n.GetCoordinator() != "" {
-				return 5
-			}
+			rules = max(rules, jobNeeds(n))
 		}
+		return rules
+	case *logv1.Command_PutSchedule:
+		return max(5, jobNeeds(op.PutSchedule.GetSchedule().GetTemplate()))
+	case *logv1.Command_SetQueue:
+		return max(2, queueBounds.needs(op.SetQueue.GetSettings().ProtoReflect()))
 	case *logv1.Command_PutKey, *logv1.Command_RevokeKey, *logv1.Command_UseKeys, *logv1.Command_Note:
 		return 7
 	case *logv1.Command_SetSettings:
-		if s := op.SetSettings.GetSettings(); s != nil && s.Auth != nil {
-			return 7
-		}
+		s := op.SetSettings.GetSettings().ProtoReflect()
+		return max(2, firstSettingBounds.needs(s), laterSettingBounds.needs(s))
 	case *logv1.Command_NameCluster:
 		if op.NameCluster.GetAuth() != 0 {
 			return 7
 		}
 		return 5
-	case *logv1.Command_PutSchedule, *logv1.Command_DeleteSchedule, *logv1.Command_PauseSchedule, *logv1.Command_ResumeSchedule,
+	case *logv1.Command_DeleteSchedule, *logv1.Command_PauseSchedule, *logv1.Command_ResumeSchedule,
 		*logv1.Command_TriggerSchedule, *logv1.Command_BackfillSchedule, *logv1.Command_Fire,
 		*logv1.Command_SetClock, *logv1.Command_ForgetNode:
 		return 5

@@ -87,7 +87,7 @@ func (r *scheduleRec) size() int64 { return scheduleBytes(r.def) }
 func scheduleBytes(s *logv1.Schedule) int64 {
 	t := s.GetTemplate()
 	return scheduleOverhead + jobstore.JobBytes(&logv1.Job{Kind: t.GetKind(), Queue: queueName(t), User: t.GetUser(), Payload: t.GetPayload(),
-		Labels: t.GetLabels()}) + int64(2*len(s.GetName())+len(s.GetSpec())+len(s.GetZone())+len(s.GetGroup())+
+		Labels: t.GetLabels(), Limits: t.GetLimits()}) + int64(2*len(s.GetName())+len(s.GetSpec())+len(s.GetZone())+len(s.GetGroup())+
 		len(s.GetDescription())+len(t.GetCoordinator()))
 }
 

@@ -22,15 +22,7 @@ func defaultSettings() *logv1.Settings {
 
 // setSettings changes the settings that are present.
 func (m *Machine) setSettings(s *logv1.Settings, res *logv1.Result) {
-	if res.Refusal = checkSettings(s); res.Refusal != nil {
-		return
-	}
-	if m.batch.rules >= 5 && s != nil {
-		if res.Refusal = within("max_schedules", s.MaxSchedules, 0, mostMillis); res.Refusal != nil {
-			return
-		}
-	}
-	if res.Refusal = checkAuth(s.GetAuth()); res.Refusal != nil {
+	if res.Refusal = m.checkSettings(s); res.Refusal != nil {
 		return
 	}
 	merged := proto.CloneOf(m.settings)

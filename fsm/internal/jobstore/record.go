@@ -2,6 +2,7 @@ package jobstore
 
 import (
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
 
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
@@ -55,8 +56,29 @@ func JobBytes(j *logv1.Job) int64 {
 	if p := j.Progress; p != nil {
 		n += 64 + len(p.GetMessage())
 	}
-	return int64(n) + LabelBytes(j.Labels)
+	return int64(n) + LabelBytes(j.Labels) + OptionBytes(j.Limits)
 }
+
+// OptionBytes is the length of the text in a job's nested options. Numbers are part of JobOverhead.
+func OptionBytes(l *logv1.Limits) (n int64) {
+	if l == nil {
+		return 0
+	}
+	for _, field := range textOptions {
+		n += int64(len(l.ProtoReflect().Get(field).String()))
+	}
+	return n
+}
+
+var textOptions = func() (text []protoreflect.FieldDescriptor) {
+	fields := (&logv1.Limits{}).ProtoReflect().Descriptor().Fields()
+	for i := range fields.Len() {
+		if fields.Get(i).Kind() == protoreflect.StringKind {
+			text = append(text, fields.Get(i))
+		}
+	}
+	return text
+}()
 
 func LabelBytes(labels []*logv1.Label) (n int64) {
 	for _, l := range labels {

@@ -1,0 +1,148 @@
+package fsm
+
+import (
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
+)
+
+// These tables say which values of options and settings the machine accepts. They belong to Rules:
+// a refusal is stored, so neither a row nor the order of the rows may change. Add new rows at the
+// end, with since set. The API's own bounds are in internal/options and may be tighter.
+var (
+	limitBounds = boundsOf(&logv1.Limits{}, []bound{
+		{name: "on_timeout", most: int64(logv1.OnTimeout_ON_TIMEOUT_FAIL), words: "retry or fail"},
+		{name: "lease_ms", least: MinLeaseMs, most: mostMillis},
+		{name: "heartbeat_ms", least: MinHeartbeatMs, most: mostMillis},
+		{name: "max_attempts", least: 1, most: mostAttempts},
+		{name: "backoff_first_ms", most: mostMillis},
+		{name: "backoff_factor_percent", least: 100, most: mostFactorPercent},
+		{name: "backoff_most_ms", most: mostMillis},
+		{name: "max_run_ms", most: mostMillis},
+		{name: "exclusion_window_ms", most: mostMillis},
+	})
+	queueBounds = boundsOf(&logv1.QueueSettings{}, []bound{
+		{name: "mode", most: int64(logv1.Mode_MODE_FIFO), words: "round_robin or fifo"},
+		{name: "limits", nested: limitBounds},
+		{name: "max_running", most: mostMillis},
+		{name: "max_running_per_user", most: mostMillis},
+		{name: "retention_ms", most: mostMillis},
+		{name: "retention_jobs", most: mostMillis},
+	})
+	// Rules 2 checked only these settings of the cluster.
+	firstSettingBounds = boundsOf(&logv1.Settings{}, []bound{
+		{name: "default_mode", most: int64(logv1.Mode_MODE_FIFO), words: "round_robin or fifo"},
+		{name: "multi_user"},
+		{name: "create_queues"},
+		{name: "limits", nested: limitBounds},
+		{name: "retention_ms", most: mostMillis},
+		{name: "retention_jobs", most: mostMillis},
+		{name: "max_running_per_user", most: mostMillis},
+		{name: "max_state_bytes", most: mostMillis},
+		{name: "max_jobs", most: mostMillis},
+		{name: "max_sessions", most: mostMillis},
+		{name: "max_queues", most: mostMillis},
+		{name: "max_users", most: mostMillis},
+		{name: "max_idempotency_keys", most: mostMillis},
+		{name: "max_output_bytes", most: MostOutputBytes},
+	})
+	laterSettingBounds = boundsOf(&logv1.Settings{}, []bound{
+		{name: "max_schedules", most: mostMillis},
+		{name: "auth", most: int64(logv1.Auth_AUTH_ON), words: "off, warn or on", since: 7},
+	})
+)
+
+// bound describes one field of a message.
+type bound struct {
+	name string
+	// least and most bound a number, an enum's number, or the length of a string in bytes.
+	least, most int64
+	// words are the values of an enum, for its refusal.
+	words string
+	// since is the first rules that know the field; 0: all do. The leader refuses a command with
+	// the field until every node can apply these rules.
+	since  uint32
+	nested bounds
+
+	field protoreflect.FieldDescriptor
+}
+
+type bounds []bound
+
+func boundsOf(m proto.Message, rows bounds) bounds {
+	for i := range rows {
+		rows[i].field = m.ProtoReflect().Descriptor().Fields().ByName(protoreflect.Name(rows[i].name))
+	}
+	return rows
+}
+
+// check refuses the first field that is set and out of bounds.
+func (rows bounds) check(m protoreflect.Message) *logv1.Refusal {
+	for i := range rows {
+		if b := &rows[i]; m.Has(b.field) {
+			if refusal := b.check(m.Get(b.field)); refusal != nil {
+				return refusal
+			}
+		}
+	}
+	return nil
+}
+
+func (b *bound) check(value protoreflect.Value) *logv1.Refusal {
+	switch b.field.Kind() {
+	case protoreflect.MessageKind:
+		return b.nested.check(value.Message())
+	case protoreflect.BoolKind:
+		return nil
+	case protoreflect.StringKind:
+		return checkText(b.name, value.String(), int(b.least), int(b.most))
+	case protoreflect.EnumKind:
+		if n := int64(value.Enum()); n < b.least || n > b.most {
+			return invalid(b.name, decimal(n), b.words)
+		}
+		return nil
+	}
+	n := value.Int()
+	return within(b.name, &n, b.least, b.most)
+}
+
+// needs returns the lowest rules that know every field that is set; 0: all rules do.
+func (rows bounds) needs(m protoreflect.Message) (rules uint32) {
+	for i := range rows {
+		switch b := &rows[i]; {
+		case b.since == 0 && b.nested == nil || !m.Has(b.field):
+		case b.nested != nil:
+			rules = max(rules, b.nested.needs(m.Get(b.field).Message()))
+		default:
+			rules = max(rules, b.since)
+		}
+	}
+	return rules
+}
+
+func checkLimits(l *logv1.Limits) *logv1.Refusal {
+	if l == nil {
+		return nil
+	}
+	return limitBounds.check(l.ProtoReflect())
+}
+
+func (m *Machine) checkSettings(s *logv1.Settings) *logv1.Refusal {
+	if refusal := firstSettingBounds.check(s.ProtoReflect()); refusal != nil || m.batch.rules < 5 {
+		return refusal
+	}
+	return laterSettingBounds.check(s.ProtoReflect())
+}
+
+// jobNeeds returns the lowest rules that know all that a new job says.
+func jobNeeds(n *logv1.NewJob) uint32 {
+	rules := uint32(2)
+	if n.GetCoordinator() != "" {
+		rules = 5
+	}
+	if l := n.GetLimits(); l != nil {
+		rules = max(rules, limitBounds.needs(l.ProtoReflect()))
+	}
+	return rules
+}
