@@ -152,8 +152,7 @@ func checkText(m *fairlanev1.NewJob) error {
 		if err != nil || utf8.ValidString(text) {
 			return err
 		}
-		return &Error{Reason: ErrInvalidArgument, Code: "FL1501", Message: field + " is text that is not UTF-8; send other bytes as Raw",
-			Metadata: map[string]string{"field": field, "code": "FL1501"}}
+		return invalidArgument(field, "is text that is not UTF-8; send other bytes as Raw")
 	}
 	err := check("job.kind", m.GetKind(), nil)
 	err = check("job.json", m.GetJson(), err)
@@ -163,6 +162,9 @@ func checkText(m *fairlanev1.NewJob) error {
 	err = check("job.coordinator", m.GetCoordinator(), err)
 	for key, value := range m.GetLabels() {
 		err = check("job.labels", value, check("job.labels", key, err))
+	}
+	if err == nil && m.GetOptions() != nil {
+		return checkEncodes("job.options", m.GetOptions())
 	}
 	return err
 }

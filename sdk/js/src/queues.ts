@@ -1,18 +1,15 @@
 import type { Client } from "./client.js";
 import type { Cancel } from "./job.js";
+import { queueOptions, type QueueOptions } from "./options.gen.js";
+import { decodeOptions, encodeOptions } from "./options.js";
 import { tidy } from "./tidy.js";
 import type { Json } from "./wire.js";
 
 /** QueueSettings: what is left out stays, and what was never set is the cluster's. */
-export interface QueueSettings {
-  mode?: "round_robin" | "fifo";
-  maxRunning?: number;
-  maxRunningPerUser?: number;
-  retentionMs?: number;
-  retentionJobs?: number;
+export interface QueueSettings extends QueueOptions {
   /**
-   * limits of the queue's jobs that have none of their own, as in
-   * docs/concepts.md#defaults-and-limits.
+   * limits of the queue's jobs that have none of their own, under their names in EnqueueOptions:
+   * `{ maxAttempts: 2, onTimeout: "fail" }`. See docs/options.md#jobs.
    */
   limits?: Record<string, unknown>;
 }
@@ -75,8 +72,11 @@ export class Queues {
 
   /** set makes the queue when there is none, and changes the settings that are given. */
   async set(name: string, settings: QueueSettings, o: Cancel = {}): Promise<QueueInfo> {
-    const mode = settings.mode && "QUEUE_MODE_" + settings.mode.toUpperCase();
-    const request = { name, settings: { ...settings, mode } };
+    const request = { name, settings: encodeOptions(queueOptions, settings) };
+    const onTimeout = settings.limits?.["onTimeout"];
+    if (onTimeout === "retry" || onTimeout === "fail") {
+      request.settings["limits"] = { ...settings.limits, onTimeout: "ON_TIMEOUT_" + onTimeout.toUpperCase() };
+    }
     return queue((await this.client.change<{ queue: Json }>("QueueService/SetQueue", request, o)).queue);
   }
 
@@ -92,7 +92,9 @@ export class Queues {
 
 function queue(m: Json): QueueInfo {
   const out = tidy<QueueInfo>(m);
-  if (out.settings?.mode)
-    out.settings.mode = out.settings.mode.replace("QUEUE_MODE_", "").toLowerCase() as "fifo";
+  if (out.settings) {
+    const { options: _options, ...settings } = out.settings as Json;
+    out.settings = { ...settings, ...decodeOptions(queueOptions, m["settings"] as Json) };
+  }
   return out;
 }

@@ -1,30 +1,18 @@
 import type { Client } from "./client.js";
 import type { Cancel } from "./job.js";
 import { Job } from "./job.js";
+import { scheduleOptions, type ScheduleOptions } from "./options.gen.js";
+import { encodeOptions } from "./options.js";
 import { newJob, type EnqueueOptions, type Task } from "./task.js";
 import { tidy } from "./tidy.js";
 import type { State } from "./types.js";
 import type { Json } from "./wire.js";
 
 /** Schedule makes jobs over time. docs/schedules.md explains the fields. */
-export interface Schedule {
+export interface Schedule extends ScheduleOptions {
   name: string;
   /** spec: cron ("0 2 * * mon-fri"), "@daily", "@every 90s" or "@at 2027-01-31T09:00:00+01:00". */
   spec: string;
-  /** zone: an IANA name, for example Europe/Berlin. Default: UTC. */
-  zone?: string;
-  start?: Date;
-  end?: Date;
-  jitterMs?: number;
-  spread?: boolean;
-  /** misfireGraceMs: a run that would start later than this is missed; -1: never. */
-  misfireGraceMs?: number;
-  catchUp?: "latest" | "all" | "skip";
-  maxInstances?: number;
-  overlap?: "skip" | "queue";
-  minIntervalMs?: number;
-  group?: string;
-  description?: string;
 }
 
 export interface ScheduleStatus {
@@ -215,12 +203,6 @@ export class Schedules {
 }
 
 /** wire is a schedule as the API has it, without its job. */
-function wire({ start, end, catchUp, overlap, ...rest }: Schedule): Json {
-  return {
-    ...rest,
-    startMs: start && String(start.getTime()),
-    endMs: end && String(end.getTime()),
-    catchUp: catchUp && "CATCH_UP_" + catchUp.toUpperCase(),
-    overlap: overlap && "OVERLAP_" + overlap.toUpperCase(),
-  };
+function wire(schedule: Schedule): Json {
+  return encodeOptions(scheduleOptions, schedule);
 }

@@ -1,5 +1,6 @@
 import { spawn } from "node:child_process";
 import { createServer, type AddressInfo } from "node:net";
+import { isDeepStrictEqual } from "node:util";
 import { Client } from "./client.js";
 import { decode, encode } from "./json.js";
 import { envelope, toBase64, type Json } from "./wire.js";
@@ -88,7 +89,7 @@ export class FakeCluster {
   readonly jobs: FakeJob[] = [];
   readonly client: Client;
   private readonly ended = new Map<string, () => void>();
-  private readonly keys = new Map<string, string>();
+  private readonly keys = new Map<string, { id: string; job: Json }>();
 
   constructor(private readonly handlers: Record<string, (args: never, run: Run) => unknown> = {}) {
     this.client = new Client({
@@ -109,8 +110,12 @@ export class FakeCluster {
     switch (method) {
       case "OpenSession":
         return json({ session: "1" });
-      case "Enqueue":
-        return json(this.add(request["job"] as Json));
+      case "Enqueue": {
+        const added = this.add(request["job"] as Json),
+          error = added["error"] as { reason: string; message: string } | undefined;
+        if (!error) return json(added);
+        return Response.json(refusal("already_exists", error.reason, error.message), { status: 409 });
+      }
       case "EnqueueMany":
         return json({ results: (request["jobs"] as Json[]).map((one) => this.add(one)) });
     }
@@ -121,12 +126,7 @@ export class FakeCluster {
       );
     }
     if (!job) {
-      const info = Buffer.concat([Buffer.from([10, 11]), Buffer.from("UNKNOWN_JOB")]).toString("base64");
-      const error = {
-        code: "not_found",
-        message: "there is no such job",
-        details: [{ type: "google.rpc.ErrorInfo", value: info }],
-      };
+      const error = refusal("not_found", "UNKNOWN_JOB", "there is no such job");
       return method === "WatchJob" || method === "StreamOutput"
         ? stream({ error }, true)
         : Response.json(error, { status: 404 });
@@ -155,9 +155,13 @@ export class FakeCluster {
 
   private add(job: Json): Json {
     const text = (name: string) => job[name] as string | undefined;
-    const key = text("idempotencyKey") && `${text("user") ?? ""} ${text("idempotencyKey")}`,
+    const key = text("idempotencyKey") && `${text("user") ?? ""}\0${text("idempotencyKey")}`,
       known = key && this.keys.get(key);
-    if (known) return { id: known, deduplicated: true };
+    if (known) {
+      if (isDeepStrictEqual(meaning(known.job), meaning(job))) return { id: known.id, deduplicated: true };
+      const message = `idempotency key ${text("idempotencyKey")} was used for another job`;
+      return { error: { reason: "KEY_REUSED", code: "FL1216", message } };
+    }
     const id = String(this.jobs.length + 1);
     const added: FakeJob = {
       id,
@@ -170,7 +174,7 @@ export class FakeCluster {
       output: "",
     };
     this.jobs.push(added);
-    if (key) this.keys.set(key, id);
+    if (key) this.keys.set(key, { id, job });
     const most = (job["limits"] as { maxAttempts?: number } | undefined)?.maxAttempts ?? 4;
     if (this.handlers[added.kind]) void this.run(added, most);
     return { id };
@@ -201,6 +205,20 @@ export class FakeCluster {
     Object.assign(job, end);
     if (job.state !== "PENDING") this.ended.get(job.id)?.();
   }
+}
+
+/** meaning drops the fields that have their default, as the cluster does before it compares two jobs. */
+function meaning(job: Json): Json {
+  const defaults: Json = { queue: "default", delayMs: "0", memoryBytes: "0", labels: {} };
+  return Object.fromEntries(
+    Object.entries(job).filter(([name, value]) => value && !isDeepStrictEqual(value, defaults[name])),
+  );
+}
+
+/** refusal is the error of a call, with its reason in a google.rpc.ErrorInfo. */
+function refusal(code: string, reason: string, message: string): Json {
+  const value = Buffer.concat([Buffer.from([10, reason.length]), Buffer.from(reason)]).toString("base64");
+  return { code, message, details: [{ type: "google.rpc.ErrorInfo", value }] };
 }
 
 function wire({ state, result, ...job }: FakeJob): Json {

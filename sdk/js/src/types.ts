@@ -1,4 +1,6 @@
 import { decode } from "./json.js";
+import { jobOptions, type EnqueueOptions } from "./options.gen.js";
+import { decodeOptions } from "./options.js";
 import { fromBase64, type Json } from "./wire.js";
 
 /** State of a job. The last four are final and never change. */
@@ -51,6 +53,9 @@ export interface JobInfo {
   labels: Record<string, string>;
   progress?: Progress;
   coordinator?: string;
+  memoryBytes?: number;
+  /** options has the job's own values of the options that it could inherit, such as leaseMs. */
+  options?: EnqueueOptions;
   /** schedule that made the job, and for which fire time. */
   schedule?: string;
   fireTime?: Date;
@@ -82,6 +87,7 @@ export function argsOf(m: Json): unknown {
 export function jobInfo(m: Json): JobInfo {
   const text = m as Wire,
     count = (name: string) => Number(m[name] ?? 0);
+  const { limits, options } = m;
   return {
     id: text["id"] ?? "0",
     kind: text["kind"] ?? "",
@@ -104,6 +110,8 @@ export function jobInfo(m: Json): JobInfo {
     labels: (m["labels"] as Record<string, string> | undefined) ?? {},
     progress: progressOf(m["progress"]),
     coordinator: text["coordinator"],
+    memoryBytes: count("memoryBytes") || undefined,
+    options: (limits ?? options) ? decodeOptions(jobOptions, { limits, options }) : undefined,
     schedule: text["schedule"],
     fireTime: time(m["fireMs"]),
     retryOf: text["retryOf"],

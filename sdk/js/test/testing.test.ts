@@ -37,6 +37,16 @@ test("a producer is tested without a cluster", async () => {
   );
   const waits = await client.enqueue("other", 1, { idempotencyKey: "k" });
   assert.equal((await client.enqueue("other", 1, { idempotencyKey: "k" })).id, waits.id);
+  const same = await client.enqueue("other", 1, { idempotencyKey: "k", queue: "default", priority: 0 });
+  assert.equal(same.id, waits.id);
+  await assert.rejects(
+    client.enqueue("other", 2, { idempotencyKey: "k" }),
+    (error) => reasonOf(error) === "KEY_REUSED",
+  );
+  const [reused] = await client.enqueueMany([
+    { task: "other", args: 1, options: { idempotencyKey: "k", maxAttempts: 2 } },
+  ]);
+  assert.equal(reasonOf(reused), "KEY_REUSED");
   const ended = waits.ended();
   assert.equal(await waits.cancel(), true);
   assert.equal((await ended).state, "cancelled");

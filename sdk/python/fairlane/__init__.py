@@ -17,8 +17,9 @@ from ._errors import (
     UnknownOutcome,
 )
 from ._messages import Chunk, CoordinatorInfo, Counts, Event, JobInfo, Progress, QueueInfo, ScheduleInfo, Tick, Why
+from ._options_gen import Options, QueueSettings, ScheduleOptions
 from ._run import Cancelled, ClaimLost, Discard, Draining, GiveBack, JobFilter, RetryAfter, Run, Snooze, Stopped, WorkerEvent, current_run
-from ._task import Options, ScheduleOptions, Task, task
+from ._task import Task, task
 from ._worker import Worker
 
 __version__ = "0.1.0"
@@ -51,6 +52,7 @@ __all__ = [
     "Options",
     "Progress",
     "QueueInfo",
+    "QueueSettings",
     "RetryAfter",
     "Run",
     "ScheduleInfo",

@@ -19,7 +19,8 @@ from ._errors import FairlaneError
 from ._http import LoopIO
 from ._messages import Chunk, CoordinatorInfo, Event, JobInfo, QueueInfo, ScheduleInfo, Tick, Why
 from ._operations import EventReader, Operations, OutputReader, QueueReader
-from ._task import JobFilter, Options, ScheduleOptions, Task, checked, filter_message, read_result
+from ._options_gen import Options, QueueSettings, ScheduleOptions
+from ._task import JobFilter, Task, checked, filter_message, read_result
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -195,6 +196,10 @@ class AsyncClient:
                 yield await reader.next()
         finally:
             reader.close()
+
+    async def set_queue(self, name: str, **settings: Unpack[QueueSettings]) -> QueueInfo:
+        """Change the given settings of a queue, and create it if there is none. The key needs the role operator."""
+        return await self._operations.set_queue(name, settings)
 
     async def pause_queue(self, name: str) -> None:
         """Start no more jobs of a queue; what runs goes on."""

@@ -18,7 +18,8 @@ from ._errors import FairlaneError, InvalidArgument
 from ._http import BlockingIO, run
 from ._messages import Chunk, CoordinatorInfo, Event, JobInfo, QueueInfo, ScheduleInfo, Tick, Why
 from ._operations import EventReader, Operations, OutputReader, QueueReader
-from ._task import JobFilter, Options, ScheduleOptions, Task, checked, filter_message, read_result
+from ._options_gen import Options, QueueSettings, ScheduleOptions
+from ._task import JobFilter, Task, checked, filter_message, read_result
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -237,6 +238,10 @@ class Client:
                 yield run(reader.next())
         finally:
             reader.close()
+
+    def set_queue(self, name: str, **settings: Unpack[QueueSettings]) -> QueueInfo:
+        """Change the given settings of a queue, and create it if there is none. The key needs the role operator."""
+        return run(self._operations.set_queue(name, settings))
 
     def pause_queue(self, name: str) -> None:
         """Start no more jobs of a queue; what runs goes on."""

@@ -12,37 +12,15 @@ from ._aio import AsyncClient
 from ._client import Client
 from ._core import Message, from_bytes
 from ._errors import FairlaneError, InvalidArgument
+from ._failure import failure
 from ._messages import JobInfo, read
 from ._operations import Operations
-from ._run import Run, Stopped, current_run
+from ._recording import Recorder
+from ._run import Run, current_run
 from ._session import outcome
 from ._task import Task
-from ._worker import failure
 
 _FINAL = ("JOB_STATE_SUCCEEDED", "JOB_STATE_FAILED", "JOB_STATE_CANCELLED")
-
-
-class Recorder:
-    """Keeps what a handler writes and reports."""
-
-    def __init__(self) -> None:
-        self.output = bytearray()
-        self.reports: list[tuple[float, str]] = []
-        self.stop: type[Stopped] | None = None
-
-    def write(self, data: bytes, wait: bool) -> None:
-        if self.stop:
-            raise self.stop
-        self.output += data
-
-    def room(self) -> None:
-        pass
-
-    def progress(self, fraction: float, message: str) -> None:
-        self.reports.append((fraction, message))
-
-    def why(self, within: float) -> type[Stopped] | None:
-        return self.stop
 
 
 class _Stream:
@@ -127,13 +105,13 @@ class FakeCore:
         name = (new.get("user", ""), new.get("idempotencyKey", ""))
         if name[1] and retry_of == "0" and name in self._keys:
             id, former = self._keys[name]
-            if former == new:
+            if _meaning(former) == _meaning(new):
                 return {"id": id, "deduplicated": True}
             return {"error": {"reason": "KEY_REUSED", "code": "FL1216", "message": f"idempotency key {name[1]} was used for another job"}}
         id = str(len(self.jobs) + 1)
         self._keys[name] = (id, new)
         most = new.get("limits", {}).get("maxAttempts", 4)
-        seen = {key: value for key, value in new.items() if key not in ("limits", "delayMs", "runAtMs")}
+        seen = {key: value for key, value in new.items() if key not in ("delayMs", "runAtMs")}
         state = "JOB_STATE_SCHEDULED" if "delayMs" in new or "runAtMs" in new else "JOB_STATE_PENDING"
         self.jobs[id] = {"queue": "default", **seen, "id": id, "state": state, "maxAttempts": most, "retryOf": retry_of, "new": new}
         return {"id": id}
@@ -175,6 +153,12 @@ class FakeCore:
         thread.start()
         thread.join()
         return outcomes[0]
+
+
+def _meaning(job: Message) -> Message:
+    """Drop the fields that have their default, as the cluster does before it compares two jobs."""
+    zero = (("queue", "default"), ("delayMs", "0"))
+    return {key: value for key, value in job.items() if value and (key, value) not in zero}
 
 
 async def _finish(result: Any) -> Any:

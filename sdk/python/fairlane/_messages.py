@@ -6,22 +6,14 @@ import base64
 import functools
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, fields
-from datetime import datetime, timedelta, timezone
+from datetime import datetime
 from typing import Any, TypeVar
 
+from ._options import decode, moment
+from ._options_gen import JOB, QUEUE, Options, QueueSettings
+
 T = TypeVar("T")
-
-
-def moment(ms: str | int) -> datetime | None:
-    """Turn the cluster's time into ours; 0: there is none."""
-    return datetime.fromtimestamp(int(ms) / 1000, timezone.utc) if int(ms) else None
-
-
-def millis(what: datetime | timedelta) -> str:
-    """Turn a time or a duration into what the cluster takes."""
-    if isinstance(what, datetime):
-        what = what - datetime(1970, 1, 1, tzinfo=timezone.utc)
-    return str(what // timedelta(milliseconds=1))
+_NESTED = {name: option for name, option in JOB.items() if option.parent}
 
 
 def enum_word(text: str) -> str:
@@ -41,13 +33,16 @@ def _labels() -> Any:
 
 @functools.cache
 def _fields(cls: Any) -> dict[str, tuple[str, Callable[[Any], Any]]]:
-    return {one.metadata["json"]: (one.name, one.metadata["read"]) for one in fields(cls)}
+    return {one.metadata["json"]: (one.name, one.metadata["read"]) for one in fields(cls) if one.metadata}
 
 
 def read(cls: type[T], message: Mapping[str, Any]) -> T:
     """Make one of the classes below of the cluster's JSON, which leaves out zeros."""
     known = _fields(cls)
-    return cls(**{known[name][0]: known[name][1](value) for name, value in message.items() if name in known})
+    values = {known[name][0]: known[name][1](value) for name, value in message.items() if name in known}
+    if cls is JobInfo and ("limits" in message or "options" in message):
+        values["options"] = decode(_NESTED, message)
+    return cls(**values)
 
 
 @dataclass(frozen=True)
@@ -92,6 +87,8 @@ class JobInfo:
     fire_cause: str = _json("fireCause", str, "")
     memory: int = _json("memoryBytes", int, 0)
     lane: int = _json("lane", int, 0)
+    options: Options = field(default_factory=Options)
+    """The job's own values of the options that it could inherit from its queue, such as ``lease``."""
 
     @property
     def final(self) -> bool:
@@ -138,6 +135,10 @@ class QueueInfo:
     paused: bool = _json("paused", bool, False)
     counts: Counts = _json("counts", lambda message: read(Counts, message), Counts())
     users: int = _json("users", int, 0)
+    settings: QueueSettings = field(
+        default_factory=QueueSettings, hash=False, metadata={"json": "settings", "read": functools.partial(decode, QUEUE)}
+    )
+    """The queue's own settings, without those that come from the cluster."""
 
 
 @dataclass(frozen=True)

@@ -11,7 +11,9 @@ from ._codec import Codec, decode_job, decode_result, encode_job
 from ._core import Call, Core, Follower, Message, from_bytes, logger
 from ._errors import FairlaneError, InvalidArgument, NoAnswer, body_error, job_error
 from ._http import clock
-from ._messages import Chunk, CoordinatorInfo, Event, JobInfo, Progress, QueueInfo, ScheduleInfo, Tick, Why, enum_word, millis, read
+from ._messages import Chunk, CoordinatorInfo, Event, JobInfo, Progress, QueueInfo, ScheduleInfo, Tick, Why, enum_word, read
+from ._options import encode, millis
+from ._options_gen import QUEUE, QueueSettings
 
 T = TypeVar("T")
 
@@ -165,6 +167,11 @@ class Operations:
     async def queue(self, name: str) -> QueueInfo:
         """Read one queue."""
         return read(QueueInfo, (await self.core.read("QueueService/GetQueue", {"name": name}, self._deadline()))["queue"])
+
+    async def set_queue(self, name: str, settings: QueueSettings) -> QueueInfo:
+        """Change settings of a queue."""
+        message = {"name": name, "settings": encode(QUEUE, settings)}
+        return read(QueueInfo, (await self.core.numbered("QueueService/SetQueue", message, self._deadline(), keyed=True))["queue"])
 
     async def pause_queue(self, name: str, pause: bool) -> None:
         """Pause or resume a queue; the same again changes nothing."""

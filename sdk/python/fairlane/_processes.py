@@ -21,8 +21,10 @@ from multiprocessing.connection import Connection
 from typing import TYPE_CHECKING, Any
 
 from ._core import logger
+from ._failure import Failure, failure
 from ._http import clock
 from ._lease import Claim
+from ._lifespan import Around, Lifespan
 from ._messages import JobInfo
 from ._run import Cancelled, ClaimLost, Discard, Draining, GiveBack, RetryAfter, Run, Snooze, Stopped, current_run
 from ._task import Task
@@ -30,8 +32,7 @@ from ._task import Task
 if TYPE_CHECKING:
     from multiprocessing.context import SpawnProcess
 
-    from ._worker import Lifespan
-
+PROCESS = "fairlane handler"  # how processes of handlers are named
 STARTUP = 600.0  # seconds in which a process must have imported the tasks, and loaded what they need
 GOODBYE = 5.0  # seconds for idle processes to end by themselves
 _REASONS: dict[str, type[Stopped]] = {why.reason: why for why in (ClaimLost, Cancelled, Draining)}
@@ -41,8 +42,6 @@ class _Child:
     """One process, as the worker sees it."""
 
     def __init__(self, lifespan: Lifespan | None) -> None:
-        from ._worker import PROCESS
-
         context = multiprocessing.get_context("spawn")
         self.pipe, theirs = context.Pipe()
         self.process: SpawnProcess = context.Process(target=_child, args=(theirs, lifespan), name=PROCESS)
@@ -187,8 +186,6 @@ class _Broken(Exception):
 
 
 def _failed(why: str) -> BaseException:
-    from ._worker import Failure
-
     return Failure(why)
 
 
@@ -232,8 +229,6 @@ class _PipeSink:
 
 def _child(pipe: Connection, lifespan: Lifespan | None) -> None:
     """Run jobs until the worker is gone."""
-    from ._worker import Around, failure
-
     for number in (signal.SIGINT, signal.SIGTERM):
         # A signal for the whole group is for the worker, which tells us. It gets a function, because a signal that is ignored stays
         # ignored in programs that a handler starts.
@@ -291,8 +286,6 @@ def _child(pipe: Connection, lifespan: Lifespan | None) -> None:
 def _run(
     sink: _PipeSink, task: Task[Any, Any], job: JobInfo, message: dict[str, Any], loop: asyncio.AbstractEventLoop
 ) -> tuple[bytes, BaseException | None]:
-    from ._worker import failure
-
     run = Run(job, sink)
     current_run.set(run)
     try:

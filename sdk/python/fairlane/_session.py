@@ -19,7 +19,7 @@ from ._errors import FairlaneError, body_error
 from ._http import clock, run
 from ._key import is_key_refusal
 from ._lease import Claim, Claims, State
-from ._messages import millis
+from ._options import millis
 from ._output import FINISH, UNACKNOWLEDGED, Output, Sender, cut
 from ._run import Cancelled, ClaimLost, Discard, Draining, GiveBack, RetryAfter, Snooze
 

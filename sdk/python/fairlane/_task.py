@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 import base64
-import difflib
 import importlib
 import inspect
 import typing
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, Any, Generic, Literal, Protocol, TypedDict, TypeVar, cast, overload
+from datetime import datetime
+from typing import TYPE_CHECKING, Any, Generic, Protocol, TypedDict, TypeVar, cast, overload
 
 from . import _values
 from ._errors import InvalidArgument
-from ._messages import millis
+from ._options import encode, encode_value, unknown_option
+from ._options_gen import JOB, SCHEDULE, Option, Options, ScheduleOptions
+from ._recording import RecordingRun
 from ._run import Run
 
 if TYPE_CHECKING:
@@ -21,29 +22,6 @@ if TYPE_CHECKING:
 
 A = TypeVar("A")
 R = TypeVar("R")
-
-
-class Options(TypedDict, total=False):
-    """Where, when and how a job runs. What is left out is the queue's setting, then the cluster's."""
-
-    queue: str
-    user: str
-    priority: int
-    delay: timedelta
-    run_at: datetime
-    idempotency_key: str
-    memory: int
-    labels: Mapping[str, str]
-    coordinator: str
-    insert_front: bool
-    max_attempts: int
-    max_run: timedelta
-    lease: timedelta
-    heartbeat: timedelta
-    backoff: timedelta
-    backoff_most: timedelta
-    exclusion_window: timedelta
-    on_timeout: Literal["retry", "fail"]
 
 
 class JobFilter(TypedDict, total=False):
@@ -68,113 +46,14 @@ def filter_message(selected: JobFilter) -> dict[str, Any]:
         if name == "states":
             message[name] = [f"JOB_STATE_{state.upper()}" for state in cast(Sequence[str], value)]
         elif name.startswith("enqueued"):
-            message["enqueuedFromMs" if name == "enqueued_from" else "enqueuedBeforeMs"] = _option(name, value, "Ms")
+            time = Option("", "enqueuedFromMs" if name == "enqueued_from" else "enqueuedBeforeMs", "time")
+            message[time.json] = encode_value(name, value, time)
         else:
             message[name] = value
     return message
 
 
-class ScheduleOptions(Options, total=False):
-    """When a schedule fires, and what the jobs are like that it makes."""
-
-    zone: str
-    start: datetime
-    end: datetime
-    jitter: timedelta
-    spread: bool
-    misfire_grace: timedelta | None
-    catch_up: Literal["latest", "all", "skip"]
-    max_instances: int
-    overlap: Literal["skip", "queue"]
-    min_interval: timedelta
-    group: str
-    description: str
-
-
-# Options by their JSON names: of the job, of its limits, and of a schedule.
-_JOB = {
-    "queue": "queue",
-    "user": "user",
-    "priority": "priority",
-    "delay": "delayMs",
-    "run_at": "runAtMs",
-    "idempotency_key": "idempotencyKey",
-    "memory": "memoryBytes",
-    "labels": "labels",
-    "coordinator": "coordinator",
-    "insert_front": "insertFront",
-}
-_LIMITS = {
-    "max_attempts": "maxAttempts",
-    "max_run": "maxRunMs",
-    "lease": "leaseMs",
-    "heartbeat": "heartbeatMs",
-    "backoff": "backoffFirstMs",
-    "backoff_most": "backoffMostMs",
-    "exclusion_window": "exclusionWindowMs",
-    "on_timeout": "onTimeout",
-}
-_SCHEDULE = {
-    "zone": "zone",
-    "start": "startMs",
-    "end": "endMs",
-    "jitter": "jitterMs",
-    "spread": "spread",
-    "misfire_grace": "misfireGraceMs",
-    "catch_up": "catchUp",
-    "max_instances": "maxInstances",
-    "overlap": "overlap",
-    "min_interval": "minIntervalMs",
-    "group": "group",
-    "description": "description",
-}
-_TIMES = {"run_at", "start", "end", "enqueued_from", "enqueued_before"}
-_WORDS = {
-    "on_timeout": ("ON_TIMEOUT", ("retry", "fail")),
-    "catch_up": ("CATCH_UP", ("latest", "all", "skip")),
-    "overlap": ("OVERLAP", ("skip", "queue")),
-}
-
-
-def _option(name: str, value: Any, json_name: str) -> Any:
-    """Turn an option into what the cluster takes, and refuse what would lose its meaning on the way."""
-    if json_name.endswith("Ms"):
-        if name == "misfire_grace" and value is None:
-            return "-1"
-        if name in _TIMES:
-            if not isinstance(value, datetime) or value.tzinfo is None:
-                raise InvalidArgument(f"{name} is {value!r}; want a datetime with a zone, for example datetime.now(timezone.utc)")
-        elif not isinstance(value, timedelta):
-            raise InvalidArgument(f"{name} is {value!r}; want a timedelta, for example timedelta(seconds=60)")
-        elif value < timedelta(0):
-            raise InvalidArgument(f"{name} is {value}; want 0 or more")
-        return millis(value)
-    if name in _WORDS:
-        prefix, words = _WORDS[name]
-        if value not in words:
-            raise InvalidArgument(f"{name} is {value!r}; want {' or '.join(words)}")
-        return f"{prefix}_{value.upper()}"
-    kinds: dict[str, Any] = {
-        "labels": Mapping,
-        "spread": bool,
-        "insert_front": bool,
-        "priority": int,
-        "memory": int,
-        "max_attempts": int,
-        "max_instances": int,
-    }
-    if not isinstance(value, kinds.get(name, str)):
-        raise InvalidArgument(f"{name} is {value!r}; want {'a dict' if name == 'labels' else kinds.get(name, str).__name__}")
-    return dict(value) if name == "labels" else value
-
-
 _WANT = "want def f(args) or def f(args, run: Run). Several arguments go into one dataclass, dict or list"
-
-
-def unknown_option(name: str, known: typing.Iterable[str]) -> InvalidArgument:
-    """Say that there is no such option, and which one may be meant."""
-    near = difflib.get_close_matches(name, list(known), 1)
-    return InvalidArgument(f"there is no option {name}" + (f"; {near[0]} may be meant" if near else f"; there are {', '.join(known)}"))
 
 
 class Task(Generic[A, R]):
@@ -248,27 +127,14 @@ class Task(Generic[A, R]):
             raise TypeError(f"{self.kind} has no handler here")
         if self._parameters == 1:
             return self.handler(args)
-        if run is None:
-            from .testing import FakeRun
-
-            run = FakeRun()
-        return self.handler(args, run)
+        return self.handler(args, RecordingRun() if run is None else run)
 
     def message(self, args: Any, options: Mapping[str, Any], *, check_only: bool = False) -> dict[str, Any]:
         """Make the job as the cluster takes it."""
-        job: dict[str, Any] = {"kind": self.kind}
-        limits: dict[str, Any] = {}
-        for name, value in {**self.defaults, **options}.items():
-            if name in _JOB:
-                job[_JOB[name]] = _option(name, value, _JOB[name])
-            elif name in _LIMITS:
-                limits[_LIMITS[name]] = _option(name, value, _LIMITS[name])
-            else:
-                raise unknown_option(name, [*_JOB, *_LIMITS])
-        if "backoff" in options or "backoff" in self.defaults:
-            limits.setdefault("backoffFactorPercent", 200)
-        if limits:
-            job["limits"] = limits
+        values = {**self.defaults, **options}
+        if "backoff" in values:
+            values.setdefault("backoff_factor_percent", 200)
+        job: dict[str, Any] = {"kind": self.kind, **encode(JOB, values)}
         if check_only:
             return job
         if isinstance(args, (bytes, bytearray)):
@@ -283,14 +149,9 @@ class Task(Generic[A, R]):
 
     def schedule_message(self, name: str, spec: str, args: Any, options: Mapping[str, Any]) -> dict[str, Any]:
         """Make a schedule as the cluster takes it."""
-        own = {key: value for key, value in options.items() if key in _SCHEDULE}
-        job = self.message(args, {key: value for key, value in options.items() if key not in _SCHEDULE})
-        return {
-            "name": name,
-            "spec": spec,
-            "job": job,
-            **{_SCHEDULE[key]: _option(key, value, _SCHEDULE[key]) for key, value in own.items()},
-        }
+        own = {key: value for key, value in options.items() if key in SCHEDULE}
+        job = self.message(args, {key: value for key, value in options.items() if key not in SCHEDULE})
+        return {"name": name, "spec": spec, "job": job, **encode(SCHEDULE, own)}
 
     def read_args(self, job: Mapping[str, Any]) -> Any:
         """Read the arguments of a job that the cluster hands out."""

@@ -13,9 +13,7 @@ import pickle
 import random
 import signal
 import threading
-import traceback
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
-from contextlib import AbstractAsyncContextManager
 from datetime import timedelta
 from types import FrameType, TracebackType
 from typing import Any
@@ -24,73 +22,23 @@ from ._client import Client, seconds
 from ._codec import decode_job, encode_result
 from ._core import Core, logger
 from ._errors import FairlaneError, InvalidArgument
+from ._failure import Failure, failure
 from ._http import BlockingIO, run
 from ._lease import Claim
+from ._lifespan import Around, Lifespan
 from ._messages import JobInfo, read
 from ._operations import Operations
-from ._run import Discard, GiveBack, RetryAfter, Run, Snooze, WorkerEvent, current_run
+from ._processes import PROCESS, Pool
+from ._run import Discard, Run, Snooze, WorkerEvent, current_run
 from ._session import Session, register
 from ._task import Task
 
 KINDS = 1000  # that a worker can name
-PROCESS = "fairlane handler"  # how processes of handlers are named
-_HERE = os.path.dirname(__file__)
-
-
-Lifespan = Callable[[], AbstractAsyncContextManager[Any]]
-
-
-class Failure(Exception):
-    """What a handler raised, with its stack, in words."""
-
-
-def failure(error: BaseException) -> BaseException:
-    """Turn what a handler raised into what is reported."""
-    if isinstance(error, (Discard, GiveBack, RetryAfter, Snooze, Failure)):
-        return error
-    trace: TracebackType | None = error.__traceback__
-    while trace and os.path.dirname(trace.tb_frame.f_code.co_filename) == _HERE:
-        trace = trace.tb_next  # our own frames say nothing
-    first = "".join(traceback.format_exception_only(type(error), error)).strip()
-    stack = "".join(traceback.format_exception(type(error), error, trace))
-    told = Failure(f"{first}\n\n{stack}")
-    told.__cause__ = error
-    return told
 
 
 def is_coroutine_handler(task: Task[Any, Any]) -> bool:
     """Report whether the handler belongs on an event loop."""
     return inspect.iscoroutinefunction(inspect.unwrap(task.handler)) if task.handler else False
-
-
-class Around:
-    """A lifespan, entered and left in one task, as the cancel scopes of anyio want it."""
-
-    def __init__(self, lifespan: Lifespan) -> None:
-        self._lifespan = lifespan
-
-    async def enter(self) -> None:
-        """Begin it, or raise what it raises."""
-        entered: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._over = asyncio.Event()
-
-        async def live() -> None:
-            try:
-                async with self._lifespan():
-                    entered.set_result(None)
-                    await self._over.wait()
-            except BaseException as error:
-                if entered.done():
-                    raise
-                entered.set_exception(error)
-
-        self._task = asyncio.create_task(live())
-        await entered
-
-    async def leave(self) -> None:
-        """End it."""
-        self._over.set()
-        await self._task
 
 
 class HandlerLoop:
@@ -338,8 +286,6 @@ class Worker:
         core.scope.patient = True
         try:
             if self._processes:
-                from ._processes import Pool
-
                 self._pool = Pool(self._stop_within, self._jobs_per_process, self._lifespan)
             elif self._lifespan or any(map(is_coroutine_handler, self._tasks.values())):
                 self._loop = HandlerLoop(self._lifespan, self._program_loop)

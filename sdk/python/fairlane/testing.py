@@ -12,36 +12,17 @@ import urllib.request
 from collections.abc import Generator
 from contextlib import contextmanager
 
-from ._fake import FakeAsyncClient, FakeClient, Recorder
-from ._messages import JobInfo
-from ._run import Cancelled, Run, Stopped
+from ._fake import FakeAsyncClient, FakeClient
+from ._recording import RecordingRun
 
 __all__ = ["FakeAsyncClient", "FakeClient", "FakeRun", "cluster"]
 
 
-class FakeRun(Run):
+class FakeRun(RecordingRun):
     """A run for a test that calls a handler as a function: ``resize(Resize(url), FakeRun())``.
 
     ``output`` and ``reports`` have what the handler wrote and reported.
     """
-
-    def __init__(self, job: JobInfo | None = None) -> None:
-        self._recorder = Recorder()
-        super().__init__(job or JobInfo(id=1, kind="test", attempt=1, fence=1, max_attempts=4), self._recorder)
-
-    @property
-    def output(self) -> bytes:
-        """All that was written."""
-        return bytes(self._recorder.output)
-
-    @property
-    def reports(self) -> list[tuple[float, str]]:
-        """All reports of progress."""
-        return self._recorder.reports
-
-    def stop(self, why: type[Stopped] = Cancelled) -> None:
-        """Make the handler see that its run is over."""
-        self._recorder.stop = why
 
 
 @contextmanager

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import ast
+import graphlib
 import os
 import re
 import shutil
@@ -122,6 +124,22 @@ if __name__ == "__main__":
             process.terminate()
             log.append(process.communicate(timeout=30)[1])
         self.assertEqual(process.returncode, 0, log)
+
+    def test_imports_have_no_cycle(self) -> None:
+        """Imports that run are at the top of a module, form no cycle, and never reach the test helpers."""
+        graph: dict[str, set[str]] = {}
+        for path in (ROOT / "fairlane").glob("*.py"):
+            tree = ast.parse(path.read_text())
+            graph[path.stem] = set()
+            for statement in tree.body:
+                if isinstance(statement, ast.If) and ast.unparse(statement.test) == "TYPE_CHECKING":
+                    continue
+                for node in ast.walk(statement):
+                    if isinstance(node, ast.ImportFrom) and node.level:
+                        self.assertIs(node, statement, f"{path.name}:{node.lineno} hides an import")
+                        graph[path.stem] |= {node.module} if node.module else {name.name for name in node.names}
+        graphlib.TopologicalSorter(graph).prepare()
+        self.assertEqual([name for name, imported in graph.items() if imported & {"testing", "_fake"}], ["testing"])
 
     def test_import_connects_and_starts_nothing(self) -> None:
         program = "import threading, fairlane, os; print(threading.active_count(), len(os.listdir('/dev/fd')))"

@@ -145,6 +145,10 @@ class ValuesTest(unittest.TestCase):
         job = fl.enqueue(half, 4, user="ana", idempotency_key="k", delay=timedelta(hours=1))
         self.assertEqual([(one.kind, one.user, one.state, one.json) for one in fl.jobs], [("half", "ana", "scheduled", "4")])
         self.assertTrue(fl.enqueue(half, 4, user="ana", idempotency_key="k", delay=timedelta(hours=1)).deduplicated)
+        same = fl.enqueue(half, 4, user="ana", idempotency_key="k", delay=timedelta(hours=1), queue="default", priority=0)
+        self.assertEqual(same.id, job.id)
+        with self.assertRaisesRegex(FairlaneError, "another job"):
+            fl.enqueue(half, 6, user="ana", idempotency_key="k", delay=timedelta(hours=1))
         self.assertEqual((job.wait(), [chunk.data for chunk in job.stream()]), (2.0, [b"1"]))
         with self.assertRaises(JobFailed) as caught:
             fl.enqueue(half, 3).wait()

@@ -1,0 +1,80 @@
+package fairlane
+
+import (
+	"context"
+
+	"google.golang.org/protobuf/proto"
+
+	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
+)
+
+// QueueOption is a setting for [Client.SetQueue]: one of the functions named Queue..., such as
+// [QueueMaxRunning], or an [EnqueueOption] that jobs inherit from their queue, such as [MaxAttempts].
+type QueueOption interface {
+	setQueue(*fairlanev1.QueueSettings) error
+}
+
+// The modes for [QueueMode].
+const (
+	DefaultMode = fairlanev1.QueueMode_QUEUE_MODE_UNSPECIFIED // the cluster's mode
+	RoundRobin  = fairlanev1.QueueMode_QUEUE_MODE_ROUND_ROBIN
+	FIFO        = fairlanev1.QueueMode_QUEUE_MODE_FIFO
+)
+
+type queueOption func(*fairlanev1.QueueSettings)
+
+func (set queueOption) setQueue(s *fairlanev1.QueueSettings) error {
+	set(s)
+	return nil
+}
+
+func (set EnqueueOption) setQueue(s *fairlanev1.QueueSettings) error {
+	job := &fairlanev1.NewJob{Limits: s.Limits, Options: s.Options}
+	set(job)
+	s.Limits, s.Options, job.Limits, job.Options = job.Limits, job.Options, nil, nil
+	for field := range job.ProtoReflect().Range {
+		return invalidArgument(string(field.Name()), "is an option of a job, which a queue has no default for; give it to Enqueue")
+	}
+	return nil
+}
+
+// SetQueue changes the given settings of a queue and leaves the others as they are. It creates the
+// queue if there is none. It needs a key with the role operator.
+func (c *Client) SetQueue(ctx context.Context, name string, options ...QueueOption) (*fairlanev1.Queue, error) {
+	settings := &fairlanev1.QueueSettings{}
+	for _, option := range options {
+		if err := option.setQueue(settings); err != nil {
+			return nil, err
+		}
+	}
+	if err := checkEncodes("queue", &fairlanev1.SetQueueRequest{Name: name, Settings: settings}); err != nil {
+		return nil, err
+	}
+	res, err := numbered(ctx, c, true, (*node).SetQueue, func(r *fairlanev1.Repeat) *fairlanev1.SetQueueRequest {
+		return &fairlanev1.SetQueueRequest{Name: name, Settings: settings, Repeat: r}
+	})
+	return res.GetQueue(), err
+}
+
+// Queue reads a queue with its counts and its own settings. The error is ErrUnknownQueue if there
+// is none.
+func (c *Client) Queue(ctx context.Context, name string) (*fairlanev1.Queue, error) {
+	req := &fairlanev1.GetQueueRequest{Name: name}
+	if err := checkEncodes("name", req); err != nil {
+		return nil, err
+	}
+	res, err := read(ctx, c, attemptLimit, (*node).GetQueue, req)
+	return res.GetQueue(), err
+}
+
+// checkEncodes refuses a message with invalid UTF-8, whose error would look like a broken connection.
+func checkEncodes(field string, m proto.Message) error {
+	if _, err := proto.Marshal(m); err != nil {
+		return invalidArgument(field, "has text that is not UTF-8")
+	}
+	return nil
+}
+
+func invalidArgument(field, why string) error {
+	return &Error{Reason: ErrInvalidArgument, Code: "FL1501", Message: field + " " + why, Metadata: map[string]string{"field": field, "code": "FL1501"}}
+}

@@ -1,0 +1,91 @@
+package main
+
+import (
+	"fmt"
+
+	"github.com/fairlane-scheduler/fairlane/internal/options"
+)
+
+func python() string {
+	var f file
+	f.line(`# %s
+# ruff: noqa: E501
+# fmt: off
+"""The options of jobs, schedules and queues: their types, and their places in the API's JSON."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from datetime import datetime, timedelta
+from typing import Literal, NamedTuple, TypedDict
+
+
+class Option(NamedTuple):
+    """How an option is sent: in which nested message ("" for none), under which name, and as what."""
+
+    parent: str
+    json: str
+    unit: str
+    words: Mapping[str, str] = {}
+    unlimited: bool = False`, notice)
+
+	job, schedule, queue := options.In(options.Job), where(options.Schedule, own), options.In(options.Queue)
+	pythonType(&f, "Options(TypedDict", "Where, when and how a job runs. An option that is left out comes from the queue, else from the cluster.", job)
+	pythonType(&f, "ScheduleOptions(Options", "When a schedule fires, and the options of the jobs that it enqueues.", schedule)
+	pythonType(&f, "QueueSettings(TypedDict", "The settings of a queue, including the defaults of its jobs.", queue)
+	f.line("")
+	pythonTable(&f, "JOB", job)
+	pythonTable(&f, "SCHEDULE", schedule)
+	pythonTable(&f, "QUEUE", queue)
+	f.line("\nALIASES = {")
+	for _, o := range job {
+		for _, alias := range o.Aliases {
+			f.line("    %q: %q,", alias, o.Name)
+		}
+	}
+	f.line("}")
+	return f.String()
+}
+
+func pythonType(f *file, head, doc string, list []options.Option) {
+	f.line("\n\nclass %s, total=False):\n    \"\"\"%s\"\"\"\n", head, doc)
+	for _, o := range list {
+		kind, doc := map[options.Unit]string{
+			options.Count: "int", options.Duration: "timedelta", options.Time: "datetime", options.Size: "int", options.Bool: "bool",
+			options.Text: "str", options.Name: "str", options.Labels: "Mapping[str, str]",
+		}[o.Unit], sentence(o)
+		switch {
+		case o.Unit == options.Word && o.Zero != "":
+			kind = "Literal[" + quoted(append(o.Words(), "default"), ", ") + "]"
+			doc += " With default, " + o.Zero + " applies."
+		case o.Unit == options.Word:
+			kind = "Literal[" + quoted(o.Words(), ", ") + "]"
+		case o.Unlimited:
+			kind += " | None"
+			doc += " None means unlimited."
+		}
+		f.line("    %s: %s\n    \"\"\"%s\"\"\"", o.Name, kind, doc)
+	}
+}
+
+func pythonTable(f *file, name string, list []options.Option) {
+	f.line("\n%s = {", name)
+	for _, o := range list {
+		more := ""
+		if o.Unit == options.Word {
+			values := o.Descriptor().Enum().Values()
+			for i, word := range o.Words() {
+				more += fmt.Sprintf(", %q: %q", word, values.Get(i+1).Name())
+			}
+			if o.Zero != "" {
+				more += fmt.Sprintf(`, "default": %q`, values.Get(0).Name())
+			}
+			more = ", {" + more[len(", "):] + "}"
+		}
+		if o.Unlimited {
+			more = ", unlimited=True"
+		}
+		f.line("    %q: Option(%q, %q, %q%s),", o.Name, o.Parent(), o.Descriptor().JSONName(), unitNames[o.Unit], more)
+	}
+	f.line("}")
+}

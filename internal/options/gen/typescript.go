@@ -1,0 +1,82 @@
+package main
+
+import (
+	"fmt"
+
+	"github.com/fairlane-scheduler/fairlane/internal/options"
+)
+
+func typeScript() string {
+	var f file
+	f.line(`// %s
+
+/** Option says how an option is sent: in which nested message, under which name, and as what. */
+export interface Option {
+  parent?: "limits" | "options";
+  json: string;
+  unit: "count" | "duration" | "time" | "size" | "bool" | "word" | "text" | "labels";
+  /** prefix of the names of an enum's values. */
+  prefix?: string;
+}`, notice)
+
+	job, schedule := options.In(options.Job), where(options.Schedule, own)
+	// QueueSettings has the fields of JobLimits in a nested object, as the API does.
+	queue := where(options.Queue, func(o *options.Option) bool { return o.Parent() != "limits" })
+	typeScriptType(&f, "EnqueueOptions", "say where, when and how a job runs. An option that is left out comes from the queue, else from the cluster.", job)
+	typeScriptType(&f, "ScheduleOptions", "say when a schedule fires.", schedule)
+	typeScriptType(&f, "QueueOptions", "are the settings of a queue without the limits of its jobs.", queue)
+	typeScriptTable(&f, "jobOptions", job)
+	typeScriptTable(&f, "scheduleOptions", schedule)
+	typeScriptTable(&f, "queueOptions", queue)
+	f.line("\n/** aliases maps the names that other job queues use to ours. */\nexport const aliases = new Map([")
+	for _, o := range job {
+		for _, alias := range append([]string{o.Name}, o.Aliases...) {
+			if camel(alias) != typeScriptName(o) {
+				f.line("  [%q, %q],", camel(alias), typeScriptName(o))
+			}
+		}
+	}
+	f.line("]);")
+	return f.String()
+}
+
+// typeScriptName is the API's JSON name, except for a Date, which has no unit.
+func typeScriptName(o options.Option) string {
+	if o.Unit == options.Time {
+		return camel(o.Name)
+	}
+	return o.Descriptor().JSONName()
+}
+
+func typeScriptType(f *file, name, doc string, list []options.Option) {
+	f.line("\n/** %s %s */\nexport interface %s {", name, doc, name)
+	for _, o := range list {
+		kind, doc := map[options.Unit]string{
+			options.Count: "number", options.Duration: "number", options.Time: "Date", options.Size: "number", options.Bool: "boolean",
+			options.Text: "string", options.Name: "string", options.Labels: "Record<string, string>",
+		}[o.Unit], sentence(o)
+		if o.Unit == options.Word {
+			kind = quoted(o.Words(), " | ")
+		}
+		if o.Unlimited {
+			doc += " -1 means unlimited."
+		}
+		f.line("  /** %s */\n  %s?: %s;", doc, typeScriptName(o), kind)
+	}
+	f.line("}")
+}
+
+func typeScriptTable(f *file, name string, list []options.Option) {
+	f.line("\nexport const %s = new Map<string, Option>([", name)
+	for _, o := range list {
+		row := fmt.Sprintf("json: %q, unit: %q", o.Descriptor().JSONName(), unitNames[o.Unit])
+		if o.Nested() {
+			row = fmt.Sprintf("parent: %q, %s", o.Parent(), row)
+		}
+		if o.Unit == options.Word {
+			row += fmt.Sprintf(", prefix: %q", options.EnumPrefix(o.Descriptor().Enum()))
+		}
+		f.line("  [%q, { %s }],", typeScriptName(o), row)
+	}
+	f.line("]);")
+}

@@ -1,0 +1,76 @@
+import { invalid } from "./errors.js";
+import { checkText, encode } from "./json.js";
+import { aliases, jobOptions, type Option } from "./options.gen.js";
+import type { Json } from "./wire.js";
+
+// Options on their way to the API's JSON and back, as the generated tables describe them.
+
+type Table = ReadonlyMap<string, Option>;
+
+/**
+ * encodeOptions turns options into the fields of a message. A name that the table lacks is sent as
+ * it is, for the cluster to accept or refuse.
+ */
+export function encodeOptions(table: Table, values: object, value = encodeValue): Json {
+  const out: Json = {};
+  for (const [name, given] of Object.entries(values) as [string, unknown][]) {
+    if (given === undefined) continue;
+    const option = table.get(name);
+    if (!option) out[name] = given;
+    else
+      ((option.parent ? (out[option.parent] ??= {}) : out) as Json)[option.json] = value(name, given, option);
+  }
+  return out;
+}
+
+/** encodeJobOptions is encodeOptions for a job. It refuses what it can before the call is made. */
+export function encodeJobOptions({ signal: _signal, ...values }: object & { signal?: unknown }): Json {
+  for (const name of Object.keys(values)) {
+    if (jobOptions.has(name)) continue;
+    const here = aliases.get(name);
+    const want = here ? `here it is ${here}` : `want one of ${[...jobOptions.keys()].join(", ")}`;
+    throw invalid("option " + name, "unknown", want);
+  }
+  return encodeOptions(jobOptions, values, encodeJobValue);
+}
+
+function encodeValue(name: string, value: unknown, { unit, prefix }: Option): unknown {
+  if (unit === "word" && typeof value === "string") return prefix + value.toUpperCase();
+  return unit === "time" && value ? millis(value, name) : value;
+}
+
+function millis(value: unknown, name: string): string {
+  const ms = value instanceof Date ? value.getTime() : NaN;
+  if (Number.isNaN(ms)) throw invalid(name, JSON.stringify(value), "want a Date");
+  return String(ms);
+}
+
+function encodeJobValue(name: string, value: unknown, option: Option): unknown {
+  if (option.unit === "time") return millis(value, name);
+  if (option.unit === "duration" || option.unit === "size") return String(whole(value, name));
+  if (option.unit === "count" && option.parent) return whole(value, name);
+  if (option.unit === "labels") encode(value, name);
+  else if (typeof value === "string") checkText(value, name);
+  return encodeValue(name, value, option);
+}
+
+function whole(value: unknown, name: string): number {
+  if (typeof value !== "number" || !Number.isSafeInteger(Math.round(value))) {
+    throw invalid(name, JSON.stringify(value) ?? String(value), "want a number");
+  }
+  return Math.round(value);
+}
+
+/** decodeOptions reads the options that a message has. */
+export function decodeOptions(table: Table, message: Json): Json {
+  const out: Json = {};
+  for (const [name, { parent, json, unit, prefix }] of table) {
+    const value = (parent ? (message[parent] as Json | undefined) : message)?.[json];
+    if (value === undefined) continue;
+    if (unit === "count" || unit === "duration" || unit === "size") out[name] = Number(value);
+    else if (unit === "time") out[name] = new Date(Number(value));
+    else if (unit === "word") out[name] = (value as string).replace(prefix!, "").toLowerCase();
+    else out[name] = value;
+  }
+  return out;
+}

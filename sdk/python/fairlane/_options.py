@@ -1,0 +1,88 @@
+"""Options on their way to the API's JSON and back, as the generated tables describe them."""
+
+from __future__ import annotations
+
+import difflib
+from collections.abc import Collection, Mapping
+from datetime import datetime, timedelta, timezone
+from typing import Any
+
+from ._errors import InvalidArgument
+from ._options_gen import ALIASES, Option
+
+_TYPES: dict[str, type] = {"count": int, "size": int, "bool": bool, "text": str, "labels": Mapping}
+
+
+def moment(ms: str | int) -> datetime | None:
+    """Turn the cluster's time into ours; 0: there is none."""
+    return datetime.fromtimestamp(int(ms) / 1000, timezone.utc) if int(ms) else None
+
+
+def millis(what: datetime | timedelta) -> str:
+    """Turn a time or a duration into what the cluster takes."""
+    if isinstance(what, datetime):
+        what = what - datetime(1970, 1, 1, tzinfo=timezone.utc)
+    return str(what // timedelta(milliseconds=1))
+
+
+def encode(table: Mapping[str, Option], values: Mapping[str, Any]) -> dict[str, Any]:
+    """Turn options into the fields of a message."""
+    message: dict[str, Any] = {}
+    for name, value in values.items():
+        if name not in table:
+            raise unknown_option(name, table)
+        option = table[name]
+        into = message.setdefault(option.parent, {}) if option.parent else message
+        into[option.json] = encode_value(name, value, option)
+    return message
+
+
+def encode_value(name: str, value: Any, option: Option) -> Any:
+    """Turn an option into what the cluster takes, and refuse what would lose its meaning on the way."""
+    if option.unit == "time":
+        if not isinstance(value, datetime) or value.tzinfo is None:
+            raise InvalidArgument(f"{name} is {value!r}; want a datetime with a zone, for example datetime.now(timezone.utc)")
+        return millis(value)
+    if option.unit == "duration":
+        if option.unlimited and value is None:
+            return "-1"
+        if not isinstance(value, timedelta):
+            raise InvalidArgument(f"{name} is {value!r}; want a timedelta, for example timedelta(seconds=60)")
+        if value < timedelta(0):
+            raise InvalidArgument(f"{name} is {value}; want 0 or more")
+        return millis(value)
+    if option.unit == "word":
+        if not isinstance(value, str) or value not in option.words:
+            raise InvalidArgument(f"{name} is {value!r}; want {' or '.join(option.words)}")
+        return option.words[value]
+    kind = _TYPES[option.unit]
+    if not isinstance(value, kind):
+        raise InvalidArgument(f"{name} is {value!r}; want {'a dict' if kind is Mapping else kind.__name__}")
+    return dict(value) if isinstance(value, Mapping) else value
+
+
+def decode(table: Mapping[str, Option], message: Mapping[str, Any]) -> Any:
+    """Read the options that a message has."""
+    values: dict[str, Any] = {}
+    for name, option in table.items():
+        value = (message.get(option.parent, {}) if option.parent else message).get(option.json)
+        if value is None:
+            continue
+        if option.unit == "duration":
+            value = timedelta(milliseconds=int(value))
+        elif option.unit == "time":
+            value = moment(value)
+        elif option.unit in ("count", "size"):
+            value = int(value)
+        elif option.unit == "word":
+            if value.endswith("_UNSPECIFIED"):
+                continue
+            value = next((word for word, sent in option.words.items() if sent == value), value)
+        values[name] = value
+    return values
+
+
+def unknown_option(name: str, known: Collection[str]) -> InvalidArgument:
+    """Say that there is no such option, and which one may be meant."""
+    near = [ALIASES[name]] if name in ALIASES and ALIASES[name] in known else difflib.get_close_matches(name, list(known), 1)
+    return InvalidArgument(f"there is no option {name}" + (f"; {near[0]} may be meant" if near else f"; there are {', '.join(known)}"))

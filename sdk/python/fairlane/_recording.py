@@ -1,0 +1,51 @@
+"""A run without a cluster, for a task that is called as a plain function."""
+
+from __future__ import annotations
+
+from ._messages import JobInfo
+from ._run import Cancelled, Run, Stopped
+
+
+class Recorder:
+    """Keeps what a handler writes and reports."""
+
+    def __init__(self) -> None:
+        self.output = bytearray()
+        self.reports: list[tuple[float, str]] = []
+        self.stop: type[Stopped] | None = None
+
+    def write(self, data: bytes, wait: bool) -> None:
+        if self.stop:
+            raise self.stop
+        self.output += data
+
+    def room(self) -> None:
+        pass
+
+    def progress(self, fraction: float, message: str) -> None:
+        self.reports.append((fraction, message))
+
+    def why(self, within: float) -> type[Stopped] | None:
+        return self.stop
+
+
+class RecordingRun(Run):
+    """A run that keeps what its handler writes and reports."""
+
+    def __init__(self, job: JobInfo | None = None) -> None:
+        self._recorder = Recorder()
+        super().__init__(job or JobInfo(id=1, kind="test", attempt=1, fence=1, max_attempts=4), self._recorder)
+
+    @property
+    def output(self) -> bytes:
+        """All that was written."""
+        return bytes(self._recorder.output)
+
+    @property
+    def reports(self) -> list[tuple[float, str]]:
+        """All reports of progress."""
+        return self._recorder.reports
+
+    def stop(self, why: type[Stopped] = Cancelled) -> None:
+        """Make the handler see that its run is over."""
+        self._recorder.stop = why
