@@ -86,6 +86,7 @@ sdk-js: build
 # The package for TypeScript must be built: make sdk-js does it.
 scenarios: ## what every SDK promises, played in Go, Python and TypeScript against real clusters while leaders die
 	$(REPORT) $(GO) test -json -count=1 -timeout 60m ./e2e/scenarios -languages go,python,js $(SCENARIO_FLAGS)
+	$(REPORT) $(GO) test -json -count=1 ./cmd/fairlane -run TestEveryOption -sdks python,js
 
 ui: build ## the web page: types, style, the built files, and its tests in Chromium
 	FAIRLANE_BINARY=$(BIN)/fairlane ui/ci
@@ -117,8 +118,10 @@ tools: ## the pinned code generators, into bin/
 	GOBIN=$(BIN) $(GO) install google.golang.org/protobuf/cmd/protoc-gen-go@$(PROTOC_GEN_GO_VERSION)
 	GOBIN=$(BIN) $(GO) install connectrpc.com/connect/cmd/protoc-gen-connect-go@$(PROTOC_GEN_CONNECT_GO_VERSION)
 
-generate: tools ## Go code from proto/
+generate: tools ## Go code from proto/, then what follows from the option table
 	cd proto && PATH="$(BIN):$$PATH" $(BUF) generate
+	$(GO) run ./internal/options/gen
+	$(GO) test ./cmd/fairlane -run TestCommandsPage -rewrite
 
 check-generate: tools ## fails when proto/gen is not what make generate writes; Go tests check the other generated files
 	rm -rf $(BIN)/generated
