@@ -20,6 +20,7 @@ var passing = map[string]string{
 	"cmd/fairlane/internal/demo":  "data of a cluster for trying out",
 	"cmd/fairlane/internal/fleet": "data of a cluster for trying out",
 	"internal/endpoint/socket.go": "a socket lives as long as its process",
+	"internal/options/gen":        "generated source, which can be generated again",
 	"cluster/payloads.go":         "the log and the snapshot make payloads anew",
 	"cluster/durable":             "this package",
 	"cluster/owner":               "called by this package",
