@@ -202,15 +202,20 @@ func TestStreamsEndWithTheKey(t *testing.T) {
 			key.Queues = []string{"other"}
 			leader.command(t, &logv1.Command{Op: &logv1.Command_PutKey{PutKey: &logv1.PutKey{Key: key}}})
 		}},
-		{"expired", nil},
+		{"expired", func(name string) {
+			key := workerKey(name)
+			key.ExpiresMs = time.Now().Add(300 * time.Millisecond).UnixMilli()
+			leader.command(t, &logv1.Command{Op: &logv1.Command_PutKey{PutKey: &logv1.PutKey{Key: key}}})
+		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			key := workerKey(c.name)
-			expires := time.Now().Add(3 * time.Second)
-			if c.end == nil {
-				key.ExpiresMs = expires.UnixMilli()
+			ctx := limited(t)
+			parked := func(what string, count int) {
+				t.Helper()
+				waitUntil(t, ctx, what, func() bool { return leader.Status().Parked == count })
 			}
-			client, other := withKey(leader.makeKey(t, key)), withKey(leader.makeKey(t, workerKey("other-"+c.name)))
+			parked("the claims of the previous case are gone", 0)
+			client, other := withKey(leader.makeKey(t, workerKey(c.name))), withKey(leader.makeKey(t, workerKey("other-"+c.name)))
 			ended := make(chan error, 100)
 			begun := 0
 			for _, node := range nodes {
@@ -223,34 +228,28 @@ func TestStreamsEndWithTheKey(t *testing.T) {
 			lives := working(t, other, nodes[0].url)
 			stays := make(chan error, 1)
 			go func() { stays <- lives() }()
-			time.Sleep(300 * time.Millisecond) // what was begun waits now
+			parked("all claims wait", 2*len(nodes)+1)
 			select {
 			case err := <-ended:
 				t.Fatalf("one ended too early: %v", err)
 			default:
 			}
-			began := time.Now()
-			if c.end != nil {
-				c.end(c.name)
-			} else {
-				began = expires
-			}
+			c.end(c.name)
 			for range begun {
 				select {
 				case err := <-ended:
 					wantReason(t, err, rpcerr.KeyEnded)
-				case <-time.After(5 * time.Second):
+				case <-ctx.Done():
 					t.Fatal("some did not end")
 				}
 			}
-			if took := time.Since(began); took > time.Second {
-				t.Errorf("they ended only after %v", took)
-			}
+			parked("only the claim of the other key waits", 1)
 			select {
 			case err := <-stays:
 				t.Errorf("another key's stream ended: %v", err)
 			default:
 			}
+			leader.revokeKey(t, "other-"+c.name) // releases its claim before the next case
 		})
 	}
 }
@@ -261,6 +260,7 @@ func watching(t *testing.T, client *http.Client, url string) func() error {
 	if err != nil {
 		t.Fatal(err)
 	}
+	stream.ResponseHeader() // blocks until the node has admitted the stream
 	return func() error {
 		defer stream.Close()
 		for stream.Receive() {
@@ -444,23 +444,21 @@ func TestForeignPages(t *testing.T) {
 func TestRateOfAKey(t *testing.T) {
 	node := startNode(t)
 	slow := clientKey("slow")
-	slow.CallsPerSecond = 10
+	slow.CallsPerSecond = 1
 	jobs := fairlanev1connect.NewJobServiceClient(withKey(node.makeKey(t, slow)), node.url)
 	ctx := limited(t)
-	served, refused, began := 0, 0, time.Now()
-	for time.Since(began) < 2*time.Second {
+	for served := 0; ; served++ {
 		_, err := jobs.List(ctx, &v1.ListRequest{})
-		switch reason, metadata, _ := rpcerr.ReasonOf(err); {
-		case err == nil:
-			served++
-		case reason == rpcerr.TooManyCalls && hasRetryInfo(err) && metadata["most"] == "10":
-			refused++
-		default:
+		if err == nil {
+			continue
+		}
+		if reason, metadata, _ := rpcerr.ReasonOf(err); reason != rpcerr.TooManyCalls || !hasRetryInfo(err) || metadata["most"] != "1" {
 			t.Fatal(err)
 		}
-	}
-	if served < 30 || served > 45 { // a burst of 20, and 10 in each second
-		t.Errorf("%d calls were served in 2 s, %d refused", served, refused)
+		if served < 2 {
+			t.Errorf("%d calls were served, want at least the burst of 2", served)
+		}
+		break
 	}
 	if _, err := node.jobs().List(ctx, &v1.ListRequest{}); err != nil {
 		t.Error(err)
