@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/types/descriptorpb"
 
 	"github.com/fairlane-scheduler/fairlane/cluster/certs"
+	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
 	"github.com/fairlane-scheduler/fairlane/rpc/access"
 	"github.com/fairlane-scheduler/fairlane/rpc/internal/auth"
 )
@@ -234,13 +235,22 @@ func methods() map[string]method {
 	return out
 }
 
+// diagnostics are the paths with which an operator finds out why a node does not catch up.
+var diagnostics = map[string]bool{
+	fairlanev1connect.ClusterServiceStatusProcedure:      true,
+	fairlanev1connect.ClusterServiceListNodesProcedure:   true,
+	fairlanev1connect.ClusterServiceReadLogProcedure:     true,
+	fairlanev1connect.ClusterServiceSetLogLevelProcedure: true,
+	"/metrics": true,
+}
+
 // rights by path.
 func rights() map[string]auth.Right {
 	out := make(map[string]auth.Right)
 	for _, row := range api {
 		path := row.route.path()
 		known := row.roles == access.Admins || row.roles == access.Node && strings.HasPrefix(path, "/fairlane.v1.KeyService/")
-		out[path] = auth.Right{Roles: row.roles, Needs: string(row.needs), Known: known}
+		out[path] = auth.Right{Roles: row.roles, Needs: string(row.needs), Known: known, Diagnostic: diagnostics[path]}
 	}
 	return out
 }

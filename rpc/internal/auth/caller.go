@@ -30,6 +30,14 @@ type origin struct {
 	socket *access.Caller       // who called at the socket in the data directory; nil: another port
 }
 
+// tlsOf returns the TLS state of the connection that carries r, or nil.
+func (o *origin) tlsOf(r *http.Request) *tls.ConnectionState {
+	if o.inside {
+		return o.tls
+	}
+	return r.TLS
+}
+
 // fromNode is a connection of the port between nodes.
 type fromNode interface{ TLS() *tls.ConnectionState }
 

@@ -103,11 +103,10 @@ func (g *Guard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // identify the caller; nil: another node of this cluster, for itself. use is that of its key, if it has one.
 func (g *Guard) identify(r *http.Request, from *origin, need Right) (*access.Caller, *KeyUse, *connect.Error) {
-	state := r.TLS
-	if from.inside {
-		state = from.tls
+	if err := g.awaitKeys(r, from, need); err != nil {
+		return nil, nil, err
 	}
-	shown, key := certified(g.Certs, state)
+	shown, key := certified(g.Certs, from.tlsOf(r))
 	if from.inside || shown != nil && shown.Roles == access.Node {
 		told := r.Header.Get(CallerHeader)
 		if told == "" || need.Roles == access.Node {
@@ -254,4 +253,6 @@ type Right struct {
 	Needs string // certificate role of a trusted caller; empty: none
 	// Known: it takes who has shown who he is, in each mode: it is about keys.
 	Known bool
+	// Diagnostic methods describe the node itself, and must work while it cannot catch up.
+	Diagnostic bool
 }

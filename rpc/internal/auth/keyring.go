@@ -62,6 +62,7 @@ type ring struct {
 type keyState interface {
 	View(func(*fsm.Machine))
 	Auth(*fsm.Machine) logv1.Auth
+	CaughtUp() bool
 }
 
 // Keyring knows the keys of this node's own state. Who looks one up takes no lock unless keys have changed.
