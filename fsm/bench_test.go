@@ -20,6 +20,8 @@ type loaded struct {
 	index uint64
 	next  int // number of the next job's user
 	users int
+	// limits are the nested options of each new job.
+	limits *logv1.Limits
 }
 
 func (l *loaded) apply(commands ...*logv1.Command) fsm.Outcome {
@@ -29,7 +31,7 @@ func (l *loaded) apply(commands ...*logv1.Command) fsm.Outcome {
 
 func (l *loaded) newJob() *logv1.NewJob {
 	l.next++
-	return &logv1.NewJob{Kind: "bench", User: fmt.Sprintf("user%d", l.next%l.users), Payload: []byte("payload of the job: 32 bytes....")}
+	return &logv1.NewJob{Kind: "bench", User: fmt.Sprintf("user%d", l.next%l.users), Payload: []byte("payload of the job: 32 bytes...."), Limits: l.limits}
 }
 
 func (l *loaded) enqueueCommand(n int) *logv1.Command {
@@ -99,6 +101,21 @@ func BenchmarkCycle(b *testing.B) {
 	} {
 		b.Run(fmt.Sprintf("waiting=%d/users=%d/history=%d", c.waiting, c.users, c.history), func(b *testing.B) {
 			l := newLoaded(b, c.waiting, c.users, c.history)
+			b.ReportAllocs()
+			for b.Loop() {
+				l.cycle(b)
+			}
+		})
+	}
+}
+
+// BenchmarkNestedOptions is the same cycle for a job without nested options and for one with three.
+func BenchmarkNestedOptions(b *testing.B) {
+	three := &logv1.Limits{MaxAttempts: new(int32(2)), LeaseMs: new(int64(30_000)), MaxRunMs: new(int64(600_000))}
+	for name, limits := range map[string]*logv1.Limits{"none": nil, "three": three} {
+		b.Run(name, func(b *testing.B) {
+			l := newLoaded(b, 1_000, 1_000, 0)
+			l.limits = limits
 			b.ReportAllocs()
 			for b.Loop() {
 				l.cycle(b)
