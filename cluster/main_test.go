@@ -10,7 +10,8 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	testenv.FlagDefault("test.parallel", 8, 8) // most tests wait for elections
+	// Most tests wait for elections. With the race detector, more at once would starve the nodes.
+	testenv.FlagDefault("test.parallel", 8, 4)
 	testenv.FlagDefault("stage.count", 20, 200)
 	testenv.FlagDefault("power.count", 5, 30)
 	// raft never answers some of what it was asked at the moment of its shutdown.

@@ -3,6 +3,7 @@ package cluster
 import (
 	"bytes"
 	"context"
+	"errors"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -141,7 +142,13 @@ func (w *world) limit(d time.Duration) context.Context {
 func (w *world) join(node *Node) {
 	w.t.Helper()
 	s := node.Status()
-	if err := w.leader().AddNode(w.limit(10*time.Second), s.ID, s.RaftAddress, s.APIAddress, s.Rules); err != nil {
+	var err error
+	// A joining node asks again if the leadership changes meanwhile, as it may on a busy machine.
+	w.until("a leader to add the node", func() bool {
+		err = w.leader().AddNode(w.limit(10*time.Second), s.ID, s.RaftAddress, s.APIAddress, s.Rules)
+		return !errors.Is(err, ErrNotLeader)
+	})
+	if err != nil {
 		w.t.Fatal(err)
 	}
 }

@@ -141,43 +141,48 @@ func TestFilterOfALaterVersion(t *testing.T) {
 // TestBulkThatBreaksIsUnknown: a step that reached the leader and was not answered may have been done; a dry run, and Why, are asked again.
 func TestBulkThatBreaksIsUnknown(t *testing.T) {
 	t.Parallel()
-	lead, _, client := forwarding(t, 200*time.Millisecond)
+	lead, _, client := forwarding(t, time.Minute)
 	var calls atomic.Int32
-	breaks := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
-		calls.Add(1)
-		panic(http.ErrAbortHandler)
+	breaks := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		if calls.Add(1) == 1 {
+			panic(http.ErrAbortHandler)
+		}
+		w.Header().Set("Content-Type", "application/proto") // an empty response
 	}))
 	t.Cleanup(breaks.Close)
 	lead.follow(breaks.Listener.Addr().String())
 	for _, c := range []struct {
 		what string
 		call func() error
-		want rpcerr.Reason
 		once bool
 	}{
 		{"cancel", func() error {
 			_, err := client.CancelMany(t.Context(), &v1.CancelManyRequest{Filter: ofUser("ana")})
 			return err
-		}, rpcerr.UnknownOutcome, true},
+		}, true},
 		{"retry", func() error {
 			_, err := client.RetryMany(t.Context(), &v1.RetryManyRequest{Filter: ofUser("ana")})
 			return err
-		}, rpcerr.UnknownOutcome, true},
+		}, true},
 		{"dry run of cancel", func() error {
 			_, err := client.CancelMany(t.Context(), &v1.CancelManyRequest{Filter: ofUser("ana"), DryRun: true})
 			return err
-		}, rpcerr.NoLeader, false},
+		}, false},
 		{"dry run of retry", func() error {
 			_, err := client.RetryMany(t.Context(), &v1.RetryManyRequest{Filter: ofUser("ana"), DryRun: true})
 			return err
-		}, rpcerr.NoLeader, false},
+		}, false},
 		{"why", func() error {
 			_, err := client.Why(t.Context(), &v1.WhyRequest{Id: 1})
 			return err
-		}, rpcerr.NoLeader, false},
+		}, false},
 	} {
 		calls.Store(0)
-		wantReason(t, c.call(), c.want)
+		if err := c.call(); c.once {
+			wantReason(t, err, rpcerr.UnknownOutcome)
+		} else if err != nil {
+			t.Errorf("%s: %v", c.what, err)
+		}
 		if once := calls.Load() == 1; once != c.once {
 			t.Errorf("%s was sent %d times", c.what, calls.Load())
 		}

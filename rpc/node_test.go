@@ -287,7 +287,7 @@ func (n *testNode) fingerprint(t testing.TB) fingerprint {
 }
 
 func TestMain(m *testing.M) {
-	testenv.FlagDefault("test.parallel", 8, 8) // most tests wait for elections and disks
+	testenv.FlagDefault("test.parallel", 8, 4) // most tests wait for elections and disks
 	// Closing an httptest.Server resets the default transport, under the feet of parallel tests.
 	http.DefaultClient.Transport = new(http.Transport)
 	// raft never answers some of what it was asked at the moment of its shutdown.
