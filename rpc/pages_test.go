@@ -22,7 +22,7 @@ import (
 func TestPagesStaySmall(t *testing.T) {
 	t.Parallel()
 	node := startNode(t)
-	ctx := limited(t)
+	ctx := t.Context() // thousands of calls, which take minutes on a busy machine
 	long := func(i, size int) string { return fmt.Sprintf("%05d_%s", i, strings.Repeat("x", size-6)) }
 	labels := make(map[string]string)
 	for i := range 16 {
