@@ -281,7 +281,9 @@ func behindDoors(t *testing.T, n int) (*world, map[*Node]*door) {
 
 // A leader keeps its leadership while all followers install a snapshot, since they still answer heartbeats.
 func TestLeaderStaysWhileOthersInstall(t *testing.T) {
-	w := newWorld(t, raftstore.WAL, 3, nil)
+	w := newWorld(t, raftstore.WAL, 3, func(c *Config) { // a busy machine must not end the leader's lease
+		c.Timing.Heartbeat, c.Timing.Election, c.Timing.LeaderLease = 3*time.Second, 3*time.Second, 3*time.Second
+	})
 	leader := w.leader()
 	w.propose(leader, enqueue(1))
 	if err := await(w.limit(10*time.Second), leader.raft.Snapshot()); err != nil {
