@@ -10,7 +10,7 @@ func TestMain(m *testing.M) {
 	if testenv.Race { // Histories run on one goroutine, where the detector finds nothing.
 		testenv.FlagDefault("histories", 10, 10)
 	} else {
-		testenv.FlagDefault("histories", 12, 300)
+		testenv.FlagDefault("histories", 30, 300)
 	}
 	m.Run()
 }

@@ -328,7 +328,7 @@ func seeds(t *testing.T) (first uint64, count int) {
 		first = uint64(time.Now().UnixNano())
 	}
 	if testing.Short() {
-		count = min(count, 60)
+		count = min(count, 200)
 	}
 	t.Logf("%d histories from -seed=%d on", count, first)
 	return first, count
