@@ -136,9 +136,9 @@ func callFor[S, Req, Res any](ctx context.Context, a *app, limit time.Duration, 
 	defer cancel()
 	pause := time.NewTimer(0)
 	defer pause.Stop()
+	var last error
 	for {
 		refused := 0
-		var last error
 		for _, address := range a.endpoints {
 			res, err := method(service(a.httpClient, a.baseURL(address)), ctx, req)
 			if err == nil {
@@ -148,7 +148,11 @@ func callFor[S, Req, Res any](ctx context.Context, a *app, limit time.Duration, 
 			case isRefused(err): // also by a machine that is off: the connection timed out, whatever the code
 				refused++
 			case ctx.Err() != nil && connect.CodeOf(err) == connect.CodeDeadlineExceeded:
-				return nil, fmt.Errorf("%s gave no answer within %v (--timeout): see fairlane cluster status. %w", endpoint.Shown(address), limit, ctx.Err())
+				err = ctx.Err()
+				if last != nil { // the deadline may have interrupted a retry, so the earlier error has the cause
+					err = fmt.Errorf("%w; an earlier attempt failed: %s", err, last.Error())
+				}
+				return nil, fmt.Errorf("%s gave no answer within %v (--timeout): see fairlane cluster status. %w", endpoint.Shown(address), limit, err)
 			case connect.CodeOf(err) != connect.CodeUnavailable:
 				return res, err
 			}
