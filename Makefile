@@ -124,9 +124,9 @@ generate: tools ## Go code from proto/, then what follows from the option table
 	$(GO) test ./cmd/fairlane -run TestCommandsPage -rewrite
 
 check-generate: tools ## fails when proto/gen is not what make generate writes; Go tests check the other generated files
-	rm -rf $(BIN)/generated
-	cd proto && PATH="$(BIN):$$PATH" $(BUF) generate --output $(BIN)/generated
-	@diff -r -q $(BIN)/generated/gen proto/gen || { echo "proto/gen is out of date: run make generate"; exit 1; }
+	rm -rf $(BIN)/.generated
+	cd proto && PATH="$(BIN):$$PATH" $(BUF) generate --output $(BIN)/.generated
+	@diff -r -q $(BIN)/.generated/gen proto/gen || { echo "proto/gen is out of date: run make generate"; exit 1; }
 
 zones: ## the zone data that are embedded, from the Go distribution in use
 	cp "$$($(GO) env GOROOT)/lib/time/zoneinfo.zip" calendar/zoneinfo.zip
