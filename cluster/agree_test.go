@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"testing"
-	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -33,7 +32,7 @@ func TestSnapshotInsideADivergentTail(t *testing.T) {
 			for range 20 {
 				w.propose(leader, enqueue(1))
 			}
-			if err := await(w.limit(10*time.Second), leader.raft.Snapshot()); err != nil {
+			if err := await(w.limit(hangLimit), leader.raft.Snapshot()); err != nil {
 				t.Fatal(err)
 			}
 			if index := w.propose(leader, checkpoint()).GetIndex(); index >= end {
@@ -82,7 +81,7 @@ func TestRestoreLeavesNoGap(t *testing.T) {
 			w.named()
 			w.propose(w.leader(), enqueueIn(5))
 			whole, _ := w.save(w.leader())
-			if _, err := w.leader().Restore(w.limit(20*time.Second), bytes.NewReader(whole), ""); err != nil {
+			if _, err := w.leader().Restore(w.limit(hangLimit), bytes.NewReader(whole), ""); err != nil {
 				t.Fatal(err)
 			}
 			w.sameEverywhere(5, w.epoch())

@@ -62,7 +62,7 @@ func TestTenThousandAtOnce(t *testing.T) {
 	recording.Stop()
 	fires := 0
 	for {
-		entry, err := recording.Next(w.limit(10 * time.Second))
+		entry, err := recording.Next(w.limit(hangLimit))
 		if errors.Is(err, io.EOF) {
 			break
 		}

@@ -227,7 +227,7 @@ func TestSameFireByTwoLeaders(t *testing.T) {
 	if status := w.propose(n, again).GetFire().GetStatuses()[0]; status != logv1.FireStatus_FIRE_STATUS_STALE {
 		t.Errorf("again: %v", status)
 	}
-	if err := await(w.limit(10*time.Second), n.raft.LeadershipTransfer()); err != nil {
+	if err := await(w.limit(hangLimit), n.raft.LeadershipTransfer()); err != nil {
 		t.Fatal(err)
 	}
 	w.until("the other leader", func() bool { return !n.IsLeader() })
@@ -301,7 +301,7 @@ func TestEveryTickOnceWhileLeadersChange(t *testing.T) {
 		w.propose(n, putOf(t, s, int64(i)*50, n.Now()))
 	}
 	w.fired(n, name(0), 1)
-	if err := await(w.limit(10*time.Second), n.raft.LeadershipTransfer()); err != nil {
+	if err := await(w.limit(hangLimit), n.raft.LeadershipTransfer()); err != nil {
 		t.Fatal(err)
 	}
 	w.until("the next leader", func() bool { return !n.IsLeader() })
@@ -409,7 +409,7 @@ func TestShutdownStopsFiringFirst(t *testing.T) {
 	poke(l.fires.earlier)
 	w.until("the duty to read the clock", func() bool { return clock.held.Load() > 0 })
 	ended := make(chan error, 1)
-	go func() { ended <- n.Shutdown(w.limit(20 * time.Second)) }()
+	go func() { ended <- n.Shutdown(w.limit(hangLimit)) }()
 	w.until("the shutdown to begin", n.isClosing)
 	select {
 	case <-waits.done:

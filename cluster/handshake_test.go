@@ -190,7 +190,7 @@ func TestMixedDirectoryEnds(t *testing.T) {
 		if !errors.As(err, &mixed) || mixed.Own != another {
 			t.Error(err)
 		}
-	case <-time.After(10 * time.Second):
+	case <-time.After(hangLimit):
 		t.Error("the node goes on")
 	}
 }

@@ -90,7 +90,7 @@ func snapshotted(t *testing.T, store string, trailing uint64) (*world, string) {
 		for range 10 {
 			w.propose(w.leader(), enqueueIn(1))
 		}
-		if err := await(w.limit(10*time.Second), w.nodes[0].raft.Snapshot()); err != nil {
+		if err := await(w.limit(hangLimit), w.nodes[0].raft.Snapshot()); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -199,13 +199,13 @@ func TestDamagedSnapshotOfALeader(t *testing.T) {
 	for range 10 {
 		w.propose(w.nodes[0], enqueue(1))
 	}
-	if err := await(w.limit(10*time.Second), w.nodes[0].raft.Snapshot()); err != nil {
+	if err := await(w.limit(hangLimit), w.nodes[0].raft.Snapshot()); err != nil {
 		t.Fatal(err)
 	}
 	cutHalf(t, filepath.Join(lastSnapshot(t, w.nodes[0].config.DataDir), "state.bin"))
 	w.nodes = append(w.nodes, w.open(t.TempDir(), false))
 	w.join(w.nodes[1])
-	if err := w.nodes[1].WaitApplied(w.limit(10*time.Second), w.propose(w.nodes[0], checkpoint()).GetIndex()); err != nil {
+	if err := w.nodes[1].WaitApplied(w.limit(hangLimit), w.propose(w.nodes[0], checkpoint()).GetIndex()); err != nil {
 		t.Fatal(err)
 	}
 	w.sameDigests()

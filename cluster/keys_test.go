@@ -28,7 +28,7 @@ func TestAuthOfANewCluster(t *testing.T) {
 	set := func(auth *logv1.Auth) {
 		t.Helper()
 		command := &logv1.Command{Op: &logv1.Command_SetSettings{SetSettings: &logv1.SetSettings{Settings: &logv1.Settings{Auth: auth}}}}
-		if result, err := n.Propose(w.limit(5*time.Second), command); err != nil || result.GetRefusal() != nil {
+		if result, err := n.Propose(w.limit(hangLimit), command); err != nil || result.GetRefusal() != nil {
 			t.Fatal(err, result.GetRefusal())
 		}
 	}
@@ -49,7 +49,7 @@ func TestAuthOfANewCluster(t *testing.T) {
 	}
 	w.until("the mode is written down again", func() bool { return strictIn(n) })
 
-	w.edit = func(c *Config) { c.Timing.Heartbeat, c.Timing.Election = 5*time.Second, 5*time.Second } // it does not lead for a while
+	w.edit = func(c *Config) { c.Timing.Heartbeat, c.Timing.Election = time.Hour, time.Hour } // it does not lead
 	dir := n.config.DataDir
 	w.close(n)
 	w.nodes[0] = w.open(dir, false)

@@ -37,14 +37,14 @@ func (x *testLine) submit(waits bool, commands ...*logv1.Command) []*Ticket {
 	for _, c := range commands {
 		tickets = append(tickets, &Ticket{Command: c, Waits: waits})
 	}
-	x.Submit(x.w.limit(20*time.Second), tickets)
+	x.Submit(x.w.limit(hangLimit), tickets)
 	return tickets
 }
 
 // take until so many answers are there, or the line has ended.
 func (x *testLine) take(count int) {
 	x.w.t.Helper()
-	limit := x.w.limit(20 * time.Second)
+	limit := x.w.limit(hangLimit)
 	for len(x.got) < count && x.err == nil {
 		select {
 		case <-x.ready:
@@ -167,7 +167,7 @@ func TestLineEndsWithTheLeadership(t *testing.T) {
 	idle, busy := w.line(n), w.line(n)
 	busy.submit(true, claims(session, 3)...)
 	w.parked(n, 3)
-	if err := await(w.limit(10*time.Second), n.raft.LeadershipTransfer()); err != nil {
+	if err := await(w.limit(hangLimit), n.raft.LeadershipTransfer()); err != nil {
 		t.Fatal(err)
 	}
 	for _, x := range []*testLine{idle, busy} {

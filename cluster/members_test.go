@@ -81,24 +81,24 @@ func TestChangesAreCompared(t *testing.T) {
 	now := leader.Status().ConfigurationIndex
 	other := w.followers()[0].ID()
 	var stale *ConfigurationError
-	if _, err := leader.RemoveNode(w.limit(10*time.Second), other, now-1); !errors.As(err, &stale) || stale.Now != now {
+	if _, err := leader.RemoveNode(w.limit(hangLimit), other, now-1); !errors.As(err, &stale) || stale.Now != now {
 		t.Errorf("removal from an older configuration: %v", err)
 	}
 	var unknown *UnknownNodeError
-	if _, err := leader.RemoveNode(w.limit(10*time.Second), "nobody", 0); !errors.As(err, &unknown) {
+	if _, err := leader.RemoveNode(w.limit(hangLimit), "nobody", 0); !errors.As(err, &unknown) {
 		t.Errorf("removal of nobody: %v", err)
 	}
-	if _, err := w.followers()[0].RemoveNode(w.limit(10*time.Second), other, 0); !errors.Is(err, ErrNotLeader) {
+	if _, err := w.followers()[0].RemoveNode(w.limit(hangLimit), other, 0); !errors.Is(err, ErrNotLeader) {
 		t.Errorf("removal by a follower: %v", err)
 	}
 	if got := leader.Status().ConfigurationIndex; got != now || w.voters() != 3 {
 		t.Errorf("the configuration is %d after refusals, was %d", got, now)
 	}
-	index, err := leader.DemoteNode(w.limit(10*time.Second), other, now)
+	index, err := leader.DemoteNode(w.limit(hangLimit), other, now)
 	if err != nil || index <= now {
 		t.Fatalf("demotion: %d, %v", index, err)
 	}
-	if _, err := leader.PromoteNode(w.limit(10*time.Second), other, now); !errors.As(err, &stale) {
+	if _, err := leader.PromoteNode(w.limit(hangLimit), other, now); !errors.As(err, &stale) {
 		t.Errorf("promotion from an older configuration: %v", err)
 	}
 }
@@ -111,7 +111,7 @@ func TestRaftComparesToo(t *testing.T) {
 	r.index--
 	server, _ := serverOf(r.servers, raft.ServerID(w.followers()[0].ID()))
 	var stale *ConfigurationError
-	err := leader.reconfigure(w.limit(10*time.Second), r, leader.raft.RemoveServer(server.ID, r.index, 0))
+	err := leader.reconfigure(w.limit(hangLimit), r, leader.raft.RemoveServer(server.ID, r.index, 0))
 	if !errors.As(err, &stale) || w.voters() != 3 {
 		t.Errorf("%v, %d voters", err, w.voters())
 	}
@@ -127,10 +127,10 @@ func TestUnsafeChangesAreRefused(t *testing.T) {
 	w.close(gone)
 	w.until("the leader to miss a voter", func() bool { return !leader.answers(raft.ServerID(gone.ID())) })
 	for what, change := range map[string]func() (uint64, error){
-		"removal":               func() (uint64, error) { return leader.RemoveNode(w.limit(10*time.Second), other.ID(), 0) },
-		"demotion":              func() (uint64, error) { return leader.DemoteNode(w.limit(10*time.Second), other.ID(), 0) },
-		"removal of the leader": func() (uint64, error) { return leader.RemoveNode(w.limit(10*time.Second), leader.ID(), 0) },
-		"promotion of the dead": func() (uint64, error) { return leader.PromoteNode(w.limit(10*time.Second), gone.ID(), 0) },
+		"removal":               func() (uint64, error) { return leader.RemoveNode(w.limit(hangLimit), other.ID(), 0) },
+		"demotion":              func() (uint64, error) { return leader.DemoteNode(w.limit(hangLimit), other.ID(), 0) },
+		"removal of the leader": func() (uint64, error) { return leader.RemoveNode(w.limit(hangLimit), leader.ID(), 0) },
+		"promotion of the dead": func() (uint64, error) { return leader.PromoteNode(w.limit(hangLimit), gone.ID(), 0) },
 	} {
 		_, err := change()
 		var unsafe *UnsafeChangeError
@@ -145,10 +145,10 @@ func TestUnsafeChangesAreRefused(t *testing.T) {
 	if w.leader() != leader || w.voters() != 3 {
 		t.Fatalf("the members changed: %v", leader.Status().Members)
 	}
-	if _, err := leader.RemoveNode(w.limit(10*time.Second), gone.ID(), 0); err != nil || w.voters() != 2 {
+	if _, err := leader.RemoveNode(w.limit(hangLimit), gone.ID(), 0); err != nil || w.voters() != 2 {
 		t.Errorf("removal of the dead voter: %v, %d voters", err, w.voters())
 	}
-	if _, err := leader.RemoveNode(w.limit(10*time.Second), gone.ID(), 0); err != nil {
+	if _, err := leader.RemoveNode(w.limit(hangLimit), gone.ID(), 0); err != nil {
 		t.Errorf("the same removal again: %v", err)
 	}
 	w.drop(gone)
@@ -160,8 +160,8 @@ func TestLastVoterStays(t *testing.T) {
 	w.untilRules()
 	leader := w.leader()
 	for _, change := range []func() (uint64, error){
-		func() (uint64, error) { return leader.RemoveNode(w.limit(10*time.Second), leader.ID(), 0) },
-		func() (uint64, error) { return leader.DemoteNode(w.limit(10*time.Second), leader.ID(), 0) },
+		func() (uint64, error) { return leader.RemoveNode(w.limit(hangLimit), leader.ID(), 0) },
+		func() (uint64, error) { return leader.DemoteNode(w.limit(hangLimit), leader.ID(), 0) },
 	} {
 		var unsafe *UnsafeChangeError
 		if _, err := change(); !errors.As(err, &unsafe) || unsafe.Why != "it is the last voter" {
@@ -175,10 +175,10 @@ func TestDemotedStaysDemoted(t *testing.T) {
 	w := newWorld(t, raftstore.WAL, 3, nil)
 	w.untilRules()
 	demoted := w.followers()[0]
-	if _, err := w.leader().DemoteNode(w.limit(10*time.Second), demoted.ID(), 0); err != nil {
+	if _, err := w.leader().DemoteNode(w.limit(hangLimit), demoted.ID(), 0); err != nil {
 		t.Fatal(err)
 	}
-	to, err := w.leader().TransferLeadership(w.limit(10*time.Second), "")
+	to, err := w.leader().TransferLeadership(w.limit(hangLimit), "")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -189,7 +189,7 @@ func TestDemotedStaysDemoted(t *testing.T) {
 	if m, in := w.member(demoted.ID()); !in || m.Voter {
 		t.Errorf("the demoted node: %+v", m)
 	}
-	if _, err := w.leader().PromoteNode(w.limit(10*time.Second), demoted.ID(), 0); err != nil {
+	if _, err := w.leader().PromoteNode(w.limit(hangLimit), demoted.ID(), 0); err != nil {
 		t.Fatal(err)
 	}
 	if m, _ := w.member(demoted.ID()); !m.Voter || w.leader().record(demoted.ID()).GetDemoted() {
@@ -208,11 +208,11 @@ func TestRemovalOfTheLeader(t *testing.T) {
 	})
 	w.untilRules()
 	former := w.leader()
-	if _, err := former.RemoveNode(w.limit(10*time.Second), former.ID(), 0); !errors.Is(err, ErrNotLeader) {
+	if _, err := former.RemoveNode(w.limit(hangLimit), former.ID(), 0); !errors.Is(err, ErrNotLeader) {
 		t.Fatalf("%v", err)
 	}
 	w.until("another leader", func() bool { return w.leader() != former })
-	if _, err := w.leader().RemoveNode(w.limit(10*time.Second), former.ID(), 0); err != nil {
+	if _, err := w.leader().RemoveNode(w.limit(hangLimit), former.ID(), 0); err != nil {
 		t.Fatal(err)
 	}
 	if _, in := w.member(former.ID()); in || !w.leader().wasRemoved(former.ID()) {
@@ -220,7 +220,7 @@ func TestRemovalOfTheLeader(t *testing.T) {
 	}
 	var removed *RemovedError
 	s := former.Status()
-	if err := w.leader().AddNode(w.limit(10*time.Second), s.ID, s.RaftAddress, s.APIAddress, s.Rules); !errors.As(err, &removed) {
+	if err := w.leader().AddNode(w.limit(hangLimit), s.ID, s.RaftAddress, s.APIAddress, s.Rules); !errors.As(err, &removed) {
 		t.Errorf("the removed node joined: %v", err)
 	}
 }
@@ -231,7 +231,7 @@ func TestRemovalIsFinished(t *testing.T) {
 	w.untilRules()
 	leader, gone := w.leader(), w.followers()[0]
 	w.close(gone)
-	if err := await(w.limit(10*time.Second), leader.raft.RemoveServer(raft.ServerID(gone.ID()), 0, 0)); err != nil {
+	if err := await(w.limit(hangLimit), leader.raft.RemoveServer(raft.ServerID(gone.ID()), 0, 0)); err != nil {
 		t.Fatal(err)
 	}
 	w.until("the removal to be recorded", func() bool { return leader.wasRemoved(gone.ID()) })
@@ -303,7 +303,7 @@ func TestRemovedNodeEnds(t *testing.T) {
 	w.join(node)
 	w.until("the node to vote", func() bool { return w.voters() == 2 })
 	id := node.ID()
-	if _, err := w.nodes[0].RemoveNode(w.limit(10*time.Second), id, 0); err != nil {
+	if _, err := w.nodes[0].RemoveNode(w.limit(hangLimit), id, 0); err != nil {
 		t.Fatal(err)
 	}
 	node.Expelled("the test says so") // its own log may have said so before
@@ -313,10 +313,10 @@ func TestRemovedNodeEnds(t *testing.T) {
 		if !errors.As(err, &removed) || fault.ExitCode(err) != fault.ExitFatal {
 			t.Fatalf("%v", err)
 		}
-	case <-time.After(10 * time.Second):
+	case <-time.After(hangLimit):
 		t.Fatal("the removed node goes on")
 	}
-	if err := w.nodes[0].AddNode(w.limit(10*time.Second), id, testenv.RefusingAddress(), "", fsm.Rules); !errors.As(err, &removed) {
+	if err := w.nodes[0].AddNode(w.limit(hangLimit), id, testenv.RefusingAddress(), "", fsm.Rules); !errors.As(err, &removed) {
 		t.Errorf("the leader takes a removed node in: %v", err)
 	}
 	w.close(node)

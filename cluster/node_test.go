@@ -8,7 +8,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/fairlane-scheduler/fairlane/cluster/fault"
 	"github.com/fairlane-scheduler/fairlane/cluster/raftstore"
@@ -28,7 +27,7 @@ func TestThreeNodesDoAJob(t *testing.T) {
 			}
 			index := w.propose(leader, finish(session, claimed.GetFence())).GetIndex()
 			for _, n := range w.nodes {
-				if err := n.WaitApplied(w.limit(10*time.Second), index); err != nil {
+				if err := n.WaitApplied(w.limit(hangLimit), index); err != nil {
 					t.Fatal(err)
 				}
 				if got := w.stateOf(n, job); got != logv1.State_STATE_SUCCEEDED {
@@ -37,7 +36,7 @@ func TestThreeNodesDoAJob(t *testing.T) {
 				if n == leader {
 					continue
 				}
-				if _, err := n.Propose(w.limit(20*time.Second), enqueue(1)); !errors.Is(err, ErrNotLeader) {
+				if _, err := n.Propose(w.limit(hangLimit), enqueue(1)); !errors.Is(err, ErrNotLeader) {
 					t.Errorf("a follower answered a command with %v", err)
 				}
 				w.until("the leader's API address", func() bool {
@@ -56,7 +55,7 @@ func TestNothingAcknowledgedIsLostWhileLeadersChange(t *testing.T) {
 	for _, store := range logStores(t) {
 		t.Run(store, func(t *testing.T) {
 			w := newWorld(t, store, 3, nil)
-			ctx := w.limit(30 * time.Second)
+			ctx := w.limit(hangLimit)
 			var stop atomic.Bool
 			var jobs [8][]uint64
 			var acknowledged atomic.Int32
@@ -147,7 +146,7 @@ func TestRestartKeepsState(t *testing.T) {
 					last = w.propose(node, enqueue(10)).GetEnqueue().GetOutcomes()[9].GetJob()
 				}
 				if snapshot {
-					if err := await(w.limit(10*time.Second), node.raft.Snapshot()); err != nil {
+					if err := await(w.limit(hangLimit), node.raft.Snapshot()); err != nil {
 						t.Fatal(err)
 					}
 					last = w.propose(node, enqueue(1)).GetEnqueue().GetOutcomes()[0].GetJob()
@@ -190,7 +189,7 @@ func TestFollowerCatchesUpBySnapshot(t *testing.T) {
 			for range 30 {
 				w.propose(w.nodes[0], enqueue(10))
 			}
-			if err := await(w.limit(10*time.Second), w.nodes[0].raft.Snapshot()); err != nil {
+			if err := await(w.limit(hangLimit), w.nodes[0].raft.Snapshot()); err != nil {
 				t.Fatal(err)
 			}
 			w.nodes = append(w.nodes, w.open(t.TempDir(), false))

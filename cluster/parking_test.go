@@ -20,7 +20,7 @@ func (w *world) quiet(n *Node) (last uint64) {
 	w.t.Helper()
 	l := n.leading.Load()
 	l.idle.Store(int64(time.Hour))
-	index, err := n.ReadBarrier(w.limit(10 * time.Second))
+	index, err := n.ReadBarrier(w.limit(hangLimit))
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -156,7 +156,7 @@ func TestParkedClaimsAreToldOfTheEnd(t *testing.T) {
 	session := w.worker(leader, "worker", 1)
 	lost := w.claimLater(leader, session, 20*time.Second)
 	w.parked(leader, 1)
-	if err := await(w.limit(10*time.Second), leader.raft.LeadershipTransfer()); err != nil {
+	if err := await(w.limit(hangLimit), leader.raft.LeadershipTransfer()); err != nil {
 		t.Fatal(err)
 	}
 	lost.wait(t)

@@ -137,7 +137,7 @@ func TestUnknownCommandEndsTheNode(t *testing.T) {
 		t.Fatal(err)
 	}
 	future := n.raft.Apply(data, 0)
-	_ = await(w.limit(10*time.Second), future)
+	_ = await(w.limit(hangLimit), future)
 	w.until("the end", func() bool { return reasons.Load() > 0 && n.raft.State() == raft.Shutdown })
 	if text := reason.Load().(string); !strings.Contains(text, "cannot be applied by this version") || reasons.Load() != 1 {
 		t.Errorf("told %d times: %s", reasons.Load(), text)

@@ -19,7 +19,7 @@ func TestReadLog(t *testing.T) {
 		t.Run(store, func(t *testing.T) {
 			w := newWorld(t, store, 1, nil)
 			n := w.nodes[0]
-			ctx := w.limit(20 * time.Second)
+			ctx := w.limit(hangLimit)
 			at := w.propose(n, checkpoint()).GetIndex()
 			page, err := n.ReadLog(ctx, 1, raftstore.MostLogEntries, 0)
 			if err != nil || page.First != 1 || page.Last < at || page.Commit < at || uint64(len(page.Entries)) != page.Last {
@@ -61,7 +61,7 @@ func TestReadLog(t *testing.T) {
 
 func readLogWaits(t *testing.T, w *world, n *Node) {
 	t.Helper()
-	ctx := w.limit(20 * time.Second)
+	ctx := w.limit(hangLimit)
 	var gone *raftstore.NoEntryError
 	if _, err := n.ReadLog(ctx, 1<<40, 1, 0); !errors.As(err, &gone) || gone.Index != 1<<40 || gone.Last == 0 {
 		t.Fatal(err)
@@ -115,14 +115,14 @@ func TestReadLogCompacted(t *testing.T) {
 	for range 10 {
 		w.propose(n, checkpoint())
 	}
-	if err := await(w.limit(10*time.Second), n.raft.Snapshot()); err != nil {
+	if err := await(w.limit(hangLimit), n.raft.Snapshot()); err != nil {
 		t.Fatal(err)
 	}
 	var gone *raftstore.NoEntryError
-	if _, err := n.ReadLog(w.limit(20*time.Second), 1, 5, 0); !errors.As(err, &gone) || gone.First < 5 {
+	if _, err := n.ReadLog(w.limit(hangLimit), 1, 5, 0); !errors.As(err, &gone) || gone.First < 5 {
 		t.Fatal(err)
 	}
-	if page, err := n.ReadLog(w.limit(20*time.Second), 0, 500, 0); err != nil || len(page.Entries) == 0 || page.Entries[0].Index != page.First {
+	if page, err := n.ReadLog(w.limit(hangLimit), 0, 500, 0); err != nil || len(page.Entries) == 0 || page.Entries[0].Index != page.First {
 		t.Fatal(page, err)
 	}
 }
@@ -135,7 +135,7 @@ func TestReadLogOverAGap(t *testing.T) {
 		for range 10 {
 			w.propose(w.nodes[0], checkpoint())
 		}
-		if err := await(w.limit(10*time.Second), w.nodes[0].raft.Snapshot()); err != nil {
+		if err := await(w.limit(hangLimit), w.nodes[0].raft.Snapshot()); err != nil {
 			t.Fatal(err)
 		}
 		w.close(w.nodes[0])
@@ -179,12 +179,12 @@ func TestReadLogOverAGap(t *testing.T) {
 		n := w.reopen(w.nodes[0])
 		w.nodes[0] = n
 		w.leader()
-		page, err := n.ReadLog(w.limit(20*time.Second), 0, 500, 0)
+		page, err := n.ReadLog(w.limit(hangLimit), 0, 500, 0)
 		if err != nil {
 			t.Fatal(err)
 		}
 		whole(page.Entries, page.Last)
-		if _, err := n.ReadLog(w.limit(20*time.Second), gap[0], 1, 0); !errors.As(err, &gone) || gone.First != gap[1]+1 {
+		if _, err := n.ReadLog(w.limit(hangLimit), gap[0], 1, 0); !errors.As(err, &gone) || gone.First != gap[1]+1 {
 			t.Error(err)
 		}
 	}

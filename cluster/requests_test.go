@@ -9,7 +9,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
@@ -59,7 +58,7 @@ func TestLateSnapshotTakesNothing(t *testing.T) {
 			w := newWorld(t, store, 3, nil)
 			leader := w.leader()
 			w.propose(leader, enqueue(1))
-			if err := await(w.limit(10*time.Second), leader.raft.Snapshot()); err != nil {
+			if err := await(w.limit(hangLimit), leader.raft.Snapshot()); err != nil {
 				t.Fatal(err)
 			}
 			w.propose(leader, enqueue(3))
@@ -92,7 +91,7 @@ func TestRequestsThatReachIntoASnapshot(t *testing.T) {
 		t.Run(store, func(t *testing.T) {
 			w := newWorld(t, store, 1, nil)
 			w.propose(w.nodes[0], enqueue(1))
-			if err := await(w.limit(10*time.Second), w.nodes[0].raft.Snapshot()); err != nil {
+			if err := await(w.limit(hangLimit), w.nodes[0].raft.Snapshot()); err != nil {
 				t.Fatal(err)
 			}
 			snapshot, state := w.snapshotOf(w.nodes[0], 10)
@@ -281,12 +280,10 @@ func behindDoors(t *testing.T, n int) (*world, map[*Node]*door) {
 
 // A leader keeps its leadership while all followers install a snapshot, since they still answer heartbeats.
 func TestLeaderStaysWhileOthersInstall(t *testing.T) {
-	w := newWorld(t, raftstore.WAL, 3, func(c *Config) { // a busy machine must not end the leader's lease
-		c.Timing.Heartbeat, c.Timing.Election, c.Timing.LeaderLease = 3*time.Second, 3*time.Second, 3*time.Second
-	})
+	w := newWorld(t, raftstore.WAL, 3, nil)
 	leader := w.leader()
 	w.propose(leader, enqueue(1))
-	if err := await(w.limit(10*time.Second), leader.raft.Snapshot()); err != nil {
+	if err := await(w.limit(hangLimit), leader.raft.Snapshot()); err != nil {
 		t.Fatal(err)
 	}
 	var sending sync.WaitGroup
@@ -308,8 +305,8 @@ func TestLeaderStaysWhileOthersInstall(t *testing.T) {
 			return len(begun) > 0
 		})
 	}
-	for range 10 { // each asks a majority
-		if err := await(w.limit(10*time.Second), leader.raft.VerifyLeader()); err != nil {
+	for range 3 { // each asks a majority; the first may count an earlier answer
+		if err := await(w.limit(hangLimit), leader.raft.VerifyLeader()); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -39,7 +39,7 @@ func (w *world) save(n *Node) ([]byte, archive.Header) {
 	}
 	defer capture.Close()
 	mark := w.propose(w.leader(), &logv1.Command{Op: &logv1.Command_Checkpoint{Checkpoint: &logv1.Checkpoint{}}})
-	state, err := capture.At(w.limit(10*time.Second), mark.GetIndex())
+	state, err := capture.At(w.limit(hangLimit), mark.GetIndex())
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -48,7 +48,7 @@ func (w *world) save(n *Node) ([]byte, archive.Header) {
 	if err != nil {
 		w.t.Fatal(err)
 	}
-	digest, err := n.Digest(w.limit(10*time.Second), mark.GetIndex())
+	digest, err := n.Digest(w.limit(hangLimit), mark.GetIndex())
 	if err != nil || header.Index != mark.GetIndex() || header.StateDigest != hexOf(digest) {
 		w.t.Fatalf("archive of index %d and digest %s; checkpoint %d has %x, %v", header.Index, header.StateDigest, mark.GetIndex(), digest, err)
 	}
@@ -84,7 +84,7 @@ func TestRestore(t *testing.T) {
 			w.propose(w.leader(), enqueueIn(5))
 			whole, header := w.save(w.nodes[2])
 			w.propose(w.leader(), enqueueIn(7))
-			restored, err := w.leader().Restore(w.limit(20*time.Second), bytes.NewReader(whole), "")
+			restored, err := w.leader().Restore(w.limit(hangLimit), bytes.NewReader(whole), "")
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -112,12 +112,12 @@ func (w *world) sameEverywhere(jobs int64, epoch uint32) {
 	var mark *logv1.Result
 	w.until("a checkpoint", func() bool { // the leader's duties begin anew after a restore
 		var err error
-		mark, err = w.leader().Propose(w.limit(10*time.Second), &logv1.Command{Op: &logv1.Command_Checkpoint{Checkpoint: &logv1.Checkpoint{}}})
+		mark, err = w.leader().Propose(w.limit(hangLimit), &logv1.Command{Op: &logv1.Command_Checkpoint{Checkpoint: &logv1.Checkpoint{}}})
 		return err == nil
 	})
 	var first [32]byte
 	for i, n := range w.nodes {
-		digest, err := n.Digest(w.limit(20*time.Second), mark.GetIndex())
+		digest, err := n.Digest(w.limit(hangLimit), mark.GetIndex())
 		if err != nil {
 			w.t.Fatalf("node %d: %v", i, err)
 		}
@@ -142,7 +142,7 @@ func TestRestoreRefused(t *testing.T) {
 	other.named()
 	foreign, foreignHeader := other.save(other.leader())
 	_, epoch := jobsOf(w.leader())
-	ctx := w.limit(time.Minute)
+	ctx := w.limit(hangLimit)
 	var bad *archive.Error
 	var strange *ForeignError
 	var refused *RestoreError
@@ -201,7 +201,7 @@ func (w *world) named() {
 	}
 	w.until("the cluster has an id", func() bool {
 		if known() == "" {
-			_, _ = w.leader().Propose(w.limit(5*time.Second), &logv1.Command{Op: &logv1.Command_NameCluster{
+			_, _ = w.leader().Propose(w.limit(hangLimit), &logv1.Command{Op: &logv1.Command_NameCluster{
 				NameCluster: &logv1.NameCluster{Id: cmp.Or(w.leader().clusterID(), uuid.NewString()), Name: "fairlane"}}})
 		}
 		return known() != ""
@@ -219,7 +219,7 @@ func TestForeignRestore(t *testing.T) {
 	to.propose(to.leader(), enqueueIn(9))
 	var before, after string
 	to.leader().View(func(m *fsm.Machine) { before, _ = m.ClusterID() })
-	restored, err := to.leader().Restore(to.limit(20*time.Second), bytes.NewReader(whole), header.ClusterID)
+	restored, err := to.leader().Restore(to.limit(hangLimit), bytes.NewReader(whole), header.ClusterID)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -228,7 +228,7 @@ func TestForeignRestore(t *testing.T) {
 	if before != after || before == header.ClusterID {
 		t.Errorf("the id was %s, is %s; that of the archive is %s", before, after, header.ClusterID)
 	}
-	again, err := to.leader().Restore(to.limit(20*time.Second), bytes.NewReader(whole), header.ClusterID)
+	again, err := to.leader().Restore(to.limit(hangLimit), bytes.NewReader(whole), header.ClusterID)
 	if err != nil || again.Epoch <= restored.Epoch {
 		t.Errorf("the same archive again: %+v, %v; the epoch was %d", again, err, restored.Epoch)
 	}
@@ -244,7 +244,7 @@ func TestRevokeJustBeforeRestore(t *testing.T) {
 	w.propose(n, &logv1.Command{Op: &logv1.Command_PutKey{PutKey: &logv1.PutKey{Key: &logv1.ApiKey{Name: "k", Roles: []logv1.Role{logv1.Role_ROLE_WORKER}}}}})
 	whole, _ := w.save(n)
 	var revoked error
-	_, err := n.RestoreWith(w.limit(time.Minute), bytes.NewReader(whole), RestoreOptions{Permit: func(*RestoredKeys) error {
+	_, err := n.RestoreWith(w.limit(hangLimit), bytes.NewReader(whole), RestoreOptions{Permit: func(*RestoredKeys) error {
 		_, revoked = n.Propose(w.limit(300*time.Millisecond), &logv1.Command{Op: &logv1.Command_RevokeKey{RevokeKey: &logv1.RevokeKey{Name: "k"}}})
 		return nil
 	}})
@@ -297,7 +297,7 @@ func TestRecover(t *testing.T) {
 				} else {
 					w.propose(w.leader(), enqueueIn(1))
 				}
-				if err := survivor.WaitApplied(w.limit(10*time.Second), w.leader().machine.applied()); err != nil {
+				if err := survivor.WaitApplied(w.limit(hangLimit), w.leader().machine.applied()); err != nil {
 					t.Fatal(err)
 				}
 				_, epoch := jobsOf(survivor)

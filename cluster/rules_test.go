@@ -4,7 +4,6 @@ import (
 	"errors"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/fairlane-scheduler/fairlane/cluster/gossip"
 	"github.com/fairlane-scheduler/fairlane/cluster/raftstore"
@@ -38,7 +37,7 @@ func TestRollingUpgrade(t *testing.T) {
 		w.leader()
 		w.until("the upgraded node is known", func() bool {
 			s := w.nodes[at].Status()
-			if err := w.leader().AddNode(w.limit(5*time.Second), s.ID, s.RaftAddress, s.APIAddress, s.Rules); err != nil {
+			if err := w.leader().AddNode(w.limit(hangLimit), s.ID, s.RaftAddress, s.APIAddress, s.Rules); err != nil {
 				return false
 			}
 			return w.nodes[at].Announced()
@@ -48,10 +47,10 @@ func TestRollingUpgrade(t *testing.T) {
 		l := w.leader().leading.Load()
 		return l != nil && l.rules.Load() == fsm.Rules
 	})
-	if err := w.leader().AddNode(w.limit(5*time.Second), "old", testenv.RefusingAddress(), "", fsm.Rules-1); !isRules(err) {
+	if err := w.leader().AddNode(w.limit(hangLimit), "old", testenv.RefusingAddress(), "", fsm.Rules-1); !isRules(err) {
 		t.Errorf("a node of the former version is taken in: %v", err)
 	}
-	if err := w.leader().AddNode(w.limit(5*time.Second), "silent", testenv.RefusingAddress(), "", 0); !isRules(err) {
+	if err := w.leader().AddNode(w.limit(hangLimit), "silent", testenv.RefusingAddress(), "", 0); !isRules(err) {
 		t.Errorf("a node of a version before that is taken in: %v", err)
 	}
 	if err := proposeNew(w, w.leader()); err != nil {
@@ -76,7 +75,7 @@ func (w *world) oldMember() int {
 
 // proposeNew proposes something that the former rules do not know.
 func proposeNew(w *world, n *Node) error {
-	_, err := n.Propose(w.limit(10*time.Second), &logv1.Command{Op: &logv1.Command_ForgetNode{ForgetNode: &logv1.ForgetNode{Id: "nobody"}}})
+	_, err := n.Propose(w.limit(hangLimit), &logv1.Command{Op: &logv1.Command_ForgetNode{ForgetNode: &logv1.ForgetNode{Id: "nobody"}}})
 	return err
 }
 
@@ -91,7 +90,7 @@ func TestCommandsWaitWhileAClusterForms(t *testing.T) {
 				w.nodes = append(w.nodes, w.open(t.TempDir(), false))
 			}
 			second := w.nodes[1].Status()
-			if err := w.nodes[0].Form(w.limit(10*time.Second), []gossip.Member{{ID: second.ID, RaftAddress: second.RaftAddress}}); err != nil {
+			if err := w.nodes[0].Form(w.limit(hangLimit), []gossip.Member{{ID: second.ID, RaftAddress: second.RaftAddress}}); err != nil {
 				t.Fatal(err)
 			}
 			leader := w.leader()
@@ -107,7 +106,7 @@ func TestCommandsWaitWhileAClusterForms(t *testing.T) {
 				if n == leader {
 					continue
 				}
-				if err := leader.AddNode(w.limit(5*time.Second), s.ID, s.RaftAddress, s.APIAddress, other); err != nil {
+				if err := leader.AddNode(w.limit(hangLimit), s.ID, s.RaftAddress, s.APIAddress, other); err != nil {
 					t.Fatal(err)
 				}
 			}

@@ -29,7 +29,7 @@ func numbered(c *logv1.Command, session, number uint64) *logv1.Command {
 
 func (w *world) later(n *Node, c *logv1.Command, wait time.Duration) *parkedClaim {
 	p := &parkedClaim{done: make(chan struct{})}
-	ctx := w.limit(30 * time.Second)
+	ctx := w.limit(hangLimit)
 	go func() {
 		defer close(p.done)
 		p.result, p.parked, p.err = n.Claim(ctx, c, wait)

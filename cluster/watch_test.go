@@ -25,7 +25,7 @@ func watch(t testing.TB, n *Node, name events.Topic, kind events.WatchKind) *eve
 // next waits for a signal.
 func (w *world) next(watch *events.Watch) {
 	w.t.Helper()
-	if _, err := watch.Wait(w.limit(10*time.Second), 0, nil); err != nil {
+	if _, err := watch.Wait(w.limit(hangLimit), 0, nil); err != nil {
 		w.t.Fatal(err)
 	}
 }

@@ -29,7 +29,7 @@ func TestStuckTransferEndsTheProcess(t *testing.T) {
 			w.nodes = []*Node{w.open(w.t.(*testing.T).TempDir(), true)}
 			leader := w.leader()
 			stick(leader)
-			if _, err := leader.Propose(w.limit(10*time.Second), enqueue(1)); !errors.Is(err, ErrNotLeader) {
+			if _, err := leader.Propose(w.limit(hangLimit), enqueue(1)); !errors.Is(err, ErrNotLeader) {
 				t.Errorf("a command during a transfer: %v", err)
 			}
 		},
@@ -43,7 +43,7 @@ func TestStuckTransferEndsTheProcess(t *testing.T) {
 				if fault.ExitCode(err) != fault.ExitRestart || !strings.Contains(err.Error(), "a transfer of leadership is stuck") {
 					t.Errorf("it ended with %v", err)
 				}
-			case <-time.After(20 * time.Second):
+			case <-time.After(hangLimit):
 				t.Error("the process goes on")
 			}
 		})

@@ -3,7 +3,6 @@ package cluster
 import (
 	"bytes"
 	"context"
-	"errors"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -18,6 +17,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/cluster/raftstore"
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	"github.com/fairlane-scheduler/fairlane/internal/testenv"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv/campaign"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
@@ -25,6 +25,9 @@ import (
 func boltLog(dir string) (*raftboltdb.BoltStore, error) {
 	return raftboltdb.NewBoltStore(filepath.Join(dir, "log.db"))
 }
+
+// hangLimit bounds a wait, only so that a test that hangs ends.
+const hangLimit = time.Minute
 
 // everyStore lists the log stores that every test of the whole runs on.
 var everyStore = []string{raftstore.WAL, raftstore.Bolt}
@@ -92,7 +95,9 @@ func (w *world) config(dir string) Config {
 		DataDir: dir, LogStore: w.store, RaftListen: testenv.ReservedAddress(w.t), APIAdvertise: "api-of-" + dir,
 		Logger:  hclog.New(&hclog.LoggerOptions{Level: hclog.Error, Output: w.t.Output()}),
 		OnFatal: func(err error) { w.t.Error("node ended: ", err) },
-		Timing:  Timing{PromoteAfter: 300 * time.Millisecond},
+		Timing: Timing{
+			PromoteAfter: 300 * time.Millisecond, Heartbeat: campaign.Timeout, Election: campaign.Timeout, LeaderLease: campaign.Timeout,
+		},
 	}
 	if w.edit != nil {
 		w.edit(&c)
@@ -122,12 +127,17 @@ func (w *world) start(c Config) *Node {
 		w.t.Fatal(err)
 	}
 	w.t.Cleanup(func() { w.close(node) })
+	if servers := node.servers(); c.Timing.Heartbeat == campaign.Timeout && len(servers) == 1 && string(servers[0].ID) == node.id {
+		if err := campaign.Start(node.Calls().Addr().String()); err != nil { // Nobody else can lead.
+			w.t.Fatal(err)
+		}
+	}
 	return node
 }
 
 func (w *world) close(node *Node) {
 	w.t.Helper()
-	if err := node.Shutdown(w.limit(20 * time.Second)); err != nil {
+	if err := node.Shutdown(w.limit(hangLimit)); err != nil {
 		w.t.Error(err)
 	}
 }
@@ -142,20 +152,16 @@ func (w *world) limit(d time.Duration) context.Context {
 func (w *world) join(node *Node) {
 	w.t.Helper()
 	s := node.Status()
-	var err error
-	// A joining node asks again if the leadership changes meanwhile, as it may on a busy machine.
-	w.until("a leader to add the node", func() bool {
-		err = w.leader().AddNode(w.limit(10*time.Second), s.ID, s.RaftAddress, s.APIAddress, s.Rules)
-		return !errors.Is(err, ErrNotLeader)
-	})
-	if err != nil {
+	if err := w.leader().AddNode(w.limit(hangLimit), s.ID, s.RaftAddress, s.APIAddress, s.Rules); err != nil {
 		w.t.Fatal(err)
 	}
 }
 
-// leader waits for a node that takes commands.
+// leader waits for a node that takes commands. If no node leads or is a candidate, it starts an
+// election, for which raft would wait for campaign.Timeout.
 func (w *world) leader() (found *Node) {
 	w.t.Helper()
+	started := false
 	w.until("a leader", func() bool {
 		for _, n := range w.nodes {
 			if n.IsLeader() && !n.isClosing() {
@@ -163,16 +169,34 @@ func (w *world) leader() (found *Node) {
 				return true
 			}
 		}
+		// One look can miss a leadership that is just moving from one node to another.
+		if n := w.bestFollower(); !started && n != nil && n == w.bestFollower() {
+			started = campaign.Start(n.Calls().Addr().String()) == nil
+		}
 		return false
 	})
 	return found
+}
+
+// bestFollower returns the voter with the longest log, or nil unless all open nodes are followers.
+func (w *world) bestFollower() (best *Node) {
+	for _, n := range w.nodes {
+		switch {
+		case n.isClosing():
+		case n.raft.State() != raft.Follower:
+			return nil
+		case n.Status().Voter && (best == nil || n.raft.LastIndex() > best.raft.LastIndex()):
+			best = n
+		}
+	}
+	return best
 }
 
 func (w *world) until(what string, done func() bool) {
 	w.t.Helper()
 	look := time.NewTicker(2 * time.Millisecond)
 	defer look.Stop()
-	end := time.After(20 * time.Second)
+	end := time.After(hangLimit)
 	for !done() {
 		select {
 		case <-look.C:
@@ -184,7 +208,7 @@ func (w *world) until(what string, done func() bool) {
 
 func (w *world) propose(n *Node, c *logv1.Command) *logv1.Result {
 	w.t.Helper()
-	result, err := n.Propose(w.limit(10*time.Second), c)
+	result, err := n.Propose(w.limit(hangLimit), c)
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -243,7 +267,7 @@ func (c *parkedClaim) wait(t testing.TB) {
 	t.Helper()
 	select {
 	case <-c.done:
-	case <-time.After(20 * time.Second):
+	case <-time.After(hangLimit):
 		t.Fatal("a claim was never answered")
 	}
 }
@@ -254,7 +278,7 @@ func (w *world) sameDigests() {
 	index := w.propose(w.leader(), checkpoint()).GetIndex()
 	var first [32]byte
 	for i, n := range w.nodes {
-		digest, err := n.Digest(w.limit(10*time.Second), index)
+		digest, err := n.Digest(w.limit(hangLimit), index)
 		if err != nil {
 			w.t.Fatal(err)
 		}

@@ -19,7 +19,7 @@ import (
 func TestKeyAtAnEmptyNode(t *testing.T) {
 	t.Parallel()
 	ctx := limited(t)
-	leader := startNode(t, inCompany)
+	leader := startNode(t)
 	secret := leader.makeKey(t, clientKey("ana"))
 	leader.setAuth(t, logv1.Auth_AUTH_ON)
 	empty := openNode(t, false, func(_ *cluster.Config, c *Config) { c.LeaderWait = 100 * time.Millisecond })

@@ -5,6 +5,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -18,6 +19,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	"github.com/fairlane-scheduler/fairlane/internal/leak"
 	"github.com/fairlane-scheduler/fairlane/internal/testenv"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv/campaign"
 	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
@@ -32,19 +34,27 @@ type testNode struct {
 // edit changes how a test's node runs.
 type edit func(*cluster.Config, *Config)
 
-// inCompany keeps the usual time in which a node may say nothing before another one wants to lead.
-func inCompany(c *cluster.Config, _ *Config) {
-	c.Timing.Heartbeat, c.Timing.Election, c.Timing.LeaderLease = 0, 0, 0
+// elect makes a follower stand for election now. By itself it would wait for campaign.Timeout.
+func (n *testNode) elect(t testing.TB) {
+	t.Helper()
+	if err := campaign.Start(n.Status().RaftAddress); err != nil {
+		t.Fatal(err)
+	}
 }
 
-// startNode starts a cluster of one node and waits until it leads. Give inCompany if others join it.
+// startNode starts a cluster of one node and waits until it leads.
 func startNode(t testing.TB, edits ...edit) *testNode {
 	t.Helper()
-	alone := func(c *cluster.Config, _ *Config) { // nobody else could lead, so it need not wait for that
-		c.Timing.Heartbeat, c.Timing.Election, c.Timing.LeaderLease = 50*time.Millisecond, 50*time.Millisecond, 50*time.Millisecond
+	plaintext := true
+	node := openNode(t, true, append(slices.Clip(edits), func(c *cluster.Config, _ *Config) {
+		if plaintext = c.Certs == nil; !plaintext { // elect has no certificate
+			c.Timing.Heartbeat, c.Timing.Election, c.Timing.LeaderLease = 50*time.Millisecond, 50*time.Millisecond, 50*time.Millisecond
+		}
+	})...)
+	if plaintext {
+		node.elect(t)
 	}
-	node := openNode(t, true, append([]edit{alone}, edits...)...)
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	if err := node.WaitLeader(ctx); err != nil {
 		t.Fatal(err)
@@ -73,7 +83,9 @@ func openNode(t testing.TB, bootstrap bool, edits ...edit) *testNode {
 	settings := cluster.Config{
 		DataDir: t.TempDir(), LogStore: "raft-wal", RaftListen: testenv.ReservedAddress(t), APIAdvertise: listener.Addr().String(),
 		Bootstrap: bootstrap, Logger: logger, OnFatal: func(err error) { t.Error(err) },
-		Timing: cluster.Timing{PromoteAfter: 300 * time.Millisecond},
+		Timing: cluster.Timing{
+			PromoteAfter: 300 * time.Millisecond, Heartbeat: campaign.Timeout, Election: campaign.Timeout, LeaderLease: campaign.Timeout,
+		},
 	}
 	config := Config{Version: "test", Logger: logger}
 	for _, edit := range edits {
@@ -94,7 +106,7 @@ func openNode(t testing.TB, bootstrap bool, edits ...edit) *testNode {
 	go func() { served <- Serve(serving, node.Calls(), handler) }()
 	out := &testNode{Node: node, url: "http://" + listener.Addr().String()}
 	out.stop = sync.OnceFunc(func() { // A second call waits until the first is done.
-		limit, cancel := context.WithTimeout(context.Background(), 20*time.Second)
+		limit, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
 		if err := node.Shutdown(limit); err != nil {
 			t.Error(err)
@@ -181,9 +193,9 @@ func (n *testNode) schedules() fairlanev1connect.ScheduleServiceClient {
 // startThree starts a cluster of three nodes, the first of which leads, and waits until all vote.
 func startThree(t testing.TB) []*testNode {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	nodes := []*testNode{startNode(t, inCompany), openNode(t, false), openNode(t, false)}
+	nodes := []*testNode{startNode(t), openNode(t, false), openNode(t, false)}
 	for _, node := range nodes[1:] {
 		if err := Join(ctx, node.Node, nil, []string{nodes[0].url}); err != nil {
 			t.Fatal(err)
@@ -228,7 +240,7 @@ func limited(t *testing.T) context.Context {
 // fetch a path of the node. A POST carries an archive unless contentType says what else.
 func (n *testNode) fetch(t *testing.T, method, path string, body io.Reader, contentType ...string) (int, []byte) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	request, err := http.NewRequestWithContext(ctx, method, n.url+path, body)
 	if err != nil {

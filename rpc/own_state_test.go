@@ -127,6 +127,7 @@ func TestNoAnswerFromAStateThatIsBehind(t *testing.T) {
 			}
 			ctx := limited(t)
 			open(0, true)
+			nodes[0].elect(t)
 			waitUntil(t, ctx, "the first node leads", nodes[0].IsLeader)
 			open(1, false)
 			if err := Join(ctx, nodes[1].Node, nil, []string{nodes[0].url}); err != nil {
@@ -172,6 +173,7 @@ func TestNoAnswerFromAStateThatIsBehind(t *testing.T) {
 			}
 
 			open(0, false)
+			nodes[0].elect(t)
 			for ready := false; !ready; {
 				if ctx.Err() != nil {
 					_, body := n.fetch(t, http.MethodGet, "/readyz", nil)
@@ -241,6 +243,7 @@ func readsWithoutLeader(t *testing.T) bool {
 		waitUntil(t, ctx, "the last node has caught up", last.CaughtUp)
 		other.stop()
 	}
+	last.elect(t) // as it would when the heartbeats stay away
 	waitUntil(t, ctx, "the last node knows of no leader", func() bool { _, _, known := last.Leader(); return !known })
 	if !last.CaughtUp() {
 		return false
