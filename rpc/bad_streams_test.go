@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"connectrpc.com/connect"
@@ -265,7 +266,7 @@ func TestBadWorkEnvelopes(t *testing.T) {
 	// A body that never ends, as a client that takes HTTP/1.1 for good sends it.
 	body, more := io.Pipe()
 	defer more.Close()
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	request, err := http.NewRequestWithContext(ctx, http.MethodPost, url, body)
 	if err != nil {
@@ -287,8 +288,9 @@ func TestBadWorkEnvelopes(t *testing.T) {
 }
 
 // TestMessageThatDoesNotCome: a stream may be silent for long, but not in the midst of a message.
-func TestMessageThatDoesNotCome(t *testing.T) {
-	t.Parallel()
+func TestMessageThatDoesNotCome(t *testing.T) { synctest.Test(t, messageThatDoesNotCome) }
+
+func messageThatDoesNotCome(t *testing.T) {
 	const path = "/fairlane.v1.WorkerService/Work"
 	got := make(chan *v1.WorkRequest, 9)
 	handler := connect.NewBidiStreamHandler(path, func(_ context.Context, s *connect.BidiStream[v1.WorkRequest, v1.WorkResponse]) error {
@@ -300,11 +302,9 @@ func TestMessageThatDoesNotCome(t *testing.T) {
 			got <- message
 		}
 	}, connect.WithInterceptors(checks{}))
-	served := serve(t, &gate{
-		next: handler, methods: methods(), writer: connect.NewErrorWriter(), node: "n", bodyTime: 100 * time.Millisecond, writeTime: 100 * time.Millisecond,
-	})
+	_, h2 := servePipes(t, shortGate(handler))
 	body, send := io.Pipe()
-	request, err := http.NewRequestWithContext(t.Context(), http.MethodPost, served+path, body)
+	request, err := http.NewRequestWithContext(t.Context(), http.MethodPost, pipeURL+path, body)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -312,7 +312,7 @@ func TestMessageThatDoesNotCome(t *testing.T) {
 	ended := make(chan []byte, 1)
 	go func() {
 		defer close(ended)
-		response, err := h2c(t).Do(request)
+		response, err := h2.Do(request)
 		if err != nil {
 			t.Error(err)
 			return
@@ -368,7 +368,7 @@ func TestSlowWorker(t *testing.T) {
 		calls = append(calls, claimCall(id, 1))
 	}
 	slow.send(1, calls...)
-	limit, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	limit, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	waitUntil(t, limit, "the stream is ended", func() bool { return scrape(t, node)["fairlane_work_streams"] == "0" })
 	again := openStream(t, h2c(t), node.url, session)

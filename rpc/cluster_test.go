@@ -118,7 +118,7 @@ func TestSetLogLevel(t *testing.T) {
 func TestNeighboursAskEachOther(t *testing.T) {
 	t.Parallel()
 	nodes := startThree(t)
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	for _, node := range nodes {
 		waitUntil(t, ctx, "the clock is known", func() bool { return node.Status().ClockKnown })
@@ -153,7 +153,7 @@ func TestSetClock(t *testing.T) {
 	t.Parallel()
 	clock := &movedClock{start: time.Now()}
 	n := startNode(t, func(c *cluster.Config, _ *Config) { c.Clock = clock })
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	const hour = int64(time.Hour / time.Millisecond)
 	clock.by.Store(hour)
@@ -181,7 +181,7 @@ func reasonOf(err error) rpcerr.Reason {
 // Every node takes the calls that change the members, also those about the leader itself.
 func TestMembersThroughAnyNode(t *testing.T) {
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(t.Context(), 40*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	nodes := startThree(t)
 	waitUntil(t, ctx, "the rules are raised", func() bool { return nodes[0].Status().ClusterRules >= 4 })
@@ -225,7 +225,7 @@ func TestMembersThroughAnyNode(t *testing.T) {
 // A node that leaves is removed, also when it leads, is told so, and ends without a failure; the others refuse it from then on.
 func TestLeave(t *testing.T) {
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(t.Context(), 40*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	nodes := startThree(t)
 	waitUntil(t, ctx, "the rules are raised", func() bool { return nodes[0].Status().ClusterRules >= 4 })

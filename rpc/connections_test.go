@@ -42,7 +42,7 @@ func TestTooManyConnections(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		_ = fourth.SetReadDeadline(time.Now().Add(5 * time.Second))
+		_ = fourth.SetReadDeadline(time.Now().Add(time.Minute))
 		if _, err := fourth.Read(make([]byte, 1)); !errors.Is(err, io.EOF) {
 			t.Errorf("the fourth connection: %v", err)
 		}

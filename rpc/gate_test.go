@@ -13,6 +13,7 @@ import (
 	"net/url"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"connectrpc.com/connect"
@@ -23,25 +24,22 @@ import (
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
-// gated serves one method behind a gate whose bodies may take 100 ms.
-func gated(t *testing.T, get func(context.Context, *v1.GetRequest) (*v1.GetResponse, error)) string {
-	t.Helper()
-	const path = "/fairlane.v1.JobService/Get"
-	handler := connect.NewUnaryHandlerSimple(path, get, connect.WithCodec(jsonCodec{"json"}))
-	served := httptest.NewServer(&gate{
-		next: handler, methods: methods(), writer: connect.NewErrorWriter(), node: "n", bodyTime: 100 * time.Millisecond,
-	})
-	t.Cleanup(served.Close)
-	return served.Listener.Addr().String()
+// shortGate is a gate at which a body or a message may take 100 ms.
+func shortGate(next http.Handler) *gate {
+	return &gate{
+		next: next, methods: methods(), writer: connect.NewErrorWriter(), node: "n",
+		bodyTime: 100 * time.Millisecond, writeTime: 100 * time.Millisecond,
+	}
 }
 
 func TestBodyThatDoesNotCome(t *testing.T) {
 	t.Parallel()
-	address := gated(t, func(context.Context, *v1.GetRequest) (*v1.GetResponse, error) {
+	const path = "/fairlane.v1.JobService/Get"
+	handler := connect.NewUnaryHandlerSimple(path, func(context.Context, *v1.GetRequest) (*v1.GetResponse, error) {
 		t.Error("the handler ran")
 		return &v1.GetResponse{}, nil
-	})
-	conn, err := net.Dial("tcp", address)
+	}, connect.WithCodec(jsonCodec{"json"}))
+	conn, err := net.Dial("tcp", strings.TrimPrefix(serve(t, shortGate(handler)), "http://"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -60,58 +58,49 @@ func TestBodyThatDoesNotCome(t *testing.T) {
 
 // TestCallOutlivesTheBodysTime: the time limit is for the body alone; a parked call takes longer, on the same connection.
 func TestCallOutlivesTheBodysTime(t *testing.T) {
-	t.Parallel()
-	address := gated(t, func(ctx context.Context, _ *v1.GetRequest) (*v1.GetResponse, error) {
-		select {
-		case <-ctx.Done():
-			return nil, ctx.Err()
-		case <-time.After(300 * time.Millisecond):
-			return &v1.GetResponse{}, nil
+	synctest.Test(t, func(t *testing.T) {
+		const path = "/fairlane.v1.JobService/Get"
+		h1, h2 := servePipes(t, shortGate(connect.NewUnaryHandlerSimple(path, func(ctx context.Context, _ *v1.GetRequest) (*v1.GetResponse, error) {
+			time.Sleep(time.Second)
+			return &v1.GetResponse{}, ctx.Err()
+		})))
+		for _, over := range []*http.Client{h1, h1, h2, h2} {
+			if _, err := fairlanev1connect.NewJobServiceClient(over, pipeURL).Get(t.Context(), &v1.GetRequest{Id: 1}); err != nil {
+				t.Error(err)
+			}
 		}
 	})
-	for range 2 {
-		if status, answer := curl(t, "http://"+address+"/fairlane.v1.JobService/Get", `{"id":1}`); status != http.StatusOK {
-			t.Errorf("%d %v", status, answer)
-		}
-	}
 }
 
 // TestStreamOutlivesTheBodysTime: so does a stream, and the time that its messages have does not stay on the connection.
 func TestStreamOutlivesTheBodysTime(t *testing.T) {
-	t.Parallel()
-	const path = "/fairlane.v1.JobService/WatchJob"
-	stream := connect.NewServerStreamHandlerSimple(path, func(ctx context.Context, _ *v1.WatchJobRequest, s *connect.ServerStream[v1.WatchJobResponse]) error {
-		for range 2 {
-			if err := s.Send(&v1.WatchJobResponse{}); err != nil {
-				return err
+	synctest.Test(t, func(t *testing.T) {
+		const path = "/fairlane.v1.JobService/WatchJob"
+		stream := connect.NewServerStreamHandlerSimple(path, func(ctx context.Context, _ *v1.WatchJobRequest, s *connect.ServerStream[v1.WatchJobResponse]) error {
+			for range 2 {
+				if err := s.Send(&v1.WatchJobResponse{}); err != nil {
+					return err
+				}
+				time.Sleep(time.Second)
 			}
-			select {
-			case <-ctx.Done():
-				return ctx.Err()
-			case <-time.After(300 * time.Millisecond):
+			return ctx.Err()
+		})
+		h1, h2 := servePipes(t, shortGate(stream))
+		for _, over := range []*http.Client{h1, h1, h2, h2} {
+			answer, err := fairlanev1connect.NewJobServiceClient(over, pipeURL).WatchJob(t.Context(), &v1.WatchJobRequest{})
+			if err != nil {
+				t.Fatal(err)
 			}
+			count := 0
+			for answer.Receive() {
+				count++
+			}
+			if count != 2 || answer.Err() != nil {
+				t.Errorf("%d messages: %v", count, answer.Err())
+			}
+			answer.Close()
 		}
-		return nil
 	})
-	served := serve(t, &gate{
-		next: stream, methods: methods(), writer: connect.NewErrorWriter(), node: "n", bodyTime: 100 * time.Millisecond, writeTime: 100 * time.Millisecond,
-	})
-	h1, h2 := http.DefaultClient, h2c(t)
-	for _, over := range []*http.Client{h1, h1, h2, h2} {
-		client := connect.NewClient[v1.WatchJobRequest, v1.WatchJobResponse](over, served+path)
-		answer, err := client.CallServerStream(t.Context(), connect.NewRequest(&v1.WatchJobRequest{}))
-		if err != nil {
-			t.Fatal(err)
-		}
-		count := 0
-		for answer.Receive() {
-			count++
-		}
-		if count != 2 || answer.Err() != nil {
-			t.Errorf("%d messages: %v", count, answer.Err())
-		}
-		answer.Close()
-	}
 }
 
 // curl posts JSON and reads JSON, as the README does.

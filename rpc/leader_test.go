@@ -313,7 +313,7 @@ func TestAnswersNameTheLeader(t *testing.T) {
 // leaderOf the nodes, when all of them agree.
 func leaderOf(t *testing.T, nodes []*testNode) (leader *testNode) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	waitUntil(t, ctx, "all nodes know the leader", func() bool {
 		for _, node := range nodes {

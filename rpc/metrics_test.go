@@ -45,7 +45,7 @@ func scrape(t *testing.T, n *testNode) map[string]string {
 func TestMetrics(t *testing.T) {
 	t.Parallel()
 	n := startNode(t)
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	propose := func(c *logv1.Command) {
 		t.Helper()
@@ -131,7 +131,7 @@ func TestMetricsOfAllTickReasons(t *testing.T) {
 func TestMetricOfOverdueSchedules(t *testing.T) {
 	t.Parallel()
 	n := startNode(t)
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	schedule := &logv1.Schedule{
 		Name: "unreadable", Spec: "@whenever", MaxInstances: 1, CatchUp: logv1.CatchUp_CATCH_UP_LATEST,

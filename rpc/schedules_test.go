@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/fairlane-scheduler/fairlane/cluster"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/explain"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
@@ -153,8 +154,9 @@ func TestPutsRace(t *testing.T) {
 // TestOneOff: it fires once, and is over. The same definition is still unchanged then; one that could never fire is refused.
 func TestOneOff(t *testing.T) {
 	t.Parallel()
-	node := startNode(t)
-	at := time.Now().Add(1200 * time.Millisecond).Truncate(time.Second).Add(time.Second)
+	clock := &movedClock{start: time.Now()}
+	node := startNode(t, func(c *cluster.Config, _ *Config) { c.Clock = clock })
+	at := time.Now().Add(time.Hour).Truncate(time.Second)
 	once := &v1.Schedule{Name: "once", Spec: "@at " + at.UTC().Format(time.RFC3339), Job: &v1.NewJob{Kind: "k", Coordinator: "c"}}
 	node.put(t, once)
 	held := &v1.Schedule{Name: "held", Spec: once.Spec, Job: &v1.NewJob{Kind: "k"}}
@@ -162,7 +164,8 @@ func TestOneOff(t *testing.T) {
 	if _, err := node.schedules().PauseSchedule(t.Context(), &v1.PauseScheduleRequest{Name: "held"}); err != nil {
 		t.Fatal(err)
 	}
-	waitUntil(t, t.Context(), "it has fired", func() bool { return node.schedule(t, "once").GetNextMs() == 0 })
+	clock.by.Store(time.Until(at).Milliseconds())
+	waitUntil(t, limited(t), "it has fired", func() bool { return node.schedule(t, "once").GetNextMs() == 0 })
 	status := node.schedule(t, "once")
 	if status.GetTotals().GetFired() != 1 || status.GetInstances() != 1 || status.GetNext() != "" {
 		t.Errorf("fired: %v", status)

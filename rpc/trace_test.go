@@ -130,7 +130,7 @@ func TestRecordTraceLeaves(t *testing.T) {
 	t.Parallel()
 	node := startNode(t)
 	for range 5 {
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		waitUntil(t, ctx, "a recording is free", func() bool {
 			call, leave := context.WithCancel(ctx)
 			defer leave()

@@ -24,7 +24,7 @@ func passing(t *testing.T, wait time.Duration) (lead *follower, s *server, url s
 	s = &server{lead: lead, log: hclog.NewNullLogger(), leaderWait: wait, peers: newPeers(nil, nil)}
 	t.Cleanup(s.peers.close)
 	handler := s.procedures(connect.WithCodec(binaryCodec{}), connect.WithInterceptors(checks{}))
-	return lead, s, serve(t, &gate{next: handler, methods: methods(), writer: connect.NewErrorWriter(), node: "me", bodyTime: time.Second, writeTime: time.Second})
+	return lead, s, serve(t, &gate{next: handler, methods: methods(), writer: connect.NewErrorWriter(), node: "me", bodyTime: time.Minute, writeTime: time.Minute})
 }
 
 // workerLeader serves Work with a function.

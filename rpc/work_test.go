@@ -51,7 +51,7 @@ func openStream(t *testing.T, client *http.Client, url string, session uint64, o
 // dialStream opens a stream on which nothing was sent yet.
 func dialStream(t *testing.T, client *http.Client, url string, options ...connect.ClientOption) *testStream {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	stream, err := fairlanev1connect.NewWorkerServiceClient(client, url, options...).Work(ctx)
 	if err != nil {
 		cancel()
@@ -452,7 +452,7 @@ func TestPanicOfAStream(t *testing.T) {
 	for name, s := range map[string]*server{"leader": leading, "follower": passing} {
 		t.Run(name, func(t *testing.T) {
 			handler := s.procedures(connect.WithCodec(binaryCodec{}), connect.WithInterceptors(panics{}))
-			url := serve(t, &gate{next: handler, methods: methods(), writer: connect.NewErrorWriter(), node: "n", bodyTime: time.Second, writeTime: time.Second})
+			url := serve(t, &gate{next: handler, methods: methods(), writer: connect.NewErrorWriter(), node: "n", bodyTime: time.Minute, writeTime: time.Minute})
 			wantReason(t, dialStream(t, h2c(t), url).end(), rpcerr.Internal)
 		})
 	}

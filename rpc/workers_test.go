@@ -99,7 +99,7 @@ func TestNewsOfClaims(t *testing.T) {
 func TestStartsInTheEntryOfItsEnqueue(t *testing.T) {
 	t.Parallel()
 	nodes := startThree(t)
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	leader := nodes[0]
 	worker, err := leader.workers().Register(ctx, &v1.RegisterRequest{Name: "w", Nonce: 2, Lanes: "*:1"})

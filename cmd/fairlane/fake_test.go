@@ -158,7 +158,9 @@ type script[Res any] struct {
 	parts  [][]*Res
 	err    error
 	frozen bool
-	asked  []proto.Message
+	// repeats: every connection gets the first part.
+	repeats bool
+	asked   []proto.Message
 }
 
 // serve one connection.
@@ -166,10 +168,13 @@ func (s *script[Res]) serve(ctx context.Context, req proto.Message, to *connect.
 	s.mu.Lock()
 	s.asked = append(s.asked, proto.Clone(req))
 	var part []*Res
+	more := len(s.parts) > 1
 	if len(s.parts) > 0 {
-		part, s.parts = s.parts[0], s.parts[1:]
+		part = s.parts[0]
+		if !s.repeats {
+			s.parts = s.parts[1:]
+		}
 	}
-	more := len(s.parts) > 0
 	s.mu.Unlock()
 	for _, m := range part {
 		if err := to.Send(m); err != nil {

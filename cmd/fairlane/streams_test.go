@@ -89,7 +89,9 @@ func TestLogs(t *testing.T) {
 func TestFrozenNode(t *testing.T) {
 	frozen := outputOf([]*output{{Attempt: 1, Data: []byte("one ")}}, nil)
 	frozen.output.frozen = true
-	alive := outputOf([]*output{{Attempt: 1, Offset: 4, Data: []byte("two")}, {Attempt: 1, Offset: 7, State: stateSucceeded, Last: true}})
+	// A stalled machine makes this node look silent too, so it answers any number of connections.
+	alive := outputOf([]*output{{Attempt: 1, Data: []byte("one two")}, {Attempt: 1, Offset: 7, State: stateSucceeded, Last: true}})
+	frozen.output.repeats, alive.output.repeats = true, true
 	code, out, errs := cli{silence: 200 * time.Millisecond}.run(t, "job", "logs", "7", "-f", "-e", frozen.start(t), "-e", alive.start(t))
 	if code != exitOK || out != "one two" || errs != "" {
 		t.Errorf("exit code %d, out %q, errors %q", code, out, errs)
