@@ -171,16 +171,18 @@ func TestRestoreRefused(t *testing.T) {
 	}
 	leader.restoring.Unlock()
 	w.sameEverywhere(3, epoch)
+	var away string
 	for i, n := range w.nodes {
 		if n != leader {
+			away = n.ID()
 			w.close(n)
 			w.nodes = append(w.nodes[:i], w.nodes[i+1:]...)
 			break
 		}
 	}
-	w.until("the leader misses a voter", func() bool { return w.leader().votersAnswer() != nil })
+	w.until("the leader misses a voter", func() bool { return strings.Contains(fmt.Sprint(w.leader().votersAnswer()), away) })
 	leader = w.leader()
-	if _, err := leader.Restore(ctx, bytes.NewReader(whole), ""); !errors.As(err, &refused) || !strings.Contains(refused.Why, "1 voters do not answer") {
+	if _, err := leader.Restore(ctx, bytes.NewReader(whole), ""); !errors.As(err, &refused) || !strings.Contains(refused.Why, "voters do not answer") || !strings.Contains(refused.Why, away) {
 		t.Errorf("while a voter is away: %v", err)
 	}
 	w.sameEverywhere(3, epoch)

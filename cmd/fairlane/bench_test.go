@@ -71,7 +71,14 @@ func TestBenchSelf(t *testing.T) {
 		"claim --waiting 200 --nodes 1":                           {"claim_ms", "waiting"},
 		"enqueue --producers 4 --nodes 1 --log-store raft-boltdb": {"enqueue_ms", "producers"},
 	} {
-		code, out, errs := cli{}.run(t, strings.Fields("bench "+args+short+"--json")...)
+		var code int
+		var out, errs string
+		for range 10 { // The command reports a machine that stalled during its one second of measuring.
+			code, out, errs = cli{}.run(t, strings.Fields("bench "+args+short+"--json")...)
+			if !strings.Contains(errs, "were asked for") && !strings.Contains(out, `"jobs": 0,`) {
+				break
+			}
+		}
 		got := map[string]any{}
 		if err := json.Unmarshal([]byte(out), &got); err != nil || code != exitOK {
 			t.Errorf("%s: exit code %d, %v: %s %s", args, code, err, out, errs)

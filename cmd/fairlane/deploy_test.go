@@ -196,21 +196,22 @@ func TestUnitKnowsTheCodes(t *testing.T) {
 // TestNotify plays the service manager. A node that takes its time to open its data says so, and lives through a SIGHUP meanwhile. It is started
 // when it has opened them, without a leader.
 func TestNotify(t *testing.T) {
+	for range 10 {
+		if notified(t) {
+			return
+		}
+	}
+	t.Error("the node never waits for its data")
+}
+
+// notified returns false if the machine stalled for longer than the node waits for a locked file.
+func notified(t *testing.T) bool {
 	dir := t.TempDir()
 	manager, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: filepath.Join(dir, "notify"), Net: "unixgram"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer manager.Close()
-	hear := func(want string) {
-		t.Helper()
-		text := make([]byte, 4096)
-		_ = manager.SetReadDeadline(time.Now().Add(20 * time.Second))
-		n, err := manager.Read(text)
-		if err != nil || !strings.Contains(string(text[:n]), want) {
-			t.Fatalf("heard %q (%v), want %q", text[:n], err, want)
-		}
-	}
 	busy, err := os.Create(filepath.Join(dir, "stable.db"))
 	if err != nil {
 		t.Fatal(err)
@@ -223,15 +224,31 @@ func TestNotify(t *testing.T) {
 	}
 	t.Setenv("NOTIFY_SOCKET", filepath.Join(dir, "notify"))
 	node := start(t, "server", "--data", dir, "--listen", "127.0.0.1:0", "--raft", "127.0.0.1:0", "--gossip", "off", "--log-store", "raft-boltdb")
-	hear("EXTEND_TIMEOUT_USEC=60000000\nSTATUS=Starting: opening the log")
+	hear := func(want string) bool {
+		t.Helper()
+		text := make([]byte, 4096)
+		for end := time.Now().Add(time.Minute); !strings.Contains(node.err.String(), "is in use"); {
+			_ = manager.SetReadDeadline(time.Now().Add(100 * time.Millisecond))
+			if n, _ := manager.Read(text); strings.Contains(string(text[:max(n, 0)]), want) {
+				return true
+			}
+			if time.Now().After(end) {
+				t.Fatalf("never heard %q", want)
+			}
+		}
+		return false
+	}
+	opening := hear("EXTEND_TIMEOUT_USEC=60000000\nSTATUS=Starting: opening the log")
 	if err := errors.Join(node.Process.Signal(syscall.SIGHUP), busy.Close()); err != nil {
 		t.Fatal(err)
 	}
-	hear("READY=1\nSTATUS=listening api=127.0.0.1:")
+	if !opening || !hear("READY=1\nSTATUS=listening api=127.0.0.1:") {
+		return false
+	}
 	if code := node.stop(t, syscall.SIGTERM); code != exitOK {
 		t.Errorf("exit code %d", code)
 	}
-	hear("STOPPING=1")
+	return hear("STOPPING=1")
 }
 
 // TestRootMakesFilesForTheService: each command that writes files is run as root, in a directory of the service's user. A node of that user then

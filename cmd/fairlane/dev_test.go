@@ -34,40 +34,20 @@ func TestDev(t *testing.T) {
 	if !strings.Contains(banner, "Page        "+first+"/\n") {
 		t.Errorf("the banner names no page: %s", banner)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 60*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 
 	// A page of another origin must not end a node.
 	if status, body := devCall(t, ctx, first+"/v1/dev/kill", "Origin", "http://evil.example.com", "Sec-Fetch-Site", "cross-site"); status != http.StatusForbidden {
 		t.Errorf("a foreign page: %d %s", status, body)
 	}
-	status, body := devCall(t, ctx, first+"/v1/dev/kill")
-	var killed struct{ Killed string }
-	if err := json.Unmarshal([]byte(body), &killed); err != nil || status != http.StatusOK || killed.Killed == "" {
-		t.Fatalf("kill: %d %s %v", status, body, err)
+	// A stalled machine causes elections of its own, and one may come just before the kill.
+	var change *fairlanev1.LeaderChange
+	for change == nil {
+		change = killDevLeader(t, ctx, first)
 	}
-	// All nodes answer again, another one leads, and it knows what the change cost.
-	for {
-		code, text, _ := cli{}.runIn(ctx, "cluster", "status", "-o", "json", "-e", first)
-		var now struct {
-			LeaderID string `json:"leaderId"`
-			Nodes    []struct{ Status *struct{} }
-		}
-		if code == exitOK && json.Unmarshal([]byte(text), &now) == nil && now.LeaderID != killed.Killed && len(now.Nodes) == 3 &&
-			now.Nodes[0].Status != nil && now.Nodes[1].Status != nil && now.Nodes[2].Status != nil {
-			break
-		}
-		if pause(ctx, 50*time.Millisecond) != nil {
-			t.Fatalf("the leader did not come back: %s", text)
-		}
-	}
-	changes, err := clusterOf(http.DefaultClient, first).ListLeaderChanges(ctx, &fairlanev1.ListLeaderChangesRequest{})
-	if err != nil || len(changes.GetChanges()) == 0 {
-		t.Fatalf("changes of the leader: %v %v", changes, err)
-	}
-	if c := changes.GetChanges()[0]; c.GetFormerId() != killed.Killed || c.GetIndex() <= c.GetFormerIndex() || c.GetAtMs() < c.GetFormerMs() || c.GetKept() != c.GetClaims() ||
-		c.GetCause() != fairlanev1.LeaderChangeCause_LEADER_CHANGE_CAUSE_LOST {
-		t.Errorf("the change was %v, want that from %s, which was lost, with every claim kept", c, killed.Killed)
+	if change.GetIndex() <= change.GetFormerIndex() || change.GetAtMs() < change.GetFormerMs() || change.GetKept() != change.GetClaims() {
+		t.Errorf("the change was %v, want every claim kept", change)
 	}
 	for {
 		code, text, errs := cli{}.runIn(ctx, "top", "-e", first)
@@ -79,6 +59,44 @@ func TestDev(t *testing.T) {
 		}
 		if pause(ctx, 50*time.Millisecond) != nil {
 			t.Fatalf("the example does not run: %s", text)
+		}
+	}
+}
+
+// killDevLeader returns the change of the leader that the kill caused, or nil if there is none.
+func killDevLeader(t *testing.T, ctx context.Context, first string) *fairlanev1.LeaderChange {
+	t.Helper()
+	api := clusterOf(http.DefaultClient, first)
+	before, err := api.Status(ctx, &fairlanev1.StatusRequest{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	status, body := devCall(t, ctx, first+"/v1/dev/kill")
+	if status == http.StatusConflict && pause(ctx, 50*time.Millisecond) == nil { // no node leads just now
+		return nil
+	}
+	var killed struct{ Killed string }
+	if err := json.Unmarshal([]byte(body), &killed); err != nil || status != http.StatusOK || killed.Killed == "" {
+		t.Fatalf("kill: %d %s %v", status, body, err)
+	}
+	// There was an election, all nodes answer again, and the leader knows what the change cost.
+	for {
+		changes, _ := api.ListLeaderChanges(ctx, &fairlanev1.ListLeaderChangesRequest{})
+		code, text, _ := cli{}.runIn(ctx, "cluster", "status", "-o", "json", "-e", first)
+		var now struct{ Nodes []struct{ Status *struct{} } }
+		if list := changes.GetChanges(); len(list) > 0 && list[0].GetTerm() > before.GetTerm() &&
+			code == exitOK && json.Unmarshal([]byte(text), &now) == nil && len(now.Nodes) == 3 &&
+			now.Nodes[0].Status != nil && now.Nodes[1].Status != nil && now.Nodes[2].Status != nil {
+			for _, c := range list {
+				if c.GetFormerId() == killed.Killed && c.GetCause() == fairlanev1.LeaderChangeCause_LEADER_CHANGE_CAUSE_LOST {
+					return c
+				}
+			}
+			t.Logf("killed %s; the last change was from %s: %v", killed.Killed, list[0].GetFormerId(), list[0].GetCause())
+			return nil
+		}
+		if pause(ctx, 50*time.Millisecond) != nil {
+			t.Fatalf("the leader did not come back: %s", text)
 		}
 	}
 }

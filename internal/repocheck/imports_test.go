@@ -113,7 +113,7 @@ func checkFile(rel string, f *ast.File, set *token.FileSet) []string {
 	if !known {
 		return []string{rel + " has no rule in internal/repocheck/imports_test.go"}
 	}
-	test := strings.HasSuffix(rel, "_test.go")
+	test := strings.HasSuffix(rel, "_test.go") || under(rel, "internal/testenv")
 	var complaints []string
 	for _, spec := range f.Imports {
 		imported, err := strconv.Unquote(spec.Path.Value)
