@@ -1,15 +1,16 @@
+import { existsSync, writeFileSync } from "node:fs";
 import type { Run } from "../src/worker/index.js";
 
-const spin = (ms: number) => {
-  for (const end = performance.now() + ms; performance.now() < end;);
-};
+const block = (ms: number) => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
 
 export default {
-  spin: async (args: number, run: Run) => {
-    const from = performance.timeOrigin + performance.now();
-    spin(700);
-    await run.write(`${args}.`);
-    return { from, to: performance.timeOrigin + performance.now() };
+  /** meet creates one file, and blocks its thread until the other one exists. */
+  meet: async ([own, other]: [string, string], run: Run) => {
+    writeFileSync(own, "");
+    while (!existsSync(other)) block(10);
+    await run.write("met");
   },
-  deaf: () => spin(1e9),
+  deaf: () => {
+    for (;;);
+  },
 };

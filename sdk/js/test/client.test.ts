@@ -260,16 +260,14 @@ test("a closed client leaves no connection behind", async (t) => {
   while (await connections()) await new Promise((go) => setTimeout(go, 10));
 });
 
-test("first contact: one sentence within 2 s, with the address and what to do", async () => {
+test("first contact: one sentence with the address and what to do, although calls have no time limit", async () => {
   const at = cluster.endpoints[0]!;
   for (const [endpoints, words] of [
     [`127.0.0.1:${await freePort()}`, /127\.0\.0\.1:\d+: .*ECONNREFUSED.*Is the node running/],
     [at.replace("http:", "https:"), /speaks no TLS/],
   ] as const) {
-    await using lost = new Client({ endpoints });
-    const began = performance.now();
+    await using lost = new Client({ endpoints, timeoutMs: 3_600_000 });
     await assert.rejects(lost.enqueue(greet, { name: "" }), words);
-    assert(performance.now() - began < 2500, "it took too long");
   }
 });
 

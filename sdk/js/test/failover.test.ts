@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
-import { Client, type Job } from "../src/index.js";
+import { Client, type Job, reasonOf } from "../src/index.js";
 import { Worker, type WorkerEvent } from "../src/worker/index.js";
 import { Cluster, signal } from "./cluster.js";
 
@@ -80,15 +80,14 @@ test(`${kills} leaders are killed: every job runs, one at a time, and output has
 });
 
 test("without a majority for longer than a lease, handlers are told; all goes on when a node is back", async () => {
-  const told = signal<number>(),
+  const told = signal<unknown>(),
     began = signal(),
     stop = new AbortController();
   const worker = new Worker(client, { lanes: "cut:1" }).handle("wait", async (_, run) => {
     if (run.attempt > 1) return "second";
-    const from = performance.now();
     began.tell();
     await new Promise<void>((go) => run.signal.addEventListener("abort", () => go()));
-    told.tell(performance.now() - from);
+    told.tell(run.signal.reason);
   });
   const over = worker.run({ signal: stop.signal });
   const job = await client.enqueue("wait", null, { queue: "cut", leaseMs: 3000, heartbeatMs: 1000 });
@@ -96,7 +95,7 @@ test("without a majority for longer than a lease, handlers are told; all goes on
   const leader = await cluster.leader(),
     other = (leader + 1) % 3;
   await Promise.all([cluster.kill(leader), cluster.kill(other)]);
-  assert((await told.wait) < 5000, "three quarters of a lease after the last sign from the cluster");
+  assert.equal(reasonOf(await told.wait), "LOST_CLAIM");
   await using hasty = new Client({ endpoints: cluster.endpoints, timeoutMs: 1000, firstContactMs: 10_000 });
   await assert.rejects(hasty.enqueue("wait", null, { queue: "cut" }), /no answer within 1000 ms/);
   cluster.begin(leader);

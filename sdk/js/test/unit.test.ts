@@ -241,20 +241,28 @@ test("heartbeats go on after some that failed", { timeout: 20_000 }, async (t) =
   });
 });
 
+test("a handler is stopped at three quarters of its lease", async (t) => {
+  const { claim, lost } = await claimsOf(t, 20_000, () => new Promise(() => {}));
+  assert.equal(left(claim, claim.granted + 45_000), 0);
+  claim.granted -= 45_000;
+  while (!lost.length) await setTimeout(10);
+  assert.deepEqual([claim.state, claim.stopped], ["cut", "LOST_CLAIM"]);
+});
+
 test("a clock that jumps costs no lease: the cluster is asked at once", async (t) => {
   let beats = 0;
+  t.mock.method(performance, "now", () => 1000); // so no heartbeat is ever due for its age
+  t.mock.method(Date, "now", () => 0);
   const { claim, lost } = await claimsOf(t, 20_000, (fences) => {
     beats++;
     return fine(fences);
   });
-  await setTimeout(50);
-  const now = Date.now.bind(Date);
-  t.mock.method(Date, "now", () => now() + 3_600_000);
-  await setTimeout(1500); // the next look
+  t.mock.method(performance, "now", () => 2000);
+  t.mock.method(Date, "now", () => 3_600_000);
+  while (claim.granted !== 2000) await setTimeout(10); // the answer counts again
   assert.deepEqual([lost, claim.state, beats], [[], "held", 1]);
-  assert(left(claim, performance.now()) > 40_000, "the answer counts again");
-  t.mock.restoreAll();
-  await setTimeout(1200);
+  t.mock.method(Date, "now", () => 1000);
+  await setTimeout(1200); // the next look
   assert.deepEqual([lost, claim.state], [[], "held"]);
 });
 

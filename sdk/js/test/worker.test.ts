@@ -1,4 +1,5 @@
 import assert from "node:assert/strict";
+import { join } from "node:path";
 import { after, before, test, type TestContext } from "node:test";
 import { Client, type FairlaneError, type JobError, reasonOf, task } from "../src/index.js";
 import {
@@ -117,6 +118,30 @@ for (const singleCalls of [false, true]) {
   test(`over ${way}: a cancel reaches the handler long before the next heartbeat`, async (t) => {
     const told = signal<unknown>(),
       began = signal();
+    cluster.run(
+      "cluster",
+      "settings",
+      "set",
+      "--lease",
+      "3h",
+      "--heartbeat",
+      "1h",
+      "-e",
+      cluster.endpoints.join(),
+    );
+    t.after(() =>
+      cluster.run(
+        "cluster",
+        "settings",
+        "set",
+        "--lease",
+        "1m",
+        "--heartbeat",
+        "20s",
+        "-e",
+        cluster.endpoints.join(),
+      ),
+    );
     work(
       t,
       `${queue}c:1`,
@@ -130,10 +155,8 @@ for (const singleCalls of [false, true]) {
     const job = await client.enqueue("endless", null, { queue: queue + "c" });
     await began.wait;
     await new Promise((go) => setTimeout(go, 200)); // the first look of a watch is over
-    const at = performance.now();
     assert.equal(await job.cancel(), true);
     assert.equal(reasonOf(await told.wait), "CANCELLED");
-    assert(performance.now() - at < 3000, "the usual heartbeat comes after 20 s");
   });
 }
 
@@ -246,57 +269,69 @@ test("work that blocks goes on in threads beside each other, and one that heeds 
   const { kinds, end } = work(
     t,
     "rooms:3",
-    (worker) => worker.handleIn(new URL("./blocking.js", import.meta.url), ["spin", "deaf"]),
+    (worker) => worker.handleIn(new URL("./blocking.js", import.meta.url), ["meet", "deaf"]),
     { graceMs: 0 },
   );
-  const began = performance.now();
+  const [one, other] = [join(cluster.dir, "one"), join(cluster.dir, "other")];
   const jobs = await client.enqueueMany(
-    [1, 2].map((args) => ({ task: "spin", args, options: { queue: "rooms" } })),
+    [
+      [one, other],
+      [other, one],
+    ].map((args) => ({ task: "meet", args, options: { queue: "rooms" } })),
   );
   const deaf = await client.enqueue("deaf", null, { queue: "rooms" });
-  const results = await Promise.all(
-    jobs.map((job) => (job as typeof deaf).wait() as Promise<{ from: number; to: number; text: string }>),
-  );
-  assert(results[0]!.from < results[1]!.to && results[1]!.from < results[0]!.to, "they ran at the same time");
+  await Promise.all(jobs.map((job) => (job as typeof deaf).wait())); // neither returns before the other runs
+  while (!kinds(deaf.id).includes("started")) await new Promise((go) => setTimeout(go, 20));
   assert.equal(await deaf.cancel(), true);
-  while (!kinds(deaf.id).includes("ended")) {
-    assert(performance.now() - began < 20_000, "the deaf handler still runs");
-    await new Promise((go) => setTimeout(go, 50));
-  }
+  while (!kinds(deaf.id).includes("ended")) await new Promise((go) => setTimeout(go, 20));
   const left = await client.enqueue("deaf", null, { queue: "rooms" });
   while (!kinds(left.id).includes("started")) await new Promise((go) => setTimeout(go, 20));
   await end(); // no HANDLERS_LEFT
   assert.equal((await left.get()).charged, 0);
 });
 
-test("drain: a short job counts, an endless one is given back without a charge, nothing new is claimed", async (t) => {
+test("drain: a job that returns within the grace period counts, and nothing new is claimed", async (t) => {
   const began = signal(),
-    both: string[] = [];
+    release = signal();
   const { end } = work(
     t,
-    "leave:2",
+    "stay:1",
     (worker) =>
-      worker
-        .handle("short", async () => {
-          if (both.push("short") === 2) began.tell();
-          await new Promise((go) => setTimeout(go, 600));
-          return "counts";
-        })
-        .handle("long", async (_, run) => {
-          if (both.push("long") === 2) began.tell();
-          await until(run.signal);
-        }),
-    { graceMs: 1200 },
+      worker.handle("held", async (_, run) => {
+        began.tell();
+        await Promise.race([release.wait, until(run.signal)]);
+        return "counts";
+      }),
+    { graceMs: 3_600_000 },
   );
-  const short = await client.enqueue("short", null, { queue: "leave" }),
-    long = await client.enqueue("long", null, { queue: "leave" });
+  const held = await client.enqueue("held", null, { queue: "stay" });
   await began.wait;
   const over = end();
-  const late = await client.enqueue("short", null, { queue: "leave" });
+  const late = await client.enqueue("held", null, { queue: "stay" });
+  release.tell();
   await over;
-  assert.equal(await short.wait(), "counts");
-  const [job, after] = [await long.get(), await late.get()];
-  assert.deepEqual([job.state, job.charged, after.state, after.attempt], ["pending", 0, "pending", 0]);
+  assert.equal(await held.wait(), "counts");
+  const after = await late.get();
+  assert.deepEqual([after.state, after.attempt], ["pending", 0]);
+});
+
+test("drain: an endless job is given back without a charge", async (t) => {
+  const began = signal();
+  const { end } = work(
+    t,
+    "leave:1",
+    (worker) =>
+      worker.handle("long", async (_, run) => {
+        began.tell();
+        await until(run.signal);
+      }),
+    { graceMs: 200, stopMs: 60_000 },
+  );
+  const long = await client.enqueue("long", null, { queue: "leave" });
+  await began.wait;
+  await end();
+  const job = await long.get();
+  assert.deepEqual([job.state, job.charged], ["pending", 0]);
 });
 
 test("a worker declares its schedules before it takes a job, and may take kinds that it does not know", async (t) => {
