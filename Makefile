@@ -27,7 +27,7 @@ BENCH       ?= .
 BENCH_FLAGS ?=
 
 .DEFAULT_GOAL := help
-.PHONY: help build test test-all test-rest race race-e2e sdk sdk-python sdk-js scenarios ui
+.PHONY: help build test test-all test-rest test-processes test-compute race race-e2e sdk sdk-python sdk-js scenarios ui
 .PHONY: lint lint-new cross generate check-generate tools zones demo dev release e2e scale bench gobench clean
 
 help: ## this list
@@ -54,21 +54,35 @@ test: ## the short tests of every package; needs only Go
 test-all: test ## make test, then make test-rest
 	$(MAKE) --no-print-directory test-rest
 
+# The tests of real processes mostly wait, so the tests that only compute run beside them at a
+# low priority.
 test-rest: ## long tests, the race detector, both log stores, failpoints, bench/, SDKs, dashboard, scenarios
 	$(MAKE) --no-print-directory race
+	nice -n 10 $(MAKE) --no-print-directory test-compute & \
+		$(MAKE) --no-print-directory test-processes; status=$$?; wait $$! && exit $$status
+
+test-processes:
 	$(MAKE) --no-print-directory race-e2e
 	$(MAKE) --no-print-directory $(if $(filter output-sync,$(.FEATURES)),-j 3 --output-sync=target) sdk-python sdk-js ui
 	$(MAKE) --no-print-directory scenarios
 
-# These packages start no goroutines, so their random tests run without the race detector, and with
-# it only the tests that read a copy in another goroutine. The longest packages start first.
-PURE := fsm scheduler calendar cmd/fairlane/internal/simulate
-race: ## the long form of every test outside e2e/, with the race detector
-	$(TEST) -race -vet=off -p 4 -timeout 20m $(TEST_FLAGS) ./cluster ./rpc ./client ./cmd/fairlane \
-		$$($(GO) list ./... | grep -v -e /e2e -e /testenv/report $(PURE:%=-e /%$$))
-	$(TEST) -race -vet=off -timeout 10m $(TEST_FLAGS) -run 'OfOneMoment|IsACopy' ./fsm ./scheduler
-	$(TEST) -timeout 20m $(TEST_FLAGS) $(PURE:%=./%)
-	$(TEST) -tags failpoint -vet=off -timeout 10m $(TEST_FLAGS) -run 'Failpoint|TenThousand|NoJobWaits' ./cluster
+# No test of these packages depends on real time. Those in PURE start no goroutines, so their random
+# tests run without the race detector, and with it only the tests that read a copy concurrently.
+PURE    := fsm scheduler calendar cmd/fairlane/internal/simulate
+COMPUTE := cluster/raftstore cluster/events cluster/archive
+# The servers of the e2e tests have failpoints too, so one build serves both.
+RACE    := -race -tags failpoint -vet=off
+
+test-compute:
+	$(TEST) $(RACE) -timeout 60m $(TEST_FLAGS) $(COMPUTE:%=./%)
+	$(TEST) $(RACE) -timeout 60m $(TEST_FLAGS) -run 'OfOneMoment|IsACopy' ./fsm ./scheduler
+	GOGC=400 $(TEST) -timeout 60m $(TEST_FLAGS) $(PURE:%=./%)
+
+# The longest packages start first.
+race: ## the long form of the tests outside e2e/, with the race detector
+	$(TEST) $(RACE) -p 4 -timeout 20m $(TEST_FLAGS) ./cluster ./rpc ./client ./cmd/fairlane \
+		$$($(GO) list ./... | grep -v -e /e2e -e /testenv/report $(PURE:%=-e /%$$) $(COMPUTE:%=-e /%$$))
+	$(TEST) -timeout 10m $(TEST_FLAGS) -run 'TenThousand|NoJobWaits' ./cluster
 	$(REPORT) $(GO) test -C bench -json -count=1 -shuffle=on -race -timeout 10m $(TEST_FLAGS) ./...
 
 race-e2e: ## the e2e tests, with the race detector in the tests and in the servers
@@ -103,10 +117,11 @@ lint-new: $(LINT)
 	cd bench && ../.ci/lint $(LINT)
 	cd proto && $(BUF) breaking --against ../.ci/released.binpb
 
+UNOPTIMIZED := -gcflags='all=-N -l -dwarf=false'
 cross: ## vet everything, tests included, for macOS, and the Go client for Windows
-	GOOS=darwin GOARCH=arm64 $(GO) vet ./...
-	GOOS=darwin GOARCH=arm64 $(GO) vet -C bench ./...
-	GOOS=windows GOARCH=amd64 $(GO) vet ./client/...
+	GOOS=darwin GOARCH=arm64 $(GO) vet $(UNOPTIMIZED) ./...
+	GOOS=darwin GOARCH=arm64 $(GO) vet -C bench $(UNOPTIMIZED) ./...
+	GOOS=windows GOARCH=amd64 $(GO) vet $(UNOPTIMIZED) ./client/...
 
 $(LINT): # where micromamba is there, conda-forge's program saves minutes of compiling
 	if command -v micromamba >/dev/null && \

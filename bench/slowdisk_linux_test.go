@@ -12,7 +12,10 @@ import (
 func TestSlowDisk(t *testing.T) {
 	disk, err := newSlowDisk()
 	if err != nil {
-		// This module cannot import package testenv, so it prints the same line.
+		// This module cannot import package testenv, so it follows the same rule and prints the same line.
+		if os.Getenv("CI") != "" && os.Getenv("CI_UNPRIVILEGED") == "" {
+			t.Fatalf("%v; set CI_UNPRIVILEGED=1 to skip this test", err)
+		}
 		t.Skipf("skipped: %v; to run it: use Linux 5.19 or newer, outside a restricted container", err)
 	}
 	defer disk.close()

@@ -46,13 +46,13 @@ func Program(t testing.TB, name, remedy string) string {
 }
 
 // Unprivileged skips a test because this process lacks a privilege, such as "permission to mount
-// file systems". Unlike Missing it also skips in CI, whose container may not grant the privilege,
-// unless the environment variable CI_PRIVILEGED is set.
+// file systems". If the environment variable CI is set, the test fails instead, unless
+// CI_UNPRIVILEGED is set too.
 func Unprivileged(t testing.TB, privilege string) {
 	t.Helper()
 	const remedy = "make test-all as root, outside a restricted container"
-	if os.Getenv("CI_PRIVILEGED") != "" {
-		t.Fatalf("CI_PRIVILEGED is set, but this process lacks %s", privilege)
+	if os.Getenv("CI") != "" && os.Getenv("CI_UNPRIVILEGED") == "" {
+		t.Fatalf("CI lacks %s: run it as root outside a restricted container, or set CI_UNPRIVILEGED=1 to skip such tests", privilege)
 	}
 	skip(t, "needs "+privilege, remedy)
 }
