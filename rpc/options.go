@@ -20,9 +20,21 @@ type withOptions interface {
 	GetOptions() *v1.JobOptions
 }
 
-// ownOptions checks the fields of a scope's message, without those of its nested messages.
+// ownOptions checks the options of a scope that are fields of m itself, not of its nested messages.
 func (f *fields) ownOptions(at string, scope options.Scope, m proto.Message) {
-	f.optionsOf(at, scope, m, false)
+	in := m.ProtoReflect()
+	if !in.IsValid() {
+		return
+	}
+	all, message := options.In(scope), in.Descriptor()
+	for i := range all {
+		o := &all[i]
+		if field := o.Descriptor(); field.ContainingMessage() == message && in.Has(field) {
+			if value := in.Get(field); !inBounds(o, value) {
+				f.option(at+"."+o.PathText(), o, value)
+			}
+		}
+	}
 }
 
 // nestedOptions checks the JobLimits and JobOptions of a scope's message.
@@ -31,11 +43,14 @@ func (f *fields) nestedOptions(at string, scope options.Scope, m withOptions) {
 	if l == nil && more == nil {
 		return
 	}
-	f.optionsOf(at, scope, m, true)
+	f.ownOptions(at, scope, l)
+	f.ownOptions(at, scope, more)
 	if l != nil && l.LeaseMs != nil && l.HeartbeatMs != nil && l.GetLeaseMs() < 3*l.GetHeartbeatMs() {
 		f.wrong(at+".limits.lease_ms", decimal(l.GetLeaseMs()), "give at least three heartbeats, "+decimal(3*l.GetHeartbeatMs())+" ms")
 	}
-	f.inScope(at+".options", scope, more)
+	if more != nil {
+		f.inScope(at+".options", scope, more)
+	}
 }
 
 // inScope refuses options that would otherwise be ignored: those of a later version, and those that
@@ -45,19 +60,6 @@ func (f *fields) inScope(at string, scope options.Scope, m *v1.JobOptions) {
 	for field := range m.ProtoReflect().Range {
 		if _, known := options.Find(scope, func(o options.Option) bool { return o.Descriptor() == field }); !known {
 			f.wrong(at+"."+string(field.Name()), "given", "leave it out here; docs/options.md says where it applies")
-		}
-	}
-}
-
-func (f *fields) optionsOf(at string, scope options.Scope, m proto.Message, nested bool) {
-	all := options.In(scope)
-	for i := range all {
-		o := &all[i]
-		if nested && !o.Nested() || !nested && o.Parent() != "" {
-			continue
-		}
-		if value, set := o.Get(m); set && !inBounds(o, value) {
-			f.option(at+"."+o.PathText(), o, value)
 		}
 	}
 }
@@ -104,9 +106,12 @@ func unitText(o *options.Option) string {
 
 // copyFields sets the fields of to that from has under the same name, except nested messages.
 func copyFields[T proto.Message](to T, from proto.Message) T {
-	out := to.ProtoReflect()
+	in, out := from.ProtoReflect(), to.ProtoReflect()
+	if !in.IsValid() {
+		return to
+	}
 	fields := out.Descriptor().Fields()
-	from.ProtoReflect().Range(func(field protoreflect.FieldDescriptor, value protoreflect.Value) bool {
+	in.Range(func(field protoreflect.FieldDescriptor, value protoreflect.Value) bool {
 		if same := fields.ByName(field.Name()); same != nil && same.Message() == nil {
 			out.Set(same, value)
 		}
