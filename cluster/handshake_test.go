@@ -109,7 +109,7 @@ func TestEmptiedDiskWithBootstrap(t *testing.T) {
 			c.Logger = hclog.New(&hclog.LoggerOptions{Level: hclog.Warn, Output: &log})
 			w.close(gone)
 			w.drop(gone)
-			second := w.start(c)
+			second := w.elect(w.start(c))
 			w.until("the node to say that there are two clusters", func() bool {
 				return strings.Contains(second.NotServing(), id) && strings.Contains(second.NotServing(), gone.ID())
 			})
@@ -183,7 +183,7 @@ func TestMixedDirectoryEnds(t *testing.T) {
 	ended := make(chan error, 1)
 	c := w.config(n.config.DataDir)
 	c.OnFatal = func(err error) { ended <- err }
-	w.nodes[0] = w.start(c)
+	w.nodes[0] = w.elect(w.start(c))
 	select {
 	case err := <-ended:
 		var mixed *MixedError

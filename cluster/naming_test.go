@@ -79,6 +79,6 @@ func TestClusterIsNamedLate(t *testing.T) {
 	}
 	w.close(old)
 	w.edit = nil
-	w.nodes[0] = w.reopen(old)
+	w.nodes[0] = w.elect(w.reopen(old))
 	w.until("the cluster is named", func() bool { id, name := w.nodes[0].Cluster(); return id != "" && name == "fairlane" })
 }

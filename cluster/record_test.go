@@ -251,7 +251,7 @@ func testOffline(t *testing.T, store string, snapshot bool) {
 	if after := contents(t, dir); !equalFiles(before, after) {
 		t.Error("reading changed the data directory")
 	}
-	reopened := w.open(dir, false) // and the node goes on
+	reopened := w.elect(w.open(dir, false)) // and the node goes on
 	w.until("the node leads again", reopened.IsLeader)
 }
 

@@ -24,7 +24,11 @@ func TestStuckTransferEndsTheProcess(t *testing.T) {
 		atomic.StoreInt32((*int32)(unsafe.Pointer(flag.UnsafeAddr())), 1)
 	}
 	for name, play := range map[string]func(w *world){
-		"before its first barrier": func(w *world) { stick(w.open(w.t.(*testing.T).TempDir(), true)) },
+		"before its first barrier": func(w *world) {
+			n := w.open(w.t.(*testing.T).TempDir(), true)
+			stick(n)
+			w.elect(n)
+		},
 		"while it leads": func(w *world) {
 			w.nodes = []*Node{w.open(w.t.(*testing.T).TempDir(), true)}
 			leader := w.leader()

@@ -127,11 +127,6 @@ func (w *world) start(c Config) *Node {
 		w.t.Fatal(err)
 	}
 	w.t.Cleanup(func() { w.close(node) })
-	if servers := node.servers(); c.Timing.Heartbeat == campaign.Timeout && len(servers) == 1 && string(servers[0].ID) == node.id {
-		if err := campaign.Start(node.Calls().Addr().String()); err != nil { // Nobody else can lead.
-			w.t.Fatal(err)
-		}
-	}
 	return node
 }
 
@@ -152,7 +147,12 @@ func (w *world) limit(d time.Duration) context.Context {
 func (w *world) join(node *Node) {
 	w.t.Helper()
 	s := node.Status()
-	if err := w.leader().AddNode(w.limit(hangLimit), s.ID, s.RaftAddress, s.APIAddress, s.Rules); err != nil {
+	var err error
+	w.until("the leader to reach the node", func() bool { // On a stalled machine its handshake times out.
+		err = w.leader().AddNode(w.limit(hangLimit), s.ID, s.RaftAddress, s.APIAddress, s.Rules)
+		return err == nil || !strings.Contains(err.Error(), "i/o timeout")
+	})
+	if err != nil {
 		w.t.Fatal(err)
 	}
 }
@@ -176,6 +176,15 @@ func (w *world) leader() (found *Node) {
 		return false
 	})
 	return found
+}
+
+// elect makes a follower stand for election now, and returns it.
+func (w *world) elect(n *Node) *Node {
+	w.t.Helper()
+	if err := campaign.Start(n.Calls().Addr().String()); err != nil {
+		w.t.Fatal(err)
+	}
+	return n
 }
 
 // bestFollower returns the voter with the longest log, or nil unless all open nodes are followers.
