@@ -15,7 +15,7 @@ import threading
 import time
 import unittest
 from collections.abc import AsyncGenerator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from datetime import datetime, timedelta
 from pathlib import Path
 from typing import Any
@@ -80,9 +80,9 @@ class Program:
             sys.stderr.write(line.decode())
             self.log.put(line.decode())
 
-    def logged(self, words: str) -> str:
+    def logged(self, words: str, seconds: float = 30) -> str:
         """Wait for a line of the log."""
-        while words not in (line := self.log.get(timeout=30)):
+        while words not in (line := self.log.get(timeout=seconds)):
             pass
         return line
 
@@ -199,10 +199,14 @@ class WorkerTest(unittest.TestCase):
 
     def test_a_thread_that_holds_the_interpreters_lock_loses_its_job_and_is_told_why(self) -> None:
         program = self.program("holds:1", variables={"SCENARIO_HOLD_LOCK": "1"})
-        job = program.enqueue(["block", 5000], ["return", "late"], queue="holds", limits={**SHORT_LEASE, "maxAttempts": 1})
-        error = program.begin("wait", id=job).get(timeout=30)["error"]
-        self.assertEqual(error["reason"], "JOB_TIMED_OUT")
-        self.assertIn("processes=True", program.logged("no thread of this process ran"))
+        for _ in range(10):  # The worker notices only a stall that begins between two heartbeats, not during one.
+            job = program.enqueue(["block", 5000], ["return", "late"], queue="holds", limits={**SHORT_LEASE, "maxAttempts": 1})
+            error = program.begin("wait", id=job).get(timeout=60)["error"]
+            self.assertEqual(error["reason"], "JOB_TIMED_OUT")
+            with suppress(queue.Empty):
+                self.assertIn("processes=True", program.logged("no thread of this process ran", seconds=5))
+                return
+        self.fail("the worker never logged the stall")
 
     def test_a_cancel_reaches_the_handler_at_once(self) -> None:
         self.cluster.set(leaseMs=3 * HOUR, heartbeatMs=HOUR)  # so that no heartbeat can tell it
