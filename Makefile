@@ -79,7 +79,7 @@ test-compute:
 	GOGC=400 $(TEST) -timeout 60m $(TEST_FLAGS) $(PURE:%=./%)
 
 # The longest packages start first.
-race: ## the long form of the tests outside e2e/, with the race detector
+race: ## the long tests outside e2e/ and test-compute, with the race detector
 	$(TEST) $(RACE) -p 4 -timeout 20m $(TEST_FLAGS) ./cluster ./rpc ./client ./cmd/fairlane \
 		$$($(GO) list ./... | grep -v -e /e2e -e /testenv/report $(PURE:%=-e /%$$) $(COMPUTE:%=-e /%$$))
 	$(TEST) -timeout 10m $(TEST_FLAGS) -run 'TenThousand|NoJobWaits' ./cluster

@@ -34,7 +34,7 @@ type testNode struct {
 // edit changes how a test's node runs.
 type edit func(*cluster.Config, *Config)
 
-// elect makes a follower stand for election now. By itself it would wait for campaign.Timeout.
+// elect makes a follower start an election now, instead of after campaign.Timeout.
 func (n *testNode) elect(t testing.TB) {
 	t.Helper()
 	if err := campaign.Start(n.Status().RaftAddress); err != nil {

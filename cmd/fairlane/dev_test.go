@@ -63,7 +63,7 @@ func TestDev(t *testing.T) {
 	}
 }
 
-// killDevLeader returns the change of the leader that the kill caused, or nil if there is none.
+// killDevLeader kills the leader and returns the leader change that this caused, or nil.
 func killDevLeader(t *testing.T, ctx context.Context, first string) *fairlanev1.LeaderChange {
 	t.Helper()
 	api := clusterOf(http.DefaultClient, first)
