@@ -18,18 +18,22 @@ const DefaultQueue = "default"
 // Limits of what callers send, for the API and the machine alike. Lengths are bytes, times
 // milliseconds. They belong to Rules.
 const (
-	MaxPayloadBytes  = 1 << 20 // of a payload or a result
-	MaxErrorBytes    = 16 << 10
-	MaxKeyBytes      = 256  // of an idempotency key
-	MaxJobsAtOnce    = 1000 // that one command enqueues, cancels or retries
-	MaxFences        = 4096 // in one heartbeat or release
-	MaxKinds         = 1000 // that a worker names
-	MaxMemoryBytes   = 1 << 62
-	MinLeaseMs       = 3000
-	MinHeartbeatMs   = 1000
-	MaxAppendParts   = 1024    // in one call that appends output
-	MaxAppendBytes   = 1 << 20 // in one call that appends output, or with a finish
-	MaxProgressBytes = 1 << 10 // of the message
+	MaxPayloadBytes   = 1 << 20 // of a payload or a result
+	MaxErrorBytes     = 16 << 10
+	MaxKeyBytes       = 256  // of an idempotency key
+	MaxJobsAtOnce     = 1000 // that one command enqueues, cancels or retries
+	MaxFences         = 4096 // in one heartbeat or release
+	MaxKinds          = 1000 // that a worker names
+	MaxMemoryBytes    = 1 << 62
+	MinLeaseMs        = 3000
+	MinHeartbeatMs    = 1000
+	MaxAppendParts    = 1024    // in one call that appends output
+	MaxAppendBytes    = 1 << 20 // in one call that appends output, or with a finish
+	MaxProgressBytes  = 1 << 10 // of the message
+	MaxNeeds          = 4       // counted resources that a job names
+	MaxResources      = 16      // counted resources that a worker declares
+	MaxPrefixBytes    = 32      // of an API key's prefix
+	MaxReservePercent = 50
 )
 
 // Limits that the API draws tighter than the machine. The first number is the API's, and any version

@@ -46,6 +46,8 @@ const (
 	Text   // UTF-8 without NUL
 	Name   // letters, digits and _ - . /
 	Labels // a map of text to text
+	// Amounts is a map of resource names to counts.
+	Amounts
 )
 
 // Option is one row of the table.

@@ -36,6 +36,28 @@ var table = []Option{
 		Help: "how long finished jobs are kept; each is kept for at least 10s"},
 	{Name: "retention_jobs", Scopes: Queue | Cluster, Max: unbounded, Of: "jobs", Default: "100000",
 		Help: "maximum number of finished jobs kept per queue; jobs that finished in the last 10s are always kept"},
+	{Name: "hold_after", Scopes: Queue | Cluster, Unit: Duration, Max: tenYears, Zero: "no holds", Default: "30s",
+		Help: "how long smaller jobs can pass a job that does not fit, before a worker holds room for it"},
+	{Name: "worker_backoff", Scopes: Queue | Cluster, Unit: Duration, Max: tenYears, Zero: "no back-off", Default: "10s",
+		Help: "first pause of a worker that fails consecutive jobs while another worker succeeds; it doubles after each failed probe"},
+
+	// Quotas and ceilings.
+	{Name: "max_jobs_per_user", Scopes: Cluster, Max: unbounded, Of: "jobs", Zero: "no limit", Default: "0",
+		Help: "maximum number of unfinished jobs per user; fairlane user set overrides it"},
+	{Name: "max_bytes_per_user", Scopes: Cluster, Unit: Size, Max: unbounded, Zero: "no limit", Default: "0",
+		Help: "maximum total size of the unfinished jobs of each user; fairlane user set overrides it"},
+	{Name: "max_jobs", Scopes: Queue, Max: unbounded, Of: "jobs", Zero: "no limit", Default: "0",
+		Help: "maximum number of unfinished jobs in the queue"},
+	{Name: "max_bytes", Scopes: Queue, Unit: Size, Max: unbounded, Zero: "no limit", Default: "0",
+		Help: "maximum total size of the unfinished jobs in the queue"},
+	{Name: "max_run_ceiling", Scopes: Queue, Unit: Duration, Max: tenYears, Zero: "no ceiling", Default: "0s",
+		Help: "longest timeout that an attempt gets, even if the job asks for a longer one or for none"},
+	{Name: "lease_ceiling", Scopes: Queue, Unit: Duration, Max: tenYears, Zero: "no ceiling", Default: "0s",
+		Help: "longest lease that a claim gets, even if the job asks for a longer one; at least 3s"},
+	{Name: "max_attempts_ceiling", Scopes: Queue, Max: fsm.MaxAttempts, Of: "attempts", Zero: "no ceiling", Default: "0",
+		Help: "maximum number of attempts that a job gets, even if it asks for more"},
+	{Name: "priority_ceiling", Scopes: Queue, Min: math.MinInt32, Max: math.MaxInt32, Default: "2147483647",
+		Help: "highest priority that a new job gets, even if it asks for a higher one or for the front"},
 
 	// When a schedule fires.
 	{Name: "zone", Scopes: Schedule, Unit: Text, Max: fsm.MaxZoneBytes, Default: "UTC",
@@ -81,7 +103,7 @@ var table = []Option{
 	{Name: "insert_front", Flag: "front", Scopes: Job, Unit: Bool,
 		Help: "put the job ahead of the user's other jobs in the queue, or ahead of all jobs in a fifo queue"},
 	{Name: "memory", Field: "memory_bytes", Scopes: Job | Schedule, Unit: Size, Max: fsm.MaxMemoryBytes,
-		Help: "memory that the job reserves in its lane"},
+		Help: "memory that the job reserves in its lane and worker"},
 	{Name: "labels", Flag: "label", Scopes: Job | Schedule, Unit: Labels, Max: fsm.MaxLabels,
 		Help: "labels for filtering jobs"},
 
@@ -104,6 +126,10 @@ var table = []Option{
 		Help: "what to do when the lease expires or an attempt times out"},
 	{Name: "exclusion_window", Scopes: everywhere, Unit: Duration, Max: tenYears, Zero: "no exclusion", Default: "1m",
 		Help: "how long a retry avoids the worker that failed or lost the job, if another worker can run it"},
+	{Name: "needs", Flag: "need", Scopes: Job | Schedule, Unit: Amounts, Max: fsm.MaxNeeds,
+		Help: "counted resources that the job uses while it runs; only a worker that declares them can run it"},
+	{Name: "start_within", Scopes: Job | Schedule | Queue, Unit: Duration, Max: tenYears, Zero: "no deadline", Default: "0s",
+		Help: "how long after the job first becomes pending an attempt can still start; after that the job expires as timed_out"},
 
 	// How much the cluster may hold.
 	{Name: "max_state_bytes", Scopes: Cluster, Unit: Size, Min: 1, Max: unbounded, Default: "1GiB",
@@ -122,4 +148,6 @@ var table = []Option{
 		Help: "maximum number of idempotency keys; each is kept for 24 hours"},
 	{Name: "max_output_bytes", Scopes: Cluster, Unit: Size, Max: fsm.MostOutputBytes, Zero: "no output is kept", Default: "1MiB",
 		Help: "maximum output kept per job; the oldest output is dropped first"},
+	{Name: "reserve_percent", Scopes: Cluster, Max: fsm.MaxReservePercent, Of: "percent", Zero: "no reserve",
+		Help: "last part of each cluster-wide limit that is kept for users and API keys that hold little of it; 5 in a new cluster"},
 }

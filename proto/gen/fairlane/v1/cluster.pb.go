@@ -919,9 +919,19 @@ type Settings struct {
 	// auth determines whether callers need an API key or a certificate.
 	Auth *Auth `protobuf:"varint,16,opt,name=auth,proto3,enum=fairlane.v1.Auth,oneof" json:"auth,omitempty"`
 	// options are the defaults for options that neither the job nor its queue sets.
-	Options       *JobOptions `protobuf:"bytes,17,opt,name=options,proto3" json:"options,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Options *JobOptions `protobuf:"bytes,17,opt,name=options,proto3" json:"options,omitempty"`
+	// hold_after_ms and worker_backoff_ms are the defaults for queues; see QueueSettings.
+	HoldAfterMs     *int64 `protobuf:"varint,18,opt,name=hold_after_ms,json=holdAfterMs,proto3,oneof" json:"hold_after_ms,omitempty"`
+	WorkerBackoffMs *int64 `protobuf:"varint,19,opt,name=worker_backoff_ms,json=workerBackoffMs,proto3,oneof" json:"worker_backoff_ms,omitempty"`
+	// max_jobs_per_user and max_bytes_per_user are quotas on each user's unfinished jobs. 0 means no
+	// limit.
+	MaxJobsPerUser  *int64 `protobuf:"varint,20,opt,name=max_jobs_per_user,json=maxJobsPerUser,proto3,oneof" json:"max_jobs_per_user,omitempty"`
+	MaxBytesPerUser *int64 `protobuf:"varint,21,opt,name=max_bytes_per_user,json=maxBytesPerUser,proto3,oneof" json:"max_bytes_per_user,omitempty"`
+	// reserve_percent is the last part of each cluster-wide limit that is kept for users and API keys
+	// that hold little of it: 0 to 50. It is 5 in a new cluster and 0 in an upgraded one.
+	ReservePercent *int32 `protobuf:"varint,22,opt,name=reserve_percent,json=reservePercent,proto3,oneof" json:"reserve_percent,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Settings) Reset() {
@@ -1071,6 +1081,41 @@ func (x *Settings) GetOptions() *JobOptions {
 		return x.Options
 	}
 	return nil
+}
+
+func (x *Settings) GetHoldAfterMs() int64 {
+	if x != nil && x.HoldAfterMs != nil {
+		return *x.HoldAfterMs
+	}
+	return 0
+}
+
+func (x *Settings) GetWorkerBackoffMs() int64 {
+	if x != nil && x.WorkerBackoffMs != nil {
+		return *x.WorkerBackoffMs
+	}
+	return 0
+}
+
+func (x *Settings) GetMaxJobsPerUser() int64 {
+	if x != nil && x.MaxJobsPerUser != nil {
+		return *x.MaxJobsPerUser
+	}
+	return 0
+}
+
+func (x *Settings) GetMaxBytesPerUser() int64 {
+	if x != nil && x.MaxBytesPerUser != nil {
+		return *x.MaxBytesPerUser
+	}
+	return 0
+}
+
+func (x *Settings) GetReservePercent() int32 {
+	if x != nil && x.ReservePercent != nil {
+		return *x.ReservePercent
+	}
+	return 0
 }
 
 type GetSettingsRequest struct {
@@ -4184,7 +4229,8 @@ type Alert struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Level AlertLevel             `protobuf:"varint,1,opt,name=level,proto3,enum=fairlane.v1.AlertLevel" json:"level,omitempty"`
 	// kind is one of no_leader, node_away, disk_low, certificate_ends, queue_paused, no_lane,
-	// no_handler, lane_too_small, at_limit, failing, schedule_missed or key_ends.
+	// no_handler, lane_too_small, at_limit, failing, schedule_missed, key_ends, worker_backoff,
+	// job_passed or state_full.
 	Kind string `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
 	// title is a one-sentence summary, and detail has further information.
 	Title  string `protobuf:"bytes,3,opt,name=title,proto3" json:"title,omitempty"`
@@ -4409,7 +4455,8 @@ const file_fairlane_v1_cluster_proto_rawDesc = "" +
 	"\aclaimed\x18\b \x01(\x04R\aclaimed\x12\x1a\n" +
 	"\bfinished\x18\t \x01(\x04R\bfinished\x12*\n" +
 	"\x03own\x18\n" +
-	" \x01(\v2\x18.fairlane.v1.QueueCountsR\x03own\"\x83\b\n" +
+	" \x01(\v2\x18.fairlane.v1.QueueCountsR\x03own\"\xd6\n" +
+	"\n" +
 	"\bSettings\x12>\n" +
 	"\fdefault_mode\x18\x01 \x01(\x0e2\x16.fairlane.v1.QueueModeH\x00R\vdefaultMode\x88\x01\x01\x12\"\n" +
 	"\n" +
@@ -4431,7 +4478,12 @@ const file_fairlane_v1_cluster_proto_rawDesc = "" +
 	"\x10max_output_bytes\x18\x0e \x01(\x03H\fR\x0emaxOutputBytes\x88\x01\x01\x12(\n" +
 	"\rmax_schedules\x18\x0f \x01(\x03H\rR\fmaxSchedules\x88\x01\x01\x12*\n" +
 	"\x04auth\x18\x10 \x01(\x0e2\x11.fairlane.v1.AuthH\x0eR\x04auth\x88\x01\x01\x121\n" +
-	"\aoptions\x18\x11 \x01(\v2\x17.fairlane.v1.JobOptionsR\aoptionsB\x0f\n" +
+	"\aoptions\x18\x11 \x01(\v2\x17.fairlane.v1.JobOptionsR\aoptions\x12'\n" +
+	"\rhold_after_ms\x18\x12 \x01(\x03H\x0fR\vholdAfterMs\x88\x01\x01\x12/\n" +
+	"\x11worker_backoff_ms\x18\x13 \x01(\x03H\x10R\x0fworkerBackoffMs\x88\x01\x01\x12.\n" +
+	"\x11max_jobs_per_user\x18\x14 \x01(\x03H\x11R\x0emaxJobsPerUser\x88\x01\x01\x120\n" +
+	"\x12max_bytes_per_user\x18\x15 \x01(\x03H\x12R\x0fmaxBytesPerUser\x88\x01\x01\x12,\n" +
+	"\x0freserve_percent\x18\x16 \x01(\x05H\x13R\x0ereservePercent\x88\x01\x01B\x0f\n" +
 	"\r_default_modeB\r\n" +
 	"\v_multi_userB\x10\n" +
 	"\x0e_create_queuesB\x0f\n" +
@@ -4447,7 +4499,12 @@ const file_fairlane_v1_cluster_proto_rawDesc = "" +
 	"\x15_max_idempotency_keysB\x13\n" +
 	"\x11_max_output_bytesB\x10\n" +
 	"\x0e_max_schedulesB\a\n" +
-	"\x05_auth\"\x14\n" +
+	"\x05_authB\x10\n" +
+	"\x0e_hold_after_msB\x14\n" +
+	"\x12_worker_backoff_msB\x14\n" +
+	"\x12_max_jobs_per_userB\x15\n" +
+	"\x13_max_bytes_per_userB\x12\n" +
+	"\x10_reserve_percent\"\x14\n" +
 	"\x12GetSettingsRequest\"^\n" +
 	"\x13GetSettingsResponse\x121\n" +
 	"\bsettings\x18\x01 \x01(\v2\x15.fairlane.v1.SettingsR\bsettings\x12\x14\n" +

@@ -167,6 +167,16 @@ const (
 	ConstraintKind_CONSTRAINT_KIND_COORDINATOR ConstraintKind = 12
 	// Live workers have lanes for this queue and user, but none of them handles job_kind.
 	ConstraintKind_CONSTRAINT_KIND_NO_HANDLER ConstraintKind = 13
+	// The job needs value of the worker's resource, and the lane can get most of it now. The resource
+	// "memory" is the worker's memory budget, in bytes.
+	ConstraintKind_CONSTRAINT_KIND_WORKER_RESOURCE ConstraintKind = 14
+	// The job would fit, but the worker holds room for head_job, which has waited longer.
+	ConstraintKind_CONSTRAINT_KIND_HELD_FOR_OTHER ConstraintKind = 15
+	// The worker failed value jobs of this queue and job_kind in a row, and is backed off. Its next
+	// probe is due at until_ms.
+	ConstraintKind_CONSTRAINT_KIND_WORKER_BACKOFF ConstraintKind = 16
+	// The lane holds room for this job, which starts as soon as it fits.
+	ConstraintKind_CONSTRAINT_KIND_HOLD ConstraintKind = 17
 )
 
 // Enum value maps for ConstraintKind.
@@ -186,6 +196,10 @@ var (
 		11: "CONSTRAINT_KIND_BEHIND",
 		12: "CONSTRAINT_KIND_COORDINATOR",
 		13: "CONSTRAINT_KIND_NO_HANDLER",
+		14: "CONSTRAINT_KIND_WORKER_RESOURCE",
+		15: "CONSTRAINT_KIND_HELD_FOR_OTHER",
+		16: "CONSTRAINT_KIND_WORKER_BACKOFF",
+		17: "CONSTRAINT_KIND_HOLD",
 	}
 	ConstraintKind_value = map[string]int32{
 		"CONSTRAINT_KIND_UNSPECIFIED":      0,
@@ -202,6 +216,10 @@ var (
 		"CONSTRAINT_KIND_BEHIND":           11,
 		"CONSTRAINT_KIND_COORDINATOR":      12,
 		"CONSTRAINT_KIND_NO_HANDLER":       13,
+		"CONSTRAINT_KIND_WORKER_RESOURCE":  14,
+		"CONSTRAINT_KIND_HELD_FOR_OTHER":   15,
+		"CONSTRAINT_KIND_WORKER_BACKOFF":   16,
+		"CONSTRAINT_KIND_HOLD":             17,
 	}
 )
 
@@ -256,6 +274,10 @@ const (
 	ChangeKind_CHANGE_KIND_COORDINATOR ChangeKind = 10
 	// Start a worker that handles job_kind and has a lane that serves this queue and user.
 	ChangeKind_CHANGE_KIND_ADD_HANDLER ChangeKind = 11
+	// value more of the worker's resource must become free.
+	ChangeKind_CHANGE_KIND_FREE_RESOURCE ChangeKind = 12
+	// The job for which the worker holds room must start first.
+	ChangeKind_CHANGE_KIND_HOLD_ENDS ChangeKind = 13
 )
 
 // Enum value maps for ChangeKind.
@@ -273,6 +295,8 @@ var (
 		9:  "CHANGE_KIND_CLAIMS_AHEAD",
 		10: "CHANGE_KIND_COORDINATOR",
 		11: "CHANGE_KIND_ADD_HANDLER",
+		12: "CHANGE_KIND_FREE_RESOURCE",
+		13: "CHANGE_KIND_HOLD_ENDS",
 	}
 	ChangeKind_value = map[string]int32{
 		"CHANGE_KIND_UNSPECIFIED":            0,
@@ -287,6 +311,8 @@ var (
 		"CHANGE_KIND_CLAIMS_AHEAD":           9,
 		"CHANGE_KIND_COORDINATOR":            10,
 		"CHANGE_KIND_ADD_HANDLER":            11,
+		"CHANGE_KIND_FREE_RESOURCE":          12,
+		"CHANGE_KIND_HOLD_ENDS":              13,
 	}
 )
 
@@ -402,8 +428,8 @@ type NewJob struct {
 	//	*NewJob_Json
 	//	*NewJob_Data
 	Payload isNewJob_Payload `protobuf_oneof:"payload"`
-	// memory_bytes is the memory that the job needs. It is rounded up to a power of two and reserved
-	// in the lane.
+	// memory_bytes is the memory that the job needs. It is reserved in the lane and the worker while
+	// the job runs.
 	MemoryBytes uint64 `protobuf:"varint,7,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
 	// delay_ms is the delay before the job can be claimed. It cannot be combined with run_at_ms.
 	DelayMs int64 `protobuf:"varint,8,opt,name=delay_ms,json=delayMs,proto3" json:"delay_ms,omitempty"`
@@ -592,7 +618,13 @@ func (*NewJob_Data) isNewJob_Payload() {}
 // added here, and docs/options.md lists all of them. A node rejects an option that it does not
 // know.
 type JobOptions struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// needs are the counted resources that the job uses while it runs, for example {"gpu": 1}. A job
+	// names at most 4. A name is 1 to 64 letters, digits and underscores, and a count is at least 1.
+	Needs map[string]uint32 `protobuf:"bytes,1,rep,name=needs,proto3" json:"needs,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	// start_within_ms is how long after the job first becomes pending an attempt can still start.
+	// After that the job expires, and its state is timed_out. 0 means no deadline.
+	StartWithinMs *int64 `protobuf:"varint,2,opt,name=start_within_ms,json=startWithinMs,proto3,oneof" json:"start_within_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -625,6 +657,20 @@ func (x *JobOptions) ProtoReflect() protoreflect.Message {
 // Deprecated: Use JobOptions.ProtoReflect.Descriptor instead.
 func (*JobOptions) Descriptor() ([]byte, []int) {
 	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *JobOptions) GetNeeds() map[string]uint32 {
+	if x != nil {
+		return x.Needs
+	}
+	return nil
+}
+
+func (x *JobOptions) GetStartWithinMs() int64 {
+	if x != nil && x.StartWithinMs != nil {
+		return *x.StartWithinMs
+	}
+	return 0
 }
 
 // JobLimits holds the limits of one job, or the defaults of a queue. An omitted field is inherited.
@@ -807,8 +853,13 @@ type Job struct {
 	// the full explanation.
 	WaitReason string `protobuf:"bytes,36,opt,name=wait_reason,json=waitReason,proto3" json:"wait_reason,omitempty"`
 	// limits and options are the values that the job was enqueued with, without inherited defaults.
-	Limits        *JobLimits  `protobuf:"bytes,37,opt,name=limits,proto3" json:"limits,omitempty"`
-	Options       *JobOptions `protobuf:"bytes,38,opt,name=options,proto3" json:"options,omitempty"`
+	Limits  *JobLimits  `protobuf:"bytes,37,opt,name=limits,proto3" json:"limits,omitempty"`
+	Options *JobOptions `protobuf:"bytes,38,opt,name=options,proto3" json:"options,omitempty"`
+	// reserved_bytes is the memory that a claim of the job reserves. It is set only if memory_bytes
+	// was rounded up; see docs/limits.md.
+	ReservedBytes uint64 `protobuf:"varint,39,opt,name=reserved_bytes,json=reservedBytes,proto3" json:"reserved_bytes,omitempty"`
+	// start_by_ms is the deadline that start_within_ms set, or 0 if there is none.
+	StartByMs     int64 `protobuf:"varint,40,opt,name=start_by_ms,json=startByMs,proto3" json:"start_by_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1118,6 +1169,20 @@ func (x *Job) GetOptions() *JobOptions {
 		return x.Options
 	}
 	return nil
+}
+
+func (x *Job) GetReservedBytes() uint64 {
+	if x != nil {
+		return x.ReservedBytes
+	}
+	return 0
+}
+
+func (x *Job) GetStartByMs() int64 {
+	if x != nil {
+		return x.StartByMs
+	}
+	return 0
 }
 
 type isJob_Payload interface {
@@ -2777,7 +2842,10 @@ type WhyResponse struct {
 	// user is the job's owner.
 	User string `protobuf:"bytes,12,opt,name=user,proto3" json:"user,omitempty"`
 	// redacted is true for another user's job. Only its state is included.
-	Redacted      bool `protobuf:"varint,13,opt,name=redacted,proto3" json:"redacted,omitempty"`
+	Redacted bool `protobuf:"varint,13,opt,name=redacted,proto3" json:"redacted,omitempty"`
+	// estimated is true if a hold or a worker back-off can change the number of claims ahead, or the
+	// changes in start. The other constraints are always exact.
+	Estimated     bool `protobuf:"varint,14,opt,name=estimated,proto3" json:"estimated,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2899,6 +2967,13 @@ func (x *WhyResponse) GetUser() string {
 func (x *WhyResponse) GetRedacted() bool {
 	if x != nil {
 		return x.Redacted
+	}
+	return false
+}
+
+func (x *WhyResponse) GetEstimated() bool {
+	if x != nil {
+		return x.Estimated
 	}
 	return false
 }
@@ -3153,8 +3228,10 @@ type Constraint struct {
 	BusyJob     uint64 `protobuf:"varint,10,opt,name=busy_job,json=busyJob,proto3" json:"busy_job,omitempty"`
 	HeadJob     uint64 `protobuf:"varint,11,opt,name=head_job,json=headJob,proto3" json:"head_job,omitempty"`
 	// more is true if the actual number is greater than value.
-	More          bool   `protobuf:"varint,12,opt,name=more,proto3" json:"more,omitempty"`
-	JobKind       string `protobuf:"bytes,13,opt,name=job_kind,json=jobKind,proto3" json:"job_kind,omitempty"`
+	More    bool   `protobuf:"varint,12,opt,name=more,proto3" json:"more,omitempty"`
+	JobKind string `protobuf:"bytes,13,opt,name=job_kind,json=jobKind,proto3" json:"job_kind,omitempty"`
+	// resource is the name of a counted resource, or "memory".
+	Resource      string `protobuf:"bytes,14,opt,name=resource,proto3" json:"resource,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3280,6 +3357,13 @@ func (x *Constraint) GetJobKind() string {
 	return ""
 }
 
+func (x *Constraint) GetResource() string {
+	if x != nil {
+		return x.Resource
+	}
+	return ""
+}
+
 type Change struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Kind        ChangeKind             `protobuf:"varint,1,opt,name=kind,proto3,enum=fairlane.v1.ChangeKind" json:"kind,omitempty"`
@@ -3290,8 +3374,10 @@ type Change struct {
 	Text        string                 `protobuf:"bytes,6,opt,name=text,proto3" json:"text,omitempty"`
 	Coordinator string                 `protobuf:"bytes,7,opt,name=coordinator,proto3" json:"coordinator,omitempty"`
 	// more is true if the actual number is greater than value.
-	More          bool   `protobuf:"varint,8,opt,name=more,proto3" json:"more,omitempty"`
-	JobKind       string `protobuf:"bytes,9,opt,name=job_kind,json=jobKind,proto3" json:"job_kind,omitempty"`
+	More    bool   `protobuf:"varint,8,opt,name=more,proto3" json:"more,omitempty"`
+	JobKind string `protobuf:"bytes,9,opt,name=job_kind,json=jobKind,proto3" json:"job_kind,omitempty"`
+	// resource is the name of a counted resource, or "memory".
+	Resource      string `protobuf:"bytes,10,opt,name=resource,proto3" json:"resource,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3385,6 +3471,13 @@ func (x *Change) GetMore() bool {
 func (x *Change) GetJobKind() string {
 	if x != nil {
 		return x.JobKind
+	}
+	return ""
+}
+
+func (x *Change) GetResource() string {
+	if x != nil {
+		return x.Resource
 	}
 	return ""
 }
@@ -4126,9 +4219,16 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\t\n" +
-	"\apayload\"\f\n" +
+	"\apayload\"\xc1\x01\n" +
 	"\n" +
-	"JobOptions\"\xcf\x04\n" +
+	"JobOptions\x128\n" +
+	"\x05needs\x18\x01 \x03(\v2\".fairlane.v1.JobOptions.NeedsEntryR\x05needs\x12+\n" +
+	"\x0fstart_within_ms\x18\x02 \x01(\x03H\x00R\rstartWithinMs\x88\x01\x01\x1a8\n" +
+	"\n" +
+	"NeedsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01B\x12\n" +
+	"\x10_start_within_ms\"\xcf\x04\n" +
 	"\tJobLimits\x12\x1e\n" +
 	"\blease_ms\x18\x01 \x01(\x03H\x00R\aleaseMs\x88\x01\x01\x12&\n" +
 	"\fheartbeat_ms\x18\x02 \x01(\x03H\x01R\vheartbeatMs\x88\x01\x01\x12&\n" +
@@ -4149,7 +4249,7 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\x10_backoff_most_msB\r\n" +
 	"\v_on_timeoutB\r\n" +
 	"\v_max_run_msB\x16\n" +
-	"\x14_exclusion_window_ms\"\xa3\t\n" +
+	"\x14_exclusion_window_ms\"\xea\t\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x14\n" +
@@ -4195,7 +4295,9 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\vwait_reason\x18$ \x01(\tR\n" +
 	"waitReason\x12.\n" +
 	"\x06limits\x18% \x01(\v2\x16.fairlane.v1.JobLimitsR\x06limits\x121\n" +
-	"\aoptions\x18& \x01(\v2\x17.fairlane.v1.JobOptionsR\aoptions\x1a9\n" +
+	"\aoptions\x18& \x01(\v2\x17.fairlane.v1.JobOptionsR\aoptions\x12%\n" +
+	"\x0ereserved_bytes\x18' \x01(\x04R\rreservedBytes\x12\x1e\n" +
+	"\vstart_by_ms\x18( \x01(\x03R\tstartByMs\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\t\n" +
@@ -4314,7 +4416,7 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\arefused\x18\x06 \x01(\v2\x16.fairlane.v1.ErrorBodyR\arefused\"\x1c\n" +
 	"\n" +
 	"WhyRequest\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\x04R\x02id\"\xd1\x03\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\"\xef\x03\n" +
 	"\vWhyResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12+\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x15.fairlane.v1.JobStateR\x05state\x12\x14\n" +
@@ -4329,7 +4431,8 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	" \x03(\v2\x11.fairlane.v1.StepR\x05steps\x12#\n" +
 	"\rsteps_dropped\x18\v \x01(\rR\fstepsDropped\x12\x12\n" +
 	"\x04user\x18\f \x01(\tR\x04user\x12\x1a\n" +
-	"\bredacted\x18\r \x01(\bR\bredacted\"c\n" +
+	"\bredacted\x18\r \x01(\bR\bredacted\x12\x1c\n" +
+	"\testimated\x18\x0e \x01(\bR\testimated\"c\n" +
 	"\aLaneRef\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x18\n" +
 	"\asession\x18\x02 \x01(\x04R\asession\x12\x12\n" +
@@ -4347,7 +4450,7 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"usersAhead\"3\n" +
 	"\tUserAhead\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x12\n" +
-	"\x04jobs\x18\x02 \x01(\x04R\x04jobs\"\xf1\x02\n" +
+	"\x04jobs\x18\x02 \x01(\x04R\x04jobs\"\x8d\x03\n" +
 	"\n" +
 	"Constraint\x12/\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1b.fairlane.v1.ConstraintKindR\x04kind\x12\x14\n" +
@@ -4363,7 +4466,8 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	" \x01(\x04R\abusyJob\x12\x19\n" +
 	"\bhead_job\x18\v \x01(\x04R\aheadJob\x12\x12\n" +
 	"\x04more\x18\f \x01(\bR\x04more\x12\x19\n" +
-	"\bjob_kind\x18\r \x01(\tR\ajobKind\"\xf5\x01\n" +
+	"\bjob_kind\x18\r \x01(\tR\ajobKind\x12\x1a\n" +
+	"\bresource\x18\x0e \x01(\tR\bresource\"\x91\x02\n" +
 	"\x06Change\x12+\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x17.fairlane.v1.ChangeKindR\x04kind\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x12\n" +
@@ -4373,7 +4477,9 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\x04text\x18\x06 \x01(\tR\x04text\x12 \n" +
 	"\vcoordinator\x18\a \x01(\tR\vcoordinator\x12\x12\n" +
 	"\x04more\x18\b \x01(\bR\x04more\x12\x19\n" +
-	"\bjob_kind\x18\t \x01(\tR\ajobKind\"\xe0\x01\n" +
+	"\bjob_kind\x18\t \x01(\tR\ajobKind\x12\x1a\n" +
+	"\bresource\x18\n" +
+	" \x01(\tR\bresource\"\xe0\x01\n" +
 	"\x04Step\x12\x12\n" +
 	"\x04rule\x18\x01 \x01(\tR\x04rule\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x13\n" +
@@ -4440,7 +4546,7 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\tOnTimeout\x12\x1a\n" +
 	"\x16ON_TIMEOUT_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10ON_TIMEOUT_RETRY\x10\x01\x12\x13\n" +
-	"\x0fON_TIMEOUT_FAIL\x10\x02*\xdd\x03\n" +
+	"\x0fON_TIMEOUT_FAIL\x10\x02*\xe4\x04\n" +
 	"\x0eConstraintKind\x12\x1f\n" +
 	"\x1bCONSTRAINT_KIND_UNSPECIFIED\x10\x00\x12\x1d\n" +
 	"\x19CONSTRAINT_KIND_SCHEDULED\x10\x01\x12 \n" +
@@ -4456,7 +4562,11 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\x12\x1a\n" +
 	"\x16CONSTRAINT_KIND_BEHIND\x10\v\x12\x1f\n" +
 	"\x1bCONSTRAINT_KIND_COORDINATOR\x10\f\x12\x1e\n" +
-	"\x1aCONSTRAINT_KIND_NO_HANDLER\x10\r*\xf4\x02\n" +
+	"\x1aCONSTRAINT_KIND_NO_HANDLER\x10\r\x12#\n" +
+	"\x1fCONSTRAINT_KIND_WORKER_RESOURCE\x10\x0e\x12\"\n" +
+	"\x1eCONSTRAINT_KIND_HELD_FOR_OTHER\x10\x0f\x12\"\n" +
+	"\x1eCONSTRAINT_KIND_WORKER_BACKOFF\x10\x10\x12\x18\n" +
+	"\x14CONSTRAINT_KIND_HOLD\x10\x11*\xae\x03\n" +
 	"\n" +
 	"ChangeKind\x12\x1b\n" +
 	"\x17CHANGE_KIND_UNSPECIFIED\x10\x00\x12\x14\n" +
@@ -4471,7 +4581,9 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\x18CHANGE_KIND_CLAIMS_AHEAD\x10\t\x12\x1b\n" +
 	"\x17CHANGE_KIND_COORDINATOR\x10\n" +
 	"\x12\x1b\n" +
-	"\x17CHANGE_KIND_ADD_HANDLER\x10\v2\x8d\b\n" +
+	"\x17CHANGE_KIND_ADD_HANDLER\x10\v\x12\x1d\n" +
+	"\x19CHANGE_KIND_FREE_RESOURCE\x10\f\x12\x19\n" +
+	"\x15CHANGE_KIND_HOLD_ENDS\x10\r2\x8d\b\n" +
 	"\n" +
 	"JobService\x12P\n" +
 	"\vOpenSession\x12\x1f.fairlane.v1.OpenSessionRequest\x1a .fairlane.v1.OpenSessionResponse\x12D\n" +
@@ -4503,7 +4615,7 @@ func file_fairlane_v1_job_proto_rawDescGZIP() []byte {
 }
 
 var file_fairlane_v1_job_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_fairlane_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 50)
+var file_fairlane_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 51)
 var file_fairlane_v1_job_proto_goTypes = []any{
 	(JobState)(0),                // 0: fairlane.v1.JobState
 	(OnTimeout)(0),               // 1: fairlane.v1.OnTimeout
@@ -4556,93 +4668,95 @@ var file_fairlane_v1_job_proto_goTypes = []any{
 	(*FailureGroup)(nil),         // 48: fairlane.v1.FailureGroup
 	(*FailureHour)(nil),          // 49: fairlane.v1.FailureHour
 	nil,                          // 50: fairlane.v1.NewJob.LabelsEntry
-	nil,                          // 51: fairlane.v1.Job.LabelsEntry
-	nil,                          // 52: fairlane.v1.ErrorBody.MetadataEntry
-	nil,                          // 53: fairlane.v1.JobFilter.LabelsEntry
+	nil,                          // 51: fairlane.v1.JobOptions.NeedsEntry
+	nil,                          // 52: fairlane.v1.Job.LabelsEntry
+	nil,                          // 53: fairlane.v1.ErrorBody.MetadataEntry
+	nil,                          // 54: fairlane.v1.JobFilter.LabelsEntry
 }
 var file_fairlane_v1_job_proto_depIdxs = []int32{
 	7,  // 0: fairlane.v1.NewJob.limits:type_name -> fairlane.v1.JobLimits
 	50, // 1: fairlane.v1.NewJob.labels:type_name -> fairlane.v1.NewJob.LabelsEntry
 	6,  // 2: fairlane.v1.NewJob.options:type_name -> fairlane.v1.JobOptions
-	1,  // 3: fairlane.v1.JobLimits.on_timeout:type_name -> fairlane.v1.OnTimeout
-	0,  // 4: fairlane.v1.Job.state:type_name -> fairlane.v1.JobState
-	51, // 5: fairlane.v1.Job.labels:type_name -> fairlane.v1.Job.LabelsEntry
-	9,  // 6: fairlane.v1.Job.progress:type_name -> fairlane.v1.Progress
-	7,  // 7: fairlane.v1.Job.limits:type_name -> fairlane.v1.JobLimits
-	6,  // 8: fairlane.v1.Job.options:type_name -> fairlane.v1.JobOptions
-	5,  // 9: fairlane.v1.EnqueueRequest.job:type_name -> fairlane.v1.NewJob
-	4,  // 10: fairlane.v1.EnqueueRequest.repeat:type_name -> fairlane.v1.Repeat
-	18, // 11: fairlane.v1.EnqueueResponse.position:type_name -> fairlane.v1.Position
-	5,  // 12: fairlane.v1.EnqueueManyRequest.jobs:type_name -> fairlane.v1.NewJob
-	4,  // 13: fairlane.v1.EnqueueManyRequest.repeat:type_name -> fairlane.v1.Repeat
-	16, // 14: fairlane.v1.EnqueueManyResponse.results:type_name -> fairlane.v1.EnqueueOutcome
-	18, // 15: fairlane.v1.EnqueueManyResponse.position:type_name -> fairlane.v1.Position
-	17, // 16: fairlane.v1.EnqueueOutcome.error:type_name -> fairlane.v1.ErrorBody
-	52, // 17: fairlane.v1.ErrorBody.metadata:type_name -> fairlane.v1.ErrorBody.MetadataEntry
-	8,  // 18: fairlane.v1.GetResponse.job:type_name -> fairlane.v1.Job
-	8,  // 19: fairlane.v1.WaitResponse.job:type_name -> fairlane.v1.Job
-	0,  // 20: fairlane.v1.JobFilter.states:type_name -> fairlane.v1.JobState
-	53, // 21: fairlane.v1.JobFilter.labels:type_name -> fairlane.v1.JobFilter.LabelsEntry
-	23, // 22: fairlane.v1.ListRequest.filter:type_name -> fairlane.v1.JobFilter
-	8,  // 23: fairlane.v1.ListResponse.jobs:type_name -> fairlane.v1.Job
-	4,  // 24: fairlane.v1.CancelRequest.repeat:type_name -> fairlane.v1.Repeat
-	0,  // 25: fairlane.v1.CancelResponse.state:type_name -> fairlane.v1.JobState
-	18, // 26: fairlane.v1.CancelResponse.position:type_name -> fairlane.v1.Position
-	4,  // 27: fairlane.v1.RetryRequest.repeat:type_name -> fairlane.v1.Repeat
-	18, // 28: fairlane.v1.RetryResponse.position:type_name -> fairlane.v1.Position
-	23, // 29: fairlane.v1.CancelManyRequest.filter:type_name -> fairlane.v1.JobFilter
-	18, // 30: fairlane.v1.CancelManyResponse.position:type_name -> fairlane.v1.Position
-	23, // 31: fairlane.v1.RetryManyRequest.filter:type_name -> fairlane.v1.JobFilter
-	18, // 32: fairlane.v1.RetryManyResponse.position:type_name -> fairlane.v1.Position
-	17, // 33: fairlane.v1.RetryManyResponse.refused:type_name -> fairlane.v1.ErrorBody
-	0,  // 34: fairlane.v1.WhyResponse.state:type_name -> fairlane.v1.JobState
-	37, // 35: fairlane.v1.WhyResponse.lines:type_name -> fairlane.v1.LinePlace
-	39, // 36: fairlane.v1.WhyResponse.constraints:type_name -> fairlane.v1.Constraint
-	40, // 37: fairlane.v1.WhyResponse.start:type_name -> fairlane.v1.Change
-	36, // 38: fairlane.v1.WhyResponse.lane:type_name -> fairlane.v1.LaneRef
-	41, // 39: fairlane.v1.WhyResponse.steps:type_name -> fairlane.v1.Step
-	38, // 40: fairlane.v1.LinePlace.users:type_name -> fairlane.v1.UserAhead
-	2,  // 41: fairlane.v1.Constraint.kind:type_name -> fairlane.v1.ConstraintKind
-	36, // 42: fairlane.v1.Constraint.lane:type_name -> fairlane.v1.LaneRef
-	3,  // 43: fairlane.v1.Change.kind:type_name -> fairlane.v1.ChangeKind
-	8,  // 44: fairlane.v1.WatchJobResponse.job:type_name -> fairlane.v1.Job
-	9,  // 45: fairlane.v1.StreamOutputResponse.progress:type_name -> fairlane.v1.Progress
-	0,  // 46: fairlane.v1.StreamOutputResponse.state:type_name -> fairlane.v1.JobState
-	48, // 47: fairlane.v1.ListFailuresResponse.failures:type_name -> fairlane.v1.FailureGroup
-	49, // 48: fairlane.v1.ListFailuresResponse.hours:type_name -> fairlane.v1.FailureHour
-	10, // 49: fairlane.v1.JobService.OpenSession:input_type -> fairlane.v1.OpenSessionRequest
-	12, // 50: fairlane.v1.JobService.Enqueue:input_type -> fairlane.v1.EnqueueRequest
-	14, // 51: fairlane.v1.JobService.EnqueueMany:input_type -> fairlane.v1.EnqueueManyRequest
-	19, // 52: fairlane.v1.JobService.Get:input_type -> fairlane.v1.GetRequest
-	21, // 53: fairlane.v1.JobService.Wait:input_type -> fairlane.v1.WaitRequest
-	24, // 54: fairlane.v1.JobService.List:input_type -> fairlane.v1.ListRequest
-	26, // 55: fairlane.v1.JobService.Cancel:input_type -> fairlane.v1.CancelRequest
-	28, // 56: fairlane.v1.JobService.Retry:input_type -> fairlane.v1.RetryRequest
-	30, // 57: fairlane.v1.JobService.CancelMany:input_type -> fairlane.v1.CancelManyRequest
-	32, // 58: fairlane.v1.JobService.RetryMany:input_type -> fairlane.v1.RetryManyRequest
-	34, // 59: fairlane.v1.JobService.Why:input_type -> fairlane.v1.WhyRequest
-	46, // 60: fairlane.v1.JobService.ListFailures:input_type -> fairlane.v1.ListFailuresRequest
-	42, // 61: fairlane.v1.JobService.WatchJob:input_type -> fairlane.v1.WatchJobRequest
-	44, // 62: fairlane.v1.JobService.StreamOutput:input_type -> fairlane.v1.StreamOutputRequest
-	11, // 63: fairlane.v1.JobService.OpenSession:output_type -> fairlane.v1.OpenSessionResponse
-	13, // 64: fairlane.v1.JobService.Enqueue:output_type -> fairlane.v1.EnqueueResponse
-	15, // 65: fairlane.v1.JobService.EnqueueMany:output_type -> fairlane.v1.EnqueueManyResponse
-	20, // 66: fairlane.v1.JobService.Get:output_type -> fairlane.v1.GetResponse
-	22, // 67: fairlane.v1.JobService.Wait:output_type -> fairlane.v1.WaitResponse
-	25, // 68: fairlane.v1.JobService.List:output_type -> fairlane.v1.ListResponse
-	27, // 69: fairlane.v1.JobService.Cancel:output_type -> fairlane.v1.CancelResponse
-	29, // 70: fairlane.v1.JobService.Retry:output_type -> fairlane.v1.RetryResponse
-	31, // 71: fairlane.v1.JobService.CancelMany:output_type -> fairlane.v1.CancelManyResponse
-	33, // 72: fairlane.v1.JobService.RetryMany:output_type -> fairlane.v1.RetryManyResponse
-	35, // 73: fairlane.v1.JobService.Why:output_type -> fairlane.v1.WhyResponse
-	47, // 74: fairlane.v1.JobService.ListFailures:output_type -> fairlane.v1.ListFailuresResponse
-	43, // 75: fairlane.v1.JobService.WatchJob:output_type -> fairlane.v1.WatchJobResponse
-	45, // 76: fairlane.v1.JobService.StreamOutput:output_type -> fairlane.v1.StreamOutputResponse
-	63, // [63:77] is the sub-list for method output_type
-	49, // [49:63] is the sub-list for method input_type
-	49, // [49:49] is the sub-list for extension type_name
-	49, // [49:49] is the sub-list for extension extendee
-	0,  // [0:49] is the sub-list for field type_name
+	51, // 3: fairlane.v1.JobOptions.needs:type_name -> fairlane.v1.JobOptions.NeedsEntry
+	1,  // 4: fairlane.v1.JobLimits.on_timeout:type_name -> fairlane.v1.OnTimeout
+	0,  // 5: fairlane.v1.Job.state:type_name -> fairlane.v1.JobState
+	52, // 6: fairlane.v1.Job.labels:type_name -> fairlane.v1.Job.LabelsEntry
+	9,  // 7: fairlane.v1.Job.progress:type_name -> fairlane.v1.Progress
+	7,  // 8: fairlane.v1.Job.limits:type_name -> fairlane.v1.JobLimits
+	6,  // 9: fairlane.v1.Job.options:type_name -> fairlane.v1.JobOptions
+	5,  // 10: fairlane.v1.EnqueueRequest.job:type_name -> fairlane.v1.NewJob
+	4,  // 11: fairlane.v1.EnqueueRequest.repeat:type_name -> fairlane.v1.Repeat
+	18, // 12: fairlane.v1.EnqueueResponse.position:type_name -> fairlane.v1.Position
+	5,  // 13: fairlane.v1.EnqueueManyRequest.jobs:type_name -> fairlane.v1.NewJob
+	4,  // 14: fairlane.v1.EnqueueManyRequest.repeat:type_name -> fairlane.v1.Repeat
+	16, // 15: fairlane.v1.EnqueueManyResponse.results:type_name -> fairlane.v1.EnqueueOutcome
+	18, // 16: fairlane.v1.EnqueueManyResponse.position:type_name -> fairlane.v1.Position
+	17, // 17: fairlane.v1.EnqueueOutcome.error:type_name -> fairlane.v1.ErrorBody
+	53, // 18: fairlane.v1.ErrorBody.metadata:type_name -> fairlane.v1.ErrorBody.MetadataEntry
+	8,  // 19: fairlane.v1.GetResponse.job:type_name -> fairlane.v1.Job
+	8,  // 20: fairlane.v1.WaitResponse.job:type_name -> fairlane.v1.Job
+	0,  // 21: fairlane.v1.JobFilter.states:type_name -> fairlane.v1.JobState
+	54, // 22: fairlane.v1.JobFilter.labels:type_name -> fairlane.v1.JobFilter.LabelsEntry
+	23, // 23: fairlane.v1.ListRequest.filter:type_name -> fairlane.v1.JobFilter
+	8,  // 24: fairlane.v1.ListResponse.jobs:type_name -> fairlane.v1.Job
+	4,  // 25: fairlane.v1.CancelRequest.repeat:type_name -> fairlane.v1.Repeat
+	0,  // 26: fairlane.v1.CancelResponse.state:type_name -> fairlane.v1.JobState
+	18, // 27: fairlane.v1.CancelResponse.position:type_name -> fairlane.v1.Position
+	4,  // 28: fairlane.v1.RetryRequest.repeat:type_name -> fairlane.v1.Repeat
+	18, // 29: fairlane.v1.RetryResponse.position:type_name -> fairlane.v1.Position
+	23, // 30: fairlane.v1.CancelManyRequest.filter:type_name -> fairlane.v1.JobFilter
+	18, // 31: fairlane.v1.CancelManyResponse.position:type_name -> fairlane.v1.Position
+	23, // 32: fairlane.v1.RetryManyRequest.filter:type_name -> fairlane.v1.JobFilter
+	18, // 33: fairlane.v1.RetryManyResponse.position:type_name -> fairlane.v1.Position
+	17, // 34: fairlane.v1.RetryManyResponse.refused:type_name -> fairlane.v1.ErrorBody
+	0,  // 35: fairlane.v1.WhyResponse.state:type_name -> fairlane.v1.JobState
+	37, // 36: fairlane.v1.WhyResponse.lines:type_name -> fairlane.v1.LinePlace
+	39, // 37: fairlane.v1.WhyResponse.constraints:type_name -> fairlane.v1.Constraint
+	40, // 38: fairlane.v1.WhyResponse.start:type_name -> fairlane.v1.Change
+	36, // 39: fairlane.v1.WhyResponse.lane:type_name -> fairlane.v1.LaneRef
+	41, // 40: fairlane.v1.WhyResponse.steps:type_name -> fairlane.v1.Step
+	38, // 41: fairlane.v1.LinePlace.users:type_name -> fairlane.v1.UserAhead
+	2,  // 42: fairlane.v1.Constraint.kind:type_name -> fairlane.v1.ConstraintKind
+	36, // 43: fairlane.v1.Constraint.lane:type_name -> fairlane.v1.LaneRef
+	3,  // 44: fairlane.v1.Change.kind:type_name -> fairlane.v1.ChangeKind
+	8,  // 45: fairlane.v1.WatchJobResponse.job:type_name -> fairlane.v1.Job
+	9,  // 46: fairlane.v1.StreamOutputResponse.progress:type_name -> fairlane.v1.Progress
+	0,  // 47: fairlane.v1.StreamOutputResponse.state:type_name -> fairlane.v1.JobState
+	48, // 48: fairlane.v1.ListFailuresResponse.failures:type_name -> fairlane.v1.FailureGroup
+	49, // 49: fairlane.v1.ListFailuresResponse.hours:type_name -> fairlane.v1.FailureHour
+	10, // 50: fairlane.v1.JobService.OpenSession:input_type -> fairlane.v1.OpenSessionRequest
+	12, // 51: fairlane.v1.JobService.Enqueue:input_type -> fairlane.v1.EnqueueRequest
+	14, // 52: fairlane.v1.JobService.EnqueueMany:input_type -> fairlane.v1.EnqueueManyRequest
+	19, // 53: fairlane.v1.JobService.Get:input_type -> fairlane.v1.GetRequest
+	21, // 54: fairlane.v1.JobService.Wait:input_type -> fairlane.v1.WaitRequest
+	24, // 55: fairlane.v1.JobService.List:input_type -> fairlane.v1.ListRequest
+	26, // 56: fairlane.v1.JobService.Cancel:input_type -> fairlane.v1.CancelRequest
+	28, // 57: fairlane.v1.JobService.Retry:input_type -> fairlane.v1.RetryRequest
+	30, // 58: fairlane.v1.JobService.CancelMany:input_type -> fairlane.v1.CancelManyRequest
+	32, // 59: fairlane.v1.JobService.RetryMany:input_type -> fairlane.v1.RetryManyRequest
+	34, // 60: fairlane.v1.JobService.Why:input_type -> fairlane.v1.WhyRequest
+	46, // 61: fairlane.v1.JobService.ListFailures:input_type -> fairlane.v1.ListFailuresRequest
+	42, // 62: fairlane.v1.JobService.WatchJob:input_type -> fairlane.v1.WatchJobRequest
+	44, // 63: fairlane.v1.JobService.StreamOutput:input_type -> fairlane.v1.StreamOutputRequest
+	11, // 64: fairlane.v1.JobService.OpenSession:output_type -> fairlane.v1.OpenSessionResponse
+	13, // 65: fairlane.v1.JobService.Enqueue:output_type -> fairlane.v1.EnqueueResponse
+	15, // 66: fairlane.v1.JobService.EnqueueMany:output_type -> fairlane.v1.EnqueueManyResponse
+	20, // 67: fairlane.v1.JobService.Get:output_type -> fairlane.v1.GetResponse
+	22, // 68: fairlane.v1.JobService.Wait:output_type -> fairlane.v1.WaitResponse
+	25, // 69: fairlane.v1.JobService.List:output_type -> fairlane.v1.ListResponse
+	27, // 70: fairlane.v1.JobService.Cancel:output_type -> fairlane.v1.CancelResponse
+	29, // 71: fairlane.v1.JobService.Retry:output_type -> fairlane.v1.RetryResponse
+	31, // 72: fairlane.v1.JobService.CancelMany:output_type -> fairlane.v1.CancelManyResponse
+	33, // 73: fairlane.v1.JobService.RetryMany:output_type -> fairlane.v1.RetryManyResponse
+	35, // 74: fairlane.v1.JobService.Why:output_type -> fairlane.v1.WhyResponse
+	47, // 75: fairlane.v1.JobService.ListFailures:output_type -> fairlane.v1.ListFailuresResponse
+	43, // 76: fairlane.v1.JobService.WatchJob:output_type -> fairlane.v1.WatchJobResponse
+	45, // 77: fairlane.v1.JobService.StreamOutput:output_type -> fairlane.v1.StreamOutputResponse
+	64, // [64:78] is the sub-list for method output_type
+	50, // [50:64] is the sub-list for method input_type
+	50, // [50:50] is the sub-list for extension type_name
+	50, // [50:50] is the sub-list for extension extendee
+	0,  // [0:50] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_v1_job_proto_init() }
@@ -4654,6 +4768,7 @@ func file_fairlane_v1_job_proto_init() {
 		(*NewJob_Json)(nil),
 		(*NewJob_Data)(nil),
 	}
+	file_fairlane_v1_job_proto_msgTypes[2].OneofWrappers = []any{}
 	file_fairlane_v1_job_proto_msgTypes[3].OneofWrappers = []any{}
 	file_fairlane_v1_job_proto_msgTypes[4].OneofWrappers = []any{
 		(*Job_Json)(nil),
@@ -4665,7 +4780,7 @@ func file_fairlane_v1_job_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fairlane_v1_job_proto_rawDesc), len(file_fairlane_v1_job_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   50,
+			NumMessages:   51,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

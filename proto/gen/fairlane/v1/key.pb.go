@@ -96,8 +96,8 @@ type Key struct {
 	// users. If it is empty, a client acts as the user with the key's name, a worker receives the
 	// jobs of all users, and a viewer sees no job in full.
 	Users []string `protobuf:"bytes,3,rep,name=users,proto3" json:"users,omitempty"`
-	// queues and kinds restrict the jobs that the key can enqueue and claim. Empty means no
-	// restriction.
+	// queues and kinds restrict the jobs that the key can enqueue, claim, see and change. Empty means
+	// no restriction.
 	Queues []string `protobuf:"bytes,4,rep,name=queues,proto3" json:"queues,omitempty"`
 	Kinds  []string `protobuf:"bytes,5,rep,name=kinds,proto3" json:"kinds,omitempty"`
 	// max_slots limits the total slots of all the key's workers. 0 means no limit.
@@ -110,6 +110,10 @@ type Key struct {
 	Description string `protobuf:"bytes,9,opt,name=description,proto3" json:"description,omitempty"`
 	// group marks the keys that one key file manages.
 	Group string `protobuf:"bytes,10,opt,name=group,proto3" json:"group,omitempty"`
+	// prefix restricts a viewer, client or worker key to the queues, users, schedules, coordinators
+	// and workers whose names start with it. It is at most 32 letters, digits and underscores.
+	Prefix string    `protobuf:"bytes,15,opt,name=prefix,proto3" json:"prefix,omitempty"`
+	Quota  *KeyQuota `protobuf:"bytes,16,opt,name=quota,proto3" json:"quota,omitempty"`
 	// The remaining fields are set by the cluster.
 	Secrets   []*KeySecret `protobuf:"bytes,11,rep,name=secrets,proto3" json:"secrets,omitempty"`
 	CreatedMs int64        `protobuf:"varint,12,opt,name=created_ms,json=createdMs,proto3" json:"created_ms,omitempty"`
@@ -220,6 +224,20 @@ func (x *Key) GetGroup() string {
 	return ""
 }
 
+func (x *Key) GetPrefix() string {
+	if x != nil {
+		return x.Prefix
+	}
+	return ""
+}
+
+func (x *Key) GetQuota() *KeyQuota {
+	if x != nil {
+		return x.Quota
+	}
+	return nil
+}
+
 func (x *Key) GetSecrets() []*KeySecret {
 	if x != nil {
 		return x.Secrets
@@ -248,6 +266,115 @@ func (x *Key) GetLastUsedMs() int64 {
 	return 0
 }
 
+// KeyQuota limits what a viewer, client or worker key can hold, across all of its users. 0 means no
+// limit.
+type KeyQuota struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// max_jobs and max_bytes limit the key's unfinished jobs, including those of its schedules.
+	MaxJobs            int64 `protobuf:"varint,1,opt,name=max_jobs,json=maxJobs,proto3" json:"max_jobs,omitempty"`
+	MaxBytes           int64 `protobuf:"varint,2,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
+	MaxIdempotencyKeys int64 `protobuf:"varint,3,opt,name=max_idempotency_keys,json=maxIdempotencyKeys,proto3" json:"max_idempotency_keys,omitempty"`
+	// max_queues limits the queues that the key creates by enqueueing to them.
+	MaxQueues    int64 `protobuf:"varint,4,opt,name=max_queues,json=maxQueues,proto3" json:"max_queues,omitempty"`
+	MaxSchedules int64 `protobuf:"varint,5,opt,name=max_schedules,json=maxSchedules,proto3" json:"max_schedules,omitempty"`
+	// max_sessions limits the key's worker and client sessions.
+	MaxSessions int64 `protobuf:"varint,6,opt,name=max_sessions,json=maxSessions,proto3" json:"max_sessions,omitempty"`
+	// max_users limits the user names that a key for all users has introduced, and that the cluster
+	// still remembers.
+	MaxUsers int64 `protobuf:"varint,7,opt,name=max_users,json=maxUsers,proto3" json:"max_users,omitempty"`
+	// max_new_users_per_minute limits how fast a key for all users can introduce user names. Its new
+	// users also get their first turn after the users who are already waiting.
+	MaxNewUsersPerMinute int64 `protobuf:"varint,8,opt,name=max_new_users_per_minute,json=maxNewUsersPerMinute,proto3" json:"max_new_users_per_minute,omitempty"`
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
+}
+
+func (x *KeyQuota) Reset() {
+	*x = KeyQuota{}
+	mi := &file_fairlane_v1_key_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeyQuota) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeyQuota) ProtoMessage() {}
+
+func (x *KeyQuota) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_v1_key_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeyQuota.ProtoReflect.Descriptor instead.
+func (*KeyQuota) Descriptor() ([]byte, []int) {
+	return file_fairlane_v1_key_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *KeyQuota) GetMaxJobs() int64 {
+	if x != nil {
+		return x.MaxJobs
+	}
+	return 0
+}
+
+func (x *KeyQuota) GetMaxBytes() int64 {
+	if x != nil {
+		return x.MaxBytes
+	}
+	return 0
+}
+
+func (x *KeyQuota) GetMaxIdempotencyKeys() int64 {
+	if x != nil {
+		return x.MaxIdempotencyKeys
+	}
+	return 0
+}
+
+func (x *KeyQuota) GetMaxQueues() int64 {
+	if x != nil {
+		return x.MaxQueues
+	}
+	return 0
+}
+
+func (x *KeyQuota) GetMaxSchedules() int64 {
+	if x != nil {
+		return x.MaxSchedules
+	}
+	return 0
+}
+
+func (x *KeyQuota) GetMaxSessions() int64 {
+	if x != nil {
+		return x.MaxSessions
+	}
+	return 0
+}
+
+func (x *KeyQuota) GetMaxUsers() int64 {
+	if x != nil {
+		return x.MaxUsers
+	}
+	return 0
+}
+
+func (x *KeyQuota) GetMaxNewUsersPerMinute() int64 {
+	if x != nil {
+		return x.MaxNewUsersPerMinute
+	}
+	return 0
+}
+
 // KeySecret describes a valid secret. It never contains the secret itself.
 type KeySecret struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -263,7 +390,7 @@ type KeySecret struct {
 
 func (x *KeySecret) Reset() {
 	*x = KeySecret{}
-	mi := &file_fairlane_v1_key_proto_msgTypes[1]
+	mi := &file_fairlane_v1_key_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -275,7 +402,7 @@ func (x *KeySecret) String() string {
 func (*KeySecret) ProtoMessage() {}
 
 func (x *KeySecret) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_key_proto_msgTypes[1]
+	mi := &file_fairlane_v1_key_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -288,7 +415,7 @@ func (x *KeySecret) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeySecret.ProtoReflect.Descriptor instead.
 func (*KeySecret) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_key_proto_rawDescGZIP(), []int{1}
+	return file_fairlane_v1_key_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *KeySecret) GetEnding() string {
@@ -336,7 +463,7 @@ type PutKeyRequest struct {
 
 func (x *PutKeyRequest) Reset() {
 	*x = PutKeyRequest{}
-	mi := &file_fairlane_v1_key_proto_msgTypes[2]
+	mi := &file_fairlane_v1_key_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -348,7 +475,7 @@ func (x *PutKeyRequest) String() string {
 func (*PutKeyRequest) ProtoMessage() {}
 
 func (x *PutKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_key_proto_msgTypes[2]
+	mi := &file_fairlane_v1_key_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -361,7 +488,7 @@ func (x *PutKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutKeyRequest.ProtoReflect.Descriptor instead.
 func (*PutKeyRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_key_proto_rawDescGZIP(), []int{2}
+	return file_fairlane_v1_key_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *PutKeyRequest) GetKey() *Key {
@@ -396,16 +523,18 @@ type PutKeyResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Key   *Key                   `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
 	// secret is the secret of a new key. It is returned only once and is not stored.
-	Secret        string    `protobuf:"bytes,2,opt,name=secret,proto3" json:"secret,omitempty"`
-	Created       bool      `protobuf:"varint,3,opt,name=created,proto3" json:"created,omitempty"`
-	Position      *Position `protobuf:"bytes,4,opt,name=position,proto3" json:"position,omitempty"`
+	Secret   string    `protobuf:"bytes,2,opt,name=secret,proto3" json:"secret,omitempty"`
+	Created  bool      `protobuf:"varint,3,opt,name=created,proto3" json:"created,omitempty"`
+	Position *Position `protobuf:"bytes,4,opt,name=position,proto3" json:"position,omitempty"`
+	// warnings report likely mistakes, such as restrictions on a key that they do not apply to.
+	Warnings      []string `protobuf:"bytes,5,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PutKeyResponse) Reset() {
 	*x = PutKeyResponse{}
-	mi := &file_fairlane_v1_key_proto_msgTypes[3]
+	mi := &file_fairlane_v1_key_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -417,7 +546,7 @@ func (x *PutKeyResponse) String() string {
 func (*PutKeyResponse) ProtoMessage() {}
 
 func (x *PutKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_key_proto_msgTypes[3]
+	mi := &file_fairlane_v1_key_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -430,7 +559,7 @@ func (x *PutKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutKeyResponse.ProtoReflect.Descriptor instead.
 func (*PutKeyResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_key_proto_rawDescGZIP(), []int{3}
+	return file_fairlane_v1_key_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *PutKeyResponse) GetKey() *Key {
@@ -461,6 +590,13 @@ func (x *PutKeyResponse) GetPosition() *Position {
 	return nil
 }
 
+func (x *PutKeyResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
 type RotateKeyRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -475,7 +611,7 @@ type RotateKeyRequest struct {
 
 func (x *RotateKeyRequest) Reset() {
 	*x = RotateKeyRequest{}
-	mi := &file_fairlane_v1_key_proto_msgTypes[4]
+	mi := &file_fairlane_v1_key_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -487,7 +623,7 @@ func (x *RotateKeyRequest) String() string {
 func (*RotateKeyRequest) ProtoMessage() {}
 
 func (x *RotateKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_key_proto_msgTypes[4]
+	mi := &file_fairlane_v1_key_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -500,7 +636,7 @@ func (x *RotateKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateKeyRequest.ProtoReflect.Descriptor instead.
 func (*RotateKeyRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_key_proto_rawDescGZIP(), []int{4}
+	return file_fairlane_v1_key_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *RotateKeyRequest) GetName() string {
@@ -535,7 +671,7 @@ type RotateKeyResponse struct {
 
 func (x *RotateKeyResponse) Reset() {
 	*x = RotateKeyResponse{}
-	mi := &file_fairlane_v1_key_proto_msgTypes[5]
+	mi := &file_fairlane_v1_key_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -547,7 +683,7 @@ func (x *RotateKeyResponse) String() string {
 func (*RotateKeyResponse) ProtoMessage() {}
 
 func (x *RotateKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_key_proto_msgTypes[5]
+	mi := &file_fairlane_v1_key_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -560,7 +696,7 @@ func (x *RotateKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RotateKeyResponse.ProtoReflect.Descriptor instead.
 func (*RotateKeyResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_key_proto_rawDescGZIP(), []int{5}
+	return file_fairlane_v1_key_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *RotateKeyResponse) GetKey() *Key {
@@ -593,7 +729,7 @@ type RevokeKeyRequest struct {
 
 func (x *RevokeKeyRequest) Reset() {
 	*x = RevokeKeyRequest{}
-	mi := &file_fairlane_v1_key_proto_msgTypes[6]
+	mi := &file_fairlane_v1_key_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -605,7 +741,7 @@ func (x *RevokeKeyRequest) String() string {
 func (*RevokeKeyRequest) ProtoMessage() {}
 
 func (x *RevokeKeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_key_proto_msgTypes[6]
+	mi := &file_fairlane_v1_key_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -618,7 +754,7 @@ func (x *RevokeKeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeKeyRequest.ProtoReflect.Descriptor instead.
 func (*RevokeKeyRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_key_proto_rawDescGZIP(), []int{6}
+	return file_fairlane_v1_key_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *RevokeKeyRequest) GetName() string {
@@ -637,7 +773,7 @@ type RevokeKeyResponse struct {
 
 func (x *RevokeKeyResponse) Reset() {
 	*x = RevokeKeyResponse{}
-	mi := &file_fairlane_v1_key_proto_msgTypes[7]
+	mi := &file_fairlane_v1_key_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -649,7 +785,7 @@ func (x *RevokeKeyResponse) String() string {
 func (*RevokeKeyResponse) ProtoMessage() {}
 
 func (x *RevokeKeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_key_proto_msgTypes[7]
+	mi := &file_fairlane_v1_key_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -662,7 +798,7 @@ func (x *RevokeKeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeKeyResponse.ProtoReflect.Descriptor instead.
 func (*RevokeKeyResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_key_proto_rawDescGZIP(), []int{7}
+	return file_fairlane_v1_key_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *RevokeKeyResponse) GetPosition() *Position {
@@ -682,7 +818,7 @@ type ListKeysRequest struct {
 
 func (x *ListKeysRequest) Reset() {
 	*x = ListKeysRequest{}
-	mi := &file_fairlane_v1_key_proto_msgTypes[8]
+	mi := &file_fairlane_v1_key_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -694,7 +830,7 @@ func (x *ListKeysRequest) String() string {
 func (*ListKeysRequest) ProtoMessage() {}
 
 func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_key_proto_msgTypes[8]
+	mi := &file_fairlane_v1_key_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -707,7 +843,7 @@ func (x *ListKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysRequest.ProtoReflect.Descriptor instead.
 func (*ListKeysRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_key_proto_rawDescGZIP(), []int{8}
+	return file_fairlane_v1_key_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ListKeysRequest) GetAfterName() string {
@@ -735,7 +871,7 @@ type ListKeysResponse struct {
 
 func (x *ListKeysResponse) Reset() {
 	*x = ListKeysResponse{}
-	mi := &file_fairlane_v1_key_proto_msgTypes[9]
+	mi := &file_fairlane_v1_key_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -747,7 +883,7 @@ func (x *ListKeysResponse) String() string {
 func (*ListKeysResponse) ProtoMessage() {}
 
 func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_key_proto_msgTypes[9]
+	mi := &file_fairlane_v1_key_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -760,7 +896,7 @@ func (x *ListKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeysResponse.ProtoReflect.Descriptor instead.
 func (*ListKeysResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_key_proto_rawDescGZIP(), []int{9}
+	return file_fairlane_v1_key_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ListKeysResponse) GetKeys() []*Key {
@@ -792,7 +928,7 @@ type WhoAmIRequest struct {
 
 func (x *WhoAmIRequest) Reset() {
 	*x = WhoAmIRequest{}
-	mi := &file_fairlane_v1_key_proto_msgTypes[10]
+	mi := &file_fairlane_v1_key_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -804,7 +940,7 @@ func (x *WhoAmIRequest) String() string {
 func (*WhoAmIRequest) ProtoMessage() {}
 
 func (x *WhoAmIRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_key_proto_msgTypes[10]
+	mi := &file_fairlane_v1_key_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -817,7 +953,7 @@ func (x *WhoAmIRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhoAmIRequest.ProtoReflect.Descriptor instead.
 func (*WhoAmIRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_key_proto_rawDescGZIP(), []int{10}
+	return file_fairlane_v1_key_proto_rawDescGZIP(), []int{11}
 }
 
 type WhoAmIResponse struct {
@@ -837,7 +973,7 @@ type WhoAmIResponse struct {
 
 func (x *WhoAmIResponse) Reset() {
 	*x = WhoAmIResponse{}
-	mi := &file_fairlane_v1_key_proto_msgTypes[11]
+	mi := &file_fairlane_v1_key_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -849,7 +985,7 @@ func (x *WhoAmIResponse) String() string {
 func (*WhoAmIResponse) ProtoMessage() {}
 
 func (x *WhoAmIResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_key_proto_msgTypes[11]
+	mi := &file_fairlane_v1_key_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -862,7 +998,7 @@ func (x *WhoAmIResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhoAmIResponse.ProtoReflect.Descriptor instead.
 func (*WhoAmIResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_key_proto_rawDescGZIP(), []int{11}
+	return file_fairlane_v1_key_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *WhoAmIResponse) GetName() string {
@@ -901,7 +1037,7 @@ type ListKeylessRequest struct {
 
 func (x *ListKeylessRequest) Reset() {
 	*x = ListKeylessRequest{}
-	mi := &file_fairlane_v1_key_proto_msgTypes[12]
+	mi := &file_fairlane_v1_key_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -913,7 +1049,7 @@ func (x *ListKeylessRequest) String() string {
 func (*ListKeylessRequest) ProtoMessage() {}
 
 func (x *ListKeylessRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_key_proto_msgTypes[12]
+	mi := &file_fairlane_v1_key_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -926,7 +1062,7 @@ func (x *ListKeylessRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeylessRequest.ProtoReflect.Descriptor instead.
 func (*ListKeylessRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_key_proto_rawDescGZIP(), []int{12}
+	return file_fairlane_v1_key_proto_rawDescGZIP(), []int{13}
 }
 
 type ListKeylessResponse struct {
@@ -941,7 +1077,7 @@ type ListKeylessResponse struct {
 
 func (x *ListKeylessResponse) Reset() {
 	*x = ListKeylessResponse{}
-	mi := &file_fairlane_v1_key_proto_msgTypes[13]
+	mi := &file_fairlane_v1_key_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -953,7 +1089,7 @@ func (x *ListKeylessResponse) String() string {
 func (*ListKeylessResponse) ProtoMessage() {}
 
 func (x *ListKeylessResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_key_proto_msgTypes[13]
+	mi := &file_fairlane_v1_key_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -966,7 +1102,7 @@ func (x *ListKeylessResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListKeylessResponse.ProtoReflect.Descriptor instead.
 func (*ListKeylessResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_key_proto_rawDescGZIP(), []int{13}
+	return file_fairlane_v1_key_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ListKeylessResponse) GetNodeId() string {
@@ -1006,7 +1142,7 @@ type KeylessCaller struct {
 
 func (x *KeylessCaller) Reset() {
 	*x = KeylessCaller{}
-	mi := &file_fairlane_v1_key_proto_msgTypes[14]
+	mi := &file_fairlane_v1_key_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1018,7 +1154,7 @@ func (x *KeylessCaller) String() string {
 func (*KeylessCaller) ProtoMessage() {}
 
 func (x *KeylessCaller) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_key_proto_msgTypes[14]
+	mi := &file_fairlane_v1_key_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1031,7 +1167,7 @@ func (x *KeylessCaller) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeylessCaller.ProtoReflect.Descriptor instead.
 func (*KeylessCaller) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_key_proto_rawDescGZIP(), []int{14}
+	return file_fairlane_v1_key_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *KeylessCaller) GetHost() string {
@@ -1082,7 +1218,7 @@ type ListAuditRequest struct {
 
 func (x *ListAuditRequest) Reset() {
 	*x = ListAuditRequest{}
-	mi := &file_fairlane_v1_key_proto_msgTypes[15]
+	mi := &file_fairlane_v1_key_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1094,7 +1230,7 @@ func (x *ListAuditRequest) String() string {
 func (*ListAuditRequest) ProtoMessage() {}
 
 func (x *ListAuditRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_key_proto_msgTypes[15]
+	mi := &file_fairlane_v1_key_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1107,7 +1243,7 @@ func (x *ListAuditRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditRequest.ProtoReflect.Descriptor instead.
 func (*ListAuditRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_key_proto_rawDescGZIP(), []int{15}
+	return file_fairlane_v1_key_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ListAuditRequest) GetBeforeIndex() uint64 {
@@ -1143,7 +1279,7 @@ type ListAuditResponse struct {
 
 func (x *ListAuditResponse) Reset() {
 	*x = ListAuditResponse{}
-	mi := &file_fairlane_v1_key_proto_msgTypes[16]
+	mi := &file_fairlane_v1_key_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1155,7 +1291,7 @@ func (x *ListAuditResponse) String() string {
 func (*ListAuditResponse) ProtoMessage() {}
 
 func (x *ListAuditResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_key_proto_msgTypes[16]
+	mi := &file_fairlane_v1_key_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1168,7 +1304,7 @@ func (x *ListAuditResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAuditResponse.ProtoReflect.Descriptor instead.
 func (*ListAuditResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_key_proto_rawDescGZIP(), []int{16}
+	return file_fairlane_v1_key_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ListAuditResponse) GetEntries() []*AuditEntry {
@@ -1209,7 +1345,7 @@ type AuditEntry struct {
 
 func (x *AuditEntry) Reset() {
 	*x = AuditEntry{}
-	mi := &file_fairlane_v1_key_proto_msgTypes[17]
+	mi := &file_fairlane_v1_key_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1221,7 +1357,7 @@ func (x *AuditEntry) String() string {
 func (*AuditEntry) ProtoMessage() {}
 
 func (x *AuditEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_key_proto_msgTypes[17]
+	mi := &file_fairlane_v1_key_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1234,7 +1370,7 @@ func (x *AuditEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditEntry.ProtoReflect.Descriptor instead.
 func (*AuditEntry) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_key_proto_rawDescGZIP(), []int{17}
+	return file_fairlane_v1_key_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *AuditEntry) GetPosition() *Position {
@@ -1288,7 +1424,7 @@ type UseKeysRequest struct {
 
 func (x *UseKeysRequest) Reset() {
 	*x = UseKeysRequest{}
-	mi := &file_fairlane_v1_key_proto_msgTypes[18]
+	mi := &file_fairlane_v1_key_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1300,7 +1436,7 @@ func (x *UseKeysRequest) String() string {
 func (*UseKeysRequest) ProtoMessage() {}
 
 func (x *UseKeysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_key_proto_msgTypes[18]
+	mi := &file_fairlane_v1_key_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1313,7 +1449,7 @@ func (x *UseKeysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UseKeysRequest.ProtoReflect.Descriptor instead.
 func (*UseKeysRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_key_proto_rawDescGZIP(), []int{18}
+	return file_fairlane_v1_key_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *UseKeysRequest) GetUses() []*KeyUse {
@@ -1333,7 +1469,7 @@ type KeyUse struct {
 
 func (x *KeyUse) Reset() {
 	*x = KeyUse{}
-	mi := &file_fairlane_v1_key_proto_msgTypes[19]
+	mi := &file_fairlane_v1_key_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1345,7 +1481,7 @@ func (x *KeyUse) String() string {
 func (*KeyUse) ProtoMessage() {}
 
 func (x *KeyUse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_key_proto_msgTypes[19]
+	mi := &file_fairlane_v1_key_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1358,7 +1494,7 @@ func (x *KeyUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyUse.ProtoReflect.Descriptor instead.
 func (*KeyUse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_key_proto_rawDescGZIP(), []int{19}
+	return file_fairlane_v1_key_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *KeyUse) GetName() string {
@@ -1383,7 +1519,7 @@ type UseKeysResponse struct {
 
 func (x *UseKeysResponse) Reset() {
 	*x = UseKeysResponse{}
-	mi := &file_fairlane_v1_key_proto_msgTypes[20]
+	mi := &file_fairlane_v1_key_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1395,7 +1531,7 @@ func (x *UseKeysResponse) String() string {
 func (*UseKeysResponse) ProtoMessage() {}
 
 func (x *UseKeysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_key_proto_msgTypes[20]
+	mi := &file_fairlane_v1_key_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1408,7 +1544,7 @@ func (x *UseKeysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UseKeysResponse.ProtoReflect.Descriptor instead.
 func (*UseKeysResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_key_proto_rawDescGZIP(), []int{20}
+	return file_fairlane_v1_key_proto_rawDescGZIP(), []int{21}
 }
 
 type KeepSessionRequest struct {
@@ -1425,7 +1561,7 @@ type KeepSessionRequest struct {
 
 func (x *KeepSessionRequest) Reset() {
 	*x = KeepSessionRequest{}
-	mi := &file_fairlane_v1_key_proto_msgTypes[21]
+	mi := &file_fairlane_v1_key_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1437,7 +1573,7 @@ func (x *KeepSessionRequest) String() string {
 func (*KeepSessionRequest) ProtoMessage() {}
 
 func (x *KeepSessionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_key_proto_msgTypes[21]
+	mi := &file_fairlane_v1_key_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1450,7 +1586,7 @@ func (x *KeepSessionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepSessionRequest.ProtoReflect.Descriptor instead.
 func (*KeepSessionRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_key_proto_rawDescGZIP(), []int{21}
+	return file_fairlane_v1_key_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *KeepSessionRequest) GetName() string {
@@ -1482,7 +1618,7 @@ type KeepSessionResponse struct {
 
 func (x *KeepSessionResponse) Reset() {
 	*x = KeepSessionResponse{}
-	mi := &file_fairlane_v1_key_proto_msgTypes[22]
+	mi := &file_fairlane_v1_key_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1494,7 +1630,7 @@ func (x *KeepSessionResponse) String() string {
 func (*KeepSessionResponse) ProtoMessage() {}
 
 func (x *KeepSessionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_key_proto_msgTypes[22]
+	mi := &file_fairlane_v1_key_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1507,14 +1643,14 @@ func (x *KeepSessionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeepSessionResponse.ProtoReflect.Descriptor instead.
 func (*KeepSessionResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_key_proto_rawDescGZIP(), []int{22}
+	return file_fairlane_v1_key_proto_rawDescGZIP(), []int{23}
 }
 
 var File_fairlane_v1_key_proto protoreflect.FileDescriptor
 
 const file_fairlane_v1_key_proto_rawDesc = "" +
 	"\n" +
-	"\x15fairlane/v1/key.proto\x12\vfairlane.v1\x1a\x15fairlane/v1/job.proto\"\xb6\x03\n" +
+	"\x15fairlane/v1/key.proto\x12\vfairlane.v1\x1a\x15fairlane/v1/job.proto\"\xfb\x03\n" +
 	"\x03Key\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12'\n" +
 	"\x05roles\x18\x02 \x03(\x0e2\x11.fairlane.v1.RoleR\x05roles\x12\x14\n" +
@@ -1527,14 +1663,26 @@ const file_fairlane_v1_key_proto_rawDesc = "" +
 	"expires_ms\x18\b \x01(\x03R\texpiresMs\x12 \n" +
 	"\vdescription\x18\t \x01(\tR\vdescription\x12\x14\n" +
 	"\x05group\x18\n" +
-	" \x01(\tR\x05group\x120\n" +
+	" \x01(\tR\x05group\x12\x16\n" +
+	"\x06prefix\x18\x0f \x01(\tR\x06prefix\x12+\n" +
+	"\x05quota\x18\x10 \x01(\v2\x15.fairlane.v1.KeyQuotaR\x05quota\x120\n" +
 	"\asecrets\x18\v \x03(\v2\x16.fairlane.v1.KeySecretR\asecrets\x12\x1d\n" +
 	"\n" +
 	"created_ms\x18\f \x01(\x03R\tcreatedMs\x12\x1d\n" +
 	"\n" +
 	"created_by\x18\r \x01(\tR\tcreatedBy\x12 \n" +
 	"\flast_used_ms\x18\x0e \x01(\x03R\n" +
-	"lastUsedMs\"{\n" +
+	"lastUsedMs\"\xb0\x02\n" +
+	"\bKeyQuota\x12\x19\n" +
+	"\bmax_jobs\x18\x01 \x01(\x03R\amaxJobs\x12\x1b\n" +
+	"\tmax_bytes\x18\x02 \x01(\x03R\bmaxBytes\x120\n" +
+	"\x14max_idempotency_keys\x18\x03 \x01(\x03R\x12maxIdempotencyKeys\x12\x1d\n" +
+	"\n" +
+	"max_queues\x18\x04 \x01(\x03R\tmaxQueues\x12#\n" +
+	"\rmax_schedules\x18\x05 \x01(\x03R\fmaxSchedules\x12!\n" +
+	"\fmax_sessions\x18\x06 \x01(\x03R\vmaxSessions\x12\x1b\n" +
+	"\tmax_users\x18\a \x01(\x03R\bmaxUsers\x126\n" +
+	"\x18max_new_users_per_minute\x18\b \x01(\x03R\x14maxNewUsersPerMinute\"{\n" +
 	"\tKeySecret\x12\x16\n" +
 	"\x06ending\x18\x01 \x01(\tR\x06ending\x12\x1d\n" +
 	"\n" +
@@ -1547,12 +1695,13 @@ const file_fairlane_v1_key_proto_rawDesc = "" +
 	"\rsecret_sha256\x18\x02 \x01(\tR\fsecretSha256\x12\x1f\n" +
 	"\vcreate_only\x18\x03 \x01(\bR\n" +
 	"createOnly\x12\x17\n" +
-	"\adry_run\x18\x04 \x01(\bR\x06dryRun\"\x99\x01\n" +
+	"\adry_run\x18\x04 \x01(\bR\x06dryRun\"\xb5\x01\n" +
 	"\x0ePutKeyResponse\x12\"\n" +
 	"\x03key\x18\x01 \x01(\v2\x10.fairlane.v1.KeyR\x03key\x12\x16\n" +
 	"\x06secret\x18\x02 \x01(\tR\x06secret\x12\x18\n" +
 	"\acreated\x18\x03 \x01(\bR\acreated\x121\n" +
-	"\bposition\x18\x04 \x01(\v2\x15.fairlane.v1.PositionR\bposition\"{\n" +
+	"\bposition\x18\x04 \x01(\v2\x15.fairlane.v1.PositionR\bposition\x12\x1a\n" +
+	"\bwarnings\x18\x05 \x03(\tR\bwarnings\"{\n" +
 	"\x10RotateKeyRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12 \n" +
 	"\tformer_ms\x18\x02 \x01(\x03H\x00R\bformerMs\x88\x01\x01\x12#\n" +
@@ -1657,75 +1806,77 @@ func file_fairlane_v1_key_proto_rawDescGZIP() []byte {
 }
 
 var file_fairlane_v1_key_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_fairlane_v1_key_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
+var file_fairlane_v1_key_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
 var file_fairlane_v1_key_proto_goTypes = []any{
 	(Role)(0),                   // 0: fairlane.v1.Role
 	(*Key)(nil),                 // 1: fairlane.v1.Key
-	(*KeySecret)(nil),           // 2: fairlane.v1.KeySecret
-	(*PutKeyRequest)(nil),       // 3: fairlane.v1.PutKeyRequest
-	(*PutKeyResponse)(nil),      // 4: fairlane.v1.PutKeyResponse
-	(*RotateKeyRequest)(nil),    // 5: fairlane.v1.RotateKeyRequest
-	(*RotateKeyResponse)(nil),   // 6: fairlane.v1.RotateKeyResponse
-	(*RevokeKeyRequest)(nil),    // 7: fairlane.v1.RevokeKeyRequest
-	(*RevokeKeyResponse)(nil),   // 8: fairlane.v1.RevokeKeyResponse
-	(*ListKeysRequest)(nil),     // 9: fairlane.v1.ListKeysRequest
-	(*ListKeysResponse)(nil),    // 10: fairlane.v1.ListKeysResponse
-	(*WhoAmIRequest)(nil),       // 11: fairlane.v1.WhoAmIRequest
-	(*WhoAmIResponse)(nil),      // 12: fairlane.v1.WhoAmIResponse
-	(*ListKeylessRequest)(nil),  // 13: fairlane.v1.ListKeylessRequest
-	(*ListKeylessResponse)(nil), // 14: fairlane.v1.ListKeylessResponse
-	(*KeylessCaller)(nil),       // 15: fairlane.v1.KeylessCaller
-	(*ListAuditRequest)(nil),    // 16: fairlane.v1.ListAuditRequest
-	(*ListAuditResponse)(nil),   // 17: fairlane.v1.ListAuditResponse
-	(*AuditEntry)(nil),          // 18: fairlane.v1.AuditEntry
-	(*UseKeysRequest)(nil),      // 19: fairlane.v1.UseKeysRequest
-	(*KeyUse)(nil),              // 20: fairlane.v1.KeyUse
-	(*UseKeysResponse)(nil),     // 21: fairlane.v1.UseKeysResponse
-	(*KeepSessionRequest)(nil),  // 22: fairlane.v1.KeepSessionRequest
-	(*KeepSessionResponse)(nil), // 23: fairlane.v1.KeepSessionResponse
-	nil,                         // 24: fairlane.v1.AuditEntry.AboutEntry
-	(*Position)(nil),            // 25: fairlane.v1.Position
+	(*KeyQuota)(nil),            // 2: fairlane.v1.KeyQuota
+	(*KeySecret)(nil),           // 3: fairlane.v1.KeySecret
+	(*PutKeyRequest)(nil),       // 4: fairlane.v1.PutKeyRequest
+	(*PutKeyResponse)(nil),      // 5: fairlane.v1.PutKeyResponse
+	(*RotateKeyRequest)(nil),    // 6: fairlane.v1.RotateKeyRequest
+	(*RotateKeyResponse)(nil),   // 7: fairlane.v1.RotateKeyResponse
+	(*RevokeKeyRequest)(nil),    // 8: fairlane.v1.RevokeKeyRequest
+	(*RevokeKeyResponse)(nil),   // 9: fairlane.v1.RevokeKeyResponse
+	(*ListKeysRequest)(nil),     // 10: fairlane.v1.ListKeysRequest
+	(*ListKeysResponse)(nil),    // 11: fairlane.v1.ListKeysResponse
+	(*WhoAmIRequest)(nil),       // 12: fairlane.v1.WhoAmIRequest
+	(*WhoAmIResponse)(nil),      // 13: fairlane.v1.WhoAmIResponse
+	(*ListKeylessRequest)(nil),  // 14: fairlane.v1.ListKeylessRequest
+	(*ListKeylessResponse)(nil), // 15: fairlane.v1.ListKeylessResponse
+	(*KeylessCaller)(nil),       // 16: fairlane.v1.KeylessCaller
+	(*ListAuditRequest)(nil),    // 17: fairlane.v1.ListAuditRequest
+	(*ListAuditResponse)(nil),   // 18: fairlane.v1.ListAuditResponse
+	(*AuditEntry)(nil),          // 19: fairlane.v1.AuditEntry
+	(*UseKeysRequest)(nil),      // 20: fairlane.v1.UseKeysRequest
+	(*KeyUse)(nil),              // 21: fairlane.v1.KeyUse
+	(*UseKeysResponse)(nil),     // 22: fairlane.v1.UseKeysResponse
+	(*KeepSessionRequest)(nil),  // 23: fairlane.v1.KeepSessionRequest
+	(*KeepSessionResponse)(nil), // 24: fairlane.v1.KeepSessionResponse
+	nil,                         // 25: fairlane.v1.AuditEntry.AboutEntry
+	(*Position)(nil),            // 26: fairlane.v1.Position
 }
 var file_fairlane_v1_key_proto_depIdxs = []int32{
 	0,  // 0: fairlane.v1.Key.roles:type_name -> fairlane.v1.Role
-	2,  // 1: fairlane.v1.Key.secrets:type_name -> fairlane.v1.KeySecret
-	1,  // 2: fairlane.v1.PutKeyRequest.key:type_name -> fairlane.v1.Key
-	1,  // 3: fairlane.v1.PutKeyResponse.key:type_name -> fairlane.v1.Key
-	25, // 4: fairlane.v1.PutKeyResponse.position:type_name -> fairlane.v1.Position
-	1,  // 5: fairlane.v1.RotateKeyResponse.key:type_name -> fairlane.v1.Key
-	25, // 6: fairlane.v1.RotateKeyResponse.position:type_name -> fairlane.v1.Position
-	25, // 7: fairlane.v1.RevokeKeyResponse.position:type_name -> fairlane.v1.Position
-	1,  // 8: fairlane.v1.ListKeysResponse.keys:type_name -> fairlane.v1.Key
-	1,  // 9: fairlane.v1.WhoAmIResponse.key:type_name -> fairlane.v1.Key
-	0,  // 10: fairlane.v1.WhoAmIResponse.roles:type_name -> fairlane.v1.Role
-	15, // 11: fairlane.v1.ListKeylessResponse.callers:type_name -> fairlane.v1.KeylessCaller
-	18, // 12: fairlane.v1.ListAuditResponse.entries:type_name -> fairlane.v1.AuditEntry
-	25, // 13: fairlane.v1.AuditEntry.position:type_name -> fairlane.v1.Position
-	24, // 14: fairlane.v1.AuditEntry.about:type_name -> fairlane.v1.AuditEntry.AboutEntry
-	20, // 15: fairlane.v1.UseKeysRequest.uses:type_name -> fairlane.v1.KeyUse
-	3,  // 16: fairlane.v1.KeyService.PutKey:input_type -> fairlane.v1.PutKeyRequest
-	5,  // 17: fairlane.v1.KeyService.RotateKey:input_type -> fairlane.v1.RotateKeyRequest
-	7,  // 18: fairlane.v1.KeyService.RevokeKey:input_type -> fairlane.v1.RevokeKeyRequest
-	9,  // 19: fairlane.v1.KeyService.ListKeys:input_type -> fairlane.v1.ListKeysRequest
-	11, // 20: fairlane.v1.KeyService.WhoAmI:input_type -> fairlane.v1.WhoAmIRequest
-	13, // 21: fairlane.v1.KeyService.ListKeyless:input_type -> fairlane.v1.ListKeylessRequest
-	16, // 22: fairlane.v1.KeyService.ListAudit:input_type -> fairlane.v1.ListAuditRequest
-	19, // 23: fairlane.v1.KeyService.UseKeys:input_type -> fairlane.v1.UseKeysRequest
-	22, // 24: fairlane.v1.KeyService.KeepSession:input_type -> fairlane.v1.KeepSessionRequest
-	4,  // 25: fairlane.v1.KeyService.PutKey:output_type -> fairlane.v1.PutKeyResponse
-	6,  // 26: fairlane.v1.KeyService.RotateKey:output_type -> fairlane.v1.RotateKeyResponse
-	8,  // 27: fairlane.v1.KeyService.RevokeKey:output_type -> fairlane.v1.RevokeKeyResponse
-	10, // 28: fairlane.v1.KeyService.ListKeys:output_type -> fairlane.v1.ListKeysResponse
-	12, // 29: fairlane.v1.KeyService.WhoAmI:output_type -> fairlane.v1.WhoAmIResponse
-	14, // 30: fairlane.v1.KeyService.ListKeyless:output_type -> fairlane.v1.ListKeylessResponse
-	17, // 31: fairlane.v1.KeyService.ListAudit:output_type -> fairlane.v1.ListAuditResponse
-	21, // 32: fairlane.v1.KeyService.UseKeys:output_type -> fairlane.v1.UseKeysResponse
-	23, // 33: fairlane.v1.KeyService.KeepSession:output_type -> fairlane.v1.KeepSessionResponse
-	25, // [25:34] is the sub-list for method output_type
-	16, // [16:25] is the sub-list for method input_type
-	16, // [16:16] is the sub-list for extension type_name
-	16, // [16:16] is the sub-list for extension extendee
-	0,  // [0:16] is the sub-list for field type_name
+	2,  // 1: fairlane.v1.Key.quota:type_name -> fairlane.v1.KeyQuota
+	3,  // 2: fairlane.v1.Key.secrets:type_name -> fairlane.v1.KeySecret
+	1,  // 3: fairlane.v1.PutKeyRequest.key:type_name -> fairlane.v1.Key
+	1,  // 4: fairlane.v1.PutKeyResponse.key:type_name -> fairlane.v1.Key
+	26, // 5: fairlane.v1.PutKeyResponse.position:type_name -> fairlane.v1.Position
+	1,  // 6: fairlane.v1.RotateKeyResponse.key:type_name -> fairlane.v1.Key
+	26, // 7: fairlane.v1.RotateKeyResponse.position:type_name -> fairlane.v1.Position
+	26, // 8: fairlane.v1.RevokeKeyResponse.position:type_name -> fairlane.v1.Position
+	1,  // 9: fairlane.v1.ListKeysResponse.keys:type_name -> fairlane.v1.Key
+	1,  // 10: fairlane.v1.WhoAmIResponse.key:type_name -> fairlane.v1.Key
+	0,  // 11: fairlane.v1.WhoAmIResponse.roles:type_name -> fairlane.v1.Role
+	16, // 12: fairlane.v1.ListKeylessResponse.callers:type_name -> fairlane.v1.KeylessCaller
+	19, // 13: fairlane.v1.ListAuditResponse.entries:type_name -> fairlane.v1.AuditEntry
+	26, // 14: fairlane.v1.AuditEntry.position:type_name -> fairlane.v1.Position
+	25, // 15: fairlane.v1.AuditEntry.about:type_name -> fairlane.v1.AuditEntry.AboutEntry
+	21, // 16: fairlane.v1.UseKeysRequest.uses:type_name -> fairlane.v1.KeyUse
+	4,  // 17: fairlane.v1.KeyService.PutKey:input_type -> fairlane.v1.PutKeyRequest
+	6,  // 18: fairlane.v1.KeyService.RotateKey:input_type -> fairlane.v1.RotateKeyRequest
+	8,  // 19: fairlane.v1.KeyService.RevokeKey:input_type -> fairlane.v1.RevokeKeyRequest
+	10, // 20: fairlane.v1.KeyService.ListKeys:input_type -> fairlane.v1.ListKeysRequest
+	12, // 21: fairlane.v1.KeyService.WhoAmI:input_type -> fairlane.v1.WhoAmIRequest
+	14, // 22: fairlane.v1.KeyService.ListKeyless:input_type -> fairlane.v1.ListKeylessRequest
+	17, // 23: fairlane.v1.KeyService.ListAudit:input_type -> fairlane.v1.ListAuditRequest
+	20, // 24: fairlane.v1.KeyService.UseKeys:input_type -> fairlane.v1.UseKeysRequest
+	23, // 25: fairlane.v1.KeyService.KeepSession:input_type -> fairlane.v1.KeepSessionRequest
+	5,  // 26: fairlane.v1.KeyService.PutKey:output_type -> fairlane.v1.PutKeyResponse
+	7,  // 27: fairlane.v1.KeyService.RotateKey:output_type -> fairlane.v1.RotateKeyResponse
+	9,  // 28: fairlane.v1.KeyService.RevokeKey:output_type -> fairlane.v1.RevokeKeyResponse
+	11, // 29: fairlane.v1.KeyService.ListKeys:output_type -> fairlane.v1.ListKeysResponse
+	13, // 30: fairlane.v1.KeyService.WhoAmI:output_type -> fairlane.v1.WhoAmIResponse
+	15, // 31: fairlane.v1.KeyService.ListKeyless:output_type -> fairlane.v1.ListKeylessResponse
+	18, // 32: fairlane.v1.KeyService.ListAudit:output_type -> fairlane.v1.ListAuditResponse
+	22, // 33: fairlane.v1.KeyService.UseKeys:output_type -> fairlane.v1.UseKeysResponse
+	24, // 34: fairlane.v1.KeyService.KeepSession:output_type -> fairlane.v1.KeepSessionResponse
+	26, // [26:35] is the sub-list for method output_type
+	17, // [17:26] is the sub-list for method input_type
+	17, // [17:17] is the sub-list for extension type_name
+	17, // [17:17] is the sub-list for extension extendee
+	0,  // [0:17] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_v1_key_proto_init() }
@@ -1734,14 +1885,14 @@ func file_fairlane_v1_key_proto_init() {
 		return
 	}
 	file_fairlane_v1_job_proto_init()
-	file_fairlane_v1_key_proto_msgTypes[4].OneofWrappers = []any{}
+	file_fairlane_v1_key_proto_msgTypes[5].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fairlane_v1_key_proto_rawDesc), len(file_fairlane_v1_key_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   24,
+			NumMessages:   25,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

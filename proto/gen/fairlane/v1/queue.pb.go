@@ -85,9 +85,24 @@ type QueueSettings struct {
 	RetentionMs   *int64 `protobuf:"varint,5,opt,name=retention_ms,json=retentionMs,proto3,oneof" json:"retention_ms,omitempty"`
 	RetentionJobs *int64 `protobuf:"varint,6,opt,name=retention_jobs,json=retentionJobs,proto3,oneof" json:"retention_jobs,omitempty"`
 	// options are the defaults for jobs that do not set their own.
-	Options       *JobOptions `protobuf:"bytes,7,opt,name=options,proto3" json:"options,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Options *JobOptions `protobuf:"bytes,7,opt,name=options,proto3" json:"options,omitempty"`
+	// hold_after_ms is how long smaller jobs can pass a job that does not fit, before a worker holds
+	// room for it. 0 disables holds.
+	HoldAfterMs *int64 `protobuf:"varint,8,opt,name=hold_after_ms,json=holdAfterMs,proto3,oneof" json:"hold_after_ms,omitempty"`
+	// worker_backoff_ms is the first pause of a worker that fails consecutive jobs while another
+	// worker succeeds. 0 disables the back-off.
+	WorkerBackoffMs *int64 `protobuf:"varint,9,opt,name=worker_backoff_ms,json=workerBackoffMs,proto3,oneof" json:"worker_backoff_ms,omitempty"`
+	// max_jobs and max_bytes are quotas on the queue's unfinished jobs. 0 means no limit.
+	MaxJobs  *int64 `protobuf:"varint,10,opt,name=max_jobs,json=maxJobs,proto3,oneof" json:"max_jobs,omitempty"`
+	MaxBytes *int64 `protobuf:"varint,11,opt,name=max_bytes,json=maxBytes,proto3,oneof" json:"max_bytes,omitempty"`
+	// A ceiling caps an option of every job in the queue, whatever the job specifies. 0 means no
+	// ceiling, except for priority_ceiling, where that is 2147483647.
+	MaxRunCeilingMs    *int64 `protobuf:"varint,12,opt,name=max_run_ceiling_ms,json=maxRunCeilingMs,proto3,oneof" json:"max_run_ceiling_ms,omitempty"`
+	LeaseCeilingMs     *int64 `protobuf:"varint,13,opt,name=lease_ceiling_ms,json=leaseCeilingMs,proto3,oneof" json:"lease_ceiling_ms,omitempty"`
+	MaxAttemptsCeiling *int32 `protobuf:"varint,14,opt,name=max_attempts_ceiling,json=maxAttemptsCeiling,proto3,oneof" json:"max_attempts_ceiling,omitempty"`
+	PriorityCeiling    *int32 `protobuf:"varint,15,opt,name=priority_ceiling,json=priorityCeiling,proto3,oneof" json:"priority_ceiling,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *QueueSettings) Reset() {
@@ -167,6 +182,62 @@ func (x *QueueSettings) GetOptions() *JobOptions {
 		return x.Options
 	}
 	return nil
+}
+
+func (x *QueueSettings) GetHoldAfterMs() int64 {
+	if x != nil && x.HoldAfterMs != nil {
+		return *x.HoldAfterMs
+	}
+	return 0
+}
+
+func (x *QueueSettings) GetWorkerBackoffMs() int64 {
+	if x != nil && x.WorkerBackoffMs != nil {
+		return *x.WorkerBackoffMs
+	}
+	return 0
+}
+
+func (x *QueueSettings) GetMaxJobs() int64 {
+	if x != nil && x.MaxJobs != nil {
+		return *x.MaxJobs
+	}
+	return 0
+}
+
+func (x *QueueSettings) GetMaxBytes() int64 {
+	if x != nil && x.MaxBytes != nil {
+		return *x.MaxBytes
+	}
+	return 0
+}
+
+func (x *QueueSettings) GetMaxRunCeilingMs() int64 {
+	if x != nil && x.MaxRunCeilingMs != nil {
+		return *x.MaxRunCeilingMs
+	}
+	return 0
+}
+
+func (x *QueueSettings) GetLeaseCeilingMs() int64 {
+	if x != nil && x.LeaseCeilingMs != nil {
+		return *x.LeaseCeilingMs
+	}
+	return 0
+}
+
+func (x *QueueSettings) GetMaxAttemptsCeiling() int32 {
+	if x != nil && x.MaxAttemptsCeiling != nil {
+		return *x.MaxAttemptsCeiling
+	}
+	return 0
+}
+
+func (x *QueueSettings) GetPriorityCeiling() int32 {
+	if x != nil && x.PriorityCeiling != nil {
+		return *x.PriorityCeiling
+	}
+	return 0
 }
 
 type Queue struct {
@@ -1470,7 +1541,11 @@ type PreviewedJob struct {
 	Position uint32 `protobuf:"varint,7,opt,name=position,proto3" json:"position,omitempty"`
 	WaitMs   int64  `protobuf:"varint,8,opt,name=wait_ms,json=waitMs,proto3" json:"wait_ms,omitempty"`
 	// redacted is true for another user's job.
-	Redacted      bool `protobuf:"varint,9,opt,name=redacted,proto3" json:"redacted,omitempty"`
+	Redacted bool `protobuf:"varint,9,opt,name=redacted,proto3" json:"redacted,omitempty"`
+	// passed is true if later jobs have started first because this job did not fit a worker. held is
+	// true if a worker now holds room for it.
+	Passed        bool `protobuf:"varint,10,opt,name=passed,proto3" json:"passed,omitempty"`
+	Held          bool `protobuf:"varint,11,opt,name=held,proto3" json:"held,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1564,6 +1639,20 @@ func (x *PreviewedJob) GetWaitMs() int64 {
 func (x *PreviewedJob) GetRedacted() bool {
 	if x != nil {
 		return x.Redacted
+	}
+	return false
+}
+
+func (x *PreviewedJob) GetPassed() bool {
+	if x != nil {
+		return x.Passed
+	}
+	return false
+}
+
+func (x *PreviewedJob) GetHeld() bool {
+	if x != nil {
+		return x.Held
 	}
 	return false
 }
@@ -1687,7 +1776,7 @@ var File_fairlane_v1_queue_proto protoreflect.FileDescriptor
 
 const file_fairlane_v1_queue_proto_rawDesc = "" +
 	"\n" +
-	"\x17fairlane/v1/queue.proto\x12\vfairlane.v1\x1a\x15fairlane/v1/job.proto\"\xa9\x03\n" +
+	"\x17fairlane/v1/queue.proto\x12\vfairlane.v1\x1a\x15fairlane/v1/job.proto\"\xaa\a\n" +
 	"\rQueueSettings\x12/\n" +
 	"\x04mode\x18\x01 \x01(\x0e2\x16.fairlane.v1.QueueModeH\x00R\x04mode\x88\x01\x01\x12.\n" +
 	"\x06limits\x18\x02 \x01(\v2\x16.fairlane.v1.JobLimitsR\x06limits\x12$\n" +
@@ -1696,12 +1785,31 @@ const file_fairlane_v1_queue_proto_rawDesc = "" +
 	"\x14max_running_per_user\x18\x04 \x01(\x03H\x02R\x11maxRunningPerUser\x88\x01\x01\x12&\n" +
 	"\fretention_ms\x18\x05 \x01(\x03H\x03R\vretentionMs\x88\x01\x01\x12*\n" +
 	"\x0eretention_jobs\x18\x06 \x01(\x03H\x04R\rretentionJobs\x88\x01\x01\x121\n" +
-	"\aoptions\x18\a \x01(\v2\x17.fairlane.v1.JobOptionsR\aoptionsB\a\n" +
+	"\aoptions\x18\a \x01(\v2\x17.fairlane.v1.JobOptionsR\aoptions\x12'\n" +
+	"\rhold_after_ms\x18\b \x01(\x03H\x05R\vholdAfterMs\x88\x01\x01\x12/\n" +
+	"\x11worker_backoff_ms\x18\t \x01(\x03H\x06R\x0fworkerBackoffMs\x88\x01\x01\x12\x1e\n" +
+	"\bmax_jobs\x18\n" +
+	" \x01(\x03H\aR\amaxJobs\x88\x01\x01\x12 \n" +
+	"\tmax_bytes\x18\v \x01(\x03H\bR\bmaxBytes\x88\x01\x01\x120\n" +
+	"\x12max_run_ceiling_ms\x18\f \x01(\x03H\tR\x0fmaxRunCeilingMs\x88\x01\x01\x12-\n" +
+	"\x10lease_ceiling_ms\x18\r \x01(\x03H\n" +
+	"R\x0eleaseCeilingMs\x88\x01\x01\x125\n" +
+	"\x14max_attempts_ceiling\x18\x0e \x01(\x05H\vR\x12maxAttemptsCeiling\x88\x01\x01\x12.\n" +
+	"\x10priority_ceiling\x18\x0f \x01(\x05H\fR\x0fpriorityCeiling\x88\x01\x01B\a\n" +
 	"\x05_modeB\x0e\n" +
 	"\f_max_runningB\x17\n" +
 	"\x15_max_running_per_userB\x0f\n" +
 	"\r_retention_msB\x11\n" +
-	"\x0f_retention_jobs\"\xdd\x02\n" +
+	"\x0f_retention_jobsB\x10\n" +
+	"\x0e_hold_after_msB\x14\n" +
+	"\x12_worker_backoff_msB\v\n" +
+	"\t_max_jobsB\f\n" +
+	"\n" +
+	"_max_bytesB\x15\n" +
+	"\x13_max_run_ceiling_msB\x13\n" +
+	"\x11_lease_ceiling_msB\x17\n" +
+	"\x15_max_attempts_ceilingB\x13\n" +
+	"\x11_priority_ceiling\"\xdd\x02\n" +
 	"\x05Queue\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x126\n" +
 	"\bsettings\x18\x02 \x01(\v2\x1a.fairlane.v1.QueueSettingsR\bsettings\x12\x16\n" +
@@ -1793,7 +1901,7 @@ const file_fairlane_v1_queue_proto_rawDesc = "" +
 	"\x06worker\x18\x03 \x01(\tR\x06worker\x12\x14\n" +
 	"\x05fence\x18\x04 \x01(\x04R\x05fence\x12\x13\n" +
 	"\x05at_ms\x18\x05 \x01(\x03R\x04atMs\x12\x1a\n" +
-	"\bredacted\x18\x06 \x01(\bR\bredacted\"\xdd\x01\n" +
+	"\bredacted\x18\x06 \x01(\bR\bredacted\"\x89\x02\n" +
 	"\fPreviewedJob\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x12\n" +
@@ -1803,7 +1911,10 @@ const file_fairlane_v1_queue_proto_rawDesc = "" +
 	"\x04line\x18\x06 \x01(\tR\x04line\x12\x1a\n" +
 	"\bposition\x18\a \x01(\rR\bposition\x12\x17\n" +
 	"\await_ms\x18\b \x01(\x03R\x06waitMs\x12\x1a\n" +
-	"\bredacted\x18\t \x01(\bR\bredacted\"B\n" +
+	"\bredacted\x18\t \x01(\bR\bredacted\x12\x16\n" +
+	"\x06passed\x18\n" +
+	" \x01(\bR\x06passed\x12\x12\n" +
+	"\x04held\x18\v \x01(\bR\x04held\"B\n" +
 	"\x11WatchQueueRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
 	"\bleast_ms\x18\x02 \x01(\x03R\aleastMs\"t\n" +

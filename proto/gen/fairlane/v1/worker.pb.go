@@ -146,7 +146,12 @@ type RegisterRequest struct {
 	// user restricts the worker to one user's jobs. Empty means all users.
 	User string `protobuf:"bytes,5,opt,name=user,proto3" json:"user,omitempty"`
 	// kinds restricts the worker to these job kinds, at most 1000. Empty means every kind.
-	Kinds         []string `protobuf:"bytes,6,rep,name=kinds,proto3" json:"kinds,omitempty"`
+	Kinds []string `protobuf:"bytes,6,rep,name=kinds,proto3" json:"kinds,omitempty"`
+	// memory_bytes is the memory budget of all lanes together. 0 means no limit.
+	MemoryBytes uint64 `protobuf:"varint,7,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
+	// resources are the worker's counted resources, for example {"gpu": 2}, at most 16. A worker has
+	// none that it does not list.
+	Resources     map[string]uint32 `protobuf:"bytes,8,rep,name=resources,proto3" json:"resources,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -223,6 +228,20 @@ func (x *RegisterRequest) GetKinds() []string {
 	return nil
 }
 
+func (x *RegisterRequest) GetMemoryBytes() uint64 {
+	if x != nil {
+		return x.MemoryBytes
+	}
+	return 0
+}
+
+func (x *RegisterRequest) GetResources() map[string]uint32 {
+	if x != nil {
+		return x.Resources
+	}
+	return nil
+}
+
 type RegisterResponse struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Session uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
@@ -236,7 +255,11 @@ type RegisterResponse struct {
 	// heartbeat_ms is the maximum interval between heartbeats.
 	HeartbeatMs int64 `protobuf:"varint,5,opt,name=heartbeat_ms,json=heartbeatMs,proto3" json:"heartbeat_ms,omitempty"`
 	// existing is true if the nonce was already registered and the existing session is returned.
-	Existing      bool `protobuf:"varint,6,opt,name=existing,proto3" json:"existing,omitempty"`
+	Existing bool `protobuf:"varint,6,opt,name=existing,proto3" json:"existing,omitempty"`
+	// memory_bytes and resources are what the cluster counts for the worker. An older release ignores
+	// them in the request and omits them here.
+	MemoryBytes   uint64            `protobuf:"varint,7,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
+	Resources     map[string]uint32 `protobuf:"bytes,8,rep,name=resources,proto3" json:"resources,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -313,15 +336,31 @@ func (x *RegisterResponse) GetExisting() bool {
 	return false
 }
 
+func (x *RegisterResponse) GetMemoryBytes() uint64 {
+	if x != nil {
+		return x.MemoryBytes
+	}
+	return 0
+}
+
+func (x *RegisterResponse) GetResources() map[string]uint32 {
+	if x != nil {
+		return x.Resources
+	}
+	return nil
+}
+
 type Lane struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// chain lists the lane's queues in order of preference. "*" is the line across all queues.
 	Chain []string `protobuf:"bytes,1,rep,name=chain,proto3" json:"chain,omitempty"`
 	Slots uint32   `protobuf:"varint,2,opt,name=slots,proto3" json:"slots,omitempty"`
 	// memory_bytes is the lane's memory limit. 0 means no limit.
-	MemoryBytes   uint64 `protobuf:"varint,3,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	MemoryBytes uint64 `protobuf:"varint,3,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
+	// reserved_memory_bytes is the part of the worker's memory budget that only this lane can use.
+	ReservedMemoryBytes uint64 `protobuf:"varint,4,opt,name=reserved_memory_bytes,json=reservedMemoryBytes,proto3" json:"reserved_memory_bytes,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *Lane) Reset() {
@@ -371,6 +410,13 @@ func (x *Lane) GetSlots() uint32 {
 func (x *Lane) GetMemoryBytes() uint64 {
 	if x != nil {
 		return x.MemoryBytes
+	}
+	return 0
+}
+
+func (x *Lane) GetReservedMemoryBytes() uint64 {
+	if x != nil {
+		return x.ReservedMemoryBytes
 	}
 	return 0
 }
@@ -1874,7 +1920,15 @@ type Worker struct {
 	Queues []string `protobuf:"bytes,8,rep,name=queues,proto3" json:"queues,omitempty"`
 	Users  []string `protobuf:"bytes,9,rep,name=users,proto3" json:"users,omitempty"`
 	// redacted is true for someone else's worker. Only its session and lanes are included.
-	Redacted      bool `protobuf:"varint,10,opt,name=redacted,proto3" json:"redacted,omitempty"`
+	Redacted bool `protobuf:"varint,10,opt,name=redacted,proto3" json:"redacted,omitempty"`
+	// memory_bytes is the worker's memory budget. 0 means no limit.
+	MemoryBytes uint64 `protobuf:"varint,11,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
+	// resources are the worker's counted resources, by name.
+	Resources []*WorkerResource `protobuf:"bytes,12,rep,name=resources,proto3" json:"resources,omitempty"`
+	// backoffs lists the kinds of jobs from which the worker is backed off.
+	Backoffs []*WorkerBackoff `protobuf:"bytes,13,rep,name=backoffs,proto3" json:"backoffs,omitempty"`
+	// prefix is the name prefix of its API key, or empty if there is none.
+	Prefix        string `protobuf:"bytes,14,opt,name=prefix,proto3" json:"prefix,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1979,6 +2033,183 @@ func (x *Worker) GetRedacted() bool {
 	return false
 }
 
+func (x *Worker) GetMemoryBytes() uint64 {
+	if x != nil {
+		return x.MemoryBytes
+	}
+	return 0
+}
+
+func (x *Worker) GetResources() []*WorkerResource {
+	if x != nil {
+		return x.Resources
+	}
+	return nil
+}
+
+func (x *Worker) GetBackoffs() []*WorkerBackoff {
+	if x != nil {
+		return x.Backoffs
+	}
+	return nil
+}
+
+func (x *Worker) GetPrefix() string {
+	if x != nil {
+		return x.Prefix
+	}
+	return ""
+}
+
+type WorkerResource struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// total is the number that the worker declared, and used is the number that its claims hold.
+	Total         uint32 `protobuf:"varint,2,opt,name=total,proto3" json:"total,omitempty"`
+	Used          uint32 `protobuf:"varint,3,opt,name=used,proto3" json:"used,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WorkerResource) Reset() {
+	*x = WorkerResource{}
+	mi := &file_fairlane_v1_worker_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WorkerResource) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WorkerResource) ProtoMessage() {}
+
+func (x *WorkerResource) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_v1_worker_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WorkerResource.ProtoReflect.Descriptor instead.
+func (*WorkerResource) Descriptor() ([]byte, []int) {
+	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *WorkerResource) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *WorkerResource) GetTotal() uint32 {
+	if x != nil {
+		return x.Total
+	}
+	return 0
+}
+
+func (x *WorkerResource) GetUsed() uint32 {
+	if x != nil {
+		return x.Used
+	}
+	return 0
+}
+
+// WorkerBackoff says that a worker gets only probes of one queue and kind.
+type WorkerBackoff struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Queue string                 `protobuf:"bytes,1,opt,name=queue,proto3" json:"queue,omitempty"`
+	Kind  string                 `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
+	// If all_users is false, the back-off covers only the jobs of user.
+	AllUsers bool   `protobuf:"varint,3,opt,name=all_users,json=allUsers,proto3" json:"all_users,omitempty"`
+	User     string `protobuf:"bytes,4,opt,name=user,proto3" json:"user,omitempty"`
+	// failures is the number of consecutive failures.
+	Failures uint32 `protobuf:"varint,5,opt,name=failures,proto3" json:"failures,omitempty"`
+	// probe_ms is when the next probe is due, in Unix milliseconds.
+	ProbeMs       int64 `protobuf:"varint,6,opt,name=probe_ms,json=probeMs,proto3" json:"probe_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WorkerBackoff) Reset() {
+	*x = WorkerBackoff{}
+	mi := &file_fairlane_v1_worker_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WorkerBackoff) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WorkerBackoff) ProtoMessage() {}
+
+func (x *WorkerBackoff) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_v1_worker_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WorkerBackoff.ProtoReflect.Descriptor instead.
+func (*WorkerBackoff) Descriptor() ([]byte, []int) {
+	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *WorkerBackoff) GetQueue() string {
+	if x != nil {
+		return x.Queue
+	}
+	return ""
+}
+
+func (x *WorkerBackoff) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *WorkerBackoff) GetAllUsers() bool {
+	if x != nil {
+		return x.AllUsers
+	}
+	return false
+}
+
+func (x *WorkerBackoff) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *WorkerBackoff) GetFailures() uint32 {
+	if x != nil {
+		return x.Failures
+	}
+	return 0
+}
+
+func (x *WorkerBackoff) GetProbeMs() int64 {
+	if x != nil {
+		return x.ProbeMs
+	}
+	return 0
+}
+
 type LaneStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Lane  *Lane                  `protobuf:"bytes,1,opt,name=lane,proto3" json:"lane,omitempty"`
@@ -1990,14 +2221,16 @@ type LaneStatus struct {
 	Next *PreviewedJob `protobuf:"bytes,4,opt,name=next,proto3" json:"next,omitempty"`
 	// jobs lists the lane's running jobs on request, oldest claim first, with their ID, kind, queue,
 	// user, start time and progress.
-	Jobs          []*Job `protobuf:"bytes,5,rep,name=jobs,proto3" json:"jobs,omitempty"`
+	Jobs []*Job `protobuf:"bytes,5,rep,name=jobs,proto3" json:"jobs,omitempty"`
+	// held_job is the job for which the lane holds room, or 0 if there is none.
+	HeldJob       uint64 `protobuf:"varint,6,opt,name=held_job,json=heldJob,proto3" json:"held_job,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *LaneStatus) Reset() {
 	*x = LaneStatus{}
-	mi := &file_fairlane_v1_worker_proto_msgTypes[27]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2009,7 +2242,7 @@ func (x *LaneStatus) String() string {
 func (*LaneStatus) ProtoMessage() {}
 
 func (x *LaneStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_worker_proto_msgTypes[27]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2022,7 +2255,7 @@ func (x *LaneStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneStatus.ProtoReflect.Descriptor instead.
 func (*LaneStatus) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{27}
+	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *LaneStatus) GetLane() *Lane {
@@ -2060,6 +2293,13 @@ func (x *LaneStatus) GetJobs() []*Job {
 	return nil
 }
 
+func (x *LaneStatus) GetHeldJob() uint64 {
+	if x != nil {
+		return x.HeldJob
+	}
+	return 0
+}
+
 type AppendOutputRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Session uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
@@ -2072,7 +2312,7 @@ type AppendOutputRequest struct {
 
 func (x *AppendOutputRequest) Reset() {
 	*x = AppendOutputRequest{}
-	mi := &file_fairlane_v1_worker_proto_msgTypes[28]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2084,7 +2324,7 @@ func (x *AppendOutputRequest) String() string {
 func (*AppendOutputRequest) ProtoMessage() {}
 
 func (x *AppendOutputRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_worker_proto_msgTypes[28]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2097,7 +2337,7 @@ func (x *AppendOutputRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppendOutputRequest.ProtoReflect.Descriptor instead.
 func (*AppendOutputRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{28}
+	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *AppendOutputRequest) GetSession() uint64 {
@@ -2129,7 +2369,7 @@ type OutputPart struct {
 
 func (x *OutputPart) Reset() {
 	*x = OutputPart{}
-	mi := &file_fairlane_v1_worker_proto_msgTypes[29]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2141,7 +2381,7 @@ func (x *OutputPart) String() string {
 func (*OutputPart) ProtoMessage() {}
 
 func (x *OutputPart) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_worker_proto_msgTypes[29]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2154,7 +2394,7 @@ func (x *OutputPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputPart.ProtoReflect.Descriptor instead.
 func (*OutputPart) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{29}
+	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *OutputPart) GetFence() uint64 {
@@ -2196,7 +2436,7 @@ type AppendOutputResponse struct {
 
 func (x *AppendOutputResponse) Reset() {
 	*x = AppendOutputResponse{}
-	mi := &file_fairlane_v1_worker_proto_msgTypes[30]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2208,7 +2448,7 @@ func (x *AppendOutputResponse) String() string {
 func (*AppendOutputResponse) ProtoMessage() {}
 
 func (x *AppendOutputResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_worker_proto_msgTypes[30]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2221,7 +2461,7 @@ func (x *AppendOutputResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppendOutputResponse.ProtoReflect.Descriptor instead.
 func (*AppendOutputResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{30}
+	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *AppendOutputResponse) GetStatuses() []*OutputStatus {
@@ -2251,7 +2491,7 @@ type OutputStatus struct {
 
 func (x *OutputStatus) Reset() {
 	*x = OutputStatus{}
-	mi := &file_fairlane_v1_worker_proto_msgTypes[31]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2263,7 +2503,7 @@ func (x *OutputStatus) String() string {
 func (*OutputStatus) ProtoMessage() {}
 
 func (x *OutputStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_worker_proto_msgTypes[31]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2276,7 +2516,7 @@ func (x *OutputStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputStatus.ProtoReflect.Descriptor instead.
 func (*OutputStatus) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{31}
+	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *OutputStatus) GetStatus() ClaimStatus {
@@ -2315,14 +2555,18 @@ type WorkRequest struct {
 	// most 4096 outstanding calls.
 	Calls []*WorkCall `protobuf:"bytes,3,rep,name=calls,proto3" json:"calls,omitempty"`
 	// settle lists the IDs of waiting claim calls that must respond now, even without a job.
-	Settle        []uint64 `protobuf:"varint,4,rep,packed,name=settle,proto3" json:"settle,omitempty"`
+	Settle []uint64 `protobuf:"varint,4,rep,packed,name=settle,proto3" json:"settle,omitempty"`
+	// keep_alive promises that the worker sends a message every second from now on, if necessary one
+	// with only this field. When the leader hears nothing for 3 s, it answers the stream's waiting
+	// claims without a job, so that a suspended worker gets none.
+	KeepAlive     bool `protobuf:"varint,5,opt,name=keep_alive,json=keepAlive,proto3" json:"keep_alive,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *WorkRequest) Reset() {
 	*x = WorkRequest{}
-	mi := &file_fairlane_v1_worker_proto_msgTypes[32]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2334,7 +2578,7 @@ func (x *WorkRequest) String() string {
 func (*WorkRequest) ProtoMessage() {}
 
 func (x *WorkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_worker_proto_msgTypes[32]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2347,7 +2591,7 @@ func (x *WorkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkRequest.ProtoReflect.Descriptor instead.
 func (*WorkRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{32}
+	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *WorkRequest) GetSession() uint64 {
@@ -2378,6 +2622,13 @@ func (x *WorkRequest) GetSettle() []uint64 {
 	return nil
 }
 
+func (x *WorkRequest) GetKeepAlive() bool {
+	if x != nil {
+		return x.KeepAlive
+	}
+	return false
+}
+
 type WorkCall struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// id is chosen by the worker and is echoed in the response. It must be nonzero and unique among
@@ -2399,7 +2650,7 @@ type WorkCall struct {
 
 func (x *WorkCall) Reset() {
 	*x = WorkCall{}
-	mi := &file_fairlane_v1_worker_proto_msgTypes[33]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2411,7 +2662,7 @@ func (x *WorkCall) String() string {
 func (*WorkCall) ProtoMessage() {}
 
 func (x *WorkCall) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_worker_proto_msgTypes[33]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2424,7 +2675,7 @@ func (x *WorkCall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkCall.ProtoReflect.Descriptor instead.
 func (*WorkCall) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{33}
+	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *WorkCall) GetId() uint64 {
@@ -2540,7 +2791,7 @@ type WorkResponse struct {
 
 func (x *WorkResponse) Reset() {
 	*x = WorkResponse{}
-	mi := &file_fairlane_v1_worker_proto_msgTypes[34]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2552,7 +2803,7 @@ func (x *WorkResponse) String() string {
 func (*WorkResponse) ProtoMessage() {}
 
 func (x *WorkResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_worker_proto_msgTypes[34]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2565,7 +2816,7 @@ func (x *WorkResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkResponse.ProtoReflect.Descriptor instead.
 func (*WorkResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{34}
+	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *WorkResponse) GetLeaderUrl() string {
@@ -2608,7 +2859,7 @@ type WorkAnswer struct {
 
 func (x *WorkAnswer) Reset() {
 	*x = WorkAnswer{}
-	mi := &file_fairlane_v1_worker_proto_msgTypes[35]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2620,7 +2871,7 @@ func (x *WorkAnswer) String() string {
 func (*WorkAnswer) ProtoMessage() {}
 
 func (x *WorkAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_worker_proto_msgTypes[35]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2633,7 +2884,7 @@ func (x *WorkAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkAnswer.ProtoReflect.Descriptor instead.
 func (*WorkAnswer) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{35}
+	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *WorkAnswer) GetId() uint64 {
@@ -2749,7 +3000,7 @@ var File_fairlane_v1_worker_proto protoreflect.FileDescriptor
 
 const file_fairlane_v1_worker_proto_rawDesc = "" +
 	"\n" +
-	"\x18fairlane/v1/worker.proto\x12\vfairlane.v1\x1a\x15fairlane/v1/job.proto\x1a\x17fairlane/v1/queue.proto\"\x9c\x01\n" +
+	"\x18fairlane/v1/worker.proto\x12\vfairlane.v1\x1a\x15fairlane/v1/job.proto\x1a\x17fairlane/v1/queue.proto\"\xc8\x02\n" +
 	"\x0fRegisterRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\x06R\x05nonce\x12\x14\n" +
@@ -2757,18 +3008,29 @@ const file_fairlane_v1_worker_proto_rawDesc = "" +
 	"\vformer_gone\x18\x04 \x01(\bR\n" +
 	"formerGone\x12\x12\n" +
 	"\x04user\x18\x05 \x01(\tR\x04user\x12\x14\n" +
-	"\x05kinds\x18\x06 \x03(\tR\x05kinds\"\xc8\x01\n" +
+	"\x05kinds\x18\x06 \x03(\tR\x05kinds\x12!\n" +
+	"\fmemory_bytes\x18\a \x01(\x04R\vmemoryBytes\x12I\n" +
+	"\tresources\x18\b \x03(\v2+.fairlane.v1.RegisterRequest.ResourcesEntryR\tresources\x1a<\n" +
+	"\x0eResourcesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"\xf5\x02\n" +
 	"\x10RegisterResponse\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12'\n" +
 	"\x05lanes\x18\x02 \x03(\v2\x11.fairlane.v1.LaneR\x05lanes\x12\x1a\n" +
 	"\bwarnings\x18\x03 \x03(\tR\bwarnings\x12\x16\n" +
 	"\x06fences\x18\x04 \x03(\x04R\x06fences\x12!\n" +
 	"\fheartbeat_ms\x18\x05 \x01(\x03R\vheartbeatMs\x12\x1a\n" +
-	"\bexisting\x18\x06 \x01(\bR\bexisting\"U\n" +
+	"\bexisting\x18\x06 \x01(\bR\bexisting\x12!\n" +
+	"\fmemory_bytes\x18\a \x01(\x04R\vmemoryBytes\x12J\n" +
+	"\tresources\x18\b \x03(\v2,.fairlane.v1.RegisterResponse.ResourcesEntryR\tresources\x1a<\n" +
+	"\x0eResourcesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"\x89\x01\n" +
 	"\x04Lane\x12\x14\n" +
 	"\x05chain\x18\x01 \x03(\tR\x05chain\x12\x14\n" +
 	"\x05slots\x18\x02 \x01(\rR\x05slots\x12!\n" +
-	"\fmemory_bytes\x18\x03 \x01(\x04R\vmemoryBytes\"\x85\x01\n" +
+	"\fmemory_bytes\x18\x03 \x01(\x04R\vmemoryBytes\x122\n" +
+	"\x15reserved_memory_bytes\x18\x04 \x01(\x04R\x13reservedMemoryBytes\"\x85\x01\n" +
 	"\fClaimRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x12\n" +
 	"\x04lane\x18\x02 \x01(\rR\x04lane\x12\x17\n" +
@@ -2867,7 +3129,7 @@ const file_fairlane_v1_worker_proto_rawDesc = "" +
 	"\aworkers\x18\x01 \x01(\x04R\aworkers\x12\x14\n" +
 	"\x05slots\x18\x02 \x01(\x04R\x05slots\x12\x14\n" +
 	"\x05taken\x18\x03 \x01(\x04R\x05taken\x12\x16\n" +
-	"\x06closed\x18\x04 \x01(\x04R\x06closed\"\x85\x02\n" +
+	"\x06closed\x18\x04 \x01(\x04R\x06closed\"\xb3\x03\n" +
 	"\x06Worker\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1a\n" +
@@ -2879,14 +3141,30 @@ const file_fairlane_v1_worker_proto_rawDesc = "" +
 	"\x06queues\x18\b \x03(\tR\x06queues\x12\x14\n" +
 	"\x05users\x18\t \x03(\tR\x05users\x12\x1a\n" +
 	"\bredacted\x18\n" +
-	" \x01(\bR\bredacted\"\xc9\x01\n" +
+	" \x01(\bR\bredacted\x12!\n" +
+	"\fmemory_bytes\x18\v \x01(\x04R\vmemoryBytes\x129\n" +
+	"\tresources\x18\f \x03(\v2\x1b.fairlane.v1.WorkerResourceR\tresources\x126\n" +
+	"\bbackoffs\x18\r \x03(\v2\x1a.fairlane.v1.WorkerBackoffR\bbackoffs\x12\x16\n" +
+	"\x06prefix\x18\x0e \x01(\tR\x06prefix\"N\n" +
+	"\x0eWorkerResource\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
+	"\x05total\x18\x02 \x01(\rR\x05total\x12\x12\n" +
+	"\x04used\x18\x03 \x01(\rR\x04used\"\xa1\x01\n" +
+	"\rWorkerBackoff\x12\x14\n" +
+	"\x05queue\x18\x01 \x01(\tR\x05queue\x12\x12\n" +
+	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x1b\n" +
+	"\tall_users\x18\x03 \x01(\bR\ballUsers\x12\x12\n" +
+	"\x04user\x18\x04 \x01(\tR\x04user\x12\x1a\n" +
+	"\bfailures\x18\x05 \x01(\rR\bfailures\x12\x19\n" +
+	"\bprobe_ms\x18\x06 \x01(\x03R\aprobeMs\"\xe4\x01\n" +
 	"\n" +
 	"LaneStatus\x12%\n" +
 	"\x04lane\x18\x01 \x01(\v2\x11.fairlane.v1.LaneR\x04lane\x12\x18\n" +
 	"\arunning\x18\x02 \x01(\rR\arunning\x12%\n" +
 	"\x0ereserved_bytes\x18\x03 \x01(\x04R\rreservedBytes\x12-\n" +
 	"\x04next\x18\x04 \x01(\v2\x19.fairlane.v1.PreviewedJobR\x04next\x12$\n" +
-	"\x04jobs\x18\x05 \x03(\v2\x10.fairlane.v1.JobR\x04jobs\"^\n" +
+	"\x04jobs\x18\x05 \x03(\v2\x10.fairlane.v1.JobR\x04jobs\x12\x19\n" +
+	"\bheld_job\x18\x06 \x01(\x04R\aheldJob\"^\n" +
 	"\x13AppendOutputRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12-\n" +
 	"\x05parts\x18\x02 \x03(\v2\x17.fairlane.v1.OutputPartR\x05parts\"\x81\x01\n" +
@@ -2902,12 +3180,14 @@ const file_fairlane_v1_worker_proto_rawDesc = "" +
 	"\fOutputStatus\x120\n" +
 	"\x06status\x18\x01 \x01(\x0e2\x18.fairlane.v1.ClaimStatusR\x06status\x12\x10\n" +
 	"\x03end\x18\x02 \x01(\x04R\x03end\x12,\n" +
-	"\x05error\x18\x03 \x01(\v2\x16.fairlane.v1.ErrorBodyR\x05error\"\x84\x01\n" +
+	"\x05error\x18\x03 \x01(\v2\x16.fairlane.v1.ErrorBodyR\x05error\"\xa3\x01\n" +
 	"\vWorkRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x16\n" +
 	"\x06lowest\x18\x02 \x01(\x04R\x06lowest\x12+\n" +
 	"\x05calls\x18\x03 \x03(\v2\x15.fairlane.v1.WorkCallR\x05calls\x12\x16\n" +
-	"\x06settle\x18\x04 \x03(\x04R\x06settle\"\xbf\x02\n" +
+	"\x06settle\x18\x04 \x03(\x04R\x06settle\x12\x1d\n" +
+	"\n" +
+	"keep_alive\x18\x05 \x01(\bR\tkeepAlive\"\xbf\x02\n" +
 	"\bWorkCall\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x121\n" +
 	"\x05claim\x18\x02 \x01(\v2\x19.fairlane.v1.ClaimRequestH\x00R\x05claim\x124\n" +
@@ -2968,7 +3248,7 @@ func file_fairlane_v1_worker_proto_rawDescGZIP() []byte {
 }
 
 var file_fairlane_v1_worker_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_fairlane_v1_worker_proto_msgTypes = make([]protoimpl.MessageInfo, 36)
+var file_fairlane_v1_worker_proto_msgTypes = make([]protoimpl.MessageInfo, 40)
 var file_fairlane_v1_worker_proto_goTypes = []any{
 	(EmptyReason)(0),             // 0: fairlane.v1.EmptyReason
 	(ClaimStatus)(0),             // 1: fairlane.v1.ClaimStatus
@@ -2999,96 +3279,104 @@ var file_fairlane_v1_worker_proto_goTypes = []any{
 	(*ListWorkersResponse)(nil),  // 26: fairlane.v1.ListWorkersResponse
 	(*WorkerTotals)(nil),         // 27: fairlane.v1.WorkerTotals
 	(*Worker)(nil),               // 28: fairlane.v1.Worker
-	(*LaneStatus)(nil),           // 29: fairlane.v1.LaneStatus
-	(*AppendOutputRequest)(nil),  // 30: fairlane.v1.AppendOutputRequest
-	(*OutputPart)(nil),           // 31: fairlane.v1.OutputPart
-	(*AppendOutputResponse)(nil), // 32: fairlane.v1.AppendOutputResponse
-	(*OutputStatus)(nil),         // 33: fairlane.v1.OutputStatus
-	(*WorkRequest)(nil),          // 34: fairlane.v1.WorkRequest
-	(*WorkCall)(nil),             // 35: fairlane.v1.WorkCall
-	(*WorkResponse)(nil),         // 36: fairlane.v1.WorkResponse
-	(*WorkAnswer)(nil),           // 37: fairlane.v1.WorkAnswer
-	(*Position)(nil),             // 38: fairlane.v1.Position
-	(*ErrorBody)(nil),            // 39: fairlane.v1.ErrorBody
-	(*Job)(nil),                  // 40: fairlane.v1.Job
-	(JobState)(0),                // 41: fairlane.v1.JobState
-	(*PreviewedJob)(nil),         // 42: fairlane.v1.PreviewedJob
-	(*Progress)(nil),             // 43: fairlane.v1.Progress
+	(*WorkerResource)(nil),       // 29: fairlane.v1.WorkerResource
+	(*WorkerBackoff)(nil),        // 30: fairlane.v1.WorkerBackoff
+	(*LaneStatus)(nil),           // 31: fairlane.v1.LaneStatus
+	(*AppendOutputRequest)(nil),  // 32: fairlane.v1.AppendOutputRequest
+	(*OutputPart)(nil),           // 33: fairlane.v1.OutputPart
+	(*AppendOutputResponse)(nil), // 34: fairlane.v1.AppendOutputResponse
+	(*OutputStatus)(nil),         // 35: fairlane.v1.OutputStatus
+	(*WorkRequest)(nil),          // 36: fairlane.v1.WorkRequest
+	(*WorkCall)(nil),             // 37: fairlane.v1.WorkCall
+	(*WorkResponse)(nil),         // 38: fairlane.v1.WorkResponse
+	(*WorkAnswer)(nil),           // 39: fairlane.v1.WorkAnswer
+	nil,                          // 40: fairlane.v1.RegisterRequest.ResourcesEntry
+	nil,                          // 41: fairlane.v1.RegisterResponse.ResourcesEntry
+	(*Position)(nil),             // 42: fairlane.v1.Position
+	(*ErrorBody)(nil),            // 43: fairlane.v1.ErrorBody
+	(*Job)(nil),                  // 44: fairlane.v1.Job
+	(JobState)(0),                // 45: fairlane.v1.JobState
+	(*PreviewedJob)(nil),         // 46: fairlane.v1.PreviewedJob
+	(*Progress)(nil),             // 47: fairlane.v1.Progress
 }
 var file_fairlane_v1_worker_proto_depIdxs = []int32{
-	4,  // 0: fairlane.v1.RegisterResponse.lanes:type_name -> fairlane.v1.Lane
-	7,  // 1: fairlane.v1.ClaimResponse.claim:type_name -> fairlane.v1.Claim
-	0,  // 2: fairlane.v1.ClaimResponse.reason:type_name -> fairlane.v1.EmptyReason
-	38, // 3: fairlane.v1.ClaimResponse.position:type_name -> fairlane.v1.Position
-	39, // 4: fairlane.v1.ClaimResponse.error:type_name -> fairlane.v1.ErrorBody
-	40, // 5: fairlane.v1.Claim.job:type_name -> fairlane.v1.Job
-	1,  // 6: fairlane.v1.HeartbeatResponse.statuses:type_name -> fairlane.v1.ClaimStatus
-	38, // 7: fairlane.v1.HeartbeatResponse.position:type_name -> fairlane.v1.Position
-	14, // 8: fairlane.v1.FinishRequest.success:type_name -> fairlane.v1.Success
-	15, // 9: fairlane.v1.FinishRequest.failure:type_name -> fairlane.v1.Failure
-	16, // 10: fairlane.v1.FinishRequest.snooze:type_name -> fairlane.v1.Snooze
-	17, // 11: fairlane.v1.FinishRequest.next:type_name -> fairlane.v1.NextClaim
-	13, // 12: fairlane.v1.FinishRequest.rest:type_name -> fairlane.v1.OutputRest
-	39, // 13: fairlane.v1.FinishResponse.error:type_name -> fairlane.v1.ErrorBody
-	41, // 14: fairlane.v1.FinishResponse.state:type_name -> fairlane.v1.JobState
-	6,  // 15: fairlane.v1.FinishResponse.next:type_name -> fairlane.v1.ClaimResponse
-	38, // 16: fairlane.v1.FinishResponse.position:type_name -> fairlane.v1.Position
-	1,  // 17: fairlane.v1.ReleaseResponse.statuses:type_name -> fairlane.v1.ClaimStatus
-	38, // 18: fairlane.v1.ReleaseResponse.position:type_name -> fairlane.v1.Position
-	38, // 19: fairlane.v1.DrainResponse.position:type_name -> fairlane.v1.Position
-	38, // 20: fairlane.v1.DeregisterResponse.position:type_name -> fairlane.v1.Position
-	28, // 21: fairlane.v1.ListWorkersResponse.workers:type_name -> fairlane.v1.Worker
-	27, // 22: fairlane.v1.ListWorkersResponse.totals:type_name -> fairlane.v1.WorkerTotals
-	29, // 23: fairlane.v1.Worker.lanes:type_name -> fairlane.v1.LaneStatus
-	4,  // 24: fairlane.v1.LaneStatus.lane:type_name -> fairlane.v1.Lane
-	42, // 25: fairlane.v1.LaneStatus.next:type_name -> fairlane.v1.PreviewedJob
-	40, // 26: fairlane.v1.LaneStatus.jobs:type_name -> fairlane.v1.Job
-	31, // 27: fairlane.v1.AppendOutputRequest.parts:type_name -> fairlane.v1.OutputPart
-	43, // 28: fairlane.v1.OutputPart.progress:type_name -> fairlane.v1.Progress
-	33, // 29: fairlane.v1.AppendOutputResponse.statuses:type_name -> fairlane.v1.OutputStatus
-	38, // 30: fairlane.v1.AppendOutputResponse.position:type_name -> fairlane.v1.Position
-	1,  // 31: fairlane.v1.OutputStatus.status:type_name -> fairlane.v1.ClaimStatus
-	39, // 32: fairlane.v1.OutputStatus.error:type_name -> fairlane.v1.ErrorBody
-	35, // 33: fairlane.v1.WorkRequest.calls:type_name -> fairlane.v1.WorkCall
-	5,  // 34: fairlane.v1.WorkCall.claim:type_name -> fairlane.v1.ClaimRequest
-	12, // 35: fairlane.v1.WorkCall.finish:type_name -> fairlane.v1.FinishRequest
-	19, // 36: fairlane.v1.WorkCall.release:type_name -> fairlane.v1.ReleaseRequest
-	8,  // 37: fairlane.v1.WorkCall.heartbeat:type_name -> fairlane.v1.HeartbeatRequest
-	30, // 38: fairlane.v1.WorkCall.output:type_name -> fairlane.v1.AppendOutputRequest
-	37, // 39: fairlane.v1.WorkResponse.answers:type_name -> fairlane.v1.WorkAnswer
-	6,  // 40: fairlane.v1.WorkAnswer.claim:type_name -> fairlane.v1.ClaimResponse
-	18, // 41: fairlane.v1.WorkAnswer.finish:type_name -> fairlane.v1.FinishResponse
-	20, // 42: fairlane.v1.WorkAnswer.release:type_name -> fairlane.v1.ReleaseResponse
-	9,  // 43: fairlane.v1.WorkAnswer.heartbeat:type_name -> fairlane.v1.HeartbeatResponse
-	32, // 44: fairlane.v1.WorkAnswer.output:type_name -> fairlane.v1.AppendOutputResponse
-	39, // 45: fairlane.v1.WorkAnswer.error:type_name -> fairlane.v1.ErrorBody
-	2,  // 46: fairlane.v1.WorkerService.Register:input_type -> fairlane.v1.RegisterRequest
-	5,  // 47: fairlane.v1.WorkerService.Claim:input_type -> fairlane.v1.ClaimRequest
-	8,  // 48: fairlane.v1.WorkerService.Heartbeat:input_type -> fairlane.v1.HeartbeatRequest
-	12, // 49: fairlane.v1.WorkerService.Finish:input_type -> fairlane.v1.FinishRequest
-	19, // 50: fairlane.v1.WorkerService.Release:input_type -> fairlane.v1.ReleaseRequest
-	10, // 51: fairlane.v1.WorkerService.WatchClaims:input_type -> fairlane.v1.WatchClaimsRequest
-	30, // 52: fairlane.v1.WorkerService.AppendOutput:input_type -> fairlane.v1.AppendOutputRequest
-	34, // 53: fairlane.v1.WorkerService.Work:input_type -> fairlane.v1.WorkRequest
-	21, // 54: fairlane.v1.WorkerService.Drain:input_type -> fairlane.v1.DrainRequest
-	23, // 55: fairlane.v1.WorkerService.Deregister:input_type -> fairlane.v1.DeregisterRequest
-	25, // 56: fairlane.v1.WorkerService.ListWorkers:input_type -> fairlane.v1.ListWorkersRequest
-	3,  // 57: fairlane.v1.WorkerService.Register:output_type -> fairlane.v1.RegisterResponse
-	6,  // 58: fairlane.v1.WorkerService.Claim:output_type -> fairlane.v1.ClaimResponse
-	9,  // 59: fairlane.v1.WorkerService.Heartbeat:output_type -> fairlane.v1.HeartbeatResponse
-	18, // 60: fairlane.v1.WorkerService.Finish:output_type -> fairlane.v1.FinishResponse
-	20, // 61: fairlane.v1.WorkerService.Release:output_type -> fairlane.v1.ReleaseResponse
-	11, // 62: fairlane.v1.WorkerService.WatchClaims:output_type -> fairlane.v1.WatchClaimsResponse
-	32, // 63: fairlane.v1.WorkerService.AppendOutput:output_type -> fairlane.v1.AppendOutputResponse
-	36, // 64: fairlane.v1.WorkerService.Work:output_type -> fairlane.v1.WorkResponse
-	22, // 65: fairlane.v1.WorkerService.Drain:output_type -> fairlane.v1.DrainResponse
-	24, // 66: fairlane.v1.WorkerService.Deregister:output_type -> fairlane.v1.DeregisterResponse
-	26, // 67: fairlane.v1.WorkerService.ListWorkers:output_type -> fairlane.v1.ListWorkersResponse
-	57, // [57:68] is the sub-list for method output_type
-	46, // [46:57] is the sub-list for method input_type
-	46, // [46:46] is the sub-list for extension type_name
-	46, // [46:46] is the sub-list for extension extendee
-	0,  // [0:46] is the sub-list for field type_name
+	40, // 0: fairlane.v1.RegisterRequest.resources:type_name -> fairlane.v1.RegisterRequest.ResourcesEntry
+	4,  // 1: fairlane.v1.RegisterResponse.lanes:type_name -> fairlane.v1.Lane
+	41, // 2: fairlane.v1.RegisterResponse.resources:type_name -> fairlane.v1.RegisterResponse.ResourcesEntry
+	7,  // 3: fairlane.v1.ClaimResponse.claim:type_name -> fairlane.v1.Claim
+	0,  // 4: fairlane.v1.ClaimResponse.reason:type_name -> fairlane.v1.EmptyReason
+	42, // 5: fairlane.v1.ClaimResponse.position:type_name -> fairlane.v1.Position
+	43, // 6: fairlane.v1.ClaimResponse.error:type_name -> fairlane.v1.ErrorBody
+	44, // 7: fairlane.v1.Claim.job:type_name -> fairlane.v1.Job
+	1,  // 8: fairlane.v1.HeartbeatResponse.statuses:type_name -> fairlane.v1.ClaimStatus
+	42, // 9: fairlane.v1.HeartbeatResponse.position:type_name -> fairlane.v1.Position
+	14, // 10: fairlane.v1.FinishRequest.success:type_name -> fairlane.v1.Success
+	15, // 11: fairlane.v1.FinishRequest.failure:type_name -> fairlane.v1.Failure
+	16, // 12: fairlane.v1.FinishRequest.snooze:type_name -> fairlane.v1.Snooze
+	17, // 13: fairlane.v1.FinishRequest.next:type_name -> fairlane.v1.NextClaim
+	13, // 14: fairlane.v1.FinishRequest.rest:type_name -> fairlane.v1.OutputRest
+	43, // 15: fairlane.v1.FinishResponse.error:type_name -> fairlane.v1.ErrorBody
+	45, // 16: fairlane.v1.FinishResponse.state:type_name -> fairlane.v1.JobState
+	6,  // 17: fairlane.v1.FinishResponse.next:type_name -> fairlane.v1.ClaimResponse
+	42, // 18: fairlane.v1.FinishResponse.position:type_name -> fairlane.v1.Position
+	1,  // 19: fairlane.v1.ReleaseResponse.statuses:type_name -> fairlane.v1.ClaimStatus
+	42, // 20: fairlane.v1.ReleaseResponse.position:type_name -> fairlane.v1.Position
+	42, // 21: fairlane.v1.DrainResponse.position:type_name -> fairlane.v1.Position
+	42, // 22: fairlane.v1.DeregisterResponse.position:type_name -> fairlane.v1.Position
+	28, // 23: fairlane.v1.ListWorkersResponse.workers:type_name -> fairlane.v1.Worker
+	27, // 24: fairlane.v1.ListWorkersResponse.totals:type_name -> fairlane.v1.WorkerTotals
+	31, // 25: fairlane.v1.Worker.lanes:type_name -> fairlane.v1.LaneStatus
+	29, // 26: fairlane.v1.Worker.resources:type_name -> fairlane.v1.WorkerResource
+	30, // 27: fairlane.v1.Worker.backoffs:type_name -> fairlane.v1.WorkerBackoff
+	4,  // 28: fairlane.v1.LaneStatus.lane:type_name -> fairlane.v1.Lane
+	46, // 29: fairlane.v1.LaneStatus.next:type_name -> fairlane.v1.PreviewedJob
+	44, // 30: fairlane.v1.LaneStatus.jobs:type_name -> fairlane.v1.Job
+	33, // 31: fairlane.v1.AppendOutputRequest.parts:type_name -> fairlane.v1.OutputPart
+	47, // 32: fairlane.v1.OutputPart.progress:type_name -> fairlane.v1.Progress
+	35, // 33: fairlane.v1.AppendOutputResponse.statuses:type_name -> fairlane.v1.OutputStatus
+	42, // 34: fairlane.v1.AppendOutputResponse.position:type_name -> fairlane.v1.Position
+	1,  // 35: fairlane.v1.OutputStatus.status:type_name -> fairlane.v1.ClaimStatus
+	43, // 36: fairlane.v1.OutputStatus.error:type_name -> fairlane.v1.ErrorBody
+	37, // 37: fairlane.v1.WorkRequest.calls:type_name -> fairlane.v1.WorkCall
+	5,  // 38: fairlane.v1.WorkCall.claim:type_name -> fairlane.v1.ClaimRequest
+	12, // 39: fairlane.v1.WorkCall.finish:type_name -> fairlane.v1.FinishRequest
+	19, // 40: fairlane.v1.WorkCall.release:type_name -> fairlane.v1.ReleaseRequest
+	8,  // 41: fairlane.v1.WorkCall.heartbeat:type_name -> fairlane.v1.HeartbeatRequest
+	32, // 42: fairlane.v1.WorkCall.output:type_name -> fairlane.v1.AppendOutputRequest
+	39, // 43: fairlane.v1.WorkResponse.answers:type_name -> fairlane.v1.WorkAnswer
+	6,  // 44: fairlane.v1.WorkAnswer.claim:type_name -> fairlane.v1.ClaimResponse
+	18, // 45: fairlane.v1.WorkAnswer.finish:type_name -> fairlane.v1.FinishResponse
+	20, // 46: fairlane.v1.WorkAnswer.release:type_name -> fairlane.v1.ReleaseResponse
+	9,  // 47: fairlane.v1.WorkAnswer.heartbeat:type_name -> fairlane.v1.HeartbeatResponse
+	34, // 48: fairlane.v1.WorkAnswer.output:type_name -> fairlane.v1.AppendOutputResponse
+	43, // 49: fairlane.v1.WorkAnswer.error:type_name -> fairlane.v1.ErrorBody
+	2,  // 50: fairlane.v1.WorkerService.Register:input_type -> fairlane.v1.RegisterRequest
+	5,  // 51: fairlane.v1.WorkerService.Claim:input_type -> fairlane.v1.ClaimRequest
+	8,  // 52: fairlane.v1.WorkerService.Heartbeat:input_type -> fairlane.v1.HeartbeatRequest
+	12, // 53: fairlane.v1.WorkerService.Finish:input_type -> fairlane.v1.FinishRequest
+	19, // 54: fairlane.v1.WorkerService.Release:input_type -> fairlane.v1.ReleaseRequest
+	10, // 55: fairlane.v1.WorkerService.WatchClaims:input_type -> fairlane.v1.WatchClaimsRequest
+	32, // 56: fairlane.v1.WorkerService.AppendOutput:input_type -> fairlane.v1.AppendOutputRequest
+	36, // 57: fairlane.v1.WorkerService.Work:input_type -> fairlane.v1.WorkRequest
+	21, // 58: fairlane.v1.WorkerService.Drain:input_type -> fairlane.v1.DrainRequest
+	23, // 59: fairlane.v1.WorkerService.Deregister:input_type -> fairlane.v1.DeregisterRequest
+	25, // 60: fairlane.v1.WorkerService.ListWorkers:input_type -> fairlane.v1.ListWorkersRequest
+	3,  // 61: fairlane.v1.WorkerService.Register:output_type -> fairlane.v1.RegisterResponse
+	6,  // 62: fairlane.v1.WorkerService.Claim:output_type -> fairlane.v1.ClaimResponse
+	9,  // 63: fairlane.v1.WorkerService.Heartbeat:output_type -> fairlane.v1.HeartbeatResponse
+	18, // 64: fairlane.v1.WorkerService.Finish:output_type -> fairlane.v1.FinishResponse
+	20, // 65: fairlane.v1.WorkerService.Release:output_type -> fairlane.v1.ReleaseResponse
+	11, // 66: fairlane.v1.WorkerService.WatchClaims:output_type -> fairlane.v1.WatchClaimsResponse
+	34, // 67: fairlane.v1.WorkerService.AppendOutput:output_type -> fairlane.v1.AppendOutputResponse
+	38, // 68: fairlane.v1.WorkerService.Work:output_type -> fairlane.v1.WorkResponse
+	22, // 69: fairlane.v1.WorkerService.Drain:output_type -> fairlane.v1.DrainResponse
+	24, // 70: fairlane.v1.WorkerService.Deregister:output_type -> fairlane.v1.DeregisterResponse
+	26, // 71: fairlane.v1.WorkerService.ListWorkers:output_type -> fairlane.v1.ListWorkersResponse
+	61, // [61:72] is the sub-list for method output_type
+	50, // [50:61] is the sub-list for method input_type
+	50, // [50:50] is the sub-list for extension type_name
+	50, // [50:50] is the sub-list for extension extendee
+	0,  // [0:50] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_v1_worker_proto_init() }
@@ -3104,14 +3392,14 @@ func file_fairlane_v1_worker_proto_init() {
 		(*FinishRequest_Snooze)(nil),
 	}
 	file_fairlane_v1_worker_proto_msgTypes[13].OneofWrappers = []any{}
-	file_fairlane_v1_worker_proto_msgTypes[33].OneofWrappers = []any{
+	file_fairlane_v1_worker_proto_msgTypes[35].OneofWrappers = []any{
 		(*WorkCall_Claim)(nil),
 		(*WorkCall_Finish)(nil),
 		(*WorkCall_Release)(nil),
 		(*WorkCall_Heartbeat)(nil),
 		(*WorkCall_Output)(nil),
 	}
-	file_fairlane_v1_worker_proto_msgTypes[35].OneofWrappers = []any{
+	file_fairlane_v1_worker_proto_msgTypes[37].OneofWrappers = []any{
 		(*WorkAnswer_Claim)(nil),
 		(*WorkAnswer_Finish)(nil),
 		(*WorkAnswer_Release)(nil),
@@ -3125,7 +3413,7 @@ func file_fairlane_v1_worker_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fairlane_v1_worker_proto_rawDesc), len(file_fairlane_v1_worker_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   36,
+			NumMessages:   40,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

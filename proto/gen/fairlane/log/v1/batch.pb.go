@@ -392,6 +392,8 @@ const (
 	Reason_REASON_NOT_YOURS Reason = 26
 	// The key may not do this: params key, field, value, want.
 	Reason_REASON_OUTSIDE_KEY Reason = 27
+	// A quota is reached: params of (user, queue or key), name, quota, value, most. Since rules 8.
+	Reason_REASON_QUOTA_EXCEEDED Reason = 28
 )
 
 // Enum value maps for Reason.
@@ -425,6 +427,7 @@ var (
 		25: "REASON_KEY_EXISTS",
 		26: "REASON_NOT_YOURS",
 		27: "REASON_OUTSIDE_KEY",
+		28: "REASON_QUOTA_EXCEEDED",
 	}
 	Reason_value = map[string]int32{
 		"REASON_UNSPECIFIED":      0,
@@ -455,6 +458,7 @@ var (
 		"REASON_KEY_EXISTS":       25,
 		"REASON_NOT_YOURS":        26,
 		"REASON_OUTSIDE_KEY":      27,
+		"REASON_QUOTA_EXCEEDED":   28,
 	}
 )
 
@@ -760,6 +764,57 @@ func (State) EnumDescriptor() ([]byte, []int) {
 	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{11}
 }
 
+type Rounding int32
+
+const (
+	// Up to a power of two.
+	Rounding_ROUNDING_UNSPECIFIED Rounding = 0
+	Rounding_ROUNDING_EXACT       Rounding = 1
+	// Up to four significant bits.
+	Rounding_ROUNDING_FOUR_BITS Rounding = 2
+)
+
+// Enum value maps for Rounding.
+var (
+	Rounding_name = map[int32]string{
+		0: "ROUNDING_UNSPECIFIED",
+		1: "ROUNDING_EXACT",
+		2: "ROUNDING_FOUR_BITS",
+	}
+	Rounding_value = map[string]int32{
+		"ROUNDING_UNSPECIFIED": 0,
+		"ROUNDING_EXACT":       1,
+		"ROUNDING_FOUR_BITS":   2,
+	}
+)
+
+func (x Rounding) Enum() *Rounding {
+	p := new(Rounding)
+	*p = x
+	return p
+}
+
+func (x Rounding) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Rounding) Descriptor() protoreflect.EnumDescriptor {
+	return file_fairlane_log_v1_batch_proto_enumTypes[12].Descriptor()
+}
+
+func (Rounding) Type() protoreflect.EnumType {
+	return &file_fairlane_log_v1_batch_proto_enumTypes[12]
+}
+
+func (x Rounding) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Rounding.Descriptor instead.
+func (Rounding) EnumDescriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{12}
+}
+
 type FireCause int32
 
 const (
@@ -801,11 +856,11 @@ func (x FireCause) String() string {
 }
 
 func (FireCause) Descriptor() protoreflect.EnumDescriptor {
-	return file_fairlane_log_v1_batch_proto_enumTypes[12].Descriptor()
+	return file_fairlane_log_v1_batch_proto_enumTypes[13].Descriptor()
 }
 
 func (FireCause) Type() protoreflect.EnumType {
-	return &file_fairlane_log_v1_batch_proto_enumTypes[12]
+	return &file_fairlane_log_v1_batch_proto_enumTypes[13]
 }
 
 func (x FireCause) Number() protoreflect.EnumNumber {
@@ -814,7 +869,7 @@ func (x FireCause) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use FireCause.Descriptor instead.
 func (FireCause) EnumDescriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{12}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{13}
 }
 
 // Batch is what one log entry carries.
@@ -937,6 +992,7 @@ type Command struct {
 	//	*Command_RevokeKey
 	//	*Command_UseKeys
 	//	*Command_Note
+	//	*Command_SetUser
 	Op isCommand_Op `protobuf_oneof:"op"`
 	// by says who sent the command: the name of an API key, whose limits then hold, or "certificate:NAME" or "socket:USER", which have none. Empty:
 	// a caller without a key, or the cluster itself. Since rules 7.
@@ -1286,6 +1342,15 @@ func (x *Command) GetNote() *Note {
 	return nil
 }
 
+func (x *Command) GetSetUser() *SetUser {
+	if x != nil {
+		if x, ok := x.Op.(*Command_SetUser); ok {
+			return x.SetUser
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetBy() string {
 	if x != nil {
 		return x.By
@@ -1433,6 +1498,11 @@ type Command_Note struct {
 	Note *Note `protobuf:"bytes,35,opt,name=note,proto3,oneof"`
 }
 
+type Command_SetUser struct {
+	// Since rules 8.
+	SetUser *SetUser `protobuf:"bytes,36,opt,name=set_user,json=setUser,proto3,oneof"`
+}
+
 func (*Command_Register) isCommand_Op() {}
 
 func (*Command_OpenSession) isCommand_Op() {}
@@ -1499,6 +1569,8 @@ func (*Command_UseKeys) isCommand_Op() {}
 
 func (*Command_Note) isCommand_Op() {}
 
+func (*Command_SetUser) isCommand_Op() {}
+
 type Repeat struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Session       uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
@@ -1564,7 +1636,9 @@ type Lane struct {
 	Chain []string               `protobuf:"bytes,1,rep,name=chain,proto3" json:"chain,omitempty"`
 	Slots uint32                 `protobuf:"varint,2,opt,name=slots,proto3" json:"slots,omitempty"`
 	// memory_bytes; 0: no limit.
-	MemoryBytes   uint64 `protobuf:"varint,3,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
+	MemoryBytes uint64 `protobuf:"varint,3,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
+	// reserved_bytes of the worker's memory are kept for this lane. Since rules 8.
+	ReservedBytes uint64 `protobuf:"varint,4,opt,name=reserved_bytes,json=reservedBytes,proto3" json:"reserved_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1620,6 +1694,13 @@ func (x *Lane) GetMemoryBytes() uint64 {
 	return 0
 }
 
+func (x *Lane) GetReservedBytes() uint64 {
+	if x != nil {
+		return x.ReservedBytes
+	}
+	return 0
+}
+
 type Register struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Name       string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -1628,7 +1709,11 @@ type Register struct {
 	FormerGone bool                   `protobuf:"varint,4,opt,name=former_gone,json=formerGone,proto3" json:"former_gone,omitempty"`
 	User       string                 `protobuf:"bytes,5,opt,name=user,proto3" json:"user,omitempty"`
 	// kinds of jobs that the worker handles; empty: every kind. Under rules 1 to 5 it takes every kind.
-	Kinds         []string `protobuf:"bytes,6,rep,name=kinds,proto3" json:"kinds,omitempty"`
+	Kinds []string `protobuf:"bytes,6,rep,name=kinds,proto3" json:"kinds,omitempty"`
+	// memory_bytes is the budget of all lanes together; 0: none. Since rules 8, as what follows.
+	MemoryBytes uint64 `protobuf:"varint,7,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
+	// resources are the worker's counted resources, in the form of Limits.needs.
+	Resources     string `protobuf:"bytes,8,opt,name=resources,proto3" json:"resources,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1703,6 +1788,20 @@ func (x *Register) GetKinds() []string {
 		return x.Kinds
 	}
 	return nil
+}
+
+func (x *Register) GetMemoryBytes() uint64 {
+	if x != nil {
+		return x.MemoryBytes
+	}
+	return 0
+}
+
+func (x *Register) GetResources() string {
+	if x != nil {
+		return x.Resources
+	}
+	return ""
 }
 
 type OpenSession struct {
@@ -1874,8 +1973,11 @@ type Limits struct {
 	OnTimeout            *OnTimeout             `protobuf:"varint,7,opt,name=on_timeout,json=onTimeout,proto3,enum=fairlane.log.v1.OnTimeout,oneof" json:"on_timeout,omitempty"`
 	MaxRunMs             *int64                 `protobuf:"varint,8,opt,name=max_run_ms,json=maxRunMs,proto3,oneof" json:"max_run_ms,omitempty"`
 	ExclusionWindowMs    *int64                 `protobuf:"varint,9,opt,name=exclusion_window_ms,json=exclusionWindowMs,proto3,oneof" json:"exclusion_window_ms,omitempty"`
-	unknownFields        protoimpl.UnknownFields
-	sizeCache            protoimpl.SizeCache
+	// needs are counted resources as "gpu=1,nic=2", sorted by name. Since rules 8, as what follows.
+	Needs         *string `protobuf:"bytes,10,opt,name=needs,proto3,oneof" json:"needs,omitempty"`
+	StartWithinMs *int64  `protobuf:"varint,11,opt,name=start_within_ms,json=startWithinMs,proto3,oneof" json:"start_within_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Limits) Reset() {
@@ -1967,6 +2069,20 @@ func (x *Limits) GetMaxRunMs() int64 {
 func (x *Limits) GetExclusionWindowMs() int64 {
 	if x != nil && x.ExclusionWindowMs != nil {
 		return *x.ExclusionWindowMs
+	}
+	return 0
+}
+
+func (x *Limits) GetNeeds() string {
+	if x != nil && x.Needs != nil {
+		return *x.Needs
+	}
+	return ""
+}
+
+func (x *Limits) GetStartWithinMs() int64 {
+	if x != nil && x.StartWithinMs != nil {
+		return *x.StartWithinMs
 	}
 	return 0
 }
@@ -3130,8 +3246,17 @@ type QueueSettings struct {
 	MaxRunningPerUser *int64  `protobuf:"varint,4,opt,name=max_running_per_user,json=maxRunningPerUser,proto3,oneof" json:"max_running_per_user,omitempty"`
 	RetentionMs       *int64  `protobuf:"varint,5,opt,name=retention_ms,json=retentionMs,proto3,oneof" json:"retention_ms,omitempty"`
 	RetentionJobs     *int64  `protobuf:"varint,6,opt,name=retention_jobs,json=retentionJobs,proto3,oneof" json:"retention_jobs,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// Since rules 8, as what follows.
+	HoldAfterMs        *int64 `protobuf:"varint,7,opt,name=hold_after_ms,json=holdAfterMs,proto3,oneof" json:"hold_after_ms,omitempty"`
+	WorkerBackoffMs    *int64 `protobuf:"varint,8,opt,name=worker_backoff_ms,json=workerBackoffMs,proto3,oneof" json:"worker_backoff_ms,omitempty"`
+	MaxJobs            *int64 `protobuf:"varint,9,opt,name=max_jobs,json=maxJobs,proto3,oneof" json:"max_jobs,omitempty"`
+	MaxBytes           *int64 `protobuf:"varint,10,opt,name=max_bytes,json=maxBytes,proto3,oneof" json:"max_bytes,omitempty"`
+	MaxRunCeilingMs    *int64 `protobuf:"varint,11,opt,name=max_run_ceiling_ms,json=maxRunCeilingMs,proto3,oneof" json:"max_run_ceiling_ms,omitempty"`
+	LeaseCeilingMs     *int64 `protobuf:"varint,12,opt,name=lease_ceiling_ms,json=leaseCeilingMs,proto3,oneof" json:"lease_ceiling_ms,omitempty"`
+	MaxAttemptsCeiling *int32 `protobuf:"varint,13,opt,name=max_attempts_ceiling,json=maxAttemptsCeiling,proto3,oneof" json:"max_attempts_ceiling,omitempty"`
+	PriorityCeiling    *int32 `protobuf:"varint,14,opt,name=priority_ceiling,json=priorityCeiling,proto3,oneof" json:"priority_ceiling,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *QueueSettings) Reset() {
@@ -3206,6 +3331,177 @@ func (x *QueueSettings) GetRetentionJobs() int64 {
 	return 0
 }
 
+func (x *QueueSettings) GetHoldAfterMs() int64 {
+	if x != nil && x.HoldAfterMs != nil {
+		return *x.HoldAfterMs
+	}
+	return 0
+}
+
+func (x *QueueSettings) GetWorkerBackoffMs() int64 {
+	if x != nil && x.WorkerBackoffMs != nil {
+		return *x.WorkerBackoffMs
+	}
+	return 0
+}
+
+func (x *QueueSettings) GetMaxJobs() int64 {
+	if x != nil && x.MaxJobs != nil {
+		return *x.MaxJobs
+	}
+	return 0
+}
+
+func (x *QueueSettings) GetMaxBytes() int64 {
+	if x != nil && x.MaxBytes != nil {
+		return *x.MaxBytes
+	}
+	return 0
+}
+
+func (x *QueueSettings) GetMaxRunCeilingMs() int64 {
+	if x != nil && x.MaxRunCeilingMs != nil {
+		return *x.MaxRunCeilingMs
+	}
+	return 0
+}
+
+func (x *QueueSettings) GetLeaseCeilingMs() int64 {
+	if x != nil && x.LeaseCeilingMs != nil {
+		return *x.LeaseCeilingMs
+	}
+	return 0
+}
+
+func (x *QueueSettings) GetMaxAttemptsCeiling() int32 {
+	if x != nil && x.MaxAttemptsCeiling != nil {
+		return *x.MaxAttemptsCeiling
+	}
+	return 0
+}
+
+func (x *QueueSettings) GetPriorityCeiling() int32 {
+	if x != nil && x.PriorityCeiling != nil {
+		return *x.PriorityCeiling
+	}
+	return 0
+}
+
+// SetUser changes the settings of a user that are present. Since rules 8.
+type SetUser struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Name     string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Settings *UserSettings          `protobuf:"bytes,2,opt,name=settings,proto3" json:"settings,omitempty"`
+	// clear drops the user's settings first, so that the cluster's apply again.
+	Clear         bool `protobuf:"varint,3,opt,name=clear,proto3" json:"clear,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetUser) Reset() {
+	*x = SetUser{}
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetUser) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetUser) ProtoMessage() {}
+
+func (x *SetUser) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetUser.ProtoReflect.Descriptor instead.
+func (*SetUser) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *SetUser) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SetUser) GetSettings() *UserSettings {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
+func (x *SetUser) GetClear() bool {
+	if x != nil {
+		return x.Clear
+	}
+	return false
+}
+
+// UserSettings override the cluster's max_jobs_per_user and max_bytes_per_user; 0: no limit.
+type UserSettings struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	MaxJobs       *int64                 `protobuf:"varint,1,opt,name=max_jobs,json=maxJobs,proto3,oneof" json:"max_jobs,omitempty"`
+	MaxBytes      *int64                 `protobuf:"varint,2,opt,name=max_bytes,json=maxBytes,proto3,oneof" json:"max_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UserSettings) Reset() {
+	*x = UserSettings{}
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UserSettings) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UserSettings) ProtoMessage() {}
+
+func (x *UserSettings) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UserSettings.ProtoReflect.Descriptor instead.
+func (*UserSettings) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *UserSettings) GetMaxJobs() int64 {
+	if x != nil && x.MaxJobs != nil {
+		return *x.MaxJobs
+	}
+	return 0
+}
+
+func (x *UserSettings) GetMaxBytes() int64 {
+	if x != nil && x.MaxBytes != nil {
+		return *x.MaxBytes
+	}
+	return 0
+}
+
 type SetQueue struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -3219,7 +3515,7 @@ type SetQueue struct {
 
 func (x *SetQueue) Reset() {
 	*x = SetQueue{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[29]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3231,7 +3527,7 @@ func (x *SetQueue) String() string {
 func (*SetQueue) ProtoMessage() {}
 
 func (x *SetQueue) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[29]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3244,7 +3540,7 @@ func (x *SetQueue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQueue.ProtoReflect.Descriptor instead.
 func (*SetQueue) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{29}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *SetQueue) GetName() string {
@@ -3277,7 +3573,7 @@ type DeleteQueue struct {
 
 func (x *DeleteQueue) Reset() {
 	*x = DeleteQueue{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[30]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3289,7 +3585,7 @@ func (x *DeleteQueue) String() string {
 func (*DeleteQueue) ProtoMessage() {}
 
 func (x *DeleteQueue) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[30]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3302,7 +3598,7 @@ func (x *DeleteQueue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteQueue.ProtoReflect.Descriptor instead.
 func (*DeleteQueue) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{30}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *DeleteQueue) GetName() string {
@@ -3332,14 +3628,21 @@ type Settings struct {
 	// max_schedules; unset: 100,000. Since rules 3.
 	MaxSchedules *int64 `protobuf:"varint,15,opt,name=max_schedules,json=maxSchedules,proto3,oneof" json:"max_schedules,omitempty"`
 	// auth; unset: off. Since rules 7.
-	Auth          *Auth `protobuf:"varint,16,opt,name=auth,proto3,enum=fairlane.log.v1.Auth,oneof" json:"auth,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Auth *Auth `protobuf:"varint,16,opt,name=auth,proto3,enum=fairlane.log.v1.Auth,oneof" json:"auth,omitempty"`
+	// hold_after_ms; unset: 30 s. Since rules 8, as what follows.
+	HoldAfterMs *int64 `protobuf:"varint,17,opt,name=hold_after_ms,json=holdAfterMs,proto3,oneof" json:"hold_after_ms,omitempty"`
+	// worker_backoff_ms; unset: 10 s.
+	WorkerBackoffMs *int64 `protobuf:"varint,18,opt,name=worker_backoff_ms,json=workerBackoffMs,proto3,oneof" json:"worker_backoff_ms,omitempty"`
+	MaxJobsPerUser  *int64 `protobuf:"varint,19,opt,name=max_jobs_per_user,json=maxJobsPerUser,proto3,oneof" json:"max_jobs_per_user,omitempty"`
+	MaxBytesPerUser *int64 `protobuf:"varint,20,opt,name=max_bytes_per_user,json=maxBytesPerUser,proto3,oneof" json:"max_bytes_per_user,omitempty"`
+	ReservePercent  *int32 `protobuf:"varint,21,opt,name=reserve_percent,json=reservePercent,proto3,oneof" json:"reserve_percent,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[31]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3351,7 +3654,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[31]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3364,7 +3667,7 @@ func (x *Settings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settings.ProtoReflect.Descriptor instead.
 func (*Settings) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{31}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Settings) GetDefaultMode() Mode {
@@ -3479,6 +3782,41 @@ func (x *Settings) GetAuth() Auth {
 	return Auth_AUTH_UNSPECIFIED
 }
 
+func (x *Settings) GetHoldAfterMs() int64 {
+	if x != nil && x.HoldAfterMs != nil {
+		return *x.HoldAfterMs
+	}
+	return 0
+}
+
+func (x *Settings) GetWorkerBackoffMs() int64 {
+	if x != nil && x.WorkerBackoffMs != nil {
+		return *x.WorkerBackoffMs
+	}
+	return 0
+}
+
+func (x *Settings) GetMaxJobsPerUser() int64 {
+	if x != nil && x.MaxJobsPerUser != nil {
+		return *x.MaxJobsPerUser
+	}
+	return 0
+}
+
+func (x *Settings) GetMaxBytesPerUser() int64 {
+	if x != nil && x.MaxBytesPerUser != nil {
+		return *x.MaxBytesPerUser
+	}
+	return 0
+}
+
+func (x *Settings) GetReservePercent() int32 {
+	if x != nil && x.ReservePercent != nil {
+		return *x.ReservePercent
+	}
+	return 0
+}
+
 type SetSettings struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Settings      *Settings              `protobuf:"bytes,1,opt,name=settings,proto3" json:"settings,omitempty"`
@@ -3488,7 +3826,7 @@ type SetSettings struct {
 
 func (x *SetSettings) Reset() {
 	*x = SetSettings{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[32]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3500,7 +3838,7 @@ func (x *SetSettings) String() string {
 func (*SetSettings) ProtoMessage() {}
 
 func (x *SetSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[32]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3513,7 +3851,7 @@ func (x *SetSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSettings.ProtoReflect.Descriptor instead.
 func (*SetSettings) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{32}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *SetSettings) GetSettings() *Settings {
@@ -3541,7 +3879,7 @@ type SetNode struct {
 
 func (x *SetNode) Reset() {
 	*x = SetNode{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[33]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3553,7 +3891,7 @@ func (x *SetNode) String() string {
 func (*SetNode) ProtoMessage() {}
 
 func (x *SetNode) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[33]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3566,7 +3904,7 @@ func (x *SetNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNode.ProtoReflect.Descriptor instead.
 func (*SetNode) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{33}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *SetNode) GetId() string {
@@ -3621,7 +3959,7 @@ type SetClock struct {
 
 func (x *SetClock) Reset() {
 	*x = SetClock{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[34]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3633,7 +3971,7 @@ func (x *SetClock) String() string {
 func (*SetClock) ProtoMessage() {}
 
 func (x *SetClock) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[34]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3646,7 +3984,7 @@ func (x *SetClock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetClock.ProtoReflect.Descriptor instead.
 func (*SetClock) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{34}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *SetClock) GetNowMs() int64 {
@@ -3663,14 +4001,16 @@ type NameCluster struct {
 	Id   string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	// auth that a new cluster begins with. Since rules 7.
-	Auth          Auth `protobuf:"varint,3,opt,name=auth,proto3,enum=fairlane.log.v1.Auth" json:"auth,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Auth Auth `protobuf:"varint,3,opt,name=auth,proto3,enum=fairlane.log.v1.Auth" json:"auth,omitempty"`
+	// reserve_percent that a new cluster begins with. Since rules 8.
+	ReservePercent int32 `protobuf:"varint,4,opt,name=reserve_percent,json=reservePercent,proto3" json:"reserve_percent,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *NameCluster) Reset() {
 	*x = NameCluster{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[35]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3682,7 +4022,7 @@ func (x *NameCluster) String() string {
 func (*NameCluster) ProtoMessage() {}
 
 func (x *NameCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[35]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3695,7 +4035,7 @@ func (x *NameCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NameCluster.ProtoReflect.Descriptor instead.
 func (*NameCluster) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{35}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *NameCluster) GetId() string {
@@ -3719,6 +4059,13 @@ func (x *NameCluster) GetAuth() Auth {
 	return Auth_AUTH_UNSPECIFIED
 }
 
+func (x *NameCluster) GetReservePercent() int32 {
+	if x != nil {
+		return x.ReservePercent
+	}
+	return 0
+}
+
 // ForgetNode drops the record of a node that was removed, and remembers its id among the removed: SetNode of it is refused until then 1,024 others
 // were removed after it. Since rules 4.
 type ForgetNode struct {
@@ -3730,7 +4077,7 @@ type ForgetNode struct {
 
 func (x *ForgetNode) Reset() {
 	*x = ForgetNode{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[36]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3742,7 +4089,7 @@ func (x *ForgetNode) String() string {
 func (*ForgetNode) ProtoMessage() {}
 
 func (x *ForgetNode) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[36]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3755,7 +4102,7 @@ func (x *ForgetNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetNode.ProtoReflect.Descriptor instead.
 func (*ForgetNode) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{36}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *ForgetNode) GetId() string {
@@ -3795,7 +4142,7 @@ type Schedule struct {
 
 func (x *Schedule) Reset() {
 	*x = Schedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[37]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3807,7 +4154,7 @@ func (x *Schedule) String() string {
 func (*Schedule) ProtoMessage() {}
 
 func (x *Schedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[37]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3820,7 +4167,7 @@ func (x *Schedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Schedule.ProtoReflect.Descriptor instead.
 func (*Schedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{37}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Schedule) GetName() string {
@@ -3942,7 +4289,7 @@ type Passed struct {
 
 func (x *Passed) Reset() {
 	*x = Passed{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[38]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3954,7 +4301,7 @@ func (x *Passed) String() string {
 func (*Passed) ProtoMessage() {}
 
 func (x *Passed) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[38]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3967,7 +4314,7 @@ func (x *Passed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Passed.ProtoReflect.Descriptor instead.
 func (*Passed) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{38}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Passed) GetCount() int64 {
@@ -4021,7 +4368,7 @@ type PutSchedule struct {
 
 func (x *PutSchedule) Reset() {
 	*x = PutSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[39]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4033,7 +4380,7 @@ func (x *PutSchedule) String() string {
 func (*PutSchedule) ProtoMessage() {}
 
 func (x *PutSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[39]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4046,7 +4393,7 @@ func (x *PutSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutSchedule.ProtoReflect.Descriptor instead.
 func (*PutSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{39}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *PutSchedule) GetSchedule() *Schedule {
@@ -4115,7 +4462,7 @@ type DeleteSchedule struct {
 
 func (x *DeleteSchedule) Reset() {
 	*x = DeleteSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[40]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4127,7 +4474,7 @@ func (x *DeleteSchedule) String() string {
 func (*DeleteSchedule) ProtoMessage() {}
 
 func (x *DeleteSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[40]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4140,7 +4487,7 @@ func (x *DeleteSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSchedule.ProtoReflect.Descriptor instead.
 func (*DeleteSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{40}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *DeleteSchedule) GetName() string {
@@ -4166,7 +4513,7 @@ type PauseSchedule struct {
 
 func (x *PauseSchedule) Reset() {
 	*x = PauseSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[41]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4178,7 +4525,7 @@ func (x *PauseSchedule) String() string {
 func (*PauseSchedule) ProtoMessage() {}
 
 func (x *PauseSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[41]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4191,7 +4538,7 @@ func (x *PauseSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseSchedule.ProtoReflect.Descriptor instead.
 func (*PauseSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{41}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *PauseSchedule) GetName() string {
@@ -4215,7 +4562,7 @@ type ResumeSchedule struct {
 
 func (x *ResumeSchedule) Reset() {
 	*x = ResumeSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[42]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4227,7 +4574,7 @@ func (x *ResumeSchedule) String() string {
 func (*ResumeSchedule) ProtoMessage() {}
 
 func (x *ResumeSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[42]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4240,7 +4587,7 @@ func (x *ResumeSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeSchedule.ProtoReflect.Descriptor instead.
 func (*ResumeSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{42}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ResumeSchedule) GetName() string {
@@ -4288,7 +4635,7 @@ type TriggerSchedule struct {
 
 func (x *TriggerSchedule) Reset() {
 	*x = TriggerSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[43]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4300,7 +4647,7 @@ func (x *TriggerSchedule) String() string {
 func (*TriggerSchedule) ProtoMessage() {}
 
 func (x *TriggerSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[43]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4313,7 +4660,7 @@ func (x *TriggerSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TriggerSchedule.ProtoReflect.Descriptor instead.
 func (*TriggerSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{43}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *TriggerSchedule) GetName() string {
@@ -4338,7 +4685,7 @@ type BackfillSchedule struct {
 
 func (x *BackfillSchedule) Reset() {
 	*x = BackfillSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[44]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4350,7 +4697,7 @@ func (x *BackfillSchedule) String() string {
 func (*BackfillSchedule) ProtoMessage() {}
 
 func (x *BackfillSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[44]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4363,7 +4710,7 @@ func (x *BackfillSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackfillSchedule.ProtoReflect.Descriptor instead.
 func (*BackfillSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{44}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *BackfillSchedule) GetName() string {
@@ -4411,7 +4758,7 @@ type Fire struct {
 
 func (x *Fire) Reset() {
 	*x = Fire{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[45]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4423,7 +4770,7 @@ func (x *Fire) String() string {
 func (*Fire) ProtoMessage() {}
 
 func (x *Fire) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[45]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4436,7 +4783,7 @@ func (x *Fire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fire.ProtoReflect.Descriptor instead.
 func (*Fire) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{45}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Fire) GetDues() []*Due {
@@ -4469,7 +4816,7 @@ type Due struct {
 
 func (x *Due) Reset() {
 	*x = Due{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[46]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4481,7 +4828,7 @@ func (x *Due) String() string {
 func (*Due) ProtoMessage() {}
 
 func (x *Due) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[46]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4494,7 +4841,7 @@ func (x *Due) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Due.ProtoReflect.Descriptor instead.
 func (*Due) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{46}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Due) GetSchedule() uint64 {
@@ -4578,7 +4925,7 @@ type Secret struct {
 
 func (x *Secret) Reset() {
 	*x = Secret{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[47]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4590,7 +4937,7 @@ func (x *Secret) String() string {
 func (*Secret) ProtoMessage() {}
 
 func (x *Secret) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[47]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4603,7 +4950,7 @@ func (x *Secret) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Secret.ProtoReflect.Descriptor instead.
 func (*Secret) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{47}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Secret) GetHash() []byte {
@@ -4668,15 +5015,22 @@ type ApiKey struct {
 	CreatedMs int64     `protobuf:"varint,13,opt,name=created_ms,json=createdMs,proto3" json:"created_ms,omitempty"`
 	CreatedBy string    `protobuf:"bytes,14,opt,name=created_by,json=createdBy,proto3" json:"created_by,omitempty"`
 	// last_used_ms is brought up to date now and then.
-	LastUsedMs    int64  `protobuf:"varint,15,opt,name=last_used_ms,json=lastUsedMs,proto3" json:"last_used_ms,omitempty"`
-	Revision      uint64 `protobuf:"varint,16,opt,name=revision,proto3" json:"revision,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	LastUsedMs int64  `protobuf:"varint,15,opt,name=last_used_ms,json=lastUsedMs,proto3" json:"last_used_ms,omitempty"`
+	Revision   uint64 `protobuf:"varint,16,opt,name=revision,proto3" json:"revision,omitempty"`
+	// prefix of the names of all queues, users, schedules, coordinators and workers of this key. The admin sets it, and the quota. Since rules 8,
+	// as what follows.
+	Prefix string    `protobuf:"bytes,17,opt,name=prefix,proto3" json:"prefix,omitempty"`
+	Quota  *KeyQuota `protobuf:"bytes,18,opt,name=quota,proto3" json:"quota,omitempty"`
+	// new_users were introduced in the minute that began at new_users_since_ms. Counted only under max_new_users_per_minute.
+	NewUsers        int64 `protobuf:"varint,19,opt,name=new_users,json=newUsers,proto3" json:"new_users,omitempty"`
+	NewUsersSinceMs int64 `protobuf:"varint,20,opt,name=new_users_since_ms,json=newUsersSinceMs,proto3" json:"new_users_since_ms,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ApiKey) Reset() {
 	*x = ApiKey{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[48]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4688,7 +5042,7 @@ func (x *ApiKey) String() string {
 func (*ApiKey) ProtoMessage() {}
 
 func (x *ApiKey) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[48]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4701,7 +5055,7 @@ func (x *ApiKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApiKey.ProtoReflect.Descriptor instead.
 func (*ApiKey) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{48}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *ApiKey) GetName() string {
@@ -4816,6 +5170,135 @@ func (x *ApiKey) GetRevision() uint64 {
 	return 0
 }
 
+func (x *ApiKey) GetPrefix() string {
+	if x != nil {
+		return x.Prefix
+	}
+	return ""
+}
+
+func (x *ApiKey) GetQuota() *KeyQuota {
+	if x != nil {
+		return x.Quota
+	}
+	return nil
+}
+
+func (x *ApiKey) GetNewUsers() int64 {
+	if x != nil {
+		return x.NewUsers
+	}
+	return 0
+}
+
+func (x *ApiKey) GetNewUsersSinceMs() int64 {
+	if x != nil {
+		return x.NewUsersSinceMs
+	}
+	return 0
+}
+
+// KeyQuota has the fields of the API's KeyQuota; 0: no limit.
+type KeyQuota struct {
+	state                protoimpl.MessageState `protogen:"open.v1"`
+	MaxJobs              int64                  `protobuf:"varint,1,opt,name=max_jobs,json=maxJobs,proto3" json:"max_jobs,omitempty"`
+	MaxBytes             int64                  `protobuf:"varint,2,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
+	MaxIdempotencyKeys   int64                  `protobuf:"varint,3,opt,name=max_idempotency_keys,json=maxIdempotencyKeys,proto3" json:"max_idempotency_keys,omitempty"`
+	MaxQueues            int64                  `protobuf:"varint,4,opt,name=max_queues,json=maxQueues,proto3" json:"max_queues,omitempty"`
+	MaxSchedules         int64                  `protobuf:"varint,5,opt,name=max_schedules,json=maxSchedules,proto3" json:"max_schedules,omitempty"`
+	MaxSessions          int64                  `protobuf:"varint,6,opt,name=max_sessions,json=maxSessions,proto3" json:"max_sessions,omitempty"`
+	MaxUsers             int64                  `protobuf:"varint,7,opt,name=max_users,json=maxUsers,proto3" json:"max_users,omitempty"`
+	MaxNewUsersPerMinute int64                  `protobuf:"varint,8,opt,name=max_new_users_per_minute,json=maxNewUsersPerMinute,proto3" json:"max_new_users_per_minute,omitempty"`
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
+}
+
+func (x *KeyQuota) Reset() {
+	*x = KeyQuota{}
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[51]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeyQuota) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeyQuota) ProtoMessage() {}
+
+func (x *KeyQuota) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[51]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeyQuota.ProtoReflect.Descriptor instead.
+func (*KeyQuota) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{51}
+}
+
+func (x *KeyQuota) GetMaxJobs() int64 {
+	if x != nil {
+		return x.MaxJobs
+	}
+	return 0
+}
+
+func (x *KeyQuota) GetMaxBytes() int64 {
+	if x != nil {
+		return x.MaxBytes
+	}
+	return 0
+}
+
+func (x *KeyQuota) GetMaxIdempotencyKeys() int64 {
+	if x != nil {
+		return x.MaxIdempotencyKeys
+	}
+	return 0
+}
+
+func (x *KeyQuota) GetMaxQueues() int64 {
+	if x != nil {
+		return x.MaxQueues
+	}
+	return 0
+}
+
+func (x *KeyQuota) GetMaxSchedules() int64 {
+	if x != nil {
+		return x.MaxSchedules
+	}
+	return 0
+}
+
+func (x *KeyQuota) GetMaxSessions() int64 {
+	if x != nil {
+		return x.MaxSessions
+	}
+	return 0
+}
+
+func (x *KeyQuota) GetMaxUsers() int64 {
+	if x != nil {
+		return x.MaxUsers
+	}
+	return 0
+}
+
+func (x *KeyQuota) GetMaxNewUsersPerMinute() int64 {
+	if x != nil {
+		return x.MaxNewUsersPerMinute
+	}
+	return 0
+}
+
 // PutKey makes a key or changes what it may do, and may give it another secret.
 type PutKey struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4834,7 +5317,7 @@ type PutKey struct {
 
 func (x *PutKey) Reset() {
 	*x = PutKey{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[49]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4846,7 +5329,7 @@ func (x *PutKey) String() string {
 func (*PutKey) ProtoMessage() {}
 
 func (x *PutKey) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[49]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4859,7 +5342,7 @@ func (x *PutKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutKey.ProtoReflect.Descriptor instead.
 func (*PutKey) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{49}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *PutKey) GetKey() *ApiKey {
@@ -4909,7 +5392,7 @@ type RevokeKey struct {
 
 func (x *RevokeKey) Reset() {
 	*x = RevokeKey{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[50]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4921,7 +5404,7 @@ func (x *RevokeKey) String() string {
 func (*RevokeKey) ProtoMessage() {}
 
 func (x *RevokeKey) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[50]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4934,7 +5417,7 @@ func (x *RevokeKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeKey.ProtoReflect.Descriptor instead.
 func (*RevokeKey) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{50}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *RevokeKey) GetName() string {
@@ -4961,7 +5444,7 @@ type UseKeys struct {
 
 func (x *UseKeys) Reset() {
 	*x = UseKeys{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[51]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4973,7 +5456,7 @@ func (x *UseKeys) String() string {
 func (*UseKeys) ProtoMessage() {}
 
 func (x *UseKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[51]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4986,7 +5469,7 @@ func (x *UseKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UseKeys.ProtoReflect.Descriptor instead.
 func (*UseKeys) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{51}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *UseKeys) GetUses() []*KeyUse {
@@ -5006,7 +5489,7 @@ type KeyUse struct {
 
 func (x *KeyUse) Reset() {
 	*x = KeyUse{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[52]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5018,7 +5501,7 @@ func (x *KeyUse) String() string {
 func (*KeyUse) ProtoMessage() {}
 
 func (x *KeyUse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[52]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5031,7 +5514,7 @@ func (x *KeyUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyUse.ProtoReflect.Descriptor instead.
 func (*KeyUse) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{52}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *KeyUse) GetName() string {
@@ -5059,7 +5542,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[53]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5071,7 +5554,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[53]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5084,7 +5567,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{53}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Note) GetAction() string {
@@ -5110,7 +5593,7 @@ type Checkpoint struct {
 
 func (x *Checkpoint) Reset() {
 	*x = Checkpoint{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[54]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5122,7 +5605,7 @@ func (x *Checkpoint) String() string {
 func (*Checkpoint) ProtoMessage() {}
 
 func (x *Checkpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[54]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5135,7 +5618,7 @@ func (x *Checkpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Checkpoint.ProtoReflect.Descriptor instead.
 func (*Checkpoint) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{54}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{57}
 }
 
 // Result is the machine's answer to one command. It is stored as it is and given again to a repeated call, so
@@ -5162,6 +5645,7 @@ type Result struct {
 	//	*Result_Schedule
 	//	*Result_Fire
 	//	*Result_Key
+	//	*Result_User
 	Value isResult_Value `protobuf_oneof:"value"`
 	// index and place of the log entry that decided this answer; a repeated call gets those of the first.
 	Index         uint64 `protobuf:"varint,13,opt,name=index,proto3" json:"index,omitempty"`
@@ -5172,7 +5656,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[55]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5184,7 +5668,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[55]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5197,7 +5681,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{55}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Result) GetRefusal() *Refusal {
@@ -5358,6 +5842,15 @@ func (x *Result) GetKey() *KeyResult {
 	return nil
 }
 
+func (x *Result) GetUser() *UserSettings {
+	if x != nil {
+		if x, ok := x.Value.(*Result_User); ok {
+			return x.User
+		}
+	}
+	return nil
+}
+
 func (x *Result) GetIndex() uint64 {
 	if x != nil {
 		return x.Index
@@ -5440,6 +5933,10 @@ type Result_Key struct {
 	Key *KeyResult `protobuf:"bytes,19,opt,name=key,proto3,oneof"`
 }
 
+type Result_User struct {
+	User *UserSettings `protobuf:"bytes,20,opt,name=user,proto3,oneof"`
+}
+
 func (*Result_Session) isResult_Value() {}
 
 func (*Result_Enqueue) isResult_Value() {}
@@ -5472,6 +5969,8 @@ func (*Result_Fire) isResult_Value() {}
 
 func (*Result_Key) isResult_Value() {}
 
+func (*Result_User) isResult_Value() {}
+
 type Refusal struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Reason Reason                 `protobuf:"varint,1,opt,name=reason,proto3,enum=fairlane.log.v1.Reason" json:"reason,omitempty"`
@@ -5483,7 +5982,7 @@ type Refusal struct {
 
 func (x *Refusal) Reset() {
 	*x = Refusal{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[56]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5495,7 +5994,7 @@ func (x *Refusal) String() string {
 func (*Refusal) ProtoMessage() {}
 
 func (x *Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[56]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5508,7 +6007,7 @@ func (x *Refusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
 func (*Refusal) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{56}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Refusal) GetReason() Reason {
@@ -5535,7 +6034,7 @@ type Param struct {
 
 func (x *Param) Reset() {
 	*x = Param{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[57]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5547,7 +6046,7 @@ func (x *Param) String() string {
 func (*Param) ProtoMessage() {}
 
 func (x *Param) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[57]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5560,7 +6059,7 @@ func (x *Param) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Param.ProtoReflect.Descriptor instead.
 func (*Param) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{57}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Param) GetKey() string {
@@ -5585,14 +6084,17 @@ type SessionResult struct {
 	Lanes       []*Lane                `protobuf:"bytes,4,rep,name=lanes,proto3" json:"lanes,omitempty"`
 	HeartbeatMs int64                  `protobuf:"varint,5,opt,name=heartbeat_ms,json=heartbeatMs,proto3" json:"heartbeat_ms,omitempty"`
 	// by_kind: the worker gets jobs of the kinds that it named alone.
-	ByKind        bool `protobuf:"varint,6,opt,name=by_kind,json=byKind,proto3" json:"by_kind,omitempty"`
+	ByKind bool `protobuf:"varint,6,opt,name=by_kind,json=byKind,proto3" json:"by_kind,omitempty"`
+	// memory_bytes and resources are those of the Register. Since rules 8.
+	MemoryBytes   uint64 `protobuf:"varint,7,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
+	Resources     string `protobuf:"bytes,8,opt,name=resources,proto3" json:"resources,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SessionResult) Reset() {
 	*x = SessionResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[58]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5604,7 +6106,7 @@ func (x *SessionResult) String() string {
 func (*SessionResult) ProtoMessage() {}
 
 func (x *SessionResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[58]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5617,7 +6119,7 @@ func (x *SessionResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionResult.ProtoReflect.Descriptor instead.
 func (*SessionResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{58}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *SessionResult) GetSession() uint64 {
@@ -5662,6 +6164,20 @@ func (x *SessionResult) GetByKind() bool {
 	return false
 }
 
+func (x *SessionResult) GetMemoryBytes() uint64 {
+	if x != nil {
+		return x.MemoryBytes
+	}
+	return 0
+}
+
+func (x *SessionResult) GetResources() string {
+	if x != nil {
+		return x.Resources
+	}
+	return ""
+}
+
 type EnqueueResult struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Outcomes      []*EnqueueOutcome      `protobuf:"bytes,1,rep,name=outcomes,proto3" json:"outcomes,omitempty"`
@@ -5671,7 +6187,7 @@ type EnqueueResult struct {
 
 func (x *EnqueueResult) Reset() {
 	*x = EnqueueResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[59]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5683,7 +6199,7 @@ func (x *EnqueueResult) String() string {
 func (*EnqueueResult) ProtoMessage() {}
 
 func (x *EnqueueResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[59]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5696,7 +6212,7 @@ func (x *EnqueueResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueResult.ProtoReflect.Descriptor instead.
 func (*EnqueueResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{59}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *EnqueueResult) GetOutcomes() []*EnqueueOutcome {
@@ -5717,7 +6233,7 @@ type EnqueueOutcome struct {
 
 func (x *EnqueueOutcome) Reset() {
 	*x = EnqueueOutcome{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[60]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5729,7 +6245,7 @@ func (x *EnqueueOutcome) String() string {
 func (*EnqueueOutcome) ProtoMessage() {}
 
 func (x *EnqueueOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[60]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5742,7 +6258,7 @@ func (x *EnqueueOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueOutcome.ProtoReflect.Descriptor instead.
 func (*EnqueueOutcome) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{60}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *EnqueueOutcome) GetJob() uint64 {
@@ -5783,7 +6299,7 @@ type ClaimResult struct {
 
 func (x *ClaimResult) Reset() {
 	*x = ClaimResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[61]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5795,7 +6311,7 @@ func (x *ClaimResult) String() string {
 func (*ClaimResult) ProtoMessage() {}
 
 func (x *ClaimResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[61]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5808,7 +6324,7 @@ func (x *ClaimResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimResult.ProtoReflect.Descriptor instead.
 func (*ClaimResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{61}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *ClaimResult) GetRefusal() *Refusal {
@@ -5878,7 +6394,7 @@ type HeartbeatResult struct {
 
 func (x *HeartbeatResult) Reset() {
 	*x = HeartbeatResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[62]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5890,7 +6406,7 @@ func (x *HeartbeatResult) String() string {
 func (*HeartbeatResult) ProtoMessage() {}
 
 func (x *HeartbeatResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[62]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5903,7 +6419,7 @@ func (x *HeartbeatResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatResult.ProtoReflect.Descriptor instead.
 func (*HeartbeatResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{62}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *HeartbeatResult) GetStatuses() []ClaimStatus {
@@ -5939,7 +6455,7 @@ type FinishResult struct {
 
 func (x *FinishResult) Reset() {
 	*x = FinishResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[63]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5951,7 +6467,7 @@ func (x *FinishResult) String() string {
 func (*FinishResult) ProtoMessage() {}
 
 func (x *FinishResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[63]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5964,7 +6480,7 @@ func (x *FinishResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishResult.ProtoReflect.Descriptor instead.
 func (*FinishResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{63}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *FinishResult) GetRefusal() *Refusal {
@@ -6004,7 +6520,7 @@ type ReleaseResult struct {
 
 func (x *ReleaseResult) Reset() {
 	*x = ReleaseResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[64]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6016,7 +6532,7 @@ func (x *ReleaseResult) String() string {
 func (*ReleaseResult) ProtoMessage() {}
 
 func (x *ReleaseResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[64]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6029,7 +6545,7 @@ func (x *ReleaseResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseResult.ProtoReflect.Descriptor instead.
 func (*ReleaseResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{64}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ReleaseResult) GetStatuses() []ClaimStatus {
@@ -6049,7 +6565,7 @@ type CancelResult struct {
 
 func (x *CancelResult) Reset() {
 	*x = CancelResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[65]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6061,7 +6577,7 @@ func (x *CancelResult) String() string {
 func (*CancelResult) ProtoMessage() {}
 
 func (x *CancelResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[65]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6074,7 +6590,7 @@ func (x *CancelResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelResult.ProtoReflect.Descriptor instead.
 func (*CancelResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{65}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *CancelResult) GetCancelled() bool {
@@ -6100,7 +6616,7 @@ type RetryResult struct {
 
 func (x *RetryResult) Reset() {
 	*x = RetryResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[66]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6112,7 +6628,7 @@ func (x *RetryResult) String() string {
 func (*RetryResult) ProtoMessage() {}
 
 func (x *RetryResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[66]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6125,7 +6641,7 @@ func (x *RetryResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryResult.ProtoReflect.Descriptor instead.
 func (*RetryResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{66}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *RetryResult) GetJob() uint64 {
@@ -6144,7 +6660,7 @@ type OutputResult struct {
 
 func (x *OutputResult) Reset() {
 	*x = OutputResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[67]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6156,7 +6672,7 @@ func (x *OutputResult) String() string {
 func (*OutputResult) ProtoMessage() {}
 
 func (x *OutputResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[67]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6169,7 +6685,7 @@ func (x *OutputResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputResult.ProtoReflect.Descriptor instead.
 func (*OutputResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{67}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *OutputResult) GetStatuses() []*OutputStatus {
@@ -6192,7 +6708,7 @@ type OutputStatus struct {
 
 func (x *OutputStatus) Reset() {
 	*x = OutputStatus{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[68]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6204,7 +6720,7 @@ func (x *OutputStatus) String() string {
 func (*OutputStatus) ProtoMessage() {}
 
 func (x *OutputStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[68]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6217,7 +6733,7 @@ func (x *OutputStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputStatus.ProtoReflect.Descriptor instead.
 func (*OutputStatus) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{68}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *OutputStatus) GetStatus() ClaimStatus {
@@ -6250,7 +6766,7 @@ type ManyResult struct {
 
 func (x *ManyResult) Reset() {
 	*x = ManyResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[69]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6262,7 +6778,7 @@ func (x *ManyResult) String() string {
 func (*ManyResult) ProtoMessage() {}
 
 func (x *ManyResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[69]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6275,7 +6791,7 @@ func (x *ManyResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManyResult.ProtoReflect.Descriptor instead.
 func (*ManyResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{69}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *ManyResult) GetOutcomes() []*ManyOutcome {
@@ -6300,7 +6816,7 @@ type ManyOutcome struct {
 
 func (x *ManyOutcome) Reset() {
 	*x = ManyOutcome{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[70]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6312,7 +6828,7 @@ func (x *ManyOutcome) String() string {
 func (*ManyOutcome) ProtoMessage() {}
 
 func (x *ManyOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[70]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6325,7 +6841,7 @@ func (x *ManyOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManyOutcome.ProtoReflect.Descriptor instead.
 func (*ManyOutcome) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{70}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *ManyOutcome) GetJob() uint64 {
@@ -6381,7 +6897,7 @@ type ScheduleResult struct {
 
 func (x *ScheduleResult) Reset() {
 	*x = ScheduleResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[71]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6393,7 +6909,7 @@ func (x *ScheduleResult) String() string {
 func (*ScheduleResult) ProtoMessage() {}
 
 func (x *ScheduleResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[71]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6406,7 +6922,7 @@ func (x *ScheduleResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleResult.ProtoReflect.Descriptor instead.
 func (*ScheduleResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{71}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ScheduleResult) GetSchedule() uint64 {
@@ -6467,7 +6983,7 @@ type FireResult struct {
 
 func (x *FireResult) Reset() {
 	*x = FireResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[72]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6479,7 +6995,7 @@ func (x *FireResult) String() string {
 func (*FireResult) ProtoMessage() {}
 
 func (x *FireResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[72]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6492,7 +7008,7 @@ func (x *FireResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FireResult.ProtoReflect.Descriptor instead.
 func (*FireResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{72}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *FireResult) GetStatuses() []FireStatus {
@@ -6513,7 +7029,7 @@ type KeyResult struct {
 
 func (x *KeyResult) Reset() {
 	*x = KeyResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[73]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6525,7 +7041,7 @@ func (x *KeyResult) String() string {
 func (*KeyResult) ProtoMessage() {}
 
 func (x *KeyResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[73]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6538,7 +7054,7 @@ func (x *KeyResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyResult.ProtoReflect.Descriptor instead.
 func (*KeyResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{73}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *KeyResult) GetKey() *ApiKey {
@@ -6564,7 +7080,7 @@ type QueueResult struct {
 
 func (x *QueueResult) Reset() {
 	*x = QueueResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[74]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6576,7 +7092,7 @@ func (x *QueueResult) String() string {
 func (*QueueResult) ProtoMessage() {}
 
 func (x *QueueResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[74]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6589,7 +7105,7 @@ func (x *QueueResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueResult.ProtoReflect.Descriptor instead.
 func (*QueueResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{74}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *QueueResult) GetQueue() *Queue {
@@ -6608,7 +7124,7 @@ type SettingsResult struct {
 
 func (x *SettingsResult) Reset() {
 	*x = SettingsResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[75]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6620,7 +7136,7 @@ func (x *SettingsResult) String() string {
 func (*SettingsResult) ProtoMessage() {}
 
 func (x *SettingsResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[75]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6633,7 +7149,7 @@ func (x *SettingsResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingsResult.ProtoReflect.Descriptor instead.
 func (*SettingsResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{75}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *SettingsResult) GetSettings() *Settings {
@@ -6652,7 +7168,7 @@ type DrainResult struct {
 
 func (x *DrainResult) Reset() {
 	*x = DrainResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[76]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6664,7 +7180,7 @@ func (x *DrainResult) String() string {
 func (*DrainResult) ProtoMessage() {}
 
 func (x *DrainResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[76]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6677,7 +7193,7 @@ func (x *DrainResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainResult.ProtoReflect.Descriptor instead.
 func (*DrainResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{76}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *DrainResult) GetRunning() uint32 {
@@ -6728,15 +7244,19 @@ type Job struct {
 	FireMs     int64     `protobuf:"varint,33,opt,name=fire_ms,json=fireMs,proto3" json:"fire_ms,omitempty"`
 	FireCause  FireCause `protobuf:"varint,34,opt,name=fire_cause,json=fireCause,proto3,enum=fairlane.log.v1.FireCause" json:"fire_cause,omitempty"`
 	// by whom it was enqueued, as Command.by; cancelled_by whom. Since rules 7.
-	By            string `protobuf:"bytes,35,opt,name=by,proto3" json:"by,omitempty"`
-	CancelledBy   string `protobuf:"bytes,36,opt,name=cancelled_by,json=cancelledBy,proto3" json:"cancelled_by,omitempty"`
+	By          string `protobuf:"bytes,35,opt,name=by,proto3" json:"by,omitempty"`
+	CancelledBy string `protobuf:"bytes,36,opt,name=cancelled_by,json=cancelledBy,proto3" json:"cancelled_by,omitempty"`
+	// rounding says how memory_bytes are counted. Since rules 8, as what follows.
+	Rounding Rounding `protobuf:"varint,37,opt,name=rounding,proto3,enum=fairlane.log.v1.Rounding" json:"rounding,omitempty"`
+	// start_by_ms on the wall clock: no attempt starts from then on; 0: no deadline.
+	StartByMs     int64 `protobuf:"varint,38,opt,name=start_by_ms,json=startByMs,proto3" json:"start_by_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[77]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6748,7 +7268,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[77]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6761,7 +7281,7 @@ func (x *Job) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job.ProtoReflect.Descriptor instead.
 func (*Job) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{77}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *Job) GetId() uint64 {
@@ -7016,6 +7536,20 @@ func (x *Job) GetCancelledBy() string {
 	return ""
 }
 
+func (x *Job) GetRounding() Rounding {
+	if x != nil {
+		return x.Rounding
+	}
+	return Rounding_ROUNDING_UNSPECIFIED
+}
+
+func (x *Job) GetStartByMs() int64 {
+	if x != nil {
+		return x.StartByMs
+	}
+	return 0
+}
+
 type Queue struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -7028,7 +7562,7 @@ type Queue struct {
 
 func (x *Queue) Reset() {
 	*x = Queue{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[78]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7040,7 +7574,7 @@ func (x *Queue) String() string {
 func (*Queue) ProtoMessage() {}
 
 func (x *Queue) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[78]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7053,7 +7587,7 @@ func (x *Queue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Queue.ProtoReflect.Descriptor instead.
 func (*Queue) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{78}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Queue) GetName() string {
@@ -7099,7 +7633,7 @@ type Counts struct {
 
 func (x *Counts) Reset() {
 	*x = Counts{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[79]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7111,7 +7645,7 @@ func (x *Counts) String() string {
 func (*Counts) ProtoMessage() {}
 
 func (x *Counts) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[79]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7124,7 +7658,7 @@ func (x *Counts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Counts.ProtoReflect.Descriptor instead.
 func (*Counts) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{79}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Counts) GetScheduled() int64 {
@@ -7188,7 +7722,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\n" +
 	"leadership\x18\x04 \x01(\x06R\n" +
 	"leadership\x124\n" +
-	"\bcommands\x18\x05 \x03(\v2\x18.fairlane.log.v1.CommandR\bcommands\"\x93\x10\n" +
+	"\bcommands\x18\x05 \x03(\v2\x18.fairlane.log.v1.CommandR\bcommands\"\xca\x10\n" +
 	"\aCommand\x12/\n" +
 	"\x06repeat\x18\x01 \x01(\v2\x17.fairlane.log.v1.RepeatR\x06repeat\x127\n" +
 	"\bregister\x18\x02 \x01(\v2\x19.fairlane.log.v1.RegisterH\x00R\bregister\x12A\n" +
@@ -7232,17 +7766,19 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\n" +
 	"revoke_key\x18! \x01(\v2\x1a.fairlane.log.v1.RevokeKeyH\x00R\trevokeKey\x125\n" +
 	"\buse_keys\x18\" \x01(\v2\x18.fairlane.log.v1.UseKeysH\x00R\auseKeys\x12+\n" +
-	"\x04note\x18# \x01(\v2\x15.fairlane.log.v1.NoteH\x00R\x04note\x12\x0e\n" +
+	"\x04note\x18# \x01(\v2\x15.fairlane.log.v1.NoteH\x00R\x04note\x125\n" +
+	"\bset_user\x18$ \x01(\v2\x18.fairlane.log.v1.SetUserH\x00R\asetUser\x12\x0e\n" +
 	"\x02by\x18\x1f \x01(\tR\x02byB\x04\n" +
 	"\x02op\"R\n" +
 	"\x06Repeat\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\x12\x16\n" +
-	"\x06lowest\x18\x03 \x01(\x04R\x06lowest\"U\n" +
+	"\x06lowest\x18\x03 \x01(\x04R\x06lowest\"|\n" +
 	"\x04Lane\x12\x14\n" +
 	"\x05chain\x18\x01 \x03(\tR\x05chain\x12\x14\n" +
 	"\x05slots\x18\x02 \x01(\rR\x05slots\x12!\n" +
-	"\fmemory_bytes\x18\x03 \x01(\x04R\vmemoryBytes\"\xac\x01\n" +
+	"\fmemory_bytes\x18\x03 \x01(\x04R\vmemoryBytes\x12%\n" +
+	"\x0ereserved_bytes\x18\x04 \x01(\x04R\rreservedBytes\"\xed\x01\n" +
 	"\bRegister\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\x06R\x05nonce\x12+\n" +
@@ -7250,7 +7786,9 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\vformer_gone\x18\x04 \x01(\bR\n" +
 	"formerGone\x12\x12\n" +
 	"\x04user\x18\x05 \x01(\tR\x04user\x12\x14\n" +
-	"\x05kinds\x18\x06 \x03(\tR\x05kinds\"7\n" +
+	"\x05kinds\x18\x06 \x03(\tR\x05kinds\x12!\n" +
+	"\fmemory_bytes\x18\a \x01(\x04R\vmemoryBytes\x12\x1c\n" +
+	"\tresources\x18\b \x01(\tR\tresources\"7\n" +
 	"\vOpenSession\x12\x14\n" +
 	"\x05nonce\x18\x01 \x01(\x06R\x05nonce\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\"I\n" +
@@ -7260,7 +7798,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x04undo\x18\x03 \x01(\bR\x04undo\"&\n" +
 	"\n" +
 	"Deregister\x12\x18\n" +
-	"\asession\x18\x01 \x01(\x04R\asession\"\xd0\x04\n" +
+	"\asession\x18\x01 \x01(\x04R\asession\"\xb6\x05\n" +
 	"\x06Limits\x12\x1e\n" +
 	"\blease_ms\x18\x01 \x01(\x03H\x00R\aleaseMs\x88\x01\x01\x12&\n" +
 	"\fheartbeat_ms\x18\x02 \x01(\x03H\x01R\vheartbeatMs\x88\x01\x01\x12&\n" +
@@ -7272,7 +7810,11 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"on_timeout\x18\a \x01(\x0e2\x1a.fairlane.log.v1.OnTimeoutH\x06R\tonTimeout\x88\x01\x01\x12!\n" +
 	"\n" +
 	"max_run_ms\x18\b \x01(\x03H\aR\bmaxRunMs\x88\x01\x01\x123\n" +
-	"\x13exclusion_window_ms\x18\t \x01(\x03H\bR\x11exclusionWindowMs\x88\x01\x01B\v\n" +
+	"\x13exclusion_window_ms\x18\t \x01(\x03H\bR\x11exclusionWindowMs\x88\x01\x01\x12\x19\n" +
+	"\x05needs\x18\n" +
+	" \x01(\tH\tR\x05needs\x88\x01\x01\x12+\n" +
+	"\x0fstart_within_ms\x18\v \x01(\x03H\n" +
+	"R\rstartWithinMs\x88\x01\x01B\v\n" +
 	"\t_lease_msB\x0f\n" +
 	"\r_heartbeat_msB\x0f\n" +
 	"\r_max_attemptsB\x13\n" +
@@ -7281,7 +7823,9 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x10_backoff_most_msB\r\n" +
 	"\v_on_timeoutB\r\n" +
 	"\v_max_run_msB\x16\n" +
-	"\x14_exclusion_window_ms\"/\n" +
+	"\x14_exclusion_window_msB\b\n" +
+	"\x06_needsB\x12\n" +
+	"\x10_start_within_ms\"/\n" +
 	"\x05Label\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value\"\xcd\x03\n" +
@@ -7358,7 +7902,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"CancelMany\x12\x12\n" +
 	"\x04jobs\x18\x01 \x03(\x04R\x04jobs\"\x1f\n" +
 	"\tRetryMany\x12\x12\n" +
-	"\x04jobs\x18\x01 \x03(\x04R\x04jobs\"\xf6\x02\n" +
+	"\x04jobs\x18\x01 \x03(\x04R\x04jobs\"\xf7\x06\n" +
 	"\rQueueSettings\x12.\n" +
 	"\x04mode\x18\x01 \x01(\x0e2\x15.fairlane.log.v1.ModeH\x00R\x04mode\x88\x01\x01\x12/\n" +
 	"\x06limits\x18\x02 \x01(\v2\x17.fairlane.log.v1.LimitsR\x06limits\x12$\n" +
@@ -7366,19 +7910,49 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"maxRunning\x88\x01\x01\x124\n" +
 	"\x14max_running_per_user\x18\x04 \x01(\x03H\x02R\x11maxRunningPerUser\x88\x01\x01\x12&\n" +
 	"\fretention_ms\x18\x05 \x01(\x03H\x03R\vretentionMs\x88\x01\x01\x12*\n" +
-	"\x0eretention_jobs\x18\x06 \x01(\x03H\x04R\rretentionJobs\x88\x01\x01B\a\n" +
+	"\x0eretention_jobs\x18\x06 \x01(\x03H\x04R\rretentionJobs\x88\x01\x01\x12'\n" +
+	"\rhold_after_ms\x18\a \x01(\x03H\x05R\vholdAfterMs\x88\x01\x01\x12/\n" +
+	"\x11worker_backoff_ms\x18\b \x01(\x03H\x06R\x0fworkerBackoffMs\x88\x01\x01\x12\x1e\n" +
+	"\bmax_jobs\x18\t \x01(\x03H\aR\amaxJobs\x88\x01\x01\x12 \n" +
+	"\tmax_bytes\x18\n" +
+	" \x01(\x03H\bR\bmaxBytes\x88\x01\x01\x120\n" +
+	"\x12max_run_ceiling_ms\x18\v \x01(\x03H\tR\x0fmaxRunCeilingMs\x88\x01\x01\x12-\n" +
+	"\x10lease_ceiling_ms\x18\f \x01(\x03H\n" +
+	"R\x0eleaseCeilingMs\x88\x01\x01\x125\n" +
+	"\x14max_attempts_ceiling\x18\r \x01(\x05H\vR\x12maxAttemptsCeiling\x88\x01\x01\x12.\n" +
+	"\x10priority_ceiling\x18\x0e \x01(\x05H\fR\x0fpriorityCeiling\x88\x01\x01B\a\n" +
 	"\x05_modeB\x0e\n" +
 	"\f_max_runningB\x17\n" +
 	"\x15_max_running_per_userB\x0f\n" +
 	"\r_retention_msB\x11\n" +
-	"\x0f_retention_jobs\"\x82\x01\n" +
+	"\x0f_retention_jobsB\x10\n" +
+	"\x0e_hold_after_msB\x14\n" +
+	"\x12_worker_backoff_msB\v\n" +
+	"\t_max_jobsB\f\n" +
+	"\n" +
+	"_max_bytesB\x15\n" +
+	"\x13_max_run_ceiling_msB\x13\n" +
+	"\x11_lease_ceiling_msB\x17\n" +
+	"\x15_max_attempts_ceilingB\x13\n" +
+	"\x11_priority_ceiling\"n\n" +
+	"\aSetUser\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x129\n" +
+	"\bsettings\x18\x02 \x01(\v2\x1d.fairlane.log.v1.UserSettingsR\bsettings\x12\x14\n" +
+	"\x05clear\x18\x03 \x01(\bR\x05clear\"k\n" +
+	"\fUserSettings\x12\x1e\n" +
+	"\bmax_jobs\x18\x01 \x01(\x03H\x00R\amaxJobs\x88\x01\x01\x12 \n" +
+	"\tmax_bytes\x18\x02 \x01(\x03H\x01R\bmaxBytes\x88\x01\x01B\v\n" +
+	"\t_max_jobsB\f\n" +
+	"\n" +
+	"_max_bytes\"\x82\x01\n" +
 	"\bSetQueue\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12:\n" +
 	"\bsettings\x18\x02 \x01(\v2\x1e.fairlane.log.v1.QueueSettingsR\bsettings\x12\x1b\n" +
 	"\x06paused\x18\x03 \x01(\bH\x00R\x06paused\x88\x01\x01B\t\n" +
 	"\a_paused\"!\n" +
 	"\vDeleteQueue\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\"\xd4\a\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"\xa7\n" +
+	"\n" +
 	"\bSettings\x12=\n" +
 	"\fdefault_mode\x18\x01 \x01(\x0e2\x15.fairlane.log.v1.ModeH\x00R\vdefaultMode\x88\x01\x01\x12\"\n" +
 	"\n" +
@@ -7399,7 +7973,12 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x14max_idempotency_keys\x18\r \x01(\x03H\vR\x12maxIdempotencyKeys\x88\x01\x01\x12-\n" +
 	"\x10max_output_bytes\x18\x0e \x01(\x03H\fR\x0emaxOutputBytes\x88\x01\x01\x12(\n" +
 	"\rmax_schedules\x18\x0f \x01(\x03H\rR\fmaxSchedules\x88\x01\x01\x12.\n" +
-	"\x04auth\x18\x10 \x01(\x0e2\x15.fairlane.log.v1.AuthH\x0eR\x04auth\x88\x01\x01B\x0f\n" +
+	"\x04auth\x18\x10 \x01(\x0e2\x15.fairlane.log.v1.AuthH\x0eR\x04auth\x88\x01\x01\x12'\n" +
+	"\rhold_after_ms\x18\x11 \x01(\x03H\x0fR\vholdAfterMs\x88\x01\x01\x12/\n" +
+	"\x11worker_backoff_ms\x18\x12 \x01(\x03H\x10R\x0fworkerBackoffMs\x88\x01\x01\x12.\n" +
+	"\x11max_jobs_per_user\x18\x13 \x01(\x03H\x11R\x0emaxJobsPerUser\x88\x01\x01\x120\n" +
+	"\x12max_bytes_per_user\x18\x14 \x01(\x03H\x12R\x0fmaxBytesPerUser\x88\x01\x01\x12,\n" +
+	"\x0freserve_percent\x18\x15 \x01(\x05H\x13R\x0ereservePercent\x88\x01\x01B\x0f\n" +
 	"\r_default_modeB\r\n" +
 	"\v_multi_userB\x10\n" +
 	"\x0e_create_queuesB\x0f\n" +
@@ -7415,7 +7994,12 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x15_max_idempotency_keysB\x13\n" +
 	"\x11_max_output_bytesB\x10\n" +
 	"\x0e_max_schedulesB\a\n" +
-	"\x05_auth\"D\n" +
+	"\x05_authB\x10\n" +
+	"\x0e_hold_after_msB\x14\n" +
+	"\x12_worker_backoff_msB\x14\n" +
+	"\x12_max_jobs_per_userB\x15\n" +
+	"\x13_max_bytes_per_userB\x12\n" +
+	"\x10_reserve_percent\"D\n" +
 	"\vSetSettings\x125\n" +
 	"\bsettings\x18\x01 \x01(\v2\x19.fairlane.log.v1.SettingsR\bsettings\"\xab\x01\n" +
 	"\aSetNode\x12\x0e\n" +
@@ -7427,11 +8011,12 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\ademoted\x18\x05 \x01(\bR\ademoted\x12\x1c\n" +
 	"\tsuccessor\x18\x06 \x01(\tR\tsuccessor\"!\n" +
 	"\bSetClock\x12\x15\n" +
-	"\x06now_ms\x18\x01 \x01(\x03R\x05nowMs\"\\\n" +
+	"\x06now_ms\x18\x01 \x01(\x03R\x05nowMs\"\x85\x01\n" +
 	"\vNameCluster\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12)\n" +
-	"\x04auth\x18\x03 \x01(\x0e2\x15.fairlane.log.v1.AuthR\x04auth\"\x1c\n" +
+	"\x04auth\x18\x03 \x01(\x0e2\x15.fairlane.log.v1.AuthR\x04auth\x12'\n" +
+	"\x0freserve_percent\x18\x04 \x01(\x05R\x0ereservePercent\"\x1c\n" +
 	"\n" +
 	"ForgetNode\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"\x94\x04\n" +
@@ -7505,7 +8090,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"created_ms\x18\x03 \x01(\x03R\tcreatedMs\x12\x1d\n" +
 	"\n" +
 	"expires_ms\x18\x04 \x01(\x03R\texpiresMs\x12\x18\n" +
-	"\asession\x18\x05 \x01(\bR\asession\"\xf7\x03\n" +
+	"\asession\x18\x05 \x01(\bR\asession\"\x8a\x05\n" +
 	"\x06ApiKey\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12+\n" +
 	"\x05roles\x18\x02 \x03(\x0e2\x15.fairlane.log.v1.RoleR\x05roles\x12\x14\n" +
@@ -7527,7 +8112,21 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"created_by\x18\x0e \x01(\tR\tcreatedBy\x12 \n" +
 	"\flast_used_ms\x18\x0f \x01(\x03R\n" +
 	"lastUsedMs\x12\x1a\n" +
-	"\brevision\x18\x10 \x01(\x04R\brevision\"\xd2\x01\n" +
+	"\brevision\x18\x10 \x01(\x04R\brevision\x12\x16\n" +
+	"\x06prefix\x18\x11 \x01(\tR\x06prefix\x12/\n" +
+	"\x05quota\x18\x12 \x01(\v2\x19.fairlane.log.v1.KeyQuotaR\x05quota\x12\x1b\n" +
+	"\tnew_users\x18\x13 \x01(\x03R\bnewUsers\x12+\n" +
+	"\x12new_users_since_ms\x18\x14 \x01(\x03R\x0fnewUsersSinceMs\"\xb0\x02\n" +
+	"\bKeyQuota\x12\x19\n" +
+	"\bmax_jobs\x18\x01 \x01(\x03R\amaxJobs\x12\x1b\n" +
+	"\tmax_bytes\x18\x02 \x01(\x03R\bmaxBytes\x120\n" +
+	"\x14max_idempotency_keys\x18\x03 \x01(\x03R\x12maxIdempotencyKeys\x12\x1d\n" +
+	"\n" +
+	"max_queues\x18\x04 \x01(\x03R\tmaxQueues\x12#\n" +
+	"\rmax_schedules\x18\x05 \x01(\x03R\fmaxSchedules\x12!\n" +
+	"\fmax_sessions\x18\x06 \x01(\x03R\vmaxSessions\x12\x1b\n" +
+	"\tmax_users\x18\a \x01(\x03R\bmaxUsers\x126\n" +
+	"\x18max_new_users_per_minute\x18\b \x01(\x03R\x14maxNewUsersPerMinute\"\xd2\x01\n" +
 	"\x06PutKey\x12)\n" +
 	"\x03key\x18\x01 \x01(\v2\x17.fairlane.log.v1.ApiKeyR\x03key\x12/\n" +
 	"\x06secret\x18\x02 \x01(\v2\x17.fairlane.log.v1.SecretR\x06secret\x12*\n" +
@@ -7548,7 +8147,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x06action\x18\x01 \x01(\tR\x06action\x12,\n" +
 	"\x05about\x18\x02 \x03(\v2\x16.fairlane.log.v1.ParamR\x05about\"\f\n" +
 	"\n" +
-	"Checkpoint\"\xfe\a\n" +
+	"Checkpoint\"\xb3\b\n" +
 	"\x06Result\x122\n" +
 	"\arefusal\x18\x01 \x01(\v2\x18.fairlane.log.v1.RefusalR\arefusal\x12:\n" +
 	"\asession\x18\x02 \x01(\v2\x1e.fairlane.log.v1.SessionResultH\x00R\asession\x12:\n" +
@@ -7567,7 +8166,8 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x04many\x18\x10 \x01(\v2\x1b.fairlane.log.v1.ManyResultH\x00R\x04many\x12=\n" +
 	"\bschedule\x18\x11 \x01(\v2\x1f.fairlane.log.v1.ScheduleResultH\x00R\bschedule\x121\n" +
 	"\x04fire\x18\x12 \x01(\v2\x1b.fairlane.log.v1.FireResultH\x00R\x04fire\x12.\n" +
-	"\x03key\x18\x13 \x01(\v2\x1a.fairlane.log.v1.KeyResultH\x00R\x03key\x12\x14\n" +
+	"\x03key\x18\x13 \x01(\v2\x1a.fairlane.log.v1.KeyResultH\x00R\x03key\x123\n" +
+	"\x04user\x18\x14 \x01(\v2\x1d.fairlane.log.v1.UserSettingsH\x00R\x04user\x12\x14\n" +
 	"\x05index\x18\r \x01(\x04R\x05index\x12\x14\n" +
 	"\x05place\x18\x0e \x01(\rR\x05placeB\a\n" +
 	"\x05value\"j\n" +
@@ -7576,14 +8176,16 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x06params\x18\x02 \x03(\v2\x16.fairlane.log.v1.ParamR\x06params\"/\n" +
 	"\x05Param\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value\"\xc6\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value\"\x87\x02\n" +
 	"\rSessionResult\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x16\n" +
 	"\x06fences\x18\x02 \x03(\x04R\x06fences\x12\x1a\n" +
 	"\bexisting\x18\x03 \x01(\bR\bexisting\x12+\n" +
 	"\x05lanes\x18\x04 \x03(\v2\x15.fairlane.log.v1.LaneR\x05lanes\x12!\n" +
 	"\fheartbeat_ms\x18\x05 \x01(\x03R\vheartbeatMs\x12\x17\n" +
-	"\aby_kind\x18\x06 \x01(\bR\x06byKind\"L\n" +
+	"\aby_kind\x18\x06 \x01(\bR\x06byKind\x12!\n" +
+	"\fmemory_bytes\x18\a \x01(\x04R\vmemoryBytes\x12\x1c\n" +
+	"\tresources\x18\b \x01(\tR\tresources\"L\n" +
 	"\rEnqueueResult\x12;\n" +
 	"\boutcomes\x18\x01 \x03(\v2\x1f.fairlane.log.v1.EnqueueOutcomeR\boutcomes\"z\n" +
 	"\x0eEnqueueOutcome\x12\x10\n" +
@@ -7650,7 +8252,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x0eSettingsResult\x125\n" +
 	"\bsettings\x18\x01 \x01(\v2\x19.fairlane.log.v1.SettingsR\bsettings\"'\n" +
 	"\vDrainResult\x12\x18\n" +
-	"\arunning\x18\x01 \x01(\rR\arunning\"\xce\b\n" +
+	"\arunning\x18\x01 \x01(\rR\arunning\"\xa5\t\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x14\n" +
@@ -7695,7 +8297,9 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\n" +
 	"fire_cause\x18\" \x01(\x0e2\x1a.fairlane.log.v1.FireCauseR\tfireCause\x12\x0e\n" +
 	"\x02by\x18# \x01(\tR\x02by\x12!\n" +
-	"\fcancelled_by\x18$ \x01(\tR\vcancelledBy\"\xa0\x01\n" +
+	"\fcancelled_by\x18$ \x01(\tR\vcancelledBy\x125\n" +
+	"\brounding\x18% \x01(\x0e2\x19.fairlane.log.v1.RoundingR\brounding\x12\x1e\n" +
+	"\vstart_by_ms\x18& \x01(\x03R\tstartByMs\"\xa0\x01\n" +
 	"\x05Queue\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12:\n" +
 	"\bsettings\x18\x02 \x01(\v2\x1e.fairlane.log.v1.QueueSettingsR\bsettings\x12\x16\n" +
@@ -7738,7 +8342,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x10AUTH_UNSPECIFIED\x10\x00\x12\f\n" +
 	"\bAUTH_OFF\x10\x01\x12\r\n" +
 	"\tAUTH_WARN\x10\x02\x12\v\n" +
-	"\aAUTH_ON\x10\x03*\xb4\x05\n" +
+	"\aAUTH_ON\x10\x03*\xcf\x05\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12REASON_UNKNOWN_JOB\x10\x01\x12\x15\n" +
@@ -7768,7 +8372,8 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x12REASON_UNKNOWN_KEY\x10\x18\x12\x15\n" +
 	"\x11REASON_KEY_EXISTS\x10\x19\x12\x14\n" +
 	"\x10REASON_NOT_YOURS\x10\x1a\x12\x16\n" +
-	"\x12REASON_OUTSIDE_KEY\x10\x1b*\\\n" +
+	"\x12REASON_OUTSIDE_KEY\x10\x1b\x12\x19\n" +
+	"\x15REASON_QUOTA_EXCEEDED\x10\x1c*\\\n" +
 	"\x05Empty\x12\x15\n" +
 	"\x11EMPTY_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rEMPTY_NOTHING\x10\x01\x12\x15\n" +
@@ -7798,7 +8403,11 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x0fSTATE_SUCCEEDED\x10\x04\x12\x10\n" +
 	"\fSTATE_FAILED\x10\x05\x12\x13\n" +
 	"\x0fSTATE_TIMED_OUT\x10\x06\x12\x13\n" +
-	"\x0fSTATE_CANCELLED\x10\a*\x86\x01\n" +
+	"\x0fSTATE_CANCELLED\x10\a*P\n" +
+	"\bRounding\x12\x18\n" +
+	"\x14ROUNDING_UNSPECIFIED\x10\x00\x12\x12\n" +
+	"\x0eROUNDING_EXACT\x10\x01\x12\x16\n" +
+	"\x12ROUNDING_FOUR_BITS\x10\x02*\x86\x01\n" +
 	"\tFireCause\x12\x1a\n" +
 	"\x16FIRE_CAUSE_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fFIRE_CAUSE_TICK\x10\x01\x12\x17\n" +
@@ -7818,8 +8427,8 @@ func file_fairlane_log_v1_batch_proto_rawDescGZIP() []byte {
 	return file_fairlane_log_v1_batch_proto_rawDescData
 }
 
-var file_fairlane_log_v1_batch_proto_enumTypes = make([]protoimpl.EnumInfo, 13)
-var file_fairlane_log_v1_batch_proto_msgTypes = make([]protoimpl.MessageInfo, 80)
+var file_fairlane_log_v1_batch_proto_enumTypes = make([]protoimpl.EnumInfo, 14)
+var file_fairlane_log_v1_batch_proto_msgTypes = make([]protoimpl.MessageInfo, 83)
 var file_fairlane_log_v1_batch_proto_goTypes = []any{
 	(OnTimeout)(0),           // 0: fairlane.log.v1.OnTimeout
 	(Mode)(0),                // 1: fairlane.log.v1.Mode
@@ -7833,211 +8442,220 @@ var file_fairlane_log_v1_batch_proto_goTypes = []any{
 	(ScheduleChange)(0),      // 9: fairlane.log.v1.ScheduleChange
 	(FireStatus)(0),          // 10: fairlane.log.v1.FireStatus
 	(State)(0),               // 11: fairlane.log.v1.State
-	(FireCause)(0),           // 12: fairlane.log.v1.FireCause
-	(*Batch)(nil),            // 13: fairlane.log.v1.Batch
-	(*Command)(nil),          // 14: fairlane.log.v1.Command
-	(*Repeat)(nil),           // 15: fairlane.log.v1.Repeat
-	(*Lane)(nil),             // 16: fairlane.log.v1.Lane
-	(*Register)(nil),         // 17: fairlane.log.v1.Register
-	(*OpenSession)(nil),      // 18: fairlane.log.v1.OpenSession
-	(*Drain)(nil),            // 19: fairlane.log.v1.Drain
-	(*Deregister)(nil),       // 20: fairlane.log.v1.Deregister
-	(*Limits)(nil),           // 21: fairlane.log.v1.Limits
-	(*Label)(nil),            // 22: fairlane.log.v1.Label
-	(*NewJob)(nil),           // 23: fairlane.log.v1.NewJob
-	(*Enqueue)(nil),          // 24: fairlane.log.v1.Enqueue
-	(*Claim)(nil),            // 25: fairlane.log.v1.Claim
-	(*Heartbeat)(nil),        // 26: fairlane.log.v1.Heartbeat
-	(*Finish)(nil),           // 27: fairlane.log.v1.Finish
-	(*OutputRest)(nil),       // 28: fairlane.log.v1.OutputRest
-	(*Output)(nil),           // 29: fairlane.log.v1.Output
-	(*OutputPart)(nil),       // 30: fairlane.log.v1.OutputPart
-	(*Progress)(nil),         // 31: fairlane.log.v1.Progress
-	(*Success)(nil),          // 32: fairlane.log.v1.Success
-	(*Failure)(nil),          // 33: fairlane.log.v1.Failure
-	(*Snooze)(nil),           // 34: fairlane.log.v1.Snooze
-	(*NextClaim)(nil),        // 35: fairlane.log.v1.NextClaim
-	(*Release)(nil),          // 36: fairlane.log.v1.Release
-	(*Cancel)(nil),           // 37: fairlane.log.v1.Cancel
-	(*Retry)(nil),            // 38: fairlane.log.v1.Retry
-	(*CancelMany)(nil),       // 39: fairlane.log.v1.CancelMany
-	(*RetryMany)(nil),        // 40: fairlane.log.v1.RetryMany
-	(*QueueSettings)(nil),    // 41: fairlane.log.v1.QueueSettings
-	(*SetQueue)(nil),         // 42: fairlane.log.v1.SetQueue
-	(*DeleteQueue)(nil),      // 43: fairlane.log.v1.DeleteQueue
-	(*Settings)(nil),         // 44: fairlane.log.v1.Settings
-	(*SetSettings)(nil),      // 45: fairlane.log.v1.SetSettings
-	(*SetNode)(nil),          // 46: fairlane.log.v1.SetNode
-	(*SetClock)(nil),         // 47: fairlane.log.v1.SetClock
-	(*NameCluster)(nil),      // 48: fairlane.log.v1.NameCluster
-	(*ForgetNode)(nil),       // 49: fairlane.log.v1.ForgetNode
-	(*Schedule)(nil),         // 50: fairlane.log.v1.Schedule
-	(*Passed)(nil),           // 51: fairlane.log.v1.Passed
-	(*PutSchedule)(nil),      // 52: fairlane.log.v1.PutSchedule
-	(*DeleteSchedule)(nil),   // 53: fairlane.log.v1.DeleteSchedule
-	(*PauseSchedule)(nil),    // 54: fairlane.log.v1.PauseSchedule
-	(*ResumeSchedule)(nil),   // 55: fairlane.log.v1.ResumeSchedule
-	(*TriggerSchedule)(nil),  // 56: fairlane.log.v1.TriggerSchedule
-	(*BackfillSchedule)(nil), // 57: fairlane.log.v1.BackfillSchedule
-	(*Fire)(nil),             // 58: fairlane.log.v1.Fire
-	(*Due)(nil),              // 59: fairlane.log.v1.Due
-	(*Secret)(nil),           // 60: fairlane.log.v1.Secret
-	(*ApiKey)(nil),           // 61: fairlane.log.v1.ApiKey
-	(*PutKey)(nil),           // 62: fairlane.log.v1.PutKey
-	(*RevokeKey)(nil),        // 63: fairlane.log.v1.RevokeKey
-	(*UseKeys)(nil),          // 64: fairlane.log.v1.UseKeys
-	(*KeyUse)(nil),           // 65: fairlane.log.v1.KeyUse
-	(*Note)(nil),             // 66: fairlane.log.v1.Note
-	(*Checkpoint)(nil),       // 67: fairlane.log.v1.Checkpoint
-	(*Result)(nil),           // 68: fairlane.log.v1.Result
-	(*Refusal)(nil),          // 69: fairlane.log.v1.Refusal
-	(*Param)(nil),            // 70: fairlane.log.v1.Param
-	(*SessionResult)(nil),    // 71: fairlane.log.v1.SessionResult
-	(*EnqueueResult)(nil),    // 72: fairlane.log.v1.EnqueueResult
-	(*EnqueueOutcome)(nil),   // 73: fairlane.log.v1.EnqueueOutcome
-	(*ClaimResult)(nil),      // 74: fairlane.log.v1.ClaimResult
-	(*HeartbeatResult)(nil),  // 75: fairlane.log.v1.HeartbeatResult
-	(*FinishResult)(nil),     // 76: fairlane.log.v1.FinishResult
-	(*ReleaseResult)(nil),    // 77: fairlane.log.v1.ReleaseResult
-	(*CancelResult)(nil),     // 78: fairlane.log.v1.CancelResult
-	(*RetryResult)(nil),      // 79: fairlane.log.v1.RetryResult
-	(*OutputResult)(nil),     // 80: fairlane.log.v1.OutputResult
-	(*OutputStatus)(nil),     // 81: fairlane.log.v1.OutputStatus
-	(*ManyResult)(nil),       // 82: fairlane.log.v1.ManyResult
-	(*ManyOutcome)(nil),      // 83: fairlane.log.v1.ManyOutcome
-	(*ScheduleResult)(nil),   // 84: fairlane.log.v1.ScheduleResult
-	(*FireResult)(nil),       // 85: fairlane.log.v1.FireResult
-	(*KeyResult)(nil),        // 86: fairlane.log.v1.KeyResult
-	(*QueueResult)(nil),      // 87: fairlane.log.v1.QueueResult
-	(*SettingsResult)(nil),   // 88: fairlane.log.v1.SettingsResult
-	(*DrainResult)(nil),      // 89: fairlane.log.v1.DrainResult
-	(*Job)(nil),              // 90: fairlane.log.v1.Job
-	(*Queue)(nil),            // 91: fairlane.log.v1.Queue
-	(*Counts)(nil),           // 92: fairlane.log.v1.Counts
+	(Rounding)(0),            // 12: fairlane.log.v1.Rounding
+	(FireCause)(0),           // 13: fairlane.log.v1.FireCause
+	(*Batch)(nil),            // 14: fairlane.log.v1.Batch
+	(*Command)(nil),          // 15: fairlane.log.v1.Command
+	(*Repeat)(nil),           // 16: fairlane.log.v1.Repeat
+	(*Lane)(nil),             // 17: fairlane.log.v1.Lane
+	(*Register)(nil),         // 18: fairlane.log.v1.Register
+	(*OpenSession)(nil),      // 19: fairlane.log.v1.OpenSession
+	(*Drain)(nil),            // 20: fairlane.log.v1.Drain
+	(*Deregister)(nil),       // 21: fairlane.log.v1.Deregister
+	(*Limits)(nil),           // 22: fairlane.log.v1.Limits
+	(*Label)(nil),            // 23: fairlane.log.v1.Label
+	(*NewJob)(nil),           // 24: fairlane.log.v1.NewJob
+	(*Enqueue)(nil),          // 25: fairlane.log.v1.Enqueue
+	(*Claim)(nil),            // 26: fairlane.log.v1.Claim
+	(*Heartbeat)(nil),        // 27: fairlane.log.v1.Heartbeat
+	(*Finish)(nil),           // 28: fairlane.log.v1.Finish
+	(*OutputRest)(nil),       // 29: fairlane.log.v1.OutputRest
+	(*Output)(nil),           // 30: fairlane.log.v1.Output
+	(*OutputPart)(nil),       // 31: fairlane.log.v1.OutputPart
+	(*Progress)(nil),         // 32: fairlane.log.v1.Progress
+	(*Success)(nil),          // 33: fairlane.log.v1.Success
+	(*Failure)(nil),          // 34: fairlane.log.v1.Failure
+	(*Snooze)(nil),           // 35: fairlane.log.v1.Snooze
+	(*NextClaim)(nil),        // 36: fairlane.log.v1.NextClaim
+	(*Release)(nil),          // 37: fairlane.log.v1.Release
+	(*Cancel)(nil),           // 38: fairlane.log.v1.Cancel
+	(*Retry)(nil),            // 39: fairlane.log.v1.Retry
+	(*CancelMany)(nil),       // 40: fairlane.log.v1.CancelMany
+	(*RetryMany)(nil),        // 41: fairlane.log.v1.RetryMany
+	(*QueueSettings)(nil),    // 42: fairlane.log.v1.QueueSettings
+	(*SetUser)(nil),          // 43: fairlane.log.v1.SetUser
+	(*UserSettings)(nil),     // 44: fairlane.log.v1.UserSettings
+	(*SetQueue)(nil),         // 45: fairlane.log.v1.SetQueue
+	(*DeleteQueue)(nil),      // 46: fairlane.log.v1.DeleteQueue
+	(*Settings)(nil),         // 47: fairlane.log.v1.Settings
+	(*SetSettings)(nil),      // 48: fairlane.log.v1.SetSettings
+	(*SetNode)(nil),          // 49: fairlane.log.v1.SetNode
+	(*SetClock)(nil),         // 50: fairlane.log.v1.SetClock
+	(*NameCluster)(nil),      // 51: fairlane.log.v1.NameCluster
+	(*ForgetNode)(nil),       // 52: fairlane.log.v1.ForgetNode
+	(*Schedule)(nil),         // 53: fairlane.log.v1.Schedule
+	(*Passed)(nil),           // 54: fairlane.log.v1.Passed
+	(*PutSchedule)(nil),      // 55: fairlane.log.v1.PutSchedule
+	(*DeleteSchedule)(nil),   // 56: fairlane.log.v1.DeleteSchedule
+	(*PauseSchedule)(nil),    // 57: fairlane.log.v1.PauseSchedule
+	(*ResumeSchedule)(nil),   // 58: fairlane.log.v1.ResumeSchedule
+	(*TriggerSchedule)(nil),  // 59: fairlane.log.v1.TriggerSchedule
+	(*BackfillSchedule)(nil), // 60: fairlane.log.v1.BackfillSchedule
+	(*Fire)(nil),             // 61: fairlane.log.v1.Fire
+	(*Due)(nil),              // 62: fairlane.log.v1.Due
+	(*Secret)(nil),           // 63: fairlane.log.v1.Secret
+	(*ApiKey)(nil),           // 64: fairlane.log.v1.ApiKey
+	(*KeyQuota)(nil),         // 65: fairlane.log.v1.KeyQuota
+	(*PutKey)(nil),           // 66: fairlane.log.v1.PutKey
+	(*RevokeKey)(nil),        // 67: fairlane.log.v1.RevokeKey
+	(*UseKeys)(nil),          // 68: fairlane.log.v1.UseKeys
+	(*KeyUse)(nil),           // 69: fairlane.log.v1.KeyUse
+	(*Note)(nil),             // 70: fairlane.log.v1.Note
+	(*Checkpoint)(nil),       // 71: fairlane.log.v1.Checkpoint
+	(*Result)(nil),           // 72: fairlane.log.v1.Result
+	(*Refusal)(nil),          // 73: fairlane.log.v1.Refusal
+	(*Param)(nil),            // 74: fairlane.log.v1.Param
+	(*SessionResult)(nil),    // 75: fairlane.log.v1.SessionResult
+	(*EnqueueResult)(nil),    // 76: fairlane.log.v1.EnqueueResult
+	(*EnqueueOutcome)(nil),   // 77: fairlane.log.v1.EnqueueOutcome
+	(*ClaimResult)(nil),      // 78: fairlane.log.v1.ClaimResult
+	(*HeartbeatResult)(nil),  // 79: fairlane.log.v1.HeartbeatResult
+	(*FinishResult)(nil),     // 80: fairlane.log.v1.FinishResult
+	(*ReleaseResult)(nil),    // 81: fairlane.log.v1.ReleaseResult
+	(*CancelResult)(nil),     // 82: fairlane.log.v1.CancelResult
+	(*RetryResult)(nil),      // 83: fairlane.log.v1.RetryResult
+	(*OutputResult)(nil),     // 84: fairlane.log.v1.OutputResult
+	(*OutputStatus)(nil),     // 85: fairlane.log.v1.OutputStatus
+	(*ManyResult)(nil),       // 86: fairlane.log.v1.ManyResult
+	(*ManyOutcome)(nil),      // 87: fairlane.log.v1.ManyOutcome
+	(*ScheduleResult)(nil),   // 88: fairlane.log.v1.ScheduleResult
+	(*FireResult)(nil),       // 89: fairlane.log.v1.FireResult
+	(*KeyResult)(nil),        // 90: fairlane.log.v1.KeyResult
+	(*QueueResult)(nil),      // 91: fairlane.log.v1.QueueResult
+	(*SettingsResult)(nil),   // 92: fairlane.log.v1.SettingsResult
+	(*DrainResult)(nil),      // 93: fairlane.log.v1.DrainResult
+	(*Job)(nil),              // 94: fairlane.log.v1.Job
+	(*Queue)(nil),            // 95: fairlane.log.v1.Queue
+	(*Counts)(nil),           // 96: fairlane.log.v1.Counts
 }
 var file_fairlane_log_v1_batch_proto_depIdxs = []int32{
-	14,  // 0: fairlane.log.v1.Batch.commands:type_name -> fairlane.log.v1.Command
-	15,  // 1: fairlane.log.v1.Command.repeat:type_name -> fairlane.log.v1.Repeat
-	17,  // 2: fairlane.log.v1.Command.register:type_name -> fairlane.log.v1.Register
-	18,  // 3: fairlane.log.v1.Command.open_session:type_name -> fairlane.log.v1.OpenSession
-	19,  // 4: fairlane.log.v1.Command.drain:type_name -> fairlane.log.v1.Drain
-	20,  // 5: fairlane.log.v1.Command.deregister:type_name -> fairlane.log.v1.Deregister
-	24,  // 6: fairlane.log.v1.Command.enqueue:type_name -> fairlane.log.v1.Enqueue
-	25,  // 7: fairlane.log.v1.Command.claim:type_name -> fairlane.log.v1.Claim
-	26,  // 8: fairlane.log.v1.Command.heartbeat:type_name -> fairlane.log.v1.Heartbeat
-	27,  // 9: fairlane.log.v1.Command.finish:type_name -> fairlane.log.v1.Finish
-	36,  // 10: fairlane.log.v1.Command.release:type_name -> fairlane.log.v1.Release
-	37,  // 11: fairlane.log.v1.Command.cancel:type_name -> fairlane.log.v1.Cancel
-	38,  // 12: fairlane.log.v1.Command.retry:type_name -> fairlane.log.v1.Retry
-	42,  // 13: fairlane.log.v1.Command.set_queue:type_name -> fairlane.log.v1.SetQueue
-	43,  // 14: fairlane.log.v1.Command.delete_queue:type_name -> fairlane.log.v1.DeleteQueue
-	45,  // 15: fairlane.log.v1.Command.set_settings:type_name -> fairlane.log.v1.SetSettings
-	46,  // 16: fairlane.log.v1.Command.set_node:type_name -> fairlane.log.v1.SetNode
-	67,  // 17: fairlane.log.v1.Command.checkpoint:type_name -> fairlane.log.v1.Checkpoint
-	29,  // 18: fairlane.log.v1.Command.output:type_name -> fairlane.log.v1.Output
-	39,  // 19: fairlane.log.v1.Command.cancel_many:type_name -> fairlane.log.v1.CancelMany
-	40,  // 20: fairlane.log.v1.Command.retry_many:type_name -> fairlane.log.v1.RetryMany
-	52,  // 21: fairlane.log.v1.Command.put_schedule:type_name -> fairlane.log.v1.PutSchedule
-	53,  // 22: fairlane.log.v1.Command.delete_schedule:type_name -> fairlane.log.v1.DeleteSchedule
-	54,  // 23: fairlane.log.v1.Command.pause_schedule:type_name -> fairlane.log.v1.PauseSchedule
-	55,  // 24: fairlane.log.v1.Command.resume_schedule:type_name -> fairlane.log.v1.ResumeSchedule
-	56,  // 25: fairlane.log.v1.Command.trigger_schedule:type_name -> fairlane.log.v1.TriggerSchedule
-	57,  // 26: fairlane.log.v1.Command.backfill_schedule:type_name -> fairlane.log.v1.BackfillSchedule
-	58,  // 27: fairlane.log.v1.Command.fire:type_name -> fairlane.log.v1.Fire
-	47,  // 28: fairlane.log.v1.Command.set_clock:type_name -> fairlane.log.v1.SetClock
-	48,  // 29: fairlane.log.v1.Command.name_cluster:type_name -> fairlane.log.v1.NameCluster
-	49,  // 30: fairlane.log.v1.Command.forget_node:type_name -> fairlane.log.v1.ForgetNode
-	62,  // 31: fairlane.log.v1.Command.put_key:type_name -> fairlane.log.v1.PutKey
-	63,  // 32: fairlane.log.v1.Command.revoke_key:type_name -> fairlane.log.v1.RevokeKey
-	64,  // 33: fairlane.log.v1.Command.use_keys:type_name -> fairlane.log.v1.UseKeys
-	66,  // 34: fairlane.log.v1.Command.note:type_name -> fairlane.log.v1.Note
-	16,  // 35: fairlane.log.v1.Register.lanes:type_name -> fairlane.log.v1.Lane
-	0,   // 36: fairlane.log.v1.Limits.on_timeout:type_name -> fairlane.log.v1.OnTimeout
-	21,  // 37: fairlane.log.v1.NewJob.limits:type_name -> fairlane.log.v1.Limits
-	22,  // 38: fairlane.log.v1.NewJob.labels:type_name -> fairlane.log.v1.Label
-	23,  // 39: fairlane.log.v1.Enqueue.jobs:type_name -> fairlane.log.v1.NewJob
-	32,  // 40: fairlane.log.v1.Finish.success:type_name -> fairlane.log.v1.Success
-	33,  // 41: fairlane.log.v1.Finish.failure:type_name -> fairlane.log.v1.Failure
-	34,  // 42: fairlane.log.v1.Finish.snooze:type_name -> fairlane.log.v1.Snooze
-	35,  // 43: fairlane.log.v1.Finish.next:type_name -> fairlane.log.v1.NextClaim
-	28,  // 44: fairlane.log.v1.Finish.rest:type_name -> fairlane.log.v1.OutputRest
-	30,  // 45: fairlane.log.v1.Output.parts:type_name -> fairlane.log.v1.OutputPart
-	31,  // 46: fairlane.log.v1.OutputPart.progress:type_name -> fairlane.log.v1.Progress
-	1,   // 47: fairlane.log.v1.QueueSettings.mode:type_name -> fairlane.log.v1.Mode
-	21,  // 48: fairlane.log.v1.QueueSettings.limits:type_name -> fairlane.log.v1.Limits
-	41,  // 49: fairlane.log.v1.SetQueue.settings:type_name -> fairlane.log.v1.QueueSettings
-	1,   // 50: fairlane.log.v1.Settings.default_mode:type_name -> fairlane.log.v1.Mode
-	21,  // 51: fairlane.log.v1.Settings.limits:type_name -> fairlane.log.v1.Limits
-	5,   // 52: fairlane.log.v1.Settings.auth:type_name -> fairlane.log.v1.Auth
-	44,  // 53: fairlane.log.v1.SetSettings.settings:type_name -> fairlane.log.v1.Settings
-	5,   // 54: fairlane.log.v1.NameCluster.auth:type_name -> fairlane.log.v1.Auth
-	2,   // 55: fairlane.log.v1.Schedule.catch_up:type_name -> fairlane.log.v1.CatchUp
-	3,   // 56: fairlane.log.v1.Schedule.overlap:type_name -> fairlane.log.v1.Overlap
-	23,  // 57: fairlane.log.v1.Schedule.template:type_name -> fairlane.log.v1.NewJob
-	50,  // 58: fairlane.log.v1.PutSchedule.schedule:type_name -> fairlane.log.v1.Schedule
-	51,  // 59: fairlane.log.v1.PutSchedule.passed:type_name -> fairlane.log.v1.Passed
-	51,  // 60: fairlane.log.v1.ResumeSchedule.passed:type_name -> fairlane.log.v1.Passed
-	59,  // 61: fairlane.log.v1.Fire.dues:type_name -> fairlane.log.v1.Due
-	4,   // 62: fairlane.log.v1.ApiKey.roles:type_name -> fairlane.log.v1.Role
-	60,  // 63: fairlane.log.v1.ApiKey.secrets:type_name -> fairlane.log.v1.Secret
-	61,  // 64: fairlane.log.v1.PutKey.key:type_name -> fairlane.log.v1.ApiKey
-	60,  // 65: fairlane.log.v1.PutKey.secret:type_name -> fairlane.log.v1.Secret
-	65,  // 66: fairlane.log.v1.UseKeys.uses:type_name -> fairlane.log.v1.KeyUse
-	70,  // 67: fairlane.log.v1.Note.about:type_name -> fairlane.log.v1.Param
-	69,  // 68: fairlane.log.v1.Result.refusal:type_name -> fairlane.log.v1.Refusal
-	71,  // 69: fairlane.log.v1.Result.session:type_name -> fairlane.log.v1.SessionResult
-	72,  // 70: fairlane.log.v1.Result.enqueue:type_name -> fairlane.log.v1.EnqueueResult
-	74,  // 71: fairlane.log.v1.Result.claim:type_name -> fairlane.log.v1.ClaimResult
-	75,  // 72: fairlane.log.v1.Result.heartbeat:type_name -> fairlane.log.v1.HeartbeatResult
-	76,  // 73: fairlane.log.v1.Result.finish:type_name -> fairlane.log.v1.FinishResult
-	77,  // 74: fairlane.log.v1.Result.release:type_name -> fairlane.log.v1.ReleaseResult
-	78,  // 75: fairlane.log.v1.Result.cancel:type_name -> fairlane.log.v1.CancelResult
-	79,  // 76: fairlane.log.v1.Result.retry:type_name -> fairlane.log.v1.RetryResult
-	87,  // 77: fairlane.log.v1.Result.queue:type_name -> fairlane.log.v1.QueueResult
-	88,  // 78: fairlane.log.v1.Result.settings:type_name -> fairlane.log.v1.SettingsResult
-	89,  // 79: fairlane.log.v1.Result.drain:type_name -> fairlane.log.v1.DrainResult
-	80,  // 80: fairlane.log.v1.Result.output:type_name -> fairlane.log.v1.OutputResult
-	82,  // 81: fairlane.log.v1.Result.many:type_name -> fairlane.log.v1.ManyResult
-	84,  // 82: fairlane.log.v1.Result.schedule:type_name -> fairlane.log.v1.ScheduleResult
-	85,  // 83: fairlane.log.v1.Result.fire:type_name -> fairlane.log.v1.FireResult
-	86,  // 84: fairlane.log.v1.Result.key:type_name -> fairlane.log.v1.KeyResult
-	6,   // 85: fairlane.log.v1.Refusal.reason:type_name -> fairlane.log.v1.Reason
-	70,  // 86: fairlane.log.v1.Refusal.params:type_name -> fairlane.log.v1.Param
-	16,  // 87: fairlane.log.v1.SessionResult.lanes:type_name -> fairlane.log.v1.Lane
-	73,  // 88: fairlane.log.v1.EnqueueResult.outcomes:type_name -> fairlane.log.v1.EnqueueOutcome
-	69,  // 89: fairlane.log.v1.EnqueueOutcome.refusal:type_name -> fairlane.log.v1.Refusal
-	69,  // 90: fairlane.log.v1.ClaimResult.refusal:type_name -> fairlane.log.v1.Refusal
-	7,   // 91: fairlane.log.v1.ClaimResult.empty:type_name -> fairlane.log.v1.Empty
-	90,  // 92: fairlane.log.v1.ClaimResult.job:type_name -> fairlane.log.v1.Job
-	8,   // 93: fairlane.log.v1.HeartbeatResult.statuses:type_name -> fairlane.log.v1.ClaimStatus
-	69,  // 94: fairlane.log.v1.FinishResult.refusal:type_name -> fairlane.log.v1.Refusal
-	11,  // 95: fairlane.log.v1.FinishResult.state:type_name -> fairlane.log.v1.State
-	74,  // 96: fairlane.log.v1.FinishResult.next:type_name -> fairlane.log.v1.ClaimResult
-	8,   // 97: fairlane.log.v1.ReleaseResult.statuses:type_name -> fairlane.log.v1.ClaimStatus
-	11,  // 98: fairlane.log.v1.CancelResult.state:type_name -> fairlane.log.v1.State
-	81,  // 99: fairlane.log.v1.OutputResult.statuses:type_name -> fairlane.log.v1.OutputStatus
-	8,   // 100: fairlane.log.v1.OutputStatus.status:type_name -> fairlane.log.v1.ClaimStatus
-	69,  // 101: fairlane.log.v1.OutputStatus.refusal:type_name -> fairlane.log.v1.Refusal
-	83,  // 102: fairlane.log.v1.ManyResult.outcomes:type_name -> fairlane.log.v1.ManyOutcome
-	11,  // 103: fairlane.log.v1.ManyOutcome.state:type_name -> fairlane.log.v1.State
-	69,  // 104: fairlane.log.v1.ManyOutcome.refusal:type_name -> fairlane.log.v1.Refusal
-	9,   // 105: fairlane.log.v1.ScheduleResult.change:type_name -> fairlane.log.v1.ScheduleChange
-	10,  // 106: fairlane.log.v1.FireResult.statuses:type_name -> fairlane.log.v1.FireStatus
-	61,  // 107: fairlane.log.v1.KeyResult.key:type_name -> fairlane.log.v1.ApiKey
-	91,  // 108: fairlane.log.v1.QueueResult.queue:type_name -> fairlane.log.v1.Queue
-	44,  // 109: fairlane.log.v1.SettingsResult.settings:type_name -> fairlane.log.v1.Settings
-	11,  // 110: fairlane.log.v1.Job.state:type_name -> fairlane.log.v1.State
-	22,  // 111: fairlane.log.v1.Job.labels:type_name -> fairlane.log.v1.Label
-	21,  // 112: fairlane.log.v1.Job.limits:type_name -> fairlane.log.v1.Limits
-	31,  // 113: fairlane.log.v1.Job.progress:type_name -> fairlane.log.v1.Progress
-	12,  // 114: fairlane.log.v1.Job.fire_cause:type_name -> fairlane.log.v1.FireCause
-	41,  // 115: fairlane.log.v1.Queue.settings:type_name -> fairlane.log.v1.QueueSettings
-	92,  // 116: fairlane.log.v1.Queue.counts:type_name -> fairlane.log.v1.Counts
-	117, // [117:117] is the sub-list for method output_type
-	117, // [117:117] is the sub-list for method input_type
-	117, // [117:117] is the sub-list for extension type_name
-	117, // [117:117] is the sub-list for extension extendee
-	0,   // [0:117] is the sub-list for field type_name
+	15,  // 0: fairlane.log.v1.Batch.commands:type_name -> fairlane.log.v1.Command
+	16,  // 1: fairlane.log.v1.Command.repeat:type_name -> fairlane.log.v1.Repeat
+	18,  // 2: fairlane.log.v1.Command.register:type_name -> fairlane.log.v1.Register
+	19,  // 3: fairlane.log.v1.Command.open_session:type_name -> fairlane.log.v1.OpenSession
+	20,  // 4: fairlane.log.v1.Command.drain:type_name -> fairlane.log.v1.Drain
+	21,  // 5: fairlane.log.v1.Command.deregister:type_name -> fairlane.log.v1.Deregister
+	25,  // 6: fairlane.log.v1.Command.enqueue:type_name -> fairlane.log.v1.Enqueue
+	26,  // 7: fairlane.log.v1.Command.claim:type_name -> fairlane.log.v1.Claim
+	27,  // 8: fairlane.log.v1.Command.heartbeat:type_name -> fairlane.log.v1.Heartbeat
+	28,  // 9: fairlane.log.v1.Command.finish:type_name -> fairlane.log.v1.Finish
+	37,  // 10: fairlane.log.v1.Command.release:type_name -> fairlane.log.v1.Release
+	38,  // 11: fairlane.log.v1.Command.cancel:type_name -> fairlane.log.v1.Cancel
+	39,  // 12: fairlane.log.v1.Command.retry:type_name -> fairlane.log.v1.Retry
+	45,  // 13: fairlane.log.v1.Command.set_queue:type_name -> fairlane.log.v1.SetQueue
+	46,  // 14: fairlane.log.v1.Command.delete_queue:type_name -> fairlane.log.v1.DeleteQueue
+	48,  // 15: fairlane.log.v1.Command.set_settings:type_name -> fairlane.log.v1.SetSettings
+	49,  // 16: fairlane.log.v1.Command.set_node:type_name -> fairlane.log.v1.SetNode
+	71,  // 17: fairlane.log.v1.Command.checkpoint:type_name -> fairlane.log.v1.Checkpoint
+	30,  // 18: fairlane.log.v1.Command.output:type_name -> fairlane.log.v1.Output
+	40,  // 19: fairlane.log.v1.Command.cancel_many:type_name -> fairlane.log.v1.CancelMany
+	41,  // 20: fairlane.log.v1.Command.retry_many:type_name -> fairlane.log.v1.RetryMany
+	55,  // 21: fairlane.log.v1.Command.put_schedule:type_name -> fairlane.log.v1.PutSchedule
+	56,  // 22: fairlane.log.v1.Command.delete_schedule:type_name -> fairlane.log.v1.DeleteSchedule
+	57,  // 23: fairlane.log.v1.Command.pause_schedule:type_name -> fairlane.log.v1.PauseSchedule
+	58,  // 24: fairlane.log.v1.Command.resume_schedule:type_name -> fairlane.log.v1.ResumeSchedule
+	59,  // 25: fairlane.log.v1.Command.trigger_schedule:type_name -> fairlane.log.v1.TriggerSchedule
+	60,  // 26: fairlane.log.v1.Command.backfill_schedule:type_name -> fairlane.log.v1.BackfillSchedule
+	61,  // 27: fairlane.log.v1.Command.fire:type_name -> fairlane.log.v1.Fire
+	50,  // 28: fairlane.log.v1.Command.set_clock:type_name -> fairlane.log.v1.SetClock
+	51,  // 29: fairlane.log.v1.Command.name_cluster:type_name -> fairlane.log.v1.NameCluster
+	52,  // 30: fairlane.log.v1.Command.forget_node:type_name -> fairlane.log.v1.ForgetNode
+	66,  // 31: fairlane.log.v1.Command.put_key:type_name -> fairlane.log.v1.PutKey
+	67,  // 32: fairlane.log.v1.Command.revoke_key:type_name -> fairlane.log.v1.RevokeKey
+	68,  // 33: fairlane.log.v1.Command.use_keys:type_name -> fairlane.log.v1.UseKeys
+	70,  // 34: fairlane.log.v1.Command.note:type_name -> fairlane.log.v1.Note
+	43,  // 35: fairlane.log.v1.Command.set_user:type_name -> fairlane.log.v1.SetUser
+	17,  // 36: fairlane.log.v1.Register.lanes:type_name -> fairlane.log.v1.Lane
+	0,   // 37: fairlane.log.v1.Limits.on_timeout:type_name -> fairlane.log.v1.OnTimeout
+	22,  // 38: fairlane.log.v1.NewJob.limits:type_name -> fairlane.log.v1.Limits
+	23,  // 39: fairlane.log.v1.NewJob.labels:type_name -> fairlane.log.v1.Label
+	24,  // 40: fairlane.log.v1.Enqueue.jobs:type_name -> fairlane.log.v1.NewJob
+	33,  // 41: fairlane.log.v1.Finish.success:type_name -> fairlane.log.v1.Success
+	34,  // 42: fairlane.log.v1.Finish.failure:type_name -> fairlane.log.v1.Failure
+	35,  // 43: fairlane.log.v1.Finish.snooze:type_name -> fairlane.log.v1.Snooze
+	36,  // 44: fairlane.log.v1.Finish.next:type_name -> fairlane.log.v1.NextClaim
+	29,  // 45: fairlane.log.v1.Finish.rest:type_name -> fairlane.log.v1.OutputRest
+	31,  // 46: fairlane.log.v1.Output.parts:type_name -> fairlane.log.v1.OutputPart
+	32,  // 47: fairlane.log.v1.OutputPart.progress:type_name -> fairlane.log.v1.Progress
+	1,   // 48: fairlane.log.v1.QueueSettings.mode:type_name -> fairlane.log.v1.Mode
+	22,  // 49: fairlane.log.v1.QueueSettings.limits:type_name -> fairlane.log.v1.Limits
+	44,  // 50: fairlane.log.v1.SetUser.settings:type_name -> fairlane.log.v1.UserSettings
+	42,  // 51: fairlane.log.v1.SetQueue.settings:type_name -> fairlane.log.v1.QueueSettings
+	1,   // 52: fairlane.log.v1.Settings.default_mode:type_name -> fairlane.log.v1.Mode
+	22,  // 53: fairlane.log.v1.Settings.limits:type_name -> fairlane.log.v1.Limits
+	5,   // 54: fairlane.log.v1.Settings.auth:type_name -> fairlane.log.v1.Auth
+	47,  // 55: fairlane.log.v1.SetSettings.settings:type_name -> fairlane.log.v1.Settings
+	5,   // 56: fairlane.log.v1.NameCluster.auth:type_name -> fairlane.log.v1.Auth
+	2,   // 57: fairlane.log.v1.Schedule.catch_up:type_name -> fairlane.log.v1.CatchUp
+	3,   // 58: fairlane.log.v1.Schedule.overlap:type_name -> fairlane.log.v1.Overlap
+	24,  // 59: fairlane.log.v1.Schedule.template:type_name -> fairlane.log.v1.NewJob
+	53,  // 60: fairlane.log.v1.PutSchedule.schedule:type_name -> fairlane.log.v1.Schedule
+	54,  // 61: fairlane.log.v1.PutSchedule.passed:type_name -> fairlane.log.v1.Passed
+	54,  // 62: fairlane.log.v1.ResumeSchedule.passed:type_name -> fairlane.log.v1.Passed
+	62,  // 63: fairlane.log.v1.Fire.dues:type_name -> fairlane.log.v1.Due
+	4,   // 64: fairlane.log.v1.ApiKey.roles:type_name -> fairlane.log.v1.Role
+	63,  // 65: fairlane.log.v1.ApiKey.secrets:type_name -> fairlane.log.v1.Secret
+	65,  // 66: fairlane.log.v1.ApiKey.quota:type_name -> fairlane.log.v1.KeyQuota
+	64,  // 67: fairlane.log.v1.PutKey.key:type_name -> fairlane.log.v1.ApiKey
+	63,  // 68: fairlane.log.v1.PutKey.secret:type_name -> fairlane.log.v1.Secret
+	69,  // 69: fairlane.log.v1.UseKeys.uses:type_name -> fairlane.log.v1.KeyUse
+	74,  // 70: fairlane.log.v1.Note.about:type_name -> fairlane.log.v1.Param
+	73,  // 71: fairlane.log.v1.Result.refusal:type_name -> fairlane.log.v1.Refusal
+	75,  // 72: fairlane.log.v1.Result.session:type_name -> fairlane.log.v1.SessionResult
+	76,  // 73: fairlane.log.v1.Result.enqueue:type_name -> fairlane.log.v1.EnqueueResult
+	78,  // 74: fairlane.log.v1.Result.claim:type_name -> fairlane.log.v1.ClaimResult
+	79,  // 75: fairlane.log.v1.Result.heartbeat:type_name -> fairlane.log.v1.HeartbeatResult
+	80,  // 76: fairlane.log.v1.Result.finish:type_name -> fairlane.log.v1.FinishResult
+	81,  // 77: fairlane.log.v1.Result.release:type_name -> fairlane.log.v1.ReleaseResult
+	82,  // 78: fairlane.log.v1.Result.cancel:type_name -> fairlane.log.v1.CancelResult
+	83,  // 79: fairlane.log.v1.Result.retry:type_name -> fairlane.log.v1.RetryResult
+	91,  // 80: fairlane.log.v1.Result.queue:type_name -> fairlane.log.v1.QueueResult
+	92,  // 81: fairlane.log.v1.Result.settings:type_name -> fairlane.log.v1.SettingsResult
+	93,  // 82: fairlane.log.v1.Result.drain:type_name -> fairlane.log.v1.DrainResult
+	84,  // 83: fairlane.log.v1.Result.output:type_name -> fairlane.log.v1.OutputResult
+	86,  // 84: fairlane.log.v1.Result.many:type_name -> fairlane.log.v1.ManyResult
+	88,  // 85: fairlane.log.v1.Result.schedule:type_name -> fairlane.log.v1.ScheduleResult
+	89,  // 86: fairlane.log.v1.Result.fire:type_name -> fairlane.log.v1.FireResult
+	90,  // 87: fairlane.log.v1.Result.key:type_name -> fairlane.log.v1.KeyResult
+	44,  // 88: fairlane.log.v1.Result.user:type_name -> fairlane.log.v1.UserSettings
+	6,   // 89: fairlane.log.v1.Refusal.reason:type_name -> fairlane.log.v1.Reason
+	74,  // 90: fairlane.log.v1.Refusal.params:type_name -> fairlane.log.v1.Param
+	17,  // 91: fairlane.log.v1.SessionResult.lanes:type_name -> fairlane.log.v1.Lane
+	77,  // 92: fairlane.log.v1.EnqueueResult.outcomes:type_name -> fairlane.log.v1.EnqueueOutcome
+	73,  // 93: fairlane.log.v1.EnqueueOutcome.refusal:type_name -> fairlane.log.v1.Refusal
+	73,  // 94: fairlane.log.v1.ClaimResult.refusal:type_name -> fairlane.log.v1.Refusal
+	7,   // 95: fairlane.log.v1.ClaimResult.empty:type_name -> fairlane.log.v1.Empty
+	94,  // 96: fairlane.log.v1.ClaimResult.job:type_name -> fairlane.log.v1.Job
+	8,   // 97: fairlane.log.v1.HeartbeatResult.statuses:type_name -> fairlane.log.v1.ClaimStatus
+	73,  // 98: fairlane.log.v1.FinishResult.refusal:type_name -> fairlane.log.v1.Refusal
+	11,  // 99: fairlane.log.v1.FinishResult.state:type_name -> fairlane.log.v1.State
+	78,  // 100: fairlane.log.v1.FinishResult.next:type_name -> fairlane.log.v1.ClaimResult
+	8,   // 101: fairlane.log.v1.ReleaseResult.statuses:type_name -> fairlane.log.v1.ClaimStatus
+	11,  // 102: fairlane.log.v1.CancelResult.state:type_name -> fairlane.log.v1.State
+	85,  // 103: fairlane.log.v1.OutputResult.statuses:type_name -> fairlane.log.v1.OutputStatus
+	8,   // 104: fairlane.log.v1.OutputStatus.status:type_name -> fairlane.log.v1.ClaimStatus
+	73,  // 105: fairlane.log.v1.OutputStatus.refusal:type_name -> fairlane.log.v1.Refusal
+	87,  // 106: fairlane.log.v1.ManyResult.outcomes:type_name -> fairlane.log.v1.ManyOutcome
+	11,  // 107: fairlane.log.v1.ManyOutcome.state:type_name -> fairlane.log.v1.State
+	73,  // 108: fairlane.log.v1.ManyOutcome.refusal:type_name -> fairlane.log.v1.Refusal
+	9,   // 109: fairlane.log.v1.ScheduleResult.change:type_name -> fairlane.log.v1.ScheduleChange
+	10,  // 110: fairlane.log.v1.FireResult.statuses:type_name -> fairlane.log.v1.FireStatus
+	64,  // 111: fairlane.log.v1.KeyResult.key:type_name -> fairlane.log.v1.ApiKey
+	95,  // 112: fairlane.log.v1.QueueResult.queue:type_name -> fairlane.log.v1.Queue
+	47,  // 113: fairlane.log.v1.SettingsResult.settings:type_name -> fairlane.log.v1.Settings
+	11,  // 114: fairlane.log.v1.Job.state:type_name -> fairlane.log.v1.State
+	23,  // 115: fairlane.log.v1.Job.labels:type_name -> fairlane.log.v1.Label
+	22,  // 116: fairlane.log.v1.Job.limits:type_name -> fairlane.log.v1.Limits
+	32,  // 117: fairlane.log.v1.Job.progress:type_name -> fairlane.log.v1.Progress
+	13,  // 118: fairlane.log.v1.Job.fire_cause:type_name -> fairlane.log.v1.FireCause
+	12,  // 119: fairlane.log.v1.Job.rounding:type_name -> fairlane.log.v1.Rounding
+	42,  // 120: fairlane.log.v1.Queue.settings:type_name -> fairlane.log.v1.QueueSettings
+	96,  // 121: fairlane.log.v1.Queue.counts:type_name -> fairlane.log.v1.Counts
+	122, // [122:122] is the sub-list for method output_type
+	122, // [122:122] is the sub-list for method input_type
+	122, // [122:122] is the sub-list for extension type_name
+	122, // [122:122] is the sub-list for extension extendee
+	0,   // [0:122] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_log_v1_batch_proto_init() }
@@ -8079,6 +8697,7 @@ func file_fairlane_log_v1_batch_proto_init() {
 		(*Command_RevokeKey)(nil),
 		(*Command_UseKeys)(nil),
 		(*Command_Note)(nil),
+		(*Command_SetUser)(nil),
 	}
 	file_fairlane_log_v1_batch_proto_msgTypes[8].OneofWrappers = []any{}
 	file_fairlane_log_v1_batch_proto_msgTypes[14].OneofWrappers = []any{
@@ -8088,10 +8707,11 @@ func file_fairlane_log_v1_batch_proto_init() {
 	}
 	file_fairlane_log_v1_batch_proto_msgTypes[20].OneofWrappers = []any{}
 	file_fairlane_log_v1_batch_proto_msgTypes[28].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[29].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[30].OneofWrappers = []any{}
 	file_fairlane_log_v1_batch_proto_msgTypes[31].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[37].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[55].OneofWrappers = []any{
+	file_fairlane_log_v1_batch_proto_msgTypes[33].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[39].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[58].OneofWrappers = []any{
 		(*Result_Session)(nil),
 		(*Result_Enqueue)(nil),
 		(*Result_Claim)(nil),
@@ -8108,14 +8728,15 @@ func file_fairlane_log_v1_batch_proto_init() {
 		(*Result_Schedule)(nil),
 		(*Result_Fire)(nil),
 		(*Result_Key)(nil),
+		(*Result_User)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fairlane_log_v1_batch_proto_rawDesc), len(file_fairlane_log_v1_batch_proto_rawDesc)),
-			NumEnums:      13,
-			NumMessages:   80,
+			NumEnums:      14,
+			NumMessages:   83,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

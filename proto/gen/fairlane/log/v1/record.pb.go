@@ -57,6 +57,8 @@ const (
 	StepKind_STEP_KIND_RETRIED_BY_HAND StepKind = 19
 	// A schedule made it for the fire time until_ms. Since rules 3.
 	StepKind_STEP_KIND_FIRED StepKind = 20
+	// No attempt could start before the deadline of start_within. Since rules 8.
+	StepKind_STEP_KIND_EXPIRED StepKind = 21
 )
 
 // Enum value maps for StepKind.
@@ -83,6 +85,7 @@ var (
 		18: "STEP_KIND_LET_GO",
 		19: "STEP_KIND_RETRIED_BY_HAND",
 		20: "STEP_KIND_FIRED",
+		21: "STEP_KIND_EXPIRED",
 	}
 	StepKind_value = map[string]int32{
 		"STEP_KIND_UNSPECIFIED":       0,
@@ -106,6 +109,7 @@ var (
 		"STEP_KIND_LET_GO":            18,
 		"STEP_KIND_RETRIED_BY_HAND":   19,
 		"STEP_KIND_FIRED":             20,
+		"STEP_KIND_EXPIRED":           21,
 	}
 )
 
@@ -520,7 +524,9 @@ type QueueRecord struct {
 	Settings *QueueSettings         `protobuf:"bytes,2,opt,name=settings,proto3" json:"settings,omitempty"`
 	Paused   bool                   `protobuf:"varint,3,opt,name=paused,proto3" json:"paused,omitempty"`
 	// deleted: there is no such queue any more. The record says how long the jobs are kept that ended in it, and goes with the last of them.
-	Deleted       bool `protobuf:"varint,4,opt,name=deleted,proto3" json:"deleted,omitempty"`
+	Deleted bool `protobuf:"varint,4,opt,name=deleted,proto3" json:"deleted,omitempty"`
+	// creator is set for a queue that an enqueue made. Since rules 8.
+	Creator       *Owner `protobuf:"bytes,5,opt,name=creator,proto3" json:"creator,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -583,6 +589,66 @@ func (x *QueueRecord) GetDeleted() bool {
 	return false
 }
 
+func (x *QueueRecord) GetCreator() *Owner {
+	if x != nil {
+		return x.Creator
+	}
+	return nil
+}
+
+// Owner is the user and the API key (empty: none) against which something counts.
+type Owner struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	User          string                 `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
+	Key           string                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Owner) Reset() {
+	*x = Owner{}
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Owner) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Owner) ProtoMessage() {}
+
+func (x *Owner) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Owner.ProtoReflect.Descriptor instead.
+func (*Owner) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Owner) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *Owner) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
 type ExclusionRecord struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Worker string                 `protobuf:"bytes,1,opt,name=worker,proto3" json:"worker,omitempty"`
@@ -595,7 +661,7 @@ type ExclusionRecord struct {
 
 func (x *ExclusionRecord) Reset() {
 	*x = ExclusionRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[2]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -607,7 +673,7 @@ func (x *ExclusionRecord) String() string {
 func (*ExclusionRecord) ProtoMessage() {}
 
 func (x *ExclusionRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[2]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -620,7 +686,7 @@ func (x *ExclusionRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExclusionRecord.ProtoReflect.Descriptor instead.
 func (*ExclusionRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{2}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *ExclusionRecord) GetWorker() string {
@@ -656,7 +722,7 @@ type FinishRecord struct {
 
 func (x *FinishRecord) Reset() {
 	*x = FinishRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[3]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -668,7 +734,7 @@ func (x *FinishRecord) String() string {
 func (*FinishRecord) ProtoMessage() {}
 
 func (x *FinishRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[3]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -681,7 +747,7 @@ func (x *FinishRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishRecord.ProtoReflect.Descriptor instead.
 func (*FinishRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{3}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *FinishRecord) GetHash() []byte {
@@ -727,7 +793,7 @@ type JobRecord struct {
 
 func (x *JobRecord) Reset() {
 	*x = JobRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[4]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -739,7 +805,7 @@ func (x *JobRecord) String() string {
 func (*JobRecord) ProtoMessage() {}
 
 func (x *JobRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[4]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -752,7 +818,7 @@ func (x *JobRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobRecord.ProtoReflect.Descriptor instead.
 func (*JobRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{4}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *JobRecord) GetJob() *Job {
@@ -806,7 +872,7 @@ type ClaimRecord struct {
 
 func (x *ClaimRecord) Reset() {
 	*x = ClaimRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[5]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -818,7 +884,7 @@ func (x *ClaimRecord) String() string {
 func (*ClaimRecord) ProtoMessage() {}
 
 func (x *ClaimRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[5]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -831,7 +897,7 @@ func (x *ClaimRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimRecord.ProtoReflect.Descriptor instead.
 func (*ClaimRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{5}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ClaimRecord) GetFence() uint64 {
@@ -899,16 +965,20 @@ type SessionRecord struct {
 	// kinds that a worker handles, in order; empty: every kind.
 	Kinds []string `protobuf:"bytes,12,rep,name=kinds,proto3" json:"kinds,omitempty"`
 	// by is the key that opened it, as Command.by; queues and users to which that key bound the worker, in order; empty: every one. Since rules 7.
-	By            string   `protobuf:"bytes,13,opt,name=by,proto3" json:"by,omitempty"`
-	Queues        []string `protobuf:"bytes,14,rep,name=queues,proto3" json:"queues,omitempty"`
-	Users         []string `protobuf:"bytes,15,rep,name=users,proto3" json:"users,omitempty"`
+	By     string   `protobuf:"bytes,13,opt,name=by,proto3" json:"by,omitempty"`
+	Queues []string `protobuf:"bytes,14,rep,name=queues,proto3" json:"queues,omitempty"`
+	Users  []string `protobuf:"bytes,15,rep,name=users,proto3" json:"users,omitempty"`
+	// memory_bytes and resources are those of the Register, and prefix is that of its key. Since rules 8.
+	MemoryBytes   uint64 `protobuf:"varint,16,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
+	Resources     string `protobuf:"bytes,17,opt,name=resources,proto3" json:"resources,omitempty"`
+	Prefix        string `protobuf:"bytes,18,opt,name=prefix,proto3" json:"prefix,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SessionRecord) Reset() {
 	*x = SessionRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[6]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -920,7 +990,7 @@ func (x *SessionRecord) String() string {
 func (*SessionRecord) ProtoMessage() {}
 
 func (x *SessionRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[6]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -933,7 +1003,7 @@ func (x *SessionRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionRecord.ProtoReflect.Descriptor instead.
 func (*SessionRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{6}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *SessionRecord) GetId() uint64 {
@@ -1041,6 +1111,27 @@ func (x *SessionRecord) GetUsers() []string {
 	return nil
 }
 
+func (x *SessionRecord) GetMemoryBytes() uint64 {
+	if x != nil {
+		return x.MemoryBytes
+	}
+	return 0
+}
+
+func (x *SessionRecord) GetResources() string {
+	if x != nil {
+		return x.Resources
+	}
+	return ""
+}
+
+func (x *SessionRecord) GetPrefix() string {
+	if x != nil {
+		return x.Prefix
+	}
+	return ""
+}
+
 type AnswerRecord struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Session       uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
@@ -1053,7 +1144,7 @@ type AnswerRecord struct {
 
 func (x *AnswerRecord) Reset() {
 	*x = AnswerRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[7]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1065,7 +1156,7 @@ func (x *AnswerRecord) String() string {
 func (*AnswerRecord) ProtoMessage() {}
 
 func (x *AnswerRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[7]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1078,7 +1169,7 @@ func (x *AnswerRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnswerRecord.ProtoReflect.Descriptor instead.
 func (*AnswerRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{7}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *AnswerRecord) GetSession() uint64 {
@@ -1110,19 +1201,21 @@ func (x *AnswerRecord) GetResult() *Result {
 }
 
 type KeyRecord struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	User          string                 `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
-	Key           string                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
-	Hash          []byte                 `protobuf:"bytes,3,opt,name=hash,proto3" json:"hash,omitempty"`
-	Job           uint64                 `protobuf:"varint,4,opt,name=job,proto3" json:"job,omitempty"`
-	MadeMs        int64                  `protobuf:"varint,5,opt,name=made_ms,json=madeMs,proto3" json:"made_ms,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	User   string                 `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
+	Key    string                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	Hash   []byte                 `protobuf:"bytes,3,opt,name=hash,proto3" json:"hash,omitempty"`
+	Job    uint64                 `protobuf:"varint,4,opt,name=job,proto3" json:"job,omitempty"`
+	MadeMs int64                  `protobuf:"varint,5,opt,name=made_ms,json=madeMs,proto3" json:"made_ms,omitempty"`
+	// by is the API key that made it. Since rules 8.
+	By            string `protobuf:"bytes,6,opt,name=by,proto3" json:"by,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *KeyRecord) Reset() {
 	*x = KeyRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[8]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1134,7 +1227,7 @@ func (x *KeyRecord) String() string {
 func (*KeyRecord) ProtoMessage() {}
 
 func (x *KeyRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[8]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1147,7 +1240,7 @@ func (x *KeyRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyRecord.ProtoReflect.Descriptor instead.
 func (*KeyRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{8}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *KeyRecord) GetUser() string {
@@ -1185,6 +1278,13 @@ func (x *KeyRecord) GetMadeMs() int64 {
 	return 0
 }
 
+func (x *KeyRecord) GetBy() string {
+	if x != nil {
+		return x.By
+	}
+	return ""
+}
+
 type TurnRecord struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	User          string                 `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
@@ -1196,7 +1296,7 @@ type TurnRecord struct {
 
 func (x *TurnRecord) Reset() {
 	*x = TurnRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[9]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1208,7 +1308,7 @@ func (x *TurnRecord) String() string {
 func (*TurnRecord) ProtoMessage() {}
 
 func (x *TurnRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[9]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1221,7 +1321,7 @@ func (x *TurnRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TurnRecord.ProtoReflect.Descriptor instead.
 func (*TurnRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{9}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *TurnRecord) GetUser() string {
@@ -1249,14 +1349,16 @@ type UserRecord struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// idle_since_ms; 0: it has waiting or running jobs.
-	IdleSinceMs   int64 `protobuf:"varint,2,opt,name=idle_since_ms,json=idleSinceMs,proto3" json:"idle_since_ms,omitempty"`
+	IdleSinceMs int64 `protobuf:"varint,2,opt,name=idle_since_ms,json=idleSinceMs,proto3" json:"idle_since_ms,omitempty"`
+	// by is the API key for all users that introduced the name. Since rules 8.
+	By            string `protobuf:"bytes,3,opt,name=by,proto3" json:"by,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *UserRecord) Reset() {
 	*x = UserRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[10]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1268,7 +1370,7 @@ func (x *UserRecord) String() string {
 func (*UserRecord) ProtoMessage() {}
 
 func (x *UserRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[10]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1281,7 +1383,7 @@ func (x *UserRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserRecord.ProtoReflect.Descriptor instead.
 func (*UserRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{10}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *UserRecord) GetName() string {
@@ -1298,6 +1400,13 @@ func (x *UserRecord) GetIdleSinceMs() int64 {
 	return 0
 }
 
+func (x *UserRecord) GetBy() string {
+	if x != nil {
+		return x.By
+	}
+	return ""
+}
+
 // Steps of a job, oldest first. Dropped is written first. Since rules 2.
 type Steps struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1310,7 +1419,7 @@ type Steps struct {
 
 func (x *Steps) Reset() {
 	*x = Steps{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[11]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1322,7 +1431,7 @@ func (x *Steps) String() string {
 func (*Steps) ProtoMessage() {}
 
 func (x *Steps) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[11]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1335,7 +1444,7 @@ func (x *Steps) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Steps.ProtoReflect.Descriptor instead.
 func (*Steps) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{11}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Steps) GetSteps() []*Step {
@@ -1372,7 +1481,7 @@ type Step struct {
 
 func (x *Step) Reset() {
 	*x = Step{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[12]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1384,7 +1493,7 @@ func (x *Step) String() string {
 func (*Step) ProtoMessage() {}
 
 func (x *Step) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[12]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1397,7 +1506,7 @@ func (x *Step) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Step.ProtoReflect.Descriptor instead.
 func (*Step) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{12}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Step) GetKind() StepKind {
@@ -1498,7 +1607,7 @@ type DecisionRecord struct {
 
 func (x *DecisionRecord) Reset() {
 	*x = DecisionRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[13]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1510,7 +1619,7 @@ func (x *DecisionRecord) String() string {
 func (*DecisionRecord) ProtoMessage() {}
 
 func (x *DecisionRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[13]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1523,7 +1632,7 @@ func (x *DecisionRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DecisionRecord.ProtoReflect.Descriptor instead.
 func (*DecisionRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{13}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *DecisionRecord) GetEpoch() uint32 {
@@ -1687,7 +1796,7 @@ type ChunkRecord struct {
 
 func (x *ChunkRecord) Reset() {
 	*x = ChunkRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[14]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1699,7 +1808,7 @@ func (x *ChunkRecord) String() string {
 func (*ChunkRecord) ProtoMessage() {}
 
 func (x *ChunkRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[14]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1712,7 +1821,7 @@ func (x *ChunkRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkRecord.ProtoReflect.Descriptor instead.
 func (*ChunkRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{14}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ChunkRecord) GetJob() uint64 {
@@ -1763,14 +1872,16 @@ type ScheduleRecord struct {
 	LastJob     uint64 `protobuf:"varint,13,opt,name=last_job,json=lastJob,proto3" json:"last_job,omitempty"`
 	LastState   State  `protobuf:"varint,14,opt,name=last_state,json=lastState,proto3,enum=fairlane.log.v1.State" json:"last_state,omitempty"`
 	// taken_ms is the newest grid time that is over; next_ms is later.
-	TakenMs       int64 `protobuf:"varint,15,opt,name=taken_ms,json=takenMs,proto3" json:"taken_ms,omitempty"`
+	TakenMs int64 `protobuf:"varint,15,opt,name=taken_ms,json=takenMs,proto3" json:"taken_ms,omitempty"`
+	// by is the viewer, client or worker key that put it last; its jobs count against that key. Since rules 8.
+	By            string `protobuf:"bytes,16,opt,name=by,proto3" json:"by,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ScheduleRecord) Reset() {
 	*x = ScheduleRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[15]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1782,7 +1893,7 @@ func (x *ScheduleRecord) String() string {
 func (*ScheduleRecord) ProtoMessage() {}
 
 func (x *ScheduleRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[15]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1795,7 +1906,7 @@ func (x *ScheduleRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleRecord.ProtoReflect.Descriptor instead.
 func (*ScheduleRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{15}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ScheduleRecord) GetId() uint64 {
@@ -1903,6 +2014,13 @@ func (x *ScheduleRecord) GetTakenMs() int64 {
 	return 0
 }
 
+func (x *ScheduleRecord) GetBy() string {
+	if x != nil {
+		return x.By
+	}
+	return ""
+}
+
 // ScheduleTotals count ticks since the schedule was made. fired + missed + skipped + coalesced + waiting = grid times that are over.
 type ScheduleTotals struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
@@ -1923,7 +2041,7 @@ type ScheduleTotals struct {
 
 func (x *ScheduleTotals) Reset() {
 	*x = ScheduleTotals{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[16]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1935,7 +2053,7 @@ func (x *ScheduleTotals) String() string {
 func (*ScheduleTotals) ProtoMessage() {}
 
 func (x *ScheduleTotals) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[16]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1948,7 +2066,7 @@ func (x *ScheduleTotals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleTotals.ProtoReflect.Descriptor instead.
 func (*ScheduleTotals) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{16}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ScheduleTotals) GetFired() uint64 {
@@ -2029,7 +2147,7 @@ type WaitingTickRecord struct {
 
 func (x *WaitingTickRecord) Reset() {
 	*x = WaitingTickRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[17]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2041,7 +2159,7 @@ func (x *WaitingTickRecord) String() string {
 func (*WaitingTickRecord) ProtoMessage() {}
 
 func (x *WaitingTickRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[17]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2054,7 +2172,7 @@ func (x *WaitingTickRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitingTickRecord.ProtoReflect.Descriptor instead.
 func (*WaitingTickRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{17}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *WaitingTickRecord) GetSchedule() uint64 {
@@ -2116,7 +2234,7 @@ type TickRecord struct {
 
 func (x *TickRecord) Reset() {
 	*x = TickRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[18]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2128,7 +2246,7 @@ func (x *TickRecord) String() string {
 func (*TickRecord) ProtoMessage() {}
 
 func (x *TickRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[18]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2141,7 +2259,7 @@ func (x *TickRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TickRecord.ProtoReflect.Descriptor instead.
 func (*TickRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{18}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *TickRecord) GetSchedule() uint64 {
@@ -2251,7 +2369,7 @@ type AuditRecord struct {
 
 func (x *AuditRecord) Reset() {
 	*x = AuditRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[19]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2263,7 +2381,7 @@ func (x *AuditRecord) String() string {
 func (*AuditRecord) ProtoMessage() {}
 
 func (x *AuditRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[19]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2276,7 +2394,7 @@ func (x *AuditRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditRecord.ProtoReflect.Descriptor instead.
 func (*AuditRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{19}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *AuditRecord) GetIndex() uint64 {
@@ -2321,6 +2439,251 @@ func (x *AuditRecord) GetAbout() []*Param {
 	return nil
 }
 
+// BypassRecord says that a pending job was passed because it did not fit. Since rules 8, as what follows.
+type BypassRecord struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Job   uint64                 `protobuf:"varint,1,opt,name=job,proto3" json:"job,omitempty"`
+	// passed_ms on the lease clock is when that first happened in this wait.
+	PassedMs int64 `protobuf:"varint,2,opt,name=passed_ms,json=passedMs,proto3" json:"passed_ms,omitempty"`
+	// session and lane hold room for the job; session 0: none does.
+	Session       uint64 `protobuf:"varint,3,opt,name=session,proto3" json:"session,omitempty"`
+	Lane          uint32 `protobuf:"varint,4,opt,name=lane,proto3" json:"lane,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BypassRecord) Reset() {
+	*x = BypassRecord{}
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BypassRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BypassRecord) ProtoMessage() {}
+
+func (x *BypassRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BypassRecord.ProtoReflect.Descriptor instead.
+func (*BypassRecord) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *BypassRecord) GetJob() uint64 {
+	if x != nil {
+		return x.Job
+	}
+	return 0
+}
+
+func (x *BypassRecord) GetPassedMs() int64 {
+	if x != nil {
+		return x.PassedMs
+	}
+	return 0
+}
+
+func (x *BypassRecord) GetSession() uint64 {
+	if x != nil {
+		return x.Session
+	}
+	return 0
+}
+
+func (x *BypassRecord) GetLane() uint32 {
+	if x != nil {
+		return x.Lane
+	}
+	return 0
+}
+
+// TrackRecord is how the latest jobs of one queue and kind ended on a live worker.
+type TrackRecord struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Session uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
+	Queue   string                 `protobuf:"bytes,2,opt,name=queue,proto3" json:"queue,omitempty"`
+	Kind    string                 `protobuf:"bytes,3,opt,name=kind,proto3" json:"kind,omitempty"`
+	// succeeded: one of them ever did.
+	Succeeded bool `protobuf:"varint,4,opt,name=succeeded,proto3" json:"succeeded,omitempty"`
+	// failures in a row, and the job of the last one.
+	Failures uint32 `protobuf:"varint,5,opt,name=failures,proto3" json:"failures,omitempty"`
+	LastJob  uint64 `protobuf:"varint,6,opt,name=last_job,json=lastJob,proto3" json:"last_job,omitempty"`
+	// users has the user of each of those failures, at most three times, until it shows that the fault is not one user's.
+	Users []string `protobuf:"bytes,7,rep,name=users,proto3" json:"users,omitempty"`
+	// pause_ms between probes; 0: the worker is not backed off. The next probe is due at probe_ms on the lease clock.
+	PauseMs int64 `protobuf:"varint,8,opt,name=pause_ms,json=pauseMs,proto3" json:"pause_ms,omitempty"`
+	ProbeMs int64 `protobuf:"varint,9,opt,name=probe_ms,json=probeMs,proto3" json:"probe_ms,omitempty"`
+	// changed is the fence of the claim that last changed this record.
+	Changed       uint64 `protobuf:"varint,10,opt,name=changed,proto3" json:"changed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TrackRecord) Reset() {
+	*x = TrackRecord{}
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TrackRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TrackRecord) ProtoMessage() {}
+
+func (x *TrackRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TrackRecord.ProtoReflect.Descriptor instead.
+func (*TrackRecord) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *TrackRecord) GetSession() uint64 {
+	if x != nil {
+		return x.Session
+	}
+	return 0
+}
+
+func (x *TrackRecord) GetQueue() string {
+	if x != nil {
+		return x.Queue
+	}
+	return ""
+}
+
+func (x *TrackRecord) GetKind() string {
+	if x != nil {
+		return x.Kind
+	}
+	return ""
+}
+
+func (x *TrackRecord) GetSucceeded() bool {
+	if x != nil {
+		return x.Succeeded
+	}
+	return false
+}
+
+func (x *TrackRecord) GetFailures() uint32 {
+	if x != nil {
+		return x.Failures
+	}
+	return 0
+}
+
+func (x *TrackRecord) GetLastJob() uint64 {
+	if x != nil {
+		return x.LastJob
+	}
+	return 0
+}
+
+func (x *TrackRecord) GetUsers() []string {
+	if x != nil {
+		return x.Users
+	}
+	return nil
+}
+
+func (x *TrackRecord) GetPauseMs() int64 {
+	if x != nil {
+		return x.PauseMs
+	}
+	return 0
+}
+
+func (x *TrackRecord) GetProbeMs() int64 {
+	if x != nil {
+		return x.ProbeMs
+	}
+	return 0
+}
+
+func (x *TrackRecord) GetChanged() uint64 {
+	if x != nil {
+		return x.Changed
+	}
+	return 0
+}
+
+type UserSettingsRecord struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Settings      *UserSettings          `protobuf:"bytes,2,opt,name=settings,proto3" json:"settings,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UserSettingsRecord) Reset() {
+	*x = UserSettingsRecord{}
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UserSettingsRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UserSettingsRecord) ProtoMessage() {}
+
+func (x *UserSettingsRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UserSettingsRecord.ProtoReflect.Descriptor instead.
+func (*UserSettingsRecord) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *UserSettingsRecord) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *UserSettingsRecord) GetSettings() *UserSettings {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
 type EndRecord struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Records       uint64                 `protobuf:"varint,1,opt,name=records,proto3" json:"records,omitempty"`
@@ -2331,7 +2694,7 @@ type EndRecord struct {
 
 func (x *EndRecord) Reset() {
 	*x = EndRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[20]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2343,7 +2706,7 @@ func (x *EndRecord) String() string {
 func (*EndRecord) ProtoMessage() {}
 
 func (x *EndRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[20]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2356,7 +2719,7 @@ func (x *EndRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndRecord.ProtoReflect.Descriptor instead.
 func (*EndRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{20}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *EndRecord) GetRecords() uint64 {
@@ -2408,12 +2771,16 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x10deleted_revision\x18\x15 \x01(\x04R\x0fdeletedRevision\x12!\n" +
 	"\fskipped_jobs\x18\x16 \x01(\x04R\vskippedJobs\x12 \n" +
 	"\fclock_set_ms\x18\x17 \x01(\x03R\n" +
-	"clockSetMs\"\x8f\x01\n" +
+	"clockSetMs\"\xc1\x01\n" +
 	"\vQueueRecord\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12:\n" +
 	"\bsettings\x18\x02 \x01(\v2\x1e.fairlane.log.v1.QueueSettingsR\bsettings\x12\x16\n" +
 	"\x06paused\x18\x03 \x01(\bR\x06paused\x12\x18\n" +
-	"\adeleted\x18\x04 \x01(\bR\adeleted\"V\n" +
+	"\adeleted\x18\x04 \x01(\bR\adeleted\x120\n" +
+	"\acreator\x18\x05 \x01(\v2\x16.fairlane.log.v1.OwnerR\acreator\"-\n" +
+	"\x05Owner\x12\x12\n" +
+	"\x04user\x18\x01 \x01(\tR\x04user\x12\x10\n" +
+	"\x03key\x18\x02 \x01(\tR\x03key\"V\n" +
 	"\x0fExclusionRecord\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x19\n" +
 	"\buntil_ms\x18\x02 \x01(\x03R\auntilMs\x12\x10\n" +
@@ -2438,7 +2805,7 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x04lane\x18\x04 \x01(\rR\x04lane\x12\x19\n" +
 	"\blease_ms\x18\x05 \x01(\x03R\aleaseMs\x12\x17\n" +
 	"\aends_ms\x18\x06 \x01(\x03R\x06endsMs\x12\x1e\n" +
-	"\vrun_ends_ms\x18\a \x01(\x03R\trunEndsMs\"\xf7\x02\n" +
+	"\vrun_ends_ms\x18\a \x01(\x03R\trunEndsMs\"\xd0\x03\n" +
 	"\rSessionRecord\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -2455,27 +2822,32 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x05kinds\x18\f \x03(\tR\x05kinds\x12\x0e\n" +
 	"\x02by\x18\r \x01(\tR\x02by\x12\x16\n" +
 	"\x06queues\x18\x0e \x03(\tR\x06queues\x12\x14\n" +
-	"\x05users\x18\x0f \x03(\tR\x05users\"\x85\x01\n" +
+	"\x05users\x18\x0f \x03(\tR\x05users\x12!\n" +
+	"\fmemory_bytes\x18\x10 \x01(\x04R\vmemoryBytes\x12\x1c\n" +
+	"\tresources\x18\x11 \x01(\tR\tresources\x12\x16\n" +
+	"\x06prefix\x18\x12 \x01(\tR\x06prefix\"\x85\x01\n" +
 	"\fAnswerRecord\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\x12\x12\n" +
 	"\x04hash\x18\x03 \x01(\fR\x04hash\x12/\n" +
-	"\x06result\x18\x04 \x01(\v2\x17.fairlane.log.v1.ResultR\x06result\"p\n" +
+	"\x06result\x18\x04 \x01(\v2\x17.fairlane.log.v1.ResultR\x06result\"\x80\x01\n" +
 	"\tKeyRecord\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12\x12\n" +
 	"\x04hash\x18\x03 \x01(\fR\x04hash\x12\x10\n" +
 	"\x03job\x18\x04 \x01(\x04R\x03job\x12\x17\n" +
-	"\amade_ms\x18\x05 \x01(\x03R\x06madeMs\"J\n" +
+	"\amade_ms\x18\x05 \x01(\x03R\x06madeMs\x12\x0e\n" +
+	"\x02by\x18\x06 \x01(\tR\x02by\"J\n" +
 	"\n" +
 	"TurnRecord\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x12\n" +
 	"\x04line\x18\x02 \x01(\tR\x04line\x12\x14\n" +
-	"\x05fence\x18\x03 \x01(\x04R\x05fence\"D\n" +
+	"\x05fence\x18\x03 \x01(\x04R\x05fence\"T\n" +
 	"\n" +
 	"UserRecord\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\"\n" +
-	"\ridle_since_ms\x18\x02 \x01(\x03R\vidleSinceMs\"N\n" +
+	"\ridle_since_ms\x18\x02 \x01(\x03R\vidleSinceMs\x12\x0e\n" +
+	"\x02by\x18\x03 \x01(\tR\x02by\"N\n" +
 	"\x05Steps\x12+\n" +
 	"\x05steps\x18\x01 \x03(\v2\x15.fairlane.log.v1.StepR\x05steps\x12\x18\n" +
 	"\adropped\x18\x02 \x01(\rR\adropped\"\xe7\x01\n" +
@@ -2516,7 +2888,7 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x03job\x18\x01 \x01(\x04R\x03job\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\x05R\aattempt\x12\x16\n" +
 	"\x06offset\x18\x03 \x01(\x04R\x06offset\x12\x12\n" +
-	"\x04data\x18\x04 \x01(\fR\x04data\"\x86\x04\n" +
+	"\x04data\x18\x04 \x01(\fR\x04data\"\x96\x04\n" +
 	"\x0eScheduleRecord\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x125\n" +
 	"\bschedule\x18\x02 \x01(\v2\x19.fairlane.log.v1.ScheduleR\bschedule\x12\x1a\n" +
@@ -2536,7 +2908,8 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\blast_job\x18\r \x01(\x04R\alastJob\x125\n" +
 	"\n" +
 	"last_state\x18\x0e \x01(\x0e2\x16.fairlane.log.v1.StateR\tlastState\x12\x19\n" +
-	"\btaken_ms\x18\x0f \x01(\x03R\atakenMs\"\x98\x02\n" +
+	"\btaken_ms\x18\x0f \x01(\x03R\atakenMs\x12\x0e\n" +
+	"\x02by\x18\x10 \x01(\tR\x02by\"\x98\x02\n" +
 	"\x0eScheduleTotals\x12\x14\n" +
 	"\x05fired\x18\x01 \x01(\x04R\x05fired\x12\x16\n" +
 	"\x06missed\x18\x02 \x01(\x04R\x06missed\x12\x18\n" +
@@ -2580,10 +2953,30 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x05at_ms\x18\x03 \x01(\x03R\x04atMs\x12\x0e\n" +
 	"\x02by\x18\x04 \x01(\tR\x02by\x12\x16\n" +
 	"\x06action\x18\x05 \x01(\tR\x06action\x12,\n" +
-	"\x05about\x18\x06 \x03(\v2\x16.fairlane.log.v1.ParamR\x05about\"=\n" +
+	"\x05about\x18\x06 \x03(\v2\x16.fairlane.log.v1.ParamR\x05about\"k\n" +
+	"\fBypassRecord\x12\x10\n" +
+	"\x03job\x18\x01 \x01(\x04R\x03job\x12\x1b\n" +
+	"\tpassed_ms\x18\x02 \x01(\x03R\bpassedMs\x12\x18\n" +
+	"\asession\x18\x03 \x01(\x04R\asession\x12\x12\n" +
+	"\x04lane\x18\x04 \x01(\rR\x04lane\"\x8c\x02\n" +
+	"\vTrackRecord\x12\x18\n" +
+	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
+	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x12\n" +
+	"\x04kind\x18\x03 \x01(\tR\x04kind\x12\x1c\n" +
+	"\tsucceeded\x18\x04 \x01(\bR\tsucceeded\x12\x1a\n" +
+	"\bfailures\x18\x05 \x01(\rR\bfailures\x12\x19\n" +
+	"\blast_job\x18\x06 \x01(\x04R\alastJob\x12\x14\n" +
+	"\x05users\x18\a \x03(\tR\x05users\x12\x19\n" +
+	"\bpause_ms\x18\b \x01(\x03R\apauseMs\x12\x19\n" +
+	"\bprobe_ms\x18\t \x01(\x03R\aprobeMs\x12\x18\n" +
+	"\achanged\x18\n" +
+	" \x01(\x04R\achanged\"c\n" +
+	"\x12UserSettingsRecord\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x129\n" +
+	"\bsettings\x18\x02 \x01(\v2\x1d.fairlane.log.v1.UserSettingsR\bsettings\"=\n" +
 	"\tEndRecord\x12\x18\n" +
 	"\arecords\x18\x01 \x01(\x04R\arecords\x12\x16\n" +
-	"\x06sha256\x18\x02 \x01(\fR\x06sha256*\xa4\x04\n" +
+	"\x06sha256\x18\x02 \x01(\fR\x06sha256*\xbb\x04\n" +
 	"\bStepKind\x12\x19\n" +
 	"\x15STEP_KIND_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12STEP_KIND_ENQUEUED\x10\x01\x12\x15\n" +
@@ -2606,7 +2999,8 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x13STEP_KIND_CANCELLED\x10\x11\x12\x14\n" +
 	"\x10STEP_KIND_LET_GO\x10\x12\x12\x1d\n" +
 	"\x19STEP_KIND_RETRIED_BY_HAND\x10\x13\x12\x13\n" +
-	"\x0fSTEP_KIND_FIRED\x10\x14*\x8c\x01\n" +
+	"\x0fSTEP_KIND_FIRED\x10\x14\x12\x15\n" +
+	"\x11STEP_KIND_EXPIRED\x10\x15*\x8c\x01\n" +
 	"\n" +
 	"TickResult\x12\x1b\n" +
 	"\x17TICK_RESULT_UNSPECIFIED\x10\x00\x12\x15\n" +
@@ -2646,70 +3040,77 @@ func file_fairlane_log_v1_record_proto_rawDescGZIP() []byte {
 }
 
 var file_fairlane_log_v1_record_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_fairlane_log_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
+var file_fairlane_log_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
 var file_fairlane_log_v1_record_proto_goTypes = []any{
-	(StepKind)(0),             // 0: fairlane.log.v1.StepKind
-	(TickResult)(0),           // 1: fairlane.log.v1.TickResult
-	(TickReason)(0),           // 2: fairlane.log.v1.TickReason
-	(*HeaderRecord)(nil),      // 3: fairlane.log.v1.HeaderRecord
-	(*QueueRecord)(nil),       // 4: fairlane.log.v1.QueueRecord
-	(*ExclusionRecord)(nil),   // 5: fairlane.log.v1.ExclusionRecord
-	(*FinishRecord)(nil),      // 6: fairlane.log.v1.FinishRecord
-	(*JobRecord)(nil),         // 7: fairlane.log.v1.JobRecord
-	(*ClaimRecord)(nil),       // 8: fairlane.log.v1.ClaimRecord
-	(*SessionRecord)(nil),     // 9: fairlane.log.v1.SessionRecord
-	(*AnswerRecord)(nil),      // 10: fairlane.log.v1.AnswerRecord
-	(*KeyRecord)(nil),         // 11: fairlane.log.v1.KeyRecord
-	(*TurnRecord)(nil),        // 12: fairlane.log.v1.TurnRecord
-	(*UserRecord)(nil),        // 13: fairlane.log.v1.UserRecord
-	(*Steps)(nil),             // 14: fairlane.log.v1.Steps
-	(*Step)(nil),              // 15: fairlane.log.v1.Step
-	(*DecisionRecord)(nil),    // 16: fairlane.log.v1.DecisionRecord
-	(*ChunkRecord)(nil),       // 17: fairlane.log.v1.ChunkRecord
-	(*ScheduleRecord)(nil),    // 18: fairlane.log.v1.ScheduleRecord
-	(*ScheduleTotals)(nil),    // 19: fairlane.log.v1.ScheduleTotals
-	(*WaitingTickRecord)(nil), // 20: fairlane.log.v1.WaitingTickRecord
-	(*TickRecord)(nil),        // 21: fairlane.log.v1.TickRecord
-	(*AuditRecord)(nil),       // 22: fairlane.log.v1.AuditRecord
-	(*EndRecord)(nil),         // 23: fairlane.log.v1.EndRecord
-	(*Settings)(nil),          // 24: fairlane.log.v1.Settings
-	(*QueueSettings)(nil),     // 25: fairlane.log.v1.QueueSettings
-	(State)(0),                // 26: fairlane.log.v1.State
-	(*Job)(nil),               // 27: fairlane.log.v1.Job
-	(*Lane)(nil),              // 28: fairlane.log.v1.Lane
-	(*Result)(nil),            // 29: fairlane.log.v1.Result
-	(Mode)(0),                 // 30: fairlane.log.v1.Mode
-	(*Schedule)(nil),          // 31: fairlane.log.v1.Schedule
-	(FireCause)(0),            // 32: fairlane.log.v1.FireCause
-	(*Refusal)(nil),           // 33: fairlane.log.v1.Refusal
-	(*Param)(nil),             // 34: fairlane.log.v1.Param
+	(StepKind)(0),              // 0: fairlane.log.v1.StepKind
+	(TickResult)(0),            // 1: fairlane.log.v1.TickResult
+	(TickReason)(0),            // 2: fairlane.log.v1.TickReason
+	(*HeaderRecord)(nil),       // 3: fairlane.log.v1.HeaderRecord
+	(*QueueRecord)(nil),        // 4: fairlane.log.v1.QueueRecord
+	(*Owner)(nil),              // 5: fairlane.log.v1.Owner
+	(*ExclusionRecord)(nil),    // 6: fairlane.log.v1.ExclusionRecord
+	(*FinishRecord)(nil),       // 7: fairlane.log.v1.FinishRecord
+	(*JobRecord)(nil),          // 8: fairlane.log.v1.JobRecord
+	(*ClaimRecord)(nil),        // 9: fairlane.log.v1.ClaimRecord
+	(*SessionRecord)(nil),      // 10: fairlane.log.v1.SessionRecord
+	(*AnswerRecord)(nil),       // 11: fairlane.log.v1.AnswerRecord
+	(*KeyRecord)(nil),          // 12: fairlane.log.v1.KeyRecord
+	(*TurnRecord)(nil),         // 13: fairlane.log.v1.TurnRecord
+	(*UserRecord)(nil),         // 14: fairlane.log.v1.UserRecord
+	(*Steps)(nil),              // 15: fairlane.log.v1.Steps
+	(*Step)(nil),               // 16: fairlane.log.v1.Step
+	(*DecisionRecord)(nil),     // 17: fairlane.log.v1.DecisionRecord
+	(*ChunkRecord)(nil),        // 18: fairlane.log.v1.ChunkRecord
+	(*ScheduleRecord)(nil),     // 19: fairlane.log.v1.ScheduleRecord
+	(*ScheduleTotals)(nil),     // 20: fairlane.log.v1.ScheduleTotals
+	(*WaitingTickRecord)(nil),  // 21: fairlane.log.v1.WaitingTickRecord
+	(*TickRecord)(nil),         // 22: fairlane.log.v1.TickRecord
+	(*AuditRecord)(nil),        // 23: fairlane.log.v1.AuditRecord
+	(*BypassRecord)(nil),       // 24: fairlane.log.v1.BypassRecord
+	(*TrackRecord)(nil),        // 25: fairlane.log.v1.TrackRecord
+	(*UserSettingsRecord)(nil), // 26: fairlane.log.v1.UserSettingsRecord
+	(*EndRecord)(nil),          // 27: fairlane.log.v1.EndRecord
+	(*Settings)(nil),           // 28: fairlane.log.v1.Settings
+	(*QueueSettings)(nil),      // 29: fairlane.log.v1.QueueSettings
+	(State)(0),                 // 30: fairlane.log.v1.State
+	(*Job)(nil),                // 31: fairlane.log.v1.Job
+	(*Lane)(nil),               // 32: fairlane.log.v1.Lane
+	(*Result)(nil),             // 33: fairlane.log.v1.Result
+	(Mode)(0),                  // 34: fairlane.log.v1.Mode
+	(*Schedule)(nil),           // 35: fairlane.log.v1.Schedule
+	(FireCause)(0),             // 36: fairlane.log.v1.FireCause
+	(*Refusal)(nil),            // 37: fairlane.log.v1.Refusal
+	(*Param)(nil),              // 38: fairlane.log.v1.Param
+	(*UserSettings)(nil),       // 39: fairlane.log.v1.UserSettings
 }
 var file_fairlane_log_v1_record_proto_depIdxs = []int32{
-	24, // 0: fairlane.log.v1.HeaderRecord.settings:type_name -> fairlane.log.v1.Settings
-	25, // 1: fairlane.log.v1.QueueRecord.settings:type_name -> fairlane.log.v1.QueueSettings
-	26, // 2: fairlane.log.v1.FinishRecord.state:type_name -> fairlane.log.v1.State
-	27, // 3: fairlane.log.v1.JobRecord.job:type_name -> fairlane.log.v1.Job
-	5,  // 4: fairlane.log.v1.JobRecord.exclusions:type_name -> fairlane.log.v1.ExclusionRecord
-	6,  // 5: fairlane.log.v1.JobRecord.finish:type_name -> fairlane.log.v1.FinishRecord
-	6,  // 6: fairlane.log.v1.JobRecord.earlier:type_name -> fairlane.log.v1.FinishRecord
-	28, // 7: fairlane.log.v1.SessionRecord.lanes:type_name -> fairlane.log.v1.Lane
-	29, // 8: fairlane.log.v1.AnswerRecord.result:type_name -> fairlane.log.v1.Result
-	15, // 9: fairlane.log.v1.Steps.steps:type_name -> fairlane.log.v1.Step
-	0,  // 10: fairlane.log.v1.Step.kind:type_name -> fairlane.log.v1.StepKind
-	30, // 11: fairlane.log.v1.DecisionRecord.mode:type_name -> fairlane.log.v1.Mode
-	31, // 12: fairlane.log.v1.ScheduleRecord.schedule:type_name -> fairlane.log.v1.Schedule
-	19, // 13: fairlane.log.v1.ScheduleRecord.totals:type_name -> fairlane.log.v1.ScheduleTotals
-	26, // 14: fairlane.log.v1.ScheduleRecord.last_state:type_name -> fairlane.log.v1.State
-	32, // 15: fairlane.log.v1.WaitingTickRecord.cause:type_name -> fairlane.log.v1.FireCause
-	1,  // 16: fairlane.log.v1.TickRecord.result:type_name -> fairlane.log.v1.TickResult
-	2,  // 17: fairlane.log.v1.TickRecord.reason:type_name -> fairlane.log.v1.TickReason
-	33, // 18: fairlane.log.v1.TickRecord.refusal:type_name -> fairlane.log.v1.Refusal
-	34, // 19: fairlane.log.v1.AuditRecord.about:type_name -> fairlane.log.v1.Param
-	20, // [20:20] is the sub-list for method output_type
-	20, // [20:20] is the sub-list for method input_type
-	20, // [20:20] is the sub-list for extension type_name
-	20, // [20:20] is the sub-list for extension extendee
-	0,  // [0:20] is the sub-list for field type_name
+	28, // 0: fairlane.log.v1.HeaderRecord.settings:type_name -> fairlane.log.v1.Settings
+	29, // 1: fairlane.log.v1.QueueRecord.settings:type_name -> fairlane.log.v1.QueueSettings
+	5,  // 2: fairlane.log.v1.QueueRecord.creator:type_name -> fairlane.log.v1.Owner
+	30, // 3: fairlane.log.v1.FinishRecord.state:type_name -> fairlane.log.v1.State
+	31, // 4: fairlane.log.v1.JobRecord.job:type_name -> fairlane.log.v1.Job
+	6,  // 5: fairlane.log.v1.JobRecord.exclusions:type_name -> fairlane.log.v1.ExclusionRecord
+	7,  // 6: fairlane.log.v1.JobRecord.finish:type_name -> fairlane.log.v1.FinishRecord
+	7,  // 7: fairlane.log.v1.JobRecord.earlier:type_name -> fairlane.log.v1.FinishRecord
+	32, // 8: fairlane.log.v1.SessionRecord.lanes:type_name -> fairlane.log.v1.Lane
+	33, // 9: fairlane.log.v1.AnswerRecord.result:type_name -> fairlane.log.v1.Result
+	16, // 10: fairlane.log.v1.Steps.steps:type_name -> fairlane.log.v1.Step
+	0,  // 11: fairlane.log.v1.Step.kind:type_name -> fairlane.log.v1.StepKind
+	34, // 12: fairlane.log.v1.DecisionRecord.mode:type_name -> fairlane.log.v1.Mode
+	35, // 13: fairlane.log.v1.ScheduleRecord.schedule:type_name -> fairlane.log.v1.Schedule
+	20, // 14: fairlane.log.v1.ScheduleRecord.totals:type_name -> fairlane.log.v1.ScheduleTotals
+	30, // 15: fairlane.log.v1.ScheduleRecord.last_state:type_name -> fairlane.log.v1.State
+	36, // 16: fairlane.log.v1.WaitingTickRecord.cause:type_name -> fairlane.log.v1.FireCause
+	1,  // 17: fairlane.log.v1.TickRecord.result:type_name -> fairlane.log.v1.TickResult
+	2,  // 18: fairlane.log.v1.TickRecord.reason:type_name -> fairlane.log.v1.TickReason
+	37, // 19: fairlane.log.v1.TickRecord.refusal:type_name -> fairlane.log.v1.Refusal
+	38, // 20: fairlane.log.v1.AuditRecord.about:type_name -> fairlane.log.v1.Param
+	39, // 21: fairlane.log.v1.UserSettingsRecord.settings:type_name -> fairlane.log.v1.UserSettings
+	22, // [22:22] is the sub-list for method output_type
+	22, // [22:22] is the sub-list for method input_type
+	22, // [22:22] is the sub-list for extension type_name
+	22, // [22:22] is the sub-list for extension extendee
+	0,  // [0:22] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_log_v1_record_proto_init() }
@@ -2724,7 +3125,7 @@ func file_fairlane_log_v1_record_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fairlane_log_v1_record_proto_rawDesc), len(file_fairlane_log_v1_record_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   21,
+			NumMessages:   25,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
