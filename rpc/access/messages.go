@@ -34,6 +34,9 @@ var messages = []entry{
 	unseen[v1.PutKeyResponse](), unseen[v1.RotateKeyResponse](), unseen[v1.RevokeKeyResponse](), unseen[v1.ListKeysResponse](),
 	unseen[v1.ListKeylessResponse](), unseen[v1.ListAuditResponse](),
 
+	// Users and usage.
+	unseen[v1.SetUserResponse](), unseen[v1.ListUsersResponse](), unseen[v1.GetUsageResponse](),
+
 	// Events.
 	part(watchEventsResponse),
 
