@@ -57,7 +57,7 @@ func pythonType(f *file, head, doc string, list []options.Option) {
 	for _, o := range list {
 		kind, doc := map[options.Unit]string{
 			options.Count: "int", options.Duration: "timedelta", options.Time: "datetime", options.Size: "int", options.Bool: "bool",
-			options.Text: "str", options.Name: "str", options.Labels: "Mapping[str, str]",
+			options.Text: "str", options.Name: "str", options.Labels: "Mapping[str, str]", options.Amounts: "Mapping[str, int]",
 		}[o.Unit], apiDoc(o)
 		switch {
 		case o.Unit == options.Word && o.Zero != "":

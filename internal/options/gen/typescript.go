@@ -15,7 +15,7 @@ func typeScript() string {
 export interface Option {
   parent?: "limits" | "options";
   json: string;
-  unit: "count" | "duration" | "time" | "size" | "bool" | "word" | "text" | "labels";
+  unit: "count" | "duration" | "time" | "size" | "bool" | "word" | "text" | "labels" | "amounts";
   /** prefix of the names of an enum's values. */
   prefix?: string;
 }`, notice)
@@ -63,7 +63,7 @@ func typeScriptType(f *file, name, doc string, list []options.Option) {
 	for _, o := range list {
 		kind, doc := map[options.Unit]string{
 			options.Count: "number", options.Duration: "number", options.Time: "Date", options.Size: "number", options.Bool: "boolean",
-			options.Text: "string", options.Name: "string", options.Labels: "Record<string, string>",
+			options.Text: "string", options.Name: "string", options.Labels: "Record<string, string>", options.Amounts: "Record<string, number>",
 		}[o.Unit], apiDoc(o)
 		if o.Unit == options.Word {
 			kind = quoted(o.Words(), " | ")
