@@ -3,6 +3,7 @@
 package fairlane
 
 import (
+	"maps"
 	"time"
 
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
@@ -36,4 +37,74 @@ func QueueRetention(value time.Duration) QueueOption {
 // Maximum number of finished jobs kept per queue; jobs that finished in the last 10s are always kept. Inherited if not set; a new cluster uses 100000.
 func QueueRetentionJobs(value int64) QueueOption {
 	return queueOption(func(s *fairlanev1.QueueSettings) { s.RetentionJobs = &value })
+}
+
+// QueueHoldAfter sets the hold_after option.
+// How long smaller jobs can pass a job that does not fit, before a worker holds room for it; 0 means no holds. Inherited if not set; a new cluster uses 30s.
+func QueueHoldAfter(value time.Duration) QueueOption {
+	return queueOption(func(s *fairlanev1.QueueSettings) { s.HoldAfterMs = millis(value) })
+}
+
+// QueueWorkerBackoff sets the worker_backoff option.
+// First pause of a worker that fails consecutive jobs while another worker succeeds; it doubles after each failed probe; 0 means no back-off. Inherited if not set; a new cluster uses 10s.
+func QueueWorkerBackoff(value time.Duration) QueueOption {
+	return queueOption(func(s *fairlanev1.QueueSettings) { s.WorkerBackoffMs = millis(value) })
+}
+
+// QueueMaxJobs sets the max_jobs option.
+// Maximum number of unfinished jobs in the queue; 0 means no limit.
+func QueueMaxJobs(value int64) QueueOption {
+	return queueOption(func(s *fairlanev1.QueueSettings) { s.MaxJobs = &value })
+}
+
+// QueueMaxBytes sets the max_bytes option.
+// Maximum total size of the unfinished jobs in the queue; 0 means no limit. The unit is bytes.
+func QueueMaxBytes(value int64) QueueOption {
+	return queueOption(func(s *fairlanev1.QueueSettings) { s.MaxBytes = &value })
+}
+
+// QueueMaxRunCeiling sets the max_run_ceiling option.
+// Longest timeout that an attempt gets, even if the job asks for a longer one or for none; 0 means no ceiling.
+func QueueMaxRunCeiling(value time.Duration) QueueOption {
+	return queueOption(func(s *fairlanev1.QueueSettings) { s.MaxRunCeilingMs = millis(value) })
+}
+
+// QueueLeaseCeiling sets the lease_ceiling option.
+// Longest lease that a claim gets, even if the job asks for a longer one; at least 3s; 0 means no ceiling.
+func QueueLeaseCeiling(value time.Duration) QueueOption {
+	return queueOption(func(s *fairlanev1.QueueSettings) { s.LeaseCeilingMs = millis(value) })
+}
+
+// QueueMaxAttemptsCeiling sets the max_attempts_ceiling option.
+// Maximum number of attempts that a job gets, even if it asks for more; 0 means no ceiling.
+func QueueMaxAttemptsCeiling(value int32) QueueOption {
+	return queueOption(func(s *fairlanev1.QueueSettings) { s.MaxAttemptsCeiling = &value })
+}
+
+// QueuePriorityCeiling sets the priority_ceiling option.
+// Highest priority that a new job gets, even if it asks for a higher one or for the front. Default: 2147483647.
+func QueuePriorityCeiling(value int32) QueueOption {
+	return queueOption(func(s *fairlanev1.QueueSettings) { s.PriorityCeiling = &value })
+}
+
+// Needs sets the needs option.
+// Counted resources that the job uses while it runs; only a worker that declares them can run it.
+func Needs(value map[string]uint32) EnqueueOption {
+	return func(j *fairlanev1.NewJob) {
+		if j.Options == nil {
+			j.Options = &fairlanev1.JobOptions{}
+		}
+		j.Options.Needs = maps.Clone(value)
+	}
+}
+
+// StartWithin sets the start_within option.
+// How long after the job first becomes pending an attempt can still start; after that the job expires as timed_out; 0 means no deadline.
+func StartWithin(value time.Duration) EnqueueOption {
+	return func(j *fairlanev1.NewJob) {
+		if j.Options == nil {
+			j.Options = &fairlanev1.JobOptions{}
+		}
+		j.Options.StartWithinMs = millis(value)
+	}
 }

@@ -35,7 +35,7 @@ const (
 // Unit says how a value is written, checked and typed.
 type Unit uint8
 
-// The units. Min and Max bound the number, the length in bytes, or the number of labels.
+// The units. Min and Max bound the number, the length in bytes, or the number of entries.
 const (
 	Count    Unit = iota // an integer
 	Duration             // milliseconds
@@ -178,7 +178,7 @@ func (o *Option) Get(m proto.Message) (protoreflect.Value, bool) {
 }
 
 // Set stores a value in a message of the option's scope. The value is an int64 that fits the field,
-// a bool, a string or a map[string]string; a Word is its number.
+// a bool, a string, a map[string]string or a map[string]uint32; a Word is its number.
 func (o *Option) Set(m proto.Message, value any) {
 	in, field := m.ProtoReflect(), o.Descriptor()
 	for _, nested := range o.Path[:len(o.Path)-1] {
@@ -189,6 +189,12 @@ func (o *Option) Set(m proto.Message, value any) {
 		in.Clear(field)
 		for key, text := range v {
 			in.Mutable(field).Map().Set(protoreflect.ValueOfString(key).MapKey(), protoreflect.ValueOfString(text))
+		}
+		return
+	case map[string]uint32:
+		in.Clear(field)
+		for name, count := range v {
+			in.Mutable(field).Map().Set(protoreflect.ValueOfString(name).MapKey(), protoreflect.ValueOfUint32(count))
 		}
 		return
 	case int64:
@@ -213,6 +219,15 @@ func Int(v protoreflect.Value) int64 {
 		return int64(n)
 	}
 	return v.Int()
+}
+
+// Counts returns the value of an Amounts option.
+func Counts(v protoreflect.Value) map[string]uint32 {
+	counts := make(map[string]uint32, v.Map().Len())
+	for name, count := range v.Map().Range {
+		counts[name.String()] = uint32(count.Uint())
+	}
+	return counts
 }
 
 // Words returns the values of a Word as users write them. The first one has the number 1.

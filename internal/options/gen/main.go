@@ -54,7 +54,7 @@ func renamed(o *options.Option) bool { return o.OldName != "" }
 
 var unitNames = map[options.Unit]string{
 	options.Count: "count", options.Duration: "duration", options.Time: "time", options.Size: "size", options.Bool: "bool",
-	options.Word: "word", options.Text: "text", options.Name: "text", options.Labels: "labels",
+	options.Word: "word", options.Text: "text", options.Name: "text", options.Labels: "labels", options.Amounts: "amounts",
 }
 
 // sentence is an option's help as a sentence.

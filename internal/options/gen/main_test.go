@@ -23,7 +23,7 @@ func TestEveryOptionIsExplained(t *testing.T) {
 	for _, scope := range []options.Scope{options.Job, options.Schedule, options.Queue, options.Cluster} {
 		for _, o := range options.In(scope) {
 			names[o.Name] = true
-			if n := notes[o.Name]; n.example == "" || n.reason == "" || (n.unset == "") == (o.Default == "") {
+			if n := noteOf(o); n.example == "" || n.reason == "" || (n.unset == "") == (o.Default == "") {
 				t.Errorf("%s needs an example and a reason in notes.go, and either a Default or an unset text", o.Name)
 			}
 			if !strings.Contains(reference(), "`"+example(o)+"`") {

@@ -1,10 +1,20 @@
 package main
 
+import "github.com/fairlane-scheduler/fairlane/internal/options"
+
 // note is what only the reference page says about an option.
 type note struct {
 	example string // a value as the flag takes it
 	unset   string // describes the default of an option that has no Default in the table
 	reason  string // why the default is what it is
+}
+
+// noteOf returns the note of an option.
+func noteOf(o options.Option) note {
+	if o.Name == "max_jobs" && o.Scopes == options.Queue { // the cluster has a limit of the same name
+		return note{"50000", "", "A queue can use all of the cluster's capacity until you decide how to divide it."}
+	}
+	return notes[o.Name]
 }
 
 // notes has an entry for the name of every option.
@@ -26,7 +36,7 @@ var notes = map[string]note{
 	"insert_front": {"true", "`false`",
 		"Jobs with the same user and priority run oldest first."},
 	"memory": {"8GiB", "none",
-		"A job that reserves no memory fits into any lane. Reservations are rounded up to a power of two."},
+		"A job that reserves no memory fits into any lane."},
 	"labels": {"team=voice", "none",
 		"Labels are only for finding jobs and do not affect scheduling."},
 	"max_attempts": {"10", "",
@@ -47,6 +57,30 @@ var notes = map[string]note{
 		"A worker crash should not fail the job. The retry is immediate and counts toward `max_attempts`. Use `fail` if repeating a partly completed attempt is worse than failing."},
 	"exclusion_window": {"5m", "",
 		"Keeps one faulty worker from using up a job's attempts. A minute covers all retry delays of the default backoff."},
+	"needs": {"gpu=1", "none",
+		"A job that needs no counted resource can run on any worker."},
+	"start_within": {"20s", "",
+		"Most jobs are still useful when they start late. Set this if nobody waits for a late result."},
+	"hold_after": {"2m", "",
+		"A hold leaves capacity idle while it gathers room, so a large job first gets half a minute to fit without one."},
+	"worker_backoff": {"1m", "",
+		"A broken worker fails only a few jobs a minute, and a repaired one is soon back at work."},
+	"max_jobs_per_user": {"10000", "",
+		"A cluster with one user can use all of its capacity. `reserve_percent` keeps room for other users without a quota."},
+	"max_bytes_per_user": {"64MiB", "",
+		"A cluster with one user can use all of its capacity. `reserve_percent` keeps room for other users without a quota."},
+	"max_bytes": {"256MiB", "",
+		"A queue can use all of the cluster's capacity until you decide how to divide it."},
+	"max_run_ceiling": {"1h", "",
+		"Jobs choose their own timeout. Set this on a shared queue, so that no job can keep a slot indefinitely."},
+	"lease_ceiling": {"5m", "",
+		"Jobs choose their own lease. Set this on a shared queue to limit how long the job of a dead worker stays claimed."},
+	"max_attempts_ceiling": {"10", "",
+		"Jobs choose their own number of attempts. Set this on a shared queue, so that a failing job cannot retry indefinitely."},
+	"priority_ceiling": {"100", "",
+		"This is the highest priority, so it changes no job. Lower it in a shared `fifo` queue, where priority applies across users."},
+	"reserve_percent": {"10", "`5`; `0` in an upgraded cluster",
+		"One user or key cannot lock everybody else out, and can still use nearly all of the capacity. An upgrade does not lower the capacity that existing applications rely on."},
 	"zone": {"Europe/Berlin", "",
 		"UTC has no daylight saving time and does not depend on how a node is configured."},
 	"start": {"2036-01-31T09:00", "none",

@@ -22,8 +22,8 @@ func reference() string {
 	var out strings.Builder
 	err := template.Must(template.New("").Parse(referenceTemplate)).Execute(&out, map[string]string{
 		"Notice":   notice,
-		"Job":      referenceTables(where(options.Job, own)),
-		"Limits":   referenceTables(where(options.Job, (*options.Option).Nested)),
+		"Job":      referenceTables(where(options.Job, func(o *options.Option) bool { return o.Parent() != "limits" })),
+		"Limits":   referenceTables(where(options.Job, func(o *options.Option) bool { return o.Parent() == "limits" })),
 		"Schedule": referenceTables(where(options.Schedule, only(options.Schedule))),
 		"Queue":    referenceTables(where(options.Queue, func(o *options.Option) bool { return o.Scopes&options.Job == 0 })),
 		"Cluster":  referenceTables(where(options.Cluster, only(options.Cluster))),
@@ -45,23 +45,23 @@ func referenceTables(list []options.Option) string {
 	}
 	f.line("\n| option | reason for the default |\n|---|---|")
 	for _, o := range list {
-		f.line("| `%s` | %s |", o.Name, notes[o.Name].reason)
+		f.line("| `%s` | %s |", o.Name, noteOf(o).reason)
 	}
 	return strings.TrimSpace(f.String())
 }
 
 func defaultText(o options.Option) string {
 	if o.Default == "" {
-		return notes[o.Name].unset
+		return noteOf(o).unset
 	}
 	return "`" + o.Default + "`"
 }
 
 func example(o options.Option) string {
 	if o.Unit == options.Bool {
-		return "--" + o.Flag + "=" + notes[o.Name].example
+		return "--" + o.Flag + "=" + noteOf(o).example
 	}
-	return "--" + o.Flag + " " + notes[o.Name].example
+	return "--" + o.Flag + " " + noteOf(o).example
 }
 
 // namesTable lists the options whose flag or API field does not follow from the name.
@@ -97,6 +97,8 @@ func values(o options.Option) string {
 		return fmt.Sprintf("up to %d characters: letters, digits and `_-./`", o.Max)
 	case options.Labels:
 		return fmt.Sprintf("up to %d labels; keys up to %d bytes, values up to %d bytes", o.Max, fsm.MaxTextBytes, fsm.MaxLabelBytes)
+	case options.Amounts:
+		return fmt.Sprintf("up to %d resources, each with a count from 1 to %d; names have letters, digits and `_`", o.Max, math.MaxInt32)
 	case options.Time:
 		return "a time up to the year 9999"
 	case options.Duration:

@@ -4,7 +4,7 @@
 export interface Option {
   parent?: "limits" | "options";
   json: string;
-  unit: "count" | "duration" | "time" | "size" | "bool" | "word" | "text" | "labels";
+  unit: "count" | "duration" | "time" | "size" | "bool" | "word" | "text" | "labels" | "amounts";
   /** prefix of the names of an enum's values. */
   prefix?: string;
 }
@@ -27,7 +27,7 @@ export interface EnqueueOptions {
   idempotencyKey?: string;
   /** Put the job ahead of the user's other jobs in the queue, or ahead of all jobs in a fifo queue. */
   insertFront?: boolean;
-  /** Memory that the job reserves in its lane. The unit is bytes. */
+  /** Memory that the job reserves in its lane and worker. The unit is bytes. */
   memoryBytes?: number;
   /** Labels for filtering jobs. */
   labels?: Record<string, string>;
@@ -51,6 +51,10 @@ export interface EnqueueOptions {
   onTimeout?: "retry" | "fail";
   /** How long a retry avoids the worker that failed or lost the job, if another worker can run it; 0 means no exclusion. Inherited if not set; a new cluster uses 1m. */
   exclusionWindowMs?: number;
+  /** Counted resources that the job uses while it runs; only a worker that declares them can run it. */
+  needs?: Record<string, number>;
+  /** How long after the job first becomes pending an attempt can still start; after that the job expires as timed_out; 0 means no deadline. */
+  startWithinMs?: number;
 }
 
 /** Options that control when a schedule fires. */
@@ -93,6 +97,24 @@ export interface QueueOptions {
   retentionMs?: number;
   /** Maximum number of finished jobs kept per queue; jobs that finished in the last 10s are always kept. Inherited if not set; a new cluster uses 100000. */
   retentionJobs?: number;
+  /** How long smaller jobs can pass a job that does not fit, before a worker holds room for it; 0 means no holds. Inherited if not set; a new cluster uses 30s. */
+  holdAfterMs?: number;
+  /** First pause of a worker that fails consecutive jobs while another worker succeeds; it doubles after each failed probe; 0 means no back-off. Inherited if not set; a new cluster uses 10s. */
+  workerBackoffMs?: number;
+  /** Maximum number of unfinished jobs in the queue; 0 means no limit. */
+  maxJobs?: number;
+  /** Maximum total size of the unfinished jobs in the queue; 0 means no limit. The unit is bytes. */
+  maxBytes?: number;
+  /** Longest timeout that an attempt gets, even if the job asks for a longer one or for none; 0 means no ceiling. */
+  maxRunCeilingMs?: number;
+  /** Longest lease that a claim gets, even if the job asks for a longer one; at least 3s; 0 means no ceiling. */
+  leaseCeilingMs?: number;
+  /** Maximum number of attempts that a job gets, even if it asks for more; 0 means no ceiling. */
+  maxAttemptsCeiling?: number;
+  /** Highest priority that a new job gets, even if it asks for a higher one or for the front. Default: 2147483647. */
+  priorityCeiling?: number;
+  /** How long after the job first becomes pending an attempt can still start; after that the job expires as timed_out; 0 means no deadline. */
+  startWithinMs?: number;
 }
 
 export const jobOptions = new Map<string, Option>([
@@ -115,6 +137,8 @@ export const jobOptions = new Map<string, Option>([
   ["maxBackoffMs", { parent: "limits", json: "backoffMostMs", unit: "duration" }],
   ["onTimeout", { parent: "limits", json: "onTimeout", unit: "word", prefix: "ON_TIMEOUT_" }],
   ["exclusionWindowMs", { parent: "limits", json: "exclusionWindowMs", unit: "duration" }],
+  ["needs", { parent: "options", json: "needs", unit: "amounts" }],
+  ["startWithinMs", { parent: "options", json: "startWithinMs", unit: "duration" }],
 ]);
 
 export const scheduleOptions = new Map<string, Option>([
@@ -138,6 +162,15 @@ export const queueOptions = new Map<string, Option>([
   ["maxRunningPerUser", { json: "maxRunningPerUser", unit: "count" }],
   ["retentionMs", { json: "retentionMs", unit: "duration" }],
   ["retentionJobs", { json: "retentionJobs", unit: "count" }],
+  ["holdAfterMs", { json: "holdAfterMs", unit: "duration" }],
+  ["workerBackoffMs", { json: "workerBackoffMs", unit: "duration" }],
+  ["maxJobs", { json: "maxJobs", unit: "count" }],
+  ["maxBytes", { json: "maxBytes", unit: "size" }],
+  ["maxRunCeilingMs", { json: "maxRunCeilingMs", unit: "duration" }],
+  ["leaseCeilingMs", { json: "leaseCeilingMs", unit: "duration" }],
+  ["maxAttemptsCeiling", { json: "maxAttemptsCeiling", unit: "count" }],
+  ["priorityCeiling", { json: "priorityCeiling", unit: "count" }],
+  ["startWithinMs", { parent: "options", json: "startWithinMs", unit: "duration" }],
 ]);
 
 /** oldNames maps the names of earlier releases, which still work, to the current ones. */
@@ -160,4 +193,5 @@ export const aliases = new Map([
   ["backoff", "backoffFirstMs"],
   ["maxBackoff", "maxBackoffMs"],
   ["exclusionWindow", "exclusionWindowMs"],
+  ["startWithin", "startWithinMs"],
 ]);

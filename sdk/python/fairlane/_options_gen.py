@@ -40,7 +40,7 @@ class Options(TypedDict, total=False):
     insert_front: bool
     """Put the job ahead of the user's other jobs in the queue, or ahead of all jobs in a fifo queue."""
     memory: int
-    """Memory that the job reserves in its lane. The unit is bytes."""
+    """Memory that the job reserves in its lane and worker. The unit is bytes."""
     labels: Mapping[str, str]
     """Labels for filtering jobs."""
     max_attempts: int
@@ -63,6 +63,10 @@ class Options(TypedDict, total=False):
     """What to do when the lease expires or an attempt times out. Inherited if not set; a new cluster uses retry."""
     exclusion_window: timedelta
     """How long a retry avoids the worker that failed or lost the job, if another worker can run it; 0 means no exclusion. Inherited if not set; a new cluster uses 1m."""
+    needs: Mapping[str, int]
+    """Counted resources that the job uses while it runs; only a worker that declares them can run it."""
+    start_within: timedelta
+    """How long after the job first becomes pending an attempt can still start; after that the job expires as timed_out; 0 means no deadline."""
 
 
 class ScheduleOptions(Options, total=False):
@@ -107,6 +111,22 @@ class QueueSettings(TypedDict, total=False):
     """How long finished jobs are kept; each is kept for at least 10s. Inherited if not set; a new cluster uses 24h."""
     retention_jobs: int
     """Maximum number of finished jobs kept per queue; jobs that finished in the last 10s are always kept. Inherited if not set; a new cluster uses 100000."""
+    hold_after: timedelta
+    """How long smaller jobs can pass a job that does not fit, before a worker holds room for it; 0 means no holds. Inherited if not set; a new cluster uses 30s."""
+    worker_backoff: timedelta
+    """First pause of a worker that fails consecutive jobs while another worker succeeds; it doubles after each failed probe; 0 means no back-off. Inherited if not set; a new cluster uses 10s."""
+    max_jobs: int
+    """Maximum number of unfinished jobs in the queue; 0 means no limit."""
+    max_bytes: int
+    """Maximum total size of the unfinished jobs in the queue; 0 means no limit. The unit is bytes."""
+    max_run_ceiling: timedelta
+    """Longest timeout that an attempt gets, even if the job asks for a longer one or for none; 0 means no ceiling."""
+    lease_ceiling: timedelta
+    """Longest lease that a claim gets, even if the job asks for a longer one; at least 3s; 0 means no ceiling."""
+    max_attempts_ceiling: int
+    """Maximum number of attempts that a job gets, even if it asks for more; 0 means no ceiling."""
+    priority_ceiling: int
+    """Highest priority that a new job gets, even if it asks for a higher one or for the front. Default: 2147483647."""
     max_attempts: int
     """Maximum number of attempts, including the first. Inherited if not set; a new cluster uses 4."""
     lease: timedelta
@@ -127,6 +147,8 @@ class QueueSettings(TypedDict, total=False):
     """What to do when the lease expires or an attempt times out. Inherited if not set; a new cluster uses retry."""
     exclusion_window: timedelta
     """How long a retry avoids the worker that failed or lost the job, if another worker can run it; 0 means no exclusion. Inherited if not set; a new cluster uses 1m."""
+    start_within: timedelta
+    """How long after the job first becomes pending an attempt can still start; after that the job expires as timed_out; 0 means no deadline."""
 
 
 JOB = {
@@ -149,6 +171,8 @@ JOB = {
     "max_backoff": Option("limits", "backoffMostMs", "duration"),
     "on_timeout": Option("limits", "onTimeout", "word", {"retry": "ON_TIMEOUT_RETRY", "fail": "ON_TIMEOUT_FAIL"}),
     "exclusion_window": Option("limits", "exclusionWindowMs", "duration"),
+    "needs": Option("options", "needs", "amounts"),
+    "start_within": Option("options", "startWithinMs", "duration"),
 }
 
 SCHEDULE = {
@@ -172,6 +196,14 @@ QUEUE = {
     "max_running_per_user": Option("", "maxRunningPerUser", "count"),
     "retention": Option("", "retentionMs", "duration"),
     "retention_jobs": Option("", "retentionJobs", "count"),
+    "hold_after": Option("", "holdAfterMs", "duration"),
+    "worker_backoff": Option("", "workerBackoffMs", "duration"),
+    "max_jobs": Option("", "maxJobs", "count"),
+    "max_bytes": Option("", "maxBytes", "size"),
+    "max_run_ceiling": Option("", "maxRunCeilingMs", "duration"),
+    "lease_ceiling": Option("", "leaseCeilingMs", "duration"),
+    "max_attempts_ceiling": Option("", "maxAttemptsCeiling", "count"),
+    "priority_ceiling": Option("", "priorityCeiling", "count"),
     "max_attempts": Option("limits", "maxAttempts", "count"),
     "lease": Option("limits", "leaseMs", "duration"),
     "heartbeat": Option("limits", "heartbeatMs", "duration"),
@@ -181,6 +213,7 @@ QUEUE = {
     "max_backoff": Option("limits", "backoffMostMs", "duration"),
     "on_timeout": Option("limits", "onTimeout", "word", {"retry": "ON_TIMEOUT_RETRY", "fail": "ON_TIMEOUT_FAIL"}),
     "exclusion_window": Option("limits", "exclusionWindowMs", "duration"),
+    "start_within": Option("options", "startWithinMs", "duration"),
 }
 
 OLD_NAMES = {
