@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"os"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/internal/apikey"
@@ -27,7 +28,8 @@ type Client struct {
 	logger  *slog.Logger
 	session *session
 	streams *streams
-	shared  *Producer // of Enqueue; nil: each job has a call of its own
+	current atomic.Bool // the cluster is known to support the options of this release
+	shared  *Producer   // of Enqueue; nil: each job has a call of its own
 
 	alive context.Context // ends when the client is closed
 	close context.CancelCauseFunc
@@ -119,10 +121,13 @@ func Open(cfg Config) (*Client, error) {
 	return c, nil
 }
 
-// Close fails in-flight requests with [ErrClosed] and closes the connections that the client
-// opened. Stop the client's workers first. Close can be called more than once.
+// Close fails in-flight requests with [ErrClosed], ends the client's session and closes the
+// connections that the client opened. It waits a few seconds at most for the cluster; a session
+// that it cannot end expires later. Stop the client's workers first. Close can be called more than
+// once.
 func (c *Client) Close() error {
 	c.close(ErrClosed)
+	c.session.close()
 	c.idle()
 	return nil
 }

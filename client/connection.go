@@ -23,6 +23,9 @@ const (
 	directLimit = time.Second
 	// lateLook is how often a connection looks for answers that are late.
 	lateLook = time.Second
+	// keepAliveEvery is the longest time between two messages of a stream. The leader gives no job
+	// to the waiting claims of a worker that it has not heard from for three times as long.
+	keepAliveEvery = time.Second
 )
 
 var errLate = errors.New("fairlane: a request on the stream timed out")
@@ -68,7 +71,7 @@ func (k *connection) begin(c *callStream) (err error) {
 		_ = k.stream.CloseResponse()
 		_ = k.stream.CloseRequest()
 	})
-	first := &fairlanev1.WorkRequest{Session: c.session.id, Lowest: c.session.book.low()}
+	first := &fairlanev1.WorkRequest{Session: c.session.id, Lowest: c.session.book.low(), KeepAlive: true}
 	_ = k.stream.Send(first) // if this fails, what is received says why
 	answer, err := k.stream.Receive()
 	if err != nil {
@@ -128,12 +131,23 @@ func (c *callStream) serve(k *connection) error {
 	}
 }
 
-// write sends what is queued, as much as there is with each message.
+// write sends what is queued, as much as there is with each message, and keep-alives in between.
 func (c *callStream) write(k *connection) {
 	m := &fairlanev1.WorkRequest{}
+	idle, sent := time.NewTimer(keepAliveEvery), time.Now()
+	defer idle.Stop()
 	for {
 		select {
 		case <-c.poke:
+		case <-idle.C:
+			if time.Since(sent) >= keepAliveEvery {
+				if k.stream.Send(&fairlanev1.WorkRequest{KeepAlive: true}) != nil {
+					return
+				}
+				sent = time.Now()
+			}
+			idle.Reset(keepAliveEvery - time.Since(sent))
+			continue
 		case <-k.ctx.Done():
 			return
 		}
@@ -144,6 +158,7 @@ func (c *callStream) write(k *connection) {
 			if k.stream.Send(m) != nil {
 				return // the reader is told why
 			}
+			sent = time.Now()
 		}
 	}
 }

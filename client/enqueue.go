@@ -52,8 +52,8 @@ func IdempotencyKey(key string) EnqueueOption {
 	return func(j *fairlanev1.NewJob) { j.IdempotencyKey = key }
 }
 
-// Memory sets the memory that the job needs, in bytes. The lane reserves this amount, rounded up to
-// a power of two.
+// Memory sets the memory that the job needs, in bytes. Its lane and its worker reserve this amount
+// while it runs.
 func Memory(bytes uint64) EnqueueOption { return func(j *fairlanev1.NewJob) { j.MemoryBytes = bytes } }
 
 // Labels adds labels to the job. A job has at most 16, and each key and value is at most 128 bytes.
@@ -156,8 +156,11 @@ func (j NewJob) message() (*fairlanev1.NewJob, error) {
 }
 
 // message is the job as it is sent.
-func (c *Client) message(j NewJob) (*fairlanev1.NewJob, error) {
+func (c *Client) message(ctx context.Context, j NewJob) (*fairlanev1.NewJob, error) {
 	m, err := j.message()
+	if err == nil && m.GetOptions() != nil {
+		err = c.checkSupported(ctx, m.GetOptions())
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -192,7 +195,7 @@ func checkText(m *fairlanev1.NewJob) error {
 // Concurrent calls are batched automatically. If ctx is done first, [ErrUnknownOutcome] means that
 // the job may have been added anyway.
 func (c *Client) Enqueue(ctx context.Context, kind string, args any, options ...EnqueueOption) (*Handle, error) {
-	job, err := c.message(NewJob{Kind: kind, Args: args, Options: options})
+	job, err := c.message(ctx, NewJob{Kind: kind, Args: args, Options: options})
 	if err != nil {
 		return nil, err
 	}
@@ -243,7 +246,7 @@ func (c *Client) enqueueMany(ctx context.Context, jobs []NewJob, all bool) ([]En
 	}
 	messages, keyed := make([]*fairlanev1.NewJob, len(jobs)), true
 	for i, job := range jobs {
-		m, err := c.message(job)
+		m, err := c.message(ctx, job)
 		if err != nil {
 			return nil, err
 		}

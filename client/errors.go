@@ -30,6 +30,7 @@ const (
 	ErrShuttingDown       Reason = "SHUTTING_DOWN"
 	ErrSlowWatcher        Reason = "SLOW_WATCHER"
 	ErrClusterForming     Reason = "CLUSTER_FORMING"
+	ErrClusterTooOld      Reason = "CLUSTER_TOO_OLD"
 	ErrClaimLost          Reason = "LOST_CLAIM"
 	ErrUnknownJob         Reason = "UNKNOWN_JOB"
 	ErrWrongState         Reason = "WRONG_STATE"
@@ -46,6 +47,7 @@ const (
 	ErrUnknownLane        Reason = "UNKNOWN_LANE"
 	ErrNotAWorker         Reason = "NOT_A_WORKER"
 	ErrStateFull          Reason = "STATE_FULL"
+	ErrQuotaExceeded      Reason = "QUOTA_EXCEEDED"
 	ErrNotAll             Reason = "NOT_ALL"
 	ErrUnknownSchedule    Reason = "UNKNOWN_SCHEDULE"
 	ErrStaleRevision      Reason = "STALE_REVISION"
@@ -76,7 +78,7 @@ const (
 	// discarded.
 	ErrFailed Reason = "JOB_FAILED"
 	// ErrTimedOut is returned by [TaskHandle.Wait] for a job whose last attempt lost its lease or
-	// timed out.
+	// timed out, or that expired before it could start ([StartWithin]).
 	ErrTimedOut Reason = "JOB_TIMED_OUT"
 	// ErrDraining is the cause of a handler's context when the worker's shutdown grace period
 	// expires.

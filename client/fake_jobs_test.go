@@ -47,7 +47,7 @@ func (f *fake) Enqueue(ctx context.Context, r *fairlanev1.EnqueueRequest) (*fair
 
 func (f *fake) put(n *fairlanev1.NewJob) uint64 {
 	j := &fairlanev1.Job{Id: uint64(len(f.jobs) + 1), Kind: n.Kind, Queue: n.Queue, User: n.User, State: StatePending, Labels: n.Labels, MaxAttempts: 4,
-		Coordinator: n.Coordinator}
+		Coordinator: n.Coordinator, MemoryBytes: n.MemoryBytes, Options: n.Options}
 	if j.Queue == "" {
 		j.Queue = "default"
 	}
@@ -148,7 +148,11 @@ func (f *fake) Register(ctx context.Context, r *fairlanev1.RegisterRequest) (*fa
 	return serve(f, ctx, "Register", r, 0, 0, 0, func(*fakeSession) (*fairlanev1.RegisterResponse, bool, error) {
 		s := f.open(r.Nonce, r.Name)
 		s.lanes = parseFakeLanes(r.Lanes)
-		return &fairlanev1.RegisterResponse{Session: s.id, Lanes: s.lanes, HeartbeatMs: (f.lease / 3).Milliseconds()}, false, nil
+		res := &fairlanev1.RegisterResponse{Session: s.id, Lanes: s.lanes, HeartbeatMs: (f.lease / 3).Milliseconds()}
+		if !f.old {
+			res.MemoryBytes, res.Resources = r.MemoryBytes, r.Resources
+		}
+		return res, false, nil
 	})
 }
 

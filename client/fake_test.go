@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -33,27 +34,29 @@ type fake struct {
 	fairlanev1connect.UnimplementedScheduleServiceHandler
 	fairlanev1connect.UnimplementedClusterServiceHandler
 
-	mu        sync.Mutex
-	jobs      map[uint64]*fakeJob
-	schedules map[string]*fakeSchedule
-	sessions  map[uint64]*fakeSession
-	last      uint64 // session
-	fence     uint64
-	lease     time.Duration
-	changed   chan struct{} // closed and replaced
-	plan      func(seen) fault
-	log       []seen
-	full      bool // no more output is taken
-	piece     int  // the most bytes in one message of output; 0: no bound
-	kept      int  // of output, in bytes, and of events; 0: all
-	events    []*fairlanev1.Event
-	mux       *http.ServeMux
-	noWork    bool      // an old cluster, without streams of workers
-	noMany    bool      // calls have one job
-	messages  []message // of those streams
-	works     map[*fakeWork]struct{}
-	tells     bool           // workers are told of news of their claims; false: an older cluster
-	news      map[uint64]int // by session
+	mu         sync.Mutex
+	jobs       map[uint64]*fakeJob
+	schedules  map[string]*fakeSchedule
+	sessions   map[uint64]*fakeSession
+	last       uint64 // session
+	fence      uint64
+	lease      time.Duration
+	changed    chan struct{} // closed and replaced
+	plan       func(seen) fault
+	log        []seen
+	full       bool // no more output is taken
+	piece      int  // the most bytes in one message of output; 0: no bound
+	kept       int  // of output, in bytes, and of events; 0: all
+	events     []*fairlanev1.Event
+	mux        *http.ServeMux
+	noWork     bool      // an old cluster, without streams of workers
+	old        bool      // a cluster of format version 7, which ignores a worker's budget and resources
+	keepAlives int       // messages with nothing else
+	noMany     bool      // calls have one job
+	messages   []message // of those streams
+	works      map[*fakeWork]struct{}
+	tells      bool           // workers are told of news of their claims; false: an older cluster
+	news       map[uint64]int // by session
 }
 
 type fakeJob struct {
@@ -93,20 +96,21 @@ type seen struct {
 
 // fault is what happens to one request.
 type fault struct {
-	dial   bool          // the node is down
-	before bool          // the connection breaks before anything happened
-	after  bool          // it took place, the answer is lost
-	hang   bool          // nothing until the caller gives up
-	refuse Reason        // an error of the cluster
-	leader string        // with NOT_LEADER
-	retry  time.Duration // RetryInfo
-	wait   time.Duration // before anything happens
-	cut    int           // a stream breaks after so many messages; 0: never
-	mute   bool          // a stream stays open and nothing comes
-	direct string        // a stream of a worker is told that another node leads
-	other  bool          // the node is one of another cluster
-	led    bool          // the node does not lead
-	page   bool          // a proxy answers with a web page
+	dial   bool              // the node is down
+	before bool              // the connection breaks before anything happened
+	after  bool              // it took place, the answer is lost
+	hang   bool              // nothing until the caller gives up
+	refuse Reason            // an error of the cluster
+	leader string            // with NOT_LEADER
+	about  map[string]string // more metadata of the error
+	retry  time.Duration     // RetryInfo
+	wait   time.Duration     // before anything happens
+	cut    int               // a stream breaks after so many messages; 0: never
+	mute   bool              // a stream stays open and nothing comes
+	direct string            // a stream of a worker is told that another node leads
+	other  bool              // the node is one of another cluster
+	led    bool              // the node does not lead
+	page   bool              // a proxy answers with a web page
 }
 
 func newFake() *fake {
@@ -168,7 +172,7 @@ func (f *fake) RoundTrip(req *http.Request) (*http.Response, error) {
 	return rec.Result(), nil
 }
 
-func wireError(reason Reason, leader string, retry time.Duration) error {
+func wireError(reason Reason, leader string, retry time.Duration, about ...map[string]string) error {
 	code := connect.CodeFailedPrecondition
 	switch reason {
 	case ErrNotLeader, ErrNoLeader, ErrShuttingDown, ErrUnknownOutcome:
@@ -180,6 +184,9 @@ func wireError(reason Reason, leader string, retry time.Duration) error {
 	}
 	err := connect.NewError(code, fmt.Errorf("fake says %s", reason))
 	meta := map[string]string{"code": "FL0000"}
+	for _, more := range about {
+		maps.Copy(meta, more)
+	}
 	if leader != "" {
 		meta["leader_url"] = leader
 	}
@@ -213,7 +220,7 @@ func serve[Res proto.Message](f *fake, ctx context.Context, method string, req p
 	case x.fault.dial, x.fault.before, x.fault.hang, x.fault.page:
 		return none, io.EOF
 	case x.fault.refuse != "":
-		return none, wireError(x.fault.refuse, x.fault.leader, x.fault.retry)
+		return none, wireError(x.fault.refuse, x.fault.leader, x.fault.retry, x.fault.about)
 	}
 	if x.fault.wait > 0 {
 		select {

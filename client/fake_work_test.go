@@ -119,7 +119,10 @@ func (f *fake) Work(ctx context.Context, stream *connect.BidiStream[fairlanev1.W
 // Status is what a visitor sees.
 func (f *fake) Status(ctx context.Context, r *fairlanev1.StatusRequest) (*fairlanev1.StatusResponse, error) {
 	return serve(f, ctx, "Status", r, 0, 0, 0, func(*fakeSession) (*fairlanev1.StatusResponse, bool, error) {
-		answer := &fairlanev1.StatusResponse{ClusterId: "ours", Role: "leader"}
+		answer := &fairlanev1.StatusResponse{ClusterId: "ours", Role: "leader", Rules: 8, ClusterRules: 8}
+		if f.old {
+			answer.Rules, answer.ClusterRules = 7, 7
+		}
 		x := ctx.Value(exchangeKey{}).(*exchange)
 		if x.fault.other {
 			answer.ClusterId = "theirs"
@@ -137,6 +140,20 @@ func (f *fake) breakStreams() {
 	defer f.mu.Unlock()
 	for w := range f.works {
 		w.broke(http.ErrAbortHandler)
+	}
+}
+
+// settleStreams answers all waiting claims, as a leader does that has not heard from the workers.
+func (f *fake) settleStreams() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for w := range f.works {
+		w.mu.Lock()
+		for _, c := range w.settles {
+			close(c)
+		}
+		clear(w.settles)
+		w.mu.Unlock()
 	}
 }
 
@@ -225,6 +242,10 @@ func (w *fakeWork) note(m *fairlanev1.WorkRequest) {
 	}
 	w.fake.mu.Lock()
 	defer w.fake.mu.Unlock()
+	if m.KeepAlive && n.calls+n.settles == 0 {
+		w.fake.keepAlives++
+		return
+	}
 	w.fake.messages = append(w.fake.messages, n)
 }
 

@@ -14,6 +14,9 @@ import (
 const (
 	// claimWait is how long a claim waits on the server for a job.
 	claimWait = 30 * time.Second
+	// pollWait replaces it in a unary call, which has no keep-alives: a worker that is suspended
+	// can be given a job only this long after it was last heard from.
+	pollWait = 3 * time.Second
 	// creditMost of claims of one session that wait at the same time; beyond it each lane still has one. It leaves most numbers of the window
 	// (bookWindow) to other calls.
 	creditMost = 256
@@ -334,7 +337,7 @@ func (s *slotRunner) ask() (*claim, fairlanev1.EmptyReason, error) {
 		return nil, 0, err
 	}
 	defer t.end()
-	s.k = call{client: l.client, limit: claimWait + attemptLimit}
+	s.k = call{client: l.client, limit: pollWait + attemptLimit}
 	s.asking.Lane, s.asking.WaitMs, s.asking.Number = uint32(n.index), claimWait.Milliseconds(), t.number
 	s.e.call.Call, s.e.bytes, s.e.waits, s.e.interrupted = &s.askingCall, smallCall, &s.asking, false
 	t.interrupts(s.e)
@@ -347,7 +350,7 @@ func (s *slotRunner) ask() (*claim, fairlanev1.EmptyReason, error) {
 		res, err = do(s.taking, &s.k, (*node).Claim, func(interrupted bool) *fairlanev1.ClaimRequest {
 			req := &fairlanev1.ClaimRequest{Session: l.id, Lane: uint32(n.index), Number: t.number, Lowest: l.book.low()}
 			if !interrupted {
-				req.WaitMs = claimWait.Milliseconds()
+				req.WaitMs = pollWait.Milliseconds()
 			}
 			return req
 		})

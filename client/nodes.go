@@ -28,6 +28,7 @@ type node struct {
 	fairlanev1connect.QueueServiceClient
 	fairlanev1connect.EventServiceClient
 	fairlanev1connect.ScheduleServiceClient
+	fairlanev1connect.ClusterServiceClient
 	// silent is closed and replaced when the node gave no sign of life in time; nodes.mu guards the field.
 	silent chan struct{}
 }
@@ -135,6 +136,7 @@ func (n *nodes) newNode(base string) *node {
 	one.QueueServiceClient = fairlanev1connect.NewQueueServiceClient(client, base, plain)
 	one.EventServiceClient = fairlanev1connect.NewEventServiceClient(client, base, plain)
 	one.ScheduleServiceClient = fairlanev1connect.NewScheduleServiceClient(client, base, plain)
+	one.ClusterServiceClient = fairlanev1connect.NewClusterServiceClient(client, base, plain)
 	return one
 }
 

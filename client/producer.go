@@ -134,12 +134,13 @@ func (p *Producer) Enqueue(ctx context.Context, kind string, args any, options .
 }
 
 // Send buffers a job without waiting for the response. It blocks only while the buffer is full. The
-// arguments, including a [Raw] payload, are copied before it returns.
+// arguments, including a [Raw] payload, are copied before it returns. The client's first job with
+// [Needs] or [StartWithin] also waits for the cluster to confirm that it supports them.
 //
 // ctx applies to the job until its response arrives, as in Enqueue, so it must outlive the caller.
 // All errors, including invalid arguments and a closed producer, are returned by [Pending.Wait].
 func (p *Producer) Send(ctx context.Context, job NewJob) *Pending {
-	message, err := p.client.message(job)
+	message, err := p.client.message(ctx, job)
 	if err != nil {
 		return (&Pending{producer: p, ctx: ctx}).refuse(err)
 	}

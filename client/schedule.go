@@ -255,6 +255,9 @@ func (c *Client) PutSchedule(ctx context.Context, s Schedule, job NewJob, option
 	if err == nil {
 		err = c.encodeJob(m.GetJob())
 	}
+	if err == nil {
+		err = c.checkSupported(ctx, m.GetJob().GetOptions())
+	}
 	if err != nil {
 		return nil, err
 	}

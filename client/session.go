@@ -1,10 +1,12 @@
 package fairlane
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math/rand/v2"
 	"sync"
+	"time"
 
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
@@ -17,6 +19,9 @@ type session struct {
 	// lock is held while book is read or the session is being opened; a channel, so that waiting for it can end.
 	lock chan struct{}
 	book *book // nil: not open
+	// unanswered is the nonce of an opening that may have taken place, or 0. Using it again finds
+	// that session instead of leaving it behind.
+	unanswered uint64
 }
 
 func newSession(c *Client, name string) *session {
@@ -34,16 +39,66 @@ func (s *session) current(ctx context.Context) (*book, error) {
 	if s.book != nil {
 		return s.book, nil
 	}
-	nonce := newNonce()
-	k := &call{client: s.client, limit: attemptLimit, harmless: true}
+	return s.open(ctx, &call{client: s.client, limit: attemptLimit, harmless: true})
+}
+
+// open opens the session; s.lock is held.
+func (s *session) open(ctx context.Context, k *call) (*book, error) {
+	nonce := cmp.Or(s.unanswered, newNonce())
 	res, err := do(ctx, k, (*node).OpenSession, func(bool) *fairlanev1.OpenSessionRequest {
 		return &fairlanev1.OpenSessionRequest{Nonce: nonce, Name: s.name}
 	})
 	if err != nil {
+		if k.unknown {
+			s.unanswered = nonce
+		}
 		return nil, err
 	}
-	s.book = newBook(res.GetSession())
+	s.book, s.unanswered = newBook(res.GetSession()), 0
 	return s.book, nil
+}
+
+// closeLimit is how long Close waits for the cluster.
+const closeLimit = 2 * time.Second
+
+// close ends the session, which otherwise counts against the cluster's limits until it expires.
+// The client is already closed, so whoever holds the lock is about to release it.
+func (s *session) close() {
+	s.lock <- struct{}{}
+	defer func() { <-s.lock }()
+	ctx, cancel := context.WithTimeout(context.Background(), closeLimit)
+	defer cancel()
+	if s.unanswered != 0 {
+		_, _ = s.open(ctx, s.client.lastCall(cancel))
+	}
+	if s.book != nil {
+		s.client.endSession(ctx, s.book.session)
+	}
+	s.book, s.unanswered = nil, 0
+}
+
+// endSession tries to end a session. An old cluster refuses that for a client's session.
+func (c *Client) endSession(ctx context.Context, id uint64) {
+	ctx, cancel := context.WithTimeout(ctx, closeLimit)
+	defer cancel()
+	_, err := do(ctx, c.lastCall(cancel), (*node).Deregister, func(bool) *fairlanev1.DeregisterRequest {
+		return &fairlanev1.DeregisterRequest{Session: id}
+	})
+	if err != nil {
+		c.logger.Debug("could not end the session; it expires later", "session", id, "err", err)
+	}
+}
+
+// lastCall returns a call that gives up once no node was reachable, instead of waiting for one.
+func (c *Client) lastCall(giveUp func()) *call {
+	_, left := c.nodes.pick()
+	return &call{client: c, limit: closeLimit, harmless: true, failed: func(e *Error) {
+		if e.Reason == "" {
+			if left--; left <= 0 {
+				giveUp()
+			}
+		}
+	}}
 }
 
 // forget drops a session that has ended, unless another caller did so and opened a new one.

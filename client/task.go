@@ -63,7 +63,10 @@ type JobMeta struct {
 	Attempt     int
 	MaxAttempts int
 	Priority    int32
+	// MemoryBytes and Needs are the memory and the counted resources that are reserved for the job.
+	// Fairlane only counts them: it is up to the handler to stay within them.
 	MemoryBytes uint64
+	Needs       map[string]uint32
 	Labels      map[string]string
 	// Lane is the lane's index among the worker's lanes, and LaneText its definition, such as
 	// "manual>*:4".
@@ -136,7 +139,7 @@ func fillRaw(out *RawJob, c *fairlanev1.Claim, laneText string) {
 	out.JobMeta = JobMeta{
 		ID: JobID(j.GetId()), Kind: j.GetKind(), Queue: j.GetQueue(), User: j.GetUser(),
 		Fence: Fence(c.GetFence()), Attempt: int(j.GetAttempt()), MaxAttempts: int(j.GetMaxAttempts()),
-		Priority: j.GetPriority(), MemoryBytes: j.GetMemoryBytes(), Labels: j.GetLabels(),
+		Priority: j.GetPriority(), MemoryBytes: j.GetMemoryBytes(), Needs: j.GetOptions().GetNeeds(), Labels: j.GetLabels(),
 		Lane: int(c.GetLane()), LaneText: laneText,
 		Coordinator: j.GetCoordinator(), Schedule: j.GetSchedule(), FireCause: FireCause(j.GetFireCause()),
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"maps"
 	"os"
 	"slices"
 	"strings"
@@ -23,8 +24,9 @@ const DefaultLanes = "manual>*:5"
 // The handler's error determines the outcome. nil is a success. [Discard], [RetryAfter], [Snooze]
 // and [GiveBack] have their documented effects. Any other error, or a panic, is a failed attempt.
 type Worker struct {
-	client *Client
-	config workerConfig
+	client  *Client
+	config  workerConfig
+	unnamed *slog.Logger // config.logger without the worker's name
 
 	handlers map[string]RawHandler
 	fallback RawHandler
@@ -34,6 +36,9 @@ type Worker struct {
 
 type workerConfig struct {
 	name        string
+	defaultName string // empty if the name was given
+	memory      uint64
+	resources   map[string]uint32
 	lanes       string
 	user        string
 	formerGone  bool
@@ -52,8 +57,22 @@ type WorkerOption func(*workerConfig)
 func Lanes(lanes string) WorkerOption { return func(c *workerConfig) { c.lanes = lanes } }
 
 // WorkerName sets the worker's name, 1 to 128 bytes. A new worker replaces a live one with the same
-// name. The default combines the host name, the process ID and a random number.
-func WorkerName(name string) WorkerOption { return func(c *workerConfig) { c.name = name } }
+// name. The default combines the host name, the process ID and a random number, after the API
+// key's prefix if it has one. A name that you set must already start with that prefix.
+func WorkerName(name string) WorkerOption {
+	return func(c *workerConfig) { c.name, c.defaultName = name, "" }
+}
+
+// WorkerMemory sets the memory budget of all lanes together, in bytes. The worker gets a job only
+// if the job's [Memory] fits. The default, 0, means no limit.
+func WorkerMemory(bytes uint64) WorkerOption { return func(c *workerConfig) { c.memory = bytes } }
+
+// WorkerResources declares the worker's counted resources, at most 16, for example {"gpu": 2}. The
+// worker gets a job only if enough of each resource that the job [Needs] is free. It has no
+// resource that it does not declare.
+func WorkerResources(counts map[string]uint32) WorkerOption {
+	return func(c *workerConfig) { c.resources = maps.Clone(counts) }
+}
 
 // FormerGone declares that the previous process with this worker's name has exited, so that its
 // jobs can be retried without waiting for their leases to expire. It corresponds to the CLI's
@@ -92,11 +111,13 @@ func NewWorker(c *Client, options ...WorkerOption) *Worker {
 		observe:     func(Event) {},
 		logger:      c.logger,
 	}
+	cfg.defaultName = cfg.name
 	for _, option := range options {
 		option(&cfg)
 	}
-	cfg.logger = cfg.logger.With("worker", cfg.name)
-	return &Worker{client: c, config: cfg, handlers: map[string]RawHandler{}}
+	unnamed := cfg.logger
+	cfg.logger = unnamed.With("worker", cfg.name)
+	return &Worker{client: c, config: cfg, unnamed: unnamed, handlers: map[string]RawHandler{}}
 }
 
 // HandleFunc registers f as the untyped handler for a job kind. It panics if the kind already has a
@@ -120,6 +141,7 @@ func (w *Worker) HandleRest(f RawHandler) {
 const (
 	maxKinds     = 1000 // that a worker can name
 	maxKindBytes = 128
+	maxNameBytes = 128
 )
 
 // kinds that the worker names when it registers; none: it gets jobs of every kind.
@@ -147,6 +169,9 @@ func (w *Worker) handler(kind string) RawHandler {
 // Run claims and runs jobs until ctx is done, then shuts down gracefully and returns nil. It stops
 // claiming jobs, lets handlers finish within the grace period, and releases the remaining jobs
 // without counting an attempt. To shut down on SIGTERM, pass a context from signal.NotifyContext.
+//
+// If other sessions of the API key use up its slots or sessions, for example after a crash, Run
+// logs that and waits for them to end.
 //
 // Run returns [ErrSessionReplaced] if another process takes the worker's name, [ErrBadLanes] or
 // another error if the cluster rejects the registration or a declared schedule, and

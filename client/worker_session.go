@@ -100,16 +100,11 @@ const (
 	unservedAgain = 30 * time.Second
 )
 
-// register makes a session. The nonce is new: the answer that an old one would give is about a session that is over.
+// register makes a session.
 func (w *Worker) register(ctx context.Context) (*workerSession, error) {
 	ctx, cancel := w.client.bound(ctx)
 	defer cancel()
-	nonce, kinds := newNonce(), w.kinds()
-	k := &call{client: w.client, limit: attemptLimit, harmless: true, failed: w.unserved()}
-	res, err := do(ctx, k, (*node).Register, func(bool) *fairlanev1.RegisterRequest {
-		return &fairlanev1.RegisterRequest{Name: w.config.name, Nonce: nonce, Lanes: w.config.lanes,
-			FormerGone: w.config.formerGone, User: w.config.user, Kinds: kinds}
-	})
+	res, err := w.admit(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -183,13 +183,10 @@ func translate(refusal *logv1.Refusal, about []string) (Reason, []string) {
 			}
 		case reason == OutsideKey:
 			value = limitWords(key, value)
-		case reason == StateFull && key == "most":
-			most, _ := strconv.ParseInt(value, 10, 64)
-			values = append(values, fullWords(refusal, most)...)
 		}
 		values = append(values, param.GetKey(), value)
 	}
-	return reason, values
+	return reason, append(values, capacityWords(reason, refusal)...)
 }
 
 // limitWords rewords two phrases of an OUTSIDE_KEY refusal for display. The machine's own text is
@@ -202,43 +199,6 @@ func limitWords(key, value string) string {
 		return strings.TrimPrefix(slots, "at most ") + " across all its workers"
 	}
 	return value
-}
-
-// fullWords say what there is too much of, and what makes room for one more: that is another thing for each limit.
-func fullWords(refusal *logv1.Refusal, most int64) []string {
-	limit, has := "", int64(0)
-	for _, param := range refusal.GetParams() {
-		switch param.GetKey() {
-		case "limit":
-			limit = param.GetValue()
-		case "value": // more than allowed, if the limit was lowered
-			has, _ = strconv.ParseInt(param.GetValue(), 10, 64)
-		}
-	}
-	raise := "raise the limit: fairlane cluster settings set " + limit + "=" + strconv.FormatInt(2*max(has, most), 10) + "."
-	things, todo := strings.ReplaceAll(strings.TrimPrefix(limit, "max_"), "_", " "), "Retry later, or "+raise
-	switch limit {
-	case "max_queues":
-		todo = "Delete unused queues: fairlane queue delete QUEUE. Or " + raise
-	case "job_ids":
-		things, todo = "job IDs", "Job IDs stay below 2^53 and this cluster has used them all. Move new work to a new cluster."
-	case "max_jobs":
-		todo = "Finished jobs are deleted after 10 s to free space, so a retry may succeed. Wait for jobs to finish, or cancel some: fairlane job cancel --all-matching --queue QUEUE. Or " + raise
-	case "max_state_bytes":
-		things = "bytes of state"
-		todo = "Finished jobs are deleted after 10 s to free space, so a retry may succeed. Wait for jobs to finish, or cancel some: fairlane job cancel --all-matching --queue QUEUE. Or " + raise
-	case "max_schedules":
-		todo = "Delete unused schedules: fairlane schedule delete SCHEDULE. Or " + raise
-	case "max_users":
-		todo = "A user is removed 30 days after their last job. Use fewer distinct user names, or " + raise
-	case "max_sessions":
-		todo = "Reuse one client for many requests: an idle session takes several minutes to expire. Or " + raise
-	case "max_idempotency_keys":
-		todo = "Idempotency keys are kept for 24 hours. Enqueue without one, or " + raise
-	case "nodes":
-		things, todo = "registered nodes", "Remove nodes that are permanently gone: fairlane cluster remove NODE."
-	}
-	return []string{"things", things, "todo", todo}
 }
 
 // stateWords say after "job 7" what the machine says of its state.
@@ -312,7 +272,7 @@ func fill(template string, values map[string]string) (text string, whole bool) {
 // shown is a value as an error has it. Words that say what is right or what to do are of no use when their end is missing.
 func shown(key, value string) string {
 	switch key {
-	case "want", "why", "todo", "disk":
+	case "want", "why", "todo", "disk", "holder":
 		return bounded(value, maxWordsBytes)
 	}
 	return Shorten(value)

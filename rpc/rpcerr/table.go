@@ -58,6 +58,7 @@ const (
 	ForeignArchive     Reason = "FOREIGN_ARCHIVE"
 	RestoreRefused     Reason = "RESTORE_REFUSED"
 	StateFull          Reason = "STATE_FULL"
+	QuotaExceeded      Reason = "QUOTA_EXCEEDED"
 	NotAll             Reason = "NOT_ALL"
 	NoDigest           Reason = "NO_DIGEST"
 	NoDecision         Reason = "NO_DECISION"
@@ -191,7 +192,7 @@ var Table = []Entry{
 	{RestoreRefused, "FL1343", connect.CodeFailedPrecondition, false,
 		"the restore was refused: {why}. Nothing was changed. {todo}"},
 	{StateFull, "FL1401", connect.CodeResourceExhausted, true,
-		"the cluster is full: it has {value} of at most {most} {things} ({limit}). Nothing was changed. {todo}"},
+		"the cluster is full: it has {value} of at most {most} {things} ({limit}).[ The last {reserve} are reserved for those who hold at most {little}, and {holder} holds {held}.] Nothing was changed. {todo}"},
 	{NotAll, "FL1402", connect.CodeAborted, false,
 		"this job was not enqueued because the request is all-or-nothing and another job in it was rejected[ (position {job_position}, counting from 0)]. Correct that job and resend all of them."},
 	{NoDigest, "FL1403", connect.CodeNotFound, false,
@@ -200,6 +201,8 @@ var Table = []Entry{
 		"no dispatch decision is recorded for the log entry at index {index}[: decisions are kept from index {oldest} to {newest}]. Use an index at which a job was claimed; fairlane job why lists them for a job."},
 	{LogCompacted, "FL1405", connect.CodeNotFound, false,
 		"log entry {index} is not in the log of node {node_id}, which holds entries {first} to {last}. Earlier entries were compacted into a snapshot, although another node may still have them. Later entries have not been written yet."},
+	{QuotaExceeded, "FL1406", connect.CodeResourceExhausted, false,
+		"this request would exceed a quota: {holder} has {value} of at most {most} {things} ({quota}). Nothing was changed. {todo}"},
 	{InvalidArgument, "FL1501", connect.CodeInvalidArgument, false,
 		"{field} is {value}; {want}. Nothing was changed."},
 	{TooLarge, "FL1502", connect.CodeInvalidArgument, false,
@@ -219,7 +222,7 @@ var Table = []Entry{
 	{NotYours, "FL1515", connect.CodePermissionDenied, false,
 		"API key {key} is not allowed to access this {what}, which belongs to someone else. Nothing was changed. fairlane key whoami shows which users the key can act for."},
 	{OutsideKey, "FL1516", connect.CodePermissionDenied, false,
-		"{field} is {value}, but API key {key} is limited to {want}. Nothing was changed. Stay within that limit, or ask an admin to change the key with fairlane key set {key}."},
+		"{field} is {value}, but API key {key} is limited to {want}. Nothing was changed.[ Other sessions of this key hold the slots. If their process has stopped, the first one expires in {expires_in}: retry then.] Stay within that limit, or ask an admin to change the key with fairlane key set {key}."},
 	{TooManyCalls, "FL1517", connect.CodeResourceExhausted, true,
 		"API key {key} exceeded its rate limit of {most} calls per second on node {node_id}. The request had no effect. Retry in {retry_ms} ms. An admin can raise the limit: fairlane key set {key} --calls-per-second N."},
 	{ForeignPage, "FL1518", connect.CodePermissionDenied, false,

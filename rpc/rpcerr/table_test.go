@@ -241,7 +241,7 @@ func TestFullSaysWhatHelps(t *testing.T) {
 	limits := (&v1.Settings{}).ProtoReflect().Descriptor().Fields()
 	for i := range limits.Len() {
 		limit := string(limits.Get(i).Name())
-		if !strings.HasPrefix(limit, "max_") || limit == "max_running_per_user" || limit == "max_output_bytes" { // those refuse nothing
+		if !strings.HasPrefix(limit, "max_") || strings.HasSuffix(limit, "_per_user") || limit == "max_output_bytes" { // those are never STATE_FULL
 			continue
 		}
 		message := Refused(&logv1.Refusal{Reason: logv1.Reason_REASON_STATE_FULL, Params: []*logv1.Param{

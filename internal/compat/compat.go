@@ -1,0 +1,76 @@
+// Package compat keeps clients from sending an option to a cluster that would silently ignore it.
+// Nodes of format version 7 and below drop the fields that they do not know.
+package compat
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
+)
+
+// Version is the first format version whose nodes reject an option that they do not know.
+const Version = 8
+
+// The numbers of the first fields that came with Version.
+const (
+	firstQueueSetting   = 7
+	firstClusterSetting = 17
+)
+
+// NewOption returns the name of a field that is set in m and that an older cluster would ignore,
+// or "" if there is none. m is a JobOptions, QueueSettings or Settings.
+func NewOption(m proto.Message) string {
+	var first protoreflect.FieldNumber
+	switch m.(type) {
+	case *v1.QueueSettings:
+		first = firstQueueSetting
+	case *v1.Settings:
+		first = firstClusterSetting
+	}
+	in := m.ProtoReflect()
+	fields := in.Descriptor().Fields()
+	for i := range fields.Len() {
+		switch field := fields.Get(i); {
+		case field.Number() < first || !in.Has(field):
+		case field.Name() != "options":
+			return string(field.Name())
+		default:
+			if name := NewOption(in.Get(field).Message().Interface()); name != "" {
+				return name
+			}
+		}
+	}
+	return ""
+}
+
+// A cluster that has just started reports its format version only after its nodes have.
+const (
+	formingTries = 25
+	formingPause = 200 * time.Millisecond
+)
+
+// Supported reports whether the cluster is at Version or later. The error is that of status or ctx.
+func Supported(ctx context.Context, status func() (*v1.StatusResponse, error)) (bool, error) {
+	for try := 1; ; try++ {
+		s, err := status()
+		if err != nil || s.GetClusterRules() >= Version || s.GetRules() < Version || try == formingTries {
+			return s.GetClusterRules() >= Version, err
+		}
+		select {
+		case <-time.After(formingPause):
+		case <-ctx.Done():
+			return false, context.Cause(ctx)
+		}
+	}
+}
+
+// TooOld is the message for a feature that the cluster does not support.
+func TooOld(feature string) string {
+	return fmt.Sprintf("%s needs format version %d, but a node of the cluster runs an older release. Nothing was changed. "+
+		"Upgrade every node, or omit it. fairlane cluster status shows the format version of each node.", feature, Version)
+}
