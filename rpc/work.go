@@ -106,7 +106,8 @@ type workStream struct {
 
 	// Of the reader alone.
 	session   uint64
-	stopWatch func() // of the session; nil: none began
+	stopWatch func()        // of the session; nil: none began
+	silence   *silenceWatch // nil: the worker has not promised keep-alives
 
 	mu      sync.Mutex
 	calls   map[uint64]*workCall // unanswered, by id
@@ -129,6 +130,9 @@ func (w *workStream) run(ctx context.Context) error {
 	reader.Wait()
 	if w.stopWatch != nil {
 		w.stopWatch()
+	}
+	if w.silence != nil {
+		w.silence.stop()
 	}
 	return err
 }
@@ -174,6 +178,11 @@ func (w *workStream) wake() {
 func (w *workStream) take(ctx context.Context, message *v1.WorkRequest) error {
 	if err := w.check(message); err != nil {
 		return err
+	}
+	if w.silence != nil {
+		w.silence.heard()
+	} else if message.GetKeepAlive() {
+		w.silence = watchSilence(maxSilence, w.line.SettleAll)
 	}
 	tickets := make([]*cluster.Ticket, 0, len(message.GetCalls()))
 	var refused []*v1.WorkAnswer
