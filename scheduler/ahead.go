@@ -46,7 +46,8 @@ type Standing struct {
 
 // Ahead returns how many claims by the offer come before the job. False: it never gets the job, as
 // the chain does not name it, it does not fit, it is excluded, or it is closed. Whether a job that
-// is not on the roll is closed for its user is for the caller to know.
+// is not on the roll is closed for its user is for the caller to know. The offer's
+// Filter is ignored.
 func (t *Tally) Ahead(offer Offer, as Assumption) (Standing, bool) {
 	if !offer.TakesJob(t.job) || slices.Contains(offer.Excluded, t.job.ID) {
 		return Standing{}, false
@@ -127,7 +128,7 @@ func (l *line) sumUp() (first uint64) {
 	clear(t.users)
 	var last *queue
 	var at place
-	counted := false // the job itself
+	counted, uses := false, t.job.Uses() // of the job itself
 	for i := range t.groups {
 		of := &t.groups[i]
 		g := of.group
@@ -137,7 +138,7 @@ func (l *line) sumUp() (first uint64) {
 		if of.part.queue != last {
 			last, at = of.part.queue, l.where(of.part.queue)
 		}
-		if at == outside || !l.offer.fits(of.part.size) || l.offer.OnlyUser && g.user != t.own || !l.isOpen(g) {
+		if at == outside || !l.offer.Fits(&of.part.uses) || l.offer.OnlyUser && g.user != t.own || !l.isOpen(g) {
 			continue
 		}
 		if len(t.excluded) > 0 {
@@ -151,7 +152,7 @@ func (l *line) sumUp() (first uint64) {
 		if l.name == Any {
 			turn = g.star
 		}
-		if g.user == t.own && of.part.size == t.job.Size && last.name == t.job.Queue {
+		if g.user == t.own && of.part.uses.compare(&uses) == 0 && last.name == t.job.Queue {
 			whole := *of
 			whole.add(&t.self, &t.self)
 			of, counted = &whole, true

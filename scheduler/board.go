@@ -17,12 +17,12 @@ type Turns interface {
 // Board holds all waiting jobs in order. What it answers depends on the jobs,
 // turns, modes and what is closed, never on the order in which it learned them.
 //
-// Jobs lie in parts, one per queue and size; in a part the jobs of each user are
+// Jobs lie in parts, one per queue and shape; in a part the jobs of each user are
 // a group, and the groups stand in two heaps: one for the line of the queue, one
-// for the line "*". Per size the open queues' parts stand in one more heap. Of the jobs
+// for the line "*". Per shape the open queues' parts stand in one more heap. Of the jobs
 // of a coordinator at most one stands anywhere.
 //
-// One caller at a time; Next, Has, Stands, StandsFor, StandsIn, FrontPriority, TopCoordinated,
+// One caller at a time; Next, FindsAfter, QueuesOf, Has, Stands, StandsFor, StandsIn, FrontPriority, TopCoordinated,
 // Oldest, Waiting, WaitingIn, WaitingOf, Head and Sequence change nothing and may run at the same
 // time as each other.
 type Board struct {
@@ -32,8 +32,7 @@ type Board struct {
 	users  map[string]uint32
 	many   map[groupKey]uint32 // the groups of users that have many
 	spots  []spots             // of groups, by number
-	star   [MaxSize + 1]heap[*part, byStarTop]
-	sizes  [MaxSize + 1]int // parts per size, so that Next skips sizes not in use
+	star   []*starLine         // by shape; one for each that a part has
 
 	sequenced    map[JobID]*sequenced // jobs of coordinators
 	coordinators map[string]*coordinator
@@ -50,7 +49,7 @@ type queue struct {
 	mode        Mode
 	hasMode     bool // else the board's mode
 	closed      bool
-	parts       []*part // by size
+	parts       []*part // by shape
 	closedUsers map[string]struct{}
 	waiting     backlog // by age: all its jobs, those that are closed or held back included
 }
@@ -128,7 +127,7 @@ func (b *Board) drop(q *queue, id JobID) {
 
 // stand puts a job into the lines.
 func (b *Board) stand(q *queue, job *Job) {
-	p := b.partOf(q, job.Size)
+	p := b.partOf(q, job)
 	number := b.groupOf(p, job.User)
 	e, g := b.roll.jobs.edit(job.ID), b.roll.groups.edit(number)
 	e.group = number
@@ -168,6 +167,9 @@ func (b *Board) leave(id JobID) {
 	if g.jobs.empty() {
 		p.leave(number)
 		b.forget(number)
+		if p.shape != nil && len(p.own.items)+len(p.away.items) == 0 {
+			b.dropPart(p) // callers choose these shapes, so only those in use may cost anything
+		}
 	} else if g.best.id == id {
 		g.best = g.jobs.top(&b.roll.jobs, byRank)
 		p.moved(number)
@@ -313,9 +315,8 @@ func (b *Board) DropQueue(name string) bool {
 	if !q.waiting.empty() {
 		return false
 	}
-	for _, p := range q.parts {
-		b.sizes[p.size]--
-		b.roll.parts.remove(p.number)
+	for len(q.parts) > 0 {
+		b.dropPart(q.parts[len(q.parts)-1])
 	}
 	delete(b.queues, name)
 	b.roll.queues.Delete(name)
@@ -326,7 +327,7 @@ func (b *Board) DropQueue(name string) bool {
 }
 
 // CloseQueue takes a queue out of the lines: it is paused or at a limit. It may
-// be closed before it has jobs. The work is one step per size in use.
+// be closed before it has jobs. The work is one step per shape in use.
 func (b *Board) CloseQueue(name string) {
 	b.setQueueClosed(b.queueOf(name), true)
 	for _, v := range b.views {
@@ -356,7 +357,7 @@ func (b *Board) setQueueClosed(q *queue, closed bool) {
 }
 
 // CloseUser takes a user out of all lines: it is at a limit. The work is one
-// step per queue and size in which the user has waiting jobs.
+// step per queue and shape in which the user has waiting jobs.
 func (b *Board) CloseUser(name string) {
 	user := b.userOf(name)
 	b.roll.users.edit(user).closed = true
@@ -381,7 +382,7 @@ func (b *Board) OpenUser(name string) {
 }
 
 // CloseUserIn takes a user out of one queue, and so out of "*" with the jobs of
-// that queue. The work is one step per size in use.
+// that queue. The work is one step per shape in use.
 func (b *Board) CloseUserIn(queueName, userName string) {
 	q := b.queueOf(queueName)
 	if q.closedUsers == nil {
@@ -486,8 +487,8 @@ func (b *Board) SetDefaultMode(m Mode) {
 			p.star.rebuild()
 		}
 	}
-	for size := range b.star {
-		b.star[size].rebuild()
+	for _, line := range b.star {
+		line.rebuild()
 	}
 	for _, v := range b.views {
 		v.board.SetDefaultMode(m)

@@ -17,6 +17,9 @@
 //	jobs.go, backlog.go where a job is kept, and the orders of jobs
 //	records.go          numbered records that copy fast
 //	coordinator.go      jobs that run one at a time
+//	shape.go            what a job uses: memory and counted resources
+//	filter.go           offers that skip some jobs, at a bounded cost
+//	lift.go             who could use a limit that is about to open
 //	scope.go            workers that get some jobs only: by kind, queue and user
 //	roll.go, ahead.go   how many claims come before a job
 //	lanes.go            the lane grammar
@@ -28,10 +31,10 @@
 //	 │                 └─ part (1 GiB)     ├─ star: users as the line "*" serves them
 //	 ├─ queue "bulk"   ── part (no memory) ├─ away: users that are closed
 //	 │                                     └─ group of user A: jobs by (priority, place, id)
-//	 ├─ star[size]: the open queues' parts by their first user
+//	 ├─ star[shape]: the open queues' parts by their first user
 //	 └─ coordinator "db" ── its jobs by (due, id); the first stands in a part
 //
-// A part is the jobs of one queue that need the same memory, so an offer fits all
+// A part is the jobs of one queue that have the same shape, so an offer fits all
 // of a part or none. The jobs of one user in a part are a group. A line's next user
 // is the best of the first users of the parts that fit; its job is then the best of
 // that user over those parts.
@@ -53,7 +56,7 @@
 // # Cost
 //
 // Add, Remove and Served are heap moves: log of the user's jobs, of the users of the part, of
-// the queues. Next looks at heap tops: queues in the chain x sizes in use; the
+// the queues. Next looks at heap tops: queues in the chain x shapes in use; the
 // line "*" then looks at each queue in which the chosen user waits, as do
 // CloseUser and Served of "*". Excluded jobs are searched around, at most two
 // steps each, without changing a heap, so that Next may run beside other reads.
@@ -84,8 +87,8 @@
 //
 // A job is in the backlog of its queue, and in that of a group unless it is held back. The head of
 // an open coordinator stands, and no other job of a coordinator. A group stands in own and star of
-// its part, or in away. A part stands in star[size] exactly if its queue is open and it has an open
-// group. No group is without jobs.
+// its part, or in away. A part stands in star[shape] exactly if its queue is open and it has an open
+// group. No group is without jobs. A part without groups is kept only if its shape is just a Size.
 //
 // docs/concepts.md has the order and the lane grammar as users see them.
 package scheduler

@@ -41,8 +41,10 @@ type Job struct {
 	Queue    string
 	User     string
 	Priority int32 // a larger number goes first
+	Size     Size  // class of its memory
 	Place    Place
-	Size     Size // rounded memory need
+	// Shape is exactly what it uses; nil: Size.Bytes() of memory and nothing else.
+	Shape *Shape
 	// Kind is read by Add and TakesJob alone. The board does not keep it, so picks may lack it.
 	Kind string
 	// Coordinator under which it runs, one job at a time; empty: none. Due is its first due time:
@@ -52,8 +54,8 @@ type Job struct {
 }
 
 // Size is the class of a job's memory need: 0 for none, else 1 + log2 of the
-// need rounded up to a power of two. The rounded need is what is admitted and
-// what is reserved.
+// need rounded up to a power of two. The rounded need is what a job without a
+// Shape reserves.
 //
 // Invariant: 0 <= Size <= MaxSize.
 type Size uint8
@@ -88,22 +90,21 @@ type Offer struct {
 	OnlyUser  bool     // the worker serves this user alone
 	Excluded  []JobID  // jobs that this worker must not get now; at most 100
 	Scope     *Scope   // which jobs the worker gets; nil: every one
+	Counted   bool     // the worker has only Resources; else the needs of jobs are ignored
+	Resources []Amount // what is left of them; read only if Counted
+	Filter    *Filter  // nil: no job is skipped
 }
 
-// TakesJob reports whether a job may go to the offer. It is the one rule for Board and Waiters.
-// Exclusions are by job and are looked at by Board alone: a claim woken for an excluded job keeps
-// its place.
+// TakesJob reports whether a job may go to the offer. Exclusions and the filter are by job and
+// are looked at by Board alone: a claim woken for an excluded job keeps its place.
 func (o Offer) TakesJob(j Job) bool {
-	return o.Scope.Has(j.Queue, j.User, j.Kind) && o.Takes(j.Queue, j.User, j.Size)
+	uses := j.Uses()
+	return o.Scope.Has(j.Queue, j.User, j.Kind) && o.Fits(&uses) && o.serves(j.User) && o.names(j.Queue)
 }
 
-// Takes is TakesJob for a job in the scope of the worker.
+// Takes is TakesJob for a job without a Shape in the scope of the worker. Waiters decides by it.
 func (o Offer) Takes(queue, user string, size Size) bool {
-	return o.fits(size) && o.serves(user) && o.names(queue)
-}
-
-func (o Offer) fits(size Size) bool {
-	return !o.Limited || size.Bytes() <= o.FreeBytes
+	return o.hasMemory(size.Bytes()) && o.serves(user) && o.names(queue)
 }
 
 func (o Offer) serves(user string) bool {

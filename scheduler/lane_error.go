@@ -68,6 +68,11 @@ func (t laneToken) invalidMemory(memory string) *LaneError {
 	return t.fail(LaneInvalidMemory, forExample("manual:5@2GiB"), "the memory size %s is not a positive whole number followed by KiB, MiB or GiB", quoted(memory))
 }
 
+func (t laneToken) invalidRange(memory string) *LaneError {
+	return t.fail(LaneInvalidMemory, forExample("manual:5@2GiB..4GiB"),
+		"the memory range %s is not a reservation and a cap that is at least as large, each in KiB, MiB or GiB", quoted(memory))
+}
+
 func (t laneToken) emptyQueueName() *LaneError {
 	return t.fail(LaneEmptyQueueName, forExample("manual>*:5"), "a queue name is missing before the colon or next to a %s", quoted(">"))
 }

@@ -10,6 +10,8 @@ type Lane struct {
 	Chain       []string // queue names by preference, each once; Any only last
 	Slots       uint32   // 1 <= Slots <= 2147483647
 	MemoryBytes uint64   // 0: no budget; else whole KiB
+	// ReservedBytes of the worker's memory are for this lane only: whole KiB, at most MemoryBytes.
+	ReservedBytes uint64
 }
 
 // Warning is something that is accepted but probably not meant.
@@ -94,6 +96,9 @@ func FormatLanes(lanes []Lane) string {
 		out.WriteString(strconv.FormatUint(uint64(lane.Slots), 10))
 		if lane.MemoryBytes > 0 {
 			out.WriteByte('@')
+			if lane.ReservedBytes > 0 {
+				out.WriteString(formatMemory(lane.ReservedBytes) + "..")
+			}
 			out.WriteString(formatMemory(lane.MemoryBytes))
 		}
 	}
@@ -148,11 +153,9 @@ func (t laneToken) parse() (lane Lane, repeated []string, err *LaneError) {
 		return lane, nil, err
 	}
 	if hasMemory {
-		bytes, ok := parseMemory(memory)
-		if !ok {
-			return lane, nil, t.invalidMemory(memory)
+		if lane.ReservedBytes, lane.MemoryBytes, err = t.parseRange(memory); err != nil {
+			return lane, nil, err
 		}
-		lane.MemoryBytes = bytes
 	}
 	names := strings.Split(t.text[:colon], ">")
 	if err = t.checkNames(names); err != nil {
@@ -175,6 +178,24 @@ func (t laneToken) parseCount(count string) (uint32, *LaneError) {
 		return 0, t.invalidCount(count)
 	}
 	return uint32(n), nil
+}
+
+// parseRange reads a cap, or a reservation and a cap such as 2GiB..4GiB.
+func (t laneToken) parseRange(memory string) (reserved, limit uint64, err *LaneError) {
+	least, most, isRange := strings.Cut(memory, "..")
+	if !isRange {
+		limit, ok := parseMemory(memory)
+		if !ok {
+			return 0, 0, t.invalidMemory(memory)
+		}
+		return 0, limit, nil
+	}
+	reserved, hasLeast := parseMemory(least)
+	limit, hasMost := parseMemory(most)
+	if !hasLeast || !hasMost || reserved > limit {
+		return 0, 0, t.invalidRange(memory)
+	}
+	return reserved, limit, nil
 }
 
 func parseMemory(memory string) (bytes uint64, ok bool) {

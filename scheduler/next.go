@@ -12,7 +12,7 @@ type Pick struct {
 }
 
 // Next returns the job that the offer gets: the chain is tried left to right.
-// It takes nothing and changes nothing. Cost: queues in the chain x sizes in use,
+// It takes nothing and changes nothing. Cost: queues in the chain x shapes in use,
 // plus the queues in which the chosen user waits (for "*"), plus exclusions;
 // never the backlog.
 func (b *Board) Next(offer Offer) (Pick, bool) {
@@ -20,9 +20,7 @@ func (b *Board) Next(offer Offer) (Pick, bool) {
 		return b.nextIn(offer)
 	}
 	s := search{board: b, offer: offer}
-	if len(offer.Excluded) > 0 {
-		s.exclude(offer.Excluded)
-	}
+	s.prepare()
 	for position, line := range offer.Chain {
 		var best *standing
 		switch {
@@ -72,6 +70,17 @@ type search struct {
 	touched       map[uint32]*standing // best job left, by group; nil: none
 	touchedGroups []uint32             // the keys, in the order of the exclusions
 	touchedParts  []*part
+	filtered      map[uint32]filteredBest // by group; nil: the offer has no filter
+	opened        *queue                  // counts as open; nil: none
+}
+
+func (s *search) prepare() {
+	if s.offer.Filter != nil {
+		s.filter()
+	}
+	if len(s.offer.Excluded) > 0 {
+		s.exclude(s.offer.Excluded)
+	}
 }
 
 func (s *search) exclude(ids []JobID) {
@@ -119,10 +128,25 @@ func (s *search) bestOf(number uint32) *standing {
 	if number == none {
 		return nil
 	}
-	g := s.board.group(number)
-	if p := s.board.part(g); g.isClosed() || p.queue.closed || !s.offer.fits(p.size) {
-		return nil
+	if g := s.board.group(number); !g.isClosed() {
+		return s.bestIn(number, g)
 	}
+	return nil
+}
+
+// bestIn is bestOf for a group that counts as open.
+func (s *search) bestIn(number uint32, g *group) *standing {
+	p := s.board.part(g)
+	switch {
+	case p.queue.closed && p.queue != s.opened || !s.offer.Fits(&p.uses):
+		return nil
+	case s.isFiltered(p):
+		return s.bestFiltered(number).best
+	}
+	return s.bestUnfiltered(number, g)
+}
+
+func (s *search) bestUnfiltered(number uint32, g *group) *standing {
 	if best, touched := s.touched[number]; touched {
 		return best
 	}
@@ -139,8 +163,8 @@ func (s *search) inQueue(q *queue) *standing {
 	}
 	var first candidate
 	for _, p := range q.parts {
-		if !s.offer.fits(p.size) {
-			break
+		if !s.offer.Fits(&p.uses) {
+			continue
 		}
 		c := s.first(p, &p.own)
 		if c.best != nil && (first.best == nil || c.before(first, q.mode)) {
@@ -168,14 +192,10 @@ func (s *search) inStar() *standing {
 			first = c
 		}
 	}
-	for size := range b.star {
-		if b.sizes[size] == 0 {
+	for _, line := range b.star {
+		if !s.offer.Fits(&line.uses) {
 			continue
 		}
-		if !s.offer.fits(Size(size)) {
-			break
-		}
-		line := &b.star[size]
 		if s.touched == nil {
 			if p := line.top(); p != nil {
 				consider(b.candidate(p.star.items[0]))
@@ -185,7 +205,7 @@ func (s *search) inStar() *standing {
 		}
 	}
 	for _, p := range s.touchedParts {
-		if !p.queue.closed && s.offer.fits(p.size) {
+		if !p.queue.closed && s.offer.Fits(&p.uses) {
 			consider(s.first(p, &p.star))
 		}
 	}
@@ -203,6 +223,9 @@ func (s *search) first(p *part, line *userHeap) (first candidate) {
 		}
 		return first
 	}
+	if s.isFiltered(p) {
+		return s.firstFiltered(line)
+	}
 	if item, found := line.bestExcept(0, s.isTouchedItem); found {
 		first = s.board.candidate(item)
 	}
@@ -219,7 +242,7 @@ func (s *search) first(p *part, line *userHeap) (first candidate) {
 	return first
 }
 
-// ofUserIn returns a user's best job in a queue, over the sizes that fit.
+// ofUserIn returns a user's best job in a queue, over the shapes that fit.
 func (s *search) ofUserIn(q *queue, user uint32) (best *standing) {
 	for _, p := range q.parts {
 		if found := s.bestOf(s.board.find(p, user)); found != nil && (best == nil || found.ahead(best)) {
@@ -229,7 +252,7 @@ func (s *search) ofUserIn(q *queue, user uint32) (best *standing) {
 	return best
 }
 
-// ofUser returns a user's best job over all open queues and the sizes that fit.
+// ofUser returns a user's best job over all open queues and the shapes that fit.
 func (s *search) ofUser(user uint32) (best *standing) {
 	for number := s.board.roll.users.get(user).groups; number != none; number = s.board.group(number).next {
 		if found := s.bestOf(number); found != nil && (best == nil || found.ahead(best)) {

@@ -30,7 +30,7 @@ type spots struct {
 	star int32 // in part.star
 }
 
-// part is the waiting jobs of one queue that need the same memory. An offer
+// part is the waiting jobs of one queue that have the same shape. An offer
 // either fits all of them or none.
 //
 // Invariant: each group of it stands in exactly one of: own and star (open), away (closed).
@@ -39,10 +39,20 @@ type part struct {
 	queue  *queue
 	number uint32
 	size   Size
+	uses   Shape
+	shape  *Shape // of its jobs: &uses, or nil if size says it all
+	line   *starLine
 	own    userHeap              // open groups, as the queue's line serves their users
 	star   userHeap              // open groups, as the line "*" serves their users
 	away   heap[uint32, byFront] // closed groups, by their best job
-	starAt int32                 // in board.star[size]; gone: closed queue or no open user
+	starAt int32                 // in line; gone: closed queue or no open user
+}
+
+// starLine is the parts of one shape as the line "*" serves them.
+type starLine struct {
+	heap[*part, byStarTop]
+	uses  Shape
+	parts int // that refer to it, also those that are not in the heap
 }
 
 // userHeap is the groups of a part in the order in which a line serves their users.
@@ -110,20 +120,47 @@ func (byStarTop) before(a, b *part) bool {
 }
 func (byStarTop) placed(item *part, at int32) { item.starAt = at }
 
-// partOf returns the part of a queue for a size, made if it is new.
-func (b *Board) partOf(q *queue, size Size) *part {
-	at, there := slices.BinarySearchFunc(q.parts, size, func(p *part, s Size) int { return int(p.size) - int(s) })
+// partOf returns the part of a queue for a job, made if it is new.
+func (b *Board) partOf(q *queue, job *Job) *part {
+	uses := job.Uses()
+	at, there := q.findPart(uses)
 	if there {
 		return q.parts[at]
 	}
-	p := &part{board: b, queue: q, size: size, starAt: gone}
+	p := &part{board: b, queue: q, size: SizeOf(uses.MemoryBytes), uses: uses, starAt: gone}
+	if len(uses.Needs) > 0 || uses.MemoryBytes != p.size.Bytes() {
+		p.shape = &p.uses
+	}
 	p.own.order = byTurn{board: b, mode: &q.mode}
 	p.star.order = byTurn{board: b, mode: &b.roll.mode, star: true}
 	p.away.order = byFront{b}
 	p.number = b.roll.parts.add(p)
 	q.parts = slices.Insert(q.parts, at, p)
-	b.sizes[size]++
+	if at, there = b.findStar(uses); !there {
+		b.star = slices.Insert(b.star, at, &starLine{uses: uses})
+	}
+	p.line = b.star[at]
+	p.line.parts++
 	return p
+}
+
+// dropPart forgets a part without groups.
+func (b *Board) dropPart(p *part) {
+	at, _ := p.queue.findPart(p.uses)
+	p.queue.parts = slices.Delete(p.queue.parts, at, at+1)
+	b.roll.parts.remove(p.number)
+	if p.line.parts--; p.line.parts == 0 {
+		at, _ = b.findStar(p.uses)
+		b.star = slices.Delete(b.star, at, at+1)
+	}
+}
+
+func (q *queue) findPart(uses Shape) (at int, there bool) {
+	return slices.BinarySearchFunc(q.parts, uses, func(p *part, s Shape) int { return p.uses.compare(&s) })
+}
+
+func (b *Board) findStar(uses Shape) (at int, there bool) {
+	return slices.BinarySearchFunc(b.star, uses, func(line *starLine, s Shape) int { return line.uses.compare(&s) })
 }
 
 // enter puts a group into the lines, or aside if it is closed.
@@ -164,7 +201,7 @@ func (p *part) moved(number uint32) {
 // settle gives the part its position in the line "*" after its star heap, or
 // whether its queue is closed, changed.
 func (p *part) settle() {
-	line := &p.board.star[p.size]
+	line := p.line
 	stands, should := p.starAt != gone, !p.queue.closed && len(p.star.items) > 0
 	switch {
 	case stands && should:

@@ -11,6 +11,7 @@ import (
 // which it is bound. It never changes. nil stands for every job.
 type Scope struct {
 	kinds, queues, users []string // each sorted, each name once; none: every one
+	prefix               string   // of the names of its queues and users
 	id                   ScopeID
 }
 
@@ -20,11 +21,14 @@ type ScopeID [sha256.Size]byte
 
 // NewScope returns the scope of these names, which may repeat; an empty list stands for every one,
 // and nil is returned if all are empty.
-func NewScope(kinds, queues, users []string) *Scope {
-	if len(kinds)+len(queues)+len(users) == 0 {
+func NewScope(kinds, queues, users []string) *Scope { return NewPrefixScope("", kinds, queues, users) }
+
+// NewPrefixScope is NewScope for only those queues and users whose names have a prefix.
+func NewPrefixScope(prefix string, kinds, queues, users []string) *Scope {
+	if len(prefix)+len(kinds)+len(queues)+len(users) == 0 {
 		return nil
 	}
-	s := &Scope{kinds: sortedSet(kinds), queues: sortedSet(queues), users: sortedSet(users)}
+	s := &Scope{kinds: sortedSet(kinds), queues: sortedSet(queues), users: sortedSet(users), prefix: prefix}
 	var text []byte
 	for _, list := range [][]string{s.kinds, s.queues, s.users} {
 		text = binary.AppendUvarint(text, uint64(len(list)))
@@ -33,7 +37,7 @@ func NewScope(kinds, queues, users []string) *Scope {
 			text = append(text, name...)
 		}
 	}
-	s.id = sha256.Sum256(text)
+	s.id = sha256.Sum256(append(text, prefix...))
 	return s
 }
 
@@ -54,7 +58,8 @@ func (s *Scope) Has(queue, user, kind string) bool { return s.HasPlace(queue, us
 
 // HasPlace reports whether a job of this queue and user is, if the worker handles its kind.
 func (s *Scope) HasPlace(queue, user string) bool {
-	return s == nil || among(s.queues, queue) && among(s.users, user)
+	return s == nil || strings.HasPrefix(queue, s.prefix) && strings.HasPrefix(user, s.prefix) &&
+		among(s.queues, queue) && among(s.users, user)
 }
 
 // HasKind reports whether the worker handles this kind.
@@ -92,6 +97,14 @@ func (s *Scope) Users() []string {
 	return s.users
 }
 
+// Prefix returns what the names of the scope's queues and users start with.
+func (s *Scope) Prefix() string {
+	if s == nil {
+		return ""
+	}
+	return s.prefix
+}
+
 // view is a second board, with only those jobs in the lines that are in one scope. Workers with the
 // same scope share it. So they get the next job as if the others did not wait, at the same cost.
 type view struct {
@@ -101,7 +114,7 @@ type view struct {
 }
 
 // viewKey is one name of what most narrows a scope: users, else queues, else kinds. So few views
-// are looked at for a job.
+// are looked at for a job. Scopes with only a prefix share one key.
 type viewKey struct {
 	of   byte
 	name string
@@ -111,7 +124,10 @@ const (
 	ofUser = iota
 	ofQueue
 	ofKind
+	ofPrefix
 )
+
+var onlyPrefix = []string{""}
 
 // narrowest names of a scope: its view stands under each of them.
 func (s *Scope) narrowest() (of byte, names []string) {
@@ -120,13 +136,16 @@ func (s *Scope) narrowest() (of byte, names []string) {
 		return ofUser, s.users
 	case len(s.queues) > 0:
 		return ofQueue, s.queues
+	case len(s.kinds) == 0:
+		return ofPrefix, onlyPrefix
 	}
 	return ofKind, s.kinds
 }
 
 // viewsFor are the lists with all views that have jobs like this in their lines, and others.
-func (b *Board) viewsFor(queue, user, kind string) [3][]*view {
-	return [3][]*view{b.viewsOf[viewKey{ofUser, user}], b.viewsOf[viewKey{ofQueue, queue}], b.viewsOf[viewKey{ofKind, kind}]}
+func (b *Board) viewsFor(queue, user, kind string) [4][]*view {
+	return [4][]*view{b.viewsOf[viewKey{ofUser, user}], b.viewsOf[viewKey{ofQueue, queue}], b.viewsOf[viewKey{ofKind, kind}],
+		b.viewsOf[viewKey{of: ofPrefix}]}
 }
 
 // maxIdleViews are kept without a worker, so that one that restarts often does not have its view
@@ -281,7 +300,7 @@ func (b *Board) FindersOf(queue, user string, size Size, kind string, any bool) 
 	if len(b.views) == 0 {
 		return everyJob
 	}
-	lists := [3][]*view{b.views}
+	lists := [4][]*view{b.views}
 	if !any {
 		lists = b.viewsFor(queue, user, kind)
 	}
@@ -315,7 +334,8 @@ func (b *Board) nextIn(offer Offer) (Pick, bool) {
 func (b *Board) inView(s *standing) Job {
 	g := b.group(s.group)
 	p := b.part(g)
-	return Job{ID: s.id, Queue: p.queue.name, User: b.roll.users.get(g.user).name, Priority: s.priority, Place: s.place, Size: p.size}
+	return Job{ID: s.id, Queue: p.queue.name, User: b.roll.users.get(g.user).name, Priority: s.priority, Place: s.place, Size: p.size,
+		Shape: p.shape}
 }
 
 // turnsOfBoard are the turns that a board knows at the time, those of a Preview too.
