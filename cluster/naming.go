@@ -26,6 +26,8 @@ import (
 const (
 	// namingPause between two looks whether the cluster has a name.
 	namingPause = time.Second
+	// reserveRules know reserve_percent. Only a new cluster starts with newReservePercent: an upgraded one may already use that part.
+	reserveRules, newReservePercent = 8, 5
 	// namingRules know NameCluster.
 	namingRules = 5
 	// earlyNameRules are those of nodes that take over the id that a cluster has from before its first leader: one of them that leads first draws no other.
@@ -198,6 +200,9 @@ func (l *leadership) keepName() {
 			name := &logv1.NameCluster{Id: cmp.Or(n.clusterID(), uuid.NewString()), Name: n.config.ClusterName}
 			if l.rules.Load() >= KeyRules && n.young() {
 				name.Auth = n.config.Auth
+			}
+			if l.rules.Load() >= reserveRules && n.young() {
+				name.ReservePercent = newReservePercent
 			}
 			result, err := n.Propose(l.ctx, &logv1.Command{Op: &logv1.Command_NameCluster{NameCluster: name}})
 			switch {

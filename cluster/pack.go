@@ -266,7 +266,7 @@ func (b *batch) add(p *pending) {
 }
 
 // pack the next batch: output, a fire, urgent commands, then others with enqueues before claims, then the parked claims that the new jobs
-// wake. nil if nothing is to be proposed now.
+// wake. Claims for a freed limit go before the finishes, see contenders.go. nil if nothing is to be proposed now.
 func (l *leadership) pack() *batch {
 	l.mu.Lock()
 	defer l.unlock()
@@ -276,7 +276,7 @@ func (l *leadership) pack() *batch {
 		l.look(m)
 		l.takeFire(b)
 		l.takeUrgent(b)
-		claims := l.takeWoken(b)
+		claims := b.putAhead(append(l.takeWoken(b), l.wakeContenders(m, b)...))
 		claims = append(claims, l.takeNormal(m, b)...)
 		for _, p := range b.pending {
 			claims = append(claims, l.wakeFor(m, b, p.command.GetEnqueue().GetJobs())...)

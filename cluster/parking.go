@@ -32,7 +32,8 @@ type claimSpot struct {
 //   - As long as a job stands in the lines and a parked claim that lies in the index would get it, some claim is woken for its kind: each kind
 //     that becomes ready wakes one, and what comes of that wakes another while jobs of the kind are left, until no claim is found.
 //   - Lanes that were full when they were looked at rest, out of the index. What frees a slot of them, or gives a lane more memory than it lies in
-//     the index with, looks at the lane itself; so does whatever makes jobs claimable that have no kind (rescan).
+//     the index with, looks at the lane itself; so does whatever makes jobs claimable that have no kind (rescan), and whatever changes
+//     what the index does not know of a worker: shared resources, a hold, a back-off (Outcome.Reoffer).
 //   - A lane that was looked at and had something is looked at again after the batch that its claim was in, until it has nothing.
 type parking struct {
 	ages     uint64
@@ -51,7 +52,8 @@ type parking struct {
 	// orphans are the wishes of woken claims whose callers left; other claims get them.
 	orphans []wish
 	// bound counts lanes in the index of workers that serve one user.
-	bound int
+	bound      int
+	contenders contenders
 }
 
 func newParking() parking {
@@ -194,7 +196,8 @@ func (l *leadership) park(m *fsm.Machine, p *pending) {
 	}
 	lane := l.lane(ref)
 	if lane == nil {
-		lane = &parkedLane{ref: ref, offer: offer}
+		lane = &parkedLane{ref: ref, offer: offer, parkedAge: p.age}
+		l.contenders.add(lane)
 		if l.sessions[ref.Session] == nil {
 			l.sessions[ref.Session] = make(map[uint32]*parkedLane)
 		}
@@ -224,6 +227,7 @@ func (l *leadership) unpark(p *pending) {
 	if lane.claims.Len() > 0 {
 		return
 	}
+	l.contenders.remove(lane)
 	session := l.sessions[lane.ref.Session]
 	if delete(session, lane.ref.Lane); len(session) == 0 {
 		delete(l.sessions, lane.ref.Session)
@@ -284,6 +288,8 @@ type parkedLane struct {
 	rests bool
 	// under is the age under which it lies in the index; 0: it does not.
 	under uint64
+	// parkedAge is the age of its first claim.
+	parkedAge uint64
 }
 
 // oldest of the claims.
@@ -308,7 +314,9 @@ func (l *leadership) shelve(x *parkedLane) {
 	if x.under = age; age == 0 {
 		return
 	}
-	l.waiters.Park(age, x.offer)
+	generous := x.offer // the index knows only classes of memory; Peek decides
+	generous.FreeBytes = scheduler.SizeOf(generous.FreeBytes).Bytes()
+	l.waiters.Park(age, generous)
 	if x.offer.OnlyUser {
 		l.bound++
 	}

@@ -51,7 +51,9 @@ func (l *leadership) wakeFor(m *fsm.Machine, b *batch, jobs []*logv1.NewJob) (cl
 			w.kind = job.GetKind()
 		}
 		// The job is not there yet, so nothing is what a claim with room for it finds.
-		p := l.oldest(m, w, m.ScopesFor(w.queue, w.user, w.kind), func(found fsm.Peek) bool { return found == fsm.PeekNothing || found == fsm.PeekJob })
+		p := l.oldest(m, w, m.ScopesFor(w.queue, w.user, w.kind), func(lane fsm.LaneRef, found fsm.Peek) bool {
+			return (found == fsm.PeekNothing || found == fsm.PeekJob) && !m.Refuses(lane, job)
+		})
 		if p == nil {
 			continue
 		}
@@ -80,7 +82,7 @@ func (b *batch) behind(m *fsm.Machine, coordinator string) bool {
 }
 
 // oldest parked claim, of a worker with one of these scopes, that can take such a job and whose look at the machine is good.
-func (l *leadership) oldest(m *fsm.Machine, w wish, scopes []*scheduler.Scope, good func(fsm.Peek) bool) (found *pending) {
+func (l *leadership) oldest(m *fsm.Machine, w wish, scopes []*scheduler.Scope, good func(fsm.LaneRef, fsm.Peek) bool) (found *pending) {
 	var passed []*parkedLane
 	for tries := 0; ; tries++ {
 		age, ok := l.waiters.WakeOf(scopes, w.queue, w.user, w.size)
@@ -94,7 +96,7 @@ func (l *leadership) oldest(m *fsm.Machine, w wish, scopes []*scheduler.Scope, g
 		p := l.byAge[age]
 		lane := l.lane(p.lane())
 		look := m.Peek(lane.ref.Session, lane.ref.Lane)
-		if good(look) {
+		if good(lane.ref, look) {
 			found = p
 			break
 		}
@@ -113,10 +115,11 @@ func (l *leadership) oldest(m *fsm.Machine, w wish, scopes []*scheduler.Scope, g
 }
 
 // finds is the look of a claim that would get a job now.
-func finds(found fsm.Peek) bool { return found == fsm.PeekJob }
+func finds(_ fsm.LaneRef, found fsm.Peek) bool { return found == fsm.PeekJob }
 
 // wakeAfter wakes parked claims for what a batch made ready, and for what the claims that were woken into it may have left.
 func (l *leadership) wakeAfter(m *fsm.Machine, outcome *fsm.Outcome, missed []wish, granted map[wish]bool) {
+	l.forgetEnded(outcome.Events)
 	if len(l.byAge) == 0 {
 		l.rescan, l.rescanAgain, l.ajar = nil, false, nil
 		return
@@ -132,6 +135,10 @@ func (l *leadership) wakeAfter(m *fsm.Machine, outcome *fsm.Outcome, missed []wi
 	}
 	for _, freed := range outcome.Freed {
 		l.reoffer(m, freed)
+	}
+	slices.Sort(outcome.Reoffer)
+	for _, session := range slices.Compact(outcome.Reoffer) {
+		l.reofferAll(m, session)
 	}
 	l.rouseAjar(m)
 	for _, r := range outcome.Ready {
@@ -197,6 +204,18 @@ func (l *leadership) reoffer(m *fsm.Machine, freed fsm.LaneRef) {
 	l.rouseLane(m, lane, 1)
 }
 
+// reofferAll looks at every lane of a worker again, those with the oldest claims first.
+func (l *leadership) reofferAll(m *fsm.Machine, session fsm.SessionID) {
+	for _, lane := range slices.SortedFunc(maps.Values(l.sessions[session]), olderClaimFirst) {
+		if offer, ok := m.Offer(session, lane.ref.Lane); ok {
+			l.reshelve(lane, offer)
+			l.rouseLane(m, lane, 1)
+		}
+	}
+}
+
+func olderClaimFirst(a, b *parkedLane) int { return cmp.Compare(a.oldest().age, b.oldest().age) }
+
 // rouseLane wakes the oldest claims of a lane, so many, if one of them would get a job. How many jobs there are is not known; so each of them has
 // two more woken while there are any, and few go into a batch in vain. A lane that has nothing lies in the index with what it has by now: what
 // it has more of later is looked at then.
@@ -246,7 +265,7 @@ func (l *leadership) nextRescan() (step []fsm.LaneRef) {
 				lanes = append(lanes, lane)
 			}
 		}
-		slices.SortFunc(lanes, func(a, b *parkedLane) int { return cmp.Compare(a.oldest().age, b.oldest().age) })
+		slices.SortFunc(lanes, olderClaimFirst)
 		for _, lane := range lanes {
 			l.rescan = append(l.rescan, lane.ref)
 		}

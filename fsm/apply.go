@@ -26,7 +26,11 @@ func (m *Machine) apply(index uint64, b *logv1.Batch) Outcome {
 		if m.rules = b.GetRules(); before < 6 && m.rules >= 6 {
 			m.indexAllRetention()
 		}
+		if before < 8 && m.rules >= 8 {
+			m.countExactly()
+		}
 	}
+	leaseBefore := m.lease
 	m.advanceClocks(b)
 	commands := b.GetCommands()
 	results := make([]*logv1.Result, len(commands))
@@ -48,7 +52,7 @@ func (m *Machine) apply(index uint64, b *logv1.Batch) Outcome {
 		m.turnTo(i, c)
 		switch {
 		case parts[i].next != nil:
-			m.runClaimPart(c.GetFinish(), parts[i])
+			m.runClaimPart(c, parts[i])
 		case !isEarly(c):
 			results[i] = m.run(c).reply.result
 		}
@@ -56,6 +60,8 @@ func (m *Machine) apply(index uint64, b *logv1.Batch) Outcome {
 	clear(parts)
 	m.batch.by, m.batch.key = "", nil
 	m.pumpSchedules()
+	m.reviewHolds()
+	m.reviewSuspects(leaseBefore)
 	m.gatherReady()
 	m.jobs.Sweep()
 	out := m.batch.out
@@ -109,6 +115,9 @@ func (m *Machine) run(c *logv1.Command) claimPart {
 	} else if stored != nil {
 		return claimPart{reply: stored}
 	}
+	if refusal := m.roomForAnswer(c); refusal != nil {
+		return m.refused(refusal)
+	}
 	done := m.execute(c)
 	m.stamp(done.reply)
 	res := done.reply.result
@@ -128,7 +137,8 @@ func (m *Machine) refused(why *logv1.Refusal) claimPart {
 func (m *Machine) stamp(r *reply) { r.result.Index, r.result.Place = m.index, m.batch.place }
 
 // runClaimPart completes the answer of a finish. The answer may be stored already: it is this batch's own, so no snapshot has seen it.
-func (m *Machine) runClaimPart(f *logv1.Finish, p claimPart) {
+func (m *Machine) runClaimPart(c *logv1.Command, p claimPart) {
+	f := c.GetFinish()
 	if refusal := m.claim(f.GetSession(), f.GetNext().GetLane(), p.next); refusal != nil {
 		p.next.Refusal = refusal
 	}
@@ -136,7 +146,7 @@ func (m *Machine) runClaimPart(f *logv1.Finish, p claimPart) {
 	p.reply.open = false
 	if stored := p.reply.bytes; stored > 0 {
 		p.reply.bytes = answerBytes(p.reply.result)
-		m.bytes += p.reply.bytes - stored
+		m.countAnswer(c.GetRepeat().GetSession(), p.reply.bytes-stored)
 	}
 }
 
@@ -210,6 +220,8 @@ func (m *Machine) executeRare(c *logv1.Command, res *logv1.Result) {
 		m.deleteQueue(op.DeleteQueue.GetName(), res)
 	case *logv1.Command_SetSettings:
 		m.setSettings(op.SetSettings.GetSettings(), res)
+	case *logv1.Command_SetUser:
+		m.setUser(op.SetUser, res)
 	case *logv1.Command_SetNode:
 		m.setNode(op.SetNode, res)
 	case *logv1.Command_Checkpoint:

@@ -19,7 +19,7 @@ func (m *Machine) bind(k *logv1.ApiKey, r *logv1.Register) (user string, scope *
 	if refusal != nil {
 		return "", nil, refusal
 	}
-	if len(users)+len(queues)+len(k.GetKinds()) == 0 {
+	if len(users)+len(queues)+len(k.GetKinds())+len(k.GetPrefix()) == 0 {
 		return user, m.handled(r.GetKinds()), nil
 	}
 	kinds := r.GetKinds()
@@ -31,9 +31,9 @@ func (m *Machine) bind(k *logv1.ApiKey, r *logv1.Register) (user string, scope *
 			return "", nil, outside(k, "kind", someOf(r.GetKinds()), someOf(k.GetKinds()))
 		}
 	}
-	scope = scheduler.NewScope(kinds, queues, users)
+	scope = scheduler.NewPrefixScope(k.GetPrefix(), kinds, queues, users)
 	if !m.board.HasWorker(scope) {
-		refusal = full("worker_scopes", int64(m.board.Scopes()), mostScopes)
+		refusal = m.roomForScope()
 	}
 	return user, scope, refusal
 }
@@ -42,7 +42,7 @@ func (m *Machine) bind(k *logv1.ApiKey, r *logv1.Register) (user string, scope *
 func bindUser(k *logv1.ApiKey, asked string) (one string, several []string, refusal *logv1.Refusal) {
 	switch {
 	case asked != "" && !ownsUser(k, asked):
-		return "", nil, outside(k, "user", asked, someOf(k.GetUsers()))
+		return "", nil, outside(k, "user", asked, usersOf(k))
 	case asked != "" || k.GetAllUsers():
 		return asked, nil, nil
 	case len(k.GetUsers()) == 0:
@@ -55,19 +55,19 @@ func bindUser(k *logv1.ApiKey, asked string) (one string, several []string, refu
 
 // bindQueues gives the queues to which lanes must be held; none: they name no other anyway.
 func bindQueues(k *logv1.ApiKey, lanes []*logv1.Lane) ([]string, *logv1.Refusal) {
-	if len(k.GetQueues()) == 0 {
+	if len(k.GetQueues()) == 0 && k.GetPrefix() == "" {
 		return nil, nil
 	}
 	inside := true
 	for _, lane := range lanes {
 		any := false
 		for _, name := range lane.GetChain() {
-			mine := contains(k.GetQueues(), name)
+			mine := name != scheduler.Any && ownsQueue(k, name) || contains(k.GetQueues(), name)
 			inside = inside && mine
 			any = any || mine || name == scheduler.Any
 		}
 		if !any {
-			return nil, outside(k, "queue", strings.Join(lane.GetChain(), ">"), someOf(k.GetQueues()))
+			return nil, outside(k, "queue", strings.Join(lane.GetChain(), ">"), queuesOf(k))
 		}
 	}
 	if inside {
@@ -96,10 +96,29 @@ func (m *Machine) roomForSlots(k *logv1.ApiKey, lanes []*logv1.Lane, old *sessio
 	if old != nil && old.by == k.GetName() {
 		n -= slotsOf(old.lanes)
 	}
-	if n > k.GetMaxSlots() {
-		return outside(k, "slots", decimal(n), "at most "+decimal(k.GetMaxSlots())+" of all its workers together")
+	if n <= k.GetMaxSlots() {
+		return nil
 	}
-	return nil
+	refusal := outside(k, "slots", decimal(n), "at most "+decimal(k.GetMaxSlots())+" of all its workers together")
+	if slotsOf(lanes) <= k.GetMaxSlots() {
+		m.addExpiry(refusal, k, true)
+	}
+	return refusal
+}
+
+// addExpiry tells a refused worker when the first session of its key expires, or the first of its workers. That is most often the
+// worker's own previous process, so it can wait.
+func (m *Machine) addExpiry(refusal *logv1.Refusal, k *logv1.ApiKey, workers bool) {
+	if m.rules < 8 {
+		return
+	}
+	first := far
+	for _, id := range m.apiKeyLive[k.GetName()].sessions {
+		if live := m.live[id]; !workers || len(live.lanes) > 0 {
+			first = min(first, live.end)
+		}
+	}
+	refusal.Params = append(refusal.Params, &logv1.Param{Key: "expires_in_ms", Value: decimal(max(first-m.lease, 0))})
 }
 
 // narrows tells whether workers may have more under the old definition than under the new one.
@@ -109,7 +128,7 @@ func narrows(old, next *logv1.ApiKey) bool {
 		return true
 	case hasRole(next, logv1.Role_ROLE_OPERATOR):
 		return false
-	case hasRole(old, logv1.Role_ROLE_OPERATOR):
+	case hasRole(old, logv1.Role_ROLE_OPERATOR), !strings.HasPrefix(old.GetPrefix(), next.GetPrefix()):
 		return true
 	case !next.GetAllUsers() && (old.GetAllUsers() || !isPart(old.GetUsers(), next.GetUsers())):
 		return true

@@ -1,7 +1,10 @@
 package fsm
 
 import (
+	"cmp"
 	"strconv"
+
+	"google.golang.org/protobuf/proto"
 
 	"github.com/fairlane-scheduler/fairlane/fsm/internal/jobstore"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
@@ -66,11 +69,16 @@ func (m *Machine) retryJob(id uint64) (made uint64, refusal *logv1.Refusal) {
 	if j.Coordinator != "" || j.FirstDueMs != 0 {
 		j.FirstDueMs = m.wall
 	}
-	if refusal = firstOf(m.roomForQueue(nil, j.Queue), m.room(planned{}, jobstore.JobBytes(j), !has(m.users, j.User))); refusal != nil {
+	d := m.newDemand(nil, j.By, j.User, j.Queue, enqueuedBytes(rec))
+	d.shape = shape{j.MemoryBytes, j.GetLimits().GetNeeds()}
+	if refusal = m.roomForJob(&d, jobstore.JobBytes(j)); refusal != nil {
 		return 0, refusal
 	}
-	if !m.hasQueue(j.Queue) {
-		m.makeQueue(&logv1.QueueRecord{Name: j.Queue, Settings: &logv1.QueueSettings{}})
+	m.prepare(&d)
+	j.Rounding, j.StartByMs = d.rounding, 0
+	if m.limitsOf(j).startWithin() > 0 { // whoever retries a job by hand still wants it
+		j.Limits = proto.CloneOf(cmp.Or(j.Limits, &logv1.Limits{}))
+		j.Limits.StartWithinMs = proto.Int64(0)
 	}
 	m.addJob(rec, 0)
 	link := old.Edit()

@@ -45,21 +45,46 @@ func (m *Machine) claim(id uint64, lane uint32, out *logv1.ClaimResult) *logv1.R
 		out.Empty = empty
 		return nil
 	}
-	pick, ok := m.board.Next(m.offer(s, lane))
-	if !ok {
-		out.Empty = logv1.Empty_EMPTY_NOTHING
-		return nil
+	live := m.live[id]
+	mayPass := m.rules >= 8 && (s.isShared() || s.lanes[lane].GetMemoryBytes() > 0)
+	for expired := 0; expired < maxExpiredInClaim; {
+		pick, ok := m.next(s, live, lane)
+		switch {
+		case !ok:
+			out.Empty = logv1.Empty_EMPTY_NOTHING
+			return nil
+		case m.isOverdue(pick.Job.ID):
+			m.expire(uint64(pick.Job.ID))
+			expired++
+		case !mayPass || !m.holdsInstead(s, live, lane, &pick.Job):
+			m.take(s, lane, pick, out)
+			return nil
+		}
 	}
-	m.take(s, lane, pick, out)
+	out.Empty, m.batch.out.More = logv1.Empty_EMPTY_NOTHING, true
 	return nil
 }
 
-// offer is what a lane can take now.
-func (m *Machine) offer(s *session, lane uint32) scheduler.Offer {
-	l := s.lanes[lane]
-	o := scheduler.Offer{Chain: l.GetChain(), User: s.user, OnlyUser: s.user != "", Excluded: m.excludedFrom(s), Scope: s.scope}
-	if l.GetMemoryBytes() > 0 {
-		o.Limited, o.FreeBytes = true, l.GetMemoryBytes()-m.live[s.id].lanes[lane].memory
+// next returns the job that a lane with a free slot gets now. It changes nothing.
+func (m *Machine) next(s *session, live *sessionLive, lane uint32) (scheduler.Pick, bool) {
+	o := m.offerWith(s, live, &live.workerUse, lane)
+	if h := m.holdOf(s, live); h != nil {
+		if h.fits(&o, lane) && !m.queueLive[h.job.Queue].closed {
+			return h.pick(o.Chain), true
+		}
+		if !h.setAside(&o, s, &live.workerUse, lane) {
+			return scheduler.Pick{}, false
+		}
+	}
+	return m.board.Next(o)
+}
+
+// offerWith is what a lane could take if the worker had this use and no hold.
+func (m *Machine) offerWith(s *session, live *sessionLive, use *workerUse, lane uint32) scheduler.Offer {
+	o := scheduler.Offer{Chain: s.lanes[lane].GetChain(), User: s.user, OnlyUser: s.user != "", Excluded: m.excludedFrom(s), Scope: s.scope}
+	s.measure(&o, use, lane)
+	if live.suspect {
+		o.Filter = m.filterOf(m.backoffsOf(live.tracks, live.fences))
 	}
 	return o
 }
@@ -116,8 +141,8 @@ func (m *Machine) enlistClaim(fence uint64, c claim, j *logv1.Job) {
 	m.leaseEnds.Load(stamp{c.end(), fence}) // most often the last one
 	if live := m.live[c.session]; live != nil {
 		live.fences = append(live.fences, fence)
-		live.lanes[c.lane].slots++
-		live.lanes[c.lane].memory += scheduler.SizeOf(j.MemoryBytes).Bytes()
+		uses := shapeOf(j).uses()
+		live.count(live.capacity, c.lane, &uses, 1)
 		live.leases[c.lease]++
 	}
 	m.countRunning(j.Queue, j.User, 1)
@@ -134,8 +159,11 @@ func (m *Machine) drop(fence uint64, c claim, j *logv1.Job) {
 			panic("broken invariant: a live claim is not in the list of its session")
 		}
 		live.fences = slices.Delete(live.fences, at, at+1)
-		live.lanes[c.lane].slots--
-		live.lanes[c.lane].memory -= scheduler.SizeOf(j.MemoryBytes).Bytes()
+		uses := shapeOf(j).uses()
+		live.count(live.capacity, c.lane, &uses, -1)
+		if live.capacity.isShared() || live.hold != nil || live.suspect {
+			m.reoffer(c.session)
+		}
 		if live.leases[c.lease]--; live.leases[c.lease] == 0 {
 			delete(live.leases, c.lease)
 			m.indexSession(c.session)

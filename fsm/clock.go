@@ -70,6 +70,7 @@ func (m *Machine) runTimers() {
 		m.close(old, false)
 		m.news(s.id)
 	})
+	runDue(m, m.deadlines, m.wall, func(s stamp) int64 { return s.at }, func(s stamp) { m.expire(s.id) })
 	runDue(m, m.dues, m.wall, func(s stamp) int64 { return s.at }, func(s stamp) {
 		old, _ := m.jobs.FindActive(s.id)
 		rec := old.Edit()
@@ -116,7 +117,7 @@ func (m *Machine) NextTimers() (wallMs, leaseMs int64, hasWall, hasLease bool) {
 			*best, *has = at, true
 		}
 	}
-	for _, tree := range []*btree.BTreeG[stamp]{m.dues, m.exclEnds} {
+	for _, tree := range []*btree.BTreeG[stamp]{m.dues, m.exclEnds, m.deadlines} {
 		first, ok := tree.Min()
 		note(&wallMs, &hasWall, first.at, ok)
 	}

@@ -12,6 +12,7 @@ import (
 type queueLive struct {
 	counts  [cancelled + 1]int64 // jobs by state
 	running int64                // live claims, whatever the job's state
+	bytes   int64                // of its unfinished jobs, as they were enqueued
 	users   map[string]*queueUser
 	delayed map[string]int64   // scheduled jobs by user; none is 0
 	closed  bool               // paused, or running is at the limit
@@ -33,6 +34,7 @@ type queueUser struct {
 type userLive struct {
 	name    string
 	busy    int64 // jobs that are not final, or whose claim lives; 0: no entry
+	bytes   int64 // of those, as they were enqueued
 	running int64 // live claims
 	closed  bool  // running is at the limit
 }
@@ -40,8 +42,8 @@ type userLive struct {
 // idleLife is how long an idle user is remembered, in milliseconds: 30 days.
 const idleLife = 30 * 24 * 60 * 60 * 1000
 
-// userWorks counts one more job that is not history, and returns the name as all jobs of the user share it.
-func (m *Machine) userWorks(name string) string {
+// userWorks counts one more job that is not history.
+func (m *Machine) userWorks(name string) *userLive {
 	u := m.userLive[name]
 	if u == nil {
 		u = &userLive{name: name}
@@ -52,11 +54,11 @@ func (m *Machine) userWorks(name string) string {
 		m.users.Set(name, 0)
 	}
 	u.busy++
-	return u.name
+	return u
 }
 
-func (m *Machine) userRests(name string) {
-	u := m.userLive[name]
+func (m *Machine) userRests(u *userLive) {
+	name := u.name
 	if u.busy--; u.busy > 0 {
 		return
 	}
@@ -70,6 +72,9 @@ func (m *Machine) userRests(name string) {
 func (m *Machine) forgetUser(end nameStamp) {
 	m.idleEnds.Delete(end)
 	m.users.Delete(end.name)
+	if key, known := m.introduced.Delete(end.name); known {
+		m.ledger.chargeKey(key, &holding{heldUsers: 1}, -1)
+	}
 	var gone []turn
 	m.turns.Ascend(turn{user: end.name}, func(t turn) bool {
 		if t.user == end.name {
@@ -108,9 +113,11 @@ func (m *Machine) gateQueue(name string, q *queueLive) (opened bool) {
 		return false
 	}
 	if q.closed = closed; closed {
+		m.shutGates++
 		m.board.CloseQueue(name)
 		return false
 	}
+	m.shutGates--
 	m.board.OpenQueue(name)
 	return true
 }
@@ -121,9 +128,11 @@ func (m *Machine) gateUserIn(queue string, q *queueLive, user string, in *queueU
 		return false
 	}
 	if in.shut = closed; closed {
+		m.shutGates++
 		m.board.CloseUserIn(queue, user)
 		return false
 	}
+	m.shutGates--
 	m.board.OpenUserIn(queue, user)
 	return true
 }
@@ -134,9 +143,11 @@ func (m *Machine) gateUser(name string, u *userLive) (opened bool) {
 		return false
 	}
 	if u.closed = closed; closed {
+		m.shutGates++
 		m.board.CloseUser(name)
 		return false
 	}
+	m.shutGates--
 	m.board.OpenUser(name)
 	return true
 }
@@ -195,6 +206,31 @@ func (m *Machine) Own(queue string, users []string) *logv1.Counts {
 	}
 	for _, q := range m.queueLive { // a sum, so the order does not show
 		add(q)
+	}
+	return out
+}
+
+// OwnWhere is Own for the queues and users that a function selects. It costs a look at each queue, and at each user with jobs in it.
+func (m *Machine) OwnWhere(queue string, owned func(queue, user string) bool) *logv1.Counts {
+	out, queues := &logv1.Counts{}, m.queueLive
+	if queue != "" {
+		queues = map[string]*queueLive{}
+		if q := m.queueLive[queue]; q != nil {
+			queues[queue] = q
+		}
+	}
+	for name, q := range queues { // sums, so the order does not show
+		for user, n := range q.delayed {
+			if owned(name, user) {
+				out.Scheduled += n
+			}
+		}
+		for user, in := range q.users {
+			if owned(name, user) {
+				out.Pending += in.waits
+				out.Running += in.running
+			}
+		}
 	}
 	return out
 }

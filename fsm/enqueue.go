@@ -3,7 +3,6 @@ package fsm
 import (
 	"bytes"
 	"math"
-	"slices"
 
 	"github.com/fairlane-scheduler/fairlane/fsm/internal/jobstore"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
@@ -27,9 +26,9 @@ func (m *Machine) enqueue(e *logv1.Enqueue, r *enqueueReply) {
 
 // allFit tries all jobs without adding one. When one is refused it fills in the outcomes and returns false.
 func (m *Machine) allFit(jobs []*logv1.NewJob, outcomes []*logv1.EnqueueOutcome) bool {
-	p, fits := &plan{}, true
+	p, fits := &plan{held: newLedger(), byQueue: holdings{}}, true
 	for i, n := range jobs {
-		_, _, refusal := m.admit(p, m.asUser(n))
+		refusal := m.admit(p, m.batch.by, m.asUser(n), new(admission))
 		outcomes[i].Refusal = refusal
 		fits = fits && refusal == nil
 	}
@@ -45,16 +44,15 @@ func (m *Machine) allFit(jobs []*logv1.NewJob, outcomes []*logv1.EnqueueOutcome)
 }
 
 func (m *Machine) enqueueOne(n *logv1.NewJob, out *logv1.EnqueueOutcome) {
-	known, hash, refusal := m.admit(nil, n)
-	if refusal != nil {
-		out.Refusal = refusal
+	var a admission
+	if out.Refusal = m.admit(nil, m.batch.by, n, &a); out.Refusal != nil {
 		return
 	}
-	if known != nil {
-		out.Job, out.Deduplicated = known.GetJob(), true
+	if a.known != nil {
+		out.Job, out.Deduplicated = a.known.GetJob(), true
 		return
 	}
-	rec := m.jobOf(n)
+	rec := m.jobOf(n, &a.demand)
 	j := rec.Job
 	if n.GetInsertFront() {
 		j.Priority = 1
@@ -76,7 +74,7 @@ func (m *Machine) enqueueOne(n *logv1.NewJob, out *logv1.EnqueueOutcome) {
 	}
 	m.addJob(rec, due)
 	if n.GetIdempotencyKey() != "" {
-		m.addKey(n, hash, j.Id)
+		m.addKey(n, a.hash, j.Id)
 	}
 	out.Job = j.Id
 }
@@ -103,18 +101,29 @@ func (m *Machine) beforeHead(coordinator string) int64 {
 	return head.Job.FirstDueMs - 1
 }
 
-// jobOf is the job that was admitted, without what addJob fills in. It makes the queue. The record is valid until the next call.
-func (m *Machine) jobOf(n *logv1.NewJob) *jobRec {
-	queue := queueName(n)
-	if !m.hasQueue(queue) {
-		m.makeQueue(&logv1.QueueRecord{Name: queue, Settings: &logv1.QueueSettings{}})
+// prepare makes the queue and the user of a job that was admitted, if they are new.
+func (m *Machine) prepare(d *demand) {
+	if d.adds[heldQueues] > 0 {
+		rec := &logv1.QueueRecord{Name: d.queue, Settings: &logv1.QueueSettings{}}
+		if m.rules >= 8 {
+			rec.Creator = &logv1.Owner{User: d.user, Key: keyName(d.by)}
+		}
+		m.makeQueue(rec)
 	}
+	if d.introduces() && m.rules >= 8 {
+		m.introduce(d)
+	}
+}
+
+// jobOf is the job that was admitted, without what addJob fills in. It calls prepare. The record is valid until the next call.
+func (m *Machine) jobOf(n *logv1.NewJob, d *demand) *jobRec {
+	m.prepare(d)
 	rec := m.newJob.Empty()
 	j := rec.Job
 	rec.Payload = len(n.GetPayload())
-	j.Kind, j.Queue, j.User, j.Priority, j.Payload = n.GetKind(), queue, n.GetUser(), n.GetPriority(), n.GetPayload()
+	j.Kind, j.Queue, j.User, j.Priority, j.Payload = n.GetKind(), d.queue, n.GetUser(), n.GetPriority(), n.GetPayload()
 	j.PayloadIsJson, j.MemoryBytes, j.EnqueuedMs, j.Labels, j.Limits = n.GetPayloadIsJson(), n.GetMemoryBytes(), m.wall, n.GetLabels(), n.GetLimits()
-	j.By = m.batch.by
+	j.By, j.Rounding = d.by, d.rounding
 	return rec
 }
 
@@ -123,8 +132,10 @@ func (m *Machine) addJob(rec *jobRec, due int64) {
 	j := rec.Job
 	m.lastJob++
 	m.lastPlace++
-	j.Id, j.Place, j.MaxAttempts = m.lastJob, m.lastPlace, m.limitsOf(j).maxAttempts()
-	j.User = m.userWorks(j.User)
+	l, u := m.limitsOf(j), m.userWorks(j.User)
+	j.Id, j.Place, j.MaxAttempts, j.Priority = m.lastJob, m.lastPlace, l.maxAttempts(), l.priority(j.Priority)
+	j.User = u.name // all jobs of the user share the string
+	m.countUnfinished(rec, m.queueLive[j.Queue], u, 1)
 	m.countCoordinated(j, 1)
 	j.PlacedMs = 0
 	enters := pending
@@ -153,52 +164,71 @@ func queueName(n *logv1.NewJob) string {
 	return n.GetQueue()
 }
 
-// admit checks one job, beside those that the plan holds, and adds it to the plan; nil: it is alone. It changes nothing of the machine. known is the key
-// of a job that was enqueued before.
-func (m *Machine) admit(p *plan, n *logv1.NewJob) (known *logv1.KeyRecord, hash []byte, refusal *logv1.Refusal) {
-	if refusal = firstOf(checkNewJob(n), checkCoordinator(n.GetCoordinator())); refusal != nil {
-		return nil, nil, refusal
+// admission is what admit found out about a job.
+type admission struct {
+	demand
+	known *logv1.KeyRecord // the idempotency key of a job that was enqueued before
+	hash  []byte           // of a job with such a key
+}
+
+// admit checks one job of a sender, beside those that the plan holds, and adds it to the plan; nil: it is alone. It changes nothing of
+// the machine.
+func (m *Machine) admit(p *plan, by string, n *logv1.NewJob, a *admission) *logv1.Refusal {
+	if refusal := firstOf(checkNewJob(n), checkCoordinator(n.GetCoordinator())); refusal != nil {
+		return refusal
 	}
 	if m.batch.key != nil {
-		if refusal = mayEnqueue(m.batch.key, n); refusal != nil {
-			return nil, nil, refusal
+		if refusal := mayEnqueue(m.batch.key, n); refusal != nil {
+			return refusal
 		}
 	}
 	key := keyOf(n)
 	if key != "" {
 		sum := m.hashOf(n)
-		hash = sum[:]
+		a.hash = sum[:]
 		if known, ok := m.keys.Get(key); ok {
-			if !bytes.Equal(known.GetHash(), hash) {
-				return nil, nil, keyReused(n)
+			if !bytes.Equal(known.GetHash(), a.hash) {
+				return keyReused(n)
 			}
-			return known, hash, nil
+			a.known = known
+			return nil
 		}
-		if planned := p.hashOfKey(key); bytes.Equal(planned, hash) {
-			return nil, hash, nil
+		if planned := p.hashOfKey(key); bytes.Equal(planned, a.hash) {
+			return nil
 		} else if planned != nil {
-			return nil, nil, keyReused(n)
+			return keyReused(n)
 		}
-		if refusal = full("max_idempotency_keys", int64(m.keys.Len())+p.numbers().keys, m.settings.GetMaxIdempotencyKeys()); refusal != nil {
-			return nil, nil, refusal
-		}
-	}
-	queue := queueName(n)
-	newQueue := !m.hasQueue(queue) && !p.hasQueue(queue)
-	if newQueue {
-		if refusal = m.roomForQueue(p, queue); refusal != nil {
-			return nil, nil, refusal
+		if refusal := full(limitIdempotencyKeys, int64(m.keys.Len())+p.numbers().keys, m.settings.GetMaxIdempotencyKeys()); refusal != nil {
+			return refusal
 		}
 	}
-	size := newJobBytes(n) + int64(len(m.batch.by)) + keyBytes(key)
-	newUser := m.userLive[n.GetUser()] == nil && !has(m.users, n.GetUser()) && !p.hasUser(n.GetUser())
-	if refusal = m.room(p.numbers(), size, newUser); refusal != nil {
-		return nil, nil, refusal
+	d := &a.demand
+	*d = m.newDemand(p, by, n.GetUser(), queueName(n), newJobBytes(n))
+	d.shape = shape{n.GetMemoryBytes(), n.GetLimits().GetNeeds()}
+	if key != "" {
+		d.adds[heldIdempotencyKeys], d.adds[heldOtherBytes] = 1, keyBytes(key)
+	}
+	size := d.adds[heldJobBytes] + int64(len(by)) + keyBytes(key)
+	if refusal := m.roomForJob(d, size); refusal != nil {
+		return refusal
 	}
 	if p != nil {
-		p.add(size, queue, newQueue, n.GetUser(), newUser, plannedKey{key, hash})
+		p.add(m.ledger, d, size, plannedKey{key, a.hash})
 	}
-	return nil, hash, nil
+	return nil
+}
+
+// roomForJob checks a demand that adds this many bytes to the state against every bound and quota.
+func (m *Machine) roomForJob(d *demand, size int64) *logv1.Refusal {
+	if d.adds[heldQueues] > 0 {
+		if refusal := m.roomForQueue(d.plan, d.queue); refusal != nil {
+			return refusal
+		}
+	}
+	if refusal := m.room(d.plan.numbers(), size, d.adds[heldUsers] > 0); refusal != nil {
+		return refusal
+	}
+	return m.checkDemand(d)
 }
 
 // roomForQueue refuses a queue that would have to be made, and may not be; nil for one that is there.
@@ -261,59 +291,6 @@ func checkNewJob(n *logv1.NewJob) *logv1.Refusal {
 		checkText("idempotency_key", n.GetIdempotencyKey(), 0, MaxKeyBytes), checkLimits(n.GetLimits()))
 }
 
-// plan is what the jobs of an all-or-nothing command before this one would add. nil is the empty plan.
-type plan struct {
-	jobs, bytes   int64
-	queues, users []string
-	keys          []plannedKey
-}
-
-type plannedKey struct {
-	id   string
-	hash []byte
-}
-
-// planned is how much a plan holds.
-type planned struct{ jobs, bytes, queues, users, keys int64 }
-
-func (p *plan) numbers() planned {
-	if p == nil {
-		return planned{}
-	}
-	return planned{p.jobs, p.bytes, int64(len(p.queues)), int64(len(p.users)), int64(len(p.keys))}
-}
-
-func (p *plan) hasQueue(name string) bool { return p != nil && slices.Contains(p.queues, name) }
-
-func (p *plan) hasUser(name string) bool { return p != nil && slices.Contains(p.users, name) }
-
-// hashOfKey is that of the job that has the key; nil: none has.
-func (p *plan) hashOfKey(id string) []byte {
-	if p != nil {
-		for _, k := range p.keys {
-			if k.id == id {
-				return k.hash
-			}
-		}
-	}
-	return nil
-}
-
-// add a job; queue and user count if they are new, the key if there is one.
-func (p *plan) add(size int64, queue string, newQueue bool, user string, newUser bool, key plannedKey) {
-	p.jobs++
-	p.bytes += size
-	if newQueue {
-		p.queues = append(p.queues, queue)
-	}
-	if newUser {
-		p.users = append(p.users, user)
-	}
-	if key.id != "" {
-		p.keys = append(p.keys, key)
-	}
-}
-
 // keyLife is how long an idempotency key is kept, in milliseconds. It outlives its job.
 const keyLife = 24 * 60 * 60 * 1000
 
@@ -338,13 +315,19 @@ func keyReused(n *logv1.NewJob) *logv1.Refusal {
 
 func (m *Machine) addKey(n *logv1.NewJob, hash []byte, job uint64) {
 	id := keyOf(n)
-	m.keys.Set(id, &logv1.KeyRecord{User: n.GetUser(), Key: n.GetIdempotencyKey(), Hash: hash, Job: job, MadeMs: m.wall})
+	k := &logv1.KeyRecord{User: n.GetUser(), Key: n.GetIdempotencyKey(), Hash: hash, Job: job, MadeMs: m.wall}
+	if m.rules >= 8 {
+		k.By = keyName(m.batch.by)
+	}
+	m.keys.Set(id, k)
+	m.ledger.countIdempotencyKey(id, k, 1)
 	m.keyEnds.Set(nameStamp{later(m.wall, keyLife), id})
 	m.bytes += keyBytes(id)
 }
 
 func (m *Machine) dropKey(end nameStamp) {
 	m.keyEnds.Delete(end)
-	m.keys.Delete(end.name)
+	k, _ := m.keys.Delete(end.name)
+	m.ledger.countIdempotencyKey(end.name, k, -1)
 	m.bytes -= keyBytes(end.name)
 }

@@ -107,6 +107,9 @@ type Outcome struct {
 	Events  []Event
 	Ready   []Ready
 	Freed   []LaneRef
+	// Reoffer lists workers in which any lane may be able to take more: shared memory or resources became free, a hold began or
+	// ended, or a back-off may have changed. A session may stand there more than once.
+	Reoffer []SessionID
 	// News lists the sessions of workers whose next heartbeat would say something that no call of theirs brought about: a job was
 	// cancelled, a claim was lost, the session ended, an operator drains the worker. A session may stand there more than once.
 	News []SessionID
@@ -116,6 +119,8 @@ type Outcome struct {
 	Outputs []JobID
 	// KeysChanged: an API key, one of its secrets or the setting auth changed, or a key or secret expired.
 	KeysChanged bool
+	// ChangedKeys names those keys, perhaps more than once.
+	ChangedKeys []string
 	// Rescan: something that Ready does not describe made jobs claimable; look at all parked claims again.
 	Rescan bool
 	// More: due timers are left; apply another batch at once.
@@ -131,6 +136,7 @@ type current struct {
 	handsOut bool          // somebody wakes claims by Outcome.Ready
 	by       string        // of the command that runs; empty before rules 7, and while timers run
 	key      *logv1.ApiKey // whose limits hold for it; nil: it has none
+	review   bool          // something changed on which back-offs depend
 	ready    []readyJob
 	room     []string // queues with a limit in which a claim ended, once for each
 	grown    []uint64 // jobs whose output or progress grew
@@ -216,6 +222,13 @@ func (m *Machine) freed(session uint64, lane uint32) {
 		}
 	}
 	m.batch.out.Freed = append(list, ref)
+}
+
+func (m *Machine) reoffer(session uint64) {
+	list := m.batch.out.Reoffer
+	if m.batch.handsOut && (len(list) == 0 || list[len(list)-1] != SessionID(session)) {
+		m.batch.out.Reoffer = append(list, SessionID(session))
+	}
 }
 
 // readyJob became pending, or stands as the head of its coordinator.

@@ -45,7 +45,7 @@ func (m *Machine) finish(f *logv1.Finish, r *finishReply) {
 	if rec.Finish.Cancelled {
 		m.note(rec, logv1.StepKind_STEP_KIND_LET_GO, 0)
 		m.put(old, rec)
-		m.settle(rec.Job)
+		m.settle(rec)
 	} else {
 		m.outcome(f, old, rec)
 	}
@@ -102,11 +102,13 @@ func (m *Machine) outcome(f *logv1.Finish, old, rec *jobRec) {
 	j := rec.Job
 	switch o := f.GetOutcome().(type) {
 	case *logv1.Finish_Success:
+		m.trackSuccess(f.GetSession(), j)
 		j.Result, j.Error = o.Success.GetResult(), ""
 		m.note(rec, logv1.StepKind_STEP_KIND_SUCCEEDED, 0)
 		m.end(old, rec, succeeded, false)
 		m.jobEvent(JobFinished, j)
 	case *logv1.Finish_Failure:
+		m.trackFailure(f.GetSession(), j)
 		j.Error = o.Failure.GetError()
 		j.Charged++
 		delay := m.backoff(j)
@@ -166,7 +168,7 @@ func (m *Machine) endCancelled(old *jobRec, kind logv1.StepKind) {
 	rec := old.Edit()
 	m.note(rec, kind, 0)
 	m.put(old, rec)
-	m.settle(old.Job)
+	m.settle(rec)
 }
 
 // claimEvent tells how a claim ended; state is the job's after it.

@@ -14,7 +14,9 @@ const MaxRemovedNodes = 1024
 
 // nameCluster gives the cluster its identity, once. The same one again changes nothing: two leaders may have sent it.
 func (m *Machine) nameCluster(n *logv1.NameCluster, res *logv1.Result) {
-	if res.Refusal = firstOf(checkIdentity(n.GetId(), n.GetName()), checkAuth(n.GetAuth())); res.Refusal != nil {
+	reserve := int64(n.GetReservePercent())
+	res.Refusal = firstOf(checkIdentity(n.GetId(), n.GetName()), checkAuth(n.GetAuth()), within("reserve_percent", &reserve, 0, MaxReservePercent))
+	if res.Refusal != nil {
 		return
 	}
 	switch {
@@ -23,6 +25,10 @@ func (m *Machine) nameCluster(n *logv1.NameCluster, res *logv1.Result) {
 		if n.GetAuth() != 0 && m.settings.Auth == nil {
 			m.settings = proto.CloneOf(m.settings)
 			m.settings.Auth, m.batch.out.KeysChanged = n.GetAuth().Enum(), true
+		}
+		if reserve != 0 && m.settings.ReservePercent == nil {
+			m.settings = proto.CloneOf(m.settings)
+			m.settings.ReservePercent = proto.Int32(n.GetReservePercent())
 		}
 		m.event(Event{Kind: SettingsChanged})
 	case n.GetId() != m.clusterID:

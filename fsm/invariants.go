@@ -16,9 +16,9 @@ import (
 // slow: its cost grows with the whole state.
 func (m *Machine) CheckInvariants() error {
 	c := &check{m: m, claims: map[uint64]uint64{}, queues: map[string]*queueLive{}, users: make(map[string]*userLive, len(m.userLive)), oldest: map[string]scheduler.Job{},
-		numbers: map[uint64]bool{}, coordinators: map[string]*coordinatorCheck{}}
+		numbers: map[uint64]bool{}, coordinators: map[string]*coordinatorCheck{}, ledger: newLedger()}
 	for _, step := range []func() error{c.checkClaims, c.checkScheduleRecords, c.checkJobs, c.checkQueues, c.checkUsers, c.checkSessions, c.checkCoordinators,
-		c.checkDecisions, c.checkOutput, c.checkSchedules, c.checkKeys, c.checkBytes, c.checkIdentity} {
+		c.checkDecisions, c.checkOutput, c.checkSchedules, c.checkKeys, c.checkHolds, c.checkTracks, c.checkLedger, c.checkBytes, c.checkIdentity} {
 		if err := step(); err != nil {
 			return fmt.Errorf("broken invariant: %w", err)
 		}
@@ -27,17 +27,19 @@ func (m *Machine) CheckInvariants() error {
 }
 
 type check struct {
-	m      *Machine
-	claims map[uint64]uint64 // job -> fence
-	queues map[string]*queueLive
-	users  map[string]*userLive
-	bytes  int64
-	dues   int
-	past   int
-	ended  int // finishes
-	wait   int
-	lapses int
-	oldest map[string]scheduler.Job // pending, by queue
+	m         *Machine
+	claims    map[uint64]uint64 // job -> fence
+	queues    map[string]*queueLive
+	users     map[string]*userLive
+	bytes     int64
+	dues      int
+	past      int
+	ended     int // finishes
+	wait      int
+	lapses    int
+	deadlines int
+	ledger    *ledger
+	oldest    map[string]scheduler.Job // pending, by queue
 
 	lastName string     // of the queue that was asked for last
 	last     *queueLive // that queue: neighbours are often of one
@@ -168,19 +170,23 @@ func (c *check) checkJob(id uint64, r *jobRec, final bool) error {
 	if err := checkSteps(r); err != nil {
 		return err
 	}
-	if err := c.checkInstance(j); err != nil {
+	if err := cmp.Or(c.checkInstance(j), c.checkShape(j)); err != nil {
 		return err
 	}
+	bytes := enqueuedBytes(r)
 	if final && !claimed {
+		c.ledger.countFinished(j, bytes, 1)
 		c.past++
 		if _, ok := c.m.history.Get(stamp{j.FinishedMs, id}); !ok {
 			return fmt.Errorf("final job %d is not in the history", id)
 		}
 		return nil
 	}
-	if j.State != pending { // checkUsers adds those
-		c.user(j.User).busy++
-	}
+	u := c.user(j.User)
+	u.busy++
+	u.bytes += bytes
+	q.bytes += bytes
+	c.ledger.countUnfinished(j, bytes, 1)
 	c.coordinatedJob(j)
 	return nil
 }
@@ -191,7 +197,7 @@ func (c *check) checkQueues() error {
 	for _, name := range sortedKeys(m.queueLive) {
 		want, have := c.queue(name), m.queueLive[name]
 		rec, ok := m.queues.Get(name)
-		if !ok || want.counts != have.counts || want.running != have.running || have.rec != rec {
+		if !ok || want.counts != have.counts || want.running != have.running || want.bytes != have.bytes || have.rec != rec {
 			return fmt.Errorf("queue %s counts %v, %d claims; it has %v, %d", name, have.counts, have.running, want.counts, want.running)
 		}
 		first, waits := c.oldest[name]
@@ -234,15 +240,10 @@ func (c *check) checkQueues() error {
 
 func (c *check) checkUsers() error {
 	m := c.m
-	for _, q := range c.queues { // sums, so the order does not show
-		for name, in := range q.users {
-			c.user(name).busy += in.waits
-		}
-	}
 	for _, name := range sortedKeys(c.users) {
 		want, have := c.users[name], m.userLive[name]
 		since, known := m.users.Get(name)
-		if have == nil || have.busy != want.busy || have.running != want.running || !known || since != 0 {
+		if have == nil || have.busy != want.busy || have.bytes != want.bytes || have.running != want.running || !known || since != 0 {
 			return fmt.Errorf("user %s: %+v, should be %+v, idle since %d", name, have, want, since)
 		}
 		if have.closed != reached(m.settings.GetMaxRunningPerUser(), have.running) {
@@ -263,7 +264,7 @@ func (c *check) checkSessions() (err error) {
 	}
 	cover := map[coverKey]int{}
 	m.sessions.Scan(func(id uint64, s *session) bool {
-		use := make([]laneUse, len(s.lanes))
+		use := idleWorker.clone(s)
 		live := m.live[id]
 		for _, fence := range live.fences {
 			cl, ok := m.claims.Get(fence)
@@ -272,14 +273,11 @@ func (c *check) checkSessions() (err error) {
 				return false
 			}
 			rec, _ := m.jobs.Find(cl.job)
-			use[cl.lane].slots++
-			use[cl.lane].memory += scheduler.SizeOf(rec.Job.MemoryBytes).Bytes()
+			uses := shapeOf(rec.Job).uses()
+			use.count(&s.capacity, cl.lane, &uses, 1)
 		}
-		for i, l := range s.lanes {
-			if use[i] != live.lanes[i] || use[i].slots > l.GetSlots() || l.GetMemoryBytes() > 0 && use[i].memory > l.GetMemoryBytes() {
-				err = fmt.Errorf("session %d lane %d: %+v, counted %+v, has %v", id, i, use[i], live.lanes[i], l)
-				return false
-			}
+		if err = checkUse(s, use, &live.workerUse); err != nil {
+			return false
 		}
 		for _, queue := range served(s) {
 			if !s.draining {

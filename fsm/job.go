@@ -22,8 +22,8 @@ const (
 // moves lists every legal move of a job, from the state in the index. From a final state there is none.
 var moves = [...][]logv1.State{
 	none:      {scheduled, pending},
-	scheduled: {pending, cancelled},
-	pending:   {running, cancelled},
+	scheduled: {pending, timedOut, cancelled},
+	pending:   {running, timedOut, cancelled},
 	running:   {scheduled, pending, succeeded, failed, timedOut, cancelled},
 	succeeded: {},
 	failed:    {},
@@ -74,8 +74,12 @@ func (m *Machine) put(old, rec *jobRec) {
 }
 
 func (m *Machine) leaveState(from logv1.State, old *jobRec) {
+	if (from == pending || from == scheduled) && old.Job.StartByMs != 0 {
+		m.deadlines.Delete(stamp{old.Job.StartByMs, old.Job.Id})
+	}
 	switch from {
 	case pending:
+		m.forgetBypass(old.Job.Id)
 		m.leaveBoard(old.Job)
 		m.countWaiting(old.Job, -1)
 		m.unstampExclusions(old)
@@ -87,6 +91,9 @@ func (m *Machine) leaveState(from logv1.State, old *jobRec) {
 
 func (m *Machine) enterState(rec *jobRec) {
 	j := rec.Job
+	if j.StartByMs != 0 && (j.State == pending || j.State == scheduled) {
+		m.deadlines.Set(stamp{j.StartByMs, j.Id})
+	}
 	switch j.State {
 	case pending:
 		m.board.Add(boardJob(j))
@@ -99,8 +106,13 @@ func (m *Machine) enterState(rec *jobRec) {
 }
 
 func boardJob(j *logv1.Job) scheduler.Job {
-	return scheduler.Job{ID: JobID(j.Id), Queue: j.Queue, User: j.User, Priority: j.Priority, Place: scheduler.Place(j.Place),
+	job := scheduler.Job{ID: JobID(j.Id), Queue: j.Queue, User: j.User, Priority: j.Priority, Place: scheduler.Place(j.Place),
 		Size: scheduler.SizeOf(j.MemoryBytes), Coordinator: j.Coordinator, Due: j.FirstDueMs, Kind: j.Kind}
+	if s := shapeOf(j); !s.isPlain() {
+		uses := s.uses()
+		job.Shape = &uses
+	}
+	return job
 }
 
 // pend makes a job pending. rec is an edit of old that is not stored yet.
@@ -110,6 +122,7 @@ func (m *Machine) pend(old, rec *jobRec, newPlace bool) {
 		rec.Job.Place, rec.Job.PlacedMs = m.lastPlace, m.wall
 	}
 	rec.Job.State = pending
+	m.setDeadline(rec.Job)
 	letGo(rec.Job)
 	m.renewExclusions(rec)
 	m.put(old, rec)
@@ -130,17 +143,20 @@ func (m *Machine) end(old, rec *jobRec, s logv1.State, claimLives bool) {
 	m.dropExclusions(rec)
 	m.put(old, rec)
 	if !claimLives {
-		m.settle(rec.Job)
+		m.settle(rec)
 	}
 }
 
 // settle is the moment when a job is final and its claim has ended: from now on it is history.
-func (m *Machine) settle(j *logv1.Job) {
+func (m *Machine) settle(rec *jobRec) {
+	j := rec.Job
 	m.history.Load(stamp{j.FinishedMs, j.Id}) // Load is Set for what comes last, as nearly all of them
 	q := m.queueLive[j.Queue]
 	q.history.Load(stamp{j.FinishedMs, j.Id})
 	m.indexRetention(j.Queue, q)
-	m.userRests(j.User)
+	u := m.userLive[j.User]
+	m.ledger.countFinished(j, m.countUnfinished(rec, q, u, -1), 1)
+	m.userRests(u)
 	if j.ScheduleId != 0 {
 		m.instanceEnds(j)
 	}

@@ -25,7 +25,7 @@ func (m *Machine) judge(by string, c *logv1.Command) (*logv1.ApiKey, *logv1.Refu
 	if m.KeyEnded(k) {
 		return nil, refuse(logv1.Reason_REASON_KEY_ENDED, "key", by)
 	}
-	if needs := rolesFor(k, c); !hasRole(k, needs...) {
+	if needs := m.rolesFor(k, c); !hasRole(k, needs...) {
 		return nil, outside(k, "role", roleName(needs[0]), roleNames(k.GetRoles()))
 	}
 	if hasRole(k, logv1.Role_ROLE_OPERATOR) {
@@ -58,7 +58,7 @@ func (m *Machine) judgeLimits(k *logv1.ApiKey, c *logv1.Command) *logv1.Refusal 
 		if op.Drain.GetSession() != 0 {
 			return m.ownsSession(k, op.Drain.GetSession())
 		}
-		return m.ownsSession(k, m.byName[op.Drain.GetName()])
+		return firstOf(outsidePrefix(k, "worker", op.Drain.GetName()), m.ownsSession(k, m.byName[op.Drain.GetName()]))
 	case *logv1.Command_Cancel:
 		return m.ownsJob(k, op.Cancel.GetJob())
 	case *logv1.Command_Retry:
@@ -94,7 +94,7 @@ var (
 	everybody = []logv1.Role{logv1.Role_ROLE_VIEWER, logv1.Role_ROLE_CLIENT, logv1.Role_ROLE_WORKER}
 )
 
-func rolesFor(k *logv1.ApiKey, c *logv1.Command) []logv1.Role {
+func (m *Machine) rolesFor(k *logv1.ApiKey, c *logv1.Command) []logv1.Role {
 	switch op := c.GetOp().(type) {
 	case *logv1.Command_OpenSession:
 		return anyMember
@@ -103,7 +103,12 @@ func rolesFor(k *logv1.ApiKey, c *logv1.Command) []logv1.Role {
 		*logv1.Command_TriggerSchedule, *logv1.Command_BackfillSchedule:
 		return clients
 	case *logv1.Command_Register, *logv1.Command_Claim, *logv1.Command_Heartbeat, *logv1.Command_Finish, *logv1.Command_Release,
-		*logv1.Command_Output, *logv1.Command_Drain, *logv1.Command_Deregister:
+		*logv1.Command_Output, *logv1.Command_Drain:
+		return workers
+	case *logv1.Command_Deregister:
+		if m.rules >= 8 { // a client ends its own session
+			return anyMember
+		}
 		return workers
 	case *logv1.Command_SetSettings:
 		if s := op.SetSettings.GetSettings(); s != nil && s.Auth != nil {
@@ -182,7 +187,56 @@ func contains(list []string, name string) bool {
 
 // ownsUser tells whether a key acts as this user.
 func ownsUser(k *logv1.ApiKey, user string) bool {
-	return k.GetAllUsers() || contains(k.GetUsers(), user)
+	return strings.HasPrefix(user, k.GetPrefix()) && (k.GetAllUsers() || contains(k.GetUsers(), user))
+}
+
+func ownsQueue(k *logv1.ApiKey, queue string) bool {
+	return strings.HasPrefix(queue, k.GetPrefix()) && (len(k.GetQueues()) == 0 || contains(k.GetQueues(), queue))
+}
+
+func ownsKind(k *logv1.ApiKey, kind string) bool {
+	return len(k.GetKinds()) == 0 || contains(k.GetKinds(), kind)
+}
+
+// KeyCovers reports whether a job of this queue, user and kind is within the users, queues, kinds and prefix of a stored key.
+// It does not look at the key's roles.
+func KeyCovers(k *logv1.ApiKey, queue, user, kind string) bool {
+	return ownsUser(k, user) && ownsQueue(k, queue) && ownsKind(k, kind)
+}
+
+// mayTouch reports whether a key may change such a job or schedule. Before rules 8 only its user counted.
+func (m *Machine) mayTouch(k *logv1.ApiKey, queue, user, kind string) bool {
+	if m.rules < 8 {
+		return ownsUser(k, user)
+	}
+	return KeyCovers(k, queue, user, kind)
+}
+
+// usersOf and queuesOf say in a refusal what a key may use.
+func usersOf(k *logv1.ApiKey) string {
+	if k.GetAllUsers() && k.GetPrefix() != "" {
+		return prefixed(k)
+	}
+	return someOf(k.GetUsers())
+}
+
+func queuesOf(k *logv1.ApiKey) string {
+	if len(k.GetQueues()) == 0 {
+		return prefixed(k)
+	}
+	return someOf(k.GetQueues())
+}
+
+func prefixed(k *logv1.ApiKey) string { return "names that start with " + k.GetPrefix() }
+
+// outsidePrefix refuses a name that lacks the prefix of the key, which may be nil.
+func outsidePrefix(k *logv1.ApiKey, field, name string) *logv1.Refusal {
+	if strings.HasPrefix(name, k.GetPrefix()) {
+		return nil
+	}
+	refusal := outside(k, field, name, prefixed(k))
+	refusal.Params = append(refusal.Params, &logv1.Param{Key: "prefix", Value: k.GetPrefix()})
+	return refusal
 }
 
 // ownsSession: who else opened it may not use it, nor read its stored answers. One that is gone is for the command to tell.
@@ -194,15 +248,20 @@ func (m *Machine) ownsSession(k *logv1.ApiKey, id uint64) *logv1.Refusal {
 }
 
 func (m *Machine) ownsJob(k *logv1.ApiKey, id uint64) *logv1.Refusal {
-	if rec, ok := m.jobs.Find(id); ok && !ownsUser(k, rec.Job.User) {
+	if rec, ok := m.jobs.Find(id); ok && !m.mayTouch(k, rec.Job.Queue, rec.Job.User, rec.Job.Kind) {
 		return notYours(k, "job")
 	}
 	return nil
 }
 
 func (m *Machine) ownsSchedule(k *logv1.ApiKey, name string) *logv1.Refusal {
-	if rec, ok := m.schedules.Get(name); ok && !ownsUser(k, rec.def.GetTemplate().GetUser()) {
-		return notYours(k, "schedule")
+	if refusal := outsidePrefix(k, "schedule", name); refusal != nil {
+		return refusal
+	}
+	if rec, ok := m.schedules.Get(name); ok {
+		if t := rec.def.GetTemplate(); !m.mayTouch(k, queueName(t), t.GetUser(), t.GetKind()) {
+			return notYours(k, "schedule")
+		}
 	}
 	return nil
 }
@@ -220,21 +279,28 @@ func (m *Machine) mayRun(k *logv1.ApiKey, name string) *logv1.Refusal {
 func mayEnqueue(k *logv1.ApiKey, n *logv1.NewJob) *logv1.Refusal {
 	switch {
 	case !ownsUser(k, userOf(k, n)):
-		return outside(k, "user", n.GetUser(), someOf(k.GetUsers()))
-	case len(k.GetQueues()) > 0 && !contains(k.GetQueues(), queueName(n)):
-		return outside(k, "queue", queueName(n), someOf(k.GetQueues()))
-	case len(k.GetKinds()) > 0 && !contains(k.GetKinds(), n.GetKind()):
+		return outside(k, "user", n.GetUser(), usersOf(k))
+	case !ownsQueue(k, queueName(n)):
+		return outside(k, "queue", queueName(n), queuesOf(k))
+	case !ownsKind(k, n.GetKind()):
 		return outside(k, "kind", n.GetKind(), someOf(k.GetKinds()))
+	case n.GetCoordinator() != "":
+		return outsidePrefix(k, "coordinator", n.GetCoordinator())
 	}
 	return nil
 }
 
-// userOf a new job: a key that acts as one user need not name it.
+// userOf a new job: a key that acts as one user need not name it, and the default user of a key with a prefix is that prefix.
 func userOf(k *logv1.ApiKey, n *logv1.NewJob) string {
-	if n.GetUser() == "" && !k.GetAllUsers() && len(k.GetUsers()) == 1 {
+	switch {
+	case n.GetUser() != "":
+		return n.GetUser()
+	case k.GetAllUsers():
+		return k.GetPrefix()
+	case len(k.GetUsers()) == 1:
 		return k.GetUsers()[0]
 	}
-	return n.GetUser()
+	return ""
 }
 
 // asUser is the job with the user that its key stands for. The command stays as it is.

@@ -2,10 +2,12 @@ package fsm
 
 import (
 	"bytes"
+	"cmp"
 	"slices"
 	"strings"
 
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
+	"github.com/fairlane-scheduler/fairlane/scheduler"
 )
 
 // API keys: who may call, and what he may do. See judge.go for what their limits mean. The keys of enqueue.go are idempotency keys.
@@ -63,7 +65,7 @@ func (m *Machine) putKey(p *logv1.PutKey, res *logv1.Result) {
 	if len(asked.GetRoles()) > 0 {
 		next.Roles, next.Users, next.AllUsers, next.Queues, next.Kinds = asked.GetRoles(), sorted(asked.GetUsers()), asked.GetAllUsers(), sorted(asked.GetQueues()), sorted(asked.GetKinds())
 		next.MaxSlots, next.CallsPerSecond, next.ExpiresMs = asked.GetMaxSlots(), asked.GetCallsPerSecond(), asked.GetExpiresMs()
-		next.Description, next.Group = asked.GetDescription(), asked.GetGroup()
+		next.Description, next.Group, next.Prefix, next.Quota = asked.GetDescription(), asked.GetGroup(), asked.GetPrefix(), asked.GetQuota()
 		if grows := apiKeyBytes(next) - apiKeyBytes(old); grows > 0 && m.bytes+grows > m.settings.GetMaxStateBytes() {
 			res.Refusal = refuse(logv1.Reason_REASON_STATE_FULL, "limit", "max_state_bytes", "value", decimal(m.bytes), "most", decimal(m.settings.GetMaxStateBytes()))
 			return
@@ -97,6 +99,10 @@ func (m *Machine) recordKey(p *logv1.PutKey, k *logv1.ApiKey) {
 		if k.GetAllUsers() {
 			about = append(about, "users", "*")
 		}
+		if k.GetPrefix() != "" {
+			about = append(about, "prefix", k.GetPrefix())
+		}
+		about = append(about, settingsOf(k.GetQuota().ProtoReflect(), "")...)
 		m.record("put_key", about...)
 	}
 }
@@ -186,7 +192,7 @@ func (m *Machine) storeKey(old, next *logv1.ApiKey) {
 			delete(m.secrets, digest(s.GetHash()))
 		}
 	}
-	m.batch.out.KeysChanged = true
+	m.keyChanged(cmp.Or(next, old).GetName())
 	if next == nil {
 		m.apiKeys.Delete(old.GetName())
 		m.indexKey(old.GetName(), nil) // first: with its last session nothing is left of it
@@ -198,6 +204,10 @@ func (m *Machine) storeKey(old, next *logv1.ApiKey) {
 	if over := isOver(next.GetExpiresMs(), m.wall); over || old != nil && narrows(old, next) {
 		m.endSessionsOf(next.GetName(), !over)
 	}
+}
+
+func (m *Machine) keyChanged(name string) {
+	m.batch.out.KeysChanged, m.batch.out.ChangedKeys = true, append(m.batch.out.ChangedKeys, name)
 }
 
 // enlistKey builds the derived parts of a key.
@@ -267,7 +277,7 @@ func (m *Machine) expireKeys() {
 		}
 		k, _ := m.apiKeys.Get(first.name)
 		m.indexKey(first.name, k)
-		if m.batch.out.KeysChanged = true; isOver(k.GetExpiresMs(), m.wall) {
+		if m.keyChanged(first.name); isOver(k.GetExpiresMs(), m.wall) {
 			m.endSessionsOf(first.name, false)
 		}
 	}
@@ -326,11 +336,20 @@ func slotsOf(lanes []*logv1.Lane) (n int64) {
 // isKey tells the name of a key from "certificate:NAME", "socket:USER" and nobody.
 func isKey(by string) bool { return by != "" && strings.IndexByte(by, ':') < 0 }
 
+// keyName returns the sender if it is an API key, else "".
+func keyName(by string) string {
+	if isKey(by) {
+		return by
+	}
+	return ""
+}
+
 // copyKey is a shallow copy: messages must not be copied by assignment.
 func copyKey(k *logv1.ApiKey) *logv1.ApiKey {
 	return &logv1.ApiKey{Name: k.Name, Roles: k.Roles, Users: k.Users, AllUsers: k.AllUsers, Queues: k.Queues, Kinds: k.Kinds, MaxSlots: k.MaxSlots,
 		CallsPerSecond: k.CallsPerSecond, ExpiresMs: k.ExpiresMs, Description: k.Description, Group: k.Group, Secrets: k.Secrets, CreatedMs: k.CreatedMs,
-		CreatedBy: k.CreatedBy, LastUsedMs: k.LastUsedMs, Revision: k.Revision}
+		CreatedBy: k.CreatedBy, LastUsedMs: k.LastUsedMs, Revision: k.Revision, Prefix: k.Prefix, Quota: k.Quota, NewUsers: k.NewUsers,
+		NewUsersSinceMs: k.NewUsersSinceMs}
 }
 
 // sorted names, each once. The list of the command stays as it is.
@@ -344,7 +363,7 @@ func apiKeyBytes(k *logv1.ApiKey) int64 {
 	if k == nil {
 		return 0
 	}
-	n := apiKeyOverhead + len(k.Name) + len(k.Description) + len(k.Group) + len(k.CreatedBy) + apiSecretOverhead*len(k.Secrets)
+	n := apiKeyOverhead + len(k.Name) + len(k.Description) + len(k.Group) + len(k.Prefix) + len(k.CreatedBy) + apiSecretOverhead*len(k.Secrets)
 	for _, list := range [][]string{k.Users, k.Queues, k.Kinds} {
 		for _, name := range list {
 			n += 16 + len(name)
@@ -378,7 +397,18 @@ func checkAPIKey(k *logv1.ApiKey) *logv1.Refusal {
 	}
 	return firstOf(within("max_slots", &k.MaxSlots, 0, mostMillis), within("calls_per_second", &k.CallsPerSecond, -1, mostMillis),
 		within("expires_ms", &k.ExpiresMs, 0, mostMillis), checkText("description", k.GetDescription(), 0, MaxDescriptionBytes),
-		checkText("group", k.GetGroup(), 0, mostName))
+		checkText("group", k.GetGroup(), 0, mostName), checkPrefix(k), keyQuotaBounds.check(k.GetQuota().ProtoReflect()))
+}
+
+func checkPrefix(k *logv1.ApiKey) *logv1.Refusal {
+	switch prefix := k.GetPrefix(); {
+	case prefix == "":
+	case len(prefix) > MaxPrefixBytes || !scheduler.ValidName(prefix):
+		return invalid("prefix", prefix, "at most 32 letters, digits and underscores")
+	case hasRole(k, logv1.Role_ROLE_OPERATOR):
+		return invalid("prefix", prefix, "none on an operator or admin key")
+	}
+	return nil
 }
 
 // checkSecret: nil is none.

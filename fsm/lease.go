@@ -92,6 +92,7 @@ func (m *Machine) lose(fence uint64, why loss) {
 		m.claimEvent(why.event, fence, c, old.Job, cancelled)
 		return
 	}
+	m.trackFailure(c.session, old.Job)
 	rec := old.Edit()
 	rec.Job.Charged++
 	never := m.onTimeout(rec.Job) == logv1.OnTimeout_ON_TIMEOUT_FAIL

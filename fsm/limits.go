@@ -154,7 +154,7 @@ func (m *Machine) checkRegister(r *logv1.Register) *logv1.Refusal {
 			}
 		}
 	}
-	return nil
+	return checkCapacity(r.GetLanes(), r.GetMemoryBytes(), r.GetResources())
 }
 
 func checkFences(fences []uint64) *logv1.Refusal {

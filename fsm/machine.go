@@ -54,7 +54,7 @@ type facts struct {
 	lastExcluded uint64
 	finished     uint64          // finishes that were accepted, ever
 	rules        uint32          // the highest of all batches; 1: there was none
-	settings     *logv1.Settings // every field is set but MaxOutputBytes, MaxSchedules and Auth
+	settings     *logv1.Settings // every field of defaultSettings is set
 
 	queues   *btree.Map[string, *logv1.QueueRecord]
 	jobs     *jobstore.Table
@@ -81,6 +81,11 @@ type facts struct {
 
 	apiKeys *btree.Map[string, *logv1.ApiKey] // by name
 	audit   *btree.BTreeG[*logv1.AuditRecord] // (index, place): the newest
+
+	passed       *btree.Map[uint64, bypass]              // by job: pending ones that did not fit
+	tracks       *btree.BTreeG[*track]                   // of live workers
+	userSettings *btree.Map[string, *logv1.UserSettings] // by user; none is empty
+	introduced   *btree.Map[string, string]              // the API key that chose the name, by user
 
 	clusterID, clusterName string   // empty until it is named; then they never change
 	removed                []string // node ids, oldest first; the slice is never changed
@@ -124,6 +129,13 @@ type derived struct {
 
 	coordinators *btree.Map[string, coordination]
 	members      *btree.BTreeG[membership]
+
+	ledger    *ledger
+	deadlines *btree.BTreeG[stamp] // (start by, job) of scheduled and pending jobs
+	holders   *btree.Set[uint64]   // sessions with a hold
+	suspects  *btree.Set[uint64]   // sessions with a track that has a pause
+	shutGates int                  // closed queues, users, and users in queues
+	sharing   int                  // live workers whose lanes share memory or resources
 }
 
 // stamp orders by time, then by a unique number.
@@ -167,6 +179,8 @@ func emptyFacts(epoch uint32, store PayloadStore) facts {
 		decisions: new(btree.Map[uint64, *logv1.DecisionRecord]), chunks: newTree(chunkLess), streams: newTree(streamLess),
 		schedules: new(btree.Map[string, *scheduleRec]), waiting: newTree(waitingLess), ticks: newTree(tickLess),
 		apiKeys: new(btree.Map[string, *logv1.ApiKey]), audit: newTree(auditLess),
+		passed: new(btree.Map[uint64, bypass]), tracks: newTree(trackLess), userSettings: new(btree.Map[string, *logv1.UserSettings]),
+		introduced: new(btree.Map[string, string]),
 	}
 }
 
@@ -181,6 +195,7 @@ func (m *Machine) emptyDerived() derived {
 		scheduleLive: map[uint64]*scheduleLive{}, schedulesOf: map[string]int{}, fires: newTree(nameStampLess), stalled: new(btree.Set[uint64]),
 		secrets: map[digest]string{}, apiKeyLive: map[string]*apiKeyLive{}, apiKeyEnds: newTree(nameStampLess),
 		coordinators: new(btree.Map[string, coordination]), members: newTree(membershipLess),
+		ledger: newLedger(), deadlines: newTree(stampLess), holders: new(btree.Set[uint64]), suspects: new(btree.Set[uint64]),
 	}
 }
 

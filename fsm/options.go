@@ -1,6 +1,8 @@
 package fsm
 
 import (
+	"math"
+
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
@@ -21,6 +23,8 @@ var (
 		{name: "backoff_most_ms", most: mostMillis},
 		{name: "max_run_ms", most: mostMillis},
 		{name: "exclusion_window_ms", most: mostMillis},
+		{name: "needs", most: mostText, since: 8},
+		{name: "start_within_ms", most: mostMillis, since: 8},
 	})
 	queueBounds = boundsOf(&logv1.QueueSettings{}, []bound{
 		{name: "mode", most: int64(logv1.Mode_MODE_FIFO), words: "round_robin or fifo"},
@@ -29,6 +33,28 @@ var (
 		{name: "max_running_per_user", most: mostMillis},
 		{name: "retention_ms", most: mostMillis},
 		{name: "retention_jobs", most: mostMillis},
+		{name: "hold_after_ms", most: mostMillis, since: 8},
+		{name: "worker_backoff_ms", most: mostMillis, since: 8},
+		{name: "max_jobs", most: mostMillis, since: 8},
+		{name: "max_bytes", most: mostMillis, since: 8},
+		{name: "max_run_ceiling_ms", most: mostMillis, since: 8},
+		{name: "lease_ceiling_ms", most: mostMillis, since: 8},
+		{name: "max_attempts_ceiling", most: mostAttempts, since: 8},
+		{name: "priority_ceiling", least: math.MinInt32, most: math.MaxInt32, since: 8},
+	})
+	userBounds = boundsOf(&logv1.UserSettings{}, []bound{
+		{name: "max_jobs", most: mostMillis, since: 8},
+		{name: "max_bytes", most: mostMillis, since: 8},
+	})
+	keyQuotaBounds = boundsOf(&logv1.KeyQuota{}, []bound{
+		{name: "max_jobs", most: mostMillis, since: 8},
+		{name: "max_bytes", most: mostMillis, since: 8},
+		{name: "max_idempotency_keys", most: mostMillis, since: 8},
+		{name: "max_queues", most: mostMillis, since: 8},
+		{name: "max_schedules", most: mostMillis, since: 8},
+		{name: "max_sessions", most: mostMillis, since: 8},
+		{name: "max_users", most: mostMillis, since: 8},
+		{name: "max_new_users_per_minute", most: mostMillis, since: 8},
 	})
 	// Rules 2 checked only these settings of the cluster.
 	firstSettingBounds = boundsOf(&logv1.Settings{}, []bound{
@@ -50,6 +76,11 @@ var (
 	laterSettingBounds = boundsOf(&logv1.Settings{}, []bound{
 		{name: "max_schedules", most: mostMillis},
 		{name: "auth", most: int64(logv1.Auth_AUTH_ON), words: "off, warn or on", since: 7},
+		{name: "hold_after_ms", most: mostMillis, since: 8},
+		{name: "worker_backoff_ms", most: mostMillis, since: 8},
+		{name: "max_jobs_per_user", most: mostMillis, since: 8},
+		{name: "max_bytes_per_user", most: mostMillis, since: 8},
+		{name: "reserve_percent", most: MaxReservePercent, since: 8},
 	})
 )
 
@@ -125,14 +156,30 @@ func checkLimits(l *logv1.Limits) *logv1.Refusal {
 	if l == nil {
 		return nil
 	}
-	return limitBounds.check(l.ProtoReflect())
+	return firstOf(limitBounds.check(l.ProtoReflect()), checkAmounts("needs", l.GetNeeds(), MaxNeeds))
+}
+
+// checkQueueSettings checks what the table cannot express.
+func checkQueueSettings(s *logv1.QueueSettings) *logv1.Refusal {
+	if ceiling := s.GetLeaseCeilingMs(); ceiling > 0 && ceiling < MinLeaseMs {
+		return invalid("lease_ceiling_ms", decimal(ceiling), "0, or at least "+decimal(MinLeaseMs))
+	}
+	return checkDefaults(s.GetLimits())
+}
+
+// checkDefaults refuses the options that only a job can have.
+func checkDefaults(l *logv1.Limits) *logv1.Refusal {
+	if l != nil && l.Needs != nil {
+		return invalid("needs", l.GetNeeds(), "nothing in a queue or the cluster")
+	}
+	return nil
 }
 
 func (m *Machine) checkSettings(s *logv1.Settings) *logv1.Refusal {
 	if refusal := firstSettingBounds.check(s.ProtoReflect()); refusal != nil || m.batch.rules < 5 {
 		return refusal
 	}
-	return laterSettingBounds.check(s.ProtoReflect())
+	return firstOf(laterSettingBounds.check(s.ProtoReflect()), checkDefaults(s.GetLimits()))
 }
 
 // jobNeeds returns the lowest rules that know all that a new job says.

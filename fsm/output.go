@@ -50,11 +50,12 @@ func (m *Machine) outputPart(session uint64, p *logv1.OutputPart) *logv1.OutputS
 		return out
 	}
 	fresh, refusal := beyond(out.End, p.GetOffset(), p.GetData())
-	if out.Refusal = firstOf(refusal, checkProgress(p.GetProgress()), m.roomFor(len(fresh)+len(p.GetProgress().GetMessage()))); out.Refusal != nil {
+	out.Refusal = firstOf(refusal, checkProgress(p.GetProgress()), m.roomFor(len(fresh)+len(p.GetProgress().GetMessage())), m.roomForOutput(j, len(fresh)))
+	if out.Refusal != nil {
 		return out
 	}
 	if len(fresh) > 0 {
-		m.appendOutput(j.Id, j.Attempt, fresh)
+		m.growOutput(j, fresh)
 		out.End += uint64(len(fresh))
 	}
 	if p.GetProgress() != nil {
@@ -94,6 +95,22 @@ func (m *Machine) roomFor(size int) *logv1.Refusal {
 	return nil
 }
 
+// roomForOutput keeps the reserve from the output of a user or key that holds much of the state.
+func (m *Machine) roomForOutput(j *logv1.Job, size int) *logv1.Refusal {
+	most := m.settings.GetMaxStateBytes()
+	if !m.reachesReserve(m.bytes, int64(size), most) {
+		return nil
+	}
+	return m.checkReserve(party{user: j.User, hasUser: true, key: m.limitedKey(j.By)}, limitBytes, m.bytes, int64(size), most)
+}
+
+// growOutput appends to the output of a job's attempt, and counts it for the job's owner.
+func (m *Machine) growOutput(j *logv1.Job, data []byte) {
+	before := m.kept[j.Id]
+	m.appendOutput(j.Id, j.Attempt, data)
+	m.ledger.countOutput(j, m.kept[j.Id]-before)
+}
+
 // takeRest appends what a finish brings of the output of its run. A refusal refuses the whole finish. Like the result it is not held
 // against the bytes of the state: a job must be able to end.
 func (m *Machine) takeRest(r *logv1.OutputRest, j *logv1.Job) *logv1.Refusal {
@@ -105,7 +122,7 @@ func (m *Machine) takeRest(r *logv1.OutputRest, j *logv1.Job) *logv1.Refusal {
 	}
 	fresh, refusal := beyond(m.endOf(j.Id, j.Attempt), r.GetOffset(), r.GetData())
 	if refusal == nil && len(fresh) > 0 {
-		m.appendOutput(j.Id, j.Attempt, fresh)
+		m.growOutput(j, fresh)
 		m.batch.grown = append(m.batch.grown, j.Id)
 	}
 	return refusal

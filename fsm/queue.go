@@ -37,11 +37,11 @@ func (m *Machine) setQueue(c *logv1.SetQueue, res *logv1.Result) {
 	if c.GetSettings() != nil {
 		proto.Merge(settings, c.GetSettings())
 	}
-	if lim := firstOf(checkLimits(settings.GetLimits())); lim != nil {
+	if lim := firstOf(checkLimits(settings.GetLimits()), checkQueueSettings(settings)); lim != nil {
 		res.Refusal = lim
 		return
 	}
-	rec := &logv1.QueueRecord{Name: old.GetName(), Settings: settings, Paused: old.GetPaused()}
+	rec := &logv1.QueueRecord{Name: old.GetName(), Settings: settings, Paused: old.GetPaused(), Creator: old.GetCreator()}
 	if c.Paused != nil {
 		rec.Paused = c.GetPaused()
 	}
@@ -87,6 +87,7 @@ func (m *Machine) queuesThere() int64 { return int64(m.queues.Len() - m.deletedQ
 
 // makeQueue adds a queue. The jobs that ended in a deleted one of the same name are of it from now on.
 func (m *Machine) makeQueue(rec *logv1.QueueRecord) {
+	m.ledger.countQueue(rec, 1)
 	m.queues.Set(rec.GetName(), rec)
 	if m.queueLive[rec.GetName()] != nil {
 		m.deletedQueues--
@@ -110,7 +111,7 @@ func (m *Machine) applyQueue(rec *logv1.QueueRecord) {
 	name := rec.GetName()
 	q := m.queueLive[name]
 	before := q.rec.GetSettings().GetMaxRunningPerUser()
-	q.rec = rec
+	q.rec, m.batch.review = rec, true
 	switch mode := rec.GetSettings().GetMode(); {
 	case mode == logv1.Mode_MODE_UNSPECIFIED || !m.settings.GetMultiUser():
 		m.board.ClearMode(name)
@@ -179,6 +180,7 @@ func (m *Machine) deleteQueue(name string, res *logv1.Result) {
 		res.Refusal = refuse(logv1.Reason_REASON_QUEUE_NOT_EMPTY, "queue", name, "schedules", decimal(int64(n)))
 		return
 	}
+	m.ledger.countQueue(rec, -1)
 	if q.history.Len() == 0 {
 		m.dropQueue(name)
 	} else {
@@ -196,6 +198,9 @@ func (m *Machine) deleteQueue(name string, res *logv1.Result) {
 func (m *Machine) dropQueue(name string) {
 	if m.queueLive[name].rec.GetDeleted() {
 		m.deletedQueues--
+	}
+	if m.queueLive[name].closed {
+		m.shutGates--
 	}
 	m.queues.Delete(name)
 	delete(m.queueLive, name)

@@ -22,13 +22,14 @@ type Insight struct {
 	excluded     *btree.BTreeG[lapse]
 	coordinators *btree.Map[string, coordination]
 	history      *btree.BTreeG[stamp]
+	limits       []LimitUsage
 }
 
 // Insight copies every tree in O(1): a few microseconds, and afterwards each batch copies what it touches, once. It must not run at the
 // same time as Apply, Snapshot or another Insight.
 func (m *Machine) Insight() *Insight {
 	return &Insight{facts: m.Snapshot().facts, roll: m.board.Roll(), excluded: m.excluded.Copy(), coordinators: m.coordinators.Copy(),
-		history: m.history.Copy()}
+		history: m.history.Copy(), limits: m.Limits()}
 }
 
 // Index is the log index of the insight.
@@ -90,22 +91,21 @@ func (m *Machine) Peek(id SessionID, lane uint32) Peek {
 	case empty == logv1.Empty_EMPTY_AT_CAPACITY:
 		return PeekAtCapacity
 	}
-	if _, found := m.board.Next(m.offer(s, lane)); found {
+	if _, found := m.next(s, m.live[s.id], lane); found {
 		return PeekJob
 	}
 	return PeekNothing
 }
 
-// Offer is what a lane can take now, for parking its claim. False: it cannot claim.
+// Offer is the most that a lane can take now, for parking its claim. A hold or a back-off can leave it less. False: it cannot claim.
 func (m *Machine) Offer(id SessionID, lane uint32) (scheduler.Offer, bool) {
-	s, ok := m.sessions.Get(uint64(id))
+	s, live, ok := m.claimable(LaneRef{id, lane})
 	if !ok {
 		return scheduler.Offer{}, false
 	}
-	if empty, refusal := m.lane(s, lane); refusal != nil || empty != 0 {
-		return scheduler.Offer{}, false
-	}
-	return m.offer(s, lane), true
+	o := m.offerWith(s, live, &live.workerUse, lane)
+	o.Filter = nil // it reads the machine, and the caller keeps the offer
+	return o, true
 }
 
 // Job returns a job. The message must not be changed.
@@ -138,7 +138,7 @@ func (m *Machine) Queues() []*logv1.Queue {
 	return out
 }
 
-// Settings of the cluster; every field is set but max_output_bytes, which is unset as long as it is 1 MiB. The message must not be changed.
+// Settings of the cluster; those that came after the first release are unset until they are changed. The message must not be changed.
 func (m *Machine) Settings() *logv1.Settings { return m.settings }
 
 // LaneView is a lane and what is in use of it.
@@ -147,6 +147,8 @@ type LaneView struct {
 	Running      uint32
 	UsedMemory   uint64
 	MemoryBudget uint64
+	// HeldJob is the job for which the lane holds room; 0: none.
+	HeldJob JobID
 }
 
 // WorkerView is a live worker.
@@ -163,6 +165,11 @@ type WorkerView struct {
 	// By is who registered it, as Command.by. A key that did may bind it to queues and users, in order; none: every one.
 	By            string
 	Queues, Users []string
+	Prefix        string
+	// MemoryBytes is the budget of all lanes together; 0: none.
+	MemoryBytes uint64
+	Resources   []ResourceView
+	Backoffs    []BackoffView
 }
 
 // Workers lists live workers with session numbers above after.
@@ -178,9 +185,13 @@ func (m *Machine) Workers(after SessionID, limit int) []WorkerView {
 		live := m.live[id]
 		p, _ := m.pulses.Get(id)
 		v := WorkerView{Session: SessionID(id), Name: s.name, User: s.user, Kinds: s.scope.Kinds(), Draining: s.draining, Running: len(live.fences), HeardMs: p.heard,
-			Fences: slices.Clone(live.fences), By: s.by, Queues: s.scope.Queues(), Users: s.scope.Users()}
+			Fences: slices.Clone(live.fences), By: s.by, Queues: s.scope.Queues(), Users: s.scope.Users(), Prefix: s.scope.Prefix(),
+			MemoryBytes: s.memory, Resources: s.resourceViews(&live.workerUse), Backoffs: m.backoffViews(live)}
 		for i, l := range s.lanes {
 			v.Lanes = append(v.Lanes, LaneView{Lane: l, Running: live.lanes[i].slots, UsedMemory: live.lanes[i].memory, MemoryBudget: l.GetMemoryBytes()})
+		}
+		if h := live.hold; h != nil {
+			v.Lanes[h.lane].HeldJob = h.job.ID
 		}
 		out = append(out, v)
 		return true
@@ -220,11 +231,12 @@ func (m *Machine) HasSessions() bool { return m.sessions.Len() > 0 }
 // JobFilter selects jobs. An empty field selects all.
 type JobFilter struct {
 	Queue, User, Kind string
-	Owned             func(user string) bool // only jobs of users for whom it is true; nil: all
-	Schedule          string                 // that made them
-	Worker            string                 // of the live claim, or the last one
-	States            []logv1.State          // any of them
-	Labels            []*logv1.Label         // all of them
+	Owned             func(user string) bool              // only jobs of users for whom it is true; nil: all
+	Visible           func(queue, user, kind string) bool // only jobs for which it is true; nil: all
+	Schedule          string                              // that made them
+	Worker            string                              // of the live claim, or the last one
+	States            []logv1.State                       // any of them
+	Labels            []*logv1.Label                      // all of them
 	// EnqueuedFrom <= when the job was enqueued < EnqueuedBefore, milliseconds on the machine's wall clock; 0: no bound.
 	EnqueuedFrom, EnqueuedBefore int64
 	// IDPrefix: the job's number begins with these decimal digits.
@@ -241,7 +253,7 @@ func (f *JobFilter) matches(j *logv1.Job) bool {
 		f.EnqueuedBefore > 0 && j.EnqueuedMs >= f.EnqueuedBefore {
 		return false
 	}
-	if f.Owned != nil && !f.Owned(j.User) {
+	if f.Owned != nil && !f.Owned(j.User) || f.Visible != nil && !f.Visible(j.Queue, j.User, j.Kind) {
 		return false
 	}
 	for _, want := range f.Labels {
@@ -432,6 +444,8 @@ type OrderedJob struct {
 	Line     string
 	Position int
 	WaitMs   int64
+	// Passed: later jobs have started first because it did not fit. Held: a worker holds room for it.
+	Passed, Held bool
 }
 
 // OrderOfQueue returns the next jobs, at most n and 1,000, that a lane would get which takes this queue alone, from all users, without a
@@ -463,7 +477,7 @@ func (m *Machine) OrderOfLane(worker string, lane uint32, n int) ([]OrderedJob, 
 	case empty == logv1.Empty_EMPTY_AT_CAPACITY:
 		return m.previewFull(s, lane, n), true
 	}
-	return m.preview(m.offer(s, lane), n), true
+	return m.previewLane(s, &m.live[id].workerUse, lane, n), true
 }
 
 // previewFull lets the lane's oldest claim end for the time of the preview.
@@ -474,11 +488,10 @@ func (m *Machine) previewFull(s *session, lane uint32, n int) []OrderedJob {
 			continue
 		}
 		j := m.claimed(c).Job
-		o := m.offer(s, lane)
-		o.FreeBytes += scheduler.SizeOf(j.MemoryBytes).Bytes()
+		uses := shapeOf(j).uses()
 		m.countRunning(j.Queue, j.User, -1)
 		m.vacate(j)
-		list := m.preview(o, n)
+		list := m.previewLane(s, m.live[s.id].with(s, lane, &uses, -1), lane, n)
 		m.countRunning(j.Queue, j.User, 1)
 		m.occupy(fence, j)
 		m.batch = current{} // nothing became ready
@@ -487,12 +500,38 @@ func (m *Machine) previewFull(s *session, lane uint32, n int) []OrderedJob {
 	panic("broken invariant: a lane is full without a claim")
 }
 
+// previewLane is for a lane with a free slot. The job for which it holds room comes first, unless others can start beside the hold
+// while it does not fit.
+func (m *Machine) previewLane(s *session, use *workerUse, lane uint32, n int) []OrderedJob {
+	live := m.live[s.id]
+	o := m.offerWith(s, live, use, lane)
+	h := m.holdOf(s, live)
+	if h == nil {
+		return m.preview(o, n)
+	}
+	if beside := o; (!h.fits(&o, lane) || m.queueLive[h.job.Queue].closed) && h.setAside(&beside, s, use, lane) {
+		if list := m.preview(beside, n); len(list) > 0 {
+			return list
+		}
+	}
+	if h.lane != lane || n < 1 {
+		return nil
+	}
+	o.Excluded = append(o.Excluded, h.job.ID)
+	return append([]OrderedJob{m.ordered(h.pick(o.Chain))}, m.preview(o, min(n, mostPreviewed)-1)...)
+}
+
 func (m *Machine) preview(o scheduler.Offer, n int) []OrderedJob {
 	picks := m.board.Preview(o, min(n, mostPreviewed))
 	out := make([]OrderedJob, len(picks))
 	for i, pick := range picks {
-		rec, _ := m.jobs.FindActive(uint64(pick.Job.ID))
-		out[i] = OrderedJob{Job: m.jobs.Whole(rec), Line: pick.Line, Position: pick.Position, WaitMs: m.waited(rec.Job)}
+		out[i] = m.ordered(pick)
 	}
 	return out
+}
+
+func (m *Machine) ordered(pick scheduler.Pick) OrderedJob {
+	rec, _ := m.jobs.FindActive(uint64(pick.Job.ID))
+	b, passed := m.passed.Get(rec.Job.Id)
+	return OrderedJob{Job: m.jobs.Whole(rec), Line: pick.Line, Position: pick.Position, WaitMs: m.waited(rec.Job), Passed: passed, Held: b.session != 0}
 }

@@ -126,7 +126,7 @@ func (m *Machine) storeAnswer(r *logv1.Repeat, hash *digest, res *reply) {
 	}
 	res.hash, res.bytes = *hash, answerBytes(res.result)
 	m.answers.Set(answer{r.GetSession(), r.GetNumber(), res.short()})
-	m.bytes += res.bytes
+	m.countAnswer(r.GetSession(), res.bytes)
 }
 
 // Answered reports whether a call with this number would get a stored answer (or a refusal, if another call had it).
@@ -136,8 +136,8 @@ func (m *Machine) Answered(s SessionID, number uint64) bool {
 }
 
 // uncount a reply that is no longer stored.
-func (m *Machine) uncount(r *reply) {
-	m.bytes -= r.bytes
+func (m *Machine) uncount(session uint64, r *reply) {
+	m.countAnswer(session, -r.bytes)
 	if r.open { // its claim part must not count it again
 		r.bytes = 0
 	}
@@ -154,7 +154,7 @@ func (m *Machine) dropBelow(session, from, lowest uint64) {
 	}
 	for number := from; number < lowest; number++ {
 		if a, ok := m.answers.Delete(answer{session: session, number: number}); ok {
-			m.uncount(a.reply)
+			m.uncount(session, a.reply)
 		}
 	}
 }
@@ -171,7 +171,7 @@ func (m *Machine) dropAnswers(session, lowest uint64) {
 	})
 	for _, a := range gone {
 		m.answers.Delete(a)
-		m.uncount(a.reply)
+		m.uncount(session, a.reply)
 	}
 }
 

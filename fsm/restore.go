@@ -1,7 +1,6 @@
 package fsm
 
 import (
-	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -40,7 +39,7 @@ func RestoreWith(r io.Reader, store PayloadStore) (*Machine, error) {
 		if err := m.load(k, body, names); err != nil {
 			return nil, d.damaged(err.Error())
 		}
-		if m.rules != d.version || k >= kindSchedule && d.version < 5 || k >= kindAPIKey && d.version < 7 {
+		if m.rules != d.version || k >= kindSchedule && d.version < 5 || k >= kindAPIKey && d.version < 7 || k >= kindBypass && d.version < 8 {
 			return nil, d.damaged("its format version, snapshot version and records are inconsistent")
 		}
 	}
@@ -96,13 +95,17 @@ func (m *Machine) load(k kind, body []byte, names *jobstore.RecentNames) error {
 	case kindUser:
 		u, err := decode(body, &logv1.UserRecord{})
 		m.users.Load(u.GetName(), u.GetIdleSinceMs())
+		if u.GetBy() != "" {
+			m.introduced.Load(u.GetName(), u.GetBy())
+		}
 		return err
 	case kindJob, kindFinal:
 		return m.loadJob(body, k == kindFinal, names)
 	case kindSession, kindEnded:
 		r, err := decode(body, &logv1.SessionRecord{})
 		s := &session{id: r.GetId(), name: r.GetName(), nonce: r.GetNonce(), worker: r.GetWorker(), user: r.GetUser(), lanes: r.GetLanes(),
-			scope: scheduler.NewScope(r.GetKinds(), r.GetQueues(), r.GetUsers()), draining: r.GetDraining(), ended: r.GetEnded(), replaced: r.GetReplaced(), by: r.GetBy()}
+			scope: scheduler.NewPrefixScope(r.GetPrefix(), r.GetKinds(), r.GetQueues(), r.GetUsers()), capacity: capacityOf(r.GetMemoryBytes(), r.GetResources()),
+			draining: r.GetDraining(), ended: r.GetEnded(), replaced: r.GetReplaced(), by: r.GetBy()}
 		if k == kindEnded {
 			m.ended.Load(s.id, s)
 			return err
@@ -190,8 +193,9 @@ func (m *Machine) rebuild() error {
 	})
 	m.rebuildOutput()
 	m.rebuildStalled()
+	err := m.rebuildIsolation()
 	m.batch = current{}
-	return nil
+	return err
 }
 
 // restoring finds what many jobs have in common with one look for each job.
@@ -200,6 +204,7 @@ type restoring struct {
 	claimed map[uint64]bool // jobs whose claim lives
 	queue   string          // of the last job
 	live    *queueLive      // of that queue
+	user    *userLive       // of the last unfinished job
 }
 
 // rebuildJobs makes what is derived of the jobs. Queues, users and schedules are there.
@@ -218,15 +223,6 @@ func (m *Machine) rebuildJobs() (err error) {
 		m.jobs.Scan(final, false, func(_ uint64, rec *jobRec) bool { err = r.enlist(rec); return err == nil })
 		if err != nil {
 			return err
-		}
-	}
-	for _, q := range m.queueLive { // sums, so the order does not show
-		for name, in := range q.users {
-			u := m.userLive[name]
-			if u == nil {
-				return errors.New("the user of a pending job is not busy")
-			}
-			u.busy += in.waits
 		}
 	}
 	return nil
@@ -253,15 +249,16 @@ func (r *restoring) enlist(rec *jobRec) error {
 	if isFinal(j.State) && !r.claimed[j.Id] {
 		m.history.Set(stamp{j.FinishedMs, j.Id})
 		q.history.Set(stamp{j.FinishedMs, j.Id})
+		m.ledger.countFinished(j, enqueuedBytes(rec), 1)
 		return nil
 	}
-	if j.State != pending { // rebuildJobs adds those, with one lookup for each user
-		u := m.userLive[j.User]
-		if u == nil {
+	if r.user == nil || r.user.name != j.User {
+		if r.user = m.userLive[j.User]; r.user == nil {
 			return fmt.Errorf("the user of job %d is not busy", j.Id)
 		}
-		u.busy++
 	}
+	r.user.busy++
+	m.countUnfinished(rec, q, r.user, 1)
 	if j.ScheduleId != 0 {
 		m.instanceBegins(j)
 	}
@@ -310,6 +307,21 @@ func (m *Machine) loadSchedules(k kind, body []byte) error {
 	case kindAudit:
 		r, err := decode(body, &logv1.AuditRecord{})
 		m.audit.Load(r)
+		return err
+	case kindBypass:
+		r, err := decode(body, &logv1.BypassRecord{})
+		m.passed.Load(r.GetJob(), bypass{passed: r.GetPassedMs(), session: r.GetSession(), lane: r.GetLane()})
+		return err
+	case kindTrack:
+		r, err := decode(body, &logv1.TrackRecord{})
+		m.tracks.Load(r)
+		return err
+	case kindUserSettings:
+		r, err := decode(body, &logv1.UserSettingsRecord{})
+		if r.GetSettings() == nil {
+			return fmt.Errorf("the settings of user %q are empty", r.GetName())
+		}
+		m.userSettings.Load(r.GetName(), r.GetSettings())
 		return err
 	}
 	return fmt.Errorf("a record has the unknown kind %d", k)
@@ -427,6 +439,10 @@ func Reopen(m *Machine, o Reopening) (*Machine, error) {
 	if err := n.rebuild(); err != nil { // instances may have ended: what waits behind them is found
 		return nil, fmt.Errorf("the state cannot be reopened: %w", err)
 	}
+	if m.rules < 8 && n.rules >= 8 {
+		n.countExactly()
+		n.batch = current{}
+	}
 	if err := n.CheckInvariants(); err != nil {
 		return nil, fmt.Errorf("the state cannot be reopened: %w", err)
 	}
@@ -468,7 +484,7 @@ func (m *Machine) loadJob(body []byte, final bool, names *jobstore.RecentNames) 
 		}
 	}
 	j := rec.Job
-	if j.State <= none || j.State > cancelled || isFinal(j.State) != final || m.jobs.Has(j.Id) {
+	if j.State <= none || j.State > cancelled || j.Rounding < powerOfTwo || j.Rounding > fourBits || isFinal(j.State) != final || m.jobs.Has(j.Id) {
 		return fmt.Errorf("the record of job %d is empty, is a duplicate, or has the wrong state", j.GetId())
 	}
 	rec.Payload, rec.Exclusions, rec.Finish, rec.Steps, rec.Earlier = len(j.Payload), r.GetExclusions(), r.GetFinish(), r.GetSteps(), jobstore.FinishesBefore(r.GetEarlier())

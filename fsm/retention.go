@@ -56,13 +56,14 @@ func (m *Machine) nextEviction() (id uint64, atMillis int64, ok bool) {
 
 // crowded: less than an eighth of the room for state is left, so history gives way before enqueues must be refused.
 func (m *Machine) crowded() bool {
-	jobs := m.settings.GetMaxJobs()
-	return m.shortOfBytes() || int64(m.jobs.Len()) > jobs-jobs/8
+	return m.shortOfBytes() || m.isShort(int64(m.jobs.Len()), m.settings.GetMaxJobs())
 }
 
-func (m *Machine) shortOfBytes() bool {
-	most := m.settings.GetMaxStateBytes()
-	return m.bytes > most-most/8
+func (m *Machine) shortOfBytes() bool { return m.isShort(m.bytes, m.settings.GetMaxStateBytes()) }
+
+// isShort keeps its distance from a large reserve too, in which enqueues are refused earlier.
+func (m *Machine) isShort(used, most int64) bool {
+	return used > most-max(most/8, m.reserveOf(most)+most/16)
 }
 
 // indexRetention sets when the oldest job of a queue's history goes: at once if there are too many.
@@ -101,6 +102,8 @@ func (m *Machine) deleteJob(id uint64) (work int) {
 	q := m.queueLive[j.Queue]
 	q.counts[j.State]--
 	m.bytes -= rec.Size()
+	m.ledger.countFinished(j, enqueuedBytes(rec), -1)
+	m.ledger.countOutput(j, -m.kept[id])
 	m.history.Delete(stamp{j.FinishedMs, id})
 	q.history.Delete(stamp{j.FinishedMs, id})
 	m.indexRetention(j.Queue, q)

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"fmt"
+	"slices"
 
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
@@ -40,12 +41,28 @@ func Needs(c *logv1.Command) uint32 {
 		return max(5, jobNeeds(op.PutSchedule.GetSchedule().GetTemplate()))
 	case *logv1.Command_SetQueue:
 		return max(2, queueBounds.needs(op.SetQueue.GetSettings().ProtoReflect()))
-	case *logv1.Command_PutKey, *logv1.Command_RevokeKey, *logv1.Command_UseKeys, *logv1.Command_Note:
+	case *logv1.Command_SetUser:
+		return 8
+	case *logv1.Command_Register:
+		r := op.Register
+		reserves := func(l *logv1.Lane) bool { return l.GetReservedBytes() > 0 }
+		if r.GetMemoryBytes() > 0 || r.GetResources() != "" || slices.ContainsFunc(r.GetLanes(), reserves) {
+			return 8
+		}
+	case *logv1.Command_PutKey:
+		if k := op.PutKey.GetKey(); k.GetPrefix() != "" || k.GetQuota() != nil {
+			return 8
+		}
+		return 7
+	case *logv1.Command_RevokeKey, *logv1.Command_UseKeys, *logv1.Command_Note:
 		return 7
 	case *logv1.Command_SetSettings:
 		s := op.SetSettings.GetSettings().ProtoReflect()
 		return max(2, firstSettingBounds.needs(s), laterSettingBounds.needs(s))
 	case *logv1.Command_NameCluster:
+		if op.NameCluster.GetReservePercent() != 0 {
+			return 8
+		}
 		if op.NameCluster.GetAuth() != 0 {
 			return 7
 		}

@@ -20,6 +20,7 @@ type scheduleRec struct {
 	created  int64
 	changed  int64
 	totals   scheduleTotals
+	by       string // the viewer, client or worker key that put it last; empty before rules 8
 
 	lastStart, lastEnd int64
 	lastJob            uint64 // claimed last
@@ -61,7 +62,7 @@ func (r *scheduleRec) record() *logv1.ScheduleRecord {
 	t := &r.totals
 	return &logv1.ScheduleRecord{Id: r.id, Schedule: r.def, Revision: r.revision, Paused: r.paused, OffsetMs: r.offset, AnchorMs: r.anchor,
 		NextMs: r.next, TakenMs: r.taken, CreatedMs: r.created, ChangedMs: r.changed, LastStartMs: r.lastStart, LastEndMs: r.lastEnd, LastJob: r.lastJob,
-		LastState: r.lastState, Totals: &logv1.ScheduleTotals{Fired: t.fired, Missed: t.missed, Skipped: t.skipped, Coalesced: t.coalesced,
+		By: r.by, LastState: r.lastState, Totals: &logv1.ScheduleTotals{Fired: t.fired, Missed: t.missed, Skipped: t.skipped, Coalesced: t.coalesced,
 			Triggered: t.triggered, Backfilled: t.backfilled, LastLateMs: t.lastLate, SumLateMs: t.sumLate, MostLateMs: t.mostLate}}
 }
 
@@ -69,7 +70,7 @@ func scheduleOf(r *logv1.ScheduleRecord) *scheduleRec {
 	t := r.GetTotals()
 	return &scheduleRec{id: r.GetId(), def: r.GetSchedule(), revision: r.GetRevision(), paused: r.GetPaused(), offset: r.GetOffsetMs(),
 		anchor: r.GetAnchorMs(), next: r.GetNextMs(), taken: r.GetTakenMs(), created: r.GetCreatedMs(), changed: r.GetChangedMs(), lastStart: r.GetLastStartMs(),
-		lastEnd: r.GetLastEndMs(), lastJob: r.GetLastJob(), lastState: r.GetLastState(), totals: scheduleTotals{fired: t.GetFired(),
+		lastEnd: r.GetLastEndMs(), lastJob: r.GetLastJob(), lastState: r.GetLastState(), by: r.GetBy(), totals: scheduleTotals{fired: t.GetFired(),
 			missed: t.GetMissed(), skipped: t.GetSkipped(), coalesced: t.GetCoalesced(), triggered: t.GetTriggered(), backfilled: t.GetBackfilled(),
 			lastLate: t.GetLastLateMs(), sumLate: t.GetSumLateMs(), mostLate: t.GetMostLateMs()}}
 }
@@ -96,6 +97,7 @@ func (m *Machine) storeSchedule(old, rec *scheduleRec) {
 	m.schedules.Set(rec.name(), rec)
 	if old == nil {
 		m.enlistSchedule(rec)
+		m.ledger.countSchedule(rec, 1)
 		return
 	}
 	live := m.scheduleLive[rec.id]
@@ -110,6 +112,8 @@ func (m *Machine) storeSchedule(old, rec *scheduleRec) {
 		m.indexTemplate(old, false)
 		m.indexTemplate(rec, true)
 		m.bytes += rec.size() - old.size()
+		m.ledger.countSchedule(old, -1)
+		m.ledger.countSchedule(rec, 1)
 	}
 }
 
@@ -164,6 +168,7 @@ func (m *Machine) dropSchedule(rec *scheduleRec) {
 	m.indexFire(rec, false)
 	m.indexTemplate(rec, false)
 	m.bytes -= rec.size()
+	m.ledger.countSchedule(rec, -1)
 	for line := range m.scheduleLive[rec.id].lines {
 		for {
 			t, ok := m.oldestWaiting(rec.id, line)

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"slices"
 
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
@@ -195,7 +196,8 @@ func (m *Machine) backfillSchedule(b *logv1.BackfillSchedule, res *logv1.Result)
 		res.Refusal = refuse(logv1.Reason_REASON_STATE_FULL, "limit", "backlog", "value", decimal(int64(waits)), "most", decimal(MaxCatchUp))
 		return
 	}
-	if res.Refusal = m.roomFor(len(times) * waitingTickBytes); res.Refusal != nil {
+	size := len(times) * waitingTickBytes
+	if res.Refusal = firstOf(m.roomFor(size), m.checkReserves(m.ownerOf(rec.def), &holding{heldOtherBytes: int64(size)})); res.Refusal != nil {
 		return
 	}
 	s := m.step(live)
@@ -327,11 +329,12 @@ var firedReasons = [...]logv1.TickReason{
 // fire makes the job of a tick, as an enqueue of the template would. The event of the fire comes before those of its job.
 func (s *scheduleStep) fire(t tick) *logv1.Refusal {
 	m, n := s.m, s.rec.def.GetTemplate()
-	if _, _, refusal := m.admit(nil, n); refusal != nil {
+	var a admission
+	if refusal := m.admit(nil, cmp.Or(m.batch.by, s.rec.by), n, &a); refusal != nil {
 		return refusal
 	}
 	s.flush()
-	rec := m.jobOf(n)
+	rec := m.jobOf(n, &a.demand)
 	j := rec.Job
 	j.Schedule, j.ScheduleId, j.FireMs, j.FireCause = s.rec.name(), s.rec.id, t.fire, t.cause
 	j.Coordinator, j.FirstDueMs = n.GetCoordinator(), t.fire+s.rec.offset

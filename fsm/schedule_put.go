@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"strings"
 
 	"google.golang.org/protobuf/proto"
@@ -36,8 +37,17 @@ func (m *Machine) putSchedule(p *logv1.PutSchedule, res *logv1.Result) {
 			return
 		}
 	}
+	by := cmp.Or(m.putBy(), old.by)
+	adds := holding{heldOtherBytes: max(scheduleBytes(def)-old.size(), 0)}
+	if by != old.by { // it moves to this key
+		adds = holding{heldSchedules: 1, heldOtherBytes: scheduleBytes(def)}
+	}
+	if res.Refusal = m.checkGrowth(m.ownerOf(def), &adds); res.Refusal != nil {
+		return
+	}
 	s := m.step(m.scheduleLive[old.id])
 	s.passed(p.GetPassed(), logv1.TickReason_TICK_REASON_EDITED)
+	s.rec.by = by
 	s.rec.def, s.rec.next, s.rec.anchor = def, p.GetNextMs(), p.GetAnchorMs()
 	if !sameGrid(old.def, def) {
 		s.rec.offset = p.GetOffsetMs()
@@ -45,6 +55,19 @@ func (m *Machine) putSchedule(p *logv1.PutSchedule, res *logv1.Result) {
 	m.changeSchedule(s)
 	m.markPump(s.live)
 	res.Value = scheduleAnswer(s.rec, logv1.ScheduleChange_SCHEDULE_CHANGE_UPDATED)
+}
+
+// putBy is the key against which a schedule that is put now counts; empty: none.
+func (m *Machine) putBy() string {
+	if m.rules < 8 {
+		return ""
+	}
+	return m.batch.key.GetName()
+}
+
+// ownerOf a schedule that the sender changes.
+func (m *Machine) ownerOf(def *logv1.Schedule) party {
+	return party{user: def.GetTemplate().GetUser(), hasUser: true, key: m.batch.key}
 }
 
 // ownTemplate is the definition with the user that the sender's key stands for. The command stays as it is.
@@ -64,14 +87,15 @@ func (m *Machine) makeSchedule(p *logv1.PutSchedule, def *logv1.Schedule, res *l
 		return
 	}
 	res.Refusal = firstOf((*scheduleRec)(nil).computed(def.GetName(), p.GetComputedFrom(), true),
-		full("max_schedules", int64(m.schedules.Len()), m.maxSchedules()), m.roomFor(int(scheduleBytes(def))))
+		full("max_schedules", int64(m.schedules.Len()), m.maxSchedules()), m.roomFor(int(scheduleBytes(def))),
+		m.checkGrowth(m.ownerOf(def), &holding{heldSchedules: 1, heldOtherBytes: scheduleBytes(def)}))
 	if res.Refusal != nil {
 		return
 	}
 	m.lastSchedule++
 	// The first revision is above those of all deleted schedules, so who knows a revision of a name never takes another schedule for it.
 	rec := &scheduleRec{id: m.lastSchedule, def: def, revision: m.deletedRev + 1, offset: p.GetOffsetMs(), anchor: p.GetAnchorMs(), next: p.GetNextMs(),
-		created: m.wall, changed: m.wall}
+		created: m.wall, changed: m.wall, by: m.putBy()}
 	m.storeSchedule(nil, rec)
 	m.event(Event{Kind: ScheduleChanged, Schedule: rec.name(), User: rec.def.GetTemplate().GetUser()})
 	res.Value = scheduleAnswer(rec, logv1.ScheduleChange_SCHEDULE_CHANGE_CREATED)

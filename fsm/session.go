@@ -10,13 +10,14 @@ import (
 
 // session is what does not change with every call. Immutable once stored.
 type session struct {
-	id              uint64
-	name            string
-	nonce           uint64
-	worker          bool
-	user            string // the worker serves this user alone; "": all
-	lanes           []*logv1.Lane
-	scope           *scheduler.Scope // which jobs the worker gets; its lanes and user narrow it further
+	id     uint64
+	name   string
+	nonce  uint64
+	worker bool
+	user   string // the worker serves this user alone; "": all
+	lanes  []*logv1.Lane
+	scope  *scheduler.Scope // which jobs the worker gets; its lanes and user narrow it further
+	capacity
 	draining        bool
 	ended, replaced bool   // replaced => ended
 	by              string // who opened it, as Command.by
@@ -31,9 +32,14 @@ type pulse struct {
 // sessionLive is derived from the claims of a live session.
 type sessionLive struct {
 	fences []uint64 // rising
-	lanes  []laneUse
-	leases map[int64]int // how many claims have this lease
-	end    int64         // its entry in sessionEnds
+	workerUse
+	leases   map[int64]int // how many claims have this lease
+	end      int64         // its entry in sessionEnds
+	capacity *capacity     // of the session
+	hold     *hold         // nil: none
+	tracks   []*track      // by queue and kind
+	suspect  bool          // one of them has a pause
+	holding  *holding      // of its API key; nil: none
 }
 
 // laneUse: 0 <= slots <= the lane's slots, memory <= the lane's memory if it has a limit.
@@ -86,6 +92,9 @@ func (m *Machine) register(r *logv1.Register, res *logv1.Result) {
 		return
 	}
 	k := m.batch.key
+	if res.Refusal = outsidePrefix(k, "worker", r.GetName()); res.Refusal != nil {
+		return
+	}
 	old, hasOld := m.byName[r.GetName()]
 	var former *session
 	if hasOld {
@@ -105,11 +114,15 @@ func (m *Machine) register(r *logv1.Register, res *logv1.Result) {
 		}
 	}
 	if !hasOld {
-		if res.Refusal = full("max_sessions", int64(m.sessions.Len()), m.settings.GetMaxSessions()); res.Refusal != nil {
+		if res.Refusal = m.roomForSession(true); res.Refusal != nil {
+			if res.Refusal.GetReason() == logv1.Reason_REASON_QUOTA_EXCEEDED {
+				m.addExpiry(res.Refusal, k, false)
+			}
 			return
 		}
 	}
-	next := &session{name: r.GetName(), nonce: r.GetNonce(), worker: true, user: r.GetUser(), lanes: r.GetLanes()}
+	next := &session{name: r.GetName(), nonce: r.GetNonce(), worker: true, user: r.GetUser(), lanes: r.GetLanes(),
+		capacity: capacityOf(r.GetMemoryBytes(), r.GetResources())}
 	if k != nil {
 		if next.user, next.scope, res.Refusal = m.bind(k, r); res.Refusal != nil {
 			return
@@ -141,7 +154,7 @@ func (m *Machine) handled(names []string) *scheduler.Scope {
 		return nil
 	}
 	scope := scheduler.NewScope(names, nil, nil)
-	if !m.board.HasWorker(scope) && m.board.Scopes() >= mostScopes {
+	if !m.board.HasWorker(scope) && m.roomForScope() != nil {
 		return nil
 	}
 	return scope
@@ -165,7 +178,7 @@ func (m *Machine) openSession(o *logv1.OpenSession, res *logv1.Result) {
 		m.existing(s, res)
 		return
 	}
-	if res.Refusal = full("max_sessions", int64(m.sessions.Len()), m.settings.GetMaxSessions()); res.Refusal != nil {
+	if res.Refusal = m.roomForSession(false); res.Refusal != nil {
 		return
 	}
 	m.open(&session{name: o.GetName(), nonce: o.GetNonce()}, res)
@@ -176,7 +189,7 @@ func (m *Machine) existing(s *session, res *logv1.Result) {
 		panic("broken invariant: a session in the index by name is not live")
 	}
 	res.Value = &logv1.Result_Session{Session: &logv1.SessionResult{Session: s.id, Fences: slices.Clone(m.live[s.id].fences), Existing: true,
-		Lanes: s.lanes, ByKind: len(s.scope.Kinds()) > 0, HeartbeatMs: min(m.settings.GetLimits().GetHeartbeatMs(), m.settings.GetLimits().GetLeaseMs()/heartbeatsInLease)}}
+		MemoryBytes: s.memory, Resources: s.declared, Lanes: s.lanes, ByKind: len(s.scope.Kinds()) > 0, HeartbeatMs: min(m.settings.GetLimits().GetHeartbeatMs(), m.settings.GetLimits().GetLeaseMs()/heartbeatsInLease)}}
 }
 
 func (m *Machine) open(s *session, res *logv1.Result) {
@@ -185,14 +198,20 @@ func (m *Machine) open(s *session, res *logv1.Result) {
 	m.sessions.Set(s.id, s)
 	m.pulses.Set(s.id, pulse{heard: m.lease})
 	m.enlist(s)
+	m.ledger.countSession(s, 1)
+	m.linkHolding(s, m.live[s.id])
 	m.event(Event{Kind: SessionOpened, Session: SessionID(s.id), Worker: s.name, User: s.user})
 	res.Value = &logv1.Result_Session{Session: &logv1.SessionResult{Session: s.id, Lanes: s.lanes, ByKind: len(s.scope.Kinds()) > 0,
+		MemoryBytes: s.memory, Resources: s.declared,
 		HeartbeatMs: min(m.settings.GetLimits().GetHeartbeatMs(), m.settings.GetLimits().GetLeaseMs()/heartbeatsInLease)}}
 }
 
 // enlist builds the derived parts of a live session.
 func (m *Machine) enlist(s *session) {
-	m.live[s.id] = &sessionLive{lanes: make([]laneUse, len(s.lanes)), leases: map[int64]int{}, end: -1}
+	m.live[s.id] = &sessionLive{workerUse: *idleWorker.clone(s), capacity: &s.capacity, leases: map[int64]int{}, end: -1}
+	if s.isShared() {
+		m.sharing++
+	}
 	m.indexSession(s.id)
 	m.ownSession(s)
 	if s.worker {
@@ -216,12 +235,18 @@ func (m *Machine) close(s *session, replaced bool) {
 	} else {
 		delete(m.byClient, clientKey{s.name, s.nonce})
 	}
+	if s.isShared() {
+		m.sharing--
+	}
+	m.endHold(s.id)
+	m.dropTracks(s.id)
+	m.ledger.countSession(s, -1)
 	m.disownSession(s)
 	delete(m.live, s.id)
 	m.sessions.Delete(s.id)
 	m.pulses.Delete(s.id)
 	stone := *s
-	stone.ended, stone.replaced, stone.lanes, stone.scope = true, replaced, nil, nil
+	stone.ended, stone.replaced, stone.lanes, stone.scope, stone.capacity = true, replaced, nil, nil, capacity{}
 	m.bury(&stone)
 	kind := SessionEnded
 	if replaced {

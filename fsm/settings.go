@@ -68,16 +68,37 @@ func (m *Machine) applySettings() {
 // A limit of a job is its own, else its queue's, else the cluster's. It is looked up when it is needed, so a change holds at once for all
 // jobs that are not yet claimed; lease and run limit of a claim stay as they were at the claim.
 
-// limits are where a limit of a job may stand; the first that has it counts. The cluster's have all.
-type limits [3]*logv1.Limits
+// limits are where a limit of a job may stand; the first that has it counts. The cluster's have all. The queue's ceilings cap them.
+type limits struct {
+	levels [3]*logv1.Limits
+	queue  *logv1.QueueSettings
+}
 
 func (m *Machine) limitsOf(j *logv1.Job) limits {
 	q, _ := m.queues.Get(j.Queue)
-	return limits{j.Limits, q.GetSettings().GetLimits(), m.settings.GetLimits()}
+	return limits{[3]*logv1.Limits{j.Limits, q.GetSettings().GetLimits(), m.settings.GetLimits()}, q.GetSettings()}
+}
+
+// inherited returns the first value that is set, else the fallback.
+func inherited(fallback int64, values ...*int64) int64 {
+	for _, v := range values {
+		if v != nil {
+			return *v
+		}
+	}
+	return fallback
+}
+
+// capped applies a ceiling. For both numbers, 0 means no limit.
+func capped[T int32 | int64](value, ceiling T) T {
+	if ceiling > 0 && (value == 0 || value > ceiling) {
+		return ceiling
+	}
+	return value
 }
 
 func pick[T any](l limits, field func(*logv1.Limits) *T) (found T) {
-	for _, one := range l {
+	for _, one := range l.levels {
 		if one != nil {
 			if v := field(one); v != nil {
 				return *v
@@ -87,7 +108,9 @@ func pick[T any](l limits, field func(*logv1.Limits) *T) (found T) {
 	return found
 }
 
-func (l limits) lease() int64 { return pick(l, func(l *logv1.Limits) *int64 { return l.LeaseMs }) }
+func (l limits) lease() int64 {
+	return capped(pick(l, func(l *logv1.Limits) *int64 { return l.LeaseMs }), l.queue.GetLeaseCeilingMs())
+}
 
 // heartbeat fits into the lease three times, also when the lease is the queue's and the heartbeat the cluster's.
 func (l limits) heartbeat() int64 {
@@ -98,10 +121,24 @@ func (l limits) heartbeat() int64 {
 const heartbeatsInLease = 3
 
 func (l limits) maxAttempts() int32 {
-	return pick(l, func(l *logv1.Limits) *int32 { return l.MaxAttempts })
+	return capped(pick(l, func(l *logv1.Limits) *int32 { return l.MaxAttempts }), l.queue.GetMaxAttemptsCeiling())
 }
 
-func (l limits) maxRun() int64 { return pick(l, func(l *logv1.Limits) *int64 { return l.MaxRunMs }) }
+func (l limits) maxRun() int64 {
+	return capped(pick(l, func(l *logv1.Limits) *int64 { return l.MaxRunMs }), l.queue.GetMaxRunCeilingMs())
+}
+
+func (l limits) startWithin() int64 {
+	return pick(l, func(l *logv1.Limits) *int64 { return l.StartWithinMs })
+}
+
+// priority is that of a new job which asks for this one.
+func (l limits) priority(asked int32) int32 {
+	if l.queue == nil || l.queue.PriorityCeiling == nil {
+		return asked
+	}
+	return min(asked, l.queue.GetPriorityCeiling())
+}
 
 func (m *Machine) windowOf(j *logv1.Job) int64 {
 	return pick(m.limitsOf(j), func(l *logv1.Limits) *int64 { return l.ExclusionWindowMs })

@@ -32,6 +32,7 @@ func (m *Machine) Snapshot() *Snapshot {
 	f.decisions, f.chunks, f.streams = m.decisions.Copy(), m.chunks.Copy(), m.streams.Copy()
 	f.schedules, f.waiting, f.ticks = m.schedules.Copy(), m.waiting.Copy(), m.ticks.Copy()
 	f.apiKeys, f.audit = m.apiKeys.Copy(), m.audit.Copy()
+	f.passed, f.tracks, f.userSettings, f.introduced = m.passed.Copy(), m.tracks.Copy(), m.userSettings.Copy(), m.introduced.Copy()
 	return &Snapshot{f}
 }
 
@@ -72,6 +73,7 @@ func (s *Snapshot) write(e *encoder) {
 	user, job := &logv1.UserRecord{}, &logv1.JobRecord{} // used again: there may be a million of each
 	s.users.Scan(func(name string, since int64) bool {
 		user.Name, user.IdleSinceMs = name, since
+		user.By, _ = s.introduced.Get(name)
 		return e.frame(kindUser, user)
 	})
 	s.jobs.Scan(false, true, func(_ uint64, r *jobRec) bool { return e.job(kindJob, r, job) })
@@ -101,6 +103,13 @@ func (s *Snapshot) write(e *encoder) {
 	s.ticks.Scan(func(t *logv1.TickRecord) bool { return e.frame(kindTick, t) })
 	s.apiKeys.Scan(func(_ string, k *logv1.ApiKey) bool { return e.frame(kindAPIKey, k) })
 	s.audit.Scan(func(a *logv1.AuditRecord) bool { return e.frame(kindAudit, a) })
+	s.passed.Scan(func(job uint64, b bypass) bool {
+		return e.frame(kindBypass, &logv1.BypassRecord{Job: job, PassedMs: b.passed, Session: b.session, Lane: b.lane})
+	})
+	s.tracks.Scan(func(t *track) bool { return e.frame(kindTrack, t) })
+	s.userSettings.Scan(func(name string, own *logv1.UserSettings) bool {
+		return e.frame(kindUserSettings, &logv1.UserSettingsRecord{Name: name, Settings: own})
+	})
 }
 
 // headerRules: 1 is not written.
@@ -113,7 +122,8 @@ func headerRules(rules uint32) uint32 {
 
 func (s *session) record(p pulse) proto.Message {
 	return &logv1.SessionRecord{Id: s.id, Name: s.name, Nonce: s.nonce, Worker: s.worker, User: s.user, Lanes: s.lanes, Draining: s.draining,
-		Ended: s.ended, Replaced: s.replaced, HeardMs: p.heard, Lowest: p.lowest, Kinds: s.scope.Kinds(), By: s.by, Queues: s.scope.Queues(), Users: s.scope.Users()}
+		Ended: s.ended, Replaced: s.replaced, HeardMs: p.heard, Lowest: p.lowest, Kinds: s.scope.Kinds(), By: s.by, Queues: s.scope.Queues(), Users: s.scope.Users(),
+		MemoryBytes: s.memory, Resources: s.declared, Prefix: s.scope.Prefix()}
 }
 
 // A snapshot is: magic of 8 bytes, version as 4 bytes, frames. The version is that of the highest rules of all batches, so a binary that does not
@@ -149,6 +159,9 @@ const (
 	kindTick
 	kindAPIKey // this and what follows: since version 7
 	kindAudit
+	kindBypass // this and what follows: since version 8
+	kindTrack
+	kindUserSettings
 	kindEnd kind = 255
 )
 

@@ -20,6 +20,8 @@ type WhyAnswer struct {
 	Lane *LaneName
 	// Steps of the past.
 	Steps *logv1.Steps
+	// Estimated: a hold or a back-off on the worker of Lane can change Start and the claims ahead.
+	Estimated bool
 }
 
 // LaneName names a lane of a live worker.
@@ -67,6 +69,10 @@ const (
 	BoundBehind
 	BoundCoordinator
 	BoundNoHandler
+	BoundWorkerResource
+	BoundHeldForOther
+	BoundWorkerBackoff
+	BoundHold
 )
 
 // Constraint binds a waiting job now. Value and Most are the numbers of a limit: live claims of the limit, taken slots of the slots, needed
@@ -79,8 +85,9 @@ type Constraint struct {
 	UntilMs     int64
 	Coordinator string
 	JobKind     string
-	Busy, Head  JobID // of the coordinator: the job whose claim lives, the first that waits before this one; 0: none
+	Busy, Head  JobID // of the coordinator: the job whose claim lives, the first that waits before this one; 0: none. Head is also the job of a hold
 	More        bool
+	Resource    string // of which the job needs Value and can get Most; scheduler.Memory is the worker's budget
 }
 
 // ChangeKind says what would have to change. The numbers are those of the API.
@@ -99,6 +106,8 @@ const (
 	ChangeClaimsAhead
 	ChangeCoordinator
 	ChangeAddHandler
+	ChangeFreeResource
+	ChangeHoldEnds
 )
 
 // Change is a part of the smallest change that would start a job. Value is the new limit, the slots or bytes to free, the claims ahead, or the
@@ -111,6 +120,7 @@ type Change struct {
 	Coordinator string
 	JobKind     string
 	More        bool
+	Resource    string // of which Value more must become free
 }
 
 // Why explains the state of a job: where a waiting job stands, what binds it, and the smallest change that would start it; and the past of
@@ -158,7 +168,8 @@ type inquiry struct {
 	then   *usage // once no claim of the job's coordinator lives
 	busy   uint64 // fence of that claim; 0: none
 	held   bool   // by its coordinator
-	due    int64  // wall clock from which on the job is pending
+	uses   scheduler.Shape
+	due    int64 // wall clock from which on the job is pending
 	*fleet
 	strange bool         // workers have lanes for the job, but none handles its kind
 	brief   bool         // only what binds is asked for
@@ -283,11 +294,14 @@ func (q *inquiry) compareLanes() {
 		if !stands {
 			panic("broken invariant: a lane that could take the job never gets it")
 		}
+		if c.holds {
+			s.Claims = 0
+		}
 		if c.ahead, c.raises = s.Claims, raises; i == 0 || c.ahead < best.ahead {
 			best = c
 		}
 	}
-	q.answer.Lane = best.name
+	q.answer.Lane, q.answer.Estimated = best.name, best.name != nil && q.isEstimate(best)
 	q.start(best.raises...)
 	q.start(best.changes...)
 	if best.ahead > 0 {

@@ -2,7 +2,6 @@ package fsm
 
 import (
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
-	"github.com/fairlane-scheduler/fairlane/scheduler"
 )
 
 // Reasons says of many jobs of one insight what binds them. What all of them need is counted once.
@@ -16,7 +15,8 @@ type Reasons struct {
 // likeness is all that decides what binds a pending job without a coordinator that no worker failed.
 type likeness struct {
 	queue, user, kind string
-	size              scheduler.Size
+	shape             shape
+	spare             bool // it can be a probe
 }
 
 // Reasons of this insight. It costs a pass over the live claims and one over the sessions, and then one over the workers for each sort of job.
@@ -32,8 +32,9 @@ func (r *Reasons) Of(id JobID) *WhyAnswer {
 		return nil
 	}
 	j := rec.Job
-	key := likeness{j.Queue, j.User, j.Kind, scheduler.SizeOf(j.MemoryBytes)}
-	alike := j.State == pending && j.Coordinator == "" && len(rec.Exclusions) == 0
+	key := likeness{j.Queue, j.User, j.Kind, shapeOf(j), len(r.fleet.backoffs) > 0 && r.insight.reader().hasSpareAttempt(j)}
+	_, passed := r.insight.passed.Get(j.Id)
+	alike := j.State == pending && !passed && j.Coordinator == "" && len(rec.Exclusions) == 0
 	if found := r.known[key]; alike && found != nil {
 		answer := *found
 		answer.Job = j

@@ -18,12 +18,13 @@ const (
 type candidate struct {
 	name    *LaneName
 	session *session
-	use     laneUse
+	use     *workerUse
+	holds   bool  // the lane holds room for the job
 	from    int64 // wall clock from which on the worker may have the job
 	changes []Change
 	// after the changes:
 	offer  scheduler.Offer
-	ended  []*logv1.Job // of the lane's oldest claims, as few as are enough
+	ended  []*logv1.Job // of the oldest claims that are in the way, as few as are enough
 	raises []Change     // of limits that bind all the same
 	ahead  uint64
 }
@@ -34,6 +35,8 @@ func (q *inquiry) lookAtLanes() {
 	if q.fleet == nil {
 		q.fleet = q.liveWorkers()
 	}
+	q.uses = shapeOf(q.job).uses()
+	q.bindHold()
 	served, bound := false, 0
 	for _, s := range q.workers {
 		if s.user != "" && s.user != q.job.User || !s.scope.HasPlace(q.job.Queue, q.job.User) {
@@ -70,10 +73,12 @@ func (q *inquiry) lookAtLanes() {
 
 // fleet is the live workers, and what they serve together.
 type fleet struct {
-	workers []*session
-	byName  map[string]*session
-	cover   map[coverKey]int
-	scopes  map[scheduler.ScopeID]*scheduler.Scope // of the workers in cover
+	workers  []*session
+	byName   map[string]*session
+	cover    map[coverKey]int
+	scopes   map[scheduler.ScopeID]*scheduler.Scope // of the workers in cover
+	holds    map[uint64]*hold                       // by session
+	backoffs map[uint64][]backoff                   // by session
 }
 
 func (i *Insight) liveWorkers() *fleet {
@@ -91,6 +96,7 @@ func (i *Insight) liveWorkers() *fleet {
 		}
 		return true
 	})
+	f.holds, f.backoffs = i.liveHolds(), i.liveBackoffs()
 	return f
 }
 
@@ -134,7 +140,7 @@ func (q *inquiry) othersServe(rec *jobRec, wall int64) bool {
 
 // bindsLane lists what keeps a lane from taking the job.
 func (q *inquiry) bindsLane(name *LaneName, s *session, until int64) (list []Constraint) {
-	use, need := q.use.lanes[laneKey{s.id, name.Lane}], scheduler.SizeOf(q.job.MemoryBytes).Bytes()
+	use := q.use.of(s).lane(name.Lane)
 	if s.draining {
 		list = append(list, Constraint{Kind: BoundWorkerDraining, Lane: name})
 	}
@@ -144,27 +150,42 @@ func (q *inquiry) bindsLane(name *LaneName, s *session, until int64) (list []Con
 	if use.slots >= name.Spec.GetSlots() {
 		list = append(list, Constraint{Kind: BoundLaneFull, Lane: name, Value: int64(use.slots), Most: int64(name.Spec.GetSlots())})
 	}
-	if budget := name.Spec.GetMemoryBytes(); budget > 0 && need > budget-use.memory {
-		list = append(list, Constraint{Kind: BoundLaneMemory, Lane: name, Value: int64(need), Most: int64(budget - use.memory)})
+	list = append(list, q.lacks(name, s, q.use.of(s))...)
+	if q.isHeldForOther(s, q.use.of(s), name.Lane) && len(list) == 0 {
+		list = append(list, Constraint{Kind: BoundHeldForOther, Lane: name, Head: q.holds[s.id].job.ID})
+	}
+	if b := q.m.backoffFrom(q.backoffs[s.id], q.job); b != nil {
+		list = append(list, Constraint{Kind: BoundWorkerBackoff, Lane: name, Queue: b.Queue, JobKind: b.Kind, Value: int64(b.Failures),
+			UntilMs: q.probeTime(b.track)})
 	}
 	return list
 }
 
-// consider keeps a lane that could take the job, with the changes that it needs.
+// consider keeps a lane that could take the job, with the changes that it needs. A worker that is backed off from the job is left
+// out: another one can run it.
 func (q *inquiry) consider(name *LaneName, s *session, until int64) {
-	budget, need := name.Spec.GetMemoryBytes(), scheduler.SizeOf(q.job.MemoryBytes).Bytes()
-	if s.draining || budget > 0 && need > budget {
+	if s.draining || !s.fits(&idleWorker, name.Lane, &q.uses) || q.m.backoffFrom(q.backoffs[s.id], q.job) != nil {
 		return
 	}
-	c := &candidate{name: name, session: s, use: q.then.lanes[laneKey{s.id, name.Lane}], from: max(q.due, until)}
+	c := &candidate{name: name, session: s, use: q.then.of(s), from: max(q.due, until)}
+	if h := q.holds[s.id]; h != nil {
+		c.holds = uint64(h.job.ID) == q.job.Id && h.lane == name.Lane
+	}
 	if until > 0 {
 		c.changes = append(c.changes, Change{Kind: ChangeWait, UntilMs: until})
 	}
-	if c.use.slots >= name.Spec.GetSlots() {
-		c.changes = append(c.changes, Change{Kind: ChangeFreeSlot, Value: int64(c.use.slots-name.Spec.GetSlots()) + 1})
+	if slots := c.use.lane(name.Lane).slots; slots >= name.Spec.GetSlots() {
+		c.changes = append(c.changes, Change{Kind: ChangeFreeSlot, Value: int64(slots-name.Spec.GetSlots()) + 1})
 	}
-	if free := budget - c.use.memory; budget > 0 && need > free {
-		c.changes = append(c.changes, Change{Kind: ChangeFreeMemory, Value: int64(need - free)})
+	for _, lack := range q.lacks(name, s, c.use) {
+		change := Change{Kind: ChangeFreeResource, Resource: lack.Resource, Value: lack.Value - lack.Most}
+		if lack.Kind == BoundLaneMemory {
+			change.Kind = ChangeFreeMemory
+		}
+		c.changes = append(c.changes, change)
+	}
+	if q.isHeldForOther(s, c.use, name.Lane) {
+		c.changes = append(c.changes, Change{Kind: ChangeHoldEnds})
 	}
 	q.lanes = append(q.lanes, c)
 }
@@ -175,10 +196,17 @@ type alike struct {
 	budget      uint64
 	scope       scheduler.ScopeID
 	exclusions  string // of the worker; "": none
+	memory      uint64 // of the worker
+	resources   string
+	holds       bool
 }
 
 // shortList returns the lanes with the fewest changes, the first of those that are alike, at most eight.
 func (q *inquiry) shortList() (list []*candidate) {
+	if at := slices.IndexFunc(q.lanes, func(c *candidate) bool { return c.holds }); at > 0 { // before others that need as many changes
+		holder := q.lanes[at]
+		q.lanes = slices.Insert(slices.Delete(q.lanes, at, at+1), 0, holder)
+	}
 	slices.SortStableFunc(q.lanes, func(a, b *candidate) int { return cmp.Compare(len(a.changes), len(b.changes)) })
 	known := map[alike]bool{}
 	for _, c := range q.lanes {
@@ -187,7 +215,8 @@ func (q *inquiry) shortList() (list []*candidate) {
 		}
 		c.offer = scheduler.Offer{Chain: c.name.Spec.GetChain(), User: c.session.user, OnlyUser: c.session.user != "",
 			Excluded: q.excludedFrom(c.session, c.from), Scope: c.session.scope}
-		kind := alike{chain: strings.Join(c.offer.Chain, ">"), user: c.offer.User, budget: c.name.Spec.GetMemoryBytes(), scope: c.offer.Scope.ID()}
+		kind := alike{chain: strings.Join(c.offer.Chain, ">"), user: c.offer.User, budget: c.name.Spec.GetMemoryBytes(), scope: c.offer.Scope.ID(),
+			memory: c.session.memory, resources: c.session.declared, holds: c.holds}
 		if len(c.offer.Excluded) > 0 {
 			kind.exclusions = c.session.name
 		}
@@ -200,40 +229,32 @@ func (q *inquiry) shortList() (list []*candidate) {
 	return list
 }
 
-// endOldest lets the oldest claims of each lane end, as few as are enough, and so completes its offer.
+// endOldest lets the oldest claims that are in each lane's way end, as few as are enough, and so completes its offer.
 func (q *inquiry) endOldest(list []*candidate) {
-	need, lacking := scheduler.SizeOf(q.job.MemoryBytes).Bytes(), map[laneKey]*candidate{}
-	for _, c := range list {
-		if !c.takes(need) {
-			lacking[laneKey{c.session.id, c.name.Lane}] = c
-		}
-	}
+	lacking := slices.DeleteFunc(slices.Clone(list), q.takes)
 	if len(lacking) > 0 {
 		q.claims.Scan(func(fence uint64, cl claim) bool {
-			key := laneKey{cl.session, cl.lane}
-			if c := lacking[key]; c != nil && fence != q.busy {
+			for _, c := range lacking {
+				if cl.session != c.session.id || fence == q.busy {
+					continue
+				}
 				j := q.m.claimed(cl).Job
-				c.ended = append(c.ended, j)
-				c.use.slots--
-				c.use.memory -= scheduler.SizeOf(j.MemoryBytes).Bytes()
-				if c.takes(need) {
-					delete(lacking, key)
+				if uses := shapeOf(j).uses(); cl.lane == c.name.Lane || q.isInTheWay(c, cl.lane, &uses) {
+					c.ended, c.use = append(c.ended, j), c.use.with(c.session, cl.lane, &uses, -1)
 				}
 			}
+			lacking = slices.DeleteFunc(lacking, q.takes)
 			return len(lacking) > 0
 		})
 	}
 	for _, c := range list {
-		if budget := c.name.Spec.GetMemoryBytes(); budget > 0 {
-			c.offer.Limited, c.offer.FreeBytes = true, budget-c.use.memory
-		}
+		c.session.measure(&c.offer, c.use, c.name.Lane)
 	}
 }
 
-// takes: the lane has a free slot and that much memory.
-func (c *candidate) takes(bytes uint64) bool {
-	budget := c.name.Spec.GetMemoryBytes()
-	return c.use.slots < c.name.Spec.GetSlots() && (budget == 0 || bytes <= budget-c.use.memory)
+// takes: the lane has a free slot, and the job fits.
+func (q *inquiry) takes(c *candidate) bool {
+	return c.session.hasSlot(c.use, c.name.Lane) && c.session.fits(c.use, c.name.Lane, &q.uses)
 }
 
 // excludedFrom is what Machine.excludedFrom says at a time.
@@ -252,46 +273,47 @@ func (q *inquiry) excludedFrom(s *session, wall int64) (out []JobID) {
 	return out
 }
 
-type laneKey struct {
-	session uint64
-	lane    uint32
-}
-
 type userIn struct{ queue, user string }
 
 // usage is what the live claims take, counted from them: of lanes, and of limits if there are any.
 type usage struct {
-	lanes  map[laneKey]laneUse
-	queues map[string]int64
-	users  map[string]int64
-	in     map[userIn]int64
+	workers map[uint64]*workerUse // by session; see of
+	queues  map[string]int64
+	users   map[string]int64
+	in      map[userIn]int64
 }
 
-// usage counts all live claims but one (0: all) once. The jobs behind them are looked up only where a lane has a memory budget, or limits
+// usage counts all live claims but one (0: all) once. The jobs behind them are looked up only where a lane or worker has a budget, or limits
 // count them.
 func (i *Insight) usage(without uint64) *usage {
-	u := &usage{lanes: map[laneKey]laneUse{}, queues: map[string]int64{}, users: map[string]int64{}, in: map[userIn]int64{}}
+	u := &usage{workers: map[uint64]*workerUse{}, queues: map[string]int64{}, users: map[string]int64{}, in: map[userIn]int64{}}
 	m, limited := i.reader(), i.limited()
 	i.claims.Scan(func(fence uint64, c claim) bool {
 		if fence == without {
 			return true
 		}
-		key := laneKey{c.session, c.lane}
-		use := u.lanes[key]
-		use.slots++
+		var uses scheduler.Shape
 		s, live := i.sessions.Get(c.session)
-		if limited || live && s.lanes[c.lane].GetMemoryBytes() > 0 {
+		if limited || live && (s.isShared() || s.lanes[c.lane].GetMemoryBytes() > 0) {
 			j := m.claimed(c).Job
-			use.memory += scheduler.SizeOf(j.MemoryBytes).Bytes()
+			uses = shapeOf(j).uses()
 			u.queues[j.Queue]++
 			u.users[j.User]++
 			u.in[userIn{j.Queue, j.User}]++
 		}
-		u.lanes[key] = use
+		if live {
+			if u.workers[s.id] == nil {
+				u.workers[s.id] = idleWorker.clone(s)
+			}
+			u.workers[s.id].count(&s.capacity, c.lane, &uses, 1)
+		}
 		return true
 	})
 	return u
 }
+
+// of returns what the claims of a worker take. It must not be changed.
+func (u *usage) of(s *session) *workerUse { return cmp.Or(u.workers[s.id], &idleWorker) }
 
 // limited: some limit counts live claims.
 func (f *facts) limited() bool {

@@ -10,8 +10,8 @@ import (
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
-// An encoded record is: its length (4 bytes), a bit for each field that it has (4 bytes), state, kind,
-// queue, then the fields in the order of these constants. Fields that are zero are left out. For names
+// An encoded record is: its length (4 bytes), a bit for each field that it has (4 bytes), state and
+// rounding in one byte, kind, queue, then the fields in the order of these constants. Fields that are zero are left out. For names
 // see appendName. This form never leaves the process: a snapshot holds protobuf.
 const (
 	hasUser = iota
@@ -41,13 +41,17 @@ const (
 	hasSchedule
 	hasBy
 	hasCancelledBy
+	hasStartBy
 	hasLabels
 	hasSteps
 	hasFinish
 	hasOthers // fields that few jobs have, as a logv1.JobRecord
 )
 
-const recordHead = 8
+const (
+	recordHead = 8
+	stateBits  = 4
+)
 
 // recordWriter appends fields to a record.
 type recordWriter struct {
@@ -106,7 +110,7 @@ func (w *recordWriter) appendName(name string) {
 func (p *jobPage) encode(data []byte, r *Record) []byte {
 	j, start := r.Job, len(data)
 	w := recordWriter{page: p, data: append(data, make([]byte, recordHead)...)}
-	w.data = binary.AppendUvarint(w.data, uint64(j.State))
+	w.data = binary.AppendUvarint(w.data, uint64(j.State)|uint64(j.Rounding)<<stateBits)
 	w.appendName(j.Kind)
 	w.appendName(j.Queue)
 	w.name(hasUser, j.User)
@@ -140,6 +144,7 @@ func (p *jobPage) encode(data []byte, r *Record) []byte {
 	w.schedule(j)
 	w.name(hasBy, j.By)
 	w.name(hasCancelledBy, j.CancelledBy)
+	w.number(hasStartBy, uint64(j.StartByMs))
 	w.labels(j.Labels)
 	w.bytes(hasSteps, r.Steps)
 	w.finish(r.Finish)
@@ -280,7 +285,8 @@ func (p *jobPage) kindOf(data []byte) string {
 func (p *jobPage) decode(data []byte, into *Record) {
 	r := recordReader{page: p, data: data[recordHead:], has: binary.LittleEndian.Uint32(data[4:])}
 	j := into.Job
-	j.State = logv1.State(r.next())
+	state := r.next()
+	j.State, j.Rounding = logv1.State(state&(1<<stateBits-1)), logv1.Rounding(state>>stateBits)
 	j.Kind, j.Queue = r.nextName(), r.nextName()
 	j.User = r.name(hasUser)
 	priority := uint32(r.number(hasPriority))
@@ -312,6 +318,7 @@ func (p *jobPage) decode(data []byte, into *Record) {
 	}
 	j.By = r.name(hasBy)
 	j.CancelledBy = r.name(hasCancelledBy)
+	j.StartByMs = int64(r.number(hasStartBy))
 	j.Labels = r.labels()
 	into.Steps = r.bytes(hasSteps)
 	into.Finish = r.finish()

@@ -64,6 +64,8 @@ func appendJob(b []byte, j *logv1.Job) []byte {
 	b = wire.AppendNumber(b, 34, uint64(j.FireCause))
 	b = wire.AppendText(b, 35, j.By)
 	b = wire.AppendText(b, 36, j.CancelledBy)
+	b = wire.AppendNumber(b, 37, uint64(j.Rounding))
+	b = wire.AppendNumber(b, 38, uint64(j.StartByMs))
 	return b
 }
 
@@ -139,6 +141,10 @@ func readJob(data []byte, j *logv1.Job, names *RecentNames) bool {
 			j.FirstDueMs = int64(f.number)
 		case 35<<3 | bytesField:
 			j.By = names.text(&f)
+		case 37<<3 | varintField:
+			j.Rounding = logv1.Rounding(f.number)
+		case 38<<3 | varintField:
+			j.StartByMs = int64(f.number)
 		default:
 			f.odd = true
 		}

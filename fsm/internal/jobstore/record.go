@@ -102,7 +102,7 @@ func CopyJob(to, j *logv1.Job) {
 	to.Labels, to.RetryOf, to.RetriedAs, to.Place = j.Labels, j.RetryOf, j.RetriedAs, j.Place
 	to.Limits, to.PlacedMs, to.Progress, to.Coordinator = j.Limits, j.PlacedMs, j.Progress, j.Coordinator
 	to.FirstDueMs, to.Schedule, to.ScheduleId, to.FireMs, to.FireCause = j.FirstDueMs, j.Schedule, j.ScheduleId, j.FireMs, j.FireCause
-	to.By, to.CancelledBy = j.By, j.CancelledBy
+	to.By, to.CancelledBy, to.Rounding, to.StartByMs = j.By, j.CancelledBy, j.Rounding, j.StartByMs
 }
 
 // OwnRecord is a record and its job in one allocation.

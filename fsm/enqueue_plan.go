@@ -1,0 +1,90 @@
+package fsm
+
+import "slices"
+
+// plan is what the jobs of an all-or-nothing command before this one would add. nil is the empty plan.
+type plan struct {
+	jobs, bytes   int64
+	queues, users []string
+	keys          []plannedKey
+	held          *ledger // also with the users' unfinished jobs, and with only the shapes that are new
+	byQueue       holdings
+}
+
+type plannedKey struct {
+	id   string
+	hash []byte
+}
+
+// planned is how much a plan holds.
+type planned struct{ jobs, bytes, queues, users, keys int64 }
+
+func (p *plan) numbers() planned {
+	if p == nil {
+		return planned{}
+	}
+	return planned{p.jobs, p.bytes, int64(len(p.queues)), int64(len(p.users)), int64(len(p.keys))}
+}
+
+func (p *plan) hasQueue(name string) bool { return p != nil && slices.Contains(p.queues, name) }
+
+func (p *plan) hasUser(name string) bool { return p != nil && slices.Contains(p.users, name) }
+
+// hashOfKey is that of the job that has the key; nil: none has.
+func (p *plan) hashOfKey(id string) []byte {
+	if p != nil {
+		for _, k := range p.keys {
+			if k.id == id {
+				return k.hash
+			}
+		}
+	}
+	return nil
+}
+
+// nothingPlanned must not be changed.
+var nothingPlanned ledger
+
+func (p *plan) holdings() *ledger {
+	if p == nil {
+		return &nothingPlanned
+	}
+	return p.held
+}
+
+func (p *plan) inQueue(name string) holding {
+	if p == nil {
+		return holding{}
+	}
+	return p.byQueue.get(name)
+}
+
+// add a job that was admitted beside what the machine holds; the key counts if there is one.
+func (p *plan) add(held *ledger, d *demand, size int64, key plannedKey) {
+	p.jobs++
+	p.bytes += size
+	if d.adds[heldQueues] > 0 {
+		p.queues = append(p.queues, d.queue)
+	}
+	adds := d.adds
+	if adds[heldUsers] > 0 {
+		p.users = append(p.users, d.user)
+	}
+	if !d.introduces() {
+		adds[heldUsers] = 0
+	}
+	if key.id != "" {
+		p.keys = append(p.keys, key)
+	}
+	p.held.charge(d.user, d.by, &adds, 1)
+	p.byQueue.add(d.queue, &adds, 1)
+	s := shape{rounded(d.shape.memory, d.rounding), d.shape.needs}
+	if s.isPlain() {
+		return
+	}
+	for _, key := range holdersOf(d.user, d.by, s) {
+		if held.shapes[key] == 0 {
+			p.held.countHeldShape(key, 1)
+		}
+	}
+}

@@ -1,0 +1,263 @@
+package fsm
+
+import (
+	"maps"
+
+	"github.com/fairlane-scheduler/fairlane/fsm/internal/jobstore"
+	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
+)
+
+// holding is how much of each bounded resource one user or API key holds.
+type holding [heldResources]int64
+
+const (
+	heldJobs        = iota // unfinished jobs: not final, or with a live claim
+	heldJobBytes           // of those, as they were enqueued
+	heldFinished           // jobs in the history
+	heldOtherBytes         // of those, and of output, schedules and idempotency keys
+	heldAnswerBytes        // of the stored answers of its sessions
+	heldIdempotencyKeys
+	heldQueues
+	heldSchedules
+	heldSessions
+	heldUsers  // names that it introduced
+	heldShapes // different ones among its unfinished jobs
+	heldResources
+)
+
+func (h *holding) add(more *holding, by int64) {
+	for i := range h {
+		h[i] += by * more[i]
+	}
+}
+
+// The names of the cluster-wide bounds, as refusals and Usage have them.
+const (
+	limitJobs            = "max_jobs"
+	limitBytes           = "max_state_bytes"
+	limitIdempotencyKeys = "max_idempotency_keys"
+	limitQueues          = "max_queues"
+	limitSchedules       = "max_schedules"
+	limitSessions        = "max_sessions"
+	limitUsers           = "max_users"
+	limitShapes          = "job_shapes"
+	limitScopes          = "worker_scopes"
+)
+
+// of returns the holder's part of a cluster-wide bound.
+func (h *holding) of(limit string) int64 {
+	switch limit {
+	case limitJobs:
+		return h[heldJobs] + h[heldFinished]
+	case limitBytes:
+		return h[heldJobBytes] + h[heldOtherBytes] + h[heldAnswerBytes]
+	case limitIdempotencyKeys:
+		return h[heldIdempotencyKeys]
+	case limitQueues:
+		return h[heldQueues]
+	case limitSchedules:
+		return h[heldSchedules]
+	case limitSessions:
+		return h[heldSessions]
+	case limitUsers:
+		return h[heldUsers]
+	case limitShapes:
+		return h[heldShapes]
+	}
+	return 0
+}
+
+// holdings has no entry that is all zero.
+type holdings map[string]*holding
+
+func (t holdings) get(name string) (h holding) {
+	if found := t[name]; found != nil {
+		h = *found
+	}
+	return h
+}
+
+func (t holdings) add(name string, more *holding, by int64) {
+	h := t[name]
+	if h == nil {
+		h = new(holding)
+		t[name] = h
+	}
+	if h.add(more, by); *h == (holding{}) {
+		delete(t, name)
+	}
+}
+
+// keylessClients is the holder, among the keys, of all client sessions that no API key opened.
+const keylessClients = ""
+
+// ledger says who holds how much of the state, for quotas and the reserve. It is derived. The
+// unfinished jobs of a user are in userLive instead, so that a waiting user needs no second record.
+type ledger struct {
+	users, keys holdings
+	shapes      map[heldShape]int64 // unfinished jobs
+	allShapes   int64
+}
+
+type heldShape struct {
+	by    uint8
+	name  string
+	shape shape
+}
+
+const (
+	byAll = iota
+	byUser
+	byKey
+)
+
+func newLedger() *ledger {
+	return &ledger{users: holdings{}, keys: holdings{}, shapes: map[heldShape]int64{}}
+}
+
+func (l *ledger) equal(other *ledger) bool {
+	same := func(a, b *holding) bool { return *a == *b }
+	return maps.EqualFunc(l.users, other.users, same) && maps.EqualFunc(l.keys, other.keys, same) &&
+		maps.Equal(l.shapes, other.shapes) && l.allShapes == other.allShapes
+}
+
+// charge counts something for a user, and for the sender if that is an API key.
+func (l *ledger) charge(user, sender string, h *holding, by int64) {
+	l.users.add(user, h, by)
+	l.chargeKey(sender, h, by)
+}
+
+func (l *ledger) chargeKey(sender string, h *holding, by int64) {
+	if isKey(sender) {
+		l.keys.add(sender, h, by)
+	}
+}
+
+// enqueuedBytes is the size of a job for quotas. It never changes.
+func enqueuedBytes(rec *jobRec) int64 {
+	j := rec.Job
+	return int64(jobstore.JobOverhead+len(j.Kind)+len(j.Queue)+len(j.User)+rec.Payload+len(j.Coordinator)) +
+		jobstore.LabelBytes(j.Labels) + jobstore.OptionBytes(j.Limits)
+}
+
+func (l *ledger) countUnfinished(j *logv1.Job, bytes, by int64) {
+	if j.By != "" {
+		l.chargeKey(j.By, &holding{heldJobs: 1, heldJobBytes: bytes}, by)
+	}
+	if j.MemoryBytes != 0 || j.Limits != nil {
+		l.countShape(j.User, j.By, shapeOf(j), by)
+	}
+}
+
+func (l *ledger) countFinished(j *logv1.Job, bytes, by int64) {
+	l.charge(j.User, j.By, &holding{heldFinished: 1, heldOtherBytes: bytes + int64(len(j.Result)+len(j.Error))}, by)
+}
+
+func (l *ledger) countShape(user, sender string, s shape, by int64) {
+	if s.isPlain() {
+		return
+	}
+	for _, key := range holdersOf(user, sender, s) {
+		l.countHeldShape(key, by)
+	}
+}
+
+func holdersOf(user, sender string, s shape) [3]heldShape {
+	return [3]heldShape{{byAll, "", s}, {byUser, user, s}, {byKey, keyName(sender), s}}
+}
+
+// countHeldShape counts a job of a shape, and the shape itself with its first and last job.
+func (l *ledger) countHeldShape(key heldShape, by int64) {
+	n := l.shapes[key] + by
+	if l.shapes[key] = n; n == 0 {
+		delete(l.shapes, key)
+	}
+	switch {
+	case n != 0 && n != by:
+	case key.by == byAll:
+		l.allShapes += by
+	case key.by == byUser:
+		l.users.add(key.name, &holding{heldShapes: 1}, by)
+	default:
+		l.chargeKey(key.name, &holding{heldShapes: 1}, by)
+	}
+}
+
+func (l *ledger) countOutput(j *logv1.Job, bytes int64) {
+	if bytes != 0 {
+		l.charge(j.User, j.By, &holding{heldOtherBytes: bytes}, 1)
+	}
+}
+
+func (l *ledger) countIdempotencyKey(id string, k *logv1.KeyRecord, by int64) {
+	l.charge(k.GetUser(), k.GetBy(), &holding{heldIdempotencyKeys: 1, heldOtherBytes: keyBytes(id)}, by)
+}
+
+func (l *ledger) countQueue(q *logv1.QueueRecord, by int64) {
+	if c := q.GetCreator(); c != nil {
+		l.charge(c.GetUser(), c.GetKey(), &holding{heldQueues: 1}, by)
+	}
+}
+
+func (l *ledger) countSchedule(r *scheduleRec, by int64) {
+	l.charge(r.def.GetTemplate().GetUser(), r.by, &holding{heldSchedules: 1, heldOtherBytes: r.size()}, by)
+}
+
+func (l *ledger) countSession(s *session, by int64) {
+	if isKey(s.by) {
+		l.keys.add(s.by, &holding{heldSessions: 1}, by)
+	} else if !s.worker {
+		l.keys.add(keylessClients, &holding{heldSessions: 1}, by)
+	}
+}
+
+// countRest counts all but the jobs themselves, from the facts.
+func (l *ledger) countRest(f *facts) {
+	f.keys.Scan(func(id string, k *logv1.KeyRecord) bool { l.countIdempotencyKey(id, k, 1); return true })
+	f.queues.Scan(func(_ string, q *logv1.QueueRecord) bool { l.countQueue(q, 1); return true })
+	f.schedules.Scan(func(_ string, r *scheduleRec) bool { l.countSchedule(r, 1); return true })
+	f.sessions.Scan(func(_ uint64, s *session) bool { l.countSession(s, 1); return true })
+	f.introduced.Scan(func(_, key string) bool { l.chargeKey(key, &holding{heldUsers: 1}, 1); return true })
+	f.answers.Scan(func(a answer) bool {
+		if s, live := f.sessions.Get(a.session); live {
+			l.chargeKey(s.by, &holding{heldAnswerBytes: a.bytes}, 1)
+		}
+		return true
+	})
+	room := jobstore.NewRecord()
+	output := func(p piece) bool {
+		if rec, ok := f.jobs.Look(p.job, room); ok {
+			l.countOutput(rec.Job, int64(len(p.data)))
+		}
+		return true
+	}
+	f.chunks.Scan(output)
+	f.streams.Scan(output)
+}
+
+// countUnfinished counts a job that was added (by 1) or has settled (by -1) in every quota.
+func (m *Machine) countUnfinished(rec *jobRec, q *queueLive, u *userLive, by int64) (bytes int64) {
+	bytes = enqueuedBytes(rec)
+	q.bytes += by * bytes
+	u.bytes += by * bytes
+	m.ledger.countUnfinished(rec.Job, bytes, by)
+	return bytes
+}
+
+// countAnswer counts the bytes of a stored answer of a live session.
+func (m *Machine) countAnswer(session uint64, bytes int64) {
+	m.bytes += bytes
+	if len(m.apiKeyLive) == 0 {
+		return
+	}
+	// The session keeps its key's holding from being dropped.
+	if live := m.live[session]; live != nil && live.holding != nil {
+		live.holding[heldAnswerBytes] += bytes
+	}
+}
+
+func (m *Machine) linkHolding(s *session, live *sessionLive) {
+	if isKey(s.by) {
+		live.holding = m.ledger.keys[s.by]
+	}
+}
