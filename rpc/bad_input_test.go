@@ -37,7 +37,7 @@ type goodCall struct {
 
 var newJobMost = map[string]int{
 	"kind": 128, "queue": 64, "user": 128, "json": 1 << 20, "data": 1 << 20, "idempotency_key": 256, "labels.key": 128, "labels.value": 128,
-	"coordinator": 128,
+	"coordinator": 128, "options.needs.key": 64,
 }
 
 var scheduleMost = merged(map[string]int{"name": 128, "spec": 256, "zone": 64, "group": 128, "description": 1 << 10}, under("job.", newJobMost))
@@ -78,7 +78,7 @@ var goodCalls = map[string]goodCall{
 	"JobService/ListFailures":     {`{}`, nil, map[string]int{"queue": 64}},
 	"JobService/Cancel":           {`{"id":"1"}`, []string{"id"}, nil},
 	"JobService/Retry":            {`{"id":"1"}`, []string{"id"}, nil},
-	"WorkerService/Register":      {`{"name":"w","nonce":"7","lanes":"*:1"}`, []string{"name", "nonce", "lanes"}, map[string]int{"name": 128, "lanes": 64 << 10, "user": 128, "kinds": 128}},
+	"WorkerService/Register":      {`{"name":"w","nonce":"7","lanes":"*:1"}`, []string{"name", "nonce", "lanes"}, map[string]int{"name": 128, "lanes": 64 << 10, "user": 128, "kinds": 128, "resources.key": 64}},
 	"WorkerService/Claim":         {`{"session":"1"}`, []string{"session"}, nil},
 	"WorkerService/Heartbeat":     {`{"session":"1"}`, []string{"session"}, nil},
 	"WorkerService/Work":          {`{"session":"1"}`, []string{"session"}, nil}, // its calls have tests of their own
@@ -140,7 +140,7 @@ var goodCalls = map[string]goodCall{
 	"ScheduleService/PreviewSchedule": {`{"schedule":{"spec":"@hourly"}}`, []string{"schedule", "schedule.spec"},
 		merged(name128, under("schedule.", scheduleMost))},
 	"KeyService/PutKey": {`{"key":{"name":"k","roles":["ROLE_CLIENT"]}}`, []string{"key", "key.name", "key.roles"}, map[string]int{"key.name": 64, "key.users": 128,
-		"key.queues": 64, "key.kinds": 128, "key.description": 1 << 10, "key.group": 128, "secret_sha256": 64}},
+		"key.queues": 64, "key.kinds": 128, "key.description": 1 << 10, "key.group": 128, "key.prefix": 32, "secret_sha256": 64}},
 	"KeyService/RotateKey":             {`{"name":"k"}`, []string{"name"}, map[string]int{"name": 64, "secret_sha256": 64}},
 	"KeyService/RevokeKey":             {`{"name":"k"}`, []string{"name"}, name64},
 	"KeyService/ListKeys":              {`{}`, nil, map[string]int{"after_name": 64}},
@@ -149,6 +149,9 @@ var goodCalls = map[string]goodCall{
 	"KeyService/ListAudit":             {`{}`, nil, nil},
 	"KeyService/KeepSession":           {`{"name":"k","secret_sha256":"` + strings.Repeat("0", 64) + `"}`, []string{"name", "secret_sha256"}, map[string]int{"name": 64, "secret_sha256": 64}},
 	"KeyService/UseKeys":               {`{"uses":[{"name":"k"}]}`, []string{"uses.name"}, map[string]int{"uses.name": 64}},
+	"UserService/SetUser":              {`{"settings":{"max_jobs":"1"}}`, []string{"settings"}, name128},
+	"UserService/ListUsers":            {`{}`, nil, map[string]int{"after_name": 128}},
+	"UsageService/GetUsage":            {`{}`, nil, nil},
 	"ScheduleService/ListCoordinators": {`{}`, nil, map[string]int{"after_name": 128}},
 	"ScheduleService/GetCoordinator":   {`{"name":"c"}`, []string{"name"}, name128},
 }

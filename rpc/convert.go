@@ -77,7 +77,7 @@ func filterFrom(f *v1.JobFilter) fsm.JobFilter {
 func lanesFrom(lanes []scheduler.Lane) []*logv1.Lane {
 	out := make([]*logv1.Lane, len(lanes))
 	for i, lane := range lanes {
-		out[i] = &logv1.Lane{Chain: lane.Chain, Slots: lane.Slots, MemoryBytes: lane.MemoryBytes}
+		out[i] = &logv1.Lane{Chain: lane.Chain, Slots: lane.Slots, MemoryBytes: lane.MemoryBytes, ReservedBytes: lane.ReservedBytes}
 	}
 	return out
 }
@@ -109,9 +109,12 @@ func jobSummary(job *logv1.Job) *v1.Job {
 		RetryOf: job.GetRetryOf(), RetriedAs: job.GetRetriedAs(), Place: job.GetPlace(),
 		Progress: progressAnswer(job.GetProgress()), PlacedMs: job.GetPlacedMs(),
 		Coordinator: job.GetCoordinator(), Schedule: job.GetSchedule(), FireMs: job.GetFireMs(), FireCause: explain.FireCause(job.GetFireCause()),
-		By: job.GetBy(), CancelledBy: job.GetCancelledBy(),
+		By: job.GetBy(), CancelledBy: job.GetCancelledBy(), StartByMs: job.GetStartByMs(),
 	}
 	out.Limits, out.Options = limitsAnswer(job.GetLimits())
+	if reserved := fsm.ReservedBytes(job); reserved != job.GetMemoryBytes() {
+		out.ReservedBytes = reserved
+	}
 	if len(job.GetLabels()) > 0 {
 		out.Labels = make(map[string]string, len(job.GetLabels()))
 		for _, label := range job.GetLabels() {
@@ -124,9 +127,13 @@ func jobSummary(job *logv1.Job) *v1.Job {
 func lanesAnswer(lanes []*logv1.Lane) []*v1.Lane {
 	out := make([]*v1.Lane, len(lanes))
 	for i, lane := range lanes {
-		out[i] = &v1.Lane{Chain: lane.GetChain(), Slots: lane.GetSlots(), MemoryBytes: lane.GetMemoryBytes()}
+		out[i] = laneAnswer(lane)
 	}
 	return out
+}
+
+func laneAnswer(lane *logv1.Lane) *v1.Lane {
+	return &v1.Lane{Chain: lane.GetChain(), Slots: lane.GetSlots(), MemoryBytes: lane.GetMemoryBytes(), ReservedMemoryBytes: lane.GetReservedBytes()}
 }
 
 func queueAnswer(q *logv1.Queue) *v1.Queue {

@@ -69,7 +69,7 @@ var api = []struct {
 	{access.Workers, everybody, large, appendOutput},
 	{access.Workers, everybody, small, streamed(checkSession, (*server).watchClaims)},
 	{access.Workers, everybody, small, logged(checkDrain, drainCommand, aboutDrain, drainResponse, (*peer).Drain)},
-	{access.Workers, everybody, small, logged(checkSession, deregisterCommand, aboutSession, deregisterResponse, (*peer).Deregister)},
+	{access.Clients | access.Workers, everybody, small, logged(checkSession, deregisterCommand, aboutSession, deregisterResponse, (*peer).Deregister)},
 	{access.Readers, everybody, small, ownState(checkListWorkers, (*server).listWorkers, (*peer).ListWorkers)},
 
 	// Queues.
@@ -82,6 +82,11 @@ var api = []struct {
 	{access.Readers, everybody, small, ownState(checkListQueueUsers, (*server).listQueueUsers, (*peer).ListQueueUsers)},
 	{access.Readers, everybody, small, ownState(checkPreviewOrder, (*server).previewOrder, (*peer).PreviewOrder)},
 	{access.Readers, everybody, small, streamed(checkWatchQueue, (*server).watchQueue)},
+
+	// Users and usage.
+	{access.Operators, everybody, small, logged(checkSetUser, setUserCommand, nil, setUserResponse, (*peer).SetUser)},
+	{access.Operators, everybody, small, fresh(checkListUsers, (*server).listUsers, (*peer).ListUsers)},
+	{access.Operators, everybody, small, ownState(checkGetUsage, (*server).getUsage, (*peer).GetUsage)},
 
 	// Schedules and coordinators.
 	{access.Clients, everybody, large, onLeader(checkPutSchedule, (*server).putSchedule, (*peer).PutSchedule, dryRun)},

@@ -1,6 +1,11 @@
 package rpc
 
 import (
+	"maps"
+	"math"
+	"slices"
+	"strconv"
+
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
@@ -8,6 +13,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/internal/options"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
+	"github.com/fairlane-scheduler/fairlane/scheduler"
 )
 
 // Options and settings are validated by the table in internal/options, and converted between the
@@ -89,7 +95,42 @@ func (f *fields) option(field string, o *options.Option, value protoreflect.Valu
 		f.text(field, value.String(), int(o.Max))
 	case options.Name:
 		f.longName(field, value.String())
+	case options.Amounts:
+		f.amounts(field, options.Counts(value), int(o.Max))
 	}
+}
+
+// amounts checks counted resources: a job's needs, or a worker's resources.
+func (f *fields) amounts(field string, counts map[string]uint32, most int) {
+	f.atMost(field, len(counts), most, "resources", "")
+	if f.err != nil {
+		return
+	}
+	for _, name := range slices.Sorted(maps.Keys(counts)) {
+		switch {
+		case name == "memory":
+			f.wrong(field, `using the name "memory"`, "specify memory in memory_bytes; it is not a counted resource")
+		case len(name) > scheduler.MaxNameBytes:
+			f.tooLarge(field+": a name", len(name), scheduler.MaxNameBytes)
+		case !scheduler.ValidName(name):
+			f.wrong(field, "using the name "+strconv.Quote(name), "specify a name of 1 to "+decimal(scheduler.MaxNameBytes)+" characters from A-Z, a-z, 0-9 and _")
+		case counts[name] < 1 || counts[name] > math.MaxInt32:
+			f.wrong(field+"."+name, decimal(int64(counts[name])), "specify 1 to "+decimal(math.MaxInt32)+", or omit the resource")
+		}
+	}
+}
+
+// amountsAnswer turns the log's form of counted resources into the API's.
+func amountsAnswer(text string) map[string]uint32 {
+	if text == "" {
+		return nil
+	}
+	amounts, _ := scheduler.ParseAmounts(text) // the state machine stores only valid text
+	counts := make(map[string]uint32, len(amounts))
+	for _, amount := range amounts {
+		counts[amount.Name] = uint32(amount.Count)
+	}
+	return counts
 }
 
 // unitText ends the advice about a number that is out of bounds.
@@ -104,7 +145,8 @@ func unitText(o *options.Option) string {
 	return unit
 }
 
-// copyFields sets the fields of to that from has under the same name, except nested messages.
+// copyFields sets the fields of to that from has under the same name, except nested messages
+// and maps.
 func copyFields[T proto.Message](to T, from proto.Message) T {
 	in, out := from.ProtoReflect(), to.ProtoReflect()
 	if !in.IsValid() {
@@ -112,7 +154,7 @@ func copyFields[T proto.Message](to T, from proto.Message) T {
 	}
 	fields := out.Descriptor().Fields()
 	in.Range(func(field protoreflect.FieldDescriptor, value protoreflect.Value) bool {
-		if same := fields.ByName(field.Name()); same != nil && same.Message() == nil {
+		if same := fields.ByName(field.Name()); same != nil && same.Message() == nil && !field.IsMap() {
 			out.Set(same, value)
 		}
 		return true
@@ -126,7 +168,11 @@ func limitsFrom(m withOptions) *logv1.Limits {
 	if l == nil && (more == nil || proto.Size(more) == 0) {
 		return nil
 	}
-	return copyFields(copyFields(&logv1.Limits{}, l), more)
+	out := copyFields(copyFields(&logv1.Limits{}, l), more)
+	if needs := more.GetNeeds(); len(needs) > 0 {
+		out.Needs = proto.String(scheduler.FormatAmounts(needs))
+	}
+	return out
 }
 
 // limitsAnswer is the inverse of limitsFrom.
@@ -134,7 +180,7 @@ func limitsAnswer(l *logv1.Limits) (*v1.JobLimits, *v1.JobOptions) {
 	if l == nil {
 		return nil, nil
 	}
-	more := copyFields(&v1.JobOptions{}, l)
+	more := copyFields(&v1.JobOptions{Needs: amountsAnswer(l.GetNeeds())}, l)
 	if proto.Size(more) == 0 {
 		more = nil
 	}
@@ -162,8 +208,11 @@ func settingsFrom(s *v1.Settings) *logv1.Settings {
 }
 
 func settingsAnswer(s *logv1.Settings) *v1.Settings {
-	// A fresh state does not hold these two.
-	defaults := &v1.Settings{MaxOutputBytes: proto.Int64(fsm.DefaultOutputBytes), MaxSchedules: proto.Int64(fsm.DefaultSchedules)}
+	// A fresh state does not hold these.
+	defaults := &v1.Settings{
+		MaxOutputBytes: proto.Int64(fsm.DefaultOutputBytes), MaxSchedules: proto.Int64(fsm.DefaultSchedules),
+		HoldAfterMs: proto.Int64(fsm.DefaultHoldAfterMs), WorkerBackoffMs: proto.Int64(fsm.DefaultWorkerBackoffMs),
+	}
 	out := copyFields(defaults, s)
 	out.Limits, out.Options = limitsAnswer(s.GetLimits())
 	return out

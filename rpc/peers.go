@@ -38,6 +38,8 @@ type peer struct {
 	fairlanev1connect.ClusterServiceClient
 	fairlanev1connect.ScheduleServiceClient
 	fairlanev1connect.KeyServiceClient
+	fairlanev1connect.UserServiceClient
+	fairlanev1connect.UsageServiceClient
 	// streams of workers, over one connection.
 	streams fairlanev1connect.WorkerServiceClient
 	// gone ends when another node leads: calls that still wait for an answer of this one give up.
@@ -161,6 +163,8 @@ func dial(client connect.HTTPClient, base string, options ...connect.ClientOptio
 		ClusterServiceClient:  fairlanev1connect.NewClusterServiceClient(client, base, options...),
 		ScheduleServiceClient: fairlanev1connect.NewScheduleServiceClient(client, base, options...),
 		KeyServiceClient:      fairlanev1connect.NewKeyServiceClient(client, base, options...),
+		UserServiceClient:     fairlanev1connect.NewUserServiceClient(client, base, options...),
+		UsageServiceClient:    fairlanev1connect.NewUsageServiceClient(client, base, options...),
 	}
 }
 

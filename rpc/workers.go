@@ -51,6 +51,8 @@ func checkRegister(r *v1.RegisterRequest) error {
 	for _, kind := range r.GetKinds() {
 		f.requiredText("kinds", kind, fsm.MaxTextBytes, "each entry is a job kind; a worker that lists none receives jobs of every kind")
 	}
+	f.check(r.GetMemoryBytes() <= fsm.MaxMemoryBytes, "memory_bytes", number(r.GetMemoryBytes()), "specify at most 2^62 bytes")
+	f.amounts("resources", r.GetResources(), fsm.MaxResources)
 	if f.err != nil {
 		return f.err
 	}
@@ -74,6 +76,7 @@ func registerCommand(r *v1.RegisterRequest) *logv1.Command {
 	lanes, _, _ := scheduler.ParseLanes(r.GetLanes()) // checked before
 	return &logv1.Command{Op: &logv1.Command_Register{Register: &logv1.Register{
 		Name: r.GetName(), Nonce: r.GetNonce(), Lanes: lanesFrom(lanes), FormerGone: r.GetFormerGone(), User: r.GetUser(), Kinds: r.GetKinds(),
+		MemoryBytes: r.GetMemoryBytes(), Resources: scheduler.FormatAmounts(r.GetResources()),
 	}}}
 }
 
@@ -83,7 +86,7 @@ func registerResponse(r *v1.RegisterRequest, result *logv1.Result) (*v1.Register
 	session := result.GetSession()
 	out := &v1.RegisterResponse{
 		Session: session.GetSession(), Lanes: lanesAnswer(session.GetLanes()), Fences: session.GetFences(), HeartbeatMs: session.GetHeartbeatMs(),
-		Existing: session.GetExisting(),
+		Existing: session.GetExisting(), MemoryBytes: session.GetMemoryBytes(), Resources: amountsAnswer(session.GetResources()),
 	}
 	_, warnings, _ := scheduler.ParseLanes(r.GetLanes()) // checked before
 	for _, w := range warnings {
@@ -508,12 +511,19 @@ func nextOfLanes(m *fsm.Machine, views []fsm.WorkerView, next map[fsm.LaneRef]*v
 func workerAnswer(view fsm.WorkerView) *v1.Worker {
 	out := &v1.Worker{
 		Session: uint64(view.Session), Name: view.Name, Draining: view.Draining, User: view.User, Kinds: view.Kinds,
-		By: view.By, Queues: view.Queues, Users: view.Users,
+		By: view.By, Queues: view.Queues, Users: view.Users, MemoryBytes: view.MemoryBytes, Prefix: view.Prefix,
+	}
+	for _, r := range view.Resources {
+		out.Resources = append(out.Resources, &v1.WorkerResource{Name: r.Name, Total: uint32(r.Total), Used: uint32(r.Used)})
+	}
+	for _, b := range view.Backoffs {
+		out.Backoffs = append(out.Backoffs, &v1.WorkerBackoff{
+			Queue: b.Queue, Kind: b.Kind, AllUsers: b.AllUsers, User: b.User, Failures: b.Failures, ProbeMs: b.ProbeMs,
+		})
 	}
 	for _, lane := range view.Lanes {
 		out.Lanes = append(out.Lanes, &v1.LaneStatus{
-			Lane:    &v1.Lane{Chain: lane.Lane.GetChain(), Slots: lane.Lane.GetSlots(), MemoryBytes: lane.Lane.GetMemoryBytes()},
-			Running: lane.Running, ReservedBytes: lane.UsedMemory,
+			Lane: laneAnswer(lane.Lane), Running: lane.Running, ReservedBytes: lane.UsedMemory, HeldJob: uint64(lane.HeldJob),
 		})
 	}
 	return out

@@ -24,6 +24,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/client"
 	"github.com/fairlane-scheduler/fairlane/cluster/certs"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/config"
+	"github.com/fairlane-scheduler/fairlane/internal/compat"
 	"github.com/fairlane-scheduler/fairlane/internal/endpoint"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
@@ -38,6 +39,8 @@ var (
 	eventsOf    = fairlanev1connect.NewEventServiceClient
 	schedulesOf = fairlanev1connect.NewScheduleServiceClient
 	keysOf      = fairlanev1connect.NewKeyServiceClient
+	usersOf     = fairlanev1connect.NewUserServiceClient
+	usageOf     = fairlanev1connect.NewUsageServiceClient
 )
 
 // constructor of a service's client: one of those above.
@@ -252,6 +255,21 @@ func (a *app) change(cmd *cobra.Command, do func(context.Context, *fairlane.Clie
 	ctx, cancel := context.WithTimeout(cmd.Context(), a.timeout)
 	defer cancel()
 	return do(ctx, client)
+}
+
+// checkSupported refuses settings that an older cluster would silently ignore.
+func (a *app) checkSupported(ctx context.Context, settings proto.Message) error {
+	name := compat.NewOption(settings)
+	if name == "" {
+		return nil
+	}
+	ok, err := compat.Supported(ctx, func() (*fairlanev1.StatusResponse, error) {
+		return call(ctx, a, clusterOf, fairlanev1connect.ClusterServiceClient.Status, &fairlanev1.StatusRequest{})
+	})
+	if err != nil || ok {
+		return err
+	}
+	return &fairlane.Error{Reason: fairlane.ErrClusterTooOld, Code: "FL1109", Message: compat.TooOld("the setting " + name)}
 }
 
 // pauseBeforeReconnect keeps a node that ends every stream at once from being asked in a busy loop.

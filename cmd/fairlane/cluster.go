@@ -19,7 +19,7 @@ import (
 func newClusterCmd(a *app) *cobra.Command {
 	cluster := &cobra.Command{Use: "cluster", Short: "Inspect the cluster and manage its members and settings"}
 	cluster.AddCommand(newClusterStatusCmd(a), newClusterVerifyCmd(a), newClusterRemoveCmd(a), newClusterPromoteCmd(a), newClusterDemoteCmd(a),
-		newClusterTransferCmd(a), newClusterLeaveCmd(a), newClusterLeadersCmd(a), newClusterSetClockCmd(a), newClusterSettingsCmd(a))
+		newClusterTransferCmd(a), newClusterLeaveCmd(a), newClusterLeadersCmd(a), newClusterSetClockCmd(a), newClusterSettingsCmd(a), newClusterUsageCmd(a))
 	return cluster
 }
 

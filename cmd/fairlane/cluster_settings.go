@@ -2,9 +2,7 @@ package main
 
 import (
 	"cmp"
-	"fmt"
 	"io"
-	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -94,6 +92,9 @@ Single-user mode (--single-user, or multi_user=false) makes every queue first in
 		if settings.String() == "" {
 			return usagef("%s: specify at least one setting; fairlane cluster settings get lists them", cmd.CommandPath())
 		}
+		if err := a.checkSupported(cmd.Context(), settings); err != nil {
+			return err
+		}
 		return show(cmd, a, clusterOf, fairlanev1connect.ClusterServiceClient.SetSettings, &fairlanev1.SetSettingsRequest{Settings: settings},
 			func(w io.Writer, res *fairlanev1.SetSettingsResponse) { settingsTable(w, res.GetSettings()) })
 	}
@@ -127,15 +128,6 @@ type settingValue struct {
 }
 
 func (v *settingValue) Set(text string) error {
-	if v.option.Unit == options.Size {
-		if _, err := strconv.ParseInt(text, 10, 64); err != nil {
-			size, err := input.Size(text)
-			if err != nil {
-				return fmt.Errorf("%s=%q: %w", v.option.Field, text, err)
-			}
-			text = strconv.FormatUint(size, 10)
-		}
-	}
 	return input.SetField(v.settings, v.option.Field, text)
 }
 

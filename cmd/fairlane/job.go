@@ -103,6 +103,7 @@ func jobDetails(w io.Writer, j *fairlanev1.Job) {
 	row(w, "attempt", fmt.Sprintf("%d (%d of %d counted toward max_attempts)", j.GetAttempt(), j.GetCharged(), j.GetMaxAttempts()))
 	row(w, "enqueued", instant(j.GetEnqueuedMs()))
 	row(w, "due", instant(j.GetDueMs()))
+	optional(w, "start by", instant(j.GetStartByMs()))
 	row(w, "started", instant(j.GetStartedMs()))
 	row(w, "finished", instant(j.GetFinishedMs()))
 	if j.GetBy() != "" {
@@ -126,6 +127,9 @@ func jobDetails(w io.Writer, j *fairlanev1.Job) {
 	}
 	if j.GetMemoryBytes() != 0 {
 		row(w, "memory", input.SizeText(j.GetMemoryBytes()))
+	}
+	if j.GetReservedBytes() != 0 {
+		row(w, "reserves", input.SizeText(j.GetReservedBytes())+" (rounded up; see docs/limits.md)")
 	}
 	optional(w, "limits", limitsText(j.GetLimits(), j.GetOptions()))
 	if j.GetRetryOf() != 0 {
@@ -259,25 +263,28 @@ func newJobWhyCmd(a *app) *cobra.Command {
 
 // whyText lays the answer out from the sentence that says it all down to the details.
 func whyText(w io.Writer, r *fairlanev1.WhyResponse) {
-	fmt.Fprintln(w, r.GetSummary())
+	row(w, r.GetSummary())
 	fmt.Fprintf(w, "%s, at log index %d, %s\n", stateName(r.GetState()), r.GetIndex(), instant(r.GetClockMs()))
 	if len(r.GetLines()) > 0 {
 		fmt.Fprint(w, "\nQueue position:\n")
 		for _, line := range r.GetLines() {
-			fmt.Fprintf(w, "  %s\n", linePlaceText(line))
+			row(w, "  "+linePlaceText(line))
 		}
 	}
 	if len(r.GetConstraints()) > 0 {
 		fmt.Fprint(w, "\nBlocked by:\n")
 		for _, c := range r.GetConstraints() {
-			fmt.Fprintf(w, "  %s\n", c.GetText())
+			row(w, "  "+c.GetText())
 		}
 	}
 	if len(r.GetStart()) > 0 {
-		fmt.Fprintf(w, "\nSmallest change that would start it%s:\n", onLane(r.GetLane()))
+		fmt.Fprintf(w, "\nSmallest change that would start it%s:\n", harmless(onLane(r.GetLane())))
 		for _, c := range r.GetStart() {
-			fmt.Fprintf(w, "  %s\n", c.GetText())
+			row(w, "  "+c.GetText())
 		}
+	}
+	if r.GetEstimated() {
+		fmt.Fprint(w, "\nThe position and the smallest change are estimates: a hold or a worker back-off can change them.\n")
 	}
 	if len(r.GetSteps()) > 0 {
 		fmt.Fprint(w, "\nHistory:\n")

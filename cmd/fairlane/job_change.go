@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/fairlane-scheduler/fairlane/client"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/input"
@@ -23,7 +24,8 @@ func newJobCancelCmd(a *app) *cobra.Command {
 		Long: `Cancel scheduled, pending or running jobs, either by ID or, with --all-matching, by filter.
 
 With --all-matching, the command shows the number of matching jobs and asks for confirmation. If
-stdin is not a terminal, --yes is required. --dry-run only counts the jobs.
+stdin is not a terminal, --yes is required. --dry-run only counts the jobs. A filter flag with an
+empty value is rejected, so that an unset environment variable cannot widen the selection.
 
 Cancelling a job that is already cancelled is not an error. If a job has finished in another state,
 the command still cancels the other jobs and exits with status 1.`,
@@ -54,7 +56,7 @@ retry is a new job. The command prints the new job IDs or, with --all-matching, 
 
 With --all-matching, jobs that were already retried are skipped. The command shows the number of
 matching jobs and asks for confirmation. If stdin is not a terminal, --yes is required. --dry-run
-only counts the jobs.`,
+only counts the jobs. A filter flag with an empty value is rejected.`,
 		Example: `  fairlane job retry 12
   fairlane job retry --all-matching --state failed --since 2h --yes`,
 	}
@@ -146,7 +148,7 @@ func (b *jobChange) ids(cmd *cobra.Command, args []string) ([]uint64, error) {
 	case b.all && !anyFilter(cmd):
 		return nil, usagef("%s --all-matching: select jobs with at least one of --%s", cmd.CommandPath(), strings.Join(filterNames, ", --"))
 	case b.all:
-		return nil, nil
+		return nil, refuseEmpty(cmd, filterNames...)
 	case anyFilter(cmd) || b.dryRun || b.yes:
 		return nil, usagef("%s: pass --all-matching to change all jobs that match a filter", cmd.CommandPath())
 	case len(args) == 0:
@@ -297,6 +299,22 @@ func agoMilli(flag, text string) (int64, error) {
 		return 0, usagef("--%s %q: %w", flag, text, err)
 	}
 	return at.UnixMilli(), nil
+}
+
+// refuseEmpty refuses a flag of a bulk change that was given an empty value, as an unset
+// environment variable gives it. The filter would ignore the flag, and so select more.
+func refuseEmpty(cmd *cobra.Command, names ...string) error {
+	for _, name := range names {
+		flag := cmd.Flags().Lookup(name)
+		empty := flag.Value.String() == ""
+		if list, ok := flag.Value.(pflag.SliceValue); ok {
+			empty = len(list.GetSlice()) == 0
+		}
+		if flag.Changed && empty {
+			return usagef("%s: --%s is empty, which would not narrow the selection. Nothing was changed. Specify a value, or omit the flag", cmd.CommandPath(), name)
+		}
+	}
+	return nil
 }
 
 // anyFilter reports whether the command line selects jobs.

@@ -77,7 +77,7 @@ func sampleOf(scope options.Scope, without ...string) proto.Message {
 		value := map[options.Unit]any{
 			options.Count: min(max(o.Min, 0)+100*n, o.Max), options.Duration: min(o.Min+1000*n+1, o.Max), options.Time: 4_000_000_000_000 + n*86_400_000,
 			options.Size: min(n<<20, o.Max), options.Bool: o.Default != "true", options.Text: "the_" + o.Name, options.Name: "the/" + o.Name,
-			options.Labels: map[string]string{"team": "voice"},
+			options.Labels: map[string]string{"team": "voice"}, options.Amounts: map[string]uint32{"gpu": 2, "nic": 1},
 		}[o.Unit]
 		if o.Unit == options.Word {
 			value = int64(len(o.Words()))
@@ -321,6 +321,13 @@ func outOfBounds(o options.Option) (values []any) {
 			labels[fmt.Sprint(i)] = ""
 		}
 		return []any{labels}
+	case options.Amounts:
+		many := map[string]uint32{}
+		for i := range o.Max + 1 {
+			many[fmt.Sprint("r", i)] = 1
+		}
+		type counts = map[string]uint32
+		return []any{many, counts{"gpu": 0}, counts{"gpu": math.MaxInt32 + 1}, counts{"": 1}, counts{"a=1,b": 1}, counts{"memory": 1}}
 	}
 	if o.Min > math.MinInt32 {
 		values = append(values, o.Min-1)

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strconv"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -156,9 +157,27 @@ func row(w io.Writer, cells ...any) {
 		if c == "" {
 			c = "-"
 		}
-		fmt.Fprint(w, c)
+		fmt.Fprint(w, harmless(fmt.Sprint(c)))
 	}
 	fmt.Fprintln(w)
+}
+
+// harmless escapes the characters with which a name or a message of another user could control the
+// terminal, or forge a row or a column.
+func harmless(text string) string {
+	controls := func(r rune) bool { return unicode.IsControl(r) || unicode.Is(unicode.Bidi_Control, r) }
+	if !strings.ContainsFunc(text, controls) {
+		return text
+	}
+	var out strings.Builder
+	for _, r := range text {
+		if controls(r) {
+			out.WriteString(strings.Trim(strconv.QuoteRuneToASCII(r), "'"))
+		} else {
+			out.WriteRune(r)
+		}
+	}
+	return out.String()
 }
 
 // stateName is the state as people write it: JOB_STATE_TIMED_OUT is timed_out.

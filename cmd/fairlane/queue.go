@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -82,6 +83,9 @@ every default.`,
 		settings := &fairlanev1.QueueSettings{}
 		if err := input.ReadOptionFlags(cmd.Flags(), options.Queue, settings); err != nil {
 			return usageError(err)
+		}
+		if err := a.checkSupported(cmd.Context(), settings); err != nil {
+			return err
 		}
 		return show(cmd, a, queuesOf, fairlanev1connect.QueueServiceClient.SetQueue, &fairlanev1.SetQueueRequest{Name: args[0], Settings: settings},
 			func(w io.Writer, res *fairlanev1.SetQueueResponse) {
@@ -175,6 +179,8 @@ func queueSettings(w io.Writer, s *fairlanev1.QueueSettings) {
 			row(w, o.Name, number.Int(), "ms")
 		case o.Unit == options.Duration:
 			row(w, strings.TrimSuffix(o.Field, "_ms"), number.Int(), "ms")
+		case o.Name == "max_jobs":
+			row(w, o.Name, value, "jobs")
 		case o.Of == "jobs":
 			row(w, strings.TrimSuffix(o.Field, "_jobs"), value, "jobs")
 		default:
@@ -188,7 +194,10 @@ func newQueueOrderCmd(a *app) *cobra.Command {
 		Use: "order QUEUE | --worker WORKER --lane N", Short: "Preview the order in which jobs will be dispatched", Args: cobra.MaximumNArgs(1),
 		Long: `Preview the order in which pending jobs will be dispatched, either to a lane that serves only QUEUE
 or to one lane of a worker. The order is exact if each job finishes before the next is claimed and
-nothing else changes.`,
+nothing else changes.
+
+A NOTE marks a job that later jobs have passed because it did not fit a worker, or for which a worker
+holds room. Such a job starts when it fits, which can be later than its position suggests.`,
 	}
 	n := order.Flags().Int32P("number", "n", 20, "number of jobs to show, 1 to 1000")
 	worker := order.Flags().String("worker", "", "preview a lane of this worker instead of a queue")
@@ -206,16 +215,33 @@ nothing else changes.`,
 		case req.Queue != "" && cmd.Flags().Changed("lane"):
 			return usagef("%s: --lane requires --worker", cmd.CommandPath())
 		}
-		return show(cmd, a, queuesOf, fairlanev1connect.QueueServiceClient.PreviewOrder, req,
-			func(w io.Writer, res *fairlanev1.PreviewOrderResponse) {
-				row(w, "NEXT", "ID", "KIND", "QUEUE", "USER", "PRIORITY", "LINE", "WAIT")
-				for i, j := range res.GetJobs() {
-					row(w, i+1, j.GetId(), j.GetKind(), j.GetQueue(), ownerText(j.GetRedacted(), j.GetUser()), j.GetPriority(),
-						fmt.Sprintf("%s (%d)", j.GetLine(), j.GetPosition()), waitText(j.GetWaitMs()))
-				}
-			})
+		return show(cmd, a, queuesOf, fairlanev1connect.QueueServiceClient.PreviewOrder, req, previewTable)
 	}
 	return order
+}
+
+func previewTable(w io.Writer, res *fairlanev1.PreviewOrderResponse) {
+	head := []any{"NEXT", "ID", "KIND", "QUEUE", "USER", "PRIORITY", "LINE", "WAIT"}
+	withNotes := slices.ContainsFunc(res.GetJobs(), func(j *fairlanev1.PreviewedJob) bool { return bypassText(j) != "" })
+	if withNotes {
+		head = append(head, "NOTE")
+	}
+	row(w, head...)
+	for i, j := range res.GetJobs() {
+		cells := []any{i + 1, j.GetId(), j.GetKind(), j.GetQueue(), ownerText(j.GetRedacted(), j.GetUser()), j.GetPriority(),
+			fmt.Sprintf("%s (%d)", j.GetLine(), j.GetPosition()), waitText(j.GetWaitMs()), bypassText(j)}
+		row(w, cells[:len(head)]...)
+	}
+}
+
+func bypassText(j *fairlanev1.PreviewedJob) string {
+	switch {
+	case j.GetHeld():
+		return "a worker holds room for it"
+	case j.GetPassed():
+		return "passed by jobs that fit"
+	}
+	return ""
 }
 
 func newQueueUsersCmd(a *app) *cobra.Command {

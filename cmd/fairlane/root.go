@@ -60,6 +60,8 @@ var settings = []config.Setting{
 var workSettings = []config.Setting{
 	{Flag: "worker-name", Env: "FAIRLANE_WORKER_NAME", Key: "worker.name"},
 	{Flag: "only-user", Env: "FAIRLANE_ONLY_USER", Key: "worker.only_user"},
+	{Flag: "memory", Env: "FAIRLANE_WORKER_MEMORY", Key: "worker.memory"},
+	{Flag: "resource", Env: "FAIRLANE_WORKER_RESOURCES", Key: "worker.resources"},
 	{Flag: "snooze", Env: "FAIRLANE_SNOOZE", Key: "worker.snooze"},
 	{Flag: "grace", Env: "FAIRLANE_GRACE", Key: "worker.grace"},
 	{Flag: "kill-after", Env: "FAIRLANE_KILL_AFTER", Key: "worker.kill_after"},
@@ -79,7 +81,7 @@ func everySetting() []config.Setting { return slices.Concat(settings, workSettin
 // jobVariables are what a job's command finds in its environment.
 var jobVariables = []string{
 	"FAIRLANE_JOB_ID", "FAIRLANE_FENCE", "FAIRLANE_KIND", "FAIRLANE_QUEUE", "FAIRLANE_USER", "FAIRLANE_ATTEMPT", "FAIRLANE_LANE",
-	"FAIRLANE_COORDINATOR", "FAIRLANE_SCHEDULE", "FAIRLANE_FIRE_TIME", "FAIRLANE_FIRE_CAUSE",
+	"FAIRLANE_COORDINATOR", "FAIRLANE_SCHEDULE", "FAIRLANE_FIRE_TIME", "FAIRLANE_FIRE_CAUSE", "FAIRLANE_MEMORY_BYTES", "FAIRLANE_NEEDS",
 }
 
 // otherSpellings of flags.
@@ -127,7 +129,7 @@ Exit statuses: 0 success, 1 failure, 2 usage error, 3 the cluster is unreachable
 	})
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usagef("%s", plainFlagError(err.Error())) })
 	addGroup(root, "Getting started", newDevCmd(a), newDemoCmd(a), newDemoWorkerCmd(a))
-	addGroup(root, "Run and manage jobs", newEnqueueCmd(a), newWorkCmd(a), newJobCmd(a), newQueueCmd(a), newScheduleCmd(a), newCoordinatorCmd(a), newWorkerCmd(a))
+	addGroup(root, "Run and manage jobs", newEnqueueCmd(a), newWorkCmd(a), newJobCmd(a), newQueueCmd(a), newScheduleCmd(a), newCoordinatorCmd(a), newWorkerCmd(a), newUserCmd(a))
 	addGroup(root, "Monitor", newTopCmd(a), newEventsCmd(a), newCheckCmd(a))
 	addGroup(root, "Operate a cluster", newServerCmd(a), newClusterCmd(a), newConfigCmd(a), newSnapshotCmd(a), newOfflineCmd(a))
 	addGroup(root, "Secure a cluster", newKeyCmd(a), newAuthCmd(a), newAuditCmd(a), newTLSCmd(a), newGossipCmd(a))

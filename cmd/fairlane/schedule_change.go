@@ -100,6 +100,9 @@ func newScheduleResumeCmd(a *app) *cobra.Command {
 func (s scheduleSwitch) on(cmd *cobra.Command, a *app) *cobra.Command {
 	group := cmd.Flags().String("group", "", "select all schedules in this `group`")
 	cmd.RunE = func(cmd *cobra.Command, names []string) error {
+		if err := refuseEmpty(cmd, "group"); err != nil {
+			return err
+		}
 		if (len(names) == 0) == (*group == "") {
 			return usagef("%s: specify either schedule names or --group", cmd.CommandPath())
 		}

@@ -204,6 +204,8 @@ func fieldFlag(cmd *cobra.Command, key string) {
 		flags.Bool(name, false, field.Usage)
 	case schedulefile.Labels:
 		flags.StringToString(name, nil, field.Usage)
+	case schedulefile.Amounts:
+		flags.Var(input.Amounts{}, name, field.Usage)
 	case schedulefile.Payload:
 		flags.String(name, "", "payload of the job: `JSON`, @FILE, or - for stdin")
 	case schedulefile.Duration:
@@ -230,6 +232,8 @@ func setFromFlags(cmd *cobra.Command, d *schedulefile.Definition) error {
 			value, _ = flags.GetBool(name)
 		case schedulefile.Labels:
 			value, _ = flags.GetStringToString(name)
+		case schedulefile.Amounts:
+			value = flags.Lookup(name).Value
 		}
 		if err := d.Set(field.Key, value); err != nil {
 			return usagef("--%s %s: %w", name, strconv.Quote(text), err)
@@ -253,7 +257,7 @@ func newScheduleSetCmd(a *app) *cobra.Command {
 	set := &cobra.Command{Use: "set SCHEDULE (--spec SPEC | --misfire-grace DURATION | --reset FIELD | ...)", Short: "Change individual fields of a schedule", Args: cobra.ExactArgs(1),
 		Long: `Change the given fields of a schedule, and leave the others unchanged. In contrast, "fairlane
 schedule put" resets omitted fields to their defaults. --reset restores a field's default, and
---label replaces all labels.
+--label and --need replace all labels and all needs.
 
 The command shows the changes and applies them without asking for confirmation. If another client
 changes the schedule at the same time, the command reads it again and retries.`,
@@ -318,7 +322,7 @@ func (f *scheduleSet) check(cmd *cobra.Command) error {
 			flag = o.Flag
 		}
 		at := slices.IndexFunc(schedulefile.Fields, func(field schedulefile.Field) bool {
-			return field.Kind != schedulefile.Exact && flagName(field.Key) == flag
+			return field.Kind != schedulefile.Exact && (flagName(field.Key) == flag || field.Key == name)
 		})
 		switch {
 		case at < 0:

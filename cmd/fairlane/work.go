@@ -19,6 +19,7 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/client"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/config"
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/input"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/shell"
 	"github.com/fairlane-scheduler/fairlane/internal/apikey"
 	"github.com/fairlane-scheduler/fairlane/scheduler"
@@ -27,6 +28,8 @@ import (
 type workFlags struct {
 	lanes, capacity string
 	name, user      string
+	memory          string
+	resources       input.Amounts
 	snooze          time.Duration
 	grace, killWait time.Duration
 	formerGone      bool
@@ -35,7 +38,7 @@ type workFlags struct {
 }
 
 func newWorkCmd(a *app) *cobra.Command {
-	var f workFlags
+	f := workFlags{resources: input.Amounts{}}
 	cmd := &cobra.Command{
 		Use: "work [flags] -- COMMAND [ARGUMENT]...", Short: "Run a command for each job", Args: cobra.MinimumNArgs(1),
 		Long: `Start a worker that runs a command for each job. The command reads the job's payload on stdin, and
@@ -45,7 +48,9 @@ command runs. If the command fails, the end of its stderr becomes the job's erro
 The command's environment contains FAIRLANE_JOB_ID, FAIRLANE_FENCE (the fencing token),
 FAIRLANE_KIND, FAIRLANE_QUEUE, FAIRLANE_USER, FAIRLANE_ATTEMPT, FAIRLANE_LANE and
 FAIRLANE_COORDINATOR. For a job that a schedule created, FAIRLANE_SCHEDULE, FAIRLANE_FIRE_TIME and
-FAIRLANE_FIRE_CAUSE are filled in too.
+FAIRLANE_FIRE_CAUSE are filled in too. FAIRLANE_MEMORY_BYTES is the job's memory (0 if it names
+none), and FAIRLANE_NEEDS lists its counted resources, as in gpu=1,nic=2. Fairlane only counts
+these: it is up to the command to stay within them, for example with ulimit.
 
 The command's exit status decides the outcome. Status 0 means success. Status 100 fails the job
 permanently, as does a result larger than 1 MiB. Status 75 postpones the job for --snooze and does
@@ -63,13 +68,16 @@ The worker removes its API key from the command's environment unless you pass --
 command that runs as the same operating system user can still read that user's files, including the
 key file, so run untrusted commands as a different user.`,
 		Example: `  fairlane work -- sh -c 'cat; sleep 1'
-  fairlane work --lanes "fast_lane:1 manual>*:4" -- ./convert.sh`,
+  fairlane work --lanes "fast_lane:1 manual>*:4" -- ./convert.sh
+  fairlane work --memory 24GiB --resource gpu=2 --lanes "fast:1@2GiB..4GiB images:4" -- ./convert.sh`,
 		RunE: func(cmd *cobra.Command, args []string) error { return runWork(cmd, a, f, args) },
 	}
 	laneFlags(cmd, &f.lanes, &f.capacity)
 	flags := cmd.Flags()
-	flags.StringVar(&f.name, "worker-name", "", "`name` of this worker, which must be unique among live workers (default: derived from the host name and process ID)")
+	flags.StringVar(&f.name, "worker-name", "", "`name` of this worker, which must be unique among live workers (default: derived from the API key's prefix, the host name and the process ID)")
 	flags.StringVar(&f.user, "only-user", "", "run only the jobs of this `user` (default: all users)")
+	flags.StringVar(&f.memory, "memory", "", "memory budget of all lanes together, a `size` such as 24GiB (default: no limit)")
+	flags.Var(f.resources, "resource", "a counted resource that this worker has, such as gpu=2; can be repeated")
 	flags.DurationVar(&f.snooze, "snooze", time.Minute, "how long to postpone a job whose command exits with status 75")
 	flags.DurationVar(&f.grace, "grace", 30*time.Second, "how long running jobs may continue after the worker receives SIGTERM")
 	flags.DurationVar(&f.killWait, "kill-after", 5*time.Second, "how long to wait between sending SIGTERM and SIGKILL to a command")
@@ -131,6 +139,10 @@ func runWork(cmd *cobra.Command, a *app, f workFlags, argv []string) error {
 	if err != nil {
 		return err
 	}
+	memory, err := parseSize("memory", f.memory)
+	if err != nil {
+		return err
+	}
 	ctx, stop := hearHangup(cmd.Context())
 	defer stop()
 	command := shell.Command{Argv: argv, Grace: f.killWait, Stderr: a.err, OnAbort: a.onAbort}
@@ -147,7 +159,8 @@ func runWork(cmd *cobra.Command, a *app, f workFlags, argv []string) error {
 	if !f.passKey {
 		environment = apikey.WithoutKeys(environment)
 	}
-	options := []fairlane.WorkerOption{fairlane.Lanes(lanes), fairlane.Grace(f.grace), fairlane.WorkerLogger(log)}
+	options := []fairlane.WorkerOption{fairlane.Lanes(lanes), fairlane.Grace(f.grace), fairlane.WorkerLogger(log),
+		fairlane.WorkerMemory(memory), fairlane.WorkerResources(f.resources)}
 	if f.name != "" {
 		options = append(options, fairlane.WorkerName(f.name))
 	}
@@ -304,6 +317,8 @@ func jobEnv(env []string, job *fairlane.RawJob) []string {
 		"FAIRLANE_USER=" + job.User,
 		"FAIRLANE_ATTEMPT=" + strconv.Itoa(job.Attempt),
 		"FAIRLANE_LANE=" + strconv.Itoa(job.Lane),
+		"FAIRLANE_MEMORY_BYTES=" + strconv.FormatUint(job.MemoryBytes, 10),
+		"FAIRLANE_NEEDS=" + scheduler.FormatAmounts(job.Needs),
 		"FAIRLANE_COORDINATOR=" + job.Coordinator,
 		"FAIRLANE_SCHEDULE=" + job.Schedule,
 		"FAIRLANE_FIRE_TIME=" + fire,

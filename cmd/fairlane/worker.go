@@ -23,7 +23,7 @@ func newWorkerCmd(a *app) *cobra.Command {
 
 func newWorkerListCmd(a *app) *cobra.Command {
 	return &cobra.Command{
-		Use: "list", Short: "List workers with their lanes and slot usage", Args: cobra.NoArgs,
+		Use: "list", Short: "List workers with their lanes, resources and back-offs", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			all, err := allWorkers(cmd.Context(), a)
 			if err != nil {
@@ -69,6 +69,10 @@ func newWorkerDrainCmd(a *app) *cobra.Command {
 
 func workerTable(w io.Writer, workers []*fairlanev1.Worker) {
 	head := []any{"WORKER", "SESSION", "STATE", "USER", "KINDS", "LANES (running/slots)"}
+	withResources := slices.ContainsFunc(workers, func(k *fairlanev1.Worker) bool { return resourcesText(k) != "" })
+	if withResources {
+		head = append(head, "RESOURCES (used/total)")
+	}
 	withKeys := slices.ContainsFunc(workers, func(k *fairlanev1.Worker) bool { return k.GetBy() != "" })
 	if withKeys {
 		head = append(head, "KEY")
@@ -78,23 +82,78 @@ func workerTable(w io.Writer, workers []*fairlanev1.Worker) {
 		state := "live"
 		if k.GetDraining() {
 			state = "draining"
+		} else if len(k.GetBackoffs()) > 0 {
+			state = "backed_off"
 		}
 		var lanes []string
 		for _, l := range k.GetLanes() {
-			text := fmt.Sprintf("%s %d/%d", strings.Join(l.GetLane().GetChain(), ">"), l.GetRunning(), l.GetLane().GetSlots())
-			if m := l.GetLane().GetMemoryBytes(); m > 0 {
-				text += fmt.Sprintf(" (%s of %s)", input.SizeText(l.GetReservedBytes()), input.SizeText(m))
-			}
-			lanes = append(lanes, text)
+			lanes = append(lanes, laneStatusText(l))
 		}
 		cells := []any{k.GetName(), k.GetSession(), state, workerUsers(k), kindsText(k.GetKinds()), strings.Join(lanes, ", ")}
 		if k.GetRedacted() {
 			cells[0], cells[3], cells[4] = somebodyElse, "", ""
 		}
+		if withResources {
+			cells = append(cells, resourcesText(k))
+		}
 		if withKeys {
 			cells = append(cells, k.GetBy())
 		}
 		row(w, cells...)
+	}
+	backoffTable(w, workers)
+}
+
+func laneStatusText(l *fairlanev1.LaneStatus) string {
+	text := fmt.Sprintf("%s %d/%d", strings.Join(l.GetLane().GetChain(), ">"), l.GetRunning(), l.GetLane().GetSlots())
+	var notes []string
+	if m := l.GetLane().GetMemoryBytes(); m > 0 {
+		notes = append(notes, input.SizeText(l.GetReservedBytes())+" of "+input.SizeText(m))
+	}
+	if m := l.GetLane().GetReservedMemoryBytes(); m > 0 {
+		notes = append(notes, input.SizeText(m)+" reserved")
+	}
+	if job := l.GetHeldJob(); job != 0 {
+		notes = append(notes, fmt.Sprintf("holds room for job %d", job))
+	}
+	if len(notes) > 0 {
+		text += " (" + strings.Join(notes, "; ") + ")"
+	}
+	return text
+}
+
+// resourcesText shows the use of a worker's memory budget and counted resources.
+func resourcesText(k *fairlanev1.Worker) string {
+	var parts []string
+	if k.GetMemoryBytes() > 0 {
+		var used uint64
+		for _, l := range k.GetLanes() {
+			used += l.GetReservedBytes()
+		}
+		parts = append(parts, "memory "+input.SizeText(used)+"/"+input.SizeText(k.GetMemoryBytes()))
+	}
+	for _, r := range k.GetResources() {
+		parts = append(parts, fmt.Sprintf("%s %d/%d", r.GetName(), r.GetUsed(), r.GetTotal()))
+	}
+	return strings.Join(parts, ", ")
+}
+
+// backoffTable lists the jobs from which workers are backed off. It is left out if there are none.
+func backoffTable(w io.Writer, workers []*fairlanev1.Worker) {
+	first := true
+	for _, k := range workers {
+		for _, b := range k.GetBackoffs() {
+			if first {
+				first = false
+				row(w)
+				row(w, "BACKED OFF", "QUEUE", "KIND", "USER", "FAILURES", "NEXT PROBE")
+			}
+			user := "(all users)"
+			if !b.GetAllUsers() {
+				user = userText(b.GetUser())
+			}
+			row(w, k.GetName(), b.GetQueue(), b.GetKind(), user, b.GetFailures(), instant(b.GetProbeMs()))
+		}
 	}
 }
 

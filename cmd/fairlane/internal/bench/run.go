@@ -36,6 +36,8 @@ type run struct {
 	temp  string
 	mu    sync.Mutex // guards fleet: the clean-up may run beside the start
 	fleet *fleet.Fleet
+	// sessions of the callers, which end with the run; mu guards it too.
+	sessions []uint64
 }
 
 // Run measures and gives the figures. With figures and an error the run did not keep what it checks: see AccountError and RateError.
@@ -56,6 +58,7 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 	}
 	r.ledger = newLedger(rand.Uint64())
 	report, err := r.measure(ctx)
+	r.endCallers()
 	if o.Self == nil && !o.Keep {
 		r.note("cleaning up queue %s", r.queue)
 		if left := r.clearQueue(context.WithoutCancel(ctx)); left != nil {

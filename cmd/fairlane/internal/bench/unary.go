@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"strconv"
+	"sync"
 	"time"
 
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
@@ -38,7 +39,19 @@ func (r *run) newCaller(ctx context.Context) (*caller, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open a session: %w", err)
 	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.sessions = append(r.sessions, res.GetSession())
 	return &caller{run: r, session: res.GetSession()}, nil
+}
+
+// endCallers ends the sessions of all callers, once none is running.
+func (r *run) endCallers() {
+	var all sync.WaitGroup
+	for _, session := range r.sessions {
+		all.Go(func() { r.deregister(session) })
+	}
+	all.Wait()
 }
 
 func (r *run) job(seq uint64) *fairlanev1.NewJob {

@@ -82,6 +82,10 @@ func parseValue(field protoreflect.FieldDescriptor, text string) (v protoreflect
 		}
 		return protoreflect.ValueOfInt64(d.Milliseconds()), nil
 	}
+	if err != nil && strings.Contains(string(field.Name()), "_bytes") {
+		size, err := Quota(text)
+		return protoreflect.ValueOfInt64(size), err
+	}
 	if errors.Is(err, strconv.ErrRange) {
 		return v, fmt.Errorf("expected a whole number up to %d", int64(1)<<(bits-1)-1)
 	}

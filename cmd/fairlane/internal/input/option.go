@@ -12,7 +12,7 @@ import (
 )
 
 // OptionValue returns an option of a message as a schedule file writes it: a string, an int64, a
-// bool or a map of labels. A time is its Unix milliseconds. It returns nil if the option is not set.
+// bool, a map of labels or Amounts. A time is its Unix milliseconds. It returns nil if the option is not set.
 func OptionValue(o options.Option, m proto.Message) any {
 	value, set := o.Get(m)
 	if !set {
@@ -39,6 +39,8 @@ func OptionValue(o options.Option, m proto.Message) any {
 			labels[key.String()] = text.String()
 		}
 		return labels
+	case options.Amounts:
+		return Amounts(options.Counts(value))
 	}
 	return value.Interface()
 }
@@ -58,6 +60,8 @@ func OptionUsage(o options.Option) string {
 		return o.Usage() + "; a `size` such as 512MiB"
 	case o.Unit == options.Labels:
 		return o.Usage() + ", as `name=value`; can be repeated"
+	case o.Unit == options.Amounts:
+		return o.Usage() + "; for example gpu=1; can be repeated"
 	case o.Unlimited:
 		return o.Usage() + "; can be \"unlimited\""
 	}
@@ -78,6 +82,8 @@ func AddOptionFlags(flags *pflag.FlagSet, scope options.Scope) {
 			flags.Bool(o.Flag, false, usage)
 		case o.Unit == options.Labels:
 			flags.StringToString(o.Flag, nil, usage)
+		case o.Unit == options.Amounts:
+			flags.Var(Amounts{}, o.Flag, usage)
 		default:
 			flags.String(o.Flag, "", usage)
 		}
@@ -159,6 +165,9 @@ func flagValue(flags *pflag.FlagSet, o options.Option, text string) (any, error)
 		at, err := local.In("", false)
 		return at.UnixMilli(), err
 	case options.Size:
+		if o.Zero != "" {
+			return Quota(text)
+		}
 		size, err := Size(text)
 		return int64(size), err
 	case options.Bool:
@@ -174,6 +183,8 @@ func flagValue(flags *pflag.FlagSet, o options.Option, text string) (any, error)
 		return nil, fmt.Errorf("expected %s", options.Alternatives(words))
 	case options.Labels:
 		return flags.GetStringToString(o.Flag)
+	case options.Amounts:
+		return map[string]uint32(flags.Lookup(o.Flag).Value.(Amounts)), nil
 	}
 	return text, nil
 }

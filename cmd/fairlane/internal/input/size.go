@@ -2,6 +2,7 @@ package input
 
 import (
 	"errors"
+	"math"
 	"strconv"
 	"strings"
 )
@@ -32,6 +33,18 @@ func Size(text string) (uint64, error) {
 		}
 	}
 	return 0, errors.New(want)
+}
+
+// Quota reads a size that can also be 0, for no limit.
+func Quota(text string) (int64, error) {
+	if text == "0" || text == "0B" {
+		return 0, nil
+	}
+	size, err := Size(text)
+	if err == nil && size > math.MaxInt64 {
+		return 0, errors.New("the size is too large; use 0 for no limit")
+	}
+	return int64(size), err
 }
 
 // SizeText writes a size in the largest unit that divides it.

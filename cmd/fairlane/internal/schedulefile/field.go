@@ -55,6 +55,7 @@ const (
 	Number
 	Truth
 	Labels
+	Amounts
 	Duration
 	Instant
 	Memory
@@ -94,6 +95,7 @@ func allFields() []Field {
 func optionField(o options.Option) Field {
 	kind := map[options.Unit]Kind{
 		options.Count: Number, options.Duration: Duration, options.Time: Instant, options.Size: Memory, options.Bool: Truth, options.Labels: Labels,
+		options.Amounts: Amounts,
 	}[o.Unit]
 	field := Field{o.Name, kind, input.OptionUsage(o), scheduleSetters[o.Name]}
 	if field.set == nil {

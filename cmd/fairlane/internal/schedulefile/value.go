@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"strconv"
@@ -41,6 +42,8 @@ func readOption(o options.Option, v any) (any, error) {
 		return int64(slices.Index(o.Words(), word) + 1), err
 	case options.Labels:
 		return readLabels(v)
+	case options.Amounts:
+		return readAmounts(v)
 	}
 	return readText(v)
 }
@@ -150,6 +153,28 @@ func readLabels(v any) (map[string]string, error) {
 	}
 	if !ok {
 		return nil, errors.New(`expected a table of strings, such as { team = "voice" }`)
+	}
+	return out, nil
+}
+
+func readAmounts(v any) (map[string]uint32, error) {
+	if amounts, ok := v.(input.Amounts); ok {
+		return amounts, nil
+	}
+	want := errors.New(`expected a table of whole numbers, such as { gpu = 1 }`)
+	table, ok := v.(map[string]any)
+	if !ok {
+		return nil, want
+	}
+	out := input.Amounts{}
+	for _, name := range slices.Sorted(maps.Keys(table)) {
+		count, ok := table[name].(int64)
+		if !ok {
+			return nil, want
+		}
+		if err := out.Add(name, count); err != nil {
+			return nil, err
+		}
 	}
 	return out, nil
 }

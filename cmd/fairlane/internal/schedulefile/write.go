@@ -61,11 +61,9 @@ func tomlOfValue(v any) string {
 		}
 		return "[" + strings.Join(parts, ", ") + "]"
 	case map[string]string:
-		table := make(map[string]any, len(v))
-		for key, value := range v {
-			table[key] = value
-		}
-		return tomlOfValue(table)
+		return tomlOfValue(tableOf(v))
+	case input.Amounts:
+		return tomlOfValue(tableOf(v))
 	case map[string]any:
 		if len(v) == 0 {
 			return "{}"
@@ -76,6 +74,14 @@ func tomlOfValue(v any) string {
 		return "{ " + strings.Join(parts, ", ") + " }"
 	}
 	return fmt.Sprint(v) // a whole number, true or false
+}
+
+func tableOf[V any](values map[string]V) map[string]any {
+	table := make(map[string]any, len(values))
+	for key, value := range values {
+		table[key] = value
+	}
+	return table
 }
 
 // tomlFloat has a point or an exponent, by which TOML tells it from a whole number.

@@ -1,13 +1,18 @@
 package simulate
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"slices"
 	"strconv"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
 
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/config"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/input"
+	"github.com/fairlane-scheduler/fairlane/internal/options"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	"github.com/fairlane-scheduler/fairlane/scheduler"
 )
@@ -18,6 +23,12 @@ type Changes struct {
 	Settings *logv1.Settings
 	// Queues whose settings are changed, likewise. A queue that does not exist is made.
 	Queues []*logv1.SetQueue
+	// Users whose quotas are changed, likewise.
+	Users []*logv1.SetUser
+	// Memory and Resources replace the memory budget and the counted resources of recorded and
+	// added workers by name; "*": of all others.
+	Memory    map[string]uint64
+	Resources map[string]input.Amounts
 	// Lanes of recorded workers by name; "*": of all others.
 	Lanes map[string][]*logv1.Lane
 	// Workers that are there from the beginning to the end, beside the recorded ones.
@@ -34,18 +45,26 @@ type Worker struct {
 
 // Empty tells whether nothing is changed.
 func (c *Changes) Empty() bool {
-	return c.Settings == nil && len(c.Queues) == 0 && len(c.Lanes) == 0 && len(c.Workers) == 0 && !c.WithoutRecorded
+	return c.Settings == nil && len(c.Queues) == 0 && len(c.Lanes) == 0 && len(c.Workers) == 0 && !c.WithoutRecorded &&
+		len(c.Users) == 0 && len(c.Memory) == 0 && len(c.Resources) == 0
 }
 
-// lanesOf a recorded worker.
-func (c *Changes) lanesOf(w *workerLife) []*logv1.Lane {
-	if lanes, ok := c.Lanes[w.name]; ok {
-		return lanes
+// changed returns a worker as the changes make it. An added worker keeps the lanes it was added with.
+func (c *Changes) changed(w workerLife) *workerLife {
+	if w.session != 0 {
+		w.lanes = forWorker(c.Lanes, w.name, w.lanes)
 	}
-	if lanes, ok := c.Lanes["*"]; ok {
-		return lanes
+	w.memory, w.resources = forWorker(c.Memory, w.name, w.memory), forWorker(c.Resources, w.name, w.resources)
+	return &w
+}
+
+func forWorker[T any](changes map[string]T, name string, recorded T) T {
+	for _, key := range []string{name, "*"} {
+		if value, ok := changes[key]; ok {
+			return value
+		}
 	}
-	return w.lanes
+	return recorded
 }
 
 // commands that make the changes of settings.
@@ -55,6 +74,9 @@ func (c *Changes) commands() (list []*logv1.Command) {
 	}
 	for _, q := range c.Queues {
 		list = append(list, &logv1.Command{Op: &logv1.Command_SetQueue{SetQueue: q}})
+	}
+	for _, u := range c.Users {
+		list = append(list, &logv1.Command{Op: &logv1.Command_SetUser{SetUser: u}})
 	}
 	return list
 }
@@ -76,7 +98,70 @@ func (c *Changes) Set(key, value string) error {
 	if c.Settings == nil {
 		c.Settings = &logv1.Settings{}
 	}
-	return input.SetField(c.Settings, key, value)
+	return setOption(options.Cluster, c.Settings, key, value)
+}
+
+// setOption takes the name of an option too, and refuses the fields that the log has only for jobs.
+func setOption(scope options.Scope, settings proto.Message, key, value string) error {
+	var known []string
+	for _, o := range options.In(scope) {
+		if key == o.Field || key == o.Name {
+			return input.SetField(settings, o.Field, value)
+		}
+		known = append(known, o.Field)
+	}
+	slices.Sort(known)
+	return fmt.Errorf("unknown setting %q; valid settings are %s", key, strings.Join(known, ", "))
+}
+
+// SetUser changes one quota of a user: max_jobs or max_bytes.
+func (c *Changes) SetUser(user, key, value string) error {
+	change := &logv1.SetUser{Name: user, Settings: &logv1.UserSettings{}}
+	c.Users = append(c.Users, change)
+	return input.SetField(change.Settings, key, value)
+}
+
+// SetMemory changes the memory budget of a worker to a size, or to none with 0; "*" names all others.
+func (c *Changes) SetMemory(worker, size string) error {
+	bytes, err := input.Quota(size)
+	if err != nil {
+		return fmt.Errorf("memory %q: %w", size, err)
+	}
+	if c.Memory == nil {
+		c.Memory = map[string]uint64{}
+	}
+	c.Memory[worker] = uint64(bytes)
+	return nil
+}
+
+// SetResources replaces the counted resources of a worker, as in gpu=2,nic=1; "*" names all others.
+func (c *Changes) SetResources(worker, amounts string) error {
+	parsed := input.Amounts{}
+	if err := parsed.Set(amounts); err != nil {
+		return fmt.Errorf("resources %q: %w", amounts, err)
+	}
+	if c.Resources == nil {
+		c.Resources = map[string]input.Amounts{}
+	}
+	c.Resources[worker] = parsed
+	return nil
+}
+
+// checkWorkers refuses a budget or resources for a name that no worker has, which is likely a typo.
+func (c *Changes) checkWorkers(recorded map[uint64]*workerLife) error {
+	known := map[string]bool{"*": true}
+	for _, w := range recorded {
+		known[w.name] = true
+	}
+	for _, w := range c.Workers {
+		known[w.Name] = true
+	}
+	for _, name := range append(sorted(c.Memory), sorted(c.Resources)...) {
+		if !known[name] {
+			return &RefusedError{"the change of worker " + strconv.Quote(name), "no worker has that name; valid names are " + strings.Join(sorted(known), ", ")}
+		}
+	}
+	return nil
 }
 
 // SetQueue changes one setting of a queue; the key paused pauses or resumes it.
@@ -96,7 +181,7 @@ func (c *Changes) SetQueue(queue, key, value string) error {
 	if q.Settings == nil {
 		q.Settings = &logv1.QueueSettings{}
 	}
-	return input.SetField(q.Settings, key, value)
+	return setOption(options.Queue, q.Settings, key, value)
 }
 
 // queue finds or makes the change of a queue. A pause is a command of its own: it does not make a queue.
@@ -145,7 +230,7 @@ func parseLanes(text string) (list []*logv1.Lane, err error) {
 		return nil, fmt.Errorf("lanes %q: %w", text, err)
 	}
 	for _, l := range lanes {
-		list = append(list, &logv1.Lane{Chain: l.Chain, Slots: l.Slots, MemoryBytes: l.MemoryBytes})
+		list = append(list, &logv1.Lane{Chain: l.Chain, Slots: l.Slots, MemoryBytes: l.MemoryBytes, ReservedBytes: l.ReservedBytes})
 	}
 	return list, nil
 }
@@ -154,6 +239,9 @@ func parseLanes(text string) (list []*logv1.Lane, err error) {
 type changesFile struct {
 	Settings        map[string]any            `toml:"settings"`
 	Queue           map[string]map[string]any `toml:"queue"`
+	User            map[string]map[string]any `toml:"user"`
+	Memory          map[string]string         `toml:"memory"`
+	Resources       map[string]string         `toml:"resources"`
 	Lanes           map[string]string         `toml:"lanes"`
 	Worker          map[string]string         `toml:"worker"`
 	WithoutRecorded bool                      `toml:"without_recorded"`
@@ -167,7 +255,7 @@ func (c *Changes) ReadFile(path string) error {
 	}
 	var f changesFile
 	if err := config.Unmarshal(path, text, &f, func(string) string {
-		return "unknown key; valid keys are settings, queue, lanes, worker and without_recorded"
+		return "unknown key; valid keys are settings, queue, user, lanes, memory, resources, worker and without_recorded"
 	}); err != nil {
 		return err
 	}
@@ -183,23 +271,31 @@ func (f changesFile) addTo(c *Changes) error {
 			return err
 		}
 	}
-	for _, queue := range sorted(f.Queue) {
-		for _, key := range sorted(f.Queue[queue]) {
-			if err := c.SetQueue(queue, key, fmt.Sprint(f.Queue[queue][key])); err != nil {
-				return fmt.Errorf("queue %s: %w", queue, err)
+	c.WithoutRecorded = c.WithoutRecorded || f.WithoutRecorded
+	return cmp.Or(
+		setEach("queue", f.Queue, c.SetQueue), setEach("user", f.User, c.SetUser), forEach(f.Lanes, c.SetLanes), forEach(f.Worker, c.AddWorker),
+		forEach(f.Memory, c.SetMemory), forEach(f.Resources, c.SetResources),
+	)
+}
+
+// setEach applies the tables of settings of queues or users.
+func setEach(what string, tables map[string]map[string]any, set func(name, key, value string) error) error {
+	for _, name := range sorted(tables) {
+		for _, key := range sorted(tables[name]) {
+			if err := set(name, key, fmt.Sprint(tables[name][key])); err != nil {
+				return fmt.Errorf("%s %s: %w", what, name, err)
 			}
 		}
 	}
-	for _, worker := range sorted(f.Lanes) {
-		if err := c.SetLanes(worker, f.Lanes[worker]); err != nil {
+	return nil
+}
+
+// forEach applies a table of values by worker.
+func forEach(table map[string]string, set func(worker, value string) error) error {
+	for _, worker := range sorted(table) {
+		if err := set(worker, table[worker]); err != nil {
 			return err
 		}
 	}
-	for _, worker := range sorted(f.Worker) {
-		if err := c.AddWorker(worker, f.Worker[worker]); err != nil {
-			return err
-		}
-	}
-	c.WithoutRecorded = c.WithoutRecorded || f.WithoutRecorded
 	return nil
 }

@@ -28,7 +28,7 @@ type step struct {
 	at      int64
 	jobs    []arrival
 	cancel  uint64
-	operate *logv1.Command // settings of queues and of the cluster
+	operate *logv1.Command // settings of queues, of users and of the cluster
 	opens   *workerLife
 	leaves  uint64
 	drains  uint64 // or takes a drain back
@@ -202,7 +202,7 @@ func (h *history) gather(m *fsm.Machine, b *logv1.Batch, out *fsm.Outcome, o *ob
 					add(step{cancel: one.GetJob()})
 				}
 			}
-		case *logv1.Command_SetQueue, *logv1.Command_DeleteQueue, *logv1.Command_SetSettings:
+		case *logv1.Command_SetQueue, *logv1.Command_DeleteQueue, *logv1.Command_SetSettings, *logv1.Command_SetUser:
 			add(step{operate: &logv1.Command{Op: c.GetOp()}})
 		}
 	}

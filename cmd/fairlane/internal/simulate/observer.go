@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/input"
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
@@ -53,6 +54,8 @@ type workerLife struct {
 	name, user   string
 	lanes        []*logv1.Lane
 	kinds        []string // that it handles; none: every kind
+	memory       uint64   // the budget; 0: none
+	resources    input.Amounts
 	opened, seen int64
 	closed       bool
 	draining     bool
@@ -159,6 +162,10 @@ func (o *observer) open(w fsm.WorkerView, at int64) {
 		busy: make([]int64, len(w.Lanes)), runs: make([]int64, len(w.Lanes))}
 	for _, l := range w.Lanes {
 		life.lanes = append(life.lanes, l.Lane)
+	}
+	life.memory, life.resources = w.MemoryBytes, input.Amounts{}
+	for _, r := range w.Resources {
+		life.resources[r.Name] = uint32(r.Total)
 	}
 	o.workers[life.session] = life
 }

@@ -2,6 +2,7 @@ package simulate
 
 import (
 	"container/heap"
+	"maps"
 	"slices"
 	"strconv"
 
@@ -11,13 +12,13 @@ import (
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
-// prepare the machine. Recorded workers whose lanes stay go on as they are. The others give back what they run and leave, the changes of
+// prepare the machine. Recorded workers whose lanes, budget and resources stay go on as they are. The others give back what they run and leave, the changes of
 // settings are made, and the virtual workers register; what was given back runs for what was left of its time. None of this is observed.
 func (e *engine) prepare() error {
 	var list []*logv1.Command
 	var others []*workerLife
 	for _, w := range e.h.present {
-		if !e.changes.WithoutRecorded && slices.EqualFunc(w.lanes, e.changes.lanesOf(w), sameLane) {
+		if !e.changes.WithoutRecorded && sameCapacity(w, e.changes.changed(*w)) {
 			e.add(w.session, &worker{session: w.session, name: w.name, drains: w.draining}, w.lanes)
 			continue
 		}
@@ -42,7 +43,7 @@ func (e *engine) prepare() error {
 		}
 	}
 	for _, w := range e.changes.Workers {
-		if err := e.register(&workerLife{name: w.Name}, w.Lanes); err != nil {
+		if err := e.register(e.changes.changed(workerLife{name: w.Name, lanes: w.Lanes})); err != nil {
 			return err
 		}
 	}
@@ -51,7 +52,10 @@ func (e *engine) prepare() error {
 	return nil
 }
 
-func sameLane(a, b *logv1.Lane) bool { return proto.Equal(a, b) }
+func sameCapacity(a, b *workerLife) bool {
+	sameLane := func(a, b *logv1.Lane) bool { return proto.Equal(a, b) }
+	return a.memory == b.memory && maps.Equal(a.resources, b.resources) && slices.EqualFunc(a.lanes, b.lanes, sameLane)
+}
 
 // adopt the runs that went on when the window began, and note those that were given back.
 func (e *engine) adopt() error {
@@ -112,6 +116,7 @@ func (e *engine) enqueue(jobs []arrival) error {
 	for i, outcome := range results[0].GetEnqueue().GetOutcomes() {
 		if outcome.GetRefusal() != nil {
 			e.refused++
+			e.ids[jobs[i].id] = 0 // its number goes to another job, which a recorded cancel must not hit
 			continue
 		}
 		e.ids[jobs[i].id], e.former[outcome.GetJob()] = outcome.GetJob(), jobs[i].id
@@ -155,7 +160,7 @@ func (e *engine) opens(w *workerLife) error {
 	if e.changes.WithoutRecorded {
 		return nil
 	}
-	if err := e.register(w, e.changes.lanesOf(w)); err != nil {
+	if err := e.register(e.changes.changed(*w)); err != nil {
 		return err
 	}
 	if w.draining {
@@ -164,22 +169,22 @@ func (e *engine) opens(w *workerLife) error {
 	return nil
 }
 
-// register a virtual worker like the recorded one, with these lanes. If one of its name still has jobs to end, it gets another name.
-func (e *engine) register(like *workerLife, lanes []*logv1.Lane) error {
+// register a virtual worker like this one. If one of its name still has jobs to end, it gets another name.
+func (e *engine) register(like *workerLife) error {
 	free := like.name
 	for n := 2; slices.ContainsFunc(e.names(), func(taken string) bool { return taken == free }); n++ {
 		free = like.name + "~" + strconv.Itoa(n)
 	}
 	e.nonce++
-	results, err := e.applied([]*logv1.Command{{Op: &logv1.Command_Register{Register: &logv1.Register{Name: free, Nonce: e.nonce, User: like.user, Lanes: lanes,
-		Kinds: like.kinds}}}})
+	results, err := e.applied([]*logv1.Command{{Op: &logv1.Command_Register{Register: &logv1.Register{Name: free, Nonce: e.nonce, User: like.user, Lanes: like.lanes,
+		Kinds: like.kinds, MemoryBytes: like.memory, Resources: like.resources.String()}}}})
 	if err != nil {
 		return err
 	}
 	if r := results[0].GetRefusal(); r != nil {
 		return &RefusedError{"worker " + like.name, reasonText(r)}
 	}
-	e.add(like.session, &worker{session: results[0].GetSession().GetSession(), name: free}, lanes)
+	e.add(like.session, &worker{session: results[0].GetSession().GetSession(), name: free}, like.lanes)
 	e.park()
 	return nil
 }

@@ -90,7 +90,7 @@ func lanesOf(t testing.TB, text string) (list []*logv1.Lane) {
 		t.Fatal(err)
 	}
 	for _, l := range lanes {
-		list = append(list, &logv1.Lane{Chain: l.Chain, Slots: l.Slots, MemoryBytes: l.MemoryBytes})
+		list = append(list, &logv1.Lane{Chain: l.Chain, Slots: l.Slots, MemoryBytes: l.MemoryBytes, ReservedBytes: l.ReservedBytes})
 	}
 	return list
 }

@@ -36,6 +36,9 @@ func Run(ctx context.Context, path string, o Options) (*Report, error) {
 	if o.Changes.Empty() && !o.Resimulate {
 		return report, nil
 	}
+	if err := o.Changes.checkWorkers(seen.workers); err != nil {
+		return nil, err
+	}
 	e, err := newEngine(path, h, o)
 	if err != nil {
 		return nil, err
@@ -215,5 +218,5 @@ func (o *observer) lanes() []LaneUse {
 }
 
 func laneText(l *logv1.Lane) string {
-	return scheduler.FormatLanes([]scheduler.Lane{{Chain: l.GetChain(), Slots: l.GetSlots(), MemoryBytes: l.GetMemoryBytes()}})
+	return scheduler.FormatLanes([]scheduler.Lane{{Chain: l.GetChain(), Slots: l.GetSlots(), MemoryBytes: l.GetMemoryBytes(), ReservedBytes: l.GetReservedBytes()}})
 }

@@ -1,0 +1,57 @@
+package rpc
+
+import (
+	"cmp"
+	"context"
+	"math"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/fairlane-scheduler/fairlane/fsm"
+	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
+	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
+)
+
+func checkSetUser(r *v1.SetUserRequest) error {
+	var f fields
+	f.text("name", r.GetName(), fsm.MaxTextBytes)
+	f.check(r.GetClear() || proto.Size(r.GetSettings()) > 0, "settings", "missing", "specify max_jobs or max_bytes, or set clear")
+	if s := r.GetSettings(); s != nil {
+		f.check(len(s.ProtoReflect().GetUnknown()) == 0, "settings", "using a field that this node does not support", "omit the field, or upgrade the cluster")
+		f.optional("settings.max_jobs", s.MaxJobs, 0, math.MaxInt64, "jobs (0 means no limit)")
+		f.optional("settings.max_bytes", s.MaxBytes, 0, math.MaxInt64, "bytes (0 means no limit)")
+	}
+	return f.result()
+}
+
+func setUserCommand(r *v1.SetUserRequest) *logv1.Command {
+	set := &logv1.SetUser{Name: r.GetName(), Settings: copyFields(&logv1.UserSettings{}, r.GetSettings()), Clear: r.GetClear()}
+	return &logv1.Command{Op: &logv1.Command_SetUser{SetUser: set}}
+}
+
+func setUserResponse(r *v1.SetUserRequest, result *logv1.Result) (*v1.SetUserResponse, error) {
+	user := &v1.User{Name: r.GetName(), Settings: copyFields(&v1.UserSettings{}, result.GetUser())}
+	return &v1.SetUserResponse{User: user, Position: positionOf(result)}, nil
+}
+
+func checkListUsers(r *v1.ListUsersRequest) error {
+	var f fields
+	f.text("after_name", r.GetAfterName(), fsm.MaxTextBytes)
+	f.page(r.GetLimit(), "users")
+	return f.result()
+}
+
+func (s *server) listUsers(_ context.Context, r *v1.ListUsersRequest) (*v1.ListUsersResponse, error) {
+	// A page with only the default user would end in the empty name, which marks the last page.
+	limit := max(2, cmp.Or(int(r.GetLimit()), usualPage))
+	out := &v1.ListUsersResponse{}
+	var users []fsm.UserQuota
+	s.node.View(func(m *fsm.Machine) { users, out.Index = m.UserQuotas(r.GetAfterName(), limit+1), m.AppliedIndex() })
+	if len(users) > limit {
+		users, out.NextAfterName = users[:limit], users[limit-1].Name
+	}
+	for _, u := range users {
+		out.Users = append(out.Users, &v1.User{Name: u.Name, Settings: copyFields(&v1.UserSettings{}, u.Settings), Jobs: u.Jobs, Bytes: u.Bytes})
+	}
+	return out, nil
+}
