@@ -88,6 +88,7 @@ type Constraint struct {
 	Busy, Head  JobID // of the coordinator: the job whose claim lives, the first that waits before this one; 0: none. Head is also the job of a hold
 	More        bool
 	Resource    string // of which the job needs Value and can get Most; scheduler.Memory is the worker's budget
+	Idle        int64  // of that resource, which the lane could get if the worker were idle
 }
 
 // ChangeKind says what would have to change. The numbers are those of the API.

@@ -56,18 +56,20 @@ func (q *inquiry) bindHold() {
 
 // lacks lists the memory and the resources that a lane has too little of for the job.
 func (q *inquiry) lacks(name *LaneName, s *session, use *workerUse) (list []Constraint) {
-	var o scheduler.Offer
+	var o, idle scheduler.Offer
 	s.measure(&o, use, name.Lane)
+	s.measure(&idle, &idleWorker, name.Lane)
 	if need := q.uses.MemoryBytes; o.Limited && need > o.FreeBytes {
 		lack := Constraint{Kind: BoundLaneMemory, Lane: name, Value: int64(need), Most: int64(o.FreeBytes)}
 		if limit := name.Spec.GetMemoryBytes(); limit == 0 || o.FreeBytes < limit-use.lane(name.Lane).memory {
-			lack.Kind, lack.Resource = BoundWorkerResource, scheduler.Memory
+			lack.Kind, lack.Resource, lack.Idle = BoundWorkerResource, scheduler.Memory, int64(idle.FreeBytes)
 		}
 		list = append(list, lack)
 	}
 	for _, need := range q.uses.Needs {
 		if free := scheduler.CountOf(o.Resources, need.Name); need.Count > free {
-			list = append(list, Constraint{Kind: BoundWorkerResource, Lane: name, Resource: need.Name, Value: need.Count, Most: free})
+			list = append(list, Constraint{Kind: BoundWorkerResource, Lane: name, Resource: need.Name, Value: need.Count, Most: free,
+				Idle: scheduler.CountOf(idle.Resources, need.Name)})
 		}
 	}
 	return list

@@ -290,6 +290,7 @@ func (s *server) listAlerts(ctx context.Context, _ *v1.ListAlertsRequest) (*v1.L
 				return true
 			})
 		}
+		now.BackedOff, now.Passed, now.Limits = m.BackedOff(), m.Passed(maxPage), m.Limits()
 		insight = m.Insight()
 	})
 	now.ClockMs = insight.Clock()

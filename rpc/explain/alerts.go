@@ -43,6 +43,10 @@ type Situation struct {
 	Missed []fsm.MissedTimes
 	// Keys that the caller may manage.
 	Keys []*logv1.ApiKey
+	// BackedOff workers, Passed jobs, and the use of the cluster-wide Limits.
+	BackedOff []fsm.WorkerView
+	Passed    []fsm.PassedJob
+	Limits    []fsm.LimitUsage
 }
 
 // WaitingQueue is a queue in which jobs wait, and what binds the oldest of them.
@@ -64,8 +68,7 @@ func Alerts(s *Situation) (list []*v1.Alert) {
 			list = append(list, alert)
 		}
 	}
-	list = append(list, failureAlerts(s)...)
-	list = append(list, missedAlerts(s)...)
+	list = slices.Concat(list, failureAlerts(s), missedAlerts(s), backoffAlerts(s), passedAlerts(s), fullAlerts(s))
 	for _, key := range s.Keys {
 		if level := endLevel(key.GetExpiresMs(), s.ClockMs); level != 0 && key.GetExpiresMs() > s.ClockMs {
 			list = append(list, &v1.Alert{
@@ -188,6 +191,9 @@ func queueAlert(q WaitingQueue) *v1.Alert {
 		alert.Kind, alert.Title = "no_handler", fmt.Sprintf("No worker handles jobs of kind %s in queue %s.", strconv.Quote(q.Why.Job.GetKind()), name)
 	case bound[fsm.BoundNoLane] != nil:
 		alert.Kind, alert.Title = "no_lane", "No worker serves queue "+name+"."
+	case stuck && slices.ContainsFunc(q.Why.Constraints, func(c fsm.Constraint) bool { return c.Kind == fsm.BoundWorkerResource && tooSmall(c) }):
+		alert.Kind, alert.Title = "lane_too_small", "No worker has the memory and resources that the oldest job in queue "+name+" needs."
+		alert.Detail += " " + upperFirst(waitText(q.Why)) + "."
 	case stuck && bound[fsm.BoundLaneMemory] != nil:
 		alert.Kind, alert.Title = "lane_too_small", fmt.Sprintf("The oldest job in queue %s is too large for every lane: it needs %s, and the largest lane that serves it has %s.", name,
 			spacedMemory(bound[fsm.BoundLaneMemory].Value), spacedMemory(largestLane(q.Why)))

@@ -49,7 +49,7 @@ func isStuck(a *fsm.WhyAnswer) bool {
 // briefFirst are the constraints that hold a job whatever the lanes do, in the order in which they matter.
 var briefFirst = []fsm.ConstraintKind{
 	fsm.BoundQueuePaused, fsm.BoundScheduled, fsm.BoundNoLane, fsm.BoundNoHandler, fsm.BoundCoordinator, fsm.BoundQueueLimit, fsm.BoundUserQueueLimit,
-	fsm.BoundUserLimit,
+	fsm.BoundUserLimit, fsm.BoundHold,
 }
 
 func briefText(a *fsm.WhyAnswer, c fsm.Constraint) string {
@@ -67,6 +67,8 @@ func briefText(a *fsm.WhyAnswer, c fsm.Constraint) string {
 			return fmt.Sprintf("coordinator is running job %d", c.Busy)
 		}
 		return "coordinator has jobs ahead"
+	case fsm.BoundHold:
+		return "a worker is making room for it"
 	case fsm.BoundQueueLimit:
 		return fmt.Sprintf("queue at its limit, %d of %d", c.Value, c.Most)
 	case fsm.BoundUserQueueLimit:
@@ -80,11 +82,18 @@ func briefLanes(a *fsm.WhyAnswer, bound map[fsm.ConstraintKind][]fsm.Constraint)
 	if memory := bound[fsm.BoundLaneMemory]; a.Lane == nil && len(memory) > 0 {
 		return "no lane has " + spacedMemory(memory[0].Value)
 	}
+	if lacking := bound[fsm.BoundWorkerResource]; a.Lane == nil && len(lacking) > 0 {
+		return "no worker has " + amountText(lacking[0].Resource, lacking[0].Value)
+	}
 	lanes, kinds, words := make(map[*fsm.LaneName]bool), 0, ""
 	for _, k := range []struct {
 		kind fsm.ConstraintKind
 		word string
-	}{{fsm.BoundLaneFull, "full"}, {fsm.BoundLaneMemory, "low on memory"}, {fsm.BoundWorkerExcluded, "excluded"}, {fsm.BoundWorkerDraining, "draining"}} {
+	}{
+		{fsm.BoundLaneFull, "full"}, {fsm.BoundLaneMemory, "low on memory"}, {fsm.BoundWorkerResource, "low on resources"},
+		{fsm.BoundHeldForOther, "held for another job"}, {fsm.BoundWorkerBackoff, "backed off"}, {fsm.BoundWorkerExcluded, "excluded"},
+		{fsm.BoundWorkerDraining, "draining"},
+	} {
 		before := len(lanes)
 		for _, c := range bound[k.kind] {
 			lanes[c.Lane] = true

@@ -105,6 +105,12 @@ func words(c *logv1.Command) string {
 		return "delete queue " + name(op.DeleteQueue.GetName())
 	case *logv1.Command_SetSettings:
 		return "set the cluster's settings" + fields(op.SetSettings.GetSettings())
+	case *logv1.Command_SetUser:
+		verb := "set"
+		if op.SetUser.GetClear() {
+			verb = "replace"
+		}
+		return verb + " the settings of user " + name(op.SetUser.GetName()) + fields(op.SetUser.GetSettings())
 	case *logv1.Command_SetNode:
 		n := op.SetNode
 		return fmt.Sprintf("node %s has Raft address %s and API address %s, and supports format version %d", name(n.GetId()), name(n.GetRaftAddress()),
@@ -139,11 +145,16 @@ func unknown(c *logv1.Command) string {
 }
 
 func register(r *logv1.Register) string {
-	line := "register worker " + name(r.GetName())
+	line := "register worker " + name(r.GetName()) + about(", with resources ", r.GetResources())
+	if r.GetMemoryBytes() > 0 {
+		line += fmt.Sprintf(", with %d bytes of memory", r.GetMemoryBytes())
+	}
 	var lanes []string
 	for _, l := range r.GetLanes() {
 		text := strings.Join(each(l.GetChain(), name), ">") + ":" + strconv.FormatUint(uint64(l.GetSlots()), 10)
-		if l.GetMemoryBytes() > 0 {
+		if l.GetReservedBytes() > 0 {
+			text += fmt.Sprintf("@%d..%d", l.GetReservedBytes(), l.GetMemoryBytes())
+		} else if l.GetMemoryBytes() > 0 {
 			text += fmt.Sprintf("@%d", l.GetMemoryBytes())
 		}
 		lanes = append(lanes, text)

@@ -8,14 +8,13 @@ import (
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
-	"github.com/fairlane-scheduler/fairlane/scheduler"
 )
 
 // Why a job is where it is. It is made of what the machine answered and of nothing else: equal at the same index on every node.
 func Why(a *fsm.WhyAnswer) *v1.WhyResponse {
 	out := &v1.WhyResponse{
 		Id: a.Job.GetId(), User: a.Job.GetUser(), State: v1.JobState(a.Job.GetState()), Index: a.Index, ClockMs: a.ClockMs,
-		Summary: summaryText(a), Lane: laneAnswer(a.Lane), StepsDropped: a.Steps.GetDropped(),
+		Summary: summaryText(a), Lane: laneAnswer(a.Lane), StepsDropped: a.Steps.GetDropped(), Estimated: a.Estimated,
 	}
 	for _, line := range a.Lines {
 		out.Lines = append(out.Lines, lineAnswer(line))
@@ -24,13 +23,13 @@ func Why(a *fsm.WhyAnswer) *v1.WhyResponse {
 		out.Constraints = append(out.Constraints, &v1.Constraint{
 			Kind: v1.ConstraintKind(c.Kind), Queue: c.Queue, User: c.User, Lane: laneAnswer(c.Lane), Value: c.Value, Most: c.Most, UntilMs: c.UntilMs,
 			Text: constraintText(a, c), Coordinator: c.Coordinator, BusyJob: uint64(c.Busy), HeadJob: uint64(c.Head), More: c.More,
-			JobKind: c.JobKind,
+			JobKind: c.JobKind, Resource: c.Resource,
 		})
 	}
 	for _, c := range a.Start {
 		out.Start = append(out.Start, &v1.Change{
 			Kind: v1.ChangeKind(c.Kind), Queue: c.Queue, User: c.User, Value: c.Value, UntilMs: c.UntilMs, Text: changeText(a, c),
-			Coordinator: c.Coordinator, More: c.More, JobKind: c.JobKind,
+			Coordinator: c.Coordinator, More: c.More, JobKind: c.JobKind, Resource: c.Resource,
 		})
 	}
 	for i, step := range a.Steps.GetSteps() {
@@ -63,9 +62,9 @@ func summaryText(a *fsm.WhyAnswer) string {
 	at := instantText(job.GetFinishedMs(), a.ClockMs)
 	switch job.GetState() {
 	case logv1.State_STATE_SCHEDULED:
-		return scheduledText(a)
+		return scheduledText(a) + notesText(a)
 	case logv1.State_STATE_PENDING:
-		return pendingText(a)
+		return pendingText(a) + notesText(a)
 	case logv1.State_STATE_RUNNING:
 		return fmt.Sprintf("Job %d is running on worker %s lane %d (attempt %d). It has run for %s, since %s.", job.GetId(), job.GetWorker(), job.GetLane(),
 			job.GetAttempt(), spanText(a.ClockMs-job.GetStartedMs()), instantText(job.GetStartedMs(), a.ClockMs))
@@ -114,7 +113,7 @@ func endText(a *fsm.WhyAnswer) string {
 	for i := len(steps) - 1; i >= 0; i-- {
 		switch steps[i].GetKind() {
 		case logv1.StepKind_STEP_KIND_FAILED, logv1.StepKind_STEP_KIND_DISCARDED, logv1.StepKind_STEP_KIND_LEASE_ENDED,
-			logv1.StepKind_STEP_KIND_RUN_LIMIT, logv1.StepKind_STEP_KIND_WORKER_GONE:
+			logv1.StepKind_STEP_KIND_RUN_LIMIT, logv1.StepKind_STEP_KIND_WORKER_GONE, logv1.StepKind_STEP_KIND_EXPIRED:
 			return ": " + stepText(a, i, steps[i])
 		}
 	}
@@ -179,6 +178,8 @@ func stepText(a *fsm.WhyAnswer, i int, step *logv1.Step) string {
 		return retriedText(a, i) + byText(step.GetBy())
 	case logv1.StepKind_STEP_KIND_FIRED:
 		return firedText(a, step)
+	case logv1.StepKind_STEP_KIND_EXPIRED:
+		return "expired, because no further attempt could start before its deadline (start_within)"
 	}
 	return "a step that this version does not recognize (" + ruleName(step.GetKind()) + ")"
 }
@@ -249,13 +250,22 @@ func constraintText(a *fsm.WhyAnswer, c fsm.Constraint) string {
 		return behindText(a, c)
 	case fsm.BoundCoordinator:
 		return sequenceText(c)
+	case fsm.BoundWorkerResource:
+		return resourceText(c)
+	case fsm.BoundHeldForOther:
+		return fmt.Sprintf("%s holds room for job %d, which smaller jobs have passed for too long", workerText(c.Lane), c.Head)
+	case fsm.BoundWorkerBackoff:
+		return backoffText(a, c)
+	case fsm.BoundHold:
+		return laneText(c.Lane) + " holds room for it and starts it as soon as it fits"
 	}
 	return fmt.Sprintf("a constraint that this version does not recognize (%d)", c.Kind)
 }
 
-// tooSmall: the lane has too little memory for the job even when it runs nothing.
+// tooSmall: the lane has too little memory or too few resources for the job even when the worker runs nothing.
 func tooSmall(c fsm.Constraint) bool {
-	return c.Kind == fsm.BoundLaneMemory && c.Lane != nil && uint64(c.Value) > c.Lane.Spec.GetMemoryBytes()
+	return c.Kind == fsm.BoundLaneMemory && c.Lane != nil && uint64(c.Value) > c.Lane.Spec.GetMemoryBytes() ||
+		c.Kind == fsm.BoundWorkerResource && c.Value > c.Idle
 }
 
 // behindText names the users when the jobs ahead are those of a line that is shown.
@@ -309,18 +319,17 @@ func changeText(a *fsm.WhyAnswer, c fsm.Change) string {
 		return fmt.Sprintf("raise the cluster's max_running_per_user to %d (fairlane cluster settings set max_running_per_user=%d), or wait for a job of %s to finish",
 			c.Value, c.Value, userText(c.User))
 	case fsm.ChangeAddLane:
-		room, example := "", c.Queue+":1"
-		if need := a.Job.GetMemoryBytes(); need > 0 {
-			memory := memoryText(int64(max(1<<10, scheduler.SizeOf(need).Bytes())))
-			room, example = " and has "+memory, example+"@"+memory
-		}
-		return fmt.Sprintf("start a worker with a lane that serves queue %s and %s%s, for example --lanes %s", c.Queue, userText(c.User), room, example)
+		return addLaneText(a.Job, c)
 	case fsm.ChangeAddHandler:
 		return fmt.Sprintf("start a worker that handles kind %q, with a lane that serves queue %s and %s", c.JobKind, c.Queue, userText(c.User))
 	case fsm.ChangeFreeSlot:
 		return countText(c.Value, "job", "jobs") + " on " + laneName(a.Lane) + " must finish"
 	case fsm.ChangeFreeMemory:
 		return memoryText(c.Value) + " more memory must become free in " + laneName(a.Lane)
+	case fsm.ChangeFreeResource:
+		return "another " + amountText(c.Resource, c.Value) + " must become free on " + workerText(a.Lane)
+	case fsm.ChangeHoldEnds:
+		return "the job for which " + workerText(a.Lane) + " holds room must start"
 	case fsm.ChangeClaimsAhead:
 		return laneName(a.Lane) + " must claim " + countText(c.Value, "other job", "other jobs") + " first"
 	case fsm.ChangeCoordinator:
@@ -336,17 +345,20 @@ func changeText(a *fsm.WhyAnswer, c fsm.Change) string {
 // laneBound kinds bind in one lane; the others in all of them.
 var laneBound = map[fsm.ConstraintKind]bool{
 	fsm.BoundLaneFull: true, fsm.BoundLaneMemory: true, fsm.BoundWorkerExcluded: true, fsm.BoundWorkerDraining: true,
+	fsm.BoundWorkerResource: true, fsm.BoundHeldForOther: true, fsm.BoundWorkerBackoff: true,
 }
 
 // waitText says in a few words what a pending job waits for. What binds everywhere hides what binds in
 // single lanes, and many lanes are counted, not named.
 func waitText(a *fsm.WhyAnswer) string {
-	var everywhere, behind []string
+	var everywhere, behind, held []string
 	var inLanes []fsm.Constraint
 	for _, c := range helpful(a) {
 		switch {
 		case laneBound[c.Kind]:
 			inLanes = append(inLanes, c)
+		case c.Kind == fsm.BoundHold:
+			held = append(held, constraintText(a, c))
 		case c.Kind == fsm.BoundBehind:
 			behind = append(behind, constraintText(a, c))
 		default:
@@ -360,7 +372,7 @@ func waitText(a *fsm.WhyAnswer) string {
 	if len(behind) > 0 {
 		parts = append(parts, behind[0])
 	}
-	return strings.Join(parts, ", and ")
+	return strings.Join(append(parts, held...), ", and ")
 }
 
 // helpful leaves out constraints for whose end it makes no sense to wait: those of a lane that is too
@@ -382,8 +394,9 @@ func helpful(a *fsm.WhyAnswer) (list []fsm.Constraint) {
 
 // laneSummary says how many lanes or workers bind for each reason, or what the only one does.
 func laneSummary(a *fsm.WhyAnswer, inLanes []fsm.Constraint) (parts []string) {
-	memory := "lanes have too little free memory"
+	memory, resources := "lanes have too little free memory", "lanes lack free memory or resources of their workers"
 	if a.Lane == nil {
+		resources = "lanes belong to workers with less memory or fewer resources than the job needs"
 		memory = "lanes have less total memory than the job needs, and no other lane serves it"
 	}
 	for _, k := range []struct {
@@ -392,17 +405,21 @@ func laneSummary(a *fsm.WhyAnswer, inLanes []fsm.Constraint) (parts []string) {
 	}{
 		{fsm.BoundLaneFull, "lanes are full"},
 		{fsm.BoundLaneMemory, memory},
+		{fsm.BoundWorkerResource, resources},
+		{fsm.BoundHeldForOther, "lanes belong to workers that hold room for other jobs"},
+		{fsm.BoundWorkerBackoff, "lanes belong to workers that are backed off after failing such jobs"},
 		{fsm.BoundWorkerExcluded, "lanes belong to workers that failed or lost this job"},
 		{fsm.BoundWorkerDraining, "lanes belong to draining workers"},
 	} {
 		var texts []string
+		lanes := make(map[*fsm.LaneName]bool) // one can lack several resources
 		for _, c := range inLanes {
 			if c.Kind == k.kind {
-				texts = append(texts, constraintText(a, c))
+				texts, lanes[c.Lane] = append(texts, constraintText(a, c)), true
 			}
 		}
-		if len(texts) > 1 {
-			texts = []string{fmt.Sprintf("%d %s", len(texts), k.many)}
+		if len(lanes) > 1 {
+			texts = []string{fmt.Sprintf("%d %s", len(lanes), k.many)}
 		}
 		parts = append(parts, texts...)
 	}
