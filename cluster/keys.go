@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"context"
 	"errors"
 	"io/fs"
 	"os"
@@ -19,20 +20,26 @@ const KeyRules = 7
 // keyWatches are told when keys change.
 type keyWatches struct {
 	mu   sync.Mutex
-	list []*func()
+	list []*func(names []string, all bool)
 }
 
-func (k *keyWatches) tell() {
+func (k *keyWatches) tell(names []string, all bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	for _, changed := range k.list {
-		(*changed)()
+		(*changed)(names, all)
 	}
 }
 
 // WatchKeys calls changed whenever a key or the setting auth has changed in this node's own state, before anybody hears of it. The log waits meanwhile, so
 // changed must be quick. It may look at the state. stop ends it.
 func (n *Node) WatchKeys(changed func()) (stop func()) {
+	return n.WatchKeyNames(func([]string, bool) { changed() })
+}
+
+// WatchKeyNames is WatchKeys with the names of the keys that changed, which are valid only during
+// the call. If all is true, any key may have changed, as after a snapshot.
+func (n *Node) WatchKeyNames(changed func(names []string, all bool)) (stop func()) {
 	k, entry := &n.machine.keyWatches, &changed
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -40,7 +47,7 @@ func (n *Node) WatchKeys(changed func()) (stop func()) {
 	return func() {
 		k.mu.Lock()
 		defer k.mu.Unlock()
-		k.list = slices.DeleteFunc(k.list, func(one *func()) bool { return one == entry })
+		k.list = slices.DeleteFunc(k.list, func(one *func([]string, bool)) bool { return one == entry })
 	}
 }
 
@@ -72,7 +79,7 @@ func (n *Node) noteStrict() {
 	changed := make(chan struct{}, 1)
 	defer n.WatchKeys(func() { poke(changed) })()
 	noted := n.strict.Swap(false)
-	n.machine.keyWatches.tell()
+	n.machine.keyWatches.tell(nil, false)
 	for {
 		select {
 		case <-changed:
@@ -103,6 +110,16 @@ func (n *Node) noteStrict() {
 func (n *Node) HasKeys() bool {
 	l := n.leading.Load()
 	return l != nil && l.rules.Load() >= KeyRules
+}
+
+// AwaitKeyRules returns the error that storing this key would get because of the cluster's format
+// version: a *RulesError, or ErrNotLeader.
+func (n *Node) AwaitKeyRules(ctx context.Context, key *logv1.ApiKey) error {
+	l := n.leading.Load()
+	if l == nil {
+		return ErrNotLeader
+	}
+	return l.awaitRules(ctx, fsm.Needs(&logv1.Command{Op: &logv1.Command_PutKey{PutKey: &logv1.PutKey{Key: key}}}))
 }
 
 // youngIndex is above what the log of a cluster has when it gets its id, and below that of one that lived before clusters had ids.

@@ -115,7 +115,8 @@ func NewHandler(node *cluster.Node, cfg Config) (handler http.Handler, release f
 	s.keyless = &auth.Keyless{Log: s.log}
 	s.failures = failures.New(node.Insight)
 	s.keys = auth.NewKeyring(ctx, node.ID(), node, s.learnKeys)
-	unwatch := node.WatchKeys(s.keys.Change)
+	unwatch := node.WatchKeyNames(s.keys.Change)
+	s.keys.Change(nil, true) // only now, so that no change falls between the read and the watch
 	var follower sync.WaitGroup
 	follower.Go(s.keys.Watch)
 	follower.Go(func() { s.failures.Follow(ctx) })

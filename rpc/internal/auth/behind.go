@@ -19,14 +19,14 @@ func (g *Guard) awaitKeys(r *http.Request, from *origin, need Right) *connect.Er
 	if from.socket != nil || g.Keys.state.CaughtUp() {
 		return nil
 	}
-	keys := g.Keys.current()
+	keys := g.Keys.ring
 	p, presented := g.presented(r, from, keys)
 	switch {
 	case !presented:
 		return nil
 	case p != nil && !p.over(time.Now().UnixMilli()) && g.permits(&p.caller, need):
 		return nil
-	case p == nil && need.Diagnostic && keys.auth == logv1.Auth_AUTH_OFF && g.permits(stranger, need):
+	case p == nil && need.Diagnostic && keys.mode() == logv1.Auth_AUTH_OFF && g.permits(stranger, need):
 		return nil
 	}
 	err := g.Keys.seek(r.Context(), true)
@@ -41,17 +41,18 @@ func (g *Guard) presented(r *http.Request, from *origin, keys *ring) (*proof, bo
 	shown, name := certified(g.Certs, from.tlsOf(r))
 	if from.inside || shown != nil && shown.Roles == access.Node {
 		name = ReadCaller(r.Header.Get(CallerHeader)).Name
-		return keys.byName[name], isKeyName(name)
+		return keys.ofName(name), isKeyName(name)
 	}
 	secret, found := shownSecret(r.Header)
 	if !found {
 		secret, found = g.sessionOf(r)
 	}
 	if hash, why := HashOf(secret); why == "" {
-		return keys.bySecret[hash], true
+		p, _ := keys.ofSecret(hash)
+		return p, true
 	}
 	if name != "" {
-		return keys.byName[name], true
+		return keys.ofName(name), true
 	}
 	if !found { // The name of the session cookie depends on the cluster ID, which may be unknown.
 		for _, cookie := range r.Cookies() {

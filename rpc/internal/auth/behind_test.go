@@ -52,11 +52,11 @@ func TestKeysAtANodeThatIsBehind(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			g := &Guard{Node: "n", Cookie: func() string { return "session" }}
 			hold := func(p *proof) {
-				r := &ring{change: g.Keys.changes.Load(), auth: logv1.Auth_AUTH_OFF}
+				r := g.Keys.ring
+				r.auth = logv1.Auth_AUTH_OFF
 				if p != nil {
-					r.bySecret, r.byName = map[Digest]*proof{access.Hash(secret): p}, map[string]*proof{"w": p}
+					r.bySecret, r.byName = map[Digest]*proof{access.Hash(secret): p}, map[string]heldKey{"w": {own: p}}
 				}
-				g.Keys.now.Store(r)
 			}
 			g.Keys = NewKeyring(t.Context(), "n", stateStub{c.caughtUp}, func(context.Context) error {
 				if c.slow {

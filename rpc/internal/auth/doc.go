@@ -1,7 +1,7 @@
 // Package auth identifies the caller of a request and decides whether it may call the method.
 //
 // [Guard] runs before anything of a request is decoded. It identifies a caller by the secret of an
-// API key (keyring.go), a browser session, a certificate (caller.go), or the socket in the data
+// API key (keyring.go, ring.go), a browser session, a certificate (caller.go), or the socket in the data
 // directory (socket.go). A forwarded request names its caller in a header, which is trusted only
 // from another node; the leader looks the key up again.
 //

@@ -134,7 +134,7 @@ func (g *Guard) identify(r *http.Request, from *origin, need Right) (*access.Cal
 	case shown != nil:
 		return shown, nil, nil
 	}
-	switch g.Keys.current().auth {
+	switch g.Keys.ring.mode() {
 	case logv1.Auth_AUTH_ON:
 		if g.Certs == nil && r.URL.Path == introducePath { // a node that joins has nothing to show
 			return stranger, nil, nil
@@ -158,7 +158,7 @@ func (g *Guard) forwarded(r *http.Request, told string) (*access.Caller, *KeyUse
 			return nil, nil, err
 		}
 		return &p.caller, p.use, nil
-	case c.Trusted && c.Name == "" && g.Keys.current().auth == logv1.Auth_AUTH_ON:
+	case c.Trusted && c.Name == "" && g.Keys.ring.mode() == logv1.Auth_AUTH_ON:
 		return nil, nil, rpcerr.New(rpcerr.NoKey)
 	}
 	return c, nil, nil
@@ -173,7 +173,7 @@ func (g *Guard) prove(r *http.Request, from *origin) (*proof, *connect.Error) {
 			return nil, nil
 		}
 	}
-	auth := g.Keys.current().auth
+	auth := g.Keys.ring.mode()
 	strict := auth != logv1.Auth_AUTH_OFF && from.socket == nil
 	hash, why := HashOf(secret)
 	if why == "" {

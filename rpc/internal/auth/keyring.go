@@ -4,9 +4,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"errors"
-	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"connectrpc.com/connect"
@@ -34,30 +32,6 @@ const (
 // Digest of a secret, as the state has it.
 type Digest [sha256.Size]byte
 
-// proof is a valid secret of a key, or the key itself for those who are known by its name.
-type proof struct {
-	caller access.Caller
-	// expiresMs of the secret or of the key, whichever ends first; 0: never.
-	expiresMs int64
-	session   bool // of a browser
-	end       context.CancelCauseFunc
-	use       *KeyUse
-}
-
-func (p *proof) over(nowMs int64) bool { return p.expiresMs != 0 && nowMs >= p.expiresMs }
-
-// ring is all that a node knows of keys at one time. It never changes.
-type ring struct {
-	change   uint64 // of keyring.changes
-	auth     logv1.Auth
-	bySecret map[Digest]*proof
-	byName   map[string]*proof
-	// ended secrets, with the names of their keys.
-	ended map[Digest]string
-	// expiresMs is when the first secret ends; 0: none does.
-	expiresMs int64
-}
-
 // keyState is where keys lie. *cluster.Node has it.
 type keyState interface {
 	View(func(*fsm.Machine))
@@ -65,7 +39,7 @@ type keyState interface {
 	CaughtUp() bool
 }
 
-// Keyring knows the keys of this node's own state. Who looks one up takes no lock unless keys have changed.
+// Keyring knows the keys of this node's own state. It is safe for concurrent use.
 type Keyring struct {
 	life  context.Context
 	node  string // id
@@ -73,14 +47,13 @@ type Keyring struct {
 	// catchUp returns once the state holds everything that was decided before.
 	catchUp func(context.Context) error
 
-	now     atomic.Pointer[ring]
-	changes atomic.Uint64 // counts them; a ring of a former count is made anew
-	changed chan struct{} // told with each
+	ring    *ring
+	changed chan struct{} // tells Watch that the next expiry may be another one
 
-	mu      sync.Mutex // of who makes a ring
+	mu      sync.Mutex // orders refreshes, so that an older state never replaces a newer one
 	seeking struct {
 		sync.Mutex
-		unknown map[Digest]struct{} // in this ring; nil: none yet
+		unknown map[Digest]struct{} // since the last change; nil: none yet
 		next    *look
 		waiting int
 		running sync.WaitGroup
@@ -94,187 +67,69 @@ type look struct {
 	err  *connect.Error
 }
 
+// NewKeyring returns an empty keyring. Call Change to fill it.
 func NewKeyring(life context.Context, node string, state keyState, catchUp func(context.Context) error) *Keyring {
-	k := &Keyring{life: life, node: node, state: state, catchUp: catchUp, changed: make(chan struct{}, 1), pace: rate.NewLimiter(looksPerSecond, mostLooks)}
-	k.now.Store(&ring{})
-	k.Change()
-	return k
+	return &Keyring{
+		life: life, node: node, state: state, catchUp: catchUp, ring: newRing(), changed: make(chan struct{}, 1),
+		pace: rate.NewLimiter(looksPerSecond, mostLooks),
+	}
 }
 
-// Change is called when keys have changed, before anybody hears of it. So what ends with a key ends first, and is not told that its session has.
-func (k *Keyring) Change() {
-	k.changes.Add(1)
-	k.current()
+// Change reads the auth mode and the named keys from the state again, or all keys. It is called
+// before anybody hears of the change, so what ends with a key ends first, and is not told that its
+// session has. Its cost does not depend on the number of other keys.
+func (k *Keyring) Change(names []string, all bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	keys := make(map[string]*logv1.ApiKey, len(names)) // nil: the key is gone
+	if all {
+		k.ring.each(func(p *proof) { keys[p.caller.Name] = nil })
+	}
+	var mode logv1.Auth
+	k.state.View(func(m *fsm.Machine) {
+		mode = k.state.Auth(m)
+		for _, name := range names {
+			keys[name] = m.Key(name)
+		}
+		if all {
+			m.Keys("", func(key *logv1.ApiKey) bool {
+				keys[key.GetName()] = key
+				return true
+			})
+		}
+	})
+	k.ring.update(mode, keys, time.Now().UnixMilli())
+	k.seeking.Lock()
+	k.seeking.unknown = nil
+	k.seeking.Unlock()
 	select {
 	case k.changed <- struct{}{}:
 	default:
 	}
 }
 
-// current ring.
-func (k *Keyring) current() *ring {
-	if r := k.now.Load(); r.change == k.changes.Load() {
-		return r
-	}
-	return k.renew()
-}
-
-// Watch for changes and for keys that expire, so that streams end with them.
+// Watch for keys and secrets that expire, so that streams end with them.
 func (k *Keyring) Watch() {
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
 	defer k.seeking.running.Wait()
 	for {
-		if wait, expires := k.untilExpiry(); expires {
-			timer.Reset(wait)
+		due, nextMs := k.ring.expired(time.Now().UnixMilli())
+		if len(due) > 0 {
+			k.Change(due, false)
+		} else if nextMs != 0 {
+			timer.Reset(min(time.Hour, max(time.Millisecond, time.Until(time.UnixMilli(nextMs)))))
 		}
 		select {
 		case <-k.changed:
-			k.current()
 		case <-timer.C:
-			k.changes.Add(1)
-			k.current()
 		case <-k.life.Done():
 			return
 		}
 	}
 }
 
-func (k *Keyring) untilExpiry() (wait time.Duration, expires bool) {
-	at := k.current().expiresMs
-	return min(time.Hour, max(time.Millisecond, time.Until(time.UnixMilli(at)))), at != 0
-}
-
-// renew the ring from the state. What is no longer valid ends, with the streams and the waiting calls that began with it.
-func (k *Keyring) renew() *ring {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	former, change := k.now.Load(), k.changes.Load()
-	if former.change == change {
-		return former // somebody else did
-	}
-	var keys []*logv1.ApiKey
-	next := &ring{change: change}
-	k.state.View(func(m *fsm.Machine) {
-		next.auth = k.state.Auth(m)
-		m.Keys("", func(key *logv1.ApiKey) bool {
-			keys = append(keys, key)
-			return true
-		})
-	})
-	next.byName, next.bySecret, next.ended = make(map[string]*proof, len(keys)), make(map[Digest]*proof, len(keys)), make(map[Digest]string)
-	now := time.Now().UnixMilli()
-	for _, key := range keys {
-		own := newProof(former.byName[key.GetName()], key, key.GetExpiresMs(), nil)
-		if own.over(now) {
-			for _, secret := range key.GetSecrets() {
-				next.remember(Digest(secret.GetHash()), key.GetName())
-			}
-			continue
-		}
-		next.byName[key.GetName()] = own
-		next.expects(own.expiresMs)
-		for _, secret := range key.GetSecrets() {
-			hash := Digest(secret.GetHash())
-			expires := secret.GetExpiresMs()
-			if at := key.GetExpiresMs(); at != 0 && (expires == 0 || at < expires) {
-				expires = at
-			}
-			p := newProof(former.bySecret[hash], key, expires, own.use)
-			if p.over(now) {
-				next.remember(hash, key.GetName())
-				continue
-			}
-			p.session = secret.GetSession()
-			next.bySecret[hash] = p
-			next.expects(expires)
-		}
-	}
-	for hash, name := range former.ended {
-		next.remember(hash, name)
-	}
-	for hash, p := range former.bySecret {
-		if next.bySecret[hash] == nil {
-			next.remember(hash, p.caller.Name)
-		}
-	}
-	k.now.Store(next)
-	k.seeking.Lock()
-	k.seeking.unknown = nil
-	k.seeking.Unlock()
-	for hash, p := range former.bySecret {
-		p.endUnless(next.bySecret[hash])
-	}
-	for name, p := range former.byName {
-		p.endUnless(next.byName[name])
-	}
-	return next
-}
-
-func (r *ring) expects(expiresMs int64) {
-	if expiresMs != 0 && (r.expiresMs == 0 || expiresMs < r.expiresMs) {
-		r.expiresMs = expiresMs
-	}
-}
-
-func (r *ring) remember(hash Digest, name string) {
-	if r.bySecret[hash] == nil && len(r.ended) < maxEnded {
-		r.ended[hash] = name
-	}
-}
-
-// newProof of a key. What began with the former one goes on with this one, unless the key may do less now. use is that of the key; nil: this is the key
-// itself.
-func newProof(former *proof, key *logv1.ApiKey, expiresMs int64, use *KeyUse) *proof {
-	p := &proof{caller: access.Caller{Name: key.GetName(), Key: key}, expiresMs: expiresMs, use: use}
-	for _, role := range key.GetRoles() {
-		p.caller.Roles |= access.Role(1) << (role - logv1.Role_ROLE_VIEWER)
-	}
-	if former != nil && !narrowed(former.caller.Key, key) {
-		p.caller.Life, p.end = former.caller.Life, former.end
-	} else {
-		p.caller.Life, p.end = context.WithCancelCause(context.Background())
-	}
-	if use == nil {
-		if former != nil {
-			p.use = former.use
-		} else {
-			p.use = newKeyUse()
-		}
-		p.use.limit(key)
-	}
-	return p
-}
-
-// endUnless another proof goes on where this one ends.
-func (p *proof) endUnless(next *proof) {
-	if next == nil || next.caller.Life != p.caller.Life {
-		p.end(&endOfKey{p.caller.Name})
-	}
-}
-
 func KeyEnded(name string) *connect.Error { return rpcerr.New(rpcerr.KeyEnded, "key", name) }
-
-// narrowed tells whether a key may do less than before.
-func narrowed(before, now *logv1.ApiKey) bool {
-	if before == now {
-		return false
-	}
-	lost := func(before, now []string) bool { // empty: every one
-		return len(now) > 0 && (len(before) == 0 || slices.ContainsFunc(before, func(one string) bool { return !slices.Contains(now, one) }))
-	}
-	switch {
-	case before.GetCreatedMs() != now.GetCreatedMs(): // another key of the same name
-		return true
-	case slices.ContainsFunc(before.GetRoles(), func(one logv1.Role) bool { return !slices.Contains(now.GetRoles(), one) }):
-		return true
-	case before.GetAllUsers() != now.GetAllUsers():
-		return before.GetAllUsers()
-	case !now.GetAllUsers() && slices.ContainsFunc(before.GetUsers(), func(one string) bool { return !slices.Contains(now.GetUsers(), one) }):
-		return true
-	}
-	return lost(before.GetQueues(), now.GetQueues()) || lost(before.GetKinds(), now.GetKinds())
-}
 
 // find the proof of a secret; nil without an error: there is none. A key that this node does not know may have been made a moment ago at another node: then
 // the leader is asked, rarely, for all who wait. patient: wait for that; else the answer may be that there is no such key.
@@ -297,27 +152,27 @@ func (k *Keyring) find(ctx context.Context, hash Digest, patient bool) (*proof, 
 
 // known proof of a secret, or the error for one that has ended.
 func (k *Keyring) known(hash Digest) (*proof, *connect.Error) {
-	r := k.current()
-	if p := r.bySecret[hash]; p != nil {
+	p, ended := k.ring.ofSecret(hash)
+	if p != nil {
 		if p.over(time.Now().UnixMilli()) {
 			return nil, KeyEnded(p.caller.Name)
 		}
 		return p, nil
 	}
-	if name, ended := r.ended[hash]; ended {
-		return nil, KeyEnded(name)
+	if ended != "" {
+		return nil, KeyEnded(ended)
 	}
 	return nil, nil
 }
 
 // named key that another node names, which may know it a moment earlier.
 func (k *Keyring) named(ctx context.Context, name string) (*proof, *connect.Error) {
-	p := k.current().byName[name]
+	p := k.ring.ofName(name)
 	if p == nil {
 		if err := k.seek(ctx, true); err != nil {
 			return nil, err
 		}
-		p = k.current().byName[name]
+		p = k.ring.ofName(name)
 	}
 	if p == nil || p.over(time.Now().UnixMilli()) {
 		return nil, KeyEnded(name)
@@ -392,7 +247,7 @@ func (k *Keyring) UseOf(c *access.Caller) *KeyUse {
 	if c == nil || c.Key == nil {
 		return nil
 	}
-	if p := k.current().byName[c.Name]; p != nil {
+	if p := k.ring.ofName(c.Name); p != nil {
 		return p.use
 	}
 	return nil
@@ -401,12 +256,12 @@ func (k *Keyring) UseOf(c *access.Caller) *KeyUse {
 // News are uses of keys that the leader does not know. told notes that it does.
 func (k *Keyring) News() (uses []*v1.KeyUse, told func()) {
 	var of []*KeyUse
-	for name, p := range k.current().byName {
+	k.ring.each(func(p *proof) {
 		last, before := p.use.lastMs.Load(), p.use.toldMs.Load()
 		if last != 0 && last-before >= repeatUseAfter.Milliseconds() && len(uses) < fsm.MaxKeyUses {
-			uses, of = append(uses, &v1.KeyUse{Name: name, AtMs: last}), append(of, p.use)
+			uses, of = append(uses, &v1.KeyUse{Name: p.caller.Name, AtMs: last}), append(of, p.use)
 		}
-	}
+	})
 	return uses, func() {
 		for i, use := range of {
 			use.toldMs.Store(uses[i].GetAtMs())
