@@ -41,7 +41,9 @@ func checkPutKey(r *v1.PutKeyRequest) error {
 	f.names("key.queues", key.GetQueues(), f.requiredQueue)
 	f.names("key.kinds", key.GetKinds(), func(field, kind string) { f.requiredText(field, kind, fsm.MaxTextBytes, "each entry is a job kind") })
 	has := func(role v1.Role) bool { return slices.Contains(key.GetRoles(), role) }
-	f.check(len(key.GetUsers()) != 0 || !has(v1.Role_ROLE_WORKER) || !has(v1.Role_ROLE_VIEWER) && !has(v1.Role_ROLE_CLIENT), "key.users", "missing",
+	f.keyPrefix(key)
+	f.keyQuota(key.GetQuota())
+	f.check(len(key.GetUsers()) != 0 || key.GetPrefix() != "" || !has(v1.Role_ROLE_WORKER) || !has(v1.Role_ROLE_VIEWER) && !has(v1.Role_ROLE_CLIENT), "key.users", "missing",
 		`list the users, or "*" for all users: without any, a worker would get every job, and a client or viewer would see almost none`)
 	f.between("key.max_slots", key.GetMaxSlots(), 0, math.MaxInt32, "slots (0 means no limit)")
 	f.between("key.calls_per_second", key.GetCallsPerSecond(), -1, math.MaxInt32, "calls (0 means the default limit, -1 means unlimited)")
@@ -108,6 +110,7 @@ func (s *server) putKey(ctx context.Context, r *v1.PutKeyRequest) (*v1.PutKeyRes
 		}
 		return &v1.PutKeyResponse{
 			Key: s.keyAnswer(result.GetKey().GetKey()), Secret: secret, Created: result.GetKey().GetCreated(), Position: positionOf(result),
+			Warnings: keyWarnings(r.GetKey()),
 		}, nil
 	}
 }
@@ -117,12 +120,16 @@ func (s *server) tryPutKey(ctx context.Context, key *logv1.ApiKey, r *v1.PutKeyR
 	if err := s.freshen(ctx); err != nil {
 		return nil, err
 	}
+	// Clients rely on a dry run to learn whether every node supports a prefix and quotas.
+	if err := s.node.AwaitKeyRules(ctx, key); err != nil {
+		return nil, err
+	}
 	old := s.lookKey(key.GetName())
 	if old != nil && r.GetCreateOnly() {
 		return nil, rpcerr.New(rpcerr.KeyExists, "key", key.GetName())
 	}
 	key.Secrets, key.CreatedMs, key.CreatedBy, key.LastUsedMs = old.GetSecrets(), old.GetCreatedMs(), old.GetCreatedBy(), old.GetLastUsedMs()
-	out := &v1.PutKeyResponse{Key: s.keyAnswer(key), Created: old == nil}
+	out := &v1.PutKeyResponse{Key: s.keyAnswer(key), Created: old == nil, Warnings: keyWarnings(r.GetKey())}
 	if put := (&logv1.PutKey{}); r.GetSecretSha256() != "" {
 		if s.replaceSecret(put, old, r.GetSecretSha256(), formerTime); put.FormerExpiresMs != 0 {
 			out.Key.Secrets = append(out.Key.Secrets, &v1.KeySecret{})
@@ -316,11 +323,12 @@ func useKeysResponse(*v1.UseKeysRequest, *logv1.Result) (*v1.UseKeysResponse, er
 }
 
 // keyFrom a checked request: rights alone. Where users are left out, a client acts as the user of its key's name, a worker gets every user's jobs, and
-// a viewer sees no job whole.
+// a viewer sees no job whole. With a prefix, each of them acts for all users with that prefix.
 func keyFrom(key *v1.Key) *logv1.ApiKey {
 	out := &logv1.ApiKey{
 		Name: key.GetName(), Queues: namesFrom(key.GetQueues()), Kinds: namesFrom(key.GetKinds()), MaxSlots: key.GetMaxSlots(),
 		CallsPerSecond: key.GetCallsPerSecond(), ExpiresMs: key.GetExpiresMs(), Description: key.GetDescription(), Group: key.GetGroup(),
+		Prefix: key.GetPrefix(), Quota: quotaFrom(key.GetQuota()),
 	}
 	var roles access.Role
 	for _, role := range key.GetRoles() {
@@ -329,7 +337,7 @@ func keyFrom(key *v1.Key) *logv1.ApiKey {
 	}
 	slices.Sort(out.Roles)
 	switch {
-	case slices.Contains(key.GetUsers(), everyUser):
+	case slices.Contains(key.GetUsers(), everyUser), len(key.GetUsers()) == 0 && key.GetPrefix() != "":
 		out.AllUsers = true
 	case len(key.GetUsers()) > 0:
 		out.Users = namesFrom(key.GetUsers())
@@ -354,6 +362,7 @@ func (s *server) keyAnswer(key *logv1.ApiKey) *v1.Key {
 		Name: key.GetName(), Users: key.GetUsers(), Queues: key.GetQueues(), Kinds: key.GetKinds(), MaxSlots: key.GetMaxSlots(),
 		CallsPerSecond: key.GetCallsPerSecond(), ExpiresMs: key.GetExpiresMs(), Description: key.GetDescription(), Group: key.GetGroup(),
 		CreatedMs: key.GetCreatedMs(), CreatedBy: key.GetCreatedBy(), LastUsedMs: key.GetLastUsedMs(),
+		Prefix: key.GetPrefix(), Quota: quotaAnswer(key.GetQuota()),
 	}
 	if key.GetAllUsers() {
 		out.Users = []string{everyUser}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/input"
+	"github.com/fairlane-scheduler/fairlane/fsm"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
@@ -35,17 +37,19 @@ type keyField struct {
 }
 
 // keyFields in the order in which they are shown.
-var keyFields = []keyField{
+var keyFields = slices.Concat([]keyField{
 	{"roles", func(k *fairlanev1.Key) string { return rolesText(k.GetRoles()) }},
+	{"prefix", (*fairlanev1.Key).GetPrefix},
 	{"users", func(k *fairlanev1.Key) string { return strings.Join(k.GetUsers(), ", ") }},
 	{"queues", func(k *fairlanev1.Key) string { return strings.Join(k.GetQueues(), ", ") }},
 	{"kinds", func(k *fairlanev1.Key) string { return strings.Join(k.GetKinds(), ", ") }},
 	{"max_slots", func(k *fairlanev1.Key) string { return numberOrNone(k.GetMaxSlots()) }},
+}, quotaFields(), []keyField{
 	{"calls_per_second", func(k *fairlanev1.Key) string { return numberOrNone(k.GetCallsPerSecond()) }},
 	{"expires", func(k *fairlanev1.Key) string { return instant(k.GetExpiresMs()) }},
 	{"description", func(k *fairlanev1.Key) string { return k.GetDescription() }},
 	{"group", func(k *fairlanev1.Key) string { return k.GetGroup() }},
-}
+})
 
 func numberOrNone(n int64) string {
 	if n == 0 {
@@ -101,21 +105,48 @@ func parseExpiry(text string, now time.Time) (int64, error) {
 
 // keyFlags are what create and set say of a key.
 type keyFlags struct {
-	roles, users, queues, kinds []string
-	maxSlots, callsPerSecond    int64
-	expires, description        string
+	roles, users, queues, kinds  []string
+	maxSlots, callsPerSecond     int64
+	prefix, expires, description string
 }
 
 func (f *keyFlags) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.StringSliceVar(&f.roles, "role", nil, "one or more `roles`: viewer, client, worker, operator or admin")
 	flags.StringSliceVar(&f.users, "user", nil, "`users` whose jobs the key may enqueue, see or run, or \"*\" for all users")
-	flags.StringSliceVar(&f.queues, "queue", nil, "`queues` in which the key may enqueue and claim jobs (a new key defaults to all)")
-	flags.StringSliceVar(&f.kinds, "kind", nil, "`kinds` of jobs that the key may enqueue and claim (a new key defaults to all)")
+	flags.StringVar(&f.prefix, "prefix", "", "limit the key to the queues, users, schedules, coordinators and workers whose names start with this `text`, such as shop_")
+	flags.StringSliceVar(&f.queues, "queue", nil, "`queues` whose jobs the key may enqueue, see, change or run (a new key defaults to all)")
+	flags.StringSliceVar(&f.kinds, "kind", nil, "`kinds` of jobs that the key may enqueue, see, change or run (a new key defaults to all)")
 	flags.Int64Var(&f.maxSlots, "max-slots", 0, "maximum total slots across the key's workers; 0 means no limit")
+	for _, q := range keyQuotas {
+		flags.String(q.flag(), "", q.usage+"; 0 means no limit")
+	}
 	flags.Int64Var(&f.callsPerSecond, "calls-per-second", 0, "rate limit per node, in requests per second; -1 means no limit, and 0 uses the role's default: 500 for viewer, 2000 for client, 5000 for worker, and no limit for operator or admin")
 	flags.StringVar(&f.expires, "expires", "", "`expiry` of the key: a duration (90d), a time (2027-06-30) or never (a new key defaults to never)")
 	flags.StringVar(&f.description, "description", "", "`text` that describes what the key is for")
+}
+
+// anyGiven reports whether a flag that describes a key is set.
+func (f *keyFlags) anyGiven(cmd *cobra.Command) bool {
+	given := cmd.Flags().Changed
+	return slices.ContainsFunc([]string{"role", "prefix", "user", "queue", "kind", "max-slots", "calls-per-second", "expires", "description"}, given) ||
+		slices.ContainsFunc(keyQuotas, func(q keyQuota) bool { return given(q.flag()) })
+}
+
+// refuseEmpty returns an error for a restriction that is given without a value.
+func (f *keyFlags) refuseEmpty(cmd *cobra.Command) error {
+	for _, one := range []struct {
+		flag, field string
+		values      []string
+	}{
+		{"prefix", "prefix", []string{f.prefix}}, {"user", "users", f.users}, {"queue", "queues", f.queues}, {"kind", "kinds", f.kinds},
+		{"expires", "expires", []string{f.expires}},
+	} {
+		if cmd.Flags().Changed(one.flag) && (len(one.values) == 0 || slices.Contains(one.values, "")) {
+			return usagef("--%s has an empty value, perhaps from an unset environment variable: specify a value, or omit --%s %s", one.flag, one.flag, whenOmitted[one.field])
+		}
+	}
+	return nil
 }
 
 // apply what the flags say to a key, and nothing else.
@@ -134,10 +165,18 @@ func (f *keyFlags) apply(cmd *cobra.Command, k *fairlanev1.Key) (err error) {
 			return usagef("--expires %q: %w", f.expires, err)
 		}
 	}
+	for _, q := range keyQuotas {
+		if text := cmd.Flag(q.flag()).Value.String(); given(q.flag()) {
+			if err := q.set(k, text); err != nil {
+				return usagef("--%s %q: %w", q.flag(), text, err)
+			}
+		}
+	}
 	for _, one := range []struct {
 		flag string
 		set  func()
 	}{
+		{"prefix", func() { k.Prefix = f.prefix }},
 		{"user", func() { k.Users = list(f.users) }},
 		{"queue", func() { k.Queues = list(f.queues) }},
 		{"kind", func() { k.Kinds = list(f.kinds) }},
@@ -165,26 +204,39 @@ A worker runs jobs. An operator can see and change all jobs, queues, schedules a
 is an operator who can also manage keys. Without --user, a client acts as the user with the same
 name as the key, and a worker receives the jobs of all users.
 
+With --prefix, a key uses and sees only names that start with the prefix, and without --user it acts
+for all users that have it. Quotas such as --max-jobs limit what the key can hold across all of its
+users. Restrictions and quotas have no effect on an operator or admin key. An empty value, such as
+--queue "", is refused.
+
 To create a cluster's first admin key, or to replace a lost one, run this command with --data on a
 node's machine.`,
 		Example: `  fairlane key create ops --role admin --data /var/lib/fairlane
   FAIRLANE_API_KEY=$(fairlane key create web --role client --user '*') ./web
-  fairlane key create volunteer-7 --role worker --queue images --max-slots 2 --expires 90d`,
+  fairlane key create volunteer-7 --role worker --queue images --max-slots 2 --expires 90d
+  fairlane key create shop --role client --prefix shop_ --max-jobs 10000 --max-bytes 64MiB`,
 	}
 	f.add(create)
 	create.RunE = func(cmd *cobra.Command, args []string) error {
 		key := &fairlanev1.Key{Name: args[0]}
-		if err := f.apply(cmd, key); err != nil {
+		if err := cmp.Or(f.refuseEmpty(cmd), f.apply(cmd, key)); err != nil {
 			return err
 		}
 		if len(key.GetRoles()) == 0 {
 			return usagef("%s: --role is not set: %s", cmd.CommandPath(), wantRole)
 		}
+		put := &fairlanev1.PutKeyRequest{Key: key, CreateOnly: true}
+		if err := a.checkKeySupported(cmd.Context(), put); err != nil {
+			return a.aboutFirstKey(err)
+		}
 		res, err := callOnce(cmd.Context(), a, keysOf, func(ctx context.Context, c keyService) (*fairlanev1.PutKeyResponse, error) {
-			return c.PutKey(ctx, &fairlanev1.PutKeyRequest{Key: key, CreateOnly: true})
+			return c.PutKey(ctx, put)
 		})
 		if err != nil {
 			return a.aboutFirstKey(err)
+		}
+		for _, warning := range res.GetWarnings() {
+			a.note("warning: %s", warning)
 		}
 		return a.printSecret(res, res.GetSecret(), fmt.Sprintf("created key %s: %s", res.GetKey().GetName(), keyText(res.GetKey())))
 	}
@@ -225,10 +277,10 @@ func newKeyListCmd(a *app) *cobra.Command {
 				return a.aboutFirstKey(err)
 			}
 			return a.print(all, func(w io.Writer) {
-				row(w, "KEY", "ROLES", "USERS", "QUEUES", "MAX_SLOTS", "EXPIRES", "LAST_USED", "DESCRIPTION")
+				row(w, "KEY", "ROLES", "USERS", "QUEUES", "MAX_SLOTS", "EXPIRES", "LAST_USED", "PREFIX", "QUOTAS", "DESCRIPTION")
 				for _, k := range all.GetKeys() {
 					row(w, k.GetName(), rolesText(k.GetRoles()), strings.Join(k.GetUsers(), ", "), strings.Join(k.GetQueues(), ", "), numberOrNone(k.GetMaxSlots()),
-						instant(k.GetExpiresMs()), instant(k.GetLastUsedMs()), k.GetDescription())
+						instant(k.GetExpiresMs()), instant(k.GetLastUsedMs()), k.GetPrefix(), quotaText(k), k.GetDescription())
 				}
 			})
 		},
@@ -255,15 +307,37 @@ func (a *app) keyNames(ctx context.Context) (names []string, err error) {
 
 // keyNamed finds one key.
 func (a *app) keyNamed(ctx context.Context, name string) (*fairlanev1.Key, error) {
-	all, err := a.allKeys(ctx)
+	key, err := a.findKey(ctx, name)
+	if key == nil && err == nil {
+		err = rpcerr.New(rpcerr.UnknownKey, "key", name)
+	}
 	if err != nil {
 		return nil, a.aboutFirstKey(err)
 	}
-	i := slices.IndexFunc(all.GetKeys(), func(k *fairlanev1.Key) bool { return k.GetName() == name })
-	if i < 0 {
-		return nil, rpcerr.New(rpcerr.UnknownKey, "key", name)
+	return key, nil
+}
+
+// findKey returns a key, or nil if there is none. It reads one key, however many there are.
+func (a *app) findKey(ctx context.Context, name string) (*fairlanev1.Key, error) {
+	page, err := call(ctx, a, keysOf, keyService.ListKeys, &fairlanev1.ListKeysRequest{AfterName: keyNameBefore(name), Limit: 1})
+	if keys := page.GetKeys(); len(keys) > 0 && keys[0].GetName() == name {
+		return keys[0], nil
 	}
-	return all.GetKeys()[i], nil
+	return nil, err
+}
+
+// keyNameBefore returns the last valid key name that sorts before name, or "" if there is none or
+// name is invalid.
+func keyNameBefore(name string) string {
+	const alphabet = "-.0123456789_abcdefghijklmnopqrstuvwxyz"
+	if !fsm.ValidKeyName(name) {
+		return ""
+	}
+	head, last := name[:len(name)-1], strings.IndexByte(alphabet, name[len(name)-1])
+	if last == 0 {
+		return head
+	}
+	return head + alphabet[last-1:last] + strings.Repeat("z", fsm.MaxKeyNameBytes-len(name))
 }
 
 func newKeyGetCmd(a *app) *cobra.Command {
@@ -307,7 +381,8 @@ func newKeySetCmd(a *app) *cobra.Command {
 	set := &cobra.Command{
 		Use: "set NAME (--role ROLE | --queue QUEUE | ...)", Short: "Change a key's permissions without changing its secret", Args: cobra.ExactArgs(1),
 		Long: `Change the given fields of an API key, and leave the others unchanged. A list flag replaces the
-whole list; --queue "" clears it.
+whole list. An empty value, such as --queue "" or --prefix "", lifts that restriction, and the command
+says so on stderr.
 
 Removing a permission takes effect immediately, even for running workers. Restart a worker to give
 it an added permission.`,
@@ -316,7 +391,7 @@ it an added permission.`,
 	}
 	f.add(set)
 	set.RunE = func(cmd *cobra.Command, args []string) error {
-		if !slices.ContainsFunc([]string{"role", "user", "queue", "kind", "max-slots", "calls-per-second", "expires", "description"}, cmd.Flags().Changed) {
+		if !f.anyGiven(cmd) {
 			return usagef("%s: specify at least one flag to change", cmd.CommandPath())
 		}
 		if err := f.apply(cmd, &fairlanev1.Key{}); err != nil {
@@ -326,12 +401,19 @@ it an added permission.`,
 		if err != nil {
 			return err
 		}
-		if err := f.apply(cmd, key); err != nil {
+		put := &fairlanev1.PutKeyRequest{Key: proto.CloneOf(key)}
+		if err := f.apply(cmd, put.Key); err != nil {
 			return err
 		}
-		res, err := call(cmd.Context(), a, keysOf, keyService.PutKey, &fairlanev1.PutKeyRequest{Key: key})
+		if err := a.checkKeySupported(cmd.Context(), put); err != nil {
+			return err
+		}
+		res, err := call(cmd.Context(), a, keysOf, keyService.PutKey, put)
 		if err != nil {
 			return err
+		}
+		for _, warning := range append(lifted(key, res.GetKey(), "lifted"), res.GetWarnings()...) {
+			fmt.Fprintf(a.err, "warning: %s\n", warning) // also with -o json, whose result is only the key
 		}
 		return a.print(res.GetKey(), func(w io.Writer) { keyDetails(w, res.GetKey()) })
 	}

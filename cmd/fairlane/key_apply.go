@@ -31,13 +31,64 @@ type declaredKey struct {
 	Kinds          []string `toml:"kinds"`
 	MaxSlots       int64    `toml:"max_slots"`
 	CallsPerSecond int64    `toml:"calls_per_second"`
-	Expires        string   `toml:"expires"`
+	Prefix         *string  `toml:"prefix"`
+	Expires        *string  `toml:"expires"`
 	Description    string   `toml:"description"`
 	SHA256         string   `toml:"sha256"`
+
+	MaxJobs              int64 `toml:"max_jobs"`
+	MaxBytes             any   `toml:"max_bytes"` // a number, or a size in quotes
+	MaxIdempotencyKeys   int64 `toml:"max_idempotency_keys"`
+	MaxQueues            int64 `toml:"max_queues"`
+	MaxSchedules         int64 `toml:"max_schedules"`
+	MaxSessions          int64 `toml:"max_sessions"`
+	MaxUsers             int64 `toml:"max_users"`
+	MaxNewUsersPerMinute int64 `toml:"max_new_users_per_minute"`
+}
+
+// restrict copies the declared restrictions and quotas to a key, and reports the invalid ones.
+func (d *declaredKey) restrict(k *fairlanev1.Key, bad func(format string, args ...any)) {
+	for _, one := range []struct {
+		field string
+		empty bool
+	}{
+		{"prefix", d.Prefix != nil && *d.Prefix == ""}, {"users", d.Users != nil && len(d.Users) == 0},
+		{"queues", d.Queues != nil && len(d.Queues) == 0}, {"kinds", d.Kinds != nil && len(d.Kinds) == 0},
+		{"expires", d.Expires != nil && *d.Expires == ""},
+	} {
+		if one.empty {
+			bad("%s is empty: specify a value, or remove the line %s", one.field, whenOmitted[one.field])
+		}
+	}
+	k.Users, k.Queues, k.Kinds, k.MaxSlots, k.CallsPerSecond = d.Users, d.Queues, d.Kinds, d.MaxSlots, d.CallsPerSecond
+	if d.Prefix != nil {
+		k.Prefix = *d.Prefix
+	}
+	if d.Expires != nil {
+		var err error
+		k.ExpiresMs, err = parseExpiry(*d.Expires, time.Unix(0, 0))
+		if err != nil || k.ExpiresMs != 0 && k.ExpiresMs < time.Unix(0, 0).AddDate(10, 0, 0).UnixMilli() {
+			bad("expires = %q: expected a time such as 2027-06-30; a duration would restart with each apply", *d.Expires)
+		}
+	}
+	quotas := map[string]any{
+		"max_jobs": d.MaxJobs, "max_bytes": d.MaxBytes, "max_idempotency_keys": d.MaxIdempotencyKeys, "max_queues": d.MaxQueues,
+		"max_schedules": d.MaxSchedules, "max_sessions": d.MaxSessions, "max_users": d.MaxUsers, "max_new_users_per_minute": d.MaxNewUsersPerMinute,
+	}
+	for _, q := range keyQuotas {
+		if value := quotas[q.name]; value != nil {
+			if err := q.set(k, fmt.Sprint(value)); err != nil {
+				bad("%s = %#v: %w", q.name, value, err)
+			}
+		}
+	}
 }
 
 // declaredFields of a key, as a file has them.
-var declaredFields = []string{"name", "roles", "users", "queues", "kinds", "max_slots", "calls_per_second", "expires", "description", "sha256"}
+var declaredFields = []string{
+	"name", "roles", "prefix", "users", "queues", "kinds", "max_slots", "max_jobs", "max_bytes", "max_idempotency_keys", "max_queues", "max_schedules",
+	"max_sessions", "max_users", "max_new_users_per_minute", "calls_per_second", "expires", "description", "sha256",
+}
 
 func newKeyApplyCmd(a *app) *cobra.Command {
 	var p keyPlan
@@ -54,11 +105,15 @@ keys that already match are left unchanged.
   roles = ["client"]
   users = ["*"]
 
-Each key can also have queues, kinds, max_slots, calls_per_second, expires (a quoted time),
-description and sha256. The file never contains a secret. sha256 is the hexadecimal SHA-256 of a
-secret that you generated yourself: "flk_" followed by 43 letters and digits. For a new key without
-sha256, the cluster generates the secret, and the command prints the key's name and secret on one
-line of stdout. The secret cannot be shown again.
+Each key can also have prefix, queues, kinds, max_slots, calls_per_second, expires (a quoted time),
+description, sha256, and the quotas max_jobs, max_bytes (such as "64MiB"), max_idempotency_keys,
+max_queues, max_schedules, max_sessions, max_users and max_new_users_per_minute. An empty
+restriction, such as queues = [], is refused: omit it to allow everything.
+
+The file never contains a secret. sha256 is the hexadecimal SHA-256 of a secret that you generated
+yourself: "flk_" followed by 43 letters and digits. For a new key without sha256, the cluster
+generates the secret, and the command prints the key's name and secret on one line of stdout. The
+secret cannot be shown again.
 
 The command first shows the keys that it will add (+), change (~) and revoke (-), and asks for
 confirmation. If stdin is not a terminal, --yes is required. --prune revokes the keys in the file's
@@ -107,16 +162,18 @@ type keyPlan struct {
 	Applied int        `json:"applied"`
 	Keys    []*keyStep `json:"keys"`
 
-	prune   bool
-	path    string
-	desired []*fairlanev1.PutKeyRequest
-	left    int // keys of the group that are not in the file, when they are not pruned
+	prune    bool
+	path     string
+	desired  []*fairlanev1.PutKeyRequest
+	declared map[string]bool // names in the file
+	left     int             // keys of the group that are not in the file, when they are not pruned
 }
 
 type keyStep struct {
 	Name        string           `json:"name"`
 	Action      planAction       `json:"action"`
 	Differences []planDifference `json:"differences,omitempty"`
+	Warnings    []string         `json:"warnings,omitempty"`
 	// Secret that the cluster made.
 	Secret string `json:"secret,omitempty"`
 
@@ -147,6 +204,7 @@ func (p *keyPlan) read(a *app, path string) error {
 		return fmt.Errorf(`%s: --prune revokes only keys in the file's group: start the file with group = "..."`, p.path)
 	}
 	var problems []error
+	p.declared = make(map[string]bool, len(file.Keys))
 	for i, d := range file.Keys {
 		bad := func(format string, args ...any) {
 			problems = append(problems, fmt.Errorf("%s: key %s: "+format, append([]any{p.path, d.Name}, args...)...))
@@ -161,18 +219,16 @@ func (p *keyPlan) read(a *app, path string) error {
 		} else if len(roles) == 0 {
 			bad("roles is missing: %s", wantRole)
 		}
-		if slices.ContainsFunc(file.Keys[:i], func(other declaredKey) bool { return other.Name == d.Name }) {
+		if p.declared[d.Name] {
 			bad("the name appears more than once")
 		}
-		expires, err := parseExpiry(d.Expires, time.Unix(0, 0))
-		if err != nil || expires != 0 && expires < time.Unix(0, 0).AddDate(10, 0, 0).UnixMilli() {
-			bad("expires = %q: expected a time such as 2027-06-30; a duration would restart with each apply", d.Expires)
-		}
+		p.declared[d.Name] = true
+		key := &fairlanev1.Key{Name: d.Name, Roles: roles, Description: d.Description, Group: p.Group}
+		d.restrict(key, bad)
 		if d.SHA256 != "" && !hash.MatchString(d.SHA256) {
 			bad("sha256: expected the SHA-256 of a secret, as 64 hexadecimal digits: printf %%s \"$SECRET\" | sha256sum")
 		}
-		p.desired = append(p.desired, &fairlanev1.PutKeyRequest{SecretSha256: d.SHA256, Key: &fairlanev1.Key{Name: d.Name, Roles: roles, Users: d.Users, Queues: d.Queues,
-			Kinds: d.Kinds, MaxSlots: d.MaxSlots, CallsPerSecond: d.CallsPerSecond, ExpiresMs: expires, Description: d.Description, Group: p.Group}})
+		p.desired = append(p.desired, &fairlanev1.PutKeyRequest{SecretSha256: d.SHA256, Key: key})
 	}
 	return errors.Join(problems...)
 }
@@ -190,44 +246,58 @@ func unknownKeyField(key string) string {
 
 // look at what is there, and let the cluster judge each key.
 func (p *keyPlan) look(ctx context.Context, a *app) error {
-	all, err := a.allKeys(ctx)
-	if err != nil {
-		return err
-	}
 	p.Keys = []*keyStep{}
 	for _, put := range p.desired {
-		i := slices.IndexFunc(all.GetKeys(), func(k *fairlanev1.Key) bool { return k.GetName() == put.GetKey().GetName() })
-		before, step := &fairlanev1.Key{}, &keyStep{Name: put.GetKey().GetName(), Action: planAdd, put: put}
-		if i >= 0 {
-			before, step.Action = all.GetKeys()[i], planUnchanged
-		}
-		res, err := call(ctx, a, keysOf, keyService.PutKey, &fairlanev1.PutKeyRequest{Key: put.GetKey(), SecretSha256: put.GetSecretSha256(), CreateOnly: i < 0, DryRun: true})
+		before, err := a.findKey(ctx, put.GetKey().GetName())
 		if err != nil {
-			return after(fmt.Sprintf("%s: key %s: ", p.path, step.Name), err, false)
+			return err
 		}
-		if i >= 0 && len(res.GetKey().GetSecrets()) > len(before.GetSecrets()) {
-			step.Differences = append(step.Differences, planDifference{"sha256", "", "a new secret; the previous one expires in 24 hours"})
-		}
-		for _, field := range keyFields {
-			if from, to := field.text(before), field.text(res.GetKey()); from != to {
-				step.Differences = append(step.Differences, planDifference{field.name, from, to})
-			}
-		}
-		if i >= 0 && len(step.Differences) > 0 {
-			step.Action = planChange
+		step, err := planKey(ctx, a, before, put)
+		if err != nil {
+			return after(fmt.Sprintf("%s: key %s: ", p.path, put.GetKey().GetName()), err, false)
 		}
 		p.Keys = append(p.Keys, step)
 	}
+	if p.Group == "" {
+		return nil
+	}
+	all, err := a.allKeys(ctx)
 	for _, k := range all.GetKeys() {
 		switch {
-		case p.Group == "" || k.GetGroup() != p.Group || slices.ContainsFunc(p.desired, func(put *fairlanev1.PutKeyRequest) bool { return put.GetKey().GetName() == k.GetName() }):
+		case k.GetGroup() != p.Group || p.declared[k.GetName()]:
 		case !p.prune:
 			p.left++
 		default:
 			p.Keys = append(p.Keys, &keyStep{Name: k.GetName(), Action: planPrune})
 		}
 	}
-	return nil
+	return err
+}
+
+// planKey compares a declared key with the stored one, which is nil for a new key.
+func planKey(ctx context.Context, a *app, before *fairlanev1.Key, put *fairlanev1.PutKeyRequest) (*keyStep, error) {
+	put.CreateOnly = before == nil
+	res, err := a.tryKey(ctx, put)
+	if err != nil {
+		return nil, err
+	}
+	step := &keyStep{Name: put.GetKey().GetName(), Action: planAdd, Warnings: res.GetWarnings(), put: put}
+	for _, field := range keyFields {
+		if from, to := field.text(before), field.text(res.GetKey()); from != to {
+			step.Differences = append(step.Differences, planDifference{field.name, from, to})
+		}
+	}
+	if before == nil {
+		return step, nil
+	}
+	if len(res.GetKey().GetSecrets()) > len(before.GetSecrets()) {
+		step.Differences = slices.Insert(step.Differences, 0, planDifference{"sha256", "", "a new secret; the previous one expires in 24 hours"})
+	}
+	step.Action, step.Warnings = planChange, append(lifted(before, res.GetKey(), "the plan lifts"), step.Warnings...)
+	if len(step.Differences) == 0 {
+		step.Action = planUnchanged
+	}
+	return step, nil
 }
 
 func (p *keyPlan) changes() (n int) {
@@ -251,14 +321,27 @@ func (p *keyPlan) show(w io.Writer) {
 			if step.Action == planAdd {
 				fmt.Fprintf(w, "    %s: %s\n", d.Field, shownValue(d.To))
 			} else {
-				fmt.Fprintf(w, "    %s: %s -> %s\n", d.Field, shownValue(d.From), shownValue(d.To))
+				fmt.Fprintf(w, "    %s: %s -> %s\n", d.Field, shownKeyValue(d.Field, d.From), shownKeyValue(d.Field, d.To))
 			}
+		}
+	}
+	for _, step := range p.Keys {
+		for _, warning := range step.Warnings {
+			fmt.Fprintf(w, "warning: %s\n", warning)
 		}
 	}
 	fmt.Fprintf(w, "Plan: %d to add, %d to change, %d to revoke, %d unchanged\n", count[planAdd], count[planChange], count[planPrune], count[planUnchanged])
 	if p.left > 0 {
 		fmt.Fprintf(w, "%d of the keys in group %s are not in the file; --prune revokes them\n", p.left, p.Group)
 	}
+}
+
+// shownKeyValue is shownValue, except that no list of queues or kinds means all of them.
+func shownKeyValue(field, text string) string {
+	if text == "" && (field == "queues" || field == "kinds") {
+		return "(all)"
+	}
+	return shownValue(text)
 }
 
 // apply the steps in their order, up to the first that is refused.
@@ -273,7 +356,6 @@ func (p *keyPlan) apply(ctx context.Context, a *app) error {
 		case planChange:
 			_, err = call(ctx, a, keysOf, keyService.PutKey, step.put)
 		case planAdd:
-			step.put.CreateOnly = true
 			var res *fairlanev1.PutKeyResponse
 			res, err = callOnce(ctx, a, keysOf, func(ctx context.Context, c keyService) (*fairlanev1.PutKeyResponse, error) {
 				return c.PutKey(ctx, step.put)

@@ -40,6 +40,15 @@ func putKey(p *logv1.PutKey) string {
 				line += "; " + limit.what + " " + list(each(limit.names, name))
 			}
 		}
+		if key.GetPrefix() != "" {
+			line += "; prefix " + name(key.GetPrefix())
+		}
+		quota := key.GetQuota().ProtoReflect()
+		for i, fields := 0, quota.Descriptor().Fields(); i < fields.Len(); i++ {
+			if field := fields.Get(i); quota.Has(field) {
+				line += "; " + string(field.Name()) + " " + quota.Get(field).String()
+			}
+		}
 		if key.GetMaxSlots() > 0 {
 			line += "; at most " + strconv.FormatInt(key.GetMaxSlots(), 10) + " slots"
 		}
