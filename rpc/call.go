@@ -403,6 +403,9 @@ func checkSize(command *logv1.Command) error {
 
 // submit a command on this node, which leads, and wait for the machine's result. A claim waits for a job too.
 func (s *server) submit(ctx context.Context, command *logv1.Command, wait time.Duration) (*logv1.Result, time.Duration, error) {
+	if err := s.confine(ctx, command); err != nil {
+		return nil, 0, err
+	}
 	s.sign(command, access.From(ctx))
 	if err := checkSize(command); err != nil {
 		return nil, 0, err

@@ -9,6 +9,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
+	"github.com/fairlane-scheduler/fairlane/rpc/access"
 	"github.com/fairlane-scheduler/fairlane/rpc/explain"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
@@ -26,7 +27,7 @@ func checkListCoordinators(r *v1.ListCoordinatorsRequest) error {
 func (s *server) listCoordinators(ctx context.Context, r *v1.ListCoordinatorsRequest) (*v1.ListCoordinatorsResponse, error) {
 	out := &v1.ListCoordinatorsResponse{}
 	var views []fsm.CoordinatorView
-	views, out.NextAfterName, out.Index = s.coordinators(ownedBy(ctx), r.GetAfterName(), cmp.Or(int(r.GetLimit()), usualPage))
+	views, out.NextAfterName, out.Index = s.coordinators(ctx, r.GetAfterName(), cmp.Or(int(r.GetLimit()), usualPage))
 	for _, view := range views {
 		out.Coordinators = append(out.Coordinators, coordinatorAnswer(view))
 	}
@@ -36,12 +37,12 @@ func (s *server) listCoordinators(ctx context.Context, r *v1.ListCoordinatorsReq
 	return out, nil
 }
 
-// coordinators after a name, at most limit. owned, unless nil, says which users are the caller's: the page is as long, and says whether another one
+// coordinators after a name, at most limit. For a limited caller the page is as long, and says whether another one
 // follows, as if there were no coordinators but his.
-func (s *server) coordinators(owned func(user string) bool, after string, limit int) (list []fsm.CoordinatorView, next string, index uint64) {
+func (s *server) coordinators(ctx context.Context, after string, limit int) (list []fsm.CoordinatorView, next string, index uint64) {
 	for more := true; more; {
 		s.node.View(func(m *fsm.Machine) {
-			if index = m.AppliedIndex(); owned == nil {
+			if index = m.AppliedIndex(); access.From(ctx).SeesAll() {
 				list, next = m.Coordinators(after, limit)
 				more = false
 				return
@@ -51,7 +52,7 @@ func (s *server) coordinators(owned func(user string) bool, after string, limit 
 			more = after != ""
 			for _, view := range page {
 				switch {
-				case !onlyOwn(m, &view, owned):
+				case !onlyOwn(ctx, m, &view):
 				case len(list) == limit:
 					next, more = list[limit-1].Name, false
 					return
@@ -65,20 +66,23 @@ func (s *server) coordinators(owned func(user string) bool, after string, limit 
 }
 
 // onlyOwn counts the caller's schedules in a coordinator, instead of all. False: none of his jobs and schedules is in it, so it does not exist for him.
-func onlyOwn(m *fsm.Machine, view *fsm.CoordinatorView, owned func(user string) bool) bool {
+func onlyOwn(ctx context.Context, m *fsm.Machine, view *fsm.CoordinatorView) bool {
+	if !access.From(ctx).SeesName(view.Name) {
+		return false
+	}
 	_, line, members, _ := m.Coordinator(view.Name, math.MaxInt)
-	view.Members = len(ownMembers(m, members, owned))
+	view.Members = len(ownMembers(ctx, m, members))
 	return view.Members > 0 || slices.ContainsFunc(append(line, view.Busy), func(id fsm.JobID) bool {
 		job, known := m.Job(id)
-		return known && owned(job.GetUser())
+		return known && ownJob(ctx, job)
 	})
 }
 
 // ownMembers are the schedules of the caller among these.
-func ownMembers(m *fsm.Machine, names []string, owned func(user string) bool) []string {
+func ownMembers(ctx context.Context, m *fsm.Machine, names []string) []string {
 	return slices.DeleteFunc(names, func(name string) bool {
 		schedule, known := m.Schedule(name)
-		return !known || !owned(schedule.Record.GetSchedule().GetTemplate().GetUser())
+		return !known || !ownSchedule(ctx, schedule.Record.GetSchedule())
 	})
 }
 
@@ -100,15 +104,15 @@ func (s *server) getCoordinator(ctx context.Context, r *v1.GetCoordinatorRequest
 	var running *logv1.Job
 	var line []*logv1.Job
 	var members []fsm.ScheduleView
-	known, owned := false, ownedBy(ctx)
+	known, all := false, access.From(ctx).SeesAll()
 	s.node.View(func(m *fsm.Machine) {
 		view, waiting, schedules, ok := m.Coordinator(r.GetName(), listedLine)
-		if known = ok && (owned == nil || onlyOwn(m, &view, owned)); !known {
+		if known = ok && (all || onlyOwn(ctx, m, &view)); !known {
 			return
 		}
-		if owned != nil {
+		if !all {
 			_, _, schedules, _ = m.Coordinator(r.GetName(), math.MaxInt)
-			schedules = ownMembers(m, schedules, owned)
+			schedules = ownMembers(ctx, m, schedules)
 			schedules = schedules[:min(len(schedules), listedLine)]
 		}
 		out.Coordinator, out.Index = coordinatorAnswer(view), m.AppliedIndex()

@@ -1,6 +1,7 @@
 package rpc
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -14,6 +15,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
+	"github.com/fairlane-scheduler/fairlane/rpc/access"
 	"github.com/fairlane-scheduler/fairlane/rpc/explain"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
@@ -66,11 +68,13 @@ func (s *server) watchEvents(ctx context.Context, r *v1.WatchEventsRequest, stre
 	}})
 }
 
-// eventSink takes what a watch of events finds. Both are called by one goroutine.
+// eventSink takes what a watch of events finds. Its functions are called by one goroutine.
 type eventSink struct {
 	send func(*v1.WatchEventsResponse) error
 	// idle is called every idle tick while there is nothing to send. moved: id is another one than before.
 	idle func(id string, moved bool) error
+	// keep returns those of the matching events that are sent; nil: all are.
+	keep func([]*v1.Event) []*v1.Event
 }
 
 // followEvents sends the events that match a checked request until ctx ends, from this node's own state.
@@ -81,7 +85,10 @@ func (s *server) followEvents(ctx context.Context, r *v1.WatchEventsRequest, sin
 	}
 	defer watch.Stop()
 	at := s.startOf(r.GetAfter())
-	match := matcher(r, ownedBy(ctx))
+	match := matcher(r, access.From(ctx))
+	if r.GetUser() != "" || r.GetSchedule() != "" {
+		sink.keep = func(list []*v1.Event) []*v1.Event { return s.withoutHidden(ctx, list) }
+	}
 	tick := time.NewTicker(s.idleTick)
 	defer tick.Stop()
 	sent := at // the last id that the reader was told
@@ -117,6 +124,13 @@ func (s *server) followEvents(ctx context.Context, r *v1.WatchEventsRequest, sin
 	}
 }
 
+// withoutHidden drops the events that the caller would get as placeholders: one that matched a
+// filter by user or schedule would tell what it hides. The matcher cannot decide this, because an
+// event has no kind.
+func (s *server) withoutHidden(ctx context.Context, list []*v1.Event) []*v1.Event {
+	return slices.DeleteFunc(show(ctx, s, &v1.WatchEventsResponse{Events: list}).GetEvents(), (*v1.Event).GetRedacted)
+}
+
 // startOf gives the position after which a watch begins.
 func (s *server) startOf(after string) events.Position {
 	switch after {
@@ -133,7 +147,7 @@ func (s *server) startOf(after string) events.Position {
 // sendEvents sends all that is there, and gives the position to go on from. running: the watch was there when the events came, so it is
 // its own fault if it missed some.
 func (s *server) sendEvents(at events.Position, match func(*events.Event) bool, running bool, sink eventSink) (_ events.Position, silent bool, err error) {
-	for silent = true; ; silent = false {
+	for silent = true; ; {
 		found, to, err := s.node.Events().Read(at, eventsAtOnce, match)
 		message := &v1.WatchEventsResponse{Events: eventsAnswer(found), EventId: to.String()}
 		var reset *events.ResetError
@@ -147,11 +161,16 @@ func (s *server) sendEvents(at events.Position, match func(*events.Event) bool, 
 			return at, silent, s.failure(err)
 		case len(found) == 0:
 			return to, silent, nil
+		case sink.keep != nil:
+			if message.Events = sink.keep(message.Events); len(message.Events) == 0 {
+				at = to
+				continue
+			}
 		}
 		if err := sink.send(message); err != nil {
 			return at, silent, err
 		}
-		at, running = to, true
+		at, running, silent = to, true, false
 	}
 }
 
@@ -164,18 +183,20 @@ func topicOf(r *v1.WatchEventsRequest) events.Topic {
 }
 
 // matcher of a checked request. An event without a job has no state, and one about a schedule counts for no user, so such a filter leaves it
-// out; one that no schedule brought about has no schedule. owned, unless nil, says whose events user and schedule are shown of: others match no filter by them.
-func matcher(r *v1.WatchEventsRequest, owned func(user string) bool) func(*events.Event) bool {
+// out; one that no schedule brought about has no schedule. Events of other users match no filter by user or schedule, and
+// those about a name without the caller's prefix match nothing.
+func matcher(r *v1.WatchEventsRequest, c *access.Caller) func(*events.Event) bool {
 	job, queue, user, schedule := fsm.JobID(r.GetJob()), r.GetQueue(), r.GetUser(), r.GetSchedule()
 	var states []logv1.State
 	for _, state := range r.GetStates() {
 		states = append(states, logv1.State(state))
 	}
-	if user == "" && schedule == "" {
-		owned = nil
+	visible := func(e *events.Event) bool {
+		name := cmp.Or(e.Queue, e.Schedule, e.Worker)
+		return (name == "" || c.SeesName(name)) && (user == "" && schedule == "" || c.Owns(e.User))
 	}
 	return func(e *events.Event) bool {
-		return (owned == nil || owned(e.User)) && (job == 0 || e.Job == job) && (queue == "" || e.Queue == queue) && (user == "" || e.User == user && (e.Job != 0 || e.Schedule == "")) &&
+		return visible(e) && (job == 0 || e.Job == job) && (queue == "" || e.Queue == queue) && (user == "" || e.User == user && (e.Job != 0 || e.Schedule == "")) &&
 			(schedule == "" || e.Schedule == schedule) && (len(states) == 0 || e.Job != 0 && slices.Contains(states, e.State))
 	}
 }
@@ -314,6 +335,13 @@ func checkWatchQueue(r *v1.WatchQueueRequest) error {
 
 // watchQueue sends the queue, and again when its counts changed.
 func (s *server) watchQueue(ctx context.Context, r *v1.WatchQueueRequest, stream *connect.ServerStream[v1.WatchQueueResponse]) error {
+	if err := withinPrefix(ctx, "queue", r.GetName()); err != nil {
+		return err
+	}
+	pause := time.Duration(r.GetLeastMs()) * time.Millisecond
+	if countsByKind(ctx) { // each message costs a pass over the jobs
+		pause = max(pause, time.Second)
+	}
 	watch, err := s.watch(ctx, events.Topic{Queue: r.GetName()}, events.WatchQueues)
 	if err != nil {
 		return err
@@ -333,14 +361,15 @@ func (s *server) watchQueue(ctx context.Context, r *v1.WatchQueueRequest, stream
 		if view.Version != sent {
 			sent = view.Version
 			queue := queueStatusAnswer(view.QueueStatus)
-			if ownedBy(ctx) != nil {
+			if !access.From(ctx).SeesAll() {
 				s.node.View(func(m *fsm.Machine) { queue.Own = ownCounts(ctx, m, r.GetName()) })
+				s.countKinds(ctx, queue)
 			}
 			if err := stream.Send(&v1.WatchQueueResponse{Queue: queue, HasWork: view.HasWork, EventId: view.At.String()}); err != nil {
 				return err
 			}
 		}
-		if _, err := watch.Wait(ctx, time.Duration(r.GetLeastMs())*time.Millisecond, nil); err != nil {
+		if _, err := watch.Wait(ctx, pause, nil); err != nil {
 			return s.failure(err)
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
+	"github.com/fairlane-scheduler/fairlane/rpc/access"
 	"github.com/fairlane-scheduler/fairlane/rpc/explain"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
@@ -241,7 +242,9 @@ func (s *server) listJobs(ctx context.Context, r *v1.ListRequest) (*v1.ListRespo
 	filter := filterFrom(r.GetFilter())
 	filter.Before, filter.Limit, filter.MaxLooked = fsm.JobID(r.GetBeforeId()), cmp.Or(int(r.GetLimit()), usualPage), int(r.GetMaxLooked())
 	if filter.User != "" || filter.Kind != "" || filter.Schedule != "" || filter.Worker != "" || len(filter.Labels) > 0 { // by what others' jobs do not show
-		filter.Owned = ownedBy(ctx)
+		filter.Visible = visibleTo(ctx)
+	} else if c := access.From(ctx); c.Prefix() != "" {
+		filter.Visible = func(queue, _, _ string) bool { return c.SeesName(queue) }
 	}
 	insight := s.node.Insight()
 	jobs, next := insight.Jobs(filter)
@@ -271,7 +274,7 @@ func (s *server) why(ctx context.Context, r *v1.WhyRequest) (*v1.WhyResponse, er
 	if !known {
 		return nil, rpcerr.New(rpcerr.UnknownJob, "job", number(r.GetId()))
 	}
-	return explain.Why(why), nil
+	return explain.Why(hideQueues(ctx, why)), nil
 }
 
 func checkListFailures(r *v1.ListFailuresRequest) error {
@@ -285,14 +288,19 @@ func checkListFailures(r *v1.ListFailuresRequest) error {
 // maxFailures in one list.
 const maxFailures = 100
 
-func (s *server) listFailures(_ context.Context, r *v1.ListFailuresRequest) (*v1.ListFailuresResponse, error) {
+func (s *server) listFailures(ctx context.Context, r *v1.ListFailuresRequest) (*v1.ListFailuresResponse, error) {
+	if err := withinPrefix(ctx, "queue", r.GetQueue()); err != nil {
+		return nil, err
+	}
 	found := s.failures.Since(cmp.Or(r.GetSinceMs(), s.node.Now()-time.Hour.Milliseconds()), r.GetQueue())
 	out := &v1.ListFailuresResponse{Ended: found.Ended, Failed: found.Failed, Index: found.Index}
-	for _, g := range found.Groups[:min(len(found.Groups), cmp.Or(int(r.GetLimit()), 20))] {
+	for _, g := range found.Groups {
 		out.Failures = append(out.Failures, &v1.FailureGroup{
 			Error: g.Error, Queue: g.Queue, Kind: g.Kind.Kind, Count: g.Count, Worker: g.Worker, Job: g.Job, LastMs: g.LastMs,
 		})
 	}
+	out = show(ctx, s, out) // before the list is cut, so that others' failures do not displace the caller's
+	out.Failures = out.Failures[:min(len(out.Failures), cmp.Or(int(r.GetLimit()), 20))]
 	for _, h := range found.Hours {
 		out.Hours = append(out.Hours, &v1.FailureHour{FromMs: h.FromMs, Ended: h.Ended, Failed: h.Failed})
 	}

@@ -44,7 +44,7 @@ func (c *manyCall) jobFilter(ctx context.Context) fsm.JobFilter {
 			filter.States = append(filter.States, logv1.State(state))
 		}
 	}
-	filter.Before, filter.Limit, filter.Owned = fsm.JobID(c.before), int(c.limit), ownedBy(ctx)
+	filter.Before, filter.Limit, filter.Visible = fsm.JobID(c.before), int(c.limit), visibleTo(ctx)
 	if filter.Limit == 0 {
 		filter.Limit = maxPage
 	}

@@ -2,6 +2,7 @@ package rpc
 
 import (
 	"net/http"
+	"slices"
 	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -12,6 +13,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/cluster/certs"
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
+	"github.com/fairlane-scheduler/fairlane/rpc/access"
 	"github.com/fairlane-scheduler/fairlane/rpc/explain"
 )
 
@@ -82,7 +84,22 @@ func describeMetrics(node *cluster.Node, bundle *certs.Bundle, workStreams *atom
 	}
 }
 
-func (s *server) scrape(w http.ResponseWriter, r *http.Request) { s.metrics.ServeHTTP(w, r) }
+// scrape serves the metrics. A key with a prefix gets only the job counts of its own queues.
+func (s *server) scrape(w http.ResponseWriter, r *http.Request) {
+	c := access.From(r.Context())
+	if c.Prefix() == "" {
+		s.metrics.ServeHTTP(w, r)
+		return
+	}
+	var queues []*logv1.Queue
+	if s.node.CaughtUp() {
+		s.node.View(func(state *fsm.Machine) { queues = state.Queues() })
+	}
+	queues = slices.DeleteFunc(queues, func(q *logv1.Queue) bool { return !c.SeesName(q.GetName()) })
+	m, registry := describeMetrics(s.node, nil, nil), prometheus.NewRegistry()
+	registry.MustRegister(prometheus.CollectorFunc(func(out chan<- prometheus.Metric) { m.collectJobs(out, queues) }))
+	promhttp.HandlerFor(registry, promhttp.HandlerOpts{DisableCompression: true}).ServeHTTP(w, r)
+}
 
 // Describe implements prometheus.Collector.
 func (m *metrics) Describe(out chan<- *prometheus.Desc) {
@@ -143,9 +160,13 @@ func (m *metrics) collectState(out chan<- prometheus.Metric) {
 	gauge(m.schedules, float64(schedules-paused), "running")
 	gauge(m.schedules, float64(paused), "paused")
 	gauge(m.overdue, float64(overdue)/1000)
+	m.collectJobs(out, queues)
+}
+
+func (m *metrics) collectJobs(out chan<- prometheus.Metric, queues []*logv1.Queue) {
 	for _, row := range jobRows(queues) {
 		for i, count := range row.counts {
-			gauge(m.jobs, float64(count), row.queue, jobStates[i])
+			out <- prometheus.MustNewConstMetric(m.jobs, prometheus.GaugeValue, float64(count), row.queue, jobStates[i])
 		}
 	}
 }

@@ -280,7 +280,7 @@ func (s *server) listAlerts(ctx context.Context, _ *v1.ListAlertsRequest) (*v1.L
 	c := access.From(ctx)
 	s.node.Alone(func(m *fsm.Machine) {
 		for _, status := range m.QueueStatuses() {
-			if status.Oldest != nil {
+			if status.Oldest != nil && ownJob(ctx, status.Oldest) {
 				now.Queues = append(now.Queues, explain.WaitingQueue{QueueStatus: status})
 			}
 		}
@@ -298,10 +298,10 @@ func (s *server) listAlerts(ctx context.Context, _ *v1.ListAlertsRequest) (*v1.L
 	now.Queues = now.Queues[:min(len(now.Queues), mostReasons)]
 	reasons := insight.Reasons()
 	for i := range now.Queues {
-		now.Queues[i].Why = reasons.Of(fsm.JobID(now.Queues[i].Oldest.GetId()))
+		now.Queues[i].Why = hideQueues(ctx, reasons.Of(fsm.JobID(now.Queues[i].Oldest.GetId())))
 	}
 	now.Failures = s.failures.Since(now.ClockMs-time.Hour.Milliseconds(), "")
-	now.Missed = insight.Missed(now.ClockMs-explain.MissedForMs, ownedBy(ctx))
+	now.Missed = slices.DeleteFunc(insight.Missed(now.ClockMs-explain.MissedForMs, c.Owns), func(m fsm.MissedTimes) bool { return !c.CoversSchedule(m.Schedule) })
 	out := &v1.ListAlertsResponse{Alerts: explain.Alerts(&now), Index: insight.Index()}
 	out = show(ctx, s, out)
 	if more := len(out.Alerts) - maxAlerts; more > 0 {
@@ -331,7 +331,7 @@ var causeAnswers = map[cluster.ElectionCause]v1.LeaderChangeCause{
 
 // listLeaderChanges on the node that leads: it was there when the last one happened.
 func (s *server) listLeaderChanges(ctx context.Context, r *v1.ListLeaderChangesRequest) (*v1.ListLeaderChangesResponse, error) {
-	out, owned := &v1.ListLeaderChangesResponse{}, ownedBy(ctx)
+	out, c := &v1.ListLeaderChangesResponse{}, access.From(ctx)
 	for _, change := range s.node.LeaderChanges() {
 		if r.GetLimit() > 0 && len(out.Changes) == int(r.GetLimit()) {
 			break
@@ -342,7 +342,7 @@ func (s *server) listLeaderChanges(ctx context.Context, r *v1.ListLeaderChangesR
 			Cause: causeAnswers[change.Cause],
 		}
 		for _, late := range change.Late {
-			if owned == nil || owned(late.User) {
+			if c.SeesAll() || c.Owns(late.User) && c.CoversSchedule(s.FindSchedule(late.Schedule)) {
 				answer.Late = append(answer.Late, &v1.LateFire{Schedule: late.Schedule, FireMs: late.FireMs, AtMs: late.AtMs, Job: uint64(late.Job)})
 			}
 		}

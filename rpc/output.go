@@ -115,9 +115,9 @@ func (s *server) followOutput(ctx context.Context, r *v1.StreamOutputRequest, ou
 	if err := s.known(ctx); err != nil {
 		return err
 	}
-	if owned := ownedBy(ctx); owned != nil {
+	if !access.From(ctx).SeesAll() {
 		job, _ := s.readJob(r.GetId())
-		if job != nil && !owned(job.GetUser()) && !slices.Contains(s.Held(access.From(ctx).Name), r.GetId()) {
+		if job != nil && !ownJob(ctx, job) && !slices.Contains(s.Held(access.From(ctx).Name), r.GetId()) {
 			return notYours(ctx, "job")
 		}
 	}

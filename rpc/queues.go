@@ -39,7 +39,7 @@ func (s *server) listQueues(ctx context.Context, r *v1.ListQueuesRequest) (*v1.L
 	out := &v1.ListQueuesResponse{}
 	var found []fsm.QueueStatus
 	s.node.View(func(m *fsm.Machine) {
-		found = m.QueueStatuses()
+		found = visibleQueues(ctx, m)
 		out.Total, out.Index = uint64(len(found)), m.AppliedIndex()
 		if r.GetByWait() {
 			slices.SortStableFunc(found, func(a, b fsm.QueueStatus) int { return cmp.Compare(b.OldestWaitMs, a.OldestWaitMs) })
@@ -53,6 +53,7 @@ func (s *server) listQueues(ctx context.Context, r *v1.ListQueuesRequest) (*v1.L
 			out.Queues[len(out.Queues)-1].Own = ownCounts(ctx, m, status.Queue.GetName())
 		}
 	})
+	s.countKinds(ctx, out.Queues...)
 	if r.GetReasons() {
 		s.giveReasons(ctx, out.Queues, found)
 	}
@@ -68,14 +69,20 @@ func (s *server) listQueues(ctx context.Context, r *v1.ListQueuesRequest) (*v1.L
 	return out, nil
 }
 
+// visibleQueues lists the queues that exist for the caller.
+func visibleQueues(ctx context.Context, m *fsm.Machine) []fsm.QueueStatus {
+	c := access.From(ctx)
+	return slices.DeleteFunc(m.QueueStatuses(), func(status fsm.QueueStatus) bool { return !c.SeesName(status.Queue.GetName()) })
+}
+
 // mostReasons are given in one list of queues.
 const mostReasons = 200
 
 // giveReasons says why the oldest job of each queue waits, if the caller sees that job. found are the queues in the same order.
 func (s *server) giveReasons(ctx context.Context, queues []*v1.Queue, found []fsm.QueueStatus) {
-	owned, reasons, given := ownedBy(ctx), s.node.Insight().Reasons(), 0
+	reasons, given := s.node.Insight().Reasons(), 0
 	for i, queue := range queues {
-		if job := found[i].Oldest; job != nil && given < mostReasons && (owned == nil || owned(job.GetUser())) {
+		if job := found[i].Oldest; job != nil && given < mostReasons && ownJob(ctx, job) {
 			queue.WaitReason, queue.Stuck = explain.Brief(reasons.Of(fsm.JobID(job.GetId())))
 			given++
 		}
@@ -83,6 +90,9 @@ func (s *server) giveReasons(ctx context.Context, queues []*v1.Queue, found []fs
 }
 
 func (s *server) getQueue(ctx context.Context, r *v1.GetQueueRequest) (*v1.GetQueueResponse, error) {
+	if err := withinPrefix(ctx, "queue", r.GetName()); err != nil {
+		return nil, err
+	}
 	out := &v1.GetQueueResponse{}
 	s.node.View(func(m *fsm.Machine) {
 		if status, known := m.QueueStatus(r.GetName()); known {
@@ -94,6 +104,7 @@ func (s *server) getQueue(ctx context.Context, r *v1.GetQueueRequest) (*v1.GetQu
 	if out.Queue == nil {
 		return nil, rpcerr.New(rpcerr.UnknownQueue, "queue", r.GetName())
 	}
+	s.countKinds(ctx, out.Queue)
 	return out, nil
 }
 
@@ -153,12 +164,18 @@ func checkListQueueUsers(r *v1.ListQueueUsersRequest) error {
 }
 
 func (s *server) listQueueUsers(ctx context.Context, r *v1.ListQueueUsersRequest) (*v1.ListQueueUsersResponse, error) {
+	if err := withinPrefix(ctx, "queue", r.GetName()); err != nil {
+		return nil, err
+	}
+	c := access.From(ctx)
+	named := func(user string) bool { return c.NamesUser(r.GetName(), user) }
 	if r.GetByTurn() {
-		return s.queueTurns(r)
+		return s.queueTurns(r, named)
 	}
 	insight := s.node.Insight()
-	if owned := ownedBy(ctx); owned != nil {
-		return queueUsersBeside(insight, r, owned)
+	// A key for every user and kind of this queue pages through its users as an operator does.
+	if !c.SeesAll() && (!c.Key.GetAllUsers() || !named("")) {
+		return queueUsersBeside(insight, r, named, c.Key.GetAllUsers() && named(c.Prefix()))
 	}
 	users, next, known := insight.QueueUsers(r.GetName(), r.GetAfterUser(), cmp.Or(int(r.GetLimit()), usualPage))
 	if !known {
@@ -166,7 +183,7 @@ func (s *server) listQueueUsers(ctx context.Context, r *v1.ListQueueUsersRequest
 	}
 	out := &v1.ListQueueUsersResponse{NextAfterUser: next, Index: insight.Index()}
 	for _, user := range users {
-		out.Users = append(out.Users, queueUserAnswer(user))
+		out.Users = append(out.Users, queueUserAnswer(user, named))
 	}
 	if n := fitting(out.Users, sizeInJSON); n < len(out.Users) {
 		out.Users, out.NextAfterUser = out.Users[:n], out.Users[n-1].GetUser()
@@ -175,7 +192,7 @@ func (s *server) listQueueUsers(ctx context.Context, r *v1.ListQueueUsersRequest
 }
 
 // queueTurns lists users in the order of their turns, which tells no names.
-func (s *server) queueTurns(r *v1.ListQueueUsersRequest) (*v1.ListQueueUsersResponse, error) {
+func (s *server) queueTurns(r *v1.ListQueueUsersRequest, named func(user string) bool) (*v1.ListQueueUsersResponse, error) {
 	var users []fsm.QueueUser
 	var known bool
 	var insight *fsm.Insight
@@ -189,25 +206,30 @@ func (s *server) queueTurns(r *v1.ListQueueUsersRequest) (*v1.ListQueueUsersResp
 	insight.OldestOf(r.GetName(), users)
 	out := &v1.ListQueueUsersResponse{Index: insight.Index()}
 	for _, user := range users {
-		out.Users = append(out.Users, queueUserAnswer(user))
+		out.Users = append(out.Users, queueUserAnswer(user, named))
 	}
 	out.Users = out.Users[:fitting(out.Users, sizeInJSON)]
 	return out, nil
 }
 
-func queueUserAnswer(user fsm.QueueUser) *v1.QueueUser {
+// queueUserAnswer marks a user who is not named, and package access then removes the rest.
+func queueUserAnswer(user fsm.QueueUser, named func(user string) bool) *v1.QueueUser {
 	return &v1.QueueUser{
 		User: user.User, Pending: user.Pending, Running: user.Running, OldestWaitMs: user.OldestWaitMs, AtLimit: user.AtLimit,
-		LastTurn: uint64(user.LastTurn),
+		LastTurn: uint64(user.LastTurn), Redacted: !named(user.User),
 	}
 }
 
 // queueUsersBeside the caller's own, which come first, have no names. So they come in the order of their jobs, and in one page: an order by names, and a
-// page that begins after one, would tell them.
-func queueUsersBeside(insight *fsm.Insight, r *v1.ListQueueUsersRequest, owned func(string) bool) (*v1.ListQueueUsersResponse, error) {
+// page that begins after one, would tell them. With pages, for a key that may have many users, its own users are paged
+// by name, and the others follow on the last page.
+func queueUsersBeside(insight *fsm.Insight, r *v1.ListQueueUsersRequest, owned func(string) bool, pages bool) (*v1.ListQueueUsersResponse, error) {
 	users, _, known := insight.QueueUsers(r.GetName(), "", math.MaxInt32)
 	if !known {
 		return nil, rpcerr.New(rpcerr.UnknownQueue, "queue", r.GetName())
+	}
+	if pages {
+		users = slices.DeleteFunc(users, func(u fsm.QueueUser) bool { return owned(u.User) && u.User <= r.GetAfterUser() })
 	}
 	slices.SortFunc(users, func(a, b fsm.QueueUser) int {
 		own, other := owned(a.User), owned(b.User)
@@ -223,7 +245,11 @@ func queueUsersBeside(insight *fsm.Insight, r *v1.ListQueueUsersRequest, owned f
 	})
 	out := &v1.ListQueueUsersResponse{Index: insight.Index()}
 	for _, user := range users[:min(len(users), cmp.Or(int(r.GetLimit()), usualPage))] {
-		out.Users = append(out.Users, queueUserAnswer(user))
+		out.Users = append(out.Users, queueUserAnswer(user, owned))
+	}
+	out.Users = out.Users[:fitting(out.Users, sizeInJSON)]
+	if n := len(out.Users); pages && n < len(users) && owned(users[n-1].User) {
+		out.NextAfterUser = users[n-1].User
 	}
 	return out, nil
 }
@@ -246,6 +272,9 @@ const maxPast = 100
 
 // previewOrder borrows the machine's board to look ahead, so nothing else looks at the state meanwhile; the limit keeps that short.
 func (s *server) previewOrder(ctx context.Context, r *v1.PreviewOrderRequest) (*v1.PreviewOrderResponse, error) {
+	if err := withinPrefix(ctx, "queue", r.GetQueue()); err != nil {
+		return nil, err
+	}
 	limit := cmp.Or(int(r.GetLimit()), 20)
 	var jobs []fsm.OrderedJob
 	var past []*logv1.DecisionRecord
@@ -284,14 +313,14 @@ func (s *server) previewOrder(ctx context.Context, r *v1.PreviewOrderRequest) (*
 func previewedJob(job fsm.OrderedJob) *v1.PreviewedJob {
 	return &v1.PreviewedJob{
 		Id: job.Job.GetId(), Queue: job.Job.GetQueue(), User: job.Job.GetUser(), Priority: job.Job.GetPriority(), Kind: job.Job.GetKind(),
-		Line: job.Line, Position: uint32(job.Position), WaitMs: job.WaitMs,
+		Line: job.Line, Position: uint32(job.Position), WaitMs: job.WaitMs, Passed: job.Passed, Held: job.Held,
 	}
 }
 
 // ownWorker tells whether a live worker is shown to the caller by its name.
 func ownWorker(ctx context.Context, m *fsm.Machine, name string) bool {
 	c := access.From(ctx)
-	return c.SeesAll() || slices.ContainsFunc(m.Workers(0, math.MaxInt), func(w fsm.WorkerView) bool { return w.Name == name && w.By == c.Name })
+	return c.SeesAll() || slices.ContainsFunc(m.Workers(0, math.MaxInt), func(w fsm.WorkerView) bool { return w.Name == name && c.SeesWorker(w.By, w.Prefix) })
 }
 
 // noSuchLane says what is not there: the worker, or this lane of it.

@@ -8,6 +8,7 @@ import (
 	"math"
 	"math/big"
 	"slices"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
+	"github.com/fairlane-scheduler/fairlane/rpc/access"
 	"github.com/fairlane-scheduler/fairlane/rpc/explain"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 	"github.com/fairlane-scheduler/fairlane/scheduler"
@@ -53,7 +55,7 @@ func (s *server) proposeComputed(ctx context.Context, c computedCall) (*logv1.Re
 			}
 			answered = c.repeat.GetNumber() != 0 && m.Answered(fsm.SessionID(c.repeat.GetSession()), c.repeat.GetNumber())
 		})
-		if err := mayChange(ctx, old.GetSchedule()); err != nil {
+		if err := mayChange(ctx, c.name, old.GetSchedule()); err != nil {
 			return nil, err
 		}
 		var cmd *logv1.Command
@@ -108,7 +110,7 @@ func checkPutSchedule(r *v1.PutScheduleRequest) error {
 // the machine refuses it if the schedule is not the one of which it was computed.
 func (s *server) putSchedule(ctx context.Context, r *v1.PutScheduleRequest) (*v1.PutScheduleResponse, error) {
 	normal := scheduleFrom(r.GetSchedule())
-	if user := onlyUser(ctx); normal.GetTemplate().GetUser() == "" { // as the machine would: else the same definition would differ from what is stored
+	if user := impliedUser(ctx); normal.GetTemplate().GetUser() == "" { // as the machine would: else the same definition would differ from what is stored
 		normal.Template.User = user
 	}
 	if r.GetDryRun() {
@@ -165,11 +167,11 @@ func (s *server) warnings(former, d *logv1.Schedule, grid *calendar.Grid) []stri
 // isServed: a live worker that is not draining has a lane that takes the job. handled: one of these handles its kind.
 func isServed(m *fsm.Machine, job *logv1.NewJob) (served, handled bool) {
 	for _, worker := range m.Workers(0, math.MaxInt) {
-		if worker.Draining || worker.User != "" && worker.User != job.GetUser() {
+		if worker.Draining || !mayGet(worker, job) {
 			continue
 		}
 		for _, view := range worker.Lanes {
-			enough := view.Lane.GetMemoryBytes() == 0 || view.Lane.GetMemoryBytes() >= scheduler.SizeOf(job.GetMemoryBytes()).Bytes()
+			enough := view.Lane.GetMemoryBytes() == 0 || view.Lane.GetMemoryBytes() >= job.GetMemoryBytes()
 			if enough && (slices.Contains(view.Lane.GetChain(), job.GetQueue()) || slices.Contains(view.Lane.GetChain(), scheduler.Any)) {
 				served = true
 				handled = handled || len(worker.Kinds) == 0 || slices.Contains(worker.Kinds, job.GetKind())
@@ -177,6 +179,19 @@ func isServed(m *fsm.Machine, job *logv1.NewJob) (served, handled bool) {
 		}
 	}
 	return served, handled
+}
+
+// mayGet reports whether a job is within a worker's key, memory budget and resources.
+func mayGet(worker fsm.WorkerView, job *logv1.NewJob) bool {
+	allows := func(names []string, name string) bool {
+		return strings.HasPrefix(name, worker.Prefix) && (len(names) == 0 || slices.Contains(names, name))
+	}
+	needs, _ := scheduler.ParseAmounts(job.GetLimits().GetNeeds()) // checked before
+	lacks := func(need scheduler.Amount) bool {
+		return !slices.ContainsFunc(worker.Resources, func(has fsm.ResourceView) bool { return has.Name == need.Name && has.Total >= need.Count })
+	}
+	return (worker.User == "" || worker.User == job.GetUser()) && allows(worker.Users, job.GetUser()) && allows(worker.Queues, job.GetQueue()) &&
+		(worker.MemoryBytes == 0 || worker.MemoryBytes >= job.GetMemoryBytes()) && !slices.ContainsFunc(needs, lacks)
 }
 
 // checkNew refuses to write over another definition when a schedule shall only be made. If another put comes between this look and the command, the
@@ -195,6 +210,9 @@ func (s *server) tryPut(ctx context.Context, normal *logv1.Schedule, r *v1.PutSc
 	}
 	out := &v1.PutScheduleResponse{Change: v1.ScheduleChange_SCHEDULE_CHANGE_CREATED, Normal: scheduleAnswer(normal)}
 	view, known := s.look(normal.GetName())
+	if err := mayChange(ctx, normal.GetName(), view.Record.GetSchedule()); err != nil {
+		return nil, err
+	}
 	if err := s.judge(ctx, &logv1.Command{Op: &logv1.Command_PutSchedule{PutSchedule: &logv1.PutSchedule{Schedule: normal}}}); err != nil {
 		return nil, err
 	}
@@ -368,12 +386,37 @@ func checkListSchedules(r *v1.ListSchedulesRequest) error {
 // maxListedTicks of each schedule in a list.
 const maxListedTicks = 20
 
+// ownSchedules returns a page of the caller's schedules. The page is as long, and says whether
+// another follows, as if there were no others.
+func ownSchedules(c *access.Caller, m *fsm.Machine, r *v1.ListSchedulesRequest) (list []fsm.ScheduleView, next string) {
+	limit, prefix := cmp.Or(int(r.GetLimit()), usualPage), r.GetPrefix()
+	if strings.HasPrefix(c.Prefix(), prefix) {
+		prefix = c.Prefix()
+	}
+	for after := r.GetAfterName(); ; {
+		var page []fsm.ScheduleView
+		page, after = m.OwnSchedules(c.Owns, prefix, r.GetGroup(), after, limit+1)
+		for _, view := range page {
+			switch {
+			case !c.CoversSchedule(view.Record.GetSchedule()):
+			case len(list) == limit:
+				return list, list[limit-1].Record.GetSchedule().GetName()
+			default:
+				list = append(list, view)
+			}
+		}
+		if after == "" {
+			return list, ""
+		}
+	}
+}
+
 func (s *server) listSchedules(ctx context.Context, r *v1.ListSchedulesRequest) (*v1.ListSchedulesResponse, error) {
 	out := &v1.ListSchedulesResponse{}
 	var views []fsm.ScheduleView
 	var ticks [][]*logv1.TickRecord
 	s.node.View(func(m *fsm.Machine) {
-		views, out.NextAfterName = m.OwnSchedules(ownedBy(ctx), r.GetPrefix(), r.GetGroup(), r.GetAfterName(), cmp.Or(int(r.GetLimit()), usualPage))
+		views, out.NextAfterName = ownSchedules(access.From(ctx), m, r)
 		for i := 0; r.GetTicks() > 0 && i < len(views); i++ {
 			newest, _, _ := m.Ticks(views[i].Record.GetSchedule().GetName(), 0, int(r.GetTicks()))
 			ticks = append(ticks, newest)

@@ -2,12 +2,14 @@ package rpc
 
 import (
 	"context"
+	"math"
+	"slices"
 
 	"connectrpc.com/connect"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
-	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/access"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
@@ -66,37 +68,114 @@ func (i shows) WrapStreamingHandler(next connect.StreamingHandlerFunc) connect.S
 	}
 }
 
-// ownedBy tells whose jobs are the caller's; nil: all are.
-func ownedBy(ctx context.Context) func(user string) bool {
+// FindJob returns a job of this node's own state, or nil.
+func (s *server) FindJob(id uint64) *logv1.Job {
+	job, _ := s.readJob(id)
+	return job
+}
+
+// FindSchedule returns a schedule of this node's own state, or nil.
+func (s *server) FindSchedule(name string) *logv1.Schedule {
+	view, _ := s.look(name)
+	return view.Record.GetSchedule()
+}
+
+// visibleTo returns the filter for the caller's jobs, or nil if all jobs are the caller's.
+func visibleTo(ctx context.Context) func(queue, user, kind string) bool {
 	if c := access.From(ctx); !c.SeesAll() {
-		return c.Owns
+		return c.Covers
 	}
 	return nil
 }
 
-// ownCounts of the caller's jobs in a queue, or in all (empty); nil for who sees every job whole.
-func ownCounts(ctx context.Context, m *fsm.Machine, queue string) *v1.QueueCounts {
-	c := access.From(ctx)
-	switch {
-	case c.SeesAll():
-		return nil
-	case c.Roles&(access.Client|access.Viewer) == 0:
-		return &v1.QueueCounts{}
-	}
-	return countsAnswer(m.Own(queue, c.Key.GetUsers()))
+// ownJob reports whether a job is the caller's.
+func ownJob(ctx context.Context, job *logv1.Job) bool {
+	return access.From(ctx).Covers(job.GetQueue(), job.GetUser(), job.GetKind())
 }
 
 // ownSchedule tells whether a schedule is shown to the caller. To others it does not exist.
 func ownSchedule(ctx context.Context, schedule *logv1.Schedule) bool {
-	return access.From(ctx).Owns(schedule.GetTemplate().GetUser())
+	return access.From(ctx).CoversSchedule(schedule)
 }
 
-// mayChange refuses a change of somebody else's schedule before anything is computed of it. The machine judges the command again.
-func mayChange(ctx context.Context, schedule *logv1.Schedule) error {
-	if schedule == nil || ownSchedule(ctx, schedule) {
+// withinPrefix refuses a name without the caller's prefix. It looks at no state, so the error does
+// not tell whether the name is in use.
+func withinPrefix(ctx context.Context, field, name string) error {
+	c := access.From(ctx)
+	if name == "" || c.SeesName(name) {
 		return nil
 	}
+	return rpcerr.New(rpcerr.OutsideKey, "key", c.Name, "field", field, "value", name, "want", "names that start with "+c.Prefix(), "prefix", c.Prefix())
+}
+
+// mayChange refuses a change of somebody else's schedule before anything is computed of it. The
+// machine judges the command again. schedule is nil if there is none of that name.
+func mayChange(ctx context.Context, name string, schedule *logv1.Schedule) error {
+	if err := withinPrefix(ctx, "schedule", name); err != nil || schedule == nil || ownSchedule(ctx, schedule) {
+		return err
+	}
 	return notYours(ctx, "schedule")
+}
+
+// confine refuses a command about a job or schedule that the caller's key does not cover. Before
+// format version 8 the machine looks only at the user of a job or schedule.
+func (s *server) confine(ctx context.Context, command *logv1.Command) error {
+	if access.From(ctx).SeesAll() {
+		return nil
+	}
+	var job uint64
+	var schedule string
+	switch op := command.GetOp().(type) {
+	case *logv1.Command_Cancel:
+		job = op.Cancel.GetJob()
+	case *logv1.Command_Retry:
+		job = op.Retry.GetJob()
+	case *logv1.Command_DeleteSchedule:
+		schedule = op.DeleteSchedule.GetName()
+	case *logv1.Command_PauseSchedule:
+		schedule = op.PauseSchedule.GetName()
+	case *logv1.Command_TriggerSchedule:
+		schedule = op.TriggerSchedule.GetName()
+	default:
+		return nil
+	}
+	if schedule != "" {
+		return mayChange(ctx, schedule, s.FindSchedule(schedule))
+	}
+	if found := s.FindJob(job); found != nil && !ownJob(ctx, found) {
+		return notYours(ctx, "job")
+	}
+	return nil
+}
+
+// visibleWorkers is Machine.Workers without those whose names lack the caller's prefix.
+func visibleWorkers(ctx context.Context, m *fsm.Machine, after fsm.SessionID, limit int) []fsm.WorkerView {
+	c := access.From(ctx)
+	if c.Prefix() == "" {
+		return m.Workers(after, limit)
+	}
+	views := slices.DeleteFunc(m.Workers(after, math.MaxInt), func(w fsm.WorkerView) bool { return !c.SeesName(w.Name) })
+	return views[:min(len(views), limit)]
+}
+
+// hideQueues removes the queues without the caller's prefix from the lanes that an explanation
+// names, before it is put into words. A worker without a prefix can serve several teams.
+func hideQueues(ctx context.Context, why *fsm.WhyAnswer) *fsm.WhyAnswer {
+	c := access.From(ctx)
+	if c.Prefix() == "" || why == nil {
+		return why
+	}
+	hide := func(lane *fsm.LaneName) {
+		if lane != nil && lane.Spec != nil {
+			lane.Spec = proto.CloneOf(lane.Spec) // the state shares it
+			lane.Spec.Chain = c.SeenQueues(lane.Spec.GetChain())
+		}
+	}
+	hide(why.Lane)
+	for _, constraint := range why.Constraints {
+		hide(constraint.Lane)
+	}
+	return why
 }
 
 // judge a command that is only tried, as the machine would.
@@ -111,13 +190,15 @@ func (s *server) judge(ctx context.Context, command *logv1.Command) (err error) 
 	return err
 }
 
-// onlyUser as whom the caller's key acts; empty: it has several, or the caller has none.
-func onlyUser(ctx context.Context) string {
-	c := access.From(ctx)
-	if c.Unlimited() || c.Key.GetAllUsers() || len(c.Key.GetUsers()) != 1 {
-		return ""
+// impliedUser is the user of the caller's jobs that name none, as the machine decides it.
+func impliedUser(ctx context.Context) string {
+	switch c := access.From(ctx); {
+	case c.Unlimited() || c.Key.GetAllUsers():
+		return c.Prefix()
+	case len(c.Key.GetUsers()) == 1:
+		return c.Key.GetUsers()[0]
 	}
-	return c.Key.GetUsers()[0]
+	return ""
 }
 
 func notYours(ctx context.Context, what string) error {

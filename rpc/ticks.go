@@ -115,7 +115,7 @@ func (s *server) tryBackfill(ctx context.Context, r *v1.BackfillScheduleRequest)
 		return nil, err
 	}
 	view, _ := s.look(r.GetName())
-	if err := mayChange(ctx, view.Record.GetSchedule()); err != nil {
+	if err := mayChange(ctx, r.GetName(), view.Record.GetSchedule()); err != nil {
 		return nil, err
 	}
 	times, _, err := s.backfilled(r, view.Record)

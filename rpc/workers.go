@@ -415,10 +415,10 @@ func (s *server) listWorkers(ctx context.Context, r *v1.ListWorkersRequest) (*v1
 	var insight *fsm.Insight
 	next := make(map[fsm.LaneRef]*v1.PreviewedJob)
 	read := func(m *fsm.Machine) {
-		views = m.Workers(fsm.SessionID(r.GetAfterSession()), limit+1)
+		views = visibleWorkers(ctx, m, fsm.SessionID(r.GetAfterSession()), limit+1)
 		out.Index = m.AppliedIndex()
 		if r.GetJobs() {
-			out.Totals, insight = workerTotals(m.Workers(0, math.MaxInt)), m.Insight()
+			out.Totals, insight = workerTotals(visibleWorkers(ctx, m, 0, math.MaxInt)), m.Insight()
 		}
 	}
 	switch {

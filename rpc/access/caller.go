@@ -23,12 +23,13 @@ type Caller struct {
 
 // SeesAll reports whether every job is shown whole to this caller.
 func (c *Caller) SeesAll() bool {
-	return c == nil || c.Trusted || c.Roles&Operators != 0 || c.Key.GetAllUsers() && c.Roles&(Client|Viewer) != 0
+	return c.Unlimited() || c.reads() && c.Key.GetAllUsers() && !c.scoped()
 }
 
-// Owns reports whether the jobs of this user are the caller's.
+// Owns reports whether the caller acts for this user. Covers tells which of the user's jobs are the
+// caller's.
 func (c *Caller) Owns(user string) bool {
-	return c.SeesAll() || c.Roles&(Client|Viewer) != 0 && slices.Contains(c.Key.GetUsers(), user)
+	return c.Unlimited() || c.reads() && c.SeesName(user) && (c.Key.GetAllUsers() || slices.Contains(c.Key.GetUsers(), user))
 }
 
 type callerKey struct{}

@@ -16,7 +16,7 @@ var messages = []entry{
 	whole[v1.HeartbeatResponse](), whole[v1.AppendOutputResponse](), whole[v1.WatchClaimsResponse](), whole[v1.DrainResponse](), whole[v1.DeregisterResponse](),
 	part(listWorkersResponse),
 
-	// Queues. Their names, settings and counts are everybody's.
+	// Queues. Their names, settings and counts are everybody's; the handlers leave out those without the caller's prefix.
 	whole[v1.ListQueuesResponse](), whole[v1.GetQueueResponse](), whole[v1.WatchQueueResponse](),
 	part(listQueueUsersResponse), part(previewOrderResponse),
 	unseen[v1.SetQueueResponse](), unseen[v1.PauseQueueResponse](), unseen[v1.ResumeQueueResponse](), unseen[v1.DeleteQueueResponse](),

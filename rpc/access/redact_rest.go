@@ -1,6 +1,11 @@
 package access
 
-import v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
+import (
+	"cmp"
+
+	"github.com/fairlane-scheduler/fairlane/fsm"
+	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
+)
 
 func getScheduleResponse(s *sight, r *v1.GetScheduleResponse) *v1.GetScheduleResponse {
 	return &v1.GetScheduleResponse{Status: schedule(s, r.GetStatus()), Index: r.GetIndex(), Instances: each(s, r.GetInstances(), job)}
@@ -12,7 +17,8 @@ func listSchedulesResponse(s *sight, r *v1.ListSchedulesResponse) *v1.ListSchedu
 
 // schedule as the caller sees it: nothing of somebody else's.
 func schedule(s *sight, status *v1.ScheduleStatus) *v1.ScheduleStatus {
-	if s.Owns(status.GetSchedule().GetJob().GetUser()) {
+	job := status.GetSchedule().GetJob()
+	if s.SeesName(status.GetSchedule().GetName()) && s.Covers(job.GetQueue(), job.GetUser(), job.GetKind()) {
 		return status
 	}
 	return nil
@@ -32,12 +38,24 @@ func watchEventsResponse(s *sight, r *v1.WatchEventsResponse) *v1.WatchEventsRes
 
 // event about somebody else's job: id, queue, state and times. About somebody else's schedule or worker it says that there was one.
 func event(s *sight, e *v1.Event) *v1.Event {
-	own := s.SeesAll() || e.GetJob() != 0 && s.sees(e.GetUser(), e.GetJob()) || e.GetJob() == 0 && e.GetSchedule() != "" && s.Owns(e.GetUser()) ||
-		s.Name != "" && e.GetBy() == s.Name
+	own := s.SeesAll() || e.GetJob() != 0 && s.seesIn(e.GetQueue(), e.GetUser(), e.GetJob()) ||
+		e.GetJob() == 0 && e.GetSchedule() != "" && s.seesSchedule(e.GetUser(), e.GetSchedule()) || s.caused(e)
 	if own || e.GetRedacted() {
 		return e
 	}
-	return &v1.Event{Id: e.GetId(), Kind: e.GetKind(), AtMs: e.GetAtMs(), Job: e.GetJob(), Queue: e.GetQueue(), State: e.GetState(), Redacted: true}
+	return &v1.Event{Id: e.GetId(), Kind: e.GetKind(), AtMs: e.GetAtMs(), Job: e.GetJob(), Queue: s.queue(e.GetQueue()), State: e.GetState(), Redacted: true}
+}
+
+// caused reports whether the caller's own request brought about an event within its key. A request
+// can also move other jobs, and the key may have been narrowed since.
+func (s *sight) caused(e *v1.Event) bool {
+	if s.Name == "" || e.GetBy() != s.Name {
+		return false
+	}
+	if e.GetJob() == 0 {
+		return s.SeesName(cmp.Or(e.GetQueue(), e.GetSchedule(), e.GetWorker()))
+	}
+	return s.Roles&Worker != 0 && e.GetFence() != 0 && fsm.KeyCovers(s.Key, e.GetQueue(), e.GetUser(), s.someKind())
 }
 
 // statusResponse holds what a program needs to find the nodes, and what everybody may know of the cluster.
@@ -78,7 +96,16 @@ func listFailuresResponse(s *sight, r *v1.ListFailuresResponse) *v1.ListFailures
 	if s.SeesAll() {
 		return r
 	}
-	return &v1.ListFailuresResponse{Ended: r.GetEnded(), Failed: r.GetFailed(), Hours: r.GetHours(), Index: r.GetIndex()}
+	return &v1.ListFailuresResponse{Ended: r.GetEnded(), Failed: r.GetFailed(), Failures: each(s, r.GetFailures(), failureGroup), Hours: r.GetHours(), Index: r.GetIndex()}
+}
+
+// failureGroup is shown to a key for all users that covers its queue and kind. Under a prefix, the
+// job that the error is taken from must be the caller's too: an operator can enqueue to any queue.
+func failureGroup(s *sight, g *v1.FailureGroup) *v1.FailureGroup {
+	if s.Key.GetAllUsers() && s.Covers(g.GetQueue(), s.Prefix(), g.GetKind()) && (s.Prefix() == "" || s.coversJob(g.GetJob())) {
+		return g
+	}
+	return nil
 }
 
 func listAlertsResponse(s *sight, r *v1.ListAlertsResponse) *v1.ListAlertsResponse {
@@ -91,14 +118,24 @@ func listAlertsResponse(s *sight, r *v1.ListAlertsResponse) *v1.ListAlertsRespon
 // alert as the caller sees it: those about own jobs and schedules, and that the cluster has no leader, or a node is away.
 func alert(s *sight, a *v1.Alert) *v1.Alert {
 	switch {
-	case a.GetUser() != "" && s.Owns(a.GetUser()) || a.GetKind() == "no_leader":
+	case a.GetKind() == "no_leader" || a.GetUser() != "" && ownAlert(s, a):
 		return a
 	case a.GetKind() == "node_away":
 		return &v1.Alert{Level: a.GetLevel(), Kind: a.GetKind(), NodeId: a.GetNodeId(), Title: a.GetTitle()}
 	case a.GetNodeId() != "": // its disk or certificate
 		return nil
-	case s.SeesAll():
+	case s.SeesAll() || ownAlert(s, a):
 		return a
 	}
 	return nil
+}
+
+// ownAlert reports whether an alert is only about the caller's jobs or schedules. One without a user
+// may be about several.
+func ownAlert(s *sight, a *v1.Alert) bool {
+	if !s.Owns(cmp.Or(a.GetUser(), s.Prefix())) || a.GetUser() == "" && !s.Key.GetAllUsers() {
+		return false
+	}
+	// The handler looks for missed fire times only in the caller's schedules.
+	return !s.scoped() || a.GetKind() == "schedule_missed" || s.coversJob(a.GetJob())
 }

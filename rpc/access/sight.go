@@ -3,6 +3,8 @@ package access
 import (
 	"fmt"
 	"reflect"
+
+	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
 // Unlimited callers see everything: operators, nodes, and those from before there were keys.
@@ -21,11 +23,56 @@ type sight struct {
 	held map[uint64]bool // nil: not asked yet
 }
 
-// sees reports whether a job of this user is shown whole. Workers see those that they run.
-func (s *sight) sees(user string, job uint64) bool {
-	if s.Owns(user) {
-		return true
+// finder is a Holder that also looks up what a message names but does not describe. Both methods
+// return nil for what does not exist, which is then hidden.
+type finder interface {
+	FindJob(id uint64) *logv1.Job
+	FindSchedule(name string) *logv1.Schedule
+}
+
+// sees reports whether a job is shown whole.
+func (s *sight) sees(queue, user, kind string, job uint64) bool {
+	return s.Covers(queue, user, kind) || s.holds(job)
+}
+
+// seesIn is sees for a message that lacks the job's kind.
+func (s *sight) seesIn(queue, user string, job uint64) bool {
+	return s.CoversSomeKind(queue, user) && (len(s.Key.GetKinds()) == 0 || s.coversJob(job)) || s.holds(job)
+}
+
+// seesOf is sees for a message that has only the job's user.
+func (s *sight) seesOf(user string, job uint64) bool {
+	return s.Owns(user) && (!s.scoped() || s.coversJob(job)) || s.holds(job)
+}
+
+func (s *sight) coversJob(id uint64) bool {
+	from, finds := s.from.(finder)
+	if !finds {
+		return false
 	}
+	job := from.FindJob(id)
+	return job != nil && s.Covers(job.GetQueue(), job.GetUser(), job.GetKind())
+}
+
+// seesSchedule reports whether a schedule of this user is the caller's.
+func (s *sight) seesSchedule(user, name string) bool {
+	if !s.Owns(user) || !s.scoped() {
+		return s.Owns(user)
+	}
+	from, finds := s.from.(finder)
+	return finds && s.CoversSchedule(from.FindSchedule(name))
+}
+
+// queue returns the name that the placeholder of somebody else's job shows.
+func (s *sight) queue(name string) string {
+	if name == "*" || s.SeesName(name) {
+		return name
+	}
+	return ""
+}
+
+// holds reports whether a worker of the caller runs the job.
+func (s *sight) holds(job uint64) bool {
 	if s.Roles&Worker == 0 || s.Name == "" || job == 0 {
 		return false
 	}

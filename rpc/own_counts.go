@@ -1,0 +1,55 @@
+package rpc
+
+import (
+	"context"
+
+	"github.com/fairlane-scheduler/fairlane/fsm"
+	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
+	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
+	"github.com/fairlane-scheduler/fairlane/rpc/access"
+)
+
+// countsByKind reports whether the caller's own counts need a pass over the unfinished jobs: the
+// state counts them by queue and user, but not by kind.
+func countsByKind(ctx context.Context) bool {
+	c := access.From(ctx)
+	return !c.Unlimited() && c.Roles&(access.Client|access.Viewer) != 0 && len(c.Key.GetKinds()) > 0
+}
+
+// ownCounts of the caller's jobs in a queue, or in all (empty). It returns nil for a caller who sees
+// every job whole, and under countsByKind.
+func ownCounts(ctx context.Context, m *fsm.Machine, queue string) *v1.QueueCounts {
+	c := access.From(ctx)
+	switch {
+	case c.SeesAll() || countsByKind(ctx):
+		return nil
+	case c.Roles&(access.Client|access.Viewer) == 0:
+		return &v1.QueueCounts{}
+	case !c.Key.GetAllUsers() && c.Prefix() == "" && len(c.Key.GetQueues()) == 0:
+		return countsAnswer(m.Own(queue, c.Key.GetUsers())) // looks at no other user
+	}
+	return countsAnswer(m.OwnWhere(queue, c.CoversSomeKind))
+}
+
+// countKinds sets the own counts that ownCounts leaves out under countsByKind.
+func (s *server) countKinds(ctx context.Context, queues ...*v1.Queue) {
+	if !countsByKind(ctx) {
+		return
+	}
+	c, insight := access.From(ctx), s.node.Insight()
+	count := func(state logv1.State) map[string]int64 {
+		byQueue := make(map[string]int64)
+		insight.Count(fsm.JobFilter{States: []logv1.State{state}, Visible: func(queue, user, kind string) bool {
+			if c.Covers(queue, user, kind) {
+				byQueue[queue]++
+			}
+			return false
+		}})
+		return byQueue
+	}
+	scheduled, pending, running := count(logv1.State_STATE_SCHEDULED), count(logv1.State_STATE_PENDING), count(logv1.State_STATE_RUNNING)
+	for _, queue := range queues {
+		name := queue.GetName()
+		queue.Own = &v1.QueueCounts{Scheduled: scheduled[name], Pending: pending[name], Running: running[name]}
+	}
+}
