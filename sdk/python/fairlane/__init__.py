@@ -15,6 +15,7 @@ from ._errors import (
     JobFailed,
     JobTimedOut,
     NoAnswer,
+    QuotaExceeded,
     UnknownOutcome,
 )
 from ._messages import Chunk, CoordinatorInfo, Counts, Event, JobInfo, Progress, QueueInfo, ScheduleInfo, Tick, Why
@@ -54,6 +55,7 @@ __all__ = [
     "Progress",
     "QueueInfo",
     "QueueSettings",
+    "QuotaExceeded",
     "RetryAfter",
     "Run",
     "ScheduleInfo",

@@ -20,7 +20,7 @@ from ._http import LoopIO
 from ._messages import Chunk, CoordinatorInfo, Event, JobInfo, QueueInfo, ScheduleInfo, Tick, Why
 from ._operations import EventReader, Operations, OutputReader, QueueReader
 from ._options_gen import Options, QueueSettings, ScheduleOptions
-from ._task import JobFilter, Task, checked, filter_message, read_result
+from ._task import JobFilter, Task, bulk_filter_message, checked, filter_message, read_result
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -123,11 +123,20 @@ class AsyncClient:
         await self.close()
 
     async def close(self) -> None:
-        """Abort all requests and close the connections."""
+        """Abort all requests, end the client's session and close the connections. It waits at most a second."""
         self._closed = True
         if self._live and self._live.core.pid == os.getpid():
-            self._live.core.close()
-            self._live = None
+            core, self._live = self._live.core, None
+            session = core.take_session()
+            if self._loop is asyncio.get_running_loop():
+                core.scope.end()  # first, so that no request opens another session
+            else:
+                core.close()
+                core = Core(self._config, LoopIO())  # the old connections belong to another loop
+            try:
+                await core.end_session(session)
+            finally:
+                core.close()
             await asyncio.sleep(0)  # for the loop to close the sockets
 
     async def enqueue(self, task: Task[A, R], args: A, **options: Unpack[Options]) -> AsyncJob[R]:
@@ -159,12 +168,12 @@ class AsyncClient:
                 return
 
     async def cancel_jobs(self, **selected: Unpack[JobFilter]) -> int:
-        """Cancel all matching unfinished jobs and return their number."""
-        return await self._operations.change_jobs("Cancel", filter_message(selected))
+        """Cancel all matching unfinished jobs and return their number. An empty filter value raises InvalidArgument."""
+        return await self._operations.change_jobs("Cancel", bulk_filter_message(selected))
 
     async def retry_jobs(self, **selected: Unpack[JobFilter]) -> int:
         """Retry all matching jobs that did not succeed and have not been retried yet, and return their number."""
-        return await self._operations.change_jobs("Retry", filter_message(selected))
+        return await self._operations.change_jobs("Retry", bulk_filter_message(selected))
 
     async def events(
         self, after: str = "", *, job: int | None = None, queue: str = "", user: str = "", states: Sequence[str] = (), schedule: str = ""

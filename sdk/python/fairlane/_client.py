@@ -19,7 +19,7 @@ from ._http import BlockingIO, run
 from ._messages import Chunk, CoordinatorInfo, Event, JobInfo, QueueInfo, ScheduleInfo, Tick, Why
 from ._operations import EventReader, Operations, OutputReader, QueueReader
 from ._options_gen import Options, QueueSettings, ScheduleOptions
-from ._task import JobFilter, Task, checked, filter_message, read_result
+from ._task import JobFilter, Task, bulk_filter_message, checked, filter_message, read_result
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -170,11 +170,16 @@ class Client:
         self.close()
 
     def close(self) -> None:
-        """Abort all requests and close the connections."""
+        """Abort all requests, end the client's session and close the connections. It waits at most a second."""
         if not self._closed:
             self._closed = True
-            if self._live.core.pid == os.getpid():
-                self._live.core.close()
+            core = self._live.core
+            if core.pid == os.getpid():
+                core.scope.end()  # first, so that no request opens another session
+                try:
+                    run(core.end_session(core.take_session()))
+                finally:
+                    core.close()
 
     def enqueue(self, task: Task[A, R], args: A, **options: Unpack[Options]) -> Job[R]:
         """Enqueue a job. When this returns, the job is stored on disk on a majority of nodes."""
@@ -204,12 +209,12 @@ class Client:
                 return
 
     def cancel_jobs(self, **selected: Unpack[JobFilter]) -> int:
-        """Cancel all matching unfinished jobs and return their number."""
-        return run(self._operations.change_jobs("Cancel", filter_message(selected)))
+        """Cancel all matching unfinished jobs and return their number. An empty filter value raises InvalidArgument."""
+        return run(self._operations.change_jobs("Cancel", bulk_filter_message(selected)))
 
     def retry_jobs(self, **selected: Unpack[JobFilter]) -> int:
         """Retry all matching jobs that did not succeed and have not been retried yet, and return their number."""
-        return run(self._operations.change_jobs("Retry", filter_message(selected)))
+        return run(self._operations.change_jobs("Retry", bulk_filter_message(selected)))
 
     def events(
         self, after: str = "", *, job: int | None = None, queue: str = "", user: str = "", states: Sequence[str] = (), schedule: str = ""

@@ -6,6 +6,7 @@ Both clients and the worker use it. It is written in coroutines, which block on 
 from __future__ import annotations
 
 import base64
+import contextlib
 import json
 import logging
 import os
@@ -42,6 +43,7 @@ CONNECT = 3.0  # seconds for a connection
 FIRST_CONTACT = 1.5  # seconds after which a client that never reached any node gives up
 SILENCE = 60.0  # seconds after which a stream is opened again elsewhere
 SETTLED = 5.0  # seconds that a stream has to live for the next one to be opened without a pause
+GOODBYE = 1.0  # seconds that closing a client waits for its session to end
 IDLE = 60.0  # seconds after which an idle connection is not used again
 
 
@@ -347,6 +349,17 @@ class Core:
                 )
                 self._book = Book(answer["session"])
             return self._book
+
+    def take_session(self) -> str:
+        """Stop using the client session and return its ID, or "" if there is none."""
+        book, self._book = self._book, None
+        return book.session if book else ""
+
+    async def end_session(self, session: str) -> None:
+        """Make one attempt to end a session. If that fails, as it does on an older cluster, the session expires later."""
+        if session:
+            with contextlib.suppress(FairlaneError):
+                await self.once("WorkerService/Deregister", {"session": session}, GOODBYE, Scope(self.io))
 
     async def numbered(self, method: str, message: Message, deadline: float, *, keyed: bool = False) -> Message:
         """Send a call that changes something. ``keyed``: in another session it still takes effect once."""

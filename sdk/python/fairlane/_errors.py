@@ -66,6 +66,13 @@ class InvalidArgument(FairlaneError, ValueError):
         super().__init__("INVALID_ARGUMENT", message, code="FL1501")
 
 
+class QuotaExceeded(FairlaneError):
+    """A quota of the user, the queue or the API key is used up. The request was not applied, and the SDK does not retry it.
+
+    ``metadata`` has ``of`` (user, queue or key), ``name``, ``quota``, ``value`` and ``most``, which is the limit.
+    """
+
+
 class JobError(FairlaneError):
     """The job finished without succeeding. ``error`` is the error from its last attempt."""
 
@@ -84,7 +91,7 @@ class JobFailed(JobError):
 
 
 class JobTimedOut(JobError):
-    """The job's last attempt lost its lease or exceeded ``max_run``."""
+    """The job's last attempt lost its lease or exceeded ``max_run``, or the job did not start within ``start_within``."""
 
 
 class JobCancelled(JobError):
@@ -148,15 +155,28 @@ def wire_error(content: dict[str, Any]) -> FairlaneError:
             duration = dict(_fields(dict(_fields(data)).get(1, b"")))
             retry_after = timedelta(seconds=int(duration.get(1, 0)), microseconds=int(duration.get(2, 0)) // 1000)
     message = content.get("message") or content.get("code") or "the request was rejected with no error message"
-    return FairlaneError(reason, message, code=metadata.get("code", ""), metadata=metadata, retry_after=retry_after)
+    error = _class_of(reason)(reason, message, code=metadata.get("code", ""), metadata=metadata, retry_after=retry_after)
+    if is_unknown_field(error):
+        error.message += " The cluster is probably older than this SDK: upgrade it, or omit the option."
+    return error
+
+
+def is_unknown_field(error: FairlaneError) -> bool:
+    """Report whether the node does not know a field of the request."""
+    return error.reason == "INVALID_ARGUMENT" and error.metadata.get("value") == "not a field of this message"
+
+
+def _class_of(reason: str) -> type[FairlaneError]:
+    return QuotaExceeded if reason == "QUOTA_EXCEEDED" else FairlaneError
 
 
 def body_error(body: Mapping[str, Any]) -> FairlaneError:
     """Read an error inside an answer."""
     metadata = body.get("metadata") or {}
     wait = metadata.get("retry_ms")
-    return FairlaneError(
-        body.get("reason", ""),
+    reason = body.get("reason", "")
+    return _class_of(reason)(
+        reason,
         body.get("message", ""),
         code=body.get("code", ""),
         metadata=metadata,

@@ -174,8 +174,8 @@ async def _finish(result: Any) -> Any:
 class FakeClient(Client):
     """An in-memory client for testing code that enqueues jobs: ``FakeClient([greet])``.
 
-    A job runs in this process when you wait for it or read its output, and delays are ignored. ``jobs`` lists all
-    enqueued jobs.
+    A job runs in this process when you wait for it or read its output, and delays and ``start_within`` are
+    ignored. There are no workers, so any ``memory`` and ``needs`` fit. ``jobs`` lists all enqueued jobs.
     """
 
     def __init__(self, tasks: Sequence[Task[Any, Any]] = ()) -> None:

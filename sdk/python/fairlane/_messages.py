@@ -42,6 +42,7 @@ def read(cls: type[T], message: Mapping[str, Any]) -> T:
     values = {known[name][0]: known[name][1](value) for name, value in message.items() if name in known}
     if cls is JobInfo and ("limits" in message or "options" in message):
         values["options"] = decode(_NESTED, message)
+        values["needs"] = values["options"].get("needs", {})
     return cls(**values)
 
 
@@ -93,6 +94,12 @@ class JobInfo:
     lane: int = _json("lane", int, 0)
     options: Options = field(default_factory=Options)
     """The inheritable options, such as ``lease``, that were set on the job itself."""
+    needs: Mapping[str, int] = field(default_factory=dict)
+    """The counted resources that the job uses while it runs."""
+    reserved_memory: int = _json("reservedBytes", int, 0)
+    """The bytes that a claim reserves if the cluster rounded ``memory`` up. 0 means that it reserves exactly ``memory``."""
+    start_by: datetime | None = _json("startByMs", moment)
+    """The deadline that ``start_within`` set. No attempt starts after it."""
 
     @property
     def final(self) -> bool:
@@ -113,6 +120,8 @@ class Why:
     blocked_by: tuple[str, ...] = _json("constraints", _texts, ())
     start: tuple[str, ...] = _json("start", _texts, ())
     steps: tuple[str, ...] = _json("steps", _texts, ())
+    estimated: bool = _json("estimated", bool, False)
+    """Whether a hold or a worker back-off can change the number of claims ahead, or ``start``."""
 
     def __str__(self) -> str:
         return "\n".join([self.summary, *(f"To start it: {text}" for text in self.start)])

@@ -66,10 +66,22 @@ def encode_value(name: str, value: Any, option: Option) -> Any:
         if not isinstance(value, str) or value not in option.words:
             raise InvalidArgument(f"{name} is {value!r}; expected {' or '.join(option.words)}")
         return option.words[value]
+    if option.unit == "amounts":
+        return amounts(name, value)
     kind = _TYPES[option.unit]
     if not isinstance(value, kind):
         raise InvalidArgument(f"{name} is {value!r}; expected {'a dict' if kind is Mapping else kind.__name__}")
     return dict(value) if isinstance(value, Mapping) else value
+
+
+def amounts(name: str, value: Any) -> dict[str, int]:
+    """Validate a map of resource names to counts. The cluster validates the names."""
+    if not isinstance(value, Mapping):
+        raise InvalidArgument(f'{name} is {value!r}; expected a dict of resource names and counts, such as {{"gpu": 1}}')
+    for resource, count in value.items():
+        if not isinstance(resource, str) or not isinstance(count, int) or isinstance(count, bool) or not 0 < count < 1 << 31:
+            raise InvalidArgument(f'{name} has {resource!r}: {count!r}; expected a name and a count from 1 to 2147483647, such as "gpu": 1')
+    return dict(value)
 
 
 def decode(table: Mapping[str, Option], message: Mapping[str, Any]) -> Any:

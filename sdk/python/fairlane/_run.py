@@ -138,6 +138,16 @@ class Run:
         return self.job.labels
 
     @property
+    def memory(self) -> int:
+        """The bytes of memory that the job asked for, or 0. Fairlane does not enforce it; use it to limit a child process."""
+        return self.job.memory
+
+    @property
+    def needs(self) -> Mapping[str, int]:
+        """The counted resources that are reserved for the job, such as ``{"gpu": 1}``."""
+        return self.job.needs
+
+    @property
     def fire_time(self) -> datetime | None:
         """The planned time of a scheduled run, which is the same for every attempt. None if no schedule enqueued the job."""
         return self.job.fire_time

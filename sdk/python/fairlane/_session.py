@@ -14,7 +14,7 @@ from datetime import timedelta
 from typing import TYPE_CHECKING
 
 from ._book import Book, Ticket
-from ._core import Call, Core, Message, Scope, logger, new_nonce
+from ._core import Call, Core, Message, Scope, logger
 from ._errors import FairlaneError, body_error
 from ._http import clock, run
 from ._key import is_key_refusal
@@ -26,7 +26,7 @@ from ._run import Cancelled, ClaimLost, Discard, Draining, GiveBack, RetryAfter,
 if TYPE_CHECKING:
     from ._worker import Worker
 
-CLAIM_WAIT = 60.0  # seconds that a claim waits on the server
+CLAIM_WAIT = 3.0  # seconds that a claim waits on the server; short, so that a suspended worker soon stops getting jobs
 BEAT_GAP = 0.1  # seconds between two heartbeats, whatever is urgent
 FENCES = 1024  # in one heartbeat
 IDLE = 30.0  # seconds that a thread waits for another slot
@@ -560,23 +560,3 @@ def outcome(result: bytes, error: BaseException | None) -> Message:
             }
         }
     return {"failure": {"error": cut(str(error), ERROR)}}
-
-
-def register(worker: Worker, core: Core, message: Message) -> Session:
-    """Make a session. The nonce is new: the answer that an old one would give is about a session that is over."""
-    whole = {**message, "nonce": new_nonce()}
-    call = Call(harmless=True)
-    began, told = clock(), 0.0
-
-    def failed(error: Exception) -> None:
-        nonlocal told
-        now = clock()
-        if now - began >= 2 and now - told >= 30:
-            told = now
-            logger.warning("cannot register the worker with any node; retrying: %s", core.unreachable(error))
-
-    call.failed = failed
-    answer = run(core.call("WorkerService/Register", lambda _: whole, call=call))
-    for warning in answer.get("warnings", []):
-        logger.warning("the worker registered with a warning: %s, lanes %s", warning, message["lanes"])
-    return Session(worker, core, answer)

@@ -53,6 +53,20 @@ def filter_message(selected: JobFilter) -> dict[str, Any]:
     return message
 
 
+def bulk_filter_message(selected: JobFilter) -> dict[str, Any]:
+    """Build the filter of a bulk change. The cluster ignores an empty value, so one would select more jobs than intended."""
+    message: dict[str, Any] = {}
+    for name, value in selected.items():
+        field = {name: None} if value is None and name in JobFilter.__annotations__ else filter_message(cast(JobFilter, {name: value}))
+        # A time is sent as milliseconds since 1970, where 0 means no limit.
+        if not all(field.values()) or isinstance(value, datetime) and "0" in field.values():
+            raise InvalidArgument(
+                f"{name} is {value!r}, which would not restrict the selection; pass a value, or omit {name} to match every job"
+            )
+        message.update(field)
+    return message
+
+
 _WANT = "expected def f(args) or def f(args, run: Run). Put multiple arguments in one dataclass, dict or list"
 
 

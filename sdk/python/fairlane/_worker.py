@@ -13,7 +13,7 @@ import pickle
 import random
 import signal
 import threading
-from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from datetime import timedelta
 from types import FrameType, TracebackType
 from typing import Any
@@ -29,8 +29,9 @@ from ._lifespan import Around, Lifespan
 from ._messages import JobInfo, read
 from ._operations import Operations
 from ._processes import PROCESS, Pool
+from ._register import capacity, register
 from ._run import Discard, Run, Snooze, WorkerEvent, current_run
-from ._session import Session, register
+from ._session import Session
 from ._task import Task
 
 KINDS = 1000  # that a worker can name
@@ -110,6 +111,10 @@ class Worker:
     with the same name. ``former_gone`` declares that the previous process with this name has exited, so that its jobs
     are retried without waiting for their leases to expire. ``user`` restricts the worker to one user's jobs.
 
+    ``memory`` is the budget in bytes that the jobs of all lanes share; 0 means no limit. ``resources`` declares counted
+    resources, such as ``{"gpu": 2}``, for jobs that have ``needs``. The cluster only counts them: it is up to the
+    handler to stay within ``run.memory`` and ``run.needs``.
+
     ``grace`` is how long handlers can keep running during a graceful shutdown. ``stop_within`` is how long they then
     have after being told to stop.
 
@@ -138,6 +143,8 @@ class Worker:
         observe: Callable[[WorkerEvent], object] | None = None,
         rest: Task[Any, Any] | None = None,
         former_gone: bool = False,
+        memory: int = 0,
+        resources: Mapping[str, int] | None = None,
     ) -> None:
         if isinstance(tasks, Task):
             raise InvalidArgument(
@@ -158,8 +165,10 @@ class Worker:
         self._undeclared = [schedule for task in tasks for schedule in task.schedules]
         self._grace = seconds(grace, "grace") or 0.0
         self._stop_within = seconds(stop_within, "stop_within") or 0.0
-        self._name = name or f"{client._config.name}-{os.getpid()}-{random.randrange(1 << 32):08x}"
-        self._registration: dict[str, Any] = {"name": self._name, "lanes": lanes, "user": user, "formerGone": former_gone}
+        self._default_name = not name
+        name = name or f"{client._config.name}-{os.getpid()}-{random.randrange(1 << 32):08x}"
+        self._registration: dict[str, Any] = {"name": name, "lanes": lanes, "user": user, "formerGone": former_gone}
+        self._registration.update(capacity(memory, resources))
         if not rest and len(tasks) <= KINDS:
             self._registration["kinds"] = list(self._tasks)
         self._rest = rest
@@ -238,7 +247,10 @@ class Worker:
             os.close(writing)
 
     def start(self) -> None:
-        """Start running jobs in the background and return once the worker is registered. Raises if the cluster rejects it."""
+        """Start running jobs in the background and return once the worker is registered. Raises if the cluster rejects it.
+
+        If a previous session still uses the API key's slots, this waits for that session to expire.
+        """
         self._launch()
         with self._changed:
             self._changed.wait_for(lambda: self._registered or self._over)
@@ -322,17 +334,20 @@ class Worker:
             if self._stopping:
                 return False
             self._registered = False
-        session = register(self, core, self._registration)
+        name, answer = register(core, self._registration, default_name=self._default_name)
+        session = Session(self, core, answer)
         session.begin()
         try:
             self._declare(core)
         except BaseException:
             session.drain(0, 0)
             raise
+        finally:
+            run(core.end_session(core.take_session()))  # the client session in which the schedules were declared
         with self._changed:
             self._session, self._registered = session, True
             self._changed.notify_all()
-        logger.info("worker %s is handling %s in lanes %s", self._name, ", ".join(self._tasks), self._registration["lanes"])
+        logger.info("worker %s is handling %s in lanes %s", name, ", ".join(self._tasks), self._registration["lanes"])
         if self._pool:
             self._pool.warm(sum(lane.slots for lane in session.lanes))
         session.take()

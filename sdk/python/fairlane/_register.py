@@ -1,0 +1,83 @@
+"""How a worker registers: what it declares, and which rejections it recovers from."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping
+
+from ._core import Call, Core, Message, logger, new_nonce
+from ._errors import FairlaneError, InvalidArgument, is_unknown_field
+from ._http import clock, run
+from ._options import amounts
+
+RETRY = 2.0  # seconds between attempts while another session uses the API key's slots
+NAME = 128  # bytes in a worker's name
+_CAPACITY = ("memoryBytes", "resources")
+
+
+def capacity(memory: object, resources: Mapping[str, int] | None) -> Message:
+    """Validate a worker's memory budget and resources. Unused fields are omitted, because an older cluster rejects them."""
+    if not isinstance(memory, int) or isinstance(memory, bool) or memory < 0:
+        raise InvalidArgument(f"memory is {memory!r}; expected a number of bytes, such as 24 << 30 for 24 GiB, or 0 for no limit")
+    fields = {"memoryBytes": str(memory) if memory else "", "resources": {} if resources is None else amounts("resources", resources)}
+    return {name: value for name, value in fields.items() if value}
+
+
+def register(core: Core, message: Message, *, default_name: bool) -> tuple[str, Message]:
+    """Open a worker session, and return the name that was registered and the response."""
+    name, waiting = message["name"], False
+    while True:
+        try:
+            answer = _send(core, {**message, "name": name})
+            break
+        except FairlaneError as error:
+            prefix = error.metadata.get("prefix", "")
+            if default_name and error.reason == "OUTSIDE_KEY" and not name.startswith(prefix):
+                # The end of a default name is what makes it unique.
+                name = prefix + message["name"].encode()[len(prefix) - NAME :].decode(errors="ignore")
+            elif "expires_in_ms" in error.metadata:
+                if not waiting:
+                    seconds = math.ceil(int(error.metadata["expires_in_ms"]) / 1000)
+                    logger.warning(
+                        "waiting for the API key's previous session to expire, in about %d s unless its process is still running: %s",
+                        seconds,
+                        error,
+                    )
+                waiting = True
+                run(core.scope.sleep(RETRY))
+            elif is_unknown_field(error) and error.metadata.get("field") in _CAPACITY:
+                raise _too_old() from error
+            else:
+                raise
+    # A node that forwards the request to an older leader cannot tell that fields were ignored.
+    if any(field in message and field not in answer for field in _CAPACITY):
+        run(core.end_session(answer["session"]))
+        raise _too_old()
+    for warning in answer.get("warnings", []):
+        logger.warning("the worker registered with a warning: %s, lanes %s", warning, message["lanes"])
+    return name, answer
+
+
+def _too_old() -> FairlaneError:
+    return FairlaneError(
+        "CLUSTER_TOO_OLD",
+        "the cluster does not support a worker's memory or resources; upgrade every node, or omit these options",
+        code="FL1109",
+    )
+
+
+def _send(core: Core, message: Message) -> Message:
+    """Send Register until a node responds. The nonce is new, because an old one would return a session that has ended."""
+    whole = {**message, "nonce": new_nonce()}
+    call = Call(harmless=True)
+    began, told = clock(), 0.0
+
+    def failed(error: Exception) -> None:
+        nonlocal told
+        now = clock()
+        if now - began >= 2 and now - told >= 30:
+            told = now
+            logger.warning("cannot register the worker with any node; retrying: %s", core.unreachable(error))
+
+    call.failed = failed
+    return run(core.call("WorkerService/Register", lambda _: whole, call=call))
