@@ -114,7 +114,9 @@ export class Batch {
       const whole = !(error instanceof FairlaneError) || isKeyRefusal(error);
       if (
         whole ||
-        ["UNKNOWN_OUTCOME", "NO_ANSWER", "CLIENT_CLOSED", "INTERNAL"].includes(reasonOf(error) ?? "")
+        ["UNKNOWN_OUTCOME", "NO_ANSWER", "CLIENT_CLOSED", "INTERNAL", "QUOTA_EXCEEDED"].includes(
+          reasonOf(error) ?? "",
+        )
       ) {
         for (const job of jobs) job.reject(error);
         return;

@@ -1,6 +1,7 @@
 import { Batch, type Added } from "./batch.js";
 import { Payloads, type Codec } from "./codec.js";
 import { FairlaneError, fromBody, invalid, type ErrorBody } from "./errors.js";
+import { checkBulkFilter, wireFilter, wireStates, type JobFilter } from "./filter.js";
 import { Job, type Cancel } from "./job.js";
 import { Link, type Logger } from "./link.js";
 import type { TLS } from "./node.js";
@@ -64,19 +65,6 @@ export interface NewJob<A = unknown> {
   options?: EnqueueOptions;
 }
 
-/** Selects the jobs that match all given fields. */
-export interface JobFilter {
-  queue?: string;
-  user?: string;
-  kind?: string;
-  states?: State[];
-  labels?: Record<string, string>;
-  /** The schedule that enqueued the jobs. */
-  schedule?: string;
-  enqueuedFrom?: Date;
-  enqueuedBefore?: Date;
-}
-
 export interface EventFilter {
   /**
    * The ID of the last event that you processed. Omit it to start from now, or pass "0" to start
@@ -126,6 +114,7 @@ export class Client implements AsyncDisposable {
     },
   );
   private readonly timeoutMs: number;
+  private closing: Promise<void> | undefined;
 
   constructor(options: ClientOptions = {}) {
     for (const name of Object.keys(options)) {
@@ -216,7 +205,7 @@ export class Client implements AsyncDisposable {
     }
   }
 
-  /** Cancels the matching jobs and returns their number. */
+  /** Cancels the matching jobs and returns their number. It rejects empty values and unknown options. */
   async cancelMany(filter: JobFilter & Cancel): Promise<number> {
     return await this.many("JobService/CancelMany", filter);
   }
@@ -227,6 +216,7 @@ export class Client implements AsyncDisposable {
   }
 
   private async many(method: string, filter: JobFilter & Cancel): Promise<number> {
+    checkBulkFilter(filter);
     let changed = 0;
     for (let beforeId = "0"; ;) {
       const request = { filter: wireFilter(filter), beforeId };
@@ -279,10 +269,12 @@ export class Client implements AsyncDisposable {
     );
   }
 
-  /** Aborts in-flight requests. Stop the client's workers first. It is safe to call more than once. */
+  /**
+   * Aborts in-flight requests and ends the client's session, waiting at most a second. Stop the
+   * client's workers first. It is safe to call more than once.
+   */
   async close(): Promise<void> {
-    this.link.close();
-    await Promise.resolve();
+    await (this.closing ??= this.link.close(this.session.id));
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -330,17 +322,6 @@ export class Client implements AsyncDisposable {
       () => new FairlaneError("NO_ANSWER", `no response within ${this.timeoutMs} ms (timeoutMs)`),
     );
   }
-}
-
-const wireStates = (states?: State[]) => states?.map((state) => "JOB_STATE_" + state.toUpperCase());
-
-function wireFilter({ queue, user, kind, states, labels, schedule, ...o }: JobFilter): Json {
-  return {
-    ...{ queue, user, kind, labels, schedule },
-    states: wireStates(states),
-    enqueuedFromMs: o.enqueuedFrom && String(o.enqueuedFrom.getTime()),
-    enqueuedBeforeMs: o.enqueuedBefore && String(o.enqueuedBefore.getTime()),
-  };
 }
 
 /** Named and Returns are what is needed of a task of any type. */

@@ -11,6 +11,8 @@ export type Reason =
   | "BAD_LANES"
   | "SESSION_REPLACED"
   | "STATE_FULL"
+  | "QUOTA_EXCEEDED"
+  | "CLUSTER_TOO_OLD"
   | "NOT_ALL"
   | "UNKNOWN_SCHEDULE"
   | "STALE_REVISION"
@@ -166,6 +168,11 @@ export function isSessionEnd(error: unknown): boolean {
  */
 export function isKeyRefusal(error: unknown): boolean {
   return ["NO_KEY", "BAD_KEY", "KEY_ENDED"].includes(reasonOf(error) ?? "");
+}
+
+/** isUnknownField reports that the node does not know a field of the request. */
+export function isUnknownField({ reason, metadata }: Pick<FairlaneError, "reason" | "metadata">): boolean {
+  return reason === "INVALID_ARGUMENT" && metadata["value"] === "not a field of this message";
 }
 
 /** workerEnd finds in an error that a worker can't go on with its session; undefined: it can. */

@@ -1,6 +1,7 @@
-export { Client, type ClientOptions, type EventFilter, type JobFilter, type NewJob } from "./client.js";
+export { Client, type ClientOptions, type EventFilter, type NewJob } from "./client.js";
 export type { Codec } from "./codec.js";
 export { FairlaneError, JobError, reasonOf, type Reason } from "./errors.js";
+export type { JobFilter } from "./filter.js";
 export { type Cancel, type Chunk, Job } from "./job.js";
 export type { Logger } from "./link.js";
 export type { TLS } from "./node.js";

@@ -34,6 +34,8 @@ const pauseFirst = 25,
  */
 const silenceMs = 60_000;
 const settledMs = 5000;
+/** goodbyeMs is how long closing a client waits for its session to end. */
+const goodbyeMs = 1000;
 
 /**
  * maxCalls on their way at the same time. Each has a connection of its own; with thousands of them
@@ -76,6 +78,7 @@ export class Link {
   /** certificates of connections with TLS; undefined: those that the runtime trusts. */
   readonly certificates: Certificates | undefined;
   private readonly closing = new AbortController();
+  private readonly disconnecting = new AbortController();
   /** met: a node has answered once, so that an outage is not a wrong address. */
   private met = false;
   private readonly firstContactMs: number;
@@ -87,7 +90,9 @@ export class Link {
     const { urls, key } = endpoints(o.endpoints, tls ? "https" : "http");
     this.nodes = new Nodes(urls);
     this.fetch =
-      o.fetch ?? nodeFetch(this.certificates, this.closed) ?? ((...args) => globalThis.fetch(...args));
+      o.fetch ??
+      nodeFetch(this.certificates, this.disconnecting.signal) ??
+      ((...args) => globalThis.fetch(...args));
     this.key = new Key(o, key);
     this.firstContactMs = o.firstContactMs ?? 1500;
   }
@@ -96,8 +101,25 @@ export class Link {
     return this.closing.signal;
   }
 
-  close(): void {
+  /** close aborts all calls immediately, ends the given session, and closes the connections. */
+  async close(session?: string): Promise<void> {
     if (!this.closed.aborted) this.closing.abort(new FairlaneError("CLIENT_CLOSED", "the client was closed"));
+    if (session) await this.endSession(session);
+    this.disconnecting.abort();
+  }
+
+  /** endSession makes one attempt. If it fails, as it does on an older cluster, the session expires later. */
+  async endSession(session: string): Promise<void> {
+    const limit = span([], goodbyeMs, () => new Error("the request timed out"));
+    try {
+      const key = await this.key.current();
+      const target = { fetch: this.fetch, url: this.nodes.pick(), key, signal: limit.signal };
+      await unary(target, "WorkerService/Deregister", JSON.stringify({ session }));
+    } catch {
+      // Best effort.
+    } finally {
+      limit.end();
+    }
   }
 
   /** call sends a request until an answer arrives, a refusal is final, or the signal aborts. */

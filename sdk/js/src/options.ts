@@ -68,9 +68,24 @@ function encodeJobValue(name: string, value: unknown, option: Option): unknown {
   if (option.unit === "time") return millis(value, name);
   if (option.unit === "duration" || option.unit === "size") return String(whole(value, name));
   if (option.unit === "count" && option.parent) return whole(value, name);
+  if (option.unit === "amounts") return amounts(value, name);
   if (option.unit === "labels") encode(value, name);
   else if (typeof value === "string") checkText(value, name);
   return encodeValue(name, value, option);
+}
+
+/** amounts validates a map of resource names to counts. The cluster validates the names. */
+export function amounts(value: unknown, name: string): Record<string, number> {
+  const isCount = (count: unknown) => Number.isInteger(count) && Number(count) > 0 && Number(count) < 2 ** 31;
+  // A Map would be sent as an empty object.
+  if (Object.prototype.toString.call(value) !== "[object Object]" || !Object.values(value!).every(isCount)) {
+    throw invalid(
+      name,
+      value instanceof Map ? "a Map" : JSON.stringify(value),
+      "expected an object of resource names and counts from 1 to 2147483647, such as { gpu: 1 }",
+    );
+  }
+  return { ...(value as Record<string, number>) };
 }
 
 function whole(value: unknown, name: string): number {

@@ -95,6 +95,8 @@ export function newNonce(): string {
  * once.
  */
 export class Session {
+  /** id is the session that was opened last, if any. */
+  id: string | undefined;
   private opening: Promise<Book> | undefined;
 
   constructor(
@@ -111,7 +113,7 @@ export class Session {
         harmless: true,
         signal: limit.signal,
       })
-      .then((answer) => new Book(answer.session));
+      .then((answer) => new Book((this.id = answer.session)));
     // Without a session the next call tries again.
     opening.catch(() => this.forget(opening)).finally(() => limit.end());
     return (this.opening = opening);

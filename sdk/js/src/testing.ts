@@ -3,6 +3,7 @@ import { createServer, type AddressInfo } from "node:net";
 import { isDeepStrictEqual } from "node:util";
 import { Client } from "./client.js";
 import { decode, encode } from "./json.js";
+import { needsOf } from "./types.js";
 import { envelope, toBase64, type Json } from "./wire.js";
 import type { Stop } from "./worker/messages.js";
 import { Running, type Run } from "./worker/run.js";
@@ -24,18 +25,21 @@ export class FakeRun {
   private readonly running: Running;
   private readonly parts: Uint8Array[] = [];
 
-  constructor(
-    job: {
-      id?: string;
-      kind?: string;
-      user?: string;
-      attempt?: number;
-      labels?: Record<string, string>;
-    } = {},
-  ) {
+  constructor({
+    needs,
+    ...job
+  }: {
+    id?: string;
+    kind?: string;
+    user?: string;
+    attempt?: number;
+    labels?: Record<string, string>;
+    memoryBytes?: number;
+    needs?: Record<string, number>;
+  } = {}) {
     this.running = new Running(
       "1",
-      { id: "1", kind: "test", attempt: 1, ...job },
+      { id: "1", kind: "test", attempt: 1, ...job, options: { needs } },
       {
         write: (data) => {
           this.parts.push(data);
@@ -69,6 +73,8 @@ export interface FakeJob {
   user: string;
   /** The arguments as JSON. Undefined if they were bytes or absent. */
   json?: string;
+  memoryBytes?: number;
+  needs?: Record<string, number>;
   state: "PENDING" | "SUCCEEDED" | "FAILED" | "CANCELLED";
   attempt: number;
   result?: string;
@@ -78,8 +84,9 @@ export interface FakeJob {
 
 /**
  * An in-memory cluster for tests. A job whose kind has a handler runs immediately and is retried
- * without backoff. Other jobs stay pending until they are cancelled. Queues, delays, events and
- * schedules are not supported; use `startCluster` for those.
+ * without backoff. Other jobs stay pending until they are cancelled. There are no workers, so any
+ * `memoryBytes` and `needs` fit. Queues, delays, start deadlines, events and schedules are not
+ * supported; use `startCluster` for those.
  *
  *     const fake = new FakeCluster({ "image.resize": () => ({ path: "x" }) });
  *     await myRoute(fake.client);
@@ -110,6 +117,8 @@ export class FakeCluster {
     switch (method) {
       case "OpenSession":
         return json({ session: "1" });
+      case "Deregister":
+        return json({});
       case "Enqueue": {
         const added = this.add(request["job"] as Json),
           error = added["error"] as { reason: string; message: string } | undefined;
@@ -132,7 +141,7 @@ export class FakeCluster {
         : Response.json(error, { status: 404 });
     }
     if (method === "Get") return json({ job: wire(job) });
-    if (method === "Retry") return json(this.add({ ...job }));
+    if (method === "Retry") return json(this.add(wire(job)));
     if (method === "Cancel") {
       const waited = job.state === "PENDING";
       if (waited) this.end(job, { state: "CANCELLED" });
@@ -173,6 +182,8 @@ export class FakeCluster {
       attempt: 0,
       output: "",
     };
+    if (Number(job["memoryBytes"])) added.memoryBytes = Number(job["memoryBytes"]);
+    if (needsOf(job)) added.needs = needsOf(job);
     this.jobs.push(added);
     if (key) this.keys.set(key, { id, job });
     const most = (job["limits"] as { maxAttempts?: number } | undefined)?.maxAttempts ?? 4;
@@ -221,8 +232,13 @@ function refusal(code: string, reason: string, message: string): Json {
   return { code, message, details: [{ type: "google.rpc.ErrorInfo", value }] };
 }
 
-function wire({ state, result, ...job }: FakeJob): Json {
-  return { ...job, state: "JOB_STATE_" + state, result: toBase64(Buffer.from(result ?? "")) };
+function wire({ state, result, needs, ...job }: FakeJob): Json {
+  return {
+    ...job,
+    options: needs && { needs },
+    state: "JOB_STATE_" + state,
+    result: toBase64(Buffer.from(result ?? "")),
+  };
 }
 
 function stream(message: Json, end = false): Response {

@@ -54,6 +54,12 @@ export interface JobInfo {
   progress?: Progress;
   coordinator?: string;
   memoryBytes?: number;
+  /** The memory that a claim reserves. It is set only if the cluster rounded `memoryBytes` up. */
+  reservedBytes?: number;
+  /** The counted resources that the job uses while it runs. */
+  needs?: Record<string, number>;
+  /** The deadline that `startWithinMs` set. No attempt starts after it. */
+  startBy?: Date;
   /** The inheritable options, such as `leaseMs`, that were set on the job itself. */
   options?: EnqueueOptions;
   /** The schedule that enqueued the job. `fireTime` is its planned time. */
@@ -84,6 +90,10 @@ export function argsOf(m: Json): unknown {
   return m["data"] === undefined ? undefined : fromBase64(m["data"] as string);
 }
 
+export function needsOf(job: Json): Record<string, number> | undefined {
+  return (job["options"] as { needs?: Record<string, number> } | undefined)?.needs;
+}
+
 export function jobInfo(m: Json): JobInfo {
   const text = m as Wire,
     count = (name: string) => Number(m[name] ?? 0);
@@ -111,6 +121,9 @@ export function jobInfo(m: Json): JobInfo {
     progress: progressOf(m["progress"]),
     coordinator: text["coordinator"],
     memoryBytes: count("memoryBytes") || undefined,
+    reservedBytes: count("reservedBytes") || undefined,
+    needs: needsOf(m),
+    startBy: time(m["startByMs"]),
     options: (limits ?? options) ? decodeOptions(jobOptions, { limits, options }) : undefined,
     schedule: text["schedule"],
     fireTime: time(m["fireMs"]),
@@ -143,6 +156,8 @@ export interface Why {
   start: { kind: string; text: string }[];
   /** The job's history, oldest first. */
   steps: { rule: string; at: Date; text: string; worker?: string; attempt?: number }[];
+  /** Whether a hold or a worker back-off can change the number of claims ahead, or `start`. */
+  estimated: boolean;
 }
 
 export function whyOf(m: Json): Why {
@@ -164,6 +179,7 @@ export function whyOf(m: Json): Why {
       worker,
       attempt: attempt === undefined ? undefined : Number(attempt),
     })),
+    estimated: m["estimated"] === true,
   };
 }
 

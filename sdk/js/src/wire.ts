@@ -1,4 +1,4 @@
-import { FairlaneError, judge, type Verdict } from "./errors.js";
+import { FairlaneError, isUnknownField, judge, type Verdict } from "./errors.js";
 import type { Fetch, Reply } from "./node.js";
 
 // The Connect protocol with JSON, as far as Fairlane uses it: https://connectrpc.com/docs/protocol
@@ -193,7 +193,10 @@ export function fromConnect(e: ConnectError): Failure {
       retryAfterMs = value(1) * 1000 + value(2) / 1e6;
     }
   }
-  const error = new FairlaneError(reason, e.message ?? e.code ?? "refused", {
+  const hint = isUnknownField({ reason, metadata })
+    ? " If the name is correct, the cluster is older than this SDK: upgrade it, or omit the option."
+    : "";
+  const error = new FairlaneError(reason, (e.message ?? e.code ?? "refused") + hint, {
     code: metadata["code"],
     metadata,
     retryAfterMs,

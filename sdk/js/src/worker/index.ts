@@ -4,6 +4,7 @@ import { Worker as Thread } from "node:worker_threads";
 import type { Client } from "../client.js";
 import { FairlaneError, invalid, reasonOf } from "../errors.js";
 import type { Cancel } from "../job.js";
+import { amounts } from "../options.js";
 import { newNonce } from "../session.js";
 import type { Schedule } from "../schedules.js";
 import type { EnqueueOptions, Task } from "../task.js";
@@ -25,7 +26,7 @@ export interface WorkerOptions {
   lanes: string;
   /**
    * A unique name: a new worker replaces a live one with the same name. The default combines the
-   * host name, the process ID and a random number.
+   * API key's prefix (if any), the host name, the process ID and a random number.
    */
   name?: string;
   /**
@@ -35,6 +36,10 @@ export interface WorkerOptions {
   formerGone?: boolean;
   /** Restricts the worker to one user's jobs. */
   user?: string;
+  /** The memory budget that the jobs of all lanes share. The default, 0, means no limit. */
+  memoryBytes?: number;
+  /** The worker's counted resources, such as `{ gpu: 2 }`, for jobs that have `needs`. */
+  resources?: Record<string, number>;
   /** How long handlers can keep running during a graceful shutdown. Defaults to 30,000. */
   graceMs?: number;
   /** How long handlers have to return after `run.signal` aborts. Defaults to 10,000. */
@@ -55,6 +60,8 @@ const optionNames = [
   "name",
   "formerGone",
   "user",
+  "memoryBytes",
+  "resources",
   "graceMs",
   "stopMs",
   "maxBlockedMs",
@@ -109,6 +116,12 @@ export class Worker {
       if (!optionNames.includes(name))
         throw invalid("option " + name, "unknown", `expected one of ${optionNames.join(", ")}`);
     }
+    const { memoryBytes = 0, resources = {} } = options;
+    if (!Number.isSafeInteger(memoryBytes) || memoryBytes < 0) {
+      const want = "expected a whole number of bytes, such as 24 * 2 ** 30 for 24 GiB, or 0 for no limit";
+      throw invalid("memoryBytes", String(memoryBytes), want);
+    }
+    amounts(resources, "resources");
   }
 
   /**
@@ -187,7 +200,8 @@ export class Worker {
    *
    * It throws SESSION_REPLACED if another process takes the worker's name, BAD_LANES or another
    * error if the cluster rejects the worker, and HANDLERS_LEFT if handlers keep running after they
-   * are told to stop.
+   * are told to stop. If a previous session still uses the API key's slots, it waits for that
+   * session to expire.
    */
   run(o: Cancel = {}): Promise<void> {
     return (this.over = this.live(o));
@@ -214,7 +228,10 @@ export class Worker {
       name:
         options.name ??
         `${hostname().slice(0, 100)}-${process.pid}-${BigInt(newNonce()).toString(16).slice(-8)}`,
+      defaultName: options.name === undefined,
       lanes: options.lanes,
+      memoryBytes: options.memoryBytes || undefined,
+      resources: Object.keys(options.resources ?? {}).length ? { ...options.resources } : undefined,
       user: options.user ?? "",
       kinds: this.rest || this.handlers.size > 1000 ? [] : [...this.handlers.keys()].sort(),
       formerGone: options.formerGone ?? false,

@@ -11,9 +11,14 @@ export interface Config {
   keyFile: string | undefined;
   tls: TLS | undefined;
   name: string;
+  /** defaultName: the SDK chose the name, so it can add the API key's prefix. */
+  defaultName: boolean;
   lanes: string;
   user: string;
   kinds: string[];
+  /** memoryBytes and resources are undefined unless they are used, because an older cluster rejects them. */
+  memoryBytes: number | undefined;
+  resources: Record<string, number> | undefined;
   formerGone: boolean;
   graceMs: number;
   stopMs: number;

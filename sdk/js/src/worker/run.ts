@@ -1,5 +1,5 @@
 import { FairlaneError } from "../errors.js";
-import { argsOf, time } from "../types.js";
+import { argsOf, needsOf, time } from "../types.js";
 import type { Json } from "../wire.js";
 import type { Stop } from "./messages.js";
 
@@ -21,6 +21,10 @@ export interface Run {
    */
   readonly fence: bigint;
   readonly labels: Record<string, string>;
+  /** The memory that the job asked for, or 0. Fairlane does not enforce it; use it to limit a child process. */
+  readonly memoryBytes: number;
+  /** The counted resources that are reserved for the job, such as `{ gpu: 1 }`. */
+  readonly needs: Record<string, number>;
   readonly coordinator?: string;
   readonly schedule?: string;
   /** The planned time of a scheduled run. It is the same for every attempt, however late it runs. */
@@ -92,6 +96,8 @@ export class Running {
       priority: Number(job["priority"] ?? 0),
       fence: BigInt(fence),
       labels: (job["labels"] as Record<string, string> | undefined) ?? {},
+      memoryBytes: Number(job["memoryBytes"] ?? 0),
+      needs: needsOf(job) ?? {},
       coordinator: job["coordinator"] as string | undefined,
       schedule: job["schedule"] as string | undefined,
       fireTime: time(job["fireMs"]),

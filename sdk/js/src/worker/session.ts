@@ -6,14 +6,9 @@ import { toBase64, type Json } from "../wire.js";
 import { Claims, type Claim, type HeartbeatAnswer } from "./claims.js";
 import type { Config, Outcome, ToMain, WorkerEvent } from "./messages.js";
 import { Sender, type Answer } from "./output.js";
+import type { Registered } from "./register.js";
 import { Calls } from "./stream.js";
 
-interface Registered {
-  session: string;
-  lanes?: { chain?: string[]; slots?: number }[];
-  warnings?: string[];
-  heartbeatMs?: string;
-}
 interface ClaimAnswer {
   claim?: { fence: string; job: Json; leaseMs?: string; heartbeatMs?: string };
   reason?: string;

@@ -1,5 +1,13 @@
 import * as http2 from "node:http2";
-import { FairlaneError, fromBody, judge, reasonOf, workerEnd, type ErrorBody } from "../errors.js";
+import {
+  FairlaneError,
+  fromBody,
+  isUnknownField,
+  judge,
+  reasonOf,
+  workerEnd,
+  type ErrorBody,
+} from "../errors.js";
 import { attemptMs, Pace, type Attempts, type Link } from "../link.js";
 import type { Certificates } from "../node.js";
 import { jitter, onAbort, orAbort, sleep, span } from "../time.js";
@@ -37,6 +45,15 @@ interface Open {
 const maxCalls = 1024,
   maxMessage = 1 << 20;
 
+const keepAliveMs = 1000;
+/**
+ * An older node rejects keep-alives by ending the stream. Streams that are opened within
+ * withoutKeepAliveMs of that omit them. Later ones try again, since the node may have been upgraded.
+ */
+const withoutKeepAliveMs = 10_000;
+/** pollMs is how long a unary claim waits. It is short, so that a suspended worker soon stops getting jobs. */
+const pollMs = 3000;
+
 /**
  * WorkStream is one stream of WorkerService.Work at one node: many calls, each answered by itself.
  */
@@ -52,6 +69,7 @@ class WorkStream {
   private over: Failure | undefined;
   private readonly tell: (why: Failure) => void;
   private readonly look: NodeJS.Timeout;
+  private quiet: NodeJS.Timeout | undefined;
   private pinged = 0;
 
   private constructor(
@@ -135,6 +153,8 @@ class WorkStream {
         if (status !== 200) fail(answered(url, status, words));
       });
       stream.write(envelope({ ...first, lowest: String(o.lowest()) }));
+      if (first["keepAlive"])
+        work.quiet = setInterval(() => stream.write(envelope({ keepAlive: true })), keepAliveMs);
     });
   }
 
@@ -176,6 +196,7 @@ class WorkStream {
     if (this.over) return;
     this.over = why;
     clearInterval(this.look);
+    clearInterval(this.quiet);
     this.stream.close(http2.constants.NGHTTP2_CANCEL);
     this.connection.close();
     setTimeout(() => this.connection.destroy(), 100).unref();
@@ -208,6 +229,7 @@ class WorkStream {
           ),
         );
         this.settles = [];
+        this.quiet?.refresh();
       }
     });
   }
@@ -305,6 +327,7 @@ export class Calls {
     if (this.singleCalls) return;
     const { signal } = this.o;
     let hopped = -Infinity,
+      rejected = -Infinity,
       pace = new Pace(this.link),
       since = performance.now(),
       stood = false,
@@ -318,7 +341,10 @@ export class Calls {
         const stream = await WorkStream.open(
           url,
           key,
-          { session: this.session },
+          {
+            session: this.session,
+            keepAlive: performance.now() - rejected > withoutKeepAliveMs || undefined,
+          },
           { ...this.o, certificates: this.link.certificates, leader: (at) => (leader = at) },
         );
         this.link.nodes.leads(leader);
@@ -341,6 +367,10 @@ export class Calls {
       }
       this.set(undefined, this.alone);
       if (signal.aborted) return;
+      if (isUnknownField(why.error) && why.error.metadata["field"] === "keepAlive") {
+        rejected = performance.now();
+        continue;
+      }
       this.o.log("debug", "cannot establish a stream", { url, why: why.message });
       if (await this.link.key.renewed(why.error, key)) continue;
       const over = workerEnd(why.error);
@@ -437,13 +467,13 @@ export class Calls {
           () => {
             const body: Json = { ...request, session: this.session };
             if (kind !== "heartbeat" && kind !== "output") body["lowest"] = String(this.o.lowest());
-            if (waits && !o.attempts.unknown) body["waitMs"] = "30000";
+            if (waits && !o.attempts.unknown) body["waitMs"] = String(pollMs);
             return body;
           },
           {
             signal: cut.signal,
             attempts: o.attempts,
-            limitMs: waits ? 30_000 + attemptMs : undefined,
+            limitMs: waits ? pollMs + attemptMs : undefined,
             harmless: o.once,
             apart: waits || o.once,
             failed: () => {},

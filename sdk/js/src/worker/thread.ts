@@ -2,8 +2,8 @@ import * as fs from "node:fs";
 import { parentPort, workerData } from "node:worker_threads";
 import { FairlaneError, reasonOf } from "../errors.js";
 import { Link } from "../link.js";
-import { newNonce } from "../session.js";
 import type { Config, ToMain, ToThread } from "./messages.js";
+import { register } from "./register.js";
 import { WorkerSession } from "./session.js";
 
 // The thread of a worker that holds its connection. It registers, and again when the cluster has
@@ -14,8 +14,7 @@ const port = parentPort!;
 const tell = (m: ToMain) => {
   if (m.t !== "event" || config.observed) port.postMessage(m);
 };
-const log = (level: "info" | "warn", message: string, details?: object) =>
-  tell({ t: "log", level, message, details });
+const warn = (message: string, details?: object) => tell({ t: "log", level: "warn", message, details });
 const { endpoints, key, keyFile, tls } = config;
 const link = new Link({ endpoints, key, keyFile, tls });
 const drain = new AbortController();
@@ -61,39 +60,14 @@ const blocked = (() => {
 async function run(): Promise<void> {
   while (!drain.signal.aborted) {
     const key = await link.key.current();
-    const nonce = newNonce(),
-      began = performance.now();
-    let next = 2000;
-    const request = {
-      name: config.name,
-      nonce,
-      lanes: config.lanes,
-      formerGone: config.formerGone,
-      user: config.user,
-      kinds: config.kinds,
-    };
-    const answer = await link.call<{ session: string; warnings?: string[] }>(
-      "WorkerService/Register",
-      () => request,
-      {
-        signal: drain.signal,
-        harmless: true,
-        failed: (error) => {
-          if (performance.now() - began < next) return;
-          next += 30_000;
-          log("warn", `cannot register the worker with any node; retrying: ${error.message}`);
-        },
-      },
-    );
-    for (const warning of answer.warnings ?? [])
-      log("warn", `registered with a warning: ${warning}`, { lanes: config.lanes });
+    const answer = await register(link, config, drain.signal, warn);
     session = new WorkerSession(link, config, answer, tell, blocked);
     const why = await session.live(drain.signal);
     if (why === undefined) return;
     if (await link.key.renewed(why, key)) continue;
     // A key whose rights were changed ends its sessions too; the next registration says whether it is valid.
     if (!["SESSION_ENDED", "KEY_ENDED"].includes(reasonOf(why) ?? "")) throw why;
-    if (!drain.signal.aborted) log("warn", "session ended; registering again");
+    if (!drain.signal.aborted) warn("session ended; registering again");
   }
 }
 
@@ -112,6 +86,6 @@ run()
   )
   .finally(() => {
     clearInterval(timer);
-    link.close();
+    void link.close();
     port.close();
   });

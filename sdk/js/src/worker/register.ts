@@ -1,0 +1,85 @@
+import { FairlaneError, isUnknownField } from "../errors.js";
+import type { Link } from "../link.js";
+import { newNonce } from "../session.js";
+import { sleep } from "../time.js";
+import type { Config } from "./messages.js";
+
+/** Registered is the response to Register. */
+export interface Registered {
+  session: string;
+  lanes?: { chain?: string[]; slots?: number }[];
+  warnings?: string[];
+  heartbeatMs?: string;
+  memoryBytes?: string;
+  resources?: Record<string, number>;
+}
+
+type Warn = (message: string, details?: object) => void;
+
+/** retryMs is the pause between attempts while another session uses the API key's slots. */
+const retryMs = 2000;
+const maxNameBytes = 128;
+
+/** register opens a worker session. It recovers from the rejections that waiting or a prefix can fix. */
+export async function register(
+  link: Link,
+  config: Config,
+  signal: AbortSignal,
+  warn: Warn,
+): Promise<Registered> {
+  let { name } = config,
+    waiting = false,
+    answer: Registered | undefined;
+  while (!answer) {
+    try {
+      answer = await send(link, { ...config, name }, signal, warn);
+    } catch (error) {
+      if (!(error instanceof FairlaneError)) throw error;
+      const { prefix = "", field = "", expires_in_ms: expiresMs } = error.metadata;
+      if (config.defaultName && error.reason === "OUTSIDE_KEY" && !name.startsWith(prefix)) {
+        name = prefix + config.name.slice(prefix.length - maxNameBytes); // the end makes it unique
+      } else if (expiresMs !== undefined) {
+        if (!waiting) {
+          warn(
+            `waiting for the API key's previous session to expire, in about ${Math.ceil(Number(expiresMs) / 1000)} s ` +
+              `unless its process is still running: ${error.message}`,
+          );
+        }
+        waiting = true;
+        await sleep(retryMs, signal);
+      } else throw isUnknownField(error) && ["memoryBytes", "resources"].includes(field) ? tooOld() : error;
+    }
+  }
+  // A node that forwards the request to an older leader cannot tell that fields were ignored.
+  if ((config.memoryBytes && !answer.memoryBytes) || (config.resources && !answer.resources)) {
+    await link.endSession(answer.session);
+    throw tooOld();
+  }
+  for (const warning of answer.warnings ?? [])
+    warn(`registered with a warning: ${warning}`, { lanes: config.lanes });
+  return answer;
+}
+
+/** send retries Register until a node responds. */
+async function send(link: Link, config: Config, signal: AbortSignal, warn: Warn): Promise<Registered> {
+  const { name, lanes, formerGone, user, kinds, memoryBytes, resources } = config;
+  const request = { name, nonce: newNonce(), lanes, formerGone, user, kinds, memoryBytes, resources };
+  let next = performance.now() + 2000;
+  return await link.call<Registered>("WorkerService/Register", () => request, {
+    signal,
+    harmless: true,
+    failed: (error) => {
+      if (performance.now() < next) return;
+      next += 30_000;
+      warn(`cannot register the worker with any node; retrying: ${error.message}`);
+    },
+  });
+}
+
+function tooOld(): FairlaneError {
+  return new FairlaneError(
+    "CLUSTER_TOO_OLD",
+    "the cluster does not support a worker's memoryBytes or resources; upgrade every node, or omit these options",
+    { code: "FL1109" },
+  );
+}
