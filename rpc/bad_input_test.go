@@ -448,6 +448,7 @@ func (l leaf) spoiledText(t *testing.T, request proto.Message, good goodCall) []
 
 // spoiledMap: the only maps are labels.
 func (l leaf) spoiledMap(t *testing.T, request proto.Message, good goodCall) []badCall {
+	counts := l.field.MapValue().Kind() == protoreflect.Uint32Kind // the length of a value is its count
 	with := func(entries ...string) []byte {
 		message := proto.Clone(request)
 		at := message.ProtoReflect()
@@ -459,7 +460,11 @@ func (l leaf) spoiledMap(t *testing.T, request proto.Message, good goodCall) []b
 			}
 		}
 		for i := 0; i+1 < len(entries); i += 2 {
-			at.Mutable(l.field).Map().Set(protoreflect.ValueOfString(entries[i]).MapKey(), protoreflect.ValueOfString(entries[i+1]))
+			value := protoreflect.ValueOfString(entries[i+1])
+			if counts {
+				value = protoreflect.ValueOfUint32(uint32(len(entries[i+1])))
+			}
+			at.Mutable(l.field).Map().Set(protoreflect.ValueOfString(entries[i]).MapKey(), value)
 		}
 		body, err := proto.Marshal(message)
 		if err != nil {
@@ -470,6 +475,16 @@ func (l leaf) spoiledMap(t *testing.T, request proto.Message, good goodCall) []b
 	var many []string
 	for i := range 17 {
 		many = append(many, strings.Repeat("k", i+1), "v")
+	}
+	if name := string(l.field.Name()); counts {
+		return []badCall{
+			{"17 resources", asProto, with(many...), 400, rpcerr.InvalidArgument, name},
+			{"a resource's name too long", asProto, with(strings.Repeat("k", good.most[l.path()+".key"]+1), "v"), 400, rpcerr.TooLarge, name},
+			{"a resource's name empty", asProto, with("", "v"), 400, rpcerr.InvalidArgument, name},
+			{"a resource's name with separators", asProto, with("a=1,b", "v"), 400, rpcerr.InvalidArgument, name},
+			{"memory as a resource", asProto, with("memory", "v"), 400, rpcerr.InvalidArgument, name},
+			{"a count of 0", asProto, with("gpu", ""), 400, rpcerr.InvalidArgument, name},
+		}
 	}
 	return []badCall{
 		{"17 labels", asProto, with(many...), 400, rpcerr.InvalidArgument, "labels"},

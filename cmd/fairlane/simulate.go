@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -146,6 +147,9 @@ func simulateTable(w io.Writer, r *simulate.Report) {
 	total("still running", func(s *simulate.Side) string { return fmt.Sprint(s.Running) })
 	if r.Simulated != nil && r.Simulated.Refused > 0 {
 		total("rejected", func(s *simulate.Side) string { return fmt.Sprint(s.Refused) })
+	}
+	if slices.ContainsFunc(sides, func(s *simulate.Side) bool { return s.Expired > 0 }) {
+		total("expired", func(s *simulate.Side) string { return fmt.Sprint(s.Expired) })
 	}
 	var after simulate.Side
 	if r.Simulated != nil {

@@ -16,6 +16,7 @@
 //     run that nobody saw end takes the mean of its kind in its queue, else of its kind, else Options.RunMs.
 //   - Workers come and go when the recorded ones did. Each keeps one claim waiting for each lane that has room, the oldest first, as real
 //     ones do. One that left takes nothing new from its last sign of life on, and ends what it runs.
+//     A lane that ends a run lets a waiting lane have the limit or the resources that it frees.
 //   - Settings, pauses, drains and cancels happen when they happened. A setting that is changed stays changed. After a cancel a worker lets
 //     go as fast as it did.
 //

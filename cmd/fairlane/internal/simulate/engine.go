@@ -170,6 +170,13 @@ func (e *engine) next() (int64, bool) {
 	if hasLease && len(e.obs.byFence) > 0 {
 		note(max(e.now+lease-leaseNow, e.now+1))
 	}
+	for _, w := range e.m.BackedOff() { // a pause passes on the lease clock, also while no claim lives
+		for _, b := range w.Backoffs {
+			if b.ProbeMs > e.now {
+				note(min(b.ProbeMs, e.now+longestStep))
+			}
+		}
+	}
 	return at, ok
 }
 
@@ -241,10 +248,22 @@ func (e *engine) finish(t *task) *logv1.Command {
 	if t.outcome != nil {
 		f.Outcome = t.outcome.GetOutcome()
 	}
-	if !t.lane.of.drains {
+	if !t.lane.of.drains && !e.contended(t) {
 		f.Next = &logv1.NextClaim{Lane: t.lane.at}
 	}
 	return &logv1.Command{Op: &logv1.Command_Finish{Finish: f}}
+}
+
+// contended reports whether the parked claim of another lane can use what the end of a run frees.
+// The leader then lets that claim go first, so that lanes take turns.
+func (e *engine) contended(t *task) bool {
+	if !e.m.Contended() {
+		return false
+	}
+	opening, ok := e.m.Opens(fsm.SessionID(t.session), fsm.Fence(t.fence))
+	return ok && slices.ContainsFunc(e.parked, func(l *lane) bool {
+		return l != t.lane && e.m.CouldUse(&opening, fsm.LaneRef{Session: fsm.SessionID(l.of.session), Lane: l.at})
+	})
 }
 
 // apply one batch at this instant, and more at once if the machine asks for them.
@@ -270,7 +289,7 @@ func (e *engine) applied(commands []*logv1.Command) ([]*logv1.Result, error) {
 				return nil, err
 			}
 		}
-		e.look = e.look || len(out.Ready) > 0 || len(out.Freed) > 0 || out.Rescan
+		e.look = e.look || len(out.Ready) > 0 || len(out.Freed) > 0 || len(out.Reoffer) > 0 || out.Rescan
 		more = out.More
 	}
 	e.park()
@@ -286,6 +305,10 @@ func (e *engine) began(r *run) error {
 	l := w.lanes[r.lane]
 	l.taken++
 	w.live++
+	if l.parked && e.m.Contended() { // it has had its turn
+		l.parked = false
+		e.parked = slices.DeleteFunc(e.parked, func(one *lane) bool { return one == l })
+	}
 	e.touched = append(e.touched, l)
 	if r.beat > 0 {
 		e.beat = min(e.beat, r.beat)
@@ -378,6 +401,7 @@ func (e *engine) claims() error {
 			l.parked = false
 			e.parked = slices.Delete(e.parked, i, i+1)
 			e.look = true
+			e.touched = append(e.touched, l) // it parks again even if the claim only expires a job
 			c := &logv1.Command{Op: &logv1.Command_Claim{Claim: &logv1.Claim{Session: uint64(session), Lane: l.at}}}
 			if err := e.apply([]*logv1.Command{c}); err != nil {
 				return err

@@ -81,6 +81,7 @@ type observer struct {
 	jobs          map[uint64]bool // claimed at least once in the window
 	order         []claimed
 	claims        int
+	expired       int
 	firstWork     int64 // when the first job came or waited; -1: never
 	lastEnd       int64
 	left          int // waiting jobs after the last batch
@@ -205,6 +206,11 @@ func (o *observer) observe(m *fsm.Machine, b *logv1.Batch, out *fsm.Outcome) (be
 			o.ready[uint64(e.Job)] = o.now
 		case fsm.JobClaimed:
 			began = append(began, o.claim(e, grants[uint64(e.Fence)]))
+		case fsm.JobFinished:
+			lost := func(r *run) bool { return r.job == uint64(e.Job) && r.how == byLoss }
+			if e.State == logv1.State_STATE_TIMED_OUT && o.byJob[uint64(e.Job)] == nil && !slices.ContainsFunc(ended, lost) {
+				o.expired++
+			}
 		case fsm.JobCancelled:
 			if r := o.byJob[uint64(e.Job)]; r != nil {
 				r.cancelled = o.now

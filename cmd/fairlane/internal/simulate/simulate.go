@@ -105,7 +105,9 @@ type Side struct {
 	Waiting int `json:"waiting"`
 	Running int `json:"running"`
 	// Refused jobs: the settings allow no more.
-	Refused int       `json:"refused"`
+	Refused int `json:"refused"`
+	// Expired jobs could not start within their start_within.
+	Expired int       `json:"expired"`
 	Wait    Waits     `json:"wait"`
 	Queues  []Waits   `json:"queues"`
 	Users   []Waits   `json:"users"`
@@ -147,7 +149,7 @@ func replayOf(s trace.Summary) Replay {
 // side sums up. waiting jobs are those that are left.
 func (o *observer) side(waiting, refused int) Side {
 	s := Side{FromMs: o.from, ToMs: o.now, Jobs: len(o.jobs), Claims: o.claims, Waiting: waiting, Running: len(o.byFence) - o.cancelled,
-		Refused: refused, Wait: o.all.sum(""), Queues: []Waits{}, Users: []Waits{}, Order: o.order}
+		Refused: refused, Expired: o.expired, Wait: o.all.sum(""), Queues: []Waits{}, Users: []Waits{}, Order: o.order}
 	if o.firstWork >= 0 && o.lastEnd > 0 {
 		s.MakespanMs = o.lastEnd - o.firstWork
 	}
