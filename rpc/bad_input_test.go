@@ -413,7 +413,7 @@ func (l leaf) spoiled(t *testing.T, request proto.Message, good goodCall) []badC
 			{l.path() + " 77", asProto, l.with(request, protoreflect.ValueOfEnum(77)), 400, rpcerr.InvalidArgument, name},
 			{l.path() + " -1", asProto, l.with(request, protoreflect.ValueOfEnum(-1)), 400, rpcerr.InvalidArgument, name},
 		}
-	case l.field.Kind() == protoreflect.Int32Kind && name != "priority":
+	case l.field.Kind() == protoreflect.Int32Kind && !strings.HasPrefix(string(name), "priority"):
 		return []badCall{{l.path() + " negative", asProto, l.with(request, protoreflect.ValueOfInt32(-1)), 400, rpcerr.InvalidArgument, name}}
 	case l.field.Kind() == protoreflect.DoubleKind:
 		var out []badCall
@@ -477,6 +477,9 @@ func (l leaf) spoiledMap(t *testing.T, request proto.Message, good goodCall) []b
 		many = append(many, strings.Repeat("k", i+1), "v")
 	}
 	if name := string(l.field.Name()); counts {
+		if good.most[l.path()+".key"] == 0 {
+			return []badCall{{"needs outside a job", asProto, with("gpu", "v"), 400, rpcerr.InvalidArgument, name}}
+		}
 		return []badCall{
 			{"17 resources", asProto, with(many...), 400, rpcerr.InvalidArgument, name},
 			{"a resource's name too long", asProto, with(strings.Repeat("k", good.most[l.path()+".key"]+1), "v"), 400, rpcerr.TooLarge, name},

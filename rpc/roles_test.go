@@ -101,7 +101,8 @@ a key and callers with a client certificate can do.
 
 - **yes**: the role has full access to the method.
 - **own**: access is limited to the jobs, schedules and coordinators of the key's users, and to the sessions and claims
-  of its own workers. For other users' jobs, the key sees only the ID, queue, state and times.
+  of its own workers. For other users' jobs, the key sees only the ID, queue, state and times. A key's queues, kinds
+  and prefix limit this further; see [what a key sees](security.md#what-a-key-sees).
 - **no**: the request fails with ` + "`NOT_PERMITTED`" + `.
 
 A key can have several roles. Changing the ` + "`auth`" + ` setting requires the admin role, although operators can change the

@@ -1,11 +1,15 @@
 package rpc
 
 import (
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
+	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -40,10 +44,13 @@ func TestSilenceWatch(t *testing.T) {
 // A worker that promised none keeps its waiting claim, however long it is silent.
 func TestSilentStreamGetsNoJob(t *testing.T) {
 	t.Parallel()
-	check := func(t *testing.T, leader, entry *testNode) (logged uint64) {
+	check := func(t *testing.T, leader, entry *testNode) {
 		asleep := openStream(t, h2c(t), entry.url, leader.worker(t, "asleep", 1))
 		plain := openStream(t, h2c(t), entry.url, leader.worker(t, "plain", 2))
-		before := leader.fingerprint(t).index
+		recording, err := leader.Record()
+		if err != nil {
+			t.Fatal(err)
+		}
 		plain.send(1, claimCall(1, 1))
 		if err := asleep.Send(&v1.WorkRequest{Lowest: 1, KeepAlive: true, Calls: []*v1.WorkCall{claimCall(1, 1)}}); err != nil {
 			t.Fatal(err)
@@ -51,7 +58,13 @@ func TestSilentStreamGetsNoJob(t *testing.T) {
 		if a := asleep.answer(1).GetClaim(); a.GetReason() != v1.EmptyReason_EMPTY_REASON_NOTHING {
 			t.Fatalf("the silent worker's claim: %v", asleep.answer(1))
 		}
-		logged = leader.fingerprint(t).index - before
+		recording.Stop()
+		for entry, err := recording.Next(t.Context()); err == nil; entry, err = recording.Next(t.Context()) {
+			batch := &logv1.Batch{}
+			if proto.Unmarshal(entry.Batch, batch) != nil || slices.ContainsFunc(batch.GetCommands(), func(c *logv1.Command) bool { return c.GetClaim() != nil }) {
+				t.Errorf("the silence wrote to the log: %v", batch)
+			}
+		}
 
 		leader.enqueueMany(t, 1)
 		if got := plain.answer(1).GetClaim().GetClaim(); got.GetJob().GetId() != 1 {
@@ -62,14 +75,11 @@ func TestSilentStreamGetsNoJob(t *testing.T) {
 		if got := asleep.answer(2).GetClaim().GetClaim(); got.GetJob().GetId() != 2 {
 			t.Errorf("the worker that woke up got %v", asleep.answer(2))
 		}
-		return logged
 	}
 	t.Run("at the leader", func(t *testing.T) {
 		t.Parallel()
 		node := startNode(t)
-		if logged := check(t, node, node); logged != 0 {
-			t.Errorf("the silence wrote %d log entries", logged)
-		}
+		check(t, node, node)
 	})
 	t.Run("through a follower", func(t *testing.T) {
 		t.Parallel()

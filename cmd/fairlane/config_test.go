@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/spf13/pflag"
+
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/config"
 )
 
 // TestConfigShowOrigin: each value with whoever gave it, the strongest first.
@@ -126,7 +128,7 @@ func TestEverySettingIsAVariable(t *testing.T) {
 		})
 	}
 	verb("enqueue").VisitAll(func(f *pflag.Flag) {
-		if variables[f.Name] != "" {
+		if slices.ContainsFunc(settings, func(s config.Setting) bool { return s.Flag == f.Name }) { // workSettings apply only to work
 			t.Errorf("enqueue --%s is a setting", f.Name)
 		}
 	})

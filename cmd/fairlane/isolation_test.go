@@ -135,6 +135,7 @@ func TestWorkerWithResources(t *testing.T) {
 		k.says("gpu", exitUsage, []string{"work", "--resource", bad, "--", "true"}, "--resource")
 	}
 	k.says("gpu", exitUsage, words("work --memory 24GB -- true"), "write 24GiB")
+	k.says("gpu", exitUsage, []string{"work", "--memory", "", "--", "true"}, "--memory")
 	k.says("gpu", exitFailed, words("work --lanes a:1@1GiB..2GiB -- true"), "INVALID_ARGUMENT")
 
 	k.as("web", exitOK, words("enqueue k --user ana --need gpu=3 --start-within 1h")...)

@@ -169,7 +169,9 @@ func (w optionWorld) checkCase(t *testing.T, c optionCase) func(*testing.T) {
 			t.Errorf("due at %d with priority %d, want %d and a priority above 0", job.GetDueMs(), job.GetPriority(), due)
 		}
 		callOK(t, w.jobs.Cancel, &v1.CancelRequest{Id: job.GetId()})
-		made[job.GetId()], made[callOK(t, w.jobs.Retry, &v1.RetryRequest{Id: job.GetId()}).GetId()] = want, want
+		retried := proto.CloneOf(want)
+		retried.Options.StartWithinMs = proto.Int64(0) // a retry has no deadline
+		made[job.GetId()], made[callOK(t, w.jobs.Retry, &v1.RetryRequest{Id: job.GetId()}).GetId()] = want, retried
 	}
 	made[callOK(t, w.schedules.TriggerSchedule, &v1.TriggerScheduleRequest{Name: c.schedule.GetName()}).GetJob()] = c.schedule.GetJob()
 

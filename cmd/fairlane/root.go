@@ -60,8 +60,8 @@ var settings = []config.Setting{
 var workSettings = []config.Setting{
 	{Flag: "worker-name", Env: "FAIRLANE_WORKER_NAME", Key: "worker.name"},
 	{Flag: "only-user", Env: "FAIRLANE_ONLY_USER", Key: "worker.only_user"},
-	{Flag: "memory", Env: "FAIRLANE_WORKER_MEMORY", Key: "worker.memory"},
-	{Flag: "resource", Env: "FAIRLANE_WORKER_RESOURCES", Key: "worker.resources"},
+	{Flag: "memory", Env: "FAIRLANE_MEMORY", Key: "worker.memory"},
+	{Flag: "resource", Env: "FAIRLANE_RESOURCE", Key: "worker.resource"},
 	{Flag: "snooze", Env: "FAIRLANE_SNOOZE", Key: "worker.snooze"},
 	{Flag: "grace", Env: "FAIRLANE_GRACE", Key: "worker.grace"},
 	{Flag: "kill-after", Env: "FAIRLANE_KILL_AFTER", Key: "worker.kill_after"},

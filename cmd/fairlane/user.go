@@ -13,7 +13,7 @@ import (
 )
 
 func newUserCmd(a *app) *cobra.Command {
-	user := &cobra.Command{Use: "user", Short: "Set and list the quotas of individual users"}
+	user := &cobra.Command{Use: "user", Short: "Manage the quotas of individual users"}
 	user.AddCommand(newUserSetCmd(a), newUserListCmd(a))
 	return user
 }

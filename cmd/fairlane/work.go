@@ -139,9 +139,11 @@ func runWork(cmd *cobra.Command, a *app, f workFlags, argv []string) error {
 	if err != nil {
 		return err
 	}
-	memory, err := parseSize("memory", f.memory)
-	if err != nil {
-		return err
+	var memory int64
+	if cmd.Flags().Changed("memory") {
+		if memory, err = input.Quota(f.memory); err != nil {
+			return usagef("--memory %q: %w", f.memory, err)
+		}
 	}
 	ctx, stop := hearHangup(cmd.Context())
 	defer stop()
@@ -160,7 +162,7 @@ func runWork(cmd *cobra.Command, a *app, f workFlags, argv []string) error {
 		environment = apikey.WithoutKeys(environment)
 	}
 	options := []fairlane.WorkerOption{fairlane.Lanes(lanes), fairlane.Grace(f.grace), fairlane.WorkerLogger(log),
-		fairlane.WorkerMemory(memory), fairlane.WorkerResources(f.resources)}
+		fairlane.WorkerMemory(uint64(memory)), fairlane.WorkerResources(f.resources)}
 	if f.name != "" {
 		options = append(options, fairlane.WorkerName(f.name))
 	}
