@@ -294,6 +294,14 @@ func (s *server) listAlerts(ctx context.Context, _ *v1.ListAlertsRequest) (*v1.L
 		insight = m.Insight()
 	})
 	now.ClockMs = insight.Clock()
+	now.Passed = slices.DeleteFunc(now.Passed, func(p fsm.PassedJob) bool { return !ownJob(ctx, p.Job) })
+	for i, worker := range now.BackedOff {
+		if !c.SeesWorker(worker.By, worker.Prefix) { // only its back-offs from the caller's own jobs
+			now.BackedOff[i].Backoffs = slices.DeleteFunc(slices.Clone(worker.Backoffs), func(b fsm.BackoffView) bool {
+				return b.AllUsers || !c.Covers(b.Queue, b.User, b.Kind)
+			})
+		}
+	}
 	slices.SortStableFunc(now.Queues, func(a, b explain.WaitingQueue) int { return cmp.Compare(b.OldestWaitMs, a.OldestWaitMs) })
 	now.Queues = now.Queues[:min(len(now.Queues), mostReasons)]
 	reasons := insight.Reasons()

@@ -470,6 +470,8 @@ func TestEveryDifferenceShows(t *testing.T) {
 // setOther gives a field a value that no default has.
 func setOther(m protoreflect.Message, field protoreflect.FieldDescriptor) {
 	switch {
+	case field.IsMap() && field.MapValue().Kind() == protoreflect.Uint32Kind:
+		m.Mutable(field).Map().Set(protoreflect.ValueOfString("a").MapKey(), protoreflect.ValueOfUint32(7))
 	case field.IsMap():
 		m.Mutable(field).Map().Set(protoreflect.ValueOfString("a").MapKey(), protoreflect.ValueOfString("b"))
 	case field.Kind() == protoreflect.StringKind:

@@ -308,3 +308,42 @@ func TestScopedFailures(t *testing.T) {
 		t.Errorf("%q", got)
 	}
 }
+
+// TestScopedBackoffAlert: a team is told of its broken worker, and other teams are not.
+func TestScopedBackoffAlert(t *testing.T) {
+	t.Parallel()
+	w, ctx := newWorld(t), limited(t)
+	ben := w.user(t, "uben")
+	shop, _ := w.shop(t, &logv1.ApiKey{AllUsers: true, Prefix: "shop_"})
+	viewer := func(prefix string) *http.Client {
+		return withKey(w.makeKey(t, &logv1.ApiKey{Name: prefix, Roles: []logv1.Role{logv1.Role_ROLE_VIEWER}, AllUsers: true, Prefix: prefix}))
+	}
+	workers := fairlanev1connect.NewWorkerServiceClient(shop, w.url)
+	run := func(name string, jobs int, outcome string) {
+		worker, err := workers.Register(ctx, &v1.RegisterRequest{Name: name, Nonce: 1, Lanes: "*:1"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		for range jobs {
+			w.must(t, shop, "JobService/Enqueue", `{"job":{"kind":"sell","queue":"shop_q","user":"shop_ana"}}`)
+			got, err := workers.Claim(ctx, &v1.ClaimRequest{Session: worker.GetSession()})
+			if err != nil || got.GetClaim() == nil {
+				return
+			}
+			w.must(t, shop, "WorkerService/Finish", fmt.Sprintf(`{"session":"%d","fence":"%d",%s}`, worker.GetSession(), got.GetClaim().GetFence(), outcome))
+		}
+	}
+	run("shop_healthy", 1, `"success":{}`)
+	run("shop_broken", 20, `"failure":{"error":"no disk"}`)
+	for name, c := range map[string]struct {
+		as   *http.Client
+		sees bool
+	}{"its key": {shop, true}, "its team": {viewer("shop_"), true}, "another team": {viewer("wiki_"), false}, "a user": {withKey(ben.client), false}} {
+		for _, method := range []string{"ClusterService/ListAlerts", "WorkerService/ListWorkers"} {
+			_, got := w.send(t, c.as, method, `{}`)
+			if bytes.Contains(got, []byte("shop_broken")) != c.sees || bytes.Contains(got, []byte("sell")) != c.sees {
+				t.Errorf("%s for %s: %q", method, name, got)
+			}
+		}
+	}
+}

@@ -120,6 +120,8 @@ func alert(s *sight, a *v1.Alert) *v1.Alert {
 	switch {
 	case a.GetKind() == "no_leader" || a.GetUser() != "" && ownAlert(s, a):
 		return a
+	case a.GetKind() == "worker_backoff": // it does not name the worker's key, so the handler selects these
+		return a
 	case a.GetKind() == "node_away":
 		return &v1.Alert{Level: a.GetLevel(), Kind: a.GetKind(), NodeId: a.GetNodeId(), Title: a.GetTitle()}
 	case a.GetNodeId() != "": // its disk or certificate
