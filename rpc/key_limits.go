@@ -46,8 +46,8 @@ func (f *fields) keyQuota(quota *v1.KeyQuota) {
 	}
 }
 
-// maxQuota is far above what a cluster can hold, and sums of it do not overflow.
-const maxQuota = 1 << 40
+// maxQuota is the largest that the state stores.
+const maxQuota = 1 << 53
 
 // keyWarnings reports restrictions that have no effect on a key.
 func keyWarnings(key *v1.Key) []string {

@@ -56,15 +56,19 @@ func TestPagesStaySmall(t *testing.T) {
 	}
 	const most = 1000
 	var jobsBefore, afterSession uint64
-	var afterQueue, afterUser, afterSchedule, afterCoordinator, afterKey string
+	var afterQueue, afterUser, afterSchedule, afterCoordinator, afterKey, afterQuota string
 	var beforeAudit *v1.Position
-	keys := fairlanev1connect.NewKeyServiceClient(node.admin(t), node.url)
+	admin := node.admin(t)
+	keys, users := fairlanev1connect.NewKeyServiceClient(admin, node.url), fairlanev1connect.NewUserServiceClient(admin, node.url)
 	manyNames := make([]string, 100)
 	for i := range manyNames {
 		manyNames[i] = long(i, 128)
 	}
 	for i := range heavy {
 		node.makeKey(t, &logv1.ApiKey{Name: fmt.Sprint("key", i), Roles: []logv1.Role{logv1.Role_ROLE_WORKER}, Kinds: []string{long(i, 128)}, Users: manyNames})
+		if _, err := users.SetUser(ctx, &v1.SetUserRequest{Name: long(i, 128), Settings: &v1.UserSettings{MaxJobs: proto.Int64(1)}}); err != nil {
+			t.Fatal(err)
+		}
 	}
 	node.View(func(m *fsm.Machine) { m.Audit(0, 0, func(*logv1.AuditRecord) bool { audited++; return true }) })
 	lists := map[string]struct {
@@ -112,6 +116,11 @@ func TestPagesStaySmall(t *testing.T) {
 				beforeAudit = entry.GetPosition()
 			}
 			return r, namesOf(r.GetEntries(), func(e *v1.AuditEntry) string { return e.GetPosition().String() }), r.GetMore(), err
+		}},
+		"UserService/ListUsers": {heavy, func() (proto.Message, []string, bool, error) {
+			r, err := users.ListUsers(ctx, &v1.ListUsersRequest{Limit: most, AfterName: afterQuota})
+			afterQuota = r.GetNextAfterName()
+			return r, namesOf(r.GetUsers(), (*v1.User).GetName), afterQuota != "", err
 		}},
 		"ClusterService/ReadLog": {1, func() (proto.Message, []string, bool, error) {
 			r, err := node.cluster().ReadLog(ctx, &v1.ReadLogRequest{From: 1, Limit: most})
