@@ -16,6 +16,10 @@ export interface Job {
   json?: string;
   data?: string;
   memoryBytes?: string;
+  /** reservedBytes is set only if the cluster rounded memoryBytes up. */
+  reservedBytes?: string;
+  options?: { needs?: Record<string, number> };
+  startByMs?: string;
   attempt?: number;
   charged?: number;
   maxAttempts?: number;
@@ -52,9 +56,24 @@ export interface Counts {
   cancelled?: string;
 }
 
+export interface QueueSettings {
+  mode?: string;
+  maxRunning?: string;
+  maxRunningPerUser?: string;
+  holdAfterMs?: string;
+  workerBackoffMs?: string;
+  maxJobs?: string;
+  maxBytes?: string;
+  maxRunCeilingMs?: string;
+  leaseCeilingMs?: string;
+  maxAttemptsCeiling?: number;
+  priorityCeiling?: number;
+  options?: { startWithinMs?: string };
+}
+
 export interface Queue {
   name: string;
-  settings?: { mode?: string; maxRunning?: string; maxRunningPerUser?: string };
+  settings?: QueueSettings;
   paused?: boolean;
   counts?: Counts;
   users?: string;
@@ -84,16 +103,21 @@ export interface Turn {
   line?: string;
   waitMs?: string;
   redacted?: boolean;
+  /** passed: later jobs started first because it did not fit. held: a worker keeps capacity for it. */
+  passed?: boolean;
+  held?: boolean;
 }
 
 export interface LaneStatus {
-  lane: { chain: string[]; slots: number; memoryBytes?: string };
+  lane: { chain: string[]; slots: number; memoryBytes?: string; reservedMemoryBytes?: string };
   running?: number;
   reservedBytes?: string;
   /** jobs that run in it, the oldest claim first; others' are left out. */
   jobs?: Job[];
   /** next is the job that gets its next slot. */
   next?: Turn;
+  /** heldJob is the job for which the lane holds capacity. */
+  heldJob?: string;
 }
 
 export interface Worker {
@@ -104,6 +128,20 @@ export interface Worker {
   lanes: LaneStatus[];
   kinds?: string[];
   redacted?: boolean;
+  memoryBytes?: string;
+  resources?: { name: string; total?: number; used?: number }[];
+  backoffs?: Backoff[];
+  prefix?: string;
+}
+
+/** Backoff says that a worker gets only probes of one queue and kind. */
+export interface Backoff {
+  queue: string;
+  kind: string;
+  allUsers?: boolean;
+  user?: string;
+  failures?: number;
+  probeMs?: string;
 }
 
 export interface LaneRef {
@@ -125,6 +163,7 @@ export interface Constraint {
   busyJob?: string;
   headJob?: string;
   jobKind?: string;
+  resource?: string;
 }
 
 export interface Change {
@@ -136,6 +175,7 @@ export interface Change {
   text: string;
   coordinator?: string;
   jobKind?: string;
+  resource?: string;
 }
 
 export interface Step {
@@ -159,6 +199,8 @@ export interface Why {
   lane?: LaneRef;
   steps?: Step[];
   stepsDropped?: number;
+  /** estimated: a hold or a worker back-off can change the claims ahead, and start. */
+  estimated?: boolean;
   redacted?: boolean;
 }
 

@@ -15,6 +15,7 @@ export const pages = [
   ["workers", "Workers", "w"],
   ["schedules", "Schedules", "s"],
   ["cluster", "Cluster", "c"],
+  ["usage", "Usage", "u"],
   ["log", "Log", "l"],
   ["keys", "Keys", "k"],
 ] as const;

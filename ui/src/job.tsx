@@ -4,7 +4,7 @@ import { Page } from "./frame.js";
 import { live, type Reading, useReading } from "./live.js";
 import { Act, At, JobLink, Lasts, may, Panel, Said, State, stateOf, User } from "./parts.js";
 import { go, to } from "./route.js";
-import { bytes, count, num, term } from "./words.js";
+import { amount, bytes, count, num, term } from "./words.js";
 import { readWhy, type Waiting, WhyWaiting } from "./why.js";
 
 // One job: why it waits, what it does, or how it ended.
@@ -122,7 +122,9 @@ function Body({ data, done }: { data: Data; done: () => void }) {
             <p class="sub">
               {waiting
                 ? `Attempt ${job.attempt} ended with this error. The job will be retried (max_attempts is ${job.maxAttempts}).`
-                : `Attempt ${job.attempt} of ${job.maxAttempts}${job.worker ? `, on ${job.worker}` : ""}.`}{" "}
+                : job.attempt
+                  ? `Attempt ${job.attempt} of ${job.maxAttempts}${job.worker ? `, on ${job.worker}` : ""}.`
+                  : "No attempt was started."}{" "}
               <a href={to("jobs", { f: `state:failed,timed_out queue:${job.queue}` })}>
                 Other failed jobs in this queue
               </a>
@@ -389,7 +391,8 @@ function textOf(base64: string): string {
 
 function Facts({ job }: { job: Job }) {
   const payload = job.json ?? (job.data ? textOf(job.data) : "");
-  const labels = Object.entries(job.labels ?? {});
+  const labels = Object.entries(job.labels ?? {}),
+    needs = Object.entries(job.options?.needs ?? {});
   return (
     <Panel title="Job">
       <dl class="pad">
@@ -413,7 +416,24 @@ function Facts({ job }: { job: Job }) {
         {!!num(job.memoryBytes) && (
           <>
             <dt>Memory</dt>
-            <dd>{bytes(job.memoryBytes)}</dd>
+            <dd>
+              {bytes(job.memoryBytes)}
+              {job.reservedBytes && `, reserved as ${bytes(job.reservedBytes)}`}
+            </dd>
+          </>
+        )}
+        {needs.length > 0 && (
+          <>
+            <dt>Needs</dt>
+            <dd>{needs.map(([name, value]) => amount(name, value)).join(", ")}</dd>
+          </>
+        )}
+        {!!num(job.startByMs) && (
+          <>
+            <dt>Start deadline</dt>
+            <dd>
+              <At ms={job.startByMs} />
+            </dd>
           </>
         )}
         {job.worker && (

@@ -5,7 +5,7 @@ import { live, useReading } from "./live.js";
 import { Needs } from "./needs.js";
 import { Act, ask, At, Command, may, Panel } from "./parts.js";
 import { newSecret, sha256 } from "./secret.js";
-import { num, shell, span } from "./words.js";
+import { bytes, count, num, shell, span } from "./words.js";
 
 // Who may do what, and until when.
 
@@ -14,6 +14,9 @@ interface Key {
   roles?: string[];
   users?: string[];
   queues?: string[];
+  prefix?: string;
+  /** quota is a KeyQuota, such as { maxJobs: "1000" }. */
+  quota?: Record<string, string>;
   expiresMs?: string;
   lastUsedMs?: string;
   description?: string;
@@ -97,6 +100,8 @@ export function Keys() {
                     <th>Roles</th>
                     <th class="hide">Users</th>
                     <th class="hide">Queues</th>
+                    <th class="hide">Prefix</th>
+                    <th class="hide">Quotas</th>
                     <th class="hide">Last used</th>
                     <th>Expires</th>
                     <th>
@@ -152,7 +157,15 @@ function One({ of: key, done }: { of: Key; done: () => void }) {
       </td>
       <td>{(key.roles ?? []).map((role) => role.replace("ROLE_", "").toLowerCase()).join(", ")}</td>
       <td class="hide">{key.users?.join(", ")}</td>
-      <td class="hide">{key.queues?.join(", ") || "all"}</td>
+      <td class="hide">{key.queues?.join(", ") || (key.prefix ? "all with the prefix" : "all")}</td>
+      <td class="hide">{key.prefix && <code>{key.prefix}</code>}</td>
+      <td class="hide small">
+        {Object.entries(key.quota ?? {}).map(([name, most]) => (
+          <div key={name} class="nw">
+            {name.replace(/[A-Z]/g, "_$&").toLowerCase()} {name === "maxBytes" ? bytes(most) : count(most)}
+          </div>
+        ))}
+      </td>
       <td class="hide">{num(key.lastUsedMs) ? <At ms={key.lastUsedMs} /> : "never"}</td>
       <td>
         {!num(key.expiresMs) ? (

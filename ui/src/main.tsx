@@ -14,6 +14,7 @@ import { Dialog, Panel } from "./parts.js";
 import { Queues, QueueView } from "./queues.js";
 import { begin, go, place, to, usePlace } from "./route.js";
 import { Schedules } from "./schedules.js";
+import { Usage } from "./usage.js";
 import { Workers } from "./workers.js";
 
 function View() {
@@ -32,6 +33,8 @@ function View() {
       return <Schedules after={query.get("after") ?? ""} />;
     case "cluster":
       return <Cluster />;
+    case "usage":
+      return <Usage />;
     case "log":
       return <Log />;
     case "keys":

@@ -33,6 +33,8 @@ export function way(one: Alert): [path: string, word: string] {
       to("jobs", { f: `state:failed,timed_out${one.queue ? ` queue:${one.queue}` : ""}` }),
       "View failed jobs",
     ];
+  if (one.kind === "worker_backoff") return [to("workers"), "View workers"];
+  if (one.kind === "state_full") return [to("usage"), "View usage"];
   if (one.kind === "schedule_missed" && !one.schedule) return [to("schedules"), "View schedules"];
   if (one.schedule) return [to("schedules", { after: one.schedule.slice(0, -1) }), "View schedule"];
   if (one.job) return [to(["jobs", one.job]), "See why"];

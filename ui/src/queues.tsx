@@ -1,11 +1,20 @@
 import { useState } from "preact/hooks";
-import { change, type Queue, type QueueUser, read, reasonOf, set, type Turn } from "./api.js";
+import {
+  change,
+  type Queue,
+  type QueueSettings,
+  type QueueUser,
+  read,
+  reasonOf,
+  set,
+  type Turn,
+} from "./api.js";
 import { Empty, Page } from "./frame.js";
 import { useLive, useReading } from "./live.js";
 import { Needs } from "./needs.js";
 import { Act, ask, Command, JobLink, may, Name, Panel, Said, useSteady, User, userName } from "./parts.js";
 import { go, to, usePlace } from "./route.js";
-import { count, num, shell, some, span } from "./words.js";
+import { bytes, count, num, shell, some, span } from "./words.js";
 
 // The queues, and the turns of their users: one row a user, one column a turn, and the line is now.
 
@@ -192,7 +201,7 @@ const ahead = 18,
 export async function readTurns(name: string, signal: AbortSignal): Promise<Turns> {
   const [queue, whole, users, order] = await Promise.all([
     read<{ queue: Queue }>("QueueService/GetQueue", { name }, signal),
-    read<{ settings?: { defaultMode?: string; multiUser?: boolean } }>(
+    read<{ settings?: { defaultMode?: string; multiUser?: boolean } & QueueSettings }>(
       "ClusterService/GetSettings",
       {},
       signal,
@@ -212,8 +221,9 @@ export async function readTurns(name: string, signal: AbortSignal): Promise<Turn
   const own = queue.queue.settings?.mode ?? "QUEUE_MODE_UNSPECIFIED",
     usual = own === "QUEUE_MODE_UNSPECIFIED" ? whole.settings?.defaultMode : own;
   const mode = whole.settings?.multiUser === false ? "QUEUE_MODE_FIFO" : usual;
+  const { holdAfterMs = "30000", workerBackoffMs = "10000" } = whole.settings ?? {};
   return {
-    queue: { ...queue.queue, settings: { ...queue.queue.settings, mode } },
+    queue: { ...queue.queue, settings: { holdAfterMs, workerBackoffMs, ...queue.queue.settings, mode } },
     users: users.users ?? [],
     next: order.jobs ?? [],
     past: order.past ?? [],
@@ -257,6 +267,9 @@ function rows({ users, next, past }: Turns): Row[] {
 }
 
 const times = (n: number): number[] => Array.from({ length: n }, (_, i) => i);
+
+/** misfit says why a job may not start in its turn; empty: nothing is known against that. */
+const misfit = (turn: Turn): string => (turn.held ? "capacity held" : turn.passed ? "does not fit" : "");
 
 /** Board draws the turns. small: for the overview. */
 export function Board({ turns, small }: { turns: Turns; small?: boolean }) {
@@ -327,7 +340,8 @@ export function Board({ turns, small }: { turns: Turns; small?: boolean }) {
                     <td key={`n${i}`} class={`c ${i ? (i >= 8 ? "far" : "") : "now"} ${line}`}>
                       {turn && (
                         <a
-                          class={`will ${i ? "" : "first"}`}
+                          class={`will ${i || misfit(turn) ? "" : "first"}`}
+                          title={misfit(turn) || undefined}
                           href={to(["jobs", turn.id])}
                           aria-label={`turn ${i + 1}: job ${turn.id} of ${userName(turn)}`}
                         >
@@ -389,6 +403,18 @@ function Who({ turns }: { turns: Turns }) {
       </p>
     );
   }
+  if (misfit(first))
+    return (
+      <p class="lead">
+        <b>
+          Job <JobLink id={first.id} /> from {userName(first)} is first in line, but it does not fit a worker
+          now.
+        </b>{" "}
+        {first.held
+          ? "A worker holds capacity for it, and starts it as soon as it fits."
+          : "Later jobs that fit are starting before it."}
+      </p>
+    );
   if (queue.settings?.mode === "QUEUE_MODE_FIFO")
     return (
       <p class="lead">
@@ -459,6 +485,8 @@ export function QueueView({ name }: { name: string }) {
                 {data.queue.settings?.mode === "QUEUE_MODE_FIFO"
                   ? "Each column is one turn. Jobs run by priority, oldest first, regardless of user."
                   : "Each column is one turn. The user who has waited longest for a turn goes next, so no user overtakes a waiting user twice."}
+                {data.next.some(misfit) &&
+                  " A job that does not fit is an exception: smaller jobs pass it until a worker holds capacity for it."}
               </p>
             </Panel>
           )}
@@ -487,14 +515,16 @@ const Next = ({ turns }: { turns: Turn[] }) => (
       <tbody>
         {turns.slice(0, 8).map((turn, i) => (
           <tr key={turn.id} data-row>
-            <td class="num">{i ? i + 1 : <span class="tag next">next</span>}</td>
+            <td class="num">{i || misfit(turn) ? i + 1 : <span class="tag next">next</span>}</td>
             <td class="num">
               <JobLink id={turn.id} plain />
             </td>
             <td class="wrap">
               <User of={turn} />
             </td>
-            <td class="wrap">{turn.kind && <Name of={turn.kind} />}</td>
+            <td class="wrap">
+              {turn.kind && <Name of={turn.kind} />} {misfit(turn) && <span class="tag">{misfit(turn)}</span>}
+            </td>
             <td class="num nw hide">{span(num(turn.waitMs))}</td>
           </tr>
         ))}
@@ -503,10 +533,39 @@ const Next = ({ turns }: { turns: Turn[] }) => (
   </Panel>
 );
 
+/** quotas of a queue, on its unfinished jobs. */
+function quotas({ settings, counts }: Queue): string[] {
+  const unfinished = num(counts?.scheduled) + num(counts?.pending) + num(counts?.running);
+  return [
+    num(settings?.maxJobs) ? `${count(unfinished)} of ${some(num(settings?.maxJobs), "unfinished job")}` : "",
+    num(settings?.maxBytes) ? `at most ${bytes(settings?.maxBytes)} of unfinished jobs` : "",
+  ].filter(Boolean);
+}
+
+const noPriorityCeiling = 2 ** 31 - 1;
+
+function ceilings(settings: QueueSettings = {}): string[] {
+  const {
+    maxRunCeilingMs,
+    leaseCeilingMs,
+    maxAttemptsCeiling,
+    priorityCeiling = noPriorityCeiling,
+  } = settings;
+  return [
+    num(maxRunCeilingMs) ? `timeout ${span(num(maxRunCeilingMs))}` : "",
+    num(leaseCeilingMs) ? `lease ${span(num(leaseCeilingMs))}` : "",
+    maxAttemptsCeiling ? some(maxAttemptsCeiling, "attempt") : "",
+    priorityCeiling < noPriorityCeiling ? `priority ${priorityCeiling}` : "",
+  ].filter(Boolean);
+}
+
 function Rules({ queue }: { queue: Queue }) {
   const { settings } = queue,
     most = num(settings?.maxRunning),
-    perUser = num(settings?.maxRunningPerUser);
+    perUser = num(settings?.maxRunningPerUser),
+    holdAfter = num(settings?.holdAfterMs),
+    backoff = num(settings?.workerBackoffMs),
+    startWithin = num(settings?.options?.startWithinMs);
   return (
     <Panel title="Settings">
       <dl class="pad">
@@ -523,6 +582,20 @@ function Rules({ queue }: { queue: Queue }) {
           {count(queue.counts?.running)}
           {most ? ` of ${count(most)}` : ", no limit for the queue"}
         </dd>
+        <dt>Quotas</dt>
+        <dd>{quotas(queue).join(", ") || "none"}</dd>
+        <dt>Ceilings</dt>
+        <dd>{ceilings(settings).join(", ") || "none"}</dd>
+        {startWithin > 0 && (
+          <>
+            <dt>Start within</dt>
+            <dd>{span(startWithin)}, unless the job sets its own</dd>
+          </>
+        )}
+        <dt>Holds</dt>
+        <dd>{holdAfter ? `after smaller jobs have passed a job for ${span(holdAfter)}` : "off"}</dd>
+        <dt>Worker back-off</dt>
+        <dd>{backoff ? `starts at ${span(backoff)}` : "off"}</dd>
         <dt>Jobs</dt>
         <dd>
           <a href={to("jobs", { f: `queue:${queue.name}` })}>all</a>,{" "}

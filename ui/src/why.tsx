@@ -13,7 +13,18 @@ import {
 import { live } from "./live.js";
 import { Act, At, Command, JobLink, may, No, Panel, userName, Yes } from "./parts.js";
 import { to } from "./route.js";
-import { bytes, count, type JobFilter, laneMemory, num, shell, some, span } from "./words.js";
+import {
+  amount,
+  bytes,
+  count,
+  type JobFilter,
+  laneMemory,
+  laneSize,
+  num,
+  shell,
+  some,
+  span,
+} from "./words.js";
 
 // Why a job waits, and the smallest change that starts it.
 
@@ -68,7 +79,7 @@ const kindOf = (one: Constraint | Change): string => one.kind.replace(/^(CONSTRA
 
 /** tooSmall: the lane has less memory in all than the job needs. */
 const tooSmall = (one: Constraint): boolean =>
-  kindOf(one) === "LANE_MEMORY" && num(one.value) > laneMemory(one.lane?.text ?? "");
+  kindOf(one) === "LANE_MEMORY" && num(one.value) > (laneMemory(one.lane?.text ?? "") || Infinity);
 
 /** short is a lane without its slots and memory. */
 const short = (lane: LaneRef | undefined): string => (lane?.text ?? "").replace(/:.*/, "");
@@ -104,6 +115,9 @@ function reason(why: Why, job: Job, lanes: LaneState[]): string {
   if (find("NO_LANE"))
     return `No worker has a lane for queue ${job.queue}${job.user ? ` and user ${job.user}` : ""}.`;
   if (find("NO_HANDLER")) return `No worker that serves queue ${job.queue} handles jobs of kind ${job.kind}.`;
+  const lacks = find("WORKER_RESOURCE");
+  if (nobody && lacks)
+    return `No worker that serves queue ${job.queue} has enough capacity. The job needs ${needsOf(job).join(" and ")}.`;
   if (nobody && small.length) {
     const most = Math.max(...small.map((one) => laneMemory(one.lane?.text ?? "")));
     return `No lane is large enough. The job needs ${bytes(small[0]!.value)}, and the largest lane that serves it has ${bytes(most)}.`;
@@ -119,6 +133,9 @@ function reason(why: Why, job: Job, lanes: LaneState[]): string {
     return `${limit.user ? `User ${limit.user}` : "The default user"} is at the limit of ${atMost(limit)} in ${limit.queue ? `queue ${limit.queue}` : "all queues"}.`;
   const queue = find("QUEUE_LIMIT");
   if (queue) return `Queue ${job.queue} is at its limit of ${atMost(queue)}.`;
+  const hold = find("HOLD");
+  if (hold)
+    return `${hold.lane?.worker ?? "A worker"} holds capacity for this job, which starts as soon as it fits.`;
   const ahead = num(find("BEHIND")?.value);
   const closed = lanes.filter(({ constraints }) => constraints.some((one) => kindOf(one) !== "BEHIND"));
   if (lanes.length && closed.length === lanes.length) {
@@ -130,11 +147,21 @@ function reason(why: Why, job: Job, lanes: LaneState[]): string {
   return "This job is next and will start in the first free slot.";
 }
 
+/** needsOf lists the memory and the resources that a claim of the job reserves. */
+function needsOf(job: Job): string[] {
+  const memory = num(job.reservedBytes ?? job.memoryBytes);
+  return Object.entries({ memory, ...job.options?.needs })
+    .filter(([, value]) => value)
+    .map(([name, value]) => amount(name, value));
+}
+
 const atMost = ({ most }: Constraint): string => some(num(most), "running job");
 
 /** shutWord is why no lane takes the job now. */
 function shutWord(lanes: LaneState[]): string {
-  const full = lanes.filter(({ constraints }) => constraints.some((one) => /FULL|MEMORY/.test(kindOf(one))));
+  const full = lanes.filter(({ constraints }) =>
+    constraints.some((one) => /FULL|MEMORY|RESOURCE/.test(kindOf(one))),
+  );
   return full.length === lanes.length ? "full" : full.length ? "full or unavailable" : "unavailable";
 }
 
@@ -144,8 +171,9 @@ function then(start: Change[]): string {
     full = kinds.findIndex((kind) => /^FREE_/.test(kind));
   const ahead = num(start.find((_, i) => i > 0 && kinds[i] === "CLAIMS_AHEAD")?.value);
   const others = `${some(ahead, "other job")} will run first`;
-  if (full === 0) return ahead ? `When a slot becomes free, ${others}.` : "";
-  const words = [full > 0 && "a slot must become free", ahead > 0 && others].filter(Boolean);
+  const what = kinds[full] === "FREE_RESOURCE" ? "capacity" : "a slot";
+  if (full === 0) return ahead ? `When ${what} becomes free, ${others}.` : "";
+  const words = [full > 0 && `${what} must become free`, ahead > 0 && others].filter(Boolean);
   return words.length ? `Then ${words.join(", and ")}.` : "";
 }
 
@@ -163,7 +191,12 @@ export function WhyWaiting({ job, waiting, done }: { job: Job; waiting: Waiting;
   return (
     <>
       <p class="lead">
-        <b>{reason(why, job, lanes)}</b> {!never && then(start)}
+        <b>{reason(why, job, lanes)}</b> {!never && then(start)}{" "}
+        {why.estimated && (
+          <span class="sub">
+            The order is an estimate, because a hold or a worker back-off can change it.
+          </span>
+        )}
       </p>
       {changes.length > 0 && (
         <section class="start" aria-label="How to start this job">
@@ -182,7 +215,7 @@ export function WhyWaiting({ job, waiting, done }: { job: Job; waiting: Waiting;
           <ol>
             {changes.map((one) => (
               <Needed
-                key={one.kind}
+                key={one.kind + (one.resource ?? "")}
                 one={one}
                 job={job}
                 why={why}
@@ -303,6 +336,31 @@ function Needed(p: { one: Change; job: Job; why: Why; running: Job[]; first: Tur
           ),
           comes,
         ];
+      case "FREE_RESOURCE":
+        return [
+          `${amount(one.resource, value)} must become free on ${why.lane?.worker ?? "the worker"}`,
+          "The worker's running jobs use it, in any of its lanes.",
+          comes,
+        ];
+      case "HOLD_ENDS": {
+        const held = why.constraints?.find(
+          (other) => kindOf(other) === "HELD_FOR_OTHER" && sameLane(other.lane, why.lane),
+        )?.headJob;
+        return [
+          <>
+            {held ? (
+              <>
+                Job <JobLink id={held} />
+              </>
+            ) : (
+              "Another job"
+            )}{" "}
+            must start first
+          </>,
+          `${why.lane?.worker ?? "The worker"} holds capacity for it, because it has waited longer.`,
+          comes,
+        ];
+      }
       case "CLAIMS_AHEAD":
         return [
           `${why.lane?.worker ?? "The lane"} must claim ${some(value, "other job")} first`,
@@ -326,15 +384,17 @@ function Needed(p: { one: Change; job: Job; why: Why; running: Job[]; first: Tur
           comes,
         ];
       case "ADD_LANE": {
-        // What is reserved is the next power of two, and lanes take whole numbers up to GiB.
-        const need = num(job.memoryBytes) && Math.max(1024, 2 ** Math.ceil(Math.log2(num(job.memoryBytes))));
-        const memory =
-          need >= 2 ** 40 ? `@${need / 2 ** 30}GiB` : need ? "@" + bytes(need).replace(" ", "") : "";
+        const need = num(job.reservedBytes ?? job.memoryBytes),
+          needs = needsOf(job).join(" and "),
+          lane = `${job.queue}:1${need ? "@" + laneSize(need) : ""}`;
+        const resources = Object.entries(job.options?.needs ?? {}).map(
+          ([name, n]) => ` --resource ${name}=${n}`,
+        );
         return [
-          `Start a worker with a lane for queue ${job.queue}${memory && ` and ${bytes(need)}`}`,
+          `Start a worker with a lane for queue ${job.queue}${needs && `, with ${needs}`}`,
           <>
             None of the connected workers can run this job. This command starts one that can:
-            <Command text={`fairlane work --lanes ${shell(`${job.queue}:1${memory}`)} -- ./run.sh`} />
+            <Command text={`fairlane work --lanes ${shell(lane)}${resources.join("")} -- ./run.sh`} />
           </>,
           "",
         ];
@@ -360,20 +420,43 @@ function Needed(p: { one: Change; job: Job; why: Why; running: Job[]; first: Tur
 }
 type Part = [ComponentChildren, ComponentChildren, ComponentChildren];
 
-/** laneBounds says what keeps a lane from taking the job: its slots, its memory, its worker; empty: nothing. */
+/** laneBounds says what keeps a lane from taking the job: its slots, its memory and resources, its worker; empty: nothing. */
 function laneBounds(lane: LaneRef, constraints: Constraint[]): [string, string, string] {
   const find = (kind: string) => constraints.find((one) => kindOf(one) === kind);
   const full = find("LANE_FULL"),
     memory = find("LANE_MEMORY");
   const free = memory && (num(memory.most) ? bytes(memory.most) : "0");
+  const lacking = constraints
+    .filter((one) => kindOf(one) === "WORKER_RESOURCE")
+    .map(
+      ({ resource, value, most }) =>
+        `needs ${amount(resource, value)}, ${resource === "memory" && num(most) ? bytes(most) : count(most)} free`,
+    );
+  if (memory)
+    lacking.unshift(
+      `needs ${bytes(memory.value)}, ` +
+        (tooSmall(memory) ? `has ${bytes(laneMemory(lane.text))} in total` : `${free} free`),
+    );
   return [
     full ? `${full.value} of ${full.most} in use` : "",
-    !memory
-      ? ""
-      : `needs ${bytes(memory.value)}, ` +
-        (tooSmall(memory) ? `has ${bytes(laneMemory(lane.text))} in total` : `${free} free`),
-    find("WORKER_EXCLUDED") ? "recently failed this job" : find("WORKER_DRAINING") ? "draining" : "",
+    lacking.join("; "),
+    constraints.map(refusal).filter(Boolean).join("; "),
   ];
+}
+
+/** refusal says why a worker does not accept the job even if it fits; empty: the constraint is another one. */
+function refusal(one: Constraint): string {
+  switch (kindOf(one)) {
+    case "WORKER_EXCLUDED":
+      return "recently failed this job";
+    case "WORKER_DRAINING":
+      return "draining";
+    case "WORKER_BACKOFF":
+      return `backed off after ${some(num(one.value), "failure")}`;
+    case "HELD_FOR_OTHER":
+      return `held for ${one.headJob ? `job ${one.headJob}` : "another job"}`;
+  }
+  return "";
 }
 
 /** Gates are what every job must pass, in this order, and the lanes one by one. */
@@ -402,7 +485,11 @@ function Gates(p: { why: Why; job: Job; lanes: LaneState[]; never: boolean; runn
           `${["it is", "both are"][lanes.length - 1] ?? `all ${lanes.length} are`} ${shutWord(blocked)}`,
       "a slot is free",
     ],
-    ["Turn", behind > 0 && `${some(behind, "job")} ahead`, "next in line"],
+    [
+      "Turn",
+      behind > 0 ? `${some(behind, "job")} ahead` : shut && find("HELD_FOR_OTHER") && "a held job goes first",
+      shut && find("LANE_MEMORY", "WORKER_RESOURCE") ? "first in line once it fits" : "next in line",
+    ],
   ];
   const cell = (bad: string, good: string) =>
     bad ? (
@@ -436,7 +523,7 @@ function Gates(p: { why: Why; job: Job; lanes: LaneState[]; never: boolean; runn
               <tr>
                 <th>Lanes that serve this queue</th>
                 <th class="hide">Slot free</th>
-                <th class="hide">Memory</th>
+                <th class="hide">Memory and resources</th>
                 <th class="hide">Accepts jobs</th>
                 <th class="narrow">Blocked by</th>
                 <th class="hide">Running jobs</th>

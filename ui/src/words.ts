@@ -249,8 +249,18 @@ export const without = (line: string, name: string): string =>
 
 const sizes: Record<string, number> = { KiB: 2 ** 10, MiB: 2 ** 20, GiB: 2 ** 30 };
 
-/** laneMemory of a lane as it was registered, for example image:2@16GiB; 0: no limit. */
+/** laneSize writes bytes as a lane takes them: a whole number of the largest unit, rounded up to KiB. */
+export function laneSize(value: string | number | undefined): string {
+  const unit = ["GiB", "MiB"].find((one) => num(value) % sizes[one]! === 0) ?? "KiB";
+  return Math.ceil(num(value) / sizes[unit]!) + unit;
+}
+
+/** amount of a worker's resource. The resource "memory" is counted in bytes. */
+export const amount = (resource: string | undefined, value: string | number | undefined): string =>
+  resource === "memory" ? `${bytes(value)} of memory` : `${count(value)} ${resource}`;
+
+/** laneMemory of a lane as it was registered, for example image:2@16GiB or image:2@4GiB..16GiB; 0: no limit. */
 export function laneMemory(lane: string): number {
-  const found = /@(\d+)([KMG]iB)$/.exec(lane);
+  const found = /(?:@|\.\.)(\d+)([KMG]iB)$/.exec(lane);
   return found ? Number(found[1]) * sizes[found[2]!]! : 0;
 }

@@ -1,11 +1,11 @@
-import { type Job, type LaneStatus, type Queue, read, set, type Worker } from "./api.js";
+import { type Backoff, type Job, type LaneStatus, type Queue, read, set, type Worker } from "./api.js";
 import { Empty, Page } from "./frame.js";
 import { useReading } from "./live.js";
 import { Needs } from "./needs.js";
-import { Act, may, Panel, Said, Since, userName } from "./parts.js";
+import { Act, At, JobLink, may, Panel, Said, Since, userName } from "./parts.js";
 import { listQueues } from "./queues.js";
 import { go, to, usePlace } from "./route.js";
-import { bytes, count, num, shell, some } from "./words.js";
+import { bytes, count, laneSize, num, shell, some } from "./words.js";
 
 // Workers, their lanes, and one cell for each slot.
 
@@ -45,8 +45,8 @@ export async function readSlots(signal: AbortSignal, limit = 100, after = ""): P
 }
 
 export function laneText({ lane }: LaneStatus): string {
-  const memory = num(lane.memoryBytes) ? "@" + bytes(lane.memoryBytes).replace(" ", "") : "";
-  return `${lane.chain.join(">")}:${lane.slots}${memory}`;
+  const memory = [lane.reservedMemoryBytes, lane.memoryBytes].filter(num).map(laneSize).join("..");
+  return `${lane.chain.join(">")}:${lane.slots}${memory && "@" + memory}`;
 }
 
 /** workerName, or its place in the list: the server leaves out the names of others' workers. */
@@ -65,11 +65,43 @@ function split(worker: Worker, i: number) {
   return { lane, jobs, hidden, free: Math.max(0, lane.lane.slots - jobs.length - hidden) };
 }
 
+/** budgetFor is the part of a worker's memory that its other lanes neither use nor reserve. */
+function budgetFor(worker: Worker, lane: LaneStatus): number {
+  const taken = worker.lanes
+    .filter((other) => other !== lane)
+    .reduce((sum, other) => sum + Math.max(num(other.reservedBytes), num(other.lane.reservedMemoryBytes)), 0);
+  return (num(worker.memoryBytes) || Infinity) - taken;
+}
+
+/** Capacity is the use of what a worker's lanes share: its memory budget and its resources. */
+function Capacity({ worker }: { worker: Worker }) {
+  const used = worker.lanes.reduce((sum, lane) => sum + num(lane.reservedBytes), 0),
+    parts = (worker.resources ?? []).map((one) => `${count(one.used)} of ${count(one.total)} ${one.name}`);
+  if (num(worker.memoryBytes)) parts.unshift(`${bytes(used)} of ${bytes(worker.memoryBytes)} memory`);
+  const reserved = worker.lanes
+    .filter(({ lane }) => num(lane.reservedMemoryBytes))
+    .map(({ lane }) => `${bytes(lane.reservedMemoryBytes)} for ${lane.chain.join(">")}`);
+  if (!parts.length) return null;
+  return (
+    <p class="facts small sub">
+      In use: {parts.join(", ")}. {reserved.length > 0 && `Reserved: ${reserved.join(", ")}.`}
+    </p>
+  );
+}
+
+const BackedOff = ({ of }: { of: Backoff }) => (
+  <p class="facts small">
+    <span class="tag bad">backed off</span> from kind {of.kind} in queue {of.queue}
+    {!of.allUsers && `, for ${userName(of)}`}, after {some(num(of.failures), "consecutive failure")}. The next
+    probe is due at <At ms={of.probeMs} />.
+  </p>
+);
+
 function Lane({ worker, i }: { worker: Worker; i: number }) {
   const { lane, jobs, hidden, free } = split(worker, i),
     { next } = lane;
   const memory = num(lane.lane.memoryBytes),
-    left = memory - num(lane.reservedBytes);
+    left = Math.min(memory, budgetFor(worker, lane)) - num(lane.reservedBytes);
   return (
     <div class="lane" style={{ "--n": lane.lane.slots }}>
       <header>
@@ -81,10 +113,18 @@ function Lane({ worker, i }: { worker: Worker; i: number }) {
             left < memory &&
             (left > 0 ? `, ${bytes(left)} free` : ", memory is full")}
         </span>
-        {next && free === 0 && (
+        {lane.heldJob ? (
           <span class="nx">
-            next <a href={to(["jobs", next.id])}>{userName(next)}</a>
+            held for job <JobLink id={lane.heldJob} />
           </span>
+        ) : (
+          next &&
+          free === 0 && (
+            <span class="nx">
+              {next.passed || next.held ? "waiting for capacity:" : "next"}{" "}
+              <a href={to(["jobs", next.id])}>{userName(next)}</a>
+            </span>
+          )
         )}
       </header>
       <div class="slots">
@@ -205,7 +245,7 @@ function story(slots: Slots, queues: Queue[]): string {
         else if (guests.length) {
           const from = [...new Set(guests.map((job) => job.queue))].join(" and ");
           parts.push(`${worker.name} is using ${some(guests.length, "slot")} for ${from}`);
-          if (lane.next?.queue === queue.name) next = worker.name;
+          if (lane.next?.queue === queue.name && !lane.next.passed) next = worker.name;
         }
       });
     }
@@ -249,7 +289,11 @@ export function Workers() {
       {n?.workers === 0 && <Empty of="workers" />}
       {data && !!n?.workers && (
         <>
-          <Needs about={(one) => ["no_lane", "no_handler", "lane_too_small"].includes(one.kind)} />
+          <Needs
+            about={(one) =>
+              ["no_lane", "no_handler", "lane_too_small", "worker_backoff", "job_passed"].includes(one.kind)
+            }
+          />
           <p class="lead">
             <b>
               {count(n.taken)} of {some(n.slots, "slot")} in use
@@ -287,11 +331,16 @@ export function Workers() {
                       </div>
                     )}
                     {worker.user && <div class="small sub">only for {worker.user}</div>}
+                    {worker.prefix && <div class="small sub">prefix {worker.prefix}</div>}
                     {worker.name && <Drain worker={worker} done={reading.again} />}
                   </div>
                   <div class="lanes">
                     {worker.lanes.map((_, i) => (
                       <Lane key={i} worker={worker} i={i} />
+                    ))}
+                    <Capacity worker={worker} />
+                    {worker.backoffs?.map((one, i) => (
+                      <BackedOff key={i} of={one} />
                     ))}
                   </div>
                 </div>

@@ -12,7 +12,18 @@ import { Hands, town } from "./town.js";
 // The page in a real browser, on a real cluster that a test kills parts of.
 
 const axe = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
-const views = ["", "jobs", "queues", "queues/image", "workers", "schedules", "cluster", "log", "keys"];
+const views = [
+  "",
+  "jobs",
+  "queues",
+  "queues/image",
+  "workers",
+  "schedules",
+  "cluster",
+  "usage",
+  "log",
+  "keys",
+];
 
 let cluster: Cluster, client: Client, browser: Browser, workers: Hands[];
 let beats: ReturnType<typeof setInterval>;
@@ -84,6 +95,7 @@ test("every page shows the town, fits the window, and axe finds nothing serious"
       /queue reports is too large for every lane.*13 of 18 slots in use, 3 draining and 2 free\..*run-1 is using 4 slots for image/s,
     schedules: /No schedule has missed a run in the last day\. Next is billing\/sync.*billing\/monthly/,
     cluster: /All 3 nodes are up|took over [\d.]+ s later/, // a busy machine may have cost a leader
+    usage: /max_jobs .* of 2,000,000.*max_queues/,
     log: /heartbeats or clock updates/,
     keys: /This cluster does not require an API key/,
     [`jobs/${waits}`]:

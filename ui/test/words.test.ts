@@ -7,6 +7,7 @@ import {
   clock,
   deedsOf,
   laneMemory,
+  laneSize,
   minute,
   minuteIn,
   parse,
@@ -69,6 +70,8 @@ test("times and sizes are short and exact", () => {
   assert.doesNotMatch(clock(now, now), /Dec/);
   assert.equal(laneMemory("manual>*:4@8GiB"), 8 * 2 ** 30);
   assert.equal(laneMemory("manual>*:4"), 0);
+  assert.equal(laneMemory("fast:1@2GiB..4GiB"), 4 * 2 ** 30);
+  assert.deepEqual([20 * 2 ** 30, 1536 * 2 ** 20, 1025].map(laneSize), ["20GiB", "1536MiB", "2KiB"]);
 });
 
 test("instants in a sentence are found, and those of a schedule name its zone if it is not ours", () => {

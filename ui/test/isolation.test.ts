@@ -1,0 +1,163 @@
+import assert from "node:assert/strict";
+import { join } from "node:path";
+import { after, before, test } from "node:test";
+import { setTimeout } from "node:timers/promises";
+import { Client } from "@fairlane/client";
+import type { Browser, Page } from "playwright-core";
+import { Cluster } from "../../sdk/js/test/cluster.js";
+import { browse } from "./chromium.js";
+import { type Call, Hands } from "./town.js";
+
+// Resources, holds, back-offs, quotas and usage in a real browser, on a cluster that requires API keys.
+
+const GiB = 2 ** 30;
+let cluster: Cluster, client: Client, browser: Browser, page: Page;
+const call: Call = (method, request) => client.read(method, request),
+  problems: string[] = [];
+
+before(async () => {
+  cluster = await Cluster.start();
+  const data = ["--data", join(cluster.dir, `n${await cluster.leader()}`)];
+  const [key] = /flk_\w+/.exec(cluster.run("key", "create", "root", "--role", "admin", ...data))!;
+  cluster.run("auth", "on", "--yes", ...data);
+  client = new Client({ endpoints: cluster.endpoints, key });
+  await call("ClusterService/SetSettings", { settings: { limits: { leaseMs: 3_600_000 } } });
+  browser = await browse();
+  page = await signIn(key);
+});
+
+after(async () => {
+  await browser?.close();
+  await client?.close();
+  await cluster?.stop();
+});
+
+async function signIn(key: string): Promise<Page> {
+  const page = await browser.newPage({ viewport: { width: 1440, height: 900 } });
+  page.setDefaultTimeout(60_000);
+  page.on("pageerror", (error) => problems.push(error.message));
+  await page.goto(cluster.endpoints[0]!);
+  await page.getByLabel("API key").fill(key);
+  await page.getByRole("button", { name: "Sign in" }).click();
+  await page.getByText("Signed in as").waitFor();
+  return page;
+}
+
+/** shows opens a view, waits until it has all the texts, and returns its text. */
+async function shows(path: string, ...all: RegExp[]): Promise<string> {
+  await page.goto(`${cluster.endpoints[0]}/${path}`);
+  const main = page.locator("main"),
+    text = async () => (await main.innerText()).replace(/\s+/g, " ");
+  for (const words of all) {
+    for (let i = 0; i < 300 && !words.test(await text()); i++) await setTimeout(200);
+    assert.match(await text(), words);
+  }
+  assert.deepEqual(problems, []);
+  for (const width of [360, 1440]) {
+    await page.setViewportSize({ width, height: 900 });
+    assert(
+      await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth),
+      `${path} is wider than ${width} px`,
+    );
+  }
+  return await text();
+}
+
+test("a job that does not fit is not called next, and its hold is shown", async () => {
+  const queue = "images",
+    small = () =>
+      client.enqueue("draw", null, { queue, user: "ana", memoryBytes: 4 * GiB, needs: { gpu: 1 } });
+  await client.queues.set(queue, {
+    holdAfterMs: 3_600_000,
+    maxJobs: 100,
+    maxRunCeilingMs: 7_200_000,
+    priorityCeiling: 0,
+  });
+  const gpu = await Hands.register(call, "gpu-1", "images:4 fast:1@2GiB..4GiB", {
+    memoryBytes: 24 * GiB,
+    resources: { gpu: 4 },
+  });
+  await small();
+  assert(await gpu.claim(0));
+  const large = await client.enqueue("draw", null, {
+    queue,
+    user: "ben",
+    memoryBytes: 20 * GiB,
+    needs: { gpu: 2 },
+    startWithinMs: 3_600_000,
+  });
+  await small();
+  assert.equal((await gpu.claim(0))?.job.user, "ana");
+  const passed = await shows(
+    "queues/images",
+    /from ben is first in line, but it does not fit a worker now\. Later jobs/,
+    /Quotas 3 of 100 unfinished jobs Ceilings timeout 2h 00m, priority 0 Holds after .* 1h 00m/,
+  );
+  assert.doesNotMatch(passed, /is next/);
+  assert.equal(await page.locator(".tag.next, .will.first").count(), 0);
+  await shows(
+    `jobs/${large.id}`,
+    /6 GiB of memory must become free on gpu-1/,
+    /Memory 20 GiB Needs 2 gpu Start deadline \S/,
+  );
+
+  await client.queues.set(queue, { holdAfterMs: 1 });
+  const behind = await small();
+  assert.equal(await gpu.claim(0), undefined);
+  await shows("queues/images", /A worker holds capacity for it/, /capacity held/);
+  await shows(`jobs/${large.id}`, /gpu-1 holds capacity for this job/);
+  await shows(`jobs/${behind.id}`, new RegExp(`held for job ${large.id}`));
+  await shows(
+    "workers",
+    new RegExp(`held for job ${large.id}`),
+    /fast:1@2GiB\.\.4GiB/,
+    /In use: 8 GiB of 24 GiB memory, 2 of 4 gpu\. Reserved: 2 GiB for fast/,
+  );
+
+  const never = await client.enqueue("draw", null, { queue, memoryBytes: 600 * 2 ** 20, needs: { tpu: 1 } });
+  await shows(
+    `jobs/${never.id}`,
+    /The job needs 600 MiB of memory and 1 tpu/,
+    /images:1@600MiB --resource tpu=1/,
+  );
+});
+
+test("a worker that is backed off is named, and its alert leads to it", async () => {
+  await client.queues.set("mail", { workerBackoffMs: 600_000 });
+  const healthy = await Hands.register(call, "healthy", "mail:1"),
+    broken = await Hands.register(call, "broken", "mail:1");
+  await Promise.all(
+    Array.from({ length: 30 }, () => client.enqueue("send", null, { queue: "mail", user: "ana" })),
+  );
+  for (let i = 0; i < 5; i++) await healthy.finish((await healthy.claim(0))!);
+  for (let claim; (claim = await broken.claim(0));) await broken.finish(claim, "no disk");
+  await shows("workers", /backed off from kind send in queue mail.*after \d+ consecutive failures/);
+  await shows("", /broken/);
+  await page.getByRole("link", { name: "View workers" }).waitFor();
+});
+
+test("usage shows each limit with its reserve and holders, to operators only", async () => {
+  const key = {
+    name: "shop",
+    roles: ["ROLE_CLIENT"],
+    users: ["*"],
+    prefix: "shop_",
+    quota: { maxJobs: 5000 },
+  };
+  const { secret } = await call<{ secret: string }>("KeyService/PutKey", { key });
+  await shows("keys", /shop_ max_jobs 5,000/);
+  await call("ClusterService/SetSettings", { settings: { maxJobs: 1000, reservePercent: 10 } });
+  const shop = new Client({ endpoints: cluster.endpoints, key: secret }),
+    job = { task: "flood", options: { queue: "shop_mail", user: "shop_eve" } };
+  await shop.enqueueMany(Array.from({ length: 1000 }, () => job));
+  await shop.close();
+  await shows("usage", /max_jobs 900 of 1,000 100 shop_eve \d+ .*shop \d+/);
+  const bar = page.getByRole("meter", { name: "max_jobs", exact: true });
+  assert.match((await bar.getAttribute("class"))!, /hot/);
+  assert.match((await bar.locator("b").getAttribute("style"))!, /10%/);
+  await shows("", /max_jobs/);
+  await page.getByRole("link", { name: "View usage" }).waitFor();
+
+  page = await signIn(secret);
+  await shows("usage", /It requires the operator role/);
+});
