@@ -269,7 +269,24 @@ func (a *app) checkSupported(ctx context.Context, settings proto.Message) error 
 	if err != nil || ok {
 		return err
 	}
-	return &fairlane.Error{Reason: fairlane.ErrClusterTooOld, Code: "FL1109", Message: compat.TooOld("the setting " + name)}
+	return clusterTooOld("the setting " + name)
+}
+
+// explainUnknown turns the refusal of a method that an older node does not have into advice.
+func explainUnknown(cmd *cobra.Command) *cobra.Command {
+	run := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		err := run(cmd, args)
+		if describe(err).Reason == "UNKNOWN_METHOD" {
+			return clusterTooOld("this command")
+		}
+		return err
+	}
+	return cmd
+}
+
+func clusterTooOld(feature string) error {
+	return &fairlane.Error{Reason: fairlane.ErrClusterTooOld, Code: "FL1109", Message: compat.TooOld(feature)}
 }
 
 // pauseBeforeReconnect keeps a node that ends every stream at once from being asked in a busy loop.

@@ -29,7 +29,7 @@ setting reserve_percent sets its size. To limit a large holder, use "fairlane us
 		}
 		return show(cmd, a, usageOf, fairlanev1connect.UsageServiceClient.GetUsage, &fairlanev1.GetUsageRequest{Top: *top}, usageTable)
 	}
-	return usage
+	return explainUnknown(usage)
 }
 
 func usageTable(w io.Writer, res *fairlanev1.GetUsageResponse) {

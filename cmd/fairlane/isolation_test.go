@@ -4,14 +4,19 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"net/http"
+	"net/http/httptest"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
+	"connectrpc.com/connect"
 	"google.golang.org/protobuf/encoding/protojson"
 
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
+	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
+	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
 // startTenants starts a node that requires keys. The key web is a client of every user.
@@ -140,7 +145,8 @@ func TestWorkerWithResources(t *testing.T) {
 
 	k.as("web", exitOK, words("enqueue k --user ana --need gpu=3 --start-within 1h")...)
 	k.as("web", exitOK, words("enqueue k --user ana --memory 600MiB --need nic=1 --need gpu=2")...)
-	k.work("gpu", "--memory", "1GiB", "--resource", "gpu=2,nic=1", "--lanes", "fast:1@100MiB..200MiB default:2", "--stream", "--",
+	settings := file(t, "fairlane.toml", "[worker]\nmemory = '1GiB'\nresource = ['gpu=2', 'nic=1']\n")
+	k.work("gpu", "--config", settings, "--lanes", "fast:1@100MiB..200MiB default:2", "--stream", "--",
 		"sh", "-c", `echo "$FAIRLANE_MEMORY_BYTES $FAIRLANE_NEEDS"; exec sleep 1000`)
 	k.await("629145600 gpu=2,nic=1", "job", "logs", "2")
 	k.says("ops", exitOK, words("worker list"), "fast 0/1 (0B of 200MiB; 100MiB reserved), default 1/2 memory 600MiB/1GiB, gpu 2/2, nic 1/1")
@@ -148,6 +154,63 @@ func TestWorkerWithResources(t *testing.T) {
 
 	k.as("web", exitOK, words("enqueue k --user ana --need tpu=1 --start-within 1ms")...)
 	k.as("web", exitJobTimedOut, "job", "wait", "3")
+}
+
+func TestHoldIsShown(t *testing.T) {
+	t.Parallel()
+	k := startTenants(t)
+	k.make("root", "gpu", "--role", "worker")
+	k.as("ops", exitOK, words("queue set default --hold-after 1ms")...)
+	k.work("gpu", words("--resource gpu=2 --lanes default:100 -- sleep 1000")...)
+	k.as("web", exitOK, words("enqueue k --user ana --need gpu=1")...)
+	k.await("gpu 1/2", "worker", "list")
+	k.as("web", exitOK, words("enqueue k --user ana --need gpu=2")...)
+	eventually(t, "jobs that pass job 2 cause a hold", func() bool {
+		k.as("web", exitOK, words("enqueue k --user ana")...)
+		return strings.Contains(k.says("ops", exitOK, words("worker list")), "(holds room for job 2)")
+	})
+	k.says("ops", exitOK, words("queue order default"), "NOTE", "a worker holds room for it")
+	k.says("web", exitOK, words("job why 2"), "holds", "gpu")
+}
+
+func TestWorkerTableShowsBackoffs(t *testing.T) {
+	var out strings.Builder
+	workerTable(&out, []*v1.Worker{{Name: "w", Session: 1, Backoffs: []*v1.WorkerBackoff{
+		{Queue: "q", Kind: "k\x1b", AllUsers: true, Failures: 5, ProbeMs: 1000}, {Queue: "q", Kind: "j", Failures: 3, ProbeMs: 1000},
+	}}})
+	for _, want := range []string{"w\t1\tbacked_off", "w\tq\tk\\x1b\t(all users)\t5\t1970-01-01T00:00:01.000Z", "j\t(default user)\t3"} {
+		if !strings.Contains(out.String(), want) {
+			t.Errorf("no %q in:\n%s", want, &out)
+		}
+	}
+}
+
+// oldNode answers Status as a node of format version 7 does.
+type oldNode struct {
+	fairlanev1connect.UnimplementedClusterServiceHandler
+}
+
+func (oldNode) Status(context.Context, *v1.StatusRequest) (*v1.StatusResponse, error) {
+	return &v1.StatusResponse{Rules: 7, ClusterRules: 7}, nil
+}
+
+// An older node would silently ignore these options, so they must not be sent.
+func TestNewOptionsNeedANewCluster(t *testing.T) {
+	mux := http.NewServeMux()
+	mux.Handle(fairlanev1connect.NewClusterServiceHandler(oldNode{}))
+	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
+		_ = connect.NewErrorWriter().Write(w, r, rpcerr.New(rpcerr.UnknownMethod))
+	})
+	node := httptest.NewServer(mux)
+	defer node.Close()
+	k := keyring{t, node.URL, nil}
+	for _, line := range []string{
+		"enqueue k --need gpu=1", "queue set q --max-running 1 --max-jobs 1", "queue set q --start-within 1s", "cluster settings set hold_after=1s",
+		"user set ana --max-jobs 1", "user list", "cluster usage",
+	} {
+		k.says("", exitFailed, words(line), "CLUSTER_TOO_OLD")
+	}
+	k.says("", exitFailed, words("queue set q --max-running 1"), "UNKNOWN_METHOD") // it is sent
 }
 
 // A suspended worker has the oldest waiting claim, but the next job goes to the worker that is awake.
@@ -196,5 +259,17 @@ func TestWorkerRestartsWithinItsKey(t *testing.T) {
 	eventually(t, "the second worker says that it waits", func() bool { return strings.Contains(second.err.String(), "waiting for the previous session") })
 	first.stop(t, syscall.SIGKILL)
 	k.as("web", exitOK, words("enqueue k --user shop_ana --queue shop_chat --lease 1m")...)
+	k.as("web", exitOK, words("job wait 1 --for 2m")...)
+}
+
+func TestTakeOverSkipsTheWait(t *testing.T) {
+	t.Parallel()
+	k := startTenants(t)
+	k.make("root", "home", "--role", "worker", "--max-slots", "1")
+	first := k.work("home", words("--worker-name w --lanes default:1 -- sleep 1000")...)
+	k.as("web", exitOK, words("enqueue k --user ana --lease 1h")...)
+	k.await("default 1/1", "worker", "list")
+	first.stop(t, syscall.SIGKILL)
+	k.work("home", words("--worker-name w --lanes default:1 --take-over -- true")...)
 	k.as("web", exitOK, words("job wait 1 --for 2m")...)
 }

@@ -14,7 +14,7 @@ import (
 
 func newUserCmd(a *app) *cobra.Command {
 	user := &cobra.Command{Use: "user", Short: "Manage the quotas of individual users"}
-	user.AddCommand(newUserSetCmd(a), newUserListCmd(a))
+	user.AddCommand(explainUnknown(newUserSetCmd(a)), explainUnknown(newUserListCmd(a)))
 	return user
 }
 

@@ -71,6 +71,6 @@ func Supported(ctx context.Context, status func() (*v1.StatusResponse, error)) (
 
 // TooOld is the message for a feature that the cluster does not support.
 func TooOld(feature string) string {
-	return fmt.Sprintf("%s needs format version %d, but a node of the cluster runs an older release. Nothing was changed. "+
-		"Upgrade every node, or omit it. fairlane cluster status shows the format version of each node.", feature, Version)
+	return fmt.Sprintf("%s requires format version %d, but a node of the cluster runs an older release. Nothing was changed. "+
+		"Upgrade every node. fairlane cluster status shows the format version of each node.", feature, Version)
 }

@@ -85,6 +85,9 @@ type workerTable struct {
 	Lanes    *string `toml:"lanes"`
 	Capacity *int64  `toml:"capacity"`
 
+	Memory   *string   `toml:"memory"`
+	Resource *[]string `toml:"resource"`
+
 	OnlyUser  *string `toml:"only_user"`
 	Snooze    *string `toml:"snooze"`
 	Grace     *string `toml:"grace"`
