@@ -413,7 +413,7 @@ func (l leaf) spoiled(t *testing.T, request proto.Message, good goodCall) []badC
 			{l.path() + " 77", asProto, l.with(request, protoreflect.ValueOfEnum(77)), 400, rpcerr.InvalidArgument, name},
 			{l.path() + " -1", asProto, l.with(request, protoreflect.ValueOfEnum(-1)), 400, rpcerr.InvalidArgument, name},
 		}
-	case l.field.Kind() == protoreflect.Int32Kind && !strings.HasPrefix(string(name), "priority"):
+	case l.field.Kind() == protoreflect.Int32Kind && !strings.HasPrefix(name, "priority"):
 		return []badCall{{l.path() + " negative", asProto, l.with(request, protoreflect.ValueOfInt32(-1)), 400, rpcerr.InvalidArgument, name}}
 	case l.field.Kind() == protoreflect.DoubleKind:
 		var out []badCall

@@ -327,6 +327,9 @@ func (c *call[Req, Resp]) attempt(ctx context.Context, s *server, r *Req) (resp 
 	if !known || wasForwarded(ctx) {
 		return nil, nil, true
 	}
+	if err := s.checkForwardable(r); err != nil {
+		return nil, err, false
+	}
 	leader := s.peers.through(to)
 	ctx, cancel := context.WithTimeout(ctx, waitOf(r)+forwardTime)
 	defer cancel()

@@ -319,7 +319,7 @@ func TestEveryCallerFollowsAJob(t *testing.T) {
 		if !strings.HasSuffix(strings.ToLower(name), "output") || strings.Contains(caller, "worker") {
 			continue // a worker sees a job only while it runs it
 		}
-		if want := caller != "no key" && !strings.HasSuffix(caller, "other-user"); bytes.Contains(answer, []byte("the-output")) != want {
+		if want := caller != "no key" && !strings.Contains(caller, "-other-"); bytes.Contains(answer, []byte("the-output")) != want {
 			t.Errorf("%s as %s: %q; should get the output: %v", name, caller, answer, want)
 		}
 	}

@@ -38,7 +38,7 @@ var rules = map[string]rule{
 	"fsm":       {pure: true, ours: []string{"scheduler", logGen}},
 	"calendar":  {ours: []string{"fsm", logGen}},
 	"cluster":   {ours: []string{"fsm", "scheduler", "calendar", "internal", logGen}},
-	"rpc":       {ours: []string{"fsm", "cluster", "scheduler", "calendar", "ui", "internal/options", logGen, publicGen}},
+	"rpc":       {ours: []string{"fsm", "cluster", "scheduler", "calendar", "ui", "internal/options", "internal/compat", logGen, publicGen}},
 	"ui":        {},
 	"client":    {ours: []string{"internal", publicGen}},
 	"internal":  {},
@@ -48,6 +48,7 @@ var rules = map[string]rule{
 	"bench":     {},
 	"examples":  {ours: []string{"client"}},
 
+	"internal/compat":  {ours: []string{publicGen}},
 	"internal/options": {ours: []string{"fsm", "scheduler", "internal", "proto/gen"}},
 }
 

@@ -1,0 +1,51 @@
+package rpc
+
+import (
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/fairlane-scheduler/fairlane/fsm"
+	"github.com/fairlane-scheduler/fairlane/internal/compat"
+	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
+	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
+)
+
+// checkForwardable refuses a request with fields that the leader would silently drop, because it
+// runs an older release. That happens during a rolling upgrade.
+func (s *server) checkForwardable(request any) (err error) {
+	if !hasNewFields(request) {
+		return nil
+	}
+	id, _, _ := s.lead.Leader()
+	s.node.View(func(m *fsm.Machine) {
+		for _, node := range m.Nodes() {
+			if node.GetId() == id && node.GetRules() < compat.Version {
+				err = rpcerr.New(rpcerr.ClusterTooOld, "needs", number(compat.Version), "rules", number(uint64(node.GetRules())), "lowest", id)
+			}
+		}
+	})
+	return err
+}
+
+// hasNewFields reports whether a request uses a field that came with compat.Version.
+func hasNewFields(request any) bool {
+	newJob := func(job *v1.NewJob) bool { return job.GetOptions() != nil && compat.NewOption(job.GetOptions()) != "" }
+	switch r := request.(type) {
+	case *v1.EnqueueRequest:
+		return newJob(r.GetJob())
+	case *v1.EnqueueManyRequest:
+		return slices.ContainsFunc(r.GetJobs(), newJob)
+	case *v1.PutScheduleRequest:
+		return newJob(r.GetSchedule().GetJob())
+	case *v1.SetQueueRequest:
+		return compat.NewOption(r.GetSettings()) != ""
+	case *v1.SetSettingsRequest:
+		return compat.NewOption(r.GetSettings()) != ""
+	case *v1.RegisterRequest:
+		return r.GetMemoryBytes() > 0 || len(r.GetResources()) > 0
+	case *v1.PutKeyRequest:
+		return r.GetKey().GetPrefix() != "" || proto.Size(r.GetKey().GetQuota()) > 0
+	}
+	return false
+}

@@ -1,0 +1,37 @@
+package rpc
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
+	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
+	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
+	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
+)
+
+func TestNewFieldsAreNotForwardedToAnOldLeader(t *testing.T) {
+	t.Parallel()
+	node := startNode(t)
+	old := &logv1.SetNode{Id: "leader", Rules: 7, RaftAddress: testenv.RefusingAddress(), ApiAddress: testenv.RefusingAddress()}
+	if _, err := node.Propose(t.Context(), &logv1.Command{Op: &logv1.Command_SetNode{SetNode: old}}); err != nil {
+		t.Fatal(err)
+	}
+	lead, s, jobs := forwarding(t, time.Minute)
+	s.node = node.Node
+	lead.follow(strings.TrimPrefix(node.url, "http://"))
+	job := &v1.NewJob{Kind: "k", Options: &v1.JobOptions{Needs: map[string]uint32{"gpu": 1}}}
+	_, err := jobs.Enqueue(t.Context(), &v1.EnqueueRequest{Job: job})
+	wantReason(t, err, rpcerr.ClusterTooOld)
+	if res, err := jobs.Enqueue(t.Context(), &v1.EnqueueRequest{Job: &v1.NewJob{Kind: "k"}}); err != nil || res.GetId() != 1 {
+		t.Errorf("a plain job: %v, %v", res, err)
+	}
+	for _, request := range []any{
+		&v1.EnqueueManyRequest{Jobs: []*v1.NewJob{{}, job}}, &v1.PutScheduleRequest{Schedule: &v1.Schedule{Job: job}},
+		&v1.SetQueueRequest{Settings: &v1.QueueSettings{MaxJobs: new(int64)}}, &v1.SetSettingsRequest{Settings: &v1.Settings{HoldAfterMs: new(int64)}},
+		&v1.RegisterRequest{MemoryBytes: 1}, &v1.PutKeyRequest{Key: &v1.Key{Prefix: "p"}},
+	} {
+		wantReason(t, s.checkForwardable(request), rpcerr.ClusterTooOld)
+	}
+}
