@@ -109,6 +109,9 @@ func (p params) full() (things, todo string) {
 		return "registered nodes", "Remove nodes that are permanently gone: fairlane cluster remove NODE."
 	case "api_keys":
 		return "API keys", fixed + "Revoke unused keys: fairlane key revoke NAME. fairlane key list shows when each was last used."
+	case "user_settings":
+		return "users with their own quotas", "Remove the quotas that you do not need: fairlane user set USER --clear. " +
+			"The settings max_jobs_per_user and max_bytes_per_user apply to all other users."
 	case "worker_scopes":
 		return "different worker restrictions", fixed + "Give workers the same kinds, and their API keys the same restrictions, " +
 			"or stop workers that you do not need: see fairlane worker list."
