@@ -9,7 +9,8 @@ type Num = string | undefined;
 export interface Job {
   id: string;
   kind?: string;
-  queue: string;
+  /** queue is hidden from a key with a prefix if the job belongs to another team. */
+  queue?: string;
   user?: string;
   priority?: number;
   state: string;
@@ -97,7 +98,7 @@ export interface QueueUser {
 
 export interface Turn {
   id: string;
-  queue: string;
+  queue?: string;
   user?: string;
   kind?: string;
   line?: string;

@@ -398,7 +398,7 @@ function Facts({ job }: { job: Job }) {
       <dl class="pad">
         <dt>Queue</dt>
         <dd>
-          <a href={to(["queues", job.queue])}>{job.queue}</a>
+          {job.queue ? <a href={to(["queues", job.queue])}>{job.queue}</a> : <span class="dim">hidden</span>}
         </dd>
         <dt>User</dt>
         <dd>

@@ -373,7 +373,7 @@ function Needed(p: { one: Change; job: Job; why: Why; running: Job[]; first: Tur
             ))}
             {first.length > 0 && value > first.length && ` and ${count(value - first.length)} more`}
             {first.length > 0 && ", because their turn comes first. "}
-            <a href={to(["queues", job.queue])}>View the queue</a>
+            {job.queue && <a href={to(["queues", job.queue])}>View the queue</a>}
           </>,
           comes,
         ];

@@ -53,7 +53,7 @@ export function laneText({ lane }: LaneStatus): string {
 const workerName = ({ name }: Worker, i: number): string => name ?? `worker ${i + 1}`;
 
 /** isGuest: the lane does not name the job's queue; it came through "*". */
-const isGuest = (lane: LaneStatus, job: Job): boolean => !lane.lane.chain.includes(job.queue);
+const isGuest = (lane: LaneStatus, job: Job): boolean => !!job.queue && !lane.lane.chain.includes(job.queue);
 
 const times = (n: number): number[] => Array.from({ length: Math.max(0, n) }, (_, i) => i);
 

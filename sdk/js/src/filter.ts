@@ -40,7 +40,7 @@ export function checkBulkFilter(filter: unknown): void {
     if (name === "signal") continue;
     if (!names.includes(name))
       throw invalid("option " + name, "unknown", `expected one of ${names.join(", ")}, signal`);
-    if (value === undefined || !isEmpty(value)) continue;
+    if (value === undefined || !isEmpty(name, value)) continue;
     throw invalid(
       name,
       JSON.stringify(value),
@@ -49,7 +49,7 @@ export function checkBulkFilter(filter: unknown): void {
   }
 }
 
-function isEmpty(value: unknown): boolean {
-  if (value instanceof Date) return value.getTime() === 0; // which the API reads as no limit
+function isEmpty(name: string, value: unknown): boolean {
+  if (value instanceof Date) return name === "enqueuedBefore" && value.getTime() === 0; // read as no limit
   return !value || (typeof value === "object" && Object.keys(value).length === 0);
 }

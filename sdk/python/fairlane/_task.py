@@ -58,8 +58,7 @@ def bulk_filter_message(selected: JobFilter) -> dict[str, Any]:
     message: dict[str, Any] = {}
     for name, value in selected.items():
         field = {name: None} if value is None and name in JobFilter.__annotations__ else filter_message(cast(JobFilter, {name: value}))
-        # A time is sent as milliseconds since 1970, where 0 means no limit.
-        if not all(field.values()) or isinstance(value, datetime) and "0" in field.values():
+        if not all(field.values()) or field.get("enqueuedBeforeMs") == "0":  # the cluster reads 0 as no limit
             raise InvalidArgument(
                 f"{name} is {value!r}, which would not restrict the selection; pass a value, or omit {name} to match every job"
             )
