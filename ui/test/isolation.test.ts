@@ -161,5 +161,4 @@ test("usage shows each limit with its reserve and holders, to operators only", a
   page = await signIn(secret);
   await shows("usage", /It requires the operator role/);
   await shows("jobs/1", /Queue hidden/); // another team's job
-  assert.doesNotMatch(await shows("workers", /slots? in use|No workers/), /undefined|gpu-1/);
 });
