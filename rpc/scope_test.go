@@ -70,6 +70,8 @@ func TestEveryMethodKeepsToTheScope(t *testing.T) {
 		t.Run(scope.name, func(t *testing.T) {
 			t.Parallel()
 			w := newWorld(t)
+			// Ben's claim must outlast the test on a slow machine.
+			w.must(t, w.admin, "ClusterService/SetSettings", `{"settings":{"limits":{"lease_ms":"3600000"}}}`)
 			ben := w.user(t, "uben")
 			w.must(t, withKey(ben.client), "ScheduleService/TriggerSchedule", ben.fill(`{"name":"{schedule}"}`))
 			shop, own := w.shop(t, scope.key)
