@@ -2,21 +2,23 @@ package e2e
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync/atomic"
 	"testing"
 
+	connectrpc "connectrpc.com/connect"
+	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
-	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
 // smallLimits let one team reach every limit within seconds. No quota is set, and the reserve is
 // that of a new cluster.
 var smallLimits = &fairlanev1.Settings{
-	MaxJobs: proto.Int64(40_000), MaxStateBytes: proto.Int64(48 << 20), MaxIdempotencyKeys: proto.Int64(10_000), MaxUsers: proto.Int64(4000),
+	MaxJobs: proto.Int64(30_000), MaxStateBytes: proto.Int64(32 << 20), MaxIdempotencyKeys: proto.Int64(10_000), MaxUsers: proto.Int64(4000),
 	MaxQueues: proto.Int64(1000), MaxSchedules: proto.Int64(600), MaxSessions: proto.Int64(1600),
 }
 
@@ -52,7 +54,7 @@ func (f *flood) grabs() []grab {
 			response, err := api.Jobs.EnqueueMany(ctx, request)
 			for _, result := range response.GetResults() {
 				if result.GetError() != nil {
-					return rpcerr.FromBody(result.GetError())
+					return refusedJob(result.GetError())
 				}
 			}
 			return err
@@ -113,7 +115,7 @@ func (f *flood) fill(ctx context.Context, t *testing.T, grabs []grab) {
 		}
 		for range callers {
 			err := <-refusals
-			if reason, about, _ := rpcerr.ReasonOf(err); reason != rpcerr.StateFull || about["limit"] != g.limit || about["reserve"] == "" {
+			if about := errorMetadata(err); harness.Reason(err) != "STATE_FULL" || about["limit"] != g.limit || about["reserve"] == "" {
 				t.Errorf("flooding %s ended outside its reserve: %v", g.limit, err)
 			}
 		}
@@ -126,8 +128,31 @@ func (f *flood) fill(ctx context.Context, t *testing.T, grabs []grab) {
 // persist sends the requests in turn, without a pause, until ctx ends.
 func (f *flood) persist(ctx context.Context, grabs []grab) {
 	for i := 0; ctx.Err() == nil; i++ {
-		if f.sent.Add(1); harness.Reason(f.as.AnyFrom(ctx, i, 0, grabs[i%len(grabs)].call)) == string(rpcerr.StateFull) {
+		if f.sent.Add(1); harness.Reason(f.as.AnyFrom(ctx, i, 0, grabs[i%len(grabs)].call)) == "STATE_FULL" {
 			f.refused.Add(1)
 		}
 	}
+}
+
+// refusedJob turns the refusal of one job of a batch into the error of a request.
+func refusedJob(body *fairlanev1.ErrorBody) error {
+	err := connectrpc.NewError(connectrpc.CodeResourceExhausted, errors.New(body.GetMessage()))
+	detail, bad := connectrpc.NewErrorDetail(&errdetails.ErrorInfo{Reason: body.GetReason(), Metadata: body.GetMetadata()})
+	if bad != nil {
+		return bad
+	}
+	err.AddDetail(detail)
+	return err
+}
+
+func errorMetadata(err error) map[string]string {
+	if failure, ok := errors.AsType[*connectrpc.Error](err); ok {
+		for _, detail := range failure.Details() {
+			value, _ := detail.Value()
+			if info, ok := value.(*errdetails.ErrorInfo); ok {
+				return info.GetMetadata()
+			}
+		}
+	}
+	return nil
 }

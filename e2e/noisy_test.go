@@ -277,7 +277,8 @@ func (n *tenant) checkSchedule(ctx context.Context) {
 	n.call(ctx, func(ctx context.Context, api harness.API) error {
 		schedule, err := api.Schedules.GetSchedule(ctx, &fairlanev1.GetScheduleRequest{Name: n.prefix + "tick"})
 		if totals := schedule.GetStatus().GetTotals(); err == nil && (totals.GetFired() == 0 || totals.GetMissed()+totals.GetSkipped()+totals.GetCoalesced() > 0) {
-			n.t.Errorf("the schedule of %s: %v", n.prefix, totals)
+			history, _ := api.Schedules.ListTicks(ctx, &fairlanev1.ListTicksRequest{Name: n.prefix + "tick"})
+			n.t.Errorf("the schedule of %s: %v\n%v", n.prefix, totals, history)
 		}
 		return err
 	})
