@@ -13,7 +13,7 @@ func (m *Machine) Apply(index uint64, b *logv1.Batch) Outcome {
 	return m.apply(index, b)
 }
 
-// Follow is Apply without Outcome.Ready. Only the leader needs that, to wake waiting claims.
+// Follow is Apply without Outcome.Ready and Reoffer. Only the leader needs those, to wake waiting claims.
 func (m *Machine) Follow(index uint64, b *logv1.Batch) Outcome {
 	m.checkKnown(index, b)
 	return m.apply(index, b)

@@ -128,7 +128,7 @@ type Change struct {
 // every job. False: there is no such job. It is a function of the state, so every node gives the same at the same index.
 //
 // The answer holds as long as nothing happens but what it states: each claim's job ends well before the next claim, nobody enqueues,
-// cancels or changes settings, no schedule fires, no other worker claims, no lease ends, no other job becomes due, and no other coordinator
+// cancels or changes settings, no schedule fires, no other worker claims, no lease ends, no other job becomes due, none expires, and no other coordinator
 // lets its next job into the lines. Jobs of the job's own coordinator take no turns of users when they end. A scheduled job will stand
 // behind all that wait now in its priority. A raised limit or a resumed queue lets in others too; they are counted.
 //
@@ -282,7 +282,8 @@ func (q *inquiry) compareLanes() {
 		return t
 	}
 	q.standInLines(tallyOf(nil))
-	best := &candidate{offer: scheduler.Offer{Chain: []string{q.job.Queue}}, changes: []Change{{Kind: ChangeAddLane, Queue: q.job.Queue, User: q.job.User}}}
+	suggested := scheduler.Offer{Chain: []string{q.job.Queue}, Counted: true, Resources: shapeOf(q.job).uses().Needs}
+	best := &candidate{offer: suggested, changes: []Change{{Kind: ChangeAddLane, Queue: q.job.Queue, User: q.job.User}}}
 	if q.strange {
 		best.changes = []Change{{Kind: ChangeAddHandler, Queue: q.job.Queue, User: q.job.User, JobKind: q.job.Kind}}
 	}
