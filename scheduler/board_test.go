@@ -71,10 +71,8 @@ func TestNothingIsKept(t *testing.T) {
 	if there, again := b.DropQueue("a"), b.DropQueue("a"); !there || !again || len(b.queues) != 0 || b.roll.parts.len() != 0 {
 		t.Error("the queue was not dropped")
 	}
-	for size, parts := range b.sizes {
-		if parts != 0 || len(b.star[size].items) != 0 {
-			t.Errorf("size %d: %d parts are left", size, parts)
-		}
+	if len(b.star) != 0 {
+		t.Errorf("%d shapes are left", len(b.star))
 	}
 }
 

@@ -93,8 +93,8 @@ func checkBoard(b *Board) error {
 	for name, q := range b.queues {
 		waiting := 0
 		for i, p := range q.parts {
-			if i > 0 && q.parts[i-1].size >= p.size {
-				return fmt.Errorf("queue %s: parts are not by size", name)
+			if i > 0 && q.parts[i-1].uses.compare(&p.uses) >= 0 {
+				return fmt.Errorf("queue %s: parts are not by shape", name)
 			}
 			count, err := checkPart(b, p)
 			if err != nil {
@@ -120,7 +120,7 @@ func checkBoard(b *Board) error {
 	}
 	for size := range b.star {
 		standing -= len(b.star[size].items)
-		if err := checkHeap(fmt.Sprintf("* size %d", size), &b.star[size], func(p *part) int32 { return p.starAt }); err != nil {
+		if err := checkHeap(fmt.Sprintf("* size %d", size), &b.star[size].heap, func(p *part) int32 { return p.starAt }); err != nil {
 			return err
 		}
 	}

@@ -13,16 +13,17 @@ func TestParseLanes(t *testing.T) {
 		in   string
 		want []Lane
 	}{
-		{"manual>*:5", []Lane{{[]string{"manual", "*"}, 5, 0}}},
-		{"fast_lane:1 manual>*:4", []Lane{{[]string{"fast_lane"}, 1, 0}, {[]string{"manual", "*"}, 4, 0}}},
-		{" \t\n\v\f\ra:1\t\tb:2\r\n", []Lane{{[]string{"a"}, 1, 0}, {[]string{"b"}, 2, 0}}},
-		{"-- fast:1 *:4", []Lane{{[]string{"fast"}, 1, 0}, {[]string{"*"}, 4, 0}}},
-		{"  --  fast:1", []Lane{{[]string{"fast"}, 1, 0}}},
-		{"--fast:1", []Lane{{[]string{"fast"}, 1, 0}}},
-		{"A_0>9>_:2147483647", []Lane{{[]string{"A_0", "9", "_"}, 2147483647, 0}}},
-		{"a:1@1KiB b:1@3MiB c:1@2GiB", []Lane{{[]string{"a"}, 1, 1 << 10}, {[]string{"b"}, 1, 3 << 20}, {[]string{"c"}, 1, 2 << 30}}},
-		{"a:1@8589934591GiB", []Lane{{[]string{"a"}, 1, 8589934591 << 30}}},
-		{name64 + ":1", []Lane{{[]string{name64}, 1, 0}}},
+		{"manual>*:5", []Lane{{[]string{"manual", "*"}, 5, 0, 0}}},
+		{"fast_lane:1 manual>*:4", []Lane{{[]string{"fast_lane"}, 1, 0, 0}, {[]string{"manual", "*"}, 4, 0, 0}}},
+		{" \t\n\v\f\ra:1\t\tb:2\r\n", []Lane{{[]string{"a"}, 1, 0, 0}, {[]string{"b"}, 2, 0, 0}}},
+		{"-- fast:1 *:4", []Lane{{[]string{"fast"}, 1, 0, 0}, {[]string{"*"}, 4, 0, 0}}},
+		{"  --  fast:1", []Lane{{[]string{"fast"}, 1, 0, 0}}},
+		{"--fast:1", []Lane{{[]string{"fast"}, 1, 0, 0}}},
+		{"A_0>9>_:2147483647", []Lane{{[]string{"A_0", "9", "_"}, 2147483647, 0, 0}}},
+		{"a:1@1KiB b:1@3MiB c:1@2GiB", []Lane{{[]string{"a"}, 1, 1 << 10, 0}, {[]string{"b"}, 1, 3 << 20, 0}, {[]string{"c"}, 1, 2 << 30, 0}}},
+		{"a:1@8589934591GiB", []Lane{{[]string{"a"}, 1, 8589934591 << 30, 0}}},
+		{"a:1@2GiB..4GiB b:1@1MiB..1MiB", []Lane{{[]string{"a"}, 1, 4 << 30, 2 << 30}, {[]string{"b"}, 1, 1 << 20, 1 << 20}}},
+		{name64 + ":1", []Lane{{[]string{name64}, 1, 0, 0}}},
 	} {
 		got, warnings, err := ParseLanes(c.in)
 		if err != nil || !reflect.DeepEqual(got, c.want) || len(warnings) > 0 {
@@ -79,6 +80,10 @@ func TestLaneErrors(t *testing.T) {
 		{"a:1@1.5GiB", LaneInvalidMemory, "a:1@1.5GiB", 0},
 		{"a:1@1GB", LaneInvalidMemory, "a:1@1GB", 0},
 		{"a:1@1gib", LaneInvalidMemory, "a:1@1gib", 0},
+		{"a:1@2GiB..1GiB", LaneInvalidMemory, "a:1@2GiB..1GiB", 0},
+		{"a:1@..1GiB", LaneInvalidMemory, "a:1@..1GiB", 0},
+		{"a:1@1GiB..", LaneInvalidMemory, "a:1@1GiB..", 0},
+		{"a:1@1GiB..2GiB..3GiB", LaneInvalidMemory, "a:1@1GiB..2GiB..3GiB", 0},
 		{"a:1@1GiB@1GiB", LaneInvalidMemory, "a:1@1GiB@1GiB", 0},
 		{"a:1@8589934592GiB", LaneInvalidMemory, "a:1@8589934592GiB", 0},
 		{"a:1@99999999999999999999KiB", LaneInvalidMemory, "a:1@99999999999999999999KiB", 0},
