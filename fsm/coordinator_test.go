@@ -247,7 +247,7 @@ func (s *still) finishSequence(job *logv1.Job, c fsm.Change) error {
 // claimed.
 func (s *still) staysOut(a *fsm.WhyAnswer) error {
 	a.Start = slices.DeleteFunc(a.Start, func(c fsm.Change) bool {
-		return slices.Contains([]fsm.ChangeKind{fsm.ChangeAddLane, fsm.ChangeAddHandler, fsm.ChangeFreeSlot, fsm.ChangeFreeMemory, fsm.ChangeClaimsAhead}, c.Kind)
+		return slices.Contains([]fsm.ChangeKind{fsm.ChangeAddLane, fsm.ChangeAddHandler, fsm.ChangeClaimsAhead}, c.Kind) || frees(c)
 	})
 	if _, _, _, err := s.make(a); err != nil {
 		return err

@@ -23,6 +23,10 @@
 //	clock.go          the two clocks and all timers
 //	counts.go         live claims of queues and users, and what a limit holds back
 //	exclusion.go      which worker does not get a job again after it failed there
+//	shapes, room      what a job uses, and what a worker has free
+//	holds.go          how a large job gets room among small ones
+//	backoff.go        which jobs a failing worker does not get
+//	ledger, quota     who holds how much of the state, and who may add more
 //	repeat.go         the stored results of commands that a client sends again
 //	judge.go          what the API key of a caller lets it do
 //	audit.go          what operators did
@@ -79,7 +83,9 @@
 //	   finish is known after the job's next claims
 //	7  API keys and what binds them, who sent a command, the audit record, the setting auth
 //	8  finished jobs are kept for 10 s even when the state is nearly full; job IDs stay below 2^53;
-//	   a snapshot records how many IDs a restore skipped
+//	   a snapshot records how many IDs a restore skipped; exact memory, worker budgets and counted
+//	   resources; holds; back-offs; start_within; ceilings; quotas and the reserve; key prefixes;
+//	   a key's queues and kinds restrict every command
 //
 // No other number stands in data that commit e439b8b or a later one wrote. Needs says which one a
 // command needs.

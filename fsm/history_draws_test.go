@@ -24,6 +24,7 @@ func (h *history) register() *logv1.Command {
 	if h.rules >= 6 && h.one(2) {
 		r.Kinds = pick(&h.dice, []string{"k"}, []string{"l", "k", "l"}, []string{"m", "s"}, []string{"unused"}, []string{"k", "s"})
 	}
+	h.themeWorker(r)
 	return &logv1.Command{Op: &logv1.Command_Register{Register: r}}
 }
 
@@ -80,6 +81,7 @@ func (h *history) newJob() *logv1.NewJob {
 	if h.now < 5 {
 		j.Coordinator = ""
 	}
+	h.themeJob(j)
 	return j
 }
 
@@ -211,6 +213,7 @@ func (h *history) setQueue() *logv1.Command {
 	if h.one(3) {
 		s.Limits = h.limits()
 	}
+	h.themeQueue(s)
 	return h.numbered(h.session(), &logv1.Command{Op: &logv1.Command_SetQueue{SetQueue: &logv1.SetQueue{Name: pick(&h.dice, drawnQueues...), Settings: s}}})
 }
 

@@ -52,6 +52,10 @@ type history struct {
 	fired      *logv1.Command // the last fire
 	leaps      bool           // the wall clock leaps by minutes
 	signs      bool           // keys send commands
+	keyDraws   bool           // drawsOfKeys are among the draws
+	theme      theme
+	themed     []func(*history) *logv1.Command
+	opened     bool // the theme has had its first commands
 }
 
 type drawnSession struct {
@@ -65,6 +69,7 @@ type drawnSession struct {
 	lowest uint64
 	sent   []*logv1.Command // numbered ones, for repeats
 	by     string
+	done   int // fences that work has finished
 }
 
 const historyLeaseMillis = 5_000
@@ -90,7 +95,7 @@ func newHistoryOf(seed uint64, rules uint32) *history {
 		h.leaps = h.one(3)
 	}
 	if h.signs = rules >= 7 && h.one(2); h.signs {
-		h.draws = append(h.draws, drawsOfKeys...)
+		h.draws, h.keyDraws = append(h.draws, drawsOfKeys...), true
 	}
 	for i := range len(h.draws) {
 		w := 0
@@ -100,6 +105,7 @@ func newHistoryOf(seed uint64, rules uint32) *history {
 		h.weights = append(h.weights, w)
 		h.total += w
 	}
+	h.addTheme(seed)
 	return h
 }
 
@@ -144,11 +150,14 @@ func (h *history) batch() *logv1.Batch {
 		b.Commands = append(b.Commands, settingsCommand(&logv1.Settings{Limits: &logv1.Limits{
 			LeaseMs: proto.Int64(historyLeaseMillis), HeartbeatMs: proto.Int64(1_000)}}))
 	}
-	for range h.below(9) {
-		if c := h.command(); c != nil {
-			b.Commands = append(b.Commands, c)
-		}
+	usual := h.below(9)
+	if h.is(ofRoom) || h.is(ofFailures) { // most of the usual commands undo what these need
+		usual /= 4
 	}
+	for range usual {
+		b.Commands = append(b.Commands, h.command())
+	}
+	b.Commands = slices.DeleteFunc(append(b.Commands, h.themedCommands()...), func(c *logv1.Command) bool { return c == nil })
 	return b
 }
 
@@ -160,7 +169,7 @@ func (h *history) command() *logv1.Command {
 	at := h.below(h.total)
 	for i, w := range h.weights {
 		if at -= w; at < 0 {
-			if h.now < 5 && i >= len(draws) || h.now < 7 && h.signs && i >= len(h.draws)-len(drawsOfKeys) { // it does not know them
+			if h.now < 5 && i >= len(draws) || h.now < 7 && h.keyDraws && i >= len(h.draws)-len(drawsOfKeys) { // it does not know them
 				return nil
 			}
 			c := h.draws[i](h)

@@ -8,7 +8,6 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
-	"github.com/fairlane-scheduler/fairlane/scheduler"
 )
 
 func (n *naive) mode(queue string) logv1.Mode {
@@ -21,18 +20,21 @@ func (n *naive) mode(queue string) logv1.Mode {
 	return n.settings.GetDefaultMode()
 }
 
-func reserved(bytes uint64) uint64 { return scheduler.SizeOf(bytes).Bytes() }
-
 func (n *naive) claim(session uint64, lane uint32) string {
 	s, refusal := n.live(session)
 	if refusal != "" {
 		return refusal
 	}
-	empty, j, line := n.choose(s, lane)
-	if j == nil {
-		return empty
+	for {
+		switch empty, j, line := n.choose(s, lane); {
+		case j == nil:
+			return empty
+		case n.isOverdue(j):
+			n.expire(j)
+		case !n.holdsInstead(s, lane, j):
+			return n.take(j, s, lane, line)
+		}
 	}
-	return n.take(j, s, lane, line)
 }
 
 // choose is the rule of a claim; it changes nothing.
@@ -45,48 +47,30 @@ func (n *naive) choose(s *naiveSession, lane uint32) (empty string, j *naiveJob,
 	case s.draining:
 		return "draining", nil, ""
 	}
-	l := s.lanes[lane]
-	var used uint32
-	var memory uint64
-	for _, c := range n.claims {
-		if c.session == s && c.lane == lane {
-			used++
-			memory += reserved(c.job.spec.GetMemoryBytes())
-		}
-	}
-	if used >= l.GetSlots() {
+	if s.room(n.load(s), lane).slots == 0 {
 		return "at_capacity", nil, ""
 	}
-	var may []*naiveJob
-	for _, id := range sortedKeys(n.jobs) {
-		if j := n.jobs[id]; n.mayTake(j, s) && (l.GetMemoryBytes() == 0 || memory+reserved(j.spec.GetMemoryBytes()) <= l.GetMemoryBytes()) {
-			may = append(may, j)
-		}
-	}
-	for _, line := range l.GetChain() {
-		if j := n.first(line, may); j != nil {
-			return "", j, line
-		}
+	if j, line := n.next(s, lane); j != nil {
+		return "", j, line
 	}
 	return "nothing", nil, ""
 }
 
-// mayTake says whether the job stands in a line for this worker now, memory aside.
+// mayTake says whether the job stands in a line for this worker now, memory, resources and the queue's max_running aside.
 func (n *naive) mayTake(j *naiveJob, s *naiveSession) bool {
 	q := n.queues[j.spec.GetQueue()]
 	if j.state != logv1.State_STATE_PENDING || q.paused || s.user != "" && s.user != j.spec.GetUser() || n.isExcluded(j, s) ||
-		!n.coordinatorLets(j) || !s.handles(j) {
+		!n.coordinatorLets(j) || !s.handles(j) || n.isBackedOff(j, s) {
 		return false
 	}
-	var inQueue, ofUserInQueue, ofUser int64
+	var ofUserInQueue, ofUser int64
 	for _, c := range n.claims {
 		sameQueue, sameUser := c.job.spec.GetQueue() == j.spec.GetQueue(), c.job.spec.GetUser() == j.spec.GetUser()
-		inQueue += count(sameQueue)
 		ofUser += count(sameUser)
 		ofUserInQueue += count(sameQueue && sameUser)
 	}
 	room := func(limit *int64, used int64) bool { return limit == nil || *limit <= 0 || used < *limit }
-	return room(q.settings.MaxRunning, inQueue) && room(q.settings.MaxRunningPerUser, ofUserInQueue) && room(n.settings.MaxRunningPerUser, ofUser)
+	return room(q.settings.MaxRunningPerUser, ofUserInQueue) && room(n.settings.MaxRunningPerUser, ofUser)
 }
 
 func (s *naiveSession) handles(j *naiveJob) bool {
@@ -150,7 +134,7 @@ func (n *naive) first(line string, may []*naiveJob) *naiveJob {
 		if u := j.spec.GetUser(); users[u] == nil || better(j, users[u]) {
 			users[u] = j
 		}
-		part := fmt.Sprintf("%s\x00%s\x00%d", j.spec.GetUser(), j.spec.GetQueue(), scheduler.SizeOf(j.spec.GetMemoryBytes()))
+		part := fmt.Sprintf("%s\x00%s\x00%d %v", j.spec.GetUser(), j.spec.GetQueue(), j.memory(), j.needs())
 		if parts[part] == nil || better(j, parts[part]) {
 			parts[part] = j
 		}
@@ -188,6 +172,7 @@ func (n *naive) take(j *naiveJob, s *naiveSession, lane uint32, line string) str
 		j.earlier = j.earlier[max(0, len(j.earlier)-8):]
 	}
 	j.state, j.last, j.outcome, j.progress = logv1.State_STATE_RUNNING, fence, "", ""
+	j.passed, j.holder = false, nil
 	j.attempt++
 	c.attempt = j.attempt
 	n.step(j, c, "claimed", 0)
@@ -302,6 +287,7 @@ func (n *naive) finish(f *logv1.Finish, part func(func() string)) string {
 func (n *naive) outcome(f *logv1.Finish, c *naiveClaim) {
 	switch o := f.GetOutcome().(type) {
 	case *logv1.Finish_Failure:
+		n.track(c, false)
 		n.again(c, func() int64 {
 			if o.Failure.RetryAfterMs != nil {
 				return o.Failure.GetRetryAfterMs()
@@ -317,6 +303,7 @@ func (n *naive) outcome(f *logv1.Finish, c *naiveClaim) {
 		n.step(c.job, c, "snoozed", 0)
 		n.pend(c.job, true)
 	default:
+		n.track(c, true)
 		n.step(c.job, c, "succeeded", 0)
 		n.final(c.job, logv1.State_STATE_SUCCEEDED)
 	}

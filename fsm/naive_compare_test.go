@@ -80,7 +80,7 @@ func (n *naive) view(s *naiveSchedule) fsm.ScheduleView {
 	return fsm.ScheduleView{Instances: n.instances(s), Waiting: len(s.queue) + len(s.backlog), Record: &logv1.ScheduleRecord{Id: s.id, Schedule: s.def,
 		Revision: s.revision, Paused: s.paused, OffsetMs: s.offset, AnchorMs: s.anchor, NextMs: s.next, TakenMs: s.taken,
 		CreatedMs: s.created, ChangedMs: s.changed,
-		Totals: s.totals, LastStartMs: s.lastStart, LastEndMs: s.lastEnd, LastJob: s.lastJob, LastState: s.lastState}}
+		By: s.by, Totals: s.totals, LastStartMs: s.lastStart, LastEndMs: s.lastEnd, LastJob: s.lastJob, LastState: s.lastState}}
 }
 
 func viewText(v fsm.ScheduleView) string {

@@ -1,6 +1,7 @@
 package fsm_test
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -20,6 +21,17 @@ func (n *naive) limits(j *naiveJob) *logv1.Limits {
 	}
 	if j.spec.GetLimits() != nil {
 		proto.Merge(l, j.spec.GetLimits())
+	}
+	if q := n.queues[j.spec.GetQueue()]; q != nil {
+		if most := q.settings.GetMaxRunCeilingMs(); most > 0 && (l.GetMaxRunMs() == 0 || l.GetMaxRunMs() > most) {
+			l.MaxRunMs = &most
+		}
+		if most := q.settings.GetLeaseCeilingMs(); most > 0 && l.GetLeaseMs() > most {
+			l.LeaseMs = &most
+		}
+		if most := q.settings.GetMaxAttemptsCeiling(); most > 0 && l.GetMaxAttempts() > most {
+			l.MaxAttempts = &most
+		}
 	}
 	return l
 }
@@ -57,7 +69,9 @@ func (n *naive) fork(wanted bool) func() {
 	for key := range n.keys {
 		keys[key] = true
 	}
+	users, minutes, turns := maps.Clone(n.users), maps.Clone(n.minutes), maps.Clone(n.turns)
 	return func() {
+		n.users, n.minutes, n.turns = users, minutes, turns
 		for id := next + 1; id <= n.nextJob; id++ {
 			delete(n.jobs, id)
 		}
@@ -98,31 +112,31 @@ func (n *naive) enqueueOne(spec *logv1.NewJob) string {
 			return fmt.Sprintf("%d(deduplicated)", k.job)
 		}
 	}
-	if n.queues[spec.GetQueue()] == nil {
-		if !n.settings.GetCreateQueues() {
-			return "(refused unknown_queue)"
-		}
-		n.queues[spec.GetQueue()] = &naiveQueue{name: spec.GetQueue(), settings: &logv1.QueueSettings{}}
+	if refusal := n.admit(spec, n.by); refusal != "" {
+		return "(refused " + refusal + ")"
 	}
-	j := n.newJob(spec, 0)
+	j := n.newJob(spec, 0, n.by)
 	n.join(j, spec)
 	due := spec.GetRunAtMs()
 	if spec.GetDelayMs() > 0 {
 		due = n.wall + spec.GetDelayMs()
 	}
 	if due > n.wall {
-		j.state, j.due, j.placed = logv1.State_STATE_SCHEDULED, due, 0
+		j.state, j.due, j.placed, j.startBy = logv1.State_STATE_SCHEDULED, due, 0, 0
 		n.step(j, nil, "delayed", due)
 	} else {
 		n.step(j, nil, "enqueued", 0)
 	}
 	if spec.GetIdempotencyKey() != "" {
-		n.keys[key] = &naiveKey{j.id, string(body), n.wall}
+		n.keys[key] = &naiveKey{j.id, string(body), n.wall, naiveOwner{user: spec.GetUser()}}
+		if n.highest >= 8 {
+			n.keys[key].owner.by = n.by
+		}
 	}
 	return fmt.Sprint(j.id)
 }
 
-func (n *naive) newJob(spec *logv1.NewJob, retryOf uint64) *naiveJob {
+func (n *naive) newJob(spec *logv1.NewJob, retryOf uint64, by string) *naiveJob {
 	prio := spec.GetPriority()
 	if spec.GetInsertFront() && retryOf == 0 {
 		top, found := n.frontPriority(spec.GetQueue(), spec.GetUser())
@@ -131,10 +145,14 @@ func (n *naive) newJob(spec *logv1.NewJob, retryOf uint64) *naiveJob {
 		}
 		prio = int32(min(int64(top)+1, 1<<31-1))
 	}
+	if most := n.queues[spec.GetQueue()].settings.PriorityCeiling; most != nil {
+		prio = min(prio, *most)
+	}
 	n.nextJob++
 	n.place++
 	j := &naiveJob{id: n.nextJob, spec: spec, prio: prio, place: n.place, state: logv1.State_STATE_PENDING, excl: map[string]*naiveExclusion{}, retryOf: retryOf,
-		made: n.wall, placed: n.wall, streams: map[int][]byte{}}
+		made: n.wall, placed: n.wall, streams: map[int][]byte{}, by: by, exact: n.highest >= 8}
+	n.begin(j)
 	n.jobs[j.id] = j
 	return j
 }
@@ -157,6 +175,7 @@ func (n *naive) pend(j *naiveJob, newPlace bool) {
 		j.place, j.placed = n.place, n.wall
 	}
 	j.state, j.due = logv1.State_STATE_PENDING, 0
+	n.begin(j)
 	for _, x := range j.excl {
 		x.until = n.wall + n.limits(j).GetExclusionWindowMs()
 	}
@@ -164,7 +183,7 @@ func (n *naive) pend(j *naiveJob, newPlace bool) {
 
 // final ends the job for good.
 func (n *naive) final(j *naiveJob, s logv1.State) {
-	j.state, j.finished = s, n.wall
+	j.state, j.finished, j.passed, j.holder = s, n.wall, false, nil
 	n.jobEnded(j)
 }
 
@@ -240,13 +259,15 @@ func (n *naive) retry(id uint64) string {
 	}
 	spec := proto.Clone(j.spec).(*logv1.NewJob)
 	spec.Priority = j.prio
-	if n.queues[spec.GetQueue()] == nil {
-		if !n.settings.GetCreateQueues() {
-			return "refused unknown_queue"
-		}
-		n.queues[spec.GetQueue()] = &naiveQueue{name: spec.GetQueue(), settings: &logv1.QueueSettings{}}
+	spec.IdempotencyKey = ""
+	if refusal := n.admit(spec, n.by); refusal != "" {
+		return "refused " + refusal
 	}
-	made := n.newJob(spec, j.id)
+	made := n.newJob(spec, j.id, n.by)
+	if made.startBy != 0 {
+		made.startBy, spec.Limits = 0, cmp.Or(spec.Limits, &logv1.Limits{})
+		spec.Limits.StartWithinMs = proto.Int64(0)
+	}
 	made.coordinator, made.firstDue = j.coordinator, n.wall
 	n.step(made, nil, "enqueued", 0)
 	n.step(j, nil, "retried_by_hand", 0)
@@ -259,6 +280,9 @@ func (n *naive) setQueue(c *logv1.SetQueue) string {
 	if q == nil {
 		if c.Paused != nil {
 			return "refused unknown_queue"
+		}
+		if n.isFull("max_queues", n.settings.MaxQueues) {
+			return "refused state_full"
 		}
 		q = &naiveQueue{name: c.GetName(), settings: &logv1.QueueSettings{}}
 		n.queues[c.GetName()] = q
@@ -325,6 +349,13 @@ func (n *naive) open(fresh *naiveSession, gone bool) string {
 			return describeValue(&logv1.Result{Value: &logv1.Result_Session{Session: &logv1.SessionResult{
 				Session: s.id, Existing: true, Fences: n.fencesOf(s), Lanes: s.lanes}}})
 		}
+	}
+	replaces := false
+	for _, s := range n.sessions {
+		replaces = replaces || !s.ended && s.worker && fresh.worker && s.name == fresh.name
+	}
+	if !replaces && n.overQuota("max_sessions", n.by, n.key.GetQuota().GetMaxSessions()) {
+		return "refused quota_exceeded"
 	}
 	if fresh.worker {
 		if refusal := n.bind(fresh); refusal != "" {
@@ -396,6 +427,9 @@ func (n *naive) lose(c *naiveClaim, why string) {
 		n.jobSettled(c.job)
 		return
 	}
+	if why != "worker_gone" {
+		n.track(c, false)
+	}
 	fail := n.limits(c.job).GetOnTimeout() == logv1.OnTimeout_ON_TIMEOUT_FAIL
 	n.again(c, func() int64 { return 0 }, logv1.State_STATE_TIMED_OUT, fail, why+"_retry", why)
 }
@@ -446,7 +480,11 @@ func (n *naive) timers() {
 		n.lose(n.claims[fence], why)
 	})
 	run(sessions, n.lease, func(id uint64) { n.sessions[id].ended = true })
+	n.expireAll()
 	run(jobs, n.wall, func(id uint64) {
+		if isFinal(n.jobs[id].state) { // it has just expired
+			return
+		}
 		n.step(n.jobs[id], nil, "due", 0)
 		n.pend(n.jobs[id], true)
 	})

@@ -1,6 +1,7 @@
 package fsm_test
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -68,7 +69,7 @@ func (h *history) sign(c *logv1.Command) {
 	}
 	c.By = pick(&h.dice, "", "", "certificate:ka", "ka", "kb", "kc")
 	switch c.GetOp().(type) {
-	case *logv1.Command_PutKey, *logv1.Command_RevokeKey, *logv1.Command_SetSettings, *logv1.Command_SetQueue:
+	case *logv1.Command_PutKey, *logv1.Command_RevokeKey, *logv1.Command_SetSettings, *logv1.Command_SetQueue, *logv1.Command_SetUser:
 		if !h.one(6) {
 			c.By = ""
 		}
@@ -111,7 +112,8 @@ func (n *naive) ended(k *logv1.ApiKey) bool {
 // allows: the key is for jobs like this.
 func allows(k *logv1.ApiKey, queue, user, kind string) bool {
 	among := func(list []string, name string) bool { return len(list) == 0 || slices.Contains(list, name) }
-	return isOperator(k) || (k.GetAllUsers() || slices.Contains(k.GetUsers(), user)) && among(k.GetQueues(), queue) && among(k.GetKinds(), kind)
+	return isOperator(k) || strings.HasPrefix(queue, k.GetPrefix()) && strings.HasPrefix(user, k.GetPrefix()) &&
+		(k.GetAllUsers() || slices.Contains(k.GetUsers(), user)) && among(k.GetQueues(), queue) && among(k.GetKinds(), kind)
 }
 
 // judge a command before anything else of it; "": it may run. n.key has limits for it then, or is nil.
@@ -139,14 +141,13 @@ func (n *naive) judge(c *logv1.Command) string {
 		}
 	}
 	n.key = k
-	owns := func(user string) bool { return k.GetAllUsers() || slices.Contains(k.GetUsers(), user) }
 	switch op := c.GetOp().(type) {
 	case *logv1.Command_Cancel:
-		if j := n.jobs[op.Cancel.GetJob()]; j != nil && !owns(j.spec.GetUser()) {
+		if j := n.jobs[op.Cancel.GetJob()]; j != nil && !n.owns(j.spec) {
 			return "refused not_yours"
 		}
 	case *logv1.Command_Retry:
-		if j := n.jobs[op.Retry.GetJob()]; j != nil && !owns(j.spec.GetUser()) {
+		if j := n.jobs[op.Retry.GetJob()]; j != nil && !n.owns(j.spec) {
 			return "refused not_yours"
 		}
 	}
@@ -154,7 +155,9 @@ func (n *naive) judge(c *logv1.Command) string {
 	s := n.schedules[name]
 	switch {
 	case !is:
-	case s != nil && !owns(s.def.GetTemplate().GetUser()):
+	case !strings.HasPrefix(name, k.GetPrefix()):
+		return "refused outside_key"
+	case s != nil && !n.owns(s.def.GetTemplate()):
 		return "refused not_yours"
 	case template != nil:
 		if !n.mayEnqueue(n.filled(template)) {
@@ -164,6 +167,14 @@ func (n *naive) judge(c *logv1.Command) string {
 		return "refused outside_key"
 	}
 	return ""
+}
+
+// owns: the key may change such a job or schedule.
+func (n *naive) owns(spec *logv1.NewJob) bool {
+	if n.highest < 8 {
+		return n.key.GetAllUsers() || slices.Contains(n.key.GetUsers(), spec.GetUser())
+	}
+	return allows(n.key, cmp.Or(spec.GetQueue(), "default"), spec.GetUser(), spec.GetKind())
 }
 
 // aboutSchedule gives the name of the schedule that a command is about, and its new template.
@@ -201,6 +212,8 @@ func (n *naive) hasRole(k *logv1.ApiKey, c *logv1.Command) bool {
 		return hasAny(k, logv1.Role_ROLE_ADMIN)
 	}
 	switch {
+	case c.GetDeregister() != nil && n.highest >= 8:
+		return isOperator(k) || hasAny(k, logv1.Role_ROLE_CLIENT, logv1.Role_ROLE_WORKER)
 	case sessionOf(c) != 0:
 		return isOperator(k) || hasAny(k, logv1.Role_ROLE_WORKER)
 	case ofSchedule:
@@ -224,13 +237,14 @@ func (n *naive) mayEnqueue(spec *logv1.NewJob) bool {
 	if queue == "" {
 		queue = "default"
 	}
-	return n.key == nil || allows(n.key, queue, spec.GetUser(), spec.GetKind())
+	return n.key == nil || allows(n.key, queue, spec.GetUser(), spec.GetKind()) &&
+		(spec.GetCoordinator() == "" || strings.HasPrefix(spec.GetCoordinator(), n.key.GetPrefix()))
 }
 
 // mayChange one of many jobs.
 func (n *naive) mayChange(id uint64) bool {
 	j := n.jobs[id]
-	return n.key == nil || j == nil || n.key.GetAllUsers() || slices.Contains(n.key.GetUsers(), j.spec.GetUser())
+	return n.key == nil || j == nil || n.owns(j.spec)
 }
 
 // bind a new worker to its key; "": it may register.
@@ -242,7 +256,7 @@ func (n *naive) bind(s *naiveSession) string {
 	for _, l := range s.lanes {
 		lanes += int64(l.GetSlots())
 		may := slices.ContainsFunc(l.GetChain(), func(name string) bool {
-			return name == "*" || len(n.key.GetQueues()) == 0 || slices.Contains(n.key.GetQueues(), name)
+			return name == "*" || len(n.key.GetQueues()) == 0 && strings.HasPrefix(name, n.key.GetPrefix()) || slices.Contains(n.key.GetQueues(), name)
 		})
 		if !may {
 			return "refused outside_key"
@@ -258,7 +272,7 @@ func (n *naive) bind(s *naiveSession) string {
 	handles := len(s.kinds) == 0 || len(n.key.GetKinds()) == 0 || slices.ContainsFunc(s.kinds, func(kind string) bool { return slices.Contains(n.key.GetKinds(), kind) })
 	users := n.key.GetUsers()
 	switch {
-	case s.user != "" && !n.key.GetAllUsers() && !slices.Contains(users, s.user), s.user == "" && !n.key.GetAllUsers() && len(users) == 0, !handles,
+	case s.user != "" && !strings.HasPrefix(s.user, n.key.GetPrefix()), s.user != "" && !n.key.GetAllUsers() && !slices.Contains(users, s.user), s.user == "" && !n.key.GetAllUsers() && len(users) == 0, !handles,
 		n.key.GetMaxSlots() > 0 && lanes+slots > n.key.GetMaxSlots():
 		return "refused outside_key"
 	case s.user == "" && !n.key.GetAllUsers() && len(users) == 1:
@@ -279,6 +293,7 @@ func (n *naive) keyCommand(c *logv1.Command) (text string, ok bool) {
 			return "refused unknown_key", true
 		}
 		delete(n.apiKeys, name)
+		delete(n.minutes, name)
 		n.endSessionsOf(name, false)
 		return "key revoked", true
 	case *logv1.Command_UseKeys:
@@ -313,14 +328,14 @@ func (n *naive) putKey(p *logv1.PutKey) string {
 
 // narrower: a worker may have got a job, or have had a slot, that it may not have any more.
 func narrower(old, next *logv1.ApiKey) bool {
-	if !isOperator(next) && !hasAny(next, logv1.Role_ROLE_WORKER) {
+	if !isOperator(next) && !hasAny(next, logv1.Role_ROLE_WORKER) || !strings.HasPrefix(old.GetPrefix(), next.GetPrefix()) {
 		return true
 	}
 	if !isOperator(next) && next.GetMaxSlots() > 0 && (isOperator(old) || old.GetMaxSlots() == 0 || old.GetMaxSlots() > next.GetMaxSlots()) {
 		return true
 	}
-	for _, queue := range append([]string{"another"}, drawnQueues...) {
-		for _, user := range append([]string{"another"}, drawnUsers...) {
+	for _, queue := range append([]string{"another", "q1"}, drawnQueues...) {
+		for _, user := range append([]string{"another", "q1"}, drawnUsers...) {
 			for _, kind := range []string{"another", "k", "l", "m"} {
 				if allows(old, queue, user, kind) && !allows(next, queue, user, kind) {
 					return true

@@ -15,6 +15,7 @@ import (
 type naiveSchedule struct {
 	id, revision         uint64
 	def                  *logv1.Schedule
+	by                   string
 	paused               bool
 	offset, anchor, next int64
 	created, changed     int64
@@ -148,6 +149,12 @@ func (n *naive) putSchedule(p *logv1.PutSchedule) (*logv1.ScheduleResult, string
 		n.unstored = true
 		return nil, "stale_revision"
 	}
+	if n.key != nil && n.highest >= 8 && s.by != n.by {
+		if refusal := n.admitSchedule(def); refusal != "" {
+			return nil, refusal
+		}
+		s.by = n.by
+	}
 	before := s.def
 	n.passed(s, p.GetPassed(), logv1.TickReason_TICK_REASON_EDITED)
 	s.def, s.next, s.anchor, s.changed = proto.Clone(def).(*logv1.Schedule), p.GetNextMs(), p.GetAnchorMs(), n.wall
@@ -167,10 +174,16 @@ func (n *naive) createSchedule(p *logv1.PutSchedule) (*logv1.ScheduleResult, str
 	if most := n.settings.MaxSchedules; most != nil && int64(len(n.schedules)) >= *most {
 		return nil, "state_full"
 	}
+	if refusal := n.admitSchedule(p.GetSchedule()); refusal != "" {
+		return nil, refusal
+	}
 	n.nextSchedule++
 	s := &naiveSchedule{id: n.nextSchedule, revision: n.deletedRev + 1, def: proto.Clone(p.GetSchedule()).(*logv1.Schedule),
 		offset: p.GetOffsetMs(), anchor: p.GetAnchorMs(),
 		next: p.GetNextMs(), created: n.wall, changed: n.wall, totals: &logv1.ScheduleTotals{}, fired: map[int64]bool{}}
+	if n.highest >= 8 {
+		s.by = n.key.GetName()
+	}
 	n.schedules[s.def.GetName()] = s
 	n.scheduleChanged(s)
 	r := n.resultOf(s)

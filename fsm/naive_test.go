@@ -56,6 +56,10 @@ type naive struct {
 	clusterID, clusterName string
 	nodes                  map[string]string // raft address by id
 	removed                []string
+
+	users        map[string]string // the key that introduced each, or ""
+	userSettings map[string]*logv1.UserSettings
+	minutes      map[string]naiveMinute // by key
 }
 
 type naiveJob struct {
@@ -88,6 +92,14 @@ type naiveJob struct {
 	scheduleID  uint64
 	fire        int64
 	cause       logv1.FireCause
+
+	by       string
+	exact    bool // its memory is not rounded
+	startBy  int64
+	passed   bool
+	passedAt int64
+	holder   *naiveSession
+	holdLane uint32
 }
 
 type naiveFinish struct {
@@ -101,6 +113,7 @@ type naiveQueue struct {
 	name     string
 	settings *logv1.QueueSettings
 	paused   bool
+	creator  *naiveOwner
 }
 
 type naiveSession struct {
@@ -119,6 +132,10 @@ type naiveSession struct {
 	draining bool
 	lowest   uint64
 	answers  map[uint64]*naiveAnswer
+
+	memory    uint64
+	resources string
+	tracks    map[[2]string]*naiveTrack
 }
 
 type naiveAnswer struct{ body, text string }
@@ -135,14 +152,16 @@ type naiveClaim struct {
 }
 
 type naiveKey struct {
-	job  uint64
-	body string
-	made int64
+	job   uint64
+	body  string
+	made  int64
+	owner naiveOwner
 }
 
 func newNaive() *naive {
 	return &naive{jobs: map[uint64]*naiveJob{}, queues: map[string]*naiveQueue{}, deleted: map[string]*naiveQueue{}, sessions: map[uint64]*naiveSession{},
 		claims: map[uint64]*naiveClaim{}, turns: map[string]uint64{}, keys: map[string]*naiveKey{}, schedules: map[string]*naiveSchedule{}, nodes: map[string]string{}, apiKeys: map[string]*logv1.ApiKey{},
+		users: map[string]string{}, userSettings: map[string]*logv1.UserSettings{}, minutes: map[string]naiveMinute{},
 		settings: &logv1.Settings{DefaultMode: logv1.Mode_MODE_ROUND_ROBIN.Enum(), MultiUser: proto.Bool(true), CreateQueues: proto.Bool(true),
 			RetentionMs: proto.Int64(86_400_000), RetentionJobs: proto.Int64(100_000), Limits: &logv1.Limits{
 				LeaseMs: proto.Int64(60_000), HeartbeatMs: proto.Int64(20_000), MaxAttempts: proto.Int32(4), BackoffFirstMs: proto.Int64(1000),
@@ -152,6 +171,9 @@ func newNaive() *naive {
 
 // apply answers the batch by position.
 func (n *naive) apply(index uint64, b *logv1.Batch) []string {
+	for _, j := range n.jobs {
+		j.exact = j.exact || n.highest < 8 && b.GetRules() >= 8 && !isFinal(j.state) && n.claimOf(j) == nil
+	}
 	n.highest = max(n.highest, b.GetRules())
 	n.index, n.rules, n.decisions, n.grown, n.events = index, b.GetRules(), nil, map[uint64]bool{}, nil
 	n.wall = max(n.wall, b.GetNowMs())
@@ -188,6 +210,7 @@ func (n *naive) apply(index uint64, b *logv1.Batch) []string {
 	}
 	n.key, n.by = nil, ""
 	n.pumpMarked()
+	n.endHolds()
 	for i, a := range stored {
 		if a != nil {
 			out[i] = a.text
@@ -305,7 +328,14 @@ func (n *naive) late(c *logv1.Command) string {
 	switch op := c.GetOp().(type) {
 	case *logv1.Command_Register:
 		r := op.Register
-		s := &naiveSession{name: r.GetName(), nonce: r.GetNonce(), worker: true, user: r.GetUser(), lanes: r.GetLanes()}
+		s := &naiveSession{name: r.GetName(), nonce: r.GetNonce(), worker: true, user: r.GetUser(), lanes: r.GetLanes(), memory: r.GetMemoryBytes(),
+			resources: r.GetResources()}
+		if s.memory == 0 && slices.ContainsFunc(s.lanes, func(l *logv1.Lane) bool { return l.GetReservedBytes() > 0 }) {
+			return "refused invalid"
+		}
+		if !strings.HasPrefix(s.name, n.key.GetPrefix()) {
+			return "refused outside_key"
+		}
 		if n.rules >= 6 {
 			s.kinds = r.GetKinds()
 		}
@@ -332,6 +362,8 @@ func (n *naive) late(c *logv1.Command) string {
 		return n.setQueue(op.SetQueue)
 	case *logv1.Command_DeleteQueue:
 		return n.deleteQueue(op.DeleteQueue.GetName())
+	case *logv1.Command_SetUser:
+		return n.setUser(op.SetUser)
 	case *logv1.Command_SetSettings:
 		proto.Merge(n.settings, op.SetSettings.GetSettings())
 		return "settings"

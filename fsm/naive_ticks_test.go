@@ -1,6 +1,7 @@
 package fsm_test
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -259,11 +260,9 @@ func (n *naive) start(s *naiveSchedule, at int64, cause logv1.FireCause, reason 
 	if spec.GetQueue() == "" {
 		spec.Queue = "default"
 	}
-	if n.queues[spec.GetQueue()] == nil {
-		if !n.settings.GetCreateQueues() {
-			return "unknown_queue"
-		}
-		n.queues[spec.GetQueue()] = &naiveQueue{name: spec.GetQueue(), settings: &logv1.QueueSettings{}}
+	by := cmp.Or(n.by, s.by)
+	if refusal := n.admit(spec, by); refusal != "" {
+		return refusal
 	}
 	if n.instances(s) >= int(s.def.GetMaxInstances()) {
 		n.broken = fmt.Sprintf("schedule %d starts one more than %d instances", s.id, s.def.GetMaxInstances())
@@ -277,7 +276,7 @@ func (n *naive) start(s *naiveSchedule, at int64, cause logv1.FireCause, reason 
 	n.outcomes(s, &logv1.TickRecord{Result: logv1.TickResult_TICK_RESULT_FIRED, Reason: reason, FirstMs: at, LastMs: at, Count: 1,
 		Job: n.nextJob + 1}, cause)
 	n.tell(s)
-	j := n.newJob(spec, 0)
+	j := n.newJob(spec, 0, by)
 	j.schedule, j.scheduleID, j.fire, j.cause, j.coordinator, j.firstDue = s.def.GetName(), s.id, at, cause, spec.GetCoordinator(), at+s.offset
 	if cause == byTrigger {
 		j.firstDue = n.wall

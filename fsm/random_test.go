@@ -62,6 +62,8 @@ func TestNaive(t *testing.T) {
 				func() error { return sameSchedules(m, n, out) },
 				func() error { return sameIdentity(m, n) },
 				func() error { return sameKeys(m, n) },
+				func() error { return sameRoom(m, n, seen) },
+				func() error { return sameUsage(m, n) },
 				func() error { return samePeeks(m, n) },
 				func() error { return parked.after(m, out) },
 				func() error { return instancesAreRight(m, seen) },
@@ -121,7 +123,7 @@ func TestTwins(t *testing.T) {
 			for name, other := range map[string]*fsm.Machine{"twin": twin, "restored": half} {
 				of, want := fsm.Outcome{}, out
 				if other == twin {
-					of, want.Ready = other.Follow(h.index, reread(b)), nil
+					of, want.Ready, want.Reoffer = other.Follow(h.index, reread(b)), nil, nil
 				} else {
 					of = other.Apply(h.index, reread(b))
 				}
@@ -277,6 +279,7 @@ func countAfter(seen map[string]int, before map[string]fsm.ScheduleView, m *fsm.
 		}
 	}
 	countTicks(seen, out)
+	countRefusals(seen, out)
 	countCoordinators(seen, m)
 }
 
@@ -292,7 +295,7 @@ func checkSeen(t *testing.T, seen map[string]int) {
 	if *histories < 300 || *batches < 80 {
 		return
 	}
-	for _, name := range wantedOfSchedules() {
+	for _, name := range append(wantedOfSchedules(), wantedOfIsolation...) {
 		if seen[name] < 5 {
 			t.Errorf("%q happened %d times", name, seen[name])
 		}

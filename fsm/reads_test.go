@@ -319,6 +319,9 @@ func TestOrderIsTrue(t *testing.T) {
 			if !known {
 				return fmt.Errorf("worker %s lane %d is not known", w.Name, lane)
 			}
+			if len(s.m.Passed(1))+len(w.Backoffs) > 0 { // a hold or a probe can change the order
+				continue
+			}
 			lanes++
 			jobs += len(list)
 			if w.Lanes[lane].Running == w.Lanes[lane].Lane.GetSlots() && !w.Draining {
@@ -491,7 +494,12 @@ func (s *still) finish(session, fence uint64) error {
 
 // fresh registers a worker that nobody has seen.
 func (s *still) fresh(lanes string) (uint64, error) {
-	res, err := s.do(&logv1.Command{Op: &logv1.Command_Register{Register: &logv1.Register{Name: "fresh", Nonce: 1 << 50, Lanes: lanesOf(lanes)}}})
+	return s.freshWith(lanes, "gpu=9999,nic=9999")
+}
+
+func (s *still) freshWith(lanes, resources string) (uint64, error) {
+	res, err := s.do(&logv1.Command{Op: &logv1.Command_Register{Register: &logv1.Register{Name: "fresh", Nonce: 1 << 50, Lanes: lanesOf(lanes),
+		Resources: resources}}})
 	return res.GetSession().GetSession(), err
 }
 
@@ -508,16 +516,21 @@ func (s *still) waiting(h *history) *logv1.Job {
 	if len(list) == 0 {
 		return nil
 	}
+	for _, p := range s.m.Passed(100) {
+		if p.Holder != "" && h.one(3) {
+			return p.Job
+		}
+	}
 	return pick(&h.dice, list...)
 }
 
-// laneClaims are the live claims of a lane, oldest first: fence and rounded memory.
+// laneClaims are the live claims of a lane, oldest first: fence and reserved memory.
 func (s *still) laneClaims(session fsm.SessionID, lane uint32) (fences, memory []uint64, view fsm.LaneView) {
 	w := s.m.Workers(session-1, 1)[0]
 	for _, fence := range w.Fences {
 		for _, j := range s.all() {
 			if j.GetFence() == fence && j.GetLane() == lane {
-				fences, memory = append(fences, fence), append(memory, rounded(j.GetMemoryBytes()))
+				fences, memory = append(fences, fence), append(memory, fsm.ReservedBytes(j))
 			}
 		}
 	}

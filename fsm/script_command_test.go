@@ -78,7 +78,10 @@ func (r *scriptRun) sessionCommand(c *logv1.Command, verb, name string, w words)
 		if kinds, ok := w.pair["kinds"]; ok {
 			reg.Kinds = strings.Split(kinds, ",")
 		}
-		c.Op = &logv1.Command_Register{Register: reg}
+		if memory, ok := w.pair["mem"]; ok {
+			reg.MemoryBytes = memoryOf(memory)
+		}
+		c.Op = &logv1.Command_Register{Register: with(w, reg)}
 		r.bind = append(r.bind, binding{bind, len(r.batch)})
 	case "open":
 		c.Op = &logv1.Command_OpenSession{OpenSession: &logv1.OpenSession{Name: name, Nonce: uint64(w.int("nonce"))}}
@@ -122,10 +125,12 @@ func (r *scriptRun) finish(session, fence uint64, w words) *logv1.Finish {
 func (r *scriptRun) operatorCommand(c *logv1.Command, verb string, w words, arg func(int) string) bool {
 	switch verb {
 	case "set":
-		c.Op = &logv1.Command_SetQueue{SetQueue: &logv1.SetQueue{Name: arg(0), Settings: &logv1.QueueSettings{
+		c.Op = &logv1.Command_SetQueue{SetQueue: &logv1.SetQueue{Name: arg(0), Settings: with(w, &logv1.QueueSettings{
 			Mode: w.optMode("mode"), Limits: w.limits(), MaxRunning: w.optInt("max_running"),
 			MaxRunningPerUser: w.optInt("max_running_per_user"), RetentionMs: w.optMillis("retention"),
-			RetentionJobs: w.optInt("retention_jobs")}}}
+			RetentionJobs: w.optInt("retention_jobs")})}}
+	case "user":
+		c.Op = &logv1.Command_SetUser{SetUser: &logv1.SetUser{Name: arg(0), Settings: with(w, &logv1.UserSettings{}), Clear: w.has("clear")}}
 	case "put", "unput", "trigger", "backfill", "fire":
 		return r.scheduleCommand(c, verb, w, arg)
 	case "pause", "resume":
@@ -151,13 +156,13 @@ func (r *scriptRun) operatorCommand(c *logv1.Command, verb string, w words, arg 
 		if v, ok := w.pair["create_queues"]; ok {
 			s.CreateQueues = proto.Bool(v == "true")
 		}
-		c.Op = &logv1.Command_SetSettings{SetSettings: &logv1.SetSettings{Settings: s}}
+		c.Op = &logv1.Command_SetSettings{SetSettings: &logv1.SetSettings{Settings: with(w, s)}}
 	case "node":
 		c.Op = &logv1.Command_SetNode{SetNode: &logv1.SetNode{Id: arg(0), RaftAddress: arg(1), ApiAddress: arg(2)}}
 	case "set_clock":
 		c.Op = &logv1.Command_SetClock{SetClock: &logv1.SetClock{NowMs: mustMillis(arg(0))}}
 	case "name":
-		c.Op = &logv1.Command_NameCluster{NameCluster: &logv1.NameCluster{Id: w.pair["id"], Name: w.pair["name"], Auth: authOf(w.pair["auth"])}}
+		c.Op = &logv1.Command_NameCluster{NameCluster: with(w, &logv1.NameCluster{Id: w.pair["id"], Name: w.pair["name"], Auth: authOf(w.pair["auth"])})}
 	case "forget":
 		c.Op = &logv1.Command_ForgetNode{ForgetNode: &logv1.ForgetNode{Id: arg(0)}}
 	case "key", "revoke", "use", "note":
@@ -290,12 +295,15 @@ func (w words) optMode(key string) *logv1.Mode {
 	}
 }
 
-// limits reads lease, beat, attempts, first, factor, most, on_timeout, max_run and exclusion; nil when none is given.
+// limits reads lease, beat, attempts, first, factor, most, on_timeout, max_run, exclusion, within and needs; nil when none is given.
 func (w words) limits() *logv1.Limits {
 	l := &logv1.Limits{
 		LeaseMs: w.optMillis("lease"), HeartbeatMs: w.optMillis("beat"), MaxAttempts: w.optInt32("attempts"),
 		BackoffFirstMs: w.optMillis("first"), BackoffFactorPercent: w.optInt32("factor"), BackoffMostMs: w.optMillis("most"),
-		MaxRunMs: w.optMillis("max_run"), ExclusionWindowMs: w.optMillis("exclusion"),
+		MaxRunMs: w.optMillis("max_run"), ExclusionWindowMs: w.optMillis("exclusion"), StartWithinMs: w.optMillis("within"),
+	}
+	if needs, ok := w.pair["needs"]; ok {
+		l.Needs = &needs
 	}
 	switch w.pair["on_timeout"] {
 	case "retry":
@@ -316,7 +324,7 @@ func lanesOf(s string) []*logv1.Lane {
 	}
 	var out []*logv1.Lane
 	for _, l := range lanes {
-		out = append(out, &logv1.Lane{Chain: l.Chain, Slots: l.Slots, MemoryBytes: l.MemoryBytes})
+		out = append(out, &logv1.Lane{Chain: l.Chain, Slots: l.Slots, MemoryBytes: l.MemoryBytes, ReservedBytes: l.ReservedBytes})
 	}
 	return out
 }

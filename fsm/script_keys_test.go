@@ -38,7 +38,7 @@ func (r *scriptRun) keyCommand(c *logv1.Command, verb, name string, w words) {
 		for _, role := range w.list("roles") {
 			k.Roles = append(k.Roles, logv1.Role(logv1.Role_value["ROLE_"+strings.ToUpper(role)]))
 		}
-		put := &logv1.PutKey{Key: k, FormerExpiresMs: w.millis("former"), CreateOnly: w.has("create"), ChangeOnly: w.has("change")}
+		put := &logv1.PutKey{Key: with(w, k), FormerExpiresMs: w.millis("former"), CreateOnly: w.has("create"), ChangeOnly: w.has("change")}
 		if word, ok := w.pair["secret"]; ok {
 			put.Secret = &logv1.Secret{Hash: secretOf(word), Ending: word[max(0, len(word)-4):], ExpiresMs: w.millis("until"), Session: w.has("session")}
 		}

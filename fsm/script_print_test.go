@@ -90,6 +90,8 @@ func describeValue(res *logv1.Result) string {
 			return "new key " + keyText(v.Key.GetKey())
 		}
 		return "key " + keyText(v.Key.GetKey())
+	case *logv1.Result_User:
+		return "user " + userText(v.User)
 	case *logv1.Result_Drain:
 		return fmt.Sprintf("drain running=%d", v.Drain.GetRunning())
 	}

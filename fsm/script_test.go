@@ -135,6 +135,7 @@ func splitScript(text string) ([]block, error) {
 //	                 each takes rep=NAME/number/lowest, and xN as its last word repeats it; they gather into one batch
 //	                 key NAME [roles=client,worker users=U,V|* queues= kinds= slots= rate= expires=T desc= group=] [secret=WORD] [until=T] [session]
 //	                 [former=T] [create|change] | revoke NAME [secret=WORD] | use NAME T... | note ACTION [about=K:V]
+//	                 user NAME [clear]; it, register, set, settings, name and key take with="FIELD:VALUE ..."
 //	                 each takes by=NAME, too
 //	apply            ends a batch; the end of a block and every line below do so too
 //	tick             an empty batch
@@ -149,7 +150,7 @@ func splitScript(text string) ([]block, error) {
 //	job N..., clocks, timers, queue Q, peek NAME LANE, totals, steps JOB..., placed JOB..., decisions INDEX,
 //	schedule NAME..., schedules [prefix= group= after= limit=], ticks NAME [before= limit=] [count], waiting NAME, due NOW, sums, made JOB...,
 //	read JOB [ATTEMPT [OFFSET [MOST]]], coordinator NAME..., coordinators (all), order NAME LANE, identity,
-//	keys, audit [before=INDEX/PLACE limit=N], own [queue=] USER..., auth
+//	keys, audit [before=INDEX/PLACE limit=N], own [queue=] USER..., auth, why JOB, backoffs, passed, reserved JOB..., usage LIMIT
 type scriptRun struct {
 	t     *testing.T
 	m     *fsm.Machine
@@ -264,7 +265,9 @@ func (r *scriptRun) other(verb string, w words) {
 	case "wakes":
 		r.showWk = w.has("on")
 	default:
-		r.query(verb, w)
+		if !r.isolationQuery(verb, w) {
+			r.query(verb, w)
+		}
 	}
 }
 

@@ -42,7 +42,7 @@ func TestCopyJob(t *testing.T) {
 		Attempt: 4, Charged: 5, MaxAttempts: 6, EnqueuedMs: 7, DueMs: 8, StartedMs: 9, FinishedMs: 10, Fence: 11, Worker: "w", Lane: 12,
 		Result: []byte("r"), Error: "e", Labels: []*logv1.Label{{Key: "a"}}, RetryOf: 13, RetriedAs: 14, Place: 15, Limits: &logv1.Limits{}, PlacedMs: 16,
 		Progress: &logv1.Progress{Ppm: 1}, Coordinator: "c", FirstDueMs: 17, Schedule: "s", ScheduleId: 18, FireMs: 19,
-		FireCause: logv1.FireCause_FIRE_CAUSE_TICK, By: "b", CancelledBy: "c"}
+		FireCause: logv1.FireCause_FIRE_CAUSE_TICK, By: "b", CancelledBy: "c", Rounding: exact, StartByMs: 20}
 	fields := j.ProtoReflect().Descriptor().Fields()
 	for i := range fields.Len() {
 		if !j.ProtoReflect().Has(fields.Get(i)) {
@@ -58,7 +58,8 @@ func TestCopyJob(t *testing.T) {
 // TestCopyKey: so has that of an API key.
 func TestCopyKey(t *testing.T) {
 	k := &logv1.ApiKey{Name: "n", Roles: []logv1.Role{1}, Users: []string{"u"}, AllUsers: true, Queues: []string{"q"}, Kinds: []string{"k"}, MaxSlots: 1,
-		CallsPerSecond: 2, ExpiresMs: 3, Description: "d", Group: "g", Secrets: []*logv1.Secret{{}}, CreatedMs: 4, CreatedBy: "c", LastUsedMs: 5, Revision: 6}
+		CallsPerSecond: 2, ExpiresMs: 3, Description: "d", Group: "g", Secrets: []*logv1.Secret{{}}, CreatedMs: 4, CreatedBy: "c", LastUsedMs: 5, Revision: 6,
+		Prefix: "p", Quota: &logv1.KeyQuota{}, NewUsers: 7, NewUsersSinceMs: 8}
 	fields := k.ProtoReflect().Descriptor().Fields()
 	for i := range fields.Len() {
 		if !k.ProtoReflect().Has(fields.Get(i)) {

@@ -2,6 +2,7 @@ package fsm_test
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	"github.com/fairlane-scheduler/fairlane/scheduler"
@@ -17,7 +18,7 @@ type parkable struct {
 type parkedLanes map[parkable]fsm.Peek
 
 // after checks what parked claims rest on: a lane that would find a job now has a reason to be woken. If it found nothing before the batch, a
-// Ready that its offer takes, or Rescan; Freed is a reason only of a lane with a limit of memory, for a lane that had room took what its slots
+// Ready that its offer takes, Reoffer or Rescan; Freed is a reason only of a lane with a limit of memory, for a lane that had room took what its slots
 // allow. If it was full, its own lane in Freed. Else a claim would stay parked while a job waits for it.
 func (lanes *parkedLanes) after(m *fsm.Machine, out fsm.Outcome) error {
 	for _, r := range out.Ready {
@@ -61,6 +62,10 @@ func samePeeks(m *fsm.Machine, n *naive) error {
 
 func wakes(m *fsm.Machine, out fsm.Outcome, p parkable, before fsm.Peek) bool {
 	offer, ok := m.Offer(fsm.SessionID(p.session), p.lane)
+	if slices.Contains(out.Reoffer, fsm.SessionID(p.session)) {
+		return true
+	}
+	offer.FreeBytes = scheduler.SizeOf(offer.FreeBytes).Bytes() // as the leader parks it
 	for _, f := range out.Freed {
 		if uint64(f.Session) == p.session && f.Lane == p.lane && (offer.Limited || before == fsm.PeekAtCapacity) {
 			return true

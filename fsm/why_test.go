@@ -42,8 +42,8 @@ func (s *still) make(a *fsm.WhyAnswer) (session uint64, lane uint32, ahead int64
 		case fsm.ChangeRaiseUserLimit:
 			_, err = s.do(settingsCommand(&logv1.Settings{MaxRunningPerUser: &c.Value}))
 		case fsm.ChangeAddLane, fsm.ChangeAddHandler:
-			session, err = s.fresh(c.Queue + ":1")
-		case fsm.ChangeFreeSlot, fsm.ChangeFreeMemory:
+			session, err = s.freshWith(c.Queue+":1", a.Job.GetLimits().GetNeeds())
+		case fsm.ChangeFreeSlot, fsm.ChangeFreeMemory, fsm.ChangeFreeResource:
 			if !freed {
 				err = s.free(a)
 			}
@@ -74,26 +74,65 @@ func (s *still) wait(job *logv1.Job, until int64) error {
 	return nil
 }
 
-// free lets the oldest claims of the lane end, as few as are enough, and checks the stated numbers.
+// laneRoom is what is free for a lane of a worker, and the load that takes the rest, oldest claim first.
+func (s *still) laneRoom(name *fsm.LaneName) (worker *naiveSession, load []naiveLoad) {
+	w := s.m.Workers(name.Session-1, 1)[0]
+	worker = &naiveSession{memory: w.MemoryBytes}
+	for _, l := range w.Lanes {
+		worker.lanes = append(worker.lanes, l.Lane)
+	}
+	for _, r := range w.Resources {
+		worker.resources += fmt.Sprintf("%s=%d,", r.Name, r.Total)
+	}
+	all := s.all()
+	for _, fence := range w.Fences {
+		j := all[slices.IndexFunc(all, func(j *logv1.Job) bool { return j.GetFence() == fence })]
+		load = append(load, naiveLoad{j.GetLane(), naiveJobOf(j)})
+	}
+	return worker, load
+}
+
+func naiveJobOf(j *logv1.Job) *naiveJob {
+	return &naiveJob{last: j.GetFence(), exact: true, spec: &logv1.NewJob{MemoryBytes: fsm.ReservedBytes(j), Limits: j.GetLimits()}}
+}
+
+// free lets the oldest claims that are in the lane's way end, as few as are enough, and checks the stated numbers.
 func (s *still) free(a *fsm.WhyAnswer) error {
-	fences, memory, view := s.laneClaims(a.Lane.Session, a.Lane.Lane)
-	need := rounded(a.Job.GetMemoryBytes())
-	slots, free := int64(view.Lane.GetSlots())-int64(view.Running), view.MemoryBudget-view.UsedMemory
+	worker, load := s.laneRoom(a.Lane)
+	job, lane := naiveJobOf(a.Job), a.Lane.Lane
+	r := worker.room(load, lane)
 	for _, c := range a.Start {
-		if c.Kind == fsm.ChangeFreeSlot && c.Value != 1-slots || c.Kind == fsm.ChangeFreeMemory && c.Value != int64(need-free) {
-			return fmt.Errorf("change %+v, but %d slots and %d bytes of %d are free", c, slots, free, need)
+		lacks := job.needs()[c.Resource] - r.resources[c.Resource]
+		if c.Kind == fsm.ChangeFreeMemory || c.Resource == "memory" {
+			lacks = job.memory() - r.memory
+		}
+		if c.Kind == fsm.ChangeFreeSlot && c.Value != 1-r.slots || (c.Kind == fsm.ChangeFreeMemory || c.Kind == fsm.ChangeFreeResource) && c.Value != lacks {
+			return fmt.Errorf("change %+v, but free is %+v", c, r)
 		}
 	}
-	for i, fence := range fences {
-		if slots > 0 && (view.MemoryBudget == 0 || need <= free) {
+	for _, l := range slices.Clone(load) {
+		if r.slots > 0 && r.fits(job) {
 			return nil
 		}
-		slots, free = slots+1, free+memory[i]
-		if err := s.finish(uint64(a.Lane.Session), fence); err != nil {
+		left := slices.DeleteFunc(slices.Clone(load), func(other naiveLoad) bool { return other == l })
+		after := worker.room(left, lane)
+		helps := l.lane == lane || job.memory() > r.memory && after.memory > r.memory
+		for name, need := range job.needs() {
+			helps = helps || need > r.resources[name] && after.resources[name] > r.resources[name]
+		}
+		if !helps {
+			continue
+		}
+		if err := s.finish(uint64(a.Lane.Session), l.job.last); err != nil {
 			return err
 		}
+		load, r = left, after
 	}
 	return nil
+}
+
+func frees(c fsm.Change) bool {
+	return c.Kind == fsm.ChangeFreeSlot || c.Kind == fsm.ChangeFreeMemory || c.Kind == fsm.ChangeFreeResource
 }
 
 // comesNext claims until the job is handed out, which must be after exactly so many others.
@@ -118,9 +157,14 @@ func TestWhyIsTrue(t *testing.T) {
 	asked, left := 0, 0
 	eachSeed(t, func(seed uint64) error {
 		h, m := newCoordinated(seed), fsm.New()
+		if h.theme == ofRoom { // coordinators would hold most jobs back
+			h.names = h.names[:1]
+		}
 		for range 20 + h.below(*batches) {
 			b := h.batch()
-			h.observe(b, m.Apply(h.index, b))
+			if h.observe(b, m.Apply(h.index, b)); slices.ContainsFunc(m.Passed(100), func(p fsm.PassedJob) bool { return p.Holder != "" }) {
+				break // holds are rare and short
+			}
 		}
 		s, err := stillAfter(h.history, m)
 		if err == nil && h.one(3) {
@@ -158,12 +202,12 @@ func TestWhyIsTrue(t *testing.T) {
 	})
 	t.Logf("%d answers, %d left out since a claim of a gone worker lives in the coordinator; states %v, constraints %v, changes %v", asked, left, states,
 		constraints, changes)
-	for kind := fsm.BoundScheduled; kind <= fsm.BoundNoHandler; kind++ {
+	for kind := fsm.BoundScheduled; kind <= fsm.BoundHold; kind++ {
 		if constraints[kind] == 0 && *histories >= 300 {
 			t.Errorf("no answer with the constraint %d", kind)
 		}
 	}
-	for kind := fsm.ChangeWait; kind <= fsm.ChangeAddHandler; kind++ {
+	for kind := fsm.ChangeWait; kind <= fsm.ChangeHoldEnds; kind++ {
 		if changes[kind] == 0 && *histories >= 300 {
 			t.Errorf("no answer with the change %d", kind)
 		}
@@ -183,6 +227,9 @@ func answerIsTrue(s *still, a *fsm.WhyAnswer) error {
 			return fmt.Errorf("line %+v: %w", line, err)
 		}
 	}
+	if a.Estimated || s.expiresMeanwhile(a) {
+		return nil
+	}
 	session, lane, ahead, err := world.make(a)
 	if err != nil {
 		return err
@@ -191,6 +238,13 @@ func answerIsTrue(s *still, a *fsm.WhyAnswer) error {
 		return err
 	}
 	return lastChangeIsNeeded(s, a)
+}
+
+// expiresMeanwhile: a job reaches its deadline while the answer waits.
+func (s *still) expiresMeanwhile(a *fsm.WhyAnswer) bool {
+	return slices.ContainsFunc(s.all(), func(j *logv1.Job) bool {
+		return slices.ContainsFunc(a.Start, func(c fsm.Change) bool { return j.GetStartByMs() != 0 && j.GetStartByMs() <= c.UntilMs })
+	})
 }
 
 // lineIsTrue: a new worker without limits, that takes from this line alone, gets as many jobs as are said to be ahead, then this one.
@@ -216,12 +270,8 @@ func lastChangeIsNeeded(s *still, a *fsm.WhyAnswer) error {
 		if c.Kind == fsm.ChangeAddLane || c.Kind == fsm.ChangeAddHandler || c.Kind == fsm.ChangeClaimsAhead {
 			continue
 		}
-		if c.Kind == fsm.ChangeFreeSlot || c.Kind == fsm.ChangeFreeMemory {
-			if slices.ContainsFunc(a.Start, func(o fsm.Change) bool {
-				return o.Kind != c.Kind && (o.Kind == fsm.ChangeFreeSlot || o.Kind == fsm.ChangeFreeMemory)
-			}) {
-				continue // one claim that ends can free both
-			}
+		if frees(c) && slices.ContainsFunc(a.Start, func(o fsm.Change) bool { return o != c && frees(o) }) {
+			continue // one claim that ends can free both
 		}
 		world, err := s.again()
 		if err != nil {
@@ -257,7 +307,7 @@ func sameAnswer(a, b *fsm.WhyAnswer) bool {
 
 // flat replaces pointers by what they point to.
 func flat(a *fsm.WhyAnswer) []any {
-	out := []any{a.Index, a.ClockMs, a.Lines, a.Start, a.Steps.String()}
+	out := []any{a.Index, a.ClockMs, a.Lines, a.Start, a.Steps.String(), a.Estimated}
 	name := func(l *fsm.LaneName) any {
 		if l == nil {
 			return nil
