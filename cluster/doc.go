@@ -21,7 +21,7 @@
 //
 // # Where to look
 //
-// The way of a call: pack.go, proposer.go, machine.go. Claims that wait: parking.go, waking.go. Schedules: fire.go. A new
+// The way of a call: pack.go, proposer.go, machine.go. Claims that wait: parking.go, waking.go, contenders.go. Schedules: fire.go. A new
 // cluster from fresh nodes: form.go. Members, and who of them votes: members.go, voters.go. What only a leader does: duties.go.
 // Connections between nodes: internal/transport.
 //

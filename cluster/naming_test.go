@@ -9,6 +9,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/fairlane-scheduler/fairlane/cluster/raftstore"
+	"github.com/fairlane-scheduler/fairlane/fsm"
 )
 
 // TestClusterIsNamed: a new cluster gets one id, and the name of its leader; both are the same on every node and after a restart. A node that is
@@ -35,6 +36,9 @@ func TestClusterIsNamed(t *testing.T) {
 	if s := w.nodes[1].Status(); s.ClusterID != id || s.ClusterName != "prod" {
 		t.Fatalf("%+v", s)
 	}
+	if got := reserveOf(w.nodes[1]); got != 5 {
+		t.Errorf("a new cluster reserves %d%%", got)
+	}
 	last := w.nodes[2]
 	w.close(last)
 	other := w.config(last.config.DataDir)
@@ -51,6 +55,11 @@ func TestClusterIsNamed(t *testing.T) {
 	}
 	w.nodes[2] = w.reopen(last)
 	w.until("the node knows its cluster again", func() bool { again, _ := w.nodes[2].Cluster(); return again == id })
+}
+
+func reserveOf(n *Node) (percent int32) {
+	n.View(func(m *fsm.Machine) { percent = m.Settings().GetReservePercent() })
+	return percent
 }
 
 func listOf(t *testing.T, dir string) string {

@@ -37,6 +37,7 @@ type stage struct {
 	backlog int  // of jobs that wait, about
 	refuses bool // raft refuses a batch now and then
 	memory  bool // some lanes have a limit of memory
+	shared  bool // with memory: workers have a budget and resources, and hold room soon
 	kinds   bool // jobs are of several kinds, and some workers handle only some of them
 	trace   []string
 
@@ -225,6 +226,7 @@ func (s *stage) play(steps int) error {
 	s.refuses, s.memory, s.kinds = s.one(4), s.one(3), s.one(2)
 	s.queues, s.users = []string{"p", "q", "r"}[:1+s.rng.IntN(3)], []string{"ana", "bo"}[:1+s.rng.IntN(2)]
 	s.backlog = drawn(s, 3, 6, 12)
+	s.shared = s.memory && !s.one(3)
 	total := 0
 	for i := range stageDraws {
 		w := 0
@@ -234,7 +236,8 @@ func (s *stage) play(steps int) error {
 		s.weights, total = append(s.weights, w), total+w
 	}
 	s.submit(&logv1.Command{Op: &logv1.Command_SetSettings{SetSettings: &logv1.SetSettings{Settings: &logv1.Settings{
-		MultiUser: proto.Bool(!s.one(4)), Limits: &logv1.Limits{LeaseMs: proto.Int64(3_000), HeartbeatMs: proto.Int64(1_000)}}}}})
+		MultiUser: proto.Bool(!s.one(4)), Limits: &logv1.Limits{LeaseMs: proto.Int64(3_000), HeartbeatMs: proto.Int64(1_000)},
+		HoldAfterMs: proto.Int64(drawn[int64](s, 1, 500)), WorkerBackoffMs: proto.Int64(1_000)}}}})
 	for range 1 + s.rng.IntN(3) {
 		s.register()
 	}
@@ -305,6 +308,12 @@ func (s *stage) register() {
 			lane.MemoryBytes = drawn[uint64](s, 1<<20, 3<<20, 8<<20)
 		}
 		r.Lanes = append(r.Lanes, lane)
+	}
+	if s.shared && !s.one(4) {
+		r.MemoryBytes, r.Resources = drawn[uint64](s, 4<<20, 7<<20), drawn(s, "", "gpu=2")
+		if r.Lanes[0].MemoryBytes > 0 && s.one(2) {
+			r.Lanes[0].ReservedBytes = 1 << 20
+		}
 	}
 	if s.one(4) {
 		r.User = s.user()
@@ -427,7 +436,7 @@ func (s *stage) job() *logv1.NewJob {
 		j.Kind = drawn(s, "k", "k", "l", "m")
 	}
 	if s.memory {
-		j.MemoryBytes = drawn[uint64](s, 0, 1<<20, 1<<20, 2<<20, 4<<20)
+		j.MemoryBytes = drawn[uint64](s, 0, 1<<20, 1<<20, 3<<19, 3<<20, 4<<20)
 	}
 	if s.one(3) {
 		j.DelayMs = drawn[int64](s, 1, 500, 500, 1_000)
@@ -437,6 +446,9 @@ func (s *stage) job() *logv1.NewJob {
 	}
 	if s.one(2) {
 		j.Limits = s.limits()
+	}
+	if s.shared && s.one(3) {
+		j.Limits = &logv1.Limits{Needs: proto.String(drawn(s, "gpu=1", "gpu=2")), StartWithinMs: proto.Int64(drawn[int64](s, 0, 2_000))}
 	}
 	return j
 }
@@ -464,7 +476,11 @@ func (s *stage) finishOne() {
 		return
 	}
 	f := &logv1.Finish{Session: uint64(w.Session), Fence: w.Fences[s.rng.IntN(len(w.Fences))], Outcome: &logv1.Finish_Success{Success: &logv1.Success{}}}
-	switch s.rng.IntN(8) {
+	outcome := s.rng.IntN(8)
+	if w.Name == "u" && !s.one(8) { // a broken worker, which is backed off
+		outcome = 0
+	}
+	switch outcome {
 	case 0, 1:
 		f.Outcome = &logv1.Finish_Failure{Failure: &logv1.Failure{Error: "e", Discard: s.one(5)}}
 	case 2:

@@ -570,7 +570,7 @@ func (r *restless) noneLeft() bool {
 	left := 0
 	r.n.View(func(m *fsm.Machine) {
 		for _, p := range l.byAge {
-			if finds(m.Peek(p.lane().Session, p.lane().Lane)) {
+			if finds(p.lane(), m.Peek(p.lane().Session, p.lane().Lane)) {
 				left++
 			}
 		}

@@ -2,6 +2,7 @@ package explain
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -106,5 +107,29 @@ func TestShortageAlert(t *testing.T) {
 	list := Alerts(&Situation{LeaderID: "a", Nodes: []*v1.NodeReport{{Member: &v1.Member{NodeId: "a"}, Status: &v1.StatusResponse{Disk: disk}}}})
 	if len(list) != 1 || list[0].GetLevel() != v1.AlertLevel_ALERT_LEVEL_BAD || list[0].GetNodeId() != "a" || !strings.Contains(list[0].GetDetail(), disk.GetShortage()) {
 		t.Errorf("alerts: %v", list)
+	}
+}
+
+func TestIsolationAlerts(t *testing.T) {
+	passed := func(id uint64, queue string, ms int64, holder string) fsm.PassedJob {
+		return fsm.PassedJob{Job: &logv1.Job{Id: id, Queue: queue}, PassedMs: ms, Holder: holder}
+	}
+	var got []string
+	for _, a := range Alerts(&Situation{LeaderID: "a", ClockMs: noon,
+		BackedOff: []fsm.WorkerView{{Name: "bad", Backoffs: []fsm.BackoffView{{Queue: "q", Kind: "k", AllUsers: true, Failures: 5}}}},
+		Passed:    []fsm.PassedJob{passed(1, "q", 61_000, ""), passed(2, "q", 90_000, "w"), passed(3, "r", 59_000, "")},
+		Limits: []fsm.LimitUsage{{Limit: "max_jobs", Used: 90, Most: 100, Reserve: 5}, {Limit: "max_users", Used: 94, Most: 100},
+			{Limit: "max_queues", Used: 100, Most: 100}},
+	}) {
+		got = append(got, fmt.Sprintf("%s %s worker=%s job=%d count=%d", a.GetLevel(), a.GetKind(), a.GetWorker(), a.GetJob(), a.GetCount()))
+	}
+	slices.Sort(got)
+	if want := []string{
+		"ALERT_LEVEL_BAD state_full worker= job=0 count=100",
+		"ALERT_LEVEL_LOOK job_passed worker=w job=2 count=2",
+		"ALERT_LEVEL_LOOK state_full worker= job=0 count=90",
+		"ALERT_LEVEL_LOOK worker_backoff worker=bad job=0 count=5",
+	}; !slices.Equal(got, want) {
+		t.Errorf("got %q", got)
 	}
 }

@@ -42,6 +42,10 @@ var everyConstraint = []fsm.Constraint{
 	{Kind: fsm.BoundBehind, Queue: "manual", Value: 492},
 	{Kind: fsm.BoundCoordinator, Coordinator: "db", Busy: 7, Head: 9, Value: 2},
 	{Kind: fsm.BoundNoHandler, Queue: "manual", User: "ana", JobKind: "resize"},
+	{Kind: fsm.BoundWorkerResource, Lane: oneLane, Resource: "gpu", Value: 2, Most: 1, Idle: 4},
+	{Kind: fsm.BoundHeldForOther, Lane: oneLane, Head: 9},
+	{Kind: fsm.BoundWorkerBackoff, Lane: oneLane, JobKind: "resize", Value: 3, UntilMs: noon + 8_000},
+	{Kind: fsm.BoundHold, Lane: oneLane},
 }
 
 // everyChange has one of each kind.
@@ -57,6 +61,8 @@ var everyChange = []fsm.Change{
 	{Kind: fsm.ChangeClaimsAhead, Value: 492},
 	{Kind: fsm.ChangeCoordinator, Coordinator: "db", Value: 3},
 	{Kind: fsm.ChangeAddHandler, Queue: "manual", User: "ana", JobKind: "resize"},
+	{Kind: fsm.ChangeFreeResource, Resource: "gpu", Value: 1},
+	{Kind: fsm.ChangeHoldEnds, Value: 9},
 }
 
 // everyStep has one of each kind, in the order of their numbers.
@@ -128,7 +134,7 @@ func whyCases() (names []string, answers []*fsm.WhyAnswer) {
 		a.Start = everyChange[6:7]
 	})
 	add("two full lanes, one excluded worker", pendingJob(), func(a *fsm.WhyAnswer) {
-		a.Constraints, a.Lane = []fsm.Constraint{everyConstraint[6], everyConstraint[8], everyConstraint[6]}, oneLane
+		a.Constraints, a.Lane = []fsm.Constraint{everyConstraint[6], everyConstraint[8], tooSmall[0]}, oneLane
 		a.Start = everyChange[6:7]
 	})
 	add("one behind one", pendingJob(), func(a *fsm.WhyAnswer) {
@@ -146,6 +152,24 @@ func whyCases() (names []string, answers []*fsm.WhyAnswer) {
 	add("one goes before in its coordinator", pendingJob(), func(a *fsm.WhyAnswer) {
 		a.Constraints, a.Lane = []fsm.Constraint{{Kind: fsm.BoundCoordinator, Coordinator: "db", Head: 9, Value: 1}}, oneLane
 		a.Start = []fsm.Change{{Kind: fsm.ChangeCoordinator, Coordinator: "db", Value: 1}}
+	})
+	gpu := pendingJob()
+	gpu.MemoryBytes, gpu.Rounding, gpu.StartByMs = 20<<30, logv1.Rounding_ROUNDING_EXACT, noon+30_000
+	gpu.Limits = &logv1.Limits{Needs: proto.String("gpu=2")}
+	add("no worker has its resource", gpu, func(a *fsm.WhyAnswer) {
+		a.Constraints, a.Start = []fsm.Constraint{{Kind: fsm.BoundWorkerResource, Lane: oneLane, Resource: "gpu", Value: 2}}, everyChange[5:6]
+	})
+	add("a worker holds room for it", gpu, func(a *fsm.WhyAnswer) {
+		a.Constraints, a.Start, a.Lane = []fsm.Constraint{everyConstraint[16], everyConstraint[13]}, everyChange[11:12], oneLane
+	})
+	add("room is held for another", pendingJob(), func(a *fsm.WhyAnswer) {
+		a.Constraints, a.Start, a.Lane, a.Estimated = everyConstraint[14:15], everyChange[12:13], oneLane, true
+	})
+	add("its only free worker is backed off", pendingJob(), func(a *fsm.WhyAnswer) {
+		a.Constraints, a.Start, a.Lane = []fsm.Constraint{everyConstraint[15], everyConstraint[6]}, everyChange[6:7], oneLane
+	})
+	add("expired", in(logv1.State_STATE_TIMED_OUT, func(j *logv1.Job) { j.Attempt, j.Worker = 0, "" }), func(a *fsm.WhyAnswer) {
+		a.Steps = &logv1.Steps{Steps: []*logv1.Step{{Kind: logv1.StepKind_STEP_KIND_EXPIRED}}}
 	})
 	add("the next", pendingJob(), func(a *fsm.WhyAnswer) { a.Lane = oneLane })
 	add("nothing known of lanes", pendingJob(), nil)
