@@ -160,7 +160,7 @@ func (h *history) quotaSettings() *logv1.Command {
 	return settingsCommand(&logv1.Settings{
 		MaxJobsPerUser: proto.Int64(pick[int64](&h.dice, 0, 0, 15)), MaxBytesPerUser: proto.Int64(pick[int64](&h.dice, 0, 0, 8_000)),
 		ReservePercent: proto.Int32(pick[int32](&h.dice, 0, 30, 50)), MaxQueues: proto.Int64(pick[int64](&h.dice, 6, 20)),
-		MaxIdempotencyKeys: proto.Int64(pick[int64](&h.dice, 10, 30, 100)), MaxStateBytes: proto.Int64(pick[int64](&h.dice, 60_000, 1<<30, 1<<30)),
+		MaxIdempotencyKeys: proto.Int64(pick[int64](&h.dice, 10, 30, 100)),
 	})
 }
 
