@@ -227,7 +227,7 @@ func (m *Machine) freed(session uint64, lane uint32) {
 func (m *Machine) reoffer(session uint64) {
 	list := m.batch.out.Reoffer
 	if m.batch.handsOut && (len(list) == 0 || list[len(list)-1] != SessionID(session)) {
-		m.batch.out.Reoffer = append(list, SessionID(session))
+		m.batch.out.Reoffer = append(m.batch.out.Reoffer, SessionID(session))
 	}
 }
 

@@ -29,7 +29,7 @@ func (h *history) addTheme(seed uint64) {
 	more := map[theme][]func(*history) *logv1.Command{
 		ofRoom:     {(*history).work, (*history).work, (*history).fill, (*history).enqueue},
 		ofFailures: {(*history).work, (*history).work, (*history).fill, (*history).enqueue},
-		ofQuotas:   {(*history).setUser, (*history).quotaSettings, (*history).quotaKey, (*history).enqueue, (*history).enqueue,
+		ofQuotas: {(*history).setUser, (*history).quotaSettings, (*history).quotaKey, (*history).enqueue, (*history).enqueue,
 			(*history).putSchedule, (*history).fire, (*history).backfillSchedule},
 	}
 	h.theme = theme(seed % 4)

@@ -158,10 +158,10 @@ func (f *fields) page(limit int32, things string) {
 	f.between("limit", int64(limit), 0, maxPage, things+" (0 means "+strconv.Itoa(usualPage)+")")
 }
 
-// optional is between for a field that may be unset.
-func (f *fields) optional(field string, value *int64, least, most int64, unit string) {
+// optional checks that a field is unset, or from 0 to most.
+func (f *fields) optional(field string, value *int64, most int64, unit string) {
 	if value != nil {
-		f.between(field, *value, least, most, unit)
+		f.between(field, *value, 0, most, unit)
 	}
 }
 

@@ -166,7 +166,7 @@ func (s *server) endOfFormer(after time.Duration) int64 {
 func checkRotateKey(r *v1.RotateKeyRequest) error {
 	var f fields
 	f.keyName("name", r.GetName())
-	f.optional("former_ms", r.FormerMs, 0, fsm.MaxDurationMs, "ms (0 revokes the previous secrets immediately)")
+	f.optional("former_ms", r.FormerMs, fsm.MaxDurationMs, "ms (0 revokes the previous secrets immediately)")
 	f.secretHash(r.GetSecretSha256())
 	return f.result()
 }

@@ -18,8 +18,8 @@ func checkSetUser(r *v1.SetUserRequest) error {
 	f.check(r.GetClear() || proto.Size(r.GetSettings()) > 0, "settings", "missing", "specify max_jobs or max_bytes, or set clear")
 	if s := r.GetSettings(); s != nil {
 		f.check(len(s.ProtoReflect().GetUnknown()) == 0, "settings", "using a field that this node does not support", "omit the field, or upgrade the cluster")
-		f.optional("settings.max_jobs", s.MaxJobs, 0, math.MaxInt64, "jobs (0 means no limit)")
-		f.optional("settings.max_bytes", s.MaxBytes, 0, math.MaxInt64, "bytes (0 means no limit)")
+		f.optional("settings.max_jobs", s.MaxJobs, math.MaxInt64, "jobs (0 means no limit)")
+		f.optional("settings.max_bytes", s.MaxBytes, math.MaxInt64, "bytes (0 means no limit)")
 	}
 	return f.result()
 }

@@ -175,7 +175,7 @@ func checkFinish(r *v1.FinishRequest) error {
 	case *v1.FinishRequest_Failure:
 		// NUL bytes may stand here: the words are whatever a program wrote before it died.
 		f.bytes("failure.error", len(outcome.Failure.GetError()), fsm.MaxErrorBytes)
-		f.optional("failure.retry_after_ms", outcome.Failure.RetryAfterMs, 0, fsm.MaxDurationMs, "ms")
+		f.optional("failure.retry_after_ms", outcome.Failure.RetryAfterMs, fsm.MaxDurationMs, "ms")
 	case *v1.FinishRequest_Snooze:
 		f.between("snooze.delay_ms", outcome.Snooze.GetDelayMs(), 0, fsm.MaxDurationMs, "ms")
 	}

@@ -120,7 +120,7 @@ func checkBoard(b *Board) error {
 	}
 	for size := range b.star {
 		standing -= len(b.star[size].items)
-		if err := checkHeap(fmt.Sprintf("* size %d", size), &b.star[size].heap, func(p *part) int32 { return p.starAt }); err != nil {
+		if err := checkHeap(fmt.Sprintf("* size %d", size), &b.star[size].partHeap, func(p *part) int32 { return p.starAt }); err != nil {
 			return err
 		}
 	}

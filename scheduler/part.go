@@ -50,10 +50,12 @@ type part struct {
 
 // starLine is the parts of one shape as the line "*" serves them.
 type starLine struct {
-	heap[*part, byStarTop]
+	partHeap
 	uses  Shape
 	parts int // that refer to it, also those that are not in the heap
 }
+
+type partHeap = heap[*part, byStarTop]
 
 // userHeap is the groups of a part in the order in which a line serves their users.
 type userHeap = heap[waitingGroup, byTurn]
