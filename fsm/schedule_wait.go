@@ -66,8 +66,13 @@ func (s *scheduleStep) wait(t tick, period int64) {
 }
 
 // roomToWait in the state. What is caught up leaves the last eighth to others: it may be a thousand ticks of each schedule.
+// A reserve does that instead, and only for large holders, so that they cannot make others skip runs.
 func (s *scheduleStep) roomToWait(t tick) *logv1.Refusal {
 	size := int64(waitingTickBytes)
+	if s.m.settings.GetReservePercent() > 0 {
+		owner := party{user: s.rec.def.GetTemplate().GetUser(), hasUser: true, key: s.m.limitedKey(s.rec.by)}
+		return firstOf(s.m.roomFor(int(size)), s.m.checkReserves(owner, &holding{heldOtherBytes: size}))
+	}
 	if t.cause == logv1.FireCause_FIRE_CAUSE_CATCH_UP {
 		size = max(size, s.m.settings.GetMaxStateBytes()/8)
 	}
