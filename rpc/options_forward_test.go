@@ -5,21 +5,35 @@ import (
 	"testing"
 	"time"
 
+	"github.com/fairlane-scheduler/fairlane/cluster"
+	"github.com/fairlane-scheduler/fairlane/fsm"
 	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
+// knowingOldLeader returns a node whose state says that "leader" runs format version 7. It is
+// stopped, because a running node soon deletes the record of a node that is not a member.
+func knowingOldLeader(t *testing.T) *cluster.Node {
+	for {
+		node, kept := startNode(t), false
+		old := &logv1.SetNode{Id: "leader", Rules: 7, RaftAddress: testenv.RefusingAddress(), ApiAddress: testenv.RefusingAddress()}
+		if _, err := node.Propose(t.Context(), &logv1.Command{Op: &logv1.Command_SetNode{SetNode: old}}); err != nil {
+			t.Fatal(err)
+		}
+		node.stop()
+		if node.View(func(m *fsm.Machine) { kept = len(m.Nodes()) == 2 }); kept {
+			return node.Node
+		}
+	}
+}
+
 func TestNewFieldsAreNotForwardedToAnOldLeader(t *testing.T) {
 	t.Parallel()
 	node := startNode(t)
-	old := &logv1.SetNode{Id: "leader", Rules: 7, RaftAddress: testenv.RefusingAddress(), ApiAddress: testenv.RefusingAddress()}
-	if _, err := node.Propose(t.Context(), &logv1.Command{Op: &logv1.Command_SetNode{SetNode: old}}); err != nil {
-		t.Fatal(err)
-	}
 	lead, s, jobs := forwarding(t, time.Minute)
-	s.node = node.Node
+	s.node = knowingOldLeader(t)
 	lead.follow(strings.TrimPrefix(node.url, "http://"))
 	job := &v1.NewJob{Kind: "k", Options: &v1.JobOptions{Needs: map[string]uint32{"gpu": 1}}}
 	_, err := jobs.Enqueue(t.Context(), &v1.EnqueueRequest{Job: job})
