@@ -160,6 +160,16 @@ for (const singleCalls of [false, true]) {
   });
 }
 
+// Terminating the thread while it closes its sockets can abort the whole process.
+test("the connection thread ends itself", async (t) => {
+  let code: number | undefined;
+  process.once("worker", (thread) => thread.once("exit", (status) => (code = status)));
+  const { end } = work(t, "exits:4", (worker) => worker.handle("k", () => 1), { singleCalls: true });
+  await (await client.enqueue("k", null, { queue: "exits" })).wait();
+  await end();
+  assert.equal(code, 0);
+});
+
 test("output arrives while the job runs; a new attempt is told; letters stay whole", async (t) => {
   const go = signal(),
     paged = signal();

@@ -284,6 +284,7 @@ export class Worker {
       name: "fairlane",
     }));
     const timer = this.countTurns(config.turns);
+    const exited = new Promise((resolve) => thread.once("exit", resolve));
     try {
       await new Promise<void>((resolve, reject) => {
         thread.on("message", (m: ToMain) => {
@@ -298,7 +299,7 @@ export class Worker {
       clearInterval(timer);
       for (const one of this.running.values()) one.stop("LOST_CLAIM");
       await this.rooms.close();
-      await thread.terminate();
+      await exited;
     }
   }
 

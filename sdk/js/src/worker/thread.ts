@@ -86,6 +86,6 @@ run()
   )
   .finally(() => {
     clearInterval(timer);
-    void link.close();
-    port.close();
+    // The thread ends itself: Node.js can abort the process if a thread is terminated while it closes a socket.
+    void link.close().finally(() => process.exit());
   });
