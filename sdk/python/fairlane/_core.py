@@ -28,6 +28,8 @@ from ._errors import (
     UnknownOutcome,
     did_nothing,
     is_final,
+    is_proxy_limit,
+    proxy_limit,
     refusal,
     wire_error,
 )
@@ -193,7 +195,7 @@ class Core:
                 self._idle[address].append(connection)
             else:
                 wire.close()
-        check_node(address, connection, answer)
+        check_node(address, connection, answer, len(body))
         self.reached = True
         if connection.status != 200:
             refused = refusal(connection.status, answer)
@@ -265,7 +267,7 @@ class Core:
             except Refused as refused:
                 error, last, hopeless = refused.error, refused.error, 0
                 if is_final(refused):
-                    if error.reason in ("TOO_OLD", "SESSION_ENDED", "SESSION_REPLACED", "INTERNAL"):
+                    if error.reason in ("TOO_OLD", "SESSION_ENDED", "SESSION_REPLACED", "INTERNAL") or is_proxy_limit(error):
                         outcome = call.over(error)  # it does not say what an earlier attempt did
                         if outcome is not error:
                             raise outcome from error
@@ -430,8 +432,10 @@ async def connection_send(connection: Connection, request: bytes, body: bytes) -
     await connection.read_head()
 
 
-def check_node(address: Address, connection: Connection, answer: bytes) -> None:
+def check_node(address: Address, connection: Connection, answer: bytes, request_bytes: int) -> None:
     """Refuse an answer that no node gave."""
+    if connection.status == 413 and not refusal(413, answer).error.reason:
+        raise Refused(proxy_limit(str(address), request_bytes), 413)
     if connection.status == 400 and b"HTTP request to an HTTPS server" in answer[:80]:
         raise Broken(
             f"{address} requires TLS, but the client does not use it: set FAIRLANE_TLS_CA to the cluster's ca.pem, or pass "
@@ -516,7 +520,7 @@ class Follower:
         await connection_send(connection, request, body)
         if connection.status != 200 or "connect" not in connection.headers.get("content-type", ""):
             answer = await connection.body()
-            check_node(address, connection, answer)
+            check_node(address, connection, answer, len(body))
             raise refusal(connection.status, answer)
         self._core.reached = True
 

@@ -138,6 +138,23 @@ def refusal(status: int, body: bytes) -> Refused:
     return Refused(wire_error(content), status)
 
 
+def proxy_limit(address: str, request_bytes: int) -> FairlaneError:
+    """Give the error for HTTP status 413 from a proxy. Resending the request cannot help."""
+    return FairlaneError(
+        "TOO_LARGE",
+        f"a proxy in front of {address} rejected a request of {request_bytes} bytes with HTTP status 413: the proxy's limit on request "
+        "bodies is lower than Fairlane's. Raise it to 4 MiB (in nginx: client_max_body_size 4m), or keep large values out of "
+        "requests with Client(store=...)",
+        code="FL1502",
+        metadata={"by": "proxy", "value": str(request_bytes)},
+    )
+
+
+def is_proxy_limit(error: FairlaneError) -> bool:
+    """Report whether a proxy, not the cluster, rejected the request as too large."""
+    return error.reason == "TOO_LARGE" and error.metadata.get("by") == "proxy"
+
+
 def wire_error(content: dict[str, Any]) -> FairlaneError:
     """Read the JSON of an error. An error that no node wrote has no reason."""
     reason, metadata, retry_after = "", {}, None
