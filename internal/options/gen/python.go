@@ -19,6 +19,9 @@ from collections.abc import Mapping
 from datetime import datetime, timedelta
 from typing import Literal, NamedTuple, TypedDict
 
+Duration = timedelta | float
+"""A timedelta, or a number of seconds."""
+
 
 class Option(NamedTuple):
     """How an option is sent: in which nested message ("" for none), under which name, and as what."""
@@ -56,7 +59,7 @@ func pythonType(f *file, head, doc string, list []options.Option) {
 	f.line("\n\nclass %s, total=False):\n    \"\"\"%s\"\"\"\n", head, doc)
 	for _, o := range list {
 		kind, doc := map[options.Unit]string{
-			options.Count: "int", options.Duration: "timedelta", options.Time: "datetime", options.Size: "int", options.Bool: "bool",
+			options.Count: "int", options.Duration: "Duration", options.Time: "datetime", options.Size: "int", options.Bool: "bool",
 			options.Text: "str", options.Name: "str", options.Labels: "Mapping[str, str]", options.Amounts: "Mapping[str, int]",
 		}[o.Unit], apiDoc(o)
 		switch {

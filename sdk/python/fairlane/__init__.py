@@ -5,8 +5,9 @@ idempotent.
 """
 
 from ._aio import AsyncClient, AsyncJob
-from ._client import Client, Job, NewJob
+from ._client import Client, Job
 from ._codec import Codec
+from ._enqueue import NewJob
 from ._errors import (
     FairlaneError,
     InvalidArgument,
@@ -19,8 +20,10 @@ from ._errors import (
     UnknownOutcome,
 )
 from ._messages import Chunk, CoordinatorInfo, Counts, Event, JobInfo, Progress, QueueInfo, ScheduleInfo, Tick, Why
-from ._options_gen import Options, QueueSettings, ScheduleOptions
+from ._middleware import Middleware, OutgoingJob
+from ._options_gen import Duration, Options, QueueSettings, ScheduleOptions
 from ._run import Cancelled, ClaimLost, Discard, Draining, GiveBack, JobFilter, RetryAfter, Run, Snooze, Stopped, WorkerEvent, current_run
+from ._store import DirectoryStore, Store
 from ._task import Task, task
 from ._worker import Worker
 
@@ -36,8 +39,10 @@ __all__ = [
     "Codec",
     "CoordinatorInfo",
     "Counts",
+    "DirectoryStore",
     "Discard",
     "Draining",
+    "Duration",
     "Event",
     "FairlaneError",
     "GiveBack",
@@ -49,9 +54,11 @@ __all__ = [
     "JobFilter",
     "JobInfo",
     "JobTimedOut",
+    "Middleware",
     "NewJob",
     "NoAnswer",
     "Options",
+    "OutgoingJob",
     "Progress",
     "QueueInfo",
     "QueueSettings",
@@ -62,6 +69,7 @@ __all__ = [
     "ScheduleOptions",
     "Snooze",
     "Stopped",
+    "Store",
     "Task",
     "Tick",
     "UnknownOutcome",

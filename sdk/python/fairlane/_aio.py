@@ -7,19 +7,22 @@ import math
 import os
 import ssl
 from collections.abc import AsyncGenerator, Iterable, Sequence
-from datetime import datetime, timedelta
+from datetime import datetime
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
-from ._client import TIMEOUT, NewJob, event_filters, job_id, seconds
+from ._client import TIMEOUT, event_filters, job_id, seconds
 from ._codec import Codec
 from ._config import settings
 from ._core import Core
+from ._enqueue import NewJob, enqueuing
 from ._errors import FairlaneError
 from ._http import LoopIO
 from ._messages import Chunk, CoordinatorInfo, Event, JobInfo, QueueInfo, ScheduleInfo, Tick, Why
+from ._middleware import Middleware
 from ._operations import EventReader, Operations, OutputReader, QueueReader
-from ._options_gen import Options, QueueSettings, ScheduleOptions
+from ._options_gen import Duration, Options, QueueSettings, ScheduleOptions
+from ._store import Store
 from ._task import JobFilter, Task, bulk_filter_message, checked, filter_message, read_result
 
 if TYPE_CHECKING:
@@ -44,7 +47,7 @@ class AsyncJob(Generic[R]):
     def __repr__(self) -> str:
         return f"<fairlane job {self.id}>"
 
-    async def wait(self, timeout: timedelta | None = None) -> R:
+    async def wait(self, timeout: Duration | None = None) -> R:
         """Wait for the job to finish and return its result.
 
         Raises JobFailed, JobTimedOut or JobCancelled if the job does not succeed. Raises NoAnswer, a TimeoutError, if
@@ -94,10 +97,12 @@ class AsyncClient:
         *endpoints: str,
         tls: ssl.SSLContext | None = None,
         key: str | None = None,
-        timeout: timedelta | None = TIMEOUT,
+        timeout: Duration | None = TIMEOUT,
         codec: Codec | None = None,
+        store: Store | None = None,
+        middleware: Iterable[Middleware] = (),
     ) -> None:
-        self._config = settings(endpoints, tls, key, codec)
+        self._config = settings(endpoints, tls, key, codec, store, middleware)
         limit = seconds(timeout)
         self._timeout = math.inf if limit is None else limit
         self._closed = False
@@ -113,7 +118,7 @@ class AsyncClient:
             # Sockets belong to one loop, and to the process that opened them.
             if self._live and self._live.core.pid != os.getpid():
                 _parents.append(self._live)
-            self._live, self._loop = Operations(Core(self._config, LoopIO()), self._timeout, self._config.codec), loop
+            self._live, self._loop = Operations(Core(self._config, LoopIO()), self._timeout, self._config.payloads), loop
         return self._live
 
     async def __aenter__(self) -> AsyncClient:
@@ -141,16 +146,20 @@ class AsyncClient:
 
     async def enqueue(self, task: Task[A, R], args: A, **options: Unpack[Options]) -> AsyncJob[R]:
         """Enqueue a job. When this returns, the job is stored on disk on a majority of nodes."""
-        id, deduplicated = await self._operations.enqueue(checked(task).message(args, options))
-        return AsyncJob(self, id, task.types[1], deduplicated)
+        job = NewJob.of(task, args, **options)
+        with enqueuing(self._config.middleware, [job]) as batch:
+            id, deduplicated = await self._operations.enqueue(batch.messages[0])
+            batch.outcomes = [(id, deduplicated)]
+        return AsyncJob(self, id, job.task.types[1], deduplicated)
 
     async def enqueue_many(self, jobs: Iterable[NewJob[Any]], *, all_or_nothing: bool = False) -> list[AsyncJob[Any] | FairlaneError]:
         """Enqueue jobs in batches. Return one entry per job, in order: its handle, or the error that rejected it."""
         listed = list(jobs)
-        outcomes = await self._operations.enqueue_many([dict(one.message) for one in listed], all_or_nothing)
+        with enqueuing(self._config.middleware, listed) as batch:
+            batch.outcomes = await self._operations.enqueue_many(batch.messages, all_or_nothing)
         return [
             outcome if isinstance(outcome, FairlaneError) else AsyncJob(self, outcome[0], one.task.types[1], outcome[1])
-            for one, outcome in zip(listed, outcomes, strict=True)
+            for one, outcome in zip(listed, batch.outcomes, strict=True)
         ]
 
     def job(self, id: int, task: Task[Any, R] | None = None) -> AsyncJob[R]:

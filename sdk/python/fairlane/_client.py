@@ -5,8 +5,7 @@ from __future__ import annotations
 import math
 import os
 import ssl
-from collections.abc import Generator, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Generator, Iterable, Sequence
 from datetime import datetime, timedelta
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
@@ -14,11 +13,15 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 from ._codec import Codec
 from ._config import settings
 from ._core import Core, forget
+from ._enqueue import NewJob, enqueuing
 from ._errors import FairlaneError, InvalidArgument
 from ._http import BlockingIO, run
 from ._messages import Chunk, CoordinatorInfo, Event, JobInfo, QueueInfo, ScheduleInfo, Tick, Why
+from ._middleware import Middleware
 from ._operations import EventReader, Operations, OutputReader, QueueReader
-from ._options_gen import Options, QueueSettings, ScheduleOptions
+from ._options import duration
+from ._options_gen import Duration, Options, QueueSettings, ScheduleOptions
+from ._store import Store
 from ._task import JobFilter, Task, bulk_filter_message, checked, filter_message, read_result
 
 if TYPE_CHECKING:
@@ -30,19 +33,6 @@ R = TypeVar("R")
 TIMEOUT = timedelta(seconds=30)
 
 
-@dataclass(frozen=True)
-class NewJob(Generic[R]):
-    """A job for ``enqueue_many``: ``NewJob.of(resize, Resize(url), user="ana")``."""
-
-    task: Task[Any, R]
-    message: Mapping[str, Any]
-
-    @staticmethod
-    def of(task: Task[A, R], args: A, **options: Unpack[Options]) -> NewJob[R]:
-        """Build a job from the same arguments and options as ``enqueue``."""
-        return NewJob(task, checked(task).message(args, options))
-
-
 def job_id(job: object) -> int:
     """Check the number of a job."""
     if isinstance(job, str) and job.isdigit():
@@ -52,11 +42,9 @@ def job_id(job: object) -> int:
     return job
 
 
-def seconds(timeout: timedelta | None, name: str = "timeout") -> float | None:
+def seconds(timeout: Duration | None, name: str = "timeout") -> float | None:
     """Check a time that a caller gives."""
-    if timeout is not None and not isinstance(timeout, timedelta):
-        raise InvalidArgument(f"{name} is {timeout!r}; expected a timedelta, for example timedelta(seconds=60)")
-    return None if timeout is None else timeout.total_seconds()
+    return None if timeout is None else duration(timeout, name).total_seconds()
 
 
 def event_filters(job: int | None, queue: str, user: str, states: Sequence[str], schedule: str) -> dict[str, Any]:
@@ -83,7 +71,7 @@ class Job(Generic[R]):
     def __repr__(self) -> str:
         return f"<fairlane job {self.id}>"
 
-    def wait(self, timeout: timedelta | None = None) -> R:
+    def wait(self, timeout: Duration | None = None) -> R:
         """Wait for the job to finish and return its result.
 
         Raises JobFailed, JobTimedOut or JobCancelled if the job does not succeed. Raises NoAnswer, a TimeoutError, if
@@ -130,7 +118,9 @@ class Client:
 
     ``key`` is the API key. It defaults to FAIRLANE_API_KEY, or to the contents of the file named by
     FAIRLANE_API_KEY_FILE. ``tls`` defaults to the files named by FAIRLANE_TLS_CA and, for mTLS, FAIRLANE_TLS_CERT and
-    FAIRLANE_TLS_KEY. ``codec`` transforms arguments and results, for example to encrypt them.
+    FAIRLANE_TLS_KEY. ``codec`` transforms arguments and results, for example to encrypt them. ``store`` holds
+    those that are too large for the cluster. ``middleware`` wraps each enqueue, and the handlers of workers that use
+    this client.
 
     Requests are retried across failovers until they get a response or ``timeout`` passes (None means no limit). The
     cluster deduplicates these retries, so each request takes effect at most once.
@@ -141,17 +131,19 @@ class Client:
         *endpoints: str,
         tls: ssl.SSLContext | None = None,
         key: str | None = None,
-        timeout: timedelta | None = TIMEOUT,
+        timeout: Duration | None = TIMEOUT,
         codec: Codec | None = None,
+        store: Store | None = None,
+        middleware: Iterable[Middleware] = (),
     ) -> None:
-        self._config = settings(endpoints, tls, key, codec)
+        self._config = settings(endpoints, tls, key, codec, store, middleware)
         limit = seconds(timeout)
         self._timeout = math.inf if limit is None else limit
         self._closed = False
         self._live = self._fresh()
 
     def _fresh(self) -> Operations:
-        return Operations(Core(self._config, BlockingIO()), self._timeout, self._config.codec)
+        return Operations(Core(self._config, BlockingIO()), self._timeout, self._config.payloads)
 
     @property
     def _operations(self) -> Operations:
@@ -183,16 +175,20 @@ class Client:
 
     def enqueue(self, task: Task[A, R], args: A, **options: Unpack[Options]) -> Job[R]:
         """Enqueue a job. When this returns, the job is stored on disk on a majority of nodes."""
-        id, deduplicated = run(self._operations.enqueue(checked(task).message(args, options)))
-        return Job(self, id, task.types[1], deduplicated)
+        job = NewJob.of(task, args, **options)
+        with enqueuing(self._config.middleware, [job]) as batch:
+            id, deduplicated = run(self._operations.enqueue(batch.messages[0]))
+            batch.outcomes = [(id, deduplicated)]
+        return Job(self, id, job.task.types[1], deduplicated)
 
     def enqueue_many(self, jobs: Iterable[NewJob[Any]], *, all_or_nothing: bool = False) -> list[Job[Any] | FairlaneError]:
         """Enqueue jobs in batches. Return one entry per job, in order: its handle, or the error that rejected it."""
         listed = list(jobs)
-        outcomes = run(self._operations.enqueue_many([dict(one.message) for one in listed], all_or_nothing))
+        with enqueuing(self._config.middleware, listed) as batch:
+            batch.outcomes = run(self._operations.enqueue_many(batch.messages, all_or_nothing))
         return [
             outcome if isinstance(outcome, FairlaneError) else Job(self, outcome[0], one.task.types[1], outcome[1])
-            for one, outcome in zip(listed, outcomes, strict=True)
+            for one, outcome in zip(listed, batch.outcomes, strict=True)
         ]
 
     def job(self, id: int, task: Task[Any, R] | None = None) -> Job[R]:

@@ -13,6 +13,9 @@ from ._address import Address, parse_list
 from ._codec import Codec
 from ._errors import InvalidArgument
 from ._key import Key, take_from
+from ._middleware import Middleware, checked_middleware
+from ._payloads import Payloads
+from ._store import Store
 
 
 @dataclass(frozen=True)
@@ -24,6 +27,8 @@ class Config:
     key: Key
     name: str
     codec: Codec | None
+    payloads: Payloads
+    middleware: tuple[Middleware, ...]
 
 
 def process_name() -> str:
@@ -32,7 +37,14 @@ def process_name() -> str:
     return f"{socket.gethostname()}/{program}"[:100]
 
 
-def settings(endpoints: Iterable[str], tls: ssl.SSLContext | None, key: str | None, codec: Codec | None) -> Config:
+def settings(
+    endpoints: Iterable[str],
+    tls: ssl.SSLContext | None,
+    key: str | None,
+    codec: Codec | None,
+    store: Store | None = None,
+    middleware: Iterable[Middleware] = (),
+) -> Config:
     """Read the settings; nothing is connected yet."""
     tls = tls or _tls()
     texts = list(endpoints) or [os.environ.get("FAIRLANE_ENDPOINTS") or "127.0.0.1:7171"]
@@ -47,9 +59,7 @@ def settings(endpoints: Iterable[str], tls: ssl.SSLContext | None, key: str | No
         raise InvalidArgument("no endpoint given: specify at least one, for example 127.0.0.1:7171")
     shown = Key(key, in_address)
     shown.warn(addresses)
-    if codec is not None and not (callable(getattr(codec, "encode", None)) and callable(getattr(codec, "decode", None))):
-        raise InvalidArgument(f"codec is {codec!r}; expected an object whose encode(data) and decode(data) take and return bytes")
-    return Config(tuple(addresses), tls, shown, process_name(), codec)
+    return Config(tuple(addresses), tls, shown, process_name(), codec, Payloads(codec, store), checked_middleware(middleware))
 
 
 def _tls() -> ssl.SSLContext | None:

@@ -100,6 +100,8 @@ class JobInfo:
     """The bytes that a claim reserves if the cluster rounded ``memory`` up. 0 means that it reserves exactly ``memory``."""
     start_by: datetime | None = _json("startByMs", moment)
     """The deadline that ``start_within`` set. No attempt starts after it."""
+    trace: Mapping[str, str] = field(default_factory=dict, metadata={"json": "trace", "read": dict})
+    """The W3C trace context that the job was enqueued with: ``traceparent`` and ``tracestate``."""
 
     @property
     def final(self) -> bool:

@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
+import asyncio
 import base64
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
 from typing import Any, TypeVar
 
-from ._codec import Codec, decode_job, decode_result, encode_job
 from ._core import Call, Core, Follower, Message, from_bytes, logger
 from ._errors import FairlaneError, InvalidArgument, NoAnswer, body_error, job_error
-from ._http import clock
+from ._http import LoopIO, clock
 from ._messages import Chunk, CoordinatorInfo, Event, JobInfo, Progress, QueueInfo, ScheduleInfo, Tick, Why, enum_word, read
 from ._options import encode, millis
 from ._options_gen import QUEUE, QueueSettings
+from ._payloads import Payloads
 
 T = TypeVar("T")
 
@@ -29,18 +30,24 @@ _STUCK = {"CONSTRAINT_KIND_NO_LANE", "CONSTRAINT_KIND_NO_HANDLER", "CONSTRAINT_K
 class Operations:
     """Calls in the words of the API. ``timeout`` bounds each of them, in seconds."""
 
-    def __init__(self, core: Core, timeout: float, codec: Codec | None = None) -> None:
+    def __init__(self, core: Core, timeout: float, payloads: Payloads | None = None) -> None:
         self.core = core
         self.timeout = timeout
-        self.codec = codec
+        self.payloads = payloads or Payloads()
         self._next_hint = 0.0
 
     def _deadline(self) -> float:
         return clock() + self.timeout
 
+    async def _transformed(self, transform: Callable[[T], T], value: T) -> T:
+        """Apply a method of ``payloads``. A store blocks, so on an event loop it runs in a thread."""
+        if self.payloads.store is not None and isinstance(self.core.io, LoopIO):
+            return await asyncio.to_thread(transform, value)
+        return transform(value)
+
     async def enqueue(self, job: Message) -> tuple[int, bool]:
         """Add a job; give its number, and whether an idempotency key made it an older one."""
-        job = encode_job(self.codec, job)
+        job = await self._transformed(self.payloads.encode_job, job)
         answer = await self.core.numbered("JobService/Enqueue", {"job": job}, self._deadline(), keyed="idempotencyKey" in job)
         return _added(answer)
 
@@ -51,7 +58,7 @@ class Operations:
         out: list[tuple[int, bool] | FairlaneError] = []
         for start in range(0, len(jobs), MANY):
             try:
-                part = [encode_job(self.codec, job) for job in jobs[start : start + MANY]]
+                part = [await self._transformed(self.payloads.encode_job, job) for job in jobs[start : start + MANY]]
                 message = {"jobs": part, "allOrNothing": all_or_nothing}
                 keyed = all("idempotencyKey" in job for job in part)
                 answer = await self.core.numbered("JobService/EnqueueMany", message, self._deadline(), keyed=keyed)
@@ -65,10 +72,10 @@ class Operations:
     async def get(self, job: int) -> JobInfo:
         """Read a job."""
         message: Message = (await self.core.read("JobService/Get", {"id": str(job)}, self._deadline()))["job"]
-        if self.codec:
+        if self.payloads.active:
             try:
-                result = decode_result(self.codec, base64.b64decode(message.get("result", "")))
-                message = {**decode_job(self.codec, message), "result": from_bytes(result)}
+                result = await self._transformed(self.payloads.decode_result, base64.b64decode(message.get("result", "")))
+                message = {**await self._transformed(self.payloads.decode_job, message), "result": from_bytes(result)}
             except FairlaneError as error:
                 logger.warning("cannot decode job %d; returning it as stored: %s", job, error)
         return read(JobInfo, message)
@@ -116,7 +123,7 @@ class Operations:
         info = await self.wait(job, seconds)
         if error := job_error(info.state, job, info.error):
             raise error
-        return decode_result(self.codec, info.result)
+        return await self._transformed(self.payloads.decode_result, info.result)
 
     async def cancel(self, job: int) -> bool:
         """Cancel a job; False: it had ended before."""
@@ -195,7 +202,7 @@ class Operations:
 
     async def put_schedule(self, schedule: Message) -> str:
         """Make or change a schedule; give created, updated or unchanged."""
-        schedule = {**schedule, "job": encode_job(self.codec, schedule["job"])}
+        schedule = {**schedule, "job": self.payloads.encode_job(schedule["job"], may_store=False)}
         answer = await self.core.numbered("ScheduleService/PutSchedule", {"schedule": schedule}, self._deadline(), keyed=True)
         return enum_word(answer.get("change", ""))
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import difflib
 from collections.abc import Collection, Mapping
 from datetime import datetime, timedelta, timezone
@@ -23,6 +24,16 @@ def millis(what: datetime | timedelta) -> str:
     if isinstance(what, datetime):
         what = what - datetime(1970, 1, 1, tzinfo=timezone.utc)
     return str(what // timedelta(milliseconds=1))
+
+
+def duration(value: object, name: str) -> timedelta:
+    """Convert a timedelta or a number of seconds to a timedelta."""
+    if isinstance(value, timedelta):
+        return value
+    if isinstance(value, (int, float)) and not isinstance(value, bool):
+        with contextlib.suppress(OverflowError, ValueError):  # infinity or NaN
+            return timedelta(seconds=value)
+    raise InvalidArgument(f"{name} is {value!r}; expected a number of seconds or a timedelta, for example 60 or timedelta(minutes=1)")
 
 
 def current_names(values: Mapping[str, Any]) -> dict[str, Any]:
@@ -57,11 +68,10 @@ def encode_value(name: str, value: Any, option: Option) -> Any:
     if option.unit == "duration":
         if option.unlimited and value is None:
             return "-1"
-        if not isinstance(value, timedelta):
-            raise InvalidArgument(f"{name} is {value!r}; expected a timedelta, for example timedelta(seconds=60)")
+        value = duration(value, name)
         if value < timedelta(0):
             raise InvalidArgument(f"{name} is {value}; it must not be negative")
-        return millis(value)
+        return millis(value and max(value, timedelta(milliseconds=1)))  # 0 often means no limit
     if option.unit == "word":
         if not isinstance(value, str) or value not in option.words:
             raise InvalidArgument(f"{name} is {value!r}; expected {' or '.join(option.words)}")

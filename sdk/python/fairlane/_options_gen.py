@@ -9,6 +9,9 @@ from collections.abc import Mapping
 from datetime import datetime, timedelta
 from typing import Literal, NamedTuple, TypedDict
 
+Duration = timedelta | float
+"""A timedelta, or a number of seconds."""
+
 
 class Option(NamedTuple):
     """How an option is sent: in which nested message ("" for none), under which name, and as what."""
@@ -31,7 +34,7 @@ class Options(TypedDict, total=False):
     """User or tenant that the job belongs to, for fair scheduling and per-user limits."""
     priority: int
     """Jobs with a higher priority run first among the same user's jobs, or among all jobs in a fifo queue. Default: 0."""
-    delay: timedelta
+    delay: Duration
     """How long to wait before the job can run."""
     run_at: datetime
     """Earliest time at which the job can run; cannot be combined with a delay."""
@@ -45,27 +48,27 @@ class Options(TypedDict, total=False):
     """Labels for filtering jobs."""
     max_attempts: int
     """Maximum number of attempts, including the first. Inherited if not set; a new cluster uses 4."""
-    lease: timedelta
+    lease: Duration
     """How long a claim stays valid without a heartbeat; at least 3s and at least three heartbeat intervals. Inherited if not set; a new cluster uses 1m."""
-    heartbeat: timedelta
+    heartbeat: Duration
     """Interval between heartbeats; at least 1s and at most a third of the lease. Inherited if not set; a new cluster uses 20s."""
-    max_run: timedelta
+    max_run: Duration
     """Timeout for each attempt, measured from when the job is claimed; 0 means no limit. Inherited if not set; a new cluster uses 0s."""
-    backoff: timedelta
+    backoff: Duration
     """Delay before the first retry of a failed job. Inherited if not set; a new cluster uses 1s."""
     backoff_factor_percent: int
     """Exponential backoff factor: each retry delay as a percentage of the previous one, so 200 doubles it. Inherited if not set; a new cluster uses 200."""
-    max_backoff: timedelta
+    max_backoff: Duration
     """Maximum delay between attempts. Inherited if not set; a new cluster uses 10m."""
-    backoff_most: timedelta
+    backoff_most: Duration
     """Older name of ``max_backoff``."""
     on_timeout: Literal["retry", "fail"]
     """What to do when the lease expires or an attempt times out. Inherited if not set; a new cluster uses retry."""
-    exclusion_window: timedelta
+    exclusion_window: Duration
     """How long a retry avoids the worker that failed or lost the job, if another worker can run it; 0 means no exclusion. Inherited if not set; a new cluster uses 1m."""
     needs: Mapping[str, int]
     """Counted resources that the job uses while it runs; only a worker that declares them can run it."""
-    start_within: timedelta
+    start_within: Duration
     """How long after the job first becomes pending an attempt can still start; after that the job expires as timed_out; 0 means no deadline."""
 
 
@@ -78,11 +81,11 @@ class ScheduleOptions(Options, total=False):
     """Earliest fire time; @every intervals are counted from it."""
     end: datetime
     """Latest fire time, inclusive."""
-    jitter: timedelta
+    jitter: Duration
     """Maximum offset by which runs are delayed; the offset is chosen once and is the same for every run."""
     spread: bool
     """Derive the offset from the schedule's name, so that schedules with the same spec do not fire at the same time."""
-    misfire_grace: timedelta | None
+    misfire_grace: Duration | None
     """How late a run can be before it is recorded as missed; defaults to the longer of one minute and one period. None means unlimited."""
     catch_up: Literal["latest", "all", "skip"]
     """Which runs to start when several fire times are overdue. Default: latest."""
@@ -90,7 +93,7 @@ class ScheduleOptions(Options, total=False):
     """Maximum number of unfinished jobs that the schedule can have at a time. Default: 1."""
     overlap: Literal["skip", "queue"]
     """What to do with a run that is due while the schedule is at its maximum number of instances. Default: skip."""
-    min_interval: timedelta
+    min_interval: Duration
     """Minimum time since the previous run started; a run that is due sooner is skipped."""
     group: str
     """Name of a group of schedules that one file or application manages."""
@@ -107,21 +110,21 @@ class QueueSettings(TypedDict, total=False):
     """Maximum number of running jobs in the queue, across all workers; 0 means no limit."""
     max_running_per_user: int
     """Maximum number of running jobs per user in the queue; 0 means no limit."""
-    retention: timedelta
+    retention: Duration
     """How long finished jobs are kept; each is kept for at least 10s. Inherited if not set; a new cluster uses 24h."""
     retention_jobs: int
     """Maximum number of finished jobs kept per queue; jobs that finished in the last 10s are always kept. Inherited if not set; a new cluster uses 100000."""
-    hold_after: timedelta
+    hold_after: Duration
     """How long smaller jobs can pass a job that does not fit, before a worker holds room for it; 0 means no holds. Inherited if not set; a new cluster uses 30s."""
-    worker_backoff: timedelta
+    worker_backoff: Duration
     """First pause of a worker that fails consecutive jobs while another worker succeeds; it doubles after each failed probe; 0 means no back-off. Inherited if not set; a new cluster uses 10s."""
     max_jobs: int
     """Maximum number of unfinished jobs in the queue; 0 means no limit."""
     max_bytes: int
     """Maximum total size of the unfinished jobs in the queue; 0 means no limit. The unit is bytes."""
-    max_run_ceiling: timedelta
+    max_run_ceiling: Duration
     """Longest timeout that an attempt gets, even if the job asks for a longer one or for none; 0 means no ceiling."""
-    lease_ceiling: timedelta
+    lease_ceiling: Duration
     """Longest lease that a claim gets, even if the job asks for a longer one; at least 3s; 0 means no ceiling."""
     max_attempts_ceiling: int
     """Maximum number of attempts that a job gets, even if it asks for more; 0 means no ceiling."""
@@ -129,25 +132,25 @@ class QueueSettings(TypedDict, total=False):
     """Highest priority that a new job gets, even if it asks for a higher one or for the front. Default: 2147483647."""
     max_attempts: int
     """Maximum number of attempts, including the first. Inherited if not set; a new cluster uses 4."""
-    lease: timedelta
+    lease: Duration
     """How long a claim stays valid without a heartbeat; at least 3s and at least three heartbeat intervals. Inherited if not set; a new cluster uses 1m."""
-    heartbeat: timedelta
+    heartbeat: Duration
     """Interval between heartbeats; at least 1s and at most a third of the lease. Inherited if not set; a new cluster uses 20s."""
-    max_run: timedelta
+    max_run: Duration
     """Timeout for each attempt, measured from when the job is claimed; 0 means no limit. Inherited if not set; a new cluster uses 0s."""
-    backoff: timedelta
+    backoff: Duration
     """Delay before the first retry of a failed job. Inherited if not set; a new cluster uses 1s."""
     backoff_factor_percent: int
     """Exponential backoff factor: each retry delay as a percentage of the previous one, so 200 doubles it. Inherited if not set; a new cluster uses 200."""
-    max_backoff: timedelta
+    max_backoff: Duration
     """Maximum delay between attempts. Inherited if not set; a new cluster uses 10m."""
-    backoff_most: timedelta
+    backoff_most: Duration
     """Older name of ``max_backoff``."""
     on_timeout: Literal["retry", "fail"]
     """What to do when the lease expires or an attempt times out. Inherited if not set; a new cluster uses retry."""
-    exclusion_window: timedelta
+    exclusion_window: Duration
     """How long a retry avoids the worker that failed or lost the job, if another worker can run it; 0 means no exclusion. Inherited if not set; a new cluster uses 1m."""
-    start_within: timedelta
+    start_within: Duration
     """How long after the job first becomes pending an attempt can still start; after that the job expires as timed_out; 0 means no deadline."""
 
 

@@ -11,6 +11,8 @@ from datetime import datetime, timedelta
 from typing import Literal, Protocol
 
 from ._messages import JobInfo
+from ._options import duration
+from ._options_gen import Duration
 
 
 class Stopped(BaseException):
@@ -40,17 +42,18 @@ class Draining(Stopped):
     reason = "DRAINING"
 
 
-def _delay(delay: timedelta, kind: str) -> timedelta:
-    """Refuse a number here, so that the stack names the line that has it."""
-    if not isinstance(delay, timedelta):
-        raise TypeError(f"{kind}({delay!r}) requires a timedelta, for example {kind}(timedelta(seconds=30))")
-    return delay
+def _delay(delay: Duration, kind: str) -> timedelta:
+    """Reject a bad value here, so that the traceback shows the line that has it."""
+    try:
+        return duration(delay, kind)
+    except ValueError:
+        raise TypeError(f"{kind}({delay!r}) requires a number of seconds or a timedelta, for example {kind}(30)") from None
 
 
 class RetryAfter(Exception):
     """Raise to fail the attempt and retry after ``delay`` instead of the usual backoff. It counts toward ``max_attempts``."""
 
-    def __init__(self, delay: timedelta, why: str = "") -> None:
+    def __init__(self, delay: Duration, why: str = "") -> None:
         super().__init__(delay, why)
         self.delay = _delay(delay, "RetryAfter")
         self.why = str(why)
@@ -70,7 +73,7 @@ class Discard(Exception):
 class Snooze(Exception):
     """Raise to run the job again after ``delay``. The attempt does not count toward ``max_attempts``."""
 
-    def __init__(self, delay: timedelta) -> None:
+    def __init__(self, delay: Duration) -> None:
         super().__init__(delay)
         self.delay = _delay(delay, "Snooze")
 
@@ -82,7 +85,7 @@ class GiveBack(Exception):
     no job until ``pause`` has passed.
     """
 
-    def __init__(self, pause: timedelta = timedelta(seconds=10), why: str = "") -> None:
+    def __init__(self, pause: Duration = timedelta(seconds=10), why: str = "") -> None:
         super().__init__(pause, why)
         self.pause = _delay(pause, "GiveBack")
         self.why = str(why)
@@ -116,6 +119,11 @@ class Run:
     def attempt(self) -> int:
         """The number of times that the job has been claimed, including this one."""
         return self.job.attempt
+
+    @property
+    def last_attempt(self) -> bool:
+        """Whether a failure of this attempt uses up ``max_attempts``. Snoozed and released attempts do not count."""
+        return self.job.charged + 1 >= self.job.max_attempts
 
     @property
     def fence(self) -> int:
@@ -169,9 +177,9 @@ class Run:
         """Report progress from 0 to 1. This never blocks, and each report replaces the previous one."""
         self._sink.progress(fraction, message)
 
-    def stopped(self, within: timedelta = timedelta(0)) -> bool:
+    def stopped(self, within: Duration = timedelta(0)) -> bool:
         """Return whether the handler should stop, waiting up to ``within``. Poll this in threads, which cannot be killed."""
-        return self._sink.why(within.total_seconds()) is not None
+        return self._sink.why(duration(within, "within").total_seconds()) is not None
 
     def check(self) -> None:
         """Raise ClaimLost, Cancelled or Draining if the handler should stop."""

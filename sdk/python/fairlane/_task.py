@@ -85,6 +85,8 @@ class Task(Generic[A, R]):
         self.schedules: list[dict[str, Any]] = []
         self._types: tuple[Any, Any] | None = None if args is None and result is None else (args, result)
         self._parameters = 0
+        self.retry_on: tuple[type[BaseException], ...] | None = None
+        self.discard_on: tuple[type[BaseException], ...] = ()
         self.message(None, {}, check_only=True)
 
     def __repr__(self) -> str:
@@ -143,9 +145,13 @@ class Task(Generic[A, R]):
             return self.handler(args)
         return self.handler(args, RecordingRun() if run is None else run)
 
+    def merged_options(self, options: Mapping[str, Any]) -> dict[str, Any]:
+        """Return the task's defaults, overridden by ``options``."""
+        return {**current_names(self.defaults), **current_names(options)}
+
     def message(self, args: Any, options: Mapping[str, Any], *, check_only: bool = False) -> dict[str, Any]:
         """Build the API message for a job."""
-        values = {**current_names(self.defaults), **current_names(options)}
+        values = self.merged_options(options)
         if "backoff" in values:
             values.setdefault("backoff_factor_percent", 200)
         job: dict[str, Any] = {"kind": self.kind, **encode(JOB, values)}

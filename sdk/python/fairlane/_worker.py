@@ -380,7 +380,7 @@ class Worker:
         while self._undeclared:
             schedule = self._undeclared[0]
             try:
-                run(Operations(core, math.inf, self._client._config.codec).put_schedule(schedule))
+                run(Operations(core, math.inf, self._client._config.payloads).put_schedule(schedule))
             except FairlaneError as error:
                 if error.reason != "STATE_FULL":
                     raise

@@ -143,7 +143,7 @@ class ClientTest(unittest.TestCase):
         cases: list[tuple[str, Callable[[], Any]]] = [
             ("did you mean queue", lambda: self.client.enqueue(greet, Person("Ana"), quue="a")),  # pyright: ignore[reportCallIssue]
             ('Task("greet", ', lambda: self.client.enqueue("greet", 1)),  # pyright: ignore[reportArgumentType]
-            ("expected a timedelta", lambda: self.client.enqueue(greet, Person("Ana"), delay=60)),  # pyright: ignore[reportArgumentType]
+            ("seconds or a timedelta", lambda: self.client.enqueue(greet, Person("Ana"), delay="60")),
             ("with a time zone", lambda: self.client.enqueue(greet, Person("Ana"), run_at=datetime(2030, 1, 1))),
             ("args.born is a naive datetime", lambda: self.client.enqueue(greet, Person("Ana", datetime(2030, 1, 1)))),
             ("unpaired surrogate", lambda: self.client.enqueue(greet, Person("\ud83d"))),

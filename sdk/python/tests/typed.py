@@ -39,7 +39,7 @@ def threads(client: Client) -> None:
     assert_type(client.job(7, plain).wait(), str)
     client.enqueue(plain, "1")  # pyright: ignore[reportArgumentType]
     client.enqueue(resize, Resize("u"), usr="ana")  # pyright: ignore[reportCallIssue]
-    client.enqueue(resize, Resize("u"), delay=60)  # pyright: ignore[reportArgumentType]
+    client.enqueue(resize, Resize("u"), delay="60")  # pyright: ignore[reportArgumentType]
 
 
 async def loop(client: AsyncClient) -> None:

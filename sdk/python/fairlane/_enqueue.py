@@ -1,0 +1,81 @@
+"""Jobs on their way from ``enqueue`` to the cluster, through the middleware. Both clients use it."""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
+
+from ._errors import FairlaneError, InvalidArgument
+from ._middleware import Middleware, OutgoingJob
+from ._options_gen import Options
+from ._task import Task, checked
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+A = TypeVar("A")
+R = TypeVar("R")
+
+
+@dataclass(frozen=True)
+class NewJob(Generic[R]):
+    """A job for ``enqueue_many``: ``NewJob.of(resize, Resize(url), user="ana")``."""
+
+    task: Task[Any, R]
+    message: Mapping[str, Any]
+    options: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
+
+    @staticmethod
+    def of(task: Task[A, R], args: A, **options: Unpack[Options]) -> NewJob[R]:
+        """Build a job from the same arguments and options as ``enqueue``, and validate it."""
+        return NewJob(task, checked(task).message(args, options), options)
+
+
+@dataclass
+class Batch:
+    """The messages of one call. The caller sends them and sets ``outcomes``: an ID and whether it was a duplicate, or an error."""
+
+    messages: list[dict[str, Any]]
+    outcomes: Sequence[tuple[int, bool] | FairlaneError] = ()
+
+
+@contextmanager
+def enqueuing(middleware: Sequence[Middleware], jobs: Sequence[NewJob[Any]]) -> Generator[Batch, None, None]:
+    """Run the middleware around the block that sends ``jobs``."""
+    for job in jobs:
+        if not isinstance(job, NewJob):
+            raise InvalidArgument(f"enqueue_many was given a {type(job).__name__}; build each job with NewJob.of(...)")
+    if not middleware:
+        yield Batch([dict(job.message) for job in jobs])
+        return
+    outgoing = [OutgoingJob(job.task, _options(job)) for job in jobs]
+    with ExitStack() as stack:
+        for one in middleware:
+            stack.enter_context(one.around_enqueue(outgoing))
+        batch = Batch([_message(job, changed) for job, changed in zip(jobs, outgoing, strict=True)])
+        yield batch
+        for changed, outcome in zip(outgoing, batch.outcomes, strict=True):
+            if isinstance(outcome, FairlaneError):
+                changed.error = outcome
+            else:
+                changed.id = outcome[0]
+        return
+    raise RuntimeError("middleware suppressed the exception of an enqueue, so there is no job to return; let it propagate")
+
+
+def _options(job: NewJob[Any]) -> Options:
+    """Copy the options deeply enough that middleware cannot change the task's defaults or the caller's labels."""
+    options = job.task.merged_options(job.options)
+    return cast(Options, {name: dict(value) if isinstance(value, Mapping) else value for name, value in options.items()})
+
+
+def _message(job: NewJob[Any], changed: OutgoingJob) -> dict[str, Any]:
+    message = dict(job.message)
+    if changed.options != job.task.merged_options(job.options):
+        payload = {name: message[name] for name in ("json", "data") if name in message}
+        message = {**job.task.message(None, changed.options, check_only=True), **payload}
+    if changed.trace.get("traceparent"):
+        message["trace"] = {name: changed.trace[name] for name in ("traceparent", "tracestate") if name in changed.trace}
+    return message

@@ -1,0 +1,100 @@
+"""One attempt of a job, the same in a worker's thread, in a handler process and in the fake clients."""
+
+from __future__ import annotations
+
+import asyncio
+import builtins
+import inspect
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import AsyncExitStack, ExitStack
+from typing import Any
+
+from ._failure import failure
+from ._middleware import Middleware
+from ._run import Discard, GiveBack, RetryAfter, Run, Snooze, Stopped, current_run
+from ._task import Task
+
+Outcome = tuple[bytes, BaseException | None]
+
+# These already say what becomes of the job.
+_DECIDED = (Discard, GiveBack, RetryAfter, Snooze, Stopped, asyncio.CancelledError)
+_GROUP: Any = getattr(builtins, "BaseExceptionGroup", ())  # since Python 3.11
+
+
+def execute(
+    task: Task[Any, Any], message: Mapping[str, Any], run: Run, middleware: Sequence[Middleware], wait_for: Callable[[Awaitable[Any]], Any]
+) -> Outcome:
+    """Run a handler and return its encoded result, or the error to report. ``wait_for`` runs an awaitable on an event loop."""
+    token = current_run.set(run)
+    try:
+        if inspect.iscoroutinefunction(task.handler):
+            return wait_for(_attempt_async(task, message, run, middleware)), None
+        return _attempt(task, message, run, middleware, wait_for), None
+    except BaseException as error:
+        return b"", _reported(task, error)
+    finally:
+        current_run.reset(token)
+
+
+async def execute_async(task: Task[Any, Any], message: Mapping[str, Any], run: Run, middleware: Sequence[Middleware]) -> Outcome:
+    """Like ``execute``, for an ``async def`` handler on the caller's event loop. Cancellation propagates."""
+    token = current_run.set(run)
+    try:
+        return await _attempt_async(task, message, run, middleware), None
+    except (Exception, SystemExit, Stopped) as error:
+        return b"", _reported(task, error)
+    finally:
+        current_run.reset(token)
+
+
+def _attempt(
+    task: Task[Any, Any], message: Mapping[str, Any], run: Run, middleware: Sequence[Middleware], wait_for: Callable[[Awaitable[Any]], Any]
+) -> bytes:
+    with ExitStack() as stack:
+        for one in middleware:
+            stack.enter_context(one.around_handler(run))
+        result = _call(task, message, run)
+        return _encoded(task, wait_for(result) if inspect.isawaitable(result) else result)
+    return b""  # middleware suppressed an exception
+
+
+async def _attempt_async(task: Task[Any, Any], message: Mapping[str, Any], run: Run, middleware: Sequence[Middleware]) -> bytes:
+    async with AsyncExitStack() as stack:
+        for one in middleware:
+            await stack.enter_async_context(one.around_async_handler(run))
+        return _encoded(task, await _call(task, message, run))
+    return b""
+
+
+def _call(task: Task[Any, Any], message: Mapping[str, Any], run: Run) -> Any:
+    try:
+        args = task.read_args(message)
+    except ValueError as error:
+        raise Discard(f"arguments of {task.kind}: {error}") from error  # another attempt would read the same
+    return task(args, run)
+
+
+def _encoded(task: Task[Any, Any], result: Any) -> bytes:
+    try:
+        return task.write_result(result)
+    except ValueError as error:
+        raise Discard(f"result of {task.kind}: {error}") from error
+
+
+def _reported(task: Task[Any, Any], error: BaseException) -> BaseException:
+    if isinstance(error, _DECIDED) or _is_retried(task, error):
+        return failure(error)
+    permanent = Discard(str(failure(error)))
+    permanent.__cause__ = error
+    return permanent
+
+
+def _is_retried(task: Task[Any, Any], error: Any) -> bool:
+    """Apply ``discard_on`` and ``retry_on``. An exception group is retried if any of its members would be."""
+    if isinstance(error, task.discard_on):
+        return False
+    if task.retry_on is not None and isinstance(error, task.retry_on):
+        return True
+    if isinstance(error, _GROUP):
+        return any(_is_retried(task, member) for member in error.exceptions)
+    return task.retry_on is None
