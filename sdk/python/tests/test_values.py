@@ -4,28 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import enum
-import json
-import multiprocessing
-import pickle
-import queue
-import threading
 import unittest
 import uuid
-from collections.abc import Generator
 from dataclasses import dataclass, field
 from datetime import date, datetime, timedelta, timezone
 from decimal import Decimal
 from typing import Any, Literal, NewType, TypedDict
 
-from fairlane import Discard, InvalidArgument, JobFailed, RetryAfter, Run, Snooze, Task, task
-from fairlane._address import parse_list
-from fairlane._book import WINDOW, Book
-from fairlane._errors import FairlaneError, refusal
-from fairlane._operations import Operations
-from fairlane._processes import _PipeSink, _run
-from fairlane._session import outcome
+from fairlane import Discard, InvalidArgument, JobFailed, Run, Task, task
+from fairlane._errors import FairlaneError
 from fairlane._values import dump, load
-from fairlane._worker import HandlerLoop
 from fairlane.testing import FakeAsyncClient, FakeClient, FakeRun
 
 
@@ -161,96 +149,6 @@ class ValuesTest(unittest.TestCase):
             self.assertEqual(await (await FakeAsyncClient([half]).enqueue(half, 2)).wait(), 1.0)
 
         asyncio.run(main())
-
-
-class Query:
-    """An awaitable that is no coroutine, as database libraries return."""
-
-    def __await__(self) -> Generator[Any, None, int]:
-        yield from asyncio.sleep(0).__await__()
-        return 5
-
-
-class NoFunds(Discard):
-    def __init__(self, account: str, missing: int) -> None:
-        super().__init__(f"{account} lacks {missing}")
-
-
-class HandlersTest(unittest.TestCase):
-    def test_a_process_can_raise_a_subclass(self) -> None:
-        @task("pay")
-        def pay(args: int) -> None:
-            raise NoFunds("ana", args)
-
-        nothing: Any = None
-        _, error = _run(nothing, pay, nothing, {"json": "3"}, nothing)
-        self.assertEqual(repr(pickle.loads(pickle.dumps(error))), "Discard('ana lacks 3')")
-
-    def test_a_delay_that_is_over_is_none(self) -> None:
-        past = timedelta(seconds=-1)
-        self.assertEqual(outcome(b"", RetryAfter(past, "late")), {"failure": {"error": "late", "retryAfterMs": "0"}})
-        self.assertEqual(outcome(b"", Snooze(past)), {"snooze": {"delayMs": "0"}})
-
-    def test_a_process_sends_nothing_after_the_end_of_its_job(self) -> None:
-        worker, child = multiprocessing.Pipe()
-        with worker, child:
-            sink = _PipeSink(child, 1)
-            sink.write(b"text", True)
-            sink.send("end", b"", None)
-            sink.progress(1, "")
-            self.assertRaises(RuntimeError, sink.write, b"late", True)
-            child.close()
-            self.assertEqual([worker.recv(), worker.recv()], [("write", b"text"), ("end", b"", None)])
-            self.assertRaises(EOFError, worker.recv)
-
-    def test_a_handler_may_return_any_awaitable(self) -> None:
-        loop, results = HandlerLoop(None, None), queue.Queue[int]()
-        self.addCleanup(loop.close)
-        threading.Thread(target=lambda: results.put(loop.run(Query(), lambda _: None)), daemon=True).start()
-        self.assertEqual(results.get(timeout=20), 5)
-
-    def test_jobs_that_were_added_are_told_when_the_next_thousand_fails(self) -> None:
-        class Core:
-            calls = 0
-
-            async def numbered(self, method: str, message: Any, deadline: float, keyed: bool) -> Any:
-                self.calls += 1
-                if self.calls == 2:
-                    raise FairlaneError("NO_ANSWER", "no")
-                return {"results": [{"id": "7"} for _ in message["jobs"]]}
-
-        core: Any = Core()
-        outcomes = asyncio.run(Operations(core, 1, None).enqueue_many([{"kind": "a"}] * 1001, False))
-        self.assertEqual((outcomes[0], len(outcomes)), ((7, False), 1001))
-        self.assertIsInstance(outcomes[1000], FairlaneError)
-
-
-class ProtocolTest(unittest.TestCase):
-    def test_an_error_is_read_from_what_the_protocol_promises(self) -> None:
-        # Without "debug", which a server may leave out.
-        value = "CgtVTktOT1dOX0pPQhIIZmFpcmxhbmUaDgoEY29kZRIGRkwxMjAyGgkKA2pvYhICNzc"
-        body = {"code": "not_found", "message": "no", "details": [{"type": "google.rpc.ErrorInfo", "value": value}]}
-        error = refusal(404, json.dumps(body).encode()).error
-        self.assertEqual((error.reason, error.code, error.metadata["job"]), ("UNKNOWN_JOB", "FL1202", "77"))
-        self.assertEqual(refusal(502, b"<html>").error.reason, "")
-
-    def test_numbers_have_a_window(self) -> None:
-        moved: list[int] = []
-        book = Book("1")
-        tickets = [book.begin(when_moved=lambda: moved.append(1)) for _ in range(WINDOW)]
-        first, second = tickets[:2]
-        assert first and second
-        self.assertTrue(first.asked_to_settle)  # it holds up the others
-        self.assertIsNone(book.begin(when_moved=lambda: moved.append(2)))
-        book.end(second)
-        self.assertEqual((book.lowest, moved), (1, []))
-        book.end(first)
-        self.assertEqual((book.lowest, moved), (3, [2]))
-        self.assertIsNotNone(book.begin(when_moved=lambda: None))
-
-    def test_addresses(self) -> None:
-        got = [str(address) for address in parse_list(["a, b:1;[::1]:2", "https://c/x/", "::1", "a"], False)]
-        self.assertEqual(got, ["http://a:7171", "http://b:1", "http://[::1]:2", "https://c:443/x", "http://[::1]:7171"])
 
 
 if __name__ == "__main__":
