@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"strings"
 	"time"
 	"unicode/utf8"
 
@@ -64,6 +65,27 @@ func Labels(labels map[string]string) EnqueueOption {
 			j.Labels = map[string]string{}
 		}
 		maps.Copy(j.Labels, labels)
+	}
+}
+
+// TraceContext is a W3C Trace Context: the values of the headers traceparent and tracestate.
+type TraceContext struct {
+	Traceparent string
+	Tracestate  string
+}
+
+// Trace attaches a trace context, which the handler finds in [JobMeta.Trace]. It does not affect
+// [IdempotencyKey]. An invalid value is dropped, and so is any value in a schedule or on a cluster
+// with nodes of an older release.
+func Trace(t TraceContext) EnqueueOption {
+	return func(j *fairlanev1.NewJob) {
+		j.Trace = nil
+		if t.Traceparent != "" {
+			// Protobuf cannot encode invalid UTF-8. The cluster drops a value with the replacement.
+			j.Trace = &fairlanev1.TraceContext{
+				Traceparent: strings.ToValidUTF8(t.Traceparent, "\uFFFD"), Tracestate: strings.ToValidUTF8(t.Tracestate, "\uFFFD"),
+			}
+		}
 	}
 }
 

@@ -82,6 +82,8 @@ type JobMeta struct {
 	FireTime time.Time
 	// FireCause is the reason that a schedule enqueued the job, if one did.
 	FireCause FireCause
+	// Trace is the trace context that the job was enqueued with, or zero. See [Trace].
+	Trace TraceContext
 
 	output *output // nil: made by hand
 }
@@ -142,6 +144,7 @@ func fillRaw(out *RawJob, c *fairlanev1.Claim, laneText string) {
 		Priority: j.GetPriority(), MemoryBytes: j.GetMemoryBytes(), Needs: j.GetOptions().GetNeeds(), Labels: j.GetLabels(),
 		Lane: int(c.GetLane()), LaneText: laneText,
 		Coordinator: j.GetCoordinator(), Schedule: j.GetSchedule(), FireCause: FireCause(j.GetFireCause()),
+		Trace: TraceContext{Traceparent: j.GetTrace().GetTraceparent(), Tracestate: j.GetTrace().GetTracestate()},
 	}
 	if j.GetFireMs() != 0 {
 		out.FireTime = time.UnixMilli(j.GetFireMs()).UTC()

@@ -60,6 +60,22 @@ func TestDefaultNameGetsThePrefix(t *testing.T) {
 	})
 }
 
+func TestHandlerSeesItsTraceContext(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		got := make(chan TraceContext, 1)
+		w.start("*:1", func(_ context.Context, job *RawJob) ([]byte, error) {
+			got <- job.Trace
+			return nil, nil
+		})
+		if _, err := w.client.Enqueue(t.Context(), "k", nil, Trace(TraceContext{Traceparent: "parent", Tracestate: "a=\xff"})); err != nil {
+			t.Fatal(err)
+		}
+		if trace := <-got; trace != (TraceContext{Traceparent: "parent", Tracestate: "a=\uFFFD"}) {
+			t.Errorf("the handler got %+v", trace)
+		}
+	})
+}
+
 func TestHandlerSeesItsNeeds(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		got := make(chan JobMeta, 2)

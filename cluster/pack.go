@@ -155,6 +155,9 @@ func (l *leadership) admit(ctx context.Context, p *pending) error {
 			return err
 		}
 	}
+	if l.rules.Load() < fsm.TraceRules { // tracing must not fail an enqueue during a rolling upgrade
+		p.command = fsm.WithoutTraces(p.command)
+	}
 	switch noSpace := l.checkSpace(p); {
 	case l.closed != nil:
 		return l.closed

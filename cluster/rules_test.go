@@ -30,6 +30,10 @@ func TestRollingUpgrade(t *testing.T) {
 		if status := leader.Status(); status.ClusterRules != former {
 			t.Fatalf("with %d old members the log has rules %d", left, status.ClusterRules)
 		}
+		traced := &logv1.Enqueue{Jobs: []*logv1.NewJob{{Kind: "k", Trace: &logv1.TraceContext{Traceparent: "p"}}}}
+		if _, err := leader.Propose(w.limit(hangLimit), &logv1.Command{Op: &logv1.Command_Enqueue{Enqueue: traced}}); err != nil {
+			t.Fatalf("a job with a trace context, with %d old members: %v", left, err)
+		}
 		at := w.oldMember()
 		dir := w.nodes[at].config.DataDir
 		w.close(w.nodes[at])

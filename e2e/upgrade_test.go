@@ -195,7 +195,9 @@ func (l *upgradeLoad) start(ctx context.Context, t *testing.T) (stop func()) {
 	}
 	parties.Go(func() {
 		for i := 0; life.Err() == nil; i++ {
-			answer, err := l.cluster.Enqueue(ctx, session, &fairlanev1.NewJob{Kind: "k", User: fmt.Sprintf("u%d", i%3)})
+			// Old nodes cannot store a trace context, which must neither fail the enqueue nor reach the log.
+			trace := &fairlanev1.TraceContext{Traceparent: "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"}
+			answer, err := l.cluster.Enqueue(ctx, session, &fairlanev1.NewJob{Kind: "k", User: fmt.Sprintf("u%d", i%3), Trace: trace})
 			if err != nil {
 				t.Errorf("enqueue %d: %v", i, err)
 				return

@@ -123,7 +123,7 @@ func (m *Machine) jobOf(n *logv1.NewJob, d *demand) *jobRec {
 	rec.Payload = len(n.GetPayload())
 	j.Kind, j.Queue, j.User, j.Priority, j.Payload = n.GetKind(), d.queue, n.GetUser(), n.GetPriority(), n.GetPayload()
 	j.PayloadIsJson, j.MemoryBytes, j.EnqueuedMs, j.Labels, j.Limits = n.GetPayloadIsJson(), n.GetMemoryBytes(), m.wall, n.GetLabels(), n.GetLimits()
-	j.By, j.Rounding = d.by, d.rounding
+	j.By, j.Rounding, j.Trace = d.by, d.rounding, n.GetTrace()
 	return rec
 }
 
@@ -184,7 +184,7 @@ func (m *Machine) admit(p *plan, by string, n *logv1.NewJob, a *admission) *logv
 	}
 	key := keyOf(n)
 	if key != "" {
-		sum := m.hashOf(n)
+		sum := m.hashOf(withoutTrace(n))
 		a.hash = sum[:]
 		if known, ok := m.keys.Get(key); ok {
 			if !bytes.Equal(known.GetHash(), a.hash) {
@@ -262,7 +262,7 @@ func (m *Machine) room(p planned, size int64, newUser bool) *logv1.Refusal {
 // newJobBytes are the JobBytes of the job that it would be.
 func newJobBytes(n *logv1.NewJob) int64 {
 	return int64(jobstore.JobOverhead+len(n.GetKind())+len(queueName(n))+len(n.GetUser())+len(n.GetPayload())+len(n.GetCoordinator())) + jobstore.LabelBytes(n.GetLabels()) +
-		jobstore.OptionBytes(n.GetLimits())
+		jobstore.OptionBytes(n.GetLimits()) + jobstore.TraceBytes(n.GetTrace())
 }
 
 func checkNewJob(n *logv1.NewJob) *logv1.Refusal {
@@ -288,7 +288,7 @@ func checkNewJob(n *logv1.NewJob) *logv1.Refusal {
 		}
 	}
 	return firstOf(checkText("kind", n.GetKind(), 1, mostName), checkText("user", n.GetUser(), 0, mostName),
-		checkText("idempotency_key", n.GetIdempotencyKey(), 0, MaxKeyBytes), checkLimits(n.GetLimits()))
+		checkText("idempotency_key", n.GetIdempotencyKey(), 0, MaxKeyBytes), checkLimits(n.GetLimits()), checkTrace(n.GetTrace()))
 }
 
 // keyLife is how long an idempotency key is kept, in milliseconds. It outlives its job.

@@ -42,6 +42,9 @@ func (m *Machine) rebuildIsolation() (err error) {
 
 // checkShape checks what format version 8 added to a job.
 func (c *check) checkShape(j *logv1.Job) error {
+	if j.Trace != nil && (c.m.rules < TraceRules || checkTrace(j.Trace) != nil) {
+		return fmt.Errorf("job %d has an impossible trace context", j.Id)
+	}
 	if j.Rounding == powerOfTwo && j.StartByMs == 0 && j.GetLimits().GetNeeds() == "" {
 		return nil
 	}

@@ -309,7 +309,14 @@ func (m *Machine) asUser(n *logv1.NewJob) *logv1.NewJob {
 	if k == nil || userOf(k, n) == n.GetUser() {
 		return n
 	}
-	return &logv1.NewJob{Kind: n.Kind, Queue: n.Queue, User: userOf(k, n), Priority: n.Priority, Payload: n.Payload, PayloadIsJson: n.PayloadIsJson,
+	named := copyNewJob(n)
+	named.User = userOf(k, n)
+	return named
+}
+
+// copyNewJob is a shallow copy, which shares the payload.
+func copyNewJob(n *logv1.NewJob) *logv1.NewJob {
+	return &logv1.NewJob{Kind: n.Kind, Queue: n.Queue, User: n.User, Priority: n.Priority, Payload: n.Payload, PayloadIsJson: n.PayloadIsJson,
 		MemoryBytes: n.MemoryBytes, DelayMs: n.DelayMs, RunAtMs: n.RunAtMs, IdempotencyKey: n.IdempotencyKey, Limits: n.Limits, Labels: n.Labels,
-		InsertFront: n.InsertFront, Coordinator: n.Coordinator}
+		InsertFront: n.InsertFront, Coordinator: n.Coordinator, Trace: n.Trace}
 }

@@ -137,7 +137,7 @@ func (l *ledger) chargeKey(sender string, h *holding, by int64) {
 func enqueuedBytes(rec *jobRec) int64 {
 	j := rec.Job
 	return int64(jobstore.JobOverhead+len(j.Kind)+len(j.Queue)+len(j.User)+rec.Payload+len(j.Coordinator)) +
-		jobstore.LabelBytes(j.Labels) + jobstore.OptionBytes(j.Limits)
+		jobstore.LabelBytes(j.Labels) + jobstore.OptionBytes(j.Limits) + jobstore.TraceBytes(j.Trace)
 }
 
 func (l *ledger) countUnfinished(j *logv1.Job, bytes, by int64) {

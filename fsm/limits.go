@@ -34,6 +34,7 @@ const (
 	MaxResources      = 16      // counted resources that a worker declares
 	MaxPrefixBytes    = 32      // of an API key's prefix
 	MaxReservePercent = 50
+	MaxTraceBytes     = 512 // of a traceparent, and of a tracestate
 )
 
 // Limits that the API draws tighter than the machine. The first number is the API's, and any version

@@ -188,6 +188,9 @@ func jobNeeds(n *logv1.NewJob) uint32 {
 	if n.GetCoordinator() != "" {
 		rules = 5
 	}
+	if n.GetTrace() != nil {
+		rules = TraceRules
+	}
 	if l := n.GetLimits(); l != nil {
 		rules = max(rules, limitBounds.needs(l.ProtoReflect()))
 	}

@@ -57,11 +57,12 @@ func (m *Machine) sum(data []byte) digest {
 }
 
 // commandHash tells a repeated command from another one. What the leader computes for each attempt, like a draw, is left out.
+// So are trace contexts, which one leader may drop and the next one keep.
 func (m *Machine) commandHash(c *logv1.Command) digest {
 	if data, ok := appendCommand(m.scratch[:0], c); ok {
 		return m.sum(data)
 	}
-	asked := &logv1.Command{Op: c.GetOp()}
+	asked := &logv1.Command{Op: WithoutTraces(c).GetOp()}
 	switch op := c.GetOp().(type) {
 	case *logv1.Command_PutSchedule:
 		asked.Op = &logv1.Command_PutSchedule{PutSchedule: &logv1.PutSchedule{Schedule: op.PutSchedule.GetSchedule(),
@@ -283,7 +284,7 @@ func (r *enqueueReply) outcomes(n int) []*logv1.EnqueueOutcome {
 }
 
 // The commands of every job's life are encoded by hand for their hash: protobuf needs several times as long. What comes out is what protobuf makes of
-// them, byte for byte, since hashes are kept in snapshots. A command with a field that is not written here is left to protobuf.
+// them without trace contexts, byte for byte, since hashes are kept in snapshots. A command with a field that is not written here is left to protobuf.
 
 // appendCommand encodes a command without its Repeat, if it is of a frequent kind. False: it is not, and nothing was appended.
 func appendCommand(b []byte, c *logv1.Command) ([]byte, bool) {

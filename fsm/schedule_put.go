@@ -289,6 +289,8 @@ func checkTemplate(n *logv1.NewJob) *logv1.Refusal {
 		return invalid("idempotency_key", n.GetIdempotencyKey(), want)
 	case n.GetInsertFront():
 		return invalid("insert_front", "true", want)
+	case n.GetTrace() != nil:
+		return invalid("trace", "set", want)
 	}
 	return firstOf(checkNewJob(n), checkScheduleName("coordinator", n.GetCoordinator(), 0))
 }

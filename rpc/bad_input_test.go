@@ -328,7 +328,7 @@ func badCalls(t *testing.T, method protoreflect.MethodDescriptor, good goodCall)
 		return out[1:] // a stream without messages is none that is bad
 	}
 	for _, leaf := range leavesOf(method.Input(), nil) {
-		if toldByCluster[leaf.path()] {
+		if toldByCluster[leaf.path()] || leaf.field.Parent().Name() == "TraceContext" { // an invalid trace context is dropped
 			continue
 		}
 		out = append(out, leaf.spoiled(t, request, good)...)

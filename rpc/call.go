@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/fairlane-scheduler/fairlane/cluster"
+	"github.com/fairlane-scheduler/fairlane/fsm"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/access"
@@ -410,8 +411,11 @@ func (s *server) submit(ctx context.Context, command *logv1.Command, wait time.D
 		return nil, 0, err
 	}
 	s.sign(command, access.From(ctx))
-	if err := checkSize(command); err != nil {
-		return nil, 0, err
+	if checkSize(command) != nil {
+		command = fsm.WithoutTraces(command) // tracing must not fail an enqueue
+		if err := checkSize(command); err != nil {
+			return nil, 0, err
+		}
 	}
 	return s.node.Claim(ctx, command, wait)
 }

@@ -36,6 +36,7 @@ func newJobFrom(job *v1.NewJob) *logv1.NewJob {
 		MemoryBytes: job.GetMemoryBytes(), DelayMs: job.GetDelayMs(), RunAtMs: job.GetRunAtMs(),
 		IdempotencyKey: job.GetIdempotencyKey(), Limits: limitsFrom(job),
 		Labels: labelsFrom(job.GetLabels()), InsertFront: job.GetInsertFront(), Coordinator: job.GetCoordinator(),
+		Trace: traceContextFrom(job.GetTrace()),
 	}
 	if out.Queue == "" {
 		out.Queue = fsm.DefaultQueue
@@ -89,7 +90,7 @@ func positionOf(r *logv1.Result) *v1.Position {
 // jobAnswer shows a job. The payload shares the record's memory and must not be changed.
 func jobAnswer(job *logv1.Job) *v1.Job {
 	out := jobSummary(job)
-	out.Result = job.GetResult()
+	out.Result, out.Trace = job.GetResult(), traceContextAnswer(job.GetTrace())
 	if job.GetPayloadIsJson() {
 		out.Payload = &v1.Job_Json{Json: string(job.GetPayload())}
 	} else if len(job.GetPayload()) > 0 {
@@ -98,7 +99,7 @@ func jobAnswer(job *logv1.Job) *v1.Job {
 	return out
 }
 
-// jobSummary is a job without payload and result.
+// jobSummary is a job without payload, result and trace context.
 func jobSummary(job *logv1.Job) *v1.Job {
 	out := &v1.Job{
 		Id: job.GetId(), Kind: job.GetKind(), Queue: job.GetQueue(), User: job.GetUser(), Priority: job.GetPriority(),
@@ -172,6 +173,7 @@ func scheduleFrom(s *v1.Schedule) *logv1.Schedule {
 // templateFrom the job of a definition: its queue filled in, its labels sorted, limits only if one is set.
 func templateFrom(job *v1.NewJob) *logv1.NewJob {
 	out := newJobFrom(job)
+	out.Trace = nil // the runs of a schedule are not part of the trace that declared it
 	if proto.Size(out.Limits) == 0 {
 		out.Limits = nil
 	}

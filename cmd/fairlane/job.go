@@ -146,6 +146,8 @@ func jobDetails(w io.Writer, j *fairlanev1.Job) {
 	for _, name := range names {
 		row(w, "label", name+"="+j.GetLabels()[name])
 	}
+	optional(w, "traceparent", j.GetTrace().GetTraceparent())
+	optional(w, "tracestate", j.GetTrace().GetTracestate())
 	if j.GetError() != "" {
 		row(w, "error", strconv.Quote(j.GetError()))
 	}

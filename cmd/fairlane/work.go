@@ -50,7 +50,8 @@ FAIRLANE_KIND, FAIRLANE_QUEUE, FAIRLANE_USER, FAIRLANE_ATTEMPT, FAIRLANE_LANE an
 FAIRLANE_COORDINATOR. For a job that a schedule created, FAIRLANE_SCHEDULE, FAIRLANE_FIRE_TIME and
 FAIRLANE_FIRE_CAUSE are filled in too. FAIRLANE_MEMORY_BYTES is the job's memory (0 if it names
 none), and FAIRLANE_NEEDS lists its counted resources, as in gpu=1,nic=2. Fairlane only counts
-these: it is up to the command to stay within them, for example with ulimit.
+these: it is up to the command to stay within them, for example with ulimit. For a job with a
+W3C trace context, TRACEPARENT and TRACESTATE are set too.
 
 The command's exit status decides the outcome. Status 0 means success. Status 100 fails the job
 permanently, as does a result larger than 1 MiB. Status 75 postpones the job for --snooze and does
@@ -325,6 +326,9 @@ func jobEnv(env []string, job *fairlane.RawJob) []string {
 		"FAIRLANE_SCHEDULE=" + job.Schedule,
 		"FAIRLANE_FIRE_TIME=" + fire,
 		"FAIRLANE_FIRE_CAUSE=" + string(job.FireCause),
+	}
+	if job.Trace.Traceparent != "" {
+		own = append(own, "TRACEPARENT="+job.Trace.Traceparent, "TRACESTATE="+job.Trace.Tracestate)
 	}
 	return append(slices.Clone(env), own...)
 }

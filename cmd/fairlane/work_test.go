@@ -49,6 +49,13 @@ func TestJobEnvOfAFire(t *testing.T) {
 	}
 }
 
+func TestJobEnvHasTheTraceContext(t *testing.T) {
+	got := jobEnv([]string{"TRACESTATE=outer=1"}, &fairlane.RawJob{JobMeta: fairlane.JobMeta{Trace: fairlane.TraceContext{Traceparent: "p"}}})
+	if !slices.Equal(got[len(got)-2:], []string{"TRACEPARENT=p", "TRACESTATE="}) {
+		t.Errorf("got %q", got)
+	}
+}
+
 func TestOutcome(t *testing.T) {
 	e := &runJudge{flags: workFlags{snooze: time.Minute}, log: slog.New(slog.DiscardHandler)}
 	exit := func(code int) error { return &shell.ExitError{Code: code, Status: "exit status", Tail: "why"} }

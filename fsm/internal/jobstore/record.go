@@ -56,7 +56,12 @@ func JobBytes(j *logv1.Job) int64 {
 	if p := j.Progress; p != nil {
 		n += 64 + len(p.GetMessage())
 	}
-	return int64(n) + LabelBytes(j.Labels) + OptionBytes(j.Limits)
+	return int64(n) + LabelBytes(j.Labels) + OptionBytes(j.Limits) + TraceBytes(j.Trace)
+}
+
+// TraceBytes is what a job's trace context counts in the bytes of the state.
+func TraceBytes(t *logv1.TraceContext) int64 {
+	return int64(len(t.GetTraceparent()) + len(t.GetTracestate()))
 }
 
 // OptionBytes is the length of the text in a job's nested options. Numbers are part of JobOverhead.
@@ -102,7 +107,7 @@ func CopyJob(to, j *logv1.Job) {
 	to.Labels, to.RetryOf, to.RetriedAs, to.Place = j.Labels, j.RetryOf, j.RetriedAs, j.Place
 	to.Limits, to.PlacedMs, to.Progress, to.Coordinator = j.Limits, j.PlacedMs, j.Progress, j.Coordinator
 	to.FirstDueMs, to.Schedule, to.ScheduleId, to.FireMs, to.FireCause = j.FirstDueMs, j.Schedule, j.ScheduleId, j.FireMs, j.FireCause
-	to.By, to.CancelledBy, to.Rounding, to.StartByMs = j.By, j.CancelledBy, j.Rounding, j.StartByMs
+	to.By, to.CancelledBy, to.Rounding, to.StartByMs, to.Trace = j.By, j.CancelledBy, j.Rounding, j.StartByMs, j.Trace
 }
 
 // OwnRecord is a record and its job in one allocation.

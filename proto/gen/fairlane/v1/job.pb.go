@@ -446,8 +446,11 @@ type NewJob struct {
 	// coordinator serializes jobs: jobs and schedules with the same coordinator run strictly one at a
 	// time, across all queues, in the order in which they became due. The name is at most 128
 	// letters, digits, _, -, . and /.
-	Coordinator   string      `protobuf:"bytes,14,opt,name=coordinator,proto3" json:"coordinator,omitempty"`
-	Options       *JobOptions `protobuf:"bytes,15,opt,name=options,proto3" json:"options,omitempty"`
+	Coordinator string      `protobuf:"bytes,14,opt,name=coordinator,proto3" json:"coordinator,omitempty"`
+	Options     *JobOptions `protobuf:"bytes,15,opt,name=options,proto3" json:"options,omitempty"`
+	// trace is the trace context of the caller. It is ignored when an idempotency key or a Repeat is
+	// compared, and in the job of a schedule.
+	Trace         *TraceContext `protobuf:"bytes,16,opt,name=trace,proto3" json:"trace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -598,6 +601,13 @@ func (x *NewJob) GetOptions() *JobOptions {
 	return nil
 }
 
+func (x *NewJob) GetTrace() *TraceContext {
+	if x != nil {
+		return x.Trace
+	}
+	return nil
+}
+
 type isNewJob_Payload interface {
 	isNewJob_Payload()
 }
@@ -613,6 +623,64 @@ type NewJob_Data struct {
 func (*NewJob_Json) isNewJob_Payload() {}
 
 func (*NewJob_Data) isNewJob_Payload() {}
+
+// TraceContext is a W3C Trace Context, which connects a job's handler to the trace that enqueued
+// it. An invalid value is dropped instead of failing the request; see
+// docs/http-api.md#trace-context.
+type TraceContext struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// traceparent is the value of the traceparent header, for example
+	// "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01".
+	Traceparent string `protobuf:"bytes,1,opt,name=traceparent,proto3" json:"traceparent,omitempty"`
+	// tracestate is the value of the tracestate header. At most 512 bytes are kept.
+	Tracestate    string `protobuf:"bytes,2,opt,name=tracestate,proto3" json:"tracestate,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TraceContext) Reset() {
+	*x = TraceContext{}
+	mi := &file_fairlane_v1_job_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TraceContext) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TraceContext) ProtoMessage() {}
+
+func (x *TraceContext) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_v1_job_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TraceContext.ProtoReflect.Descriptor instead.
+func (*TraceContext) Descriptor() ([]byte, []int) {
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *TraceContext) GetTraceparent() string {
+	if x != nil {
+		return x.Traceparent
+	}
+	return ""
+}
+
+func (x *TraceContext) GetTracestate() string {
+	if x != nil {
+		return x.Tracestate
+	}
+	return ""
+}
 
 // JobOptions holds every job option that is not a field of NewJob or JobLimits. New options are
 // added here, and docs/options.md lists all of them. A node rejects an option that it does not
@@ -631,7 +699,7 @@ type JobOptions struct {
 
 func (x *JobOptions) Reset() {
 	*x = JobOptions{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[2]
+	mi := &file_fairlane_v1_job_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -643,7 +711,7 @@ func (x *JobOptions) String() string {
 func (*JobOptions) ProtoMessage() {}
 
 func (x *JobOptions) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[2]
+	mi := &file_fairlane_v1_job_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -656,7 +724,7 @@ func (x *JobOptions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobOptions.ProtoReflect.Descriptor instead.
 func (*JobOptions) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{2}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *JobOptions) GetNeeds() map[string]uint32 {
@@ -700,7 +768,7 @@ type JobLimits struct {
 
 func (x *JobLimits) Reset() {
 	*x = JobLimits{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[3]
+	mi := &file_fairlane_v1_job_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -712,7 +780,7 @@ func (x *JobLimits) String() string {
 func (*JobLimits) ProtoMessage() {}
 
 func (x *JobLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[3]
+	mi := &file_fairlane_v1_job_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -725,7 +793,7 @@ func (x *JobLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobLimits.ProtoReflect.Descriptor instead.
 func (*JobLimits) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{3}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *JobLimits) GetLeaseMs() int64 {
@@ -859,14 +927,16 @@ type Job struct {
 	// was rounded up; see docs/limits.md.
 	ReservedBytes uint64 `protobuf:"varint,39,opt,name=reserved_bytes,json=reservedBytes,proto3" json:"reserved_bytes,omitempty"`
 	// start_by_ms is the deadline that start_within_ms set, or 0 if there is none.
-	StartByMs     int64 `protobuf:"varint,40,opt,name=start_by_ms,json=startByMs,proto3" json:"start_by_ms,omitempty"`
+	StartByMs int64 `protobuf:"varint,40,opt,name=start_by_ms,json=startByMs,proto3" json:"start_by_ms,omitempty"`
+	// trace is the trace context that the job was enqueued with. It is set wherever the payload is.
+	Trace         *TraceContext `protobuf:"bytes,41,opt,name=trace,proto3" json:"trace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[4]
+	mi := &file_fairlane_v1_job_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -878,7 +948,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[4]
+	mi := &file_fairlane_v1_job_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -891,7 +961,7 @@ func (x *Job) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job.ProtoReflect.Descriptor instead.
 func (*Job) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{4}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Job) GetId() uint64 {
@@ -1185,6 +1255,13 @@ func (x *Job) GetStartByMs() int64 {
 	return 0
 }
 
+func (x *Job) GetTrace() *TraceContext {
+	if x != nil {
+		return x.Trace
+	}
+	return nil
+}
+
 type isJob_Payload interface {
 	isJob_Payload()
 }
@@ -1214,7 +1291,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[5]
+	mi := &file_fairlane_v1_job_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1226,7 +1303,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[5]
+	mi := &file_fairlane_v1_job_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1239,7 +1316,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{5}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Progress) GetFraction() float64 {
@@ -1276,7 +1353,7 @@ type OpenSessionRequest struct {
 
 func (x *OpenSessionRequest) Reset() {
 	*x = OpenSessionRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[6]
+	mi := &file_fairlane_v1_job_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1288,7 +1365,7 @@ func (x *OpenSessionRequest) String() string {
 func (*OpenSessionRequest) ProtoMessage() {}
 
 func (x *OpenSessionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[6]
+	mi := &file_fairlane_v1_job_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1301,7 +1378,7 @@ func (x *OpenSessionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenSessionRequest.ProtoReflect.Descriptor instead.
 func (*OpenSessionRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{6}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *OpenSessionRequest) GetNonce() uint64 {
@@ -1327,7 +1404,7 @@ type OpenSessionResponse struct {
 
 func (x *OpenSessionResponse) Reset() {
 	*x = OpenSessionResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[7]
+	mi := &file_fairlane_v1_job_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1339,7 +1416,7 @@ func (x *OpenSessionResponse) String() string {
 func (*OpenSessionResponse) ProtoMessage() {}
 
 func (x *OpenSessionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[7]
+	mi := &file_fairlane_v1_job_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1352,7 +1429,7 @@ func (x *OpenSessionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenSessionResponse.ProtoReflect.Descriptor instead.
 func (*OpenSessionResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{7}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *OpenSessionResponse) GetSession() uint64 {
@@ -1372,7 +1449,7 @@ type EnqueueRequest struct {
 
 func (x *EnqueueRequest) Reset() {
 	*x = EnqueueRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[8]
+	mi := &file_fairlane_v1_job_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1384,7 +1461,7 @@ func (x *EnqueueRequest) String() string {
 func (*EnqueueRequest) ProtoMessage() {}
 
 func (x *EnqueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[8]
+	mi := &file_fairlane_v1_job_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1397,7 +1474,7 @@ func (x *EnqueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueRequest.ProtoReflect.Descriptor instead.
 func (*EnqueueRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{8}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *EnqueueRequest) GetJob() *NewJob {
@@ -1426,7 +1503,7 @@ type EnqueueResponse struct {
 
 func (x *EnqueueResponse) Reset() {
 	*x = EnqueueResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[9]
+	mi := &file_fairlane_v1_job_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1438,7 +1515,7 @@ func (x *EnqueueResponse) String() string {
 func (*EnqueueResponse) ProtoMessage() {}
 
 func (x *EnqueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[9]
+	mi := &file_fairlane_v1_job_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1451,7 +1528,7 @@ func (x *EnqueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueResponse.ProtoReflect.Descriptor instead.
 func (*EnqueueResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{9}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *EnqueueResponse) GetId() uint64 {
@@ -1486,7 +1563,7 @@ type EnqueueManyRequest struct {
 
 func (x *EnqueueManyRequest) Reset() {
 	*x = EnqueueManyRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[10]
+	mi := &file_fairlane_v1_job_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1498,7 +1575,7 @@ func (x *EnqueueManyRequest) String() string {
 func (*EnqueueManyRequest) ProtoMessage() {}
 
 func (x *EnqueueManyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[10]
+	mi := &file_fairlane_v1_job_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1511,7 +1588,7 @@ func (x *EnqueueManyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueManyRequest.ProtoReflect.Descriptor instead.
 func (*EnqueueManyRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{10}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *EnqueueManyRequest) GetJobs() []*NewJob {
@@ -1546,7 +1623,7 @@ type EnqueueManyResponse struct {
 
 func (x *EnqueueManyResponse) Reset() {
 	*x = EnqueueManyResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[11]
+	mi := &file_fairlane_v1_job_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1558,7 +1635,7 @@ func (x *EnqueueManyResponse) String() string {
 func (*EnqueueManyResponse) ProtoMessage() {}
 
 func (x *EnqueueManyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[11]
+	mi := &file_fairlane_v1_job_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1571,7 +1648,7 @@ func (x *EnqueueManyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueManyResponse.ProtoReflect.Descriptor instead.
 func (*EnqueueManyResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{11}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *EnqueueManyResponse) GetResults() []*EnqueueOutcome {
@@ -1600,7 +1677,7 @@ type EnqueueOutcome struct {
 
 func (x *EnqueueOutcome) Reset() {
 	*x = EnqueueOutcome{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[12]
+	mi := &file_fairlane_v1_job_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1612,7 +1689,7 @@ func (x *EnqueueOutcome) String() string {
 func (*EnqueueOutcome) ProtoMessage() {}
 
 func (x *EnqueueOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[12]
+	mi := &file_fairlane_v1_job_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1625,7 +1702,7 @@ func (x *EnqueueOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueOutcome.ProtoReflect.Descriptor instead.
 func (*EnqueueOutcome) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{12}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *EnqueueOutcome) GetId() uint64 {
@@ -1665,7 +1742,7 @@ type ErrorBody struct {
 
 func (x *ErrorBody) Reset() {
 	*x = ErrorBody{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[13]
+	mi := &file_fairlane_v1_job_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1677,7 +1754,7 @@ func (x *ErrorBody) String() string {
 func (*ErrorBody) ProtoMessage() {}
 
 func (x *ErrorBody) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[13]
+	mi := &file_fairlane_v1_job_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1690,7 +1767,7 @@ func (x *ErrorBody) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ErrorBody.ProtoReflect.Descriptor instead.
 func (*ErrorBody) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{13}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ErrorBody) GetCode() string {
@@ -1732,7 +1809,7 @@ type Position struct {
 
 func (x *Position) Reset() {
 	*x = Position{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[14]
+	mi := &file_fairlane_v1_job_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1744,7 +1821,7 @@ func (x *Position) String() string {
 func (*Position) ProtoMessage() {}
 
 func (x *Position) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[14]
+	mi := &file_fairlane_v1_job_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1757,7 +1834,7 @@ func (x *Position) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Position.ProtoReflect.Descriptor instead.
 func (*Position) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{14}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Position) GetIndex() uint64 {
@@ -1783,7 +1860,7 @@ type GetRequest struct {
 
 func (x *GetRequest) Reset() {
 	*x = GetRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[15]
+	mi := &file_fairlane_v1_job_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1795,7 +1872,7 @@ func (x *GetRequest) String() string {
 func (*GetRequest) ProtoMessage() {}
 
 func (x *GetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[15]
+	mi := &file_fairlane_v1_job_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1808,7 +1885,7 @@ func (x *GetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRequest.ProtoReflect.Descriptor instead.
 func (*GetRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{15}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *GetRequest) GetId() uint64 {
@@ -1829,7 +1906,7 @@ type GetResponse struct {
 
 func (x *GetResponse) Reset() {
 	*x = GetResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[16]
+	mi := &file_fairlane_v1_job_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1841,7 +1918,7 @@ func (x *GetResponse) String() string {
 func (*GetResponse) ProtoMessage() {}
 
 func (x *GetResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[16]
+	mi := &file_fairlane_v1_job_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1854,7 +1931,7 @@ func (x *GetResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetResponse.ProtoReflect.Descriptor instead.
 func (*GetResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{16}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *GetResponse) GetJob() *Job {
@@ -1882,7 +1959,7 @@ type WaitRequest struct {
 
 func (x *WaitRequest) Reset() {
 	*x = WaitRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[17]
+	mi := &file_fairlane_v1_job_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1894,7 +1971,7 @@ func (x *WaitRequest) String() string {
 func (*WaitRequest) ProtoMessage() {}
 
 func (x *WaitRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[17]
+	mi := &file_fairlane_v1_job_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1907,7 +1984,7 @@ func (x *WaitRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitRequest.ProtoReflect.Descriptor instead.
 func (*WaitRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{17}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *WaitRequest) GetId() uint64 {
@@ -1934,7 +2011,7 @@ type WaitResponse struct {
 
 func (x *WaitResponse) Reset() {
 	*x = WaitResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[18]
+	mi := &file_fairlane_v1_job_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1946,7 +2023,7 @@ func (x *WaitResponse) String() string {
 func (*WaitResponse) ProtoMessage() {}
 
 func (x *WaitResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[18]
+	mi := &file_fairlane_v1_job_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1959,7 +2036,7 @@ func (x *WaitResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitResponse.ProtoReflect.Descriptor instead.
 func (*WaitResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{18}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *WaitResponse) GetJob() *Job {
@@ -2002,7 +2079,7 @@ type JobFilter struct {
 
 func (x *JobFilter) Reset() {
 	*x = JobFilter{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[19]
+	mi := &file_fairlane_v1_job_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2014,7 +2091,7 @@ func (x *JobFilter) String() string {
 func (*JobFilter) ProtoMessage() {}
 
 func (x *JobFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[19]
+	mi := &file_fairlane_v1_job_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2027,7 +2104,7 @@ func (x *JobFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobFilter.ProtoReflect.Descriptor instead.
 func (*JobFilter) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{19}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *JobFilter) GetQueue() string {
@@ -2118,7 +2195,7 @@ type ListRequest struct {
 
 func (x *ListRequest) Reset() {
 	*x = ListRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[20]
+	mi := &file_fairlane_v1_job_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2130,7 +2207,7 @@ func (x *ListRequest) String() string {
 func (*ListRequest) ProtoMessage() {}
 
 func (x *ListRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[20]
+	mi := &file_fairlane_v1_job_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2143,7 +2220,7 @@ func (x *ListRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRequest.ProtoReflect.Descriptor instead.
 func (*ListRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{20}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ListRequest) GetFilter() *JobFilter {
@@ -2196,7 +2273,7 @@ type ListResponse struct {
 
 func (x *ListResponse) Reset() {
 	*x = ListResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[21]
+	mi := &file_fairlane_v1_job_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2208,7 +2285,7 @@ func (x *ListResponse) String() string {
 func (*ListResponse) ProtoMessage() {}
 
 func (x *ListResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[21]
+	mi := &file_fairlane_v1_job_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2221,7 +2298,7 @@ func (x *ListResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListResponse.ProtoReflect.Descriptor instead.
 func (*ListResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{21}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ListResponse) GetJobs() []*Job {
@@ -2255,7 +2332,7 @@ type CancelRequest struct {
 
 func (x *CancelRequest) Reset() {
 	*x = CancelRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[22]
+	mi := &file_fairlane_v1_job_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2267,7 +2344,7 @@ func (x *CancelRequest) String() string {
 func (*CancelRequest) ProtoMessage() {}
 
 func (x *CancelRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[22]
+	mi := &file_fairlane_v1_job_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2280,7 +2357,7 @@ func (x *CancelRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelRequest.ProtoReflect.Descriptor instead.
 func (*CancelRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{22}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *CancelRequest) GetId() uint64 {
@@ -2310,7 +2387,7 @@ type CancelResponse struct {
 
 func (x *CancelResponse) Reset() {
 	*x = CancelResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[23]
+	mi := &file_fairlane_v1_job_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2322,7 +2399,7 @@ func (x *CancelResponse) String() string {
 func (*CancelResponse) ProtoMessage() {}
 
 func (x *CancelResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[23]
+	mi := &file_fairlane_v1_job_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2335,7 +2412,7 @@ func (x *CancelResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelResponse.ProtoReflect.Descriptor instead.
 func (*CancelResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{23}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *CancelResponse) GetCancelled() bool {
@@ -2369,7 +2446,7 @@ type RetryRequest struct {
 
 func (x *RetryRequest) Reset() {
 	*x = RetryRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[24]
+	mi := &file_fairlane_v1_job_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2381,7 +2458,7 @@ func (x *RetryRequest) String() string {
 func (*RetryRequest) ProtoMessage() {}
 
 func (x *RetryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[24]
+	mi := &file_fairlane_v1_job_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2394,7 +2471,7 @@ func (x *RetryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryRequest.ProtoReflect.Descriptor instead.
 func (*RetryRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{24}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *RetryRequest) GetId() uint64 {
@@ -2422,7 +2499,7 @@ type RetryResponse struct {
 
 func (x *RetryResponse) Reset() {
 	*x = RetryResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[25]
+	mi := &file_fairlane_v1_job_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2434,7 +2511,7 @@ func (x *RetryResponse) String() string {
 func (*RetryResponse) ProtoMessage() {}
 
 func (x *RetryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[25]
+	mi := &file_fairlane_v1_job_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2447,7 +2524,7 @@ func (x *RetryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryResponse.ProtoReflect.Descriptor instead.
 func (*RetryResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{25}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *RetryResponse) GetId() uint64 {
@@ -2480,7 +2557,7 @@ type CancelManyRequest struct {
 
 func (x *CancelManyRequest) Reset() {
 	*x = CancelManyRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[26]
+	mi := &file_fairlane_v1_job_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2492,7 +2569,7 @@ func (x *CancelManyRequest) String() string {
 func (*CancelManyRequest) ProtoMessage() {}
 
 func (x *CancelManyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[26]
+	mi := &file_fairlane_v1_job_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2505,7 +2582,7 @@ func (x *CancelManyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelManyRequest.ProtoReflect.Descriptor instead.
 func (*CancelManyRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{26}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *CancelManyRequest) GetFilter() *JobFilter {
@@ -2553,7 +2630,7 @@ type CancelManyResponse struct {
 
 func (x *CancelManyResponse) Reset() {
 	*x = CancelManyResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[27]
+	mi := &file_fairlane_v1_job_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2565,7 +2642,7 @@ func (x *CancelManyResponse) String() string {
 func (*CancelManyResponse) ProtoMessage() {}
 
 func (x *CancelManyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[27]
+	mi := &file_fairlane_v1_job_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2578,7 +2655,7 @@ func (x *CancelManyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelManyResponse.ProtoReflect.Descriptor instead.
 func (*CancelManyResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{27}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *CancelManyResponse) GetMatched() uint64 {
@@ -2628,7 +2705,7 @@ type RetryManyRequest struct {
 
 func (x *RetryManyRequest) Reset() {
 	*x = RetryManyRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[28]
+	mi := &file_fairlane_v1_job_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2640,7 +2717,7 @@ func (x *RetryManyRequest) String() string {
 func (*RetryManyRequest) ProtoMessage() {}
 
 func (x *RetryManyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[28]
+	mi := &file_fairlane_v1_job_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2653,7 +2730,7 @@ func (x *RetryManyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryManyRequest.ProtoReflect.Descriptor instead.
 func (*RetryManyRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{28}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RetryManyRequest) GetFilter() *JobFilter {
@@ -2699,7 +2776,7 @@ type RetryManyResponse struct {
 
 func (x *RetryManyResponse) Reset() {
 	*x = RetryManyResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[29]
+	mi := &file_fairlane_v1_job_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2711,7 +2788,7 @@ func (x *RetryManyResponse) String() string {
 func (*RetryManyResponse) ProtoMessage() {}
 
 func (x *RetryManyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[29]
+	mi := &file_fairlane_v1_job_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2724,7 +2801,7 @@ func (x *RetryManyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryManyResponse.ProtoReflect.Descriptor instead.
 func (*RetryManyResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{29}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *RetryManyResponse) GetMatched() uint64 {
@@ -2778,7 +2855,7 @@ type WhyRequest struct {
 
 func (x *WhyRequest) Reset() {
 	*x = WhyRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[30]
+	mi := &file_fairlane_v1_job_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2790,7 +2867,7 @@ func (x *WhyRequest) String() string {
 func (*WhyRequest) ProtoMessage() {}
 
 func (x *WhyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[30]
+	mi := &file_fairlane_v1_job_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2803,7 +2880,7 @@ func (x *WhyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhyRequest.ProtoReflect.Descriptor instead.
 func (*WhyRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{30}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *WhyRequest) GetId() uint64 {
@@ -2852,7 +2929,7 @@ type WhyResponse struct {
 
 func (x *WhyResponse) Reset() {
 	*x = WhyResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[31]
+	mi := &file_fairlane_v1_job_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2864,7 +2941,7 @@ func (x *WhyResponse) String() string {
 func (*WhyResponse) ProtoMessage() {}
 
 func (x *WhyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[31]
+	mi := &file_fairlane_v1_job_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2877,7 +2954,7 @@ func (x *WhyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhyResponse.ProtoReflect.Descriptor instead.
 func (*WhyResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{31}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *WhyResponse) GetId() uint64 {
@@ -2991,7 +3068,7 @@ type LaneRef struct {
 
 func (x *LaneRef) Reset() {
 	*x = LaneRef{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[32]
+	mi := &file_fairlane_v1_job_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3003,7 +3080,7 @@ func (x *LaneRef) String() string {
 func (*LaneRef) ProtoMessage() {}
 
 func (x *LaneRef) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[32]
+	mi := &file_fairlane_v1_job_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3016,7 +3093,7 @@ func (x *LaneRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneRef.ProtoReflect.Descriptor instead.
 func (*LaneRef) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{32}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *LaneRef) GetWorker() string {
@@ -3074,7 +3151,7 @@ type LinePlace struct {
 
 func (x *LinePlace) Reset() {
 	*x = LinePlace{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[33]
+	mi := &file_fairlane_v1_job_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3086,7 +3163,7 @@ func (x *LinePlace) String() string {
 func (*LinePlace) ProtoMessage() {}
 
 func (x *LinePlace) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[33]
+	mi := &file_fairlane_v1_job_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3099,7 +3176,7 @@ func (x *LinePlace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinePlace.ProtoReflect.Descriptor instead.
 func (*LinePlace) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{33}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *LinePlace) GetLine() string {
@@ -3169,7 +3246,7 @@ type UserAhead struct {
 
 func (x *UserAhead) Reset() {
 	*x = UserAhead{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[34]
+	mi := &file_fairlane_v1_job_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3181,7 +3258,7 @@ func (x *UserAhead) String() string {
 func (*UserAhead) ProtoMessage() {}
 
 func (x *UserAhead) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[34]
+	mi := &file_fairlane_v1_job_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3194,7 +3271,7 @@ func (x *UserAhead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserAhead.ProtoReflect.Descriptor instead.
 func (*UserAhead) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{34}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *UserAhead) GetUser() string {
@@ -3238,7 +3315,7 @@ type Constraint struct {
 
 func (x *Constraint) Reset() {
 	*x = Constraint{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[35]
+	mi := &file_fairlane_v1_job_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3250,7 +3327,7 @@ func (x *Constraint) String() string {
 func (*Constraint) ProtoMessage() {}
 
 func (x *Constraint) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[35]
+	mi := &file_fairlane_v1_job_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3263,7 +3340,7 @@ func (x *Constraint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Constraint.ProtoReflect.Descriptor instead.
 func (*Constraint) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{35}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Constraint) GetKind() ConstraintKind {
@@ -3384,7 +3461,7 @@ type Change struct {
 
 func (x *Change) Reset() {
 	*x = Change{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[36]
+	mi := &file_fairlane_v1_job_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3396,7 +3473,7 @@ func (x *Change) String() string {
 func (*Change) ProtoMessage() {}
 
 func (x *Change) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[36]
+	mi := &file_fairlane_v1_job_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3409,7 +3486,7 @@ func (x *Change) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Change.ProtoReflect.Descriptor instead.
 func (*Change) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{36}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Change) GetKind() ChangeKind {
@@ -3506,7 +3583,7 @@ type Step struct {
 
 func (x *Step) Reset() {
 	*x = Step{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[37]
+	mi := &file_fairlane_v1_job_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3518,7 +3595,7 @@ func (x *Step) String() string {
 func (*Step) ProtoMessage() {}
 
 func (x *Step) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[37]
+	mi := &file_fairlane_v1_job_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3531,7 +3608,7 @@ func (x *Step) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Step.ProtoReflect.Descriptor instead.
 func (*Step) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{37}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Step) GetRule() string {
@@ -3616,7 +3693,7 @@ type WatchJobRequest struct {
 
 func (x *WatchJobRequest) Reset() {
 	*x = WatchJobRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[38]
+	mi := &file_fairlane_v1_job_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3628,7 +3705,7 @@ func (x *WatchJobRequest) String() string {
 func (*WatchJobRequest) ProtoMessage() {}
 
 func (x *WatchJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[38]
+	mi := &file_fairlane_v1_job_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3641,7 +3718,7 @@ func (x *WatchJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchJobRequest.ProtoReflect.Descriptor instead.
 func (*WatchJobRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{38}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *WatchJobRequest) GetId() uint64 {
@@ -3671,7 +3748,7 @@ type WatchJobResponse struct {
 
 func (x *WatchJobResponse) Reset() {
 	*x = WatchJobResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[39]
+	mi := &file_fairlane_v1_job_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3683,7 +3760,7 @@ func (x *WatchJobResponse) String() string {
 func (*WatchJobResponse) ProtoMessage() {}
 
 func (x *WatchJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[39]
+	mi := &file_fairlane_v1_job_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3696,7 +3773,7 @@ func (x *WatchJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchJobResponse.ProtoReflect.Descriptor instead.
 func (*WatchJobResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{39}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *WatchJobResponse) GetJob() *Job {
@@ -3736,7 +3813,7 @@ type StreamOutputRequest struct {
 
 func (x *StreamOutputRequest) Reset() {
 	*x = StreamOutputRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[40]
+	mi := &file_fairlane_v1_job_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3748,7 +3825,7 @@ func (x *StreamOutputRequest) String() string {
 func (*StreamOutputRequest) ProtoMessage() {}
 
 func (x *StreamOutputRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[40]
+	mi := &file_fairlane_v1_job_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3761,7 +3838,7 @@ func (x *StreamOutputRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamOutputRequest.ProtoReflect.Descriptor instead.
 func (*StreamOutputRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{40}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *StreamOutputRequest) GetId() uint64 {
@@ -3814,7 +3891,7 @@ type StreamOutputResponse struct {
 
 func (x *StreamOutputResponse) Reset() {
 	*x = StreamOutputResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[41]
+	mi := &file_fairlane_v1_job_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3826,7 +3903,7 @@ func (x *StreamOutputResponse) String() string {
 func (*StreamOutputResponse) ProtoMessage() {}
 
 func (x *StreamOutputResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[41]
+	mi := &file_fairlane_v1_job_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3839,7 +3916,7 @@ func (x *StreamOutputResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamOutputResponse.ProtoReflect.Descriptor instead.
 func (*StreamOutputResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{41}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *StreamOutputResponse) GetAttempt() int32 {
@@ -3906,7 +3983,7 @@ type ListFailuresRequest struct {
 
 func (x *ListFailuresRequest) Reset() {
 	*x = ListFailuresRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[42]
+	mi := &file_fairlane_v1_job_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3918,7 +3995,7 @@ func (x *ListFailuresRequest) String() string {
 func (*ListFailuresRequest) ProtoMessage() {}
 
 func (x *ListFailuresRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[42]
+	mi := &file_fairlane_v1_job_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3931,7 +4008,7 @@ func (x *ListFailuresRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFailuresRequest.ProtoReflect.Descriptor instead.
 func (*ListFailuresRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{42}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ListFailuresRequest) GetQueue() string {
@@ -3971,7 +4048,7 @@ type ListFailuresResponse struct {
 
 func (x *ListFailuresResponse) Reset() {
 	*x = ListFailuresResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[43]
+	mi := &file_fairlane_v1_job_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3983,7 +4060,7 @@ func (x *ListFailuresResponse) String() string {
 func (*ListFailuresResponse) ProtoMessage() {}
 
 func (x *ListFailuresResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[43]
+	mi := &file_fairlane_v1_job_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3996,7 +4073,7 @@ func (x *ListFailuresResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFailuresResponse.ProtoReflect.Descriptor instead.
 func (*ListFailuresResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{43}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ListFailuresResponse) GetEnded() int64 {
@@ -4053,7 +4130,7 @@ type FailureGroup struct {
 
 func (x *FailureGroup) Reset() {
 	*x = FailureGroup{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[44]
+	mi := &file_fairlane_v1_job_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4065,7 +4142,7 @@ func (x *FailureGroup) String() string {
 func (*FailureGroup) ProtoMessage() {}
 
 func (x *FailureGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[44]
+	mi := &file_fairlane_v1_job_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4078,7 +4155,7 @@ func (x *FailureGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailureGroup.ProtoReflect.Descriptor instead.
 func (*FailureGroup) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{44}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *FailureGroup) GetError() string {
@@ -4141,7 +4218,7 @@ type FailureHour struct {
 
 func (x *FailureHour) Reset() {
 	*x = FailureHour{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[45]
+	mi := &file_fairlane_v1_job_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4153,7 +4230,7 @@ func (x *FailureHour) String() string {
 func (*FailureHour) ProtoMessage() {}
 
 func (x *FailureHour) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[45]
+	mi := &file_fairlane_v1_job_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4166,7 +4243,7 @@ func (x *FailureHour) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailureHour.ProtoReflect.Descriptor instead.
 func (*FailureHour) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{45}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *FailureHour) GetFromMs() int64 {
@@ -4198,7 +4275,7 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\x06Repeat\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\x12\x16\n" +
-	"\x06lowest\x18\x03 \x01(\x04R\x06lowest\"\xb8\x04\n" +
+	"\x06lowest\x18\x03 \x01(\x04R\x06lowest\"\xe9\x04\n" +
 	"\x06NewJob\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x12\n" +
@@ -4215,11 +4292,17 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\x06labels\x18\f \x03(\v2\x1f.fairlane.v1.NewJob.LabelsEntryR\x06labels\x12!\n" +
 	"\finsert_front\x18\r \x01(\bR\vinsertFront\x12 \n" +
 	"\vcoordinator\x18\x0e \x01(\tR\vcoordinator\x121\n" +
-	"\aoptions\x18\x0f \x01(\v2\x17.fairlane.v1.JobOptionsR\aoptions\x1a9\n" +
+	"\aoptions\x18\x0f \x01(\v2\x17.fairlane.v1.JobOptionsR\aoptions\x12/\n" +
+	"\x05trace\x18\x10 \x01(\v2\x19.fairlane.v1.TraceContextR\x05trace\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\t\n" +
-	"\apayload\"\xc1\x01\n" +
+	"\apayload\"P\n" +
+	"\fTraceContext\x12 \n" +
+	"\vtraceparent\x18\x01 \x01(\tR\vtraceparent\x12\x1e\n" +
+	"\n" +
+	"tracestate\x18\x02 \x01(\tR\n" +
+	"tracestate\"\xc1\x01\n" +
 	"\n" +
 	"JobOptions\x128\n" +
 	"\x05needs\x18\x01 \x03(\v2\".fairlane.v1.JobOptions.NeedsEntryR\x05needs\x12+\n" +
@@ -4249,7 +4332,8 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\x10_backoff_most_msB\r\n" +
 	"\v_on_timeoutB\r\n" +
 	"\v_max_run_msB\x16\n" +
-	"\x14_exclusion_window_ms\"\xea\t\n" +
+	"\x14_exclusion_window_ms\"\x9b\n" +
+	"\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x14\n" +
@@ -4297,7 +4381,8 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\x06limits\x18% \x01(\v2\x16.fairlane.v1.JobLimitsR\x06limits\x121\n" +
 	"\aoptions\x18& \x01(\v2\x17.fairlane.v1.JobOptionsR\aoptions\x12%\n" +
 	"\x0ereserved_bytes\x18' \x01(\x04R\rreservedBytes\x12\x1e\n" +
-	"\vstart_by_ms\x18( \x01(\x03R\tstartByMs\x1a9\n" +
+	"\vstart_by_ms\x18( \x01(\x03R\tstartByMs\x12/\n" +
+	"\x05trace\x18) \x01(\v2\x19.fairlane.v1.TraceContextR\x05trace\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\t\n" +
@@ -4615,7 +4700,7 @@ func file_fairlane_v1_job_proto_rawDescGZIP() []byte {
 }
 
 var file_fairlane_v1_job_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_fairlane_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 51)
+var file_fairlane_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 52)
 var file_fairlane_v1_job_proto_goTypes = []any{
 	(JobState)(0),                // 0: fairlane.v1.JobState
 	(OnTimeout)(0),               // 1: fairlane.v1.OnTimeout
@@ -4623,140 +4708,143 @@ var file_fairlane_v1_job_proto_goTypes = []any{
 	(ChangeKind)(0),              // 3: fairlane.v1.ChangeKind
 	(*Repeat)(nil),               // 4: fairlane.v1.Repeat
 	(*NewJob)(nil),               // 5: fairlane.v1.NewJob
-	(*JobOptions)(nil),           // 6: fairlane.v1.JobOptions
-	(*JobLimits)(nil),            // 7: fairlane.v1.JobLimits
-	(*Job)(nil),                  // 8: fairlane.v1.Job
-	(*Progress)(nil),             // 9: fairlane.v1.Progress
-	(*OpenSessionRequest)(nil),   // 10: fairlane.v1.OpenSessionRequest
-	(*OpenSessionResponse)(nil),  // 11: fairlane.v1.OpenSessionResponse
-	(*EnqueueRequest)(nil),       // 12: fairlane.v1.EnqueueRequest
-	(*EnqueueResponse)(nil),      // 13: fairlane.v1.EnqueueResponse
-	(*EnqueueManyRequest)(nil),   // 14: fairlane.v1.EnqueueManyRequest
-	(*EnqueueManyResponse)(nil),  // 15: fairlane.v1.EnqueueManyResponse
-	(*EnqueueOutcome)(nil),       // 16: fairlane.v1.EnqueueOutcome
-	(*ErrorBody)(nil),            // 17: fairlane.v1.ErrorBody
-	(*Position)(nil),             // 18: fairlane.v1.Position
-	(*GetRequest)(nil),           // 19: fairlane.v1.GetRequest
-	(*GetResponse)(nil),          // 20: fairlane.v1.GetResponse
-	(*WaitRequest)(nil),          // 21: fairlane.v1.WaitRequest
-	(*WaitResponse)(nil),         // 22: fairlane.v1.WaitResponse
-	(*JobFilter)(nil),            // 23: fairlane.v1.JobFilter
-	(*ListRequest)(nil),          // 24: fairlane.v1.ListRequest
-	(*ListResponse)(nil),         // 25: fairlane.v1.ListResponse
-	(*CancelRequest)(nil),        // 26: fairlane.v1.CancelRequest
-	(*CancelResponse)(nil),       // 27: fairlane.v1.CancelResponse
-	(*RetryRequest)(nil),         // 28: fairlane.v1.RetryRequest
-	(*RetryResponse)(nil),        // 29: fairlane.v1.RetryResponse
-	(*CancelManyRequest)(nil),    // 30: fairlane.v1.CancelManyRequest
-	(*CancelManyResponse)(nil),   // 31: fairlane.v1.CancelManyResponse
-	(*RetryManyRequest)(nil),     // 32: fairlane.v1.RetryManyRequest
-	(*RetryManyResponse)(nil),    // 33: fairlane.v1.RetryManyResponse
-	(*WhyRequest)(nil),           // 34: fairlane.v1.WhyRequest
-	(*WhyResponse)(nil),          // 35: fairlane.v1.WhyResponse
-	(*LaneRef)(nil),              // 36: fairlane.v1.LaneRef
-	(*LinePlace)(nil),            // 37: fairlane.v1.LinePlace
-	(*UserAhead)(nil),            // 38: fairlane.v1.UserAhead
-	(*Constraint)(nil),           // 39: fairlane.v1.Constraint
-	(*Change)(nil),               // 40: fairlane.v1.Change
-	(*Step)(nil),                 // 41: fairlane.v1.Step
-	(*WatchJobRequest)(nil),      // 42: fairlane.v1.WatchJobRequest
-	(*WatchJobResponse)(nil),     // 43: fairlane.v1.WatchJobResponse
-	(*StreamOutputRequest)(nil),  // 44: fairlane.v1.StreamOutputRequest
-	(*StreamOutputResponse)(nil), // 45: fairlane.v1.StreamOutputResponse
-	(*ListFailuresRequest)(nil),  // 46: fairlane.v1.ListFailuresRequest
-	(*ListFailuresResponse)(nil), // 47: fairlane.v1.ListFailuresResponse
-	(*FailureGroup)(nil),         // 48: fairlane.v1.FailureGroup
-	(*FailureHour)(nil),          // 49: fairlane.v1.FailureHour
-	nil,                          // 50: fairlane.v1.NewJob.LabelsEntry
-	nil,                          // 51: fairlane.v1.JobOptions.NeedsEntry
-	nil,                          // 52: fairlane.v1.Job.LabelsEntry
-	nil,                          // 53: fairlane.v1.ErrorBody.MetadataEntry
-	nil,                          // 54: fairlane.v1.JobFilter.LabelsEntry
+	(*TraceContext)(nil),         // 6: fairlane.v1.TraceContext
+	(*JobOptions)(nil),           // 7: fairlane.v1.JobOptions
+	(*JobLimits)(nil),            // 8: fairlane.v1.JobLimits
+	(*Job)(nil),                  // 9: fairlane.v1.Job
+	(*Progress)(nil),             // 10: fairlane.v1.Progress
+	(*OpenSessionRequest)(nil),   // 11: fairlane.v1.OpenSessionRequest
+	(*OpenSessionResponse)(nil),  // 12: fairlane.v1.OpenSessionResponse
+	(*EnqueueRequest)(nil),       // 13: fairlane.v1.EnqueueRequest
+	(*EnqueueResponse)(nil),      // 14: fairlane.v1.EnqueueResponse
+	(*EnqueueManyRequest)(nil),   // 15: fairlane.v1.EnqueueManyRequest
+	(*EnqueueManyResponse)(nil),  // 16: fairlane.v1.EnqueueManyResponse
+	(*EnqueueOutcome)(nil),       // 17: fairlane.v1.EnqueueOutcome
+	(*ErrorBody)(nil),            // 18: fairlane.v1.ErrorBody
+	(*Position)(nil),             // 19: fairlane.v1.Position
+	(*GetRequest)(nil),           // 20: fairlane.v1.GetRequest
+	(*GetResponse)(nil),          // 21: fairlane.v1.GetResponse
+	(*WaitRequest)(nil),          // 22: fairlane.v1.WaitRequest
+	(*WaitResponse)(nil),         // 23: fairlane.v1.WaitResponse
+	(*JobFilter)(nil),            // 24: fairlane.v1.JobFilter
+	(*ListRequest)(nil),          // 25: fairlane.v1.ListRequest
+	(*ListResponse)(nil),         // 26: fairlane.v1.ListResponse
+	(*CancelRequest)(nil),        // 27: fairlane.v1.CancelRequest
+	(*CancelResponse)(nil),       // 28: fairlane.v1.CancelResponse
+	(*RetryRequest)(nil),         // 29: fairlane.v1.RetryRequest
+	(*RetryResponse)(nil),        // 30: fairlane.v1.RetryResponse
+	(*CancelManyRequest)(nil),    // 31: fairlane.v1.CancelManyRequest
+	(*CancelManyResponse)(nil),   // 32: fairlane.v1.CancelManyResponse
+	(*RetryManyRequest)(nil),     // 33: fairlane.v1.RetryManyRequest
+	(*RetryManyResponse)(nil),    // 34: fairlane.v1.RetryManyResponse
+	(*WhyRequest)(nil),           // 35: fairlane.v1.WhyRequest
+	(*WhyResponse)(nil),          // 36: fairlane.v1.WhyResponse
+	(*LaneRef)(nil),              // 37: fairlane.v1.LaneRef
+	(*LinePlace)(nil),            // 38: fairlane.v1.LinePlace
+	(*UserAhead)(nil),            // 39: fairlane.v1.UserAhead
+	(*Constraint)(nil),           // 40: fairlane.v1.Constraint
+	(*Change)(nil),               // 41: fairlane.v1.Change
+	(*Step)(nil),                 // 42: fairlane.v1.Step
+	(*WatchJobRequest)(nil),      // 43: fairlane.v1.WatchJobRequest
+	(*WatchJobResponse)(nil),     // 44: fairlane.v1.WatchJobResponse
+	(*StreamOutputRequest)(nil),  // 45: fairlane.v1.StreamOutputRequest
+	(*StreamOutputResponse)(nil), // 46: fairlane.v1.StreamOutputResponse
+	(*ListFailuresRequest)(nil),  // 47: fairlane.v1.ListFailuresRequest
+	(*ListFailuresResponse)(nil), // 48: fairlane.v1.ListFailuresResponse
+	(*FailureGroup)(nil),         // 49: fairlane.v1.FailureGroup
+	(*FailureHour)(nil),          // 50: fairlane.v1.FailureHour
+	nil,                          // 51: fairlane.v1.NewJob.LabelsEntry
+	nil,                          // 52: fairlane.v1.JobOptions.NeedsEntry
+	nil,                          // 53: fairlane.v1.Job.LabelsEntry
+	nil,                          // 54: fairlane.v1.ErrorBody.MetadataEntry
+	nil,                          // 55: fairlane.v1.JobFilter.LabelsEntry
 }
 var file_fairlane_v1_job_proto_depIdxs = []int32{
-	7,  // 0: fairlane.v1.NewJob.limits:type_name -> fairlane.v1.JobLimits
-	50, // 1: fairlane.v1.NewJob.labels:type_name -> fairlane.v1.NewJob.LabelsEntry
-	6,  // 2: fairlane.v1.NewJob.options:type_name -> fairlane.v1.JobOptions
-	51, // 3: fairlane.v1.JobOptions.needs:type_name -> fairlane.v1.JobOptions.NeedsEntry
-	1,  // 4: fairlane.v1.JobLimits.on_timeout:type_name -> fairlane.v1.OnTimeout
-	0,  // 5: fairlane.v1.Job.state:type_name -> fairlane.v1.JobState
-	52, // 6: fairlane.v1.Job.labels:type_name -> fairlane.v1.Job.LabelsEntry
-	9,  // 7: fairlane.v1.Job.progress:type_name -> fairlane.v1.Progress
-	7,  // 8: fairlane.v1.Job.limits:type_name -> fairlane.v1.JobLimits
-	6,  // 9: fairlane.v1.Job.options:type_name -> fairlane.v1.JobOptions
-	5,  // 10: fairlane.v1.EnqueueRequest.job:type_name -> fairlane.v1.NewJob
-	4,  // 11: fairlane.v1.EnqueueRequest.repeat:type_name -> fairlane.v1.Repeat
-	18, // 12: fairlane.v1.EnqueueResponse.position:type_name -> fairlane.v1.Position
-	5,  // 13: fairlane.v1.EnqueueManyRequest.jobs:type_name -> fairlane.v1.NewJob
-	4,  // 14: fairlane.v1.EnqueueManyRequest.repeat:type_name -> fairlane.v1.Repeat
-	16, // 15: fairlane.v1.EnqueueManyResponse.results:type_name -> fairlane.v1.EnqueueOutcome
-	18, // 16: fairlane.v1.EnqueueManyResponse.position:type_name -> fairlane.v1.Position
-	17, // 17: fairlane.v1.EnqueueOutcome.error:type_name -> fairlane.v1.ErrorBody
-	53, // 18: fairlane.v1.ErrorBody.metadata:type_name -> fairlane.v1.ErrorBody.MetadataEntry
-	8,  // 19: fairlane.v1.GetResponse.job:type_name -> fairlane.v1.Job
-	8,  // 20: fairlane.v1.WaitResponse.job:type_name -> fairlane.v1.Job
-	0,  // 21: fairlane.v1.JobFilter.states:type_name -> fairlane.v1.JobState
-	54, // 22: fairlane.v1.JobFilter.labels:type_name -> fairlane.v1.JobFilter.LabelsEntry
-	23, // 23: fairlane.v1.ListRequest.filter:type_name -> fairlane.v1.JobFilter
-	8,  // 24: fairlane.v1.ListResponse.jobs:type_name -> fairlane.v1.Job
-	4,  // 25: fairlane.v1.CancelRequest.repeat:type_name -> fairlane.v1.Repeat
-	0,  // 26: fairlane.v1.CancelResponse.state:type_name -> fairlane.v1.JobState
-	18, // 27: fairlane.v1.CancelResponse.position:type_name -> fairlane.v1.Position
-	4,  // 28: fairlane.v1.RetryRequest.repeat:type_name -> fairlane.v1.Repeat
-	18, // 29: fairlane.v1.RetryResponse.position:type_name -> fairlane.v1.Position
-	23, // 30: fairlane.v1.CancelManyRequest.filter:type_name -> fairlane.v1.JobFilter
-	18, // 31: fairlane.v1.CancelManyResponse.position:type_name -> fairlane.v1.Position
-	23, // 32: fairlane.v1.RetryManyRequest.filter:type_name -> fairlane.v1.JobFilter
-	18, // 33: fairlane.v1.RetryManyResponse.position:type_name -> fairlane.v1.Position
-	17, // 34: fairlane.v1.RetryManyResponse.refused:type_name -> fairlane.v1.ErrorBody
-	0,  // 35: fairlane.v1.WhyResponse.state:type_name -> fairlane.v1.JobState
-	37, // 36: fairlane.v1.WhyResponse.lines:type_name -> fairlane.v1.LinePlace
-	39, // 37: fairlane.v1.WhyResponse.constraints:type_name -> fairlane.v1.Constraint
-	40, // 38: fairlane.v1.WhyResponse.start:type_name -> fairlane.v1.Change
-	36, // 39: fairlane.v1.WhyResponse.lane:type_name -> fairlane.v1.LaneRef
-	41, // 40: fairlane.v1.WhyResponse.steps:type_name -> fairlane.v1.Step
-	38, // 41: fairlane.v1.LinePlace.users:type_name -> fairlane.v1.UserAhead
-	2,  // 42: fairlane.v1.Constraint.kind:type_name -> fairlane.v1.ConstraintKind
-	36, // 43: fairlane.v1.Constraint.lane:type_name -> fairlane.v1.LaneRef
-	3,  // 44: fairlane.v1.Change.kind:type_name -> fairlane.v1.ChangeKind
-	8,  // 45: fairlane.v1.WatchJobResponse.job:type_name -> fairlane.v1.Job
-	9,  // 46: fairlane.v1.StreamOutputResponse.progress:type_name -> fairlane.v1.Progress
-	0,  // 47: fairlane.v1.StreamOutputResponse.state:type_name -> fairlane.v1.JobState
-	48, // 48: fairlane.v1.ListFailuresResponse.failures:type_name -> fairlane.v1.FailureGroup
-	49, // 49: fairlane.v1.ListFailuresResponse.hours:type_name -> fairlane.v1.FailureHour
-	10, // 50: fairlane.v1.JobService.OpenSession:input_type -> fairlane.v1.OpenSessionRequest
-	12, // 51: fairlane.v1.JobService.Enqueue:input_type -> fairlane.v1.EnqueueRequest
-	14, // 52: fairlane.v1.JobService.EnqueueMany:input_type -> fairlane.v1.EnqueueManyRequest
-	19, // 53: fairlane.v1.JobService.Get:input_type -> fairlane.v1.GetRequest
-	21, // 54: fairlane.v1.JobService.Wait:input_type -> fairlane.v1.WaitRequest
-	24, // 55: fairlane.v1.JobService.List:input_type -> fairlane.v1.ListRequest
-	26, // 56: fairlane.v1.JobService.Cancel:input_type -> fairlane.v1.CancelRequest
-	28, // 57: fairlane.v1.JobService.Retry:input_type -> fairlane.v1.RetryRequest
-	30, // 58: fairlane.v1.JobService.CancelMany:input_type -> fairlane.v1.CancelManyRequest
-	32, // 59: fairlane.v1.JobService.RetryMany:input_type -> fairlane.v1.RetryManyRequest
-	34, // 60: fairlane.v1.JobService.Why:input_type -> fairlane.v1.WhyRequest
-	46, // 61: fairlane.v1.JobService.ListFailures:input_type -> fairlane.v1.ListFailuresRequest
-	42, // 62: fairlane.v1.JobService.WatchJob:input_type -> fairlane.v1.WatchJobRequest
-	44, // 63: fairlane.v1.JobService.StreamOutput:input_type -> fairlane.v1.StreamOutputRequest
-	11, // 64: fairlane.v1.JobService.OpenSession:output_type -> fairlane.v1.OpenSessionResponse
-	13, // 65: fairlane.v1.JobService.Enqueue:output_type -> fairlane.v1.EnqueueResponse
-	15, // 66: fairlane.v1.JobService.EnqueueMany:output_type -> fairlane.v1.EnqueueManyResponse
-	20, // 67: fairlane.v1.JobService.Get:output_type -> fairlane.v1.GetResponse
-	22, // 68: fairlane.v1.JobService.Wait:output_type -> fairlane.v1.WaitResponse
-	25, // 69: fairlane.v1.JobService.List:output_type -> fairlane.v1.ListResponse
-	27, // 70: fairlane.v1.JobService.Cancel:output_type -> fairlane.v1.CancelResponse
-	29, // 71: fairlane.v1.JobService.Retry:output_type -> fairlane.v1.RetryResponse
-	31, // 72: fairlane.v1.JobService.CancelMany:output_type -> fairlane.v1.CancelManyResponse
-	33, // 73: fairlane.v1.JobService.RetryMany:output_type -> fairlane.v1.RetryManyResponse
-	35, // 74: fairlane.v1.JobService.Why:output_type -> fairlane.v1.WhyResponse
-	47, // 75: fairlane.v1.JobService.ListFailures:output_type -> fairlane.v1.ListFailuresResponse
-	43, // 76: fairlane.v1.JobService.WatchJob:output_type -> fairlane.v1.WatchJobResponse
-	45, // 77: fairlane.v1.JobService.StreamOutput:output_type -> fairlane.v1.StreamOutputResponse
-	64, // [64:78] is the sub-list for method output_type
-	50, // [50:64] is the sub-list for method input_type
-	50, // [50:50] is the sub-list for extension type_name
-	50, // [50:50] is the sub-list for extension extendee
-	0,  // [0:50] is the sub-list for field type_name
+	8,  // 0: fairlane.v1.NewJob.limits:type_name -> fairlane.v1.JobLimits
+	51, // 1: fairlane.v1.NewJob.labels:type_name -> fairlane.v1.NewJob.LabelsEntry
+	7,  // 2: fairlane.v1.NewJob.options:type_name -> fairlane.v1.JobOptions
+	6,  // 3: fairlane.v1.NewJob.trace:type_name -> fairlane.v1.TraceContext
+	52, // 4: fairlane.v1.JobOptions.needs:type_name -> fairlane.v1.JobOptions.NeedsEntry
+	1,  // 5: fairlane.v1.JobLimits.on_timeout:type_name -> fairlane.v1.OnTimeout
+	0,  // 6: fairlane.v1.Job.state:type_name -> fairlane.v1.JobState
+	53, // 7: fairlane.v1.Job.labels:type_name -> fairlane.v1.Job.LabelsEntry
+	10, // 8: fairlane.v1.Job.progress:type_name -> fairlane.v1.Progress
+	8,  // 9: fairlane.v1.Job.limits:type_name -> fairlane.v1.JobLimits
+	7,  // 10: fairlane.v1.Job.options:type_name -> fairlane.v1.JobOptions
+	6,  // 11: fairlane.v1.Job.trace:type_name -> fairlane.v1.TraceContext
+	5,  // 12: fairlane.v1.EnqueueRequest.job:type_name -> fairlane.v1.NewJob
+	4,  // 13: fairlane.v1.EnqueueRequest.repeat:type_name -> fairlane.v1.Repeat
+	19, // 14: fairlane.v1.EnqueueResponse.position:type_name -> fairlane.v1.Position
+	5,  // 15: fairlane.v1.EnqueueManyRequest.jobs:type_name -> fairlane.v1.NewJob
+	4,  // 16: fairlane.v1.EnqueueManyRequest.repeat:type_name -> fairlane.v1.Repeat
+	17, // 17: fairlane.v1.EnqueueManyResponse.results:type_name -> fairlane.v1.EnqueueOutcome
+	19, // 18: fairlane.v1.EnqueueManyResponse.position:type_name -> fairlane.v1.Position
+	18, // 19: fairlane.v1.EnqueueOutcome.error:type_name -> fairlane.v1.ErrorBody
+	54, // 20: fairlane.v1.ErrorBody.metadata:type_name -> fairlane.v1.ErrorBody.MetadataEntry
+	9,  // 21: fairlane.v1.GetResponse.job:type_name -> fairlane.v1.Job
+	9,  // 22: fairlane.v1.WaitResponse.job:type_name -> fairlane.v1.Job
+	0,  // 23: fairlane.v1.JobFilter.states:type_name -> fairlane.v1.JobState
+	55, // 24: fairlane.v1.JobFilter.labels:type_name -> fairlane.v1.JobFilter.LabelsEntry
+	24, // 25: fairlane.v1.ListRequest.filter:type_name -> fairlane.v1.JobFilter
+	9,  // 26: fairlane.v1.ListResponse.jobs:type_name -> fairlane.v1.Job
+	4,  // 27: fairlane.v1.CancelRequest.repeat:type_name -> fairlane.v1.Repeat
+	0,  // 28: fairlane.v1.CancelResponse.state:type_name -> fairlane.v1.JobState
+	19, // 29: fairlane.v1.CancelResponse.position:type_name -> fairlane.v1.Position
+	4,  // 30: fairlane.v1.RetryRequest.repeat:type_name -> fairlane.v1.Repeat
+	19, // 31: fairlane.v1.RetryResponse.position:type_name -> fairlane.v1.Position
+	24, // 32: fairlane.v1.CancelManyRequest.filter:type_name -> fairlane.v1.JobFilter
+	19, // 33: fairlane.v1.CancelManyResponse.position:type_name -> fairlane.v1.Position
+	24, // 34: fairlane.v1.RetryManyRequest.filter:type_name -> fairlane.v1.JobFilter
+	19, // 35: fairlane.v1.RetryManyResponse.position:type_name -> fairlane.v1.Position
+	18, // 36: fairlane.v1.RetryManyResponse.refused:type_name -> fairlane.v1.ErrorBody
+	0,  // 37: fairlane.v1.WhyResponse.state:type_name -> fairlane.v1.JobState
+	38, // 38: fairlane.v1.WhyResponse.lines:type_name -> fairlane.v1.LinePlace
+	40, // 39: fairlane.v1.WhyResponse.constraints:type_name -> fairlane.v1.Constraint
+	41, // 40: fairlane.v1.WhyResponse.start:type_name -> fairlane.v1.Change
+	37, // 41: fairlane.v1.WhyResponse.lane:type_name -> fairlane.v1.LaneRef
+	42, // 42: fairlane.v1.WhyResponse.steps:type_name -> fairlane.v1.Step
+	39, // 43: fairlane.v1.LinePlace.users:type_name -> fairlane.v1.UserAhead
+	2,  // 44: fairlane.v1.Constraint.kind:type_name -> fairlane.v1.ConstraintKind
+	37, // 45: fairlane.v1.Constraint.lane:type_name -> fairlane.v1.LaneRef
+	3,  // 46: fairlane.v1.Change.kind:type_name -> fairlane.v1.ChangeKind
+	9,  // 47: fairlane.v1.WatchJobResponse.job:type_name -> fairlane.v1.Job
+	10, // 48: fairlane.v1.StreamOutputResponse.progress:type_name -> fairlane.v1.Progress
+	0,  // 49: fairlane.v1.StreamOutputResponse.state:type_name -> fairlane.v1.JobState
+	49, // 50: fairlane.v1.ListFailuresResponse.failures:type_name -> fairlane.v1.FailureGroup
+	50, // 51: fairlane.v1.ListFailuresResponse.hours:type_name -> fairlane.v1.FailureHour
+	11, // 52: fairlane.v1.JobService.OpenSession:input_type -> fairlane.v1.OpenSessionRequest
+	13, // 53: fairlane.v1.JobService.Enqueue:input_type -> fairlane.v1.EnqueueRequest
+	15, // 54: fairlane.v1.JobService.EnqueueMany:input_type -> fairlane.v1.EnqueueManyRequest
+	20, // 55: fairlane.v1.JobService.Get:input_type -> fairlane.v1.GetRequest
+	22, // 56: fairlane.v1.JobService.Wait:input_type -> fairlane.v1.WaitRequest
+	25, // 57: fairlane.v1.JobService.List:input_type -> fairlane.v1.ListRequest
+	27, // 58: fairlane.v1.JobService.Cancel:input_type -> fairlane.v1.CancelRequest
+	29, // 59: fairlane.v1.JobService.Retry:input_type -> fairlane.v1.RetryRequest
+	31, // 60: fairlane.v1.JobService.CancelMany:input_type -> fairlane.v1.CancelManyRequest
+	33, // 61: fairlane.v1.JobService.RetryMany:input_type -> fairlane.v1.RetryManyRequest
+	35, // 62: fairlane.v1.JobService.Why:input_type -> fairlane.v1.WhyRequest
+	47, // 63: fairlane.v1.JobService.ListFailures:input_type -> fairlane.v1.ListFailuresRequest
+	43, // 64: fairlane.v1.JobService.WatchJob:input_type -> fairlane.v1.WatchJobRequest
+	45, // 65: fairlane.v1.JobService.StreamOutput:input_type -> fairlane.v1.StreamOutputRequest
+	12, // 66: fairlane.v1.JobService.OpenSession:output_type -> fairlane.v1.OpenSessionResponse
+	14, // 67: fairlane.v1.JobService.Enqueue:output_type -> fairlane.v1.EnqueueResponse
+	16, // 68: fairlane.v1.JobService.EnqueueMany:output_type -> fairlane.v1.EnqueueManyResponse
+	21, // 69: fairlane.v1.JobService.Get:output_type -> fairlane.v1.GetResponse
+	23, // 70: fairlane.v1.JobService.Wait:output_type -> fairlane.v1.WaitResponse
+	26, // 71: fairlane.v1.JobService.List:output_type -> fairlane.v1.ListResponse
+	28, // 72: fairlane.v1.JobService.Cancel:output_type -> fairlane.v1.CancelResponse
+	30, // 73: fairlane.v1.JobService.Retry:output_type -> fairlane.v1.RetryResponse
+	32, // 74: fairlane.v1.JobService.CancelMany:output_type -> fairlane.v1.CancelManyResponse
+	34, // 75: fairlane.v1.JobService.RetryMany:output_type -> fairlane.v1.RetryManyResponse
+	36, // 76: fairlane.v1.JobService.Why:output_type -> fairlane.v1.WhyResponse
+	48, // 77: fairlane.v1.JobService.ListFailures:output_type -> fairlane.v1.ListFailuresResponse
+	44, // 78: fairlane.v1.JobService.WatchJob:output_type -> fairlane.v1.WatchJobResponse
+	46, // 79: fairlane.v1.JobService.StreamOutput:output_type -> fairlane.v1.StreamOutputResponse
+	66, // [66:80] is the sub-list for method output_type
+	52, // [52:66] is the sub-list for method input_type
+	52, // [52:52] is the sub-list for extension type_name
+	52, // [52:52] is the sub-list for extension extendee
+	0,  // [0:52] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_v1_job_proto_init() }
@@ -4768,9 +4856,9 @@ func file_fairlane_v1_job_proto_init() {
 		(*NewJob_Json)(nil),
 		(*NewJob_Data)(nil),
 	}
-	file_fairlane_v1_job_proto_msgTypes[2].OneofWrappers = []any{}
 	file_fairlane_v1_job_proto_msgTypes[3].OneofWrappers = []any{}
-	file_fairlane_v1_job_proto_msgTypes[4].OneofWrappers = []any{
+	file_fairlane_v1_job_proto_msgTypes[4].OneofWrappers = []any{}
+	file_fairlane_v1_job_proto_msgTypes[5].OneofWrappers = []any{
 		(*Job_Json)(nil),
 		(*Job_Data)(nil),
 	}
@@ -4780,7 +4868,7 @@ func file_fairlane_v1_job_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fairlane_v1_job_proto_rawDesc), len(file_fairlane_v1_job_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   51,
+			NumMessages:   52,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

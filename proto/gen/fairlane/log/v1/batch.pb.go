@@ -2158,7 +2158,9 @@ type NewJob struct {
 	Labels      []*Label `protobuf:"bytes,12,rep,name=labels,proto3" json:"labels,omitempty"`
 	InsertFront bool     `protobuf:"varint,13,opt,name=insert_front,json=insertFront,proto3" json:"insert_front,omitempty"`
 	// coordinator: the job runs when no other job of this name does, in the order of first due times. Since rules 3.
-	Coordinator   string `protobuf:"bytes,14,opt,name=coordinator,proto3" json:"coordinator,omitempty"`
+	Coordinator string `protobuf:"bytes,14,opt,name=coordinator,proto3" json:"coordinator,omitempty"`
+	// trace is not part of any hash. Since rules 8.
+	Trace         *TraceContext `protobuf:"bytes,15,opt,name=trace,proto3" json:"trace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2291,6 +2293,66 @@ func (x *NewJob) GetCoordinator() string {
 	return ""
 }
 
+func (x *NewJob) GetTrace() *TraceContext {
+	if x != nil {
+		return x.Trace
+	}
+	return nil
+}
+
+// TraceContext is a W3C Trace Context. The machine checks only the lengths.
+type TraceContext struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Traceparent   string                 `protobuf:"bytes,1,opt,name=traceparent,proto3" json:"traceparent,omitempty"`
+	Tracestate    string                 `protobuf:"bytes,2,opt,name=tracestate,proto3" json:"tracestate,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TraceContext) Reset() {
+	*x = TraceContext{}
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TraceContext) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TraceContext) ProtoMessage() {}
+
+func (x *TraceContext) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TraceContext.ProtoReflect.Descriptor instead.
+func (*TraceContext) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *TraceContext) GetTraceparent() string {
+	if x != nil {
+		return x.Traceparent
+	}
+	return ""
+}
+
+func (x *TraceContext) GetTracestate() string {
+	if x != nil {
+		return x.Tracestate
+	}
+	return ""
+}
+
 type Enqueue struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Jobs          []*NewJob              `protobuf:"bytes,1,rep,name=jobs,proto3" json:"jobs,omitempty"`
@@ -2301,7 +2363,7 @@ type Enqueue struct {
 
 func (x *Enqueue) Reset() {
 	*x = Enqueue{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[11]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2313,7 +2375,7 @@ func (x *Enqueue) String() string {
 func (*Enqueue) ProtoMessage() {}
 
 func (x *Enqueue) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[11]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2326,7 +2388,7 @@ func (x *Enqueue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enqueue.ProtoReflect.Descriptor instead.
 func (*Enqueue) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{11}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Enqueue) GetJobs() []*NewJob {
@@ -2353,7 +2415,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[12]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2365,7 +2427,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[12]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2378,7 +2440,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{12}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Claim) GetSession() uint64 {
@@ -2405,7 +2467,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[13]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2417,7 +2479,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[13]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2430,7 +2492,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{13}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Heartbeat) GetSession() uint64 {
@@ -2467,7 +2529,7 @@ type Finish struct {
 
 func (x *Finish) Reset() {
 	*x = Finish{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[14]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2479,7 +2541,7 @@ func (x *Finish) String() string {
 func (*Finish) ProtoMessage() {}
 
 func (x *Finish) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[14]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2492,7 +2554,7 @@ func (x *Finish) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finish.ProtoReflect.Descriptor instead.
 func (*Finish) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{14}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Finish) GetSession() uint64 {
@@ -2589,7 +2651,7 @@ type OutputRest struct {
 
 func (x *OutputRest) Reset() {
 	*x = OutputRest{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[15]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2601,7 +2663,7 @@ func (x *OutputRest) String() string {
 func (*OutputRest) ProtoMessage() {}
 
 func (x *OutputRest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[15]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2614,7 +2676,7 @@ func (x *OutputRest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputRest.ProtoReflect.Descriptor instead.
 func (*OutputRest) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{15}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *OutputRest) GetOffset() uint64 {
@@ -2642,7 +2704,7 @@ type Output struct {
 
 func (x *Output) Reset() {
 	*x = Output{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[16]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2654,7 +2716,7 @@ func (x *Output) String() string {
 func (*Output) ProtoMessage() {}
 
 func (x *Output) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[16]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2667,7 +2729,7 @@ func (x *Output) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Output.ProtoReflect.Descriptor instead.
 func (*Output) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{16}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Output) GetSession() uint64 {
@@ -2698,7 +2760,7 @@ type OutputPart struct {
 
 func (x *OutputPart) Reset() {
 	*x = OutputPart{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[17]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2710,7 +2772,7 @@ func (x *OutputPart) String() string {
 func (*OutputPart) ProtoMessage() {}
 
 func (x *OutputPart) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[17]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2723,7 +2785,7 @@ func (x *OutputPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputPart.ProtoReflect.Descriptor instead.
 func (*OutputPart) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{17}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *OutputPart) GetFence() uint64 {
@@ -2767,7 +2829,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[18]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2779,7 +2841,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[18]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2792,7 +2854,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{18}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Progress) GetPpm() uint32 {
@@ -2825,7 +2887,7 @@ type Success struct {
 
 func (x *Success) Reset() {
 	*x = Success{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[19]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2837,7 +2899,7 @@ func (x *Success) String() string {
 func (*Success) ProtoMessage() {}
 
 func (x *Success) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[19]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2850,7 +2912,7 @@ func (x *Success) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Success.ProtoReflect.Descriptor instead.
 func (*Success) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{19}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Success) GetResult() []byte {
@@ -2871,7 +2933,7 @@ type Failure struct {
 
 func (x *Failure) Reset() {
 	*x = Failure{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[20]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2883,7 +2945,7 @@ func (x *Failure) String() string {
 func (*Failure) ProtoMessage() {}
 
 func (x *Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[20]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2896,7 +2958,7 @@ func (x *Failure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Failure.ProtoReflect.Descriptor instead.
 func (*Failure) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{20}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Failure) GetError() string {
@@ -2929,7 +2991,7 @@ type Snooze struct {
 
 func (x *Snooze) Reset() {
 	*x = Snooze{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[21]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2941,7 +3003,7 @@ func (x *Snooze) String() string {
 func (*Snooze) ProtoMessage() {}
 
 func (x *Snooze) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[21]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2954,7 +3016,7 @@ func (x *Snooze) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snooze.ProtoReflect.Descriptor instead.
 func (*Snooze) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{21}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Snooze) GetDelayMs() int64 {
@@ -2973,7 +3035,7 @@ type NextClaim struct {
 
 func (x *NextClaim) Reset() {
 	*x = NextClaim{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[22]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2985,7 +3047,7 @@ func (x *NextClaim) String() string {
 func (*NextClaim) ProtoMessage() {}
 
 func (x *NextClaim) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[22]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2998,7 +3060,7 @@ func (x *NextClaim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NextClaim.ProtoReflect.Descriptor instead.
 func (*NextClaim) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{22}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *NextClaim) GetLane() uint32 {
@@ -3018,7 +3080,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[23]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3030,7 +3092,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[23]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3043,7 +3105,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{23}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Release) GetSession() uint64 {
@@ -3069,7 +3131,7 @@ type Cancel struct {
 
 func (x *Cancel) Reset() {
 	*x = Cancel{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[24]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3081,7 +3143,7 @@ func (x *Cancel) String() string {
 func (*Cancel) ProtoMessage() {}
 
 func (x *Cancel) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[24]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3094,7 +3156,7 @@ func (x *Cancel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cancel.ProtoReflect.Descriptor instead.
 func (*Cancel) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{24}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Cancel) GetJob() uint64 {
@@ -3113,7 +3175,7 @@ type Retry struct {
 
 func (x *Retry) Reset() {
 	*x = Retry{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[25]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3125,7 +3187,7 @@ func (x *Retry) String() string {
 func (*Retry) ProtoMessage() {}
 
 func (x *Retry) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[25]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3138,7 +3200,7 @@ func (x *Retry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retry.ProtoReflect.Descriptor instead.
 func (*Retry) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{25}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Retry) GetJob() uint64 {
@@ -3158,7 +3220,7 @@ type CancelMany struct {
 
 func (x *CancelMany) Reset() {
 	*x = CancelMany{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[26]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3170,7 +3232,7 @@ func (x *CancelMany) String() string {
 func (*CancelMany) ProtoMessage() {}
 
 func (x *CancelMany) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[26]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3183,7 +3245,7 @@ func (x *CancelMany) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelMany.ProtoReflect.Descriptor instead.
 func (*CancelMany) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{26}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *CancelMany) GetJobs() []uint64 {
@@ -3202,7 +3264,7 @@ type RetryMany struct {
 
 func (x *RetryMany) Reset() {
 	*x = RetryMany{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[27]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3214,7 +3276,7 @@ func (x *RetryMany) String() string {
 func (*RetryMany) ProtoMessage() {}
 
 func (x *RetryMany) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[27]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3227,7 +3289,7 @@ func (x *RetryMany) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryMany.ProtoReflect.Descriptor instead.
 func (*RetryMany) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{27}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *RetryMany) GetJobs() []uint64 {
@@ -3261,7 +3323,7 @@ type QueueSettings struct {
 
 func (x *QueueSettings) Reset() {
 	*x = QueueSettings{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[28]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3273,7 +3335,7 @@ func (x *QueueSettings) String() string {
 func (*QueueSettings) ProtoMessage() {}
 
 func (x *QueueSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[28]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3286,7 +3348,7 @@ func (x *QueueSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueSettings.ProtoReflect.Descriptor instead.
 func (*QueueSettings) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{28}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *QueueSettings) GetMode() Mode {
@@ -3400,7 +3462,7 @@ type SetUser struct {
 
 func (x *SetUser) Reset() {
 	*x = SetUser{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[29]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3412,7 +3474,7 @@ func (x *SetUser) String() string {
 func (*SetUser) ProtoMessage() {}
 
 func (x *SetUser) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[29]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3425,7 +3487,7 @@ func (x *SetUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetUser.ProtoReflect.Descriptor instead.
 func (*SetUser) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{29}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *SetUser) GetName() string {
@@ -3460,7 +3522,7 @@ type UserSettings struct {
 
 func (x *UserSettings) Reset() {
 	*x = UserSettings{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[30]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3472,7 +3534,7 @@ func (x *UserSettings) String() string {
 func (*UserSettings) ProtoMessage() {}
 
 func (x *UserSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[30]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3485,7 +3547,7 @@ func (x *UserSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserSettings.ProtoReflect.Descriptor instead.
 func (*UserSettings) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{30}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *UserSettings) GetMaxJobs() int64 {
@@ -3515,7 +3577,7 @@ type SetQueue struct {
 
 func (x *SetQueue) Reset() {
 	*x = SetQueue{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[31]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3527,7 +3589,7 @@ func (x *SetQueue) String() string {
 func (*SetQueue) ProtoMessage() {}
 
 func (x *SetQueue) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[31]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3540,7 +3602,7 @@ func (x *SetQueue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQueue.ProtoReflect.Descriptor instead.
 func (*SetQueue) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{31}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *SetQueue) GetName() string {
@@ -3573,7 +3635,7 @@ type DeleteQueue struct {
 
 func (x *DeleteQueue) Reset() {
 	*x = DeleteQueue{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[32]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3585,7 +3647,7 @@ func (x *DeleteQueue) String() string {
 func (*DeleteQueue) ProtoMessage() {}
 
 func (x *DeleteQueue) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[32]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3598,7 +3660,7 @@ func (x *DeleteQueue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteQueue.ProtoReflect.Descriptor instead.
 func (*DeleteQueue) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{32}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *DeleteQueue) GetName() string {
@@ -3642,7 +3704,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[33]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3654,7 +3716,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[33]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3667,7 +3729,7 @@ func (x *Settings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settings.ProtoReflect.Descriptor instead.
 func (*Settings) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{33}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Settings) GetDefaultMode() Mode {
@@ -3826,7 +3888,7 @@ type SetSettings struct {
 
 func (x *SetSettings) Reset() {
 	*x = SetSettings{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[34]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3838,7 +3900,7 @@ func (x *SetSettings) String() string {
 func (*SetSettings) ProtoMessage() {}
 
 func (x *SetSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[34]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3851,7 +3913,7 @@ func (x *SetSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSettings.ProtoReflect.Descriptor instead.
 func (*SetSettings) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{34}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *SetSettings) GetSettings() *Settings {
@@ -3879,7 +3941,7 @@ type SetNode struct {
 
 func (x *SetNode) Reset() {
 	*x = SetNode{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[35]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3891,7 +3953,7 @@ func (x *SetNode) String() string {
 func (*SetNode) ProtoMessage() {}
 
 func (x *SetNode) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[35]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3904,7 +3966,7 @@ func (x *SetNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNode.ProtoReflect.Descriptor instead.
 func (*SetNode) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{35}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *SetNode) GetId() string {
@@ -3959,7 +4021,7 @@ type SetClock struct {
 
 func (x *SetClock) Reset() {
 	*x = SetClock{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[36]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3971,7 +4033,7 @@ func (x *SetClock) String() string {
 func (*SetClock) ProtoMessage() {}
 
 func (x *SetClock) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[36]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3984,7 +4046,7 @@ func (x *SetClock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetClock.ProtoReflect.Descriptor instead.
 func (*SetClock) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{36}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *SetClock) GetNowMs() int64 {
@@ -4010,7 +4072,7 @@ type NameCluster struct {
 
 func (x *NameCluster) Reset() {
 	*x = NameCluster{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[37]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4022,7 +4084,7 @@ func (x *NameCluster) String() string {
 func (*NameCluster) ProtoMessage() {}
 
 func (x *NameCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[37]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4035,7 +4097,7 @@ func (x *NameCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NameCluster.ProtoReflect.Descriptor instead.
 func (*NameCluster) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{37}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *NameCluster) GetId() string {
@@ -4077,7 +4139,7 @@ type ForgetNode struct {
 
 func (x *ForgetNode) Reset() {
 	*x = ForgetNode{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[38]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4089,7 +4151,7 @@ func (x *ForgetNode) String() string {
 func (*ForgetNode) ProtoMessage() {}
 
 func (x *ForgetNode) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[38]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4102,7 +4164,7 @@ func (x *ForgetNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetNode.ProtoReflect.Descriptor instead.
 func (*ForgetNode) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{38}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *ForgetNode) GetId() string {
@@ -4142,7 +4204,7 @@ type Schedule struct {
 
 func (x *Schedule) Reset() {
 	*x = Schedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[39]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4154,7 +4216,7 @@ func (x *Schedule) String() string {
 func (*Schedule) ProtoMessage() {}
 
 func (x *Schedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[39]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4167,7 +4229,7 @@ func (x *Schedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Schedule.ProtoReflect.Descriptor instead.
 func (*Schedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{39}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Schedule) GetName() string {
@@ -4289,7 +4351,7 @@ type Passed struct {
 
 func (x *Passed) Reset() {
 	*x = Passed{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[40]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4301,7 +4363,7 @@ func (x *Passed) String() string {
 func (*Passed) ProtoMessage() {}
 
 func (x *Passed) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[40]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4314,7 +4376,7 @@ func (x *Passed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Passed.ProtoReflect.Descriptor instead.
 func (*Passed) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{40}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Passed) GetCount() int64 {
@@ -4368,7 +4430,7 @@ type PutSchedule struct {
 
 func (x *PutSchedule) Reset() {
 	*x = PutSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[41]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4380,7 +4442,7 @@ func (x *PutSchedule) String() string {
 func (*PutSchedule) ProtoMessage() {}
 
 func (x *PutSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[41]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4393,7 +4455,7 @@ func (x *PutSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutSchedule.ProtoReflect.Descriptor instead.
 func (*PutSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{41}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *PutSchedule) GetSchedule() *Schedule {
@@ -4462,7 +4524,7 @@ type DeleteSchedule struct {
 
 func (x *DeleteSchedule) Reset() {
 	*x = DeleteSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[42]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4474,7 +4536,7 @@ func (x *DeleteSchedule) String() string {
 func (*DeleteSchedule) ProtoMessage() {}
 
 func (x *DeleteSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[42]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4487,7 +4549,7 @@ func (x *DeleteSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSchedule.ProtoReflect.Descriptor instead.
 func (*DeleteSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{42}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *DeleteSchedule) GetName() string {
@@ -4513,7 +4575,7 @@ type PauseSchedule struct {
 
 func (x *PauseSchedule) Reset() {
 	*x = PauseSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[43]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4525,7 +4587,7 @@ func (x *PauseSchedule) String() string {
 func (*PauseSchedule) ProtoMessage() {}
 
 func (x *PauseSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[43]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4538,7 +4600,7 @@ func (x *PauseSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseSchedule.ProtoReflect.Descriptor instead.
 func (*PauseSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{43}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *PauseSchedule) GetName() string {
@@ -4562,7 +4624,7 @@ type ResumeSchedule struct {
 
 func (x *ResumeSchedule) Reset() {
 	*x = ResumeSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[44]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4574,7 +4636,7 @@ func (x *ResumeSchedule) String() string {
 func (*ResumeSchedule) ProtoMessage() {}
 
 func (x *ResumeSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[44]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4587,7 +4649,7 @@ func (x *ResumeSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeSchedule.ProtoReflect.Descriptor instead.
 func (*ResumeSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{44}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ResumeSchedule) GetName() string {
@@ -4635,7 +4697,7 @@ type TriggerSchedule struct {
 
 func (x *TriggerSchedule) Reset() {
 	*x = TriggerSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[45]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4647,7 +4709,7 @@ func (x *TriggerSchedule) String() string {
 func (*TriggerSchedule) ProtoMessage() {}
 
 func (x *TriggerSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[45]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4660,7 +4722,7 @@ func (x *TriggerSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TriggerSchedule.ProtoReflect.Descriptor instead.
 func (*TriggerSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{45}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *TriggerSchedule) GetName() string {
@@ -4685,7 +4747,7 @@ type BackfillSchedule struct {
 
 func (x *BackfillSchedule) Reset() {
 	*x = BackfillSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[46]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4697,7 +4759,7 @@ func (x *BackfillSchedule) String() string {
 func (*BackfillSchedule) ProtoMessage() {}
 
 func (x *BackfillSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[46]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4710,7 +4772,7 @@ func (x *BackfillSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackfillSchedule.ProtoReflect.Descriptor instead.
 func (*BackfillSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{46}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *BackfillSchedule) GetName() string {
@@ -4758,7 +4820,7 @@ type Fire struct {
 
 func (x *Fire) Reset() {
 	*x = Fire{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[47]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4770,7 +4832,7 @@ func (x *Fire) String() string {
 func (*Fire) ProtoMessage() {}
 
 func (x *Fire) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[47]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4783,7 +4845,7 @@ func (x *Fire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fire.ProtoReflect.Descriptor instead.
 func (*Fire) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{47}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Fire) GetDues() []*Due {
@@ -4816,7 +4878,7 @@ type Due struct {
 
 func (x *Due) Reset() {
 	*x = Due{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[48]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4828,7 +4890,7 @@ func (x *Due) String() string {
 func (*Due) ProtoMessage() {}
 
 func (x *Due) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[48]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4841,7 +4903,7 @@ func (x *Due) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Due.ProtoReflect.Descriptor instead.
 func (*Due) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{48}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Due) GetSchedule() uint64 {
@@ -4925,7 +4987,7 @@ type Secret struct {
 
 func (x *Secret) Reset() {
 	*x = Secret{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[49]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4937,7 +4999,7 @@ func (x *Secret) String() string {
 func (*Secret) ProtoMessage() {}
 
 func (x *Secret) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[49]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4950,7 +5012,7 @@ func (x *Secret) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Secret.ProtoReflect.Descriptor instead.
 func (*Secret) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{49}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Secret) GetHash() []byte {
@@ -5030,7 +5092,7 @@ type ApiKey struct {
 
 func (x *ApiKey) Reset() {
 	*x = ApiKey{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[50]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5042,7 +5104,7 @@ func (x *ApiKey) String() string {
 func (*ApiKey) ProtoMessage() {}
 
 func (x *ApiKey) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[50]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5055,7 +5117,7 @@ func (x *ApiKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApiKey.ProtoReflect.Descriptor instead.
 func (*ApiKey) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{50}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *ApiKey) GetName() string {
@@ -5215,7 +5277,7 @@ type KeyQuota struct {
 
 func (x *KeyQuota) Reset() {
 	*x = KeyQuota{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[51]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5227,7 +5289,7 @@ func (x *KeyQuota) String() string {
 func (*KeyQuota) ProtoMessage() {}
 
 func (x *KeyQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[51]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5240,7 +5302,7 @@ func (x *KeyQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyQuota.ProtoReflect.Descriptor instead.
 func (*KeyQuota) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{51}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *KeyQuota) GetMaxJobs() int64 {
@@ -5317,7 +5379,7 @@ type PutKey struct {
 
 func (x *PutKey) Reset() {
 	*x = PutKey{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[52]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5329,7 +5391,7 @@ func (x *PutKey) String() string {
 func (*PutKey) ProtoMessage() {}
 
 func (x *PutKey) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[52]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5342,7 +5404,7 @@ func (x *PutKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutKey.ProtoReflect.Descriptor instead.
 func (*PutKey) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{52}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *PutKey) GetKey() *ApiKey {
@@ -5392,7 +5454,7 @@ type RevokeKey struct {
 
 func (x *RevokeKey) Reset() {
 	*x = RevokeKey{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[53]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5404,7 +5466,7 @@ func (x *RevokeKey) String() string {
 func (*RevokeKey) ProtoMessage() {}
 
 func (x *RevokeKey) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[53]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5417,7 +5479,7 @@ func (x *RevokeKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeKey.ProtoReflect.Descriptor instead.
 func (*RevokeKey) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{53}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *RevokeKey) GetName() string {
@@ -5444,7 +5506,7 @@ type UseKeys struct {
 
 func (x *UseKeys) Reset() {
 	*x = UseKeys{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[54]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5456,7 +5518,7 @@ func (x *UseKeys) String() string {
 func (*UseKeys) ProtoMessage() {}
 
 func (x *UseKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[54]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5469,7 +5531,7 @@ func (x *UseKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UseKeys.ProtoReflect.Descriptor instead.
 func (*UseKeys) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{54}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *UseKeys) GetUses() []*KeyUse {
@@ -5489,7 +5551,7 @@ type KeyUse struct {
 
 func (x *KeyUse) Reset() {
 	*x = KeyUse{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[55]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5501,7 +5563,7 @@ func (x *KeyUse) String() string {
 func (*KeyUse) ProtoMessage() {}
 
 func (x *KeyUse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[55]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5514,7 +5576,7 @@ func (x *KeyUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyUse.ProtoReflect.Descriptor instead.
 func (*KeyUse) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{55}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *KeyUse) GetName() string {
@@ -5542,7 +5604,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[56]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5554,7 +5616,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[56]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5567,7 +5629,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{56}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Note) GetAction() string {
@@ -5593,7 +5655,7 @@ type Checkpoint struct {
 
 func (x *Checkpoint) Reset() {
 	*x = Checkpoint{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[57]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5605,7 +5667,7 @@ func (x *Checkpoint) String() string {
 func (*Checkpoint) ProtoMessage() {}
 
 func (x *Checkpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[57]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5618,7 +5680,7 @@ func (x *Checkpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Checkpoint.ProtoReflect.Descriptor instead.
 func (*Checkpoint) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{57}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{58}
 }
 
 // Result is the machine's answer to one command. It is stored as it is and given again to a repeated call, so
@@ -5656,7 +5718,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[58]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5668,7 +5730,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[58]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5681,7 +5743,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{58}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Result) GetRefusal() *Refusal {
@@ -5982,7 +6044,7 @@ type Refusal struct {
 
 func (x *Refusal) Reset() {
 	*x = Refusal{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[59]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5994,7 +6056,7 @@ func (x *Refusal) String() string {
 func (*Refusal) ProtoMessage() {}
 
 func (x *Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[59]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6007,7 +6069,7 @@ func (x *Refusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
 func (*Refusal) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{59}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Refusal) GetReason() Reason {
@@ -6034,7 +6096,7 @@ type Param struct {
 
 func (x *Param) Reset() {
 	*x = Param{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[60]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6046,7 +6108,7 @@ func (x *Param) String() string {
 func (*Param) ProtoMessage() {}
 
 func (x *Param) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[60]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6059,7 +6121,7 @@ func (x *Param) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Param.ProtoReflect.Descriptor instead.
 func (*Param) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{60}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Param) GetKey() string {
@@ -6094,7 +6156,7 @@ type SessionResult struct {
 
 func (x *SessionResult) Reset() {
 	*x = SessionResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[61]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6106,7 +6168,7 @@ func (x *SessionResult) String() string {
 func (*SessionResult) ProtoMessage() {}
 
 func (x *SessionResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[61]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6119,7 +6181,7 @@ func (x *SessionResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionResult.ProtoReflect.Descriptor instead.
 func (*SessionResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{61}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *SessionResult) GetSession() uint64 {
@@ -6187,7 +6249,7 @@ type EnqueueResult struct {
 
 func (x *EnqueueResult) Reset() {
 	*x = EnqueueResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[62]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6199,7 +6261,7 @@ func (x *EnqueueResult) String() string {
 func (*EnqueueResult) ProtoMessage() {}
 
 func (x *EnqueueResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[62]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6212,7 +6274,7 @@ func (x *EnqueueResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueResult.ProtoReflect.Descriptor instead.
 func (*EnqueueResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{62}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *EnqueueResult) GetOutcomes() []*EnqueueOutcome {
@@ -6233,7 +6295,7 @@ type EnqueueOutcome struct {
 
 func (x *EnqueueOutcome) Reset() {
 	*x = EnqueueOutcome{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[63]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6245,7 +6307,7 @@ func (x *EnqueueOutcome) String() string {
 func (*EnqueueOutcome) ProtoMessage() {}
 
 func (x *EnqueueOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[63]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6258,7 +6320,7 @@ func (x *EnqueueOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueOutcome.ProtoReflect.Descriptor instead.
 func (*EnqueueOutcome) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{63}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *EnqueueOutcome) GetJob() uint64 {
@@ -6299,7 +6361,7 @@ type ClaimResult struct {
 
 func (x *ClaimResult) Reset() {
 	*x = ClaimResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[64]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6311,7 +6373,7 @@ func (x *ClaimResult) String() string {
 func (*ClaimResult) ProtoMessage() {}
 
 func (x *ClaimResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[64]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6324,7 +6386,7 @@ func (x *ClaimResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimResult.ProtoReflect.Descriptor instead.
 func (*ClaimResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{64}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *ClaimResult) GetRefusal() *Refusal {
@@ -6394,7 +6456,7 @@ type HeartbeatResult struct {
 
 func (x *HeartbeatResult) Reset() {
 	*x = HeartbeatResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[65]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6406,7 +6468,7 @@ func (x *HeartbeatResult) String() string {
 func (*HeartbeatResult) ProtoMessage() {}
 
 func (x *HeartbeatResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[65]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6419,7 +6481,7 @@ func (x *HeartbeatResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatResult.ProtoReflect.Descriptor instead.
 func (*HeartbeatResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{65}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *HeartbeatResult) GetStatuses() []ClaimStatus {
@@ -6455,7 +6517,7 @@ type FinishResult struct {
 
 func (x *FinishResult) Reset() {
 	*x = FinishResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[66]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6467,7 +6529,7 @@ func (x *FinishResult) String() string {
 func (*FinishResult) ProtoMessage() {}
 
 func (x *FinishResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[66]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6480,7 +6542,7 @@ func (x *FinishResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishResult.ProtoReflect.Descriptor instead.
 func (*FinishResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{66}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *FinishResult) GetRefusal() *Refusal {
@@ -6520,7 +6582,7 @@ type ReleaseResult struct {
 
 func (x *ReleaseResult) Reset() {
 	*x = ReleaseResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[67]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6532,7 +6594,7 @@ func (x *ReleaseResult) String() string {
 func (*ReleaseResult) ProtoMessage() {}
 
 func (x *ReleaseResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[67]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6545,7 +6607,7 @@ func (x *ReleaseResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseResult.ProtoReflect.Descriptor instead.
 func (*ReleaseResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{67}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *ReleaseResult) GetStatuses() []ClaimStatus {
@@ -6565,7 +6627,7 @@ type CancelResult struct {
 
 func (x *CancelResult) Reset() {
 	*x = CancelResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[68]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6577,7 +6639,7 @@ func (x *CancelResult) String() string {
 func (*CancelResult) ProtoMessage() {}
 
 func (x *CancelResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[68]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6590,7 +6652,7 @@ func (x *CancelResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelResult.ProtoReflect.Descriptor instead.
 func (*CancelResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{68}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *CancelResult) GetCancelled() bool {
@@ -6616,7 +6678,7 @@ type RetryResult struct {
 
 func (x *RetryResult) Reset() {
 	*x = RetryResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[69]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6628,7 +6690,7 @@ func (x *RetryResult) String() string {
 func (*RetryResult) ProtoMessage() {}
 
 func (x *RetryResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[69]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6641,7 +6703,7 @@ func (x *RetryResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryResult.ProtoReflect.Descriptor instead.
 func (*RetryResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{69}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *RetryResult) GetJob() uint64 {
@@ -6660,7 +6722,7 @@ type OutputResult struct {
 
 func (x *OutputResult) Reset() {
 	*x = OutputResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[70]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6672,7 +6734,7 @@ func (x *OutputResult) String() string {
 func (*OutputResult) ProtoMessage() {}
 
 func (x *OutputResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[70]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6685,7 +6747,7 @@ func (x *OutputResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputResult.ProtoReflect.Descriptor instead.
 func (*OutputResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{70}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *OutputResult) GetStatuses() []*OutputStatus {
@@ -6708,7 +6770,7 @@ type OutputStatus struct {
 
 func (x *OutputStatus) Reset() {
 	*x = OutputStatus{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[71]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6720,7 +6782,7 @@ func (x *OutputStatus) String() string {
 func (*OutputStatus) ProtoMessage() {}
 
 func (x *OutputStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[71]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6733,7 +6795,7 @@ func (x *OutputStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputStatus.ProtoReflect.Descriptor instead.
 func (*OutputStatus) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{71}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *OutputStatus) GetStatus() ClaimStatus {
@@ -6766,7 +6828,7 @@ type ManyResult struct {
 
 func (x *ManyResult) Reset() {
 	*x = ManyResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[72]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6778,7 +6840,7 @@ func (x *ManyResult) String() string {
 func (*ManyResult) ProtoMessage() {}
 
 func (x *ManyResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[72]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6791,7 +6853,7 @@ func (x *ManyResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManyResult.ProtoReflect.Descriptor instead.
 func (*ManyResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{72}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *ManyResult) GetOutcomes() []*ManyOutcome {
@@ -6816,7 +6878,7 @@ type ManyOutcome struct {
 
 func (x *ManyOutcome) Reset() {
 	*x = ManyOutcome{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[73]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6828,7 +6890,7 @@ func (x *ManyOutcome) String() string {
 func (*ManyOutcome) ProtoMessage() {}
 
 func (x *ManyOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[73]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6841,7 +6903,7 @@ func (x *ManyOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManyOutcome.ProtoReflect.Descriptor instead.
 func (*ManyOutcome) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{73}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ManyOutcome) GetJob() uint64 {
@@ -6897,7 +6959,7 @@ type ScheduleResult struct {
 
 func (x *ScheduleResult) Reset() {
 	*x = ScheduleResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[74]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6909,7 +6971,7 @@ func (x *ScheduleResult) String() string {
 func (*ScheduleResult) ProtoMessage() {}
 
 func (x *ScheduleResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[74]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6922,7 +6984,7 @@ func (x *ScheduleResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleResult.ProtoReflect.Descriptor instead.
 func (*ScheduleResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{74}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *ScheduleResult) GetSchedule() uint64 {
@@ -6983,7 +7045,7 @@ type FireResult struct {
 
 func (x *FireResult) Reset() {
 	*x = FireResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[75]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6995,7 +7057,7 @@ func (x *FireResult) String() string {
 func (*FireResult) ProtoMessage() {}
 
 func (x *FireResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[75]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7008,7 +7070,7 @@ func (x *FireResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FireResult.ProtoReflect.Descriptor instead.
 func (*FireResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{75}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *FireResult) GetStatuses() []FireStatus {
@@ -7029,7 +7091,7 @@ type KeyResult struct {
 
 func (x *KeyResult) Reset() {
 	*x = KeyResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[76]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7041,7 +7103,7 @@ func (x *KeyResult) String() string {
 func (*KeyResult) ProtoMessage() {}
 
 func (x *KeyResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[76]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7054,7 +7116,7 @@ func (x *KeyResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyResult.ProtoReflect.Descriptor instead.
 func (*KeyResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{76}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *KeyResult) GetKey() *ApiKey {
@@ -7080,7 +7142,7 @@ type QueueResult struct {
 
 func (x *QueueResult) Reset() {
 	*x = QueueResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[77]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7092,7 +7154,7 @@ func (x *QueueResult) String() string {
 func (*QueueResult) ProtoMessage() {}
 
 func (x *QueueResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[77]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7105,7 +7167,7 @@ func (x *QueueResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueResult.ProtoReflect.Descriptor instead.
 func (*QueueResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{77}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *QueueResult) GetQueue() *Queue {
@@ -7124,7 +7186,7 @@ type SettingsResult struct {
 
 func (x *SettingsResult) Reset() {
 	*x = SettingsResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[78]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7136,7 +7198,7 @@ func (x *SettingsResult) String() string {
 func (*SettingsResult) ProtoMessage() {}
 
 func (x *SettingsResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[78]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7149,7 +7211,7 @@ func (x *SettingsResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingsResult.ProtoReflect.Descriptor instead.
 func (*SettingsResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{78}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *SettingsResult) GetSettings() *Settings {
@@ -7168,7 +7230,7 @@ type DrainResult struct {
 
 func (x *DrainResult) Reset() {
 	*x = DrainResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[79]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7180,7 +7242,7 @@ func (x *DrainResult) String() string {
 func (*DrainResult) ProtoMessage() {}
 
 func (x *DrainResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[79]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7193,7 +7255,7 @@ func (x *DrainResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainResult.ProtoReflect.Descriptor instead.
 func (*DrainResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{79}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *DrainResult) GetRunning() uint32 {
@@ -7249,14 +7311,15 @@ type Job struct {
 	// rounding says how memory_bytes are counted. Since rules 8, as what follows.
 	Rounding Rounding `protobuf:"varint,37,opt,name=rounding,proto3,enum=fairlane.log.v1.Rounding" json:"rounding,omitempty"`
 	// start_by_ms on the wall clock: no attempt starts from then on; 0: no deadline.
-	StartByMs     int64 `protobuf:"varint,38,opt,name=start_by_ms,json=startByMs,proto3" json:"start_by_ms,omitempty"`
+	StartByMs     int64         `protobuf:"varint,38,opt,name=start_by_ms,json=startByMs,proto3" json:"start_by_ms,omitempty"`
+	Trace         *TraceContext `protobuf:"bytes,39,opt,name=trace,proto3" json:"trace,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[80]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7268,7 +7331,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[80]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7281,7 +7344,7 @@ func (x *Job) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job.ProtoReflect.Descriptor instead.
 func (*Job) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{80}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Job) GetId() uint64 {
@@ -7550,6 +7613,13 @@ func (x *Job) GetStartByMs() int64 {
 	return 0
 }
 
+func (x *Job) GetTrace() *TraceContext {
+	if x != nil {
+		return x.Trace
+	}
+	return nil
+}
+
 type Queue struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -7562,7 +7632,7 @@ type Queue struct {
 
 func (x *Queue) Reset() {
 	*x = Queue{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[81]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7574,7 +7644,7 @@ func (x *Queue) String() string {
 func (*Queue) ProtoMessage() {}
 
 func (x *Queue) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[81]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7587,7 +7657,7 @@ func (x *Queue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Queue.ProtoReflect.Descriptor instead.
 func (*Queue) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{81}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Queue) GetName() string {
@@ -7633,7 +7703,7 @@ type Counts struct {
 
 func (x *Counts) Reset() {
 	*x = Counts{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[82]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7645,7 +7715,7 @@ func (x *Counts) String() string {
 func (*Counts) ProtoMessage() {}
 
 func (x *Counts) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[82]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7658,7 +7728,7 @@ func (x *Counts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Counts.ProtoReflect.Descriptor instead.
 func (*Counts) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{82}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Counts) GetScheduled() int64 {
@@ -7828,7 +7898,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x10_start_within_ms\"/\n" +
 	"\x05Label\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value\"\xcd\x03\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value\"\x82\x04\n" +
 	"\x06NewJob\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x12\n" +
@@ -7844,7 +7914,13 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x06limits\x18\v \x01(\v2\x17.fairlane.log.v1.LimitsR\x06limits\x12.\n" +
 	"\x06labels\x18\f \x03(\v2\x16.fairlane.log.v1.LabelR\x06labels\x12!\n" +
 	"\finsert_front\x18\r \x01(\bR\vinsertFront\x12 \n" +
-	"\vcoordinator\x18\x0e \x01(\tR\vcoordinator\"\\\n" +
+	"\vcoordinator\x18\x0e \x01(\tR\vcoordinator\x123\n" +
+	"\x05trace\x18\x0f \x01(\v2\x1d.fairlane.log.v1.TraceContextR\x05trace\"P\n" +
+	"\fTraceContext\x12 \n" +
+	"\vtraceparent\x18\x01 \x01(\tR\vtraceparent\x12\x1e\n" +
+	"\n" +
+	"tracestate\x18\x02 \x01(\tR\n" +
+	"tracestate\"\\\n" +
 	"\aEnqueue\x12+\n" +
 	"\x04jobs\x18\x01 \x03(\v2\x17.fairlane.log.v1.NewJobR\x04jobs\x12$\n" +
 	"\x0eall_or_nothing\x18\x02 \x01(\bR\fallOrNothing\"5\n" +
@@ -8252,7 +8328,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x0eSettingsResult\x125\n" +
 	"\bsettings\x18\x01 \x01(\v2\x19.fairlane.log.v1.SettingsR\bsettings\"'\n" +
 	"\vDrainResult\x12\x18\n" +
-	"\arunning\x18\x01 \x01(\rR\arunning\"\xa5\t\n" +
+	"\arunning\x18\x01 \x01(\rR\arunning\"\xda\t\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x14\n" +
@@ -8299,7 +8375,8 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x02by\x18# \x01(\tR\x02by\x12!\n" +
 	"\fcancelled_by\x18$ \x01(\tR\vcancelledBy\x125\n" +
 	"\brounding\x18% \x01(\x0e2\x19.fairlane.log.v1.RoundingR\brounding\x12\x1e\n" +
-	"\vstart_by_ms\x18& \x01(\x03R\tstartByMs\"\xa0\x01\n" +
+	"\vstart_by_ms\x18& \x01(\x03R\tstartByMs\x123\n" +
+	"\x05trace\x18' \x01(\v2\x1d.fairlane.log.v1.TraceContextR\x05trace\"\xa0\x01\n" +
 	"\x05Queue\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12:\n" +
 	"\bsettings\x18\x02 \x01(\v2\x1e.fairlane.log.v1.QueueSettingsR\bsettings\x12\x16\n" +
@@ -8428,7 +8505,7 @@ func file_fairlane_log_v1_batch_proto_rawDescGZIP() []byte {
 }
 
 var file_fairlane_log_v1_batch_proto_enumTypes = make([]protoimpl.EnumInfo, 14)
-var file_fairlane_log_v1_batch_proto_msgTypes = make([]protoimpl.MessageInfo, 83)
+var file_fairlane_log_v1_batch_proto_msgTypes = make([]protoimpl.MessageInfo, 84)
 var file_fairlane_log_v1_batch_proto_goTypes = []any{
 	(OnTimeout)(0),           // 0: fairlane.log.v1.OnTimeout
 	(Mode)(0),                // 1: fairlane.log.v1.Mode
@@ -8455,78 +8532,79 @@ var file_fairlane_log_v1_batch_proto_goTypes = []any{
 	(*Limits)(nil),           // 22: fairlane.log.v1.Limits
 	(*Label)(nil),            // 23: fairlane.log.v1.Label
 	(*NewJob)(nil),           // 24: fairlane.log.v1.NewJob
-	(*Enqueue)(nil),          // 25: fairlane.log.v1.Enqueue
-	(*Claim)(nil),            // 26: fairlane.log.v1.Claim
-	(*Heartbeat)(nil),        // 27: fairlane.log.v1.Heartbeat
-	(*Finish)(nil),           // 28: fairlane.log.v1.Finish
-	(*OutputRest)(nil),       // 29: fairlane.log.v1.OutputRest
-	(*Output)(nil),           // 30: fairlane.log.v1.Output
-	(*OutputPart)(nil),       // 31: fairlane.log.v1.OutputPart
-	(*Progress)(nil),         // 32: fairlane.log.v1.Progress
-	(*Success)(nil),          // 33: fairlane.log.v1.Success
-	(*Failure)(nil),          // 34: fairlane.log.v1.Failure
-	(*Snooze)(nil),           // 35: fairlane.log.v1.Snooze
-	(*NextClaim)(nil),        // 36: fairlane.log.v1.NextClaim
-	(*Release)(nil),          // 37: fairlane.log.v1.Release
-	(*Cancel)(nil),           // 38: fairlane.log.v1.Cancel
-	(*Retry)(nil),            // 39: fairlane.log.v1.Retry
-	(*CancelMany)(nil),       // 40: fairlane.log.v1.CancelMany
-	(*RetryMany)(nil),        // 41: fairlane.log.v1.RetryMany
-	(*QueueSettings)(nil),    // 42: fairlane.log.v1.QueueSettings
-	(*SetUser)(nil),          // 43: fairlane.log.v1.SetUser
-	(*UserSettings)(nil),     // 44: fairlane.log.v1.UserSettings
-	(*SetQueue)(nil),         // 45: fairlane.log.v1.SetQueue
-	(*DeleteQueue)(nil),      // 46: fairlane.log.v1.DeleteQueue
-	(*Settings)(nil),         // 47: fairlane.log.v1.Settings
-	(*SetSettings)(nil),      // 48: fairlane.log.v1.SetSettings
-	(*SetNode)(nil),          // 49: fairlane.log.v1.SetNode
-	(*SetClock)(nil),         // 50: fairlane.log.v1.SetClock
-	(*NameCluster)(nil),      // 51: fairlane.log.v1.NameCluster
-	(*ForgetNode)(nil),       // 52: fairlane.log.v1.ForgetNode
-	(*Schedule)(nil),         // 53: fairlane.log.v1.Schedule
-	(*Passed)(nil),           // 54: fairlane.log.v1.Passed
-	(*PutSchedule)(nil),      // 55: fairlane.log.v1.PutSchedule
-	(*DeleteSchedule)(nil),   // 56: fairlane.log.v1.DeleteSchedule
-	(*PauseSchedule)(nil),    // 57: fairlane.log.v1.PauseSchedule
-	(*ResumeSchedule)(nil),   // 58: fairlane.log.v1.ResumeSchedule
-	(*TriggerSchedule)(nil),  // 59: fairlane.log.v1.TriggerSchedule
-	(*BackfillSchedule)(nil), // 60: fairlane.log.v1.BackfillSchedule
-	(*Fire)(nil),             // 61: fairlane.log.v1.Fire
-	(*Due)(nil),              // 62: fairlane.log.v1.Due
-	(*Secret)(nil),           // 63: fairlane.log.v1.Secret
-	(*ApiKey)(nil),           // 64: fairlane.log.v1.ApiKey
-	(*KeyQuota)(nil),         // 65: fairlane.log.v1.KeyQuota
-	(*PutKey)(nil),           // 66: fairlane.log.v1.PutKey
-	(*RevokeKey)(nil),        // 67: fairlane.log.v1.RevokeKey
-	(*UseKeys)(nil),          // 68: fairlane.log.v1.UseKeys
-	(*KeyUse)(nil),           // 69: fairlane.log.v1.KeyUse
-	(*Note)(nil),             // 70: fairlane.log.v1.Note
-	(*Checkpoint)(nil),       // 71: fairlane.log.v1.Checkpoint
-	(*Result)(nil),           // 72: fairlane.log.v1.Result
-	(*Refusal)(nil),          // 73: fairlane.log.v1.Refusal
-	(*Param)(nil),            // 74: fairlane.log.v1.Param
-	(*SessionResult)(nil),    // 75: fairlane.log.v1.SessionResult
-	(*EnqueueResult)(nil),    // 76: fairlane.log.v1.EnqueueResult
-	(*EnqueueOutcome)(nil),   // 77: fairlane.log.v1.EnqueueOutcome
-	(*ClaimResult)(nil),      // 78: fairlane.log.v1.ClaimResult
-	(*HeartbeatResult)(nil),  // 79: fairlane.log.v1.HeartbeatResult
-	(*FinishResult)(nil),     // 80: fairlane.log.v1.FinishResult
-	(*ReleaseResult)(nil),    // 81: fairlane.log.v1.ReleaseResult
-	(*CancelResult)(nil),     // 82: fairlane.log.v1.CancelResult
-	(*RetryResult)(nil),      // 83: fairlane.log.v1.RetryResult
-	(*OutputResult)(nil),     // 84: fairlane.log.v1.OutputResult
-	(*OutputStatus)(nil),     // 85: fairlane.log.v1.OutputStatus
-	(*ManyResult)(nil),       // 86: fairlane.log.v1.ManyResult
-	(*ManyOutcome)(nil),      // 87: fairlane.log.v1.ManyOutcome
-	(*ScheduleResult)(nil),   // 88: fairlane.log.v1.ScheduleResult
-	(*FireResult)(nil),       // 89: fairlane.log.v1.FireResult
-	(*KeyResult)(nil),        // 90: fairlane.log.v1.KeyResult
-	(*QueueResult)(nil),      // 91: fairlane.log.v1.QueueResult
-	(*SettingsResult)(nil),   // 92: fairlane.log.v1.SettingsResult
-	(*DrainResult)(nil),      // 93: fairlane.log.v1.DrainResult
-	(*Job)(nil),              // 94: fairlane.log.v1.Job
-	(*Queue)(nil),            // 95: fairlane.log.v1.Queue
-	(*Counts)(nil),           // 96: fairlane.log.v1.Counts
+	(*TraceContext)(nil),     // 25: fairlane.log.v1.TraceContext
+	(*Enqueue)(nil),          // 26: fairlane.log.v1.Enqueue
+	(*Claim)(nil),            // 27: fairlane.log.v1.Claim
+	(*Heartbeat)(nil),        // 28: fairlane.log.v1.Heartbeat
+	(*Finish)(nil),           // 29: fairlane.log.v1.Finish
+	(*OutputRest)(nil),       // 30: fairlane.log.v1.OutputRest
+	(*Output)(nil),           // 31: fairlane.log.v1.Output
+	(*OutputPart)(nil),       // 32: fairlane.log.v1.OutputPart
+	(*Progress)(nil),         // 33: fairlane.log.v1.Progress
+	(*Success)(nil),          // 34: fairlane.log.v1.Success
+	(*Failure)(nil),          // 35: fairlane.log.v1.Failure
+	(*Snooze)(nil),           // 36: fairlane.log.v1.Snooze
+	(*NextClaim)(nil),        // 37: fairlane.log.v1.NextClaim
+	(*Release)(nil),          // 38: fairlane.log.v1.Release
+	(*Cancel)(nil),           // 39: fairlane.log.v1.Cancel
+	(*Retry)(nil),            // 40: fairlane.log.v1.Retry
+	(*CancelMany)(nil),       // 41: fairlane.log.v1.CancelMany
+	(*RetryMany)(nil),        // 42: fairlane.log.v1.RetryMany
+	(*QueueSettings)(nil),    // 43: fairlane.log.v1.QueueSettings
+	(*SetUser)(nil),          // 44: fairlane.log.v1.SetUser
+	(*UserSettings)(nil),     // 45: fairlane.log.v1.UserSettings
+	(*SetQueue)(nil),         // 46: fairlane.log.v1.SetQueue
+	(*DeleteQueue)(nil),      // 47: fairlane.log.v1.DeleteQueue
+	(*Settings)(nil),         // 48: fairlane.log.v1.Settings
+	(*SetSettings)(nil),      // 49: fairlane.log.v1.SetSettings
+	(*SetNode)(nil),          // 50: fairlane.log.v1.SetNode
+	(*SetClock)(nil),         // 51: fairlane.log.v1.SetClock
+	(*NameCluster)(nil),      // 52: fairlane.log.v1.NameCluster
+	(*ForgetNode)(nil),       // 53: fairlane.log.v1.ForgetNode
+	(*Schedule)(nil),         // 54: fairlane.log.v1.Schedule
+	(*Passed)(nil),           // 55: fairlane.log.v1.Passed
+	(*PutSchedule)(nil),      // 56: fairlane.log.v1.PutSchedule
+	(*DeleteSchedule)(nil),   // 57: fairlane.log.v1.DeleteSchedule
+	(*PauseSchedule)(nil),    // 58: fairlane.log.v1.PauseSchedule
+	(*ResumeSchedule)(nil),   // 59: fairlane.log.v1.ResumeSchedule
+	(*TriggerSchedule)(nil),  // 60: fairlane.log.v1.TriggerSchedule
+	(*BackfillSchedule)(nil), // 61: fairlane.log.v1.BackfillSchedule
+	(*Fire)(nil),             // 62: fairlane.log.v1.Fire
+	(*Due)(nil),              // 63: fairlane.log.v1.Due
+	(*Secret)(nil),           // 64: fairlane.log.v1.Secret
+	(*ApiKey)(nil),           // 65: fairlane.log.v1.ApiKey
+	(*KeyQuota)(nil),         // 66: fairlane.log.v1.KeyQuota
+	(*PutKey)(nil),           // 67: fairlane.log.v1.PutKey
+	(*RevokeKey)(nil),        // 68: fairlane.log.v1.RevokeKey
+	(*UseKeys)(nil),          // 69: fairlane.log.v1.UseKeys
+	(*KeyUse)(nil),           // 70: fairlane.log.v1.KeyUse
+	(*Note)(nil),             // 71: fairlane.log.v1.Note
+	(*Checkpoint)(nil),       // 72: fairlane.log.v1.Checkpoint
+	(*Result)(nil),           // 73: fairlane.log.v1.Result
+	(*Refusal)(nil),          // 74: fairlane.log.v1.Refusal
+	(*Param)(nil),            // 75: fairlane.log.v1.Param
+	(*SessionResult)(nil),    // 76: fairlane.log.v1.SessionResult
+	(*EnqueueResult)(nil),    // 77: fairlane.log.v1.EnqueueResult
+	(*EnqueueOutcome)(nil),   // 78: fairlane.log.v1.EnqueueOutcome
+	(*ClaimResult)(nil),      // 79: fairlane.log.v1.ClaimResult
+	(*HeartbeatResult)(nil),  // 80: fairlane.log.v1.HeartbeatResult
+	(*FinishResult)(nil),     // 81: fairlane.log.v1.FinishResult
+	(*ReleaseResult)(nil),    // 82: fairlane.log.v1.ReleaseResult
+	(*CancelResult)(nil),     // 83: fairlane.log.v1.CancelResult
+	(*RetryResult)(nil),      // 84: fairlane.log.v1.RetryResult
+	(*OutputResult)(nil),     // 85: fairlane.log.v1.OutputResult
+	(*OutputStatus)(nil),     // 86: fairlane.log.v1.OutputStatus
+	(*ManyResult)(nil),       // 87: fairlane.log.v1.ManyResult
+	(*ManyOutcome)(nil),      // 88: fairlane.log.v1.ManyOutcome
+	(*ScheduleResult)(nil),   // 89: fairlane.log.v1.ScheduleResult
+	(*FireResult)(nil),       // 90: fairlane.log.v1.FireResult
+	(*KeyResult)(nil),        // 91: fairlane.log.v1.KeyResult
+	(*QueueResult)(nil),      // 92: fairlane.log.v1.QueueResult
+	(*SettingsResult)(nil),   // 93: fairlane.log.v1.SettingsResult
+	(*DrainResult)(nil),      // 94: fairlane.log.v1.DrainResult
+	(*Job)(nil),              // 95: fairlane.log.v1.Job
+	(*Queue)(nil),            // 96: fairlane.log.v1.Queue
+	(*Counts)(nil),           // 97: fairlane.log.v1.Counts
 }
 var file_fairlane_log_v1_batch_proto_depIdxs = []int32{
 	15,  // 0: fairlane.log.v1.Batch.commands:type_name -> fairlane.log.v1.Command
@@ -8535,127 +8613,129 @@ var file_fairlane_log_v1_batch_proto_depIdxs = []int32{
 	19,  // 3: fairlane.log.v1.Command.open_session:type_name -> fairlane.log.v1.OpenSession
 	20,  // 4: fairlane.log.v1.Command.drain:type_name -> fairlane.log.v1.Drain
 	21,  // 5: fairlane.log.v1.Command.deregister:type_name -> fairlane.log.v1.Deregister
-	25,  // 6: fairlane.log.v1.Command.enqueue:type_name -> fairlane.log.v1.Enqueue
-	26,  // 7: fairlane.log.v1.Command.claim:type_name -> fairlane.log.v1.Claim
-	27,  // 8: fairlane.log.v1.Command.heartbeat:type_name -> fairlane.log.v1.Heartbeat
-	28,  // 9: fairlane.log.v1.Command.finish:type_name -> fairlane.log.v1.Finish
-	37,  // 10: fairlane.log.v1.Command.release:type_name -> fairlane.log.v1.Release
-	38,  // 11: fairlane.log.v1.Command.cancel:type_name -> fairlane.log.v1.Cancel
-	39,  // 12: fairlane.log.v1.Command.retry:type_name -> fairlane.log.v1.Retry
-	45,  // 13: fairlane.log.v1.Command.set_queue:type_name -> fairlane.log.v1.SetQueue
-	46,  // 14: fairlane.log.v1.Command.delete_queue:type_name -> fairlane.log.v1.DeleteQueue
-	48,  // 15: fairlane.log.v1.Command.set_settings:type_name -> fairlane.log.v1.SetSettings
-	49,  // 16: fairlane.log.v1.Command.set_node:type_name -> fairlane.log.v1.SetNode
-	71,  // 17: fairlane.log.v1.Command.checkpoint:type_name -> fairlane.log.v1.Checkpoint
-	30,  // 18: fairlane.log.v1.Command.output:type_name -> fairlane.log.v1.Output
-	40,  // 19: fairlane.log.v1.Command.cancel_many:type_name -> fairlane.log.v1.CancelMany
-	41,  // 20: fairlane.log.v1.Command.retry_many:type_name -> fairlane.log.v1.RetryMany
-	55,  // 21: fairlane.log.v1.Command.put_schedule:type_name -> fairlane.log.v1.PutSchedule
-	56,  // 22: fairlane.log.v1.Command.delete_schedule:type_name -> fairlane.log.v1.DeleteSchedule
-	57,  // 23: fairlane.log.v1.Command.pause_schedule:type_name -> fairlane.log.v1.PauseSchedule
-	58,  // 24: fairlane.log.v1.Command.resume_schedule:type_name -> fairlane.log.v1.ResumeSchedule
-	59,  // 25: fairlane.log.v1.Command.trigger_schedule:type_name -> fairlane.log.v1.TriggerSchedule
-	60,  // 26: fairlane.log.v1.Command.backfill_schedule:type_name -> fairlane.log.v1.BackfillSchedule
-	61,  // 27: fairlane.log.v1.Command.fire:type_name -> fairlane.log.v1.Fire
-	50,  // 28: fairlane.log.v1.Command.set_clock:type_name -> fairlane.log.v1.SetClock
-	51,  // 29: fairlane.log.v1.Command.name_cluster:type_name -> fairlane.log.v1.NameCluster
-	52,  // 30: fairlane.log.v1.Command.forget_node:type_name -> fairlane.log.v1.ForgetNode
-	66,  // 31: fairlane.log.v1.Command.put_key:type_name -> fairlane.log.v1.PutKey
-	67,  // 32: fairlane.log.v1.Command.revoke_key:type_name -> fairlane.log.v1.RevokeKey
-	68,  // 33: fairlane.log.v1.Command.use_keys:type_name -> fairlane.log.v1.UseKeys
-	70,  // 34: fairlane.log.v1.Command.note:type_name -> fairlane.log.v1.Note
-	43,  // 35: fairlane.log.v1.Command.set_user:type_name -> fairlane.log.v1.SetUser
+	26,  // 6: fairlane.log.v1.Command.enqueue:type_name -> fairlane.log.v1.Enqueue
+	27,  // 7: fairlane.log.v1.Command.claim:type_name -> fairlane.log.v1.Claim
+	28,  // 8: fairlane.log.v1.Command.heartbeat:type_name -> fairlane.log.v1.Heartbeat
+	29,  // 9: fairlane.log.v1.Command.finish:type_name -> fairlane.log.v1.Finish
+	38,  // 10: fairlane.log.v1.Command.release:type_name -> fairlane.log.v1.Release
+	39,  // 11: fairlane.log.v1.Command.cancel:type_name -> fairlane.log.v1.Cancel
+	40,  // 12: fairlane.log.v1.Command.retry:type_name -> fairlane.log.v1.Retry
+	46,  // 13: fairlane.log.v1.Command.set_queue:type_name -> fairlane.log.v1.SetQueue
+	47,  // 14: fairlane.log.v1.Command.delete_queue:type_name -> fairlane.log.v1.DeleteQueue
+	49,  // 15: fairlane.log.v1.Command.set_settings:type_name -> fairlane.log.v1.SetSettings
+	50,  // 16: fairlane.log.v1.Command.set_node:type_name -> fairlane.log.v1.SetNode
+	72,  // 17: fairlane.log.v1.Command.checkpoint:type_name -> fairlane.log.v1.Checkpoint
+	31,  // 18: fairlane.log.v1.Command.output:type_name -> fairlane.log.v1.Output
+	41,  // 19: fairlane.log.v1.Command.cancel_many:type_name -> fairlane.log.v1.CancelMany
+	42,  // 20: fairlane.log.v1.Command.retry_many:type_name -> fairlane.log.v1.RetryMany
+	56,  // 21: fairlane.log.v1.Command.put_schedule:type_name -> fairlane.log.v1.PutSchedule
+	57,  // 22: fairlane.log.v1.Command.delete_schedule:type_name -> fairlane.log.v1.DeleteSchedule
+	58,  // 23: fairlane.log.v1.Command.pause_schedule:type_name -> fairlane.log.v1.PauseSchedule
+	59,  // 24: fairlane.log.v1.Command.resume_schedule:type_name -> fairlane.log.v1.ResumeSchedule
+	60,  // 25: fairlane.log.v1.Command.trigger_schedule:type_name -> fairlane.log.v1.TriggerSchedule
+	61,  // 26: fairlane.log.v1.Command.backfill_schedule:type_name -> fairlane.log.v1.BackfillSchedule
+	62,  // 27: fairlane.log.v1.Command.fire:type_name -> fairlane.log.v1.Fire
+	51,  // 28: fairlane.log.v1.Command.set_clock:type_name -> fairlane.log.v1.SetClock
+	52,  // 29: fairlane.log.v1.Command.name_cluster:type_name -> fairlane.log.v1.NameCluster
+	53,  // 30: fairlane.log.v1.Command.forget_node:type_name -> fairlane.log.v1.ForgetNode
+	67,  // 31: fairlane.log.v1.Command.put_key:type_name -> fairlane.log.v1.PutKey
+	68,  // 32: fairlane.log.v1.Command.revoke_key:type_name -> fairlane.log.v1.RevokeKey
+	69,  // 33: fairlane.log.v1.Command.use_keys:type_name -> fairlane.log.v1.UseKeys
+	71,  // 34: fairlane.log.v1.Command.note:type_name -> fairlane.log.v1.Note
+	44,  // 35: fairlane.log.v1.Command.set_user:type_name -> fairlane.log.v1.SetUser
 	17,  // 36: fairlane.log.v1.Register.lanes:type_name -> fairlane.log.v1.Lane
 	0,   // 37: fairlane.log.v1.Limits.on_timeout:type_name -> fairlane.log.v1.OnTimeout
 	22,  // 38: fairlane.log.v1.NewJob.limits:type_name -> fairlane.log.v1.Limits
 	23,  // 39: fairlane.log.v1.NewJob.labels:type_name -> fairlane.log.v1.Label
-	24,  // 40: fairlane.log.v1.Enqueue.jobs:type_name -> fairlane.log.v1.NewJob
-	33,  // 41: fairlane.log.v1.Finish.success:type_name -> fairlane.log.v1.Success
-	34,  // 42: fairlane.log.v1.Finish.failure:type_name -> fairlane.log.v1.Failure
-	35,  // 43: fairlane.log.v1.Finish.snooze:type_name -> fairlane.log.v1.Snooze
-	36,  // 44: fairlane.log.v1.Finish.next:type_name -> fairlane.log.v1.NextClaim
-	29,  // 45: fairlane.log.v1.Finish.rest:type_name -> fairlane.log.v1.OutputRest
-	31,  // 46: fairlane.log.v1.Output.parts:type_name -> fairlane.log.v1.OutputPart
-	32,  // 47: fairlane.log.v1.OutputPart.progress:type_name -> fairlane.log.v1.Progress
-	1,   // 48: fairlane.log.v1.QueueSettings.mode:type_name -> fairlane.log.v1.Mode
-	22,  // 49: fairlane.log.v1.QueueSettings.limits:type_name -> fairlane.log.v1.Limits
-	44,  // 50: fairlane.log.v1.SetUser.settings:type_name -> fairlane.log.v1.UserSettings
-	42,  // 51: fairlane.log.v1.SetQueue.settings:type_name -> fairlane.log.v1.QueueSettings
-	1,   // 52: fairlane.log.v1.Settings.default_mode:type_name -> fairlane.log.v1.Mode
-	22,  // 53: fairlane.log.v1.Settings.limits:type_name -> fairlane.log.v1.Limits
-	5,   // 54: fairlane.log.v1.Settings.auth:type_name -> fairlane.log.v1.Auth
-	47,  // 55: fairlane.log.v1.SetSettings.settings:type_name -> fairlane.log.v1.Settings
-	5,   // 56: fairlane.log.v1.NameCluster.auth:type_name -> fairlane.log.v1.Auth
-	2,   // 57: fairlane.log.v1.Schedule.catch_up:type_name -> fairlane.log.v1.CatchUp
-	3,   // 58: fairlane.log.v1.Schedule.overlap:type_name -> fairlane.log.v1.Overlap
-	24,  // 59: fairlane.log.v1.Schedule.template:type_name -> fairlane.log.v1.NewJob
-	53,  // 60: fairlane.log.v1.PutSchedule.schedule:type_name -> fairlane.log.v1.Schedule
-	54,  // 61: fairlane.log.v1.PutSchedule.passed:type_name -> fairlane.log.v1.Passed
-	54,  // 62: fairlane.log.v1.ResumeSchedule.passed:type_name -> fairlane.log.v1.Passed
-	62,  // 63: fairlane.log.v1.Fire.dues:type_name -> fairlane.log.v1.Due
-	4,   // 64: fairlane.log.v1.ApiKey.roles:type_name -> fairlane.log.v1.Role
-	63,  // 65: fairlane.log.v1.ApiKey.secrets:type_name -> fairlane.log.v1.Secret
-	65,  // 66: fairlane.log.v1.ApiKey.quota:type_name -> fairlane.log.v1.KeyQuota
-	64,  // 67: fairlane.log.v1.PutKey.key:type_name -> fairlane.log.v1.ApiKey
-	63,  // 68: fairlane.log.v1.PutKey.secret:type_name -> fairlane.log.v1.Secret
-	69,  // 69: fairlane.log.v1.UseKeys.uses:type_name -> fairlane.log.v1.KeyUse
-	74,  // 70: fairlane.log.v1.Note.about:type_name -> fairlane.log.v1.Param
-	73,  // 71: fairlane.log.v1.Result.refusal:type_name -> fairlane.log.v1.Refusal
-	75,  // 72: fairlane.log.v1.Result.session:type_name -> fairlane.log.v1.SessionResult
-	76,  // 73: fairlane.log.v1.Result.enqueue:type_name -> fairlane.log.v1.EnqueueResult
-	78,  // 74: fairlane.log.v1.Result.claim:type_name -> fairlane.log.v1.ClaimResult
-	79,  // 75: fairlane.log.v1.Result.heartbeat:type_name -> fairlane.log.v1.HeartbeatResult
-	80,  // 76: fairlane.log.v1.Result.finish:type_name -> fairlane.log.v1.FinishResult
-	81,  // 77: fairlane.log.v1.Result.release:type_name -> fairlane.log.v1.ReleaseResult
-	82,  // 78: fairlane.log.v1.Result.cancel:type_name -> fairlane.log.v1.CancelResult
-	83,  // 79: fairlane.log.v1.Result.retry:type_name -> fairlane.log.v1.RetryResult
-	91,  // 80: fairlane.log.v1.Result.queue:type_name -> fairlane.log.v1.QueueResult
-	92,  // 81: fairlane.log.v1.Result.settings:type_name -> fairlane.log.v1.SettingsResult
-	93,  // 82: fairlane.log.v1.Result.drain:type_name -> fairlane.log.v1.DrainResult
-	84,  // 83: fairlane.log.v1.Result.output:type_name -> fairlane.log.v1.OutputResult
-	86,  // 84: fairlane.log.v1.Result.many:type_name -> fairlane.log.v1.ManyResult
-	88,  // 85: fairlane.log.v1.Result.schedule:type_name -> fairlane.log.v1.ScheduleResult
-	89,  // 86: fairlane.log.v1.Result.fire:type_name -> fairlane.log.v1.FireResult
-	90,  // 87: fairlane.log.v1.Result.key:type_name -> fairlane.log.v1.KeyResult
-	44,  // 88: fairlane.log.v1.Result.user:type_name -> fairlane.log.v1.UserSettings
-	6,   // 89: fairlane.log.v1.Refusal.reason:type_name -> fairlane.log.v1.Reason
-	74,  // 90: fairlane.log.v1.Refusal.params:type_name -> fairlane.log.v1.Param
-	17,  // 91: fairlane.log.v1.SessionResult.lanes:type_name -> fairlane.log.v1.Lane
-	77,  // 92: fairlane.log.v1.EnqueueResult.outcomes:type_name -> fairlane.log.v1.EnqueueOutcome
-	73,  // 93: fairlane.log.v1.EnqueueOutcome.refusal:type_name -> fairlane.log.v1.Refusal
-	73,  // 94: fairlane.log.v1.ClaimResult.refusal:type_name -> fairlane.log.v1.Refusal
-	7,   // 95: fairlane.log.v1.ClaimResult.empty:type_name -> fairlane.log.v1.Empty
-	94,  // 96: fairlane.log.v1.ClaimResult.job:type_name -> fairlane.log.v1.Job
-	8,   // 97: fairlane.log.v1.HeartbeatResult.statuses:type_name -> fairlane.log.v1.ClaimStatus
-	73,  // 98: fairlane.log.v1.FinishResult.refusal:type_name -> fairlane.log.v1.Refusal
-	11,  // 99: fairlane.log.v1.FinishResult.state:type_name -> fairlane.log.v1.State
-	78,  // 100: fairlane.log.v1.FinishResult.next:type_name -> fairlane.log.v1.ClaimResult
-	8,   // 101: fairlane.log.v1.ReleaseResult.statuses:type_name -> fairlane.log.v1.ClaimStatus
-	11,  // 102: fairlane.log.v1.CancelResult.state:type_name -> fairlane.log.v1.State
-	85,  // 103: fairlane.log.v1.OutputResult.statuses:type_name -> fairlane.log.v1.OutputStatus
-	8,   // 104: fairlane.log.v1.OutputStatus.status:type_name -> fairlane.log.v1.ClaimStatus
-	73,  // 105: fairlane.log.v1.OutputStatus.refusal:type_name -> fairlane.log.v1.Refusal
-	87,  // 106: fairlane.log.v1.ManyResult.outcomes:type_name -> fairlane.log.v1.ManyOutcome
-	11,  // 107: fairlane.log.v1.ManyOutcome.state:type_name -> fairlane.log.v1.State
-	73,  // 108: fairlane.log.v1.ManyOutcome.refusal:type_name -> fairlane.log.v1.Refusal
-	9,   // 109: fairlane.log.v1.ScheduleResult.change:type_name -> fairlane.log.v1.ScheduleChange
-	10,  // 110: fairlane.log.v1.FireResult.statuses:type_name -> fairlane.log.v1.FireStatus
-	64,  // 111: fairlane.log.v1.KeyResult.key:type_name -> fairlane.log.v1.ApiKey
-	95,  // 112: fairlane.log.v1.QueueResult.queue:type_name -> fairlane.log.v1.Queue
-	47,  // 113: fairlane.log.v1.SettingsResult.settings:type_name -> fairlane.log.v1.Settings
-	11,  // 114: fairlane.log.v1.Job.state:type_name -> fairlane.log.v1.State
-	23,  // 115: fairlane.log.v1.Job.labels:type_name -> fairlane.log.v1.Label
-	22,  // 116: fairlane.log.v1.Job.limits:type_name -> fairlane.log.v1.Limits
-	32,  // 117: fairlane.log.v1.Job.progress:type_name -> fairlane.log.v1.Progress
-	13,  // 118: fairlane.log.v1.Job.fire_cause:type_name -> fairlane.log.v1.FireCause
-	12,  // 119: fairlane.log.v1.Job.rounding:type_name -> fairlane.log.v1.Rounding
-	42,  // 120: fairlane.log.v1.Queue.settings:type_name -> fairlane.log.v1.QueueSettings
-	96,  // 121: fairlane.log.v1.Queue.counts:type_name -> fairlane.log.v1.Counts
-	122, // [122:122] is the sub-list for method output_type
-	122, // [122:122] is the sub-list for method input_type
-	122, // [122:122] is the sub-list for extension type_name
-	122, // [122:122] is the sub-list for extension extendee
-	0,   // [0:122] is the sub-list for field type_name
+	25,  // 40: fairlane.log.v1.NewJob.trace:type_name -> fairlane.log.v1.TraceContext
+	24,  // 41: fairlane.log.v1.Enqueue.jobs:type_name -> fairlane.log.v1.NewJob
+	34,  // 42: fairlane.log.v1.Finish.success:type_name -> fairlane.log.v1.Success
+	35,  // 43: fairlane.log.v1.Finish.failure:type_name -> fairlane.log.v1.Failure
+	36,  // 44: fairlane.log.v1.Finish.snooze:type_name -> fairlane.log.v1.Snooze
+	37,  // 45: fairlane.log.v1.Finish.next:type_name -> fairlane.log.v1.NextClaim
+	30,  // 46: fairlane.log.v1.Finish.rest:type_name -> fairlane.log.v1.OutputRest
+	32,  // 47: fairlane.log.v1.Output.parts:type_name -> fairlane.log.v1.OutputPart
+	33,  // 48: fairlane.log.v1.OutputPart.progress:type_name -> fairlane.log.v1.Progress
+	1,   // 49: fairlane.log.v1.QueueSettings.mode:type_name -> fairlane.log.v1.Mode
+	22,  // 50: fairlane.log.v1.QueueSettings.limits:type_name -> fairlane.log.v1.Limits
+	45,  // 51: fairlane.log.v1.SetUser.settings:type_name -> fairlane.log.v1.UserSettings
+	43,  // 52: fairlane.log.v1.SetQueue.settings:type_name -> fairlane.log.v1.QueueSettings
+	1,   // 53: fairlane.log.v1.Settings.default_mode:type_name -> fairlane.log.v1.Mode
+	22,  // 54: fairlane.log.v1.Settings.limits:type_name -> fairlane.log.v1.Limits
+	5,   // 55: fairlane.log.v1.Settings.auth:type_name -> fairlane.log.v1.Auth
+	48,  // 56: fairlane.log.v1.SetSettings.settings:type_name -> fairlane.log.v1.Settings
+	5,   // 57: fairlane.log.v1.NameCluster.auth:type_name -> fairlane.log.v1.Auth
+	2,   // 58: fairlane.log.v1.Schedule.catch_up:type_name -> fairlane.log.v1.CatchUp
+	3,   // 59: fairlane.log.v1.Schedule.overlap:type_name -> fairlane.log.v1.Overlap
+	24,  // 60: fairlane.log.v1.Schedule.template:type_name -> fairlane.log.v1.NewJob
+	54,  // 61: fairlane.log.v1.PutSchedule.schedule:type_name -> fairlane.log.v1.Schedule
+	55,  // 62: fairlane.log.v1.PutSchedule.passed:type_name -> fairlane.log.v1.Passed
+	55,  // 63: fairlane.log.v1.ResumeSchedule.passed:type_name -> fairlane.log.v1.Passed
+	63,  // 64: fairlane.log.v1.Fire.dues:type_name -> fairlane.log.v1.Due
+	4,   // 65: fairlane.log.v1.ApiKey.roles:type_name -> fairlane.log.v1.Role
+	64,  // 66: fairlane.log.v1.ApiKey.secrets:type_name -> fairlane.log.v1.Secret
+	66,  // 67: fairlane.log.v1.ApiKey.quota:type_name -> fairlane.log.v1.KeyQuota
+	65,  // 68: fairlane.log.v1.PutKey.key:type_name -> fairlane.log.v1.ApiKey
+	64,  // 69: fairlane.log.v1.PutKey.secret:type_name -> fairlane.log.v1.Secret
+	70,  // 70: fairlane.log.v1.UseKeys.uses:type_name -> fairlane.log.v1.KeyUse
+	75,  // 71: fairlane.log.v1.Note.about:type_name -> fairlane.log.v1.Param
+	74,  // 72: fairlane.log.v1.Result.refusal:type_name -> fairlane.log.v1.Refusal
+	76,  // 73: fairlane.log.v1.Result.session:type_name -> fairlane.log.v1.SessionResult
+	77,  // 74: fairlane.log.v1.Result.enqueue:type_name -> fairlane.log.v1.EnqueueResult
+	79,  // 75: fairlane.log.v1.Result.claim:type_name -> fairlane.log.v1.ClaimResult
+	80,  // 76: fairlane.log.v1.Result.heartbeat:type_name -> fairlane.log.v1.HeartbeatResult
+	81,  // 77: fairlane.log.v1.Result.finish:type_name -> fairlane.log.v1.FinishResult
+	82,  // 78: fairlane.log.v1.Result.release:type_name -> fairlane.log.v1.ReleaseResult
+	83,  // 79: fairlane.log.v1.Result.cancel:type_name -> fairlane.log.v1.CancelResult
+	84,  // 80: fairlane.log.v1.Result.retry:type_name -> fairlane.log.v1.RetryResult
+	92,  // 81: fairlane.log.v1.Result.queue:type_name -> fairlane.log.v1.QueueResult
+	93,  // 82: fairlane.log.v1.Result.settings:type_name -> fairlane.log.v1.SettingsResult
+	94,  // 83: fairlane.log.v1.Result.drain:type_name -> fairlane.log.v1.DrainResult
+	85,  // 84: fairlane.log.v1.Result.output:type_name -> fairlane.log.v1.OutputResult
+	87,  // 85: fairlane.log.v1.Result.many:type_name -> fairlane.log.v1.ManyResult
+	89,  // 86: fairlane.log.v1.Result.schedule:type_name -> fairlane.log.v1.ScheduleResult
+	90,  // 87: fairlane.log.v1.Result.fire:type_name -> fairlane.log.v1.FireResult
+	91,  // 88: fairlane.log.v1.Result.key:type_name -> fairlane.log.v1.KeyResult
+	45,  // 89: fairlane.log.v1.Result.user:type_name -> fairlane.log.v1.UserSettings
+	6,   // 90: fairlane.log.v1.Refusal.reason:type_name -> fairlane.log.v1.Reason
+	75,  // 91: fairlane.log.v1.Refusal.params:type_name -> fairlane.log.v1.Param
+	17,  // 92: fairlane.log.v1.SessionResult.lanes:type_name -> fairlane.log.v1.Lane
+	78,  // 93: fairlane.log.v1.EnqueueResult.outcomes:type_name -> fairlane.log.v1.EnqueueOutcome
+	74,  // 94: fairlane.log.v1.EnqueueOutcome.refusal:type_name -> fairlane.log.v1.Refusal
+	74,  // 95: fairlane.log.v1.ClaimResult.refusal:type_name -> fairlane.log.v1.Refusal
+	7,   // 96: fairlane.log.v1.ClaimResult.empty:type_name -> fairlane.log.v1.Empty
+	95,  // 97: fairlane.log.v1.ClaimResult.job:type_name -> fairlane.log.v1.Job
+	8,   // 98: fairlane.log.v1.HeartbeatResult.statuses:type_name -> fairlane.log.v1.ClaimStatus
+	74,  // 99: fairlane.log.v1.FinishResult.refusal:type_name -> fairlane.log.v1.Refusal
+	11,  // 100: fairlane.log.v1.FinishResult.state:type_name -> fairlane.log.v1.State
+	79,  // 101: fairlane.log.v1.FinishResult.next:type_name -> fairlane.log.v1.ClaimResult
+	8,   // 102: fairlane.log.v1.ReleaseResult.statuses:type_name -> fairlane.log.v1.ClaimStatus
+	11,  // 103: fairlane.log.v1.CancelResult.state:type_name -> fairlane.log.v1.State
+	86,  // 104: fairlane.log.v1.OutputResult.statuses:type_name -> fairlane.log.v1.OutputStatus
+	8,   // 105: fairlane.log.v1.OutputStatus.status:type_name -> fairlane.log.v1.ClaimStatus
+	74,  // 106: fairlane.log.v1.OutputStatus.refusal:type_name -> fairlane.log.v1.Refusal
+	88,  // 107: fairlane.log.v1.ManyResult.outcomes:type_name -> fairlane.log.v1.ManyOutcome
+	11,  // 108: fairlane.log.v1.ManyOutcome.state:type_name -> fairlane.log.v1.State
+	74,  // 109: fairlane.log.v1.ManyOutcome.refusal:type_name -> fairlane.log.v1.Refusal
+	9,   // 110: fairlane.log.v1.ScheduleResult.change:type_name -> fairlane.log.v1.ScheduleChange
+	10,  // 111: fairlane.log.v1.FireResult.statuses:type_name -> fairlane.log.v1.FireStatus
+	65,  // 112: fairlane.log.v1.KeyResult.key:type_name -> fairlane.log.v1.ApiKey
+	96,  // 113: fairlane.log.v1.QueueResult.queue:type_name -> fairlane.log.v1.Queue
+	48,  // 114: fairlane.log.v1.SettingsResult.settings:type_name -> fairlane.log.v1.Settings
+	11,  // 115: fairlane.log.v1.Job.state:type_name -> fairlane.log.v1.State
+	23,  // 116: fairlane.log.v1.Job.labels:type_name -> fairlane.log.v1.Label
+	22,  // 117: fairlane.log.v1.Job.limits:type_name -> fairlane.log.v1.Limits
+	33,  // 118: fairlane.log.v1.Job.progress:type_name -> fairlane.log.v1.Progress
+	13,  // 119: fairlane.log.v1.Job.fire_cause:type_name -> fairlane.log.v1.FireCause
+	12,  // 120: fairlane.log.v1.Job.rounding:type_name -> fairlane.log.v1.Rounding
+	25,  // 121: fairlane.log.v1.Job.trace:type_name -> fairlane.log.v1.TraceContext
+	43,  // 122: fairlane.log.v1.Queue.settings:type_name -> fairlane.log.v1.QueueSettings
+	97,  // 123: fairlane.log.v1.Queue.counts:type_name -> fairlane.log.v1.Counts
+	124, // [124:124] is the sub-list for method output_type
+	124, // [124:124] is the sub-list for method input_type
+	124, // [124:124] is the sub-list for extension type_name
+	124, // [124:124] is the sub-list for extension extendee
+	0,   // [0:124] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_log_v1_batch_proto_init() }
@@ -8700,18 +8780,18 @@ func file_fairlane_log_v1_batch_proto_init() {
 		(*Command_SetUser)(nil),
 	}
 	file_fairlane_log_v1_batch_proto_msgTypes[8].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[14].OneofWrappers = []any{
+	file_fairlane_log_v1_batch_proto_msgTypes[15].OneofWrappers = []any{
 		(*Finish_Success)(nil),
 		(*Finish_Failure)(nil),
 		(*Finish_Snooze)(nil),
 	}
-	file_fairlane_log_v1_batch_proto_msgTypes[20].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[28].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[30].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[21].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[29].OneofWrappers = []any{}
 	file_fairlane_log_v1_batch_proto_msgTypes[31].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[33].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[39].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[58].OneofWrappers = []any{
+	file_fairlane_log_v1_batch_proto_msgTypes[32].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[34].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[40].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[59].OneofWrappers = []any{
 		(*Result_Session)(nil),
 		(*Result_Enqueue)(nil),
 		(*Result_Claim)(nil),
@@ -8736,7 +8816,7 @@ func file_fairlane_log_v1_batch_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fairlane_log_v1_batch_proto_rawDesc), len(file_fairlane_log_v1_batch_proto_rawDesc)),
 			NumEnums:      14,
-			NumMessages:   83,
+			NumMessages:   84,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
