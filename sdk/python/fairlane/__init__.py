@@ -7,6 +7,7 @@ idempotent.
 from ._aio import AsyncClient, AsyncJob
 from ._client import Client, Job
 from ._codec import Codec
+from ._converters import register_converter
 from ._enqueue import NewJob
 from ._errors import (
     FairlaneError,
@@ -24,7 +25,8 @@ from ._middleware import Middleware, OutgoingJob
 from ._options_gen import Duration, Options, QueueSettings, ScheduleOptions
 from ._run import Cancelled, ClaimLost, Discard, Draining, GiveBack, JobFilter, RetryAfter, Run, Snooze, Stopped, WorkerEvent, current_run
 from ._store import DirectoryStore, Store
-from ._task import Task, task
+from ._task import FunctionTask, Task, TaskCall, task
+from ._values import ValueChangedWarning
 from ._worker import Worker
 
 __version__ = "0.1.0"
@@ -45,6 +47,7 @@ __all__ = [
     "Duration",
     "Event",
     "FairlaneError",
+    "FunctionTask",
     "GiveBack",
     "InvalidArgument",
     "Job",
@@ -71,12 +74,15 @@ __all__ = [
     "Stopped",
     "Store",
     "Task",
+    "TaskCall",
     "Tick",
     "UnknownOutcome",
+    "ValueChangedWarning",
     "Why",
     "Worker",
     "WorkerEvent",
     "current_run",
+    "register_converter",
     "task",
 ]
 

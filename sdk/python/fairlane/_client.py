@@ -8,13 +8,14 @@ import ssl
 from collections.abc import Generator, Iterable, Sequence
 from datetime import datetime, timedelta
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
 from ._codec import Codec
 from ._config import settings
 from ._core import Core, forget
 from ._enqueue import NewJob, enqueuing
 from ._errors import FairlaneError, InvalidArgument
+from ._filters import JobFilter, bulk_filter_message, filter_message
 from ._http import BlockingIO, run
 from ._messages import Chunk, CoordinatorInfo, Event, JobInfo, QueueInfo, ScheduleInfo, Tick, Why
 from ._middleware import Middleware
@@ -22,7 +23,8 @@ from ._operations import EventReader, Operations, OutputReader, QueueReader
 from ._options import duration
 from ._options_gen import Duration, Options, QueueSettings, ScheduleOptions
 from ._store import Store
-from ._task import JobFilter, Task, bulk_filter_message, checked, filter_message, read_result
+from ._task import NO_ARGS, TakesNone, TakesOne, Task, TaskCall, task_and_args
+from ._values import read_result
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -173,8 +175,15 @@ class Client:
                 finally:
                     core.close()
 
-    def enqueue(self, task: Task[A, R], args: A, **options: Unpack[Options]) -> Job[R]:
-        """Enqueue a job. When this returns, the job is stored on disk on a majority of nodes."""
+    @overload
+    def enqueue(self, task: TaskCall[R] | TakesNone[R], **options: Unpack[Options]) -> Job[R]: ...
+    @overload
+    def enqueue(self, task: TakesOne[A, R], args: A, **options: Unpack[Options]) -> Job[R]: ...
+    def enqueue(self, task: Any, args: Any = NO_ARGS, **options: Unpack[Options]) -> Job[Any]:
+        """Enqueue a job: ``enqueue(resize.with_args(url, width=640))``, ``enqueue(greet, person)`` or ``enqueue(cleanup)``.
+
+        When this returns, the job is stored on disk on a majority of nodes.
+        """
         job = NewJob.of(task, args, **options)
         with enqueuing(self._config.middleware, [job]) as batch:
             id, deduplicated = run(self._operations.enqueue(batch.messages[0]))
@@ -260,9 +269,14 @@ class Client:
 
     # ---- schedules and coordinators
 
-    def put_schedule(self, name: str, spec: str, task: Task[A, Any], args: A, **options: Unpack[ScheduleOptions]) -> str:
+    @overload
+    def put_schedule(self, name: str, spec: str, task: TaskCall[Any] | TakesNone[Any], **options: Unpack[ScheduleOptions]) -> str: ...
+    @overload
+    def put_schedule(self, name: str, spec: str, task: TakesOne[A, Any], args: A, **options: Unpack[ScheduleOptions]) -> str: ...
+    def put_schedule(self, name: str, spec: str, task: Any, args: Any = NO_ARGS, **options: Unpack[ScheduleOptions]) -> str:
         """Create or update a schedule for a task. This is idempotent, and returns "created", "updated" or "unchanged"."""
-        return run(self._operations.put_schedule(checked(task).schedule_message(name, spec, args, options)))
+        task, args = task_and_args(task, args)
+        return run(self._operations.put_schedule(task.schedule_message(name, spec, args, options)))
 
     def schedules(self, prefix: str = "", *, group: str = "") -> list[ScheduleInfo]:
         """Return the matching schedules in name order."""

@@ -5,32 +5,40 @@ from __future__ import annotations
 from collections.abc import Generator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast, overload
 
 from ._errors import FairlaneError, InvalidArgument
 from ._middleware import Middleware, OutgoingJob
 from ._options_gen import Options
-from ._task import Task, checked
+from ._task import NO_ARGS, TakesNone, TakesOne, Task, TaskCall, task_and_args
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
 A = TypeVar("A")
 R = TypeVar("R")
+T = TypeVar("T")
 
 
 @dataclass(frozen=True)
 class NewJob(Generic[R]):
-    """A job for ``enqueue_many``: ``NewJob.of(resize, Resize(url), user="ana")``."""
+    """A job for ``enqueue_many``: ``NewJob.of(resize.with_args(url, 640), user="ana")``."""
 
     task: Task[Any, R]
     message: Mapping[str, Any]
     options: Mapping[str, Any] = field(default_factory=dict, repr=False, compare=False)
 
+    @overload
     @staticmethod
-    def of(task: Task[A, R], args: A, **options: Unpack[Options]) -> NewJob[R]:
+    def of(task: TaskCall[T] | TakesNone[T], **options: Unpack[Options]) -> NewJob[T]: ...
+    @overload
+    @staticmethod
+    def of(task: TakesOne[A, T], args: A, **options: Unpack[Options]) -> NewJob[T]: ...
+    @staticmethod
+    def of(task: Any, args: Any = NO_ARGS, **options: Unpack[Options]) -> NewJob[Any]:
         """Build a job from the same arguments and options as ``enqueue``, and validate it."""
-        return NewJob(task, checked(task).message(args, options), options)
+        checked, args = task_and_args(task, args)
+        return NewJob(checked, checked.message(args, options), options)
 
 
 @dataclass

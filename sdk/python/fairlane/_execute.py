@@ -68,10 +68,10 @@ async def _attempt_async(task: Task[Any, Any], message: Mapping[str, Any], run: 
 
 def _call(task: Task[Any, Any], message: Mapping[str, Any], run: Run) -> Any:
     try:
-        args = task.read_args(message)
+        arguments = task.read_arguments(message)
     except ValueError as error:
         raise Discard(f"arguments of {task.kind}: {error}") from error  # another attempt would read the same
-    return task(args, run)
+    return task.invoke(arguments, run)
 
 
 def _encoded(task: Task[Any, Any], result: Any) -> bytes:

@@ -2,71 +2,34 @@
 
 from __future__ import annotations
 
-import base64
 import importlib
-import inspect
+import re
 import typing
-from collections.abc import Awaitable, Callable, Mapping, Sequence
-from datetime import datetime
-from typing import TYPE_CHECKING, Any, Generic, Protocol, TypedDict, TypeVar, cast, overload
+import warnings
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass, field
+from inspect import Parameter
+from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Protocol, TypeVar, cast, overload
 
-from . import _values
 from ._errors import InvalidArgument
-from ._options import current_names, encode, encode_value, unknown_option
-from ._options_gen import JOB, SCHEDULE, Option, Options, ScheduleOptions
+from ._options import current_names, encode
+from ._options_gen import JOB, SCHEDULE, Options, ScheduleOptions
 from ._recording import RecordingRun
 from ._run import Run
+from ._signature import Arguments, Payload, Signature, parameters_of, untyped_payload
+from ._values import Chosen, ValueChangedWarning, read_result, write_result
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
 A = TypeVar("A")
 R = TypeVar("R")
+P = ParamSpec("P")
+A_contra = TypeVar("A_contra", contravariant=True)
 
+Exceptions = type[BaseException] | tuple[type[BaseException], ...] | list[type[BaseException]]
 
-class JobFilter(TypedDict, total=False):
-    """Selects the jobs that match all given fields."""
-
-    queue: str
-    user: str
-    kind: str
-    states: Sequence[str]
-    labels: Mapping[str, str]
-    schedule: str
-    enqueued_from: datetime
-    enqueued_before: datetime
-
-
-def filter_message(selected: JobFilter) -> dict[str, Any]:
-    """Turn a filter into what the cluster takes."""
-    message: dict[str, Any] = {}
-    for name, value in selected.items():
-        if name not in JobFilter.__annotations__:
-            raise unknown_option(name, JobFilter.__annotations__)
-        if name == "states":
-            message[name] = [f"JOB_STATE_{state.upper()}" for state in cast(Sequence[str], value)]
-        elif name.startswith("enqueued"):
-            time = Option("", "enqueuedFromMs" if name == "enqueued_from" else "enqueuedBeforeMs", "time")
-            message[time.json] = encode_value(name, value, time)
-        else:
-            message[name] = value
-    return message
-
-
-def bulk_filter_message(selected: JobFilter) -> dict[str, Any]:
-    """Build the filter of a bulk change. The cluster ignores an empty value, so one would select more jobs than intended."""
-    message: dict[str, Any] = {}
-    for name, value in selected.items():
-        field = {name: None} if value is None and name in JobFilter.__annotations__ else filter_message(cast(JobFilter, {name: value}))
-        if not all(field.values()) or field.get("enqueuedBeforeMs") == "0":  # the cluster reads 0 as no limit
-            raise InvalidArgument(
-                f"{name} is {value!r}, which would not restrict the selection; pass a value, or omit {name} to match every job"
-            )
-        message.update(field)
-    return message
-
-
-_WANT = "expected def f(args) or def f(args, run: Run). Put multiple arguments in one dataclass, dict or list"
+NO_ARGS: Any = object()  # the default of a parameter for which None is a value
 
 
 class Task(Generic[A, R]):
@@ -83,10 +46,11 @@ class Task(Generic[A, R]):
         self.defaults = defaults
         self.handler: Callable[..., Any] | None = None
         self.schedules: list[dict[str, Any]] = []
-        self._types: tuple[Any, Any] | None = None if args is None and result is None else (args, result)
-        self._parameters = 0
         self.retry_on: tuple[type[BaseException], ...] | None = None
         self.discard_on: tuple[type[BaseException], ...] = ()
+        self._declared = args, result
+        self._resolved: Signature | None = None
+        self._warned: set[str] = set()
         self.message(None, {}, check_only=True)
 
     def __repr__(self) -> str:
@@ -94,56 +58,94 @@ class Task(Generic[A, R]):
 
     def __reduce__(self) -> Any:
         if self.handler is None:
-            return Task, (self.kind, *(self._types or ()))
+            return Task, (self.kind, *self._declared)
         # As functions travel: by the name under which the module has it.
-        return _find, (self.handler.__module__, self.handler.__qualname__, self.kind)
+        return _find, (self.handler.__module__, self.handler.__qualname__, self.kind, self.retry_on, self.discard_on)
 
     def _handle(self, handler: Callable[..., Any]) -> None:
-        places = [
-            one
-            for one in inspect.signature(handler).parameters.values()
-            if one.kind in (one.POSITIONAL_ONLY, one.POSITIONAL_OR_KEYWORD, one.VAR_POSITIONAL)
-        ]
-        if len(places) not in (1, 2):
-            raise InvalidArgument(f"the handler of {self.kind} takes {len(places)} parameters; {_WANT}")
         self.handler = handler
-        self._parameters = len(places)
+        self._resolved = None
         self.__doc__ = handler.__doc__
         self.__name__ = handler.__name__
         self.__module__ = handler.__module__
         self.__wrapped__ = handler
 
     @property
+    def _signature(self) -> Signature:
+        """Resolve the annotations on first use, because they can name types that are defined after the task."""
+        if self._resolved:
+            return self._resolved
+        if not self.handler:
+            hints = {name: kind for name, kind in zip(("args", "return"), self._declared, strict=True) if kind is not None}
+            return self._remember(Signature(self.kind, [Parameter("args", Parameter.POSITIONAL_OR_KEYWORD)], hints))
+        try:
+            hints = typing.get_type_hints(self.handler, include_extras=True)
+        except NameError as error:
+            raise InvalidArgument(
+                f"cannot resolve the annotations of {self.kind} ({error}); define the types at the top level of a module"
+            ) from None
+        return self._remember(Signature(self.kind, parameters_of(self.handler), hints, decorated=hasattr(self.handler, "__wrapped__")))
+
+    def _remember(self, signature: Signature) -> Signature:
+        self._resolved = signature
+        return signature
+
+    @property
     def types(self) -> tuple[Any, Any]:
-        """The types of arguments and result, from the handler's annotations."""
-        if self._types is None:
-            if not self.handler:
-                return Any, Any
-            try:
-                hints = typing.get_type_hints(self.handler, include_extras=True)
-            except NameError as error:
-                raise InvalidArgument(
-                    f"cannot resolve the annotations of {self.kind} ({error}); define the types at the top level of a module"
-                ) from None
-            names = list(inspect.signature(self.handler).parameters)
-            second = hints.get(names[1]) if self._parameters == 2 and len(names) > 1 else None
-            if (
-                isinstance(second, type)
-                and not issubclass(second, Run)
-                and second not in Run.__mro__
-                and not hasattr(second, "_is_protocol")
-            ):
-                raise InvalidArgument(f"the second parameter of {self.kind} is a {second.__name__}; {_WANT}")
-            self._types = hints.get(names[0], Any), hints.get("return", Any)
-        return self._types
+        """The types of the first argument and of the result, from the handler's annotations."""
+        signature = self._signature
+        return signature.hints.get(signature.first, Any), signature.hints.get("return", Any)
 
     def __call__(self, args: A, run: Run | None = None) -> Any:
         """Call the handler directly, for example in a test."""
+        return self._call((args,), {"run": run})
+
+    def _call(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
         if not self.handler:
             raise TypeError(f"{self.kind} has no handler in this process")
-        if self._parameters == 1:
-            return self.handler(args)
-        return self.handler(args, RecordingRun() if run is None else run)
+        try:
+            signature = self._signature
+        except InvalidArgument:  # a test can use local types, and a direct call converts nothing
+            parameters = parameters_of(self.handler)
+            names = {one.name: str(one.annotation) for one in parameters if one.annotation is not one.empty}
+            signature = Signature(
+                self.kind, parameters, {name: Run if "Run" in re.split(r"\W", text) else Any for name, text in names.items()}
+            )
+        args, kwargs, run = signature.without_run(args, kwargs)
+        return signature.call(self.handler, signature.bind(args, kwargs), RecordingRun() if run is None else run)
+
+    def with_args(self, args: A, /) -> TaskCall[R]:
+        """Bind arguments for ``enqueue``. Raises InvalidArgument unless the handler would receive equal values."""
+        return self._with_args((args,), {})
+
+    def _with_args(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> TaskCall[R]:
+        if self._untyped:
+            return TaskCall(self, untyped_payload(*args))
+        chosen = self._signature.write(self._signature.bind(args, kwargs))
+        if chosen.change:
+            raise InvalidArgument(chosen.change)
+        return TaskCall(self, chosen.encoded)
+
+    @property
+    def _untyped(self) -> bool:
+        """Whether nothing is known about the receiver, which may be written in another language."""
+        return not self.handler and self._declared[0] is None
+
+    def _payload(self, args: Any) -> Payload:
+        if self._untyped:
+            return untyped_payload(None if args is NO_ARGS else args)
+        signature = self._signature
+        if args is NO_ARGS or args is None and not signature.first:
+            return self._with_args((), {}).payload
+        arguments = {signature.first: args} if signature.takes_one else signature.bind((args,), {})
+        return self._accept(signature.write(arguments), "args")
+
+    def _accept(self, chosen: Chosen, what: str) -> Any:
+        """Allow a change of form with a warning, because programs written for earlier releases can depend on it."""
+        if chosen.change and what not in self._warned:
+            warnings.warn(f"{self.kind}: {chosen.change}", ValueChangedWarning, stacklevel=2)
+            self._warned.add(what)
+        return chosen.encoded
 
     def merged_options(self, options: Mapping[str, Any]) -> dict[str, Any]:
         """Return the task's defaults, overridden by ``options``."""
@@ -155,17 +157,18 @@ class Task(Generic[A, R]):
         if "backoff" in values:
             values.setdefault("backoff_factor_percent", 200)
         job: dict[str, Any] = {"kind": self.kind, **encode(JOB, values)}
-        if check_only:
-            return job
-        if isinstance(args, (bytes, bytearray)):
-            job["data"] = base64.b64encode(args).decode("ascii")
-        elif args is not None:
-            job["json"] = _values.dump(args, "args")
+        if not check_only:
+            job.update(args.payload if isinstance(args, TaskCall) and args.task is self else self._payload(args))
         return job
 
-    def schedule(self, name: str, spec: str, args: A, **options: Unpack[ScheduleOptions]) -> None:
+    def schedule(self, name: str, spec: str, args: A = NO_ARGS, **options: Unpack[ScheduleOptions]) -> None:
         """Declare a schedule for this task. Every worker with the task creates or updates it on startup, which is idempotent."""
-        self.schedules.append(self.schedule_message(name, spec, args, options))
+        declared: Any = args
+        try:
+            self.types  # noqa: B018
+        except InvalidArgument:  # the module is still being imported, and defines a type further down
+            declared = TaskCall(self, untyped_payload(None if args is NO_ARGS else args))
+        self.schedules.append(self.schedule_message(name, spec, declared, options))
 
     def schedule_message(self, name: str, spec: str, args: Any, options: Mapping[str, Any]) -> dict[str, Any]:
         """Build the API message for a schedule."""
@@ -174,72 +177,150 @@ class Task(Generic[A, R]):
         return {"name": name, "spec": spec, "job": job, **encode(SCHEDULE, own)}
 
     def read_args(self, job: Mapping[str, Any]) -> Any:
-        """Decode the arguments of a claimed job."""
-        kind = self.types[0]
-        if "data" in job:
-            return base64.b64decode(job["data"])
-        if "json" not in job:
-            return None
-        return job["json"].encode() if kind is bytes else _values.load(job["json"], kind, "args")
+        """Decode the first argument of a claimed job."""
+        return self.read_arguments(job).get(self._signature.first)
+
+    def read_arguments(self, job: Mapping[str, Any]) -> Arguments:
+        """Decode all arguments of a claimed job, by parameter name."""
+        return self._signature.read(job)
+
+    def invoke(self, arguments: Arguments, run: Run) -> Any:
+        """Call the handler with what ``read_arguments`` returned."""
+        assert self.handler
+        return self._signature.call(self.handler, arguments, run)
 
     def write_result(self, result: Any) -> bytes:
         """Encode the handler's return value."""
-        return bytes(result) if isinstance(result, (bytes, bytearray)) else _values.dump(result, "result").encode()
+        return self._accept(write_result(result, self.types[1]), "result")
 
     def read_result(self, data: bytes) -> R:
         """Decode a job's result."""
         return cast(R, read_result(data, self.types[1]))
 
 
-def checked(task: Task[A, R]) -> Task[A, R]:
-    """Refuse what is no task, such as the name of one."""
-    if not isinstance(task, Task):
-        name = task if isinstance(task, str) else "image.resize"
+@dataclass(frozen=True)
+class TaskCall(Generic[R]):
+    """A task with its encoded arguments, from ``resize.with_args(url, width=640)``. Pass it wherever a task and arguments go."""
+
+    task: Task[Any, R]
+    payload: Payload = field(repr=False)
+
+    def schedule(self, name: str, spec: str, **options: Unpack[ScheduleOptions]) -> None:
+        """Declare a schedule with these arguments, as ``Task.schedule`` does."""
+        self.task.schedule(name, spec, self, **options)
+
+
+class TakesOne(Protocol[A_contra, R]):
+    """A task that can be called with one argument."""
+
+    def with_args(self, args: A_contra, /) -> TaskCall[R]: ...
+
+
+class TakesNone(Protocol[R]):
+    """A task that can be called without arguments."""
+
+    def with_args(self) -> TaskCall[R]: ...
+
+
+class FunctionTask(Task[Any, R], Generic[P, R]):
+    """A task that ``@task`` made from a function. Type checkers know its parameters."""
+
+    def with_args(self, /, *args: P.args, **kwargs: P.kwargs) -> TaskCall[R]:
+        """Bind arguments for ``enqueue``. Raises InvalidArgument unless the handler would receive equal values."""
+        return self._with_args(args, kwargs)
+
+    @overload
+    def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> Any: ...
+    @overload
+    def __call__(self, run: Run, /, *args: P.args, **kwargs: P.kwargs) -> Any: ...
+    @overload
+    def __call__(self: TakesOne[A, Any], /, args: A, run: Run | None = None) -> Any: ...
+    @overload
+    def __call__(self, first: Any, run: Run, /, *args: Any, **kwargs: Any) -> Any: ...
+    def __call__(self: Any, /, *args: Any, **kwargs: Any) -> Any:
+        """Call the handler directly, for example in a test. Passing a Run is optional."""
+        return self._call(args, kwargs)
+
+    if TYPE_CHECKING:
+
+        @overload
+        def schedule(self: TakesNone[Any], name: str, spec: str, **options: Unpack[ScheduleOptions]) -> None: ...
+        @overload
+        def schedule(self: TakesOne[A, Any], name: str, spec: str, args: A, **options: Unpack[ScheduleOptions]) -> None: ...
+        def schedule(self, name: str, spec: str, args: Any = NO_ARGS, **options: Unpack[ScheduleOptions]) -> None: ...
+
+
+def task_and_args(given: Any, args: Any) -> tuple[Task[Any, Any], Any]:
+    """Check what ``enqueue`` was given: a task and its argument, or the result of ``with_args``."""
+    if isinstance(given, TaskCall):
+        if args is not NO_ARGS:
+            raise InvalidArgument(f"{given.task.kind} already has its arguments; pass all of them to with_args")
+        return given.task, given
+    if not isinstance(given, Task):
+        name = given if isinstance(given, str) else "image.resize"
         raise InvalidArgument(
-            f'{task!r} is not a task; pass a function decorated with @task or, without the handler\'s code, Task("{name}", Args, Result)'
+            f'{given!r} is not a task; pass a function decorated with @task or, without the handler\'s code, Task("{name}", Args, Result)'
         )
-    return task
+    return given, args
 
 
-def read_result(data: bytes, kind: Any) -> Any:
-    """Read the result of a job as a type."""
-    if kind is bytes:
-        return data
-    return _values.load(data, kind, "result") if data else None
-
-
-def _find(module: str, name: str, kind: str) -> Any:
-
+def _find(module: str, name: str, kind: str, retry_on: Exceptions | None = None, discard_on: Exceptions = ()) -> Any:
     value: Any = importlib.import_module(module)
     for part in name.split("."):
         value = getattr(value, part)
-    return value if isinstance(value, Task) else task(kind)(value)
+    return value if isinstance(value, Task) else task(kind, retry_on=retry_on, discard_on=discard_on)(value)
+
+
+class _Unannotated:
+    """Only a parameter that accepts anything accepts this, which tells it from one that is annotated Run."""
 
 
 class TaskMaker(Protocol):
     """What ``task(...)`` gives: a decorator that turns a handler into a task."""
 
-    # Coroutines first, so that R is the value that they return.
+    # Each shape comes twice, coroutines first, so that R is the value that they return.
     @overload
-    def __call__(self, handler: Callable[[A, Run], Awaitable[R]], /) -> Task[A, R]: ...
+    def __call__(self, handler: Callable[Concatenate[A, _Unannotated, P], Awaitable[R]], /) -> FunctionTask[Concatenate[A, ...], R]: ...
     @overload
-    def __call__(self, handler: Callable[[A], Awaitable[R]], /) -> Task[A, R]: ...
+    def __call__(self, handler: Callable[Concatenate[A, _Unannotated, P], R], /) -> FunctionTask[Concatenate[A, ...], R]: ...
     @overload
-    def __call__(self, handler: Callable[[A, Run], R], /) -> Task[A, R]: ...
+    def __call__(self, handler: Callable[Concatenate[A, Run, P], Awaitable[R]], /) -> FunctionTask[Concatenate[A, P], R]: ...
     @overload
-    def __call__(self, handler: Callable[[A], R], /) -> Task[A, R]: ...
+    def __call__(self, handler: Callable[Concatenate[A, Run, P], R], /) -> FunctionTask[Concatenate[A, P], R]: ...
+    @overload
+    def __call__(self, handler: Callable[Concatenate[_Unannotated, P], Awaitable[R]], /) -> FunctionTask[..., R]: ...
+    @overload
+    def __call__(self, handler: Callable[Concatenate[_Unannotated, P], R], /) -> FunctionTask[..., R]: ...
+    @overload
+    def __call__(self, handler: Callable[Concatenate[Run, P], Awaitable[R]], /) -> FunctionTask[P, R]: ...
+    @overload
+    def __call__(self, handler: Callable[Concatenate[Run, P], R], /) -> FunctionTask[P, R]: ...
+    @overload
+    def __call__(self, handler: Callable[P, Awaitable[R]], /) -> FunctionTask[P, R]: ...
+    @overload
+    def __call__(self, handler: Callable[P, R], /) -> FunctionTask[P, R]: ...
 
 
-def task(kind: str, **defaults: Unpack[Options]) -> TaskMaker:
+def task(kind: str, *, retry_on: Exceptions | None = None, discard_on: Exceptions = (), **defaults: Unpack[Options]) -> TaskMaker:
     """Turn a function into a task: ``@task("image.resize", queue="manual")``.
 
-    The keyword arguments are defaults for the task's jobs. The kind is explicit so that you can rename or move the
-    function without stranding pending jobs.
+    The kind is explicit so that you can rename or move the function without stranding pending jobs. An exception in
+    ``discard_on`` fails the job permanently, and so does one that is not in ``retry_on``, if that is given. The other
+    keyword arguments are defaults for the task's jobs.
     """
-    made: Task[Any, Any] = Task(kind, **defaults)
+    made: FunctionTask[..., Any] = FunctionTask(kind, **defaults)
+    made.retry_on = None if retry_on is None else _exception_classes(retry_on, "retry_on")
+    made.discard_on = _exception_classes(discard_on, "discard_on")
 
     def decorate(handler: Callable[..., Any], /) -> Task[Any, Any]:
         made._handle(handler)
         return made
 
     return cast(TaskMaker, decorate)
+
+
+def _exception_classes(given: Exceptions, name: str) -> tuple[type[BaseException], ...]:
+    classes = tuple(given) if isinstance(given, (tuple, list)) else (given,)
+    if not all(isinstance(one, type) and issubclass(one, BaseException) for one in classes):
+        raise InvalidArgument(f"{name} is {given!r}; expected exception classes, as in {name}=(ConnectionError, TimeoutError)")
+    return classes

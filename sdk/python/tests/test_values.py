@@ -13,8 +13,15 @@ from typing import Any, Literal, NewType, TypedDict
 
 from fairlane import Discard, InvalidArgument, JobFailed, Run, Task, task
 from fairlane._errors import FairlaneError
-from fairlane._values import dump, load
 from fairlane.testing import FakeAsyncClient, FakeClient, FakeRun
+
+
+def dump(value, where):
+    return Task("untyped").message(value, {})["json"]
+
+
+def load(text, kind, where):
+    return Task("typed", kind).read_args({"json": text})
 
 
 class Colour(enum.Enum):

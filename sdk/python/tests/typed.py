@@ -1,15 +1,20 @@
-"""What editors and type checkers know. pyright reads this file; nobody runs it.
+"""What editors and type checkers know. pyright and mypy read this file; nobody runs it.
 
 An ``ignore`` that is not needed is an error too, so each of them proves that a mistake is found.
 """
 
 from __future__ import annotations
 
+from collections.abc import Generator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
+from datetime import timedelta
+from typing import Any
 
 from typing_extensions import assert_type
 
-from fairlane import AsyncClient, Client, Run, Task, task
+from fairlane import AsyncClient, Client, Middleware, NewJob, OutgoingJob, Run, Task, Worker, task
+from fairlane.testing import FakeRun
 
 
 @dataclass
@@ -32,16 +37,92 @@ def plain(args: int) -> str:
     return str(args)
 
 
-def threads(client: Client) -> None:
-    assert_type(resize, Task[Resize, Thumb])
+@task("crop", retry_on=ConnectionError, max_run=60)
+def crop(url: str, width: int = 640, *, sharp: bool = False) -> Thumb:
+    return Thumb(url)
+
+
+@task("add")
+async def add(run: Run, x: int, y: int) -> int:
+    return x + y
+
+
+@task("cleanup")
+def cleanup() -> int:
+    return 0
+
+
+@task("remember")
+def remember(key: str, value: Any) -> None:
+    pass
+
+
+@task("anything")
+def anything(args: Any) -> int:
+    return 0
+
+
+@task("record")
+async def record(args: dict[str, Any], run: Run) -> int:
+    return 0
+
+
+class Tenant(Middleware):
+    @contextmanager
+    def around_enqueue(self, jobs: Sequence[OutgoingJob]) -> Generator[None, None, None]:
+        for job in jobs:
+            job.options["user"] = "ana"
+        yield
+
+    @contextmanager
+    def around_handler(self, run: Run) -> Generator[None, None, None]:
+        yield
+
+
+def one_argument(client: Client) -> None:
+    annotated: Task[Resize, Thumb] = resize
+    assert_type(client.enqueue(annotated, Resize("u")).wait(), Thumb)
     assert_type(client.enqueue(resize, Resize("u"), user="ana").wait(), Thumb)
-    assert_type(client.enqueue(plain, 1).wait(), str)
+    assert_type(client.enqueue(plain, 1, delay=60).wait(1.5), str)
+    assert_type(client.enqueue(task=plain, args=1, delay=timedelta(1)).wait(), str)
+    assert_type(client.enqueue(Task("remote", int, str), 1).wait(), str)
     assert_type(client.job(7, plain).wait(), str)
-    client.enqueue(plain, "1")  # pyright: ignore[reportArgumentType]
-    client.enqueue(resize, Resize("u"), usr="ana")  # pyright: ignore[reportCallIssue]
-    client.enqueue(resize, Resize("u"), delay="60")  # pyright: ignore[reportArgumentType]
+    client.enqueue(anything, 1)
+    client.enqueue(record, {"a": 1})
+    resize(Resize("u"), FakeRun())
+    plain(1, run=FakeRun())
+    plain.schedule("name", "@daily", 1)
+    Worker(client, "default:1", [resize, plain, crop, add, cleanup])
+    client.enqueue(plain, "1")  # type: ignore  # pyright: ignore
+    client.enqueue(Task("remote", int, str), "1")  # type: ignore  # pyright: ignore
+    client.enqueue(resize, Resize("u"), usr="ana")  # type: ignore  # pyright: ignore
+    client.enqueue(resize, Resize("u"), delay="60")  # type: ignore  # pyright: ignore
+    client.enqueue(plain)  # type: ignore  # pyright: ignore
+    plain("1")  # type: ignore  # pyright: ignore
+    plain.schedule("name", "@daily", "1")  # type: ignore  # pyright: ignore
+
+
+def several_arguments(client: Client) -> None:
+    assert_type(client.enqueue(crop.with_args("u", 100, sharp=True), user="ana").wait(), Thumb)
+    assert_type(client.enqueue(crop.with_args(url="u")).wait(), Thumb)
+    assert_type(client.enqueue(crop, "u").wait(), Thumb)
+    assert_type(client.enqueue(add.with_args(1, y=2)).wait(), int)
+    assert_type(client.enqueue(cleanup).wait(), int)
+    assert_type(NewJob.of(add.with_args(1, 2)), NewJob[int])
+    remember.with_args("key", [1])
+    add(FakeRun(), 1, 2)
+    cleanup.schedule("name", "@daily")
+    add.with_args(1, 2).schedule("name", "@daily", zone="UTC")
+    client.put_schedule("name", "@daily", add.with_args(1, 2))
+    crop.with_args("u", "100")  # type: ignore  # pyright: ignore
+    crop.with_args("u", height=1)  # type: ignore  # pyright: ignore
+    crop.with_args()  # type: ignore  # pyright: ignore
+    add.with_args(1)  # type: ignore  # pyright: ignore
+    client.enqueue(add, 1)  # type: ignore  # pyright: ignore
+    client.enqueue(cleanup, 1)  # type: ignore  # pyright: ignore
 
 
 async def loop(client: AsyncClient) -> None:
     job = await client.enqueue(resize, Resize("u"))
     assert_type(await job.wait(), Thumb)
+    assert_type(await (await client.enqueue(add.with_args(1, 2))).wait(), int)

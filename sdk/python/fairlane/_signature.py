@@ -1,0 +1,235 @@
+"""Maps a handler's parameters to a job's payload and back.
+
+A call that passes only the first parameter is sent as that value. Any other call is a JSON object of parameter names.
+"""
+
+from __future__ import annotations
+
+import base64
+import inspect
+import sys
+import typing
+from collections.abc import Callable, Generator, Mapping
+from inspect import Parameter
+from typing import Any
+
+from ._annotations import UNIONS, NoneType, admits, form
+from ._decoding import Reader, parse
+from ._encoding import encode, to_text
+from ._errors import InvalidArgument
+from ._run import Run
+from ._values import STYLES, Chosen, choose, texts
+
+if sys.version_info >= (3, 14):
+    import annotationlib
+
+    _LAZY: dict[str, Any] = {"annotation_format": annotationlib.Format.FORWARDREF}
+else:
+    _LAZY: dict[str, Any] = {}
+
+Arguments = dict[str, Any]
+Payload = dict[str, str]  # the field json or data of a job, or neither
+
+_POSITIONAL = (Parameter.POSITIONAL_ONLY, Parameter.POSITIONAL_OR_KEYWORD, Parameter.VAR_POSITIONAL)
+
+
+def parameters_of(handler: Callable[..., Any]) -> list[Parameter]:
+    """List a function's parameters without evaluating their annotations."""
+    return list(inspect.signature(handler, **_LAZY).parameters.values())
+
+
+class Signature:
+    """The parameters of a task. ``hints`` has their annotations and that of ``return``."""
+
+    def __init__(self, kind: str, parameters: list[Parameter], hints: Mapping[str, Any], *, decorated: bool = False) -> None:
+        self.kind = kind
+        self.hints = hints
+        self.run = _run_parameter(parameters, hints)
+        # *args counts as one parameter where it is the only place for a value or for the Run.
+        self._all = [
+            one.replace(kind=Parameter.POSITIONAL_ONLY) if one.kind is Parameter.VAR_POSITIONAL else one
+            for i, one in enumerate(parameters)
+            if one.kind is not Parameter.VAR_KEYWORD and (one.kind is not Parameter.VAR_POSITIONAL or i == 0 or one.name == self.run)
+        ]
+        self._rest = next((one.name for one in parameters if one.kind is Parameter.VAR_KEYWORD), "")
+        self._named = {one.name: one for one in self._all if one.name != self.run}
+        # A decorator may supply keyword-only arguments.
+        self._required = [
+            name for name, one in self._named.items() if one.default is one.empty and (one.kind in _POSITIONAL or not decorated)
+        ]
+        self.first = next((name for name, one in self._named.items() if one.kind in _POSITIONAL), "")
+        self.takes_one = bool(self.first) and self._required in ([], [self.first])
+        self._only_one = self.takes_one and len(self._named) == 1 and not self._rest
+
+    def type_of(self, name: str) -> Any:
+        """Return the annotation of an argument."""
+        return self.hints.get(name if name in self._named else self._rest, Any)
+
+    def bind(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> Arguments:
+        """Name the arguments of a call, or refuse a call that the handler would not accept."""
+        places = [name for name, one in self._named.items() if one.kind in _POSITIONAL]
+        arguments = dict(zip(places, args, strict=False))
+        if len(args) > len(places):
+            problem = f"got {len(args)} positional arguments"
+        elif twice := [name for name in kwargs if name in arguments]:
+            problem = f"got {twice[0]} twice"
+        else:
+            arguments.update(kwargs)
+            problem = self._mismatch(arguments)
+        if problem:
+            hint = f"; {self.run} receives the Run, so annotate it if it is an argument" if self.run and self.run not in self.hints else ""
+            raise InvalidArgument(f"{self.kind} {problem}; call it as with_args({', '.join(self._named)}){hint}")
+        return {name: arguments[name] for name in [*self._named, *sorted(kwargs)] if name in arguments}  # one order, for idempotency
+
+    def without_run(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[tuple[Any, ...], dict[str, Any], Any]:
+        """Take the Run, or a test's stand-in for it, out of a direct call. ``task(args, run)`` works for every handler of one argument."""
+        if self.takes_one and not args and "args" in kwargs and "args" not in self._named and not self._rest:
+            args = (kwargs.pop("args"),)
+        for name in (self.run, "run"):
+            if name in kwargs and name not in self._named:
+                return args, kwargs, kwargs.pop(name)
+        at = next((i for i, one in enumerate(args) if isinstance(one, Run)), None)
+        if at is None and len(args) == 1 + sum(one.kind in _POSITIONAL for one in self._named.values()):
+            at = next((i for i, one in enumerate(self._all) if one.name == self.run), 1 if self.takes_one else None)
+        return (args, kwargs, None) if at is None or at >= len(args) else (args[:at] + args[at + 1 :], kwargs, args[at])
+
+    def _mismatch(self, arguments: Mapping[str, Any]) -> str:
+        if unknown := [name for name in arguments if name not in self._named and (not self._rest or name == self.run)]:
+            return f"has no parameter {unknown[0][:60]}"
+        missing = [name for name in self._required if name not in arguments]
+        return f"is missing {', '.join(missing)}" if missing else ""
+
+    def call(self, handler: Callable[..., Any], arguments: Arguments, run: Run | None) -> Any:
+        """Call the handler, by position as far as possible, because a decorator may use other names."""
+        keywords = {**arguments, self.run: run} if self.run else dict(arguments)
+        positional: list[Any] = []
+        for one in self._all:
+            if one.kind is Parameter.POSITIONAL_ONLY:
+                positional.append(keywords.pop(one.name, one.default))
+            elif one.kind is Parameter.POSITIONAL_OR_KEYWORD and one.name in keywords:
+                positional.append(keywords.pop(one.name))
+            else:
+                break
+        return handler(*positional, **keywords)
+
+    # ---- producers
+
+    def write(self, arguments: Arguments) -> Chosen:
+        """Encode the arguments as a payload that ``read`` turns back into them."""
+        if not arguments and not self.first:
+            return Chosen({})
+        if self.takes_one and self.first not in arguments:
+            arguments = {self.first: self._named[self.first].default, **arguments}  # without it, the payload would be ambiguous
+        if not (self.takes_one and len(arguments) == 1):
+            return choose(arguments, self._objects(arguments), self._read, "args")
+        value = arguments[self.first]
+        if self._only_one and type(value) in (str, int, bool) and self.type_of(self.first) in (type(value), Any):
+            return Chosen(untyped_payload(value))
+
+        def read(reader: Reader, payload: Payload) -> Any:
+            got = self._read(reader, payload)
+            if len(got) > 1:
+                raise InvalidArgument(f"args has only keys that are parameters of {self.kind}, so it is ambiguous; rename a parameter")
+            return got.get(self.first, self._named[self.first].default)
+
+        return choose(value, self._values(value), read, "args")
+
+    def _values(self, value: Any) -> Generator[Callable[[], Payload], None, None]:
+        if value is None or isinstance(value, (bytes, bytearray)) and value:
+            yield lambda: untyped_payload(value)
+        elif isinstance(value, (bytes, bytearray)):
+            yield dict  # the cluster does not distinguish empty data from no payload
+        for text in texts(value, self.type_of(self.first), "args"):
+            yield lambda text=text: {"json": text()}
+
+    def _objects(self, arguments: Arguments) -> Generator[Callable[[], Payload], None, None]:
+        for style in STYLES:
+            yield lambda style=style: {
+                "json": to_text({name: style(value, self.type_of(name), f"args.{name}") for name, value in arguments.items()}, "args")
+            }
+
+    # ---- workers
+
+    def read(self, job: Mapping[str, Any]) -> Arguments:
+        """Decode a payload.
+
+        Raises ValueError if it is invalid, and TypeError if it has other parameters, which another version of the
+        handler may accept.
+        """
+        try:
+            return self._read(Reader(), job)
+        except RecursionError:
+            raise InvalidArgument("args is nested too deeply") from None
+
+    def _read(self, reader: Reader, job: Mapping[str, Any]) -> Arguments:
+        if not self.takes_one:
+            if job.get("data"):
+                raise InvalidArgument(f"args is binary data; expected a JSON object with {', '.join(self._named) or 'no fields'}")
+            return self._read_object(reader, parse(job.get("json", "null"), "args"))
+        annotation = self.type_of(self.first)
+        if job.get("data"):
+            return {self.first: base64.b64decode(job["data"])}
+        if "json" not in job:
+            if self.first not in self._required and not admits(annotation, NoneType):
+                return {}
+            return {self.first: b"" if form(annotation).origin is bytes else None}
+        raw = form(annotation).origin is bytes
+        if raw and self._only_one:
+            return {self.first: job["json"].encode()}
+        value = parse(job["json"], "args")
+        named = not self._only_one and isinstance(value, dict) and not self._mismatch(value)
+        if named and self.first in value and len(value) > 1:
+            return self._read_object(reader, value)
+        try:
+            return {self.first: job["json"].encode() if raw else reader.read(value, annotation, "args")}
+        except ValueError:
+            if not isinstance(value, dict) or not (named and value or self.first in value):
+                raise
+        return self._read_object(reader, value)
+
+    def _read_object(self, reader: Reader, value: Any) -> Arguments:
+        if not isinstance(value, dict) and value is not None:
+            raise InvalidArgument(f"args is not an object; expected a JSON object with {', '.join(self._named) or 'no fields'}")
+        if problem := self._mismatch(value or {}):
+            raise TypeError(f"the handler of {self.kind} {problem}; deploy workers that match the producer")
+        return {
+            name: None
+            if one is None and name in self._named and self._named[name].default is None
+            else reader.read(one, self.type_of(name), f"args.{name}")
+            for name, one in (value or {}).items()
+        }
+
+
+def untyped_payload(value: Any) -> Payload:
+    """Encode a value without checking how it is read."""
+    if isinstance(value, (bytes, bytearray)):
+        return {"data": base64.b64encode(value).decode("ascii")}
+    return {} if value is None else {"json": to_text(encode(value, "args"), "args")}
+
+
+def _run_parameter(parameters: list[Parameter], hints: Mapping[str, Any]) -> str:
+    """Return the name of the parameter that receives the Run, or an empty string."""
+    for one in parameters:
+        if one.kind is not Parameter.VAR_KEYWORD and _is_run(hints.get(one.name)):
+            return one.name
+    places = [one for one in parameters if one.kind in _POSITIONAL]
+    if len(places) < 2:
+        return ""
+    second = places[1]
+    if second.name == "run":
+        return "run" if form(hints.get("run", Any)).origin is Any or _describes_run(hints["run"]) else ""
+    if second.name in hints:
+        return second.name if _describes_run(hints[second.name]) else ""
+    return second.name if len(places) == 2 and second.default is second.empty else ""
+
+
+def _is_run(annotation: Any) -> bool:
+    _, origin, arguments = form(annotation)
+    return any(map(_is_run, arguments)) if origin in UNIONS else isinstance(origin, type) and issubclass(origin, Run)
+
+
+def _describes_run(annotation: Any) -> bool:
+    """Report whether the annotation is one of the application's own protocols, which a handler can use for its Run."""
+    cls = form(annotation).origin
+    own = getattr(cls, "__module__", "") not in (typing.__name__, "typing_extensions", "collections.abc")
+    return own and bool(getattr(cls, "_is_protocol", False))
