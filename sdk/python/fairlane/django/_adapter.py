@@ -1,0 +1,144 @@
+"""Presents a ``django.tasks`` task to the worker as a Fairlane task."""
+
+from __future__ import annotations
+
+import copy
+import importlib
+import inspect
+import json
+import sys
+from collections.abc import Mapping, Sequence
+from traceback import format_exception
+from typing import Any
+
+from django.tasks import Task as DjangoTask
+from django.tasks import TaskContext, TaskResult, TaskResultStatus, task_backends
+from django.tasks.base import TaskError
+from django.tasks.signals import task_finished, task_started
+from django.utils import timezone
+from django.utils.json import normalize_json
+
+from .._messages import JobInfo
+from .._run import Discard, GiveBack, Run, Snooze
+from .._task import Task
+from ._results import is_payload, task_result, update
+
+adapters: dict[str, Adapter] = {}
+"""The tasks that this process has declared, by kind. A job can select one of these, and nothing else."""
+
+
+def declare(task: DjangoTask) -> Adapter:
+    """Register a task's function, and return its adapter."""
+    known = adapters.get(task.module_path)
+    if not known or known.task.func is not task.func:
+        known = adapters[task.module_path] = Adapter(task)
+    return known
+
+
+def _find(module: str, kind: str) -> Adapter:
+    """Return an adapter in a handler process. The names come from the worker's own task, not from a job."""
+    importlib.import_module(module)
+    if kind not in adapters:
+        from ._tasks import discover
+
+        discover()
+    return adapters[kind]
+
+
+def signature(task: DjangoTask) -> inspect.Signature:
+    """Return the signature of a task's function without evaluating its annotations."""
+    if sys.version_info >= (3, 14):
+        from annotationlib import Format
+
+        return inspect.signature(task.func, follow_wrapped=False, annotation_format=Format.FORWARDREF)
+    return inspect.signature(task.func, follow_wrapped=False)
+
+
+def payload(task: DjangoTask, args: Sequence[Any], kwargs: Mapping[str, Any]) -> dict[str, Any]:
+    """Copy a call's arguments into a job's payload. Raises TypeError if they are not JSON or do not fit the function."""
+    try:
+        signature(task).bind(*([None] if task.takes_context else []), *args, **kwargs)
+    except TypeError as error:
+        raise TypeError(f"{task.module_path}: {error}") from None
+    return {"args": normalize_json(args), "kwargs": normalize_json(kwargs)}
+
+
+class Adapter(Task[Any, Any]):
+    """Calls a Django task with the arguments in a job, and sends Django's signals."""
+
+    def __init__(self, task: DjangoTask) -> None:
+        super().__init__(task.module_path)
+        self.task = task
+
+        def handle(arguments: Any, run: Run) -> Any:
+            result = self._result(arguments, run)
+            task_started.send(self._sender(), task_result=result)
+            try:
+                value = _succeed(result, self._call(result))
+            except Exception as error:
+                if _fail(result, error, run):
+                    task_finished.send_robust(self._sender(), task_result=result)
+                raise
+            task_finished.send_robust(self._sender(), task_result=result)  # a broken receiver must not repeat finished work
+            return value
+
+        async def handle_async(arguments: Any, run: Run) -> Any:
+            result = self._result(arguments, run)
+            await task_started.asend(self._sender(), task_result=result)
+            try:
+                value = _succeed(result, await self._call(result))
+            except Exception as error:
+                if _fail(result, error, run):
+                    await task_finished.asend_robust(self._sender(), task_result=result)
+                raise
+            await task_finished.asend_robust(self._sender(), task_result=result)
+            return value
+
+        self._handle(handle_async if inspect.iscoroutinefunction(task.func) else handle)
+        self.__module__, self.__name__ = task.func.__module__, task.name
+
+    def __reduce__(self) -> Any:
+        return _find, (self.task.func.__module__, self.kind)
+
+    def task_for(self, job: JobInfo, backend: str) -> DjangoTask:
+        """Return the task with a job's settings. ``using()`` would reject those of a job that another producer enqueued."""
+        task = copy.copy(self.task)
+        update(task, queue_name=job.queue, priority=job.priority, backend=backend)
+        return task
+
+    def _sender(self) -> type:
+        return type(task_backends[self.task.backend])
+
+    def _result(self, arguments: Any, run: Run) -> TaskResult:
+        if not is_payload(arguments):
+            raise Discard(f'the payload of {self.kind} must be {{"args": [...], "kwargs": {{...}}}}')
+        try:
+            arguments = payload(self.task, arguments["args"], arguments["kwargs"])
+        except TypeError as error:
+            raise Discard(f"arguments of {error}") from None
+        result = task_result(self.task_for(run.job, self.task.backend), run.job, arguments)
+        update(result, status=TaskResultStatus.RUNNING)
+        return result
+
+    def _call(self, result: TaskResult) -> Any:
+        context = [TaskContext(task_result=result)] if self.task.takes_context else []
+        return self.task.func(*context, *result.args, **result.kwargs)
+
+
+def _succeed(result: TaskResult, value: Any) -> Any:
+    try:
+        value = json.loads(json.dumps(normalize_json(value), allow_nan=False))
+    except (TypeError, ValueError) as error:
+        raise Discard(f"the return value of {result.task.module_path} is not JSON: {error}") from error
+    update(result, status=TaskResultStatus.SUCCESSFUL, finished_at=timezone.now(), _return_value=value)
+    return value
+
+
+def _fail(result: TaskResult, error: Exception, run: Run) -> bool:
+    """Record an exception if it ends the job, and report whether it does."""
+    if isinstance(error, (Snooze, GiveBack)) or not (run.last_attempt or isinstance(error, Discard)):
+        return False
+    path = f"{type(error).__module__}.{type(error).__qualname__}"
+    result.errors.append(TaskError(exception_class_path=path, traceback="".join(format_exception(error))))
+    update(result, status=TaskResultStatus.FAILED, finished_at=timezone.now())
+    return True
