@@ -20,6 +20,7 @@ from ._errors import (
     QuotaExceeded,
     UnknownOutcome,
 )
+from ._health import Health
 from ._messages import Chunk, CoordinatorInfo, Counts, Event, JobInfo, Progress, QueueInfo, ScheduleInfo, Tick, Why
 from ._middleware import Middleware, OutgoingJob
 from ._options_gen import Duration, Options, QueueSettings, ScheduleOptions
@@ -49,6 +50,7 @@ __all__ = [
     "FairlaneError",
     "FunctionTask",
     "GiveBack",
+    "Health",
     "InvalidArgument",
     "Job",
     "JobCancelled",

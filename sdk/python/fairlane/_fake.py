@@ -15,9 +15,9 @@ from ._errors import FairlaneError, InvalidArgument
 from ._failure import failure
 from ._messages import JobInfo, read
 from ._operations import Operations
+from ._outcome import outcome
 from ._recording import Recorder
 from ._run import Run, current_run
-from ._session import outcome
 from ._task import Task
 
 _FINAL = ("JOB_STATE_SUCCEEDED", "JOB_STATE_FAILED", "JOB_STATE_CANCELLED")

@@ -2,19 +2,27 @@
 
 from __future__ import annotations
 
+import math
 import threading
 from collections.abc import Callable, Iterable
 from enum import Enum
 from typing import TYPE_CHECKING, Any
 
+from ._core import logger
 from ._http import clock
 from ._messages import JobInfo, read
 from ._run import ClaimLost, Stopped
 
 if TYPE_CHECKING:
+    import asyncio
+
     from ._output import Output
 
 LOOK = 1.0  # seconds between two looks at the leases, at most; three quarters of the shortest lease are 2.25 s
+_STALL = (
+    "no thread of this process ran for %.1f s, so no heartbeats were sent: a handler's C code held the GIL, or the process was "
+    "suspended. Jobs can lose their leases and run again. Run such handlers with Worker(..., processes=True)"
+)
 
 
 class State(Enum):
@@ -36,13 +44,19 @@ class Claim:
         self.job = read(JobInfo, {**self.message, "fence": message["fence"]})
         self.lease = int(message.get("leaseMs", 0)) / 1000
         self.beat = int(message.get("heartbeatMs", 0)) / 1000 or self.lease / 3
+        self.max_run = int(message.get("maxRunMs", 0)) / 1000  # 0: no limit
         self.granted = granted  # from when the lease counts
         self.state = State.HELD
         self.started = False
         self.why: type[Stopped] | None = None  # the handler should end
-        self.stopped = threading.Event()
+        self.told = 0.0  # since when
+        self.stopped: threading.Event | None = None  # created for the first thread that waits, because most jobs have none
         self.when_stopped: list[Callable[[], object]] = []
         self.output: Output | None = None
+        # Where the handler runs, for the stack of one that hangs.
+        self.thread = 0
+        self.greenlet: object = None
+        self.task: asyncio.Task[Any] | None = None
 
     def left(self) -> float:
         """Seconds until the handler must stop: three quarters of the lease, less what has passed."""
@@ -52,32 +66,40 @@ class Claim:
 class Claims:
     """What a session holds, as far as we know. Safe for threads."""
 
-    def __init__(self) -> None:
-        self.changed = threading.Condition()
+    def __init__(self, heartbeat: float = math.inf) -> None:
+        self._lock = threading.RLock()
+        self.changed = threading.Condition(self._lock)
+        self._heartbeat = heartbeat  # the session's interval, in seconds
+        self._shortest_beat = heartbeat  # of the claims that were held since the last look
+        self._starting = 0  # claims that wait for a heartbeat
         self._held: dict[int, Claim] = {}
         self.over = False  # the session is no more, and its claims are lost
 
     def add(self, claim: Claim) -> None:
         """Take a claim in."""
-        with self.changed:
+        with self._lock:
             self._held[claim.fence] = claim
+            self._shortest_beat = min(self._shortest_beat, claim.beat)
             over = self.over
         if over:
             self.stop(claim, ClaimLost, State.LOST)
 
     def remove(self, claim: Claim) -> None:
         """Take a claim out that is finished, released or lost."""
-        with self.changed:
+        with self._lock:
             self._held.pop(claim.fence, None)
+            # These refer back to the claim, which would keep the job's arguments until the cycle collector runs.
+            claim.output = None
+            claim.when_stopped.clear()
 
     def holds(self, fence: int) -> bool:
         """Report whether a claim is here."""
-        with self.changed:
+        with self._lock:
             return fence in self._held
 
     def listed(self) -> list[Claim]:
         """Give what a heartbeat names: what a handler or its outcome still needs."""
-        with self.changed:
+        with self._lock:
             return [claim for claim in self._held.values() if claim.state in (State.HELD, State.FINISHING)]
 
     def next_beat(self, most: float) -> float:
@@ -87,23 +109,26 @@ class Claims:
 
     def renew(self, claim: Claim, sent: float) -> None:
         """Count the lease from a sign of life that was sent then. Answers may come out of order."""
-        with self.changed:
+        with self._lock:
             claim.granted = max(claim.granted, sent)
-            self.changed.notify_all()
+            if self._starting:
+                self.changed.notify_all()
 
     def start(self, claim: Claim) -> bool:
         """Let the handler begin. With nothing left of the lease it waits for a heartbeat; False: the claim is lost."""
-        with self.changed:
+        with self._lock:
             while claim.state is State.HELD and not claim.why:
                 if claim.left() > 0:
                     claim.started = True
                     return True
+                self._starting += 1
                 self.changed.wait(LOOK)
+                self._starting -= 1
             return False
 
     def returned(self, claim: Claim) -> State:
         """Say that the handler has returned, and give the state that the claim had."""
-        with self.changed:
+        with self._lock:
             before = claim.state
             if before is State.HELD:
                 claim.state = State.FINISHING
@@ -111,16 +136,18 @@ class Claims:
 
     def stop(self, claim: Claim, why: type[Stopped], state: State | None = None) -> bool:
         """Tell the handler to end. ``state``: the claim is no longer held. It reports whether this call did it."""
-        with self.changed:
+        with self._lock:
             if state:
                 if claim.state is not State.HELD:
                     return False
                 claim.state = state
             elif claim.why:
                 return False
+            claim.told = claim.told or clock()
             claim.why = why
             callbacks, claim.when_stopped = claim.when_stopped, []
-            claim.stopped.set()
+            if claim.stopped:
+                claim.stopped.set()
             self.changed.notify_all()
         for callback in callbacks:
             callback()
@@ -128,15 +155,23 @@ class Claims:
 
     def on_stop(self, claim: Claim, callback: Callable[[], object]) -> None:
         """Call back when the handler should end; at once, if it should already."""
-        with self.changed:
+        with self._lock:
             if not claim.why:
                 claim.when_stopped.append(callback)
                 return
         callback()
 
+    def wait_stopped(self, claim: Claim, seconds: float) -> None:
+        """Wait until the handler should end, at most this long."""
+        with self._lock:
+            if claim.why:
+                return
+            stopped = claim.stopped = claim.stopped or threading.Event()
+        stopped.wait(seconds)
+
     def lose_all(self) -> None:
         """Say that the session is no more."""
-        with self.changed:
+        with self._lock:
             self.over = True
             held = list(self._held.values())
             self.changed.notify_all()
@@ -145,14 +180,24 @@ class Claims:
 
     def watch(self) -> Iterable[Claim]:
         """Give claims whose handlers must stop, since no sign came from the cluster for three quarters of the lease."""
+        looked = clock()
         while True:
-            with self.changed:
+            nap = 0.0
+            with self._lock:
                 if self.over:
                     return
                 running = [claim for claim in self._held.values() if claim.state is State.HELD and claim.started]
                 late = [claim for claim in running if claim.left() <= 0]
                 if not late:
-                    self.changed.wait(min([LOOK, *(claim.left() for claim in running)]))
+                    nap = min([LOOK, *(claim.left() for claim in running)])
+                    self.changed.wait(nap)
+                beat = self._shortest_beat
+                self._shortest_beat = min([self._heartbeat, *(claim.beat for claim in self._held.values())])
+            # This thread never waits for the network, so it notices a stall whenever it begins.
+            previous, looked = looked, clock()
+            if looked - previous - nap > beat:
+                logger.warning(_STALL, looked - previous - nap)
+                looked = clock()
             for claim in late:
                 if self.stop(claim, ClaimLost, State.CUT):
                     yield claim

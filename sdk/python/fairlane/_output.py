@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import base64
+import copy
 import math
 import re
 import threading
@@ -24,10 +26,14 @@ FLUSH_AFTER = 0.25
 UNACKNOWLEDGED = 1 << 20  # bytes of one run; with more, write waits
 FINISH = (2 << 20) - (64 << 10)  # bytes of result and output in one finish
 APPEND = 256 << 10  # bytes in one call
+MIN_APPEND = 256  # bytes in one call, when a proxy rejects larger ones
+PART = 100  # bytes that a part takes without its data and report
+PATIENCE = 60.0  # seconds for which rejected output is sent again
 PARTS = 1024  # in one call
 GAP = 0.01  # seconds between two calls
 PROGRESS_GAP = 0.25  # seconds between two reports of one run
 MESSAGE = 1 << 10  # bytes of a report's words
+_RETURNED = RuntimeError("the job's output is closed because the handler has returned")
 
 
 def cut(text: str, most: int) -> str:
@@ -48,6 +54,7 @@ class Output:
         self.report: dict[str, Any] | None = None
         self.next_report = 0.0
         self.closed: BaseException | None = None
+        self.used = False
 
     def _unwanted(self) -> bool:
         # While the worker drains, a handler may still write.
@@ -57,11 +64,11 @@ class Output:
         if self.claim.why and self._unwanted():
             raise self.claim.why
         if self.closed:
-            raise self.closed
+            raise copy.copy(self.closed)  # a stored exception would keep the handler's frames
 
     def write(self, data: bytes, wait: bool) -> None:
         """Take all of data, or raise."""
-        changed = self._sender.changed
+        changed, self.used = self._sender.changed, True
         with changed:
             for start in range(0, len(data), UNACKNOWLEDGED) or (0,):
                 part = data[start : start + UNACKNOWLEDGED]
@@ -90,6 +97,7 @@ class Output:
     def progress(self, fraction: float, message: str) -> None:
         """Keep the latest report."""
         fraction = 0.0 if math.isnan(fraction) else min(max(float(fraction), 0.0), 1.0)
+        self.used = True
         with self._sender.changed:
             if not self.closed and not self.claim.why:
                 self.report = {"fraction": fraction, "message": cut(message.replace("\0", ""), MESSAGE)}
@@ -99,11 +107,16 @@ class Output:
     def why(self, within: float) -> type[Stopped] | None:
         """Tell why the run should end."""
         if within > 0:
-            self.claim.stopped.wait(within)
+            self._sender.session.claims.wait_stopped(self.claim, within)
         return self.claim.why
 
     def rest(self, most: int) -> dict[str, Any] | None:
         """Close the output and give what is not acknowledged, to go with the outcome. If that is more than most, wait."""
+        if not self.used:
+            # Most jobs write nothing, and need not take the lock that all of them share. A write sets used before it reads closed.
+            self.closed = _RETURNED
+            if not self.used:
+                return None
         with self._sender.changed:
             while len(self.kept) > most and not self._unwanted() and not self._sender.over:
                 self.ready = len(self.kept)
@@ -117,7 +130,7 @@ class Output:
     def close(self) -> None:
         """Take and send nothing more."""
         with self._sender.changed:
-            self.closed = self.closed or RuntimeError("the job's output is closed because the handler has returned")
+            self.closed = self.closed or _RETURNED
             if self.kept:
                 self._sender.changed.notify_all()  # who waits for room; most jobs have no output, and wake nobody
             self.kept.clear()
@@ -164,16 +177,24 @@ class Sender:
     """Carries the output of all runs of a session, one call at a time. Each part says where it begins, so it may be sent again."""
 
     def __init__(self, session: Session) -> None:
-        self._session = session
+        self.session = session
         self.changed = threading.Condition(threading.RLock())
         self.dirty: dict[Output, None] = {}
         self.over = False
+        self._max_bytes = APPEND
+        self._rejected_since = 0.0
 
     def end(self) -> None:
         """Send nothing more."""
         with self.changed:
             self.over = True
             self.changed.notify_all()
+
+    def flush(self, claim: Claim, rest: dict[str, Any]) -> None:
+        """Send what ``Output.rest`` returned in calls of its own, and wait for that."""
+        output = Output(self, claim)
+        output.base, output.kept, output.used = int(rest["offset"]), bytearray(base64.b64decode(rest["data"])), True
+        output.rest(0)
 
     def run(self) -> None:
         """Send until the session ends."""
@@ -184,16 +205,16 @@ class Sender:
                 return
             if self._deliver(flights):
                 pause = 0.0
-                self._session.scope_sleep(GAP)
+                self.session.scope_sleep(GAP)
             else:
                 pause = min(max(2 * pause, 0.25), 5.0)
-                self._session.scope_sleep(pause)
+                self.session.scope_sleep(pause)
 
     def _gather(self) -> list[tuple[Output, dict[str, Any]]] | None:
         """Wait until there is something to send. None: the session has ended."""
         with self.changed:
             while not self.over:
-                now, soonest, room = clock(), math.inf, APPEND
+                now, soonest, room = clock(), math.inf, self._max_bytes
                 flights: list[tuple[Output, dict[str, Any]]] = []
                 for output in list(self.dirty):
                     wait = output.wait(now)
@@ -204,9 +225,9 @@ class Sender:
                         continue
                     if len(flights) == PARTS or room <= 0:
                         break
-                    size = min(output.ready, room)
-                    flights.append((output, output.part(room, now)))
-                    room -= size
+                    part = output.part(room, now)
+                    flights.append((output, part))
+                    room -= _size(part)
                     # To the end of the line, so that a long output holds up no other.
                     del self.dirty[output]
                     self.dirty[output] = None
@@ -216,15 +237,14 @@ class Sender:
         return None
 
     def _deliver(self, flights: list[tuple[Output, dict[str, Any]]]) -> bool:
-        session = self._session
+        session = self.session
         message = {"session": session.id, "parts": [part for _, part in flights]}
         call = Call(limit=session.beat_limit, harmless=True, waits=True)
         try:
             answer = run(session.core.call("WorkerService/AppendOutput", lambda _: message, call=call, scope=session.scope))
         except FairlaneError as error:
-            if not session.ends_with(error) and not session.scope.ended:
-                logger.warning("job output rejected; keeping it and retrying: %s", error)
-            return False
+            return not session.ends_with(error) and not session.scope.ended and self._rejected(flights, error)
+        self._rejected_since = 0.0
         refused = [
             self._settle(output, part, status, call.first) for (output, part), status in zip(flights, answer["statuses"], strict=True)
         ]
@@ -233,9 +253,34 @@ class Sender:
             logger.warning("job output rejected: %s", errors[0])
         return not errors
 
+    def _rejected(self, flights: list[tuple[Output, dict[str, Any]]], error: FairlaneError) -> bool:
+        """Handle the rejection of a whole call, and report whether the next one can follow immediately."""
+        too_large = error.reason == "TOO_LARGE"
+        if too_large and self._max_bytes > MIN_APPEND:
+            if self._max_bytes == APPEND:
+                logger.warning("job output rejected; sending it in smaller pieces: %s", error)
+            self._max_bytes = max(min(self._max_bytes, sum(_size(part) for _, part in flights)) // 2, MIN_APPEND)
+            return True
+        self._rejected_since = self._rejected_since or clock()
+        if not too_large and clock() - self._rejected_since < PATIENCE:
+            logger.warning("job output rejected; keeping it and retrying: %s", error)
+            return False
+        self._rejected_since = 0.0
+        for output, part in flights:
+            with self.changed:
+                if "progress" in part and (too_large or "data" not in part):
+                    output.report = None
+                    lost = "a progress report"
+                else:
+                    output.closed = error  # the handler's next write raises it
+                    output.close()
+                    lost = "the remaining output"
+            logger.warning("dropped %s of job %d: %s", lost, output.claim.job.id, error)
+        return True
+
     def _settle(self, output: Output, part: dict[str, Any], status: dict[str, Any], sent: float) -> FairlaneError | None:
         """Hand the answer to one part to its output and its claim."""
-        claims, claim = self._session.claims, output.claim
+        claims, claim = self.session.claims, output.claim
         word = status.get("status", "")
         if word == "CLAIM_STATUS_LOST":
             claims.stop(claim, ClaimLost, State.LOST)
@@ -259,3 +304,8 @@ class Sender:
                 output.close()
             self.changed.notify_all()
         return error
+
+
+def _size(part: dict[str, Any]) -> int:
+    """Estimate the bytes of a part before encoding."""
+    return PART + len(part.get("data", "")) * 3 // 4 + len(part.get("progress", {}).get("message", "").encode())

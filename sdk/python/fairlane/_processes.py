@@ -1,317 +1,345 @@
-"""Handlers in processes of their own: for code that holds the interpreter's lock, that crashes, or that must be killed.
+"""Handlers in child processes: for code that holds the GIL, that crashes, or that must be killed. _child has their side.
 
-A process is started anew, never forked, and runs one job after the other. It has no connection to the cluster: the worker's threads
-carry what it writes, and heartbeats go on whatever it does.
+A process is spawned, never forked, and runs one job at a time. It has no connection to the cluster: the worker's threads carry what
+it writes, and heartbeats continue whatever it does. For each slot, one thread keeps a process running.
 """
 
 from __future__ import annotations
 
-import asyncio
 import atexit
 import contextlib
-import inspect
+import math
 import multiprocessing
 import os
 import pickle
-import queue
 import signal
 import threading
 from collections.abc import Callable
-from multiprocessing.connection import Connection
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
+from . import _child, _child_logging, _programs
 from ._core import logger
-from ._failure import Failure, failure
+from ._errors import FairlaneError, InvalidArgument
+from ._execute import Outcome
+from ._failure import Failure, unpack
 from ._http import clock
 from ._lease import Claim
-from ._lifespan import Around, Lifespan
-from ._messages import JobInfo
-from ._run import Cancelled, ClaimLost, Discard, Draining, GiveBack, RetryAfter, Run, Snooze, Stopped, current_run
-from ._task import Task
+from ._run import GiveBack, Stopped
 
-if TYPE_CHECKING:
-    from multiprocessing.context import SpawnProcess
+PROCESS = "fairlane handler"  # the name of handler processes
+STARTUP = 600.0  # seconds in which a process must have entered the lifespan and imported the tasks
+GOODBYE = 5.0  # seconds for an idle process to exit by itself
+POLL = 0.5  # seconds between two checks of a process
+MAX_PAUSE = 30.0  # seconds between two attempts to start a process
 
-PROCESS = "fairlane handler"  # how processes of handlers are named
-STARTUP = 600.0  # seconds in which a process must have imported the tasks, and loaded what they need
-GOODBYE = 5.0  # seconds for idle processes to end by themselves
-_REASONS: dict[str, type[Stopped]] = {why.reason: why for why in (ClaimLost, Cancelled, Draining)}
+
+def pickled(value: object, what: str) -> bytes:
+    """Pickle something that handler processes need."""
+    try:
+        return pickle.dumps(value)
+    except Exception as error:
+        raise InvalidArgument(
+            f"processes=True cannot send {what} to handler processes ({error}); define it at the top level of a module, and let it "
+            "hold only values that can be pickled"
+        ) from None
 
 
 class _Child:
     """One process, as the worker sees it."""
 
-    def __init__(self, lifespan: Lifespan | None) -> None:
+    def __init__(self) -> None:
         context = multiprocessing.get_context("spawn")
+        self.pipe: Any
         self.pipe, theirs = context.Pipe()
-        self.process: SpawnProcess = context.Process(target=_child, args=(theirs, lifespan), name=PROCESS)
-        self.process.start()
-        theirs.close()
-        self.started = clock()
-        self.ready = 0.0  # since when it can run jobs; 0: it imports the tasks
+        notes, their_notes = context.Pipe(duplex=False)
+        self.notes = _child.Notes(notes)
+        with theirs, their_notes:
+            if os.name == "posix" and hasattr(os, "set_blocking"):
+                for end in (self.pipe, theirs):
+                    os.set_blocking(end.fileno(), True)  # gevent's sockets are not
+            self.process = context.Process(target=_child.main, args=(theirs, their_notes), name=PROCESS)
+            self.process.start()
+        self.pid = self.process.pid or 0
+        self.deadline = clock() + STARTUP  # when it is killed
+        self.started = False  # it has been ready
+        self.usable = False  # it is ready, and gets further jobs
         self.jobs = 0  # so far
+        self.lifespan_programs: set[_programs.Program] | None = None
+        self.doomed: set[_programs.Program] = set()  # to kill with it, even if they have left its session
+        self.gone = threading.Event()
         self._sending = threading.Lock()
 
-    def send(self, message: Any) -> None:
-        # Stops come from other threads than jobs. A process that is gone is noticed by whoever reads.
+    def send(self, *message: Any) -> None:
+        # Stops come from other threads than jobs. Whoever reads notices a process that is gone.
         with self._sending, contextlib.suppress(OSError):
             self.pipe.send(message)
 
     def quit(self) -> None:
-        """Let an idle process end in order."""
-        self.send(("quit",))
-        self.process.join(GOODBYE)
+        """Ask it to exit normally, so that the lifespan and atexit functions can clean up."""
+        self.deadline = min(self.deadline, clock() + GOODBYE)
+        self.send("quit")
 
     def kill(self) -> None:
         self.process.kill()
-        self.process.join()
-        self.pipe.close()
+        _programs.kill(self.pid, self.doomed)
+
+    def has_job_programs(self) -> bool:
+        """Report whether programs other than the lifespan's may be running, and doom them."""
+        programs = _programs.started_by(self.pid, self.lifespan_programs)
+        self.doomed |= programs or set()
+        return programs is None or bool(programs)
 
 
 class Pool:
-    """Processes that wait for a job. Safe for threads."""
+    """The handler processes of a worker. Safe for threads.
 
-    def __init__(self, stop_within: float, jobs_per_process: int | None, lifespan: Lifespan | None) -> None:
+    ``changed`` is called when a process becomes ready, and ``failed`` if a slot's first process cannot start.
+    """
+
+    def __init__(
+        self,
+        setup: _child.Setup,
+        *,
+        stop_within: float,
+        max_jobs: int | None,
+        max_memory: int | None,
+        changed: Callable[[], object],
+        failed: Callable[[BaseException], object],
+    ) -> None:
+        self.usable = 0  # processes, idle or not
+        self.problem = ""  # why the latest process did not start
+        self._setup = setup
         self._stop_within = stop_within
-        self._most = jobs_per_process
-        self._lifespan = lifespan
-        self._idle: list[_Child] = []
+        self._max_jobs = max_jobs or math.inf
+        self._max_memory = max_memory or math.inf
+        self._tell_changed = changed
+        self._tell_failed = failed
+        self._changed = threading.Condition()
+        self._idle: list[_Child] = []  # the most recently used one last
         self._all: set[_Child] = set()
-        self._lock = threading.Lock()
+        self._holders: set[int] = set()  # the threads of the slots for which a process is reserved
+        self._importable: set[str] = set()  # the kinds that some process has imported
+        self._keepers: list[threading.Thread] = []
+        self._closed = threading.Event()
         self._pid = os.getpid()
         atexit.register(self.close)
 
-    def _start(self) -> _Child:
-        child = _Child(self._lifespan)
-        with self._lock:
-            self._all.add(child)
-        return child
-
     def warm(self, count: int) -> None:
-        """Start so many processes, so that first jobs need not wait for imports."""
-        for _ in range(count - len(self._all)):
-            child = self._start()
-            with self._lock:
-                self._idle.append(child)
-
-    def run(
-        self, task: Task[Any, Any], claim: Claim, on_stop: Callable[[Callable[[], object]], None]
-    ) -> tuple[bytes, BaseException | None]:
-        """Run the handler of a job in a process. One that goes on for too long after it was told to end is killed."""
-        with self._lock:
-            child = self._idle.pop() if self._idle else None
-        if not child or not child.process.is_alive():
-            try:
-                child = self._start()
-            except OSError as error:
-                return b"", _failed(f"cannot start a process for the handler: {error}")
-        told: list[float] = []
-
-        def stop() -> None:
-            told.append(clock())
-            child.send(("stop", claim.fence, claim.why.reason if claim.why else ""))
-
-        child.send(("run", task, claim.job, claim.message))
-        on_stop(stop)
-        try:
-            outcome = self._listen(child, claim, told)
-        except (EOFError, OSError):
-            child.process.join(1)
-            outcome = b"", _failed(f"the handler process exited with status {child.process.exitcode}")
-        except _Broken as broken:
-            outcome = b"", broken.args[0]
-        except _TooLate:
-            logger.warning("job %d was still running %g s after it was told to stop; killing its process", claim.job.id, self._stop_within)
-            outcome = b"", _failed("the handler did not stop when asked to and was killed")
-        except Exception as error:  # an exception of a class of its own that cannot be made again from its args, or refused output
-            outcome = b"", _failed(f"cannot process the handler's output or exception: {error!r}")
-        else:
-            child.jobs += 1
-            if child.jobs != self._most:
-                with self._lock:
-                    self._idle.append(child)
-                return outcome
-            child.quit()
-            with contextlib.suppress(OSError):
-                fresh = self._start()
-                with self._lock:
-                    self._idle.append(fresh)
-        child.kill()
-        with self._lock:
-            self._all.discard(child)
-        return outcome
-
-    def _listen(self, child: _Child, claim: Claim, told: list[float]) -> tuple[bytes, BaseException | None]:
-        assert claim.output
-        while True:
-            word, *rest = child.pipe.recv() if child.pipe.poll(0.5) else ("nothing",)
-            if word == "end":
-                return rest[0], rest[1]
-            if word == "broken":
-                raise _Broken(rest[0])
-            if word == "ready":
-                child.ready = clock()
-            elif word == "progress":
-                claim.output.progress(*rest)
-            elif word == "write":
-                with contextlib.suppress(Stopped):
-                    claim.output.write(rest[0], True)
-            elif not child.ready and clock() - child.started > STARTUP:
-                raise OSError("the process did not start in time")
-            # After each message: a handler that reports progress all the time must end as well.
-            if told and clock() - max(told[0], child.ready) > self._stop_within:
-                raise _TooLate
+        """Keep this many processes running."""
+        while len(self._keepers) < count:
+            self._keepers.append(threading.Thread(target=self._keep, name="fairlane process", daemon=True))
+            self._keepers[-1].start()
 
     def close(self) -> None:
         """End all processes."""
         atexit.unregister(self.close)
         if os.getpid() != self._pid:
-            return  # a forked process ends; the processes are its parent's
-        with self._lock:
-            children, self._all, self._idle = list(self._all), set(), []
+            return  # a forked process is exiting, and the processes are its parent's
+        with self._changed:
+            self._closed.set()
+            children = list(self._all)
         for child in children:
-            child.send(("quit",))
-        end = clock() + GOODBYE
-        for child in children:
-            child.process.join(max(end - clock(), 0))
-            child.kill()
+            child.quit()
+        for keeper in self._keepers:
+            keeper.join()
+
+    # ---- the life of a process
+
+    def _keep(self) -> None:
+        """Start one process after the other. The previous one has exited by then, so its memory is free."""
+        first, pause = True, 0.0
+        while not self._closed.wait(pause):
+            child = None
+            try:
+                child = _Child()
+                error = self._watch(child)
+            except Exception as failed:
+                error = failed
+            finally:
+                if child:
+                    self._bury(child)
+            if self._closed.is_set():
+                return
+            status = child and child.process.exitcode
+            pause = min(max(2 * pause, POLL), MAX_PAUSE)
+            if child and child.started:
+                first = False
+                if child.jobs:
+                    pause = 0.0
+                else:
+                    logger.warning("an idle handler process exited with status %s; starting another one in %g s", status, pause)
+            elif error or status not in (-signal.SIGTERM, -signal.SIGINT):  # a signal for the worker can hit a process that is starting
+                error = error or _not_started(f"it exited with status {status}; its own error is on stderr")
+                if first:
+                    self._tell_failed(error)
+                    return
+                self.problem = type(error).__name__
+                logger.warning("cannot start a handler process; retrying in %g s: %s", pause, error.__cause__ or error)
+
+    def _watch(self, child: _Child) -> BaseException | None:
+        """Read a process's notes until it exits or is overdue. Returns why it did not start, if it said so."""
+        child.send(self._setup, _child_logging.settings())
+        with self._changed:
+            self._all.add(child)
+        if self._closed.is_set():
+            child.quit()
+        error = None
+        try:
+            while clock() < child.deadline:
+                if child.notes.pipe.poll(POLL):
+                    error = self._read_note(child) or error
+                elif not child.process.is_alive():  # a process that it forked keeps the pipe open
+                    return error
+        except (EOFError, OSError):
+            self._withdraw(child)
+            child.process.join(1)
+            return error
+        return error or _not_started(f"it was not ready within {STARTUP:g} s")
+
+    def _read_note(self, child: _Child) -> BaseException | None:
+        word, *rest = child.notes.receive() or ("",)
+        if word == "log":
+            try:
+                _child_logging.deliver(*rest)
+            except Exception:
+                logger.exception("cannot log a record of a handler process")
+        elif word == "spent":
+            if self._withdraw(child):
+                child.quit()
+        elif word == "broken":
+            child.quit()
+            return unpack(rest[1], rest[0]) or _not_started(rest[0])
+        elif word == "ready":
+            return self._admit(child, rest[0])
+        return None
+
+    def _admit(self, child: _Child, missing: dict[str, str]) -> BaseException | None:
+        for kind, why in missing.items():
+            if kind in self._importable:  # so the fault is this process's, and no job must fail for it
+                child.quit()
+                return _not_started(why)
+            logger.warning("jobs of the kind %s will fail: %s", kind, why)
+        child.lifespan_programs = _programs.started_by(child.pid)
+        with self._changed:
+            if self._closed.is_set():
+                return None
+            self._importable |= self._setup.tasks.keys() - missing.keys()
+            child.started, child.usable, child.deadline = True, True, math.inf
+            self.usable += 1
+            self.problem = ""
+            self._idle.insert(0, child)
+            self._changed.notify()
+        self._tell_changed()
+        return None
+
+    def _withdraw(self, child: _Child) -> bool:
+        """Give a process no further job, and report whether it was idle."""
+        with self._changed:
+            self.usable -= child.usable
+            child.usable = False
+            if idle := child in self._idle:
+                self._idle.remove(child)
+            return idle
+
+    def _bury(self, child: _Child) -> None:
+        self._withdraw(child)
+        child.kill()
+        child.process.join(GOODBYE)
+        child.notes.pipe.close()
+        with self._changed:
+            self._all.discard(child)
+        child.gone.set()
+
+    # ---- jobs
+
+    def reserve(self, within: float) -> bool:
+        """Reserve a ready process for the calling slot, or confirm its reservation. Without one, a slot must not claim a job."""
+        slot = threading.get_ident()
+        with self._changed:
+            self._holders.discard(slot)
+            if reserved := self._changed.wait_for(lambda: len(self._holders) < self.usable, within):
+                self._holders.add(slot)
+            return reserved
+
+    def unreserve(self) -> None:
+        """End the calling slot's reservation."""
+        with self._changed:
+            self._holders.discard(threading.get_ident())
+            self._changed.notify()
+
+    def run(self, kind: str, claim: Claim, on_stop: Callable[[Callable[[], object]], None]) -> Outcome:
+        """Run a job's handler in a process, which is killed if the handler does not stop in time."""
+        with self._changed:
+            child = self._idle.pop() if self._idle else None
+        if not child or not child.process.is_alive():
+            if child:
+                self._withdraw(child)
+            return b"", GiveBack(0, "its handler process exited before the job started")
+        child.jobs += 1
+        child.send("run", claim.fence, kind, claim.message)
+        on_stop(lambda: child.send("stop", claim.fence, claim.why.reason if claim.why else ""))
+        try:
+            result, error, original, memory = self._listen(child, claim)
+        except Exception as broken:
+            return b"", self._abort(child, claim, broken)
+        if original:
+            error.__cause__ = unpack(original, str(error))
+        self._reuse(child, claim, memory)
+        return result, error
+
+    def _listen(self, child: _Child, claim: Claim) -> list[Any]:
+        assert claim.output
+        while True:
+            if child.pipe.poll(POLL):
+                word, *rest = child.pipe.recv()
+                if word == "end":
+                    return rest
+                if word == "progress":
+                    claim.output.progress(*rest)
+                else:
+                    with contextlib.suppress(Stopped):
+                        claim.output.write(rest[0], True)
+            elif child.gone.is_set():
+                raise EOFError
+            # After each message too: a handler that reports progress all the time must also end.
+            if claim.why and clock() - claim.told > self._stop_within:
+                raise _TooLate
+
+    def _abort(self, child: _Child, claim: Claim, broken: Exception) -> Failure:
+        """End a process whose job has no outcome, and return the job's error."""
+        self._withdraw(child)
+        if isinstance(broken, (EOFError, OSError)):
+            child.quit()
+            child.gone.wait()
+            return Failure(f"the handler process exited with status {child.process.exitcode}")
+        child.has_job_programs()
+        child.kill()
+        child.gone.wait()
+        if isinstance(broken, _TooLate):
+            logger.warning("job %d was still running %g s after it was told to stop; killed its process", claim.job.id, self._stop_within)
+            return Failure("the handler did not stop when asked to and was killed")
+        return Failure(f"cannot process the handler's output: {broken}")
+
+    def _reuse(self, child: _Child, claim: Claim, memory: int) -> None:
+        """Keep a process for the next job, or replace it."""
+        # Killing only the programs could break the next job, if they belong to a pool that jobs share.
+        left_programs = claim.why is not None and child.has_job_programs()
+        if memory > self._max_memory:
+            logger.info("replacing a handler process that uses %d MiB after job %d", memory >> 20, claim.job.id)
+        elif child.jobs < self._max_jobs and not left_programs:
+            with self._changed:
+                if child.usable:
+                    self._idle.append(child)
+                    return
+        self._withdraw(child)
+        child.quit()
+        if left_programs:
+            child.gone.wait()  # a retry must not overlap with them
 
 
 class _TooLate(Exception):
     pass
 
 
-class _Broken(Exception):
-    """The lifespan failed in a new process."""
-
-
-def _failed(why: str) -> BaseException:
-    return Failure(why)
-
-
-class _PipeSink:
-    """The output of a run, on its way to the worker."""
-
-    def __init__(self, pipe: Connection, fence: int) -> None:
-        self.fence = fence
-        self.stopped = threading.Event()
-        self.reason: type[Stopped] | None = None
-        self.when_stopped: Any = None
-        self._pipe = pipe
-        self._sending = threading.Lock()
-        self._over = False
-
-    def send(self, *message: Any) -> None:
-        with self._sending:
-            if self._over:  # else it would stand in the output of the next job
-                if message[0] == "write":
-                    raise RuntimeError("the job's output is closed because the handler has returned")
-                return
-            self._over = message[0] == "end"
-            self._pipe.send(message)
-
-    def write(self, data: bytes, wait: bool) -> None:
-        if self.reason in (ClaimLost, Cancelled):
-            raise self.reason
-        self.send("write", data)
-
-    def room(self) -> None:
-        pass  # the pipe itself holds up who writes too much
-
-    def progress(self, fraction: float, message: str) -> None:
-        self.send("progress", fraction, message)
-
-    def why(self, within: float) -> type[Stopped] | None:
-        if within > 0:
-            self.stopped.wait(within)
-        return self.reason
-
-
-def _child(pipe: Connection, lifespan: Lifespan | None) -> None:
-    """Run jobs until the worker is gone."""
-    for number in (signal.SIGINT, signal.SIGTERM):
-        # A signal for the whole group is for the worker, which tells us. It gets a function, because a signal that is ignored stays
-        # ignored in programs that a handler starts.
-        signal.signal(number, lambda *_: None)
-    jobs: queue.SimpleQueue[Any] = queue.SimpleQueue()
-    current: list[_PipeSink] = []
-
-    def listen() -> None:
-        try:
-            while True:
-                data = pipe.recv_bytes()
-                try:
-                    word, *rest = pickle.loads(data)
-                except BaseException as error:  # whatever its module raises when it is imported, sys.exit() too
-                    why = f"the handler process cannot import its task: {error!r}. Define the task at the top level of a module"
-                    if not isinstance(error, (AttributeError, ImportError)):
-                        why += " that any thread can import"
-                    pipe.send(("end", b"", _failed(why)))
-                    continue
-                if word == "quit":
-                    jobs.put(None)
-                elif word == "run":
-                    sink = _PipeSink(pipe, int(rest[1].fence))
-                    current[:] = [sink]
-                    jobs.put((sink, *rest))
-                elif current and current[0].fence == rest[0]:
-                    current[0].reason = _REASONS.get(rest[1], ClaimLost)
-                    current[0].stopped.set()
-                    if current[0].when_stopped:
-                        current[0].when_stopped()
-        except (EOFError, OSError):
-            os._exit(1)  # the worker is gone, and nobody takes a result
-
-    threading.Thread(target=listen, name="fairlane worker", daemon=True).start()
-    loop = asyncio.new_event_loop()
-    asyncio.set_event_loop(loop)
-    around = Around(lifespan) if lifespan else None
-    if around:
-        try:
-            loop.run_until_complete(around.enter())
-        except BaseException as error:
-            pipe.send(("broken", failure(error)))
-            raise
-    try:
-        pipe.send(("ready",))
-        while job := jobs.get():
-            sink, task, about, message = job
-            sink.send("end", *_run(sink, task, about, message, loop))
-    except OSError:
-        os._exit(1)  # the worker is gone, and nobody takes a result
-    if around:
-        loop.run_until_complete(around.leave())
-
-
-def _run(
-    sink: _PipeSink, task: Task[Any, Any], job: JobInfo, message: dict[str, Any], loop: asyncio.AbstractEventLoop
-) -> tuple[bytes, BaseException | None]:
-    run = Run(job, sink)
-    current_run.set(run)
-    try:
-        try:
-            args = task.read_args(message)
-        except ValueError as error:
-            return b"", Discard(f"arguments of {task.kind}: {error}")
-        result = task(args, run)
-        if inspect.isawaitable(result):
-            result = loop.run_until_complete(_until_stopped(result, sink))
-        try:
-            return task.write_result(result), None
-        except ValueError as error:
-            return b"", Discard(f"result of {task.kind}: {error}")
-    except BaseException as error:
-        for kind in (Discard, GiveBack, RetryAfter, Snooze):
-            if isinstance(error, kind):
-                # The worker could not make one of a subclass again whose __init__ takes something else.
-                with contextlib.suppress(TypeError):
-                    return b"", kind(*error.args)
-        return b"", failure(error)
-
-
-async def _until_stopped(coroutine: Any, sink: _PipeSink) -> Any:
-    loop, task = asyncio.get_running_loop(), asyncio.ensure_future(coroutine)
-    sink.when_stopped = lambda: loop.call_soon_threadsafe(task.cancel)
-    if sink.reason:
-        task.cancel()
-    return await task
+def _not_started(why: str) -> FairlaneError:
+    return FairlaneError("PROCESS_FAILED", f"a handler process could not start: {why}")

@@ -3,101 +3,37 @@
 from __future__ import annotations
 
 import asyncio
-import concurrent.futures
 import contextvars
-import inspect
-import math
 import multiprocessing
 import os
-import pickle
 import random
-import signal
 import threading
-from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from datetime import timedelta
-from types import FrameType, TracebackType
+from types import TracebackType
 from typing import Any
 
+from . import _fixups
+from ._attempts import Attempts
+from ._child import Setup
 from ._client import Client, seconds
-from ._codec import decode_job, encode_result
 from ._core import Core, logger
 from ._errors import FairlaneError, InvalidArgument
-from ._failure import Failure, failure
-from ._http import BlockingIO, run
-from ._lease import Claim
-from ._lifespan import Around, Lifespan
-from ._messages import JobInfo, read
-from ._operations import Operations
-from ._processes import PROCESS, Pool
+from ._health import Health
+from ._http import BlockingIO, clock, run
+from ._lifespan import Lifespan
+from ._middleware import Middleware, checked_middleware
+from ._options_gen import Duration
+from ._processes import GOODBYE, PROCESS, Pool, pickled
 from ._register import capacity, register
-from ._run import Discard, Run, Snooze, WorkerEvent, current_run
+from ._run import WorkerEvent
+from ._runner import Runner
+from ._schedules import Schedules
 from ._session import Session
+from ._signals import Shutdown
 from ._task import Task
 
 KINDS = 1000  # that a worker can name
-
-
-def is_coroutine_handler(task: Task[Any, Any]) -> bool:
-    """Report whether the handler belongs on an event loop."""
-    return inspect.iscoroutinefunction(inspect.unwrap(task.handler)) if task.handler else False
-
-
-class HandlerLoop:
-    """One event loop for all ``async def`` handlers of a worker: the program's own, or else one in a thread."""
-
-    def __init__(self, lifespan: Lifespan | None, loop: asyncio.AbstractEventLoop | None) -> None:
-        self._loop = loop or asyncio.new_event_loop()
-        self._around = Around(lifespan) if lifespan else None
-        self._thread: threading.Thread | None = None
-        if not loop:
-            self._thread = threading.Thread(target=self._loop.run_forever, name="fairlane loop", daemon=True)
-            self._thread.start()
-        if self._around:
-            try:
-                self._submit(self._around.enter()).result()
-            except BaseException:
-                self._around = None
-                self.close()
-                raise
-
-    def _submit(self, coroutine: Coroutine[Any, Any, Any]) -> concurrent.futures.Future[Any]:
-        return asyncio.run_coroutine_threadsafe(coroutine, self._loop)
-
-    def run(self, coroutine: Awaitable[Any], on_stop: Callable[[Callable[[], object]], None]) -> Any:
-        """Run a handler, and cancel it when its run is over."""
-        context = contextvars.copy_context()
-        done: concurrent.futures.Future[Any] = concurrent.futures.Future()
-
-        async def finished() -> Any:
-            return await coroutine
-
-        def finish(task: asyncio.Task[Any]) -> None:
-            if task.cancelled():
-                done.set_exception(asyncio.CancelledError("the handler was cancelled"))
-            elif error := task.exception():
-                done.set_exception(error)
-            else:
-                done.set_result(task.result())
-
-        def begin() -> None:
-            # Of another awaitable, as some libraries return, no task can be made.
-            task = context.run(self._loop.create_task, coroutine if inspect.iscoroutine(coroutine) else finished())
-            task.add_done_callback(finish)
-            on_stop(lambda: self._loop.call_soon_threadsafe(task.cancel))
-
-        self._loop.call_soon_threadsafe(begin)
-        return done.result()
-
-    def close(self) -> None:
-        """End the lifespan, and then the loop if it is ours."""
-        if self._around:
-            self._submit(self._around.leave()).result(10)
-        if not self._thread:
-            return
-        self._loop.call_soon_threadsafe(self._loop.stop)
-        self._thread.join(5)
-        if not self._loop.is_running():
-            self._loop.close()
 
 
 class Worker:
@@ -116,15 +52,23 @@ class Worker:
     handler to stay within ``run.memory`` and ``run.needs``.
 
     ``grace`` is how long handlers can keep running during a graceful shutdown. ``stop_within`` is how long they then
-    have after being told to stop.
+    have after being told to stop. Both are seconds or a timedelta.
 
     ``processes=True`` runs handlers in child processes. Use it for code that holds the GIL, can crash, or must be
-    killed on cancellation or timeout. Each process runs one job at a time and is replaced after ``jobs_per_process``
-    jobs, if that is set.
+    killed on cancellation or timeout, together with the programs that it started. Each process runs one job at a time.
+    It is replaced after ``jobs_per_process`` jobs, or when a job leaves its resident memory above
+    ``max_memory_per_process`` bytes. A slot claims a job only when a process is ready for it.
 
     ``lifespan`` returns an async context manager that is entered before the first job (in each child process, if any),
-    for example to open connections or load a model. ``observe`` is called with each WorkerEvent, from several threads.
-    ``rest`` is a fallback task that handles all other kinds; ``run.job.kind`` is the actual kind.
+    for example to open connections or load a model. If it raises then, the worker stops with that error. Each job
+    starts with a copy of the context variables that were set before the worker started, or by the lifespan.
+
+    ``middleware`` runs around each handler, inside the client's middleware. ``observe`` is called with each
+    WorkerEvent, from several threads. ``rest`` is a fallback task that handles all other kinds; ``run.job.kind`` is the
+    actual kind.
+
+    ``prune_schedules`` names a group for the schedules that the tasks declare. When the worker starts, it deletes the
+    other schedules of that group, so all workers that name the group must have the same tasks.
     """
 
     def __init__(
@@ -135,8 +79,8 @@ class Worker:
         *,
         name: str = "",
         user: str = "",
-        grace: timedelta = timedelta(seconds=30),
-        stop_within: timedelta = timedelta(seconds=10),
+        grace: Duration = timedelta(seconds=30),
+        stop_within: Duration = timedelta(seconds=10),
         processes: bool = False,
         jobs_per_process: int | None = None,
         lifespan: Lifespan | None = None,
@@ -145,6 +89,9 @@ class Worker:
         former_gone: bool = False,
         memory: int = 0,
         resources: Mapping[str, int] | None = None,
+        middleware: Sequence[Middleware] = (),
+        max_memory_per_process: int | None = None,
+        prune_schedules: str | None = None,
     ) -> None:
         if isinstance(tasks, Task):
             raise InvalidArgument(
@@ -161,8 +108,7 @@ class Worker:
             self._tasks[task.kind] = task
         if not self._tasks:
             raise InvalidArgument('a worker needs at least one task: Worker(client, "manual>*:4", [resize])')
-        # Once for the worker and not for each session: an old one must not bring back what a newer program has changed.
-        self._undeclared = [schedule for task in tasks for schedule in task.schedules]
+        self._schedules = Schedules(tasks, prune_schedules)
         self._grace = seconds(grace, "grace") or 0.0
         self._stop_within = seconds(stop_within, "stop_within") or 0.0
         self._default_name = not name
@@ -171,29 +117,32 @@ class Worker:
         self._registration.update(capacity(memory, resources))
         if not rest and len(tasks) <= KINDS:
             self._registration["kinds"] = list(self._tasks)
-        self._rest = rest
-        self._observe = observe
         if jobs_per_process is not None and (not processes or jobs_per_process < 1):
             raise InvalidArgument(f"jobs_per_process is {jobs_per_process}; it must be at least 1 and requires processes=True")
-        if processes and lifespan:
-            try:
-                pickle.dumps(lifespan)
-            except Exception as error:
-                raise InvalidArgument(
-                    f"handler processes cannot import the lifespan ({error}); define it at the top level of a module"
-                ) from None
+        if max_memory_per_process is not None:
+            _check_max_memory(max_memory_per_process, processes)
+        self._middleware = (*_fixups.middleware(), *client._config.middleware, *checked_middleware(middleware))
+        if processes:
+            pickled(lifespan, "the lifespan")
+            for one in self._middleware:
+                pickled(one, f"the middleware {type(one).__name__}")
+        # Each child process calls these first, before it unpickles anything else.
+        self._child_setup: list[Callable[[], object]] = _fixups.child_setup()
         self._processes = processes
         self._jobs_per_process = jobs_per_process
+        self._max_memory_per_process = max_memory_per_process
         self._lifespan = lifespan
-        self._program_loop: asyncio.AbstractEventLoop | None = None
-        self._loop: HandlerLoop | None = None
-        self._pool: Any = None
+        self._observed = observe is not None
+        attempts = Attempts(self._stop_within, killable=processes)
+        self._runner = Runner(self._tasks, rest, self._middleware, client._config.payloads, observe, attempts)
+        self._former: list[Session] = []  # ended sessions whose handlers are still running
         self._thread: threading.Thread | None = None
         self._changed = threading.Condition()
         self._stopping = False
         self._registered = False
         self._over = False
         self._error: BaseException | None = None
+        self._handlers_left: FairlaneError | None = None
         self._session: Session | None = None
         self._core: Core | None = None
         self._when_over: Callable[[], object] = lambda: None
@@ -210,46 +159,19 @@ class Worker:
             return  # the process of a handler imports the main module again, for its tasks
         if threading.current_thread() is not threading.main_thread():
             raise RuntimeError("Worker.run() handles signals, so it must be called from the main thread; use start() and stop() instead")
-        reading, writing = os.pipe()
-        before: dict[int, Any] = {}
-
-        def restore() -> None:
-            while before:
-                signal.signal(*before.popitem())
-
-        seen: set[int] = set()
-
-        def asked(number: int, frame: FrameType | None) -> None:
-            if number in seen:
-                restore()
-                signal.raise_signal(number)
-            # Ctrl-C reaches all programs of a terminal, and their manager may send SIGTERM too: that is one request.
-            seen.add(number)
-            os.write(writing, b"s")
-
-        self._when_over = lambda: os.write(writing, b"o")
-        # Of two signals at the same moment, another thread may take both. Only this wakes the main thread then, with their numbers.
-        os.set_blocking(writing, False)
-        former = signal.set_wakeup_fd(writing)
-        try:
-            for number in (signal.SIGTERM, signal.SIGINT):
-                before[number] = signal.signal(number, asked)
+        with Shutdown() as shutdown:
+            self._when_over = shutdown.wake
             self._launch()
-            while os.read(reading, 1) not in (b"s", b"o"):
-                pass
+            shutdown.wait()
             self.stop()
-        finally:
-            restore()
-            signal.set_wakeup_fd(former)
-            with self._changed:
-                self._when_over = lambda: None
-            os.close(reading)
-            os.close(writing)
+        if self._handlers_left:
+            raise self._handlers_left
 
     def start(self) -> None:
         """Start running jobs in the background and return once the worker is registered. Raises if the cluster rejects it.
 
-        If a previous session still uses the API key's slots, this waits for that session to expire.
+        If a previous session still uses the API key's slots, this waits for that session to expire. With
+        ``processes=True``, it also waits until the first process is ready.
         """
         self._launch()
         with self._changed:
@@ -260,7 +182,10 @@ class Worker:
     def _launch(self) -> None:
         if self._thread:
             raise RuntimeError("a worker can be started only once; create a new one")
-        self._thread = threading.Thread(target=self._main, name="fairlane worker", daemon=True)
+        if self._processes and getattr(multiprocessing.current_process(), "_inheriting", False):
+            raise RuntimeError('handler processes import the main module, so start the worker under if __name__ == "__main__":')
+        context = contextvars.copy_context()
+        self._thread = threading.Thread(target=context.run, args=(self._main,), name="fairlane worker", daemon=True)
         self._thread.start()
 
     def stop(self) -> None:
@@ -282,6 +207,26 @@ class Worker:
         if self._error:
             raise self._error
 
+    def health(self) -> Health:
+        """Report the worker's state for liveness and readiness probes. This sends no request, and any thread can call it."""
+        session, pool = self._session, self._runner.pool
+        if not self._thread or self._over:
+            why = f" because of an error: {getattr(self._error, 'reason', type(self._error).__name__)}" if self._error else ""
+            return Health(False, False, f"the worker has stopped{why}" if self._thread else "the worker has not been started")
+        if self._stopping or self._error:
+            return Health(True, False, "the worker is shutting down")
+        if session and len(self._runner.attempts.hung()) >= sum(lane.slots for lane in session.lanes):
+            return Health(False, False, "all slots are occupied by handlers that did not stop when told to")
+        if not session or not self._registered or session.ended:
+            return Health(True, False, "the worker is starting or registering with the cluster")
+        if session.unanswered:
+            return Health(True, False, "the cluster does not respond to heartbeats")
+        if session.paused:
+            return Health(True, False, "an operator has drained the worker")
+        if pool and pool.problem and not pool.usable:
+            return Health(True, False, f"no handler process can start: {pool.problem}")
+        return Health(True, True)
+
     def __enter__(self) -> Worker:
         self.start()
         return self
@@ -290,9 +235,9 @@ class Worker:
         self.stop()
 
     async def __aenter__(self) -> Worker:
-        self._program_loop = asyncio.get_running_loop()
+        self._runner.program_loop = asyncio.get_running_loop()
         try:
-            await self._program_loop.run_in_executor(None, self.start)
+            await asyncio.to_thread(self.start)
         except asyncio.CancelledError:
             self._ask_to_stop()  # else its thread waits for a cluster, and the end of the program for its thread
             raise
@@ -305,21 +250,15 @@ class Worker:
         core = self._core = Core(self._client._config, BlockingIO())
         core.scope.patient = True
         try:
-            if self._processes:
-                self._pool = Pool(self._stop_within, self._jobs_per_process, self._lifespan)
-            elif self._lifespan or any(map(is_coroutine_handler, self._tasks.values())):
-                self._loop = HandlerLoop(self._lifespan, self._program_loop)
+            self._runner.open(self._pool() if self._processes else None, self._lifespan, self._fail)
             while self._work(core):
                 pass
         except BaseException as error:
             if not self._stopping or not isinstance(error, FairlaneError):
-                self._error = error
+                self._error = self._error or error
         finally:
             try:
-                if self._pool:
-                    self._pool.close()
-                if self._loop:
-                    self._loop.close()
+                self._runner.close()
             except Exception:
                 logger.exception("worker cleanup failed")
             core.close()
@@ -328,17 +267,62 @@ class Worker:
                 self._changed.notify_all()
                 self._when_over()
 
+    def _pool(self) -> Pool:
+        setup = Setup(
+            steps=pickled(self._child_setup, "the set-up code"),
+            middleware=pickled(self._middleware, "the middleware"),
+            lifespan=pickled(self._lifespan, "the lifespan"),
+            tasks={kind: pickled(task, f"the task {kind}") for kind, task in self._tasks.items()},
+            send_exceptions=self._observed,
+            send_memory=self._max_memory_per_process is not None,
+        )
+        return Pool(
+            setup,
+            stop_within=self._stop_within,
+            max_jobs=self._jobs_per_process,
+            max_memory=self._max_memory_per_process,
+            changed=self._notify,
+            failed=self._fail,
+        )
+
+    def _notify(self) -> None:
+        with self._changed:
+            self._changed.notify_all()
+
+    def _fail(self, error: BaseException) -> None:
+        """Shut down gracefully, and then raise the error."""
+        with self._changed:
+            if not self._stopping:
+                self._error = self._error or error
+            self._changed.notify_all()
+
+    def _left_behind(self, lane: int) -> int:
+        """Count the slots of a lane that handlers of ended sessions still occupy."""
+        return sum(session.lanes[lane].taken for session in self._former) if self._former else 0
+
+    def _wait(self, done: Callable[[], object]) -> bool:
+        """Wait up to a second, and report whether the worker should keep waiting for ``done``."""
+        with self._changed:
+            return not self._changed.wait_for(lambda: done() or self._stopping or self._error, 1)
+
     def _work(self, core: Core) -> bool:
         """Live through one session; True: another one is wanted."""
         with self._changed:
-            if self._stopping:
+            if self._stopping or self._error:
                 return False
             self._registered = False
         name, answer = register(core, self._registration, default_name=self._default_name)
-        session = Session(self, core, answer)
+        session, pool = Session(self, core, answer), self._runner.pool
         session.begin()
         try:
-            self._declare(core)
+            if pool and not self._session:
+                pool.warm(sum(lane.slots for lane in session.lanes))
+                while self._wait(lambda: pool.usable or session.ended):
+                    pass
+            if self._error:
+                raise self._error
+            # Only now, so that a deployment that cannot start changes no schedule.
+            self._schedules.sync(core)
         except BaseException:
             session.drain(0, 0)
             raise
@@ -348,113 +332,48 @@ class Worker:
             self._session, self._registered = session, True
             self._changed.notify_all()
         logger.info("worker %s is handling %s in lanes %s", name, ", ".join(self._tasks), self._registration["lanes"])
-        if self._pool:
-            self._pool.warm(sum(lane.slots for lane in session.lanes))
-        session.take()
-        with self._changed:
-            while not self._stopping and not session.ended:
-                self._changed.wait(1)
+        if not self._stopping:
+            session.take()
+        while self._wait(lambda: session.ended):
+            self._runner.attempts.report()
+            if self._former:
+                self._former = [former for former in self._former if former.busy()]
+                session.take()
         if not session.ended:
-            left = session.drain(self._grace, self._stop_within + (2 if self._pool else 0))  # a process is only killed after stop_within
-            if left:
-                raise FairlaneError(
-                    "HANDLERS_LEFT",
-                    f"{left} handlers kept running after they were told to stop; their jobs were released. Make handlers check "
-                    "run.stopped(), or use processes=True so that they can be killed",
-                )
+            self._drain(session)
             return False
         # A slot stays taken until its handler has returned, so that the next session never runs more jobs than the lanes allow.
-        while not session.wait_idle(1):
-            if self._stopping:
-                session.wait_idle(self._stop_within)
-                return False
-        self._session = None
+        if not session.wait_idle(self._time_to_stop()):
+            self._former = [*self._former, session]
+            self._runner.attempts.report()
         # A key whose rights were changed ends its sessions too; the next registration says whether it is valid.
         if session.ended.reason not in ("SESSION_ENDED", "KEY_ENDED"):
             raise session.ended
         logger.warning("session ended; registering again: %s", session.ended)
         return True
 
-    def _declare(self, core: Core) -> None:
-        """Put the schedules of the tasks. Every replica may do it: the same again changes nothing."""
-        while self._undeclared:
-            schedule = self._undeclared[0]
-            try:
-                run(Operations(core, math.inf, self._client._config.payloads).put_schedule(schedule))
-            except FairlaneError as error:
-                if error.reason != "STATE_FULL":
-                    raise
-                # The worker works, so that there is room again.
-                logger.warning("cannot declare schedule %s; will retry when the worker next registers: %s", schedule["name"], error)
-                return
-            del self._undeclared[0]
+    def _time_to_stop(self) -> float:
+        # A process is killed only after stop_within, or asked to exit if its handler returned and left programs behind.
+        return self._stop_within + (GOODBYE + 2 if self._processes else 0)
 
-    # ---- jobs
+    def _drain(self, session: Session) -> None:
+        end = clock() + self._stop_within
+        left = session.drain(self._grace, self._time_to_stop())
+        left += sum(former.busy() for former in self._former if not former.wait_idle(end - clock()))
+        if left:
+            self._runner.attempts.report()
+            self._handlers_left = FairlaneError(
+                "HANDLERS_LEFT",
+                f"{left} handlers kept running after they were told to stop; their jobs were released. Make handlers check "
+                "run.stopped(), or use processes=True so that they can be killed",
+            )
+            logger.warning("%s", self._handlers_left)
 
-    def execute(self, claim: Claim) -> tuple[bytes, BaseException | None]:
-        """Run a job's handler and return its result or exception. For internal use."""
-        codec = self._client._config.codec
-        if not codec:
-            return self._execute(claim)
-        try:
-            claim.message = decode_job(codec, claim.message)
-            claim.job = read(JobInfo, {**claim.message, "fence": claim.fence})
-            result, error = self._execute(claim)
-            return (result, error) if error else (encode_result(codec, result), None)
-        except FairlaneError as error:
-            return b"", Failure(str(error))
 
-    def _execute(self, claim: Claim) -> tuple[bytes, BaseException | None]:
-        task = self._tasks.get(claim.job.kind, self._rest)
-        if not task:
-            # A cluster gives such jobs only to workers that could not say what they handle: it is being upgraded, or there are too many.
-            return b"", Snooze(timedelta(seconds=min(claim.job.attempt, 30)))
-        session = self._session
-        assert session
-
-        def on_stop(callback: Callable[[], object]) -> None:
-            session.claims.on_stop(claim, callback)
-
-        if self._pool:
-            return self._pool.run(task, claim, on_stop)
-        assert claim.output
-        live = Run(claim.job, claim.output)
-        token = current_run.set(live)
-        try:
-            try:
-                args = task.read_args(claim.message)
-            except ValueError as error:
-                return b"", Discard(f"arguments of {task.kind}: {error}")  # another attempt would read the same
-            result = task(args, live)
-            if inspect.isawaitable(result):
-                result = self._await(result, on_stop)
-            try:
-                return task.write_result(result), None
-            except ValueError as error:
-                return b"", Discard(f"result of {task.kind}: {error}")
-        except BaseException as error:
-            return b"", failure(error)
-        finally:
-            current_run.reset(token)
-
-    def _await(self, coroutine: Any, on_stop: Callable[[Callable[[], object]], None]) -> Any:
-        with self._changed:
-            if not self._loop:
-                self._loop = HandlerLoop(self._lifespan, self._program_loop)
-        return self._loop.run(coroutine, on_stop)
-
-    def tell(self, kind: Any, claim: Claim, error: BaseException | None = None) -> None:
-        """Pass an event to the ``observe`` callback. For internal use."""
-        if self._observe:
-            try:
-                self._observe(WorkerEvent(kind, claim.job, (error and error.__cause__) or error))
-            except Exception:
-                logger.exception("the worker's observe callback failed")
-
-    def refused(self, claim: Claim, why: FairlaneError) -> None:
-        """Report that a job's outcome was not stored. For internal use."""
-        self.tell("refused", claim, why)
-        if why.reason == "CANCELLED":
-            logger.info("job %d was cancelled", claim.job.id)
-        else:
-            logger.warning("the outcome of job %d was rejected: %s", claim.job.id, why)
+def _check_max_memory(limit: object, processes: bool) -> None:
+    if not isinstance(limit, int) or isinstance(limit, bool) or limit < 1 << 20:
+        raise InvalidArgument(f"max_memory_per_process is {limit!r}; expected a number of bytes, at least 1 MiB, such as 500 << 20")
+    if not processes:
+        raise InvalidArgument("max_memory_per_process requires processes=True, because the memory of a thread cannot be reclaimed")
+    if os.name != "posix":
+        raise InvalidArgument("max_memory_per_process is not available on this system; use jobs_per_process instead")

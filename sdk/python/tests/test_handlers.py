@@ -12,10 +12,10 @@ from collections.abc import Generator
 from datetime import timedelta
 from typing import Any
 
-from fairlane import Discard, RetryAfter, Snooze, task
-from fairlane._processes import _PipeSink, _run
-from fairlane._session import outcome
-from fairlane._worker import HandlerLoop
+from fairlane import Discard, RetryAfter, Snooze
+from fairlane._child import PipeSink, portable
+from fairlane._loop import HandlerLoop
+from fairlane._outcome import outcome
 
 
 class Query:
@@ -33,12 +33,7 @@ class NoFunds(Discard):
 
 class HandlersTest(unittest.TestCase):
     def test_a_process_can_raise_a_subclass(self) -> None:
-        @task("pay")
-        def pay(args: int) -> None:
-            raise NoFunds("ana", args)
-
-        nothing: Any = None
-        _, error = _run(nothing, pay, nothing, {"json": "3"}, nothing)
+        error = portable(NoFunds("ana", 3))
         self.assertEqual(repr(pickle.loads(pickle.dumps(error))), "Discard('ana lacks 3')")
 
     def test_a_delay_that_is_over_is_none(self) -> None:
@@ -49,7 +44,7 @@ class HandlersTest(unittest.TestCase):
     def test_a_process_sends_nothing_after_the_end_of_its_job(self) -> None:
         worker, child = multiprocessing.Pipe()
         with worker, child:
-            sink = _PipeSink(child, 1)
+            sink = PipeSink(child, 1)
             sink.write(b"text", True)
             sink.send("end", b"", None)
             sink.progress(1, "")
@@ -59,7 +54,7 @@ class HandlersTest(unittest.TestCase):
             self.assertRaises(EOFError, worker.recv)
 
     def test_a_handler_may_return_any_awaitable(self) -> None:
-        loop, results = HandlerLoop(None, None), queue.Queue[int]()
+        loop, results = HandlerLoop(None), queue.Queue[int]()
         self.addCleanup(loop.close)
         threading.Thread(target=lambda: results.put(loop.run(Query(), lambda _: None)), daemon=True).start()
         self.assertEqual(results.get(timeout=20), 5)

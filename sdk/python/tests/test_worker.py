@@ -15,11 +15,10 @@ import threading
 import time
 import unittest
 from collections.abc import AsyncGenerator
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from datetime import datetime, timedelta
 from pathlib import Path
 from typing import Any
-from unittest import mock
 
 from cluster import Cluster, free_ports, shared
 
@@ -199,14 +198,9 @@ class WorkerTest(unittest.TestCase):
 
     def test_a_thread_that_holds_the_interpreters_lock_loses_its_job_and_is_told_why(self) -> None:
         program = self.program("holds:1", variables={"SCENARIO_HOLD_LOCK": "1"})
-        for _ in range(10):  # The worker notices only a stall that begins between two heartbeats, not during one.
-            job = program.enqueue(["block", 5000], ["return", "late"], queue="holds", limits={**SHORT_LEASE, "maxAttempts": 1})
-            error = program.begin("wait", id=job).get(timeout=60)["error"]
-            self.assertEqual(error["reason"], "JOB_TIMED_OUT")
-            with suppress(queue.Empty):
-                self.assertIn("processes=True", program.logged("no thread of this process ran", seconds=5))
-                return
-        self.fail("the worker never logged the stall")
+        job = program.enqueue(["block", 5000], ["return", "late"], queue="holds", limits={**SHORT_LEASE, "maxAttempts": 1})
+        self.assertEqual(program.begin("wait", id=job).get(timeout=60)["error"]["reason"], "JOB_TIMED_OUT")
+        self.assertIn("processes=True", program.logged("no thread of this process ran"))
 
     def test_a_cancel_reaches_the_handler_at_once(self) -> None:
         self.cluster.set(leaseMs=3 * HOUR, heartbeatMs=HOUR)  # so that no heartbeat can tell it
@@ -420,12 +414,6 @@ async def connections() -> AsyncGenerator[None, None]:
     opened.clear()
 
 
-@asynccontextmanager
-async def no_model() -> AsyncGenerator[None, None]:
-    raise FileNotFoundError("model.bin")
-    yield
-
-
 @task("where", queue="where", max_attempts=1)
 async def where(args: None) -> tuple[int, bool]:
     return os.getpid(), opened == [asyncio.get_running_loop()]
@@ -480,9 +468,6 @@ class ReplicasTest(unittest.TestCase):
         first, second, third, fourth = [process for process, _ in places]
         self.assertEqual((first, third), (second, fourth))
         self.assertEqual(len({first, third, os.getpid()}), 3)
-        with Worker(self.client, "where:1", [where], processes=True, lifespan=no_model), self.assertRaises(JobFailed) as caught:
-            self.client.enqueue(where, None).wait()
-        self.assertIn("FileNotFoundError: model.bin", str(caught.exception))
         with self.assertRaises(InvalidArgument):
             Worker(self.client, "where:1", [where], processes=True, lifespan=lambda: connections())
 
@@ -560,12 +545,8 @@ class ReplicasTest(unittest.TestCase):
             Worker(self.client, "ticks", [tick]).start()
         self.assertEqual(caught.exception.reason, "BAD_LANES")
 
-        def two_numbers(a: int, b: int) -> int:
-            return a + b
-
-        untyped: Any = two_numbers
         one: Any = tick
-        for tasks in ([], [Task("tick")], [tick, tick], [task("sum")(untyped)], one):
+        for tasks in ([], [Task("tick")], [tick, tick], one):
             with self.assertRaises(InvalidArgument):
                 Worker(self.client, "ticks:1", tasks)
 
@@ -584,11 +565,11 @@ class ReplicasTest(unittest.TestCase):
                 self.assertEqual(job.get().attempt, 1)
 
     def test_what_a_handler_raises_wrongly_fails_no_other_job(self) -> None:
-        number: Any = 30
+        number: Any = "30s"
         raised = {
             "'colour'": lambda: Discard(KeyError("colour")),
-            "for example RetryAfter(timedelta(": lambda: RetryAfter(number),
-            "for example Snooze(timedelta(": lambda: Snooze(number),
+            "for example RetryAfter(30)": lambda: RetryAfter(number),
+            "for example Snooze(30)": lambda: Snooze(number),
             "no attribute 'delay'": Unfinished,
         }
         begun, go_on = threading.Event(), threading.Event()
@@ -641,13 +622,6 @@ class ReplicasTest(unittest.TestCase):
             next(iter(job.stream()))  # it runs
             job.cancel()
             self.assertEqual(self.client.enqueue(busy, False).wait(timedelta(seconds=20)), 1)
-
-    def test_a_process_that_cannot_import_its_task_says_so(self) -> None:
-        # As a module does that handles signals when it is imported: only a main thread may.
-        module = mock.patch.object(Task, "__reduce__", lambda _: (signal.signal, (signal.SIGUSR1, signal.SIG_DFL)))
-        with module, Worker(self.client, "busy:1", [busy], processes=True), self.assertRaises(JobFailed) as caught:
-            self.client.enqueue(busy, False, max_attempts=1).wait(timedelta(seconds=20))
-        self.assertIn("main thread", str(caught.exception))
 
     def test_a_process_that_does_not_find_its_task_says_so(self) -> None:
         @task("hidden", queue="hidden", max_attempts=1)

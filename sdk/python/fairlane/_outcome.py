@@ -1,0 +1,66 @@
+"""How the end of an attempt is reported to the cluster and in the log."""
+
+from __future__ import annotations
+
+import base64
+from datetime import timedelta
+
+from ._core import Message, logger
+from ._errors import FairlaneError, is_proxy_limit
+from ._messages import JobInfo
+from ._options import millis
+from ._output import cut
+from ._payloads import MAX_PAYLOAD
+from ._run import Discard, GiveBack, RetryAfter, Snooze
+
+ERROR = 16 << 10  # bytes of a reported error
+SHORT_ERROR = 300  # bytes of an error whose first report was rejected
+
+
+def outcome(result: bytes, error: BaseException | None) -> Message:
+    """Convert what a handler returned or raised to the fields of a Finish request."""
+    if error is None:
+        return {"success": {"result": base64.b64encode(result).decode("ascii")}}
+    if isinstance(error, Snooze):
+        return {"snooze": {"delayMs": millis(max(error.delay, timedelta(0)))}}
+    if isinstance(error, Discard):
+        return {"failure": {"error": cut(error.why or "discarded", ERROR), "discard": True}}
+    if isinstance(error, RetryAfter):
+        return {
+            "failure": {
+                "error": cut(error.why or "the handler requested a retry", ERROR),
+                "retryAfterMs": millis(max(error.delay, timedelta(0))),
+            }
+        }
+    return {"failure": {"error": cut(str(error), ERROR)}}
+
+
+def too_large(size: int) -> FairlaneError:
+    """Return the error for a result above the cluster's limit. The cluster itself may name its limit on requests instead."""
+    return FairlaneError(
+        "TOO_LARGE",
+        f"the result is {size} bytes, and the cluster's limit is {MAX_PAYLOAD} (1 MiB). Return less data, or give the clients of "
+        'workers and producers a store for large values: Client(store=DirectoryStore("/mnt/jobs"))',
+        code="FL1502",
+        metadata={"field": "result", "value": str(size), "most": str(MAX_PAYLOAD)},
+    )
+
+
+def rejected(report: Message, size: int, why: FairlaneError) -> Message:
+    """Return the outcome that replaces a rejected one. ``size`` is that of the result, in bytes."""
+    if "success" in report:
+        # Another attempt would only return the same result.
+        what = f"result of {size} bytes (a third more in a request)" if is_proxy_limit(why) else "result"
+        return outcome(b"", Discard(f"{what} rejected: {why}"))
+    failure = report.get("failure", {})
+    text = f"{cut(failure.get('error', 'Snooze'), SHORT_ERROR)}\n\nthe full outcome was rejected: {why}"
+    return {"failure": {"error": text, "discard": failure.get("discard", False)}}
+
+
+def log_error(job: JobInfo, error: BaseException) -> None:
+    """Log how a handler ended without a result."""
+    if isinstance(error, Snooze):
+        logger.info("job %d %s was snoozed for %s", job.id, job.kind, error.delay)
+    elif not isinstance(error, GiveBack):
+        words = "was discarded" if isinstance(error, Discard) else "failed"
+        logger.warning("job %d %s %s on attempt %d: %s", job.id, job.kind, words, job.attempt, str(error))
