@@ -35,7 +35,7 @@ type program struct {
 	fsync   string // of its one Redis; empty: it uses Fairlane
 }
 
-// programs that are measured.
+// programs that are measured. The first one uses this checkout's Python SDK.
 var programs = []program{
 	{name: "Fairlane, Python", group: groupPython, command: []string{systemPython, "fairlane_load.py"}, env: []string{"PYTHONPATH=../../sdk/python"}},
 	{name: "Celery", group: groupPython, command: []string{systemPython, "celery_load.py"}, fsync: "always"},
@@ -46,6 +46,37 @@ var programs = []program{
 	{name: "Fairlane, TypeScript", group: groupTypeScript, command: []string{"node", "fairlane.js"}},
 	{name: "BullMQ", group: groupTypeScript, command: []string{"node", "bullmq.js"}, fsync: "always"},
 	{name: "BullMQ, everysec", group: groupTypeScript, command: []string{"node", "bullmq.js"}, fsync: "everysec"},
+}
+
+// programs returns the programs to measure, with the chosen interpreter and the other versions of the
+// Python SDK.
+func (o options) programs() []program {
+	all := slices.Insert(slices.Clone(programs), 1, o.pythonSDKs...)
+	for i, p := range all {
+		if p.group == groupPython {
+			all[i].command = append([]string{o.python}, p.command[1:]...)
+		}
+	}
+	return all
+}
+
+// otherPythonSDK returns the program for a value of --python-sdk.
+func otherPythonSDK(text string) (program, error) {
+	name, dir, _ := strings.Cut(text, "=")
+	if name == "" || dir == "" {
+		return program{}, errors.New("want NAME=DIR, such as fc34218=../../old/sdk/python")
+	}
+	dir, err := filepath.Abs(dir)
+	if err != nil {
+		return program{}, err
+	}
+	// Otherwise Python could import an installed version without notice.
+	if _, err := os.Stat(filepath.Join(dir, "fairlane", "__init__.py")); err != nil {
+		return program{}, fmt.Errorf("want the directory sdk/python of a checkout: %w", err)
+	}
+	p := programs[0]
+	p.name, p.env = p.name+", "+name, []string{"PYTHONPATH=" + dir}
+	return p, nil
 }
 
 // find the program's packages and its server.

@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"encoding/binary"
+	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -25,6 +26,29 @@ func TestPrograms(t *testing.T) {
 		out := strings.Contains(stdout.String(), name+" was left out: ")
 		if in := strings.Contains(stderr.String(), measured); in == out {
 			t.Errorf("%s: measured %t, left out %t\n%s%s", name, in, out, &stderr, &stdout)
+		}
+	}
+}
+
+// TestOtherPythonSDK checks that another version runs with the same interpreter and its own package.
+func TestOtherPythonSDK(t *testing.T) {
+	o, err := parse([]string{"--python", "python3.99", "--python-sdk", "old=../sdk/python"}, io.Discard)
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir, _ := filepath.Abs("../sdk/python")
+	all := o.programs()
+	if p := all[1]; p.name != "Fairlane, Python, old" || !slices.Equal(p.env, []string{"PYTHONPATH=" + dir}) {
+		t.Errorf("the other version is %+v", p)
+	}
+	for _, p := range all {
+		if (p.command[0] == "python3.99") != (p.group == groupPython) {
+			t.Errorf("%s runs %v", p.name, p.command)
+		}
+	}
+	for _, bad := range []string{"../sdk/python", "=../sdk/python", "old=../sdk"} {
+		if _, err := parse([]string{"--python-sdk", bad}, io.Discard); err == nil {
+			t.Errorf("--python-sdk %s was accepted", bad)
 		}
 	}
 }

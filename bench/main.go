@@ -45,6 +45,8 @@ type options struct {
 	fairlane, dir  string
 	medians        string // file; empty: none
 	baselines      []string
+	python         string    // interpreter of the Python programs
+	pythonSDKs     []program // other versions of the Python SDK
 	disk           *slowDisk // nil: disks can't be made slower here
 }
 
@@ -124,6 +126,12 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	flags.Func("baseline", "a former version to measure too: a `commit` of this repository, or the path of a binary; may be repeated", func(text string) error {
 		o.baselines = append(o.baselines, text)
 		return nil
+	})
+	flags.StringVar(&o.python, "python", systemPython, "the `interpreter` of all Python programs: an absolute path, or a name in PATH")
+	flags.Func("python-sdk", "another version of the Python SDK to measure too, as `NAME=DIR` with its sdk/python; may be repeated", func(text string) error {
+		p, err := otherPythonSDK(text)
+		o.pythonSDKs = append(o.pythonSDKs, p)
+		return err
 	})
 	systems := flags.String("systems", "", "only the systems whose names match, without regard to case")
 	steps := flags.String("steps", "", "only the measurements whose names match: "+stepNames())

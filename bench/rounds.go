@@ -68,6 +68,7 @@ var steps = []step{
 	{name: "echo 128", callers: 128, group: groupReferences, throughput: echo128},
 	{name: "python 1", group: groupPython, workers: 1, throughput: python1},
 	{name: "python 16", group: groupPython, workers: 16, throughput: python16},
+	{name: "python 128", group: groupPython, workers: 128, throughput: python128},
 	{name: "python latency", group: groupPython, workers: 16, rate: latencyRate, p50: pythonStart},
 	{name: "typescript 1", group: groupTypeScript, workers: 1, throughput: typeScript1},
 	{name: "typescript 16", group: groupTypeScript, workers: 16, throughput: typeScript16},
@@ -173,7 +174,7 @@ func findSystems(ctx context.Context, o options, dir string, progress io.Writer)
 	for _, baseline := range o.baselines {
 		candidates = append(candidates, candidate{baselineName(baseline), groupQueues, fairlaneOf(baseline)})
 	}
-	for _, p := range programs {
+	for _, p := range o.programs() {
 		candidates = append(candidates, candidate{p.name, p.group, p.find})
 	}
 	for _, candidate := range candidates {

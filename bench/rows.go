@@ -71,6 +71,7 @@ const (
 
 	python1         = "python/1"
 	python16        = "python/16"
+	python128       = "python/128"
 	pythonStart     = "python/start/p50"
 	typeScript1     = "typescript/1"
 	typeScript16    = "typescript/16"
@@ -138,6 +139,7 @@ var rows = []row{
 	{Name: echo128, Title: "bare Connect echo, calls/s, 128 callers", group: groupReferences},
 	{Name: python1, Title: "jobs/s, 1 slot", group: groupPython},
 	{Name: python16, Title: "jobs/s, 16 slots", group: groupPython},
+	{Name: python128, Title: "jobs/s, 128 slots", group: groupPython},
 	{Name: pythonStart, Title: "enqueue to start p50, ms", decimals: 2, lower: true, group: groupPython},
 	{Name: typeScript1, Title: "jobs/s, 1 slot", group: groupTypeScript},
 	{Name: typeScript16, Title: "jobs/s, 16 slots", group: groupTypeScript},
