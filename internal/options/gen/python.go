@@ -40,6 +40,13 @@ class Option(NamedTuple):
 	pythonTable(&f, "JOB", job)
 	pythonTable(&f, "SCHEDULE", schedule)
 	pythonTable(&f, "QUEUE", queue)
+	f.line("\n# The minimum and maximum of each job option: its value, its bytes or its entries.\nRANGES = {")
+	for _, o := range job {
+		if o.Max != 0 && o.Unit != options.Word {
+			f.line("    %q: (%d, %d),", o.Name, o.Min, o.Max)
+		}
+	}
+	f.line("}")
 	f.line("\nOLD_NAMES = {")
 	for _, o := range where(options.Job, renamed) {
 		f.line("    %q: %q,", o.OldName, o.Name)

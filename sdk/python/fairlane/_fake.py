@@ -3,44 +3,56 @@
 from __future__ import annotations
 
 import asyncio
-import inspect
-import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from typing import Any
 
 from ._aio import AsyncClient
 from ._client import Client
-from ._core import Message, from_bytes
+from ._codec import Codec
+from ._config import Config
+from ._core import Message, dump, from_bytes, logger
 from ._errors import FairlaneError, InvalidArgument
-from ._failure import failure
+from ._execute import Outcome
+from ._fake_calls import call_handler
+from ._fake_limits import check_job
 from ._messages import JobInfo, read
+from ._middleware import Middleware
 from ._operations import Operations
 from ._outcome import outcome
+from ._payloads import MAX_PAYLOAD
 from ._recording import Recorder
-from ._run import Run, current_run
+from ._run import Discard, Run
+from ._store import Store
 from ._task import Task
 
 _FINAL = ("JOB_STATE_SUCCEEDED", "JOB_STATE_FAILED", "JOB_STATE_CANCELLED")
+_MAX_OUTPUT = 1 << 20  # the default of max_output_bytes
+_MAX_UNCOUNTED = 1000  # attempts that are snoozed or released; there is no delay between them
 
 
 class _Stream:
     """The output of a job that has ended: one message."""
 
-    def __init__(self, message: Callable[[], Message]) -> None:
+    def __init__(self, message: Callable[[], Awaitable[Message]]) -> None:
         self._message = message
 
     async def next(self) -> Message:
-        return self._message()
+        return await self._message()
 
     def close(self) -> None:
         pass
 
 
 class FakeCore:
-    """Has jobs and no workers. A job runs when somebody waits for it, without its delays."""
+    """Has jobs and no workers. A job runs when somebody waits for it, or when it is enqueued, without its delays."""
 
-    def __init__(self, tasks: Sequence[Task[Any, Any]]) -> None:
+    io = None
+
+    def __init__(self, tasks: Sequence[Task[Any, Any]], config: Config, *, eager: bool, on_loop: bool) -> None:
         self.tasks = {task.kind: task for task in tasks}
+        self._config = config
+        self._eager = eager
+        self._on_loop = on_loop
         self.jobs: dict[str, Message] = {}
         self.few_waits = asyncio.Semaphore(1 << 30)
         self._outputs: dict[str, Recorder] = {}
@@ -49,12 +61,9 @@ class FakeCore:
     async def numbered(self, method: str, message: Message, deadline: float, *, keyed: bool = False) -> Message:
         """Answer a call that changes something."""
         if method == "JobService/Enqueue":
-            answer = self._add(message["job"])
-            if "error" in answer:
-                raise FairlaneError(answer["error"]["reason"], answer["error"]["message"], code=answer["error"]["code"])
-            return answer
+            return (await self._enqueue([message["job"]], all_or_nothing=True))[0]
         if method == "JobService/EnqueueMany":
-            return {"results": [self._add(job) for job in message["jobs"]]}
+            return {"results": await self._enqueue(message["jobs"], all_or_nothing=message.get("allOrNothing", False))}
         if method == "JobService/Cancel":
             job = self._job(message["id"])
             cancelled = job["state"] not in _FINAL
@@ -65,8 +74,31 @@ class FakeCore:
             job = self._job(message["id"])
             new = self._add(job["new"], retry_of=job["id"])
             job["retriedAs"] = new["id"]
+            if self._eager:
+                await self._run(self.jobs[new["id"]])
             return new
         raise self._unknown(method)
+
+    async def _enqueue(self, jobs: Sequence[Message], *, all_or_nothing: bool) -> list[Message]:
+        dump({"jobs": jobs})  # rejects what the real client could not send
+        results: list[Message] = []
+        before = (dict(self.jobs), dict(self._keys)) if all_or_nothing and len(jobs) > 1 else None
+        for job in jobs:
+            try:
+                check_job(job)
+                if self._eager:
+                    self._task(job)
+                results.append(self._add(job))
+            except FairlaneError as error:
+                if before:
+                    self.jobs, self._keys = before
+                if all_or_nothing:
+                    raise
+                results.append({"error": {"reason": error.reason, "code": error.code, "message": error.message}})
+        for result in results if self._eager else ():
+            if "id" in result:
+                await self._run(self.jobs[result["id"]])
+        return results
 
     async def read(self, method: str, message: Message, deadline: float) -> Message:
         """Answer a call that changes nothing."""
@@ -77,7 +109,7 @@ class FakeCore:
     async def call(self, method: str, build: Callable[[bool], Message], **_: Any) -> Message:
         """Wait for a job: run it."""
         job = self._job(build(False)["id"])
-        self._run(job)
+        await self._run(job)
         return {"job": job}
 
     def follow(self, method: str, request: Callable[[], Message]) -> _Stream:
@@ -85,11 +117,13 @@ class FakeCore:
         if method != "JobService/StreamOutput":
             raise self._unknown(method)
 
-        def message() -> Message:
+        async def message() -> Message:
             job = self._job(request()["id"])
-            self._run(job)
+            await self._run(job)
             data = self._outputs[job["id"]].output if job["id"] in self._outputs else b""
-            return {"attempt": job.get("attempt", 0), "data": from_bytes(data), "last": True, "state": job["state"]}
+            skipped = max(len(data) - _MAX_OUTPUT, 0)
+            kept = {"data": from_bytes(data[skipped:]), "offset": skipped, "skipped": skipped}
+            return {"attempt": job.get("attempt", 0), **kept, "last": True, "state": job["state"]}
 
         return _Stream(message)
 
@@ -107,13 +141,7 @@ class FakeCore:
             id, former = self._keys[name]
             if _meaning(former) == _meaning(new):
                 return {"id": id, "deduplicated": True}
-            return {
-                "error": {
-                    "reason": "KEY_REUSED",
-                    "code": "FL1216",
-                    "message": f"idempotency key {name[1]} was already used for a different job",
-                }
-            }
+            raise FairlaneError("KEY_REUSED", f"idempotency key {name[1]} was already used for a different job", code="FL1216")
         id = str(len(self.jobs) + 1)
         self._keys[name] = (id, new)
         most = new.get("limits", {}).get("maxAttempts", 4)
@@ -122,88 +150,116 @@ class FakeCore:
         self.jobs[id] = {"queue": "default", **seen, "id": id, "state": state, "maxAttempts": most, "retryOf": retry_of, "new": new}
         return {"id": id}
 
-    def _run(self, job: Message) -> None:
-        """Run a job to its end, as often as it may."""
-        task = self.tasks.get(job["kind"])
-        if not task and job["state"] not in _FINAL:
+    def _task(self, job: Message) -> Task[Any, Any]:
+        if job["kind"] not in self.tasks:
             raise InvalidArgument(f"no handler for {job['kind']} in this test; pass its task to the fake client")
-        while task and job["state"] not in _FINAL:
+        return self.tasks[job["kind"]]
+
+    async def _run(self, job: Message) -> None:
+        """Run a job to its end, as often as it may."""
+        while job["state"] not in (*_FINAL, "JOB_STATE_RUNNING"):
+            task = self._task(job)
+            if job.get("attempt", 0) - job.get("charged", 0) >= _MAX_UNCOUNTED:
+                raise RuntimeError(f"job {job['id']} was snoozed or released {_MAX_UNCOUNTED} times; the fake client does not wait")
             job["attempt"] = job["fence"] = job.get("attempt", 0) + 1
-            result, error = self._attempt(task, job)
-            ended = outcome(result, error)
-            if "success" in ended:
-                job.update(state="JOB_STATE_SUCCEEDED", result=ended["success"]["result"])
-            elif "failure" in ended:
-                job["charged"] = job.get("charged", 0) + 1
-                job["error"] = ended["failure"]["error"]
-                if ended["failure"].get("discard") or job["charged"] >= job["maxAttempts"]:
-                    job["state"] = "JOB_STATE_FAILED"
-
-    def _attempt(self, task: Task[Any, Any], job: Message) -> tuple[bytes, BaseException | None]:
-        sink = self._outputs[job["id"]] = Recorder()
-        outcomes: list[tuple[bytes, BaseException | None]] = []
-
-        def handler() -> None:
-            run = Run(read(JobInfo, job), sink)
-            current_run.set(run)
+            job["state"] = "JOB_STATE_RUNNING"
             try:
-                result = task(task.read_args(job), run)
-                if inspect.isawaitable(result):
-                    result = asyncio.run(_finish(result))
-                outcomes.append((task.write_result(result), None))
-            except BaseException as error:
-                outcomes.append((b"", failure(error)))
+                result, error = await self._attempt(task, job)
+            finally:
+                if job["state"] == "JOB_STATE_RUNNING":
+                    job["state"] = "JOB_STATE_PENDING"
+            if error and isinstance(error.__cause__, KeyboardInterrupt):
+                raise error.__cause__
+            _record(job, outcome(result, error))
 
-        # In a thread of its own, as at a worker: the test may have a loop of its own.
-        thread = threading.Thread(target=handler)
-        thread.start()
-        thread.join()
-        return outcomes[0]
+    async def _attempt(self, task: Task[Any, Any], job: Message) -> Outcome:
+        sink = self._outputs[job["id"]] = Recorder()
+        payloads = self._config.payloads
+        try:
+            message = payloads.decode_job(job)
+            run = Run(read(JobInfo, message), sink)
+            result, error = await call_handler(task, message, run, self._config.middleware, on_loop=self._on_loop)
+            result = payloads.encode_result(result)
+        except InvalidArgument as invalid:
+            return b"", Discard(invalid)
+        except FairlaneError as failed:
+            return b"", failed
+        if sink.reports:
+            job["progress"] = dict(zip(("fraction", "message"), sink.reports[-1], strict=True))
+        if len(result) > MAX_PAYLOAD:
+            return b"", Discard(f"the result is {len(result)} bytes, and the limit is {MAX_PAYLOAD}; use store=")
+        return result, error
+
+
+def _record(job: Message, ended: Message) -> None:
+    if job["state"] in _FINAL:
+        return  # it was cancelled while it ran
+    if "success" in ended:
+        job.update(state="JOB_STATE_SUCCEEDED", result=ended["success"]["result"])
+    elif "failure" in ended:
+        job["charged"] = job.get("charged", 0) + 1
+        job["error"] = ended["failure"]["error"]
+        logger.warning("job %s %s failed on attempt %d: %s", job["id"], job["kind"], job["attempt"], job["error"])
+        if ended["failure"].get("discard") or job["charged"] >= job["maxAttempts"]:
+            job["state"] = "JOB_STATE_FAILED"
 
 
 def _meaning(job: Message) -> Message:
     """Drop the fields that have their default, as the cluster does before it compares two jobs."""
     zero = (("queue", "default"), ("delayMs", "0"))
-    return {key: value for key, value in job.items() if value and (key, value) not in zero}
-
-
-async def _finish(result: Any) -> Any:
-    return await result
+    return {key: value for key, value in job.items() if value and key != "trace" and (key, value) not in zero}
 
 
 class FakeClient(Client):
     """An in-memory client for testing code that enqueues jobs: ``FakeClient([greet])``.
 
-    A job runs in this process when you wait for it or read its output, and delays and ``start_within`` are
-    ignored. There are no workers, so any ``memory`` and ``needs`` fit. ``jobs`` lists all enqueued jobs.
+    A job runs in the calling thread when you wait for it or read its output or, with ``eager=True``, when it is
+    enqueued. A failure is logged and stored in the job. Jobs and results must be within the cluster's limits. Delays
+    and ``start_within`` are ignored, and any ``memory`` and ``needs`` fit. ``jobs`` lists all enqueued jobs.
     """
 
-    def __init__(self, tasks: Sequence[Task[Any, Any]] = ()) -> None:
-        super().__init__("127.0.0.1", key=None)
-        self._core = FakeCore(tasks)
+    def __init__(
+        self,
+        tasks: Sequence[Task[Any, Any]] = (),
+        *,
+        eager: bool = False,
+        codec: Codec | None = None,
+        store: Store | None = None,
+        middleware: Iterable[Middleware] = (),
+    ) -> None:
+        super().__init__("127.0.0.1", key=None, codec=codec, store=store, middleware=middleware)
+        self._core = FakeCore(tasks, self._config, eager=eager, on_loop=False)
 
     @property
     def _operations(self) -> Operations:
-        return Operations(self._core, 1)  # pyright: ignore[reportArgumentType]
+        return Operations(self._core, 1, self._config.payloads)  # pyright: ignore[reportArgumentType]
 
     @property
     def jobs(self) -> list[JobInfo]:
         """All jobs, in the order in which they were enqueued."""
-        return [read(JobInfo, job) for job in self._core.jobs.values()]
+        return [read(JobInfo, self._config.payloads.decode_job(job)) for job in self._core.jobs.values()]
 
 
 class FakeAsyncClient(AsyncClient):
-    """FakeClient for code that uses AsyncClient."""
+    """FakeClient for code that uses AsyncClient. ``async def`` handlers run on the caller's event loop, and others in a thread."""
 
-    def __init__(self, tasks: Sequence[Task[Any, Any]] = ()) -> None:
-        super().__init__("127.0.0.1", key=None)
-        self._core = FakeCore(tasks)
+    def __init__(
+        self,
+        tasks: Sequence[Task[Any, Any]] = (),
+        *,
+        eager: bool = False,
+        codec: Codec | None = None,
+        store: Store | None = None,
+        middleware: Iterable[Middleware] = (),
+    ) -> None:
+        super().__init__("127.0.0.1", key=None, codec=codec, store=store, middleware=middleware)
+        self._core = FakeCore(tasks, self._config, eager=eager, on_loop=True)
 
     @property
     def _operations(self) -> Operations:
-        return Operations(self._core, 1)  # pyright: ignore[reportArgumentType]
+        return Operations(self._core, 1, self._config.payloads)  # pyright: ignore[reportArgumentType]
 
     @property
     def jobs(self) -> list[JobInfo]:
         """All jobs, in the order in which they were enqueued."""
-        return [read(JobInfo, job) for job in self._core.jobs.values()]
+        return [read(JobInfo, self._config.payloads.decode_job(job)) for job in self._core.jobs.values()]

@@ -219,6 +219,29 @@ QUEUE = {
     "start_within": Option("options", "startWithinMs", "duration"),
 }
 
+# The minimum and maximum of each job option: its value, its bytes or its entries.
+RANGES = {
+    "coordinator": (0, 128),
+    "queue": (0, 64),
+    "user": (0, 128),
+    "priority": (-2147483648, 2147483647),
+    "delay": (0, 316224000000),
+    "run_at": (0, 253402300799000),
+    "idempotency_key": (0, 256),
+    "memory": (0, 4611686018427387904),
+    "labels": (0, 16),
+    "max_attempts": (1, 1000000),
+    "lease": (3000, 316224000000),
+    "heartbeat": (1000, 316224000000),
+    "max_run": (0, 316224000000),
+    "backoff": (0, 316224000000),
+    "backoff_factor_percent": (100, 100000),
+    "max_backoff": (0, 316224000000),
+    "exclusion_window": (0, 316224000000),
+    "needs": (0, 4),
+    "start_within": (0, 316224000000),
+}
+
 OLD_NAMES = {
     "backoff_most": "max_backoff",
 }
