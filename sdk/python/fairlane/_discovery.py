@@ -23,7 +23,9 @@ def _import(name: str) -> ModuleType:
         return importlib.import_module(name)
     except (Exception, SystemExit) as error:
         if isinstance(error, ModuleNotFoundError) and f"{name}.".startswith(f"{error.name}."):
-            raise InvalidArgument(f"there is no module {error.name}; run the worker in your project's directory, or set PYTHONPATH") from None
+            raise InvalidArgument(
+                f"there is no module {error.name}; run the worker in your project's directory, or set PYTHONPATH"
+            ) from None
         hint = "; in a Django project, use manage.py fairlane_worker" if type(error).__name__ == "AppRegistryNotReady" else ""
         raise ImportFailed(f"cannot import {name}: {type(error).__name__}: {error}{hint}") from error
 

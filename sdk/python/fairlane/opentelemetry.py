@@ -1,0 +1,88 @@
+"""OpenTelemetry tracing: one trace from the enqueue to the handler. It requires the package ``opentelemetry-api``."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Generator, Sequence
+from contextlib import contextmanager
+from typing import Any
+
+from opentelemetry import trace
+from opentelemetry.context import Context
+from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
+
+from . import Cancelled, Draining, GiveBack, Middleware, OutgoingJob, Run, Snooze, __version__
+
+__all__ = ["Tracing"]
+
+# Not the global propagator, which would also store baggage in the job, where other users of the cluster might read it.
+_PROPAGATOR = TraceContextTextMapPropagator()
+_NOT_ERRORS = (Snooze, GiveBack, Cancelled, Draining, asyncio.CancelledError)
+
+
+class Tracing(Middleware):
+    """Creates a producer span for each enqueue call and a consumer span for each attempt: ``Client(middleware=[Tracing()])``.
+
+    It uses the global tracer provider of each process, so set that in a module which child processes import too.
+    """
+
+    @contextmanager
+    def around_enqueue(self, jobs: Sequence[OutgoingJob]) -> Generator[None, None, None]:
+        queues = {job.options.get("queue") or job.task.defaults.get("queue") or "default" for job in jobs}
+        with _span("send", trace.SpanKind.PRODUCER, _only(queues), _only({job.task.kind for job in jobs}), {}) as span:
+            for job in jobs:
+                _PROPAGATOR.inject(job.trace)
+            yield
+            if len(jobs) != 1:
+                span.set_attribute("messaging.batch.message_count", len(jobs))
+            elif jobs[0].id:
+                span.set_attribute("messaging.message.id", str(jobs[0].id))
+            if error := next((job.error for job in jobs if job.error), None):
+                _record(span, error)
+
+    @contextmanager
+    def around_handler(self, run: Run) -> Generator[None, None, None]:
+        attributes = {"messaging.message.id": str(run.id), "fairlane.job.attempt": run.attempt}
+        parent = _PROPAGATOR.extract(run.job.trace, Context())
+        with _span("process", trace.SpanKind.CONSUMER, run.queue, run.job.kind, attributes, parent):
+            yield
+
+
+def _only(values: set[str]) -> str:
+    return next(iter(values)) if len(values) == 1 else ""
+
+
+@contextmanager
+def _span(
+    operation: str, span_kind: trace.SpanKind, queue: str, kind: str, attributes: dict[str, Any], parent: Context | None = None
+) -> Generator[trace.Span, None, None]:
+    attributes = {
+        "messaging.system": "fairlane",
+        "messaging.operation.name": operation,
+        "messaging.operation.type": operation,
+        "messaging.destination.name": queue,
+        "fairlane.job.kind": kind,
+        **attributes,
+    }
+    with trace.get_tracer("fairlane", __version__).start_as_current_span(
+        f"{operation} {queue}".strip(),
+        parent,
+        span_kind,
+        {name: value for name, value in attributes.items() if value},
+        record_exception=False,
+        set_status_on_exception=False,
+    ) as span:
+        try:
+            yield span
+        except _NOT_ERRORS as interruption:
+            span.set_attribute("fairlane.job.interrupted_by", type(interruption).__name__)
+            raise
+        except BaseException as error:
+            _record(span, error)
+            raise
+
+
+def _record(span: trace.Span, error: BaseException) -> None:
+    span.record_exception(error)
+    span.set_attribute("error.type", f"{type(error).__module__}.{type(error).__qualname__}".removeprefix("builtins."))
+    span.set_status(trace.StatusCode.ERROR, f"{type(error).__name__}: {error}")
