@@ -17,6 +17,7 @@ import (
 // testedElsewhere are the guides whose examples need more than a shell.
 var testedElsewhere = []string{
 	"../docs/howto/dashboard.md",       // a browser test in ui/test
+	"../docs/howto/django.md",          // sdk/python/tests/test_django.py
 	"../docs/howto/rolling-upgrade.md", // TestRollingUpgradeGuide
 }
 

@@ -74,7 +74,7 @@ class Adapter(Task[Any, Any]):
             result = self._result(arguments, run)
             task_started.send(self._sender(), task_result=result)
             try:
-                value = _succeed(result, self._call(result))
+                value = _succeed(result, self._call_function(result))
             except Exception as error:
                 if _fail(result, error, run):
                     task_finished.send_robust(self._sender(), task_result=result)
@@ -86,7 +86,7 @@ class Adapter(Task[Any, Any]):
             result = self._result(arguments, run)
             await task_started.asend(self._sender(), task_result=result)
             try:
-                value = _succeed(result, await self._call(result))
+                value = _succeed(result, await self._call_function(result))
             except Exception as error:
                 if _fail(result, error, run):
                     await task_finished.asend_robust(self._sender(), task_result=result)
@@ -120,7 +120,7 @@ class Adapter(Task[Any, Any]):
         update(result, status=TaskResultStatus.RUNNING)
         return result
 
-    def _call(self, result: TaskResult) -> Any:
+    def _call_function(self, result: TaskResult) -> Any:
         context = [TaskContext(task_result=result)] if self.task.takes_context else []
         return self.task.func(*context, *result.args, **result.kwargs)
 

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import atexit
-from typing import Any
+import copy
+from typing import Any, cast
 
 from django.core.exceptions import ImproperlyConfigured
 from django.core.signals import setting_changed
@@ -12,6 +13,7 @@ from .._aio import AsyncClient
 from .._client import Client
 from .._discovery import instance
 from .._errors import InvalidArgument
+from .._fake import FakeAsyncClient, FakeClient
 from ._settings import read_settings
 from ._tasks import discover
 
@@ -35,15 +37,20 @@ def _create(cls: type[Client | AsyncClient]) -> Any:
         options: dict[str, Any] = {name.lower(): instance(given[name], name) for name in ("CODEC", "STORE") if name in given}
         options["middleware"] = [instance(one, "MIDDLEWARE") for one in given.get("MIDDLEWARE", ())]
         if given.get("FAKE") or given.get("EAGER"):
-            from .._fake import FakeClient
-            from ._fake import async_view
-
-            return FakeClient(discover(), eager=given.get("EAGER", False), **options) if cls is Client else async_view(get_client())
+            return FakeClient(discover(), eager=given.get("EAGER", False), **options) if cls is Client else _async_fake(options)
         endpoints = given.get("ENDPOINTS") or ()
         options.update({name.lower(): given[name] for name in ("KEY", "TIMEOUT") if name in given})
         return cls(*([endpoints] if isinstance(endpoints, str) else endpoints), tls=instance(given.get("TLS"), "TLS"), **options)
     except InvalidArgument as error:
         raise ImproperlyConfigured(f"the setting FAIRLANE: {error.message}") from None
+
+
+def _async_fake(options: dict[str, Any]) -> FakeAsyncClient:
+    """Return a fake that has the same jobs as the one from ``get_client``."""
+    fake = FakeAsyncClient(**options)
+    fake._core = copy.copy(cast(FakeClient, get_client())._core)
+    fake._core._on_loop = True
+    return fake
 
 
 @atexit.register

@@ -40,10 +40,11 @@ class CloseConnections(Middleware):
     async def around_async_handler(self, run: Run) -> AsyncGenerator[None, None]:
         # As for an ASGI request, the job's ORM calls get their own thread. Concurrent jobs would otherwise share one connection.
         async with ThreadSensitiveContext():
+            outer = await sync_to_async(_in_transaction)()
             try:
                 yield
             finally:
-                await sync_to_async(lambda: _clean(_in_transaction(), keep=False))()
+                await sync_to_async(_clean)(outer, keep=False)
 
 
 def _open() -> list[Any]:

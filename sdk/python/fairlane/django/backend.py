@@ -47,7 +47,9 @@ class _TaskWithOptions(DjangoTask):
 def with_options(task: Any, /, **options: Unpack[Options]) -> DjangoTask:
     """Return a copy of a task with Fairlane's job options: ``with_options(send, user="ana").enqueue(7)``. Other backends ignore them."""
     if not isinstance(task, DjangoTask):
-        raise InvalidArgument(f"{task!r} is not a django.tasks task; put @defaults above @task, and pass a Fairlane task's options to enqueue")
+        raise InvalidArgument(
+            f"{task!r} is not a django.tasks task; put @defaults above @task, and pass a Fairlane task's options to enqueue"
+        )
     _check_options(options)
     fields = {field.name: getattr(task, field.name) for field in dataclasses.fields(DjangoTask)}
     return _TaskWithOptions(**fields, fairlane_options={**getattr(task, "fairlane_options", {}), **options})
