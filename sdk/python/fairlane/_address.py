@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import base64
 import ipaddress
 import re
-import urllib.request
 from collections.abc import Iterable
-from dataclasses import dataclass, field
-from urllib.parse import unquote
+from dataclasses import dataclass
+from urllib.parse import quote
 
 from ._errors import InvalidArgument
 
@@ -34,17 +32,6 @@ class Address:
         if self.socket:
             return f"unix:{self.socket}"
         return f"{'https' if self.tls else 'http'}://{self.bracketed}:{self.port}{self.path}"
-
-
-@dataclass(frozen=True)
-class Route:
-    """Where to connect to: the node itself, or a proxy."""
-
-    host: str
-    port: int
-    tunnel: bool = False  # by CONNECT, for TLS
-    absolute: bool = False  # the request line has the whole address
-    authorization: str = field(default="", repr=False)  # a header line for the proxy
 
 
 def parse(text: str, tls: bool) -> Address:
@@ -73,7 +60,7 @@ def parse(text: str, tls: bool) -> Address:
         raise bad("an endpoint cannot contain a username or password; set the API key in FAIRLANE_API_KEY")
     if "?" in rest or "#" in rest:
         raise bad("expected host:port without a query or fragment")
-    match = re.fullmatch(r"(?:\[([^\]]+)\]|([^:\[\]]*))(?::(\d+))?", authority)
+    match = re.fullmatch(r"(?:\[([^\]]+)\]|([^:\[\]]*))(?::([0-9]{1,9}))?", authority)
     if not match:
         try:
             host, port = str(ipaddress.IPv6Address(authority)), ""
@@ -87,13 +74,20 @@ def parse(text: str, tls: bool) -> Address:
         raise bad(f"the host is missing; use 127.0.0.1:{host}")
     if port and not 0 < int(port) < 65536:
         raise bad("expected a port from 1 to 65535")
+    try:
+        host = host if host.isascii() and ":" in host else host.encode("idna").decode()
+    except UnicodeError:
+        raise bad("expected host:port with a valid host name") from None
+    if re.search(r"""[\0- *,;"'<>{}|\\^()=&$!]""", host):
+        raise bad("expected host:port with a valid host name")
     default = DEFAULT_PORT if not mark else 443 if scheme == "https" else 80
-    path = path.rstrip("/")
+    path = quote(path.rstrip("/"), safe="/%:@!$&'()*+,;=", errors="surrogateescape")
     return Address(scheme == "https", host or "localhost", int(port or default), f"/{path}" if path else "")
 
 
 def parse_list(texts: Iterable[str], tls: bool) -> list[Address]:
-    """Read addresses between commas, semicolons or blanks; repeated ones are left out."""
+    """Read addresses between commas, semicolons or blanks, also as ``["a:1", "b:2"]``; repeated ones are left out."""
+    texts = [re.sub(r"""^\s*\[\s*(["'].*["'])[\s,]*\]\s*$""", r"\1", text, flags=re.S) for text in texts]
     words = [word for text in texts for word in re.split(r"[\s,;]+", text) if word]
     return list(dict.fromkeys(parse(word, tls) for word in words))
 
@@ -103,26 +97,4 @@ def is_loopback(host: str) -> bool:
     try:
         return ipaddress.ip_address(host).is_loopback
     except ValueError:
-        return host == "localhost"
-
-
-def route(address: Address) -> Route:
-    """Find the way to an address, by HTTP_PROXY, HTTPS_PROXY and NO_PROXY. Loopback never goes through a proxy."""
-    direct = Route(address.host, address.port)
-    if is_loopback(address.host):
-        return direct
-    proxy = urllib.request.getproxies().get("https" if address.tls else "http")
-    if not proxy or urllib.request.proxy_bypass(f"{address.host}:{address.port}"):
-        return direct
-    scheme, _, rest = (proxy if "://" in proxy else f"http://{proxy}").partition("://")
-    authority, slash, path = rest.partition("/")
-    person, mark, host = authority.rpartition("@")
-    by = parse(f"{scheme}://{host}{slash}{path}", False)
-    if by.tls:
-        raise InvalidArgument(f"proxy {by}: only http:// proxy URLs are supported")
-    authorization = ""
-    if mark:
-        user, _, password = person.partition(":")
-        shown = base64.b64encode(f"{unquote(user)}:{unquote(password)}".encode()).decode()
-        authorization = f"Proxy-Authorization: Basic {shown}\r\n"
-    return Route(by.host, by.port, tunnel=address.tls, absolute=not address.tls, authorization=authorization)
+        return host.lower() == "localhost"

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
 import math
-import os
 import ssl
 from collections.abc import AsyncGenerator, Iterable, Sequence
 from datetime import datetime
@@ -14,11 +12,10 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 from ._client import TIMEOUT, event_filters, job_id, seconds
 from ._codec import Codec
 from ._config import settings
-from ._core import Core
 from ._enqueue import NewJob, enqueuing
 from ._errors import FairlaneError
 from ._filters import JobFilter, bulk_filter_message, filter_message
-from ._http import LoopIO
+from ._loops import LoopCores
 from ._messages import Chunk, CoordinatorInfo, Event, JobInfo, QueueInfo, ScheduleInfo, Tick, Why
 from ._middleware import Middleware
 from ._operations import EventReader, Operations, OutputReader, QueueReader
@@ -32,9 +29,6 @@ if TYPE_CHECKING:
 
 A = TypeVar("A")
 R = TypeVar("R")
-
-# What a forked process has of its parent. Collected, its streams would take their sockets out of the epoll that both share.
-_parents: list[Operations] = []
 
 
 class AsyncJob(Generic[R]):
@@ -91,7 +85,7 @@ class AsyncJob(Generic[R]):
 class AsyncClient:
     """The asyncio version of Client, with the same arguments and methods.
 
-    You can create it before an event loop exists, and use it in several loops as long as it is one at a time.
+    You can create it before an event loop exists, and use it in several loops and threads, which share one session.
     """
 
     def __init__(
@@ -108,20 +102,17 @@ class AsyncClient:
         limit = seconds(timeout)
         self._timeout = math.inf if limit is None else limit
         self._closed = False
+        self._cores = LoopCores(self._config)
         self._live: Operations | None = None
-        self._loop: asyncio.AbstractEventLoop | None = None
 
     @property
     def _operations(self) -> Operations:
         if self._closed:
             raise FairlaneError("CLIENT_CLOSED", "the client was closed")
-        loop = asyncio.get_running_loop()
-        if not self._live or self._loop is not loop or self._live.core.pid != os.getpid():
-            # Sockets belong to one loop, and to the process that opened them.
-            if self._live and self._live.core.pid != os.getpid():
-                _parents.append(self._live)
-            self._live, self._loop = Operations(Core(self._config, LoopIO()), self._timeout, self._config.payloads), loop
-        return self._live
+        core, live = self._cores.current(), self._live
+        if not live or live.core is not core:
+            live = self._live = Operations(core, self._timeout, self._config.payloads)
+        return live
 
     async def __aenter__(self) -> AsyncClient:
         return self
@@ -130,21 +121,13 @@ class AsyncClient:
         await self.close()
 
     async def close(self) -> None:
-        """Abort all requests, end the client's session and close the connections. It waits at most a second."""
-        self._closed = True
-        if self._live and self._live.core.pid == os.getpid():
-            core, self._live = self._live.core, None
-            session = core.take_session()
-            if self._loop is asyncio.get_running_loop():
-                core.scope.end()  # first, so that no request opens another session
-            else:
-                core.close()
-                core = Core(self._config, LoopIO())  # the old connections belong to another loop
-            try:
-                await core.end_session(session)
-            finally:
-                core.close()
-            await asyncio.sleep(0)  # for the loop to close the sockets
+        """Abort all requests, end the client's session and close the connections.
+
+        It waits at most a second for calls of ``job.cancel()`` that are in progress, and another for the session to end.
+        """
+        if not self._closed:
+            self._closed = True
+            await self._cores.close()
 
     @overload
     async def enqueue(self, task: TaskCall[R] | TakesNone[R], **options: Unpack[Options]) -> AsyncJob[R]: ...

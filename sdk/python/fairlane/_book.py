@@ -38,14 +38,15 @@ class Book:
         self.next = 1
         self.lowest = 1
         self._open: dict[int, Ticket] = {}
-        self._lock = threading.Lock()
+        self._lock = threading.RLock()  # the garbage collector can end the call of an abandoned event loop at any point
         self._waiting: list[Callable[[], None]] = []
 
-    def begin(self, brings_claim: bool = False, *, when_moved: Callable[[], None]) -> Ticket | None:
+    def begin(self, brings_claim: bool = False, *, when_moved: Callable[[], None] | None = None) -> Ticket | None:
         """Draw the number of a new call. None: there is no room, and ``when_moved`` is called when there may be some."""
         with self._lock:
             if self.next - self.lowest >= WINDOW:
-                self._waiting.append(when_moved)
+                if when_moved:
+                    self._waiting.append(when_moved)
                 return None
             ticket = Ticket(self.next, brings_claim)
             self._open[ticket.number] = ticket

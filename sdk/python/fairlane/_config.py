@@ -15,7 +15,9 @@ from ._errors import InvalidArgument
 from ._key import Key, take_from
 from ._middleware import Middleware, checked_middleware
 from ._payloads import Payloads
+from ._settings import variable
 from ._store import Store
+from ._tls import tls_from_environment
 
 
 @dataclass(frozen=True)
@@ -46,8 +48,8 @@ def settings(
     middleware: Iterable[Middleware] = (),
 ) -> Config:
     """Read the settings; nothing is connected yet."""
-    tls = tls or _tls()
-    texts = list(endpoints) or [os.environ.get("FAIRLANE_ENDPOINTS") or "127.0.0.1:7171"]
+    tls = tls or tls_from_environment()
+    texts = list(endpoints) or [variable("FAIRLANE_ENDPOINTS") or variable("FAIRLANE_ENDPOINT") or "127.0.0.1:7171"]
     for text in texts:
         if not isinstance(text, str):
             raise InvalidArgument(
@@ -60,17 +62,3 @@ def settings(
     shown = Key(key, in_address)
     shown.warn(addresses)
     return Config(tuple(addresses), tls, shown, process_name(), codec, Payloads(codec, store), checked_middleware(middleware))
-
-
-def _tls() -> ssl.SSLContext | None:
-    authority = os.environ.get("FAIRLANE_TLS_CA")
-    certificate, key = os.environ.get("FAIRLANE_TLS_CERT"), os.environ.get("FAIRLANE_TLS_KEY")
-    if not authority and not certificate:
-        return None
-    try:
-        context = ssl.create_default_context(cafile=authority or None)
-        if certificate:
-            context.load_cert_chain(certificate, key or None)
-    except OSError as error:
-        raise InvalidArgument(f"FAIRLANE_TLS_CA, FAIRLANE_TLS_CERT, FAIRLANE_TLS_KEY: {error}") from None
-    return context

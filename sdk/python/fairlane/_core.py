@@ -7,18 +7,19 @@ from __future__ import annotations
 
 import base64
 import contextlib
+import functools
 import json
 import logging
 import os
 import random
-import ssl
 import threading
 from collections.abc import Callable
 from typing import Any
 
-from ._address import Address, parse, route
+from ._address import Address, parse
 from ._book import Book, Ticket
 from ._config import Config
+from ._dial import proxy_wants_credentials
 from ._errors import (
     Broken,
     FairlaneError,
@@ -29,24 +30,29 @@ from ._errors import (
     did_nothing,
     is_final,
     is_proxy_limit,
+    is_unknown_field,
     proxy_limit,
     refusal,
     wire_error,
 )
 from ._http import IO, Connection, Event, Wire, clock
 from ._key import is_key_refusal
+from ._nodes import Nodes
+from ._nodes import new_nonce as new_nonce
 
 logger = logging.getLogger("fairlane")
 
 Message = dict[str, Any]
 
 ATTEMPT = 7.0  # seconds for one attempt; a node holds a call for up to 5 s while there is no leader
-CONNECT = 3.0  # seconds for a connection
 FIRST_CONTACT = 1.5  # seconds after which a client that never reached any node gives up
-SILENCE = 60.0  # seconds after which a stream is opened again elsewhere
+# Seconds after which a silent stream is opened again elsewhere. Many proxies time out after 60, and then count the node as failed.
+SILENCE = 45.0
 SETTLED = 5.0  # seconds that a stream has to live for the next one to be opened without a pause
 GOODBYE = 1.0  # seconds that closing a client waits for its session to end
-IDLE = 60.0  # seconds after which an idle connection is not used again
+UNTRACED = 60.0  # seconds for which jobs are sent without their trace context after a node of an older release rejected it
+# Refusals of a leader that is at work. Other nodes would ask the same one.
+_OVERLOADED = ("BUSY", "TOO_MANY_OPEN", "TOO_MANY_CALLS")
 
 
 class Scope:
@@ -57,7 +63,7 @@ class Scope:
         self.patient = patient  # go on when no node was ever reached
         self._event: Event = io.event()
         self._wires: set[Wire] = set()
-        self._lock = threading.Lock()
+        self._lock = threading.RLock()  # as in Book
 
     def add(self, wire: Wire) -> None:
         """Make the end of the scope end what waits on a socket."""
@@ -116,62 +122,29 @@ class Call:
 
 
 class Core:
-    """Connections to the nodes and the session of one client, in one process and, for asyncio, on one loop."""
+    """The calls of one client, in one process and, for asyncio, on one loop."""
 
-    def __init__(self, config: Config, io: IO) -> None:
+    def __init__(self, config: Config, io: IO, nodes: Nodes | None = None) -> None:
         self.config = config
         self.io = io
+        self.nodes = nodes or Nodes(config)
         self.scope = Scope(io)
         self.pid = os.getpid()
-        self.reached = False  # a node answered once
-        self._current = 0  # the node that is asked next
-        self._reader = random.randrange(len(config.addresses))  # and the next stream that only reads
-        self._idle: dict[Address, list[Connection]] = {address: [] for address in config.addresses}
         self._waiting: dict[Address, set[Wire]] = {address: set() for address in config.addresses}
-        self._routes = {address: route(address) for address in config.addresses}
         self._lock = io.lock()
         # Coroutines can be thousands, and each call takes a connection.
         self._few = io.few()
         self.few_waits = io.few()
-        self._book: Book | None = None
-        self._tls = config.tls
-        if any(address.tls for address in config.addresses) and not self._tls:
-            self._tls = ssl.create_default_context()
 
     # ---- connections
 
-    async def _connect(self, address: Address, deadline: float) -> Connection:
-        idle = self._idle[address]
-        while idle:
-            try:
-                connection = idle.pop()
-            except IndexError:
-                break  # another thread took it
-            if clock() - connection.idle_since < IDLE and not connection.wire.stale():
-                return connection
-            connection.wire.close()
-        wire = await self.io.open(address, self._routes[address], min(deadline, clock() + CONNECT), self._tls if address.tls else None)
-        return Connection(wire)
-
-    def _request(self, address: Address, method: str, body: bytes, kind: str, shown: str) -> bytes:
-        way = self._routes[address]
-        path = f"{address.path}/fairlane.v1.{method}"
-        if way.absolute:
-            path = f"http://{address.bracketed}:{address.port}{path}"
-        key = f"Authorization: Bearer {shown}\r\n" if shown else ""
-        key += way.authorization if way.absolute else ""  # a tunnel has told it the proxy before
-        head = (
-            f"POST {path} HTTP/1.1\r\nHost: {address.bracketed}:{address.port}\r\nContent-Type: {kind}\r\n"
-            f"Connect-Protocol-Version: 1\r\nUser-Agent: fairlane-python\r\n{key}Content-Length: {len(body)}\r\n\r\n"
-        )
-        return head.encode("latin-1") + body
-
     async def _attempt(self, call: Call, scope: Scope, address: Address, method: str, message: Message, deadline: float) -> Message:
         """Send a request once."""
+        node = self.nodes.at[address]
         body = dump(message)
         shown = self.config.key.current()
-        request = self._request(address, method, body, "application/json", shown)
-        connection = await self._connect(address, deadline)
+        request = node.request(method, body, "application/json", shown)
+        connection = await node.connect(self.io, deadline)
         wire = connection.wire
         wire.limit(deadline)
         scope.add(wire)
@@ -185,26 +158,60 @@ class Core:
             await connection_send(connection, request, body)
             answer = await connection.body()
             whole = True
+        except Broken as broken:
+            if broken.sent and not wire.aborted:
+                node.dialer.failed(connection.peer)
+            raise
         finally:
             call._wire = None
-            self._waiting[address].discard(wire)
+            if call.waits:
+                self._waiting[address].discard(wire)
             scope.remove(wire)
+            # Once the connection is kept, another thread can take it and overwrite these.
+            status, headers, peer = connection.status, connection.headers, connection.peer
             if whole and connection.reusable() and not wire.aborted:
-                connection.idle_since = clock()
-                wire.limit(None)
-                self._idle[address].append(connection)
+                node.keep(connection)
             else:
                 wire.close()
-        check_node(address, connection, answer, len(body))
-        self.reached = True
-        if connection.status != 200:
-            refused = refusal(connection.status, answer)
-            if is_key_refusal(refused.error) and self.config.key.renewed(shown):
-                return await self._attempt(call, scope, address, method, message, deadline)
-            raise refused
-        if leader := connection.headers.get("fairlane-leader"):
-            self._prefer(address, leader)
-        return json.loads(answer)
+        if status == 200 and (response := _parse(answer)) is not None:
+            self.nodes.reached = True
+            if leader := headers.get("fairlane-leader"):
+                self._prefer(address, leader)
+            return response
+        refused = self.failure(address, status, headers, answer, len(body))
+        if is_key_refusal(refused.error) and self.config.key.renewed(shown):
+            return await self._attempt(call, scope, address, method, message, deadline)
+        if not is_final(refused) and refused.error.reason not in _OVERLOADED:
+            node.dialer.failed(peer)
+        raise refused
+
+    def failure(self, address: Address, status: int, headers: dict[str, str], answer: bytes, request_bytes: int) -> Refused:
+        """Interpret a response that is not a success. Raises Broken if it says nothing about the request."""
+        refused = refusal(status, answer)
+        if not refused.error.reason:
+            content_type = headers.get("content-type", "")
+            if status == 413:
+                return Refused(proxy_limit(str(address), request_bytes), status)
+            if status == 407:
+                raise proxy_wants_credentials(address)
+            if status == 400 and b"HTTP request to an HTTPS server" in answer[:80]:
+                raise Broken(
+                    f"{address} requires TLS, but the client does not use it: set FAIRLANE_TLS_CA to the cluster's ca.pem, or pass "
+                    "tls= and https:// addresses to the client",
+                    sent=False,
+                    hopeless=True,
+                )
+            if content_type.startswith("application/json") and _parse(answer) is None:
+                raise Broken(f"the response from {address} is truncated or is not valid JSON")
+            if status < 300 or content_type.startswith("text/html") and status < 500 and is_final(refused):
+                raise Broken(
+                    f"{address} is not a Fairlane node: a web server or proxy responded with status {status}. "
+                    "Check the address, HTTP_PROXY and NO_PROXY",
+                    sent=status < 300 and self.nodes.reached,  # a proxy may have replaced the node's response
+                    hopeless=True,
+                )
+        self.nodes.reached = True
+        return refused
 
     def suspect(self, address: Address) -> None:
         """Send elsewhere what waits at a node that gave no sign of life: a frozen machine does not even close its connections."""
@@ -215,23 +222,20 @@ class Core:
 
     def node(self) -> Address:
         """Give the node that is asked next."""
-        return self.config.addresses[self._current]
+        return self.config.addresses[self.nodes.current]
 
     def _prefer(self, asked: Address, leader: str) -> bool:
         """Go to the leader, if it is one of the nodes that the client was told of. A key goes nowhere else."""
-        try:
-            address = parse(leader, asked.tls)
-        except InvalidArgument:
+        address = _leader_address(leader, asked.tls)
+        if not address or address not in self.nodes.at or self.node() != asked:
             return False
-        if address not in self._idle or self.node() != asked:
-            return False
-        self._current = self.config.addresses.index(address)
+        self.nodes.current = self.config.addresses.index(address)
         return True
 
     def leave(self, failed: Address, leader: str = "") -> None:
         """Move on from a node that did not serve. Calls that failed at the same time move on once."""
         if self.node() == failed and not (leader and self._prefer(failed, leader)):
-            self._current = (self._current + 1) % len(self.config.addresses)
+            self.nodes.current = (self.nodes.current + 1) % len(self.config.addresses)
 
     # ---- calls
 
@@ -276,18 +280,19 @@ class Core:
                 leader = error.metadata.get("leader_url", "")
                 if error.retry_after:
                     wait = error.retry_after.total_seconds()
-                if error.reason in ("BUSY", "TOO_MANY_OPEN", "TOO_MANY_CALLS"):
+                if error.reason in _OVERLOADED:
                     pause = _longer(pause)
                     await scope.sleep(min(wait + _jitter(pause), max(deadline - clock(), 0)))
-                    continue  # the leader is at work, and other nodes would ask the same one
+                    continue
             except Broken as broken:
                 last = broken
                 call.unknown = call.unknown or broken.sent
                 # A node that has no leader holds a call. What is not the API closes the connection.
-                self.reached = self.reached or broken.sent and clock() >= until
+                held = clock() >= until or call.waits and clock() - now >= FIRST_CONTACT  # a proxy ends long polls that way
+                self.nodes.reached = self.nodes.reached or broken.sent and held
                 hopeless = hopeless + 1 if broken.hopeless else 0
                 # Once nodes have answered, it is a proxy that shows its own page for a while: what is sent here may not be lost.
-                if hopeless >= count and not self.reached:
+                if hopeless >= count and not self.nodes.reached:
                     raise call.over(FairlaneError("UNREACHABLE", str(broken))) from None
                 if call.settling and tries == 0:
                     tries += 1
@@ -297,7 +302,7 @@ class Core:
             self.leave(address, leader)
             tries += 1
             if tries % count == 0:
-                if not self.reached and not scope.patient and clock() - began >= FIRST_CONTACT:
+                if not self.nodes.reached and not scope.patient and clock() - began >= FIRST_CONTACT:
                     raise call.over(FairlaneError("UNREACHABLE", self.unreachable(last))) from None
                 pause = _longer(pause)
                 wait = max(wait, _jitter(pause))
@@ -328,6 +333,8 @@ class Core:
 
     async def begin(self, book: Book, scope: Scope, deadline: float = float("inf"), *, brings_claim: bool = False) -> Ticket:
         """Draw a number, and wait for room if need be."""
+        if ticket := book.begin(brings_claim):
+            return ticket
         while True:
             event = self.io.event()
             ticket = book.begin(brings_claim, when_moved=event.set)
@@ -338,23 +345,19 @@ class Core:
             await event.wait(min(1.0, max(deadline - clock(), 0)))
 
     async def _session(self, deadline: float) -> Book:
-        if self._book:
-            return self._book
-        async with self._lock:
-            if not self._book:
-                nonce = new_nonce()
-                answer = await self.call(
-                    "JobService/OpenSession",
-                    lambda _: {"nonce": nonce, "name": self.config.name},
-                    call=Call(harmless=True),
-                    deadline=deadline,
-                )
-                self._book = Book(answer["session"])
-            return self._book
+        nodes = self.nodes
+        while not (book := nodes.book):
+            async with self._lock:
+                request = {"nonce": nodes.nonce, "name": self.config.name}
+                if not nodes.book:
+                    answer = await self._read("JobService/OpenSession", request, deadline)
+                    nodes.opened(request["nonce"], answer["session"])
+        return book
 
     def take_session(self) -> str:
         """Stop using the client session and return its ID, or "" if there is none."""
-        book, self._book = self._book, None
+        book = self.nodes.book
+        self.nodes.drop_session(book)
         return book.session if book else ""
 
     async def end_session(self, session: str) -> None:
@@ -384,23 +387,36 @@ class Core:
                 return {**message, "repeat": repeat}
 
             try:
-                return await self.call(method, build, call=call, deadline=deadline)
+                return await self._traced_call(method, build, call, deadline)
             except FairlaneError as error:
                 cause = error.__cause__ if isinstance(error, UnknownOutcome) else error
                 if not isinstance(cause, FairlaneError) or cause.reason != "SESSION_ENDED" and cause.metadata.get("what") != "session":
                     raise  # a session is somebody else's when the key in the file was replaced by another one
-                if self._book is book:
-                    self._book = None
+                self.nodes.drop_session(book)
                 unknown = call.unknown
                 if unknown and not keyed:
                     raise
             finally:
                 book.end(ticket)
 
+    async def _traced_call(self, method: str, build: Callable[[bool], Message], call: Call, deadline: float) -> Message:
+        """Send a call, without trace contexts if a node does not know them. The cluster takes both forms as the same request."""
+        if clock() >= self.nodes.untraced_until:
+            try:
+                return await self.call(method, build, call=call, deadline=deadline)
+            except FairlaneError as error:
+                if not is_unknown_field(error) or error.metadata.get("field") != "trace":
+                    raise
+                self.nodes.untraced_until = clock() + UNTRACED
+        return await self.call(method, lambda settling: _without_traces(build(settling)), call=call, deadline=deadline)
+
     async def read(self, method: str, message: Message, deadline: float) -> Message:
         """Send a call that changes nothing."""
         async with self._few:
-            return await self.call(method, lambda _: message, call=Call(harmless=True), deadline=deadline)
+            return await self._read(method, message, deadline)
+
+    async def _read(self, method: str, message: Message, deadline: float) -> Message:
+        return await self.call(method, lambda _: message, call=Call(harmless=True), deadline=deadline)
 
     def follow(self, method: str, request: Callable[[], Message], scope: Scope | None = None) -> Follower:
         """Read a stream over as many connections and nodes as it takes."""
@@ -409,16 +425,12 @@ class Core:
     def close(self) -> None:
         """End all calls and close the connections."""
         self.scope.end()
-        for idle in self._idle.values():
-            while idle:
-                idle.pop().wire.close()
+        self.nodes.close()
 
 
 def forget(core: Core) -> None:
     """Drop the connections of the process that this one was forked from, without a word to the nodes."""
-    for idle in core._idle.values():
-        while idle:
-            idle.pop().wire.close()
+    core.nodes.close()
 
 
 async def connection_send(connection: Connection, request: bytes, body: bytes) -> None:
@@ -430,26 +442,6 @@ async def connection_send(connection: Connection, request: bytes, body: bytes) -
             raise
         # A server that refuses a large request closes the connection before it has read all; its answer may still be here.
     await connection.read_head()
-
-
-def check_node(address: Address, connection: Connection, answer: bytes, request_bytes: int) -> None:
-    """Refuse an answer that no node gave."""
-    if connection.status == 413 and not refusal(413, answer).error.reason:
-        raise Refused(proxy_limit(str(address), request_bytes), 413)
-    if connection.status == 400 and b"HTTP request to an HTTPS server" in answer[:80]:
-        raise Broken(
-            f"{address} requires TLS, but the client does not use it: set FAIRLANE_TLS_CA to the cluster's ca.pem, or pass "
-            "tls= and https:// addresses to the client",
-            sent=False,
-            hopeless=True,
-        )
-    if connection.headers.get("content-type", "").startswith("text/html") and connection.status < 500:
-        raise Broken(
-            f"{address} is not a Fairlane node: a web server or proxy responded with status {connection.status}. "
-            "Check the address, HTTP_PROXY and NO_PROXY",
-            sent=False,
-            hopeless=True,
-        )
 
 
 class Follower:
@@ -477,7 +469,7 @@ class Follower:
                 raise FairlaneError("CLIENT_CLOSED", "the client was closed")
             if clock() >= self.deadline:
                 raise NoAnswer(f"timed out; last error: {last}")
-            address = core.config.addresses[core._reader]
+            address = core.config.addresses[core.nodes.reader]
             wait = 0.0
             try:
                 if not self._connection:
@@ -501,7 +493,7 @@ class Follower:
                 raise
             if clock() - self._began >= SETTLED:
                 self._tries, self._pause = 0, 0.0
-            core._reader = (core._reader + 1) % count
+            core.nodes.reader = (core.nodes.reader + 1) % count
             self._tries += 1
             if self._tries % count == 0:
                 self._pause = _longer(self._pause)
@@ -509,20 +501,22 @@ class Follower:
 
     async def _open(self, address: Address) -> None:
         deadline = min(self.deadline, clock() + SILENCE)
-        connection = await self._core._connect(address, deadline)
+        node = self._core.nodes.at[address]
+        connection = await node.connect(self._core.io, deadline)
         self._connection = connection
         self._buffer.clear()
         self._scope.add(connection.wire)
         connection.wire.limit(deadline)
         body = envelope(self._request())
         self._shown = self._core.config.key.current()
-        request = self._core._request(address, self._method, body, "application/connect+json", self._shown)
-        await connection_send(connection, request, body)
+        try:
+            await connection_send(connection, node.request(self._method, body, "application/connect+json", self._shown), body)
+        except Broken:
+            node.dialer.failed(connection.peer)
+            raise
         if connection.status != 200 or "connect" not in connection.headers.get("content-type", ""):
-            answer = await connection.body()
-            check_node(address, connection, answer, len(body))
-            raise refusal(connection.status, answer)
-        self._core.reached = True
+            raise self._core.failure(address, connection.status, connection.headers, await connection.body(), len(body))
+        self._core.nodes.reached = True
 
     async def _message(self) -> Message:
         connection = self._connection
@@ -533,7 +527,9 @@ class Follower:
                 size = int.from_bytes(self._buffer[1:5], "big")
                 if len(self._buffer) >= 5 + size:
                     last = self._buffer[0] & 2
-                    message: Message = json.loads(self._buffer[5 : 5 + size])
+                    message = _parse(self._buffer[5 : 5 + size])
+                    if message is None:
+                        raise Broken("a message of the stream is not valid JSON")
                     del self._buffer[: 5 + size]
                     if not last:
                         return message
@@ -548,7 +544,7 @@ class Follower:
     async def elsewhere(self) -> None:
         """Go on at another node, since this one does not know enough yet."""
         self.close()
-        self._core._reader = (self._core._reader + 1) % len(self._core.config.addresses)
+        self._core.nodes.reader = (self._core.nodes.reader + 1) % len(self._core.config.addresses)
         self._pause = _longer(self._pause)
         await self._scope.sleep(_jitter(self._pause))
 
@@ -564,10 +560,41 @@ class Follower:
 _PASSING = {"unavailable", "unknown", "deadline_exceeded", "canceled", "aborted", "internal", "resource_exhausted"}
 
 
+_encode = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False).encode
+
+
+def _parse(data: bytes | bytearray) -> Message | None:
+    """Read a JSON object, or return None."""
+    try:
+        message = json.loads(data.decode())
+    except ValueError:
+        return None
+    return message if isinstance(message, dict) else None
+
+
+@functools.lru_cache(maxsize=64)
+def _leader_address(url: str, tls: bool) -> Address | None:
+    try:
+        return parse(url, tls)
+    except InvalidArgument:
+        return None
+
+
+def _without_traces(request: Message) -> Message:
+    def plain(job: Message) -> Message:
+        return {name: value for name, value in job.items() if name != "trace"}
+
+    if "job" in request:
+        return {**request, "job": plain(request["job"])}
+    if "jobs" in request:
+        return {**request, "jobs": [plain(job) for job in request["jobs"]]}
+    return request
+
+
 def dump(message: Message) -> bytes:
     """Write a message as JSON."""
     try:
-        return json.dumps(message, separators=(",", ":"), ensure_ascii=False).encode()
+        return _encode(message).encode()
     except UnicodeEncodeError as error:
         half = error.object[error.start]
         raise InvalidArgument(f"a string contains the unpaired surrogate {half!r} and cannot be sent; send binary data as bytes") from None
@@ -577,11 +604,6 @@ def envelope(message: Message) -> bytes:
     """Put a message of a stream into its envelope."""
     body = dump(message)
     return b"\0" + len(body).to_bytes(4, "big") + body
-
-
-def new_nonce() -> str:
-    """Draw the random number by which the cluster knows a repeated opening; never 0."""
-    return str(int.from_bytes(os.urandom(8), "big") | 1)
 
 
 def from_bytes(data: bytes | bytearray) -> str:

@@ -130,12 +130,9 @@ class Refused(Exception):
 def refusal(status: int, body: bytes) -> Refused:
     """Read the error of a call, as the Connect protocol has it."""
     try:
-        content = json.loads(body)
-        if not isinstance(content, dict):
-            raise ValueError
-    except ValueError:
+        return Refused(wire_error(json.loads(body)), status)
+    except (ValueError, TypeError, AttributeError, IndexError, OverflowError):  # a proxy's error, in a format of its own
         return Refused(FairlaneError("", f"HTTP status {status} with no error details"), status)
-    return Refused(wire_error(content), status)
 
 
 def proxy_limit(address: str, request_bytes: int) -> FairlaneError:
@@ -171,7 +168,7 @@ def wire_error(content: dict[str, Any]) -> FairlaneError:
         elif detail.get("type") == "google.rpc.RetryInfo":
             duration = dict(_fields(dict(_fields(data)).get(1, b"")))
             retry_after = timedelta(seconds=int(duration.get(1, 0)), microseconds=int(duration.get(2, 0)) // 1000)
-    message = content.get("message") or content.get("code") or "the request was rejected with no error message"
+    message = str(content.get("message") or content.get("code") or "the request was rejected with no error message")
     error = _class_of(reason)(reason, message, code=metadata.get("code", ""), metadata=metadata, retry_after=retry_after)
     if is_unknown_field(error):
         error.message += " The cluster is probably older than this SDK: upgrade it, or omit the option."
@@ -241,7 +238,7 @@ _DID_NOTHING = {
     "CLUSTER_FORMING",
 }
 # HTTP statuses with which something between us and the cluster answers.
-_FROM_OTHERS = {408, 409, 425, 429, 499, 500, 502, 503, 504}
+_FROM_OTHERS = {408, 409, 425, 429, 499, 500, 502, 503, 504, *range(520, 531)}  # from 520: Cloudflare
 
 
 def is_final(refused: Refused) -> bool:

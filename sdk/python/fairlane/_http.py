@@ -6,17 +6,21 @@ The protocol is written once, in coroutines. ``run`` drives them on blocking soc
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import socket
 import ssl
 import threading
 import time
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from typing import Any, Protocol, TypeVar
 
-from ._address import Address, Route
+from ._address import Address
 from ._errors import Broken
 
 T = TypeVar("T")
+Peer = tuple[int, Any]  # an address family and a socket address
+
+MAX_HEAD = 1 << 16  # bytes of a response's headers, or of one line in a chunked body
 
 # The clock of deadlines and leases. It goes on while the machine sleeps, where the system has such a clock, and never jumps.
 _BOOTTIME = getattr(time, "CLOCK_BOOTTIME", None)
@@ -52,6 +56,8 @@ class Wire(Protocol):
     def limit(self, deadline: float | None) -> None: ...
     async def send(self, data: bytes) -> None: ...
     async def receive(self) -> bytes: ...
+    async def start_tls(self, context: ssl.SSLContext) -> None: ...
+    def adopt(self) -> bool: ...
     def stale(self) -> bool: ...
     def abort(self) -> None: ...
     def close(self) -> None: ...
@@ -63,7 +69,8 @@ class IO(Protocol):
     def event(self) -> Event: ...
     def lock(self) -> Any: ...
     def few(self) -> Any: ...
-    async def open(self, address: Address, route: Route, deadline: float, tls: ssl.SSLContext | None) -> Wire: ...
+    async def resolve(self, host: str, port: int, deadline: float) -> list[Peer]: ...
+    async def connect(self, family: int, peer: Any, address: Address, deadline: float) -> Wire: ...
 
 
 def explain(error: BaseException, address: Address) -> Broken:
@@ -82,6 +89,17 @@ def explain(error: BaseException, address: Address) -> Broken:
     if isinstance(error, (TimeoutError, asyncio.TimeoutError)):
         return Broken(f"{address} did not respond in time")
     return Broken(f"{address}: {getattr(error, 'strerror', None) or error or type(error).__name__}")
+
+
+def _peers(found: list[Any]) -> list[Peer]:
+    return list(dict.fromkeys((family, peer) for family, _, _, _, peer in found))
+
+
+def _new_socket(family: int) -> socket.socket:
+    sock = socket.socket(family, socket.SOCK_STREAM)
+    if family in (socket.AF_INET, socket.AF_INET6):
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    return sock
 
 
 # ---- threads
@@ -127,6 +145,7 @@ class _BlockingWire:
         self._sock = sock
         self._address = address
         self._deadline = 0.0
+        self._timeout = 0.0  # that the socket has; 0: unknown
         self.aborted = False
 
     def limit(self, deadline: float | None) -> None:
@@ -136,7 +155,11 @@ class _BlockingWire:
         left = self._deadline - clock()
         if left <= 0:
             raise Broken(f"{self._address} did not respond in time")
-        self._sock.settimeout(left)
+        # Setting it is a system call, which hands the GIL to another thread.
+        slack = min(left / 50, 0.1)
+        if not left <= self._timeout <= left + slack:
+            self._timeout = left + slack / 2
+            self._sock.settimeout(self._timeout)
         return self._sock
 
     async def send(self, data: bytes) -> None:
@@ -152,8 +175,15 @@ class _BlockingWire:
             raise explain(error, self._address) from error
         return b"" if self.aborted else data
 
+    async def start_tls(self, context: ssl.SSLContext) -> None:
+        self._sock = context.wrap_socket(self._ready(), server_hostname=self._address.host)
+
+    def adopt(self) -> bool:
+        return not self.aborted
+
     def stale(self) -> bool:
         # An idle connection with something to read was closed by the other side.
+        self._timeout = 0.0
         self._sock.settimeout(0)
         try:
             if isinstance(self._sock, ssl.SSLSocket):
@@ -190,41 +220,34 @@ class BlockingIO:
     def few(self) -> _Unbounded:
         return _Unbounded()
 
-    async def open(self, address: Address, route: Route, deadline: float, tls: ssl.SSLContext | None) -> Wire:
-        sock = None
+    async def resolve(self, host: str, port: int, deadline: float) -> list[Peer]:
+        return _peers(socket.getaddrinfo(host, port, type=socket.SOCK_STREAM))
+
+    async def connect(self, family: int, peer: Any, address: Address, deadline: float) -> Wire:
+        sock = _new_socket(family)
         try:
-            timeout = max(deadline - clock(), 0.001)
-            if address.socket:
-                sock = socket.socket(socket.AF_UNIX)
-                sock.settimeout(timeout)
-                sock.connect(address.socket)
-                return _BlockingWire(sock, address)
-            sock = socket.create_connection((route.host, route.port), timeout=timeout)
-            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            if tls:
-                if route.tunnel:
-                    wire = _BlockingWire(sock, address)
-                    wire.limit(deadline)
-                    await connect_tunnel(wire, address, route)
-                sock = tls.wrap_socket(sock, server_hostname=address.host)
-        except (OSError, Broken) as error:
-            if sock:
-                sock.close()
-            broken = error if isinstance(error, Broken) else explain(error, address)
-            broken.sent = False
-            raise broken from error
+            sock.settimeout(max(deadline - clock(), 0.001))
+            sock.connect(peer)
+        except BaseException:
+            sock.close()
+            raise
         return _BlockingWire(sock, address)
 
 
 # ---- asyncio
 
+# On Windows a socket belongs to the first loop that used it, and only closing it is sure to end a pending operation.
+_PROACTOR: Any = getattr(asyncio, "ProactorEventLoop", ())
+
 
 class _LoopEvent:
-    def __init__(self) -> None:
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._loop = loop
         self._event = asyncio.Event()
 
     def set(self) -> None:
-        self._event.set()
+        with contextlib.suppress(RuntimeError):  # the loop is closed, so nothing waits
+            self._loop.call_soon_threadsafe(self._event.set)
 
     async def wait(self, seconds: float | None) -> bool:
         try:
@@ -235,12 +258,17 @@ class _LoopEvent:
 
 
 class _LoopWire:
-    def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, address: Address) -> None:
-        self._reader = reader
-        self._writer = writer
+    """A non-blocking socket. Unlike an asyncio transport, it belongs to no loop while idle, so any loop can reuse or close it."""
+
+    def __init__(self, sock: socket.socket, address: Address) -> None:
+        self._sock = sock
         self._address = address
+        self._loop = asyncio.get_running_loop()
+        self._tls: ssl.SSLObject | None = None
+        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         self._timer: asyncio.TimerHandle | None = None
         self._late = False
+        self._reading = False  # the last operation was a read
         self.aborted = False
 
     def limit(self, deadline: float | None) -> None:
@@ -249,52 +277,99 @@ class _LoopWire:
             self._timer.cancel()
             self._timer = None
         if deadline is not None:
-            self._timer = asyncio.get_running_loop().call_later(max(deadline - clock(), 0), self._expire)
+            self._timer = self._loop.call_later(max(deadline - clock(), 0), self._expire)
 
     def _expire(self) -> None:
         self._late = True
-        self._writer.transport.abort()
+        self._interrupt()
+
+    def _interrupt(self) -> None:
+        with contextlib.suppress(OSError):
+            self._sock.shutdown(socket.SHUT_RDWR)
+        if isinstance(self._loop, _PROACTOR):
+            self._sock.close()
 
     async def send(self, data: bytes) -> None:
+        self._reading = False
         try:
-            self._writer.write(data)
-            await self._writer.drain()
+            if self._tls:
+                rest = memoryview(data)
+                while rest:
+                    rest = rest[self._tls.write(rest) :]
+                data = self._outgoing.read()
+            await self._loop.sock_sendall(self._sock, data)
         except OSError as error:
             raise self._why(error) from error
 
     async def receive(self) -> bytes:
+        if self._reading:
+            await asyncio.sleep(0)  # a read that finds data does not suspend, so a fast stream would starve the other tasks
+        self._reading = True
         try:
-            data = await self._reader.read(65536)
+            tls = self._tls
+            data = await (self._drive(lambda: tls.read(65536)) if tls else self._loop.sock_recv(self._sock, 65536))
+        except (ssl.SSLEOFError, ssl.SSLZeroReturnError):
+            data = b""
         except OSError as error:
             raise self._why(error) from error
         if not data and self._late:
             raise self._why(TimeoutError())
-        return data
+        return b"" if self.aborted else data
+
+    async def start_tls(self, context: ssl.SSLContext) -> None:
+        self._tls = context.wrap_bio(self._incoming, self._outgoing, server_hostname=self._address.host)
+        try:
+            await self._drive(self._tls.do_handshake)  # its last message is sent with the first request
+        except OSError as error:
+            raise self._why(error) from error
+
+    async def _drive(self, step: Callable[[], T]) -> T:
+        """Exchange TLS records until a step of the protocol completes."""
+        while True:
+            try:
+                return step()
+            except ssl.SSLWantReadError:
+                pass
+            if self._outgoing.pending:
+                await self._loop.sock_sendall(self._sock, self._outgoing.read())
+            if data := await self._loop.sock_recv(self._sock, 65536):
+                self._incoming.write(data)
+            else:
+                self._incoming.write_eof()
 
     def _why(self, error: OSError) -> Broken:
         return explain(TimeoutError() if self._late else error, self._address)
 
+    def adopt(self) -> bool:
+        before, self._loop = self._loop, asyncio.get_running_loop()
+        return not self.aborted and not self._late and (before is self._loop or not isinstance(before, _PROACTOR))
+
     def stale(self) -> bool:
-        return self._reader.at_eof() or self._writer.is_closing()
+        try:
+            self._sock.recv(1, socket.MSG_PEEK)
+        except BlockingIOError:
+            return self._incoming.pending > 0
+        except OSError:
+            pass
+        return True
 
     def abort(self) -> None:
         self.aborted = True
-        self.close()
+        self._interrupt()
 
     def close(self) -> None:
-        if self._timer:
-            self._timer.cancel()
-        try:
-            self._writer.transport.abort()
-        except RuntimeError:
-            pass  # its loop is closed, and the socket with it
+        self.limit(None)
+        self._sock.close()
 
 
 class LoopIO:
-    """Sockets and locks for one event loop."""
+    """Sockets and locks for the running event loop."""
+
+    def __init__(self) -> None:
+        self._loop = asyncio.get_running_loop()
 
     def event(self) -> Event:
-        return _LoopEvent()
+        return _LoopEvent(self._loop)
 
     def lock(self) -> asyncio.Lock:
         return asyncio.Lock()
@@ -302,60 +377,49 @@ class LoopIO:
     def few(self) -> asyncio.Semaphore:
         return asyncio.Semaphore(100)
 
-    async def open(self, address: Address, route: Route, deadline: float, tls: ssl.SSLContext | None) -> Wire:
-        name = address.host if tls else None
-        raw: socket.socket | None = None
+    async def resolve(self, host: str, port: int, deadline: float) -> list[Peer]:
         try:
-            if address.socket:
-                opening = asyncio.open_unix_connection(address.socket)
-            elif tls and route.tunnel:
-                raw = await self._tunnel(address, route, deadline)
-                opening = asyncio.open_connection(sock=raw, ssl=tls, server_hostname=name)
-            else:
-                opening = asyncio.open_connection(route.host, route.port, ssl=tls, server_hostname=name)
-            reader, writer = await asyncio.wait_for(opening, max(deadline - clock(), 0.001))
-        except (OSError, asyncio.TimeoutError, Broken) as error:
-            if raw:
-                raw.close()
-            broken = error if isinstance(error, Broken) else explain(error, address)
-            broken.sent = False
-            raise broken from error
-        return _LoopWire(reader, writer, address)
+            return _peers(socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST))
+        except socket.gaierror:  # a name, whose lookup blocks
+            return _peers(await _until(deadline, self._loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)))
 
-    async def _tunnel(self, address: Address, route: Route, deadline: float) -> socket.socket:
-        def connect() -> socket.socket:
-            sock = socket.create_connection((route.host, route.port), timeout=max(deadline - clock(), 0.001))
-            wire = _BlockingWire(sock, address)
-            wire.limit(deadline)
-            try:
-                run(connect_tunnel(wire, address, route))
-            except BaseException:
-                sock.close()
-                raise
+    async def connect(self, family: int, peer: Any, address: Address, deadline: float) -> Wire:
+        sock = _new_socket(family)
+        try:
             sock.setblocking(False)
-            return sock
+            await _until(deadline, self._loop.sock_connect(sock, peer))
+        except BaseException:
+            sock.close()
+            raise
+        return _LoopWire(sock, address)
 
-        return await asyncio.get_running_loop().run_in_executor(None, connect)
 
-
-async def connect_tunnel(wire: Wire, address: Address, route: Route) -> None:
-    """Ask a proxy for a connection to the node."""
-    target = f"{address.bracketed}:{address.port}"
-    await wire.send(f"CONNECT {target} HTTP/1.1\r\nHost: {target}\r\n{route.authorization}\r\n".encode())
-    connection = Connection(wire)
-    await connection.read_head()
-    if connection.status != 200:
-        raise Broken(f"the proxy refused to connect to {address}: HTTP status {connection.status}", hopeless=True)
+async def _until(deadline: float, operation: Coroutine[Any, Any, T]) -> T:
+    try:
+        return await asyncio.wait_for(operation, max(deadline - clock(), 0.001))
+    except asyncio.TimeoutError:
+        raise TimeoutError from None  # another class before Python 3.11
 
 
 # ---- the protocol
 
 
+def _size(text: str | bytes, base: int) -> int:
+    try:
+        size = int(text, base)
+    except ValueError:
+        size = -1
+    if size < 0:
+        raise Broken("the response is malformed")
+    return size
+
+
 class Connection:
     """One request after the other on one socket."""
 
-    def __init__(self, wire: Wire) -> None:
+    def __init__(self, wire: Wire, peer: Any = None) -> None:
         self.wire = wire
+        self.peer = peer  # the socket address, if the node's name has several
         self.status = 0
         self.headers: dict[str, str] = {}
         self._buffer = bytearray()
@@ -372,15 +436,26 @@ class Connection:
 
     async def _line(self) -> bytes:
         while (end := self._buffer.find(b"\r\n")) < 0:
+            if len(self._buffer) > MAX_HEAD:
+                raise Broken("the response is malformed")
             await self._more()
         line = bytes(self._buffer[:end])
         del self._buffer[: end + 2]
         return line
 
     async def read_head(self) -> None:
-        """Read status and headers."""
+        """Read the status and headers of the final response. Interim responses, such as 103 Early Hints, are skipped."""
+        await self._head()
+        while self.status < 200:
+            await self._head()
+        self._chunked = self.headers.get("transfer-encoding", "").lower() == "chunked"
+        length = "0" if self._chunked or self.status in (204, 304) else self.headers.get("content-length")
+        self._left = -1 if length is None else _size(length, 10)
+        self._over = self._left == 0 and not self._chunked
+
+    async def _head(self) -> None:
         while (end := self._buffer.find(b"\r\n\r\n")) < 0:
-            if len(self._buffer) > 1 << 16:
+            if len(self._buffer) > MAX_HEAD:
                 raise Broken("the response is not from a Fairlane node")
             await self._more()
         lines = bytes(self._buffer[:end]).decode("latin-1").split("\r\n")
@@ -396,19 +471,13 @@ class Connection:
         for line in lines[1:]:
             name, _, value = line.partition(":")
             self.headers[name.lower()] = value.strip()
-        self._chunked = self.headers.get("transfer-encoding", "").lower() == "chunked"
-        self._left = 0 if self._chunked else int(self.headers.get("content-length", -1))
-        self._over = self._left == 0 and not self._chunked
 
     async def piece(self) -> bytes:
         """Give the next bytes of the body; empty: it is over."""
         if self._over:
             return b""
         if self._chunked and self._left == 0:
-            try:
-                self._left = int((await self._line()).partition(b";")[0], 16)
-            except ValueError:
-                raise Broken("the response is malformed") from None
+            self._left = _size((await self._line()).partition(b";")[0], 16)
             if self._left == 0:
                 while await self._line():
                     pass  # trailers
@@ -434,6 +503,10 @@ class Connection:
 
     async def body(self) -> bytes:
         """Give the rest of the body."""
+        if not self._chunked and 0 < self._left == len(self._buffer):  # the usual case: it arrived with the headers
+            whole, self._left, self._over = bytes(self._buffer), 0, True
+            self._buffer.clear()
+            return whole
         parts = []
         while data := await self.piece():
             parts.append(data)

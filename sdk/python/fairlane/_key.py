@@ -10,8 +10,9 @@ from collections.abc import Iterable, Sequence
 from ._address import Address, is_loopback
 from ._errors import FairlaneError, InvalidArgument
 from ._http import clock
+from ._settings import decode, read_file, variable
 
-_FORM = re.compile(r"\bflk_[0-9A-Za-z]{43}\b")
+_FORM = re.compile(r"\bflk_[0-9A-Za-z]{43}\b", re.ASCII)
 # An address may carry a key: http://web:flk_...@10.0.0.11:7171.
 _IN_ADDRESS = re.compile(r"[^/@,;\s\"']*(flk_[0-9A-Za-z]{43}):?@")
 _REFUSED = {"NO_KEY", "BAD_KEY", "KEY_ENDED"}
@@ -49,16 +50,18 @@ class Key:
     def __init__(self, given: str | None, in_address: str) -> None:
         self._file = ""
         self._read_at = 0.0
-        variable = os.environ.get("FAIRLANE_API_KEY")
+        in_environment = os.environ.get("FAIRLANE_API_KEY")
         if given:
             self._value = parse(given, "key")
         elif in_address:
             self._value = in_address
-        elif variable:
-            self._value = parse(variable, "FAIRLANE_API_KEY")
+        elif in_environment:
+            self._value = parse(in_environment, "FAIRLANE_API_KEY")
         else:
             self._value = ""
-            self._file = os.environ.get("FAIRLANE_API_KEY_FILE", "")
+            self._file = variable("FAIRLANE_API_KEY_FILE")
+            if _FORM.search(self._file):  # the error for a missing file would repeat it
+                raise InvalidArgument("FAIRLANE_API_KEY_FILE contains an API key instead of a path; set FAIRLANE_API_KEY instead")
             if self._file:
                 self._read()
 
@@ -80,8 +83,7 @@ class Key:
     def _read(self) -> None:
         self._read_at = clock()
         try:
-            with open(self._file, encoding="utf-8-sig", errors="replace") as content:
-                self._value = parse(content.read(1 << 16), f"the file {self._file}")
+            self._value = parse(decode(read_file(self._file)), f"the file {self._file}")
         except (OSError, InvalidArgument) as error:
             if not self._value:  # else it may be written just now
                 raise InvalidArgument(f"FAIRLANE_API_KEY_FILE: {getattr(error, 'message', error)}") from None

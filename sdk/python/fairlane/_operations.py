@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import math
 from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
 from typing import Any, TypeVar
 
+from ._batches import MAX_JOBS, check_atomic, oversized, send_in_batches
 from ._core import Call, Core, Follower, Message, from_bytes, logger
 from ._errors import FairlaneError, InvalidArgument, NoAnswer, body_error, job_error
 from ._http import LoopIO, clock
@@ -18,7 +20,6 @@ from ._payloads import Payloads
 
 T = TypeVar("T")
 
-MANY = 1000  # jobs in one call
 STEP = 1000  # jobs that one call cancels or runs again
 WAIT = 20.0  # seconds that one call waits for the end of a job
 HINT = 3.0  # seconds after which a job that nobody can run is worth a word
@@ -48,36 +49,41 @@ class Operations:
     async def enqueue(self, job: Message) -> tuple[int, bool]:
         """Add a job; give its number, and whether an idempotency key made it an older one."""
         job = await self._transformed(self.payloads.encode_job, job)
+        if error := oversized(job):
+            raise error
         answer = await self.core.numbered("JobService/Enqueue", {"job": job}, self._deadline(), keyed="idempotencyKey" in job)
         return _added(answer)
 
     async def enqueue_many(self, jobs: Sequence[Message], all_or_nothing: bool) -> list[tuple[int, bool] | FairlaneError]:
         """Add jobs; each has its own outcome."""
-        if all_or_nothing and len(jobs) > MANY:
-            raise InvalidArgument(f"{len(jobs)} jobs were given, but all_or_nothing supports at most {MANY}")
-        out: list[tuple[int, bool] | FairlaneError] = []
-        for start in range(0, len(jobs), MANY):
-            try:
-                part = [await self._transformed(self.payloads.encode_job, job) for job in jobs[start : start + MANY]]
-                message = {"jobs": part, "allOrNothing": all_or_nothing}
-                keyed = all("idempotencyKey" in job for job in part)
-                answer = await self.core.numbered("JobService/EnqueueMany", message, self._deadline(), keyed=keyed)
-            except FairlaneError as error:
-                if not start:
-                    raise
-                return out + [error] * (len(jobs) - start)  # the caller must hear which jobs are there
-            out += [body_error(one["error"]) if one.get("error") else _added(one) for one in answer["results"]]
-        return out
+        if all_or_nothing and len(jobs) > MAX_JOBS:
+            raise InvalidArgument(f"{len(jobs)} jobs were given, but all_or_nothing supports at most {MAX_JOBS}")
+
+        async def send(batch: Sequence[Message]) -> list[tuple[int, bool] | FairlaneError]:
+            message = {"jobs": batch, "allOrNothing": all_or_nothing}
+            keyed = all("idempotencyKey" in job for job in batch)
+            answer = await self.core.numbered("JobService/EnqueueMany", message, self._deadline(), keyed=keyed)
+            return [body_error(one["error"]) if one.get("error") else _added(one) for one in answer["results"]]
+
+        jobs = await self._transformed(lambda given: [self.payloads.encode_job(job) for job in given], list(jobs))
+        if all_or_nothing and jobs:
+            check_atomic(jobs)
+            return await send(jobs)
+        return await send_in_batches(jobs, send)
 
     async def get(self, job: int) -> JobInfo:
-        """Read a job."""
+        """Read a job. Arguments or a result that cannot be decoded, or are missing from the store, are returned as stored."""
         message: Message = (await self.core.read("JobService/Get", {"id": str(job)}, self._deadline()))["job"]
+
+        def decode_result(stored: Message) -> Message:
+            return {**stored, "result": from_bytes(self.payloads.decode_result(base64.b64decode(stored.get("result", ""))))}
+
         if self.payloads.active:
-            try:
-                result = await self._transformed(self.payloads.decode_result, base64.b64decode(message.get("result", "")))
-                message = {**await self._transformed(self.payloads.decode_job, message), "result": from_bytes(result)}
-            except FairlaneError as error:
-                logger.warning("cannot decode job %d; returning it as stored: %s", job, error)
+            for decode in (self.payloads.decode_job, decode_result):
+                try:
+                    message = await self._transformed(decode, message)
+                except FairlaneError as error:
+                    logger.warning("cannot decode job %d; returning the value as stored: %s", job, error)
         return read(JobInfo, message)
 
     async def wait(self, job: int, seconds: float | None) -> JobInfo:
@@ -91,7 +97,8 @@ class Operations:
             call = Call(limit=wait + 7, harmless=True, waits=True)
 
             def build(settling: bool, wait: float = wait) -> Message:
-                return {"id": str(job), "waitMs": str(0 if settling else int(wait * 1000))}
+                left = max(min(wait, deadline - clock()), 0)  # less, if a proxy ended the previous attempt
+                return {"id": str(job), "waitMs": str(0 if settling else math.ceil(left * 1000))}
 
             # A little more than the time that was given, so that the answer to it can arrive.
             async with self.core.few_waits:
@@ -233,9 +240,10 @@ class Operations:
 class OutputReader:
     """Where a reader is in the output of a job."""
 
-    def __init__(self, operations: Operations, job: int) -> None:
+    def __init__(self, operations: Operations, job: int, allow_gaps: bool = False) -> None:
         self._operations = operations
         self._job = job
+        self._allow_gaps = allow_gaps
         self._attempt = 0  # 0: nothing came yet
         self._offset = 0
         self._given = False
@@ -293,6 +301,14 @@ class OutputReader:
                 await self._stream.elsewhere()  # a gap
                 return None
             start, skipped = self._offset, 0
+        if skipped and not self._allow_gaps:
+            raise FairlaneError(
+                "OUTPUT_DROPPED",
+                f"the cluster dropped {skipped} bytes of job {self._job}'s output at offset {self._offset}, because it keeps only the "
+                "last max_output_bytes of each job. Raise that limit for future jobs with fairlane cluster settings set "
+                "max_output_bytes=8MiB, or read the rest with stream(allow_gaps=True) and check chunk.skipped",
+                metadata={"job": str(self._job), "offset": str(self._offset), "skipped": str(skipped)},
+            )
         progress = read(Progress, message["progress"]) if "progress" in message else None
         if progress == self._progress:
             progress = None

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any
 
 ROOT = Path(__file__).resolve().parents[3]
+_direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
 def binary() -> str:
@@ -85,7 +86,7 @@ class Cluster:
         request = urllib.request.Request(
             f"http://{self.endpoints[index]}/fairlane.v1.{method}", json.dumps(message).encode(), {"Content-Type": "application/json"}
         )
-        with urllib.request.urlopen(request, timeout=10) as answer:
+        with _direct.open(request, timeout=10) as answer:
             return json.load(answer)
 
     def leader(self) -> int:

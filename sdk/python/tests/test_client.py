@@ -35,7 +35,6 @@ from fairlane import (
     Worker,
     task,
 )
-from fairlane._address import Route, parse, route
 
 
 @dataclass
@@ -149,7 +148,7 @@ class ClientTest(unittest.TestCase):
             ("unpaired surrogate", lambda: self.client.enqueue(greet, Person("\ud83d"))),
             ("unpaired surrogate", lambda: self.client.enqueue(greet, Person("Ana"), user="\ud83d")),
             ("specify a name of 1 to 64", lambda: self.client.enqueue(greet, Person("Ana"), queue="a-b")),
-            ("job.json is 1048", lambda: self.client.enqueue(greet, Person("a" * (1 << 20)))),
+            ("limit for a payload is 1048", lambda: self.client.enqueue(greet, Person("a" * (1 << 20)))),
             ("job 18446744073709551615 was not found", lambda: self.client.job((1 << 64) - 1).get()),
             ("is not a job ID", lambda: self.client.job(-1)),
         ]
@@ -340,17 +339,6 @@ class SettingsTest(unittest.TestCase):
         with self.assertRaises(FairlaneError) as caught:
             worker.join()
         self.assertEqual(caught.exception.reason, "KEY_ENDED")
-
-    def test_the_way_through_a_proxy(self) -> None:
-        proxies = {"http_proxy": "http://proxy:3128", "https_proxy": "proxy:3129", "no_proxy": "near"}
-        with mock.patch.dict(os.environ, proxies):
-            ways = [route(parse(address, False)) for address in ("far", "https://far", "near", "127.0.0.1", "localhost")]
-        direct = [Route("near", 7171), Route("127.0.0.1", 7171), Route("localhost", 7171)]
-        self.assertEqual(ways, [Route("proxy", 3128, absolute=True), Route("proxy", 3129, tunnel=True), *direct])
-        with mock.patch.dict(os.environ, {"http_proxy": "http://ana:p%40ss@proxy:3128"}):
-            way = route(parse("far", False))
-        self.assertEqual(way.authorization, "Proxy-Authorization: Basic YW5hOnBAc3M=\r\n")
-        self.assertNotIn("YW5h", repr(way))
 
 
 class FirstContactTest(unittest.TestCase):
