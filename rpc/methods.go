@@ -190,6 +190,7 @@ func (w *stream[Req, Resp]) handler(s *server, options ...connect.HandlerOption)
 		if err := w.check(r); err != nil {
 			return err
 		}
+		out.ResponseHeader().Set("X-Accel-Buffering", "no") // or nginx holds messages back until its buffer is full
 		return w.run(s, ctx, r, out)
 	}, options...)
 }

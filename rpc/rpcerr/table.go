@@ -206,7 +206,7 @@ var Table = []Entry{
 	{InvalidArgument, "FL1501", connect.CodeInvalidArgument, false,
 		"{field} is {value}; {want}. Nothing was changed."},
 	{TooLarge, "FL1502", connect.CodeInvalidArgument, false,
-		"{field} is {value} bytes, and the limit is {most}. Nothing was changed. Send less data. Store large data elsewhere, such as in object storage, and put a reference to it in the payload."},
+		"{field} is {value} bytes, and the limit is {most}. Nothing was changed. Send less data. A payload or result is limited to 1 MiB: store larger data elsewhere, such as in object storage, and send a reference to it."},
 	{Malformed, "FL1503", connect.CodeInvalidArgument, false,
 		"the request is malformed: {why}. Nothing was changed. Send {want}."},
 	{UnknownMethod, "FL1504", connect.CodeUnimplemented, false,
