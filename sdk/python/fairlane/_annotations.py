@@ -80,7 +80,7 @@ def fields(annotation: Any) -> Fields | None:
         required = [name for name in names if name not in typing.cast(Any, cls)._field_defaults]
     else:
         return None
-    hints = typing.get_type_hints(cls)
+    hints = typing.get_type_hints(cls, include_extras=True)
     own = inspect.get_annotations(typing.cast(type, cls))
     for base in vars(cls).get("__orig_bases__", ()):
         if inherited := fields(base):

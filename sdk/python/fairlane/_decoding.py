@@ -154,7 +154,9 @@ class Reader:
                 reader._unions = self._unions
                 try:
                     matches.append((reader.read(value, member, where), reader))
-                except ValueError as error:
+                except RecursionError:
+                    raise
+                except Exception as error:  # a constructor or a validator can raise anything
                     errors.append(getattr(error, "message", None) or str(error))
         if not matches:
             return errors[0]

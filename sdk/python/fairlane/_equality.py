@@ -82,7 +82,7 @@ def _equal(sent: Any, got: Any) -> bool:
     if isinstance(sent, (date, time)):  # == is always false between time zones in an hour that repeats
         return isinstance(got, (date, time)) and sent.isoformat() == got.isoformat()
     if isinstance(sent, Decimal):
-        return isinstance(got, Decimal) and str(sent) == str(got)
+        return isinstance(got, Decimal) and (sent.is_nan() and got.is_nan() or sent == got)
     if type(sent).__eq__ is not object.__eq__:
         equal = sent == got
         if isinstance(equal, bool):
@@ -107,4 +107,4 @@ def _changed(sent: Any, got: Any) -> Difference:
 
 
 def _a(name: str) -> str:
-    return "None" if name == "NoneType" else f"{'an' if name[0] in 'aeioAEIO' else 'a'} {name}"
+    return {"NoneType": "None", "bytes": "bytes"}.get(name) or f"{'an' if name[0] in 'aeioAEIO' else 'a'} {name}"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib
 import re
+import sys
 import typing
 import warnings
 from collections.abc import Awaitable, Callable, Mapping
@@ -143,7 +144,7 @@ class Task(Generic[A, R]):
     def _accept(self, chosen: Chosen, what: str) -> Any:
         """Allow a change of form with a warning, because programs written for earlier releases can depend on it."""
         if chosen.change and what not in self._warned:
-            warnings.warn(f"{self.kind}: {chosen.change}", ValueChangedWarning, stacklevel=2)
+            warnings.warn(f"{self.kind}: {chosen.change}", ValueChangedWarning, stacklevel=_caller_level())
             self._warned.add(what)
         return chosen.encoded
 
@@ -262,6 +263,14 @@ def task_and_args(given: Any, args: Any) -> tuple[Task[Any, Any], Any]:
             f'{given!r} is not a task; pass a function decorated with @task or, without the handler\'s code, Task("{name}", Args, Result)'
         )
     return given, args
+
+
+def _caller_level() -> int:
+    """Return the stack level of the nearest caller outside this package, for a warning."""
+    frame, level = sys._getframe(1), 1
+    while frame.f_back and frame.f_globals.get("__package__") == __package__:
+        frame, level = frame.f_back, level + 1
+    return level
 
 
 def _find(module: str, name: str, kind: str, retry_on: Exceptions | None = None, discard_on: Exceptions = ()) -> Any:

@@ -12,7 +12,8 @@ from ._encoding import Plain, encode, to_text
 from ._equality import difference
 from ._errors import InvalidArgument
 
-_REMEDY = "annotate it with its own type, and make sure that the members of a union differ in JSON, for example by a Literal field"
+_OWN_TYPE = "pass a value of the annotated type, or annotate it with its own type"
+_UNION = "the members of its union look the same in JSON, so use separate fields, or give each class a Literal field"
 
 
 class ValueChangedWarning(UserWarning):
@@ -67,7 +68,7 @@ def choose(
             continue
         if not found:
             return Chosen(encoded)
-        change = f"{where}{found.path} {found.text}; {_REMEDY}"
+        change = f"{where}{found.path} {found.text}; {_UNION if reader.ambiguous else _OWN_TYPE}"
         if found.mild and not problem and not reader.ambiguous and not reader.ignored:
             fallback = Chosen(encoded, change)
         problem = problem or change
@@ -100,7 +101,7 @@ def write_result(result: Any, annotation: Any) -> Chosen:
         return Chosen(to_text(encode(result, "result"), "result").encode())
     if origin is Any and binary:
         raw = bytes(result)
-        return Chosen(raw, "" if read_result(raw, Any) == raw else "result is bytes that are also JSON; annotate the result as bytes")
+        return Chosen(raw, "" if read_result(raw, Any) == raw else "result is bytes, but would be read as JSON; annotate the result as bytes")
     candidates = [lambda text=text: text().encode() for text in texts(result, annotation, "result")]
     # The handler has done its work, and often nobody reads the result. A reader that cannot decode it gets an error.
     return choose(

@@ -1,0 +1,158 @@
+"""Which parameters a handler can have, which one gets the Run, and how calls are sent."""
+
+from __future__ import annotations
+
+import functools
+import json
+import pickle
+import unittest
+from dataclasses import dataclass
+from datetime import timedelta
+from typing import Any, Protocol
+from unittest import mock
+
+from cluster import shared
+
+from fairlane import Client, InvalidArgument, JobFailed, NewJob, RetryAfter, Run, Snooze, Task, Worker, task
+from fairlane.testing import FakeClient, FakeRun
+
+
+@dataclass
+class Person:
+    name: str
+
+
+class Writes(Protocol):
+    def write(self, text: str) -> None: ...
+
+
+@task("crop", queue="signatures", discard_on=KeyError)
+def crop(url: str, width: int = 640, *, by: Person | None = None) -> str:
+    return f"{url} {width} {by}"
+
+
+@task("add", queue="signatures")
+async def add(run: Run, x: int, y: int) -> int:
+    return x + y + run.attempt
+
+
+@task("tick", queue="signatures")
+def tick() -> str:
+    return "tock"
+
+
+def received(handler, *args, **kwargs):
+    """Return what a handler returns, with any Run replaced by the word."""
+    one = task("k")(handler)
+    got = one.invoke(one.read_arguments(one.with_args(*args, **kwargs).payload), FakeRun())
+    return ["run" if isinstance(value, Run) else value for value in got]
+
+
+def annotated(annotation, name="second", default=""):
+    scope = {"Run": Run, "Writes": Writes, "Any": Any}
+    exec(f"def handler(first, {name}{annotation and ': ' + annotation}{default}): return first, {name}", scope)
+    return scope["handler"]
+
+
+class SignaturesTest(unittest.TestCase):
+    def test_the_second_parameter_gets_the_run_only_if_it_asks(self):
+        for handler in (
+            annotated(""),
+            annotated("Run"),
+            annotated("'Run | None'", default="=None"),
+            annotated("Writes"),
+            annotated("", "run", "=None"),
+            annotated("Any", "run"),
+        ):
+            self.assertEqual(received(handler, 1), [1, "run"])
+        for handler in (annotated("", default="=False"), annotated("bool | None", default="=False"), annotated("Any", default="=False")):
+            self.assertEqual(received(handler, 1), [1, False])
+        for handler in (annotated("int"), annotated("Any"), annotated("int", "run")):
+            self.assertEqual(received(handler, 1, 2), [1, 2])
+        self.assertEqual(received(lambda a, b, c: (a, b, c), 1, 2, 3), [1, 2, 3])
+        self.assertEqual(received(lambda run: [run], 1), [1])
+        self.assertRaisesRegex(InvalidArgument, "y receives the Run, so annotate it", received, lambda x, y: 0, 1, 2)
+
+    def test_kinds_of_parameters(self):
+        self.assertEqual(received(lambda a=1, b=2, /, c=3, *, d=4: (a, b, c, d), d=0), [1, 2, 3, 0])
+        self.assertEqual(received(lambda a=1: [a]), [1])
+        self.assertEqual(received(lambda a=1: [a], None), [None])
+        self.assertEqual(received(lambda *, a, **rest: (a, rest), a=1, self=2, args=3), [1, {"self": 2, "args": 3}])
+        self.assertEqual(received(lambda *args, **kwargs: args, 1), [1])
+        self.assertEqual(received(lambda args, *, other=1: (args, other), {"args": 5}), [{"args": 5}, 1])
+        self.assertRaisesRegex(InvalidArgument, "ambiguous", received, lambda args, *, other=1: 0, {"args": 5, "other": 2})
+
+    def test_a_decorator_can_supply_arguments(self):
+        def handler(args: int, run: Run, *, database) -> list[Any]:
+            return [args, run, database]
+
+        self.assertEqual(received(functools.wraps(handler)(lambda a, b: handler(a, b, database="db")), 1), [1, "run", "db"])
+
+    def test_a_wrong_call_is_refused(self):
+        for words, call in (
+            ("is missing url", lambda: crop.with_args(width=1)),
+            ("has no parameter height", lambda: crop.with_args("u", height=1)),
+            ("got 3 positional", lambda: crop.with_args("u", 1, None)),
+            ("got url twice", lambda: crop.with_args("u", url="v")),
+            ('args.width is "1"; expected a number', lambda: crop.with_args("u", "1")),
+            ("is missing y", lambda: NewJob.of(add, 1)),
+            ("got 1 positional", lambda: NewJob.of(tick, 1)),
+            ("already has its arguments", lambda: NewJob.of(add.with_args(1, 2), 3)),
+        ):
+            with self.subTest(words), self.assertRaises(InvalidArgument) as caught:
+                call()
+            self.assertIn(words, str(caught.exception))
+
+    def test_the_payloads_that_other_languages_see(self):
+        self.assertEqual(tick.with_args().payload, {})
+        self.assertEqual(crop.with_args(url="u").payload, {"json": '"u"'})
+        self.assertEqual(add.with_args(y=2, x=1).payload, {"json": '{"x":1,"y":2}'})
+        for payload in ("u", {"url": "u"}, {"url": "u", "width": 640, "by": None}):
+            self.assertEqual(crop.invoke(crop.read_arguments({"json": json.dumps(payload)}), FakeRun()), "u 640 None")
+
+    def test_an_unknown_argument_is_never_dropped(self):
+        fl = FakeClient([add, crop])
+        for kind, payload, attempts in (("add", {"x": 1, "y": 2, "dry": True}, 4), ("crop", {"url": "u", "dry": True}, 4), ("add", [1], 1)):
+            with self.assertLogs("fairlane"), self.assertRaises(JobFailed):
+                fl.enqueue(Task(kind), payload).wait()
+            self.assertEqual(fl.jobs[-1].attempt, attempts)  # a newer worker may know the argument
+
+    def test_direct_calls(self):
+        @dataclass
+        class Local:
+            n: int
+
+        @task("local")
+        def local(args: Local, context: Run) -> Any:
+            return context
+
+        run = mock.Mock()
+        self.assertEqual([local(Local(1), run), local(args=Local(1), run=run), local(Local(1), context=run)], [run] * 3)
+        self.assertIsInstance(local(Local(1)), Run)
+        self.assertEqual([tick(), crop("u", 1), crop("u", FakeRun())], ["tock", "u 1 None", "u 640 None"])
+
+    def test_through_a_cluster(self):
+        self.assertIs(pickle.loads(pickle.dumps(crop)), crop)
+        with Client(*shared().endpoints) as fl:
+            for processes in (False, True):
+                with self.subTest(processes=processes), Worker(fl, "signatures:1", [crop, add, tick], processes=processes):
+                    jobs = [fl.enqueue(crop.with_args("u", by=Person("Ana"))), fl.enqueue(add.with_args(1, y=2)), fl.enqueue(tick)]
+                    fl.put_schedule("sum", "@yearly", add.with_args(3, 4))
+                    jobs.append(fl.trigger_schedule("sum"))
+                    self.assertEqual([job.wait(60) for job in jobs], ["u 640 Person(name='Ana')", 4, "tock", 8])
+            fl.delete_schedule("sum")
+
+    def test_a_schedule_can_precede_a_type(self):
+        @task("early")
+        def early(args: int) -> DefinedLater: ...  # noqa: F821
+
+        early.schedule("early", "@daily", 1)
+        self.assertEqual(early.schedules[0]["job"], {"kind": "early", "json": "1"})
+
+    def test_durations_take_seconds(self):
+        seconds, deltas = ({"delay": 1.5 * unit, "max_run": 60 * unit} for unit in (1, timedelta(seconds=1)))
+        self.assertEqual(NewJob.of(tick, **seconds).message, NewJob.of(tick, **deltas).message)
+        self.assertEqual(NewJob.of(tick, max_run=1e-5).message["limits"], {"maxRunMs": "1"})  # 0 would mean no limit
+        self.assertEqual((RetryAfter(2).delay, Snooze(0.5).delay), (timedelta(seconds=2), timedelta(seconds=0.5)))
+        for bad in (True, "60", None, float("nan"), float("inf"), -1):
+            self.assertRaises(InvalidArgument, NewJob.of, tick, delay=bad)
