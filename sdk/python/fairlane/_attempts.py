@@ -33,13 +33,13 @@ class Attempts:
         claim.thread = threading.get_ident()
         if greenlet := sys.modules.get("greenlet"):  # under gevent, a thread is a greenlet
             claim.greenlet = greenlet.getcurrent()
-        earlier = self._running.setdefault(claim.job.id, claim)
+        earlier = self._running.setdefault(claim.id, claim)
         if earlier is claim:
             return None
         end = clock() + LINGER
         while clock() < end:
             time.sleep(0.01)
-            if (earlier := self._running.setdefault(claim.job.id, claim)) is claim:
+            if (earlier := self._running.setdefault(claim.id, claim)) is claim:
                 return None
         late = clock() - earlier.told if earlier.why else 0.0
         delay = min(max(late, 0.5), MAX_SNOOZE)
@@ -52,7 +52,7 @@ class Attempts:
 
     def end(self, claim: Claim) -> None:
         """Record that the handler of an attempt has returned."""
-        del self._running[claim.job.id]
+        del self._running[claim.id]
 
     def _is_hung(self, claim: Claim) -> bool:
         return not self._killable and claim.why is not None and clock() - claim.told >= self._stop_within
@@ -69,8 +69,8 @@ class Attempts:
                 logger.warning(
                     "job %d %s is still running %.0f s after it was told to stop. It keeps its slot, and this worker does not run the "
                     "job again until it returns. %s. It is at:\n%s",
-                    claim.job.id,
-                    claim.job.kind,
+                    claim.id,
+                    claim.kind,
                     clock() - claim.told,
                     REMEDY,
                     _stack(claim),

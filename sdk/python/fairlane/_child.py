@@ -27,6 +27,7 @@ from . import _child_logging, _programs, _signals
 from ._core import logger
 from ._execute import Outcome, execute
 from ._failure import Failure, failure, free_locals, pack
+from ._forks import exit_forked
 from ._lifespan import Around, JobContexts, Lifespan
 from ._loop import drive, result_of, start
 from ._messages import JobInfo, read
@@ -181,6 +182,7 @@ class _Process:
         self._idle: asyncio.Future[None] | None = None
         self._tasks: dict[str, Task[Any, Any]] = {}
         self._around: Around | None = None
+        self._lifespan_error: BaseException | None = None
 
     def live(self) -> None:
         threading.Thread(target=self._listen, name="fairlane worker", daemon=True).start()
@@ -226,11 +228,14 @@ class _Process:
         if lifespan:
             self._around = Around(lifespan, self._lifespan_failed)
             context = self._loop.run(self._around.enter())
+            if self._lifespan_error:
+                raise self._lifespan_error
         missing = {kind: why for kind in self._setup.tasks if (why := context.run(self._import, kind))}
         self._contexts = JobContexts(context)
         return missing
 
     def _lifespan_failed(self, error: BaseException) -> None:
+        self._lifespan_error = error
         logger.warning("the lifespan of a handler process failed; replacing the process: %s", failure(error))
         self._notes.send("spent")
 
@@ -271,7 +276,7 @@ class _Process:
         run = Run(read(JobInfo, {**message, "fence": sink.fence}), sink)
         result, error = execute(task, message, run, self._middleware, lambda awaitable: self._loop.run(awaitable, sink))
         if os.getpid() != pid:
-            _signals.exit_forked(error and (error.__cause__ or error))
+            exit_forked(error and (error.__cause__ or error))
         self._loop.reclaim()
         try:
             return result, error

@@ -207,7 +207,7 @@ class Lane:
         self.runner.tell("returned", claim, error)
         if error is not None:
             if pause is not None:
-                logger.warning("releasing job %d: %s", claim.job.id, str(error))
+                logger.warning("releasing job %d: %s", claim.id, str(error))
             elif not claim.why:
                 log_error(claim.job, error)
             free_locals(error)
@@ -222,12 +222,12 @@ class Lane:
         if state is not State.LOST:
             self.session.release([claim.fence])
         else:
-            logger.warning("the claim on job %d was lost while it was running; its result is not stored", claim.job.id)
+            logger.warning("the claim on job %d was lost while it was running; its result is not stored", claim.id)
         self.session.claims.remove(claim)
 
     def _finish(self, claim: Claim, report: Message, size: int, seconds: float) -> Claim | None:
         """Report the outcome until the cluster has answered."""
-        job, following, refused, replaced = claim.job, None, None, None
+        following, refused, replaced = None, None, None
         try:
             answer, following, replaced = self._report(claim, report, size)
             if answer.get("error"):
@@ -239,13 +239,14 @@ class Lane:
         # Out of the table only now: until the answer, heartbeats keep the claim alive.
         self.session.claims.remove(claim)
         if refused and refused.reason == "CANCELLED":
-            logger.info("job %d was cancelled", job.id)
+            logger.info("job %d was cancelled", claim.id)
         elif refused:
-            logger.warning("the outcome of job %d was rejected: %s", job.id, refused)
+            logger.warning("the outcome of job %d was rejected: %s", claim.id, refused)
         elif replaced:
-            logger.warning("job %d %s failed because its %s was rejected: %s", job.id, job.kind, "result" if size else "outcome", replaced)
+            what = "result" if size else "outcome"
+            logger.warning("job %d %s failed because its %s was rejected: %s", claim.id, claim.kind, what, replaced)
         elif "success" in report:
-            logger.info("job %d %s succeeded in %.3g s", job.id, job.kind, seconds)
+            logger.info("job %d %s succeeded in %.3g s", claim.id, claim.kind, seconds)
         self.runner.tell("refused" if refused or replaced else "finished", claim, refused or replaced)
         return following
 

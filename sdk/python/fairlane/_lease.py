@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 from ._core import logger
 from ._http import clock
 from ._messages import JobInfo, read
-from ._run import ClaimLost, Stopped
+from ._run import ClaimLost, Run, Sink, Stopped
 
 if TYPE_CHECKING:
     import asyncio
@@ -41,7 +41,9 @@ class Claim:
         self.fence = int(message["fence"])
         # The claim's own fence, and what its job says of itself.
         self.message: dict[str, Any] = message.get("job", {})
-        self.job = read(JobInfo, {**self.message, "fence": message["fence"]})
+        self.id = int(self.message.get("id", 0))
+        self.kind: str = self.message.get("kind", "")
+        self._job: JobInfo | None = None
         self.lease = int(message.get("leaseMs", 0)) / 1000
         self.beat = int(message.get("heartbeatMs", 0)) / 1000 or self.lease / 3
         self.max_run = int(message.get("maxRunMs", 0)) / 1000  # 0: no limit
@@ -58,9 +60,33 @@ class Claim:
         self.greenlet: object = None
         self.task: asyncio.Task[Any] | None = None
 
+    @property
+    def job(self) -> JobInfo:
+        """The job. It is parsed on first use, because that is costly and many handlers never look at it."""
+        self._job = self._job or read(JobInfo, {**self.message, "fence": self.fence})
+        return self._job
+
+    def replace(self, message: dict[str, Any]) -> None:
+        """Replace the job with one whose arguments are decoded."""
+        self.message, self._job = message, None
+
     def left(self) -> float:
         """Seconds until the handler must stop: three quarters of the lease, less what has passed."""
         return self.lease * 0.75 - (clock() - self.granted)
+
+
+class ClaimedRun(Run):
+    """A Run that takes its job from the claim when it is first needed."""
+
+    def __init__(self, claim: Claim, sink: Sink) -> None:
+        self._claim = claim
+        self._sink = sink
+
+    def __getattr__(self, name: str) -> JobInfo:
+        if name != "job":
+            raise AttributeError(f"'Run' object has no attribute {name!r}")
+        self.job = self._claim.job
+        return self.job
 
 
 class Claims:

@@ -15,9 +15,9 @@ from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any
 
 from ._core import logger
+from ._forks import exit_forked
 from ._lifespan import Around, Lifespan
 from ._run import current_run
-from ._signals import exit_forked
 
 _Ended = tuple[Any, BaseException | None]
 

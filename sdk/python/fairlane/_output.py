@@ -275,7 +275,7 @@ class Sender:
                     output.closed = error  # the handler's next write raises it
                     output.close()
                     lost = "the remaining output"
-            logger.warning("dropped %s of job %d: %s", lost, output.claim.job.id, error)
+            logger.warning("dropped %s of job %d: %s", lost, output.claim.id, error)
         return True
 
     def _settle(self, output: Output, part: dict[str, Any], status: dict[str, Any], sent: float) -> FairlaneError | None:

@@ -183,18 +183,21 @@ class Pool:
             self._all.add(child)
         if self._closed.is_set():
             child.quit()
-        error = None
+        error, exited = None, False
         try:
             while clock() < child.deadline:
                 if child.notes.pipe.poll(POLL):
                     error = self._read_note(child) or error
-                elif not child.process.is_alive():  # a process that it forked keeps the pipe open
-                    return error
+                if not exited and not child.process.is_alive():
+                    # The processes that it forked keep the pipe open. Its last notes are still worth reading.
+                    exited, child.deadline = True, clock() + 1
+                    self._withdraw(child)
+                    child.kill()
         except (EOFError, OSError):
             self._withdraw(child)
             child.process.join(1)
             return error
-        return error or _not_started(f"it was not ready within {STARTUP:g} s")
+        return error if error or exited else _not_started(f"it was not ready within {STARTUP:g} s")
 
     def _read_note(self, child: _Child) -> BaseException | None:
         word, *rest = child.notes.receive() or ("",)
@@ -221,7 +224,7 @@ class Pool:
             logger.warning("jobs of the kind %s will fail: %s", kind, why)
         child.lifespan_programs = _programs.started_by(child.pid)
         with self._changed:
-            if self._closed.is_set():
+            if self._closed.is_set() or not child.process.is_alive():
                 return None
             self._importable |= self._setup.tasks.keys() - missing.keys()
             child.started, child.usable, child.deadline = True, True, math.inf
@@ -316,7 +319,7 @@ class Pool:
         child.kill()
         child.gone.wait()
         if isinstance(broken, _TooLate):
-            logger.warning("job %d was still running %g s after it was told to stop; killed its process", claim.job.id, self._stop_within)
+            logger.warning("job %d was still running %g s after it was told to stop; killed its process", claim.id, self._stop_within)
             return Failure("the handler did not stop when asked to and was killed")
         return Failure(f"cannot process the handler's output: {broken}")
 
@@ -325,7 +328,7 @@ class Pool:
         # Killing only the programs could break the next job, if they belong to a pool that jobs share.
         left_programs = claim.why is not None and child.has_job_programs()
         if memory > self._max_memory:
-            logger.info("replacing a handler process that uses %d MiB after job %d", memory >> 20, claim.job.id)
+            logger.info("replacing a handler process that uses %d MiB after job %d", memory >> 20, claim.id)
         elif child.jobs < self._max_jobs and not left_programs:
             with self._changed:
                 if child.usable:

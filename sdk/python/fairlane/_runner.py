@@ -16,15 +16,14 @@ from ._core import logger
 from ._errors import FairlaneError, InvalidArgument
 from ._execute import Outcome, execute
 from ._failure import Failure
-from ._lease import Claim, Claims
+from ._forks import exit_forked
+from ._lease import Claim, ClaimedRun, Claims
 from ._lifespan import JobContexts, Lifespan
 from ._loop import HandlerLoop
-from ._messages import JobInfo, read
 from ._middleware import Middleware
 from ._payloads import Payloads
 from ._processes import Pool
-from ._run import Discard, Run, Snooze, WorkerEvent
-from ._signals import exit_forked
+from ._run import Discard, Snooze, WorkerEvent
 from ._task import Task
 
 
@@ -84,7 +83,7 @@ class Runner:
 
     def execute(self, claim: Claim, claims: Claims) -> Outcome:
         """Run a job's handler and return its result or exception."""
-        task = self._tasks.get(claim.job.kind, self._rest)
+        task = self._tasks.get(claim.kind, self._rest)
         if not task:
             # A cluster gives such jobs only to workers that could not say what they handle: it is being upgraded, or there are too many.
             return b"", Snooze(min(claim.job.attempt, 30))
@@ -94,12 +93,12 @@ class Runner:
         try:
             message = self._payloads.decode_job(claim.message)
             if message is not claim.message:
-                claim.message, claim.job = message, read(JobInfo, {**message, "fence": claim.fence})
+                claim.replace(message)
             if self.pool:
                 result, error = self.pool.run(task.kind, claim, functools.partial(claims.on_stop, claim))
             else:
                 assert claim.output
-                run = Run(claim.job, claim.output)
+                run = ClaimedRun(claim, claim.output)
                 result, error = execute(task, message, run, self._middleware, functools.partial(self._wait_for, claim, claims))
                 if os.getpid() != self._pid:
                     exit_forked(error and (error.__cause__ or error))

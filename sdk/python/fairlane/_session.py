@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 from ._book import Book, Ticket
 from ._core import Call, Core, Message, Scope, logger
 from ._errors import FairlaneError
+from ._forks import disown_at_fork
 from ._http import clock, run
 from ._key import is_key_refusal
 from ._lane import Lane
@@ -77,6 +78,7 @@ class Session:
 
     def begin(self) -> None:
         """Keep the session alive from now on."""
+        disown_at_fork(self)
         self._go("heartbeats", self._beats)
         self._go("leases", self._watch)
         self._go("news", self._hear)
@@ -165,7 +167,7 @@ class Session:
 
     def _watch(self) -> None:
         for claim in self.claims.watch():
-            logger.warning("no heartbeat response for three quarters of the lease; stopping job %d on this worker", claim.job.id)
+            logger.warning("no heartbeat response for three quarters of the lease; stopping job %d on this worker", claim.id)
 
     def _hear(self) -> None:
         """Hear of news about claims, which a heartbeat then tells."""

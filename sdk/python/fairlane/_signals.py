@@ -7,11 +7,10 @@ import functools
 import os
 import signal
 import socket
-import sys
 import threading
 from collections.abc import Callable
 from types import FrameType
-from typing import Any, NoReturn
+from typing import Any
 
 _SIGNALS = (signal.SIGTERM, signal.SIGINT)
 _Handler = Callable[[int, FrameType | None], None]
@@ -60,20 +59,6 @@ def _forked() -> None:
         _restore(only_ours=True)
     finally:
         _unblock()
-
-
-def exit_forked(error: BaseException | None) -> NoReturn:
-    """End a process that a handler forked and that has left the handler. Otherwise it would continue as a second worker."""
-    status = 1 if error else 0
-    if isinstance(error, SystemExit):
-        status = error.code if isinstance(error.code, int) else int(error.code is not None)
-    try:
-        if error and not isinstance(error, SystemExit):
-            sys.excepthook(type(error), error, error.__traceback__)
-        sys.stdout.flush()
-        sys.stderr.flush()
-    finally:
-        os._exit(status)
 
 
 class Shutdown:
