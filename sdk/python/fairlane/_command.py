@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import functools
 import logging
+import signal
 import sys
 import traceback
 from argparse import Namespace
@@ -52,7 +53,7 @@ class Application:
 
 
 def run(flags: Namespace, application: Application) -> int:
-    """Run a worker until it stops. Return the exit status: 0 after a graceful shutdown, 2 for a usage error, and 1 otherwise."""
+    """Run a worker until it stops. Return the exit status: 0 after a graceful shutdown, 2 for a usage error, 1 for a failure."""
     try:
         _check(flags)
         if flags.reload and not _reload.supervised():
@@ -60,6 +61,8 @@ def run(flags: Namespace, application: Application) -> int:
         worker = _worker(flags, application)
         with Probe(flags.health_listen, worker.health) if flags.health_listen else contextlib.nullcontext():
             worker.run()
+    except KeyboardInterrupt:  # a second Ctrl-C, or one during the imports
+        return 128 + signal.SIGINT
     except (FairlaneError, ImportFailed) as error:
         if isinstance(error, ImportFailed):
             traceback.print_exception(error.__cause__)

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import functools
 import importlib
+import inspect
 import pkgutil
+import sys
 from collections.abc import Iterable, Iterator
 from types import ModuleType
 from typing import Any
@@ -26,7 +29,8 @@ def _import(name: str) -> ModuleType:
             raise InvalidArgument(
                 f"there is no module {error.name}; run the worker in your project's directory, or set PYTHONPATH"
             ) from None
-        hint = "; in a Django project, use manage.py fairlane_worker" if type(error).__name__ == "AppRegistryNotReady" else ""
+        without_setup = type(error).__module__ == "django.core.exceptions" and "fairlane.django" not in sys.modules
+        hint = " (in a Django project, use manage.py fairlane_worker)" if without_setup else ""
         raise ImportFailed(f"cannot import {name}: {type(error).__name__}: {error}{hint}") from error
 
 
@@ -71,4 +75,4 @@ def instance(value: Any, what: str) -> Any:
     """Return an object that is given as itself, as a class or function that creates it, or as the path of one of these."""
     if isinstance(value, str):
         value = load(value, what)
-    return value() if callable(value) else value
+    return value() if inspect.isroutine(value) or isinstance(value, (type, functools.partial)) else value

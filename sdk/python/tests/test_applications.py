@@ -1,0 +1,204 @@
+"""The Django and FastAPI examples on three nodes with authentication, through a database restart and a leader kill."""
+
+import json
+import os
+import signal
+import socket
+import subprocess
+import unittest
+from concurrent.futures import ThreadPoolExecutor
+from datetime import timedelta
+
+import postgres
+from cluster import Cluster, free_ports
+from optional import needs
+from programs import PATIENCE, SDK, ProgramTest, fetch, until
+
+from fairlane import Client, Worker, task
+
+EXAMPLES = SDK / "examples"
+SHOP = EXAMPLES / "django_shop"
+
+
+class ApplicationTest(ProgramTest):
+    def setUp(self):
+        super().setUp()
+        self.cluster = Cluster()
+        self.addCleanup(self.cluster.close)
+        self.environment["FAIRLANE_ENDPOINTS"] = ",".join(self.cluster.endpoints)
+        self.leader = self.cluster.leader()
+        self.admin_key = self.key("admin", "--role=admin")
+        self.admin = Client(*self.cluster.endpoints, key=self.admin_key)
+        self.addCleanup(self.admin.close)
+        self.fairlane("auth", "on", "--yes")
+        anonymous = ("/fairlane.v1.QueueService/ListQueues", b"{}", {"Content-Type": "application/json"})
+        until(lambda: all(fetch(port, *anonymous)[0] == 401 for port in self.cluster.api), "every node to require a key")
+        (self.port,) = free_ports(1)
+
+    def fairlane(self, *arguments):
+        command = [self.cluster.binary, *arguments, "--data", self.cluster.directory / f"n{self.leader}"]
+        return subprocess.run(command, check=True, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True).stdout.strip()
+
+    def key(self, name, *flags):
+        return self.fairlane("key", "create", name, *flags)
+
+    def kill_leader(self):
+        for index in range(3):
+            headers = {"Content-Type": "application/json", "Authorization": f"Bearer {self.admin_key}"}
+            if json.loads(fetch(self.cluster.api[index], "/fairlane.v1.ClusterService/Status", b"{}", headers)[1])["role"] == "leader":
+                return self.cluster.signal(index, signal.SIGKILL)
+        self.fail("no leader")
+
+    def jobs(self, kind):
+        return list(self.admin.find_jobs(kind=kind))
+
+    @needs("django", "psycopg")
+    @unittest.skipUnless(postgres.binaries() or os.environ.get("CI"), "PostgreSQL is not installed")
+    def test_django_shop(self):
+        database = postgres.Postgres("shop")
+        self.addCleanup(database.close)
+        self.environment.update(database.environment)
+        scope = ("--queue=default,receipts", "--kind=shop.tasks.write_receipt,shop.list_receipts")
+        worker_key, web_key = self.key("worker", "--role=worker", *scope), self.key("web", "--role=client", "--user=*", *scope)
+        self.succeed("manage.py", "migrate", directory=SHOP)
+        own_tests = self.start("manage.py", "test", directory=SHOP)
+        workers = [
+            self.start("manage.py", "fairlane_worker", "--capacity=1", *flags, directory=SHOP, FAIRLANE_API_KEY=worker_key)
+            for flags in ((), ("--processes",))
+        ]
+        self.start("manage.py", "runserver", "--noreload", f"127.0.0.1:{self.port}", directory=SHOP, FAIRLANE_API_KEY=web_key)
+        for worker in workers:
+            worker.expect("is handling")
+        until(lambda: fetch(self.port, "/orders")[0], "the web server")
+        self.assertEqual(own_tests.wait(), 0, own_tests.output)
+        self.assertIn("Ran 1 test", own_tests.output)
+        kind, placed = "shop.tasks.write_receipt", []
+
+        def order(item="tea"):
+            status, _ = fetch(self.port, "/orders", f"customer=ana&item={item}".encode())
+            self.assertEqual(status, 201 if item == "tea" else 409)
+            placed.extend([item] * (status == 201))
+
+        def settle():
+            until(lambda: all(job.final for job in self.jobs(kind)), "the receipts")
+            self.assertEqual([job.state for job in self.jobs(kind)], ["succeeded"] * len(placed))
+            self.assertEqual(json.loads(fetch(self.port, "/receipts/ana")[1]), {"receipts": ["1 x tea"] * len(placed)})
+
+        def order_from_both_workers():
+            before = len(placed)
+            until(lambda: order() or len({job.worker for job in self.jobs(kind)[: len(placed) - before]} - {""}) == 2, "both workers")
+            settle()
+
+        order("unicorn")
+        order_from_both_workers()
+
+        # Every async view runs on a new event loop under WSGI. They share one session, and the other views another.
+        for _ in range(8):
+            self.assertEqual(fetch(self.port, "/receipts/ben"), (200, '{"receipts": []}'))
+        last = self.jobs("shop.list_receipts")[0].id
+        sessions = 0
+        for event in self.admin.events("0"):
+            sessions += event.kind == "session_opened"
+            if event.job == last:
+                break
+        self.assertEqual(sessions, len(workers) + 2)
+
+        # The workers' persistent connections break while they are idle, and no attempt fails.
+        database.stop()
+        database.start()
+        order_from_both_workers()
+        self.assertEqual({job.attempt for job in self.admin.find_jobs()}, {1})
+
+        # Jobs that start while the database is down are retried.
+        self.admin.pause_queue("receipts")
+        order()
+        database.stop()
+        self.admin.resume_queue("receipts")
+        until(lambda: self.jobs(kind)[0].charged, "a failed attempt")
+        database.start()
+        settle()
+
+        with ThreadPoolExecutor(4) as pool:
+            orders = [pool.submit(order) for _ in range(24)]
+            orders[3].result()
+            self.kill_leader()
+            for one in orders:
+                one.result()
+        settle()
+        self.assertEqual([worker.stop() for worker in workers], [0, 0])
+
+    @needs("fastapi", "uvicorn")
+    def test_fastapi_app(self):
+        scope = ("--queue=questions", "--kind=web.answer,web.summarize")
+        worker_key, web_key = self.key("worker", "--role=worker", *scope), self.key("web", "--role=client", "--user=*", *scope)
+        server = self.start("-m", "uvicorn", f"--port={self.port}", "fastapi_app:app", directory=EXAMPLES, FAIRLANE_API_KEY=web_key)
+        server.expect("Uvicorn running")
+
+        def ask(path, text, user="ana"):
+            return fetch(self.port, path, json.dumps({"user": user, "text": text}).encode(), {"Content-Type": "application/json"})
+
+        def connect(path):
+            body = b'{"user": "gone", "text": "Anyone?"}'
+            client = socket.create_connection(("127.0.0.1", self.port), PATIENCE)
+            self.addCleanup(client.close)
+            client.sendall(
+                f"POST {path} HTTP/1.1\r\nHost: a\r\nContent-Type: application/json\r\nContent-Length: {len(body)}\r\n\r\n".encode()
+            )
+            client.sendall(body)
+            return client
+
+        def abandoned(*states):
+            until(lambda: sorted(job.state for job in self.admin.find_jobs(user="gone")) == sorted(states), states)
+
+        # There is no worker yet, so these clients leave while their jobs are pending.
+        clients = [connect("/answers"), connect("/summaries")]
+        abandoned("pending", "pending")
+        for client in clients:
+            client.close()
+        abandoned("cancelled", "cancelled")
+
+        # This one leaves during the enqueue, which cannot finish while the nodes are suspended.
+        for index in range(3):
+            self.cluster.signal(index, signal.SIGSTOP)
+        with connect("/answers") as client:
+            self.assertIn(b"200 OK", client.recv(1000))
+        self.assertEqual(ask("/summaries", "")[0], 422)  # by now the server has seen the disconnect
+        for index in range(3):
+            self.cluster.signal(index, signal.SIGCONT)
+        abandoned("cancelled", "cancelled", "cancelled")
+
+        # This one leaves in the middle of an answer.
+        @task("web.answer")
+        def endless(question, run):
+            run.write("Well")
+            run.stopped(timedelta(seconds=PATIENCE))
+            run.check()
+
+        with Worker(self.admin, "questions:1", [endless]):
+            with connect("/answers") as client, client.makefile("rb") as response:
+                self.assertIn(b"Well\r\n", response)
+            abandoned(*["cancelled"] * 4)
+
+        flags = ("fastapi_app", "web", "--lanes=questions:4")
+        worker = self.start("-m", "fairlane", "worker", *flags, directory=EXAMPLES, FAIRLANE_API_KEY=worker_key)
+
+        def converse(number):
+            status, text = ask("/answers", f"Why {number}?")
+            self.assertEqual((status, text.rpartition("(retrying)\n")[2]), (200, f"You asked: Why {number}? I have to think about it. "))
+            self.assertEqual(ask("/summaries", "a " * number + "question"), (200, f'{{"words":{number + 1},"longest":"question"}}'))
+
+        with ThreadPoolExecutor(4) as pool:
+            conversations = [pool.submit(converse, number) for number in range(20)]
+            conversations[3].result()
+            self.kill_leader()
+            for one in conversations:
+                one.result()
+        self.assertEqual([job.state for job in self.admin.find_jobs(user="ana")], ["succeeded"] * 40)
+        self.assertEqual(worker.stop(), 0)
+        server.stop()
+        self.assertIn("Application shutdown complete", server.output)
+        self.assertNotIn("Traceback", server.output)
+
+
+if __name__ == "__main__":
+    unittest.main()
