@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ast
 import graphlib
+import importlib.metadata
 import os
 import re
 import shutil
@@ -26,6 +27,10 @@ ROOT = Path(__file__).resolve().parent.parent
 
 def python_blocks(file: Path) -> list[str]:
     return re.findall(r"```python\n(.*?)```", file.read_text("utf-8"), re.S)
+
+
+def files_in(folder: Path) -> set[Path]:
+    return {path.relative_to(folder) for path in folder.rglob("*") if path.is_file() and "__pycache__" not in path.parts}
 
 
 class PackageTest(unittest.TestCase):
@@ -59,7 +64,7 @@ class PackageTest(unittest.TestCase):
     def pip(self, *arguments: str | Path) -> None:
         self.run_in("venv/bin/python", "-m", "pip", "--quiet", "--disable-pip-version-check", *arguments)
 
-    def test_installs_from_a_wheel_a_folder_and_git(self) -> None:
+    def test_installs_from_a_wheel_an_sdist_a_folder_and_git(self) -> None:
         shutil.copytree(ROOT, self.folder / "origin/sdk/python", ignore=shutil.ignore_patterns(".*", "__pycache__"))
         git = ("git", "-c", "user.name=test", "-c", "user.email=test@localhost", "-C", "origin")
         self.run_in("git", "init", "--quiet", "origin")
@@ -70,12 +75,19 @@ class PackageTest(unittest.TestCase):
         self.pip("wheel", "--no-index", "--wheel-dir=dist", "shallow/sdk/python")
         (wheel,) = (self.folder / "dist").iterdir()
         (site,) = self.folder.glob("venv/lib/*/site-packages")
+        build = "import sys; sys.path[:0] = ['shallow/sdk/python/tools']; import backend; print(backend.build_sdist('dist'))"
+        sdist = "dist/" + self.run_in("venv/bin/python", "-c", build).strip()
         # No git address of the shallow clone: pip's way to clone asks it for ever for what it does not have.
-        for source in (str(wheel), "shallow/sdk/python", f"git+{(self.folder / 'origin').as_uri()}#subdirectory=sdk/python"):
+        for source in (str(wheel), sdist, "shallow/sdk/python", f"git+{(self.folder / 'origin').as_uri()}#subdirectory=sdk/python"):
             with self.subTest(source):
                 self.pip("install", "--no-index", "--force-reinstall", source)
                 installed = site / "fairlane"
-                self.assertEqual(*({path.name for path in folder.iterdir()} - {"__pycache__"} for folder in (installed, ROOT / "fairlane")))
+                self.assertEqual(files_in(installed), files_in(ROOT / "fairlane"))
+                (info,) = site.glob("fairlane-*.dist-info")
+                self.assertEqual((info / "licenses/LICENSE").read_bytes(), (ROOT.parent.parent / "LICENSE").read_bytes())
+                metadata = importlib.metadata.PathDistribution(info)
+                self.assertEqual(metadata.metadata.get_all("Provides-Extra"), ["django", "opentelemetry", "pydantic"])
+                self.assertEqual(["; extra == " in one for one in metadata.requires], [True] * 3)
                 shutil.rmtree(installed)
 
     def test_the_programs_of_the_readme(self) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import base64
 import hashlib
 import re
@@ -15,23 +16,42 @@ ROOT = Path(__file__).resolve().parent.parent
 VERSION = re.search(r'^__version__ = "(.+)"', (ROOT / "fairlane/__init__.py").read_text("utf-8"), re.M)[1]
 NAME = f"fairlane-{VERSION}"
 INFO = f"{NAME}.dist-info"
+PACKAGE = ("fairlane/**/*.py", "fairlane/py.typed")
 BUILT = (1980, 1, 1, 0, 0, 0)  # the same files give the same archive
 
 
-def _setting(name: str) -> str:
-    return re.search(rf'^{name} = "(.+)"', (ROOT / "pyproject.toml").read_text("utf-8"), re.M)[1]
+def _table(name: str) -> dict[str, Any]:
+    """Read a table of pyproject.toml whose values are one line each. Python 3.10 has no tomllib."""
+    text = (ROOT / "pyproject.toml").read_text("utf-8").partition(f"\n[{name}]\n")[2].partition("\n[")[0]
+    return {key: ast.literal_eval(value) for key, value in re.findall(r"^([\w-]+) = (.+)", text, re.M)}
+
+
+def _files(*patterns: str) -> dict[str, bytes]:
+    paths = [path for pattern in patterns for path in sorted(ROOT.glob(pattern)) if path.is_file()]
+    return {path.relative_to(ROOT).as_posix(): path.read_bytes() for path in paths}
 
 
 def _metadata() -> str:
-    return (
-        f"Metadata-Version: 2.1\nName: fairlane\nVersion: {VERSION}\nSummary: {_setting('description')}\n"
-        f"License: {_setting('license')}\nRequires-Python: {_setting('requires-python')}\n"
-        f"Description-Content-Type: text/markdown\n\n{(ROOT / 'README.md').read_text('utf-8')}"
-    )
+    project = _table("project")
+    lines = [
+        "Metadata-Version: 2.4",
+        "Name: fairlane",
+        f"Version: {VERSION}",
+        f"Summary: {project['description']}",
+        f"License-Expression: {project['license']}",
+        *(f"License-File: {name}" for name in project["license-files"]),
+        *(f"Classifier: {name}" for name in project["classifiers"]),
+        f"Requires-Python: {project['requires-python']}",
+        "Description-Content-Type: text/markdown",
+    ]
+    for extra, requirements in _table("project.optional-dependencies").items():
+        lines += [f"Provides-Extra: {extra}", *(f'Requires-Dist: {one}; extra == "{extra}"' for one in requirements)]
+    return "\n".join([*lines, "", (ROOT / "README.md").read_text("utf-8")])
 
 
 def _wheel(directory: str, files: dict[str, bytes]) -> str:
     files[f"{INFO}/METADATA"] = _metadata().encode()
+    files.update({f"{INFO}/licenses/{name}": (ROOT / name).read_bytes() for name in _table("project")["license-files"]})
     files[f"{INFO}/WHEEL"] = b"Wheel-Version: 1.0\nGenerator: fairlane\nRoot-Is-Purelib: true\nTag: py3-none-any\n"
     record = ""
     for name, data in files.items():
@@ -49,8 +69,7 @@ def _wheel(directory: str, files: dict[str, bytes]) -> str:
 
 def build_wheel(directory: str, settings: Any = None, metadata: Any = None) -> str:
     """Build the package."""
-    files = [path for path in sorted((ROOT / "fairlane").iterdir()) if path.suffix == ".py" or path.name == "py.typed"]
-    return _wheel(directory, {f"fairlane/{path.name}": path.read_bytes() for path in files})
+    return _wheel(directory, _files(*PACKAGE))
 
 
 def build_editable(directory: str, settings: Any = None, metadata: Any = None) -> str:
@@ -62,9 +81,8 @@ def build_sdist(directory: str, settings: Any = None) -> str:
     """Pack the sources."""
     name = f"{NAME}.tar.gz"
     with tarfile.open(Path(directory) / name, "w:gz") as archive:
-        files = {"PKG-INFO": _metadata().encode()}
-        for pattern in ("pyproject.toml", "README.md", "fairlane/*.py", "fairlane/py.typed", "tools/*", "tests/*.py"):
-            files.update({str(path.relative_to(ROOT)): path.read_bytes() for path in sorted(ROOT.glob(pattern)) if path.is_file()})
+        sources = _files("pyproject.toml", "README.md", "LICENSE", *PACKAGE, "tools/*", "tests/*.py")
+        files = {"PKG-INFO": _metadata().encode(), **sources}
         for path, data in files.items():
             entry = tarfile.TarInfo(f"{NAME}/{path}")
             entry.size = len(data)
