@@ -8,7 +8,7 @@ type Bytes = Uint8Array<ArrayBuffer>; // as WebCrypto wants them
  * encrypts, someone with access to the cluster's data cannot read them. Producers and workers must
  * use the same codec, whether they are written in Go, Python or TypeScript.
  *
- * It does not cover the kind, queue, user, labels, errors, output or progress. Data that was stored
+ * It does not cover the kind, queue, user, labels, trace context, errors, output or progress. Data that was stored
  * without a codec is returned unchanged, so you can add a codec while jobs are pending.
  */
 export interface Codec {

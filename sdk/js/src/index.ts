@@ -17,4 +17,5 @@ export type {
   Tick,
 } from "./schedules.js";
 export { task, type EnqueueOptions, type Schema, type Task } from "./task.js";
+export type { TraceContext } from "./trace.js";
 export { type Event, isFinal, type JobInfo, type Progress, type State, type Why } from "./types.js";

@@ -95,7 +95,7 @@ export class Schedules {
     const message = {
       ...wire(schedule),
       job: await this.client.payloads.sealJob(
-        newJob(kind, args, { ...currentNames(own), ...currentNames(options) }),
+        newJob(kind, args, { ...currentNames(own), ...currentNames(options), trace: undefined }),
       ),
     };
     const answer = await this.client.change<Partial<PutResult>>(

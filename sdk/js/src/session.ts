@@ -1,12 +1,16 @@
 import { FairlaneError, isSessionEnd, reasonOf, unknownOutcome } from "./errors.js";
 import { type Attempts, type Link } from "./link.js";
 import { orAbort, span } from "./time.js";
+import { isTraceRefusal, withoutTraces } from "./trace.js";
 
 /**
  * window is how far numbers may run ahead of the lowest unanswered one. The cluster keeps the
  * answers of that many.
  */
 const window = 1024;
+
+/** untracedMs is how long jobs are sent without their trace context after a node rejected it. */
+const untracedMs = 60_000;
 
 /**
  * Ticket is one numbered call, from before its first attempt until its answer or until nobody waits
@@ -98,6 +102,7 @@ export class Session {
   /** id is the session that was opened last, if any. */
   id: string | undefined;
   private opening: Promise<Book> | undefined;
+  private untracedUntil = 0;
 
   constructor(
     private readonly link: Link,
@@ -140,10 +145,18 @@ export class Session {
           number: String(ticket.number),
           lowest: String(book.lowest),
         });
-        return await this.link.call<T>(method, () => ({ ...request, repeat: repeat() }), {
-          signal,
-          attempts,
-        });
+        const send = (message: object) =>
+          this.link.call<T>(method, () => ({ ...message, repeat: repeat() }), { signal, attempts });
+        if (performance.now() >= this.untracedUntil) {
+          try {
+            return await send(request);
+          } catch (error) {
+            if (!isTraceRefusal(error)) throw error;
+            this.untracedUntil = performance.now() + untracedMs;
+          }
+        }
+        // Under the same number: the cluster takes both forms as the same request.
+        return await send(withoutTraces(request));
       } catch (error) {
         const why = reasonOf(error) === "UNKNOWN_OUTCOME" ? (error as FairlaneError).cause : error;
         // After the key in the file was replaced by another one, the session is somebody else's.

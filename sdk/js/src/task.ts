@@ -1,10 +1,19 @@
 import { invalid } from "./errors.js";
 import { checkText, encode } from "./json.js";
-import type { EnqueueOptions } from "./options.gen.js";
+import type { EnqueueOptions as JobOptions } from "./options.gen.js";
 import { encodeJobOptions } from "./options.js";
+import { traceMessage, type TraceContext } from "./trace.js";
 import { toBase64, type Json } from "./wire.js";
 
-export type { EnqueueOptions };
+/** Options for a job. Retry and timeout options that you omit are inherited from the queue, then from the cluster. */
+export interface EnqueueOptions extends JobOptions {
+  /**
+   * The caller's trace context, which the handler finds in `run.trace`. It does not affect
+   * `idempotencyKey`. An invalid value is dropped, and so is any value in a schedule or on a cluster
+   * with nodes of an older release.
+   */
+  trace?: Partial<TraceContext>;
+}
 
 /** Binds a job kind to the types of its arguments and result. It contains no handler code. */
 export interface Task<A, R> {
@@ -55,8 +64,10 @@ export function task<A = unknown, R = void>(
 /**
  * newJob is the message of a job. A Uint8Array as arguments goes as it is, everything else as JSON.
  */
-export function newJob(kind: string, args: unknown, o: EnqueueOptions): Json {
-  const out: Json = { kind, ...encodeJobOptions(o) };
+export function newJob(kind: string, args: unknown, { trace, ...o }: EnqueueOptions): Json {
+  const out: Json = { kind, ...encodeJobOptions(o) },
+    context = traceMessage(trace);
+  if (context) out["trace"] = context;
   checkText(kind, "kind");
   if (args instanceof Uint8Array) out["data"] = toBase64(args);
   else if (args !== undefined) out["json"] = encode(args, "args");

@@ -3,6 +3,7 @@ import { createServer, type AddressInfo } from "node:net";
 import { isDeepStrictEqual } from "node:util";
 import { Client } from "./client.js";
 import { decode, encode } from "./json.js";
+import type { TraceContext } from "./trace.js";
 import { needsOf } from "./types.js";
 import { envelope, toBase64, type Json } from "./wire.js";
 import type { Stop } from "./worker/messages.js";
@@ -34,6 +35,7 @@ export class FakeRun {
     user?: string;
     attempt?: number;
     labels?: Record<string, string>;
+    trace?: TraceContext;
     memoryBytes?: number;
     needs?: Record<string, number>;
   } = {}) {
@@ -75,6 +77,7 @@ export interface FakeJob {
   json?: string;
   memoryBytes?: number;
   needs?: Record<string, number>;
+  trace?: TraceContext;
   state: "PENDING" | "SUCCEEDED" | "FAILED" | "CANCELLED";
   attempt: number;
   result?: string;
@@ -184,6 +187,7 @@ export class FakeCluster {
     };
     if (Number(job["memoryBytes"])) added.memoryBytes = Number(job["memoryBytes"]);
     if (needsOf(job)) added.needs = needsOf(job);
+    if (job["trace"]) added.trace = job["trace"] as TraceContext;
     this.jobs.push(added);
     if (key) this.keys.set(key, { id, job });
     const most = (job["limits"] as { maxAttempts?: number } | undefined)?.maxAttempts ?? 4;
@@ -218,8 +222,8 @@ export class FakeCluster {
   }
 }
 
-/** meaning drops the fields that have their default, as the cluster does before it compares two jobs. */
-function meaning(job: Json): Json {
+/** meaning drops the trace context and the fields that have their default, as the cluster does before it compares two jobs. */
+function meaning({ trace: _trace, ...job }: Json): Json {
   const defaults: Json = { queue: "default", delayMs: "0", memoryBytes: "0", labels: {} };
   return Object.fromEntries(
     Object.entries(job).filter(([name, value]) => value && !isDeepStrictEqual(value, defaults[name])),

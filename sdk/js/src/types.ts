@@ -1,6 +1,7 @@
 import { decode } from "./json.js";
 import { jobOptions, type EnqueueOptions } from "./options.gen.js";
 import { decodeOptions } from "./options.js";
+import type { TraceContext } from "./trace.js";
 import { fromBase64, type Json } from "./wire.js";
 
 /** The state of a job. The last four are final. */
@@ -51,6 +52,8 @@ export interface JobInfo {
   fence?: string;
   worker?: string;
   labels: Record<string, string>;
+  /** The trace context that the job was enqueued with. Lists omit it. */
+  trace?: TraceContext;
   progress?: Progress;
   coordinator?: string;
   memoryBytes?: number;
@@ -118,6 +121,7 @@ export function jobInfo(m: Json): JobInfo {
     fence: text["fence"],
     worker: text["worker"],
     labels: (m["labels"] as Record<string, string> | undefined) ?? {},
+    trace: m["trace"] as TraceContext | undefined,
     progress: progressOf(m["progress"]),
     coordinator: text["coordinator"],
     memoryBytes: count("memoryBytes") || undefined,

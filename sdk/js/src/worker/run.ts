@@ -1,4 +1,5 @@
 import { FairlaneError } from "../errors.js";
+import type { TraceContext } from "../trace.js";
 import { argsOf, needsOf, time } from "../types.js";
 import type { Json } from "../wire.js";
 import type { Stop } from "./messages.js";
@@ -21,6 +22,8 @@ export interface Run {
    */
   readonly fence: bigint;
   readonly labels: Record<string, string>;
+  /** The trace context that the job was enqueued with, if any. */
+  readonly trace?: TraceContext;
   /** The memory that the job asked for, or 0. Fairlane does not enforce it; use it to limit a child process. */
   readonly memoryBytes: number;
   /** The counted resources that are reserved for the job, such as `{ gpu: 1 }`. */
@@ -96,6 +99,7 @@ export class Running {
       priority: Number(job["priority"] ?? 0),
       fence: BigInt(fence),
       labels: (job["labels"] as Record<string, string> | undefined) ?? {},
+      trace: job["trace"] as TraceContext | undefined,
       memoryBytes: Number(job["memoryBytes"] ?? 0),
       needs: needsOf(job) ?? {},
       coordinator: job["coordinator"] as string | undefined,
