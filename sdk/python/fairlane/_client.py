@@ -86,13 +86,14 @@ class Job(Generic[R]):
         """Return the job's current state."""
         return run(self._client._operations.get(self.id))
 
-    def stream(self) -> Generator[Chunk, None, None]:
+    def stream(self, *, allow_gaps: bool = False) -> Generator[Chunk, None, None]:
         """Yield the job's output from the beginning, and follow it until the job finishes.
 
         The output is valid only if the loop ends without an exception. When ``chunk.restarted`` is true, discard what
-        you have read.
+        you have read. If the cluster has dropped output, this raises an error with the reason OUTPUT_DROPPED, unless
+        you read ``chunk.skipped`` of the chunk after the gap or pass ``allow_gaps=True``.
         """
-        reader = OutputReader(self._client._operations, self.id)
+        reader = OutputReader(self._client._operations, self.id, allow_gaps)
         try:
             while chunk := run(reader.next()):
                 yield chunk

@@ -18,7 +18,7 @@ from ._fake_limits import check_job
 from ._messages import JobInfo, read
 from ._middleware import Middleware
 from ._operations import Operations
-from ._outcome import outcome
+from ._outcome import outcome, too_large
 from ._payloads import MAX_PAYLOAD
 from ._recording import Recorder
 from ._run import Discard, Run
@@ -187,7 +187,7 @@ class FakeCore:
         if sink.reports:
             job["progress"] = dict(zip(("fraction", "message"), sink.reports[-1], strict=True))
         if len(result) > MAX_PAYLOAD:
-            return b"", Discard(f"the result is {len(result)} bytes, and the limit is {MAX_PAYLOAD}; use store=")
+            return b"", Discard(too_large(len(result)))
         return result, error
 
 

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import base64
 import re
 from collections.abc import Mapping
 from typing import Any
 
 from ._errors import FairlaneError
 from ._options_gen import JOB, RANGES
-from ._payloads import MAX_PAYLOAD
 
 _TEXT = 128  # bytes of a kind, a label's key or its value
 _NAME = re.compile(r"[A-Za-z0-9_]{1,64}")
@@ -17,9 +15,8 @@ _LONG_NAME = re.compile(r"[A-Za-z0-9_./-]*")
 
 
 def check_job(job: Mapping[str, Any]) -> None:
-    """Raise the error with which the cluster would reject a job."""
+    """Raise the error with which the cluster would reject a job. Every client checks the size of the payload itself."""
     _fits("kind", job["kind"].encode(), _TEXT)
-    _fits("the payload", job["json"].encode() if "json" in job else base64.b64decode(job.get("data", "")), MAX_PAYLOAD, "; use store=")
     values = {name: (job.get(option.parent, {}) if option.parent else job).get(option.json) for name, option in JOB.items()}
     for name, (least, most) in RANGES.items():
         value, unit = values[name], JOB[name].unit
@@ -47,9 +44,9 @@ def check_job(job: Mapping[str, Any]) -> None:
         _holds(int(values["lease"]) >= 3 * int(values["heartbeat"]), "lease must be at least three times heartbeat")
 
 
-def _fits(name: str, data: bytes, most: int, remedy: str = "") -> None:
+def _fits(name: str, data: bytes, most: int) -> None:
     if len(data) > most:
-        raise FairlaneError("TOO_LARGE", f"{name} is {len(data)} bytes, and the limit is {most}{remedy}", code="FL1502")
+        raise FairlaneError("TOO_LARGE", f"{name} is {len(data)} bytes, and the limit is {most}", code="FL1502")
 
 
 def _holds(condition: object, problem: str) -> None:
