@@ -52,6 +52,14 @@ class ApplicationTest(ProgramTest):
     def jobs(self, kind):
         return list(self.admin.find_jobs(kind=kind))
 
+    def expect_states(self, states, **selected):
+        """Wait, because a follower lists jobs from its own state, which can lag."""
+
+        def current():
+            return sorted(job.state for job in self.admin.find_jobs(**selected))
+
+        until(lambda: current() == sorted(states), lambda: f"{states}, not {current()}")
+
     @needs("django", "psycopg")
     @unittest.skipUnless(postgres.binaries() or os.environ.get("CI"), "PostgreSQL is not installed")
     def test_django_shop(self):
@@ -80,13 +88,12 @@ class ApplicationTest(ProgramTest):
             placed.extend([item] * (status == 201))
 
         def settle():
-            until(lambda: all(job.final for job in self.jobs(kind)), "the receipts")
-            self.assertEqual([job.state for job in self.jobs(kind)], ["succeeded"] * len(placed))
+            self.expect_states(["succeeded"] * len(placed), kind=kind)
             self.assertEqual(json.loads(fetch(self.port, "/receipts/ana")[1]), {"receipts": ["1 x tea"] * len(placed)})
 
         def order_from_both_workers():
             before = len(placed)
-            until(lambda: order() or len({job.worker for job in self.jobs(kind)[: len(placed) - before]} - {""}) == 2, "both workers")
+            until(lambda: order() or len({job.worker for job in self.jobs(kind)[::-1][before:]} - {""}) == 2, "both workers")
             settle()
 
         order("unicorn")
@@ -95,6 +102,7 @@ class ApplicationTest(ProgramTest):
         # Every async view runs on a new event loop under WSGI. They share one session, and the other views another.
         for _ in range(8):
             self.assertEqual(fetch(self.port, "/receipts/ben"), (200, '{"receipts": []}'))
+        self.expect_states(["succeeded"] * 8, user="ben")
         last = self.jobs("shop.list_receipts")[0].id
         sessions = 0
         for event in self.admin.events("0"):
@@ -126,6 +134,7 @@ class ApplicationTest(ProgramTest):
                 one.result()
         settle()
         self.assertEqual([worker.stop() for worker in workers], [0, 0])
+        self.assertEqual(len(self.jobs(kind)), len(placed))
 
     @needs("fastapi", "uvicorn")
     def test_fastapi_app(self):
@@ -148,7 +157,7 @@ class ApplicationTest(ProgramTest):
             return client
 
         def abandoned(*states):
-            until(lambda: sorted(job.state for job in self.admin.find_jobs(user="gone")) == sorted(states), states)
+            self.expect_states(states, user="gone")
 
         # There is no worker yet, so these clients leave while their jobs are pending.
         clients = [connect("/answers"), connect("/summaries")]
@@ -193,7 +202,7 @@ class ApplicationTest(ProgramTest):
             self.kill_leader()
             for one in conversations:
                 one.result()
-        self.assertEqual([job.state for job in self.admin.find_jobs(user="ana")], ["succeeded"] * 40)
+        self.expect_states(["succeeded"] * 40, user="ana")
         self.assertEqual(worker.stop(), 0)
         server.stop()
         self.assertIn("Application shutdown complete", server.output)

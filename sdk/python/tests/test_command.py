@@ -126,7 +126,8 @@ class CommandTest(ProgramTest):
             self.write("plan.py", f"from tasks import echo\necho.schedule('{self.queue}/{name}', '0 0 1 1 *', 'hi')")
             worker = self.worker("plan", "--prune-schedules", self.queue, "--log-level", "WARNING", PYTHONDONTWRITEBYTECODE="1")
             self.enqueue("echo", "hi").wait(PATIENCE)
-            self.assertEqual([one.name for one in self.client.schedules(self.queue)], [f"{self.queue}/{name}"])
+            wanted = [f"{self.queue}/{name}"]
+            until(lambda wanted=wanted: [one.name for one in self.client.schedules(self.queue)] == wanted, wanted)  # lists can lag
             self.assertEqual(worker.stop(), 0)
             self.assertNotIn("INFO", worker.output)
         self.client.delete_schedule(f"{self.queue}/new")
