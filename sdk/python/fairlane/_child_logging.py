@@ -40,6 +40,7 @@ def forward(worker: Settings, send: Callable[..., None]) -> None:
     logging.disable(worker.disabled)
     if worker.root_has_handlers and not logging.root.handlers:
         logging.root.addHandler(logging.NullHandler())  # or logging.info() would add a handler for stderr
+    logging.lastResort = logging.NullHandler()  # the worker's applies
     call_own = logging.Logger.callHandlers
 
     def call_handlers(self: logging.Logger, record: logging.LogRecord) -> None:
@@ -49,8 +50,7 @@ def forward(worker: Settings, send: Callable[..., None]) -> None:
             send(self.name, _fields(record), own, run and {name: getattr(run.job, name) for name in _JOB_FIELDS})
         except Exception:
             logging.Handler().handleError(record)
-        if own:
-            call_own(self, record)
+        call_own(self, record)  # even without handlers, because error trackers hook it too
 
     # A log handler of ours would miss loggers that do not propagate, and dictConfig would remove it.
     logging.Logger.callHandlers = call_handlers

@@ -140,8 +140,12 @@ class Pool:
             children = list(self._all)
         for child in children:
             child.quit()
+        end = clock() + 2 * GOODBYE
         for keeper in self._keepers:
-            keeper.join()
+            keeper.join(max(end - clock(), 0))
+        for child in children:
+            if not child.gone.is_set():  # its keeper is stuck, for example in a log handler
+                child.kill()
 
     # ---- the life of a process
 

@@ -9,6 +9,7 @@ import os
 import signal
 import sys
 import threading
+import time
 import traceback
 import unittest
 import weakref
@@ -52,6 +53,7 @@ def leave(how):
 def plain(how):
     fork = multiprocessing.get_context("fork")
     if how == "pid":
+        open(f"{os.environ['HOSTING']}/pid{os.getpid()}", "w").close()
         return os.getpid()
     if how == "executor":
         with ProcessPoolExecutor(1, fork) as pool:
@@ -115,10 +117,16 @@ class ProgramTest(HostingTest):
     @needs("gevent")
     def test_greenlets_of_a_forked_child_take_no_jobs(self):
         program = self.program(FORKING, "gevent", "two")
+        self.result(Task("plain"), "pid")
         lingering = self.enqueue(Task("plain"), "linger")
         until((self.directory / "forked").exists)
         self.addCleanup((self.directory / "done").touch)
-        self.assertEqual({self.result(Task("plain"), "pid") for _ in range(30)}, {program.pid})
+        program.send_signal(signal.SIGSTOP)  # so that only the child could read the response to the other lane's claim
+        job = self.enqueue(Task("plain"), "pid")
+        time.sleep(0.5)
+        program.send_signal(signal.SIGCONT)
+        self.assertEqual(job.wait(PATIENCE), program.pid)
+        self.assertEqual([path.name for path in self.directory.glob("pid*")], [f"pid{program.pid}"])
         (self.directory / "done").touch()
         self.assertEqual(lingering.wait(PATIENCE), 0)
         self.stop(program)

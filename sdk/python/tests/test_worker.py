@@ -614,7 +614,7 @@ class ReplicasTest(unittest.TestCase):
         with Worker(self.client, "report:1", [report]):
             job = self.client.enqueue(report, 1_900_000)
             self.assertEqual(job.wait(timedelta(seconds=20)), 1)
-        self.assertTrue(b"".join(chunk.data for chunk in job.stream()).endswith(b"aend"))  # the cluster keeps the last MiB
+        self.assertTrue(b"".join(chunk.data for chunk in job.stream(allow_gaps=True)).endswith(b"aend"))  # the cluster keeps the last MiB
 
     def test_a_process_that_reports_progress_is_killed_too(self) -> None:
         with Worker(self.client, "busy:1", [busy], processes=True, stop_within=timedelta(milliseconds=100)):
