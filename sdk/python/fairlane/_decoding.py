@@ -15,7 +15,7 @@ from typing import Any
 
 from ._annotations import UNIONS, Fields, NoneType, fields, form
 from ._converters import adapter, converter, is_model, load_model
-from ._encoding import encode
+from ._encoding import encode, item_type
 from ._errors import InvalidArgument
 
 _EXPECTED: dict[type, str] = {
@@ -104,7 +104,9 @@ class Reader:
         return _by_pydantic(value, annotation, where)
 
     def _list(self, value: Any, items: Any, where: str) -> list[Any]:
-        return [self.read(one, items, f"{where}[{i}]") for i, one in enumerate(_scalar(value, list, where))]
+        if form(items).origin in (Any, item_type(_scalar(value, list, where))):
+            return value
+        return [self.read(one, items, f"{where}[{i}]") for i, one in enumerate(value)]
 
     def _tuple(self, value: Any, kinds: tuple[Any, ...], where: str) -> tuple[Any, ...]:
         if kinds in ((), ((),)) or kinds[-1] is Ellipsis:

@@ -91,7 +91,9 @@ def _encode_object(value: Any, where: str, extended: bool) -> Plain:
 
 
 def _encode_container(value: Any, where: str, extended: bool) -> Plain:
-    if not isinstance(value, Mapping):
+    if type(value) is list and (only := item_type(value)) and (only is not float or all(map(math.isfinite, value))):
+        return value
+    if type(value) is not dict and not isinstance(value, Mapping):
         return [encode(one, f"{where}[{i}]", extended) for i, one in enumerate(value)]
     out = {}
     for key, one in value.items():
@@ -101,6 +103,12 @@ def _encode_container(value: Any, where: str, extended: bool) -> Plain:
             (key,) = pydantic.dump_python({key: None}, mode="json")
         out[key] = encode(one, f"{where}.{key}", extended)
     return out
+
+
+def item_type(items: list[Any]) -> type | None:
+    """Return the type of a list's items if it is one of JSON's scalars. Such a list, like an embedding, needs no work per item."""
+    types = set(map(type, items))
+    return types.pop() if len(types) == 1 and types <= {str, int, float, bool} else None
 
 
 def _in_order(plain: Plain) -> Plain:

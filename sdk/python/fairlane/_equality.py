@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 
 from ._annotations import has_choice
 from ._converters import converter, is_model
-from ._encoding import encode
+from ._encoding import encode, item_type
 
 
 class Difference(NamedTuple):
@@ -26,7 +26,9 @@ class Difference(NamedTuple):
 def difference(sent: Any, got: Any) -> Difference | None:
     """Return the first difference that is not mild, or else the first mild one."""
     cls = type(sent)
-    if sent is got or cls is type(got) and (cls is str or cls is int or cls is float) and sent == got:
+    if sent is got or cls is type(got) and cls in (str, int, float) and sent == got:
+        return None
+    if cls is list and type(got) is list and (only := item_type(sent)) and only is item_type(got) and sent == got:
         return None
     if converter(cls):
         return None if converter(type(got)) is converter(cls) and _equal(sent, got) else _changed(sent, got)

@@ -101,7 +101,8 @@ def write_result(result: Any, annotation: Any) -> Chosen:
         return Chosen(to_text(encode(result, "result"), "result").encode())
     if origin is Any and binary:
         raw = bytes(result)
-        return Chosen(raw, "" if read_result(raw, Any) == raw else "result is bytes, but would be read as JSON; annotate the result as bytes")
+        equal = read_result(raw, Any) == raw
+        return Chosen(raw, "" if equal else "result is bytes, but would be read as JSON; annotate the result as bytes")
     candidates = [lambda text=text: text().encode() for text in texts(result, annotation, "result")]
     # The handler has done its work, and often nobody reads the result. A reader that cannot decode it gets an error.
     return choose(
