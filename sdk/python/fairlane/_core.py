@@ -349,9 +349,14 @@ class Core:
         while not (book := nodes.book):
             async with self._lock:
                 request = {"nonce": nodes.nonce, "name": self.config.name}
-                if not nodes.book:
+                if nodes.book:
+                    continue
+                try:
                     answer = await self._read("JobService/OpenSession", request, deadline)
-                    nodes.opened(request["nonce"], answer["session"])
+                except FairlaneError:
+                    nodes.drop_session(None)  # the nonce may belong to a session of a key that was replaced since
+                    raise
+                nodes.opened(request["nonce"], answer["session"])
         return book
 
     def take_session(self) -> str:

@@ -92,7 +92,7 @@ class Nodes:
                 self.book = Book(session)
 
     def drop_session(self, book: Book | None) -> None:
-        """Make the next call open a new session, if ``book`` is still the current one."""
+        """Make the next call open a new session, if ``book`` is still the current one. None stands for a failed opening."""
         with self._lock:
             if self.book is book:
                 self.book, self.nonce = None, new_nonce()
