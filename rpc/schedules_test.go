@@ -442,8 +442,8 @@ func TestEveryDifferenceShows(t *testing.T) {
 		for i := range message.Fields().Len() {
 			field := message.Fields().Get(i)
 			name := path + string(field.Name())
-			if slices.Contains([]string{"name", "job.delay_ms", "job.run_at_ms", "job.idempotency_key", "job.insert_front"}, name) {
-				continue // the same by their nature, or refused
+			if slices.Contains([]string{"name", "job.delay_ms", "job.run_at_ms", "job.idempotency_key", "job.insert_front", "job.trace"}, name) {
+				continue // the same by their nature, refused, or dropped
 			}
 			if field.Message() != nil && !field.IsMap() {
 				visit(name+".", field.Message(), func(s *v1.Schedule) protoreflect.Message { return of(s).Mutable(field).Message() })

@@ -84,7 +84,7 @@ func TestLinks(t *testing.T) {
 // TestPages: each page of the manual names only files, tests, variables, flags and metrics that there are.
 func TestPages(t *testing.T) {
 	files := documents(t)
-	tests := make(map[string]bool)
+	tests := map[string]bool{"TestCase": true} // Django's class
 	for path, text := range files {
 		if strings.HasSuffix(path, "_test.go") {
 			for _, name := range testFunc.FindAllStringSubmatch(text, -1) {
@@ -95,6 +95,10 @@ func TestPages(t *testing.T) {
 	known, pages := "", 0
 	for _, path := range lookUpPages {
 		known += files[path]
+	}
+	// The Python worker's commands have no generated reference.
+	for _, path := range []string{"__main__.py", "_flags.py", "django/management/commands/fairlane_worker.py"} {
+		known += files["sdk/python/fairlane/"+path]
 	}
 	for path, text := range files {
 		if !isManual(path) {

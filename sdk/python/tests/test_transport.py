@@ -2,6 +2,7 @@
 
 import asyncio
 import base64
+import dataclasses
 import itertools
 import json
 import logging
@@ -33,8 +34,6 @@ from fairlane import (
     testing,
 )
 from fairlane._address import parse
-from fairlane._http import run as run_blocking
-from fairlane._operations import OutputReader
 from fairlane._proxy import Route, route
 
 text = Task("text", str, str)
@@ -181,12 +180,24 @@ class SizeTest(unittest.TestCase):
         with Worker(self.client, f"{self.queue}:1", [draw]):
             job = self.client.enqueue(draw, None, queue=self.queue)
             job.wait()
-        with self.assertRaisesRegex(FairlaneError, "max_output_bytes.*allow_gaps") as caught:
-            next(iter(job.stream()))
-        self.assertEqual(caught.exception.reason, "OUTPUT_DROPPED")
-        reader = OutputReader(self.client._operations, job.id, allow_gaps=True)
-        chunks = list(iter(lambda: run_blocking(reader.next()), None))
-        self.assertEqual(chunks[0].skipped + sum(len(chunk.data) for chunk in chunks), 1_500_000)
+
+        def read_blocking(look, **options):
+            return [look(chunk) for chunk in job.stream(**options)]
+
+        def read_async(look, **options):
+            async def main():
+                async with AsyncClient(node()) as client:
+                    return [look(chunk) async for chunk in client.job(job.id).stream(**options)]
+
+            return asyncio.run(main())
+
+        for read in (read_blocking, read_async):
+            with self.assertRaisesRegex(FairlaneError, "max_output_bytes.*allow_gaps") as caught:
+                read(lambda chunk: (chunk.data, repr(chunk), chunk == chunk))
+            self.assertEqual(caught.exception.reason, "OUTPUT_DROPPED")
+            self.assertEqual(sum(read(lambda chunk: chunk.skipped + len(chunk.data))), 1_500_000)
+            self.assertEqual(read(dataclasses.asdict)[0]["skipped"], 1_500_000 - (1 << 20))
+            self.assertEqual(sum(read(lambda chunk: len(chunk.data), allow_gaps=True)), 1 << 20)
 
     def test_get_works_without_the_stored_value(self):
         with tempfile.TemporaryDirectory() as folder, Client(node(), store=DirectoryStore(folder, threshold=0)) as client:
