@@ -123,7 +123,11 @@ class Signature:
         if not (self.takes_one and len(arguments) == 1):
             return choose(arguments, self._objects(arguments), self._read, "args")
         value = arguments[self.first]
-        if self._only_one and (type(value) in (str, int, bool) or type(value) is bytes and value) and self.type_of(self.first) in (type(value), Any):
+        if (
+            self._only_one
+            and (type(value) in (str, int, bool) or type(value) is bytes and value)
+            and self.type_of(self.first) in (type(value), Any)
+        ):
             return Chosen(untyped_payload(value))
 
         def read(reader: Reader, payload: Payload) -> Any:
