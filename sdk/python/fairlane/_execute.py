@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import builtins
+import functools
 import inspect
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, ExitStack
 from typing import Any
 
+from ._core import logger
 from ._failure import failure
 from ._middleware import Middleware
 from ._run import Discard, GiveBack, RetryAfter, Run, Snooze, Stopped, current_run
@@ -25,6 +27,7 @@ def execute(
     task: Task[Any, Any], message: Mapping[str, Any], run: Run, middleware: Sequence[Middleware], wait_for: Callable[[Awaitable[Any]], Any]
 ) -> Outcome:
     """Run a handler and return its encoded result, or the error to report. ``wait_for`` runs an awaitable on an event loop."""
+    run._retries = functools.partial(_is_retried, task)
     token = current_run.set(run)
     try:
         if inspect.iscoroutinefunction(task.handler):
@@ -38,6 +41,7 @@ def execute(
 
 async def execute_async(task: Task[Any, Any], message: Mapping[str, Any], run: Run, middleware: Sequence[Middleware]) -> Outcome:
     """Like ``execute``, for an ``async def`` handler on the caller's event loop. Cancellation propagates."""
+    run._retries = functools.partial(_is_retried, task)
     token = current_run.set(run)
     try:
         return await _attempt_async(task, message, run, middleware), None
@@ -82,7 +86,9 @@ def _encoded(task: Task[Any, Any], result: Any) -> bytes:
 
 
 def _reported(task: Task[Any, Any], error: BaseException) -> BaseException:
-    if isinstance(error, _DECIDED) or _is_retried(task, error):
+    if isinstance(error, (TypeError, Discard)) and (hint := task._signature.run_hint) and "Run" in str(error):
+        logger.warning("%s: %s", task.kind, hint)
+    if _is_retried(task, error):
         return failure(error)
     permanent = Discard(str(failure(error)))
     permanent.__cause__ = error
@@ -91,6 +97,8 @@ def _reported(task: Task[Any, Any], error: BaseException) -> BaseException:
 
 def _is_retried(task: Task[Any, Any], error: Any) -> bool:
     """Apply ``discard_on`` and ``retry_on``. An exception group is retried if any of its members would be."""
+    if isinstance(error, _DECIDED):
+        return True
     if isinstance(error, task.discard_on):
         return False
     if task.retry_on is not None and isinstance(error, task.retry_on):

@@ -29,7 +29,12 @@ class Around:
 
         async def live() -> None:
             try:
-                async with self._lifespan():
+                manager = self._lifespan()
+                if not hasattr(manager, "__aenter__"):
+                    raise TypeError(
+                        "the lifespan must return an async context manager; use @asynccontextmanager on an async def that yields"
+                    )
+                async with manager:
                     entered.set_result(contextvars.copy_context())
                     await self._over.wait()
             except BaseException as error:

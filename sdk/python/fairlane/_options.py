@@ -14,6 +14,17 @@ from ._options_gen import ALIASES, OLD_NAMES, Option
 _TYPES: dict[str, type] = {"count": int, "size": int, "bool": bool, "text": str, "labels": Mapping}
 
 
+_CELERY = {
+    "autoretry_for": "use retry_on= in @task",
+    "bind": "give the handler a first parameter run: Run",
+    "expires": "did you mean start_within?",
+    "rate_limit": "rate limits are not supported; limit concurrency with the queue's max_running",
+    "retry_backoff": "did you mean backoff?",
+    "soft_time_limit": "did you mean max_run?",
+    "time_limit": "did you mean max_run?",
+}
+
+
 def moment(ms: str | int) -> datetime | None:
     """Turn the cluster's time into ours; 0: there is none."""
     return datetime.fromtimestamp(int(ms) / 1000, timezone.utc) if int(ms) else None
@@ -117,5 +128,7 @@ def decode(table: Mapping[str, Option], message: Mapping[str, Any]) -> Any:
 
 def unknown_option(name: str, known: Collection[str]) -> InvalidArgument:
     """Say that there is no such option, and which one may be meant."""
+    if name in _CELERY and "max_run" in known:
+        return InvalidArgument(f"unknown option {name}; {_CELERY[name]}")
     near = [ALIASES[name]] if name in ALIASES and ALIASES[name] in known else difflib.get_close_matches(name, list(known), 1)
     return InvalidArgument(f"unknown option {name}" + (f"; did you mean {near[0]}?" if near else f"; valid options: {', '.join(known)}"))

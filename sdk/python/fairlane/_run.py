@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import logging
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from typing import Literal, Protocol
@@ -106,6 +106,8 @@ class Sink(Protocol):
 class Run:
     """One attempt of a job, passed to the handler. Its methods are thread-safe."""
 
+    _retries: Callable[[BaseException], bool] | None = None  # the task's retry_on and discard_on
+
     def __init__(self, job: JobInfo, sink: Sink) -> None:
         self.job = job
         self._sink = sink
@@ -159,6 +161,14 @@ class Run:
     def fire_time(self) -> datetime | None:
         """The planned time of a scheduled run, which is the same for every attempt. None if no schedule enqueued the job."""
         return self.job.fire_time
+
+    def will_retry(self, error: BaseException) -> bool:
+        """Return whether the job runs again if the handler raises ``error``, unless it is cancelled or expires first."""
+        if isinstance(error, (Snooze, GiveBack, Draining)):
+            return True
+        if isinstance(error, (Discard, Cancelled)) or self.last_attempt:
+            return False
+        return self._retries is None or self._retries(error)
 
     def write(self, text: str | bytes) -> None:
         """Append to the job's output, which clients can read while the job runs.

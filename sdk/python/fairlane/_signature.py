@@ -44,7 +44,14 @@ class Signature:
     def __init__(self, kind: str, parameters: list[Parameter], hints: Mapping[str, Any], *, decorated: bool = False) -> None:
         self.kind = kind
         self.hints = hints
+        if parameters and parameters[0].name == "self" and "self" not in hints:
+            raise InvalidArgument(
+                f"the first parameter of {kind} is self, but a task is not a method; for Celery's bind=True, use run: Run"
+            )
         self.run = _run_parameter(parameters, hints)
+        implicit = self.run not in ("", "run") and self.run not in hints
+        self.run_hint = f"{self.run} receives the Run, so annotate it if it is an argument" if implicit else ""
+        self._variadic = any(one.kind is Parameter.VAR_POSITIONAL and one.name != self.run for one in parameters)
         # *args counts as one parameter where it is the only place for a value or for the Run.
         self._all = [
             one.replace(kind=Parameter.POSITIONAL_ONLY) if one.kind is Parameter.VAR_POSITIONAL else one
@@ -77,8 +84,8 @@ class Signature:
             arguments.update(kwargs)
             problem = self._mismatch(arguments)
         if problem:
-            hint = f"; {self.run} receives the Run, so annotate it if it is an argument" if self.run and self.run not in self.hints else ""
-            raise InvalidArgument(f"{self.kind} {problem}; call it as with_args({', '.join(self._named)}){hint}")
+            hint = self.run_hint or "a *parameter cannot take several values, so use a list" * self._variadic
+            raise InvalidArgument(f"{self.kind} {problem}; call it as with_args({', '.join(self._named)})" + (hint and f"; {hint}"))
         return {name: arguments[name] for name in [*self._named, *sorted(kwargs)] if name in arguments}  # one order, for idempotency
 
     def without_run(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[tuple[Any, ...], dict[str, Any], Any]:

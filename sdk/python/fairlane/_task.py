@@ -57,6 +57,12 @@ class Task(Generic[A, R]):
     def __repr__(self) -> str:
         return f"Task({self.kind!r})"
 
+    if not TYPE_CHECKING:  # or type checkers would accept any attribute
+
+        def __getattr__(self, name: str) -> Any:
+            hint = "; use client.enqueue(task.with_args(...), **options)" if name in ("delay", "apply_async", "s", "si") else ""
+            raise AttributeError(f"{type(self).__name__!r} object has no attribute {name!r}{hint}")
+
     def __reduce__(self) -> Any:
         if self.handler is None:
             return Task, (self.kind, *self._declared)
@@ -155,6 +161,8 @@ class Task(Generic[A, R]):
     def message(self, args: Any, options: Mapping[str, Any], *, check_only: bool = False) -> dict[str, Any]:
         """Build the API message for a job."""
         values = self.merged_options(options)
+        if self.handler and (unknown := values.keys() - JOB.keys()) and unknown <= {one.name for one in parameters_of(self.handler)}:
+            raise InvalidArgument(f"{min(unknown)} is a parameter of {self.kind}, not an option; pass task.with_args({min(unknown)}=...)")
         if "backoff" in values:
             values.setdefault("backoff_factor_percent", 200)
         job: dict[str, Any] = {"kind": self.kind, **encode(JOB, values)}
@@ -173,6 +181,8 @@ class Task(Generic[A, R]):
 
     def schedule_message(self, name: str, spec: str, args: Any, options: Mapping[str, Any]) -> dict[str, Any]:
         """Build the API message for a schedule."""
+        if not isinstance(spec, str):
+            raise InvalidArgument(f'the spec of the schedule {name} is {spec!r}; expected a string, such as "0 2 * * *" or "@every 90s"')
         own = {key: value for key, value in options.items() if key in SCHEDULE}
         job = self.message(args, {key: value for key, value in options.items() if key not in SCHEDULE})
         return {"name": name, "spec": spec, "job": job, **encode(SCHEDULE, own)}

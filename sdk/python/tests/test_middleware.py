@@ -133,15 +133,18 @@ class MiddlewareTest(unittest.TestCase):
 
     def attempts(self, error, **rules):
         @task("raises", max_attempts=3, **rules)
-        def raises() -> None:
+        def raises(run: Run) -> None:
+            predicted.append(run.will_retry(error))
             raise error
 
+        predicted = []
         job = FakeClient([raises], eager=True).enqueue(raises).get()
+        self.assertEqual(predicted, [True] * (job.attempt - 1) + [False])
         return job.attempt, job.error
 
     def test_retries_by_exception_class(self):
         rules = {"retry_on": OSError, "discard_on": [FileNotFoundError]}
-        cases = [(ConnectionError(), 3), (FileNotFoundError(), 1), (KeyError(), 1), (RetryAfter(1), 3)]
+        cases = [(ConnectionError(), 3), (FileNotFoundError(), 1), (KeyError(), 1), (RetryAfter(1), 3), (Discard(), 1)]
         if group := getattr(builtins, "ExceptionGroup", None):
             cases += [(group("", [KeyError(), ConnectionError()]), 3), (group("", [FileNotFoundError()]), 1)]
         for error, attempts in cases:

@@ -156,3 +156,19 @@ class SignaturesTest(unittest.TestCase):
         self.assertEqual((RetryAfter(2).delay, Snooze(0.5).delay), (timedelta(seconds=2), timedelta(seconds=0.5)))
         for bad in (True, "60", None, float("nan"), float("inf"), -1):
             self.assertRaises(InvalidArgument, NewJob.of, tick, delay=bad)
+
+    def test_celery_habits_get_a_hint(self):
+        for words, call in (
+            ("use run: Run", lambda: received(lambda self, x: 0, 1)),
+            ("use a list", lambda: received(lambda *numbers: 0, 1, 2)),
+            ("task.with_args", lambda: add.delay(1, 2)),
+            (r"with_args\(x=", lambda: NewJob.of(add, x=1, y=2)),
+            ("did you mean max_run", lambda: task("k", time_limit=1)),
+            ("@every", lambda: tick.schedule("tick", 2.0)),
+            ("@asynccontextmanager", lambda: Worker(Client(*shared().endpoints), "default:1", [tick], lifespan=dict).start()),
+        ):
+            with self.subTest(words):
+                self.assertRaisesRegex((InvalidArgument, AttributeError, TypeError), words, call)
+        with self.assertLogs("fairlane") as logs:
+            FakeClient([task("sum", max_attempts=1)(lambda x, y: x + y)], eager=True).enqueue(Task("sum"), 1)
+        self.assertIn("sum: y receives the Run", logs.output[0])
