@@ -21,6 +21,7 @@ func TestNamedCommandsExist(t *testing.T) {
 	root := newRoot(newApp(nil, io.Discard, io.Discard, nil))
 	named := 0
 	check := func(path string, text string) {
+		text = strings.ReplaceAll(text, "-m fairlane", "") // python -m fairlane is another program
 		for _, found := range commandLine.FindAllStringSubmatch(text, -1) {
 			words := strings.Fields(found[1])
 			verb, _, err := root.Find([]string{strings.TrimRight(words[0], ".,;:)")})
