@@ -22,8 +22,9 @@ def tls_from_environment() -> ssl.SSLContext | None:
         except OSError as error:
             raise InvalidArgument(f"FAIRLANE_TLS_CA: {authority} has no valid certificate ({error}); use the cluster's ca.pem") from None
         if certificate:
+            password = None if os.isatty(0) else _no_password  # None: OpenSSL prompts for it
             try:
-                context.load_cert_chain(_pem_file("FAIRLANE_TLS_CERT", copies) or "", _pem_file("FAIRLANE_TLS_KEY", copies), _no_password)
+                context.load_cert_chain(_pem_file("FAIRLANE_TLS_CERT", copies) or "", _pem_file("FAIRLANE_TLS_KEY", copies), password)
             except OSError as error:
                 raise InvalidArgument(
                     f"FAIRLANE_TLS_CERT and FAIRLANE_TLS_KEY must name a certificate and its private key, as fairlane tls add "
@@ -57,5 +58,4 @@ def _pem_file(name: str, copies: ExitStack) -> str | None:
 
 
 def _no_password() -> bytes:
-    # Otherwise OpenSSL prompts on the terminal, and a service hangs.
     raise InvalidArgument("FAIRLANE_TLS_KEY: the key is encrypted; decrypt it with openssl pkey, or load it yourself and pass tls=")
