@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TypeVar
 
-from ._core import Message, dump
+from ._core import Message, dump, logger
 from ._errors import FairlaneError, is_proxy_limit
 from ._payloads import MAX_PAYLOAD
 
@@ -91,4 +91,7 @@ async def send_in_batches(
                 continue
             outcomes[batch[0]] = error
         start += len(batch)
+    if large := [one for one in outcomes.values() if isinstance(one, FairlaneError) and one.reason == "TOO_LARGE"]:
+        # Earlier releases raised this error, so a caller may not check the outcomes.
+        logger.warning("enqueue_many did not enqueue %d of %d jobs: %s", len(large), len(jobs), large[0])
     return [outcomes[place] for place in range(len(jobs))]

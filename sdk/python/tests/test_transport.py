@@ -148,7 +148,8 @@ class SizeTest(unittest.TestCase):
     def test_many_jobs_are_split_by_bytes(self):
         jobs = self.jobs(*[5000] * 300, 3_000_000, 1 << 20, 10, 10)
         jobs.insert(7, NewJob.of(text, "x", queue=self.queue, labels={"long": "x" * 200}))
-        outcomes = self.client.enqueue_many(jobs)
+        with self.assertLogs("fairlane", "WARNING"):
+            outcomes = self.client.enqueue_many(jobs)
         errors = {place: one.reason for place, one in enumerate(outcomes) if isinstance(one, FairlaneError)}
         self.assertEqual(errors, {7: "TOO_LARGE", 301: "TOO_LARGE"})
         ids = [one.id for place, one in enumerate(outcomes) if place not in errors]
