@@ -80,6 +80,7 @@ func (of *things) newJob(queue string) *v1.NewJob {
 	return &v1.NewJob{
 		Kind: "kind-" + text, Queue: queue, User: of.user, IdempotencyKey: "key-" + text, Payload: &v1.NewJob_Data{Data: []byte("payload-" + text)},
 		Labels: map[string]string{"label-" + text: "value-" + text},
+		Trace:  &v1.TraceContext{Traceparent: goodTraceparent, Tracestate: "of=" + text},
 	}
 }
 

@@ -77,6 +77,14 @@ class IsolationTest(unittest.TestCase):
             with self.assertRaises(JobTimedOut):
                 web.enqueue(size, None, queue="images", memory=22 * GIB + 1, start_within=timedelta(seconds=1)).wait(MINUTE)
 
+    def test_pruning_keeps_to_the_schedules_of_the_key(self) -> None:
+        for user in ("ana", "ben"):
+            self.root.put_schedule(f"{user}/old", "@yearly", size, None, user=user, group="shop")
+        ana = self.client("ana", "worker", roles=["ROLE_WORKER", "ROLE_CLIENT"], users=["ana"])
+        with Worker(ana, "shop:1", [size], user="ana", prune_schedules="shop"):
+            self.assertEqual(self.root.schedule("ben/old").revision, 1)
+            self.assertRaises(FairlaneError, self.root.schedule, "ana/old")
+
     def test_a_quota_is_an_error_of_its_own(self) -> None:
         web = self.client("flood", "client")
         self.assertEqual(self.root.set_queue("small", max_jobs=1).settings, {"max_jobs": 1})
