@@ -58,6 +58,9 @@ func (n *Node) Auth(m *fsm.Machine) logv1.Auth {
 		return logv1.Auth_AUTH_ON
 	}
 	if id, _ := m.ClusterID(); id == "" {
+		if set := m.Auth(); set > logv1.Auth_AUTH_OFF { // an operator was faster than the naming of the cluster
+			return max(set, n.config.Auth)
+		}
 		return n.config.Auth
 	}
 	return m.Auth()

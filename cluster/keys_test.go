@@ -74,3 +74,17 @@ func TestNoKeysBesideAFormerVersion(t *testing.T) {
 		t.Errorf("auth %v, keys %v", got, n.HasKeys())
 	}
 }
+
+// TestAuthBeforeTheClusterHasAnID: a script can turn auth on between the first election and the
+// entry that names the cluster, after which nothing tells the API of the mode again.
+func TestAuthBeforeTheClusterHasAnID(t *testing.T) {
+	off, warn, on := logv1.Auth_AUTH_OFF, logv1.Auth_AUTH_WARN, logv1.Auth_AUTH_ON
+	for _, c := range []struct{ configured, set, want logv1.Auth }{{0, on, on}, {off, warn, warn}, {on, warn, on}, {0, off, 0}} {
+		n, m := &Node{config: Config{Auth: c.configured}}, fsm.New()
+		set := &logv1.Command{Op: &logv1.Command_SetSettings{SetSettings: &logv1.SetSettings{Settings: &logv1.Settings{Auth: &c.set}}}}
+		m.Apply(1, &logv1.Batch{Rules: fsm.Rules, NowMs: 1, MonotonicMs: 1, Leadership: 1, Commands: []*logv1.Command{set}})
+		if got := n.Auth(m); got != c.want {
+			t.Errorf("configured %v and set to %v: got %v, want %v", c.configured, c.set, got, c.want)
+		}
+	}
+}
