@@ -28,7 +28,6 @@ class Config:
     tls: ssl.SSLContext | None
     key: Key
     name: str
-    codec: Codec | None
     payloads: Payloads
     middleware: tuple[Middleware, ...]
 
@@ -61,4 +60,4 @@ def settings(
         raise InvalidArgument("no endpoint given: specify at least one, for example 127.0.0.1:7171")
     shown = Key(key, in_address)
     shown.warn(addresses)
-    return Config(tuple(addresses), tls, shown, process_name(), codec, Payloads(codec, store), checked_middleware(middleware))
+    return Config(tuple(addresses), tls, shown, process_name(), Payloads(codec, store), checked_middleware(middleware))
