@@ -63,6 +63,12 @@ async function shows(path: string, ...all: RegExp[]): Promise<string> {
   return await text();
 }
 
+async function historyIsDeleted(): Promise<void> {
+  const remains = async () => !(await client.jobs({ states: ["succeeded"] }).next()).done;
+  for (let i = 0; i < 600 && (await remains()); i++) await setTimeout(200);
+  assert(!(await remains()), "a crowded cluster kept its finished jobs");
+}
+
 test("a job that does not fit is not called next, and its hold is shown", async () => {
   const queue = "images",
     small = () =>
@@ -149,7 +155,11 @@ test("usage shows each limit with its reserve and holders, to operators only", a
   await call("ClusterService/SetSettings", { settings: { maxJobs: 1000, reservePercent: 10 } });
   const shop = new Client({ endpoints: cluster.endpoints, key: secret }),
     job = { task: "flood", options: { queue: "shop_mail", user: "shop_eve" } };
-  await shop.enqueueMany(Array.from({ length: 1000 }, () => job));
+  const flood = () => shop.enqueueMany(Array.from({ length: 1000 }, () => job));
+  await flood();
+  // A crowded cluster deletes finished jobs after 10 s. The count is stable once their space is refilled.
+  await historyIsDeleted();
+  await flood();
   await shop.close();
   await shows("usage", /max_jobs 900 of 1,000 100 shop_eve \d+ .*shop \d+/);
   const bar = page.getByRole("meter", { name: "max_jobs", exact: true });
