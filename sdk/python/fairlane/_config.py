@@ -34,8 +34,10 @@ class Config:
 
 def process_name() -> str:
     """Name the process as operators see it."""
-    program = os.path.basename(sys.argv[0] if sys.argv else "") or "python"
-    return f"{socket.gethostname()}/{program}"[:100]
+    directory, program = os.path.split(sys.argv[0] if sys.argv else "")
+    if program == "__main__.py":  # python -m PACKAGE
+        program = os.path.basename(directory)
+    return f"{socket.gethostname()}/{program or 'python'}"[:100]
 
 
 def settings(

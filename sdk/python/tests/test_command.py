@@ -121,6 +121,12 @@ class CommandTest(ProgramTest):
         self.assertIn("lifespan began", worker.output)
         self.assertNotIn("INFO", worker.output)
 
+    def test_the_default_name_has_the_package_that_was_run(self):
+        self.worker("tasks")
+        job = self.enqueue("echo", "hi")
+        job.wait(PATIENCE)
+        self.assertRegex(job.get().worker, r"/fairlane-\d+-[0-9a-f]{8}$")
+
     def test_prune_schedules_and_log_level(self):
         for name in ("old", "new"):
             self.write("plan.py", f"from tasks import echo\necho.schedule('{self.queue}/{name}', '0 0 1 1 *', 'hi')")
