@@ -3,6 +3,7 @@ import type { TraceContext } from "../trace.js";
 import { argsOf, needsOf, time } from "../types.js";
 import type { Json } from "../wire.js";
 import type { Stop } from "./messages.js";
+import { outcomeOf } from "./steer.js";
 
 /** One attempt of a job, passed to the handler. */
 export interface Run {
@@ -14,7 +15,11 @@ export interface Run {
   readonly lane: string;
   /** The number of times that the job has been claimed, starting at 1. */
   readonly attempt: number;
+  /** The number of earlier attempts that failed or were lost. Snoozed and released ones do not count. */
+  readonly charged: number;
   readonly maxAttempts: number;
+  /** Whether the job fails permanently if this attempt fails. */
+  readonly lastAttempt: boolean;
   readonly priority: number;
   /**
    * The fencing token, which increases with every claim. Pass it to external systems so that they
@@ -47,6 +52,8 @@ export interface Run {
   write(data: string | Uint8Array): Promise<void>;
   /** Reports progress from 0 to 1. It never blocks, and each report replaces the previous one. */
   progress(fraction: number, message?: string): void;
+  /** Reports whether the job runs again if the handler throws this error. */
+  willRetry(error: unknown): boolean;
 }
 
 /** maxAhead bytes of output may be on their way to the cluster. */
@@ -87,6 +94,9 @@ export class Running {
       if (this.over) throw new Error("the job's output is closed because the handler has returned");
       if (this.stopped && this.stopped.reason !== "DRAINING") throw this.stopped;
     };
+    const charged = Number(job["charged"] ?? 0),
+      maxAttempts = Number(job["maxAttempts"] ?? 0),
+      lastAttempt = maxAttempts > 0 && charged + 1 >= maxAttempts;
     this.args = () => argsOf(this.job);
     this.run = {
       id: text("id"),
@@ -95,7 +105,9 @@ export class Running {
       user: text("user"),
       lane: text("lane"),
       attempt: Number(job["attempt"] ?? 0),
-      maxAttempts: Number(job["maxAttempts"] ?? 0),
+      charged,
+      maxAttempts,
+      lastAttempt,
       priority: Number(job["priority"] ?? 0),
       fence: BigInt(fence),
       labels: (job["labels"] as Record<string, string> | undefined) ?? {},
@@ -123,6 +135,10 @@ export class Running {
             if (!this.over || at + maxAhead < bytes.length) check();
           }
         }
+      },
+      willRetry: (error) => {
+        const outcome = outcomeOf(error);
+        return !("error" in outcome) || !(outcome.discard || lastAttempt);
       },
       progress: (fraction, message = "") => {
         if (!this.over) port.progress(Math.min(Math.max(Number(fraction) || 0, 0), 1), cut(message));
