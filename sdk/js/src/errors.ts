@@ -135,6 +135,22 @@ export function unknownOutcome(why: unknown): FairlaneError {
   });
 }
 
+/** proxyLimit is the error for HTTP status 413 from a proxy. Resending the request cannot help. */
+export function proxyLimit(url: string, requestBytes: number): FairlaneError {
+  return new FairlaneError(
+    "TOO_LARGE",
+    `a proxy in front of ${url} rejected a request of ${requestBytes} bytes with HTTP status 413: the ` +
+      "proxy's limit on request bodies is lower than Fairlane's. Raise it to 4 MiB (in nginx: " +
+      "client_max_body_size 4m), or keep large values out of requests with the client's store option",
+    { code: "FL1502", metadata: { by: "proxy", value: String(requestBytes) } },
+  );
+}
+
+/** isProxyLimit reports whether a proxy, not the cluster, rejected the request as too large. */
+export function isProxyLimit(error: unknown): boolean {
+  return reasonOf(error) === "TOO_LARGE" && (error as FairlaneError).metadata["by"] === "proxy";
+}
+
 /** Verdict is what one failed attempt says about the call. */
 export type Verdict =
   | "final" // an answer: send no more

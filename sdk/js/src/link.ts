@@ -1,5 +1,5 @@
 import { endpoints, env, Nodes } from "./endpoints.js";
-import { FairlaneError, isKeyRefusal, reasonOf, unknownOutcome } from "./errors.js";
+import { FairlaneError, isKeyRefusal, isProxyLimit, reasonOf, unknownOutcome } from "./errors.js";
 import { Key } from "./key.js";
 import { Certificates, nodeFetch, type Fetch, type TLS } from "./node.js";
 import { jitter, onAbort, sleep, span } from "./time.js";
@@ -194,6 +194,7 @@ export class Link {
   private refused(error: FairlaneError, attempts: Attempts, o: CallOptions): FairlaneError {
     const silent =
       isKeyRefusal(error) ||
+      isProxyLimit(error) ||
       ["TOO_OLD", "SESSION_ENDED", "SESSION_REPLACED", "INTERNAL"].includes(error.reason);
     return attempts.unknown && !o.harmless && silent ? unknownOutcome(error) : error;
   }

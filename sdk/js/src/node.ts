@@ -88,6 +88,11 @@ function pem(given: string, field: string): string {
   throw invalid(field, JSON.stringify(given), "the file is not in PEM format");
 }
 
+/** continueMs is how long a request waits for "100 Continue", which not every proxy sends. */
+const continueMs = 1000;
+/** minCut is the size below which a failed write is not blamed on a proxy's limit. */
+const minCut = 16 << 10;
+
 /**
  * nodeFetch sends calls over node:http, which takes certificates and costs much less than Node's
  * fetch; undefined: this is not Node. Idle connections are closed when the signal aborts.
@@ -103,13 +108,20 @@ export function nodeFetch(certificates: Certificates | undefined, closed: AbortS
     plain.destroy();
     secure.destroy();
   });
+  // Node discards a response, such as a proxy's 413, if the connection is closed during the upload.
+  // Once that has happened, large requests wait for the server's consent before they send the body.
+  let cutAt = Infinity;
   return (url, { method, headers, body, signal }) =>
     new Promise((resolve, reject) => {
       const options = { method, headers, signal };
       const request = url.startsWith("https:")
         ? https.request(url, { ...options, agent: secure, ...certificates?.current() })
         : http.request(url, { ...options, agent: plain });
-      request.on("error", reject);
+      request.on("error", (error: NodeJS.ErrnoException) => {
+        const unsent = error.syscall === "write";
+        if (unsent) cutAt = Math.min(cutAt, Math.max(body.length, minCut));
+        reject(Object.assign(error, { unsent }));
+      });
       request.on("response", (res) => {
         const status = res.statusCode ?? 0;
         resolve({
@@ -126,6 +138,11 @@ export function nodeFetch(certificates: Certificates | undefined, closed: AbortS
           },
         });
       });
-      request.end(body);
+      if (body.length < cutAt) return void request.end(body);
+      request.setHeader("expect", "100-continue").setHeader("content-length", Buffer.byteLength(body));
+      const upload = () => void (request.writableEnded || request.end(body));
+      const timer = setTimeout(upload, continueMs);
+      request.on("continue", upload).on("close", () => clearTimeout(timer));
+      request.flushHeaders();
     });
 }

@@ -1,4 +1,4 @@
-import { FairlaneError, isUnknownField, judge, type Verdict } from "./errors.js";
+import { FairlaneError, isUnknownField, judge, proxyLimit, type Verdict } from "./errors.js";
 import type { Fetch, Reply } from "./node.js";
 
 // The Connect protocol with JSON, as far as Fairlane uses it: https://connectrpc.com/docs/protocol
@@ -50,6 +50,13 @@ async function send(
     });
   } catch (error) {
     throw noAnswer(t.url, error);
+  }
+  if (res.status === 413) {
+    // A proxy often closes the connection now, so its page may be incomplete.
+    const failure = refusal(t.url, res.status, await res.text().catch(() => ""));
+    if (failure.error.reason === "TOO_LARGE") throw failure;
+    const bytes = typeof body === "string" ? utf8.encode(body).length : body.length;
+    throw new Failure(proxyLimit(t.url, bytes), "final");
   }
   const leader = res.headers.get("fairlane-leader");
   if (leader) t.leader?.(leader);
@@ -303,9 +310,11 @@ const untrusted = /CERT|SELF_SIGNED|UNABLE_TO_VERIFY|ISSUER/;
  */
 export function noAnswer(url: string, error: unknown): Failure {
   let code = "",
+    unsent = false,
     words = error instanceof Error ? error.message : String(error);
   for (let e = error as NodeError | undefined; e; e = e.cause ?? e.errors?.[0]) {
     code = e.code ?? code;
+    unsent ||= e.unsent === true;
     words = e.message || words;
   }
   if (code === "ERR_TLS_CERT_ALTNAME_INVALID") {
@@ -336,12 +345,14 @@ export function noAnswer(url: string, error: unknown): Failure {
     : "";
   return new Failure(
     new FairlaneError("NO_ANSWER", `no response from ${url}: ${words}${hint}`, { cause: error }),
-    nothing ? "nothing" : "unknown",
+    nothing || unsent ? "nothing" : "unknown",
   );
 }
 
 interface NodeError extends Error {
   code?: string;
+  /** The request was not sent completely, so it had no effect. */
+  unsent?: boolean;
   cause?: NodeError;
   errors?: NodeError[];
 }
