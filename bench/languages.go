@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -24,6 +25,10 @@ const (
 	startBytes = 16
 	// latencyRate in jobs/s is one that all of them keep up with.
 	latencyRate = 50
+	// backlogMargin is the factor by which a corrected backlog exceeds what the worker would need.
+	backlogMargin = 1.4
+	// maxFills limits how often one measurement is tried with a larger backlog.
+	maxFills = 4
 )
 
 // program is a load program with the servers that it needs.
@@ -32,26 +37,32 @@ type program struct {
 	group   string
 	command []string
 	env     []string
+	source  string // a Go file that is built into the command
 	fsync   string // of its one Redis; empty: it uses Fairlane
 }
 
-// programs that are measured. The first one uses this checkout's Python SDK.
-var programs = []program{
-	{name: "Fairlane, Python", group: groupPython, command: []string{systemPython, "fairlane_load.py"}, env: []string{"PYTHONPATH=../../sdk/python"}},
+// The programs that use this checkout's SDKs.
+var (
+	pythonSDK     = program{name: "Fairlane, Python", group: groupPython, command: []string{systemPython, "fairlane_load.py"}, env: []string{"PYTHONPATH=../../sdk/python"}}
+	typeScriptSDK = program{name: "Fairlane, TypeScript", group: groupTypeScript, command: []string{"node", "fairlane.js"}, env: []string{"LOAD_SDK=../../sdk/js"}}
+	goSDK         = program{name: "Fairlane, Go", group: groupTypeScript, source: "fairlane.go"}
+)
+
+// peerPrograms are those of the other queues.
+var peerPrograms = []program{
 	{name: "Celery", group: groupPython, command: []string{systemPython, "celery_load.py"}, fsync: "always"},
 	{name: "Celery, everysec", group: groupPython, command: []string{systemPython, "celery_load.py"}, fsync: "everysec"},
 	{name: "RQ", group: groupPython, command: []string{systemPython, "rq_load.py"}, fsync: "always"},
 	{name: "RQ, SimpleWorker", group: groupPython, command: []string{systemPython, "rq_load.py"}, env: []string{"LOAD_SIMPLE=1"}, fsync: "always"},
 	{name: "RQ, SimpleWorker, everysec", group: groupPython, command: []string{systemPython, "rq_load.py"}, env: []string{"LOAD_SIMPLE=1"}, fsync: "everysec"},
-	{name: "Fairlane, TypeScript", group: groupTypeScript, command: []string{"node", "fairlane.js"}},
 	{name: "BullMQ", group: groupTypeScript, command: []string{"node", "bullmq.js"}, fsync: "always"},
 	{name: "BullMQ, everysec", group: groupTypeScript, command: []string{"node", "bullmq.js"}, fsync: "everysec"},
 }
 
 // programs returns the programs to measure, with the chosen interpreter and the other versions of the
-// Python SDK.
+// SDKs.
 func (o options) programs() []program {
-	all := slices.Insert(slices.Clone(programs), 1, o.pythonSDKs...)
+	all := slices.Concat([]program{pythonSDK}, o.pythonSDKs, []program{typeScriptSDK}, o.typeScriptSDKs, []program{goSDK}, peerPrograms)
 	for i, p := range all {
 		if p.group == groupPython {
 			all[i].command = append([]string{o.python}, p.command[1:]...)
@@ -62,25 +73,46 @@ func (o options) programs() []program {
 
 // otherPythonSDK returns the program for a value of --python-sdk.
 func otherPythonSDK(text string) (program, error) {
+	return otherSDK(pythonSDK, text, "sdk/python", "fairlane/__init__.py", "PYTHONPATH")
+}
+
+// otherTypeScriptSDK returns the program for a value of --typescript-sdk.
+func otherTypeScriptSDK(text string) (program, error) {
+	return otherSDK(typeScriptSDK, text, "sdk/js", "dist/index.js", "LOAD_SDK")
+}
+
+// otherSDK returns p with the version that text names as NAME=DIR. DIR is the directory sdk of a
+// checkout and must contain entry. The program reads it from the environment variable.
+func otherSDK(p program, text, sdk, entry, variable string) (program, error) {
 	name, dir, _ := strings.Cut(text, "=")
 	if name == "" || dir == "" {
-		return program{}, errors.New("want NAME=DIR, such as fc34218=../../old/sdk/python")
+		return program{}, errors.New("want NAME=DIR, such as fc34218=../../old/" + sdk)
 	}
 	dir, err := filepath.Abs(dir)
 	if err != nil {
 		return program{}, err
 	}
 	// Otherwise Python could import an installed version without notice.
-	if _, err := os.Stat(filepath.Join(dir, "fairlane", "__init__.py")); err != nil {
-		return program{}, fmt.Errorf("want the directory sdk/python of a checkout: %w", err)
+	if _, err := os.Stat(filepath.Join(dir, entry)); err != nil {
+		return program{}, fmt.Errorf("want the directory %s of a checkout, set up as README.md says: %w", sdk, err)
 	}
-	p := programs[0]
-	p.name, p.env = p.name+", "+name, []string{"PYTHONPATH=" + dir}
+	p.name, p.env = p.name+", "+name, []string{variable + "=" + dir}
 	return p, nil
 }
 
-// find the program's packages and its server.
-func (p program) find(ctx context.Context, o options, _ string) (system, error) {
+// find the program's packages and its server. A program in Go is built into dir.
+func (p program) find(ctx context.Context, o options, dir string) (system, error) {
+	if p.source != "" {
+		binary, err := filepath.Abs(filepath.Join(dir, "go-load"))
+		if err != nil {
+			return system{}, err
+		}
+		build := exec.CommandContext(ctx, "go", "-C", "..", "build", "-o", binary, filepath.Join("bench", loadDir, p.source))
+		if out, err := build.CombinedOutput(); err != nil {
+			return system{}, fmt.Errorf("building %s: %w: %s", p.source, err, oneLine(string(out)))
+		}
+		p.command = []string{binary}
+	}
 	out, err := p.run(ctx, "", "", "version").Output()
 	var exit *exec.ExitError
 	if errors.As(err, &exit) {
@@ -99,10 +131,19 @@ func (p program) find(ctx context.Context, o options, _ string) (system, error) 
 	if err != nil {
 		return system{}, err
 	}
+	fills := map[string]time.Duration{} // by step: how long to fill, where length was too short
 	return system{
 		version: strings.TrimSpace(string(out)) + "; " + says,
 		measure: func(ctx context.Context, s step, dir string, length time.Duration) (outcome, error) {
-			return p.measure(ctx, server, s, dir, length)
+			for try := 1; ; try++ {
+				fill := max(fills[s.name], length)
+				out, err := p.measure(ctx, server, s, filepath.Join(dir, fmt.Sprint(try)), length, fill)
+				short, ok := errors.AsType[*shortBacklogError](err)
+				if !ok || try == maxFills {
+					return out, err
+				}
+				fills[s.name] = time.Duration(float64(fill) * backlogMargin / max(short.share, 0.1))
+			}
 		},
 	}, nil
 }
@@ -128,8 +169,20 @@ func (p program) run(ctx context.Context, servers, starts string, args ...string
 	return command
 }
 
-// measure one step with servers of its own.
-func (p program) measure(ctx context.Context, server string, s step, dir string, length time.Duration) (outcome, error) {
+// shortBacklogError reports that the worker ran out of jobs. Its rate would be that of a shorter time
+// than the other systems', with less warm-up.
+type shortBacklogError struct{ share float64 } // of the time in which it had jobs
+
+func (e *shortBacklogError) Error() string {
+	return fmt.Sprintf("the backlog lasted for only %.0f%% of the measurement", 100*e.share)
+}
+
+// measure one step with servers of its own. For throughput, jobs are added for the time fill first.
+func (p program) measure(ctx context.Context, server string, s step, dir string, length, fill time.Duration) (outcome, error) {
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		return outcome{}, err
+	}
+	defer os.RemoveAll(dir)
 	start := startNodes
 	if p.fsync != "" {
 		start = p.startRedis
@@ -143,9 +196,10 @@ func (p program) measure(ctx context.Context, server string, s step, dir string,
 	if err := os.WriteFile(starts, nil, 0o600); err != nil {
 		return outcome{}, err
 	}
+	backlog := 0
 	if s.rate == 0 {
-		if out, err := p.run(ctx, servers, starts, "fill", fmt.Sprint(length.Seconds())).CombinedOutput(); err != nil {
-			return outcome{}, fmt.Errorf("adding jobs: %w: %s", err, oneLine(string(out)))
+		if backlog, err = p.fill(ctx, servers, starts, fill); err != nil {
+			return outcome{}, err
 		}
 	}
 	worker, err := startGroup(filepath.Join(dir, "worker"), p.run(context.Background(), servers, starts, "work", fmt.Sprint(s.workers)))
@@ -172,17 +226,33 @@ func (p program) measure(ctx context.Context, server string, s step, dir string,
 		}
 		return outcome{}, err
 	}
+	window := length * 3 / 2
 	for limit := time.Now().Add(readyLimit); ; {
-		pause(ctx, length*3/2)
+		pause(ctx, window)
 		all, err := readStarts(starts)
 		if err != nil {
 			return outcome{}, err
+		}
+		if backlog > 0 && len(all) >= backlog {
+			return outcome{}, &shortBacklogError{min(float64(all[len(all)-1].at-all[0].at)/float64(window), 1)}
 		}
 		out, err := ofStarts(all, s.rate > 0)
 		if err == nil || time.Now().After(limit) || ctx.Err() != nil {
 			return out, err
 		}
 	}
+}
+
+// fill adds jobs for the given time, and returns their number.
+func (p program) fill(ctx context.Context, servers, starts string, length time.Duration) (int, error) {
+	var stderr strings.Builder
+	command := p.run(ctx, servers, starts, "fill", fmt.Sprint(length.Seconds()))
+	command.Stderr = &stderr
+	out, err := command.Output()
+	if err != nil {
+		return 0, fmt.Errorf("adding jobs: %w: %s", err, oneLine(stderr.String()))
+	}
+	return strconv.Atoi(strings.TrimSpace(string(out)))
 }
 
 // oneStart of a job.
@@ -202,7 +272,7 @@ func readStarts(path string) ([]oneStart, error) {
 	return all, nil
 }
 
-// ofStarts leaves out the first third of the time, in which workers warm up. A backlog that ended earlier ends the measurement.
+// ofStarts leaves out the first third of the time, in which workers warm up.
 func ofStarts(all []oneStart, latency bool) (outcome, error) {
 	const least = 20
 	if len(all) == 0 {

@@ -9,18 +9,22 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/fstest"
 	"time"
 )
 
-// TestPrograms measures two programs with real servers; what is not installed is left out and named.
+// TestPrograms measures three programs with real servers; what is not installed is left out and named.
 func TestPrograms(t *testing.T) {
 	var stdout, stderr bytes.Buffer
 	err := run(t.Context(), []string{
 		"--quick", "--dir", t.TempDir(), "--fairlane", buildFairlane(t),
-		"--systems", "^(Fairlane, Python|BullMQ)$", "--steps", "^(python 16|typescript latency)$",
+		"--systems", "^(Fairlane, Python|Fairlane, Go|BullMQ)$", "--steps", "^(python 16|typescript latency)$",
 	}, &stdout, &stderr)
 	if err != nil {
 		t.Fatalf("%v\n%s", err, &stderr)
+	}
+	if !strings.Contains(stderr.String(), "typescript latency, Fairlane, Go: p50 ") { // it needs nothing installed
+		t.Errorf("the Go SDK was not measured\n%s%s", &stderr, &stdout)
 	}
 	for name, measured := range map[string]string{"Fairlane, Python": "python 16, Fairlane, Python: ", "BullMQ": "typescript latency, BullMQ: p50 "} {
 		out := strings.Contains(stdout.String(), name+" was left out: ")
@@ -42,7 +46,7 @@ func TestOtherPythonSDK(t *testing.T) {
 		t.Errorf("the other version is %+v", p)
 	}
 	for _, p := range all {
-		if (p.command[0] == "python3.99") != (p.group == groupPython) {
+		if slices.Contains(p.command, "python3.99") != (p.group == groupPython) {
 			t.Errorf("%s runs %v", p.name, p.command)
 		}
 	}
@@ -50,6 +54,25 @@ func TestOtherPythonSDK(t *testing.T) {
 		if _, err := parse([]string{"--python-sdk", bad}, io.Discard); err == nil {
 			t.Errorf("--python-sdk %s was accepted", bad)
 		}
+	}
+}
+
+// TestOtherTypeScriptSDK checks that another version runs with its own package, which must be built.
+func TestOtherTypeScriptSDK(t *testing.T) {
+	dir := t.TempDir()
+	args := []string{"--typescript-sdk", "old=" + dir}
+	if _, err := parse(args, io.Discard); err == nil {
+		t.Error("a directory without dist/index.js was accepted")
+	}
+	if err := os.CopyFS(dir, fstest.MapFS{"dist/index.js": {}}); err != nil {
+		t.Fatal(err)
+	}
+	o, err := parse(args, io.Discard)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if p := o.programs()[2]; p.name != "Fairlane, TypeScript, old" || !slices.Equal(p.env, []string{"LOAD_SDK=" + dir}) {
+		t.Errorf("the other version is %+v", p)
 	}
 }
 

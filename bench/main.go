@@ -47,6 +47,7 @@ type options struct {
 	baselines      []string
 	python         string    // interpreter of the Python programs
 	pythonSDKs     []program // other versions of the Python SDK
+	typeScriptSDKs []program // other versions of the TypeScript SDK
 	disk           *slowDisk // nil: disks can't be made slower here
 }
 
@@ -131,6 +132,11 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	flags.Func("python-sdk", "another version of the Python SDK to measure too, as `NAME=DIR` with its sdk/python; may be repeated", func(text string) error {
 		p, err := otherPythonSDK(text)
 		o.pythonSDKs = append(o.pythonSDKs, p)
+		return err
+	})
+	flags.Func("typescript-sdk", "another version of the TypeScript SDK to measure too, as `NAME=DIR` with its built sdk/js; may be repeated", func(text string) error {
+		p, err := otherTypeScriptSDK(text)
+		o.typeScriptSDKs = append(o.typeScriptSDKs, p)
 		return err
 	})
 	systems := flags.String("systems", "", "only the systems whose names match, without regard to case")

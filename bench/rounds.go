@@ -72,6 +72,7 @@ var steps = []step{
 	{name: "python latency", group: groupPython, workers: 16, rate: latencyRate, p50: pythonStart},
 	{name: "typescript 1", group: groupTypeScript, workers: 1, throughput: typeScript1},
 	{name: "typescript 16", group: groupTypeScript, workers: 16, throughput: typeScript16},
+	{name: "typescript 128", group: groupTypeScript, workers: 128, throughput: typeScript128},
 	{name: "typescript latency", group: groupTypeScript, workers: 16, rate: latencyRate, p50: typeScriptStart},
 }
 

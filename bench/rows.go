@@ -24,7 +24,7 @@ var groups = []struct{ name, heading string }{
 	{groupQueues, ""},
 	{groupReferences, "What the machine gave in the same run:"},
 	{groupPython, "Programs in Python:"},
-	{groupTypeScript, "Programs in TypeScript:"},
+	{groupTypeScript, "Programs in TypeScript, with the Go SDK for reference:"},
 }
 
 // The figures, by the names that --json and --only use.
@@ -75,6 +75,7 @@ const (
 	pythonStart     = "python/start/p50"
 	typeScript1     = "typescript/1"
 	typeScript16    = "typescript/16"
+	typeScript128   = "typescript/128"
 	typeScriptStart = "typescript/start/p50"
 )
 
@@ -143,6 +144,7 @@ var rows = []row{
 	{Name: pythonStart, Title: "enqueue to start p50, ms", decimals: 2, lower: true, group: groupPython},
 	{Name: typeScript1, Title: "jobs/s, 1 slot", group: groupTypeScript},
 	{Name: typeScript16, Title: "jobs/s, 16 slots", group: groupTypeScript},
+	{Name: typeScript128, Title: "jobs/s, 128 slots", group: groupTypeScript},
 	{Name: typeScriptStart, Title: "enqueue to start p50, ms", decimals: 2, lower: true, group: groupTypeScript},
 }
 

@@ -1,8 +1,14 @@
 // Fairlane's package for TypeScript, as its README shows it.
 // @ts-check
-import { Client, task } from "../../sdk/js/dist/index.js";
-import { Worker } from "../../sdk/js/dist/worker/index.js";
+import { pathToFileURL } from "node:url";
 import { main, servers, started } from "./load.js";
+
+// LOAD_SDK is the directory of the version to measure.
+const dist = pathToFileURL(`${process.env.LOAD_SDK ?? "../../sdk/js"}/dist`).href;
+/** @type {typeof import("../../sdk/js/dist/index.js")} */
+const { Client, task } = await import(`${dist}/index.js`);
+/** @type {typeof import("../../sdk/js/dist/worker/index.js")} */
+const { Worker } = await import(`${dist}/worker/index.js`);
 
 const client = new Client({ endpoints: servers ? servers.split(" ") : undefined });
 /** @type {import("../../sdk/js/dist/index.js").Task<string, void>} */

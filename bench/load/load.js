@@ -4,7 +4,6 @@ import { openSync, writeSync } from "node:fs";
 
 export const servers = process.env.LOAD_SERVERS ?? "";
 const payloadBytes = 256;
-const most = 50_000;
 const batch = 100;
 const file = openSync(process.env.LOAD_STARTS ?? "/dev/null", "a");
 const record = new BigUint64Array(2);
@@ -32,8 +31,9 @@ export async function main({ version, add, addMany, work }) {
   if (verb === "version") console.log(version);
   else if (verb === "fill") {
     const end = performance.now() + 1000 * Number(value);
-    for (let added = 0; added < most && performance.now() < end; added += batch)
-      await addMany(Array.from({ length: batch }, payload));
+    let added = 0;
+    for (; performance.now() < end; added += batch) await addMany(Array.from({ length: batch }, payload));
+    writeSync(1, `${added}\n`);
   } else if (verb === "produce") {
     for (let due = performance.now(); ; due += 1000 / Number(value)) {
       await new Promise((go) => setTimeout(go, due - performance.now()));

@@ -1,7 +1,7 @@
 """What the load programs in Python share: their command line, their jobs, and what a handler does.
 
     PROGRAM version            say what is measured
-    PROGRAM fill SECONDS       add jobs for so long, as fast as one process can
+    PROGRAM fill SECONDS       add jobs for so long, as fast as one process can, and print their number
     PROGRAM produce RATE       add so many jobs a second until it is killed
     PROGRAM work SLOTS         run jobs until it is killed
 
@@ -19,7 +19,6 @@ from collections.abc import Callable
 
 SERVERS = os.environ.get("LOAD_SERVERS", "")
 PAYLOAD = 256  # bytes of a job
-MOST = 50_000  # jobs that are added beforehand
 BATCH = 100
 
 _file = os.open(os.environ.get("LOAD_STARTS", os.devnull), os.O_WRONLY | os.O_APPEND)
@@ -43,9 +42,10 @@ def main(version: str, add: Callable[[str], object], add_many: Callable[[list[st
             print(version)
         case ["fill", seconds]:
             end, added = time.monotonic() + float(seconds), 0
-            while added < MOST and time.monotonic() < end:
+            while time.monotonic() < end:
                 add_many([payload() for _ in range(BATCH)])
                 added += BATCH
+            print(added)
         case ["produce", rate]:
             due = time.monotonic()
             while True:
