@@ -48,8 +48,10 @@ var rules = map[string]rule{
 	"bench":     {},
 	"examples":  {ours: []string{"client"}},
 
-	"internal/compat":  {ours: []string{publicGen}},
-	"internal/options": {ours: []string{"fsm", "scheduler", "internal", "proto/gen"}},
+	"bench/load":          {ours: []string{"client"}}, // built in the main module
+	"client/otelfairlane": {ours: []string{"client"}},
+	"internal/compat":     {ours: []string{publicGen}},
+	"internal/options":    {ours: []string{"fsm", "scheduler", "internal", "proto/gen"}},
 }
 
 // owned modules are imported by the packages named only; a prefix of the import path decides.
@@ -57,6 +59,7 @@ var owned = map[string][]string{
 	"github.com/hashicorp/raft":       {"cluster", "bench"}, // bench measures it alone
 	"github.com/hashicorp/memberlist": {"cluster"},
 	"go.etcd.io/bbolt":                {"cluster", "bench"},
+	"go.opentelemetry.io":             {"client/otelfairlane", "e2e"}, // the server and the SDK do not link it
 	"connectrpc.com/connect":          {"rpc", "client", "cmd", "e2e", "proto", "bench"},
 }
 
@@ -138,7 +141,7 @@ func checkImport(name string, r rule, imported string, test bool) string {
 		return "no cgo"
 	}
 	for prefix, owners := range owned {
-		if under(imported, prefix) && !slices.Contains(owners, strings.Split(name, "/")[0]) && !test {
+		if under(imported, prefix) && !slices.ContainsFunc(owners, func(owner string) bool { return under(name, owner) }) && !test {
 			return fmt.Sprintf("only %s may", strings.Join(owners, ", "))
 		}
 	}
@@ -220,6 +223,7 @@ func TestImportRulesCatch(t *testing.T) {
 		{"cluster/a.go", `import "connectrpc.com/connect"`, "only rpc"},
 		{"cluster/a.go", `import "` + module + `/rpc"`, "cluster may import of ours only"},
 		{"client/a.go", `import "` + module + `/cluster"`, "client may import of ours only"},
+		{"client/a.go", `import "go.opentelemetry.io/otel"`, "only client/otelfairlane"},
 		{"e2e/a_test.go", `import "` + module + `/rpc"`, "e2e may import of ours only"},
 		{"internal/endpoint/a.go", `import "` + module + `/fsm"`, "internal may import of ours only"},
 		{"internal/options/a.go", `import "` + module + `/rpc"`, "internal/options may import of ours only"},
