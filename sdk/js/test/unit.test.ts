@@ -104,8 +104,8 @@ test("an integer is never silently another one: beyond 2^53 it is a bigint", () 
   assert.deepEqual(decode(text), value);
   assert.equal(encode(value, "args"), text);
   for (const exact of [2 ** 53, 1e20, 2 ** 64, 0.12345678901234567, 1e300, "1234567890123456"])
-    assert.equal(decode(JSON.stringify(exact)), exact);
-  assert.equal(decode(String(2n ** 64n)), 2 ** 64);
+    assert.equal(decode(encode(exact, "args")), exact);
+  assert.equal(decode(String(2n ** 64n)), 2n ** 64n);
   assert.equal(decode("1" + "0".repeat(400)), 10n ** 400n);
   const long = "1234567890123456 ".repeat(60_000);
   assert.deepEqual(decode(JSON.stringify([long, 1])), [long, 1]);
