@@ -9,7 +9,7 @@ import { Queues } from "./queues.js";
 import { Schedules } from "./schedules.js";
 import { Session } from "./session.js";
 import { currentNames } from "./options.js";
-import { newJob, type EnqueueOptions, type Task } from "./task.js";
+import { newJob, type EnqueueOptions, type Input, type Task } from "./task.js";
 import { span } from "./time.js";
 import { eventOf, isAfter, jobInfo, type Event, type JobInfo, type State } from "./types.js";
 import type { Json } from "./wire.js";
@@ -145,7 +145,11 @@ export class Client implements AsyncDisposable {
   }
 
   /** Enqueues a job. When this resolves, the job is stored on disk on a majority of nodes. */
-  async enqueue<A, R>(task: Task<A, R>, args: NoInfer<A>, options?: EnqueueOptions & Cancel): Promise<Job<R>>;
+  async enqueue<A, R, I = A>(
+    task: Task<A, R, I>,
+    args: NoInfer<Input<A, I>>,
+    options?: EnqueueOptions & Cancel,
+  ): Promise<Job<R>>;
   async enqueue(kind: string, args?: unknown, options?: EnqueueOptions & Cancel): Promise<Job>;
   async enqueue(task: Named | string, args?: unknown, o: EnqueueOptions & Cancel = {}): Promise<Job> {
     const limit = this.limit(o);

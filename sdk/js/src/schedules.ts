@@ -3,7 +3,7 @@ import type { Cancel } from "./job.js";
 import { Job } from "./job.js";
 import { scheduleOptions, type ScheduleOptions } from "./options.gen.js";
 import { currentNames, encodeOptions } from "./options.js";
-import { newJob, type EnqueueOptions, type Task } from "./task.js";
+import { newJob, type EnqueueOptions, type Input, type Task } from "./task.js";
 import { tidy } from "./tidy.js";
 import type { State } from "./types.js";
 import type { Json } from "./wire.js";
@@ -84,10 +84,10 @@ export class Schedules {
   constructor(private readonly client: Client) {}
 
   /** Creates or updates a schedule. It is idempotent, so every replica can call it on startup. */
-  async put<A>(
+  async put<A, I = A>(
     schedule: Schedule,
-    task: Task<A, unknown> | string,
-    args: NoInfer<A>,
+    task: Task<A, unknown, I> | string,
+    args: NoInfer<Input<A, I>>,
     o: EnqueueOptions & PutOptions & Cancel = {},
   ): Promise<PutResult> {
     const { dryRun, expectRevision, createOnly, ...options } = o;

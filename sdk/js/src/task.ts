@@ -15,25 +15,42 @@ export interface EnqueueOptions extends JobOptions {
   trace?: Partial<TraceContext>;
 }
 
-/** Binds a job kind to the types of its arguments and result. It contains no handler code. */
-export interface Task<A, R> {
+/**
+ * Binds a job kind to the types of its arguments and result. It contains no handler code. The handler
+ * receives `A` and returns `R`. `enqueue` takes `I`, which differs from `A` if a schema converts it.
+ */
+export interface Task<A, R, I = NoInfer<A>> {
   readonly kind: string;
   readonly options: EnqueueOptions;
-  readonly args?: Schema<A>;
+  readonly args?: Schema<A, I>;
+  readonly result?: "bytes";
   /** Only for the type checker. */
   readonly _?: (args: A) => R;
 }
 
+/** AnyTask is what the client reads of a task of any type. */
+export type AnyTask = Omit<Task<unknown, unknown>, "_">;
+
+/** What `enqueue` takes: the input type, and also the output type if its JSON form is valid input. */
+export type Input<A, I> = I | ([A] extends [I] ? never : [AsJSON<A>] extends [I] ? A : never);
+type AsJSON<T> = T extends { toJSON(): infer J }
+  ? J
+  : T extends object
+    ? { [K in keyof T]: AsJSON<T[K]> }
+    : T;
+
 /**
- * Validates arguments before the handler receives them. Schemas from zod, valibot and arktype
+ * Validates arguments of type `I` and converts them to `A`. Schemas from zod, valibot and arktype
  * implement it; see https://standardschema.dev
  */
-export interface Schema<A> {
+export interface Schema<A, I = NoInfer<A>> {
   readonly "~standard": {
     readonly version: 1;
     readonly vendor: string;
     readonly validate: (value: unknown) => Checked<A> | Promise<Checked<A>>;
-    readonly types?: { readonly input: unknown; readonly output: A } | undefined;
+    // I is inferred from the first form. The second lets Schema<A> and Task<A, R> accept any input type.
+    readonly types?:
+      { readonly input: I; readonly output: A } | { readonly input: unknown; readonly output: A } | undefined;
   };
 }
 export type Checked<A> =
@@ -50,15 +67,24 @@ export type Checked<A> =
  *
  *     export const resize = task<{ url: string }, { path: string }>("image.resize", { queue: "images" });
  */
-export function task<A = unknown, R = void>(
+export function task<A = unknown, R = void, I = A>(
   kind: string,
-  options: EnqueueOptions & { args?: Schema<A> } = {},
-): Task<A, R> {
+  options: EnqueueOptions & {
+    /** A schema that `enqueue` and the worker validate the arguments with. The handler gets its output. */
+    args?: Schema<A, I>;
+    /** Makes `wait` always return a Uint8Array. Otherwise, bytes that are empty or valid JSON are decoded. */
+    result?: "bytes";
+  } = {},
+): Task<A, R, I> {
   if (typeof kind !== "string" || !kind)
     throw invalid("kind", JSON.stringify(kind), "expected a non-empty string that names the task");
-  const { args, ...rest } = options;
-  newJob(kind, undefined, rest); // a misspelled option is told here
-  return { kind, options: rest, args };
+  const { args, result, ...rest } = options;
+  if (args && typeof args["~standard"]?.validate !== "function")
+    throw invalid("args", "not a schema", "expected a Standard Schema, such as one from zod 3.24 or later");
+  if (result !== undefined && result !== "bytes")
+    throw invalid("result", "not supported", 'expected "bytes", or omit it for a JSON result');
+  newJob(kind, undefined, rest); // reports a misspelled option where the task is defined
+  return { kind, options: rest, args, ...(result && { result }) };
 }
 
 /**
