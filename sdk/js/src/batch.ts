@@ -1,17 +1,10 @@
-import { FairlaneError, fromBody, isKeyRefusal, reasonOf, unknownOutcome, type ErrorBody } from "./errors.js";
+import { FairlaneError, fromBody, isKeyRefusal, reasonOf, unknownOutcome } from "./errors.js";
+import { maxBytes, maxJobs, requestBytes, type Added } from "./split.js";
 import { onAbort } from "./time.js";
 import type { Json } from "./wire.js";
 
-/** Added is what became of one job. */
-export interface Added {
-  id?: string;
-  deduplicated?: boolean;
-  error?: ErrorBody;
-}
-
 interface Waiting {
   job: Json;
-  bytes: number;
   signal: AbortSignal;
   resolve: (added: Added) => void;
   reject: (error: unknown) => void;
@@ -21,9 +14,6 @@ interface Waiting {
 
 /** maxFlights calls at a time; what is added meanwhile shares the next one. */
 const maxFlights = 4;
-const maxJobs = 1000;
-/** maxBytes of the jobs in one call. The cluster takes 1 MiB of payloads; a larger job goes alone. */
-const maxBytes = 700 << 10;
 
 /**
  * Batch sends jobs together that are added at the same time, as the handlers of a web server do. A
@@ -41,11 +31,9 @@ export class Batch {
 
   async add(job: Json, signal: AbortSignal): Promise<Added> {
     signal.throwIfAborted();
-    const bytes = ((job["json"] ?? job["data"] ?? "") as string).length + 1000;
     return await new Promise<Added>((resolve, reject) => {
       const waiting: Waiting = {
         job,
-        bytes,
         signal,
         sent: false,
         resolve: (added) => {
@@ -88,11 +76,13 @@ export class Batch {
 
   /** take gives the jobs of the next call: all with an idempotency key, or all without, since only the former may change sessions. */
   private take(): Waiting[] {
+    if (this.queue.length === 1) return this.queue.splice(0);
     const keyed = this.queue[0]?.job["idempotencyKey"] !== undefined;
     let count = 0,
       bytes = 0;
-    for (const { job, bytes: own } of this.queue) {
+    for (const { job } of this.queue) {
       if (count === maxJobs || (job["idempotencyKey"] !== undefined) !== keyed) break;
+      const own = requestBytes(job);
       if (count > 0 && bytes + own > maxBytes) break;
       bytes += own;
       count++;

@@ -1,16 +1,30 @@
-import { Batch, type Added } from "./batch.js";
-import { Payloads, type Codec } from "./codec.js";
-import { FairlaneError, fromBody, invalid, type ErrorBody } from "./errors.js";
-import { checkBulkFilter, wireFilter, wireStates, type JobFilter } from "./filter.js";
+import { Batch } from "./batch.js";
+import type { Codec } from "./codec.js";
+import { draft, draftAll, through, validate, type Enqueued, type NewJob, type NewJobs } from "./enqueue.js";
+import { FairlaneError, fromBody, invalid, reasonOf, type ErrorBody } from "./errors.js";
+import { bulkFilter, wireFilter, wireStates, type JobFilter } from "./filter.js";
 import { Job, type Cancel } from "./job.js";
 import { Link, type Logger } from "./link.js";
 import type { TLS } from "./node.js";
 import { Queues } from "./queues.js";
 import { Schedules } from "./schedules.js";
 import { Session } from "./session.js";
-import { currentNames } from "./options.js";
-import { newJob, type EnqueueOptions, type Input, type Task } from "./task.js";
-import { span } from "./time.js";
+import { checkMiddleware, type Middleware } from "./middleware.js";
+import { checkNames, defined, flag } from "./options.js";
+import { Payloads } from "./payloads.js";
+import {
+  checkAtomic,
+  isFailure,
+  maxJobs,
+  outcomeOf,
+  oversized,
+  sendInOrder,
+  type Added,
+  type Outcome,
+} from "./split.js";
+import type { Store } from "./store.js";
+import type { AnyTask, EnqueueOptions, Input, Task } from "./task.js";
+import { orAbort, span } from "./time.js";
 import { eventOf, isAfter, jobInfo, type Event, type JobInfo, type State } from "./types.js";
 import type { Json } from "./wire.js";
 
@@ -40,6 +54,10 @@ export interface ClientOptions {
   tls?: TLS;
   /** Transforms payloads and results, for example to encrypt them. */
   codec?: Codec;
+  /** Holds large arguments and results. Producers, workers and readers of results need the same store. */
+  store?: Store;
+  /** Runs around every enqueue, and around the handlers of this client's workers. The first is the outermost. */
+  middleware?: readonly Middleware[];
   /** Sends the requests. Defaults to node:http in Node, and to the global fetch elsewhere. */
   fetch?: typeof fetch;
   /** Receives log messages from the client and its workers. By default, warnings go to the console. */
@@ -55,15 +73,14 @@ const optionNames = [
   "firstContactMs",
   "tls",
   "codec",
+  "store",
+  "middleware",
   "fetch",
   "logger",
 ];
 
-export interface NewJob<A = unknown> {
-  task: Task<A, unknown> | string;
-  args?: NoInfer<A>;
-  options?: EnqueueOptions;
-}
+/** maxSealing jobs of one enqueueMany are in the codec or the store at a time. */
+const maxSealing = 32;
 
 export interface EventFilter {
   /**
@@ -90,6 +107,7 @@ export class Client implements AsyncDisposable {
   /** @internal */ readonly options: ClientOptions;
   /** @internal */ readonly logger: Logger;
   /** @internal */ readonly payloads: Payloads;
+  /** @internal */ readonly middleware: readonly Middleware[];
   readonly queues: Queues;
   readonly schedules: Schedules;
   private readonly session: Session;
@@ -117,13 +135,11 @@ export class Client implements AsyncDisposable {
   private closing: Promise<void> | undefined;
 
   constructor(options: ClientOptions = {}) {
-    for (const name of Object.keys(options)) {
-      if (!optionNames.includes(name))
-        throw invalid("option " + name, "unknown", `expected one of ${optionNames.join(", ")}`);
-    }
-    this.options = options;
+    checkNames(options, optionNames);
+    this.options = options = defined(options);
     this.link = new Link(options);
-    this.payloads = new Payloads(options.codec);
+    this.payloads = new Payloads(options.codec, options.store);
+    this.middleware = checkMiddleware(options.middleware);
     this.logger = options.logger ?? {
       debug: () => {},
       info: () => {},
@@ -151,53 +167,118 @@ export class Client implements AsyncDisposable {
     options?: EnqueueOptions & Cancel,
   ): Promise<Job<R>>;
   async enqueue(kind: string, args?: unknown, options?: EnqueueOptions & Cancel): Promise<Job>;
-  async enqueue(task: Named | string, args?: unknown, o: EnqueueOptions & Cancel = {}): Promise<Job> {
-    const limit = this.limit(o);
-    try {
-      const job = await this.payloads.sealJob(message({ task, args, options: o }));
-      const added = await this.batch.add(job, limit.signal);
-      return new Job(this, added.id!, added.deduplicated);
-    } finally {
-      limit.end();
-    }
+  async enqueue(task: AnyTask | string, args?: unknown, o: EnqueueOptions & Cancel = {}): Promise<Job> {
+    const job = draft(task, args, o),
+      validating = validate(job);
+    if (validating) await this.unlessAborted(validating, o);
+    const [added] = (await through(this.middleware, [job], async (jobs) => {
+      const message = this.payloads.active
+        ? (await this.seal(jobs, o))[0]!
+        : this.payloads.plainJob(jobs[0]!);
+      const error = oversized(message);
+      if (error) throw error;
+      const limit = this.limit(o);
+      try {
+        return [await this.batch.add(message, limit.signal)];
+      } finally {
+        limit.end();
+      }
+    })) as [Added];
+    return new Job(this, added.id!, added.deduplicated, job.task.result);
   }
 
   /**
-   * Enqueues up to 1,000 jobs in one request. Returns one entry per job, in order: its handle, or
-   * the error that rejected it. With `allOrNothing`, no job is added if any is rejected.
+   * Enqueues any number of jobs in order, in as many requests as they need; `timeoutMs` applies to each.
+   * Returns one entry per job: its handle, or an error. If a request fails after an earlier one has
+   * succeeded, its jobs get that error and the remaining jobs get NOT_SENT. A job with an error was not
+   * added, unless the reason is UNKNOWN_OUTCOME. An invalid job makes this throw before anything is sent.
+   *
+   * With `allOrNothing`, no job is added if any is rejected. The jobs must then fit in one request: 1,000
+   * jobs with 1 MiB of arguments in total.
    */
-  async enqueueMany<T extends readonly unknown[]>(
-    jobs: { readonly [K in keyof T]: NewJob<T[K]> },
-    o: Cancel & { allOrNothing?: boolean } = {},
-  ): Promise<(Job | FairlaneError)[]> {
-    if (jobs.length === 0) return [];
-    if (jobs.length > 1000)
-      throw invalid("jobs", `an array of ${jobs.length} jobs`, "the maximum per request is 1,000");
-    const messages = await Promise.all(jobs.map((job) => this.payloads.sealJob(message(job))));
-    const request = { jobs: messages, allOrNothing: o.allOrNothing === true };
-    const answer = await this.change<{ results: Added[] }>(
-      "JobService/EnqueueMany",
-      request,
-      o,
-      messages.every(isKeyed),
-    );
-    return answer.results.map((one) =>
-      one.error ? fromBody(one.error) : new Job(this, one.id!, one.deduplicated),
+  async enqueueMany<T extends readonly (AnyTask | string)[]>(
+    jobs: NewJobs<T>,
+    o?: ManyOptions,
+  ): Promise<Enqueued<T>>;
+  /** The form with an explicit list of argument types. */
+  async enqueueMany<T extends readonly unknown[] = never>(
+    jobs: NoInfer<{ readonly [K in keyof T]: NewJob<T[K]> }>,
+    o?: ManyOptions,
+  ): Promise<(Job | FairlaneError)[]>;
+  async enqueueMany(jobs: unknown, o: ManyOptions = {}): Promise<unknown> {
+    checkNames(o, ["allOrNothing", "signal"]);
+    const allOrNothing = flag(o.allOrNothing, "allOrNothing");
+    const drafts = await this.unlessAborted(draftAll(jobs as NewJob[]), o);
+    if (drafts.length === 0) return [];
+    if (allOrNothing && drafts.length > maxJobs) {
+      const want = "allOrNothing supports at most 1,000, so send fewer jobs or omit it";
+      throw invalid("jobs", `an array of ${drafts.length} jobs`, want);
+    }
+    const send = async (jobs: Json[]) => {
+      const request = { jobs, allOrNothing };
+      return (
+        await this.change<{ results: Added[] }>("JobService/EnqueueMany", request, o, jobs.every(isKeyed))
+      ).results;
+    };
+    const outcomes = await through(this.middleware, drafts, async (jobs) => {
+      const messages = await this.seal(jobs, o);
+      if (!allOrNothing) return await sendInOrder(messages, send);
+      checkAtomic(messages);
+      return (await send(messages)).map(outcomeOf);
+    });
+    this.warnOfMissing(outcomes);
+    return outcomes.map((one, i) =>
+      isFailure(one) ? one : new Job(this, one.id!, one.deduplicated, drafts[i]!.task.result),
     );
   }
 
-  /** Returns a handle for an existing job ID. Pass the task to type its result. */
-  job<R = unknown>(id: string | bigint, _task?: Returns<R>): Job<R> {
+  /** Earlier releases threw these errors, so a caller may not check the outcomes for them. */
+  private warnOfMissing(outcomes: Outcome[]): void {
+    const missing = outcomes
+      .filter(isFailure)
+      .filter((error) => !["KEY_REUSED", "NOT_ALL", "QUOTA_EXCEEDED"].includes(error.reason));
+    if (missing.length)
+      this.logger.warn(
+        `fairlane: enqueueMany failed for ${missing.length} of ${outcomes.length} jobs: ${missing[0]!.message}`,
+      );
+  }
+
+  private async seal(jobs: Json[], o: Cancel): Promise<Json[]> {
+    if (!this.payloads.active) return jobs.map((job) => this.payloads.plainJob(job));
+    const out: Json[] = [];
+    for (let at = 0; at < jobs.length; at += maxSealing) {
+      o.signal?.throwIfAborted();
+      const some = jobs.slice(at, at + maxSealing).map((job) => this.payloads.sealJob(job));
+      out.push(...(await this.unlessAborted(Promise.all(some), o)));
+    }
+    return out;
+  }
+
+  /** unlessAborted waits for the application's own code: a schema, a codec or a store. */
+  private async unlessAborted<T>(work: Promise<T>, o: Cancel): Promise<T> {
+    const either = span([o.signal, this.link.closed]);
+    try {
+      return await orAbort(work, either.signal);
+    } finally {
+      either.end();
+    }
+  }
+
+  /** Returns a handle for an existing job ID. Pass the task to type and decode its result. */
+  job<R = unknown>(id: string | bigint, task?: Returns<R>): Job<R> {
+    if (typeof id === "number" && !Number.isSafeInteger(id))
+      throw invalid("id", String(id), "a number cannot hold it exactly, so pass a decimal string or bigint");
     const text = String(id);
     if (!/^[1-9]\d{0,19}$/.test(text))
       throw invalid("id", JSON.stringify(text), "expected a job ID as a decimal string or bigint");
-    return new Job<R>(this, text);
+    return new Job<R>(this, text, false, task?.result);
   }
 
   /** Lists the matching jobs, newest first, without their arguments and results. */
   async *jobs(filter: JobFilter & Cancel = {}): AsyncGenerator<JobInfo, void, void> {
+    const selected = wireFilter(filter);
     for (let beforeId = "0"; ;) {
-      const request = { filter: wireFilter(filter), beforeId, limit: 1000 };
+      const request = { filter: selected, beforeId, limit: 1000 };
       const page = await this.read<{ jobs?: Json[]; nextBeforeId?: string }>(
         "JobService/List",
         request,
@@ -209,7 +290,7 @@ export class Client implements AsyncDisposable {
     }
   }
 
-  /** Cancels the matching jobs and returns their number. It rejects empty values and unknown options. */
+  /** Cancels the matching jobs and returns their number. It rejects undefined or empty values and unknown fields. */
   async cancelMany(filter: JobFilter & Cancel): Promise<number> {
     return await this.many("JobService/CancelMany", filter);
   }
@@ -220,10 +301,10 @@ export class Client implements AsyncDisposable {
   }
 
   private async many(method: string, filter: JobFilter & Cancel): Promise<number> {
-    checkBulkFilter(filter);
+    const selected = bulkFilter(filter);
     let changed = 0;
     for (let beforeId = "0"; ;) {
-      const request = { filter: wireFilter(filter), beforeId };
+      const request = { filter: selected, beforeId };
       // Sent again it skips what it has changed, so it needs no number.
       const step = await this.read<{ changed?: string; nextBeforeId?: string; refused?: ErrorBody }>(
         method,
@@ -242,6 +323,7 @@ export class Client implements AsyncDisposable {
    * process, pass the last event's ID as `after`.
    */
   async *events(o: EventFilter & Cancel = {}): AsyncGenerator<Event, void, void> {
+    checkNames(o, ["after", "job", "queue", "user", "states", "schedule", "signal"]);
     let after = o.after ?? "";
     const filter = {
       job: o.job,
@@ -313,10 +395,18 @@ export class Client implements AsyncDisposable {
     }
   }
 
-  /** @internal opened is what is known about a job that was read. */
+  /** @internal opened decodes a job that was read. A value that the store cannot supply stays a reference. */
   async opened(job: Json): Promise<JobInfo> {
-    const info = jobInfo(await this.payloads.openJob(job));
-    return { ...info, result: await this.payloads.openResult(info.result as Uint8Array<ArrayBuffer>) };
+    const orStored =
+      <T>(stored: T) =>
+      (error: unknown): T => {
+        if (reasonOf(error) !== "STORE") throw error;
+        if (this.payloads.store)
+          this.logger.warn(`fairlane: job ${job["id"] as string}: ${(error as Error).message}`);
+        return stored;
+      };
+    const info = jobInfo(await this.payloads.openJob(job).catch(orStored(job)));
+    return { ...info, result: await this.payloads.openResult(info.result).catch(orStored(info.result)) };
   }
 
   private limit(o: Cancel) {
@@ -328,26 +418,14 @@ export class Client implements AsyncDisposable {
   }
 }
 
-/** Named and Returns are what is needed of a task of any type. */
-type Named = Pick<Task<unknown, unknown>, "kind" | "options">;
+type ManyOptions = Cancel & { allOrNothing?: boolean };
+
+/** Returns is what a job's handle needs of a task with any arguments. */
 interface Returns<R> {
   readonly kind: string;
+  readonly result?: "bytes";
   readonly _?: (args: never) => R;
 }
 
 /** isKeyed reports that a job protects itself, so that it may be sent again in another session. */
 const isKeyed = (job: Json) => job["idempotencyKey"] !== undefined;
-
-function message({
-  task,
-  args,
-  options = {},
-}: {
-  task: Named | string;
-  args?: unknown;
-  options?: EnqueueOptions;
-}): Json {
-  return typeof task === "string"
-    ? newJob(task, args, options)
-    : newJob(task.kind, args, { ...currentNames(task.options), ...currentNames(options) });
-}

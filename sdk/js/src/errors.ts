@@ -37,6 +37,9 @@ export type Reason =
   | "CLIENT_CLOSED"
   | "HANDLERS_LEFT"
   | "CODEC_FAILED"
+  | "STORE"
+  | "NOT_SENT"
+  | "OUTPUT_DROPPED"
   | (string & {});
 
 export interface ErrorParts {

@@ -1,5 +1,7 @@
 import { invalid } from "./errors.js";
+import { checkNames, defined, millis } from "./options.js";
 import type { State } from "./types.js";
+import { tagOf } from "./values.js";
 import type { Json } from "./wire.js";
 
 /** Selects the jobs that match all given fields. */
@@ -15,41 +17,71 @@ export interface JobFilter {
   enqueuedBefore?: Date;
 }
 
-const names = ["queue", "user", "kind", "states", "labels", "schedule", "enqueuedFrom", "enqueuedBefore"];
+const texts = ["queue", "user", "kind", "schedule"] as const;
+const names = [...texts, "states", "labels", "enqueuedFrom", "enqueuedBefore", "signal"];
+const states = ["scheduled", "pending", "running", "succeeded", "failed", "timed_out", "cancelled"];
 
-export const wireStates = (states?: State[]): string[] | undefined =>
-  states?.map((state) => "JOB_STATE_" + state.toUpperCase());
+const shown = (value: unknown) =>
+  typeof value === "object" || typeof value === "string" ? JSON.stringify(value) : String(value as number);
 
-export function wireFilter({ queue, user, kind, states, labels, schedule, ...o }: JobFilter): Json {
-  return {
-    ...{ queue, user, kind, labels, schedule },
-    states: wireStates(states),
-    enqueuedFromMs: o.enqueuedFrom && String(o.enqueuedFrom.getTime()),
-    enqueuedBeforeMs: o.enqueuedBefore && String(o.enqueuedBefore.getTime()),
-  };
+export function wireStates(given: unknown): string[] | undefined {
+  if (given === undefined || given === null) return undefined;
+  if (!Array.isArray(given)) throw invalid("states", shown(given), 'expected an array such as ["failed"]');
+  return Array.from(given, (state: unknown, i) => {
+    if (typeof state === "string" && states.includes(state.toLowerCase()))
+      return "JOB_STATE_" + state.toUpperCase();
+    throw invalid(`states[${i}]`, shown(state), `expected one of ${states.join(", ")}`);
+  });
+}
+
+/** wireFilter validates the filter of a list, in which an undefined or empty field matches every job. */
+export function wireFilter(filter: JobFilter): Json {
+  checkNames(filter, names);
+  const { labels, enqueuedFrom, enqueuedBefore } = filter;
+  const out: Json = { states: wireStates(filter.states) };
+  for (const name of texts) out[name] = text(filter[name], name);
+  if (labels) {
+    if (tagOf(labels) !== "Object")
+      throw invalid("labels", `a ${tagOf(labels)}`, "expected an object of strings");
+    out["labels"] = defined(labels);
+    for (const [key, value] of Object.entries(labels)) text(value, `labels.${key}`);
+  }
+  if (enqueuedFrom) out["enqueuedFromMs"] = millis(enqueuedFrom, "enqueuedFrom");
+  if (enqueuedBefore) out["enqueuedBeforeMs"] = millis(enqueuedBefore, "enqueuedBefore");
+  return out;
+}
+
+function text(value: unknown, name: string): unknown {
+  if (value === undefined || value === null || typeof value === "string") return value;
+  throw invalid(name, shown(value), "expected a string");
 }
 
 /**
- * checkBulkFilter rejects unknown options and empty values. The cluster would not see them, so a
- * bulk change would select more jobs than intended.
+ * bulkFilter validates the filter of a bulk change. The cluster would not see an undefined or empty
+ * value, so the change would select more jobs than intended.
  */
-export function checkBulkFilter(filter: unknown): void {
-  if (typeof filter !== "object" || filter === null)
-    throw invalid("filter", String(filter), 'expected an object such as { queue: "images" }');
+export function bulkFilter(filter: JobFilter): Json {
+  // A Map, or a promise that was not awaited, has no fields and would select every job.
+  if (tagOf(filter) !== "Object")
+    throw invalid("filter", tagOf(filter).toLowerCase(), 'expected an object such as { queue: "images" }');
   for (const [name, value] of Object.entries(filter) as [string, unknown][]) {
     if (name === "signal") continue;
-    if (!names.includes(name))
-      throw invalid("option " + name, "unknown", `expected one of ${names.join(", ")}, signal`);
-    if (value === undefined || !isEmpty(name, value)) continue;
-    throw invalid(
-      name,
-      JSON.stringify(value),
-      `that would not restrict the selection, so pass a value, or omit ${name} to match every job`,
-    );
+    checkNames({ [name]: true }, names);
+    if (isEmpty(name, value)) throw unrestricted(name, value);
   }
+  const out = wireFilter(filter);
+  for (const [key, value] of Object.entries(filter.labels ?? {}) as [string, unknown][])
+    if (value === undefined || value === null) throw unrestricted(`labels.${key}`, value);
+  return out;
+}
+
+function unrestricted(name: string, value: unknown): Error {
+  const want = `that would not restrict the selection, so pass a value, or omit ${name} to match every job`;
+  return invalid(name, shown(value), want);
 }
 
 function isEmpty(name: string, value: unknown): boolean {
-  if (value instanceof Date) return name === "enqueuedBefore" && value.getTime() === 0; // read as no limit
-  return !value || (typeof value === "object" && Object.keys(value).length === 0);
+  // The cluster reads 0 as no limit.
+  if (tagOf(value) === "Date") return name === "enqueuedBefore" && (value as Date).getTime() <= 0;
+  return !value || (["Object", "Array"].includes(tagOf(value)) && Object.keys(value).length === 0);
 }

@@ -1,4 +1,5 @@
-export { Client, type ClientOptions, type EventFilter, type NewJob } from "./client.js";
+export { Client, type ClientOptions, type EventFilter } from "./client.js";
+export type { NewJob } from "./enqueue.js";
 export type { Codec } from "./codec.js";
 export { FairlaneError, JobError, reasonOf, type Reason } from "./errors.js";
 export type { JobFilter } from "./filter.js";
@@ -17,6 +18,7 @@ export type {
   ScheduleStatus,
   Tick,
 } from "./schedules.js";
+export { DirectoryStore, type Store } from "./store.js";
 export { task, type EnqueueOptions, type Schema, type Task } from "./task.js";
 export type { TraceContext } from "./trace.js";
 export { type Event, isFinal, type JobInfo, type Progress, type State, type Why } from "./types.js";

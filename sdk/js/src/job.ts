@@ -1,37 +1,16 @@
+import { noticed, OutputReader, type Chunk } from "./chunks.js";
 import type { Client } from "./client.js";
 import { JobError } from "./errors.js";
-import {
-  isFinal,
-  progressOf,
-  resultOf,
-  stateOf,
-  type JobInfo,
-  type Progress,
-  type State,
-  type Why,
-  whyOf,
-} from "./types.js";
+import { isFinal, resultOf, stateOf, type JobInfo, type Why, whyOf } from "./types.js";
+import { checkCancel, checkNames, flag } from "./options.js";
 import { response, serverSentEvents } from "./sse.js";
 import { fromBase64, type Json } from "./wire.js";
+
+export type { Chunk };
 
 /** Aborts a request. Every method that contacts the cluster accepts a signal. */
 export interface Cancel {
   signal?: AbortSignal;
-}
-
-/** A piece of a job's output, a progress report, or both. */
-export interface Chunk {
-  data: Uint8Array;
-  /** `data` decoded as UTF-8. A character split across chunks is delivered with the next one. */
-  text: string;
-  /** The previous attempt failed or was lost and a new one has started. Discard what you have read. */
-  restarted: boolean;
-  attempt: number;
-  /** The position of `data` in this attempt's output, in bytes. */
-  offset: number;
-  /** The number of bytes before `offset` that were dropped because of max_output_bytes. */
-  skipped: number;
-  progress?: Progress;
 }
 
 /** A handle to a job. It holds only the ID; each method contacts the cluster. */
@@ -41,6 +20,7 @@ export class Job<R = unknown> {
     readonly id: string,
     /** Whether the idempotency key matched an existing job, which this handle refers to. */
     readonly deduplicated = false,
+    /** @internal */ private readonly result?: "bytes",
   ) {}
 
   /** Returns the job's current state. */
@@ -63,15 +43,18 @@ export class Job<R = unknown> {
    * succeed. There is no timeout unless you pass a signal.
    */
   async wait(o: Cancel = {}): Promise<R> {
+    checkCancel(o);
     const job = await this.final(o),
       state = stateOf(job["state"]);
     if (state !== "succeeded") throw new JobError(this.id, state, (job["error"] as string | undefined) ?? "");
     const result = fromBase64((job["result"] as string | undefined) ?? "");
-    return resultOf(await this.client.payloads.openResult(result)) as R;
+    const bytes = await this.client.payloads.openResult(result);
+    return (this.result === "bytes" ? bytes : resultOf(bytes)) as R;
   }
 
   /** Waits for the job to finish and returns it, whether or not it succeeded. */
   async ended(o: Cancel = {}): Promise<JobInfo> {
+    checkCancel(o);
     return await this.client.opened(await this.final(o));
   }
 
@@ -92,19 +75,26 @@ export class Job<R = unknown> {
   /**
    * Yields the job's output from the beginning and follows it until the job finishes. Each byte of
    * an attempt is yielded once. The output is valid only if the loop ends without an error: a job
-   * that does not succeed throws a JobError.
+   * that does not succeed throws a JobError. If the cluster has dropped output, this throws
+   * OUTPUT_DROPPED, unless you read `chunk.skipped` of the chunk after the gap or pass `allowGaps`.
    *
    *     let text = "";
    *     for await (const chunk of job.stream()) text = (chunk.restarted ? "" : text) + chunk.text;
    */
-  async *stream(o: Cancel = {}): AsyncGenerator<Chunk, void, void> {
+  async *stream(o: Cancel & { allowGaps?: boolean } = {}): AsyncGenerator<Chunk, void, void> {
+    if (!("signal" in o)) checkNames(o, ["allowGaps", "signal"]);
+    const allowGaps = flag(o.allowGaps, "allowGaps");
     const reader = new OutputReader(this.id);
-    yield* this.client.link.follow(
+    const chunks = this.client.link.follow(
       "JobService/StreamOutput",
       () => reader.request(),
       (m) => reader.read(m),
       { signal: o.signal, confirm: () => this.stored(o) },
     );
+    for await (const chunk of chunks) {
+      if (chunk.skipped && !allowGaps) yield* noticed(this.id, chunk);
+      else yield chunk;
+    }
     if (reader.state !== "succeeded") {
       const error = await this.stored(o).then(
         (job) => (job["error"] as string | undefined) ?? "",
@@ -136,86 +126,15 @@ export class Job<R = unknown> {
 
   /** Cancels the job. Returns true if this call cancelled it, and false if it had already finished. */
   async cancel(o: Cancel = {}): Promise<boolean> {
+    checkCancel(o);
     const answer = await this.client.change<{ cancelled?: boolean }>("JobService/Cancel", { id: this.id }, o);
     return answer.cancelled === true;
   }
 
   /** Enqueues a failed, timed-out or cancelled job again, as a new job. */
   async retry(o: Cancel = {}): Promise<Job<R>> {
+    checkCancel(o);
     const answer = await this.client.change<{ id: string }>("JobService/Retry", { id: this.id }, o);
-    return new Job<R>(this.client, answer.id);
-  }
-}
-
-/** OutputReader is where we are in the output of a job. */
-class OutputReader {
-  state: State = "pending";
-  private attempt = 0;
-  private offset = 0;
-  private progress = "";
-  private given = false;
-  private restart = false;
-  private text = new TextDecoder();
-
-  constructor(private readonly id: string) {}
-
-  request(): Json {
-    return { id: this.id, attempt: this.attempt, offset: String(this.offset), follow: true };
-  }
-
-  /** read checks a message against what we have, and hands on what is new in it. */
-  read(m: Json): { out?: Chunk[]; then?: "end" | "again" } {
-    const attempt = Number(m["attempt"] ?? 0),
-      last = m["last"] === true;
-    const state = stateOf(m["state"]),
-      over = last && isFinal(state);
-    if (attempt < this.attempt) {
-      if (over)
-        throw new Error(
-          `the attempt of job ${this.id} that was being read no longer exists because the cluster was restored from a backup`,
-        );
-      return { then: "again" }; // the node does not know the newest attempt yet
-    }
-    if (attempt > this.attempt) {
-      this.restart = this.given;
-      this.attempt = attempt;
-      this.offset = 0;
-      this.progress = "";
-      this.text = new TextDecoder();
-    }
-    let data = fromBase64((m["data"] as string | undefined) ?? ""),
-      start = Number(m["offset"] ?? 0);
-    if (start < this.offset) {
-      data = data.subarray(this.offset - start);
-      start = this.offset;
-    }
-    let skipped = start - this.offset;
-    if (skipped > Number(m["skipped"] ?? 0)) {
-      if (data.length || last) return { then: "again" }; // a gap
-      start = this.offset; // only progress
-      skipped = 0;
-    }
-    this.offset = start + data.length;
-    const progress =
-      m["progress"] && JSON.stringify(m["progress"]) !== this.progress
-        ? progressOf(m["progress"])
-        : undefined;
-    if (progress) this.progress = JSON.stringify(m["progress"]);
-    const out: Chunk[] = [];
-    if (data.length || skipped || this.restart || progress) {
-      out.push({
-        data,
-        text: this.text.decode(data, { stream: true }),
-        restarted: this.restart,
-        attempt,
-        offset: start,
-        skipped,
-        progress,
-      });
-      this.given = true;
-      this.restart = false;
-    }
-    if (over) this.state = state;
-    return { out, then: over ? "end" : last ? "again" : undefined };
+    return new Job<R>(this.client, answer.id, false, this.result);
   }
 }

@@ -1,6 +1,7 @@
 import { invalid } from "./errors.js";
 import { checkText, encode } from "./json.js";
 import { aliases, jobOptions, oldNames, type Option } from "./options.gen.js";
+import { tagOf } from "./values.js";
 import type { Json } from "./wire.js";
 
 // Options on their way to the API's JSON and back, as the generated tables describe them.
@@ -41,11 +42,55 @@ export function currentNames<T extends object>(values: T): T {
   return out as T;
 }
 
+/** defined returns an object without its undefined properties, which count as not given. */
+export function defined<T extends object>(values: T): T {
+  return Object.fromEntries(Object.entries(values).filter(([, value]) => value !== undefined)) as T;
+}
+
+/** mergeOptions returns a task's defaults, overridden by the options that are given. */
+export function mergeOptions<T extends object>(defaults: T | undefined, given: T): T {
+  checkObject(given);
+  const out: Json = {};
+  for (const values of [defaults ?? {}, given])
+    for (const [name, value] of Object.entries(currentNames(values)))
+      if (value !== undefined && name !== "signal") out[name] = value;
+  return out as T;
+}
+
+function checkObject(o: unknown): void {
+  if (tagOf(o) === "AbortSignal") throw invalid("options", "an AbortSignal", "pass it as { signal }");
+  if (typeof o !== "object" || o === null || Array.isArray(o))
+    throw invalid("options", "not an object", "expected an object of named options");
+}
+
+/** checkNames rejects an option that is not listed, because ignoring it would change the call's effect. */
+export function checkNames(o: object, names: readonly string[]): void {
+  checkObject(o);
+  for (const [name, value] of Object.entries(o))
+    if (value !== undefined && !names.includes(name))
+      throw invalid("option " + name, "unknown", `expected one of ${names.join(", ")}`);
+}
+
+/**
+ * checkCancel validates the options of a method that takes only a signal, so that `{ dryRun: true }` or
+ * `{ timeout }` is not ignored. Any object that carries a signal is accepted, such as a Request or a run.
+ */
+export function checkCancel(o: object): void {
+  checkObject(o);
+  if (!("signal" in o) || "dryRun" in o) checkNames(o, ["signal"]);
+}
+
+/** flag validates a boolean option. */
+export function flag(value: unknown, name: string): boolean {
+  if (typeof value === "boolean" || value === undefined || value === null) return value === true;
+  throw invalid(name, `a ${typeof value}`, "expected true or false");
+}
+
 /** encodeJobOptions is encodeOptions for a job. It refuses what it can before the call is made. */
 export function encodeJobOptions({ signal: _signal, ...given }: object & { signal?: unknown }): Json {
   const values = currentNames(given);
   for (const name of Object.keys(values)) {
-    if (jobOptions.has(name)) continue;
+    if (jobOptions.has(name) || (values as Json)[name] === undefined) continue;
     const here = aliases.get(name);
     const want = here ? `use ${here} instead` : `expected one of ${[...jobOptions.keys()].join(", ")}`;
     throw invalid("option " + name, "unknown", want);
@@ -54,13 +99,25 @@ export function encodeJobOptions({ signal: _signal, ...given }: object & { signa
 }
 
 function encodeValue(name: string, value: unknown, { unit, prefix }: Option): unknown {
+  checkFinite(value, name);
   if (unit === "word" && typeof value === "string") return prefix + value.toUpperCase();
   return unit === "time" && value ? millis(value, name) : value;
 }
 
-function millis(value: unknown, name: string): string {
-  const ms = value instanceof Date ? value.getTime() : NaN;
-  if (Number.isNaN(ms)) throw invalid(name, JSON.stringify(value), "expected a Date");
+/** checkFinite rejects NaN and Infinity, which would be sent as null and so be ignored. */
+export function checkFinite(value: unknown, name: string): void {
+  if (typeof value === "number" && !Number.isFinite(value))
+    throw invalid(name, String(value), "expected a finite number");
+}
+
+export function millis(value: unknown, name: string): string {
+  const ms = tagOf(value) === "Date" ? (value as Date).getTime() : NaN;
+  if (Number.isNaN(ms))
+    throw invalid(
+      name,
+      tagOf(value) === "Date" ? "an invalid Date" : JSON.stringify(value),
+      "expected a Date",
+    );
   return String(ms);
 }
 
@@ -69,8 +126,8 @@ function encodeJobValue(name: string, value: unknown, option: Option): unknown {
   if (option.unit === "duration" || option.unit === "size") return String(whole(value, name));
   if (option.unit === "count" && option.parent) return whole(value, name);
   if (option.unit === "amounts") return amounts(value, name);
-  if (option.unit === "labels") encode(value, name);
-  else if (typeof value === "string") checkText(value, name);
+  if (option.unit === "labels") return JSON.parse(encode(value, name)); // a copy, without undefined values
+  if (typeof value === "string") checkText(value, name);
   return encodeValue(name, value, option);
 }
 
@@ -78,19 +135,23 @@ function encodeJobValue(name: string, value: unknown, option: Option): unknown {
 export function amounts(value: unknown, name: string): Record<string, number> {
   const isCount = (count: unknown) => Number.isInteger(count) && Number(count) > 0 && Number(count) < 2 ** 31;
   // A Map would be sent as an empty object.
-  if (Object.prototype.toString.call(value) !== "[object Object]" || !Object.values(value!).every(isCount)) {
+  if (tagOf(value) !== "Object" || !Object.values(defined(value!)).every(isCount)) {
     throw invalid(
       name,
-      value instanceof Map ? "a Map" : JSON.stringify(value),
+      tagOf(value) === "Map" ? "a Map" : JSON.stringify(value),
       "expected an object of resource names and counts from 1 to 2147483647, such as { gpu: 1 }",
     );
   }
-  return { ...(value as Record<string, number>) };
+  return defined(value as Record<string, number>);
 }
 
 function whole(value: unknown, name: string): number {
   if (typeof value !== "number" || !Number.isSafeInteger(Math.round(value))) {
-    throw invalid(name, JSON.stringify(value) ?? String(value), "expected a number");
+    throw invalid(
+      name,
+      typeof value === "number" || typeof value === "bigint" ? String(value) : JSON.stringify(value),
+      "expected a number",
+    );
   }
   return Math.round(value);
 }

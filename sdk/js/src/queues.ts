@@ -1,7 +1,7 @@
 import type { Client } from "./client.js";
 import type { Cancel } from "./job.js";
 import { jobOptions, queueOptions, type QueueOptions } from "./options.gen.js";
-import { currentNames, decodeOptions, encodeOptions } from "./options.js";
+import { checkCancel, checkFinite, currentNames, decodeOptions, encodeOptions } from "./options.js";
 import { tidy } from "./tidy.js";
 import type { Json } from "./wire.js";
 
@@ -73,6 +73,7 @@ export class Queues {
 
   /** Changes the given settings, creating the queue if necessary. Requires the operator role. */
   async set(name: string, settings: QueueSettings, o: Cancel = {}): Promise<QueueInfo> {
+    checkCancel(o);
     const request = { name, settings: encodeOptions(queueOptions, settings) };
     if (settings.limits) request.settings["limits"] = encodeLimits(settings.limits);
     return queue((await this.client.change<{ queue: Json }>("QueueService/SetQueue", request, o)).queue);
@@ -80,10 +81,12 @@ export class Queues {
 
   /** Stops dispatching the queue's jobs. Running jobs continue. */
   async pause(name: string, o: Cancel = {}): Promise<void> {
+    checkCancel(o);
     await this.client.read("QueueService/PauseQueue", { name }, o); // twice is once
   }
 
   async resume(name: string, o: Cancel = {}): Promise<void> {
+    checkCancel(o);
     await this.client.read("QueueService/ResumeQueue", { name }, o);
   }
 }
@@ -92,6 +95,8 @@ export class Queues {
 function encodeLimits(limits: Json): Json {
   const out: Json = {};
   for (const [name, value] of Object.entries(currentNames(limits))) {
+    if (value === undefined) continue;
+    checkFinite(value, name);
     const short = name === "onTimeout" && (value === "retry" || value === "fail");
     const option = jobOptions.get(name);
     out[option?.parent ? option.json : name] = short ? "ON_TIMEOUT_" + value.toUpperCase() : value;

@@ -1,9 +1,10 @@
 import type { Client } from "./client.js";
+import { draft, validate } from "./enqueue.js";
 import type { Cancel } from "./job.js";
 import { Job } from "./job.js";
 import { scheduleOptions, type ScheduleOptions } from "./options.gen.js";
-import { currentNames, encodeOptions } from "./options.js";
-import { newJob, type EnqueueOptions, type Input, type Task } from "./task.js";
+import { checkCancel, checkNames, encodeOptions, millis } from "./options.js";
+import type { EnqueueOptions, Input, Task } from "./task.js";
 import { tidy } from "./tidy.js";
 import type { State } from "./types.js";
 import type { Json } from "./wire.js";
@@ -91,13 +92,11 @@ export class Schedules {
     o: EnqueueOptions & PutOptions & Cancel = {},
   ): Promise<PutResult> {
     const { dryRun, expectRevision, createOnly, ...options } = o;
-    const { kind, options: own } = typeof task === "string" ? { kind: task, options: {} } : task;
-    const message = {
-      ...wire(schedule),
-      job: await this.client.payloads.sealJob(
-        newJob(kind, args, { ...currentNames(own), ...currentNames(options), trace: undefined }),
-      ),
-    };
+    const job = draft(task, args, options),
+      definition = wire(schedule);
+    await validate(job);
+    const { trace: _trace, ...untraced } = job.message;
+    const message = { ...definition, job: await this.client.payloads.sealJob(untraced, false) };
     const answer = await this.client.change<Partial<PutResult>>(
       "ScheduleService/PutSchedule",
       { schedule: message, dryRun, expectedRevision: expectRevision, createOnly },
@@ -130,7 +129,8 @@ export class Schedules {
 
   /** Runs the fire times in an inclusive range, one at a time, and returns their number. */
   async backfill(name: string, from: Date, to: Date, o: Cancel & { dryRun?: boolean } = {}): Promise<number> {
-    const request = { name, fromMs: String(from.getTime()), toMs: String(to.getTime()), dryRun: o.dryRun };
+    checkNames(o, ["dryRun", "signal"]);
+    const request = { name, fromMs: millis(from, "from"), toMs: millis(to, "to"), dryRun: o.dryRun };
     const answer = await this.client.change<{ ticks?: string }>(
       "ScheduleService/BackfillSchedule",
       request,
@@ -146,6 +146,7 @@ export class Schedules {
   }
 
   async list(o: Cancel & { prefix?: string; group?: string } = {}): Promise<ScheduleStatus[]> {
+    checkNames(o, ["prefix", "group", "signal"]);
     const { signal, ...filter } = o,
       out: ScheduleStatus[] = [];
     for (let afterName = ""; ;) {
@@ -161,20 +162,24 @@ export class Schedules {
   }
 
   async delete(name: string, o: Cancel = {}): Promise<void> {
+    checkCancel(o);
     await this.client.change("ScheduleService/DeleteSchedule", { name }, o);
   }
 
   async pause(name: string, o: Cancel = {}): Promise<void> {
+    checkCancel(o);
     await this.client.change("ScheduleService/PauseSchedule", { name }, o);
   }
 
   /** Resumes a paused schedule at its next fire time. */
   async resume(name: string, o: Cancel = {}): Promise<void> {
+    checkCancel(o);
     await this.client.change("ScheduleService/ResumeSchedule", { name }, o);
   }
 
   /** Runs a schedule immediately, even if it is paused. */
   async trigger(name: string, o: Cancel = {}): Promise<Job> {
+    checkCancel(o);
     return new Job(
       this.client,
       (await this.client.change<{ job: string }>("ScheduleService/TriggerSchedule", { name }, o)).job,

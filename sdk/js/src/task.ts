@@ -3,7 +3,8 @@ import { checkText, encode } from "./json.js";
 import type { EnqueueOptions as JobOptions } from "./options.gen.js";
 import { encodeJobOptions } from "./options.js";
 import { traceMessage, type TraceContext } from "./trace.js";
-import { toBase64, type Json } from "./wire.js";
+import { isBytes } from "./values.js";
+import type { Json } from "./wire.js";
 
 /** Options for a job. Retry and timeout options that you omit are inherited from the queue, then from the cluster. */
 export interface EnqueueOptions extends JobOptions {
@@ -83,19 +84,21 @@ export function task<A = unknown, R = void, I = A>(
     throw invalid("args", "not a schema", "expected a Standard Schema, such as one from zod 3.24 or later");
   if (result !== undefined && result !== "bytes")
     throw invalid("result", "not supported", 'expected "bytes", or omit it for a JSON result');
-  newJob(kind, undefined, rest); // reports a misspelled option where the task is defined
+  newJob(kind, {}, rest); // reports a misspelled option where the task is defined
   return { kind, options: rest, args, ...(result && { result }) };
 }
 
-/**
- * newJob is the message of a job. A Uint8Array as arguments goes as it is, everything else as JSON.
- */
-export function newJob(kind: string, args: unknown, { trace, ...o }: EnqueueOptions): Json {
-  const out: Json = { kind, ...encodeJobOptions(o) },
+/** payloadOf encodes arguments. A Uint8Array is copied and sent as bytes, and everything else as JSON. */
+export function payloadOf(args: unknown): Json {
+  if (isBytes(args)) return { data: new Uint8Array(args) };
+  return args === undefined ? {} : { json: encode(args, "args") };
+}
+
+/** newJob is the message of a job, before the codec and the store. */
+export function newJob(kind: string, payload: Json, { trace, ...o }: EnqueueOptions): Json {
+  const out: Json = { kind, ...encodeJobOptions(o), ...payload },
     context = traceMessage(trace);
   if (context) out["trace"] = context;
   checkText(kind, "kind");
-  if (args instanceof Uint8Array) out["data"] = toBase64(args);
-  else if (args !== undefined) out["json"] = encode(args, "args");
   return out;
 }

@@ -1,6 +1,7 @@
 import { decode } from "./json.js";
 import { jobOptions, type EnqueueOptions } from "./options.gen.js";
 import { decodeOptions } from "./options.js";
+import { bytesOf } from "./payloads.js";
 import type { TraceContext } from "./trace.js";
 import { fromBase64, type Json } from "./wire.js";
 
@@ -90,7 +91,7 @@ export function progressOf(m: unknown): Progress | undefined {
 /** argsOf decodes the payload of a job. */
 export function argsOf(m: Json): unknown {
   if (m["json"] !== undefined) return decode(m["json"] as string);
-  return m["data"] === undefined ? undefined : fromBase64(m["data"] as string);
+  return m["data"] === undefined ? undefined : bytesOf(m["data"] as string | Uint8Array);
 }
 
 export function needsOf(job: Json): Record<string, number> | undefined {
@@ -143,7 +144,7 @@ export function jobInfo(m: Json): JobInfo {
 export function resultOf(bytes: Uint8Array): unknown {
   if (bytes.length === 0) return undefined;
   try {
-    return decode(new TextDecoder("utf-8", { fatal: true }).decode(bytes));
+    return decode(new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(bytes));
   } catch {
     return bytes;
   }

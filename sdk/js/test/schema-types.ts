@@ -1,7 +1,15 @@
 // Compiled and never run: the types that a schema gives to enqueue and to the handler.
 import * as v from "valibot";
 import { z } from "zod";
-import { type Client, type Schema, type Task, task } from "../src/index.js";
+import {
+  type Client,
+  type FairlaneError,
+  type Job,
+  type NewJob,
+  type Schema,
+  type Task,
+  task,
+} from "../src/index.js";
 import type { Worker } from "../src/worker/index.js";
 
 const list = z.string().transform((text) => text.split(","));
@@ -44,4 +52,45 @@ export async function withoutInputType<A, R>(client: Client, any: Task<A, R>, ar
   // @ts-expect-error Schema<A> takes an A
   await client.enqueue(task("annotated", { args: schema }), 1);
   return await (await client.enqueue<A, R>(any, args)).wait();
+}
+
+const size = task<{ url: string }, { bytes: number }>("size");
+const ok = <T>(one: T | FairlaneError) => one as T;
+
+export async function many<A>(
+  client: Client,
+  some: NewJob<A>[],
+  own: Task<A, string>,
+  args: A,
+): Promise<void> {
+  const [a, b, c] = await client.enqueueMany([
+    { task: count, args: "a,b" },
+    { task: size, args: { url: "u" }, options: { user: "ana" } },
+    { task: "raw", args: 1 },
+  ]);
+  (await ok(a).wait()) satisfies number;
+  (await ok(b).wait()).bytes satisfies number;
+  // @ts-expect-error a kind has no result type
+  (await ok(c).wait()) satisfies string;
+  const sizes = await client.enqueueMany(["u"].map((url) => ({ task: size, args: { url } })));
+  (await ok(sizes[0]!).wait()).bytes satisfies number;
+  // @ts-expect-error this is the output
+  await client.enqueueMany([{ task: count, args: ["a"] }]);
+  // @ts-expect-error these are the arguments of the other task
+  await client.enqueueMany([
+    { task: count, args: { url: "u" } },
+    { task: size, args: "a" },
+  ]);
+  // @ts-expect-error a field has the wrong type
+  await client.enqueueMany([1].map((url) => ({ task: size, args: { url } })));
+  await client.enqueueMany(some);
+  await client.enqueueMany([{ task: own, args }]);
+  await client.enqueueMany([{ task: "raw" }] as NewJob[]);
+  await client.enqueueMany([{ task: size, args: { url: "u" } }] as NewJob<{ url: string }>[]);
+  await client.enqueueMany([{ task: size, args: { url: "u" } }] as const);
+  await client.enqueueMany<[{ url: string }, number]>([
+    { task: size, args: { url: "u" } },
+    { task: "n", args: 1 },
+  ]);
+  (await client.enqueueMany([])) satisfies (Job | FairlaneError)[];
 }

@@ -1,0 +1,117 @@
+import { FairlaneError } from "./errors.js";
+import { isFinal, progressOf, stateOf, type Progress, type State } from "./types.js";
+import { fromBase64, type Json } from "./wire.js";
+
+/** A piece of a job's output, a progress report, or both. */
+export interface Chunk {
+  data: Uint8Array;
+  /** `data` decoded as UTF-8. A character split across chunks is delivered with the next one, and an incomplete one becomes U+FFFD. */
+  text: string;
+  /** The previous attempt failed or was lost and a new one has started. Discard what you have read. */
+  restarted: boolean;
+  attempt: number;
+  /** The position of `data` in this attempt's output, in bytes. */
+  offset: number;
+  /** The number of bytes before `offset` that were dropped because of max_output_bytes. */
+  skipped: number;
+  progress?: Progress;
+}
+
+/** OutputReader is where we are in the output of a job. */
+export class OutputReader {
+  state: State = "pending";
+  private attempt = 0;
+  private offset = 0;
+  private progress = "";
+  private given = false;
+  private restart = false;
+  private text = newDecoder();
+
+  constructor(private readonly id: string) {}
+
+  request(): Json {
+    return { id: this.id, attempt: this.attempt, offset: String(this.offset), follow: true };
+  }
+
+  /** read checks a message against what we have, and hands on what is new in it. */
+  read(m: Json): { out?: Chunk[]; then?: "end" | "again" } {
+    const attempt = Number(m["attempt"] ?? 0),
+      last = m["last"] === true;
+    const state = stateOf(m["state"]),
+      over = last && isFinal(state);
+    if (attempt < this.attempt) {
+      if (over)
+        throw new Error(
+          `the attempt of job ${this.id} that was being read no longer exists because the cluster was restored from a backup`,
+        );
+      return { then: "again" }; // the node does not know the newest attempt yet
+    }
+    if (attempt > this.attempt) {
+      this.restart = this.given;
+      this.attempt = attempt;
+      this.offset = 0;
+      this.progress = "";
+      this.text = newDecoder();
+    }
+    let data = fromBase64((m["data"] as string | undefined) ?? ""),
+      start = Number(m["offset"] ?? 0);
+    if (start < this.offset) {
+      data = data.subarray(this.offset - start);
+      start = this.offset;
+    }
+    let skipped = start - this.offset;
+    if (skipped > Number(m["skipped"] ?? 0)) {
+      if (data.length || last) return { then: "again" }; // a gap
+      start = this.offset; // only progress
+      skipped = 0;
+    }
+    this.offset = start + data.length;
+    const progress =
+      m["progress"] && JSON.stringify(m["progress"]) !== this.progress
+        ? progressOf(m["progress"])
+        : undefined;
+    if (progress) this.progress = JSON.stringify(m["progress"]);
+    const out: Chunk[] = [];
+    // A character that a gap or the end of the output cuts becomes U+FFFD.
+    const text = (skipped ? this.text.decode() : "") + this.text.decode(data, { stream: !over });
+    if (data.length || text || skipped || this.restart || progress) {
+      out.push({
+        data,
+        text,
+        restarted: this.restart,
+        attempt,
+        offset: start,
+        skipped,
+        progress,
+      });
+      this.given = true;
+      this.restart = false;
+    }
+    if (over) this.state = state;
+    return { out, then: over ? "end" : last ? "again" : undefined };
+  }
+}
+
+/** newDecoder keeps a leading byte order mark, which is part of what the handler wrote. */
+const newDecoder = () => new TextDecoder("utf-8", { ignoreBOM: true });
+
+/** noticed yields a chunk that follows a gap, and then throws unless the reader has looked at `skipped`. */
+export function* noticed(id: string, chunk: Chunk): Generator<Chunk, void, void> {
+  const { skipped, offset } = chunk;
+  let seen = false;
+  yield {
+    ...chunk,
+    get skipped() {
+      seen = true;
+      return skipped;
+    },
+  };
+  if (seen) return;
+  throw new FairlaneError(
+    "OUTPUT_DROPPED",
+    `the cluster dropped ${skipped} bytes of job ${id}'s output before offset ${offset}, because it keeps only the ` +
+      "last max_output_bytes of each job. Raise that limit for future jobs with fairlane cluster settings set " +
+      "max_output_bytes=8MiB, or accept gaps by checking chunk.skipped or with stream({ allowGaps: true })",
+    { metadata: { job: id, offset: String(offset), skipped: String(skipped) } },
+  );
+}

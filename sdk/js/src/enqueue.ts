@@ -1,0 +1,146 @@
+import { FairlaneError, invalid, reasonOf } from "./errors.js";
+import type { Job } from "./job.js";
+import { around, type Layer, type Middleware, type OutgoingJob } from "./middleware.js";
+import { aliases, jobOptions } from "./options.gen.js";
+import { mergeOptions } from "./options.js";
+import { checkArgs } from "./schema.js";
+import { isFailure, type Outcome } from "./split.js";
+import { newJob, payloadOf, type AnyTask, type EnqueueOptions, type Input, type Task } from "./task.js";
+import { argsOf } from "./types.js";
+import { tagOf } from "./values.js";
+import type { Json } from "./wire.js";
+
+// Jobs on their way from the caller through validation and middleware.
+
+/** A job for `enqueueMany`. */
+export interface NewJob<A = unknown, R = unknown, I = NoInfer<A>> {
+  task: Task<A, R, I> | string;
+  args?: NoInfer<Input<A, I>>;
+  options?: EnqueueOptions;
+}
+
+/** The jobs for a list of tasks. */
+export type NewJobs<T> = {
+  readonly [K in keyof T]: { task: T[K]; args?: NoInfer<InputOf<T[K]>>; options?: EnqueueOptions };
+};
+type InputOf<T> = [Exclude<T, string>] extends [never] ? unknown : InputOfTask<T>;
+type InputOfTask<T> = T extends Task<infer A, unknown, infer I> ? Input<A, I> : never;
+
+/** The outcomes for a list of tasks. */
+export type Enqueued<T> = { -readonly [K in keyof T]: Job<ResultOf<T[K]>> | FairlaneError };
+type ResultOf<T> = T extends { readonly _?: (args: never) => infer R } ? R : unknown;
+
+/** Draft is a job whose arguments are encoded, so that the caller can no longer change them. */
+export interface Draft {
+  task: AnyTask;
+  args: unknown;
+  options: EnqueueOptions;
+  payload: Json;
+  message: Json;
+}
+
+export function draft(named: AnyTask | string, args: unknown, given: EnqueueOptions = {}): Draft {
+  const task = typeof named === "string" ? { kind: named, options: {} } : named;
+  if (typeof task?.kind !== "string")
+    throw invalid("task", "not a task", "expected a kind, or what task() returns");
+  const options = mergeOptions(task.options, given),
+    payload = payloadOf(args);
+  return { task, args, options, payload, message: newJob(task.kind, payload, options) };
+}
+
+/**
+ * validate checks the arguments as the worker will see them. It returns no promise if the schema accepts
+ * them synchronously, so that concurrent calls stay in order and in one batch.
+ */
+export function validate({ task, payload }: Draft): Promise<unknown> | undefined {
+  if (!task.args) return undefined;
+  const checked = task.args["~standard"].validate(argsOf(payload));
+  if (!("then" in checked) && !checked.issues) return undefined;
+  const verdict = { "~standard": { version: 1 as const, vendor: "", validate: () => checked } };
+  return checkArgs({ kind: task.kind, args: verdict }, undefined);
+}
+
+/** draftAll encodes and validates the jobs of enqueueMany. An error names the job's index. */
+export async function draftAll(
+  jobs: readonly { task: AnyTask | string; args?: unknown; options?: EnqueueOptions }[],
+): Promise<Draft[]> {
+  if (tagOf(jobs) !== "Array") throw invalid("jobs", "not an array", "expected [{ task, args, options }]");
+  let index = 0;
+  try {
+    const drafts: Draft[] = [];
+    for (; index < jobs.length; index++) {
+      const job = jobs[index];
+      if (typeof job !== "object" || !job)
+        throw invalid("job", "not an object", "expected { task, args, options }");
+      checkFields(job);
+      drafts.push(draft(job.task, job.args, job.options));
+    }
+    for (index = 0; index < drafts.length; index++) {
+      const pending = validate(drafts[index]!);
+      if (pending) await pending;
+    }
+    return drafts;
+  } catch (error) {
+    if (reasonOf(error) !== "INVALID_ARGUMENT") throw error;
+    const { message, code, metadata } = error as FairlaneError;
+    throw new FairlaneError("INVALID_ARGUMENT", `jobs[${index}]: ${message}`, {
+      code,
+      metadata: { ...metadata, index: String(index) },
+    });
+  }
+}
+
+/** checkFields rejects a field that was meant to affect the job. Callers can keep fields of their own. */
+function checkFields(job: object): void {
+  for (const [name, value] of Object.entries(job)) {
+    if (name === "args" || name === "options" || value === undefined) continue;
+    if (
+      jobOptions.has(name) ||
+      aliases.has(name) ||
+      /^(opts?|option|arg|arguments|data|payload|trace)$/.test(name)
+    )
+      throw invalid(
+        "field " + name,
+        "unknown",
+        "expected { task, args, options }, with job options in options",
+      );
+  }
+}
+
+/** through runs the middleware around `send`, which gets the messages with the middleware's changes. */
+export async function through(
+  middleware: readonly Middleware[],
+  drafts: readonly Draft[],
+  send: (jobs: Json[]) => Promise<Outcome[]>,
+): Promise<Outcome[]> {
+  const layers: Layer[] = [];
+  for (const one of middleware) if (one.aroundEnqueue) layers.push((next) => one.aroundEnqueue!(jobs, next));
+  if (layers.length === 0) return await send(drafts.map(({ message }) => message));
+  const jobs: readonly OutgoingJob[] = Object.freeze(
+    drafts.map(({ task, args, options }) => ({ kind: task.kind, args, options: copy(options) })),
+  );
+  let outcomes: Outcome[] | undefined, failure: unknown;
+  await around(layers, async () => {
+    try {
+      outcomes = await send(
+        drafts.map(({ task, payload }, i) => newJob(task.kind, payload, jobs[i]!.options)),
+      );
+    } catch (error) {
+      throw (failure = error);
+    }
+    outcomes.forEach((one, i) => Object.assign(jobs[i]!, isFailure(one) ? { error: one } : { id: one.id }));
+  });
+  if (!outcomes) throw failure; // a middleware caught it, but there is no job to return
+  return outcomes;
+}
+
+/** copy keeps middleware from changing the task's defaults or the caller's labels. */
+function copy(options: EnqueueOptions): EnqueueOptions {
+  const own = (value: unknown) =>
+    tagOf(value) === "Object"
+      ? { ...(value as object) }
+      : tagOf(value) === "Date"
+        ? new Date(value as Date)
+        : value;
+  return Object.fromEntries(Object.entries(options).map(([name, value]) => [name, own(value)]));
+}

@@ -1,0 +1,113 @@
+import { FairlaneError, fromBody, isProxyLimit, reasonOf, type ErrorBody } from "./errors.js";
+import { utf8Length } from "./json.js";
+import { maxPayloadBytes } from "./payloads.js";
+import { isError } from "./values.js";
+import type { Json } from "./wire.js";
+
+// The size limits of enqueued jobs, and the split of many jobs into requests that meet them.
+
+/** Added is the cluster's response for one job. */
+export interface Added {
+  id?: string;
+  deduplicated?: boolean;
+  error?: ErrorBody;
+}
+
+export type Outcome = Added | FairlaneError;
+
+export const isFailure = (outcome: Outcome): outcome is FairlaneError => isError(outcome);
+export const outcomeOf = (added: Added): Outcome => (added.error ? fromBody(added.error) : added);
+
+export const maxJobs = 1000;
+/** maxBytes of JSON in a request meets the cluster's limits, and also nginx's default limit of 1 MiB. */
+export const maxBytes = 1_000_000;
+
+/** requestBytes is what a job adds to the body of a request. */
+export const requestBytes = (job: Json): number => utf8Length(JSON.stringify(job)) + ",".length;
+
+/** payloadBytes is the size of a job's arguments as the cluster counts it. */
+function payloadBytes(job: Json): number {
+  const { json, data = "" } = job as { json?: string; data?: string };
+  if (json !== undefined) return utf8Length(json);
+  return (data.length / 4) * 3 - (data.endsWith("==") ? 2 : data.endsWith("=") ? 1 : 0);
+}
+
+/** oversized returns the error for arguments beyond the limit, with a remedy that the cluster cannot know. */
+export function oversized(job: Json): FairlaneError | undefined {
+  const size = payloadBytes(job);
+  if (size <= maxPayloadBytes) return undefined;
+  const field = job["json"] === undefined ? "data" : "json";
+  return tooLarge(
+    field,
+    size,
+    `the arguments of ${job["kind"] as string} (${field}) are ${size} bytes, and the limit is 1 MiB. The job ` +
+      "was not enqueued. Send less data, or put large values into a store with new Client({ store })",
+  );
+}
+
+/** checkAtomic throws unless the payloads fit in one request. */
+export function checkAtomic(jobs: readonly Json[]): void {
+  const size = jobs.reduce((sum, job) => sum + payloadBytes(job), 0);
+  if (size <= maxPayloadBytes) return;
+  throw tooLarge(
+    "jobs",
+    size,
+    `the arguments of these jobs total ${size} bytes, and the limit with allOrNothing is 1 MiB. No job was ` +
+      "enqueued. Send fewer jobs, omit allOrNothing, or use new Client({ store }) with a low threshold",
+  );
+}
+
+function tooLarge(field: string, size: number, message: string): FairlaneError {
+  const metadata = { code: "FL1502", field, value: String(size), most: String(maxPayloadBytes) };
+  return new FairlaneError("TOO_LARGE", message, { code: "FL1502", metadata });
+}
+
+/**
+ * sendInOrder sends jobs one request at a time, and returns the outcome of each. A job that is too large
+ * does not affect the others. Any other error of a request ends the operation. It is thrown if no request
+ * has succeeded, and is otherwise reported for each job, because the caller must learn which jobs exist.
+ */
+export async function sendInOrder(
+  jobs: readonly Json[],
+  send: (jobs: Json[]) => Promise<Added[]>,
+): Promise<Outcome[]> {
+  const outcomes: (Outcome | undefined)[] = jobs.map(oversized);
+  const rest = jobs.flatMap((job, at) => (outcomes[at] ? [] : [{ job, at, bytes: requestBytes(job) }]));
+  const max = { jobs: maxJobs, bytes: maxBytes };
+  let succeeded = false;
+  for (let start = 0; start < rest.length;) {
+    let end = start + 1,
+      bytes = rest[start]!.bytes;
+    while (end < rest.length && end - start < max.jobs && bytes + rest[end]!.bytes <= max.bytes)
+      bytes += rest[end++]!.bytes;
+    const batch = rest.slice(start, end);
+    try {
+      const added = await send(batch.map(({ job }) => job));
+      batch.forEach(({ at }, i) => (outcomes[at] = outcomeOf(added[i]!)));
+      max.jobs = Math.min(2 * max.jobs, maxJobs);
+      succeeded = true;
+    } catch (error) {
+      if (reasonOf(error) !== "TOO_LARGE") {
+        if (!succeeded) throw error;
+        const unsent = notSent(error),
+          own = reasonOf(error) ? (error as FairlaneError) : unsent; // an abort before sending has no reason
+        for (const { at } of batch) outcomes[at] = own;
+        return outcomes.map((outcome) => outcome ?? unsent);
+      }
+      if (batch.length > 1) {
+        if (isProxyLimit(error)) max.bytes = bytes / 2;
+        else max.jobs = batch.length >> 1; // a field of one job is too long
+        continue;
+      }
+      outcomes[batch[0]!.at] = error as FairlaneError;
+    }
+    start = end;
+  }
+  return outcomes as Outcome[];
+}
+
+function notSent(cause: unknown): FairlaneError {
+  const why = isError(cause) ? cause.message : String(cause);
+  const message = `this job was not sent, so it is safe to enqueue it again; enqueueMany stopped early: ${why}`;
+  return new FairlaneError("NOT_SENT", message, { cause });
+}
