@@ -11,7 +11,7 @@ export default ts.config(
       "@typescript-eslint/only-throw-error": "off",
     },
   },
-  { files: ["*.js", "examples/**"], ...ts.configs.disableTypeChecked },
+  { files: ["*.js", "src/*.mjs", "examples/**"], ...ts.configs.disableTypeChecked },
   // node:test waits for its tests by itself.
   {
     files: ["test/*.ts"],

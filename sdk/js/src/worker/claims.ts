@@ -38,6 +38,13 @@ export function left(claim: Claim, now: number): number {
 export class Poke {
   private early = false;
   private wake: (() => void) | undefined;
+  /** until is when the current pause ends by itself. */
+  private until = 0;
+
+  /** by ends the pause if it would last beyond a time. Most claims need nothing sooner than planned. */
+  by(time: number): void {
+    if (!this.wake || time < this.until) this.now();
+  }
 
   now = (): void => {
     this.early = true;
@@ -48,6 +55,7 @@ export class Poke {
     if (!this.early) {
       await new Promise<void>((resolve) => {
         const timer = setTimeout(resolve, Math.max(0, ms));
+        this.until = performance.now() + ms;
         this.wake = () => {
           clearTimeout(timer);
           resolve();
@@ -109,7 +117,7 @@ export class Claims {
 
   add(claim: Claim): void {
     this.held.set(claim.fence, claim);
-    this.beat.now(); // it may want a heartbeat earlier than planned
+    this.beat.by(claim.granted + claim.beatMs);
   }
 
   /**
@@ -123,7 +131,7 @@ export class Claims {
       await new Promise<void>((resolve) => this.beaten.push(resolve));
     }
     claim.started = claim.state === "held" && !claim.stopped;
-    this.look.now();
+    this.look.by(claim.granted + claim.leaseMs * 0.75);
     return claim.started;
   }
 

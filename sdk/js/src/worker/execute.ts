@@ -1,19 +1,25 @@
 import type { Client } from "../client.js";
+import { reasonOf } from "../errors.js";
+import { encode } from "../json.js";
 import { around, type Layer, type Middleware } from "../middleware.js";
 import { checkArgs } from "../schema.js";
 import type { Schema } from "../task.js";
+import { resultOf } from "../types.js";
+import { isBytes } from "../values.js";
 import type { Outcome } from "./messages.js";
 import type { Run, Running } from "./run.js";
-import { Discard, outcomeOf, resultBytes } from "./steer.js";
-import { reasonOf } from "../errors.js";
+import { Discard, outcomeOf } from "./steer.js";
 
 export type Handler = (args: unknown, run: Run) => unknown;
 
 /** Handling is a handler, with its task if it was registered with one. */
-export interface Handling {
+export type Handling = {
   task?: { readonly kind: string; readonly args?: Schema<unknown>; readonly result?: "bytes" };
-  handler: Handler;
-}
+} & (
+  | { handler: Handler }
+  /** inThread returns the encoded result. It gets the arguments only if the task has a schema. */
+  | { inThread: (running: Running, args: unknown) => Promise<Uint8Array> }
+);
 
 /** Executed is how an attempt ended. `error` is what was thrown, if anything. */
 export interface Executed {
@@ -21,22 +27,31 @@ export interface Executed {
   error?: unknown;
 }
 
+/** maxResult is the cluster's limit on a result, in bytes. */
+const maxResult = 1 << 20;
+const empty = new Uint8Array();
+
 /**
  * Runs one attempt inside the middleware: decodes and validates the arguments, calls the handler, and
  * encodes its result. It never throws.
  */
 export async function execute(
   running: Running,
-  { task, handler }: Handling,
+  handling: Handling,
   { middleware, payloads }: { middleware: readonly Middleware[]; payloads?: Client["payloads"] },
 ): Promise<Executed> {
-  const { run } = running;
-  let result: Uint8Array = new Uint8Array();
+  const { run } = running,
+    { task } = handling;
+  let result: Uint8Array = empty;
   const attempt = async (): Promise<void> => {
     if (payloads) running.job = await payloads.openJob(running.job);
-    const args = task?.args ? await checkArgs(task, running.args()).catch(discard) : running.args();
-    const bytes = resultBytes(await handler(args, run));
-    result = payloads ? await payloads.sealResult(bytes) : bytes;
+    const checked = task?.args && (await checkArgs(task, running.args()).catch(discard));
+    const bytes =
+      "handler" in handling
+        ? encoded(await handling.handler(task?.args ? checked : running.args(), run), task?.result, running)
+        : await handling.inThread(running, checked);
+    running.checkOutput();
+    result = payloads ? withinLimit(await payloads.sealResult(bytes).catch(discard)) : bytes;
   };
   const layers: Layer[] = [];
   for (const one of middleware) if (one.aroundHandler) layers.push((next) => one.aroundHandler!(run, next));
@@ -48,7 +63,30 @@ export async function execute(
   }
 }
 
-/** Another attempt would read the same arguments. */
+/** Another attempt would meet the same invalid value. */
 function discard(error: unknown): never {
   throw reasonOf(error) === "INVALID_ARGUMENT" ? new Discard((error as Error).message) : error;
+}
+
+function encoded(value: unknown, declared: "bytes" | undefined, running: Running): Uint8Array {
+  if (isBytes(value)) {
+    if (!declared && !isBytes(resultOf(value))) running.ambiguous();
+    return new Uint8Array(value); // the handler can reuse its buffer before the result is sent
+  }
+  if (declared)
+    throw new Discard('the task has result: "bytes", but its handler did not return a Uint8Array');
+  if (value === undefined) return empty;
+  try {
+    return new TextEncoder().encode(encode(value, "result"));
+  } catch (error) {
+    throw new Discard(`the result cannot be sent: ${(error as Error).message}`);
+  }
+}
+
+function withinLimit(result: Uint8Array): Uint8Array {
+  if (result.length <= maxResult) return result;
+  throw new Discard(
+    `result rejected: it is ${result.length} bytes, and the maximum is ${maxResult}. Return less data, or give ` +
+      "the clients of workers and producers a store for large values: new Client({ store })",
+  );
 }

@@ -1,22 +1,27 @@
-import { AsyncLocalStorage } from "node:async_hooks";
 import { hostname } from "node:os";
-import { Worker as Thread } from "node:worker_threads";
+import { pathToFileURL } from "node:url";
 import type { Client } from "../client.js";
 import { FairlaneError, invalid, reasonOf } from "../errors.js";
 import type { Cancel } from "../job.js";
+import { logTo, type Log } from "../log.js";
+import { checkMiddleware, type Middleware } from "../middleware.js";
 import { amounts } from "../options.js";
-import { newNonce } from "../session.js";
 import type { Schedule } from "../schedules.js";
-import type { EnqueueOptions, Task } from "../task.js";
-import { jitter, onAbort, sleep } from "../time.js";
-import type { Config, Done, Outcome, ToMain, ToThread, WorkerEvent } from "./messages.js";
+import { newNonce } from "../session.js";
+import type { EnqueueOptions, Input, Task } from "../task.js";
+import { jitter, onAbort, orAbort, sleep } from "../time.js";
+import { Attempts } from "./attempts.js";
+import { Connection } from "./connection.js";
+import { guardProcess } from "./current.js";
+import type { Handler, Handling } from "./execute.js";
+import type { Config, ToMain, WorkerEvent } from "./messages.js";
 import { Rooms } from "./rooms.js";
-import { Running, type Run } from "./run.js";
-import { Discard, outcomeOf, resultBytes, Snooze } from "./steer.js";
+import type { Run } from "./run.js";
 
-export { Discard, GiveBack, RetryAfter, Snooze } from "./steer.js";
+export { currentRun } from "./current.js";
 export type { WorkerEvent } from "./messages.js";
 export type { Run } from "./run.js";
+export { Discard, GiveBack, RetryAfter, Snooze } from "./steer.js";
 
 export interface WorkerOptions {
   /**
@@ -53,6 +58,8 @@ export interface WorkerOptions {
   singleCalls?: boolean;
   /** Called with each worker event. It must return quickly. */
   observe?: (event: WorkerEvent) => void;
+  /** Runs around each attempt, inside the client's middleware. */
+  middleware?: readonly Middleware[];
 }
 
 const optionNames = [
@@ -67,21 +74,12 @@ const optionNames = [
   "maxBlockedMs",
   "singleCalls",
   "observe",
+  "middleware",
 ];
-
-type Handler = (args: unknown, run: Run) => unknown;
 
 /** blockedMs without a turn of the loop, after which a warning names the jobs. */
 const blockedMs = 1000,
-  turnMs = 200,
-  quickMs = 5;
-
-const current = new AsyncLocalStorage<Run>();
-
-/** Returns the run that the calling code belongs to, for example to add the job ID to log lines. */
-export function currentRun(): Run | undefined {
-  return current.getStore();
-}
+  turnMs = 200;
 
 /**
  * Runs jobs in lanes. The connection runs in a separate thread, so leases are renewed even while a
@@ -92,17 +90,16 @@ export function currentRun(): Run | undefined {
  *     await worker.run(); // shuts down gracefully on SIGTERM
  */
 export class Worker {
-  private readonly handlers = new Map<string, Handler>();
+  private readonly handlers = new Map<string, Handling>();
   /** rest handles the kinds that have no handler of their own. */
-  private rest: Handler | undefined;
+  private rest: Handling | undefined;
   private readonly declared: ((signal: AbortSignal) => Promise<void>)[] = [];
-  private readonly running = new Map<string, Running>();
-  private readonly rooms = new Rooms();
-  /** recent runs: those of now, and those that have ended since the last turn was counted. */
-  private recent = new Set<Running>();
-  private thread: Thread | undefined;
+  /** rooms has the handler threads of each file, by URL. */
+  private readonly rooms = new Map<string, Rooms>();
+  private readonly middleware: readonly Middleware[];
+  private readonly stopMs: number;
+  private readonly log: Log;
   private drain = () => {};
-  private readonly done: Done[] = [];
   private began = false;
   private over: Promise<void> | undefined;
 
@@ -122,6 +119,12 @@ export class Worker {
       throw invalid("memoryBytes", String(memoryBytes), want);
     }
     amounts(resources, "resources");
+    this.middleware = [
+      ...checkMiddleware((client.options as Partial<WorkerOptions>).middleware),
+      ...checkMiddleware(options.middleware),
+    ];
+    this.stopMs = options.stopMs ?? 10_000;
+    this.log = logTo(client.options.logger);
   }
 
   /**
@@ -129,31 +132,23 @@ export class Worker {
    * only the kinds that it has handlers for.
    */
   handle<A, R>(task: Task<A, R> | string, f: (args: A, run: Run) => R | Promise<R>): this {
-    const kind = typeof task === "string" ? task : task.kind,
-      schema = typeof task === "string" ? undefined : task.args;
-    return this.add(kind, async (args, run) => {
-      const checked = schema && (await schema["~standard"].validate(args));
-      if (checked?.issues) {
-        const words = checked.issues.map(
-          (issue) => `${(issue.path ?? []).map(String).join(".")}: ${issue.message}`,
-        );
-        throw new Discard(`arguments of ${kind}: ${words.join("; ")}`); // another attempt would read the same
-      }
-      return await f((checked ? checked.value : args) as A, run);
-    });
+    if (typeof f !== "function") throw invalid("the handler", String(f), "expected a function");
+    return this.add({ task: typeof task === "string" ? { kind: task } : task, handler: f as Handler });
   }
 
   /**
    * Runs the tasks' jobs in worker threads, one thread per running job. Use it for blocking work.
-   * The file's default export must map each kind to a handler. If a handler does not return within
-   * `stopMs` after its signal aborts, its thread is terminated.
+   * `file` is a URL or a path, and its default export must map each kind to a handler. If a handler
+   * does not return within `stopMs` after its signal aborts, its thread is terminated.
    */
-  handleIn(file: URL, tasks: readonly (Pick<Task<unknown, unknown>, "kind"> | string)[]): this {
-    for (const task of tasks) {
-      const kind = typeof task === "string" ? task : task.kind;
-      this.add(kind, (_, run) =>
-        this.rooms.run(file, this.running.get(String(run.fence))!, this.options.stopMs ?? 10_000),
-      );
+  handleIn(file: URL | string, tasks: readonly (Pick<Task<unknown, unknown>, "kind"> | string)[]): this {
+    const url =
+      typeof file === "string" && !file.startsWith("file:") ? pathToFileURL(file).href : String(file);
+    const rooms = this.rooms.get(url) ?? new Rooms(url, this.stopMs, this.log);
+    for (const given of tasks) {
+      const task = typeof given === "string" ? { kind: given } : given;
+      this.add({ task, inThread: (running, args) => rooms.run(running, task, args) });
+      this.rooms.set(url, rooms);
     }
     return this;
   }
@@ -161,7 +156,7 @@ export class Worker {
   /** Registers a fallback handler for all other kinds. `run.kind` is the actual kind. */
   handleRest(f: (args: unknown, run: Run) => unknown): this {
     if (this.began || this.rest) throw new Error("handleRest can be called only once, before run");
-    this.rest = f;
+    this.rest = { handler: f };
     return this;
   }
 
@@ -169,27 +164,28 @@ export class Worker {
    * Creates or updates a schedule when the worker starts, before it claims a job. Every replica can
    * declare the same schedule. If definitions differ, the last worker to start wins.
    */
-  declare<A>(
+  declare<A, I = A>(
     schedule: Schedule,
-    task: Task<A, unknown> | string,
-    args: NoInfer<A>,
+    task: Task<A, unknown, I> | string,
+    args: NoInfer<Input<A, I>>,
     o: EnqueueOptions = {},
   ): this {
     this.declared.push(async (signal) => {
       const { change } = await this.client.schedules.put(schedule, task, args, { ...o, signal });
-      if (change !== "unchanged") this.client.logger.info(`fairlane: schedule ${schedule.name} ${change}`);
+      if (change !== "unchanged") this.log("info", `fairlane: schedule ${schedule.name} ${change}`);
     });
     return this;
   }
 
-  private add(kind: string, handler: Handler): this {
+  private add(handling: Handling & { task: { kind: string } }): this {
+    const { kind } = handling.task;
     if (this.began)
       throw new Error(
         `the worker is already running: register the handler for ${JSON.stringify(kind)} before calling run`,
       );
     if (this.handlers.has(kind))
       throw new Error(`the worker already has a handler for ${JSON.stringify(kind)}`);
-    this.handlers.set(kind, handler);
+    this.handlers.set(kind, handling);
     return this;
   }
 
@@ -201,7 +197,7 @@ export class Worker {
    * It throws SESSION_REPLACED if another process takes the worker's name, BAD_LANES or another
    * error if the cluster rejects the worker, and HANDLERS_LEFT if handlers keep running after they
    * are told to stop. If a previous session still uses the API key's slots, it waits for that
-   * session to expire.
+   * session to expire. It throws before it claims a job if a file of `handleIn` cannot be loaded.
    */
   run(o: Cancel = {}): Promise<void> {
     return (this.over = this.live(o));
@@ -236,24 +232,27 @@ export class Worker {
       kinds: this.rest || this.handlers.size > 1000 ? [] : [...this.handlers.keys()].sort(),
       formerGone: options.formerGone ?? false,
       graceMs: options.graceMs ?? 30_000,
-      stopMs: options.stopMs ?? 10_000,
+      stopMs: this.stopMs,
       maxBlockedMs: options.maxBlockedMs ?? 600_000,
       singleCalls: options.singleCalls ?? false,
       observed: options.observe !== undefined,
       turns,
     };
     const ending = new AbortController();
-    const drain = () => {
-      ending.abort();
-      this.send({ t: "drain" });
-    };
-    this.drain = drain;
-    const leave = o.signal ? onAbort(o.signal, drain) : onSignals(drain, this.stray);
+    this.drain = () => ending.abort();
+    const leave = o.signal ? onAbort(o.signal, this.drain) : onSignals(this.drain);
+    const unguard = guardProcess((error) => this.log("warn", "fairlane: unhandled error", {}, error));
+    const rooms = [...this.rooms.values()];
     try {
+      await orAbort(Promise.all(rooms.map((one) => one.start())), ending.signal).catch((error: unknown) => {
+        if (!ending.signal.aborted) throw error;
+      });
       await this.putDeclared(ending.signal);
-      if (!ending.signal.aborted) await this.work(config);
+      if (!ending.signal.aborted) await this.work(config, ending.signal);
     } finally {
+      await Promise.all(rooms.map((one) => one.close()));
       leave();
+      unguard();
     }
   }
 
@@ -267,158 +266,78 @@ export class Worker {
         } catch (error) {
           if (signal.aborted) return;
           if (!["STATE_FULL", "NO_ANSWER", "UNKNOWN_OUTCOME"].includes(reasonOf(error) ?? "")) throw error;
-          this.client.logger.warn(
-            `fairlane: cannot declare a schedule yet; retrying: ${(error as Error).message}`,
-          );
+          this.log("warn", `fairlane: cannot declare a schedule yet; retrying: ${(error as Error).message}`);
           pause = Math.min(2 * pause, 30_000);
         }
       }
     }
   }
 
-  /** work lives as long as the thread with the connection. */
-  private async work(config: Config): Promise<void> {
-    const thread = (this.thread = new Thread(new URL("./thread.js", import.meta.url), {
-      workerData: config,
-      execArgv: [],
-      name: "fairlane",
-    }));
-    const timer = this.countTurns(config.turns);
-    const exited = new Promise((resolve) => thread.once("exit", resolve));
+  /** work lives as long as the connection thread. */
+  private async work(config: Config, drain: AbortSignal): Promise<void> {
+    const connection = new Connection(config, (m) => this.take(m, attempts));
+    const attempts: Attempts = new Attempts({
+      handling: (kind) => this.handlers.get(kind) ?? this.rest,
+      middleware: this.middleware,
+      payloads: this.client.payloads,
+      stopMs: this.stopMs,
+      log: this.log,
+      send: connection.send,
+    });
+    onAbort(drain, () => connection.send({ t: "drain" }));
+    const timer = this.countTurns(config.turns, attempts);
     try {
-      await new Promise<void>((resolve, reject) => {
-        thread.on("message", (m: ToMain) => {
-          if (m.t !== "end") return this.take(m);
-          if (m.error) reject(new FairlaneError(m.error.reason, m.error.message, m.error));
-          else resolve();
-        });
-        thread.on("error", (error: NodeJS.ErrnoException) => reject(explained(error)));
-        thread.on("exit", () => reject(new Error("the worker's connection thread exited unexpectedly")));
-      });
+      await connection.ended;
     } finally {
       clearInterval(timer);
-      for (const one of this.running.values()) one.stop("LOST_CLAIM");
-      await this.rooms.close();
-      await exited;
+      for (const fence of attempts.running.keys()) attempts.stop(fence, "LOST_CLAIM");
+      await connection.exited;
     }
   }
 
-  private send(m: ToThread): void {
-    this.thread?.postMessage(m);
-  }
-
-  private take(m: Exclude<ToMain, { t: "end" }>): void {
+  private take(m: Exclude<ToMain, { t: "end" }>, attempts: Attempts): void {
     switch (m.t) {
       case "run":
-        void this.begin(m);
-        return;
+        return attempts.start(m.all);
       case "stop":
-        this.running.get(m.fence)?.stop(m.reason);
-        return;
+        return attempts.stop(m.fence, m.reason);
       case "taken":
-        this.running.get(m.fence)?.has(m.bytes);
-        return;
+        return attempts.running.get(m.fence)?.has(m.bytes);
+      case "rejected":
+        return attempts.running.get(m.fence)?.fail(new FairlaneError("OUTPUT_REJECTED", m.why));
       case "log":
-        this.client.logger[m.level](`fairlane: ${m.message}`, m.details ?? {});
-        return;
+        return this.log(m.level, `fairlane: ${m.message}`, m.details);
       case "event":
-        this.options.observe?.(m.event);
-    }
-  }
-
-  private async begin({ fence, lane, job }: Extract<ToMain, { t: "run" }>): Promise<void> {
-    const running = new Running(
-      fence,
-      { ...job, lane },
-      {
-        write: (data) => this.send({ t: "write", fence, data }),
-        progress: (fraction, message) => this.send({ t: "progress", fence, fraction, message }),
-      },
-    );
-    const began = performance.now();
-    this.running.set(fence, running);
-    this.recent.add(running);
-    const outcome = await current.run(running.run, () => this.call(running));
-    running.end();
-    this.running.delete(fence);
-    this.done.push({ fence, outcome });
-    // Quick handlers that end in the same turn of the loop are told together, and so go to the cluster
-    // together. A slower one is told at once: the next one may block the loop for as long.
-    if (performance.now() - began > quickMs) this.tellDone();
-    else if (this.done.length === 1) setImmediate(() => this.tellDone());
-  }
-
-  private tellDone(): void {
-    if (this.done.length) this.send({ t: "done", all: this.done.splice(0) });
-  }
-
-  private async call(running: Running): Promise<Outcome> {
-    const { run } = running,
-      { payloads } = this.client;
-    const handler = this.handlers.get(run.kind) ?? this.rest;
-    try {
-      if (!handler) throw new Snooze(1000 * Math.min(run.attempt, 30)); // only when there are too many kinds to name
-      running.job = await payloads.openJob(running.job);
-      return { result: await payloads.sealResult(resultBytes(await handler(running.args(), run))) };
-    } catch (error) {
-      const outcome = outcomeOf(error);
-      if ("error" in outcome && !run.signal.aborted) {
-        const { id, kind, attempt, maxAttempts } = run;
-        this.client.logger.warn(`fairlane: attempt ${attempt} of ${maxAttempts} of ${kind} ${id} failed`, {
-          job: id,
-          error: outcome.error,
-        });
-      }
-      return outcome;
+        try {
+          this.options.observe?.(m.event);
+        } catch (error) {
+          this.log("warn", "fairlane: the observe callback failed", { job: m.event.job }, error);
+        }
     }
   }
 
   /** countTurns lets the other thread see that this loop lives, and warns when it was blocked. */
-  private countTurns(turns: Int32Array): NodeJS.Timeout {
+  private countTurns(turns: Int32Array, attempts: Attempts): NodeJS.Timeout {
     let last = performance.now();
     return setInterval(() => {
       Atomics.add(turns, 0, 1);
       const now = performance.now(),
         late = now - last - turnMs;
       last = now;
-      const recent = this.recent;
-      this.recent = new Set(this.running.values());
+      const recent = attempts.takeRecent();
       if (late < blockedMs) return;
-      const jobs = [...recent].map(({ run }) => `${run.kind} ${run.id}`);
-      this.client.logger.warn(
+      this.log(
+        "warn",
         `fairlane: the event loop was blocked for ${Math.round(late)} ms; leases were still renewed, but other handlers could not run. ` +
           "Use handleIn for blocking work",
-        { jobs },
+        { jobs: recent.map(({ run }) => `${run.kind} ${run.id}`) },
       );
     }, turnMs);
   }
-
-  /**
-   * stray is an error that nobody awaits. One of a handler must not end the other jobs of this process;
-   * any other ends it, as it would without a worker.
-   */
-  private readonly stray = (error: unknown): void => {
-    const run = current.getStore();
-    if (!run) {
-      console.error(error);
-      process.exit(1);
-    }
-    this.client.logger.warn("fairlane: unhandled error from a handler; the worker keeps running", {
-      job: run.id,
-      error,
-    });
-  };
-}
-
-/** explained tells of the usual reason why the file of the thread is not there. */
-function explained(error: NodeJS.ErrnoException): Error {
-  if (error.code !== "ERR_MODULE_NOT_FOUND" && error.code !== "MODULE_NOT_FOUND") return error;
-  const words = "a file of @fairlane/client is missing; if you use a bundler, mark the package as external";
-  return new Error(`${words}: ${error.message}`, { cause: error });
 }
 
 /** onSignals drains at the first SIGTERM or SIGINT; the second one ends the process, as always. */
-function onSignals(drain: () => void, stray: (error: unknown) => void): () => void {
+function onSignals(drain: () => void): () => void {
   const names = ["SIGTERM", "SIGINT"] as const;
   const leave = () => {
     for (const name of names) process.removeListener(name, first);
@@ -428,14 +347,5 @@ function onSignals(drain: () => void, stray: (error: unknown) => void): () => vo
     drain();
   };
   for (const name of names) process.on(name, first);
-  // A program with a rule of its own keeps it.
-  const rejections = process.listenerCount("unhandledRejection") === 0,
-    errors = process.listenerCount("uncaughtException") === 0;
-  if (rejections) process.on("unhandledRejection", stray);
-  if (errors) process.on("uncaughtException", stray);
-  return () => {
-    leave();
-    process.removeListener("unhandledRejection", stray);
-    process.removeListener("uncaughtException", stray);
-  };
+  return leave;
 }

@@ -1,8 +1,10 @@
+import type { MessagePort } from "node:worker_threads";
 import type { TLS } from "../node.js";
 import type { Json } from "../wire.js";
+import type { Thrown } from "./portable.js";
 
-// What the two threads of a worker tell each other. The main one runs handlers; the other one holds
-// the connection and the claims, so that leases live on while a handler blocks.
+// The messages between a worker's threads. The main thread runs handlers. The connection thread holds the
+// session and the claims, so that leases are renewed while a handler blocks. Handler threads serve handleIn.
 
 /** Config of the thread that holds the connection. */
 export interface Config {
@@ -39,26 +41,63 @@ export type Outcome =
 
 export type Stop = "LOST_CLAIM" | "CANCELLED" | "DRAINING";
 
-/** Done is a handler that has ended. */
-export interface Done {
+/** ThreadData starts the connection thread. */
+export interface ThreadData {
+  config: Config;
+  port: MessagePort;
+}
+
+/** Assigned is a job to run: the API's message, with the `lane`, and `timed` if the attempt has a timeout. */
+export interface Assigned {
   fence: string;
-  outcome: Outcome;
+  job: Json;
 }
 
 export type ToThread =
-  | { t: "done"; all: Done[] }
+  | { t: "done"; all: { fence: string; outcome: Outcome }[] }
   | { t: "write"; fence: string; data: Uint8Array }
   | { t: "progress"; fence: string; fraction: number; message: string }
   | { t: "drain" };
 
 export type ToMain =
-  | { t: "run"; fence: string; lane: string; job: Json }
+  | { t: "run"; all: Assigned[] }
   | { t: "stop"; fence: string; reason: Stop }
   /** taken: the cluster has that many bytes of the output. */
   | { t: "taken"; fence: string; bytes: number }
+  /** rejected: the rest of the output cannot be stored. */
+  | { t: "rejected"; fence: string; why: string }
   | { t: "log"; level: "debug" | "info" | "warn"; message: string; details?: object }
   | { t: "event"; event: WorkerEvent }
   | { t: "end"; error?: { reason: string; message: string; code: string; metadata: Record<string, string> } };
+
+/** RoomData starts a handler thread. */
+export interface RoomData {
+  file: string;
+  control: MessagePort;
+}
+
+export type ToRoom =
+  /** `port` is the job's own channel. `checked` replaces the job's arguments if its task has a schema. */
+  | { t: "run"; port: MessagePort; fence: string; job: Json; checked?: { args: unknown }; result?: "bytes" }
+  | { t: "exit" };
+
+export type FromRoom =
+  | { t: "loaded" }
+  | { t: "broken"; error: Thrown }
+  | { t: "stray"; job: string | undefined; error: Thrown }
+  /** retire: code that a finished job left behind wants the thread to exit. */
+  | { t: "retire" };
+
+export type ToJob =
+  { t: "stop"; reason: Stop } | { t: "has"; bytes: number } | { t: "failed"; error: Thrown };
+
+export type FromJob =
+  | { t: "started" }
+  | { t: "write"; data: Uint8Array }
+  | { t: "progress"; fraction: number; message: string }
+  | { t: "ambiguous" }
+  | { t: "returned"; result: Uint8Array }
+  | { t: "threw"; error: Thrown };
 
 /** An event that a worker passes to its `observe` callback. */
 export interface WorkerEvent {

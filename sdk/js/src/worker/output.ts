@@ -1,4 +1,4 @@
-import { FairlaneError, fromBody, type ErrorBody } from "../errors.js";
+import { FairlaneError, fromBody, reasonOf, type ErrorBody } from "../errors.js";
 import { jitter, onAbort, sleep } from "../time.js";
 import type { Json } from "../wire.js";
 
@@ -10,6 +10,10 @@ const flushBytes = 100,
 const progressMs = 250;
 const maxParts = 1024,
   maxPart = 256 << 10;
+/** minPart bytes in one call are the least that is tried when a proxy rejects larger ones. */
+const minPart = 256;
+/** patienceMs is how long output is sent again when whole calls are rejected. */
+const patienceMs = 60_000;
 /** gapMs from the beginning of one call to that of the next. */
 const gapMs = 10;
 
@@ -23,13 +27,24 @@ export class Output {
   progress: { fraction: number; message: string } | undefined;
   progressAt = 0;
   over = false;
+  /** rejected is why the rest of the output cannot be stored. */
+  rejected: string | undefined;
+  /** spare is the unused end of the buffer that holds `kept`, so that many small writes take linear time. */
+  private spare: Buffer = Buffer.alloc(0);
 
   constructor(readonly fence: string) {}
 
   write(data: Uint8Array, now: number): void {
     if (this.over || data.length === 0) return;
     if (this.ready === this.kept.length) this.dueAt = now + flushMs;
-    this.kept = Buffer.concat([this.kept, data]);
+    const length = this.kept.length + data.length;
+    if (data.length > this.spare.length) {
+      const grown = Buffer.allocUnsafeSlow(data.length + 2 * this.kept.length);
+      this.spare = grown.subarray(this.kept.copy(grown));
+    }
+    this.spare.set(data);
+    this.kept = Buffer.from(this.spare.buffer, this.spare.byteOffset - this.kept.length, length);
+    this.spare = this.spare.subarray(data.length);
     if (this.kept.length - this.ready > flushBytes || data.some((byte) => marks.has(byte)))
       this.ready = this.kept.length;
   }
@@ -75,7 +90,7 @@ export class Output {
 
   end(): void {
     this.over = true;
-    this.kept = Buffer.alloc(0);
+    this.kept = this.spare = Buffer.alloc(0);
     this.ready = 0;
     this.progress = undefined;
   }
@@ -93,6 +108,9 @@ export interface Answer {
 export class Sender {
   private readonly outputs = new Map<string, Output>();
   private poke: (() => void) | undefined;
+  /** room is the size of one call. It shrinks to fit a proxy's limit. */
+  private room = maxPart;
+  private rejectedSince: number | undefined;
 
   constructor(
     private readonly o: {
@@ -100,6 +118,7 @@ export class Sender {
       /** status of the claim of a part, as a heartbeat gives it. sent: when the call was. */
       status: (fence: string, status: string, sent: number) => void;
       taken: (fence: string, bytes: number) => void;
+      rejected: (fence: string, why: string) => void;
       warn: (message: string, details: object) => void;
       signal: AbortSignal;
     },
@@ -139,6 +158,11 @@ export class Sender {
     return { offset: String(output.base), data: output.kept.toString("base64") };
   }
 
+  /** rejected returns why a part of the output could not be stored, if that has happened. */
+  rejected(fence: string): string | undefined {
+    return this.outputs.get(fence)?.rejected;
+  }
+
   end(fence: string): void {
     this.outputs.get(fence)?.end();
     this.outputs.delete(fence);
@@ -172,28 +196,28 @@ export class Sender {
 
   private async deliver(now: number): Promise<boolean> {
     const sent: { output: Output; part: Json }[] = [];
-    let room = maxPart;
+    let { room } = this;
     for (const output of this.outputs.values()) {
       if (sent.length === maxParts || room <= 0) break;
       if (output.wait(now) > 0) continue;
       const part = output.part(room, now);
-      room -= (part["data"] as string).length;
+      room -= (part["data"] as string).length + 100 + (output.progress?.message.length ?? 0);
       sent.push({ output, part });
     }
     let answer: Answer;
     try {
       answer = await this.o.send(sent.map((one) => one.part));
     } catch (error) {
-      if (!this.o.signal.aborted)
-        this.o.warn("job output rejected; keeping it and retrying", { why: (error as Error).message });
-      return false;
+      return this.o.signal.aborted ? false : this.callRejected(error as Error, sent, now);
     }
+    this.rejectedSince = undefined;
     let good = true;
     sent.forEach(({ output, part }, i) => {
       const status = answer.statuses?.[i],
         before = output.base;
       if (!status || output.over) return;
       this.o.status(output.fence, status.status ?? "", now);
+      if (status.status === "CLAIM_STATUS_LOST") return output.end();
       const refused = status.error && fromBody(status.error);
       if (!this.settle(output, part, Number(status.end ?? 0), refused)) good = false;
       if (output.base > before) this.o.taken(output.fence, output.base);
@@ -206,11 +230,39 @@ export class Sender {
     if (!refused && output.progress === part["progress"]) output.progress = undefined;
     const known = (!refused || refused.reason === "OUTPUT_GAP") && output.has(end);
     if (known) return !refused;
-    this.o.warn("job output rejected; the rest of this attempt's output is lost", {
-      fence: output.fence,
-      why: refused?.message ?? "the cluster has less output than it previously acknowledged",
-    });
-    output.end();
+    this.reject(output, refused?.message ?? "the cluster has less output than it previously acknowledged");
     return false;
   }
+
+  /** callRejected handles the rejection of a whole call, and reports whether the next one can follow immediately. */
+  private callRejected(error: Error, sent: { output: Output }[], now: number): boolean {
+    const tooLarge = isTooLarge(error);
+    if (tooLarge && this.room > minPart) {
+      this.room /= 2;
+      return true;
+    }
+    if (!tooLarge && now - (this.rejectedSince ??= now) < patienceMs) {
+      this.o.warn("job output rejected; keeping it and retrying", { why: error.message });
+      return false;
+    }
+    this.rejectedSince = undefined;
+    for (const { output } of sent) {
+      if (output.kept.length) this.reject(output, error.message);
+      else output.progress = undefined;
+    }
+    return false;
+  }
+
+  private reject(output: Output, why: string): void {
+    output.rejected = `output rejected: ${why}`;
+    output.end();
+    this.o.rejected(output.fence, output.rejected);
+  }
 }
+
+/** rejectionOf returns the error that ended a call, also if an earlier attempt of it had an unknown outcome. */
+export function rejectionOf(error: unknown): unknown {
+  return reasonOf(error) === "UNKNOWN_OUTCOME" ? (error as Error).cause : error;
+}
+
+export const isTooLarge = (error: unknown): boolean => reasonOf(rejectionOf(error)) === "TOO_LARGE";

@@ -1,89 +1,192 @@
-import { Worker as Thread } from "node:worker_threads";
+import {
+  MessageChannel,
+  receiveMessageOnPort,
+  Worker as Thread,
+  type MessagePort,
+} from "node:worker_threads";
+import { strayMessage, type Log } from "../log.js";
 import { longest, onAbort } from "../time.js";
-import type { Json } from "../wire.js";
-import type { Outcome, Stop } from "./messages.js";
+import { isError } from "../values.js";
+import { current } from "./current.js";
+import type { Handling } from "./execute.js";
+import type { FromJob, FromRoom, RoomData, Stop, ToJob, ToRoom } from "./messages.js";
+import { firstInstance, pack, unpack } from "./portable.js";
+import { room as program } from "./programs.js";
 import type { Running } from "./run.js";
+import { Discard } from "./steer.js";
 
-export type ToRoom =
-  { t: "run"; fence: string; job: Json } | { t: "stop"; reason: Stop } | { t: "has"; bytes: number };
-export type FromRoom =
-  | { t: "write"; data: Uint8Array }
-  | { t: "progress"; fraction: number; message: string }
-  | { t: "done"; outcome: Outcome };
+/** exitMs is how long an idle thread has to exit by itself, which flushes its stdout. */
+const exitMs = 1000;
 
-/** Told is an outcome that a room has decided. */
-export class Told extends Error {
-  override readonly name = "Told";
-  constructor(readonly outcome: Outcome) {
-    super("the outcome was reported by a handler thread");
-  }
-}
-
-/** Rooms are threads for handlers that block, each with one job at a time. Idle ones are kept. */
+/** Rooms is the pool of handler threads for one file. It grows to the number of concurrent jobs. */
 export class Rooms {
-  private readonly idle = new Map<string, Thread[]>();
-  private readonly all = new Set<Thread>();
+  private readonly all = new Set<Room>();
+  private readonly idle: Room[] = [];
 
-  /** run gives the result as bytes, or throws Told. */
-  async run(file: URL, running: Running, stopMs: number): Promise<Uint8Array> {
-    const room = this.idle.get(file.href)?.pop() ?? this.open(file);
-    const { run } = running;
-    let timer: NodeJS.Timeout | undefined,
-      leave = () => {};
-    const stop = () => {
-      const reason = (run.signal.reason as { reason: Stop }).reason;
-      room.postMessage({ t: "stop", reason } satisfies ToRoom);
-      timer = setTimeout(() => void room.terminate(), Math.min(stopMs, longest));
-    };
-    const outcome = await new Promise<Outcome>((resolve) => {
-      const take = (m: FromRoom) => {
-        if (m.t === "progress") run.progress(m.fraction, m.message);
-        else if (m.t === "write") {
-          void run.write(m.data).then(
-            () => room.postMessage({ t: "has", bytes: m.data.length } satisfies ToRoom),
-            () => undefined,
-          );
-        } else {
-          room.off("message", take);
-          room.off("error", broken);
-          room.off("exit", gone);
-          this.idle.set(file.href, [...(this.idle.get(file.href) ?? []), room]);
-          resolve(m.outcome);
-        }
-      };
-      const broken = (error: Error) => resolve({ error: error.stack ?? error.message });
-      const gone = () =>
-        resolve({
-          error: run.signal.aborted
-            ? "the handler did not stop when asked to, so its thread was terminated"
-            : "the handler thread exited",
-        });
-      room.on("message", take);
-      room.on("error", broken);
-      room.on("exit", gone);
-      room.postMessage({ t: "run", fence: running.fence, job: running.job } satisfies ToRoom);
-      leave = onAbort(run.signal, stop);
-    });
-    clearTimeout(timer);
-    leave();
-    if ("result" in outcome) return outcome.result;
-    throw new Told(outcome);
+  constructor(
+    private readonly file: string,
+    private readonly stopMs: number,
+    private readonly log: Log,
+  ) {}
+
+  /** Starts the first thread, so that a file that cannot be loaded stops the worker before it fails any job. */
+  async start(): Promise<void> {
+    const room = this.open();
+    this.idle.push(room);
+    await room.loaded;
+  }
+
+  /** Runs a job in a thread, and returns its encoded result. `args` is the output of the task's schema. */
+  async run(running: Running, task: Handling["task"], args: unknown): Promise<Uint8Array> {
+    const lost = task?.args && firstInstance(args);
+    if (lost) {
+      throw new Discard(
+        `the schema of ${task.kind} returned a ${lost}, which cannot be passed to a thread; create it in the handler instead`,
+      );
+    }
+    const { json: _json, data: _data, ...withoutArgs } = running.job;
+    const request = task?.args ? { job: withoutArgs, checked: { args } } : { job: running.job };
+    for (;;) {
+      const used = this.idle.pop(),
+        room = used ?? this.open();
+      try {
+        return await room.run(running, { ...request, result: task?.result }, this.stopMs);
+      } catch (error) {
+        // An idle thread can exit just as it gets a job, which is not that job's fault.
+        if (!used || room.started || running.run.signal.aborted) throw error;
+      } finally {
+        if (room.retired) void room.close();
+        else this.idle.push(room);
+      }
+    }
   }
 
   async close(): Promise<void> {
-    await Promise.all([...this.all].map((room) => room.terminate()));
+    await Promise.all([...this.all].map((room) => room.close()));
   }
 
-  private open(file: URL): Thread {
-    const room = new Thread(new URL("./room.js", import.meta.url), { workerData: file.href });
+  private open(): Room {
+    // Outside the job's context, because the thread outlives it.
+    const room = current.exit(() => new Room(this.file, this.log));
     this.all.add(room);
-    room.on("exit", () => {
+    void room.exited.then(() => {
       this.all.delete(room);
-      this.idle.set(
-        file.href,
-        (this.idle.get(file.href) ?? []).filter((one) => one !== room),
-      );
+      if (this.idle.includes(room)) this.idle.splice(this.idle.indexOf(room), 1);
     });
     return room;
   }
+}
+
+/** Room is one handler thread. Each job gets a new channel, so nothing else can answer for it. */
+class Room {
+  readonly loaded: Promise<void>;
+  readonly exited: Promise<void>;
+  /** started: the thread has begun the job that it was given last. */
+  started = false;
+  /** retired: the thread gets no more jobs. */
+  retired = false;
+  private readonly thread: Thread;
+  private readonly control: MessagePort;
+  private why: Error | undefined;
+  private gone: (() => void) | undefined;
+
+  constructor(file: string, log: Log) {
+    const { port1, port2 } = new MessageChannel();
+    const options = { workerData: { file, control: port2 } satisfies RoomData, transferList: [port2] };
+    this.control = port1;
+    // Node skips the loaders of --import in a thread with `eval`. Bun prints a data URL in every stack frame.
+    this.thread =
+      "bun" in process.versions
+        ? new Thread(program, { ...options, eval: true })
+        : new Thread(new URL("data:text/javascript," + encodeURIComponent(program)), options);
+    this.thread.on("error", (error: Error) => (this.why ??= error));
+    this.exited = new Promise((resolve) => {
+      this.thread.once("exit", (code) => {
+        this.why ??= new Error(`the handler thread exited with status ${code}`);
+        this.retired = true;
+        this.gone?.();
+        resolve();
+      });
+    });
+    this.loaded = new Promise((resolve, reject) => {
+      void this.exited.then(() => reject(this.why));
+      port1.on("message", (m: FromRoom) => {
+        if (m.t === "loaded") resolve();
+        else if (m.t === "stray") log("warn", strayMessage, { job: m.job }, unpack(m.error));
+        else {
+          if (m.t === "broken") this.why = cannotLoad(file, unpack(m.error));
+          this.retired = true;
+          if (m.t === "broken" || !this.gone) void this.close();
+        }
+      });
+    });
+    this.loaded.catch(() => undefined); // the job that waits for it gets the error
+  }
+
+  /** run settles when the handler has returned or the thread has exited, so the slot is never freed early. */
+  async run(
+    running: Running,
+    request: Pick<Extract<ToRoom, { t: "run" }>, "job" | "checked" | "result">,
+    stopMs: number,
+  ): Promise<Uint8Array> {
+    const { port1: port, port2 } = new MessageChannel(),
+      { run } = running;
+    const send = (m: ToJob): void => port.postMessage(m);
+    let timer: NodeJS.Timeout | undefined;
+    this.started = false;
+    const leave = onAbort(run.signal, () => {
+      send({ t: "stop", reason: (run.signal.reason as { reason: Stop }).reason });
+      const terminate = (): void => {
+        this.why = new Error("the handler did not stop when asked to, so its thread was terminated");
+        this.retired = true;
+        void this.thread.terminate();
+      };
+      timer = setTimeout(terminate, Math.min(stopMs, longest));
+    });
+    try {
+      if (this.retired) throw this.why ?? new Error("the handler thread is exiting");
+      return await new Promise<Uint8Array>((resolve, reject) => {
+        const take = (m: FromJob): void => {
+          if (m.t === "started") this.started = true;
+          else if (m.t === "returned") resolve(m.result);
+          else if (m.t === "threw") reject(unpack(m.error));
+          else if (m.t === "progress") run.progress(m.fraction, m.message);
+          else if (m.t === "ambiguous") running.ambiguous();
+          else {
+            run.write(m.data).then(
+              () => send({ t: "has", bytes: m.data.length }),
+              (error: unknown) => send({ t: "failed", error: pack(error) }),
+            );
+          }
+        };
+        port.on("message", take);
+        this.gone = () => {
+          // The exit can overtake the thread's last messages.
+          for (let last; (last = receiveMessageOnPort(port));) take(last.message as FromJob);
+          reject(this.why);
+        };
+        const message: ToRoom = { t: "run", port: port2, fence: running.fence, ...request };
+        this.control.postMessage(message, [port2]);
+      });
+    } finally {
+      this.gone = undefined;
+      clearTimeout(timer);
+      leave();
+      port.close();
+    }
+  }
+
+  async close(): Promise<void> {
+    this.control.postMessage({ t: "exit" } satisfies ToRoom);
+    const timer = setTimeout(() => void this.thread.terminate(), exitMs);
+    await this.exited;
+    clearTimeout(timer);
+    this.control.close();
+  }
+}
+
+function cannotLoad(file: string, cause: unknown): Error {
+  return new Error(`handleIn cannot load ${file}: ${isError(cause) ? cause.message : String(cause)}`, {
+    cause,
+  });
 }

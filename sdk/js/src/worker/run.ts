@@ -1,9 +1,11 @@
-import { FairlaneError } from "../errors.js";
+import { FairlaneError, invalid } from "../errors.js";
+import { checkText } from "../json.js";
 import type { TraceContext } from "../trace.js";
 import { argsOf, needsOf, time } from "../types.js";
+import { isBytes, tagOf } from "../values.js";
 import type { Json } from "../wire.js";
 import type { Stop } from "./messages.js";
-import { outcomeOf } from "./steer.js";
+import { outcomeOf, truncate } from "./steer.js";
 
 /** One attempt of a job, passed to the handler. */
 export interface Run {
@@ -47,7 +49,8 @@ export interface Run {
   readonly signal: AbortSignal;
   /**
    * Appends to the job's output, which clients can read while the job runs. Await it for
-   * backpressure: it waits while more than 1 MiB is unacknowledged.
+   * backpressure: it waits while more than 1 MiB is unacknowledged. If the output cannot be stored,
+   * it rejects and the attempt fails.
    */
   write(data: string | Uint8Array): Promise<void>;
   /** Reports progress from 0 to 1. It never blocks, and each report replaces the previous one. */
@@ -59,6 +62,7 @@ export interface Run {
 /** maxAhead bytes of output may be on their way to the cluster. */
 const maxAhead = 1 << 20;
 const maxMessage = 1 << 10;
+const utf8 = new TextEncoder();
 
 const reasons: Record<Stop, string> = {
   LOST_CLAIM: "the claim was lost: the job may run on another worker, and this result will not be stored",
@@ -69,15 +73,25 @@ const reasons: Record<Stop, string> = {
 export interface RunPort {
   write(data: Uint8Array): void;
   progress(fraction: number, message: string): void;
+  /** stray reports an error of the attempt that nobody awaits. */
+  stray?(error: unknown): void;
+  /** ambiguous reports a result of bytes that a reader would decode. */
+  ambiguous?(): void;
 }
 
 /** Running is the run of one handler, seen from the worker. */
 export class Running {
   readonly run: Run;
   readonly args: () => unknown;
+  /** stoppedAt is when the handler was first told to stop. */
+  stoppedAt: number | undefined;
   /** stopping is made for the first one who asks for the signal: most handlers never do. */
   private stopping: AbortController | undefined;
   private stopped: FairlaneError | undefined;
+  /** rejected is why the rest of the output cannot be stored. */
+  private rejected: unknown;
+  /** half is the first half of a surrogate pair that ended the last write, as a token of a model can. */
+  private half = "";
   private written = 0;
   private taken = 0;
   private over = false;
@@ -86,14 +100,10 @@ export class Running {
   constructor(
     readonly fence: string,
     public job: Json,
-    port: RunPort,
+    private readonly port: RunPort,
   ) {
     const text = (name: string) => (job[name] as string | undefined) ?? "";
     const signal = () => this.signal();
-    const check = () => {
-      if (this.over) throw new Error("the job's output is closed because the handler has returned");
-      if (this.stopped && this.stopped.reason !== "DRAINING") throw this.stopped;
-    };
     const charged = Number(job["charged"] ?? 0),
       maxAttempts = Number(job["maxAttempts"] ?? 0),
       lastAttempt = maxAttempts > 0 && charged + 1 >= maxAttempts;
@@ -121,29 +131,72 @@ export class Running {
       get signal() {
         return signal();
       },
-      write: async (data) => {
-        check();
-        const bytes = typeof data === "string" ? Buffer.from(data) : data;
-        for (let at = 0; at < bytes.length; at += maxAhead) {
-          const part = bytes.subarray(at, at + maxAhead);
-          this.written += part.length;
-          // A part alone: a message takes the whole buffer under a view with it.
-          port.write(part.length === part.buffer.byteLength ? part : new Uint8Array(part));
-          while (this.written - this.taken > maxAhead && !this.over) {
-            await new Promise<void>((resolve) => this.waiting.push(resolve));
-            // A handler that returned without waiting loses nothing that was handed over.
-            if (!this.over || at + maxAhead < bytes.length) check();
-          }
-        }
-      },
+      write: (data) => this.write(data),
       willRetry: (error) => {
         const outcome = outcomeOf(error);
         return !("error" in outcome) || !(outcome.discard || lastAttempt);
       },
       progress: (fraction, message = "") => {
-        if (!this.over) port.progress(Math.min(Math.max(Number(fraction) || 0, 0), 1), cut(message));
+        if (!this.over)
+          port.progress(Math.min(Math.max(Number(fraction) || 0, 0), 1), truncate(message, maxMessage));
       },
     };
+  }
+
+  /** write hands everything over before it waits, so that writes keep their order and none is cut short. */
+  private async write(data: string | Uint8Array): Promise<void> {
+    if (this.over) throw new Error("the job's output is closed because the handler has returned");
+    this.checkWritable();
+    const bytes = this.bytesOf(data);
+    this.written += bytes.length;
+    if (bytes.length) this.port.write(bytes);
+    while (this.written - this.taken > maxAhead && !this.over) {
+      await new Promise<void>((resolve) => this.waiting.push(resolve));
+      if (!this.over) this.checkWritable();
+    }
+  }
+
+  private checkWritable(): void {
+    if (this.stopped && this.stopped.reason !== "DRAINING") throw this.stopped;
+    if (this.rejected) throw this.rejected;
+  }
+
+  private bytesOf(data: unknown): Uint8Array {
+    if (isBytes(data)) {
+      checkText(this.half, "the output");
+      return new Uint8Array(data); // a message would copy the whole buffer behind a view
+    }
+    if (typeof data !== "string")
+      throw invalid(
+        "the output",
+        `of type ${tagOf(data)}`,
+        "expected a string or a Uint8Array; use JSON.stringify",
+      );
+    const text = this.half + data,
+      whole = /[\ud800-\udbff]/.test(text.slice(-1)) ? text.slice(0, -1) : text;
+    checkText(whole, "the output");
+    this.half = text.slice(whole.length);
+    return utf8.encode(whole);
+  }
+
+  /** checkOutput throws if the handler has returned although a part of its output is not stored. */
+  checkOutput(): void {
+    if (this.rejected) throw this.rejected;
+    if (this.half) checkText(this.half, "the end of the output");
+  }
+
+  /** fail makes the pending and all later writes throw. */
+  fail(error: unknown): void {
+    this.rejected ??= error;
+    this.wake();
+  }
+
+  stray(error: unknown): void {
+    this.port.stray?.(error);
+  }
+
+  ambiguous(): void {
+    this.port.ambiguous?.();
   }
 
   private signal(): AbortSignal {
@@ -155,6 +208,7 @@ export class Running {
   }
 
   stop(reason: Stop): void {
+    this.stoppedAt ??= performance.now();
     this.stopped ??= new FairlaneError(reason, reasons[reason], {
       code: reason === "LOST_CLAIM" ? "FL1201" : undefined,
     });
@@ -176,11 +230,4 @@ export class Running {
   private wake(): void {
     for (const go of this.waiting.splice(0)) go();
   }
-}
-
-function cut(message: string): string {
-  let text = message.replaceAll("\0", "").toWellFormed(); // the cluster takes no NUL, and refuses all output of the call
-  while (Buffer.byteLength(text) > maxMessage)
-    text = text.slice(0, -Math.ceil((Buffer.byteLength(text) - maxMessage) / 4)).toWellFormed();
-  return text;
 }

@@ -1,16 +1,17 @@
-import { FairlaneError, fromBody, isSessionEnd, reasonOf, workerEnd, type ErrorBody } from "../errors.js";
+import { FairlaneError, fromBody, isSessionEnd, workerEnd, type ErrorBody } from "../errors.js";
 import type { Attempts, Link } from "../link.js";
 import { Book, type Ticket } from "../session.js";
 import { onAbort, sleep, span } from "../time.js";
-import { toBase64, type Json } from "../wire.js";
+import type { Json } from "../wire.js";
 import { Claims, type Claim, type HeartbeatAnswer } from "./claims.js";
-import type { Config, Outcome, ToMain, WorkerEvent } from "./messages.js";
+import type { Assigned, Config, Outcome, ToMain, WorkerEvent } from "./messages.js";
 import { Sender, type Answer } from "./output.js";
 import type { Registered } from "./register.js";
+import { report } from "./report.js";
 import { Calls } from "./stream.js";
 
 interface ClaimAnswer {
-  claim?: { fence: string; job: Json; leaseMs?: string; heartbeatMs?: string };
+  claim?: { fence: string; job: Json; leaseMs?: string; heartbeatMs?: string; maxRunMs?: string };
   reason?: string;
   parkedMs?: string;
 }
@@ -43,10 +44,6 @@ const restFirst = 1000,
 const maxWaiting = 256;
 const goodbyeMs = 5000,
   settleMs = 1000;
-/** finishBytes of result and output together in one finish. */
-const finishBytes = (2 << 20) - (64 << 10);
-/** mostBytes of a result, and of the output that goes with it. */
-const mostBytes = 1 << 20;
 
 const drained = new Error("drained");
 
@@ -64,6 +61,7 @@ export class WorkerSession {
   /** paused by an operator, who drains the worker. */
   private paused = false;
   private idle: (() => void)[] = [];
+  private readonly assigned: Assigned[] = [];
   private watching: AbortController | undefined;
 
   constructor(
@@ -95,7 +93,10 @@ export class WorkerSession {
       end,
       paused: blocked,
       send: (fences, limitMs) => this.heartbeat(fences, limitMs),
-      stop: (claim, reason) => this.tell({ t: "stop", fence: claim.fence, reason }),
+      stop: (claim, reason) => {
+        this.sendAssigned();
+        this.tell({ t: "stop", fence: claim.fence, reason });
+      },
       lost: (claim, why) => this.event("lost", claim, why),
       release: (fences) => void this.release(fences).catch(() => undefined),
       draining: (draining) => {
@@ -118,6 +119,7 @@ export class WorkerSession {
       send: (parts) => this.calls.ask<Answer>("output", { parts }, { signal, attempts: fresh() }),
       status: (fence, status, sent) => this.claims.status(fence, status, sent),
       taken: (fence, bytes) => this.tell({ t: "taken", fence, bytes }),
+      rejected: (fence, why) => this.tell({ t: "rejected", fence, why }),
       warn: (message, details) => log("warn", message, details),
     });
   }
@@ -302,7 +304,7 @@ export class WorkerSession {
     const claim: Claim = {
       fence: m.fence,
       lane: lane.index,
-      job: m.job,
+      job: Object.assign(m.job, { lane: lane.text, timed: m.maxRunMs !== undefined }),
       leaseMs,
       beatMs: Number(m.heartbeatMs ?? 0) || leaseMs / 3,
       state: "held",
@@ -325,7 +327,7 @@ export class WorkerSession {
     this.event("started", claim);
     const outcome = await new Promise<Outcome>((resolve) => {
       claim.done = resolve;
-      this.tell({ t: "run", fence: claim.fence, lane: lane.text, job: claim.job });
+      this.assign(claim);
     });
     this.event("ended", claim, "error" in outcome ? outcome.error : undefined);
     const stopped = claim.stopped === "DRAINING" && "error" in outcome;
@@ -337,6 +339,15 @@ export class WorkerSession {
     claim.state = "finishing";
     return await this.finish(lane, claim, outcome);
   }
+
+  /** assign sends the jobs of one response to the main thread in one message. */
+  private assign({ fence, job }: Claim): void {
+    if (this.assigned.push({ fence, job }) === 1) process.nextTick(this.sendAssigned);
+  }
+
+  private readonly sendAssigned = (): void => {
+    if (this.assigned.length) this.tell({ t: "run", all: this.assigned.splice(0) });
+  };
 
   /** giveBack releases a claim without an outcome, unless it is lost. */
   private async giveBack(claim: Claim): Promise<void> {
@@ -363,28 +374,11 @@ export class WorkerSession {
   }
 
   private async finish(lane: Lane, claim: Claim, outcome: Outcome): Promise<Claim | undefined> {
-    // On its way it would end the stream of all other calls, each time that it is sent.
-    if ("result" in outcome && outcome.result.length > mostBytes)
-      outcome = {
-        error: `result rejected: it is ${outcome.result.length} bytes, and the maximum is ${mostBytes}`,
-        discard: true,
-      };
-    let next: Claim | undefined, refused: FairlaneError | undefined;
+    let next: Claim | undefined, refused: FairlaneError | undefined, replaced: string | undefined;
     try {
-      const size = "result" in outcome ? outcome.result.length : 0;
-      const rest = await this.sender.rest(claim.fence, Math.min(finishBytes - size, mostBytes));
-      try {
-        [refused, next] = await this.sendFinish(lane, claim, wire(outcome), rest);
-      } catch (error) {
-        if (
-          !("result" in outcome) ||
-          !["TOO_LARGE", "INVALID_ARGUMENT", "MALFORMED"].includes(reasonOf(error) ?? "")
-        )
-          throw error;
-        // The result cannot be stored, and another run would give it again.
-        const failure = { failure: { error: `result rejected: ${(error as Error).message}`, discard: true } };
-        [refused, next] = await this.sendFinish(lane, claim, failure, rest);
-      }
+      [[refused, next], replaced] = await report(claim.fence, outcome, this.sender, (fields) =>
+        this.sendFinish(lane, claim, fields),
+      );
     } catch (error) {
       refused = error as FairlaneError;
       this.over(error);
@@ -399,22 +393,25 @@ export class WorkerSession {
         details: { job: claim.job["id"], fence: claim.fence, why: refused.message },
       });
     }
-    this.event(refused ? "refused" : "finished", claim, refused?.message);
+    if (replaced && !refused) {
+      const message = `${String(claim.job["kind"])} ${String(claim.job["id"])} failed: ${replaced}`;
+      this.tell({ t: "log", level: "warn", message, details: { job: claim.job["id"] } });
+    }
+    this.event(refused || replaced ? "refused" : "finished", claim, refused?.message ?? replaced);
     return next;
   }
 
   private async sendFinish(
     lane: Lane,
     claim: Claim,
-    outcome: Json,
-    rest: Json | undefined,
+    fields: Json,
   ): Promise<[FairlaneError | undefined, Claim | undefined]> {
     const { signal } = this.ending,
       attempts = fresh();
     const ticket = await this.book.begin(signal, true);
     try {
       const next = this.draining || this.paused ? undefined : { lane: lane.index };
-      const request = { fence: claim.fence, number: String(ticket.number), ...outcome, rest, next };
+      const request = { fence: claim.fence, number: String(ticket.number), ...fields, next };
       const answer = await this.calls.ask<FinishAnswer>("finish", request, { signal, attempts });
       const refused = answer.error
         ? fromBody(answer.error)
@@ -531,6 +528,7 @@ export class WorkerSession {
   }
 
   private event(kind: WorkerEvent["kind"], claim: Claim, why?: string): void {
+    if (!this.config.observed) return;
     const { id, attempt } = claim.job as { id: string; attempt?: number };
     this.tell({ t: "event", event: { kind, job: id, fence: claim.fence, attempt, why } });
   }
@@ -546,17 +544,6 @@ function handlersLeft(count: number, ms: number): FairlaneError {
     `${count} handlers were still running ${ms} ms after they were told to stop; their jobs were released. ` +
       "Make handlers return when run.signal aborts",
   );
-}
-
-/** wire is an outcome as the API has it. */
-function wire(outcome: Outcome): Json {
-  if ("result" in outcome) return { success: { result: toBase64(outcome.result) } };
-  if ("snoozeMs" in outcome) return { snooze: { delayMs: String(outcome.snoozeMs) } };
-  if ("giveBackMs" in outcome) return {};
-  const { error, discard, retryAfterMs } = outcome;
-  return {
-    failure: { error, discard, retryAfterMs: retryAfterMs === undefined ? undefined : String(retryAfterMs) },
-  };
 }
 
 /** either waits until one of two signals aborts. */

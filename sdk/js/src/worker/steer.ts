@@ -1,4 +1,5 @@
-import { encode } from "../json.js";
+import { describe } from "../log.js";
+import { isError } from "../values.js";
 import type { Outcome } from "./messages.js";
 
 // Throw one of these to say what comes next. Any other error is a failed attempt.
@@ -10,7 +11,7 @@ export class RetryAfter extends Error {
     readonly ms: number,
     cause?: unknown,
   ) {
-    super(cause instanceof Error ? cause.message : `try again in ${ms} ms`, { cause });
+    super(isError(cause) ? cause.message : `try again in ${ms} ms`, { cause });
   }
 }
 
@@ -43,17 +44,6 @@ export class GiveBack extends Error {
   }
 }
 
-/** resultBytes is what a handler returned, as it is sent. */
-export function resultBytes(result: unknown): Uint8Array {
-  if (result instanceof Uint8Array) return result;
-  if (result === undefined) return new Uint8Array();
-  try {
-    return Buffer.from(encode(result, "result"));
-  } catch (error) {
-    throw new Discard(`the result cannot be sent: ${(error as Error).message}`); // another run would give it again
-  }
-}
-
 /** maxError bytes of a reported error; the cluster takes 16 KiB. */
 const maxError = 16 << 10;
 /** mostMs of a delay that the cluster takes: ten years. */
@@ -64,38 +54,23 @@ const mostMs = 10 * 366 * 24 * 3_600_000;
  * package.
  */
 export function outcomeOf(error: unknown): Outcome {
-  const e = error as { name?: string; ms?: number; outcome?: Outcome };
-  const ms = Math.min(Math.max(0, Math.round(Number(e?.ms ?? 0))) || 0, mostMs);
-  if (error instanceof Error) {
-    if (e.name === "Told" && e.outcome) return e.outcome; // by a thread of handleIn
-    if (e.name === "RetryAfter") return { error: words(error), retryAfterMs: ms };
-    if (e.name === "Discard") return { error: words(error), discard: true };
-    if (e.name === "Snooze") return { snoozeMs: ms };
-    if (e.name === "GiveBack") return { giveBackMs: ms };
+  if (isError(error)) {
+    const given = (error as { ms?: unknown }).ms,
+      ms = Math.min(Math.max(0, Math.round(Number(given ?? 0))) || 0, mostMs);
+    if (error.name === "RetryAfter") return { error: report(error), retryAfterMs: ms };
+    if (error.name === "Discard") return { error: report(error), discard: true };
+    if (error.name === "Snooze") return { snoozeMs: ms };
+    if (error.name === "GiveBack") return { giveBackMs: ms };
   }
-  return { error: words(error) };
+  return { error: report(error) };
 }
 
-/** words of an error: its stack and those of its causes, for whoever looks at the job. */
-function words(error: unknown): string {
-  let text = "";
-  for (let e = error, depth = 0; e !== undefined && depth < 4; e = e.cause, depth++) {
-    text += (depth ? "\ncaused by: " : "") + (e instanceof Error ? (e.stack ?? e.message) : shown(e));
-    if (!(e instanceof Error)) break;
-  }
-  text = text.toWellFormed();
-  const bytes = Buffer.from(text);
-  if (bytes.length <= maxError) return text;
-  let end = maxError;
-  while ((bytes[end]! & 0xc0) === 0x80) end--;
-  return bytes.toString("utf8", 0, end);
+function report(error: unknown): string {
+  return truncate(describe(error) || "the handler threw an empty string", maxError);
 }
 
-function shown(value: unknown): string {
-  if (typeof value === "string") return value;
-  try {
-    return JSON.stringify(value) ?? String(value);
-  } catch {
-    return String(value);
-  }
+/** Returns the start of a text that fits in maxBytes of UTF-8, without the NUL characters that the cluster rejects. */
+export function truncate(text: string, maxBytes: number): string {
+  const whole = text.slice(0, maxBytes).replaceAll("\0", "").toWellFormed();
+  return whole.slice(0, new TextEncoder().encodeInto(whole, new Uint8Array(maxBytes)).read);
 }

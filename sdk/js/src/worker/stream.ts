@@ -280,6 +280,9 @@ const patienceFirst = 3000,
   patience = 15_000,
   retryMost = 60_000;
 
+/** maxBreaks streams can end with one call on them, before that call is sent alone. */
+const maxBreaks = 3;
+
 export interface AskOptions {
   signal: AbortSignal;
   attempts: Attempts;
@@ -415,12 +418,14 @@ export class Calls {
     request: Json,
     o: AskOptions,
   ): Promise<T> {
-    let pause = 25;
+    let pause = 25,
+      breaks = 0;
     let waits = o.waits === true;
     for (;;) {
       const stream = o.once ? this.stream : await this.ready(o.signal);
       o.signal.throwIfAborted();
-      if (!stream) return await this.single<T>(kind, request, waits, o);
+      // A proxy can end a stream at its limit on a request's size. A unary RPC gets its reason.
+      if (!stream || breaks >= maxBreaks) return await this.single<T>(kind, request, waits, o);
       const body = kind === "claim" && waits ? { ...request, waitMs: "30000" } : request;
       const sent = () => {
         if (!o.attempts.unknown) o.attempts.first = performance.now();
@@ -445,6 +450,7 @@ export class Calls {
         if (error.written) {
           o.attempts.unknown = true;
           waits = false;
+          breaks++;
         }
       }
     }

@@ -1,16 +1,15 @@
 import * as fs from "node:fs";
-import { parentPort, workerData } from "node:worker_threads";
+import { workerData } from "node:worker_threads";
 import { FairlaneError, reasonOf } from "../errors.js";
 import { Link } from "../link.js";
-import type { Config, ToMain, ToThread } from "./messages.js";
+import type { ThreadData, ToMain, ToThread } from "./messages.js";
 import { register } from "./register.js";
 import { WorkerSession } from "./session.js";
 
 // The thread of a worker that holds its connection. It registers, and again when the cluster has
 // ended the session.
 
-const config = workerData as Config;
-const port = parentPort!;
+const { config, port } = workerData as ThreadData;
 const tell = (m: ToMain) => {
   if (m.t !== "event" || config.observed) port.postMessage(m);
 };

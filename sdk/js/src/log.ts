@@ -1,0 +1,80 @@
+import { isError } from "./values.js";
+
+/** Receives the SDK's log messages. `console`, pino and winston loggers are all accepted. */
+export interface Logger {
+  debug(message: string, details?: object): void;
+  info(message: string, details?: object): void;
+  warn(message: string, details?: object): void;
+}
+
+export type Level = keyof Logger;
+
+/** Log writes one message. `error` is a value that was thrown. It never throws. */
+export type Log = (level: Level, message: string, details?: object, error?: unknown) => void;
+
+export const strayMessage = "fairlane: unhandled error from a handler; the worker keeps running";
+
+/** Returns a Log that passes details and errors in the form that the logger's library expects. */
+export function logTo(given: Logger | undefined): Log {
+  const logger = given ?? { debug: () => {}, info: () => {}, warn: (...line) => console.warn(...line) };
+  const { bindings, transports, log } = logger as { bindings?: unknown; transports?: unknown; log?: unknown };
+  const isPino = typeof bindings === "function",
+    isWinston = Array.isArray(transports) && typeof log === "function";
+  return (level, message, details = {}, error) => {
+    try {
+      const failed = error !== undefined;
+      if (isPino) {
+        // Its serializer for `err` adds causes and inner errors.
+        const all = failed ? { ...details, err: isError(error) ? error : describe(error) } : details;
+        (logger[level] as (details: unknown, message: unknown) => void).call(logger, all, message);
+      } else if (isWinston) {
+        // As one object, because it drops the details of a message that contains a token such as %d.
+        log.call(logger, { ...details, ...(failed && { stack: describe(error) }), level, message });
+      } else if (given && message === strayMessage) {
+        logger[level](message, { ...details, error, stack: describe(error) }); // loggers expect the object here
+      } else {
+        // As text, because an Error in a field becomes {} in JSON.
+        logger[level](message, failed ? { ...details, error: describe(error) } : details);
+      }
+    } catch (broken) {
+      console.warn(message, details, "The logger failed:", broken);
+    }
+  };
+}
+
+const maxErrors = 20;
+
+/** Returns the stack of an error, followed by those of its causes and inner errors. It never throws. */
+export function describe(thrown: unknown): string {
+  const seen = new Set<unknown>();
+  const one = (error: unknown): string => {
+    if (!isError(error)) return shown(error);
+    seen.add(error);
+    const { stack, message, name, cause, errors } = error as Partial<AggregateError>;
+    // The stack has the message that the error was created with, which code may have changed since.
+    const head = `${name}: ${message}`;
+    let text = typeof stack !== "string" ? head : stack.includes(`${message}`) ? stack : `${head}\n${stack}`;
+    const inner: unknown[] = Array.isArray(errors) ? errors : [];
+    for (const [i, part] of inner.slice(0, maxErrors).entries()) {
+      if (seen.size >= maxErrors || seen.has(part)) continue;
+      text += `\nerror ${i + 1} of ${inner.length}: ${one(part).replaceAll("\n", "\n  ")}`;
+    }
+    if (cause !== undefined && !seen.has(cause) && seen.size < maxErrors)
+      text += `\ncaused by: ${one(cause)}`;
+    return text;
+  };
+  try {
+    return one(thrown);
+  } catch {
+    return "an error that cannot be printed";
+  }
+}
+
+function shown(value: unknown): string {
+  if (typeof value === "string") return value;
+  try {
+    return JSON.stringify(value) ?? String(value);
+  } catch {
+    return String(value);
+  }
+}

@@ -1,0 +1,132 @@
+import type { Client } from "../client.js";
+import { strayMessage, type Log } from "../log.js";
+import type { Middleware } from "../middleware.js";
+import { sleep } from "../time.js";
+import { current } from "./current.js";
+import { execute, type Executed, type Handling } from "./execute.js";
+import type { Assigned, Outcome, Stop, ToThread } from "./messages.js";
+import { Running } from "./run.js";
+
+/** An attempt that takes longer than quickMs is reported immediately, because the next one may block the loop. */
+const quickMs = 5;
+/** lingerMs is how long a retry waits in its slot for the previous attempt of its job to return. */
+const lingerMs = 250;
+const maxSnoozeMs = 30_000;
+
+/** Attempts runs the jobs that the connection thread assigns, and reports their outcomes to it. */
+export class Attempts {
+  /** running has the attempts, by fencing token. */
+  readonly running = new Map<string, Running>();
+  /** byJob has the attempt whose handler runs, by job ID. */
+  private readonly byJob = new Map<string, Running>();
+  private recent: Running[] = [];
+  private readonly ambiguous = new Set<string>();
+  private done: { fence: string; outcome: Outcome }[] = [];
+
+  constructor(
+    private readonly o: {
+      handling: (kind: string) => Handling | undefined;
+      middleware: readonly Middleware[];
+      payloads: Client["payloads"];
+      stopMs: number;
+      log: Log;
+      send: (m: ToThread) => void;
+    },
+  ) {}
+
+  /** Names the jobs that have run since the previous call. */
+  takeRecent(): Running[] {
+    const recent = this.recent;
+    this.recent = [...this.running.values()];
+    return recent;
+  }
+
+  /**
+   * start begins the jobs in order. Each waits until the previous one has returned or awaits I/O, so that
+   * the outcome of a handler that blocks the loop is reported before the next one blocks it.
+   */
+  start(all: readonly Assigned[]): void {
+    let next = 0;
+    const step = (): void => {
+      void this.begin(all[next++]!);
+      // A tick that a microtask schedules runs after all microtasks.
+      if (next < all.length) queueMicrotask(() => process.nextTick(step));
+    };
+    step();
+  }
+
+  private async begin({ fence, job }: Assigned): Promise<void> {
+    const { send, log } = this.o;
+    const running: Running = new Running(fence, job, {
+      write: (data) => send({ t: "write", fence, data }),
+      progress: (fraction, message) => send({ t: "progress", fence, fraction, message }),
+      stray: (error) => log("warn", strayMessage, { job: running.run.id }, error),
+      ambiguous: () => this.warnAmbiguous(running.run.kind),
+    });
+    const began = performance.now();
+    this.running.set(fence, running);
+    this.recent.push(running);
+    const outcome = await current.run(running, () => this.attempt(running));
+    running.end();
+    this.running.delete(fence);
+    this.done.push({ fence, outcome });
+    // Quick attempts that end in the same turn of the loop share a message, and then a commit.
+    if (performance.now() - began > quickMs) this.report();
+    else if (this.done.length === 1) setImmediate(() => this.report());
+  }
+
+  /** stop runs the signal's listeners in their attempt's context, so that an error in one is contained. */
+  stop(fence: string, reason: Stop): void {
+    const running = this.running.get(fence);
+    if (running) current.run(running, () => running.stop(reason));
+  }
+
+  private report(): void {
+    if (this.done.length) this.o.send({ t: "done", all: this.done });
+    this.done = [];
+  }
+
+  private async attempt(running: Running): Promise<Outcome> {
+    const { id, kind, attempt, charged, maxAttempts } = running.run;
+    const handling = this.o.handling(kind);
+    // This happens only to a worker that has too many kinds to name them.
+    if (!handling) return { snoozeMs: Math.min(1000 * attempt, maxSnoozeMs) };
+    if (this.byJob.has(id)) await sleep(lingerMs);
+    const earlier = this.byJob.get(id);
+    let executed: Executed;
+    if (earlier) executed = this.postpone(earlier);
+    else {
+      this.byJob.set(id, running);
+      executed = await execute(running, handling, this.o);
+      this.byJob.delete(id);
+    }
+    if ("error" in executed.outcome && running.stoppedAt === undefined) {
+      const message = `fairlane: attempt ${charged + 1} of ${maxAttempts} of ${kind} ${id} failed`;
+      this.o.log("warn", message, { job: id }, executed.error ?? executed.outcome.error);
+    }
+    return executed.outcome;
+  }
+
+  /** postpone keeps the retries of a hung job from taking the worker's other slots. */
+  private postpone(earlier: Running): Executed {
+    const late = performance.now() - (earlier.stoppedAt ?? performance.now());
+    // Without a timeout, the earlier attempt only lost its lease, and can take as long as it needs.
+    if (late < this.o.stopMs || !earlier.job["timed"])
+      return { outcome: { snoozeMs: Math.round(Math.min(Math.max(late, 500), maxSnoozeMs)) } };
+    // After a failure the job avoids this worker, and it ends after maxAttempts.
+    const error =
+      `an earlier attempt is still running on this worker, ${Math.round(late / 1000)} s after it was told to ` +
+      "stop. Pass run.signal to the handler's calls, or use handleIn, whose threads can be terminated";
+    return { outcome: { error } };
+  }
+
+  private warnAmbiguous(kind: string): void {
+    if (this.ambiguous.has(kind) || this.ambiguous.size >= 1000) return;
+    this.ambiguous.add(kind);
+    this.o.log(
+      "warn",
+      `fairlane: the handler of ${kind} returned bytes that are empty or valid JSON, so job.wait() decodes them. ` +
+        'To get the bytes, give the task the option result: "bytes"',
+    );
+  }
+}

@@ -1,0 +1,46 @@
+import { createRequire } from "node:module";
+import * as threads from "node:worker_threads";
+import { checkMiddleware, type Middleware } from "../middleware.js";
+import type { Handler } from "./execute.js";
+
+/** HandlerFile is what a file for `handleIn` exports. */
+export interface HandlerFile {
+  handlers: Record<string, Handler | undefined>;
+  middleware: readonly Middleware[];
+}
+
+type Exports = { default?: Exports; __esModule?: boolean; middleware?: unknown } | undefined;
+
+/** Imports a handler file, whether it is an ES module, CommonJS, or compiled from one to the other. */
+export async function load(url: string): Promise<HandlerFile> {
+  registerTsx(url);
+  let exports = (await import(url).catch(explain)) as Exports;
+  // Node makes all of module.exports the default export, so a compiled default export is one level down.
+  if (exports?.default?.__esModule && exports.default.default) exports = exports.default;
+  const handlers = exports?.default as HandlerFile["handlers"] | undefined;
+  if (typeof handlers !== "object" || handlers === null)
+    throw new Error(
+      'its default export must map kinds to handlers: export default { "image.resize": resize }',
+    );
+  const listed = typeof exports?.middleware === "function" ? undefined : exports?.middleware; // or it is a handler
+  return { handlers, middleware: checkMiddleware(listed as Middleware[] | undefined) };
+}
+
+/** On Node versions without `isInternalThread`, tsx registers its loader only in the main thread. */
+function registerTsx(url: string): void {
+  if ("isInternalThread" in threads) return;
+  const flags = [...process.execArgv, ...(process.env["NODE_OPTIONS"] ?? "").split(/\s+/)];
+  const tsx = flags
+    .map((flag) => flag.replace(/^--[\w-]+=/, ""))
+    .find((flag) => /^tsx(\/esm)?$|[\\/]tsx[\\/]dist[\\/]/.test(flag));
+  if (!tsx) return;
+  const require = createRequire(tsx.startsWith("tsx") ? url : tsx);
+  (require("tsx/esm/api") as { register(): void }).register();
+}
+
+function explain(error: NodeJS.ErrnoException): never {
+  if (!["ERR_UNKNOWN_FILE_EXTENSION", "ERR_UNSUPPORTED_TYPESCRIPT_SYNTAX"].includes(error?.code ?? ""))
+    throw error;
+  const remedy = 'pass the compiled JavaScript file, or install tsx and set NODE_OPTIONS="--import tsx"';
+  throw new Error(`${error.message}; ${remedy}`, { cause: error });
+}
