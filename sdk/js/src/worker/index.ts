@@ -119,10 +119,7 @@ export class Worker {
       throw invalid("memoryBytes", String(memoryBytes), want);
     }
     amounts(resources, "resources");
-    this.middleware = [
-      ...checkMiddleware((client.options as Partial<WorkerOptions>).middleware),
-      ...checkMiddleware(options.middleware),
-    ];
+    this.middleware = [...client.middleware, ...checkMiddleware(options.middleware)];
     this.stopMs = options.stopMs ?? 10_000;
     this.log = logTo(client.options.logger);
   }
