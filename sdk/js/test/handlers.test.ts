@@ -79,7 +79,7 @@ for (const way of ways) {
 
   test(`${way}: bytes that look like JSON stay bytes if the task says so, or there is a warning`, async () => {
     for (const bytes of [[49, 50], []]) {
-      const job = client.job((await add("raw", bytes)).id, tasks[1]!);
+      const job = client.job((await add("raw", bytes)).id, tasks[1]);
       assert.deepEqual(await job.wait(), new Uint8Array(bytes));
     }
     log.length = 0;
