@@ -7,15 +7,14 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"net/http"
 	"os"
-	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/internal/apikey"
 	"github.com/fairlane-scheduler/fairlane/internal/endpoint"
+	"github.com/fairlane-scheduler/fairlane/internal/textfile"
 )
 
 // Client sends requests to a cluster. It is safe for concurrent use. Create one per process and
@@ -59,18 +58,24 @@ type Config struct {
 	// Codec transforms payloads and results, for example to encrypt them. If it is nil, they are
 	// sent unchanged.
 	Codec Codec
-	// HTTPClient sends the requests. Set it to configure TLS or mTLS. Workers also use it for
-	// streaming if it supports HTTP/2. The default uses persistent HTTP/1.1 connections for unary
-	// RPCs, which is fastest, and HTTP/2 for streams.
+	// HTTPClient sends the requests. Workers also use it for streaming if it supports HTTP/2. The
+	// default uses persistent HTTP/1.1 connections for unary RPCs, which is fastest, and HTTP/2 for
+	// streams. If it is set, the FAIRLANE_TLS_* environment variables are ignored.
 	//
 	// If its Transport is not an *http.Transport, such as a tracing wrapper, Enqueue calls are not
 	// batched: each one sends its own request with its own context.
 	HTTPClient *http.Client
+	// TLSCAFile is the PEM file of the cluster's certificate authority (CA), which replaces the
+	// system's trusted CAs. TLSCertFile and TLSKeyFile are a client certificate and its private key,
+	// for mTLS. If all three are empty, the client uses FAIRLANE_TLS_CA, FAIRLANE_TLS_CERT and
+	// FAIRLANE_TLS_KEY. With any of them, endpoints without a scheme use https. They cannot be
+	// combined with HTTPClient.
+	TLSCAFile, TLSCertFile, TLSKeyFile string
 }
 
 // Connect returns a client for the cluster at the given endpoints, or at the default ones described
 // in [Config]. It does not contact the cluster, so it succeeds while the cluster is still starting.
-// It fails only if an endpoint or the API key is malformed, or the key file cannot be read.
+// It fails only if an endpoint or the API key is malformed, or a key or TLS file cannot be read.
 func Connect(endpoints ...string) (*Client, error) {
 	return Open(Config{Endpoints: endpoints})
 }
@@ -79,18 +84,20 @@ func Connect(endpoints ...string) (*Client, error) {
 func Open(cfg Config) (*Client, error) {
 	endpoints := cfg.Endpoints
 	if len(endpoints) == 0 {
-		endpoints = []string{cmp.Or(os.Getenv("FAIRLANE_ENDPOINTS"), os.Getenv("FAIRLANE_ENDPOINT"))}
-		if strings.Trim(endpoints[0], " ,;") == "" {
-			endpoints = []string{"127.0.0.1:7171"}
-		}
+		endpoints = []string{cmp.Or(textfile.Variable("FAIRLANE_ENDPOINTS"), textfile.Variable("FAIRLANE_ENDPOINT"), "127.0.0.1:7171")}
 	}
 	addresses, keys, err := findKey(cfg.APIKey, cfg.APIKeyFile, endpoints)
+	if err != nil {
+		return nil, fmt.Errorf("fairlane: %w", err)
+	}
+	secure, err := findTLS(cfg, addresses)
 	if err != nil {
 		return nil, fmt.Errorf("fairlane: %w", err)
 	}
 	client, forStreams, idle := cfg.HTTPClient, cfg.HTTPClient, func() {}
 	if client == nil {
 		single, streamed := newTransport(), newStreamTransport()
+		single.TLSClientConfig, streamed.secure.TLSClientConfig = secure, secure.Clone() // HTTP/2 modifies its copy
 		client, forStreams = &http.Client{Transport: single}, &http.Client{Transport: streamed}
 		idle = func() {
 			single.CloseIdleConnections()
@@ -147,14 +154,13 @@ func (c *Client) bound(ctx context.Context) (context.Context, context.CancelFunc
 
 // newTransport keeps many HTTP/1.1 connections: one for each claim that waits, and some for the calls beside them.
 func newTransport() *http.Transport {
-	dialer := &net.Dialer{Timeout: 2 * time.Second, KeepAlive: 15 * time.Second}
 	return endpoint.WithSockets(&http.Transport{
 		Proxy:               http.ProxyFromEnvironment,
-		DialContext:         dialer.DialContext,
+		DialContext:         new(endpoint.Dialer).DialContext,
 		TLSHandshakeTimeout: 5 * time.Second,
 		TLSNextProto:        map[string]func(string, *tls.Conn) http.RoundTripper{}, // no HTTP/2
 		MaxIdleConnsPerHost: 1024,
-		IdleConnTimeout:     90 * time.Second,
+		IdleConnTimeout:     50 * time.Second, // many proxies drop a connection after 60
 		DisableCompression:  true,
 	})
 }

@@ -61,7 +61,7 @@ func (c *callStream) dial(ctx context.Context, target *node, limit time.Duration
 
 // begin sends the first message and receives the first one.
 func (k *connection) begin(c *callStream) (err error) {
-	workers := fairlanev1connect.NewWorkerServiceClient(c.session.client.streams.client, k.target.url, connect.WithAcceptCompression("gzip", nil, nil))
+	workers := fairlanev1connect.NewWorkerServiceClient(c.session.client.streams.client, k.target.url, wireOptions)
 	if k.stream, err = workers.Work(k.ctx); err != nil {
 		return err
 	}

@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"net/netip"
 	"net/url"
-	"os"
 	"strings"
 
 	"github.com/fairlane-scheduler/fairlane/internal/apikey"
 	"github.com/fairlane-scheduler/fairlane/internal/endpoint"
+	"github.com/fairlane-scheduler/fairlane/internal/textfile"
 )
 
 // findKey gives the source of the key that calls show, and the addresses without one. Nil: there is no key.
@@ -29,7 +29,7 @@ func findKey(given, path string, endpoints []string) ([]string, *apikey.Source, 
 	}
 	keys, err := apikey.New(given, path)
 	if err == nil && keys == nil {
-		keys, err = apikey.FromEnvironment(os.Getenv)
+		keys, err = apikey.FromEnvironment(textfile.Variable)
 	}
 	if err != nil || keys == nil {
 		return addresses, nil, err

@@ -20,6 +20,12 @@ import (
 // maxNodes bounds the addresses that a client keeps, those learnt from answers included.
 const maxNodes = 16
 
+// maxResponseBytes bounds one message from an endpoint, which may not be a node.
+const maxResponseBytes = 64 << 20
+
+// wireOptions turn compression off, which costs more than it saves on small responses.
+var wireOptions = connect.WithClientOptions(connect.WithAcceptCompression("gzip", nil, nil), connect.WithReadMaxBytes(maxResponseBytes))
+
 // node is one address of the cluster and the services behind it.
 type node struct {
 	url string
@@ -127,16 +133,14 @@ func (n *nodes) room() int {
 }
 
 func (n *nodes) newNode(base string) *node {
-	// The answers are small and near: compressing them costs more than it saves.
-	plain := connect.WithAcceptCompression("gzip", nil, nil)
 	one := &node{url: base, silent: make(chan struct{})}
 	client := &listener{HTTPClient: n.client, nodes: n, of: one}
-	one.JobServiceClient = fairlanev1connect.NewJobServiceClient(client, base, plain)
-	one.WorkerServiceClient = fairlanev1connect.NewWorkerServiceClient(client, base, plain)
-	one.QueueServiceClient = fairlanev1connect.NewQueueServiceClient(client, base, plain)
-	one.EventServiceClient = fairlanev1connect.NewEventServiceClient(client, base, plain)
-	one.ScheduleServiceClient = fairlanev1connect.NewScheduleServiceClient(client, base, plain)
-	one.ClusterServiceClient = fairlanev1connect.NewClusterServiceClient(client, base, plain)
+	one.JobServiceClient = fairlanev1connect.NewJobServiceClient(client, base, wireOptions)
+	one.WorkerServiceClient = fairlanev1connect.NewWorkerServiceClient(client, base, wireOptions)
+	one.QueueServiceClient = fairlanev1connect.NewQueueServiceClient(client, base, wireOptions)
+	one.EventServiceClient = fairlanev1connect.NewEventServiceClient(client, base, wireOptions)
+	one.ScheduleServiceClient = fairlanev1connect.NewScheduleServiceClient(client, base, wireOptions)
+	one.ClusterServiceClient = fairlanev1connect.NewClusterServiceClient(client, base, wireOptions)
 	return one
 }
 
@@ -314,6 +318,6 @@ func (n *nodes) mayLead(ctx context.Context, from *node, base string) (pause tim
 }
 
 func (n *nodes) status(ctx context.Context, base string) (*fairlanev1.StatusResponse, error) {
-	cluster := fairlanev1connect.NewClusterServiceClient(n.client, base, connect.WithAcceptCompression("gzip", nil, nil))
+	cluster := fairlanev1connect.NewClusterServiceClient(n.client, base, wireOptions)
 	return cluster.Status(ctx, &fairlanev1.StatusRequest{})
 }

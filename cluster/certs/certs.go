@@ -3,7 +3,6 @@
 package certs
 
 import (
-	"bytes"
 	"cmp"
 	"crypto/tls"
 	"crypto/x509"
@@ -11,18 +10,20 @@ import (
 	"fmt"
 	"net"
 	"net/url"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
 
-	"github.com/fairlane-scheduler/fairlane/internal/textfile"
+	"github.com/fairlane-scheduler/fairlane/internal/tlsfiles"
 )
 
 // Files of one party, PEM.
 type Files struct{ CA, Cert, Key string }
+
+// Given reports whether any file is named, which enables TLS.
+func (f Files) Given() bool { return tlsfiles.Files(f).Given() }
 
 // Roles that a certificate can have. They stand in it as a URI, fairlane://CLUSTER/ROLE.
 const (
@@ -175,54 +176,15 @@ func (b *Bundle) Info() Info { return b.now.Load().info }
 
 // read and check the files against each other.
 func (f Files) read() (*pair, error) {
-	authorities, err := f.authorities()
+	authorities, err := tlsfiles.Files(f).Authorities()
 	if err != nil {
 		return nil, err
 	}
-	if f.Cert == "" || f.Key == "" {
-		return nil, fmt.Errorf("certificate %q, key %q: --tls-cert and --tls-key must be set together", f.Cert, f.Key)
-	}
-	chain, err := readPEM(f.Cert)
+	cert, err := tlsfiles.Files(f).Certificate()
 	if err != nil {
-		return nil, fmt.Errorf("certificate: %w", err)
-	}
-	key, err := readPEM(f.Key)
-	if err != nil {
-		return nil, fmt.Errorf("key: %w", err)
-	}
-	cert, err := tls.X509KeyPair(chain, key)
-	if err != nil {
-		return nil, fmt.Errorf("certificate %s with key %s: %w", f.Cert, f.Key, err)
+		return nil, err
 	}
 	return &pair{cert: cert, authorities: authorities}, nil
-}
-
-func (f Files) authorities() (*x509.CertPool, error) {
-	text, err := readPEM(f.CA)
-	if err != nil {
-		return nil, fmt.Errorf("certificate authority (CA): %w", err)
-	}
-	pool := x509.NewCertPool()
-	if !pool.AppendCertsFromPEM(text) {
-		return nil, fmt.Errorf("certificate authority (CA) file %s contains no PEM certificate", f.CA)
-	}
-	return pool, nil
-}
-
-// readPEM reads a file as text: an editor's byte-order mark would hide its first block.
-func readPEM(path string) ([]byte, error) {
-	raw, err := os.ReadFile(path)
-	if err != nil {
-		return nil, err
-	}
-	text, err := textfile.Decode(raw)
-	switch {
-	case err == nil:
-		return text, nil
-	case bytes.Contains(raw, []byte("-----BEGIN ")): // what stands around the blocks may have any letters
-		return raw, nil
-	}
-	return nil, fmt.Errorf("%s is not a PEM file (text with a -----BEGIN line): %w. Convert a binary (DER) file with openssl x509 or openssl pkey and -inform der", path, err)
 }
 
 // ClusterServer is for the port between nodes: the other side must show a certificate of a node of this cluster, in TLS 1.3.
@@ -297,22 +259,7 @@ func RolesOf(state *tls.ConnectionState, cluster string) []string {
 }
 
 // Client settings of a caller: the authorities to trust and, if given, the certificate to show.
-func Client(files Files) (*tls.Config, error) {
-	authorities, err := files.authorities()
-	if err != nil {
-		return nil, err
-	}
-	settings := &tls.Config{MinVersion: tls.VersionTLS12, RootCAs: authorities}
-	if files.Cert == "" && files.Key == "" {
-		return settings, nil
-	}
-	read, err := files.read()
-	if err != nil {
-		return nil, err
-	}
-	settings.Certificates = []tls.Certificate{read.cert}
-	return settings, nil
-}
+func Client(files Files) (*tls.Config, error) { return tlsfiles.Files(files).Client() }
 
 func verify(leaf *x509.Certificate, others []*x509.Certificate, authorities *x509.CertPool, use x509.ExtKeyUsage) error {
 	between := x509.NewCertPool()

@@ -63,17 +63,17 @@ func TestLoadTakesCertificatesOfNodesOfThisClusterOnly(t *testing.T) {
 	old := issue(t, a, dir, "prod", Party{Name: "old", Role: RoleNode, Hosts: here, From: time.Now().Add(-2 * time.Hour)})
 	_, foreign := authority(t, "prod")
 	for name, files := range map[string]Files{
-		`--cluster-name "test"`:                    other,
-		"--tls-key must be set together":           {node.CA, node.Cert, ""},
-		"--tls-cert and":                           {node.CA, "", node.Key},
-		"fairlane://prod/worker":                   worker,
-		"it expired on":                            old,
-		"unknown authority":                        {filepath.Join(foreign, caFile), node.Cert, node.Key},
-		"private key does not match":               {node.CA, node.Cert, worker.Key},
-		"no such file":                             {node.CA, node.Cert + "x", node.Key},
-		"contains no PEM certificate":              {node.Key, node.Cert, node.Key},
-		"no such file or directory":                {node.CA + "x", node.Cert, node.Key},
-		"failed to find any PEM data in key input": {node.CA, node.Cert, os.DevNull},
+		`--cluster-name "test"`:          other,
+		"--tls-key must be set together": {node.CA, node.Cert, ""},
+		"--tls-cert and":                 {node.CA, "", node.Key},
+		"fairlane://prod/worker":         worker,
+		"it expired on":                  old,
+		"unknown authority":              {filepath.Join(foreign, caFile), node.Cert, node.Key},
+		"private key does not match":     {node.CA, node.Cert, worker.Key},
+		"no such file":                   {node.CA, node.Cert + "x", node.Key},
+		"contains no PEM certificate":    {node.Key, node.Cert, node.Key},
+		"no such file or directory":      {node.CA + "x", node.Cert, node.Key},
+		"is not a PEM file":              {node.CA, node.Cert, os.DevNull},
 	} {
 		if _, err := Load(files, "prod"); err == nil || !strings.Contains(err.Error(), name) {
 			t.Errorf("%v: got %v, want %q", files, err, name)

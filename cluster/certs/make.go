@@ -21,6 +21,8 @@ import (
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/cluster/durable"
+
+	"github.com/fairlane-scheduler/fairlane/internal/tlsfiles"
 )
 
 const (
@@ -173,7 +175,7 @@ func writeNew(path, kind string, raw []byte, mode os.FileMode) error {
 
 // Read the first certificate of a PEM file: what it says, all its roles in whatever cluster, and its hosts.
 func Read(path string) (*x509.Certificate, error) {
-	text, err := readPEM(path)
+	text, err := tlsfiles.ReadPEM(path)
 	if err != nil {
 		return nil, err
 	}

@@ -48,7 +48,7 @@ type constructor[S any] = func(client connect.HTTPClient, url string, options ..
 
 // baseURL of an address that the endpoints flag gave.
 func (a *app) baseURL(address string) string {
-	if a.tls.CA != "" {
+	if a.tls.Given() {
 		return endpoint.URL(address, "https")
 	}
 	return endpoint.URL(address, "http")
@@ -88,13 +88,10 @@ func readAddresses(cmd *cobra.Command, given []config.Resolved) error {
 	return nil
 }
 
-// openHTTP makes the client of all calls, with the API key, and with TLS if there is an authority to check certificates with.
+// openHTTP makes the client of all calls, with the API key, and with TLS if any of its files is given.
 func (a *app) openHTTP() error {
 	defer func() { a.httpClient = a.keys.Client(a.httpClient) }()
-	if a.tls.CA == "" {
-		if a.tls.Cert != "" || a.tls.Key != "" {
-			return usagef("--tls-cert and --tls-key require --tls-ca, the certificate authority (CA) that verifies the nodes' certificates")
-		}
+	if !a.tls.Given() {
 		return nil
 	}
 	settings, err := certs.Client(a.tls)
@@ -102,7 +99,7 @@ func (a *app) openHTTP() error {
 		return usageError(fmt.Errorf("TLS: %w", err))
 	}
 	a.httpClient = &http.Client{Transport: endpoint.Transport{RoundTripper: endpoint.WithSockets(&http.Transport{
-		DialContext:         (&net.Dialer{Timeout: 2 * time.Second, KeepAlive: 15 * time.Second}).DialContext,
+		DialContext:         new(endpoint.Dialer).DialContext,
 		TLSHandshakeTimeout: 5 * time.Second, TLSClientConfig: settings, MaxIdleConnsPerHost: 1024, IdleConnTimeout: 90 * time.Second,
 		DisableCompression: true,
 		// The stream of a worker needs HTTP/2, which a transport with settings of its own speaks only when told; the pings find a peer that is gone.
@@ -239,7 +236,7 @@ func (a *app) connectLogging(ctx context.Context, first slog.Level) (*fairlane.C
 	for _, endpoint := range a.endpoints {
 		settings.Endpoints = append(settings.Endpoints, a.baseURL(endpoint))
 	}
-	if a.tls.CA != "" {
+	if a.tls.Given() {
 		settings.HTTPClient = a.httpClient // without TLS the SDK's own is the faster one
 	}
 	return fairlane.Open(settings)

@@ -168,7 +168,7 @@ func (s *benchSelf) apply(cmd *cobra.Command, a *app, o *bench.Options) (err err
 			o.Endpoints = append(o.Endpoints, a.baseURL(endpoint))
 		}
 		o.Keys = a.keys
-		if a.tls.CA != "" {
+		if a.tls.Given() {
 			if o.TLS, err = certs.Client(a.tls); err != nil {
 				return usageError(err)
 			}

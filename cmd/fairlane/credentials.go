@@ -10,6 +10,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/config"
 	"github.com/fairlane-scheduler/fairlane/internal/apikey"
 	"github.com/fairlane-scheduler/fairlane/internal/endpoint"
+	"github.com/fairlane-scheduler/fairlane/internal/textfile"
 )
 
 // adminSocket is the name of the socket in a data directory. Whoever can open it is an admin.
@@ -46,11 +47,14 @@ func (a *app) findCredentials(given []config.Resolved) error {
 	for i, address := range a.endpoints {
 		bare, key := apikey.CutAddress(address)
 		if key != "" {
+			if a.shows.key != "" && a.shows.key != key {
+				return usagef("%s: the addresses contain different API keys; remove all but one", origin("endpoints"))
+			}
 			a.shows.key, a.endpoints[i] = key, bare
 		}
 	}
 	where := origin("endpoints")
-	if variable, _ := a.env(apikey.Variable); a.shows.key == "" && variable != "" && origin("api-key-file") != "--api-key-file" {
+	if variable, _ := a.env(apikey.Variable); a.shows.key == "" && textfile.Plain(variable) != "" && origin("api-key-file") != "--api-key-file" {
 		a.shows.key, where = variable, apikey.Variable
 	}
 	if a.shows.key != "" {

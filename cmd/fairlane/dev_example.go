@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/fairlane-scheduler/fairlane/client"
+	"github.com/fairlane-scheduler/fairlane/internal/endpoint"
 )
 
 // picture and letter are the arguments of the example's jobs.
@@ -34,7 +35,11 @@ var exampleJobs = []struct {
 
 // runExample keeps a small cluster busy until ctx ends: two workers, and as many jobs as exampleJobs says. Each that ends is followed by another one.
 func runExample(ctx context.Context, addresses []string) error {
-	c, err := fairlane.Connect(addresses...)
+	var urls []string
+	for _, address := range addresses {
+		urls = append(urls, endpoint.URL(address, "http")) // these nodes have no TLS, whatever FAIRLANE_TLS_CA says
+	}
+	c, err := fairlane.Connect(urls...)
 	if err != nil {
 		return err
 	}

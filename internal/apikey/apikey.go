@@ -4,7 +4,6 @@ package apikey
 import (
 	"errors"
 	"fmt"
-	"os"
 	"regexp"
 	"strings"
 
@@ -15,9 +14,6 @@ const (
 	// Variable holds a key, FileVariable the path of a file with one.
 	Variable     = "FAIRLANE_API_KEY"
 	FileVariable = "FAIRLANE_API_KEY_FILE"
-
-	// maxFile bytes of a file with a key.
-	maxFile = 64 << 10
 )
 
 var form = regexp.MustCompile(`\bflk_[0-9A-Za-z]{43}\b`)
@@ -36,20 +32,12 @@ func Parse(text string) (string, error) {
 
 // ReadFile finds the key in a file, as editors and secret stores write it.
 func ReadFile(path string) (string, error) {
-	info, err := os.Stat(path)
+	if form.MatchString(path) { // the error for a missing file would show the key
+		return "", errors.New("the value contains an API key instead of a path; set " + Variable + " instead")
+	}
+	text, err := textfile.ReadASCII(path)
 	if err != nil {
 		return "", err
-	}
-	if info.Size() > maxFile {
-		return "", fmt.Errorf("%s: %w", path, errForm)
-	}
-	raw, err := os.ReadFile(path)
-	if err != nil {
-		return "", err
-	}
-	text, err := textfile.Decode(raw)
-	if err != nil {
-		return "", fmt.Errorf("%s: %w", path, err)
 	}
 	key, err := Parse(string(text))
 	if err != nil {

@@ -29,8 +29,8 @@ func TestReadFile(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "key")
 	for text, good := range map[string]bool{
 		secret: true, secret + "\n": true, "\uFEFF" + secret + "\r\n": true, "\n  '" + secret + "'\n\n": true, string(wide): true,
-		"# of the workers\nFAIRLANE_API_KEY=" + secret + "\n": true,
-		"": false, "ops": false, secret[:40]: false, secret + "a": false, secret + "\n" + other: false, "\xFF" + secret: false,
+		"# f\xFCr workers\nFAIRLANE_API_KEY=" + secret + "\n": true,
+		"": false, "ops": false, secret[:40]: false, secret + "a": false, secret + "\n" + other: false,
 	} {
 		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 			t.Fatal(err)

@@ -19,8 +19,13 @@ import (
 type MismatchError struct {
 	Address string
 	Cause   string // what is wrong and what to do
-	err     error
+	// TooLarge is set if a proxy rejected the request for its size. Smaller requests still pass.
+	TooLarge bool
+	err      error
 }
+
+const proxyLimit = "is behind a proxy that rejected the request with HTTP status 413: the proxy's limit on request bodies is lower than " +
+	"Fairlane's. Raise it to 4 MiB (in nginx: client_max_body_size 4m), or store large values elsewhere and send a reference"
 
 func (e *MismatchError) Error() string { return e.Address + " " + e.Cause }
 
@@ -32,6 +37,10 @@ func Do(send func(*http.Request) (*http.Response, error), req *http.Request) (*h
 	res, err := send(req)
 	if known := (*MismatchError)(nil); errors.As(err, &known) {
 		return res, err
+	}
+	if err == nil && res.StatusCode == http.StatusRequestEntityTooLarge {
+		_ = res.Body.Close()
+		return nil, &MismatchError{Address: hostName(req.URL.Host), TooLarge: true, Cause: proxyLimit}
 	}
 	cause := causeIn(req, res)
 	if err != nil {
@@ -49,7 +58,7 @@ func Do(send func(*http.Request) (*http.Response, error), req *http.Request) (*h
 		if res != nil {
 			_ = res.Body.Close()
 		}
-		return nil, &MismatchError{hostName(req.URL.Host), cause, err}
+		return nil, &MismatchError{Address: hostName(req.URL.Host), Cause: cause, err: err}
 	case cut && req.Context().Err() == nil:
 		// The error is not wrapped: connect would put its own words for an EOF or a reset in place of these.
 		return nil, fmt.Errorf("%s closed the connection without responding; if this persists, check that this is the API port and not the Raft or gossip port (%s)", hostName(req.URL.Host), err.Error())
@@ -108,17 +117,34 @@ func causeIn(req *http.Request, res *http.Response) string {
 	if res.StatusCode == http.StatusBadRequest && req.URL.Scheme == "http" {
 		begin, _ := io.ReadAll(io.LimitReader(res.Body, 64)) // Go's words for it are shorter; who reads on meets the same error
 		if bytes.Contains(begin, []byte("HTTP request to an HTTPS server")) {
-			return "requires TLS, but the client did not use it: set --tls-ca (FAIRLANE_TLS_CA) to the cluster's certificate authority (CA); in a Go application, use https:// addresses and give the client an http.Client that trusts the CA"
+			return "requires TLS, but the client did not use it: set --tls-ca (FAIRLANE_TLS_CA) to the cluster's certificate authority (CA), and remove http:// from the address; a Go application with its own http.Client needs https:// addresses and the CA in that client"
 		}
 		res.Body = struct {
 			io.Reader
 			io.Closer
 		}{io.MultiReader(bytes.NewReader(begin), res.Body), res.Body}
 	}
-	if strings.HasPrefix(res.Header.Get("Content-Type"), "text/html") && res.StatusCode < http.StatusInternalServerError {
+	if isForeign(req, res) {
 		return fmt.Sprintf("is not a Fairlane node: a web server or proxy responded with %s. Check the address, HTTP_PROXY and NO_PROXY", res.Status)
 	}
 	return ""
+}
+
+// isForeign reports a response that no node sends, and that does not ask for a retry.
+func isForeign(req *http.Request, res *http.Response) bool {
+	kind := res.Header.Get("Content-Type")
+	isJSON := strings.HasPrefix(kind, "application/json")
+	switch res.StatusCode {
+	case http.StatusRequestTimeout, http.StatusTooEarly, http.StatusTooManyRequests:
+		return false
+	case http.StatusUnauthorized, http.StatusForbidden, http.StatusProxyAuthRequired:
+		return !isJSON
+	case http.StatusOK:
+		if req.Header.Get("Content-Type") == "application/proto" && (isJSON || strings.HasPrefix(kind, "text/")) {
+			return true
+		}
+	}
+	return strings.HasPrefix(kind, "text/html") && res.StatusCode < http.StatusInternalServerError
 }
 
 // Transport explains what comes back to a client of nodes.

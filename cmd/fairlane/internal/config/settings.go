@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/fairlane-scheduler/fairlane/internal/endpoint"
+	"github.com/fairlane-scheduler/fairlane/internal/textfile"
 )
 
 // Setting binds a flag to the other two places where its value may be given.
@@ -35,6 +36,9 @@ type SettingError struct {
 }
 
 func (e *SettingError) Error() string {
+	if strings.Contains(e.Value, "-----BEGIN ") { // it may be a private key
+		return e.Origin + ": expected the path of a PEM file instead of its content"
+	}
 	return fmt.Sprintf("%s = %q: %v", e.Origin, endpoint.HideKeys(e.Value), e.Err)
 }
 
@@ -51,6 +55,9 @@ func Apply(flags *pflag.FlagSet, settings []Setting, env Lookup, file *File) err
 		origin, value, ok := find(s, env, file)
 		if !ok {
 			continue
+		}
+		if s.Flag == "endpoints" { // the SDKs also accept one address per line
+			value = strings.NewReplacer("\r", " ", "\n", " ", "\t", " ").Replace(value)
 		}
 		err := checkText(value)
 		if err == nil {
@@ -106,23 +113,13 @@ func checkText(value string) error {
 	return nil
 }
 
-// plainText is a value without what clings to it: blanks and carriage returns at its ends, and quotes around it, which
-// docker --env-file and others keep.
-func plainText(value string) string {
-	value = strings.TrimSpace(value)
-	if n := len(value); n > 1 && (value[0] == '"' || value[0] == '\'') && value[n-1] == value[0] {
-		value = value[1 : n-1]
-	}
-	return value
-}
-
 func find(s Setting, env Lookup, file *File) (origin, value string, ok bool) {
 	for _, name := range []string{s.Env, s.Other} {
 		if name == "" {
 			continue
 		}
-		if v, _ := env(name); plainText(v) != "" {
-			return name, plainText(v), true
+		if v, _ := env(name); textfile.Plain(v) != "" {
+			return name, textfile.Plain(v), true
 		}
 	}
 	if s.Key != "" {
@@ -183,7 +180,7 @@ func flag(name string, value *string) *given {
 
 func variable(env Lookup, name string) *given {
 	if v, ok := env(name); ok {
-		return &given{name, plainText(v)}
+		return &given{name, textfile.Plain(v)}
 	}
 	return nil
 }

@@ -60,7 +60,7 @@ func (r *run) waitFinal(ctx context.Context) error {
 
 // compareResults reads every job from the cluster and hashes every file once more, here.
 func (r *run) compareResults(ctx context.Context) error {
-	client, err := fairlane.Connect(r.servers.Endpoints()...)
+	client, err := connectPlain(r.servers.Endpoints())
 	if err != nil {
 		return err
 	}

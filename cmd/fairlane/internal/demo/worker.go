@@ -12,6 +12,7 @@ import (
 	"time"
 
 	fairlane "github.com/fairlane-scheduler/fairlane/client"
+	"github.com/fairlane-scheduler/fairlane/internal/endpoint"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/fleet"
 )
 
@@ -87,9 +88,18 @@ type Sum struct {
 // Hash is the one task of the demonstration, shared by its producer and its workers.
 var Hash = fairlane.Define[File, Sum]("demo.sha256")
 
+// connectPlain connects to the demo's own nodes, which have no TLS whatever FAIRLANE_TLS_CA says.
+func connectPlain(addresses []string) (*fairlane.Client, error) {
+	var urls []string
+	for _, address := range addresses {
+		urls = append(urls, endpoint.URL(address, "http"))
+	}
+	return fairlane.Connect(urls...)
+}
+
 // ServeHash runs a worker that hashes files and reports, until ctx ends.
 func ServeHash(ctx context.Context, endpoints []string, name, lanes string, reporter *Reporter) error {
-	client, err := fairlane.Connect(endpoints...)
+	client, err := connectPlain(endpoints)
 	if err != nil {
 		return err
 	}
@@ -111,7 +121,7 @@ func ServeHash(ctx context.Context, endpoints []string, name, lanes string, repo
 
 // enqueue adds one job for each piece of work, user after user, many in one call, and gives their ids by position.
 func enqueue(ctx context.Context, endpoints []string, work []Work) ([]uint64, error) {
-	client, err := fairlane.Connect(endpoints...)
+	client, err := connectPlain(endpoints)
 	if err != nil {
 		return nil, err
 	}
