@@ -1,35 +1,29 @@
 import { invalid, withoutKeys } from "./errors.js";
+import { variable, type Variables } from "./settings.js";
 
 const usual = "127.0.0.1:7171";
 
-/** env reads a variable where there are some: not in a browser. */
-export function env(name: string): string | undefined {
-  return (globalThis as { process?: { env?: Record<string, string | undefined> } }).process?.env?.[name];
-}
+/** keyInAddress matches an API key before the host: http://web:flk_...@10.0.0.11:7171. */
+const keyInAddress = /[^/@"'<]*(flk_[0-9A-Za-z]{43}):?@/;
+/** inBrackets matches a list in TOML, YAML or JSON. Without quotes, brackets are an IPv6 address. */
+const inBrackets = /^\s*\[\s*(["'].*["'])[\s,]*\]\s*$/s;
 
 /**
- * keyInAddress matches an API key that stands before the host: http://web:flk_...@10.0.0.11:7171.
- */
-const keyInAddress = /(^|\/\/)[^/@]*?(flk_[0-9A-Za-z]{43})@/;
-
-/**
- * endpoints gives the addresses to ask: those given, else FAIRLANE_ENDPOINTS, else the node on this
- * machine. An API key in them is given apart. The scheme is for those without one.
+ * endpoints returns the URLs to ask: those given, else FAIRLANE_ENDPOINTS, else the node on this
+ * machine. An API key in them is returned separately. The scheme is for addresses without one.
  */
 export function endpoints(
   given: string[] | string | undefined,
   scheme: "http" | "https" = "http",
+  env: Variables = variable,
 ): { urls: string[]; key?: string } {
-  const texts =
-    typeof given === "string"
-      ? [given]
-      : (given ?? [env("FAIRLANE_ENDPOINTS") ?? env("FAIRLANE_ENDPOINT") ?? ""]);
+  const texts = [given ?? (env("FAIRLANE_ENDPOINTS") || env("FAIRLANE_ENDPOINT"))].flat();
   const out = new Set<string>(),
     keys = new Set<string>();
-  for (const one of texts.flatMap((text) => text.split(/[\s,;]+/)).filter(Boolean)) {
-    const key = keyInAddress.exec(one)?.[2];
+  for (const one of texts.flatMap((text) => text.replace(inBrackets, "$1").split(/[\s,;]+/))) {
+    const key = keyInAddress.exec(one)?.[1];
     if (key) keys.add(key);
-    out.add(endpoint(one.replace(keyInAddress, "$1"), scheme));
+    if (one) out.add(endpoint(one.replace(keyInAddress, ""), scheme));
   }
   if (keys.size > 1) throw invalid("endpoints", "a list with different API keys", "remove all but one");
   if (out.size === 0) {
@@ -39,36 +33,43 @@ export function endpoints(
   return { urls: [...out], key: [...keys][0] };
 }
 
-/** endpoint is the URL of an address as people write it: host:port, host, or a URL. */
+/** endpoint returns the URL of host:port, a host or a URL, and unix:PATH for a socket. */
 export function endpoint(text: string, scheme: "http" | "https" = "http"): string {
-  const isURL = text.includes("://");
-  let url: URL;
+  const bad = (want: string) => invalid("endpoint", JSON.stringify(hidden(text)), want);
+  const address = text.trim().replace(/^["'<]+|["'>]+$/g, "");
+  if (/^(unix:|\.{0,2}\/)/.test(address)) {
+    const path = address.replace(/^unix:(\/\/)?/, "");
+    if (!path) throw bad("expected unix:PATH, the path of a socket");
+    return "unix:" + path;
+  }
+  if (/^https?:(?!\/\/)/i.test(address)) throw bad("expected two slashes after the colon: http://host:port");
+  const [, named, authority = "", path = ""] = /^(?:([^/]*):\/\/)?([^/]*)(.*)$/s.exec(address)!;
+  if (named !== undefined && !/^https?$/i.test(named))
+    throw bad("expected host:port, or a URL that starts with http:// or https://");
+  if (authority.includes("@"))
+    throw bad("expected host:port; set the API key with the key option or FAIRLANE_API_KEY");
+  if (/[?#]/.test(address)) throw bad("expected host:port without a query or fragment");
+  const [whole, host = "", port = ""] = /^(\[.*\]|[^:[\]]*)(?::([^:]*))?$/.exec(authority) ?? [];
+  if (!whole) throw bad("expected host:port, with an IPv6 address in brackets: [::1]:7171");
+  if (!port && /^\d+$/.test(host)) throw bad(`the host is missing, so use 127.0.0.1:${host}`);
+  if (port && !(/^\d+$/.test(port) && +port > 0 && +port < 65536))
+    throw bad("expected host:port with a port from 1 to 65535");
+  const href = `${named ?? scheme}://${host || "localhost"}:${port || (named ? "" : 7171)}${path}`;
+  let url: URL | undefined;
   try {
-    url = new URL(isURL ? text : `${scheme}://${text}`);
+    url = new URL(href);
   } catch {
-    throw invalid(
-      "endpoint",
-      JSON.stringify(hidden(text)),
-      "expected host:port or http://host:port, with an IPv6 address in brackets",
-    );
+    // Explained below.
   }
-  const want = "expected host:port, or a URL that starts with http:// or https:// and ends with the port";
-  if (!/^https?:$/.test(url.protocol) || url.search || url.hash || !url.hostname) {
-    throw invalid("endpoint", JSON.stringify(hidden(text)), want);
-  }
-  if (url.username || url.password) {
-    throw invalid(
-      "endpoint",
-      JSON.stringify(hidden(text)),
-      "expected host:port; set the API key with the key option or FAIRLANE_API_KEY",
-    );
-  }
-  if (!isURL && /^\d+$/.test(text)) {
-    throw invalid("endpoint", JSON.stringify(text), `the host is missing, so use 127.0.0.1:${text}`);
-  }
-  const bare = text.replace(/^\w+:\/\//, "");
-  if (!isURL && !/:\d+(\/|$)/.test(bare)) url.port = "7171";
+  // URL would read 10.0.11 as 10.0.0.11.
+  if (/^\d*\.[\d.]*$/.test(host) && url?.hostname !== host) throw bad(`${host} is not an IP address`);
+  if (!url || /[*"'<>{}|\\^()=&$!]/.test(host)) throw bad("expected host:port with a valid host name");
   return url.href.replace(/\/+$/, "");
+}
+
+/** socketPath returns the path of a unix: endpoint, or undefined for any other. */
+export function socketPath(url: string): string | undefined {
+  return url.startsWith("unix:") ? url.slice("unix:".length) : undefined;
 }
 
 /** hidden is an address without its password. */
@@ -122,6 +123,7 @@ export class Nodes {
    */
   leads(url: string): void {
     const i = this.urls.indexOf(url.replace(/\/+$/, ""));
-    if (i >= 0) this.current = i;
+    // Access through a socket comes from its permissions, which do not apply elsewhere.
+    if (i >= 0 && !socketPath(this.pick())) this.current = i;
   }
 }

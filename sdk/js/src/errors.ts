@@ -1,3 +1,5 @@
+import { isError } from "./values.js";
+
 /** Identifies an error. docs/errors.md explains the reasons that the cluster returns. */
 export type Reason =
   | "UNKNOWN_OUTCOME"
@@ -98,7 +100,7 @@ const ends: Record<string, [Reason, string]> = {
 /** Returns the reason of an error from any copy of this package, or undefined for other errors. */
 export function reasonOf(error: unknown): Reason | undefined {
   const reason = (error as { reason?: unknown } | undefined)?.reason;
-  return error instanceof Error && typeof reason === "string" ? reason : undefined;
+  return isError(error) && typeof reason === "string" ? reason : undefined;
 }
 
 /** ErrorBody is an error inside an answer. */
@@ -131,7 +133,7 @@ export function withoutKeys(text: string): string {
 }
 
 export function unknownOutcome(why: unknown): FairlaneError {
-  const text = why instanceof Error ? why.message : String(why);
+  const text = isError(why) ? why.message : String(why);
   return new FairlaneError("UNKNOWN_OUTCOME", `the request may or may not have been applied: ${text}`, {
     code: "FL1103",
     cause: why,
@@ -196,7 +198,7 @@ export function isUnknownField({ reason, metadata }: Pick<FairlaneError, "reason
 
 /** workerEnd finds in an error that a worker can't go on with its session; undefined: it can. */
 export function workerEnd(error: unknown): FairlaneError | undefined {
-  for (let e = error; e instanceof Error; e = e.cause) {
+  for (let e = error; isError(e); e = e.cause) {
     if (isSessionEnd(e) || isKeyRefusal(e)) return e as FairlaneError;
   }
   return undefined;

@@ -1,6 +1,5 @@
-import { env } from "./endpoints.js";
-import { FairlaneError, invalid, isKeyRefusal } from "./errors.js";
-import { builtins } from "./node.js";
+import { invalid, isKeyRefusal, reasonOf } from "./errors.js";
+import { readText, variable, type Variables } from "./settings.js";
 
 const form = /\bflk_[0-9A-Za-z]{43}\b/g;
 const want =
@@ -28,36 +27,45 @@ export class Key {
   value: string | undefined;
   private readAt = -Infinity;
 
-  constructor(o: { key?: string; keyFile?: string }, inAddress: string | undefined) {
-    const variable = env("FAIRLANE_API_KEY");
+  constructor(
+    o: { key?: string; keyFile?: string },
+    inAddress: string | undefined,
+    env: Variables = variable,
+  ) {
+    const inEnvironment = env("FAIRLANE_API_KEY");
     if (o.key) this.value = parse(o.key, "key");
     else if (inAddress) this.value = inAddress;
     else if (o.keyFile) this.file = o.keyFile;
-    else if (variable) this.value = parse(variable, "FAIRLANE_API_KEY");
+    else if (inEnvironment) this.value = parse(inEnvironment, "FAIRLANE_API_KEY");
     else this.file = env("FAIRLANE_API_KEY_FILE") || undefined;
+    // The error for a missing file would show the key.
+    if (this.file?.match(form)) {
+      const [field, instead] = o.keyFile ? ["keyFile", "key"] : ["FAIRLANE_API_KEY_FILE", "FAIRLANE_API_KEY"];
+      throw invalid(field, "an API key instead of a path", `set ${instead} instead`);
+    }
   }
 
-  async current(): Promise<string | undefined> {
-    if (this.file && performance.now() - this.readAt >= readMs) await this.read(this.file);
-    return this.value;
+  current(): Promise<string | undefined> {
+    return new Promise((resolve) => {
+      if (this.file && performance.now() - this.readAt >= readMs) this.read(this.file);
+      resolve(this.value);
+    });
   }
 
   /** renewed reports whether there is another key than the one that was refused. */
   async renewed(error: unknown, refused: string | undefined): Promise<boolean> {
     if (!this.file || !isKeyRefusal(error)) return false;
-    if (this.value === refused) await this.read(this.file);
-    return this.value !== refused;
+    if (this.value === refused) this.readAt = -Infinity;
+    return (await this.current()) !== refused;
   }
 
-  private async read(file: string): Promise<void> {
+  private read(file: string): void {
     try {
-      const fs = builtins?.getBuiltinModule?.("node:fs/promises");
-      if (!fs) throw new Error("key files are supported only in Node");
-      this.value = parse(await fs.readFile(file, "utf8"), `the content of ${file}`);
+      this.value = parse(readText(file), `the content of ${file}`);
     } catch (error) {
       // A former key is kept: the file may be written just now.
       if (this.value === undefined) {
-        if (error instanceof FairlaneError) throw error;
+        if (reasonOf(error)) throw error;
         throw invalid(
           "the API key file",
           JSON.stringify(file),

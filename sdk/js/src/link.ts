@@ -1,9 +1,13 @@
-import { endpoints, env, Nodes } from "./endpoints.js";
-import { FairlaneError, isKeyRefusal, isProxyLimit, reasonOf, unknownOutcome } from "./errors.js";
+import type { SecureClientSessionOptions } from "node:http2";
+import { connectSocket, Resolver } from "./dial.js";
+import { endpoints, Nodes, socketPath } from "./endpoints.js";
+import { FairlaneError, invalid, isKeyRefusal, isProxyLimit, reasonOf, unknownOutcome } from "./errors.js";
+import { nodeFetch } from "./http.js";
 import { Key } from "./key.js";
-import { Certificates, nodeFetch, type Fetch, type TLS } from "./node.js";
+import { Certificates, tlsOfEnvironment, type Fetch, type TLS } from "./node.js";
+import { variable } from "./settings.js";
 import { jitter, onAbort, sleep, span } from "./time.js";
-import { Failure, messages, unary, type Json } from "./wire.js";
+import { Failure, messages, timeout, unary, type Json } from "./wire.js";
 
 /** Receives the SDK's log messages. `console` implements it. */
 export interface Logger {
@@ -19,6 +23,8 @@ export interface LinkOptions {
   tls?: TLS;
   fetch?: typeof fetch;
   firstContactMs?: number;
+  /** @internal */
+  ignoreEnvironment?: boolean;
 }
 
 /**
@@ -30,9 +36,10 @@ export const attemptMs = 7000;
 const pauseFirst = 25,
   pauseMost = 1000;
 /**
- * silenceMs after which a stream is opened again, elsewhere. Nodes send a sign of life every 30 s.
+ * silenceMs after which a stream is opened again, elsewhere. Nodes send a message every 30 s. Many
+ * proxies time out after 60 s, and then count the node as failed.
  */
-const silenceMs = 60_000;
+const silenceMs = 45_000;
 const settledMs = 5000;
 /** goodbyeMs is how long closing a client waits for its session to end. */
 const goodbyeMs = 1000;
@@ -65,11 +72,6 @@ export interface CallOptions {
   failed?: (error: FairlaneError) => void;
 }
 
-function tlsOfEnvironment(): TLS | undefined {
-  const [ca, cert, key] = ["CA", "CERT", "KEY"].map((name) => env("FAIRLANE_TLS_" + name) || undefined);
-  return ca || cert || key ? { ca, cert, key } : undefined;
-}
-
 /** Link sends calls to a cluster, over as many attempts and nodes as it takes. */
 export class Link {
   readonly nodes: Nodes;
@@ -83,18 +85,37 @@ export class Link {
   private met = false;
   private readonly firstContactMs: number;
   private readonly room = new Room(maxCalls);
+  private readonly resolver = new Resolver();
 
   constructor(o: LinkOptions) {
-    const tls = o.tls ?? tlsOfEnvironment();
+    const env = o.ignoreEnvironment ? () => "" : variable;
+    const tls = o.tls ?? tlsOfEnvironment(env);
     this.certificates = tls && new Certificates(tls);
-    const { urls, key } = endpoints(o.endpoints, tls ? "https" : "http");
+    const { urls, key } = endpoints(o.endpoints, tls ? "https" : "http", env);
     this.nodes = new Nodes(urls);
-    this.fetch =
-      o.fetch ??
-      nodeFetch(this.certificates, this.disconnecting.signal) ??
-      ((...args) => globalThis.fetch(...args));
-    this.key = new Key(o, key);
+    const own = o.fetch ? undefined : nodeFetch(this.certificates, this.disconnecting.signal, this.resolver);
+    if (!own && urls.some(socketPath))
+      throw invalid("endpoint", "a Unix socket", "fetch cannot connect to one, so use host:port");
+    this.fetch = own ?? o.fetch ?? ((...args) => globalThis.fetch(...args));
+    this.key = new Key(o, key, env);
     this.firstContactMs = o.firstContactMs ?? 1500;
+  }
+
+  /**
+   * http2 returns the arguments of http2.connect for an endpoint, and the prefix of request paths.
+   * @internal
+   */
+  http2(url: string): { origin: string; prefix: string; options: SecureClientSessionOptions } {
+    const path = socketPath(url);
+    if (path)
+      return {
+        origin: "http://localhost",
+        prefix: "",
+        options: { createConnection: () => connectSocket(path) },
+      };
+    const { origin, pathname } = new URL(url);
+    const options = { ...this.certificates?.current(), lookup: this.resolver.lookup };
+    return { origin, prefix: pathname.replace(/\/$/, ""), options };
   }
 
   get closed(): AbortSignal {
@@ -110,7 +131,7 @@ export class Link {
 
   /** endSession makes one attempt. If it fails, as it does on an older cluster, the session expires later. */
   async endSession(session: string): Promise<void> {
-    const limit = span([], goodbyeMs, () => new Error("the request timed out"));
+    const limit = span([], goodbyeMs, timeout);
     try {
       const key = await this.key.current();
       const target = { fetch: this.fetch, url: this.nodes.pick(), key, signal: limit.signal };
@@ -136,11 +157,7 @@ export class Link {
       }
       if (!attempts.unknown) attempts.first = performance.now();
       const url = this.nodes.pick();
-      const limit = span(
-        [o.signal, this.closed],
-        o.limitMs ?? attemptMs,
-        () => new Error("the request timed out"),
-      );
+      const limit = span([o.signal, this.closed], o.limitMs ?? attemptMs, timeout);
       try {
         const target = {
           fetch: this.fetch,
@@ -154,7 +171,8 @@ export class Link {
         return answer as T;
       } catch (error) {
         if (!(error instanceof Failure)) throw error;
-        if (error.verdict === "unknown") attempts.unknown = true;
+        // A wrong address changes nothing, whatever status it responds with.
+        if (error.verdict === "unknown" && (this.met || !error.mismatch)) attempts.unknown = true;
         if (error.error.reason !== "NO_ANSWER") this.met = true;
         this.check(o, attempts, error.error);
         if (error.verdict === "final") {
@@ -219,7 +237,7 @@ export class Link {
         key = await this.key.current();
       const silence = span([o.signal, this.closed]);
       const watch = () =>
-        setTimeout(() => silence.abort(new Error("no data received for a minute")), silenceMs);
+        setTimeout(() => silence.abort(timeout(`no data received for ${silenceMs / 1000} s`)), silenceMs);
       let timer = watch();
       try {
         const stream = messages({ fetch: this.fetch, url, key, signal: silence.signal }, method, request());
@@ -242,6 +260,9 @@ export class Link {
           if (!error.error.reason.startsWith("UNKNOWN_") || !o.confirm) throw error.error;
           await o.confirm();
         }
+        // An idle stream that a proxy's timeout ends is no sign of a wrong address.
+        const held = performance.now() - began >= this.firstContactMs && !silence.signal.aborted;
+        if (held && error.verdict === "unknown" && !error.mismatch) this.met = true;
         pace.failed(error, url);
         if (pace.hopeless(this.met, this.firstContactMs)) throw error.error;
       } finally {

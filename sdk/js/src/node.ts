@@ -1,14 +1,11 @@
 import { invalid } from "./errors.js";
-import { onAbort } from "./time.js";
-
-// What only Node has, without an import: so bundles for browsers and edge runtimes need none of it.
-
-/** @internal */
-export const builtins = (globalThis as { process?: Partial<typeof process> }).process;
+import { builtins, readText, type Variables } from "./settings.js";
 
 /** Reply is what is needed of a Response. */
 export type Reply = Pick<Response, "ok" | "status" | "text" | "body"> & {
   readonly headers: Pick<Headers, "get">;
+  /** bounded: text() rejects a body that is too large. */
+  readonly bounded?: boolean;
 };
 export interface Call {
   method: "POST";
@@ -37,12 +34,6 @@ export class Certificates {
   private readAt = performance.now();
 
   constructor(readonly tls: TLS) {
-    if (!tls.cert !== !tls.key)
-      throw invalid(
-        tls.cert ? "tls.key" : "tls.cert",
-        "missing",
-        "tls.cert and tls.key must be set together",
-      );
     this.now = this.read();
   }
 
@@ -65,84 +56,53 @@ export class Certificates {
       const text = this.tls[name];
       if (text) out[name] = pem(text, `tls.${name}`);
     }
+    if (out.cert?.includes("PRIVATE KEY-----")) out.key ??= out.cert;
+    if (!out.cert !== !out.key) {
+      throw invalid(
+        out.cert ? "tls.key" : "tls.cert",
+        "missing",
+        "tls.cert and tls.key must be set together (FAIRLANE_TLS_CERT and FAIRLANE_TLS_KEY)",
+      );
+    }
+    // Node ignores a CA that it cannot parse, and reports a bad key only when it connects.
+    if (out.ca && !/-----BEGIN (\w+ )?CERTIFICATE-----[^]*-----END /.test(out.ca))
+      throw invalid("tls.ca", "PEM without a certificate", "use the cluster's ca.pem (FAIRLANE_TLS_CA)");
+    try {
+      if (out.cert) builtins?.getBuiltinModule?.("node:tls").createSecureContext(out);
+    } catch (error) {
+      const want = out.key?.includes("ENCRYPTED")
+        ? "the key is encrypted: decrypt it with openssl pkey"
+        : `expected a certificate and its private key, as fairlane tls add writes them (${(error as Error).message})`;
+      throw invalid("tls.key", "not usable with tls.cert", want);
+    }
     return out;
   }
 }
 
-function pem(given: string, field: string): string {
-  if (given.includes("-----BEGIN ")) return given;
-  const fs = builtins?.getBuiltinModule?.("node:fs");
-  if (!fs)
-    throw invalid(
-      field,
-      "given",
-      "TLS options are supported only in Node, and other runtimes use their own trust store",
-    );
-  let text: string;
-  try {
-    text = fs.readFileSync(given, "utf8");
-  } catch (error) {
-    throw invalid(field, JSON.stringify(given), `the file cannot be read: ${(error as Error).message}`);
-  }
-  if (text.includes("-----BEGIN ")) return text;
-  throw invalid(field, JSON.stringify(given), "the file is not in PEM format");
+/** @internal */
+export function tlsOfEnvironment(env: Variables): TLS | undefined {
+  const [ca, cert, key] = ["CA", "CERT", "KEY"].map((name) => env("FAIRLANE_TLS_" + name) || undefined);
+  return ca || cert || key ? { ca, cert, key } : undefined;
 }
 
-/** continueMs is how long a request waits for "100 Continue", which not every proxy sends. */
-const continueMs = 1000;
-/** minCut is the size below which a failed write is not blamed on a proxy's limit. */
-const minCut = 16 << 10;
+const begin = "-----BEGIN ";
 
-/**
- * nodeFetch sends calls over node:http, which takes certificates and costs much less than Node's
- * fetch; undefined: this is not Node. Idle connections are closed when the signal aborts.
- */
-export function nodeFetch(certificates: Certificates | undefined, closed: AbortSignal): Fetch | undefined {
-  const http = builtins?.getBuiltinModule?.("node:http"),
-    https = builtins?.getBuiltinModule?.("node:https"),
-    stream = builtins?.getBuiltinModule?.("node:stream");
-  if (!http || !https || !stream) return undefined;
-  const plain = new http.Agent({ keepAlive: true }),
-    secure = new https.Agent({ keepAlive: true });
-  onAbort(closed, () => {
-    plain.destroy();
-    secure.destroy();
-  });
-  // Node discards a response, such as a proxy's 413, if the connection is closed during the upload.
-  // Once that has happened, large requests wait for the server's consent before they send the body.
-  let cutAt = Infinity;
-  return (url, { method, headers, body, signal }) =>
-    new Promise((resolve, reject) => {
-      const options = { method, headers, signal };
-      const request = url.startsWith("https:")
-        ? https.request(url, { ...options, agent: secure, ...certificates?.current() })
-        : http.request(url, { ...options, agent: plain });
-      request.on("error", (error: NodeJS.ErrnoException) => {
-        const unsent = error.syscall === "write";
-        if (unsent) cutAt = Math.min(cutAt, Math.max(body.length, minCut));
-        reject(Object.assign(error, { unsent }));
-      });
-      request.on("response", (res) => {
-        const status = res.statusCode ?? 0;
-        resolve({
-          status,
-          ok: status >= 200 && status < 300,
-          headers: { get: (name) => (res.headers[name] as string | undefined) ?? null },
-          text: async () => {
-            const parts: Buffer[] = [];
-            for await (const part of res) parts.push(part as Buffer);
-            return Buffer.concat(parts).toString();
-          },
-          get body() {
-            return stream.Readable.toWeb(res) as ReadableStream<Uint8Array<ArrayBuffer>>;
-          },
-        });
-      });
-      if (body.length < cutAt) return void request.end(body);
-      request.setHeader("expect", "100-continue").setHeader("content-length", Buffer.byteLength(body));
-      const upload = () => void (request.writableEnded || request.end(body));
-      const timer = setTimeout(upload, continueMs);
-      request.on("continue", upload).on("close", () => clearTimeout(timer));
-      request.flushHeaders();
-    });
+function pem(given: string, field: string): string {
+  let text = given;
+  if (!given.includes(begin)) {
+    const bad = (why: string) => invalid(field, JSON.stringify(given), why);
+    try {
+      text = readText(given);
+    } catch (error) {
+      throw bad(`the file cannot be read: ${(error as Error).message}`);
+    }
+    if (!text.includes(begin)) {
+      throw bad(
+        "it is not a PEM file (text with a -----BEGIN line). Convert a binary (DER) file with " +
+          "openssl x509 or openssl pkey and -inform der",
+      );
+    }
+  }
+  // Remove indentation, and separate blocks that cat has joined on one line.
+  return text.replaceAll("-----" + begin, "-----\n" + begin).replace(/^[ \t]+|[ \t]+$/gm, "");
 }

@@ -1,5 +1,6 @@
 import { FairlaneError, isUnknownField, judge, proxyLimit, type Verdict } from "./errors.js";
 import type { Fetch, Reply } from "./node.js";
+import { isError } from "./values.js";
 
 // The Connect protocol with JSON, as far as Fairlane uses it: https://connectrpc.com/docs/protocol
 
@@ -15,6 +16,22 @@ export class Failure extends Error {
   ) {
     super(error.message);
   }
+}
+
+/** maxResponseBytes bounds one message from an endpoint, which may not be a node. */
+const maxResponseBytes = 64 << 20;
+
+export function checkSize(bytes: number): void {
+  if (bytes > maxResponseBytes) throw new Error(`the response is larger than ${maxResponseBytes} bytes`);
+}
+
+/** timeout is the reason with which an attempt is aborted when its node does not respond. */
+export function timeout(message = "the request timed out"): Error {
+  return Object.assign(new Error(message), { code: "ETIMEDOUT" });
+}
+
+export function isTimeout(reason: unknown): boolean {
+  return (reason as NodeError | undefined)?.code === "ETIMEDOUT";
 }
 
 /** Target is what an attempt needs to know. */
@@ -52,9 +69,8 @@ async function send(
     throw noAnswer(t.url, error);
   }
   if (res.status === 413) {
-    // A proxy often closes the connection now, so its page may be incomplete.
-    const failure = refusal(t.url, res.status, await res.text().catch(() => ""));
-    if (failure.error.reason === "TOO_LARGE") throw failure;
+    // Nodes never use this status. A proxy often closes the connection before its page is complete.
+    await bodyOf(res).catch(() => undefined);
     const bytes = typeof body === "string" ? utf8.encode(body).length : body.length;
     throw new Failure(proxyLimit(t.url, bytes), "final");
   }
@@ -63,23 +79,51 @@ async function send(
   return res;
 }
 
+async function bodyOf(res: Reply): Promise<string> {
+  if (res.bounded || !res.body?.getReader) return await res.text();
+  const reader = res.body.getReader(),
+    decoder = new TextDecoder();
+  let out = "";
+  try {
+    for (let part; !(part = await reader.read()).done; checkSize(out.length))
+      out += decoder.decode(part.value, { stream: true });
+  } finally {
+    reader.cancel().catch(() => undefined);
+  }
+  return out + decoder.decode();
+}
+
+function parseObject(json: string): Json | undefined {
+  try {
+    const value: unknown = JSON.parse(json);
+    return typeof value === "object" && value && !Array.isArray(value) ? (value as Json) : undefined;
+  } catch {
+    return undefined;
+  }
+}
+
+/** A node's response to these methods always has this field, unlike the JSON of another service. */
+const required: Record<string, string> = {
+  "JobService/OpenSession": "session",
+  "JobService/Enqueue": "id",
+  "JobService/EnqueueMany": "results",
+  "JobService/Get": "job",
+  "WorkerService/Register": "session",
+};
+
 /** unary makes one attempt of a call with one answer. It throws a Failure. */
 export async function unary(t: Target, method: string, body: string): Promise<Json> {
   const res = await send(t, method, "application/json", body);
   let text: string;
   try {
-    text = await res.text();
+    text = await bodyOf(res);
   } catch (error) {
     throw noAnswer(t.url, error);
   }
-  if (res.ok) {
-    try {
-      return JSON.parse(text) as Json;
-    } catch {
-      throw notANode(t.url, res.status, text);
-    }
-  }
-  throw refusal(t.url, res.status, text);
+  const answer = res.ok ? parseObject(text) : undefined,
+    field = required[method];
+  if (answer && (!field || field in answer)) return answer;
+  throw refusal(t.url, res, text);
 }
 
 /**
@@ -88,7 +132,7 @@ export async function unary(t: Target, method: string, body: string): Promise<Js
 export async function* messages(t: Target, method: string, request: Json): AsyncGenerator<Json, void, void> {
   const res = await send(t, method, "application/connect+json", envelope(request));
   if (!res.ok || !res.headers.get("content-type")?.startsWith("application/connect+json")) {
-    throw refusal(t.url, res.status, await res.text().catch(() => ""));
+    throw refusal(t.url, res, await bodyOf(res).catch(() => ""));
   }
   const reader = (res.body as ReadableStream<Uint8Array<ArrayBuffer>>).getReader();
   const frames = new Frames();
@@ -136,6 +180,7 @@ export class Frames {
       if (this.parts[0]!.length < 5) this.join();
       const first = this.parts[0]!;
       const length = 5 + new DataView(first.buffer, first.byteOffset).getUint32(1);
+      checkSize(length);
       if (this.bytes < length) return;
       if (first.length < length) this.join();
       const whole = this.parts[0]!;
@@ -243,8 +288,12 @@ function protobuf(data: Uint8Array): Field[] {
   return out;
 }
 
+const NodeBuffer = (globalThis as { Buffer?: typeof Buffer }).Buffer;
+
 /** fromBase64 also takes text without padding, as Connect writes it. */
 export function fromBase64(value: string): Uint8Array<ArrayBuffer> {
+  // The copy is a plain Uint8Array that does not share Buffer's pool.
+  if (NodeBuffer) return new Uint8Array(NodeBuffer.from(value, "base64"));
   const binary = atob(value);
   const out = new Uint8Array(binary.length);
   for (let i = 0; i < binary.length; i++) out[i] = binary.charCodeAt(i);
@@ -252,6 +301,7 @@ export function fromBase64(value: string): Uint8Array<ArrayBuffer> {
 }
 
 export function toBase64(data: Uint8Array): string {
+  if (NodeBuffer) return NodeBuffer.from(data.buffer, data.byteOffset, data.length).toString("base64");
   let binary = "";
   for (let i = 0; i < data.length; i += 0x8000) {
     binary += String.fromCharCode(...data.subarray(i, i + 0x8000));
@@ -259,18 +309,31 @@ export function toBase64(data: Uint8Array): string {
   return btoa(binary);
 }
 
-function refusal(url: string, status: number, body: string): Failure {
-  try {
-    const error = JSON.parse(body) as ConnectError;
-    if (typeof error === "object" && error !== null && typeof error.code === "string")
-      return fromConnect(error);
-  } catch {
-    // Not JSON: no node has written this.
-  }
-  return notANode(url, status, body);
-}
+const connectCodes = new Set([
+  ...transient,
+  "invalid_argument",
+  "not_found",
+  "already_exists",
+  "permission_denied",
+  "failed_precondition",
+  "out_of_range",
+  "unimplemented",
+  "data_loss",
+  "unauthenticated",
+]);
+/** Statuses below 500 with which a proxy asks for a retry. */
+const retryStatuses = new Set([408, 409, 425, 429, 499]);
 
-function notANode(url: string, status: number, body: string): Failure {
+/** refusal explains a response that is not the expected one. */
+function refusal(url: string, { ok, status, headers }: Reply, body: string): Failure {
+  const json: ConnectError | undefined = parseObject(body);
+  if (!ok && json && connectCodes.has(json.code ?? "")) {
+    try {
+      return fromConnect(json);
+    } catch {
+      // A proxy's error, in a format of its own.
+    }
+  }
   if (body.includes("HTTP request to an HTTPS server")) {
     return mismatch(
       url,
@@ -281,14 +344,14 @@ function notANode(url: string, status: number, body: string): Failure {
   if (status === 0 || (status >= 300 && status < 400)) {
     return mismatch(url, "redirects to another address: use that address if it is a node of the cluster");
   }
-  if (status >= 500 || status === 429) {
-    const words = `a proxy or load balancer responded with HTTP status ${status} at ${url}`;
-    return new Failure(new FairlaneError("NO_ANSWER", words), "unknown");
-  }
-  return mismatch(
-    url,
-    `is not a Fairlane node: a web server or proxy responded with status ${status}. Check the address`,
-  );
+  const unknown = (words: string) => new Failure(new FairlaneError("NO_ANSWER", words), "unknown");
+  if (status >= 500 || retryStatuses.has(status))
+    return unknown(`a proxy or load balancer responded with HTTP status ${status} at ${url}`);
+  if (!json && headers.get("content-type")?.startsWith("application/json"))
+    return unknown(`the response from ${url} is truncated or is not a JSON object`);
+  const words = `is not a Fairlane node: a web server or proxy responded with status ${status}. Check the address`;
+  // With a status of success, a proxy may have replaced the response of a node.
+  return new Failure(mismatch(url, words).error, ok ? "unknown" : "nothing", true);
 }
 
 function mismatch(url: string, words: string, cause?: unknown): Failure {
@@ -297,6 +360,7 @@ function mismatch(url: string, words: string, cause?: unknown): Failure {
 
 const noConnection = new Set([
   "ECONNREFUSED",
+  "ENOENT",
   "ENOTFOUND",
   "EAI_AGAIN",
   "EHOSTUNREACH",
@@ -311,11 +375,14 @@ const untrusted = /CERT|SELF_SIGNED|UNABLE_TO_VERIFY|ISSUER/;
 export function noAnswer(url: string, error: unknown): Failure {
   let code = "",
     unsent = false,
-    words = error instanceof Error ? error.message : String(error);
-  for (let e = error as NodeError | undefined; e; e = e.cause ?? e.errors?.[0]) {
-    code = e.code ?? code;
+    words = isError(error) ? error.message : String(error);
+  const seen = new Set<unknown>();
+  for (let e = error as NodeError | undefined; e && !seen.has(e); e = e.cause) {
+    seen.add(e);
+    code = e.errors?.[0]?.code ?? e.code ?? code;
     unsent ||= e.unsent === true;
-    words = e.message || words;
+    // The AggregateError for a name with several addresses has no message of its own.
+    words = e.errors?.map((one) => one.message).join("; ") || e.message || words;
   }
   if (code === "ERR_TLS_CERT_ALTNAME_INVALID") {
     return mismatch(url, `presented a certificate that is not valid for this host name: ${words}`, error);

@@ -4,7 +4,8 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { Certificates, nodeFetch, type TLS } from "../src/node.js";
+import { nodeFetch } from "../src/http.js";
+import { Certificates, type TLS } from "../src/node.js";
 
 const children = new Set<ChildProcess>();
 
@@ -20,20 +21,22 @@ for (const name of ["SIGTERM", "SIGINT"] as const) {
   });
 }
 
-/** Cluster is three real nodes, each a process of its own. */
+/** Cluster is three real nodes, or one, each a process of its own. */
 export class Cluster {
   private readonly nodes: (ChildProcess | undefined)[] = [];
   private constructor(
     readonly dir: string,
     private readonly ports: number[],
     private readonly secure: boolean,
+    private readonly size: number,
   ) {}
 
-  static async start(o: { tls?: boolean } = {}): Promise<Cluster> {
+  static async start(o: { tls?: boolean; nodes?: 1 | 3 } = {}): Promise<Cluster> {
     const ports = await Promise.all(Array.from({ length: 9 }, freePort));
-    const cluster = new Cluster(mkdtempSync(join(tmpdir(), "fairlane-js-")), ports, o.tls === true);
+    const dir = mkdtempSync(join(tmpdir(), "fairlane-js-"));
+    const cluster = new Cluster(dir, ports, o.tls === true, o.nodes ?? 3);
     if (o.tls) cluster.run("tls", "init", "--dir", join(cluster.dir, "certs"), "--node", "node,127.0.0.1");
-    for (let i = 0; i < 3; i++) cluster.begin(i);
+    for (let i = 0; i < cluster.size; i++) cluster.begin(i);
     try {
       await cluster.leader();
     } catch (error) {
@@ -44,7 +47,7 @@ export class Cluster {
   }
 
   get endpoints(): string[] {
-    return this.ports.slice(0, 3).map((port) => `http${this.secure ? "s" : ""}://127.0.0.1:${port}`);
+    return this.ports.slice(0, this.size).map((port) => `http${this.secure ? "s" : ""}://127.0.0.1:${port}`);
   }
 
   /** tls of a caller: node, client, worker or operator. */
@@ -76,10 +79,7 @@ export class Cluster {
         `127.0.0.1:${this.ports[i + 3]}`,
         "--gossip",
         `127.0.0.1:${this.ports[i + 6]}`,
-        "--bootstrap-expect",
-        "3",
-        "--join",
-        others,
+        ...(others ? ["--bootstrap-expect", "3", "--join", others] : ["--bootstrap"]),
         "--log-level",
         "error",
         ...(this.secure ? ["--tls-ca", ca, "--tls-cert", cert, "--tls-key", key] : []),

@@ -40,7 +40,7 @@ test("TLS: an authority and certificates of one's own, for producers and workers
     () => new Client({ tls: { ca: "/no/such/file" } }),
     /tls\.ca is "\/no\/such\/file"; .*ENOENT/,
   );
-  assert.throws(() => new Client({ tls: { cert: "a" } }), /tls\.key is missing/);
+  assert.throws(() => new Client({ tls: { cert: cluster.tls("client").cert } }), /tls\.key is missing/);
 
   // A client with the fetch of its runtime trusts what that trusts.
   const index = new URL("../src/index.js", import.meta.url).href;

@@ -270,7 +270,7 @@ test("a page in place of an answer loses nothing, unless no node ever answered",
   const page = () => new Response("<html>wait", { status: 403, headers: { "content-type": "text/html" } });
   let pages = 0;
   const fetch = (url: string) => {
-    if (!url.endsWith("/Enqueue")) return Promise.resolve(Response.json({ queues: [] }));
+    if (!url.endsWith("/Enqueue")) return Promise.resolve(Response.json({ queues: [], session: "1" }));
     return Promise.resolve(pages++ < 3 ? page() : Response.json({ id: "7" }));
   };
   const client = new Client({ endpoints: "http://127.0.0.1:9", fetch: fetch as typeof globalThis.fetch });
