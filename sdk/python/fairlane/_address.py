@@ -38,7 +38,7 @@ def parse(text: str, tls: bool) -> Address:
     """Read ``host:port``, a host alone, an http or https URL, or ``unix:PATH``. ``tls`` is for an address without a scheme."""
 
     def bad(want: str) -> InvalidArgument:
-        shown = re.sub(r"[^/@]*@", "...@", text)  # never a password
+        shown = re.sub(r"flk_[0-9A-Za-z]+", "flk_xxxxx", re.sub(r"[^/@]*@", "...@", text))  # never a secret
         return InvalidArgument(f'endpoint "{shown}": {want}')
 
     address = text.strip().strip("\"'<>")
@@ -62,6 +62,9 @@ def parse(text: str, tls: bool) -> Address:
         raise bad("expected host:port without a query or fragment")
     match = re.fullmatch(r"(?:\[([^\]]+)\]|([^:\[\]]*))(?::([0-9]{1,9}))?", authority)
     if not match:
+        host, _, port = authority.rpartition(":")
+        if port.isdigit() and _is_ip(host):  # the last group could also be a part of the address
+            raise bad(f"expected host:port, with an IPv6 address in brackets: write [{host}]:{port}")
         try:
             host, port = str(ipaddress.IPv6Address(authority)), ""
         except ValueError:
@@ -72,6 +75,8 @@ def parse(text: str, tls: bool) -> Address:
         raise bad("expected host:port")
     if host.isdigit() and not port:
         raise bad(f"the host is missing; use 127.0.0.1:{host}")
+    if re.fullmatch(r"[0-9]*\.[0-9.]*", host) and not _is_ip(host):  # the resolver would read 10.0.11 as 10.0.0.11
+        raise bad(f"{host} is not an IP address")
     if port and not 0 < int(port) < 65536:
         raise bad("expected a port from 1 to 65535")
     try:
@@ -90,6 +95,14 @@ def parse_list(texts: Iterable[str], tls: bool) -> list[Address]:
     texts = [re.sub(r"""^\s*\[\s*(["'].*["'])[\s,]*\]\s*$""", r"\1", text, flags=re.S) for text in texts]
     words = [word for text in texts for word in re.split(r"[\s,;]+", text) if word]
     return list(dict.fromkeys(parse(word, tls) for word in words))
+
+
+def _is_ip(host: str) -> bool:
+    try:
+        ipaddress.ip_address(host)
+    except ValueError:
+        return False
+    return True
 
 
 def is_loopback(host: str) -> bool:

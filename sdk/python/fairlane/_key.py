@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import os
 import re
 from collections.abc import Iterable, Sequence
 
@@ -50,7 +49,7 @@ class Key:
     def __init__(self, given: str | None, in_address: str) -> None:
         self._file = ""
         self._read_at = 0.0
-        in_environment = os.environ.get("FAIRLANE_API_KEY")
+        in_environment = variable("FAIRLANE_API_KEY")
         if given:
             self._value = parse(given, "key")
         elif in_address:

@@ -11,7 +11,9 @@ MAX_FILE = 4 << 20  # bytes; a bundle of all public certificate authorities has 
 def plain(value: str) -> str:
     """Remove surrounding whitespace and quotes, which ``docker --env-file`` and files with CRLF line ends leave in a value."""
     value = value.lstrip("\ufeff").strip()
-    return value[1:-1] if len(value) > 1 and value[0] == value[-1] and value[0] in "\"'" else value
+    if len(value) > 1 and value[0] == value[-1] and value[0] in "\"'":
+        value = value[1:-1]
+    return value if value.strip(" \t\r\n,;") else ""  # "$A,$B" leaves a comma if both are unset
 
 
 def variable(name: str) -> str:
@@ -29,13 +31,13 @@ def read_file(path: str) -> bytes:
 
 
 def decode(raw: bytes) -> str:
-    """Decode UTF-8, UTF-16 or UTF-32, with or without a byte-order mark, and normalize the line ends.
+    """Decode UTF-8 or UTF-16, with or without a byte-order mark, and normalize the line ends. Raises OSError.
 
     Keys and certificates are ASCII, so invalid bytes around them are replaced instead of rejected.
     """
     if raw.startswith((codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE)):
-        encoding = "utf-32"
-    elif raw.startswith(codecs.BOM_UTF16_LE) or raw[1:2] == b"\0":
+        raise OSError("the file is encoded as UTF-32: save it as UTF-8")
+    if raw.startswith(codecs.BOM_UTF16_LE) or raw[1:2] == b"\0":
         encoding = "utf-16-le"
     elif raw.startswith((codecs.BOM_UTF16_BE, b"\0")):
         encoding = "utf-16-be"

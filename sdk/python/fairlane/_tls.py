@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import ssl
 import tempfile
 from contextlib import ExitStack
@@ -14,6 +15,8 @@ from ._settings import decode, read_file, variable
 def tls_from_environment() -> ssl.SSLContext | None:
     """Return the context that the environment variables describe, or None if they are not set."""
     authority, certificate = variable("FAIRLANE_TLS_CA"), variable("FAIRLANE_TLS_CERT")
+    if not certificate and variable("FAIRLANE_TLS_KEY"):
+        raise InvalidArgument("FAIRLANE_TLS_CERT and FAIRLANE_TLS_KEY must be set together")
     if not authority and not certificate:
         return None
     with ExitStack() as copies:
@@ -27,8 +30,8 @@ def tls_from_environment() -> ssl.SSLContext | None:
                 context.load_cert_chain(_pem_file("FAIRLANE_TLS_CERT", copies) or "", _pem_file("FAIRLANE_TLS_KEY", copies), password)
             except OSError as error:
                 raise InvalidArgument(
-                    f"FAIRLANE_TLS_CERT and FAIRLANE_TLS_KEY must name a certificate and its private key, as fairlane tls add "
-                    f"writes them: {error}"
+                    "FAIRLANE_TLS_CERT and FAIRLANE_TLS_KEY must be set together, to a certificate and its private key as "
+                    f"fairlane tls add writes them: {error}"
                 ) from None
     return context
 
@@ -38,11 +41,13 @@ def _pem_file(name: str, copies: ExitStack) -> str | None:
     path = variable(name)
     if not path:
         return None
+    if "-----BEGIN " in path:  # the error for a missing file would show a private key
+        raise InvalidArgument(f"{name}: expected the path of a PEM file instead of its content")
     try:
         raw = read_file(path)
+        text = _tidy(decode(raw)).encode()
     except OSError as error:
         raise InvalidArgument(f"{name}: {error}") from None
-    text = decode(raw).encode()
     if b"-----BEGIN " not in text:
         raise InvalidArgument(
             f"{name}: {path} is not a PEM file (text with a -----BEGIN line). "
@@ -55,6 +60,11 @@ def _pem_file(name: str, copies: ExitStack) -> str | None:
     with open(copy, "wb") as file:
         file.write(text)
     return copy
+
+
+def _tidy(pem: str) -> str:
+    """Remove indentation, and separate blocks that cat has joined on one line."""
+    return re.sub(r"(?m)^[ \t]+|[ \t]+$", "", pem.replace("----------BEGIN ", "-----\n-----BEGIN "))
 
 
 def _no_password() -> bytes:

@@ -134,7 +134,7 @@ class Adapter:
     def call(self, name: str, options: dict[str, Any]) -> Any:
         if name == "client":
             key, timeout = options.get("key"), ms(options.get("timeoutMs", 30_000))
-            self.clients[options.get("name", "")] = Client(*options["endpoints"], key=key, timeout=timeout)
+            self.clients[options.get("name", "")] = Client(*options.get("endpoints", ()), key=key, timeout=timeout)
             return {}
         if name == "close":
             for client in self.clients.values():
