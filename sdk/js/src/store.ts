@@ -1,5 +1,5 @@
 import { invalid } from "./errors.js";
-import { builtins as host } from "./node.js";
+import { builtins as host } from "./settings.js";
 import { checkNames } from "./options.js";
 
 /**
