@@ -29,6 +29,13 @@ export interface Option {
 	typeScriptTable(&f, "jobOptions", job)
 	typeScriptTable(&f, "scheduleOptions", schedule)
 	typeScriptTable(&f, "queueOptions", queue)
+	f.line("\n/** jobRanges has the minimum and maximum of each job option: its value, its bytes or its entries. */\nexport const jobRanges: Record<string, [number, number]> = {")
+	for _, o := range job {
+		if o.Max != 0 && o.Unit != options.Word {
+			f.line("  %s: [%d, %d],", typeScriptName(o), o.Min, o.Max)
+		}
+	}
+	f.line("};")
 	f.line("\n/** oldNames maps the names of earlier releases, which still work, to the current ones. */\nexport const oldNames = new Map([")
 	for _, o := range where(options.Job, renamed) {
 		f.line("  [%q, %q],", o.Descriptor().JSONName(), typeScriptName(o))

@@ -1,10 +1,20 @@
 import { Batch } from "./batch.js";
 import type { Codec } from "./codec.js";
-import { draft, draftAll, through, validate, type Enqueued, type NewJob, type NewJobs } from "./enqueue.js";
+import {
+  draft,
+  draftAll,
+  through,
+  validate,
+  type Draft,
+  type Enqueued,
+  type NewJob,
+  type NewJobs,
+} from "./enqueue.js";
 import { FairlaneError, fromBody, invalid, reasonOf, type ErrorBody } from "./errors.js";
 import { bulkFilter, wireFilter, wireStates, type JobFilter } from "./filter.js";
 import { Job, type Cancel } from "./job.js";
-import { Link, type Logger } from "./link.js";
+import { Link } from "./link.js";
+import { logTo, type Log, type Logger } from "./log.js";
 import type { TLS } from "./node.js";
 import { Queues } from "./queues.js";
 import { Schedules } from "./schedules.js";
@@ -26,12 +36,13 @@ import type { Store } from "./store.js";
 import type { AnyTask, EnqueueOptions, Input, Task } from "./task.js";
 import { orAbort, span } from "./time.js";
 import { eventOf, isAfter, jobInfo, type Event, type JobInfo, type State } from "./types.js";
+import { isBytes } from "./values.js";
 import type { Json } from "./wire.js";
 
 export interface ClientOptions {
   /**
-   * The cluster's nodes. Any one is enough; list several so that the client can fail over. Defaults
-   * to FAIRLANE_ENDPOINTS, or to the node on this machine.
+   * The cluster's nodes, as HOST:PORT, a URL or unix:PATH. List several so that the client can fail
+   * over. Defaults to FAIRLANE_ENDPOINTS, or to the node on this machine.
    */
   endpoints?: string[] | string;
   /** The API key. Defaults to FAIRLANE_API_KEY, or to the file named by FAIRLANE_API_KEY_FILE. */
@@ -62,6 +73,8 @@ export interface ClientOptions {
   fetch?: typeof fetch;
   /** Receives log messages from the client and its workers. By default, warnings go to the console. */
   logger?: Logger;
+  /** @internal The fake cluster ignores FAIRLANE_* variables, and learns the schemas of tasks. */
+  fake?: { learn(task: AnyTask): void };
 }
 
 const optionNames = [
@@ -105,7 +118,7 @@ export interface EventFilter {
 export class Client implements AsyncDisposable {
   /** @internal */ readonly link: Link;
   /** @internal */ readonly options: ClientOptions;
-  /** @internal */ readonly logger: Logger;
+  /** @internal */ readonly log: Log;
   /** @internal */ readonly payloads: Payloads;
   /** @internal */ readonly middleware: readonly Middleware[];
   readonly queues: Queues;
@@ -132,25 +145,24 @@ export class Client implements AsyncDisposable {
     },
   );
   private readonly timeoutMs: number;
+  private warnedOfEmptyBytes = false;
   private closing: Promise<void> | undefined;
 
   constructor(options: ClientOptions = {}) {
-    checkNames(options, optionNames);
+    checkNames(options?.fake ? { ...options, fake: undefined } : options, optionNames);
     this.options = options = defined(options);
-    this.link = new Link(options);
+    const linkOptions = { ...options, ignoreEnvironment: options.fake !== undefined };
+    this.link = new Link(linkOptions);
     this.payloads = new Payloads(options.codec, options.store);
     this.middleware = checkMiddleware(options.middleware);
-    this.logger = options.logger ?? {
-      debug: () => {},
-      info: () => {},
-      warn: (...line) => console.warn(...line),
-    };
+    this.log = logTo(options.logger);
     const { key, nodes } = this.link;
     const open = nodes.urls.find(
       (url) => url.startsWith("http:") && !/\/\/(localhost|127\.|\[::1\])/.test(url),
     );
     if (open && (key.value ?? key.file)) {
-      this.logger.warn(
+      this.log(
+        "warn",
         `fairlane: the API key is sent to ${open} unencrypted, so anyone who can read the traffic can use it; enable TLS on the nodes`,
       );
     }
@@ -170,6 +182,7 @@ export class Client implements AsyncDisposable {
   async enqueue(task: AnyTask | string, args?: unknown, o: EnqueueOptions & Cancel = {}): Promise<Job> {
     const job = draft(task, args, o),
       validating = validate(job);
+    this.notice(job);
     if (validating) await this.unlessAborted(validating, o);
     const [added] = (await through(this.middleware, [job], async (jobs) => {
       const message = this.payloads.active
@@ -210,6 +223,7 @@ export class Client implements AsyncDisposable {
     const allOrNothing = flag(o.allOrNothing, "allOrNothing");
     const drafts = await this.unlessAborted(draftAll(jobs as NewJob[]), o);
     if (drafts.length === 0) return [];
+    for (const job of drafts) this.notice(job);
     if (allOrNothing && drafts.length > maxJobs) {
       const want = "allOrNothing supports at most 1,000, so send fewer jobs or omit it";
       throw invalid("jobs", `an array of ${drafts.length} jobs`, want);
@@ -232,13 +246,24 @@ export class Client implements AsyncDisposable {
     );
   }
 
+  private notice({ task, args }: Draft): void {
+    this.options.fake?.learn(task);
+    if (this.warnedOfEmptyBytes || !isBytes(args) || args.length > 0) return;
+    this.warnedOfEmptyBytes = true;
+    this.log(
+      "warn",
+      `fairlane: the arguments of ${task.kind} are an empty Uint8Array, which a TypeScript handler receives as undefined`,
+    );
+  }
+
   /** Earlier releases threw these errors, so a caller may not check the outcomes for them. */
   private warnOfMissing(outcomes: Outcome[]): void {
     const missing = outcomes
       .filter(isFailure)
       .filter((error) => !["KEY_REUSED", "NOT_ALL", "QUOTA_EXCEEDED"].includes(error.reason));
     if (missing.length)
-      this.logger.warn(
+      this.log(
+        "warn",
         `fairlane: enqueueMany failed for ${missing.length} of ${outcomes.length} jobs: ${missing[0]!.message}`,
       );
   }
@@ -402,7 +427,7 @@ export class Client implements AsyncDisposable {
       (error: unknown): T => {
         if (reasonOf(error) !== "STORE") throw error;
         if (this.payloads.store)
-          this.logger.warn(`fairlane: job ${job["id"] as string}: ${(error as Error).message}`);
+          this.log("warn", `fairlane: job ${job["id"] as string}: ${(error as Error).message}`);
         return stored;
       };
     const info = jobInfo(await this.payloads.openJob(job).catch(orStored(job)));

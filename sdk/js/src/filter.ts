@@ -22,7 +22,7 @@ const names = [...texts, "states", "labels", "enqueuedFrom", "enqueuedBefore", "
 const states = ["scheduled", "pending", "running", "succeeded", "failed", "timed_out", "cancelled"];
 
 const shown = (value: unknown) =>
-  typeof value === "object" || typeof value === "string" ? JSON.stringify(value) : String(value as number);
+  typeof value === "object" || typeof value === "string" ? JSON.stringify(value) : String(value);
 
 export function wireStates(given: unknown): string[] | undefined {
   if (given === undefined || given === null) return undefined;

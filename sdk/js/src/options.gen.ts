@@ -173,6 +173,29 @@ export const queueOptions = new Map<string, Option>([
   ["startWithinMs", { parent: "options", json: "startWithinMs", unit: "duration" }],
 ]);
 
+/** jobRanges has the minimum and maximum of each job option: its value, its bytes or its entries. */
+export const jobRanges: Record<string, [number, number]> = {
+  coordinator: [0, 128],
+  queue: [0, 64],
+  user: [0, 128],
+  priority: [-2147483648, 2147483647],
+  delayMs: [0, 316224000000],
+  runAt: [0, 253402300799000],
+  idempotencyKey: [0, 256],
+  memoryBytes: [0, 4611686018427387904],
+  labels: [0, 16],
+  maxAttempts: [1, 1000000],
+  leaseMs: [3000, 316224000000],
+  heartbeatMs: [1000, 316224000000],
+  maxRunMs: [0, 316224000000],
+  backoffFirstMs: [0, 316224000000],
+  backoffFactorPercent: [100, 100000],
+  maxBackoffMs: [0, 316224000000],
+  exclusionWindowMs: [0, 316224000000],
+  needs: [0, 4],
+  startWithinMs: [0, 316224000000],
+};
+
 /** oldNames maps the names of earlier releases, which still work, to the current ones. */
 export const oldNames = new Map([
   ["backoffMostMs", "maxBackoffMs"],

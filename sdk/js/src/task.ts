@@ -90,7 +90,8 @@ export function task<A = unknown, R = void, I = A>(
 
 /** payloadOf encodes arguments. A Uint8Array is copied and sent as bytes, and everything else as JSON. */
 export function payloadOf(args: unknown): Json {
-  if (isBytes(args)) return { data: new Uint8Array(args) };
+  // The cluster does not distinguish empty bytes from no arguments.
+  if (isBytes(args)) return args.length ? { data: new Uint8Array(args) } : {};
   return args === undefined ? {} : { json: encode(args, "args") };
 }
 

@@ -1,0 +1,68 @@
+import { FairlaneError, invalid } from "../errors.js";
+import { utf8Length } from "../json.js";
+import { jobOptions, jobRanges } from "../options.gen.js";
+import type { Json } from "../wire.js";
+
+// The cluster's limits on a new job. A test compares them with a real cluster.
+
+/** maxTextBytes of a kind, a label's key or its value. */
+const maxTextBytes = 128;
+const name = /^\w{1,64}$/;
+
+/** checkJob throws the error with which the cluster would reject a job. The client checks the payload's size. */
+export function checkJob(job: Json): void {
+  const values: Json = {};
+  for (const [option, { parent, json }] of jobOptions)
+    values[option] = (parent ? (job[parent] as Json | undefined) : job)?.[json] ?? undefined;
+  fits("kind", job["kind"], maxTextBytes);
+  holds(job["kind"], "kind", "expected a non-empty string");
+  for (const [option, [min, max]] of Object.entries(jobRanges)) {
+    const value = values[option],
+      { unit } = jobOptions.get(option)!;
+    if (value === undefined) continue;
+    if (unit === "text") fits(option, value, max);
+    else if (unit === "labels" || unit === "amounts")
+      holds(Object.keys(value!).length <= max, option, `the limit is ${max} entries`);
+    else {
+      const n = Number(value);
+      holds(Number.isInteger(n) && min <= n && n <= max, option, `expected an integer from ${min} to ${max}`);
+    }
+  }
+  for (const [key, value] of Object.entries(values["labels"] ?? {})) {
+    holds(key, "labels", "a key cannot be empty");
+    fits("a label's key", key, maxTextBytes);
+    fits("a label's value", value, maxTextBytes);
+  }
+  const { queue, coordinator = "" } = values as { queue?: string; coordinator?: string };
+  holds(!queue || name.test(queue), "queue", "use only letters, digits and underscores");
+  holds(/^[\w./-]*$/.test(coordinator), "coordinator", "use only letters, digits and _-./");
+  for (const resource of Object.keys(values["needs"] ?? {}))
+    holds(
+      name.test(resource) && resource !== "memory",
+      "needs",
+      "a name has letters, digits and underscores, and is not memory",
+    );
+  holds(
+    !(Number(values["delayMs"]) && Number(values["runAt"])),
+    "delayMs",
+    "specify only one of delayMs and runAt",
+  );
+  holds(
+    !(Number(values["leaseMs"]) < 3 * Number(values["heartbeatMs"])),
+    "leaseMs",
+    "it must be at least three times heartbeatMs",
+  );
+}
+
+function fits(field: string, value: unknown, max: number): void {
+  holds(typeof value === "string", field, "expected a string");
+  const size = utf8Length(value as string);
+  if (size > max)
+    throw new FairlaneError("TOO_LARGE", `${field} is ${size} bytes, and the limit is ${max}`, {
+      code: "FL1502",
+    });
+}
+
+function holds(condition: unknown, field: string, want: string): void {
+  if (!condition) throw invalid(field, "invalid", want);
+}

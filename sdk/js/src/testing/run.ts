@@ -1,0 +1,79 @@
+import { invalid } from "../errors.js";
+import { defined } from "../options.js";
+import type { TraceContext } from "../trace.js";
+import type { Stop } from "../worker/messages.js";
+import { Running, type Run } from "../worker/run.js";
+
+/**
+ * A run for calling a handler directly in a test:
+ *
+ *     const fake = new FakeRun({ attempt: 2 });
+ *     assert.deepEqual(await shrink({ url }, fake.run), { path });
+ *     assert.match(fake.output, /done/);
+ */
+export class FakeRun {
+  readonly run: Run;
+  /** The handler's progress reports. */
+  readonly reports: { fraction: number; message: string }[] = [];
+  private readonly running: Running;
+  private readonly parts: Uint8Array[] = [];
+
+  constructor({
+    needs,
+    lastAttempt,
+    ...given
+  }: {
+    id?: string;
+    kind?: string;
+    queue?: string;
+    user?: string;
+    /** Defaults to 1. The earlier attempts count as failed. */
+    attempt?: number;
+    /** Defaults to 4, as in a new cluster. */
+    maxAttempts?: number;
+    /** Sets `run.lastAttempt`, which otherwise follows from `attempt` and `maxAttempts`. */
+    lastAttempt?: boolean;
+    labels?: Record<string, string>;
+    trace?: TraceContext;
+    memoryBytes?: number;
+    needs?: Record<string, number>;
+  } = {}) {
+    const attempt = given.attempt ?? (lastAttempt ? (given.maxAttempts ?? 1) : 1);
+    const maxAttempts =
+      given.maxAttempts ?? (lastAttempt ? attempt : Math.max(4, attempt + (lastAttempt === false ? 1 : 0)));
+    if (lastAttempt !== undefined && lastAttempt !== attempt >= maxAttempts)
+      throw invalid(
+        "lastAttempt",
+        String(lastAttempt),
+        `that contradicts attempt ${attempt} of ${maxAttempts}`,
+      );
+    const job = { ...defined(given), attempt, maxAttempts, charged: attempt - 1 };
+    let written = 0;
+    this.running = new Running(
+      "1",
+      { id: "1", kind: "test", ...job, options: { needs } },
+      {
+        write: (data) => {
+          this.parts.push(new Uint8Array(data));
+          this.running.has((written += data.length));
+        },
+        progress: (fraction, message) => this.reports.push({ fraction, message }),
+      },
+    );
+    this.run = this.running.run;
+  }
+
+  /** The bytes that the handler wrote. `output` is the same as a string. */
+  get bytes(): Uint8Array {
+    return Buffer.concat(this.parts);
+  }
+
+  get output(): string {
+    return Buffer.from(this.bytes).toString();
+  }
+
+  /** Simulates telling the handler to stop, which aborts `run.signal`. */
+  stop(reason: Stop = "CANCELLED"): void {
+    this.running.stop(reason);
+  }
+}
