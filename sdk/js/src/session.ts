@@ -1,5 +1,6 @@
 import { FairlaneError, isSessionEnd, reasonOf, unknownOutcome } from "./errors.js";
 import { type Attempts, type Link } from "./link.js";
+import { Live } from "./live.js";
 import { orAbort, span } from "./time.js";
 import { isTraceRefusal, withoutTraces } from "./trace.js";
 
@@ -31,7 +32,7 @@ export interface Ticket {
 export class Book {
   private next = 1;
   private low = 1;
-  private readonly open = new Map<number, Ticket>();
+  private readonly open = new Live<number, Ticket>();
   private waiting: (() => void)[] = [];
 
   constructor(readonly session: string) {}
@@ -71,13 +72,12 @@ export class Book {
    * claimOpenBelow reports whether an unanswered call below the horizon may still hand out a job.
    */
   claimOpenBelow(horizon: number): boolean {
-    for (const [number, ticket] of this.open) if (number < horizon && ticket.bringsClaim) return true;
-    return false;
+    return this.open.values().some((ticket) => ticket.number < horizon && ticket.bringsClaim);
   }
 
   /** settleBelow asks all calls below the horizon to settle. */
   settleBelow(horizon: number): void {
-    for (const number of [...this.open.keys()]) if (number < horizon) this.ask(number);
+    for (const { number } of this.open.values()) if (number < horizon) this.ask(number);
   }
 
   private ask(number: number): void {

@@ -168,10 +168,15 @@ export function envelope(message: Json): Uint8Array<ArrayBuffer> {
   return out;
 }
 
+const parseJSON = (bytes: Uint8Array): Json => JSON.parse(text.decode(bytes)) as Json;
+
 /** Frames takes a stream apart, however it was cut. */
 export class Frames {
   private parts: Uint8Array[] = [];
   private bytes = 0;
+
+  /** `parse` decodes a message. The one that ends the stream is always JSON. */
+  constructor(private readonly parse = parseJSON) {}
 
   *add(part: Uint8Array): Generator<{ message: Json; end: boolean }> {
     this.parts.push(part);
@@ -186,10 +191,8 @@ export class Frames {
       const whole = this.parts[0]!;
       this.parts[0] = whole.subarray(length);
       this.bytes -= length;
-      yield {
-        message: JSON.parse(text.decode(whole.subarray(5, length))) as Json,
-        end: (whole[0]! & 2) !== 0,
-      };
+      const end = (whole[0]! & 2) !== 0;
+      yield { message: (end ? parseJSON : this.parse)(whole.subarray(5, length)), end };
     }
   }
 

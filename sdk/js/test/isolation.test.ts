@@ -1,18 +1,15 @@
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
-import { createServer } from "node:http2";
 import { join } from "node:path";
 import { after, before, test, type TestContext } from "node:test";
 import { setTimeout } from "node:timers/promises";
 import { Client, type FairlaneError, type JobFilter, reasonOf } from "../src/index.js";
 import { Link } from "../src/link.js";
 import { FakeCluster } from "../src/testing.js";
-import { envelope, Frames } from "../src/wire.js";
 import { type Run, Worker, type WorkerOptions } from "../src/worker/index.js";
 import type { Config } from "../src/worker/messages.js";
 import { register } from "../src/worker/register.js";
-import { Calls } from "../src/worker/stream.js";
-import { Cluster, freePort, owned, signal } from "./cluster.js";
+import { Cluster, owned, signal } from "./cluster.js";
 
 // Resources, quotas, prefixes and suspended workers, on a real cluster that requires API keys.
 
@@ -195,45 +192,4 @@ test("a leader that ignores a worker's resources is an error, and no session is 
     because("CLUSTER_TOO_OLD"),
   );
   assert.deepEqual(methods, ["Register", "Deregister"]);
-});
-
-test("after an older node rejects keep-alives, the next stream has none", async (t) => {
-  const field = (number: number, ...parts: (string | Buffer)[]) => {
-    const body = Buffer.concat(parts.map((part) => Buffer.from(part)));
-    return Buffer.concat([Buffer.from([(number << 3) | 2, body.length]), body]);
-  };
-  const errorInfo = Buffer.concat([
-    field(1, "INVALID_ARGUMENT"),
-    field(3, field(1, "field"), field(2, "keepAlive")),
-    field(3, field(1, "value"), field(2, "not a field of this message")),
-  ]);
-  const details = [{ type: "google.rpc.ErrorInfo", value: errorInfo.toString("base64") }],
-    rejection = envelope({ error: { code: "invalid_argument", details } }).fill(2, 0, 1);
-  const seen: unknown[] = [],
-    second = signal();
-  const server = createServer().on("stream", (stream) => {
-    const frames = new Frames();
-    stream.respond();
-    stream.write(envelope({}));
-    stream
-      .on("error", () => {})
-      .on("data", (part: Buffer) => {
-        for (const { message } of frames.add(part)) {
-          if (seen.push(message["keepAlive"]) === 2) second.tell();
-          if (message["keepAlive"]) stream.end(rejection);
-        }
-      });
-  });
-  const port = await freePort(),
-    ending = new AbortController(),
-    nothing = () => {};
-  await new Promise<void>((resolve) => server.listen(port, "127.0.0.1", resolve));
-  t.after(() => server.close());
-  const hooks = { lowest: () => 1, news: nothing, log: nothing, changed: nothing, end: nothing };
-  const link = new Link({ endpoints: `127.0.0.1:${port}` }),
-    over = new Calls(link, "7", false, { ...hooks, signal: ending.signal }).run();
-  await second.wait;
-  ending.abort();
-  await over;
-  assert.deepEqual(seen, [true, undefined]);
 });

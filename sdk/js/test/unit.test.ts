@@ -213,6 +213,7 @@ async function claimsOf(
     fence: "7",
     lane: 0,
     job: {},
+    timed: false,
     leaseMs: 60_000,
     beatMs,
     state: "held",

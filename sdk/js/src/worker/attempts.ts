@@ -1,4 +1,5 @@
 import type { Client } from "../client.js";
+import { Live } from "../live.js";
 import { strayMessage, type Log } from "../log.js";
 import type { Middleware } from "../middleware.js";
 import { sleep } from "../time.js";
@@ -6,20 +7,23 @@ import { current } from "./current.js";
 import { execute, type Executed, type Handling } from "./execute.js";
 import type { Assigned, Outcome, Stop, ToThread } from "./messages.js";
 import { Running } from "./run.js";
+import { jobOf } from "./work.js";
 
 /** An attempt that takes longer than quickMs is reported immediately, because the next one may block the loop. */
 const quickMs = 5;
 /** lingerMs is how long a retry waits in its slot for the previous attempt of its job to return. */
 const lingerMs = 250;
 const maxSnoozeMs = 30_000;
+const resolved = Promise.resolve();
 
 /** Attempts runs the jobs that the connection thread assigns, and reports their outcomes to it. */
 export class Attempts {
   /** running has the attempts, by fencing token. */
-  readonly running = new Map<string, Running>();
+  readonly running = new Live<string, Running>();
   /** byJob has the attempt whose handler runs, by job ID. */
-  private readonly byJob = new Map<string, Running>();
-  private recent: Running[] = [];
+  private readonly byJob = new Live<string, Running>();
+  /** slow has the attempts that have ended since takeRecent, and can have blocked the loop. */
+  private slow: Running[] = [];
   private readonly ambiguous = new Set<string>();
   private done: { fence: string; outcome: Outcome }[] = [];
 
@@ -36,9 +40,7 @@ export class Attempts {
 
   /** Names the jobs that have run since the previous call. */
   takeRecent(): Running[] {
-    const recent = this.recent;
-    this.recent = [...this.running.values()];
-    return recent;
+    return [...this.slow.splice(0), ...this.running.values()];
   }
 
   /**
@@ -48,31 +50,53 @@ export class Attempts {
   start(all: readonly Assigned[]): void {
     let next = 0;
     const step = (): void => {
-      void this.begin(all[next++]!);
+      this.begin(all[next++]!);
       // A tick that a microtask schedules runs after all microtasks.
-      if (next < all.length) queueMicrotask(() => process.nextTick(step));
+      if (next < all.length) void resolved.then(tick);
     };
+    const tick = (): void => process.nextTick(step);
     step();
   }
 
-  private async begin({ fence, job }: Assigned): Promise<void> {
+  private begin({ fence, job, lane, timed }: Assigned): void {
     const { send, log } = this.o;
-    const running: Running = new Running(fence, job, {
+    const running: Running = new Running(fence, Object.assign(jobOf(job), { lane }), {
       write: (data) => send({ t: "write", fence, data }),
       progress: (fraction, message) => send({ t: "progress", fence, fraction, message }),
       stray: (error) => log("warn", strayMessage, { job: running.run.id }, error),
       ambiguous: () => this.warnAmbiguous(running.run.kind),
     });
-    const began = performance.now();
     this.running.set(fence, running);
-    this.recent.push(running);
-    const outcome = await current.run(running, () => this.attempt(running));
+    void current.run(running, () => this.attempt(running, timed));
+  }
+
+  private async attempt(running: Running, timed: boolean): Promise<void> {
+    const began = performance.now(),
+      { id, kind, attempt, charged, maxAttempts } = running.run,
+      handling = this.o.handling(kind);
+    if (this.byJob.has(id)) await sleep(lingerMs);
+    const earlier = this.byJob.get(id);
+    let executed: Executed;
+    // Only a worker that has too many kinds to name them gets a job without a handler.
+    if (!handling) executed = { outcome: { snoozeMs: Math.min(1000 * attempt, maxSnoozeMs) } };
+    else if (earlier) executed = this.postpone(earlier, timed);
+    else {
+      this.byJob.set(id, running);
+      executed = await execute(running, handling, this.o);
+      this.byJob.delete(id);
+    }
+    const { outcome, error } = executed;
+    if ("error" in outcome && running.stoppedAt === undefined) {
+      const message = `fairlane: attempt ${charged + 1} of ${maxAttempts} of ${kind} ${id} failed`;
+      this.o.log("warn", message, { job: id }, error ?? outcome.error);
+    }
     running.end();
-    this.running.delete(fence);
-    this.done.push({ fence, outcome });
-    // Quick attempts that end in the same turn of the loop share a message, and then a commit.
-    if (performance.now() - began > quickMs) this.report();
-    else if (this.done.length === 1) setImmediate(() => this.report());
+    this.running.delete(running.fence);
+    this.done.push({ fence: running.fence, outcome });
+    if (performance.now() - began > quickMs) {
+      this.slow.push(running);
+      this.report();
+    } else if (this.done.length === 1) setImmediate(() => this.report()); // quick ones share a message, and a commit
   }
 
   /** stop runs the signal's listeners in their attempt's context, so that an error in one is contained. */
@@ -86,32 +110,11 @@ export class Attempts {
     this.done = [];
   }
 
-  private async attempt(running: Running): Promise<Outcome> {
-    const { id, kind, attempt, charged, maxAttempts } = running.run;
-    const handling = this.o.handling(kind);
-    // This happens only to a worker that has too many kinds to name them.
-    if (!handling) return { snoozeMs: Math.min(1000 * attempt, maxSnoozeMs) };
-    if (this.byJob.has(id)) await sleep(lingerMs);
-    const earlier = this.byJob.get(id);
-    let executed: Executed;
-    if (earlier) executed = this.postpone(earlier);
-    else {
-      this.byJob.set(id, running);
-      executed = await execute(running, handling, this.o);
-      this.byJob.delete(id);
-    }
-    if ("error" in executed.outcome && running.stoppedAt === undefined) {
-      const message = `fairlane: attempt ${charged + 1} of ${maxAttempts} of ${kind} ${id} failed`;
-      this.o.log("warn", message, { job: id }, executed.error ?? executed.outcome.error);
-    }
-    return executed.outcome;
-  }
-
   /** postpone keeps the retries of a hung job from taking the worker's other slots. */
-  private postpone(earlier: Running): Executed {
+  private postpone(earlier: Running, timed: boolean): Executed {
     const late = performance.now() - (earlier.stoppedAt ?? performance.now());
     // Without a timeout, the earlier attempt only lost its lease, and can take as long as it needs.
-    if (late < this.o.stopMs || !earlier.job["timed"])
+    if (late < this.o.stopMs || !timed)
       return { outcome: { snoozeMs: Math.round(Math.min(Math.max(late, 500), maxSnoozeMs)) } };
     // After a failure the job avoids this worker, and it ends after maxAttempts.
     const error =

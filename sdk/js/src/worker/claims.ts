@@ -1,14 +1,17 @@
 import { workerEnd } from "../errors.js";
+import { Live } from "../live.js";
 import type { Book } from "../session.js";
 import { jitter, onAbort } from "../time.js";
-import type { Json } from "../wire.js";
 import type { Outcome, Stop } from "./messages.js";
+import type { ClaimedJob } from "./work.js";
 
 /** Claim is one job in our hands. */
 export interface Claim {
   readonly fence: string;
   readonly lane: number;
-  readonly job: Json;
+  readonly job: ClaimedJob;
+  /** timed: the attempt has a timeout. */
+  readonly timed: boolean;
   readonly leaseMs: number;
   readonly beatMs: number;
   /**
@@ -81,7 +84,7 @@ const maxFences = 1024,
 
 /** Claims keeps the leases of one session alive, and tells handlers when theirs is lost. */
 export class Claims {
-  readonly held = new Map<string, Claim>();
+  readonly held = new Live<string, Claim>();
   private readonly beat = new Poke();
   private readonly look = new Poke();
   private newsWait = 0;
@@ -248,7 +251,7 @@ export class Claims {
 
   /** listed is what a heartbeat names: what a handler or its outcome still needs. */
   private listed(): Claim[] {
-    return [...this.held.values()].filter((claim) => claim.state === "held" || claim.state === "finishing");
+    return this.held.values().filter((claim) => claim.state === "held" || claim.state === "finishing");
   }
 
   private async once(): Promise<void> {

@@ -16,6 +16,7 @@ const shared = ((globalThis as Record<symbol, unknown>)[Symbol.for("fairlane.cur
   guards: new Set(),
 }) as Shared;
 
+/** @internal */
 export const current = shared.storage;
 
 /** Returns the run that the calling code belongs to, for example to add the job ID to log lines. */

@@ -2,6 +2,7 @@ import type { Client } from "../client.js";
 import { reasonOf } from "../errors.js";
 import { encode } from "../json.js";
 import { around, type Layer, type Middleware } from "../middleware.js";
+import { maxPayloadBytes } from "../payloads.js";
 import { checkArgs } from "../schema.js";
 import type { Schema } from "../task.js";
 import { resultOf } from "../types.js";
@@ -27,8 +28,6 @@ export interface Executed {
   error?: unknown;
 }
 
-/** maxResult is the cluster's limit on a result, in bytes. */
-const maxResult = 1 << 20;
 const empty = new Uint8Array();
 
 /**
@@ -44,14 +43,17 @@ export async function execute(
     { task } = handling;
   let result: Uint8Array = empty;
   const attempt = async (): Promise<void> => {
-    if (payloads) running.job = await payloads.openJob(running.job);
+    if (payloads && running.job["data"]) running.job = await payloads.openJob(running.job);
     const checked = task?.args && (await checkArgs(task, running.args()).catch(discard));
     const bytes =
       "handler" in handling
         ? encoded(await handling.handler(task?.args ? checked : running.args(), run), task?.result, running)
         : await handling.inThread(running, checked);
     running.checkOutput();
-    result = payloads ? withinLimit(await payloads.sealResult(bytes).catch(discard)) : bytes;
+    // Without a codec or a store, sealResult only rejects bytes that look like a reference, which starts with NUL.
+    const seal = payloads && (payloads.active || bytes[0] === 0);
+    const sealed = seal ? await payloads.sealResult(bytes).catch(discard) : bytes;
+    result = payloads ? withinLimit(sealed) : sealed;
   };
   const layers: Layer[] = [];
   for (const one of middleware) if (one.aroundHandler) layers.push((next) => one.aroundHandler!(run, next));
@@ -84,9 +86,9 @@ function encoded(value: unknown, declared: "bytes" | undefined, running: Running
 }
 
 function withinLimit(result: Uint8Array): Uint8Array {
-  if (result.length <= maxResult) return result;
+  if (result.length <= maxPayloadBytes) return result;
   throw new Discard(
-    `result rejected: it is ${result.length} bytes, and the maximum is ${maxResult}. Return less data, or give ` +
+    `result rejected: it is ${result.length} bytes, and the maximum is ${maxPayloadBytes}. Return less data, or give ` +
       "the clients of workers and producers a store for large values: new Client({ store })",
   );
 }

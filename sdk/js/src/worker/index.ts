@@ -287,7 +287,7 @@ export class Worker {
       await connection.ended;
     } finally {
       clearInterval(timer);
-      for (const fence of attempts.running.keys()) attempts.stop(fence, "LOST_CLAIM");
+      for (const { fence } of attempts.running.values()) attempts.stop(fence, "LOST_CLAIM");
       await connection.exited;
     }
   }

@@ -1,7 +1,7 @@
-import type { MessagePort } from "node:worker_threads";
 import type { TLS } from "../node.js";
 import type { Json } from "../wire.js";
 import type { Thrown } from "./portable.js";
+import type { ClaimedJob } from "./work.js";
 
 // The messages between a worker's threads. The main thread runs handlers. The connection thread holds the
 // session and the claims, so that leases are renewed while a handler blocks. Handler threads serve handleIn.
@@ -41,16 +41,21 @@ export type Outcome =
 
 export type Stop = "LOST_CLAIM" | "CANCELLED" | "DRAINING";
 
-/** ThreadData starts the connection thread. */
+/** @internal Node's own types stay out of the declarations, which must compile without them. */
+type MessagePort = import("node:worker_threads").MessagePort;
+
+/** @internal ThreadData starts the connection thread. */
 export interface ThreadData {
   config: Config;
   port: MessagePort;
 }
 
-/** Assigned is a job to run: the API's message, with the `lane`, and `timed` if the attempt has a timeout. */
+/** Assigned is a job to run. `timed` means that the attempt has a timeout. */
 export interface Assigned {
   fence: string;
-  job: Json;
+  job: ClaimedJob;
+  lane: string;
+  timed: boolean;
 }
 
 export type ToThread =
@@ -70,12 +75,13 @@ export type ToMain =
   | { t: "event"; event: WorkerEvent }
   | { t: "end"; error?: { reason: string; message: string; code: string; metadata: Record<string, string> } };
 
-/** RoomData starts a handler thread. */
+/** @internal RoomData starts a handler thread. */
 export interface RoomData {
   file: string;
   control: MessagePort;
 }
 
+/** @internal */
 export type ToRoom =
   /** `port` is the job's own channel. `checked` replaces the job's arguments if its task has a schema. */
   | { t: "run"; port: MessagePort; fence: string; job: Json; checked?: { args: unknown }; result?: "bytes" }

@@ -79,6 +79,16 @@ export interface RunPort {
   ambiguous?(): void;
 }
 
+const owner = Symbol("running");
+/** lazySignal is shared, because V8 keeps an object with a getter of its own until a full garbage collection. */
+const lazySignal = {
+  enumerable: true,
+  configurable: true,
+  get(this: { [owner]: Running }): AbortSignal {
+    return this[owner].signal();
+  },
+};
+
 /** Running is the run of one handler, seen from the worker. */
 export class Running {
   readonly run: Run;
@@ -103,12 +113,11 @@ export class Running {
     private readonly port: RunPort,
   ) {
     const text = (name: string) => (job[name] as string | undefined) ?? "";
-    const signal = () => this.signal();
     const charged = Number(job["charged"] ?? 0),
       maxAttempts = Number(job["maxAttempts"] ?? 0),
       lastAttempt = maxAttempts > 0 && charged + 1 >= maxAttempts;
     this.args = () => argsOf(this.job);
-    this.run = {
+    const run: Omit<Run, "signal"> = {
       id: text("id"),
       kind: text("kind"),
       queue: text("queue"),
@@ -128,9 +137,6 @@ export class Running {
       schedule: job["schedule"] as string | undefined,
       fireTime: time(job["fireMs"]),
       fireCause: job["fireCause"] as string | undefined,
-      get signal() {
-        return signal();
-      },
       write: (data) => this.write(data),
       willRetry: (error) => {
         const outcome = outcomeOf(error);
@@ -141,6 +147,8 @@ export class Running {
           port.progress(Math.min(Math.max(Number(fraction) || 0, 0), 1), truncate(message, maxMessage));
       },
     };
+    Object.defineProperty(run, owner, { value: this });
+    this.run = Object.defineProperty(run, "signal", lazySignal) as Run;
   }
 
   /** write hands everything over before it waits, so that writes keep their order and none is cut short. */
@@ -199,7 +207,7 @@ export class Running {
     this.port.ambiguous?.();
   }
 
-  private signal(): AbortSignal {
+  signal(): AbortSignal {
     if (!this.stopping) {
       this.stopping = new AbortController();
       if (this.stopped) this.stopping.abort(this.stopped);

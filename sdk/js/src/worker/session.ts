@@ -3,15 +3,16 @@ import type { Attempts, Link } from "../link.js";
 import { Book, type Ticket } from "../session.js";
 import { onAbort, sleep, span } from "../time.js";
 import type { Json } from "../wire.js";
+import { Calls } from "./calls.js";
 import { Claims, type Claim, type HeartbeatAnswer } from "./claims.js";
 import type { Assigned, Config, Outcome, ToMain, WorkerEvent } from "./messages.js";
 import { Sender, type Answer } from "./output.js";
 import type { Registered } from "./register.js";
 import { report } from "./report.js";
-import { Calls } from "./stream.js";
+import { jobOf, type ClaimedJob } from "./work.js";
 
 interface ClaimAnswer {
-  claim?: { fence: string; job: Json; leaseMs?: string; heartbeatMs?: string; maxRunMs?: string };
+  claim?: { fence: string; job: ClaimedJob; leaseMs?: string; heartbeatMs?: string; maxRunMs?: string };
   reason?: string;
   parkedMs?: string;
 }
@@ -304,7 +305,8 @@ export class WorkerSession {
     const claim: Claim = {
       fence: m.fence,
       lane: lane.index,
-      job: Object.assign(m.job, { lane: lane.text, timed: m.maxRunMs !== undefined }),
+      job: m.job,
+      timed: m.maxRunMs !== undefined,
       leaseMs,
       beatMs: Number(m.heartbeatMs ?? 0) || leaseMs / 3,
       state: "held",
@@ -327,7 +329,7 @@ export class WorkerSession {
     this.event("started", claim);
     const outcome = await new Promise<Outcome>((resolve) => {
       claim.done = resolve;
-      this.assign(claim);
+      this.assign(claim, lane.text);
     });
     this.event("ended", claim, "error" in outcome ? outcome.error : undefined);
     const stopped = claim.stopped === "DRAINING" && "error" in outcome;
@@ -341,8 +343,8 @@ export class WorkerSession {
   }
 
   /** assign sends the jobs of one response to the main thread in one message. */
-  private assign({ fence, job }: Claim): void {
-    if (this.assigned.push({ fence, job }) === 1) process.nextTick(this.sendAssigned);
+  private assign({ fence, job, timed }: Claim, lane: string): void {
+    if (this.assigned.push({ fence, job, lane, timed }) === 1) process.nextTick(this.sendAssigned);
   }
 
   private readonly sendAssigned = (): void => {
@@ -390,12 +392,17 @@ export class WorkerSession {
         t: "log",
         level: refused.reason === "CANCELLED" ? "debug" : "warn",
         message: "job outcome rejected",
-        details: { job: claim.job["id"], fence: claim.fence, why: refused.message },
+        details: { job: jobOf(claim.job)["id"], fence: claim.fence, why: refused.message },
       });
     }
     if (replaced && !refused) {
-      const message = `${String(claim.job["kind"])} ${String(claim.job["id"])} failed: ${replaced}`;
-      this.tell({ t: "log", level: "warn", message, details: { job: claim.job["id"] } });
+      const { id, kind } = jobOf(claim.job) as { id: string; kind: string };
+      this.tell({
+        t: "log",
+        level: "warn",
+        message: `${kind} ${id} failed: ${replaced}`,
+        details: { job: id },
+      });
     }
     this.event(refused || replaced ? "refused" : "finished", claim, refused?.message ?? replaced);
     return next;
@@ -476,7 +483,7 @@ export class WorkerSession {
         if (claim.state === "held") this.claims.stop(claim, "DRAINING");
       await this.emptied(stopMs + 1000); // a thread of handleIn is only ended after stopMs
     }
-    const left = [...this.claims.held.values()].filter((claim) => claim.done).length;
+    const left = this.claims.held.values().filter((claim) => claim.done).length;
     await this.goodbye("Deregister");
     this.end(left ? handlersLeft(left, stopMs) : drained);
   }
@@ -487,7 +494,7 @@ export class WorkerSession {
    */
   private async collapse(drain: AbortSignal): Promise<void> {
     while (!drain.aborted) if (await this.emptied(100)) return;
-    const left = [...this.claims.held.values()].filter((claim) => claim.done).length;
+    const left = this.claims.held.values().filter((claim) => claim.done).length;
     if (!(await this.emptied(this.config.stopMs)))
       this.tell({ t: "log", level: "warn", message: handlersLeft(left, this.config.stopMs).message });
   }
@@ -529,7 +536,7 @@ export class WorkerSession {
 
   private event(kind: WorkerEvent["kind"], claim: Claim, why?: string): void {
     if (!this.config.observed) return;
-    const { id, attempt } = claim.job as { id: string; attempt?: number };
+    const { id, attempt } = jobOf(claim.job) as { id: string; attempt?: number };
     this.tell({ t: "event", event: { kind, job: id, fence: claim.fence, attempt, why } });
   }
 }
