@@ -2,10 +2,13 @@ package fairlane
 
 import (
 	"context"
+	"errors"
 	"math/rand/v2"
 	"time"
 
 	"connectrpc.com/connect"
+
+	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
 const (
@@ -57,12 +60,15 @@ func do[Req, Res any](ctx context.Context, k *call, method service[Req, Res], bu
 			k.first = k.client.clock.now()
 		}
 		res, err := attempt(ctx, k, target, method, build(k.interrupted))
+		if err == nil && isTruncated(res) {
+			err = errTruncated
+		}
 		if err == nil {
 			k.client.nodes.met.Store(true)
 			return res, nil
 		}
 		e := fromWire(err)
-		if e.Reason != "" {
+		if e.Reason != "" && !e.isMismatch() {
 			k.client.nodes.met.Store(true)
 		}
 		if keyRefusal(e) != nil && k.client.keys.Renewed(key) {
@@ -94,6 +100,30 @@ func do[Req, Res any](ctx context.Context, k *call, method service[Req, Res], bu
 			return nil, k.gaveUp(ctx, last)
 		}
 	}
+}
+
+var errTruncated = errors.New("fairlane: the response is incomplete")
+
+// isTruncated reports that a response lacks what it always has. If a proxy ends responses by closing
+// the connection, one that was cut off between two fields still decodes.
+func isTruncated(res any) bool {
+	switch res := res.(type) {
+	case *fairlanev1.EnqueueManyResponse:
+		return len(res.GetResults()) == 0
+	case *fairlanev1.GetResponse:
+		return res.GetJob() == nil
+	case *fairlanev1.CancelResponse:
+		return res.GetState() == fairlanev1.JobState_JOB_STATE_UNSPECIFIED
+	case *fairlanev1.OpenSessionResponse:
+		return res.GetSession() == 0
+	case *fairlanev1.RegisterResponse:
+		return res.GetSession() == 0 || len(res.GetLanes()) == 0
+	case *fairlanev1.EnqueueResponse:
+		return res.GetId() == 0
+	case *fairlanev1.RetryResponse:
+		return res.GetId() == 0
+	}
+	return false
 }
 
 // attempt sends the request once.
@@ -141,7 +171,8 @@ func (k *call) refused(e *Error) error {
 	case ErrTooOld, ErrSessionEnded, ErrSessionReplaced, "INTERNAL":
 		return unknownOutcome(e)
 	}
-	if keyRefusal(e) != nil || e.status == connect.CodeUnimplemented { // the node of a former attempt may know the call
+	// The node of an earlier attempt may know the call, or have no proxy in front of it.
+	if keyRefusal(e) != nil || e.status == connect.CodeUnimplemented || e.Reason == ErrTooLarge && e.isMismatch() {
 		return unknownOutcome(e)
 	}
 	return e

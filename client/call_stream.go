@@ -102,8 +102,9 @@ const (
 	// callsPerMessage and messageMost (bytes) of one message of a stream; the cluster takes 2,048 and 4 MiB. A larger call goes by itself.
 	callsPerMessage = 1024
 	messageMost     = 1 << 20
-	// streamMost bytes of one call. A larger one is sent alone: it is refused, and that must not end the stream of all others.
-	streamMost = 3 << 20
+	// streamMost bytes of one call. A larger one is sent alone: a proxy may refuse it, and that must
+	// not end the stream of all others.
+	streamMost = 512 << 10
 	// keptQueue is how long a queue may be for its memory to be kept.
 	keptQueue = 4096
 )

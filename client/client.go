@@ -23,12 +23,16 @@ type Client struct {
 	nodes   *nodes
 	keys    *apikey.Source // nil: there is no key
 	codec   Codec          // nil: payloads are sent as they are
+	store   valueStore
 	clock   clock
 	logger  *slog.Logger
 	session *session
 	streams *streams
 	current atomic.Bool // the cluster is known to support the options of this release
 	shared  *Producer   // of Enqueue; nil: each job has a call of its own
+
+	enqueueLayers []layer[[]*OutgoingJob]
+	handlerLayers []layer[JobMeta]
 
 	alive context.Context // ends when the client is closed
 	close context.CancelCauseFunc
@@ -58,6 +62,16 @@ type Config struct {
 	// Codec transforms payloads and results, for example to encrypt them. If it is nil, they are
 	// sent unchanged.
 	Codec Codec
+	// Store holds arguments and results of more than StoreThreshold bytes, after the Codec. If it
+	// is nil, they are limited to 1 MiB.
+	Store Store
+	// StoreThreshold is at most 1 MiB. The default, 256 KiB, stays below nginx's limit on a request.
+	StoreThreshold int
+	// StoreMaxSize is the size in bytes above which a value is neither written nor read. It limits
+	// the memory that one job can make a worker use. The default is 256 MiB.
+	StoreMaxSize int
+	// Middleware runs around this client's enqueues and around the handlers of its workers.
+	Middleware []Middleware
 	// HTTPClient sends the requests. Workers also use it for streaming if it supports HTTP/2. The
 	// default uses persistent HTTP/1.1 connections for unary RPCs, which is fastest, and HTTP/2 for
 	// streams. If it is set, the FAIRLANE_TLS_* environment variables are ignored.
@@ -82,6 +96,10 @@ func Connect(endpoints ...string) (*Client, error) {
 
 // Open is like [Connect] but takes a full configuration.
 func Open(cfg Config) (*Client, error) {
+	store, err := newValueStore(cfg)
+	if err != nil {
+		return nil, err
+	}
 	endpoints := cfg.Endpoints
 	if len(endpoints) == 0 {
 		endpoints = []string{cmp.Or(textfile.Variable("FAIRLANE_ENDPOINTS"), textfile.Variable("FAIRLANE_ENDPOINT"), "127.0.0.1:7171")}
@@ -111,6 +129,7 @@ func Open(cfg Config) (*Client, error) {
 	}
 	c := &Client{nodes: list, keys: keys, codec: cfg.Codec, clock: newMachineClock(), logger: cfg.Logger, idle: idle,
 		streams: &streams{client: http2Only{forStreams}}}
+	c.store, c.enqueueLayers, c.handlerLayers = store, layersOf(cfg.Middleware, enqueueLayer), layersOf(cfg.Middleware, handlerLayer)
 	if c.logger == nil {
 		c.logger = slog.New(slog.DiscardHandler)
 	}

@@ -72,43 +72,6 @@ func (c *Client) encodeJob(m *fairlanev1.NewJob) error {
 	return err
 }
 
-// decodeJob changes payload and result of a job that was read.
-func (c *Client) decodeJob(job *JobInfo) error {
-	if c.codec == nil || job == nil {
-		return nil
-	}
-	if data := job.GetData(); len(data) > 0 {
-		data, isJSON, err := c.decode(data)
-		if err != nil {
-			return fmt.Errorf("payload of job %d: %w", job.GetId(), err)
-		}
-		if isJSON {
-			job.Payload = &fairlanev1.Job_Json{Json: string(data)}
-		} else {
-			job.Payload = &fairlanev1.Job_Data{Data: data}
-		}
-	}
-	result, _, err := c.decode(job.GetResult())
-	if err != nil {
-		return fmt.Errorf("result of job %d: %w", job.GetId(), err)
-	}
-	job.Result = result
-	return nil
-}
-
-// decodePayload of a job that this client runs.
-func (c *Client) decodePayload(job *RawJob) error {
-	if c.codec == nil {
-		return nil
-	}
-	payload, isJSON, err := c.decode(job.Payload)
-	if err != nil {
-		return fmt.Errorf("payload: %w", err)
-	}
-	job.Payload, job.JSON = payload, job.JSON || isJSON
-	return nil
-}
-
 // encodeResult of a handler.
 func (c *Client) encodeResult(result []byte) ([]byte, error) {
 	if c.codec == nil || len(result) == 0 {

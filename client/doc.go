@@ -27,6 +27,11 @@
 // Streams ([Client.Stream], [Client.Events], [Client.WatchQueue] and [Client.Wait]) reconnect, to
 // another node if necessary, and resume where they stopped.
 //
+// # Middleware and large values
+//
+// [Middleware] runs around enqueues and handlers; the package otelfairlane has one for OpenTelemetry.
+// A [Store] holds arguments and results that exceed the cluster's limit of 1 MiB.
+//
 // # Schedules
 //
 // [Task.Declare] declares a [Schedule] next to its handler, and [Worker.Run] creates or updates it

@@ -2,7 +2,6 @@ package fairlane
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"maps"
 	"strings"
@@ -165,9 +164,10 @@ func (j NewJob) message() (*fairlanev1.NewJob, error) {
 	case Raw:
 		m.Payload = &fairlanev1.NewJob_Data{Data: args}
 	default:
-		text, err := json.Marshal(args)
+		text, err := marshal(args)
 		if err != nil {
-			return nil, fmt.Errorf("fairlane: arguments of %q: %w", j.Kind, err)
+			return nil, &Error{Reason: ErrInvalidArgument, Code: "FL1501", Message: fmt.Sprintf("arguments of %q: %v", j.Kind, err),
+				Metadata: map[string]string{"field": "job.json", "code": "FL1501"}, cause: err}
 		}
 		m.Payload = &fairlanev1.NewJob_Json{Json: string(text)}
 	}
@@ -183,10 +183,16 @@ func (c *Client) message(ctx context.Context, j NewJob) (*fairlanev1.NewJob, err
 	if err == nil && m.GetOptions() != nil {
 		err = c.checkSupported(ctx, m.GetOptions())
 	}
+	if err == nil {
+		err = c.sealJob(ctx, m, c.store)
+	}
 	if err != nil {
 		return nil, err
 	}
-	return m, c.encodeJob(m)
+	if m.GetJson() != "" {
+		return m, checkSize("job.json", len(m.GetJson()))
+	}
+	return m, checkSize("job.data", len(m.GetData()))
 }
 
 // checkText refuses what cannot be sent at all: the encoder takes no text that is not UTF-8, and its error would look like a
@@ -199,7 +205,6 @@ func checkText(m *fairlanev1.NewJob) error {
 		return invalidArgument(field, "is not valid UTF-8; use Raw to send a binary payload")
 	}
 	err := check("job.kind", m.GetKind(), nil)
-	err = check("job.json", m.GetJson(), err)
 	err = check("job.queue", m.GetQueue(), err)
 	err = check("job.user", m.GetUser(), err)
 	err = check("job.idempotency_key", m.GetIdempotencyKey(), err)
@@ -217,11 +222,19 @@ func checkText(m *fairlanev1.NewJob) error {
 // Concurrent calls are batched automatically. If ctx is done first, [ErrUnknownOutcome] means that
 // the job may have been added anyway.
 func (c *Client) Enqueue(ctx context.Context, kind string, args any, options ...EnqueueOption) (*Handle, error) {
-	job, err := c.message(ctx, NewJob{Kind: kind, Args: args, Options: options})
+	job := NewJob{Kind: kind, Args: args, Options: options}
+	if len(c.enqueueLayers) > 0 {
+		return c.aroundOne(ctx, job, c.enqueueOne)
+	}
+	return c.enqueueOne(ctx, job)
+}
+
+func (c *Client) enqueueOne(ctx context.Context, j NewJob) (*Handle, error) {
+	job, err := c.message(ctx, j)
 	if err != nil {
 		return nil, err
 	}
-	if c.shared == nil || len(job.GetJson())+len(job.GetData()) > mostSharedBytes {
+	if c.shared == nil || payloadBytes(job) > mostSharedBytes {
 		return c.enqueueAlone(ctx, job, false)
 	}
 	return c.enqueueShared(ctx, job)
@@ -237,66 +250,4 @@ func (c *Client) enqueueAlone(ctx context.Context, job *newJobMessage, unknown b
 		return nil, err
 	}
 	return &Handle{ID: JobID(res.GetId()), Deduplicated: res.GetDeduplicated(), client: c}, nil
-}
-
-// Enqueued is the outcome of one job in [Client.EnqueueMany]: either a handle or an error.
-type Enqueued struct {
-	Handle *Handle
-	Err    error
-}
-
-// EnqueueMany adds up to 1,000 jobs in one request, which is much cheaper than a request per job.
-// It returns one outcome per job, in order. A non-nil error applies to the whole request, and no
-// outcomes are returned with it.
-func (c *Client) EnqueueMany(ctx context.Context, jobs []NewJob) ([]Enqueued, error) {
-	return c.enqueueMany(ctx, jobs, false)
-}
-
-// EnqueueAll is like [Client.EnqueueMany] but atomic. If any job is rejected, none is added, and
-// the outcomes of the others have the error [ErrNotAll]. The returned error is still nil in that
-// case, so check the outcomes.
-func (c *Client) EnqueueAll(ctx context.Context, jobs []NewJob) ([]Enqueued, error) {
-	return c.enqueueMany(ctx, jobs, true)
-}
-
-func (c *Client) enqueueMany(ctx context.Context, jobs []NewJob, all bool) ([]Enqueued, error) {
-	if len(jobs) == 0 {
-		return nil, nil
-	}
-	if len(jobs) > maxMany {
-		return nil, fmt.Errorf("fairlane: too many jobs in one request: %d (the maximum is %d)", len(jobs), maxMany)
-	}
-	messages, keyed := make([]*fairlanev1.NewJob, len(jobs)), true
-	for i, job := range jobs {
-		m, err := c.message(ctx, job)
-		if err != nil {
-			return nil, err
-		}
-		messages[i], keyed = m, keyed && m.GetIdempotencyKey() != ""
-	}
-	return c.sendMany(ctx, change{keyed: keyed}, all, func() []*newJobMessage { return messages })
-}
-
-// sendMany makes one call. jobs is called before each attempt; the outcomes are those of the last one.
-func (c *Client) sendMany(ctx context.Context, how change, all bool, jobs func() []*newJobMessage) ([]Enqueued, error) {
-	sent := 0
-	res, err := sendChange(ctx, c, how, (*node).EnqueueMany, func(r *fairlanev1.Repeat) *fairlanev1.EnqueueManyRequest {
-		list := jobs()
-		sent = len(list)
-		return &fairlanev1.EnqueueManyRequest{Jobs: list, AllOrNothing: all, Repeat: r}
-	})
-	if err != nil {
-		return nil, err
-	}
-	if len(res.GetResults()) != sent {
-		return nil, unknownOutcome(fmt.Errorf("received %d results for %d jobs", len(res.GetResults()), sent))
-	}
-	out, handles := make([]Enqueued, sent), make([]Handle, sent)
-	for i, r := range res.GetResults() {
-		if out[i].Err = fromBody(r.GetError()); out[i].Err == nil {
-			handles[i] = Handle{ID: JobID(r.GetId()), Deduplicated: r.GetDeduplicated(), client: c}
-			out[i].Handle = &handles[i]
-		}
-	}
-	return out, nil
 }

@@ -88,6 +88,14 @@ const (
 	ErrHandlersLeft Reason = "HANDLERS_LEFT"
 	// ErrClosed is returned by a closed client or producer.
 	ErrClosed Reason = "CLIENT_CLOSED"
+	// ErrStore means that a value could not be written to the [Store] or read from it.
+	ErrStore Reason = "STORE"
+	// ErrOutputDropped is returned by [Client.StreamAll] if output was dropped before it was read.
+	ErrOutputDropped Reason = "OUTPUT_DROPPED"
+	// ErrSnoozed matches the error of [Snooze], for example in middleware.
+	ErrSnoozed Reason = "SNOOZED"
+	// ErrGivenBack matches the error of [GiveBack].
+	ErrGivenBack Reason = "GIVEN_BACK"
 )
 
 // errCallTimedOut is a server that ran out of the time of one attempt; its word that nothing happened is not relied on.
@@ -186,6 +194,9 @@ func fromWire(err error) *Error {
 	out := &Error{status: connect.CodeOf(err), cause: err}
 	if mismatch, ok := errors.AsType[*endpoint.MismatchError](err); ok {
 		out.Message = mismatch.Error()
+		if mismatch.TooLarge {
+			out.Reason, out.Code, out.Metadata = ErrTooLarge, "FL1502", map[string]string{"code": "FL1502", "by": "proxy"}
+		}
 		return out
 	}
 	wire, ok := errors.AsType[*connect.Error](err)

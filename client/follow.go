@@ -14,8 +14,9 @@ import (
 
 const (
 	// streamSilence after which a stream is opened again, elsewhere. HTTP/1.1 does not notice a dead connection by itself; and since every
-	// stream goes on from a position, opening one that was only quiet costs nothing but a request.
-	streamSilence = time.Minute
+	// stream goes on from a position, opening one that was only quiet costs nothing but a request. It is below the 60 s after
+	// which proxies typically time out.
+	streamSilence = 45 * time.Second
 	// streamSettled is how long a connection has to live for the next one to be opened without a pause.
 	streamSettled = 5 * time.Second
 	// streamFarewell is how long the end of a stream may follow its last message.
@@ -189,10 +190,11 @@ type Progress struct {
 // retries and failovers. Each byte of an attempt is yielded once and in order.
 //
 // The sequence ends without an error only if the job succeeded, so treat the output as valid only
-// then. Otherwise its last element carries a [*JobError], or the cause of ctx.
+// then. Otherwise its last element carries a [*JobError], or the cause of ctx. The cluster keeps only
+// the end of long output, so check [Chunk.Skipped], or use [Client.StreamAll].
 //
 //	var text []byte
-//	for chunk, err := range client.Stream(ctx, id) {
+//	for chunk, err := range client.StreamAll(ctx, id) {
 //		if err != nil {
 //			return err
 //		}
@@ -224,12 +226,34 @@ func (h *Handle) Stream(ctx context.Context) iter.Seq2[Chunk, error] {
 	return h.client.Stream(ctx, h.ID)
 }
 
+// StreamAll is like [Client.Stream] for readers that need the whole output. If the cluster dropped
+// output before it was read, the sequence ends with [ErrOutputDropped].
+func (c *Client) StreamAll(ctx context.Context, id JobID) iter.Seq2[Chunk, error] {
+	return func(yield func(Chunk, error) bool) {
+		for chunk, err := range c.Stream(ctx, id) {
+			if chunk.Skipped > 0 {
+				yield(Chunk{}, &Error{Reason: ErrOutputDropped, Message: fmt.Sprintf("the cluster dropped %d bytes of the output of job %d before they were read; "+
+					"raise the cluster's max_output_bytes, or use Stream and check Chunk.Skipped", chunk.Skipped, id)})
+				return
+			}
+			if !yield(chunk, err) {
+				return
+			}
+		}
+	}
+}
+
+// StreamAll yields the job's whole output, or an error. See [Client.StreamAll].
+func (h *Handle) StreamAll(ctx context.Context) iter.Seq2[Chunk, error] {
+	return h.client.StreamAll(ctx, h.ID)
+}
+
 // endOf gives the error of a job that is final; nil: it has succeeded.
 func (c *Client) endOf(ctx context.Context, id JobID, s State) error {
 	if s == StateSucceeded {
 		return nil
 	}
-	job, err := c.Get(ctx, id)
+	job, err := c.getSealed(ctx, id)
 	switch {
 	case err == nil:
 		return &JobError{ID: id, State: s, Message: job.GetError()}
@@ -242,7 +266,7 @@ func (c *Client) endOf(ctx context.Context, id JobID, s State) error {
 // knows asks whether the cluster has the job.
 func (c *Client) knows(id JobID) func(context.Context) error {
 	return func(ctx context.Context) error {
-		_, err := c.Get(ctx, id)
+		_, err := c.getSealed(ctx, id)
 		return err
 	}
 }

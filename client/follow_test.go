@@ -433,7 +433,7 @@ func TestWaitEnds(t *testing.T) {
 		defer cancel()
 		_, err = w.client.Wait(ctx, id)
 		wantErr(t, err, why)
-		if n := len(w.requests("WatchJob")); n > 65 {
+		if n := len(w.requests("WatchJob")); n > int(time.Hour/streamSilence)+5 {
 			t.Errorf("%d requests to wait for an hour", n)
 		}
 		w.faults(func(seen) fault { return fault{dial: true} })

@@ -2,7 +2,6 @@ package fairlane
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
@@ -60,12 +59,19 @@ func (h *Handle) Retry(ctx context.Context) (*Handle, error) { return h.client.R
 func (c *Client) Job(id JobID) *Handle { return &Handle{ID: id, client: c} }
 
 // Get returns a job's current state. It reflects every write that was acknowledged before the call.
+// It loads values that are in the [Store]; if that fails, it returns the job and the error.
 func (c *Client) Get(ctx context.Context, id JobID) (*JobInfo, error) {
-	res, err := read(ctx, c, attemptLimit, (*node).Get, &fairlanev1.GetRequest{Id: uint64(id)})
+	job, err := c.getSealed(ctx, id)
 	if err != nil {
 		return nil, err
 	}
-	return res.GetJob(), c.decodeJob(res.GetJob())
+	return job, c.openJob(ctx, job)
+}
+
+// getSealed returns a job as the cluster has it.
+func (c *Client) getSealed(ctx context.Context, id JobID) (*JobInfo, error) {
+	res, err := read(ctx, c, attemptLimit, (*node).Get, &fairlanev1.GetRequest{Id: uint64(id)})
+	return res.GetJob(), err
 }
 
 // Cancel cancels a scheduled, pending or running job and reports whether this call cancelled it. Of
@@ -110,7 +116,7 @@ func ResultOf[R any](job *JobInfo) (R, error) {
 		*raw = job.GetResult()
 		return result, nil
 	}
-	if err := json.Unmarshal(job.GetResult(), &result); err != nil {
+	if err := unmarshal(job.GetResult(), &result); err != nil {
 		return result, fmt.Errorf("fairlane: result of job %d: %w", job.GetId(), err)
 	}
 	return result, nil
@@ -120,6 +126,15 @@ func ResultOf[R any](job *JobInfo) (R, error) {
 // that waiting or decoding failed, not that the job failed. Wait reconnects to another node if its
 // node becomes unreachable.
 func (c *Client) Wait(ctx context.Context, id JobID) (*JobInfo, error) {
+	job, err := c.waitSealed(ctx, id)
+	if err != nil {
+		return nil, err
+	}
+	return job, c.openJob(ctx, job)
+}
+
+// waitSealed returns the finished job as the cluster has it.
+func (c *Client) waitSealed(ctx context.Context, id JobID) (*JobInfo, error) {
 	var job *JobInfo
 	f := &follower[fairlanev1.WatchJobRequest, fairlanev1.WatchJobResponse]{client: c, open: (*node).WatchJob, confirm: c.knows(id),
 		// Each connection begins with the job as it is, so that there is no position to go on from.
@@ -134,5 +149,5 @@ func (c *Client) Wait(ctx context.Context, id JobID) (*JobInfo, error) {
 	if err := f.run(ctx); err != nil {
 		return nil, err
 	}
-	return job, c.decodeJob(job)
+	return job, nil
 }

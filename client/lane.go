@@ -1,10 +1,10 @@
 package fairlane
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"runtime/debug"
 	"sync"
 	"time"
 
@@ -404,29 +404,6 @@ func (s *slotRunner) returned(c *claim, result []byte, err error) *claim {
 	return s.finish(c, result, err)
 }
 
-// callHandler runs f; a panic becomes an error.
-func (s *slotRunner) callHandler(f RawHandler, c *claim) (result []byte, err error) {
-	if f == nil {
-		return nil, s.lane.session.unhandled(c)
-	}
-	s.running = c
-	defer func() {
-		if p := recover(); p != nil {
-			s.running = nil
-			result, err = nil, &PanicError{Value: p, Stack: debug.Stack()}
-		}
-	}()
-	client := s.lane.session.client
-	if err = client.decodePayload(&c.raw); err == nil {
-		result, err = f(c.ctx, &c.raw)
-	}
-	if err == nil {
-		result, err = client.encodeResult(result)
-	}
-	s.running = nil
-	return result, err
-}
-
 // unhandled puts a job off that this worker has no handler for, so that another worker can take it; no attempt is charged. A cluster gives such jobs
 // only to a worker that could not say which kinds it handles: while it is being upgraded, or if there are too many.
 func (l *workerSession) unhandled(c *claim) error {
@@ -456,11 +433,9 @@ func (s *slotRunner) giveBack(c *claim) {
 // finish reports the outcome until the cluster has answered, and gives the claim for the freed slot that came with the answer.
 func (s *slotRunner) finish(c *claim, result []byte, outcome error) *claim {
 	l := s.lane.session
-	rest := c.out.rest(l.ctx, max(finishBytes-len(result), 0))
-	res, next, err := s.sendFinish(c, result, outcome, rest)
-	if err != nil && outcome == nil && isBadResult(err) {
-		// The result cannot be stored, and another run would give it again.
-		res, next, err = s.sendFinish(c, nil, Discard(fmt.Errorf("result rejected: %w", err)), rest)
+	res, next, replaced, err := s.report(c, result, outcome)
+	if l.ctx.Err() == nil { // otherwise the stream may still be writing the request
+		s.success.Result, s.ending.Outcome, s.ending.Rest = nil, nil, nil // an idle slot must not keep them
 	}
 	// Out of the table only now: until the answer, heartbeats keep the claim alive.
 	l.claims.remove(c)
@@ -470,7 +445,7 @@ func (s *slotRunner) finish(c *claim, result []byte, outcome error) *claim {
 			err = ErrCancelled
 		}
 	}
-	if err == nil {
+	if err = cmp.Or(err, replaced); err == nil {
 		l.tell(EventFinished, c, nil)
 		return next
 	}
@@ -479,6 +454,50 @@ func (s *slotRunner) finish(c *claim, result []byte, outcome error) *claim {
 	}
 	l.tell(EventRefused, c, err)
 	return next
+}
+
+// shortErrorBytes of a handler's error are kept if the whole one is rejected.
+const shortErrorBytes = 256
+
+// report sends the outcome. If the request is rejected, it sends a failure instead, which frees the
+// slot, and replaced is the reason.
+func (s *slotRunner) report(c *claim, result []byte, outcome error) (res *fairlanev1.FinishResponse, next *claim, replaced, err error) {
+	l := s.lane.session
+	replace := func(why error) {
+		replaced, result = why, nil
+		if outcome == nil { // another attempt would return the same result
+			outcome = Discard(fmt.Errorf("result rejected: %w", why))
+			return
+		}
+		_, permanent := errors.AsType[*discard](outcome)
+		outcome = fmt.Errorf("%s\n\nthe full outcome was rejected: %w", cut(outcome.Error(), shortErrorBytes), why)
+		if permanent {
+			outcome = Discard(outcome)
+		}
+	}
+	if outcome != nil {
+		result = nil
+	} else if err := checkSize("result", len(result)); err != nil {
+		replace(err)
+	}
+	rest, rejected := c.out.rest(l.ctx, finishBytes-len(result))
+	for {
+		if rejected != nil && outcome == nil { // readers must not take partial output for the whole
+			replaced, result, outcome = rejected, nil, fmt.Errorf("output rejected: %w", rejected)
+		}
+		res, next, err = s.sendFinish(c, result, outcome, rest)
+		switch {
+		case err == nil || !isBadResult(err):
+			return res, next, replaced, err
+		case rest != nil: // the outcome may fit without the output
+			c.out.resume(rest)
+			rest, rejected = c.out.rest(l.ctx, 0)
+		case replaced == nil:
+			replace(err)
+		default:
+			return res, next, replaced, err
+		}
+	}
 }
 
 // isBadResult reports that the request itself was refused, not the claim.

@@ -30,20 +30,24 @@ const (
 
 // claim is one job in our hands. The fields below mu are guarded by the table's lock.
 type claim struct {
-	fence uint64
-	raw   RawJob
-	lane  *lane
-	lease time.Duration
-	beat  time.Duration // between heartbeats
-	out   output
+	fence       uint64
+	job         JobID
+	raw         RawJob
+	lane        *lane
+	lease       time.Duration
+	beat        time.Duration // between heartbeats
+	out         output
+	timeLimited bool // the attempt has a max_run
 
 	ctx    context.Context // the handler's
 	cancel context.CancelCauseFunc
 
-	state   claimState
-	granted instant       // the lease is counted from here
-	started bool          // the local timer counts
-	renewed chan struct{} // closed when the lease was renewed or the state changed; nil: nobody waits for that
+	state    claimState
+	granted  instant       // the lease is counted from here
+	started  bool          // the local timer counts
+	handling bool          // started, and the handler has not returned
+	lostAt   instant       // when state became claimCut or claimLost
+	renewed  chan struct{} // closed when the lease was renewed or the state changed; nil: nobody waits for that
 }
 
 // left gives the time until the handler must stop: three quarters of the lease, less what has passed.
@@ -77,7 +81,7 @@ func poke(c chan struct{}) {
 // when the session ended before.
 func (t *claims) add(n *lane, m *fairlanev1.Claim, granted instant) *claim {
 	c := &claim{
-		fence: m.GetFence(), lane: n, granted: granted,
+		fence: m.GetFence(), job: JobID(m.GetJob().GetId()), lane: n, granted: granted, timeLimited: m.GetMaxRunMs() > 0,
 		lease: time.Duration(m.GetLeaseMs()) * time.Millisecond,
 		beat:  time.Duration(m.GetHeartbeatMs()) * time.Millisecond,
 	}
@@ -185,7 +189,7 @@ func (t *claims) start(stop context.Context, c *claim) bool {
 			return false
 		}
 		if c.left(now) > 0 {
-			c.started = true
+			c.started, c.handling = true, true
 			early := now.mono+c.left(now) < t.nextLook
 			t.mu.Unlock()
 			if early {
@@ -211,6 +215,7 @@ func (t *claims) returned(c *claim) claimState {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	before := c.state
+	c.handling = false
 	if before == claimHeld {
 		c.state = claimFinishing
 	}
@@ -222,7 +227,7 @@ func (t *claims) lose(c *claim, state claimState, cause error) bool {
 	t.mu.Lock()
 	did := c.state == claimHeld
 	if did {
-		c.state = state
+		c.state, c.lostAt = state, t.clock.now()
 		c.wake()
 	}
 	t.mu.Unlock()

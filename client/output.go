@@ -40,7 +40,8 @@ var errReturned = errors.New("fairlane: the job's output is closed because the h
 //
 // Write blocks while 1 MiB is unacknowledged. It returns [ErrClaimLost] or [ErrCancelled] once the
 // claim is lost or the job is cancelled, the cause of the handler's context if that is done while
-// Write blocks, and an error after the handler has returned. The writer is safe for concurrent use,
+// Write blocks, and an error after the handler has returned. If the cluster or a proxy rejects
+// output permanently, Write returns that error, and the attempt fails. The writer is safe for concurrent use,
 // but a Write that blocks can be interleaved with others. A job constructed directly in a test
 // discards its output.
 func (m JobMeta) Output() io.Writer {
@@ -84,6 +85,7 @@ type output struct {
 	queued   bool          // in the sender's queue
 	returned bool          // the handler has: nothing more is taken
 	err      error         // nothing more is taken or sent
+	rejected error         // err, if the cluster or a proxy refused a part
 	room     chan struct{} // closed when kept became shorter or err was set; nil: nobody waits for that
 }
 
@@ -260,8 +262,8 @@ func (o *output) end() {
 }
 
 // rest ends the output of a handler that has returned and gives all that is not acknowledged, to go with the outcome; nil:
-// nothing. If that is more than most, it waits until enough has been sent, or ctx ends.
-func (o *output) rest(ctx context.Context, most int) *fairlanev1.OutputRest {
+// nothing. If that is more than most, it waits until enough has been sent, or ctx ends. rejected says why some output was not stored.
+func (o *output) rest(ctx context.Context, most int) (rest *fairlanev1.OutputRest, rejected error) {
 	s := o.sender
 	for {
 		s.mu.Lock()
@@ -270,13 +272,13 @@ func (o *output) rest(ctx context.Context, most int) *fairlanev1.OutputRest {
 			o.fail(err) // the outcome will not be stored either
 		}
 		if len(o.kept) <= most || o.err != nil {
-			var rest *fairlanev1.OutputRest
 			if len(o.kept) > 0 {
 				rest = &fairlanev1.OutputRest{Offset: o.base, Data: o.kept}
 			}
 			o.fail(errReturned)
+			rejected = o.rejected
 			s.mu.Unlock()
-			return rest
+			return rest, rejected
 		}
 		o.flush()
 		room := o.awaited()
@@ -284,8 +286,23 @@ func (o *output) rest(ctx context.Context, most int) *fairlanev1.OutputRest {
 		select {
 		case <-room:
 		case <-ctx.Done():
-			return nil
+			return nil, nil
 		}
+	}
+}
+
+// resume takes back what rest returned, so that the sender delivers it in pieces.
+func (o *output) resume(rest *fairlanev1.OutputRest) {
+	o.sender.mu.Lock()
+	defer o.sender.mu.Unlock()
+	o.err, o.base, o.kept = nil, rest.GetOffset(), rest.GetData()
+}
+
+// reject ends an output whose bytes cannot be stored.
+func (o *output) reject(err error) {
+	if o.err == nil {
+		o.rejected = err
+		o.fail(err)
 	}
 }
 
@@ -306,6 +323,10 @@ const (
 	// appendParts and appendBytes of output in one call.
 	appendParts = 1024
 	appendBytes = 256 << 10
+	// minAppendBytes is the size down to which calls shrink if a proxy rejects them as too large.
+	minAppendBytes = 1 << 10
+	// appendPatience is how long calls can be rejected for another reason before their output is given up.
+	appendPatience = time.Minute
 	// appendGap from the beginning of one call to that of the next: a worker never makes more than 100 in a second.
 	appendGap = 10 * time.Millisecond
 	// The pause after a refusal doubles from the first to the most.
@@ -325,6 +346,11 @@ type sender struct {
 	mu      sync.Mutex
 	waiting map[*output]struct{}
 	queue   []*output
+
+	// The sender's goroutine owns the rest. maxBytes of one call: minAppendBytes <= maxBytes <= appendBytes.
+	maxBytes int
+	// rejectedSince is when the current series of rejected calls began; zero: the last one was accepted.
+	rejectedSince time.Time
 }
 
 // flight is one part on its way.
@@ -334,7 +360,7 @@ type flight struct {
 }
 
 func newSender(l *workerSession) *sender {
-	return &sender{session: l, poke: make(chan struct{}, 1), waiting: map[*output]struct{}{}}
+	return &sender{session: l, poke: make(chan struct{}, 1), waiting: map[*output]struct{}{}, maxBytes: appendBytes}
 }
 
 // enqueue puts an output with a ready part in the queue. s.mu is held, as for all below that do not say otherwise.
@@ -399,8 +425,8 @@ func (s *sender) gather() (flights []flight, next time.Duration) {
 			next = wait
 		}
 	}
-	room := appendBytes
-	for len(s.queue) > 0 && len(flights) < appendParts && room > 0 {
+	room := s.maxBytes
+	for len(s.queue) > 0 && len(flights) < min(appendParts, s.maxBytes/smallCall) && room > 0 {
 		o := s.queue[0]
 		s.queue[0] = nil
 		s.queue = s.queue[1:]
@@ -411,7 +437,7 @@ func (s *sender) gather() (flights []flight, next time.Duration) {
 		p := o.part(room, now)
 		if p != nil {
 			flights = append(flights, flight{o, p})
-			room -= len(p.Data)
+			room -= len(p.Data) + len(p.GetProgress().GetMessage())
 		}
 		if p == nil && o.ready > 0 {
 			s.enqueue(o) // not even one character fits
@@ -453,16 +479,9 @@ func (s *sender) deliver(ctx context.Context, flights []flight) bool {
 	}
 	if err != nil {
 		l.sessionEnd(err)
-		if ctx.Err() == nil {
-			l.logger.Warn("job output rejected; keeping it and retrying", "err", err)
-		}
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		for _, f := range flights {
-			s.again(f.out)
-		}
-		return false
+		return ctx.Err() == nil && s.rejectedCall(flights, err)
 	}
+	s.rejectedSince = time.Time{}
 	refused := 0
 	for i, f := range flights {
 		if e := s.settle(f, res.GetStatuses()[i], k.first); e != nil {
@@ -473,6 +492,39 @@ func (s *sender) deliver(ctx context.Context, flights []flight) bool {
 		l.logger.Warn("job output rejected", "parts", refused, "of", len(flights), "err", err)
 	}
 	return refused == 0
+}
+
+// rejectedCall handles the rejection of a whole call, and reports whether the next one can follow
+// without a pause. s.mu is not held.
+func (s *sender) rejectedCall(flights []flight, err error) bool {
+	tooLarge := errors.Is(err, ErrTooLarge)
+	if s.rejectedSince.IsZero() {
+		s.rejectedSince = time.Now()
+	}
+	giveUp := !errors.Is(err, ErrStateFull) && time.Since(s.rejectedSince) >= appendPatience
+	switch {
+	case tooLarge && s.maxBytes > minAppendBytes:
+		s.maxBytes, giveUp = s.maxBytes/2, false
+		s.session.logger.Warn("job output rejected; sending it in smaller pieces", "bytes", s.maxBytes, "err", err)
+	case tooLarge || giveUp:
+		s.rejectedSince, giveUp = time.Time{}, true
+		s.session.logger.Warn("job output rejected; dropping it", "jobs", len(flights), "err", err)
+	default:
+		s.session.logger.Warn("job output rejected; keeping it and retrying", "err", err)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, f := range flights {
+		switch {
+		case !giveUp:
+		case f.part.Progress != nil && (tooLarge || len(f.part.Data) == 0):
+			f.out.progress = nil // the data may fit without it
+		default:
+			f.out.reject(err)
+		}
+		s.again(f.out)
+	}
+	return tooLarge
 }
 
 // settle hands the answer to one part to its output and to its claim. The error is a refusal of the part. s.mu is not held.
@@ -509,8 +561,10 @@ func (s *sender) settle(f flight, status *fairlanev1.OutputStatus, sent instant)
 		// Kept until there is room.
 	case ReasonOf(refused) == ErrOutputGap && f.out.acknowledge(status.GetEnd(), nil):
 		// Sent again from there.
-	default:
+	case ReasonOf(refused) == ErrOutputGap:
 		f.out.fail(refused)
+	default:
+		f.out.reject(refused)
 	}
 	s.again(f.out)
 	return refused

@@ -11,8 +11,6 @@ import (
 	"strings"
 	"sync"
 
-	"google.golang.org/protobuf/proto"
-
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -56,6 +54,8 @@ type Producer struct {
 	// senders are the goroutines that send. They end when the queue is empty.
 	senders int
 	closed  bool
+	// wrappers stand for the jobs whose middleware has not returned.
+	wrappers map[*batch]struct{}
 
 	// shares says how Client.Enqueue uses it; nil: it belongs to a program.
 	shares *shares
@@ -74,7 +74,7 @@ func QueueLimit(jobs, bytes int) ProducerOption {
 // NewProducer returns a producer that sends through c. Close it before the client to flush its
 // jobs.
 func NewProducer(c *Client, options ...ProducerOption) *Producer {
-	p := &Producer{client: c, maxJobs: usualQueueJobs, maxBytes: usualQueueBytes}
+	p := &Producer{client: c, maxJobs: usualQueueJobs, maxBytes: usualQueueBytes, wrappers: map[*batch]struct{}{}}
 	p.alive, p.end = context.WithCancelCause(context.Background())
 	for _, option := range options {
 		option(p)
@@ -117,6 +117,8 @@ type Pending struct {
 	// sent. answered: answer is final, as it is once batch.done is closed. Producer.mu guards all.
 	sent, gone, answered bool
 	answer               Enqueued
+	// wrapper: it stands for the middleware around a job, and its batch is in no queue.
+	wrapper bool
 }
 
 // refusedAtOnce is the batch of jobs that never got into the queue.
@@ -130,16 +132,29 @@ var refusedAtOnce = func() *batch {
 // before the job is sent, the job is dropped and Enqueue returns the context's error. If the job
 // was already sent, Enqueue returns [ErrUnknownOutcome].
 func (p *Producer) Enqueue(ctx context.Context, kind string, args any, options ...EnqueueOption) (*Handle, error) {
-	return p.Send(ctx, NewJob{Kind: kind, Args: args, Options: options}).wait(nil)
+	job := NewJob{Kind: kind, Args: args, Options: options}
+	if len(p.client.enqueueLayers) > 0 {
+		return p.client.aroundOne(ctx, job, func(ctx context.Context, job NewJob) (*Handle, error) { return p.buffer(ctx, job).wait(nil) })
+	}
+	return p.buffer(ctx, job).wait(nil)
 }
 
 // Send buffers a job without waiting for the response. It blocks only while the buffer is full. The
 // arguments, including a [Raw] payload, are copied before it returns. The client's first job with
-// [Needs] or [StartWithin] also waits for the cluster to confirm that it supports them.
+// [Needs] or [StartWithin] also waits for the cluster to confirm that it supports them, and a job
+// for the [Store] waits until it is written.
 //
 // ctx applies to the job until its response arrives, as in Enqueue, so it must outlive the caller.
 // All errors, including invalid arguments and a closed producer, are returned by [Pending.Wait].
 func (p *Producer) Send(ctx context.Context, job NewJob) *Pending {
+	if len(p.client.enqueueLayers) > 0 {
+		return p.sendAround(ctx, job)
+	}
+	return p.buffer(ctx, job)
+}
+
+// buffer is Send without middleware.
+func (p *Producer) buffer(ctx context.Context, job NewJob) *Pending {
 	message, err := p.client.message(ctx, job)
 	if err != nil {
 		return (&Pending{producer: p, ctx: ctx}).refuse(err)
@@ -156,7 +171,7 @@ func (p *Producer) add(ctx context.Context, message *newJobMessage) *Pending {
 	if raw, ok := message.GetPayload().(*fairlanev1.NewJob_Data); ok {
 		raw.Data = bytes.Clone(raw.Data) // the call may outlive the caller's wait
 	}
-	j.size = proto.Size(j.message) + 4 // and the field's head
+	j.size = encodedBytes(j.message)
 	p.mu.Lock()
 	switch {
 	case p.closed:
@@ -280,6 +295,10 @@ func (j *Pending) wait(gone <-chan struct{}) (*Handle, error) {
 // leave ends the job after its context has ended: it comes out of the queue, or is left to its fate.
 func (j *Pending) leave() (*Handle, error) {
 	p, b := j.producer, j.batch
+	if j.wrapper { // the job inside the middleware leaves, and knows whether it was sent
+		<-b.done
+		return j.answer.Handle, j.answer.Err
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	switch {
@@ -420,6 +439,7 @@ func (p *Producer) send(ctx context.Context, g group) (again []group) {
 	if p.shares != nil && refusesForm(err) {
 		err = errGoAlone
 	}
+	tooLarge := ReasonOf(err) == ErrTooLarge // not inside an unknown outcome, which must not be resent
 	switch {
 	case errors.Is(err, ErrUnknownOutcome):
 	case g.unknown:
@@ -432,7 +452,7 @@ func (p *Producer) send(ctx context.Context, g group) (again []group) {
 		return []group{{jobs: slices.Concat(jobs[:i], jobs[i+1:])}}
 	}
 	switch {
-	case errors.Is(err, ErrTooLarge) && len(jobs) > 1:
+	case tooLarge && len(jobs) > 1:
 		half := len(jobs) / 2
 		return []group{{jobs[:half], g.unknown}, {jobs[half:], g.unknown}}
 	case errors.Is(err, ErrUnknownOutcome) && keyed > 0 && keyed < len(jobs) && ctx.Err() == nil:
@@ -531,7 +551,7 @@ func aboutOneJob(err error, index int) error {
 // producer never delays a job.
 func (p *Producer) Flush(ctx context.Context) error {
 	p.mu.Lock()
-	batches := slices.Concat(p.queue, p.flying)
+	batches := slices.AppendSeq(slices.Concat(p.queue, p.flying), maps.Keys(p.wrappers))
 	p.mu.Unlock()
 	for _, b := range batches {
 		select {

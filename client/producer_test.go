@@ -387,7 +387,7 @@ func TestProducerBounds(t *testing.T) {
 		}
 		_, err := over.Wait(t.Context())
 		wantErr(t, err, ErrTooLarge)
-		if got := w.calls(); len(got) != 1+5+2 {
+		if got := w.calls(); len(got) != 1+5+1 {
 			t.Errorf("calls of %v jobs", got)
 		}
 		w.idle(p)

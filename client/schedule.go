@@ -253,7 +253,7 @@ type PutResult struct {
 func (c *Client) PutSchedule(ctx context.Context, s Schedule, job NewJob, options ...ScheduleOption) (*PutResult, error) {
 	m, err := s.message(job)
 	if err == nil {
-		err = c.encodeJob(m.GetJob())
+		err = c.sealJob(ctx, m.GetJob(), valueStore{}) // a schedule would outlive a stored object
 	}
 	if err == nil {
 		err = c.checkSupported(ctx, m.GetJob().GetOptions())

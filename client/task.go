@@ -2,7 +2,6 @@ package fairlane
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"time"
@@ -13,6 +12,8 @@ import (
 
 // Task binds a job kind to the types of its arguments and result. Share one value between producers
 // and workers so that they agree on the types. Both types are encoded as JSON, except [Raw].
+// Strings must be valid UTF-8. In a value of type any, an integer beyond 2^53 arrives as a
+// json.Number, and every other number as a float64.
 type Task[A, R any] struct{ kind string }
 
 // Define returns the task for a job kind. The kind is 1 to 128 bytes of UTF-8.
@@ -41,7 +42,10 @@ type TaskHandle[R any] struct{ *Handle }
 // Wait blocks until the job finishes and returns its result. If the job did not succeed, the error
 // is a [*JobError] that matches [ErrFailed], [ErrTimedOut] or [ErrCancelled].
 func (h *TaskHandle[R]) Wait(ctx context.Context) (R, error) {
-	job, err := h.Handle.Wait(ctx)
+	job, err := h.client.waitSealed(ctx, h.ID)
+	if err == nil {
+		err = h.client.openResult(ctx, job) // the arguments can be large, and are not needed
+	}
 	if err != nil {
 		var none R
 		return none, err
@@ -62,6 +66,11 @@ type JobMeta struct {
 	// claims that do not count toward MaxAttempts, so it can exceed it.
 	Attempt     int
 	MaxAttempts int
+	// Charged is the number of earlier attempts that count toward MaxAttempts. Snoozed and released
+	// ones do not.
+	Charged int
+	// LastAttempt reports whether a failure of this attempt uses up MaxAttempts.
+	LastAttempt bool
 	Priority    int32
 	// MemoryBytes and Needs are the memory and the counted resources that are reserved for the job.
 	// Fairlane only counts them: it is up to the handler to stay within them.
@@ -88,6 +97,16 @@ type JobMeta struct {
 	output *output // nil: made by hand
 }
 
+// WillRetry reports whether the job runs again if the handler returns err, unless it is cancelled or
+// expires first.
+func (m JobMeta) WillRetry(err error) bool {
+	if errors.Is(err, ErrSnoozed) || errors.Is(err, ErrGivenBack) || errors.Is(err, ErrDraining) {
+		return true
+	}
+	_, permanent := errors.AsType[*discard](err)
+	return err != nil && !permanent && !m.LastAttempt
+}
+
 // Job is the argument of a typed handler.
 type Job[A any] struct {
 	JobMeta
@@ -103,7 +122,8 @@ type RawJob struct {
 	JSON bool
 }
 
-// RawHandler is an untyped handler. It returns the job's result, which is limited to 1 MiB.
+// RawHandler is an untyped handler. It returns the job's result, which is limited to 1 MiB without
+// a [Store].
 type RawHandler func(ctx context.Context, job *RawJob) ([]byte, error)
 
 // Handle registers f as w's handler for this task. See [Worker] for the meaning of the context and
@@ -115,7 +135,7 @@ func (t Task[A, R]) Handle(w *Worker, f func(ctx context.Context, job *Job[A]) (
 		if data, ok := any(&job.Args).(*Raw); ok {
 			*data = raw.Payload
 		} else if len(raw.Payload) > 0 {
-			if err := json.Unmarshal(raw.Payload, &job.Args); err != nil {
+			if err := unmarshal(raw.Payload, &job.Args); err != nil {
 				// Another attempt would read the same bytes.
 				return nil, Discard(fmt.Errorf("arguments of %q: %w", t.kind, err))
 			}
@@ -127,7 +147,7 @@ func (t Task[A, R]) Handle(w *Worker, f func(ctx context.Context, job *Job[A]) (
 		if data, ok := any(result).(Raw); ok {
 			return data, nil
 		}
-		out, err := json.Marshal(result)
+		out, err := marshal(result)
 		if err != nil {
 			return nil, Discard(fmt.Errorf("result of %q: %w", t.kind, err))
 		}
@@ -141,6 +161,7 @@ func fillRaw(out *RawJob, c *fairlanev1.Claim, laneText string) {
 	out.JobMeta = JobMeta{
 		ID: JobID(j.GetId()), Kind: j.GetKind(), Queue: j.GetQueue(), User: j.GetUser(),
 		Fence: Fence(c.GetFence()), Attempt: int(j.GetAttempt()), MaxAttempts: int(j.GetMaxAttempts()),
+		Charged: int(j.GetCharged()), LastAttempt: j.GetCharged()+1 >= j.GetMaxAttempts(),
 		Priority: j.GetPriority(), MemoryBytes: j.GetMemoryBytes(), Needs: j.GetOptions().GetNeeds(), Labels: j.GetLabels(),
 		Lane: int(c.GetLane()), LaneText: laneText,
 		Coordinator: j.GetCoordinator(), Schedule: j.GetSchedule(), FireCause: FireCause(j.GetFireCause()),
@@ -202,7 +223,10 @@ func (e *discard) Error() string    { return textOf(e.err) }
 func (e *discard) Unwrap() error    { return e.err }
 func (e *snooze) Error() string     { return "snoozed for " + e.delay.String() }
 
-// PanicError is the failure of a handler that panicked.
+func (e *giveBack) Is(target error) bool { return target == ErrGivenBack }
+func (e *snooze) Is(target error) bool   { return target == ErrSnoozed }
+
+// PanicError is the failure of a handler or middleware that panicked.
 type PanicError struct {
 	Value any
 	Stack []byte

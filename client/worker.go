@@ -23,6 +23,10 @@ const DefaultLanes = "manual>*:5"
 //
 // The handler's error determines the outcome. nil is a success. [Discard], [RetryAfter], [Snooze]
 // and [GiveBack] have their documented effects. Any other error, or a panic, is a failed attempt.
+//
+// A worker never runs two attempts of one job concurrently. It snoozes a retry that arrives beside
+// an earlier attempt. If that attempt has exceeded [MaxRun] and [StopWithin], the retry fails
+// instead, so that the job moves to another worker or ends.
 type Worker struct {
 	client  *Client
 	config  workerConfig
@@ -45,7 +49,8 @@ type workerConfig struct {
 	single      bool
 	grace       time.Duration
 	stopTimeout time.Duration
-	observe     func(Event)
+	observe     func(Event) // nil: none
+	middleware  []layer[JobMeta]
 	logger      *slog.Logger
 }
 
@@ -95,7 +100,7 @@ func Grace(d time.Duration) WorkerOption { return func(c *workerConfig) { c.grac
 func StopWithin(d time.Duration) WorkerOption { return func(c *workerConfig) { c.stopTimeout = d } }
 
 // Observe calls f for each worker event, on the goroutine where the event occurs. f must be fast
-// and safe for concurrent use.
+// and safe for concurrent use. If it panics, the worker logs that and continues.
 func Observe(f func(Event)) WorkerOption { return func(c *workerConfig) { c.observe = f } }
 
 // WorkerLogger sets the worker's logger. The default is the client's logger.
@@ -108,7 +113,7 @@ func NewWorker(c *Client, options ...WorkerOption) *Worker {
 		name:        fmt.Sprintf("%s-%d-%08x", processName(), os.Getpid(), uint32(newNonce())),
 		grace:       30 * time.Second,
 		stopTimeout: 10 * time.Second,
-		observe:     func(Event) {},
+		middleware:  c.handlerLayers,
 		logger:      c.logger,
 	}
 	cfg.defaultName = cfg.name
@@ -195,7 +200,8 @@ const (
 	// EventFinished means that the cluster accepted the outcome.
 	EventFinished
 	// EventRefused means that the cluster rejected the outcome with Err, because the claim was no
-	// longer valid or the job was cancelled.
+	// longer valid or the job was cancelled. It also means that the result or output was rejected,
+	// for example as too large, and that a failure was reported instead.
 	EventRefused
 	// EventReleased means that the job was released without an outcome.
 	EventReleased

@@ -137,7 +137,7 @@ func (l *workerSession) live(ctx context.Context) error {
 	defer stop()
 	l.ctx, l.end = context.WithCancelCause(bound)
 	defer l.end(nil)
-	l.worker.config.observe(Event{Kind: EventRegistered, Session: l.id})
+	l.observe(Event{Kind: EventRegistered, Session: l.id})
 	l.aux.Go(func() { l.beats(l.ctx) })
 	l.aux.Go(func() { l.watch(l.ctx) })
 	l.aux.Go(func() { l.sender.run(l.ctx) })
@@ -225,7 +225,7 @@ func (l *workerSession) lost(c *claim, why error) {
 
 // tell reports an event of a claim.
 func (l *workerSession) tell(kind EventKind, c *claim, err error) {
-	l.worker.config.observe(Event{Kind: kind, Session: l.id, Job: c.raw.ID, Fence: c.raw.Fence, Lane: c.lane.index, Err: err})
+	l.observe(Event{Kind: kind, Session: l.id, Job: c.raw.ID, Fence: c.raw.Fence, Lane: c.lane.index, Err: err})
 }
 
 // goodbyeLimit bounds the calls Drain and Deregister each: a cluster that does not answer must not hold up a shutdown, and
@@ -240,7 +240,7 @@ const settleLimit = time.Second
 func (l *workerSession) drain(stopTaking func()) error {
 	cfg := l.worker.config
 	l.draining.Store(true)
-	cfg.observe(Event{Kind: EventDraining, Session: l.id})
+	l.observe(Event{Kind: EventDraining, Session: l.id})
 	l.logger.Info("draining", "running", l.busy.Load())
 	began := l.client.clock.now()
 

@@ -1,0 +1,7 @@
+//go:build !unix
+
+package fairlane
+
+import "os"
+
+const storeOpenFlags = os.O_RDONLY
