@@ -18,7 +18,8 @@ function isPlain(value: unknown, depth: number): boolean {
   if (typeof value === "string") return isWellFormed(value);
   if (typeof value === "number") return Math.abs(value) <= Number.MAX_SAFE_INTEGER;
   if (typeof value === "boolean" || value === null) return true;
-  if (typeof value !== "object" || depth === maxPlainDepth || "toJSON" in value) return false;
+  if (typeof value !== "object" || depth === maxPlainDepth) return false;
+  if ("toJSON" in value) return value.toJSON === Date.prototype.toJSON && Number.isFinite(Number(value));
   if (Array.isArray(value)) {
     for (let i = 0; i < value.length; i++) if (!isPlain(value[i], depth + 1)) return false;
     return true;
