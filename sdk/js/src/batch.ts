@@ -61,7 +61,8 @@ export class Batch {
   private plan(): void {
     if (this.planned || this.flights === maxFlights || this.queue.length === 0) return;
     this.planned = true;
-    queueMicrotask(() => {
+    // Not queueMicrotask, which Jest's fake timers stop.
+    void Promise.resolve().then(() => {
       this.planned = false;
       const jobs = this.take();
       if (jobs.length === 0) return;

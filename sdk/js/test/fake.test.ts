@@ -170,6 +170,16 @@ test("a synchronous handler of the fake has finished when enqueue resolves", asy
   assert.deepEqual([fake.jobs[0]?.state, fake.jobs[0]?.result], ["SUCCEEDED", "1"]);
 });
 
+test("the fake works while a test fakes the timers, as Jest does", async (t) => {
+  const { client } = new FakeCluster({
+    flaky: (_, run) => (run.attempt > 1 ? "ran" : Promise.reject(new Error("no"))),
+  });
+  const mocks = (["queueMicrotask", "setImmediate"] as const).map((name) => t.mock.method(globalThis, name));
+  assert.equal(await (await client.enqueue("flaky")).wait(), "ran");
+  const callers = mocks.flatMap(({ mock }) => mock.calls.map(({ stack }) => stack.stack!.split("\n")[2]));
+  assert.doesNotMatch(callers.join(), /build\/src/);
+});
+
 test("FakeRun takes the last attempt", () => {
   const last = (o?: ConstructorParameters<typeof FakeRun>[0]) => new FakeRun(o).run.lastAttempt;
   assert.deepEqual(

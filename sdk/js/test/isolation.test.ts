@@ -163,7 +163,7 @@ test("an empty value or an unknown option does not widen a bulk change", async (
   }
   const listed = await web.jobs({ queue: "bulk", kind: "", states: [] }).next();
   assert.equal(listed.value?.id, job.id);
-  assert.equal(await web.cancelMany({ queue: "bulk", kind: undefined, signal: t.signal }), 1);
+  assert.equal(await web.cancelMany({ queue: "bulk", signal: t.signal }), 1);
 });
 
 test("bad amounts are rejected, and the fake passes good ones on", async () => {
