@@ -1,7 +1,7 @@
 import ts from "typescript-eslint";
 
 export default ts.config(
-  { ignores: ["dist", "dist.new", "build", ".build"] },
+  { ignores: ["dist", "dist.new", "build", ".build", "fixtures"] },
   ...ts.configs.recommendedTypeChecked,
   {
     languageOptions: { parserOptions: { project: "./tsconfig.test.json" } },

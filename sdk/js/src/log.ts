@@ -24,8 +24,11 @@ export function logTo(given: Logger | undefined): Log {
     try {
       const failed = error !== undefined;
       if (isPino) {
-        // Its serializer for `err` adds causes and inner errors.
-        const all = failed ? { ...details, err: isError(error) ? error : describe(error) } : details;
+        // Its serializer for `err` adds causes and inner errors, but not the inner errors of a cause.
+        const stack = isError(error) && error.cause !== undefined && { stack: describe(error) };
+        const all = failed
+          ? { ...details, err: isError(error) ? error : describe(error), ...stack }
+          : details;
         (logger[level] as (details: unknown, message: unknown) => void).call(logger, all, message);
       } else if (isWinston) {
         // As one object, because it drops the details of a message that contains a token such as %d.

@@ -2,8 +2,7 @@ import { workerEnd } from "../errors.js";
 import { Live } from "../live.js";
 import type { Book } from "../session.js";
 import { jitter, onAbort } from "../time.js";
-import type { Outcome, Stop } from "./messages.js";
-import type { ClaimedJob } from "./work.js";
+import type { ClaimedJob, Outcome, Stop } from "./messages.js";
 
 /** Claim is one job in our hands. */
 export interface Claim {

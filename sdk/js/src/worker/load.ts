@@ -1,4 +1,5 @@
 import { createRequire } from "node:module";
+import { pathToFileURL } from "node:url";
 import * as threads from "node:worker_threads";
 import { checkMiddleware, type Middleware } from "../middleware.js";
 import type { Handler } from "./execute.js";
@@ -13,10 +14,10 @@ type Exports = { default?: Exports; __esModule?: boolean; middleware?: unknown }
 
 /** Imports a handler file, whether it is an ES module, CommonJS, or compiled from one to the other. */
 export async function load(url: string): Promise<HandlerFile> {
-  registerTsx(url);
+  await registerTsx(url);
   let exports = (await import(url).catch(explain)) as Exports;
   // Node makes all of module.exports the default export, so a compiled default export is one level down.
-  if (exports?.default?.__esModule && exports.default.default) exports = exports.default;
+  if (exports?.default?.__esModule === true && exports.default.default) exports = exports.default;
   const handlers = exports?.default as HandlerFile["handlers"] | undefined;
   if (typeof handlers !== "object" || handlers === null)
     throw new Error(
@@ -27,7 +28,7 @@ export async function load(url: string): Promise<HandlerFile> {
 }
 
 /** On Node versions without `isInternalThread`, tsx registers its loader only in the main thread. */
-function registerTsx(url: string): void {
+async function registerTsx(url: string): Promise<void> {
   if ("isInternalThread" in threads) return;
   const flags = [...process.execArgv, ...(process.env["NODE_OPTIONS"] ?? "").split(/\s+/)];
   const tsx = flags
@@ -35,7 +36,9 @@ function registerTsx(url: string): void {
     .find((flag) => /^tsx(\/esm)?$|[\\/]tsx[\\/]dist[\\/]/.test(flag));
   if (!tsx) return;
   const require = createRequire(tsx.startsWith("tsx") ? url : tsx);
-  (require("tsx/esm/api") as { register(): void }).register();
+  // The CommonJS build of this API cannot find its own loader in some versions of tsx.
+  const api = pathToFileURL(require.resolve("tsx/esm/api").replace(/\.cjs$/, ".mjs")).href;
+  ((await import(api)) as { register(): void }).register();
 }
 
 function explain(error: NodeJS.ErrnoException): never {

@@ -1,7 +1,6 @@
 import type { TLS } from "../node.js";
 import type { Json } from "../wire.js";
 import type { Thrown } from "./portable.js";
-import type { ClaimedJob } from "./work.js";
 
 // The messages between a worker's threads. The main thread runs handlers. The connection thread holds the
 // session and the claims, so that leases are renewed while a handler blocks. Handler threads serve handleIn.
@@ -49,6 +48,9 @@ export interface ThreadData {
   config: Config;
   port: MessagePort;
 }
+
+/** ClaimedJob is the job of a claim: JSON from a unary RPC, or still encoded from the stream. */
+export type ClaimedJob = Json | Uint8Array;
 
 /** Assigned is a job to run. `timed` means that the attempt has a timeout. */
 export interface Assigned {

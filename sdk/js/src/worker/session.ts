@@ -5,11 +5,11 @@ import { onAbort, sleep, span } from "../time.js";
 import type { Json } from "../wire.js";
 import { Calls } from "./calls.js";
 import { Claims, type Claim, type HeartbeatAnswer } from "./claims.js";
-import type { Assigned, Config, Outcome, ToMain, WorkerEvent } from "./messages.js";
+import type { Assigned, ClaimedJob, Config, Outcome, ToMain, WorkerEvent } from "./messages.js";
 import { Sender, type Answer } from "./output.js";
 import type { Registered } from "./register.js";
 import { report } from "./report.js";
-import { jobOf, type ClaimedJob } from "./work.js";
+import { jobOf } from "./work.js";
 
 interface ClaimAnswer {
   claim?: { fence: string; job: ClaimedJob; leaseMs?: string; heartbeatMs?: string; maxRunMs?: string };

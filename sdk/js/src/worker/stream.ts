@@ -108,7 +108,11 @@ export class WorkStream {
       let status = 0,
         stands = false,
         words = "";
-      stream.on("response", (head) => (status = Number(head[":status"])));
+      // Paused, because Deno can emit the first data before the response.
+      stream.pause().on("response", (head) => {
+        status = Number(head[":status"]);
+        stream.resume();
+      });
       const receive = (part: Buffer): void => {
         if (status !== 200) {
           words = (words + part.toString()).slice(0, 1 << 16);

@@ -1,4 +1,5 @@
 import type { Json } from "../wire.js";
+import type { ClaimedJob } from "./messages.js";
 import { decode, Message, type Type } from "./protobuf.js";
 
 // The messages of WorkerService.Work, from proto/fairlane/v1. The stream is binary because encoding each
@@ -94,9 +95,6 @@ const job = new Message({
   options: [38, new Message({ needs: [1, entry("int32"), "map"] })],
   trace: [41, new Message({ traceparent: [1, "string"], tracestate: [2, "string"] })],
 });
-
-/** ClaimedJob is the job of a claim: JSON from a unary RPC, or still encoded from the stream. */
-export type ClaimedJob = Json | Uint8Array;
 
 export function jobOf(claimed: ClaimedJob): Json {
   if (!ArrayBuffer.isView(claimed)) return claimed;
