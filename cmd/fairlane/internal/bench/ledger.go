@@ -126,7 +126,13 @@ func (l *ledger) finish(seq uint64, at int64) bool {
 	return true
 }
 
-// each calls f for every job that was begun. Nothing may be running any more.
+// drained reports whether every acknowledged job is finished. The counters alone cannot tell: a
+// cancelled enqueue can take effect, so finished also counts jobs that were never acknowledged.
+func (l *ledger) drained() bool {
+	return l.finished.Load() >= l.acked.Load() && l.account(true).Lost == 0
+}
+
+// each calls f for every job that was begun. The producers must have stopped.
 func (l *ledger) each(f func(*record)) {
 	for seq := range min(l.begun.Load(), mostJobs) {
 		f(l.record(seq))

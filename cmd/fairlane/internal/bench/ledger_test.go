@@ -76,6 +76,19 @@ func TestAccount(t *testing.T) {
 }
 
 // TestLedgerGrows: jobs beyond the first chunk are kept like the others.
+func TestUnacknowledgedJobDoesNotEndTheDrain(t *testing.T) {
+	l := newLedger(1)
+	life(t, l, 1, 0, 3, 4)
+	running := life(t, l, 1, 2, 3, 0)
+	if l.drained() {
+		t.Error("drained while an acknowledged job is running")
+	}
+	l.finish(running, 5)
+	if !l.drained() {
+		t.Error("not drained after every job has finished")
+	}
+}
+
 func TestLedgerGrows(t *testing.T) {
 	l := newLedger(1)
 	const n = 3<<chunkBits + 5

@@ -253,14 +253,14 @@ func (r *run) drain(ctx context.Context) error {
 	}
 	end := time.Now().Add(r.o.Patience)
 	for time.Now().Before(end) {
-		if r.ledger.finished.Load() >= r.ledger.acked.Load() {
+		if r.ledger.drained() {
 			return nil
 		}
 		if !pause(ctx, 10*time.Millisecond) {
 			return ctx.Err()
 		}
 	}
-	r.note("%d jobs are not finished after %v", r.ledger.acked.Load()-r.ledger.finished.Load(), r.o.Patience)
+	r.note("%d jobs are not finished after %v", r.ledger.account(true).Lost, r.o.Patience)
 	return nil
 }
 
