@@ -35,9 +35,9 @@ var spellings = append([]spelling{
 	{name: "http:// overrides the CA", env: settings{"ENDPOINTS": "http://{plain}"}},
 	{name: "IPv6", env: settings{"ENDPOINTS": "[::1]:{port6}", "TLS_CA": "-"}},
 	{name: "a port without a host", env: settings{"ENDPOINTS": ":{port}", "TLS_CA": "-"}},
-	{name: "unix:PATH", env: settings{"ENDPOINTS": "unix:{socket}", "API_KEY": "-"}},
+	{name: "unix:PATH", worker: true, env: settings{"ENDPOINTS": "unix:{socket}", "API_KEY": "-"}},
 	{name: "unix://PATH ignores the key", env: settings{"ENDPOINTS": "unix://{socket}", "API_KEY": "{wrong}"}},
-	{name: "a long path of a socket", env: settings{"ENDPOINTS": "{long}", "API_KEY": "-"}},
+	{name: "a long path of a socket", worker: true, env: settings{"ENDPOINTS": "{long}", "API_KEY": "-"}},
 
 	{name: "ENDPOINTS overrides ENDPOINT", env: settings{"ENDPOINT": "{down}"}},
 	{name: "API_KEY overrides API_KEY_FILE", env: settings{"API_KEY_FILE": "{dir}/missing"}},

@@ -4,7 +4,7 @@ export type { Codec } from "./codec.js";
 export { FairlaneError, JobError, reasonOf, type Reason } from "./errors.js";
 export type { JobFilter } from "./filter.js";
 export { type Cancel, type Chunk, Job } from "./job.js";
-export type { Logger } from "./link.js";
+export type { Logger } from "./log.js";
 export type { Middleware, OutgoingJob } from "./middleware.js";
 export type { TLS } from "./node.js";
 export type { QueueCounts, QueueInfo, Queues, QueueSettings } from "./queues.js";

@@ -9,13 +9,6 @@ import { variable } from "./settings.js";
 import { jitter, onAbort, sleep, span } from "./time.js";
 import { Failure, messages, timeout, unary, type Json } from "./wire.js";
 
-/** Receives the SDK's log messages. `console` implements it. */
-export interface Logger {
-  debug(message: string, details?: object): void;
-  info(message: string, details?: object): void;
-  warn(message: string, details?: object): void;
-}
-
 export interface LinkOptions {
   endpoints?: string[] | string;
   key?: string;

@@ -39,7 +39,7 @@ export function sleep(ms: number, signal?: AbortSignal): Promise<void> {
         leave?.();
         resolve();
       },
-      Math.min(ms, longest),
+      Math.min(Math.max(ms, 0), longest), // newer runtimes warn of a negative delay
     );
     const leave =
       signal &&

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	fairlane "github.com/fairlane-scheduler/fairlane/client"
-	"github.com/fairlane-scheduler/fairlane/internal/endpoint"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/fleet"
+	"github.com/fairlane-scheduler/fairlane/internal/endpoint"
 )
 
 // workers are the worker processes and the one stream of their reports.
