@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
-import { cpSync, readFileSync } from "node:fs";
+import { cpSync, readFileSync, symlinkSync } from "node:fs";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { after, before, test, type TestContext } from "node:test";
@@ -63,8 +63,9 @@ test("all TypeScript of the README compiles, as strictly as can be, for Node and
     .map(({ text }, i) => ({ name: `readme${i}.mts`, text }));
   assert(files.length > 8);
   for (const { name, text } of files)
-    packed.write(name, (text.startsWith("import") ? "" : imports) + text + "\nexport {};\n");
+    packed.write(name, (text.includes('from "@fairlane/') ? "" : imports) + text + "\nexport {};\n");
   packed.write("globals.d.ts", globals);
+  symlinkSync(join(root, "node_modules/zod"), join(packed.dir, "node_modules/zod"));
   const strict = ["--noEmit", "--strict", "--target", "es2022", "--lib", "es2023,esnext.disposable,dom"];
   for (const module of [
     ["--module", "nodenext"],
