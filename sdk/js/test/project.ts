@@ -25,12 +25,19 @@ export class Project {
 
   /** run gives what a command prints. */
   run(command: string, ...args: string[]): string {
-    return execFileSync(command, args, {
-      cwd: this.dir,
-      encoding: "utf8",
-      env: this.env,
-      stdio: ["ignore", "pipe", "pipe"],
-    });
+    try {
+      return execFileSync(command, args, {
+        cwd: this.dir,
+        encoding: "utf8",
+        env: this.env,
+        stdio: ["ignore", "pipe", "pipe"],
+        timeout: 300_000,
+      });
+    } catch (error) {
+      // The message has only stderr, and test runners report on stdout.
+      (error as Error).message += (error as { stdout?: string }).stdout ?? "";
+      throw error;
+    }
   }
 
   install(what: string): void {

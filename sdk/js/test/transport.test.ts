@@ -199,7 +199,7 @@ test("idle streams outlast the timeout of a proxy", async (t) => {
   );
   const endpoints = await serve(t, proxy);
   // Each has a client of its own, which has never had another response.
-  const [a, b, c] = [0, 1, 2].map(() => new Client({ endpoints, firstContactMs: 100 } as object));
+  const [a, b, c] = [0, 1, 2].map(() => new Client({ endpoints, firstContactMs: 100 }));
   t.after(() => Promise.all([a, b, c].map((client) => client!.close())));
   const ends = [
     a!.job(id).wait().catch(reasonOf),
