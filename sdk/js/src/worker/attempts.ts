@@ -24,6 +24,7 @@ export class Attempts {
   private readonly byJob = new Live<string, Running>();
   /** slow has the attempts that have ended since takeRecent, and can have blocked the loop. */
   private slow: Running[] = [];
+  private unstarted = 0;
   private readonly ambiguous = new Set<string>();
   private done: { fence: string; outcome: Outcome }[] = [];
 
@@ -49,7 +50,9 @@ export class Attempts {
    */
   start(all: readonly Assigned[]): void {
     let next = 0;
+    this.unstarted += all.length;
     const step = (): void => {
+      this.unstarted--;
       this.begin(all[next++]!);
       // A tick that a microtask schedules runs after all microtasks.
       if (next < all.length) void resolved.then(tick);
@@ -93,10 +96,11 @@ export class Attempts {
     running.end();
     this.running.delete(running.fence);
     this.done.push({ fence: running.fence, outcome });
-    if (performance.now() - began > quickMs) {
-      this.slow.push(running);
-      this.report();
-    } else if (this.done.length === 1) setImmediate(() => this.report()); // quick ones share a message, and a commit
+    const slow = performance.now() - began > quickMs;
+    if (slow) this.slow.push(running);
+    // Quick attempts that end in the same turn of the loop share a message, and then a commit.
+    if (slow || this.running.size + this.unstarted === 0) this.report();
+    else if (this.done.length === 1) setImmediate(() => this.report());
   }
 
   /** stop runs the signal's listeners in their attempt's context, so that an error in one is contained. */
