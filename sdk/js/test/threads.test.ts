@@ -116,12 +116,18 @@ test("a handler file can be an ES module, CommonJS, or compiled to CommonJS, wit
 });
 
 test("a file that cannot be loaded stops the worker before it claims a job", async (t) => {
+  const startsItself = `
+    import { Client } from "${new URL("../src/index.js", import.meta.url).href}";
+    import { Worker } from "${new URL("../src/worker/index.js", import.meta.url).href}";
+    const worker = new Worker(new Client({ endpoints: "${cluster.endpoint}" }), { lanes: "broken:1" });
+    await worker.handleIn(import.meta.url, ["broken"]).run();`;
   const job = await client.enqueue("broken", null, { queue: "broken" });
   for (const [path, why] of [
     [join(dir, "missing.mjs"), /cannot load .*missing\.mjs: Cannot find module/],
     [file("throws.mjs", 'throw new Error("no model")'), /cannot load .*: no model/],
     [file("exits.mjs", "process.exit(2)"), /exited with status 2/],
     [file("named.mjs", "export const broken = () => 1"), /default export must map kinds to handlers/],
+    [file("self.mjs", startsItself), /starts its own worker; do that only if isMainThread/],
     [file("enum.mts", "enum A { B }"), /compiled JavaScript file, or install tsx/],
   ] as const)
     await assert.rejects(work(t, { lanes: "broken:1" }, path, ["broken"]), why);

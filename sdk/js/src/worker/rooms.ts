@@ -2,6 +2,7 @@ import {
   MessageChannel,
   receiveMessageOnPort,
   Worker as Thread,
+  workerData,
   type MessagePort,
 } from "node:worker_threads";
 import { strayMessage, type Log } from "../log.js";
@@ -31,6 +32,11 @@ export class Rooms {
 
   /** Starts the first thread, so that a file that cannot be loaded stops the worker before it fails any job. */
   async start(): Promise<void> {
+    // Otherwise each thread would start another one, until the process runs out of memory.
+    if ((workerData as RoomData | null)?.file === this.file)
+      throw new Error(
+        "the handler file starts its own worker; do that only if isMainThread of node:worker_threads",
+      );
     const room = this.open();
     this.idle.push(room);
     await room.loaded;
