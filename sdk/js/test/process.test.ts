@@ -108,3 +108,24 @@ test("an error of the program itself ends it, as it would without a worker", asy
   assert.equal(await new Promise((resolve) => child.once("close", resolve)), 1);
   assert.match(words, /attempt 1 of 1 of fails \d+ failed[^]*JobError: job \d+ has failed/);
 });
+
+test("under a signal, a handler's stray error is contained while any worker runs, and the program's own is not", async () => {
+  const src = new URL("../src/", import.meta.url).href;
+  const program = `
+    import { Client } from "${src}index.js";
+    import { Worker } from "${src}worker/index.js";
+    const client = new Client(), { signal } = new AbortController();
+    const [first, second] = [1, 2].map((n) =>
+      new Worker(client, { lanes: "guard" + n + ":1" }).handle("stray", () => void Promise.reject(new Error("stray"))));
+    first.run({ signal });
+    second.run({ signal });
+    await first.stop();
+    await (await client.enqueue("stray", null, { queue: "guard2" })).wait();
+    Promise.reject(new Error("of the program"));`;
+  const env = { ...process.env, FAIRLANE_ENDPOINTS: cluster.endpoint };
+  const child = owned(spawn(process.execPath, ["--input-type=module", "-e", program], { env }));
+  let words = "";
+  child.stderr.on("data", (part: Buffer) => (words += part.toString()));
+  assert.equal(await new Promise((resolve) => child.once("close", resolve)), 1);
+  assert.match(words, /unhandled error from a handler[^]*Error: stray[^]*\nError: of the program/);
+});
