@@ -21,8 +21,8 @@ const texts = ["queue", "user", "kind", "schedule"] as const;
 const names = [...texts, "states", "labels", "enqueuedFrom", "enqueuedBefore", "signal"];
 const states = ["scheduled", "pending", "running", "succeeded", "failed", "timed_out", "cancelled"];
 
-const shown = (value: unknown) =>
-  typeof value === "object" || typeof value === "string" ? JSON.stringify(value) : String(value);
+const shown = (value: unknown): string =>
+  ["object", "string"].includes(typeof value) ? JSON.stringify(value) : String(value);
 
 export function wireStates(given: unknown): string[] | undefined {
   if (given === undefined || given === null) return undefined;
