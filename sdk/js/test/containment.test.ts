@@ -1,4 +1,5 @@
 import assert from "node:assert/strict";
+import { once } from "node:events";
 import { createServer, request } from "node:http";
 import { after, before, test, type TestContext } from "node:test";
 import { Client, reasonOf, type ClientOptions, type Middleware } from "../src/index.js";
@@ -96,6 +97,23 @@ test("output that cannot be stored fails the write and the attempt", async (t) =
   }
   assert.equal(reasonOf(await thrown.wait), "OUTPUT_REJECTED");
   await worker.stop();
+});
+
+test("a job that never stops writing does not hold back the output of another", async (t) => {
+  work(t, { lanes: "writers:2", graceMs: 0, stopMs: 60_000 }, {}, (worker) =>
+    worker.handle("write", async (heavy, run) => {
+      await run.write("first\n");
+      while (heavy && !run.signal.aborted) await run.write(new Uint8Array(2 << 20));
+      if (!heavy) await once(run.signal, "abort");
+    }),
+  );
+  for (const heavy of [true, false]) {
+    const job = await client.enqueue("write", heavy, { queue: "writers" });
+    for await (const chunk of job.stream({ allowGaps: true })) {
+      if (!heavy) assert.equal(chunk.text, "first\n");
+      break;
+    }
+  }
 });
 
 test("the retries of a hung job do not take the other slots", async (t) => {

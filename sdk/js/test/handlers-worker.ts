@@ -15,7 +15,7 @@ const layer = (name: string): Middleware => ({
   },
 });
 const client = new Client({ logger: { debug() {}, info() {}, warn: print }, middleware: [layer("outer")] });
-const worker = new Worker(client, { lanes: `${way}:1`, middleware: [layer("inner")] });
+const worker = new Worker(client, { lanes: `${way}:1`, stopMs: 2000, middleware: [layer("inner")] });
 for (const [kind, handler] of Object.entries(handlers)) {
   const task = tasks.find((one) => one.kind === kind) ?? kind;
   if (way === "handle") worker.handle(task as string, handler as () => unknown);

@@ -128,6 +128,13 @@ for (const way of ways) {
     assert.equal(await result("echo", 1), 1);
   });
 
+  test(`${way}: a job that is cancelled while its writes wait frees its slot`, async () => {
+    const job = await add("flood");
+    for await (const _ of job.stream({ allowGaps: true })) break;
+    await job.cancel();
+    assert.equal(await result("echo", 1), 1);
+  });
+
   test(`${way}: a stray error or message is logged with its own job, and fails none`, async () => {
     const stray = await add("stray");
     assert.equal(await stray.wait(), "stray");
@@ -146,9 +153,9 @@ for (const way of ways) {
   });
 
   if (way === "handle") continue;
-  test("handleIn: a thread that exits, or runs out of work after an error, fails only its own job", async () => {
+  test("handleIn: a thread that exits, or is stuck after an error, fails only its own job", async () => {
     await assert.rejects(result("exit"), /thread exited with status 3/);
-    await assert.rejects(result("stuck"), /before resolve/);
+    for (const busy of [false, true]) await assert.rejects(result("stuck", busy), /before resolve/);
     assert.equal(await result("echo", 1), 1);
   });
 }

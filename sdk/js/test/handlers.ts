@@ -1,4 +1,5 @@
 // The handlers of handlers.test.ts, which run both on the main thread and in handler threads.
+import assert from "node:assert/strict";
 import { setTimeout as sleep } from "node:timers/promises";
 import { isMainThread, parentPort } from "node:worker_threads";
 import { z } from "zod";
@@ -62,11 +63,12 @@ export default {
     await run.write("running\n");
     await sleep(600_000, undefined, { signal: run.signal });
   },
-  stray: async () => {
+  stray: async (_: unknown, run: Run) => {
     void Promise.reject(new Error("own rejection"));
     if (!isMainThread)
       for (const m of [null, "done", { t: "returned", result: [49] }]) parentPort!.postMessage(m);
     await sleep(20);
+    await run.write("x".repeat(3 << 20)); // only the worker's response keeps a thread busy now
     return "stray";
   },
   leave: (what: "error" | "exit" | "write", run: Run) => {
@@ -82,10 +84,13 @@ export default {
     return "next";
   },
   exit: () => process.exit(3),
-  stuck: () =>
-    new Promise(() =>
-      setImmediate(() => {
-        throw new Error("before resolve");
-      }),
-    ),
+  stuck: (busy: boolean) =>
+    new Promise(() => {
+      if (!busy) return void Promise.reject(new Error("before resolve"));
+      setInterval(() => {}, 1000);
+      setImmediate(() => assert.fail("before resolve"));
+    }),
+  flood: async (_: unknown, run: Run) => {
+    for (;;) await run.write(new Uint8Array(3 << 20));
+  },
 };

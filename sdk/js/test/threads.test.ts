@@ -102,6 +102,13 @@ test("a handler file can be an ES module, CommonJS, or compiled to CommonJS, wit
   const layer = `[{ aroundHandler: (run, next) => ((globalThis.seen = run.kind), next()) }]`;
   const files = {
     module: file("a.mjs", `export default { module: () => seen }; export const middleware = ${layer};`),
+    statics: file(
+      "d.mjs",
+      `import { pathToFileURL } from "node:url";
+       if (import.meta.url === pathToFileURL(process.argv[1]).href) throw new Error("run as a script");
+       export const middleware = { of: "a web framework" };
+       export default class { static statics = () => "statics" }`,
+    ),
     common: file("b.cjs", `module.exports = { common: () => "common" };`),
     compiled: file(
       "c #1.cjs",
@@ -141,4 +148,14 @@ test("a schema's output that a thread would get as another type fails the job wi
     (await client.enqueue(link, "http://a/")).wait(),
     /returned a URL.*create it in the handler/,
   );
+});
+
+test("a schema's output that cannot be cloned fails only its job", async (t) => {
+  const proxy = task("proxy", {
+    queue: "proxy",
+    args: z.boolean().transform((bad) => (bad ? new Proxy({}, {}) : {})),
+  });
+  void work(t, { lanes: "proxy:1" }, file("proxy.mjs", "export default { proxy() {} }"), [proxy]);
+  await assert.rejects((await client.enqueue(proxy, true)).wait(), /cannot be passed to a thread/);
+  await (await client.enqueue(proxy, false)).wait();
 });

@@ -43,14 +43,16 @@ function listen(): () => void {
   const rejection = (error: unknown): void => {
     if (contained(error) || process.listenerCount("unhandledRejection") > 1) return;
     const flags = `${process.execArgv.join(" ")} ${process.env["NODE_OPTIONS"]}`;
-    if (!/--unhandled-rejections[= ](warn|none|strict)/.test(flags)) throw error; // as Node does by default
+    if (!/--unhandled-rejections[= ](warn(?!-)|none|strict)/.test(flags)) throw error; // as Node does by default
   };
   const exception = (error: unknown): void => {
     if (contained(error) || process.listenerCount("uncaughtException") > 1) return;
     console.error(error);
     process.exit(1);
   };
-  process.on("unhandledRejection", rejection).on("uncaughtException", exception);
+  // A program with a rule of its own keeps it. Some listeners, such as Sentry's, exit only if they are alone.
+  if (process.listenerCount("unhandledRejection") === 0) process.on("unhandledRejection", rejection);
+  if (process.listenerCount("uncaughtException") === 0) process.on("uncaughtException", exception);
   return () => process.off("unhandledRejection", rejection).off("uncaughtException", exception);
 }
 

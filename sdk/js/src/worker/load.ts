@@ -19,12 +19,12 @@ export async function load(url: string): Promise<HandlerFile> {
   // Node makes all of module.exports the default export, so a compiled default export is one level down.
   if (exports?.default?.__esModule === true && exports.default.default) exports = exports.default;
   const handlers = exports?.default as HandlerFile["handlers"] | undefined;
-  if (typeof handlers !== "object" || handlers === null)
+  if (Object(handlers) !== handlers || !handlers)
     throw new Error(
       'its default export must map kinds to handlers: export default { "image.resize": resize }',
     );
-  const listed = typeof exports?.middleware === "function" ? undefined : exports?.middleware; // or it is a handler
-  return { handlers, middleware: checkMiddleware(listed as Middleware[] | undefined) };
+  const listed: unknown = exports?.middleware; // anything but an array is the file's own business
+  return { handlers, middleware: checkMiddleware(Array.isArray(listed) ? (listed as Middleware[]) : []) };
 }
 
 /** On Node versions without `isInternalThread`, tsx registers its loader only in the main thread. */

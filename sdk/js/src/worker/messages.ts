@@ -80,6 +80,7 @@ export type ToMain =
 /** @internal RoomData starts a handler thread. */
 export interface RoomData {
   file: string;
+  stopMs: number;
   control: MessagePort;
 }
 
@@ -105,7 +106,9 @@ export type FromJob =
   | { t: "progress"; fraction: number; message: string }
   | { t: "ambiguous" }
   | { t: "returned"; result: Uint8Array }
-  | { t: "threw"; error: Thrown };
+  | { t: "threw"; error: Thrown }
+  /** stuck: a stray error has kept the handler from returning, so the thread exits. */
+  | { t: "stuck"; error: Thrown };
 
 /** An event that a worker passes to its `observe` callback. */
 export interface WorkerEvent {

@@ -204,6 +204,9 @@ export class Sender {
       room -= (part["data"] as string).length + 100 + (output.progress?.message.length ?? 0);
       sent.push({ output, part });
     }
+    // They go last in the next call, so that a heavy writer does not starve the others.
+    for (const { output } of sent)
+      if (this.outputs.delete(output.fence)) this.outputs.set(output.fence, output);
     let answer: Answer;
     try {
       answer = await this.o.send(sent.map((one) => one.part));
@@ -217,7 +220,9 @@ export class Sender {
         before = output.base;
       if (!status || output.over) return;
       this.o.status(output.fence, status.status ?? "", now);
-      if (status.status === "CLAIM_STATUS_LOST") return output.end();
+      // The cluster stores no more output for such a claim.
+      if (status.status === "CLAIM_STATUS_LOST" || status.status === "CLAIM_STATUS_CANCELLED")
+        return output.end();
       const refused = status.error && fromBody(status.error);
       if (!this.settle(output, part, Number(status.end ?? 0), refused)) good = false;
       if (output.base > before) this.o.taken(output.fence, output.base);

@@ -1,6 +1,8 @@
 import { workerData, type MessagePort } from "node:worker_threads";
+import { longest } from "../time.js";
+import type { Json } from "../wire.js";
 import { current } from "./current.js";
-import { execute, type Executed } from "./execute.js";
+import { execute } from "./execute.js";
 import { load, type HandlerFile } from "./load.js";
 import type { FromJob, FromRoom, RoomData, ToJob, ToRoom } from "./messages.js";
 import { pack, unpack } from "./portable.js";
@@ -11,27 +13,88 @@ import { Discard } from "./steer.js";
 // use parentPort: loaders, watchers and the handlers themselves post their own messages there.
 
 const data = workerData as Partial<RoomData>;
-const { control, file } = data as RoomData;
+const { control, file, stopMs } = data as RoomData;
 delete data.control;
 const tell = (m: FromRoom): void => control.postMessage(m);
 
-/** active is the job that runs now. `stray` is the last error that may keep its handler from returning. */
-let active:
-  { running: Running; port: MessagePort; stray?: unknown; end: (how: Executed) => void } | undefined;
+const exit = process.exit.bind(process);
 
-function stray(error: unknown): void {
+/**
+ * Attempt is the job that runs now. A stray error of its own does not fail it, unless the error seems to have
+ * taken the place of its result: the thread runs out of work, or an exception is followed by no result in stopMs.
+ */
+class Attempt {
+  readonly running: Running;
+  private written = 0;
+  private taken = 0;
+  private stray: { error: unknown } | undefined;
+  private timer: NodeJS.Timeout | undefined;
+
+  constructor(
+    private readonly port: MessagePort,
+    fence: string,
+    job: Json,
+  ) {
+    const running = (this.running = new Running(fence, job, {
+      write: (data) => {
+        this.written += data.length;
+        this.send({ t: "write", data });
+        this.hold();
+      },
+      progress: (fraction, message) => this.send({ t: "progress", fraction, message }),
+      ambiguous: () => this.send({ t: "ambiguous" }),
+    }));
+    port.on("message", (m: ToJob) => {
+      if (m.t === "stop") current.run(running, () => running.stop(m.reason));
+      else if (m.t === "has") running.has((this.taken += m.bytes));
+      else running.fail(unpack(m.error));
+      this.hold();
+    });
+  }
+
+  send(m: FromJob): void {
+    this.port.postMessage(m);
+  }
+
+  suspect(error: unknown, isException: boolean): void {
+    this.stray = { error };
+    if (isException) this.timer ??= setTimeout(() => this.giveUp(), Math.min(stopMs, longest)).unref();
+    control.unref();
+    this.hold();
+  }
+
+  /** hold keeps the thread alive unless there was a stray error and no write waits. */
+  private hold(): void {
+    if (this.stray && this.taken >= this.written) this.port.unref();
+    else this.port.ref();
+  }
+
+  /** giveUp ends the thread, so that the handler cannot continue beside the next job. */
+  giveUp(): void {
+    this.send({ t: "stuck", error: pack(this.stray?.error) });
+    exit(1);
+  }
+
+  end(last: FromJob): void {
+    clearTimeout(this.timer);
+    control.ref();
+    this.running.end();
+    this.send(last);
+    this.port.close();
+  }
+}
+
+let active: Attempt | undefined;
+
+function stray(error: unknown, isException: boolean): void {
   const owner = current.getStore();
   tell({ t: "stray", job: owner?.run.id, error: pack(error) });
-  if (!active || (owner && owner !== active.running)) return;
-  // If the thread now runs out of work, the error has taken the place of the handler's result.
-  active.stray = error;
-  active.port.unref();
-  control.unref();
+  if (!owner || owner === active?.running) active?.suspect(error, isException);
 }
-process.on("unhandledRejection", stray).on("uncaughtException", stray);
-process.on("beforeExit", () => active?.end({ outcome: { error: "" }, error: active.stray }));
+process.on("unhandledRejection", (error) => stray(error, false));
+process.on("uncaughtException", (error) => stray(error, true));
+process.on("beforeExit", () => active?.giveUp());
 
-const exit = process.exit.bind(process);
 process.exit = (code): never => {
   const owner = current.getStore();
   if (!owner || owner === active?.running) return exit(code);
@@ -48,22 +111,13 @@ const loaded = new Promise<HandlerFile>((resolve) => {
 void loaded.then(() => tell({ t: "loaded" }));
 
 control.on("message", (m: ToRoom) => (m.t === "run" ? void begin(m) : exit(0)));
+control.on("messageerror", () => exit(1));
 
 async function begin({ port, fence, job, checked, result }: Extract<ToRoom, { t: "run" }>): Promise<void> {
-  const send = (m: FromJob): void => port.postMessage(m);
-  const running = new Running(fence, job, {
-    write: (data) => send({ t: "write", data }),
-    progress: (fraction, message) => send({ t: "progress", fraction, message }),
-    ambiguous: () => send({ t: "ambiguous" }),
-  });
-  let taken = 0;
-  port.on("message", (m: ToJob) => {
-    if (m.t === "stop") current.run(running, () => running.stop(m.reason));
-    else if (m.t === "has") running.has((taken += m.bytes));
-    else running.fail(unpack(m.error));
-  });
+  const attempt = new Attempt(port, fence, job),
+    { running } = attempt;
   const { handlers, middleware } = await loaded;
-  send({ t: "started" });
+  attempt.send({ t: "started" });
   const { kind } = running.run;
   const handler = (args: unknown): unknown => {
     const own = handlers[kind];
@@ -71,15 +125,11 @@ async function begin({ port, fence, job, checked, result }: Extract<ToRoom, { t:
       throw new Discard(`${file} has no handler for ${JSON.stringify(kind)} in its default export`);
     return own(checked ? checked.args : args, running.run);
   };
-  const { outcome, error } = await new Promise<Executed>((end) => {
-    active = { running, port, end };
-    void current
-      .run(running, execute, running, { task: { kind, result }, handler }, { middleware })
-      .then(end);
-  });
+  active = attempt;
+  const handling = { task: { kind, result }, handler };
+  const { outcome, error } = await current.run(running, execute, running, handling, { middleware });
   active = undefined;
-  control.ref();
-  running.end();
-  send("result" in outcome ? { t: "returned", result: outcome.result } : { t: "threw", error: pack(error) });
-  port.close();
+  attempt.end(
+    "result" in outcome ? { t: "returned", result: outcome.result } : { t: "threw", error: pack(error) },
+  );
 }

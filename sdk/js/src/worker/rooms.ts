@@ -53,13 +53,14 @@ export class Rooms {
     const { json: _json, data: _data, ...withoutArgs } = running.job;
     const request = task?.args ? { job: withoutArgs, checked: { args } } : { job: running.job };
     for (;;) {
+      running.run.signal.throwIfAborted(); // also keeps a thread from starting after the worker has stopped
       const used = this.idle.pop(),
         room = used ?? this.open();
       try {
-        return await room.run(running, { ...request, result: task?.result }, this.stopMs);
+        return await room.run(running, { ...request, result: task?.result });
       } catch (error) {
         // An idle thread can exit just as it gets a job, which is not that job's fault.
-        if (!used || room.started || running.run.signal.aborted) throw error;
+        if (!used || room.started || !room.retired) throw error;
       } finally {
         if (room.retired) void room.close();
         else this.idle.push(room);
@@ -73,7 +74,7 @@ export class Rooms {
 
   private open(): Room {
     // Outside the job's context, because the thread outlives it.
-    const room = current.exit(() => new Room(this.file, this.log));
+    const room = current.exit(() => new Room(this.file, this.stopMs, this.log));
     this.all.add(room);
     void room.exited.then(() => {
       this.all.delete(room);
@@ -93,12 +94,21 @@ class Room {
   retired = false;
   private readonly thread: Thread;
   private readonly control: MessagePort;
-  private why: Error | undefined;
+  /** why is the error of a job whose thread exits. */
+  private why: unknown;
   private gone: (() => void) | undefined;
 
-  constructor(file: string, log: Log) {
+  constructor(
+    file: string,
+    private readonly stopMs: number,
+    log: Log,
+  ) {
     const { port1, port2 } = new MessageChannel();
-    const options = { workerData: { file, control: port2 } satisfies RoomData, transferList: [port2] };
+    const options = {
+      workerData: { file, stopMs, control: port2 } satisfies RoomData,
+      transferList: [port2],
+      argv: ["fairlane-room"], // a module can compare process.argv[1] with its own path
+    };
     this.control = port1;
     // Node skips the loaders of --import in a thread with `eval`. Bun prints a data URL in every stack frame.
     this.thread =
@@ -133,7 +143,6 @@ class Room {
   async run(
     running: Running,
     request: Pick<Extract<ToRoom, { t: "run" }>, "job" | "checked" | "result">,
-    stopMs: number,
   ): Promise<Uint8Array> {
     const { port1: port, port2 } = new MessageChannel(),
       { run } = running;
@@ -147,7 +156,7 @@ class Room {
         this.retired = true;
         void this.thread.terminate();
       };
-      timer = setTimeout(terminate, Math.min(stopMs, longest));
+      timer = setTimeout(terminate, Math.min(this.stopMs, longest));
     });
     try {
       if (this.retired) throw this.why ?? new Error("the handler thread is exiting");
@@ -156,6 +165,7 @@ class Room {
           if (m.t === "started") this.started = true;
           else if (m.t === "returned") resolve(m.result);
           else if (m.t === "threw") reject(unpack(m.error));
+          else if (m.t === "stuck") this.why = unpack(m.error);
           else if (m.t === "progress") run.progress(m.fraction, m.message);
           else if (m.t === "ambiguous") running.ambiguous();
           else {
@@ -165,14 +175,20 @@ class Room {
             );
           }
         };
-        port.on("message", take);
+        port.on("message", take).on("messageerror", reject);
         this.gone = () => {
           // The exit can overtake the thread's last messages.
           for (let last; (last = receiveMessageOnPort(port));) take(last.message as FromJob);
           reject(this.why);
         };
         const message: ToRoom = { t: "run", port: port2, fence: running.fence, ...request };
-        this.control.postMessage(message, [port2]);
+        try {
+          this.control.postMessage(message, [port2]);
+        } catch (error) {
+          reject(
+            new Discard("the schema's output cannot be passed to a thread; return plain data from it", error),
+          );
+        }
       });
     } finally {
       this.gone = undefined;
