@@ -103,11 +103,16 @@ func (c *Client) Retry(ctx context.Context, id JobID) (*Handle, error) {
 }
 
 // ResultOf decodes the result of a finished job into R. It returns a [*JobError] if the job did not
-// succeed.
+// succeed, and [ErrNotYours] if the API key cannot read the result.
 func ResultOf[R any](job *JobInfo) (R, error) {
 	var result R
 	if job.GetState() != StateSucceeded {
 		return result, &JobError{ID: JobID(job.GetId()), State: job.GetState(), Message: job.GetError()}
+	}
+	if job.GetRedacted() {
+		return result, &Error{Reason: ErrNotYours, Code: "FL1515", Metadata: map[string]string{"what": "job"}, Message: fmt.Sprintf(
+			"job %d succeeded, but it belongs to someone else, so this API key cannot read its result. "+
+				"Use a key that can act for the job's user, or Client.Wait to wait without the result", job.GetId())}
 	}
 	if len(job.GetResult()) == 0 {
 		return result, nil

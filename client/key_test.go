@@ -163,6 +163,13 @@ func TestAnotherKey(t *testing.T) {
 	})
 }
 
+func TestRedactedResultIsAnError(t *testing.T) {
+	_, err := ResultOf[string](&JobInfo{Id: 1, State: StateSucceeded, Redacted: true})
+	if !errors.Is(err, ErrNotYours) {
+		t.Errorf("got %v, want ErrNotYours", err)
+	}
+}
+
 // TestTooManyCalls: a limit of calls is waited for, at the same node.
 func TestTooManyCalls(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {

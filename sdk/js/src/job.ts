@@ -1,6 +1,6 @@
 import { noticed, OutputReader, type Chunk } from "./chunks.js";
 import type { Client } from "./client.js";
-import { JobError } from "./errors.js";
+import { FairlaneError, JobError } from "./errors.js";
 import { isFinal, resultOf, stateOf, type JobInfo, type Why, whyOf } from "./types.js";
 import { checkCancel, checkNames, flag } from "./options.js";
 import { response, serverSentEvents } from "./sse.js";
@@ -40,13 +40,19 @@ export class Job<R = unknown> {
 
   /**
    * Waits for the job to finish and returns its result. Throws a JobError if the job does not
-   * succeed. There is no timeout unless you pass a signal.
+   * succeed, and NOT_YOURS if the API key cannot read the result. There is no timeout unless you pass a signal.
    */
   async wait(o: Cancel = {}): Promise<R> {
     checkCancel(o);
     const job = await this.final(o),
       state = stateOf(job["state"]);
     if (state !== "succeeded") throw new JobError(this.id, state, (job["error"] as string | undefined) ?? "");
+    if (job["redacted"]) {
+      const message =
+        `job ${this.id} succeeded, but it belongs to someone else, so this API key cannot read its result. ` +
+        "Use a key that can act for the job's user, or call ended() to wait without the result";
+      throw new FairlaneError("NOT_YOURS", message, { code: "FL1515", metadata: { what: "job" } });
+    }
     const result = fromBase64((job["result"] as string | undefined) ?? "");
     const bytes = await this.client.payloads.openResult(result);
     return (this.result === "bytes" ? bytes : resultOf(bytes)) as R;

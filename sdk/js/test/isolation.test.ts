@@ -70,6 +70,18 @@ test("memory and resources are counted exactly, and reach the handler", async (t
   await assert.rejects(large.wait(), because("JOB_TIMED_OUT"));
 });
 
+test("a result that the key cannot read is an error, not undefined", async (t) => {
+  const [owner, other] = [
+    connect(t, await secret("owner", "client")),
+    connect(t, await secret("other", "client")),
+  ];
+  work(t, connect(t, await secret("private", "worker")), { lanes: "private:1" });
+  const job = await owner.enqueue("size", null, { queue: "private" });
+  assert.deepEqual(await job.wait(), [0, {}]);
+  await assert.rejects(other.job(job.id).wait(), because("NOT_YOURS"));
+  assert.equal((await other.job(job.id).ended()).state, "succeeded");
+});
+
 test("a quota rejects each job by itself, and is not retried", async (t) => {
   const web = connect(t, await secret("flood", "client")),
     options = { queue: "small" };

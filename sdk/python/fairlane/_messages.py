@@ -102,6 +102,8 @@ class JobInfo:
     """The deadline that ``start_within`` set. No attempt starts after it."""
     trace: Mapping[str, str] = field(default_factory=dict, metadata={"json": "trace", "read": dict})
     """The W3C trace context that the job was enqueued with: ``traceparent`` and ``tracestate``."""
+    redacted: bool = _json("redacted", bool, False)
+    """The job belongs to someone else, so only its ID, queue, state and times are included."""
 
     @property
     def final(self) -> bool:

@@ -130,6 +130,14 @@ class Operations:
         info = await self.wait(job, seconds)
         if error := job_error(info.state, job, info.error):
             raise error
+        if info.redacted:
+            raise FairlaneError(
+                "NOT_YOURS",
+                f"job {job} succeeded, but it belongs to someone else, so this API key cannot read its result. "
+                "Use a key that can act for the job's user",
+                code="FL1515",
+                metadata={"what": "job"},
+            )
         return await self._transformed(self.payloads.decode_result, info.result)
 
     async def cancel(self, job: int) -> bool:
