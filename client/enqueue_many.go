@@ -82,7 +82,7 @@ func (c *Client) enqueueInBatches(ctx context.Context, jobs []NewJob) ([]Enqueue
 	maxJobs, maxBytes := maxMany, maxManyBytes
 	for len(out) < len(jobs) {
 		batch, size := firstBatch(messages[len(out):], maxJobs, maxBytes)
-		maxJobs = maxMany
+		maxJobs = min(2*maxJobs, maxMany)
 		outcomes, err := c.sendList(ctx, batch, false)
 		bad, oneIsBad := badJob(err, len(batch))
 		tooLarge := ReasonOf(err) == ErrTooLarge && !oneIsBad // typically a proxy's limit
@@ -99,6 +99,7 @@ func (c *Client) enqueueInBatches(ctx context.Context, jobs []NewJob) ([]Enqueue
 			maxJobs = bad // the jobs before it
 		case oneIsBad:
 			out = append(out, Enqueued{Err: aboutOneJob(err, 0)})
+			maxJobs = 1 // if many are invalid, each costs only a small request
 		default:
 			out = append(out, slices.Repeat([]Enqueued{{Err: err}}, len(batch))...)
 			return append(out, slices.Repeat([]Enqueued{{Err: notSent(err)}}, len(jobs)-len(out))...), nil

@@ -69,6 +69,12 @@ export function bulkFilter(filter: JobFilter): Json {
     checkNames({ [name]: true }, names);
     if (isEmpty(name, value)) throw unrestricted(name, value);
   }
+  if (Object.keys(filter).every((name) => name === "signal"))
+    throw invalid(
+      "filter",
+      "empty",
+      "set a field such as queue, or { enqueuedBefore: new Date() } to match every job",
+    );
   const out = wireFilter(filter);
   for (const [key, value] of Object.entries(filter.labels ?? {}) as [string, unknown][])
     if (value === undefined || value === null) throw unrestricted(`labels.${key}`, value);
@@ -76,7 +82,7 @@ export function bulkFilter(filter: JobFilter): Json {
 }
 
 function unrestricted(name: string, value: unknown): Error {
-  const want = `that would not restrict the selection, so pass a value, or omit ${name} to match every job`;
+  const want = `that would not restrict the selection, so pass a value, or omit ${name} to match any value`;
   return invalid(name, shown(value), want);
 }
 

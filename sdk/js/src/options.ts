@@ -126,9 +126,21 @@ function encodeJobValue(name: string, value: unknown, option: Option): unknown {
   if (option.unit === "duration" || option.unit === "size") return String(whole(value, name));
   if (option.unit === "count" && option.parent) return whole(value, name);
   if (option.unit === "amounts") return amounts(value, name);
-  if (option.unit === "labels") return JSON.parse(encode(value, name)); // a copy, without undefined values
+  if (option.unit === "labels") {
+    for (const [key, one] of Object.entries(value ?? {})) checkString(one, `${name}.${key}`);
+    return JSON.parse(encode(value, name)); // a copy, without undefined values
+  }
+  if (option.unit === "text") checkString(value, name);
+  if (option.unit === "count" && Number.isFinite(value) && !Number.isInteger(value))
+    throw invalid(name, String(value), "expected a whole number");
   if (typeof value === "string") checkText(value, name);
   return encodeValue(name, value, option);
+}
+
+/** checkString catches an ID from a database, which the cluster would reject in protobuf's terms. */
+function checkString(value: unknown, name: string): void {
+  if (typeof value === "number" || typeof value === "bigint" || typeof value === "boolean")
+    throw invalid(name, String(value), "expected a string, so convert it with String()");
 }
 
 /** amounts validates a map of resource names to counts. The cluster validates the names. */

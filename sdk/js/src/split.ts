@@ -64,8 +64,9 @@ function tooLarge(field: string, size: number, message: string): FairlaneError {
 
 /**
  * sendInOrder sends jobs one request at a time, and returns the outcome of each. A job that is too large
- * does not affect the others. Any other error of a request ends the operation. It is thrown if no request
- * has succeeded, and is otherwise reported for each job, because the caller must learn which jobs exist.
+ * does not affect the others, and neither does an invalid one once a request has succeeded. Any other error
+ * of a request ends the operation. It is thrown if no request has succeeded, and is otherwise reported for
+ * each job, because the caller must learn which jobs exist.
  */
 export async function sendInOrder(
   jobs: readonly Json[],
@@ -87,8 +88,15 @@ export async function sendInOrder(
       max.jobs = Math.min(2 * max.jobs, maxJobs);
       succeeded = true;
     } catch (error) {
+      const named = invalidJob(error, batch);
+      if (named && succeeded) {
+        outcomes[named.at] = renumbered(error as FairlaneError, named.at, "This job was not enqueued");
+        rest.splice(start + batch.indexOf(named), 1);
+        max.jobs = Math.max(batch.indexOf(named), 1); // if many are invalid, each costs only a small request
+        continue;
+      }
       if (reasonOf(error) !== "TOO_LARGE") {
-        if (!succeeded) throw error;
+        if (!succeeded) throw named ? renumbered(error as FairlaneError, named.at) : error;
         const unsent = notSent(error),
           own = reasonOf(error) ? (error as FairlaneError) : unsent; // an abort before sending has no reason
         for (const { at } of batch) outcomes[at] = own;
@@ -104,6 +112,27 @@ export async function sendInOrder(
     start = end;
   }
   return outcomes as Outcome[];
+}
+
+const indexed = /jobs\[(\d+)\]/;
+
+/** invalidJob returns the job for which the cluster rejected a whole request. */
+function invalidJob<T>(error: unknown, batch: readonly T[]): T | undefined {
+  if (reasonOf(error) !== "INVALID_ARGUMENT") return undefined;
+  return batch[Number(indexed.exec((error as FairlaneError).metadata["field"] ?? "")?.[1])];
+}
+
+/** renumbered replaces a job's index in one request with its index in the caller's list. */
+function renumbered(
+  { reason, message, code, metadata }: FairlaneError,
+  at: number,
+  effect = "$&",
+): FairlaneError {
+  const own = (text = ""): string => text.replace(indexed, `jobs[${at}]`);
+  return new FairlaneError(reason, own(message).replace("Nothing was changed", effect), {
+    code,
+    metadata: { ...metadata, field: own(metadata["field"]) },
+  });
 }
 
 function notSent(cause: unknown): FairlaneError {

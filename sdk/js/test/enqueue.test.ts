@@ -201,6 +201,30 @@ test("after a later request fails, each job says whether it was added", async (t
   assert.deepEqual(await counts(client, "partial"), { pending: 1000 });
 });
 
+test("an invalid job in a later request is named by its own index, and affects no other", async (t) => {
+  const client = connect(t, { logger: { debug() {}, info() {}, warn() {} } });
+  const jobs = Array.from({ length: 1005 }, (_, i) => ({
+    task: "k",
+    options: { queue: i === 1002 ? "a-b" : "later" },
+  }));
+  const failed = (await client.enqueueMany(jobs)).flatMap((one, i) =>
+    reasonOf(one) ? [`${i} ${(one as Error).message}`] : [],
+  );
+  assert.match(failed.join("\n"), /^1002 jobs\[1002\]\.queue .* This job was not enqueued\.$/);
+  assert.deepEqual(await counts(client, "later"), { pending: 1004 });
+});
+
+test("an option of the wrong type, and a bulk change without a filter, are explained in the SDK's terms", async (t) => {
+  const client = connect(t);
+  for (const [options, why] of [
+    [{ user: 5 }, /user is 5; expected a string/],
+    [{ labels: { id: 5 } }, /labels\.id is 5; expected a string/],
+    [{ priority: 1.5 }, /priority is 1\.5; expected a whole number/],
+  ] as const)
+    await assert.rejects(client.enqueue("k", null, options as never), why);
+  await assert.rejects(client.cancelMany({}), /filter is empty.*enqueuedBefore: new Date\(\)/);
+});
+
 test("allOrNothing is one request, or an error", async (t) => {
   const { requests, fetch } = spy(),
     client = connect(t, { fetch }),

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Awaitable, Callable, Sequence
 from typing import TypeVar
 
@@ -55,13 +56,20 @@ def _too_large(size: int, message: str) -> FairlaneError:
     return FairlaneError("TOO_LARGE", message, code="FL1502", metadata={"code": "FL1502", "value": str(size), "most": str(MAX_PAYLOAD)})
 
 
+def _renumbered(error: FairlaneError, name: str, place: int) -> FairlaneError:
+    """Replace a job's index in one request with its index in the caller's list."""
+    message = error.message.replace(name, f"jobs[{place}]", 1).replace("Nothing was changed", "This job was not enqueued")
+    field = error.metadata["field"].replace(name, f"jobs[{place}]", 1)
+    return FairlaneError(error.reason, message, code=error.code, metadata={**error.metadata, "field": field})
+
+
 async def send_in_batches(
     jobs: Sequence[Message], send: Callable[[Sequence[Message]], Awaitable[list[T | FairlaneError]]]
 ) -> list[T | FairlaneError]:
     """Send jobs in order, and return the outcome of each. A job that is too large does not affect the others.
 
-    Any other error of a whole request ends the operation. It is raised if no request has succeeded, and is otherwise the outcome
-    of all remaining jobs, because the caller must learn which jobs exist.
+    Neither does an invalid one, once a request has succeeded. Any other error of a request ends the operation. It is raised if no
+    request has succeeded, and is otherwise the outcome of all remaining jobs, because the caller must learn which jobs exist.
     """
     outcomes: dict[int, T | FairlaneError] = {place: error for place, job in enumerate(jobs) if (error := oversized(job))}
     places = [place for place in range(len(jobs)) if place not in outcomes]
@@ -78,6 +86,13 @@ async def send_in_batches(
             outcomes.update(zip(batch, await send([jobs[place] for place in batch]), strict=True))
             max_jobs, succeeded = min(2 * max_jobs, MAX_JOBS), True
         except FairlaneError as error:
+            named = re.match(r"jobs\[(\d+)\]", error.metadata.get("field", ""))
+            if succeeded and named and error.reason == "INVALID_ARGUMENT" and int(named[1]) < len(batch):
+                place = batch[int(named[1])]
+                outcomes[place] = _renumbered(error, named[0], place)
+                del places[start + int(named[1])]
+                max_jobs = max(int(named[1]), 1)  # if many are invalid, each costs only a small request
+                continue
             if error.reason != "TOO_LARGE":
                 if not succeeded:
                     raise
@@ -91,7 +106,7 @@ async def send_in_batches(
                 continue
             outcomes[batch[0]] = error
         start += len(batch)
-    if large := [one for one in outcomes.values() if isinstance(one, FairlaneError) and one.reason == "TOO_LARGE"]:
+    if large := [one for one in outcomes.values() if isinstance(one, FairlaneError) and one.reason in ("TOO_LARGE", "INVALID_ARGUMENT")]:
         # Earlier releases raised this error, so a caller may not check the outcomes.
         logger.warning("enqueue_many did not enqueue %d of %d jobs: %s", len(large), len(jobs), large[0])
     return [outcomes[place] for place in range(len(jobs))]

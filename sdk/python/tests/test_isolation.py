@@ -77,6 +77,19 @@ class IsolationTest(unittest.TestCase):
             with self.assertRaises(JobTimedOut):
                 web.enqueue(size, None, queue="images", memory=22 * GIB + 1, start_within=timedelta(seconds=1)).wait(MINUTE)
 
+    def test_a_result_that_the_key_cannot_read_is_an_error(self) -> None:
+        with Worker(self.client("private", "worker"), "private:1", [size]):
+            job = self.client("owner", "client").enqueue(size, None, queue="private")
+            self.assertEqual(job.wait(MINUTE), [0, {}])
+        with self.assertRaisesRegex(FairlaneError, "cannot read its result"):
+            self.client("other", "client").job(job.id).wait(MINUTE)
+
+    def test_an_invalid_job_in_a_later_request_affects_only_itself(self) -> None:
+        jobs = [NewJob.of(size, None, queue="a-b" if place == 1002 else "later") for place in range(1005)]
+        outcomes = self.client("later", "client").enqueue_many(jobs)
+        self.assertEqual([place for place, one in enumerate(outcomes) if isinstance(one, FairlaneError)], [1002])
+        self.assertRegex(str(outcomes[1002]), r"^jobs\[1002\]\.queue .* This job was not enqueued")
+
     def test_pruning_keeps_to_the_schedules_of_the_key(self) -> None:
         for user in ("ana", "ben"):
             self.root.put_schedule(f"{user}/old", "@yearly", size, None, user=user, group="shop")
