@@ -16,7 +16,11 @@ export const strayMessage = "fairlane: unhandled error from a handler; the worke
 
 /** Returns a Log that passes details and errors in the form that the logger's library expects. */
 export function logTo(given: Logger | undefined): Log {
-  const logger = given ?? { debug: () => {}, info: () => {}, warn: (...line) => console.warn(...line) };
+  const logger = given ?? {
+    debug: () => {},
+    info: () => {},
+    warn: (message, details = {}) => console.warn(message, ...(Object.keys(details).length ? [details] : [])),
+  };
   const { bindings, transports, log } = logger as { bindings?: unknown; transports?: unknown; log?: unknown };
   const isPino = typeof bindings === "function",
     isWinston = Array.isArray(transports) && typeof log === "function";

@@ -5,6 +5,7 @@ import type { Run } from "./worker/run.js";
 /** A job that is about to be enqueued. Middleware can change its `options`, including `options.trace`. */
 export interface OutgoingJob {
   readonly kind: string;
+  /** The arguments are already encoded, so a change has no effect. */
   readonly args: unknown;
   /** The job's options, including the task's defaults. */
   options: EnqueueOptions;

@@ -47,7 +47,7 @@ const bin = (name: string) => join(tools, ".bin", name);
 
 test("Jest with default settings", (t) => {
   const report = fixture(t, "jest").run(bin("jest"), "--json");
-  assert.equal((JSON.parse(report) as { numPassedTests: number }).numPassedTests, 2);
+  assert.equal((JSON.parse(report) as { numPassedTests: number }).numPassedTests, 3);
 });
 
 test("vitest", (t) => {

@@ -1,3 +1,4 @@
+import { setImmediate } from "node:timers"; // not the global one, which Jest's fake timers stop
 import type { Client } from "../client.js";
 import { Live } from "../live.js";
 import { strayMessage, type Log } from "../log.js";
@@ -14,7 +15,6 @@ const quickMs = 5;
 /** lingerMs is how long a retry waits in its slot for the previous attempt of its job to return. */
 const lingerMs = 250;
 const maxSnoozeMs = 30_000;
-const resolved = Promise.resolve();
 
 /** Attempts runs the jobs that the connection thread assigns, and reports their outcomes to it. */
 export class Attempts {
@@ -24,7 +24,6 @@ export class Attempts {
   private readonly byJob = new Live<string, Running>();
   /** slow has the attempts that have ended since takeRecent, and can have blocked the loop. */
   private slow: Running[] = [];
-  private unstarted = 0;
   private readonly ambiguous = new Set<string>();
   private done: { fence: string; outcome: Outcome }[] = [];
 
@@ -49,19 +48,13 @@ export class Attempts {
    * the outcome of a handler that blocks the loop is reported before the next one blocks it.
    */
   start(all: readonly Assigned[]): void {
-    let next = 0;
-    this.unstarted += all.length;
-    const step = (): void => {
-      this.unstarted--;
-      this.begin(all[next++]!);
-      // A tick that a microtask schedules runs after all microtasks.
-      if (next < all.length) void resolved.then(tick);
-    };
-    const tick = (): void => process.nextTick(step);
-    step();
+    const [first, ...rest] = all.map((assigned) => this.prepare(assigned));
+    for (const begin of rest) setImmediate(begin);
+    first?.();
   }
 
-  private begin({ fence, job, lane, timed }: Assigned): void {
+  /** prepare returns the function that begins the attempt, which can already be told to stop. */
+  private prepare({ fence, job, lane, timed }: Assigned): () => void {
     const { send, log } = this.o;
     const running: Running = new Running(fence, Object.assign(jobOf(job), { lane }), {
       write: (data) => send({ t: "write", fence, data }),
@@ -70,7 +63,7 @@ export class Attempts {
       ambiguous: () => this.warnAmbiguous(running.run.kind),
     });
     this.running.set(fence, running);
-    void current.run(running, () => this.attempt(running, timed));
+    return () => void current.run(running, () => this.attempt(running, timed));
   }
 
   private async attempt(running: Running, timed: boolean): Promise<void> {
@@ -90,7 +83,7 @@ export class Attempts {
     }
     const { outcome, error } = executed;
     if ("error" in outcome && running.stoppedAt === undefined) {
-      const message = `fairlane: attempt ${charged + 1} of ${maxAttempts} of ${kind} ${id} failed`;
+      const message = `fairlane: attempt ${charged + 1} of ${maxAttempts} of ${kind} ${id} failed${outcome.discard ? " permanently" : ""}`;
       this.o.log("warn", message, { job: id }, error ?? outcome.error);
     }
     running.end();
@@ -99,7 +92,7 @@ export class Attempts {
     const slow = performance.now() - began > quickMs;
     if (slow) this.slow.push(running);
     // Quick attempts that end in the same turn of the loop share a message, and then a commit.
-    if (slow || this.running.size + this.unstarted === 0) this.report();
+    if (slow || this.running.size === 0) this.report();
     else if (this.done.length === 1) setImmediate(() => this.report());
   }
 

@@ -15,7 +15,7 @@ type Exports = { default?: Exports; __esModule?: boolean; middleware?: unknown }
 /** Imports a handler file, whether it is an ES module, CommonJS, or compiled from one to the other. */
 export async function load(url: string): Promise<HandlerFile> {
   await registerTsx(url);
-  let exports = (await import(url).catch(explain)) as Exports;
+  let exports = (await import(url).catch((error: NodeJS.ErrnoException) => explain(url, error))) as Exports;
   // Node makes all of module.exports the default export, so a compiled default export is one level down.
   if (exports?.default?.__esModule === true && exports.default.default) exports = exports.default;
   const handlers = exports?.default as HandlerFile["handlers"] | undefined;
@@ -41,9 +41,11 @@ async function registerTsx(url: string): Promise<void> {
   ((await import(api)) as { register(): void }).register();
 }
 
-function explain(error: NodeJS.ErrnoException): never {
-  if (!["ERR_UNKNOWN_FILE_EXTENSION", "ERR_UNSUPPORTED_TYPESCRIPT_SYNTAX"].includes(error?.code ?? ""))
-    throw error;
+/** Node can load some TypeScript by itself, and fails on the rest in several ways. */
+function explain(url: string, error: NodeJS.ErrnoException): never {
+  const ofLoader =
+    error?.name === "SyntaxError" || /^ERR_.*(EXTENSION|TYPESCRIPT|MODULE)/.test(error?.code ?? "");
+  if (!ofLoader || !/\.[cm]?tsx?$/.test(url)) throw error;
   const remedy = 'pass the compiled JavaScript file, or install tsx and set NODE_OPTIONS="--import tsx"';
   throw new Error(`${error.message}; ${remedy}`, { cause: error });
 }
