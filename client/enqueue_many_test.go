@@ -43,17 +43,22 @@ func TestEnqueueManyTellsWhichJobsExist(t *testing.T) {
 		if err != nil || len(out) != len(jobs) {
 			t.Fatalf("%d outcomes, %v", len(out), err)
 		}
+		// The request that hangs is the first one after 2,000 jobs, and it is full.
+		hung := slices.IndexFunc(out, func(one Enqueued) bool { return errors.Is(one.Err, ErrUnknownOutcome) })
+		if hung <= 2000 || hung+maxMany >= len(jobs) {
+			t.Fatalf("the first job with an unknown outcome is %d", hung)
+		}
 		for i, one := range out {
 			var want error
 			switch {
 			case i == 1005:
 				want = ErrInvalidArgument
-			case i >= 3006:
+			case i >= hung+maxMany:
 				want = context.DeadlineExceeded
-			case i >= 2006:
+			case i >= hung:
 				want = ErrUnknownOutcome
 			}
-			if !errors.Is(one.Err, want) || i >= 3006 && errors.Is(one.Err, ErrUnknownOutcome) {
+			if !errors.Is(one.Err, want) || i >= hung+maxMany && errors.Is(one.Err, ErrUnknownOutcome) {
 				t.Fatalf("job %d: got %v, want %v", i, one.Err, want)
 			}
 		}
