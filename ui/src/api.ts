@@ -342,8 +342,7 @@ export const change = <T>(method: string, request: object = {}): Promise<T> =>
 /** set makes a call whose repetition changes nothing more, such as pausing a queue. */
 export const set = read;
 
-export const output = (id: string, signal: AbortSignal) =>
-  client.job(id).stream({ signal, allowGaps: true });
+export const output = (id: string, signal: AbortSignal) => client.job(id).stream({ signal, allowGaps: true });
 
 /** dev calls a route that only the nodes of fairlane dev have, all on this machine; undefined: this is none of them. */
 export async function dev(
