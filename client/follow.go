@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	// streamSilence after which a stream is opened again, elsewhere. HTTP/1.1 does not notice a dead connection by itself; and since every
-	// stream goes on from a position, opening one that was only quiet costs nothing but a request. It is below the 60 s after
-	// which proxies typically time out.
+	// streamSilence is how long a stream can be silent before it reconnects to another node. HTTP/1.1 does not detect a
+	// dead connection, and a stream resumes from its position, so reconnecting costs only a request. The value is below
+	// the 60 s after which proxies typically time out.
 	streamSilence = 45 * time.Second
 	// streamSettled is how long a connection has to live for the next one to be opened without a pause.
 	streamSettled = 5 * time.Second

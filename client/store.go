@@ -46,7 +46,7 @@ type reference struct {
 
 // valueStore is a client's store with its limits.
 type valueStore struct {
-	store              Store // nil: there is none
+	store              Store // nil without a store
 	threshold, maxSize int
 }
 

@@ -13,7 +13,7 @@ import (
 
 // passing says which files make names by themselves, because nothing is lost with them.
 var passing = map[string]string{
-	"client/store_directory.go":   "it syncs by itself, because the SDK imports no server package and also runs on Windows",
+	"client/store_directory.go":   "it syncs its own files, because the SDK imports no server package and also runs on Windows",
 	"cluster/raftstore/disk.go":   "the reserve is made again",
 	"cmd/fairlane/debug.go":       "a report, which can be made again",
 	"cmd/fairlane/dev.go":         "data of a cluster for trying out",

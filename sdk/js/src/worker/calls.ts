@@ -13,7 +13,7 @@ const patienceFirst = 3000,
   patience = 15_000,
   retryMost = 60_000;
 
-/** maxBreaks streams can end with one call on them, before that call is sent alone. */
+/** maxBreaks streams can end with one call on them, before that call is sent as a unary RPC. */
 const maxBreaks = 3;
 
 export interface AskOptions {
@@ -27,7 +27,7 @@ export interface AskOptions {
   settler?: (settle: () => void) => void;
 }
 
-/** Calls carries the calls of one session over a stream, and alone while there is none. */
+/** Calls carries the calls of one session over a stream, or as unary RPCs while no stream is open. */
 export class Calls {
   private stream: WorkStream | undefined;
   private alone: boolean;

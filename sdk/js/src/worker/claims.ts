@@ -40,7 +40,7 @@ export function left(claim: Claim, now: number): number {
 export class Poke {
   private early = false;
   private wake: (() => void) | undefined;
-  /** until is when the current pause ends by itself. */
+  /** until is when the current pause expires. */
   private until = 0;
 
   /** by ends the pause if it would last beyond a time. Most claims need nothing sooner than planned. */

@@ -41,7 +41,7 @@ async function registerTsx(url: string): Promise<void> {
   ((await import(api)) as { register(): void }).register();
 }
 
-/** Node can load some TypeScript by itself, and fails on the rest in several ways. */
+/** Node can load some TypeScript natively, and fails on the rest in several ways. */
 function explain(url: string, error: NodeJS.ErrnoException): never {
   const ofLoader =
     error?.name === "SyntaxError" || /^ERR_.*(EXTENSION|TYPESCRIPT|MODULE)/.test(error?.code ?? "");

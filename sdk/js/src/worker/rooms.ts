@@ -16,7 +16,7 @@ import { room as program } from "./programs.js";
 import type { Running } from "./run.js";
 import { Discard } from "./steer.js";
 
-/** exitMs is how long an idle thread has to exit by itself, which flushes its stdout. */
+/** exitMs is how long an idle thread has to exit cleanly, which flushes its stdout. */
 const exitMs = 1000;
 
 /** Rooms is the pool of handler threads for one file. It grows to the number of concurrent jobs. */
