@@ -24,8 +24,10 @@ from fairlane._http import run
 FORKING = """
 import sys
 if "gevent" in sys.argv:
-    from gevent import monkey
+    from gevent import get_hub, monkey
     monkey.patch_all()
+    # gevent installs this handler only after its first fork. If that child exits sooner, os.waitpid blocks forever.
+    get_hub().loop.install_sigchld()
 import multiprocessing, os, signal, time
 from concurrent.futures import ProcessPoolExecutor
 if "windows" in sys.argv:

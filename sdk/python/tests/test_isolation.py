@@ -155,7 +155,8 @@ class IsolationTest(unittest.TestCase):
 
     def test_a_suspended_worker_gets_no_job(self) -> None:
         variables = {"FAIRLANE_ENDPOINTS": ",".join(self.cluster.endpoints), "FAIRLANE_API_KEY": self.secret("sleeper", "worker")}
-        with subprocess.Popen([sys.executable, "-c", SLEEPER], env={**os.environ, **variables}) as sleeper:
+        # In a session of its own, because the kernel resumes the stopped members of a process group whose parent shell exits.
+        with subprocess.Popen([sys.executable, "-c", SLEEPER], env={**os.environ, **variables}, start_new_session=True) as sleeper:
             try:
                 self.assertEqual(self.root.enqueue(size, None, queue="sleep").wait(MINUTE), "sleeper")
                 time.sleep(1)  # for its next claim to be parked
