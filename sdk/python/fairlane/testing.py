@@ -7,9 +7,6 @@ import random
 import shutil
 import subprocess
 import tempfile
-import time
-import urllib.error
-import urllib.request
 from collections.abc import Generator
 from contextlib import contextmanager
 
@@ -38,31 +35,18 @@ def cluster(program: str = "") -> Generator[str, None, None]:
     while True:
         # The three nodes take three ports that follow each other, and three more 100 above them.
         port = random.randrange(20000, 32000)
+        endpoint, command = f"127.0.0.1:{port}", [program, "dev", f"--port={port}"]
         with tempfile.TemporaryFile() as log:
-            command = [program, "dev", f"--port={port}"]
-            process = subprocess.Popen(command, stdout=log, stderr=log, stdin=subprocess.DEVNULL)
-            try:
-                if _answers(process, port):
-                    yield f"127.0.0.1:{port}"
-                    return
-                log.seek(0)
-                words = log.read().decode(errors="replace").strip()
-            finally:
-                process.terminate()
-                process.wait()
+            with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log, stdin=subprocess.DEVNULL) as process:
+                try:
+                    # The program prints its endpoint once every node is ready. A request to the port could reach another test's cluster.
+                    if any(f"http://{endpoint}".encode() in line for line in process.stdout or ()):
+                        yield endpoint
+                        return
+                finally:
+                    process.terminate()
+                    process.wait()
+            log.seek(0)
+            words = log.read().decode(errors="replace").strip()
         if "in use" not in words:
             raise RuntimeError(f"{' '.join(command)} exited: {words}")
-
-
-def _answers(process: subprocess.Popen[bytes], port: int) -> bool:
-    """Wait until the cluster serves. False: its process has ended."""
-    direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))  # a proxy cannot reach this machine's loopback
-    while process.poll() is None:
-        try:
-            with direct.open(f"http://127.0.0.1:{port}/readyz", timeout=5):
-                return True
-        except OSError as error:
-            if isinstance(error, urllib.error.HTTPError):
-                error.close()
-            time.sleep(0.05)
-    return False

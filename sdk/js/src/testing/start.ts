@@ -1,6 +1,4 @@
 import { spawn } from "node:child_process";
-import { connect, createServer, type AddressInfo } from "node:net";
-import { setTimeout as sleep } from "node:timers/promises"; // not the global, which a test can fake
 
 /**
  * Starts an empty local cluster, which is removed with its data on disposal or by `stop()`.
@@ -13,68 +11,40 @@ export async function startCluster(
   program = process.env["FAIRLANE_BINARY"] || "fairlane",
 ): Promise<AsyncDisposable & { endpoint: string; stop(): Promise<void> }> {
   for (let tries = 1; ; tries++) {
-    const port = await threePorts();
-    const node = spawn(program, ["dev", "--port", String(port)], { stdio: ["ignore", "ignore", "pipe"] });
-    let words = "",
-      over = false;
+    // Below the ports that systems give to outgoing connections.
+    const port = 20_000 + Math.floor(Math.random() * 12_000);
+    const endpoint = `http://127.0.0.1:${port}`;
+    const node = spawn(program, ["dev", "--port", String(port)], { stdio: ["ignore", "pipe", "pipe"] });
+    let output = "",
+      words = "";
     node.stderr.on("data", (part: Buffer) => (words += part.toString()));
     const kill = () => node.kill();
     process.once("exit", kill);
-    const gone = new Promise<void>((resolve) => {
+    const gone = new Promise<false>((resolve) => {
       const end = () => {
         process.off("exit", kill);
-        over = true;
-        resolve();
+        resolve(false);
       };
-      node.on("exit", end).on("error", (error) => {
+      node.on("close", end).on("error", (error) => {
         words += `${error.message}; install fairlane, or set FAIRLANE_BINARY to its path`;
         end();
       });
     });
-    const endpoint = `http://127.0.0.1:${port}`;
-    while (!over) {
-      if (await isReady(port)) {
-        const stop = async () => {
-          kill();
-          await gone;
-        };
-        return { endpoint, stop, [Symbol.asyncDispose]: stop };
-      }
-      await sleep(50);
+    // The program prints its endpoint once every node is ready. A request to the port could reach
+    // the cluster of another test.
+    const ready = new Promise<true>((resolve) => {
+      node.stdout.on("data", (part: Buffer) => {
+        output += part.toString();
+        if (output.includes(endpoint)) resolve(true);
+      });
+    });
+    if (await Promise.race([ready, gone])) {
+      const stop = async () => {
+        kill();
+        await gone;
+      };
+      return { endpoint, stop, [Symbol.asyncDispose]: stop };
     }
     if (tries === 5 || !words.includes("in use")) throw new Error(`${program} dev exited: ${words.trim()}`);
   }
-}
-
-/**
- * threePorts finds a free port below those that systems hand out. The nodes take the two after it
- * as well.
- */
-async function threePorts(): Promise<number> {
-  for (;;) {
-    const port = 20_000 + Math.floor(Math.random() * 12_000);
-    const free = await new Promise<boolean>((resolve) => {
-      const server = createServer()
-        .once("error", () => resolve(false))
-        .listen(port, "127.0.0.1", () => {
-          const { port: got } = server.address() as AddressInfo;
-          server.close(() => resolve(got === port));
-        });
-    });
-    if (free) return port;
-  }
-}
-
-/** isReady uses a plain socket, because fetch and node:http can send a request to HTTP_PROXY. */
-function isReady(port: number): Promise<boolean> {
-  return new Promise((resolve) => {
-    let response = "";
-    const socket = connect(port, "127.0.0.1");
-    socket
-      .setTimeout(5000, () => socket.destroy())
-      .on("data", (part: Buffer) => (response += part.toString()))
-      .on("error", () => resolve(false))
-      .on("close", () => resolve(/^HTTP\/1\.\d 200 /.test(response)))
-      .write(`GET /readyz HTTP/1.0\r\nHost: 127.0.0.1:${port}\r\n\r\n`);
-  });
 }
