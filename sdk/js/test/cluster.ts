@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { execFileSync, spawn, type ChildProcess } from "node:child_process";
 import { mkdtempSync, rmSync } from "node:fs";
-import { createServer } from "node:net";
+import { createServer, type Server } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { nodeFetch } from "../src/http.js";
@@ -146,19 +146,35 @@ function program(): string {
   return binary;
 }
 
-let lastPort = 10_000 + Math.floor(Math.random() * 9_000);
+const block = 200; // ports; sdk/python/tests/cluster.py shares the blocks
 
-/** freePort is below those that systems give to outgoing connections, which could take it before a node does. */
-export async function freePort(): Promise<number> {
+function listen(port: number): Promise<Server | undefined> {
+  return new Promise((resolve) => {
+    const server = createServer()
+      .once("error", () => resolve(undefined))
+      .listen(port, "127.0.0.1", () => resolve(server));
+  });
+}
+
+/** reservedPorts yields unused ports. Other test processes avoid them, because this one listens on the first port of their block. */
+async function* reservedPorts(): AsyncGenerator<number, never> {
   for (;;) {
-    const port = ++lastPort;
-    const free = await new Promise<boolean>((resolve) => {
-      const server = createServer()
-        .once("error", () => resolve(false))
-        .listen(port, "127.0.0.1", () => server.close(() => resolve(true)));
-    });
-    if (free) return port;
+    const first = 10_000 + block * Math.floor((Math.random() * 10_000) / block);
+    if (!(await listen(first))?.unref()) continue;
+    for (let port = first + 1; port < first + block; port++) {
+      const probe = await listen(port);
+      if (!probe) continue;
+      await new Promise((resolve) => probe.close(resolve));
+      yield port;
+    }
   }
+}
+
+const reserved = reservedPorts();
+
+/** freePort is below the ports of startCluster and of outgoing connections, which could take it before a node does. */
+export async function freePort(): Promise<number> {
+  return (await reserved.next()).value;
 }
 
 /** signal gives a promise and the function that resolves it. */

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import atexit
+import contextlib
 import json
 import os
 import random
@@ -14,10 +15,12 @@ import tempfile
 import time
 import urllib.error
 import urllib.request
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 ROOT = Path(__file__).resolve().parents[3]
+BLOCK = 200  # ports
 _direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
@@ -33,18 +36,29 @@ def binary() -> str:
     return str(built)
 
 
+def _reserved_ports() -> Iterator[int]:
+    """Yield ports that no other test process uses, because this one listens on the first port of their block.
+
+    sdk/js/test/cluster.ts shares the blocks. They lie below the ports of testing.cluster and of outgoing connections.
+    """
+    while True:
+        first = random.randrange(10_000, 20_000, BLOCK)
+        try:
+            lock = socket.create_server(("127.0.0.1", first))
+        except OSError:
+            continue
+        atexit.register(lock.close)
+        yield from range(first + 1, first + BLOCK)
+
+
+_ports = _reserved_ports()
+
+
 def free_ports(count: int) -> list[int]:
-    """Find ports that nobody listens at, below those that systems give to outgoing connections."""
+    """Return unused ports, which stay reserved until this process exits."""
     found: list[int] = []
     while len(found) < count:
-        port = random.randrange(20_000, 32_000)
-        with socket.socket() as one:
-            one.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            try:
-                one.bind(("127.0.0.1", port))
-            except OSError:
-                continue
-        if port not in found:
+        with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", port := next(_ports))):
             found.append(port)
     return found
 
