@@ -66,18 +66,16 @@ func TestATruncatedResponseHasAnUnknownOutcome(t *testing.T) {
 }
 
 func TestAProxyThatClosesDuringTheUploadIsHeard(t *testing.T) {
-	// The reset can overtake the response, so the client may need more than one attempt.
-	for range 20 {
+	for attempt := range 10 { // the write error and the response race inside net/http
 		err := attemptAt(t, func(w http.ResponseWriter, _ *http.Request) {
 			conn, _, _ := http.NewResponseController(w).Hijack()
 			_, _ = io.WriteString(conn, "HTTP/1.1 413 Too Large\r\nContent-Length: 0\r\n\r\n")
 			_ = conn.Close()
 		}, 3<<20)
-		if mismatch, ok := errors.AsType[*endpoint.MismatchError](err); ok && mismatch.TooLarge {
-			return
+		if mismatch, ok := errors.AsType[*endpoint.MismatchError](err); !ok || !mismatch.TooLarge {
+			t.Fatalf("attempt %d: got %v, want the status 413", attempt, err)
 		}
 	}
-	t.Error("no attempt saw the status 413")
 }
 
 func TestAnOversizedResponseIsRefused(t *testing.T) {

@@ -48,7 +48,8 @@ func socketPath(host string) (string, bool) {
 	return string(path), ok && err == nil
 }
 
-// WithSockets lets a transport reach addresses of sockets too. Call it before the first request.
+// WithSockets lets a transport reach Unix sockets too, and receive a response that interrupts an upload
+// over TCP. Call it before the first request.
 func WithSockets(t *http.Transport) *http.Transport {
 	dial, proxy := t.DialContext, t.Proxy
 	if dial == nil {
@@ -60,7 +61,11 @@ func WithSockets(t *http.Transport) *http.Transport {
 				return DialSocket(ctx, path)
 			}
 		}
-		return dial(ctx, network, address)
+		conn, err := dial(ctx, network, address)
+		if err != nil {
+			return nil, err
+		}
+		return uploadConn{conn}, nil
 	}
 	if proxy != nil {
 		t.Proxy = func(req *http.Request) (*url.URL, error) {
