@@ -326,10 +326,14 @@ func TestRefusedOnStream(t *testing.T) {
 			return fault{}
 		})
 		w.start("a:50", quick)
-		advance(4900 * time.Millisecond)
-		// The first refusal may come before every slot has claimed.
-		if got := len(w.requests("Claim")); got < 5 || got > 55 {
-			t.Errorf("%d claims, want at most one for each slot and then one at a time", got)
+		advance(900 * time.Millisecond)
+		first := len(w.requests("Claim"))
+		if first < 1 || first > 50 { // the first refusal can arrive before the other slots have claimed
+			t.Errorf("%d claims before the first pause, want at most one for each slot", first)
+		}
+		advance(4 * time.Second)
+		if got := len(w.requests("Claim")) - first; got != 3 {
+			t.Errorf("%d more claims, want one after each of three pauses", got)
 		}
 		for range 10 {
 			w.enqueue("a")
