@@ -12,8 +12,9 @@ import (
 
 // letInByKey takes an upgraded cluster from `auth` off over warn to on, while programs of the former version work, and kills the leader after that. Those with a
 // key in their addresses go on as if nothing had happened. Those without are listed, and then refused.
-func letInByKey(ctx context.Context, t *testing.T, cluster *harness.Cluster, former string) {
+func letInByKey(ctx context.Context, t *testing.T, load *upgradeLoad, former string) {
 	t.Helper()
+	cluster := load.cluster
 	secret := secretOf(ctx, t, cluster, &fairlanev1.Key{Name: "old", Roles: roles(asClient, asWorker), Users: []string{"*"}})
 	var addresses []string
 	for _, address := range cluster.Addresses() {
@@ -55,7 +56,7 @@ func letInByKey(ctx context.Context, t *testing.T, cluster *harness.Cluster, for
 		return false
 	})
 
-	cluster.UseKey(admin) // the rest of the load
+	load.useKey(admin)
 	if err := cluster.SetAuth(ctx, fairlanev1.Auth_AUTH_ON); err != nil {
 		t.Fatal(err)
 	}

@@ -81,7 +81,7 @@ func upgradeRolling(t *testing.T, commit, store string) {
 	t.Logf("%v after the last node was ready the rules had risen", time.Since(raised).Round(10*time.Millisecond))
 	ticking(t)
 	kinds(t)
-	letInByKey(ctx, t, cluster, former)
+	letInByKey(ctx, t, jobs, former)
 	stop()
 	jobs.check(ctx, t)
 	cluster.CheckDigests(t)
@@ -166,6 +166,14 @@ type upgradeLoad struct {
 	cluster *harness.Cluster
 	ids     []uint64
 	count   atomic.Int64 // of ids, for other goroutines
+	calls   sync.RWMutex // read-locked during each call
+}
+
+// useKey returns when no call without the key is in flight, so authentication can be turned on.
+func (l *upgradeLoad) useKey(secret string) {
+	l.calls.Lock()
+	defer l.calls.Unlock()
+	l.cluster.UseKey(secret)
 }
 
 func (l *upgradeLoad) start(ctx context.Context, t *testing.T) (stop func()) {
@@ -183,12 +191,18 @@ func (l *upgradeLoad) start(ctx context.Context, t *testing.T) (stop func()) {
 	for range 6 {
 		hands.Go(func() {
 			for idle := 0; idle < 3; {
+				l.calls.RLock()
 				answer, err := worker.Claim(ctx, 0, time.Second)
 				switch {
 				case err == nil && answer.GetClaim() != nil:
-					_, _ = worker.Succeed(ctx, answer.GetClaim().GetFence(), "")
+					_, err = worker.Succeed(ctx, answer.GetClaim().GetFence(), "")
 				case life.Err() != nil:
 					idle++
+				}
+				l.calls.RUnlock()
+				if err != nil {
+					t.Errorf("worker: %v", err)
+					return
 				}
 			}
 		})
@@ -197,7 +211,9 @@ func (l *upgradeLoad) start(ctx context.Context, t *testing.T) (stop func()) {
 		for i := 0; life.Err() == nil; i++ {
 			// Old nodes cannot store a trace context, which must neither fail the enqueue nor reach the log.
 			trace := &fairlanev1.TraceContext{Traceparent: "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"}
+			l.calls.RLock()
 			answer, err := l.cluster.Enqueue(ctx, session, &fairlanev1.NewJob{Kind: "k", User: fmt.Sprintf("u%d", i%3), Trace: trace})
+			l.calls.RUnlock()
 			if err != nil {
 				t.Errorf("enqueue %d: %v", i, err)
 				return
