@@ -110,6 +110,7 @@ func (l *leadership) serve() {
 	l.raiseRules()
 	l.running.Go(l.keepFiring) // before others see this leadership: who shuts down waits for the end of it
 	n.leading.Store(l)
+	n.leaderChange.fire()
 	l.running.Go(l.keepMembers)
 	l.running.Go(l.keepFit)
 	l.running.Go(l.keepName)
@@ -119,11 +120,14 @@ func (l *leadership) serve() {
 // end the leadership: everybody is answered and its goroutines are gone when this returns.
 func (l *leadership) end() {
 	l.node.leading.CompareAndSwap(l, nil)
+	l.node.leaderChange.fire()
 	l.cancel()
 	l.close(ErrNotLeader)
 	l.running.Wait()
 	l.close(ErrNotLeader) // what the last batch parked or woke
-	l.node.leading.CompareAndSwap(l, nil)
+	if l.node.leading.CompareAndSwap(l, nil) {
+		l.node.leaderChange.fire()
+	}
 }
 
 // close takes no more commands and answers all that wait; those in flight are answered by the proposer.

@@ -78,13 +78,19 @@ type Config struct {
 	Fatal  func(error)
 	Self   *Self // nil: no handshake, in tests
 	Logger hclog.Logger
+	// Listener and Dial replace TCP, for simulations.
+	Listener net.Listener
+	Dial     func(address string, timeout time.Duration) (net.Conn, error)
 }
 
 // Open listens for the other nodes. Their handshakes wait until Serve.
 func Open(c Config) (*Transport, error) {
-	listener, err := net.Listen("tcp", c.Listen)
-	if err != nil {
-		return nil, fmt.Errorf("cluster: Raft cannot listen on %s: %w", c.Listen, err)
+	listener := c.Listener
+	if listener == nil {
+		var err error
+		if listener, err = net.Listen("tcp", c.Listen); err != nil {
+			return nil, fmt.Errorf("cluster: Raft cannot listen on %s: %w", c.Listen, err)
+		}
 	}
 	advertise := cmp.Or(c.Advertise, listener.Addr().String())
 	if host, port, err := net.SplitHostPort(advertise); err != nil || port == "0" || host == "" || net.ParseIP(host).IsUnspecified() {
@@ -96,7 +102,7 @@ func Open(c Config) (*Transport, error) {
 		server, client = c.Certs.ClusterServer(), c.Certs.ClusterClient()
 	}
 	port := openPort(listener, server, c.Self, c.Logger.Named("port"))
-	layer := &stream{Listener: port.raft, advertise: address(advertise), tls: client, self: c.Self}
+	layer := &stream{Listener: port.raft, advertise: address(advertise), tls: client, self: c.Self, dial: c.Dial}
 	t := &Transport{
 		port: port, stream: layer, log: c.Log, fatal: c.Fatal, received: make(chan raft.RPC), closing: make(chan struct{}),
 		where: func(id raft.ServerID, configured raft.ServerAddress) (raft.ServerAddress, error) {
@@ -308,6 +314,8 @@ type stream struct {
 	advertise address
 	tls       *tls.Config // nil: none
 	self      *Self       // nil: no handshake, in tests
+
+	dial func(address string, timeout time.Duration) (net.Conn, error) // nil: TCP
 }
 
 func (s *stream) Addr() net.Addr { return s.advertise }
@@ -317,7 +325,11 @@ func (s *stream) open(target string, timeout time.Duration) (net.Conn, error) {
 	if node, gone := strings.CutSuffix(target, MovedAway); gone {
 		return nil, fmt.Errorf("the address of node %s is unknown: another node now uses its previous address", node)
 	}
-	conn, err := hookDial(raft.ServerAddress(target), timeout)
+	dial := s.dial
+	if dial == nil {
+		dial = func(to string, limit time.Duration) (net.Conn, error) { return hookDial(raft.ServerAddress(to), limit) }
+	}
+	conn, err := dial(target, timeout)
 	if err != nil || s.tls == nil {
 		return conn, err
 	}
