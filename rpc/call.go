@@ -290,23 +290,42 @@ func missesSomething(err error) bool {
 	return connect.CodeOf(err) == connect.CodeNotFound || reason == rpcerr.UnknownLane
 }
 
+// outcome says what a failed attempt at the leader may have done.
+type outcome int
+
+const (
+	answered    outcome = iota // the response or error is final
+	notExecuted                // the request reached no leader, or is harmless to repeat
+	lost                       // the request was sent, and no response arrived
+)
+
 // atLeader runs a call here when this node leads, else at the leader. While no node leads the call is held, at most
-// leaderWait; attempts that certainly did nothing are made again in that time, an attempt with an unknown outcome never.
+// leaderWait. An attempt with an unknown outcome is retried only if the cluster deduplicates the request.
 func (c *call[Req, Resp]) atLeader(ctx context.Context, s *server, r *Req) (*Resp, error) {
 	began, wait := time.Now(), waitOf(r)
 	var last error
+	var held time.Time
+	unknown := false
 	for {
-		resp, err, nothingDone := c.attempt(ctx, s, r)
-		if !nothingDone {
+		changed := s.lead.NextLeaderChange()
+		resp, err, result := c.attempt(ctx, s, r)
+		unknown = unknown || result == lost
+		switch {
+		case result == answered && (err == nil || !unknown):
 			return resp, err
-		}
-		if wasForwarded(ctx) {
-			return nil, s.notLeader()
-		}
-		if err != nil {
+		case result == answered, result == lost && !isDeduplicated(r):
+			// An error of the retry, such as BUSY, says nothing about the lost attempt.
+			return nil, lostResponse()
+		case err != nil:
 			last = err
 		}
-		if err := s.awaitLeader(ctx, began, last); err != nil {
+		if held.IsZero() { // a long poll's time at the previous leader does not count
+			held = began.Add(min(wait, time.Since(began)))
+		}
+		if err := s.awaitLeader(ctx, changed, held, last); err != nil {
+			if unknown {
+				return nil, lostResponse()
+			}
 			return nil, err
 		}
 		if wait > 0 { // the attempts that came to nothing have used some of it
@@ -315,44 +334,63 @@ func (c *call[Req, Resp]) atLeader(ctx context.Context, s *server, r *Req) (*Res
 	}
 }
 
-// attempt makes one attempt. nothingDone: it reached no node that leads, and another may be made.
-func (c *call[Req, Resp]) attempt(ctx context.Context, s *server, r *Req) (resp *Resp, err error, nothingDone bool) {
+func lostResponse() error {
+	return rpcerr.New(rpcerr.UnknownOutcome, "why", "the connection to the leader was lost before it responded")
+}
+
+// isDeduplicated reports whether a second copy of the request gets the response to the first. Claims
+// are left to the worker, which must know of a retry to tell when its lease began.
+func isDeduplicated(request any) bool {
+	switch r := request.(type) {
+	case interface{ GetRepeat() *v1.Repeat }:
+		return r.GetRepeat().GetNumber() != 0
+	case *v1.FinishRequest:
+		return r.GetNumber() != 0
+	case *v1.ReleaseRequest:
+		return r.GetNumber() != 0
+	case *v1.OpenSessionRequest:
+		return true // by its nonce
+	}
+	return false
+}
+
+// attempt makes one attempt.
+func (c *call[Req, Resp]) attempt(ctx context.Context, s *server, r *Req) (*Resp, error, outcome) {
 	if s.lead.IsLeader() {
 		resp, err := c.answer(ctx, s, r, c.run)
 		if errors.Is(err, cluster.ErrNotLeader) {
-			return nil, err, true
+			return nil, err, notExecuted
 		}
-		return resp, s.failure(err), false
+		return resp, s.failure(err), answered
 	}
-	to, known := s.leaderDoor()
-	if !known || wasForwarded(ctx) {
-		return nil, nil, true
+	leader := s.leaderPeer()
+	if leader == nil || wasForwarded(ctx) {
+		return nil, nil, notExecuted
 	}
 	if err := s.checkForwardable(r); err != nil {
-		return nil, err, false
+		return nil, err, answered
 	}
-	leader := s.peers.through(to)
 	ctx, cancel := context.WithTimeout(ctx, waitOf(r)+forwardTime)
 	defer cancel()
 	defer context.AfterFunc(leader.gone, cancel)()
 
 	var sent atomic.Bool
 	traced := httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{WroteHeaders: func() { sent.Store(true) }})
-	resp, err = c.forward(leader, traced, r)
+	resp, err := c.forward(leader, traced, r)
 	switch {
 	case err == nil:
 		s.nameLeader(ctx)
-		return resp, nil, false
+		return resp, nil, answered
 	case connect.IsWireError(err):
-		reason, _, _ := rpcerr.ReasonOf(err)
-		if nothingDone = reason == rpcerr.NotLeader || reason == rpcerr.ShuttingDown; !nothingDone {
-			s.nameLeader(ctx)
+		if reason, _, _ := rpcerr.ReasonOf(err); reason == rpcerr.NotLeader || reason == rpcerr.ShuttingDown {
+			return nil, err, notExecuted
 		}
-		return nil, err, nothingDone
+		s.nameLeader(ctx)
+		return nil, err, answered
 	case !sent.Load() || c.repeatable != nil && c.repeatable(r):
-		return nil, err, true
+		return nil, err, notExecuted
 	}
-	return nil, rpcerr.New(rpcerr.UnknownOutcome, "why", "the connection to the leader was lost before it responded"), false
+	return nil, err, lost
 }
 
 // waitOf a request is how long the leader may hold it: its field wait_ms.

@@ -76,6 +76,8 @@ func (g *gate) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		out := newStreamWriter(w, g.writeTime)
 		defer out.Flush()
 		w = out
+	default:
+		w = &unaryWriter{ResponseWriter: w, limit: g.writeTime}
 	}
 	g.next.ServeHTTP(w, r)
 }
@@ -226,6 +228,41 @@ func (g *gate) statusOf(r *http.Request, err *connect.Error) int {
 	}
 	return http.StatusForbidden
 }
+
+const (
+	// smallResponseBytes fit into any socket buffer, so writing them needs no deadline.
+	smallResponseBytes = 4 << 10
+	// responsePieceBytes is how much of a response the caller must accept within one deadline.
+	responsePieceBytes = 64 << 10
+)
+
+// unaryWriter fails a large response that the caller, such as a frozen node, has stopped reading.
+// net/http clears the deadline after it has flushed the response.
+type unaryWriter struct {
+	http.ResponseWriter
+	limit time.Duration
+}
+
+func (w *unaryWriter) Write(p []byte) (written int, err error) {
+	if len(p) <= smallResponseBytes {
+		return w.ResponseWriter.Write(p)
+	}
+	control := http.NewResponseController(w.ResponseWriter)
+	for piece := range slices.Chunk(p, responsePieceBytes) {
+		_ = control.SetWriteDeadline(time.Now().Add(w.limit))
+		n, err := w.ResponseWriter.Write(piece)
+		if written += n; err != nil {
+			return written, err
+		}
+	}
+	return written, nil
+}
+
+// Flush implements http.Flusher, which gRPC responses use.
+func (w *unaryWriter) Flush() { _ = http.NewResponseController(w.ResponseWriter).Flush() }
+
+// Unwrap is for http.ResponseController.
+func (w *unaryWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
 // statusWriter replaces the status that the error writer chose.
 type statusWriter struct {

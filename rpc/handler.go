@@ -55,6 +55,7 @@ type server struct {
 	log        hclog.Logger
 	version    string
 	leaderWait time.Duration
+	retryPause time.Duration
 	writeTime  time.Duration
 	idleTick   time.Duration
 	writer     *connect.ErrorWriter
@@ -77,6 +78,7 @@ func NewHandler(node *cluster.Node, cfg Config) (handler http.Handler, release f
 		s.log = hclog.NewNullLogger()
 	}
 	s.leaderWait = cmp.Or(cfg.LeaderWait, 5*time.Second)
+	s.retryPause = usualRetryPause
 	s.writeTime = cmp.Or(cfg.WriteTime, usualWriteTime)
 	s.idleTick = cmp.Or(cfg.idleTick, usualIdleTick)
 	options := []connect.HandlerOption{

@@ -24,47 +24,55 @@ import (
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
-// follower is a node that never leads; whom it takes for the leader can be changed.
+// follower is a node that never takes calls; whom it takes for the leader can be changed.
 type follower struct {
 	leader  atomic.Pointer[string]
-	changed chan struct{}
+	elected atomic.Bool // it is the leader itself, but not ready
+	silent  atomic.Bool // the leader's last contact is long ago
+	changed atomic.Pointer[chan struct{}]
+	samples atomic.Int32 // calls of LastContact
 }
 
 func (f *follower) ID() string     { return "me" }
 func (f *follower) IsLeader() bool { return false }
 func (f *follower) Leader() (string, string, bool) {
+	if f.elected.Load() {
+		return "me", "", true
+	}
 	if address := f.leader.Load(); address != nil {
 		return "leader", *address, true
 	}
 	return "", "", false
 }
-func (f *follower) LeaderInside() (string, bool)   { return "", false }
-func (f *follower) NotServing() string             { return "" }
-func (f *follower) Closing() <-chan struct{}       { return nil }
-func (f *follower) LeaderChanged() <-chan struct{} { return f.changed }
+func (f *follower) LeaderInside() (string, bool) { return "", false }
+func (f *follower) NotServing() string           { return "" }
+func (f *follower) Closing() <-chan struct{}     { return nil }
+func (f *follower) LastContact() time.Time {
+	defer f.samples.Add(1)
+	if f.silent.Load() {
+		return time.Time{}
+	}
+	return time.Now().Add(time.Hour) // no stall of the machine uses up the grace period
+}
+func (f *follower) NextLeaderChange() <-chan struct{} {
+	first := make(chan struct{})
+	f.changed.CompareAndSwap(nil, &first)
+	return *f.changed.Load()
+}
 func (f *follower) follow(address string) {
 	f.leader.Store(&address)
-	select {
-	case f.changed <- struct{}{}:
-	default:
+	f.elected.Store(false)
+	next := make(chan struct{})
+	if previous := f.changed.Swap(&next); previous != nil {
+		close(*previous)
 	}
-}
-func (f *follower) WaitLeader(ctx context.Context) error {
-	for f.leader.Load() == nil {
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(time.Millisecond):
-		}
-	}
-	return nil
 }
 
 // forwarding is the API of a follower, and a client of it.
 func forwarding(t *testing.T, wait time.Duration) (*follower, *server, fairlanev1connect.JobServiceClient) {
 	t.Helper()
-	lead := &follower{changed: make(chan struct{}, 1)}
-	s := &server{lead: lead, log: hclog.NewNullLogger(), leaderWait: wait, peers: newPeers(nil, nil)}
+	lead := &follower{}
+	s := &server{lead: lead, log: hclog.NewNullLogger(), leaderWait: wait, retryPause: usualRetryPause, peers: newPeers(nil, nil)}
 	t.Cleanup(s.peers.close)
 	served := httptest.NewServer(s.procedures(connect.WithCodec(binaryCodec{})))
 	t.Cleanup(served.Close)
@@ -161,7 +169,7 @@ func TestForwardGoesOnOnlyWhenNothingWasDone(t *testing.T) {
 
 func TestForwardThatBreaksIsUnknown(t *testing.T) {
 	t.Parallel()
-	lead, s, client := forwarding(t, time.Minute)
+	lead, _, client := forwarding(t, time.Minute)
 	var calls atomic.Int32
 	breaks := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
 		calls.Add(1)
@@ -174,31 +182,6 @@ func TestForwardThatBreaksIsUnknown(t *testing.T) {
 	if calls.Load() != 1 {
 		t.Errorf("sent %d times", calls.Load())
 	}
-
-	// A frozen leader: the call is given up when another node leads.
-	reached := make(chan struct{})
-	frozen := &leaderThat{cancel: func(ctx context.Context) (*v1.CancelResponse, error) {
-		close(reached)
-		<-ctx.Done()
-		return nil, ctx.Err()
-	}}
-	address := frozen.start(t)
-	lead.follow(address)
-	ctx, cancel := context.WithCancel(t.Context())
-	watched := make(chan struct{})
-	go func() {
-		defer close(watched)
-		s.followLeader(ctx)
-	}()
-	go func() {
-		<-reached
-		// The watcher must have seen the frozen one lead before it can see a change.
-		time.AfterFunc(2*leaderLook, func() { lead.follow(testenv.RefusingAddress()) })
-	}()
-	_, err = client.Cancel(t.Context(), cancelOne)
-	wantReason(t, err, rpcerr.UnknownOutcome)
-	cancel()
-	<-watched
 }
 
 func TestNoLeader(t *testing.T) {

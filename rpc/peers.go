@@ -88,7 +88,7 @@ func streamTransport(dial dialer, secure bool) *http.Transport {
 	t.Protocols = new(http.Protocols)
 	t.Protocols.SetHTTP2(secure)
 	t.Protocols.SetUnencryptedHTTP2(!secure)
-	t.HTTP2 = &http.HTTP2Config{SendPingTimeout: pingTime, PingTimeout: pingTime}
+	t.HTTP2 = &http.HTTP2Config{SendPingTimeout: pingTime, PingTimeout: pingTime, WriteByteTimeout: usualWriteTime}
 	return t
 }
 

@@ -48,6 +48,7 @@ func NewServer(handler http.Handler) *http.Server {
 			MaxReceiveBufferPerStream:     streamWindow,
 			SendPingTimeout:               pingTime,
 			PingTimeout:                   pingTime,
+			WriteByteTimeout:              usualWriteTime,
 		},
 	}
 }

@@ -52,14 +52,12 @@ func (s *server) work(ctx context.Context, stream *workConn) error {
 	defer s.streams.Add(-1)
 	began := time.Now()
 	for {
+		changed := s.lead.NextLeaderChange()
 		err, nothingDone := s.workAt(ctx, stream)
 		if !nothingDone {
 			return err
 		}
-		if wasForwarded(ctx) {
-			return s.notLeader()
-		}
-		if err := s.awaitLeader(ctx, began, err); err != nil {
+		if err := s.awaitLeader(ctx, changed, began, err); err != nil {
 			return err
 		}
 	}
@@ -82,11 +80,11 @@ func (s *server) workAt(ctx context.Context, stream *workConn) (err error, nothi
 			news: make(chan struct{}, 1), calls: make(map[uint64]*workCall)}
 		return w.run(ctx), false
 	}
-	to, known := s.leaderDoor()
-	if !known || wasForwarded(ctx) {
+	leader := s.leaderPeer()
+	if leader == nil || wasForwarded(ctx) {
 		return nil, true
 	}
-	return s.passOn(ctx, stream, s.peers.through(to))
+	return s.passOn(ctx, stream, leader)
 }
 
 // workStream is a worker's stream on the leader. Two goroutines: one reads calls and submits them, the handler's own sends what is answered.

@@ -135,5 +135,5 @@ func (p *passage) why(ctx context.Context, err error) error {
 	if p.unread != nil {
 		return p.failure(p.unread)
 	}
-	return rpcerr.New(rpcerr.UnknownOutcome, "why", "the connection to the leader was lost before it responded")
+	return lostResponse()
 }

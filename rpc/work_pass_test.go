@@ -21,7 +21,7 @@ import (
 func passing(t *testing.T, wait time.Duration) (lead *follower, s *server, url string) {
 	t.Helper()
 	lead = &follower{}
-	s = &server{lead: lead, log: hclog.NewNullLogger(), leaderWait: wait, peers: newPeers(nil, nil)}
+	s = &server{lead: lead, log: hclog.NewNullLogger(), leaderWait: wait, retryPause: usualRetryPause, peers: newPeers(nil, nil)}
 	t.Cleanup(s.peers.close)
 	handler := s.procedures(connect.WithCodec(binaryCodec{}), connect.WithInterceptors(checks{}))
 	return lead, s, serve(t, &gate{next: handler, methods: methods(), writer: connect.NewErrorWriter(), node: "me", bodyTime: time.Minute, writeTime: time.Minute})
