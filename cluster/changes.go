@@ -3,9 +3,6 @@ package cluster
 import (
 	"slices"
 	"sync"
-	"time"
-
-	"github.com/hashicorp/raft"
 
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 
@@ -151,22 +148,23 @@ func (l *leaders) change(term uint64, change func(*election)) {
 	}
 }
 
-// stands for election: this node. raft does so when it has heard no leader for a while, or at once when the leader asks for it.
-func (l *leaders) stands(sinceContact, heartbeatTimeout time.Duration) {
+// stands records why this node is a candidate: the leader is lost, or it asked this node to take over.
+func (l *leaders) stands(lost bool) {
 	l.Lock()
 	defer l.Unlock()
-	if l.candidacy = LeaderLost; sinceContact < heartbeatTimeout {
-		l.candidacy = HandedOver
-	}
+	l.candidacy = causeOf(lost)
 }
 
-// asked for a vote by another node.
-func (l *leaders) asked(request *raft.RequestVoteRequest) {
-	cause := LeaderLost
-	if request.LeadershipTransfer {
-		cause = HandedOver
+// asked records why another node asked for a vote.
+func (l *leaders) asked(term uint64, lost bool) {
+	l.change(term, func(e *election) { e.cause = causeOf(lost) })
+}
+
+func causeOf(lost bool) ElectionCause {
+	if lost {
+		return LeaderLost
 	}
-	l.change(request.Term, func(e *election) { e.cause = cause })
+	return HandedOver
 }
 
 // heard who leads a term. own: it is this node.

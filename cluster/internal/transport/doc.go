@@ -4,6 +4,11 @@
 //	handshake.go   checks that a connection reaches the intended node of the same cluster
 //	transport.go   raft.Transport on top of the port; tracks how far each follower's log reaches
 //	requests.go    corrects the Raft library's departures from the Raft paper
+//	votes.go       lets a voter that missed a membership change vote for the new member
+//	early.go       starts an election at once when the leader's process has died
+//	witness.go     asks the other voters whether they see the same
+//	replicate.go   resumes replication as soon as a follower is back
+//	progress.go    progress deadlines for Raft's connections
 //	commits.go     tells followers of new commits
 //	heartbeats.go  aligns the heartbeats to all followers
 //	raftlog.go     rate-limits the Raft library's log lines

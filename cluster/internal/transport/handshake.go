@@ -22,7 +22,7 @@ import (
 // Each connection to the port between nodes begins with a handshake. Raft's messages name neither the node that they are meant for nor its
 // cluster, and an address can belong to another node tomorrow. So the caller asks for a tunnel, as net/rpc does:
 //
-//	CONNECT /raft HTTP/1.1            the service: /raft or /calls
+//	CONNECT /raft HTTP/1.1            the service: /raft, /calls or /witness
 //	Fairlane-From: 5f0c...            the caller
 //	Fairlane-To: 1b4e...              the node that it looks for; left out: whoever is there
 //	Fairlane-Cluster: 0b0c...         the caller's cluster; left out: it knows of none yet
@@ -31,8 +31,9 @@ import (
 // else, and is asked who it is before it gets raft's messages.
 
 const (
-	ServiceRaft  = "/raft"
-	ServiceCalls = "/calls"
+	ServiceRaft    = "/raft"
+	ServiceCalls   = "/calls"
+	serviceWitness = "/witness"
 
 	fromHeader    = "Fairlane-From"
 	toHeader      = "Fairlane-To"
@@ -92,22 +93,22 @@ func (e *StrangerError) Foreign() bool { return AreForeign(e.Own, e.Other) }
 // AreForeign compares the ids of two clusters. A node that knows of no cluster yet is no foreigner.
 func AreForeign(a, b string) bool { return a != "" && b != "" && a != b }
 
-// shake answers the handshake of a connection and gives who serves it; nil: it was refused.
-func (p *port) shake(conn net.Conn) *handed {
+// shake answers the handshake of a connection and gives who serves it, and the caller's ID; nil: it was refused.
+func (p *port) shake(conn net.Conn) (to *handed, from string) {
 	in := bufio.NewReader(io.LimitReader(conn, maxHandshake))
 	request, err := http.ReadRequest(in)
 	if err != nil || request.Method != http.MethodConnect || in.Buffered() > 0 {
-		return nil
+		return nil, ""
 	}
 	h := Hello{request.URL.Path, request.Header.Get(fromHeader), request.Header.Get(toHeader), request.Header.Get(clusterHeader)}
-	to := map[string]*handed{ServiceRaft: p.raft, ServiceCalls: p.calls}[h.Service]
+	to = map[string]*handed{ServiceRaft: p.raft, ServiceCalls: p.calls, serviceWitness: p.witness}[h.Service]
 	if to == nil {
-		return nil
+		return nil, ""
 	}
 	select {
 	case <-p.opened: // the node is just starting
 	case <-p.raft.ended:
-		return nil
+		return nil, ""
 	}
 	answer := http.Response{StatusCode: http.StatusOK, ProtoMajor: 1, ProtoMinor: 1, Header: http.Header{}, Request: request}
 	refused := p.self.Receive(h)
@@ -122,15 +123,15 @@ func (p *port) shake(conn net.Conn) *handed {
 	}
 	var out bytes.Buffer // one packet
 	if err := answer.Write(&out); err != nil {
-		return nil
+		return nil, ""
 	}
 	if _, err := conn.Write(out.Bytes()); err != nil || refused != nil {
-		return nil
+		return nil, ""
 	}
 	if h.Service == ServiceRaft {
 		p.senders.greeted(h.From)
 	}
-	return to
+	return to, h.From
 }
 
 // explain a refusal from this node's side.
@@ -337,13 +338,18 @@ func withID(id raft.ServerID, at raft.ServerAddress) raft.ServerAddress {
 }
 
 // Dial is how raft's transport connects.
-func (s *stream) Dial(target raft.ServerAddress, limit time.Duration) (net.Conn, error) {
+func (s *stream) Dial(target raft.ServerAddress, limit time.Duration) (conn net.Conn, err error) {
 	id, address, named := strings.Cut(string(target), idMark)
 	switch {
 	case !named:
-		return s.open(string(target), limit)
+		conn, err = s.open(string(target), limit)
 	case s.self == nil: // a transport without a node around it, in tests
-		return s.open(address, limit)
+		conn, err = s.open(address, limit)
+	default:
+		conn, err = s.dialNode(ServiceRaft, id, address, limit)
 	}
-	return s.dialNode(ServiceRaft, id, address, limit)
+	if err != nil {
+		return nil, err
+	}
+	return &clientConn{Conn: conn, answered: func() time.Time { return s.answered(raft.ServerID(id)) }}, nil
 }

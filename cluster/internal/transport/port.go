@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
 
 	"github.com/fairlane-scheduler/fairlane/cluster/logonce"
 )
@@ -31,6 +32,8 @@ type port struct {
 	refused  *logonce.Log
 	raft     *handed
 	calls    *handed
+	witness  *handed
+	inbound  inbound
 	serving  sync.WaitGroup
 	self     *Self         // nil: no handshakes, in tests
 	opened   chan struct{} // handshakes wait until it is closed
@@ -45,6 +48,7 @@ func openPort(listener net.Listener, settings *tls.Config, self *Self, log hclog
 	p := &port{
 		listener: listener, tls: settings, self: self, log: log, refused: logonce.New(log, time.Hour), conns: make(map[net.Conn]struct{}),
 		raft: newHanded(listener.Addr()), calls: newHanded(listener.Addr()), opened: make(chan struct{}),
+		witness: newHanded(listener.Addr()), inbound: inbound{open: make(map[raft.ServerID]int), gone: make(chan struct{}, 1)},
 	}
 	p.serving.Go(p.accept)
 	return p
@@ -98,10 +102,10 @@ func (p *port) sort(t *tracked) {
 		return
 	}
 	through := &begun{Conn: conn, first: first}
-	to := p.calls
+	to, from := p.calls, ""
 	switch {
 	case first[0] == handshakeByte:
-		to = p.shake(through)
+		to, from = p.shake(through)
 	case first[0] <= lastRaftByte: // of a version without the handshake
 		to = p.raft
 	}
@@ -110,7 +114,15 @@ func (p *port) sort(t *tracked) {
 		return
 	}
 	_ = conn.SetDeadline(time.Time{})
-	to.give(through)
+	if to != p.raft {
+		to.give(through)
+		return
+	}
+	requests := &serverConn{Conn: through}
+	if from != "" {
+		requests.closed = p.inbound.add(raft.ServerID(from))
+	}
+	to.give(requests)
 }
 
 // hangUp ends the listener and all connections.
@@ -126,6 +138,7 @@ func (p *port) hangUp() {
 	}
 	p.raft.Close()
 	p.calls.Close()
+	p.witness.Close()
 	p.serving.Wait()
 }
 

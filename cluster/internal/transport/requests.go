@@ -88,6 +88,8 @@ func (t *Transport) receive() {
 		select {
 		case rpc := <-t.requests:
 			t.handle(rpc)
+		case of := <-t.early.start:
+			t.startElection(of)
 		case <-t.closing:
 			return
 		}
@@ -112,6 +114,15 @@ func (t *Transport) handle(rpc raft.RPC) {
 	case *raft.InstallSnapshotRequest:
 		if applied, _ := t.progress(); t.log.Holds(request.LastLogIndex, request.LastLogTerm, applied) {
 			t.skipSnapshot(rpc, request)
+			return
+		}
+	case *raft.RequestPreVoteRequest:
+		t.admitCandidate(&request.RPCHeader, logEnd{request.LastLogTerm, request.LastLogIndex})
+	case *raft.RequestVoteRequest:
+		t.admitCandidate(&request.RPCHeader, logEnd{request.LastLogTerm, request.LastLogIndex})
+	case *raft.TimeoutNowRequest:
+		if err := t.checkTransfer(request); err != nil {
+			rpc.Respond(nil, err)
 			return
 		}
 	}

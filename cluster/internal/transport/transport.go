@@ -27,14 +27,15 @@ const (
 	transportPool    = 3 // connections kept for each node
 )
 
-// Transport is raft's TCP transport with three differences. raft's fast path for heartbeats is off, since it can make
-// replicas diverge: heartbeats go through the same door as appends. It remembers how far each node's log reached, for the
-// promotion of nodes that join. And it corrects requests in both directions: see requests.go.
+// Transport is Raft's TCP transport with the additions that the package comment lists. Raft's fast path
+// for heartbeats is off, since it can make replicas diverge. The transport also remembers how far each
+// node's log reached, for the promotion of nodes that join.
 type Transport struct {
 	*raft.NetworkTransport
 	port   *port
 	stream *stream
 	where  finder
+	logger hclog.Logger
 	log    *raftstore.Log            // of this node; nil in tests of the transport alone
 	fatal  func(error)               // ends this node; set with log
 	raft   atomic.Pointer[raft.Raft] // nil while raft starts
@@ -50,6 +51,8 @@ type Transport struct {
 	silences   silences
 	commits    commits
 	heartbeats heartbeats
+	replicas   replicas
+	early      earlyElections
 
 	mu      sync.Mutex
 	reached map[raft.ServerID]Contact
@@ -78,6 +81,8 @@ type Config struct {
 	Fatal  func(error)
 	Self   *Self // nil: no handshake, in tests
 	Logger hclog.Logger
+	// Eligible reports whether this node's disk and clock allow it to lead; nil: they do.
+	Eligible func() bool
 	// Listener and Dial replace TCP, for simulations.
 	Listener net.Listener
 	Dial     func(address string, timeout time.Duration) (net.Conn, error)
@@ -121,13 +126,21 @@ func Open(c Config) (*Transport, error) {
 		}),
 		silences: silences{log: c.Logger},
 		reached:  make(map[raft.ServerID]Contact),
+		logger:   c.Logger,
+		replicas: replicas{of: make(map[raft.ServerID]*replica)},
+		early:    earlyElections{eligible: c.Eligible, start: make(chan tenure)},
 	}
+	layer.answered = func(id raft.ServerID) time.Time { return t.Contact(id).Answered }
 	t.requests = t.NetworkTransport.Consumer()
 	t.commits = commits{
 		committed: t.committed, followers: make(map[raft.ServerID]*follower),
 		send: func(id raft.ServerID, target raft.ServerAddress, request *raft.AppendEntriesRequest) {
-			_ = t.AppendEntries(id, target, request, &raft.AppendEntriesResponse{}) // raft repeats it
+			_ = t.appendOnce(id, target, request, &raft.AppendEntriesResponse{}) // raft repeats it
 		},
+	}
+	if c.Self != nil {
+		port.serving.Go(t.serveWitness)
+		port.serving.Go(t.watchLeader)
 	}
 	return t, nil
 }
@@ -156,9 +169,9 @@ func (t *Transport) DialNode(service, id, address string, limit time.Duration) (
 // SetHeartbeatHandler does nothing: see transport.
 func (t *Transport) SetHeartbeatHandler(func(raft.RPC)) {}
 
-// AppendEntries also remembers how far the node's log is known to equal the leader's. A heartbeat names no entry and proves nothing of
+// appendOnce sends a request, and remembers how far the node's log is known to equal the leader's. A heartbeat names no entry and proves nothing of
 // the log: a node whose tail diverges answers it too.
-func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, request *raft.AppendEntriesRequest, answer *raft.AppendEntriesResponse) error {
+func (t *Transport) appendOnce(id raft.ServerID, target raft.ServerAddress, request *raft.AppendEntriesRequest, answer *raft.AppendEntriesResponse) error {
 	at, err := t.where(id, target)
 	if err != nil {
 		return err
@@ -166,10 +179,7 @@ func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, r
 	if err := t.Correct(id, request); err != nil {
 		return err
 	}
-	if r := t.raft.Load(); r != nil && isHeartbeat(request) {
-		t.heartbeats.wait(id, r.ReloadableConfig().HeartbeatTimeout/heartbeatsPerTimeout, t.closing)
-	}
-	if err := t.heardOf(id, at, t.send(id, at, request, answer)); err != nil {
+	if err := t.heardOf(id, at, pastHangUps(func() error { return t.NetworkTransport.AppendEntries(id, at, request, answer) })); err != nil {
 		return err
 	}
 	t.mu.Lock()
@@ -190,12 +200,12 @@ func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, r
 	return nil
 }
 
-// send a request, and at once again over connections that the other node has closed: it restarted
-// since they were used. raft would wait for commitRepeat, and a new leader's first entry with it.
-func (t *Transport) send(id raft.ServerID, at raft.ServerAddress, request *raft.AppendEntriesRequest, answer *raft.AppendEntriesResponse) error {
-	err := t.NetworkTransport.AppendEntries(id, at, request, answer)
+// pastHangUps repeats a request until the pool has no connection left that the other node closed when
+// it restarted. A lost request for a vote would cost an election timeout.
+func pastHangUps(request func() error) error {
+	err := request()
 	for left := transportPool; left > 0 && isHangUp(err); left-- {
-		err = t.NetworkTransport.AppendEntries(id, at, request, answer)
+		err = request()
 	}
 	return err
 }
@@ -211,7 +221,7 @@ func (t *Transport) committed(term uint64) (index uint64, leads bool) {
 		return 0, false
 	}
 	index = t.log.Written(r.CommitIndex())
-	return index, r.State() == raft.Leader && r.CurrentTerm() == term
+	return index, t.leads(term)
 }
 
 // heardOf takes down whether a node answered, and gives the error back.
@@ -239,7 +249,7 @@ func (t *Transport) RequestVote(id raft.ServerID, target raft.ServerAddress, req
 	if err != nil {
 		return err
 	}
-	return t.heardOf(id, at, t.NetworkTransport.RequestVote(id, at, request, answer))
+	return t.heardOf(id, at, pastHangUps(func() error { return t.NetworkTransport.RequestVote(id, at, request, answer) }))
 }
 
 // RequestPreVote makes the transport one that raft asks for its vote before the vote.
@@ -248,22 +258,7 @@ func (t *Transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, 
 	if err != nil {
 		return err
 	}
-	return t.heardOf(id, at, t.NetworkTransport.RequestPreVote(id, at, request, answer))
-}
-
-// InstallSnapshot sends a snapshot, and remembers that the node answered.
-func (t *Transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, request *raft.InstallSnapshotRequest, answer *raft.InstallSnapshotResponse, data io.Reader) error {
-	at, err := t.where(id, target)
-	if err != nil {
-		return err
-	}
-	t.Sending.Add(1)
-	defer t.Sending.Add(-1)
-	err = t.NetworkTransport.InstallSnapshot(id, at, request, answer, data)
-	if err == nil {
-		t.heard(id)
-	}
-	return err
+	return t.heardOf(id, at, pastHangUps(func() error { return t.NetworkTransport.RequestPreVote(id, at, request, answer) }))
 }
 
 // TimeoutNow hands leadership over.
@@ -272,7 +267,7 @@ func (t *Transport) TimeoutNow(id raft.ServerID, target raft.ServerAddress, requ
 	if err != nil {
 		return err
 	}
-	return t.NetworkTransport.TimeoutNow(id, at, request, answer)
+	return pastHangUps(func() error { return t.NetworkTransport.TimeoutNow(id, at, request, answer) })
 }
 
 // AppendEntriesPipeline is refused by the transport anyway: see MaxRPCsInFlight.
@@ -299,6 +294,18 @@ func (t *Transport) Contact(id raft.ServerID) Contact {
 	return t.reached[id]
 }
 
+func (t *Transport) ownID() raft.ServerID { return raft.ServerID(t.stream.self.ID) }
+
+// sleep returns false if the transport closes first.
+func (t *Transport) sleep(d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-t.closing:
+		return false
+	}
+}
+
 // Close ends connections in both directions; raft's own waits for the other nodes to close theirs. May be repeated.
 func (t *Transport) Close() error {
 	t.closed.Do(func() { close(t.closing) })
@@ -316,6 +323,8 @@ type stream struct {
 	self      *Self       // nil: no handshake, in tests
 
 	dial func(address string, timeout time.Duration) (net.Conn, error) // nil: TCP
+	// answered returns when a node last answered one of Raft's requests.
+	answered func(raft.ServerID) time.Time
 }
 
 func (s *stream) Addr() net.Addr { return s.advertise }
