@@ -1,0 +1,39 @@
+package transport
+
+import (
+	"testing"
+	"time"
+)
+
+func TestReturnedFollowerCountsAtOnce(t *testing.T) {
+	for away := 10 * time.Second; away < 40*time.Second; away += 7 * time.Second {
+		inGroup(t, 3, func(g *group) {
+			leader, first, second := g.leader(), g.followers()[0], g.followers()[1]
+			term := leader.CurrentTerm()
+			g.kill(first)
+			for began := time.Now(); time.Since(began) < away; time.Sleep(100 * time.Millisecond) {
+				g.commitWithin(early)
+			}
+			if stalled := leader.wire.Stalled(first.server().ID); stalled != away {
+				g.t.Errorf("stalled for %v, want %v", stalled, away)
+			}
+			g.start(first)
+			g.kill(second)
+			g.commitWithin(electionTimeout)
+			g.stillLeads(leader, term)
+		})
+	}
+}
+
+func TestWaitingRequestEndsWithTheMembership(t *testing.T) {
+	inGroup(t, 3, func(g *group) {
+		leader, dead := g.leader(), g.followers()[0]
+		g.kill(dead)
+		g.commitWithin(early)
+		g.must(leader.RemoveServer(dead.server().ID, 0, 0))
+		time.Sleep(time.Second)
+		if stalled := leader.wire.Stalled(dead.server().ID); stalled != 0 {
+			g.t.Errorf("a request to a removed node has waited for %v", stalled)
+		}
+	})
+}
