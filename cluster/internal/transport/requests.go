@@ -119,6 +119,7 @@ func (t *Transport) handle(rpc raft.RPC) {
 	case *raft.RequestPreVoteRequest:
 		t.admitCandidate(&request.RPCHeader, logEnd{request.LastLogTerm, request.LastLogIndex})
 	case *raft.RequestVoteRequest:
+		t.nameCandidate(&request.RPCHeader)
 		t.admitCandidate(&request.RPCHeader, logEnd{request.LastLogTerm, request.LastLogIndex})
 	case *raft.TimeoutNowRequest:
 		if err := t.checkTransfer(request); err != nil {

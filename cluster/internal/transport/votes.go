@@ -48,8 +48,7 @@ func logEndOf(r *raft.Raft) logEnd {
 }
 
 // admitCandidate lets a request for a vote or pre-vote pass the membership check if the candidate's
-// log is newer. Raft uses the ID in these requests for that check only, so any voter's will do. It
-// records the vote under the candidate's address.
+// log is newer. Raft uses the ID in these requests for that check only, so any voter's will do.
 func (t *Transport) admitCandidate(candidate *raft.RPCHeader, log logEnd) {
 	r := t.raft.Load()
 	if r == nil {
@@ -63,6 +62,17 @@ func (t *Transport) admitCandidate(candidate *raft.RPCHeader, log logEnd) {
 		if server.Suffrage == raft.Voter {
 			candidate.ID = []byte(server.ID)
 			return
+		}
+	}
+}
+
+// nameCandidate adds a candidate's ID to its address. Raft records a vote under the address, and would
+// grant it again in the same term, without comparing logs, to another node that took that address.
+// The current leader keeps its plain address, by which Raft exempts it from the check for a live leader.
+func (t *Transport) nameCandidate(candidate *raft.RPCHeader) {
+	if r := t.raft.Load(); r != nil && len(candidate.ID) > 0 && len(candidate.Addr) > 0 {
+		if _, leader := r.LeaderWithID(); leader != raft.ServerID(candidate.ID) {
+			candidate.Addr = []byte(withID(raft.ServerID(candidate.ID), raft.ServerAddress(candidate.Addr)))
 		}
 	}
 }

@@ -70,6 +70,7 @@ func TestUnknownCandidateGetsNoOtherFavor(t *testing.T) {
 		term := voter.CurrentTerm()
 		granted := func(candidate raft.ServerID) bool {
 			request := &raft.RequestVoteRequest{RPCHeader: said(candidate), Term: term + 1, LastLogTerm: term, LastLogIndex: voter.LastIndex() + 1}
+			request.Addr = []byte("an address that changes hands")
 			var answer raft.RequestVoteResponse
 			if err := stranger.wire.RequestVote(voter.server().ID, voter.server().Address, request, &answer); err != nil {
 				g.t.Fatal(err)
@@ -87,6 +88,9 @@ func TestUnknownCandidateGetsNoOtherFavor(t *testing.T) {
 		}
 		g.kill(voter)
 		g.start(voter)
+		if !granted(stranger.server().ID) {
+			g.t.Error("the vote was forgotten in a restart")
+		}
 		voter.wire.port.senders.greeted("another")
 		if granted("another") {
 			g.t.Error("a second vote in one term was granted")
