@@ -19,12 +19,8 @@ import (
 // Changes of the members by an operator. One at a time, each compared with the configuration from which it was made, and none that leaves the
 // voters without a majority that answers. Only the leader makes them; its own removal or demotion it leaves to the next one.
 
-const (
-	// successorWait is how long a former leader waits to hear who leads.
-	successorWait = 5 * time.Second
-	// quorumPatience is how long a change waits for answers that make it safe.
-	quorumPatience = time.Second
-)
+// successorWait is how long a former leader waits to hear who leads.
+const successorWait = 5 * time.Second
 
 // TransferError says that leadership was not handed over.
 type TransferError struct {
@@ -69,6 +65,13 @@ func (n *Node) PromoteNode(ctx context.Context, id string, expected uint64) (uin
 			return &UnsafeChangeError{Change: "promotion", ID: id, Why: why, Todo: "Wait until it has caught up; fairlane cluster status shows its progress."}
 		}
 		if err := n.waitQuorum(ctx, "promotion", id, r.with(server.ID, raft.Voter)); err != nil {
+			return err
+		}
+		l, err := n.lead()
+		if err != nil {
+			return err
+		}
+		if err := l.succeed(r, server, newPatience()); err != nil { // It may replace a displaced voter.
 			return err
 		}
 		if n.record(id).GetDemoted() {
@@ -180,13 +183,18 @@ func (n *Node) change(ctx context.Context, what, id string, expected uint64, do 
 
 // checkQuorum refuses a change after which no majority of the voters answers.
 func (n *Node) checkQuorum(what, id string, after []raft.Server) error {
+	return n.checkQuorumSince(time.Now().Add(-healthyAge), what, id, after)
+}
+
+// checkQuorumSince is checkQuorum that counts only responses received after since.
+func (n *Node) checkQuorumSince(since time.Time, what, id string, after []raft.Server) error {
 	voters, healthy := 0, 0
 	var silent []string
 	for _, server := range after {
 		if !isVoter(server) {
 			continue
 		}
-		if voters++; n.answers(server.ID) {
+		if voters++; string(server.ID) == n.id || n.wire.Contact(server.ID).Answered.After(since) {
 			healthy++
 		} else {
 			silent = append(silent, string(server.ID))
@@ -204,16 +212,22 @@ func (n *Node) checkQuorum(what, id string, after []raft.Server) error {
 	return nil
 }
 
-// waitQuorum is checkQuorum with a little patience: a leader that just began has not heard of everybody.
+// waitQuorum waits until a majority of the new voters has responded after the change was requested.
+// An earlier response proves too little: if that voter has just died, the change cannot be
+// committed, and raft uses the new configuration all the same.
 func (n *Node) waitQuorum(ctx context.Context, what, id string, after []raft.Server) error {
-	ctx, cancel := context.WithTimeout(ctx, quorumPatience)
+	since := time.Now()
+	ctx, cancel := context.WithTimeout(ctx, healthyAge)
 	defer cancel()
 	look := time.NewTicker(leaderLook)
 	defer look.Stop()
 	for {
-		err := n.checkQuorum(what, id, after)
-		if err == nil {
-			return nil
+		err := n.checkQuorumSince(since, what, id, after)
+		switch {
+		case err == nil, !slices.ContainsFunc(after, isVoter):
+			return err
+		case !n.IsLeader():
+			return ErrNotLeader
 		}
 		select {
 		case <-look.C:
@@ -321,6 +335,10 @@ func ago(at time.Time) string {
 func nowhereOf(id raft.ServerID) raft.ServerAddress {
 	return raft.ServerAddress(string(id) + transport.MovedAway)
 }
+
+// isDisplaced reports whether another node has taken a member's address, and the member has not
+// registered a new one.
+func isDisplaced(server raft.Server) bool { return server.Address == nowhereOf(server.ID) }
 
 // vacate the address for the node that is there now, and give the members as they are then. sure: nobody else can be there. Else the former holder
 // must live elsewhere, as gossip knows. The caller holds the members.

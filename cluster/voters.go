@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"math"
 	"slices"
 	"time"
 
@@ -13,6 +14,11 @@ import (
 
 // What the leader does by itself about the members: it promotes nodes that have caught up, and removes a dead voter whose successor votes.
 // One change at each look, each under the same checks as those of an operator.
+//
+// A voter is displaced when another node has registered at its address. That usually means that its
+// data is gone, but proves nothing: it may be restarting elsewhere, as a pod does whose IP address
+// was reassigned. So it loses its vote as soon as a successor votes, which is undone if it returns.
+// Removal is final, and waits for Timing.DeadAfter.
 
 const (
 	// memberLook is how often the leader looks whether a node can be promoted.
@@ -141,7 +147,8 @@ func (l *leadership) promote(r roster, server raft.Server, p *patience) bool {
 	return true
 }
 
-// succeed notes, before a node becomes a voter, which silent voter it takes the place of: the one that is silent longest and has no successor.
+// succeed notes, before a node becomes a voter, which voter it replaces: of those that have no
+// successor, a displaced one, or else the one that has been unreachable longest.
 // It is in the replicated state, so the next leader knows it too.
 func (l *leadership) succeed(r roster, successor raft.Server, p *patience) error {
 	n := l.node
@@ -155,7 +162,11 @@ func (l *leadership) succeed(r roster, successor raft.Server, p *patience) error
 		if marked == string(successor.ID) {
 			return nil // of a former attempt
 		}
-		if silence := p.silence(n.wire.Contact(server.ID)); isVoter(server) && string(server.ID) != n.id && marked == "" && silence > longest {
+		silence := p.silence(n.wire.Contact(server.ID))
+		if isDisplaced(server) {
+			silence = math.MaxInt64
+		}
+		if isVoter(server) && string(server.ID) != n.id && marked == "" && silence > longest {
 			dead, longest = server, silence
 		}
 	}
@@ -168,7 +179,8 @@ func (l *leadership) succeed(r roster, successor raft.Server, p *patience) error
 // revive a voter that answers again: it needs no successor.
 func (l *leadership) revive(_ roster, server raft.Server) bool {
 	n := l.node
-	if time.Since(n.wire.Contact(server.ID).Answered) > contactAge || n.record(string(server.ID)).GetSuccessor() == "" {
+	// A displaced node's last response may be recent, and still from before it was replaced.
+	if isDisplaced(server) || time.Since(n.wire.Contact(server.ID).Answered) > contactAge || n.record(string(server.ID)).GetSuccessor() == "" {
 		return false
 	}
 	n.log.Info("an unreachable voter is back and remains a member", "node", server.ID)
@@ -178,15 +190,23 @@ func (l *leadership) revive(_ roster, server raft.Server) bool {
 	return true
 }
 
-// replace a dead voter: remove it once its successor votes and answers.
+// replace acts once a node's successor votes and responds: it removes the node if it is dead, and
+// demotes it before that if it is displaced.
 func (l *leadership) replace(r roster, server raft.Server, p *patience) bool {
 	n := l.node
-	if !isVoter(server) || p.silence(n.wire.Contact(server.ID)) < n.config.Timing.DeadAfter {
+	silence := p.silence(n.wire.Contact(server.ID))
+	dead := silence >= n.config.Timing.DeadAfter && (isVoter(server) || isDisplaced(server))
+	vacated := silence > contactAge && isVoter(server) && isDisplaced(server)
+	if !dead && !vacated {
 		return false
 	}
 	successor, known := serverOf(r.servers, raft.ServerID(n.record(string(server.ID)).GetSuccessor()))
 	if !known || !isVoter(successor) || !n.answers(successor.ID) {
 		return false
+	}
+	if !dead {
+		l.demoteDisplaced(r, server, successor)
+		return true
 	}
 	err := n.checkQuorum("removal", string(server.ID), r.without(server.ID))
 	if err == nil {
@@ -196,6 +216,21 @@ func (l *leadership) replace(r roster, server raft.Server, p *patience) bool {
 		n.log.Warn("could not remove a dead voter", "node", server.ID, "error", err)
 	}
 	return true
+}
+
+// demoteDisplaced takes a node's vote without marking it as demoted, so that promote restores the
+// vote if the node returns.
+func (l *leadership) demoteDisplaced(r roster, server, successor raft.Server) {
+	n := l.node
+	err := n.checkQuorum("demotion", string(server.ID), r.with(server.ID, raft.Nonvoter))
+	if err == nil {
+		n.log.Warn("demoting a voter whose address belongs to another node; it will be removed unless it returns",
+			"node", server.ID, "replacement", successor.ID, "dead after", n.config.Timing.DeadAfter)
+		err = n.reconfigure(l.ctx, r, n.raft.DemoteVoter(server.ID, r.index, 0))
+	}
+	if err != nil && l.ctx.Err() == nil {
+		n.log.Warn("could not demote a replaced voter", "node", server.ID, "error", err)
+	}
 }
 
 // forgetRemoved finishes what a former leader began: a node that has a record and is no member was removed.
