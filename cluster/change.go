@@ -310,9 +310,7 @@ func (n *Node) yield(ctx context.Context, r roster) error {
 
 // transfer leadership to one voter, once.
 func (n *Node) transfer(ctx context.Context, to raft.Server) error {
-	limit, cancel := context.WithTimeout(ctx, transferLimit)
-	defer cancel()
-	switch err := await(limit, n.raft.LeadershipTransferToServer(to.ID, to.Address)); {
+	switch err := n.transferTo(ctx, to); {
 	case err == nil:
 		return nil
 	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrRaftShutdown):
