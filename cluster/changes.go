@@ -112,7 +112,7 @@ const (
 	UnknownCause ElectionCause = iota
 	// HandedOver by the former leader: it asked a node to take over.
 	HandedOver
-	// LeaderLost: its heartbeats no longer came.
+	// LeaderLost: its process died, or its heartbeats stopped.
 	LeaderLost
 )
 

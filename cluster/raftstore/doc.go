@@ -59,6 +59,8 @@
 //   - A node without a vote in its newest configuration never stands for election (thesis, 4.2.2). If
 //     a leader is lost while it takes a node's vote, and that node alone has heard of it, nobody can
 //     lead. So the node hears of it once the others have committed it.
+//   - A voter refuses a candidate that its own configuration doesn't list as a voter (thesis, 4.1), and
+//     identifies a vote by the candidate's address. See votes.go of package transport.
 //   - A snapshot that ends with an entry of the log takes the entries behind it away (figure 13,
 //     rule 6), though the leader counts them as stored. Such a snapshot is read and not installed.
 //   - raft-boltdb keeps a log that does not hold the snapshot's last entry (rule 7), and the log has a
