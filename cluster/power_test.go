@@ -42,25 +42,33 @@ func TestPower(t *testing.T) {
 	}
 }
 
-func inVirtualTime(t *testing.T, seed uint64, nodes int, play func(*simulation)) (w *simulation) {
+func inVirtualTime(t *testing.T, seed uint64, nodes int, play func(*simulation)) *simulation {
+	log := hclog.NewNullLogger()
+	if *powerLog {
+		log = hclog.New(&hclog.LoggerOptions{Level: hclog.Debug, Output: os.Stderr})
+	}
+	w := newSimulation(rand.New(rand.NewPCG(seed, 0)), nodes, log)
+	w.run(t, func() { play(w) })
+	return w
+}
+
+// run starts the nodes, calls play and stops the nodes, all in virtual time.
+func (w *simulation) run(t *testing.T, play func()) {
 	defer func() { // The play is over, but a transfer of leadership can leave goroutines of raft that wait for ever.
 		if cause := recover(); cause != nil && !strings.Contains(fmt.Sprint(cause), "blocked goroutines remain") {
 			panic(cause)
 		}
 	}()
-	synctest.Test(t, func(t *testing.T) {
-		log := hclog.NewNullLogger()
-		if *powerLog {
-			log = hclog.New(&hclog.LoggerOptions{Level: hclog.Debug, Output: os.Stderr})
+	synctest.Test(t, func(*testing.T) {
+		for _, n := range w.nodes {
+			n.start()
 		}
-		w = newSimulation(rand.New(rand.NewPCG(seed, 0)), nodes, log)
-		play(w)
+		play()
 		for _, n := range w.nodes {
 			n.stop()
 		}
 		time.Sleep(10 * time.Second) // all that raft began ends
 	})
-	return w
 }
 
 // processes that run, and the leader of the newest term.

@@ -24,18 +24,25 @@ import (
 // simulation is a cluster of real raft, with this package's stores and corrected requests, in the
 // virtual time of testing/synctest. Its disks lose what was not synced when the power fails, its
 // network delays and loses messages, and its machine compares what the nodes apply. power_test.go
-// plays with it.
+// plays with it, and liveness_test.go replaces its network with the real transport.
 type simulation struct {
 	*rand.Rand // of the goroutine that makes the faults
 	nodes      []*simNode
 	log        hclog.Logger
 	monotonic  bool // the logs are like raft-wal, not like raft-boltdb: raft handles a snapshot differently
+	timing     Timing
+	founders   raft.Configuration // the first configuration; any other node starts empty
+	padding    int                // bytes added to each snapshot when it is read
+	// connect sets p.wire and returns the transport for raft. It may adjust raft's configuration.
+	connect func(p *simProcess, c *raft.Config) raft.Transport
 
 	mu       sync.Mutex
 	cut      map[[2]int]bool     // by sender and receiver
 	applied  map[uint64]simEntry // by index: what the first machine found there
 	acked    map[uint64]uint64   // by value: the index, as its proposer was told
 	proposed uint64              // the last value
+	leaders  map[uint64]int      // by term
+	members  roster              // the newest configuration that any node has applied
 	failures []string
 }
 
@@ -70,7 +77,8 @@ type simProcess struct {
 	n      *simNode
 	raft   *raft.Raft
 	stores *raftstore.Stores
-	wire   *transport.Transport // corrects requests; it has no network
+	wire   *transport.Transport
+	socket *simSocket // nil without the real transport
 	ended  chan struct{}
 	calls  chan raft.RPC
 
@@ -83,16 +91,30 @@ type simProcess struct {
 
 var errNoPower = errors.New("no power")
 
+// newSimulation returns a cluster whose nodes are not started yet.
 func newSimulation(r *rand.Rand, nodes int, log hclog.Logger) *simulation {
-	w := &simulation{Rand: r, log: log, monotonic: r.IntN(2) == 0, cut: make(map[[2]int]bool), applied: make(map[uint64]simEntry), acked: make(map[uint64]uint64)}
-	for i := range nodes {
-		w.nodes = append(w.nodes, &simNode{w: w, id: i, pace: time.Millisecond, stable: make(map[string][]byte)})
+	w := &simulation{
+		Rand: r, log: log, monotonic: r.IntN(2) == 0, connect: (*simProcess).connectDirectly,
+		timing: Timing{Heartbeat: 100 * time.Millisecond, Election: 100 * time.Millisecond, LeaderLease: 100 * time.Millisecond, SnapshotBatches: 25, SnapshotInterval: 100 * time.Millisecond, TrailingLogs: 10},
+		cut:    make(map[[2]int]bool), applied: make(map[uint64]simEntry), acked: make(map[uint64]uint64), leaders: make(map[uint64]int),
 	}
-	for _, n := range w.nodes {
-		n.start()
+	for range nodes {
+		id := w.addNode().serverID()
+		w.founders.Servers = append(w.founders.Servers, raft.Server{ID: id, Address: raft.ServerAddress(id)})
 	}
 	return w
 }
+
+// addNode adds a node with an empty disk.
+func (w *simulation) addNode() *simNode {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	n := &simNode{w: w, id: len(w.nodes), pace: time.Millisecond, stable: make(map[string][]byte)}
+	w.nodes = append(w.nodes, n)
+	return n
+}
+
+func (n *simNode) serverID() raft.ServerID { return raft.ServerID(strconv.Itoa(n.id)) }
 
 func (w *simulation) fail(format string, args ...any) {
 	w.mu.Lock()
@@ -108,30 +130,47 @@ func (n *simNode) start() {
 		return
 	}
 	p.stores = stores
-	p.wire = transport.Detached(p.calls, p.ended, stores.Log, func(err error) { n.w.fail("node %d ends: %v", n.id, err) })
-	timing := Timing{Heartbeat: 100 * time.Millisecond, Election: 100 * time.Millisecond, LeaderLease: 100 * time.Millisecond, SnapshotBatches: 25, SnapshotInterval: 100 * time.Millisecond, TrailingLogs: 10}
-	c := Config{Timing: timing, Logger: n.w.log.Named(strconv.Itoa(n.id))}.raft(strconv.Itoa(n.id))
+	c := Config{Timing: n.w.timing, Logger: n.w.log.Named(strconv.Itoa(n.id))}.raft(strconv.Itoa(n.id))
+	wire := n.w.connect(p, c)
 	if known, err := raft.HasExistingState(stores.Log, stores.Stable, stores.Snapshots); err != nil {
 		n.w.fail("start: %v", err)
-	} else if !known {
-		var all raft.Configuration
-		for i := range n.w.nodes {
-			all.Servers = append(all.Servers, raft.Server{ID: raft.ServerID(strconv.Itoa(i)), Address: raft.ServerAddress(strconv.Itoa(i))})
-		}
-		if err := raft.BootstrapCluster(c, stores.Log, stores.Stable, stores.Snapshots, p, all); err != nil {
+	} else if !known && n.id < len(n.w.founders.Servers) {
+		if err := raft.BootstrapCluster(c, stores.Log, stores.Stable, stores.Snapshots, wire, n.w.founders); err != nil {
 			n.w.fail("bootstrap: %v", err)
 		}
 	}
-	if p.raft, err = raft.NewRaft(c, simMachine{p}, stores.Log, stores.Stable, stores.Snapshots, p); err != nil {
+	if p.raft, err = raft.NewRaft(c, simMachine{p}, stores.Log, stores.Stable, stores.Snapshots, wire); err != nil {
 		n.w.fail("start: %v", err)
 		return
 	}
 	stores.Log.WriteBehind(func() bool { return p.raft.State() == raft.Leader })
+	p.raft.RegisterObserver(raft.NewObserver(nil, false, p.checkElection))
 	p.wire.Started(p.raft)
+	if p.socket != nil {
+		p.wire.Serve()
+	}
 	n.w.mu.Lock()
 	defer n.w.mu.Unlock()
 	n.process = p
 }
+
+// checkElection checks that no term has two leaders. It is a filter, because raft calls filters
+// synchronously, before the term can change again.
+func (p *simProcess) checkElection(o *raft.Observation) bool {
+	if state, ok := o.Data.(raft.RaftState); !ok || state != raft.Leader || p.isDead() {
+		return false
+	}
+	w, term := p.n.w, p.raft.CurrentTerm()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if other, ok := w.leaders[term]; ok {
+		w.failures = append(w.failures, fmt.Sprintf("nodes %d and %d both won term %d", other, p.n.id, term))
+	}
+	w.leaders[term] = p.n.id
+	return false
+}
+
+func (p *simProcess) fatal(err error) { p.n.w.fail("node %d exits: %v", p.n.id, err) }
 
 // stop without a warning. Of a write that goes on, a random beginning is kept.
 func (n *simNode) stop() {
@@ -141,6 +180,10 @@ func (n *simNode) stop() {
 	n.w.mu.Unlock()
 	if p == nil {
 		return
+	}
+	if p.socket != nil {
+		p.socket.kill()
+		defer p.wire.Close()
 	}
 	n.mu.Lock()
 	p.dead, p.left = true, n.log
@@ -272,6 +315,9 @@ func (p *simProcess) GetUint64(key []byte) (uint64, error) {
 // simSnapshots are there once they are closed.
 type simSnapshots struct{ *simProcess }
 
+// simPadding makes a snapshot large in transit. It is not stored.
+var simPadding [1 << 20]byte
+
 type simSink struct {
 	bytes.Buffer
 	p    *simProcess
@@ -302,7 +348,8 @@ func (s simSnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error)
 	for _, snapshot := range s.n.snapshots {
 		if snapshot.ID == id {
 			meta := snapshot.SnapshotMeta
-			return &meta, io.NopCloser(bytes.NewReader(snapshot.state)), nil
+			meta.Size += int64(s.n.w.padding)
+			return &meta, io.NopCloser(io.MultiReader(bytes.NewReader(snapshot.state), bytes.NewReader(simPadding[:s.n.w.padding]))), nil
 		}
 	}
 	return nil, nil, errors.New("no such snapshot")
@@ -316,8 +363,9 @@ func (s *simSink) Close() error {
 	if s.p.dead {
 		return errNoPower
 	}
-	s.meta.Size = int64(s.Len())
-	s.p.n.snapshots = append(s.p.n.snapshots, &simSnapshot{s.meta, s.Bytes()})
+	state, _, _ := bytes.Cut(s.Bytes(), simPadding[:1])
+	s.meta.Size = int64(len(state))
+	s.p.n.snapshots = append(s.p.n.snapshots, &simSnapshot{s.meta, bytes.Clone(state)})
 	return nil
 }
 
@@ -355,6 +403,15 @@ func (m simMachine) apply(log *raft.Log) any {
 	return nil
 }
 
+func (m simMachine) StoreConfiguration(index uint64, c raft.Configuration) {
+	w := m.n.w
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if index > w.members.index {
+		w.members = roster{index, c.Servers}
+	}
+}
+
 func (m simMachine) Snapshot() (raft.FSMSnapshot, error) {
 	m.n.mu.Lock()
 	defer m.n.mu.Unlock()
@@ -380,7 +437,12 @@ func (s simState) Persist(sink raft.SnapshotSink) error {
 	return sink.Close()
 }
 
-// The network.
+// The network without the real transport: requests are corrected and passed on as values.
+
+func (p *simProcess) connectDirectly(*raft.Config) raft.Transport {
+	p.wire = transport.Detached(p.calls, p.ended, p.stores.Log, p.fatal)
+	return p
+}
 
 func (p *simProcess) call(target raft.ServerAddress, command any, data io.Reader) (any, error) {
 	w, wait := p.n.w, func() { time.Sleep(time.Duration(50+rand.IntN(300)) * time.Microsecond) }
@@ -432,11 +494,13 @@ func (p *simProcess) AppendEntries(id raft.ServerID, target raft.ServerAddress, 
 }
 
 func (p *simProcess) RequestVote(_ raft.ServerID, target raft.ServerAddress, request *raft.RequestVoteRequest, answer *raft.RequestVoteResponse) error {
-	return ask(p, target, request, nil, answer)
+	own := *request // raft sends the same one to every voter, and each changes it
+	return ask(p, target, &own, nil, answer)
 }
 
 func (p *simProcess) RequestPreVote(_ raft.ServerID, target raft.ServerAddress, request *raft.RequestPreVoteRequest, answer *raft.RequestPreVoteResponse) error {
-	return ask(p, target, request, nil, answer)
+	own := *request
+	return ask(p, target, &own, nil, answer)
 }
 
 func (p *simProcess) InstallSnapshot(_ raft.ServerID, target raft.ServerAddress, request *raft.InstallSnapshotRequest, answer *raft.InstallSnapshotResponse, data io.Reader) error {
