@@ -41,7 +41,7 @@ const (
 //  1. Random faults and membership changes (liveness_faults_test.go).
 //  2. Only a majority is repaired. A write must commit within commitWithin.
 //  3. All members are repaired. Each must catch up within the same time.
-//  4. Removed nodes run and one link breaks, or followers restart one at a time. The leader must
+//  4. Removed nodes run and one link breaks, or followers fail one at a time. The leader must
 //     stay the leader, and keep committing writes.
 //
 // Throughout, no term has two leaders, all nodes apply the same entries, and no acknowledged write
@@ -271,8 +271,8 @@ func (w *liveness) disturb() {
 	for _, n := range w.present() {
 		w.resume(n)
 	}
-	if w.IntN(6) == 0 {
-		w.restartFollower(leader.n)
+	if w.IntN(3) == 0 {
+		w.rotateFollowers(leader.n)
 	} else {
 		w.breakOneLink(leader.n)
 	}
@@ -304,19 +304,30 @@ func (w *liveness) breakOneLink(leader *simNode) {
 	time.Sleep(undisturbedFor)
 }
 
-// restartFollower keeps a follower away long enough for raft to back off, and then makes the
-// leader depend on it, as a rolling restart does.
-func (w *liveness) restartFollower(leader *simNode) {
+// rotateFollowers takes a follower away, and makes the leader depend on it once it is back, as a
+// rolling restart does. After a silent fault, requests that were in flight get time to expire.
+func (w *liveness) rotateFollowers(leader *simNode) {
 	running := w.present()
 	away := w.anyNode()
 	if away == leader || !w.isQuorum(except(running, away)) {
 		return
 	}
-	w.note("node %d crashes", away.id)
-	away.stop()
-	w.pause(10*time.Second, 20*time.Second)
-	w.resume(away)
-	time.Sleep(time.Second)
+	switch w.IntN(3) {
+	case 0:
+		w.note("node %d crashes", away.id)
+		away.stop()
+		w.pause(10*time.Second, 20*time.Second)
+		w.resume(away)
+		time.Sleep(time.Second)
+	case 1:
+		w.strand(away)
+		time.Sleep(undisturbedFor + time.Second)
+	default:
+		w.takeAway(away)
+		w.pause(0, 20*time.Second)
+		w.repair(running)
+		time.Sleep(undisturbedFor + time.Second)
+	}
 	for _, n := range w.present() {
 		if n != leader && n != away && w.isQuorum(except(running, n)) {
 			w.note("node %d crashes", n.id)
@@ -324,6 +335,7 @@ func (w *liveness) restartFollower(leader *simNode) {
 			running = except(running, n)
 		}
 	}
+	w.pause(0, 3*time.Second)
 }
 
 func except(nodes []*simNode, n *simNode) []*simNode {

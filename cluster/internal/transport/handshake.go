@@ -338,18 +338,20 @@ func withID(id raft.ServerID, at raft.ServerAddress) raft.ServerAddress {
 }
 
 // Dial is how raft's transport connects.
-func (s *stream) Dial(target raft.ServerAddress, limit time.Duration) (conn net.Conn, err error) {
+func (s *stream) Dial(target raft.ServerAddress, limit time.Duration) (net.Conn, error) {
 	id, address, named := strings.Cut(string(target), idMark)
-	switch {
-	case !named:
-		conn, err = s.open(string(target), limit)
-	case s.self == nil: // a transport without a node around it, in tests
-		conn, err = s.open(address, limit)
-	default:
-		conn, err = s.dialNode(ServiceRaft, id, address, limit)
+	dial := func() (net.Conn, error) {
+		switch {
+		case !named:
+			return s.open(string(target), limit)
+		case s.self == nil: // a transport without a node around it, in tests
+			return s.open(address, limit)
+		}
+		return s.dialNode(ServiceRaft, id, address, limit)
 	}
+	conn, err := dial()
 	if err != nil {
 		return nil, err
 	}
-	return &clientConn{Conn: conn, answered: func() time.Time { return s.answered(raft.ServerID(id)) }}, nil
+	return &clientConn{Conn: conn, redial: dial, answered: func() time.Time { return s.answered(raft.ServerID(id)) }}, nil
 }

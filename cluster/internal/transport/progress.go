@@ -17,6 +17,10 @@ const (
 	receiveStall = 3 * time.Second
 	// writeChunk is how much must be written within transportTimeout.
 	writeChunk = 64 << 10
+	// maxIdle is how long a pooled connection may go unused and still be trusted. Connections die
+	// silently when a firewall loses its state or a host name moves, and each would then cost
+	// transportTimeout. This is shorter, so after the first timeout all the others are replaced.
+	maxIdle = transportTimeout - time.Second
 )
 
 func writeWithProgress(conn net.Conn, p []byte) (written int, err error) {
@@ -69,15 +73,29 @@ type clientConn struct {
 	net.Conn
 	answered func() time.Time // when the other node last answered, on any connection
 	allowed  time.Duration    // for the response, from the end of the request
+	redial   func() (net.Conn, error)
+	lastRead time.Time // zero before the first response
+	stale    bool      // the request that begins now needs a new connection
 }
 
 // SetDeadline is called by Raft before each request.
 func (c *clientConn) SetDeadline(deadline time.Time) error {
 	c.allowed = time.Until(deadline)
+	c.stale = !c.lastRead.IsZero() && time.Since(c.lastRead) > maxIdle
 	return nil
 }
 
-func (c *clientConn) Write(p []byte) (int, error) { return writeWithProgress(c.Conn, p) }
+func (c *clientConn) Write(p []byte) (int, error) {
+	if c.stale {
+		c.Conn.Close()
+		conn, err := c.redial()
+		if err != nil {
+			return 0, err
+		}
+		c.Conn, c.stale = conn, false
+	}
+	return writeWithProgress(c.Conn, p)
+}
 
 // Read waits longer than transportTimeout only for a node that is installing a large snapshot, and
 // only while that node answers heartbeats.
@@ -86,6 +104,7 @@ func (c *clientConn) Read(p []byte) (int, error) {
 	for deadline := began.Add(transportTimeout); ; {
 		_ = c.SetReadDeadline(deadline)
 		n, err := c.Conn.Read(p)
+		c.lastRead = time.Now()
 		if n > 0 || !errors.Is(err, os.ErrDeadlineExceeded) || time.Since(began) >= c.allowed {
 			return n, err
 		}
