@@ -61,6 +61,8 @@
 //     lead. So the node hears of it once the others have committed it.
 //   - A voter refuses a candidate that its own configuration doesn't list as a voter (thesis, 4.1), and
 //     identifies a vote by the candidate's address. See votes.go of package transport.
+//   - A candidate that receives a snapshot in its own term remains a candidate (section 5.2), records
+//     the sender as its leader, and refuses all votes if that leader is lost. See votes.go too.
 //   - A snapshot that ends with an entry of the log takes the entries behind it away (figure 13,
 //     rule 6), though the leader counts them as stored. Such a snapshot is read and not installed.
 //   - raft-boltdb keeps a log that does not hold the snapshot's last entry (rule 7), and the log has a

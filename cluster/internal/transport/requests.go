@@ -117,8 +117,10 @@ func (t *Transport) handle(rpc raft.RPC) {
 			return
 		}
 	case *raft.RequestPreVoteRequest:
+		t.forgetLostLeader()
 		t.admitCandidate(&request.RPCHeader, logEnd{request.LastLogTerm, request.LastLogIndex})
 	case *raft.RequestVoteRequest:
+		t.forgetLostLeader()
 		t.nameCandidate(&request.RPCHeader)
 		t.admitCandidate(&request.RPCHeader, logEnd{request.LastLogTerm, request.LastLogIndex})
 	case *raft.TimeoutNowRequest:

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"strconv"
+	"time"
 
 	"github.com/hashicorp/raft"
 )
@@ -74,6 +75,20 @@ func (t *Transport) nameCandidate(candidate *raft.RPCHeader) {
 		if _, leader := r.LeaderWithID(); leader != raft.ServerID(candidate.ID) {
 			candidate.Addr = []byte(withID(raft.ServerID(candidate.ID), raft.ServerAddress(candidate.Addr)))
 		}
+	}
+}
+
+// forgetLostLeader lets a candidate vote again after its leader has gone. Raft remains a candidate when
+// the leader of its term sends it a snapshot, or anything during a leadership transfer, but records
+// that leader. Only a follower's timer clears the record, so it would refuse all votes from then on.
+// A heartbeat from nobody clears it too, and changes neither the term, the vote nor the log.
+func (t *Transport) forgetLostLeader() {
+	r := t.raft.Load()
+	if r == nil || r.State() != raft.Candidate || time.Since(r.LastContact()) < r.ReloadableConfig().HeartbeatTimeout {
+		return
+	}
+	if _, leader := r.LeaderWithID(); leader != "" {
+		t.ask(&raft.AppendEntriesRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}, Term: r.CurrentTerm()}, nil)
 	}
 }
 
