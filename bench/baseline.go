@@ -18,14 +18,20 @@ func isFairlane(system string) bool { return strings.HasPrefix(system, "Fairlane
 // fairlaneOf a former version, with the default store: a binary as it is, or a commit, which is built.
 func fairlaneOf(baseline string) func(context.Context, options, string) (system, error) {
 	return func(ctx context.Context, o options, dir string) (system, error) {
-		server := baseline
-		if _, err := os.Stat(baseline); err != nil {
-			if server, err = buildCommit(ctx, baseline, filepath.Join(dir, "baseline-"+filepath.Base(baseline))); err != nil {
-				return system{}, err
-			}
+		server, err := baselineBinary(ctx, baseline, dir)
+		if err != nil {
+			return system{}, err
 		}
 		return findFairlane(ctx, o, server, storeWAL)
 	}
+}
+
+// baselineBinary returns the path of a baseline's binary. A commit is built in dir.
+func baselineBinary(ctx context.Context, baseline, dir string) (string, error) {
+	if _, err := os.Stat(baseline); err == nil {
+		return filepath.Abs(baseline)
+	}
+	return buildCommit(ctx, baseline, filepath.Join(dir, "baseline-"+filepath.Base(baseline)))
 }
 
 // buildCommit of this repository in dir, and give the path of the binary. The first time takes minutes.

@@ -69,7 +69,7 @@ func (f fairlane) measure(ctx context.Context, s step, dir string, length time.D
 	if s.sdk { // what a program gets from the SDK of that version
 		f.load = f.server
 	}
-	if !s.idle && s.memory == "" {
+	if !s.idle && s.memory == "" && s.fault == 0 {
 		args := []string{"--self", "--log-store", f.store}
 		if f.load != f.server {
 			args = append(args, "--server", f.server)
@@ -83,6 +83,9 @@ func (f fairlane) measure(ctx context.Context, s step, dir string, length time.D
 	}
 	if s.idle {
 		return measureIdle(ctx, nodes.servers())
+	}
+	if s.fault != 0 {
+		return measureFailover(ctx, nodes, s.fault)
 	}
 	out, err := fairlaneBench(ctx, f.load, s, dir, append([]string{"--keep", "--endpoints", nodes.addresses[0]}, fairlaneArgs(s, length)...))
 	if err != nil {
@@ -174,59 +177,4 @@ func (r fairlaneResult) outcome(s step) outcome {
 	}
 	out.p50MS, out.p99MS = latency.P50, latency.P99
 	return out
-}
-
-// fairlaneNodes are three servers with their defaults.
-type fairlaneNodes struct {
-	binary, store, dir string
-	addresses          []string // of the API, then of raft, then of the gossip
-	processes          []*process
-}
-
-const fairlaneCount = 3
-
-// startFairlane is never without nodes: those that started before an error have to be stopped.
-func startFairlane(ctx context.Context, binary, store, dir string) (n *fairlaneNodes, err error) {
-	n = &fairlaneNodes{binary: binary, store: store, dir: dir, processes: make([]*process, fairlaneCount)}
-	if n.addresses, err = freeAddresses(3 * fairlaneCount); err != nil {
-		return n, err
-	}
-	for i := range n.processes {
-		if err := n.start(i); err != nil {
-			return n, err
-		}
-	}
-	for i, node := range n.processes {
-		if err := node.await(ctx, ready(n.addresses[i])); err != nil {
-			return n, err
-		}
-	}
-	return n, nil
-}
-
-// start one of them, for the first time or again.
-func (n *fairlaneNodes) start(i int) (err error) {
-	dir := filepath.Join(n.dir, fmt.Sprintf("node-%d", i+1))
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return err
-	}
-	n.processes[i], err = startProcess(filepath.Join(dir, "output"), exec.Command(n.binary, "server", "--data", filepath.Join(dir, "data"), "--log-store", n.store,
-		"--listen", n.addresses[i], "--raft", n.addresses[fairlaneCount+i], "--gossip", n.addresses[2*fairlaneCount+i],
-		"--bootstrap-expect", fmt.Sprint(fairlaneCount), "--join", n.api(",")))
-	return err
-}
-
-// api addresses of all.
-func (n *fairlaneNodes) api(separator string) string {
-	return strings.Join(n.addresses[:fairlaneCount], separator)
-}
-
-func (n *fairlaneNodes) servers() []int { return pids(n.processes) }
-
-func (n *fairlaneNodes) stop() {
-	for _, node := range n.processes {
-		if node != nil {
-			node.stop()
-		}
-	}
 }

@@ -100,18 +100,28 @@ func otherSDK(p program, text, sdk, entry, variable string) (program, error) {
 	return p, nil
 }
 
-// find the program's packages and its server. A program in Go is built into dir.
+// built returns p ready to run. A program in Go is built into dir.
+func (p program) built(ctx context.Context, dir string) (program, error) {
+	if p.source == "" {
+		return p, nil
+	}
+	binary, err := filepath.Abs(filepath.Join(dir, "go-load"))
+	if err != nil {
+		return p, err
+	}
+	build := exec.CommandContext(ctx, "go", "-C", "..", "build", "-o", binary, filepath.Join("bench", loadDir, p.source))
+	if out, err := build.CombinedOutput(); err != nil {
+		return p, fmt.Errorf("building %s: %w: %s", p.source, err, oneLine(string(out)))
+	}
+	p.command = []string{binary}
+	return p, nil
+}
+
+// find the program's packages and its server.
 func (p program) find(ctx context.Context, o options, dir string) (system, error) {
-	if p.source != "" {
-		binary, err := filepath.Abs(filepath.Join(dir, "go-load"))
-		if err != nil {
-			return system{}, err
-		}
-		build := exec.CommandContext(ctx, "go", "-C", "..", "build", "-o", binary, filepath.Join("bench", loadDir, p.source))
-		if out, err := build.CombinedOutput(); err != nil {
-			return system{}, fmt.Errorf("building %s: %w: %s", p.source, err, oneLine(string(out)))
-		}
-		p.command = []string{binary}
+	p, err := p.built(ctx, dir)
+	if err != nil {
+		return system{}, err
 	}
 	out, err := p.run(ctx, "", "", "version").Output()
 	var exit *exec.ExitError

@@ -1,6 +1,7 @@
 // Bench measures Fairlane beside what bounds it and beside other queues, all on one machine and in one run, and prints the table.
 //
 //	go run . [--aims | --million] [--baseline COMMIT] [--rounds 5] [--seconds 3s] [--only ROWS] [--json] [--quick]
+//	go run . failover [--baseline COMMIT] [--trials NAMES] [--kills 100]
 //
 // It starts every server as a process of its own, in a temporary directory, and stops it. README.md says what is compared, with which
 // settings, and what each figure means.
@@ -56,6 +57,8 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 		switch args[0] {
 		case raftNodeCommand:
 			return runRaftNode(ctx, args[1:], os.Stdin, stdout)
+		case failoverCommand:
+			return runFailover(ctx, args[1:], stdout, stderr)
 		case echoCommand:
 			return runEchoServer(os.Stdin, stdout)
 		}

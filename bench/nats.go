@@ -49,6 +49,11 @@ func findNATS(ctx context.Context, _ options, dir string) (system, error) {
 				return outcome{}, err
 			}
 			defer q.stop()
+			if s.fault != 0 {
+				faults := &natsFaults{natsQueue: q}
+				defer faults.streams.close(0, 1, 2)
+				return measureFailover(ctx, faults, s.fault)
+			}
 			return measureQueue(ctx, q, s, length)
 		},
 	}, nil
@@ -57,8 +62,9 @@ func findNATS(ctx context.Context, _ options, dir string) (system, error) {
 // natsQueue is three servers with one stream and one pull consumer.
 type natsQueue struct {
 	processes []*process
-	stream    string // address of its leader, which producers talk to
-	consumer  string // address of its leader, which workers talk to
+	clients   []string // the address of each server
+	stream    string   // address of its leader, which producers talk to
+	consumer  string   // address of its leader, which workers talk to
 	control   *nats.Conn
 }
 
@@ -74,6 +80,7 @@ func startNATS(ctx context.Context, binary, dir string) (_ *natsQueue, err error
 		return nil, err
 	}
 	clients, routes := addresses[:natsNodes], addresses[natsNodes:]
+	q.clients = clients
 	dirs, err := nodeDirs(dir, natsNodes)
 	if err != nil {
 		return nil, err

@@ -60,6 +60,27 @@ func pids(all []*process) []int {
 	return list
 }
 
+// signal sends a signal to the process, or to its group if it has its own.
+func (p *process) signal(s syscall.Signal) {
+	if attr := p.command.SysProcAttr; attr != nil && attr.Setpgid {
+		_ = syscall.Kill(-p.pid(), s)
+		return
+	}
+	_ = p.command.Process.Signal(s) // it may have exited
+}
+
+// restart replaces a process that has exited with a new one like it.
+func restart(all []*process, i int) error {
+	old := all[i].command
+	command := exec.Command(old.Path, old.Args[1:]...)
+	command.Env, command.SysProcAttr = old.Env, old.SysProcAttr
+	started, err := startProcess(all[i].log, command)
+	if err == nil {
+		all[i] = started
+	}
+	return err
+}
+
 // stop ends the process and waits for it.
 func (p *process) stop() {
 	_ = p.command.Process.Signal(syscall.SIGTERM)

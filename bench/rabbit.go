@@ -19,6 +19,8 @@ const (
 	rabbitNodes = 3
 	// rabbitPrefetch is how many jobs a worker is given ahead. RabbitMQ's guide calls 100 to 300 the best for throughput.
 	rabbitPrefetch = 100
+	// rabbitLoopback keeps the port between Erlang nodes on loopback.
+	rabbitLoopback = "-kernel inet_dist_use_interface {127,0,0,1}"
 )
 
 // findRabbit looks for the server; apt-get install rabbitmq-server brings it.
@@ -47,7 +49,7 @@ func findRabbit(ctx context.Context, _ options, dir string) (system, error) {
 		version: fmt.Sprintf("%s, client %s; three servers, a quorum queue on all three, publisher confirms, manual acks, prefetch %d",
 			first.version, moduleVersion("github.com/rabbitmq/amqp091-go"), rabbitPrefetch),
 		measure: func(ctx context.Context, s step, own string, length time.Duration) (outcome, error) {
-			if s.memory != "" { // without what former queues left behind
+			if s.memory != "" || s.fault != 0 { // without what former queues left behind
 				c, err := startRabbit(ctx, server, own)
 				defer c.kill()
 				if err != nil {
@@ -86,12 +88,12 @@ cluster_formation.classic_config.nodes.3 = rabbit3@localhost
 
 // rabbitCluster is three servers and their epmd, which tells them each other's ports.
 type rabbitCluster struct {
-	dir     string
-	epmd    *process
-	nodes   []*process
-	address string // of the first, which leads all queues, since they are declared there
-	version string
-	queues  int // that were made
+	dir       string
+	epmd      *process
+	nodes     []*process
+	addresses []string // the first leads all queues, since they are declared there
+	version   string
+	queues    int // that were made
 }
 
 // startRabbit is never without a cluster: what was started before an error has to be killed.
@@ -109,7 +111,7 @@ func startRabbit(ctx context.Context, server, dir string) (*rabbitCluster, error
 	for i, address := range free {
 		_, ports[i], _ = net.SplitHostPort(address)
 	}
-	c.address = free[0]
+	c.addresses = free[:rabbitNodes]
 	none := filepath.Join(dir, "none") // instead of the machine's own settings
 	for name, text := range map[string]string{".erlang.cookie": "BENCH", "first.conf": "# it finds nobody\n", "others.conf": rabbitConfig, "plugins": "[]."} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
@@ -131,7 +133,7 @@ func startRabbit(ctx context.Context, server, dir string) (*rabbitCluster, error
 		command := exec.Command(server)
 		command.Env = append(command.Environ(), "HOME="+dir, "ERL_EPMD_PORT="+names, "ERL_EPMD_ADDRESS=127.0.0.1",
 			fmt.Sprintf("RABBITMQ_NODENAME=rabbit%d@localhost", i+1), "RABBITMQ_NODE_IP_ADDRESS=127.0.0.1", "RABBITMQ_NODE_PORT="+ports[i],
-			"RABBITMQ_DIST_PORT="+ports[rabbitNodes+i], "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS=-kernel inet_dist_use_interface {127,0,0,1}",
+			"RABBITMQ_DIST_PORT="+ports[rabbitNodes+i], "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS="+rabbitLoopback,
 			"RABBITMQ_CONFIG_FILE="+filepath.Join(dir, config), "RABBITMQ_ENABLED_PLUGINS_FILE="+filepath.Join(dir, "plugins"),
 			"RABBITMQ_ADVANCED_CONFIG_FILE="+none, "RABBITMQ_CONF_ENV_FILE="+none, "RABBITMQ_MNESIA_BASE="+dirs[i], "RABBITMQ_LOG_BASE="+dirs[i])
 		node, err := startGroup(filepath.Join(dirs[i], "output"), command)
@@ -157,12 +159,12 @@ func startRabbit(ctx context.Context, server, dir string) (*rabbitCluster, error
 }
 
 func (c *rabbitCluster) dial() (*amqp.Connection, error) {
-	return amqp.Dial("amqp://guest:guest@" + c.address + "/")
+	return amqp.Dial("amqp://guest:guest@" + c.addresses[0] + "/")
 }
 
 func (c *rabbitCluster) signal(s syscall.Signal) {
 	for _, node := range c.nodes {
-		_ = syscall.Kill(-node.pid(), s) // one that has ended shows in the next measurement
+		node.signal(s) // one that has ended shows in the next measurement
 	}
 }
 
@@ -198,6 +200,11 @@ func (c *rabbitCluster) measure(ctx context.Context, s step, length time.Duratio
 	defer channel.QueueDelete(q.name, false, false, false) //nolint:errcheck // the next measurement has another queue
 	if copies, err := q.copies(); err != nil || copies != rabbitNodes {
 		return outcome{}, fmt.Errorf("the queue has %d copies, want %d (%w)", copies, rabbitNodes, err)
+	}
+	if s.fault != 0 {
+		faults := &rabbitFaults{rabbitQueue: q}
+		defer faults.channels.close(0, 1, 2)
+		return measureFailover(ctx, faults, s.fault)
 	}
 	return measureQueue(ctx, q, s, length)
 }

@@ -2,10 +2,8 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"net/http"
 	"os/exec"
 	"path/filepath"
 	"time"
@@ -43,16 +41,16 @@ func (n *fairlaneNodes) command(ctx context.Context, args ...string) error {
 // killFollower and start it again. It gives the seconds until it serves.
 func (n *fairlaneNodes) killFollower(ctx context.Context) (seconds float64, err error) {
 	for i, node := range n.processes {
-		if err := node.await(ctx, ready(n.addresses[i])); err != nil {
+		if err := node.await(ctx, n.ready(i)); err != nil {
 			return 0, err
 		}
 	}
 	for i, node := range n.processes {
-		role, err := roleOf(ctx, n.addresses[i])
+		health, err := n.health(ctx, i)
 		if err != nil {
 			return 0, err
 		}
-		if role == "leader" {
+		if health.Role == "leader" {
 			continue
 		}
 		_ = node.command.Process.Kill()
@@ -61,35 +59,8 @@ func (n *fairlaneNodes) killFollower(ctx context.Context) (seconds float64, err 
 		if err := n.start(i); err != nil {
 			return 0, err
 		}
-		err = n.processes[i].await(ctx, ready(n.addresses[i]))
+		err = n.processes[i].await(ctx, n.ready(i))
 		return time.Since(begin).Seconds(), err
 	}
 	return 0, errors.New("no server follows another one")
-}
-
-// ready asks a server whether it serves.
-func ready(address string) func(context.Context) error {
-	return func(ctx context.Context) error {
-		_, err := roleOf(ctx, address)
-		return err
-	}
-}
-
-// roleOf a server that serves.
-func roleOf(ctx context.Context, address string) (string, error) {
-	url := "http://" + address + "/readyz"
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
-	if err != nil {
-		return "", err
-	}
-	response, err := http.DefaultClient.Do(request)
-	if err != nil {
-		return "", err
-	}
-	defer response.Body.Close()
-	if response.StatusCode != http.StatusOK {
-		return "", fmt.Errorf("%s answers %s", url, response.Status)
-	}
-	var health struct{ Role string }
-	return health.Role, json.NewDecoder(response.Body).Decode(&health)
 }

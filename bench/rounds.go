@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 )
 
@@ -21,14 +22,15 @@ type step struct {
 	name               string
 	producers, workers int
 	batch              int
-	sdk                bool          // the load of programs that use the SDK
-	plain              bool          // with sdk: without its Producer
-	rate               int           // jobs/s of an open loop; 0: closed
-	waiting            int           // jobs that wait before and during the measurement
-	users              int           // between whom they are shared; 0: few
-	idle               bool          // nothing happens, for idleLength; all systems at the same time
-	fsync              time.Duration // by which each fsync of the servers is slower
-	callers            int           // of a reference
+	sdk                bool           // the load of programs that use the SDK
+	plain              bool           // with sdk: without its Producer
+	rate               int            // jobs/s of an open loop; 0: closed
+	waiting            int            // jobs that wait before and during the measurement
+	users              int            // between whom they are shared; 0: few
+	idle               bool           // nothing happens, for idleLength; all systems at the same time
+	fsync              time.Duration  // by which each fsync of the servers is slower
+	fault              syscall.Signal // that the leader gets
+	callers            int            // of a reference
 
 	// Rows that get these figures; empty: none.
 	throughput, cpu, p50, p99, enqueue, memory, written, archive, restart, reload string
@@ -62,6 +64,8 @@ var steps = []step{
 	{name: "slow 1ms", producers: 4, workers: 4, batch: 1, rate: slowRate, fsync: time.Millisecond, rounds: 1, enqueue: slowEnqueue1, p50: slowStart1},
 	{name: "slow 2ms", producers: 4, workers: 4, batch: 1, rate: slowRate, fsync: 2 * time.Millisecond, rounds: 1, enqueue: slowEnqueue2, p50: slowStart2},
 	{name: "slow 10ms", producers: 4, workers: 4, batch: 1, rate: slowRate, fsync: 10 * time.Millisecond, rounds: 1, enqueue: slowEnqueue10, p50: slowStart10},
+	{name: "failover kill", fault: syscall.SIGKILL, slow: true, rounds: 1, p50: killP50, p99: killMax},
+	{name: "failover freeze", fault: syscall.SIGSTOP, slow: true, rounds: 1, p50: freezeP50, p99: freezeMax},
 	{name: "raft 1", callers: 1, group: groupReferences, throughput: raft1},
 	{name: "raft 128", callers: 128, group: groupReferences, throughput: raft128},
 	{name: "raft 1024", callers: 1024, group: groupReferences, throughput: raft1024},
@@ -142,6 +146,9 @@ func (o options) wantsRow(s step) bool {
 
 // suits tells whether a system has its turn at the step.
 func (s step) suits(system, group string) bool {
+	if s.fault != 0 && !isFairlane(system) && !slices.Contains(replicatedPeers, system) {
+		return false
+	}
 	return s.group == group && (!s.own || isFairlane(system))
 }
 
@@ -152,7 +159,7 @@ func (o options) wantsSlowDisk() bool {
 
 // extra steps are not needed for an aim.
 func (s step) extra() bool {
-	return s.group != groupQueues && s.group != groupReferences || s.name == "claim 10k" || s.name == "claim 1M"
+	return s.group != groupQueues && s.group != groupReferences || s.name == "claim 10k" || s.name == "claim 1M" || s.fault != 0
 }
 
 // findSystems gives those that are asked for and installed here, and a sentence for each that is not.

@@ -52,6 +52,10 @@ const (
 	archive1m   = "archive/1M"
 	restart1m   = "restart/1M/log"
 	reload1m    = "restart/1M/snapshot"
+	killP50     = "failover/kill/p50"
+	killMax     = "failover/kill/max"
+	freezeP50   = "failover/freeze/p50"
+	freezeMax   = "failover/freeze/max"
 	idleCPU     = "idle/cpu"
 	idleWritten = "idle/written"
 
@@ -134,6 +138,10 @@ var rows = []row{
 		from: []string{slowEnqueue1, slowEnqueue10}},
 	{Name: syncsStart, Title: "fsyncs in a row before a job starts", decimals: 2, lower: true, aim: 1.1, absolute: true,
 		from: []string{slowStart1, slowStart10}},
+	{Name: killP50, Title: "failover, dead process, median, ms", lower: true},
+	{Name: killMax, Title: "failover, dead process, maximum, ms", lower: true},
+	{Name: freezeP50, Title: "failover, unresponsive machine, median, ms", lower: true},
+	{Name: freezeMax, Title: "failover, unresponsive machine, maximum, ms", lower: true},
 	{Name: raft1, Title: "raw raft, commands/s, 1 caller", group: groupReferences},
 	{Name: raft128, Title: "raw raft, commands/s, 128 callers", group: groupReferences},
 	{Name: raft1024, Title: "raw raft, commands/s, 1,024 callers", group: groupReferences},

@@ -102,6 +102,7 @@ var medianRows = []struct {
 	{"enqueue to start, p50 / p99, ms", []string{startP50, startP99}},
 	{"enqueue to start, fsync 1 / 2 / 10 ms slower, p50, ms", []string{slowStart1, slowStart2, slowStart10}},
 	{"durable enqueue, 1 / 16 / 128 callers, p50, ms", []string{enqueue1, enqueue16, enqueue128}},
+	{"failover, dead process / unresponsive machine, ms", []string{killP50, freezeP50}},
 	{"memory, 200,000 pending jobs, MB", []string{memory200k}},
 	{"idle, % of a core", []string{idleCPU}},
 	{"memory, 1,000,000 pending jobs, MB", []string{memory1m}},

@@ -25,7 +25,10 @@ const (
 	batch        = 100
 )
 
-var job = fairlane.Define[string, fairlane.Raw]("job")
+var (
+	job   = fairlane.Define[string, fairlane.Raw]("job")
+	queue = cmp.Or(os.Getenv("LOAD_QUEUE"), "default")
+)
 
 func main() {
 	if err := run(context.Background(), os.Args[1:]); err != nil {
@@ -57,7 +60,7 @@ func run(ctx context.Context, args []string) error {
 	case "produce":
 		for due := time.Now(); ; due = due.Add(time.Duration(float64(time.Second) / value)) {
 			time.Sleep(time.Until(due))
-			if _, err := job.Enqueue(ctx, client, payload()); err != nil {
+			if _, err := job.Enqueue(ctx, client, payload(), fairlane.To(queue)); err != nil {
 				return err
 			}
 		}
@@ -79,7 +82,7 @@ func fill(ctx context.Context, client *fairlane.Client, length time.Duration) er
 	for end := time.Now().Add(length); time.Now().Before(end); added += batch {
 		jobs := make([]fairlane.NewJob, batch)
 		for i := range jobs {
-			jobs[i] = job.New(payload())
+			jobs[i] = job.New(payload(), fairlane.To(queue))
 		}
 		if _, err := client.EnqueueMany(ctx, jobs); err != nil {
 			return err
@@ -95,7 +98,7 @@ func work(ctx context.Context, client *fairlane.Client, slots string) error {
 		return err
 	}
 	defer starts.Close()
-	worker := fairlane.NewWorker(client, fairlane.Lanes("default:"+slots))
+	worker := fairlane.NewWorker(client, fairlane.Lanes(queue+":"+slots))
 	job.Handle(worker, func(_ context.Context, j *fairlane.Job[string]) (fairlane.Raw, error) {
 		due, err := strconv.ParseUint(j.Args[:10]+j.Args[11:20], 10, 64)
 		if err != nil {

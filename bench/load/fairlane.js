@@ -11,12 +11,13 @@ const { Client, task } = await import(`${dist}/index.js`);
 const { Worker } = await import(`${dist}/worker/index.js`);
 
 const client = new Client({ endpoints: servers ? servers.split(" ") : undefined });
+const queue = process.env.LOAD_QUEUE ?? "default";
 /** @type {import("../../sdk/js/dist/index.js").Task<string, void>} */
-const job = task("job");
+const job = task("job", { queue });
 
 await main({
   version: "Fairlane for TypeScript",
   add: (text) => client.enqueue(job, text),
   addMany: (texts) => client.enqueueMany(texts.map((args) => ({ task: job, args }))),
-  work: (slots) => new Worker(client, { lanes: `default:${slots}` }).handle(job, started).run(),
+  work: (slots) => new Worker(client, { lanes: `${queue}:${slots}` }).handle(job, started).run(),
 });

@@ -8,7 +8,7 @@ from fairlane import Client, NewJob, Worker, task
 client = Client(*load.SERVERS.split())
 
 
-@task("job")
+@task("job", queue=load.QUEUE)
 def job(text: str) -> None:
     """Do nothing."""
     load.started(text)
@@ -24,5 +24,5 @@ if __name__ == "__main__":
         "Fairlane for Python, a thread for each slot",
         lambda text: client.enqueue(job, text),
         add_many,
-        lambda slots: Worker(client, f"default:{slots}", [job]).run(),
+        lambda slots: Worker(client, f"{load.QUEUE}:{slots}", [job]).run(),
     )

@@ -6,7 +6,7 @@
     PROGRAM work SLOTS         run jobs until it is killed
 
 LOAD_SERVERS has the addresses of the servers. LOAD_STARTS names a file that gets 16 bytes for each job that starts: when it was due and
-when its handler began, in nanoseconds since 1970.
+when its handler began, in nanoseconds since 1970. LOAD_QUEUE names the queue of Fairlane's programs.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ import time
 from collections.abc import Callable
 
 SERVERS = os.environ.get("LOAD_SERVERS", "")
+QUEUE = os.environ.get("LOAD_QUEUE", "default")
 PAYLOAD = 256  # bytes of a job
 BATCH = 100
 
