@@ -21,6 +21,9 @@ func (c *chaos) nemesis(ctx context.Context, rng *rand.Rand) error {
 	for range c.plan.Kills {
 		faults = append(faults, c.kill)
 	}
+	for range c.plan.UnequalKills {
+		faults = append(faults, c.killUnequal)
+	}
 	for range c.plan.Freezes {
 		faults = append(faults, c.freeze)
 	}
@@ -28,6 +31,11 @@ func (c *chaos) nemesis(ctx context.Context, rng *rand.Rand) error {
 	for i, fault := range faults {
 		if err := sleep(ctx, time.Duration(300+rng.IntN(1700))*time.Millisecond); err != nil {
 			return err
+		}
+		if c.plan.Former > 0 && i%4 == 0 { // An old node rarely wins against early elections.
+			if err := c.cluster.MakeLeader(ctx, c.cluster.Nodes[0]); err != nil {
+				return err
+			}
 		}
 		leader, _, err := c.cluster.Leader(ctx)
 		if err != nil {
@@ -38,6 +46,9 @@ func (c *chaos) nemesis(ctx context.Context, rng *rand.Rand) error {
 		}
 		c.faults.Add(1)
 	}
+	if c.plan.ChangeKills > 0 {
+		return c.killDuringChanges(ctx, rng)
+	}
 	return nil
 }
 
@@ -45,6 +56,12 @@ func (c *chaos) kill(ctx context.Context, rng *rand.Rand, leader *harness.Node) 
 	begin := time.Now()
 	leader.Kill()
 	c.kills.Add(1)
+	if leader.Number < c.plan.Former {
+		c.formerKills.Add(1)
+	}
+	if err := c.cluster.Heal(); err != nil {
+		return err
+	}
 	if err := c.write(ctx, leader.Number+1, begin); err != nil {
 		return err
 	}
@@ -97,6 +114,16 @@ func (c *chaos) table(r *history.Result, took time.Duration) string {
 	}
 	fmt.Fprintf(&b, "chaos on %s, seed %d\n", c.plan.Store, c.plan.Seed)
 	row("leader kills (SIGKILL)", "%d", c.kills.Load())
+	if c.plan.UnequalKills > 0 {
+		row("of these, with unequal logs", "%d", c.unequalKills.Load())
+	}
+	if c.plan.ChangeKills > 0 {
+		row("of these, during membership changes", "%d (%d requests got no response)", c.changeKills.Load(), c.cutShort.Load())
+	}
+	if c.plan.Former > 0 {
+		row("of these, of a leader of "+lastRelease, "%d (%d of %d nodes run it)", c.formerKills.Load(), c.plan.Former, len(c.cluster.Nodes))
+	}
+	row("early elections", "%d", earlyElections(c.cluster))
 	if c.plan.Freezes > 0 {
 		row("leader freezes of 5 s (SIGSTOP)", "%d", c.plan.Freezes)
 	}

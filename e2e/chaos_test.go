@@ -31,6 +31,11 @@ type chaosPlan struct {
 	Changes int
 	// Keys are created and revoked during the run.
 	Keys bool
+	// Nodes of the cluster, 0 for three, of which Former run the last release.
+	Nodes, Former int
+	// UnequalKills happen while followers lack committed entries, and ChangeKills during membership
+	// changes. Both are in addition to Kills.
+	UnequalKills, ChangeKills int
 }
 
 // chaos is a run: parties that use a cluster, one who kills its leaders, and the history of what they saw.
@@ -47,6 +52,12 @@ type chaos struct {
 	repeats  atomic.Int64 // enqueues that were sent again
 	drained  atomic.Bool  // nothing waits and nothing runs: workers may go
 	parties  atomic.Int64
+
+	faulted      atomic.Bool // all faults of the plan are done
+	unequalKills atomic.Int64
+	changeKills  atomic.Int64
+	cutShort     atomic.Int64 // requests for a change whose leader died before it responded
+	formerKills  atomic.Int64 // of a leader that ran the last release
 
 	mu        sync.Mutex
 	stamps    map[uint64]int64 // the cluster's time of each enqueue, Unix milliseconds
@@ -110,10 +121,13 @@ func TestClocks(t *testing.T) {
 }
 
 func runChaos(t *testing.T, plan chaosPlan) {
-	options := harness.Options{LogStore: plan.Store, Env: []string{harness.SnapshotEvery(plan.Jobs / 10)}}
+	options := harness.Options{Nodes: plan.Nodes, LogStore: plan.Store, Env: []string{harness.SnapshotEvery(plan.Jobs / 10)}}
 	var wrong *clocks
 	if plan.Changes > 0 {
 		options.Nodes, options.Env = 5, append(options.Env, deadAfter)
+	}
+	if plan.Former > 0 {
+		options.Binary, options.BinaryNodes = buildFormer(t, lastRelease), plan.Former
 	}
 	if plan.Clocks {
 		wrong = newClocks(t.TempDir())
@@ -147,11 +161,13 @@ func runChaos(t *testing.T, plan chaosPlan) {
 		name := fmt.Sprintf("w%d", i)
 		run(&others, "worker "+name, func(ctx context.Context, rng *rand.Rand) error { return c.work(ctx, rng, name, lanes) })
 	}
-	if plan.Changes > 0 {
-		run(&producers, "members", c.changeMembers)
-	} else {
-		run(&producers, "nemesis", c.nemesis)
-	}
+	run(&producers, "nemesis", func(ctx context.Context, rng *rand.Rand) error {
+		defer c.faulted.Store(true)
+		if plan.Changes > 0 {
+			return c.changeMembers(ctx, rng)
+		}
+		return c.nemesis(ctx, rng)
+	})
 	if plan.Keys {
 		run(&producers, "admin", c.revoke)
 	}
@@ -181,7 +197,7 @@ func chaosSettings() *fairlanev1.QueueSettings {
 // wanted reports whether producers go on: until the run has had everything that judge requires.
 func (c *chaos) wanted() bool {
 	return c.late.Load() == 0 || c.repeats.Load() == 0 ||
-		c.enqueued.Load() < int64(c.plan.Jobs) || c.faults.Load() < int64(c.plan.Kills+c.plan.Freezes+c.plan.Changes)
+		c.enqueued.Load() < int64(c.plan.Jobs) || !c.faulted.Load()
 }
 
 // drain waits until no job is waiting or running, and lets the workers go.
@@ -228,7 +244,7 @@ func (c *chaos) judge(t *testing.T, took time.Duration) {
 		}
 		t.Error(v)
 	}
-	if result.Acknowledged < c.plan.Jobs || int(c.kills.Load()) < c.plan.Kills {
+	if result.Acknowledged < c.plan.Jobs || int(c.kills.Load()) < c.plan.Kills+c.plan.UnequalKills+c.plan.ChangeKills {
 		t.Errorf("the run is too small: %d jobs, %d kills", result.Acknowledged, c.kills.Load())
 	}
 	if result.Repeats == 0 || result.LostClaims == 0 {
@@ -238,7 +254,7 @@ func (c *chaos) judge(t *testing.T, took time.Duration) {
 		t.Error("no key was revoked")
 	}
 	for _, node := range c.cluster.Nodes {
-		if snapshots, err := node.Snapshots(); c.plan.Changes == 0 && (err != nil || snapshots == 0) {
+		if snapshots, err := node.Snapshots(); c.plan.Changes+c.plan.ChangeKills == 0 && (err != nil || snapshots == 0) {
 			t.Errorf("node %d has %d snapshots: %v", node.Number, snapshots, err)
 		}
 	}

@@ -35,6 +35,8 @@ type Options struct {
 	Patience time.Duration           // bounds one attempt of a call; 0: DefaultPatience
 	TLS      bool                    // certificates for every node; calls are made with an operator's
 
+	// BinaryNodes limits Binary to the first N nodes; the others run this version. 0 means all.
+	BinaryNodes int
 	// Keyless is the reason why this cluster starts without authentication. Empty: it is on.
 	Keyless string
 	// Plain runs the nodes without the race detector, for tests of size, memory or throughput.

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 )
 
 // cutFile names the nodes that this one cannot reach for raft; the binary looks at it while it runs.
@@ -22,6 +23,18 @@ func (c *Cluster) Cut(node *Node) error {
 		}
 	}
 	return errors.Join(append(errs, node.writeCuts(others...))...)
+}
+
+// CutTo breaks the connections that this node makes to the given nodes, until Heal or another cut.
+// They can still connect to it. CutTo returns when the node's copy of its cuts has expired.
+func (n *Node) CutTo(nodes ...*Node) error {
+	var names []string
+	for _, node := range nodes {
+		names = append(names, node.Raft)
+	}
+	err := n.writeCuts(names...)
+	time.Sleep(50 * time.Millisecond) // cutEvery in package transport
+	return err
 }
 
 // CutAll lets no node reach another.

@@ -15,6 +15,9 @@ import (
 // Add a node that is not started: with a folder and ports of its own.
 func (c *Cluster) Add() (*Node, error) {
 	n := &Node{Number: len(c.Nodes), Binary: c.options.Binary, cluster: c, Dir: filepath.Join(c.Dir, fmt.Sprintf("node%d", len(c.Nodes))), Gossip: "off"}
+	if limit := c.options.BinaryNodes; limit > 0 && n.Number >= limit {
+		n.Binary = ""
+	}
 	if err := os.MkdirAll(n.Dir, 0o700); err != nil {
 		return nil, err
 	}
