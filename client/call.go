@@ -134,6 +134,7 @@ func attempt[Req, Res any](ctx context.Context, k *call, target *node, method se
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
+	defer k.client.nodes.untrack(k.client.nodes.track(target, cancel))
 	if k.interrupt == nil || k.interrupted {
 		return method(target, ctx, req)
 	}

@@ -84,6 +84,8 @@ func (k *connection) begin(c *callStream) (err error) {
 // guard ends the connection when its node is suspected or an answer is late.
 func (c *callStream) guard(k *connection) {
 	silent := c.session.client.nodes.silence(k.target)
+	nodes := c.session.client.nodes
+	defer nodes.untrack(nodes.track(k.target, func() { k.cancel(errFailover) }))
 	look := time.NewTicker(lateLook)
 	defer look.Stop()
 	for {
@@ -102,7 +104,7 @@ func (c *callStream) guard(k *connection) {
 
 // why is the reason of a failure: our own, if it was we who ended the connection.
 func (k *connection) why(err error) error {
-	if cause := context.Cause(k.ctx); errors.Is(cause, errSilent) || errors.Is(cause, errLate) {
+	if cause := context.Cause(k.ctx); errors.Is(cause, errSilent) || errors.Is(cause, errLate) || errors.Is(cause, errFailover) {
 		return cause
 	}
 	return err

@@ -18,7 +18,7 @@ const (
 	// the 60 s after which proxies typically time out.
 	streamSilence = 45 * time.Second
 	// streamSettled is how long a connection has to live for the next one to be opened without a pause.
-	streamSettled = 5 * time.Second
+	streamSettled = pauseMost
 	// streamFarewell is how long the end of a stream may follow its last message.
 	streamFarewell = 100 * time.Millisecond
 )
@@ -85,6 +85,10 @@ func (f *follower[Req, Res]) run(ctx context.Context) error {
 		if ctx.Err() != nil {
 			break
 		}
+		if errors.Is(err, errFailover) {
+			target, count = f.client.nodes.reader()
+			continue
+		}
 		e := fromWire(err)
 		if keyRefusal(e) != nil && (f.client.keys.Renewed(key) || e.Reason == ErrKeyEnded && f.came && !keyTold) {
 			keyTold = true // a stream also ends when the rights of its key change
@@ -128,6 +132,7 @@ func (f *follower[Req, Res]) connection(ctx context.Context, target *node) error
 	defer cancel(nil)
 	silence := time.AfterFunc(streamSilence, func() { cancel(errSilent) })
 	defer silence.Stop()
+	defer f.client.nodes.untrack(f.client.nodes.track(target, func() { cancel(errFailover) }))
 	suspected := f.client.nodes.silence(target)
 	go func() {
 		select {
@@ -156,8 +161,8 @@ func (f *follower[Req, Res]) connection(ctx context.Context, target *node) error
 			return errCutShort
 		}
 	}
-	if errors.Is(context.Cause(ctx), errSilent) {
-		return errSilent
+	if cause := context.Cause(ctx); errors.Is(cause, errSilent) || errors.Is(cause, errFailover) {
+		return cause
 	}
 	return err
 }

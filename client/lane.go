@@ -322,7 +322,9 @@ func (s *slotRunner) claim() *claim {
 			return nil
 		}
 		// Nothing to do: ask again at once, unless the server did not wait.
-		sleep(s.taking, emptyGap-l.client.clock.now().since(began))
+		if !s.k.unknown { // a claim that was resent after a failover is not meant to wait
+			sleep(s.taking, emptyGap-l.client.clock.now().since(began))
+		}
 		if !n.keeps() {
 			return nil
 		}

@@ -408,7 +408,9 @@ func (p *pulse) send(ctx context.Context, part []*claim) (*fairlanev1.HeartbeatR
 		return nil, sent, err
 	}
 	if !streamed {
+		pending := l.client.nodes.track(target, cancel)
 		res, err = target.Heartbeat(ctx, req)
+		l.client.nodes.untrack(pending)
 	}
 	if err != nil {
 		e := fromWire(err)

@@ -35,8 +35,11 @@ type node struct {
 	fairlanev1connect.EventServiceClient
 	fairlanev1connect.ScheduleServiceClient
 	fairlanev1connect.ClusterServiceClient
+	fairlanev1connect.LeaderServiceClient
 	// silent is closed and replaced when the node gave no sign of life in time; nodes.mu guards the field.
 	silent chan struct{}
+	// abandoned is the time of the last failover away from the node; nodes.mu guards it.
+	abandoned time.Time
 }
 
 // nodes is the list of addresses and which of them is asked next. Safe for many goroutines.
@@ -56,10 +59,12 @@ type nodes struct {
 	// visiting: a leader is being looked at. barred addresses are not, until a moment; at most maxNodes.
 	visiting bool
 	barred   map[string]time.Time
+	failover failover
 }
 
 func newNodes(client connect.HTTPClient, endpoints []string) (*nodes, error) {
 	n := &nodes{client: client, alive: context.Background(), barred: map[string]time.Time{}, given: maxNodes}
+	n.failover.pending = map[*tracked]struct{}{}
 	addresses, err := endpoint.List(endpoints)
 	if err != nil {
 		return nil, fmt.Errorf("fairlane: %w", err)
@@ -141,6 +146,7 @@ func (n *nodes) newNode(base string) *node {
 	one.EventServiceClient = fairlanev1connect.NewEventServiceClient(client, base, wireOptions)
 	one.ScheduleServiceClient = fairlanev1connect.NewScheduleServiceClient(client, base, wireOptions)
 	one.ClusterServiceClient = fairlanev1connect.NewClusterServiceClient(client, base, wireOptions)
+	one.LeaderServiceClient = fairlanev1connect.NewLeaderServiceClient(client, base, wireOptions)
 	return one
 }
 

@@ -151,6 +151,7 @@ var goodCalls = map[string]goodCall{
 	"KeyService/UseKeys":               {`{"uses":[{"name":"k"}]}`, []string{"uses.name"}, map[string]int{"uses.name": 64}},
 	"UserService/SetUser":              {`{"settings":{"max_jobs":"1"}}`, []string{"settings"}, name128},
 	"UserService/ListUsers":            {`{}`, nil, map[string]int{"after_name": 128}},
+	"LeaderService/WaitLeader":         {`{}`, nil, nil},
 	"UsageService/GetUsage":            {`{}`, nil, nil},
 	"ScheduleService/ListCoordinators": {`{}`, nil, map[string]int{"after_name": 128}},
 	"ScheduleService/GetCoordinator":   {`{"name":"c"}`, []string{"name"}, name128},

@@ -328,7 +328,10 @@ func (c *call[Req, Resp]) atLeader(ctx context.Context, s *server, r *Req) (*Res
 			}
 			return nil, err
 		}
-		if wait > 0 { // the attempts that came to nothing have used some of it
+		switch {
+		case wait > 0 && unknown: // the lease of a job that the lost claim got is already running
+			setWait(r, 0)
+		case wait > 0: // the attempts that came to nothing have used some of it
 			setWait(r, max(0, wait-time.Since(began)))
 		}
 	}
@@ -338,18 +341,21 @@ func lostResponse() error {
 	return rpcerr.New(rpcerr.UnknownOutcome, "why", "the connection to the leader was lost before it responded")
 }
 
-// isDeduplicated reports whether a second copy of the request gets the response to the first. Claims
-// are left to the worker, which must know of a retry to tell when its lease began.
+// isDeduplicated reports whether a second copy of the request gets the response to the first.
 func isDeduplicated(request any) bool {
 	switch r := request.(type) {
 	case interface{ GetRepeat() *v1.Repeat }:
 		return r.GetRepeat().GetNumber() != 0
+	case *v1.ClaimRequest:
+		return r.GetNumber() != 0
 	case *v1.FinishRequest:
 		return r.GetNumber() != 0
 	case *v1.ReleaseRequest:
 		return r.GetNumber() != 0
 	case *v1.OpenSessionRequest:
-		return true // by its nonce
+		return r.GetNonce() != 0
+	case *v1.RegisterRequest:
+		return r.GetNonce() != 0
 	}
 	return false
 }

@@ -28,11 +28,16 @@ type connections struct {
 	said  time.Time
 }
 
-func newConnections() *connections {
-	most := maxConnections
+// connectionLimit returns how many connections one port accepts.
+func connectionLimit() int {
 	if files := openFiles(); files > 0 {
-		most = min(most, files/4*3) // the log and the other nodes need some too
+		return min(maxConnections, files/4*3) // the log and the other nodes need some too
 	}
+	return maxConnections
+}
+
+func newConnections() *connections {
+	most := connectionLimit()
 	return &connections{most: most, mostFromHost: min(maxFromHost, most/4*3), hosts: make(map[netip.Prefix]int), open: make(map[net.Conn]netip.Prefix)}
 }
 

@@ -50,24 +50,25 @@ func CheckOrigin(origin string) error { return auth.CheckOrigin(origin) }
 
 // server is what all services share. Its methods may be called at the same time.
 type server struct {
-	node       *cluster.Node
-	lead       leadership // node
-	log        hclog.Logger
-	version    string
-	leaderWait time.Duration
-	retryPause time.Duration
-	writeTime  time.Duration
-	idleTick   time.Duration
-	writer     *connect.ErrorWriter
-	peers      *peers
-	certs      *certs.Bundle // nil: no TLS
-	keys       *auth.Keyring
-	keyless    *auth.Keyless
-	failures   *failures.Counts
-	nodes      knownNodes
-	metrics    http.Handler
-	incidents  atomic.Uint64
-	streams    atomic.Int64 // of workers, open here
+	node        *cluster.Node
+	lead        leadership // node
+	log         hclog.Logger
+	version     string
+	leaderWait  time.Duration
+	retryPause  time.Duration
+	writeTime   time.Duration
+	idleTick    time.Duration
+	writer      *connect.ErrorWriter
+	peers       *peers
+	certs       *certs.Bundle // nil: no TLS
+	keys        *auth.Keyring
+	keyless     *auth.Keyless
+	failures    *failures.Counts
+	nodes       knownNodes
+	leaderWaits leaderWaits
+	metrics     http.Handler
+	incidents   atomic.Uint64
+	streams     atomic.Int64 // of workers, open here
 }
 
 // NewHandler serves all of api for a node. release closes the connections to other nodes; call it
@@ -78,6 +79,7 @@ func NewHandler(node *cluster.Node, cfg Config) (handler http.Handler, release f
 		s.log = hclog.NewNullLogger()
 	}
 	s.leaderWait = cmp.Or(cfg.LeaderWait, 5*time.Second)
+	s.leaderWaits.limit = int64(connectionLimit() / 4)
 	s.retryPause = usualRetryPause
 	s.writeTime = cmp.Or(cfg.WriteTime, usualWriteTime)
 	s.idleTick = cmp.Or(cfg.idleTick, usualIdleTick)

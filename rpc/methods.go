@@ -120,6 +120,7 @@ var api = []struct {
 	// The cluster.
 	{access.Readers, everybody, small, here(nil, (*server).status)},
 	{access.Readers, everybody, small, here(nil, (*server).listNodes)},
+	{access.Readers, everybody, small, here(checkWaitLeader, (*server).waitLeader)},
 	{access.Readers, everybody, small, ownState(nil, (*server).listAlerts, (*peer).ListAlerts)},
 	{access.Readers, everybody, small, onLeader(checkListLeaderChanges, (*server).listLeaderChanges, leaderChangesOf, always)},
 	{access.Readers, everybody, small, fresh(nil, (*server).getSettings, (*peer).GetSettings)},

@@ -26,8 +26,9 @@ var aboutItself = []string{
 	"ClusterService/Status", // leaves out the totals
 	"ClusterService/ListNodes", "ClusterService/Introduce", "ClusterService/ConfirmBootstrap", "ClusterService/SetLogLevel",
 	"ClusterService/ReadLog", "ClusterService/Digest", // name the node, and what it has
-	"ScheduleService/PreviewSchedule",             // of the definition in the request
-	"WorkerService/WatchClaims",                   // tells the caller to ask the leader
+	"ScheduleService/PreviewSchedule", // of the definition in the request
+	"WorkerService/WatchClaims",       // tells the caller to ask the leader
+	"LeaderService/WaitLeader",
 	"KeyService/WhoAmI", "KeyService/ListKeyless", // of the caller, and of those who called this node
 }
 

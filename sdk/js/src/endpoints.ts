@@ -110,10 +110,19 @@ export class Nodes {
   }
 
   /**
-   * leave moves on from a node that did not serve. Calls that failed at the same time move on once.
+   * leave moves on from a node that did not serve, to the leader if it named one. Calls that failed
+   * at the same time move on once.
    */
-  leave(failed: string): void {
+  leave(failed: string, leader = ""): void {
+    if (this.pick() !== failed) return;
+    this.leads(leader);
     if (this.pick() === failed) this.current = (this.current + 1) % this.urls.length;
+  }
+
+  /** failOver sends calls to the leader if it is an endpoint, and everything else to the witness. */
+  failOver(witness: string, leader: string): void {
+    if (this.near !== leader) this.reader = this.urls.indexOf(witness);
+    this.current = this.urls.indexOf(this.urls.includes(leader) ? leader : witness);
   }
 
   /**

@@ -2,6 +2,7 @@ import type { SecureClientSessionOptions } from "node:http2";
 import { connectSocket, Resolver } from "./dial.js";
 import { endpoints, Nodes, socketPath } from "./endpoints.js";
 import { FairlaneError, invalid, isKeyRefusal, isProxyLimit, reasonOf, unknownOutcome } from "./errors.js";
+import { Failover, failedOver } from "./failover.js";
 import { nodeFetch } from "./http.js";
 import { Key } from "./key.js";
 import { Certificates, tlsOfEnvironment, type Fetch, type TLS } from "./node.js";
@@ -33,7 +34,8 @@ const pauseFirst = 25,
  * proxies time out after 60 s, and then count the node as failed.
  */
 const silenceMs = 45_000;
-const settledMs = 5000;
+/** settledMs is how long a stream must live for the next one to be opened without a pause. */
+export const settledMs = pauseMost;
 /** goodbyeMs is how long closing a client waits for its session to end. */
 const goodbyeMs = 1000;
 
@@ -70,6 +72,7 @@ export class Link {
   readonly nodes: Nodes;
   readonly fetch: Fetch;
   readonly key: Key;
+  readonly failover: Failover;
   /** certificates of connections with TLS; undefined: those that the runtime trusts. */
   readonly certificates: Certificates | undefined;
   private readonly closing = new AbortController();
@@ -92,6 +95,7 @@ export class Link {
     this.fetch = own ?? o.fetch ?? ((...args) => globalThis.fetch(...args));
     this.key = new Key(o, key, env);
     this.firstContactMs = o.firstContactMs ?? 1500;
+    this.failover = new Failover(this);
   }
 
   /**
@@ -151,6 +155,7 @@ export class Link {
       if (!attempts.unknown) attempts.first = performance.now();
       const url = this.nodes.pick();
       const limit = span([o.signal, this.closed], o.limitMs ?? attemptMs, timeout);
+      const untrack = this.failover.track(url, () => limit.abort(failedOver));
       try {
         const target = {
           fetch: this.fetch,
@@ -177,6 +182,7 @@ export class Link {
         if (pace.hopeless(this.met, o.failed ? Infinity : this.firstContactMs))
           throw attempts.unknown && !o.harmless ? unknownOutcome(error.error) : error.error;
       } finally {
+        untrack();
         limit.end();
         leave?.();
       }
@@ -232,6 +238,8 @@ export class Link {
       const watch = () =>
         setTimeout(() => silence.abort(timeout(`no data received for ${silenceMs / 1000} s`)), silenceMs);
       let timer = watch();
+      const track = () => this.failover.track(url, () => silence.abort(failedOver), began);
+      let untrack = track();
       try {
         const stream = messages({ fetch: this.fetch, url, key, signal: silence.signal }, method, request());
         for await (const m of stream) {
@@ -239,10 +247,12 @@ export class Link {
           this.met = true;
           const { out, then } = read(m);
           if (then === "end") await farewell(stream);
+          untrack(); // the reader may never resume, and the watch must not keep the process alive
           if (out) yield* out;
           if (then === "end") return;
           if (then === "again") break;
           timer = watch();
+          untrack = track();
         }
         pace.failed(new Failure(new FairlaneError("NO_ANSWER", `${url} closed the stream`), "nothing"), url);
       } catch (error) {
@@ -259,12 +269,13 @@ export class Link {
         pace.failed(error, url);
         if (pace.hopeless(this.met, this.firstContactMs)) throw error.error;
       } finally {
+        untrack();
         clearTimeout(timer);
         silence.end();
         silence.abort(undefined);
       }
       if (performance.now() - began >= settledMs) pace.reset();
-      url = this.nodes.after(url);
+      url = silence.signal.reason === failedOver ? this.nodes.near : this.nodes.after(url);
       await pace.wait(o.signal, this.closed);
     }
   }
@@ -347,7 +358,7 @@ export class Pace {
       this.delay = retryAfterMs + jitter(this.next()); // the leader is at work; the other nodes would ask the same one
       return;
     }
-    if (this.moves) this.link.nodes.leave(url);
+    if (this.moves) this.link.nodes.leave(url, failure.error.metadata["leader_url"]);
     if (++this.tries % this.link.nodes.count === 0) this.delay = Math.max(retryAfterMs, jitter(this.next()));
   }
 

@@ -125,6 +125,10 @@ export class Cluster {
     await this.leader();
   }
 
+  signal(i: number, signal: NodeJS.Signals): void {
+    this.nodes[i]!.kill(signal);
+  }
+
   async kill(i: number): Promise<void> {
     const node = this.nodes[i];
     this.nodes[i] = undefined;

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import base64
 import contextlib
-import functools
 import json
 import logging
 import os
@@ -16,7 +15,7 @@ import threading
 from collections.abc import Callable
 from typing import Any
 
-from ._address import Address, parse
+from ._address import Address
 from ._book import Book, Ticket
 from ._config import Config
 from ._dial import proxy_wants_credentials
@@ -35,6 +34,7 @@ from ._errors import (
     refusal,
     wire_error,
 )
+from ._failover import Attempt, leader_address
 from ._http import IO, Connection, Event, Wire, clock
 from ._key import is_key_refusal
 from ._nodes import Nodes
@@ -48,7 +48,7 @@ ATTEMPT = 7.0  # seconds for one attempt; a node holds a call for up to 5 s whil
 FIRST_CONTACT = 1.5  # seconds after which a client that never reached any node gives up
 # Seconds after which a silent stream is opened again elsewhere. Many proxies time out after 60, and then count the node as failed.
 SILENCE = 45.0
-SETTLED = 5.0  # seconds that a stream has to live for the next one to be opened without a pause
+SETTLED = 1.0  # seconds that a stream has to live for the next one to be opened without a pause
 GOODBYE = 1.0  # seconds that closing a client waits for its session to end
 UNTRACED = 60.0  # seconds for which jobs are sent without their trace context after a node of an older release rejected it
 # Refusals of a leader that is at work. Other nodes would ask the same one.
@@ -144,7 +144,12 @@ class Core:
         body = dump(message)
         shown = self.config.key.current()
         request = node.request(method, body, "application/json", shown)
-        connection = await node.connect(self.io, deadline)
+        attempt = Attempt(self.nodes.failover, address)
+        try:
+            connection = await node.connect(self.io, deadline, attempt.attach)
+        except BaseException:
+            attempt.end()
+            raise
         wire = connection.wire
         wire.limit(deadline)
         scope.add(wire)
@@ -163,6 +168,7 @@ class Core:
                 node.dialer.failed(connection.peer)
             raise
         finally:
+            attempt.end()
             call._wire = None
             if call.waits:
                 self._waiting[address].discard(wire)
@@ -226,7 +232,7 @@ class Core:
 
     def _prefer(self, asked: Address, leader: str) -> bool:
         """Go to the leader, if it is one of the nodes that the client was told of. A key goes nowhere else."""
-        address = _leader_address(leader, asked.tls)
+        address = leader_address(leader, asked.tls)
         if not address or address not in self.nodes.at or self.node() != asked:
             return False
         self.nodes.current = self.config.addresses.index(address)
@@ -458,6 +464,8 @@ class Follower:
         self._request = request
         self._scope = scope
         self._connection: Connection | None = None
+        self._attempt: Attempt | None = None
+        self._address = core.config.addresses[0]  # of the last connection
         self._buffer = bytearray()
         self._began = 0.0
         self._tries = 0
@@ -474,12 +482,11 @@ class Follower:
                 raise FairlaneError("CLIENT_CLOSED", "the client was closed")
             if clock() >= self.deadline:
                 raise NoAnswer(f"timed out; last error: {last}")
-            address = core.config.addresses[core.nodes.reader]
             wait = 0.0
             try:
                 if not self._connection:
-                    self._began = clock()
-                    await self._open(address)
+                    self._began, self._address = clock(), core.config.addresses[core.nodes.reader]
+                    await self._open(self._address)
                 return await self._message()
             except Refused as refused:
                 self.close()
@@ -498,7 +505,7 @@ class Follower:
                 raise
             if clock() - self._began >= SETTLED:
                 self._tries, self._pause = 0, 0.0
-            core.nodes.reader = (core.nodes.reader + 1) % count
+            self._leave()
             self._tries += 1
             if self._tries % count == 0:
                 self._pause = _longer(self._pause)
@@ -507,7 +514,8 @@ class Follower:
     async def _open(self, address: Address) -> None:
         deadline = min(self.deadline, clock() + SILENCE)
         node = self._core.nodes.at[address]
-        connection = await node.connect(self._core.io, deadline)
+        self._attempt = Attempt(self._core.nodes.failover, address)
+        connection = await node.connect(self._core.io, deadline, self._attempt.attach)
         self._connection = connection
         self._buffer.clear()
         self._scope.add(connection.wire)
@@ -549,12 +557,21 @@ class Follower:
     async def elsewhere(self) -> None:
         """Go on at another node, since this one does not know enough yet."""
         self.close()
-        self._core.nodes.reader = (self._core.nodes.reader + 1) % len(self._core.config.addresses)
+        self._leave()
         self._pause = _longer(self._pause)
         await self._scope.sleep(_jitter(self._pause))
 
+    def _leave(self) -> None:
+        """Move on from the last node. Streams that failed at the same time move on once."""
+        nodes, addresses = self._core.nodes, self._core.config.addresses
+        if addresses[nodes.reader] == self._address:
+            nodes.reader = (nodes.reader + 1) % len(addresses)
+
     def close(self) -> None:
         """Close the connection; ``next`` opens another one."""
+        if self._attempt:
+            self._attempt.end()
+            self._attempt = None
         if self._connection:
             self._scope.remove(self._connection.wire)
             self._connection.wire.close()
@@ -575,14 +592,6 @@ def _parse(data: bytes | bytearray) -> Message | None:
     except ValueError:
         return None
     return message if isinstance(message, dict) else None
-
-
-@functools.lru_cache(maxsize=64)
-def _leader_address(url: str, tls: bool) -> Address | None:
-    try:
-        return parse(url, tls)
-    except InvalidArgument:
-        return None
 
 
 def _without_traces(request: Message) -> Message:

@@ -6,6 +6,7 @@ import os
 import socket
 import ssl
 import tempfile
+from collections.abc import Callable
 from typing import Any
 
 from ._address import Address
@@ -16,6 +17,8 @@ from ._proxy import Route
 MIN_CONNECT = 0.25  # seconds that one of many addresses gets
 MAX_FAILURES = 256  # addresses whose failure is remembered
 MAX_SOCKET_PATH = 100  # bytes that every system accepts
+
+Attach = Callable[[Wire], None]
 
 
 class Dialer:
@@ -38,34 +41,44 @@ class Dialer:
         """Return when an address last failed, or 0."""
         return self._failed_at.get(peer, 0.0)
 
-    async def open(self, io: IO, deadline: float) -> Connection:
-        """Connect. Raises Broken."""
+    async def open(self, io: IO, deadline: float, attach: Attach = lambda _: None) -> Connection:
+        """Connect. ``attach`` gets each socket before it connects, and so can abort it. Raises Broken."""
         route = self._route
         try:
             if self._address.socket:
-                return Connection(await self._unix(io, deadline))
-            return await self._tcp(io, deadline)
+                return Connection(await self._unix(io, deadline, attach))
+            return await self._tcp(io, deadline, attach)
         except (OSError, Broken) as error:
             broken = error if isinstance(error, Broken) else explain(error, self._address)
             through = f" (through the proxy {route.host}:{route.port}; see NO_PROXY)" if route.tunnel or route.absolute else ""
             raise Broken(f"{broken}{through}", sent=False, hopeless=broken.hopeless) from error
 
-    async def _unix(self, io: IO, deadline: float) -> Wire:
+    async def _connect(self, io: IO, family: int, peer: Any, deadline: float, attach: Attach) -> Wire:
+        wire = io.wire(family, self._address)
+        try:
+            attach(wire)
+            await wire.connect(peer, deadline)
+        except BaseException:
+            wire.close()
+            raise
+        return wire
+
+    async def _unix(self, io: IO, deadline: float, attach: Attach) -> Wire:
         path = self._address.socket
         if len(os.fsencode(path)) <= MAX_SOCKET_PATH:
-            return await io.connect(socket.AF_UNIX, path, self._address, deadline)
+            return await self._connect(io, socket.AF_UNIX, path, deadline, attach)
         with tempfile.TemporaryDirectory() as directory:
             link = os.path.join(directory, "s")
             os.symlink(os.path.abspath(path), link)
-            return await io.connect(socket.AF_UNIX, link, self._address, deadline)
+            return await self._connect(io, socket.AF_UNIX, link, deadline, attach)
 
-    async def _tcp(self, io: IO, deadline: float) -> Connection:
+    async def _tcp(self, io: IO, deadline: float, attach: Attach) -> Connection:
         peers = sorted(await io.resolve(self._route.host, self._route.port, deadline), key=lambda one: self.failed_at(one[1]))
         for place, (family, peer) in enumerate(peers):
             # An address that drops packets must leave time for the others.
             share = max((deadline - clock()) / (len(peers) - place), MIN_CONNECT)
             try:
-                wire = await io.connect(family, peer, self._address, min(deadline, clock() + share))
+                wire = await self._connect(io, family, peer, min(deadline, clock() + share), attach)
                 return Connection(await self._prepare(wire, deadline), peer if len(peers) > 1 else None)
             except (OSError, Broken):
                 self.failed(peer)

@@ -34,6 +34,7 @@ def _forked() -> None:
     # This takes no lock, because its owner may be gone, and shuts down no socket, because the parent still uses it.
     for session in list(_sessions):
         session.claims.over = True
+        session.core.nodes.failover.close()
         for scope in (session.scope, session.taking):
             scope.ended = True
             for wire in list(scope._wires):

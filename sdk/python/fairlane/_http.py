@@ -7,6 +7,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import errno
+import os
+import selectors
 import socket
 import ssl
 import threading
@@ -21,6 +24,7 @@ T = TypeVar("T")
 Peer = tuple[int, Any]  # an address family and a socket address
 
 MAX_HEAD = 1 << 16  # bytes of a response's headers, or of one line in a chunked body
+SLOW = 0.25  # seconds after which a wire reports that it is slow; no election is that fast
 
 # The clock of deadlines and leases. It goes on while the machine sleeps, where the system has such a clock, and never jumps.
 _BOOTTIME = getattr(time, "CLOCK_BOOTTIME", None)
@@ -52,8 +56,10 @@ class Wire(Protocol):
     """One socket. ``abort`` may be called from everywhere and ends what waits on it."""
 
     aborted: bool
+    on_slow: Callable[[], None] | None  # called once, when the wire has waited for SLOW
 
     def limit(self, deadline: float | None) -> None: ...
+    async def connect(self, peer: Any, deadline: float) -> None: ...
     async def send(self, data: bytes) -> None: ...
     async def receive(self) -> bytes: ...
     async def start_tls(self, context: ssl.SSLContext) -> None: ...
@@ -70,7 +76,7 @@ class IO(Protocol):
     def lock(self) -> Any: ...
     def few(self) -> Any: ...
     async def resolve(self, host: str, port: int, deadline: float) -> list[Peer]: ...
-    async def connect(self, family: int, peer: Any, address: Address, deadline: float) -> Wire: ...
+    def wire(self, family: int, address: Address) -> Wire: ...
 
 
 def explain(error: BaseException, address: Address) -> Broken:
@@ -100,6 +106,12 @@ def _new_socket(family: int) -> socket.socket:
     if family in (socket.AF_INET, socket.AF_INET6):
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     return sock
+
+
+def _report_slow(wire: Wire) -> None:
+    report, wire.on_slow = wire.on_slow, None
+    if report:
+        report()
 
 
 # ---- threads
@@ -147,6 +159,7 @@ class _BlockingWire:
         self._deadline = 0.0
         self._timeout = 0.0  # that the socket has; 0: unknown
         self.aborted = False
+        self.on_slow: Callable[[], None] | None = None
 
     def limit(self, deadline: float | None) -> None:
         self._deadline = deadline or 0.0
@@ -155,6 +168,8 @@ class _BlockingWire:
         left = self._deadline - clock()
         if left <= 0:
             raise Broken(f"{self._address} did not respond in time")
+        if self.on_slow:
+            left = min(left, SLOW)
         # Setting it is a system call, which hands the GIL to another thread.
         slack = min(left / 50, 0.1)
         if not left <= self._timeout <= left + slack:
@@ -162,21 +177,54 @@ class _BlockingWire:
             self._sock.settimeout(self._timeout)
         return self._sock
 
+    def _wait(self, operation: Callable[..., T], *arguments: Any) -> T:
+        """Run an operation that can be resumed after a timeout. That detects a slow one without a timer thread."""
+        while True:
+            self._ready()
+            try:
+                return operation(*arguments)
+            except TimeoutError as error:
+                if not self.on_slow or error.errno:  # with an errno, the connection itself has timed out
+                    raise
+            _report_slow(self)
+
+    async def connect(self, peer: Any, deadline: float) -> None:
+        self.limit(max(deadline, clock() + 0.001))
+        if self._address.socket:  # a full backlog is an error unless the call blocks
+            return self._ready().connect(peer)
+        self._sock.setblocking(False)
+        code = self._sock.connect_ex(peer)
+        if code in (errno.EINPROGRESS, errno.EWOULDBLOCK):
+            code = self._wait(self._connected)
+        self._timeout = 0.0
+        if code:
+            raise OSError(code, os.strerror(code))
+
+    def _connected(self) -> int:
+        with selectors.DefaultSelector() as selector:
+            selector.register(self._sock, selectors.EVENT_WRITE)
+            if not selector.select(self._timeout):
+                raise TimeoutError
+        return self._sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
+
     async def send(self, data: bytes) -> None:
         try:
-            self._ready().sendall(data)
+            sent = self._wait(self._sock.send, data)
+            while sent < len(data):
+                sent += self._wait(self._sock.send, memoryview(data)[sent:])
         except OSError as error:
             raise explain(error, self._address) from error
 
     async def receive(self) -> bytes:
         try:
-            data = self._ready().recv(65536)
+            data = self._wait(self._sock.recv, 65536)
         except OSError as error:
             raise explain(error, self._address) from error
         return b"" if self.aborted else data
 
     async def start_tls(self, context: ssl.SSLContext) -> None:
-        self._sock = context.wrap_socket(self._ready(), server_hostname=self._address.host)
+        self._sock = context.wrap_socket(self._ready(), server_hostname=self._address.host, do_handshake_on_connect=False)
+        self._wait(self._sock.do_handshake)
 
     def adopt(self) -> bool:
         return not self.aborted
@@ -223,15 +271,8 @@ class BlockingIO:
     async def resolve(self, host: str, port: int, deadline: float) -> list[Peer]:
         return _peers(socket.getaddrinfo(host, port, type=socket.SOCK_STREAM))
 
-    async def connect(self, family: int, peer: Any, address: Address, deadline: float) -> Wire:
-        sock = _new_socket(family)
-        try:
-            sock.settimeout(max(deadline - clock(), 0.001))
-            sock.connect(peer)
-        except BaseException:
-            sock.close()
-            raise
-        return _BlockingWire(sock, address)
+    def wire(self, family: int, address: Address) -> Wire:
+        return _BlockingWire(_new_socket(family), address)
 
 
 # ---- asyncio
@@ -270,6 +311,7 @@ class _LoopWire:
         self._late = False
         self._reading = False  # the last operation was a read
         self.aborted = False
+        self.on_slow: Callable[[], None] | None = None
 
     def limit(self, deadline: float | None) -> None:
         # One timer for the whole attempt costs less than wait_for at each read, and does not swallow a cancellation.
@@ -277,7 +319,15 @@ class _LoopWire:
             self._timer.cancel()
             self._timer = None
         if deadline is not None:
-            self._timer = self._loop.call_later(max(deadline - clock(), 0), self._expire)
+            left = max(deadline - clock(), 0)
+            if self.on_slow and left > SLOW:
+                self._timer = self._loop.call_later(SLOW, self._slow, deadline)
+            else:
+                self._timer = self._loop.call_later(left, self._expire)
+
+    def _slow(self, deadline: float) -> None:
+        _report_slow(self)
+        self.limit(deadline)
 
     def _expire(self) -> None:
         self._late = True
@@ -287,7 +337,13 @@ class _LoopWire:
         with contextlib.suppress(OSError):
             self._sock.shutdown(socket.SHUT_RDWR)
         if isinstance(self._loop, _PROACTOR):
-            self._sock.close()
+            with contextlib.suppress(RuntimeError):  # the loop is closed, so nothing waits
+                self._loop.call_soon_threadsafe(self._sock.close)
+
+    async def connect(self, peer: Any, deadline: float) -> None:
+        self.limit(deadline + SLOW)  # only for on_slow: not every system lets shutdown interrupt a connect
+        await _until(deadline, self._loop.sock_connect(self._sock, peer))
+        self.limit(None)
 
     async def send(self, data: bytes) -> None:
         self._reading = False
@@ -383,14 +439,9 @@ class LoopIO:
         except socket.gaierror:  # a name, whose lookup blocks
             return _peers(await _until(deadline, self._loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)))
 
-    async def connect(self, family: int, peer: Any, address: Address, deadline: float) -> Wire:
+    def wire(self, family: int, address: Address) -> Wire:
         sock = _new_socket(family)
-        try:
-            sock.setblocking(False)
-            await _until(deadline, self._loop.sock_connect(sock, peer))
-        except BaseException:
-            sock.close()
-            raise
+        sock.setblocking(False)
         return _LoopWire(sock, address)
 
 

@@ -10,7 +10,9 @@ import threading
 from ._address import Address
 from ._book import Book
 from ._config import Config
-from ._dial import Dialer
+from ._dial import Attach, Dialer
+from ._errors import Broken
+from ._failover import Failover
 from ._http import IO, Connection, clock
 from ._proxy import route
 
@@ -40,15 +42,20 @@ class Node:
             f"Content-Type: {content_type}\r\nContent-Length: {len(body)}\r\n\r\n"
         ).encode() + body
 
-    async def connect(self, io: IO, deadline: float) -> Connection:
-        """Return an idle connection or a new one. Raises Broken."""
+    async def connect(self, io: IO, deadline: float, attach: Attach) -> Connection:
+        """Return an idle connection or a new one, after passing its socket to ``attach``. Raises Broken."""
         while connection := self._take():
             idle = clock() - connection.idle_since
             usable = idle < IDLE and connection.idle_since > self.dialer.failed_at(connection.peer) and connection.wire.adopt()
             if usable and (idle < FRESH or not connection.wire.stale()):
+                try:
+                    attach(connection.wire)
+                except Broken:
+                    connection.wire.close()
+                    raise
                 return connection
             connection.wire.close()
-        return await self.dialer.open(io, min(deadline, clock() + CONNECT))
+        return await self.dialer.open(io, min(deadline, clock() + CONNECT), attach)
 
     def keep(self, connection: Connection) -> None:
         """Keep a connection for the next request."""
@@ -83,6 +90,7 @@ class Nodes:
         # The cluster returns the same session for the same nonce, so callers that open it concurrently need not wait for each other.
         self.nonce = new_nonce()
         self.book: Book | None = None
+        self.failover = Failover(config, self)
         self._lock = threading.Lock()
 
     def opened(self, nonce: str, session: str) -> None:
@@ -98,7 +106,8 @@ class Nodes:
                 self.book, self.nonce = None, new_nonce()
 
     def close(self) -> None:
-        """Close the idle connections."""
+        """Close the idle connections, and end the watch for a failover."""
+        self.failover.close()
         for node in self.at.values():
             node.close()
 

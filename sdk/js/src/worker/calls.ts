@@ -1,5 +1,5 @@
 import { fromBody, judge, reasonOf, workerEnd, type ErrorBody } from "../errors.js";
-import { attemptMs, Pace, type Attempts, type Link } from "../link.js";
+import { attemptMs, Pace, settledMs, type Attempts, type Link } from "../link.js";
 import { jitter, orAbort, sleep, span } from "../time.js";
 import { Failure, type Json } from "../wire.js";
 import { Broken, late, WorkStream } from "./stream.js";
@@ -68,8 +68,8 @@ export class Calls {
       stood = false,
       pause = 1000;
     while (!signal.aborted) {
-      const url = this.link.nodes.pick();
       const key = await this.link.key.current();
+      const url = this.link.nodes.pick();
       let why: Failure;
       try {
         let leader = "";
@@ -90,7 +90,7 @@ export class Calls {
         stood = true;
         why = await stream.ended;
         since = performance.now();
-        if (since - stream.began > 5000) pace = new Pace(this.link);
+        if (since - stream.began > settledMs) pace = new Pace(this.link);
         pause = 1000;
       } catch (error) {
         if (!(error instanceof Failure)) throw error;

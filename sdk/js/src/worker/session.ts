@@ -244,10 +244,10 @@ export class WorkerSession {
       began = performance.now();
     let answer: ClaimAnswer, claim: Claim | undefined;
     let ticket: Ticket | undefined;
+    const attempts = fresh();
     try {
       ticket = await this.book.begin(signal, true);
-      const attempts = fresh(),
-        own = ticket;
+      const own = ticket;
       answer = await this.calls.ask<ClaimAnswer>(
         "claim",
         { lane: lane.index, number: String(ticket.number) },
@@ -276,7 +276,8 @@ export class WorkerSession {
     if (answer.reason === "EMPTY_REASON_DRAINING")
       this.paused = true; // heartbeats say when that is over
     else if (answer.reason === "EMPTY_REASON_AT_CAPACITY") this.rest(lane);
-    else await sleep(50 - (performance.now() - began), signal); // unless the cluster waited, ask a little later
+    // Ask a little later, unless the cluster waited or the claim was resent after a failover.
+    else if (!attempts.unknown) await sleep(50 - (performance.now() - began), signal);
     return undefined;
   }
 

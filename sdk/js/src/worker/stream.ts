@@ -1,5 +1,6 @@
 import * as http2 from "node:http2";
 import { FairlaneError } from "../errors.js";
+import { failedOver } from "../failover.js";
 import { attemptMs, type Link } from "../link.js";
 import { Live } from "../live.js";
 import { onAbort } from "../time.js";
@@ -100,6 +101,7 @@ export class WorkStream {
       );
       const abort = () => fail(noAnswer(url, new Error("the worker is shutting down")));
       void work.ended.then(onAbort(o.signal, abort));
+      void work.ended.then(o.link.failover.track(url, () => fail(noAnswer(url, failedOver))));
       connection.on("error", (error) => fail(noAnswer(url, error)));
       stream.on("error", (error) => fail(noAnswer(url, error)));
       stream.on("close", () => fail(noAnswer(url, new Error("the node closed the stream"))));

@@ -1,0 +1,150 @@
+package fairlane
+
+import (
+	"context"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
+	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
+)
+
+// election is a fake cluster whose leader is n1 until elected is closed.
+type election struct {
+	*fake
+	elected   chan struct{}
+	successor string // its advertised address
+	old       bool   // the cluster has no LeaderService
+	polls     atomic.Int32
+}
+
+func (e *election) RoundTrip(req *http.Request) (*http.Response, error) {
+	if !strings.HasSuffix(req.URL.Path, "/WaitLeader") {
+		return e.fake.RoundTrip(req)
+	}
+	e.polls.Add(1)
+	if e.old {
+		return e.fake.RoundTrip(req)
+	}
+	if req.URL.Host == "n1:1" {
+		<-req.Context().Done()
+		return nil, req.Context().Err()
+	}
+	_, handler := fairlanev1connect.NewLeaderServiceHandler(e)
+	rec := httptest.NewRecorder()
+	handler.ServeHTTP(rec, req)
+	return rec.Result(), req.Context().Err()
+}
+
+func (e *election) WaitLeader(ctx context.Context, r *fairlanev1.WaitLeaderRequest) (*fairlanev1.WaitLeaderResponse, error) {
+	elected := e.elected
+	if r.GetTerm() == 2 {
+		elected = nil
+	}
+	select {
+	case <-elected:
+		return &fairlanev1.WaitLeaderResponse{Term: 2, LeaderUrl: e.successor, Failover: true}, nil
+	case <-time.After(time.Duration(r.GetWaitMs()) * time.Millisecond):
+	case <-ctx.Done():
+	}
+	return &fairlanev1.WaitLeaderResponse{Term: max(1, r.GetTerm())}, nil
+}
+
+func inElection(t *testing.T, endpoints string, body func(*testing.T, *world, *election)) {
+	t.Helper()
+	inWorld(t, func(t *testing.T, w *world) {
+		e := &election{fake: w.fake, elected: make(chan struct{}), successor: "http://n3:1"}
+		c, err := Open(Config{Endpoints: []string{endpoints}, HTTPClient: &http.Client{Transport: e}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		c.streams.off.Store(w.single)
+		w.client = c
+		body(t, w, e)
+	})
+}
+
+// freeze makes n1 unresponsive, and returns when its successor will be elected.
+func (e *election) freeze(w *world) time.Time {
+	const electionTime = 700 * time.Millisecond
+	w.faults(func(s seen) fault { return fault{hang: s.node == "n1:1"} })
+	time.AfterFunc(electionTime, func() { close(e.elected) })
+	return time.Now().Add(electionTime)
+}
+
+func TestCallLeavesAFrozenLeader(t *testing.T) {
+	for _, successor := range []string{"http://n3:1", "http://behind-nat:1"} {
+		inElection(t, "n1:1,n2:1,n3:1", func(t *testing.T, w *world, e *election) {
+			e.successor = successor
+			w.enqueue("a")
+			elected := e.freeze(w)
+			node := w.askedFor()
+			if late := time.Since(elected); late != 0 {
+				t.Errorf("enqueued %v after the election", late)
+			}
+			if successor == "http://n3:1" && node != "n3:1" {
+				t.Errorf("retried at %s", node)
+			}
+		})
+	}
+}
+
+func TestWorkerAndStreamLeaveAFrozenLeader(t *testing.T) {
+	inElection(t, "n1:1,n2:1,n3:1", func(t *testing.T, w *world, e *election) {
+		id := w.enqueue("other")
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		w.listen(ctx, id)
+		stop := w.start("a:1", func(context.Context, *RawJob) ([]byte, error) { return nil, nil })
+		synctest.Wait()
+		time.Sleep(time.Until(e.freeze(w)))
+		synctest.Wait()
+		for _, method := range []string{"Claim", "StreamOutput"} {
+			if all := w.requests(method); all[0].node != "n1:1" || all[len(all)-1].node == "n1:1" {
+				t.Errorf("%s went to %s, and last to %s", method, all[0].node, all[len(all)-1].node)
+			}
+		}
+		if err := stop(); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func TestLeaderWatchIsCheap(t *testing.T) {
+	for _, c := range []struct {
+		name, endpoints string
+		old, slow       bool
+		min, max        int32 // requests in ten minutes
+	}{
+		{name: "fast calls", endpoints: "n1:1,n2:1"},
+		{name: "one endpoint", endpoints: "n1:1", slow: true},
+		{name: "an open stream", endpoints: "n1:1,n2:1", slow: true, min: 20, max: 22},
+		{name: "an older cluster", endpoints: "n1:1,n2:1", slow: true, old: true, min: 2, max: 54},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			inElection(t, c.endpoints, func(t *testing.T, w *world, e *election) {
+				e.old = c.old
+				ctx, cancel := context.WithCancel(t.Context())
+				if id := w.enqueue("a"); c.slow {
+					w.listen(ctx, id)
+				}
+				time.Sleep(10 * time.Minute)
+				cancel()
+				polls := e.polls.Load()
+				if polls < c.min || polls > c.max {
+					t.Errorf("%d requests, want %d to %d", polls, c.min, c.max)
+				}
+				time.Sleep(10 * time.Minute)
+				if more := e.polls.Load() - polls; more != 0 {
+					t.Errorf("%d more requests with nothing pending", more)
+				}
+			})
+		})
+	}
+}

@@ -1,0 +1,138 @@
+import { socketPath, type Nodes } from "./endpoints.js";
+import type { Key } from "./key.js";
+import { Live } from "./live.js";
+import type { Fetch } from "./node.js";
+import { jitter, sleep, span } from "./time.js";
+import { timeout, unary } from "./wire.js";
+
+/** slowMs is how long an attempt is pending before the watch starts. No election is that fast. */
+const slowMs = 250;
+/** pollMs is the length of one long poll, and limitMs the time for its response. */
+const pollMs = 30_000,
+  limitMs = 1000;
+// The pause after a round without a usable witness, as in an older cluster, doubles.
+const minPauseMs = 1000,
+  maxPauseMs = 60_000;
+
+/** failedOver is the reason with which attempts at a previous leader are aborted. */
+export const failedOver = timeout("the cluster has a new leader");
+
+interface Pending {
+  url: string;
+  began: number;
+  abort: () => void;
+}
+
+/**
+ * Failover moves requests and streams away from a leader that froze or lost power, and so did not
+ * close its connections. While an attempt is slow, it keeps one long poll open at a follower, the
+ * witness, which responds as soon as there is a new leader. The Go and Python SDKs do the same.
+ */
+export class Failover {
+  private readonly pending = new Live<Pending, Pending>();
+  private readonly leftAt = new Map<string, number>();
+  private readonly enabled: boolean;
+  private timer: ReturnType<typeof setTimeout> | undefined;
+  private watching: AbortController | undefined;
+  private term = 0;
+  private pause = 0;
+  private pausedUntil = 0;
+
+  constructor(private readonly link: { nodes: Nodes; fetch: Fetch; key: Key }) {
+    // Access through a socket comes from its permissions, which do not apply at other nodes.
+    this.enabled = link.nodes.count > 1 && !link.nodes.urls.some(socketPath);
+  }
+
+  /**
+   * track calls abort after a failover away from url, until the returned function is called. A
+   * stream that resumes passes the time at which it was opened, because it may have missed one.
+   */
+  track(url: string, abort: () => void, since = Infinity): () => void {
+    if (!this.enabled) return () => {};
+    if (since < (this.leftAt.get(url) ?? 0)) abort();
+    const one = { url, began: performance.now(), abort };
+    this.pending.set(one, one);
+    if (!this.watching) this.timer ??= setTimeout(this.check, slowMs);
+    return () => {
+      this.pending.delete(one);
+      if (this.pending.size > 0) return;
+      // Neither the timer nor the poll may keep the process alive. A call that follows immediately
+      // keeps the poll.
+      clearTimeout(this.timer);
+      this.timer = this.watching && setTimeout(this.check, 0);
+    };
+  }
+
+  private readonly check = (): void => {
+    this.timer = undefined;
+    const oldest = this.pending.values()[0];
+    if (!oldest) {
+      this.watching?.abort();
+      this.watching = undefined;
+    } else if (!this.watching) {
+      const left = oldest.began + slowMs - performance.now();
+      if (left > 0) this.timer = setTimeout(this.check, left);
+      else void this.watch((this.watching = new AbortController()).signal);
+    }
+  };
+
+  private async watch(signal: AbortSignal): Promise<void> {
+    const { urls, count } = this.link.nodes;
+    // The first witness is random, to spread the clients, but not the node that gets the calls.
+    let place = urls.indexOf(this.link.nodes.pick()) + Math.floor(Math.random() * (count - 1));
+    for (let waitMs = 0, misses = 0; !signal.aborted;) {
+      const paused = this.pausedUntil - performance.now();
+      if (paused > 0) await sleep(paused, signal);
+      // The first request to a witness does not wait, so a frozen one is skipped soon.
+      if (!waitMs) place = (place + 1) % count;
+      if (await this.poll(urls[place]!, waitMs, signal)) {
+        if (waitMs) misses = this.pause = 0;
+        waitMs = pollMs;
+        continue;
+      }
+      waitMs = 0;
+      if (++misses >= count && !signal.aborted) {
+        misses = 0;
+        this.pause = Math.min(Math.max(2 * this.pause, minPauseMs), maxPauseMs);
+        this.pausedUntil = performance.now() + jitter(this.pause);
+      }
+    }
+  }
+
+  /** poll makes one request and acts on the response. It returns whether to keep the witness. */
+  private async poll(witness: string, waitMs: number, signal: AbortSignal): Promise<boolean> {
+    const limit = span([signal], waitMs + limitMs, timeout),
+      began = performance.now(),
+      before = this.term;
+    try {
+      const key = await this.link.key.current();
+      limit.signal.throwIfAborted();
+      const response = await unary(
+        { fetch: this.link.fetch, url: witness, key, signal: limit.signal },
+        "LeaderService/WaitLeader",
+        JSON.stringify({ term: String(before), waitMs: String(waitMs) }),
+      );
+      const term = Number(response["term"]) || 0;
+      // A lower term comes from a node that lags, unless it lasts: then the cluster was replaced.
+      const lasted = performance.now() - began >= waitMs / 2;
+      if (term > before || (waitMs && lasted)) this.term = term;
+      if (response["failover"]) this.failOver(witness, (response["leaderUrl"] as string | undefined) ?? "");
+      return !response["isLeader"] && (lasted || term > before);
+    } catch {
+      return false; // the attempts report their own errors
+    } finally {
+      limit.end();
+    }
+  }
+
+  /**
+   * failOver moves everything to the two nodes that are known to work. It does not need to know the
+   * previous leader, whose endpoint may differ from the address that it advertised.
+   */
+  private failOver(witness: string, leader: string): void {
+    this.link.nodes.failOver(witness, leader);
+    const left = this.link.nodes.urls.filter((url) => url !== witness && url !== leader);
+    for (const url of left) this.leftAt.set(url, performance.now());
+    for (const one of this.pending.values()) if (left.includes(one.url)) one.abort();
+  }
+}
