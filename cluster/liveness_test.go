@@ -53,6 +53,9 @@ const (
 //	go test ./cluster -run TestLiveness -liveness.seed N -liveness.count 1 -liveness.log -count 20 -failfast
 func TestLiveness(t *testing.T) {
 	beside(t)
+	if *livenessCount < 1 {
+		t.Fatal("-liveness.count must be at least 1")
+	}
 	first := *livenessSeed
 	if first == 0 {
 		first = uint64(rand.Uint32())
@@ -260,10 +263,10 @@ func (w *liveness) expect(failure string, limit time.Duration, done func() bool)
 
 // disturb starts the removed nodes and causes a minor fault. Neither may cost the leader its term.
 func (w *liveness) disturb() {
-	time.Sleep(time.Second)
-	_, leader := w.processes()
+	time.Sleep(undisturbedFor) // A heartbeat that an earlier fault holds up can still cost an election.
+	leader := w.awaitLeader()
 	if leader == nil {
-		w.failWithState("a healthy cluster lost its leader")
+		w.failWithState("a healthy cluster has no leader")
 		return
 	}
 	term := leader.raft.CurrentTerm()
