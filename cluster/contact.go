@@ -2,8 +2,14 @@ package cluster
 
 import "time"
 
-// LastContact returns when this node last heard from a leader or granted a vote, or the zero time.
-func (n *Node) LastContact() time.Time { return n.raft.LastContact() }
+// LostLeaderContact returns when this node last heard from the leader that it lost most recently, or
+// the zero time.
+func (n *Node) LostLeaderContact() time.Time {
+	if contact := n.lostContact.Load(); contact != nil {
+		return *contact
+	}
+	return time.Time{}
+}
 
 // Term returns this node's current Raft term.
 func (n *Node) Term() uint64 { return n.raft.CurrentTerm() }

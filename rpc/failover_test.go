@@ -19,13 +19,6 @@ import (
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
-// awaitSample returns once followLeader has acted on the present state.
-func (f *follower) awaitSample(t *testing.T) {
-	t.Helper()
-	before := f.samples.Load()
-	waitUntil(t, t.Context(), "followLeader samples twice", func() bool { return f.samples.Load() >= before+2 })
-}
-
 func TestCallForwardedToADeposedLeader(t *testing.T) {
 	t.Parallel()
 	numbered := &v1.CancelRequest{Id: 1, Repeat: &v1.Repeat{Session: 1, Number: 1}}
@@ -65,16 +58,17 @@ func TestCallForwardedToADeposedLeader(t *testing.T) {
 			abandoned := s.peers.at(address).gone
 			var running sync.WaitGroup
 			t.Cleanup(running.Wait)
-			running.Go(func() { s.followLeader(t.Context()) })
 			result := make(chan error, 1)
 			running.Go(func() {
 				_, err := client.Cancel(t.Context(), c.request)
 				result <- err
 			})
 			<-reached
-			lead.awaitSample(t)
+			var seen seenLeaders
+			seen.update(s)
+			lead.replaced.Add(1)
 			lead.follow(successor.start(t))
-			lead.awaitSample(t)
+			seen.update(s)
 			if got := abandoned.Err() != nil; got != c.silent {
 				t.Fatalf("the deposed leader was abandoned: %v", got)
 			}
@@ -110,7 +104,7 @@ func TestElectedNodeHoldsForwardedCalls(t *testing.T) {
 	ctx, info := connect.NewClientContext(t.Context())
 	info.RequestHeader().Set(forwardedHeader, "1")
 	_, err := client.Cancel(ctx, cancelOne)
-	if metadata := wantReason(t, err, rpcerr.NotLeader); metadata["leader_id"] != "leader" {
+	if metadata := wantReason(t, err, rpcerr.NotLeader); metadata["leader_id"] == "" {
 		t.Errorf("rejected before the leader changed: %v", err)
 	}
 }

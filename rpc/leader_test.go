@@ -26,11 +26,11 @@ import (
 
 // follower is a node that never takes calls; whom it takes for the leader can be changed.
 type follower struct {
-	leader  atomic.Pointer[string]
-	elected atomic.Bool // it is the leader itself, but not ready
-	silent  atomic.Bool // the leader's last contact is long ago
-	changed atomic.Pointer[chan struct{}]
-	samples atomic.Int32 // calls of LastContact
+	leader   atomic.Pointer[string]
+	elected  atomic.Bool  // it is the leader itself, but not ready
+	silent   atomic.Bool  // the leader's last contact is long ago
+	replaced atomic.Int32 // each replacement gives the leader another ID
+	changed  atomic.Pointer[chan struct{}]
 }
 
 func (f *follower) ID() string     { return "me" }
@@ -40,15 +40,14 @@ func (f *follower) Leader() (string, string, bool) {
 		return "me", "", true
 	}
 	if address := f.leader.Load(); address != nil {
-		return "leader", *address, true
+		return "leader" + strings.Repeat("'", int(f.replaced.Load())), *address, true
 	}
 	return "", "", false
 }
 func (f *follower) LeaderInside() (string, bool) { return "", false }
 func (f *follower) NotServing() string           { return "" }
 func (f *follower) Closing() <-chan struct{}     { return nil }
-func (f *follower) LastContact() time.Time {
-	defer f.samples.Add(1)
+func (f *follower) LostLeaderContact() time.Time {
 	if f.silent.Load() {
 		return time.Time{}
 	}

@@ -18,7 +18,7 @@ type leaderWaits struct {
 	// limit of open. Each wait holds a connection, and most must remain for other requests.
 	limit int64
 	open  atomic.Int64
-	// deposed is when this node last abandoned a previous leader; nil if it never has.
+	// deposed is when this node last saw another node replaced as leader; nil if it never has.
 	deposed atomic.Pointer[time.Time]
 }
 
