@@ -308,7 +308,7 @@ func (c *call[Req, Resp]) atLeader(ctx context.Context, s *server, r *Req) (*Res
 	unknown := false
 	for {
 		changed := s.lead.NextLeaderChange()
-		resp, err, result := c.attempt(ctx, s, r)
+		resp, result, err := c.attempt(ctx, s, r)
 		unknown = unknown || result == lost
 		switch {
 		case result == answered && (err == nil || !unknown):
@@ -361,20 +361,20 @@ func isDeduplicated(request any) bool {
 }
 
 // attempt makes one attempt.
-func (c *call[Req, Resp]) attempt(ctx context.Context, s *server, r *Req) (*Resp, error, outcome) {
+func (c *call[Req, Resp]) attempt(ctx context.Context, s *server, r *Req) (*Resp, outcome, error) {
 	if s.lead.IsLeader() {
 		resp, err := c.answer(ctx, s, r, c.run)
 		if errors.Is(err, cluster.ErrNotLeader) {
-			return nil, err, notExecuted
+			return nil, notExecuted, err
 		}
-		return resp, s.failure(err), answered
+		return resp, answered, s.failure(err)
 	}
 	leader := s.leaderPeer()
 	if leader == nil || wasForwarded(ctx) {
-		return nil, nil, notExecuted
+		return nil, notExecuted, nil
 	}
 	if err := s.checkForwardable(r); err != nil {
-		return nil, err, answered
+		return nil, answered, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, waitOf(r)+forwardTime)
 	defer cancel()
@@ -386,17 +386,17 @@ func (c *call[Req, Resp]) attempt(ctx context.Context, s *server, r *Req) (*Resp
 	switch {
 	case err == nil:
 		s.nameLeader(ctx)
-		return resp, nil, answered
+		return resp, answered, nil
 	case connect.IsWireError(err):
 		if reason, _, _ := rpcerr.ReasonOf(err); reason == rpcerr.NotLeader || reason == rpcerr.ShuttingDown {
-			return nil, err, notExecuted
+			return nil, notExecuted, err
 		}
 		s.nameLeader(ctx)
-		return nil, err, answered
+		return nil, answered, err
 	case !sent.Load() || c.repeatable != nil && c.repeatable(r):
-		return nil, err, notExecuted
+		return nil, notExecuted, err
 	}
-	return nil, err, lost
+	return nil, lost, err
 }
 
 // waitOf a request is how long the leader may hold it: its field wait_ms.
