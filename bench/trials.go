@@ -20,6 +20,14 @@ func (f *failover) strike(ctx context.Context, t trial, all []*contender) error 
 		}
 	}
 	count := max(1, f.kills*t.share/100)
+	terms := make([]uint64, len(all))
+	for i, c := range all {
+		before, err := c.nodes.status(ctx, 0)
+		if err != nil {
+			return err
+		}
+		terms[i] = before.Term
+	}
 	err := strikeAll(ctx, subjects, t.signal, count, func(round int) {
 		line := ""
 		for _, c := range all {
@@ -30,7 +38,12 @@ func (f *failover) strike(ctx context.Context, t trial, all []*contender) error 
 	if err != nil {
 		return err
 	}
-	for _, c := range all {
+	for i, c := range all {
+		after, err := c.nodes.status(ctx, c.leader)
+		if err != nil {
+			return err
+		}
+		f.note("%s, %s: %d faults took %d elections.", t.name, c.name, count, after.Term-terms[i])
 		gaps := c.gaps(c.outages)
 		beyond := make([]time.Duration, len(c.elections))
 		for i, election := range c.elections {

@@ -159,8 +159,8 @@ func TestReturningVoterCompletesMajority(t *testing.T) {
 	}
 	followers[0].Kill()
 	missed := enqueueOnce(ctx, t, cluster, "missed")
-	if err := sleep(ctx, away); err != nil {
-		t.Fatal(err)
+	for begin := time.Now(); time.Since(begin) < away; { // The backoff grows only with writes.
+		missed = enqueueOnce(ctx, t, cluster, fmt.Sprint("after ", missed))
 	}
 	if err := followers[0].Start(); err != nil {
 		t.Fatal(err)
