@@ -104,9 +104,12 @@ func (s *subject) restore(ctx context.Context, signal syscall.Signal) error {
 			return err
 		}
 	}
-	err := s.awaitHealthy(ctx)
-	s.returns = append(s.returns, window{from, now()})
-	return err
+	if err := s.awaitHealthy(ctx); err != nil {
+		return err
+	}
+	acks := s.probe.acks() // The gap after the last one may belong to the next fault.
+	s.returns = append(s.returns, window{from, acks[len(acks)-1].at})
+	return nil
 }
 
 // gaps returns the longest gap between the probe's acknowledgements in each window.

@@ -12,7 +12,6 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
 	"github.com/fairlane-scheduler/fairlane/internal/testenv"
-	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
 // earlyElections counts the elections that nodes started without waiting for Raft's timers.
@@ -165,10 +164,14 @@ func TestReturningVoterCompletesMajority(t *testing.T) {
 	if err := followers[0].Start(); err != nil {
 		t.Fatal(err)
 	}
-	await(ctx, t, "the returning voter hears from the leader", func() bool {
-		status, _ := followers[0].Dial().Cluster.Status(ctx, &fairlanev1.StatusRequest{})
-		return status.GetLeaderId() != ""
+	// Readiness and authenticated calls both wait for replication, so they would hide the stall.
+	await(ctx, t, "the returning voter listens", func() bool {
+		conn, err := net.Dial("tcp", followers[0].Raft)
+		return err == nil && conn.Close() == nil
 	})
+	if err := sleep(ctx, min(away, time.Second)); err != nil {
+		t.Fatal(err)
+	}
 	followers[1].Kill()
 	begin := time.Now()
 	next := enqueueOnce(ctx, t, cluster, "next")
