@@ -15,7 +15,7 @@ import (
 //
 // This decides only when an election starts. Terms, votes and log comparison remain Raft's, and
 // nothing relies on a leader lease, so a mistaken majority costs one election and nothing else.
-// Whenever the signal is missing or this code gives up, Raft's timers are still running.
+// If the signal is missing, Raft's timers are still running.
 
 const (
 	// A dying process closes its sockets one by one, so a follower asks several times. The pause
@@ -82,8 +82,9 @@ func (t *Transport) watchLeader() {
 	}
 }
 
+// checkLeader polls until there is an election, the leader reconnects, or Raft's timer expires.
 func (t *Transport) checkLeader(of tenure) {
-	for pause := firstPollPause; pause <= lastPollPause && t.isOrphaned(of); pause *= 2 {
+	for pause := firstPollPause; t.isOrphaned(of); pause = min(2*pause, lastPollPause) {
 		if own := t.observe(of); own.Gone && pickCandidate(t.poll(of, own)) == own.id {
 			select {
 			case t.early.start <- of:
