@@ -50,10 +50,8 @@ func failoverContext(t *testing.T) context.Context {
 
 // TestFailoverWithoutTimers: the followers' timeouts are longer than the test, so only the closed
 // connections and the refused port can explain the new leader.
-//
-// It does not run in parallel with other tests, because a follower gives up on an early election
-// if the others do not respond for a few seconds.
 func TestFailoverWithoutTimers(t *testing.T) {
+	t.Parallel()
 	for _, useTLS := range []bool{false, true} {
 		t.Run(fmt.Sprintf("TLS=%v", useTLS), func(t *testing.T) {
 			cluster := harness.Start(t, harness.Options{TLS: useTLS, NodeEnv: func(node int) []string {
