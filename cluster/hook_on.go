@@ -51,13 +51,13 @@ func holds(batch *logv1.Batch, op string) bool {
 }
 
 // hookTiming makes snapshots as often as FAIRLANE_SNAPSHOT_BATCHES says, so that short runs have some.
-// FAIRLANE_RAFT_TIMEOUT replaces the heartbeat and election timeouts.
+// FAIRLANE_RAFT_TIMEOUT replaces the heartbeat, election and lease timeouts.
 func hookTiming(t Timing) Timing {
 	if batches, err := strconv.ParseUint(os.Getenv("FAIRLANE_SNAPSHOT_BATCHES"), 10, 64); err == nil {
 		t.SnapshotBatches, t.SnapshotInterval = batches, 500*time.Millisecond
 	}
 	if timeout, err := time.ParseDuration(os.Getenv("FAIRLANE_RAFT_TIMEOUT")); err == nil {
-		t.Heartbeat, t.Election = timeout, timeout
+		t.Heartbeat, t.Election, t.LeaderLease = timeout, timeout, timeout
 	}
 	return t
 }

@@ -32,12 +32,23 @@ type group struct {
 
 type member struct {
 	name       string
-	store      *raft.InmemStore
 	ineligible atomic.Bool
+	writeTime  atomic.Int64 // nanoseconds
+	store      *raft.InmemStore
 
 	*raft.Raft
 	wire     *Transport
 	listener *handed // guarded by group.mu; nil: the process is dead
+}
+
+type slowStore struct {
+	*raft.InmemStore
+	writeTime *atomic.Int64
+}
+
+func (s slowStore) StoreLogs(logs []*raft.Log) error {
+	time.Sleep(time.Duration(s.writeTime.Load()))
+	return s.InmemStore.StoreLogs(logs)
 }
 
 // inGroup runs a test on n voters that have elected a leader.
@@ -94,7 +105,8 @@ func (g *group) start(m *member) {
 	c := raft.DefaultConfig()
 	c.LocalID, c.Logger, c.CommitTimeout, c.ShutdownOnRemove = m.server().ID, hclog.NewNullLogger(), CommitRepeat, false
 	c.HeartbeatTimeout, c.ElectionTimeout, c.LeaderLeaseTimeout = electionTimeout, electionTimeout, electionTimeout
-	if m.Raft, err = raft.NewRaft(c, &raft.MockFSM{}, m.store, m.store, raft.NewInmemSnapshotStore(), wire); err != nil {
+	c.MaxAppendEntries = MaxAppendEntries
+	if m.Raft, err = raft.NewRaft(c, &raft.MockFSM{}, slowStore{m.store, &m.writeTime}, m.store, raft.NewInmemSnapshotStore(), wire); err != nil {
 		g.t.Fatal(err)
 	}
 	wire.Started(m.Raft)

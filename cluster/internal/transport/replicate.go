@@ -15,6 +15,8 @@ import (
 // follower answers a heartbeat. To Raft that is a slow network.
 
 const (
+	// MaxAppendEntries is Raft's limit of entries in one request. An entry is a batch of up to 256 KiB.
+	MaxAppendEntries = 16
 	// leadingPoll is how often a waiting request checks that it is still wanted.
 	leadingPoll = 100 * time.Millisecond
 	// The pause after a follower failed to store entries doubles from the first value to the last.
@@ -23,7 +25,8 @@ const (
 
 // replica is the state of replication to one follower.
 type replica struct {
-	busySince   time.Time          // when the outstanding request began; zero: none is outstanding
+	behindSince time.Time          // since when it has lacked entries; zero: it has all that were sent
+	term        uint64             // of behindSince
 	rejectPause time.Duration      // the last one; 0: the last request was accepted
 	address     raft.ServerAddress // of the last answered heartbeat
 	back        chan struct{}      // closed by the next answered heartbeat; nil: nobody waits
@@ -43,29 +46,28 @@ func (r *replicas) update(id raft.ServerID, change func(*replica)) {
 	change(r.of[id])
 }
 
-// Stalled returns how long the outstanding entries or snapshot for a follower have been on their way.
-// Leadership must not be transferred to a stalled follower: after two such attempts Raft accepts no
-// writes until the follower responds (hashicorp/raft #696).
+// Stalled returns how long Raft has been busy bringing a follower up to date. Leadership must not be
+// transferred to a stalled follower: after two such attempts, Raft accepts no writes until the follower
+// has caught up (hashicorp/raft #696).
 func (t *Transport) Stalled(id raft.ServerID) (d time.Duration) {
 	t.replicas.update(id, func(r *replica) {
-		if !r.busySince.IsZero() {
-			d = time.Since(r.busySince)
+		if !r.behindSince.IsZero() {
+			d = time.Since(r.behindSince)
 		}
 	})
 	return d
 }
 
-// markBusy records an outstanding request until the returned function is called.
-func (t *Transport) markBusy(id raft.ServerID) (done func()) {
-	began := time.Now()
-	t.replicas.update(id, func(r *replica) { r.busySince = began })
-	return func() {
-		t.replicas.update(id, func(r *replica) {
-			if r.busySince.Equal(began) { // A request of a later term may have taken over.
-				r.busySince = time.Time{}
-			}
-		})
-	}
+func (t *Transport) setBehind(id raft.ServerID, term uint64, behind bool) {
+	t.replicas.update(id, func(r *replica) {
+		switch {
+		case term < r.term: // a late request of an earlier leadership
+		case !behind:
+			r.behindSince = time.Time{}
+		case term > r.term || r.behindSince.IsZero():
+			r.term, r.behindSince = term, time.Now()
+		}
+	})
 }
 
 // AppendEntries implements raft.Transport.
@@ -73,15 +75,17 @@ func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, r
 	if isHeartbeat(request) {
 		return t.heartbeat(id, target, request, answer)
 	}
-	defer t.markBusy(id)()
+	t.setBehind(id, request.Term, true)
 	for {
 		err := t.appendOnce(id, target, request, answer)
 		if err == nil {
+			t.setBehind(id, request.Term, !answer.Success || len(request.Entries) == MaxAppendEntries)
 			t.paceRejections(id, request, answer)
 			return nil
 		}
 		var back bool
 		if target, back = t.awaitReturn(id, request.Term); !back {
+			t.setBehind(id, request.Term, false)
 			return err
 		}
 	}
@@ -137,8 +141,8 @@ func (t *Transport) leads(term uint64) bool {
 	return r != nil && r.State() == raft.Leader && r.CurrentTerm() == term
 }
 
-// paceRejections replaces Raft's backoff with a shorter one for a follower that can't store entries,
-// for example while its disk is full.
+// paceRejections replaces Raft's backoff with a shorter one for a follower that responds but can't
+// read or store entries.
 func (t *Transport) paceRejections(id raft.ServerID, request *raft.AppendEntriesRequest, answer *raft.AppendEntriesResponse) {
 	rejected := !answer.Success && !answer.NoRetryBackoff && answer.Term <= request.Term
 	var pause time.Duration
@@ -157,7 +161,7 @@ func (t *Transport) paceRejections(id raft.ServerID, request *raft.AppendEntries
 // InstallSnapshot implements raft.Transport. A snapshot can be read only once, so after a failure
 // Raft must start again. It is told when the follower is back.
 func (t *Transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, request *raft.InstallSnapshotRequest, answer *raft.InstallSnapshotResponse, data io.Reader) error {
-	defer t.markBusy(id)()
+	t.setBehind(id, request.Term, true)
 	err := t.sendSnapshot(id, target, request, answer, data)
 	if err != nil {
 		if file, ok := data.(io.Closer); ok {

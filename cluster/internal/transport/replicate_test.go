@@ -37,3 +37,23 @@ func TestWaitingRequestEndsWithTheMembership(t *testing.T) {
 		}
 	})
 }
+
+func TestFollowerIsStalledUntilItHasCaughtUp(t *testing.T) {
+	inGroup(t, 3, func(g *group) {
+		leader, slow := g.leader(), g.followers()[0]
+		g.kill(slow)
+		for range 100 * MaxAppendEntries {
+			g.commitWithin(early)
+		}
+		slow.writeTime.Store(int64(50 * time.Millisecond))
+		g.start(slow)
+		time.Sleep(2 * time.Second)
+		if stalled := leader.wire.Stalled(slow.server().ID); stalled < time.Second {
+			g.t.Errorf("stalled for %v while it catches up", stalled)
+		}
+		time.Sleep(10 * time.Second)
+		if stalled := leader.wire.Stalled(slow.server().ID); stalled != 0 {
+			g.t.Errorf("stalled for %v after it has caught up", stalled)
+		}
+	})
+}
