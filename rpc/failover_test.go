@@ -13,7 +13,6 @@ import (
 
 	"connectrpc.com/connect"
 
-	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
@@ -100,12 +99,12 @@ func TestElectedNodeHoldsForwardedCalls(t *testing.T) {
 	t.Parallel()
 	lead, _, client := forwarding(t, time.Minute)
 	lead.elected.Store(true)
-	time.AfterFunc(50*time.Millisecond, func() { lead.follow(testenv.RefusingAddress()) })
+	began := time.Now()
 	ctx, info := connect.NewClientContext(t.Context())
 	info.RequestHeader().Set(forwardedHeader, "1")
 	_, err := client.Cancel(ctx, cancelOne)
-	if metadata := wantReason(t, err, rpcerr.NotLeader); metadata["leader_id"] == "" {
-		t.Errorf("rejected before the leader changed: %v", err)
+	if wantReason(t, err, rpcerr.NotLeader); time.Since(began) < electedHold {
+		t.Errorf("rejected after %v: %v", time.Since(began), err)
 	}
 }
 
