@@ -101,23 +101,24 @@ func (n *nodes) watch() {
 		}
 		wait = 0
 		misses++
-		if _, count := n.pick(); misses >= count {
+		if misses >= n.given {
 			misses, pause = 0, min(max(2*pause, minWitnessPause), maxWitnessPause)
 			sleep(n.alive, jitter(pause))
 		}
 	}
 }
 
-// nextWitness returns the node after previous. The first is random, to spread the clients, but not
-// the one that gets the calls.
+// nextWitness returns the endpoint after previous. The first is random, to spread the clients, but
+// preferably not the one that gets the calls. A learnt address is never a witness: it may belong to
+// another cluster by now.
 func (n *nodes) nextWitness(previous *node) *node {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	i := slices.Index(n.list, previous)
 	if i < 0 {
-		i = n.current + rand.N(len(n.list)-1)
+		i = n.current + rand.N(max(n.given-1, 1))
 	}
-	return n.list[(i+1)%len(n.list)]
+	return n.list[(i+1)%n.given]
 }
 
 // poll makes one request and acts on the response. It reports whether to keep the witness.
@@ -141,7 +142,8 @@ func (n *nodes) poll(witness *node, wait time.Duration) bool {
 	if res.GetFailover() {
 		n.failOver(witness, leaderURL(res.GetLeaderUrl(), witness))
 	}
-	return !res.GetIsLeader() && (lasted || res.GetTerm() > term)
+	isolated := wait > 0 && res.GetLeaderUrl() == ""
+	return !res.GetIsLeader() && (lasted && !isolated || res.GetTerm() > term)
 }
 
 // failOver moves everything to the two nodes that are known to work. It does not need to know the
@@ -149,15 +151,14 @@ func (n *nodes) poll(witness *node, wait time.Duration) bool {
 func (n *nodes) failOver(witness *node, leader string) {
 	works := func(one *node) bool { return one == witness || one.url == leader }
 	at := slices.Index(n.list, witness)
-	if at < 0 {
-		return
-	}
 	if !works(n.list[n.near]) {
 		n.near = at
 	}
-	n.current = at
-	if i := slices.IndexFunc(n.list, func(one *node) bool { return one.url == leader }); i >= 0 {
+	// A learnt leader gets calls only after passedOn has verified it.
+	if i := slices.IndexFunc(n.list[:n.given], func(one *node) bool { return one.url == leader }); i >= 0 {
 		n.current = i
+	} else if n.list[n.current].url != leader {
+		n.current = at
 	}
 	for _, one := range n.list {
 		if !works(one) {

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -20,7 +21,9 @@ type election struct {
 	elected   chan struct{}
 	successor string // its advertised address
 	old       bool   // the cluster has no LeaderService
+	isolated  string // a node that knows no leader
 	polls     atomic.Int32
+	polled    sync.Map // by host
 }
 
 func (e *election) RoundTrip(req *http.Request) (*http.Response, error) {
@@ -28,6 +31,7 @@ func (e *election) RoundTrip(req *http.Request) (*http.Response, error) {
 		return e.fake.RoundTrip(req)
 	}
 	e.polls.Add(1)
+	e.polled.Store(req.URL.Host, true)
 	if e.old {
 		return e.fake.RoundTrip(req)
 	}
@@ -36,6 +40,9 @@ func (e *election) RoundTrip(req *http.Request) (*http.Response, error) {
 		return nil, req.Context().Err()
 	}
 	_, handler := fairlanev1connect.NewLeaderServiceHandler(e)
+	if req.URL.Host == e.isolated {
+		_, handler = fairlanev1connect.NewLeaderServiceHandler(isolatedNode{})
+	}
 	rec := httptest.NewRecorder()
 	handler.ServeHTTP(rec, req)
 	return rec.Result(), req.Context().Err()
@@ -52,7 +59,14 @@ func (e *election) WaitLeader(ctx context.Context, r *fairlanev1.WaitLeaderReque
 	case <-time.After(time.Duration(r.GetWaitMs()) * time.Millisecond):
 	case <-ctx.Done():
 	}
-	return &fairlanev1.WaitLeaderResponse{Term: max(1, r.GetTerm())}, nil
+	return &fairlanev1.WaitLeaderResponse{Term: max(1, r.GetTerm()), LeaderUrl: "http://n1:1"}, nil
+}
+
+type isolatedNode struct{}
+
+func (isolatedNode) WaitLeader(ctx context.Context, r *fairlanev1.WaitLeaderRequest) (*fairlanev1.WaitLeaderResponse, error) {
+	sleep(ctx, time.Duration(r.GetWaitMs())*time.Millisecond)
+	return &fairlanev1.WaitLeaderResponse{Term: r.GetTerm()}, nil
 }
 
 func inElection(t *testing.T, endpoints string, body func(*testing.T, *world, *election)) {
@@ -147,4 +161,37 @@ func TestLeaderWatchIsCheap(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestIsolatedWitnessIsLeft(t *testing.T) {
+	for _, isolated := range []string{"n2:1", "n3:1"} {
+		for range 8 { // the first witness is random
+			inElection(t, "n1:1,n2:1,n3:1", func(t *testing.T, w *world, e *election) {
+				e.isolated = isolated
+				ctx, cancel := context.WithCancel(t.Context())
+				defer cancel()
+				w.listen(ctx, w.enqueue("a"))
+				time.Sleep(witnessWait + 10*time.Second)
+				elected := e.freeze(w)
+				if w.askedFor(); time.Since(elected) != 0 {
+					t.Errorf("enqueued %v after the election", time.Since(elected))
+				}
+			})
+		}
+	}
+}
+
+// The address of a former leader may belong to another cluster by now.
+func TestLearntAddressIsNotTrustedInAFailover(t *testing.T) {
+	inElection(t, "n1:1,n2:1", func(t *testing.T, w *world, e *election) {
+		w.client.nodes.add(e.successor)
+		w.enqueue("a")
+		e.freeze(w)
+		if node := w.askedFor(); node != "n2:1" {
+			t.Errorf("retried at %s", node)
+		}
+		if _, asked := e.polled.Load("n3:1"); asked {
+			t.Error("it was asked for the leader")
+		}
+	})
 }

@@ -10,12 +10,20 @@ const slowMs = 250;
 /** pollMs is the length of one long poll, and limitMs the time for its response. */
 const pollMs = 30_000,
   limitMs = 1000;
+/** lingerMs is how long the poll outlasts the last attempt, so that a series of them shares it. */
+const lingerMs = 1000;
 // The pause after a round without a usable witness, as in an older cluster, doubles.
 const minPauseMs = 1000,
   maxPauseMs = 60_000;
 
 /** failedOver is the reason with which attempts at a previous leader are aborted. */
 export const failedOver = timeout("the cluster has a new leader");
+
+/**
+ * A failover also aborts some attempts at healthy nodes. These methods would then report too few
+ * changed jobs, so they are not tracked.
+ */
+export const uncountedOnRetry = ["JobService/CancelMany", "JobService/RetryMany"];
 
 interface Pending {
   url: string;
@@ -38,9 +46,13 @@ export class Failover {
   private pause = 0;
   private pausedUntil = 0;
 
-  constructor(private readonly link: { nodes: Nodes; fetch: Fetch; key: Key }) {
+  constructor(private readonly link: { nodes: Nodes; fetch: Fetch; key: Key; closed: AbortSignal }) {
     // Access through a socket comes from its permissions, which do not apply at other nodes.
     this.enabled = link.nodes.count > 1 && !link.nodes.urls.some(socketPath);
+    link.closed.addEventListener("abort", () => {
+      clearTimeout(this.timer);
+      this.check();
+    });
   }
 
   /**
@@ -56,10 +68,9 @@ export class Failover {
     return () => {
       this.pending.delete(one);
       if (this.pending.size > 0) return;
-      // Neither the timer nor the poll may keep the process alive. A call that follows immediately
-      // keeps the poll.
+      // The poll must end, or it would keep the process alive.
       clearTimeout(this.timer);
-      this.timer = this.watching && setTimeout(this.check, 0);
+      this.timer = this.watching && setTimeout(this.check, this.link.closed.aborted ? 0 : lingerMs);
     };
   }
 
@@ -116,8 +127,10 @@ export class Failover {
       // A lower term comes from a node that lags, unless it lasts: then the cluster was replaced.
       const lasted = performance.now() - began >= waitMs / 2;
       if (term > before || (waitMs && lasted)) this.term = term;
-      if (response["failover"]) this.failOver(witness, (response["leaderUrl"] as string | undefined) ?? "");
-      return !response["isLeader"] && (lasted || term > before);
+      const leader = (response["leaderUrl"] as string | undefined) ?? "";
+      if (response["failover"]) this.failOver(witness, leader);
+      const isolated = waitMs > 0 && !leader;
+      return !response["isLeader"] && ((lasted && !isolated) || term > before);
     } catch {
       return false; // the attempts report their own errors
     } finally {

@@ -2,7 +2,7 @@ import type { SecureClientSessionOptions } from "node:http2";
 import { connectSocket, Resolver } from "./dial.js";
 import { endpoints, Nodes, socketPath } from "./endpoints.js";
 import { FairlaneError, invalid, isKeyRefusal, isProxyLimit, reasonOf, unknownOutcome } from "./errors.js";
-import { Failover, failedOver } from "./failover.js";
+import { Failover, failedOver, uncountedOnRetry } from "./failover.js";
 import { nodeFetch } from "./http.js";
 import { Key } from "./key.js";
 import { Certificates, tlsOfEnvironment, type Fetch, type TLS } from "./node.js";
@@ -155,7 +155,9 @@ export class Link {
       if (!attempts.unknown) attempts.first = performance.now();
       const url = this.nodes.pick();
       const limit = span([o.signal, this.closed], o.limitMs ?? attemptMs, timeout);
-      const untrack = this.failover.track(url, () => limit.abort(failedOver));
+      const untrack = uncountedOnRetry.includes(method)
+        ? undefined
+        : this.failover.track(url, () => limit.abort(failedOver));
       try {
         const target = {
           fetch: this.fetch,
@@ -182,7 +184,7 @@ export class Link {
         if (pace.hopeless(this.met, o.failed ? Infinity : this.firstContactMs))
           throw attempts.unknown && !o.harmless ? unknownOutcome(error.error) : error.error;
       } finally {
-        untrack();
+        untrack?.();
         limit.end();
         leave?.();
       }

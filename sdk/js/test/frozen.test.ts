@@ -20,14 +20,16 @@ test("a call leaves a frozen leader after the election", { timeout: 60_000 }, as
   const read = async (host: string) => {
     const link = new Link({ endpoints: endpoints.map((url) => url.replace("127.0.0.1", host)) });
     t.after(() => link.close());
-    await link.call("ClusterService/GetSettings", () => ({}), { limitMs: hour });
-    assert.notEqual(link.nodes.pick(), link.nodes.urls[0]);
+    assert.ok(await link.call("ClusterService/GetSettings", () => ({}), { limitMs: hour }));
   };
   cluster.signal(leader, "SIGSTOP");
   // With another name than the advertised one, a client cannot tell which endpoint is the leader.
   await Promise.all([read("127.0.0.1"), read("localhost")]);
   await read("127.0.0.1"); // a client that starts after the election
 });
+
+/** linger outlasts the poll that follows the last attempt, because timers fire in order. */
+const linger = () => new Promise((resolve) => setTimeout(resolve, 1100));
 
 const witness = "http://witness.invalid";
 
@@ -75,7 +77,7 @@ test("a worker's stream leaves a frozen leader, and the poll ends with it", asyn
   const o = { lowest: () => 1, news() {}, leader() {}, link, signal: link.closed };
   await assert.rejects(WorkStream.open(link.nodes.pick(), undefined, "1", o), /new leader/);
   assert.equal(link.nodes.pick(), witness);
-  await new Promise((resolve) => setTimeout(resolve, 20)); // timers fire in order
+  await linger();
   assert.equal(polls.length, 2);
   assert.ok(polls[1]!.aborted);
 });
@@ -111,7 +113,51 @@ test("a stream whose reader pauses holds no poll, and does not miss a failover",
     link.call("JobService/Get", () => ({})),
     /reached the witness/,
   );
-  await new Promise((resolve) => setTimeout(resolve, 20));
+  await linger();
   assert.ok(polls.at(-1)!.aborted);
   await assert.rejects(stream.next(), /reached the witness/);
+});
+
+test("slow calls share one poll, which ends when the link closes", async () => {
+  const polls: AbortSignal[] = [],
+    others = nodes(polls);
+  const link = new Link({
+    endpoints: ["http://frozen.invalid", witness],
+    fetch: others,
+    firstContactMs: hour,
+  });
+  await assert.rejects(
+    link.call("JobService/Get", () => ({})),
+    /reached the witness/,
+  );
+  const pause = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms));
+  await pause(5);
+  const untrack = link.failover.track(witness, () => {});
+  await pause(300);
+  untrack();
+  assert.deepEqual(
+    polls.slice(1).map((poll) => poll.aborted),
+    [false],
+  );
+  await link.close();
+  assert.ok(polls[1]!.aborted);
+});
+
+test("a failover leaves a bulk change alone", async (t) => {
+  const frozen: AbortSignal[] = [];
+  const link = new Link({
+    endpoints: ["http://frozen.invalid", witness],
+    fetch: nodes([], frozen),
+    firstContactMs: hour,
+  });
+  t.after(() => link.close());
+  void link.call("JobService/CancelMany", () => ({}), { limitMs: hour }).catch(() => {});
+  await assert.rejects(
+    link.call("JobService/Get", () => ({})),
+    /reached the witness/,
+  );
+  assert.deepEqual(
+    frozen.slice(0, 2).map((call) => call.aborted),
+    [false, true],
+  );
 });

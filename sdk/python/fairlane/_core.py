@@ -144,7 +144,7 @@ class Core:
         body = dump(message)
         shown = self.config.key.current()
         request = node.request(method, body, "application/json", shown)
-        attempt = Attempt(self.nodes.failover, address)
+        attempt = Attempt(self.nodes.failover, address, method)
         try:
             connection = await node.connect(self.io, deadline, attempt.attach)
         except BaseException:

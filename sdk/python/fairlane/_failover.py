@@ -27,6 +27,8 @@ WAIT = 30.0  # seconds of one long poll
 LIMIT = 1.0  # seconds for its response
 # The pause after a round without a usable witness, as in an older cluster, doubles from the first to the second.
 MIN_PAUSE, MAX_PAUSE = 1.0, 60.0
+# A failover also aborts some attempts at healthy nodes. These methods would then report too few changed jobs, so they are left alone.
+UNCOUNTED_ON_RETRY = ("JobService/CancelMany", "JobService/RetryMany")
 
 
 class Attempt:
@@ -34,19 +36,20 @@ class Attempt:
 
     __slots__ = ("_failover", "abandoned", "address", "slow", "wire")
 
-    def __init__(self, failover: Failover, address: Address) -> None:
+    def __init__(self, failover: Failover, address: Address, method: str = "") -> None:
         self._failover = failover
         self.address = address
         self.wire: Wire | None = None
         self.slow = self.abandoned = False
-        failover.pending.add(self)
+        if method not in UNCOUNTED_ON_RETRY:
+            failover.pending.add(self)
 
     def attach(self, wire: Wire) -> None:
         """Set the socket. Raises Broken if the failover has happened already."""
         self.wire = wire
         if self.abandoned:
             raise Broken("the cluster has a new leader", sent=False)
-        if self._failover.enabled:
+        if self._failover.enabled and self in self._failover.pending:
             wire.on_slow = self._on_slow
 
     def _on_slow(self) -> None:
@@ -151,7 +154,8 @@ class Failover:
             self._term = term
         if response.get("failover"):
             self._fail_over(nodes, place, leader_address(leader, witness.tls) if leader else None)
-        return not response.get("isLeader") and (lasted or term > before)
+        isolated = wait > 0 and not leader
+        return not response.get("isLeader") and (lasted and not isolated or term > before)
 
     async def _request(self, node: Node, wait: float) -> Any:
         deadline = clock() + wait + LIMIT

@@ -17,6 +17,7 @@ from fairlane._address import parse
 from fairlane._core import Call, Core
 from fairlane._dial import Dialer
 from fairlane._errors import Broken
+from fairlane._failover import Attempt
 from fairlane._http import BlockingIO, LoopIO, clock, run
 from fairlane._proxy import route
 
@@ -91,6 +92,14 @@ class FailoverTest(unittest.TestCase):
             run(core.read("QueueService/ListQueues", {}, clock() + TIMEOUT))
             self.assertLessEqual(watches(), before)
             self.assertEqual(core.nodes.failover.pending, set())
+
+    def test_bulk_changes_are_not_aborted(self):
+        with Client("localhost:1,localhost:2") as client:
+            nodes = client._live.core.nodes
+            methods = ("JobService/Get", "JobService/CancelMany", "JobService/RetryMany")
+            attempts = [Attempt(nodes.failover, client._config.addresses[0], method) for method in methods]
+            nodes.failover._fail_over(nodes, 1, None)
+            self.assertEqual([attempt.abandoned for attempt in attempts], [True, False, False])
 
     def test_slow_handshake_can_be_aborted(self):
         async def connect(io, address):
