@@ -85,12 +85,19 @@ func (t *Transport) watchLeader() {
 // checkLeader polls until there is an election, the leader reconnects, or Raft's timer expires.
 func (t *Transport) checkLeader(of tenure) {
 	for pause := firstPollPause; t.isOrphaned(of); pause = min(2*pause, lastPollPause) {
-		if own := t.observe(of); own.Gone && pickCandidate(t.poll(of, own)) == own.id {
+		var candidate raft.ServerID
+		if own := t.observe(of); own.Gone {
+			candidate = pickCandidate(t.poll(of, own))
+		}
+		if candidate == t.ownID() {
 			select {
 			case t.early.start <- of:
 			case <-t.closing:
 			}
 			return
+		}
+		if candidate != "" {
+			pause = lastPollPause // More questions would only slow its election down.
 		}
 		if !t.sleep(pause) {
 			return
