@@ -44,12 +44,7 @@ func (c *chaos) useAndRevoke(ctx context.Context, name, secret string) error {
 	}
 	waited := make(chan error, 1)
 	go func() {
-		const wait = 20 * time.Second
-		began := time.Now()
-		answer, err := worker.Claim(ctx, 0, wait)
-		for err == nil && answer.GetClaim() == nil && time.Since(began) < wait { // A claim that a follower resent does not wait.
-			answer, err = worker.Claim(ctx, 0, wait)
-		}
+		answer, err := worker.Claim(ctx, 0, 20*time.Second)
 		if answer.GetClaim() != nil {
 			err = fmt.Errorf("it got job %d of another queue", answer.GetClaim().GetJob().GetId())
 		}

@@ -42,8 +42,18 @@ func (w *Worker) try(ctx context.Context, patience time.Duration, call func(ctx 
 	return w.cluster.AnyFrom(ctx, rand.IntN(len(w.cluster.Nodes)), patience, call)
 }
 
-// Claim asks for one job and waits for one up to wait.
+// Claim asks for one job and waits for one up to wait. As a worker does, it polls again after a claim
+// that a follower resent, which returns without waiting.
 func (w *Worker) Claim(ctx context.Context, lane uint32, wait time.Duration) (*fairlanev1.ClaimResponse, error) {
+	for end := time.Now().Add(wait); ; {
+		answer, err := w.claimOnce(ctx, lane, wait)
+		if wait = time.Until(end); answer.GetReason() != fairlanev1.EmptyReason_EMPTY_REASON_NOTHING || wait < 10*time.Millisecond {
+			return answer, err
+		}
+	}
+}
+
+func (w *Worker) claimOnce(ctx context.Context, lane uint32, wait time.Duration) (*fairlanev1.ClaimResponse, error) {
 	number := w.Begin()
 	defer w.End(number)
 	var answer *fairlanev1.ClaimResponse
