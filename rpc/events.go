@@ -267,16 +267,24 @@ func (s *server) followJob(ctx context.Context, r *v1.WatchJobRequest, out sink[
 	if err := s.known(ctx); err != nil {
 		return err
 	}
-	news, reset := true, false
-	if after := r.GetAfter(); after != "" {
-		news, reset = s.changedSince(r.GetId(), after)
-	}
-	var last *logv1.Job
+	news, reset := r.GetAfter() == "", false
+	after, _ := events.ParsePosition(r.GetAfter()) // checked before
+	var first, last *logv1.Job
 	var told *v1.Job
-	for {
+	for resuming := true; ; resuming = false {
 		job, at := s.jobAt(r.GetId())
 		if job == nil {
 			return rpcerr.New(rpcerr.UnknownJob, "job", number(r.GetId()))
+		}
+		if resuming {
+			first = job
+		}
+		if !news {
+			// A signal does not prove a change: it also comes for output, and late for events that the
+			// client has. Progress changes the job without an event.
+			var lost bool
+			news, lost, after = s.changedSince(r.GetId(), after)
+			news, reset = news || !proto.Equal(job, first), lost && resuming
 		}
 		if _, now := s.node.Events().Newest(); now != restores {
 			restores, reset, news = now, true, true
@@ -298,7 +306,7 @@ func (s *server) followJob(ctx context.Context, r *v1.WatchJobRequest, out sink[
 		if final {
 			return nil
 		}
-		if last == nil && !news { // the caller waits for the head of the answer
+		if resuming && !news { // the caller waits for the head of the answer
 			if err := out.send(nil); err != nil {
 				return err
 			}
@@ -306,15 +314,14 @@ func (s *server) followJob(ctx context.Context, r *v1.WatchJobRequest, out sink[
 		if err := out.wait(ctx, s, watch); err != nil {
 			return err
 		}
-		news = true
 	}
 }
 
-// changedSince tells whether the job has events after an id. reset: nobody knows.
-func (s *server) changedSince(id uint64, after string) (changed, reset bool) {
-	at, _ := events.ParsePosition(after) // checked before
-	events, _, err := s.node.Events().Read(at, 1, func(e *events.Event) bool { return e.Job == fsm.JobID(id) })
-	return len(events) > 0 || err != nil, err != nil
+// changedSince reports whether the job has events after a position, and how far it looked. If events
+// after that position are no longer kept, lost is true and the job counts as changed.
+func (s *server) changedSince(id uint64, after events.Position) (changed, lost bool, to events.Position) {
+	found, to, err := s.node.Events().Read(after, 1, func(e *events.Event) bool { return e.Job == fsm.JobID(id) })
+	return len(found) > 0 || err != nil, err != nil, to
 }
 
 // jobAt reads a job of this node's own state; nil: there is none.

@@ -283,7 +283,7 @@ func TestWatchJob(t *testing.T) {
 			last = s.Msg()
 			count++
 		}
-		if s.Err() != nil || last.Job.GetState() != v1.JobState_JOB_STATE_SUCCEEDED || count == 0 || count > 2 { // the resumed one may see the progress
+		if s.Err() != nil || last.Job.GetState() != v1.JobState_JOB_STATE_SUCCEEDED || count != 1 {
 			t.Errorf("%s watch: %d messages, the last %v, %v", name, count, last, s.Err())
 		}
 	}
