@@ -183,18 +183,18 @@ func (n *Node) change(ctx context.Context, what, id string, expected uint64, do 
 
 // checkQuorum refuses a change after which no majority of the voters answers.
 func (n *Node) checkQuorum(what, id string, after []raft.Server) error {
-	return n.checkQuorumSince(time.Now().Add(-healthyAge), what, id, after)
+	return n.checkQuorumOf(n.answers, what, id, after)
 }
 
-// checkQuorumSince is checkQuorum that counts only responses received after since.
-func (n *Node) checkQuorumSince(since time.Time, what, id string, after []raft.Server) error {
+// checkQuorumOf is checkQuorum with the given test for a healthy voter.
+func (n *Node) checkQuorumOf(alive func(raft.ServerID) bool, what, id string, after []raft.Server) error {
 	voters, healthy := 0, 0
 	var silent []string
 	for _, server := range after {
 		if !isVoter(server) {
 			continue
 		}
-		if voters++; string(server.ID) == n.id || n.wire.Contact(server.ID).Answered.After(since) {
+		if voters++; alive(server.ID) {
 			healthy++
 		} else {
 			silent = append(silent, string(server.ID))
@@ -212,17 +212,20 @@ func (n *Node) checkQuorumSince(since time.Time, what, id string, after []raft.S
 	return nil
 }
 
-// waitQuorum waits until a majority of the new voters has responded after the change was requested.
-// An earlier response proves too little: if that voter has just died, the change cannot be
+// waitQuorum waits until a majority of the new voters has responded to a request sent after this call.
+// An earlier request proves too little: if that voter has just died, the change cannot be
 // committed, and raft uses the new configuration all the same.
 func (n *Node) waitQuorum(ctx context.Context, what, id string, after []raft.Server) error {
 	since := time.Now()
+	alive := func(voter raft.ServerID) bool {
+		return string(voter) == n.id || n.wire.Contact(voter).AliveAfter(since)
+	}
 	ctx, cancel := context.WithTimeout(ctx, healthyAge)
 	defer cancel()
 	look := time.NewTicker(leaderLook)
 	defer look.Stop()
 	for {
-		err := n.checkQuorumSince(since, what, id, after)
+		err := n.checkQuorumOf(alive, what, id, after)
 		switch {
 		case err == nil, !slices.ContainsFunc(after, isVoter):
 			return err

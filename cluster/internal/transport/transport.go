@@ -67,7 +67,12 @@ type Contact struct {
 	LastIndex uint64
 	At        time.Time // of the last good answer
 	Answered  time.Time // of the last answer of any kind: it is there
+	asked     time.Time // when the newest request that it answered was sent
 }
+
+// AliveAfter reports whether the node is known to have run after a time. The arrival of a response
+// does not show that, because the node may have died while the response was in flight.
+func (c Contact) AliveAfter(t time.Time) bool { return c.asked.After(t) }
 
 // Config says where a transport listens, and what is behind it.
 type Config struct {
@@ -179,6 +184,7 @@ func (t *Transport) appendOnce(id raft.ServerID, target raft.ServerAddress, requ
 	if err := t.Correct(id, request); err != nil {
 		return err
 	}
+	asked := time.Now()
 	if err := t.heardOf(id, at, pastHangUps(func() error { return t.NetworkTransport.AppendEntries(id, at, request, answer) })); err != nil {
 		return err
 	}
@@ -186,6 +192,9 @@ func (t *Transport) appendOnce(id raft.ServerID, target raft.ServerAddress, requ
 	defer t.mu.Unlock()
 	known := t.reached[id]
 	known.Answered = time.Now()
+	if asked.After(known.asked) { // heartbeats overtake other requests
+		known.asked = asked
+	}
 	if answer.Success {
 		matched := request.PrevLogEntry
 		if n := len(request.Entries); n > 0 {

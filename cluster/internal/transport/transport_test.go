@@ -80,6 +80,30 @@ func TestAppendAfterARestart(t *testing.T) {
 	to.Close()
 }
 
+// A response that arrives late says nothing about the time since its request was sent.
+func TestOnlyANewRequestShowsThatANodeIsAlive(t *testing.T) {
+	from, to := testTransport(t), testTransport(t)
+	var since time.Time
+	for _, want := range []bool{false, true} {
+		answered := make(chan error, 1)
+		go func() {
+			answered <- from.AppendEntries("to", to.LocalAddr(), &raft.AppendEntriesRequest{Term: 1, RPCHeader: said("from")}, &raft.AppendEntriesResponse{})
+		}()
+		rpc := <-to.Consumer()
+		if since.IsZero() {
+			since = time.Now()
+			time.Sleep(time.Millisecond) // for coarse clocks
+		}
+		rpc.Respond(&raft.AppendEntriesResponse{Success: true}, nil)
+		if err := <-answered; err != nil {
+			t.Fatal(err)
+		}
+		if got := from.Contact("to").AliveAfter(since); got != want {
+			t.Errorf("AliveAfter is %v, want %v", got, want)
+		}
+	}
+}
+
 // plainTransport is raft's own, as a node of any version has it below ours.
 func plainTransport(t *testing.T) *raft.NetworkTransport {
 	wire, err := raft.NewTCPTransportWithLogger("127.0.0.1:0", nil, 1, 5*time.Second, hclog.NewNullLogger())
