@@ -40,6 +40,8 @@ type failover struct {
 	pending map[*tracked]struct{}
 	active  bool   // a timer is set, or watch runs
 	term    uint64 // of the last response; 0: there was none
+	// pause is the last backoff, which outlasts a watch. Only the running watch uses it, without the lock.
+	pause time.Duration
 }
 
 // track calls abort after a failover away from target, unless untrack was called. abort must not block.
@@ -87,14 +89,14 @@ func (n *nodes) isSlow() bool {
 // watch polls a witness for as long as an attempt is slow. At most one runs at a time.
 func (n *nodes) watch() {
 	var witness *node
-	var wait, pause time.Duration
+	var wait time.Duration
 	for misses := 0; n.isSlow(); {
 		if wait == 0 { // the first request to a witness does not wait, so a frozen one is skipped soon
 			witness = n.nextWitness(witness)
 		}
 		if n.poll(witness, wait) {
 			if wait > 0 {
-				misses, pause = 0, 0
+				misses, n.failover.pause = 0, 0
 			}
 			wait = witnessWait
 			continue
@@ -102,8 +104,8 @@ func (n *nodes) watch() {
 		wait = 0
 		misses++
 		if misses >= n.given {
-			misses, pause = 0, min(max(2*pause, minWitnessPause), maxWitnessPause)
-			sleep(n.alive, jitter(pause))
+			misses, n.failover.pause = 0, min(max(2*n.failover.pause, minWitnessPause), maxWitnessPause)
+			sleep(n.alive, jitter(n.failover.pause))
 		}
 	}
 }

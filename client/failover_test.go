@@ -45,7 +45,10 @@ func (e *election) RoundTrip(req *http.Request) (*http.Response, error) {
 	}
 	rec := httptest.NewRecorder()
 	handler.ServeHTTP(rec, req)
-	return rec.Result(), req.Context().Err()
+	if err := req.Context().Err(); err != nil {
+		return nil, err
+	}
+	return rec.Result(), nil
 }
 
 func (e *election) WaitLeader(ctx context.Context, r *fairlanev1.WaitLeaderRequest) (*fairlanev1.WaitLeaderResponse, error) {
@@ -130,6 +133,25 @@ func TestWorkerAndStreamLeaveAFrozenLeader(t *testing.T) {
 	})
 }
 
+// mostPolls is what two nodes of an older cluster get in ten minutes if every pause is the shortest.
+const mostPolls = 50
+
+func TestWitnessBackoffOutlastsTheWatch(t *testing.T) {
+	inElection(t, "n1:1,n2:1", func(t *testing.T, w *world, e *election) {
+		e.old = true
+		id := w.enqueue("a")
+		for range 200 {
+			ctx, cancel := context.WithTimeout(t.Context(), 2*slowAfter)
+			w.listen(ctx, id)
+			time.Sleep(3 * time.Second)
+			cancel()
+		}
+		if polls := e.polls.Load(); polls < 2 || polls > mostPolls {
+			t.Errorf("%d requests, want 2 to %d", polls, mostPolls)
+		}
+	})
+}
+
 func TestLeaderWatchIsCheap(t *testing.T) {
 	for _, c := range []struct {
 		name, endpoints string
@@ -139,7 +161,7 @@ func TestLeaderWatchIsCheap(t *testing.T) {
 		{name: "fast calls", endpoints: "n1:1,n2:1"},
 		{name: "one endpoint", endpoints: "n1:1", slow: true},
 		{name: "an open stream", endpoints: "n1:1,n2:1", slow: true, min: 20, max: 22},
-		{name: "an older cluster", endpoints: "n1:1,n2:1", slow: true, old: true, min: 2, max: 54},
+		{name: "an older cluster", endpoints: "n1:1,n2:1", slow: true, old: true, min: 2, max: mostPolls},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			inElection(t, c.endpoints, func(t *testing.T, w *world, e *election) {

@@ -84,6 +84,7 @@ class Failover:
         self._nodes = weakref.ref(nodes)  # a cycle would keep the sockets of a dropped client open
         self._pid = os.getpid()
         self._term = 0  # of the last response
+        self._pause = 0.0  # the last backoff, which outlasts the thread
         self._left_at: dict[Address, float] = {}
         self._running = threading.Lock()  # held while the thread runs
         self._closed = threading.Event()
@@ -120,21 +121,21 @@ class Failover:
         count = len(self._config.addresses)
         # The first witness is random, to spread the clients, but not the node that gets the calls.
         place = nodes.current + random.randrange(count - 1)
-        wait, pause, misses = 0.0, 0.0, 0
+        wait, misses = 0.0, 0
         try:
             while self._is_needed():
                 if not wait:  # the first request to a witness does not wait, so a frozen one is skipped soon
                     place = (place + 1) % count
                 if self._poll(nodes, place, wait):
                     if wait:
-                        misses, pause = 0, 0.0
+                        misses, self._pause = 0, 0.0
                     wait = WAIT
                     continue
                 self._disconnect()
                 wait, misses = 0.0, misses + 1
                 if misses >= count:
-                    misses, pause = 0, min(max(2 * pause, MIN_PAUSE), MAX_PAUSE)
-                    self._closed.wait(pause * random.uniform(0.5, 1))
+                    misses, self._pause = 0, min(max(2 * self._pause, MIN_PAUSE), MAX_PAUSE)
+                    self._closed.wait(self._pause * random.uniform(0.5, 1))
         finally:
             self._disconnect()
             self._running.release()

@@ -101,6 +101,23 @@ class FailoverTest(unittest.TestCase):
             nodes.failover._fail_over(nodes, 1, None)
             self.assertEqual([attempt.abandoned for attempt in attempts], [True, False, False])
 
+    @mock.patch("fairlane._failover.random.uniform", lambda low, high: high)
+    def test_backoff_outlasts_the_watch(self):
+        with Client("localhost:1,localhost:2") as client:
+            nodes, pauses = client._live.core.nodes, []
+            failover = nodes.failover
+
+            def pause(seconds):
+                pauses.append(seconds)
+                attempt.end()
+
+            with mock.patch.object(failover, "_poll", return_value=False), mock.patch.object(failover._closed, "wait", pause):
+                for _ in range(3):
+                    attempt = Attempt(failover, client._config.addresses[0])
+                    attempt._on_slow()
+                    until(lambda: not failover._running.locked(), "the watch has ended")
+            self.assertEqual(pauses, [1, 2, 4])
+
     def test_slow_handshake_can_be_aborted(self):
         async def connect(io, address):
             def attach(wire):
