@@ -35,7 +35,7 @@ func (n *Node) Move() error {
 		addresses = append(addresses, &n.Gossip)
 	}
 	for _, address := range addresses {
-		port, err := freePort()
+		port, err := given.free()
 		if err != nil {
 			return err
 		}

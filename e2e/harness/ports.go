@@ -13,34 +13,38 @@ import (
 const (
 	lowestPort  = 20000 // below it are the ports of testenv.ReservedAddress
 	highestPort = 32000
+	blockSize   = 50
 )
 
-var given struct {
+// ports hands out each port once. A node binds its ports only while it runs, so probing cannot keep
+// concurrent test processes apart. Each process therefore takes whole blocks, and locks one by
+// holding the UDP port at its start.
+type ports struct {
 	sync.Mutex
-	ports map[int]bool
+	locks     []net.PacketConn
+	next, end int
 }
 
-// freePort gives a loopback port that nobody listens on now and that this process did not give before.
-func freePort() (int, error) {
-	given.Lock()
-	defer given.Unlock()
-	if given.ports == nil {
-		given.ports = make(map[int]bool)
+var given ports
+
+// free returns a loopback port that nobody listens on now and that no other test was given.
+func (p *ports) free() (int, error) {
+	p.Lock()
+	defer p.Unlock()
+	for range 1000 {
+		if p.next == p.end {
+			first := lowestPort + blockSize*rand.IntN((highestPort-lowestPort)/blockSize)
+			lock, err := net.ListenPacket("udp", fmt.Sprintf("127.0.0.1:%d", first))
+			if err != nil {
+				continue
+			}
+			p.locks, p.next, p.end = append(p.locks, lock), first+1, first+blockSize
+		}
+		port := p.next
+		p.next++
+		if l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port)); err == nil {
+			return port, l.Close()
+		}
 	}
-	for range 200 {
-		port := lowestPort + rand.IntN(highestPort-lowestPort)
-		if given.ports[port] {
-			continue
-		}
-		l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
-		if err != nil {
-			continue
-		}
-		if err := l.Close(); err != nil {
-			return 0, err
-		}
-		given.ports[port] = true
-		return port, nil
-	}
-	return 0, errors.New("no free port found in 200 tries")
+	return 0, errors.New("no free port found in 1,000 tries")
 }
