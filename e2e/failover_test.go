@@ -83,7 +83,8 @@ func TestFailoverBesideLastRelease(t *testing.T) {
 func TestFailoverBehindProxy(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	cluster := harness.Start(t, harness.Options{})
+	// Gossip could still give a follower the node's previous address, which does refuse connections.
+	cluster := harness.Start(t, harness.Options{NoGossip: true})
 	ctx, node := failoverContext(t), cluster.Nodes[1]
 	proxy := startTCPProxy(t, node.Raft)
 	node.Kill()
