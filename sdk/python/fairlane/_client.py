@@ -165,7 +165,7 @@ class Client:
         self.close()
 
     def close(self) -> None:
-        """Abort all requests, end the client's session and close the connections. It waits at most a second."""
+        """Abort all requests, end the client's session and close the connections. Each wait takes at most a second."""
         if not self._closed:
             self._closed = True
             core = self._live.core

@@ -35,7 +35,7 @@ from ._errors import (
     wire_error,
 )
 from ._failover import Attempt, leader_address
-from ._http import IO, Connection, Event, Wire, clock
+from ._http import IO, BlockingIO, Connection, Event, Wire, clock
 from ._key import is_key_refusal
 from ._nodes import Nodes
 from ._nodes import new_nonce as new_nonce
@@ -437,6 +437,8 @@ class Core:
         """End all calls and close the connections."""
         self.scope.end()
         self.nodes.close()
+        if isinstance(self.io, BlockingIO):  # an event loop must not wait
+            self.nodes.failover.join()
 
 
 def forget(core: Core) -> None:

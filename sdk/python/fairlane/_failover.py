@@ -6,6 +6,7 @@ leader. The Go and TypeScript SDKs do the same.
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import json
 import math
@@ -87,6 +88,7 @@ class Failover:
         self._pause = 0.0  # the last backoff, which outlasts the thread
         self._left_at: dict[Address, float] = {}
         self._running = threading.Lock()  # held while the thread runs
+        self._thread: threading.Thread | None = None
         self._closed = threading.Event()
         self._wire: Wire | None = None
         self._connection: Connection | None = None
@@ -96,7 +98,8 @@ class Failover:
         nodes = self._nodes()
         if nodes and self._is_needed() and self._running.acquire(blocking=False):
             try:
-                threading.Thread(target=self._run, args=(nodes,), name="fairlane failover", daemon=True).start()
+                self._thread = threading.Thread(target=self._run, args=(nodes,), name="fairlane failover", daemon=True)
+                self._thread.start()
             except RuntimeError:  # no thread can be started, as at exit; the timeouts still apply
                 self._running.release()
 
@@ -112,6 +115,14 @@ class Failover:
                 wire.abort()
         elif self._wire:
             self._wire.close()
+
+    def join(self) -> None:
+        """Wait for the thread after ``close``. The wait is bounded, because a name lookup cannot be aborted."""
+        joined = None
+        while self._pid == os.getpid() and (thread := self._thread) and thread is not joined:  # it may have started a successor
+            with contextlib.suppress(RuntimeError):  # it is the current thread, or has not started
+                thread.join(LIMIT)
+            joined = thread
 
     def _is_needed(self) -> bool:
         # Under gevent the thread is a greenlet, which survives a fork.

@@ -5,6 +5,7 @@ import signal
 import socket
 import ssl
 import threading
+import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
@@ -117,6 +118,22 @@ class FailoverTest(unittest.TestCase):
                     attempt._on_slow()
                     until(lambda: not failover._running.locked(), "the watch has ended")
             self.assertEqual(pauses, [1, 2, 4])
+
+    @mock.patch("fairlane._failover.LIMIT", TIMEOUT)
+    def test_close_waits_for_the_thread(self):
+        before = watches()
+        with Client("localhost:1,localhost:2") as client:
+            failover, polling = client._live.core.nodes.failover, threading.Event()
+
+            def poll(*_):
+                polling.set()
+                failover._closed.wait()
+                time.sleep(0.1)
+
+            failover._poll = poll
+            Attempt(failover, client._config.addresses[0])._on_slow()
+            self.assertTrue(polling.wait(TIMEOUT))
+        self.assertLessEqual(watches(), before)
 
     def test_slow_handshake_can_be_aborted(self):
         async def connect(io, address):
