@@ -35,6 +35,15 @@ const (
 	MaxPrefixBytes    = 32      // of an API key's prefix
 	MaxReservePercent = 50
 	MaxTraceBytes     = 512 // of a traceparent, and of a tracestate
+	MaxLimits         = 1000
+	MaxJobLimits      = 3                 // that a job or a queue names: one per cluster, user and key
+	MaxLimitKeyBytes  = 256               // a key has no control characters; a limit's name is like a coordinator's
+	MaxLimitQueues    = 64                // to which a limit is restricted
+	MaxAmount         = 1_000_000_000_000 // of a cost, a rate, a burst and max_running
+	MaxPeriodMs       = 366 * 24 * 3600 * 1000
+	MaxLimitKeys      = 1_000_000 // users and keys that all limits track together
+	MaxWeight         = 1000
+	MaxWarm           = 8
 )
 
 // Limits that the API draws tighter than the machine. The first number is the API's, and any version

@@ -25,6 +25,9 @@ var (
 		{name: "exclusion_window_ms", most: mostMillis},
 		{name: "needs", most: mostText, since: 8},
 		{name: "start_within_ms", most: mostMillis, since: 8},
+		{name: "limited_by", most: mostText, since: 8},
+		{name: "cost", most: MaxAmount, since: 8},
+		{name: "affinity", most: mostName, since: 8},
 	})
 	queueBounds = boundsOf(&logv1.QueueSettings{}, []bound{
 		{name: "mode", most: int64(logv1.Mode_MODE_FIFO), words: "round_robin or fifo"},
@@ -41,10 +44,12 @@ var (
 		{name: "lease_ceiling_ms", most: mostMillis, since: 8},
 		{name: "max_attempts_ceiling", most: mostAttempts, since: 8},
 		{name: "priority_ceiling", least: math.MinInt32, most: math.MaxInt32, since: 8},
+		{name: "affinity_wait_ms", most: mostMillis, since: 8},
 	})
 	userBounds = boundsOf(&logv1.UserSettings{}, []bound{
 		{name: "max_jobs", most: mostMillis, since: 8},
 		{name: "max_bytes", most: mostMillis, since: 8},
+		{name: "weight", least: 1, most: MaxWeight, since: 8},
 	})
 	keyQuotaBounds = boundsOf(&logv1.KeyQuota{}, []bound{
 		{name: "max_jobs", most: mostMillis, since: 8},
@@ -81,6 +86,7 @@ var (
 		{name: "max_jobs_per_user", most: mostMillis, since: 8},
 		{name: "max_bytes_per_user", most: mostMillis, since: 8},
 		{name: "reserve_percent", most: MaxReservePercent, since: 8},
+		{name: "affinity_wait_ms", most: mostMillis, since: 8},
 	})
 )
 

@@ -170,6 +170,9 @@ type WorkerView struct {
 	MemoryBytes uint64
 	Resources   []ResourceView
 	Backoffs    []BackoffView
+	// Warm is how many affinities it keeps; Affinities are those, the most recent first. The list must not be changed.
+	Warm       int
+	Affinities []string
 }
 
 // Workers lists live workers with session numbers above after.
@@ -446,6 +449,8 @@ type OrderedJob struct {
 	WaitMs   int64
 	// Passed: later jobs have started first because it did not fit. Held: a worker holds room for it.
 	Passed, Held bool
+	// Estimated: the position depends on how long earlier jobs run, what they cost, or when they start.
+	Estimated bool
 }
 
 // OrderOfQueue returns the next jobs, at most n and 1,000, that a lane would get which takes this queue alone, from all users, without a

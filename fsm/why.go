@@ -20,7 +20,7 @@ type WhyAnswer struct {
 	Lane *LaneName
 	// Steps of the past.
 	Steps *logv1.Steps
-	// Estimated: a hold or a back-off on the worker of Lane can change Start and the claims ahead.
+	// Estimated: a hold or a back-off on the worker of Lane, a limit, an affinity or the mode share can change Start and the claims ahead.
 	Estimated bool
 }
 
@@ -43,6 +43,8 @@ type LinePlace struct {
 	// UsersAhead have jobs that go first; Users are the ten with most of them, then by name.
 	UsersAhead uint64
 	Users      []UserAhead
+	// Estimated: Ahead and Users depend on run times, limits or affinities.
+	Estimated bool
 }
 
 // UserAhead is a user with jobs that go first.
@@ -73,6 +75,10 @@ const (
 	BoundHeldForOther
 	BoundWorkerBackoff
 	BoundHold
+	BoundLimitRunning
+	BoundLimitRate
+	BoundLimitPaused
+	BoundAffinity
 )
 
 // Constraint binds a waiting job now. Value and Most are the numbers of a limit: live claims of the limit, taken slots of the slots, needed
@@ -89,6 +95,12 @@ type Constraint struct {
 	More        bool
 	Resource    string // of which the job needs Value and can get Most; scheduler.Memory is the worker's budget
 	Idle        int64  // of that resource, which the lane could get if the worker were idle
+	// Limit binds as a whole, or with PerUser for User or their LimitKey. For a rate, Resource is "starts" or "cost", Value is the
+	// balance, and Most is the amount per PeriodMs. UntilMs is 0 for a pause without an end.
+	Limit, LimitKey string
+	PerUser         bool
+	PeriodMs        int64
+	Affinity        string // of the job
 }
 
 // ChangeKind says what would have to change. The numbers are those of the API.
@@ -109,6 +121,8 @@ const (
 	ChangeAddHandler
 	ChangeFreeResource
 	ChangeHoldEnds
+	ChangeRaiseLimit
+	ChangeResumeLimit
 )
 
 // Change is a part of the smallest change that would start a job. Value is the new limit, the slots or bytes to free, the claims ahead, or the
@@ -122,6 +136,9 @@ type Change struct {
 	JobKind     string
 	More        bool
 	Resource    string // of which Value more must become free
+	// Limit, LimitKey and PerUser are as in Constraint. A ChangeWait for a limit has them too.
+	Limit, LimitKey string
+	PerUser         bool
 }
 
 // Why explains the state of a job: where a waiting job stands, what binds it, and the smallest change that would start it; and the past of

@@ -25,12 +25,17 @@ const (
 	RoundRobin Mode = iota
 	// FIFO serves by priority, then by place, whoever the user is.
 	FIFO
+	// Share serves the user with the lowest account, and in round robin among equals.
+	Share
 )
 
 // String returns the name that the API uses.
 func (m Mode) String() string {
-	if m == FIFO {
+	switch m {
+	case FIFO:
 		return "fifo"
+	case Share:
+		return "share"
 	}
 	return "round_robin"
 }

@@ -930,6 +930,8 @@ type Settings struct {
 	// reserve_percent is the last part of each cluster-wide limit that is kept for users and API keys
 	// that hold little of it: 0 to 50. It is 5 in a new cluster and 0 in an upgraded one.
 	ReservePercent *int32 `protobuf:"varint,22,opt,name=reserve_percent,json=reservePercent,proto3,oneof" json:"reserve_percent,omitempty"`
+	// affinity_wait_ms is the default for queues; see QueueSettings.
+	AffinityWaitMs *int64 `protobuf:"varint,23,opt,name=affinity_wait_ms,json=affinityWaitMs,proto3,oneof" json:"affinity_wait_ms,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1114,6 +1116,13 @@ func (x *Settings) GetMaxBytesPerUser() int64 {
 func (x *Settings) GetReservePercent() int32 {
 	if x != nil && x.ReservePercent != nil {
 		return *x.ReservePercent
+	}
+	return 0
+}
+
+func (x *Settings) GetAffinityWaitMs() int64 {
+	if x != nil && x.AffinityWaitMs != nil {
+		return *x.AffinityWaitMs
 	}
 	return 0
 }
@@ -3388,7 +3397,13 @@ type Decision struct {
 	// text is a readable description of the decision.
 	Text string `protobuf:"bytes,21,opt,name=text,proto3" json:"text,omitempty"`
 	// redacted is true if the decision concerns another user's job.
-	Redacted      bool `protobuf:"varint,22,opt,name=redacted,proto3" json:"redacted,omitempty"`
+	Redacted bool `protobuf:"varint,22,opt,name=redacted,proto3" json:"redacted,omitempty"`
+	// account_ms is, in the mode share, how far the user's weighted run time was ahead of the line.
+	AccountMs int64 `protobuf:"varint,23,opt,name=account_ms,json=accountMs,proto3" json:"account_ms,omitempty"`
+	// bypass is "hold", "limit" or "affinity" if the job went ahead of its turn for that reason.
+	// bypassed_job is the job whose turn it was, if that is known.
+	Bypass        string `protobuf:"bytes,24,opt,name=bypass,proto3" json:"bypass,omitempty"`
+	BypassedJob   uint64 `protobuf:"varint,25,opt,name=bypassed_job,json=bypassedJob,proto3" json:"bypassed_job,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3575,6 +3590,27 @@ func (x *Decision) GetRedacted() bool {
 		return x.Redacted
 	}
 	return false
+}
+
+func (x *Decision) GetAccountMs() int64 {
+	if x != nil {
+		return x.AccountMs
+	}
+	return 0
+}
+
+func (x *Decision) GetBypass() string {
+	if x != nil {
+		return x.Bypass
+	}
+	return ""
+}
+
+func (x *Decision) GetBypassedJob() uint64 {
+	if x != nil {
+		return x.BypassedJob
+	}
+	return 0
 }
 
 type RecordTraceRequest struct {
@@ -4455,8 +4491,7 @@ const file_fairlane_v1_cluster_proto_rawDesc = "" +
 	"\aclaimed\x18\b \x01(\x04R\aclaimed\x12\x1a\n" +
 	"\bfinished\x18\t \x01(\x04R\bfinished\x12*\n" +
 	"\x03own\x18\n" +
-	" \x01(\v2\x18.fairlane.v1.QueueCountsR\x03own\"\xd6\n" +
-	"\n" +
+	" \x01(\v2\x18.fairlane.v1.QueueCountsR\x03own\"\x9a\v\n" +
 	"\bSettings\x12>\n" +
 	"\fdefault_mode\x18\x01 \x01(\x0e2\x16.fairlane.v1.QueueModeH\x00R\vdefaultMode\x88\x01\x01\x12\"\n" +
 	"\n" +
@@ -4483,7 +4518,8 @@ const file_fairlane_v1_cluster_proto_rawDesc = "" +
 	"\x11worker_backoff_ms\x18\x13 \x01(\x03H\x10R\x0fworkerBackoffMs\x88\x01\x01\x12.\n" +
 	"\x11max_jobs_per_user\x18\x14 \x01(\x03H\x11R\x0emaxJobsPerUser\x88\x01\x01\x120\n" +
 	"\x12max_bytes_per_user\x18\x15 \x01(\x03H\x12R\x0fmaxBytesPerUser\x88\x01\x01\x12,\n" +
-	"\x0freserve_percent\x18\x16 \x01(\x05H\x13R\x0ereservePercent\x88\x01\x01B\x0f\n" +
+	"\x0freserve_percent\x18\x16 \x01(\x05H\x13R\x0ereservePercent\x88\x01\x01\x12-\n" +
+	"\x10affinity_wait_ms\x18\x17 \x01(\x03H\x14R\x0eaffinityWaitMs\x88\x01\x01B\x0f\n" +
 	"\r_default_modeB\r\n" +
 	"\v_multi_userB\x10\n" +
 	"\x0e_create_queuesB\x0f\n" +
@@ -4504,7 +4540,8 @@ const file_fairlane_v1_cluster_proto_rawDesc = "" +
 	"\x12_worker_backoff_msB\x14\n" +
 	"\x12_max_jobs_per_userB\x15\n" +
 	"\x13_max_bytes_per_userB\x12\n" +
-	"\x10_reserve_percent\"\x14\n" +
+	"\x10_reserve_percentB\x13\n" +
+	"\x11_affinity_wait_ms\"\x14\n" +
 	"\x12GetSettingsRequest\"^\n" +
 	"\x13GetSettingsResponse\x121\n" +
 	"\bsettings\x18\x01 \x01(\v2\x15.fairlane.v1.SettingsR\bsettings\x12\x14\n" +
@@ -4649,7 +4686,7 @@ const file_fairlane_v1_cluster_proto_rawDesc = "" +
 	"\tdecisions\x18\x01 \x03(\v2\x15.fairlane.v1.DecisionR\tdecisions\x12!\n" +
 	"\foldest_index\x18\x02 \x01(\x04R\voldestIndex\x12!\n" +
 	"\fnewest_index\x18\x03 \x01(\x04R\vnewestIndex\x12#\n" +
-	"\rapplied_index\x18\x04 \x01(\x04R\fappliedIndex\"\x92\x04\n" +
+	"\rapplied_index\x18\x04 \x01(\x04R\fappliedIndex\"\xec\x04\n" +
 	"\bDecision\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x14\n" +
 	"\x05place\x18\x02 \x01(\rR\x05place\x12\x14\n" +
@@ -4673,7 +4710,11 @@ const file_fairlane_v1_cluster_proto_rawDesc = "" +
 	"\aattempt\x18\x13 \x01(\x05R\aattempt\x12\x18\n" +
 	"\awaiting\x18\x14 \x01(\x04R\awaiting\x12\x12\n" +
 	"\x04text\x18\x15 \x01(\tR\x04text\x12\x1a\n" +
-	"\bredacted\x18\x16 \x01(\bR\bredacted\"+\n" +
+	"\bredacted\x18\x16 \x01(\bR\bredacted\x12\x1d\n" +
+	"\n" +
+	"account_ms\x18\x17 \x01(\x03R\taccountMs\x12\x16\n" +
+	"\x06bypass\x18\x18 \x01(\tR\x06bypass\x12!\n" +
+	"\fbypassed_job\x18\x19 \x01(\x04R\vbypassedJob\"+\n" +
 	"\x12RecordTraceRequest\x12\x15\n" +
 	"\x06for_ms\x18\x01 \x01(\x03R\x05forMs\"\x97\x01\n" +
 	"\x13RecordTraceResponse\x12\x1c\n" +

@@ -177,6 +177,16 @@ const (
 	ConstraintKind_CONSTRAINT_KIND_WORKER_BACKOFF ConstraintKind = 16
 	// The lane holds room for this job, which starts as soon as it fits.
 	ConstraintKind_CONSTRAINT_KIND_HOLD ConstraintKind = 17
+	// value jobs run under the limit, which allows most.
+	ConstraintKind_CONSTRAINT_KIND_LIMIT_RUNNING ConstraintKind = 18
+	// The limit's bucket of the resource "starts" or "cost" holds value, which is negative for a
+	// debt. It refills by most per period_ms, and admits a job at until_ms.
+	ConstraintKind_CONSTRAINT_KIND_LIMIT_RATE ConstraintKind = 19
+	// The limit is paused until until_ms, or until it is resumed if that is 0.
+	ConstraintKind_CONSTRAINT_KIND_LIMIT_PAUSED ConstraintKind = 20
+	// The lane's worker has not loaded the job's affinity, and prefers jobs for what it has loaded
+	// until until_ms.
+	ConstraintKind_CONSTRAINT_KIND_AFFINITY ConstraintKind = 21
 )
 
 // Enum value maps for ConstraintKind.
@@ -200,6 +210,10 @@ var (
 		15: "CONSTRAINT_KIND_HELD_FOR_OTHER",
 		16: "CONSTRAINT_KIND_WORKER_BACKOFF",
 		17: "CONSTRAINT_KIND_HOLD",
+		18: "CONSTRAINT_KIND_LIMIT_RUNNING",
+		19: "CONSTRAINT_KIND_LIMIT_RATE",
+		20: "CONSTRAINT_KIND_LIMIT_PAUSED",
+		21: "CONSTRAINT_KIND_AFFINITY",
 	}
 	ConstraintKind_value = map[string]int32{
 		"CONSTRAINT_KIND_UNSPECIFIED":      0,
@@ -220,6 +234,10 @@ var (
 		"CONSTRAINT_KIND_HELD_FOR_OTHER":   15,
 		"CONSTRAINT_KIND_WORKER_BACKOFF":   16,
 		"CONSTRAINT_KIND_HOLD":             17,
+		"CONSTRAINT_KIND_LIMIT_RUNNING":    18,
+		"CONSTRAINT_KIND_LIMIT_RATE":       19,
+		"CONSTRAINT_KIND_LIMIT_PAUSED":     20,
+		"CONSTRAINT_KIND_AFFINITY":         21,
 	}
 )
 
@@ -278,6 +296,10 @@ const (
 	ChangeKind_CHANGE_KIND_FREE_RESOURCE ChangeKind = 12
 	// The job for which the worker holds room must start first.
 	ChangeKind_CHANGE_KIND_HOLD_ENDS ChangeKind = 13
+	// Raise max_running of the limit to value, or wait for claims that count toward it to end.
+	ChangeKind_CHANGE_KIND_RAISE_LIMIT ChangeKind = 14
+	// Resume the limit, which is paused without an end.
+	ChangeKind_CHANGE_KIND_RESUME_LIMIT ChangeKind = 15
 )
 
 // Enum value maps for ChangeKind.
@@ -297,6 +319,8 @@ var (
 		11: "CHANGE_KIND_ADD_HANDLER",
 		12: "CHANGE_KIND_FREE_RESOURCE",
 		13: "CHANGE_KIND_HOLD_ENDS",
+		14: "CHANGE_KIND_RAISE_LIMIT",
+		15: "CHANGE_KIND_RESUME_LIMIT",
 	}
 	ChangeKind_value = map[string]int32{
 		"CHANGE_KIND_UNSPECIFIED":            0,
@@ -313,6 +337,8 @@ var (
 		"CHANGE_KIND_ADD_HANDLER":            11,
 		"CHANGE_KIND_FREE_RESOURCE":          12,
 		"CHANGE_KIND_HOLD_ENDS":              13,
+		"CHANGE_KIND_RAISE_LIMIT":            14,
+		"CHANGE_KIND_RESUME_LIMIT":           15,
 	}
 )
 
@@ -693,6 +719,16 @@ type JobOptions struct {
 	// start_within_ms is how long after the job first becomes pending an attempt can still start.
 	// After that the job expires, and its state is timed_out. 0 means no deadline.
 	StartWithinMs *int64 `protobuf:"varint,2,opt,name=start_within_ms,json=startWithinMs,proto3,oneof" json:"start_within_ms,omitempty"`
+	// limited_by names the limits that must admit the job, as "name" or, for a limit per key,
+	// "name:key". A job has at most one limit per cluster, one per user and one per key, including
+	// those of its queue. In SetQueue, a single empty string removes the queue's limits.
+	LimitedBy []string `protobuf:"bytes,3,rep,name=limited_by,json=limitedBy,proto3" json:"limited_by,omitempty"`
+	// cost is the estimate that each attempt charges to the cost rates of the job's limits. The
+	// default is 1.
+	Cost *int64 `protobuf:"varint,4,opt,name=cost,proto3,oneof" json:"cost,omitempty"`
+	// affinity names what the job needs loaded, such as a model. Workers prefer jobs with the
+	// affinities that they ran last. It is at most 128 bytes.
+	Affinity      *string `protobuf:"bytes,5,opt,name=affinity,proto3,oneof" json:"affinity,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -739,6 +775,27 @@ func (x *JobOptions) GetStartWithinMs() int64 {
 		return *x.StartWithinMs
 	}
 	return 0
+}
+
+func (x *JobOptions) GetLimitedBy() []string {
+	if x != nil {
+		return x.LimitedBy
+	}
+	return nil
+}
+
+func (x *JobOptions) GetCost() int64 {
+	if x != nil && x.Cost != nil {
+		return *x.Cost
+	}
+	return 0
+}
+
+func (x *JobOptions) GetAffinity() string {
+	if x != nil && x.Affinity != nil {
+		return *x.Affinity
+	}
+	return ""
 }
 
 // JobLimits holds the limits of one job, or the defaults of a queue. An omitted field is inherited.
@@ -921,6 +978,7 @@ type Job struct {
 	// the full explanation.
 	WaitReason string `protobuf:"bytes,36,opt,name=wait_reason,json=waitReason,proto3" json:"wait_reason,omitempty"`
 	// limits and options are the values that the job was enqueued with, without inherited defaults.
+	// options.limited_by includes the limits of its queue.
 	Limits  *JobLimits  `protobuf:"bytes,37,opt,name=limits,proto3" json:"limits,omitempty"`
 	Options *JobOptions `protobuf:"bytes,38,opt,name=options,proto3" json:"options,omitempty"`
 	// reserved_bytes is the memory that a claim of the job reserves. It is set only if memory_bytes
@@ -929,9 +987,12 @@ type Job struct {
 	// start_by_ms is the deadline that start_within_ms set, or 0 if there is none.
 	StartByMs int64 `protobuf:"varint,40,opt,name=start_by_ms,json=startByMs,proto3" json:"start_by_ms,omitempty"`
 	// trace is the trace context that the job was enqueued with. It is set wherever the payload is.
-	Trace         *TraceContext `protobuf:"bytes,41,opt,name=trace,proto3" json:"trace,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Trace *TraceContext `protobuf:"bytes,41,opt,name=trace,proto3" json:"trace,omitempty"`
+	// affinity_ignored is true if too many shapes were in use when the job was enqueued; see
+	// docs/limits.md.
+	AffinityIgnored bool `protobuf:"varint,42,opt,name=affinity_ignored,json=affinityIgnored,proto3" json:"affinity_ignored,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Job) Reset() {
@@ -1260,6 +1321,13 @@ func (x *Job) GetTrace() *TraceContext {
 		return x.Trace
 	}
 	return nil
+}
+
+func (x *Job) GetAffinityIgnored() bool {
+	if x != nil {
+		return x.AffinityIgnored
+	}
+	return false
 }
 
 type isJob_Payload interface {
@@ -2920,8 +2988,9 @@ type WhyResponse struct {
 	User string `protobuf:"bytes,12,opt,name=user,proto3" json:"user,omitempty"`
 	// redacted is true for another user's job. Only its state is included.
 	Redacted bool `protobuf:"varint,13,opt,name=redacted,proto3" json:"redacted,omitempty"`
-	// estimated is true if a hold or a worker back-off can change the number of claims ahead, or the
-	// changes in start. The other constraints are always exact.
+	// estimated is true if a hold, a worker back-off, a limit, an affinity or the mode share can
+	// change the number of claims ahead, or the changes in start. The other constraints are always
+	// exact.
 	Estimated     bool `protobuf:"varint,14,opt,name=estimated,proto3" json:"estimated,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3130,7 +3199,7 @@ type LinePlace struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// line is the queue's name, or "*".
 	Line string `protobuf:"bytes,1,opt,name=line,proto3" json:"line,omitempty"`
-	// mode is round_robin or fifo.
+	// mode is round_robin, fifo or share.
 	Mode string `protobuf:"bytes,2,opt,name=mode,proto3" json:"mode,omitempty"`
 	// user_position is the position among the user's own jobs, starting at 1. user_waiting is the
 	// number of those jobs.
@@ -3143,8 +3212,10 @@ type LinePlace struct {
 	Waiting uint64 `protobuf:"varint,6,opt,name=waiting,proto3" json:"waiting,omitempty"`
 	// users lists up to 10 users that are served first, ordered by their number of jobs ahead.
 	// users_ahead counts all such users.
-	Users         []*UserAhead `protobuf:"bytes,7,rep,name=users,proto3" json:"users,omitempty"`
-	UsersAhead    uint64       `protobuf:"varint,8,opt,name=users_ahead,json=usersAhead,proto3" json:"users_ahead,omitempty"`
+	Users      []*UserAhead `protobuf:"bytes,7,rep,name=users,proto3" json:"users,omitempty"`
+	UsersAhead uint64       `protobuf:"varint,8,opt,name=users_ahead,json=usersAhead,proto3" json:"users_ahead,omitempty"`
+	// estimated is true if ahead and users depend on run times, limits or affinities.
+	Estimated     bool `protobuf:"varint,9,opt,name=estimated,proto3" json:"estimated,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3235,6 +3306,13 @@ func (x *LinePlace) GetUsersAhead() uint64 {
 	return 0
 }
 
+func (x *LinePlace) GetEstimated() bool {
+	if x != nil {
+		return x.Estimated
+	}
+	return false
+}
+
 type UserAhead struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	User  string                 `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
@@ -3308,7 +3386,15 @@ type Constraint struct {
 	More    bool   `protobuf:"varint,12,opt,name=more,proto3" json:"more,omitempty"`
 	JobKind string `protobuf:"bytes,13,opt,name=job_kind,json=jobKind,proto3" json:"job_kind,omitempty"`
 	// resource is the name of a counted resource, or "memory".
-	Resource      string `protobuf:"bytes,14,opt,name=resource,proto3" json:"resource,omitempty"`
+	Resource string `protobuf:"bytes,14,opt,name=resource,proto3" json:"resource,omitempty"`
+	// limit is the name of a limit. If per_user is true, the constraint concerns only user or, with
+	// limit_key, one key of that user.
+	Limit    string `protobuf:"bytes,15,opt,name=limit,proto3" json:"limit,omitempty"`
+	PerUser  bool   `protobuf:"varint,16,opt,name=per_user,json=perUser,proto3" json:"per_user,omitempty"`
+	LimitKey string `protobuf:"bytes,17,opt,name=limit_key,json=limitKey,proto3" json:"limit_key,omitempty"`
+	PeriodMs int64  `protobuf:"varint,18,opt,name=period_ms,json=periodMs,proto3" json:"period_ms,omitempty"`
+	// affinity is the job's own affinity.
+	Affinity      string `protobuf:"bytes,19,opt,name=affinity,proto3" json:"affinity,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3441,6 +3527,41 @@ func (x *Constraint) GetResource() string {
 	return ""
 }
 
+func (x *Constraint) GetLimit() string {
+	if x != nil {
+		return x.Limit
+	}
+	return ""
+}
+
+func (x *Constraint) GetPerUser() bool {
+	if x != nil {
+		return x.PerUser
+	}
+	return false
+}
+
+func (x *Constraint) GetLimitKey() string {
+	if x != nil {
+		return x.LimitKey
+	}
+	return ""
+}
+
+func (x *Constraint) GetPeriodMs() int64 {
+	if x != nil {
+		return x.PeriodMs
+	}
+	return 0
+}
+
+func (x *Constraint) GetAffinity() string {
+	if x != nil {
+		return x.Affinity
+	}
+	return ""
+}
+
 type Change struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Kind        ChangeKind             `protobuf:"varint,1,opt,name=kind,proto3,enum=fairlane.v1.ChangeKind" json:"kind,omitempty"`
@@ -3454,7 +3575,11 @@ type Change struct {
 	More    bool   `protobuf:"varint,8,opt,name=more,proto3" json:"more,omitempty"`
 	JobKind string `protobuf:"bytes,9,opt,name=job_kind,json=jobKind,proto3" json:"job_kind,omitempty"`
 	// resource is the name of a counted resource, or "memory".
-	Resource      string `protobuf:"bytes,10,opt,name=resource,proto3" json:"resource,omitempty"`
+	Resource string `protobuf:"bytes,10,opt,name=resource,proto3" json:"resource,omitempty"`
+	// limit, per_user and limit_key are as in Constraint.
+	Limit         string `protobuf:"bytes,11,opt,name=limit,proto3" json:"limit,omitempty"`
+	PerUser       bool   `protobuf:"varint,12,opt,name=per_user,json=perUser,proto3" json:"per_user,omitempty"`
+	LimitKey      string `protobuf:"bytes,13,opt,name=limit_key,json=limitKey,proto3" json:"limit_key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3555,6 +3680,27 @@ func (x *Change) GetJobKind() string {
 func (x *Change) GetResource() string {
 	if x != nil {
 		return x.Resource
+	}
+	return ""
+}
+
+func (x *Change) GetLimit() string {
+	if x != nil {
+		return x.Limit
+	}
+	return ""
+}
+
+func (x *Change) GetPerUser() bool {
+	if x != nil {
+		return x.PerUser
+	}
+	return false
+}
+
+func (x *Change) GetLimitKey() string {
+	if x != nil {
+		return x.LimitKey
 	}
 	return ""
 }
@@ -4302,16 +4448,22 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\vtraceparent\x18\x01 \x01(\tR\vtraceparent\x12\x1e\n" +
 	"\n" +
 	"tracestate\x18\x02 \x01(\tR\n" +
-	"tracestate\"\xc1\x01\n" +
+	"tracestate\"\xb0\x02\n" +
 	"\n" +
 	"JobOptions\x128\n" +
 	"\x05needs\x18\x01 \x03(\v2\".fairlane.v1.JobOptions.NeedsEntryR\x05needs\x12+\n" +
-	"\x0fstart_within_ms\x18\x02 \x01(\x03H\x00R\rstartWithinMs\x88\x01\x01\x1a8\n" +
+	"\x0fstart_within_ms\x18\x02 \x01(\x03H\x00R\rstartWithinMs\x88\x01\x01\x12\x1d\n" +
+	"\n" +
+	"limited_by\x18\x03 \x03(\tR\tlimitedBy\x12\x17\n" +
+	"\x04cost\x18\x04 \x01(\x03H\x01R\x04cost\x88\x01\x01\x12\x1f\n" +
+	"\baffinity\x18\x05 \x01(\tH\x02R\baffinity\x88\x01\x01\x1a8\n" +
 	"\n" +
 	"NeedsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01B\x12\n" +
-	"\x10_start_within_ms\"\xcf\x04\n" +
+	"\x10_start_within_msB\a\n" +
+	"\x05_costB\v\n" +
+	"\t_affinity\"\xcf\x04\n" +
 	"\tJobLimits\x12\x1e\n" +
 	"\blease_ms\x18\x01 \x01(\x03H\x00R\aleaseMs\x88\x01\x01\x12&\n" +
 	"\fheartbeat_ms\x18\x02 \x01(\x03H\x01R\vheartbeatMs\x88\x01\x01\x12&\n" +
@@ -4332,7 +4484,7 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\x10_backoff_most_msB\r\n" +
 	"\v_on_timeoutB\r\n" +
 	"\v_max_run_msB\x16\n" +
-	"\x14_exclusion_window_ms\"\x9b\n" +
+	"\x14_exclusion_window_ms\"\xc6\n" +
 	"\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
@@ -4382,7 +4534,8 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\aoptions\x18& \x01(\v2\x17.fairlane.v1.JobOptionsR\aoptions\x12%\n" +
 	"\x0ereserved_bytes\x18' \x01(\x04R\rreservedBytes\x12\x1e\n" +
 	"\vstart_by_ms\x18( \x01(\x03R\tstartByMs\x12/\n" +
-	"\x05trace\x18) \x01(\v2\x19.fairlane.v1.TraceContextR\x05trace\x1a9\n" +
+	"\x05trace\x18) \x01(\v2\x19.fairlane.v1.TraceContextR\x05trace\x12)\n" +
+	"\x10affinity_ignored\x18* \x01(\bR\x0faffinityIgnored\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\t\n" +
@@ -4522,7 +4675,7 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x18\n" +
 	"\asession\x18\x02 \x01(\x04R\asession\x12\x12\n" +
 	"\x04lane\x18\x03 \x01(\rR\x04lane\x12\x12\n" +
-	"\x04text\x18\x04 \x01(\tR\x04text\"\xfa\x01\n" +
+	"\x04text\x18\x04 \x01(\tR\x04text\"\x98\x02\n" +
 	"\tLinePlace\x12\x12\n" +
 	"\x04line\x18\x01 \x01(\tR\x04line\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\tR\x04mode\x12#\n" +
@@ -4532,10 +4685,11 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\awaiting\x18\x06 \x01(\x04R\awaiting\x12,\n" +
 	"\x05users\x18\a \x03(\v2\x16.fairlane.v1.UserAheadR\x05users\x12\x1f\n" +
 	"\vusers_ahead\x18\b \x01(\x04R\n" +
-	"usersAhead\"3\n" +
+	"usersAhead\x12\x1c\n" +
+	"\testimated\x18\t \x01(\bR\testimated\"3\n" +
 	"\tUserAhead\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x12\n" +
-	"\x04jobs\x18\x02 \x01(\x04R\x04jobs\"\x8d\x03\n" +
+	"\x04jobs\x18\x02 \x01(\x04R\x04jobs\"\x94\x04\n" +
 	"\n" +
 	"Constraint\x12/\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1b.fairlane.v1.ConstraintKindR\x04kind\x12\x14\n" +
@@ -4552,7 +4706,12 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\bhead_job\x18\v \x01(\x04R\aheadJob\x12\x12\n" +
 	"\x04more\x18\f \x01(\bR\x04more\x12\x19\n" +
 	"\bjob_kind\x18\r \x01(\tR\ajobKind\x12\x1a\n" +
-	"\bresource\x18\x0e \x01(\tR\bresource\"\x91\x02\n" +
+	"\bresource\x18\x0e \x01(\tR\bresource\x12\x14\n" +
+	"\x05limit\x18\x0f \x01(\tR\x05limit\x12\x19\n" +
+	"\bper_user\x18\x10 \x01(\bR\aperUser\x12\x1b\n" +
+	"\tlimit_key\x18\x11 \x01(\tR\blimitKey\x12\x1b\n" +
+	"\tperiod_ms\x18\x12 \x01(\x03R\bperiodMs\x12\x1a\n" +
+	"\baffinity\x18\x13 \x01(\tR\baffinity\"\xdf\x02\n" +
 	"\x06Change\x12+\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x17.fairlane.v1.ChangeKindR\x04kind\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x12\n" +
@@ -4564,7 +4723,10 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\x04more\x18\b \x01(\bR\x04more\x12\x19\n" +
 	"\bjob_kind\x18\t \x01(\tR\ajobKind\x12\x1a\n" +
 	"\bresource\x18\n" +
-	" \x01(\tR\bresource\"\xe0\x01\n" +
+	" \x01(\tR\bresource\x12\x14\n" +
+	"\x05limit\x18\v \x01(\tR\x05limit\x12\x19\n" +
+	"\bper_user\x18\f \x01(\bR\aperUser\x12\x1b\n" +
+	"\tlimit_key\x18\r \x01(\tR\blimitKey\"\xe0\x01\n" +
 	"\x04Step\x12\x12\n" +
 	"\x04rule\x18\x01 \x01(\tR\x04rule\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x13\n" +
@@ -4631,7 +4793,7 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\tOnTimeout\x12\x1a\n" +
 	"\x16ON_TIMEOUT_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10ON_TIMEOUT_RETRY\x10\x01\x12\x13\n" +
-	"\x0fON_TIMEOUT_FAIL\x10\x02*\xe4\x04\n" +
+	"\x0fON_TIMEOUT_FAIL\x10\x02*\xe7\x05\n" +
 	"\x0eConstraintKind\x12\x1f\n" +
 	"\x1bCONSTRAINT_KIND_UNSPECIFIED\x10\x00\x12\x1d\n" +
 	"\x19CONSTRAINT_KIND_SCHEDULED\x10\x01\x12 \n" +
@@ -4651,7 +4813,11 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\x1fCONSTRAINT_KIND_WORKER_RESOURCE\x10\x0e\x12\"\n" +
 	"\x1eCONSTRAINT_KIND_HELD_FOR_OTHER\x10\x0f\x12\"\n" +
 	"\x1eCONSTRAINT_KIND_WORKER_BACKOFF\x10\x10\x12\x18\n" +
-	"\x14CONSTRAINT_KIND_HOLD\x10\x11*\xae\x03\n" +
+	"\x14CONSTRAINT_KIND_HOLD\x10\x11\x12!\n" +
+	"\x1dCONSTRAINT_KIND_LIMIT_RUNNING\x10\x12\x12\x1e\n" +
+	"\x1aCONSTRAINT_KIND_LIMIT_RATE\x10\x13\x12 \n" +
+	"\x1cCONSTRAINT_KIND_LIMIT_PAUSED\x10\x14\x12\x1c\n" +
+	"\x18CONSTRAINT_KIND_AFFINITY\x10\x15*\xe9\x03\n" +
 	"\n" +
 	"ChangeKind\x12\x1b\n" +
 	"\x17CHANGE_KIND_UNSPECIFIED\x10\x00\x12\x14\n" +
@@ -4668,7 +4834,9 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\x12\x1b\n" +
 	"\x17CHANGE_KIND_ADD_HANDLER\x10\v\x12\x1d\n" +
 	"\x19CHANGE_KIND_FREE_RESOURCE\x10\f\x12\x19\n" +
-	"\x15CHANGE_KIND_HOLD_ENDS\x10\r2\x8d\b\n" +
+	"\x15CHANGE_KIND_HOLD_ENDS\x10\r\x12\x1b\n" +
+	"\x17CHANGE_KIND_RAISE_LIMIT\x10\x0e\x12\x1c\n" +
+	"\x18CHANGE_KIND_RESUME_LIMIT\x10\x0f2\x8d\b\n" +
 	"\n" +
 	"JobService\x12P\n" +
 	"\vOpenSession\x12\x1f.fairlane.v1.OpenSessionRequest\x1a .fairlane.v1.OpenSessionResponse\x12D\n" +

@@ -27,6 +27,8 @@ const (
 	QueueMode_QUEUE_MODE_UNSPECIFIED QueueMode = 0
 	QueueMode_QUEUE_MODE_ROUND_ROBIN QueueMode = 1
 	QueueMode_QUEUE_MODE_FIFO        QueueMode = 2
+	// Users get slot time in proportion to their weights.
+	QueueMode_QUEUE_MODE_SHARE QueueMode = 3
 )
 
 // Enum value maps for QueueMode.
@@ -35,11 +37,13 @@ var (
 		0: "QUEUE_MODE_UNSPECIFIED",
 		1: "QUEUE_MODE_ROUND_ROBIN",
 		2: "QUEUE_MODE_FIFO",
+		3: "QUEUE_MODE_SHARE",
 	}
 	QueueMode_value = map[string]int32{
 		"QUEUE_MODE_UNSPECIFIED": 0,
 		"QUEUE_MODE_ROUND_ROBIN": 1,
 		"QUEUE_MODE_FIFO":        2,
+		"QUEUE_MODE_SHARE":       3,
 	}
 )
 
@@ -101,8 +105,11 @@ type QueueSettings struct {
 	LeaseCeilingMs     *int64 `protobuf:"varint,13,opt,name=lease_ceiling_ms,json=leaseCeilingMs,proto3,oneof" json:"lease_ceiling_ms,omitempty"`
 	MaxAttemptsCeiling *int32 `protobuf:"varint,14,opt,name=max_attempts_ceiling,json=maxAttemptsCeiling,proto3,oneof" json:"max_attempts_ceiling,omitempty"`
 	PriorityCeiling    *int32 `protobuf:"varint,15,opt,name=priority_ceiling,json=priorityCeiling,proto3,oneof" json:"priority_ceiling,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// affinity_wait_ms is how long a lane can prefer jobs for what its worker has loaded, before it
+	// must take the job whose turn it is. 0 disables the preference.
+	AffinityWaitMs *int64 `protobuf:"varint,16,opt,name=affinity_wait_ms,json=affinityWaitMs,proto3,oneof" json:"affinity_wait_ms,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *QueueSettings) Reset() {
@@ -236,6 +243,13 @@ func (x *QueueSettings) GetMaxAttemptsCeiling() int32 {
 func (x *QueueSettings) GetPriorityCeiling() int32 {
 	if x != nil && x.PriorityCeiling != nil {
 		return *x.PriorityCeiling
+	}
+	return 0
+}
+
+func (x *QueueSettings) GetAffinityWaitMs() int64 {
+	if x != nil && x.AffinityWaitMs != nil {
+		return *x.AffinityWaitMs
 	}
 	return 0
 }
@@ -1301,6 +1315,235 @@ func (x *QueueUser) GetRedacted() bool {
 	return false
 }
 
+type ListSharesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// line is a queue's name, or "*".
+	Line string `protobuf:"bytes,1,opt,name=line,proto3" json:"line,omitempty"`
+	// limit is the maximum number of users: default 100, at most 1000.
+	Limit         int32 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListSharesRequest) Reset() {
+	*x = ListSharesRequest{}
+	mi := &file_fairlane_v1_queue_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListSharesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListSharesRequest) ProtoMessage() {}
+
+func (x *ListSharesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_v1_queue_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListSharesRequest.ProtoReflect.Descriptor instead.
+func (*ListSharesRequest) Descriptor() ([]byte, []int) {
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *ListSharesRequest) GetLine() string {
+	if x != nil {
+		return x.Line
+	}
+	return ""
+}
+
+func (x *ListSharesRequest) GetLimit() int32 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+type ListSharesResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// shares lists the users with pending or running jobs in the line, largest actual share first. It
+	// is empty unless the line's mode is share.
+	Shares []*UserShare `protobuf:"bytes,1,rep,name=shares,proto3" json:"shares,omitempty"`
+	// users counts all such users.
+	Users int64 `protobuf:"varint,2,opt,name=users,proto3" json:"users,omitempty"`
+	// window_ms is the period that actual covers.
+	WindowMs      int64  `protobuf:"varint,3,opt,name=window_ms,json=windowMs,proto3" json:"window_ms,omitempty"`
+	Index         uint64 `protobuf:"varint,4,opt,name=index,proto3" json:"index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListSharesResponse) Reset() {
+	*x = ListSharesResponse{}
+	mi := &file_fairlane_v1_queue_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListSharesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListSharesResponse) ProtoMessage() {}
+
+func (x *ListSharesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_v1_queue_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListSharesResponse.ProtoReflect.Descriptor instead.
+func (*ListSharesResponse) Descriptor() ([]byte, []int) {
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *ListSharesResponse) GetShares() []*UserShare {
+	if x != nil {
+		return x.Shares
+	}
+	return nil
+}
+
+func (x *ListSharesResponse) GetUsers() int64 {
+	if x != nil {
+		return x.Users
+	}
+	return 0
+}
+
+func (x *ListSharesResponse) GetWindowMs() int64 {
+	if x != nil {
+		return x.WindowMs
+	}
+	return 0
+}
+
+func (x *ListSharesResponse) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+type UserShare struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	User   string                 `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
+	Weight int32                  `protobuf:"varint,2,opt,name=weight,proto3" json:"weight,omitempty"`
+	// entitled is the user's weight as a fraction of the weights of all users in the line.
+	Entitled float64 `protobuf:"fixed64,3,opt,name=entitled,proto3" json:"entitled,omitempty"`
+	// actual is the user's fraction of the recent slot time of those users, and run_ms is that time.
+	Actual  float64 `protobuf:"fixed64,4,opt,name=actual,proto3" json:"actual,omitempty"`
+	RunMs   int64   `protobuf:"varint,5,opt,name=run_ms,json=runMs,proto3" json:"run_ms,omitempty"`
+	Pending int64   `protobuf:"varint,6,opt,name=pending,proto3" json:"pending,omitempty"`
+	Running int64   `protobuf:"varint,7,opt,name=running,proto3" json:"running,omitempty"`
+	// redacted is true for another user, whose name is omitted.
+	Redacted      bool `protobuf:"varint,8,opt,name=redacted,proto3" json:"redacted,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UserShare) Reset() {
+	*x = UserShare{}
+	mi := &file_fairlane_v1_queue_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UserShare) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UserShare) ProtoMessage() {}
+
+func (x *UserShare) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_v1_queue_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UserShare.ProtoReflect.Descriptor instead.
+func (*UserShare) Descriptor() ([]byte, []int) {
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *UserShare) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *UserShare) GetWeight() int32 {
+	if x != nil {
+		return x.Weight
+	}
+	return 0
+}
+
+func (x *UserShare) GetEntitled() float64 {
+	if x != nil {
+		return x.Entitled
+	}
+	return 0
+}
+
+func (x *UserShare) GetActual() float64 {
+	if x != nil {
+		return x.Actual
+	}
+	return 0
+}
+
+func (x *UserShare) GetRunMs() int64 {
+	if x != nil {
+		return x.RunMs
+	}
+	return 0
+}
+
+func (x *UserShare) GetPending() int64 {
+	if x != nil {
+		return x.Pending
+	}
+	return 0
+}
+
+func (x *UserShare) GetRunning() int64 {
+	if x != nil {
+		return x.Running
+	}
+	return 0
+}
+
+func (x *UserShare) GetRedacted() bool {
+	if x != nil {
+		return x.Redacted
+	}
+	return false
+}
+
 type PreviewOrderRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// queue previews the order for a lane that serves only this queue and has no memory limit.
@@ -1318,7 +1561,7 @@ type PreviewOrderRequest struct {
 
 func (x *PreviewOrderRequest) Reset() {
 	*x = PreviewOrderRequest{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[18]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1330,7 +1573,7 @@ func (x *PreviewOrderRequest) String() string {
 func (*PreviewOrderRequest) ProtoMessage() {}
 
 func (x *PreviewOrderRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[18]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1343,7 +1586,7 @@ func (x *PreviewOrderRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewOrderRequest.ProtoReflect.Descriptor instead.
 func (*PreviewOrderRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{18}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *PreviewOrderRequest) GetQueue() string {
@@ -1394,7 +1637,7 @@ type PreviewOrderResponse struct {
 
 func (x *PreviewOrderResponse) Reset() {
 	*x = PreviewOrderResponse{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[19]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1406,7 +1649,7 @@ func (x *PreviewOrderResponse) String() string {
 func (*PreviewOrderResponse) ProtoMessage() {}
 
 func (x *PreviewOrderResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[19]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1419,7 +1662,7 @@ func (x *PreviewOrderResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewOrderResponse.ProtoReflect.Descriptor instead.
 func (*PreviewOrderResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{19}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *PreviewOrderResponse) GetJobs() []*PreviewedJob {
@@ -1458,7 +1701,7 @@ type PastTurn struct {
 
 func (x *PastTurn) Reset() {
 	*x = PastTurn{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[20]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1470,7 +1713,7 @@ func (x *PastTurn) String() string {
 func (*PastTurn) ProtoMessage() {}
 
 func (x *PastTurn) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[20]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1483,7 +1726,7 @@ func (x *PastTurn) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PastTurn.ProtoReflect.Descriptor instead.
 func (*PastTurn) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{20}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *PastTurn) GetJob() uint64 {
@@ -1544,15 +1787,18 @@ type PreviewedJob struct {
 	Redacted bool `protobuf:"varint,9,opt,name=redacted,proto3" json:"redacted,omitempty"`
 	// passed is true if later jobs have started first because this job did not fit a worker. held is
 	// true if a worker now holds room for it.
-	Passed        bool `protobuf:"varint,10,opt,name=passed,proto3" json:"passed,omitempty"`
-	Held          bool `protobuf:"varint,11,opt,name=held,proto3" json:"held,omitempty"`
+	Passed bool `protobuf:"varint,10,opt,name=passed,proto3" json:"passed,omitempty"`
+	Held   bool `protobuf:"varint,11,opt,name=held,proto3" json:"held,omitempty"`
+	// estimated is true if this position depends on how long earlier jobs run, what they cost, or
+	// when they start. The first position is always exact.
+	Estimated     bool `protobuf:"varint,12,opt,name=estimated,proto3" json:"estimated,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PreviewedJob) Reset() {
 	*x = PreviewedJob{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[21]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1564,7 +1810,7 @@ func (x *PreviewedJob) String() string {
 func (*PreviewedJob) ProtoMessage() {}
 
 func (x *PreviewedJob) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[21]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1577,7 +1823,7 @@ func (x *PreviewedJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewedJob.ProtoReflect.Descriptor instead.
 func (*PreviewedJob) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{21}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *PreviewedJob) GetId() uint64 {
@@ -1657,6 +1903,13 @@ func (x *PreviewedJob) GetHeld() bool {
 	return false
 }
 
+func (x *PreviewedJob) GetEstimated() bool {
+	if x != nil {
+		return x.Estimated
+	}
+	return false
+}
+
 type WatchQueueRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -1668,7 +1921,7 @@ type WatchQueueRequest struct {
 
 func (x *WatchQueueRequest) Reset() {
 	*x = WatchQueueRequest{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[22]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1680,7 +1933,7 @@ func (x *WatchQueueRequest) String() string {
 func (*WatchQueueRequest) ProtoMessage() {}
 
 func (x *WatchQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[22]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1693,7 +1946,7 @@ func (x *WatchQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchQueueRequest.ProtoReflect.Descriptor instead.
 func (*WatchQueueRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{22}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *WatchQueueRequest) GetName() string {
@@ -1723,7 +1976,7 @@ type WatchQueueResponse struct {
 
 func (x *WatchQueueResponse) Reset() {
 	*x = WatchQueueResponse{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[23]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1735,7 +1988,7 @@ func (x *WatchQueueResponse) String() string {
 func (*WatchQueueResponse) ProtoMessage() {}
 
 func (x *WatchQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[23]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1748,7 +2001,7 @@ func (x *WatchQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchQueueResponse.ProtoReflect.Descriptor instead.
 func (*WatchQueueResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{23}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *WatchQueueResponse) GetQueue() *Queue {
@@ -1776,7 +2029,7 @@ var File_fairlane_v1_queue_proto protoreflect.FileDescriptor
 
 const file_fairlane_v1_queue_proto_rawDesc = "" +
 	"\n" +
-	"\x17fairlane/v1/queue.proto\x12\vfairlane.v1\x1a\x15fairlane/v1/job.proto\"\xaa\a\n" +
+	"\x17fairlane/v1/queue.proto\x12\vfairlane.v1\x1a\x15fairlane/v1/job.proto\"\xee\a\n" +
 	"\rQueueSettings\x12/\n" +
 	"\x04mode\x18\x01 \x01(\x0e2\x16.fairlane.v1.QueueModeH\x00R\x04mode\x88\x01\x01\x12.\n" +
 	"\x06limits\x18\x02 \x01(\v2\x16.fairlane.v1.JobLimitsR\x06limits\x12$\n" +
@@ -1795,7 +2048,8 @@ const file_fairlane_v1_queue_proto_rawDesc = "" +
 	"\x10lease_ceiling_ms\x18\r \x01(\x03H\n" +
 	"R\x0eleaseCeilingMs\x88\x01\x01\x125\n" +
 	"\x14max_attempts_ceiling\x18\x0e \x01(\x05H\vR\x12maxAttemptsCeiling\x88\x01\x01\x12.\n" +
-	"\x10priority_ceiling\x18\x0f \x01(\x05H\fR\x0fpriorityCeiling\x88\x01\x01B\a\n" +
+	"\x10priority_ceiling\x18\x0f \x01(\x05H\fR\x0fpriorityCeiling\x88\x01\x01\x12-\n" +
+	"\x10affinity_wait_ms\x18\x10 \x01(\x03H\rR\x0eaffinityWaitMs\x88\x01\x01B\a\n" +
 	"\x05_modeB\x0e\n" +
 	"\f_max_runningB\x17\n" +
 	"\x15_max_running_per_userB\x0f\n" +
@@ -1809,7 +2063,8 @@ const file_fairlane_v1_queue_proto_rawDesc = "" +
 	"\x13_max_run_ceiling_msB\x13\n" +
 	"\x11_lease_ceiling_msB\x17\n" +
 	"\x15_max_attempts_ceilingB\x13\n" +
-	"\x11_priority_ceiling\"\xdd\x02\n" +
+	"\x11_priority_ceilingB\x13\n" +
+	"\x11_affinity_wait_ms\"\xdd\x02\n" +
 	"\x05Queue\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x126\n" +
 	"\bsettings\x18\x02 \x01(\v2\x1a.fairlane.v1.QueueSettingsR\bsettings\x12\x16\n" +
@@ -1884,7 +2139,24 @@ const file_fairlane_v1_queue_proto_rawDesc = "" +
 	"\x0eoldest_wait_ms\x18\x04 \x01(\x03R\foldestWaitMs\x12\x19\n" +
 	"\bat_limit\x18\x05 \x01(\bR\aatLimit\x12\x1b\n" +
 	"\tlast_turn\x18\x06 \x01(\x04R\blastTurn\x12\x1a\n" +
-	"\bredacted\x18\a \x01(\bR\bredacted\"\x81\x01\n" +
+	"\bredacted\x18\a \x01(\bR\bredacted\"=\n" +
+	"\x11ListSharesRequest\x12\x12\n" +
+	"\x04line\x18\x01 \x01(\tR\x04line\x12\x14\n" +
+	"\x05limit\x18\x02 \x01(\x05R\x05limit\"\x8d\x01\n" +
+	"\x12ListSharesResponse\x12.\n" +
+	"\x06shares\x18\x01 \x03(\v2\x16.fairlane.v1.UserShareR\x06shares\x12\x14\n" +
+	"\x05users\x18\x02 \x01(\x03R\x05users\x12\x1b\n" +
+	"\twindow_ms\x18\x03 \x01(\x03R\bwindowMs\x12\x14\n" +
+	"\x05index\x18\x04 \x01(\x04R\x05index\"\xd2\x01\n" +
+	"\tUserShare\x12\x12\n" +
+	"\x04user\x18\x01 \x01(\tR\x04user\x12\x16\n" +
+	"\x06weight\x18\x02 \x01(\x05R\x06weight\x12\x1a\n" +
+	"\bentitled\x18\x03 \x01(\x01R\bentitled\x12\x16\n" +
+	"\x06actual\x18\x04 \x01(\x01R\x06actual\x12\x15\n" +
+	"\x06run_ms\x18\x05 \x01(\x03R\x05runMs\x12\x18\n" +
+	"\apending\x18\x06 \x01(\x03R\apending\x12\x18\n" +
+	"\arunning\x18\a \x01(\x03R\arunning\x12\x1a\n" +
+	"\bredacted\x18\b \x01(\bR\bredacted\"\x81\x01\n" +
 	"\x13PreviewOrderRequest\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12\x16\n" +
 	"\x06worker\x18\x02 \x01(\tR\x06worker\x12\x12\n" +
@@ -1901,7 +2173,7 @@ const file_fairlane_v1_queue_proto_rawDesc = "" +
 	"\x06worker\x18\x03 \x01(\tR\x06worker\x12\x14\n" +
 	"\x05fence\x18\x04 \x01(\x04R\x05fence\x12\x13\n" +
 	"\x05at_ms\x18\x05 \x01(\x03R\x04atMs\x12\x1a\n" +
-	"\bredacted\x18\x06 \x01(\bR\bredacted\"\x89\x02\n" +
+	"\bredacted\x18\x06 \x01(\bR\bredacted\"\xa7\x02\n" +
 	"\fPreviewedJob\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x12\n" +
@@ -1914,18 +2186,20 @@ const file_fairlane_v1_queue_proto_rawDesc = "" +
 	"\bredacted\x18\t \x01(\bR\bredacted\x12\x16\n" +
 	"\x06passed\x18\n" +
 	" \x01(\bR\x06passed\x12\x12\n" +
-	"\x04held\x18\v \x01(\bR\x04held\"B\n" +
+	"\x04held\x18\v \x01(\bR\x04held\x12\x1c\n" +
+	"\testimated\x18\f \x01(\bR\testimated\"B\n" +
 	"\x11WatchQueueRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
 	"\bleast_ms\x18\x02 \x01(\x03R\aleastMs\"t\n" +
 	"\x12WatchQueueResponse\x12(\n" +
 	"\x05queue\x18\x01 \x01(\v2\x12.fairlane.v1.QueueR\x05queue\x12\x19\n" +
 	"\bhas_work\x18\x02 \x01(\bR\ahasWork\x12\x19\n" +
-	"\bevent_id\x18\x03 \x01(\tR\aeventId*X\n" +
+	"\bevent_id\x18\x03 \x01(\tR\aeventId*n\n" +
 	"\tQueueMode\x12\x1a\n" +
 	"\x16QUEUE_MODE_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16QUEUE_MODE_ROUND_ROBIN\x10\x01\x12\x13\n" +
-	"\x0fQUEUE_MODE_FIFO\x10\x022\xf7\x05\n" +
+	"\x0fQUEUE_MODE_FIFO\x10\x02\x12\x14\n" +
+	"\x10QUEUE_MODE_SHARE\x10\x032\xcb\x06\n" +
 	"\fQueueService\x12R\n" +
 	"\n" +
 	"ListQueues\x12\x1e.fairlane.v1.ListQueuesRequest\x1a\x1f.fairlane.v1.ListQueuesResponse\"\x03\x90\x02\x01\x12L\n" +
@@ -1934,7 +2208,9 @@ const file_fairlane_v1_queue_proto_rawDesc = "" +
 	"\n" +
 	"PauseQueue\x12\x1e.fairlane.v1.PauseQueueRequest\x1a\x1f.fairlane.v1.PauseQueueResponse\x12P\n" +
 	"\vResumeQueue\x12\x1f.fairlane.v1.ResumeQueueRequest\x1a .fairlane.v1.ResumeQueueResponse\x12^\n" +
-	"\x0eListQueueUsers\x12\".fairlane.v1.ListQueueUsersRequest\x1a#.fairlane.v1.ListQueueUsersResponse\"\x03\x90\x02\x01\x12X\n" +
+	"\x0eListQueueUsers\x12\".fairlane.v1.ListQueueUsersRequest\x1a#.fairlane.v1.ListQueueUsersResponse\"\x03\x90\x02\x01\x12R\n" +
+	"\n" +
+	"ListShares\x12\x1e.fairlane.v1.ListSharesRequest\x1a\x1f.fairlane.v1.ListSharesResponse\"\x03\x90\x02\x01\x12X\n" +
 	"\fPreviewOrder\x12 .fairlane.v1.PreviewOrderRequest\x1a!.fairlane.v1.PreviewOrderResponse\"\x03\x90\x02\x01\x12O\n" +
 	"\n" +
 	"WatchQueue\x12\x1e.fairlane.v1.WatchQueueRequest\x1a\x1f.fairlane.v1.WatchQueueResponse0\x01\x12P\n" +
@@ -1953,7 +2229,7 @@ func file_fairlane_v1_queue_proto_rawDescGZIP() []byte {
 }
 
 var file_fairlane_v1_queue_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_fairlane_v1_queue_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
+var file_fairlane_v1_queue_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
 var file_fairlane_v1_queue_proto_goTypes = []any{
 	(QueueMode)(0),                 // 0: fairlane.v1.QueueMode
 	(*QueueSettings)(nil),          // 1: fairlane.v1.QueueSettings
@@ -1974,60 +2250,66 @@ var file_fairlane_v1_queue_proto_goTypes = []any{
 	(*ListQueueUsersRequest)(nil),  // 16: fairlane.v1.ListQueueUsersRequest
 	(*ListQueueUsersResponse)(nil), // 17: fairlane.v1.ListQueueUsersResponse
 	(*QueueUser)(nil),              // 18: fairlane.v1.QueueUser
-	(*PreviewOrderRequest)(nil),    // 19: fairlane.v1.PreviewOrderRequest
-	(*PreviewOrderResponse)(nil),   // 20: fairlane.v1.PreviewOrderResponse
-	(*PastTurn)(nil),               // 21: fairlane.v1.PastTurn
-	(*PreviewedJob)(nil),           // 22: fairlane.v1.PreviewedJob
-	(*WatchQueueRequest)(nil),      // 23: fairlane.v1.WatchQueueRequest
-	(*WatchQueueResponse)(nil),     // 24: fairlane.v1.WatchQueueResponse
-	(*JobLimits)(nil),              // 25: fairlane.v1.JobLimits
-	(*JobOptions)(nil),             // 26: fairlane.v1.JobOptions
-	(*Repeat)(nil),                 // 27: fairlane.v1.Repeat
-	(*Position)(nil),               // 28: fairlane.v1.Position
+	(*ListSharesRequest)(nil),      // 19: fairlane.v1.ListSharesRequest
+	(*ListSharesResponse)(nil),     // 20: fairlane.v1.ListSharesResponse
+	(*UserShare)(nil),              // 21: fairlane.v1.UserShare
+	(*PreviewOrderRequest)(nil),    // 22: fairlane.v1.PreviewOrderRequest
+	(*PreviewOrderResponse)(nil),   // 23: fairlane.v1.PreviewOrderResponse
+	(*PastTurn)(nil),               // 24: fairlane.v1.PastTurn
+	(*PreviewedJob)(nil),           // 25: fairlane.v1.PreviewedJob
+	(*WatchQueueRequest)(nil),      // 26: fairlane.v1.WatchQueueRequest
+	(*WatchQueueResponse)(nil),     // 27: fairlane.v1.WatchQueueResponse
+	(*JobLimits)(nil),              // 28: fairlane.v1.JobLimits
+	(*JobOptions)(nil),             // 29: fairlane.v1.JobOptions
+	(*Repeat)(nil),                 // 30: fairlane.v1.Repeat
+	(*Position)(nil),               // 31: fairlane.v1.Position
 }
 var file_fairlane_v1_queue_proto_depIdxs = []int32{
 	0,  // 0: fairlane.v1.QueueSettings.mode:type_name -> fairlane.v1.QueueMode
-	25, // 1: fairlane.v1.QueueSettings.limits:type_name -> fairlane.v1.JobLimits
-	26, // 2: fairlane.v1.QueueSettings.options:type_name -> fairlane.v1.JobOptions
+	28, // 1: fairlane.v1.QueueSettings.limits:type_name -> fairlane.v1.JobLimits
+	29, // 2: fairlane.v1.QueueSettings.options:type_name -> fairlane.v1.JobOptions
 	1,  // 3: fairlane.v1.Queue.settings:type_name -> fairlane.v1.QueueSettings
 	3,  // 4: fairlane.v1.Queue.counts:type_name -> fairlane.v1.QueueCounts
 	3,  // 5: fairlane.v1.Queue.own:type_name -> fairlane.v1.QueueCounts
 	2,  // 6: fairlane.v1.ListQueuesResponse.queues:type_name -> fairlane.v1.Queue
 	2,  // 7: fairlane.v1.GetQueueResponse.queue:type_name -> fairlane.v1.Queue
 	1,  // 8: fairlane.v1.SetQueueRequest.settings:type_name -> fairlane.v1.QueueSettings
-	27, // 9: fairlane.v1.SetQueueRequest.repeat:type_name -> fairlane.v1.Repeat
+	30, // 9: fairlane.v1.SetQueueRequest.repeat:type_name -> fairlane.v1.Repeat
 	2,  // 10: fairlane.v1.SetQueueResponse.queue:type_name -> fairlane.v1.Queue
-	28, // 11: fairlane.v1.SetQueueResponse.position:type_name -> fairlane.v1.Position
-	28, // 12: fairlane.v1.PauseQueueResponse.position:type_name -> fairlane.v1.Position
-	28, // 13: fairlane.v1.ResumeQueueResponse.position:type_name -> fairlane.v1.Position
-	28, // 14: fairlane.v1.DeleteQueueResponse.position:type_name -> fairlane.v1.Position
+	31, // 11: fairlane.v1.SetQueueResponse.position:type_name -> fairlane.v1.Position
+	31, // 12: fairlane.v1.PauseQueueResponse.position:type_name -> fairlane.v1.Position
+	31, // 13: fairlane.v1.ResumeQueueResponse.position:type_name -> fairlane.v1.Position
+	31, // 14: fairlane.v1.DeleteQueueResponse.position:type_name -> fairlane.v1.Position
 	18, // 15: fairlane.v1.ListQueueUsersResponse.users:type_name -> fairlane.v1.QueueUser
-	22, // 16: fairlane.v1.PreviewOrderResponse.jobs:type_name -> fairlane.v1.PreviewedJob
-	21, // 17: fairlane.v1.PreviewOrderResponse.past:type_name -> fairlane.v1.PastTurn
-	2,  // 18: fairlane.v1.WatchQueueResponse.queue:type_name -> fairlane.v1.Queue
-	4,  // 19: fairlane.v1.QueueService.ListQueues:input_type -> fairlane.v1.ListQueuesRequest
-	6,  // 20: fairlane.v1.QueueService.GetQueue:input_type -> fairlane.v1.GetQueueRequest
-	8,  // 21: fairlane.v1.QueueService.SetQueue:input_type -> fairlane.v1.SetQueueRequest
-	10, // 22: fairlane.v1.QueueService.PauseQueue:input_type -> fairlane.v1.PauseQueueRequest
-	12, // 23: fairlane.v1.QueueService.ResumeQueue:input_type -> fairlane.v1.ResumeQueueRequest
-	16, // 24: fairlane.v1.QueueService.ListQueueUsers:input_type -> fairlane.v1.ListQueueUsersRequest
-	19, // 25: fairlane.v1.QueueService.PreviewOrder:input_type -> fairlane.v1.PreviewOrderRequest
-	23, // 26: fairlane.v1.QueueService.WatchQueue:input_type -> fairlane.v1.WatchQueueRequest
-	14, // 27: fairlane.v1.QueueService.DeleteQueue:input_type -> fairlane.v1.DeleteQueueRequest
-	5,  // 28: fairlane.v1.QueueService.ListQueues:output_type -> fairlane.v1.ListQueuesResponse
-	7,  // 29: fairlane.v1.QueueService.GetQueue:output_type -> fairlane.v1.GetQueueResponse
-	9,  // 30: fairlane.v1.QueueService.SetQueue:output_type -> fairlane.v1.SetQueueResponse
-	11, // 31: fairlane.v1.QueueService.PauseQueue:output_type -> fairlane.v1.PauseQueueResponse
-	13, // 32: fairlane.v1.QueueService.ResumeQueue:output_type -> fairlane.v1.ResumeQueueResponse
-	17, // 33: fairlane.v1.QueueService.ListQueueUsers:output_type -> fairlane.v1.ListQueueUsersResponse
-	20, // 34: fairlane.v1.QueueService.PreviewOrder:output_type -> fairlane.v1.PreviewOrderResponse
-	24, // 35: fairlane.v1.QueueService.WatchQueue:output_type -> fairlane.v1.WatchQueueResponse
-	15, // 36: fairlane.v1.QueueService.DeleteQueue:output_type -> fairlane.v1.DeleteQueueResponse
-	28, // [28:37] is the sub-list for method output_type
-	19, // [19:28] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	21, // 16: fairlane.v1.ListSharesResponse.shares:type_name -> fairlane.v1.UserShare
+	25, // 17: fairlane.v1.PreviewOrderResponse.jobs:type_name -> fairlane.v1.PreviewedJob
+	24, // 18: fairlane.v1.PreviewOrderResponse.past:type_name -> fairlane.v1.PastTurn
+	2,  // 19: fairlane.v1.WatchQueueResponse.queue:type_name -> fairlane.v1.Queue
+	4,  // 20: fairlane.v1.QueueService.ListQueues:input_type -> fairlane.v1.ListQueuesRequest
+	6,  // 21: fairlane.v1.QueueService.GetQueue:input_type -> fairlane.v1.GetQueueRequest
+	8,  // 22: fairlane.v1.QueueService.SetQueue:input_type -> fairlane.v1.SetQueueRequest
+	10, // 23: fairlane.v1.QueueService.PauseQueue:input_type -> fairlane.v1.PauseQueueRequest
+	12, // 24: fairlane.v1.QueueService.ResumeQueue:input_type -> fairlane.v1.ResumeQueueRequest
+	16, // 25: fairlane.v1.QueueService.ListQueueUsers:input_type -> fairlane.v1.ListQueueUsersRequest
+	19, // 26: fairlane.v1.QueueService.ListShares:input_type -> fairlane.v1.ListSharesRequest
+	22, // 27: fairlane.v1.QueueService.PreviewOrder:input_type -> fairlane.v1.PreviewOrderRequest
+	26, // 28: fairlane.v1.QueueService.WatchQueue:input_type -> fairlane.v1.WatchQueueRequest
+	14, // 29: fairlane.v1.QueueService.DeleteQueue:input_type -> fairlane.v1.DeleteQueueRequest
+	5,  // 30: fairlane.v1.QueueService.ListQueues:output_type -> fairlane.v1.ListQueuesResponse
+	7,  // 31: fairlane.v1.QueueService.GetQueue:output_type -> fairlane.v1.GetQueueResponse
+	9,  // 32: fairlane.v1.QueueService.SetQueue:output_type -> fairlane.v1.SetQueueResponse
+	11, // 33: fairlane.v1.QueueService.PauseQueue:output_type -> fairlane.v1.PauseQueueResponse
+	13, // 34: fairlane.v1.QueueService.ResumeQueue:output_type -> fairlane.v1.ResumeQueueResponse
+	17, // 35: fairlane.v1.QueueService.ListQueueUsers:output_type -> fairlane.v1.ListQueueUsersResponse
+	20, // 36: fairlane.v1.QueueService.ListShares:output_type -> fairlane.v1.ListSharesResponse
+	23, // 37: fairlane.v1.QueueService.PreviewOrder:output_type -> fairlane.v1.PreviewOrderResponse
+	27, // 38: fairlane.v1.QueueService.WatchQueue:output_type -> fairlane.v1.WatchQueueResponse
+	15, // 39: fairlane.v1.QueueService.DeleteQueue:output_type -> fairlane.v1.DeleteQueueResponse
+	30, // [30:40] is the sub-list for method output_type
+	20, // [20:30] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_v1_queue_proto_init() }
@@ -2043,7 +2325,7 @@ func file_fairlane_v1_queue_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fairlane_v1_queue_proto_rawDesc), len(file_fairlane_v1_queue_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   24,
+			NumMessages:   27,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -27,8 +27,11 @@ const (
 type UserSettings struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// max_jobs and max_bytes are quotas on the user's unfinished jobs. 0 means no limit.
-	MaxJobs       *int64 `protobuf:"varint,1,opt,name=max_jobs,json=maxJobs,proto3,oneof" json:"max_jobs,omitempty"`
-	MaxBytes      *int64 `protobuf:"varint,2,opt,name=max_bytes,json=maxBytes,proto3,oneof" json:"max_bytes,omitempty"`
+	MaxJobs  *int64 `protobuf:"varint,1,opt,name=max_jobs,json=maxJobs,proto3,oneof" json:"max_jobs,omitempty"`
+	MaxBytes *int64 `protobuf:"varint,2,opt,name=max_bytes,json=maxBytes,proto3,oneof" json:"max_bytes,omitempty"`
+	// weight is the user's share of slot time in the mode share, and of a scarce limit, relative to
+	// other users. It is 1 to 1000, and the default is 1.
+	Weight        *int32 `protobuf:"varint,3,opt,name=weight,proto3,oneof" json:"weight,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -73,6 +76,13 @@ func (x *UserSettings) GetMaxJobs() int64 {
 func (x *UserSettings) GetMaxBytes() int64 {
 	if x != nil && x.MaxBytes != nil {
 		return *x.MaxBytes
+	}
+	return 0
+}
+
+func (x *UserSettings) GetWeight() int32 {
+	if x != nil && x.Weight != nil {
+		return *x.Weight
 	}
 	return 0
 }
@@ -475,8 +485,8 @@ func (x *GetUsageResponse) GetIndex() uint64 {
 // LimitUsage is the use of one cluster-wide limit.
 type LimitUsage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// limit is the name of the setting, such as max_jobs, or of a fixed limit: worker_scopes or
-	// job_shapes.
+	// limit is the name of the setting, such as max_jobs, or of a fixed limit: worker_scopes,
+	// job_shapes or limit_keys.
 	Limit string `protobuf:"bytes,1,opt,name=limit,proto3" json:"limit,omitempty"`
 	Used  int64  `protobuf:"varint,2,opt,name=used,proto3" json:"used,omitempty"`
 	Most  int64  `protobuf:"varint,3,opt,name=most,proto3" json:"most,omitempty"`
@@ -618,13 +628,15 @@ var File_fairlane_v1_usage_proto protoreflect.FileDescriptor
 
 const file_fairlane_v1_usage_proto_rawDesc = "" +
 	"\n" +
-	"\x17fairlane/v1/usage.proto\x12\vfairlane.v1\x1a\x15fairlane/v1/job.proto\"k\n" +
+	"\x17fairlane/v1/usage.proto\x12\vfairlane.v1\x1a\x15fairlane/v1/job.proto\"\x93\x01\n" +
 	"\fUserSettings\x12\x1e\n" +
 	"\bmax_jobs\x18\x01 \x01(\x03H\x00R\amaxJobs\x88\x01\x01\x12 \n" +
-	"\tmax_bytes\x18\x02 \x01(\x03H\x01R\bmaxBytes\x88\x01\x01B\v\n" +
+	"\tmax_bytes\x18\x02 \x01(\x03H\x01R\bmaxBytes\x88\x01\x01\x12\x1b\n" +
+	"\x06weight\x18\x03 \x01(\x05H\x02R\x06weight\x88\x01\x01B\v\n" +
 	"\t_max_jobsB\f\n" +
 	"\n" +
-	"_max_bytes\"{\n" +
+	"_max_bytesB\t\n" +
+	"\a_weight\"{\n" +
 	"\x04User\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x125\n" +
 	"\bsettings\x18\x02 \x01(\v2\x19.fairlane.v1.UserSettingsR\bsettings\x12\x12\n" +

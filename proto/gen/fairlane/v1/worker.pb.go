@@ -151,7 +151,9 @@ type RegisterRequest struct {
 	MemoryBytes uint64 `protobuf:"varint,7,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
 	// resources are the worker's counted resources, for example {"gpu": 2}, at most 16. A worker has
 	// none that it does not list.
-	Resources     map[string]uint32 `protobuf:"bytes,8,rep,name=resources,proto3" json:"resources,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	Resources map[string]uint32 `protobuf:"bytes,8,rep,name=resources,proto3" json:"resources,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	// warm is how many affinities the worker keeps loaded, at most 8. 0 means 1.
+	Warm          uint32 `protobuf:"varint,9,opt,name=warm,proto3" json:"warm,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -240,6 +242,13 @@ func (x *RegisterRequest) GetResources() map[string]uint32 {
 		return x.Resources
 	}
 	return nil
+}
+
+func (x *RegisterRequest) GetWarm() uint32 {
+	if x != nil {
+		return x.Warm
+	}
+	return 0
 }
 
 type RegisterResponse struct {
@@ -897,7 +906,10 @@ type FinishRequest struct {
 	// next claims the next job for a lane in the same request. It never waits.
 	Next *NextClaim `protobuf:"bytes,8,opt,name=next,proto3" json:"next,omitempty"`
 	// rest is the remaining output, starting at its offset. It is stored atomically with the outcome.
-	Rest          *OutputRest `protobuf:"bytes,9,opt,name=rest,proto3" json:"rest,omitempty"`
+	Rest *OutputRest `protobuf:"bytes,9,opt,name=rest,proto3" json:"rest,omitempty"`
+	// cost is the actual cost of the attempt. The job's limits are charged or refunded the difference
+	// from the estimate. If it is unset, the estimate stands.
+	Cost          *int64 `protobuf:"varint,10,opt,name=cost,proto3,oneof" json:"cost,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1006,6 +1018,13 @@ func (x *FinishRequest) GetRest() *OutputRest {
 		return x.Rest
 	}
 	return nil
+}
+
+func (x *FinishRequest) GetCost() int64 {
+	if x != nil && x.Cost != nil {
+		return *x.Cost
+	}
+	return 0
 }
 
 type isFinishRequest_Outcome interface {
@@ -1194,7 +1213,11 @@ type Snooze struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// delay_ms is the delay until the job is pending again. A snooze does not count toward
 	// max_attempts.
-	DelayMs       int64 `protobuf:"varint,1,opt,name=delay_ms,json=delayMs,proto3" json:"delay_ms,omitempty"`
+	DelayMs int64 `protobuf:"varint,1,opt,name=delay_ms,json=delayMs,proto3" json:"delay_ms,omitempty"`
+	// limit names one of the job's limits, after the service behind it rejected a request. The limit
+	// is then paused for delay_ms for all workers, and the job returns to its place in line. If the
+	// job has no such limit, only the job is delayed, and its error says so.
+	Limit         string `protobuf:"bytes,2,opt,name=limit,proto3" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1234,6 +1257,13 @@ func (x *Snooze) GetDelayMs() int64 {
 		return x.DelayMs
 	}
 	return 0
+}
+
+func (x *Snooze) GetLimit() string {
+	if x != nil {
+		return x.Limit
+	}
+	return ""
 }
 
 type NextClaim struct {
@@ -1928,7 +1958,10 @@ type Worker struct {
 	// backoffs lists the kinds of jobs from which the worker is backed off.
 	Backoffs []*WorkerBackoff `protobuf:"bytes,13,rep,name=backoffs,proto3" json:"backoffs,omitempty"`
 	// prefix is the name prefix of its API key, or empty if there is none.
-	Prefix        string `protobuf:"bytes,14,opt,name=prefix,proto3" json:"prefix,omitempty"`
+	Prefix string `protobuf:"bytes,14,opt,name=prefix,proto3" json:"prefix,omitempty"`
+	// warm is how many affinities the worker keeps loaded. affinities lists them, most recent first.
+	Warm          uint32   `protobuf:"varint,15,opt,name=warm,proto3" json:"warm,omitempty"`
+	Affinities    []string `protobuf:"bytes,16,rep,name=affinities,proto3" json:"affinities,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2059,6 +2092,20 @@ func (x *Worker) GetPrefix() string {
 		return x.Prefix
 	}
 	return ""
+}
+
+func (x *Worker) GetWarm() uint32 {
+	if x != nil {
+		return x.Warm
+	}
+	return 0
+}
+
+func (x *Worker) GetAffinities() []string {
+	if x != nil {
+		return x.Affinities
+	}
+	return nil
 }
 
 type WorkerResource struct {
@@ -3000,7 +3047,7 @@ var File_fairlane_v1_worker_proto protoreflect.FileDescriptor
 
 const file_fairlane_v1_worker_proto_rawDesc = "" +
 	"\n" +
-	"\x18fairlane/v1/worker.proto\x12\vfairlane.v1\x1a\x15fairlane/v1/job.proto\x1a\x17fairlane/v1/queue.proto\"\xc8\x02\n" +
+	"\x18fairlane/v1/worker.proto\x12\vfairlane.v1\x1a\x15fairlane/v1/job.proto\x1a\x17fairlane/v1/queue.proto\"\xdc\x02\n" +
 	"\x0fRegisterRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\x06R\x05nonce\x12\x14\n" +
@@ -3010,7 +3057,8 @@ const file_fairlane_v1_worker_proto_rawDesc = "" +
 	"\x04user\x18\x05 \x01(\tR\x04user\x12\x14\n" +
 	"\x05kinds\x18\x06 \x03(\tR\x05kinds\x12!\n" +
 	"\fmemory_bytes\x18\a \x01(\x04R\vmemoryBytes\x12I\n" +
-	"\tresources\x18\b \x03(\v2+.fairlane.v1.RegisterRequest.ResourcesEntryR\tresources\x1a<\n" +
+	"\tresources\x18\b \x03(\v2+.fairlane.v1.RegisterRequest.ResourcesEntryR\tresources\x12\x12\n" +
+	"\x04warm\x18\t \x01(\rR\x04warm\x1a<\n" +
 	"\x0eResourcesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"\xf5\x02\n" +
@@ -3062,7 +3110,7 @@ const file_fairlane_v1_worker_proto_rawDesc = "" +
 	"\x12WatchClaimsRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\":\n" +
 	"\x13WatchClaimsResponse\x12#\n" +
-	"\rheartbeat_now\x18\x01 \x01(\bR\fheartbeatNow\"\xe6\x02\n" +
+	"\rheartbeat_now\x18\x01 \x01(\bR\fheartbeatNow\"\x88\x03\n" +
 	"\rFinishRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
 	"\x05fence\x18\x02 \x01(\x04R\x05fence\x12\x16\n" +
@@ -3072,8 +3120,11 @@ const file_fairlane_v1_worker_proto_rawDesc = "" +
 	"\afailure\x18\x06 \x01(\v2\x14.fairlane.v1.FailureH\x00R\afailure\x12-\n" +
 	"\x06snooze\x18\a \x01(\v2\x13.fairlane.v1.SnoozeH\x00R\x06snooze\x12*\n" +
 	"\x04next\x18\b \x01(\v2\x16.fairlane.v1.NextClaimR\x04next\x12+\n" +
-	"\x04rest\x18\t \x01(\v2\x17.fairlane.v1.OutputRestR\x04restB\t\n" +
-	"\aoutcome\"8\n" +
+	"\x04rest\x18\t \x01(\v2\x17.fairlane.v1.OutputRestR\x04rest\x12\x17\n" +
+	"\x04cost\x18\n" +
+	" \x01(\x03H\x01R\x04cost\x88\x01\x01B\t\n" +
+	"\aoutcomeB\a\n" +
+	"\x05_cost\"8\n" +
 	"\n" +
 	"OutputRest\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\x04R\x06offset\x12\x12\n" +
@@ -3084,9 +3135,10 @@ const file_fairlane_v1_worker_proto_rawDesc = "" +
 	"\x05error\x18\x01 \x01(\tR\x05error\x12\x18\n" +
 	"\adiscard\x18\x02 \x01(\bR\adiscard\x12)\n" +
 	"\x0eretry_after_ms\x18\x03 \x01(\x03H\x00R\fretryAfterMs\x88\x01\x01B\x11\n" +
-	"\x0f_retry_after_ms\"#\n" +
+	"\x0f_retry_after_ms\"9\n" +
 	"\x06Snooze\x12\x19\n" +
-	"\bdelay_ms\x18\x01 \x01(\x03R\adelayMs\"\x1f\n" +
+	"\bdelay_ms\x18\x01 \x01(\x03R\adelayMs\x12\x14\n" +
+	"\x05limit\x18\x02 \x01(\tR\x05limit\"\x1f\n" +
 	"\tNextClaim\x12\x12\n" +
 	"\x04lane\x18\x01 \x01(\rR\x04lane\"\xec\x01\n" +
 	"\x0eFinishResponse\x12,\n" +
@@ -3129,7 +3181,7 @@ const file_fairlane_v1_worker_proto_rawDesc = "" +
 	"\aworkers\x18\x01 \x01(\x04R\aworkers\x12\x14\n" +
 	"\x05slots\x18\x02 \x01(\x04R\x05slots\x12\x14\n" +
 	"\x05taken\x18\x03 \x01(\x04R\x05taken\x12\x16\n" +
-	"\x06closed\x18\x04 \x01(\x04R\x06closed\"\xb3\x03\n" +
+	"\x06closed\x18\x04 \x01(\x04R\x06closed\"\xe7\x03\n" +
 	"\x06Worker\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1a\n" +
@@ -3145,7 +3197,11 @@ const file_fairlane_v1_worker_proto_rawDesc = "" +
 	"\fmemory_bytes\x18\v \x01(\x04R\vmemoryBytes\x129\n" +
 	"\tresources\x18\f \x03(\v2\x1b.fairlane.v1.WorkerResourceR\tresources\x126\n" +
 	"\bbackoffs\x18\r \x03(\v2\x1a.fairlane.v1.WorkerBackoffR\bbackoffs\x12\x16\n" +
-	"\x06prefix\x18\x0e \x01(\tR\x06prefix\"N\n" +
+	"\x06prefix\x18\x0e \x01(\tR\x06prefix\x12\x12\n" +
+	"\x04warm\x18\x0f \x01(\rR\x04warm\x12\x1e\n" +
+	"\n" +
+	"affinities\x18\x10 \x03(\tR\n" +
+	"affinities\"N\n" +
 	"\x0eWorkerResource\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05total\x18\x02 \x01(\rR\x05total\x12\x12\n" +

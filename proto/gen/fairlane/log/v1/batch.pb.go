@@ -78,6 +78,8 @@ const (
 	Mode_MODE_UNSPECIFIED Mode = 0
 	Mode_MODE_ROUND_ROBIN Mode = 1
 	Mode_MODE_FIFO        Mode = 2
+	// Since rules 8.
+	Mode_MODE_SHARE Mode = 3
 )
 
 // Enum value maps for Mode.
@@ -86,11 +88,13 @@ var (
 		0: "MODE_UNSPECIFIED",
 		1: "MODE_ROUND_ROBIN",
 		2: "MODE_FIFO",
+		3: "MODE_SHARE",
 	}
 	Mode_value = map[string]int32{
 		"MODE_UNSPECIFIED": 0,
 		"MODE_ROUND_ROBIN": 1,
 		"MODE_FIFO":        2,
+		"MODE_SHARE":       3,
 	}
 )
 
@@ -119,6 +123,59 @@ func (x Mode) Number() protoreflect.EnumNumber {
 // Deprecated: Use Mode.Descriptor instead.
 func (Mode) EnumDescriptor() ([]byte, []int) {
 	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{1}
+}
+
+// LimitPer says what a limit counts separately. The limit messages have the fields of the API's, and all are since rules 8.
+type LimitPer int32
+
+const (
+	LimitPer_LIMIT_PER_UNSPECIFIED LimitPer = 0
+	LimitPer_LIMIT_PER_CLUSTER     LimitPer = 1
+	LimitPer_LIMIT_PER_USER        LimitPer = 2
+	LimitPer_LIMIT_PER_KEY         LimitPer = 3
+)
+
+// Enum value maps for LimitPer.
+var (
+	LimitPer_name = map[int32]string{
+		0: "LIMIT_PER_UNSPECIFIED",
+		1: "LIMIT_PER_CLUSTER",
+		2: "LIMIT_PER_USER",
+		3: "LIMIT_PER_KEY",
+	}
+	LimitPer_value = map[string]int32{
+		"LIMIT_PER_UNSPECIFIED": 0,
+		"LIMIT_PER_CLUSTER":     1,
+		"LIMIT_PER_USER":        2,
+		"LIMIT_PER_KEY":         3,
+	}
+)
+
+func (x LimitPer) Enum() *LimitPer {
+	p := new(LimitPer)
+	*p = x
+	return p
+}
+
+func (x LimitPer) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (LimitPer) Descriptor() protoreflect.EnumDescriptor {
+	return file_fairlane_log_v1_batch_proto_enumTypes[2].Descriptor()
+}
+
+func (LimitPer) Type() protoreflect.EnumType {
+	return &file_fairlane_log_v1_batch_proto_enumTypes[2]
+}
+
+func (x LimitPer) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use LimitPer.Descriptor instead.
+func (LimitPer) EnumDescriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{2}
 }
 
 // CatchUp says what becomes of several fire times that are due at once.
@@ -161,11 +218,11 @@ func (x CatchUp) String() string {
 }
 
 func (CatchUp) Descriptor() protoreflect.EnumDescriptor {
-	return file_fairlane_log_v1_batch_proto_enumTypes[2].Descriptor()
+	return file_fairlane_log_v1_batch_proto_enumTypes[3].Descriptor()
 }
 
 func (CatchUp) Type() protoreflect.EnumType {
-	return &file_fairlane_log_v1_batch_proto_enumTypes[2]
+	return &file_fairlane_log_v1_batch_proto_enumTypes[3]
 }
 
 func (x CatchUp) Number() protoreflect.EnumNumber {
@@ -174,7 +231,7 @@ func (x CatchUp) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use CatchUp.Descriptor instead.
 func (CatchUp) EnumDescriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{2}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{3}
 }
 
 // Overlap says what becomes of a fire time that comes while max_instances run.
@@ -212,11 +269,11 @@ func (x Overlap) String() string {
 }
 
 func (Overlap) Descriptor() protoreflect.EnumDescriptor {
-	return file_fairlane_log_v1_batch_proto_enumTypes[3].Descriptor()
+	return file_fairlane_log_v1_batch_proto_enumTypes[4].Descriptor()
 }
 
 func (Overlap) Type() protoreflect.EnumType {
-	return &file_fairlane_log_v1_batch_proto_enumTypes[3]
+	return &file_fairlane_log_v1_batch_proto_enumTypes[4]
 }
 
 func (x Overlap) Number() protoreflect.EnumNumber {
@@ -225,7 +282,7 @@ func (x Overlap) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Overlap.Descriptor instead.
 func (Overlap) EnumDescriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{3}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{4}
 }
 
 // Role of an API key. A key may have several.
@@ -271,11 +328,11 @@ func (x Role) String() string {
 }
 
 func (Role) Descriptor() protoreflect.EnumDescriptor {
-	return file_fairlane_log_v1_batch_proto_enumTypes[4].Descriptor()
+	return file_fairlane_log_v1_batch_proto_enumTypes[5].Descriptor()
 }
 
 func (Role) Type() protoreflect.EnumType {
-	return &file_fairlane_log_v1_batch_proto_enumTypes[4]
+	return &file_fairlane_log_v1_batch_proto_enumTypes[5]
 }
 
 func (x Role) Number() protoreflect.EnumNumber {
@@ -284,7 +341,7 @@ func (x Role) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Role.Descriptor instead.
 func (Role) EnumDescriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{4}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{5}
 }
 
 // Auth says whether callers need a key or certificate.
@@ -327,11 +384,11 @@ func (x Auth) String() string {
 }
 
 func (Auth) Descriptor() protoreflect.EnumDescriptor {
-	return file_fairlane_log_v1_batch_proto_enumTypes[5].Descriptor()
+	return file_fairlane_log_v1_batch_proto_enumTypes[6].Descriptor()
 }
 
 func (Auth) Type() protoreflect.EnumType {
-	return &file_fairlane_log_v1_batch_proto_enumTypes[5]
+	return &file_fairlane_log_v1_batch_proto_enumTypes[6]
 }
 
 func (x Auth) Number() protoreflect.EnumNumber {
@@ -340,7 +397,7 @@ func (x Auth) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Auth.Descriptor instead.
 func (Auth) EnumDescriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{5}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{6}
 }
 
 type Reason int32
@@ -394,6 +451,10 @@ const (
 	Reason_REASON_OUTSIDE_KEY Reason = 27
 	// A quota is reached: params of (user, queue or key), name, quota, value, most. Since rules 8.
 	Reason_REASON_QUOTA_EXCEEDED Reason = 28
+	// There is no such limit: params limit. Since rules 8, as what follows.
+	Reason_REASON_UNKNOWN_LIMIT Reason = 29
+	// Something names the limit: params limit, and one of jobs (their number), queue or schedule (a name).
+	Reason_REASON_LIMIT_IN_USE Reason = 30
 )
 
 // Enum value maps for Reason.
@@ -428,6 +489,8 @@ var (
 		26: "REASON_NOT_YOURS",
 		27: "REASON_OUTSIDE_KEY",
 		28: "REASON_QUOTA_EXCEEDED",
+		29: "REASON_UNKNOWN_LIMIT",
+		30: "REASON_LIMIT_IN_USE",
 	}
 	Reason_value = map[string]int32{
 		"REASON_UNSPECIFIED":      0,
@@ -459,6 +522,8 @@ var (
 		"REASON_NOT_YOURS":        26,
 		"REASON_OUTSIDE_KEY":      27,
 		"REASON_QUOTA_EXCEEDED":   28,
+		"REASON_UNKNOWN_LIMIT":    29,
+		"REASON_LIMIT_IN_USE":     30,
 	}
 )
 
@@ -473,11 +538,11 @@ func (x Reason) String() string {
 }
 
 func (Reason) Descriptor() protoreflect.EnumDescriptor {
-	return file_fairlane_log_v1_batch_proto_enumTypes[6].Descriptor()
+	return file_fairlane_log_v1_batch_proto_enumTypes[7].Descriptor()
 }
 
 func (Reason) Type() protoreflect.EnumType {
-	return &file_fairlane_log_v1_batch_proto_enumTypes[6]
+	return &file_fairlane_log_v1_batch_proto_enumTypes[7]
 }
 
 func (x Reason) Number() protoreflect.EnumNumber {
@@ -486,7 +551,7 @@ func (x Reason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Reason.Descriptor instead.
 func (Reason) EnumDescriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{6}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{7}
 }
 
 type Empty int32
@@ -525,11 +590,11 @@ func (x Empty) String() string {
 }
 
 func (Empty) Descriptor() protoreflect.EnumDescriptor {
-	return file_fairlane_log_v1_batch_proto_enumTypes[7].Descriptor()
+	return file_fairlane_log_v1_batch_proto_enumTypes[8].Descriptor()
 }
 
 func (Empty) Type() protoreflect.EnumType {
-	return &file_fairlane_log_v1_batch_proto_enumTypes[7]
+	return &file_fairlane_log_v1_batch_proto_enumTypes[8]
 }
 
 func (x Empty) Number() protoreflect.EnumNumber {
@@ -538,7 +603,7 @@ func (x Empty) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Empty.Descriptor instead.
 func (Empty) EnumDescriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{7}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{8}
 }
 
 type ClaimStatus int32
@@ -577,11 +642,11 @@ func (x ClaimStatus) String() string {
 }
 
 func (ClaimStatus) Descriptor() protoreflect.EnumDescriptor {
-	return file_fairlane_log_v1_batch_proto_enumTypes[8].Descriptor()
+	return file_fairlane_log_v1_batch_proto_enumTypes[9].Descriptor()
 }
 
 func (ClaimStatus) Type() protoreflect.EnumType {
-	return &file_fairlane_log_v1_batch_proto_enumTypes[8]
+	return &file_fairlane_log_v1_batch_proto_enumTypes[9]
 }
 
 func (x ClaimStatus) Number() protoreflect.EnumNumber {
@@ -590,7 +655,7 @@ func (x ClaimStatus) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ClaimStatus.Descriptor instead.
 func (ClaimStatus) EnumDescriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{8}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{9}
 }
 
 type ScheduleChange int32
@@ -629,11 +694,11 @@ func (x ScheduleChange) String() string {
 }
 
 func (ScheduleChange) Descriptor() protoreflect.EnumDescriptor {
-	return file_fairlane_log_v1_batch_proto_enumTypes[9].Descriptor()
+	return file_fairlane_log_v1_batch_proto_enumTypes[10].Descriptor()
 }
 
 func (ScheduleChange) Type() protoreflect.EnumType {
-	return &file_fairlane_log_v1_batch_proto_enumTypes[9]
+	return &file_fairlane_log_v1_batch_proto_enumTypes[10]
 }
 
 func (x ScheduleChange) Number() protoreflect.EnumNumber {
@@ -642,7 +707,7 @@ func (x ScheduleChange) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ScheduleChange.Descriptor instead.
 func (ScheduleChange) EnumDescriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{9}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{10}
 }
 
 // FireStatus says whether the machine took what was said to be due.
@@ -684,11 +749,11 @@ func (x FireStatus) String() string {
 }
 
 func (FireStatus) Descriptor() protoreflect.EnumDescriptor {
-	return file_fairlane_log_v1_batch_proto_enumTypes[10].Descriptor()
+	return file_fairlane_log_v1_batch_proto_enumTypes[11].Descriptor()
 }
 
 func (FireStatus) Type() protoreflect.EnumType {
-	return &file_fairlane_log_v1_batch_proto_enumTypes[10]
+	return &file_fairlane_log_v1_batch_proto_enumTypes[11]
 }
 
 func (x FireStatus) Number() protoreflect.EnumNumber {
@@ -697,7 +762,7 @@ func (x FireStatus) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use FireStatus.Descriptor instead.
 func (FireStatus) EnumDescriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{10}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{11}
 }
 
 type State int32
@@ -748,11 +813,11 @@ func (x State) String() string {
 }
 
 func (State) Descriptor() protoreflect.EnumDescriptor {
-	return file_fairlane_log_v1_batch_proto_enumTypes[11].Descriptor()
+	return file_fairlane_log_v1_batch_proto_enumTypes[12].Descriptor()
 }
 
 func (State) Type() protoreflect.EnumType {
-	return &file_fairlane_log_v1_batch_proto_enumTypes[11]
+	return &file_fairlane_log_v1_batch_proto_enumTypes[12]
 }
 
 func (x State) Number() protoreflect.EnumNumber {
@@ -761,7 +826,7 @@ func (x State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use State.Descriptor instead.
 func (State) EnumDescriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{11}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{12}
 }
 
 type Rounding int32
@@ -799,11 +864,11 @@ func (x Rounding) String() string {
 }
 
 func (Rounding) Descriptor() protoreflect.EnumDescriptor {
-	return file_fairlane_log_v1_batch_proto_enumTypes[12].Descriptor()
+	return file_fairlane_log_v1_batch_proto_enumTypes[13].Descriptor()
 }
 
 func (Rounding) Type() protoreflect.EnumType {
-	return &file_fairlane_log_v1_batch_proto_enumTypes[12]
+	return &file_fairlane_log_v1_batch_proto_enumTypes[13]
 }
 
 func (x Rounding) Number() protoreflect.EnumNumber {
@@ -812,7 +877,7 @@ func (x Rounding) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Rounding.Descriptor instead.
 func (Rounding) EnumDescriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{12}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{13}
 }
 
 type FireCause int32
@@ -856,11 +921,11 @@ func (x FireCause) String() string {
 }
 
 func (FireCause) Descriptor() protoreflect.EnumDescriptor {
-	return file_fairlane_log_v1_batch_proto_enumTypes[13].Descriptor()
+	return file_fairlane_log_v1_batch_proto_enumTypes[14].Descriptor()
 }
 
 func (FireCause) Type() protoreflect.EnumType {
-	return &file_fairlane_log_v1_batch_proto_enumTypes[13]
+	return &file_fairlane_log_v1_batch_proto_enumTypes[14]
 }
 
 func (x FireCause) Number() protoreflect.EnumNumber {
@@ -869,7 +934,7 @@ func (x FireCause) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use FireCause.Descriptor instead.
 func (FireCause) EnumDescriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{13}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{14}
 }
 
 // Batch is what one log entry carries.
@@ -993,6 +1058,10 @@ type Command struct {
 	//	*Command_UseKeys
 	//	*Command_Note
 	//	*Command_SetUser
+	//	*Command_SetLimit
+	//	*Command_DeleteLimit
+	//	*Command_PauseLimit
+	//	*Command_ResumeLimit
 	Op isCommand_Op `protobuf_oneof:"op"`
 	// by says who sent the command: the name of an API key, whose limits then hold, or "certificate:NAME" or "socket:USER", which have none. Empty:
 	// a caller without a key, or the cluster itself. Since rules 7.
@@ -1351,6 +1420,42 @@ func (x *Command) GetSetUser() *SetUser {
 	return nil
 }
 
+func (x *Command) GetSetLimit() *SetLimit {
+	if x != nil {
+		if x, ok := x.Op.(*Command_SetLimit); ok {
+			return x.SetLimit
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetDeleteLimit() *DeleteLimit {
+	if x != nil {
+		if x, ok := x.Op.(*Command_DeleteLimit); ok {
+			return x.DeleteLimit
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetPauseLimit() *PauseLimit {
+	if x != nil {
+		if x, ok := x.Op.(*Command_PauseLimit); ok {
+			return x.PauseLimit
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetResumeLimit() *ResumeLimit {
+	if x != nil {
+		if x, ok := x.Op.(*Command_ResumeLimit); ok {
+			return x.ResumeLimit
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetBy() string {
 	if x != nil {
 		return x.By
@@ -1503,6 +1608,22 @@ type Command_SetUser struct {
 	SetUser *SetUser `protobuf:"bytes,36,opt,name=set_user,json=setUser,proto3,oneof"`
 }
 
+type Command_SetLimit struct {
+	SetLimit *SetLimit `protobuf:"bytes,37,opt,name=set_limit,json=setLimit,proto3,oneof"`
+}
+
+type Command_DeleteLimit struct {
+	DeleteLimit *DeleteLimit `protobuf:"bytes,38,opt,name=delete_limit,json=deleteLimit,proto3,oneof"`
+}
+
+type Command_PauseLimit struct {
+	PauseLimit *PauseLimit `protobuf:"bytes,39,opt,name=pause_limit,json=pauseLimit,proto3,oneof"`
+}
+
+type Command_ResumeLimit struct {
+	ResumeLimit *ResumeLimit `protobuf:"bytes,40,opt,name=resume_limit,json=resumeLimit,proto3,oneof"`
+}
+
 func (*Command_Register) isCommand_Op() {}
 
 func (*Command_OpenSession) isCommand_Op() {}
@@ -1570,6 +1691,14 @@ func (*Command_UseKeys) isCommand_Op() {}
 func (*Command_Note) isCommand_Op() {}
 
 func (*Command_SetUser) isCommand_Op() {}
+
+func (*Command_SetLimit) isCommand_Op() {}
+
+func (*Command_DeleteLimit) isCommand_Op() {}
+
+func (*Command_PauseLimit) isCommand_Op() {}
+
+func (*Command_ResumeLimit) isCommand_Op() {}
 
 type Repeat struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1713,7 +1842,9 @@ type Register struct {
 	// memory_bytes is the budget of all lanes together; 0: none. Since rules 8, as what follows.
 	MemoryBytes uint64 `protobuf:"varint,7,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
 	// resources are the worker's counted resources, in the form of Limits.needs.
-	Resources     string `protobuf:"bytes,8,opt,name=resources,proto3" json:"resources,omitempty"`
+	Resources string `protobuf:"bytes,8,opt,name=resources,proto3" json:"resources,omitempty"`
+	// warm is how many affinities the worker keeps; 0: one.
+	Warm          uint32 `protobuf:"varint,9,opt,name=warm,proto3" json:"warm,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1802,6 +1933,13 @@ func (x *Register) GetResources() string {
 		return x.Resources
 	}
 	return ""
+}
+
+func (x *Register) GetWarm() uint32 {
+	if x != nil {
+		return x.Warm
+	}
+	return 0
 }
 
 type OpenSession struct {
@@ -1976,6 +2114,11 @@ type Limits struct {
 	// needs are counted resources as "gpu=1,nic=2", sorted by name. Since rules 8, as what follows.
 	Needs         *string `protobuf:"bytes,10,opt,name=needs,proto3,oneof" json:"needs,omitempty"`
 	StartWithinMs *int64  `protobuf:"varint,11,opt,name=start_within_ms,json=startWithinMs,proto3,oneof" json:"start_within_ms,omitempty"`
+	// limited_by has "name" or "name:key" on each line. A stored job has three lines, of which some may be empty: its limit per cluster, per
+	// user and per key.
+	LimitedBy     *string `protobuf:"bytes,12,opt,name=limited_by,json=limitedBy,proto3,oneof" json:"limited_by,omitempty"`
+	Cost          *int64  `protobuf:"varint,13,opt,name=cost,proto3,oneof" json:"cost,omitempty"`
+	Affinity      *string `protobuf:"bytes,14,opt,name=affinity,proto3,oneof" json:"affinity,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2085,6 +2228,27 @@ func (x *Limits) GetStartWithinMs() int64 {
 		return *x.StartWithinMs
 	}
 	return 0
+}
+
+func (x *Limits) GetLimitedBy() string {
+	if x != nil && x.LimitedBy != nil {
+		return *x.LimitedBy
+	}
+	return ""
+}
+
+func (x *Limits) GetCost() int64 {
+	if x != nil && x.Cost != nil {
+		return *x.Cost
+	}
+	return 0
+}
+
+func (x *Limits) GetAffinity() string {
+	if x != nil && x.Affinity != nil {
+		return *x.Affinity
+	}
+	return ""
 }
 
 type Label struct {
@@ -2522,7 +2686,9 @@ type Finish struct {
 	// next claims for the freed slot in phase three of the same batch.
 	Next *NextClaim `protobuf:"bytes,6,opt,name=next,proto3" json:"next,omitempty"`
 	// rest of the output of the run; not part of what a repeated finish is compared with. Since rules 2.
-	Rest          *OutputRest `protobuf:"bytes,7,opt,name=rest,proto3" json:"rest,omitempty"`
+	Rest *OutputRest `protobuf:"bytes,7,opt,name=rest,proto3" json:"rest,omitempty"`
+	// cost is the actual cost of the attempt; unset: the estimate stands. A repeated finish is not compared with it. Since rules 8.
+	Cost          *int64 `protobuf:"varint,8,opt,name=cost,proto3,oneof" json:"cost,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2617,6 +2783,13 @@ func (x *Finish) GetRest() *OutputRest {
 		return x.Rest
 	}
 	return nil
+}
+
+func (x *Finish) GetCost() int64 {
+	if x != nil && x.Cost != nil {
+		return *x.Cost
+	}
+	return 0
 }
 
 type isFinish_Outcome interface {
@@ -2983,8 +3156,10 @@ func (x *Failure) GetRetryAfterMs() int64 {
 }
 
 type Snooze struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	DelayMs       int64                  `protobuf:"varint,1,opt,name=delay_ms,json=delayMs,proto3" json:"delay_ms,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	DelayMs int64                  `protobuf:"varint,1,opt,name=delay_ms,json=delayMs,proto3" json:"delay_ms,omitempty"`
+	// limit of the job that is paused for the delay, while the job returns to its place. Since rules 8.
+	Limit         string `protobuf:"bytes,2,opt,name=limit,proto3" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3024,6 +3199,13 @@ func (x *Snooze) GetDelayMs() int64 {
 		return x.DelayMs
 	}
 	return 0
+}
+
+func (x *Snooze) GetLimit() string {
+	if x != nil {
+		return x.Limit
+	}
+	return ""
 }
 
 type NextClaim struct {
@@ -3317,6 +3499,7 @@ type QueueSettings struct {
 	LeaseCeilingMs     *int64 `protobuf:"varint,12,opt,name=lease_ceiling_ms,json=leaseCeilingMs,proto3,oneof" json:"lease_ceiling_ms,omitempty"`
 	MaxAttemptsCeiling *int32 `protobuf:"varint,13,opt,name=max_attempts_ceiling,json=maxAttemptsCeiling,proto3,oneof" json:"max_attempts_ceiling,omitempty"`
 	PriorityCeiling    *int32 `protobuf:"varint,14,opt,name=priority_ceiling,json=priorityCeiling,proto3,oneof" json:"priority_ceiling,omitempty"`
+	AffinityWaitMs     *int64 `protobuf:"varint,15,opt,name=affinity_wait_ms,json=affinityWaitMs,proto3,oneof" json:"affinity_wait_ms,omitempty"`
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -3449,6 +3632,556 @@ func (x *QueueSettings) GetPriorityCeiling() int32 {
 	return 0
 }
 
+func (x *QueueSettings) GetAffinityWaitMs() int64 {
+	if x != nil && x.AffinityWaitMs != nil {
+		return *x.AffinityWaitMs
+	}
+	return 0
+}
+
+type Rate struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Amount        int64                  `protobuf:"varint,1,opt,name=amount,proto3" json:"amount,omitempty"`
+	PeriodMs      int64                  `protobuf:"varint,2,opt,name=period_ms,json=periodMs,proto3" json:"period_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Rate) Reset() {
+	*x = Rate{}
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Rate) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Rate) ProtoMessage() {}
+
+func (x *Rate) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Rate.ProtoReflect.Descriptor instead.
+func (*Rate) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *Rate) GetAmount() int64 {
+	if x != nil {
+		return x.Amount
+	}
+	return 0
+}
+
+func (x *Rate) GetPeriodMs() int64 {
+	if x != nil {
+		return x.PeriodMs
+	}
+	return 0
+}
+
+type LimitNumbers struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	MaxRunning    *int64                 `protobuf:"varint,1,opt,name=max_running,json=maxRunning,proto3,oneof" json:"max_running,omitempty"`
+	Rate          *Rate                  `protobuf:"bytes,2,opt,name=rate,proto3" json:"rate,omitempty"`
+	Burst         *int64                 `protobuf:"varint,3,opt,name=burst,proto3,oneof" json:"burst,omitempty"`
+	CostRate      *Rate                  `protobuf:"bytes,4,opt,name=cost_rate,json=costRate,proto3" json:"cost_rate,omitempty"`
+	CostBurst     *int64                 `protobuf:"varint,5,opt,name=cost_burst,json=costBurst,proto3,oneof" json:"cost_burst,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LimitNumbers) Reset() {
+	*x = LimitNumbers{}
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LimitNumbers) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LimitNumbers) ProtoMessage() {}
+
+func (x *LimitNumbers) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LimitNumbers.ProtoReflect.Descriptor instead.
+func (*LimitNumbers) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{31}
+}
+
+func (x *LimitNumbers) GetMaxRunning() int64 {
+	if x != nil && x.MaxRunning != nil {
+		return *x.MaxRunning
+	}
+	return 0
+}
+
+func (x *LimitNumbers) GetRate() *Rate {
+	if x != nil {
+		return x.Rate
+	}
+	return nil
+}
+
+func (x *LimitNumbers) GetBurst() int64 {
+	if x != nil && x.Burst != nil {
+		return *x.Burst
+	}
+	return 0
+}
+
+func (x *LimitNumbers) GetCostRate() *Rate {
+	if x != nil {
+		return x.CostRate
+	}
+	return nil
+}
+
+func (x *LimitNumbers) GetCostBurst() int64 {
+	if x != nil && x.CostBurst != nil {
+		return *x.CostBurst
+	}
+	return 0
+}
+
+type LimitQueues struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Names         []string               `protobuf:"bytes,1,rep,name=names,proto3" json:"names,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LimitQueues) Reset() {
+	*x = LimitQueues{}
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[32]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LimitQueues) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LimitQueues) ProtoMessage() {}
+
+func (x *LimitQueues) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[32]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LimitQueues.ProtoReflect.Descriptor instead.
+func (*LimitQueues) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{32}
+}
+
+func (x *LimitQueues) GetNames() []string {
+	if x != nil {
+		return x.Names
+	}
+	return nil
+}
+
+type LimitSettings struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Per           *LimitPer              `protobuf:"varint,1,opt,name=per,proto3,enum=fairlane.log.v1.LimitPer,oneof" json:"per,omitempty"`
+	Numbers       *LimitNumbers          `protobuf:"bytes,2,opt,name=numbers,proto3" json:"numbers,omitempty"`
+	MaxPauseMs    *int64                 `protobuf:"varint,3,opt,name=max_pause_ms,json=maxPauseMs,proto3,oneof" json:"max_pause_ms,omitempty"`
+	MaxCost       *int64                 `protobuf:"varint,4,opt,name=max_cost,json=maxCost,proto3,oneof" json:"max_cost,omitempty"`
+	MaxKeys       *int64                 `protobuf:"varint,5,opt,name=max_keys,json=maxKeys,proto3,oneof" json:"max_keys,omitempty"`
+	Queues        *LimitQueues           `protobuf:"bytes,6,opt,name=queues,proto3" json:"queues,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LimitSettings) Reset() {
+	*x = LimitSettings{}
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[33]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LimitSettings) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LimitSettings) ProtoMessage() {}
+
+func (x *LimitSettings) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[33]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LimitSettings.ProtoReflect.Descriptor instead.
+func (*LimitSettings) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{33}
+}
+
+func (x *LimitSettings) GetPer() LimitPer {
+	if x != nil && x.Per != nil {
+		return *x.Per
+	}
+	return LimitPer_LIMIT_PER_UNSPECIFIED
+}
+
+func (x *LimitSettings) GetNumbers() *LimitNumbers {
+	if x != nil {
+		return x.Numbers
+	}
+	return nil
+}
+
+func (x *LimitSettings) GetMaxPauseMs() int64 {
+	if x != nil && x.MaxPauseMs != nil {
+		return *x.MaxPauseMs
+	}
+	return 0
+}
+
+func (x *LimitSettings) GetMaxCost() int64 {
+	if x != nil && x.MaxCost != nil {
+		return *x.MaxCost
+	}
+	return 0
+}
+
+func (x *LimitSettings) GetMaxKeys() int64 {
+	if x != nil && x.MaxKeys != nil {
+		return *x.MaxKeys
+	}
+	return 0
+}
+
+func (x *LimitSettings) GetQueues() *LimitQueues {
+	if x != nil {
+		return x.Queues
+	}
+	return nil
+}
+
+type LimitTarget struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	User          string                 `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
+	Key           string                 `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LimitTarget) Reset() {
+	*x = LimitTarget{}
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LimitTarget) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LimitTarget) ProtoMessage() {}
+
+func (x *LimitTarget) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LimitTarget.ProtoReflect.Descriptor instead.
+func (*LimitTarget) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{34}
+}
+
+func (x *LimitTarget) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *LimitTarget) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+// SetLimit changes the settings that are present, and makes the limit if it is new. With a target it changes an override, which has only numbers.
+type SetLimit struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Settings      *LimitSettings         `protobuf:"bytes,2,opt,name=settings,proto3" json:"settings,omitempty"`
+	Target        *LimitTarget           `protobuf:"bytes,3,opt,name=target,proto3" json:"target,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetLimit) Reset() {
+	*x = SetLimit{}
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[35]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetLimit) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetLimit) ProtoMessage() {}
+
+func (x *SetLimit) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[35]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetLimit.ProtoReflect.Descriptor instead.
+func (*SetLimit) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{35}
+}
+
+func (x *SetLimit) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SetLimit) GetSettings() *LimitSettings {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
+func (x *SetLimit) GetTarget() *LimitTarget {
+	if x != nil {
+		return x.Target
+	}
+	return nil
+}
+
+// DeleteLimit deletes a limit, or with a target an override.
+type DeleteLimit struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Target        *LimitTarget           `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeleteLimit) Reset() {
+	*x = DeleteLimit{}
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[36]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeleteLimit) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeleteLimit) ProtoMessage() {}
+
+func (x *DeleteLimit) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[36]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeleteLimit.ProtoReflect.Descriptor instead.
+func (*DeleteLimit) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{36}
+}
+
+func (x *DeleteLimit) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *DeleteLimit) GetTarget() *LimitTarget {
+	if x != nil {
+		return x.Target
+	}
+	return nil
+}
+
+type PauseLimit struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Name   string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Target *LimitTarget           `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"`
+	// for_ms; 0: until it is resumed.
+	ForMs         int64 `protobuf:"varint,3,opt,name=for_ms,json=forMs,proto3" json:"for_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PauseLimit) Reset() {
+	*x = PauseLimit{}
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[37]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PauseLimit) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PauseLimit) ProtoMessage() {}
+
+func (x *PauseLimit) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[37]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PauseLimit.ProtoReflect.Descriptor instead.
+func (*PauseLimit) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{37}
+}
+
+func (x *PauseLimit) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *PauseLimit) GetTarget() *LimitTarget {
+	if x != nil {
+		return x.Target
+	}
+	return nil
+}
+
+func (x *PauseLimit) GetForMs() int64 {
+	if x != nil {
+		return x.ForMs
+	}
+	return 0
+}
+
+type ResumeLimit struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Target        *LimitTarget           `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"`
+	ForgiveDebt   bool                   `protobuf:"varint,3,opt,name=forgive_debt,json=forgiveDebt,proto3" json:"forgive_debt,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ResumeLimit) Reset() {
+	*x = ResumeLimit{}
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[38]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ResumeLimit) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ResumeLimit) ProtoMessage() {}
+
+func (x *ResumeLimit) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[38]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ResumeLimit.ProtoReflect.Descriptor instead.
+func (*ResumeLimit) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{38}
+}
+
+func (x *ResumeLimit) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *ResumeLimit) GetTarget() *LimitTarget {
+	if x != nil {
+		return x.Target
+	}
+	return nil
+}
+
+func (x *ResumeLimit) GetForgiveDebt() bool {
+	if x != nil {
+		return x.ForgiveDebt
+	}
+	return false
+}
+
 // SetUser changes the settings of a user that are present. Since rules 8.
 type SetUser struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
@@ -3462,7 +4195,7 @@ type SetUser struct {
 
 func (x *SetUser) Reset() {
 	*x = SetUser{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[30]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3474,7 +4207,7 @@ func (x *SetUser) String() string {
 func (*SetUser) ProtoMessage() {}
 
 func (x *SetUser) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[30]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3487,7 +4220,7 @@ func (x *SetUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetUser.ProtoReflect.Descriptor instead.
 func (*SetUser) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{30}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *SetUser) GetName() string {
@@ -3513,16 +4246,18 @@ func (x *SetUser) GetClear() bool {
 
 // UserSettings override the cluster's max_jobs_per_user and max_bytes_per_user; 0: no limit.
 type UserSettings struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	MaxJobs       *int64                 `protobuf:"varint,1,opt,name=max_jobs,json=maxJobs,proto3,oneof" json:"max_jobs,omitempty"`
-	MaxBytes      *int64                 `protobuf:"varint,2,opt,name=max_bytes,json=maxBytes,proto3,oneof" json:"max_bytes,omitempty"`
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	MaxJobs  *int64                 `protobuf:"varint,1,opt,name=max_jobs,json=maxJobs,proto3,oneof" json:"max_jobs,omitempty"`
+	MaxBytes *int64                 `protobuf:"varint,2,opt,name=max_bytes,json=maxBytes,proto3,oneof" json:"max_bytes,omitempty"`
+	// weight; unset: 1.
+	Weight        *int32 `protobuf:"varint,3,opt,name=weight,proto3,oneof" json:"weight,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *UserSettings) Reset() {
 	*x = UserSettings{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[31]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3534,7 +4269,7 @@ func (x *UserSettings) String() string {
 func (*UserSettings) ProtoMessage() {}
 
 func (x *UserSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[31]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3547,7 +4282,7 @@ func (x *UserSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserSettings.ProtoReflect.Descriptor instead.
 func (*UserSettings) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{31}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *UserSettings) GetMaxJobs() int64 {
@@ -3560,6 +4295,13 @@ func (x *UserSettings) GetMaxJobs() int64 {
 func (x *UserSettings) GetMaxBytes() int64 {
 	if x != nil && x.MaxBytes != nil {
 		return *x.MaxBytes
+	}
+	return 0
+}
+
+func (x *UserSettings) GetWeight() int32 {
+	if x != nil && x.Weight != nil {
+		return *x.Weight
 	}
 	return 0
 }
@@ -3577,7 +4319,7 @@ type SetQueue struct {
 
 func (x *SetQueue) Reset() {
 	*x = SetQueue{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[32]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3589,7 +4331,7 @@ func (x *SetQueue) String() string {
 func (*SetQueue) ProtoMessage() {}
 
 func (x *SetQueue) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[32]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3602,7 +4344,7 @@ func (x *SetQueue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQueue.ProtoReflect.Descriptor instead.
 func (*SetQueue) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{32}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *SetQueue) GetName() string {
@@ -3635,7 +4377,7 @@ type DeleteQueue struct {
 
 func (x *DeleteQueue) Reset() {
 	*x = DeleteQueue{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[33]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3647,7 +4389,7 @@ func (x *DeleteQueue) String() string {
 func (*DeleteQueue) ProtoMessage() {}
 
 func (x *DeleteQueue) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[33]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3660,7 +4402,7 @@ func (x *DeleteQueue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteQueue.ProtoReflect.Descriptor instead.
 func (*DeleteQueue) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{33}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *DeleteQueue) GetName() string {
@@ -3698,13 +4440,15 @@ type Settings struct {
 	MaxJobsPerUser  *int64 `protobuf:"varint,19,opt,name=max_jobs_per_user,json=maxJobsPerUser,proto3,oneof" json:"max_jobs_per_user,omitempty"`
 	MaxBytesPerUser *int64 `protobuf:"varint,20,opt,name=max_bytes_per_user,json=maxBytesPerUser,proto3,oneof" json:"max_bytes_per_user,omitempty"`
 	ReservePercent  *int32 `protobuf:"varint,21,opt,name=reserve_percent,json=reservePercent,proto3,oneof" json:"reserve_percent,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// affinity_wait_ms; unset: 30 s.
+	AffinityWaitMs *int64 `protobuf:"varint,22,opt,name=affinity_wait_ms,json=affinityWaitMs,proto3,oneof" json:"affinity_wait_ms,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[34]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3716,7 +4460,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[34]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3729,7 +4473,7 @@ func (x *Settings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settings.ProtoReflect.Descriptor instead.
 func (*Settings) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{34}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Settings) GetDefaultMode() Mode {
@@ -3879,6 +4623,13 @@ func (x *Settings) GetReservePercent() int32 {
 	return 0
 }
 
+func (x *Settings) GetAffinityWaitMs() int64 {
+	if x != nil && x.AffinityWaitMs != nil {
+		return *x.AffinityWaitMs
+	}
+	return 0
+}
+
 type SetSettings struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Settings      *Settings              `protobuf:"bytes,1,opt,name=settings,proto3" json:"settings,omitempty"`
@@ -3888,7 +4639,7 @@ type SetSettings struct {
 
 func (x *SetSettings) Reset() {
 	*x = SetSettings{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[35]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3900,7 +4651,7 @@ func (x *SetSettings) String() string {
 func (*SetSettings) ProtoMessage() {}
 
 func (x *SetSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[35]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3913,7 +4664,7 @@ func (x *SetSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSettings.ProtoReflect.Descriptor instead.
 func (*SetSettings) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{35}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *SetSettings) GetSettings() *Settings {
@@ -3941,7 +4692,7 @@ type SetNode struct {
 
 func (x *SetNode) Reset() {
 	*x = SetNode{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[36]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3953,7 +4704,7 @@ func (x *SetNode) String() string {
 func (*SetNode) ProtoMessage() {}
 
 func (x *SetNode) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[36]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3966,7 +4717,7 @@ func (x *SetNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNode.ProtoReflect.Descriptor instead.
 func (*SetNode) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{36}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *SetNode) GetId() string {
@@ -4021,7 +4772,7 @@ type SetClock struct {
 
 func (x *SetClock) Reset() {
 	*x = SetClock{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[37]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4033,7 +4784,7 @@ func (x *SetClock) String() string {
 func (*SetClock) ProtoMessage() {}
 
 func (x *SetClock) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[37]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4046,7 +4797,7 @@ func (x *SetClock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetClock.ProtoReflect.Descriptor instead.
 func (*SetClock) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{37}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *SetClock) GetNowMs() int64 {
@@ -4072,7 +4823,7 @@ type NameCluster struct {
 
 func (x *NameCluster) Reset() {
 	*x = NameCluster{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[38]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4084,7 +4835,7 @@ func (x *NameCluster) String() string {
 func (*NameCluster) ProtoMessage() {}
 
 func (x *NameCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[38]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4097,7 +4848,7 @@ func (x *NameCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NameCluster.ProtoReflect.Descriptor instead.
 func (*NameCluster) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{38}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *NameCluster) GetId() string {
@@ -4139,7 +4890,7 @@ type ForgetNode struct {
 
 func (x *ForgetNode) Reset() {
 	*x = ForgetNode{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[39]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4151,7 +4902,7 @@ func (x *ForgetNode) String() string {
 func (*ForgetNode) ProtoMessage() {}
 
 func (x *ForgetNode) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[39]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4164,7 +4915,7 @@ func (x *ForgetNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetNode.ProtoReflect.Descriptor instead.
 func (*ForgetNode) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{39}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ForgetNode) GetId() string {
@@ -4204,7 +4955,7 @@ type Schedule struct {
 
 func (x *Schedule) Reset() {
 	*x = Schedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[40]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4216,7 +4967,7 @@ func (x *Schedule) String() string {
 func (*Schedule) ProtoMessage() {}
 
 func (x *Schedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[40]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4229,7 +4980,7 @@ func (x *Schedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Schedule.ProtoReflect.Descriptor instead.
 func (*Schedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{40}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Schedule) GetName() string {
@@ -4351,7 +5102,7 @@ type Passed struct {
 
 func (x *Passed) Reset() {
 	*x = Passed{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[41]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4363,7 +5114,7 @@ func (x *Passed) String() string {
 func (*Passed) ProtoMessage() {}
 
 func (x *Passed) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[41]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4376,7 +5127,7 @@ func (x *Passed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Passed.ProtoReflect.Descriptor instead.
 func (*Passed) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{41}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Passed) GetCount() int64 {
@@ -4430,7 +5181,7 @@ type PutSchedule struct {
 
 func (x *PutSchedule) Reset() {
 	*x = PutSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[42]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4442,7 +5193,7 @@ func (x *PutSchedule) String() string {
 func (*PutSchedule) ProtoMessage() {}
 
 func (x *PutSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[42]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4455,7 +5206,7 @@ func (x *PutSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutSchedule.ProtoReflect.Descriptor instead.
 func (*PutSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{42}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *PutSchedule) GetSchedule() *Schedule {
@@ -4524,7 +5275,7 @@ type DeleteSchedule struct {
 
 func (x *DeleteSchedule) Reset() {
 	*x = DeleteSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[43]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4536,7 +5287,7 @@ func (x *DeleteSchedule) String() string {
 func (*DeleteSchedule) ProtoMessage() {}
 
 func (x *DeleteSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[43]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4549,7 +5300,7 @@ func (x *DeleteSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSchedule.ProtoReflect.Descriptor instead.
 func (*DeleteSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{43}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *DeleteSchedule) GetName() string {
@@ -4575,7 +5326,7 @@ type PauseSchedule struct {
 
 func (x *PauseSchedule) Reset() {
 	*x = PauseSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[44]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4587,7 +5338,7 @@ func (x *PauseSchedule) String() string {
 func (*PauseSchedule) ProtoMessage() {}
 
 func (x *PauseSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[44]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4600,7 +5351,7 @@ func (x *PauseSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseSchedule.ProtoReflect.Descriptor instead.
 func (*PauseSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{44}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *PauseSchedule) GetName() string {
@@ -4624,7 +5375,7 @@ type ResumeSchedule struct {
 
 func (x *ResumeSchedule) Reset() {
 	*x = ResumeSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[45]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4636,7 +5387,7 @@ func (x *ResumeSchedule) String() string {
 func (*ResumeSchedule) ProtoMessage() {}
 
 func (x *ResumeSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[45]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4649,7 +5400,7 @@ func (x *ResumeSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeSchedule.ProtoReflect.Descriptor instead.
 func (*ResumeSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{45}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ResumeSchedule) GetName() string {
@@ -4697,7 +5448,7 @@ type TriggerSchedule struct {
 
 func (x *TriggerSchedule) Reset() {
 	*x = TriggerSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[46]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4709,7 +5460,7 @@ func (x *TriggerSchedule) String() string {
 func (*TriggerSchedule) ProtoMessage() {}
 
 func (x *TriggerSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[46]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4722,7 +5473,7 @@ func (x *TriggerSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TriggerSchedule.ProtoReflect.Descriptor instead.
 func (*TriggerSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{46}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *TriggerSchedule) GetName() string {
@@ -4747,7 +5498,7 @@ type BackfillSchedule struct {
 
 func (x *BackfillSchedule) Reset() {
 	*x = BackfillSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[47]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4759,7 +5510,7 @@ func (x *BackfillSchedule) String() string {
 func (*BackfillSchedule) ProtoMessage() {}
 
 func (x *BackfillSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[47]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4772,7 +5523,7 @@ func (x *BackfillSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackfillSchedule.ProtoReflect.Descriptor instead.
 func (*BackfillSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{47}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *BackfillSchedule) GetName() string {
@@ -4820,7 +5571,7 @@ type Fire struct {
 
 func (x *Fire) Reset() {
 	*x = Fire{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[48]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4832,7 +5583,7 @@ func (x *Fire) String() string {
 func (*Fire) ProtoMessage() {}
 
 func (x *Fire) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[48]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4845,7 +5596,7 @@ func (x *Fire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fire.ProtoReflect.Descriptor instead.
 func (*Fire) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{48}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Fire) GetDues() []*Due {
@@ -4878,7 +5629,7 @@ type Due struct {
 
 func (x *Due) Reset() {
 	*x = Due{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[49]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4890,7 +5641,7 @@ func (x *Due) String() string {
 func (*Due) ProtoMessage() {}
 
 func (x *Due) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[49]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4903,7 +5654,7 @@ func (x *Due) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Due.ProtoReflect.Descriptor instead.
 func (*Due) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{49}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Due) GetSchedule() uint64 {
@@ -4987,7 +5738,7 @@ type Secret struct {
 
 func (x *Secret) Reset() {
 	*x = Secret{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[50]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4999,7 +5750,7 @@ func (x *Secret) String() string {
 func (*Secret) ProtoMessage() {}
 
 func (x *Secret) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[50]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5012,7 +5763,7 @@ func (x *Secret) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Secret.ProtoReflect.Descriptor instead.
 func (*Secret) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{50}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Secret) GetHash() []byte {
@@ -5092,7 +5843,7 @@ type ApiKey struct {
 
 func (x *ApiKey) Reset() {
 	*x = ApiKey{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[51]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5104,7 +5855,7 @@ func (x *ApiKey) String() string {
 func (*ApiKey) ProtoMessage() {}
 
 func (x *ApiKey) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[51]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5117,7 +5868,7 @@ func (x *ApiKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApiKey.ProtoReflect.Descriptor instead.
 func (*ApiKey) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{51}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ApiKey) GetName() string {
@@ -5277,7 +6028,7 @@ type KeyQuota struct {
 
 func (x *KeyQuota) Reset() {
 	*x = KeyQuota{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[52]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5289,7 +6040,7 @@ func (x *KeyQuota) String() string {
 func (*KeyQuota) ProtoMessage() {}
 
 func (x *KeyQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[52]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5302,7 +6053,7 @@ func (x *KeyQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyQuota.ProtoReflect.Descriptor instead.
 func (*KeyQuota) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{52}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *KeyQuota) GetMaxJobs() int64 {
@@ -5379,7 +6130,7 @@ type PutKey struct {
 
 func (x *PutKey) Reset() {
 	*x = PutKey{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[53]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5391,7 +6142,7 @@ func (x *PutKey) String() string {
 func (*PutKey) ProtoMessage() {}
 
 func (x *PutKey) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[53]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5404,7 +6155,7 @@ func (x *PutKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutKey.ProtoReflect.Descriptor instead.
 func (*PutKey) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{53}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *PutKey) GetKey() *ApiKey {
@@ -5454,7 +6205,7 @@ type RevokeKey struct {
 
 func (x *RevokeKey) Reset() {
 	*x = RevokeKey{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[54]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5466,7 +6217,7 @@ func (x *RevokeKey) String() string {
 func (*RevokeKey) ProtoMessage() {}
 
 func (x *RevokeKey) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[54]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5479,7 +6230,7 @@ func (x *RevokeKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeKey.ProtoReflect.Descriptor instead.
 func (*RevokeKey) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{54}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *RevokeKey) GetName() string {
@@ -5506,7 +6257,7 @@ type UseKeys struct {
 
 func (x *UseKeys) Reset() {
 	*x = UseKeys{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[55]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5518,7 +6269,7 @@ func (x *UseKeys) String() string {
 func (*UseKeys) ProtoMessage() {}
 
 func (x *UseKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[55]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5531,7 +6282,7 @@ func (x *UseKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UseKeys.ProtoReflect.Descriptor instead.
 func (*UseKeys) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{55}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *UseKeys) GetUses() []*KeyUse {
@@ -5551,7 +6302,7 @@ type KeyUse struct {
 
 func (x *KeyUse) Reset() {
 	*x = KeyUse{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[56]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5563,7 +6314,7 @@ func (x *KeyUse) String() string {
 func (*KeyUse) ProtoMessage() {}
 
 func (x *KeyUse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[56]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5576,7 +6327,7 @@ func (x *KeyUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyUse.ProtoReflect.Descriptor instead.
 func (*KeyUse) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{56}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *KeyUse) GetName() string {
@@ -5604,7 +6355,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[57]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5616,7 +6367,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[57]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5629,7 +6380,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{57}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Note) GetAction() string {
@@ -5655,7 +6406,7 @@ type Checkpoint struct {
 
 func (x *Checkpoint) Reset() {
 	*x = Checkpoint{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[58]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5667,7 +6418,7 @@ func (x *Checkpoint) String() string {
 func (*Checkpoint) ProtoMessage() {}
 
 func (x *Checkpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[58]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5680,7 +6431,7 @@ func (x *Checkpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Checkpoint.ProtoReflect.Descriptor instead.
 func (*Checkpoint) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{58}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{67}
 }
 
 // Result is the machine's answer to one command. It is stored as it is and given again to a repeated call, so
@@ -5708,6 +6459,7 @@ type Result struct {
 	//	*Result_Fire
 	//	*Result_Key
 	//	*Result_User
+	//	*Result_Limit
 	Value isResult_Value `protobuf_oneof:"value"`
 	// index and place of the log entry that decided this answer; a repeated call gets those of the first.
 	Index         uint64 `protobuf:"varint,13,opt,name=index,proto3" json:"index,omitempty"`
@@ -5718,7 +6470,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[59]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5730,7 +6482,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[59]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5743,7 +6495,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{59}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Result) GetRefusal() *Refusal {
@@ -5913,6 +6665,15 @@ func (x *Result) GetUser() *UserSettings {
 	return nil
 }
 
+func (x *Result) GetLimit() *LimitSettings {
+	if x != nil {
+		if x, ok := x.Value.(*Result_Limit); ok {
+			return x.Limit
+		}
+	}
+	return nil
+}
+
 func (x *Result) GetIndex() uint64 {
 	if x != nil {
 		return x.Index
@@ -5999,6 +6760,11 @@ type Result_User struct {
 	User *UserSettings `protobuf:"bytes,20,opt,name=user,proto3,oneof"`
 }
 
+type Result_Limit struct {
+	// limit has the settings after a SetLimit: of the limit with its defaults, or the numbers of the override.
+	Limit *LimitSettings `protobuf:"bytes,21,opt,name=limit,proto3,oneof"`
+}
+
 func (*Result_Session) isResult_Value() {}
 
 func (*Result_Enqueue) isResult_Value() {}
@@ -6033,6 +6799,8 @@ func (*Result_Key) isResult_Value() {}
 
 func (*Result_User) isResult_Value() {}
 
+func (*Result_Limit) isResult_Value() {}
+
 type Refusal struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Reason Reason                 `protobuf:"varint,1,opt,name=reason,proto3,enum=fairlane.log.v1.Reason" json:"reason,omitempty"`
@@ -6044,7 +6812,7 @@ type Refusal struct {
 
 func (x *Refusal) Reset() {
 	*x = Refusal{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[60]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6056,7 +6824,7 @@ func (x *Refusal) String() string {
 func (*Refusal) ProtoMessage() {}
 
 func (x *Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[60]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6069,7 +6837,7 @@ func (x *Refusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
 func (*Refusal) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{60}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Refusal) GetReason() Reason {
@@ -6096,7 +6864,7 @@ type Param struct {
 
 func (x *Param) Reset() {
 	*x = Param{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[61]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6108,7 +6876,7 @@ func (x *Param) String() string {
 func (*Param) ProtoMessage() {}
 
 func (x *Param) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[61]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6121,7 +6889,7 @@ func (x *Param) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Param.ProtoReflect.Descriptor instead.
 func (*Param) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{61}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Param) GetKey() string {
@@ -6156,7 +6924,7 @@ type SessionResult struct {
 
 func (x *SessionResult) Reset() {
 	*x = SessionResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[62]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6168,7 +6936,7 @@ func (x *SessionResult) String() string {
 func (*SessionResult) ProtoMessage() {}
 
 func (x *SessionResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[62]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6181,7 +6949,7 @@ func (x *SessionResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionResult.ProtoReflect.Descriptor instead.
 func (*SessionResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{62}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *SessionResult) GetSession() uint64 {
@@ -6249,7 +7017,7 @@ type EnqueueResult struct {
 
 func (x *EnqueueResult) Reset() {
 	*x = EnqueueResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[63]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6261,7 +7029,7 @@ func (x *EnqueueResult) String() string {
 func (*EnqueueResult) ProtoMessage() {}
 
 func (x *EnqueueResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[63]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6274,7 +7042,7 @@ func (x *EnqueueResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueResult.ProtoReflect.Descriptor instead.
 func (*EnqueueResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{63}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *EnqueueResult) GetOutcomes() []*EnqueueOutcome {
@@ -6295,7 +7063,7 @@ type EnqueueOutcome struct {
 
 func (x *EnqueueOutcome) Reset() {
 	*x = EnqueueOutcome{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[64]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6307,7 +7075,7 @@ func (x *EnqueueOutcome) String() string {
 func (*EnqueueOutcome) ProtoMessage() {}
 
 func (x *EnqueueOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[64]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6320,7 +7088,7 @@ func (x *EnqueueOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueOutcome.ProtoReflect.Descriptor instead.
 func (*EnqueueOutcome) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{64}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *EnqueueOutcome) GetJob() uint64 {
@@ -6361,7 +7129,7 @@ type ClaimResult struct {
 
 func (x *ClaimResult) Reset() {
 	*x = ClaimResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[65]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6373,7 +7141,7 @@ func (x *ClaimResult) String() string {
 func (*ClaimResult) ProtoMessage() {}
 
 func (x *ClaimResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[65]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6386,7 +7154,7 @@ func (x *ClaimResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimResult.ProtoReflect.Descriptor instead.
 func (*ClaimResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{65}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ClaimResult) GetRefusal() *Refusal {
@@ -6456,7 +7224,7 @@ type HeartbeatResult struct {
 
 func (x *HeartbeatResult) Reset() {
 	*x = HeartbeatResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[66]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6468,7 +7236,7 @@ func (x *HeartbeatResult) String() string {
 func (*HeartbeatResult) ProtoMessage() {}
 
 func (x *HeartbeatResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[66]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6481,7 +7249,7 @@ func (x *HeartbeatResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatResult.ProtoReflect.Descriptor instead.
 func (*HeartbeatResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{66}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *HeartbeatResult) GetStatuses() []ClaimStatus {
@@ -6517,7 +7285,7 @@ type FinishResult struct {
 
 func (x *FinishResult) Reset() {
 	*x = FinishResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[67]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6529,7 +7297,7 @@ func (x *FinishResult) String() string {
 func (*FinishResult) ProtoMessage() {}
 
 func (x *FinishResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[67]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6542,7 +7310,7 @@ func (x *FinishResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishResult.ProtoReflect.Descriptor instead.
 func (*FinishResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{67}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *FinishResult) GetRefusal() *Refusal {
@@ -6582,7 +7350,7 @@ type ReleaseResult struct {
 
 func (x *ReleaseResult) Reset() {
 	*x = ReleaseResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[68]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6594,7 +7362,7 @@ func (x *ReleaseResult) String() string {
 func (*ReleaseResult) ProtoMessage() {}
 
 func (x *ReleaseResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[68]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6607,7 +7375,7 @@ func (x *ReleaseResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseResult.ProtoReflect.Descriptor instead.
 func (*ReleaseResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{68}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *ReleaseResult) GetStatuses() []ClaimStatus {
@@ -6627,7 +7395,7 @@ type CancelResult struct {
 
 func (x *CancelResult) Reset() {
 	*x = CancelResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[69]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6639,7 +7407,7 @@ func (x *CancelResult) String() string {
 func (*CancelResult) ProtoMessage() {}
 
 func (x *CancelResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[69]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6652,7 +7420,7 @@ func (x *CancelResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelResult.ProtoReflect.Descriptor instead.
 func (*CancelResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{69}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *CancelResult) GetCancelled() bool {
@@ -6678,7 +7446,7 @@ type RetryResult struct {
 
 func (x *RetryResult) Reset() {
 	*x = RetryResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[70]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6690,7 +7458,7 @@ func (x *RetryResult) String() string {
 func (*RetryResult) ProtoMessage() {}
 
 func (x *RetryResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[70]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6703,7 +7471,7 @@ func (x *RetryResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryResult.ProtoReflect.Descriptor instead.
 func (*RetryResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{70}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *RetryResult) GetJob() uint64 {
@@ -6722,7 +7490,7 @@ type OutputResult struct {
 
 func (x *OutputResult) Reset() {
 	*x = OutputResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[71]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6734,7 +7502,7 @@ func (x *OutputResult) String() string {
 func (*OutputResult) ProtoMessage() {}
 
 func (x *OutputResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[71]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6747,7 +7515,7 @@ func (x *OutputResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputResult.ProtoReflect.Descriptor instead.
 func (*OutputResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{71}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *OutputResult) GetStatuses() []*OutputStatus {
@@ -6770,7 +7538,7 @@ type OutputStatus struct {
 
 func (x *OutputStatus) Reset() {
 	*x = OutputStatus{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[72]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6782,7 +7550,7 @@ func (x *OutputStatus) String() string {
 func (*OutputStatus) ProtoMessage() {}
 
 func (x *OutputStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[72]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6795,7 +7563,7 @@ func (x *OutputStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputStatus.ProtoReflect.Descriptor instead.
 func (*OutputStatus) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{72}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *OutputStatus) GetStatus() ClaimStatus {
@@ -6828,7 +7596,7 @@ type ManyResult struct {
 
 func (x *ManyResult) Reset() {
 	*x = ManyResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[73]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6840,7 +7608,7 @@ func (x *ManyResult) String() string {
 func (*ManyResult) ProtoMessage() {}
 
 func (x *ManyResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[73]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6853,7 +7621,7 @@ func (x *ManyResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManyResult.ProtoReflect.Descriptor instead.
 func (*ManyResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{73}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *ManyResult) GetOutcomes() []*ManyOutcome {
@@ -6878,7 +7646,7 @@ type ManyOutcome struct {
 
 func (x *ManyOutcome) Reset() {
 	*x = ManyOutcome{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[74]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6890,7 +7658,7 @@ func (x *ManyOutcome) String() string {
 func (*ManyOutcome) ProtoMessage() {}
 
 func (x *ManyOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[74]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6903,7 +7671,7 @@ func (x *ManyOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManyOutcome.ProtoReflect.Descriptor instead.
 func (*ManyOutcome) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{74}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ManyOutcome) GetJob() uint64 {
@@ -6959,7 +7727,7 @@ type ScheduleResult struct {
 
 func (x *ScheduleResult) Reset() {
 	*x = ScheduleResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[75]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6971,7 +7739,7 @@ func (x *ScheduleResult) String() string {
 func (*ScheduleResult) ProtoMessage() {}
 
 func (x *ScheduleResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[75]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6984,7 +7752,7 @@ func (x *ScheduleResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleResult.ProtoReflect.Descriptor instead.
 func (*ScheduleResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{75}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *ScheduleResult) GetSchedule() uint64 {
@@ -7045,7 +7813,7 @@ type FireResult struct {
 
 func (x *FireResult) Reset() {
 	*x = FireResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[76]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7057,7 +7825,7 @@ func (x *FireResult) String() string {
 func (*FireResult) ProtoMessage() {}
 
 func (x *FireResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[76]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7070,7 +7838,7 @@ func (x *FireResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FireResult.ProtoReflect.Descriptor instead.
 func (*FireResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{76}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *FireResult) GetStatuses() []FireStatus {
@@ -7091,7 +7859,7 @@ type KeyResult struct {
 
 func (x *KeyResult) Reset() {
 	*x = KeyResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[77]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7103,7 +7871,7 @@ func (x *KeyResult) String() string {
 func (*KeyResult) ProtoMessage() {}
 
 func (x *KeyResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[77]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7116,7 +7884,7 @@ func (x *KeyResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyResult.ProtoReflect.Descriptor instead.
 func (*KeyResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{77}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *KeyResult) GetKey() *ApiKey {
@@ -7142,7 +7910,7 @@ type QueueResult struct {
 
 func (x *QueueResult) Reset() {
 	*x = QueueResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[78]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7154,7 +7922,7 @@ func (x *QueueResult) String() string {
 func (*QueueResult) ProtoMessage() {}
 
 func (x *QueueResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[78]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7167,7 +7935,7 @@ func (x *QueueResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueResult.ProtoReflect.Descriptor instead.
 func (*QueueResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{78}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *QueueResult) GetQueue() *Queue {
@@ -7186,7 +7954,7 @@ type SettingsResult struct {
 
 func (x *SettingsResult) Reset() {
 	*x = SettingsResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[79]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7198,7 +7966,7 @@ func (x *SettingsResult) String() string {
 func (*SettingsResult) ProtoMessage() {}
 
 func (x *SettingsResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[79]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7211,7 +7979,7 @@ func (x *SettingsResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingsResult.ProtoReflect.Descriptor instead.
 func (*SettingsResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{79}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *SettingsResult) GetSettings() *Settings {
@@ -7230,7 +7998,7 @@ type DrainResult struct {
 
 func (x *DrainResult) Reset() {
 	*x = DrainResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[80]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7242,7 +8010,7 @@ func (x *DrainResult) String() string {
 func (*DrainResult) ProtoMessage() {}
 
 func (x *DrainResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[80]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7255,7 +8023,7 @@ func (x *DrainResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainResult.ProtoReflect.Descriptor instead.
 func (*DrainResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{80}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *DrainResult) GetRunning() uint32 {
@@ -7311,15 +8079,17 @@ type Job struct {
 	// rounding says how memory_bytes are counted. Since rules 8, as what follows.
 	Rounding Rounding `protobuf:"varint,37,opt,name=rounding,proto3,enum=fairlane.log.v1.Rounding" json:"rounding,omitempty"`
 	// start_by_ms on the wall clock: no attempt starts from then on; 0: no deadline.
-	StartByMs     int64         `protobuf:"varint,38,opt,name=start_by_ms,json=startByMs,proto3" json:"start_by_ms,omitempty"`
-	Trace         *TraceContext `protobuf:"bytes,39,opt,name=trace,proto3" json:"trace,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	StartByMs int64         `protobuf:"varint,38,opt,name=start_by_ms,json=startByMs,proto3" json:"start_by_ms,omitempty"`
+	Trace     *TraceContext `protobuf:"bytes,39,opt,name=trace,proto3" json:"trace,omitempty"`
+	// affinity_ignored: there were too many shapes when the job was enqueued.
+	AffinityIgnored bool `protobuf:"varint,40,opt,name=affinity_ignored,json=affinityIgnored,proto3" json:"affinity_ignored,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[81]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7331,7 +8101,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[81]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7344,7 +8114,7 @@ func (x *Job) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job.ProtoReflect.Descriptor instead.
 func (*Job) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{81}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *Job) GetId() uint64 {
@@ -7620,6 +8390,13 @@ func (x *Job) GetTrace() *TraceContext {
 	return nil
 }
 
+func (x *Job) GetAffinityIgnored() bool {
+	if x != nil {
+		return x.AffinityIgnored
+	}
+	return false
+}
+
 type Queue struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -7632,7 +8409,7 @@ type Queue struct {
 
 func (x *Queue) Reset() {
 	*x = Queue{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[82]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7644,7 +8421,7 @@ func (x *Queue) String() string {
 func (*Queue) ProtoMessage() {}
 
 func (x *Queue) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[82]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7657,7 +8434,7 @@ func (x *Queue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Queue.ProtoReflect.Descriptor instead.
 func (*Queue) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{82}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *Queue) GetName() string {
@@ -7703,7 +8480,7 @@ type Counts struct {
 
 func (x *Counts) Reset() {
 	*x = Counts{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[83]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7715,7 +8492,7 @@ func (x *Counts) String() string {
 func (*Counts) ProtoMessage() {}
 
 func (x *Counts) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[83]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7728,7 +8505,7 @@ func (x *Counts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Counts.ProtoReflect.Descriptor instead.
 func (*Counts) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{83}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *Counts) GetScheduled() int64 {
@@ -7792,7 +8569,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\n" +
 	"leadership\x18\x04 \x01(\x06R\n" +
 	"leadership\x124\n" +
-	"\bcommands\x18\x05 \x03(\v2\x18.fairlane.log.v1.CommandR\bcommands\"\xca\x10\n" +
+	"\bcommands\x18\x05 \x03(\v2\x18.fairlane.log.v1.CommandR\bcommands\"\xca\x12\n" +
 	"\aCommand\x12/\n" +
 	"\x06repeat\x18\x01 \x01(\v2\x17.fairlane.log.v1.RepeatR\x06repeat\x127\n" +
 	"\bregister\x18\x02 \x01(\v2\x19.fairlane.log.v1.RegisterH\x00R\bregister\x12A\n" +
@@ -7837,7 +8614,12 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"revoke_key\x18! \x01(\v2\x1a.fairlane.log.v1.RevokeKeyH\x00R\trevokeKey\x125\n" +
 	"\buse_keys\x18\" \x01(\v2\x18.fairlane.log.v1.UseKeysH\x00R\auseKeys\x12+\n" +
 	"\x04note\x18# \x01(\v2\x15.fairlane.log.v1.NoteH\x00R\x04note\x125\n" +
-	"\bset_user\x18$ \x01(\v2\x18.fairlane.log.v1.SetUserH\x00R\asetUser\x12\x0e\n" +
+	"\bset_user\x18$ \x01(\v2\x18.fairlane.log.v1.SetUserH\x00R\asetUser\x128\n" +
+	"\tset_limit\x18% \x01(\v2\x19.fairlane.log.v1.SetLimitH\x00R\bsetLimit\x12A\n" +
+	"\fdelete_limit\x18& \x01(\v2\x1c.fairlane.log.v1.DeleteLimitH\x00R\vdeleteLimit\x12>\n" +
+	"\vpause_limit\x18' \x01(\v2\x1b.fairlane.log.v1.PauseLimitH\x00R\n" +
+	"pauseLimit\x12A\n" +
+	"\fresume_limit\x18( \x01(\v2\x1c.fairlane.log.v1.ResumeLimitH\x00R\vresumeLimit\x12\x0e\n" +
 	"\x02by\x18\x1f \x01(\tR\x02byB\x04\n" +
 	"\x02op\"R\n" +
 	"\x06Repeat\x12\x18\n" +
@@ -7848,7 +8630,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x05chain\x18\x01 \x03(\tR\x05chain\x12\x14\n" +
 	"\x05slots\x18\x02 \x01(\rR\x05slots\x12!\n" +
 	"\fmemory_bytes\x18\x03 \x01(\x04R\vmemoryBytes\x12%\n" +
-	"\x0ereserved_bytes\x18\x04 \x01(\x04R\rreservedBytes\"\xed\x01\n" +
+	"\x0ereserved_bytes\x18\x04 \x01(\x04R\rreservedBytes\"\x81\x02\n" +
 	"\bRegister\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\x06R\x05nonce\x12+\n" +
@@ -7858,7 +8640,8 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x04user\x18\x05 \x01(\tR\x04user\x12\x14\n" +
 	"\x05kinds\x18\x06 \x03(\tR\x05kinds\x12!\n" +
 	"\fmemory_bytes\x18\a \x01(\x04R\vmemoryBytes\x12\x1c\n" +
-	"\tresources\x18\b \x01(\tR\tresources\"7\n" +
+	"\tresources\x18\b \x01(\tR\tresources\x12\x12\n" +
+	"\x04warm\x18\t \x01(\rR\x04warm\"7\n" +
 	"\vOpenSession\x12\x14\n" +
 	"\x05nonce\x18\x01 \x01(\x06R\x05nonce\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\"I\n" +
@@ -7868,7 +8651,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x04undo\x18\x03 \x01(\bR\x04undo\"&\n" +
 	"\n" +
 	"Deregister\x12\x18\n" +
-	"\asession\x18\x01 \x01(\x04R\asession\"\xb6\x05\n" +
+	"\asession\x18\x01 \x01(\x04R\asession\"\xb9\x06\n" +
 	"\x06Limits\x12\x1e\n" +
 	"\blease_ms\x18\x01 \x01(\x03H\x00R\aleaseMs\x88\x01\x01\x12&\n" +
 	"\fheartbeat_ms\x18\x02 \x01(\x03H\x01R\vheartbeatMs\x88\x01\x01\x12&\n" +
@@ -7884,7 +8667,11 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x05needs\x18\n" +
 	" \x01(\tH\tR\x05needs\x88\x01\x01\x12+\n" +
 	"\x0fstart_within_ms\x18\v \x01(\x03H\n" +
-	"R\rstartWithinMs\x88\x01\x01B\v\n" +
+	"R\rstartWithinMs\x88\x01\x01\x12\"\n" +
+	"\n" +
+	"limited_by\x18\f \x01(\tH\vR\tlimitedBy\x88\x01\x01\x12\x17\n" +
+	"\x04cost\x18\r \x01(\x03H\fR\x04cost\x88\x01\x01\x12\x1f\n" +
+	"\baffinity\x18\x0e \x01(\tH\rR\baffinity\x88\x01\x01B\v\n" +
 	"\t_lease_msB\x0f\n" +
 	"\r_heartbeat_msB\x0f\n" +
 	"\r_max_attemptsB\x13\n" +
@@ -7895,7 +8682,10 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\v_max_run_msB\x16\n" +
 	"\x14_exclusion_window_msB\b\n" +
 	"\x06_needsB\x12\n" +
-	"\x10_start_within_ms\"/\n" +
+	"\x10_start_within_msB\r\n" +
+	"\v_limited_byB\a\n" +
+	"\x05_costB\v\n" +
+	"\t_affinity\"/\n" +
 	"\x05Label\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value\"\x82\x04\n" +
@@ -7929,7 +8719,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x04lane\x18\x02 \x01(\rR\x04lane\"=\n" +
 	"\tHeartbeat\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x16\n" +
-	"\x06fences\x18\x02 \x03(\x04R\x06fences\"\xc3\x02\n" +
+	"\x06fences\x18\x02 \x03(\x04R\x06fences\"\xe5\x02\n" +
 	"\x06Finish\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
 	"\x05fence\x18\x02 \x01(\x04R\x05fence\x124\n" +
@@ -7937,8 +8727,10 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\afailure\x18\x04 \x01(\v2\x18.fairlane.log.v1.FailureH\x00R\afailure\x121\n" +
 	"\x06snooze\x18\x05 \x01(\v2\x17.fairlane.log.v1.SnoozeH\x00R\x06snooze\x12.\n" +
 	"\x04next\x18\x06 \x01(\v2\x1a.fairlane.log.v1.NextClaimR\x04next\x12/\n" +
-	"\x04rest\x18\a \x01(\v2\x1b.fairlane.log.v1.OutputRestR\x04restB\t\n" +
-	"\aoutcome\"8\n" +
+	"\x04rest\x18\a \x01(\v2\x1b.fairlane.log.v1.OutputRestR\x04rest\x12\x17\n" +
+	"\x04cost\x18\b \x01(\x03H\x01R\x04cost\x88\x01\x01B\t\n" +
+	"\aoutcomeB\a\n" +
+	"\x05_cost\"8\n" +
 	"\n" +
 	"OutputRest\x12\x16\n" +
 	"\x06offset\x18\x01 \x01(\x04R\x06offset\x12\x12\n" +
@@ -7962,9 +8754,10 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x05error\x18\x01 \x01(\tR\x05error\x12\x18\n" +
 	"\adiscard\x18\x02 \x01(\bR\adiscard\x12)\n" +
 	"\x0eretry_after_ms\x18\x03 \x01(\x03H\x00R\fretryAfterMs\x88\x01\x01B\x11\n" +
-	"\x0f_retry_after_ms\"#\n" +
+	"\x0f_retry_after_ms\"9\n" +
 	"\x06Snooze\x12\x19\n" +
-	"\bdelay_ms\x18\x01 \x01(\x03R\adelayMs\"\x1f\n" +
+	"\bdelay_ms\x18\x01 \x01(\x03R\adelayMs\x12\x14\n" +
+	"\x05limit\x18\x02 \x01(\tR\x05limit\"\x1f\n" +
 	"\tNextClaim\x12\x12\n" +
 	"\x04lane\x18\x01 \x01(\rR\x04lane\";\n" +
 	"\aRelease\x12\x18\n" +
@@ -7978,7 +8771,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"CancelMany\x12\x12\n" +
 	"\x04jobs\x18\x01 \x03(\x04R\x04jobs\"\x1f\n" +
 	"\tRetryMany\x12\x12\n" +
-	"\x04jobs\x18\x01 \x03(\x04R\x04jobs\"\xf7\x06\n" +
+	"\x04jobs\x18\x01 \x03(\x04R\x04jobs\"\xbb\a\n" +
 	"\rQueueSettings\x12.\n" +
 	"\x04mode\x18\x01 \x01(\x0e2\x15.fairlane.log.v1.ModeH\x00R\x04mode\x88\x01\x01\x12/\n" +
 	"\x06limits\x18\x02 \x01(\v2\x17.fairlane.log.v1.LimitsR\x06limits\x12$\n" +
@@ -7996,7 +8789,8 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x10lease_ceiling_ms\x18\f \x01(\x03H\n" +
 	"R\x0eleaseCeilingMs\x88\x01\x01\x125\n" +
 	"\x14max_attempts_ceiling\x18\r \x01(\x05H\vR\x12maxAttemptsCeiling\x88\x01\x01\x12.\n" +
-	"\x10priority_ceiling\x18\x0e \x01(\x05H\fR\x0fpriorityCeiling\x88\x01\x01B\a\n" +
+	"\x10priority_ceiling\x18\x0e \x01(\x05H\fR\x0fpriorityCeiling\x88\x01\x01\x12-\n" +
+	"\x10affinity_wait_ms\x18\x0f \x01(\x03H\rR\x0eaffinityWaitMs\x88\x01\x01B\a\n" +
 	"\x05_modeB\x0e\n" +
 	"\f_max_runningB\x17\n" +
 	"\x15_max_running_per_userB\x0f\n" +
@@ -8010,24 +8804,74 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x13_max_run_ceiling_msB\x13\n" +
 	"\x11_lease_ceiling_msB\x17\n" +
 	"\x15_max_attempts_ceilingB\x13\n" +
-	"\x11_priority_ceiling\"n\n" +
+	"\x11_priority_ceilingB\x13\n" +
+	"\x11_affinity_wait_ms\";\n" +
+	"\x04Rate\x12\x16\n" +
+	"\x06amount\x18\x01 \x01(\x03R\x06amount\x12\x1b\n" +
+	"\tperiod_ms\x18\x02 \x01(\x03R\bperiodMs\"\xfb\x01\n" +
+	"\fLimitNumbers\x12$\n" +
+	"\vmax_running\x18\x01 \x01(\x03H\x00R\n" +
+	"maxRunning\x88\x01\x01\x12)\n" +
+	"\x04rate\x18\x02 \x01(\v2\x15.fairlane.log.v1.RateR\x04rate\x12\x19\n" +
+	"\x05burst\x18\x03 \x01(\x03H\x01R\x05burst\x88\x01\x01\x122\n" +
+	"\tcost_rate\x18\x04 \x01(\v2\x15.fairlane.log.v1.RateR\bcostRate\x12\"\n" +
+	"\n" +
+	"cost_burst\x18\x05 \x01(\x03H\x02R\tcostBurst\x88\x01\x01B\x0e\n" +
+	"\f_max_runningB\b\n" +
+	"\x06_burstB\r\n" +
+	"\v_cost_burst\"#\n" +
+	"\vLimitQueues\x12\x14\n" +
+	"\x05names\x18\x01 \x03(\tR\x05names\"\xca\x02\n" +
+	"\rLimitSettings\x120\n" +
+	"\x03per\x18\x01 \x01(\x0e2\x19.fairlane.log.v1.LimitPerH\x00R\x03per\x88\x01\x01\x127\n" +
+	"\anumbers\x18\x02 \x01(\v2\x1d.fairlane.log.v1.LimitNumbersR\anumbers\x12%\n" +
+	"\fmax_pause_ms\x18\x03 \x01(\x03H\x01R\n" +
+	"maxPauseMs\x88\x01\x01\x12\x1e\n" +
+	"\bmax_cost\x18\x04 \x01(\x03H\x02R\amaxCost\x88\x01\x01\x12\x1e\n" +
+	"\bmax_keys\x18\x05 \x01(\x03H\x03R\amaxKeys\x88\x01\x01\x124\n" +
+	"\x06queues\x18\x06 \x01(\v2\x1c.fairlane.log.v1.LimitQueuesR\x06queuesB\x06\n" +
+	"\x04_perB\x0f\n" +
+	"\r_max_pause_msB\v\n" +
+	"\t_max_costB\v\n" +
+	"\t_max_keys\"3\n" +
+	"\vLimitTarget\x12\x12\n" +
+	"\x04user\x18\x01 \x01(\tR\x04user\x12\x10\n" +
+	"\x03key\x18\x02 \x01(\tR\x03key\"\x90\x01\n" +
+	"\bSetLimit\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12:\n" +
+	"\bsettings\x18\x02 \x01(\v2\x1e.fairlane.log.v1.LimitSettingsR\bsettings\x124\n" +
+	"\x06target\x18\x03 \x01(\v2\x1c.fairlane.log.v1.LimitTargetR\x06target\"W\n" +
+	"\vDeleteLimit\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x124\n" +
+	"\x06target\x18\x02 \x01(\v2\x1c.fairlane.log.v1.LimitTargetR\x06target\"m\n" +
+	"\n" +
+	"PauseLimit\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x124\n" +
+	"\x06target\x18\x02 \x01(\v2\x1c.fairlane.log.v1.LimitTargetR\x06target\x12\x15\n" +
+	"\x06for_ms\x18\x03 \x01(\x03R\x05forMs\"z\n" +
+	"\vResumeLimit\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x124\n" +
+	"\x06target\x18\x02 \x01(\v2\x1c.fairlane.log.v1.LimitTargetR\x06target\x12!\n" +
+	"\fforgive_debt\x18\x03 \x01(\bR\vforgiveDebt\"n\n" +
 	"\aSetUser\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x129\n" +
 	"\bsettings\x18\x02 \x01(\v2\x1d.fairlane.log.v1.UserSettingsR\bsettings\x12\x14\n" +
-	"\x05clear\x18\x03 \x01(\bR\x05clear\"k\n" +
+	"\x05clear\x18\x03 \x01(\bR\x05clear\"\x93\x01\n" +
 	"\fUserSettings\x12\x1e\n" +
 	"\bmax_jobs\x18\x01 \x01(\x03H\x00R\amaxJobs\x88\x01\x01\x12 \n" +
-	"\tmax_bytes\x18\x02 \x01(\x03H\x01R\bmaxBytes\x88\x01\x01B\v\n" +
+	"\tmax_bytes\x18\x02 \x01(\x03H\x01R\bmaxBytes\x88\x01\x01\x12\x1b\n" +
+	"\x06weight\x18\x03 \x01(\x05H\x02R\x06weight\x88\x01\x01B\v\n" +
 	"\t_max_jobsB\f\n" +
 	"\n" +
-	"_max_bytes\"\x82\x01\n" +
+	"_max_bytesB\t\n" +
+	"\a_weight\"\x82\x01\n" +
 	"\bSetQueue\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12:\n" +
 	"\bsettings\x18\x02 \x01(\v2\x1e.fairlane.log.v1.QueueSettingsR\bsettings\x12\x1b\n" +
 	"\x06paused\x18\x03 \x01(\bH\x00R\x06paused\x88\x01\x01B\t\n" +
 	"\a_paused\"!\n" +
 	"\vDeleteQueue\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\"\xa7\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"\xeb\n" +
 	"\n" +
 	"\bSettings\x12=\n" +
 	"\fdefault_mode\x18\x01 \x01(\x0e2\x15.fairlane.log.v1.ModeH\x00R\vdefaultMode\x88\x01\x01\x12\"\n" +
@@ -8054,7 +8898,8 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x11worker_backoff_ms\x18\x12 \x01(\x03H\x10R\x0fworkerBackoffMs\x88\x01\x01\x12.\n" +
 	"\x11max_jobs_per_user\x18\x13 \x01(\x03H\x11R\x0emaxJobsPerUser\x88\x01\x01\x120\n" +
 	"\x12max_bytes_per_user\x18\x14 \x01(\x03H\x12R\x0fmaxBytesPerUser\x88\x01\x01\x12,\n" +
-	"\x0freserve_percent\x18\x15 \x01(\x05H\x13R\x0ereservePercent\x88\x01\x01B\x0f\n" +
+	"\x0freserve_percent\x18\x15 \x01(\x05H\x13R\x0ereservePercent\x88\x01\x01\x12-\n" +
+	"\x10affinity_wait_ms\x18\x16 \x01(\x03H\x14R\x0eaffinityWaitMs\x88\x01\x01B\x0f\n" +
 	"\r_default_modeB\r\n" +
 	"\v_multi_userB\x10\n" +
 	"\x0e_create_queuesB\x0f\n" +
@@ -8075,7 +8920,8 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x12_worker_backoff_msB\x14\n" +
 	"\x12_max_jobs_per_userB\x15\n" +
 	"\x13_max_bytes_per_userB\x12\n" +
-	"\x10_reserve_percent\"D\n" +
+	"\x10_reserve_percentB\x13\n" +
+	"\x11_affinity_wait_ms\"D\n" +
 	"\vSetSettings\x125\n" +
 	"\bsettings\x18\x01 \x01(\v2\x19.fairlane.log.v1.SettingsR\bsettings\"\xab\x01\n" +
 	"\aSetNode\x12\x0e\n" +
@@ -8223,7 +9069,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x06action\x18\x01 \x01(\tR\x06action\x12,\n" +
 	"\x05about\x18\x02 \x03(\v2\x16.fairlane.log.v1.ParamR\x05about\"\f\n" +
 	"\n" +
-	"Checkpoint\"\xb3\b\n" +
+	"Checkpoint\"\xeb\b\n" +
 	"\x06Result\x122\n" +
 	"\arefusal\x18\x01 \x01(\v2\x18.fairlane.log.v1.RefusalR\arefusal\x12:\n" +
 	"\asession\x18\x02 \x01(\v2\x1e.fairlane.log.v1.SessionResultH\x00R\asession\x12:\n" +
@@ -8243,7 +9089,8 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\bschedule\x18\x11 \x01(\v2\x1f.fairlane.log.v1.ScheduleResultH\x00R\bschedule\x121\n" +
 	"\x04fire\x18\x12 \x01(\v2\x1b.fairlane.log.v1.FireResultH\x00R\x04fire\x12.\n" +
 	"\x03key\x18\x13 \x01(\v2\x1a.fairlane.log.v1.KeyResultH\x00R\x03key\x123\n" +
-	"\x04user\x18\x14 \x01(\v2\x1d.fairlane.log.v1.UserSettingsH\x00R\x04user\x12\x14\n" +
+	"\x04user\x18\x14 \x01(\v2\x1d.fairlane.log.v1.UserSettingsH\x00R\x04user\x126\n" +
+	"\x05limit\x18\x15 \x01(\v2\x1e.fairlane.log.v1.LimitSettingsH\x00R\x05limit\x12\x14\n" +
 	"\x05index\x18\r \x01(\x04R\x05index\x12\x14\n" +
 	"\x05place\x18\x0e \x01(\rR\x05placeB\a\n" +
 	"\x05value\"j\n" +
@@ -8328,7 +9175,8 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x0eSettingsResult\x125\n" +
 	"\bsettings\x18\x01 \x01(\v2\x19.fairlane.log.v1.SettingsR\bsettings\"'\n" +
 	"\vDrainResult\x12\x18\n" +
-	"\arunning\x18\x01 \x01(\rR\arunning\"\xda\t\n" +
+	"\arunning\x18\x01 \x01(\rR\arunning\"\x85\n" +
+	"\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x14\n" +
@@ -8376,7 +9224,8 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\fcancelled_by\x18$ \x01(\tR\vcancelledBy\x125\n" +
 	"\brounding\x18% \x01(\x0e2\x19.fairlane.log.v1.RoundingR\brounding\x12\x1e\n" +
 	"\vstart_by_ms\x18& \x01(\x03R\tstartByMs\x123\n" +
-	"\x05trace\x18' \x01(\v2\x1d.fairlane.log.v1.TraceContextR\x05trace\"\xa0\x01\n" +
+	"\x05trace\x18' \x01(\v2\x1d.fairlane.log.v1.TraceContextR\x05trace\x12)\n" +
+	"\x10affinity_ignored\x18( \x01(\bR\x0faffinityIgnored\"\xa0\x01\n" +
 	"\x05Queue\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12:\n" +
 	"\bsettings\x18\x02 \x01(\v2\x1e.fairlane.log.v1.QueueSettingsR\bsettings\x12\x16\n" +
@@ -8393,11 +9242,18 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\tOnTimeout\x12\x1a\n" +
 	"\x16ON_TIMEOUT_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10ON_TIMEOUT_RETRY\x10\x01\x12\x13\n" +
-	"\x0fON_TIMEOUT_FAIL\x10\x02*A\n" +
+	"\x0fON_TIMEOUT_FAIL\x10\x02*Q\n" +
 	"\x04Mode\x12\x14\n" +
 	"\x10MODE_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10MODE_ROUND_ROBIN\x10\x01\x12\r\n" +
-	"\tMODE_FIFO\x10\x02*]\n" +
+	"\tMODE_FIFO\x10\x02\x12\x0e\n" +
+	"\n" +
+	"MODE_SHARE\x10\x03*c\n" +
+	"\bLimitPer\x12\x19\n" +
+	"\x15LIMIT_PER_UNSPECIFIED\x10\x00\x12\x15\n" +
+	"\x11LIMIT_PER_CLUSTER\x10\x01\x12\x12\n" +
+	"\x0eLIMIT_PER_USER\x10\x02\x12\x11\n" +
+	"\rLIMIT_PER_KEY\x10\x03*]\n" +
 	"\aCatchUp\x12\x18\n" +
 	"\x14CATCH_UP_UNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fCATCH_UP_LATEST\x10\x01\x12\x10\n" +
@@ -8419,7 +9275,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x10AUTH_UNSPECIFIED\x10\x00\x12\f\n" +
 	"\bAUTH_OFF\x10\x01\x12\r\n" +
 	"\tAUTH_WARN\x10\x02\x12\v\n" +
-	"\aAUTH_ON\x10\x03*\xcf\x05\n" +
+	"\aAUTH_ON\x10\x03*\x82\x06\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12REASON_UNKNOWN_JOB\x10\x01\x12\x15\n" +
@@ -8450,7 +9306,9 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x11REASON_KEY_EXISTS\x10\x19\x12\x14\n" +
 	"\x10REASON_NOT_YOURS\x10\x1a\x12\x16\n" +
 	"\x12REASON_OUTSIDE_KEY\x10\x1b\x12\x19\n" +
-	"\x15REASON_QUOTA_EXCEEDED\x10\x1c*\\\n" +
+	"\x15REASON_QUOTA_EXCEEDED\x10\x1c\x12\x18\n" +
+	"\x14REASON_UNKNOWN_LIMIT\x10\x1d\x12\x17\n" +
+	"\x13REASON_LIMIT_IN_USE\x10\x1e*\\\n" +
 	"\x05Empty\x12\x15\n" +
 	"\x11EMPTY_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rEMPTY_NOTHING\x10\x01\x12\x15\n" +
@@ -8504,238 +9362,263 @@ func file_fairlane_log_v1_batch_proto_rawDescGZIP() []byte {
 	return file_fairlane_log_v1_batch_proto_rawDescData
 }
 
-var file_fairlane_log_v1_batch_proto_enumTypes = make([]protoimpl.EnumInfo, 14)
-var file_fairlane_log_v1_batch_proto_msgTypes = make([]protoimpl.MessageInfo, 84)
+var file_fairlane_log_v1_batch_proto_enumTypes = make([]protoimpl.EnumInfo, 15)
+var file_fairlane_log_v1_batch_proto_msgTypes = make([]protoimpl.MessageInfo, 93)
 var file_fairlane_log_v1_batch_proto_goTypes = []any{
 	(OnTimeout)(0),           // 0: fairlane.log.v1.OnTimeout
 	(Mode)(0),                // 1: fairlane.log.v1.Mode
-	(CatchUp)(0),             // 2: fairlane.log.v1.CatchUp
-	(Overlap)(0),             // 3: fairlane.log.v1.Overlap
-	(Role)(0),                // 4: fairlane.log.v1.Role
-	(Auth)(0),                // 5: fairlane.log.v1.Auth
-	(Reason)(0),              // 6: fairlane.log.v1.Reason
-	(Empty)(0),               // 7: fairlane.log.v1.Empty
-	(ClaimStatus)(0),         // 8: fairlane.log.v1.ClaimStatus
-	(ScheduleChange)(0),      // 9: fairlane.log.v1.ScheduleChange
-	(FireStatus)(0),          // 10: fairlane.log.v1.FireStatus
-	(State)(0),               // 11: fairlane.log.v1.State
-	(Rounding)(0),            // 12: fairlane.log.v1.Rounding
-	(FireCause)(0),           // 13: fairlane.log.v1.FireCause
-	(*Batch)(nil),            // 14: fairlane.log.v1.Batch
-	(*Command)(nil),          // 15: fairlane.log.v1.Command
-	(*Repeat)(nil),           // 16: fairlane.log.v1.Repeat
-	(*Lane)(nil),             // 17: fairlane.log.v1.Lane
-	(*Register)(nil),         // 18: fairlane.log.v1.Register
-	(*OpenSession)(nil),      // 19: fairlane.log.v1.OpenSession
-	(*Drain)(nil),            // 20: fairlane.log.v1.Drain
-	(*Deregister)(nil),       // 21: fairlane.log.v1.Deregister
-	(*Limits)(nil),           // 22: fairlane.log.v1.Limits
-	(*Label)(nil),            // 23: fairlane.log.v1.Label
-	(*NewJob)(nil),           // 24: fairlane.log.v1.NewJob
-	(*TraceContext)(nil),     // 25: fairlane.log.v1.TraceContext
-	(*Enqueue)(nil),          // 26: fairlane.log.v1.Enqueue
-	(*Claim)(nil),            // 27: fairlane.log.v1.Claim
-	(*Heartbeat)(nil),        // 28: fairlane.log.v1.Heartbeat
-	(*Finish)(nil),           // 29: fairlane.log.v1.Finish
-	(*OutputRest)(nil),       // 30: fairlane.log.v1.OutputRest
-	(*Output)(nil),           // 31: fairlane.log.v1.Output
-	(*OutputPart)(nil),       // 32: fairlane.log.v1.OutputPart
-	(*Progress)(nil),         // 33: fairlane.log.v1.Progress
-	(*Success)(nil),          // 34: fairlane.log.v1.Success
-	(*Failure)(nil),          // 35: fairlane.log.v1.Failure
-	(*Snooze)(nil),           // 36: fairlane.log.v1.Snooze
-	(*NextClaim)(nil),        // 37: fairlane.log.v1.NextClaim
-	(*Release)(nil),          // 38: fairlane.log.v1.Release
-	(*Cancel)(nil),           // 39: fairlane.log.v1.Cancel
-	(*Retry)(nil),            // 40: fairlane.log.v1.Retry
-	(*CancelMany)(nil),       // 41: fairlane.log.v1.CancelMany
-	(*RetryMany)(nil),        // 42: fairlane.log.v1.RetryMany
-	(*QueueSettings)(nil),    // 43: fairlane.log.v1.QueueSettings
-	(*SetUser)(nil),          // 44: fairlane.log.v1.SetUser
-	(*UserSettings)(nil),     // 45: fairlane.log.v1.UserSettings
-	(*SetQueue)(nil),         // 46: fairlane.log.v1.SetQueue
-	(*DeleteQueue)(nil),      // 47: fairlane.log.v1.DeleteQueue
-	(*Settings)(nil),         // 48: fairlane.log.v1.Settings
-	(*SetSettings)(nil),      // 49: fairlane.log.v1.SetSettings
-	(*SetNode)(nil),          // 50: fairlane.log.v1.SetNode
-	(*SetClock)(nil),         // 51: fairlane.log.v1.SetClock
-	(*NameCluster)(nil),      // 52: fairlane.log.v1.NameCluster
-	(*ForgetNode)(nil),       // 53: fairlane.log.v1.ForgetNode
-	(*Schedule)(nil),         // 54: fairlane.log.v1.Schedule
-	(*Passed)(nil),           // 55: fairlane.log.v1.Passed
-	(*PutSchedule)(nil),      // 56: fairlane.log.v1.PutSchedule
-	(*DeleteSchedule)(nil),   // 57: fairlane.log.v1.DeleteSchedule
-	(*PauseSchedule)(nil),    // 58: fairlane.log.v1.PauseSchedule
-	(*ResumeSchedule)(nil),   // 59: fairlane.log.v1.ResumeSchedule
-	(*TriggerSchedule)(nil),  // 60: fairlane.log.v1.TriggerSchedule
-	(*BackfillSchedule)(nil), // 61: fairlane.log.v1.BackfillSchedule
-	(*Fire)(nil),             // 62: fairlane.log.v1.Fire
-	(*Due)(nil),              // 63: fairlane.log.v1.Due
-	(*Secret)(nil),           // 64: fairlane.log.v1.Secret
-	(*ApiKey)(nil),           // 65: fairlane.log.v1.ApiKey
-	(*KeyQuota)(nil),         // 66: fairlane.log.v1.KeyQuota
-	(*PutKey)(nil),           // 67: fairlane.log.v1.PutKey
-	(*RevokeKey)(nil),        // 68: fairlane.log.v1.RevokeKey
-	(*UseKeys)(nil),          // 69: fairlane.log.v1.UseKeys
-	(*KeyUse)(nil),           // 70: fairlane.log.v1.KeyUse
-	(*Note)(nil),             // 71: fairlane.log.v1.Note
-	(*Checkpoint)(nil),       // 72: fairlane.log.v1.Checkpoint
-	(*Result)(nil),           // 73: fairlane.log.v1.Result
-	(*Refusal)(nil),          // 74: fairlane.log.v1.Refusal
-	(*Param)(nil),            // 75: fairlane.log.v1.Param
-	(*SessionResult)(nil),    // 76: fairlane.log.v1.SessionResult
-	(*EnqueueResult)(nil),    // 77: fairlane.log.v1.EnqueueResult
-	(*EnqueueOutcome)(nil),   // 78: fairlane.log.v1.EnqueueOutcome
-	(*ClaimResult)(nil),      // 79: fairlane.log.v1.ClaimResult
-	(*HeartbeatResult)(nil),  // 80: fairlane.log.v1.HeartbeatResult
-	(*FinishResult)(nil),     // 81: fairlane.log.v1.FinishResult
-	(*ReleaseResult)(nil),    // 82: fairlane.log.v1.ReleaseResult
-	(*CancelResult)(nil),     // 83: fairlane.log.v1.CancelResult
-	(*RetryResult)(nil),      // 84: fairlane.log.v1.RetryResult
-	(*OutputResult)(nil),     // 85: fairlane.log.v1.OutputResult
-	(*OutputStatus)(nil),     // 86: fairlane.log.v1.OutputStatus
-	(*ManyResult)(nil),       // 87: fairlane.log.v1.ManyResult
-	(*ManyOutcome)(nil),      // 88: fairlane.log.v1.ManyOutcome
-	(*ScheduleResult)(nil),   // 89: fairlane.log.v1.ScheduleResult
-	(*FireResult)(nil),       // 90: fairlane.log.v1.FireResult
-	(*KeyResult)(nil),        // 91: fairlane.log.v1.KeyResult
-	(*QueueResult)(nil),      // 92: fairlane.log.v1.QueueResult
-	(*SettingsResult)(nil),   // 93: fairlane.log.v1.SettingsResult
-	(*DrainResult)(nil),      // 94: fairlane.log.v1.DrainResult
-	(*Job)(nil),              // 95: fairlane.log.v1.Job
-	(*Queue)(nil),            // 96: fairlane.log.v1.Queue
-	(*Counts)(nil),           // 97: fairlane.log.v1.Counts
+	(LimitPer)(0),            // 2: fairlane.log.v1.LimitPer
+	(CatchUp)(0),             // 3: fairlane.log.v1.CatchUp
+	(Overlap)(0),             // 4: fairlane.log.v1.Overlap
+	(Role)(0),                // 5: fairlane.log.v1.Role
+	(Auth)(0),                // 6: fairlane.log.v1.Auth
+	(Reason)(0),              // 7: fairlane.log.v1.Reason
+	(Empty)(0),               // 8: fairlane.log.v1.Empty
+	(ClaimStatus)(0),         // 9: fairlane.log.v1.ClaimStatus
+	(ScheduleChange)(0),      // 10: fairlane.log.v1.ScheduleChange
+	(FireStatus)(0),          // 11: fairlane.log.v1.FireStatus
+	(State)(0),               // 12: fairlane.log.v1.State
+	(Rounding)(0),            // 13: fairlane.log.v1.Rounding
+	(FireCause)(0),           // 14: fairlane.log.v1.FireCause
+	(*Batch)(nil),            // 15: fairlane.log.v1.Batch
+	(*Command)(nil),          // 16: fairlane.log.v1.Command
+	(*Repeat)(nil),           // 17: fairlane.log.v1.Repeat
+	(*Lane)(nil),             // 18: fairlane.log.v1.Lane
+	(*Register)(nil),         // 19: fairlane.log.v1.Register
+	(*OpenSession)(nil),      // 20: fairlane.log.v1.OpenSession
+	(*Drain)(nil),            // 21: fairlane.log.v1.Drain
+	(*Deregister)(nil),       // 22: fairlane.log.v1.Deregister
+	(*Limits)(nil),           // 23: fairlane.log.v1.Limits
+	(*Label)(nil),            // 24: fairlane.log.v1.Label
+	(*NewJob)(nil),           // 25: fairlane.log.v1.NewJob
+	(*TraceContext)(nil),     // 26: fairlane.log.v1.TraceContext
+	(*Enqueue)(nil),          // 27: fairlane.log.v1.Enqueue
+	(*Claim)(nil),            // 28: fairlane.log.v1.Claim
+	(*Heartbeat)(nil),        // 29: fairlane.log.v1.Heartbeat
+	(*Finish)(nil),           // 30: fairlane.log.v1.Finish
+	(*OutputRest)(nil),       // 31: fairlane.log.v1.OutputRest
+	(*Output)(nil),           // 32: fairlane.log.v1.Output
+	(*OutputPart)(nil),       // 33: fairlane.log.v1.OutputPart
+	(*Progress)(nil),         // 34: fairlane.log.v1.Progress
+	(*Success)(nil),          // 35: fairlane.log.v1.Success
+	(*Failure)(nil),          // 36: fairlane.log.v1.Failure
+	(*Snooze)(nil),           // 37: fairlane.log.v1.Snooze
+	(*NextClaim)(nil),        // 38: fairlane.log.v1.NextClaim
+	(*Release)(nil),          // 39: fairlane.log.v1.Release
+	(*Cancel)(nil),           // 40: fairlane.log.v1.Cancel
+	(*Retry)(nil),            // 41: fairlane.log.v1.Retry
+	(*CancelMany)(nil),       // 42: fairlane.log.v1.CancelMany
+	(*RetryMany)(nil),        // 43: fairlane.log.v1.RetryMany
+	(*QueueSettings)(nil),    // 44: fairlane.log.v1.QueueSettings
+	(*Rate)(nil),             // 45: fairlane.log.v1.Rate
+	(*LimitNumbers)(nil),     // 46: fairlane.log.v1.LimitNumbers
+	(*LimitQueues)(nil),      // 47: fairlane.log.v1.LimitQueues
+	(*LimitSettings)(nil),    // 48: fairlane.log.v1.LimitSettings
+	(*LimitTarget)(nil),      // 49: fairlane.log.v1.LimitTarget
+	(*SetLimit)(nil),         // 50: fairlane.log.v1.SetLimit
+	(*DeleteLimit)(nil),      // 51: fairlane.log.v1.DeleteLimit
+	(*PauseLimit)(nil),       // 52: fairlane.log.v1.PauseLimit
+	(*ResumeLimit)(nil),      // 53: fairlane.log.v1.ResumeLimit
+	(*SetUser)(nil),          // 54: fairlane.log.v1.SetUser
+	(*UserSettings)(nil),     // 55: fairlane.log.v1.UserSettings
+	(*SetQueue)(nil),         // 56: fairlane.log.v1.SetQueue
+	(*DeleteQueue)(nil),      // 57: fairlane.log.v1.DeleteQueue
+	(*Settings)(nil),         // 58: fairlane.log.v1.Settings
+	(*SetSettings)(nil),      // 59: fairlane.log.v1.SetSettings
+	(*SetNode)(nil),          // 60: fairlane.log.v1.SetNode
+	(*SetClock)(nil),         // 61: fairlane.log.v1.SetClock
+	(*NameCluster)(nil),      // 62: fairlane.log.v1.NameCluster
+	(*ForgetNode)(nil),       // 63: fairlane.log.v1.ForgetNode
+	(*Schedule)(nil),         // 64: fairlane.log.v1.Schedule
+	(*Passed)(nil),           // 65: fairlane.log.v1.Passed
+	(*PutSchedule)(nil),      // 66: fairlane.log.v1.PutSchedule
+	(*DeleteSchedule)(nil),   // 67: fairlane.log.v1.DeleteSchedule
+	(*PauseSchedule)(nil),    // 68: fairlane.log.v1.PauseSchedule
+	(*ResumeSchedule)(nil),   // 69: fairlane.log.v1.ResumeSchedule
+	(*TriggerSchedule)(nil),  // 70: fairlane.log.v1.TriggerSchedule
+	(*BackfillSchedule)(nil), // 71: fairlane.log.v1.BackfillSchedule
+	(*Fire)(nil),             // 72: fairlane.log.v1.Fire
+	(*Due)(nil),              // 73: fairlane.log.v1.Due
+	(*Secret)(nil),           // 74: fairlane.log.v1.Secret
+	(*ApiKey)(nil),           // 75: fairlane.log.v1.ApiKey
+	(*KeyQuota)(nil),         // 76: fairlane.log.v1.KeyQuota
+	(*PutKey)(nil),           // 77: fairlane.log.v1.PutKey
+	(*RevokeKey)(nil),        // 78: fairlane.log.v1.RevokeKey
+	(*UseKeys)(nil),          // 79: fairlane.log.v1.UseKeys
+	(*KeyUse)(nil),           // 80: fairlane.log.v1.KeyUse
+	(*Note)(nil),             // 81: fairlane.log.v1.Note
+	(*Checkpoint)(nil),       // 82: fairlane.log.v1.Checkpoint
+	(*Result)(nil),           // 83: fairlane.log.v1.Result
+	(*Refusal)(nil),          // 84: fairlane.log.v1.Refusal
+	(*Param)(nil),            // 85: fairlane.log.v1.Param
+	(*SessionResult)(nil),    // 86: fairlane.log.v1.SessionResult
+	(*EnqueueResult)(nil),    // 87: fairlane.log.v1.EnqueueResult
+	(*EnqueueOutcome)(nil),   // 88: fairlane.log.v1.EnqueueOutcome
+	(*ClaimResult)(nil),      // 89: fairlane.log.v1.ClaimResult
+	(*HeartbeatResult)(nil),  // 90: fairlane.log.v1.HeartbeatResult
+	(*FinishResult)(nil),     // 91: fairlane.log.v1.FinishResult
+	(*ReleaseResult)(nil),    // 92: fairlane.log.v1.ReleaseResult
+	(*CancelResult)(nil),     // 93: fairlane.log.v1.CancelResult
+	(*RetryResult)(nil),      // 94: fairlane.log.v1.RetryResult
+	(*OutputResult)(nil),     // 95: fairlane.log.v1.OutputResult
+	(*OutputStatus)(nil),     // 96: fairlane.log.v1.OutputStatus
+	(*ManyResult)(nil),       // 97: fairlane.log.v1.ManyResult
+	(*ManyOutcome)(nil),      // 98: fairlane.log.v1.ManyOutcome
+	(*ScheduleResult)(nil),   // 99: fairlane.log.v1.ScheduleResult
+	(*FireResult)(nil),       // 100: fairlane.log.v1.FireResult
+	(*KeyResult)(nil),        // 101: fairlane.log.v1.KeyResult
+	(*QueueResult)(nil),      // 102: fairlane.log.v1.QueueResult
+	(*SettingsResult)(nil),   // 103: fairlane.log.v1.SettingsResult
+	(*DrainResult)(nil),      // 104: fairlane.log.v1.DrainResult
+	(*Job)(nil),              // 105: fairlane.log.v1.Job
+	(*Queue)(nil),            // 106: fairlane.log.v1.Queue
+	(*Counts)(nil),           // 107: fairlane.log.v1.Counts
 }
 var file_fairlane_log_v1_batch_proto_depIdxs = []int32{
-	15,  // 0: fairlane.log.v1.Batch.commands:type_name -> fairlane.log.v1.Command
-	16,  // 1: fairlane.log.v1.Command.repeat:type_name -> fairlane.log.v1.Repeat
-	18,  // 2: fairlane.log.v1.Command.register:type_name -> fairlane.log.v1.Register
-	19,  // 3: fairlane.log.v1.Command.open_session:type_name -> fairlane.log.v1.OpenSession
-	20,  // 4: fairlane.log.v1.Command.drain:type_name -> fairlane.log.v1.Drain
-	21,  // 5: fairlane.log.v1.Command.deregister:type_name -> fairlane.log.v1.Deregister
-	26,  // 6: fairlane.log.v1.Command.enqueue:type_name -> fairlane.log.v1.Enqueue
-	27,  // 7: fairlane.log.v1.Command.claim:type_name -> fairlane.log.v1.Claim
-	28,  // 8: fairlane.log.v1.Command.heartbeat:type_name -> fairlane.log.v1.Heartbeat
-	29,  // 9: fairlane.log.v1.Command.finish:type_name -> fairlane.log.v1.Finish
-	38,  // 10: fairlane.log.v1.Command.release:type_name -> fairlane.log.v1.Release
-	39,  // 11: fairlane.log.v1.Command.cancel:type_name -> fairlane.log.v1.Cancel
-	40,  // 12: fairlane.log.v1.Command.retry:type_name -> fairlane.log.v1.Retry
-	46,  // 13: fairlane.log.v1.Command.set_queue:type_name -> fairlane.log.v1.SetQueue
-	47,  // 14: fairlane.log.v1.Command.delete_queue:type_name -> fairlane.log.v1.DeleteQueue
-	49,  // 15: fairlane.log.v1.Command.set_settings:type_name -> fairlane.log.v1.SetSettings
-	50,  // 16: fairlane.log.v1.Command.set_node:type_name -> fairlane.log.v1.SetNode
-	72,  // 17: fairlane.log.v1.Command.checkpoint:type_name -> fairlane.log.v1.Checkpoint
-	31,  // 18: fairlane.log.v1.Command.output:type_name -> fairlane.log.v1.Output
-	41,  // 19: fairlane.log.v1.Command.cancel_many:type_name -> fairlane.log.v1.CancelMany
-	42,  // 20: fairlane.log.v1.Command.retry_many:type_name -> fairlane.log.v1.RetryMany
-	56,  // 21: fairlane.log.v1.Command.put_schedule:type_name -> fairlane.log.v1.PutSchedule
-	57,  // 22: fairlane.log.v1.Command.delete_schedule:type_name -> fairlane.log.v1.DeleteSchedule
-	58,  // 23: fairlane.log.v1.Command.pause_schedule:type_name -> fairlane.log.v1.PauseSchedule
-	59,  // 24: fairlane.log.v1.Command.resume_schedule:type_name -> fairlane.log.v1.ResumeSchedule
-	60,  // 25: fairlane.log.v1.Command.trigger_schedule:type_name -> fairlane.log.v1.TriggerSchedule
-	61,  // 26: fairlane.log.v1.Command.backfill_schedule:type_name -> fairlane.log.v1.BackfillSchedule
-	62,  // 27: fairlane.log.v1.Command.fire:type_name -> fairlane.log.v1.Fire
-	51,  // 28: fairlane.log.v1.Command.set_clock:type_name -> fairlane.log.v1.SetClock
-	52,  // 29: fairlane.log.v1.Command.name_cluster:type_name -> fairlane.log.v1.NameCluster
-	53,  // 30: fairlane.log.v1.Command.forget_node:type_name -> fairlane.log.v1.ForgetNode
-	67,  // 31: fairlane.log.v1.Command.put_key:type_name -> fairlane.log.v1.PutKey
-	68,  // 32: fairlane.log.v1.Command.revoke_key:type_name -> fairlane.log.v1.RevokeKey
-	69,  // 33: fairlane.log.v1.Command.use_keys:type_name -> fairlane.log.v1.UseKeys
-	71,  // 34: fairlane.log.v1.Command.note:type_name -> fairlane.log.v1.Note
-	44,  // 35: fairlane.log.v1.Command.set_user:type_name -> fairlane.log.v1.SetUser
-	17,  // 36: fairlane.log.v1.Register.lanes:type_name -> fairlane.log.v1.Lane
-	0,   // 37: fairlane.log.v1.Limits.on_timeout:type_name -> fairlane.log.v1.OnTimeout
-	22,  // 38: fairlane.log.v1.NewJob.limits:type_name -> fairlane.log.v1.Limits
-	23,  // 39: fairlane.log.v1.NewJob.labels:type_name -> fairlane.log.v1.Label
-	25,  // 40: fairlane.log.v1.NewJob.trace:type_name -> fairlane.log.v1.TraceContext
-	24,  // 41: fairlane.log.v1.Enqueue.jobs:type_name -> fairlane.log.v1.NewJob
-	34,  // 42: fairlane.log.v1.Finish.success:type_name -> fairlane.log.v1.Success
-	35,  // 43: fairlane.log.v1.Finish.failure:type_name -> fairlane.log.v1.Failure
-	36,  // 44: fairlane.log.v1.Finish.snooze:type_name -> fairlane.log.v1.Snooze
-	37,  // 45: fairlane.log.v1.Finish.next:type_name -> fairlane.log.v1.NextClaim
-	30,  // 46: fairlane.log.v1.Finish.rest:type_name -> fairlane.log.v1.OutputRest
-	32,  // 47: fairlane.log.v1.Output.parts:type_name -> fairlane.log.v1.OutputPart
-	33,  // 48: fairlane.log.v1.OutputPart.progress:type_name -> fairlane.log.v1.Progress
-	1,   // 49: fairlane.log.v1.QueueSettings.mode:type_name -> fairlane.log.v1.Mode
-	22,  // 50: fairlane.log.v1.QueueSettings.limits:type_name -> fairlane.log.v1.Limits
-	45,  // 51: fairlane.log.v1.SetUser.settings:type_name -> fairlane.log.v1.UserSettings
-	43,  // 52: fairlane.log.v1.SetQueue.settings:type_name -> fairlane.log.v1.QueueSettings
-	1,   // 53: fairlane.log.v1.Settings.default_mode:type_name -> fairlane.log.v1.Mode
-	22,  // 54: fairlane.log.v1.Settings.limits:type_name -> fairlane.log.v1.Limits
-	5,   // 55: fairlane.log.v1.Settings.auth:type_name -> fairlane.log.v1.Auth
-	48,  // 56: fairlane.log.v1.SetSettings.settings:type_name -> fairlane.log.v1.Settings
-	5,   // 57: fairlane.log.v1.NameCluster.auth:type_name -> fairlane.log.v1.Auth
-	2,   // 58: fairlane.log.v1.Schedule.catch_up:type_name -> fairlane.log.v1.CatchUp
-	3,   // 59: fairlane.log.v1.Schedule.overlap:type_name -> fairlane.log.v1.Overlap
-	24,  // 60: fairlane.log.v1.Schedule.template:type_name -> fairlane.log.v1.NewJob
-	54,  // 61: fairlane.log.v1.PutSchedule.schedule:type_name -> fairlane.log.v1.Schedule
-	55,  // 62: fairlane.log.v1.PutSchedule.passed:type_name -> fairlane.log.v1.Passed
-	55,  // 63: fairlane.log.v1.ResumeSchedule.passed:type_name -> fairlane.log.v1.Passed
-	63,  // 64: fairlane.log.v1.Fire.dues:type_name -> fairlane.log.v1.Due
-	4,   // 65: fairlane.log.v1.ApiKey.roles:type_name -> fairlane.log.v1.Role
-	64,  // 66: fairlane.log.v1.ApiKey.secrets:type_name -> fairlane.log.v1.Secret
-	66,  // 67: fairlane.log.v1.ApiKey.quota:type_name -> fairlane.log.v1.KeyQuota
-	65,  // 68: fairlane.log.v1.PutKey.key:type_name -> fairlane.log.v1.ApiKey
-	64,  // 69: fairlane.log.v1.PutKey.secret:type_name -> fairlane.log.v1.Secret
-	70,  // 70: fairlane.log.v1.UseKeys.uses:type_name -> fairlane.log.v1.KeyUse
-	75,  // 71: fairlane.log.v1.Note.about:type_name -> fairlane.log.v1.Param
-	74,  // 72: fairlane.log.v1.Result.refusal:type_name -> fairlane.log.v1.Refusal
-	76,  // 73: fairlane.log.v1.Result.session:type_name -> fairlane.log.v1.SessionResult
-	77,  // 74: fairlane.log.v1.Result.enqueue:type_name -> fairlane.log.v1.EnqueueResult
-	79,  // 75: fairlane.log.v1.Result.claim:type_name -> fairlane.log.v1.ClaimResult
-	80,  // 76: fairlane.log.v1.Result.heartbeat:type_name -> fairlane.log.v1.HeartbeatResult
-	81,  // 77: fairlane.log.v1.Result.finish:type_name -> fairlane.log.v1.FinishResult
-	82,  // 78: fairlane.log.v1.Result.release:type_name -> fairlane.log.v1.ReleaseResult
-	83,  // 79: fairlane.log.v1.Result.cancel:type_name -> fairlane.log.v1.CancelResult
-	84,  // 80: fairlane.log.v1.Result.retry:type_name -> fairlane.log.v1.RetryResult
-	92,  // 81: fairlane.log.v1.Result.queue:type_name -> fairlane.log.v1.QueueResult
-	93,  // 82: fairlane.log.v1.Result.settings:type_name -> fairlane.log.v1.SettingsResult
-	94,  // 83: fairlane.log.v1.Result.drain:type_name -> fairlane.log.v1.DrainResult
-	85,  // 84: fairlane.log.v1.Result.output:type_name -> fairlane.log.v1.OutputResult
-	87,  // 85: fairlane.log.v1.Result.many:type_name -> fairlane.log.v1.ManyResult
-	89,  // 86: fairlane.log.v1.Result.schedule:type_name -> fairlane.log.v1.ScheduleResult
-	90,  // 87: fairlane.log.v1.Result.fire:type_name -> fairlane.log.v1.FireResult
-	91,  // 88: fairlane.log.v1.Result.key:type_name -> fairlane.log.v1.KeyResult
-	45,  // 89: fairlane.log.v1.Result.user:type_name -> fairlane.log.v1.UserSettings
-	6,   // 90: fairlane.log.v1.Refusal.reason:type_name -> fairlane.log.v1.Reason
-	75,  // 91: fairlane.log.v1.Refusal.params:type_name -> fairlane.log.v1.Param
-	17,  // 92: fairlane.log.v1.SessionResult.lanes:type_name -> fairlane.log.v1.Lane
-	78,  // 93: fairlane.log.v1.EnqueueResult.outcomes:type_name -> fairlane.log.v1.EnqueueOutcome
-	74,  // 94: fairlane.log.v1.EnqueueOutcome.refusal:type_name -> fairlane.log.v1.Refusal
-	74,  // 95: fairlane.log.v1.ClaimResult.refusal:type_name -> fairlane.log.v1.Refusal
-	7,   // 96: fairlane.log.v1.ClaimResult.empty:type_name -> fairlane.log.v1.Empty
-	95,  // 97: fairlane.log.v1.ClaimResult.job:type_name -> fairlane.log.v1.Job
-	8,   // 98: fairlane.log.v1.HeartbeatResult.statuses:type_name -> fairlane.log.v1.ClaimStatus
-	74,  // 99: fairlane.log.v1.FinishResult.refusal:type_name -> fairlane.log.v1.Refusal
-	11,  // 100: fairlane.log.v1.FinishResult.state:type_name -> fairlane.log.v1.State
-	79,  // 101: fairlane.log.v1.FinishResult.next:type_name -> fairlane.log.v1.ClaimResult
-	8,   // 102: fairlane.log.v1.ReleaseResult.statuses:type_name -> fairlane.log.v1.ClaimStatus
-	11,  // 103: fairlane.log.v1.CancelResult.state:type_name -> fairlane.log.v1.State
-	86,  // 104: fairlane.log.v1.OutputResult.statuses:type_name -> fairlane.log.v1.OutputStatus
-	8,   // 105: fairlane.log.v1.OutputStatus.status:type_name -> fairlane.log.v1.ClaimStatus
-	74,  // 106: fairlane.log.v1.OutputStatus.refusal:type_name -> fairlane.log.v1.Refusal
-	88,  // 107: fairlane.log.v1.ManyResult.outcomes:type_name -> fairlane.log.v1.ManyOutcome
-	11,  // 108: fairlane.log.v1.ManyOutcome.state:type_name -> fairlane.log.v1.State
-	74,  // 109: fairlane.log.v1.ManyOutcome.refusal:type_name -> fairlane.log.v1.Refusal
-	9,   // 110: fairlane.log.v1.ScheduleResult.change:type_name -> fairlane.log.v1.ScheduleChange
-	10,  // 111: fairlane.log.v1.FireResult.statuses:type_name -> fairlane.log.v1.FireStatus
-	65,  // 112: fairlane.log.v1.KeyResult.key:type_name -> fairlane.log.v1.ApiKey
-	96,  // 113: fairlane.log.v1.QueueResult.queue:type_name -> fairlane.log.v1.Queue
-	48,  // 114: fairlane.log.v1.SettingsResult.settings:type_name -> fairlane.log.v1.Settings
-	11,  // 115: fairlane.log.v1.Job.state:type_name -> fairlane.log.v1.State
-	23,  // 116: fairlane.log.v1.Job.labels:type_name -> fairlane.log.v1.Label
-	22,  // 117: fairlane.log.v1.Job.limits:type_name -> fairlane.log.v1.Limits
-	33,  // 118: fairlane.log.v1.Job.progress:type_name -> fairlane.log.v1.Progress
-	13,  // 119: fairlane.log.v1.Job.fire_cause:type_name -> fairlane.log.v1.FireCause
-	12,  // 120: fairlane.log.v1.Job.rounding:type_name -> fairlane.log.v1.Rounding
-	25,  // 121: fairlane.log.v1.Job.trace:type_name -> fairlane.log.v1.TraceContext
-	43,  // 122: fairlane.log.v1.Queue.settings:type_name -> fairlane.log.v1.QueueSettings
-	97,  // 123: fairlane.log.v1.Queue.counts:type_name -> fairlane.log.v1.Counts
-	124, // [124:124] is the sub-list for method output_type
-	124, // [124:124] is the sub-list for method input_type
-	124, // [124:124] is the sub-list for extension type_name
-	124, // [124:124] is the sub-list for extension extendee
-	0,   // [0:124] is the sub-list for field type_name
+	16,  // 0: fairlane.log.v1.Batch.commands:type_name -> fairlane.log.v1.Command
+	17,  // 1: fairlane.log.v1.Command.repeat:type_name -> fairlane.log.v1.Repeat
+	19,  // 2: fairlane.log.v1.Command.register:type_name -> fairlane.log.v1.Register
+	20,  // 3: fairlane.log.v1.Command.open_session:type_name -> fairlane.log.v1.OpenSession
+	21,  // 4: fairlane.log.v1.Command.drain:type_name -> fairlane.log.v1.Drain
+	22,  // 5: fairlane.log.v1.Command.deregister:type_name -> fairlane.log.v1.Deregister
+	27,  // 6: fairlane.log.v1.Command.enqueue:type_name -> fairlane.log.v1.Enqueue
+	28,  // 7: fairlane.log.v1.Command.claim:type_name -> fairlane.log.v1.Claim
+	29,  // 8: fairlane.log.v1.Command.heartbeat:type_name -> fairlane.log.v1.Heartbeat
+	30,  // 9: fairlane.log.v1.Command.finish:type_name -> fairlane.log.v1.Finish
+	39,  // 10: fairlane.log.v1.Command.release:type_name -> fairlane.log.v1.Release
+	40,  // 11: fairlane.log.v1.Command.cancel:type_name -> fairlane.log.v1.Cancel
+	41,  // 12: fairlane.log.v1.Command.retry:type_name -> fairlane.log.v1.Retry
+	56,  // 13: fairlane.log.v1.Command.set_queue:type_name -> fairlane.log.v1.SetQueue
+	57,  // 14: fairlane.log.v1.Command.delete_queue:type_name -> fairlane.log.v1.DeleteQueue
+	59,  // 15: fairlane.log.v1.Command.set_settings:type_name -> fairlane.log.v1.SetSettings
+	60,  // 16: fairlane.log.v1.Command.set_node:type_name -> fairlane.log.v1.SetNode
+	82,  // 17: fairlane.log.v1.Command.checkpoint:type_name -> fairlane.log.v1.Checkpoint
+	32,  // 18: fairlane.log.v1.Command.output:type_name -> fairlane.log.v1.Output
+	42,  // 19: fairlane.log.v1.Command.cancel_many:type_name -> fairlane.log.v1.CancelMany
+	43,  // 20: fairlane.log.v1.Command.retry_many:type_name -> fairlane.log.v1.RetryMany
+	66,  // 21: fairlane.log.v1.Command.put_schedule:type_name -> fairlane.log.v1.PutSchedule
+	67,  // 22: fairlane.log.v1.Command.delete_schedule:type_name -> fairlane.log.v1.DeleteSchedule
+	68,  // 23: fairlane.log.v1.Command.pause_schedule:type_name -> fairlane.log.v1.PauseSchedule
+	69,  // 24: fairlane.log.v1.Command.resume_schedule:type_name -> fairlane.log.v1.ResumeSchedule
+	70,  // 25: fairlane.log.v1.Command.trigger_schedule:type_name -> fairlane.log.v1.TriggerSchedule
+	71,  // 26: fairlane.log.v1.Command.backfill_schedule:type_name -> fairlane.log.v1.BackfillSchedule
+	72,  // 27: fairlane.log.v1.Command.fire:type_name -> fairlane.log.v1.Fire
+	61,  // 28: fairlane.log.v1.Command.set_clock:type_name -> fairlane.log.v1.SetClock
+	62,  // 29: fairlane.log.v1.Command.name_cluster:type_name -> fairlane.log.v1.NameCluster
+	63,  // 30: fairlane.log.v1.Command.forget_node:type_name -> fairlane.log.v1.ForgetNode
+	77,  // 31: fairlane.log.v1.Command.put_key:type_name -> fairlane.log.v1.PutKey
+	78,  // 32: fairlane.log.v1.Command.revoke_key:type_name -> fairlane.log.v1.RevokeKey
+	79,  // 33: fairlane.log.v1.Command.use_keys:type_name -> fairlane.log.v1.UseKeys
+	81,  // 34: fairlane.log.v1.Command.note:type_name -> fairlane.log.v1.Note
+	54,  // 35: fairlane.log.v1.Command.set_user:type_name -> fairlane.log.v1.SetUser
+	50,  // 36: fairlane.log.v1.Command.set_limit:type_name -> fairlane.log.v1.SetLimit
+	51,  // 37: fairlane.log.v1.Command.delete_limit:type_name -> fairlane.log.v1.DeleteLimit
+	52,  // 38: fairlane.log.v1.Command.pause_limit:type_name -> fairlane.log.v1.PauseLimit
+	53,  // 39: fairlane.log.v1.Command.resume_limit:type_name -> fairlane.log.v1.ResumeLimit
+	18,  // 40: fairlane.log.v1.Register.lanes:type_name -> fairlane.log.v1.Lane
+	0,   // 41: fairlane.log.v1.Limits.on_timeout:type_name -> fairlane.log.v1.OnTimeout
+	23,  // 42: fairlane.log.v1.NewJob.limits:type_name -> fairlane.log.v1.Limits
+	24,  // 43: fairlane.log.v1.NewJob.labels:type_name -> fairlane.log.v1.Label
+	26,  // 44: fairlane.log.v1.NewJob.trace:type_name -> fairlane.log.v1.TraceContext
+	25,  // 45: fairlane.log.v1.Enqueue.jobs:type_name -> fairlane.log.v1.NewJob
+	35,  // 46: fairlane.log.v1.Finish.success:type_name -> fairlane.log.v1.Success
+	36,  // 47: fairlane.log.v1.Finish.failure:type_name -> fairlane.log.v1.Failure
+	37,  // 48: fairlane.log.v1.Finish.snooze:type_name -> fairlane.log.v1.Snooze
+	38,  // 49: fairlane.log.v1.Finish.next:type_name -> fairlane.log.v1.NextClaim
+	31,  // 50: fairlane.log.v1.Finish.rest:type_name -> fairlane.log.v1.OutputRest
+	33,  // 51: fairlane.log.v1.Output.parts:type_name -> fairlane.log.v1.OutputPart
+	34,  // 52: fairlane.log.v1.OutputPart.progress:type_name -> fairlane.log.v1.Progress
+	1,   // 53: fairlane.log.v1.QueueSettings.mode:type_name -> fairlane.log.v1.Mode
+	23,  // 54: fairlane.log.v1.QueueSettings.limits:type_name -> fairlane.log.v1.Limits
+	45,  // 55: fairlane.log.v1.LimitNumbers.rate:type_name -> fairlane.log.v1.Rate
+	45,  // 56: fairlane.log.v1.LimitNumbers.cost_rate:type_name -> fairlane.log.v1.Rate
+	2,   // 57: fairlane.log.v1.LimitSettings.per:type_name -> fairlane.log.v1.LimitPer
+	46,  // 58: fairlane.log.v1.LimitSettings.numbers:type_name -> fairlane.log.v1.LimitNumbers
+	47,  // 59: fairlane.log.v1.LimitSettings.queues:type_name -> fairlane.log.v1.LimitQueues
+	48,  // 60: fairlane.log.v1.SetLimit.settings:type_name -> fairlane.log.v1.LimitSettings
+	49,  // 61: fairlane.log.v1.SetLimit.target:type_name -> fairlane.log.v1.LimitTarget
+	49,  // 62: fairlane.log.v1.DeleteLimit.target:type_name -> fairlane.log.v1.LimitTarget
+	49,  // 63: fairlane.log.v1.PauseLimit.target:type_name -> fairlane.log.v1.LimitTarget
+	49,  // 64: fairlane.log.v1.ResumeLimit.target:type_name -> fairlane.log.v1.LimitTarget
+	55,  // 65: fairlane.log.v1.SetUser.settings:type_name -> fairlane.log.v1.UserSettings
+	44,  // 66: fairlane.log.v1.SetQueue.settings:type_name -> fairlane.log.v1.QueueSettings
+	1,   // 67: fairlane.log.v1.Settings.default_mode:type_name -> fairlane.log.v1.Mode
+	23,  // 68: fairlane.log.v1.Settings.limits:type_name -> fairlane.log.v1.Limits
+	6,   // 69: fairlane.log.v1.Settings.auth:type_name -> fairlane.log.v1.Auth
+	58,  // 70: fairlane.log.v1.SetSettings.settings:type_name -> fairlane.log.v1.Settings
+	6,   // 71: fairlane.log.v1.NameCluster.auth:type_name -> fairlane.log.v1.Auth
+	3,   // 72: fairlane.log.v1.Schedule.catch_up:type_name -> fairlane.log.v1.CatchUp
+	4,   // 73: fairlane.log.v1.Schedule.overlap:type_name -> fairlane.log.v1.Overlap
+	25,  // 74: fairlane.log.v1.Schedule.template:type_name -> fairlane.log.v1.NewJob
+	64,  // 75: fairlane.log.v1.PutSchedule.schedule:type_name -> fairlane.log.v1.Schedule
+	65,  // 76: fairlane.log.v1.PutSchedule.passed:type_name -> fairlane.log.v1.Passed
+	65,  // 77: fairlane.log.v1.ResumeSchedule.passed:type_name -> fairlane.log.v1.Passed
+	73,  // 78: fairlane.log.v1.Fire.dues:type_name -> fairlane.log.v1.Due
+	5,   // 79: fairlane.log.v1.ApiKey.roles:type_name -> fairlane.log.v1.Role
+	74,  // 80: fairlane.log.v1.ApiKey.secrets:type_name -> fairlane.log.v1.Secret
+	76,  // 81: fairlane.log.v1.ApiKey.quota:type_name -> fairlane.log.v1.KeyQuota
+	75,  // 82: fairlane.log.v1.PutKey.key:type_name -> fairlane.log.v1.ApiKey
+	74,  // 83: fairlane.log.v1.PutKey.secret:type_name -> fairlane.log.v1.Secret
+	80,  // 84: fairlane.log.v1.UseKeys.uses:type_name -> fairlane.log.v1.KeyUse
+	85,  // 85: fairlane.log.v1.Note.about:type_name -> fairlane.log.v1.Param
+	84,  // 86: fairlane.log.v1.Result.refusal:type_name -> fairlane.log.v1.Refusal
+	86,  // 87: fairlane.log.v1.Result.session:type_name -> fairlane.log.v1.SessionResult
+	87,  // 88: fairlane.log.v1.Result.enqueue:type_name -> fairlane.log.v1.EnqueueResult
+	89,  // 89: fairlane.log.v1.Result.claim:type_name -> fairlane.log.v1.ClaimResult
+	90,  // 90: fairlane.log.v1.Result.heartbeat:type_name -> fairlane.log.v1.HeartbeatResult
+	91,  // 91: fairlane.log.v1.Result.finish:type_name -> fairlane.log.v1.FinishResult
+	92,  // 92: fairlane.log.v1.Result.release:type_name -> fairlane.log.v1.ReleaseResult
+	93,  // 93: fairlane.log.v1.Result.cancel:type_name -> fairlane.log.v1.CancelResult
+	94,  // 94: fairlane.log.v1.Result.retry:type_name -> fairlane.log.v1.RetryResult
+	102, // 95: fairlane.log.v1.Result.queue:type_name -> fairlane.log.v1.QueueResult
+	103, // 96: fairlane.log.v1.Result.settings:type_name -> fairlane.log.v1.SettingsResult
+	104, // 97: fairlane.log.v1.Result.drain:type_name -> fairlane.log.v1.DrainResult
+	95,  // 98: fairlane.log.v1.Result.output:type_name -> fairlane.log.v1.OutputResult
+	97,  // 99: fairlane.log.v1.Result.many:type_name -> fairlane.log.v1.ManyResult
+	99,  // 100: fairlane.log.v1.Result.schedule:type_name -> fairlane.log.v1.ScheduleResult
+	100, // 101: fairlane.log.v1.Result.fire:type_name -> fairlane.log.v1.FireResult
+	101, // 102: fairlane.log.v1.Result.key:type_name -> fairlane.log.v1.KeyResult
+	55,  // 103: fairlane.log.v1.Result.user:type_name -> fairlane.log.v1.UserSettings
+	48,  // 104: fairlane.log.v1.Result.limit:type_name -> fairlane.log.v1.LimitSettings
+	7,   // 105: fairlane.log.v1.Refusal.reason:type_name -> fairlane.log.v1.Reason
+	85,  // 106: fairlane.log.v1.Refusal.params:type_name -> fairlane.log.v1.Param
+	18,  // 107: fairlane.log.v1.SessionResult.lanes:type_name -> fairlane.log.v1.Lane
+	88,  // 108: fairlane.log.v1.EnqueueResult.outcomes:type_name -> fairlane.log.v1.EnqueueOutcome
+	84,  // 109: fairlane.log.v1.EnqueueOutcome.refusal:type_name -> fairlane.log.v1.Refusal
+	84,  // 110: fairlane.log.v1.ClaimResult.refusal:type_name -> fairlane.log.v1.Refusal
+	8,   // 111: fairlane.log.v1.ClaimResult.empty:type_name -> fairlane.log.v1.Empty
+	105, // 112: fairlane.log.v1.ClaimResult.job:type_name -> fairlane.log.v1.Job
+	9,   // 113: fairlane.log.v1.HeartbeatResult.statuses:type_name -> fairlane.log.v1.ClaimStatus
+	84,  // 114: fairlane.log.v1.FinishResult.refusal:type_name -> fairlane.log.v1.Refusal
+	12,  // 115: fairlane.log.v1.FinishResult.state:type_name -> fairlane.log.v1.State
+	89,  // 116: fairlane.log.v1.FinishResult.next:type_name -> fairlane.log.v1.ClaimResult
+	9,   // 117: fairlane.log.v1.ReleaseResult.statuses:type_name -> fairlane.log.v1.ClaimStatus
+	12,  // 118: fairlane.log.v1.CancelResult.state:type_name -> fairlane.log.v1.State
+	96,  // 119: fairlane.log.v1.OutputResult.statuses:type_name -> fairlane.log.v1.OutputStatus
+	9,   // 120: fairlane.log.v1.OutputStatus.status:type_name -> fairlane.log.v1.ClaimStatus
+	84,  // 121: fairlane.log.v1.OutputStatus.refusal:type_name -> fairlane.log.v1.Refusal
+	98,  // 122: fairlane.log.v1.ManyResult.outcomes:type_name -> fairlane.log.v1.ManyOutcome
+	12,  // 123: fairlane.log.v1.ManyOutcome.state:type_name -> fairlane.log.v1.State
+	84,  // 124: fairlane.log.v1.ManyOutcome.refusal:type_name -> fairlane.log.v1.Refusal
+	10,  // 125: fairlane.log.v1.ScheduleResult.change:type_name -> fairlane.log.v1.ScheduleChange
+	11,  // 126: fairlane.log.v1.FireResult.statuses:type_name -> fairlane.log.v1.FireStatus
+	75,  // 127: fairlane.log.v1.KeyResult.key:type_name -> fairlane.log.v1.ApiKey
+	106, // 128: fairlane.log.v1.QueueResult.queue:type_name -> fairlane.log.v1.Queue
+	58,  // 129: fairlane.log.v1.SettingsResult.settings:type_name -> fairlane.log.v1.Settings
+	12,  // 130: fairlane.log.v1.Job.state:type_name -> fairlane.log.v1.State
+	24,  // 131: fairlane.log.v1.Job.labels:type_name -> fairlane.log.v1.Label
+	23,  // 132: fairlane.log.v1.Job.limits:type_name -> fairlane.log.v1.Limits
+	34,  // 133: fairlane.log.v1.Job.progress:type_name -> fairlane.log.v1.Progress
+	14,  // 134: fairlane.log.v1.Job.fire_cause:type_name -> fairlane.log.v1.FireCause
+	13,  // 135: fairlane.log.v1.Job.rounding:type_name -> fairlane.log.v1.Rounding
+	26,  // 136: fairlane.log.v1.Job.trace:type_name -> fairlane.log.v1.TraceContext
+	44,  // 137: fairlane.log.v1.Queue.settings:type_name -> fairlane.log.v1.QueueSettings
+	107, // 138: fairlane.log.v1.Queue.counts:type_name -> fairlane.log.v1.Counts
+	139, // [139:139] is the sub-list for method output_type
+	139, // [139:139] is the sub-list for method input_type
+	139, // [139:139] is the sub-list for extension type_name
+	139, // [139:139] is the sub-list for extension extendee
+	0,   // [0:139] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_log_v1_batch_proto_init() }
@@ -8778,6 +9661,10 @@ func file_fairlane_log_v1_batch_proto_init() {
 		(*Command_UseKeys)(nil),
 		(*Command_Note)(nil),
 		(*Command_SetUser)(nil),
+		(*Command_SetLimit)(nil),
+		(*Command_DeleteLimit)(nil),
+		(*Command_PauseLimit)(nil),
+		(*Command_ResumeLimit)(nil),
 	}
 	file_fairlane_log_v1_batch_proto_msgTypes[8].OneofWrappers = []any{}
 	file_fairlane_log_v1_batch_proto_msgTypes[15].OneofWrappers = []any{
@@ -8788,10 +9675,12 @@ func file_fairlane_log_v1_batch_proto_init() {
 	file_fairlane_log_v1_batch_proto_msgTypes[21].OneofWrappers = []any{}
 	file_fairlane_log_v1_batch_proto_msgTypes[29].OneofWrappers = []any{}
 	file_fairlane_log_v1_batch_proto_msgTypes[31].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[32].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[34].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[33].OneofWrappers = []any{}
 	file_fairlane_log_v1_batch_proto_msgTypes[40].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[59].OneofWrappers = []any{
+	file_fairlane_log_v1_batch_proto_msgTypes[41].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[43].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[49].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[68].OneofWrappers = []any{
 		(*Result_Session)(nil),
 		(*Result_Enqueue)(nil),
 		(*Result_Claim)(nil),
@@ -8809,14 +9698,15 @@ func file_fairlane_log_v1_batch_proto_init() {
 		(*Result_Fire)(nil),
 		(*Result_Key)(nil),
 		(*Result_User)(nil),
+		(*Result_Limit)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fairlane_log_v1_batch_proto_rawDesc), len(file_fairlane_log_v1_batch_proto_rawDesc)),
-			NumEnums:      14,
-			NumMessages:   84,
+			NumEnums:      15,
+			NumMessages:   93,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -59,6 +59,8 @@ const (
 	StepKind_STEP_KIND_FIRED StepKind = 20
 	// No attempt could start before the deadline of start_within. Since rules 8.
 	StepKind_STEP_KIND_EXPIRED StepKind = 21
+	// The worker paused one of the job's limits until until_ms, and the job returned to its place. Since rules 8.
+	StepKind_STEP_KIND_RATE_LIMITED StepKind = 22
 )
 
 // Enum value maps for StepKind.
@@ -86,6 +88,7 @@ var (
 		19: "STEP_KIND_RETRIED_BY_HAND",
 		20: "STEP_KIND_FIRED",
 		21: "STEP_KIND_EXPIRED",
+		22: "STEP_KIND_RATE_LIMITED",
 	}
 	StepKind_value = map[string]int32{
 		"STEP_KIND_UNSPECIFIED":       0,
@@ -110,6 +113,7 @@ var (
 		"STEP_KIND_RETRIED_BY_HAND":   19,
 		"STEP_KIND_FIRED":             20,
 		"STEP_KIND_EXPIRED":           21,
+		"STEP_KIND_RATE_LIMITED":      22,
 	}
 )
 
@@ -138,6 +142,61 @@ func (x StepKind) Number() protoreflect.EnumNumber {
 // Deprecated: Use StepKind.Descriptor instead.
 func (StepKind) EnumDescriptor() ([]byte, []int) {
 	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{0}
+}
+
+type Bypass int32
+
+const (
+	Bypass_BYPASS_UNSPECIFIED Bypass = 0
+	// The worker held room for the job.
+	Bypass_BYPASS_HOLD Bypass = 1
+	// Its user had used least of a scarce limit.
+	Bypass_BYPASS_LIMIT Bypass = 2
+	// The worker was warm for its affinity.
+	Bypass_BYPASS_AFFINITY Bypass = 3
+)
+
+// Enum value maps for Bypass.
+var (
+	Bypass_name = map[int32]string{
+		0: "BYPASS_UNSPECIFIED",
+		1: "BYPASS_HOLD",
+		2: "BYPASS_LIMIT",
+		3: "BYPASS_AFFINITY",
+	}
+	Bypass_value = map[string]int32{
+		"BYPASS_UNSPECIFIED": 0,
+		"BYPASS_HOLD":        1,
+		"BYPASS_LIMIT":       2,
+		"BYPASS_AFFINITY":    3,
+	}
+)
+
+func (x Bypass) Enum() *Bypass {
+	p := new(Bypass)
+	*p = x
+	return p
+}
+
+func (x Bypass) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Bypass) Descriptor() protoreflect.EnumDescriptor {
+	return file_fairlane_log_v1_record_proto_enumTypes[1].Descriptor()
+}
+
+func (Bypass) Type() protoreflect.EnumType {
+	return &file_fairlane_log_v1_record_proto_enumTypes[1]
+}
+
+func (x Bypass) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Bypass.Descriptor instead.
+func (Bypass) EnumDescriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{1}
 }
 
 type TickResult int32
@@ -179,11 +238,11 @@ func (x TickResult) String() string {
 }
 
 func (TickResult) Descriptor() protoreflect.EnumDescriptor {
-	return file_fairlane_log_v1_record_proto_enumTypes[1].Descriptor()
+	return file_fairlane_log_v1_record_proto_enumTypes[2].Descriptor()
 }
 
 func (TickResult) Type() protoreflect.EnumType {
-	return &file_fairlane_log_v1_record_proto_enumTypes[1]
+	return &file_fairlane_log_v1_record_proto_enumTypes[2]
 }
 
 func (x TickResult) Number() protoreflect.EnumNumber {
@@ -192,7 +251,7 @@ func (x TickResult) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use TickResult.Descriptor instead.
 func (TickResult) EnumDescriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{1}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{2}
 }
 
 type TickReason int32
@@ -274,11 +333,11 @@ func (x TickReason) String() string {
 }
 
 func (TickReason) Descriptor() protoreflect.EnumDescriptor {
-	return file_fairlane_log_v1_record_proto_enumTypes[2].Descriptor()
+	return file_fairlane_log_v1_record_proto_enumTypes[3].Descriptor()
 }
 
 func (TickReason) Type() protoreflect.EnumType {
-	return &file_fairlane_log_v1_record_proto_enumTypes[2]
+	return &file_fairlane_log_v1_record_proto_enumTypes[3]
 }
 
 func (x TickReason) Number() protoreflect.EnumNumber {
@@ -287,7 +346,7 @@ func (x TickReason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use TickReason.Descriptor instead.
 func (TickReason) EnumDescriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{2}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{3}
 }
 
 type HeaderRecord struct {
@@ -865,7 +924,9 @@ type ClaimRecord struct {
 	LeaseMs int64                  `protobuf:"varint,5,opt,name=lease_ms,json=leaseMs,proto3" json:"lease_ms,omitempty"`
 	EndsMs  int64                  `protobuf:"varint,6,opt,name=ends_ms,json=endsMs,proto3" json:"ends_ms,omitempty"`
 	// run_ends_ms on the lease clock; 0: no limit.
-	RunEndsMs     int64 `protobuf:"varint,7,opt,name=run_ends_ms,json=runEndsMs,proto3" json:"run_ends_ms,omitempty"`
+	RunEndsMs int64 `protobuf:"varint,7,opt,name=run_ends_ms,json=runEndsMs,proto3" json:"run_ends_ms,omitempty"`
+	// charges are unset for a claim without limits in a line that is not shared by run time. Since rules 8.
+	Charges       *Charges `protobuf:"bytes,8,opt,name=charges,proto3" json:"charges,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -949,6 +1010,103 @@ func (x *ClaimRecord) GetRunEndsMs() int64 {
 	return 0
 }
 
+func (x *ClaimRecord) GetCharges() *Charges {
+	if x != nil {
+		return x.Charges
+	}
+	return nil
+}
+
+// Charges is what a claim was charged, so that its end can settle it.
+type Charges struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// costs that its limits per cluster, user and key were charged; empty: the job has no limits.
+	Costs []int64 `protobuf:"varint,1,rep,packed,name=costs,proto3" json:"costs,omitempty"`
+	// line whose account is charged run time; empty: none.
+	Line string `protobuf:"bytes,2,opt,name=line,proto3" json:"line,omitempty"`
+	// started_ms, and charged_ms up to which run time was charged, on the lease clock.
+	StartedMs int64 `protobuf:"varint,3,opt,name=started_ms,json=startedMs,proto3" json:"started_ms,omitempty"`
+	ChargedMs int64 `protobuf:"varint,4,opt,name=charged_ms,json=chargedMs,proto3" json:"charged_ms,omitempty"`
+	// pending is the claim's part of the account's.
+	Pending int64 `protobuf:"varint,5,opt,name=pending,proto3" json:"pending,omitempty"`
+	// limit_charge is what the account of its scarce limit was charged; 0: nothing.
+	LimitCharge   int64 `protobuf:"varint,6,opt,name=limit_charge,json=limitCharge,proto3" json:"limit_charge,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Charges) Reset() {
+	*x = Charges{}
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Charges) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Charges) ProtoMessage() {}
+
+func (x *Charges) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Charges.ProtoReflect.Descriptor instead.
+func (*Charges) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *Charges) GetCosts() []int64 {
+	if x != nil {
+		return x.Costs
+	}
+	return nil
+}
+
+func (x *Charges) GetLine() string {
+	if x != nil {
+		return x.Line
+	}
+	return ""
+}
+
+func (x *Charges) GetStartedMs() int64 {
+	if x != nil {
+		return x.StartedMs
+	}
+	return 0
+}
+
+func (x *Charges) GetChargedMs() int64 {
+	if x != nil {
+		return x.ChargedMs
+	}
+	return 0
+}
+
+func (x *Charges) GetPending() int64 {
+	if x != nil {
+		return x.Pending
+	}
+	return 0
+}
+
+func (x *Charges) GetLimitCharge() int64 {
+	if x != nil {
+		return x.LimitCharge
+	}
+	return 0
+}
+
 type SessionRecord struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Id       uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -972,13 +1130,14 @@ type SessionRecord struct {
 	MemoryBytes   uint64 `protobuf:"varint,16,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
 	Resources     string `protobuf:"bytes,17,opt,name=resources,proto3" json:"resources,omitempty"`
 	Prefix        string `protobuf:"bytes,18,opt,name=prefix,proto3" json:"prefix,omitempty"`
+	Warm          uint32 `protobuf:"varint,19,opt,name=warm,proto3" json:"warm,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SessionRecord) Reset() {
 	*x = SessionRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[7]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -990,7 +1149,7 @@ func (x *SessionRecord) String() string {
 func (*SessionRecord) ProtoMessage() {}
 
 func (x *SessionRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[7]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1003,7 +1162,7 @@ func (x *SessionRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionRecord.ProtoReflect.Descriptor instead.
 func (*SessionRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{7}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *SessionRecord) GetId() uint64 {
@@ -1132,6 +1291,13 @@ func (x *SessionRecord) GetPrefix() string {
 	return ""
 }
 
+func (x *SessionRecord) GetWarm() uint32 {
+	if x != nil {
+		return x.Warm
+	}
+	return 0
+}
+
 type AnswerRecord struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Session       uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
@@ -1144,7 +1310,7 @@ type AnswerRecord struct {
 
 func (x *AnswerRecord) Reset() {
 	*x = AnswerRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[8]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1156,7 +1322,7 @@ func (x *AnswerRecord) String() string {
 func (*AnswerRecord) ProtoMessage() {}
 
 func (x *AnswerRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[8]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1169,7 +1335,7 @@ func (x *AnswerRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnswerRecord.ProtoReflect.Descriptor instead.
 func (*AnswerRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{8}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *AnswerRecord) GetSession() uint64 {
@@ -1215,7 +1381,7 @@ type KeyRecord struct {
 
 func (x *KeyRecord) Reset() {
 	*x = KeyRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[9]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1227,7 +1393,7 @@ func (x *KeyRecord) String() string {
 func (*KeyRecord) ProtoMessage() {}
 
 func (x *KeyRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[9]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1240,7 +1406,7 @@ func (x *KeyRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyRecord.ProtoReflect.Descriptor instead.
 func (*KeyRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{9}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *KeyRecord) GetUser() string {
@@ -1296,7 +1462,7 @@ type TurnRecord struct {
 
 func (x *TurnRecord) Reset() {
 	*x = TurnRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[10]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1308,7 +1474,7 @@ func (x *TurnRecord) String() string {
 func (*TurnRecord) ProtoMessage() {}
 
 func (x *TurnRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[10]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1321,7 +1487,7 @@ func (x *TurnRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TurnRecord.ProtoReflect.Descriptor instead.
 func (*TurnRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{10}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *TurnRecord) GetUser() string {
@@ -1358,7 +1524,7 @@ type UserRecord struct {
 
 func (x *UserRecord) Reset() {
 	*x = UserRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[11]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1370,7 +1536,7 @@ func (x *UserRecord) String() string {
 func (*UserRecord) ProtoMessage() {}
 
 func (x *UserRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[11]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1383,7 +1549,7 @@ func (x *UserRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserRecord.ProtoReflect.Descriptor instead.
 func (*UserRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{11}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *UserRecord) GetName() string {
@@ -1419,7 +1585,7 @@ type Steps struct {
 
 func (x *Steps) Reset() {
 	*x = Steps{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[12]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1431,7 +1597,7 @@ func (x *Steps) String() string {
 func (*Steps) ProtoMessage() {}
 
 func (x *Steps) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[12]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1444,7 +1610,7 @@ func (x *Steps) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Steps.ProtoReflect.Descriptor instead.
 func (*Steps) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{12}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Steps) GetSteps() []*Step {
@@ -1481,7 +1647,7 @@ type Step struct {
 
 func (x *Step) Reset() {
 	*x = Step{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[13]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1493,7 +1659,7 @@ func (x *Step) String() string {
 func (*Step) ProtoMessage() {}
 
 func (x *Step) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[13]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1506,7 +1672,7 @@ func (x *Step) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Step.ProtoReflect.Descriptor instead.
 func (*Step) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{13}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Step) GetKind() StepKind {
@@ -1600,14 +1766,20 @@ type DecisionRecord struct {
 	AtMs     int64 `protobuf:"varint,19,opt,name=at_ms,json=atMs,proto3" json:"at_ms,omitempty"`
 	Attempt  int32 `protobuf:"varint,20,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	// waiting jobs on the whole board when the claim was decided, this one included.
-	Waiting       uint64 `protobuf:"varint,21,opt,name=waiting,proto3" json:"waiting,omitempty"`
+	Waiting uint64 `protobuf:"varint,21,opt,name=waiting,proto3" json:"waiting,omitempty"`
+	// account of the user in a line with the mode share, before the claim: weighted milliseconds above the line's floor. Since rules 8, as what
+	// follows.
+	AccountMs int64 `protobuf:"varint,22,opt,name=account_ms,json=accountMs,proto3" json:"account_ms,omitempty"`
+	// bypass says why this is not the job that the line would have given; bypassed_job is that job, if it is known.
+	Bypass        Bypass `protobuf:"varint,23,opt,name=bypass,proto3,enum=fairlane.log.v1.Bypass" json:"bypass,omitempty"`
+	BypassedJob   uint64 `protobuf:"varint,24,opt,name=bypassed_job,json=bypassedJob,proto3" json:"bypassed_job,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DecisionRecord) Reset() {
 	*x = DecisionRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[14]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1619,7 +1791,7 @@ func (x *DecisionRecord) String() string {
 func (*DecisionRecord) ProtoMessage() {}
 
 func (x *DecisionRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[14]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1632,7 +1804,7 @@ func (x *DecisionRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DecisionRecord.ProtoReflect.Descriptor instead.
 func (*DecisionRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{14}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *DecisionRecord) GetEpoch() uint32 {
@@ -1782,6 +1954,27 @@ func (x *DecisionRecord) GetWaiting() uint64 {
 	return 0
 }
 
+func (x *DecisionRecord) GetAccountMs() int64 {
+	if x != nil {
+		return x.AccountMs
+	}
+	return 0
+}
+
+func (x *DecisionRecord) GetBypass() Bypass {
+	if x != nil {
+		return x.Bypass
+	}
+	return Bypass_BYPASS_UNSPECIFIED
+}
+
+func (x *DecisionRecord) GetBypassedJob() uint64 {
+	if x != nil {
+		return x.BypassedJob
+	}
+	return 0
+}
+
 // ChunkRecord is a whole piece of the output of an attempt, or its last one: that has a record also when it is empty, and it ends where the
 // output ends. Since rules 2.
 type ChunkRecord struct {
@@ -1796,7 +1989,7 @@ type ChunkRecord struct {
 
 func (x *ChunkRecord) Reset() {
 	*x = ChunkRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[15]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1808,7 +2001,7 @@ func (x *ChunkRecord) String() string {
 func (*ChunkRecord) ProtoMessage() {}
 
 func (x *ChunkRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[15]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1821,7 +2014,7 @@ func (x *ChunkRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkRecord.ProtoReflect.Descriptor instead.
 func (*ChunkRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{15}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ChunkRecord) GetJob() uint64 {
@@ -1881,7 +2074,7 @@ type ScheduleRecord struct {
 
 func (x *ScheduleRecord) Reset() {
 	*x = ScheduleRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[16]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1893,7 +2086,7 @@ func (x *ScheduleRecord) String() string {
 func (*ScheduleRecord) ProtoMessage() {}
 
 func (x *ScheduleRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[16]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1906,7 +2099,7 @@ func (x *ScheduleRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleRecord.ProtoReflect.Descriptor instead.
 func (*ScheduleRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{16}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ScheduleRecord) GetId() uint64 {
@@ -2041,7 +2234,7 @@ type ScheduleTotals struct {
 
 func (x *ScheduleTotals) Reset() {
 	*x = ScheduleTotals{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[17]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2053,7 +2246,7 @@ func (x *ScheduleTotals) String() string {
 func (*ScheduleTotals) ProtoMessage() {}
 
 func (x *ScheduleTotals) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[17]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2066,7 +2259,7 @@ func (x *ScheduleTotals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleTotals.ProtoReflect.Descriptor instead.
 func (*ScheduleTotals) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{17}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ScheduleTotals) GetFired() uint64 {
@@ -2147,7 +2340,7 @@ type WaitingTickRecord struct {
 
 func (x *WaitingTickRecord) Reset() {
 	*x = WaitingTickRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[18]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2159,7 +2352,7 @@ func (x *WaitingTickRecord) String() string {
 func (*WaitingTickRecord) ProtoMessage() {}
 
 func (x *WaitingTickRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[18]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2172,7 +2365,7 @@ func (x *WaitingTickRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitingTickRecord.ProtoReflect.Descriptor instead.
 func (*WaitingTickRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{18}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *WaitingTickRecord) GetSchedule() uint64 {
@@ -2234,7 +2427,7 @@ type TickRecord struct {
 
 func (x *TickRecord) Reset() {
 	*x = TickRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[19]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2246,7 +2439,7 @@ func (x *TickRecord) String() string {
 func (*TickRecord) ProtoMessage() {}
 
 func (x *TickRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[19]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2259,7 +2452,7 @@ func (x *TickRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TickRecord.ProtoReflect.Descriptor instead.
 func (*TickRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{19}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *TickRecord) GetSchedule() uint64 {
@@ -2369,7 +2562,7 @@ type AuditRecord struct {
 
 func (x *AuditRecord) Reset() {
 	*x = AuditRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[20]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2381,7 +2574,7 @@ func (x *AuditRecord) String() string {
 func (*AuditRecord) ProtoMessage() {}
 
 func (x *AuditRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[20]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2394,7 +2587,7 @@ func (x *AuditRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditRecord.ProtoReflect.Descriptor instead.
 func (*AuditRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{20}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *AuditRecord) GetIndex() uint64 {
@@ -2454,7 +2647,7 @@ type BypassRecord struct {
 
 func (x *BypassRecord) Reset() {
 	*x = BypassRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[21]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2466,7 +2659,7 @@ func (x *BypassRecord) String() string {
 func (*BypassRecord) ProtoMessage() {}
 
 func (x *BypassRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[21]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2479,7 +2672,7 @@ func (x *BypassRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BypassRecord.ProtoReflect.Descriptor instead.
 func (*BypassRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{21}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *BypassRecord) GetJob() uint64 {
@@ -2534,7 +2727,7 @@ type TrackRecord struct {
 
 func (x *TrackRecord) Reset() {
 	*x = TrackRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[22]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2546,7 +2739,7 @@ func (x *TrackRecord) String() string {
 func (*TrackRecord) ProtoMessage() {}
 
 func (x *TrackRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[22]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2559,7 +2752,7 @@ func (x *TrackRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrackRecord.ProtoReflect.Descriptor instead.
 func (*TrackRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{22}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *TrackRecord) GetSession() uint64 {
@@ -2642,7 +2835,7 @@ type UserSettingsRecord struct {
 
 func (x *UserSettingsRecord) Reset() {
 	*x = UserSettingsRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[23]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2654,7 +2847,7 @@ func (x *UserSettingsRecord) String() string {
 func (*UserSettingsRecord) ProtoMessage() {}
 
 func (x *UserSettingsRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[23]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2667,7 +2860,7 @@ func (x *UserSettingsRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserSettingsRecord.ProtoReflect.Descriptor instead.
 func (*UserSettingsRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{23}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *UserSettingsRecord) GetName() string {
@@ -2684,6 +2877,601 @@ func (x *UserSettingsRecord) GetSettings() *UserSettings {
 	return nil
 }
 
+type LimitRecord struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Name     string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Settings *LimitSettings         `protobuf:"bytes,2,opt,name=settings,proto3" json:"settings,omitempty"`
+	// stale is the first gate that may still have former numbers; unset: none has.
+	Stale         *LimitTarget `protobuf:"bytes,3,opt,name=stale,proto3" json:"stale,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LimitRecord) Reset() {
+	*x = LimitRecord{}
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LimitRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LimitRecord) ProtoMessage() {}
+
+func (x *LimitRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LimitRecord.ProtoReflect.Descriptor instead.
+func (*LimitRecord) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *LimitRecord) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *LimitRecord) GetSettings() *LimitSettings {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
+func (x *LimitRecord) GetStale() *LimitTarget {
+	if x != nil {
+		return x.Stale
+	}
+	return nil
+}
+
+type OverrideRecord struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Limit         string                 `protobuf:"bytes,1,opt,name=limit,proto3" json:"limit,omitempty"`
+	Target        *LimitTarget           `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"`
+	Numbers       *LimitNumbers          `protobuf:"bytes,3,opt,name=numbers,proto3" json:"numbers,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OverrideRecord) Reset() {
+	*x = OverrideRecord{}
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OverrideRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OverrideRecord) ProtoMessage() {}
+
+func (x *OverrideRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OverrideRecord.ProtoReflect.Descriptor instead.
+func (*OverrideRecord) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *OverrideRecord) GetLimit() string {
+	if x != nil {
+		return x.Limit
+	}
+	return ""
+}
+
+func (x *OverrideRecord) GetTarget() *LimitTarget {
+	if x != nil {
+		return x.Target
+	}
+	return nil
+}
+
+func (x *OverrideRecord) GetNumbers() *LimitNumbers {
+	if x != nil {
+		return x.Numbers
+	}
+	return nil
+}
+
+// GateRecord is the state of a limit as a whole, or for one user or key.
+type GateRecord struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Limit string                 `protobuf:"bytes,1,opt,name=limit,proto3" json:"limit,omitempty"`
+	// target is unset for the whole limit.
+	Target *LimitTarget `protobuf:"bytes,2,opt,name=target,proto3" json:"target,omitempty"`
+	// by is the API key that it counts against.
+	By         string        `protobuf:"bytes,3,opt,name=by,proto3" json:"by,omitempty"`
+	MaxRunning int64         `protobuf:"varint,4,opt,name=max_running,json=maxRunning,proto3" json:"max_running,omitempty"`
+	Starts     *BucketRecord `protobuf:"bytes,5,opt,name=starts,proto3" json:"starts,omitempty"`
+	Cost       *BucketRecord `protobuf:"bytes,6,opt,name=cost,proto3" json:"cost,omitempty"`
+	// All times are on the wall clock. filled_ms is when the buckets were last refilled.
+	FilledMs      int64 `protobuf:"varint,7,opt,name=filled_ms,json=filledMs,proto3" json:"filled_ms,omitempty"`
+	PausedUntilMs int64 `protobuf:"varint,8,opt,name=paused_until_ms,json=pausedUntilMs,proto3" json:"paused_until_ms,omitempty"`
+	Closed        bool  `protobuf:"varint,9,opt,name=closed,proto3" json:"closed,omitempty"`
+	// changed_ms is when it last opened or closed; 0: never.
+	ChangedMs int64 `protobuf:"varint,10,opt,name=changed_ms,json=changedMs,proto3" json:"changed_ms,omitempty"`
+	// due_ms is when it opens or is forgotten; 0: it has no timer.
+	DueMs int64 `protobuf:"varint,11,opt,name=due_ms,json=dueMs,proto3" json:"due_ms,omitempty"`
+	// The totals are kept for the whole limit.
+	TotalStarts   int64 `protobuf:"varint,12,opt,name=total_starts,json=totalStarts,proto3" json:"total_starts,omitempty"`
+	TotalCost     int64 `protobuf:"varint,13,opt,name=total_cost,json=totalCost,proto3" json:"total_cost,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GateRecord) Reset() {
+	*x = GateRecord{}
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GateRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GateRecord) ProtoMessage() {}
+
+func (x *GateRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GateRecord.ProtoReflect.Descriptor instead.
+func (*GateRecord) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *GateRecord) GetLimit() string {
+	if x != nil {
+		return x.Limit
+	}
+	return ""
+}
+
+func (x *GateRecord) GetTarget() *LimitTarget {
+	if x != nil {
+		return x.Target
+	}
+	return nil
+}
+
+func (x *GateRecord) GetBy() string {
+	if x != nil {
+		return x.By
+	}
+	return ""
+}
+
+func (x *GateRecord) GetMaxRunning() int64 {
+	if x != nil {
+		return x.MaxRunning
+	}
+	return 0
+}
+
+func (x *GateRecord) GetStarts() *BucketRecord {
+	if x != nil {
+		return x.Starts
+	}
+	return nil
+}
+
+func (x *GateRecord) GetCost() *BucketRecord {
+	if x != nil {
+		return x.Cost
+	}
+	return nil
+}
+
+func (x *GateRecord) GetFilledMs() int64 {
+	if x != nil {
+		return x.FilledMs
+	}
+	return 0
+}
+
+func (x *GateRecord) GetPausedUntilMs() int64 {
+	if x != nil {
+		return x.PausedUntilMs
+	}
+	return 0
+}
+
+func (x *GateRecord) GetClosed() bool {
+	if x != nil {
+		return x.Closed
+	}
+	return false
+}
+
+func (x *GateRecord) GetChangedMs() int64 {
+	if x != nil {
+		return x.ChangedMs
+	}
+	return 0
+}
+
+func (x *GateRecord) GetDueMs() int64 {
+	if x != nil {
+		return x.DueMs
+	}
+	return 0
+}
+
+func (x *GateRecord) GetTotalStarts() int64 {
+	if x != nil {
+		return x.TotalStarts
+	}
+	return 0
+}
+
+func (x *GateRecord) GetTotalCost() int64 {
+	if x != nil {
+		return x.TotalCost
+	}
+	return 0
+}
+
+// BucketRecord holds units + fraction / period_ms.
+type BucketRecord struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Amount        int64                  `protobuf:"varint,1,opt,name=amount,proto3" json:"amount,omitempty"`
+	PeriodMs      int64                  `protobuf:"varint,2,opt,name=period_ms,json=periodMs,proto3" json:"period_ms,omitempty"`
+	Burst         int64                  `protobuf:"varint,3,opt,name=burst,proto3" json:"burst,omitempty"`
+	Units         int64                  `protobuf:"zigzag64,4,opt,name=units,proto3" json:"units,omitempty"`
+	Fraction      int64                  `protobuf:"varint,5,opt,name=fraction,proto3" json:"fraction,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BucketRecord) Reset() {
+	*x = BucketRecord{}
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BucketRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BucketRecord) ProtoMessage() {}
+
+func (x *BucketRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BucketRecord.ProtoReflect.Descriptor instead.
+func (*BucketRecord) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *BucketRecord) GetAmount() int64 {
+	if x != nil {
+		return x.Amount
+	}
+	return 0
+}
+
+func (x *BucketRecord) GetPeriodMs() int64 {
+	if x != nil {
+		return x.PeriodMs
+	}
+	return 0
+}
+
+func (x *BucketRecord) GetBurst() int64 {
+	if x != nil {
+		return x.Burst
+	}
+	return 0
+}
+
+func (x *BucketRecord) GetUnits() int64 {
+	if x != nil {
+		return x.Units
+	}
+	return 0
+}
+
+func (x *BucketRecord) GetFraction() int64 {
+	if x != nil {
+		return x.Fraction
+	}
+	return 0
+}
+
+// LineRecord is a line with accounts: a queue or "*", or with a limit the jobs of a queue that share that limit.
+type LineRecord struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Line  string                 `protobuf:"bytes,1,opt,name=line,proto3" json:"line,omitempty"`
+	Limit string                 `protobuf:"bytes,2,opt,name=limit,proto3" json:"limit,omitempty"`
+	Floor int64                  `protobuf:"varint,3,opt,name=floor,proto3" json:"floor,omitempty"`
+	// turn is the last claim under the limit.
+	Turn          uint64 `protobuf:"varint,4,opt,name=turn,proto3" json:"turn,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LineRecord) Reset() {
+	*x = LineRecord{}
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LineRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LineRecord) ProtoMessage() {}
+
+func (x *LineRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LineRecord.ProtoReflect.Descriptor instead.
+func (*LineRecord) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *LineRecord) GetLine() string {
+	if x != nil {
+		return x.Line
+	}
+	return ""
+}
+
+func (x *LineRecord) GetLimit() string {
+	if x != nil {
+		return x.Limit
+	}
+	return ""
+}
+
+func (x *LineRecord) GetFloor() int64 {
+	if x != nil {
+		return x.Floor
+	}
+	return 0
+}
+
+func (x *LineRecord) GetTurn() uint64 {
+	if x != nil {
+		return x.Turn
+	}
+	return 0
+}
+
+type AccountRecord struct {
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	User       string                 `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
+	Line       string                 `protobuf:"bytes,2,opt,name=line,proto3" json:"line,omitempty"`
+	Limit      string                 `protobuf:"bytes,3,opt,name=limit,proto3" json:"limit,omitempty"`
+	Used       int64                  `protobuf:"varint,4,opt,name=used,proto3" json:"used,omitempty"`
+	Pending    int64                  `protobuf:"varint,5,opt,name=pending,proto3" json:"pending,omitempty"`
+	Remainder  int64                  `protobuf:"varint,6,opt,name=remainder,proto3" json:"remainder,omitempty"`
+	EstimateMs int64                  `protobuf:"varint,7,opt,name=estimate_ms,json=estimateMs,proto3" json:"estimate_ms,omitempty"`
+	// Run time in a window of the lease clock and in the one before, for display.
+	Window        int64 `protobuf:"varint,8,opt,name=window,proto3" json:"window,omitempty"`
+	WindowMs      int64 `protobuf:"varint,9,opt,name=window_ms,json=windowMs,proto3" json:"window_ms,omitempty"`
+	PreviousMs    int64 `protobuf:"varint,10,opt,name=previous_ms,json=previousMs,proto3" json:"previous_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AccountRecord) Reset() {
+	*x = AccountRecord{}
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AccountRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AccountRecord) ProtoMessage() {}
+
+func (x *AccountRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AccountRecord.ProtoReflect.Descriptor instead.
+func (*AccountRecord) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *AccountRecord) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *AccountRecord) GetLine() string {
+	if x != nil {
+		return x.Line
+	}
+	return ""
+}
+
+func (x *AccountRecord) GetLimit() string {
+	if x != nil {
+		return x.Limit
+	}
+	return ""
+}
+
+func (x *AccountRecord) GetUsed() int64 {
+	if x != nil {
+		return x.Used
+	}
+	return 0
+}
+
+func (x *AccountRecord) GetPending() int64 {
+	if x != nil {
+		return x.Pending
+	}
+	return 0
+}
+
+func (x *AccountRecord) GetRemainder() int64 {
+	if x != nil {
+		return x.Remainder
+	}
+	return 0
+}
+
+func (x *AccountRecord) GetEstimateMs() int64 {
+	if x != nil {
+		return x.EstimateMs
+	}
+	return 0
+}
+
+func (x *AccountRecord) GetWindow() int64 {
+	if x != nil {
+		return x.Window
+	}
+	return 0
+}
+
+func (x *AccountRecord) GetWindowMs() int64 {
+	if x != nil {
+		return x.WindowMs
+	}
+	return 0
+}
+
+func (x *AccountRecord) GetPreviousMs() int64 {
+	if x != nil {
+		return x.PreviousMs
+	}
+	return 0
+}
+
+// WarmRecord is what a live worker has loaded.
+type WarmRecord struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Session uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
+	// affinities, the most recently claimed first.
+	Affinities []string `protobuf:"bytes,2,rep,name=affinities,proto3" json:"affinities,omitempty"`
+	// bypassing has for each lane 1 + the lease clock of its first bypass since its last fair pick, or 0.
+	Bypassing     []int64 `protobuf:"varint,3,rep,packed,name=bypassing,proto3" json:"bypassing,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WarmRecord) Reset() {
+	*x = WarmRecord{}
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WarmRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WarmRecord) ProtoMessage() {}
+
+func (x *WarmRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WarmRecord.ProtoReflect.Descriptor instead.
+func (*WarmRecord) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{31}
+}
+
+func (x *WarmRecord) GetSession() uint64 {
+	if x != nil {
+		return x.Session
+	}
+	return 0
+}
+
+func (x *WarmRecord) GetAffinities() []string {
+	if x != nil {
+		return x.Affinities
+	}
+	return nil
+}
+
+func (x *WarmRecord) GetBypassing() []int64 {
+	if x != nil {
+		return x.Bypassing
+	}
+	return nil
+}
+
 type EndRecord struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Records       uint64                 `protobuf:"varint,1,opt,name=records,proto3" json:"records,omitempty"`
@@ -2694,7 +3482,7 @@ type EndRecord struct {
 
 func (x *EndRecord) Reset() {
 	*x = EndRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[24]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2706,7 +3494,7 @@ func (x *EndRecord) String() string {
 func (*EndRecord) ProtoMessage() {}
 
 func (x *EndRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[24]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2719,7 +3507,7 @@ func (x *EndRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndRecord.ProtoReflect.Descriptor instead.
 func (*EndRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{24}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *EndRecord) GetRecords() uint64 {
@@ -2797,7 +3585,7 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"exclusions\x125\n" +
 	"\x06finish\x18\x03 \x01(\v2\x1d.fairlane.log.v1.FinishRecordR\x06finish\x12\x14\n" +
 	"\x05steps\x18\x04 \x01(\fR\x05steps\x127\n" +
-	"\aearlier\x18\x05 \x03(\v2\x1d.fairlane.log.v1.FinishRecordR\aearlier\"\xb7\x01\n" +
+	"\aearlier\x18\x05 \x03(\v2\x1d.fairlane.log.v1.FinishRecordR\aearlier\"\xeb\x01\n" +
 	"\vClaimRecord\x12\x14\n" +
 	"\x05fence\x18\x01 \x01(\x04R\x05fence\x12\x10\n" +
 	"\x03job\x18\x02 \x01(\x04R\x03job\x12\x18\n" +
@@ -2805,7 +3593,17 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x04lane\x18\x04 \x01(\rR\x04lane\x12\x19\n" +
 	"\blease_ms\x18\x05 \x01(\x03R\aleaseMs\x12\x17\n" +
 	"\aends_ms\x18\x06 \x01(\x03R\x06endsMs\x12\x1e\n" +
-	"\vrun_ends_ms\x18\a \x01(\x03R\trunEndsMs\"\xd0\x03\n" +
+	"\vrun_ends_ms\x18\a \x01(\x03R\trunEndsMs\x122\n" +
+	"\acharges\x18\b \x01(\v2\x18.fairlane.log.v1.ChargesR\acharges\"\xae\x01\n" +
+	"\aCharges\x12\x14\n" +
+	"\x05costs\x18\x01 \x03(\x03R\x05costs\x12\x12\n" +
+	"\x04line\x18\x02 \x01(\tR\x04line\x12\x1d\n" +
+	"\n" +
+	"started_ms\x18\x03 \x01(\x03R\tstartedMs\x12\x1d\n" +
+	"\n" +
+	"charged_ms\x18\x04 \x01(\x03R\tchargedMs\x12\x18\n" +
+	"\apending\x18\x05 \x01(\x03R\apending\x12!\n" +
+	"\flimit_charge\x18\x06 \x01(\x03R\vlimitCharge\"\xe4\x03\n" +
 	"\rSessionRecord\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -2825,7 +3623,8 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x05users\x18\x0f \x03(\tR\x05users\x12!\n" +
 	"\fmemory_bytes\x18\x10 \x01(\x04R\vmemoryBytes\x12\x1c\n" +
 	"\tresources\x18\x11 \x01(\tR\tresources\x12\x16\n" +
-	"\x06prefix\x18\x12 \x01(\tR\x06prefix\"\x85\x01\n" +
+	"\x06prefix\x18\x12 \x01(\tR\x06prefix\x12\x12\n" +
+	"\x04warm\x18\x13 \x01(\rR\x04warm\"\x85\x01\n" +
 	"\fAnswerRecord\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\x12\x12\n" +
@@ -2860,7 +3659,7 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x05fence\x18\x06 \x01(\x04R\x05fence\x12\x18\n" +
 	"\aattempt\x18\a \x01(\x05R\aattempt\x12\x19\n" +
 	"\buntil_ms\x18\b \x01(\x03R\auntilMs\x12\x0e\n" +
-	"\x02by\x18\t \x01(\tR\x02by\"\x95\x04\n" +
+	"\x02by\x18\t \x01(\tR\x02by\"\x88\x05\n" +
 	"\x0eDecisionRecord\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\rR\x05epoch\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x14\n" +
@@ -2883,7 +3682,11 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\tonly_user\x18\x12 \x01(\bR\bonlyUser\x12\x13\n" +
 	"\x05at_ms\x18\x13 \x01(\x03R\x04atMs\x12\x18\n" +
 	"\aattempt\x18\x14 \x01(\x05R\aattempt\x12\x18\n" +
-	"\awaiting\x18\x15 \x01(\x04R\awaiting\"e\n" +
+	"\awaiting\x18\x15 \x01(\x04R\awaiting\x12\x1d\n" +
+	"\n" +
+	"account_ms\x18\x16 \x01(\x03R\taccountMs\x12/\n" +
+	"\x06bypass\x18\x17 \x01(\x0e2\x17.fairlane.log.v1.BypassR\x06bypass\x12!\n" +
+	"\fbypassed_job\x18\x18 \x01(\x04R\vbypassedJob\"e\n" +
 	"\vChunkRecord\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\x04R\x03job\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\x05R\aattempt\x12\x16\n" +
@@ -2973,10 +3776,70 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	" \x01(\x04R\achanged\"c\n" +
 	"\x12UserSettingsRecord\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x129\n" +
-	"\bsettings\x18\x02 \x01(\v2\x1d.fairlane.log.v1.UserSettingsR\bsettings\"=\n" +
+	"\bsettings\x18\x02 \x01(\v2\x1d.fairlane.log.v1.UserSettingsR\bsettings\"\x91\x01\n" +
+	"\vLimitRecord\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12:\n" +
+	"\bsettings\x18\x02 \x01(\v2\x1e.fairlane.log.v1.LimitSettingsR\bsettings\x122\n" +
+	"\x05stale\x18\x03 \x01(\v2\x1c.fairlane.log.v1.LimitTargetR\x05stale\"\x95\x01\n" +
+	"\x0eOverrideRecord\x12\x14\n" +
+	"\x05limit\x18\x01 \x01(\tR\x05limit\x124\n" +
+	"\x06target\x18\x02 \x01(\v2\x1c.fairlane.log.v1.LimitTargetR\x06target\x127\n" +
+	"\anumbers\x18\x03 \x01(\v2\x1d.fairlane.log.v1.LimitNumbersR\anumbers\"\xc8\x03\n" +
+	"\n" +
+	"GateRecord\x12\x14\n" +
+	"\x05limit\x18\x01 \x01(\tR\x05limit\x124\n" +
+	"\x06target\x18\x02 \x01(\v2\x1c.fairlane.log.v1.LimitTargetR\x06target\x12\x0e\n" +
+	"\x02by\x18\x03 \x01(\tR\x02by\x12\x1f\n" +
+	"\vmax_running\x18\x04 \x01(\x03R\n" +
+	"maxRunning\x125\n" +
+	"\x06starts\x18\x05 \x01(\v2\x1d.fairlane.log.v1.BucketRecordR\x06starts\x121\n" +
+	"\x04cost\x18\x06 \x01(\v2\x1d.fairlane.log.v1.BucketRecordR\x04cost\x12\x1b\n" +
+	"\tfilled_ms\x18\a \x01(\x03R\bfilledMs\x12&\n" +
+	"\x0fpaused_until_ms\x18\b \x01(\x03R\rpausedUntilMs\x12\x16\n" +
+	"\x06closed\x18\t \x01(\bR\x06closed\x12\x1d\n" +
+	"\n" +
+	"changed_ms\x18\n" +
+	" \x01(\x03R\tchangedMs\x12\x15\n" +
+	"\x06due_ms\x18\v \x01(\x03R\x05dueMs\x12!\n" +
+	"\ftotal_starts\x18\f \x01(\x03R\vtotalStarts\x12\x1d\n" +
+	"\n" +
+	"total_cost\x18\r \x01(\x03R\ttotalCost\"\x8b\x01\n" +
+	"\fBucketRecord\x12\x16\n" +
+	"\x06amount\x18\x01 \x01(\x03R\x06amount\x12\x1b\n" +
+	"\tperiod_ms\x18\x02 \x01(\x03R\bperiodMs\x12\x14\n" +
+	"\x05burst\x18\x03 \x01(\x03R\x05burst\x12\x14\n" +
+	"\x05units\x18\x04 \x01(\x12R\x05units\x12\x1a\n" +
+	"\bfraction\x18\x05 \x01(\x03R\bfraction\"`\n" +
+	"\n" +
+	"LineRecord\x12\x12\n" +
+	"\x04line\x18\x01 \x01(\tR\x04line\x12\x14\n" +
+	"\x05limit\x18\x02 \x01(\tR\x05limit\x12\x14\n" +
+	"\x05floor\x18\x03 \x01(\x03R\x05floor\x12\x12\n" +
+	"\x04turn\x18\x04 \x01(\x04R\x04turn\"\x90\x02\n" +
+	"\rAccountRecord\x12\x12\n" +
+	"\x04user\x18\x01 \x01(\tR\x04user\x12\x12\n" +
+	"\x04line\x18\x02 \x01(\tR\x04line\x12\x14\n" +
+	"\x05limit\x18\x03 \x01(\tR\x05limit\x12\x12\n" +
+	"\x04used\x18\x04 \x01(\x03R\x04used\x12\x18\n" +
+	"\apending\x18\x05 \x01(\x03R\apending\x12\x1c\n" +
+	"\tremainder\x18\x06 \x01(\x03R\tremainder\x12\x1f\n" +
+	"\vestimate_ms\x18\a \x01(\x03R\n" +
+	"estimateMs\x12\x16\n" +
+	"\x06window\x18\b \x01(\x03R\x06window\x12\x1b\n" +
+	"\twindow_ms\x18\t \x01(\x03R\bwindowMs\x12\x1f\n" +
+	"\vprevious_ms\x18\n" +
+	" \x01(\x03R\n" +
+	"previousMs\"d\n" +
+	"\n" +
+	"WarmRecord\x12\x18\n" +
+	"\asession\x18\x01 \x01(\x04R\asession\x12\x1e\n" +
+	"\n" +
+	"affinities\x18\x02 \x03(\tR\n" +
+	"affinities\x12\x1c\n" +
+	"\tbypassing\x18\x03 \x03(\x03R\tbypassing\"=\n" +
 	"\tEndRecord\x12\x18\n" +
 	"\arecords\x18\x01 \x01(\x04R\arecords\x12\x16\n" +
-	"\x06sha256\x18\x02 \x01(\fR\x06sha256*\xbb\x04\n" +
+	"\x06sha256\x18\x02 \x01(\fR\x06sha256*\xd7\x04\n" +
 	"\bStepKind\x12\x19\n" +
 	"\x15STEP_KIND_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12STEP_KIND_ENQUEUED\x10\x01\x12\x15\n" +
@@ -3000,7 +3863,13 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x10STEP_KIND_LET_GO\x10\x12\x12\x1d\n" +
 	"\x19STEP_KIND_RETRIED_BY_HAND\x10\x13\x12\x13\n" +
 	"\x0fSTEP_KIND_FIRED\x10\x14\x12\x15\n" +
-	"\x11STEP_KIND_EXPIRED\x10\x15*\x8c\x01\n" +
+	"\x11STEP_KIND_EXPIRED\x10\x15\x12\x1a\n" +
+	"\x16STEP_KIND_RATE_LIMITED\x10\x16*X\n" +
+	"\x06Bypass\x12\x16\n" +
+	"\x12BYPASS_UNSPECIFIED\x10\x00\x12\x0f\n" +
+	"\vBYPASS_HOLD\x10\x01\x12\x10\n" +
+	"\fBYPASS_LIMIT\x10\x02\x12\x13\n" +
+	"\x0fBYPASS_AFFINITY\x10\x03*\x8c\x01\n" +
 	"\n" +
 	"TickResult\x12\x1b\n" +
 	"\x17TICK_RESULT_UNSPECIFIED\x10\x00\x12\x15\n" +
@@ -3039,78 +3908,99 @@ func file_fairlane_log_v1_record_proto_rawDescGZIP() []byte {
 	return file_fairlane_log_v1_record_proto_rawDescData
 }
 
-var file_fairlane_log_v1_record_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_fairlane_log_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
+var file_fairlane_log_v1_record_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
+var file_fairlane_log_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
 var file_fairlane_log_v1_record_proto_goTypes = []any{
 	(StepKind)(0),              // 0: fairlane.log.v1.StepKind
-	(TickResult)(0),            // 1: fairlane.log.v1.TickResult
-	(TickReason)(0),            // 2: fairlane.log.v1.TickReason
-	(*HeaderRecord)(nil),       // 3: fairlane.log.v1.HeaderRecord
-	(*QueueRecord)(nil),        // 4: fairlane.log.v1.QueueRecord
-	(*Owner)(nil),              // 5: fairlane.log.v1.Owner
-	(*ExclusionRecord)(nil),    // 6: fairlane.log.v1.ExclusionRecord
-	(*FinishRecord)(nil),       // 7: fairlane.log.v1.FinishRecord
-	(*JobRecord)(nil),          // 8: fairlane.log.v1.JobRecord
-	(*ClaimRecord)(nil),        // 9: fairlane.log.v1.ClaimRecord
-	(*SessionRecord)(nil),      // 10: fairlane.log.v1.SessionRecord
-	(*AnswerRecord)(nil),       // 11: fairlane.log.v1.AnswerRecord
-	(*KeyRecord)(nil),          // 12: fairlane.log.v1.KeyRecord
-	(*TurnRecord)(nil),         // 13: fairlane.log.v1.TurnRecord
-	(*UserRecord)(nil),         // 14: fairlane.log.v1.UserRecord
-	(*Steps)(nil),              // 15: fairlane.log.v1.Steps
-	(*Step)(nil),               // 16: fairlane.log.v1.Step
-	(*DecisionRecord)(nil),     // 17: fairlane.log.v1.DecisionRecord
-	(*ChunkRecord)(nil),        // 18: fairlane.log.v1.ChunkRecord
-	(*ScheduleRecord)(nil),     // 19: fairlane.log.v1.ScheduleRecord
-	(*ScheduleTotals)(nil),     // 20: fairlane.log.v1.ScheduleTotals
-	(*WaitingTickRecord)(nil),  // 21: fairlane.log.v1.WaitingTickRecord
-	(*TickRecord)(nil),         // 22: fairlane.log.v1.TickRecord
-	(*AuditRecord)(nil),        // 23: fairlane.log.v1.AuditRecord
-	(*BypassRecord)(nil),       // 24: fairlane.log.v1.BypassRecord
-	(*TrackRecord)(nil),        // 25: fairlane.log.v1.TrackRecord
-	(*UserSettingsRecord)(nil), // 26: fairlane.log.v1.UserSettingsRecord
-	(*EndRecord)(nil),          // 27: fairlane.log.v1.EndRecord
-	(*Settings)(nil),           // 28: fairlane.log.v1.Settings
-	(*QueueSettings)(nil),      // 29: fairlane.log.v1.QueueSettings
-	(State)(0),                 // 30: fairlane.log.v1.State
-	(*Job)(nil),                // 31: fairlane.log.v1.Job
-	(*Lane)(nil),               // 32: fairlane.log.v1.Lane
-	(*Result)(nil),             // 33: fairlane.log.v1.Result
-	(Mode)(0),                  // 34: fairlane.log.v1.Mode
-	(*Schedule)(nil),           // 35: fairlane.log.v1.Schedule
-	(FireCause)(0),             // 36: fairlane.log.v1.FireCause
-	(*Refusal)(nil),            // 37: fairlane.log.v1.Refusal
-	(*Param)(nil),              // 38: fairlane.log.v1.Param
-	(*UserSettings)(nil),       // 39: fairlane.log.v1.UserSettings
+	(Bypass)(0),                // 1: fairlane.log.v1.Bypass
+	(TickResult)(0),            // 2: fairlane.log.v1.TickResult
+	(TickReason)(0),            // 3: fairlane.log.v1.TickReason
+	(*HeaderRecord)(nil),       // 4: fairlane.log.v1.HeaderRecord
+	(*QueueRecord)(nil),        // 5: fairlane.log.v1.QueueRecord
+	(*Owner)(nil),              // 6: fairlane.log.v1.Owner
+	(*ExclusionRecord)(nil),    // 7: fairlane.log.v1.ExclusionRecord
+	(*FinishRecord)(nil),       // 8: fairlane.log.v1.FinishRecord
+	(*JobRecord)(nil),          // 9: fairlane.log.v1.JobRecord
+	(*ClaimRecord)(nil),        // 10: fairlane.log.v1.ClaimRecord
+	(*Charges)(nil),            // 11: fairlane.log.v1.Charges
+	(*SessionRecord)(nil),      // 12: fairlane.log.v1.SessionRecord
+	(*AnswerRecord)(nil),       // 13: fairlane.log.v1.AnswerRecord
+	(*KeyRecord)(nil),          // 14: fairlane.log.v1.KeyRecord
+	(*TurnRecord)(nil),         // 15: fairlane.log.v1.TurnRecord
+	(*UserRecord)(nil),         // 16: fairlane.log.v1.UserRecord
+	(*Steps)(nil),              // 17: fairlane.log.v1.Steps
+	(*Step)(nil),               // 18: fairlane.log.v1.Step
+	(*DecisionRecord)(nil),     // 19: fairlane.log.v1.DecisionRecord
+	(*ChunkRecord)(nil),        // 20: fairlane.log.v1.ChunkRecord
+	(*ScheduleRecord)(nil),     // 21: fairlane.log.v1.ScheduleRecord
+	(*ScheduleTotals)(nil),     // 22: fairlane.log.v1.ScheduleTotals
+	(*WaitingTickRecord)(nil),  // 23: fairlane.log.v1.WaitingTickRecord
+	(*TickRecord)(nil),         // 24: fairlane.log.v1.TickRecord
+	(*AuditRecord)(nil),        // 25: fairlane.log.v1.AuditRecord
+	(*BypassRecord)(nil),       // 26: fairlane.log.v1.BypassRecord
+	(*TrackRecord)(nil),        // 27: fairlane.log.v1.TrackRecord
+	(*UserSettingsRecord)(nil), // 28: fairlane.log.v1.UserSettingsRecord
+	(*LimitRecord)(nil),        // 29: fairlane.log.v1.LimitRecord
+	(*OverrideRecord)(nil),     // 30: fairlane.log.v1.OverrideRecord
+	(*GateRecord)(nil),         // 31: fairlane.log.v1.GateRecord
+	(*BucketRecord)(nil),       // 32: fairlane.log.v1.BucketRecord
+	(*LineRecord)(nil),         // 33: fairlane.log.v1.LineRecord
+	(*AccountRecord)(nil),      // 34: fairlane.log.v1.AccountRecord
+	(*WarmRecord)(nil),         // 35: fairlane.log.v1.WarmRecord
+	(*EndRecord)(nil),          // 36: fairlane.log.v1.EndRecord
+	(*Settings)(nil),           // 37: fairlane.log.v1.Settings
+	(*QueueSettings)(nil),      // 38: fairlane.log.v1.QueueSettings
+	(State)(0),                 // 39: fairlane.log.v1.State
+	(*Job)(nil),                // 40: fairlane.log.v1.Job
+	(*Lane)(nil),               // 41: fairlane.log.v1.Lane
+	(*Result)(nil),             // 42: fairlane.log.v1.Result
+	(Mode)(0),                  // 43: fairlane.log.v1.Mode
+	(*Schedule)(nil),           // 44: fairlane.log.v1.Schedule
+	(FireCause)(0),             // 45: fairlane.log.v1.FireCause
+	(*Refusal)(nil),            // 46: fairlane.log.v1.Refusal
+	(*Param)(nil),              // 47: fairlane.log.v1.Param
+	(*UserSettings)(nil),       // 48: fairlane.log.v1.UserSettings
+	(*LimitSettings)(nil),      // 49: fairlane.log.v1.LimitSettings
+	(*LimitTarget)(nil),        // 50: fairlane.log.v1.LimitTarget
+	(*LimitNumbers)(nil),       // 51: fairlane.log.v1.LimitNumbers
 }
 var file_fairlane_log_v1_record_proto_depIdxs = []int32{
-	28, // 0: fairlane.log.v1.HeaderRecord.settings:type_name -> fairlane.log.v1.Settings
-	29, // 1: fairlane.log.v1.QueueRecord.settings:type_name -> fairlane.log.v1.QueueSettings
-	5,  // 2: fairlane.log.v1.QueueRecord.creator:type_name -> fairlane.log.v1.Owner
-	30, // 3: fairlane.log.v1.FinishRecord.state:type_name -> fairlane.log.v1.State
-	31, // 4: fairlane.log.v1.JobRecord.job:type_name -> fairlane.log.v1.Job
-	6,  // 5: fairlane.log.v1.JobRecord.exclusions:type_name -> fairlane.log.v1.ExclusionRecord
-	7,  // 6: fairlane.log.v1.JobRecord.finish:type_name -> fairlane.log.v1.FinishRecord
-	7,  // 7: fairlane.log.v1.JobRecord.earlier:type_name -> fairlane.log.v1.FinishRecord
-	32, // 8: fairlane.log.v1.SessionRecord.lanes:type_name -> fairlane.log.v1.Lane
-	33, // 9: fairlane.log.v1.AnswerRecord.result:type_name -> fairlane.log.v1.Result
-	16, // 10: fairlane.log.v1.Steps.steps:type_name -> fairlane.log.v1.Step
-	0,  // 11: fairlane.log.v1.Step.kind:type_name -> fairlane.log.v1.StepKind
-	34, // 12: fairlane.log.v1.DecisionRecord.mode:type_name -> fairlane.log.v1.Mode
-	35, // 13: fairlane.log.v1.ScheduleRecord.schedule:type_name -> fairlane.log.v1.Schedule
-	20, // 14: fairlane.log.v1.ScheduleRecord.totals:type_name -> fairlane.log.v1.ScheduleTotals
-	30, // 15: fairlane.log.v1.ScheduleRecord.last_state:type_name -> fairlane.log.v1.State
-	36, // 16: fairlane.log.v1.WaitingTickRecord.cause:type_name -> fairlane.log.v1.FireCause
-	1,  // 17: fairlane.log.v1.TickRecord.result:type_name -> fairlane.log.v1.TickResult
-	2,  // 18: fairlane.log.v1.TickRecord.reason:type_name -> fairlane.log.v1.TickReason
-	37, // 19: fairlane.log.v1.TickRecord.refusal:type_name -> fairlane.log.v1.Refusal
-	38, // 20: fairlane.log.v1.AuditRecord.about:type_name -> fairlane.log.v1.Param
-	39, // 21: fairlane.log.v1.UserSettingsRecord.settings:type_name -> fairlane.log.v1.UserSettings
-	22, // [22:22] is the sub-list for method output_type
-	22, // [22:22] is the sub-list for method input_type
-	22, // [22:22] is the sub-list for extension type_name
-	22, // [22:22] is the sub-list for extension extendee
-	0,  // [0:22] is the sub-list for field type_name
+	37, // 0: fairlane.log.v1.HeaderRecord.settings:type_name -> fairlane.log.v1.Settings
+	38, // 1: fairlane.log.v1.QueueRecord.settings:type_name -> fairlane.log.v1.QueueSettings
+	6,  // 2: fairlane.log.v1.QueueRecord.creator:type_name -> fairlane.log.v1.Owner
+	39, // 3: fairlane.log.v1.FinishRecord.state:type_name -> fairlane.log.v1.State
+	40, // 4: fairlane.log.v1.JobRecord.job:type_name -> fairlane.log.v1.Job
+	7,  // 5: fairlane.log.v1.JobRecord.exclusions:type_name -> fairlane.log.v1.ExclusionRecord
+	8,  // 6: fairlane.log.v1.JobRecord.finish:type_name -> fairlane.log.v1.FinishRecord
+	8,  // 7: fairlane.log.v1.JobRecord.earlier:type_name -> fairlane.log.v1.FinishRecord
+	11, // 8: fairlane.log.v1.ClaimRecord.charges:type_name -> fairlane.log.v1.Charges
+	41, // 9: fairlane.log.v1.SessionRecord.lanes:type_name -> fairlane.log.v1.Lane
+	42, // 10: fairlane.log.v1.AnswerRecord.result:type_name -> fairlane.log.v1.Result
+	18, // 11: fairlane.log.v1.Steps.steps:type_name -> fairlane.log.v1.Step
+	0,  // 12: fairlane.log.v1.Step.kind:type_name -> fairlane.log.v1.StepKind
+	43, // 13: fairlane.log.v1.DecisionRecord.mode:type_name -> fairlane.log.v1.Mode
+	1,  // 14: fairlane.log.v1.DecisionRecord.bypass:type_name -> fairlane.log.v1.Bypass
+	44, // 15: fairlane.log.v1.ScheduleRecord.schedule:type_name -> fairlane.log.v1.Schedule
+	22, // 16: fairlane.log.v1.ScheduleRecord.totals:type_name -> fairlane.log.v1.ScheduleTotals
+	39, // 17: fairlane.log.v1.ScheduleRecord.last_state:type_name -> fairlane.log.v1.State
+	45, // 18: fairlane.log.v1.WaitingTickRecord.cause:type_name -> fairlane.log.v1.FireCause
+	2,  // 19: fairlane.log.v1.TickRecord.result:type_name -> fairlane.log.v1.TickResult
+	3,  // 20: fairlane.log.v1.TickRecord.reason:type_name -> fairlane.log.v1.TickReason
+	46, // 21: fairlane.log.v1.TickRecord.refusal:type_name -> fairlane.log.v1.Refusal
+	47, // 22: fairlane.log.v1.AuditRecord.about:type_name -> fairlane.log.v1.Param
+	48, // 23: fairlane.log.v1.UserSettingsRecord.settings:type_name -> fairlane.log.v1.UserSettings
+	49, // 24: fairlane.log.v1.LimitRecord.settings:type_name -> fairlane.log.v1.LimitSettings
+	50, // 25: fairlane.log.v1.LimitRecord.stale:type_name -> fairlane.log.v1.LimitTarget
+	50, // 26: fairlane.log.v1.OverrideRecord.target:type_name -> fairlane.log.v1.LimitTarget
+	51, // 27: fairlane.log.v1.OverrideRecord.numbers:type_name -> fairlane.log.v1.LimitNumbers
+	50, // 28: fairlane.log.v1.GateRecord.target:type_name -> fairlane.log.v1.LimitTarget
+	32, // 29: fairlane.log.v1.GateRecord.starts:type_name -> fairlane.log.v1.BucketRecord
+	32, // 30: fairlane.log.v1.GateRecord.cost:type_name -> fairlane.log.v1.BucketRecord
+	31, // [31:31] is the sub-list for method output_type
+	31, // [31:31] is the sub-list for method input_type
+	31, // [31:31] is the sub-list for extension type_name
+	31, // [31:31] is the sub-list for extension extendee
+	0,  // [0:31] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_log_v1_record_proto_init() }
@@ -3124,8 +4014,8 @@ func file_fairlane_log_v1_record_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fairlane_log_v1_record_proto_rawDesc), len(file_fairlane_log_v1_record_proto_rawDesc)),
-			NumEnums:      3,
-			NumMessages:   25,
+			NumEnums:      4,
+			NumMessages:   33,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
