@@ -57,6 +57,8 @@ const (
 	ErrTooManyTicks       Reason = "TOO_MANY_TICKS"
 	ErrBacklogFull        Reason = "BACKLOG_FULL"
 	ErrUnknownCoordinator Reason = "UNKNOWN_COORDINATOR"
+	ErrUnknownLimit       Reason = "UNKNOWN_LIMIT"
+	ErrLimitInUse         Reason = "LIMIT_IN_USE"
 	ErrInvalidArgument    Reason = "INVALID_ARGUMENT"
 	ErrTooLarge           Reason = "TOO_LARGE"
 	ErrMalformed          Reason = "MALFORMED"
@@ -94,6 +96,8 @@ const (
 	ErrOutputDropped Reason = "OUTPUT_DROPPED"
 	// ErrSnoozed matches the error of [Snooze], for example in middleware.
 	ErrSnoozed Reason = "SNOOZED"
+	// ErrRateLimited matches the error of [RateLimited], which also matches ErrSnoozed.
+	ErrRateLimited Reason = "RATE_LIMITED"
 	// ErrGivenBack matches the error of [GiveBack].
 	ErrGivenBack Reason = "GIVEN_BACK"
 )

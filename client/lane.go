@@ -399,6 +399,9 @@ func (s *slotRunner) returned(c *claim, result []byte, err error) *claim {
 		return nil
 	}
 	if g, ok := errors.AsType[*giveBack](err); ok {
+		if c.actual.Load() != nil && errors.Is(context.Cause(c.ctx), ErrCancelled) {
+			return s.finish(c, nil, err) // a release cannot report the cost
+		}
 		s.giveBack(c)
 		sleep(s.taking, g.pause)
 		return nil
@@ -523,7 +526,7 @@ func (s *slotRunner) sendFinish(c *claim, result []byte, outcome error, rest *fa
 	} else {
 		res, err = do(l.ctx, &s.k, (*node).Finish, func(bool) *fairlanev1.FinishRequest {
 			return &fairlanev1.FinishRequest{Session: l.id, Fence: c.fence, Number: t.number, Lowest: l.book.low(), Rest: rest,
-				Outcome: s.ending.Outcome, Next: s.ending.Next}
+				Outcome: s.ending.Outcome, Next: s.ending.Next, Cost: s.ending.Cost}
 		})
 	}
 	if err != nil {
@@ -536,7 +539,7 @@ func (s *slotRunner) sendFinish(c *claim, result []byte, outcome error, rest *fa
 // fillFinish writes the request. What it says is decided once: a repetition must be the same.
 func (s *slotRunner) fillFinish(c *claim, number uint64, result []byte, outcome error, rest *fairlanev1.OutputRest) {
 	l, req := s.lane.session, &s.ending
-	req.Fence, req.Number, req.Rest, req.Next = c.fence, number, rest, nil
+	req.Fence, req.Number, req.Rest, req.Next, req.Cost = c.fence, number, rest, nil, c.actual.Load()
 	if outcome == nil {
 		s.success.Result = result
 		req.Outcome = &s.successCase

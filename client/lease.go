@@ -37,6 +37,7 @@ type claim struct {
 	lease       time.Duration
 	beat        time.Duration // between heartbeats
 	out         output
+	actual      actualCost
 	timeLimited bool // the attempt has a max_run
 
 	ctx    context.Context // the handler's
@@ -91,7 +92,7 @@ func (t *claims) add(n *lane, m *fairlanev1.Claim, granted instant) *claim {
 	}
 	c.ctx, c.cancel = context.WithCancelCause(n.session.values)
 	c.out.sender, c.out.claim = n.session.sender, c
-	c.raw.output = &c.out
+	c.raw.output, c.raw.actual = &c.out, &c.actual
 	t.mu.Lock()
 	t.held[c.fence] = c
 	over, early := t.over, c.granted.mono+c.beat < t.nextBeat

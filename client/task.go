@@ -76,7 +76,13 @@ type JobMeta struct {
 	// Fairlane only counts them: it is up to the handler to stay within them.
 	MemoryBytes uint64
 	Needs       map[string]uint32
-	Labels      map[string]string
+	// LimitedBy lists the job's limits as "name" or "name:key", including those of its queue. Cost
+	// is the estimate that they were charged for this attempt; see [JobMeta.SetCost].
+	LimitedBy []string
+	Cost      int64
+	// Affinity names what the job needs loaded, such as a model.
+	Affinity string
+	Labels   map[string]string
 	// Lane is the lane's index among the worker's lanes, and LaneText its definition, such as
 	// "manual>*:4".
 	Lane     int
@@ -94,7 +100,8 @@ type JobMeta struct {
 	// Trace is the trace context that the job was enqueued with, or zero. See [Trace].
 	Trace TraceContext
 
-	output *output // nil: made by hand
+	output *output     // nil: made by hand
+	actual *actualCost // nil: made by hand
 }
 
 // WillRetry reports whether the job runs again if the handler returns err, unless it is cancelled or
@@ -163,9 +170,13 @@ func fillRaw(out *RawJob, c *fairlanev1.Claim, laneText string) {
 		Fence: Fence(c.GetFence()), Attempt: int(j.GetAttempt()), MaxAttempts: int(j.GetMaxAttempts()),
 		Charged: int(j.GetCharged()), LastAttempt: j.GetCharged()+1 >= j.GetMaxAttempts(),
 		Priority: j.GetPriority(), MemoryBytes: j.GetMemoryBytes(), Needs: j.GetOptions().GetNeeds(), Labels: j.GetLabels(),
+		LimitedBy: j.GetOptions().GetLimitedBy(), Cost: 1, Affinity: j.GetOptions().GetAffinity(),
 		Lane: int(c.GetLane()), LaneText: laneText,
 		Coordinator: j.GetCoordinator(), Schedule: j.GetSchedule(), FireCause: FireCause(j.GetFireCause()),
 		Trace: TraceContext{Traceparent: j.GetTrace().GetTraceparent(), Tracestate: j.GetTrace().GetTracestate()},
+	}
+	if o := j.GetOptions(); o != nil && o.Cost != nil {
+		out.Cost = o.GetCost()
 	}
 	if j.GetFireMs() != 0 {
 		out.FireTime = time.UnixMilli(j.GetFireMs()).UTC()
@@ -187,8 +198,11 @@ type (
 		delay time.Duration
 		err   error
 	}
-	discard  struct{ err error }
-	snooze   struct{ delay time.Duration }
+	discard struct{ err error }
+	snooze  struct {
+		delay time.Duration
+		limit string // paused for the delay; empty: none
+	}
 	giveBack struct {
 		pause time.Duration
 		err   error
@@ -205,7 +219,7 @@ func Discard(err error) error { return &discard{err} }
 
 // Snooze returns an error that reschedules the job to run after d. The attempt does not count
 // toward max_attempts.
-func Snooze(d time.Duration) error { return &snooze{max(d, 0)} }
+func Snooze(d time.Duration) error { return &snooze{delay: max(d, 0)} }
 
 // GiveBack returns an error that releases the job. The job immediately becomes pending again in its
 // previous position, for any worker, and the attempt does not count toward max_attempts. This slot
@@ -221,10 +235,18 @@ func (e *retryAfter) Error() string { return textOf(e.err) }
 func (e *retryAfter) Unwrap() error { return e.err }
 func (e *discard) Error() string    { return textOf(e.err) }
 func (e *discard) Unwrap() error    { return e.err }
-func (e *snooze) Error() string     { return "snoozed for " + e.delay.String() }
+
+func (e *snooze) Error() string {
+	if e.limit != "" {
+		return "rate limited by " + e.limit + " for " + e.delay.String()
+	}
+	return "snoozed for " + e.delay.String()
+}
 
 func (e *giveBack) Is(target error) bool { return target == ErrGivenBack }
-func (e *snooze) Is(target error) bool   { return target == ErrSnoozed }
+func (e *snooze) Is(target error) bool {
+	return target == ErrSnoozed || target == ErrRateLimited && e.limit != ""
+}
 
 // PanicError is the failure of a handler or middleware that panicked.
 type PanicError struct {
@@ -248,7 +270,7 @@ func setOutcome(req *fairlanev1.FinishRequest, result []byte, err error) {
 		return
 	}
 	if s, ok := errors.AsType[*snooze](err); ok {
-		req.Outcome = &fairlanev1.FinishRequest_Snooze{Snooze: &fairlanev1.Snooze{DelayMs: s.delay.Milliseconds()}}
+		req.Outcome = &fairlanev1.FinishRequest_Snooze{Snooze: &fairlanev1.Snooze{DelayMs: s.delay.Milliseconds(), Limit: s.limit}}
 		return
 	}
 	failure := &fairlanev1.Failure{Error: cut(err.Error(), maxErrorBytes)}

@@ -21,8 +21,9 @@ const DefaultLanes = "manual>*:5"
 // is cancelled ([ErrCancelled]) or the shutdown grace period expires ([ErrDraining]). The handler
 // should then return promptly.
 //
-// The handler's error determines the outcome. nil is a success. [Discard], [RetryAfter], [Snooze]
-// and [GiveBack] have their documented effects. Any other error, or a panic, is a failed attempt.
+// The handler's error determines the outcome. nil is a success. [Discard], [RetryAfter], [Snooze],
+// [RateLimited] and [GiveBack] have their documented effects. Any other error, or a panic, is a
+// failed attempt.
 //
 // A worker never runs two attempts of one job concurrently. It snoozes a retry that arrives beside
 // an earlier attempt. If that attempt has exceeded [MaxRun] and [StopWithin], the retry fails
@@ -43,6 +44,7 @@ type workerConfig struct {
 	defaultName string // empty if the name was given
 	memory      uint64
 	resources   map[string]uint32
+	warm        uint32
 	lanes       string
 	user        string
 	formerGone  bool
@@ -78,6 +80,10 @@ func WorkerMemory(bytes uint64) WorkerOption { return func(c *workerConfig) { c.
 func WorkerResources(counts map[string]uint32) WorkerOption {
 	return func(c *workerConfig) { c.resources = maps.Clone(counts) }
 }
+
+// WorkerWarm sets how many affinities, such as models, the worker keeps loaded: 1 (the default) to
+// 8. The worker prefers jobs with the last n distinct affinities that it claimed.
+func WorkerWarm(n uint32) WorkerOption { return func(c *workerConfig) { c.warm = n } }
 
 // FormerGone declares that the previous process with this worker's name has exited, so that its
 // jobs can be retried without waiting for their leases to expire. It corresponds to the CLI's

@@ -104,6 +104,8 @@ func interruption(ctx context.Context, err error) string {
 	switch {
 	case err == nil:
 		return ""
+	case errors.Is(err, fairlane.ErrRateLimited):
+		return "RateLimited"
 	case errors.Is(err, fairlane.ErrSnoozed):
 		return "Snooze"
 	case errors.Is(err, fairlane.ErrGivenBack):
