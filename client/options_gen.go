@@ -4,6 +4,7 @@ package fairlane
 
 import (
 	"maps"
+	"slices"
 	"time"
 
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
@@ -43,6 +44,12 @@ func QueueRetentionJobs(value int64) QueueOption {
 // How long smaller jobs can pass a job that does not fit, before a worker holds room for it; 0 means no holds. Inherited if not set; a new cluster uses 30s.
 func QueueHoldAfter(value time.Duration) QueueOption {
 	return queueOption(func(s *fairlanev1.QueueSettings) { s.HoldAfterMs = millis(value) })
+}
+
+// QueueAffinityWait sets the affinity_wait option.
+// How long a lane can prefer jobs whose affinity its worker has loaded, before it must take the job whose turn it is; 0 means affinities are ignored. Inherited if not set; a new cluster uses 30s.
+func QueueAffinityWait(value time.Duration) QueueOption {
+	return queueOption(func(s *fairlanev1.QueueSettings) { s.AffinityWaitMs = millis(value) })
 }
 
 // QueueWorkerBackoff sets the worker_backoff option.
@@ -106,5 +113,38 @@ func StartWithin(value time.Duration) EnqueueOption {
 			j.Options = &fairlanev1.JobOptions{}
 		}
 		j.Options.StartWithinMs = millis(value)
+	}
+}
+
+// LimitedBy sets the limited_by option.
+// Concurrency and rate limits that must admit a job before it starts, each as name or, for a limit per key, name:key; a queue's limits apply to every job that is added to it. On a queue, a single empty string removes them.
+func LimitedBy(value ...string) EnqueueOption {
+	return func(j *fairlanev1.NewJob) {
+		if j.Options == nil {
+			j.Options = &fairlanev1.JobOptions{}
+		}
+		j.Options.LimitedBy = slices.Clone(value)
+	}
+}
+
+// Cost sets the cost option.
+// Estimated cost of an attempt, such as a number of tokens, which is charged to the cost rates of the job's limits. Default: 1.
+func Cost(value int64) EnqueueOption {
+	return func(j *fairlanev1.NewJob) {
+		if j.Options == nil {
+			j.Options = &fairlanev1.JobOptions{}
+		}
+		j.Options.Cost = &value
+	}
+}
+
+// Affinity sets the affinity option.
+// What the job needs loaded, such as a model; workers prefer jobs with the affinities that they ran last.
+func Affinity(value string) EnqueueOption {
+	return func(j *fairlanev1.NewJob) {
+		if j.Options == nil {
+			j.Options = &fairlanev1.JobOptions{}
+		}
+		j.Options.Affinity = &value
 	}
 }

@@ -11,6 +11,7 @@ var generatedGoOptions = map[string]any{
 	"retention":            fairlane.QueueRetention,
 	"retention_jobs":       fairlane.QueueRetentionJobs,
 	"hold_after":           fairlane.QueueHoldAfter,
+	"affinity_wait":        fairlane.QueueAffinityWait,
 	"worker_backoff":       fairlane.QueueWorkerBackoff,
 	"max_jobs":             fairlane.QueueMaxJobs,
 	"max_bytes":            fairlane.QueueMaxBytes,
@@ -20,4 +21,7 @@ var generatedGoOptions = map[string]any{
 	"priority_ceiling":     fairlane.QueuePriorityCeiling,
 	"needs":                fairlane.Needs,
 	"start_within":         fairlane.StartWithin,
+	"limited_by":           fairlane.LimitedBy,
+	"cost":                 fairlane.Cost,
+	"affinity":             fairlane.Affinity,
 }

@@ -78,6 +78,7 @@ func sampleOf(scope options.Scope, without ...string) proto.Message {
 			options.Count: min(max(o.Min, 0)+100*n, o.Max), options.Duration: min(o.Min+1000*n+1, o.Max), options.Time: 4_000_000_000_000 + n*86_400_000,
 			options.Size: min(n<<20, o.Max), options.Bool: o.Default != "true", options.Text: "the_" + o.Name, options.Name: "the/" + o.Name,
 			options.Labels: map[string]string{"team": "voice"}, options.Amounts: map[string]uint32{"gpu": 2, "nic": 1},
+			options.List: []string{"llm", "site:a,b"},
 		}[o.Unit]
 		if o.Unit == options.Word {
 			value = int64(len(o.Words()))
@@ -323,6 +324,8 @@ func outOfBounds(o options.Option) (values []any) {
 			labels[fmt.Sprint(i)] = ""
 		}
 		return []any{labels}
+	case options.List:
+		return []any{[]string{"a", "b", "c", "d"}, []string{"a b"}, []string{"a:"}, []string{"a:b\nc"}, []string{"a", ""}}
 	case options.Amounts:
 		many := map[string]uint32{}
 		for i := range o.Max + 1 {

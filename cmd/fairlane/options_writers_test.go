@@ -52,6 +52,10 @@ func flagsOf(scope options.Scope, m proto.Message) (flags []string) {
 			flags = append(flags, "--"+o.Flag+"="+time.UnixMilli(value.(int64)).UTC().Format(time.RFC3339))
 		case o.Unit == options.Labels:
 			flags = append(flags, "--"+o.Flag+"=team=voice")
+		case o.Unit == options.List:
+			for _, entry := range value.(input.List) {
+				flags = append(flags, "--"+o.Flag+"="+entry)
+			}
 		default:
 			flags = append(flags, fmt.Sprintf("--%s=%v", o.Flag, value))
 		}
@@ -110,7 +114,9 @@ func goOptions[T any](scope options.Scope, m proto.Message) (out []T) {
 					args = append(args, goValue(o, m, call.Type().In(i)))
 				}
 			}
-			if set {
+			if set && call.Type().IsVariadic() {
+				out = append(out, call.CallSlice(args)[0].Interface().(T))
+			} else if set {
 				out = append(out, call.Call(args)[0].Interface().(T))
 			}
 		}

@@ -206,6 +206,8 @@ func fieldFlag(cmd *cobra.Command, key string) {
 		flags.StringToString(name, nil, field.Usage)
 	case schedulefile.Amounts:
 		flags.Var(input.Amounts{}, name, field.Usage)
+	case schedulefile.List:
+		flags.Var(&input.List{}, name, field.Usage)
 	case schedulefile.Payload:
 		flags.String(name, "", "payload of the job: `JSON`, @FILE, or - for stdin")
 	case schedulefile.Duration:
@@ -234,6 +236,8 @@ func setFromFlags(cmd *cobra.Command, d *schedulefile.Definition) error {
 			value, _ = flags.GetStringToString(name)
 		case schedulefile.Amounts:
 			value = flags.Lookup(name).Value
+		case schedulefile.List:
+			value = *flags.Lookup(name).Value.(*input.List)
 		}
 		if err := d.Set(field.Key, value); err != nil {
 			return usagef("--%s %s: %w", name, strconv.Quote(text), err)
@@ -257,7 +261,7 @@ func newScheduleSetCmd(a *app) *cobra.Command {
 	set := &cobra.Command{Use: "set SCHEDULE (--spec SPEC | --misfire-grace DURATION | --reset FIELD | ...)", Short: "Change individual fields of a schedule", Args: cobra.ExactArgs(1),
 		Long: `Change the given fields of a schedule, and leave the others unchanged. In contrast, "fairlane
 schedule put" resets omitted fields to their defaults. --reset restores a field's default, and
---label and --need replace all labels and all needs.
+--label, --need and --limit replace all labels, all needs and all limits.
 
 The command shows the changes and applies them without asking for confirmation. If another client
 changes the schedule at the same time, the command reads it again and retries.`,

@@ -48,6 +48,8 @@ const (
 	Labels // a map of text to text
 	// Amounts is a map of resource names to counts.
 	Amounts
+	// List is a list of texts. A queue's list is removed by a single empty entry.
+	List
 )
 
 // Option is one row of the table.
@@ -178,7 +180,7 @@ func (o *Option) Get(m proto.Message) (protoreflect.Value, bool) {
 }
 
 // Set stores a value in a message of the option's scope. The value is an int64 that fits the field,
-// a bool, a string, a map[string]string or a map[string]uint32; a Word is its number.
+// a bool, a string, a []string, a map[string]string or a map[string]uint32; a Word is its number.
 func (o *Option) Set(m proto.Message, value any) {
 	in, field := m.ProtoReflect(), o.Descriptor()
 	for _, nested := range o.Path[:len(o.Path)-1] {
@@ -195,6 +197,12 @@ func (o *Option) Set(m proto.Message, value any) {
 		in.Clear(field)
 		for name, count := range v {
 			in.Mutable(field).Map().Set(protoreflect.ValueOfString(name).MapKey(), protoreflect.ValueOfUint32(count))
+		}
+		return
+	case []string:
+		in.Clear(field)
+		for _, entry := range v {
+			in.Mutable(field).List().Append(protoreflect.ValueOfString(entry))
 		}
 		return
 	case int64:
@@ -228,6 +236,15 @@ func Counts(v protoreflect.Value) map[string]uint32 {
 		counts[name.String()] = uint32(count.Uint())
 	}
 	return counts
+}
+
+// Entries returns the value of a List option.
+func Entries(v protoreflect.Value) []string {
+	entries := make([]string, v.List().Len())
+	for i := range entries {
+		entries[i] = v.List().Get(i).String()
+	}
+	return entries
 }
 
 // Words returns the values of a Word as users write them. The first one has the number 1.

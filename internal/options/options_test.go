@@ -59,8 +59,8 @@ func TestLogHasEveryOption(t *testing.T) {
 			}
 			api := o.Descriptor()
 			at := slices.IndexFunc(fields, func(f protoreflect.FieldDescriptor) bool { return f.Name() == api.Name() })
-			if at >= 0 && o.Unit == Amounts && fields[at].Kind() == protoreflect.StringKind {
-				continue // the log has no maps, so it stores the amounts as text
+			if at >= 0 && (o.Unit == Amounts || o.Unit == List) && fields[at].Kind() == protoreflect.StringKind {
+				continue // the log stores amounts and lists as text
 			}
 			if at < 0 || fields[at].Kind() != api.Kind() || !api.HasPresence() {
 				t.Errorf("%s must be optional, and %T needs a field of the same name and type", api.FullName(), stored)

@@ -38,6 +38,8 @@ var table = []Option{
 		Help: "maximum number of finished jobs kept per queue; jobs that finished in the last 10s are always kept"},
 	{Name: "hold_after", Scopes: Queue | Cluster, Unit: Duration, Max: tenYears, Zero: "no holds", Default: "30s",
 		Help: "how long smaller jobs can pass a job that does not fit, before a worker holds room for it"},
+	{Name: "affinity_wait", Scopes: Queue | Cluster, Unit: Duration, Max: tenYears, Zero: "affinities are ignored", Default: "30s",
+		Help: "how long a lane can prefer jobs whose affinity its worker has loaded, before it must take the job whose turn it is"},
 	{Name: "worker_backoff", Scopes: Queue | Cluster, Unit: Duration, Max: tenYears, Zero: "no back-off", Default: "10s",
 		Help: "first pause of a worker that fails consecutive jobs while another worker succeeds; it doubles after each failed probe"},
 
@@ -130,6 +132,12 @@ var table = []Option{
 		Help: "counted resources that the job uses while it runs; only a worker that declares them can run it"},
 	{Name: "start_within", Scopes: Job | Schedule | Queue, Unit: Duration, Max: tenYears, Zero: "no deadline", Default: "0s",
 		Help: "how long after the job first becomes pending an attempt can still start; after that the job expires as timed_out"},
+	{Name: "limited_by", Flag: "limit", Scopes: Job | Schedule | Queue, Unit: List, Max: fsm.MaxJobLimits,
+		Help: "concurrency and rate limits that must admit a job before it starts, each as name or, for a limit per key, name:key; a queue's limits apply to every job that is added to it"},
+	{Name: "cost", Scopes: Job | Schedule, Max: fsm.MaxAmount, Of: "units", Default: "1",
+		Help: "estimated cost of an attempt, such as a number of tokens, which is charged to the cost rates of the job's limits"},
+	{Name: "affinity", Scopes: Job | Schedule, Unit: Text, Max: fsm.MaxScheduleNameBytes,
+		Help: "what the job needs loaded, such as a model; workers prefer jobs with the affinities that they ran last"},
 
 	// How much the cluster may hold.
 	{Name: "max_state_bytes", Scopes: Cluster, Unit: Size, Min: 1, Max: unbounded, Default: "1GiB",

@@ -26,7 +26,7 @@ func goName(o options.Option) string {
 
 func goOptions() string {
 	var f file
-	f.line("// %s\n\npackage fairlane\n\nimport (\n\"maps\"\n\"time\"\n\nfairlanev1 %q\n)", notice, module+"/proto/gen/fairlane/v1")
+	f.line("// %s\n\npackage fairlane\n\nimport (\n\"maps\"\n\"slices\"\n\"time\"\n\nfairlanev1 %q\n)", notice, module+"/proto/gen/fairlane/v1")
 	for _, o := range goGenerated() {
 		kind, value := o.Descriptor().Kind().String(), "&value"
 		switch {
@@ -36,6 +36,8 @@ func goOptions() string {
 			kind, value = "time.Time", "new(value.UnixMilli())"
 		case o.Unit == options.Amounts:
 			kind, value = "map[string]uint32", "maps.Clone(value)"
+		case o.Unit == options.List:
+			kind, value = "...string", "slices.Clone(value)"
 		case o.Descriptor().Kind() == protoreflect.EnumKind:
 			kind = "fairlanev1." + string(o.Descriptor().Enum().Name())
 		}

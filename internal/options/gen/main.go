@@ -55,6 +55,7 @@ func renamed(o *options.Option) bool { return o.OldName != "" }
 var unitNames = map[options.Unit]string{
 	options.Count: "count", options.Duration: "duration", options.Time: "time", options.Size: "size", options.Bool: "bool",
 	options.Word: "word", options.Text: "text", options.Name: "text", options.Labels: "labels", options.Amounts: "amounts",
+	options.List: "list",
 }
 
 // sentence is an option's help as a sentence.
@@ -71,6 +72,9 @@ func apiDoc(o options.Option) string {
 	text := sentence(o)
 	if o.Unit == options.Size {
 		text += " The unit is bytes."
+	}
+	if o.Unit == options.List {
+		text += " On a queue, a single empty string removes them."
 	}
 	switch {
 	case o.Default == "":

@@ -15,7 +15,7 @@ func python() string {
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from datetime import datetime, timedelta
 from typing import Literal, NamedTuple, TypedDict
 
@@ -68,6 +68,7 @@ func pythonType(f *file, head, doc string, list []options.Option) {
 		kind, doc := map[options.Unit]string{
 			options.Count: "int", options.Duration: "Duration", options.Time: "datetime", options.Size: "int", options.Bool: "bool",
 			options.Text: "str", options.Name: "str", options.Labels: "Mapping[str, str]", options.Amounts: "Mapping[str, int]",
+			options.List: "str | Sequence[str]",
 		}[o.Unit], apiDoc(o)
 		switch {
 		case o.Unit == options.Word && o.Zero != "":

@@ -15,7 +15,7 @@ func typeScript() string {
 export interface Option {
   parent?: "limits" | "options";
   json: string;
-  unit: "count" | "duration" | "time" | "size" | "bool" | "word" | "text" | "labels" | "amounts";
+  unit: "count" | "duration" | "time" | "size" | "bool" | "word" | "text" | "labels" | "amounts" | "list";
   /** prefix of the names of an enum's values. */
   prefix?: string;
 }`, notice)
@@ -71,6 +71,7 @@ func typeScriptType(f *file, name, doc string, list []options.Option) {
 		kind, doc := map[options.Unit]string{
 			options.Count: "number", options.Duration: "number", options.Time: "Date", options.Size: "number", options.Bool: "boolean",
 			options.Text: "string", options.Name: "string", options.Labels: "Record<string, string>", options.Amounts: "Record<string, number>",
+			options.List: "string | readonly string[]",
 		}[o.Unit], apiDoc(o)
 		if o.Unit == options.Word {
 			kind = quoted(o.Words(), " | ")

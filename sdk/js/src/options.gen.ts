@@ -4,7 +4,7 @@
 export interface Option {
   parent?: "limits" | "options";
   json: string;
-  unit: "count" | "duration" | "time" | "size" | "bool" | "word" | "text" | "labels" | "amounts";
+  unit: "count" | "duration" | "time" | "size" | "bool" | "word" | "text" | "labels" | "amounts" | "list";
   /** prefix of the names of an enum's values. */
   prefix?: string;
 }
@@ -55,6 +55,12 @@ export interface EnqueueOptions {
   needs?: Record<string, number>;
   /** How long after the job first becomes pending an attempt can still start; after that the job expires as timed_out; 0 means no deadline. */
   startWithinMs?: number;
+  /** Concurrency and rate limits that must admit a job before it starts, each as name or, for a limit per key, name:key; a queue's limits apply to every job that is added to it. On a queue, a single empty string removes them. */
+  limitedBy?: string | readonly string[];
+  /** Estimated cost of an attempt, such as a number of tokens, which is charged to the cost rates of the job's limits. Default: 1. */
+  cost?: number;
+  /** What the job needs loaded, such as a model; workers prefer jobs with the affinities that they ran last. */
+  affinity?: string;
 }
 
 /** Options that control when a schedule fires. */
@@ -88,7 +94,7 @@ export interface ScheduleOptions {
 /** Settings for a queue, other than the defaults for its jobs. */
 export interface QueueOptions {
   /** Order in which the queue's jobs are dispatched. */
-  mode?: "round_robin" | "fifo";
+  mode?: "round_robin" | "fifo" | "share";
   /** Maximum number of running jobs in the queue, across all workers; 0 means no limit. */
   maxRunning?: number;
   /** Maximum number of running jobs per user in the queue; 0 means no limit. */
@@ -99,6 +105,8 @@ export interface QueueOptions {
   retentionJobs?: number;
   /** How long smaller jobs can pass a job that does not fit, before a worker holds room for it; 0 means no holds. Inherited if not set; a new cluster uses 30s. */
   holdAfterMs?: number;
+  /** How long a lane can prefer jobs whose affinity its worker has loaded, before it must take the job whose turn it is; 0 means affinities are ignored. Inherited if not set; a new cluster uses 30s. */
+  affinityWaitMs?: number;
   /** First pause of a worker that fails consecutive jobs while another worker succeeds; it doubles after each failed probe; 0 means no back-off. Inherited if not set; a new cluster uses 10s. */
   workerBackoffMs?: number;
   /** Maximum number of unfinished jobs in the queue; 0 means no limit. */
@@ -115,6 +123,8 @@ export interface QueueOptions {
   priorityCeiling?: number;
   /** How long after the job first becomes pending an attempt can still start; after that the job expires as timed_out; 0 means no deadline. */
   startWithinMs?: number;
+  /** Concurrency and rate limits that must admit a job before it starts, each as name or, for a limit per key, name:key; a queue's limits apply to every job that is added to it. On a queue, a single empty string removes them. */
+  limitedBy?: string | readonly string[];
 }
 
 export const jobOptions = new Map<string, Option>([
@@ -139,6 +149,9 @@ export const jobOptions = new Map<string, Option>([
   ["exclusionWindowMs", { parent: "limits", json: "exclusionWindowMs", unit: "duration" }],
   ["needs", { parent: "options", json: "needs", unit: "amounts" }],
   ["startWithinMs", { parent: "options", json: "startWithinMs", unit: "duration" }],
+  ["limitedBy", { parent: "options", json: "limitedBy", unit: "list" }],
+  ["cost", { parent: "options", json: "cost", unit: "count" }],
+  ["affinity", { parent: "options", json: "affinity", unit: "text" }],
 ]);
 
 export const scheduleOptions = new Map<string, Option>([
@@ -163,6 +176,7 @@ export const queueOptions = new Map<string, Option>([
   ["retentionMs", { json: "retentionMs", unit: "duration" }],
   ["retentionJobs", { json: "retentionJobs", unit: "count" }],
   ["holdAfterMs", { json: "holdAfterMs", unit: "duration" }],
+  ["affinityWaitMs", { json: "affinityWaitMs", unit: "duration" }],
   ["workerBackoffMs", { json: "workerBackoffMs", unit: "duration" }],
   ["maxJobs", { json: "maxJobs", unit: "count" }],
   ["maxBytes", { json: "maxBytes", unit: "size" }],
@@ -171,6 +185,7 @@ export const queueOptions = new Map<string, Option>([
   ["maxAttemptsCeiling", { json: "maxAttemptsCeiling", unit: "count" }],
   ["priorityCeiling", { json: "priorityCeiling", unit: "count" }],
   ["startWithinMs", { parent: "options", json: "startWithinMs", unit: "duration" }],
+  ["limitedBy", { parent: "options", json: "limitedBy", unit: "list" }],
 ]);
 
 /** jobRanges has the minimum and maximum of each job option: its value, its bytes or its entries. */
@@ -194,6 +209,9 @@ export const jobRanges: Record<string, [number, number]> = {
   exclusionWindowMs: [0, 316224000000],
   needs: [0, 4],
   startWithinMs: [0, 316224000000],
+  limitedBy: [0, 3],
+  cost: [0, 1000000000000],
+  affinity: [0, 128],
 };
 
 /** oldNames maps the names of earlier releases, which still work, to the current ones. */

@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from datetime import datetime, timedelta
 from typing import Literal, NamedTuple, TypedDict
 
@@ -70,6 +70,12 @@ class Options(TypedDict, total=False):
     """Counted resources that the job uses while it runs; only a worker that declares them can run it."""
     start_within: Duration
     """How long after the job first becomes pending an attempt can still start; after that the job expires as timed_out; 0 means no deadline."""
+    limited_by: str | Sequence[str]
+    """Concurrency and rate limits that must admit a job before it starts, each as name or, for a limit per key, name:key; a queue's limits apply to every job that is added to it. On a queue, a single empty string removes them."""
+    cost: int
+    """Estimated cost of an attempt, such as a number of tokens, which is charged to the cost rates of the job's limits. Default: 1."""
+    affinity: str
+    """What the job needs loaded, such as a model; workers prefer jobs with the affinities that they ran last."""
 
 
 class ScheduleOptions(Options, total=False):
@@ -104,7 +110,7 @@ class ScheduleOptions(Options, total=False):
 class QueueSettings(TypedDict, total=False):
     """Settings for a queue, including the defaults for its jobs."""
 
-    mode: Literal["round_robin", "fifo", "default"]
+    mode: Literal["round_robin", "fifo", "share", "default"]
     """Order in which the queue's jobs are dispatched. The value ``default`` means the cluster's mode."""
     max_running: int
     """Maximum number of running jobs in the queue, across all workers; 0 means no limit."""
@@ -116,6 +122,8 @@ class QueueSettings(TypedDict, total=False):
     """Maximum number of finished jobs kept per queue; jobs that finished in the last 10s are always kept. Inherited if not set; a new cluster uses 100000."""
     hold_after: Duration
     """How long smaller jobs can pass a job that does not fit, before a worker holds room for it; 0 means no holds. Inherited if not set; a new cluster uses 30s."""
+    affinity_wait: Duration
+    """How long a lane can prefer jobs whose affinity its worker has loaded, before it must take the job whose turn it is; 0 means affinities are ignored. Inherited if not set; a new cluster uses 30s."""
     worker_backoff: Duration
     """First pause of a worker that fails consecutive jobs while another worker succeeds; it doubles after each failed probe; 0 means no back-off. Inherited if not set; a new cluster uses 10s."""
     max_jobs: int
@@ -152,6 +160,8 @@ class QueueSettings(TypedDict, total=False):
     """How long a retry avoids the worker that failed or lost the job, if another worker can run it; 0 means no exclusion. Inherited if not set; a new cluster uses 1m."""
     start_within: Duration
     """How long after the job first becomes pending an attempt can still start; after that the job expires as timed_out; 0 means no deadline."""
+    limited_by: str | Sequence[str]
+    """Concurrency and rate limits that must admit a job before it starts, each as name or, for a limit per key, name:key; a queue's limits apply to every job that is added to it. On a queue, a single empty string removes them."""
 
 
 JOB = {
@@ -176,6 +186,9 @@ JOB = {
     "exclusion_window": Option("limits", "exclusionWindowMs", "duration"),
     "needs": Option("options", "needs", "amounts"),
     "start_within": Option("options", "startWithinMs", "duration"),
+    "limited_by": Option("options", "limitedBy", "list"),
+    "cost": Option("options", "cost", "count"),
+    "affinity": Option("options", "affinity", "text"),
 }
 
 SCHEDULE = {
@@ -194,12 +207,13 @@ SCHEDULE = {
 }
 
 QUEUE = {
-    "mode": Option("", "mode", "word", {"round_robin": "QUEUE_MODE_ROUND_ROBIN", "fifo": "QUEUE_MODE_FIFO", "default": "QUEUE_MODE_UNSPECIFIED"}),
+    "mode": Option("", "mode", "word", {"round_robin": "QUEUE_MODE_ROUND_ROBIN", "fifo": "QUEUE_MODE_FIFO", "share": "QUEUE_MODE_SHARE", "default": "QUEUE_MODE_UNSPECIFIED"}),
     "max_running": Option("", "maxRunning", "count"),
     "max_running_per_user": Option("", "maxRunningPerUser", "count"),
     "retention": Option("", "retentionMs", "duration"),
     "retention_jobs": Option("", "retentionJobs", "count"),
     "hold_after": Option("", "holdAfterMs", "duration"),
+    "affinity_wait": Option("", "affinityWaitMs", "duration"),
     "worker_backoff": Option("", "workerBackoffMs", "duration"),
     "max_jobs": Option("", "maxJobs", "count"),
     "max_bytes": Option("", "maxBytes", "size"),
@@ -217,6 +231,7 @@ QUEUE = {
     "on_timeout": Option("limits", "onTimeout", "word", {"retry": "ON_TIMEOUT_RETRY", "fail": "ON_TIMEOUT_FAIL"}),
     "exclusion_window": Option("limits", "exclusionWindowMs", "duration"),
     "start_within": Option("options", "startWithinMs", "duration"),
+    "limited_by": Option("options", "limitedBy", "list"),
 }
 
 # The minimum and maximum of each job option: its value, its bytes or its entries.
@@ -240,6 +255,9 @@ RANGES = {
     "exclusion_window": (0, 316224000000),
     "needs": (0, 4),
     "start_within": (0, 316224000000),
+    "limited_by": (0, 3),
+    "cost": (0, 1000000000000),
+    "affinity": (0, 128),
 }
 
 OLD_NAMES = {

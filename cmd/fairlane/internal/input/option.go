@@ -12,7 +12,7 @@ import (
 )
 
 // OptionValue returns an option of a message as a schedule file writes it: a string, an int64, a
-// bool, a map of labels or Amounts. A time is its Unix milliseconds. It returns nil if the option is not set.
+// bool, a map of labels, Amounts or a List. A time is its Unix milliseconds. It returns nil if the option is not set.
 func OptionValue(o options.Option, m proto.Message) any {
 	value, set := o.Get(m)
 	if !set {
@@ -41,6 +41,8 @@ func OptionValue(o options.Option, m proto.Message) any {
 		return labels
 	case options.Amounts:
 		return Amounts(options.Counts(value))
+	case options.List:
+		return List(options.Entries(value))
 	}
 	return value.Interface()
 }
@@ -62,6 +64,8 @@ func OptionUsage(o options.Option) string {
 		return o.Usage() + ", as `name=value`; can be repeated"
 	case o.Unit == options.Amounts:
 		return o.Usage() + "; for example gpu=1; can be repeated"
+	case o.Unit == options.List:
+		return o.Usage() + "; can be repeated"
 	case o.Unlimited:
 		return o.Usage() + "; can be \"unlimited\""
 	}
@@ -84,6 +88,10 @@ func AddOptionFlags(flags *pflag.FlagSet, scope options.Scope) {
 			flags.StringToString(o.Flag, nil, usage)
 		case o.Unit == options.Amounts:
 			flags.Var(Amounts{}, o.Flag, usage)
+		case o.Unit == options.List && scope == options.Queue:
+			flags.Var(&List{}, o.Flag, usage+`; "" removes them`)
+		case o.Unit == options.List:
+			flags.Var(&List{}, o.Flag, usage)
 		default:
 			flags.String(o.Flag, "", usage)
 		}
@@ -135,8 +143,12 @@ func SameValue(o options.Option, a, b string) bool {
 // ReadOptionFlags sets in m the options whose flags were given. The cluster checks their bounds.
 func ReadOptionFlags(flags *pflag.FlagSet, scope options.Scope, m proto.Message) error {
 	for _, o := range options.In(scope) {
-		// Scripts pass an empty variable for a job option that they leave out.
 		text := flags.Lookup(o.Flag).Value.String()
+		if o.Unit == options.List && scope == options.Queue && flags.Changed(o.Flag) && text == "" {
+			o.Set(m, []string{""})
+			continue
+		}
+		// Scripts pass an empty variable for a job option that they leave out.
 		if !flags.Changed(o.Flag) || text == "" && o.Scopes&options.Job != 0 {
 			continue
 		}
@@ -185,6 +197,8 @@ func flagValue(flags *pflag.FlagSet, o options.Option, text string) (any, error)
 		return flags.GetStringToString(o.Flag)
 	case options.Amounts:
 		return map[string]uint32(flags.Lookup(o.Flag).Value.(Amounts)), nil
+	case options.List:
+		return []string(*flags.Lookup(o.Flag).Value.(*List)), nil
 	}
 	return text, nil
 }

@@ -56,6 +56,7 @@ const (
 	Truth
 	Labels
 	Amounts
+	List
 	Duration
 	Instant
 	Memory
@@ -95,7 +96,7 @@ func allFields() []Field {
 func optionField(o options.Option) Field {
 	kind := map[options.Unit]Kind{
 		options.Count: Number, options.Duration: Duration, options.Time: Instant, options.Size: Memory, options.Bool: Truth, options.Labels: Labels,
-		options.Amounts: Amounts,
+		options.Amounts: Amounts, options.List: List,
 	}[o.Unit]
 	field := Field{o.Name, kind, input.OptionUsage(o), scheduleSetters[o.Name]}
 	if field.set == nil {

@@ -44,6 +44,8 @@ func readOption(o options.Option, v any) (any, error) {
 		return readLabels(v)
 	case options.Amounts:
 		return readAmounts(v)
+	case options.List:
+		return readList(v)
 	}
 	return readText(v)
 }
@@ -177,6 +179,27 @@ func readAmounts(v any) (map[string]uint32, error) {
 		}
 	}
 	return out, nil
+}
+
+// readList reads a list of strings, or a single string as a list of one. It sorts the entries as the
+// cluster does, so that their order is not a change.
+func readList(v any) (entries []string, err error) {
+	if list, ok := v.(input.List); ok {
+		return slices.Sorted(slices.Values(list)), nil
+	}
+	list, ok := v.([]any)
+	if !ok {
+		list = []any{v}
+	}
+	for _, one := range list {
+		text, _ := one.(string)
+		if text == "" {
+			return nil, errors.New(`expected a list of non-empty strings, such as ["llm", "site:example.org"]`)
+		}
+		entries = append(entries, text)
+	}
+	slices.Sort(entries)
+	return entries, nil
 }
 
 // readPayload: text that is JSON is sent as it is, other text as bytes, unless it was meant to be JSON; anything else as the JSON that says the same.

@@ -60,6 +60,11 @@ func tomlOfValue(v any) string {
 			parts = append(parts, tomlOfValue(one))
 		}
 		return "[" + strings.Join(parts, ", ") + "]"
+	case input.List:
+		for _, entry := range v {
+			parts = append(parts, tomlText(entry))
+		}
+		return "[" + strings.Join(parts, ", ") + "]"
 	case map[string]string:
 		return tomlOfValue(tableOf(v))
 	case input.Amounts:
