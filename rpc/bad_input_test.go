@@ -37,8 +37,10 @@ type goodCall struct {
 
 var newJobMost = map[string]int{
 	"kind": 128, "queue": 64, "user": 128, "json": 1 << 20, "data": 1 << 20, "idempotency_key": 256, "labels.key": 128, "labels.value": 128,
-	"coordinator": 128, "options.needs.key": 64,
+	"coordinator": 128, "options.needs.key": 64, "options.limited_by": 128, "options.affinity": 128,
 }
+
+var limitMost = map[string]int{"name": 128, "target.user": 128, "target.key": 256, "settings.queues.names": 64}
 
 var scheduleMost = merged(map[string]int{"name": 128, "spec": 256, "zone": 64, "group": 128, "description": 1 << 10}, under("job.", newJobMost))
 
@@ -59,6 +61,9 @@ func under(prefix string, most map[string]int) map[string]int {
 	}
 	return out
 }
+
+// notHere in goodCall.most marks an option that the request cannot have.
+const notHere = -1
 
 var name128 = map[string]int{"name": 128}
 
@@ -89,7 +94,8 @@ var goodCalls = map[string]goodCall{
 	"WorkerService/ListWorkers":   {`{}`, nil, nil},
 	"QueueService/ListQueues":     {`{}`, nil, map[string]int{"after_name": 64}},
 	"QueueService/GetQueue":       {`{"name":"q"}`, []string{"name"}, name64},
-	"QueueService/SetQueue":       {`{"name":"q"}`, []string{"name"}, name64},
+	"QueueService/SetQueue":       {`{"name":"q"}`, []string{"name"}, map[string]int{"name": 64, "settings.options.limited_by": 128, "settings.options.affinity": notHere}},
+	"QueueService/ListShares":     {`{"line":"*"}`, []string{"line"}, map[string]int{"line": 64}},
 	"QueueService/PauseQueue":     {`{"name":"q"}`, []string{"name"}, name64},
 	"QueueService/ResumeQueue":    {`{"name":"q"}`, []string{"name"}, name64},
 	"QueueService/ListQueueUsers": {`{"name":"q"}`, []string{"name"}, map[string]int{"name": 64, "after_user": 128}},
@@ -97,12 +103,12 @@ var goodCalls = map[string]goodCall{
 	"QueueService/DeleteQueue":    {`{"name":"q"}`, []string{"name"}, name64},
 	"ClusterService/Status":       {`{}`, nil, nil},
 	"ClusterService/GetSettings":  {`{}`, nil, nil},
-	"ClusterService/SetSettings":  {`{"settings":{}}`, []string{"settings"}, nil},
+	"ClusterService/SetSettings":  {`{"settings":{}}`, []string{"settings"}, map[string]int{"settings.options.limited_by": notHere, "settings.options.affinity": notHere}},
 	"ClusterService/Checkpoint":   {`{}`, nil, nil},
 	"ClusterService/SetClock":     {`{}`, nil, nil},
 	"ClusterService/Digest":       {`{"index":"1"}`, []string{"index"}, nil},
 	"WorkerService/Finish": {`{"session":"1","fence":"1","success":{}}`, []string{"session", "fence", "outcome"},
-		map[string]int{"success.result": 1 << 20, "failure.error": 16 << 10, "rest.data": 1 << 20}},
+		map[string]int{"success.result": 1 << 20, "failure.error": 16 << 10, "rest.data": 1 << 20, "snooze.limit": 385}},
 	"WorkerService/AppendOutput": {`{"session":"1","parts":[{"fence":"1"}]}`, []string{"session", "parts", "parts.fence"},
 		map[string]int{"parts.data": 1 << 20, "parts.progress.message": 1 << 10}},
 	"JobService/WatchJob":        {`{"id":"1"}`, []string{"id"}, map[string]int{"after": 64}},
@@ -151,6 +157,12 @@ var goodCalls = map[string]goodCall{
 	"KeyService/UseKeys":               {`{"uses":[{"name":"k"}]}`, []string{"uses.name"}, map[string]int{"uses.name": 64}},
 	"UserService/SetUser":              {`{"settings":{"max_jobs":"1"}}`, []string{"settings"}, name128},
 	"UserService/ListUsers":            {`{}`, nil, map[string]int{"after_name": 128}},
+	"LimitService/SetLimit":            {`{"name":"l"}`, []string{"name"}, limitMost},
+	"LimitService/GetLimit":            {`{"name":"l"}`, []string{"name"}, limitMost},
+	"LimitService/PauseLimit":          {`{"name":"l"}`, []string{"name"}, limitMost},
+	"LimitService/ResumeLimit":         {`{"name":"l"}`, []string{"name"}, limitMost},
+	"LimitService/DeleteLimit":         {`{"name":"l"}`, []string{"name"}, limitMost},
+	"LimitService/ListLimits":          {`{}`, nil, nil},
 	"LeaderService/WaitLeader":         {`{}`, nil, nil},
 	"UsageService/GetUsage":            {`{}`, nil, nil},
 	"ScheduleService/ListCoordinators": {`{}`, nil, map[string]int{"after_name": 128}},
@@ -435,6 +447,9 @@ func (l leaf) spoiledText(t *testing.T, request proto.Message, good goodCall) []
 		t.Errorf("%s: no limit of %s", request.ProtoReflect().Descriptor().FullName(), l.path())
 	}
 	text := func(value string) []byte { return l.with(request, protoreflect.ValueOfString(value)) }
+	if most == notHere {
+		return []badCall{{l.path() + " set", asProto, text("x"), 400, rpcerr.InvalidArgument, name}}
+	}
 	marker := strings.Repeat("x", most+1)
 	utf8 := []byte(strings.Replace(string(text(strings.Repeat("~", 7))), "~~~~~~~", "abc\xff\xfe\xfdz", 1))
 	out := []badCall{

@@ -461,7 +461,12 @@ func (s *server) submit(ctx context.Context, command *logv1.Command, wait time.D
 			return nil, 0, err
 		}
 	}
-	return s.node.Claim(ctx, command, wait)
+	s.dropLimitReport(command)
+	result, waited, err := s.node.Claim(ctx, command, wait)
+	if dropWarm(command, err) {
+		return s.node.Claim(ctx, command, wait)
+	}
+	return result, waited, err
 }
 
 // sign a command with the name of its caller, whose limits the machine then judges. Nodes of former versions know no names.

@@ -110,7 +110,7 @@ func jobSummary(job *logv1.Job) *v1.Job {
 		RetryOf: job.GetRetryOf(), RetriedAs: job.GetRetriedAs(), Place: job.GetPlace(),
 		Progress: progressAnswer(job.GetProgress()), PlacedMs: job.GetPlacedMs(),
 		Coordinator: job.GetCoordinator(), Schedule: job.GetSchedule(), FireMs: job.GetFireMs(), FireCause: explain.FireCause(job.GetFireCause()),
-		By: job.GetBy(), CancelledBy: job.GetCancelledBy(), StartByMs: job.GetStartByMs(),
+		By: job.GetBy(), CancelledBy: job.GetCancelledBy(), StartByMs: job.GetStartByMs(), AffinityIgnored: job.GetAffinityIgnored(),
 	}
 	out.Limits, out.Options = limitsAnswer(job.GetLimits())
 	if reserved := fsm.ReservedBytes(job); reserved != job.GetMemoryBytes() {

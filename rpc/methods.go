@@ -80,8 +80,17 @@ var api = []struct {
 	{access.Operators, everybody, small, logged(checkQueue, resumeQueueCommand, aboutQueue, resumeQueueResponse, (*peer).ResumeQueue)},
 	{access.Operators, everybody, small, logged(checkQueue, deleteQueueCommand, aboutQueue, deleteQueueResponse, (*peer).DeleteQueue)},
 	{access.Readers, everybody, small, ownState(checkListQueueUsers, (*server).listQueueUsers, (*peer).ListQueueUsers)},
+	{access.Readers, everybody, small, ownState(checkListShares, (*server).listShares, (*peer).ListShares)},
 	{access.Readers, everybody, small, ownState(checkPreviewOrder, (*server).previewOrder, (*peer).PreviewOrder)},
 	{access.Readers, everybody, small, streamed(checkWatchQueue, (*server).watchQueue)},
+
+	// Limits.
+	{access.Operators, everybody, small, logged(checkSetLimit, setLimitCommand, aboutLimit, setLimitResponse, (*peer).SetLimit)},
+	{access.Readers, everybody, small, fresh(checkGetLimit, (*server).getLimit, (*peer).GetLimit)},
+	{access.Readers, everybody, small, ownState(checkListLimits, (*server).listLimits, (*peer).ListLimits)},
+	{access.Operators, everybody, small, logged(checkPauseLimit, pauseLimitCommand, aboutLimit, pauseLimitResponse, (*peer).PauseLimit)},
+	{access.Operators, everybody, small, logged(checkLimit, resumeLimitCommand, aboutLimit, resumeLimitResponse, (*peer).ResumeLimit)},
+	{access.Operators, everybody, small, logged(checkLimit, deleteLimitCommand, aboutLimit, deleteLimitResponse, (*peer).DeleteLimit)},
 
 	// Users and usage.
 	{access.Operators, everybody, small, logged(checkSetUser, setUserCommand, nil, setUserResponse, (*peer).SetUser)},

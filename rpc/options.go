@@ -57,6 +57,9 @@ func (f *fields) nestedOptions(at string, scope options.Scope, m withOptions) {
 	if more != nil {
 		f.inScope(at+".options", scope, more)
 	}
+	if entries := more.GetLimitedBy(); len(entries) > 0 && (scope != options.Queue || !slices.Equal(entries, []string{""})) {
+		f.limitedBy(at+".options.limited_by", entries)
+	}
 }
 
 // inScope refuses options that would otherwise be ignored: those of a later version, and those that
@@ -145,8 +148,8 @@ func unitText(o *options.Option) string {
 	return unit
 }
 
-// copyFields sets the fields of to that from has under the same name, except nested messages
-// and maps.
+// copyFields sets the fields of to that from has under the same name, except nested messages,
+// maps and lists.
 func copyFields[T proto.Message](to T, from proto.Message) T {
 	in, out := from.ProtoReflect(), to.ProtoReflect()
 	if !in.IsValid() {
@@ -154,7 +157,7 @@ func copyFields[T proto.Message](to T, from proto.Message) T {
 	}
 	fields := out.Descriptor().Fields()
 	in.Range(func(field protoreflect.FieldDescriptor, value protoreflect.Value) bool {
-		if same := fields.ByName(field.Name()); same != nil && same.Message() == nil && !field.IsMap() {
+		if same := fields.ByName(field.Name()); same != nil && same.Message() == nil && !field.IsMap() && !field.IsList() && !same.IsList() {
 			out.Set(same, value)
 		}
 		return true
@@ -172,6 +175,10 @@ func limitsFrom(m withOptions) *logv1.Limits {
 	if needs := more.GetNeeds(); len(needs) > 0 {
 		out.Needs = proto.String(scheduler.FormatAmounts(needs))
 	}
+	if entries := more.GetLimitedBy(); len(entries) > 0 {
+		// Sorted, so that their order does not matter to an idempotency key or a schedule's revision.
+		out.LimitedBy = proto.String(fsm.JoinLimits(slices.Compact(slices.Sorted(slices.Values(entries)))))
+	}
 	return out
 }
 
@@ -180,7 +187,7 @@ func limitsAnswer(l *logv1.Limits) (*v1.JobLimits, *v1.JobOptions) {
 	if l == nil {
 		return nil, nil
 	}
-	more := copyFields(&v1.JobOptions{Needs: amountsAnswer(l.GetNeeds())}, l)
+	more := copyFields(&v1.JobOptions{Needs: amountsAnswer(l.GetNeeds()), LimitedBy: fsm.SplitLimits(l.GetLimitedBy())}, l)
 	if proto.Size(more) == 0 {
 		more = nil
 	}
@@ -212,6 +219,7 @@ func settingsAnswer(s *logv1.Settings) *v1.Settings {
 	defaults := &v1.Settings{
 		MaxOutputBytes: proto.Int64(fsm.DefaultOutputBytes), MaxSchedules: proto.Int64(fsm.DefaultSchedules),
 		HoldAfterMs: proto.Int64(fsm.DefaultHoldAfterMs), WorkerBackoffMs: proto.Int64(fsm.DefaultWorkerBackoffMs),
+		AffinityWaitMs: proto.Int64(fsm.DefaultAffinityWaitMs),
 	}
 	out := copyFields(defaults, s)
 	out.Limits, out.Options = limitsAnswer(s.GetLimits())

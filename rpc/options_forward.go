@@ -39,9 +39,11 @@ func hasNewFields(request any) bool {
 	case *v1.PutScheduleRequest:
 		return newJob(r.GetSchedule().GetJob())
 	case *v1.SetQueueRequest:
-		return compat.NewOption(r.GetSettings()) != ""
+		return compat.NewOption(r.GetSettings()) != "" || r.GetSettings().GetMode() == v1.QueueMode_QUEUE_MODE_SHARE
 	case *v1.SetSettingsRequest:
-		return compat.NewOption(r.GetSettings()) != ""
+		return compat.NewOption(r.GetSettings()) != "" || r.GetSettings().GetDefaultMode() == v1.QueueMode_QUEUE_MODE_SHARE
+	case limitRequest, *v1.ListLimitsRequest, *v1.ListSharesRequest, *v1.SetUserRequest:
+		return true
 	case *v1.RegisterRequest:
 		return r.GetMemoryBytes() > 0 || len(r.GetResources()) > 0
 	case *v1.PutKeyRequest:

@@ -40,6 +40,7 @@ type peer struct {
 	fairlanev1connect.KeyServiceClient
 	fairlanev1connect.UserServiceClient
 	fairlanev1connect.UsageServiceClient
+	fairlanev1connect.LimitServiceClient
 	// streams of workers, over one connection.
 	streams fairlanev1connect.WorkerServiceClient
 	// gone ends when another node leads: calls that still wait for an answer of this one give up.
@@ -165,6 +166,7 @@ func dial(client connect.HTTPClient, base string, options ...connect.ClientOptio
 		KeyServiceClient:      fairlanev1connect.NewKeyServiceClient(client, base, options...),
 		UserServiceClient:     fairlanev1connect.NewUserServiceClient(client, base, options...),
 		UsageServiceClient:    fairlanev1connect.NewUsageServiceClient(client, base, options...),
+		LimitServiceClient:    fairlanev1connect.NewLimitServiceClient(client, base, options...),
 	}
 }
 

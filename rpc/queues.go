@@ -313,7 +313,7 @@ func (s *server) previewOrder(ctx context.Context, r *v1.PreviewOrderRequest) (*
 func previewedJob(job fsm.OrderedJob) *v1.PreviewedJob {
 	return &v1.PreviewedJob{
 		Id: job.Job.GetId(), Queue: job.Job.GetQueue(), User: job.Job.GetUser(), Priority: job.Job.GetPriority(), Kind: job.Job.GetKind(),
-		Line: job.Line, Position: uint32(job.Position), WaitMs: job.WaitMs, Passed: job.Passed, Held: job.Held,
+		Line: job.Line, Position: uint32(job.Position), WaitMs: job.WaitMs, Passed: job.Passed, Held: job.Held, Estimated: job.Estimated,
 	}
 }
 

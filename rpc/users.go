@@ -15,11 +15,14 @@ import (
 func checkSetUser(r *v1.SetUserRequest) error {
 	var f fields
 	f.text("name", r.GetName(), fsm.MaxTextBytes)
-	f.check(r.GetClear() || proto.Size(r.GetSettings()) > 0, "settings", "missing", "specify max_jobs or max_bytes, or set clear")
+	f.check(r.GetClear() || proto.Size(r.GetSettings()) > 0, "settings", "missing", "specify weight, max_jobs or max_bytes, or set clear")
 	if s := r.GetSettings(); s != nil {
-		f.check(len(s.ProtoReflect().GetUnknown()) == 0, "settings", "using a field that this node does not support", "omit the field, or upgrade the cluster")
+		f.supported("settings", s)
 		f.optional("settings.max_jobs", s.MaxJobs, math.MaxInt64, "jobs (0 means no limit)")
 		f.optional("settings.max_bytes", s.MaxBytes, math.MaxInt64, "bytes (0 means no limit)")
+		if s.Weight != nil {
+			f.between("settings.weight", int64(s.GetWeight()), 1, fsm.MaxWeight, "(the default is 1)")
+		}
 	}
 	return f.result()
 }

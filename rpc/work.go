@@ -193,6 +193,7 @@ func (w *workStream) take(ctx context.Context, message *v1.WorkRequest) error {
 			continue
 		}
 		w.sign(c.Command, w.caller)
+		w.dropLimitReport(c.Command)
 		tickets = append(tickets, &c.Ticket)
 	}
 	if err := w.enter(message, calls, refused); err != nil {

@@ -53,6 +53,7 @@ func checkRegister(r *v1.RegisterRequest) error {
 	}
 	f.check(r.GetMemoryBytes() <= fsm.MaxMemoryBytes, "memory_bytes", number(r.GetMemoryBytes()), "specify at most 2^62 bytes")
 	f.amounts("resources", r.GetResources(), fsm.MaxResources)
+	f.between("warm", int64(r.GetWarm()), 0, fsm.MaxWarm, "affinities (0 means 1)")
 	if f.err != nil {
 		return f.err
 	}
@@ -74,9 +75,13 @@ func badLanes(lanes string, err error) error {
 
 func registerCommand(r *v1.RegisterRequest) *logv1.Command {
 	lanes, _, _ := scheduler.ParseLanes(r.GetLanes()) // checked before
+	warm := r.GetWarm()
+	if warm == 1 { // the default, which every format version can store
+		warm = 0
+	}
 	return &logv1.Command{Op: &logv1.Command_Register{Register: &logv1.Register{
 		Name: r.GetName(), Nonce: r.GetNonce(), Lanes: lanesFrom(lanes), FormerGone: r.GetFormerGone(), User: r.GetUser(), Kinds: r.GetKinds(),
-		MemoryBytes: r.GetMemoryBytes(), Resources: scheduler.FormatAmounts(r.GetResources()),
+		MemoryBytes: r.GetMemoryBytes(), Resources: scheduler.FormatAmounts(r.GetResources()), Warm: warm,
 	}}}
 }
 
@@ -178,13 +183,16 @@ func checkFinish(r *v1.FinishRequest) error {
 		f.optional("failure.retry_after_ms", outcome.Failure.RetryAfterMs, fsm.MaxDurationMs, "ms")
 	case *v1.FinishRequest_Snooze:
 		f.between("snooze.delay_ms", outcome.Snooze.GetDelayMs(), 0, fsm.MaxDurationMs, "ms")
+		// A wrong name must not lose the outcome: the job is delayed, and its error says so.
+		f.text("snooze.limit", outcome.Snooze.GetLimit(), maxLimitEntryBytes)
 	}
+	f.optional("cost", r.Cost, fsm.MaxAmount, "cost units")
 	f.bytes("rest.data", len(r.GetRest().GetData()), fsm.MaxAppendBytes)
 	return f.result()
 }
 
 func finishCommand(r *v1.FinishRequest) *logv1.Command {
-	finish := &logv1.Finish{Session: r.GetSession(), Fence: r.GetFence()}
+	finish := &logv1.Finish{Session: r.GetSession(), Fence: r.GetFence(), Cost: r.Cost}
 	switch outcome := r.GetOutcome().(type) {
 	case *v1.FinishRequest_Success:
 		finish.Outcome = &logv1.Finish_Success{Success: &logv1.Success{Result: outcome.Success.GetResult()}}
@@ -193,7 +201,7 @@ func finishCommand(r *v1.FinishRequest) *logv1.Command {
 			Error: outcome.Failure.GetError(), Discard: outcome.Failure.GetDiscard(), RetryAfterMs: outcome.Failure.RetryAfterMs,
 		}}
 	case *v1.FinishRequest_Snooze:
-		finish.Outcome = &logv1.Finish_Snooze{Snooze: &logv1.Snooze{DelayMs: outcome.Snooze.GetDelayMs()}}
+		finish.Outcome = &logv1.Finish_Snooze{Snooze: snoozeFrom(outcome.Snooze)}
 	}
 	if next := r.GetNext(); next != nil {
 		finish.Next = &logv1.NextClaim{Lane: next.GetLane()}
@@ -202,6 +210,16 @@ func finishCommand(r *v1.FinishRequest) *logv1.Command {
 		finish.Rest = &logv1.OutputRest{Offset: rest.GetOffset(), Data: rest.GetData()}
 	}
 	return &logv1.Command{Repeat: repeatOf(r.GetSession(), r.GetNumber(), r.GetLowest()), Op: &logv1.Command_Finish{Finish: finish}}
+}
+
+// defaultLimitPauseMs is the pause of a limit for which the worker names no delay.
+const defaultLimitPauseMs = 1000
+
+func snoozeFrom(snooze *v1.Snooze) *logv1.Snooze {
+	if snooze.GetLimit() == "" {
+		return &logv1.Snooze{DelayMs: snooze.GetDelayMs()}
+	}
+	return &logv1.Snooze{DelayMs: cmp.Or(snooze.GetDelayMs(), defaultLimitPauseMs), Limit: snooze.GetLimit()}
 }
 
 func aboutFinish(r *v1.FinishRequest) []string {
@@ -512,6 +530,7 @@ func workerAnswer(view fsm.WorkerView) *v1.Worker {
 	out := &v1.Worker{
 		Session: uint64(view.Session), Name: view.Name, Draining: view.Draining, User: view.User, Kinds: view.Kinds,
 		By: view.By, Queues: view.Queues, Users: view.Users, MemoryBytes: view.MemoryBytes, Prefix: view.Prefix,
+		Warm: uint32(view.Warm), Affinities: view.Affinities,
 	}
 	for _, r := range view.Resources {
 		out.Resources = append(out.Resources, &v1.WorkerResource{Name: r.Name, Total: uint32(r.Total), Used: uint32(r.Used)})

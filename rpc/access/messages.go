@@ -18,7 +18,7 @@ var messages = []entry{
 
 	// Queues. Their names, settings and counts are everybody's; the handlers leave out those without the caller's prefix.
 	whole[v1.ListQueuesResponse](), whole[v1.GetQueueResponse](), whole[v1.WatchQueueResponse](),
-	part(listQueueUsersResponse), part(previewOrderResponse),
+	part(listQueueUsersResponse), part(previewOrderResponse), part(listSharesResponse),
 	unseen[v1.SetQueueResponse](), unseen[v1.PauseQueueResponse](), unseen[v1.ResumeQueueResponse](), unseen[v1.DeleteQueueResponse](),
 
 	// Schedules and coordinators.
@@ -33,6 +33,10 @@ var messages = []entry{
 	whole[v1.WhoAmIResponse](),
 	unseen[v1.PutKeyResponse](), unseen[v1.RotateKeyResponse](), unseen[v1.RevokeKeyResponse](), unseen[v1.ListKeysResponse](),
 	unseen[v1.ListKeylessResponse](), unseen[v1.ListAuditResponse](),
+
+	// Limits.
+	part(getLimitResponse), part(listLimitsResponse),
+	unseen[v1.SetLimitResponse](), unseen[v1.PauseLimitResponse](), unseen[v1.ResumeLimitResponse](), unseen[v1.DeleteLimitResponse](),
 
 	// Users and usage.
 	unseen[v1.SetUserResponse](), unseen[v1.ListUsersResponse](), unseen[v1.GetUsageResponse](),

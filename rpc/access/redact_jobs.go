@@ -71,10 +71,10 @@ func (s *sight) whose() string {
 func linePlace(s *sight, l *v1.LinePlace) *v1.LinePlace {
 	return &v1.LinePlace{
 		Line: l.GetLine(), Mode: l.GetMode(), UserPosition: l.GetUserPosition(), UserWaiting: l.GetUserWaiting(), Ahead: l.GetAhead(),
-		Waiting: l.GetWaiting(), UsersAhead: l.GetUsersAhead(),
+		Waiting: l.GetWaiting(), UsersAhead: l.GetUsersAhead(), Estimated: l.GetEstimated(),
 		Users: each(s, l.GetUsers(), func(s *sight, u *v1.UserAhead) *v1.UserAhead {
 			// The line of all queues does not say where a user's jobs are.
-			if s.NamesUser(l.GetLine(), u.GetUser()) || s.Owns(u.GetUser()) && (!s.Key.GetAllUsers() || len(s.Key.GetQueues())+len(s.Key.GetKinds()) == 0) {
+			if s.NamesUser(l.GetLine(), u.GetUser()) || s.NamesUserAnywhere(u.GetUser()) {
 				return u
 			}
 			return nil
@@ -103,6 +103,7 @@ func worker(s *sight, w *v1.Worker) *v1.Worker {
 	return &v1.Worker{
 		Session: w.GetSession(), Name: w.GetName(), Draining: w.GetDraining(), User: w.GetUser(), Lanes: lanes, Kinds: w.GetKinds(), By: w.GetBy(),
 		Queues: w.GetQueues(), Users: w.GetUsers(), MemoryBytes: w.GetMemoryBytes(), Resources: w.GetResources(), Backoffs: w.GetBackoffs(), Prefix: w.GetPrefix(),
+		Warm: w.GetWarm(), Affinities: w.GetAffinities(),
 	}
 }
 
@@ -147,7 +148,7 @@ func previewedJob(s *sight, j *v1.PreviewedJob) *v1.PreviewedJob {
 	}
 	return &v1.PreviewedJob{
 		Id: j.GetId(), Queue: s.queue(j.GetQueue()), Line: s.queue(j.GetLine()), Position: j.GetPosition(), WaitMs: j.GetWaitMs(),
-		Passed: j.GetPassed(), Held: j.GetHeld(), Redacted: true,
+		Passed: j.GetPassed(), Held: j.GetHeld(), Estimated: j.GetEstimated(), Redacted: true,
 	}
 }
 

@@ -58,6 +58,11 @@ func (c *Caller) NamesUser(queue, user string) bool {
 	return c.CoversSomeKind(queue, user) && (c.Unlimited() || len(c.Key.GetKinds()) == 0 || !c.Key.GetAllUsers())
 }
 
+// NamesUserAnywhere is NamesUser for a user whose jobs can be in any queue.
+func (c *Caller) NamesUserAnywhere(user string) bool {
+	return c.Unlimited() || c.Owns(user) && (!c.Key.GetAllUsers() || len(c.Key.GetQueues())+len(c.Key.GetKinds()) == 0)
+}
+
 // SeesWorker reports whether a worker is shown in detail. by and prefix are the name and the prefix
 // of the worker's key. A key for everything within a prefix sees the workers of that prefix.
 func (c *Caller) SeesWorker(by, prefix string) bool {

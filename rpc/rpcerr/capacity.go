@@ -10,6 +10,9 @@ import (
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
+// maxLimitKeys is the highest max_keys of a limit.
+const maxLimitKeys = 1_000_000
+
 // params are the values of a refusal by key.
 type params map[string]string
 
@@ -110,17 +113,28 @@ func (p params) full() (things, todo string) {
 	case "api_keys":
 		return "API keys", fixed + "Revoke unused keys: fairlane key revoke NAME. fairlane key list shows when each was last used."
 	case "user_settings":
-		return "users with their own quotas", "Remove the quotas that you do not need: fairlane user set USER --clear. " +
+		return "users with their own quotas or weights", "Remove the settings that you do not need: fairlane user set USER --clear. " +
 			"The settings max_jobs_per_user and max_bytes_per_user apply to all other users."
 	case "worker_scopes":
 		return "different worker restrictions", fixed + "Give workers the same kinds, and their API keys the same restrictions, " +
 			"or stop workers that you do not need: see fairlane worker list."
 	case "job_shapes", "job_shapes_per_user":
-		things = "different combinations of memory and needs"
+		things = "different combinations of memory, needs and limits"
 		if limit == "job_shapes_per_user" {
 			things += " for this user"
 		}
-		return things, fixed + "Use the same memory and needs as an unfinished job, or wait for jobs to finish."
+		return things, fixed + "Use the same memory, needs and limits as an unfinished job, or wait for jobs to finish."
+	case "limits":
+		return things, fixed + "Delete unused limits: fairlane limit delete LIMIT. One limit with --per user or --per key can replace many."
+	case "limit_overrides":
+		return things, fixed + "Delete unused overrides: fairlane limit delete LIMIT --user USER, with --key KEY for that of a key. " +
+			"fairlane limit get LIMIT lists them."
+	case "limit_keys":
+		return "users and keys that limits track", fixed + "A key is forgotten when it has no jobs, is not paused, and its rates have refilled. " +
+			"Use fewer distinct keys, or wait for jobs to finish. fairlane limit list shows how many each limit tracks."
+	case "backlogs_per_key":
+		return "different combinations of queue, kind, memory, needs, limits and affinity for this limit key",
+			fixed + "Use the same values as an unfinished job with this key, or wait for its jobs to finish."
 	case "backlog":
 		return "waiting fire times for this schedule", fixed + "Wait until some have run, or backfill a shorter range."
 	}
@@ -133,6 +147,10 @@ func (p params) quota() (things, todo string) {
 	things, todo = strings.ReplaceAll(strings.TrimPrefix(quota, "max_"), "_", " "), "Use fewer."
 	value := p.raised()
 	switch quota {
+	case "max_keys":
+		return "keys of limit " + p["limit"], "A key is forgotten when it has no jobs, is not paused, and its rates have refilled. " +
+			"Use fewer distinct keys, or wait for jobs to finish. An operator can raise the quota: fairlane limit set " + p["limit"] +
+			" --max-keys " + strconv.FormatInt(min(2*p.number("value"), maxLimitKeys), 10) + "."
 	case "max_jobs":
 		things, todo = "unfinished jobs", "Wait for some to finish, or cancel some."
 	case "max_bytes":

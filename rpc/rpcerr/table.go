@@ -46,6 +46,8 @@ const (
 	TooManyTicks       Reason = "TOO_MANY_TICKS"
 	BacklogFull        Reason = "BACKLOG_FULL"
 	UnknownCoordinator Reason = "UNKNOWN_COORDINATOR"
+	UnknownLimit       Reason = "UNKNOWN_LIMIT"
+	LimitInUse         Reason = "LIMIT_IN_USE"
 	NodeRemoved        Reason = "NODE_REMOVED"
 	NodeIDInUse        Reason = "NODE_ID_IN_USE"
 	WrongCluster       Reason = "WRONG_CLUSTER"
@@ -169,6 +171,10 @@ var Table = []Entry{
 		"schedule {schedule} has {value} fire times waiting to catch up, and the limit is {most}. Nothing was changed. Wait until some have run, or use a shorter range."},
 	{UnknownCoordinator, "FL1321", connect.CodeNotFound, false,
 		"coordinator {coordinator} does not exist: no unfinished job or schedule uses it. Nothing was changed. See fairlane coordinator list."},
+	{UnknownLimit, "FL1322", connect.CodeNotFound, false,
+		"limit {limit} does not exist. Nothing was changed. See fairlane limit list. An operator can create it, for example with fairlane limit set {limit} --max-running 10."},
+	{LimitInUse, "FL1323", connect.CodeFailedPrecondition, false,
+		"limit {limit} cannot be deleted, and its per setting cannot change, while it is in use[: unfinished jobs name it ({jobs})][: queue {queue} names it][: schedule {schedule} names it]. Nothing was changed.[ Wait for the jobs ({jobs}) to finish, or cancel them: fairlane limit get {limit} shows whose they are.][ Remove the queue's limits: fairlane queue set {queue} --limit \"\".][ Put the schedule again without the limit, or delete it: fairlane schedule delete {schedule}.]"},
 	{NodeRemoved, "FL1331", connect.CodeFailedPrecondition, false,
 		"node {node_id} was removed from the cluster. Nothing was changed. To rejoin as a new node, start it with fairlane server --rejoin, which moves its old data aside."},
 	{NodeIDInUse, "FL1332", connect.CodeAlreadyExists, false,

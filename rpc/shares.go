@@ -1,0 +1,53 @@
+package rpc
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/fairlane-scheduler/fairlane/fsm"
+	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
+	"github.com/fairlane-scheduler/fairlane/rpc/access"
+	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
+)
+
+// everyQueue is the name of the line of all queues.
+const everyQueue = "*"
+
+func checkListShares(r *v1.ListSharesRequest) error {
+	var f fields
+	f.check(r.GetLine() != "", "line", "missing", `specify the name of a queue, or "*"`)
+	if r.GetLine() != everyQueue {
+		f.queue("line", r.GetLine())
+	}
+	f.page(r.GetLimit(), "users")
+	return f.result()
+}
+
+func (s *server) listShares(ctx context.Context, r *v1.ListSharesRequest) (*v1.ListSharesResponse, error) {
+	c, line := access.From(ctx), r.GetLine()
+	known := line == everyQueue
+	if !known {
+		if err := withinPrefix(ctx, "line", line); err != nil {
+			return nil, err
+		}
+	}
+	out := &v1.ListSharesResponse{WindowMs: fsm.ShareWindowMs}
+	var shares []fsm.UserShare
+	s.node.View(func(m *fsm.Machine) {
+		if !known {
+			_, known = m.QueueStatus(line)
+		}
+		shares, out.Users = m.Shares(line, cmp.Or(int(r.GetLimit()), usualPage))
+		out.Index = m.AppliedIndex()
+	})
+	if !known {
+		return nil, rpcerr.New(rpcerr.UnknownQueue, "queue", line)
+	}
+	for _, u := range shares {
+		out.Shares = append(out.Shares, &v1.UserShare{
+			User: u.User, Weight: u.Weight, Entitled: u.Entitled, Actual: u.Actual, RunMs: u.RunMs, Pending: u.Pending, Running: u.Running,
+			Redacted: !c.NamesUser(line, u.User) && !c.NamesUserAnywhere(u.User), // package access removes the name
+		})
+	}
+	return out, nil
+}
