@@ -311,7 +311,7 @@ func (s *server) explainIndex(ctx context.Context, r *v1.ExplainIndexRequest) (*
 		return nil, rpcerr.New(rpcerr.NoDecision, about...)
 	}
 	for _, decision := range decisions {
-		out.Decisions = append(out.Decisions, explain.Decision(decision))
+		out.Decisions = append(out.Decisions, explain.Decision(s.hideBypassed(ctx, decision)))
 	}
 	return out, nil
 }

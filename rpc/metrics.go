@@ -84,7 +84,8 @@ func describeMetrics(node *cluster.Node, bundle *certs.Bundle, workStreams *atom
 	}
 }
 
-// scrape serves the metrics. A key with a prefix gets only the job counts of its own queues.
+// scrape serves the metrics. A key with a prefix gets only the job counts of its own queues, and
+// the limits that it sees.
 func (s *server) scrape(w http.ResponseWriter, r *http.Request) {
 	c := access.From(r.Context())
 	if c.Prefix() == "" {
@@ -92,12 +93,21 @@ func (s *server) scrape(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	var queues []*logv1.Queue
-	if s.node.CaughtUp() {
-		s.node.View(func(state *fsm.Machine) { queues = state.Queues() })
+	var limits []fsm.LimitStatus
+	if now := s.node.Now(); s.node.CaughtUp() {
+		s.node.View(func(state *fsm.Machine) {
+			seen := seenLimits(c, state)
+			queues, limits = state.Queues(), slices.DeleteFunc(state.LimitStatuses(now), func(l fsm.LimitStatus) bool { return !seen(l.Name) })
+		})
 	}
 	queues = slices.DeleteFunc(queues, func(q *logv1.Queue) bool { return !c.SeesName(q.GetName()) })
 	m, registry := describeMetrics(s.node, nil, nil), prometheus.NewRegistry()
-	registry.MustRegister(prometheus.CollectorFunc(func(out chan<- prometheus.Metric) { m.collectJobs(out, queues) }))
+	registry.MustRegister(prometheus.CollectorFunc(func(out chan<- prometheus.Metric) {
+		m.collectJobs(out, queues)
+		for _, limit := range limits {
+			collectLimit(out, limit)
+		}
+	}))
 	promhttp.HandlerFor(registry, promhttp.HandlerOpts{DisableCompression: true}).ServeHTTP(w, r)
 }
 
@@ -108,6 +118,9 @@ func (m *metrics) Describe(out chan<- *prometheus.Desc) {
 		m.writes, m.diskFree, m.clockOffset, m.mayLead, m.certExpiry,
 		m.backupSuccess, m.backupFailures, m.streams, m.diskShortage, m.diskRefusals,
 	} {
+		out <- d
+	}
+	for _, d := range limitDescs {
 		out <- d
 	}
 }
@@ -146,11 +159,12 @@ func (m *metrics) collectState(out chan<- prometheus.Metric) {
 		out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, labels...)
 	}
 	var queues []*logv1.Queue
+	var limits []fsm.LimitStatus
 	var bytes int64
 	var schedules, paused int
 	overdue, now := int64(0), m.node.Now()
 	m.node.View(func(state *fsm.Machine) {
-		queues, bytes = state.Queues(), state.Totals().Bytes
+		queues, limits, bytes = state.Queues(), state.LimitStatuses(now), state.Totals().Bytes
 		schedules, paused = state.ScheduleCount()
 		if at, ok := state.NextFire(); ok {
 			overdue = max(0, now-at)
@@ -161,6 +175,9 @@ func (m *metrics) collectState(out chan<- prometheus.Metric) {
 	gauge(m.schedules, float64(paused), "paused")
 	gauge(m.overdue, float64(overdue)/1000)
 	m.collectJobs(out, queues)
+	for _, limit := range limits {
+		collectLimit(out, limit)
+	}
 }
 
 func (m *metrics) collectJobs(out chan<- prometheus.Metric, queues []*logv1.Queue) {

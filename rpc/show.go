@@ -178,6 +178,18 @@ func hideQueues(ctx context.Context, why *fsm.WhyAnswer) *fsm.WhyAnswer {
 	return why
 }
 
+// hideBypassed removes somebody else's bypassed job from a decision, before it is put into words.
+func (s *server) hideBypassed(ctx context.Context, d *logv1.DecisionRecord) *logv1.DecisionRecord {
+	if d.GetBypassedJob() == 0 || access.From(ctx).SeesAll() {
+		return d
+	}
+	if job := s.FindJob(d.GetBypassedJob()); job == nil || !ownJob(ctx, job) {
+		d = proto.CloneOf(d) // the state shares it
+		d.BypassedJob = 0
+	}
+	return d
+}
+
 // judge a command that is only tried, as the machine would.
 func (s *server) judge(ctx context.Context, command *logv1.Command) (err error) {
 	if c := access.From(ctx); !c.Unlimited() {

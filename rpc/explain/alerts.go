@@ -171,7 +171,7 @@ func nodeAlerts(s *Situation, node *v1.NodeReport) (list []*v1.Alert) {
 // queueAlert says what keeps the oldest job of a queue from starting, if that does not end by itself, or takes long.
 func queueAlert(q WaitingQueue) *v1.Alert {
 	name, counts := q.Queue.GetName(), q.Queue.GetCounts()
-	stuck := isStuck(q.Why)
+	stuck := q.Why.Lane == nil && q.Why.Job.GetState() == logv1.State_STATE_PENDING // no lane can take it
 	alert := &v1.Alert{
 		Level: v1.AlertLevel_ALERT_LEVEL_BAD, Queue: name, Job: q.Why.Job.GetId(), User: q.Why.Job.GetUser(), Count: counts.GetPending(), SinceMs: q.Why.ClockMs - q.OldestWaitMs,
 		Detail: fmt.Sprintf("The queue has %s, and the oldest has waited %s.", countText(counts.GetPending(), "pending job", "pending jobs"), roughSpan(q.OldestWaitMs)),
@@ -200,6 +200,7 @@ func queueAlert(q WaitingQueue) *v1.Alert {
 	case stuck:
 		alert.Kind, alert.Title = "no_lane", "No worker can run the oldest job in queue "+name+"."
 		alert.Detail += " " + upperFirst(waitText(q.Why)) + "."
+	case limitAlert(q.Why, alert):
 	case q.OldestWaitMs < leastLimitMs:
 		return nil
 	default:

@@ -43,6 +43,9 @@ func TestAlerts(t *testing.T) {
 		}
 		return list
 	}
+	behind := func(limit fsm.Constraint) Situation {
+		return Situation{Queues: []WaitingQueue{waitingQueue("q", 2*minute, lane, limit)}}
+	}
 	const bad, look = v1.AlertLevel_ALERT_LEVEL_BAD, v1.AlertLevel_ALERT_LEVEL_LOOK
 	for _, c := range []struct {
 		what  string
@@ -60,6 +63,12 @@ func TestAlerts(t *testing.T) {
 		{"a user at a limit", Situation{Queues: []WaitingQueue{waitingQueue("q", 2*minute, lane, fsm.Constraint{Kind: fsm.BoundUserQueueLimit, Queue: "q", User: "ana", Value: 3, Most: 3})}},
 			look, "User ana is at the limit of 3 running jobs in queue q."},
 		{"a paused queue", Situation{Queues: []WaitingQueue{waitingQueue("q", 10, lane, fsm.Constraint{Kind: fsm.BoundQueuePaused, Queue: "q"})}}, look, "Queue q is paused and has pending jobs."},
+		{"a limit paused without an end", behind(fsm.Constraint{Kind: fsm.BoundLimitPaused, Limit: "llm"}), look, "Limit llm is paused, and jobs in queue q wait for it."},
+		{"a limit paused for a while", behind(fsm.Constraint{Kind: fsm.BoundLimitPaused, Limit: "llm", UntilMs: 101 * minute}), 0, ""},
+		{"a short debt", behind(fsm.Constraint{Kind: fsm.BoundLimitRate, Limit: "llm", Resource: "cost", Value: -5, UntilMs: 160 * minute}), 0, ""},
+		{"a slow rate", behind(fsm.Constraint{Kind: fsm.BoundLimitRate, Limit: "llm", Resource: "starts", UntilMs: 900 * minute}), 0, ""},
+		{"a long debt", behind(fsm.Constraint{Kind: fsm.BoundLimitRate, Limit: "llm", PerUser: true, User: "ana", Resource: "cost", Value: -5, UntilMs: 220 * minute}),
+			look, "Limit llm for user ana has a cost debt of 5 and admits no job for another 2 h."},
 		{"a node that is away", Situation{Nodes: away}, bad, "Node 10.0.0.2:7171 is unreachable."},
 		{"a kind that fails always", Situation{Failures: failing(80 * minute)}, bad, `Every job of kind "mail" in queue q is failing: 9 in the last 10 min.`},
 		{"a kind that fails often", Situation{Failures: failing(99 * minute)}, look, `9 of 12 jobs of kind "mail" in queue q failed in the last 10 min.`},

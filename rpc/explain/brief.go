@@ -2,6 +2,7 @@ package explain
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/fairlane-scheduler/fairlane/fsm"
@@ -20,6 +21,7 @@ func Brief(a *fsm.WhyAnswer) (reason string, stuck bool) {
 	}
 	for _, kind := range briefFirst {
 		if found := bound[kind]; len(found) > 0 {
+			found = found[max(0, slices.IndexFunc(found, pausedIndefinitely)):] // it outlasts the other pauses
 			return briefText(a, found[0]), isStuck(a)
 		}
 	}
@@ -28,7 +30,11 @@ func Brief(a *fsm.WhyAnswer) (reason string, stuck bool) {
 		parts = append(parts, lanes)
 	}
 	if behind := bound[fsm.BoundBehind]; len(behind) > 0 {
-		parts = append(parts, countText(behind[0].Value, "job", "jobs")+" ahead")
+		ahead := countText(behind[0].Value, "job", "jobs") + " ahead"
+		if a.Estimated {
+			ahead = "about " + ahead
+		}
+		parts = append(parts, ahead)
 	}
 	if len(parts) == 0 {
 		return "other jobs are ahead", isStuck(a)
@@ -39,7 +45,7 @@ func Brief(a *fsm.WhyAnswer) (reason string, stuck bool) {
 // isStuck: the job starts only if somebody changes something.
 func isStuck(a *fsm.WhyAnswer) bool {
 	for _, c := range a.Constraints {
-		if c.Kind == fsm.BoundQueuePaused {
+		if c.Kind == fsm.BoundQueuePaused || pausedIndefinitely(c) {
 			return true
 		}
 	}
@@ -48,8 +54,8 @@ func isStuck(a *fsm.WhyAnswer) bool {
 
 // briefFirst are the constraints that hold a job whatever the lanes do, in the order in which they matter.
 var briefFirst = []fsm.ConstraintKind{
-	fsm.BoundQueuePaused, fsm.BoundScheduled, fsm.BoundNoLane, fsm.BoundNoHandler, fsm.BoundCoordinator, fsm.BoundQueueLimit, fsm.BoundUserQueueLimit,
-	fsm.BoundUserLimit, fsm.BoundHold,
+	fsm.BoundQueuePaused, fsm.BoundScheduled, fsm.BoundNoLane, fsm.BoundNoHandler, fsm.BoundLimitPaused, fsm.BoundCoordinator, fsm.BoundQueueLimit,
+	fsm.BoundUserQueueLimit, fsm.BoundUserLimit, fsm.BoundLimitRunning, fsm.BoundLimitRate, fsm.BoundHold,
 }
 
 func briefText(a *fsm.WhyAnswer, c fsm.Constraint) string {
@@ -67,6 +73,8 @@ func briefText(a *fsm.WhyAnswer, c fsm.Constraint) string {
 			return fmt.Sprintf("coordinator is running job %d", c.Busy)
 		}
 		return "coordinator has jobs ahead"
+	case fsm.BoundLimitRunning, fsm.BoundLimitRate, fsm.BoundLimitPaused:
+		return briefLimit(a, c)
 	case fsm.BoundHold:
 		return "a worker is making room for it"
 	case fsm.BoundQueueLimit:
@@ -92,7 +100,7 @@ func briefLanes(a *fsm.WhyAnswer, bound map[fsm.ConstraintKind][]fsm.Constraint)
 	}{
 		{fsm.BoundLaneFull, "full"}, {fsm.BoundLaneMemory, "low on memory"}, {fsm.BoundWorkerResource, "low on resources"},
 		{fsm.BoundHeldForOther, "held for another job"}, {fsm.BoundWorkerBackoff, "backed off"}, {fsm.BoundWorkerExcluded, "excluded"},
-		{fsm.BoundWorkerDraining, "draining"},
+		{fsm.BoundWorkerDraining, "draining"}, {fsm.BoundAffinity, "warm for other jobs"},
 	} {
 		before := len(lanes)
 		for _, c := range bound[k.kind] {

@@ -35,6 +35,11 @@ func TestBrief(t *testing.T) {
 		{one, []fsm.Constraint{full(one), {Kind: fsm.BoundUserQueueLimit, Value: 3, Most: 3}}, "user at the queue's limit, 3 of 3", false},
 		{one, []fsm.Constraint{{Kind: fsm.BoundQueueLimit, Value: 1, Most: 1}, {Kind: fsm.BoundQueuePaused}}, "queue is paused", true},
 		{one, []fsm.Constraint{{Kind: fsm.BoundCoordinator, Busy: 12}}, "coordinator is running job 12", false},
+		{one, []fsm.Constraint{{Kind: fsm.BoundLimitRate, Limit: "llm", Resource: "starts"}, behind}, "limit llm is at its rate", false},
+		{one, []fsm.Constraint{{Kind: fsm.BoundLimitRunning, Limit: "site", LimitKey: "x", Value: 2, Most: 2}}, "limit site is full, 2 of 2", false},
+		{one, []fsm.Constraint{{Kind: fsm.BoundLimitPaused, Limit: "llm", UntilMs: 30_000}}, "limit llm is paused until 00:00:30Z", false},
+		{one, []fsm.Constraint{{Kind: fsm.BoundLimitPaused, Limit: "llm", UntilMs: 30_000}, {Kind: fsm.BoundLimitPaused, Limit: "site"}}, "limit site is paused", true},
+		{one, []fsm.Constraint{{Kind: fsm.BoundAffinity, Lane: one}}, "1 lane warm for other jobs", false},
 	} {
 		a := &fsm.WhyAnswer{Job: &logv1.Job{State: logv1.State_STATE_PENDING}, Lane: c.lane, Constraints: c.bound}
 		if got, stuck := Brief(a); got != c.want || stuck != c.stuck {

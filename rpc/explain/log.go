@@ -128,6 +128,9 @@ func words(c *logv1.Command) string {
 	if line, ok := scheduleWords(c); ok {
 		return line
 	}
+	if line, ok := limitWords(c); ok {
+		return line
+	}
 	if line, ok := keyWords(c); ok {
 		return line
 	}
@@ -148,6 +151,9 @@ func register(r *logv1.Register) string {
 	line := "register worker " + name(r.GetName()) + about(", with resources ", r.GetResources())
 	if r.GetMemoryBytes() > 0 {
 		line += fmt.Sprintf(", with %d bytes of memory", r.GetMemoryBytes())
+	}
+	if r.GetWarm() > 0 {
+		line += fmt.Sprintf(", warm for %d affinities", r.GetWarm())
 	}
 	var lanes []string
 	for _, l := range r.GetLanes() {
@@ -179,7 +185,7 @@ func drain(d *logv1.Drain) string {
 }
 
 func setQueue(q *logv1.SetQueue) string {
-	line := "set queue " + name(q.GetName()) + fields(q.GetSettings())
+	line := "set queue " + name(q.GetName()) + fields(q.GetSettings()) + flowWords(q.GetSettings().GetLimits())
 	if q.Paused == nil {
 		return line
 	}
@@ -194,7 +200,11 @@ func fields(m proto.Message) (out string) {
 	m.ProtoReflect().Range(func(field protoreflect.FieldDescriptor, value protoreflect.Value) bool {
 		switch field.Kind() {
 		case protoreflect.MessageKind:
-			out += fields(value.Message().Interface())
+			if rate, ok := value.Message().Interface().(*logv1.Rate); ok {
+				out += fmt.Sprintf(" %s=%d/%dms", field.Name(), rate.GetAmount(), rate.GetPeriodMs())
+			} else {
+				out += fields(value.Message().Interface())
+			}
 		case protoreflect.EnumKind:
 			out += fmt.Sprintf(" %s=%s", field.Name(), enumWord(field, value.Enum()))
 		case protoreflect.BoolKind, protoreflect.Int32Kind, protoreflect.Int64Kind, protoreflect.Uint32Kind, protoreflect.Uint64Kind:
@@ -341,7 +351,7 @@ func newJob(n *logv1.NewJob) string {
 	if m := n.GetMemoryBytes(); m != 0 {
 		line += fmt.Sprintf(" memory=%d", m)
 	}
-	line += about(" coordinator=", n.GetCoordinator())
+	line += about(" coordinator=", n.GetCoordinator()) + flowWords(n.GetLimits())
 	if n.GetInsertFront() {
 		line += " at the front"
 	}
@@ -365,9 +375,12 @@ func finish(f *logv1.Finish) string {
 			line += fmt.Sprintf(", retry after %dms", o.Failure.GetRetryAfterMs())
 		}
 	case *logv1.Finish_Snooze:
-		line += fmt.Sprintf("snoozed for %dms", o.Snooze.GetDelayMs())
+		line += fmt.Sprintf("snoozed for %dms", o.Snooze.GetDelayMs()) + about(", pausing limit ", o.Snooze.GetLimit())
 	default:
 		line += "no outcome"
+	}
+	if f.Cost != nil {
+		line += fmt.Sprintf(", cost=%d", f.GetCost())
 	}
 	if n := len(f.GetRest().GetData()); n > 0 {
 		line += fmt.Sprintf(", final output=%dB", n)

@@ -119,6 +119,10 @@ func TestLines(t *testing.T) {
 		{&logv1.Command{Op: &logv1.Command_Enqueue{Enqueue: &logv1.Enqueue{Jobs: []*logv1.NewJob{
 			{Kind: "mail", Queue: "q", User: "an na", Priority: -2, Payload: []byte("secret"), IdempotencyKey: "k"}}}}},
 			`enqueue a job: mail queue=q user="an na" priority=-2 with an idempotency key payload=6B`},
+		{&logv1.Command{Op: &logv1.Command_SetLimit{SetLimit: &logv1.SetLimit{Name: "site", Target: &logv1.LimitTarget{User: "ana", Key: "a b"},
+			Settings: &logv1.LimitSettings{Numbers: &logv1.LimitNumbers{Rate: &logv1.Rate{Amount: 5, PeriodMs: 1000}, CostRate: &logv1.Rate{}}}}}},
+			`set limit site (user ana, key "a b") cost_rate=0/0ms rate=5/1000ms`},
+		{&logv1.Command{Op: &logv1.Command_PauseLimit{PauseLimit: &logv1.PauseLimit{Name: "llm"}}}, "pause limit llm until it is resumed"},
 		{&logv1.Command{By: "ops", Op: &logv1.Command_PutKey{PutKey: &logv1.PutKey{Secret: &logv1.Secret{Hash: []byte("secret")}, Key: &logv1.ApiKey{Name: "home-7",
 			Roles: []logv1.Role{logv1.Role_ROLE_WORKER}, Users: []string{"ana"}, Queues: []string{"render", "mail"}, MaxSlots: 2}}}},
 			"put API key home-7 with roles worker; users ana; queues render, mail; at most 2 slots; with a new secret, by ops"},

@@ -73,8 +73,11 @@ func notesText(a *fsm.WhyAnswer) (text string) {
 	if deadline := a.Job.GetStartByMs(); deadline != 0 {
 		text += " It expires unless an attempt starts by " + instantText(deadline, a.ClockMs) + "."
 	}
+	if a.Job.GetAffinityIgnored() {
+		text += " Its affinity is ignored, because too many different job shapes were in use when it was enqueued (see docs/limits.md)."
+	}
 	if a.Estimated {
-		text += " Its position is an estimate, because a hold or a back-off can change the order on that worker."
+		text += " Its position is an estimate, because run times, limits, affinities, holds or back-offs can change the order."
 	}
 	return text
 }

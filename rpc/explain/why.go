@@ -23,13 +23,13 @@ func Why(a *fsm.WhyAnswer) *v1.WhyResponse {
 		out.Constraints = append(out.Constraints, &v1.Constraint{
 			Kind: v1.ConstraintKind(c.Kind), Queue: c.Queue, User: c.User, Lane: laneAnswer(c.Lane), Value: c.Value, Most: c.Most, UntilMs: c.UntilMs,
 			Text: constraintText(a, c), Coordinator: c.Coordinator, BusyJob: uint64(c.Busy), HeadJob: uint64(c.Head), More: c.More,
-			JobKind: c.JobKind, Resource: c.Resource,
+			JobKind: c.JobKind, Resource: c.Resource, Limit: c.Limit, PerUser: c.PerUser, LimitKey: c.LimitKey, PeriodMs: c.PeriodMs, Affinity: c.Affinity,
 		})
 	}
 	for _, c := range a.Start {
 		out.Start = append(out.Start, &v1.Change{
 			Kind: v1.ChangeKind(c.Kind), Queue: c.Queue, User: c.User, Value: c.Value, UntilMs: c.UntilMs, Text: changeText(a, c),
-			Coordinator: c.Coordinator, More: c.More, JobKind: c.JobKind, Resource: c.Resource,
+			Coordinator: c.Coordinator, More: c.More, JobKind: c.JobKind, Resource: c.Resource, Limit: c.Limit, PerUser: c.PerUser, LimitKey: c.LimitKey,
 		})
 	}
 	for i, step := range a.Steps.GetSteps() {
@@ -41,7 +41,7 @@ func Why(a *fsm.WhyAnswer) *v1.WhyResponse {
 func lineAnswer(line fsm.LinePlace) *v1.LinePlace {
 	out := &v1.LinePlace{
 		Line: line.Line, Mode: line.Mode.String(), UserPosition: line.UserPosition, UserWaiting: line.UserWaiting,
-		Ahead: line.Ahead, Waiting: line.Waiting, UsersAhead: line.UsersAhead,
+		Ahead: line.Ahead, Waiting: line.Waiting, UsersAhead: line.UsersAhead, Estimated: line.Estimated,
 	}
 	for _, user := range line.Users {
 		out.Users = append(out.Users, &v1.UserAhead{User: user.User, Jobs: user.Jobs})
@@ -91,6 +91,8 @@ func scheduledText(a *fsm.WhyAnswer) string {
 			why = ", before its next attempt"
 		case logv1.StepKind_STEP_KIND_SNOOZED:
 			why = ", because its worker snoozed it"
+		case logv1.StepKind_STEP_KIND_RATE_LIMITED:
+			why = ", because its worker was rate limited"
 		}
 	}
 	return fmt.Sprintf("Job %d is scheduled and waits %s%s.", a.Job.GetId(), untilText(a.Job.GetDueMs(), a.ClockMs), why)
@@ -156,6 +158,9 @@ func stepText(a *fsm.WhyAnswer, i int, step *logv1.Step) string {
 		return attempt + " failed on " + worker + ", which marked the failure as permanent"
 	case logv1.StepKind_STEP_KIND_SNOOZED:
 		return worker + " snoozed the job until " + instantText(step.GetUntilMs(), a.ClockMs) + "; this does not count toward max_attempts"
+	case logv1.StepKind_STEP_KIND_RATE_LIMITED:
+		return worker + " was rate limited and paused the job's limit until " + instantText(step.GetUntilMs(), a.ClockMs) +
+			"; the job keeps its place in line, and this does not count toward max_attempts"
 	case logv1.StepKind_STEP_KIND_RELEASED:
 		return worker + " released the job, which keeps its place in line; this does not count toward max_attempts"
 	case logv1.StepKind_STEP_KIND_LEASE_ENDED_RETRY:
@@ -258,6 +263,15 @@ func constraintText(a *fsm.WhyAnswer, c fsm.Constraint) string {
 		return backoffText(a, c)
 	case fsm.BoundHold:
 		return laneText(c.Lane) + " holds room for it and starts it as soon as it fits"
+	case fsm.BoundLimitRunning:
+		return fmt.Sprintf("%s is running %d of at most %d jobs (max_running)", boundGate(c), c.Value, c.Most)
+	case fsm.BoundLimitRate:
+		return limitRateText(a, c)
+	case fsm.BoundLimitPaused:
+		return limitPausedText(a, c)
+	case fsm.BoundAffinity:
+		return fmt.Sprintf("%s is not warm for affinity %q, and lane %d can prefer jobs for what it has loaded %s (affinity_wait)", workerText(c.Lane),
+			c.Affinity, laneAnswer(c.Lane).GetLane(), untilText(c.UntilMs, a.ClockMs))
 	}
 	return fmt.Sprintf("a constraint that this version does not recognize (%d)", c.Kind)
 }
@@ -307,7 +321,14 @@ func sequenceText(c fsm.Constraint) string {
 func changeText(a *fsm.WhyAnswer, c fsm.Change) string {
 	switch c.Kind {
 	case fsm.ChangeWait:
+		if c.Limit != "" {
+			return fmt.Sprintf("wait %s, when %s admits a job", untilText(c.UntilMs, a.ClockMs), changedGate(c))
+		}
 		return "wait " + untilText(c.UntilMs, a.ClockMs)
+	case fsm.ChangeRaiseLimit:
+		return raiseLimitText(c)
+	case fsm.ChangeResumeLimit:
+		return fmt.Sprintf("resume %s (%s)", changedGate(c), changedGate(c).command("resume"))
 	case fsm.ChangeResumeQueue:
 		return fmt.Sprintf("resume queue %s (fairlane queue resume %s)", c.Queue, c.Queue)
 	case fsm.ChangeRaiseQueueLimit:
@@ -345,7 +366,7 @@ func changeText(a *fsm.WhyAnswer, c fsm.Change) string {
 // laneBound kinds bind in one lane; the others in all of them.
 var laneBound = map[fsm.ConstraintKind]bool{
 	fsm.BoundLaneFull: true, fsm.BoundLaneMemory: true, fsm.BoundWorkerExcluded: true, fsm.BoundWorkerDraining: true,
-	fsm.BoundWorkerResource: true, fsm.BoundHeldForOther: true, fsm.BoundWorkerBackoff: true,
+	fsm.BoundWorkerResource: true, fsm.BoundHeldForOther: true, fsm.BoundWorkerBackoff: true, fsm.BoundAffinity: true,
 }
 
 // waitText says in a few words what a pending job waits for. What binds everywhere hides what binds in
@@ -410,6 +431,7 @@ func laneSummary(a *fsm.WhyAnswer, inLanes []fsm.Constraint) (parts []string) {
 		{fsm.BoundWorkerBackoff, "lanes belong to workers that are backed off after failing such jobs"},
 		{fsm.BoundWorkerExcluded, "lanes belong to workers that failed or lost this job"},
 		{fsm.BoundWorkerDraining, "lanes belong to draining workers"},
+		{fsm.BoundAffinity, "lanes belong to workers that prefer jobs for what they have loaded"},
 	} {
 		var texts []string
 		lanes := make(map[*fsm.LaneName]bool) // one can lack several resources
@@ -433,24 +455,33 @@ func Decision(d *logv1.DecisionRecord) *v1.Decision {
 		Worker: d.GetWorker(), Session: d.GetSession(), Lane: d.GetLane(), Line: d.GetLine(), Position: d.GetPosition(), Mode: modeText(d.GetMode()),
 		Turn: d.GetTurn(), Priority: d.GetPriority(), JobPlace: d.GetJobPlace(), WaitedMs: d.GetWaitedMs(), OnlyUser: d.GetOnlyUser(),
 		AtMs: d.GetAtMs(), Attempt: d.GetAttempt(), Waiting: d.GetWaiting(), Text: decisionText(d),
+		AccountMs: d.GetAccountMs(), Bypass: word(d.GetBypass(), "BYPASS_"), BypassedJob: d.GetBypassedJob(),
 	}
 }
 
 // decisionText says why this job: where in the lane's chain, whose turn, which of the user's jobs, how long it waited and among how many.
 func decisionText(d *logv1.DecisionRecord) string {
-	var turn string
+	place, turn := "first in line", bypassText(d)
+	share := fmt.Sprintf("was %s of weighted run time ahead of the line", spanText(d.GetAccountMs()))
 	switch {
+	case turn != "":
+		place = "in line"
+		if d.GetMode() == logv1.Mode_MODE_SHARE && !d.GetOnlyUser() {
+			turn += "; " + userText(d.GetUser()) + " " + share
+		}
 	case d.GetOnlyUser():
 		turn = fmt.Sprintf("the worker serves only %s, so turns do not apply", userText(d.GetUser()))
 	case d.GetMode() == logv1.Mode_MODE_FIFO:
 		turn = "priority and age decide, regardless of user"
+	case d.GetMode() == logv1.Mode_MODE_SHARE:
+		turn = userText(d.GetUser()) + " had the lowest account, and " + share
 	case d.GetTurn() == 0:
 		turn = fmt.Sprintf("%s had not had a turn yet", userText(d.GetUser()))
 	default:
 		turn = fmt.Sprintf("%s had waited longest for a turn (last turn: claim %d)", userText(d.GetUser()), d.GetTurn())
 	}
 	waited := countText(d.GetWaiting(), "job", "jobs") + " in line"
-	return fmt.Sprintf("job %d of %s assigned to worker %s lane %d: it was first in line at position %d of the lane, queue %s (%s): %s; priority %d, place %d, waited %s; %s",
-		d.GetJob(), userText(d.GetUser()), d.GetWorker(), d.GetLane(), d.GetPosition(), d.GetLine(), strings.ReplaceAll(modeText(d.GetMode()), "_", " "),
+	return fmt.Sprintf("job %d of %s assigned to worker %s lane %d: it was %s at position %d of the lane, queue %s (%s): %s; priority %d, place %d, waited %s; %s",
+		d.GetJob(), userText(d.GetUser()), d.GetWorker(), d.GetLane(), place, d.GetPosition(), d.GetLine(), strings.ReplaceAll(modeText(d.GetMode()), "_", " "),
 		turn, d.GetPriority(), d.GetJobPlace(), spanText(d.GetWaitedMs()), waited)
 }

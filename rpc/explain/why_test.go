@@ -46,6 +46,10 @@ var everyConstraint = []fsm.Constraint{
 	{Kind: fsm.BoundHeldForOther, Lane: oneLane, Head: 9},
 	{Kind: fsm.BoundWorkerBackoff, Lane: oneLane, JobKind: "resize", Value: 3, UntilMs: noon + 8_000},
 	{Kind: fsm.BoundHold, Lane: oneLane},
+	{Kind: fsm.BoundLimitRunning, Limit: "site", PerUser: true, User: "ana", LimitKey: "example.org", Value: 2, Most: 2},
+	{Kind: fsm.BoundLimitRate, Limit: "llm", Resource: "cost", Value: -3999, Most: 60_000, PeriodMs: 60_000, UntilMs: noon + 4000},
+	{Kind: fsm.BoundLimitPaused, Limit: "mail", PerUser: true, User: "ana", UntilMs: noon + 30_000},
+	{Kind: fsm.BoundAffinity, Lane: oneLane, Affinity: "sdxl", UntilMs: noon + 12_000},
 }
 
 // everyChange has one of each kind.
@@ -63,6 +67,8 @@ var everyChange = []fsm.Change{
 	{Kind: fsm.ChangeAddHandler, Queue: "manual", User: "ana", JobKind: "resize"},
 	{Kind: fsm.ChangeFreeResource, Resource: "gpu", Value: 1},
 	{Kind: fsm.ChangeHoldEnds, Value: 9},
+	{Kind: fsm.ChangeRaiseLimit, Limit: "site", PerUser: true, User: "ana", LimitKey: "it's", Value: 3},
+	{Kind: fsm.ChangeResumeLimit, Limit: "-mail", PerUser: true},
 }
 
 // everyStep has one of each kind, in the order of their numbers.
@@ -114,6 +120,15 @@ func whyCases() (names []string, answers []*fsm.WhyAnswer) {
 	add("two limits", pendingJob(), func(a *fsm.WhyAnswer) {
 		a.Constraints, a.Start, a.Lane = everyConstraint[2:4], everyChange[2:4], oneLane
 	})
+	add("a rate of starts, and a pause without an end", pendingJob(), func(a *fsm.WhyAnswer) {
+		a.Constraints = []fsm.Constraint{
+			{Kind: fsm.BoundLimitRate, Limit: "llm", Resource: "starts", Most: 500, PeriodMs: 90_000, UntilMs: noon + 180},
+			{Kind: fsm.BoundLimitRate, Limit: "llm", Resource: "cost", Most: 7, PeriodMs: 1500, UntilMs: noon + 20},
+			{Kind: fsm.BoundLimitPaused, Limit: "llm"},
+		}
+		a.Start, a.Lane = []fsm.Change{{Kind: fsm.ChangeWait, Limit: "llm", UntilMs: noon + 180}, {Kind: fsm.ChangeResumeLimit, Limit: "llm"}}, oneLane
+	})
+	add("an ignored affinity", pendingJob(), func(a *fsm.WhyAnswer) { a.Job.AffinityIgnored, a.Lane = true, oneLane })
 	add("no lane", pendingJob(), func(a *fsm.WhyAnswer) { a.Constraints, a.Start = everyConstraint[5:6], everyChange[5:6] })
 	add("behind in one full lane", pendingJob(), func(a *fsm.WhyAnswer) {
 		a.Lines = []fsm.LinePlace{manualLine}
@@ -293,6 +308,13 @@ func TestWhyIsWhole(t *testing.T) {
 	if c := got.Start[9]; c.Coordinator != "db" || c.Value != 3 || c.More {
 		t.Errorf("change %v", c)
 	}
+	if c := got.Constraints[17]; c.Limit != "site" || !c.PerUser || c.LimitKey != "example.org" || got.Constraints[18].PeriodMs != 60_000 ||
+		got.Constraints[20].Affinity != "sdxl" {
+		t.Errorf("constraints %v", got.Constraints[17:])
+	}
+	if c := got.Start[13]; c.Limit != "site" || !c.PerUser || c.LimitKey != "it's" {
+		t.Errorf("change %v", c)
+	}
 	if s := got.Steps[3]; s.Rule != "claimed" || s.Index != 103 || s.AtMs != noon-57_000 || s.Worker != "w1" || s.Lane != 1 || s.Fence != 1<<40+7 ||
 		s.Attempt != 2 || s.UntilMs != noon+300_000 || got.StepsDropped != 3 {
 		t.Errorf("step %v", s)
@@ -320,6 +342,9 @@ func TestDecisionTexts(t *testing.T) {
 		{with(func(d *logv1.DecisionRecord) { d.Turn, d.Waiting = 0, 1 }), "job 12 of user ben assigned to worker w1 lane 1: it was first in line at position 0 of the lane, queue manual (round robin): user ben had not had a turn yet; priority 0, place 77, waited 3.2 s; 1 job in line"},
 		{with(func(d *logv1.DecisionRecord) { d.Mode, d.Line, d.Position = logv1.Mode_MODE_FIFO, "*", 1 }), "job 12 of user ben assigned to worker w1 lane 1: it was first in line at position 1 of the lane, queue * (fifo): priority and age decide, regardless of user; priority 0, place 77, waited 3.2 s; 41 jobs in line"},
 		{with(func(d *logv1.DecisionRecord) { d.OnlyUser, d.Priority = true, -3 }), "job 12 of user ben assigned to worker w1 lane 1: it was first in line at position 0 of the lane, queue manual (round robin): the worker serves only user ben, so turns do not apply; priority -3, place 77, waited 3.2 s; 41 jobs in line"},
+		{with(func(d *logv1.DecisionRecord) { d.Mode, d.AccountMs = logv1.Mode_MODE_SHARE, 1500 }), "job 12 of user ben assigned to worker w1 lane 1: it was first in line at position 0 of the lane, queue manual (share): user ben had the lowest account, and was 1.5 s of weighted run time ahead of the line; priority 0, place 77, waited 3.2 s; 41 jobs in line"},
+		{with(func(d *logv1.DecisionRecord) { d.Bypass, d.BypassedJob = logv1.Bypass_BYPASS_AFFINITY, 9 }), "job 12 of user ben assigned to worker w1 lane 1: it was in line at position 0 of the lane, queue manual (round robin): it went ahead of job 9, because the worker was warm for its affinity; priority 0, place 77, waited 3.2 s; 41 jobs in line"},
+		{with(func(d *logv1.DecisionRecord) { d.Bypass = logv1.Bypass_BYPASS_LIMIT }), "job 12 of user ben assigned to worker w1 lane 1: it was in line at position 0 of the lane, queue manual (round robin): it went ahead of its turn, because user ben had used the least of a scarce limit; priority 0, place 77, waited 3.2 s; 41 jobs in line"},
 	} {
 		got := Decision(c.decision)
 		if got.Text != c.want {

@@ -2,12 +2,12 @@ package rpcerr
 
 import (
 	"math"
-	"regexp"
 	"strconv"
 	"strings"
 	"time"
 
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/shell"
 )
 
 // maxLimitKeys is the highest max_keys of a limit.
@@ -70,17 +70,7 @@ func (p params) holder() string {
 	case p["of"] == "user" && p["name"] == "":
 		return "the default user"
 	}
-	return p["of"] + " " + shellWord(p["name"])
-}
-
-var plainWord = regexp.MustCompile(`^[A-Za-z0-9_@.][A-Za-z0-9_@./:+-]*$`)
-
-// shellWord quotes a name if necessary, so that a command with it can be pasted into a shell.
-func shellWord(name string) string {
-	if plainWord.MatchString(name) {
-		return name
-	}
-	return "'" + strings.ReplaceAll(name, "'", `'\''`) + "'"
+	return p["of"] + " " + shell.Word(p["name"])
 }
 
 // full explains STATE_FULL. Only the limits whose names start with max_ are settings.
@@ -149,8 +139,8 @@ func (p params) quota() (things, todo string) {
 	switch quota {
 	case "max_keys":
 		return "keys of limit " + p["limit"], "A key is forgotten when it has no jobs, is not paused, and its rates have refilled. " +
-			"Use fewer distinct keys, or wait for jobs to finish. An operator can raise the quota: fairlane limit set " + p["limit"] +
-			" --max-keys " + strconv.FormatInt(min(2*p.number("value"), maxLimitKeys), 10) + "."
+			"Use fewer distinct keys, or wait for jobs to finish. An operator can raise the quota: fairlane limit set " +
+			shell.Args(p["limit"], "--max-keys", strconv.FormatInt(min(2*p.number("value"), maxLimitKeys), 10)) + "."
 	case "max_jobs":
 		things, todo = "unfinished jobs", "Wait for some to finish, or cancel some."
 	case "max_bytes":
@@ -172,13 +162,9 @@ func (p params) quota() (things, todo string) {
 	case "max_new_users_per_minute":
 		things, todo = "new users in this minute", "Use an existing user name, or retry in a minute."
 	}
-	who, name, flag := "An operator", shellWord(p["name"]), "--"+strings.ReplaceAll(quota, "_", "-")+" "+value
+	who, flag := "An operator", "--"+strings.ReplaceAll(quota, "_", "-")+" "+value
 	if p["of"] == "key" {
 		who = "An admin"
 	}
-	args := name + " " + flag
-	if strings.HasPrefix(p["name"], "-") {
-		args = flag + " -- " + name
-	}
-	return things, todo + " " + who + " can raise the quota: fairlane " + p["of"] + " set " + args + "."
+	return things, todo + " " + who + " can raise the quota: fairlane " + p["of"] + " set " + shell.Args(p["name"], flag) + "."
 }
