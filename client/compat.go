@@ -19,6 +19,14 @@ func (c *Client) checkSupported(ctx context.Context, m proto.Message) error {
 	if option == "" {
 		return nil
 	}
+	return c.requireCurrent(ctx, "the option "+option)
+}
+
+// requireCurrent returns [ErrClusterTooOld] for the feature unless every node runs this release.
+func (c *Client) requireCurrent(ctx context.Context, feature string) error {
+	if c.current.Load() {
+		return nil
+	}
 	ok, err := compat.Supported(ctx, func() (*fairlanev1.StatusResponse, error) {
 		return read(ctx, c, attemptLimit, (*node).Status, &fairlanev1.StatusRequest{})
 	})
@@ -26,7 +34,7 @@ func (c *Client) checkSupported(ctx context.Context, m proto.Message) error {
 		return err
 	}
 	if !ok {
-		return clusterTooOld("the option " + option)
+		return clusterTooOld(feature)
 	}
 	c.current.Store(true)
 	return nil

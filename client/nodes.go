@@ -36,6 +36,8 @@ type node struct {
 	fairlanev1connect.ScheduleServiceClient
 	fairlanev1connect.ClusterServiceClient
 	fairlanev1connect.LeaderServiceClient
+	fairlanev1connect.LimitServiceClient
+	fairlanev1connect.UserServiceClient
 	// silent is closed and replaced when the node gave no sign of life in time; nodes.mu guards the field.
 	silent chan struct{}
 	// abandoned is the time of the last failover away from the node; nodes.mu guards it.
@@ -146,6 +148,8 @@ func (n *nodes) newNode(base string) *node {
 	one.EventServiceClient = fairlanev1connect.NewEventServiceClient(client, base, wireOptions)
 	one.ScheduleServiceClient = fairlanev1connect.NewScheduleServiceClient(client, base, wireOptions)
 	one.ClusterServiceClient = fairlanev1connect.NewClusterServiceClient(client, base, wireOptions)
+	one.LimitServiceClient = fairlanev1connect.NewLimitServiceClient(client, base, wireOptions)
+	one.UserServiceClient = fairlanev1connect.NewUserServiceClient(client, base, wireOptions)
 	one.LeaderServiceClient = fairlanev1connect.NewLeaderServiceClient(client, base, wireOptions)
 	return one
 }

@@ -19,6 +19,7 @@ const (
 	DefaultMode = fairlanev1.QueueMode_QUEUE_MODE_UNSPECIFIED // the cluster's mode
 	RoundRobin  = fairlanev1.QueueMode_QUEUE_MODE_ROUND_ROBIN
 	FIFO        = fairlanev1.QueueMode_QUEUE_MODE_FIFO
+	Share       = fairlanev1.QueueMode_QUEUE_MODE_SHARE // slot time in proportion to [UserWeight]
 )
 
 type queueOption func(*fairlanev1.QueueSettings)
@@ -31,6 +32,11 @@ func (set queueOption) setQueue(s *fairlanev1.QueueSettings) error {
 func (set EnqueueOption) setQueue(s *fairlanev1.QueueSettings) error {
 	job := &fairlanev1.NewJob{Limits: s.Limits, Options: s.Options}
 	set(job)
+	// LimitedBy() leaves no trace in a message, and the cluster removes a queue's limits for [""].
+	probe := &fairlanev1.NewJob{Options: &fairlanev1.JobOptions{LimitedBy: []string{""}}}
+	if set(probe); len(probe.GetOptions().GetLimitedBy()) == 0 && job.GetOptions() != nil {
+		job.Options.LimitedBy = []string{""}
+	}
 	s.Limits, s.Options, job.Limits, job.Options = job.Limits, job.Options, nil, nil
 	for field := range job.ProtoReflect().Range {
 		return invalidArgument(string(field.Name()), "cannot be set on a queue; pass this option to Enqueue instead")

@@ -26,10 +26,16 @@ const (
 // or "" if there is none. m is a JobOptions, QueueSettings or Settings.
 func NewOption(m proto.Message) string {
 	var first protoreflect.FieldNumber
-	switch m.(type) {
+	switch m := m.(type) {
 	case *v1.QueueSettings:
+		if m.GetMode() == v1.QueueMode_QUEUE_MODE_SHARE {
+			return "mode share"
+		}
 		first = firstQueueSetting
 	case *v1.Settings:
+		if m.GetDefaultMode() == v1.QueueMode_QUEUE_MODE_SHARE {
+			return "default_mode share"
+		}
 		first = firstClusterSetting
 	}
 	in := m.ProtoReflect()
