@@ -21,10 +21,25 @@ from ._errors import (
     UnknownOutcome,
 )
 from ._health import Health
+from ._limits import LimitInfo, LimitOverride, LimitSettings, LimitState, LimitUser, UserSettings, UserShare
 from ._messages import Chunk, CoordinatorInfo, Counts, Event, JobInfo, Progress, QueueInfo, ScheduleInfo, Tick, Why
 from ._middleware import Middleware, OutgoingJob
 from ._options_gen import Duration, Options, QueueSettings, ScheduleOptions
-from ._run import Cancelled, ClaimLost, Discard, Draining, GiveBack, JobFilter, RetryAfter, Run, Snooze, Stopped, WorkerEvent, current_run
+from ._run import (
+    Cancelled,
+    ClaimLost,
+    Discard,
+    Draining,
+    GiveBack,
+    JobFilter,
+    RateLimited,
+    RetryAfter,
+    Run,
+    Snooze,
+    Stopped,
+    WorkerEvent,
+    current_run,
+)
 from ._store import DirectoryStore, Store
 from ._task import FunctionTask, Task, TaskCall, task
 from ._values import ValueChangedWarning
@@ -59,6 +74,11 @@ __all__ = [
     "JobFilter",
     "JobInfo",
     "JobTimedOut",
+    "LimitInfo",
+    "LimitOverride",
+    "LimitSettings",
+    "LimitState",
+    "LimitUser",
     "Middleware",
     "NewJob",
     "NoAnswer",
@@ -68,6 +88,7 @@ __all__ = [
     "QueueInfo",
     "QueueSettings",
     "QuotaExceeded",
+    "RateLimited",
     "RetryAfter",
     "Run",
     "ScheduleInfo",
@@ -79,6 +100,8 @@ __all__ = [
     "TaskCall",
     "Tick",
     "UnknownOutcome",
+    "UserSettings",
+    "UserShare",
     "ValueChangedWarning",
     "Why",
     "Worker",

@@ -32,7 +32,7 @@ from ._lifespan import Around, JobContexts, Lifespan
 from ._loop import drive, result_of, start
 from ._messages import JobInfo, read
 from ._middleware import Middleware
-from ._run import Cancelled, ClaimLost, Discard, Draining, GiveBack, RetryAfter, Run, Snooze, Stopped
+from ._run import Cancelled, ClaimLost, Discard, Draining, GiveBack, RateLimited, RetryAfter, Run, Snooze, Stopped
 from ._task import Task
 
 _REASONS: dict[str, type[Stopped]] = {why.reason: why for why in (ClaimLost, Cancelled, Draining)}
@@ -116,6 +116,10 @@ class PipeSink:
     def progress(self, fraction: float, message: str) -> None:
         """Report progress."""
         self.send("progress", fraction, message)
+
+    def set_cost(self, cost: int) -> None:
+        """Report the cost immediately, so that it counts even if this process is killed."""
+        self.send("cost", cost)
 
     def why(self, within: float) -> type[Stopped] | None:
         """Tell why the run should end."""
@@ -294,6 +298,8 @@ def portable(error: BaseException) -> BaseException:
     try:
         if isinstance(error, Discard):
             return Discard(error.why)
+        if isinstance(error, RateLimited):
+            return RateLimited(error.limit, error.delay)
         if isinstance(error, Snooze):
             return Snooze(error.delay)
         if isinstance(error, RetryAfter):

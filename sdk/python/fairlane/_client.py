@@ -17,6 +17,7 @@ from ._enqueue import NewJob, enqueuing
 from ._errors import FairlaneError, InvalidArgument
 from ._filters import JobFilter, bulk_filter_message, filter_message
 from ._http import BlockingIO, run
+from ._limits import LimitInfo, LimitSettings, UserSettings, UserShare
 from ._messages import Chunk, CoordinatorInfo, Event, JobInfo, QueueInfo, ScheduleInfo, Tick, Why
 from ._middleware import Middleware
 from ._operations import EventReader, Operations, OutputReader, QueueReader
@@ -267,6 +268,43 @@ class Client:
     def resume_queue(self, name: str) -> None:
         """Resume dispatching the queue's jobs."""
         run(self._operations.pause_queue(name, False))
+
+    # ---- limits, users and shares
+
+    def set_limit(self, name: str, *, user: str | None = None, key: str | None = None, **settings: Unpack[LimitSettings]) -> LimitSettings:
+        """Change the given settings of a limit, creating it if necessary, and return its settings. Requires the operator role.
+
+        With ``user``, or ``user`` and ``key``, this overrides the numbers for that user or key.
+        """
+        return run(self._operations.limits.set(name, user, key, settings))
+
+    def limit(self, name: str, *, user: str | None = None, key: str | None = None) -> LimitInfo:
+        """Return a limit's settings and use. ``user`` and ``key`` narrow its ``states`` and ``overrides``."""
+        return run(self._operations.limits.get(name, user, key))
+
+    def limits(self) -> list[LimitInfo]:
+        """Return all limits in name order."""
+        return run(self._operations.limits.all())
+
+    def pause_limit(self, name: str, duration: Duration | None = None, *, user: str | None = None, key: str | None = None) -> None:
+        """Keep the jobs of a limit, or of one user or key, from starting for ``duration`` or until ``resume_limit``."""
+        run(self._operations.limits.pause(name, user, key, duration))
+
+    def resume_limit(self, name: str, *, user: str | None = None, key: str | None = None, forgive_debt: bool = False) -> None:
+        """End the pause of a limit, or of one user or key. ``forgive_debt`` also raises a negative cost balance to 0."""
+        run(self._operations.limits.resume(name, user, key, forgive_debt))
+
+    def delete_limit(self, name: str, *, user: str | None = None, key: str | None = None) -> None:
+        """Delete a limit that no unfinished job, queue or schedule names, or only the override for a user or key."""
+        run(self._operations.limits.delete(name, user, key))
+
+    def set_user(self, name: str, *, clear: bool = False, **settings: Unpack[UserSettings]) -> UserSettings:
+        """Change the given settings of a user, after removing all of them if ``clear`` is true. Requires the operator role."""
+        return run(self._operations.limits.set_user(name, clear, settings))
+
+    def shares(self, queue: str) -> list[UserShare]:
+        """Return the actual and entitled shares of up to 1,000 users of a queue, or of "*". Empty unless its mode is share."""
+        return run(self._operations.limits.shares(queue))
 
     # ---- schedules and coordinators
 

@@ -91,6 +91,7 @@ def _worker(flags: Namespace, application: Application) -> Worker:
         "stop_within": hurried if flags.stop_within is None else flags.stop_within,
         "memory": flags.memory,
         "resources": dict(flags.resource or ()),
+        "warm": flags.warm,
         "processes": flags.processes,
         "jobs_per_process": flags.jobs_per_process,
         "max_memory_per_process": flags.max_memory_per_process,

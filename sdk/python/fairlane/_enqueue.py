@@ -76,7 +76,11 @@ def enqueuing(middleware: Sequence[Middleware], jobs: Sequence[NewJob[Any]]) -> 
 def _options(job: NewJob[Any]) -> Options:
     """Copy the options deeply enough that middleware cannot change the task's defaults or the caller's labels."""
     options = job.task.merged_options(job.options)
-    return cast(Options, {name: dict(value) if isinstance(value, Mapping) else value for name, value in options.items()})
+    return cast(Options, {name: _copy(value) for name, value in options.items()})
+
+
+def _copy(value: Any) -> Any:
+    return dict(value) if isinstance(value, Mapping) else value.copy() if isinstance(value, (list, set)) else value
 
 
 def _message(job: NewJob[Any], changed: OutgoingJob) -> dict[str, Any]:

@@ -170,7 +170,7 @@ def wire_error(content: dict[str, Any]) -> FairlaneError:
             retry_after = timedelta(seconds=int(duration.get(1, 0)), microseconds=int(duration.get(2, 0)) // 1000)
     message = str(content.get("message") or content.get("code") or "the request was rejected with no error message")
     error = _class_of(reason)(reason, message, code=metadata.get("code", ""), metadata=metadata, retry_after=retry_after)
-    if is_unknown_field(error):
+    if is_unknown_field(error) or 'enum field mode: "QUEUE_MODE_SHARE"' in message:
         error.message += " The cluster is probably older than this SDK: upgrade it, or omit the option."
     return error
 

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import math
+import time
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from datetime import timedelta
 from typing import Any
 
 from ._aio import AsyncClient
@@ -11,22 +14,27 @@ from ._client import Client
 from ._codec import Codec
 from ._config import Config
 from ._core import Message, dump, from_bytes, logger
-from ._errors import FairlaneError, InvalidArgument
+from ._errors import FairlaneError, InvalidArgument, NoAnswer
 from ._execute import Outcome
 from ._fake_calls import call_handler
+from ._fake_flow import FakeLimits
 from ._fake_limits import check_job
+from ._http import run
 from ._messages import JobInfo, read
 from ._middleware import Middleware
 from ._operations import Operations
+from ._options import duration
+from ._options_gen import Duration
 from ._outcome import outcome, too_large
 from ._payloads import MAX_PAYLOAD
 from ._recording import Recorder
-from ._run import Discard, Run
+from ._run import Discard, GiveBack, Run
 from ._store import Store
 from ._task import Task
 
 _FINAL = ("JOB_STATE_SUCCEEDED", "JOB_STATE_FAILED", "JOB_STATE_CANCELLED")
 _MAX_OUTPUT = 1 << 20  # the default of max_output_bytes
+_POLL = 0.001  # seconds
 _MAX_UNCOUNTED = 1000  # attempts that are snoozed or released; there is no delay between them
 
 
@@ -54,6 +62,8 @@ class FakeCore:
         self._eager = eager
         self._on_loop = on_loop
         self.jobs: dict[str, Message] = {}
+        self.limits = FakeLimits(lambda: list(self.jobs.values()))
+        self._limited: dict[str, Message] = {}  # in eager mode, the jobs that a limit kept from starting
         self.few_waits = asyncio.Semaphore(1 << 30)
         self._outputs: dict[str, Recorder] = {}
         self._keys: dict[tuple[str, str], tuple[str, Message]] = {}
@@ -72,10 +82,12 @@ class FakeCore:
             return {"cancelled": cancelled}
         if method == "JobService/Retry":
             job = self._job(message["id"])
+            self.limits.check(job["new"])
             new = self._add(job["new"], retry_of=job["id"])
             job["retriedAs"] = new["id"]
             if self._eager:
                 await self._run(self.jobs[new["id"]])
+                await self._run_admitted()
             return new
         raise self._unknown(method)
 
@@ -86,6 +98,7 @@ class FakeCore:
         for job in jobs:
             try:
                 check_job(job)
+                self.limits.check(job)
                 if self._eager:
                     self._task(job)
                 results.append(self._add(job))
@@ -98,19 +111,61 @@ class FakeCore:
         for result in results if self._eager else ():
             if "id" in result:
                 await self._run(self.jobs[result["id"]])
+        await self._run_admitted()
         return results
 
     async def read(self, method: str, message: Message, deadline: float) -> Message:
         """Answer a call that changes nothing."""
         if method == "JobService/Get":
             return {"job": self._job(message["id"])}
+        if method == "JobService/Why":  # a long wait asks for it
+            return {"state": self._job(message["id"])["state"], "summary": "the fake client does not explain why a job waits"}
         raise self._unknown(method)
 
     async def call(self, method: str, build: Callable[[bool], Message], **_: Any) -> Message:
-        """Wait for a job: run it."""
+        """Answer a call about limits, or wait for a job."""
+        service, _slash, name = method.partition("/")
+        if service == "LimitService":
+            answer = self.limits.serve(name, build(False))
+            await self._run_admitted()
+            return answer
+        if method != "JobService/Wait":
+            raise self._unknown(method)
         job = self._job(build(False)["id"])
-        await self._run(job)
+        await self._wait(job)
         return {"job": job}
+
+    async def advance(self, by: Duration) -> None:
+        """Move the limits' clock. It stops at each time at which a job starts, so that a bucket does not overflow meanwhile."""
+        ms = duration(by, "by") // timedelta(milliseconds=1)
+        if ms < 0:
+            raise InvalidArgument(f"by is {by!r}; the clock cannot go back")
+        end = self.limits.now + ms
+        while self.limits.now < end:
+            delays = (self.limits.delay(job) for job in list(self._limited.values()) if job["state"] not in _FINAL)
+            self.limits.now += int(min([end - self.limits.now, *filter(None, delays)]))
+            await self._run_admitted()
+
+    async def _wait(self, job: Message) -> None:
+        """Run a job, and skip the time for which its limits would delay it. The caller asks again if it has not ended."""
+        await self._run(job)
+        while job["state"] not in (*_FINAL, "JOB_STATE_RUNNING") and (delay := self.limits.delay(job)):
+            if delay == math.inf:
+                raise NoAnswer(f"job {job['id']} cannot start, because one of its limits is paused; call resume_limit first")
+            await self.advance(timedelta(milliseconds=delay))
+            await self._run(job)
+        await self._run_admitted()
+        if job["state"] not in _FINAL:  # another thread or task runs it, or holds its limit
+            await asyncio.sleep(_POLL) if self._on_loop else time.sleep(_POLL)
+
+    async def _run_admitted(self) -> None:
+        """In eager mode, run the jobs that their limits now admit."""
+        progress = True
+        while progress:
+            progress = False
+            for id in list(self._limited):
+                if job := self._limited.pop(id, None):
+                    progress |= await self._run(job)
 
     def follow(self, method: str, request: Callable[[], Message]) -> _Stream:
         """Give the output of a job."""
@@ -119,7 +174,7 @@ class FakeCore:
 
         async def message() -> Message:
             job = self._job(request()["id"])
-            await self._run(job)
+            await self._wait(job)
             data = self._outputs[job["id"]].output if job["id"] in self._outputs else b""
             skipped = max(len(data) - _MAX_OUTPUT, 0)
             kept = {"data": from_bytes(data[skipped:]), "offset": skipped, "skipped": skipped}
@@ -155,30 +210,42 @@ class FakeCore:
             raise InvalidArgument(f"no handler for {job['kind']} in this test; pass its task to the fake client")
         return self.tasks[job["kind"]]
 
-    async def _run(self, job: Message) -> None:
-        """Run a job to its end, as often as it may."""
+    async def _run(self, job: Message) -> bool:
+        """Run a job until it ends or a limit keeps it from starting, and report whether it started."""
+        before = job.get("attempt", 0)
         while job["state"] not in (*_FINAL, "JOB_STATE_RUNNING"):
             task = self._task(job)
             if job.get("attempt", 0) - job.get("charged", 0) >= _MAX_UNCOUNTED:
                 raise RuntimeError(f"job {job['id']} was snoozed or released {_MAX_UNCOUNTED} times; the fake client does not wait")
+            if not self.limits.take(job):
+                if self._eager:
+                    self._limited[job["id"]] = job
+                break
             job["attempt"] = job["fence"] = job.get("attempt", 0) + 1
             job["state"] = "JOB_STATE_RUNNING"
+            ended: Message = {}
+            cost = None
             try:
                 result, error = await self._attempt(task, job)
+                ended = outcome(result, error)
+                if not isinstance(error, GiveBack) or job.get("state") == "JOB_STATE_CANCELLED":
+                    cost = self._outputs[job["id"]].cost
             finally:
+                self.limits.drop(job, cost, ended.get("snooze", {}))
                 if job["state"] == "JOB_STATE_RUNNING":
                     job["state"] = "JOB_STATE_PENDING"
             if error and isinstance(error.__cause__, KeyboardInterrupt):
                 raise error.__cause__
-            _record(job, outcome(result, error))
+            _record(job, ended)
+        return job.get("attempt", 0) > before
 
     async def _attempt(self, task: Task[Any, Any], job: Message) -> Outcome:
         sink = self._outputs[job["id"]] = Recorder()
         payloads = self._config.payloads
         try:
             message = payloads.decode_job(job)
-            run = Run(read(JobInfo, message), sink)
-            result, error = await call_handler(task, message, run, self._config.middleware, on_loop=self._on_loop)
+            attempt = Run(read(JobInfo, message), sink)
+            result, error = await call_handler(task, message, attempt, self._config.middleware, on_loop=self._on_loop)
             result = payloads.encode_result(result)
         except InvalidArgument as invalid:
             return b"", Discard(invalid)
@@ -216,6 +283,9 @@ class FakeClient(Client):
     A job runs in the calling thread when you wait for it or read its output or, with ``eager=True``, when it is
     enqueued. A failure is logged and stored in the job. Jobs and results must be within the cluster's limits. Delays
     and ``start_within`` are ignored, and any ``memory`` and ``needs`` fit. ``jobs`` lists all enqueued jobs.
+
+    Limits that the test creates with ``set_limit`` apply, on a clock that only ``advance`` and waiting for a job move:
+    a wait skips the time for which a rate or a pause delays the job. Shares, weights and affinities have no effect.
     """
 
     def __init__(
@@ -238,6 +308,15 @@ class FakeClient(Client):
     def jobs(self) -> list[JobInfo]:
         """All jobs, in the order in which they were enqueued."""
         return [read(JobInfo, self._config.payloads.decode_job(job)) for job in self._core.jobs.values()]
+
+    @property
+    def elapsed(self) -> timedelta:
+        """How far the limits' clock has moved."""
+        return timedelta(milliseconds=self._core.limits.now - self._core.limits.began)
+
+    def advance(self, by: Duration) -> None:
+        """Move the limits' clock. With ``eager=True``, this runs the jobs that the limits admit meanwhile."""
+        run(self._core.advance(by))
 
 
 class FakeAsyncClient(AsyncClient):
@@ -263,3 +342,12 @@ class FakeAsyncClient(AsyncClient):
     def jobs(self) -> list[JobInfo]:
         """All jobs, in the order in which they were enqueued."""
         return [read(JobInfo, self._config.payloads.decode_job(job)) for job in self._core.jobs.values()]
+
+    @property
+    def elapsed(self) -> timedelta:
+        """How far the limits' clock has moved."""
+        return timedelta(milliseconds=self._core.limits.now - self._core.limits.began)
+
+    async def advance(self, by: Duration) -> None:
+        """Move the limits' clock. With ``eager=True``, this runs the jobs that the limits admit meanwhile."""
+        await self._core.advance(by)

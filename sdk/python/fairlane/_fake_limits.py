@@ -11,6 +11,8 @@ from ._options_gen import JOB, RANGES
 
 _TEXT = 128  # bytes of a kind, a label's key or its value
 _NAME = re.compile(r"[A-Za-z0-9_]{1,64}")
+LIMIT_NAME = re.compile(r"[A-Za-z0-9_./-]{1,128}")
+_CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f]")
 _LONG_NAME = re.compile(r"[A-Za-z0-9_./-]*")
 
 
@@ -24,7 +26,7 @@ def check_job(job: Mapping[str, Any]) -> None:
             continue
         if unit == "text":
             _fits(name, value.encode(), most)
-        elif unit in ("labels", "amounts"):
+        elif unit in ("labels", "amounts", "list"):
             _holds(len(value) <= most, f"{name} has {len(value)} entries, and the limit is {most}")
         else:
             ms = " ms" if unit in ("duration", "time") else ""
@@ -39,6 +41,10 @@ def check_job(job: Mapping[str, Any]) -> None:
         _holds(
             _NAME.fullmatch(resource) and resource != "memory", "a resource's name has letters, digits and underscores, and is not memory"
         )
+    for entry in values["limited_by"] or ():
+        name, colon, key = entry.partition(":")
+        valid = LIMIT_NAME.fullmatch(name) and (not colon or 0 < len(key.encode()) <= 256) and not _CONTROL.search(key)
+        _holds(valid, f"limited_by has {entry!r}; expected name or name:key, with a key of 1 to 256 bytes")
     _holds(not (int(values["delay"] or 0) and int(values["run_at"] or 0)), "specify only one of delay and run_at")
     if values["lease"] and values["heartbeat"]:
         _holds(int(values["lease"]) >= 3 * int(values["heartbeat"]), "lease must be at least three times heartbeat")

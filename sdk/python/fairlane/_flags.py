@@ -77,6 +77,7 @@ def add_flags(parser: ArgumentParser) -> None:
     )
     add("--memory", type=_size, metavar="SIZE", help="memory budget of all lanes together, such as 24GiB (default: no limit)")
     add("--resource", type=_resource, action="append", metavar="NAME=COUNT", help="a counted resource, such as gpu=2; can be repeated")
+    add("--warm", type=_count, metavar="N", help="how many affinities, such as models, the worker keeps loaded; at most 8 (default: 1)")
     add("--processes", action="store_true", help="run handlers in child processes, one for each slot (default: threads)")
     add("--jobs-per-process", type=_count, metavar="N", help="replace a child process after this many jobs")
     add("--max-memory-per-process", type=_size, metavar="SIZE", help="replace a child process that uses more after a job, such as 2GiB")

@@ -6,14 +6,14 @@ import threading
 from typing import TYPE_CHECKING
 
 from ._core import Call, Message, logger
-from ._errors import FairlaneError, UnknownOutcome, body_error
+from ._errors import FairlaneError, UnknownOutcome, body_error, is_unknown_field
 from ._failure import free_locals
 from ._http import clock, run
 from ._lease import Claim, State
 from ._outcome import log_error, outcome, rejected, too_large
 from ._output import FINISH, UNACKNOWLEDGED, Output
 from ._payloads import MAX_PAYLOAD
-from ._run import Draining, GiveBack
+from ._run import Cancelled, Draining, GiveBack
 
 if TYPE_CHECKING:
     from ._session import Session
@@ -185,7 +185,7 @@ class Lane:
         before = claims.returned(claim)
         if before is not State.HELD or ("success" not in report and claim.why is Draining):
             return self._leave(claim, before)
-        if pause is not None:
+        if pause is not None and (claim.cost is None or claim.why is not Cancelled):  # a release cannot report the cost
             self._leave(claim, before)
             self.runner.unreserve()
             run(session.taking.sleep(pause))
@@ -255,8 +255,9 @@ class Lane:
         assert claim.output
         rejection = too_large(size) if size > MAX_PAYLOAD else None
         rest = claim.output.rest(min(max(FINISH - size, 0), UNACKNOWLEDGED))
+        cost = {} if claim.cost is None else {"cost": str(claim.cost)}
         while True:
-            message = {"fence": str(claim.fence), **(rejected(report, size, rejection) if rejection else report)}
+            message = {"fence": str(claim.fence), **cost, **(rejected(report, size, rejection) if rejection else report)}
             if rest:
                 message["rest"] = rest
             if not self.session.draining and not self.session.paused and self.runner.reserve(0):
@@ -267,7 +268,10 @@ class Lane:
                 cause = error.__cause__ if isinstance(error, UnknownOutcome) else error
                 if not isinstance(cause, FairlaneError) or cause.reason not in ("TOO_LARGE", "INVALID_ARGUMENT", "MALFORMED"):
                     raise
-                if rest and cause.reason == "TOO_LARGE":  # the outcome may fit without the output
+                if is_unknown_field(cause) and (cost or "limit" in report.get("snooze", ())):  # an older cluster has no limits
+                    cost = {}
+                    report.get("snooze", {}).pop("limit", None)
+                elif rest and cause.reason == "TOO_LARGE":  # the outcome may fit without the output
                     self.session.sender.flush(claim, rest)
                     rest = None
                 elif rejection:

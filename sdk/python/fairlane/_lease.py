@@ -55,6 +55,7 @@ class Claim:
         self.stopped: threading.Event | None = None  # created for the first thread that waits, because most jobs have none
         self.when_stopped: list[Callable[[], object]] = []
         self.output: Output | None = None
+        self.cost: int | None = None  # as the handler reported it
         # Where the handler runs, for the stack of one that hangs.
         self.thread = 0
         self.greenlet: object = None

@@ -42,7 +42,8 @@ def read(cls: type[T], message: Mapping[str, Any]) -> T:
     values = {known[name][0]: known[name][1](value) for name, value in message.items() if name in known}
     if cls is JobInfo and ("limits" in message or "options" in message):
         values["options"] = decode(_NESTED, message)
-        values["needs"] = values["options"].get("needs", {})
+        values.update({name: values["options"][name] for name in ("needs", "cost", "affinity") if name in values["options"]})
+        values["limited_by"] = tuple(values["options"].get("limited_by", ()))
     return cls(**values)
 
 
@@ -104,6 +105,14 @@ class JobInfo:
     """The W3C trace context that the job was enqueued with: ``traceparent`` and ``tracestate``."""
     redacted: bool = _json("redacted", bool, False)
     """The job belongs to someone else, so only its ID, queue, state and times are included."""
+    limited_by: tuple[str, ...] = ()
+    """The job's limits as "name" or "name:key", including those of its queue."""
+    cost: int = 1
+    """The estimate that each attempt charges to the job's limits."""
+    affinity: str = ""
+    """What the job needs loaded, such as a model."""
+    affinity_ignored: bool = _json("affinityIgnored", bool, False)
+    """Too many shapes were in use when the job was enqueued, so workers do not prefer it for its affinity."""
 
     @property
     def final(self) -> bool:
@@ -125,7 +134,7 @@ class Why:
     start: tuple[str, ...] = _json("start", _texts, ())
     steps: tuple[str, ...] = _json("steps", _texts, ())
     estimated: bool = _json("estimated", bool, False)
-    """Whether a hold or a worker back-off can change the number of claims ahead, or ``start``."""
+    """Whether a hold, a worker back-off, a limit, an affinity or the mode share can change the number of claims ahead, or ``start``."""
 
     def __str__(self) -> str:
         return "\n".join([self.summary, *(f"To start it: {text}" for text in self.start)])

@@ -13,6 +13,7 @@ from ._batches import MAX_JOBS, check_atomic, oversized, send_in_batches
 from ._core import Call, Core, Follower, Message, from_bytes, logger
 from ._errors import FairlaneError, InvalidArgument, NoAnswer, body_error, job_error
 from ._http import LoopIO, clock
+from ._limits import LimitCalls
 from ._messages import Chunk, CoordinatorInfo, Event, JobInfo, Progress, QueueInfo, ScheduleInfo, Tick, Why, enum_word, read
 from ._options import encode, millis
 from ._options_gen import QUEUE, QueueSettings
@@ -35,6 +36,7 @@ class Operations:
         self.core = core
         self.timeout = timeout
         self.payloads = payloads or Payloads()
+        self.limits = LimitCalls(core, timeout)
         self._next_hint = 0.0
 
     def _deadline(self) -> float:
@@ -192,7 +194,9 @@ class Operations:
 
     async def set_queue(self, name: str, settings: QueueSettings) -> QueueInfo:
         """Change settings of a queue."""
-        message = {"name": name, "settings": encode(QUEUE, settings)}
+        message: Message = {"name": name, "settings": encode(QUEUE, settings)}
+        if message["settings"].get("options", {}).get("limitedBy") == []:
+            message["settings"]["options"]["limitedBy"] = [""]  # the cluster cannot tell an empty list from none
         return read(QueueInfo, (await self.core.numbered("QueueService/SetQueue", message, self._deadline(), keyed=True))["queue"])
 
     async def pause_queue(self, name: str, pause: bool) -> None:

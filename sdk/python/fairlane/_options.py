@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import difflib
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence, Set
 from datetime import datetime, timedelta, timezone
 from typing import Any
 
@@ -18,7 +18,7 @@ _CELERY = {
     "autoretry_for": "use retry_on= in @task",
     "bind": "give the handler a first parameter run: Run",
     "expires": "did you mean start_within?",
-    "rate_limit": "rate limits are not supported; limit concurrency with the queue's max_running",
+    "rate_limit": 'create a limit with set_limit("name", rate=(10, 60)), and pass limited_by="name"',
     "retry_backoff": "did you mean backoff?",
     "soft_time_limit": "did you mean max_run?",
     "time_limit": "did you mean max_run?",
@@ -89,10 +89,32 @@ def encode_value(name: str, value: Any, option: Option) -> Any:
         return option.words[value]
     if option.unit == "amounts":
         return amounts(name, value)
+    if option.unit == "list":
+        return _entries(name, value)
+    if option.unit == "rate":
+        return _rate(name, value)
     kind = _TYPES[option.unit]
     if not isinstance(value, kind):
         raise InvalidArgument(f"{name} is {value!r}; expected {'a dict' if kind is Mapping else kind.__name__}")
     return dict(value) if isinstance(value, Mapping) else value
+
+
+def _entries(name: str, value: Any) -> list[str]:
+    """Convert a list of strings. A bare string is one entry."""
+    entries = [value] if isinstance(value, str) else value
+    if not isinstance(entries, (Sequence, Set)) or not all(isinstance(entry, str) for entry in entries):
+        raise InvalidArgument(f"{name} is {value!r}; expected a string or a list of strings")
+    return sorted(entries) if isinstance(entries, Set) else list(entries)
+
+
+def _rate(name: str, value: Any) -> dict[str, Any]:
+    if value is None:
+        return {}
+    if isinstance(value, (tuple, list)) and len(value) == 2 and isinstance(value[0], int):
+        period = duration(value[1], f"the period of {name}")
+        if period >= timedelta(milliseconds=1):
+            return {"amount": value[0], "periodMs": millis(period)}
+    raise InvalidArgument(f"{name} is {value!r}; expected an amount and a period of at least 1 ms, such as (500, timedelta(minutes=1))")
 
 
 def amounts(name: str, value: Any) -> dict[str, int]:
@@ -118,6 +140,9 @@ def decode(table: Mapping[str, Option], message: Mapping[str, Any]) -> Any:
             value = moment(value)
         elif option.unit in ("count", "size"):
             value = int(value)
+        elif option.unit == "rate":
+            amount = int(value.get("amount", 0))
+            value = (amount, timedelta(milliseconds=int(value["periodMs"]))) if amount else None
         elif option.unit == "word":
             if value.endswith("_UNSPECIFIED"):
                 continue

@@ -11,7 +11,7 @@ from ._messages import JobInfo
 from ._options import millis
 from ._output import cut
 from ._payloads import MAX_PAYLOAD
-from ._run import Discard, GiveBack, RetryAfter, Snooze
+from ._run import Discard, GiveBack, RateLimited, RetryAfter, Snooze
 
 ERROR = 16 << 10  # bytes of a reported error
 SHORT_ERROR = 300  # bytes of an error whose first report was rejected
@@ -21,6 +21,8 @@ def outcome(result: bytes, error: BaseException | None) -> Message:
     """Convert what a handler returned or raised to the fields of a Finish request."""
     if error is None:
         return {"success": {"result": base64.b64encode(result).decode("ascii")}}
+    if isinstance(error, RateLimited):
+        return {"snooze": {"delayMs": millis(error.delay), "limit": cut(error.limit, ERROR)}}
     if isinstance(error, Snooze):
         return {"snooze": {"delayMs": millis(max(error.delay, timedelta(0)))}}
     if isinstance(error, Discard):
@@ -59,7 +61,9 @@ def rejected(report: Message, size: int, why: FairlaneError) -> Message:
 
 def log_error(job: JobInfo, error: BaseException) -> None:
     """Log how a handler ended without a result."""
-    if isinstance(error, Snooze):
+    if isinstance(error, RateLimited):
+        logger.info("job %d %s was %s", job.id, job.kind, str(error))
+    elif isinstance(error, Snooze):
         logger.info("job %d %s was snoozed for %s", job.id, job.kind, error.delay)
     elif not isinstance(error, GiveBack):
         words = "was discarded" if isinstance(error, Discard) else "failed"

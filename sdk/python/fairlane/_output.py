@@ -104,6 +104,10 @@ class Output:
                 self._sender.dirty[self] = None
                 self._sender.changed.notify_all()
 
+    def set_cost(self, cost: int) -> None:
+        """Keep the actual cost for the outcome."""
+        self.claim.cost = cost
+
     def why(self, within: float) -> type[Stopped] | None:
         """Tell why the run should end."""
         if within > 0:

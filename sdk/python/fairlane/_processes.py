@@ -303,6 +303,8 @@ class Pool:
                     return rest
                 if word == "progress":
                     claim.output.progress(*rest)
+                elif word == "cost":
+                    claim.output.set_cost(*rest)
                 else:
                     with contextlib.suppress(Stopped):
                         claim.output.write(rest[0], True)

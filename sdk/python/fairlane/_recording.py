@@ -12,6 +12,7 @@ class Recorder:
     def __init__(self) -> None:
         self.output = bytearray()
         self.reports: list[tuple[float, str]] = []
+        self.cost: int | None = None
         self.stop: type[Stopped] | None = None
 
     def write(self, data: bytes, wait: bool) -> None:
@@ -24,6 +25,9 @@ class Recorder:
 
     def progress(self, fraction: float, message: str) -> None:
         self.reports.append((fraction, message))
+
+    def set_cost(self, cost: int) -> None:
+        self.cost = cost
 
     def why(self, within: float) -> type[Stopped] | None:
         return self.stop
@@ -45,6 +49,11 @@ class RecordingRun(Run):
     def reports(self) -> list[tuple[float, str]]:
         """All progress reports, as (fraction, message) pairs."""
         return self._recorder.reports
+
+    @property
+    def actual_cost(self) -> int | None:
+        """The last value that the handler passed to ``set_cost``."""
+        return self._recorder.cost
 
     def stop(self, why: type[Stopped] = Cancelled) -> None:
         """Simulate telling the handler to stop."""

@@ -15,12 +15,14 @@ NAME = 128  # bytes in a worker's name
 _CAPACITY = ("memoryBytes", "resources")
 
 
-def capacity(memory: object, resources: Mapping[str, int] | None) -> Message:
-    """Validate a worker's memory budget and resources. Unused fields are omitted, because an older cluster rejects them."""
+def capacity(memory: object, resources: Mapping[str, int] | None, warm: object) -> Message:
+    """Validate a worker's memory budget, resources and ``warm``. Unused fields are omitted, because an older cluster rejects them."""
     if not isinstance(memory, int) or isinstance(memory, bool) or memory < 0:
         raise InvalidArgument(f"memory is {memory!r}; expected a number of bytes, such as 24 << 30 for 24 GiB, or 0 for no limit")
     fields = {"memoryBytes": str(memory) if memory else "", "resources": {} if resources is None else amounts("resources", resources)}
-    return {name: value for name, value in fields.items() if value}
+    if not isinstance(warm, int) or isinstance(warm, bool) or not 1 <= warm <= 8:
+        raise InvalidArgument(f"warm is {warm!r}; expected the number of affinities that the worker keeps loaded, from 1 to 8")
+    return {name: value for name, value in {**fields, "warm": warm if warm > 1 else 0}.items() if value}
 
 
 def register(core: Core, message: Message, *, default_name: bool) -> tuple[str, Message]:
@@ -45,6 +47,8 @@ def register(core: Core, message: Message, *, default_name: bool) -> tuple[str, 
                     )
                 waiting = True
                 run(core.scope.sleep(RETRY))
+            elif is_unknown_field(error) and "warm" in message:  # no job of an older cluster has an affinity
+                message = {field: value for field, value in message.items() if field != "warm"}
             elif is_unknown_field(error) and error.metadata.get("field") in _CAPACITY:
                 raise _too_old() from error
             else:

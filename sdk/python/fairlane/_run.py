@@ -8,8 +8,10 @@ import logging
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from datetime import datetime, timedelta
+from numbers import Integral
 from typing import Literal, Protocol
 
+from ._errors import InvalidArgument
 from ._messages import JobInfo
 from ._options import duration
 from ._options_gen import Duration
@@ -78,6 +80,29 @@ class Snooze(Exception):
         self.delay = _delay(delay, "Snooze")
 
 
+class RateLimited(Snooze):
+    """Raise to pause one of the job's limits for all workers, when the service behind it rejects a request, as with HTTP 429.
+
+    The job returns to its position, and the attempt does not count toward ``max_attempts``. ``limit`` is "name" or
+    "name:key"; a limit per user or key is paused only for the job's user or key. A ``delay`` of 0 means 1 s, and the
+    limit's ``max_pause`` caps it. If the job has no such limit, only the job is delayed.
+    """
+
+    def __init__(self, limit: str, delay: Duration = timedelta(seconds=1)) -> None:
+        if not isinstance(limit, str) or not limit:
+            raise TypeError(f'RateLimited({limit!r}) requires the name of a limit first, for example RateLimited("llm", 30)')
+        try:
+            pause = duration(delay, "delay")
+        except ValueError:
+            raise TypeError(f"RateLimited({limit!r}, {delay!r}) requires a number of seconds or a timedelta as its delay") from None
+        super().__init__(pause if pause >= timedelta(milliseconds=1) else timedelta(seconds=1))
+        self.args = (limit, delay)  # for pickle
+        self.limit = limit
+
+    def __str__(self) -> str:
+        return f"rate limited by {self.limit} for {self.delay.total_seconds():g} s"
+
+
 class GiveBack(Exception):
     """Raise to release the job when this worker cannot run it, for example because a binary or a disk is missing.
 
@@ -101,6 +126,7 @@ class Sink(Protocol):
     def room(self) -> None: ...
     def progress(self, fraction: float, message: str) -> None: ...
     def why(self, within: float) -> type[Stopped] | None: ...
+    def set_cost(self, cost: int) -> None: ...
 
 
 class Run:
@@ -158,6 +184,21 @@ class Run:
         return self.job.needs
 
     @property
+    def limited_by(self) -> tuple[str, ...]:
+        """The job's limits as "name" or "name:key", including those of its queue."""
+        return self.job.limited_by
+
+    @property
+    def cost(self) -> int:
+        """The estimate that the job's limits were charged for this attempt. ``set_cost`` does not change it."""
+        return self.job.cost
+
+    @property
+    def affinity(self) -> str:
+        """What the job needs loaded, such as a model, or ""."""
+        return self.job.affinity
+
+    @property
     def fire_time(self) -> datetime | None:
         """The planned time of a scheduled run, which is the same for every attempt. None if no schedule enqueued the job."""
         return self.job.fire_time
@@ -186,6 +227,17 @@ class Run:
     def progress(self, fraction: float, message: str = "") -> None:
         """Report progress from 0 to 1. This never blocks, and each report replaces the previous one."""
         self._sink.progress(fraction, message)
+
+    def set_cost(self, cost: int) -> None:
+        """Report what this attempt actually cost, such as the tokens that it used: an int from 0 to 10**12.
+
+        The job's limits are charged or refunded the difference from the estimate. The last value is sent with the
+        outcome, also if the attempt fails, snoozes or is cancelled. If the job is released or its claim is lost, the
+        estimate stands.
+        """
+        if not isinstance(cost, Integral) or isinstance(cost, bool) or not 0 <= int(cost) <= 10**12:
+            raise InvalidArgument(f"the cost is {cost!r}; set_cost expects an int from 0 to 10**12")
+        self._sink.set_cost(int(cost))
 
     def stopped(self, within: Duration = timedelta(0)) -> bool:
         """Return whether the handler should stop, waiting up to ``within``. Poll this in threads, which cannot be killed."""

@@ -49,7 +49,8 @@ class Worker:
 
     ``memory`` is the budget in bytes that the jobs of all lanes share; 0 means no limit. ``resources`` declares counted
     resources, such as ``{"gpu": 2}``, for jobs that have ``needs``. The cluster only counts them: it is up to the
-    handler to stay within ``run.memory`` and ``run.needs``.
+    handler to stay within ``run.memory`` and ``run.needs``. ``warm`` is how many affinities, such as models, the worker
+    keeps loaded, from 1 to 8. It prefers jobs with the last ``warm`` distinct affinities that it claimed.
 
     ``grace`` is how long handlers can keep running during a graceful shutdown. ``stop_within`` is how long they then
     have after being told to stop. Both are seconds or a timedelta.
@@ -92,6 +93,7 @@ class Worker:
         middleware: Sequence[Middleware] = (),
         max_memory_per_process: int | None = None,
         prune_schedules: str | None = None,
+        warm: int = 1,
     ) -> None:
         if isinstance(tasks, Task):
             raise InvalidArgument(
@@ -114,7 +116,7 @@ class Worker:
         self._default_name = not name
         name = name or f"{client._config.name}-{os.getpid()}-{random.randrange(1 << 32):08x}"
         self._registration: dict[str, Any] = {"name": name, "lanes": lanes, "user": user, "formerGone": former_gone}
-        self._registration.update(capacity(memory, resources))
+        self._registration.update(capacity(memory, resources, warm))
         if not rest and len(tasks) <= KINDS:
             self._registration["kinds"] = list(self._tasks)
         if jobs_per_process is not None and (not processes or jobs_per_process < 1):

@@ -19,7 +19,7 @@ __all__ = ["FakeAsyncClient", "FakeClient", "FakeRun", "cluster"]
 class FakeRun(RecordingRun):
     """A run for calling a handler directly in a test: ``resize(Resize(url), FakeRun())``.
 
-    ``output`` and ``reports`` record the handler's output and progress reports.
+    ``output`` and ``reports`` record the handler's output and progress reports, and ``actual_cost`` its ``set_cost``.
     """
 
 

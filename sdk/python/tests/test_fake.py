@@ -57,6 +57,7 @@ def boundary_options():
                 "text": lambda n=n: "a" * n,
                 "labels": lambda n=n: {f"k{i}": "v" for i in range(n)},
                 "amounts": lambda n=n: {f"k{i}": 1 for i in range(n)},
+                "list": lambda n=n: ["a b"] * n,  # test_flow has the valid ones
                 "duration": lambda n=n: timedelta(milliseconds=n),
                 "time": lambda n=n: datetime(1970, 1, 1, tzinfo=timezone.utc) + timedelta(milliseconds=n),
             }.get(JOB[name].unit, lambda n=n: n)
