@@ -13,7 +13,8 @@ import {
 import { FairlaneError, fromBody, invalid, reasonOf, type ErrorBody } from "./errors.js";
 import { bulkFilter, wireFilter, wireStates, type JobFilter } from "./filter.js";
 import { Job, type Cancel } from "./job.js";
-import { Link } from "./link.js";
+import { Limits } from "./limits.js";
+import { Link, type CallOptions } from "./link.js";
 import { logTo, type Log, type Logger } from "./log.js";
 import type { TLS } from "./node.js";
 import { Queues } from "./queues.js";
@@ -36,6 +37,7 @@ import type { Store } from "./store.js";
 import type { AnyTask, EnqueueOptions, Input, Task } from "./task.js";
 import { orAbort, span } from "./time.js";
 import { eventOf, isAfter, jobInfo, type Event, type JobInfo, type State } from "./types.js";
+import { Users } from "./users.js";
 import { isBytes } from "./values.js";
 import type { Json } from "./wire.js";
 
@@ -123,6 +125,8 @@ export class Client implements AsyncDisposable {
   /** @internal */ readonly middleware: readonly Middleware[];
   readonly queues: Queues;
   readonly schedules: Schedules;
+  readonly limits: Limits;
+  readonly users: Users;
   private readonly session: Session;
   private readonly batch = new Batch(
     (job, signal) => this.session.call<Added>("JobService/Enqueue", { job }, signal, isKeyed(job)),
@@ -170,6 +174,8 @@ export class Client implements AsyncDisposable {
     this.timeoutMs = options.timeoutMs ?? 30_000;
     this.queues = new Queues(this);
     this.schedules = new Schedules(this);
+    this.limits = new Limits(this);
+    this.users = new Users(this);
   }
 
   /** Enqueues a job. When this resolves, the job is stored on disk on a majority of nodes. */
@@ -415,6 +421,20 @@ export class Client implements AsyncDisposable {
     const limit = this.limit(o);
     try {
       return await this.session.call<T>(method, request, limit.signal, keyed);
+    } finally {
+      limit.end();
+    }
+  }
+
+  /** @internal administer calls a method that is safe to resend, and that an older cluster does not know. */
+  async administer(method: string, request: object, o: Cancel, how: CallOptions = {}): Promise<Json> {
+    const limit = this.limit(o);
+    try {
+      return await this.link.call<Json>(method, () => request, { ...how, signal: limit.signal });
+    } catch (cause) {
+      if (reasonOf(cause) !== "UNKNOWN_METHOD") throw cause;
+      const text = "the cluster does not support limits, user settings or shares; upgrade every node";
+      throw new FairlaneError("CLUSTER_TOO_OLD", text, { code: "FL1109", cause });
     } finally {
       limit.end();
     }

@@ -141,6 +141,8 @@ function copy(options: EnqueueOptions): EnqueueOptions {
       ? { ...(value as object) }
       : tagOf(value) === "Date"
         ? new Date(value as Date)
-        : value;
+        : Array.isArray(value)
+          ? [...(value as unknown[])]
+          : value;
   return Object.fromEntries(Object.entries(options).map(([name, value]) => [name, own(value)]));
 }

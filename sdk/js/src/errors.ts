@@ -20,6 +20,8 @@ export type Reason =
   | "STALE_REVISION"
   | "BAD_SPEC"
   | "UNKNOWN_COORDINATOR"
+  | "UNKNOWN_LIMIT"
+  | "LIMIT_IN_USE"
   | "INVALID_ARGUMENT"
   | "TOO_LARGE"
   | "MALFORMED"

@@ -4,10 +4,19 @@ export type { Codec } from "./codec.js";
 export { FairlaneError, JobError, reasonOf, type Reason } from "./errors.js";
 export type { JobFilter } from "./filter.js";
 export { type Cancel, type Chunk, Job } from "./job.js";
+export type {
+  LimitInfo,
+  LimitNumbers,
+  Limits,
+  LimitSettings,
+  LimitState,
+  LimitTarget,
+  Rate,
+} from "./limits.js";
 export type { Logger } from "./log.js";
 export type { Middleware, OutgoingJob } from "./middleware.js";
 export type { TLS } from "./node.js";
-export type { QueueCounts, QueueInfo, Queues, QueueSettings } from "./queues.js";
+export type { QueueCounts, QueueInfo, Queues, QueueSettings, UserShare } from "./queues.js";
 export type {
   Coordinator,
   FireTime,
@@ -22,3 +31,4 @@ export { DirectoryStore, type Store } from "./store.js";
 export { task, type EnqueueOptions, type Schema, type Task } from "./task.js";
 export type { TraceContext } from "./trace.js";
 export { type Event, isFinal, type JobInfo, type Progress, type State, type Why } from "./types.js";
+export type { Users, UserSettings } from "./users.js";

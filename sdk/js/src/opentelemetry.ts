@@ -87,7 +87,7 @@ async function inSpan(
 /** interruption names an exception that is not a failure, as the other SDKs do. */
 function interruption(error: unknown, signal: AbortSignal): string | undefined {
   if (!isError(error)) return undefined;
-  if (error.name === "Snooze" || error.name === "GiveBack") return error.name;
+  if (["Snooze", "RateLimited", "GiveBack"].includes(error.name)) return error.name;
   // Node's own functions wrap the signal's reason in an AbortError.
   if (!signal.aborted || (error !== signal.reason && error.cause !== signal.reason)) return undefined;
   const reason = reasonOf(signal.reason);

@@ -100,6 +100,7 @@ export function encodeJobOptions({ signal: _signal, ...given }: object & { signa
 
 function encodeValue(name: string, value: unknown, { unit, prefix }: Option): unknown {
   checkFinite(value, name);
+  if (unit === "list") return entries(value, name);
   if (unit === "word" && typeof value === "string") return prefix + value.toUpperCase();
   return unit === "time" && value ? millis(value, name) : value;
 }
@@ -141,6 +142,25 @@ function encodeJobValue(name: string, value: unknown, option: Option): unknown {
 function checkString(value: unknown, name: string): void {
   if (typeof value === "number" || typeof value === "bigint" || typeof value === "boolean")
     throw invalid(name, String(value), "expected a string, so convert it with String()");
+}
+
+/** entries copies a list of strings. A single string is one entry. */
+export function entries(value: unknown, name: string): string[] {
+  const list: unknown = typeof value === "string" ? [value] : value;
+  if (!Array.isArray(list) || !Array.from(list).every((one) => typeof one === "string"))
+    throw invalid(name, `of type ${tagOf(value)}`, "expected a string or an array of strings");
+  for (const one of list as string[]) checkText(one, name);
+  return [...(list as string[])];
+}
+
+/** integer rejects a number that would be rounded or, like NaN, ignored. */
+export function integer(value: unknown, name: string): number {
+  if (Number.isSafeInteger(value)) return value as number;
+  throw invalid(
+    name,
+    typeof value === "number" ? String(value) : `of type ${tagOf(value)}`,
+    "expected a whole number",
+  );
 }
 
 /** amounts validates a map of resource names to counts. The cluster validates the names. */

@@ -1,5 +1,6 @@
 import type { Client } from "./client.js";
 import type { Cancel } from "./job.js";
+import { counts } from "./limits.js";
 import { jobOptions, queueOptions, type QueueOptions } from "./options.gen.js";
 import { checkCancel, checkFinite, currentNames, decodeOptions, encodeOptions } from "./options.js";
 import { tidy } from "./tidy.js";
@@ -39,6 +40,18 @@ export interface QueueInfo {
   hasWork?: boolean;
 }
 
+/** A user's fraction of a queue's recent slot time, and the fraction that their weight entitles them to. */
+export interface UserShare {
+  user: string;
+  weight: number;
+  entitled: number;
+  actual: number;
+  pending: number;
+  running: number;
+  /** The API key cannot see this user's name. */
+  redacted: boolean;
+}
+
 /** Inspects and configures queues. */
 export class Queues {
   constructor(private readonly client: Client) {}
@@ -75,8 +88,23 @@ export class Queues {
   async set(name: string, settings: QueueSettings, o: Cancel = {}): Promise<QueueInfo> {
     checkCancel(o);
     const request = { name, settings: encodeOptions(queueOptions, settings) };
+    // The cluster cannot tell an empty list from none.
+    if (settings.limitedBy?.length === 0) (request.settings["options"] as Json)["limitedBy"] = [""];
     if (settings.limits) request.settings["limits"] = encodeLimits(settings.limits);
     return queue((await this.client.change<{ queue: Json }>("QueueService/SetQueue", request, o)).queue);
+  }
+
+  /** Returns the shares of up to 1,000 users of a queue, or of "*". It is empty unless the mode is "share". */
+  async shares(name: string, o: Cancel = {}): Promise<UserShare[]> {
+    const request = { line: name, limit: 1000 };
+    const { shares = [] } = await this.client.administer("QueueService/ListShares", request, o, {
+      harmless: true,
+    });
+    return (shares as Json[]).map((one) => ({
+      user: (one["user"] as string | undefined) ?? "",
+      ...counts(one, "weight", "entitled", "actual", "pending", "running"),
+      redacted: one["redacted"] === true,
+    }));
   }
 
   /** Stops dispatching the queue's jobs. Running jobs continue. */

@@ -1,6 +1,6 @@
 import { decode } from "./json.js";
 import { jobOptions, type EnqueueOptions } from "./options.gen.js";
-import { decodeOptions } from "./options.js";
+import { decodeOptions, defined } from "./options.js";
 import { bytesOf } from "./payloads.js";
 import type { TraceContext } from "./trace.js";
 import { fromBase64, type Json } from "./wire.js";
@@ -62,6 +62,14 @@ export interface JobInfo {
   reservedBytes?: number;
   /** The counted resources that the job uses while it runs. */
   needs?: Record<string, number>;
+  /** The job's limits as "name" or "name:key", including those of its queue. */
+  limitedBy?: string[];
+  /** The estimate that each attempt charges to the job's limits. Undefined means 1. */
+  cost?: number;
+  /** What the job needs loaded, such as a model. */
+  affinity?: string;
+  /** Too many shapes were in use when the job was enqueued, so workers do not prefer it for its affinity. */
+  affinityIgnored?: boolean;
   /** The deadline that `startWithinMs` set. No attempt starts after it. */
   startBy?: Date;
   /** The inheritable options, such as `leaseMs`, that were set on the job itself. */
@@ -98,6 +106,13 @@ export function needsOf(job: Json): Record<string, number> | undefined {
   return (job["options"] as { needs?: Record<string, number> } | undefined)?.needs;
 }
 
+/** flowOf returns those of a job's flow control options that are set. */
+export function flowOf(job: Json): Pick<JobInfo, "limitedBy" | "cost" | "affinity"> {
+  if (!job["options"]) return {};
+  const { limitedBy, cost, affinity } = job["options"] as Pick<JobInfo, "limitedBy" | "cost" | "affinity">;
+  return defined({ limitedBy, cost: cost === undefined ? undefined : Number(cost), affinity });
+}
+
 export function jobInfo(m: Json): JobInfo {
   const text = m as Wire,
     count = (name: string) => Number(m[name] ?? 0);
@@ -128,6 +143,8 @@ export function jobInfo(m: Json): JobInfo {
     memoryBytes: count("memoryBytes") || undefined,
     reservedBytes: count("reservedBytes") || undefined,
     needs: needsOf(m),
+    ...flowOf(m),
+    affinityIgnored: m["affinityIgnored"] as boolean | undefined,
     startBy: time(m["startByMs"]),
     options: (limits ?? options) ? decodeOptions(jobOptions, { limits, options }) : undefined,
     schedule: text["schedule"],
@@ -161,7 +178,7 @@ export interface Why {
   start: { kind: string; text: string }[];
   /** The job's history, oldest first. */
   steps: { rule: string; at: Date; text: string; worker?: string; attempt?: number }[];
-  /** Whether a hold or a worker back-off can change the number of claims ahead, or `start`. */
+  /** Whether a hold, a back-off, a limit, an affinity or a share can change the claims ahead, or `start`. */
   estimated: boolean;
 }
 

@@ -248,9 +248,10 @@ export function fromConnect(e: ConnectError): Failure {
       retryAfterMs = value(1) * 1000 + value(2) / 1e6;
     }
   }
-  const hint = isUnknownField({ reason, metadata })
-    ? " If the name is correct, the cluster is older than this SDK: upgrade it, or omit the option."
-    : "";
+  const hint =
+    isUnknownField({ reason, metadata }) || e.message?.includes('enum field mode: "QUEUE_MODE_SHARE"')
+      ? " If the name is correct, the cluster is older than this SDK: upgrade it, or omit the option."
+      : "";
   const error = new FairlaneError(reason, (e.message ?? e.code ?? "refused") + hint, {
     code: metadata["code"],
     metadata,

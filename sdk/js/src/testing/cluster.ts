@@ -6,13 +6,14 @@ import { checkNames } from "../options.js";
 import type { AnyTask, Task } from "../task.js";
 import { orAbort } from "../time.js";
 import type { TraceContext } from "../trace.js";
-import { needsOf } from "../types.js";
+import { flowOf, needsOf } from "../types.js";
 import { fromBase64, toBase64, type Json } from "../wire.js";
 import { current } from "../worker/current.js";
 import { execute, type Handler, type Handling } from "../worker/execute.js";
 import type { Outcome } from "../worker/messages.js";
 import { Running, type Run } from "../worker/run.js";
 import { serve } from "./api.js";
+import { FakeLimits } from "./flow.js";
 import { checkJob } from "./limits.js";
 
 export interface FakeJob {
@@ -26,6 +27,9 @@ export interface FakeJob {
   data?: Uint8Array;
   memoryBytes?: number;
   needs?: Record<string, number>;
+  limitedBy?: string[];
+  cost?: number;
+  affinity?: string;
   trace?: TraceContext;
   /** A job stays PENDING while its handler runs. */
   state: "PENDING" | "SUCCEEDED" | "FAILED" | "CANCELLED";
@@ -46,7 +50,11 @@ interface Entry {
   job: FakeJob;
   message: Json;
   charged: number;
+  /** started: its attempts are being run. active: one of them holds its limits. */
   started: boolean;
+  active: boolean;
+  /** awaited is the number of callers that wait for the job to finish. */
+  awaited: number;
   running?: Running;
   result?: Uint8Array;
   output: Uint8Array[];
@@ -65,6 +73,10 @@ const maxOutputBytes = 1 << 20;
  * backoff. Other jobs stay pending until they are cancelled. Any `memoryBytes` and `needs` fit. Queues,
  * delays, start deadlines, events and schedules are not supported; use `startCluster` for those.
  *
+ * Limits that the test creates with `client.limits.set` apply, on a clock that only `advance` and waiting
+ * for a job move: a wait skips the time for which a rate or a pause delays the job. Shares, weights and
+ * affinities have no effect.
+ *
  *     const fake = new FakeCluster().handle(resize, () => ({ path: "x" }));
  *     await myRoute(fake.client);
  *     assert.equal(fake.jobs[0].user, "ana");
@@ -74,7 +86,13 @@ export class FakeCluster {
   readonly client: Client;
   private readonly entries = new WeakMap<FakeJob, Entry>();
   private readonly keys = new Map<string, { id: string; meaning: string }>();
+  private skipping = false;
   private readonly handled = new Map<string, Handling>();
+  /** limited has the jobs that a limit keeps from starting. */
+  private readonly limited = new Set<Entry>();
+  private readonly limits = new FakeLimits(() =>
+    this.jobs.filter(({ state }) => state === "PENDING").map((job) => this.entries.get(job)!),
+  );
   private readonly enqueued = new Map<string, AnyTask>();
 
   /** `handlers` maps kinds to handlers. Each gets the output of the schema that its job was enqueued with. */
@@ -87,6 +105,7 @@ export class FakeCluster {
       if (handler !== undefined && typeof handler !== "function")
         throw invalid(`the handler of ${kind}`, "not a function", "pass options as the second argument");
     const fetch = serve({
+      ...this.limits.methods(() => this.admit()),
       OpenSession: () => ({ session: "1" }),
       Deregister: () => ({}),
       Enqueue: (request) => this.enqueue(request["job"] as Json),
@@ -94,8 +113,8 @@ export class FakeCluster {
       Get: (request) => ({ job: wire(this.find(request)) }),
       Cancel: (request) => cancel(this.find(request)),
       Retry: (request) => this.retry(this.find(request)),
-      WatchJob: async (request, signal) => ({ job: wire(await ended(this.find(request), signal)) }),
-      StreamOutput: async (request, signal) => output(await ended(this.find(request), signal)),
+      WatchJob: async (request, signal) => ({ job: wire(await this.ended(this.find(request), signal)) }),
+      StreamOutput: async (request, signal) => output(await this.ended(this.find(request), signal)),
     });
     const learn = (task: AnyTask) => void (task.args && this.enqueued.set(task.kind, task));
     this.client = new Client({ ...options, endpoints: "http://fake", fetch, fake: { learn } });
@@ -109,6 +128,61 @@ export class FakeCluster {
     return this;
   }
 
+  /** How far the limits' clock has moved. */
+  get elapsedMs(): number {
+    return this.limits.now - this.limits.began;
+  }
+
+  /** Moves the limits' clock, and starts the jobs that the limits admit meanwhile. It does not wait for their I/O. */
+  async advance(ms: number): Promise<void> {
+    if (!Number.isSafeInteger(ms) || ms < 0)
+      throw invalid("ms", String(ms), "expected a whole number of at least 0");
+    const end = this.limits.now + ms;
+    await setImmediate();
+    while (this.limits.now < end) {
+      this.step(end - this.limits.now);
+      await setImmediate();
+    }
+  }
+
+  /** step moves the clock by at most ms. It stops when a job can start, so that no bucket overflows meanwhile. */
+  private step(ms: number): void {
+    for (const { message } of this.limited) ms = Math.min(ms, this.limits.delay(message) || ms);
+    this.limits.now += ms;
+    this.admit();
+  }
+
+  /** admit starts the jobs that their limits admit, oldest first, and skips time for a job that is awaited. */
+  private admit(): void {
+    for (const entry of [...this.limited].sort((a, b) => Number(a.job.id) - Number(b.job.id)))
+      if (this.limited.delete(entry)) void this.run(entry);
+    this.skip();
+  }
+
+  private skip(): void {
+    if (this.skipping || ![...this.limited].some(({ awaited }) => awaited)) return;
+    this.skipping = true;
+    // Handlers that have just started get to report their costs first.
+    void setImmediate().then(() => {
+      this.skipping = false;
+      const delays = [...this.limited].map(({ awaited, message }) => awaited && this.limits.delay(message));
+      const ms = delays.reduce((least, delay) => Math.min(least, delay || Infinity), Infinity);
+      if (ms < Infinity) this.step(ms);
+    });
+  }
+
+  private async ended(entry: Entry, signal: AbortSignal | undefined): Promise<Entry> {
+    if (entry.job.state !== "PENDING") return entry;
+    entry.awaited++;
+    this.skip();
+    try {
+      await (signal ? orAbort(entry.ended, signal) : entry.ended);
+    } finally {
+      entry.awaited--;
+    }
+    return entry;
+  }
+
   private find({ id }: Json): Entry {
     const job = this.jobs.find((one) => one.id === id);
     if (!job) throw new FairlaneError("UNKNOWN_JOB", "the job does not exist", { code: "FL1202" });
@@ -117,6 +191,7 @@ export class FakeCluster {
 
   private enqueue(message: Json): Json {
     checkJob(message);
+    this.limits.check(message);
     const conflict = this.conflict(message, this.keys);
     if (conflict) throw conflict;
     return this.add(message);
@@ -126,6 +201,11 @@ export class FakeCluster {
     messages.forEach(checkJob);
     const keys = new Map(this.keys);
     const errors = messages.map((message) => {
+      try {
+        this.limits.check(message);
+      } catch (error) {
+        return error as FairlaneError;
+      }
       const key = keyOf(message);
       if (key && !keys.has(key)) keys.set(key, { id: "", meaning: meaning(message) });
       return this.conflict(message, keys);
@@ -152,6 +232,7 @@ export class FakeCluster {
       const text = `job ${job.id} is ${job.state.toLowerCase()}; only a failed or cancelled job can be retried`;
       throw new FairlaneError("WRONG_STATE", text, { code: "FL1203" });
     }
+    this.limits.check(message);
     return this.add({ ...message, idempotencyKey: undefined, retryOf: job.id });
   }
 
@@ -173,14 +254,26 @@ export class FakeCluster {
     if (text("data") !== undefined) job.data = fromBase64(text("data")!);
     if (Number(message["memoryBytes"])) job.memoryBytes = Number(message["memoryBytes"]);
     if (needsOf(message)) job.needs = needsOf(message);
+    Object.assign(job, flowOf(message));
     if (message["trace"]) job.trace = message["trace"] as TraceContext;
     let wake!: () => void;
     const ended = new Promise<void>((resolve) => (wake = resolve));
     const end = (state: FakeJob["state"]) => {
       job.state = state;
+      this.limited.delete(entry);
       wake();
     };
-    const entry: Entry = { job, message, charged: 0, started: false, output: [], ended, end };
+    const entry: Entry = {
+      job,
+      message,
+      charged: 0,
+      started: false,
+      active: false,
+      awaited: 0,
+      output: [],
+      ended,
+      end,
+    };
     this.jobs.push(job);
     this.entries.set(job, entry);
     if (key) this.keys.set(key, { id: job.id, meaning: meaning(message) });
@@ -196,11 +289,24 @@ export class FakeCluster {
     if (!handling || entry.started) return;
     entry.started = true;
     while (job.state === "PENDING") {
+      if (!this.limits.take(entry.message)) {
+        entry.started = false;
+        this.limited.add(entry);
+        if (entry.awaited) this.skip();
+        return;
+      }
+      this.limited.delete(entry);
+      entry.active = true;
       const running = begin(entry, this.client.log);
       const { outcome } = await current.run(running, () => execute(running, handling, this.client));
       running.end();
       job.output = Buffer.concat(entry.output).toString();
+      entry.active = false;
+      const released = "giveBackMs" in outcome && job.state === "PENDING";
+      const error = this.limits.drop(entry.message, released ? undefined : running.cost, outcome);
+      if (error) job.error = error;
       if (job.state === "PENDING") settle(entry, outcome, running.run.lastAttempt);
+      if (job.limitedBy) this.admit();
       if (job.state === "PENDING") await setImmediate(); // other jobs get a turn between attempts
     }
   }
@@ -239,11 +345,6 @@ function cancel(entry: Entry): Json {
     entry.running?.stop("CANCELLED");
   }
   return { cancelled, state: "JOB_STATE_" + entry.job.state };
-}
-
-async function ended(entry: Entry, signal: AbortSignal | undefined): Promise<Entry> {
-  if (entry.job.state === "PENDING") await (signal ? orAbort(entry.ended, signal) : entry.ended);
-  return entry;
 }
 
 /** wire is a job as the API returns it. */

@@ -8,6 +8,7 @@ import type { Json } from "../wire.js";
 /** maxTextBytes of a kind, a label's key or its value. */
 const maxTextBytes = 128;
 const name = /^\w{1,64}$/;
+export const limitName = /^[\w./-]{1,128}$/;
 
 /** checkJob throws the error with which the cluster would reject a job. The client checks the payload's size. */
 export function checkJob(job: Json): void {
@@ -21,7 +22,7 @@ export function checkJob(job: Json): void {
       { unit } = jobOptions.get(option)!;
     if (value === undefined) continue;
     if (unit === "text") fits(option, value, max);
-    else if (unit === "labels" || unit === "amounts")
+    else if (unit === "labels" || unit === "amounts" || unit === "list")
       holds(Object.keys(value!).length <= max, option, `the limit is ${max} entries`);
     else {
       const n = Number(value);
@@ -42,6 +43,14 @@ export function checkJob(job: Json): void {
       "needs",
       "a name has letters, digits and underscores, and is not memory",
     );
+  for (const entry of (values["limitedBy"] ?? []) as string[]) {
+    const [, limit = "", key = ""] = /^([^:]*)(?::(\P{Cc}+))?$/u.exec(entry) ?? [];
+    holds(
+      limitName.test(limit) && utf8Length(key) <= 256,
+      "limitedBy",
+      "expected name or name:key, with a key of 1 to 256 bytes",
+    );
+  }
   holds(
     !(Number(values["delayMs"]) && Number(values["runAt"])),
     "delayMs",
@@ -63,6 +72,6 @@ function fits(field: string, value: unknown, max: number): void {
     });
 }
 
-function holds(condition: unknown, field: string, want: string): void {
+export function holds(condition: unknown, field: string, want: string): void {
   if (!condition) throw invalid(field, "invalid", want);
 }

@@ -1,5 +1,5 @@
 import { invalid } from "../errors.js";
-import { defined } from "../options.js";
+import { defined, entries } from "../options.js";
 import type { TraceContext } from "../trace.js";
 import type { Stop } from "../worker/messages.js";
 import { Running, type Run } from "../worker/run.js";
@@ -20,6 +20,9 @@ export class FakeRun {
 
   constructor({
     needs,
+    limitedBy = [],
+    cost,
+    affinity,
     lastAttempt,
     ...given
   }: {
@@ -37,6 +40,9 @@ export class FakeRun {
     trace?: TraceContext;
     memoryBytes?: number;
     needs?: Record<string, number>;
+    limitedBy?: string | readonly string[];
+    cost?: number;
+    affinity?: string;
   } = {}) {
     const attempt = given.attempt ?? (lastAttempt ? (given.maxAttempts ?? 1) : 1);
     const maxAttempts =
@@ -51,7 +57,12 @@ export class FakeRun {
     let written = 0;
     this.running = new Running(
       "1",
-      { id: "1", kind: "test", ...job, options: { needs } },
+      {
+        id: "1",
+        kind: "test",
+        ...job,
+        options: { needs, limitedBy: entries(limitedBy, "limitedBy"), cost, affinity },
+      },
       {
         write: (data) => {
           this.parts.push(new Uint8Array(data));
@@ -70,6 +81,11 @@ export class FakeRun {
 
   get output(): string {
     return Buffer.from(this.bytes).toString();
+  }
+
+  /** The last value that the handler passed to `setCost`. */
+  get actualCost(): number | undefined {
+    return this.running.cost;
   }
 
   /** Simulates telling the handler to stop, which aborts `run.signal`. */

@@ -86,6 +86,7 @@ export class Attempts {
       const message = `fairlane: attempt ${charged + 1} of ${maxAttempts} of ${kind} ${id} failed${outcome.discard ? " permanently" : ""}`;
       this.o.log("warn", message, { job: id }, error ?? outcome.error);
     }
+    if (running.cost !== undefined) outcome.cost = running.cost;
     running.end();
     this.running.delete(running.fence);
     this.done.push({ fence: running.fence, outcome });

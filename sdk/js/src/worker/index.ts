@@ -21,7 +21,7 @@ import type { Run } from "./run.js";
 export { currentRun } from "./current.js";
 export type { WorkerEvent } from "./messages.js";
 export type { Run } from "./run.js";
-export { Discard, GiveBack, RetryAfter, Snooze } from "./steer.js";
+export { Discard, GiveBack, RateLimited, RetryAfter, Snooze } from "./steer.js";
 
 export interface WorkerOptions {
   /**
@@ -45,6 +45,11 @@ export interface WorkerOptions {
   memoryBytes?: number;
   /** The worker's counted resources, such as `{ gpu: 2 }`, for jobs that have `needs`. */
   resources?: Record<string, number>;
+  /**
+   * How many affinities, such as models, the worker keeps loaded: 1 (the default) to 8. It prefers jobs with
+   * the last `warm` distinct affinities that it claimed.
+   */
+  warm?: number;
   /** How long handlers can keep running during a graceful shutdown. Defaults to 30,000. */
   graceMs?: number;
   /** How long handlers have to return after `run.signal` aborts. Defaults to 10,000. */
@@ -69,6 +74,7 @@ const optionNames = [
   "user",
   "memoryBytes",
   "resources",
+  "warm",
   "graceMs",
   "stopMs",
   "maxBlockedMs",
@@ -113,12 +119,18 @@ export class Worker {
       if (!optionNames.includes(name))
         throw invalid("option " + name, "unknown", `expected one of ${optionNames.join(", ")}`);
     }
-    const { memoryBytes = 0, resources = {} } = options;
+    const { memoryBytes = 0, resources = {}, warm = 1 } = options;
     if (!Number.isSafeInteger(memoryBytes) || memoryBytes < 0) {
       const want = "expected a whole number of bytes, such as 24 * 2 ** 30 for 24 GiB, or 0 for no limit";
       throw invalid("memoryBytes", String(memoryBytes), want);
     }
     amounts(resources, "resources");
+    if (!Number.isInteger(warm) || warm < 1 || warm > 8)
+      throw invalid(
+        "warm",
+        String(warm),
+        "expected the number of affinities that the worker keeps loaded, from 1 to 8",
+      );
     this.middleware = [...client.middleware, ...checkMiddleware(options.middleware)];
     this.stopMs = options.stopMs ?? 10_000;
     this.log = logTo(client.options.logger);
@@ -225,6 +237,7 @@ export class Worker {
       lanes: options.lanes,
       memoryBytes: options.memoryBytes || undefined,
       resources: Object.keys(options.resources ?? {}).length ? { ...options.resources } : undefined,
+      warm: options.warm === 1 ? undefined : options.warm,
       user: options.user ?? "",
       kinds: this.rest || this.handlers.size > 1000 ? [] : [...this.handlers.keys()].sort(),
       formerGone: options.formerGone ?? false,

@@ -17,9 +17,10 @@ export interface Config {
   lanes: string;
   user: string;
   kinds: string[];
-  /** memoryBytes and resources are undefined unless they are used, because an older cluster rejects them. */
+  /** memoryBytes, resources and warm are undefined unless they are used, because an older cluster rejects them. */
   memoryBytes: number | undefined;
   resources: Record<string, number> | undefined;
+  warm: number | undefined;
   formerGone: boolean;
   graceMs: number;
   stopMs: number;
@@ -31,12 +32,13 @@ export interface Config {
   turns: Int32Array;
 }
 
-/** Outcome of a run. */
-export type Outcome =
+/** Outcome of a run. `cost` is the actual cost, and `limit` is paused for the snooze. */
+export type Outcome = { cost?: number } & (
   | { result: Uint8Array }
   | { error: string; discard?: boolean; retryAfterMs?: number }
-  | { snoozeMs: number }
-  | { giveBackMs: number };
+  | { snoozeMs: number; limit?: string }
+  | { giveBackMs: number }
+);
 
 export type Stop = "LOST_CLAIM" | "CANCELLED" | "DRAINING";
 
@@ -104,6 +106,7 @@ export type FromJob =
   | { t: "started" }
   | { t: "write"; data: Uint8Array }
   | { t: "progress"; fraction: number; message: string }
+  | { t: "cost"; cost: number }
   | { t: "ambiguous" }
   | { t: "returned"; result: Uint8Array }
   | { t: "threw"; error: Thrown }

@@ -27,12 +27,12 @@ export async function register(
   signal: AbortSignal,
   warn: Warn,
 ): Promise<Registered> {
-  let { name } = config,
+  let { name, warm } = config,
     waiting = false,
     answer: Registered | undefined;
   while (!answer) {
     try {
-      answer = await send(link, { ...config, name }, signal, warn);
+      answer = await send(link, { ...config, name, warm }, signal, warn);
     } catch (error) {
       if (!(error instanceof FairlaneError)) throw error;
       const { prefix = "", field = "", expires_in_ms: expiresMs } = error.metadata;
@@ -47,6 +47,8 @@ export async function register(
         }
         waiting = true;
         await sleep(retryMs, signal);
+      } else if (warm && isUnknownField(error)) {
+        warm = undefined; // no job of an older cluster has an affinity
       } else throw isUnknownField(error) && ["memoryBytes", "resources"].includes(field) ? tooOld() : error;
     }
   }
@@ -62,8 +64,8 @@ export async function register(
 
 /** send retries Register until a node responds. */
 async function send(link: Link, config: Config, signal: AbortSignal, warn: Warn): Promise<Registered> {
-  const { name, lanes, formerGone, user, kinds, memoryBytes, resources } = config;
-  const request = { name, nonce: newNonce(), lanes, formerGone, user, kinds, memoryBytes, resources };
+  const { name, lanes, formerGone, user, kinds, memoryBytes, resources, warm } = config;
+  const request = { name, nonce: newNonce(), lanes, formerGone, user, kinds, memoryBytes, resources, warm };
   let next = performance.now() + 2000;
   return await link.call<Registered>("WorkerService/Register", () => request, {
     signal,

@@ -1,4 +1,4 @@
-import { isProxyLimit, reasonOf } from "../errors.js";
+import { isProxyLimit, isUnknownField, reasonOf, type FairlaneError } from "../errors.js";
 import { toBase64, type Json } from "../wire.js";
 import type { Outcome } from "./messages.js";
 import { isTooLarge, rejectionOf, type Sender } from "./output.js";
@@ -27,11 +27,19 @@ export async function report<T>(
       lost = sender.rejected(fence);
     if (lost && "result" in outcome) replacement ??= { error: lost };
     try {
-      return [await finish({ ...wire(replacement ?? outcome), rest }), replacement?.error];
+      return [
+        await finish({ ...wire(replacement ?? outcome), rest, cost: outcome.cost }),
+        replacement?.error,
+      ];
     } catch (error) {
       const why = rejectionOf(error);
       if (!["TOO_LARGE", "INVALID_ARGUMENT", "MALFORMED"].includes(reasonOf(why) ?? "")) throw error;
-      if (rest && isTooLarge(why))
+      if (
+        isUnknownField(why as FairlaneError) &&
+        (outcome.cost ?? ("snoozeMs" in outcome ? outcome.limit : undefined)) !== undefined
+      )
+        outcome = "snoozeMs" in outcome ? { snoozeMs: outcome.snoozeMs } : { ...outcome, cost: undefined }; // an older cluster has no limits
+      else if (rest && isTooLarge(why))
         room = 0; // the outcome may fit without the output
       else if (replacement) throw error;
       else replacement = rejected(outcome, why as Error);
@@ -55,7 +63,7 @@ function rejected(outcome: Outcome, why: Error): Failure {
 
 function wire(outcome: Outcome): Json {
   if ("result" in outcome) return { success: { result: toBase64(outcome.result) } };
-  if ("snoozeMs" in outcome) return { snooze: { delayMs: String(outcome.snoozeMs) } };
+  if ("snoozeMs" in outcome) return { snooze: { delayMs: String(outcome.snoozeMs), limit: outcome.limit } };
   if ("giveBackMs" in outcome) return {};
   const { error, discard, retryAfterMs } = outcome;
   return { failure: { error, discard, retryAfterMs: retryAfterMs?.toString() } };

@@ -42,6 +42,7 @@ class Attempt {
         this.hold();
       },
       progress: (fraction, message) => this.send({ t: "progress", fraction, message }),
+      cost: (cost) => this.send({ t: "cost", cost }),
       ambiguous: () => this.send({ t: "ambiguous" }),
     }));
     port.on("message", (m: ToJob) => {

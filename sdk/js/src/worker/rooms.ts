@@ -167,6 +167,7 @@ class Room {
           else if (m.t === "threw") reject(unpack(m.error));
           else if (m.t === "stuck") this.why = unpack(m.error);
           else if (m.t === "progress") run.progress(m.fraction, m.message);
+          else if (m.t === "cost") run.setCost(m.cost);
           else if (m.t === "ambiguous") running.ambiguous();
           else {
             run.write(m.data).then(

@@ -1,7 +1,7 @@
 import { FairlaneError, invalid } from "../errors.js";
 import { checkText } from "../json.js";
 import type { TraceContext } from "../trace.js";
-import { argsOf, needsOf, time } from "../types.js";
+import { argsOf, flowOf, needsOf, time } from "../types.js";
 import { isBytes, tagOf } from "../values.js";
 import type { Json } from "../wire.js";
 import type { Stop } from "./messages.js";
@@ -35,6 +35,12 @@ export interface Run {
   readonly memoryBytes: number;
   /** The counted resources that are reserved for the job, such as `{ gpu: 1 }`. */
   readonly needs: Record<string, number>;
+  /** The job's limits as "name" or "name:key", including those of its queue. */
+  readonly limitedBy: readonly string[];
+  /** The estimate that the job's limits were charged for this attempt. `setCost` does not change it. */
+  readonly cost: number;
+  /** What the job needs loaded, such as a model, or "". */
+  readonly affinity: string;
   readonly coordinator?: string;
   readonly schedule?: string;
   /** The planned time of a scheduled run. It is the same for every attempt, however late it runs. */
@@ -55,6 +61,13 @@ export interface Run {
   write(data: string | Uint8Array): Promise<void>;
   /** Reports progress from 0 to 1. It never blocks, and each report replaces the previous one. */
   progress(fraction: number, message?: string): void;
+  /**
+   * Reports what this attempt actually cost, such as the tokens that it used: a whole number from 0 to 10^12.
+   * The job's limits are charged or refunded the difference from the estimate. The last value is sent with
+   * the outcome, also if the attempt fails, snoozes or is cancelled. If the job is released or its claim is
+   * lost, the estimate stands.
+   */
+  setCost(cost: number): void;
   /** Reports whether the job runs again if the handler throws this error. */
   willRetry(error: unknown): boolean;
 }
@@ -73,6 +86,8 @@ const reasons: Record<Stop, string> = {
 export interface RunPort {
   write(data: Uint8Array): void;
   progress(fraction: number, message: string): void;
+  /** cost passes the actual cost on immediately, so that it counts even if the thread is terminated. */
+  cost?(cost: number): void;
   /** stray reports an error of the attempt that nobody awaits. */
   stray?(error: unknown): void;
   /** ambiguous reports a result of bytes that a reader would decode. */
@@ -95,6 +110,8 @@ export class Running {
   readonly args: () => unknown;
   /** stoppedAt is when the handler was first told to stop. */
   stoppedAt: number | undefined;
+  /** cost is the last value of setCost. */
+  cost: number | undefined;
   /** stopping is made for the first one who asks for the signal: most handlers never do. */
   private stopping: AbortController | undefined;
   private stopped: FairlaneError | undefined;
@@ -116,6 +133,7 @@ export class Running {
     const charged = Number(job["charged"] ?? 0),
       maxAttempts = Number(job["maxAttempts"] ?? 0),
       lastAttempt = maxAttempts > 0 && charged + 1 >= maxAttempts;
+    const { limitedBy = [], cost = 1, affinity = "" } = flowOf(job);
     this.args = () => argsOf(this.job);
     const run: Omit<Run, "signal"> = {
       id: text("id"),
@@ -133,11 +151,25 @@ export class Running {
       trace: job["trace"] as TraceContext | undefined,
       memoryBytes: Number(job["memoryBytes"] ?? 0),
       needs: needsOf(job) ?? {},
+      limitedBy,
+      cost,
+      affinity,
       coordinator: job["coordinator"] as string | undefined,
       schedule: job["schedule"] as string | undefined,
       fireTime: time(job["fireMs"]),
       fireCause: job["fireCause"] as string | undefined,
       write: (data) => this.write(data),
+      setCost: (actual) => {
+        if (!Number.isInteger(actual) || actual < 0 || actual > 1e12)
+          throw invalid(
+            "the cost",
+            typeof actual === "number" ? String(actual) : `of type ${tagOf(actual)}`,
+            "setCost expects a whole number from 0 to 10^12",
+          );
+        if (this.over) return;
+        this.cost = actual;
+        port.cost?.(actual);
+      },
       willRetry: (error) => {
         const outcome = outcomeOf(error);
         return !("error" in outcome) || !(outcome.discard || lastAttempt);

@@ -328,11 +328,14 @@ export class WorkerSession {
       return undefined;
     }
     this.event("started", claim);
-    const outcome = await new Promise<Outcome>((resolve) => {
+    let outcome = await new Promise<Outcome>((resolve) => {
       claim.done = resolve;
       this.assign(claim, lane.text);
     });
     this.event("ended", claim, "error" in outcome ? outcome.error : undefined);
+    // A release cannot report the cost, and a cancelled job ignores the outcome.
+    if ("giveBackMs" in outcome && outcome.cost !== undefined && claim.stopped === "CANCELLED")
+      outcome = { snoozeMs: 0, cost: outcome.cost };
     const stopped = claim.stopped === "DRAINING" && "error" in outcome;
     if (claim.state !== "held" || stopped || "giveBackMs" in outcome) {
       await this.giveBack(claim);

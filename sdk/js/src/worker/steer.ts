@@ -1,3 +1,4 @@
+import { invalid } from "../errors.js";
 import { describe } from "../log.js";
 import { isError } from "../values.js";
 import type { Outcome } from "./messages.js";
@@ -32,6 +33,32 @@ export class Snooze extends Error {
 }
 
 /**
+ * Throw to pause one of the job's limits for all workers, when the service behind it rejects a request, as
+ * with HTTP 429. The job returns to its position, and the attempt does not count toward `maxAttempts`.
+ *
+ * `limit` is "name" or "name:key"; a limit per user or key is paused only for the job's user or key. An `ms`
+ * of 0 or NaN means 1,000, and the limit's `maxPauseMs` caps it. If the job has no such limit, only the job
+ * is delayed.
+ */
+export class RateLimited extends Error {
+  override readonly name = "RateLimited";
+  readonly ms: number;
+  constructor(
+    readonly limit: string,
+    ms = 1000,
+  ) {
+    super(`rate limited by ${limit} for ${ms >= 1 ? ms : 1000} ms`);
+    if (typeof limit !== "string" || !limit)
+      throw invalid(
+        "the limit of RateLimited",
+        JSON.stringify(limit),
+        'expected a name, as in new RateLimited("llm", 30_000)',
+      );
+    this.ms = ms >= 1 ? ms : 1000;
+  }
+}
+
+/**
  * Throw to release the job when this worker cannot run it. Any worker can claim it immediately, and
  * the attempt does not count toward `maxAttempts`. This slot claims no job for `pauseMs`.
  */
@@ -60,6 +87,10 @@ export function outcomeOf(error: unknown): Outcome {
     if (error.name === "RetryAfter") return { error: report(error), retryAfterMs: ms };
     if (error.name === "Discard") return { error: report(error), discard: true };
     if (error.name === "Snooze") return { snoozeMs: ms };
+    // Other libraries have errors of this name too.
+    const { limit } = error as { limit?: unknown };
+    if (error.name === "RateLimited" && typeof limit === "string" && given !== undefined)
+      return { snoozeMs: ms, limit: truncate(limit, maxError) };
     if (error.name === "GiveBack") return { giveBackMs: ms };
   }
   return { error: report(error) };

@@ -16,9 +16,10 @@ const finishRequest = new Message({
   number: [3, "uint64"],
   success: [5, new Message({ result: [1, "bytes"] })],
   failure: [6, new Message({ error: [1, "string"], discard: [2, "bool"], retryAfterMs: [3, "int64"] })],
-  snooze: [7, new Message({ delayMs: [1, "int64"] })],
+  snooze: [7, new Message({ delayMs: [1, "int64"], limit: [2, "string"] })],
   next: [8, new Message({ lane: [1, "int32"] })],
   rest: [9, new Message({ offset: [1, "uint64"], data: [2, "bytes"] })],
+  cost: [10, "int64"],
 });
 const outputPart = new Message({
   fence: [1, "uint64"],
@@ -92,7 +93,15 @@ const job = new Message({
   schedule: [29, "string"],
   fireMs: [30, "int64"],
   fireCause: [31, "string"],
-  options: [38, new Message({ needs: [1, entry("int32"), "map"] })],
+  options: [
+    38,
+    new Message({
+      needs: [1, entry("int32"), "map"],
+      limitedBy: [3, "string", "list"],
+      cost: [4, "int64"],
+      affinity: [5, "string"],
+    }),
+  ],
   trace: [41, new Message({ traceparent: [1, "string"], tracestate: [2, "string"] })],
 });
 
