@@ -112,15 +112,14 @@ func (l *leadership) buildContenders() {
 }
 
 // wakeContenders returns one parked claim for each claim that the batch ends, if another lane can use
-// what that frees.
+// what that frees, and one for each limit that its timers open.
 func (l *leadership) wakeContenders(m *fsm.Machine, b *batch) (claims []*pending) {
 	if len(l.byAge) == 0 || !m.Contended() {
 		return nil
 	}
 	looks := maxContenderLooks
-	wake := func(session, fence uint64) {
-		o, opens := m.Opens(fsm.SessionID(session), fsm.Fence(fence))
-		if !opens || len(l.byAge) == 0 || looks <= 0 {
+	wakeFor := func(o fsm.Opening) {
+		if len(l.byAge) == 0 || looks <= 0 {
 			return
 		}
 		l.buildContenders()
@@ -129,12 +128,22 @@ func (l *leadership) wakeContenders(m *fsm.Machine, b *batch) (claims []*pending
 			return
 		}
 		l.sendBack(x.ref)
-		l.sendBack(o.Lane)
+		if o.Lane != (fsm.LaneRef{}) {
+			l.sendBack(o.Lane)
+		}
 		p := x.oldest()
 		l.unpark(p)
 		p.first = true
-		l.depart(b, p) // even into a full batch: there is at most one for each claim that ends
+		l.depart(b, p) // even into a full batch: there is at most one for each opening
 		claims = append(claims, p)
+	}
+	wake := func(session, fence uint64) {
+		if o, opens := m.Opens(fsm.SessionID(session), fsm.Fence(fence)); opens {
+			wakeFor(o)
+		}
+	}
+	for _, o := range m.DueOpenings(l.node.config.Clock.WallMillis()) {
+		wakeFor(o)
 	}
 	for _, p := range b.pending {
 		switch op := p.command.GetOp().(type) {

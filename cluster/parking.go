@@ -314,12 +314,17 @@ func (l *leadership) shelve(x *parkedLane) {
 	if x.under = age; age == 0 {
 		return
 	}
-	generous := x.offer // the index knows only classes of memory; Peek decides
-	generous.FreeBytes = scheduler.SizeOf(generous.FreeBytes).Bytes()
-	l.waiters.Park(age, generous)
+	l.waiters.Park(age, x.generous())
 	if x.offer.OnlyUser {
 		l.bound++
 	}
+}
+
+// generous is the lane's offer for the index, which knows only classes of memory. Peek decides.
+func (x *parkedLane) generous() scheduler.Offer {
+	offer := x.offer
+	offer.FreeBytes = scheduler.SizeOf(offer.FreeBytes).Bytes()
+	return offer
 }
 
 // unshelve takes a lane out of the index, until shelve.

@@ -259,7 +259,7 @@ func (l *leadership) schedule(m *fsm.Machine, more bool) {
 		wait = min(time.Duration(l.idle.Load()), time.Duration(max(leaseEnd-now, 1))*time.Millisecond)
 	}
 	if hasWall {
-		left := time.Duration(due-l.node.config.Clock.WallMillis()) * time.Millisecond
+		left := time.Duration(min(due-l.node.config.Clock.WallMillis(), noTick.Milliseconds())) * time.Millisecond
 		wait = min(wait, max(left, time.Millisecond))
 	}
 	if more {

@@ -22,6 +22,7 @@ type wish struct {
 	queue, user string
 	size        scheduler.Size
 	kind        string // empty if no worker had a scope when the wish was made
+	affinity    string
 	count       int
 	any         bool // of any user, size and kind
 }
@@ -40,10 +41,10 @@ func (l *leadership) wakeFor(m *fsm.Machine, b *batch, jobs []*logv1.NewJob) (cl
 		if len(l.byAge) == 0 || b.weight >= packCommands {
 			return claims
 		}
-		if job.GetDelayMs() > 0 || job.GetRunAtMs() > 0 || b.behind(m, job.GetCoordinator()) {
+		if job.GetDelayMs() > 0 || job.GetRunAtMs() > 0 || b.behind(m, job.GetCoordinator()) || m.IsLimited(job) {
 			continue
 		}
-		w := wish{queue: job.GetQueue(), user: job.GetUser(), size: scheduler.SizeOf(job.GetMemoryBytes()), count: 1}
+		w := wish{queue: job.GetQueue(), user: job.GetUser(), size: scheduler.SizeOf(job.GetMemoryBytes()), affinity: job.GetLimits().GetAffinity(), count: 1}
 		if w.queue == "" {
 			w.queue = fsm.DefaultQueue
 		}
@@ -83,6 +84,11 @@ func (b *batch) behind(m *fsm.Machine, coordinator string) bool {
 
 // oldest parked claim, of a worker with one of these scopes, that can take such a job and whose look at the machine is good.
 func (l *leadership) oldest(m *fsm.Machine, w wish, scopes []*scheduler.Scope, good func(fsm.LaneRef, fsm.Peek) bool) (found *pending) {
+	if w.affinity != "" {
+		if found = l.oldestWarm(m, w, good); found != nil {
+			return found
+		}
+	}
 	var passed []*parkedLane
 	for tries := 0; ; tries++ {
 		age, ok := l.waiters.WakeOf(scopes, w.queue, w.user, w.size)
@@ -114,6 +120,27 @@ func (l *leadership) oldest(m *fsm.Machine, w wish, scopes []*scheduler.Scope, g
 	return found
 }
 
+// oldestWarm is oldest among the workers that are warm for the affinity of such a job.
+func (l *leadership) oldestWarm(m *fsm.Machine, w wish, good func(fsm.LaneRef, fsm.Peek) bool) (found *pending) {
+	tries := 0
+	m.WarmFor(w.affinity, func(session fsm.SessionID) bool {
+		for _, lane := range l.sessions[session] {
+			if p := lane.oldest(); !lane.rests && (found == nil || p.age < found.age) && lane.takes(w) &&
+				good(lane.ref, m.Peek(lane.ref.Session, lane.ref.Lane)) {
+				found = p
+			}
+		}
+		tries++
+		return tries < wakeTries
+	})
+	return found
+}
+
+// takes reports whether the index would offer such a job to the lane.
+func (x *parkedLane) takes(w wish) bool {
+	return x.generous().Takes(w.queue, w.user, w.size) && x.offer.Scope.Has(w.queue, w.user, w.kind)
+}
+
 // finds is the look of a claim that would get a job now.
 func finds(_ fsm.LaneRef, found fsm.Peek) bool { return found == fsm.PeekJob }
 
@@ -142,7 +169,7 @@ func (l *leadership) wakeAfter(m *fsm.Machine, outcome *fsm.Outcome, missed []wi
 	}
 	l.rouseAjar(m)
 	for _, r := range outcome.Ready {
-		l.wakeReady(m, wish{queue: r.Queue, user: r.User, size: r.Size, kind: r.Kind, count: r.Count, any: r.Any})
+		l.wakeReady(m, wish{queue: r.Queue, user: r.User, size: r.Size, kind: r.Kind, affinity: r.Affinity, count: r.Count, any: r.Any})
 	}
 	for _, w := range missed {
 		l.wakeReady(m, w)
@@ -182,7 +209,8 @@ func (l *leadership) wakeLeft(m *fsm.Machine, granted map[wish]bool) {
 		delete(granted, p.wish)
 	}
 	kinds := slices.SortedFunc(maps.Keys(granted), func(a, b wish) int {
-		return cmp.Or(cmp.Compare(a.queue, b.queue), cmp.Compare(a.user, b.user), cmp.Compare(a.size, b.size), cmp.Compare(a.kind, b.kind))
+		return cmp.Or(cmp.Compare(a.queue, b.queue), cmp.Compare(a.user, b.user), cmp.Compare(a.size, b.size), cmp.Compare(a.kind, b.kind),
+			cmp.Compare(a.affinity, b.affinity))
 	})
 	for _, w := range kinds {
 		l.wakeReady(m, w)

@@ -63,6 +63,7 @@ func (m *Machine) apply(index uint64, b *logv1.Batch) Outcome {
 	m.reviewHolds()
 	m.reviewSuspects(leaseBefore)
 	m.gatherReady()
+	m.gatherOpened()
 	m.jobs.Sweep()
 	out := m.batch.out
 	out.Results, out.WallMs, out.Outputs = results, m.wall, m.grown()
@@ -222,6 +223,14 @@ func (m *Machine) executeRare(c *logv1.Command, res *logv1.Result) {
 		m.setSettings(op.SetSettings.GetSettings(), res)
 	case *logv1.Command_SetUser:
 		m.setUser(op.SetUser, res)
+	case *logv1.Command_SetLimit:
+		m.setLimit(op.SetLimit, res)
+	case *logv1.Command_DeleteLimit:
+		m.deleteLimit(op.DeleteLimit, res)
+	case *logv1.Command_PauseLimit:
+		m.pauseLimit(op.PauseLimit, res)
+	case *logv1.Command_ResumeLimit:
+		m.resumeLimit(op.ResumeLimit, res)
 	case *logv1.Command_SetNode:
 		m.setNode(op.SetNode, res)
 	case *logv1.Command_Checkpoint:

@@ -69,13 +69,16 @@ func (m *Machine) retryJob(id uint64) (made uint64, refusal *logv1.Refusal) {
 	if j.Coordinator != "" || j.FirstDueMs != 0 {
 		j.FirstDueMs = m.wall
 	}
+	if j.Limits, refusal = m.withLimits(j.Limits, j.Queue, nil, true); refusal != nil {
+		return 0, refusal
+	}
 	d := m.newDemand(nil, j.By, j.User, j.Queue, enqueuedBytes(rec))
-	d.shape = shape{j.MemoryBytes, j.GetLimits().GetNeeds()}
-	if refusal = m.roomForJob(&d, jobstore.JobBytes(j)); refusal != nil {
+	m.demandLimits(&d, j.Kind, j.MemoryBytes, j.Limits)
+	if refusal = m.roomForJob(&d, jobstore.JobBytes(j)+d.adds[heldOtherBytes]); refusal != nil {
 		return 0, refusal
 	}
 	m.prepare(&d)
-	j.Rounding, j.StartByMs = d.rounding, 0
+	j.Rounding, j.AffinityIgnored, j.StartByMs = d.rounding, d.affinityIgnored, 0
 	if m.limitsOf(j).startWithin() > 0 { // whoever retries a job by hand still wants it
 		j.Limits = proto.CloneOf(cmp.Or(j.Limits, &logv1.Limits{}))
 		j.Limits.StartWithinMs = proto.Int64(0)

@@ -11,9 +11,10 @@ import (
 type claim struct {
 	job, session uint64
 	lane         uint32
-	lease        int64 // length
-	ends         int64 // lease clock
-	runEnds      int64 // lease clock; 0: no limit
+	lease        int64          // length
+	ends         int64          // lease clock
+	runEnds      int64          // lease clock; 0: no limit
+	charges      *logv1.Charges // immutable; nil: flow control does not concern it
 }
 
 // lane checks everything but the board: who asks, whether it may, whether the lane has a free slot. It changes nothing.
@@ -56,8 +57,10 @@ func (m *Machine) claim(id uint64, lane uint32, out *logv1.ClaimResult) *logv1.R
 		case m.isOverdue(pick.Job.ID):
 			m.expire(uint64(pick.Job.ID))
 			expired++
+		case m.closesStale(&pick.Job):
+			expired++
 		case !mayPass || !m.holdsInstead(s, live, lane, &pick.Job):
-			m.take(s, lane, pick, out)
+			m.take(s, live, lane, &pick, out)
 			return nil
 		}
 	}
@@ -66,17 +69,17 @@ func (m *Machine) claim(id uint64, lane uint32, out *logv1.ClaimResult) *logv1.R
 }
 
 // next returns the job that a lane with a free slot gets now. It changes nothing.
-func (m *Machine) next(s *session, live *sessionLive, lane uint32) (scheduler.Pick, bool) {
+func (m *Machine) next(s *session, live *sessionLive, lane uint32) (choice, bool) {
 	o := m.offerWith(s, live, &live.workerUse, lane)
 	if h := m.holdOf(s, live); h != nil {
-		if h.fits(&o, lane) && !m.queueLive[h.job.Queue].closed {
+		if m.startsHeld(h, &o, lane) {
 			return h.pick(o.Chain), true
 		}
 		if !h.setAside(&o, s, &live.workerUse, lane) {
-			return scheduler.Pick{}, false
+			return choice{}, false
 		}
 	}
-	return m.board.Next(o)
+	return m.choose(o, live.warmth, lane)
 }
 
 // offerWith is what a lane could take if the worker had this use and no hold.
@@ -89,7 +92,7 @@ func (m *Machine) offerWith(s *session, live *sessionLive, use *workerUse, lane 
 	return o
 }
 
-func (m *Machine) take(s *session, lane uint32, pick scheduler.Pick, out *logv1.ClaimResult) {
+func (m *Machine) take(s *session, live *sessionLive, lane uint32, pick *choice, out *logv1.ClaimResult) {
 	old, ok := m.jobs.Look(uint64(pick.Job.ID), m.looked.Room())
 	if !ok {
 		panic("broken invariant: the board holds a job that is not waiting")
@@ -121,8 +124,17 @@ func (m *Machine) take(s *session, lane uint32, pick scheduler.Pick, out *logv1.
 	if maxRun > 0 {
 		c.runEnds = later(m.lease, maxRun)
 	}
+	mode := m.modeOf(pick.Line)
+	var aheadMs int64
+	c.charges, aheadMs = m.chargeAccounts(pick, j, mode, s.user != "")
 	m.claims.Load(fence, c) // it is the highest: Load is Set for those
 	m.enlistClaim(fence, c, j)
+	if isLimited(j) {
+		m.chargeGates(c.charges, j)
+	}
+	if w := m.warmthAfter(live.warmth, s, lane, pick); w != nil {
+		m.setWarmth(s.id, w)
+	}
 	m.indexSession(s.id)
 	var before turn
 	if s.user == "" {
@@ -131,7 +143,8 @@ func (m *Machine) take(s *session, lane uint32, pick scheduler.Pick, out *logv1.
 	} else {
 		before, _ = m.turns.Get(turn{user: j.User, line: pick.Line})
 	}
-	m.decide(s, pick, old.Job, j, before.fence, waiting)
+	d := m.decide(s, pick, old.Job, j, before.fence, waiting)
+	d.Mode, d.AccountMs = mode, aheadMs
 	m.jobEvent(JobClaimed, j)
 	out.Fence, out.Job, out.LeaseMs, out.HeartbeatMs, out.MaxRunMs = fence, j, c.lease, l.heartbeat(), maxRun
 }
@@ -147,6 +160,9 @@ func (m *Machine) enlistClaim(fence uint64, c claim, j *logv1.Job) {
 	}
 	m.countRunning(j.Queue, j.User, 1)
 	m.occupy(fence, j)
+	if isLimited(j) {
+		m.countLimited(j, gateUse{running: 1})
+	}
 }
 
 // drop ends a claim: slot, memory, limits and coordinator are free. The caller decides about the job.
@@ -172,6 +188,9 @@ func (m *Machine) drop(fence uint64, c claim, j *logv1.Job) {
 	}
 	m.countRunning(j.Queue, j.User, -1)
 	m.vacate(j)
+	if c.charges != nil {
+		m.releaseCharges(c.charges, j)
+	}
 }
 
 // held finds a live claim of this session.

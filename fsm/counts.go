@@ -75,6 +75,7 @@ func (m *Machine) forgetUser(end nameStamp) {
 	if key, known := m.introduced.Delete(end.name); known {
 		m.ledger.chargeKey(key, &holding{heldUsers: 1}, -1)
 	}
+	m.dropAccounts(end.name)
 	var gone []turn
 	m.turns.Ascend(turn{user: end.name}, func(t turn) bool {
 		if t.user == end.name {

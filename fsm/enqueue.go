@@ -122,8 +122,8 @@ func (m *Machine) jobOf(n *logv1.NewJob, d *demand) *jobRec {
 	j := rec.Job
 	rec.Payload = len(n.GetPayload())
 	j.Kind, j.Queue, j.User, j.Priority, j.Payload = n.GetKind(), d.queue, n.GetUser(), n.GetPriority(), n.GetPayload()
-	j.PayloadIsJson, j.MemoryBytes, j.EnqueuedMs, j.Labels, j.Limits = n.GetPayloadIsJson(), n.GetMemoryBytes(), m.wall, n.GetLabels(), n.GetLimits()
-	j.By, j.Rounding, j.Trace = d.by, d.rounding, n.GetTrace()
+	j.PayloadIsJson, j.MemoryBytes, j.EnqueuedMs, j.Labels, j.Limits = n.GetPayloadIsJson(), n.GetMemoryBytes(), m.wall, n.GetLabels(), d.limits
+	j.By, j.Rounding, j.AffinityIgnored, j.Trace = d.by, d.rounding, d.affinityIgnored, n.GetTrace()
 	return rec
 }
 
@@ -137,6 +137,9 @@ func (m *Machine) addJob(rec *jobRec, due int64) {
 	j.User = u.name // all jobs of the user share the string
 	m.countUnfinished(rec, m.queueLive[j.Queue], u, 1)
 	m.countCoordinated(j, 1)
+	if isLimited(j) {
+		m.enterLimits(j)
+	}
 	j.PlacedMs = 0
 	enters := pending
 	if due > m.wall {
@@ -204,16 +207,24 @@ func (m *Machine) admit(p *plan, by string, n *logv1.NewJob, a *admission) *logv
 	}
 	d := &a.demand
 	*d = m.newDemand(p, by, n.GetUser(), queueName(n), newJobBytes(n))
-	d.shape = shape{n.GetMemoryBytes(), n.GetLimits().GetNeeds()}
 	if key != "" {
 		d.adds[heldIdempotencyKeys], d.adds[heldOtherBytes] = 1, keyBytes(key)
 	}
-	size := d.adds[heldJobBytes] + int64(len(by)) + keyBytes(key)
+	limits, refusal := m.withLimits(n.GetLimits(), d.queue, d.key, false)
+	if refusal != nil {
+		return refusal
+	}
+	if limits != n.GetLimits() {
+		d.adds[heldJobBytes] += jobstore.OptionBytes(limits) - jobstore.OptionBytes(n.GetLimits())
+	}
+	m.demandLimits(d, n.GetKind(), n.GetMemoryBytes(), limits)
+	size := d.adds[heldJobBytes] + int64(len(by)) + d.adds[heldOtherBytes]
 	if refusal := m.roomForJob(d, size); refusal != nil {
 		return refusal
 	}
 	if p != nil {
 		p.add(m.ledger, d, size, plannedKey{key, a.hash})
+		p.addGates(m.keyUse, d)
 	}
 	return nil
 }

@@ -9,6 +9,40 @@ type plan struct {
 	keys          []plannedKey
 	held          *ledger // also with the users' unfinished jobs, and with only the shapes that are new
 	byQueue       holdings
+	limited       plannedGates
+}
+
+// plannedGates are the gates and backlogs of a plan that the machine does not have.
+type plannedGates struct {
+	gates map[gateID]bool
+	keys  map[gateID]int64 // by limit and user
+	keyUse
+}
+
+func (p *plan) keyUse() plannedGates {
+	if p == nil {
+		return plannedGates{}
+	}
+	return p.limited
+}
+
+func (p *plan) hasGate(id gateID) bool { return p.keyUse().gates[id] }
+
+// addGates adds the gates and the backlog of an admitted job, beside those that the machine holds.
+func (p *plan) addGates(held keyUse, d *demand) {
+	if d.shape.limits == "" {
+		return
+	}
+	if p.limited.gates == nil {
+		p.limited = plannedGates{map[gateID]bool{}, map[gateID]int64{}, newKeyUse()}
+	}
+	for _, id := range d.gates {
+		p.limited.gates[id] = true
+		p.limited.keys[gateID{Limit: id.Limit, User: id.User}]++
+	}
+	if b, keyed := d.backlog(); keyed && held.jobs[b] == 0 {
+		p.limited.count(b, 1)
+	}
 }
 
 type plannedKey struct {
@@ -78,7 +112,7 @@ func (p *plan) add(held *ledger, d *demand, size int64, key plannedKey) {
 	}
 	p.held.charge(d.user, d.by, &adds, 1)
 	p.byQueue.add(d.queue, &adds, 1)
-	s := shape{rounded(d.shape.memory, d.rounding), d.shape.needs}
+	s := d.stored()
 	if s.isPlain() {
 		return
 	}

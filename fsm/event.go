@@ -89,6 +89,8 @@ type Ready struct {
 	// Kind of the jobs; empty as long as no worker has a scope.
 	Kind  string
 	Count int
+	// Affinity of the jobs: a worker that is warm for it should get them.
+	Affinity string
 	// Any user, size and kind of the queue: claims ended where a limit counts them, so Count more jobs may go.
 	Any bool
 }
@@ -129,17 +131,19 @@ type Outcome struct {
 
 // current is what Apply gathers while a batch runs.
 type current struct {
-	commands []*logv1.Command
-	out      Outcome
-	rules    uint32
-	place    uint32
-	handsOut bool          // somebody wakes claims by Outcome.Ready
-	by       string        // of the command that runs; empty before rules 7, and while timers run
-	key      *logv1.ApiKey // whose limits hold for it; nil: it has none
-	review   bool          // something changed on which back-offs depend
-	ready    []readyJob
-	room     []string // queues with a limit in which a claim ended, once for each
-	grown    []uint64 // jobs whose output or progress grew
+	commands   []*logv1.Command
+	out        Outcome
+	rules      uint32
+	place      uint32
+	handsOut   bool          // somebody wakes claims by Outcome.Ready
+	by         string        // of the command that runs; empty before rules 7, and while timers run
+	key        *logv1.ApiKey // whose limits hold for it; nil: it has none
+	review     bool          // something changed on which back-offs depend
+	ready      []readyJob
+	room       []string // queues with a limit in which a claim ended, once for each
+	opened     []gateID
+	renumbered int      // stale gates that were updated
+	grown      []uint64 // jobs whose output or progress grew
 	// pump names schedules whose waiting ticks may start; pumped counts those that did, or were dropped.
 	pump   []uint64
 	pumped int
@@ -276,7 +280,7 @@ func (m *Machine) gatherReady() {
 				continue
 			}
 			kinds.add(k, len(m.batch.out.Ready), len(m.batch.ready)-i)
-			m.batch.out.Ready = append(m.batch.out.Ready, Ready{Queue: k.queue, User: k.user, Size: k.size, Kind: k.kind})
+			m.batch.out.Ready = append(m.batch.out.Ready, Ready{Queue: k.queue, User: k.user, Size: k.size, Kind: k.kind, Affinity: k.affinity})
 		}
 		m.batch.out.Ready[at].Count++
 	}
@@ -288,10 +292,11 @@ type readyKind struct {
 	queue, user string
 	size        scheduler.Size
 	kind        string
+	affinity    string
 }
 
 func readyKindOf(j *logv1.Job) readyKind {
-	return readyKind{queue: j.Queue, user: j.User, size: scheduler.SizeOf(j.MemoryBytes), kind: j.Kind}
+	return readyKind{queue: j.Queue, user: j.User, size: scheduler.SizeOf(j.MemoryBytes), kind: j.Kind, affinity: affinityIn(j)}
 }
 
 // fewKinds are searched one by one: for them a map costs more.
@@ -306,7 +311,7 @@ type kindFinder struct {
 // find returns where the entry of a kind stands, or will stand.
 func (f *kindFinder) find(list []Ready, k readyKind) (at int, known bool) {
 	is := func(i int) bool {
-		return list[i].Size == k.size && list[i].User == k.user && list[i].Queue == k.queue && list[i].Kind == k.kind
+		return list[i].Size == k.size && list[i].User == k.user && list[i].Queue == k.queue && list[i].Kind == k.kind && list[i].Affinity == k.affinity
 	}
 	if f.last < len(list) && is(f.last) {
 		return f.last, true

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"bytes"
+	"cmp"
 	"slices"
 
 	"github.com/fairlane-scheduler/fairlane/fsm/internal/jobstore"
@@ -33,6 +34,10 @@ func (m *Machine) finish(f *logv1.Finish, r *finishReply) {
 		m.finishAgain(f.GetFence(), hash, out)
 		return
 	}
+	var pausedUntil int64
+	if isLimited(old.Job) {
+		pausedUntil = m.takeReport(f, &c, old.Job)
+	}
 	m.drop(f.GetFence(), c, old.Job)
 	m.finishes.set(f.GetFence(), c.job)
 	m.finished++
@@ -42,11 +47,15 @@ func (m *Machine) finish(f *logv1.Finish, r *finishReply) {
 	}
 	rec := old.EditFinish(room)
 	rec.Finish.Fence, rec.Finish.Hash, rec.Finish.Cancelled = f.GetFence(), hash, old.Job.State == cancelled
-	if rec.Finish.Cancelled {
+	switch {
+	case rec.Finish.Cancelled:
 		m.note(rec, logv1.StepKind_STEP_KIND_LET_GO, 0)
 		m.put(old, rec)
 		m.settle(rec)
-	} else {
+	case pausedUntil != 0:
+		m.note(rec, logv1.StepKind_STEP_KIND_RATE_LIMITED, pausedUntil)
+		m.pend(old, rec, false)
+	default:
 		m.outcome(f, old, rec)
 	}
 	out.State, out.Cancelled = rec.Job.State, rec.Finish.Cancelled
@@ -121,12 +130,13 @@ func (m *Machine) outcome(f *logv1.Finish, old, rec *jobRec) {
 		}
 		m.again(old, rec, delay, how)
 	case *logv1.Finish_Snooze:
-		if o.Snooze.GetDelayMs() == 0 {
+		j.Error = cmp.Or(foreignLimitError(o.Snooze, j), j.Error)
+		if snoozeDelay(o.Snooze) == 0 {
 			m.note(rec, logv1.StepKind_STEP_KIND_SNOOZED, 0)
 			m.pend(old, rec, true)
 			return
 		}
-		due := later(m.wall, o.Snooze.GetDelayMs())
+		due := later(m.wall, snoozeDelay(o.Snooze))
 		m.note(rec, logv1.StepKind_STEP_KIND_SNOOZED, due)
 		m.schedule(old, rec, due)
 		m.jobEvent(JobRetry, j)

@@ -1,9 +1,14 @@
 package fsm
 
 import (
+	"cmp"
+	"slices"
 	"strings"
 
+	"github.com/tidwall/btree"
+
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
+	"github.com/fairlane-scheduler/fairlane/scheduler"
 )
 
 // The defaults of flow control.
@@ -65,30 +70,176 @@ type UserShare struct {
 	Pending, Running int64
 }
 
+// maxStateLooks is how many users or keys of a limit one read looks at.
+const maxStateLooks = 10_000
+
 // LimitStatuses lists all limits by name. Balances are as of nowMs, or of the machine's clock if that is later.
-func (m *Machine) LimitStatuses(nowMs int64) []LimitStatus { return nil }
+func (m *Machine) LimitStatuses(nowMs int64) (list []LimitStatus) {
+	for _, name := range m.limitDefs.Keys() {
+		s, _ := m.LimitStatus(name, nowMs)
+		list = append(list, s)
+	}
+	return list
+}
 
 // LimitStatus returns one limit, as LimitStatuses does.
 func (m *Machine) LimitStatus(name string, nowMs int64) (LimitStatus, bool) {
-	return LimitStatus{}, false
+	live := m.gateLive[wholeGate(name)]
+	if live == nil {
+		return LimitStatus{}, false
+	}
+	l := m.limitLive[name]
+	return LimitStatus{Name: name, Settings: m.settingsOfLimit(name), State: m.limitState(live, nowMs), Keys: l.tracked, Users: int64(len(l.users)),
+		TotalStarts: live.rec.totalStarts, TotalCost: live.rec.totalCost}, true
+}
+
+func (m *Machine) limitState(live *gateLive, nowMs int64) LimitState {
+	g := m.refilled(live.rec, max(nowMs, m.wall))
+	s := LimitState{Target: targetOf(g.gateID), Numbers: &logv1.LimitNumbers{Rate: g.starts.rate(), CostRate: g.cost.rate()},
+		Running: live.running, Pending: live.pending, Starts: g.starts.units, Cost: g.cost.units, Open: !g.isShut(live.running), Paused: g.paused > g.filled}
+	unlessZero := func(n int64) *int64 {
+		if n == 0 {
+			return nil
+		}
+		return &n
+	}
+	s.Numbers.MaxRunning, s.Numbers.Burst, s.Numbers.CostBurst = unlessZero(g.maxRunning), unlessZero(g.starts.burst), unlessZero(g.cost.burst)
+	if at := g.admitsAt(); at > g.filled && g.paused != far {
+		if s.OpensMs = min(at, MaxInstantMs); s.Paused {
+			s.PausedUntilMs = g.paused
+		}
+	}
+	return s
+}
+
+// keepFirst adds an item to a sorted list of at most n.
+func keepFirst[T any](list []T, item T, n int, compare func(a, b T) int) []T {
+	if len(list) >= n && (n <= 0 || compare(list[n-1], item) <= 0) {
+		return list
+	}
+	at, _ := slices.BinarySearchFunc(list, item, compare)
+	list = slices.Insert(list, at, item)
+	return list[:min(len(list), n)]
 }
 
 // LimitUsers lists the n users of a limit with the most pending jobs. It looks at each of its users once.
-func (m *Machine) LimitUsers(name string, n int) []LimitUser { return nil }
+func (m *Machine) LimitUsers(name string, n int) (list []LimitUser) {
+	l := m.limitLive[name]
+	if l == nil || n <= 0 {
+		return nil
+	}
+	for _, u := range l.users { // sorted, so the order does not show
+		list = keepFirst(list, u, n, func(a, b LimitUser) int {
+			return cmp.Or(cmp.Compare(b.Pending, a.Pending), cmp.Compare(b.Running, a.Running), strings.Compare(a.User, b.User))
+		})
+	}
+	return list
+}
+
+// scanTargets visits the items of a limit in a tree of gates or overrides, selected as in LimitStates,
+// until visit returns false. Skipping a user costs one look, however many keys they have.
+func scanTargets[T any](tree *btree.BTreeG[T], pivot func(gateID) T, idOf func(T) gateID, name string, target *logv1.LimitTarget,
+	visible func(string) bool, visit func(T) bool) {
+	from, looks := gateID{Limit: name, User: target.GetUser(), Key: target.GetKey()}, 0
+	for more := true; more; {
+		more = false
+		tree.Ascend(pivot(from), func(item T) bool {
+			id := idOf(item)
+			if looks++; id.Limit != name || looks > maxStateLooks || target != nil && (id.User != from.User || from.Key != "" && id.Key != from.Key) {
+				return false
+			}
+			if visible != nil && !visible(id.User) {
+				from.User, more = id.User+"\x00", target == nil
+				return false
+			}
+			return visit(item)
+		})
+	}
+}
 
 // LimitStates lists at most n users or keys of a limit: closed ones first, then by pending jobs. A target restricts them to one user
 // or key, and visible to some users; both may be nil.
-func (m *Machine) LimitStates(name string, target *logv1.LimitTarget, visible func(user string) bool, n int, nowMs int64) []LimitState {
-	return nil
+func (m *Machine) LimitStates(name string, target *logv1.LimitTarget, visible func(user string) bool, n int, nowMs int64) (list []LimitState) {
+	var first []*gateLive
+	order := func(a, b *gateLive) int {
+		if a.rec.closed != b.rec.closed {
+			if a.rec.closed {
+				return -1
+			}
+			return 1
+		}
+		return cmp.Or(cmp.Compare(b.pending, a.pending), compareGates(a.rec.gateID, b.rec.gateID))
+	}
+	scanTargets(m.gates, func(id gateID) *gate { return &gate{gateID: id} }, func(g *gate) gateID { return g.gateID }, name, target, visible,
+		func(g *gate) bool { first = keepFirst(first, m.gateLive[g.gateID], n, order); return true })
+	for _, live := range first {
+		list = append(list, m.limitState(live, nowMs))
+	}
+	return list
 }
 
 // LimitOverrides lists at most n overrides of a limit by user and key, selected as in LimitStates. The messages must not be changed.
-func (m *Machine) LimitOverrides(name string, target *logv1.LimitTarget, visible func(user string) bool, n int) []*logv1.OverrideRecord {
-	return nil
+func (m *Machine) LimitOverrides(name string, target *logv1.LimitTarget, visible func(user string) bool, n int) (list []*logv1.OverrideRecord) {
+	scanTargets(m.overrides, func(id gateID) *override { return &override{Limit: name, Target: targetOf(id)} },
+		func(o *override) gateID { return targetGate(o.Limit, o.Target) }, name, target, visible,
+		func(o *override) bool { list = append(list, o); return len(list) < n })
+	return list[:min(len(list), max(n, 0))]
 }
 
 // LimitsOfKey returns the limits that can apply to the jobs of a stored API key: those that it may name, and those of its queues.
-func (m *Machine) LimitsOfKey(k *logv1.ApiKey) map[string]bool { return nil }
+func (m *Machine) LimitsOfKey(k *logv1.ApiKey) map[string]bool {
+	names := map[string]bool{}
+	for _, def := range m.limitDefs.Values() {
+		queues := def.GetSettings().GetQueues().GetNames()
+		if len(queues) == 0 && strings.HasPrefix(def.GetName(), k.GetPrefix()) || slices.ContainsFunc(queues, func(q string) bool { return ownsQueue(k, q) }) {
+			names[def.GetName()] = true
+		}
+	}
+	m.queues.Scan(func(queue string, q *logv1.QueueRecord) bool {
+		for _, entry := range SplitLimits(q.GetSettings().GetLimits().GetLimitedBy()) {
+			if name, _, _ := strings.Cut(entry, ":"); ownsQueue(k, queue) {
+				names[name] = true
+			}
+		}
+		return true
+	})
+	return names
+}
 
 // Shares lists the n users of a line with the largest actual shares, and counts all. A line in another mode has none.
-func (m *Machine) Shares(line string, n int) (list []UserShare, users int64) { return nil, 0 }
+func (m *Machine) Shares(line string, n int) (list []UserShare, users int64) {
+	if m.modeOf(line) != logv1.Mode_MODE_SHARE {
+		return nil, 0
+	}
+	byUser := map[string]UserShare{}
+	for name, q := range m.queueLive { // sums, so the order does not show
+		if name != line && line != scheduler.Any {
+			continue
+		}
+		for user, in := range q.users {
+			s := byUser[user]
+			s.Pending, s.Running = s.Pending+in.waits, s.Running+in.running
+			byUser[user] = s
+		}
+	}
+	uncharged := map[string]int64{} // since the last heartbeats
+	m.claims.Scan(func(_ uint64, c claim) bool {
+		if c.charges.GetLine() == line {
+			uncharged[m.claimed(c).Job.User] += m.lease - c.charges.GetChargedMs()
+		}
+		return true
+	})
+	var weights, runMs int64
+	for user, s := range byUser { // sorted, so the order does not show
+		a, _ := m.accountOf(scheduler.Line{Name: line}, user)
+		s.User, s.Weight, s.RunMs = user, int32(m.weightOf(user)), a.recentMs(m.lease)+uncharged[user]
+		weights, runMs = weights+int64(s.Weight), runMs+s.RunMs
+		list = keepFirst(list, s, n, func(a, b UserShare) int {
+			return cmp.Or(cmp.Compare(b.RunMs, a.RunMs), strings.Compare(a.User, b.User))
+		})
+	}
+	for i := range list {
+		list[i].Entitled, list[i].Actual = float64(list[i].Weight)/float64(weights), float64(list[i].RunMs)/float64(max(runMs, 1))
+	}
+	return list, int64(len(byUser))
+}

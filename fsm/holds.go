@@ -45,7 +45,7 @@ func (m *Machine) holdOf(s *session, live *sessionLive) *hold {
 func (m *Machine) mayHold(s *session, live *sessionLive, j *scheduler.Job) bool {
 	q := m.queueLive[j.Queue]
 	if s.draining || !m.board.Stands(j.ID) || q.rec.GetPaused() || m.holdAfter(q.rec) == 0 ||
-		m.userLive[j.User].closed || q.users[j.User].shut || slices.Contains(m.excludedFrom(s), j.ID) {
+		m.userLive[j.User].closed || q.users[j.User].shut || slices.Contains(m.excludedFrom(s), j.ID) || m.limitEndsHold(j, m.holdAfter(q.rec)) {
 		return false
 	}
 	if !live.suspect {
@@ -53,6 +53,17 @@ func (m *Machine) mayHold(s *session, live *sessionLive, j *scheduler.Job) bool 
 	}
 	rec, _ := m.jobs.FindActive(uint64(j.ID))
 	return m.backoffFrom(m.backoffsOf(live.tracks, live.fences), rec.Job) == nil
+}
+
+// limitEndsHold reports whether a job waits too long for a limit to keep other jobs from its room. A
+// busy limit per cluster closes after almost every claim, so a hold outlasts that for hold_after.
+func (m *Machine) limitEndsHold(j *scheduler.Job, holdAfter int64) bool {
+	for per, id := range namedBy(j).gates(j.User) {
+		if g := m.gateLive[id].rec; m.board.IsClosed(id) && (per != scheduler.PerCluster || g.paused > m.wall || m.wall-g.changed >= holdAfter) {
+			return true
+		}
+	}
+	return false
 }
 
 // setAside narrows the offer of a lane to what the hold leaves, and reports whether that includes a
@@ -73,9 +84,14 @@ func (h *hold) fits(o *scheduler.Offer, lane uint32) bool {
 	return lane == h.lane && o.Fits(&uses)
 }
 
-func (h *hold) pick(chain []string) scheduler.Pick {
+// startsHeld reports whether this lane can start the held job now.
+func (m *Machine) startsHeld(h *hold, o *scheduler.Offer, lane uint32) bool {
+	return h.fits(o, lane) && !m.queueLive[h.job.Queue].closed && m.isAdmitted(&h.job)
+}
+
+func (h *hold) pick(chain []string) choice {
 	at := lineFor(chain, h.job.Queue)
-	return scheduler.Pick{Job: h.job, Line: chain[at], Position: at}
+	return choice{Pick: scheduler.Pick{Job: h.job, Line: chain[at], Position: at}, bypass: logv1.Bypass_BYPASS_HOLD}
 }
 
 // holdsInstead stamps the jobs that a claim would pass by starting its pick, and reports whether

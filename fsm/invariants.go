@@ -17,8 +17,9 @@ import (
 func (m *Machine) CheckInvariants() error {
 	c := &check{m: m, claims: map[uint64]uint64{}, queues: map[string]*queueLive{}, users: make(map[string]*userLive, len(m.userLive)), oldest: map[string]scheduler.Job{},
 		numbers: map[uint64]bool{}, coordinators: map[string]*coordinatorCheck{}, ledger: newLedger()}
-	for _, step := range []func() error{c.checkClaims, c.checkScheduleRecords, c.checkJobs, c.checkQueues, c.checkUsers, c.checkSessions, c.checkCoordinators,
-		c.checkDecisions, c.checkOutput, c.checkSchedules, c.checkKeys, c.checkHolds, c.checkTracks, c.checkLedger, c.checkBytes, c.checkIdentity} {
+	for _, step := range []func() error{c.checkClaims, c.checkScheduleRecords, c.checkLimitRecords, c.checkJobs, c.checkQueues, c.checkUsers, c.checkSessions, c.checkCoordinators,
+		c.checkDecisions, c.checkOutput, c.checkSchedules, c.checkKeys, c.checkHolds, c.checkTracks, c.checkGates, c.checkAccounts, c.checkWarmths,
+		c.checkLedger, c.checkBytes, c.checkIdentity} {
 		if err := step(); err != nil {
 			return fmt.Errorf("broken invariant: %w", err)
 		}
@@ -39,6 +40,7 @@ type check struct {
 	lapses    int
 	deadlines int
 	ledger    *ledger
+	flow      flowDerived
 	oldest    map[string]scheduler.Job // pending, by queue
 
 	lastName string     // of the queue that was asked for last
@@ -188,7 +190,7 @@ func (c *check) checkJob(id uint64, r *jobRec, final bool) error {
 	q.bytes += bytes
 	c.ledger.countUnfinished(j, bytes, 1)
 	c.coordinatedJob(j)
-	return nil
+	return c.limitedJob(j, claimed)
 }
 
 func (c *check) checkQueues() error {
@@ -361,7 +363,7 @@ func (c *check) checkCoordinators() error {
 			return fmt.Errorf("coordinator %s: %d jobs wait, %d on the board", name, len(want.line), m.board.WaitingOf(name))
 		}
 		for i, j := range want.line {
-			if stands := i == 0 && want.busy == 0; m.board.Stands(j.ID) != stands {
+			if stands := i == 0 && want.busy == 0; m.board.Stands(j.ID) != stands && (j.Key == "" || !stands) {
 				return fmt.Errorf("coordinator %s: job %d is number %d, busy with %d, and stands in the lines: %v", name, j.ID, i+1, want.busy, !stands)
 			}
 		}

@@ -45,6 +45,9 @@ func (c *check) checkShape(j *logv1.Job) error {
 	if j.Trace != nil && (c.m.rules < TraceRules || checkTrace(j.Trace) != nil) {
 		return fmt.Errorf("job %d has an impossible trace context", j.Id)
 	}
+	if l := j.Limits; l != nil && (l.LimitedBy != nil || l.Cost != nil || l.Affinity != nil) && (c.m.rules < FlowRules || l.GetCost() < 0 || l.GetCost() > MaxAmount) {
+		return fmt.Errorf("job %d has impossible limits, cost or affinity", j.Id)
+	}
 	if j.Rounding == powerOfTwo && j.StartByMs == 0 && j.GetLimits().GetNeeds() == "" {
 		return nil
 	}

@@ -68,6 +68,9 @@ func (m *Machine) put(old, rec *jobRec) {
 	m.bytes += rec.Size()
 	if from != j.State {
 		m.leaveState(from, old)
+		if j.State == pending {
+			m.startsWaiting(q, j)
+		}
 		m.enterState(rec)
 	}
 	m.jobs.Set(rec)
@@ -110,6 +113,10 @@ func boardJob(j *logv1.Job) scheduler.Job {
 		Size: scheduler.SizeOf(j.MemoryBytes), Coordinator: j.Coordinator, Due: j.FirstDueMs, Kind: j.Kind}
 	if s := shapeOf(j); !s.isPlain() {
 		uses := s.uses()
+		if s.limits != "" || s.affinity != "" {
+			n := namedIn(j)
+			uses.Flow, job.Key = &scheduler.Flow{Limits: n.limits, Affinity: s.affinity}, n.key
+		}
 		job.Shape = &uses
 	}
 	return job
@@ -161,6 +168,9 @@ func (m *Machine) settle(rec *jobRec) {
 		m.instanceEnds(j)
 	}
 	m.countCoordinated(j, -1)
+	if isLimited(j) {
+		m.leaveLimits(j)
+	}
 }
 
 // letGo clears what belongs to a run: the job waits again.

@@ -3,6 +3,8 @@ package fsm
 import (
 	"slices"
 
+	"google.golang.org/protobuf/proto"
+
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
@@ -58,6 +60,10 @@ func (m *Machine) beat(session, fence uint64) logv1.ClaimStatus {
 func (m *Machine) renew(fence uint64, c claim, rec *jobRec) logv1.ClaimStatus {
 	before := c.end()
 	c.ends = later(m.lease, c.lease)
+	if c.charges.GetLine() != "" && c.charges.ChargedMs < m.lease {
+		c.charges = proto.CloneOf(c.charges)
+		m.chargeRun(c.charges, rec.Job.User, m.lease, false)
+	}
 	m.claims.Set(fence, c)
 	if c.end() != before {
 		m.leaseEnds.Set(stamp{c.end(), fence})

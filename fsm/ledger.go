@@ -20,8 +20,9 @@ const (
 	heldQueues
 	heldSchedules
 	heldSessions
-	heldUsers  // names that it introduced
-	heldShapes // different ones among its unfinished jobs
+	heldUsers     // names that it introduced
+	heldShapes    // different ones among its unfinished jobs
+	heldLimitKeys // users and keys that limits track for it
 	heldResources
 )
 
@@ -42,6 +43,7 @@ const (
 	limitUsers           = "max_users"
 	limitShapes          = "job_shapes"
 	limitScopes          = "worker_scopes"
+	limitKeys            = "limit_keys"
 )
 
 // of returns the holder's part of a cluster-wide bound.
@@ -63,6 +65,8 @@ func (h *holding) of(limit string) int64 {
 		return h[heldUsers]
 	case limitShapes:
 		return h[heldShapes]
+	case limitKeys:
+		return h[heldLimitKeys]
 	}
 	return 0
 }
@@ -217,6 +221,7 @@ func (l *ledger) countRest(f *facts) {
 	f.queues.Scan(func(_ string, q *logv1.QueueRecord) bool { l.countQueue(q, 1); return true })
 	f.schedules.Scan(func(_ string, r *scheduleRec) bool { l.countSchedule(r, 1); return true })
 	f.sessions.Scan(func(_ uint64, s *session) bool { l.countSession(s, 1); return true })
+	f.gates.Scan(func(g *gate) bool { l.countGate(g, 1); return true })
 	f.introduced.Scan(func(_, key string) bool { l.chargeKey(key, &holding{heldUsers: 1}, 1); return true })
 	f.answers.Scan(func(a answer) bool {
 		if s, live := f.sessions.Get(a.session); live {

@@ -164,6 +164,9 @@ func (m *Machine) checkRegister(r *logv1.Register) *logv1.Refusal {
 			}
 		}
 	}
+	if r.GetWarm() > MaxWarm {
+		return invalid("warm", number(uint64(r.GetWarm())), "1.."+decimal(MaxWarm))
+	}
 	return checkCapacity(r.GetLanes(), r.GetMemoryBytes(), r.GetResources())
 }
 
@@ -175,6 +178,11 @@ func checkFences(fences []uint64) *logv1.Refusal {
 }
 
 func checkFinish(f *logv1.Finish) *logv1.Refusal {
+	if f != nil && f.Cost != nil {
+		if refusal := within("cost", f.Cost, 0, MaxAmount); refusal != nil {
+			return refusal
+		}
+	}
 	switch o := f.GetOutcome().(type) {
 	case *logv1.Finish_Success:
 		if n := len(o.Success.GetResult()); n > MaxPayloadBytes {
@@ -190,7 +198,7 @@ func checkFinish(f *logv1.Finish) *logv1.Refusal {
 		return within("retry_after_ms", o.Failure.RetryAfterMs, 0, mostMillis)
 	case *logv1.Finish_Snooze:
 		delay := o.Snooze.GetDelayMs()
-		return within("delay_ms", &delay, 0, mostMillis)
+		return firstOf(within("delay_ms", &delay, 0, mostMillis), checkText("limit", o.Snooze.GetLimit(), 0, MaxScheduleNameBytes+1+MaxLimitKeyBytes))
 	default:
 		return invalid("outcome", "none", "success, failure or snooze")
 	}

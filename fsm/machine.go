@@ -87,6 +87,8 @@ type facts struct {
 	userSettings *btree.Map[string, *logv1.UserSettings] // by user; none is empty
 	introduced   *btree.Map[string, string]              // the API key that chose the name, by user
 
+	flowFacts
+
 	clusterID, clusterName string   // empty until it is named; then they never change
 	removed                []string // node ids, oldest first; the slice is never changed
 }
@@ -134,8 +136,10 @@ type derived struct {
 	deadlines *btree.BTreeG[stamp] // (start by, job) of scheduled and pending jobs
 	holders   *btree.Set[uint64]   // sessions with a hold
 	suspects  *btree.Set[uint64]   // sessions with a track that has a pause
-	shutGates int                  // closed queues, users, and users in queues
+	shutGates int                  // closed queues, users, users in queues, and gates of limits
 	sharing   int                  // live workers whose lanes share memory or resources
+
+	flowDerived
 }
 
 // stamp orders by time, then by a unique number.
@@ -180,13 +184,15 @@ func emptyFacts(epoch uint32, store PayloadStore) facts {
 		schedules: new(btree.Map[string, *scheduleRec]), waiting: newTree(waitingLess), ticks: newTree(tickLess),
 		apiKeys: new(btree.Map[string, *logv1.ApiKey]), audit: newTree(auditLess),
 		passed: new(btree.Map[uint64, bypass]), tracks: newTree(trackLess), userSettings: new(btree.Map[string, *logv1.UserSettings]),
-		introduced: new(btree.Map[string, string]),
+		introduced: new(btree.Map[string, string]), flowFacts: emptyFlowFacts(),
 	}
 }
 
 func (m *Machine) emptyDerived() derived {
+	board := scheduler.NewBoard(turnsOf{m}, m.defaultMode())
+	board.OnStand(func(id JobID) { m.noteReady(uint64(id), nil) })
 	return derived{
-		board:     scheduler.NewBoard(turnsOf{m}, m.defaultMode()),
+		board: board, flowDerived: emptyFlowDerived(),
 		queueLive: map[string]*queueLive{}, userLive: map[string]*userLive{}, live: map[uint64]*sessionLive{}, byName: map[string]uint64{},
 		byClient: map[clientKey]uint64{}, endedName: map[string][]uint64{}, cover: map[coverKey]int{},
 		excluded: newTree(lapseLess), finishes: newFences(), kept: map[uint64]int64{},

@@ -1,6 +1,8 @@
 package fsm
 
 import (
+	"slices"
+
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	"github.com/fairlane-scheduler/fairlane/scheduler"
 )
@@ -34,9 +36,14 @@ func (m *Machine) Opens(session SessionID, fence Fence) (Opening, bool) {
 	q := m.queueLive[j.Queue]
 	o := Opening{Lane: LaneRef{session, c.lane}, uses: shapeOf(j).uses(), lift: scheduler.Lift{
 		Queue: j.Queue, User: j.User, OpensQueue: q.closed && !q.rec.GetPaused(),
-		OpensUser: m.userLive[j.User].closed, OpensUserIn: q.users[j.User].shut,
+		OpensUser: m.userLive[j.User].closed, OpensUserIn: q.users[j.User].shut, Gates: m.gatesFreedBy(j),
 	}}
 	o.Queues = m.board.QueuesOf(o.lift)
+	for _, id := range o.lift.Gates {
+		if id.Whole {
+			o.Queues = append(o.Queues, m.queuesByTurn(id.Limit)...)
+		}
+	}
 	o.Shared = len(s.lanes) > 1 && (s.memory > 0 && o.uses.MemoryBytes > 0 || len(o.uses.Needs) > 0)
 	return o, o.Shared || len(o.Queues) > 0
 }
@@ -53,7 +60,8 @@ func (m *Machine) CouldUse(o *Opening, ref LaneRef) bool {
 	}
 	offer := m.offerWith(s, live, use, ref.Lane)
 	if h := m.holdOf(s, live); h != nil {
-		if h.fits(&offer, ref.Lane) && (!m.queueLive[h.job.Queue].closed || o.lift.OpensQueue && o.lift.Queue == h.job.Queue) {
+		if h.fits(&offer, ref.Lane) && (!m.queueLive[h.job.Queue].closed || o.lift.OpensQueue && o.lift.Queue == h.job.Queue) &&
+			(m.isAdmitted(&h.job) || slices.Contains(o.lift.Gates, wholeGate(namedBy(&h.job).limits[scheduler.PerCluster]))) {
 			return true
 		}
 		if !h.setAside(&offer, s, use, ref.Lane) {
@@ -86,7 +94,7 @@ func (m *Machine) Refuses(ref LaneRef, n *logv1.NewJob) bool {
 	if h := m.holdOf(s, live); h != nil && !h.setAside(&offer, s, &live.workerUse, ref.Lane) {
 		return true
 	}
-	uses := shape{n.GetMemoryBytes(), n.GetLimits().GetNeeds()}.uses()
+	uses := askedShape(n.GetMemoryBytes(), n.GetLimits()).uses()
 	return !offer.Fits(&uses)
 }
 

@@ -30,7 +30,7 @@ var (
 		{name: "affinity", most: mostName, since: 8},
 	})
 	queueBounds = boundsOf(&logv1.QueueSettings{}, []bound{
-		{name: "mode", most: int64(logv1.Mode_MODE_FIFO), words: "round_robin or fifo"},
+		{name: "mode", most: int64(logv1.Mode_MODE_SHARE), words: "round_robin, fifo or share"},
 		{name: "limits", nested: limitBounds},
 		{name: "max_running", most: mostMillis},
 		{name: "max_running_per_user", most: mostMillis},
@@ -63,7 +63,7 @@ var (
 	})
 	// Rules 2 checked only these settings of the cluster.
 	firstSettingBounds = boundsOf(&logv1.Settings{}, []bound{
-		{name: "default_mode", most: int64(logv1.Mode_MODE_FIFO), words: "round_robin or fifo"},
+		{name: "default_mode", most: int64(logv1.Mode_MODE_SHARE), words: "round_robin, fifo or share"},
 		{name: "multi_user"},
 		{name: "create_queues"},
 		{name: "limits", nested: limitBounds},
@@ -175,8 +175,15 @@ func checkQueueSettings(s *logv1.QueueSettings) *logv1.Refusal {
 
 // checkDefaults refuses the options that only a job can have.
 func checkDefaults(l *logv1.Limits) *logv1.Refusal {
-	if l != nil && l.Needs != nil {
-		return invalid("needs", l.GetNeeds(), "nothing in a queue or the cluster")
+	const want = "nothing in a queue or the cluster"
+	switch {
+	case l == nil:
+	case l.Needs != nil:
+		return invalid("needs", l.GetNeeds(), want)
+	case l.Cost != nil:
+		return invalid("cost", decimal(l.GetCost()), want)
+	case l.Affinity != nil:
+		return invalid("affinity", l.GetAffinity(), want)
 	}
 	return nil
 }
@@ -184,6 +191,9 @@ func checkDefaults(l *logv1.Limits) *logv1.Refusal {
 func (m *Machine) checkSettings(s *logv1.Settings) *logv1.Refusal {
 	if refusal := firstSettingBounds.check(s.ProtoReflect()); refusal != nil || m.batch.rules < 5 {
 		return refusal
+	}
+	if l := s.GetLimits(); l != nil && l.LimitedBy != nil {
+		return invalid("limited_by", l.GetLimitedBy(), "nothing in the cluster")
 	}
 	return firstOf(laterSettingBounds.check(s.ProtoReflect()), checkDefaults(s.GetLimits()))
 }

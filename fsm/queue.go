@@ -37,7 +37,7 @@ func (m *Machine) setQueue(c *logv1.SetQueue, res *logv1.Result) {
 	if c.GetSettings() != nil {
 		proto.Merge(settings, c.GetSettings())
 	}
-	if lim := firstOf(checkLimits(settings.GetLimits()), checkQueueSettings(settings)); lim != nil {
+	if lim := firstOf(checkLimits(settings.GetLimits()), checkQueueSettings(settings), m.checkQueueLimits(c)); lim != nil {
 		res.Refusal = lim
 		return
 	}
@@ -142,8 +142,11 @@ func (q *queueLive) usersToGate(most int64) (names []string) {
 }
 
 func boardMode(mode logv1.Mode) scheduler.Mode {
-	if mode == logv1.Mode_MODE_FIFO {
+	switch mode {
+	case logv1.Mode_MODE_FIFO:
 		return scheduler.FIFO
+	case logv1.Mode_MODE_SHARE:
+		return scheduler.Share
 	}
 	return scheduler.RoundRobin
 }
@@ -181,6 +184,7 @@ func (m *Machine) deleteQueue(name string, res *logv1.Result) {
 		return
 	}
 	m.ledger.countQueue(rec, -1)
+	m.dropLines(func(l scheduler.Line) bool { return l.Name == name })
 	if q.history.Len() == 0 {
 		m.dropQueue(name)
 	} else {
@@ -273,6 +277,9 @@ func (m *Machine) countWaiting(j *logv1.Job, by int64) {
 	in := q.user(j.User)
 	if in.waits += by; by < 0 {
 		q.forget(j.User, in)
+	}
+	if isLimited(j) {
+		m.countLimited(j, gateUse{pending: by})
 	}
 }
 
@@ -373,7 +380,10 @@ func (m *Machine) QueueTurns(queue string, limit int) (users []QueueUser, ok boo
 		users = append(users, QueueUser{User: user, Pending: in.waits, Running: in.running, LastTurn: turns.Turn(queue, user),
 			AtLimit: reached(rec.GetSettings().GetMaxRunningPerUser(), in.running) || reached(m.settings.GetMaxRunningPerUser(), everywhere)})
 	}
-	for _, pick := range m.board.Preview(scheduler.Offer{Chain: []string{queue}}, min(4*limit, mostPreviewed)) {
+	r := m.rehearse(nil, 0)
+	picks := r.picks(scheduler.Offer{Chain: []string{queue}}, 4*limit)
+	r.undo()
+	for _, pick := range picks {
 		add(pick.Job.User)
 	}
 	if len(users) == limit {

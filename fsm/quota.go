@@ -31,10 +31,14 @@ func (m *Machine) limitedKey(by string) *logv1.ApiKey {
 // demand is what one new job adds to the state.
 type demand struct {
 	party
-	by, queue string
-	adds      holding
-	shape     shape          // as asked for
-	rounding  logv1.Rounding // set by checkDemand
+	by, queue       string
+	adds            holding
+	shape           shape          // as asked for
+	rounding        logv1.Rounding // set by checkDemand, as the next
+	affinityIgnored bool
+	kind            string
+	limits          *logv1.Limits // the job's options, as they are stored
+	gates           []gateID      // that it adds
 }
 
 // newDemand is for a job of this size. The caller adds its idempotency key.
@@ -69,8 +73,10 @@ func (m *Machine) checkDemand(d *demand) (refusal *logv1.Refusal) {
 	if refusal = m.checkReserves(d.party, &d.adds); refusal != nil {
 		return refusal
 	}
-	d.rounding, refusal = m.chooseRounding(d.party, d.shape)
-	return refusal
+	if refusal = m.chooseShape(d); refusal != nil || d.shape.limits == "" {
+		return refusal
+	}
+	return m.roomForKeys(d)
 }
 
 // exceeds refuses what would take a holder past a quota; most 0 is none.

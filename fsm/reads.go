@@ -189,7 +189,8 @@ func (m *Machine) Workers(after SessionID, limit int) []WorkerView {
 		p, _ := m.pulses.Get(id)
 		v := WorkerView{Session: SessionID(id), Name: s.name, User: s.user, Kinds: s.scope.Kinds(), Draining: s.draining, Running: len(live.fences), HeardMs: p.heard,
 			Fences: slices.Clone(live.fences), By: s.by, Queues: s.scope.Queues(), Users: s.scope.Users(), Prefix: s.scope.Prefix(),
-			MemoryBytes: s.memory, Resources: s.resourceViews(&live.workerUse), Backoffs: m.backoffViews(live)}
+			MemoryBytes: s.memory, Resources: s.resourceViews(&live.workerUse), Backoffs: m.backoffViews(live),
+			Warm: s.keepsWarm(), Affinities: live.warmth.GetAffinities()}
 		for i, l := range s.lanes {
 			v.Lanes = append(v.Lanes, LaneView{Lane: l, Running: live.lanes[i].slots, UsedMemory: live.lanes[i].memory, MemoryBudget: l.GetMemoryBytes()})
 		}
@@ -435,108 +436,4 @@ func (m *Machine) PastTurns(queue string, n int) (list []*logv1.DecisionRecord) 
 	})
 	slices.Reverse(list)
 	return list
-}
-
-// mostPreviewed is how many jobs a preview shows, so that it never stops Apply for long.
-const mostPreviewed = 1000
-
-// OrderedJob is a job of a preview. The message must not be changed.
-type OrderedJob struct {
-	Job *logv1.Job
-	// Line in which it is found, and its position in the lane's chain.
-	Line     string
-	Position int
-	WaitMs   int64
-	// Passed: later jobs have started first because it did not fit. Held: a worker holds room for it.
-	Passed, Held bool
-	// Estimated: the position depends on how long earlier jobs run, what they cost, or when they start.
-	Estimated bool
-}
-
-// OrderOfQueue returns the next jobs, at most n and 1,000, that a lane would get which takes this queue alone, from all users, without a
-// limit of memory, if each ended before the next is claimed and nothing else happened. False: there is no such queue.
-//
-// It borrows the board and gives it back as it was, so it must run alone, like Apply. A job costs a few microseconds.
-func (m *Machine) OrderOfQueue(queue string, n int) ([]OrderedJob, bool) {
-	if !m.hasQueue(queue) {
-		return nil, false
-	}
-	return m.preview(scheduler.Offer{Chain: []string{queue}}, n), true
-}
-
-// OrderOfLane is the same for a lane of a live worker, with its chain, its free memory, its worker's user and exclusions. A lane that is
-// full is looked at as if its oldest claim had ended, with its memory and what it counted for limits. A draining worker gets none. False:
-// there is no such lane.
-func (m *Machine) OrderOfLane(worker string, lane uint32, n int) ([]OrderedJob, bool) {
-	id, live := m.byName[worker]
-	if !live {
-		return nil, false
-	}
-	s, _ := m.sessions.Get(id)
-	empty, refusal := m.lane(s, lane)
-	switch {
-	case refusal != nil:
-		return nil, false
-	case empty == logv1.Empty_EMPTY_DRAINING:
-		return nil, true
-	case empty == logv1.Empty_EMPTY_AT_CAPACITY:
-		return m.previewFull(s, lane, n), true
-	}
-	return m.previewLane(s, &m.live[id].workerUse, lane, n), true
-}
-
-// previewFull lets the lane's oldest claim end for the time of the preview.
-func (m *Machine) previewFull(s *session, lane uint32, n int) []OrderedJob {
-	for _, fence := range m.live[s.id].fences {
-		c, _ := m.claims.Get(fence)
-		if c.lane != lane {
-			continue
-		}
-		j := m.claimed(c).Job
-		uses := shapeOf(j).uses()
-		m.countRunning(j.Queue, j.User, -1)
-		m.vacate(j)
-		list := m.previewLane(s, m.live[s.id].with(s, lane, &uses, -1), lane, n)
-		m.countRunning(j.Queue, j.User, 1)
-		m.occupy(fence, j)
-		m.batch = current{} // nothing became ready
-		return list
-	}
-	panic("broken invariant: a lane is full without a claim")
-}
-
-// previewLane is for a lane with a free slot. The job for which it holds room comes first, unless others can start beside the hold
-// while it does not fit.
-func (m *Machine) previewLane(s *session, use *workerUse, lane uint32, n int) []OrderedJob {
-	live := m.live[s.id]
-	o := m.offerWith(s, live, use, lane)
-	h := m.holdOf(s, live)
-	if h == nil {
-		return m.preview(o, n)
-	}
-	if beside := o; (!h.fits(&o, lane) || m.queueLive[h.job.Queue].closed) && h.setAside(&beside, s, use, lane) {
-		if list := m.preview(beside, n); len(list) > 0 {
-			return list
-		}
-	}
-	if h.lane != lane || n < 1 {
-		return nil
-	}
-	o.Excluded = append(o.Excluded, h.job.ID)
-	return append([]OrderedJob{m.ordered(h.pick(o.Chain))}, m.preview(o, min(n, mostPreviewed)-1)...)
-}
-
-func (m *Machine) preview(o scheduler.Offer, n int) []OrderedJob {
-	picks := m.board.Preview(o, min(n, mostPreviewed))
-	out := make([]OrderedJob, len(picks))
-	for i, pick := range picks {
-		out[i] = m.ordered(pick)
-	}
-	return out
-}
-
-func (m *Machine) ordered(pick scheduler.Pick) OrderedJob {
-	rec, _ := m.jobs.FindActive(uint64(pick.Job.ID))
-	b, passed := m.passed.Get(rec.Job.Id)
-	return OrderedJob{Job: m.jobs.Whole(rec), Line: pick.Line, Position: pick.Position, WaitMs: m.waited(rec.Job), Passed: passed, Held: b.session != 0}
 }

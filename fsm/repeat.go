@@ -343,7 +343,7 @@ func appendEnqueue(b []byte, e *logv1.Enqueue) ([]byte, bool) {
 }
 
 func appendFinish(b []byte, f *logv1.Finish) ([]byte, bool) {
-	if f.GetRest() != nil {
+	if f.GetRest() != nil || f != nil && f.Cost != nil {
 		return b, false
 	}
 	b = wire.AppendNumber(b, 1, f.GetSession())

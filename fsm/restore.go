@@ -105,7 +105,7 @@ func (m *Machine) load(k kind, body []byte, names *jobstore.RecentNames) error {
 		r, err := decode(body, &logv1.SessionRecord{})
 		s := &session{id: r.GetId(), name: r.GetName(), nonce: r.GetNonce(), worker: r.GetWorker(), user: r.GetUser(), lanes: r.GetLanes(),
 			scope: scheduler.NewPrefixScope(r.GetPrefix(), r.GetKinds(), r.GetQueues(), r.GetUsers()), capacity: capacityOf(r.GetMemoryBytes(), r.GetResources()),
-			draining: r.GetDraining(), ended: r.GetEnded(), replaced: r.GetReplaced(), by: r.GetBy()}
+			draining: r.GetDraining(), ended: r.GetEnded(), replaced: r.GetReplaced(), by: r.GetBy(), warm: r.GetWarm()}
 		if k == kindEnded {
 			m.ended.Load(s.id, s)
 			return err
@@ -122,7 +122,7 @@ func (m *Machine) loadMore(k kind, body []byte) error {
 	case kindClaim:
 		c, err := decode(body, &logv1.ClaimRecord{})
 		m.claims.Load(c.GetFence(), claim{job: c.GetJob(), session: c.GetSession(), lane: c.GetLane(), lease: c.GetLeaseMs(), ends: c.GetEndsMs(),
-			runEnds: c.GetRunEndsMs()})
+			runEnds: c.GetRunEndsMs(), charges: c.GetCharges()})
 		return err
 	case kindAnswer:
 		a, err := decode(body, &logv1.AnswerRecord{})
@@ -175,6 +175,9 @@ func (m *Machine) rebuild() error {
 	}
 	m.sessions.Scan(func(_ uint64, s *session) bool { m.enlist(s); return true })
 	m.ended.Scan(func(_ uint64, s *session) bool { m.noteEnded(s); return true })
+	if err := m.rebuildFlow(); err != nil {
+		return err
+	}
 	if err := m.rebuildSchedules(); err != nil {
 		return err
 	}
@@ -263,6 +266,12 @@ func (r *restoring) enlist(rec *jobRec) error {
 		m.instanceBegins(j)
 	}
 	m.countCoordinated(j, 1)
+	if isLimited(j) {
+		if err := m.checkGatesOf(j); err != nil {
+			return err
+		}
+		m.countLimited(j, gateUse{jobs: 1})
+	}
 	m.enterState(rec)
 	return nil
 }
@@ -324,7 +333,7 @@ func (m *Machine) loadSchedules(k kind, body []byte) error {
 		m.userSettings.Load(r.GetName(), r.GetSettings())
 		return err
 	}
-	return fmt.Errorf("a record has the unknown kind %d", k)
+	return m.loadFlow(k, body)
 }
 
 // rebuildSchedules makes what is derived of schedules and their ticks. The jobs come later.

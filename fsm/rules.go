@@ -40,13 +40,17 @@ func Needs(c *logv1.Command) uint32 {
 	case *logv1.Command_PutSchedule:
 		return max(5, jobNeeds(op.PutSchedule.GetSchedule().GetTemplate()))
 	case *logv1.Command_SetQueue:
-		return max(2, queueBounds.needs(op.SetQueue.GetSettings().ProtoReflect()))
-	case *logv1.Command_SetUser:
+		return max(modeNeeds(op.SetQueue.GetSettings().GetMode()), queueBounds.needs(op.SetQueue.GetSettings().ProtoReflect()))
+	case *logv1.Command_SetUser, *logv1.Command_SetLimit, *logv1.Command_DeleteLimit, *logv1.Command_PauseLimit, *logv1.Command_ResumeLimit:
 		return 8
+	case *logv1.Command_Finish:
+		if f := op.Finish; f != nil && (f.Cost != nil || f.GetSnooze().GetLimit() != "") {
+			return 8
+		}
 	case *logv1.Command_Register:
 		r := op.Register
 		reserves := func(l *logv1.Lane) bool { return l.GetReservedBytes() > 0 }
-		if r.GetMemoryBytes() > 0 || r.GetResources() != "" || slices.ContainsFunc(r.GetLanes(), reserves) {
+		if r.GetMemoryBytes() > 0 || r.GetResources() != "" || r.GetWarm() > 0 || slices.ContainsFunc(r.GetLanes(), reserves) {
 			return 8
 		}
 	case *logv1.Command_PutKey:
@@ -58,7 +62,7 @@ func Needs(c *logv1.Command) uint32 {
 		return 7
 	case *logv1.Command_SetSettings:
 		s := op.SetSettings.GetSettings().ProtoReflect()
-		return max(2, firstSettingBounds.needs(s), laterSettingBounds.needs(s))
+		return max(modeNeeds(op.SetSettings.GetSettings().GetDefaultMode()), firstSettingBounds.needs(s), laterSettingBounds.needs(s))
 	case *logv1.Command_NameCluster:
 		if op.NameCluster.GetReservePercent() != 0 {
 			return 8
@@ -71,6 +75,13 @@ func Needs(c *logv1.Command) uint32 {
 		*logv1.Command_TriggerSchedule, *logv1.Command_BackfillSchedule, *logv1.Command_Fire,
 		*logv1.Command_SetClock, *logv1.Command_ForgetNode:
 		return 5
+	}
+	return 2
+}
+
+func modeNeeds(mode logv1.Mode) uint32 {
+	if mode == logv1.Mode_MODE_SHARE {
+		return 8
 	}
 	return 2
 }

@@ -16,6 +16,9 @@ func (m *Machine) putSchedule(p *logv1.PutSchedule, res *logv1.Result) {
 		return
 	}
 	def := m.ownTemplate(p.GetSchedule())
+	if _, res.Refusal = m.withLimits(def.GetTemplate().GetLimits(), queueName(def.GetTemplate()), m.batch.key, false); res.Refusal != nil {
+		return
+	}
 	old, ok := m.schedules.Get(def.GetName())
 	if !ok {
 		m.makeSchedule(p, def, res)

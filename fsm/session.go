@@ -21,6 +21,7 @@ type session struct {
 	draining        bool
 	ended, replaced bool   // replaced => ended
 	by              string // who opened it, as Command.by
+	warm            uint32 // affinities that it keeps; 0: one
 }
 
 // pulse is what changes with nearly every call.
@@ -40,6 +41,7 @@ type sessionLive struct {
 	tracks   []*track      // by queue and kind
 	suspect  bool          // one of them has a pause
 	holding  *holding      // of its API key; nil: none
+	warmth   *warmth
 }
 
 // laneUse: 0 <= slots <= the lane's slots, memory <= the lane's memory if it has a limit.
@@ -122,7 +124,7 @@ func (m *Machine) register(r *logv1.Register, res *logv1.Result) {
 		}
 	}
 	next := &session{name: r.GetName(), nonce: r.GetNonce(), worker: true, user: r.GetUser(), lanes: r.GetLanes(),
-		capacity: capacityOf(r.GetMemoryBytes(), r.GetResources())}
+		capacity: capacityOf(r.GetMemoryBytes(), r.GetResources()), warm: r.GetWarm()}
 	if k != nil {
 		if next.user, next.scope, res.Refusal = m.bind(k, r); res.Refusal != nil {
 			return
@@ -240,6 +242,7 @@ func (m *Machine) close(s *session, replaced bool) {
 	}
 	m.endHold(s.id)
 	m.dropTracks(s.id)
+	m.setWarmth(s.id, nil)
 	m.ledger.countSession(s, -1)
 	m.disownSession(s)
 	delete(m.live, s.id)

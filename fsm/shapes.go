@@ -2,13 +2,14 @@ package fsm
 
 import (
 	"math/bits"
+	"strings"
 
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	"github.com/fairlane-scheduler/fairlane/scheduler"
 )
 
 // A claim costs one step for each shape among the pending jobs, and callers choose the shapes. So
-// beyond the first two bounds new amounts of memory are rounded, and at shapeSlack times these
+// beyond the first two bounds new amounts of memory are rounded and new affinities ignored, and at shapeSlack times these
 // bounds a new shape is refused. Powers of two without needs are few, and are not counted. The
 // bounds belong to Rules.
 const (
@@ -40,16 +41,41 @@ func rounded(bytes uint64, how logv1.Rounding) uint64 {
 
 // shape is what a job uses while it runs, in a form that can be a map key.
 type shape struct {
-	memory uint64
-	needs  string
+	memory   uint64
+	needs    string
+	limits   string // a stored limited_by without its key
+	affinity string
 }
 
-func shapeOf(j *logv1.Job) shape { return shape{ReservedBytes(j), j.GetLimits().GetNeeds()} }
+// askedShape is that of a job with these options, as it is stored, before the bounds apply.
+func askedShape(memory uint64, l *logv1.Limits) shape {
+	if l == nil {
+		return shape{memory: memory}
+	}
+	limits, _, _ := strings.Cut(l.GetLimitedBy(), ":")
+	return shape{memory, l.GetNeeds(), limits, l.GetAffinity()}
+}
+
+func shapeOf(j *logv1.Job) shape {
+	s := askedShape(ReservedBytes(j), j.Limits)
+	s.affinity = affinityIn(j)
+	return s
+}
+
+func affinityIn(j *logv1.Job) string {
+	if j.AffinityIgnored {
+		return ""
+	}
+	return j.Limits.GetAffinity()
+}
 
 // isPlain reports whether a scheduler.Size says all about the shape.
-func (s shape) isPlain() bool { return s.needs == "" && s.memory&(s.memory-1) == 0 }
+func (s shape) isPlain() bool {
+	return s.needs == "" && s.limits == "" && s.affinity == "" && s.memory&(s.memory-1) == 0
+}
 
 // uses parses the needs, which were checked when the job was enqueued or restored.
+// Flow is left out: it takes nothing of a worker.
 func (s shape) uses() scheduler.Shape {
 	needs, _ := scheduler.ParseAmounts(s.needs)
 	return scheduler.Shape{MemoryBytes: s.memory, Needs: needs}
@@ -62,8 +88,30 @@ func checkAmounts(field, text string, most int) *logv1.Refusal {
 	return nil
 }
 
+// chooseShape settles how a new job's memory is counted, and whether its affinity is.
+func (m *Machine) chooseShape(d *demand) (refusal *logv1.Refusal) {
+	if d.shape.affinity != "" {
+		if m.roomForShape(d.party, d.shape, 1) == nil {
+			if d.shape.memory != rounded(d.shape.memory, powerOfTwo) {
+				d.rounding = exact
+			}
+			return nil
+		}
+		d.shape.affinity, d.affinityIgnored = "", true
+	}
+	d.rounding, refusal = m.chooseRounding(d.party, d.shape)
+	return refusal
+}
+
+// stored is the shape that the job of a checked demand will have.
+func (d *demand) stored() shape {
+	s := d.shape
+	s.memory = rounded(s.memory, d.rounding)
+	return s
+}
+
 // chooseRounding returns the most precise way to count a new job's memory that the bounds allow. It
-// never refuses a job without needs.
+// never refuses a job without needs or limits.
 func (m *Machine) chooseRounding(who party, asked shape) (logv1.Rounding, *logv1.Refusal) {
 	if asked.isPlain() {
 		return powerOfTwo, nil
@@ -75,7 +123,7 @@ func (m *Machine) chooseRounding(who party, asked shape) (logv1.Rounding, *logv1
 			slack = 1
 		}
 		bytes := rounded(asked.memory, how)
-		if refusal = m.roomForShape(who, shape{bytes, asked.needs}, slack); refusal != nil {
+		if refusal = m.roomForShape(who, shape{bytes, asked.needs, asked.limits, ""}, slack); refusal != nil {
 			continue
 		}
 		if bytes == rounded(asked.memory, powerOfTwo) {

@@ -33,6 +33,7 @@ func (m *Machine) Snapshot() *Snapshot {
 	f.schedules, f.waiting, f.ticks = m.schedules.Copy(), m.waiting.Copy(), m.ticks.Copy()
 	f.apiKeys, f.audit = m.apiKeys.Copy(), m.audit.Copy()
 	f.passed, f.tracks, f.userSettings, f.introduced = m.passed.Copy(), m.tracks.Copy(), m.userSettings.Copy(), m.introduced.Copy()
+	f.flowFacts = m.flowFacts.copy()
 	return &Snapshot{f}
 }
 
@@ -85,7 +86,7 @@ func (s *Snapshot) write(e *encoder) {
 	s.ended.Scan(func(_ uint64, one *session) bool { return e.frame(kindEnded, one.record(pulse{})) })
 	s.claims.Scan(func(fence uint64, c claim) bool {
 		return e.frame(kindClaim, &logv1.ClaimRecord{Fence: fence, Job: c.job, Session: c.session, Lane: c.lane, LeaseMs: c.lease, EndsMs: c.ends,
-			RunEndsMs: c.runEnds})
+			RunEndsMs: c.runEnds, Charges: c.charges})
 	})
 	s.answers.Scan(func(a answer) bool {
 		return e.frame(kindAnswer, &logv1.AnswerRecord{Session: a.session, Number: a.number, Hash: a.hash[:], Result: a.whole().result})
@@ -110,6 +111,7 @@ func (s *Snapshot) write(e *encoder) {
 	s.userSettings.Scan(func(name string, own *logv1.UserSettings) bool {
 		return e.frame(kindUserSettings, &logv1.UserSettingsRecord{Name: name, Settings: own})
 	})
+	s.flowFacts.write(e)
 }
 
 // headerRules: 1 is not written.
@@ -123,7 +125,7 @@ func headerRules(rules uint32) uint32 {
 func (s *session) record(p pulse) proto.Message {
 	return &logv1.SessionRecord{Id: s.id, Name: s.name, Nonce: s.nonce, Worker: s.worker, User: s.user, Lanes: s.lanes, Draining: s.draining,
 		Ended: s.ended, Replaced: s.replaced, HeardMs: p.heard, Lowest: p.lowest, Kinds: s.scope.Kinds(), By: s.by, Queues: s.scope.Queues(), Users: s.scope.Users(),
-		MemoryBytes: s.memory, Resources: s.declared, Prefix: s.scope.Prefix()}
+		MemoryBytes: s.memory, Resources: s.declared, Prefix: s.scope.Prefix(), Warm: s.warm}
 }
 
 // A snapshot is: magic of 8 bytes, version as 4 bytes, frames. The version is that of the highest rules of all batches, so a binary that does not
@@ -162,6 +164,12 @@ const (
 	kindBypass // this and what follows: since version 8
 	kindTrack
 	kindUserSettings
+	kindLimit
+	kindOverride
+	kindGate
+	kindLine
+	kindAccount
+	kindWarm
 	kindEnd kind = 255
 )
 

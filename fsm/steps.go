@@ -10,7 +10,6 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/fsm/internal/wire"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
-	"github.com/fairlane-scheduler/fairlane/scheduler"
 )
 
 // A job keeps its steps as an encoded logv1.Steps: perhaps the number of those that were dropped, then the steps. One is appended by hand,
@@ -151,21 +150,25 @@ func readSteps(b []byte, room [][]byte) (p stepParts, err error) {
 // mostDecisions is how many claims have a record of why they got their job: the last ones. It belongs to Rules.
 const mostDecisions = 16_384
 
-// decide records why a claim gets its job. old is the job before it, j after it; turn is the user's last claim in the line before.
-func (m *Machine) decide(s *session, pick scheduler.Pick, old, j *logv1.Job, turn uint64, waiting int) {
+// decide records why a claim gets its job. old is the job before it, j after it; turn is the user's last claim in the line before. The caller
+// completes the record.
+func (m *Machine) decide(s *session, pick *choice, old, j *logv1.Job, turn uint64, waiting int) *logv1.DecisionRecord {
 	if len(m.newDecisions) == 0 {
 		m.newDecisions = make([]logv1.DecisionRecord, 16) // they go one after the other too
 	}
 	d := &m.newDecisions[0]
 	m.newDecisions = m.newDecisions[1:]
 	d.Epoch, d.Index, d.Place, d.Fence, d.Job, d.Queue, d.User, d.Worker = m.epoch, m.index, m.batch.place, j.Fence, j.Id, j.Queue, j.User, s.name
-	d.Session, d.Lane, d.Line, d.Position, d.Mode, d.Turn = s.id, j.Lane, pick.Line, uint32(pick.Position), m.modeOf(pick.Line), turn
+	d.Session, d.Lane, d.Line, d.Position, d.Turn = s.id, j.Lane, pick.Line, uint32(pick.Position), turn
 	d.Priority, d.JobPlace, d.WaitedMs, d.OnlyUser, d.AtMs, d.Attempt = j.Priority, j.Place, m.waited(old), s.user != "", m.wall, j.Attempt
-	d.Waiting = uint64(waiting)
+	if d.Waiting = uint64(waiting); pick.bypass != logv1.Bypass_BYPASS_UNSPECIFIED {
+		d.Bypass, d.BypassedJob = pick.bypass, uint64(pick.bypassed)
+	}
 	m.decisions.Load(d.Fence, d)
 	for m.decisions.Len() > mostDecisions {
 		m.decisions.PopMin()
 	}
+	return d
 }
 
 // modeOf a line: of the queue, else the cluster's.

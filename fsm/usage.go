@@ -39,6 +39,7 @@ func (m *Machine) Limits() []LimitUsage {
 		{Limit: limitUsers, Used: int64(m.users.Len()), Most: s.GetMaxUsers()},
 		{Limit: limitScopes, Used: int64(m.board.Scopes()), Most: mostScopes},
 		{Limit: limitShapes, Used: m.ledger.allShapes, Most: maxShapes},
+		{Limit: limitKeys, Used: m.trackedKeys(), Most: MaxLimitKeys},
 	}
 	for i := range list {
 		list[i].Reserve = m.reserveOf(list[i].Most)

@@ -185,7 +185,7 @@ type inquiry struct {
 	use    *usage
 	then   *usage // once no claim of the job's coordinator lives
 	busy   uint64 // fence of that claim; 0: none
-	held   bool   // by its coordinator
+	held   bool   // by its coordinator or a limit
 	uses   scheduler.Shape
 	due    int64 // wall clock from which on the job is pending
 	*fleet
@@ -218,6 +218,7 @@ func (q *inquiry) bindGates() {
 	if limit, n := q.settings.GetMaxRunningPerUser(), g.ofUser(j.User); reached(limit, n) {
 		q.bind(Constraint{Kind: BoundUserLimit, User: j.User, Value: n, Most: limit})
 	}
+	q.bindLimits()
 }
 
 // bindCoordinator notes which jobs of its coordinator the job has to wait for: the one that runs, and those that wait and go first.
@@ -262,7 +263,7 @@ func (q *inquiry) lift(ended []*logv1.Job) (g gates, changes []Change) {
 		g.userLimit = n + 1
 		changes = append(changes, Change{Kind: ChangeRaiseUserLimit, User: j.User, Value: n + 1})
 	}
-	return g, changes
+	return g, append(changes, q.raiseLimits(ended)...)
 }
 
 func (q *inquiry) bind(list ...Constraint) {
@@ -309,18 +310,18 @@ func (q *inquiry) compareLanes() {
 	}
 	for i, c := range list {
 		after, raises := q.lift(c.ended)
-		s, stands := tallyOf(c.offer.Scope).Ahead(c.offer, after.assumption(turnsOf{q.m}))
+		s, stands := tallyOf(c.offer.Scope).Ahead(c.offer, q.withFlow(after.assumption()))
 		if !stands {
 			panic("broken invariant: a lane that could take the job never gets it")
 		}
 		if c.holds {
 			s.Claims = 0
 		}
-		if c.ahead, c.raises = s.Claims, raises; i == 0 || c.ahead < best.ahead {
+		if c.ahead, c.raises, c.estimated = s.Claims, raises, s.Estimated; i == 0 || c.ahead < best.ahead {
 			best = c
 		}
 	}
-	q.answer.Lane, q.answer.Estimated = best.name, best.name != nil && q.isEstimate(best)
+	q.answer.Lane, q.answer.Estimated = best.name, best.estimated || best.name != nil && q.isEstimate(best)
 	q.start(best.raises...)
 	q.start(best.changes...)
 	if best.ahead > 0 {
@@ -335,7 +336,7 @@ func (q *inquiry) standInLines(tally *scheduler.Tally) {
 		return
 	}
 	for _, line := range []string{q.job.Queue, scheduler.Any} {
-		if s, stands := tally.Ahead(scheduler.Offer{Chain: []string{line}}, scheduler.Assumption{}); stands {
+		if s, stands := tally.Ahead(scheduler.Offer{Chain: []string{line}}, q.withFlow(scheduler.Assumption{})); stands {
 			q.answer.Lines = append(q.answer.Lines, linePlace(s))
 		}
 	}
@@ -343,7 +344,7 @@ func (q *inquiry) standInLines(tally *scheduler.Tally) {
 
 func linePlace(s scheduler.Standing) LinePlace {
 	p := LinePlace{Line: s.Line, Mode: s.Mode, UserPosition: s.UserPosition, UserWaiting: s.UserWaiting, Ahead: s.Claims, Waiting: s.Waiting,
-		UsersAhead: s.UsersAhead}
+		UsersAhead: s.UsersAhead, Estimated: s.Estimated}
 	for _, u := range s.Users {
 		p.Users = append(p.Users, UserAhead{User: u.User, Jobs: u.Jobs})
 	}

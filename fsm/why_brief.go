@@ -16,6 +16,7 @@ type Reasons struct {
 type likeness struct {
 	queue, user, kind string
 	shape             shape
+	limitKey          string
 	spare             bool // it can be a probe
 }
 
@@ -32,7 +33,7 @@ func (r *Reasons) Of(id JobID) *WhyAnswer {
 		return nil
 	}
 	j := rec.Job
-	key := likeness{j.Queue, j.User, j.Kind, shapeOf(j), len(r.fleet.backoffs) > 0 && r.insight.reader().hasSpareAttempt(j)}
+	key := likeness{j.Queue, j.User, j.Kind, shapeOf(j), namedIn(j).key, len(r.fleet.backoffs) > 0 && r.insight.reader().hasSpareAttempt(j)}
 	_, passed := r.insight.passed.Get(j.Id)
 	alike := j.State == pending && !passed && j.Coordinator == "" && len(rec.Exclusions) == 0
 	if found := r.known[key]; alike && found != nil {

@@ -23,10 +23,11 @@ type candidate struct {
 	from    int64 // wall clock from which on the worker may have the job
 	changes []Change
 	// after the changes:
-	offer  scheduler.Offer
-	ended  []*logv1.Job // of the oldest claims that are in the way, as few as are enough
-	raises []Change     // of limits that bind all the same
-	ahead  uint64
+	offer     scheduler.Offer
+	ended     []*logv1.Job // of the oldest claims that are in the way, as few as are enough
+	raises    []Change     // of limits that bind all the same
+	ahead     uint64
+	estimated bool
 }
 
 // lookAtLanes walks the lanes of all live workers that serve the job, by session and lane, notes what binds each of the first, and keeps
@@ -158,7 +159,7 @@ func (q *inquiry) bindsLane(name *LaneName, s *session, until int64) (list []Con
 		list = append(list, Constraint{Kind: BoundWorkerBackoff, Lane: name, Queue: b.Queue, JobKind: b.Kind, Value: int64(b.Failures),
 			UntilMs: q.probeTime(b.track)})
 	}
-	return list
+	return append(list, q.bindsAffinity(name)...)
 }
 
 // consider keeps a lane that could take the job, with the changes that it needs. A worker that is backed off from the job is left
@@ -281,12 +282,13 @@ type usage struct {
 	queues  map[string]int64
 	users   map[string]int64
 	in      map[userIn]int64
+	gates   map[gateID]int64
 }
 
 // usage counts all live claims but one (0: all) once. The jobs behind them are looked up only where a lane or worker has a budget, or limits
 // count them.
 func (i *Insight) usage(without uint64) *usage {
-	u := &usage{workers: map[uint64]*workerUse{}, queues: map[string]int64{}, users: map[string]int64{}, in: map[userIn]int64{}}
+	u := &usage{workers: map[uint64]*workerUse{}, queues: map[string]int64{}, users: map[string]int64{}, in: map[userIn]int64{}, gates: map[gateID]int64{}}
 	m, limited := i.reader(), i.limited()
 	i.claims.Scan(func(fence uint64, c claim) bool {
 		if fence == without {
@@ -300,6 +302,9 @@ func (i *Insight) usage(without uint64) *usage {
 			u.queues[j.Queue]++
 			u.users[j.User]++
 			u.in[userIn{j.Queue, j.User}]++
+			for _, id := range namedIn(j).gates(j.User) {
+				u.gates[id]++
+			}
 		}
 		if live {
 			if u.workers[s.id] == nil {
@@ -317,7 +322,7 @@ func (u *usage) of(s *session) *workerUse { return cmp.Or(u.workers[s.id], &idle
 
 // limited: some limit counts live claims.
 func (f *facts) limited() bool {
-	limited := f.settings.GetMaxRunningPerUser() > 0
+	limited := f.settings.GetMaxRunningPerUser() > 0 || f.limitDefs.Len() > 0
 	f.queues.Scan(func(_ string, q *logv1.QueueRecord) bool {
 		limited = limited || q.GetSettings().GetMaxRunning() > 0 || q.GetSettings().GetMaxRunningPerUser() > 0
 		return !limited
@@ -360,7 +365,7 @@ func (g *gates) endedOf(matches func(*logv1.Job) bool) (n int64) {
 }
 
 // assumption is what the roll has to take for open.
-func (g *gates) assumption(turns scheduler.Turns) scheduler.Assumption {
+func (g *gates) assumption() scheduler.Assumption {
 	settings := func(queue string) (*logv1.QueueSettings, bool) {
 		rec, _ := g.facts.queues.Get(queue)
 		return rec.GetSettings(), rec.GetPaused()
@@ -383,6 +388,5 @@ func (g *gates) assumption(turns scheduler.Turns) scheduler.Assumption {
 		OpenUser: func(user string) bool {
 			return !reached(raised("", g.facts.settings.GetMaxRunningPerUser(), g.userLimit), g.ofUser(user))
 		},
-		Turns: turns,
 	}
 }

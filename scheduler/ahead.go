@@ -2,6 +2,8 @@ package scheduler
 
 import (
 	"cmp"
+	"maps"
+	"math"
 	"slices"
 )
 
@@ -14,6 +16,12 @@ type Assumption struct {
 	OpenQueue  func(queue string) bool
 	OpenUser   func(user string) bool // in all queues, unless it is closed in one
 	OpenUserIn func(queue, user string) bool
+	// OpenGate is asked for whole limits and for users of a limit. The job itself always counts as
+	// admitted by its limits.
+	OpenGate func(Gate) bool
+	// Share returns, for a line in the mode Share, a user's account, the least that it is after their
+	// next claim, and what each claim adds. nil: such a line is counted like round robin.
+	Share func(line, user string) (account, floor, step int64)
 	// Turns are asked for the turn of the job's user when the job is not on the roll; else they may
 	// be nil.
 	Turns Turns
@@ -42,6 +50,9 @@ type Standing struct {
 	// with most of them, then by name.
 	UsersAhead uint64
 	Users      []UserAhead
+	// Estimated: the line goes by run times, or a job in it or in an earlier one has a limit or an
+	// affinity.
+	Estimated bool
 }
 
 // Ahead returns how many claims by the offer come before the job. False: it never gets the job, as
@@ -64,7 +75,7 @@ func (t *Tally) Ahead(offer Offer, as Assumption) (Standing, bool) {
 		}
 	}
 	first := l.sumUp()
-	s := Standing{Line: l.name, Position: position, Mode: l.mode}
+	s := Standing{Line: l.name, Position: position, Mode: l.mode, Estimated: l.flows || l.mode == Share && !offer.OnlyUser}
 	l.stand(&s)
 	s.Claims += first
 	return s, true
@@ -78,6 +89,7 @@ type line struct {
 	name    string
 	earlier []string // lines that are tried before: their jobs all go first
 	mode    Mode
+	flows   bool // sumUp met a job with a limit or an affinity
 }
 
 // place of a queue in the chain.
@@ -109,6 +121,22 @@ func (l *line) isOpen(g *group) bool {
 		(!g.closedIn || l.as.OpenUserIn != nil && l.as.OpenUserIn(l.tally.roll.queueOf(g).name, l.tally.nameOf(g.user)))
 }
 
+// isAdmitted: the limits of this group are open.
+func (l *line) isAdmitted(of *tallied) bool {
+	flow := of.part.uses.Flow
+	if flow == nil {
+		return true
+	}
+	l.flows = true
+	opens := func(g Gate) bool { return l.as.OpenGate != nil && l.as.OpenGate(g) }
+	for _, name := range flow.Limits {
+		if name != "" && l.tally.roll.shut.Contains(name) && !opens(Gate{Limit: name, Whole: true}) {
+			return false
+		}
+	}
+	return !of.group.limited || opens(Gate{Limit: flow.Limits[PerUser], User: l.tally.nameOf(of.group.user)})
+}
+
 func (l *line) jobIsOpen() bool {
 	t := l.tally
 	if q, known := t.roll.queues.Get(t.job.Queue); known && q.closed && (l.as.OpenQueue == nil || !l.as.OpenQueue(t.job.Queue)) {
@@ -129,6 +157,7 @@ func (l *line) sumUp() (first uint64) {
 	var last *queue
 	var at place
 	counted, uses := false, t.job.Uses() // of the job itself
+	l.flows = uses.Flow != nil || slices.ContainsFunc(t.keyed, l.offer.names)
 	for i := range t.groups {
 		of := &t.groups[i]
 		g := of.group
@@ -138,7 +167,7 @@ func (l *line) sumUp() (first uint64) {
 		if of.part.queue != last {
 			last, at = of.part.queue, l.where(of.part.queue)
 		}
-		if at == outside || !l.offer.Fits(&of.part.uses) || l.offer.OnlyUser && g.user != t.own || !l.isOpen(g) {
+		if at == outside || !l.offer.Fits(&of.part.uses) || l.offer.OnlyUser && g.user != t.own || !l.isOpen(g) || !l.isAdmitted(of) {
 			continue
 		}
 		if len(t.excluded) > 0 {
@@ -163,6 +192,7 @@ func (l *line) sumUp() (first uint64) {
 		alone := tallied{waiting: 1, best: t.self}
 		t.users[t.own].merge(&alone, l.as.Turns.Turn(l.name, t.job.User))
 	}
+	t.users[t.own].merge(&t.sameKey, t.users[t.own].turn)
 	return first
 }
 
@@ -193,7 +223,11 @@ func (l *line) stand(s *Standing) {
 		u := &t.users[i]
 		s.Waiting += uint64(u.waiting)
 		jobs := u.ahead
-		if l.mode == RoundRobin && !l.offer.OnlyUser && i != int(t.own) {
+		switch {
+		case l.mode == FIFO || l.offer.OnlyUser || i == int(t.own) || u.waiting == 0:
+		case l.mode == Share && l.as.Share != nil:
+			jobs = l.sharedAhead(uint32(i))
+		default:
 			rounds := own.ahead
 			if u.turn < own.turn || u.turn == own.turn && u.oldest.older(&own.oldest) {
 				rounds++
@@ -209,6 +243,28 @@ func (l *line) stand(s *Standing) {
 			s.name(UserAhead{User: t.nameOf(uint32(i)), Jobs: uint64(jobs)})
 		}
 	}
+}
+
+// sharedAhead estimates how many jobs of another user start before the job: as many as it takes to
+// bring that user's account up to what the job's user will have by then.
+func (l *line) sharedAhead(user uint32) uint32 {
+	t := l.tally
+	own, other := &t.users[t.own], &t.users[user]
+	account, floor, step := l.as.Share(l.name, t.job.User)
+	goal := float64(account)
+	if own.ahead > 0 {
+		goal = float64(floor) + float64(own.ahead)*float64(step)
+	}
+	account, floor, step = l.as.Share(l.name, t.nameOf(user))
+	first := other.turn < own.turn || other.turn == own.turn && other.oldest.older(&own.oldest)
+	if float64(account) > goal || float64(account) == goal && !first {
+		return 0
+	}
+	claims := (goal - float64(floor)) / float64(max(step, 1))
+	if first && claims == math.Floor(claims) {
+		claims++
+	}
+	return uint32(min(max(math.Ceil(claims), 1), float64(other.waiting)))
 }
 
 // name keeps the users with most jobs ahead.
@@ -243,6 +299,8 @@ type Tally struct {
 	users    []sum                 // scratch of a question, by number
 	own      uint32                // number of the job's user in users
 	queues   map[*queue]queueState
+	sameKey  tallied  // the jobs of the job's queue that wait with it for a closed key
+	keyed    []string // the queues in which jobs have keys
 }
 
 // tallied is a group without the job itself.
@@ -278,6 +336,11 @@ func (r *Roll) Tally(job Job, mayExclude []JobID) *Tally {
 		}
 		return true
 	})
+	keyed := map[string]bool{}
+	for _, k := range r.keyed.each {
+		keyed[k.job.Queue] = true
+	}
+	t.keyed = slices.Collect(maps.Keys(keyed)) // only searched
 	t.count(newFilter(mayExclude))
 	t.users = make([]sum, r.users.next+1) // one more, for a user who does not wait yet
 	return t
@@ -286,14 +349,26 @@ func (r *Roll) Tally(job Job, mayExclude []JobID) *Tally {
 // count looks at all jobs that stand.
 func (t *Tally) count(may *filter) {
 	t.roll.jobs.each(func(s *standing) {
+		if s.group != none && !isGroup(s.group) && s.id != t.self.id {
+			t.findGroup(s)
+		}
 		switch {
-		case s.group == none || s.id == t.self.id || s.id == t.head:
+		case !isGroup(s.group) || s.id == t.self.id || s.id == t.head:
 		case may.has(s.id):
 			t.excluded[s.group] = append(t.excluded[s.group], *s)
 		default:
 			t.groups[s.group].add(s, &t.self)
 		}
 	})
+}
+
+// findGroup lets a job that its key holds back count in the group of the first one, if that stands.
+func (t *Tally) findGroup(s *standing) {
+	k := t.roll.keyed.get(s.group - heldByKey)
+	s.group = k.group
+	if k.group == none && t.job.Key != "" && k.job.gate() == t.job.gate() && k.job.Queue == t.job.Queue {
+		t.sameKey.add(s, &t.self)
+	}
 }
 
 func (t *Tally) nameOf(user uint32) string {

@@ -38,6 +38,13 @@ type Board struct {
 	coordinators map[string]*coordinator
 	tops         *btree.BTreeG[*sequenced] // the same jobs by queue, highest priority first
 
+	ranks   []rank            // of groups, by number, as far as they need any
+	limits  map[string]*limit // shared with the views
+	keys    map[Gate]*key
+	firsts  map[JobID]uint32 // the backlogs of keyed jobs that stand
+	fronts  *btree.BTreeG[front]
+	onStand func(JobID)
+
 	views   []*view // one for each scope that workers have
 	viewsOf map[viewKey][]*view
 	kindOf  func(JobID) string // set if there are views
@@ -72,6 +79,11 @@ func NewBoard(turns Turns, defaultMode Mode) *Board {
 		coordinators: make(map[string]*coordinator),
 		viewsOf:      make(map[viewKey][]*view),
 		tops:         btree.NewBTreeGOptions(topLess, btree.Options{NoLocks: true}),
+
+		limits: make(map[string]*limit),
+		keys:   make(map[Gate]*key),
+		firsts: make(map[JobID]uint32),
+		fronts: btree.NewBTreeGOptions(frontLess, btree.Options{NoLocks: true}),
 	}
 }
 
@@ -82,7 +94,7 @@ func (b *Board) Reserve(users int) {
 	}
 }
 
-// Add lets a job wait: it stands in the lines, unless its coordinator holds it back. A job that is
+// Add lets a job wait: it stands in the lines, unless its coordinator or key holds it back. A job that is
 // already there, or that names the queue "*", is a broken invariant: it panics.
 func (b *Board) Add(job Job) {
 	if job.Queue == Any || job.Size > MaxSize {
@@ -98,7 +110,7 @@ func (b *Board) Add(job Job) {
 		b.addSequenced(job)
 		return
 	}
-	b.stand(q, &job)
+	b.admit(q, &job)
 }
 
 // Remove takes a job off the board and reports whether it was there.
@@ -113,9 +125,7 @@ func (b *Board) Remove(id JobID) bool {
 			return true
 		}
 	}
-	q := b.part(b.group(e.group)).queue
-	b.leave(id)
-	b.drop(q, id)
+	b.drop(b.withdraw(id), id)
 	return true
 }
 
@@ -153,8 +163,8 @@ func (b *Board) stand(q *queue, job *Job) {
 	}
 }
 
-// leave takes a job out of the lines.
-func (b *Board) leave(id JobID) {
+// leave takes a job out of the lines, and returns its queue.
+func (b *Board) leave(id JobID) *queue {
 	for _, v := range b.views {
 		v.board.Remove(id)
 	}
@@ -174,6 +184,7 @@ func (b *Board) leave(id JobID) {
 		g.best = g.jobs.top(&b.roll.jobs, byRank)
 		p.moved(number)
 	}
+	return p.queue
 }
 
 // Has reports whether the job waits, in the lines or held back.
@@ -185,6 +196,9 @@ func (b *Board) jobOf(s *standing) Job {
 		if of := b.sequenced[s.id]; of != nil {
 			return of.job
 		}
+	}
+	if number, isKeyed := b.backlogOf(s.id); isKeyed {
+		return b.roll.keyed.get(number).firstJob()
 	}
 	return b.inView(s)
 }
@@ -238,6 +252,7 @@ func (b *Board) FrontPriority(queueName, userName string) (highest int32, found 
 	if q == nil {
 		return 0, false
 	}
+	highest, found = b.closedFront(q, userName)
 	look := func(number uint32) {
 		if best := b.group(number).best; !found || best.priority > highest {
 			highest, found = best.priority, true
@@ -428,12 +443,12 @@ func (b *Board) refreshUser(user uint32) {
 func (b *Board) refresh(number uint32) {
 	g := b.roll.groups.edit(number)
 	p, u := b.part(g), b.roll.users.get(g.user)
-	closed, closedIn := u.closed, p.queue.isClosedFor(u.name)
-	moves := g.isClosed() != (closed || closedIn)
+	closed, closedIn, limited := u.closed, p.queue.isClosedFor(u.name), p.line.limits[PerUser].isClosedFor(u.name)
+	moves := g.isClosed() != (closed || closedIn || limited)
 	if moves {
 		p.leave(number)
 	}
-	g.closed, g.closedIn = closed, closedIn
+	g.closed, g.closedIn, g.limited = closed, closedIn, limited
 	if moves {
 		p.enter(number)
 	}
@@ -468,7 +483,7 @@ func (b *Board) applyMode(q *queue, m Mode) {
 	q.mode = m
 	b.noteQueue(q)
 	for _, p := range q.parts {
-		p.own.rebuild()
+		p.reorder(&p.own)
 	}
 }
 
@@ -484,7 +499,7 @@ func (b *Board) SetDefaultMode(m Mode) {
 			b.applyMode(q, m)
 		}
 		for _, p := range q.parts {
-			p.star.rebuild()
+			p.reorder(&p.star)
 		}
 	}
 	for _, line := range b.star {

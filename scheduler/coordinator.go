@@ -124,8 +124,8 @@ func (b *Board) Head(coordinator string) (id JobID, stands, found bool) {
 	return c.head.job.ID, !c.closed, true
 }
 
-// Stands reports whether the job waits and its coordinator, if it has one, does not hold it back:
-// it is in the lines, apart from closed queues and users.
+// Stands reports whether the job waits and neither its coordinator nor its key holds it back: it is
+// in the lines, apart from closed queues, users and other gates.
 func (b *Board) Stands(id JobID) bool { return b.inLines(id) != nil }
 
 // StandsFor reports whether a job of this queue, user and size is in the lines and nothing closes
@@ -137,7 +137,7 @@ func (b *Board) StandsFor(queueName, userName string, size Size) bool {
 		return false
 	}
 	return slices.ContainsFunc(q.parts, func(p *part) bool {
-		if p.size != size {
+		if p.size != size || p.line.isShut(nil) {
 			return false
 		}
 		number := b.find(p, user)
@@ -148,12 +148,12 @@ func (b *Board) StandsFor(queueName, userName string, size Size) bool {
 // StandsIn reports whether a job of this queue is in the lines and nothing closes them for it.
 func (b *Board) StandsIn(queueName string) bool {
 	q := b.queues[queueName]
-	return q != nil && !q.closed && slices.ContainsFunc(q.parts, func(p *part) bool { return len(p.own.items) > 0 })
+	return q != nil && !q.closed && slices.ContainsFunc(q.parts, func(p *part) bool { return len(p.own.items) > 0 && !p.line.isShut(nil) })
 }
 
 // inLines returns the entry of a job that stands, or nil.
 func (b *Board) inLines(id JobID) *entry {
-	if e := b.roll.jobs.get(id); e != nil && e.group != none {
+	if e := b.roll.jobs.get(id); e != nil && isGroup(e.group) {
 		return e
 	}
 	return nil
@@ -173,14 +173,14 @@ func (b *Board) Sequence(coordinator string, n int) []JobID { return b.roll.Sequ
 // promote lets the head of a coordinator stand, if it is open.
 func (b *Board) promote(c *coordinator) {
 	if s := c.head; s != nil && !c.closed {
-		b.stand(b.queues[s.job.Queue], &s.job)
+		b.admit(b.queues[s.job.Queue], &s.job)
 	}
 }
 
 // demote takes the head of a coordinator out of the lines, if it stands.
 func (b *Board) demote(c *coordinator) {
 	if s := c.head; s != nil && !c.closed {
-		b.leave(s.job.ID)
+		b.withdraw(s.job.ID)
 	}
 }
 

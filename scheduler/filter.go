@@ -75,8 +75,8 @@ func (s *search) bestFiltered(number uint32) filteredBest {
 func (s *search) firstFiltered(line *userHeap) (first candidate) {
 	mode, looks := *line.order.mode, 0
 	for item := range heapOrder(line.items, line.order.before) {
-		c := s.board.candidate(item)
-		if first.best != nil && (mode == FIFO && first.best.ahead(c.best) || mode != FIFO && first.turn < c.turn) {
+		c := line.order.candidate(item)
+		if first.best != nil && (mode == FIFO && first.best.ahead(c.best) || mode != FIFO && first.isDueBefore(c)) {
 			break
 		}
 		found := s.bestFiltered(item.number)

@@ -56,6 +56,8 @@ type Job struct {
 	// the least of the coordinator goes first.
 	Coordinator string
 	Due         int64
+	// Key of the limit per key that its Shape names; empty: none.
+	Key string
 }
 
 // Size is the class of a job's memory need: 0 for none, else 1 + log2 of the
@@ -88,16 +90,17 @@ func (s Size) Bytes() uint64 {
 
 // Offer is what a lane can take now.
 type Offer struct {
-	Chain     []string // queue names by preference; Any only last
-	Limited   bool     // the lane has a memory budget
-	FreeBytes uint64   // what is left of it; read only if Limited
-	User      string   // read only if OnlyUser
-	OnlyUser  bool     // the worker serves this user alone
-	Excluded  []JobID  // jobs that this worker must not get now; at most 100
-	Scope     *Scope   // which jobs the worker gets; nil: every one
-	Counted   bool     // the worker has only Resources; else the needs of jobs are ignored
-	Resources []Amount // what is left of them; read only if Counted
-	Filter    *Filter  // nil: no job is skipped
+	Chain     []string   // queue names by preference; Any only last
+	Limited   bool       // the lane has a memory budget
+	FreeBytes uint64     // what is left of it; read only if Limited
+	User      string     // read only if OnlyUser
+	OnlyUser  bool       // the worker serves this user alone
+	Excluded  []JobID    // jobs that this worker must not get now; at most 100
+	Scope     *Scope     // which jobs the worker gets; nil: every one
+	Counted   bool       // the worker has only Resources; else the needs of jobs are ignored
+	Resources []Amount   // what is left of them; read only if Counted
+	Filter    *Filter    // nil: no job is skipped
+	Only      *Narrowing // nil: any job; read only by Next
 }
 
 // TakesJob reports whether a job may go to the offer. Exclusions and the filter are by job and

@@ -38,25 +38,25 @@ func (b *Board) Next(offer Offer) (Pick, bool) {
 
 // candidate is a user with the best job that an offer may take in a part.
 type candidate struct {
-	user uint32
-	turn Fence     // in the line that is searched
-	best *standing // nil: none
+	user    uint32
+	account int64     // in the line that is searched, if its mode is Share
+	turn    Fence     // in that line
+	best    *standing // nil: none
 }
 
-// candidate returns a group of a line with its first job.
-func (b *Board) candidate(item waitingGroup) candidate {
-	g := b.group(item.number)
-	return candidate{user: g.user, turn: item.turn, best: &g.best}
+// isDueBefore compares users whatever their jobs are.
+func (c candidate) isDueBefore(other candidate) bool {
+	return c.account < other.account || c.account == other.account && c.turn < other.turn
 }
 
-// before is the order between users: who was served longer ago goes first. line.stand counts by the
-// same order.
+// before is the order between users: the lower account goes first, then who was served longer ago.
+// line.stand counts by the same order.
 func (c candidate) before(other candidate, mode Mode) bool {
 	if mode == FIFO {
 		return c.best.ahead(other.best)
 	}
-	if c.turn != other.turn {
-		return c.turn < other.turn
+	if c.account != other.account || c.turn != other.turn {
+		return c.isDueBefore(other)
 	}
 	return c.best.older(other.best)
 }
@@ -72,6 +72,7 @@ type search struct {
 	touchedParts  []*part
 	filtered      map[uint32]filteredBest // by group; nil: the offer has no filter
 	opened        *queue                  // counts as open; nil: none
+	lifted        *limit                  // likewise
 }
 
 func (s *search) prepare() {
@@ -138,7 +139,7 @@ func (s *search) bestOf(number uint32) *standing {
 func (s *search) bestIn(number uint32, g *group) *standing {
 	p := s.board.part(g)
 	switch {
-	case p.queue.closed && p.queue != s.opened || !s.offer.Fits(&p.uses):
+	case p.queue.closed && p.queue != s.opened || !s.takes(p.line):
 		return nil
 	case s.isFiltered(p):
 		return s.bestFiltered(number).best
@@ -162,16 +163,20 @@ func (s *search) inQueue(q *queue) *standing {
 		return nil
 	}
 	var first candidate
+	mode := q.mode
 	for _, p := range q.parts {
-		if !s.offer.Fits(&p.uses) {
+		if !s.takes(p.line) {
 			continue
 		}
-		c := s.first(p, &p.own)
-		if c.best != nil && (first.best == nil || c.before(first, q.mode)) {
+		line := &p.own
+		if s.offer.Only != nil && s.offer.Only.Limit != "" {
+			line, mode = &p.scarce, limitMode
+		}
+		if c := s.first(p, line); c.best != nil && (first.best == nil || c.before(first, mode)) {
 			first = c
 		}
 	}
-	if first.best == nil || q.mode == FIFO {
+	if first.best == nil || mode == FIFO {
 		return first.best
 	}
 	return s.ofUserIn(q, first.user)
@@ -193,19 +198,19 @@ func (s *search) inStar() *standing {
 		}
 	}
 	for _, line := range b.star {
-		if !s.offer.Fits(&line.uses) {
+		if !s.takes(line) {
 			continue
 		}
 		if s.touched == nil {
 			if p := line.top(); p != nil {
-				consider(b.candidate(p.star.items[0]))
+				consider(p.star.order.candidate(p.star.items[0]))
 			}
 		} else if p, found := line.bestExcept(0, s.isTouchedPart); found {
-			consider(b.candidate(p.star.items[0]))
+			consider(p.star.order.candidate(p.star.items[0]))
 		}
 	}
 	for _, p := range s.touchedParts {
-		if !p.queue.closed && s.offer.Fits(&p.uses) {
+		if !p.queue.closed && s.takes(p.line) {
 			consider(s.first(p, &p.star))
 		}
 	}
@@ -219,7 +224,7 @@ func (s *search) inStar() *standing {
 func (s *search) first(p *part, line *userHeap) (first candidate) {
 	if s.touched == nil {
 		if len(line.items) > 0 {
-			first = s.board.candidate(line.items[0])
+			first = line.order.candidate(line.items[0])
 		}
 		return first
 	}
@@ -227,15 +232,15 @@ func (s *search) first(p *part, line *userHeap) (first candidate) {
 		return s.firstFiltered(line)
 	}
 	if item, found := line.bestExcept(0, s.isTouchedItem); found {
-		first = s.board.candidate(item)
+		first = line.order.candidate(item)
 	}
 	for _, number := range s.touchedGroups {
 		g := s.board.group(number)
-		if g.part != p.number {
+		if g.part != p.number || g.isClosed() {
 			continue
 		}
-		c := candidate{user: g.user, turn: line.order.item(number).turn, best: s.bestOf(number)}
-		if c.best != nil && (first.best == nil || c.before(first, *line.order.mode)) {
+		c := line.order.candidate(line.order.item(number))
+		if c.best = s.bestOf(number); c.best != nil && (first.best == nil || c.before(first, *line.order.mode)) {
 			first = c
 		}
 	}
@@ -266,7 +271,7 @@ func (s *search) ofUser(user uint32) (best *standing) {
 // claim and nothing else happened: after a job of a coordinator the next one of it stands in the
 // lines. It borrows the board: jobs are really taken, under turns of its own, and put back;
 // afterwards the board answers as before. So it needs the board alone, like a change. A pick costs
-// what a claim and an enqueue cost.
+// what a claim and an enqueue cost. Accounts and gates stay as they are.
 func (b *Board) Preview(offer Offer, n int) []Pick {
 	facts := b.turns
 	later := &laterTurns{Turns: facts, later: make(map[lineUser]Fence)}
@@ -315,6 +320,8 @@ func (t *laterTurns) Turn(line, user string) Fence {
 	}
 	return t.Turns.Turn(line, user)
 }
+
+func (t *laterTurns) Account(line Line, user string) int64 { return accountOf(t.Turns, line, user) }
 
 func (t *laterTurns) serve(line, user string) {
 	t.last++

@@ -20,9 +20,10 @@ type group struct {
 	next, previous uint32 // group of the same user, or none
 
 	closed, closedIn bool // the user is closed everywhere, in this queue
+	limited          bool // the part's limit per user is closed for the user
 }
 
-func (g *group) isClosed() bool { return g.closed || g.closedIn }
+func (g *group) isClosed() bool { return g.closed || g.closedIn || g.limited }
 
 // spots are the positions of a group in the heaps of its part.
 type spots struct {
@@ -44,6 +45,7 @@ type part struct {
 	line   *starLine
 	own    userHeap              // open groups, as the queue's line serves their users
 	star   userHeap              // open groups, as the line "*" serves their users
+	scarce userHeap              // open groups by their accounts under the limit per cluster, if it has one
 	away   heap[uint32, byFront] // closed groups, by their best job
 	starAt int32                 // in line; gone: closed queue or no open user
 }
@@ -51,8 +53,9 @@ type part struct {
 // starLine is the parts of one shape as the line "*" serves them.
 type starLine struct {
 	partHeap
-	uses  Shape
-	parts int // that refer to it, also those that are not in the heap
+	uses   Shape
+	parts  int       // that refer to it, also those that are not in the heap
+	limits [3]*limit // as in uses.Flow
 }
 
 type partHeap = heap[*part, byStarTop]
@@ -71,7 +74,7 @@ type waitingGroup struct {
 type byTurn struct {
 	board *Board
 	mode  *Mode // of the line
-	star  bool
+	kind  heapKind
 }
 
 func (o byTurn) before(a, b waitingGroup) bool {
@@ -83,22 +86,38 @@ func (o byTurn) before(a, b waitingGroup) bool {
 			return a.place < b.place
 		}
 	}
-	return o.board.candidate(a).before(o.board.candidate(b), *o.mode)
+	return o.candidate(a).before(o.candidate(b), *o.mode)
+}
+
+// candidate returns a group of the line with its first job.
+func (o byTurn) candidate(item waitingGroup) candidate {
+	g := o.board.group(item.number)
+	c := candidate{user: g.user, turn: item.turn, best: &g.best}
+	if *o.mode == Share {
+		c.account = o.board.ranks[item.number].accounts[o.kind]
+	}
+	return c
 }
 
 func (o byTurn) placed(item waitingGroup, at int32) {
-	if spots := &o.board.spots[item.number]; o.star {
-		spots.star = at
-	} else {
-		spots.own = at
+	switch o.kind {
+	case ownHeap:
+		o.board.spots[item.number].own = at
+	case starHeap:
+		o.board.spots[item.number].star = at
+	case limitHeap:
+		o.board.ranks[item.number].at = at
 	}
 }
 
 // item returns a group as it stands in the line now.
 func (o byTurn) item(number uint32) waitingGroup {
 	g := o.board.group(number)
-	turn := g.own
-	if o.star {
+	var turn Fence // a limit has no turns
+	switch o.kind {
+	case ownHeap:
+		turn = g.own
+	case starHeap:
 		turn = g.star
 	}
 	return waitingGroup{turn: turn, place: g.best.place, number: number}
@@ -130,16 +149,17 @@ func (b *Board) partOf(q *queue, job *Job) *part {
 		return q.parts[at]
 	}
 	p := &part{board: b, queue: q, size: SizeOf(uses.MemoryBytes), uses: uses, starAt: gone}
-	if len(uses.Needs) > 0 || uses.MemoryBytes != p.size.Bytes() {
+	if len(uses.Needs) > 0 || uses.Flow != nil || uses.MemoryBytes != p.size.Bytes() {
 		p.shape = &p.uses
 	}
 	p.own.order = byTurn{board: b, mode: &q.mode}
-	p.star.order = byTurn{board: b, mode: &b.roll.mode, star: true}
+	p.star.order = byTurn{board: b, mode: &b.roll.mode, kind: starHeap}
+	p.scarce.order = byTurn{board: b, mode: &limitMode, kind: limitHeap}
 	p.away.order = byFront{b}
 	p.number = b.roll.parts.add(p)
 	q.parts = slices.Insert(q.parts, at, p)
 	if at, there = b.findStar(uses); !there {
-		b.star = slices.Insert(b.star, at, &starLine{uses: uses})
+		b.star = slices.Insert(b.star, at, b.newStarLine(uses))
 	}
 	p.line = b.star[at]
 	p.line.parts++
@@ -171,6 +191,10 @@ func (p *part) enter(number uint32) {
 		p.away.push(number)
 		return
 	}
+	p.loadAccounts(number)
+	if p.hasSharedLimit() {
+		p.scarce.push(p.scarce.order.item(number))
+	}
 	p.own.push(p.own.order.item(number))
 	p.star.push(p.star.order.item(number))
 	p.settle()
@@ -183,6 +207,9 @@ func (p *part) leave(number uint32) {
 		p.away.remove(at.own)
 		return
 	}
+	if p.hasSharedLimit() {
+		p.scarce.remove(p.board.ranks[number].at)
+	}
 	p.own.remove(at.own)
 	p.star.remove(at.star)
 	p.settle()
@@ -194,6 +221,9 @@ func (p *part) moved(number uint32) {
 	if p.board.group(number).isClosed() {
 		p.away.fix(at.own)
 		return
+	}
+	if p.hasSharedLimit() {
+		refresh(&p.scarce, p.board.ranks[number].at)
 	}
 	refresh(&p.own, at.own)
 	refresh(&p.star, at.star)
@@ -255,7 +285,7 @@ func (b *Board) groupOf(p *part, name string) uint32 {
 	number := b.roll.groups.add(group{
 		part: p.number, user: userAt, next: u.groups, previous: none,
 		own: b.turns.Turn(p.queue.name, name), star: b.turns.Turn(Any, name),
-		closed: u.closed, closedIn: p.queue.isClosedFor(name),
+		closed: u.closed, closedIn: p.queue.isClosedFor(name), limited: p.line.limits[PerUser].isClosedFor(name),
 	})
 	if int(number) == len(b.spots) {
 		b.spots = append(b.spots, spots{})
@@ -304,7 +334,7 @@ func (b *Board) forget(number uint32) {
 	}
 	b.roll.groups.remove(number)
 	if b.roll.groups.len() == 0 && len(b.spots) > pageRecords {
-		b.spots = nil
+		b.spots, b.ranks = nil, nil
 	}
 	b.forgetUser(g.user)
 }

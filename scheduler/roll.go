@@ -30,6 +30,9 @@ type Roll struct {
 	sequence *btree.BTreeG[*sequenced] // waiting jobs of coordinators, by coordinator, due time and id
 	busy     btree.Set[string]         // closed coordinators
 
+	keyed records[keyed]
+	shut  btree.Set[string] // limits that are closed as a whole
+
 	views map[ScopeID]*Roll // only in copies: of the jobs that workers with these scopes get
 }
 
@@ -46,13 +49,15 @@ func newRoll(mode Mode) Roll {
 // Roll returns a copy of the users and jobs that wait, in O(1). Don't call it while the board changes or another Roll runs.
 func (b *Board) Roll() *Roll {
 	r := &Roll{mode: b.roll.mode, queues: *b.roll.queues.Copy(), parts: b.roll.parts.copy(), users: b.roll.users.copy(),
-		groups: b.roll.groups.copy(), jobs: b.roll.jobs.copy(), sequence: b.roll.sequence.Copy(), busy: *b.roll.busy.Copy()}
+		groups: b.roll.groups.copy(), jobs: b.roll.jobs.copy(), sequence: b.roll.sequence.Copy(), busy: *b.roll.busy.Copy(),
+		keyed: b.roll.keyed.copy(), shut: *b.roll.shut.Copy()}
 	if len(b.views) > 0 {
 		r.views = make(map[ScopeID]*Roll, len(b.views))
 	}
 	for _, v := range b.views {
 		of := v.board.Roll()
 		of.sequence, of.busy = r.sequence, r.busy // a coordinator looks at all jobs
+		of.keyed, of.shut = r.keyed, r.shut
 		r.views[v.scope.id] = of
 	}
 	return r
@@ -86,16 +91,15 @@ func (r *Roll) UsersIn(queueName, after string, limit int) []WaitingUser {
 		return nil
 	}
 	type found struct {
-		user  string
-		group uint32
-		held  *sequenced // a job that is in no group; else nil
+		user   string
+		holder uint32
+		held   *sequenced // a job that is in no group; else nil
 	}
 	var all []found
-	r.groups.each(func(number uint32, g *group) bool {
-		if name := r.users.get(g.user).name; r.queueOf(g).name == queueName && (after == "" || name > after) {
-			all = append(all, found{user: name, group: number})
+	r.holders(queueName, func(name string, holder uint32) {
+		if after == "" || name > after {
+			all = append(all, found{user: name, holder: holder})
 		}
-		return true
 	})
 	r.heldBack(func(s *sequenced) {
 		if s.job.Queue == queueName && (after == "" || s.job.User > after) {
@@ -104,7 +108,7 @@ func (r *Roll) UsersIn(queueName, after string, limit int) []WaitingUser {
 	})
 	slices.SortFunc(all, func(a, b found) int { return cmp.Compare(a.user, b.user) })
 	var users []WaitingUser
-	asked := make([]int32, r.groups.next) // by group: index of its user plus 1
+	asked := make([]int32, r.groups.next+r.keyed.next) // by holder: index of its user plus 1
 	for _, f := range all {
 		if n := len(users); n == 0 || users[n-1].User != f.user {
 			if n == limit {
@@ -115,36 +119,61 @@ func (r *Roll) UsersIn(queueName, after string, limit int) []WaitingUser {
 		if f.held != nil {
 			users[len(users)-1].count(standing{place: f.held.job.Place, id: f.held.job.ID})
 		} else {
-			asked[f.group] = int32(len(users))
+			asked[f.holder] = int32(len(users))
 		}
 	}
+	r.count(users, asked)
+	return users
+}
+
+// holders visits the groups and the backlogs of keys in a queue, under one numbering.
+func (r *Roll) holders(queueName string, visit func(user string, holder uint32)) {
+	r.groups.each(func(number uint32, g *group) bool {
+		if r.queueOf(g).name == queueName {
+			visit(r.users.get(g.user).name, number)
+		}
+		return true
+	})
+	r.keyed.each(func(number uint32, k *keyed) bool {
+		if k.job.Queue == queueName {
+			visit(k.job.User, r.groups.next+number)
+		}
+		return true
+	})
+}
+
+// count adds each job to the user that asked has for its holder, if any.
+func (r *Roll) count(users []WaitingUser, asked []int32) {
 	r.jobs.each(func(s *standing) {
-		if s.group != none && asked[s.group] > 0 {
-			users[asked[s.group]-1].count(*s)
+		holder := s.group
+		if holder == none {
+			return
+		}
+		if !isGroup(holder) {
+			holder = holder - heldByKey + r.groups.next
+		}
+		if asked[holder] > 0 {
+			users[asked[holder]-1].count(*s)
 		}
 	})
-	return users
 }
 
 // OldestIn visits the job with the lowest place of each group of each of these users in a queue,
 // and each of their jobs that is held back. It looks once at every waiting job.
 func (r *Roll) OldestIn(queueName string, of func(user string) bool, visit func(user string, id JobID)) {
 	var users []WaitingUser
-	asked := make([]int32, r.groups.next) // by group: index of its user plus 1
-	r.groups.each(func(number uint32, g *group) bool {
-		if name := r.users.get(g.user).name; r.queueOf(g).name == queueName && of(name) {
+	asked := make([]int32, r.groups.next+r.keyed.next) // by holder: index of its user plus 1
+	r.holders(queueName, func(name string, holder uint32) {
+		if of(name) {
 			users = append(users, WaitingUser{User: name})
-			asked[number] = int32(len(users))
-		}
-		return true
-	})
-	r.jobs.each(func(s *standing) {
-		if s.group != none && asked[s.group] > 0 {
-			users[asked[s.group]-1].count(*s)
+			asked[holder] = int32(len(users))
 		}
 	})
+	r.count(users, asked)
 	for _, u := range users {
-		visit(u.User, u.Oldest)
+		if u.Jobs > 0 { // the only job of an open key is in a group
+			visit(u.User, u.Oldest)
+		}
 	}
 	r.heldBack(func(s *sequenced) {
 		if s.job.Queue == queueName && of(s.job.User) {

@@ -168,6 +168,7 @@ func (b *Board) AddWorker(scope *Scope, kindOf func(JobID) string) {
 		return
 	}
 	v := &view{scope: scope, board: NewBoard(turnsOfBoard{b}, b.roll.mode), workers: 1}
+	v.board.limits = b.limits
 	for name, q := range b.queues { // in any order: a board does not depend on it
 		if q.hasMode {
 			v.board.SetMode(name, q.mode)
@@ -330,7 +331,7 @@ func (b *Board) nextIn(offer Offer) (Pick, bool) {
 	return pick, found
 }
 
-// inView is a job of the lines as views know it: without its kind and coordinator.
+// inView is a job of the lines as views know it: without its kind, coordinator and key.
 func (b *Board) inView(s *standing) Job {
 	g := b.group(s.group)
 	p := b.part(g)
@@ -342,3 +343,5 @@ func (b *Board) inView(s *standing) Job {
 type turnsOfBoard struct{ b *Board }
 
 func (t turnsOfBoard) Turn(line, user string) Fence { return t.b.turns.Turn(line, user) }
+
+func (t turnsOfBoard) Account(line Line, user string) int64 { return accountOf(t.b.turns, line, user) }

@@ -66,6 +66,7 @@ func CountOf(list []Amount, name string) int64 {
 type Shape struct {
 	MemoryBytes uint64
 	Needs       []Amount // sorted by name
+	Flow        *Flow    // nil: it has no limit and no affinity
 }
 
 // Uses returns the shape of a job, also if that is only its Size.
@@ -81,10 +82,17 @@ func (s *Shape) compare(other *Shape) int {
 	if s.MemoryBytes != other.MemoryBytes {
 		return cmp.Compare(s.MemoryBytes, other.MemoryBytes)
 	}
-	return slices.CompareFunc(s.Needs, other.Needs, func(a, b Amount) int {
+	order := slices.CompareFunc(s.Needs, other.Needs, func(a, b Amount) int {
 		return cmp.Or(strings.Compare(a.Name, b.Name), cmp.Compare(a.Count, b.Count))
 	})
+	if order != 0 || s.Flow == other.Flow {
+		return order
+	}
+	a, b := cmp.Or(s.Flow, &noFlow), cmp.Or(other.Flow, &noFlow)
+	return cmp.Or(slices.Compare(a.Limits[:], b.Limits[:]), strings.Compare(a.Affinity, b.Affinity))
 }
+
+var noFlow Flow
 
 // Fits reports whether the offer has the memory and the resources for a job of this shape.
 func (o *Offer) Fits(s *Shape) bool {

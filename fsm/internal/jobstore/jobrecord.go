@@ -10,7 +10,8 @@ import (
 // IsPlainRecord reports whether AppendJobRecord writes all that a record has. Only records that the table
 // keeps decoded can have fields of a later version.
 func IsPlainRecord(r *Record) bool {
-	return !KeepsDecoded(r) && r.Earlier == nil && len(r.Job.Labels) == 0 && r.Job.Limits == nil && r.Job.Progress == nil && r.Job.Trace == nil
+	return !KeepsDecoded(r) && r.Earlier == nil && len(r.Job.Labels) == 0 && r.Job.Limits == nil && r.Job.Progress == nil && r.Job.Trace == nil &&
+		!r.Job.AffinityIgnored
 }
 
 // AppendJobRecord encodes a plain record faster than protobuf does. The bytes must be the same, because nodes

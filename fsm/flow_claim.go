@@ -1,0 +1,173 @@
+package fsm
+
+import (
+	"cmp"
+	"strconv"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
+	"github.com/fairlane-scheduler/fairlane/scheduler"
+)
+
+// This file has what flow control adds to a claim: which job it gets, what it is charged, and how its
+// end settles that.
+
+// defaultPauseMs is the pause of a limit for which a worker names no length. It belongs to Rules.
+const defaultPauseMs = 1000
+
+// choice is the job that a lane gets, and why it is not the one that its line would give.
+type choice struct {
+	scheduler.Pick
+	bypass   logv1.Bypass
+	bypassed JobID
+}
+
+// choose returns the job for the offer of a lane. It changes nothing.
+func (m *Machine) choose(o scheduler.Offer, w *warmth, lane uint32) (choice, bool) {
+	c, found := m.fairChoice(o)
+	if found && w != nil {
+		if warm, found := m.warmer(o, w, lane, &c); found {
+			return warm, true
+		}
+	}
+	return c, found
+}
+
+// fairChoice is the board's pick, unless that has a scarce limit of which another user has had less.
+// Turns alone would give most of a cost rate to whoever has the costliest jobs.
+func (m *Machine) fairChoice(o scheduler.Offer) (c choice, found bool) {
+	if c.Pick, found = m.board.Next(o); c.Job.Shape == nil || !m.sharesLimit(&c.Pick, o.OnlyUser) {
+		return c, found
+	}
+	only := scheduler.Narrowing{Limit: c.Job.Shape.Flow.Limits[scheduler.PerCluster]}
+	if o.Only != nil {
+		only.Affinities = o.Only.Affinities
+	}
+	o.Chain, o.Only = []string{c.Job.Queue}, &only
+	if other, found := m.board.Next(o); found && other.Job.User != c.Job.User {
+		c.Job, c.bypass, c.bypassed = other.Job, logv1.Bypass_BYPASS_LIMIT, c.Job.ID
+	}
+	return c, true
+}
+
+// sharesLimit reports whether a pick counts in the accounts of its limit per cluster.
+func (m *Machine) sharesLimit(p *scheduler.Pick, onlyUser bool) bool {
+	limit := namedBy(&p.Job).limits[scheduler.PerCluster]
+	return limit != "" && !onlyUser && m.isScarce(limit) && m.modeOf(p.Line) != logv1.Mode_MODE_FIFO
+}
+
+// chargeAccounts charges the accounts for a claim of j, and returns what its gates are to be charged.
+// nil: flow control does not concern the claim. aheadMs is as beginRun returns it.
+func (m *Machine) chargeAccounts(pick *choice, j *logv1.Job, mode logv1.Mode, onlyUser bool) (c *logv1.Charges, aheadMs int64) {
+	shares := mode == logv1.Mode_MODE_SHARE && !onlyUser
+	if !shares && !isLimited(j) {
+		return nil, 0
+	}
+	c = &logv1.Charges{}
+	runMs, n := int64(firstEstimateMs), namedIn(j)
+	if shares {
+		a, _ := m.accountOf(scheduler.Line{Name: pick.Line}, j.User)
+		runMs, aheadMs = a.estimate, m.beginRun(c, pick.Line, j.User, pick.bypass == logv1.Bypass_BYPASS_UNSPECIFIED)
+	}
+	if isLimited(j) {
+		c.Costs = m.costsOf(n, declaredCost(j.Limits))
+	}
+	if m.sharesLimit(&pick.Pick, onlyUser) {
+		inTurn := pick.bypass == logv1.Bypass_BYPASS_UNSPECIFIED || pick.bypass == logv1.Bypass_BYPASS_LIMIT
+		m.chargeScarce(c, sharedLine(j), j.User, runMs, inTurn)
+	}
+	return c, aheadMs
+}
+
+// sharedLine is where a job competes for its limit per cluster.
+func sharedLine(j *logv1.Job) scheduler.Line {
+	return scheduler.Line{Name: j.Queue, Limit: namedIn(j).limits[scheduler.PerCluster]}
+}
+
+// costsOf returns what a cost counts for each of the limits.
+func (f *facts) costsOf(n named, cost int64) []int64 {
+	costs := make([]int64, len(n.limits))
+	for per, name := range n.limits {
+		if s := f.settingsOfLimit(name); s != nil {
+			costs[per] = min(cost, cmp.Or(s.GetMaxCost(), cost))
+		}
+	}
+	return costs
+}
+
+// chargeGates takes a start and the costs for a claim that is already counted as running.
+func (m *Machine) chargeGates(c *logv1.Charges, j *logv1.Job) {
+	for per, id := range namedIn(j).gates(j.User) {
+		m.updateGate(id, func(g *gate) { g.spend(1, c.Costs[per]) })
+	}
+	if line := sharedLine(j); line.Limit != "" {
+		l := m.stateOf(line)
+		l.turn = j.Fence
+		m.lines.Set(l)
+	}
+}
+
+// releaseCharges frees the gates of a claim that ends, and settles its accounts.
+func (m *Machine) releaseCharges(c *logv1.Charges, j *logv1.Job) {
+	if isLimited(j) {
+		m.countLimited(j, gateUse{running: -1})
+		for _, id := range namedIn(j).gates(j.User) {
+			m.updateGate(id, nil)
+		}
+	}
+	m.settleAccounts(proto.CloneOf(c), j, m.lease)
+}
+
+// settleAccounts charges the accounts for a claim that ends now. It changes c.
+func (m *Machine) settleAccounts(c *logv1.Charges, j *logv1.Job, now int64) {
+	if c.Line != "" {
+		m.chargeRun(c, j.User, now, true)
+	}
+	if c.LimitCharge != 0 {
+		m.correctScarce(c, sharedLine(j), j.User)
+	}
+}
+
+// takeReport applies what a finish says about the limits of its live claim: the actual cost, and a
+// pause. It returns when that pause ends; 0: there is none.
+func (m *Machine) takeReport(f *logv1.Finish, c *claim, j *logv1.Job) (pausedUntil int64) {
+	n, before := namedIn(j), c.charges.GetCosts()
+	if f.Cost != nil {
+		c.charges = proto.CloneOf(c.charges)
+		c.charges.Costs = m.costsOf(n, f.GetCost())
+	}
+	reported, _, _ := strings.Cut(f.GetSnooze().GetLimit(), ":")
+	for per, id := range n.gates(j.User) {
+		var pause int64
+		if id.Limit == reported && id.Whole == (per == scheduler.PerCluster) {
+			pause = min(snoozeDelay(f.GetSnooze()), m.settingsOfLimit(id.Limit).GetMaxPauseMs())
+		}
+		if more := c.charges.Costs[per] - before[per]; more != 0 || pause > 0 {
+			m.updateGate(id, func(g *gate) {
+				if g.spend(0, more); pause > 0 {
+					pausedUntil = later(m.wall, pause)
+					g.paused = max(g.paused, pausedUntil)
+				}
+			})
+		}
+	}
+	return pausedUntil
+}
+
+func snoozeDelay(s *logv1.Snooze) int64 {
+	if s.GetLimit() != "" && s.GetDelayMs() == 0 {
+		return defaultPauseMs
+	}
+	return s.GetDelayMs()
+}
+
+// foreignLimitError is the error of a job whose handler reported a limit that it does not have; else empty.
+func foreignLimitError(s *logv1.Snooze, j *logv1.Job) string {
+	name, _, _ := strings.Cut(s.GetLimit(), ":")
+	if s.GetLimit() == "" || namesLimit(j.Limits, name) {
+		return ""
+	}
+	return "the handler reported the rate limit " + strconv.QuoteToASCII(name) + ", which is not in the job's limited_by; only this job was delayed"
+}

@@ -1,0 +1,275 @@
+package fsm
+
+import (
+	"cmp"
+	"strings"
+
+	"github.com/tidwall/btree"
+
+	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
+	"github.com/fairlane-scheduler/fairlane/scheduler"
+)
+
+// In a line with the mode share, each user has an account of run time divided by their weight, and the
+// lowest account goes first. A claim is charged its user's estimate in advance, as pending, so that
+// one user does not get all free slots before the first heartbeat. The line's floor follows the
+// accounts of those who are served; lifting an account to it keeps an absent or blocked user from
+// saving up credit.
+//
+// The users of a scarce limit have accounts too, charged the time that the limit takes to regain what
+// a job uses. That makes starts, costs and run time comparable.
+
+// These numbers belong to Rules.
+const (
+	// unitsPerCharge keeps a charge divided by the largest weight above zero.
+	unitsPerCharge  = 1024
+	firstEstimateMs = 1000
+	// scarceMs is how long a limit counts as scarce after it opened.
+	scarceMs = 60_000
+	// maxCharge keeps accounts far from overflowing.
+	maxCharge = int64(1) << 50
+)
+
+type account struct {
+	user          string
+	line          scheduler.Line
+	used, pending int64
+	remainder     int64 // of the division by the weight
+	estimate      int64 // of the next run time, in milliseconds
+	// The run time in one window of ShareWindowMs on the lease clock, and in the one before.
+	window, windowMs, previousMs int64
+}
+
+// lineState is kept for each line that has an account.
+type lineState struct {
+	line  scheduler.Line
+	floor int64
+	turn  uint64 // the last claim, if the line is of a limit
+}
+
+func compareLines(a, b scheduler.Line) int {
+	return cmp.Or(strings.Compare(a.Name, b.Name), strings.Compare(a.Limit, b.Limit))
+}
+
+func accountLess(a, b account) bool {
+	return cmp.Or(strings.Compare(a.user, b.user), compareLines(a.line, b.line)) < 0
+}
+
+func lineLess(a, b lineState) bool { return compareLines(a.line, b.line) < 0 }
+
+func (f *facts) accountOf(line scheduler.Line, user string) (account, bool) {
+	a, known := f.accounts.Get(account{user: user, line: line})
+	if !known {
+		a = account{user: user, line: line, estimate: firstEstimateMs}
+	}
+	return a, known
+}
+
+func (f *facts) stateOf(line scheduler.Line) lineState {
+	l, _ := f.lines.Get(lineState{line: line})
+	l.line = line
+	return l
+}
+
+// Account implements scheduler.Accounts.
+func (t turnsOf) Account(line scheduler.Line, user string) int64 {
+	a, _ := t.m.accountOf(line, user)
+	return a.used + a.pending
+}
+
+func (m *Machine) storeAccount(a account) {
+	a.used = min(max(a.used, 0), far)
+	m.accounts.Set(a)
+	m.board.Charged(a.line, a.user, a.used+a.pending)
+}
+
+func (f *facts) weightOf(user string) int64 {
+	s, _ := f.userSettings.Get(user)
+	return max(int64(s.GetWeight()), 1)
+}
+
+// weighted returns what an amount adds to a user's account.
+func (f *facts) weighted(user string, amount int64) int64 {
+	units, _ := mulDiv(amount, unitsPerCharge, 0, f.weightOf(user))
+	return min(units, maxCharge)
+}
+
+// startsWaiting lifts the accounts of a user whose job is about to be their only pending one in its queue.
+func (m *Machine) startsWaiting(q *queueLive, j *logv1.Job) {
+	if q.rec.GetSettings().GetMode() != logv1.Mode_MODE_SHARE && m.settings.GetDefaultMode() != logv1.Mode_MODE_SHARE {
+		return
+	}
+	if in := q.users[j.User]; in != nil && in.waits > 0 {
+		return
+	}
+	for _, name := range [...]string{j.Queue, scheduler.Any} {
+		line := scheduler.Line{Name: name}
+		a, _ := m.accountOf(line, j.User)
+		if floor := m.stateOf(line).floor; a.used < floor && m.modeOf(name) == logv1.Mode_MODE_SHARE {
+			a.used = floor
+			m.storeAccount(a)
+		}
+	}
+}
+
+// beginRun charges a claim to the account of its line. A pick that went ahead of its turn leaves the
+// floor alone, because users with lower accounts still wait. It returns how far the account was above
+// the floor, in milliseconds.
+func (m *Machine) beginRun(c *logv1.Charges, name, user string, inTurn bool) int64 {
+	l := m.stateOf(scheduler.Line{Name: name})
+	a, _ := m.accountOf(l.line, user)
+	a.used = max(a.used, l.floor-a.pending)
+	ahead := (a.used + a.pending - l.floor) / unitsPerCharge
+	if inTurn {
+		l.floor = max(l.floor, a.used)
+	}
+	c.Line, c.StartedMs, c.ChargedMs, c.Pending = name, m.lease, m.lease, min(m.weighted(user, a.estimate), far-a.pending)
+	a.pending += c.Pending
+	m.lines.Set(l)
+	m.storeAccount(a)
+	return ahead
+}
+
+// chargeRun charges the run time of a claim up to now, at a heartbeat or at its end. It changes c.
+func (m *Machine) chargeRun(c *logv1.Charges, user string, now int64, ends bool) {
+	l := m.stateOf(scheduler.Line{Name: c.Line})
+	a, _ := m.accountOf(l.line, user)
+	if ends {
+		now = max(now, c.StartedMs+1)
+	}
+	age, elapsed := now-c.StartedMs, now-c.ChargedMs
+	var units int64
+	units, a.remainder = mulDiv(elapsed, unitsPerCharge, a.remainder, m.weightOf(user))
+	settled := min(units, c.Pending)
+	if ends {
+		settled, a.estimate = c.Pending, max((3*a.estimate+age)/4, 1)
+	} else {
+		a.estimate = max(a.estimate, age)
+	}
+	c.ChargedMs, c.Pending = now, c.Pending-settled
+	a.used, a.pending = min(a.used+units, far), a.pending-settled
+	a.slide(m.lease)
+	a.windowMs += elapsed
+	m.storeAccount(a)
+	if m.modeOf(c.Line) != logv1.Mode_MODE_SHARE {
+		return
+	}
+	least := a.used
+	if first, waits := m.board.FirstUser(c.Line); waits {
+		other, _ := m.accountOf(l.line, first)
+		least = min(least, other.used)
+	}
+	if least > l.floor {
+		l.floor = least
+		m.lines.Set(l)
+	}
+}
+
+// slide moves the account's window to the one that contains now.
+func (a *account) slide(now int64) {
+	switch window := now / ShareWindowMs; window - a.window {
+	case 0:
+	case 1:
+		a.window, a.windowMs, a.previousMs = window, 0, a.windowMs
+	default:
+		a.window, a.windowMs, a.previousMs = window, 0, 0
+	}
+}
+
+// recentMs approximates the run time of the last ShareWindowMs.
+func (a *account) recentMs(now int64) int64 {
+	a.slide(now)
+	earlier, _ := mulDiv(a.previousMs, ShareWindowMs-now%ShareWindowMs, 0, ShareWindowMs)
+	return a.windowMs + earlier
+}
+
+// isScarce reports whether the users of a limit per cluster go by their accounts under it.
+func (m *Machine) isScarce(limit string) bool {
+	g := m.gateLive[wholeGate(limit)].rec
+	return g.closed || g.changed != 0 && m.wall-g.changed < scarceMs
+}
+
+// micros returns how long the gate takes to regain the scarcest of these amounts.
+func (g *gate) micros(starts, cost, runMs int64) int64 {
+	micros := max(g.starts.micros(starts), g.cost.micros(cost), 1)
+	if g.maxRunning > 0 {
+		held, _ := mulDiv(runMs, 1000, 0, g.maxRunning)
+		micros = max(micros, held)
+	}
+	return micros
+}
+
+// chargeScarce charges a claim to its user's account under a scarce limit. An account may trail the
+// floor by one burst, so that the lift does not swallow refunds.
+func (m *Machine) chargeScarce(c *logv1.Charges, line scheduler.Line, user string, runMs int64, inTurn bool) {
+	g, l := m.gateLive[wholeGate(line.Limit)].rec, m.stateOf(line)
+	a, known := m.accountOf(line, user)
+	least := l.floor
+	if known {
+		least -= m.weighted(user, g.micros(g.starts.burst, g.cost.burst, firstEstimateMs*g.maxRunning))
+	}
+	if a.used = max(a.used, least); inTurn {
+		l.floor = max(l.floor, a.used)
+	}
+	c.LimitCharge = m.weighted(user, g.micros(1, c.Costs[scheduler.PerCluster], runMs))
+	a.used += c.LimitCharge
+	m.lines.Set(l)
+	m.storeAccount(a)
+}
+
+// correctScarce replaces that charge by one for the claim's actual cost and run time.
+func (m *Machine) correctScarce(c *logv1.Charges, line scheduler.Line, user string) {
+	a, known := m.accountOf(line, user)
+	runMs := int64(firstEstimateMs)
+	if c.Line != "" {
+		runMs = c.ChargedMs - c.StartedMs
+	}
+	actual := m.weighted(user, m.gateLive[wholeGate(line.Limit)].rec.micros(1, c.Costs[scheduler.PerCluster], runMs))
+	if known && actual != c.LimitCharge {
+		a.used += actual - c.LimitCharge
+		m.storeAccount(a)
+	}
+}
+
+// dropLines forgets some lines with their accounts. It looks at every account, unless there is no such line.
+func (m *Machine) dropLines(drops func(scheduler.Line) bool) {
+	found := false
+	for _, l := range m.lines.Items() {
+		if drops(l.line) {
+			m.lines.Delete(l)
+			found = true
+		}
+	}
+	if !found {
+		return
+	}
+	var gone []account
+	m.accounts.Scan(func(a account) bool {
+		if drops(a.line) {
+			gone = append(gone, a)
+		}
+		return true
+	})
+	for _, a := range gone {
+		m.accounts.Delete(a)
+		m.board.Charged(a.line, a.user, 0)
+	}
+}
+
+func (m *Machine) dropAccounts(user string) {
+	for _, a := range following(m.accounts, account{user: user}, func(a account) bool { return a.user == user }) {
+		m.accounts.Delete(a)
+	}
+}
+
+// following lists the items of a tree from a pivot on, as long as they belong.
+func following[T any](tree *btree.BTreeG[T], from T, belongs func(T) bool) (list []T) {
+	tree.Ascend(from, func(item T) bool {
+		if !belongs(item) {
+			return false
+		}
+		list = append(list, item)
+		return true
+	})
+	return list
+}

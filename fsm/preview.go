@@ -1,0 +1,225 @@
+package fsm
+
+import (
+	"cmp"
+
+	"github.com/tidwall/btree"
+	"google.golang.org/protobuf/proto"
+
+	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
+	"github.com/fairlane-scheduler/fairlane/scheduler"
+)
+
+// mostPreviewed is how many jobs a preview shows, so that it never stops Apply for long.
+const mostPreviewed = 1000
+
+// OrderedJob is a job of a preview. The message must not be changed.
+type OrderedJob struct {
+	Job *logv1.Job
+	// Line in which it is found, and its position in the lane's chain.
+	Line     string
+	Position int
+	WaitMs   int64
+	// Passed: later jobs have started first because it did not fit. Held: a worker holds room for it.
+	Passed, Held bool
+	// Estimated: the position depends on how long earlier jobs run, what they cost, or when they start.
+	Estimated bool
+}
+
+// OrderOfQueue returns the next jobs, at most n and 1,000, that a lane would get which takes this queue alone, from all users, without a
+// limit of memory, if each ended before the next is claimed and nothing else happened. False: there is no such queue.
+//
+// It borrows the board and gives it back as it was, so it must run alone, like Apply. A job costs a few microseconds.
+func (m *Machine) OrderOfQueue(queue string, n int) ([]OrderedJob, bool) {
+	if !m.hasQueue(queue) {
+		return nil, false
+	}
+	r := m.rehearse(nil, 0)
+	defer r.undo()
+	return r.ordered(r.picks(scheduler.Offer{Chain: []string{queue}}, n)), true
+}
+
+// OrderOfLane is the same for a lane of a live worker, with its chain, its free memory, its worker's user and exclusions. A lane that is
+// full is looked at as if its oldest claim had ended, with its memory and what it counted for limits. A draining worker gets none. False:
+// there is no such lane.
+func (m *Machine) OrderOfLane(worker string, lane uint32, n int) ([]OrderedJob, bool) {
+	id, live := m.byName[worker]
+	if !live {
+		return nil, false
+	}
+	s, _ := m.sessions.Get(id)
+	empty, refusal := m.lane(s, lane)
+	if refusal != nil || empty == logv1.Empty_EMPTY_DRAINING {
+		return nil, refusal == nil
+	}
+	r, use := m.rehearse(s, lane), &m.live[id].workerUse
+	defer r.undo()
+	if empty == logv1.Empty_EMPTY_AT_CAPACITY {
+		use = r.endOldest()
+	}
+	return r.ordered(r.lanePicks(use, n)), true
+}
+
+// rehearsal makes claims on the machine's own board, and on copies of its turns and accounts, while
+// the clocks stand still. Each job runs for its user's estimate and costs what it declares.
+type rehearsal struct {
+	m       *Machine
+	session *session // nil: a lane that stays cold
+	lane    uint32
+	warmth  *warmth
+
+	turns    *btree.BTreeG[turn] // these three are the machine's own
+	accounts *btree.BTreeG[account]
+	lines    *btree.BTreeG[lineState]
+
+	gates   map[gateID]*gateLive // as they would be
+	taken   []choice
+	touched map[account]bool // only users and lines
+	ended   uint64           // the fence of a claim that seems to have ended; 0: none
+}
+
+func (m *Machine) rehearse(s *session, lane uint32) *rehearsal {
+	r := &rehearsal{m: m, session: s, lane: lane, turns: m.turns, accounts: m.accounts, lines: m.lines,
+		gates: map[gateID]*gateLive{}, touched: map[account]bool{}}
+	if s != nil {
+		r.warmth = m.live[s.id].warmth
+	}
+	m.turns, m.accounts, m.lines = m.turns.Copy(), m.accounts.Copy(), m.lines.Copy()
+	return r
+}
+
+// undo leaves the machine as it was before the rehearsal.
+func (r *rehearsal) undo() {
+	m := r.m
+	m.turns, m.accounts, m.lines = r.turns, r.accounts, r.lines
+	for id := range r.gates { // in any order: a board does not depend on it
+		m.board.SetGate(id, m.gateLive[id].rec.closed)
+	}
+	for i := len(r.taken) - 1; i >= 0; i-- {
+		job := r.taken[i].Job
+		job.Kind = m.kindOf(job.ID)
+		m.board.Add(job)
+	}
+	for a := range r.touched {
+		if a.line.Limit == "" {
+			m.board.Served(a.line.Name, a.user)
+		}
+		m.board.Charged(a.line, a.user, turnsOf{m}.Account(a.line, a.user))
+	}
+	if c, ended := m.claims.Get(r.ended); ended {
+		j := m.claimed(c).Job
+		m.countRunning(j.Queue, j.User, 1)
+		m.occupy(r.ended, j)
+		m.batch = current{} // nothing became ready
+	}
+}
+
+// endOldest ends the oldest claim of a full lane, and returns what the worker then uses.
+func (r *rehearsal) endOldest() *workerUse {
+	m, live := r.m, r.m.live[r.session.id]
+	for _, fence := range live.fences {
+		c, _ := m.claims.Get(fence)
+		if c.lane != r.lane {
+			continue
+		}
+		j := m.claimed(c).Job
+		r.ended = fence
+		m.countRunning(j.Queue, j.User, -1)
+		m.vacate(j)
+		if c.charges != nil {
+			r.changeGates(j, func(_ int, live *gateLive) { live.running-- })
+			r.settle(proto.CloneOf(c.charges), j, m.lease)
+		}
+		uses := shapeOf(j).uses()
+		return live.with(r.session, r.lane, &uses, -1)
+	}
+	panic("broken invariant: a lane is full without a claim")
+}
+
+func (r *rehearsal) changeGates(j *logv1.Job, change func(per int, live *gateLive)) {
+	for per, id := range namedIn(j).gates(j.User) {
+		live := r.gates[id]
+		if live == nil {
+			own := r.m.gateLive[id]
+			live = &gateLive{rec: r.m.refilled(own.rec, r.m.wall), gateUse: own.gateUse}
+			r.gates[id] = live
+		}
+		change(per, live)
+		r.m.board.SetGate(id, live.rec.isShut(live.running))
+	}
+}
+
+func (r *rehearsal) settle(c *logv1.Charges, j *logv1.Job, now int64) {
+	r.m.settleAccounts(c, j, now)
+	if c.Line != "" {
+		r.touched[account{user: j.User, line: scheduler.Line{Name: c.Line}}] = true
+	}
+	if c.LimitCharge != 0 {
+		r.touched[account{user: j.User, line: sharedLine(j)}] = true
+	}
+}
+
+// lanePicks is for a lane with a free slot. The job for which it holds room comes first, unless others can start beside the hold
+// while it does not fit.
+func (r *rehearsal) lanePicks(use *workerUse, n int) []choice {
+	m, s, lane := r.m, r.session, r.lane
+	live := m.live[s.id]
+	o := m.offerWith(s, live, use, lane)
+	h := m.holdOf(s, live)
+	if h == nil {
+		return r.picks(o, n)
+	}
+	if beside := o; !m.startsHeld(h, &o, lane) && h.setAside(&beside, s, use, lane) {
+		if list := r.picks(beside, n); len(list) > 0 {
+			return list
+		}
+	}
+	if h.lane != lane || n < 1 {
+		return nil
+	}
+	o.Excluded = append(o.Excluded, h.job.ID)
+	return append([]choice{h.pick(o.Chain)}, r.picks(o, min(n, mostPreviewed)-1)...)
+}
+
+// picks takes the next jobs of an offer.
+func (r *rehearsal) picks(o scheduler.Offer, n int) []choice {
+	m := r.m
+	for len(r.taken) < min(n, mostPreviewed) {
+		c, found := m.choose(o, r.warmth, r.lane)
+		if !found {
+			break
+		}
+		r.taken = append(r.taken, c)
+		m.board.Remove(c.Job.ID)
+		if !o.OnlyUser {
+			fence := m.LastFence() + Fence(len(r.taken))
+			m.turns.Set(turn{user: c.Job.User, line: c.Line, fence: uint64(fence)})
+			m.board.ServedBy(c.Line, c.Job.User, fence)
+			r.touched[account{user: c.Job.User, line: scheduler.Line{Name: c.Line}}] = true
+		}
+		if r.session != nil {
+			r.warmth = m.warmthAfter(r.warmth, r.session, r.lane, &c)
+		}
+		rec, _ := m.jobs.FindActive(uint64(c.Job.ID))
+		j := rec.Job
+		if charges, _ := m.chargeAccounts(&c, j, m.modeOf(c.Line), o.OnlyUser); charges != nil {
+			r.changeGates(j, func(per int, live *gateLive) { live.rec.spend(1, charges.Costs[per]) })
+			a, _ := m.accountOf(scheduler.Line{Name: c.Line}, j.User)
+			r.settle(charges, j, m.lease+a.estimate)
+		}
+	}
+	return r.taken
+}
+
+func (r *rehearsal) ordered(picks []choice) []OrderedJob {
+	m, out, depends := r.m, make([]OrderedJob, len(picks)), false
+	onlyUser := cmp.Or(r.session, &session{}).user != ""
+	for i, pick := range picks {
+		rec, _ := m.jobs.FindActive(uint64(pick.Job.ID))
+		b, passed := m.passed.Get(rec.Job.Id)
+		depends = depends || pick.Job.Uses().Flow != nil || !onlyUser && m.modeOf(pick.Line) == logv1.Mode_MODE_SHARE
+		out[i] = OrderedJob{Job: m.jobs.Whole(rec), Line: pick.Line, Position: pick.Position, WaitMs: m.waited(rec.Job), Passed: passed,
+			Held: b.session != 0, Estimated: depends && i > 0}
+	}
+	return out
+}

@@ -1,0 +1,104 @@
+package fsm
+
+import (
+	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
+	"github.com/fairlane-scheduler/fairlane/scheduler"
+)
+
+// This file has the part of Why that concerns limits, shares and affinities.
+
+// ownGate returns a gate of the job as it is now.
+func (q *inquiry) ownGate(id gateID) *gate {
+	g, _ := q.gates.Get(&gate{gateID: id})
+	return q.refilled(g, q.wall)
+}
+
+// bindLimits notes which of its limits keep the job from starting.
+func (q *inquiry) bindLimits() {
+	for _, id := range namedIn(q.job).gates(q.job.User) {
+		g := q.ownGate(id)
+		bind := func(c Constraint) {
+			c.Limit, c.User, c.LimitKey, c.PerUser = id.Limit, id.User, id.Key, !id.Whole
+			q.bind(c)
+			q.held = true
+		}
+		if g.paused > q.wall {
+			bind(Constraint{Kind: BoundLimitPaused, UntilMs: g.paused % far})
+		}
+		if n := q.use.gates[id]; reached(g.maxRunning, n) {
+			bind(Constraint{Kind: BoundLimitRunning, Value: n, Most: g.maxRunning})
+		}
+		for i, b := range [...]*bucket{&g.starts, &g.cost} {
+			if wait := b.until(1); wait > 0 {
+				bind(Constraint{Kind: BoundLimitRate, Resource: [...]string{"starts", "cost"}[i], Value: b.units, Most: b.amount, PeriodMs: b.period,
+					UntilMs: min(later(q.wall, wait), MaxInstantMs)})
+			}
+		}
+		if g.paused == far {
+			q.start(limitChange(ChangeResumeLimit, id))
+			g.paused = 0
+		}
+		if at := g.admitsAt(); at > q.due {
+			wait := limitChange(ChangeWait, id)
+			wait.UntilMs = min(at, MaxInstantMs)
+			q.start(wait)
+		}
+	}
+}
+
+func limitChange(kind ChangeKind, id gateID) Change {
+	return Change{Kind: kind, Limit: id.Limit, User: id.User, LimitKey: id.Key, PerUser: !id.Whole}
+}
+
+// raiseLimits lists the limits whose max_running must rise for the job, once these claims have ended.
+func (q *inquiry) raiseLimits(ended []*logv1.Job) (changes []Change) {
+	for _, id := range namedIn(q.job).gates(q.job.User) {
+		n := q.then.gates[id]
+		for _, j := range ended {
+			if hasGate(j, id) {
+				n--
+			}
+		}
+		if reached(q.ownGate(id).maxRunning, n) {
+			raise := limitChange(ChangeRaiseLimit, id)
+			raise.Value = n + 1
+			changes = append(changes, raise)
+		}
+	}
+	return changes
+}
+
+func hasGate(j *logv1.Job, id gateID) bool {
+	for _, own := range namedIn(j).gates(j.User) {
+		if own == id {
+			return true
+		}
+	}
+	return false
+}
+
+// withFlow completes an assumption: the job's own gates are open, and lines go by their accounts.
+func (q *inquiry) withFlow(as scheduler.Assumption) scheduler.Assumption {
+	as.Turns = turnsOf{q.m}
+	as.OpenGate = func(id gateID) bool { return hasGate(q.job, id) }
+	as.Share = func(name, user string) (account, floor, step int64) {
+		line := scheduler.Line{Name: name}
+		a, _ := q.accountOf(line, user)
+		return a.used + a.pending, max(a.used+a.pending, q.stateOf(line).floor), q.weighted(user, a.estimate)
+	}
+	return as
+}
+
+// bindsAffinity says until when a lane that has begun to pass cold jobs can pass this one.
+func (q *inquiry) bindsAffinity(name *LaneName) []Constraint {
+	w, _ := q.warmths.Get(uint64(name.Session))
+	affinity := shapeOf(q.job).affinity
+	until := q.bypassesUntil(w, name.Lane, affinity, q.job.Queue)
+	if until <= q.lease || w.Bypassing[name.Lane] == 0 {
+		return nil
+	}
+	if b, _ := q.passed.Get(q.job.Id); b.session != 0 {
+		return nil
+	}
+	return []Constraint{{Kind: BoundAffinity, Lane: name, Affinity: affinity, UntilMs: later(q.wall, until-q.lease)}}
+}
