@@ -36,6 +36,12 @@ type options struct {
 	Kinds        []string `json:"kinds"`
 	GraceMs      int64    `json:"graceMs"`
 	StopWithinMs int64    `json:"stopWithinMs"`
+	Warm         uint32   `json:"warm"`
+	SingleCalls  bool     `json:"singleCalls"`
+
+	Settings    settings `json:"settings"`
+	ForMs       int64    `json:"forMs"`
+	ForgiveDebt bool     `json:"forgiveDebt"`
 }
 
 // newJob has the fields of the API's NewJob and of its limits.
@@ -57,6 +63,19 @@ type newJob struct {
 	MaxAttempts    int32             `json:"maxAttempts"`
 	BackoffFirstMs *int64            `json:"backoffFirstMs"`
 	MaxRunMs       int64             `json:"maxRunMs"`
+	LimitedBy      entries           `json:"limitedBy"`
+	Cost           *int64            `json:"cost"`
+	Affinity       string            `json:"affinity"`
+}
+
+// entries is a list of strings, or a single one.
+type entries []string
+
+func (e *entries) UnmarshalJSON(data []byte) error {
+	if data[0] == '"' {
+		data = fmt.Appendf(nil, "[%s]", data)
+	}
+	return json.Unmarshal(data, (*[]string)(e))
 }
 
 func ms(n int64) time.Duration { return time.Duration(n) * time.Millisecond }
@@ -88,6 +107,11 @@ func (j newJob) new() fairlane.NewJob {
 		add(true, fairlane.Backoff(ms(*j.BackoffFirstMs), 200, 10*time.Minute))
 	}
 	add(j.MaxRunMs != 0, fairlane.MaxRun(ms(j.MaxRunMs)))
+	add(j.LimitedBy != nil, fairlane.LimitedBy(j.LimitedBy...))
+	if j.Cost != nil {
+		add(true, fairlane.Cost(*j.Cost))
+	}
+	add(j.Affinity != "", fairlane.Affinity(j.Affinity))
 	return out
 }
 

@@ -160,7 +160,7 @@ func (a *adapter) call(r request) (any, error) {
 	case "worker", "run":
 		return struct{}{}, a.work(c, o, r.Call == "run")
 	}
-	return nil, fmt.Errorf("no call is named %s", r.Call)
+	return operate(ctx, c, r.Call, o)
 }
 
 // waits are the calls that go on for as long as a job does.
@@ -209,7 +209,7 @@ func (a *adapter) close() error {
 // work starts a worker. As a program it drains at SIGTERM, and the process ends with it.
 func (a *adapter) work(c *client, o options, program bool) error {
 	registered := make(chan struct{}, 1)
-	made := fairlane.NewWorker(c.Client, fairlane.WorkerName(o.Name), fairlane.Lanes(o.Lanes),
+	options := []fairlane.WorkerOption{fairlane.WorkerName(o.Name), fairlane.Lanes(o.Lanes), fairlane.WorkerWarm(o.Warm),
 		fairlane.Grace(orElse(o.GraceMs, 30_000)), fairlane.StopWithin(orElse(o.StopWithinMs, 10_000)),
 		fairlane.Observe(func(e fairlane.Event) {
 			if e.Kind == fairlane.EventRegistered {
@@ -218,7 +218,8 @@ func (a *adapter) work(c *client, o options, program bool) error {
 				default:
 				}
 			}
-		}))
+		})}
+	made := fairlane.NewWorker(c.Client, appendIf(options, o.SingleCalls, fairlane.SingleCalls())...)
 	for _, kind := range o.Kinds {
 		made.HandleFunc(kind, a.steps)
 	}

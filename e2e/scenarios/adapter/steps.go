@@ -26,6 +26,7 @@ func (a *adapter) steps(ctx context.Context, job *fairlane.RawJob) (result []byt
 		tell(map[string]any{
 			"event": name, "job": idText(job.ID), "attempt": job.Attempt, "fence": strconv.FormatUint(uint64(job.Fence), 10), "queue": job.Queue,
 			"why": why, "fireMs": fire, "at": float64(time.Now().UnixMicro()) / 1e6,
+			"limitedBy": append([]string{}, job.LimitedBy...), "cost": job.Cost, "affinity": job.Affinity,
 		})
 	}
 	event("started", "")
@@ -112,6 +113,14 @@ func (a *adapter) do(ctx context.Context, job *fairlane.RawJob, word string, res
 		return fairlane.RetryAfter(wait, errors.New("again later"))
 	case "discard":
 		return fairlane.Discard(errors.New(text))
+	case "set_cost":
+		return job.SetCost(int64(number))
+	case "rate_limited":
+		var pause int64
+		if len(rest) > 1 {
+			_ = json.Unmarshal(rest[1], &pause)
+		}
+		return fairlane.RateLimited(text, ms(pause))
 	case "snooze":
 		return fairlane.Snooze(wait)
 	}

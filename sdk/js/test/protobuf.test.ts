@@ -55,8 +55,13 @@ test("a run is the same over the binary stream and over unary JSON", async () =>
       memoryBytes: 2 ** 33,
       needs: { gpu: 2 },
       coordinator: "c",
+      limitedBy: ["llm", "site:ä"],
+      cost: 1e12,
+      affinity: "sdxl",
     },
     bytes = new Uint8Array([0, 255]);
+  await client.limits.set("llm", {});
+  await client.limits.set("site", { per: "key" });
   const seen: object[][] = [];
   for (const singleCalls of [false, true]) {
     const runs: Run[] = [],

@@ -105,7 +105,26 @@ async function call(name: string, o: Options): Promise<unknown> {
     };
   }
   if (name === "worker" || name === "run") return await work(client, rest, name === "run");
-  throw new Error(`no call is named ${name}`);
+  return (await operate(name, client, rest)) ?? {};
+}
+
+async function operate(call: string, client: Client, given: Options): Promise<unknown> {
+  const { name, settings, ...o } = given as { name: string; settings: object; user?: string };
+  if (call === "set_limit") return await client.limits.set(name, settings, o);
+  if (call === "list_limits") return (await client.limits.list()).map((limit) => limit.name);
+  if (call === "pause_limit") return await client.limits.pause(name, o);
+  if (call === "resume_limit") return await client.limits.resume(name, o);
+  if (call === "delete_limit") return await client.limits.delete(name, o);
+  if (call === "set_user") return await client.users.set(name, settings);
+  if (call === "set_queue") return void (await client.queues.set(name, settings));
+  if (call === "shares")
+    return Object.fromEntries((await client.queues.shares(name)).map((one) => [one.user, one.entitled]));
+  if (call === "get_limit") {
+    const { state, states, overrides, totalStarts, totalCost } = await client.limits.get(name, o);
+    const { running, pending, open, paused, cost } = o.user ? states[0]! : state;
+    return { running, pending, open, paused, cost, totalStarts, totalCost, overrides: overrides.length };
+  }
+  throw new Error(`no call is named ${call}`);
 }
 
 async function aboutJob(name: string, client: Client, o: Options): Promise<unknown> {
@@ -134,13 +153,15 @@ async function aboutJob(name: string, client: Client, o: Options): Promise<unkno
 }
 
 async function work(client: Client, o: Options, main: boolean): Promise<unknown> {
-  const { name, lanes, kinds, graceMs, stopWithinMs, processes } = o as {
+  const { name, lanes, kinds, graceMs, stopWithinMs, processes, warm, singleCalls } = o as {
     name: string;
     lanes: string;
     kinds: string[];
     graceMs?: number;
     stopWithinMs?: number;
     processes?: boolean;
+    warm?: number;
+    singleCalls?: boolean;
   };
   let begun = false,
     told = () => {};
@@ -150,7 +171,15 @@ async function work(client: Client, o: Options, main: boolean): Promise<unknown>
     begun = true;
     told();
   };
-  const worker = new Worker(client, { name, lanes, graceMs, stopMs: stopWithinMs, observe });
+  const worker = new Worker(client, {
+    name,
+    lanes,
+    graceMs,
+    stopMs: stopWithinMs,
+    observe,
+    warm,
+    singleCalls,
+  });
   if (processes) worker.handleIn(new URL("./steps.js", import.meta.url), kinds);
   else for (const kind of kinds) worker.handle(kind, steps);
   workers.set(name, worker);

@@ -1,7 +1,7 @@
 import { writeSync } from "node:fs";
 import { FairlaneError } from "../src/index.js";
 import { encode } from "../src/json.js";
-import { Discard, RetryAfter, Snooze, type Run } from "../src/worker/index.js";
+import { Discard, RateLimited, RetryAfter, Snooze, type Run } from "../src/worker/index.js";
 
 /** tell writes a line at once, from any thread. */
 export function tell(message: object): void {
@@ -34,6 +34,9 @@ export async function steps(args: { do: [string, ...unknown[]][] }, run: Run): P
       fence: String(run.fence),
       queue: run.queue,
       fireMs: run.fireTime?.getTime() ?? 0,
+      limitedBy: run.limitedBy,
+      cost: run.cost,
+      affinity: run.affinity,
       why,
       at: Date.now() / 1000,
     });
@@ -53,6 +56,8 @@ export async function steps(args: { do: [string, ...unknown[]][] }, run: Run): P
       else if (word === "fail") throw new Error(rest[0] as string);
       else if (word === "retry_after") throw new RetryAfter(ms);
       else if (word === "discard") throw new Discard(rest[0] as string);
+      else if (word === "set_cost") run.setCost(ms);
+      else if (word === "rate_limited") throw new RateLimited(rest[0] as string, Number(rest[1]));
       else if (word === "snooze") throw new Snooze(ms);
       else throw new Discard(`no step is called ${word}`);
     }

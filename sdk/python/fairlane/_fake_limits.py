@@ -43,8 +43,9 @@ def check_job(job: Mapping[str, Any]) -> None:
         )
     for entry in values["limited_by"] or ():
         name, colon, key = entry.partition(":")
-        valid = LIMIT_NAME.fullmatch(name) and (not colon or 0 < len(key.encode()) <= 256) and not _CONTROL.search(key)
-        _holds(valid, f"limited_by has {entry!r}; expected name or name:key, with a key of 1 to 256 bytes")
+        _fits("a limit's key", key.encode(), 256)
+        valid = LIMIT_NAME.fullmatch(name) and (key or not colon) and not _CONTROL.search(key)
+        _holds(valid, f"limited_by has {entry!r}; expected name or name:key, without control characters")
     _holds(not (int(values["delay"] or 0) and int(values["run_at"] or 0)), "specify only one of delay and run_at")
     if values["lease"] and values["heartbeat"]:
         _holds(int(values["lease"]) >= 3 * int(values["heartbeat"]), "lease must be at least three times heartbeat")

@@ -21,7 +21,7 @@ from contextlib import contextmanager
 from datetime import datetime, timedelta, timezone
 from typing import Any
 
-from fairlane import Client, Discard, FairlaneError, JobInfo, NewJob, RetryAfter, Run, Snooze, Stopped, Task, Worker, task
+from fairlane import Client, Discard, FairlaneError, JobInfo, NewJob, RateLimited, RetryAfter, Run, Snooze, Stopped, Task, Worker, task
 
 Steps = dict[str, Any]
 
@@ -34,7 +34,8 @@ def tell(message: dict[str, Any]) -> None:
 def event(name: str, run: Run, why: str = "") -> None:
     fire = int(run.fire_time.timestamp() * 1000) if run.fire_time else 0
     about = {"job": str(run.id), "attempt": run.attempt, "fence": str(run.fence), "queue": run.queue, "fireMs": fire}
-    tell({"event": name, **about, "why": why, "at": time.time()})
+    flow = {"limitedBy": run.limited_by, "cost": run.cost, "affinity": run.affinity}
+    tell({"event": name, **about, **flow, "why": why, "at": time.time()})
 
 
 def ms(value: Any) -> timedelta:
@@ -57,6 +58,10 @@ def step(run: Run, word: str, rest: list[Any]) -> None:
         raise RetryAfter(ms(rest[0]), "again later")
     elif word == "discard":
         raise Discard(rest[0])
+    elif word == "set_cost":
+        run.set_cost(rest[0])
+    elif word == "rate_limited":
+        raise RateLimited(rest[0], ms(rest[1]))
     elif word == "snooze":
         raise Snooze(ms(rest[0]))
     else:
@@ -168,6 +173,31 @@ class Adapter:
             return {"change": client.put_schedule(schedule, spec, made, args, **rest, **self.options(options))}
         if name in ("worker", "run"):
             return self.worker(client, options, name == "run")
+        return self.operate(name, client, options)
+
+    def operate(self, name: str, client: Client, options: dict[str, Any]) -> Any:
+        what, settings = options.pop("name", ""), self.options(options.pop("settings", {}))
+        if name == "set_limit":
+            rates = {key: (value["amount"], ms(value["periodMs"])) for key, value in settings.items() if key.endswith("rate")}
+            return api_names(client.set_limit(what, **options, **{**settings, **rates}))
+        if name == "get_limit":
+            limit = client.limit(what, **options)
+            state = limit.states[0] if options else limit.state
+            totals = {"totalStarts": limit.total_starts, "totalCost": limit.total_cost, "overrides": len(limit.overrides)}
+            return {**{key: getattr(state, key) for key in ("running", "pending", "open", "paused", "cost")}, **totals}
+        if name == "list_limits":
+            return [limit.name for limit in client.limits()]
+        if name == "pause_limit":
+            return client.pause_limit(what, ms(options.pop("forMs")) if "forMs" in options else None, **options) or {}
+        if name in ("resume_limit", "delete_limit"):
+            return getattr(client, name)(what, **self.options(options)) or {}
+        if name == "set_user":
+            return client.set_user(what, **settings)
+        if name == "set_queue":
+            client.set_queue(what, **settings)
+            return {}
+        if name == "shares":
+            return {share.user: share.entitled for share in client.shares(what)}
         raise ValueError(f"no call is named {name}")
 
     def about_job(self, name: str, client: Client, options: dict[str, Any]) -> Any:
@@ -202,6 +232,7 @@ class Adapter:
             grace=ms(options.get("graceMs", 30_000)),
             stop_within=ms(options.get("stopWithinMs", 10_000)),
             processes=options.get("processes", False),
+            warm=options.get("warm", 1),
         )
         self.workers[options["name"]] = worker
         if not as_program:
@@ -230,6 +261,16 @@ class Adapter:
                 value = value.rpartition("_")[2].lower()
             out[{"memory_bytes": "memory", "backoff_first": "backoff"}.get(word, word)] = value
         return out
+
+
+def api_names(settings: Any) -> dict[str, Any]:
+    out: dict[str, Any] = {}
+    for name, value in settings.items():
+        name = re.sub(r"_(.)", lambda found: found[1].upper(), name)
+        if isinstance(value, timedelta):
+            name, value = name + "Ms", value // ms(1)
+        out[name] = {"amount": value[0], "periodMs": value[1] // ms(1)} if isinstance(value, tuple) else value
+    return out
 
 
 def plain(info: JobInfo) -> dict[str, Any]:

@@ -45,11 +45,8 @@ export function checkJob(job: Json): void {
     );
   for (const entry of (values["limitedBy"] ?? []) as string[]) {
     const [, limit = "", key = ""] = /^([^:]*)(?::(\P{Cc}+))?$/u.exec(entry) ?? [];
-    holds(
-      limitName.test(limit) && utf8Length(key) <= 256,
-      "limitedBy",
-      "expected name or name:key, with a key of 1 to 256 bytes",
-    );
+    fits("a limit's key", key, 256);
+    holds(limitName.test(limit), "limitedBy", "expected name or name:key, without control characters");
   }
   holds(
     !(Number(values["delayMs"]) && Number(values["runAt"])),
