@@ -25,6 +25,8 @@ var widely = [][2]string{
 	{"JobService/List", `{"filter":{"worker":"{worker}"}}`},
 	{"JobService/List", `{"filter":{"states":["JOB_STATE_RUNNING"]}}`},
 	{"JobService/ListFailures", `{}`},
+	{"LimitService/GetLimit", `{"name":"site","target":{"user":"{user}"}}`},
+	{"QueueService/ListShares", `{"line":"*"}`},
 	{"ClusterService/ListAlerts", `{}`},
 	{"QueueService/ListQueues", `{"reasons":true}`},
 	{"QueueService/ListQueueUsers", `{"name":"spare","by_turn":true}`},

@@ -134,6 +134,10 @@ func (s *server) getLimit(ctx context.Context, r *v1.GetLimitRequest) (*v1.GetLi
 	if out.Limit == nil {
 		return nil, rpcerr.New(rpcerr.UnknownLimit, "limit", name)
 	}
+	if target.GetKey() == "" && !c.ListsLimitKeys() {
+		out.States = slices.DeleteFunc(out.States, func(s *v1.LimitState) bool { return s.GetTarget().GetKey() != "" })
+		out.Overrides = slices.DeleteFunc(out.Overrides, func(o *v1.LimitOverride) bool { return o.GetTarget().GetKey() != "" })
+	}
 	return out, nil
 }
 

@@ -49,6 +49,9 @@ func newWorld(t *testing.T, edits ...edit) *world {
 	for _, queue := range []string{"work", "spare", "q"} {
 		w.must(t, w.admin, "QueueService/SetQueue", `{"name":"`+queue+`"}`)
 	}
+	w.must(t, w.admin, "QueueService/SetQueue", `{"name":"spare","settings":{"mode":"QUEUE_MODE_SHARE"}}`)
+	w.must(t, w.admin, "LimitService/SetLimit", `{"name":"shared"}`)
+	w.must(t, w.admin, "LimitService/SetLimit", `{"name":"site","settings":{"per":"LIMIT_PER_KEY"}}`)
 	return w
 }
 
@@ -66,6 +69,7 @@ func (w *world) user(t *testing.T, name string) *things {
 	of := &things{user: name, worker: "worker-" + name, schedule: "schedule-" + name, coordinator: "line-" + name}
 	of.client = w.makeKey(t, &logv1.ApiKey{Name: "client-" + name, Roles: []logv1.Role{logv1.Role_ROLE_CLIENT}, Users: []string{name}})
 	of.workerKey = w.makeKey(t, &logv1.ApiKey{Name: "home-" + name, Roles: []logv1.Role{logv1.Role_ROLE_WORKER}, Users: []string{name}})
+	w.must(t, w.admin, "LimitService/SetLimit", of.fill(`{"name":"site","target":{"user":"{user}","key":"override-{user}"},"settings":{"numbers":{"burst":1}}}`))
 	w.renew(t, of)
 	return of
 }
@@ -79,8 +83,9 @@ func (of *things) newJob(queue string) *v1.NewJob {
 	}
 	return &v1.NewJob{
 		Kind: "kind-" + text, Queue: queue, User: of.user, IdempotencyKey: "key-" + text, Payload: &v1.NewJob_Data{Data: []byte("payload-" + text)},
-		Labels: map[string]string{"label-" + text: "value-" + text},
-		Trace:  &v1.TraceContext{Traceparent: goodTraceparent, Tracestate: "of=" + text},
+		Labels:  map[string]string{"label-" + text: "value-" + text},
+		Trace:   &v1.TraceContext{Traceparent: goodTraceparent, Tracestate: "of=" + text},
+		Options: &v1.JobOptions{LimitedBy: []string{"shared", "site:site-" + text}, Affinity: proto.String("affinity-" + of.user)},
 	}
 }
 
@@ -167,6 +172,9 @@ var aboutThings = map[string]string{
 	"QueueService/GetQueue":            `{"name":"work"}`,
 	"QueueService/ListQueueUsers":      `{"name":"spare"}`,
 	"QueueService/PreviewOrder":        `{"queue":"spare"}`,
+	"QueueService/ListShares":          `{"line":"spare"}`,
+	"LimitService/GetLimit":            `{"name":"site"}`,
+	"LimitService/ListLimits":          `{"users":10}`,
 	"QueueService/WatchQueue":          `{"name":"work"}`,
 	"ScheduleService/PutSchedule":      `{"schedule":{"name":"{schedule}","spec":"@yearly","job":{"kind":"k","user":"{user}"}}}`,
 	"ScheduleService/DeleteSchedule":   `{"name":"{schedule}"}`,

@@ -472,6 +472,8 @@ func setOther(m protoreflect.Message, field protoreflect.FieldDescriptor) {
 	switch {
 	case field.IsMap() && field.MapValue().Kind() == protoreflect.Uint32Kind:
 		m.Mutable(field).Map().Set(protoreflect.ValueOfString("a").MapKey(), protoreflect.ValueOfUint32(7))
+	case field.IsList():
+		m.Mutable(field).List().Append(protoreflect.ValueOfString("llm"))
 	case field.IsMap():
 		m.Mutable(field).Map().Set(protoreflect.ValueOfString("a").MapKey(), protoreflect.ValueOfString("b"))
 	case field.Kind() == protoreflect.StringKind:

@@ -63,6 +63,12 @@ func (c *Caller) NamesUserAnywhere(user string) bool {
 	return c.Unlimited() || c.Owns(user) && (!c.Key.GetAllUsers() || len(c.Key.GetQueues())+len(c.Key.GetKinds()) == 0)
 }
 
+// ListsLimitKeys reports whether the caller sees its users' limit keys without naming them. They
+// can come from jobs of any queue and kind.
+func (c *Caller) ListsLimitKeys() bool {
+	return c.Unlimited() || len(c.Key.GetQueues())+len(c.Key.GetKinds()) == 0
+}
+
 // SeesWorker reports whether a worker is shown in detail. by and prefix are the name and the prefix
 // of the worker's key. A key for everything within a prefix sees the workers of that prefix.
 func (c *Caller) SeesWorker(by, prefix string) bool {

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/fairlane-scheduler/fairlane/fsm"
 	"github.com/fairlane-scheduler/fairlane/internal/options"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
@@ -72,6 +73,8 @@ func limitFields() (out []scheduleField) {
 				return exactSpan(value.Int())
 			case o.Unit == options.Word:
 				return options.EnumWord(field.Enum(), value.Enum())
+			case o.Unit == options.List:
+				return plainText(strings.Join(fsm.SplitLimits(value.String()), ", "))
 			default:
 				return plainText(value.String())
 			}
