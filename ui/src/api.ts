@@ -19,7 +19,8 @@ export interface Job {
   memoryBytes?: string;
   /** reservedBytes is set only if the cluster rounded memoryBytes up. */
   reservedBytes?: string;
-  options?: { needs?: Record<string, number> };
+  options?: { needs?: Record<string, number>; limitedBy?: string[]; cost?: string; affinity?: string };
+  affinityIgnored?: boolean;
   startByMs?: string;
   attempt?: number;
   charged?: number;
@@ -69,7 +70,8 @@ export interface QueueSettings {
   leaseCeilingMs?: string;
   maxAttemptsCeiling?: number;
   priorityCeiling?: number;
-  options?: { startWithinMs?: string };
+  affinityWaitMs?: string;
+  options?: { startWithinMs?: string; limitedBy?: string[] };
 }
 
 export interface Queue {
@@ -107,6 +109,8 @@ export interface Turn {
   /** passed: later jobs started first because it did not fit. held: a worker keeps capacity for it. */
   passed?: boolean;
   held?: boolean;
+  /** estimated: the position depends on run times, costs or affinities. */
+  estimated?: boolean;
 }
 
 export interface LaneStatus {
@@ -133,6 +137,9 @@ export interface Worker {
   resources?: { name: string; total?: number; used?: number }[];
   backoffs?: Backoff[];
   prefix?: string;
+  /** warm is how many affinities it keeps loaded; affinities are those, the most recent first. */
+  warm?: number;
+  affinities?: string[];
 }
 
 /** Backoff says that a worker gets only probes of one queue and kind. */
@@ -165,6 +172,7 @@ export interface Constraint {
   headJob?: string;
   jobKind?: string;
   resource?: string;
+  limit?: string;
 }
 
 export interface Change {
@@ -177,6 +185,10 @@ export interface Change {
   coordinator?: string;
   jobKind?: string;
   resource?: string;
+  /** With perUser, the change concerns only this user of the limit, or their limitKey. */
+  limit?: string;
+  perUser?: boolean;
+  limitKey?: string;
 }
 
 export interface Step {
@@ -200,7 +212,7 @@ export interface Why {
   lane?: LaneRef;
   steps?: Step[];
   stepsDropped?: number;
-  /** estimated: a hold or a worker back-off can change the claims ahead, and start. */
+  /** estimated: run times, limits, affinities, holds or back-offs can change the claims ahead, and start. */
   estimated?: boolean;
   redacted?: boolean;
 }

@@ -12,6 +12,7 @@ export const pages = [
   ["", "Overview", "o"],
   ["jobs", "Jobs", "j"],
   ["queues", "Queues", "q"],
+  ["limits", "Limits", "i"],
   ["workers", "Workers", "w"],
   ["schedules", "Schedules", "s"],
   ["cluster", "Cluster", "c"],

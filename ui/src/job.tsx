@@ -2,7 +2,7 @@ import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { change, type Job, output, read, reasonOf, type Step, type Why } from "./api.js";
 import { Page } from "./frame.js";
 import { live, type Reading, useReading } from "./live.js";
-import { Act, At, JobLink, Lasts, may, Panel, Said, State, stateOf, User } from "./parts.js";
+import { Act, At, JobLink, Lasts, LimitedBy, may, Panel, Said, State, stateOf, User } from "./parts.js";
 import { go, to } from "./route.js";
 import { amount, bytes, count, num, term } from "./words.js";
 import { readWhy, type Waiting, WhyWaiting } from "./why.js";
@@ -267,7 +267,7 @@ function bars(job: Job, steps: Step[]): { from: number; to: number; state: strin
       ? "succeeded"
       : over === "running"
         ? "running"
-        : /^(snoozed|released|cancelled|let_go)/.test(over)
+        : /^(snoozed|rate_limited|released|cancelled|let_go)/.test(over)
           ? "cancelled"
           : "failed";
     out.push({ from: num(step.atMs), to: end ? num(end.atMs) : now, state });
@@ -300,6 +300,8 @@ function stepWords({ rule, text, worker, lane = 0, attempt, by }: Step): [what: 
       return [`${run} failed`, "marked as permanent by the worker"];
     case "snoozed":
       return ["snoozed", text.replace(/^.* snoozed the job /, "")];
+    case "rate_limited":
+      return ["rate limited", text.replace(" was rate limited and ", " ")];
     case "let_go":
       return ["slot released", text];
     case "retried_by_hand":
@@ -426,6 +428,31 @@ function Facts({ job }: { job: Job }) {
           <>
             <dt>Needs</dt>
             <dd>{needs.map(([name, value]) => amount(name, value)).join(", ")}</dd>
+          </>
+        )}
+        {job.options?.limitedBy && (
+          <>
+            <dt>Limits</dt>
+            <dd>
+              <LimitedBy of={job.options.limitedBy} />
+            </dd>
+          </>
+        )}
+        {job.options?.cost && (
+          <>
+            <dt>Estimated cost</dt>
+            <dd>{count(job.options.cost)}</dd>
+          </>
+        )}
+        {job.options?.affinity && (
+          <>
+            <dt>Affinity</dt>
+            <dd>
+              {job.options.affinity}
+              {job.affinityIgnored && (
+                <span class="sub">, ignored because too many job shapes were in use</span>
+              )}
+            </dd>
           </>
         )}
         {!!num(job.startByMs) && (

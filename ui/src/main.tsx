@@ -6,6 +6,7 @@ import { Frame, hold, Page, pages, tellKeys, turnTheme } from "./frame.js";
 import { JobView } from "./job.js";
 import { Jobs } from "./jobs.js";
 import { Keys } from "./keys.js";
+import { Limits, LimitView } from "./limits.js";
 import { live } from "./live.js";
 import { Log } from "./log.js";
 import { useAlerts, way } from "./needs.js";
@@ -27,6 +28,8 @@ function View() {
       return one ? <JobView key={one} id={one} /> : <Jobs />;
     case "queues":
       return one ? <QueueView key={one} name={one} /> : <Queues />;
+    case "limits":
+      return one ? <LimitView key={one} name={one} /> : <Limits />;
     case "workers":
       return <Workers />;
     case "schedules":

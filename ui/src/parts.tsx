@@ -103,6 +103,36 @@ export const JobLink = ({ id, plain }: { id: string; plain?: boolean }) => (
   </a>
 );
 
+/** LimitedBy links the limits of a job or queue, each "name" or "name:key". */
+export const LimitedBy = ({ of }: { of: string[] }) => (
+  <>
+    {of.map((entry, i) => {
+      const name = entry.split(":", 1)[0]!;
+      return (
+        <Fragment key={entry}>
+          {i > 0 && ", "}
+          <a href={to(["limits", name])}>{name}</a>
+          {entry.slice(name.length)}
+        </Fragment>
+      );
+    })}
+  </>
+);
+
+/** Meter is a bar that changes color when it is full. */
+export const Meter = ({ label, value, most }: { label: string; value: number; most: number }) => (
+  <div
+    class={`bar meter ${value >= most ? "hot" : "run"}`}
+    role="meter"
+    aria-label={label}
+    aria-valuemin={0}
+    aria-valuemax={most}
+    aria-valuenow={Math.min(value, most)}
+  >
+    <i style={{ "--w": `${Math.min(100, (100 * value) / most)}%` }} />
+  </div>
+);
+
 export function Panel(p: {
   title?: string;
   note?: ComponentChildren;

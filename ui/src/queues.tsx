@@ -12,8 +12,22 @@ import {
 import { Empty, Page } from "./frame.js";
 import { useLive, useReading } from "./live.js";
 import { Needs } from "./needs.js";
-import { Act, ask, Command, JobLink, may, Name, Panel, Said, useSteady, User, userName } from "./parts.js";
+import {
+  Act,
+  ask,
+  Command,
+  JobLink,
+  LimitedBy,
+  may,
+  Name,
+  Panel,
+  Said,
+  useSteady,
+  User,
+  userName,
+} from "./parts.js";
 import { go, to, usePlace } from "./route.js";
+import { Shares } from "./shares.js";
 import { bytes, count, num, shell, some, span } from "./words.js";
 
 // The queues, and the turns of their users: one row a user, one column a turn, and the line is now.
@@ -78,6 +92,7 @@ export function Queues() {
           )}
         </Panel>
       )}
+      <Shares line="*" />
     </Page>
   );
 }
@@ -221,9 +236,12 @@ export async function readTurns(name: string, signal: AbortSignal): Promise<Turn
   const own = queue.queue.settings?.mode ?? "QUEUE_MODE_UNSPECIFIED",
     usual = own === "QUEUE_MODE_UNSPECIFIED" ? whole.settings?.defaultMode : own;
   const mode = whole.settings?.multiUser === false ? "QUEUE_MODE_FIFO" : usual;
-  const { holdAfterMs = "30000", workerBackoffMs = "10000" } = whole.settings ?? {};
+  const { holdAfterMs = "30000", workerBackoffMs = "10000", affinityWaitMs = "30000" } = whole.settings ?? {};
   return {
-    queue: { ...queue.queue, settings: { holdAfterMs, workerBackoffMs, ...queue.queue.settings, mode } },
+    queue: {
+      ...queue.queue,
+      settings: { holdAfterMs, workerBackoffMs, affinityWaitMs, ...queue.queue.settings, mode },
+    },
     users: users.users ?? [],
     next: order.jobs ?? [],
     past: order.past ?? [],
@@ -340,8 +358,8 @@ export function Board({ turns, small }: { turns: Turns; small?: boolean }) {
                     <td key={`n${i}`} class={`c ${i ? (i >= 8 ? "far" : "") : "now"} ${line}`}>
                       {turn && (
                         <a
-                          class={`will ${i || misfit(turn) ? "" : "first"}`}
-                          title={misfit(turn) || undefined}
+                          class={`will ${i || misfit(turn) ? "" : "first"} ${turn.estimated ? "estimated" : ""}`}
+                          title={misfit(turn) || (turn.estimated ? "estimated position" : undefined)}
                           href={to(["jobs", turn.id])}
                           aria-label={`turn ${i + 1}: job ${turn.id} of ${userName(turn)}`}
                         >
@@ -383,7 +401,8 @@ function Who({ turns }: { turns: Turns }) {
   if (!first)
     return (
       <p class="lead">
-        <b>{some(waiting, "pending job")} cannot start now:</b> the queue or its users are at a limit.
+        <b>{some(waiting, "pending job")} cannot start now:</b> the queue, its users or a limit that the jobs
+        name admits no job.
       </p>
     );
   if (first.redacted || next.some((turn) => turn.redacted)) {
@@ -420,6 +439,12 @@ function Who({ turns }: { turns: Turns }) {
       <p class="lead">
         Job <JobLink id={first.id} /> from <mark>{userName(first)}</mark> is next: this queue runs jobs by
         priority, oldest first.
+      </p>
+    );
+  if (queue.settings?.mode === "QUEUE_MODE_SHARE")
+    return (
+      <p class="lead">
+        <mark>{userName(first)}</mark> is next. Users share this queue's slot time by their weights.
       </p>
     );
   const then = [...new Set(next.slice(1).map(userName))]
@@ -478,15 +503,20 @@ export function QueueView({ name }: { name: string }) {
         <>
           <Needs about={(one) => one.queue === name && !one.schedule} />
           <Who turns={data} />
+          {data.queue.settings?.mode === "QUEUE_MODE_SHARE" && <Shares line={name} />}
           {num(data.queue.counts?.pending) > 0 && (
             <Panel label="Turns">
               <Board turns={data} />
               <p class="pad small sub">
                 {data.queue.settings?.mode === "QUEUE_MODE_FIFO"
                   ? "Each column is one turn. Jobs run by priority, oldest first, regardless of user."
-                  : "Each column is one turn. The user who has waited longest for a turn goes next, so no user overtakes a waiting user twice."}
+                  : data.queue.settings?.mode === "QUEUE_MODE_SHARE"
+                    ? "Each column is one turn. The user who has had the least slot time for their weight goes next."
+                    : "Each column is one turn. The user who has waited longest for a turn goes next, so no user overtakes a waiting user twice."}
                 {data.next.some(misfit) &&
                   " A job that does not fit is an exception: smaller jobs pass it until a worker holds capacity for it."}
+                {data.next.some((turn) => turn.estimated) &&
+                  " Dashed turns are estimates: they depend on run times, limits or affinities."}
               </p>
             </Panel>
           )}
@@ -523,7 +553,8 @@ const Next = ({ turns }: { turns: Turn[] }) => (
               <User of={turn} />
             </td>
             <td class="wrap">
-              {turn.kind && <Name of={turn.kind} />} {misfit(turn) && <span class="tag">{misfit(turn)}</span>}
+              {turn.kind && <Name of={turn.kind} />} {misfit(turn) && <span class="tag">{misfit(turn)}</span>}{" "}
+              {turn.estimated && <span class="small dim">estimated position</span>}
             </td>
             <td class="num nw hide">{span(num(turn.waitMs))}</td>
           </tr>
@@ -565,6 +596,7 @@ function Rules({ queue }: { queue: Queue }) {
     perUser = num(settings?.maxRunningPerUser),
     holdAfter = num(settings?.holdAfterMs),
     backoff = num(settings?.workerBackoffMs),
+    affinityWait = num(settings?.affinityWaitMs),
     startWithin = num(settings?.options?.startWithinMs);
   return (
     <Panel title="Settings">
@@ -573,8 +605,18 @@ function Rules({ queue }: { queue: Queue }) {
         <dd>
           {settings?.mode === "QUEUE_MODE_FIFO"
             ? "in order of arrival (fifo)"
-            : "users take turns (round robin)"}
+            : settings?.mode === "QUEUE_MODE_SHARE"
+              ? "users share slot time by weight (share)"
+              : "users take turns (round robin)"}
         </dd>
+        {settings?.options?.limitedBy && (
+          <>
+            <dt>Limited by</dt>
+            <dd>
+              <LimitedBy of={settings.options.limitedBy} />
+            </dd>
+          </>
+        )}
         <dt>Per user</dt>
         <dd>{perUser ? `at most ${perUser} running` : "no limit"}</dd>
         <dt>Running</dt>
@@ -596,6 +638,8 @@ function Rules({ queue }: { queue: Queue }) {
         <dd>{holdAfter ? `after smaller jobs have passed a job for ${span(holdAfter)}` : "off"}</dd>
         <dt>Worker back-off</dt>
         <dd>{backoff ? `starts at ${span(backoff)}` : "off"}</dd>
+        <dt>Affinity</dt>
+        <dd>{affinityWait ? `warm jobs can go first for ${span(affinityWait)}` : "off"}</dd>
         <dt>Jobs</dt>
         <dd>
           <a href={to("jobs", { f: `queue:${queue.name}` })}>all</a>,{" "}

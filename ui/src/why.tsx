@@ -10,8 +10,9 @@ import {
   type Turn,
   type Why,
 } from "./api.js";
+import { limitCommand } from "./flow.js";
 import { live } from "./live.js";
-import { Act, At, Command, JobLink, may, No, Panel, userName, Yes } from "./parts.js";
+import { Act, At, Command, JobLink, may, No, Panel, Said, userName, Yes } from "./parts.js";
 import { to } from "./route.js";
 import {
   amount,
@@ -133,6 +134,8 @@ function reason(why: Why, job: Job, lanes: LaneState[]): string {
     return `${limit.user ? `User ${limit.user}` : "The default user"} is at the limit of ${atMost(limit)} in ${limit.queue ? `queue ${limit.queue}` : "all queues"}.`;
   const queue = find("QUEUE_LIMIT");
   if (queue) return `Queue ${job.queue} is at its limit of ${atMost(queue)}.`;
+  const named = find("LIMIT_PAUSED") ?? find("LIMIT_RUNNING", "LIMIT_RATE");
+  if (named) return `Limit ${named.limit} ${limitState(named)}.`;
   const hold = find("HOLD");
   if (hold)
     return `${hold.lane?.worker ?? "A worker"} holds capacity for this job, which starts as soon as it fits.`;
@@ -145,6 +148,14 @@ function reason(why: Why, job: Job, lanes: LaneState[]): string {
   if (ahead)
     return `A slot is free, but ${some(ahead, "job")} ${ahead === 1 ? "is" : "are"} ahead of this one.`;
   return "This job is next and will start in the first free slot.";
+}
+
+/** limitState says after a limit's name why it admits no job. */
+function limitState(one: Constraint): string {
+  if (kindOf(one) === "LIMIT_PAUSED") return "is paused";
+  if (kindOf(one) === "LIMIT_RUNNING") return `is running ${count(one.value)} of ${count(one.most)}`;
+  if (num(one.value) < 0) return `has a cost debt of ${count(-num(one.value))}`;
+  return one.resource === "cost" ? "is at its cost rate" : "is at its rate";
 }
 
 /** needsOf lists the memory and the resources that a claim of the job reserves. */
@@ -194,7 +205,7 @@ export function WhyWaiting({ job, waiting, done }: { job: Job; waiting: Waiting;
         <b>{reason(why, job, lanes)}</b> {!never && then(start)}{" "}
         {why.estimated && (
           <span class="sub">
-            The order is an estimate, because a hold or a worker back-off can change it.
+            The order is an estimate, because run times, limits, affinities, holds or back-offs can change it.
           </span>
         )}
       </p>
@@ -215,7 +226,7 @@ export function WhyWaiting({ job, waiting, done }: { job: Job; waiting: Waiting;
           <ol>
             {changes.map((one) => (
               <Needed
-                key={one.kind + (one.resource ?? "")}
+                key={[one.kind, one.resource, one.limit].join()}
                 one={one}
                 job={job}
                 why={why}
@@ -256,6 +267,13 @@ function Needed(p: { one: Change; job: Job; why: Why; running: Job[]; first: Tur
     value = num(one.value),
     { queue = "" } = one;
   const comes = <span class="by dim">no action needed</span>;
+  const target = one.perUser || one.limitKey ? { user: one.user, key: one.limitKey } : undefined;
+  const named = one.limit && (
+    <>
+      limit <a href={to(["limits", one.limit])}>{one.limit}</a>
+      {target && ` for ${userName(target)}${target.key ? `, key ${target.key}` : ""}`}
+    </>
+  );
   const limit = (name: string, field: string, flag: string, mine: Job[]): Part => {
     const end = soonest(mine),
       raise = async (): Promise<void> => {
@@ -287,8 +305,45 @@ function Needed(p: { one: Change; job: Job; why: Why; running: Job[]; first: Tur
           <>
             Wait until <At ms={one.untilMs} />
           </>,
-          `in ${span(num(one.untilMs) - live.now())}`,
+          <>
+            in {span(num(one.untilMs) - live.now())}
+            {one.limit && <>, when {named} opens</>}
+          </>,
           comes,
+        ];
+      case "RAISE_LIMIT":
+        return [
+          <>
+            Raise max_running of {named} to {value}
+          </>,
+          "Or wait for jobs that count toward it to finish.",
+          <Act
+            why={may("operate")}
+            label={`Raise to ${value}: limit ${one.limit}`}
+            command={limitCommand("set", one.limit!, target, `--max-running ${value}`)}
+            act={() =>
+              set("LimitService/SetLimit", {
+                name: one.limit,
+                target,
+                settings: { numbers: { maxRunning: one.value } },
+              }).then(p.done)
+            }
+          >
+            Raise to {value}
+          </Act>,
+        ];
+      case "RESUME_LIMIT":
+        return [
+          <>Resume {named}</>,
+          "The pause has no end. Pending jobs keep their place in line.",
+          <Act
+            go
+            why={may("operate")}
+            command={limitCommand("resume", one.limit!, target)}
+            act={() => set("LimitService/ResumeLimit", { name: one.limit, target }).then(p.done)}
+          >
+            Resume
+          </Act>,
         ];
       case "RESUME_QUEUE":
         return [
@@ -406,7 +461,7 @@ function Needed(p: { one: Change; job: Job; why: Why; running: Job[]; first: Tur
           "",
         ];
       default:
-        return [one.text, "", comes];
+        return [<Said text={one.text} />, "", comes];
     }
   };
   const [head, body, act] = part();
@@ -453,6 +508,8 @@ function refusal(one: Constraint): string {
       return "draining";
     case "WORKER_BACKOFF":
       return `backed off after ${some(num(one.value), "failure")}`;
+    case "AFFINITY":
+      return "prefers jobs for what it has loaded";
     case "HELD_FOR_OTHER":
       return `held for ${one.headJob ? `job ${one.headJob}` : "another job"}`;
   }
@@ -491,6 +548,10 @@ function Gates(p: { why: Why; job: Job; lanes: LaneState[]; never: boolean; runn
       shut && find("LANE_MEMORY", "WORKER_RESOURCE") ? "first in line once it fits" : "next in line",
     ],
   ];
+  if (p.job.options?.limitedBy) {
+    const closed = all.filter((one) => one.limit).map((one) => `${one.limit} ${limitState(one)}`);
+    gates.splice(3, 0, ["Limits", closed.join("; "), "open"]);
+  }
   const cell = (bad: string, good: string) =>
     bad ? (
       <td class="no nw hide">

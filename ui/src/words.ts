@@ -94,6 +94,10 @@ const deeds: Record<string, string> = {
   delete_schedule: "deleted",
   pause_schedule: "paused",
   resume_schedule: "resumed",
+  set_limit: "configured",
+  delete_limit: "deleted",
+  pause_limit: "paused",
+  resume_limit: "resumed",
   put_key: "saved",
   rotate_key: "rotated",
   revoke_key: "revoked",
@@ -101,7 +105,7 @@ const deeds: Record<string, string> = {
 
 /** thing that an operator changed, and its name. */
 function thing({ about = {} }: Act): [what: string, name: string] {
-  const what = ["queue", "schedule", "key", "worker"].find((one) => about[one]) ?? "";
+  const what = ["limit", "queue", "schedule", "key", "worker"].find((one) => about[one]) ?? "";
   return [what, about[what] ?? ""];
 }
 
@@ -110,6 +114,7 @@ function did(act: Act, more: number): string {
   const { action = "", about = {} } = act,
     [what, name] = thing(act);
   const all = `${what} ${name}${more ? ` and ${some(more, "other")}` : ""}`;
+  if (what === "limit" && "user" in about) return act.text; // it concerns only one user or key
   if (what && deeds[action]) return `${all} ${deeds[action]}`;
   const settings = Object.entries(about)
     .filter(([one]) => one !== what)

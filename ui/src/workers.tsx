@@ -339,6 +339,11 @@ export function Workers() {
                       <Lane key={i} worker={worker} i={i} />
                     ))}
                     <Capacity worker={worker} />
+                    {worker.affinities && (
+                      <p class="facts small sub text">
+                        Warm for {worker.affinities.join(", ")} (keeps {worker.warm ?? 1})
+                      </p>
+                    )}
                     {worker.backoffs?.map((one, i) => (
                       <BackedOff key={i} of={one} />
                     ))}

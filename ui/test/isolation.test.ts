@@ -1,67 +1,22 @@
 import assert from "node:assert/strict";
-import { join } from "node:path";
 import { after, before, test } from "node:test";
 import { setTimeout } from "node:timers/promises";
 import { Client } from "@fairlane/client";
-import type { Browser, Page } from "playwright-core";
-import { Cluster } from "../../sdk/js/test/cluster.js";
-import { browse } from "./chromium.js";
+import { Signed } from "./signed.js";
 import { type Call, Hands } from "./town.js";
 
 // Resources, holds, back-offs, quotas and usage in a real browser, on a cluster that requires API keys.
 
 const GiB = 2 ** 30;
-let cluster: Cluster, client: Client, browser: Browser, page: Page;
+let signed: Signed, client: Client;
 const call: Call = (method, request) => client.read(method, request),
-  problems: string[] = [];
+  shows = (path: string, ...all: RegExp[]) => signed.shows(path, ...all);
 
 before(async () => {
-  cluster = await Cluster.start();
-  const data = ["--data", join(cluster.dir, `n${await cluster.leader()}`)];
-  const [key] = /flk_\w+/.exec(cluster.run("key", "create", "root", "--role", "admin", ...data))!;
-  cluster.run("auth", "on", "--yes", ...data);
-  client = new Client({ endpoints: cluster.endpoints, key });
-  await call("ClusterService/SetSettings", { settings: { limits: { leaseMs: 3_600_000 } } });
-  browser = await browse();
-  page = await signIn(key);
+  signed = await Signed.start();
+  client = signed.client;
 });
-
-after(async () => {
-  await browser?.close();
-  await client?.close();
-  await cluster?.stop();
-});
-
-async function signIn(key: string): Promise<Page> {
-  const page = await browser.newPage({ viewport: { width: 1440, height: 900 } });
-  page.setDefaultTimeout(60_000);
-  page.on("pageerror", (error) => problems.push(error.message));
-  await page.goto(cluster.endpoints[0]!);
-  await page.getByLabel("API key").fill(key);
-  await page.getByRole("button", { name: "Sign in" }).click();
-  await page.getByText("Signed in as").waitFor();
-  return page;
-}
-
-/** shows opens a view, waits until it has all the texts, and returns its text. */
-async function shows(path: string, ...all: RegExp[]): Promise<string> {
-  await page.goto(`${cluster.endpoints[0]}/${path}`);
-  const main = page.locator("main"),
-    text = async () => (await main.innerText()).replace(/\s+/g, " ");
-  for (const words of all) {
-    for (let i = 0; i < 300 && !words.test(await text()); i++) await setTimeout(200);
-    assert.match(await text(), words);
-  }
-  assert.deepEqual(problems, []);
-  for (const width of [360, 1440]) {
-    await page.setViewportSize({ width, height: 900 });
-    assert(
-      await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth),
-      `${path} is wider than ${width} px`,
-    );
-  }
-  return await text();
-}
+after(() => signed?.stop());
 
 async function historyIsDeleted(): Promise<void> {
   const remains = async () => !(await client.jobs({ states: ["succeeded"] }).next()).done;
@@ -100,7 +55,7 @@ test("a job that does not fit is not called next, and its hold is shown", async 
     /Quotas 3 of 100 unfinished jobs Ceilings timeout 2h 00m, priority 0 Holds after .* 1h 00m/,
   );
   assert.doesNotMatch(passed, /is next/);
-  assert.equal(await page.locator(".tag.next, .will.first").count(), 0);
+  assert.equal(await signed.page.locator(".tag.next, .will.first").count(), 0);
   await shows(
     `jobs/${large.id}`,
     /6 GiB of memory must become free on gpu-1/,
@@ -139,7 +94,7 @@ test("a worker that is backed off is named, and its alert leads to it", async ()
   for (let claim; (claim = await broken.claim(0));) await broken.finish(claim, "no disk");
   await shows("workers", /backed off from kind send in queue mail.*after \d+ consecutive failures/);
   await shows("", /broken/);
-  await page.getByRole("link", { name: "View workers" }).waitFor();
+  await signed.page.getByRole("link", { name: "View workers" }).waitFor();
 });
 
 test("usage shows each limit with its reserve and holders, to operators only", async () => {
@@ -153,7 +108,7 @@ test("usage shows each limit with its reserve and holders, to operators only", a
   const { secret } = await call<{ secret: string }>("KeyService/PutKey", { key });
   await shows("keys", /shop_ max_jobs 5,000/);
   await call("ClusterService/SetSettings", { settings: { maxJobs: 1000, reservePercent: 10 } });
-  const shop = new Client({ endpoints: cluster.endpoints, key: secret }),
+  const shop = new Client({ endpoints: signed.cluster.endpoints, key: secret }),
     job = { task: "flood", options: { queue: "shop_mail", user: "shop_eve" } };
   const flood = () => shop.enqueueMany(Array.from({ length: 1000 }, () => job));
   await flood();
@@ -162,13 +117,13 @@ test("usage shows each limit with its reserve and holders, to operators only", a
   await flood();
   await shop.close();
   await shows("usage", /max_jobs 900 of 1,000 100 shop_eve \d+ .*shop \d+/);
-  const bar = page.getByRole("meter", { name: "max_jobs", exact: true });
+  const bar = signed.page.getByRole("meter", { name: "max_jobs", exact: true });
   assert.match((await bar.getAttribute("class"))!, /hot/);
   assert.match((await bar.locator("b").getAttribute("style"))!, /10%/);
   await shows("", /max_jobs/);
-  await page.getByRole("link", { name: "View usage" }).waitFor();
+  await signed.page.getByRole("link", { name: "View usage" }).waitFor();
 
-  page = await signIn(secret);
+  await signed.signIn(secret);
   await shows("usage", /It requires the operator role/);
   await shows("jobs/1", /Queue hidden/); // another team's job
 });

@@ -1,10 +1,12 @@
 import { execFileSync } from "node:child_process";
 import { writeFileSync } from "node:fs";
 import { fileURLToPath } from "node:url";
+import { Client } from "@fairlane/client";
+import { busy } from "./busy.js";
 import { browse } from "./chromium.js";
 import { startDev } from "./dev.js";
 
-// Retakes docs/dashboard-*.png from "fairlane dev --example", in about two minutes. It needs Chromium,
+// Retakes docs/dashboard-*.png from "fairlane dev --example", in about three minutes. It needs Chromium,
 // and pngquant to reduce the images to a palette. After "ui/ci quick" and then "make build":
 //   FAIRLANE_BINARY=$PWD/bin/fairlane node ui/build/test/screenshots.js
 
@@ -37,6 +39,20 @@ try {
   await page.getByRole("button", { name: "Kill the leader" }).click();
   await page.getByText("No running job lost its lease.").waitFor(); // shown 90 s after the failover
   await save("failover");
+
+  const client = new Client({ endpoints: dev.url }),
+    stop = new AbortController();
+  const working = busy((method, request) => client.read(method, request), stop.signal);
+  await page.waitForTimeout(15_000); // the first bursts are spent
+  await page.goto(`${dev.url}limits`);
+  await page.waitForTimeout(20_000); // the recent rates settle
+  await save("limits");
+  await page.goto(`${dev.url}queues/images`);
+  await page.getByText("Shares of slot time").waitFor();
+  await save("shares");
+  stop.abort();
+  await working;
+  await client.close();
 } finally {
   await browser.close();
   await dev.stop();

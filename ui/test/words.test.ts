@@ -1,6 +1,7 @@
 import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
 import { test } from "node:test";
+import { limitCommand, numbersText, observed, rateText, withSample } from "../src/flow.js";
 import { newSecret, sha256 } from "../src/secret.js";
 import {
   bytes,
@@ -134,4 +135,30 @@ test("a secret of the page is one that the cluster takes", () => {
   assert.notEqual(newSecret(), newSecret());
   for (const text of ["", newSecret(), "x".repeat(55), "x".repeat(56), "x".repeat(200)])
     assert.equal(sha256(text), createHash("sha256").update(text).digest("hex"), text);
+});
+
+test("a limit's numbers and commands", () => {
+  assert.equal(rateText({ amount: "60000", periodMs: "60000" }), "60,000 per minute");
+  assert.equal(rateText({ amount: "7", periodMs: "90000" }), "7 per 90s");
+  assert.equal(rateText({ amount: "7", periodMs: "1500" }), "7 per 1500ms");
+  assert.equal(
+    numbersText({ maxRunning: "0", rate: {}, costBurst: "5" }),
+    "any number running, any rate, cost burst 5",
+  );
+  assert.equal(
+    limitCommand("pause", "-a", { key: "b c" }),
+    "fairlane limit pause --user '' --key 'b c' -- -a",
+  );
+});
+
+test("the recent rate covers the last minute of one limit", () => {
+  const rate = (...all: [atMs: number, starts: number][]) =>
+    observed(
+      all.map(([atMs, starts]) => ({ atMs, starts, cost: 0 })).reduce(withSample, []),
+      "starts",
+      60_000,
+    );
+  assert.equal(rate([0, 0], [1000, 50]), undefined);
+  assert.equal(rate([0, 0], [70_000, 900], [100_000, 1000]), 200);
+  assert.equal(rate([0, 900], [10_000, 0], [20_000, 10]), 60); // it was deleted and created again
 });
