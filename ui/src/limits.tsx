@@ -135,11 +135,11 @@ const Legend = () => (
   </p>
 );
 
-/** Status says whether a job can start, and if not, why and until when. */
-function Status({ of }: { of: LimitState }) {
+/** Status says whether a job can start, and if not, why and until when. isSum: its users or keys can still be closed. */
+function Status({ of, isSum }: { of: LimitState; isSum: boolean }) {
   const most = num(of.numbers?.maxRunning),
     opens = num(of.opensMs);
-  if (of.open) return <span class="sub">open</span>;
+  if (of.open) return <span class="sub">{isSum ? "not paused" : "open"}</span>;
   const isFull = most > 0 && num(of.running) >= most;
   return (
     <>
@@ -195,7 +195,7 @@ function Use({ limit, state = {} }: { limit: Limit; state?: LimitState }) {
   return (
     <>
       <td class="nw">
-        <Status of={state} />
+        <Status of={state} isSum={!!each} />
       </td>
       <td class="num">{count(state.pending)}</td>
       <td class="nw">
@@ -377,7 +377,7 @@ function Users({ limit: { users = [], userCount } }: { limit: Limit }) {
       note={num(userCount) > users.length ? `${users.length} of ${count(userCount)} users` : ""}
     >
       {users.length ? (
-        <table class="fit">
+        <table>
           <thead>
             <tr>
               <th>User</th>
