@@ -95,7 +95,7 @@ var goodCalls = map[string]goodCall{
 	"QueueService/ListQueues":     {`{}`, nil, map[string]int{"after_name": 64}},
 	"QueueService/GetQueue":       {`{"name":"q"}`, []string{"name"}, name64},
 	"QueueService/SetQueue":       {`{"name":"q"}`, []string{"name"}, map[string]int{"name": 64, "settings.options.limited_by": 128, "settings.options.affinity": notHere}},
-	"QueueService/ListShares":     {`{"line":"*"}`, []string{"line"}, map[string]int{"line": 64}},
+	"UserService/ListShares":      {`{"line":"*"}`, []string{"line"}, map[string]int{"line": 64}},
 	"QueueService/PauseQueue":     {`{"name":"q"}`, []string{"name"}, name64},
 	"QueueService/ResumeQueue":    {`{"name":"q"}`, []string{"name"}, name64},
 	"QueueService/ListQueueUsers": {`{"name":"q"}`, []string{"name"}, map[string]int{"name": 64, "after_user": 128}},

@@ -26,7 +26,7 @@ var widely = [][2]string{
 	{"JobService/List", `{"filter":{"states":["JOB_STATE_RUNNING"]}}`},
 	{"JobService/ListFailures", `{}`},
 	{"LimitService/GetLimit", `{"name":"site","target":{"user":"{user}"}}`},
-	{"QueueService/ListShares", `{"line":"*"}`},
+	{"UserService/ListShares", `{"line":"*"}`},
 	{"ClusterService/ListAlerts", `{}`},
 	{"QueueService/ListQueues", `{"reasons":true}`},
 	{"QueueService/ListQueueUsers", `{"name":"spare","by_turn":true}`},

@@ -105,7 +105,7 @@ func TestLimitErrors(t *testing.T) {
 		{enqueue, limitedJob("q", "ana", `"limited_by":["few:b"]`), "user ana has 1 of at most 1 keys of limit few", "fairlane limit set few --max-keys 2."},
 		{"UserService/SetUser", `{"name":"ana","settings":{"weight":0}}`, "specify 1 to 1000"},
 		{"WorkerService/Register", `{"name":"w","nonce":1,"lanes":"q:1","warm":9}`, "specify 0 to 8"},
-		{"QueueService/ListShares", `{"line":"none"}`, "queue none does not exist"},
+		{"UserService/ListShares", `{"line":"none"}`, "queue none does not exist"},
 	} {
 		w.refuses(t, w.admin, c[0], c[1], c[2:]...)
 	}

@@ -80,7 +80,6 @@ var api = []struct {
 	{access.Operators, everybody, small, logged(checkQueue, resumeQueueCommand, aboutQueue, resumeQueueResponse, (*peer).ResumeQueue)},
 	{access.Operators, everybody, small, logged(checkQueue, deleteQueueCommand, aboutQueue, deleteQueueResponse, (*peer).DeleteQueue)},
 	{access.Readers, everybody, small, ownState(checkListQueueUsers, (*server).listQueueUsers, (*peer).ListQueueUsers)},
-	{access.Readers, everybody, small, ownState(checkListShares, (*server).listShares, (*peer).ListShares)},
 	{access.Readers, everybody, small, ownState(checkPreviewOrder, (*server).previewOrder, (*peer).PreviewOrder)},
 	{access.Readers, everybody, small, streamed(checkWatchQueue, (*server).watchQueue)},
 
@@ -95,6 +94,7 @@ var api = []struct {
 	// Users and usage.
 	{access.Operators, everybody, small, logged(checkSetUser, setUserCommand, nil, setUserResponse, (*peer).SetUser)},
 	{access.Operators, everybody, small, fresh(checkListUsers, (*server).listUsers, (*peer).ListUsers)},
+	{access.Readers, everybody, small, ownState(checkListShares, (*server).listShares, (*peer).ListShares)},
 	{access.Operators, everybody, small, ownState(checkGetUsage, (*server).getUsage, (*peer).GetUsage)},
 
 	// Schedules and coordinators.

@@ -172,7 +172,7 @@ var aboutThings = map[string]string{
 	"QueueService/GetQueue":            `{"name":"work"}`,
 	"QueueService/ListQueueUsers":      `{"name":"spare"}`,
 	"QueueService/PreviewOrder":        `{"queue":"spare"}`,
-	"QueueService/ListShares":          `{"line":"spare"}`,
+	"UserService/ListShares":           `{"line":"spare"}`,
 	"LimitService/GetLimit":            `{"name":"site"}`,
 	"LimitService/ListLimits":          `{"users":10}`,
 	"QueueService/WatchQueue":          `{"name":"work"}`,

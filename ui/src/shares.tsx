@@ -29,7 +29,7 @@ export function Shares({ line }: { line: string }) {
   const { data } = useReading(
     "shares " + line,
     (signal) =>
-      soon<ShareList>(signal, {}, (own) => read("QueueService/ListShares", { line, limit: maxRows }, own)),
+      soon<ShareList>(signal, {}, (own) => read("UserService/ListShares", { line, limit: maxRows }, own)),
     (event) => line === "*" || event.queue === line,
   );
   const shares = data?.shares ?? [],

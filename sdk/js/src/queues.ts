@@ -97,7 +97,7 @@ export class Queues {
   /** Returns the shares of up to 1,000 users of a queue, or of "*". It is empty unless the mode is "share". */
   async shares(name: string, o: Cancel = {}): Promise<UserShare[]> {
     const request = { line: name, limit: 1000 };
-    const { shares = [] } = await this.client.administer("QueueService/ListShares", request, o, {
+    const { shares = [] } = await this.client.administer("UserService/ListShares", request, o, {
       harmless: true,
     });
     return (shares as Json[]).map((one) => ({

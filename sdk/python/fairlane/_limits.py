@@ -219,5 +219,5 @@ class LimitCalls:
 
     async def shares(self, queue: str) -> list[UserShare]:
         """Read the shares of a queue's users."""
-        answer = await self._send("QueueService/ListShares", {"line": queue, "limit": MAX_LISTED}, Call(harmless=True))
+        answer = await self._send("UserService/ListShares", {"line": queue, "limit": MAX_LISTED}, Call(harmless=True))
         return [read(UserShare, one) for one in answer.get("shares", [])]

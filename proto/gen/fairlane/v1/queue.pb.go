@@ -1315,235 +1315,6 @@ func (x *QueueUser) GetRedacted() bool {
 	return false
 }
 
-type ListSharesRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// line is a queue's name, or "*".
-	Line string `protobuf:"bytes,1,opt,name=line,proto3" json:"line,omitempty"`
-	// limit is the maximum number of users: default 100, at most 1000.
-	Limit         int32 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ListSharesRequest) Reset() {
-	*x = ListSharesRequest{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[18]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ListSharesRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ListSharesRequest) ProtoMessage() {}
-
-func (x *ListSharesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[18]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ListSharesRequest.ProtoReflect.Descriptor instead.
-func (*ListSharesRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{18}
-}
-
-func (x *ListSharesRequest) GetLine() string {
-	if x != nil {
-		return x.Line
-	}
-	return ""
-}
-
-func (x *ListSharesRequest) GetLimit() int32 {
-	if x != nil {
-		return x.Limit
-	}
-	return 0
-}
-
-type ListSharesResponse struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// shares lists the users with pending or running jobs in the line, largest actual share first. It
-	// is empty unless the line's mode is share.
-	Shares []*UserShare `protobuf:"bytes,1,rep,name=shares,proto3" json:"shares,omitempty"`
-	// users counts all such users.
-	Users int64 `protobuf:"varint,2,opt,name=users,proto3" json:"users,omitempty"`
-	// window_ms is the period that actual covers.
-	WindowMs      int64  `protobuf:"varint,3,opt,name=window_ms,json=windowMs,proto3" json:"window_ms,omitempty"`
-	Index         uint64 `protobuf:"varint,4,opt,name=index,proto3" json:"index,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ListSharesResponse) Reset() {
-	*x = ListSharesResponse{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[19]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ListSharesResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ListSharesResponse) ProtoMessage() {}
-
-func (x *ListSharesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[19]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ListSharesResponse.ProtoReflect.Descriptor instead.
-func (*ListSharesResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{19}
-}
-
-func (x *ListSharesResponse) GetShares() []*UserShare {
-	if x != nil {
-		return x.Shares
-	}
-	return nil
-}
-
-func (x *ListSharesResponse) GetUsers() int64 {
-	if x != nil {
-		return x.Users
-	}
-	return 0
-}
-
-func (x *ListSharesResponse) GetWindowMs() int64 {
-	if x != nil {
-		return x.WindowMs
-	}
-	return 0
-}
-
-func (x *ListSharesResponse) GetIndex() uint64 {
-	if x != nil {
-		return x.Index
-	}
-	return 0
-}
-
-type UserShare struct {
-	state  protoimpl.MessageState `protogen:"open.v1"`
-	User   string                 `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
-	Weight int32                  `protobuf:"varint,2,opt,name=weight,proto3" json:"weight,omitempty"`
-	// entitled is the user's weight as a fraction of the weights of all users in the line.
-	Entitled float64 `protobuf:"fixed64,3,opt,name=entitled,proto3" json:"entitled,omitempty"`
-	// actual is the user's fraction of the recent slot time of those users, and run_ms is that time.
-	Actual  float64 `protobuf:"fixed64,4,opt,name=actual,proto3" json:"actual,omitempty"`
-	RunMs   int64   `protobuf:"varint,5,opt,name=run_ms,json=runMs,proto3" json:"run_ms,omitempty"`
-	Pending int64   `protobuf:"varint,6,opt,name=pending,proto3" json:"pending,omitempty"`
-	Running int64   `protobuf:"varint,7,opt,name=running,proto3" json:"running,omitempty"`
-	// redacted is true for another user, whose name is omitted.
-	Redacted      bool `protobuf:"varint,8,opt,name=redacted,proto3" json:"redacted,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *UserShare) Reset() {
-	*x = UserShare{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[20]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *UserShare) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*UserShare) ProtoMessage() {}
-
-func (x *UserShare) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[20]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use UserShare.ProtoReflect.Descriptor instead.
-func (*UserShare) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{20}
-}
-
-func (x *UserShare) GetUser() string {
-	if x != nil {
-		return x.User
-	}
-	return ""
-}
-
-func (x *UserShare) GetWeight() int32 {
-	if x != nil {
-		return x.Weight
-	}
-	return 0
-}
-
-func (x *UserShare) GetEntitled() float64 {
-	if x != nil {
-		return x.Entitled
-	}
-	return 0
-}
-
-func (x *UserShare) GetActual() float64 {
-	if x != nil {
-		return x.Actual
-	}
-	return 0
-}
-
-func (x *UserShare) GetRunMs() int64 {
-	if x != nil {
-		return x.RunMs
-	}
-	return 0
-}
-
-func (x *UserShare) GetPending() int64 {
-	if x != nil {
-		return x.Pending
-	}
-	return 0
-}
-
-func (x *UserShare) GetRunning() int64 {
-	if x != nil {
-		return x.Running
-	}
-	return 0
-}
-
-func (x *UserShare) GetRedacted() bool {
-	if x != nil {
-		return x.Redacted
-	}
-	return false
-}
-
 type PreviewOrderRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// queue previews the order for a lane that serves only this queue and has no memory limit.
@@ -1561,7 +1332,7 @@ type PreviewOrderRequest struct {
 
 func (x *PreviewOrderRequest) Reset() {
 	*x = PreviewOrderRequest{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[21]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1573,7 +1344,7 @@ func (x *PreviewOrderRequest) String() string {
 func (*PreviewOrderRequest) ProtoMessage() {}
 
 func (x *PreviewOrderRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[21]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1586,7 +1357,7 @@ func (x *PreviewOrderRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewOrderRequest.ProtoReflect.Descriptor instead.
 func (*PreviewOrderRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{21}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *PreviewOrderRequest) GetQueue() string {
@@ -1637,7 +1408,7 @@ type PreviewOrderResponse struct {
 
 func (x *PreviewOrderResponse) Reset() {
 	*x = PreviewOrderResponse{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[22]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1649,7 +1420,7 @@ func (x *PreviewOrderResponse) String() string {
 func (*PreviewOrderResponse) ProtoMessage() {}
 
 func (x *PreviewOrderResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[22]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1662,7 +1433,7 @@ func (x *PreviewOrderResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewOrderResponse.ProtoReflect.Descriptor instead.
 func (*PreviewOrderResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{22}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *PreviewOrderResponse) GetJobs() []*PreviewedJob {
@@ -1701,7 +1472,7 @@ type PastTurn struct {
 
 func (x *PastTurn) Reset() {
 	*x = PastTurn{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[23]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1713,7 +1484,7 @@ func (x *PastTurn) String() string {
 func (*PastTurn) ProtoMessage() {}
 
 func (x *PastTurn) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[23]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1726,7 +1497,7 @@ func (x *PastTurn) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PastTurn.ProtoReflect.Descriptor instead.
 func (*PastTurn) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{23}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *PastTurn) GetJob() uint64 {
@@ -1798,7 +1569,7 @@ type PreviewedJob struct {
 
 func (x *PreviewedJob) Reset() {
 	*x = PreviewedJob{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[24]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1810,7 +1581,7 @@ func (x *PreviewedJob) String() string {
 func (*PreviewedJob) ProtoMessage() {}
 
 func (x *PreviewedJob) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[24]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1823,7 +1594,7 @@ func (x *PreviewedJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewedJob.ProtoReflect.Descriptor instead.
 func (*PreviewedJob) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{24}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *PreviewedJob) GetId() uint64 {
@@ -1921,7 +1692,7 @@ type WatchQueueRequest struct {
 
 func (x *WatchQueueRequest) Reset() {
 	*x = WatchQueueRequest{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[25]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1933,7 +1704,7 @@ func (x *WatchQueueRequest) String() string {
 func (*WatchQueueRequest) ProtoMessage() {}
 
 func (x *WatchQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[25]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1946,7 +1717,7 @@ func (x *WatchQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchQueueRequest.ProtoReflect.Descriptor instead.
 func (*WatchQueueRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{25}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *WatchQueueRequest) GetName() string {
@@ -1976,7 +1747,7 @@ type WatchQueueResponse struct {
 
 func (x *WatchQueueResponse) Reset() {
 	*x = WatchQueueResponse{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[26]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1988,7 +1759,7 @@ func (x *WatchQueueResponse) String() string {
 func (*WatchQueueResponse) ProtoMessage() {}
 
 func (x *WatchQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[26]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2001,7 +1772,7 @@ func (x *WatchQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchQueueResponse.ProtoReflect.Descriptor instead.
 func (*WatchQueueResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{26}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *WatchQueueResponse) GetQueue() *Queue {
@@ -2139,24 +1910,7 @@ const file_fairlane_v1_queue_proto_rawDesc = "" +
 	"\x0eoldest_wait_ms\x18\x04 \x01(\x03R\foldestWaitMs\x12\x19\n" +
 	"\bat_limit\x18\x05 \x01(\bR\aatLimit\x12\x1b\n" +
 	"\tlast_turn\x18\x06 \x01(\x04R\blastTurn\x12\x1a\n" +
-	"\bredacted\x18\a \x01(\bR\bredacted\"=\n" +
-	"\x11ListSharesRequest\x12\x12\n" +
-	"\x04line\x18\x01 \x01(\tR\x04line\x12\x14\n" +
-	"\x05limit\x18\x02 \x01(\x05R\x05limit\"\x8d\x01\n" +
-	"\x12ListSharesResponse\x12.\n" +
-	"\x06shares\x18\x01 \x03(\v2\x16.fairlane.v1.UserShareR\x06shares\x12\x14\n" +
-	"\x05users\x18\x02 \x01(\x03R\x05users\x12\x1b\n" +
-	"\twindow_ms\x18\x03 \x01(\x03R\bwindowMs\x12\x14\n" +
-	"\x05index\x18\x04 \x01(\x04R\x05index\"\xd2\x01\n" +
-	"\tUserShare\x12\x12\n" +
-	"\x04user\x18\x01 \x01(\tR\x04user\x12\x16\n" +
-	"\x06weight\x18\x02 \x01(\x05R\x06weight\x12\x1a\n" +
-	"\bentitled\x18\x03 \x01(\x01R\bentitled\x12\x16\n" +
-	"\x06actual\x18\x04 \x01(\x01R\x06actual\x12\x15\n" +
-	"\x06run_ms\x18\x05 \x01(\x03R\x05runMs\x12\x18\n" +
-	"\apending\x18\x06 \x01(\x03R\apending\x12\x18\n" +
-	"\arunning\x18\a \x01(\x03R\arunning\x12\x1a\n" +
-	"\bredacted\x18\b \x01(\bR\bredacted\"\x81\x01\n" +
+	"\bredacted\x18\a \x01(\bR\bredacted\"\x81\x01\n" +
 	"\x13PreviewOrderRequest\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12\x16\n" +
 	"\x06worker\x18\x02 \x01(\tR\x06worker\x12\x12\n" +
@@ -2199,7 +1953,7 @@ const file_fairlane_v1_queue_proto_rawDesc = "" +
 	"\x16QUEUE_MODE_UNSPECIFIED\x10\x00\x12\x1a\n" +
 	"\x16QUEUE_MODE_ROUND_ROBIN\x10\x01\x12\x13\n" +
 	"\x0fQUEUE_MODE_FIFO\x10\x02\x12\x14\n" +
-	"\x10QUEUE_MODE_SHARE\x10\x032\xcb\x06\n" +
+	"\x10QUEUE_MODE_SHARE\x10\x032\xf7\x05\n" +
 	"\fQueueService\x12R\n" +
 	"\n" +
 	"ListQueues\x12\x1e.fairlane.v1.ListQueuesRequest\x1a\x1f.fairlane.v1.ListQueuesResponse\"\x03\x90\x02\x01\x12L\n" +
@@ -2208,9 +1962,7 @@ const file_fairlane_v1_queue_proto_rawDesc = "" +
 	"\n" +
 	"PauseQueue\x12\x1e.fairlane.v1.PauseQueueRequest\x1a\x1f.fairlane.v1.PauseQueueResponse\x12P\n" +
 	"\vResumeQueue\x12\x1f.fairlane.v1.ResumeQueueRequest\x1a .fairlane.v1.ResumeQueueResponse\x12^\n" +
-	"\x0eListQueueUsers\x12\".fairlane.v1.ListQueueUsersRequest\x1a#.fairlane.v1.ListQueueUsersResponse\"\x03\x90\x02\x01\x12R\n" +
-	"\n" +
-	"ListShares\x12\x1e.fairlane.v1.ListSharesRequest\x1a\x1f.fairlane.v1.ListSharesResponse\"\x03\x90\x02\x01\x12X\n" +
+	"\x0eListQueueUsers\x12\".fairlane.v1.ListQueueUsersRequest\x1a#.fairlane.v1.ListQueueUsersResponse\"\x03\x90\x02\x01\x12X\n" +
 	"\fPreviewOrder\x12 .fairlane.v1.PreviewOrderRequest\x1a!.fairlane.v1.PreviewOrderResponse\"\x03\x90\x02\x01\x12O\n" +
 	"\n" +
 	"WatchQueue\x12\x1e.fairlane.v1.WatchQueueRequest\x1a\x1f.fairlane.v1.WatchQueueResponse0\x01\x12P\n" +
@@ -2229,7 +1981,7 @@ func file_fairlane_v1_queue_proto_rawDescGZIP() []byte {
 }
 
 var file_fairlane_v1_queue_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_fairlane_v1_queue_proto_msgTypes = make([]protoimpl.MessageInfo, 27)
+var file_fairlane_v1_queue_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
 var file_fairlane_v1_queue_proto_goTypes = []any{
 	(QueueMode)(0),                 // 0: fairlane.v1.QueueMode
 	(*QueueSettings)(nil),          // 1: fairlane.v1.QueueSettings
@@ -2250,66 +2002,60 @@ var file_fairlane_v1_queue_proto_goTypes = []any{
 	(*ListQueueUsersRequest)(nil),  // 16: fairlane.v1.ListQueueUsersRequest
 	(*ListQueueUsersResponse)(nil), // 17: fairlane.v1.ListQueueUsersResponse
 	(*QueueUser)(nil),              // 18: fairlane.v1.QueueUser
-	(*ListSharesRequest)(nil),      // 19: fairlane.v1.ListSharesRequest
-	(*ListSharesResponse)(nil),     // 20: fairlane.v1.ListSharesResponse
-	(*UserShare)(nil),              // 21: fairlane.v1.UserShare
-	(*PreviewOrderRequest)(nil),    // 22: fairlane.v1.PreviewOrderRequest
-	(*PreviewOrderResponse)(nil),   // 23: fairlane.v1.PreviewOrderResponse
-	(*PastTurn)(nil),               // 24: fairlane.v1.PastTurn
-	(*PreviewedJob)(nil),           // 25: fairlane.v1.PreviewedJob
-	(*WatchQueueRequest)(nil),      // 26: fairlane.v1.WatchQueueRequest
-	(*WatchQueueResponse)(nil),     // 27: fairlane.v1.WatchQueueResponse
-	(*JobLimits)(nil),              // 28: fairlane.v1.JobLimits
-	(*JobOptions)(nil),             // 29: fairlane.v1.JobOptions
-	(*Repeat)(nil),                 // 30: fairlane.v1.Repeat
-	(*Position)(nil),               // 31: fairlane.v1.Position
+	(*PreviewOrderRequest)(nil),    // 19: fairlane.v1.PreviewOrderRequest
+	(*PreviewOrderResponse)(nil),   // 20: fairlane.v1.PreviewOrderResponse
+	(*PastTurn)(nil),               // 21: fairlane.v1.PastTurn
+	(*PreviewedJob)(nil),           // 22: fairlane.v1.PreviewedJob
+	(*WatchQueueRequest)(nil),      // 23: fairlane.v1.WatchQueueRequest
+	(*WatchQueueResponse)(nil),     // 24: fairlane.v1.WatchQueueResponse
+	(*JobLimits)(nil),              // 25: fairlane.v1.JobLimits
+	(*JobOptions)(nil),             // 26: fairlane.v1.JobOptions
+	(*Repeat)(nil),                 // 27: fairlane.v1.Repeat
+	(*Position)(nil),               // 28: fairlane.v1.Position
 }
 var file_fairlane_v1_queue_proto_depIdxs = []int32{
 	0,  // 0: fairlane.v1.QueueSettings.mode:type_name -> fairlane.v1.QueueMode
-	28, // 1: fairlane.v1.QueueSettings.limits:type_name -> fairlane.v1.JobLimits
-	29, // 2: fairlane.v1.QueueSettings.options:type_name -> fairlane.v1.JobOptions
+	25, // 1: fairlane.v1.QueueSettings.limits:type_name -> fairlane.v1.JobLimits
+	26, // 2: fairlane.v1.QueueSettings.options:type_name -> fairlane.v1.JobOptions
 	1,  // 3: fairlane.v1.Queue.settings:type_name -> fairlane.v1.QueueSettings
 	3,  // 4: fairlane.v1.Queue.counts:type_name -> fairlane.v1.QueueCounts
 	3,  // 5: fairlane.v1.Queue.own:type_name -> fairlane.v1.QueueCounts
 	2,  // 6: fairlane.v1.ListQueuesResponse.queues:type_name -> fairlane.v1.Queue
 	2,  // 7: fairlane.v1.GetQueueResponse.queue:type_name -> fairlane.v1.Queue
 	1,  // 8: fairlane.v1.SetQueueRequest.settings:type_name -> fairlane.v1.QueueSettings
-	30, // 9: fairlane.v1.SetQueueRequest.repeat:type_name -> fairlane.v1.Repeat
+	27, // 9: fairlane.v1.SetQueueRequest.repeat:type_name -> fairlane.v1.Repeat
 	2,  // 10: fairlane.v1.SetQueueResponse.queue:type_name -> fairlane.v1.Queue
-	31, // 11: fairlane.v1.SetQueueResponse.position:type_name -> fairlane.v1.Position
-	31, // 12: fairlane.v1.PauseQueueResponse.position:type_name -> fairlane.v1.Position
-	31, // 13: fairlane.v1.ResumeQueueResponse.position:type_name -> fairlane.v1.Position
-	31, // 14: fairlane.v1.DeleteQueueResponse.position:type_name -> fairlane.v1.Position
+	28, // 11: fairlane.v1.SetQueueResponse.position:type_name -> fairlane.v1.Position
+	28, // 12: fairlane.v1.PauseQueueResponse.position:type_name -> fairlane.v1.Position
+	28, // 13: fairlane.v1.ResumeQueueResponse.position:type_name -> fairlane.v1.Position
+	28, // 14: fairlane.v1.DeleteQueueResponse.position:type_name -> fairlane.v1.Position
 	18, // 15: fairlane.v1.ListQueueUsersResponse.users:type_name -> fairlane.v1.QueueUser
-	21, // 16: fairlane.v1.ListSharesResponse.shares:type_name -> fairlane.v1.UserShare
-	25, // 17: fairlane.v1.PreviewOrderResponse.jobs:type_name -> fairlane.v1.PreviewedJob
-	24, // 18: fairlane.v1.PreviewOrderResponse.past:type_name -> fairlane.v1.PastTurn
-	2,  // 19: fairlane.v1.WatchQueueResponse.queue:type_name -> fairlane.v1.Queue
-	4,  // 20: fairlane.v1.QueueService.ListQueues:input_type -> fairlane.v1.ListQueuesRequest
-	6,  // 21: fairlane.v1.QueueService.GetQueue:input_type -> fairlane.v1.GetQueueRequest
-	8,  // 22: fairlane.v1.QueueService.SetQueue:input_type -> fairlane.v1.SetQueueRequest
-	10, // 23: fairlane.v1.QueueService.PauseQueue:input_type -> fairlane.v1.PauseQueueRequest
-	12, // 24: fairlane.v1.QueueService.ResumeQueue:input_type -> fairlane.v1.ResumeQueueRequest
-	16, // 25: fairlane.v1.QueueService.ListQueueUsers:input_type -> fairlane.v1.ListQueueUsersRequest
-	19, // 26: fairlane.v1.QueueService.ListShares:input_type -> fairlane.v1.ListSharesRequest
-	22, // 27: fairlane.v1.QueueService.PreviewOrder:input_type -> fairlane.v1.PreviewOrderRequest
-	26, // 28: fairlane.v1.QueueService.WatchQueue:input_type -> fairlane.v1.WatchQueueRequest
-	14, // 29: fairlane.v1.QueueService.DeleteQueue:input_type -> fairlane.v1.DeleteQueueRequest
-	5,  // 30: fairlane.v1.QueueService.ListQueues:output_type -> fairlane.v1.ListQueuesResponse
-	7,  // 31: fairlane.v1.QueueService.GetQueue:output_type -> fairlane.v1.GetQueueResponse
-	9,  // 32: fairlane.v1.QueueService.SetQueue:output_type -> fairlane.v1.SetQueueResponse
-	11, // 33: fairlane.v1.QueueService.PauseQueue:output_type -> fairlane.v1.PauseQueueResponse
-	13, // 34: fairlane.v1.QueueService.ResumeQueue:output_type -> fairlane.v1.ResumeQueueResponse
-	17, // 35: fairlane.v1.QueueService.ListQueueUsers:output_type -> fairlane.v1.ListQueueUsersResponse
-	20, // 36: fairlane.v1.QueueService.ListShares:output_type -> fairlane.v1.ListSharesResponse
-	23, // 37: fairlane.v1.QueueService.PreviewOrder:output_type -> fairlane.v1.PreviewOrderResponse
-	27, // 38: fairlane.v1.QueueService.WatchQueue:output_type -> fairlane.v1.WatchQueueResponse
-	15, // 39: fairlane.v1.QueueService.DeleteQueue:output_type -> fairlane.v1.DeleteQueueResponse
-	30, // [30:40] is the sub-list for method output_type
-	20, // [20:30] is the sub-list for method input_type
-	20, // [20:20] is the sub-list for extension type_name
-	20, // [20:20] is the sub-list for extension extendee
-	0,  // [0:20] is the sub-list for field type_name
+	22, // 16: fairlane.v1.PreviewOrderResponse.jobs:type_name -> fairlane.v1.PreviewedJob
+	21, // 17: fairlane.v1.PreviewOrderResponse.past:type_name -> fairlane.v1.PastTurn
+	2,  // 18: fairlane.v1.WatchQueueResponse.queue:type_name -> fairlane.v1.Queue
+	4,  // 19: fairlane.v1.QueueService.ListQueues:input_type -> fairlane.v1.ListQueuesRequest
+	6,  // 20: fairlane.v1.QueueService.GetQueue:input_type -> fairlane.v1.GetQueueRequest
+	8,  // 21: fairlane.v1.QueueService.SetQueue:input_type -> fairlane.v1.SetQueueRequest
+	10, // 22: fairlane.v1.QueueService.PauseQueue:input_type -> fairlane.v1.PauseQueueRequest
+	12, // 23: fairlane.v1.QueueService.ResumeQueue:input_type -> fairlane.v1.ResumeQueueRequest
+	16, // 24: fairlane.v1.QueueService.ListQueueUsers:input_type -> fairlane.v1.ListQueueUsersRequest
+	19, // 25: fairlane.v1.QueueService.PreviewOrder:input_type -> fairlane.v1.PreviewOrderRequest
+	23, // 26: fairlane.v1.QueueService.WatchQueue:input_type -> fairlane.v1.WatchQueueRequest
+	14, // 27: fairlane.v1.QueueService.DeleteQueue:input_type -> fairlane.v1.DeleteQueueRequest
+	5,  // 28: fairlane.v1.QueueService.ListQueues:output_type -> fairlane.v1.ListQueuesResponse
+	7,  // 29: fairlane.v1.QueueService.GetQueue:output_type -> fairlane.v1.GetQueueResponse
+	9,  // 30: fairlane.v1.QueueService.SetQueue:output_type -> fairlane.v1.SetQueueResponse
+	11, // 31: fairlane.v1.QueueService.PauseQueue:output_type -> fairlane.v1.PauseQueueResponse
+	13, // 32: fairlane.v1.QueueService.ResumeQueue:output_type -> fairlane.v1.ResumeQueueResponse
+	17, // 33: fairlane.v1.QueueService.ListQueueUsers:output_type -> fairlane.v1.ListQueueUsersResponse
+	20, // 34: fairlane.v1.QueueService.PreviewOrder:output_type -> fairlane.v1.PreviewOrderResponse
+	24, // 35: fairlane.v1.QueueService.WatchQueue:output_type -> fairlane.v1.WatchQueueResponse
+	15, // 36: fairlane.v1.QueueService.DeleteQueue:output_type -> fairlane.v1.DeleteQueueResponse
+	28, // [28:37] is the sub-list for method output_type
+	19, // [19:28] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_v1_queue_proto_init() }
@@ -2325,7 +2071,7 @@ func file_fairlane_v1_queue_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fairlane_v1_queue_proto_rawDesc), len(file_fairlane_v1_queue_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   27,
+			NumMessages:   24,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

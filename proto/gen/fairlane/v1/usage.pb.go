@@ -385,6 +385,235 @@ func (x *ListUsersResponse) GetIndex() uint64 {
 	return 0
 }
 
+type ListSharesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// line is a queue's name, or "*".
+	Line string `protobuf:"bytes,1,opt,name=line,proto3" json:"line,omitempty"`
+	// limit is the maximum number of users: default 100, at most 1000.
+	Limit         int32 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListSharesRequest) Reset() {
+	*x = ListSharesRequest{}
+	mi := &file_fairlane_v1_usage_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListSharesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListSharesRequest) ProtoMessage() {}
+
+func (x *ListSharesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_v1_usage_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListSharesRequest.ProtoReflect.Descriptor instead.
+func (*ListSharesRequest) Descriptor() ([]byte, []int) {
+	return file_fairlane_v1_usage_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *ListSharesRequest) GetLine() string {
+	if x != nil {
+		return x.Line
+	}
+	return ""
+}
+
+func (x *ListSharesRequest) GetLimit() int32 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+type ListSharesResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// shares lists the users with pending or running jobs in the line, largest actual share first. It
+	// is empty unless the line's mode is share.
+	Shares []*UserShare `protobuf:"bytes,1,rep,name=shares,proto3" json:"shares,omitempty"`
+	// users counts all such users.
+	Users int64 `protobuf:"varint,2,opt,name=users,proto3" json:"users,omitempty"`
+	// window_ms is the period that actual covers.
+	WindowMs      int64  `protobuf:"varint,3,opt,name=window_ms,json=windowMs,proto3" json:"window_ms,omitempty"`
+	Index         uint64 `protobuf:"varint,4,opt,name=index,proto3" json:"index,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ListSharesResponse) Reset() {
+	*x = ListSharesResponse{}
+	mi := &file_fairlane_v1_usage_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ListSharesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ListSharesResponse) ProtoMessage() {}
+
+func (x *ListSharesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_v1_usage_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ListSharesResponse.ProtoReflect.Descriptor instead.
+func (*ListSharesResponse) Descriptor() ([]byte, []int) {
+	return file_fairlane_v1_usage_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *ListSharesResponse) GetShares() []*UserShare {
+	if x != nil {
+		return x.Shares
+	}
+	return nil
+}
+
+func (x *ListSharesResponse) GetUsers() int64 {
+	if x != nil {
+		return x.Users
+	}
+	return 0
+}
+
+func (x *ListSharesResponse) GetWindowMs() int64 {
+	if x != nil {
+		return x.WindowMs
+	}
+	return 0
+}
+
+func (x *ListSharesResponse) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+type UserShare struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	User   string                 `protobuf:"bytes,1,opt,name=user,proto3" json:"user,omitempty"`
+	Weight int32                  `protobuf:"varint,2,opt,name=weight,proto3" json:"weight,omitempty"`
+	// entitled is the user's weight as a fraction of the weights of all users in the line.
+	Entitled float64 `protobuf:"fixed64,3,opt,name=entitled,proto3" json:"entitled,omitempty"`
+	// actual is the user's fraction of the recent slot time of those users, and run_ms is that time.
+	Actual  float64 `protobuf:"fixed64,4,opt,name=actual,proto3" json:"actual,omitempty"`
+	RunMs   int64   `protobuf:"varint,5,opt,name=run_ms,json=runMs,proto3" json:"run_ms,omitempty"`
+	Pending int64   `protobuf:"varint,6,opt,name=pending,proto3" json:"pending,omitempty"`
+	Running int64   `protobuf:"varint,7,opt,name=running,proto3" json:"running,omitempty"`
+	// redacted is true for another user, whose name is omitted.
+	Redacted      bool `protobuf:"varint,8,opt,name=redacted,proto3" json:"redacted,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UserShare) Reset() {
+	*x = UserShare{}
+	mi := &file_fairlane_v1_usage_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UserShare) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UserShare) ProtoMessage() {}
+
+func (x *UserShare) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_v1_usage_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UserShare.ProtoReflect.Descriptor instead.
+func (*UserShare) Descriptor() ([]byte, []int) {
+	return file_fairlane_v1_usage_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *UserShare) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *UserShare) GetWeight() int32 {
+	if x != nil {
+		return x.Weight
+	}
+	return 0
+}
+
+func (x *UserShare) GetEntitled() float64 {
+	if x != nil {
+		return x.Entitled
+	}
+	return 0
+}
+
+func (x *UserShare) GetActual() float64 {
+	if x != nil {
+		return x.Actual
+	}
+	return 0
+}
+
+func (x *UserShare) GetRunMs() int64 {
+	if x != nil {
+		return x.RunMs
+	}
+	return 0
+}
+
+func (x *UserShare) GetPending() int64 {
+	if x != nil {
+		return x.Pending
+	}
+	return 0
+}
+
+func (x *UserShare) GetRunning() int64 {
+	if x != nil {
+		return x.Running
+	}
+	return 0
+}
+
+func (x *UserShare) GetRedacted() bool {
+	if x != nil {
+		return x.Redacted
+	}
+	return false
+}
+
 type GetUsageRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// top is the number of holders to list for each limit: default 3, at most 100.
@@ -395,7 +624,7 @@ type GetUsageRequest struct {
 
 func (x *GetUsageRequest) Reset() {
 	*x = GetUsageRequest{}
-	mi := &file_fairlane_v1_usage_proto_msgTypes[6]
+	mi := &file_fairlane_v1_usage_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -407,7 +636,7 @@ func (x *GetUsageRequest) String() string {
 func (*GetUsageRequest) ProtoMessage() {}
 
 func (x *GetUsageRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_usage_proto_msgTypes[6]
+	mi := &file_fairlane_v1_usage_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -420,7 +649,7 @@ func (x *GetUsageRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUsageRequest.ProtoReflect.Descriptor instead.
 func (*GetUsageRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_usage_proto_rawDescGZIP(), []int{6}
+	return file_fairlane_v1_usage_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *GetUsageRequest) GetTop() int32 {
@@ -440,7 +669,7 @@ type GetUsageResponse struct {
 
 func (x *GetUsageResponse) Reset() {
 	*x = GetUsageResponse{}
-	mi := &file_fairlane_v1_usage_proto_msgTypes[7]
+	mi := &file_fairlane_v1_usage_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -452,7 +681,7 @@ func (x *GetUsageResponse) String() string {
 func (*GetUsageResponse) ProtoMessage() {}
 
 func (x *GetUsageResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_usage_proto_msgTypes[7]
+	mi := &file_fairlane_v1_usage_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -465,7 +694,7 @@ func (x *GetUsageResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetUsageResponse.ProtoReflect.Descriptor instead.
 func (*GetUsageResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_usage_proto_rawDescGZIP(), []int{7}
+	return file_fairlane_v1_usage_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *GetUsageResponse) GetLimits() []*LimitUsage {
@@ -502,7 +731,7 @@ type LimitUsage struct {
 
 func (x *LimitUsage) Reset() {
 	*x = LimitUsage{}
-	mi := &file_fairlane_v1_usage_proto_msgTypes[8]
+	mi := &file_fairlane_v1_usage_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -514,7 +743,7 @@ func (x *LimitUsage) String() string {
 func (*LimitUsage) ProtoMessage() {}
 
 func (x *LimitUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_usage_proto_msgTypes[8]
+	mi := &file_fairlane_v1_usage_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -527,7 +756,7 @@ func (x *LimitUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitUsage.ProtoReflect.Descriptor instead.
 func (*LimitUsage) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_usage_proto_rawDescGZIP(), []int{8}
+	return file_fairlane_v1_usage_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *LimitUsage) GetLimit() string {
@@ -582,7 +811,7 @@ type Holder struct {
 
 func (x *Holder) Reset() {
 	*x = Holder{}
-	mi := &file_fairlane_v1_usage_proto_msgTypes[9]
+	mi := &file_fairlane_v1_usage_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -594,7 +823,7 @@ func (x *Holder) String() string {
 func (*Holder) ProtoMessage() {}
 
 func (x *Holder) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_usage_proto_msgTypes[9]
+	mi := &file_fairlane_v1_usage_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -607,7 +836,7 @@ func (x *Holder) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Holder.ProtoReflect.Descriptor instead.
 func (*Holder) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_usage_proto_rawDescGZIP(), []int{9}
+	return file_fairlane_v1_usage_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Holder) GetName() string {
@@ -656,7 +885,24 @@ const file_fairlane_v1_usage_proto_rawDesc = "" +
 	"\x11ListUsersResponse\x12'\n" +
 	"\x05users\x18\x01 \x03(\v2\x11.fairlane.v1.UserR\x05users\x12&\n" +
 	"\x0fnext_after_name\x18\x02 \x01(\tR\rnextAfterName\x12\x14\n" +
-	"\x05index\x18\x03 \x01(\x04R\x05index\"#\n" +
+	"\x05index\x18\x03 \x01(\x04R\x05index\"=\n" +
+	"\x11ListSharesRequest\x12\x12\n" +
+	"\x04line\x18\x01 \x01(\tR\x04line\x12\x14\n" +
+	"\x05limit\x18\x02 \x01(\x05R\x05limit\"\x8d\x01\n" +
+	"\x12ListSharesResponse\x12.\n" +
+	"\x06shares\x18\x01 \x03(\v2\x16.fairlane.v1.UserShareR\x06shares\x12\x14\n" +
+	"\x05users\x18\x02 \x01(\x03R\x05users\x12\x1b\n" +
+	"\twindow_ms\x18\x03 \x01(\x03R\bwindowMs\x12\x14\n" +
+	"\x05index\x18\x04 \x01(\x04R\x05index\"\xd2\x01\n" +
+	"\tUserShare\x12\x12\n" +
+	"\x04user\x18\x01 \x01(\tR\x04user\x12\x16\n" +
+	"\x06weight\x18\x02 \x01(\x05R\x06weight\x12\x1a\n" +
+	"\bentitled\x18\x03 \x01(\x01R\bentitled\x12\x16\n" +
+	"\x06actual\x18\x04 \x01(\x01R\x06actual\x12\x15\n" +
+	"\x06run_ms\x18\x05 \x01(\x03R\x05runMs\x12\x18\n" +
+	"\apending\x18\x06 \x01(\x03R\apending\x12\x18\n" +
+	"\arunning\x18\a \x01(\x03R\arunning\x12\x1a\n" +
+	"\bredacted\x18\b \x01(\bR\bredacted\"#\n" +
 	"\x0fGetUsageRequest\x12\x10\n" +
 	"\x03top\x18\x01 \x01(\x05R\x03top\"Y\n" +
 	"\x10GetUsageResponse\x12/\n" +
@@ -672,10 +918,12 @@ const file_fairlane_v1_usage_proto_rawDesc = "" +
 	"\x04keys\x18\x06 \x03(\v2\x13.fairlane.v1.HolderR\x04keys\"0\n" +
 	"\x06Holder\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x12\n" +
-	"\x04held\x18\x02 \x01(\x03R\x04held2\xa4\x01\n" +
+	"\x04held\x18\x02 \x01(\x03R\x04held2\xf8\x01\n" +
 	"\vUserService\x12D\n" +
 	"\aSetUser\x12\x1b.fairlane.v1.SetUserRequest\x1a\x1c.fairlane.v1.SetUserResponse\x12O\n" +
-	"\tListUsers\x12\x1d.fairlane.v1.ListUsersRequest\x1a\x1e.fairlane.v1.ListUsersResponse\"\x03\x90\x02\x012\\\n" +
+	"\tListUsers\x12\x1d.fairlane.v1.ListUsersRequest\x1a\x1e.fairlane.v1.ListUsersResponse\"\x03\x90\x02\x01\x12R\n" +
+	"\n" +
+	"ListShares\x12\x1e.fairlane.v1.ListSharesRequest\x1a\x1f.fairlane.v1.ListSharesResponse\"\x03\x90\x02\x012\\\n" +
 	"\fUsageService\x12L\n" +
 	"\bGetUsage\x12\x1c.fairlane.v1.GetUsageRequest\x1a\x1d.fairlane.v1.GetUsageResponse\"\x03\x90\x02\x01BIZGgithub.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1;fairlanev1b\x06proto3"
 
@@ -691,40 +939,46 @@ func file_fairlane_v1_usage_proto_rawDescGZIP() []byte {
 	return file_fairlane_v1_usage_proto_rawDescData
 }
 
-var file_fairlane_v1_usage_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
+var file_fairlane_v1_usage_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
 var file_fairlane_v1_usage_proto_goTypes = []any{
-	(*UserSettings)(nil),      // 0: fairlane.v1.UserSettings
-	(*User)(nil),              // 1: fairlane.v1.User
-	(*SetUserRequest)(nil),    // 2: fairlane.v1.SetUserRequest
-	(*SetUserResponse)(nil),   // 3: fairlane.v1.SetUserResponse
-	(*ListUsersRequest)(nil),  // 4: fairlane.v1.ListUsersRequest
-	(*ListUsersResponse)(nil), // 5: fairlane.v1.ListUsersResponse
-	(*GetUsageRequest)(nil),   // 6: fairlane.v1.GetUsageRequest
-	(*GetUsageResponse)(nil),  // 7: fairlane.v1.GetUsageResponse
-	(*LimitUsage)(nil),        // 8: fairlane.v1.LimitUsage
-	(*Holder)(nil),            // 9: fairlane.v1.Holder
-	(*Position)(nil),          // 10: fairlane.v1.Position
+	(*UserSettings)(nil),       // 0: fairlane.v1.UserSettings
+	(*User)(nil),               // 1: fairlane.v1.User
+	(*SetUserRequest)(nil),     // 2: fairlane.v1.SetUserRequest
+	(*SetUserResponse)(nil),    // 3: fairlane.v1.SetUserResponse
+	(*ListUsersRequest)(nil),   // 4: fairlane.v1.ListUsersRequest
+	(*ListUsersResponse)(nil),  // 5: fairlane.v1.ListUsersResponse
+	(*ListSharesRequest)(nil),  // 6: fairlane.v1.ListSharesRequest
+	(*ListSharesResponse)(nil), // 7: fairlane.v1.ListSharesResponse
+	(*UserShare)(nil),          // 8: fairlane.v1.UserShare
+	(*GetUsageRequest)(nil),    // 9: fairlane.v1.GetUsageRequest
+	(*GetUsageResponse)(nil),   // 10: fairlane.v1.GetUsageResponse
+	(*LimitUsage)(nil),         // 11: fairlane.v1.LimitUsage
+	(*Holder)(nil),             // 12: fairlane.v1.Holder
+	(*Position)(nil),           // 13: fairlane.v1.Position
 }
 var file_fairlane_v1_usage_proto_depIdxs = []int32{
 	0,  // 0: fairlane.v1.User.settings:type_name -> fairlane.v1.UserSettings
 	0,  // 1: fairlane.v1.SetUserRequest.settings:type_name -> fairlane.v1.UserSettings
 	1,  // 2: fairlane.v1.SetUserResponse.user:type_name -> fairlane.v1.User
-	10, // 3: fairlane.v1.SetUserResponse.position:type_name -> fairlane.v1.Position
+	13, // 3: fairlane.v1.SetUserResponse.position:type_name -> fairlane.v1.Position
 	1,  // 4: fairlane.v1.ListUsersResponse.users:type_name -> fairlane.v1.User
-	8,  // 5: fairlane.v1.GetUsageResponse.limits:type_name -> fairlane.v1.LimitUsage
-	9,  // 6: fairlane.v1.LimitUsage.users:type_name -> fairlane.v1.Holder
-	9,  // 7: fairlane.v1.LimitUsage.keys:type_name -> fairlane.v1.Holder
-	2,  // 8: fairlane.v1.UserService.SetUser:input_type -> fairlane.v1.SetUserRequest
-	4,  // 9: fairlane.v1.UserService.ListUsers:input_type -> fairlane.v1.ListUsersRequest
-	6,  // 10: fairlane.v1.UsageService.GetUsage:input_type -> fairlane.v1.GetUsageRequest
-	3,  // 11: fairlane.v1.UserService.SetUser:output_type -> fairlane.v1.SetUserResponse
-	5,  // 12: fairlane.v1.UserService.ListUsers:output_type -> fairlane.v1.ListUsersResponse
-	7,  // 13: fairlane.v1.UsageService.GetUsage:output_type -> fairlane.v1.GetUsageResponse
-	11, // [11:14] is the sub-list for method output_type
-	8,  // [8:11] is the sub-list for method input_type
-	8,  // [8:8] is the sub-list for extension type_name
-	8,  // [8:8] is the sub-list for extension extendee
-	0,  // [0:8] is the sub-list for field type_name
+	8,  // 5: fairlane.v1.ListSharesResponse.shares:type_name -> fairlane.v1.UserShare
+	11, // 6: fairlane.v1.GetUsageResponse.limits:type_name -> fairlane.v1.LimitUsage
+	12, // 7: fairlane.v1.LimitUsage.users:type_name -> fairlane.v1.Holder
+	12, // 8: fairlane.v1.LimitUsage.keys:type_name -> fairlane.v1.Holder
+	2,  // 9: fairlane.v1.UserService.SetUser:input_type -> fairlane.v1.SetUserRequest
+	4,  // 10: fairlane.v1.UserService.ListUsers:input_type -> fairlane.v1.ListUsersRequest
+	6,  // 11: fairlane.v1.UserService.ListShares:input_type -> fairlane.v1.ListSharesRequest
+	9,  // 12: fairlane.v1.UsageService.GetUsage:input_type -> fairlane.v1.GetUsageRequest
+	3,  // 13: fairlane.v1.UserService.SetUser:output_type -> fairlane.v1.SetUserResponse
+	5,  // 14: fairlane.v1.UserService.ListUsers:output_type -> fairlane.v1.ListUsersResponse
+	7,  // 15: fairlane.v1.UserService.ListShares:output_type -> fairlane.v1.ListSharesResponse
+	10, // 16: fairlane.v1.UsageService.GetUsage:output_type -> fairlane.v1.GetUsageResponse
+	13, // [13:17] is the sub-list for method output_type
+	9,  // [9:13] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_v1_usage_proto_init() }
@@ -740,7 +994,7 @@ func file_fairlane_v1_usage_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fairlane_v1_usage_proto_rawDesc), len(file_fairlane_v1_usage_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   10,
+			NumMessages:   13,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

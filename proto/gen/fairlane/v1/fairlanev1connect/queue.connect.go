@@ -47,8 +47,6 @@ const (
 	// QueueServiceListQueueUsersProcedure is the fully-qualified name of the QueueService's
 	// ListQueueUsers RPC.
 	QueueServiceListQueueUsersProcedure = "/fairlane.v1.QueueService/ListQueueUsers"
-	// QueueServiceListSharesProcedure is the fully-qualified name of the QueueService's ListShares RPC.
-	QueueServiceListSharesProcedure = "/fairlane.v1.QueueService/ListShares"
 	// QueueServicePreviewOrderProcedure is the fully-qualified name of the QueueService's PreviewOrder
 	// RPC.
 	QueueServicePreviewOrderProcedure = "/fairlane.v1.QueueService/PreviewOrder"
@@ -73,9 +71,6 @@ type QueueServiceClient interface {
 	// ListQueueUsers lists the users of a queue by name, with their job counts. It reads this node's
 	// local state.
 	ListQueueUsers(context.Context, *v1.ListQueueUsersRequest) (*v1.ListQueueUsersResponse, error)
-	// ListShares compares the slot time of the users of a line with what their weights entitle them
-	// to. It reads this node's local state.
-	ListShares(context.Context, *v1.ListSharesRequest) (*v1.ListSharesResponse, error)
 	// PreviewOrder lists the next jobs in the order in which a lane would receive them, assuming
 	// that each finishes before the next is claimed and that nothing else changes. It reads this
 	// node's local state.
@@ -137,13 +132,6 @@ func NewQueueServiceClient(httpClient connect.HTTPClient, baseURL string, opts .
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
-		listShares: connect.NewClient[v1.ListSharesRequest, v1.ListSharesResponse](
-			httpClient,
-			baseURL+QueueServiceListSharesProcedure,
-			connect.WithSchema(queueServiceMethods.ByName("ListShares")),
-			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-			connect.WithClientOptions(opts...),
-		),
 		previewOrder: connect.NewClient[v1.PreviewOrderRequest, v1.PreviewOrderResponse](
 			httpClient,
 			baseURL+QueueServicePreviewOrderProcedure,
@@ -174,7 +162,6 @@ type queueServiceClient struct {
 	pauseQueue     *connect.Client[v1.PauseQueueRequest, v1.PauseQueueResponse]
 	resumeQueue    *connect.Client[v1.ResumeQueueRequest, v1.ResumeQueueResponse]
 	listQueueUsers *connect.Client[v1.ListQueueUsersRequest, v1.ListQueueUsersResponse]
-	listShares     *connect.Client[v1.ListSharesRequest, v1.ListSharesResponse]
 	previewOrder   *connect.Client[v1.PreviewOrderRequest, v1.PreviewOrderResponse]
 	watchQueue     *connect.Client[v1.WatchQueueRequest, v1.WatchQueueResponse]
 	deleteQueue    *connect.Client[v1.DeleteQueueRequest, v1.DeleteQueueResponse]
@@ -234,15 +221,6 @@ func (c *queueServiceClient) ListQueueUsers(ctx context.Context, req *v1.ListQue
 	return nil, err
 }
 
-// ListShares calls fairlane.v1.QueueService.ListShares.
-func (c *queueServiceClient) ListShares(ctx context.Context, req *v1.ListSharesRequest) (*v1.ListSharesResponse, error) {
-	response, err := c.listShares.CallUnary(ctx, connect.NewRequest(req))
-	if response != nil {
-		return response.Msg, err
-	}
-	return nil, err
-}
-
 // PreviewOrder calls fairlane.v1.QueueService.PreviewOrder.
 func (c *queueServiceClient) PreviewOrder(ctx context.Context, req *v1.PreviewOrderRequest) (*v1.PreviewOrderResponse, error) {
 	response, err := c.previewOrder.CallUnary(ctx, connect.NewRequest(req))
@@ -280,9 +258,6 @@ type QueueServiceHandler interface {
 	// ListQueueUsers lists the users of a queue by name, with their job counts. It reads this node's
 	// local state.
 	ListQueueUsers(context.Context, *v1.ListQueueUsersRequest) (*v1.ListQueueUsersResponse, error)
-	// ListShares compares the slot time of the users of a line with what their weights entitle them
-	// to. It reads this node's local state.
-	ListShares(context.Context, *v1.ListSharesRequest) (*v1.ListSharesResponse, error)
 	// PreviewOrder lists the next jobs in the order in which a lane would receive them, assuming
 	// that each finishes before the next is claimed and that nothing else changes. It reads this
 	// node's local state.
@@ -340,13 +315,6 @@ func NewQueueServiceHandler(svc QueueServiceHandler, opts ...connect.HandlerOpti
 		connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 		connect.WithHandlerOptions(opts...),
 	)
-	queueServiceListSharesHandler := connect.NewUnaryHandlerSimple(
-		QueueServiceListSharesProcedure,
-		svc.ListShares,
-		connect.WithSchema(queueServiceMethods.ByName("ListShares")),
-		connect.WithIdempotency(connect.IdempotencyNoSideEffects),
-		connect.WithHandlerOptions(opts...),
-	)
 	queueServicePreviewOrderHandler := connect.NewUnaryHandlerSimple(
 		QueueServicePreviewOrderProcedure,
 		svc.PreviewOrder,
@@ -380,8 +348,6 @@ func NewQueueServiceHandler(svc QueueServiceHandler, opts ...connect.HandlerOpti
 			queueServiceResumeQueueHandler.ServeHTTP(w, r)
 		case QueueServiceListQueueUsersProcedure:
 			queueServiceListQueueUsersHandler.ServeHTTP(w, r)
-		case QueueServiceListSharesProcedure:
-			queueServiceListSharesHandler.ServeHTTP(w, r)
 		case QueueServicePreviewOrderProcedure:
 			queueServicePreviewOrderHandler.ServeHTTP(w, r)
 		case QueueServiceWatchQueueProcedure:
@@ -419,10 +385,6 @@ func (UnimplementedQueueServiceHandler) ResumeQueue(context.Context, *v1.ResumeQ
 
 func (UnimplementedQueueServiceHandler) ListQueueUsers(context.Context, *v1.ListQueueUsersRequest) (*v1.ListQueueUsersResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("fairlane.v1.QueueService.ListQueueUsers is not implemented"))
-}
-
-func (UnimplementedQueueServiceHandler) ListShares(context.Context, *v1.ListSharesRequest) (*v1.ListSharesResponse, error) {
-	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("fairlane.v1.QueueService.ListShares is not implemented"))
 }
 
 func (UnimplementedQueueServiceHandler) PreviewOrder(context.Context, *v1.PreviewOrderRequest) (*v1.PreviewOrderResponse, error) {

@@ -40,6 +40,8 @@ const (
 	UserServiceSetUserProcedure = "/fairlane.v1.UserService/SetUser"
 	// UserServiceListUsersProcedure is the fully-qualified name of the UserService's ListUsers RPC.
 	UserServiceListUsersProcedure = "/fairlane.v1.UserService/ListUsers"
+	// UserServiceListSharesProcedure is the fully-qualified name of the UserService's ListShares RPC.
+	UserServiceListSharesProcedure = "/fairlane.v1.UserService/ListShares"
 	// UsageServiceGetUsageProcedure is the fully-qualified name of the UsageService's GetUsage RPC.
 	UsageServiceGetUsageProcedure = "/fairlane.v1.UsageService/GetUsage"
 )
@@ -50,6 +52,9 @@ type UserServiceClient interface {
 	SetUser(context.Context, *v1.SetUserRequest) (*v1.SetUserResponse, error)
 	// ListUsers lists the users that have their own settings, by name. The read is linearizable.
 	ListUsers(context.Context, *v1.ListUsersRequest) (*v1.ListUsersResponse, error)
+	// ListShares compares the slot time of the users of a line with what their weights entitle them
+	// to. It reads this node's local state.
+	ListShares(context.Context, *v1.ListSharesRequest) (*v1.ListSharesResponse, error)
 }
 
 // NewUserServiceClient constructs a client for the fairlane.v1.UserService service. By default, it
@@ -76,13 +81,21 @@ func NewUserServiceClient(httpClient connect.HTTPClient, baseURL string, opts ..
 			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 			connect.WithClientOptions(opts...),
 		),
+		listShares: connect.NewClient[v1.ListSharesRequest, v1.ListSharesResponse](
+			httpClient,
+			baseURL+UserServiceListSharesProcedure,
+			connect.WithSchema(userServiceMethods.ByName("ListShares")),
+			connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+			connect.WithClientOptions(opts...),
+		),
 	}
 }
 
 // userServiceClient implements UserServiceClient.
 type userServiceClient struct {
-	setUser   *connect.Client[v1.SetUserRequest, v1.SetUserResponse]
-	listUsers *connect.Client[v1.ListUsersRequest, v1.ListUsersResponse]
+	setUser    *connect.Client[v1.SetUserRequest, v1.SetUserResponse]
+	listUsers  *connect.Client[v1.ListUsersRequest, v1.ListUsersResponse]
+	listShares *connect.Client[v1.ListSharesRequest, v1.ListSharesResponse]
 }
 
 // SetUser calls fairlane.v1.UserService.SetUser.
@@ -103,12 +116,24 @@ func (c *userServiceClient) ListUsers(ctx context.Context, req *v1.ListUsersRequ
 	return nil, err
 }
 
+// ListShares calls fairlane.v1.UserService.ListShares.
+func (c *userServiceClient) ListShares(ctx context.Context, req *v1.ListSharesRequest) (*v1.ListSharesResponse, error) {
+	response, err := c.listShares.CallUnary(ctx, connect.NewRequest(req))
+	if response != nil {
+		return response.Msg, err
+	}
+	return nil, err
+}
+
 // UserServiceHandler is an implementation of the fairlane.v1.UserService service.
 type UserServiceHandler interface {
 	// SetUser changes the settings that are set in the request.
 	SetUser(context.Context, *v1.SetUserRequest) (*v1.SetUserResponse, error)
 	// ListUsers lists the users that have their own settings, by name. The read is linearizable.
 	ListUsers(context.Context, *v1.ListUsersRequest) (*v1.ListUsersResponse, error)
+	// ListShares compares the slot time of the users of a line with what their weights entitle them
+	// to. It reads this node's local state.
+	ListShares(context.Context, *v1.ListSharesRequest) (*v1.ListSharesResponse, error)
 }
 
 // NewUserServiceHandler builds an HTTP handler from the service implementation. It returns the path
@@ -131,12 +156,21 @@ func NewUserServiceHandler(svc UserServiceHandler, opts ...connect.HandlerOption
 		connect.WithIdempotency(connect.IdempotencyNoSideEffects),
 		connect.WithHandlerOptions(opts...),
 	)
+	userServiceListSharesHandler := connect.NewUnaryHandlerSimple(
+		UserServiceListSharesProcedure,
+		svc.ListShares,
+		connect.WithSchema(userServiceMethods.ByName("ListShares")),
+		connect.WithIdempotency(connect.IdempotencyNoSideEffects),
+		connect.WithHandlerOptions(opts...),
+	)
 	return "/fairlane.v1.UserService/", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case UserServiceSetUserProcedure:
 			userServiceSetUserHandler.ServeHTTP(w, r)
 		case UserServiceListUsersProcedure:
 			userServiceListUsersHandler.ServeHTTP(w, r)
+		case UserServiceListSharesProcedure:
+			userServiceListSharesHandler.ServeHTTP(w, r)
 		default:
 			http.NotFound(w, r)
 		}
@@ -152,6 +186,10 @@ func (UnimplementedUserServiceHandler) SetUser(context.Context, *v1.SetUserReque
 
 func (UnimplementedUserServiceHandler) ListUsers(context.Context, *v1.ListUsersRequest) (*v1.ListUsersResponse, error) {
 	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("fairlane.v1.UserService.ListUsers is not implemented"))
+}
+
+func (UnimplementedUserServiceHandler) ListShares(context.Context, *v1.ListSharesRequest) (*v1.ListSharesResponse, error) {
+	return nil, connect.NewError(connect.CodeUnimplemented, errors.New("fairlane.v1.UserService.ListShares is not implemented"))
 }
 
 // UsageServiceClient is a client for the fairlane.v1.UsageService service.
