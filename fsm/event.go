@@ -263,7 +263,7 @@ func (m *Machine) gatherReady() {
 	var seen idFilter
 	byKind := m.KindsMatter()
 	for i, r := range m.batch.ready {
-		if !m.board.Stands(JobID(r.id)) || seen.again(m.batch.ready, i) { // what stands is pending
+		if !m.board.Admits(JobID(r.id)) || seen.again(m.batch.ready, i) { // what stands is pending
 			continue
 		}
 		if !r.known {

@@ -63,11 +63,12 @@ type LimitUser struct {
 
 // UserShare is a user with pending or running jobs in a line with the mode share.
 type UserShare struct {
-	User             string
-	Weight           int32
-	Entitled, Actual float64
-	RunMs            int64
-	Pending, Running int64
+	User   string
+	Weight int32
+	// AllWeights and AllRunMs are the sums over all such users.
+	AllWeights, AllRunMs int64
+	RunMs                int64
+	Pending, Running     int64
 }
 
 // maxStateLooks is how many users or keys of a limit one read looks at.
@@ -239,7 +240,7 @@ func (m *Machine) Shares(line string, n int) (list []UserShare, users int64) {
 		})
 	}
 	for i := range list {
-		list[i].Entitled, list[i].Actual = float64(list[i].Weight)/float64(weights), float64(list[i].RunMs)/float64(max(runMs, 1))
+		list[i].AllWeights, list[i].AllRunMs = weights, runMs
 	}
 	return list, int64(len(byUser))
 }

@@ -55,7 +55,9 @@ type history struct {
 	keyDraws   bool           // drawsOfKeys are among the draws
 	theme      theme
 	themed     []func(*history) *logv1.Command
-	opened     bool // the theme has had its first commands
+	opened     bool                    // the theme has had its first commands
+	flavored   map[*logv1.Command]bool // commands that addFlow has seen; nil: no flow control
+	hasLimits  bool
 }
 
 type drawnSession struct {
@@ -106,6 +108,9 @@ func newHistoryOf(seed uint64, rules uint32) *history {
 		h.total += w
 	}
 	h.addTheme(seed)
+	if rules >= 8 && seed%3 == 0 {
+		h.flavored = map[*logv1.Command]bool{}
+	}
 	return h
 }
 
@@ -158,6 +163,7 @@ func (h *history) batch() *logv1.Batch {
 		b.Commands = append(b.Commands, h.command())
 	}
 	b.Commands = slices.DeleteFunc(append(b.Commands, h.themedCommands()...), func(c *logv1.Command) bool { return c == nil })
+	h.addFlow(b)
 	return b
 }
 

@@ -2,6 +2,7 @@ package fsm_test
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -26,41 +27,43 @@ func (n *naive) claim(session uint64, lane uint32) string {
 		return refusal
 	}
 	for {
-		switch empty, j, line := n.choose(s, lane); {
-		case j == nil:
+		switch empty, p := n.choose(s, lane); {
+		case p.job == nil:
 			return empty
-		case n.isOverdue(j):
-			n.expire(j)
-		case !n.holdsInstead(s, lane, j):
-			return n.take(j, s, lane, line)
+		case n.isOverdue(p.job):
+			n.expire(p.job)
+		case !n.holdsInstead(s, lane, p.job):
+			return n.take(p, s, lane)
 		}
 	}
 }
 
 // choose is the rule of a claim; it changes nothing.
-func (n *naive) choose(s *naiveSession, lane uint32) (empty string, j *naiveJob, through string) {
+func (n *naive) choose(s *naiveSession, lane uint32) (empty string, p naivePick) {
 	switch {
 	case !s.worker:
-		return "refused not_a_worker", nil, ""
+		return "refused not_a_worker", p
 	case int(lane) >= len(s.lanes):
-		return "refused unknown_lane", nil, ""
+		return "refused unknown_lane", p
 	case s.draining:
-		return "draining", nil, ""
+		return "draining", p
 	}
 	if s.room(n.load(s), lane).slots == 0 {
-		return "at_capacity", nil, ""
+		return "at_capacity", p
 	}
-	if j, line := n.next(s, lane); j != nil {
-		return "", j, line
-	}
-	return "nothing", nil, ""
+	return "nothing", n.next(s, lane)
 }
 
-// mayTake says whether the job stands in a line for this worker now, memory, resources and the queue's max_running aside.
+// mayTake says whether the job stands in a line for this worker now, memory, resources, whole limits and the queue's max_running aside.
 func (n *naive) mayTake(j *naiveJob, s *naiveSession) bool {
+	return n.stands(j) && !n.queues[j.spec.GetQueue()].paused && (s.user == "" || s.user == j.spec.GetUser()) && !n.isExcluded(j, s) &&
+		s.handles(j) && !n.isBackedOff(j, s)
+}
+
+// stands is mayTake for any worker, also in a paused queue.
+func (n *naive) stands(j *naiveJob) bool {
 	q := n.queues[j.spec.GetQueue()]
-	if j.state != logv1.State_STATE_PENDING || q.paused || s.user != "" && s.user != j.spec.GetUser() || n.isExcluded(j, s) ||
-		!n.coordinatorLets(j) || !s.handles(j) || n.isBackedOff(j, s) {
+	if j.state != logv1.State_STATE_PENDING || !n.coordinatorLets(j) || !n.ownGatesLet(j) {
 		return false
 	}
 	var ofUserInQueue, ofUser int64
@@ -110,22 +113,16 @@ func (n *naive) isExcluded(j *naiveJob, s *naiveSession) bool {
 }
 
 // first is the next job of the line among those that may be taken.
-func (n *naive) first(line string, may []*naiveJob) *naiveJob {
+func (n *naive) first(of naiveLine, may []*naiveJob) *naiveJob {
 	var best *naiveJob
-	mode := n.mode(line)
-	if line == "*" {
-		mode = n.mode("")
-	}
-	better := func(a, b *naiveJob) bool { // priority, then place
-		if a.prio != b.prio {
-			return a.prio > b.prio
-		}
-		return a.place < b.place
+	line, mode, better := of.name, n.mode(of.name), (*naiveJob).goesBefore
+	if of.limit != "" {
+		mode = share
 	}
 	users := map[string]*naiveJob{} // best job of each user
 	parts := map[string]*naiveJob{} // best job of each user, queue and size
 	for _, j := range may {
-		if line != "*" && j.spec.GetQueue() != line {
+		if line != "*" && j.spec.GetQueue() != line || of.limit != "" && !strings.HasPrefix(j.spec.GetLimits().GetLimitedBy(), of.limit+"\n") {
 			continue
 		}
 		if best == nil || better(j, best) {
@@ -134,7 +131,7 @@ func (n *naive) first(line string, may []*naiveJob) *naiveJob {
 		if u := j.spec.GetUser(); users[u] == nil || better(j, users[u]) {
 			users[u] = j
 		}
-		part := fmt.Sprintf("%s\x00%s\x00%d %v", j.spec.GetUser(), j.spec.GetQueue(), j.memory(), j.needs())
+		part := j.part()
 		if parts[part] == nil || better(j, parts[part]) {
 			parts[part] = j
 		}
@@ -142,7 +139,8 @@ func (n *naive) first(line string, may []*naiveJob) *naiveJob {
 	if mode == logv1.Mode_MODE_FIFO || best == nil {
 		return best
 	}
-	next, nextTurn, nextPlace := "", uint64(0), uint64(0)
+	var next string
+	var least []uint64
 	for user := range users {
 		turn, place := n.turns[line+"\x00"+user], ^uint64(0)
 		for part, j := range parts {
@@ -150,14 +148,16 @@ func (n *naive) first(line string, may []*naiveJob) *naiveJob {
 				place = min(place, j.place)
 			}
 		}
-		if next == "" || turn < nextTurn || turn == nextTurn && place < nextPlace {
-			next, nextTurn, nextPlace = user, turn, place
+		rank := []uint64{uint64(count(mode == share) * n.balance(of, user)), turn * uint64(count(of.limit == "")), place}
+		if least == nil || slices.Compare(rank, least) < 0 {
+			next, least = user, rank
 		}
 	}
 	return users[next]
 }
 
-func (n *naive) take(j *naiveJob, s *naiveSession, lane uint32, line string) string {
+func (n *naive) take(p naivePick, s *naiveSession, lane uint32) string {
+	j, line := p.job, p.line
 	n.counter++
 	fence := 1<<40 | n.counter
 	l := n.limits(j)
@@ -165,8 +165,9 @@ func (n *naive) take(j *naiveJob, s *naiveSession, lane uint32, line string) str
 	if l.GetMaxRunMs() > 0 {
 		c.runEnd = n.lease + l.GetMaxRunMs()
 	}
+	n.decide(p, s, lane, fence, n.charge(c, p))
 	n.claims[fence] = c
-	n.decide(j, s, lane, line, fence)
+	s.load(lane, p, n.lease)
 	if n.rules >= 6 && j.outcome != "" {
 		j.earlier = append(j.earlier, naiveFinish{j.last, j.outcome, j.answer})
 		j.earlier = j.earlier[max(0, len(j.earlier)-8):]
@@ -175,6 +176,7 @@ func (n *naive) take(j *naiveJob, s *naiveSession, lane uint32, line string) str
 	j.passed, j.holder = false, nil
 	j.attempt++
 	c.attempt = j.attempt
+	n.spend(c)
 	n.step(j, c, "claimed", 0)
 	n.jobStarted(j)
 	if s.user == "" {
@@ -208,6 +210,7 @@ func (n *naive) heartbeat(h *logv1.Heartbeat) string {
 				status = logv1.ClaimStatus_CLAIM_STATUS_CANCELLED
 			}
 			c.ends = n.lease + c.length
+			n.chargeRun(c, false)
 		}
 		res.Statuses = append(res.Statuses, status)
 	}
@@ -236,7 +239,7 @@ func (n *naive) releaseOne(s *naiveSession, fence uint64) string {
 	if c == nil {
 		return " lost"
 	}
-	delete(n.claims, fence)
+	n.drop(c)
 	if c.job.state == logv1.State_STATE_CANCELLED {
 		n.step(c.job, c, "let_go", 0)
 		n.jobSettled(c.job)
@@ -271,12 +274,17 @@ func (n *naive) finish(f *logv1.Finish, part func(func() string)) string {
 		return "refused lost_claim"
 	}
 	j := c.job
-	delete(n.claims, c.fence)
+	paused := n.report(f, c)
+	n.drop(c)
 	cancelled := j.state == logv1.State_STATE_CANCELLED
-	if cancelled {
+	switch {
+	case cancelled:
 		n.step(j, c, "let_go", 0)
 		n.jobSettled(j)
-	} else {
+	case paused > 0:
+		n.step(j, c, "rate_limited", paused)
+		n.pend(j, false)
+	default:
 		n.outcome(f, c)
 	}
 	j.outcome = outcome
@@ -295,9 +303,9 @@ func (n *naive) outcome(f *logv1.Finish, c *naiveClaim) {
 			return n.backoff(c.job)
 		}, logv1.State_STATE_FAILED, o.Failure.GetDiscard(), "failed_retry", map[bool]string{true: "discarded", false: "failed"}[o.Failure.GetDiscard()])
 	case *logv1.Finish_Snooze:
-		if o.Snooze.GetDelayMs() > 0 {
-			n.step(c.job, c, "snoozed", n.wall+o.Snooze.GetDelayMs())
-			c.job.state, c.job.due = logv1.State_STATE_SCHEDULED, n.wall+o.Snooze.GetDelayMs()
+		if delay := cmp.Or(o.Snooze.GetDelayMs(), 1000*count(o.Snooze.GetLimit() != "")); delay > 0 {
+			n.step(c.job, c, "snoozed", n.wall+delay)
+			c.job.state, c.job.due = logv1.State_STATE_SCHEDULED, n.wall+delay
 			return
 		}
 		n.step(c.job, c, "snoozed", 0)
@@ -335,8 +343,8 @@ func (n *naive) step(j *naiveJob, c *naiveClaim, kind string, until int64) {
 }
 
 // decide notes why j goes to the lane; j is as it was before.
-func (n *naive) decide(j *naiveJob, s *naiveSession, lane uint32, line string, fence uint64) {
-	waiting := 0
+func (n *naive) decide(p naivePick, s *naiveSession, lane uint32, fence uint64, aheadMs int64) {
+	j, line, waiting := p.job, p.line, 0
 	for _, other := range n.jobs {
 		waiting += int(count(other.state == logv1.State_STATE_PENDING))
 	}
@@ -351,7 +359,7 @@ func (n *naive) decide(j *naiveJob, s *naiveSession, lane uint32, line string, f
 	d := &logv1.DecisionRecord{Epoch: 1, Index: n.index, Fence: fence, Job: j.id, Queue: j.spec.GetQueue(), User: j.spec.GetUser(), Worker: s.name,
 		Session: s.id, Lane: lane, Line: line, Position: uint32(slices.Index(s.lanes[lane].GetChain(), line)), Mode: mode,
 		Turn: n.turns[line+"\x00"+j.spec.GetUser()], Priority: j.prio, JobPlace: j.place, WaitedMs: max(0, n.wall-placed), AtMs: n.wall,
-		Attempt: int32(j.attempt + 1), Waiting: uint64(waiting), OnlyUser: s.user != ""}
+		Attempt: int32(j.attempt + 1), Waiting: uint64(waiting), OnlyUser: s.user != "", AccountMs: aheadMs, Bypass: p.bypass, BypassedJob: p.bypassed}
 	n.decisions = append(n.decisions, decisionText(d))
 }
 
@@ -390,6 +398,7 @@ func (n *naive) outputPart(s *naiveSession, p *logv1.OutputPart) string {
 		return " lost end=0"
 	}
 	c.ends = n.lease + c.length
+	n.chargeRun(c, false)
 	refused := ""
 	switch end := uint64(len(c.job.streams[c.attempt])); {
 	case c.job.state == logv1.State_STATE_CANCELLED:

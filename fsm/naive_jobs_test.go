@@ -70,8 +70,9 @@ func (n *naive) fork(wanted bool) func() {
 		keys[key] = true
 	}
 	users, minutes, turns := maps.Clone(n.users), maps.Clone(n.minutes), maps.Clone(n.turns)
+	gates, accounts := maps.Clone(n.flow.gates), maps.Clone(n.accounts)
 	return func() {
-		n.users, n.minutes, n.turns = users, minutes, turns
+		n.users, n.minutes, n.turns, n.flow.gates, n.accounts = users, minutes, turns, gates, accounts
 		for id := next + 1; id <= n.nextJob; id++ {
 			delete(n.jobs, id)
 		}
@@ -112,7 +113,7 @@ func (n *naive) enqueueOne(spec *logv1.NewJob) string {
 			return fmt.Sprintf("%d(deduplicated)", k.job)
 		}
 	}
-	if refusal := n.admit(spec, n.by); refusal != "" {
+	if refusal := n.admit(spec, n.by, false); refusal != "" {
 		return "(refused " + refusal + ")"
 	}
 	j := n.newJob(spec, 0, n.by)
@@ -126,6 +127,7 @@ func (n *naive) enqueueOne(spec *logv1.NewJob) string {
 		n.step(j, nil, "delayed", due)
 	} else {
 		n.step(j, nil, "enqueued", 0)
+		n.startsWaiting(j)
 	}
 	if spec.GetIdempotencyKey() != "" {
 		n.keys[key] = &naiveKey{j.id, string(body), n.wall, naiveOwner{user: spec.GetUser()}}
@@ -153,7 +155,9 @@ func (n *naive) newJob(spec *logv1.NewJob, retryOf uint64, by string) *naiveJob 
 	j := &naiveJob{id: n.nextJob, spec: spec, prio: prio, place: n.place, state: logv1.State_STATE_PENDING, excl: map[string]*naiveExclusion{}, retryOf: retryOf,
 		made: n.wall, placed: n.wall, streams: map[int][]byte{}, by: by, exact: n.highest >= 8}
 	n.begin(j)
+	n.keepAffinity(j)
 	n.jobs[j.id] = j
+	n.review(n.gatesOf(spec)...)
 	return j
 }
 
@@ -176,6 +180,7 @@ func (n *naive) pend(j *naiveJob, newPlace bool) {
 	}
 	j.state, j.due = logv1.State_STATE_PENDING, 0
 	n.begin(j)
+	n.startsWaiting(j)
 	for _, x := range j.excl {
 		x.until = n.wall + n.limits(j).GetExclusionWindowMs()
 	}
@@ -260,7 +265,7 @@ func (n *naive) retry(id uint64) string {
 	spec := proto.Clone(j.spec).(*logv1.NewJob)
 	spec.Priority = j.prio
 	spec.IdempotencyKey = ""
-	if refusal := n.admit(spec, n.by); refusal != "" {
+	if refusal := n.admit(spec, n.by, true); refusal != "" {
 		return "refused " + refusal
 	}
 	made := n.newJob(spec, j.id, n.by)
@@ -270,6 +275,7 @@ func (n *naive) retry(id uint64) string {
 	}
 	made.coordinator, made.firstDue = j.coordinator, n.wall
 	n.step(made, nil, "enqueued", 0)
+	n.startsWaiting(made)
 	n.step(j, nil, "retried_by_hand", 0)
 	j.retried = true
 	return fmt.Sprintf("retried as job %d", made.id)
@@ -285,8 +291,11 @@ func (n *naive) setQueue(c *logv1.SetQueue) string {
 			return "refused state_full"
 		}
 		q = &naiveQueue{name: c.GetName(), settings: &logv1.QueueSettings{}}
-		n.queues[c.GetName()] = q
 	}
+	if _, refusal := n.resolve(c.GetSettings().GetLimits().GetLimitedBy(), q.name, false, nil, false); refusal != "" {
+		return "refused " + refusal
+	}
+	n.queues[q.name] = q
 	if c.GetSettings() != nil {
 		proto.Merge(q.settings, c.GetSettings())
 	}
@@ -320,6 +329,7 @@ func (n *naive) deleteQueue(name string) string {
 	kept := n.queues[name].settings
 	n.deleted[name] = &naiveQueue{name: name, settings: &logv1.QueueSettings{RetentionMs: kept.RetentionMs, RetentionJobs: kept.RetentionJobs}}
 	delete(n.queues, name)
+	n.dropLines(func(l naiveLine) bool { return l.name == name })
 	return "done"
 }
 
@@ -421,7 +431,7 @@ func (n *naive) deregister(id uint64) string {
 
 // lose ends a claim whose lease or run limit ended, or whose worker is gone.
 func (n *naive) lose(c *naiveClaim, why string) {
-	delete(n.claims, c.fence)
+	n.drop(c)
 	if c.job.state != logv1.State_STATE_RUNNING {
 		n.step(c.job, c, why, 0)
 		n.jobSettled(c.job)
@@ -441,6 +451,7 @@ func (n *naive) timers() {
 		id uint64
 	}
 	var claims, sessions, jobs []end
+	n.reviewAll()
 	for fence, c := range n.claims {
 		at := c.ends
 		if c.runEnd > 0 {

@@ -1,6 +1,7 @@
 package fsm_test
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -20,7 +21,7 @@ type naiveMinute struct{ users, since int64 }
 
 func bytesOf(spec *logv1.NewJob) int64 {
 	return int64(512 + len(spec.GetKind()) + len(spec.GetQueue()) + len(spec.GetUser()) + len(spec.GetPayload()) + len(spec.GetCoordinator()) +
-		len(spec.GetLimits().GetNeeds()) + 32*len(spec.GetLabels()))
+		len(spec.GetLimits().GetNeeds()+spec.GetLimits().GetLimitedBy()+spec.GetLimits().GetAffinity()) + 32*len(spec.GetLabels()))
 }
 
 // unfinished counts the jobs and bytes of the unfinished jobs that match.
@@ -107,12 +108,18 @@ func (n *naive) inReserve(limit string, most *int64, who naiveOwner) bool {
 }
 
 // admit refuses a job, or makes its queue and user.
-func (n *naive) admit(spec *logv1.NewJob, by string) (refusal string) {
+func (n *naive) admit(spec *logv1.NewJob, by string, retry bool) (refusal string) {
 	who, keyed := naiveOwner{spec.GetUser(), by}, spec.GetIdempotencyKey() != ""
 	newQueue := n.queues[spec.GetQueue()] == nil
-	switch {
+	key := n.limited(by)
+	if retry {
+		key = nil
+	}
+	switch refusal = n.limit(spec, key, retry); {
 	case keyed && n.isFull("max_idempotency_keys", n.settings.MaxIdempotencyKeys):
 		return "state_full"
+	case refusal != "":
+		return refusal
 	case newQueue && !n.settings.GetCreateQueues():
 		return "unknown_queue"
 	case newQueue && n.isFull("max_queues", n.settings.MaxQueues):
@@ -121,6 +128,8 @@ func (n *naive) admit(spec *logv1.NewJob, by string) (refusal string) {
 		return "quota_exceeded"
 	case keyed && n.inReserve("max_idempotency_keys", n.settings.MaxIdempotencyKeys, who), newQueue && n.inReserve("max_queues", n.settings.MaxQueues, who):
 		return "state_full"
+	case n.hasTooManyKeys(spec):
+		return "quota_exceeded"
 	}
 	if newQueue {
 		q := &naiveQueue{name: spec.GetQueue(), settings: &logv1.QueueSettings{}}
@@ -249,7 +258,7 @@ func countRefusals(seen map[string]int, out fsm.Outcome) {
 			for _, p := range r.GetParams() {
 				params[p.GetKey()] = p.GetValue()
 			}
-			if what := params["quota"] + params["limit"] + params["prefix"]; what != "" {
+			if what := cmp.Or(params["quota"], params["limit"], params["prefix"]); what != "" {
 				seen[strings.TrimSpace("refused "+what+" "+params["of"])]++
 			}
 		}

@@ -86,20 +86,22 @@ func (r naiveRoom) fits(j *naiveJob) bool {
 	return j.memory() <= r.memory
 }
 
-// best is the job that a lane gets with this much room, and the line that it is found in.
-func (n *naive) best(s *naiveSession, lane uint32, r naiveRoom) (*naiveJob, string) {
+// best is the job that a lane gets with this much room. With inTurn, neither a scarce limit nor an affinity changes that.
+func (n *naive) best(s *naiveSession, lane uint32, r naiveRoom, inTurn bool) naivePick {
 	var may []*naiveJob
 	for _, id := range sortedKeys(n.jobs) {
-		if j := n.jobs[id]; n.mayTake(j, s) && n.queueHasRoom(j) && r.fits(j) {
+		if j := n.jobs[id]; n.mayTake(j, s) && n.queueHasRoom(j) && r.fits(j) && n.isAdmitted(j) {
 			may = append(may, j)
 		}
 	}
 	for _, line := range s.lanes[lane].GetChain() {
-		if j := n.first(line, may); j != nil {
-			return j, line
+		if j := n.first(naiveLine{name: line}, may); j != nil && inTurn {
+			return naivePick{job: j, line: line}
+		} else if j != nil {
+			return n.prefer(s, lane, line, may)
 		}
 	}
-	return nil, ""
+	return naivePick{}
 }
 
 func (n *naive) queueHasRoom(j *naiveJob) bool {
@@ -111,26 +113,26 @@ func (n *naive) queueHasRoom(j *naiveJob) bool {
 }
 
 // next is best for a lane with a free slot, of a worker that may hold room.
-func (n *naive) next(s *naiveSession, lane uint32) (*naiveJob, string) {
+func (n *naive) next(s *naiveSession, lane uint32) naivePick {
 	load := n.load(s)
 	r := s.room(load, lane)
 	held := n.heldBy(s)
 	if held == nil {
-		return n.best(s, lane, r)
+		return n.best(s, lane, r, false)
 	}
-	if held.holdLane == lane && r.fits(held) && n.queueHasRoom(held) {
-		return held, s.lanes[lane].GetChain()[slices.IndexFunc(s.lanes[lane].GetChain(), func(line string) bool {
+	if held.holdLane == lane && r.fits(held) && n.queueHasRoom(held) && n.isAdmitted(held) {
+		return naivePick{job: held, bypass: logv1.Bypass_BYPASS_HOLD, line: s.lanes[lane].GetChain()[slices.IndexFunc(s.lanes[lane].GetChain(), func(line string) bool {
 			return line == "*" || line == held.spec.GetQueue()
-		})]
+		})]}
 	}
 	beside := s.room(append(load, naiveLoad{held.holdLane, held}), lane)
 	if lane != held.holdLane {
 		beside.memory = max(beside.memory, int64(s.lanes[lane].GetReservedBytes())-r.used)
 	}
 	if beside.slots <= 0 {
-		return nil, ""
+		return naivePick{}
 	}
-	return n.best(s, lane, beside)
+	return n.best(s, lane, beside, false)
 }
 
 // setting is a queue's, else the cluster's, else the default.
@@ -150,7 +152,10 @@ func (n *naive) holdAfter(j *naiveJob) int64 {
 
 func (n *naive) isHeld(j *naiveJob) bool {
 	s := j.holder
-	return s != nil && !s.ended && !s.draining && n.mayTake(j, s) && n.holdAfter(j) > 0
+	return s != nil && !s.ended && !s.draining && n.mayTake(j, s) && n.holdAfter(j) > 0 && !slices.ContainsFunc(n.gatesOf(j.spec), func(id naiveGateID) bool {
+		g := n.flow.gates[id]
+		return g.closed && (g.paused > n.wall || n.wall-g.changed >= n.holdAfter(j))
+	})
 }
 
 func (n *naive) heldBy(s *naiveSession) *naiveJob {
@@ -194,7 +199,7 @@ func (n *naive) holdsInstead(s *naiveSession, lane uint32, pick *naiveJob) bool 
 
 func (n *naive) passedIn(s *naiveSession, lane, claiming uint32, pick *naiveJob) *naiveJob {
 	load := n.load(s)
-	j, _ := n.best(s, lane, s.room(nil, lane))
+	j := n.best(s, lane, s.room(nil, lane), true).job
 	if j == nil || j == pick || s.room(load, lane).slots == 0 {
 		return nil
 	}
@@ -347,7 +352,8 @@ func sameRoom(m *fsm.Machine, n *naive, seen map[string]int) error {
 	for _, id := range sortedKeys(n.jobs) {
 		j, _ := m.Job(fsm.JobID(id))
 		own, holder := n.jobs[id], ""
-		if int64(fsm.ReservedBytes(j)) != own.memory() || j.GetStartByMs() != own.startBy || j.GetBy() != own.by {
+		if int64(fsm.ReservedBytes(j)) != own.memory() || j.GetStartByMs() != own.startBy || j.GetBy() != own.by ||
+			j.GetAffinityIgnored() != (own.affinity != j.GetLimits().GetAffinity()) {
 			return fmt.Errorf("job %v, should reserve %d, start by %d, and be by %q", j, own.memory(), own.startBy, own.by)
 		}
 		if own.holder != nil {
@@ -361,6 +367,7 @@ func sameRoom(m *fsm.Machine, n *naive, seen map[string]int) error {
 	}
 	for _, w := range m.Workers(0, 1000) {
 		s := n.sessions[uint64(w.Session)]
+		got, want = append(got, w.Affinities...), append(want, s.loaded...)
 		for i, l := range w.Lanes {
 			r := s.room(n.load(s), uint32(i))
 			got, want = append(got, fmt.Sprint(l.UsedMemory)), append(want, fmt.Sprint(r.used))

@@ -134,7 +134,9 @@ func (n *naive) putSchedule(p *logv1.PutSchedule) (*logv1.ScheduleResult, string
 	}
 	def := p.GetSchedule()
 	s := n.schedules[def.GetName()]
-	switch {
+	switch refusal := n.limit(proto.CloneOf(def.GetTemplate()), n.key, false); {
+	case refusal != "":
+		return nil, refusal
 	case p.GetExpectedRevision() != 0 && s == nil:
 		return nil, "unknown_schedule"
 	case p.GetExpectedRevision() != 0 && s.revision != p.GetExpectedRevision():
@@ -438,6 +440,11 @@ func (n *naive) jobEnded(j *naiveJob) {
 }
 
 func (n *naive) jobSettled(j *naiveJob) {
+	for _, id := range n.gatesOf(j.spec) {
+		if jobs, _, _ := n.under(id); jobs == 0 && id.user != "-" {
+			n.review(id)
+		}
+	}
 	s := n.scheduleByID(j.scheduleID)
 	if s == nil {
 		return

@@ -60,6 +60,10 @@ type naive struct {
 	users        map[string]string // the key that introduced each, or ""
 	userSettings map[string]*logv1.UserSettings
 	minutes      map[string]naiveMinute // by key
+
+	flow     naiveLimits
+	accounts map[naiveAccountID]naiveAccount
+	floors   map[naiveLine]int64
 }
 
 type naiveJob struct {
@@ -100,6 +104,7 @@ type naiveJob struct {
 	passedAt int64
 	holder   *naiveSession
 	holdLane uint32
+	affinity string
 }
 
 type naiveFinish struct {
@@ -136,6 +141,10 @@ type naiveSession struct {
 	memory    uint64
 	resources string
 	tracks    map[[2]string]*naiveTrack
+
+	warm      int
+	loaded    []string
+	bypassing map[uint32]int64 // since, by lane
 }
 
 type naiveAnswer struct{ body, text string }
@@ -149,6 +158,12 @@ type naiveClaim struct {
 	attempt int
 	ends    int64
 	runEnd  int64 // 0: none
+
+	costs                     map[string]int64 // by limit
+	line                      string           // whose account it charges
+	started, charged, pending int64
+	scarce                    naiveLine
+	owed                      int64 // there
 }
 
 type naiveKey struct {
@@ -162,6 +177,8 @@ func newNaive() *naive {
 	return &naive{jobs: map[uint64]*naiveJob{}, queues: map[string]*naiveQueue{}, deleted: map[string]*naiveQueue{}, sessions: map[uint64]*naiveSession{},
 		claims: map[uint64]*naiveClaim{}, turns: map[string]uint64{}, keys: map[string]*naiveKey{}, schedules: map[string]*naiveSchedule{}, nodes: map[string]string{}, apiKeys: map[string]*logv1.ApiKey{},
 		users: map[string]string{}, userSettings: map[string]*logv1.UserSettings{}, minutes: map[string]naiveMinute{},
+		flow:     naiveLimits{map[string]*logv1.LimitSettings{}, map[naiveGateID]*logv1.LimitNumbers{}, map[naiveGateID]*naiveGate{}},
+		accounts: map[naiveAccountID]naiveAccount{}, floors: map[naiveLine]int64{},
 		settings: &logv1.Settings{DefaultMode: logv1.Mode_MODE_ROUND_ROBIN.Enum(), MultiUser: proto.Bool(true), CreateQueues: proto.Bool(true),
 			RetentionMs: proto.Int64(86_400_000), RetentionJobs: proto.Int64(100_000), Limits: &logv1.Limits{
 				LeaseMs: proto.Int64(60_000), HeartbeatMs: proto.Int64(20_000), MaxAttempts: proto.Int32(4), BackoffFirstMs: proto.Int64(1000),
@@ -176,7 +193,7 @@ func (n *naive) apply(index uint64, b *logv1.Batch) []string {
 	}
 	n.highest = max(n.highest, b.GetRules())
 	n.index, n.rules, n.decisions, n.grown, n.events = index, b.GetRules(), nil, map[uint64]bool{}, nil
-	n.wall = max(n.wall, b.GetNowMs())
+	n.moveWall(max(n.wall, b.GetNowMs()))
 	if n.started && b.GetLeadership() == n.lead {
 		n.lease += min(max(b.GetMonotonicMs()-n.mono, 0), 1000)
 	}
@@ -329,7 +346,7 @@ func (n *naive) late(c *logv1.Command) string {
 	case *logv1.Command_Register:
 		r := op.Register
 		s := &naiveSession{name: r.GetName(), nonce: r.GetNonce(), worker: true, user: r.GetUser(), lanes: r.GetLanes(), memory: r.GetMemoryBytes(),
-			resources: r.GetResources()}
+			resources: r.GetResources(), warm: int(r.GetWarm()), bypassing: map[uint32]int64{}}
 		if s.memory == 0 && slices.ContainsFunc(s.lanes, func(l *logv1.Lane) bool { return l.GetReservedBytes() > 0 }) {
 			return "refused invalid"
 		}
@@ -367,6 +384,9 @@ func (n *naive) late(c *logv1.Command) string {
 	case *logv1.Command_SetSettings:
 		proto.Merge(n.settings, op.SetSettings.GetSettings())
 		return "settings"
+	}
+	if text, ok := n.limitCommand(c); ok {
+		return text
 	}
 	if text, ok := n.keyCommand(c); ok {
 		return text
@@ -422,7 +442,8 @@ func (n *naive) identityCommand(c *logv1.Command) (text string, ok bool) {
 		if op.SetClock.GetNowMs() > n.wall {
 			return "refused invalid", true
 		}
-		n.wall = op.SetClock.GetNowMs()
+		n.moveWall(op.SetClock.GetNowMs())
+		n.reviewAll()
 	case *logv1.Command_NameCluster:
 		id, name := op.NameCluster.GetId(), op.NameCluster.GetName()
 		if id == "" || name == "" || n.clusterID != "" && (id != n.clusterID || name != n.clusterName) {

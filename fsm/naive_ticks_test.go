@@ -261,7 +261,7 @@ func (n *naive) start(s *naiveSchedule, at int64, cause logv1.FireCause, reason 
 		spec.Queue = "default"
 	}
 	by := cmp.Or(n.by, s.by)
-	if refusal := n.admit(spec, by); refusal != "" {
+	if refusal := n.admit(spec, by, false); refusal != "" {
 		return refusal
 	}
 	if n.instances(s) >= int(s.def.GetMaxInstances()) {
@@ -277,6 +277,7 @@ func (n *naive) start(s *naiveSchedule, at int64, cause logv1.FireCause, reason 
 		Job: n.nextJob + 1}, cause)
 	n.tell(s)
 	j := n.newJob(spec, 0, by)
+	n.startsWaiting(j)
 	j.schedule, j.scheduleID, j.fire, j.cause, j.coordinator, j.firstDue = s.def.GetName(), s.id, at, cause, spec.GetCoordinator(), at+s.offset
 	if cause == byTrigger {
 		j.firstDue = n.wall

@@ -7,6 +7,7 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"slices"
 	"sort"
 	"strings"
 	"testing"
@@ -63,6 +64,7 @@ func TestNaive(t *testing.T) {
 				func() error { return sameIdentity(m, n) },
 				func() error { return sameKeys(m, n) },
 				func() error { return sameRoom(m, n, seen) },
+				func() error { return sameLimits(m, n, seen) },
 				func() error { return sameUsage(m, n) },
 				func() error { return samePeeks(m, n) },
 				func() error { return parked.after(m, out) },
@@ -278,6 +280,11 @@ func countAfter(seen map[string]int, before map[string]fsm.ScheduleView, m *fsm.
 			countSituation(seen, before, b.Commands[i])
 		}
 	}
+	decisions, _, _ := m.Decisions(out.Index)
+	for _, d := range decisions {
+		seen[d.GetBypass().String()]++
+		seen["ahead of the floor"] += int(count(d.GetAccountMs() > 0))
+	}
 	countTicks(seen, out)
 	countRefusals(seen, out)
 	countCoordinators(seen, m)
@@ -295,7 +302,7 @@ func checkSeen(t *testing.T, seen map[string]int) {
 	if *histories < 300 || *batches < 80 {
 		return
 	}
-	for _, name := range append(wantedOfSchedules(), wantedOfIsolation...) {
+	for _, name := range slices.Concat(wantedOfSchedules(), wantedOfIsolation, wantedOfFlow) {
 		if seen[name] < 5 {
 			t.Errorf("%q happened %d times", name, seen[name])
 		}

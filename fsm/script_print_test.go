@@ -448,6 +448,12 @@ func decisionText(d *logv1.DecisionRecord) string {
 	if d.GetOnlyUser() {
 		out += " only_user"
 	}
+	if d.GetAccountMs() != 0 {
+		out += fmt.Sprintf(" account=%d", d.GetAccountMs())
+	}
+	if d.GetBypass() != logv1.Bypass_BYPASS_UNSPECIFIED {
+		out += fmt.Sprintf(" %v of %d", d.GetBypass(), d.GetBypassedJob())
+	}
 	return out
 }
 

@@ -49,7 +49,7 @@ func samePeeks(m *fsm.Machine, n *naive) error {
 		}
 		for lane := range s.lanes {
 			want := fsm.PeekJob
-			if empty, j, _ := n.choose(s, uint32(lane)); j == nil {
+			if empty, p := n.choose(s, uint32(lane)); p.job == nil {
 				want = map[string]fsm.Peek{"nothing": fsm.PeekNothing, "at_capacity": fsm.PeekAtCapacity, "draining": fsm.PeekDraining}[empty]
 			}
 			if got := m.Peek(fsm.SessionID(id), uint32(lane)); got != want {

@@ -41,6 +41,10 @@ func (s *still) make(a *fsm.WhyAnswer) (session uint64, lane uint32, ahead int64
 			_, err = s.do(&logv1.Command{Op: &logv1.Command_SetQueue{SetQueue: queue}})
 		case fsm.ChangeRaiseUserLimit:
 			_, err = s.do(settingsCommand(&logv1.Settings{MaxRunningPerUser: &c.Value}))
+		case fsm.ChangeRaiseLimit:
+			_, err = s.do(limitCommand(&logv1.SetLimit{Name: c.Limit, Target: targetOf(c), Settings: &logv1.LimitSettings{Numbers: &logv1.LimitNumbers{MaxRunning: &c.Value}}}))
+		case fsm.ChangeResumeLimit:
+			_, err = s.do(&logv1.Command{Op: &logv1.Command_ResumeLimit{ResumeLimit: &logv1.ResumeLimit{Name: c.Limit, Target: targetOf(c)}}})
 		case fsm.ChangeAddLane, fsm.ChangeAddHandler:
 			session, err = s.freshWith(c.Queue+":1", a.Job.GetLimits().GetNeeds())
 		case fsm.ChangeFreeSlot, fsm.ChangeFreeMemory, fsm.ChangeFreeResource:
@@ -58,6 +62,42 @@ func (s *still) make(a *fsm.WhyAnswer) (session uint64, lane uint32, ahead int64
 		}
 	}
 	return session, lane, ahead, nil
+}
+
+func targetOf(c fsm.Change) *logv1.LimitTarget {
+	if !c.PerUser {
+		return nil
+	}
+	return &logv1.LimitTarget{User: c.User, Key: c.LimitKey}
+}
+
+// limitsOpen: after the stated changes no limit binds the job, also if the claims ahead are an estimate. A millisecond before the
+// last wait for a limit ends, one still does.
+func limitsOpen(s *still, a *fsm.WhyAnswer) error {
+	binding := func(start []fsm.Change) (bool, error) {
+		world, err := s.again()
+		if err != nil {
+			return false, err
+		}
+		changed := *a
+		changed.Start = start
+		_, _, _, err = world.make(&changed)
+		after, known := world.m.Insight().Why(fsm.JobID(a.Job.GetId()))
+		return known && len(limitConstraints(after)) > 0, err
+	}
+	if binds, err := binding(a.Start); binds || err != nil {
+		return errors.Join(errors.New("a limit binds the job after the changes"), err)
+	}
+	for _, c := range a.Start {
+		if c.Kind != fsm.ChangeWait || c.Limit == "" {
+			continue
+		}
+		c.UntilMs--
+		if binds, err := binding([]fsm.Change{c}); !binds || err != nil {
+			return errors.Join(fmt.Errorf("no limit binds the job before the end of %+v", c), err)
+		}
+	}
+	return nil
 }
 
 // wait lets the wall clock pass an instant at which nothing else becomes due: other jobs that would are cancelled.
@@ -202,12 +242,12 @@ func TestWhyIsTrue(t *testing.T) {
 	})
 	t.Logf("%d answers, %d left out since a claim of a gone worker lives in the coordinator; states %v, constraints %v, changes %v", asked, left, states,
 		constraints, changes)
-	for kind := fsm.BoundScheduled; kind <= fsm.BoundHold; kind++ {
+	for kind := fsm.BoundScheduled; kind <= fsm.BoundAffinity; kind++ {
 		if constraints[kind] == 0 && *histories >= 300 {
 			t.Errorf("no answer with the constraint %d", kind)
 		}
 	}
-	for kind := fsm.ChangeWait; kind <= fsm.ChangeHoldEnds; kind++ {
+	for kind := fsm.ChangeWait; kind <= fsm.ChangeResumeLimit; kind++ {
 		if changes[kind] == 0 && *histories >= 300 {
 			t.Errorf("no answer with the change %d", kind)
 		}
@@ -223,11 +263,19 @@ func answerIsTrue(s *still, a *fsm.WhyAnswer) error {
 		return fmt.Errorf("a restored machine says %+v", other)
 	}
 	for _, line := range a.Lines {
+		if line.Estimated {
+			continue
+		}
 		if err := lineIsTrue(s, a, line); err != nil {
 			return fmt.Errorf("line %+v: %w", line, err)
 		}
 	}
-	if a.Estimated || s.expiresMeanwhile(a) {
+	switch {
+	case s.expiresMeanwhile(a):
+		return nil
+	case a.Job.GetLimits().GetLimitedBy() != "" && a.Job.GetCoordinator() == "": // else jobs ahead in the coordinator may use up a limit
+		return limitsOpen(s, a)
+	case a.Estimated:
 		return nil
 	}
 	session, lane, ahead, err := world.make(a)

@@ -45,7 +45,7 @@ func (s *server) listShares(ctx context.Context, r *v1.ListSharesRequest) (*v1.L
 	}
 	for _, u := range shares {
 		out.Shares = append(out.Shares, &v1.UserShare{
-			User: u.User, Weight: u.Weight, Entitled: u.Entitled, Actual: u.Actual, RunMs: u.RunMs, Pending: u.Pending, Running: u.Running,
+			User: u.User, Weight: u.Weight, Entitled: float64(u.Weight) / float64(u.AllWeights), Actual: float64(u.RunMs) / float64(max(u.AllRunMs, 1)), RunMs: u.RunMs, Pending: u.Pending, Running: u.Running,
 			Redacted: !c.NamesUser(line, u.User) && !c.NamesUserAnywhere(u.User), // package access removes the name
 		})
 	}

@@ -86,6 +86,16 @@ func (b *Board) IsClosed(g Gate) bool {
 	return l != nil && (g.Whole && l.closed || !g.Whole && l.isClosedFor(g.User))
 }
 
+// Admits reports whether a job stands and all its gates are open.
+func (b *Board) Admits(id JobID) bool {
+	e := b.inLines(id)
+	if e == nil || len(b.limits) == 0 {
+		return e != nil
+	}
+	g := b.group(e.group)
+	return !g.limited && !b.part(g).line.isShut(nil)
+}
+
 func (b *Board) refreshNamed(name string) {
 	if user, known := b.users[name]; known {
 		b.refreshUser(user)

@@ -320,7 +320,7 @@ func TestWaitingJobsAreSmall(t *testing.T) {
 // TestJobFrames: a job in a snapshot has the bytes that protobuf writes, with any value in any field.
 func TestJobFrames(t *testing.T) {
 	d := &drawnJobs{t: t, rng: rand.New(rand.NewPCG(1, 0)), jobs: NewTable(nil), want: map[uint64]*logv1.JobRecord{}}
-	for id := uint64(1); id <= 10_000; id++ {
+	for id := uint64(1); id <= 20_000; id++ {
 		d.set(d.draw(id, make([]byte, d.rng.IntN(20_000)>>d.rng.IntN(16))))
 	}
 	plain := 0
