@@ -40,6 +40,7 @@ var (
 	schedulesOf = fairlanev1connect.NewScheduleServiceClient
 	keysOf      = fairlanev1connect.NewKeyServiceClient
 	usersOf     = fairlanev1connect.NewUserServiceClient
+	limitsOf    = fairlanev1connect.NewLimitServiceClient
 	usageOf     = fairlanev1connect.NewUsageServiceClient
 )
 
@@ -280,6 +281,15 @@ func explainUnknown(cmd *cobra.Command) *cobra.Command {
 		return err
 	}
 	return cmd
+}
+
+// ifSupported turns the refusal of a method that an older node does not have into a nil response,
+// for the parts of a command's output that are optional.
+func ifSupported[Res any](res *Res, err error) (*Res, error) {
+	if describe(err).Reason == "UNKNOWN_METHOD" || connect.CodeOf(err) == connect.CodeUnimplemented {
+		return nil, nil
+	}
+	return res, err
 }
 
 func clusterTooOld(feature string) error {

@@ -73,6 +73,7 @@ func TestExamplesRun(t *testing.T) {
 	prepare := []string{
 		"for i in 1 2 3 4 5 6 7 8 9 10 11 12 13; do fairlane enqueue hello; done", "fairlane queue set import_2025; fairlane queue set import_2026",
 		"fairlane schedule put nightly --spec '0 19 * * *' --kind report", "fairlane schedule put bill --group billing --spec @daily --kind bill",
+		"fairlane limit set llm; fairlane limit set site --per key; fairlane limit set old_api",
 		"fairlane trace record friday.trace --for 0s",
 	}
 	for _, line := range prepare {

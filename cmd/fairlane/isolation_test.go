@@ -75,7 +75,7 @@ func TestUserQuotasAndUsage(t *testing.T) {
 	k.as("web", exitOK, words("enqueue k --user ana")...)
 
 	k.as("ops", exitOK, "user", "set", "", "--max-bytes", "0")
-	k.says("ops", exitOK, words("user list"), "(default user) 0 cluster default 0B no limit ana 2 2 ")
+	k.says("ops", exitOK, words("user list"), "(default user) 0 cluster default 0B no limit 1 ana 2 2 ")
 	k.as("ops", exitOK, words("user set ana --clear")...)
 	if text := k.says("ops", exitOK, words("user list")); strings.Contains(text, "ana") {
 		t.Errorf("ana is still listed: %s", text)
@@ -207,6 +207,8 @@ func TestNewOptionsNeedANewCluster(t *testing.T) {
 	for _, line := range []string{
 		"enqueue k --need gpu=1", "queue set q --max-running 1 --max-jobs 1", "queue set q --start-within 1s", "cluster settings set hold_after=1s",
 		"user set ana --max-jobs 1", "user list", "cluster usage",
+		"enqueue k --limit llm", "enqueue k --affinity a", "queue set q --mode share", "cluster settings set default_mode=share", "queue users *",
+		"limit set llm", "limit get llm", "limit list", "limit pause llm", "limit resume llm", "limit delete llm --yes",
 	} {
 		k.says("", exitFailed, words(line), "CLUSTER_TOO_OLD")
 	}

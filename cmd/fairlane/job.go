@@ -132,6 +132,9 @@ func jobDetails(w io.Writer, j *fairlanev1.Job) {
 		row(w, "reserves", input.SizeText(j.GetReservedBytes())+" (rounded up; see docs/limits.md)")
 	}
 	optional(w, "limits", limitsText(j.GetLimits(), j.GetOptions()))
+	if j.GetAffinityIgnored() {
+		row(w, "affinity", "ignored, because too many job shapes were in use; see docs/limits.md")
+	}
 	if j.GetRetryOf() != 0 {
 		row(w, "retry of", j.GetRetryOf())
 	}
@@ -286,7 +289,7 @@ func whyText(w io.Writer, r *fairlanev1.WhyResponse) {
 		}
 	}
 	if r.GetEstimated() {
-		fmt.Fprint(w, "\nThe position and the smallest change are estimates: a hold or a worker back-off can change them.\n")
+		fmt.Fprint(w, "\nThe position and the smallest change are estimates: a hold, a worker back-off, a limit, an affinity or the mode share can change them.\n")
 	}
 	if len(r.GetSteps()) > 0 {
 		fmt.Fprint(w, "\nHistory:\n")
@@ -314,6 +317,9 @@ func onLane(lane *fairlanev1.LaneRef) string {
 func linePlaceText(line *fairlanev1.LinePlace) string {
 	text := fmt.Sprintf("%s (%s): %d of %d jobs are ahead; position %d among this user's %d", line.GetLine(), line.GetMode(), line.GetAhead(), line.GetWaiting(),
 		line.GetUserPosition(), line.GetUserWaiting())
+	if line.GetEstimated() {
+		text += " (estimated)"
+	}
 	if len(line.GetUsers()) == 0 {
 		return text
 	}

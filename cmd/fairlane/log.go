@@ -33,7 +33,7 @@ in a job's history. Explanations are kept for the last 16,384 claims.`,
 			return show(cmd, a, clusterOf, fairlanev1connect.ClusterServiceClient.ExplainIndex, &fairlanev1.ExplainIndexRequest{Index: index},
 				func(w io.Writer, res *fairlanev1.ExplainIndexResponse) {
 					for _, d := range res.GetDecisions() {
-						fmt.Fprintf(w, "%s, claim %d, attempt %d\n  %s\n", instant(d.GetAtMs()), d.GetFence(), d.GetAttempt(), d.GetText())
+						fmt.Fprintf(w, "%s, claim %d, attempt %d\n  %s\n", instant(d.GetAtMs()), d.GetFence(), d.GetAttempt(), harmless(d.GetText()))
 					}
 				})
 		},

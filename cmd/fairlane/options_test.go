@@ -41,6 +41,8 @@ func startOptionWorld(t *testing.T) optionWorld {
 	k.make("root", "ops", "--role", "operator")
 	k.make("root", "web", "--role", "client", "--user", "ana")
 	k.as("root", exitOK, "auth", "on", "--yes")
+	k.as("ops", exitOK, "limit", "set", "llm")
+	k.as("ops", exitOK, "limit", "set", "site", "--per", "key")
 	as := func(key string) connect.ClientOption {
 		return connect.WithInterceptors(connect.UnaryInterceptorFunc(func(next connect.UnaryFunc) connect.UnaryFunc {
 			return func(ctx context.Context, r connect.AnyRequest) (connect.AnyResponse, error) {

@@ -94,6 +94,13 @@ var printed = []struct {
 	{"check lag", word, 0},
 	{"user set ana --max-jobs 1000", details, 0},
 	{"user list", list, 0},
+	{"limit list", list, 0},
+	{"limit set llm --rate 10/s", details, 0},
+	{"limit pause llm --for 1m", word, 0},
+	{"limit list", list, 0},
+	{"limit get llm", details, 0},
+	{"limit resume llm", word, 0},
+	{"limit delete llm --yes", word, 0},
 	{"cluster usage", details, 0},
 	{"snapshot save DIR/archive", details, 0},
 	{"snapshot inspect DIR/archive", details, 0},
@@ -227,6 +234,8 @@ func TestEveryCallHasAVerb(t *testing.T) {
 		"CancelMany": "job cancel", "RetryMany": "job retry", "Why": "job why", "WatchJob": "job wait", "StreamOutput": "job logs", "ListFailures": "job failures",
 		"ListQueues": "queue list", "GetQueue": "queue get", "SetQueue": "queue set", "PauseQueue": "queue pause", "ResumeQueue": "queue resume",
 		"DeleteQueue": "queue delete", "ListQueueUsers": "queue users", "PreviewOrder": "queue order", "WatchQueue": "queue watch",
+		"SetLimit": "limit set", "GetLimit": "limit get", "ListLimits": "limit list", "PauseLimit": "limit pause", "ResumeLimit": "limit resume",
+		"DeleteLimit": "limit delete", "ListShares": "queue users",
 		"ListWorkers": "worker list", "Drain": "worker drain", "Work": "work",
 		"Status": "cluster status", "ListNodes": "cluster status", "ListAlerts": "top", "ListLeaderChanges": "cluster leaders", "Verify": "cluster verify", "GetSettings": "cluster settings get",
 		"SetSettings": "cluster settings set", "RemoveNode": "cluster remove", "PromoteNode": "cluster promote", "DemoteNode": "cluster demote",
@@ -244,7 +253,7 @@ func TestEveryCallHasAVerb(t *testing.T) {
 	known := leaves(newRoot(newApp(nil, io.Discard, io.Discard, nil)))
 	for _, file := range []protoreflect.FileDescriptor{fairlanev1.File_fairlane_v1_job_proto, fairlanev1.File_fairlane_v1_queue_proto,
 		fairlanev1.File_fairlane_v1_worker_proto, fairlanev1.File_fairlane_v1_cluster_proto, fairlanev1.File_fairlane_v1_event_proto,
-		fairlanev1.File_fairlane_v1_schedule_proto} {
+		fairlanev1.File_fairlane_v1_schedule_proto, fairlanev1.File_fairlane_v1_limit_proto} {
 		for i := range file.Services().Len() {
 			methods := file.Services().Get(i).Methods()
 			for j := range methods.Len() {

@@ -197,7 +197,10 @@ or to one lane of a worker. The order is exact if each job finishes before the n
 nothing else changes.
 
 A NOTE marks a job that later jobs have passed because it did not fit a worker, or for which a worker
-holds room. Such a job starts when it fits, which can be later than its position suggests.`,
+holds room. Such a job starts when it fits, which can be later than its position suggests.
+
+A ~ marks an estimated position. It depends on how long earlier jobs run, what they cost or when they
+start, because of the mode share, a limit or an affinity. The first position is always exact.`,
 	}
 	n := order.Flags().Int32P("number", "n", 20, "number of jobs to show, 1 to 1000")
 	worker := order.Flags().String("worker", "", "preview a lane of this worker instead of a queue")
@@ -228,9 +231,16 @@ func previewTable(w io.Writer, res *fairlanev1.PreviewOrderResponse) {
 	}
 	row(w, head...)
 	for i, j := range res.GetJobs() {
-		cells := []any{i + 1, j.GetId(), j.GetKind(), j.GetQueue(), ownerText(j.GetRedacted(), j.GetUser()), j.GetPriority(),
+		next := fmt.Sprint(i + 1)
+		if j.GetEstimated() {
+			next = "~" + next
+		}
+		cells := []any{next, j.GetId(), j.GetKind(), j.GetQueue(), ownerText(j.GetRedacted(), j.GetUser()), j.GetPriority(),
 			fmt.Sprintf("%s (%d)", j.GetLine(), j.GetPosition()), waitText(j.GetWaitMs()), bypassText(j)}
 		row(w, cells[:len(head)]...)
+	}
+	if slices.ContainsFunc(res.GetJobs(), (*fairlanev1.PreviewedJob).GetEstimated) {
+		row(w, "~ marks an estimated position")
 	}
 }
 
@@ -242,41 +252,6 @@ func bypassText(j *fairlanev1.PreviewedJob) string {
 		return "passed by jobs that fit"
 	}
 	return ""
-}
-
-func newQueueUsersCmd(a *app) *cobra.Command {
-	users := &cobra.Command{Use: "users QUEUE", Short: "List a queue's users with their pending and running jobs", Args: cobra.ExactArgs(1)}
-	limit := users.Flags().Int("limit", 100, "maximum number of users to show, 1 to 100000")
-	after := users.Flags().String("after", "", "show only users whose name sorts after this one, to get the next page")
-	users.RunE = func(cmd *cobra.Command, args []string) error {
-		if *limit < 1 || *limit > mostListed {
-			return usagef("--limit %d: expected 1 to %d", *limit, mostListed)
-		}
-		all := &fairlanev1.ListQueueUsersResponse{}
-		err := eachPage(*after, func(after string) (next string, more bool, err error) {
-			page, err := call(cmd.Context(), a, queuesOf, fairlanev1connect.QueueServiceClient.ListQueueUsers,
-				&fairlanev1.ListQueueUsersRequest{Name: args[0], AfterUser: after, Limit: int32(min(pageSize, *limit-len(all.GetUsers())))})
-			all.Users = append(all.Users, page.GetUsers()...)
-			all.NextAfterUser, all.Index = page.GetNextAfterUser(), page.GetIndex()
-			return page.GetNextAfterUser(), len(all.GetUsers()) < *limit, err
-		})
-		if err != nil {
-			return err
-		}
-		return a.printPage(all, pageAfterName(all.GetNextAfterUser()), func(w io.Writer) { userTable(w, all) })
-	}
-	return users
-}
-
-func userTable(w io.Writer, all *fairlanev1.ListQueueUsersResponse) {
-	row(w, "USER", "PENDING", "RUNNING", "OLDEST_WAIT", "AT_LIMIT", "LAST_TURN")
-	for _, u := range all.GetUsers() {
-		turn := "never"
-		if u.GetLastTurn() != 0 {
-			turn = fmt.Sprint(u.GetLastTurn())
-		}
-		row(w, ownerText(u.GetRedacted(), u.GetUser()), u.GetPending(), u.GetRunning(), waitText(u.GetOldestWaitMs()), yesNo(u.GetAtLimit()), turn)
-	}
 }
 
 // waitText shows how long something has waited; -1: nothing waits.

@@ -62,6 +62,7 @@ var workSettings = []config.Setting{
 	{Flag: "only-user", Env: "FAIRLANE_ONLY_USER", Key: "worker.only_user"},
 	{Flag: "memory", Env: "FAIRLANE_MEMORY", Key: "worker.memory"},
 	{Flag: "resource", Env: "FAIRLANE_RESOURCE", Key: "worker.resource"},
+	{Flag: "warm", Env: "FAIRLANE_WARM", Key: "worker.warm"},
 	{Flag: "snooze", Env: "FAIRLANE_SNOOZE", Key: "worker.snooze"},
 	{Flag: "grace", Env: "FAIRLANE_GRACE", Key: "worker.grace"},
 	{Flag: "kill-after", Env: "FAIRLANE_KILL_AFTER", Key: "worker.kill_after"},
@@ -82,6 +83,7 @@ func everySetting() []config.Setting { return slices.Concat(settings, workSettin
 var jobVariables = []string{
 	"FAIRLANE_JOB_ID", "FAIRLANE_FENCE", "FAIRLANE_KIND", "FAIRLANE_QUEUE", "FAIRLANE_USER", "FAIRLANE_ATTEMPT", "FAIRLANE_LANE",
 	"FAIRLANE_COORDINATOR", "FAIRLANE_SCHEDULE", "FAIRLANE_FIRE_TIME", "FAIRLANE_FIRE_CAUSE", "FAIRLANE_MEMORY_BYTES", "FAIRLANE_NEEDS",
+	"FAIRLANE_LIMITED_BY", "FAIRLANE_COST", "FAIRLANE_AFFINITY", reportVariable,
 }
 
 // otherSpellings of flags.
@@ -124,12 +126,15 @@ Exit statuses: 0 success, 1 failure, 2 usage error, 3 the cluster is unreachable
 	flags.StringVar(&a.tls.CA, "tls-ca", "", "PEM `file` of the certificate authority (CA) that verifies certificates; enables TLS")
 	flags.StringVar(&a.tls.Cert, "tls-cert", "", "PEM `file` of the certificate to present, for mutual TLS (mTLS)")
 	flags.StringVar(&a.tls.Key, "tls-key", "", "PEM `file` of the private key for --tls-cert")
-	root.SetGlobalNormalizationFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
-		return pflag.NormalizedName(cmp.Or(otherSpellings[name], renamedFlags[name], name))
+	root.SetGlobalNormalizationFunc(func(flags *pflag.FlagSet, name string) pflag.NormalizedName {
+		if renamed := renamedFlags[name]; renamed != "" && flags.Lookup(renamed) != nil { // another command can use the old name
+			name = renamed
+		}
+		return pflag.NormalizedName(cmp.Or(otherSpellings[name], name))
 	})
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usagef("%s", plainFlagError(err.Error())) })
 	addGroup(root, "Getting started", newDevCmd(a), newDemoCmd(a), newDemoWorkerCmd(a))
-	addGroup(root, "Run and manage jobs", newEnqueueCmd(a), newWorkCmd(a), newJobCmd(a), newQueueCmd(a), newScheduleCmd(a), newCoordinatorCmd(a), newWorkerCmd(a), newUserCmd(a))
+	addGroup(root, "Run and manage jobs", newEnqueueCmd(a), newWorkCmd(a), newJobCmd(a), newQueueCmd(a), newScheduleCmd(a), newCoordinatorCmd(a), newWorkerCmd(a), newUserCmd(a), newLimitCmd(a))
 	addGroup(root, "Monitor", newTopCmd(a), newEventsCmd(a), newCheckCmd(a))
 	addGroup(root, "Operate a cluster", newServerCmd(a), newClusterCmd(a), newConfigCmd(a), newSnapshotCmd(a), newOfflineCmd(a))
 	addGroup(root, "Secure a cluster", newKeyCmd(a), newAuthCmd(a), newAuditCmd(a), newTLSCmd(a), newGossipCmd(a))

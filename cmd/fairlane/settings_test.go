@@ -60,6 +60,7 @@ var defaultReasons = map[string]string{
 	"only-user":    "Workers are normally shared by all users.",
 	"memory":       "Only you know how much of the machine's memory the jobs may use.",
 	"resource":     "Fairlane does not detect hardware, and a resource can be anything that you count.",
+	"warm":         "Most workers have room for one model, and a higher number than fits causes reloads.",
 	"snooze":       "A job that is not ready does not retry in a tight loop.",
 	"grace":        "It matches the Go SDK, and lets short jobs finish without holding up a deploy.",
 	"kill-after":   "The command can clean up, but cannot hold its slot for long.",

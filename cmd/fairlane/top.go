@@ -23,9 +23,9 @@ const topRows = 15
 func newTopCmd(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "top", Short: "Show alerts, active queues and workers", Args: cobra.NoArgs,
-		Long: `Show alerts, most severe first, followed by the queues that have unfinished jobs, and the workers.
-In a terminal, the display refreshes until you press Ctrl-C. Otherwise, and with -o json, it is
-printed once.`,
+		Long: `Show alerts, most severe first, followed by the queues that have unfinished jobs, the limits that are
+closed or have pending jobs, and the workers. In a terminal, the display refreshes until you press
+Ctrl-C. Otherwise, and with -o json, it is printed once.`,
 	}
 	every := cmd.Flags().Duration("every", 2*time.Second, "refresh interval")
 	once := cmd.Flags().Bool("once", false, "print once and exit")
@@ -69,6 +69,7 @@ type overview struct {
 	alerts  *fairlanev1.ListAlertsResponse
 	queues  *fairlanev1.ListQueuesResponse
 	workers *fairlanev1.ListWorkersResponse
+	limits  *fairlanev1.ListLimitsResponse // nil: the node is of an older release
 }
 
 func (a *app) overview(ctx context.Context) (o overview, err error) {
@@ -81,6 +82,9 @@ func (a *app) overview(ctx context.Context) (o overview, err error) {
 	if o.queues, err = call(ctx, a, queuesOf, fairlanev1connect.QueueServiceClient.ListQueues, &fairlanev1.ListQueuesRequest{Reasons: true, ByWait: true}); err != nil {
 		return o, err
 	}
+	if o.limits, err = ifSupported(call(ctx, a, limitsOf, fairlanev1connect.LimitServiceClient.ListLimits, &fairlanev1.ListLimitsRequest{})); err != nil {
+		return o, err
+	}
 	o.workers, err = call(ctx, a, workersOf, fairlanev1connect.WorkerServiceClient.ListWorkers, &fairlanev1.ListWorkersRequest{})
 	return o, err
 }
@@ -90,6 +94,7 @@ func (o overview) printJSON(out io.Writer) error {
 	for name, encode := range map[string]func() ([]byte, error){
 		"status": func() ([]byte, error) { return messageJSON(o.status) }, "alerts": func() ([]byte, error) { return messageJSON(o.alerts) },
 		"queues": func() ([]byte, error) { return messageJSON(o.queues) }, "workers": func() ([]byte, error) { return messageJSON(o.workers) },
+		"limits": func() ([]byte, error) { return messageJSON(o.limits) },
 	} {
 		text, err := encode()
 		if err != nil {
@@ -130,6 +135,8 @@ func (o overview) table(w io.Writer) {
 		fmt.Fprintf(w, "and %d more\n", more)
 	}
 
+	o.busyLimits(w)
+
 	workers := o.workers.GetWorkers()
 	fmt.Fprintln(w)
 	row(w, "WORKER", "LANES")
@@ -145,5 +152,22 @@ func (o overview) table(w io.Writer) {
 	}
 	if more := int(o.status.GetTotals().GetWorkers()) - min(len(workers), topRows); more > 0 {
 		fmt.Fprintf(w, "and %d more: fairlane worker list\n", more)
+	}
+}
+
+// busyLimits lists the closed limits, and then the open ones with pending jobs, whose users or keys may be closed.
+func (o overview) busyLimits(w io.Writer) {
+	var closed, open []*fairlanev1.Limit
+	for _, l := range o.limits.GetLimits() {
+		if !l.GetState().GetOpen() {
+			closed = append(closed, l)
+		} else if l.GetState().GetPending() > 0 {
+			open = append(open, l)
+		}
+	}
+	if busy := slices.Concat(closed, open); len(busy) > 0 {
+		fmt.Fprintln(w)
+		limitTable(w, busy[:min(len(busy), topRows)], o.limits.GetClockMs())
+		andMore(w, int64(len(busy)-topRows))
 	}
 }

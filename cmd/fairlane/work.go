@@ -21,6 +21,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/config"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/input"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/shell"
+	"github.com/fairlane-scheduler/fairlane/fsm"
 	"github.com/fairlane-scheduler/fairlane/internal/apikey"
 	"github.com/fairlane-scheduler/fairlane/scheduler"
 )
@@ -30,6 +31,7 @@ type workFlags struct {
 	name, user      string
 	memory          string
 	resources       input.Amounts
+	warm            uint32
 	snooze          time.Duration
 	grace, killWait time.Duration
 	formerGone      bool
@@ -51,9 +53,15 @@ FAIRLANE_COORDINATOR. For a job that a schedule created, FAIRLANE_SCHEDULE, FAIR
 FAIRLANE_FIRE_CAUSE are filled in too. FAIRLANE_MEMORY_BYTES is the job's memory (0 if it names
 none), and FAIRLANE_NEEDS lists its counted resources, as in gpu=1,nic=2. Fairlane only counts
 these: it is up to the command to stay within them, for example with ulimit. For a job with a
-W3C trace context, TRACEPARENT and TRACESTATE are set too.
+W3C trace context, TRACEPARENT and TRACESTATE are set too. FAIRLANE_AFFINITY and FAIRLANE_COST are
+the job's affinity and estimated cost, and FAIRLANE_LIMITED_BY lists its limits, one per line.
 
-The command's exit status decides the outcome. Status 0 means success. Status 100 fails the job
+FAIRLANE_REPORT names a file to which the command can append lines. cost=1250 reports the actual
+cost of the attempt. rate_limited=llm and retry_after=30s pause that limit of the job for all
+workers, and requeue the job without counting toward max_attempts, whatever the exit status is.
+See docs/cli.md for the format.
+
+Otherwise, the exit status decides the outcome. Status 0 means success. Status 100 fails the job
 permanently, as does a result larger than 1 MiB. Status 75 postpones the job for --snooze and does
 not count toward max_attempts. Any other status fails the attempt, and the job is retried if it has
 attempts left.
@@ -79,6 +87,7 @@ key file, so run untrusted commands as a different user.`,
 	flags.StringVar(&f.user, "only-user", "", "run only the jobs of this `user` (default: all users)")
 	flags.StringVar(&f.memory, "memory", "", "memory budget of all lanes together, a `size` such as 24GiB (default: no limit)")
 	flags.Var(f.resources, "resource", "a counted resource that this worker has, such as gpu=2; can be repeated")
+	flags.Uint32Var(&f.warm, "warm", 1, "`number` of affinities, such as models, that this worker keeps loaded, 1 to 8; it prefers jobs with the ones that it ran last")
 	flags.DurationVar(&f.snooze, "snooze", time.Minute, "how long to postpone a job whose command exits with status 75")
 	flags.DurationVar(&f.grace, "grace", 30*time.Second, "how long running jobs may continue after the worker receives SIGTERM")
 	flags.DurationVar(&f.killWait, "kill-after", 5*time.Second, "how long to wait between sending SIGTERM and SIGKILL to a command")
@@ -140,6 +149,9 @@ func runWork(cmd *cobra.Command, a *app, f workFlags, argv []string) error {
 	if err != nil {
 		return err
 	}
+	if f.warm < 1 || f.warm > fsm.MaxWarm {
+		return usagef("--warm %d: expected 1 to %d", f.warm, fsm.MaxWarm)
+	}
 	var memory int64
 	if cmd.Flags().Changed("memory") {
 		if memory, err = input.Quota(f.memory); err != nil {
@@ -163,7 +175,7 @@ func runWork(cmd *cobra.Command, a *app, f workFlags, argv []string) error {
 		environment = apikey.WithoutKeys(environment)
 	}
 	options := []fairlane.WorkerOption{fairlane.Lanes(lanes), fairlane.Grace(f.grace), fairlane.WorkerLogger(log),
-		fairlane.WorkerMemory(uint64(memory)), fairlane.WorkerResources(f.resources)}
+		fairlane.WorkerMemory(uint64(memory)), fairlane.WorkerResources(f.resources), fairlane.WorkerWarm(f.warm)}
 	if f.name != "" {
 		options = append(options, fairlane.WorkerName(f.name))
 	}
@@ -180,8 +192,7 @@ func runWork(cmd *cobra.Command, a *app, f workFlags, argv []string) error {
 		if f.stream {
 			command.Stdout = job.Output()
 		}
-		result, err := command.Run(ctx, jobEnv(environment, job), job.Payload)
-		return result, judge.outcome(err)
+		return judge.run(ctx, command, jobEnv(environment, job), job)
 	})
 	fmt.Fprintf(a.err, "worker started with lanes %q\n", lanes)
 	orphans, stopOrphans := context.WithCancel(context.Background())
@@ -239,6 +250,8 @@ type runJudge struct {
 	flags   workFlags
 	stopped <-chan struct{} // closed when the worker was told to stop
 	log     *slog.Logger
+
+	noReports sync.Once // warns that report files cannot be created
 
 	mu     sync.Mutex
 	failed int // starts in a row
@@ -322,6 +335,9 @@ func jobEnv(env []string, job *fairlane.RawJob) []string {
 		"FAIRLANE_LANE=" + strconv.Itoa(job.Lane),
 		"FAIRLANE_MEMORY_BYTES=" + strconv.FormatUint(job.MemoryBytes, 10),
 		"FAIRLANE_NEEDS=" + scheduler.FormatAmounts(job.Needs),
+		"FAIRLANE_LIMITED_BY=" + strings.Join(job.LimitedBy, "\n"),
+		"FAIRLANE_COST=" + strconv.FormatInt(job.Cost, 10),
+		"FAIRLANE_AFFINITY=" + job.Affinity,
 		"FAIRLANE_COORDINATOR=" + job.Coordinator,
 		"FAIRLANE_SCHEDULE=" + job.Schedule,
 		"FAIRLANE_FIRE_TIME=" + fire,

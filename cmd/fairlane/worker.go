@@ -23,7 +23,7 @@ func newWorkerCmd(a *app) *cobra.Command {
 
 func newWorkerListCmd(a *app) *cobra.Command {
 	return &cobra.Command{
-		Use: "list", Short: "List workers with their lanes, resources and back-offs", Args: cobra.NoArgs,
+		Use: "list", Short: "List workers with their lanes, resources, warm affinities and back-offs", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			all, err := allWorkers(cmd.Context(), a)
 			if err != nil {
@@ -73,6 +73,10 @@ func workerTable(w io.Writer, workers []*fairlanev1.Worker) {
 	if withResources {
 		head = append(head, "RESOURCES (used/total)")
 	}
+	withWarm := slices.ContainsFunc(workers, func(k *fairlanev1.Worker) bool { return k.GetWarm() > 1 || len(k.GetAffinities()) > 0 })
+	if withWarm {
+		head = append(head, "WARM (loaded/total)")
+	}
 	withKeys := slices.ContainsFunc(workers, func(k *fairlanev1.Worker) bool { return k.GetBy() != "" })
 	if withKeys {
 		head = append(head, "KEY")
@@ -96,12 +100,20 @@ func workerTable(w io.Writer, workers []*fairlanev1.Worker) {
 		if withResources {
 			cells = append(cells, resourcesText(k))
 		}
+		if withWarm {
+			cells = append(cells, warmText(k))
+		}
 		if withKeys {
 			cells = append(cells, k.GetBy())
 		}
 		row(w, cells...)
 	}
 	backoffTable(w, workers)
+}
+
+// warmText shows the affinities that a worker has loaded, the most recent first.
+func warmText(k *fairlanev1.Worker) string {
+	return strings.TrimSpace(fmt.Sprintf("%d/%d %s", len(k.GetAffinities()), max(k.GetWarm(), 1), strings.Join(k.GetAffinities(), ", ")))
 }
 
 func laneStatusText(l *fairlanev1.LaneStatus) string {

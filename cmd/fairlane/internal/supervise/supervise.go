@@ -14,14 +14,23 @@ package supervise
 
 import (
 	"os"
+	"path"
 	"runtime"
 	"strconv"
+	"strings"
 	"syscall"
 	"time"
 )
 
 // Name is the argument 0 of a supervisor, and what ps shows. The path of the program and its arguments follow.
 const Name = "fairlane: supervisor of"
+
+// FileVariable is the environment variable with the path of the command's report file, whose
+// directory has a name that starts with FileDirPrefix. The supervisor removes both if the worker dies.
+const (
+	FileVariable  = "FAIRLANE_REPORT"
+	FileDirPrefix = "fairlane-report-"
+)
 
 // File descriptors of a supervisor, beside those of the command.
 const (
@@ -34,6 +43,7 @@ const (
 	OrderTerm  = 't' // SIGTERM to everything
 	OrderKill  = 'k' // SIGKILL to everything, and end
 	OrderSweep = 's' // SIGKILL to the command's process group, and end: what has left the group may live on
+	workerDead = 0   // not sent: the pipe was closed
 )
 
 // Reports of the supervisor: a letter and a number in each line.
@@ -103,12 +113,21 @@ func supervise(path string, argv []string) {
 				continue
 			case OrderSweep:
 				s.sweep()
+			case workerDead:
+				s.kill()
+				removeReport()
 			default:
 				s.kill()
 			}
 			s.reportEnd()
 			return
 		}
+	}
+}
+
+func removeReport() {
+	if dir := path.Dir(os.Getenv(FileVariable)); strings.HasPrefix(path.Base(dir), FileDirPrefix) {
+		_ = os.RemoveAll(dir) // nobody is left to tell
 	}
 }
 
@@ -146,7 +165,7 @@ func readOrders(orders chan<- byte) {
 		case n == 1:
 			orders <- one[0]
 		default:
-			orders <- OrderKill
+			orders <- workerDead
 			return
 		}
 	}
