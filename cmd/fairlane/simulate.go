@@ -16,6 +16,7 @@ import (
 type simulateFlags struct {
 	settings, queues, lanes, workers []string
 	users, memory, resources         []string
+	limits, warm                     []string
 	file                             string
 	without, again                   bool
 	run, until                       time.Duration
@@ -37,16 +38,19 @@ with "fairlane trace record FILE --for 0s".`,
 		Example: `  fairlane simulate friday.trace
   fairlane simulate friday.trace --lanes 'w1=fast_lane:1 manual>*:8' --set-queue manual:max_running_per_user=2
   fairlane simulate friday.trace --without-recorded --worker 'a=*:4' --worker 'b=*:4' --order 20
-  fairlane simulate friday.trace --memory '*=24GiB' --resources '*=gpu=2' --set hold_after=10s`,
+  fairlane simulate friday.trace --memory '*=24GiB' --resources '*=gpu=2' --set hold_after=10s
+  fairlane simulate friday.trace --set-limit llm:rate=1000/1m --set default_mode=share --warm '*=2'`,
 	}
 	flags := cmd.Flags()
 	flags.StringArrayVar(&f.settings, "set", nil, "override a cluster setting with `key=value`, such as default_mode=fifo; may be repeated")
 	flags.StringArrayVar(&f.queues, "set-queue", nil, "override a queue setting with `queue:key=value`, such as manual:max_running=3; may be repeated")
 	flags.StringArrayVar(&f.lanes, "lanes", nil, "replace a recorded worker's lanes with `name=lanes`; the name * matches all other workers; may be repeated")
 	flags.StringArrayVar(&f.workers, "worker", nil, "add a worker for the whole simulation with `name=lanes`; may be repeated")
-	flags.StringArrayVar(&f.users, "set-user", nil, "override a user's quota with `user:key=value`, such as ana:max_jobs=100; may be repeated")
+	flags.StringArrayVar(&f.users, "set-user", nil, "override a user's quota or weight with `user:key=value`, such as ana:max_jobs=100 or ana:weight=4; may be repeated")
 	flags.StringArrayVar(&f.memory, "memory", nil, "set the memory budget of a recorded or added worker with `name=size`; 0 means no limit; the name * matches all other workers; may be repeated")
 	flags.StringArrayVar(&f.resources, "resources", nil, "replace the counted resources of a recorded or added worker with `name=resources`, such as w1=gpu=2,nic=1; the name * matches all other workers; may be repeated")
+	flags.StringArrayVar(&f.limits, "set-limit", nil, "override a limit's setting with `limit:key=value`, such as llm:rate=500/1m or llm:max_running=8; may be repeated")
+	flags.StringArrayVar(&f.warm, "warm", nil, "set how many affinities a recorded or added worker keeps loaded with `name=number`; the name * matches all other workers; may be repeated")
 	flags.BoolVar(&f.without, "without-recorded", false, "exclude the recorded workers")
 	flags.StringVar(&f.file, "changes", "", "TOML `file` of changes; see docs/explain.md")
 	flags.BoolVar(&f.again, "resimulate", false, "simulate even without changes, to see how closely the model matches the recording")
@@ -112,6 +116,14 @@ func (f simulateFlags) options() (o simulate.Options, err error) {
 			}
 			return o.Changes.SetUser(name[:colon], name[colon+1:], value)
 		}),
+		each("set-limit", "limit:key=value", f.limits, func(name, value string) error {
+			limit, key, ok := strings.Cut(name, ":")
+			if !ok {
+				return errors.New("expected limit:key=value")
+			}
+			return o.Changes.SetLimit(limit, key, value)
+		}),
+		each("warm", "name=number", f.warm, o.Changes.SetWarm),
 		each("memory", "name=size", f.memory, o.Changes.SetMemory),
 		each("resources", "name=resources", f.resources, o.Changes.SetResources),
 		each("lanes", "name=lanes", f.lanes, o.Changes.SetLanes),
@@ -150,6 +162,9 @@ func simulateTable(w io.Writer, r *simulate.Report) {
 	}
 	if slices.ContainsFunc(sides, func(s *simulate.Side) bool { return s.Expired > 0 }) {
 		total("expired", func(s *simulate.Side) string { return fmt.Sprint(s.Expired) })
+	}
+	if slices.ContainsFunc(sides, func(s *simulate.Side) bool { return s.Loads > 0 }) {
+		total("affinity loads", func(s *simulate.Side) string { return fmt.Sprint(s.Loads) })
 	}
 	var after simulate.Side
 	if r.Simulated != nil {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/config"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/input"
+	"github.com/fairlane-scheduler/fairlane/fsm"
 	"github.com/fairlane-scheduler/fairlane/internal/options"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	"github.com/fairlane-scheduler/fairlane/scheduler"
@@ -23,8 +24,12 @@ type Changes struct {
 	Settings *logv1.Settings
 	// Queues whose settings are changed, likewise. A queue that does not exist is made.
 	Queues []*logv1.SetQueue
-	// Users whose quotas are changed, likewise.
+	// Users whose quotas or weights are changed, likewise.
 	Users []*logv1.SetUser
+	// Limits whose settings are changed, likewise. A limit that does not exist is created.
+	Limits []*logv1.SetLimit
+	// Warm is how many affinities recorded and added workers keep, by name; "*": all others.
+	Warm map[string]int
 	// Memory and Resources replace the memory budget and the counted resources of recorded and
 	// added workers by name; "*": of all others.
 	Memory    map[string]uint64
@@ -46,7 +51,7 @@ type Worker struct {
 // Empty tells whether nothing is changed.
 func (c *Changes) Empty() bool {
 	return c.Settings == nil && len(c.Queues) == 0 && len(c.Lanes) == 0 && len(c.Workers) == 0 && !c.WithoutRecorded &&
-		len(c.Users) == 0 && len(c.Memory) == 0 && len(c.Resources) == 0
+		len(c.Users) == 0 && len(c.Memory) == 0 && len(c.Resources) == 0 && len(c.Limits) == 0 && len(c.Warm) == 0
 }
 
 // changed returns a worker as the changes make it. An added worker keeps the lanes it was added with.
@@ -55,6 +60,7 @@ func (c *Changes) changed(w workerLife) *workerLife {
 		w.lanes = forWorker(c.Lanes, w.name, w.lanes)
 	}
 	w.memory, w.resources = forWorker(c.Memory, w.name, w.memory), forWorker(c.Resources, w.name, w.resources)
+	w.warm = forWorker(c.Warm, w.name, w.warm)
 	return &w
 }
 
@@ -71,6 +77,9 @@ func forWorker[T any](changes map[string]T, name string, recorded T) T {
 func (c *Changes) commands() (list []*logv1.Command) {
 	if c.Settings != nil {
 		list = append(list, &logv1.Command{Op: &logv1.Command_SetSettings{SetSettings: &logv1.SetSettings{Settings: c.Settings}}})
+	}
+	for _, l := range c.Limits { // before the queues that name them
+		list = append(list, &logv1.Command{Op: &logv1.Command_SetLimit{SetLimit: l}})
 	}
 	for _, q := range c.Queues {
 		list = append(list, &logv1.Command{Op: &logv1.Command_SetQueue{SetQueue: q}})
@@ -114,7 +123,7 @@ func setOption(scope options.Scope, settings proto.Message, key, value string) e
 	return fmt.Errorf("unknown setting %q; valid settings are %s", key, strings.Join(known, ", "))
 }
 
-// SetUser changes one quota of a user: max_jobs or max_bytes.
+// SetUser changes one setting of a user: max_jobs, max_bytes or weight.
 func (c *Changes) SetUser(user, key, value string) error {
 	change := &logv1.SetUser{Name: user, Settings: &logv1.UserSettings{}}
 	c.Users = append(c.Users, change)
@@ -156,7 +165,7 @@ func (c *Changes) checkWorkers(recorded map[uint64]*workerLife) error {
 	for _, w := range c.Workers {
 		known[w.Name] = true
 	}
-	for _, name := range append(sorted(c.Memory), sorted(c.Resources)...) {
+	for _, name := range slices.Concat(sorted(c.Memory), sorted(c.Resources), sorted(c.Warm)) {
 		if !known[name] {
 			return &RefusedError{"the change of worker " + strconv.Quote(name), "no worker has that name; valid names are " + strings.Join(sorted(known), ", ")}
 		}
@@ -180,6 +189,9 @@ func (c *Changes) SetQueue(queue, key, value string) error {
 	q := c.queue(queue, false)
 	if q.Settings == nil {
 		q.Settings = &logv1.QueueSettings{}
+	}
+	if key == "limited_by" && value != "" { // each call adds an entry
+		value = fsm.JoinLimits(append(fsm.SplitLimits(q.GetSettings().GetLimits().GetLimitedBy()), value))
 	}
 	return setOption(options.Queue, q.Settings, key, value)
 }
@@ -240,6 +252,8 @@ type changesFile struct {
 	Settings        map[string]any            `toml:"settings"`
 	Queue           map[string]map[string]any `toml:"queue"`
 	User            map[string]map[string]any `toml:"user"`
+	Limit           map[string]map[string]any `toml:"limit"`
+	Warm            map[string]any            `toml:"warm"`
 	Memory          map[string]string         `toml:"memory"`
 	Resources       map[string]string         `toml:"resources"`
 	Lanes           map[string]string         `toml:"lanes"`
@@ -255,7 +269,7 @@ func (c *Changes) ReadFile(path string) error {
 	}
 	var f changesFile
 	if err := config.Unmarshal(path, text, &f, func(string) string {
-		return "unknown key; valid keys are settings, queue, user, lanes, memory, resources, worker and without_recorded"
+		return "unknown key; valid keys are settings, queue, user, limit, lanes, memory, resources, warm, worker and without_recorded"
 	}); err != nil {
 		return err
 	}
@@ -274,15 +288,15 @@ func (f changesFile) addTo(c *Changes) error {
 	c.WithoutRecorded = c.WithoutRecorded || f.WithoutRecorded
 	return cmp.Or(
 		setEach("queue", f.Queue, c.SetQueue), setEach("user", f.User, c.SetUser), forEach(f.Lanes, c.SetLanes), forEach(f.Worker, c.AddWorker),
-		forEach(f.Memory, c.SetMemory), forEach(f.Resources, c.SetResources),
+		forEach(f.Memory, c.SetMemory), forEach(f.Resources, c.SetResources), setEach("limit", f.Limit, c.SetLimit), forEach(f.Warm, c.SetWarm),
 	)
 }
 
-// setEach applies the tables of settings of queues or users.
+// setEach applies the tables of settings of queues, users or limits.
 func setEach(what string, tables map[string]map[string]any, set func(name, key, value string) error) error {
 	for _, name := range sorted(tables) {
 		for _, key := range sorted(tables[name]) {
-			if err := set(name, key, fmt.Sprint(tables[name][key])); err != nil {
+			if err := set(name, key, valueText(tables[name][key])); err != nil {
 				return fmt.Errorf("%s %s: %w", what, name, err)
 			}
 		}
@@ -290,10 +304,23 @@ func setEach(what string, tables map[string]map[string]any, set func(name, key, 
 	return nil
 }
 
+// valueText returns a value of a file as its flag takes it, and a list in the log's form of limited_by.
+func valueText(v any) string {
+	list, ok := v.([]any)
+	if !ok {
+		return fmt.Sprint(v)
+	}
+	entries := make([]string, len(list))
+	for i, entry := range list {
+		entries[i] = fmt.Sprint(entry)
+	}
+	return fsm.JoinLimits(entries)
+}
+
 // forEach applies a table of values by worker.
-func forEach(table map[string]string, set func(worker, value string) error) error {
+func forEach[T any](table map[string]T, set func(worker, value string) error) error {
 	for _, worker := range sorted(table) {
-		if err := set(worker, table[worker]); err != nil {
+		if err := set(worker, fmt.Sprint(table[worker])); err != nil {
 			return err
 		}
 	}

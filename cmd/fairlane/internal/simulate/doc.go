@@ -16,7 +16,9 @@
 //     run that nobody saw end takes the mean of its kind in its queue, else of its kind, else Options.RunMs.
 //   - Workers come and go when the recorded ones did. Each keeps one claim waiting for each lane that has room, the oldest first, as real
 //     ones do. One that left takes nothing new from its last sign of life on, and ends what it runs.
-//     A lane that ends a run lets a waiting lane have the limit or the resources that it frees.
+//     A lane that ends a run lets a waiting lane have the limit or the resources that it frees. Among waiting lanes, one whose
+//     worker has the job's affinity loaded goes first.
+//   - A run reports the cost and the rate limit that it reported, whatever the limits are now.
 //   - Settings, pauses, drains and cancels happen when they happened. A setting that is changed stays changed. After a cancel a worker lets
 //     go as fast as it did.
 //

@@ -79,6 +79,7 @@ type task struct {
 	ends    int64
 	index   int // in due
 	outcome *logv1.Finish
+	cost    *int64
 }
 
 // tasks in the order in which they end.
@@ -128,9 +129,11 @@ func (e *engine) simulate(ctx context.Context) error {
 			return e.apply(nil)
 		}
 		if len(e.live) == 0 && e.step == len(e.h.steps) && e.scheduled() == 0 {
-			if idle += next - e.now; idle > idleLimit {
+			if idle += next - e.now; idle > idleLimit && !e.awaitsLimit() {
 				return nil
 			}
+		} else {
+			idle = 0
 		}
 		if err := e.walk(next); err != nil {
 			return err
@@ -244,7 +247,7 @@ func (e *engine) instant() error {
 
 // finish of a run; the freed slot asks for the next job with it, as a real worker does.
 func (e *engine) finish(t *task) *logv1.Command {
-	f := &logv1.Finish{Session: t.session, Fence: t.fence, Outcome: &logv1.Finish_Success{Success: &logv1.Success{}}}
+	f := &logv1.Finish{Session: t.session, Fence: t.fence, Cost: t.cost, Outcome: &logv1.Finish_Success{Success: &logv1.Success{}}}
 	if t.outcome != nil {
 		f.Outcome = t.outcome.GetOutcome()
 	}
@@ -315,34 +318,34 @@ func (e *engine) began(r *run) error {
 		e.nextBeat = min(e.nextBeat, e.now+e.beat)
 	}
 	job, _ := e.m.Job(fsm.JobID(r.job))
-	ms, outcome, err := e.service(e.numberThen(r.job), job)
+	is, err := e.service(e.numberThen(r.job), job)
 	if err != nil {
 		return err
 	}
 	if r.cancelled > 0 { // it was already when the window began: all that is known is when its worker let go
-		ms = e.letGo(e.numberThen(r.job))
+		is.ms = e.letGo(e.numberThen(r.job))
 	}
-	t := &task{run: r, lane: l, ends: e.now + ms, outcome: outcome}
+	t := &task{run: r, lane: l, ends: e.now + is.ms, outcome: is.outcome, cost: is.cost}
 	e.live[r.fence] = t
 	heap.Push(&e.due, t)
 	return nil
 }
 
 // service time and outcome of the next run of a job; old is its recorded number.
-func (e *engine) service(old uint64, job *logv1.Job) (int64, *logv1.Finish, error) {
+func (e *engine) service(old uint64, job *logv1.Job) (planned, error) {
 	var is planned
 	if p := e.h.plans[old]; p != nil && e.done[old] < len(p.runs) {
 		if is = p.runs[e.done[old]]; !is.atLeast {
-			return is.ms, is.outcome, nil
+			return is, nil
 		}
 	}
 	ms, ok := e.h.meanOf(job.GetKind(), job.GetQueue())
 	if !ok {
 		if ms, ok = e.run, e.run > 0; !ok {
-			return 0, nil, &NoServiceTimeError{job.GetKind()}
+			return is, &NoServiceTimeError{job.GetKind()}
 		}
 	}
-	return max(ms, is.ms), nil, nil
+	return planned{ms: max(ms, is.ms), cost: is.cost}, nil
 }
 
 // letGo is how long the worker of a recorded job took to let go of it, once it was cancelled.
@@ -388,21 +391,22 @@ func (e *engine) claims() error {
 		e.look = false
 		for i := 0; i < len(e.parked) && e.waiting() > 0; {
 			l := e.parked[i]
-			session := fsm.SessionID(l.of.session)
 			if l.of.drains || l.taken >= l.slots {
 				l.parked = false
 				e.parked = slices.Delete(e.parked, i, i+1)
 				continue
 			}
-			if e.m.Peek(session, l.at) != fsm.PeekJob {
+			if e.m.Peek(fsm.SessionID(l.of.session), l.at) != fsm.PeekJob {
 				i++
 				continue
 			}
+			at := e.warmFirst(i)
+			l = e.parked[at]
 			l.parked = false
-			e.parked = slices.Delete(e.parked, i, i+1)
+			e.parked = slices.Delete(e.parked, at, at+1)
 			e.look = true
 			e.touched = append(e.touched, l) // it parks again even if the claim only expires a job
-			c := &logv1.Command{Op: &logv1.Command_Claim{Claim: &logv1.Claim{Session: uint64(session), Lane: l.at}}}
+			c := &logv1.Command{Op: &logv1.Command_Claim{Claim: &logv1.Claim{Session: l.of.session, Lane: l.at}}}
 			if err := e.apply([]*logv1.Command{c}); err != nil {
 				return err
 			}

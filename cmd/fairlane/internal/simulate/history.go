@@ -21,6 +21,8 @@ type history struct {
 	steps []step // by time
 	plans map[uint64]*plan
 	means map[meanKey]*mean
+	// limits has the name of each limit that existed at some time.
+	limits map[string]bool
 }
 
 // step is one thing from outside. One field beside at is set.
@@ -28,7 +30,7 @@ type step struct {
 	at      int64
 	jobs    []arrival
 	cancel  uint64
-	operate *logv1.Command // settings of queues, of users and of the cluster
+	operate *logv1.Command // settings of queues, users, limits and the cluster
 	opens   *workerLife
 	leaves  uint64
 	drains  uint64 // or takes a drain back
@@ -52,6 +54,7 @@ type planned struct {
 	// atLeast: it ran so long, and nobody saw how long it would have taken.
 	atLeast bool
 	outcome *logv1.Finish // its outcome alone; nil: success
+	cost    *int64        // as its worker reported; nil: the estimate stands
 }
 
 // meanKey: an empty queue is the mean over all queues.
@@ -61,12 +64,15 @@ type mean struct{ sum, count int64 }
 
 // read replays the trace and gives its history and what was observed.
 func read(ctx context.Context, path string, mostOrder int) (*history, *observer, trace.Summary, error) {
-	h := &history{plans: map[uint64]*plan{}, means: map[meanKey]*mean{}}
+	h := &history{plans: map[uint64]*plan{}, means: map[meanKey]*mean{}, limits: map[string]bool{}}
 	o := newObserver(mostOrder)
 	summary, err := trace.Replay(path, trace.Visitor{
 		Begin: func(m *fsm.Machine) {
 			at, _ := m.Clocks()
 			o.begin(m, at)
+			for _, l := range m.LimitStatuses(at) {
+				h.limits[l.Name] = true
+			}
 			for _, session := range sorted(o.workers) {
 				copied := *o.workers[session]
 				h.present = append(h.present, &copied)
@@ -118,17 +124,21 @@ func (p *plan) add(r planned) { p.runs = append(p.runs, r) }
 // ran notes a run that ended.
 func (h *history) ran(r *run) {
 	p, ms := h.planOf(r.job), r.end-r.start
+	var cost *int64
+	if r.outcome != nil {
+		cost = r.outcome.Cost
+	}
 	switch {
 	case r.how == byRelease:
 	case r.cancelled > 0:
 		p.letGo = r.end - r.cancelled
-		p.add(planned{ms: ms, atLeast: true})
+		p.add(planned{ms: ms, atLeast: true, cost: cost})
 	case r.how == byLoss:
 		p.add(planned{ms: ms, outcome: failure(&logv1.Failure{Error: "lost", Discard: r.final, RetryAfterMs: proto.Int64(0)})})
 	default:
-		p.add(planned{ms: ms, outcome: outcomeOf(r.outcome)})
-		if r.early {
-			return // its beginning was not seen
+		p.add(planned{ms: ms, outcome: outcomeOf(r.outcome), cost: cost})
+		if r.early || r.outcome.GetSnooze().GetLimit() != "" {
+			return // its beginning was not seen, or a service rejected it before it did its work
 		}
 		for _, key := range []meanKey{{r.kind, r.queue}, {r.kind, ""}} {
 			if h.means[key] == nil {
@@ -202,8 +212,12 @@ func (h *history) gather(m *fsm.Machine, b *logv1.Batch, out *fsm.Outcome, o *ob
 					add(step{cancel: one.GetJob()})
 				}
 			}
-		case *logv1.Command_SetQueue, *logv1.Command_DeleteQueue, *logv1.Command_SetSettings, *logv1.Command_SetUser:
+		case *logv1.Command_SetQueue, *logv1.Command_DeleteQueue, *logv1.Command_SetSettings, *logv1.Command_SetUser,
+			*logv1.Command_DeleteLimit, *logv1.Command_PauseLimit, *logv1.Command_ResumeLimit:
 			add(step{operate: &logv1.Command{Op: c.GetOp()}})
+		case *logv1.Command_SetLimit:
+			h.limits[op.SetLimit.GetName()] = true
+			add(step{operate: &logv1.Command{Op: op}})
 		}
 	}
 }

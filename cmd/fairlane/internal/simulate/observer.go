@@ -56,6 +56,8 @@ type workerLife struct {
 	kinds        []string // that it handles; none: every kind
 	memory       uint64   // the budget; 0: none
 	resources    input.Amounts
+	warm         int
+	loaded       []string // affinities, the most recent first
 	opened, seen int64
 	closed       bool
 	draining     bool
@@ -82,6 +84,8 @@ type observer struct {
 	order         []claimed
 	claims        int
 	expired       int
+	loads         int   // claims of jobs whose affinity the worker had not loaded
+	anyLoaded     bool  // some worker has had an affinity
 	firstWork     int64 // when the first job came or waited; -1: never
 	lastEnd       int64
 	left          int // waiting jobs after the last batch
@@ -165,6 +169,8 @@ func (o *observer) open(w fsm.WorkerView, at int64) {
 		life.lanes = append(life.lanes, l.Lane)
 	}
 	life.memory, life.resources = w.MemoryBytes, input.Amounts{}
+	life.warm, life.loaded = max(w.Warm, 1), slices.Clone(w.Affinities)
+	o.anyLoaded = o.anyLoaded || len(life.loaded) > 0
 	for _, r := range w.Resources {
 		life.resources[r.Name] = uint32(r.Total)
 	}
@@ -245,6 +251,7 @@ func waitingIn(m *fsm.Machine, cancelled int) int {
 type grant struct {
 	session     uint64
 	lease, beat int64
+	affinity    string
 }
 
 // commands notes signs of life, ends the runs that workers reported, and gathers the grants by fence. Answers that were only given
@@ -253,7 +260,7 @@ func (o *observer) commands(b *logv1.Batch, out *fsm.Outcome, end func(*run, end
 	grants := map[uint64]grant{}
 	note := func(session uint64, c *logv1.ClaimResult) {
 		if c.GetJob() != nil {
-			grants[c.GetFence()] = grant{session, c.GetLeaseMs(), c.GetHeartbeatMs()}
+			grants[c.GetFence()] = grant{session, c.GetLeaseMs(), c.GetHeartbeatMs(), c.GetJob().GetLimits().GetAffinity()}
 		}
 	}
 	for i, c := range b.GetCommands() {
@@ -315,6 +322,10 @@ func (o *observer) claim(e *fsm.Event, g grant) *run {
 	delete(o.ready, r.job)
 	if w := o.workers[r.session]; w != nil {
 		w.runs[r.lane]++
+		if g.affinity != "" && w.load(g.affinity) {
+			o.loads++
+			o.anyLoaded = true
+		}
 	}
 	if o.held[r.job] {
 		delete(o.held, r.job)

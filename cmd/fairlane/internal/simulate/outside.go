@@ -54,7 +54,7 @@ func (e *engine) prepare() error {
 
 func sameCapacity(a, b *workerLife) bool {
 	sameLane := func(a, b *logv1.Lane) bool { return proto.Equal(a, b) }
-	return a.memory == b.memory && maps.Equal(a.resources, b.resources) && slices.EqualFunc(a.lanes, b.lanes, sameLane)
+	return a.memory == b.memory && a.warm == b.warm && maps.Equal(a.resources, b.resources) && slices.EqualFunc(a.lanes, b.lanes, sameLane)
 }
 
 // adopt the runs that went on when the window began, and note those that were given back.
@@ -84,7 +84,7 @@ func (e *engine) outside(s *step) error {
 	case s.cancel != 0:
 		return e.cancel(s.cancel)
 	case s.operate != nil: // the changes stay, whatever was set meanwhile
-		return e.apply(append([]*logv1.Command{s.operate}, e.changes.commands()...))
+		return e.apply(append([]*logv1.Command{e.changes.over(s.operate)}, e.changes.commands()...))
 	case s.opens != nil:
 		return e.opens(s.opens)
 	case s.leaves != 0:
@@ -177,7 +177,7 @@ func (e *engine) register(like *workerLife) error {
 	}
 	e.nonce++
 	results, err := e.applied([]*logv1.Command{{Op: &logv1.Command_Register{Register: &logv1.Register{Name: free, Nonce: e.nonce, User: like.user, Lanes: like.lanes,
-		Kinds: like.kinds, MemoryBytes: like.memory, Resources: like.resources.String()}}}})
+		Kinds: like.kinds, MemoryBytes: like.memory, Resources: like.resources.String(), Warm: uint32(like.warm)}}}})
 	if err != nil {
 		return err
 	}

@@ -36,7 +36,7 @@ func Run(ctx context.Context, path string, o Options) (*Report, error) {
 	if o.Changes.Empty() && !o.Resimulate {
 		return report, nil
 	}
-	if err := o.Changes.checkWorkers(seen.workers); err != nil {
+	if err := cmp.Or(o.Changes.checkWorkers(seen.workers), o.Changes.checkLimits(h.limits)); err != nil {
 		return nil, err
 	}
 	e, err := newEngine(path, h, o)
@@ -107,12 +107,14 @@ type Side struct {
 	// Refused jobs: the settings allow no more.
 	Refused int `json:"refused"`
 	// Expired jobs could not start within their start_within.
-	Expired int       `json:"expired"`
-	Wait    Waits     `json:"wait"`
-	Queues  []Waits   `json:"queues"`
-	Users   []Waits   `json:"users"`
-	Lanes   []LaneUse `json:"lanes"`
-	Order   []claimed `json:"order,omitempty"`
+	Expired int `json:"expired"`
+	// Loads counts the claims of jobs whose affinity the worker had not loaded.
+	Loads  int       `json:"loads"`
+	Wait   Waits     `json:"wait"`
+	Queues []Waits   `json:"queues"`
+	Users  []Waits   `json:"users"`
+	Lanes  []LaneUse `json:"lanes"`
+	Order  []claimed `json:"order,omitempty"`
 }
 
 // Waits from when a job may be claimed to its claim.
@@ -149,7 +151,7 @@ func replayOf(s trace.Summary) Replay {
 // side sums up. waiting jobs are those that are left.
 func (o *observer) side(waiting, refused int) Side {
 	s := Side{FromMs: o.from, ToMs: o.now, Jobs: len(o.jobs), Claims: o.claims, Waiting: waiting, Running: len(o.byFence) - o.cancelled,
-		Refused: refused, Expired: o.expired, Wait: o.all.sum(""), Queues: []Waits{}, Users: []Waits{}, Order: o.order}
+		Refused: refused, Expired: o.expired, Loads: o.loads, Wait: o.all.sum(""), Queues: []Waits{}, Users: []Waits{}, Order: o.order}
 	if o.firstWork >= 0 && o.lastEnd > 0 {
 		s.MakespanMs = o.lastEnd - o.firstWork
 	}
