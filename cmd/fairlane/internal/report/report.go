@@ -40,6 +40,8 @@ func Parse(raw []byte, now time.Time) (r Report, first error) {
 		if err := r.set(line, now); err != nil && first == nil {
 			if cause := textfile.Cause(text, i+1); cause != nil {
 				err = errors.New(cause.Message)
+			} else if strings.Contains(line, " #") {
+				err = errors.New("a comment must be on its own line")
 			}
 			first = fmt.Errorf("line %d, %.80q: %w", i+1, line, err)
 		}

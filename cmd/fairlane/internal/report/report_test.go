@@ -34,6 +34,7 @@ func TestParse(t *testing.T) {
 		{"cost=1,250\nrate_limited=llm", "none|llm|0s", `line 1, "cost=1,250": expected a whole number`},
 		{"cost=5\ncost=-1", "5||0s", "line 2"},
 		{"cost=1000000000001", "none||0s", "from 0 to 1000000000000"},
+		{"cost=5 # tokens", "none||0s", "own line"},
 		{"cost=", "none||0s", "whole number"},
 		{"cost=\u200b5", "none||0s", "invisible character"},
 		{`{"cost": 5}`, "none||0s", "expected cost=NUMBER"},
