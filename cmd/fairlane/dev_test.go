@@ -114,7 +114,7 @@ func TestTop(t *testing.T) {
 	}
 	code, text, errs = cli{}.run(t, "top", "-e", api, "-o", "json")
 	var all map[string]map[string]any
-	if err := json.Unmarshal([]byte(text), &all); code != exitOK || err != nil || len(all) != 4 || all["queues"]["queues"] == nil {
+	if err := json.Unmarshal([]byte(text), &all); code != exitOK || err != nil || len(all) != 5 || all["queues"]["queues"] == nil {
 		t.Errorf("%d %s%s %v", code, text, errs, err)
 	}
 }

@@ -99,7 +99,7 @@ func TestLimitPerKey(t *testing.T) {
 	k.as("ops", exitOK, "schedule", "put", "--yes", "-f", file(t, "s.toml", schedule+`"site:a,b"`))
 	k.says("ops", exitOK, words("schedule get s -o toml"), `limited_by = ["site:a,b"]`)
 	both := file(t, "s.toml", schedule+`["site:a,b", "llm"]`)
-	k.says("ops", exitDiffers, []string{"schedule", "put", "--dry-run", "--exit-code", "-f", both}, "limited_by", `["llm", "site:a,b"]`)
+	k.says("ops", exitDiffers, []string{"schedule", "put", "--dry-run", "--exit-code", "-f", both}, "limited_by: site:a,b -> ", "llm")
 	k.as("ops", exitOK, "schedule", "put", "--yes", "-f", both)
 	k.as("ops", exitOK, "schedule", "put", "--dry-run", "--exit-code", "-f", both)
 	k.as("ops", exitOK, words("schedule set s --cost 5")...)

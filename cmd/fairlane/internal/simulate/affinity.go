@@ -41,14 +41,14 @@ func (e *engine) warmFirst(i int) int {
 	}
 	return i + max(0, slices.IndexFunc(e.parked[i:], func(l *lane) bool {
 		return slices.Contains(e.obs.workers[l.of.session].loaded, affinity) &&
-			e.m.Peek(fsm.SessionID(l.of.session), l.at) == fsm.PeekJob && e.nextAffinity(l) == affinity
+			e.m.Peek(fsm.SessionID(l.of.session), l.at) == fsm.PeekJob
 	}))
 }
 
 // nextAffinity returns the affinity of the job that a lane would get now, or "".
 func (e *engine) nextAffinity(l *lane) string {
 	next, _ := e.m.OrderOfLane(l.of.name, l.at, 1)
-	if len(next) == 0 {
+	if len(next) == 0 || next[0].Job.GetAffinityIgnored() {
 		return ""
 	}
 	return next[0].Job.GetLimits().GetAffinity()

@@ -78,8 +78,9 @@ func TestRecordedCostsAndPauses(t *testing.T) {
 	w := s.worker("w", "*:1")
 	s.at(0, setLimit("llm", logv1.LimitPer_LIMIT_PER_CLUSTER, &logv1.LimitNumbers{CostRate: &logv1.Rate{Amount: 1, PeriodMs: 1000}, CostBurst: proto.Int64(100)}))
 	s.at(0, enqueue(jobsWith(3, "ana", &logv1.Limits{LimitedBy: proto.String("llm"), Cost: proto.Int64(500)})...))
-	run := func(at int64, f *logv1.Finish) {
+	run := func(at int64, f *logv1.Finish, during ...*logv1.Command) {
 		f.Session, f.Fence, f.Cost = w, s.at(at, claim(w, 0))[0].GetClaim().GetFence(), proto.Int64(1)
+		s.at(at+50, during...)
 		if res := s.at(at+100, &logv1.Command{Op: &logv1.Command_Finish{Finish: f}})[0]; f.GetFence() == 0 || res.GetRefusal() != nil {
 			t.Fatalf("the run at %d ms: %v", at, res)
 		}
@@ -87,8 +88,7 @@ func TestRecordedCostsAndPauses(t *testing.T) {
 	success := func() *logv1.Finish { return &logv1.Finish{Outcome: &logv1.Finish_Success{Success: &logv1.Success{}}} }
 	run(0, success()) // without its refund, the next job would wait for 400 s
 	run(100, &logv1.Finish{Outcome: &logv1.Finish_Snooze{Snooze: &logv1.Snooze{DelayMs: 30_000, Limit: "llm"}}})
-	run(30_200, success())
-	s.at(s.ms, &logv1.Command{Op: &logv1.Command_PauseLimit{PauseLimit: &logv1.PauseLimit{Name: "llm"}}})
+	run(30_200, success(), &logv1.Command{Op: &logv1.Command_PauseLimit{PauseLimit: &logv1.PauseLimit{Name: "llm"}}})
 	s.at(50_000, &logv1.Command{Op: &logv1.Command_ResumeLimit{ResumeLimit: &logv1.ResumeLimit{Name: "llm"}}})
 	run(50_000, success())
 	path := s.end()
