@@ -235,7 +235,7 @@ func TestEveryCallHasAVerb(t *testing.T) {
 		"ListQueues": "queue list", "GetQueue": "queue get", "SetQueue": "queue set", "PauseQueue": "queue pause", "ResumeQueue": "queue resume",
 		"DeleteQueue": "queue delete", "ListQueueUsers": "queue users", "PreviewOrder": "queue order", "WatchQueue": "queue watch",
 		"SetLimit": "limit set", "GetLimit": "limit get", "ListLimits": "limit list", "PauseLimit": "limit pause", "ResumeLimit": "limit resume",
-		"DeleteLimit": "limit delete", "ListShares": "queue users",
+		"DeleteLimit": "limit delete",
 		"ListWorkers": "worker list", "Drain": "worker drain", "Work": "work",
 		"Status": "cluster status", "ListNodes": "cluster status", "ListAlerts": "top", "ListLeaderChanges": "cluster leaders", "Verify": "cluster verify", "GetSettings": "cluster settings get",
 		"SetSettings": "cluster settings set", "RemoveNode": "cluster remove", "PromoteNode": "cluster promote", "DemoteNode": "cluster demote",

@@ -31,7 +31,7 @@ default_mode; to see their shares, give '*' as the queue.`,
 		}
 		sharesRequest := &fairlanev1.ListSharesRequest{Line: args[0], Limit: int32(min(pageSize, *limit))}
 		if args[0] == "*" {
-			return show(cmd, a, queuesOf, fairlanev1connect.QueueServiceClient.ListShares, sharesRequest, func(w io.Writer, res *fairlanev1.ListSharesResponse) {
+			return show(cmd, a, usersOf, fairlanev1connect.UserServiceClient.ListShares, sharesRequest, func(w io.Writer, res *fairlanev1.ListSharesResponse) {
 				if shareTable(w, res); res.GetUsers() == 0 {
 					a.note("* has shares only while jobs are pending or running and the cluster's default_mode is share")
 				}
@@ -50,7 +50,7 @@ default_mode; to see their shares, give '*' as the queue.`,
 		}
 		var shares *fairlanev1.ListSharesResponse
 		if *after == "" { // the shares have no pages
-			if shares, err = ifSupported(call(cmd.Context(), a, queuesOf, fairlanev1connect.QueueServiceClient.ListShares, sharesRequest)); err != nil {
+			if shares, err = ifSupported(call(cmd.Context(), a, usersOf, fairlanev1connect.UserServiceClient.ListShares, sharesRequest)); err != nil {
 				return err
 			}
 		}
