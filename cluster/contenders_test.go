@@ -60,6 +60,14 @@ func TestAFreedLimitGoesRound(t *testing.T) {
 		lanes = append(lanes, lane(name))
 	}
 	one := proto.Int64(1)
+	limit := func(per logv1.LimitPer) *logv1.Command {
+		return setLimit("l", per, &logv1.LimitNumbers{MaxRunning: one})
+	}
+	limitedBy := func(entry string) func(string) *logv1.NewJob {
+		return func(n string) *logv1.NewJob {
+			return &logv1.NewJob{Kind: "k", Queue: n, Limits: &logv1.Limits{LimitedBy: &entry}}
+		}
+	}
 	for name, c := range map[string]struct {
 		limit   *logv1.Command
 		workers []*logv1.Register
@@ -70,7 +78,10 @@ func TestAFreedLimitGoesRound(t *testing.T) {
 			func(n string) *logv1.NewJob { return &logv1.NewJob{Kind: n, User: "ana"} }},
 		"user": {&logv1.Command{Op: &logv1.Command_SetSettings{SetSettings: &logv1.SetSettings{Settings: &logv1.Settings{MaxRunningPerUser: one}}}},
 			byQueue, func(n string) *logv1.NewJob { return &logv1.NewJob{Kind: "k", Queue: n, User: "ana"} }},
-		"coordinator": {nil, byQueue, func(n string) *logv1.NewJob { return &logv1.NewJob{Kind: "k", Queue: n, User: n, Coordinator: "db"} }},
+		"limit":          {limit(logv1.LimitPer_LIMIT_PER_CLUSTER), byQueue, limitedBy("l")},
+		"limit per user": {limit(logv1.LimitPer_LIMIT_PER_USER), byQueue, limitedBy("l")},
+		"limit per key":  {limit(logv1.LimitPer_LIMIT_PER_KEY), byQueue, limitedBy("l:x")},
+		"coordinator":    {nil, byQueue, func(n string) *logv1.NewJob { return &logv1.NewJob{Kind: "k", Queue: n, User: n, Coordinator: "db"} }},
 		"memory of a worker": {nil, []*logv1.Register{{Name: "w", Nonce: 1, Lanes: lanes, MemoryBytes: 5 << 20}},
 			func(n string) *logv1.NewJob { return &logv1.NewJob{Kind: "k", Queue: n, User: n, MemoryBytes: 3 << 20} }},
 		"resource of a worker": {nil, []*logv1.Register{{Name: "w", Nonce: 1, Lanes: lanes, Resources: "gpu=1"}},

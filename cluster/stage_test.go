@@ -39,6 +39,7 @@ type stage struct {
 	memory  bool // some lanes have a limit of memory
 	shared  bool // with memory: workers have a budget and resources, and hold room soon
 	kinds   bool // jobs are of several kinds, and some workers handle only some of them
+	flow    bool // jobs have limits and affinities
 	trace   []string
 
 	// woken counts the claims that went into a batch after they had been parked, begun the jobs that were claimed.
@@ -227,6 +228,8 @@ func (s *stage) play(steps int) error {
 	s.queues, s.users = []string{"p", "q", "r"}[:1+s.rng.IntN(3)], []string{"ana", "bo"}[:1+s.rng.IntN(2)]
 	s.backlog = drawn(s, 3, 6, 12)
 	s.shared = s.memory && !s.one(3)
+	s.flow = s.one(3)
+	s.setLimits()
 	total := 0
 	for i := range stageDraws {
 		w := 0
@@ -285,7 +288,7 @@ var stageDraws = []func(*stage){
 	(*stage).parkOnLine, (*stage).leave, (*stage).leave, (*stage).leave, (*stage).parkCall, (*stage).stopWaiting, (*stage).closeLine, (*stage).claimNow,
 	(*stage).release, (*stage).heartbeat, (*stage).cancel, (*stage).retry, (*stage).pause, (*stage).pause, (*stage).limitQueue, (*stage).settings,
 	(*stage).drain, (*stage).deregister, (*stage).register, (*stage).pass, (*stage).pass, (*stage).pass, (*stage).setBack, (*stage).schedule, (*stage).fire,
-	(*stage).fire, (*stage).deleteQueue,
+	(*stage).fire, (*stage).deleteQueue, (*stage).setLimits,
 }
 
 func (s *stage) queue() string { return drawn(s, s.queues...) }
@@ -450,6 +453,7 @@ func (s *stage) job() *logv1.NewJob {
 	if s.shared && s.one(3) {
 		j.Limits = &logv1.Limits{Needs: proto.String(drawn(s, "gpu=1", "gpu=2")), StartWithinMs: proto.Int64(drawn[int64](s, 0, 2_000))}
 	}
+	s.addFlow(j)
 	return j
 }
 
@@ -489,6 +493,7 @@ func (s *stage) finishOne() {
 	if s.one(3) {
 		f.Next = &logv1.NextClaim{Lane: uint32(s.rng.IntN(len(w.Lanes)))}
 	}
+	s.addReport(f)
 	s.submit(&logv1.Command{Op: &logv1.Command_Finish{Finish: f}})
 }
 

@@ -25,6 +25,8 @@
 //	exclusion.go      which worker does not get a job again after it failed there
 //	shapes, room      what a job uses, and what a worker has free
 //	holds.go          how a large job gets room among small ones
+//	flow_*.go         limits and their buckets, shares of run time, affinities
+//	preview.go        the next jobs of a lane, by claims that are undone
 //	backoff.go        which jobs a failing worker does not get
 //	ledger, quota     who holds how much of the state, and who may add more
 //	repeat.go         the stored results of commands that a client sends again
@@ -85,7 +87,7 @@
 //	8  finished jobs are kept for 10 s even when the state is nearly full; job IDs stay below 2^53;
 //	   a snapshot records how many IDs a restore skipped; exact memory, worker budgets and counted
 //	   resources; holds; back-offs; start_within; ceilings; quotas and the reserve; key prefixes;
-//	   a key's queues and kinds restrict every command
+//	   a key's queues and kinds restrict every command; limits, the mode share and affinities
 //
 // No other number stands in data that commit e439b8b or a later one wrote. Needs says which one a
 // command needs.

@@ -3,7 +3,6 @@ package scheduler
 import (
 	"cmp"
 	"maps"
-	"math"
 	"slices"
 )
 
@@ -251,21 +250,22 @@ func (l *line) sharedAhead(user uint32) uint32 {
 	t := l.tally
 	own, other := &t.users[t.own], &t.users[user]
 	account, floor, step := l.as.Share(l.name, t.job.User)
-	goal := float64(account)
+	goal := account
 	if own.ahead > 0 {
-		goal = float64(floor) + float64(own.ahead)*float64(step)
+		goal = floor + min(step, mostAccount/int64(own.ahead))*int64(own.ahead)
 	}
 	account, floor, step = l.as.Share(l.name, t.nameOf(user))
-	first := other.turn < own.turn || other.turn == own.turn && other.oldest.older(&own.oldest)
-	if float64(account) > goal || float64(account) == goal && !first {
+	if winsTies := other.turn < own.turn || other.turn == own.turn && other.oldest.older(&own.oldest); !winsTies {
+		goal--
+	}
+	if account > goal {
 		return 0
 	}
-	claims := (goal - float64(floor)) / float64(max(step, 1))
-	if first && claims == math.Floor(claims) {
-		claims++
-	}
-	return uint32(min(max(math.Ceil(claims), 1), float64(other.waiting)))
+	return uint32(min(1+max(goal-floor, 0)/max(step, 1), int64(other.waiting)))
 }
+
+// mostAccount keeps an estimate from overflowing.
+const mostAccount = 1 << 61
 
 // name keeps the users with most jobs ahead.
 func (s *Standing) name(u UserAhead) {

@@ -17,7 +17,9 @@
 //	jobs.go, backlog.go where a job is kept, and the orders of jobs
 //	records.go          numbered records that copy fast
 //	coordinator.go      jobs that run one at a time
-//	shape.go            what a job uses: memory and counted resources
+//	shape.go            what a job uses: memory, counted resources, limits, affinity
+//	limit.go, keys.go   limits that close shapes, users and keys
+//	accounts.go         the order of users by what they have used
 //	filter.go           offers that skip some jobs, at a bounded cost
 //	lift.go             who could use a limit that is about to open
 //	scope.go            workers that get some jobs only: by kind, queue and user
@@ -40,7 +42,8 @@
 // that user over those parts.
 //
 // Users are compared by (turn, place of their best job in the part, id) in round
-// robin, and by (priority, place, id) of that job in fifo. All are total orders.
+// robin, and by (priority, place, id) of that job in fifo. Share compares accounts first,
+// and then as round robin. All are total orders.
 //
 // Turns are unique, so a tie is only between users who were never served. It is decided by
 // the places of their best jobs in each part, not by the best job that this lane could take:
@@ -52,6 +55,13 @@
 // The others are held back: they wait (Waiting, Oldest, Has) and no offer sees them,
 // so an offer that cannot take the head gets none behind it. A head that goes lets
 // the next one stand, and a job that was due before the head takes its place.
+//
+// # Limits
+//
+// The names of a job's limits are part of its shape, and its key is not. A whole limit is closed
+// by a flag that Next reads for each shape. A limit per user closes that user's groups. The jobs of
+// a key lie in backlogs, of which only the first job stands in a group, and only while the key is
+// open. A part with a limit per cluster has a third heap, by the accounts under that limit.
 //
 // # Cost
 //

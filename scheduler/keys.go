@@ -10,7 +10,7 @@ import (
 // key is a key of a limit and a user. It is kept while it has waiting jobs or is closed.
 type key struct {
 	closed   bool
-	backlogs []uint32 // in Roll.keyed
+	backlogs []uint32 // in Roll.keyed, by queue, kind and shape
 }
 
 // keyed is the waiting jobs of one key that have the same queue, shape and kind, so an offer that
@@ -41,13 +41,13 @@ func (b *Board) admit(q *queue, job *Job) {
 	}
 	jobs, of := &b.roll.jobs, b.keyOf(job.gate())
 	s := jobs.standing(job.ID)
-	at := slices.IndexFunc(of.backlogs, func(number uint32) bool {
+	at, there := slices.BinarySearchFunc(of.backlogs, job, func(number uint32, job *Job) int {
 		other := &b.roll.keyed.get(number).job
-		return other.Queue == job.Queue && other.Kind == job.Kind && other.Shape.compare(job.Shape) == 0
+		return cmp.Or(strings.Compare(other.Queue, job.Queue), strings.Compare(other.Kind, job.Kind), other.Shape.compare(job.Shape))
 	})
-	if at < 0 {
+	if !there {
 		number := b.roll.keyed.add(keyed{job: *job, first: s, group: none})
-		of.backlogs = append(of.backlogs, number)
+		of.backlogs = slices.Insert(of.backlogs, at, number)
 		b.show(number, of.closed)
 		return
 	}
