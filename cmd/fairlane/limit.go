@@ -226,7 +226,7 @@ limit per key.`,
 
 func newLimitResumeCmd(a *app) *cobra.Command {
 	resume := &cobra.Command{
-		Use: "resume LIMIT", Short: "End a limit's pause", Args: cobra.ExactArgs(1),
+		Use: "resume LIMIT", Short: "Resume starting a paused limit's jobs", Args: cobra.ExactArgs(1),
 		Long: `End a pause that an operator or a worker requested. The pause of the whole limit and the pauses of
 its users or keys are independent, so resume each with the --user and --key that it has.`,
 		Example: "  fairlane limit resume llm",

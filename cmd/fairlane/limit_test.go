@@ -156,6 +156,11 @@ func TestWorkReport(t *testing.T) {
 	spent("830")
 	eventually(t, "the worker logs the invalid report", func() bool { return strings.Count(worker.err.String(), "invalid FAIRLANE_REPORT;") == 2 })
 
+	cancelled, _ := k.as("web", exitOK, append(words("enqueue k --user ana --limit llm --cost 400 --raw"), `echo cost=7 >>"$FAIRLANE_REPORT"; echo reported >&2; sleep 600`)...)
+	eventually(t, "the command reports", func() bool { return strings.Contains(worker.err.String(), "reported\n") })
+	k.as("web", exitOK, words("job cancel "+cancelled)...)
+	k.await("total cost 837", "limit", "get", "llm")
+
 	for _, status := range words("0 100") {
 		id, _ := k.as("web", exitOK, append(words("enqueue k --user ana --limit llm --max-attempts 1 --raw"),
 			`[ "$FAIRLANE_ATTEMPT" = 2 ] && exit; printf 'rate_limited=llm\nretry_after=3000\n' >>"$FAIRLANE_REPORT"; exit `+status)...)
