@@ -179,7 +179,8 @@ class Adapter:
         what, settings = options.pop("name", ""), self.options(options.pop("settings", {}))
         if name == "set_limit":
             rates = {key: (value["amount"], ms(value["periodMs"])) for key, value in settings.items() if key.endswith("rate")}
-            return api_names(client.set_limit(what, **options, **{**settings, **rates}))
+            settings.update(rates)
+            return api_names(client.set_limit(what, **options, **settings))
         if name == "get_limit":
             limit = client.limit(what, **options)
             state = limit.states[0] if options else limit.state
