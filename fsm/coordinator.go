@@ -70,11 +70,15 @@ func (m *Machine) vacate(j *logv1.Job) {
 	m.headReady(j.Coordinator)
 }
 
-// leaveBoard takes a job off the board. If it stood as the head of its coordinator, the next head stands now.
+// leaveBoard takes a job off the board. If it was the head of its coordinator, the next head may stand now, even if its own key held it back.
 func (m *Machine) leaveBoard(j *logv1.Job) {
-	stood := j.Coordinator != "" && m.board.Stands(JobID(j.Id))
+	wasHead := false
+	if j.Coordinator != "" {
+		head, _, _ := m.board.Head(j.Coordinator)
+		wasHead = head == JobID(j.Id)
+	}
 	m.board.Remove(JobID(j.Id))
-	if stood {
+	if wasHead {
 		m.headReady(j.Coordinator)
 	}
 }

@@ -214,3 +214,16 @@ func TestLimitedBacklogCausesNoPolling(t *testing.T) {
 		t.Fatalf("a timer is due in %d ms", due-s.wall)
 	}
 }
+
+func TestCancelledHeadBehindAClosedKeyWakesTheNext(t *testing.T) {
+	s := newSim(t, 2, roundRobin)
+	s.setLimit("site", perKey, &logv1.LimitNumbers{MaxRunning: proto.Int64(1)})
+	s.gets(s.enqueue(1, limitedJob("ana", "site:a", 1)))
+	head := limitedJob("ana", "site:a", 1)
+	head.Coordinator = "db"
+	id := s.enqueue(1, head)
+	s.enqueue(1, &logv1.NewJob{Kind: "k", User: "ben", Coordinator: "db"})
+	if ready := s.apply(&logv1.Command{Op: &logv1.Command_Cancel{Cancel: &logv1.Cancel{Job: id}}}).Ready; len(ready) != 1 || ready[0].User != "ben" {
+		t.Fatalf("ready are %+v", ready)
+	}
+}
