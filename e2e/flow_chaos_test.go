@@ -16,11 +16,13 @@ import (
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
-// The jobs of TestLimitsUnderChaos are of three kinds, so that each limit is the bottleneck of one.
+// The jobs of TestLimitsUnderChaos are of five kinds, so that each limit is the bottleneck of one.
 const (
 	kindStarts = "starts" // limited by a rate of starts
 	kindTokens = "tokens" // limited by a cost rate; it reports less than its estimate
 	kindPool   = "pool"   // limited by concurrency per cluster, user and key; some get a 429
+	kindUser   = "user"   // of one user with many keys
+	kindKey    = "key"    // of one user with one key
 )
 
 // The limits. Each burst is the default, a sixth of the amount.
@@ -81,7 +83,7 @@ func TestLimitsUnderChaos(t *testing.T) {
 
 	progress := func() {
 		before := mock.counts()
-		await(ctx, t, "jobs of every kind run, and one gets a 429", func() bool { return mock.counts().exceeds(before, backlog) })
+		await(ctx, t, "jobs run under each rate, and one gets a 429", func() bool { return mock.counts().exceeds(before, backlog) })
 	}
 	for range kills {
 		progress()
@@ -109,17 +111,23 @@ func TestLimitsUnderChaos(t *testing.T) {
 	cluster.CheckDigests(t)
 }
 
-// enqueueFlowJobs adds n jobs of each kind, for three users with two keys each.
+// enqueueFlowJobs adds n jobs of each kind. The first three kinds have three users.
 func enqueueFlowJobs(ctx context.Context, t *testing.T, cluster *harness.Cluster, n int) {
-	for first := 0; first < n; first += 300 {
+	for first := 0; first < n; first += 200 {
 		request := &fairlanev1.EnqueueManyRequest{AllOrNothing: true}
-		for i := first; i < first+300; i++ {
+		for i := first; i < first+200; i++ {
 			for kind, options := range map[string]*fairlanev1.JobOptions{
 				kindStarts: {LimitedBy: []string{"starts"}},
 				kindTokens: {LimitedBy: []string{"tokens"}, Cost: proto.Int64(100 + rand.Int64N(flowMaxCost-100))},
 				kindPool:   {LimitedBy: []string{"pool", "tenant", fmt.Sprint("site:k", i%2)}},
+				kindUser:   {LimitedBy: []string{"tenant", fmt.Sprint("site:k", i%5)}},
+				kindKey:    {LimitedBy: []string{"tenant", "site:k"}},
 			} {
-				request.Jobs = append(request.Jobs, &fairlanev1.NewJob{Kind: kind, Queue: "flow", User: fmt.Sprint("u", i%3), Options: options, IdempotencyKey: fmt.Sprint(kind, i)})
+				user := fmt.Sprint("u", i%3)
+				if kind == kindUser || kind == kindKey {
+					user = kind
+				}
+				request.Jobs = append(request.Jobs, &fairlanev1.NewJob{Kind: kind, Queue: "flow", User: user, Options: options, IdempotencyKey: fmt.Sprint(kind, i)})
 			}
 		}
 		err := cluster.Any(ctx, func(ctx context.Context, api harness.API) error {

@@ -39,7 +39,7 @@ type scope struct {
 
 type requestCounts struct{ starts, tokens, pool, rejected int }
 
-// exceeds reports whether there was a request of each kind and a 429 since an earlier count. A kind
+// exceeds reports whether there was a request under each rate and a 429 since an earlier count. A kind
 // whose backlog is used up has no more.
 func (c requestCounts) exceeds(before requestCounts, backlog int) bool {
 	return (c.starts > before.starts || c.starts >= backlog) && (c.tokens > before.tokens || c.tokens >= backlog) &&
@@ -64,14 +64,18 @@ func (m *mockAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		m.count.tokens++
 		estimate, _ := strconv.ParseInt(r.FormValue("cost"), 10, 64)
 		fmt.Fprintf(w, "cost=%d\n", actualCost(estimate))
-	case kindPool:
-		user := r.FormValue("user")
-		scopes := []scope{{"cluster", "", poolMax}, {"user", user, userMax}, {"key", user + " " + r.FormValue("key"), keyMax}}
+	default:
+		user, reject := r.FormValue("user"), false
+		scopes := []scope{{"user", user, userMax}, {"key", user + " " + r.FormValue("key"), keyMax}}
+		if r.FormValue("kind") == kindPool {
+			m.count.pool++
+			scopes, reject = append(scopes, scope{"cluster", "", poolMax}), m.count.pool%rejectEvery == 0 && !m.lenient
+		}
 		for _, s := range scopes {
 			m.open[s]++
 			m.peak[s] = max(m.peak[s], m.open[s])
 		}
-		if m.count.pool++; m.count.pool%rejectEvery == 0 && !m.lenient {
+		if reject {
 			m.count.rejected++
 			m.rejected[id]++
 			w.WriteHeader(http.StatusTooManyRequests)
@@ -105,7 +109,7 @@ func (m *mockAPI) stopRejecting() []uint64 {
 func (m *mockAPI) check(ctx context.Context, t *testing.T, cluster *harness.Cluster) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	t.Logf("the mock received %d requests under the start rate, %d under the cost rate and %d under the concurrency limits", m.count.starts, m.count.tokens, m.count.pool)
+	t.Logf("the mock received %d jobs: %d under the start rate, %d under the cost rate, the rest under concurrency limits", len(m.received), m.count.starts, m.count.tokens)
 	m.checkConcurrency(t)
 	starts, tokens := charges{}, charges{}
 	var poolClaims, pauses []int64
