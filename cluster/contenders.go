@@ -22,6 +22,8 @@ const (
 	maxContenders = 256
 	// maxContenderLooks bounds the same work for one batch.
 	maxContenderLooks = 4 * maxContenders
+	// queuesPerLook of an opening count as one look.
+	queuesPerLook = 4
 )
 
 // contender is a lane with parked claims, under one name of its chain.
@@ -123,6 +125,7 @@ func (l *leadership) wakeContenders(m *fsm.Machine, b *batch) (claims []*pending
 			return
 		}
 		l.buildContenders()
+		looks -= len(o.Queues) / queuesPerLook
 		x := l.nextContender(m, &o, &looks)
 		if x == nil {
 			return
@@ -138,6 +141,9 @@ func (l *leadership) wakeContenders(m *fsm.Machine, b *batch) (claims []*pending
 		claims = append(claims, p)
 	}
 	wake := func(session, fence uint64) {
+		if len(l.byAge) == 0 || looks <= 0 {
+			return
+		}
 		if o, opens := m.Opens(fsm.SessionID(session), fsm.Fence(fence)); opens {
 			wakeFor(o)
 		}

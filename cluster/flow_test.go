@@ -124,8 +124,16 @@ func TestAnOpeningLimitWakesOnlyWhatItAdmits(t *testing.T) {
 }
 
 func TestQueuesTakeTurnsAtARate(t *testing.T) {
-	s := onStage(t)
+	for _, unserved := range []int{0, 100} {
+		t.Run(fmt.Sprint(unserved, " queues without workers"), func(t *testing.T) { queuesTakeTurns(onStage(t), unserved) })
+	}
+}
+
+func queuesTakeTurns(s *stage, unserved int) {
 	s.submit(setLimit("api", 0, &logv1.LimitNumbers{Rate: &logv1.Rate{Amount: 1, PeriodMs: 1_000}}))
+	for i := range unserved {
+		s.enqueueSuch(1, fmt.Sprint("q", i), &logv1.Limits{LimitedBy: proto.String("api")})
+	}
 	for _, name := range []string{"a", "b", "c"} {
 		s.enqueueSuch(10, name, &logv1.Limits{LimitedBy: proto.String("api")})
 		s.parks(claim(s.oneSlot(name, name)))
@@ -137,6 +145,6 @@ func TestQueuesTakeTurnsAtARate(t *testing.T) {
 		s.passSecond()
 	}
 	if order != "abcabcabc" {
-		t.Errorf("the jobs ran in %s", order)
+		s.t.Errorf("the jobs ran in %s", order)
 	}
 }

@@ -14,8 +14,13 @@ import (
 // This file has what flow control adds to a claim: which job it gets, what it is charged, and how its
 // end settles that.
 
-// defaultPauseMs is the pause of a limit for which a worker names no length. It belongs to Rules.
-const defaultPauseMs = 1000
+// These numbers belong to Rules.
+const (
+	// defaultPauseMs is the pause of a limit for which a worker names no length.
+	defaultPauseMs = 1000
+	// maxScarceLimits is how many of them one claim looks at.
+	maxScarceLimits = 8
+)
 
 // choice is the job that a lane gets, and why it is not the one that its line would give.
 type choice struct {
@@ -36,20 +41,54 @@ func (m *Machine) choose(o scheduler.Offer, w *warmth, lane uint32) (choice, boo
 }
 
 // fairChoice is the board's pick, unless that has a scarce limit of which another user has had less.
-// Turns alone would give most of a cost rate to whoever has the costliest jobs.
+// Turns alone would give most of a cost rate to whoever has the costliest jobs. That other user's job
+// then competes by its own turn with the jobs without this limit, which would otherwise wait until
+// the accounts are level.
 func (m *Machine) fairChoice(o scheduler.Offer) (c choice, found bool) {
-	if c.Pick, found = m.board.Next(o); c.Job.Shape == nil || !m.sharesLimit(&c.Pick, o.OnlyUser) {
+	if c.Pick, found = m.board.Next(o); c.Job.Shape == nil {
 		return c, found
 	}
-	only := scheduler.Narrowing{Limit: c.Job.Shape.Flow.Limits[scheduler.PerCluster]}
+	first, rest := c.Pick, scheduler.Narrowing{}
 	if o.Only != nil {
-		only.Affinities = o.Only.Affinities
+		rest.Affinities = o.Only.Affinities
 	}
-	o.Chain, o.Only = []string{c.Job.Queue}, &only
-	if other, found := m.board.Next(o); found && other.Job.User != c.Job.User {
-		c.Job, c.bypass, c.bypassed = other.Job, logv1.Bypass_BYPASS_LIMIT, c.Job.ID
+	o.Chain, o.Only = []string{c.Line}, &rest
+	for next, more := first, true; more; next, more = m.board.Next(o) {
+		job := m.leastUsed(o, &next)
+		if next.Job.ID == first.Job.ID || m.isDueBefore(c.Line, job.User, c.Job.User) {
+			c.Job = job
+		}
+		if job.ID == next.Job.ID || len(rest.Without) == maxScarceLimits-1 {
+			break
+		}
+		rest.Without = append(rest.Without, next.Job.Shape.Flow.Limits[scheduler.PerCluster])
+	}
+	if c.Job.ID != first.Job.ID {
+		c.bypass, c.bypassed = logv1.Bypass_BYPASS_LIMIT, first.Job.ID
 	}
 	return c, true
+}
+
+// leastUsed returns a pick's job, or that of the user of its queue with the lowest account under its scarce limit.
+func (m *Machine) leastUsed(o scheduler.Offer, p *scheduler.Pick) scheduler.Job {
+	if !m.sharesLimit(p, o.OnlyUser) {
+		return p.Job
+	}
+	o.Chain = []string{p.Job.Queue}
+	o.Only = &scheduler.Narrowing{Affinities: o.Only.Affinities, Limit: p.Job.Shape.Flow.Limits[scheduler.PerCluster]}
+	if other, found := m.board.Next(o); found && other.Job.User != p.Job.User {
+		return other.Job
+	}
+	return p.Job
+}
+
+// isDueBefore reports whether a line that is not fifo serves one user before another.
+func (m *Machine) isDueBefore(line, user, other string) bool {
+	t, order := turnsOf{m}, 0
+	if m.modeOf(line) == logv1.Mode_MODE_SHARE {
+		order = cmp.Compare(t.Account(scheduler.Line{Name: line}, user), t.Account(scheduler.Line{Name: line}, other))
+	}
+	return cmp.Or(order, cmp.Compare(t.Turn(line, user), t.Turn(line, other))) < 0
 }
 
 // sharesLimit reports whether a pick counts in the accounts of its limit per cluster.

@@ -117,6 +117,26 @@ func TestScarceLimitReachesAUserWithOtherJobs(t *testing.T) {
 	s.between("percent of the limit's starts", starts.percent("ana"), 45, 55)
 }
 
+// It stays Ana's turn while Ben's cheap jobs catch up with one of hers, which takes a thousand claims.
+func TestScarceLimitDelaysNoJobWithoutIt(t *testing.T) {
+	for _, mode := range []logv1.Mode{roundRobin, share} {
+		s := newSim(t, 4, mode)
+		s.setLimit("llm", perCluster, &logv1.LimitNumbers{MaxRunning: proto.Int64(4), CostRate: perMinute(60_000)})
+		s.enqueue(8, limitedJob("ana", "llm", 100_000))
+		s.enqueue(8, limitedJob("ben", "llm", 100))
+		s.enqueue(8, limitedJob("cy", "", 1))
+		served, longest := s.wall, int64(0)
+		s.start = func(_ uint64, j *logv1.Job) (int64, *int64) {
+			if s.again(j); j.GetUser() == "cy" {
+				served, longest = s.wall, max(longest, s.wall-served)
+			}
+			return int64(1_000 + s.below(2_000)), nil
+		}
+		s.run(1_800_000)
+		s.between(mode.String()+": seconds for which Cy was not served", float64(longest)/1000, 0, 10)
+	}
+}
+
 // models makes jobs run for 4 s, and 10 s more if their worker has to load. It returns the jobs that load, and all.
 func (s *sim) models(started func(*logv1.Job)) sums {
 	jobs, loaded := sums{}, map[uint64]string{}

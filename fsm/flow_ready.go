@@ -10,8 +10,13 @@ import (
 
 // This file tells the leader which parked claims an opening limit concerns. It decides no outcome.
 
-// maxDueLooks is how many due timers DueOpenings looks at.
-const maxDueLooks = 64
+const (
+	// maxDueLooks is how many due timers DueOpenings looks at.
+	maxDueLooks = 64
+	// maxQueuesByTurn keeps a client who waits in thousands of queues from slowing every opening. With
+	// more queues than this, the oldest parked claims go first instead.
+	maxQueuesByTurn = 64
+)
 
 // gatherOpened adds to Ready, for each gate that the batch opened, the queues in which jobs wait for
 // it. They share the number of jobs that it admits.
@@ -22,9 +27,14 @@ func (m *Machine) gatherOpened() {
 		if live == nil || live.rec.closed || live.pending == 0 {
 			continue
 		}
-		queues := m.board.QueuesOf(scheduler.Lift{User: id.User, Gates: []gateID{id}})
-		if id.Whole {
+		var queues []string
+		switch {
+		case len(m.limitLive[id.Limit].pending) > maxQueuesByTurn:
+			m.batch.out.Rescan = true
+		case id.Whole:
 			queues = m.queuesByTurn(id.Limit)
+		default:
+			queues = m.board.QueuesOf(scheduler.Lift{User: id.User, Gates: []gateID{id}})
 		}
 		for _, queue := range queues {
 			count := (m.admits(live) + int64(len(queues)) - 1) / int64(len(queues))
@@ -85,7 +95,7 @@ func (m *Machine) DueOpenings(nowMs int64) (list []Opening) {
 		if looks++; g.due > nowMs || looks > maxDueLooks {
 			return false
 		}
-		if !g.Whole {
+		if !g.Whole || len(m.limitLive[g.Limit].pending) > maxQueuesByTurn {
 			return true
 		}
 		if queues := m.queuesByTurn(g.Limit); len(queues) > 0 {

@@ -193,7 +193,8 @@ func (n *naive) drop(c *naiveClaim) {
 	}
 }
 
-// fair is the pick of a line, or that of the lowest account under its scarce limit.
+// fair is the pick of a line. If another user has a lower account under its scarce limit, it is that user's job or the fair pick
+// without this limit, whichever user the line serves first.
 func (n *naive) fair(s *naiveSession, line string, may []*naiveJob) naivePick {
 	p := naivePick{job: n.first(naiveLine{name: line}, may), line: line}
 	if p.job == nil {
@@ -201,6 +202,16 @@ func (n *naive) fair(s *naiveSession, line string, may []*naiveJob) naivePick {
 	}
 	if under, scarce := n.scarceLine(s, p); scarce {
 		if other := n.first(under, may); other.spec.GetUser() != p.job.spec.GetUser() {
+			rank := func(j *naiveJob) []uint64 {
+				user := j.spec.GetUser()
+				return []uint64{uint64(count(n.mode(line) == share) * n.balance(naiveLine{name: line}, user)), n.turns[line+"\x00"+user]}
+			}
+			rest := n.fair(s, line, slices.DeleteFunc(slices.Clone(may), func(j *naiveJob) bool {
+				return strings.HasPrefix(j.spec.GetLimits().GetLimitedBy(), under.limit+"\n")
+			}))
+			if rest.job != nil && slices.Compare(rank(rest.job), rank(other)) < 0 {
+				other = rest.job
+			}
 			return naivePick{other, line, logv1.Bypass_BYPASS_LIMIT, p.job.id}
 		}
 	}

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"maps"
 	"slices"
 
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
@@ -13,7 +14,7 @@ import (
 type Opening struct {
 	// Lane has the claim.
 	Lane LaneRef
-	// Queues are those in which a job waits for a limit that opens.
+	// Queues are those in which a job waits for a limit that opens, in any order.
 	Queues []string
 	// Shared is true if the claim holds memory or resources that the worker's other lanes can use.
 	Shared bool
@@ -41,7 +42,7 @@ func (m *Machine) Opens(session SessionID, fence Fence) (Opening, bool) {
 	o.Queues = m.board.QueuesOf(o.lift)
 	for _, id := range o.lift.Gates {
 		if id.Whole {
-			o.Queues = append(o.Queues, m.queuesByTurn(id.Limit)...)
+			o.Queues = slices.AppendSeq(o.Queues, maps.Keys(m.limitLive[id.Limit].pending))
 		}
 	}
 	o.Shared = len(s.lanes) > 1 && (s.memory > 0 && o.uses.MemoryBytes > 0 || len(o.uses.Needs) > 0)

@@ -1,6 +1,9 @@
 package scheduler
 
-import "slices"
+import (
+	"cmp"
+	"slices"
+)
 
 // The positions in Flow.Limits, by what a limit counts separately.
 const (
@@ -120,17 +123,21 @@ func (l *starLine) isShut(but *limit) bool {
 	return l.uses.Flow != nil && slices.ContainsFunc(l.limits[:], func(one *limit) bool { return one != nil && one != but && one.closed })
 }
 
-// Narrowing restricts an offer to some jobs with flow control.
+// Narrowing restricts an offer to some jobs.
 type Narrowing struct {
 	// Affinities, unless nil, are those of which a job must have one.
 	Affinities []string
 	// Limit, unless empty, is the limit per cluster that a job must have. Users then go by their
 	// accounts under that limit, and the offer's chain must not contain Any.
 	Limit string
+	// Without lists limits per cluster that a job must not have.
+	Without []string
 }
 
 func (n *Narrowing) has(f *Flow) bool {
-	return f != nil && (n.Affinities == nil || slices.Contains(n.Affinities, f.Affinity)) && (n.Limit == "" || n.Limit == f.Limits[PerCluster])
+	f = cmp.Or(f, &noFlow)
+	limit := f.Limits[PerCluster]
+	return (n.Affinities == nil || slices.Contains(n.Affinities, f.Affinity)) && (n.Limit == "" || n.Limit == limit) && !slices.Contains(n.Without, limit)
 }
 
 // takes reports whether the offer can take the jobs of a shape now.

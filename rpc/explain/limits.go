@@ -139,7 +139,7 @@ func bypassText(d *logv1.DecisionRecord) string {
 	case logv1.Bypass_BYPASS_HOLD:
 		return text + ", because the worker held room for it"
 	case logv1.Bypass_BYPASS_LIMIT:
-		return text + ", because " + userText(d.GetUser()) + " had used the least of a scarce limit"
+		return text + ", because the user whose turn it was had used more of a scarce limit than another"
 	case logv1.Bypass_BYPASS_AFFINITY:
 		return text + ", because the worker was warm for its affinity"
 	}

@@ -150,7 +150,7 @@ const (
 	Bypass_BYPASS_UNSPECIFIED Bypass = 0
 	// The worker held room for the job.
 	Bypass_BYPASS_HOLD Bypass = 1
-	// Its user had used least of a scarce limit.
+	// The job whose turn it was has a scarce limit, of which another user had used less.
 	Bypass_BYPASS_LIMIT Bypass = 2
 	// The worker was warm for its affinity.
 	Bypass_BYPASS_AFFINITY Bypass = 3
