@@ -41,6 +41,12 @@ func newJobFrom(job *v1.NewJob) *logv1.NewJob {
 	if out.Queue == "" {
 		out.Queue = fsm.DefaultQueue
 	}
+	if job.GetAffinity() != "" {
+		if out.Limits == nil {
+			out.Limits = &logv1.Limits{}
+		}
+		out.Limits.Affinity = proto.String(job.GetAffinity())
+	}
 	switch payload := job.GetPayload().(type) {
 	case *v1.NewJob_Json:
 		out.Payload, out.PayloadIsJson = []byte(payload.Json), true

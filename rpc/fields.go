@@ -220,6 +220,10 @@ func (f *fields) jobFields(at string, job *v1.NewJob) {
 	f.check(job.GetDelayMs() == 0 || job.GetRunAtMs() == 0, at+".run_at_ms", "set together with delay_ms", "specify only one of them")
 	f.text(at+".idempotency_key", job.GetIdempotencyKey(), fsm.MaxKeyBytes)
 	f.nestedOptions(at, options.Job, job)
+	if affinity := job.GetAffinity(); affinity != "" {
+		f.text(at+".affinity", affinity, fsm.MaxTextBytes)
+		f.check(job.GetOptions().GetAffinity() == "", at+".affinity", "set together with options.affinity", "specify only one of them")
+	}
 	f.labels(at+".labels", job.GetLabels())
 	f.longName(at+".coordinator", job.GetCoordinator())
 }

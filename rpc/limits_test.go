@@ -254,3 +254,16 @@ func TestBypassedJobOfAnotherUserIsHidden(t *testing.T) {
 		}
 	}
 }
+
+func TestAffinityShorthand(t *testing.T) {
+	t.Parallel()
+	nested := &v1.NewJob{Kind: "k", Options: &v1.JobOptions{Affinity: proto.String("sdxl")}}
+	short := &v1.NewJob{Kind: "k", Affinity: "sdxl"}
+	if err := checkEnqueue(&v1.EnqueueRequest{Job: short}); err != nil || !proto.Equal(newJobFrom(short), newJobFrom(nested)) {
+		t.Errorf("the shorthand gives %v, %v", newJobFrom(short), err)
+	}
+	nested.Affinity = "flux"
+	if err := checkEnqueue(&v1.EnqueueRequest{Job: nested}); err == nil || !strings.Contains(err.Error(), "options.affinity") {
+		t.Errorf("both spellings: %v", err)
+	}
+}

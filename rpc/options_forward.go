@@ -30,7 +30,9 @@ func (s *server) checkForwardable(request any) (err error) {
 
 // hasNewFields reports whether a request uses a field that came with compat.Version.
 func hasNewFields(request any) bool {
-	newJob := func(job *v1.NewJob) bool { return job.GetOptions() != nil && compat.NewOption(job.GetOptions()) != "" }
+	newJob := func(job *v1.NewJob) bool {
+		return job.GetAffinity() != "" || job.GetOptions() != nil && compat.NewOption(job.GetOptions()) != ""
+	}
 	switch r := request.(type) {
 	case *v1.EnqueueRequest:
 		return newJob(r.GetJob())

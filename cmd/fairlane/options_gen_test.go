@@ -23,5 +23,4 @@ var generatedGoOptions = map[string]any{
 	"start_within":         fairlane.StartWithin,
 	"limited_by":           fairlane.LimitedBy,
 	"cost":                 fairlane.Cost,
-	"affinity":             fairlane.Affinity,
 }

@@ -35,7 +35,7 @@ func (g gate) String() string {
 	return "limit " + g.limit
 }
 
-// command is a fairlane limit subcommand that affects only this gate.
+// command is the CLI command that affects only this gate.
 func (g gate) command(verb string, flags ...string) string {
 	var target []string
 	if g.perUser || g.key != "" {

@@ -476,7 +476,9 @@ type NewJob struct {
 	Options     *JobOptions `protobuf:"bytes,15,opt,name=options,proto3" json:"options,omitempty"`
 	// trace is the trace context of the caller. It is ignored when an idempotency key or a Repeat is
 	// compared, and in the job of a schedule.
-	Trace         *TraceContext `protobuf:"bytes,16,opt,name=trace,proto3" json:"trace,omitempty"`
+	Trace *TraceContext `protobuf:"bytes,16,opt,name=trace,proto3" json:"trace,omitempty"`
+	// affinity is a shorthand for options.affinity. Set only one of them.
+	Affinity      string `protobuf:"bytes,17,opt,name=affinity,proto3" json:"affinity,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -632,6 +634,13 @@ func (x *NewJob) GetTrace() *TraceContext {
 		return x.Trace
 	}
 	return nil
+}
+
+func (x *NewJob) GetAffinity() string {
+	if x != nil {
+		return x.Affinity
+	}
+	return ""
 }
 
 type isNewJob_Payload interface {
@@ -4421,7 +4430,7 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\x06Repeat\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\x12\x16\n" +
-	"\x06lowest\x18\x03 \x01(\x04R\x06lowest\"\xe9\x04\n" +
+	"\x06lowest\x18\x03 \x01(\x04R\x06lowest\"\x85\x05\n" +
 	"\x06NewJob\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x12\n" +
@@ -4439,7 +4448,8 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\finsert_front\x18\r \x01(\bR\vinsertFront\x12 \n" +
 	"\vcoordinator\x18\x0e \x01(\tR\vcoordinator\x121\n" +
 	"\aoptions\x18\x0f \x01(\v2\x17.fairlane.v1.JobOptionsR\aoptions\x12/\n" +
-	"\x05trace\x18\x10 \x01(\v2\x19.fairlane.v1.TraceContextR\x05trace\x1a9\n" +
+	"\x05trace\x18\x10 \x01(\v2\x19.fairlane.v1.TraceContextR\x05trace\x12\x1a\n" +
+	"\baffinity\x18\x11 \x01(\tR\baffinity\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\t\n" +
