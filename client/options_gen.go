@@ -137,3 +137,14 @@ func Cost(value int64) EnqueueOption {
 		j.Options.Cost = &value
 	}
 }
+
+// Affinity sets the affinity option.
+// What the job needs loaded, such as a model; workers prefer jobs with the affinities that they ran last.
+func Affinity(value string) EnqueueOption {
+	return func(j *fairlanev1.NewJob) {
+		if j.Options == nil {
+			j.Options = &fairlanev1.JobOptions{}
+		}
+		j.Options.Affinity = &value
+	}
+}

@@ -37,7 +37,7 @@ type goodCall struct {
 
 var newJobMost = map[string]int{
 	"kind": 128, "queue": 64, "user": 128, "json": 1 << 20, "data": 1 << 20, "idempotency_key": 256, "labels.key": 128, "labels.value": 128,
-	"coordinator": 128, "options.needs.key": 64, "options.limited_by": 128, "options.affinity": 128,
+	"coordinator": 128, "options.needs.key": 64, "options.limited_by": 128, "options.affinity": 128, "affinity": 128,
 }
 
 var limitMost = map[string]int{"name": 128, "target.user": 128, "target.key": 256, "settings.queues.names": 64}

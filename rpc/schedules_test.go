@@ -453,7 +453,7 @@ func TestEveryDifferenceShows(t *testing.T) {
 			changed := &v1.Schedule{Name: "s", Spec: "@daily", Job: &v1.NewJob{Kind: "k"}}
 			setOther(of(changed), field)
 			got := explain.Differences(base, scheduleFrom(changed))
-			if want := strings.NewReplacer("job.json", "job.payload", "job.data", "job.payload").Replace(name); len(got) != 1 || got[0].GetField() != want {
+			if want := strings.NewReplacer("job.json", "job.payload", "job.data", "job.payload", "job.affinity", "job.options.affinity").Replace(name); len(got) != 1 || got[0].GetField() != want {
 				t.Errorf("%s: %v", name, got)
 			}
 			if !proto.Equal(scheduleFrom(scheduleAnswer(scheduleFrom(changed))), scheduleFrom(changed)) {

@@ -23,4 +23,5 @@ var generatedGoOptions = map[string]any{
 	"start_within":         fairlane.StartWithin,
 	"limited_by":           fairlane.LimitedBy,
 	"cost":                 fairlane.Cost,
+	"affinity":             fairlane.Affinity,
 }

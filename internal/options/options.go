@@ -129,8 +129,11 @@ func resolve(scope Scope) (out []Option) {
 	return out
 }
 
+// affinityShorthand is only read by the server. Everything else uses options.affinity.
+const affinityShorthand = "fairlane.v1.NewJob.affinity"
+
 func pathTo(message protoreflect.MessageDescriptor, name string) []protoreflect.FieldDescriptor {
-	if field := message.Fields().ByName(protoreflect.Name(name)); field != nil {
+	if field := message.Fields().ByName(protoreflect.Name(name)); field != nil && field.FullName() != affinityShorthand {
 		return []protoreflect.FieldDescriptor{field}
 	}
 	for _, nested := range []protoreflect.Name{"job", "limits", "options"} {

@@ -42,7 +42,7 @@ func TestTableCoversTheAPI(t *testing.T) {
 	}
 	for _, scope := range []Scope{Job, Schedule, Queue, Cluster} {
 		for _, field := range leaves(scope.Message().ProtoReflect().Descriptor()) {
-			if !described[field] && !slices.Contains(notOptions, field.Name()) {
+			if !described[field] && !slices.Contains(notOptions, field.Name()) && field.FullName() != affinityShorthand {
 				t.Errorf("%s has no row in table.go", field.FullName())
 			}
 		}

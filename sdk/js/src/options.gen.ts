@@ -151,7 +151,7 @@ export const jobOptions = new Map<string, Option>([
   ["startWithinMs", { parent: "options", json: "startWithinMs", unit: "duration" }],
   ["limitedBy", { parent: "options", json: "limitedBy", unit: "list" }],
   ["cost", { parent: "options", json: "cost", unit: "count" }],
-  ["affinity", { json: "affinity", unit: "text" }],
+  ["affinity", { parent: "options", json: "affinity", unit: "text" }],
 ]);
 
 export const scheduleOptions = new Map<string, Option>([

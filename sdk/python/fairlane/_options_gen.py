@@ -188,7 +188,7 @@ JOB = {
     "start_within": Option("options", "startWithinMs", "duration"),
     "limited_by": Option("options", "limitedBy", "list"),
     "cost": Option("options", "cost", "count"),
-    "affinity": Option("", "affinity", "text"),
+    "affinity": Option("options", "affinity", "text"),
 }
 
 SCHEDULE = {
