@@ -277,8 +277,8 @@ func parseStates(names []string) (states []fairlanev1.JobState, err error) {
 }
 
 // ago reads an instant, or how long ago it was.
-func ago(flag, text string) (input.Time, error) {
-	t, err := input.Ago(text, time.Now())
+func ago(flag, text string, now time.Time) (input.Time, error) {
+	t, err := input.Ago(text, now)
 	if err != nil {
 		return t, usagef("--%s %q: %w", flag, text, err)
 	}
@@ -290,7 +290,7 @@ func agoMilli(flag, text string) (int64, error) {
 	if text == "" {
 		return 0, nil
 	}
-	t, err := ago(flag, text)
+	t, err := ago(flag, text, time.Now())
 	if err != nil {
 		return 0, err
 	}

@@ -387,7 +387,7 @@ func (a *app) nextFrom(ctx context.Context, text string, req *fairlanev1.Preview
 	if text == "" {
 		return 0, nil
 	}
-	from, err := ago("from", text)
+	from, err := ago("from", text, time.Now())
 	if err != nil {
 		return 0, err
 	}

@@ -250,11 +250,12 @@ func (f scheduleBackfill) run(cmd *cobra.Command, a *app) error {
 
 // between the first and the last millisecond. The schedule is asked for its zone if one of them needs it.
 func (f scheduleBackfill) between(ctx context.Context, a *app) (first, last int64, err error) {
-	from, err := ago("from", f.from)
+	now := time.Now()
+	from, err := ago("from", f.from, now)
 	if err != nil {
 		return 0, 0, err
 	}
-	to, err := ago("to", f.to)
+	to, err := ago("to", f.to, now)
 	if err != nil {
 		return 0, 0, err
 	}
