@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -14,6 +15,7 @@ import (
 // clocks are the files from which nodes take how wrong their wall clocks are.
 type clocks struct {
 	dir string
+	mu  sync.Mutex // a restart and the strobe can set the same clock
 }
 
 // apart is how far the nodes' wall clocks are from each other.
@@ -33,6 +35,8 @@ func (c *clocks) env(node int) []string {
 
 // set writes whole files only: a node never reads half of one.
 func (c *clocks) set(node int, offset time.Duration) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	temporary := c.file(node) + ".new"
 	if err := os.WriteFile(temporary, fmt.Appendf(nil, "%d 1\n", offset.Milliseconds()), 0o600); err != nil {
 		return err
