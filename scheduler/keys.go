@@ -41,7 +41,7 @@ func (b *Board) admit(q *queue, job *Job) {
 	}
 	jobs, of := &b.roll.jobs, b.keyOf(job.gate())
 	s := jobs.standing(job.ID)
-	at, there := slices.BinarySearchFunc(of.backlogs, job, func(number uint32, job *Job) int {
+	at, there := slices.BinarySearchFunc(of.backlogs, *job, func(number uint32, job Job) int {
 		other := &b.roll.keyed.get(number).job
 		return cmp.Or(strings.Compare(other.Queue, job.Queue), strings.Compare(other.Kind, job.Kind), other.Shape.compare(job.Shape))
 	})
