@@ -135,7 +135,7 @@ type current struct {
 	out        Outcome
 	rules      uint32
 	place      uint32
-	handsOut   bool          // somebody wakes claims by Outcome.Ready
+	handsOut   bool          // the caller wakes claims by Outcome.Ready
 	by         string        // of the command that runs; empty before rules 7, and while timers run
 	key        *logv1.ApiKey // whose limits hold for it; nil: it has none
 	review     bool          // something changed on which back-offs depend

@@ -170,7 +170,7 @@ func (m *Machine) settleAccounts(c *logv1.Charges, j *logv1.Job, now int64) {
 }
 
 // takeReport applies what a finish says about the limits of its live claim: the actual cost, and a
-// pause. It returns when that pause ends; 0: there is none.
+// pause. It returns when that pause ends, or 0 without a pause.
 func (m *Machine) takeReport(f *logv1.Finish, c *claim, j *logv1.Job) (pausedUntil int64) {
 	n, before := namedIn(j), c.charges.GetCosts()
 	if f.Cost != nil {

@@ -178,7 +178,7 @@ func hideQueues(ctx context.Context, why *fsm.WhyAnswer) *fsm.WhyAnswer {
 	return why
 }
 
-// hideBypassed removes somebody else's bypassed job from a decision, before it is put into words.
+// hideBypassed removes another user's bypassed job from a decision before it is formatted.
 func (s *server) hideBypassed(ctx context.Context, d *logv1.DecisionRecord) *logv1.DecisionRecord {
 	if d.GetBypassedJob() == 0 || access.From(ctx).SeesAll() {
 		return d

@@ -60,7 +60,7 @@
 //
 // The names of a job's limits are part of its shape, and its key is not. A whole limit is closed
 // by a flag that Next reads for each shape. A limit per user closes that user's groups. The jobs of
-// a key lie in backlogs, of which only the first job stands in a group, and only while the key is
+// a key are kept in backlogs, of which only the first job is in a group, and only while the key is
 // open. A part with a limit per cluster has a third heap, by the accounts under that limit.
 //
 // # Cost
