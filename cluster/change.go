@@ -355,8 +355,7 @@ func (n *Node) vacate(ctx context.Context, r roster, address raft.ServerAddress,
 			}
 		}
 		n.log.Info("a node's previous address now belongs to another node", "node", holder.ID, "address", address, "other", id)
-		// For a voter this changes the address and nothing else.
-		if err := n.reconfigure(ctx, r, n.raft.AddNonvoter(holder.ID, nowhereOf(holder.ID), r.index, 0)); err != nil {
+		if err := n.reconfigure(ctx, r, n.wire.Readdress(holder.ID, nowhereOf(holder.ID), r.index)); err != nil {
 			return r, err
 		}
 		return n.roster(), nil

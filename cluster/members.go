@@ -64,8 +64,7 @@ func (n *Node) AddNode(ctx context.Context, id, raftAddress, apiAddress string, 
 		if r, err = n.vacate(ctx, r, raft.ServerAddress(raftAddress), raft.ServerID(id), there); err != nil {
 			return err
 		}
-		// For a voter this changes the address and nothing else.
-		if err := n.reconfigure(ctx, r, n.raft.AddNonvoter(raft.ServerID(id), raft.ServerAddress(raftAddress), r.index, 0)); err != nil {
+		if err := n.reconfigure(ctx, r, n.wire.Readdress(raft.ServerID(id), raft.ServerAddress(raftAddress), r.index)); err != nil {
 			return err
 		}
 	}

@@ -8,6 +8,7 @@
 //	early.go       starts an election at once when the leader's process has died
 //	witness.go     asks the other voters whether they see the same
 //	replicate.go   resumes replication as soon as a follower is back
+//	readdress.go   changes a follower's address without a data race in the Raft library
 //	progress.go    progress deadlines for Raft's connections
 //	commits.go     tells followers of new commits
 //	heartbeats.go  aligns the heartbeats to all followers

@@ -30,6 +30,8 @@ type replica struct {
 	rejectPause time.Duration      // the last one; 0: the last request was accepted
 	address     raft.ServerAddress // of the last answered heartbeat
 	back        chan struct{}      // closed by the next answered heartbeat; nil: nobody waits
+	handling    bool               // Raft may be reading its record of the follower: see readdress.go
+	held        chan struct{}      // closed when Raft may handle responses again; nil: it may
 }
 
 type replicas struct {
@@ -75,12 +77,16 @@ func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress, r
 	if isHeartbeat(request) {
 		return t.heartbeat(id, target, request, answer)
 	}
+	t.endHandling(id)
 	t.setBehind(id, request.Term, true)
 	for {
 		err := t.appendOnce(id, target, request, answer)
 		if err == nil {
 			t.setBehind(id, request.Term, !answer.Success || len(request.Entries) == MaxAppendEntries)
 			t.paceRejections(id, request, answer)
+			if answer.Success || answer.Term > request.Term {
+				t.beginHandling(id)
+			}
 			return nil
 		}
 		var back bool
@@ -161,6 +167,7 @@ func (t *Transport) paceRejections(id raft.ServerID, request *raft.AppendEntries
 // InstallSnapshot implements raft.Transport. A snapshot can be read only once, so after a failure
 // Raft must start again. It is told when the follower is back.
 func (t *Transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress, request *raft.InstallSnapshotRequest, answer *raft.InstallSnapshotResponse, data io.Reader) error {
+	t.endHandling(id)
 	t.setBehind(id, request.Term, true)
 	err := t.sendSnapshot(id, target, request, answer, data)
 	if err != nil {
@@ -168,6 +175,8 @@ func (t *Transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress,
 			file.Close() // An open snapshot would keep its disk space after it is deleted.
 		}
 		t.awaitReturn(id, request.Term)
+	} else if answer.Term > request.Term {
+		t.beginHandling(id)
 	}
 	return err
 }

@@ -281,6 +281,7 @@ func (t *Transport) TimeoutNow(id raft.ServerID, target raft.ServerAddress, requ
 
 // AppendEntriesPipeline is refused by the transport anyway: see MaxRPCsInFlight.
 func (t *Transport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAddress) (raft.AppendPipeline, error) {
+	t.endHandling(id)
 	at, err := t.where(id, target)
 	if err != nil {
 		return nil, err
