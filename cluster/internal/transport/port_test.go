@@ -93,6 +93,7 @@ func TestPortRefusesStrangers(t *testing.T) {
 				knock(t, listener.Addr().String(), c.settings)
 			}
 			welcome(t, p, bundle)
+			p.hangUp() // A client gets the TLS alert before the port has logged it.
 			if got := log.all(); len(got) != 1 || !strings.Contains(got[0], c.says) || !strings.Contains(got[0], "from=127.0.0.1") {
 				t.Errorf("logged %q, want one line with %q", got, c.says)
 			}
