@@ -22,6 +22,9 @@ import (
 type Table struct {
 	pages *btree.Map[uint64, *jobPage] // by id / pageJobs; none is empty
 	owner *tableOwner                  // of the pages that no copy of the table shares
+	// recent holds pages that were changed lately, by their number modulo its length. A job's page is
+	// looked up several times in each step of its life. Readers never write here.
+	recent [recentPages]numberedPage
 	// Jobs that are not final, and those that are.
 	Active, Final int
 	filling       uint64 // the page to which the last new job was added
@@ -33,6 +36,13 @@ type Table struct {
 	packed   uint64       // the pages before this one are
 	sweeping bool         // sweep has work, from page swept on
 	swept    uint64
+}
+
+const recentPages = 64
+
+type numberedPage struct {
+	number uint64
+	page   *jobPage // nil: none
 }
 
 // tableOwner is only compared by its address.
@@ -120,6 +130,9 @@ func (t *Table) FindActive(id uint64) (*Record, bool) {
 var noPage jobPage
 
 func (t *Table) on(page uint64) *jobPage {
+	if r := t.recent[page%recentPages]; r.number == page && r.page != nil {
+		return r.page
+	}
 	if p, ok := t.pages.Get(page); ok {
 		return p
 	}
@@ -239,6 +252,7 @@ func (t *Table) Drop(r *Record) {
 	t.clear(p, slot)
 	if p.active|p.final == 0 {
 		t.pages.Delete(page)
+		t.recent[page%recentPages] = numberedPage{}
 		return
 	}
 	p.tidy()
@@ -247,22 +261,24 @@ func (t *Table) Drop(r *Record) {
 // own returns a page that may be changed. It copies the page if another table shares it, and makes it if
 // there is none.
 func (t *Table) own(page uint64) *jobPage {
-	p, ok := t.pages.Get(page)
-	if ok && p.owner == t.owner {
-		return p
+	p := t.on(page)
+	if p.owner != t.owner {
+		p = p.copyFor(t.owner)
+		t.pages.Set(page, p)
 	}
-	next := &jobPage{owner: t.owner}
-	if ok {
-		*next = *p
-		next.owner, next.apart = t.owner, slices.Clone(p.apart)
-		next.data, next.names = slices.Clip(p.data), slices.Clip(p.names) // so that append copies them
-		if p.loose != nil {
-			loose := *p.loose
-			next.loose = &loose
-		}
+	t.recent[page%recentPages] = numberedPage{page, p}
+	return p
+}
+
+func (p *jobPage) copyFor(owner *tableOwner) *jobPage {
+	next := *p
+	next.owner, next.apart = owner, slices.Clone(p.apart)
+	next.data, next.names = slices.Clip(p.data), slices.Clip(p.names) // so that append copies them
+	if p.loose != nil {
+		loose := *p.loose
+		next.loose = &loose
 	}
-	t.pages.Set(page, next)
-	return next
+	return &next
 }
 
 // clear deletes the record of a job, if there is one.
