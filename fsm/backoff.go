@@ -135,7 +135,7 @@ func (m *Machine) pause(t *track, j *logv1.Job) {
 	if !some || !all && user != j.User {
 		return
 	}
-	uses := shapeOf(j).uses()
+	uses := usesOf(j)
 	witnessed, clean := false, false
 	for _, w := range m.witnessesOf(t) {
 		if w.couldRun(j.Queue, j.User, j.Kind, &uses) {
@@ -269,7 +269,7 @@ func (m *Machine) hasSpareAttempt(j *logv1.Job) bool {
 // backoffFrom returns the back-off that keeps a job from the worker, or nil.
 func (m *Machine) backoffFrom(list []backoff, j *logv1.Job) *backoff {
 	for i := range list {
-		b, uses := &list[i], shapeOf(j).uses()
+		b, uses := &list[i], usesOf(j)
 		if b.Kind == j.Kind && b.covers(j.Queue, j.User, &uses) && (!b.probing || !m.hasSpareAttempt(j)) {
 			return b
 		}

@@ -154,7 +154,7 @@ func (m *Machine) enlistClaim(fence uint64, c claim, j *logv1.Job) {
 	m.leaseEnds.Load(stamp{c.end(), fence}) // most often the last one
 	if live := m.live[c.session]; live != nil {
 		live.fences = append(live.fences, fence)
-		uses := shapeOf(j).uses()
+		uses := usesOf(j)
 		live.count(live.capacity, c.lane, &uses, 1)
 		live.leases[c.lease]++
 	}
@@ -175,7 +175,7 @@ func (m *Machine) drop(fence uint64, c claim, j *logv1.Job) {
 			panic("broken invariant: a live claim is not in the list of its session")
 		}
 		live.fences = slices.Delete(live.fences, at, at+1)
-		uses := shapeOf(j).uses()
+		uses := usesOf(j)
 		live.count(live.capacity, c.lane, &uses, -1)
 		if live.capacity.isShared() || live.hold != nil || live.suspect {
 			m.reoffer(c.session)

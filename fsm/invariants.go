@@ -275,7 +275,7 @@ func (c *check) checkSessions() (err error) {
 				return false
 			}
 			rec, _ := m.jobs.Find(cl.job)
-			uses := shapeOf(rec.Job).uses()
+			uses := usesOf(rec.Job)
 			use.count(&s.capacity, cl.lane, &uses, 1)
 		}
 		if err = checkUse(s, use, &live.workerUse); err != nil {

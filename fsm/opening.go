@@ -35,7 +35,7 @@ func (m *Machine) Opens(session SessionID, fence Fence) (Opening, bool) {
 	}
 	j := rec.Job
 	q := m.queueLive[j.Queue]
-	o := Opening{Lane: LaneRef{session, c.lane}, uses: shapeOf(j).uses(), lift: scheduler.Lift{
+	o := Opening{Lane: LaneRef{session, c.lane}, uses: usesOf(j), lift: scheduler.Lift{
 		Queue: j.Queue, User: j.User, OpensQueue: q.closed && !q.rec.GetPaused(),
 		OpensUser: m.userLive[j.User].closed, OpensUserIn: q.users[j.User].shut, Gates: m.gatesFreedBy(j),
 	}}

@@ -130,7 +130,7 @@ func (r *rehearsal) endOldest() *workerUse {
 			r.changeGates(j, func(_ int, live *gateLive) { live.running-- })
 			r.settle(proto.CloneOf(c.charges), j, m.lease)
 		}
-		uses := shapeOf(j).uses()
+		uses := usesOf(j)
 		return live.with(r.session, r.lane, &uses, -1)
 	}
 	panic("broken invariant: a lane is full without a claim")

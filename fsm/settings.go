@@ -70,13 +70,13 @@ func (m *Machine) applySettings() {
 
 // limits are where a limit of a job may stand; the first that has it counts. The cluster's have all. The queue's ceilings cap them.
 type limits struct {
-	levels [3]*logv1.Limits
-	queue  *logv1.QueueSettings
+	ofJob, ofQueue, ofCluster *logv1.Limits // not an array, which Go would not pass in registers
+	queue                     *logv1.QueueSettings
 }
 
 func (m *Machine) limitsOf(j *logv1.Job) limits {
 	q, _ := m.queues.Get(j.Queue)
-	return limits{[3]*logv1.Limits{j.Limits, q.GetSettings().GetLimits(), m.settings.GetLimits()}, q.GetSettings()}
+	return limits{j.Limits, q.GetSettings().GetLimits(), m.settings.GetLimits(), q.GetSettings()}
 }
 
 // inherited returns the first value that is set, else the fallback.
@@ -98,7 +98,7 @@ func capped[T int32 | int64](value, ceiling T) T {
 }
 
 func pick[T any](l limits, field func(*logv1.Limits) *T) (found T) {
-	for _, one := range l.levels {
+	for _, one := range []*logv1.Limits{l.ofJob, l.ofQueue, l.ofCluster} {
 		if one != nil {
 			if v := field(one); v != nil {
 				return *v

@@ -81,6 +81,12 @@ func (s shape) uses() scheduler.Shape {
 	return scheduler.Shape{MemoryBytes: s.memory, Needs: needs}
 }
 
+// usesOf is what a job takes of its worker.
+func usesOf(j *logv1.Job) scheduler.Shape {
+	needs, _ := scheduler.ParseAmounts(j.Limits.GetNeeds())
+	return scheduler.Shape{MemoryBytes: ReservedBytes(j), Needs: needs}
+}
+
 func checkAmounts(field, text string, most int) *logv1.Refusal {
 	if list, err := scheduler.ParseAmounts(text); err != nil || len(list) > most {
 		return invalid(field, text, "at most "+decimal(int64(most))+" counts by name, such as gpu=1,nic=2")

@@ -300,7 +300,7 @@ func (q *inquiry) compareLanes() {
 		return t
 	}
 	q.standInLines(tallyOf(nil))
-	suggested := scheduler.Offer{Chain: []string{q.job.Queue}, Counted: true, Resources: shapeOf(q.job).uses().Needs}
+	suggested := scheduler.Offer{Chain: []string{q.job.Queue}, Counted: true, Resources: usesOf(q.job).Needs}
 	best := &candidate{offer: suggested, changes: []Change{{Kind: ChangeAddLane, Queue: q.job.Queue, User: q.job.User}}}
 	if q.strange {
 		best.changes = []Change{{Kind: ChangeAddHandler, Queue: q.job.Queue, User: q.job.User, JobKind: q.job.Kind}}

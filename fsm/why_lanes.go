@@ -36,7 +36,7 @@ func (q *inquiry) lookAtLanes() {
 	if q.fleet == nil {
 		q.fleet = q.liveWorkers()
 	}
-	q.uses = shapeOf(q.job).uses()
+	q.uses = usesOf(q.job)
 	q.bindHold()
 	served, bound := false, 0
 	for _, s := range q.workers {
@@ -240,7 +240,7 @@ func (q *inquiry) endOldest(list []*candidate) {
 					continue
 				}
 				j := q.m.claimed(cl).Job
-				if uses := shapeOf(j).uses(); cl.lane == c.name.Lane || q.isInTheWay(c, cl.lane, &uses) {
+				if uses := usesOf(j); cl.lane == c.name.Lane || q.isInTheWay(c, cl.lane, &uses) {
 					c.ended, c.use = append(c.ended, j), c.use.with(c.session, cl.lane, &uses, -1)
 				}
 			}
@@ -298,7 +298,7 @@ func (i *Insight) usage(without uint64) *usage {
 		s, live := i.sessions.Get(c.session)
 		if limited || live && (s.isShared() || s.lanes[c.lane].GetMemoryBytes() > 0) {
 			j := m.claimed(c).Job
-			uses = shapeOf(j).uses()
+			uses = usesOf(j)
 			u.queues[j.Queue]++
 			u.users[j.User]++
 			u.in[userIn{j.Queue, j.User}]++

@@ -112,7 +112,7 @@ func (q *inquiry) isEstimate(c *candidate) (overdue bool) {
 		rec, _ := q.jobs.FindActive(id)
 		j := rec.Job
 		queue, _ := q.queues.Get(j.Queue)
-		uses, after := shapeOf(j).uses(), q.holdAfter(queue)
+		uses, after := usesOf(j), q.holdAfter(queue)
 		overdue = after > 0 && q.lease+c.from-q.wall-b.passed >= after && s.couldRun(j.Queue, j.User, j.Kind, &uses)
 		return !overdue
 	})
