@@ -42,7 +42,7 @@ type Config struct {
 	// Dev serves /v1/dev and what lies below it, to operators; nil: there is no such path.
 	Dev http.Handler
 
-	idleTick time.Duration
+	idleTick, usesEvery time.Duration // 0: the defaults; tests set others
 }
 
 // CheckOrigin returns an error if origin is not valid in Config.AllowedOrigins.
@@ -124,7 +124,7 @@ func NewHandler(node *cluster.Node, cfg Config) (handler http.Handler, release f
 	var follower sync.WaitGroup
 	follower.Go(s.keys.Watch)
 	follower.Go(func() { s.failures.Follow(ctx) })
-	follower.Go(func() { s.tellUses(ctx) })
+	follower.Go(func() { s.tellUses(ctx, cmp.Or(cfg.usesEvery, tellUsesEvery)) })
 	follower.Go(func() { s.followLeader(ctx) })
 	follower.Go(func() { node.KeepCaughtUp(ctx, s.committed) })
 	follower.Go(func() { s.announce(ctx) })

@@ -87,7 +87,8 @@ func openNode(t testing.TB, bootstrap bool, edits ...edit) *testNode {
 			PromoteAfter: 300 * time.Millisecond, Heartbeat: campaign.Timeout, Election: campaign.Timeout, LeaderLease: campaign.Timeout,
 		},
 	}
-	config := Config{Version: "test", Logger: logger}
+	// A report of key usage would change the state in the middle of a slow test.
+	config := Config{Version: "test", Logger: logger, usesEvery: 24 * time.Hour}
 	for _, edit := range edits {
 		edit(&settings, &config)
 	}

@@ -23,8 +23,8 @@ func (s *server) learnKeys(ctx context.Context) error {
 }
 
 // tellUses of keys to the leader now and then, until ctx ends.
-func (s *server) tellUses(ctx context.Context) {
-	look := time.NewTicker(tellUsesEvery)
+func (s *server) tellUses(ctx context.Context, every time.Duration) {
+	look := time.NewTicker(every)
 	defer look.Stop()
 	for {
 		select {
