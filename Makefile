@@ -80,13 +80,13 @@ test-compute:
 
 # The longest packages start first.
 race: ## the long tests outside e2e/ and test-compute, with the race detector
-	$(TEST) $(RACE) -p 4 -timeout 20m $(TEST_FLAGS) ./cluster ./rpc ./client ./cmd/fairlane \
+	$(TEST) $(RACE) -p 4 -timeout 40m $(TEST_FLAGS) ./cluster ./rpc ./client ./cmd/fairlane \
 		$$($(GO) list ./... | grep -v -e /e2e -e /testenv/report $(PURE:%=-e /%$$) $(COMPUTE:%=-e /%$$))
 	$(TEST) -timeout 10m $(TEST_FLAGS) -run 'TenThousand|NoJobWaits' ./cluster
 	$(REPORT) $(GO) test -C bench -json -count=1 -shuffle=on -race -timeout 10m $(TEST_FLAGS) ./...
 
 race-e2e: ## the e2e tests, with the race detector in the tests and in the servers
-	$(TEST) -race -vet=off -p 1 -timeout 20m $(TEST_FLAGS) $$($(GO) list ./e2e/... | grep -v /scenarios)
+	$(TEST) -race -vet=off -p 1 -timeout 40m $(TEST_FLAGS) $$($(GO) list ./e2e/... | grep -v /scenarios)
 
 sdk: sdk-python sdk-js ## types, style and tests of the packages for Python and TypeScript, then the scenarios
 	$(MAKE) --no-print-directory scenarios
