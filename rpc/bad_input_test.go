@@ -225,7 +225,7 @@ func TestBadInput(t *testing.T) {
 
 func checkBad(t *testing.T, url string, bad badCall, as ...http.RoundTripper) {
 	t.Helper()
-	client := http.Client{Timeout: time.Minute} // a stream that was taken for good never ends
+	client := http.Client{Timeout: time.Minute} // a stream that was wrongly accepted never ends
 	if len(as) > 0 {
 		client.Transport = as[0]
 	}
