@@ -10,13 +10,15 @@ import (
 
 // queueLive is derived from the jobs and claims of a queue.
 type queueLive struct {
-	counts  [cancelled + 1]int64 // jobs by state
-	running int64                // live claims, whatever the job's state
-	bytes   int64                // of its unfinished jobs, as they were enqueued
-	users   map[string]*queueUser
-	delayed map[string]int64   // scheduled jobs by user; none is 0
-	closed  bool               // paused, or running is at the limit
-	rec     *logv1.QueueRecord // as in queues
+	counts   [cancelled + 1]int64 // jobs by state
+	running  int64                // live claims, whatever the job's state
+	bytes    int64                // of its unfinished jobs, as they were enqueued
+	users    map[string]*queueUser
+	delayed  map[string]int64   // scheduled jobs by user; none is 0
+	retries  map[string]int64   // those of them that are retrying; none is 0
+	retrying int64              // the sum of retries
+	closed   bool               // paused, or running is at the limit
+	rec      *logv1.QueueRecord // as in queues
 
 	history  *btree.BTreeG[stamp] // (finished, job) of final jobs without a live claim
 	retain   int64                // its entry in retainEnds
@@ -176,13 +178,24 @@ func (m *Machine) gated(queue, user string) bool {
 	return in != nil && in.shut
 }
 
-// delay counts a scheduled job of a user that came or went.
-func (q *queueLive) delay(user string, by int64) {
-	if q.delayed == nil {
-		q.delayed = map[string]int64{}
+// IsRetrying reports whether a job is scheduled and has a failed attempt.
+func IsRetrying(j *logv1.Job) bool { return j.GetState() == scheduled && j.GetCharged() > 0 }
+
+// delay counts a scheduled job that came or went.
+func (q *queueLive) delay(j *logv1.Job, by int64) {
+	addCount(&q.delayed, j.User, by)
+	if IsRetrying(j) {
+		addCount(&q.retries, j.User, by)
+		q.retrying += by
 	}
-	if q.delayed[user] += by; q.delayed[user] == 0 {
-		delete(q.delayed, user)
+}
+
+func addCount(counts *map[string]int64, user string, by int64) {
+	if *counts == nil {
+		*counts = map[string]int64{}
+	}
+	if (*counts)[user] += by; (*counts)[user] == 0 {
+		delete(*counts, user)
 	}
 }
 

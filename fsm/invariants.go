@@ -154,7 +154,7 @@ func (c *check) checkJob(id uint64, r *jobRec, final bool) error {
 	}
 	if j.State == scheduled {
 		c.dues++
-		q.delay(j.User, 1)
+		q.delay(j, 1)
 	}
 	if j.State == pending {
 		c.wait++
@@ -205,6 +205,9 @@ func (c *check) checkQueues() error {
 		first, waits := c.oldest[name]
 		if id, ok := m.board.Oldest(name); ok != waits || id != first.ID {
 			return fmt.Errorf("queue %s: the oldest job is %d, should be %d", name, id, first.ID)
+		}
+		if !maps.Equal(want.retries, have.retries) || want.retrying != have.retrying {
+			return fmt.Errorf("queue %s has retrying jobs of %v, counted %v and %d in total", name, want.retries, have.retries, have.retrying)
 		}
 		if !maps.Equal(want.delayed, have.delayed) {
 			return fmt.Errorf("queue %s has scheduled jobs of %v, counted %v", name, want.delayed, have.delayed)

@@ -55,6 +55,9 @@ const mostEarlier = 8
 func (m *Machine) put(old, rec *jobRec) {
 	j, from := rec.Job, none
 	q := m.queueLive[j.Queue]
+	if m.observer != nil {
+		m.observe(q, old, j)
+	}
 	if old != nil {
 		from = old.Job.State
 		q.counts[from]--
@@ -88,7 +91,7 @@ func (m *Machine) leaveState(from logv1.State, old *jobRec) {
 		m.unstampExclusions(old)
 	case scheduled:
 		m.dues.Delete(stamp{old.Job.DueMs, old.Job.Id})
-		m.queueLive[old.Job.Queue].delay(old.Job.User, -1)
+		m.queueLive[old.Job.Queue].delay(old.Job, -1)
 	}
 }
 
@@ -104,7 +107,7 @@ func (m *Machine) enterState(rec *jobRec) {
 		m.stampExclusions(rec)
 	case scheduled:
 		m.dues.Set(stamp{j.DueMs, j.Id})
-		m.queueLive[j.Queue].delay(j.User, 1)
+		m.queueLive[j.Queue].delay(j, 1)
 	}
 }
 

@@ -21,6 +21,8 @@ const fenceBits = 40
 
 // Machine is the whole replicated state. One caller at a time may Apply; the reads may run at the same time as each other, never as Apply.
 type Machine struct {
+	observer func(Transition) // see Observe
+
 	facts
 	derived
 	batch   current

@@ -4265,8 +4265,8 @@ type Alert struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Level AlertLevel             `protobuf:"varint,1,opt,name=level,proto3,enum=fairlane.v1.AlertLevel" json:"level,omitempty"`
 	// kind is one of no_leader, node_away, disk_low, certificate_ends, queue_paused, no_lane,
-	// no_handler, lane_too_small, at_limit, failing, schedule_missed, key_ends, worker_backoff,
-	// job_passed or state_full.
+	// no_handler, lane_too_small, at_limit, failing, attempts_failing, schedule_failing,
+	// schedule_missed, key_ends, worker_backoff, job_passed or state_full. See docs/alerts.md.
 	Kind string `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
 	// title is a one-sentence summary, and detail has further information.
 	Title  string `protobuf:"bytes,3,opt,name=title,proto3" json:"title,omitempty"`

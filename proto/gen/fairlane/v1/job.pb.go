@@ -2149,7 +2149,15 @@ type JobFilter struct {
 	// retries of those jobs do not match.
 	Schedule string `protobuf:"bytes,9,opt,name=schedule,proto3" json:"schedule,omitempty"`
 	// worker matches the jobs that this worker is running or ran last.
-	Worker        string `protobuf:"bytes,10,opt,name=worker,proto3" json:"worker,omitempty"`
+	Worker string `protobuf:"bytes,10,opt,name=worker,proto3" json:"worker,omitempty"`
+	// ids matches the jobs with these IDs, at most 1000.
+	Ids []uint64 `protobuf:"varint,11,rep,packed,name=ids,proto3" json:"ids,omitempty"`
+	// idempotency_key matches the jobs that currently hold this key.
+	IdempotencyKey string `protobuf:"bytes,12,opt,name=idempotency_key,json=idempotencyKey,proto3" json:"idempotency_key,omitempty"`
+	// error_contains matches jobs whose last error contains this text, ignoring case.
+	ErrorContains string `protobuf:"bytes,13,opt,name=error_contains,json=errorContains,proto3" json:"error_contains,omitempty"`
+	// retrying matches scheduled jobs that have a failed attempt.
+	Retrying      bool `protobuf:"varint,14,opt,name=retrying,proto3" json:"retrying,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2254,6 +2262,34 @@ func (x *JobFilter) GetWorker() string {
 	return ""
 }
 
+func (x *JobFilter) GetIds() []uint64 {
+	if x != nil {
+		return x.Ids
+	}
+	return nil
+}
+
+func (x *JobFilter) GetIdempotencyKey() string {
+	if x != nil {
+		return x.IdempotencyKey
+	}
+	return ""
+}
+
+func (x *JobFilter) GetErrorContains() string {
+	if x != nil {
+		return x.ErrorContains
+	}
+	return ""
+}
+
+func (x *JobFilter) GetRetrying() bool {
+	if x != nil {
+		return x.Retrying
+	}
+	return false
+}
+
 type ListRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Filter *JobFilter             `protobuf:"bytes,7,opt,name=filter,proto3" json:"filter,omitempty"`
@@ -2342,8 +2378,11 @@ type ListResponse struct {
 	// next_before_id is the before_id for the next page, or 0 on the last page. A request scans at
 	// most max_looked jobs (1,000,000 by default), so a page can be short or empty and still have a
 	// next page.
-	NextBeforeId  uint64 `protobuf:"varint,2,opt,name=next_before_id,json=nextBeforeId,proto3" json:"next_before_id,omitempty"`
-	Index         uint64 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`
+	NextBeforeId uint64 `protobuf:"varint,2,opt,name=next_before_id,json=nextBeforeId,proto3" json:"next_before_id,omitempty"`
+	Index        uint64 `protobuf:"varint,3,opt,name=index,proto3" json:"index,omitempty"`
+	// partial is true if the search stopped at its scan limit before the page was full. Continue it
+	// with next_before_id.
+	Partial       bool `protobuf:"varint,4,opt,name=partial,proto3" json:"partial,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2397,6 +2436,13 @@ func (x *ListResponse) GetIndex() uint64 {
 		return x.Index
 	}
 	return 0
+}
+
+func (x *ListResponse) GetPartial() bool {
+	if x != nil {
+		return x.Partial
+	}
+	return false
 }
 
 type CancelRequest struct {
@@ -4599,7 +4645,7 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\await_ms\x18\x02 \x01(\x03R\x06waitMs\"H\n" +
 	"\fWaitResponse\x12\"\n" +
 	"\x03job\x18\x01 \x01(\v2\x10.fairlane.v1.JobR\x03job\x12\x14\n" +
-	"\x05index\x18\x02 \x01(\x04R\x05index\"\x98\x03\n" +
+	"\x05index\x18\x02 \x01(\x04R\x05index\"\x96\x04\n" +
 	"\tJobFilter\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12\x12\n" +
 	"\x04user\x18\x02 \x01(\tR\x04user\x12\x12\n" +
@@ -4611,7 +4657,11 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\tid_prefix\x18\b \x01(\tR\bidPrefix\x12\x1a\n" +
 	"\bschedule\x18\t \x01(\tR\bschedule\x12\x16\n" +
 	"\x06worker\x18\n" +
-	" \x01(\tR\x06worker\x1a9\n" +
+	" \x01(\tR\x06worker\x12\x10\n" +
+	"\x03ids\x18\v \x03(\x04R\x03ids\x12'\n" +
+	"\x0fidempotency_key\x18\f \x01(\tR\x0eidempotencyKey\x12%\n" +
+	"\x0eerror_contains\x18\r \x01(\tR\rerrorContains\x12\x1a\n" +
+	"\bretrying\x18\x0e \x01(\bR\bretrying\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xaf\x01\n" +
@@ -4621,11 +4671,12 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\tbefore_id\x18\x06 \x01(\x04R\bbeforeId\x12\x18\n" +
 	"\areasons\x18\b \x01(\bR\areasons\x12\x1d\n" +
 	"\n" +
-	"max_looked\x18\t \x01(\x05R\tmaxLookedJ\x04\b\x01\x10\x05\"p\n" +
+	"max_looked\x18\t \x01(\x05R\tmaxLookedJ\x04\b\x01\x10\x05\"\x8a\x01\n" +
 	"\fListResponse\x12$\n" +
 	"\x04jobs\x18\x01 \x03(\v2\x10.fairlane.v1.JobR\x04jobs\x12$\n" +
 	"\x0enext_before_id\x18\x02 \x01(\x04R\fnextBeforeId\x12\x14\n" +
-	"\x05index\x18\x03 \x01(\x04R\x05index\"L\n" +
+	"\x05index\x18\x03 \x01(\x04R\x05index\x12\x18\n" +
+	"\apartial\x18\x04 \x01(\bR\apartial\"L\n" +
 	"\rCancelRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12+\n" +
 	"\x06repeat\x18\x02 \x01(\v2\x13.fairlane.v1.RepeatR\x06repeat\"\x8e\x01\n" +

@@ -384,10 +384,12 @@ type QueueCounts struct {
 	Pending   int64                  `protobuf:"varint,2,opt,name=pending,proto3" json:"pending,omitempty"`
 	Running   int64                  `protobuf:"varint,3,opt,name=running,proto3" json:"running,omitempty"`
 	// The following fields count the finished jobs that are still retained.
-	Succeeded     int64 `protobuf:"varint,4,opt,name=succeeded,proto3" json:"succeeded,omitempty"`
-	Failed        int64 `protobuf:"varint,5,opt,name=failed,proto3" json:"failed,omitempty"`
-	TimedOut      int64 `protobuf:"varint,6,opt,name=timed_out,json=timedOut,proto3" json:"timed_out,omitempty"`
-	Cancelled     int64 `protobuf:"varint,7,opt,name=cancelled,proto3" json:"cancelled,omitempty"`
+	Succeeded int64 `protobuf:"varint,4,opt,name=succeeded,proto3" json:"succeeded,omitempty"`
+	Failed    int64 `protobuf:"varint,5,opt,name=failed,proto3" json:"failed,omitempty"`
+	TimedOut  int64 `protobuf:"varint,6,opt,name=timed_out,json=timedOut,proto3" json:"timed_out,omitempty"`
+	Cancelled int64 `protobuf:"varint,7,opt,name=cancelled,proto3" json:"cancelled,omitempty"`
+	// retrying counts the scheduled jobs that have a failed attempt. They are included in scheduled.
+	Retrying      int64 `protobuf:"varint,8,opt,name=retrying,proto3" json:"retrying,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -467,6 +469,13 @@ func (x *QueueCounts) GetTimedOut() int64 {
 func (x *QueueCounts) GetCancelled() int64 {
 	if x != nil {
 		return x.Cancelled
+	}
+	return 0
+}
+
+func (x *QueueCounts) GetRetrying() int64 {
+	if x != nil {
+		return x.Retrying
 	}
 	return 0
 }
@@ -1849,7 +1858,7 @@ const file_fairlane_v1_queue_proto_rawDesc = "" +
 	"\vwait_reason\x18\t \x01(\tR\n" +
 	"waitReason\x12\x14\n" +
 	"\x05stuck\x18\n" +
-	" \x01(\bR\x05stuck\"\xd0\x01\n" +
+	" \x01(\bR\x05stuck\"\xec\x01\n" +
 	"\vQueueCounts\x12\x1c\n" +
 	"\tscheduled\x18\x01 \x01(\x03R\tscheduled\x12\x18\n" +
 	"\apending\x18\x02 \x01(\x03R\apending\x12\x18\n" +
@@ -1857,7 +1866,8 @@ const file_fairlane_v1_queue_proto_rawDesc = "" +
 	"\tsucceeded\x18\x04 \x01(\x03R\tsucceeded\x12\x16\n" +
 	"\x06failed\x18\x05 \x01(\x03R\x06failed\x12\x1b\n" +
 	"\ttimed_out\x18\x06 \x01(\x03R\btimedOut\x12\x1c\n" +
-	"\tcancelled\x18\a \x01(\x03R\tcancelled\"{\n" +
+	"\tcancelled\x18\a \x01(\x03R\tcancelled\x12\x1a\n" +
+	"\bretrying\x18\b \x01(\x03R\bretrying\"{\n" +
 	"\x11ListQueuesRequest\x12\x1d\n" +
 	"\n" +
 	"after_name\x18\x01 \x01(\tR\tafterName\x12\x14\n" +

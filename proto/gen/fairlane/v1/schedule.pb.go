@@ -385,8 +385,10 @@ type ScheduleStatus struct {
 	LastState JobState `protobuf:"varint,15,opt,name=last_state,json=lastState,proto3,enum=fairlane.v1.JobState" json:"last_state,omitempty"`
 	// words is a readable description of the spec. ListSchedules returns it on request, together with
 	// the latest ticks, newest first.
-	Words         string  `protobuf:"bytes,16,opt,name=words,proto3" json:"words,omitempty"`
-	Ticks         []*Tick `protobuf:"bytes,17,rep,name=ticks,proto3" json:"ticks,omitempty"`
+	Words string  `protobuf:"bytes,16,opt,name=words,proto3" json:"words,omitempty"`
+	Ticks []*Tick `protobuf:"bytes,17,rep,name=ticks,proto3" json:"ticks,omitempty"`
+	// failed_in_a_row counts the schedule's jobs that failed or timed out since one last succeeded.
+	FailedInARow  uint64 `protobuf:"varint,18,opt,name=failed_in_a_row,json=failedInARow,proto3" json:"failed_in_a_row,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -538,6 +540,13 @@ func (x *ScheduleStatus) GetTicks() []*Tick {
 		return x.Ticks
 	}
 	return nil
+}
+
+func (x *ScheduleStatus) GetFailedInARow() uint64 {
+	if x != nil {
+		return x.FailedInARow
+	}
+	return 0
 }
 
 // ScheduleTotals counts ticks by outcome. fired + missed + skipped + coalesced + waiting equals the
@@ -2552,7 +2561,7 @@ const file_fairlane_v1_schedule_proto_rawDesc = "" +
 	"\x03job\x18\r \x01(\v2\x13.fairlane.v1.NewJobR\x03job\x12\x14\n" +
 	"\x05group\x18\x0e \x01(\tR\x05group\x12 \n" +
 	"\vdescription\x18\x0f \x01(\tR\vdescriptionB\x13\n" +
-	"\x11_misfire_grace_ms\"\xc0\x04\n" +
+	"\x11_misfire_grace_ms\"\xe7\x04\n" +
 	"\x0eScheduleStatus\x121\n" +
 	"\bschedule\x18\x01 \x01(\v2\x15.fairlane.v1.ScheduleR\bschedule\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12\x16\n" +
@@ -2574,7 +2583,8 @@ const file_fairlane_v1_schedule_proto_rawDesc = "" +
 	"\n" +
 	"last_state\x18\x0f \x01(\x0e2\x15.fairlane.v1.JobStateR\tlastState\x12\x14\n" +
 	"\x05words\x18\x10 \x01(\tR\x05words\x12'\n" +
-	"\x05ticks\x18\x11 \x03(\v2\x11.fairlane.v1.TickR\x05ticks\"\x9a\x02\n" +
+	"\x05ticks\x18\x11 \x03(\v2\x11.fairlane.v1.TickR\x05ticks\x12%\n" +
+	"\x0ffailed_in_a_row\x18\x12 \x01(\x04R\ffailedInARow\"\x9a\x02\n" +
 	"\x0eScheduleTotals\x12\x14\n" +
 	"\x05fired\x18\x01 \x01(\x04R\x05fired\x12\x16\n" +
 	"\x06missed\x18\x02 \x01(\x04R\x06missed\x12\x18\n" +

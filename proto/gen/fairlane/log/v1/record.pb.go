@@ -2067,7 +2067,9 @@ type ScheduleRecord struct {
 	// taken_ms is the newest grid time that is over; next_ms is later.
 	TakenMs int64 `protobuf:"varint,15,opt,name=taken_ms,json=takenMs,proto3" json:"taken_ms,omitempty"`
 	// by is the viewer, client or worker key that put it last; its jobs count against that key. Since rules 8.
-	By            string `protobuf:"bytes,16,opt,name=by,proto3" json:"by,omitempty"`
+	By string `protobuf:"bytes,16,opt,name=by,proto3" json:"by,omitempty"`
+	// failed_in_a_row counts its jobs that failed or timed out since one last succeeded. Since rules 8.
+	FailedInARow  uint64 `protobuf:"varint,17,opt,name=failed_in_a_row,json=failedInARow,proto3" json:"failed_in_a_row,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2212,6 +2214,13 @@ func (x *ScheduleRecord) GetBy() string {
 		return x.By
 	}
 	return ""
+}
+
+func (x *ScheduleRecord) GetFailedInARow() uint64 {
+	if x != nil {
+		return x.FailedInARow
+	}
+	return 0
 }
 
 // ScheduleTotals count ticks since the schedule was made. fired + missed + skipped + coalesced + waiting = grid times that are over.
@@ -3691,7 +3700,7 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x03job\x18\x01 \x01(\x04R\x03job\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\x05R\aattempt\x12\x16\n" +
 	"\x06offset\x18\x03 \x01(\x04R\x06offset\x12\x12\n" +
-	"\x04data\x18\x04 \x01(\fR\x04data\"\x96\x04\n" +
+	"\x04data\x18\x04 \x01(\fR\x04data\"\xbd\x04\n" +
 	"\x0eScheduleRecord\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x125\n" +
 	"\bschedule\x18\x02 \x01(\v2\x19.fairlane.log.v1.ScheduleR\bschedule\x12\x1a\n" +
@@ -3712,7 +3721,8 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\n" +
 	"last_state\x18\x0e \x01(\x0e2\x16.fairlane.log.v1.StateR\tlastState\x12\x19\n" +
 	"\btaken_ms\x18\x0f \x01(\x03R\atakenMs\x12\x0e\n" +
-	"\x02by\x18\x10 \x01(\tR\x02by\"\x98\x02\n" +
+	"\x02by\x18\x10 \x01(\tR\x02by\x12%\n" +
+	"\x0ffailed_in_a_row\x18\x11 \x01(\x04R\ffailedInARow\"\x98\x02\n" +
 	"\x0eScheduleTotals\x12\x14\n" +
 	"\x05fired\x18\x01 \x01(\x04R\x05fired\x12\x16\n" +
 	"\x06missed\x18\x02 \x01(\x04R\x06missed\x12\x18\n" +
