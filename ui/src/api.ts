@@ -50,6 +50,8 @@ export interface Job {
 
 export interface Counts {
   scheduled?: string;
+  /** retrying counts the scheduled jobs that have a failed attempt. They are included in scheduled. */
+  retrying?: string;
   pending?: string;
   running?: string;
   succeeded?: string;

@@ -135,6 +135,7 @@ export interface Reading<T> {
 
 /** kept are the newest readings of views, so that going back shows them at once. */
 const kept = new Map<string, unknown>();
+export const forgetReadings = (): void => kept.clear();
 
 /**
  * useReading reads what a view shows, and again when an event concerns it, or at the latest after

@@ -1,11 +1,14 @@
 import { type ComponentChildren, Fragment, type VNode } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { type FairlaneError, type Job } from "./api.js";
+import { Boundary } from "./boundary.js";
 import { live, useLive, useNow } from "./live.js";
 import { to } from "./route.js";
 import { clock, exact, minute, num, pieces, span } from "./words.js";
 
 // What several views draw.
+
+export { Boundary };
 
 const shapes: Record<string, VNode> = {
   scheduled: (
@@ -148,7 +151,7 @@ export function Panel(p: {
           {typeof p.note === "string" ? <span class="dim small">{p.note}</span> : p.note}
         </header>
       )}
-      {p.children}
+      <Boundary what="This panel">{p.children}</Boundary>
     </section>
   );
 }
