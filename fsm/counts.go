@@ -226,14 +226,8 @@ func (m *Machine) Own(queue string, users []string) *logv1.Counts {
 
 // OwnWhere is Own for the queues and users that a function selects. It costs a look at each queue, and at each user with jobs in it.
 func (m *Machine) OwnWhere(queue string, owned func(queue, user string) bool) *logv1.Counts {
-	out, queues := &logv1.Counts{}, m.queueLive
-	if queue != "" {
-		queues = map[string]*queueLive{}
-		if q := m.queueLive[queue]; q != nil {
-			queues[queue] = q
-		}
-	}
-	for name, q := range queues { // sums, so the order does not show
+	out := &logv1.Counts{}
+	for name, q := range m.queueOrAll(queue) { // sums, so the order does not show
 		for user, n := range q.delayed {
 			if owned(name, user) {
 				out.Scheduled += n
@@ -247,6 +241,29 @@ func (m *Machine) OwnWhere(queue string, owned func(queue, user string) bool) *l
 		}
 	}
 	return out
+}
+
+// RetryingWhere is OwnWhere for retrying jobs.
+func (m *Machine) RetryingWhere(queue string, owned func(queue, user string) bool) (count int64) {
+	for name, q := range m.queueOrAll(queue) { // a sum, so the order does not show
+		for user, n := range q.retries {
+			if owned(name, user) {
+				count += n
+			}
+		}
+	}
+	return count
+}
+
+// queueOrAll returns the named queue, or all queues if the name is empty.
+func (m *Machine) queueOrAll(name string) map[string]*queueLive {
+	if name == "" {
+		return m.queueLive
+	}
+	if q := m.queueLive[name]; q != nil {
+		return map[string]*queueLive{name: q}
+	}
+	return nil
 }
 
 func (m *Machine) countsOf(name string) *logv1.Counts {

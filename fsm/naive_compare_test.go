@@ -80,18 +80,19 @@ func (n *naive) view(s *naiveSchedule) fsm.ScheduleView {
 	return fsm.ScheduleView{Instances: n.instances(s), Waiting: len(s.queue) + len(s.backlog), Record: &logv1.ScheduleRecord{Id: s.id, Schedule: s.def,
 		Revision: s.revision, Paused: s.paused, OffsetMs: s.offset, AnchorMs: s.anchor, NextMs: s.next, TakenMs: s.taken,
 		CreatedMs: s.created, ChangedMs: s.changed,
-		By: s.by, Totals: s.totals, LastStartMs: s.lastStart, LastEndMs: s.lastEnd, LastJob: s.lastJob, LastState: s.lastState}}
+		By: s.by, Totals: s.totals, LastStartMs: s.lastStart, LastEndMs: s.lastEnd, LastJob: s.lastJob, LastState: s.lastState,
+		FailedInARow: s.failedInARow}}
 }
 
 func viewText(v fsm.ScheduleView) string {
 	r := v.Record
 	t := r.GetTotals()
 	return fmt.Sprintf("%x id=%d revision=%d paused=%v offset=%d anchor=%d next=%d taken=%d created=%d changed=%d fired=%d missed=%d skipped=%d "+
-		"coalesced=%d triggered=%d backfilled=%d late=%d/%d/%d start=%d end=%d job=%d state=%v instances=%d waiting=%d", wire(r.GetSchedule()), r.GetId(), r.GetRevision(),
+		"coalesced=%d triggered=%d backfilled=%d late=%d/%d/%d start=%d end=%d job=%d state=%v failed=%d instances=%d waiting=%d", wire(r.GetSchedule()), r.GetId(), r.GetRevision(),
 		r.GetPaused(), r.GetOffsetMs(), r.GetAnchorMs(), r.GetNextMs(), r.GetTakenMs(), r.GetCreatedMs(), r.GetChangedMs(), t.GetFired(),
 		t.GetMissed(), t.GetSkipped(),
 		t.GetCoalesced(), t.GetTriggered(), t.GetBackfilled(), t.GetLastLateMs(), t.GetSumLateMs(), t.GetMostLateMs(), r.GetLastStartMs(), r.GetLastEndMs(),
-		r.GetLastJob(), r.GetLastState(), v.Instances, v.Waiting)
+		r.GetLastJob(), r.GetLastState(), r.GetFailedInARow(), v.Instances, v.Waiting)
 }
 
 // sameTicks compares the newest 64 records, newest first, and the waiting ticks in their order.

@@ -23,6 +23,7 @@ type naiveSchedule struct {
 	lastStart, lastEnd   int64
 	lastJob              uint64
 	lastState            logv1.State
+	failedInARow         uint64
 	queue, backlog       []*naiveTick        // lines of waiting ticks: by overlap, and to be caught up or backfilled
 	records              []*logv1.TickRecord // all of them
 	run                  []*logv1.TickRecord // outcomes that follow each other, not told yet
@@ -450,6 +451,15 @@ func (n *naive) jobSettled(j *naiveJob) {
 		return
 	}
 	s.lastEnd, s.lastState = n.wall, j.state
+	switch j.state {
+	case logv1.State_STATE_SUCCEEDED:
+		s.failedInARow = 0
+	case logv1.State_STATE_FAILED, logv1.State_STATE_TIMED_OUT:
+		if n.rules >= 8 {
+			s.failedInARow++
+		}
+	default:
+	}
 	s.handed = s.handed || j.cause == byCatchUp || j.cause == byBackfill
 	n.mark(s)
 }

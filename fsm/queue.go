@@ -227,6 +227,8 @@ type QueueStatus struct {
 	Oldest       *logv1.Job
 	// HasWork: a lane that takes this queue alone, without limits of its own, would find a job now.
 	HasWork bool
+	// Retrying counts the scheduled jobs that have a failed attempt.
+	Retrying int64
 }
 
 // QueueStatus returns the status of a queue.
@@ -253,7 +255,7 @@ func (m *Machine) QueueStatuses() []QueueStatus {
 func (m *Machine) statusOf(rec *logv1.QueueRecord) QueueStatus {
 	name := rec.GetName()
 	q := m.queueLive[name]
-	s := QueueStatus{Queue: m.queueView(rec), Users: int64(len(q.users)), LiveClaims: q.running, OldestWaitMs: -1}
+	s := QueueStatus{Queue: m.queueView(rec), Users: int64(len(q.users)), LiveClaims: q.running, Retrying: q.retrying, OldestWaitMs: -1}
 	if id, waits := m.board.Oldest(name); waits {
 		oldest, _ := m.jobs.FindActive(uint64(id))
 		s.Oldest, s.OldestWaitMs = oldest.Job, m.waited(oldest.Job)

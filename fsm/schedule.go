@@ -25,6 +25,7 @@ type scheduleRec struct {
 	lastStart, lastEnd int64
 	lastJob            uint64 // claimed last
 	lastState          logv1.State
+	failedInARow       uint64 // 0 before rules 8
 }
 
 // scheduleTotals since the schedule was made: fired + missed + skipped + coalesced + waiting ticks that are no backfill = grid times that
@@ -62,7 +63,7 @@ func (r *scheduleRec) record() *logv1.ScheduleRecord {
 	t := &r.totals
 	return &logv1.ScheduleRecord{Id: r.id, Schedule: r.def, Revision: r.revision, Paused: r.paused, OffsetMs: r.offset, AnchorMs: r.anchor,
 		NextMs: r.next, TakenMs: r.taken, CreatedMs: r.created, ChangedMs: r.changed, LastStartMs: r.lastStart, LastEndMs: r.lastEnd, LastJob: r.lastJob,
-		By: r.by, LastState: r.lastState, Totals: &logv1.ScheduleTotals{Fired: t.fired, Missed: t.missed, Skipped: t.skipped, Coalesced: t.coalesced,
+		By: r.by, FailedInARow: r.failedInARow, LastState: r.lastState, Totals: &logv1.ScheduleTotals{Fired: t.fired, Missed: t.missed, Skipped: t.skipped, Coalesced: t.coalesced,
 			Triggered: t.triggered, Backfilled: t.backfilled, LastLateMs: t.lastLate, SumLateMs: t.sumLate, MostLateMs: t.mostLate}}
 }
 
@@ -70,7 +71,7 @@ func scheduleOf(r *logv1.ScheduleRecord) *scheduleRec {
 	t := r.GetTotals()
 	return &scheduleRec{id: r.GetId(), def: r.GetSchedule(), revision: r.GetRevision(), paused: r.GetPaused(), offset: r.GetOffsetMs(),
 		anchor: r.GetAnchorMs(), next: r.GetNextMs(), taken: r.GetTakenMs(), created: r.GetCreatedMs(), changed: r.GetChangedMs(), lastStart: r.GetLastStartMs(),
-		lastEnd: r.GetLastEndMs(), lastJob: r.GetLastJob(), lastState: r.GetLastState(), by: r.GetBy(), totals: scheduleTotals{fired: t.GetFired(),
+		lastEnd: r.GetLastEndMs(), lastJob: r.GetLastJob(), lastState: r.GetLastState(), by: r.GetBy(), failedInARow: r.GetFailedInARow(), totals: scheduleTotals{fired: t.GetFired(),
 			missed: t.GetMissed(), skipped: t.GetSkipped(), coalesced: t.GetCoalesced(), triggered: t.GetTriggered(), backfilled: t.GetBackfilled(),
 			lastLate: t.GetLastLateMs(), sumLate: t.GetSumLateMs(), mostLate: t.GetMostLateMs()}}
 }
@@ -209,6 +210,11 @@ func (m *Machine) instanceEnds(j *logv1.Job) {
 	}
 	rec := *live.rec
 	rec.lastEnd, rec.lastState = m.wall, j.State
+	if j.State == succeeded {
+		rec.failedInARow = 0
+	} else if j.State != cancelled && m.rules >= 8 {
+		rec.failedInARow++
+	}
 	m.storeSchedule(live.rec, &rec)
 	m.markPump(live)
 }

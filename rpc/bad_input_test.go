@@ -121,6 +121,7 @@ var goodCalls = map[string]goodCall{
 	"ClusterService/Introduce":          {`{}`, nil, map[string]int{"node_id": 128, "cluster_name": 128}},
 	"ClusterService/ConfirmBootstrap":   {`{"node_ids":["n"]}`, []string{"node_ids"}, map[string]int{"node_ids": 128, "cluster_name": 128, "cluster_id": 128}},
 	"ClusterService/ListNodes":          {`{}`, nil, nil},
+	"HistoryService/GetHistory":         {`{}`, nil, map[string]int{"queue": 64}},
 	"ClusterService/ListAlerts":         {`{}`, nil, nil},
 	"ClusterService/ListLeaderChanges":  {`{}`, nil, nil},
 	"ClusterService/Verify":             {`{}`, nil, nil},

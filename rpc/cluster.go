@@ -51,6 +51,7 @@ func (s *server) status(ctx context.Context, _ *v1.StatusRequest) (*v1.StatusRes
 		out.StateMs, _ = m.Clocks()
 		if caughtUp { // else they would be those of long ago
 			out.Totals = totalsAnswer(m.Totals(), m.Queues())
+			out.Totals.Jobs.Retrying = m.Backlog(func(string) bool { return true }).Retrying
 			out.Totals.Own = ownCounts(ctx, m, "")
 		}
 	})

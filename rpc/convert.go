@@ -153,6 +153,7 @@ func queueAnswer(q *logv1.Queue) *v1.Queue {
 func queueStatusAnswer(status fsm.QueueStatus) *v1.Queue {
 	out := queueAnswer(status.Queue)
 	out.Users, out.LiveClaims, out.OldestWaitMs = status.Users, status.LiveClaims, status.OldestWaitMs
+	out.Counts.Retrying = status.Retrying
 	return out
 }
 
@@ -248,7 +249,7 @@ func statusAnswer(view fsm.ScheduleView, in explain.Zones) *v1.ScheduleStatus {
 		Schedule: scheduleAnswer(r.GetSchedule()), Revision: r.GetRevision(), Paused: r.GetPaused(), NextMs: r.GetNextMs(), OffsetMs: r.GetOffsetMs(),
 		CreatedMs: r.GetCreatedMs(), ChangedMs: r.GetChangedMs(), Instances: int32(view.Instances), Waiting: int32(view.Waiting),
 		Totals: scheduleTotalsAnswer(r.GetTotals()), LastStartMs: r.GetLastStartMs(), LastEndMs: r.GetLastEndMs(), LastJob: r.GetLastJob(),
-		LastState: v1.JobState(r.GetLastState()),
+		LastState: v1.JobState(r.GetLastState()), FailedInARow: r.GetFailedInARow(),
 	}
 	out.Next = in.Instant(r.GetSchedule().GetZone(), r.GetNextMs())
 	return out

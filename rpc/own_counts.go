@@ -20,15 +20,21 @@ func countsByKind(ctx context.Context) bool {
 // every job whole, and under countsByKind.
 func ownCounts(ctx context.Context, m *fsm.Machine, queue string) *v1.QueueCounts {
 	c := access.From(ctx)
+	var own *v1.QueueCounts
 	switch {
 	case c.SeesAll() || countsByKind(ctx):
 		return nil
 	case c.Roles&(access.Client|access.Viewer) == 0:
 		return &v1.QueueCounts{}
 	case !c.Key.GetAllUsers() && c.Prefix() == "" && len(c.Key.GetQueues()) == 0:
-		return countsAnswer(m.Own(queue, c.Key.GetUsers())) // looks at no other user
+		own = countsAnswer(m.Own(queue, c.Key.GetUsers())) // looks at no other user
+	default:
+		own = countsAnswer(m.OwnWhere(queue, c.CoversSomeKind))
 	}
-	return countsAnswer(m.OwnWhere(queue, c.CoversSomeKind))
+	if own.GetScheduled() > 0 {
+		own.Retrying = m.RetryingWhere(queue, c.CoversSomeKind)
+	}
+	return own
 }
 
 // countKinds sets the own counts that ownCounts leaves out under countsByKind.

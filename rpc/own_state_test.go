@@ -29,6 +29,7 @@ var aboutItself = []string{
 	"ScheduleService/PreviewSchedule", // of the definition in the request
 	"WorkerService/WatchClaims",       // tells the caller to ask the leader
 	"LeaderService/WaitLeader",
+	"HistoryService/GetHistory",                   // what the node has not applied is a gap
 	"KeyService/WhoAmI", "KeyService/ListKeyless", // of the caller, and of those who called this node
 }
 

@@ -243,5 +243,6 @@ func (f *Feed) changed(t *topic) bool {
 
 // equal but for how long the oldest job waits.
 func (v *QueueView) equal(o *QueueView) bool {
-	return v.Gone == o.Gone && v.Users == o.Users && v.LiveClaims == o.LiveClaims && v.HasWork == o.HasWork && proto.Equal(v.QueueStatus.Queue, o.QueueStatus.Queue)
+	return v.Gone == o.Gone && v.Users == o.Users && v.LiveClaims == o.LiveClaims && v.Retrying == o.Retrying && v.HasWork == o.HasWork &&
+		proto.Equal(v.QueueStatus.Queue, o.QueueStatus.Queue)
 }

@@ -47,6 +47,7 @@ var messages = []entry{
 	// The cluster.
 	part(listAlertsResponse), whole[v1.ListLeaderChangesResponse](), // names own schedules
 	whole[v1.WaitLeaderResponse](),
+	whole[v1.GetHistoryResponse](), // of the queues with the caller's prefix
 	part(statusResponse), part(listNodesResponse), whole[v1.GetSettingsResponse](), part(explainIndexResponse),
 	unseen[v1.SetSettingsResponse](), unseen[v1.CheckpointResponse](), unseen[v1.DigestResponse](), unseen[v1.VerifyResponse](),
 	unseen[v1.RemoveNodeResponse](), unseen[v1.PromoteNodeResponse](), unseen[v1.DemoteNodeResponse](), unseen[v1.TransferLeadershipResponse](),
