@@ -1,6 +1,6 @@
 // Builds the page into dist/, and with "test" the tests into build/.
 import { build } from "esbuild";
-import { copyFileSync, readdirSync } from "node:fs";
+import { copyFileSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 
 const test = process.argv[2] === "test";
 const common = {
@@ -28,7 +28,14 @@ if (test) {
     target: ["chrome120", "firefox121", "safari17.5"],
     minify: true,
     legalComments: "none",
+    banner: { js: "/*! The licenses of the bundled libraries are in licenses.txt. */" },
     charset: "utf8",
   });
   for (const name of ["index.html", "icon.svg"]) copyFileSync("src/" + name, "dist/" + name);
+  const { dependencies } = JSON.parse(readFileSync("package.json", "utf8"));
+  const licenses = Object.entries(dependencies).map(
+    ([name, version]) =>
+      `${name} ${version}\n\n${readFileSync(`node_modules/${name}/LICENSE`, "utf8").trim()}\n`,
+  );
+  writeFileSync("dist/licenses.txt", licenses.join("\n\n"));
 }

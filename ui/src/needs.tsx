@@ -3,7 +3,7 @@ import { read, see, type Status } from "./api.js";
 import { live, useLive, useReading } from "./live.js";
 import { Glyph, Said } from "./parts.js";
 import { to } from "./route.js";
-import { count } from "./words.js";
+import { count, term } from "./words.js";
 
 // What needs somebody. The server judges it; the overview tells all of it, other pages what concerns them.
 
@@ -24,7 +24,16 @@ export interface Alerts {
   list: Alert[];
   /** more that the server left out. */
   more: number;
+  /** error is why the latest request failed. The list is then from an earlier one, or empty. */
+  error?: string;
 }
+
+/** maxAlertsWaitMs is how long the dashboard waits for alerts before it calls them unknown. */
+const maxAlertsWaitMs = 10_000;
+
+/** retryingJobs is the address of the list of retrying jobs, in one queue or in all. */
+export const retryingJobs = (queue?: string): string =>
+  to("jobs", { f: `state:retrying${queue ? " " + term("queue", queue) : ""}` });
 
 /** way from an alert to the view that says more, and the word for it. */
 export function way(one: Alert): [path: string, word: string] {
@@ -33,9 +42,15 @@ export function way(one: Alert): [path: string, word: string] {
       to("jobs", { f: `state:failed,timed_out${one.queue ? ` queue:${one.queue}` : ""}` }),
       "View failed jobs",
     ];
+  if (one.kind === "attempts_failing") return [retryingJobs(one.queue), "View retrying jobs"];
+  if (one.kind === "schedule_failing" && one.schedule)
+    return [
+      to("jobs", { f: `state:failed,timed_out ${term("schedule", one.schedule)}` }),
+      "View failed runs",
+    ];
   if (one.kind === "worker_backoff") return [to("workers"), "View workers"];
-  if (one.kind === "state_full") return [to("usage"), "View usage"];
-  if (one.kind === "schedule_missed" && !one.schedule) return [to("schedules"), "View schedules"];
+  if (one.kind === "state_full" && !one.queue) return [to("usage"), "View usage"];
+  if (one.kind.startsWith("schedule_") && !one.schedule) return [to("schedules"), "View schedules"];
   if (one.schedule) return [to("schedules", { after: one.schedule.slice(0, -1) }), "View schedule"];
   if (one.job) return [to(["jobs", one.job]), "See why"];
   if (one.key) return [to("keys"), "View keys"];
@@ -43,15 +58,32 @@ export function way(one: Alert): [path: string, word: string] {
   return [to("cluster"), "View cluster"];
 }
 
+async function listAlerts(signal: AbortSignal): Promise<Alerts> {
+  const timeout = AbortSignal.timeout(maxAlertsWaitMs);
+  try {
+    const { alerts = [], more = 0 } = await read<{ alerts?: Alert[]; more?: number }>(
+      "ClusterService/ListAlerts",
+      {},
+      AbortSignal.any([signal, timeout]),
+    );
+    return { list: alerts, more };
+  } catch (cause) {
+    if (signal.aborted) throw cause;
+    const error = timeout.aborted ? "the node did not respond in time." : (cause as Error).message;
+    return { list: [], more: 0, ...live.alerts, error };
+  }
+}
+
+/** readAlerts updates live.status and live.alerts. A failure to list alerts is kept in the latter. */
 export async function readAlerts(signal: AbortSignal): Promise<void> {
-  const [{ alerts = [], more = 0 }, status] = await Promise.all([
-    read<{ alerts?: Alert[]; more?: number }>("ClusterService/ListAlerts", {}, signal),
+  const [alerts, status] = await Promise.all([
+    listAlerts(signal),
     read<Status>("ClusterService/Status", {}, signal),
   ]);
   // What every page says of the node.
   live.status = status;
-  live.leaderless = alerts.find((one) => one.kind === "no_leader")?.title ?? "";
-  live.alerts = { list: alerts.filter((one) => one.kind !== "no_leader"), more }; // it stands above every page
+  if (!alerts.error) live.leaderless = alerts.list.find((one) => one.kind === "no_leader")?.title ?? "";
+  live.alerts = { ...alerts, list: alerts.list.filter((one) => one.kind !== "no_leader") }; // it stands above every page
   see(status.appliedIndex);
 }
 
@@ -64,16 +96,34 @@ export const useAlerts = (): void =>
     live.leaderless ? 1000 : 5000,
   );
 
-/** Needs are the alerts that concern a page, and what it says when there are none. */
-export function Needs(p: { about?: (one: Alert) => boolean; children?: ComponentChildren }) {
-  const { alerts, leaderless } = useLive();
+/**
+ * Needs lists the alerts that concern a page. Without alerts it shows notice, if something is still
+ * worth a look. It shows its reassuring children only when it knows that all is well.
+ */
+export function Needs(p: {
+  about?: (one: Alert) => boolean;
+  notice?: ComponentChildren;
+  children?: ComponentChildren;
+}) {
+  const { alerts, leaderless, oldSince } = useLive();
   if (!alerts) return null;
   const list = p.about ? alerts.list.filter(p.about) : alerts.list;
-  if (!list.length)
-    return p.children && !leaderless ? <section class="panel calm">{p.children}</section> : null;
+  if (!list.length && !alerts.error) {
+    if (p.notice) return <section class="panel calm notice">{p.notice}</section>;
+    return p.children && !leaderless && !oldSince ? <section class="panel calm">{p.children}</section> : null;
+  }
   return (
     <section class="panel needs" aria-label="Alerts">
       <ul>
+        {alerts.error && (
+          <li class="look">
+            <Glyph of="look" />
+            <div class="text">
+              <b>Alerts could not be {list.length ? "updated" : "loaded"}:</b>{" "}
+              <span class="sub">{alerts.error}</span>
+            </div>
+          </li>
+        )}
         {list.map((one) => {
           const bad = one.level === "ALERT_LEVEL_BAD",
             [path, word] = way(one);

@@ -1,8 +1,10 @@
 import { dev, read, type NodeReport, soon } from "./api.js";
 import { type LeaderChange, nameOf, readChanges } from "./cluster.js";
 import { Page } from "./frame.js";
+import { History } from "./history.js";
 import { live, useReading } from "./live.js";
-import { Needs, readAlerts } from "./needs.js";
+import { Needs, readAlerts, retryingJobs } from "./needs.js";
+import "./overview.css";
 import { Act, At, Command, may, Panel, Said } from "./parts.js";
 import { Board, listQueues, type QueueList, QueueRows, readTurns, type Turns } from "./queues.js";
 import { go, to } from "./route.js";
@@ -101,6 +103,7 @@ export function Overview() {
     !data.queues.queues.some((queue) => Object.keys(queue.counts ?? {}).length);
   return (
     <Page title="Overview" of={reading} command="fairlane top">
+      {fresh && <Needs />}
       {fresh && !may("operate") && <Dev />}
       {fresh && <First />}
       {data && !fresh && <Body data={data} />}
@@ -127,10 +130,11 @@ function Body({ data }: { data: Data }) {
   const { queues, slots, nodes, turns } = data,
     n = slots.totals;
   // The sums of the very rows below, unless there are too many queues for one answer.
-  const jobs = (state: "pending" | "running"): number =>
+  const jobs = (state: "pending" | "retrying" | "running"): number =>
     queues.total > queues.queues.length
       ? num(live.status?.totals?.jobs?.[state])
       : queues.queues.reduce((sum, queue) => sum + num(queue.counts?.[state]), 0);
+  const retrying = jobs("retrying");
   const here = nodes.filter((node) => node.status).length,
     leader = nodes.find((node) => node.status?.role === "leader");
   const longest = num(queues.queues[0]?.oldestWaitMs ?? -1);
@@ -144,18 +148,32 @@ function Body({ data }: { data: Data }) {
   ].sort((a, b) => num(b.at) - num(a.at));
   return (
     <>
-      <Needs>
+      <Needs
+        notice={
+          retrying > 0 && (
+            <>
+              <b>{some(retrying, "job is", "jobs are")} waiting to retry after a failed attempt.</b>{" "}
+              <a href={retryingJobs()}>View retrying jobs</a>
+            </>
+          )
+        }
+      >
         <b>No alerts.</b>{" "}
         <span class="sub">
           {nodes.length === 1 ? "The node is up" : `${here} of ${nodes.length} nodes are up`}
           {longest >= 0 && `, and no pending job has waited longer than ${span(longest)}`}.
         </span>
       </Needs>
-      <section class="panel vital" aria-label="Summary">
+      <section class="panel vital totals" aria-label="Summary">
         <a href={to("jobs", { f: "state:pending" })}>
           <span>Pending</span>
           <b>{count(jobs("pending"))}</b>
           <span>{longest >= 0 ? `longest wait ${span(longest)}` : "no pending jobs"}</span>
+        </a>
+        <a href={retryingJobs()}>
+          <span>Retrying</span>
+          <b>{count(retrying)}</b>
+          <span>after a failed attempt</span>
         </a>
         <a href={to("workers")}>
           <span>Running</span>
@@ -184,6 +202,7 @@ function Body({ data }: { data: Data }) {
           </span>
         </a>
       </section>
+      <History />
       <div class="cols">
         <div>
           <Panel title="Queues" note="longest wait first">
