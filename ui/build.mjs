@@ -9,6 +9,15 @@ const common = {
   alias: { "@fairlane/client": "../sdk/js/src/index.ts" },
   logLevel: "warning",
 };
+// uPlot formats numbers in navigator.language while it loads. That throws for a tag such as
+// "en-US@posix", which some Linux browsers report, and would stop the whole dashboard.
+const fixedLocale = {
+  name: "fixed-locale",
+  setup: (plugin) =>
+    plugin.onLoad({ filter: /uPlot\.esm\.js$/ }, ({ path }) => ({
+      contents: readFileSync(path, "utf8").replace("nav.language", '"en-US"'),
+    })),
+};
 if (test) {
   const files = readdirSync("test").filter((name) => name.endsWith(".ts"));
   await build({
@@ -26,6 +35,7 @@ if (test) {
     outdir: "dist",
     platform: "browser",
     target: ["chrome120", "firefox121", "safari17.5"],
+    plugins: [fixedLocale],
     minify: true,
     legalComments: "none",
     banner: { js: "/*! The licenses of the bundled libraries are in licenses.txt. */" },

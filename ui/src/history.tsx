@@ -5,6 +5,7 @@ import { Chart } from "./chart.js";
 import { type Figure, figures } from "./figures.js";
 import "./history.css";
 import { live, useReading } from "./live.js";
+import { Boundary } from "./parts.js";
 import { go, usePlace } from "./route.js";
 import { gaps, type HistoryResponse, type Step, type Timeline, timeline } from "./series.js";
 import { minute, some } from "./words.js";
@@ -68,7 +69,9 @@ export function History({ queue = "" }: { queue?: string }): VNode {
       )}
       {data === undefined && !error && <p class="history-loading pad dim">Loading history…</p>}
       {data && (
-        <Charts time={data} cursor={cursor} onCursor={(i) => setCursorMs(data.steps[i]?.startMs ?? 0)} />
+        <Boundary what="The charts">
+          <Charts time={data} cursor={cursor} onCursor={(i) => setCursorMs(data.steps[i]?.startMs ?? 0)} />
+        </Boundary>
       )}
     </section>
   );
