@@ -173,7 +173,7 @@ function Body({ data }: { data: Data }) {
         <a href={retryingJobs()}>
           <span>Retrying</span>
           <b>{count(retrying)}</b>
-          <span>after a failed attempt</span>
+          <span>waiting to retry</span>
         </a>
         <a href={to("workers")}>
           <span>Running</span>

@@ -1,14 +1,16 @@
 import uPlot from "uplot";
 import "uplot/dist/uPlot.min.css";
 import type { Figure } from "./figures.js";
-import { gaps, isolated, type Timeline } from "./series.js";
-import { clock, hour } from "./words.js";
+import { gaps, marked, type Step, type Timeline } from "./series.js";
+import { hour } from "./words.js";
 
 // Draws one figure on a canvas. This is the only file that uses uPlot.
 
 const height = 132;
-const font = '11.5px system-ui, -apple-system, "Segoe UI", Roboto, "Noto Sans", sans-serif';
-const timeTicks = [0.5, 1, 2, 5, 10, 15, 30, 60, 120, 180, 240, 360, 720].map((minutes) => minutes * 60_000);
+const font = '11px system-ui, -apple-system, "Segoe UI", Roboto, "Noto Sans", sans-serif';
+const timeTicks = [1, 2, 5, 10, 15, 30, 60, 120, 180, 240, 360, 720].map((minutes) => minutes * 60_000);
+
+const middle = (step: Step): number => (step.startMs + step.endMs) / 2;
 
 /** Plot fills the width of its element and follows the theme until it is destroyed. */
 export class Plot {
@@ -58,7 +60,7 @@ export class Plot {
     this.cursor = index;
     const step = this.time.steps[index];
     this.plot.setCursor(
-      step ? { left: this.plot.valToPos(step.endMs, "x"), top: 0 } : { left: -10, top: -10 },
+      step ? { left: this.plot.valToPos(middle(step), "x"), top: 0 } : { left: -10, top: -10 },
     );
   }
 
@@ -68,7 +70,7 @@ export class Plot {
   }
 
   private data(): uPlot.AlignedData {
-    return [this.time.steps.map((step) => step.endMs), ...this.figure.lines.map((line) => line.values)];
+    return [this.time.steps.map(middle), ...this.figure.lines.map((line) => line.values)];
   }
 
   /** color resolves a CSS variable, because a canvas understands neither var() nor light-dark(). */
@@ -100,16 +102,16 @@ export class Plot {
       axes: [
         {
           ...axis,
-          size: 22,
-          space: 64,
+          size: 24,
+          gap: 7,
+          space: 56,
           incrs: timeTicks,
           grid: { show: false },
-          values: (_, ticks, __, ___, every) =>
-            ticks.map((ms) => (every < 60_000 ? clock(ms, ms) : hour(ms))),
+          values: (_, ticks) => ticks.map(hour),
         },
         {
           ...axis,
-          size: 52,
+          size: 50,
           space: 24,
           incrs: this.figure.ticks,
           grid: { stroke: () => this.color("--line"), width: 1 },
@@ -125,7 +127,7 @@ export class Plot {
           dash: dash.map((length) => length * devicePixelRatio),
           points: {
             show: false,
-            filter: () => isolated(this.figure.lines[i]!.values),
+            filter: () => marked(this.figure.lines[i]!.values),
             size: 6,
             width: 0,
             fill: () => this.color(color),

@@ -105,16 +105,20 @@ export const total = ({ steps }: Timeline, counter: Counter): number =>
 export const backlog = ({ steps }: Timeline, state: keyof Backlog): Values =>
   steps.map(({ point }) => (point?.backlog ? num(point.backlog[state]) : null));
 
+/** percentile omits a step that has barely started, whose few attempts would make the line jump. */
 export const percentile = ({ steps }: Timeline, of: "wait" | "run", rank: keyof Percentiles): Values =>
-  steps.map(({ point }) => (point?.[of] ? num(point[of][rank]) : null));
+  steps.map(({ point }, i) => {
+    const early = i === steps.length - 1 && num(point?.coveredMs) < minCoveredMs && steps[i - 1]?.point?.[of];
+    return point?.[of] && !early ? num(point[of][rank]) : null;
+  });
 
 export const peak = (values: Values): number => Math.max(0, ...values.map((value) => value ?? 0));
 
-/** isolated returns the indexes of values without a neighbor, which a line cannot show. */
-export const isolated = (values: Values): number[] =>
-  values.flatMap((value, i) =>
-    value !== null && (values[i - 1] ?? values[i + 1] ?? null) === null ? i : [],
-  );
+/** marked returns the indexes that need a dot: values without a neighbor, or all of very few. */
+export function marked(values: Values): number[] {
+  const known = values.flatMap((value, i) => (value === null ? [] : i));
+  return known.filter((i) => known.length <= 2 || (values[i - 1] ?? values[i + 1] ?? null) === null);
+}
 
 /** gaps returns the periods without data. */
 export function gaps({ steps }: Timeline): [startMs: number, endMs: number][] {

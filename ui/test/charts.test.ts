@@ -5,7 +5,7 @@ import { after, before, test } from "node:test";
 import { setTimeout as pause } from "node:timers/promises";
 import type { AxeResults } from "axe-core";
 import type { Locator } from "playwright-core";
-import { gaps, isolated, type Point, rates, timeline, type Timeline } from "../src/series.js";
+import { gaps, marked, type Point, rates, timeline, type Timeline } from "../src/series.js";
 import { Signed } from "./signed.js";
 import { type Call, Hands } from "./town.js";
 
@@ -23,15 +23,15 @@ before(async () => {
   signed = await Signed.start();
   const enqueue = (n: number, queue: string, more: object = {}): Promise<unknown> =>
     call("JobService/EnqueueMany", {
-      jobs: Array.from({ length: n }, () => ({ kind: "send", queue, user: "shop.ana", ...more })),
+      jobs: Array.from({ length: n }, () => ({ kind: "send", queue, user: "shop_ana", ...more })),
     });
-  await enqueue(7, "shop.mail", { options: { backoffFirstMs: 3_600_000, backoffMostMs: 3_600_000 } });
-  await enqueue(40, "bank.mail", { user: "bank.ben", delayMs: 3_600_000 });
-  const worker = await Hands.register(call, "mailer", "shop.mail:1");
+  await enqueue(7, "shop_mail", { limits: { backoffFirstMs: 3_600_000, backoffMostMs: 3_600_000 } });
+  await enqueue(40, "bank_mail", { user: "bank_ben", delayMs: 3_600_000 });
+  const worker = await Hands.register(call, "mailer", "shop_mail:1");
   for (const error of ["", "", "", "", "", markup, markup])
     await worker.finish((await worker.claim(0))!, error);
 
-  const key = { name: "shop", roles: ["ROLE_VIEWER"], prefix: "shop.", users: ["*"] };
+  const key = { name: "shop", roles: ["ROLE_VIEWER"], prefix: "shop_", users: ["*"] };
   await signed.signIn((await call<{ secret: string }>("KeyService/PutKey", { key })).secret);
   await signed.page.addInitScript(axe);
   signed.page.on("console", (message) => {
@@ -69,7 +69,7 @@ function sample(toMs: number, ...points: [step: number, coveredMs: number, enque
 test("a missing step is a gap, an idle step is zero, and an isolated value is marked", () => {
   const time = sample(5 * stepMs, [0, stepMs, 30], [1, stepMs, 0], [3, 5000, 20]);
   assert.deepEqual(rates(time, "enqueued"), [2, 0, null, 4, null]);
-  assert.deepEqual(isolated(rates(time, "enqueued")), [3]);
+  assert.deepEqual(marked(rates(time, "enqueued")), [3]);
   assert.deepEqual(gaps(time), [
     [30_000, 45_000],
     [60_000, 75_000],
@@ -169,7 +169,12 @@ test("an outage of the whole cluster is a gap, followed by a leader change", asy
   const gapMs = Math.ceil(Date.now() / stepMs) * stepMs;
   await pause(gapMs + stepMs + 100 - Date.now()); // only a whole step is a gap
   for (const i of [0, 1, 2]) cluster.begin(i);
-  await cluster.leader();
+  const ready = (): Promise<boolean> =>
+    fetch(`${cluster.endpoints[0]}/readyz`).then(
+      (response) => response.ok,
+      () => false,
+    );
+  while (!(await ready())) await pause(100);
 
   await signed.shows("", /No data from \S+ to/, /[Ll]eader change/);
   await panel().getByRole("button", { name: "Show as table" }).click();
