@@ -210,7 +210,15 @@ func (m *Machine) executeRare(c *logv1.Command, res *logv1.Result) {
 	case *logv1.Command_Cancel:
 		m.cancel(op.Cancel.GetJob(), res)
 	case *logv1.Command_Retry:
-		m.retry(op.Retry.GetJob(), res)
+		m.retry(op.Retry, res)
+	case *logv1.Command_UpdateJob:
+		m.update(op.UpdateJob, res)
+	case *logv1.Command_UpdateMany:
+		m.updateMany(op.UpdateMany, res)
+	case *logv1.Command_DeleteJob:
+		m.delete(op.DeleteJob.GetJob(), res)
+	case *logv1.Command_DeleteMany:
+		m.deleteMany(op.DeleteMany.GetJobs(), res)
 	case *logv1.Command_CancelMany:
 		m.many("cancel_many", op.CancelMany.GetJobs(), res, m.cancelOfMany)
 	case *logv1.Command_RetryMany:

@@ -39,16 +39,20 @@ func (m *Machine) cancelJob(id uint64) (did bool, state logv1.State, refusal *lo
 	return true, cancelled, nil
 }
 
-func (m *Machine) retry(id uint64, res *logv1.Result) {
-	made, refusal := m.retryJob(id)
-	if res.Refusal = refusal; refusal == nil {
-		res.Value = &logv1.Result_Retry{Retry: &logv1.RetryResult{Job: made}}
+func (m *Machine) retry(r *logv1.Retry, res *logv1.Result) {
+	made, refusal := m.retryJob(r.GetJob(), r.GetPayload())
+	if res.Refusal = refusal; refusal != nil {
+		return
+	}
+	res.Value = &logv1.Result_Retry{Retry: &logv1.RetryResult{Job: made}}
+	if r.GetPayload() != nil && m.byOperator() {
+		m.record("retry_with_payload", "job", number(r.GetJob()), "new_job", number(made))
 	}
 }
 
 // retryJob enqueues a failed, timed out or cancelled job once more, as a new job. Both link to each other. It keeps its coordinator, where it
-// is due now, and is of no schedule.
-func (m *Machine) retryJob(id uint64) (made uint64, refusal *logv1.Refusal) {
+// is due now, and is of no schedule. With a payload, the sender must be allowed to enqueue such a job.
+func (m *Machine) retryJob(id uint64, payload *logv1.Payload) (made uint64, refusal *logv1.Refusal) {
 	old, ok := m.jobs.Find(id)
 	if !ok {
 		return 0, refuse(logv1.Reason_REASON_UNKNOWN_JOB, "job", number(id))
@@ -60,8 +64,17 @@ func (m *Machine) retryJob(id uint64) (made uint64, refusal *logv1.Refusal) {
 	}
 	rec := jobstore.NewRecord()
 	j := rec.Job
-	jobstore.CopyJob(j, m.jobs.Whole(old))
-	rec.Payload = old.Payload
+	var key *logv1.ApiKey // that must be allowed to name the job's limits
+	if payload == nil {
+		jobstore.CopyJob(j, m.jobs.Whole(old))
+	} else {
+		if refusal = m.checkNewPayload(old.Job, payload); refusal != nil {
+			return 0, refusal
+		}
+		jobstore.CopyJob(j, old.Job)
+		j.Payload, j.PayloadIsJson, key = payload.GetData(), payload.GetIsJson(), m.batch.key
+	}
+	rec.Payload = len(j.Payload)
 	j.Attempt, j.Charged, j.StartedMs, j.FinishedMs, j.Fence, j.Worker, j.Lane = 0, 0, 0, 0, 0, "", 0
 	j.Result, j.Error, j.RetriedAs, j.DueMs, j.Progress = nil, "", 0, 0, nil
 	j.RetryOf, j.EnqueuedMs, j.By, j.CancelledBy = id, m.wall, m.batch.by, ""
@@ -69,7 +82,7 @@ func (m *Machine) retryJob(id uint64) (made uint64, refusal *logv1.Refusal) {
 	if j.Coordinator != "" || j.FirstDueMs != 0 {
 		j.FirstDueMs = m.wall
 	}
-	if j.Limits, refusal = m.withLimits(j.Limits, j.Queue, nil, true); refusal != nil {
+	if j.Limits, refusal = m.withLimits(j.Limits, j.Queue, key, true); refusal != nil {
 		return 0, refusal
 	}
 	d := m.newDemand(nil, j.By, j.User, j.Queue, enqueuedBytes(rec))
@@ -91,10 +104,18 @@ func (m *Machine) retryJob(id uint64) (made uint64, refusal *logv1.Refusal) {
 	return j.Id, nil
 }
 
-// many runs one after another; each job has its own outcome.
-func (m *Machine) many(action string, jobs []uint64, res *logv1.Result, one func(id uint64, out *logv1.ManyOutcome)) {
-	if n := len(jobs); n < 1 || n > MaxJobsAtOnce {
-		res.Refusal = invalid("jobs", strconv.Itoa(n), "1..1000")
+// checkNewPayload checks a retry with another payload as admit checks a new job.
+func (m *Machine) checkNewPayload(j *logv1.Job, payload *logv1.Payload) *logv1.Refusal {
+	n := &logv1.NewJob{Kind: j.Kind, Queue: j.Queue, User: j.User, Coordinator: j.Coordinator, Payload: payload.GetData()}
+	if refusal := checkNewJob(n); refusal != nil || m.batch.key == nil {
+		return refusal
+	}
+	return mayEnqueue(m.batch.key, n)
+}
+
+// many runs one after another; each job has its own outcome. about is added to the audit record.
+func (m *Machine) many(action string, jobs []uint64, res *logv1.Result, one func(id uint64, out *logv1.ManyOutcome), about ...string) {
+	if res.Refusal = checkJobCount(jobs); res.Refusal != nil {
 		return
 	}
 	out := &logv1.ManyResult{Outcomes: make([]*logv1.ManyOutcome, len(jobs))}
@@ -102,8 +123,19 @@ func (m *Machine) many(action string, jobs []uint64, res *logv1.Result, one func
 		out.Outcomes[i] = &logv1.ManyOutcome{Job: id}
 		one(id, out.Outcomes[i])
 	}
+	m.endMany(action, out, res, about...)
+}
+
+func checkJobCount(jobs []uint64) *logv1.Refusal {
+	if n := len(jobs); n < 1 || n > MaxJobsAtOnce {
+		return invalid("jobs", strconv.Itoa(n), "1..1000")
+	}
+	return nil
+}
+
+func (m *Machine) endMany(action string, out *logv1.ManyResult, res *logv1.Result, about ...string) {
 	if m.byOperator() {
-		m.record(action, "jobs", strconv.Itoa(len(jobs)), "first", number(jobs[0]))
+		m.record(action, append([]string{"jobs", strconv.Itoa(len(out.Outcomes)), "first", number(out.Outcomes[0].Job)}, about...)...)
 	}
 	res.Value = &logv1.Result_Many{Many: out}
 }
@@ -134,6 +166,6 @@ func (m *Machine) retryOfMany(id uint64, out *logv1.ManyOutcome) {
 			return
 		}
 	}
-	out.NewJob, out.Refusal = m.retryJob(id)
+	out.NewJob, out.Refusal = m.retryJob(id, nil)
 	out.Changed = out.Refusal == nil
 }

@@ -13,7 +13,7 @@ const expiredError = "expired: no attempt started before the deadline of start_w
 
 // setDeadline fixes the deadline of a job that becomes pending for the first time.
 func (m *Machine) setDeadline(j *logv1.Job) {
-	if j.Attempt > 0 || m.rules < 8 {
+	if j.Attempt > 0 || j.StartByMs != 0 || m.rules < 8 {
 		return
 	}
 	if within := m.limitsOf(j).startWithin(); within > 0 {

@@ -14,11 +14,12 @@
 // # Where to look
 //
 //	apply.go          the order in which a batch is run, and which function runs a command
-//	enqueue, claim, finish, cancel_retry, lease, session, queue, settings, output, schedule_*, keys
-//	                  one file for each family of commands
+//	enqueue, claim, finish, cancel_retry, update, delete, lease, session, queue, settings, output,
+//	schedule_*, keys  one file for each family of commands
 //	job.go            the states of a job and the moves between them
 //	internal/jobstore how jobs and their payloads are stored; the hand-written codecs
 //	finish.go         how a run ends, and how long a retry waits
+//	attempts.go       a job's attempts, and the errors that are kept of them
 //	lease.go          when a claim ends by itself
 //	clock.go          the two clocks and all timers
 //	counts.go         live claims of queues and users, and what a limit holds back
@@ -34,6 +35,7 @@
 //	audit.go          what operators did
 //	limits.go         bounds of what is stored; the defaults are in settings.go
 //	reads.go, why*.go questions about the state; an Insight answers them beside Apply
+//	search.go         which jobs match a filter, at a bounded cost
 //	snapshot, restore how the state is written and read, and checked while it is read
 //	carryover.go      what a restored or recovered state inherits: unused job IDs, API keys
 //	invariants*.go    what is always true; tests and restores check it
@@ -59,6 +61,8 @@
 //	         │ delay        ▲  ▲ └──────────┐                │ │ │
 //	         └─▶ scheduled ─┘  └── release ─│────────────────┘ │ └─▶ scheduled (back-off, snooze)
 //	                 └──────── cancel ──────┴──▶ cancelled ◀───┘
+//
+// An update can also move a job between scheduled and pending, in either direction.
 //
 // A worker claims a job through one of its lanes. The claim's number is the fence: only who names it
 // may finish the job. Lanes, memory and limits count live claims, not states: a cancelled job holds its
@@ -87,7 +91,8 @@
 //	8  finished jobs are kept for 10 s even when the state is nearly full; job IDs stay below 2^53;
 //	   a snapshot records how many IDs a restore skipped; exact memory, worker budgets and counted
 //	   resources; holds; back-offs; start_within; ceilings; quotas and the reserve; key prefixes;
-//	   a key's queues and kinds restrict every command; limits, the mode share and affinities
+//	   a key's queues and kinds restrict every command; limits, the mode share and affinities;
+//	   updates, deletes and retries with a new payload; the errors of retried attempts
 //
 // No other number stands in data that commit e439b8b or a later one wrote. Needs says which one a
 // command needs.

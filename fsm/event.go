@@ -33,11 +33,13 @@ const (
 	ScheduleMissed
 	ScheduleSkipped
 	ScheduleCoalesced
+	JobUpdated
+	JobDeleted
 )
 
 var eventNames = [...]string{"", "JobEnqueued", "JobReady", "JobClaimed", "JobFinished", "JobRetry", "JobReleased", "JobCancelled", "LeaseEnded",
 	"RunLimit", "SessionOpened", "SessionReplaced", "SessionEnded", "WorkerDraining", "QueueChanged", "SettingsChanged", "NodeChanged",
-	"ScheduleChanged", "ScheduleFired", "ScheduleMissed", "ScheduleSkipped", "ScheduleCoalesced"}
+	"ScheduleChanged", "ScheduleFired", "ScheduleMissed", "ScheduleSkipped", "ScheduleCoalesced", "JobUpdated", "JobDeleted"}
 
 // String is the kind's name.
 func (k EventKind) String() string {

@@ -159,6 +159,9 @@ func (m *Machine) again(old, rec *jobRec, delay int64, how ending) {
 		m.jobEvent(JobFinished, j)
 		return
 	}
+	if how.state == failed {
+		m.keepError(rec)
+	}
 	worker := j.Worker
 	m.exclude(rec, worker)
 	if delay == 0 {

@@ -58,6 +58,7 @@ type history struct {
 	opened     bool                    // the theme has had its first commands
 	flavored   map[*logv1.Command]bool // commands that addFlow has seen; nil: no flow control
 	hasLimits  bool
+	controls   bool // jobs are updated and deleted
 }
 
 type drawnSession struct {
@@ -108,6 +109,7 @@ func newHistoryOf(seed uint64, rules uint32) *history {
 		h.total += w
 	}
 	h.addTheme(seed)
+	h.controls = seed%5 < 2
 	if rules >= 8 && seed%3 == 0 {
 		h.flavored = map[*logv1.Command]bool{}
 	}
@@ -164,6 +166,7 @@ func (h *history) batch() *logv1.Batch {
 	}
 	b.Commands = slices.DeleteFunc(append(b.Commands, h.themedCommands()...), func(c *logv1.Command) bool { return c == nil })
 	h.addFlow(b)
+	h.addControl(b)
 	return b
 }
 

@@ -172,7 +172,7 @@ func (c *check) checkJob(id uint64, r *jobRec, final bool) error {
 	if err := checkSteps(r); err != nil {
 		return err
 	}
-	if err := cmp.Or(c.checkInstance(j), c.checkShape(j)); err != nil {
+	if err := cmp.Or(c.checkInstance(j), c.checkShape(j), c.checkErrors(r)); err != nil {
 		return err
 	}
 	bytes := enqueuedBytes(r)

@@ -23,7 +23,7 @@ const (
 var moves = [...][]logv1.State{
 	none:      {scheduled, pending},
 	scheduled: {pending, timedOut, cancelled},
-	pending:   {running, timedOut, cancelled},
+	pending:   {scheduled, running, timedOut, cancelled},
 	running:   {scheduled, pending, succeeded, failed, timedOut, cancelled},
 	succeeded: {},
 	failed:    {},

@@ -12,7 +12,7 @@ type holding [heldResources]int64
 
 const (
 	heldJobs        = iota // unfinished jobs: not final, or with a live claim
-	heldJobBytes           // of those, as they were enqueued
+	heldJobBytes           // of those, as they were enqueued, and the errors of their attempts
 	heldFinished           // jobs in the history
 	heldOtherBytes         // of those, and of output, schedules and idempotency keys
 	heldAnswerBytes        // of the stored answers of its sessions
@@ -137,11 +137,12 @@ func (l *ledger) chargeKey(sender string, h *holding, by int64) {
 	}
 }
 
-// enqueuedBytes is the size of a job for quotas. It never changes.
+// enqueuedBytes is the size of a job for quotas. Only keepError changes it.
 func enqueuedBytes(rec *jobRec) int64 {
 	j := rec.Job
 	return int64(jobstore.JobOverhead+len(j.Kind)+len(j.Queue)+len(j.User)+rec.Payload+len(j.Coordinator)) +
-		jobstore.LabelBytes(j.Labels) + jobstore.OptionBytes(j.Limits) + jobstore.TraceBytes(j.Trace)
+		jobstore.LabelBytes(j.Labels) + jobstore.OptionBytes(j.Limits) + jobstore.TraceBytes(j.Trace) +
+		jobstore.ErrorBytes(rec.Errors.GetList())
 }
 
 func (l *ledger) countUnfinished(j *logv1.Job, bytes, by int64) {

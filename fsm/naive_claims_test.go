@@ -296,6 +296,7 @@ func (n *naive) outcome(f *logv1.Finish, c *naiveClaim) {
 	switch o := f.GetOutcome().(type) {
 	case *logv1.Finish_Failure:
 		n.track(c, false)
+		defer n.keepError(c, o.Failure.GetError())
 		n.again(c, func() int64 {
 			if o.Failure.RetryAfterMs != nil {
 				return o.Failure.GetRetryAfterMs()
@@ -331,6 +332,7 @@ func (n *naive) claimOf(j *naiveJob) *naiveClaim {
 func (n *naive) step(j *naiveJob, c *naiveClaim, kind string, until int64) {
 	out := fmt.Sprintf("%s index=%d at=%d", kind, n.index, n.wall)
 	if c != nil {
+		n.noteAttempt(c, kind)
 		out += fmt.Sprintf(" worker=%s lane=%d fence=%s attempt=%d", c.session.name, c.lane, fenceText(c.fence), c.attempt)
 	}
 	if until > 0 {
@@ -445,7 +447,7 @@ func (n *naive) retryOfMany(id uint64) string {
 	}
 	text := "refused wrong_state"
 	if j := n.jobs[id]; j == nil || !j.retried {
-		text = n.retry(id)
+		text = n.retry(id, nil)
 	}
 	state := ""
 	if j := n.jobs[id]; j != nil {
@@ -511,7 +513,7 @@ func sameFacts(m *fsm.Machine, n *naive, index uint64, out fsm.Outcome) error {
 			return fmt.Errorf("job %d: steps, %d dropped:\n%s\nshould be, %d dropped:\n%s", id, all.GetDropped(), strings.Join(steps, "\n"), want.dropped,
 				strings.Join(want.steps, "\n"))
 		}
-		if err := sameOutput(m, want); err != nil {
+		if err := cmp.Or(sameOutput(m, want), sameAttempts(m, want)); err != nil {
 			return err
 		}
 	}

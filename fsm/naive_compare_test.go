@@ -263,7 +263,7 @@ func scheduleEvents(out fsm.Outcome) (list []string) {
 		switch {
 		case e.Kind == fsm.ScheduleChanged:
 			list = append(list, fmt.Sprintf("%v %s", e.Kind, e.Schedule))
-		case e.Kind > fsm.ScheduleChanged:
+		case e.Tick != nil:
 			list = append(list, fmt.Sprintf("%v %s job=%d queue=%s user=%s %s", e.Kind, e.Schedule, e.Job, e.Queue, e.User, recordText(e.Tick)))
 		}
 	}
@@ -276,7 +276,7 @@ func eventsNameSchedules(m *fsm.Machine, n *naive, out fsm.Outcome) error {
 		if e.Kind == fsm.ScheduleFired && (i+1 == len(out.Events) || out.Events[i+1].Kind != fsm.JobEnqueued || out.Events[i+1].Job != e.Job) {
 			return fmt.Errorf("event %d, %+v, is not followed by the event of its job", i, e)
 		}
-		if e.Kind >= fsm.ScheduleChanged || e.Job == 0 {
+		if e.Tick != nil || e.Job == 0 {
 			continue
 		}
 		if j := n.jobs[uint64(e.Job)]; j != nil && j.schedule != e.Schedule {

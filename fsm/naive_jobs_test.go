@@ -252,7 +252,7 @@ func (n *naive) cancel(id uint64) string {
 	return fmt.Sprintf("cancel did=%v state=%s", did, stateText(j.state))
 }
 
-func (n *naive) retry(id uint64) string {
+func (n *naive) retry(id uint64, payload *logv1.Payload) string {
 	j, ok := n.jobs[id]
 	if !ok {
 		return "refused unknown_job"
@@ -265,6 +265,15 @@ func (n *naive) retry(id uint64) string {
 	spec := proto.Clone(j.spec).(*logv1.NewJob)
 	spec.Priority = j.prio
 	spec.IdempotencyKey = ""
+	if payload != nil {
+		spec.Payload = payload.GetData()
+		if !n.mayEnqueue(spec) {
+			return "refused outside_key"
+		}
+		if refusal := n.limit(proto.CloneOf(spec), n.key, true); refusal != "" {
+			return "refused " + refusal
+		}
+	}
 	if refusal := n.admit(spec, n.by, true); refusal != "" {
 		return "refused " + refusal
 	}

@@ -201,7 +201,8 @@ func (n *naive) hasRole(k *logv1.ApiKey, c *logv1.Command) bool {
 	switch op := c.GetOp().(type) {
 	case *logv1.Command_OpenSession:
 		return isOperator(k) || hasAny(k, logv1.Role_ROLE_CLIENT, logv1.Role_ROLE_WORKER)
-	case *logv1.Command_Enqueue, *logv1.Command_Cancel, *logv1.Command_Retry, *logv1.Command_CancelMany, *logv1.Command_RetryMany:
+	case *logv1.Command_Enqueue, *logv1.Command_Cancel, *logv1.Command_Retry, *logv1.Command_CancelMany, *logv1.Command_RetryMany,
+		*logv1.Command_UpdateJob, *logv1.Command_UpdateMany, *logv1.Command_DeleteJob, *logv1.Command_DeleteMany:
 		return isOperator(k) || hasAny(k, logv1.Role_ROLE_CLIENT)
 	case *logv1.Command_Register:
 		return isOperator(k) || hasAny(k, logv1.Role_ROLE_WORKER)

@@ -28,7 +28,7 @@ func bytesOf(spec *logv1.NewJob) int64 {
 func (n *naive) unfinished(match func(*naiveJob) bool) (jobs, bytes int64) {
 	for _, j := range n.jobs {
 		if match(j) && (!isFinal(j.state) || n.claimOf(j) != nil) {
-			jobs, bytes = jobs+1, bytes+bytesOf(j.spec)
+			jobs, bytes = jobs+1, bytes+bytesOf(j.spec)+j.errorBytes()
 			for _, l := range j.spec.GetLabels() {
 				bytes += int64(len(l.GetKey()) + len(l.GetValue()))
 			}

@@ -312,7 +312,7 @@ func (n *naive) isBackedOff(j *naiveJob, s *naiveSession) bool {
 
 // begin fixes the deadline of a job that may be pending for the first time.
 func (n *naive) begin(j *naiveJob) {
-	if within := n.limits(j).GetStartWithinMs(); within > 0 && j.attempt == 0 {
+	if within := n.limits(j).GetStartWithinMs(); within > 0 && j.attempt == 0 && j.startBy == 0 {
 		j.startBy = n.wall + within
 	}
 }

@@ -89,6 +89,14 @@ func answerText(c *logv1.Command, res *logv1.Result) string {
 			}
 		}
 		return describeEnqueue(bare)
+	case *logv1.Result_Many:
+		bare := proto.CloneOf(v.Many)
+		for _, o := range bare.GetOutcomes() {
+			if o.Refusal != nil {
+				o.Refusal.Params = nil
+			}
+		}
+		return describeMany(bare)
 	}
 	return withoutParams(describeValue(res))
 }

@@ -105,6 +105,9 @@ type naiveJob struct {
 	holder   *naiveSession
 	holdLane uint32
 	affinity string
+
+	attempts []fsm.Attempt // all of them, with their whole errors
+	errors   []int         // the attempts whose errors are kept
 }
 
 type naiveFinish struct {
@@ -370,7 +373,7 @@ func (n *naive) late(c *logv1.Command) string {
 	case *logv1.Command_Cancel:
 		return n.cancel(op.Cancel.GetJob())
 	case *logv1.Command_Retry:
-		return n.retry(op.Retry.GetJob())
+		return n.retry(op.Retry.GetJob(), op.Retry.GetPayload())
 	case *logv1.Command_CancelMany:
 		return n.many(op.CancelMany.GetJobs(), n.cancelOfMany)
 	case *logv1.Command_RetryMany:
@@ -384,6 +387,9 @@ func (n *naive) late(c *logv1.Command) string {
 	case *logv1.Command_SetSettings:
 		proto.Merge(n.settings, op.SetSettings.GetSettings())
 		return "settings"
+	}
+	if text, ok := n.controlCommand(c); ok {
+		return text
 	}
 	if text, ok := n.limitCommand(c); ok {
 		return text

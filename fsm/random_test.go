@@ -286,6 +286,7 @@ func countAfter(seen map[string]int, before map[string]fsm.ScheduleView, m *fsm.
 		seen["ahead of the floor"] += int(count(d.GetAccountMs() > 0))
 	}
 	countTicks(seen, out)
+	countControl(seen, b, out)
 	countRefusals(seen, out)
 	countCoordinators(seen, m)
 }
@@ -302,7 +303,7 @@ func checkSeen(t *testing.T, seen map[string]int) {
 	if *histories < 300 || *batches < 80 {
 		return
 	}
-	for _, name := range slices.Concat(wantedOfSchedules(), wantedOfIsolation, wantedOfFlow) {
+	for _, name := range slices.Concat(wantedOfSchedules(), wantedOfIsolation, wantedOfFlow, wantedOfControl) {
 		if seen[name] < 5 {
 			t.Errorf("%q happened %d times", name, seen[name])
 		}

@@ -1,10 +1,7 @@
 package fsm
 
 import (
-	"cmp"
 	"slices"
-	"strconv"
-	"strings"
 
 	"github.com/tidwall/btree"
 	"google.golang.org/protobuf/proto"
@@ -232,150 +229,6 @@ func (m *Machine) Nodes() []*logv1.SetNode { return m.nodes.Values() }
 // HasSessions: a session lives, so the lease clock must go on.
 func (m *Machine) HasSessions() bool { return m.sessions.Len() > 0 }
 
-// JobFilter selects jobs. An empty field selects all.
-type JobFilter struct {
-	Queue, User, Kind string
-	Owned             func(user string) bool              // only jobs of users for whom it is true; nil: all
-	Visible           func(queue, user, kind string) bool // only jobs for which it is true; nil: all
-	Schedule          string                              // that made them
-	Worker            string                              // of the live claim, or the last one
-	States            []logv1.State                       // any of them
-	Labels            []*logv1.Label                      // all of them
-	// EnqueuedFrom <= when the job was enqueued < EnqueuedBefore, milliseconds on the machine's wall clock; 0: no bound.
-	EnqueuedFrom, EnqueuedBefore int64
-	// IDPrefix: the job's number begins with these decimal digits.
-	IDPrefix string
-	Before   JobID // only lower numbers; 0: all
-	Limit    int   // at most so many; 0: none. Count does not heed it
-	// MaxLooked bounds the jobs that a page looks at; 0: 1,000,000. Count does not heed it.
-	MaxLooked int
-}
-
-func (f *JobFilter) matches(j *logv1.Job) bool {
-	if f.Queue != "" && f.Queue != j.Queue || f.User != "" && f.User != j.User || f.Kind != "" && f.Kind != j.Kind ||
-		f.Schedule != "" && f.Schedule != j.Schedule || f.Worker != "" && f.Worker != j.Worker || len(f.States) > 0 && !slices.Contains(f.States, j.State) || f.EnqueuedFrom > 0 && j.EnqueuedMs < f.EnqueuedFrom ||
-		f.EnqueuedBefore > 0 && j.EnqueuedMs >= f.EnqueuedBefore {
-		return false
-	}
-	if f.Owned != nil && !f.Owned(j.User) || f.Visible != nil && !f.Visible(j.Queue, j.User, j.Kind) {
-		return false
-	}
-	for _, want := range f.Labels {
-		if !slices.ContainsFunc(j.Labels, func(l *logv1.Label) bool { return l.GetKey() == want.GetKey() && l.GetValue() == want.GetValue() }) {
-			return false
-		}
-	}
-	return true
-}
-
-// halves says whether a job that is not final can match, and whether one that is.
-func (f *JobFilter) halves() (active, final bool) {
-	for _, s := range f.States {
-		active, final = active || !isFinal(s), final || isFinal(s)
-	}
-	return active || len(f.States) == 0, final || len(f.States) == 0
-}
-
-// idRange holds the numbers from least to most, both included.
-type idRange struct{ least, most uint64 }
-
-// ranges of the numbers that can match, highest first: one for each length that a number with the prefix can have. last: the highest
-// number that there is.
-func (f *JobFilter) ranges(last uint64) []idRange {
-	top := last
-	if f.Before > 0 {
-		top = min(top, uint64(f.Before)-1)
-	}
-	if f.IDPrefix == "" {
-		return []idRange{{0, top}}
-	}
-	least, err := strconv.ParseUint(f.IDPrefix, 10, 64)
-	if err != nil || strings.Trim(f.IDPrefix, "0123456789") != "" || f.IDPrefix[0] == '0' {
-		return nil
-	}
-	var out []idRange
-	for most := least; least <= top; least, most = least*10, most*10+9 {
-		out = append(out, idRange{least, min(most, top)})
-		if most > ^uint64(0)/10-9 {
-			break
-		}
-	}
-	slices.Reverse(out)
-	return out
-}
-
-// mostScanned is how many jobs a page looks at.
-const mostScanned = 1_000_000
-
-// Jobs lists matching jobs, the newest first, and from where the next page goes on (as JobFilter.Before; 0: there is none). It looks at
-// 1,000,000 jobs at most, so a page can be short, or empty, and have a next one. The messages must not be changed.
-func (i *Insight) Jobs(f JobFilter) (list []*logv1.Job, next JobID) {
-	return i.page(f, min(cmp.Or(f.MaxLooked, mostScanned), mostScanned))
-}
-
-func (i *Insight) page(f JobFilter, most int) (list []*logv1.Job, next JobID) {
-	looked, full := 0, false
-	i.walk(&f, func(j *logv1.Job) bool {
-		if full = len(list) >= f.Limit || looked >= most; full {
-			return false
-		}
-		looked++
-		next = JobID(j.Id)
-		if f.matches(j) {
-			rec, _ := i.jobs.Find(j.Id)
-			list = append(list, i.jobs.Whole(rec))
-		}
-		return true
-	})
-	if !full {
-		next = 0
-	}
-	return list, next
-}
-
-// Count counts the matching jobs, however many there are.
-func (i *Insight) Count(f JobFilter) (n uint64) {
-	i.walk(&f, func(j *logv1.Job) bool {
-		if f.matches(j) {
-			n++
-		}
-		return true
-	})
-	return n
-}
-
-// walk visits the jobs in the ranges of the filter, highest number first, until visit returns false. A message is valid during the visit alone.
-func (i *Insight) walk(f *JobFilter, visit func(*logv1.Job) bool) {
-	if len(f.States) == 1 && f.States[0] == running {
-		i.walkRunning(f, visit)
-		return
-	}
-	active, final := f.halves()
-	for _, r := range f.ranges(i.lastJob) {
-		if !i.jobs.Down(r.least, r.most, active, final, func(rec *jobRec) bool { return visit(rec.Job) }) {
-			return
-		}
-	}
-}
-
-// walkRunning is walk for the running jobs alone, which the live claims name: there may be a million others.
-func (i *Insight) walkRunning(f *JobFilter, visit func(*logv1.Job) bool) {
-	ids := make([]uint64, 0, i.claims.Len())
-	ranges := f.ranges(i.lastJob)
-	i.claims.Scan(func(_ uint64, c claim) bool {
-		if slices.ContainsFunc(ranges, func(r idRange) bool { return r.least <= c.job && c.job <= r.most }) {
-			ids = append(ids, c.job)
-		}
-		return true
-	})
-	slices.Sort(ids)
-	for _, id := range slices.Backward(ids) {
-		if rec, ok := i.jobs.FindActive(id); ok && !visit(rec.Job) { // the others were cancelled
-			return
-		}
-	}
-}
-
 // Line that gave a job its live or last claim: that of its queue, or "*"; empty: it is not known, or there was none.
 func (i *Insight) Line(j *logv1.Job) string {
 	if j.GetFence() == 0 {
@@ -412,11 +265,15 @@ func (i *Insight) Job(id JobID) (*logv1.Job, bool) {
 
 // Steps of a job's past, oldest first; without one: none were kept, or there is no such job.
 func (i *Insight) Steps(id JobID) *logv1.Steps {
-	out := &logv1.Steps{}
 	rec, ok := i.jobs.Find(uint64(id))
 	if !ok {
-		return out
+		return &logv1.Steps{}
 	}
+	return decodeSteps(rec)
+}
+
+func decodeSteps(rec *jobRec) *logv1.Steps {
+	out := &logv1.Steps{}
 	if err := proto.Unmarshal(rec.Steps, out); err != nil {
 		panic("broken invariant: the steps of a job cannot be read: " + err.Error())
 	}

@@ -497,6 +497,7 @@ func (m *Machine) loadJob(body []byte, final bool, names *jobstore.RecentNames) 
 		return fmt.Errorf("the record of job %d is empty, is a duplicate, or has the wrong state", j.GetId())
 	}
 	rec.Payload, rec.Exclusions, rec.Finish, rec.Steps, rec.Earlier = len(j.Payload), r.GetExclusions(), r.GetFinish(), r.GetSteps(), jobstore.FinishesBefore(r.GetEarlier())
+	rec.Errors = r.GetErrors()
 	if jobstore.KeepsDecoded(rec) {
 		rec = rec.Edit()
 		rec.Steps = slices.Clone(rec.Steps)

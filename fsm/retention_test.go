@@ -16,7 +16,7 @@ func TestResultsAreKept(t *testing.T) {
 	deleted := 0
 	eachSeed(t, func(seed uint64) error {
 		h, m := newHistory(seed), fsm.New()
-		h.extremes, h.old = true, 0
+		h.extremes, h.old, h.controls = true, 0, false
 		finished := map[fsm.JobID]int64{} // of the jobs in the state; 0: not yet
 		for range *batches {
 			b := h.batch()

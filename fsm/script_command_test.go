@@ -44,7 +44,15 @@ func (r *scriptRun) command(verb string, w words) (c *logv1.Command, ok bool) {
 	case "cancel":
 		c.Op = &logv1.Command_Cancel{Cancel: &logv1.Cancel{Job: mustUint(arg(0))}}
 	case "retry":
-		c.Op = &logv1.Command_Retry{Retry: &logv1.Retry{Job: mustUint(arg(0))}}
+		c.Op = &logv1.Command_Retry{Retry: &logv1.Retry{Job: mustUint(arg(0)), Payload: w.newPayload()}}
+	case "update":
+		c.Op = &logv1.Command_UpdateJob{UpdateJob: &logv1.UpdateJob{Job: mustUint(arg(0)), Update: w.update()}}
+	case "update_many":
+		c.Op = &logv1.Command_UpdateMany{UpdateMany: &logv1.UpdateMany{Jobs: manyOf(w), Update: w.update()}}
+	case "delete_job":
+		c.Op = &logv1.Command_DeleteJob{DeleteJob: &logv1.DeleteJob{Job: mustUint(arg(0))}}
+	case "delete_many":
+		c.Op = &logv1.Command_DeleteMany{DeleteMany: &logv1.DeleteMany{Jobs: manyOf(w)}}
 	case "cancel_many":
 		c.Op = &logv1.Command_CancelMany{CancelMany: &logv1.CancelMany{Jobs: manyOf(w)}}
 	case "retry_many":
@@ -108,7 +116,7 @@ func (r *scriptRun) finish(session, fence uint64, w words) *logv1.Finish {
 		f.Outcome = &logv1.Finish_Success{Success: &logv1.Success{Result: []byte(w.pair["ok"])}}
 	case w.has("fail") || w.pair["fail"] != "":
 		f.Outcome = &logv1.Finish_Failure{Failure: &logv1.Failure{
-			Error: w.pair["fail"], Discard: w.has("discard"), RetryAfterMs: w.optMillis("after")}}
+			Error: w.pair["fail"] + letters(w.int("error_bytes")), Discard: w.has("discard"), RetryAfterMs: w.optMillis("after")}}
 	case w.pair["snooze"] != "":
 		f.Outcome = &logv1.Finish_Snooze{Snooze: &logv1.Snooze{DelayMs: mustMillis(w.pair["snooze"])}}
 	}

@@ -73,6 +73,8 @@ func describeValue(res *logv1.Result) string {
 		return fmt.Sprintf("cancel did=%v state=%s", v.Cancel.GetCancelled(), stateText(v.Cancel.GetState()))
 	case *logv1.Result_Retry:
 		return fmt.Sprintf("retried as job %d", v.Retry.GetJob())
+	case *logv1.Result_Update:
+		return describeUpdate(v.Update)
 	case *logv1.Result_Queue:
 		return "queue " + queueText(v.Queue.GetQueue())
 	case *logv1.Result_Settings:
@@ -282,6 +284,10 @@ func (r *scriptRun) query(verb string, w words) {
 			} else {
 				r.printf("no job %s", s)
 			}
+		}
+	case "attempts":
+		for _, a := range r.m.Attempts(fsm.JobID(mustUint(w.bare[0]))) {
+			r.printf("%s", attemptText(a))
 		}
 	case "clocks":
 		wall, lease := r.m.Clocks()

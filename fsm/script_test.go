@@ -128,6 +128,8 @@ func splitScript(text string) ([]block, error) {
 //	                 release NAME FENCE... | cancel JOB | retry JOB | set QUEUE ... | pause QUEUE | resume QUEUE |
 //	                 delete QUEUE | settings ... | node ID RAFT API | forget ID | name id= name= | set_clock T | checkpoint | unknown |
 //	                 output NAME FENCE OFFSET [DATA] [bytes=N] [ppm=N] [message=M] [+ FENCE OFFSET [DATA]]... |
+//	                 update JOB [prio= delay= at=] | update_many JOB... | delete_job JOB | delete_many JOB... [n=N] |
+//	                 retry takes payload_bytes=N, and finish error_bytes=N |
 //	                 cancel_many JOB... [n=N] | retry_many JOB... [n=N]; finish takes rest=OFFSET:DATA and rest_bytes=N, too |
 //	                 put NAME next=T [spec= max= catch_up= overlap= grace= min_interval= jitter= offset= ...] [passed=N:FIRST:LAST] |
 //	                 unput NAME [expect=N] | pause schedule NAME | resume schedule NAME next=T [passed=] | trigger NAME |
@@ -147,7 +149,7 @@ func splitScript(text string) ([]block, error) {
 //	events on|off    prints the events of every batch; wakes on|off: what became ready, freed lanes, rescans
 //	outputs on|off   prints the jobs whose output or progress grew
 //	rules N          the rules of the batches from here on; without this line the script runs once under each rules
-//	job N..., clocks, timers, queue Q, peek NAME LANE, totals, steps JOB..., placed JOB..., decisions INDEX,
+//	job N..., clocks, timers, queue Q, peek NAME LANE, totals, steps JOB..., attempts JOB, placed JOB..., decisions INDEX,
 //	schedule NAME..., schedules [prefix= group= after= limit=], ticks NAME [before= limit=] [count], waiting NAME, due NOW, sums, made JOB...,
 //	read JOB [ATTEMPT [OFFSET [MOST]]], coordinator NAME..., coordinators (all), order NAME LANE, identity,
 //	keys, audit [before=INDEX/PLACE limit=N], own [queue=] USER..., auth, why JOB, backoffs, passed, reserved JOB..., usage LIMIT

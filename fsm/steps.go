@@ -35,6 +35,7 @@ const (
 	stepAttempt  = protowire.Number(7)
 	stepUntil    = protowire.Number(8)
 	stepBy       = protowire.Number(9)
+	stepPriority = protowire.Number(10)
 )
 
 // note appends a step to an edit, before what its claim was is cleared. until: the instant that the job waits for; 0: none.
@@ -53,6 +54,9 @@ func (m *Machine) note(rec *jobRec, kind logv1.StepKind, until int64) {
 	}
 	one = wire.AppendNumber(one, stepUntil, uint64(until))
 	one = wire.AppendText(one, stepBy, m.batch.by)
+	if kind == logv1.StepKind_STEP_KIND_PRIORITY_CHANGED {
+		one = wire.AppendNumber(one, stepPriority, uint64(rec.Job.Priority))
+	}
 	if rec != &m.newJob.Record && rec != &m.ending.Record {
 		rec.Steps = appendStep(nil, rec.Steps, one)
 		return

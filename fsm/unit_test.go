@@ -248,7 +248,7 @@ func TestPageLooksAtSoMany(t *testing.T) {
 		before, next JobID
 		most         int
 	}{{0, 5, 3}, {5, 2, 3}, {2, 0, 3}, {0, 2, 6}, {0, 0, 7}} {
-		if list, next := m.Insight().page(JobFilter{User: "nobody", Limit: 1, Before: c.before}, c.most); len(list) > 0 || next != c.next {
+		if list, next := m.Insight().Jobs(JobFilter{User: "nobody", Limit: 1, Before: c.before, MaxLooked: c.most}); len(list) > 0 || next != c.next {
 			t.Errorf("%+v: %d jobs, next %d", c, len(list), next)
 		}
 	}

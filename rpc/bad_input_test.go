@@ -52,7 +52,8 @@ func merged(all ...map[string]int) map[string]int {
 	return out
 }
 
-var filterMost = map[string]int{"queue": 64, "user": 128, "kind": 128, "labels.key": 128, "labels.value": 128, "id_prefix": 20, "schedule": 128, "worker": 128}
+var filterMost = map[string]int{"queue": 64, "user": 128, "kind": 128, "labels.key": 128, "labels.value": 128, "id_prefix": 20, "schedule": 128, "worker": 128,
+	"idempotency_key": 256, "error_contains": 256}
 
 func under(prefix string, most map[string]int) map[string]int {
 	out := make(map[string]int)
@@ -71,6 +72,13 @@ var name64 = map[string]int{"name": 64}
 
 // goodCalls has an entry for every method, or the test fails.
 var goodCalls = map[string]goodCall{
+	"JobControlService/UpdateJob":        {`{"id":"1","update":{"priority":1}}`, []string{"id", "update"}, nil},
+	"JobControlService/UpdateMany":       {`{"filter":{"queue":"q"},"update":{"priority":1}}`, []string{"filter", "update"}, under("filter.", filterMost)},
+	"JobControlService/RetryWithPayload": {`{"id":"1","json":"1"}`, []string{"id", "payload"}, map[string]int{"json": 1 << 20, "data": 1 << 20}},
+	"JobControlService/DeleteJob":        {`{"id":"1"}`, []string{"id"}, nil},
+	"JobControlService/DeleteMany":       {`{"filter":{"queue":"q"}}`, []string{"filter"}, under("filter.", filterMost)},
+	"JobControlService/ListAttempts":     {`{"id":"1"}`, []string{"id"}, nil},
+
 	"JobService/OpenSession":      {`{"nonce":"7"}`, []string{"nonce"}, map[string]int{"name": 128}},
 	"JobService/Enqueue":          {`{"job":{"kind":"k"}}`, []string{"job", "job.kind"}, under("job.", newJobMost)},
 	"JobService/EnqueueMany":      {`{"jobs":[{"kind":"k"}]}`, []string{"jobs", "jobs.kind"}, under("jobs.", newJobMost)},

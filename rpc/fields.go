@@ -25,6 +25,8 @@ const (
 	maxWaitMs     = 60_000
 	maxPage       = 1000
 	usualPage     = 100 // items of a list that is asked for without a limit
+	// maxSearchBytes of the text that a search looks for in errors.
+	maxSearchBytes = 256
 	// maxShownInstances of one schedule.
 	maxShownInstances = 100
 )
@@ -188,6 +190,13 @@ func (f *fields) bytes(field string, length, most int) {
 	}
 }
 
+func (f *fields) jsonPayload(field, text string) {
+	f.bytes(field, len(text), fsm.MaxPayloadBytes)
+	if f.err == nil && !json.Valid([]byte(text)) {
+		f.wrong(field, strconv.Quote(text), `specify JSON text as a string, such as "{\"a\":1}", or put other bytes in the data field`)
+	}
+}
+
 // goodJob tells whether newJob finds nothing. It makes no names of fields, which would be a third of all that a call allocates.
 func goodJob(job *v1.NewJob) bool {
 	var f fields
@@ -209,10 +218,7 @@ func (f *fields) jobFields(at string, job *v1.NewJob) {
 	case *v1.NewJob_Data:
 		f.bytes(at+".data", len(payload.Data), fsm.MaxPayloadBytes)
 	case *v1.NewJob_Json:
-		f.bytes(at+".json", len(payload.Json), fsm.MaxPayloadBytes)
-		if f.err == nil && !json.Valid([]byte(payload.Json)) {
-			f.wrong(at+".json", strconv.Quote(payload.Json), `specify JSON text as a string, such as "{\"a\":1}", or put other bytes in the data field`)
-		}
+		f.jsonPayload(at+".json", payload.Json)
 	}
 	f.check(job.GetMemoryBytes() <= fsm.MaxMemoryBytes, at+".memory_bytes", strconv.FormatUint(job.GetMemoryBytes(), 10), "specify at most 2^62 bytes")
 	f.between(at+".delay_ms", job.GetDelayMs(), 0, fsm.MaxDurationMs, "ms")
@@ -284,6 +290,14 @@ func (f *fields) filter(r *v1.JobFilter) {
 	f.idPrefix("filter.id_prefix", r.GetIdPrefix())
 	f.longName("filter.schedule", r.GetSchedule())
 	f.text("filter.worker", r.GetWorker(), fsm.MaxTextBytes)
+	f.atMost("filter.ids", len(r.GetIds()), maxPage, "IDs", "")
+	f.text("filter.idempotency_key", r.GetIdempotencyKey(), fsm.MaxKeyBytes)
+	f.text("filter.error_contains", r.GetErrorContains(), maxSearchBytes)
+}
+
+// maxLooked checks the scan limit of a search.
+func (f *fields) maxLooked(n int32) {
+	f.between("max_looked", int64(n), 0, 1_000_000, "jobs (0 means 1000000)")
 }
 
 // idPrefix: the first digits of a job's id; empty is allowed.

@@ -234,26 +234,32 @@ func checkList(r *v1.ListRequest) error {
 	var f fields
 	f.filter(r.GetFilter())
 	f.page(r.GetLimit(), "jobs")
-	f.between("max_looked", int64(r.GetMaxLooked()), 0, 1_000_000, "jobs (0 means 1000000)")
+	f.maxLooked(r.GetMaxLooked())
 	return f.result()
+}
+
+// searchesHidden reports whether a filter selects by something that others' jobs do not show.
+func searchesHidden(f *fsm.JobFilter) bool {
+	return f.User != "" || f.Kind != "" || f.Schedule != "" || f.Worker != "" || len(f.Labels) > 0 ||
+		f.IdempotencyKey != "" || f.ErrorContains != "" || f.Retrying
 }
 
 func (s *server) listJobs(ctx context.Context, r *v1.ListRequest) (*v1.ListResponse, error) {
 	filter := filterFrom(r.GetFilter())
 	filter.Before, filter.Limit, filter.MaxLooked = fsm.JobID(r.GetBeforeId()), cmp.Or(int(r.GetLimit()), usualPage), int(r.GetMaxLooked())
-	if filter.User != "" || filter.Kind != "" || filter.Schedule != "" || filter.Worker != "" || len(filter.Labels) > 0 { // by what others' jobs do not show
+	if searchesHidden(&filter) {
 		filter.Visible = visibleTo(ctx)
 	} else if c := access.From(ctx); c.Prefix() != "" {
 		filter.Visible = func(queue, _, _ string) bool { return c.SeesName(queue) }
 	}
 	insight := s.node.Insight()
-	jobs, next := insight.Jobs(filter)
-	out := &v1.ListResponse{NextBeforeId: uint64(next), Index: insight.Index()}
+	page := insight.Search(filter)
+	out := &v1.ListResponse{NextBeforeId: uint64(page.Next), Index: insight.Index(), Partial: page.Partial}
 	var reasons *fsm.Reasons
 	if r.GetReasons() {
 		reasons = insight.Reasons()
 	}
-	for _, job := range jobs {
+	for _, job := range page.Jobs {
 		listed := jobSummary(job)
 		listed.Line = insight.Line(job)
 		if reasons != nil {
@@ -263,7 +269,7 @@ func (s *server) listJobs(ctx context.Context, r *v1.ListRequest) (*v1.ListRespo
 	}
 	out = show(ctx, s, out) // before the page is cut: its length tells nothing of what is hidden
 	if n := fitting(out.Jobs, sizeInJSON); n < len(out.Jobs) {
-		out.Jobs, out.NextBeforeId = out.Jobs[:n], out.Jobs[n-1].GetId()
+		out.Jobs, out.NextBeforeId, out.Partial = out.Jobs[:n], out.Jobs[n-1].GetId(), false
 	}
 	return out, nil
 }

@@ -16,11 +16,18 @@ import (
 // Bulk changes go in steps: each selects at most maxPage jobs of one index, newest first, and changes them with one command. The
 // next step goes on below the lowest job that this one looked at, so a step never meets the jobs that a former one made.
 
-// manyCall is what CancelMany and RetryMany share.
+// manyRequest is what the requests of all bulk changes share.
+type manyRequest interface {
+	GetFilter() *v1.JobFilter
+	GetDryRun() bool
+	GetBeforeId() uint64
+	GetLimit() int32
+	GetMaxLooked() int32
+}
+
+// manyCall describes one bulk change.
 type manyCall struct {
-	filter *v1.JobFilter
-	before uint64
-	limit  int32
+	manyRequest
 	// from are the states in which a job can be changed.
 	from []v1.JobState
 	// skips a job that is in such a state and needs no change; nil: none.
@@ -38,13 +45,14 @@ type manyStep struct {
 
 // jobFilter of a call: jobs of the caller, in states that can be changed, unless the call names some of them.
 func (c *manyCall) jobFilter(ctx context.Context) fsm.JobFilter {
-	filter := filterFrom(c.filter)
+	filter := filterFrom(c.GetFilter())
 	if len(filter.States) == 0 {
 		for _, state := range c.from {
 			filter.States = append(filter.States, logv1.State(state))
 		}
 	}
-	filter.Before, filter.Limit, filter.Visible = fsm.JobID(c.before), int(c.limit), visibleTo(ctx)
+	filter.Before, filter.Limit, filter.Visible = fsm.JobID(c.GetBeforeId()), int(c.GetLimit()), visibleTo(ctx)
+	filter.MaxLooked = int(c.GetMaxLooked())
 	if filter.Limit == 0 {
 		filter.Limit = maxPage
 	}
@@ -57,10 +65,10 @@ func (s *server) changeMany(ctx context.Context, c manyCall) (manyStep, error) {
 		return manyStep{}, err
 	}
 	insight := s.node.Insight()
-	jobs, next := insight.Jobs(c.jobFilter(ctx))
-	step := manyStep{next: uint64(next), index: insight.Index()}
-	ids := make([]uint64, 0, len(jobs))
-	for _, job := range jobs {
+	page := insight.Search(c.jobFilter(ctx))
+	step := manyStep{next: uint64(page.Next), index: insight.Index()}
+	ids := make([]uint64, 0, len(page.Jobs))
+	for _, job := range page.Jobs { // skipped jobs fill the page too, so a repeated step covers the same ones
 		if c.skips == nil || !c.skips(job) {
 			ids = append(ids, job.GetId())
 		}
@@ -73,6 +81,9 @@ func (s *server) changeMany(ctx context.Context, c manyCall) (manyStep, error) {
 		return manyStep{}, err
 	}
 	step.outcomes, step.position = result.GetMany().GetOutcomes(), positionOf(result)
+	if done := len(step.outcomes); 0 < done && done < len(ids) { // the machine left the rest for the next step
+		step.matched, step.next = uint64(done), ids[done-1]
+	}
 	for _, outcome := range step.outcomes {
 		if outcome.GetChanged() {
 			step.changed++
@@ -82,35 +93,28 @@ func (s *server) changeMany(ctx context.Context, c manyCall) (manyStep, error) {
 }
 
 // countMany counts what all steps together would change, on this node, which leads. All of it is of one index.
+// With max_looked it counts only one part.
 func (s *server) countMany(ctx context.Context, c manyCall) (manyStep, error) {
 	if err := s.freshen(ctx); err != nil {
 		return manyStep{}, err
 	}
 	insight := s.node.Insight()
 	filter := c.jobFilter(ctx)
+	filter.Skip = c.skips
 	step := manyStep{index: insight.Index()}
-	if c.skips == nil {
-		step.matched = insight.Count(filter)
-		return step, nil
-	}
-	for filter.Limit = maxPage; ctx.Err() == nil; {
-		jobs, next := insight.Jobs(filter)
-		for _, job := range jobs {
-			if !c.skips(job) {
-				step.matched++
-			}
-		}
-		if next == 0 {
+	for ctx.Err() == nil {
+		n, next := insight.CountPage(filter)
+		step.matched, step.next, filter.Before = step.matched+n, uint64(next), next
+		if next == 0 || c.GetMaxLooked() != 0 {
 			return step, nil
 		}
-		filter.Before = next
 	}
 	return manyStep{}, ctx.Err()
 }
 
 // many runs a step or a dry run.
-func (s *server) many(ctx context.Context, dryRun bool, c manyCall) (manyStep, error) {
-	if dryRun {
+func (s *server) many(ctx context.Context, c manyCall) (manyStep, error) {
+	if c.GetDryRun() {
 		return s.countMany(ctx, c)
 	}
 	return s.changeMany(ctx, c)
@@ -122,10 +126,11 @@ var (
 )
 
 // checkMany checks a bulk change of jobs that are in one of the states from; done is what happens to them.
-func checkMany(filter *v1.JobFilter, limit int32, done string, from []v1.JobState) error {
+func checkMany(r manyRequest, done string, from []v1.JobState) error {
 	var f fields
+	filter := r.GetFilter()
 	f.check(proto.Size(filter) > 0, "filter", "empty, which would match every job", "set at least one of queue, user, kind, states, labels, "+
-		"enqueued_from_ms, enqueued_before_ms, id_prefix or schedule")
+		"enqueued_from_ms, enqueued_before_ms, id_prefix, schedule, worker, ids, idempotency_key, error_contains or retrying")
 	f.filter(filter)
 	names := make([]string, len(from))
 	for i, state := range from {
@@ -134,18 +139,19 @@ func checkMany(filter *v1.JobFilter, limit int32, done string, from []v1.JobStat
 	for _, state := range filter.GetStates() {
 		f.check(slices.Contains(from, state), "filter.states", state.String(), "specify states in which a job can be "+done+": "+strings.Join(names, ", ")+"; or omit states to match all of these")
 	}
-	f.between("limit", int64(limit), 0, maxPage, "jobs per batch (0 means 1000)")
+	f.between("limit", int64(r.GetLimit()), 0, maxPage, "jobs per batch (0 means 1000)")
+	f.maxLooked(r.GetMaxLooked())
 	return f.result()
 }
 
 func checkCancelMany(r *v1.CancelManyRequest) error {
-	return checkMany(r.GetFilter(), r.GetLimit(), "cancelled", canCancel)
+	return checkMany(r, "cancelled", canCancel)
 }
 
 // cancelMany cancels the jobs that match, one step of them.
 func (s *server) cancelMany(ctx context.Context, r *v1.CancelManyRequest) (*v1.CancelManyResponse, error) {
-	step, err := s.many(ctx, r.GetDryRun(), manyCall{
-		filter: r.GetFilter(), before: r.GetBeforeId(), limit: r.GetLimit(), from: canCancel,
+	step, err := s.many(ctx, manyCall{
+		manyRequest: r, from: canCancel,
 		command: func(ids []uint64) *logv1.Command {
 			return &logv1.Command{Op: &logv1.Command_CancelMany{CancelMany: &logv1.CancelMany{Jobs: ids}}}
 		},
@@ -159,14 +165,14 @@ func (s *server) cancelMany(ctx context.Context, r *v1.CancelManyRequest) (*v1.C
 }
 
 func checkRetryMany(r *v1.RetryManyRequest) error {
-	return checkMany(r.GetFilter(), r.GetLimit(), "retried", canRetry)
+	return checkMany(r, "retried", canRetry)
 }
 
 // retryMany runs the jobs that match again, one step of them. Those that were run again already are left out, so that a step which is
 // repeated, because its outcome was not known, runs nothing twice.
 func (s *server) retryMany(ctx context.Context, r *v1.RetryManyRequest) (*v1.RetryManyResponse, error) {
-	step, err := s.many(ctx, r.GetDryRun(), manyCall{
-		filter: r.GetFilter(), before: r.GetBeforeId(), limit: r.GetLimit(), from: canRetry,
+	step, err := s.many(ctx, manyCall{
+		manyRequest: r, from: canRetry,
 		skips: func(job *logv1.Job) bool { return job.GetRetriedAs() != 0 },
 		command: func(ids []uint64) *logv1.Command {
 			return &logv1.Command{Op: &logv1.Command_RetryMany{RetryMany: &logv1.RetryMany{Jobs: ids}}}
@@ -177,15 +183,15 @@ func (s *server) retryMany(ctx context.Context, r *v1.RetryManyRequest) (*v1.Ret
 	}
 	return &v1.RetryManyResponse{
 		Matched: step.matched, Changed: step.changed, NextBeforeId: step.next, Index: step.index, Position: step.position,
-		Refused: firstRefused(step.outcomes),
+		Refused: firstRefused(step.outcomes, aboutRetried),
 	}, nil
 }
 
-// firstRefused of the jobs of a step; nil when none was.
-func firstRefused(outcomes []*logv1.ManyOutcome) *v1.ErrorBody {
+// firstRefused returns the first refusal of a step that has none of the ignored reasons, or nil.
+func firstRefused(outcomes []*logv1.ManyOutcome, about func(id uint64) []string, ignored ...logv1.Reason) *v1.ErrorBody {
 	for _, outcome := range outcomes {
-		if outcome.GetRefusal() != nil {
-			return rpcerr.RefusedBody(outcome.GetRefusal(), aboutRetried(outcome.GetJob())...)
+		if refusal := outcome.GetRefusal(); refusal != nil && !slices.Contains(ignored, refusal.GetReason()) {
+			return rpcerr.RefusedBody(refusal, about(outcome.GetJob())...)
 		}
 	}
 	return nil

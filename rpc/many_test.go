@@ -132,9 +132,9 @@ func TestFilters(t *testing.T) {
 func TestFilterOfALaterVersion(t *testing.T) {
 	filter := &v1.JobFilter{}
 	filter.ProtoReflect().SetUnknown([]byte{0xf8, 0x7f, 1}) // field 2047 = 1
-	wantReason(t, checkMany(filter, 0, "cancelled", canCancel), rpcerr.InvalidArgument)
+	wantReason(t, checkCancelMany(&v1.CancelManyRequest{Filter: filter}), rpcerr.InvalidArgument)
 	filter.User = "ana"
-	wantReason(t, checkMany(filter, 0, "cancelled", canCancel), rpcerr.InvalidArgument)
+	wantReason(t, checkCancelMany(&v1.CancelManyRequest{Filter: filter}), rpcerr.InvalidArgument)
 	wantReason(t, checkList(&v1.ListRequest{Filter: filter}), rpcerr.InvalidArgument)
 }
 

@@ -46,6 +46,11 @@ func hasNewFields(request any) bool {
 		return compat.NewOption(r.GetSettings()) != "" || r.GetSettings().GetDefaultMode() == v1.QueueMode_QUEUE_MODE_SHARE
 	case limitRequest, *v1.ListLimitsRequest, *v1.ListSharesRequest, *v1.SetUserRequest:
 		return true
+	case *v1.UpdateJobRequest, *v1.UpdateManyRequest, *v1.RetryWithPayloadRequest, *v1.DeleteJobRequest, *v1.DeleteManyRequest,
+		*v1.ListAttemptsRequest:
+		return true
+	case interface{ GetFilter() *v1.JobFilter }:
+		return compat.NewFilter(r.GetFilter()) != ""
 	case *v1.RegisterRequest:
 		return r.GetMemoryBytes() > 0 || len(r.GetResources()) > 0
 	case *v1.PutKeyRequest:

@@ -33,6 +33,7 @@ const leaderHeader = "Fairlane-Leader"
 // peer is another node, as this node's handlers call it.
 type peer struct {
 	fairlanev1connect.JobServiceClient
+	fairlanev1connect.JobControlServiceClient
 	fairlanev1connect.WorkerServiceClient
 	fairlanev1connect.QueueServiceClient
 	fairlanev1connect.ClusterServiceClient
@@ -167,6 +168,8 @@ func dial(client connect.HTTPClient, base string, options ...connect.ClientOptio
 		UserServiceClient:     fairlanev1connect.NewUserServiceClient(client, base, options...),
 		UsageServiceClient:    fairlanev1connect.NewUsageServiceClient(client, base, options...),
 		LimitServiceClient:    fairlanev1connect.NewLimitServiceClient(client, base, options...),
+
+		JobControlServiceClient: fairlanev1connect.NewJobControlServiceClient(client, base, options...),
 	}
 }
 

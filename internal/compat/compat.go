@@ -54,6 +54,22 @@ func NewOption(m proto.Message) string {
 	return ""
 }
 
+// NewFilter returns the name of a field that is set in f and that an older node does not know, or
+// "" if there is none.
+func NewFilter(f *v1.JobFilter) string {
+	switch {
+	case len(f.GetIds()) > 0:
+		return "ids"
+	case f.GetIdempotencyKey() != "":
+		return "idempotency_key"
+	case f.GetErrorContains() != "":
+		return "error_contains"
+	case f.GetRetrying():
+		return "retrying"
+	}
+	return ""
+}
+
 // A cluster that has just started reports its format version only after its nodes have.
 const (
 	formingTries = 25

@@ -7,9 +7,11 @@ var messages = []entry{
 	// Jobs. Who changes a job owns it, or the machine refused.
 	whole[v1.OpenSessionResponse](), whole[v1.EnqueueResponse](), whole[v1.EnqueueManyResponse](), whole[v1.CancelResponse](), whole[v1.RetryResponse](),
 	whole[v1.CancelManyResponse](), whole[v1.RetryManyResponse](),
+	whole[v1.UpdateJobResponse](), whole[v1.UpdateManyResponse](), whole[v1.RetryWithPayloadResponse](),
+	whole[v1.DeleteJobResponse](), whole[v1.DeleteManyResponse](),
 	part(listFailuresResponse),
 	part(getResponse), part(waitResponse), part(listResponse), part(whyResponse), part(watchJobResponse),
-	whole[v1.StreamOutputResponse](), // refused for the jobs of others
+	whole[v1.StreamOutputResponse](), whole[v1.ListAttemptsResponse](), // refused for the jobs of others
 
 	// Workers. What a worker gets is its own.
 	whole[v1.RegisterResponse](), whole[v1.WorkResponse](), whole[v1.ClaimResponse](), whole[v1.FinishResponse](), whole[v1.ReleaseResponse](),

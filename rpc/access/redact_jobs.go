@@ -31,7 +31,7 @@ func waitResponse(s *sight, r *v1.WaitResponse) *v1.WaitResponse {
 }
 
 func listResponse(s *sight, r *v1.ListResponse) *v1.ListResponse {
-	return &v1.ListResponse{Jobs: each(s, r.GetJobs(), job), NextBeforeId: r.GetNextBeforeId(), Index: r.GetIndex()}
+	return &v1.ListResponse{Jobs: each(s, r.GetJobs(), job), NextBeforeId: r.GetNextBeforeId(), Index: r.GetIndex(), Partial: r.GetPartial()}
 }
 
 func watchJobResponse(s *sight, r *v1.WatchJobResponse) *v1.WatchJobResponse {

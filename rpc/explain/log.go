@@ -306,7 +306,18 @@ func jobWords(c *logv1.Command) (string, bool) {
 	case *logv1.Command_Cancel:
 		return fmt.Sprintf("cancel job %d", op.Cancel.GetJob()), true
 	case *logv1.Command_Retry:
+		if payload := op.Retry.GetPayload(); payload != nil {
+			return fmt.Sprintf("retry job %d with a new payload=%dB", op.Retry.GetJob(), len(payload.GetData())), true
+		}
 		return fmt.Sprintf("retry job %d", op.Retry.GetJob()), true
+	case *logv1.Command_UpdateJob:
+		return fmt.Sprintf("update job %d:%s", op.UpdateJob.GetJob(), updateWords(op.UpdateJob.GetUpdate())), true
+	case *logv1.Command_UpdateMany:
+		return "update jobs " + numbers(op.UpdateMany.GetJobs()) + ":" + updateWords(op.UpdateMany.GetUpdate()), true
+	case *logv1.Command_DeleteJob:
+		return fmt.Sprintf("delete job %d", op.DeleteJob.GetJob()), true
+	case *logv1.Command_DeleteMany:
+		return "delete jobs " + numbers(op.DeleteMany.GetJobs()), true
 	case *logv1.Command_Output:
 		return output(op.Output), true
 	case *logv1.Command_CancelMany:
@@ -315,6 +326,22 @@ func jobWords(c *logv1.Command) (string, bool) {
 		return "retry jobs " + numbers(op.RetryMany.GetJobs()), true
 	}
 	return "", false
+}
+
+func updateWords(u *logv1.JobUpdate) (line string) {
+	if u != nil && u.Priority != nil {
+		line = fmt.Sprintf(" priority=%d", u.GetPriority())
+	}
+	switch start := u.GetStart().(type) {
+	case *logv1.JobUpdate_RunAtMs:
+		line += " at=" + Instant(start.RunAtMs)
+	case *logv1.JobUpdate_DelayMs:
+		if start.DelayMs == 0 {
+			return line + " run now"
+		}
+		line += fmt.Sprintf(" delay=%dms", start.DelayMs)
+	}
+	return line
 }
 
 func enqueue(e *logv1.Enqueue) string {

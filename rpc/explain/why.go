@@ -85,8 +85,14 @@ func summaryText(a *fsm.WhyAnswer) string {
 
 func scheduledText(a *fsm.WhyAnswer) string {
 	why := ""
-	if steps := a.Steps.GetSteps(); len(steps) > 0 {
+	steps := a.Steps.GetSteps()
+	for len(steps) > 0 && steps[len(steps)-1].GetKind() == logv1.StepKind_STEP_KIND_PRIORITY_CHANGED {
+		steps = steps[:len(steps)-1]
+	}
+	if len(steps) > 0 {
 		switch steps[len(steps)-1].GetKind() {
+		case logv1.StepKind_STEP_KIND_RESCHEDULED:
+			why = ", because it was rescheduled"
 		case logv1.StepKind_STEP_KIND_FAILED_RETRY:
 			why = ", before its next attempt"
 		case logv1.StepKind_STEP_KIND_SNOOZED:
@@ -181,6 +187,12 @@ func stepText(a *fsm.WhyAnswer, i int, step *logv1.Step) string {
 		return worker + " released the cancelled job, which freed its slot"
 	case logv1.StepKind_STEP_KIND_RETRIED_BY_HAND:
 		return retriedText(a, i) + byText(step.GetBy())
+	case logv1.StepKind_STEP_KIND_RUN_NOW:
+		return "set to run now" + byText(step.GetBy())
+	case logv1.StepKind_STEP_KIND_RESCHEDULED:
+		return "rescheduled" + byText(step.GetBy()) + " to start at " + instantText(step.GetUntilMs(), a.ClockMs)
+	case logv1.StepKind_STEP_KIND_PRIORITY_CHANGED:
+		return fmt.Sprintf("priority set to %d%s", step.GetPriority(), byText(step.GetBy()))
 	case logv1.StepKind_STEP_KIND_FIRED:
 		return firedText(a, step)
 	case logv1.StepKind_STEP_KIND_EXPIRED:

@@ -213,6 +213,8 @@ func stateWords(state string) string {
 		return "has timed out"
 	case "cancelled":
 		return "was cancelled"
+	case "cancelled_with_claim":
+		return "was cancelled, but its worker still holds its claim"
 	}
 	return "is " + state
 }

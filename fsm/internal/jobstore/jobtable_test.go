@@ -159,7 +159,7 @@ func (d *drawnJobs) set(want *logv1.JobRecord) {
 	id := want.GetJob().GetId()
 	r := proto.CloneOf(want)
 	d.jobs.Set(&Record{Job: r.GetJob(), Payload: len(r.GetJob().GetPayload()), Exclusions: r.GetExclusions(), Finish: r.GetFinish(),
-		Steps: r.GetSteps(), Earlier: FinishesBefore(r.GetEarlier())})
+		Steps: r.GetSteps(), Earlier: FinishesBefore(r.GetEarlier()), Errors: r.GetErrors()})
 	d.want[id] = want
 }
 
@@ -200,7 +200,7 @@ func (d *drawnJobs) check(jobs *Table, want map[uint64]*logv1.JobRecord) {
 		if !ok || !proto.Equal(jobs.Whole(rec), r.GetJob()) || jobs.Kind(id) != r.GetJob().GetKind() {
 			d.t.Fatalf("job %d is not found as it was stored", id)
 		}
-		if want := JobBytes(r.GetJob()) + int64(len(r.GetSteps())); rec.Size() != want {
+		if want := JobBytes(r.GetJob()) + int64(len(r.GetSteps())) + ErrorBytes(r.GetErrors().GetList()); rec.Size() != want {
 			d.t.Fatalf("job %d counts %d bytes, should count %d", id, rec.Size(), want)
 		}
 	}
@@ -320,7 +320,7 @@ func TestWaitingJobsAreSmall(t *testing.T) {
 // TestJobFrames: a job in a snapshot has the bytes that protobuf writes, with any value in any field.
 func TestJobFrames(t *testing.T) {
 	d := &drawnJobs{t: t, rng: rand.New(rand.NewPCG(1, 0)), jobs: NewTable(nil), want: map[uint64]*logv1.JobRecord{}}
-	for id := uint64(1); id <= 20_000; id++ {
+	for id := uint64(1); id <= 40_000; id++ {
 		d.set(d.draw(id, make([]byte, d.rng.IntN(20_000)>>d.rng.IntN(16))))
 	}
 	plain := 0

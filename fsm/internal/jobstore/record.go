@@ -17,6 +17,7 @@ type Record struct {
 	// Earlier finishes, of claims before the last one: the newest mostEarlier, oldest first. None before rules 6.
 	// A pointer, as few jobs have any: a job is copied at each step of its life.
 	Earlier *[]*logv1.FinishRecord
+	Errors  *logv1.AttemptErrors // nil unless a failed attempt was retried
 }
 
 // Before are the earlier finishes.
@@ -94,7 +95,18 @@ func LabelBytes(labels []*logv1.Label) (n int64) {
 
 // Size is what the record counts in the bytes of the state.
 func (r *Record) Size() int64 {
-	return JobBytes(r.Job) - int64(len(r.Job.Payload)) + int64(r.Payload) + int64(len(r.Steps))
+	return JobBytes(r.Job) - int64(len(r.Job.Payload)) + int64(r.Payload) + int64(len(r.Steps)) + ErrorBytes(r.Errors.GetList())
+}
+
+// ErrorOverhead is what the error of one attempt costs beside its text.
+const ErrorOverhead = 64
+
+// ErrorBytes is what the errors of attempts count in the bytes of the state.
+func ErrorBytes(list []*logv1.AttemptError) (n int64) {
+	for _, e := range list {
+		n += int64(ErrorOverhead + len(e.GetText()))
+	}
+	return n
 }
 
 // CopyJob is a shallow copy, by hand: messages must not be copied by assignment, and a deep one would copy the payload. to is empty.
@@ -143,6 +155,7 @@ func (r *Record) Edit() *Record {
 func (r *Record) become(old *Record) {
 	CopyJob(r.Job, old.Job)
 	r.Payload, r.Exclusions, r.Finish, r.Steps, r.Earlier = old.Payload, old.Exclusions, old.Finish, old.Steps, old.Earlier
+	r.Errors = old.Errors
 }
 
 // FinishedRecord is an edit with the record of its finish.
@@ -169,5 +182,6 @@ func IsFinal(s logv1.State) bool { return s >= logv1.State_STATE_SUCCEEDED }
 // Message fills the message, all of it.
 func (r *Record) Message(into *logv1.JobRecord) proto.Message {
 	into.Job, into.Exclusions, into.Finish, into.Steps, into.Earlier = r.Job, r.Exclusions, r.Finish, r.Steps, r.Before()
+	into.Errors = r.Errors
 	return into
 }

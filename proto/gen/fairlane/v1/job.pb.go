@@ -2300,7 +2300,7 @@ type ListRequest struct {
 	// reasons requests the wait_reason of each waiting job.
 	Reasons bool `protobuf:"varint,8,opt,name=reasons,proto3" json:"reasons,omitempty"`
 	// max_looked is the maximum number of jobs to scan, so that a filter with few matches returns
-	// quickly with a partial page. 0 means 1,000,000.
+	// quickly with a partial page. 0 means 1,000,000. Searching a long error counts as several jobs.
 	MaxLooked     int32 `protobuf:"varint,9,opt,name=max_looked,json=maxLooked,proto3" json:"max_looked,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2673,7 +2673,10 @@ type CancelManyRequest struct {
 	// before_id selects only jobs with a lower ID. Set it to next_before_id of the previous batch.
 	BeforeId uint64 `protobuf:"varint,3,opt,name=before_id,json=beforeId,proto3" json:"before_id,omitempty"`
 	// limit is the batch size. The default and maximum is 1000.
-	Limit         int32 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
+	Limit int32 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
+	// max_looked is the maximum number of jobs to scan, as in ListRequest. If it is set, a dry run
+	// also stops there and returns next_before_id: add up matched over all requests for the total.
+	MaxLooked     int32 `protobuf:"varint,5,opt,name=max_looked,json=maxLooked,proto3" json:"max_looked,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2732,6 +2735,13 @@ func (x *CancelManyRequest) GetBeforeId() uint64 {
 func (x *CancelManyRequest) GetLimit() int32 {
 	if x != nil {
 		return x.Limit
+	}
+	return 0
+}
+
+func (x *CancelManyRequest) GetMaxLooked() int32 {
+	if x != nil {
+		return x.MaxLooked
 	}
 	return 0
 }
@@ -2822,6 +2832,7 @@ type RetryManyRequest struct {
 	DryRun        bool                   `protobuf:"varint,2,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	BeforeId      uint64                 `protobuf:"varint,3,opt,name=before_id,json=beforeId,proto3" json:"before_id,omitempty"`
 	Limit         int32                  `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
+	MaxLooked     int32                  `protobuf:"varint,5,opt,name=max_looked,json=maxLooked,proto3" json:"max_looked,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2880,6 +2891,13 @@ func (x *RetryManyRequest) GetBeforeId() uint64 {
 func (x *RetryManyRequest) GetLimit() int32 {
 	if x != nil {
 		return x.Limit
+	}
+	return 0
+}
+
+func (x *RetryManyRequest) GetMaxLooked() int32 {
+	if x != nil {
+		return x.MaxLooked
 	}
 	return 0
 }
@@ -4689,23 +4707,27 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\x06repeat\x18\x02 \x01(\v2\x13.fairlane.v1.RepeatR\x06repeat\"R\n" +
 	"\rRetryResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x121\n" +
-	"\bposition\x18\x02 \x01(\v2\x15.fairlane.v1.PositionR\bposition\"\x8f\x01\n" +
+	"\bposition\x18\x02 \x01(\v2\x15.fairlane.v1.PositionR\bposition\"\xae\x01\n" +
 	"\x11CancelManyRequest\x12.\n" +
 	"\x06filter\x18\x01 \x01(\v2\x16.fairlane.v1.JobFilterR\x06filter\x12\x17\n" +
 	"\adry_run\x18\x02 \x01(\bR\x06dryRun\x12\x1b\n" +
 	"\tbefore_id\x18\x03 \x01(\x04R\bbeforeId\x12\x14\n" +
-	"\x05limit\x18\x04 \x01(\x05R\x05limit\"\xb7\x01\n" +
+	"\x05limit\x18\x04 \x01(\x05R\x05limit\x12\x1d\n" +
+	"\n" +
+	"max_looked\x18\x05 \x01(\x05R\tmaxLooked\"\xb7\x01\n" +
 	"\x12CancelManyResponse\x12\x18\n" +
 	"\amatched\x18\x01 \x01(\x04R\amatched\x12\x18\n" +
 	"\achanged\x18\x02 \x01(\x04R\achanged\x12$\n" +
 	"\x0enext_before_id\x18\x03 \x01(\x04R\fnextBeforeId\x12\x14\n" +
 	"\x05index\x18\x04 \x01(\x04R\x05index\x121\n" +
-	"\bposition\x18\x05 \x01(\v2\x15.fairlane.v1.PositionR\bposition\"\x8e\x01\n" +
+	"\bposition\x18\x05 \x01(\v2\x15.fairlane.v1.PositionR\bposition\"\xad\x01\n" +
 	"\x10RetryManyRequest\x12.\n" +
 	"\x06filter\x18\x01 \x01(\v2\x16.fairlane.v1.JobFilterR\x06filter\x12\x17\n" +
 	"\adry_run\x18\x02 \x01(\bR\x06dryRun\x12\x1b\n" +
 	"\tbefore_id\x18\x03 \x01(\x04R\bbeforeId\x12\x14\n" +
-	"\x05limit\x18\x04 \x01(\x05R\x05limit\"\xe8\x01\n" +
+	"\x05limit\x18\x04 \x01(\x05R\x05limit\x12\x1d\n" +
+	"\n" +
+	"max_looked\x18\x05 \x01(\x05R\tmaxLooked\"\xe8\x01\n" +
 	"\x11RetryManyResponse\x12\x18\n" +
 	"\amatched\x18\x01 \x01(\x04R\amatched\x12\x18\n" +
 	"\achanged\x18\x02 \x01(\x04R\achanged\x12$\n" +

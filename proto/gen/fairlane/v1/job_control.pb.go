@@ -24,8 +24,13 @@ const (
 // JobUpdate holds the changes to a waiting job. At least one field must be set.
 type JobUpdate struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// priority replaces the job's priority.
+	// priority replaces the job's priority. As in an enqueue, a value above the queue's
+	// priority_ceiling is lowered to it. It does not change the order within a coordinator.
 	Priority *int32 `protobuf:"varint,1,opt,name=priority,proto3,oneof" json:"priority,omitempty"`
+	// A start that is not in the future is the same as run_now. A start in the future takes a pending
+	// job out of line, and is refused unless it is before the job's start_by_ms. A job that has never
+	// started takes its place in its coordinator's order at the new start.
+	//
 	// Types that are valid to be assigned to Start:
 	//
 	//	*JobUpdate_RunNow
@@ -197,8 +202,12 @@ type UpdateJobResponse struct {
 	// changed is false if the job already had these values.
 	Changed bool `protobuf:"varint,1,opt,name=changed,proto3" json:"changed,omitempty"`
 	// state is the job's state after the update.
-	State         JobState  `protobuf:"varint,2,opt,name=state,proto3,enum=fairlane.v1.JobState" json:"state,omitempty"`
-	Position      *Position `protobuf:"bytes,3,opt,name=position,proto3" json:"position,omitempty"`
+	State    JobState  `protobuf:"varint,2,opt,name=state,proto3,enum=fairlane.v1.JobState" json:"state,omitempty"`
+	Position *Position `protobuf:"bytes,3,opt,name=position,proto3" json:"position,omitempty"`
+	// priority is the job's priority after the update.
+	Priority int32 `protobuf:"varint,4,opt,name=priority,proto3" json:"priority,omitempty"`
+	// due_ms is when the job becomes pending, or 0 if it is pending.
+	DueMs         int64 `protobuf:"varint,5,opt,name=due_ms,json=dueMs,proto3" json:"due_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -254,7 +263,23 @@ func (x *UpdateJobResponse) GetPosition() *Position {
 	return nil
 }
 
-// The fields of the two bulk methods are as in CancelMany and RetryMany.
+func (x *UpdateJobResponse) GetPriority() int32 {
+	if x != nil {
+		return x.Priority
+	}
+	return 0
+}
+
+func (x *UpdateJobResponse) GetDueMs() int64 {
+	if x != nil {
+		return x.DueMs
+	}
+	return 0
+}
+
+// The fields of the two bulk methods are as in CancelMany and RetryMany. An update that only sets
+// run_now does not match pending jobs. A job that is claimed, finishes or is deleted between its
+// selection and its change is skipped.
 type UpdateManyRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Filter        *JobFilter             `protobuf:"bytes,1,opt,name=filter,proto3" json:"filter,omitempty"`
@@ -262,6 +287,7 @@ type UpdateManyRequest struct {
 	BeforeId      uint64                 `protobuf:"varint,3,opt,name=before_id,json=beforeId,proto3" json:"before_id,omitempty"`
 	Limit         int32                  `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
 	Update        *JobUpdate             `protobuf:"bytes,5,opt,name=update,proto3" json:"update,omitempty"`
+	MaxLooked     int32                  `protobuf:"varint,6,opt,name=max_looked,json=maxLooked,proto3" json:"max_looked,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -329,6 +355,13 @@ func (x *UpdateManyRequest) GetUpdate() *JobUpdate {
 		return x.Update
 	}
 	return nil
+}
+
+func (x *UpdateManyRequest) GetMaxLooked() int32 {
+	if x != nil {
+		return x.MaxLooked
+	}
+	return 0
 }
 
 type UpdateManyResponse struct {
@@ -670,6 +703,7 @@ type DeleteManyRequest struct {
 	DryRun        bool                   `protobuf:"varint,2,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	BeforeId      uint64                 `protobuf:"varint,3,opt,name=before_id,json=beforeId,proto3" json:"before_id,omitempty"`
 	Limit         int32                  `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
+	MaxLooked     int32                  `protobuf:"varint,5,opt,name=max_looked,json=maxLooked,proto3" json:"max_looked,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -728,6 +762,13 @@ func (x *DeleteManyRequest) GetBeforeId() uint64 {
 func (x *DeleteManyRequest) GetLimit() int32 {
 	if x != nil {
 		return x.Limit
+	}
+	return 0
+}
+
+func (x *DeleteManyRequest) GetMaxLooked() int32 {
+	if x != nil {
+		return x.MaxLooked
 	}
 	return 0
 }
@@ -932,7 +973,8 @@ type Attempt struct {
 	EndedMs   int64 `protobuf:"varint,4,opt,name=ended_ms,json=endedMs,proto3" json:"ended_ms,omitempty"`
 	// outcome is running, succeeded, failed, timed_out, lost, released, snoozed or cancelled.
 	Outcome string `protobuf:"bytes,5,opt,name=outcome,proto3" json:"outcome,omitempty"`
-	// error is the attempt's error. error_truncated is true if only its start is kept.
+	// error is what the worker reported for a failed attempt. error_truncated is true if only its
+	// start is kept, or none of it; see docs/limits.md.
 	Error          string `protobuf:"bytes,6,opt,name=error,proto3" json:"error,omitempty"`
 	ErrorTruncated bool   `protobuf:"varint,7,opt,name=error_truncated,json=errorTruncated,proto3" json:"error_truncated,omitempty"`
 	unknownFields  protoimpl.UnknownFields
@@ -1033,17 +1075,21 @@ const file_fairlane_v1_job_control_proto_rawDesc = "" +
 	"\x10UpdateJobRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12.\n" +
 	"\x06update\x18\x02 \x01(\v2\x16.fairlane.v1.JobUpdateR\x06update\x12+\n" +
-	"\x06repeat\x18\x03 \x01(\v2\x13.fairlane.v1.RepeatR\x06repeat\"\x8d\x01\n" +
+	"\x06repeat\x18\x03 \x01(\v2\x13.fairlane.v1.RepeatR\x06repeat\"\xc0\x01\n" +
 	"\x11UpdateJobResponse\x12\x18\n" +
 	"\achanged\x18\x01 \x01(\bR\achanged\x12+\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x15.fairlane.v1.JobStateR\x05state\x121\n" +
-	"\bposition\x18\x03 \x01(\v2\x15.fairlane.v1.PositionR\bposition\"\xbf\x01\n" +
+	"\bposition\x18\x03 \x01(\v2\x15.fairlane.v1.PositionR\bposition\x12\x1a\n" +
+	"\bpriority\x18\x04 \x01(\x05R\bpriority\x12\x15\n" +
+	"\x06due_ms\x18\x05 \x01(\x03R\x05dueMs\"\xde\x01\n" +
 	"\x11UpdateManyRequest\x12.\n" +
 	"\x06filter\x18\x01 \x01(\v2\x16.fairlane.v1.JobFilterR\x06filter\x12\x17\n" +
 	"\adry_run\x18\x02 \x01(\bR\x06dryRun\x12\x1b\n" +
 	"\tbefore_id\x18\x03 \x01(\x04R\bbeforeId\x12\x14\n" +
 	"\x05limit\x18\x04 \x01(\x05R\x05limit\x12.\n" +
-	"\x06update\x18\x05 \x01(\v2\x16.fairlane.v1.JobUpdateR\x06update\"\xe9\x01\n" +
+	"\x06update\x18\x05 \x01(\v2\x16.fairlane.v1.JobUpdateR\x06update\x12\x1d\n" +
+	"\n" +
+	"max_looked\x18\x06 \x01(\x05R\tmaxLooked\"\xe9\x01\n" +
 	"\x12UpdateManyResponse\x12\x18\n" +
 	"\amatched\x18\x01 \x01(\x04R\amatched\x12\x18\n" +
 	"\achanged\x18\x02 \x01(\x04R\achanged\x12$\n" +
@@ -1064,12 +1110,14 @@ const file_fairlane_v1_job_control_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12+\n" +
 	"\x06repeat\x18\x02 \x01(\v2\x13.fairlane.v1.RepeatR\x06repeat\"F\n" +
 	"\x11DeleteJobResponse\x121\n" +
-	"\bposition\x18\x01 \x01(\v2\x15.fairlane.v1.PositionR\bposition\"\x8f\x01\n" +
+	"\bposition\x18\x01 \x01(\v2\x15.fairlane.v1.PositionR\bposition\"\xae\x01\n" +
 	"\x11DeleteManyRequest\x12.\n" +
 	"\x06filter\x18\x01 \x01(\v2\x16.fairlane.v1.JobFilterR\x06filter\x12\x17\n" +
 	"\adry_run\x18\x02 \x01(\bR\x06dryRun\x12\x1b\n" +
 	"\tbefore_id\x18\x03 \x01(\x04R\bbeforeId\x12\x14\n" +
-	"\x05limit\x18\x04 \x01(\x05R\x05limit\"\xe9\x01\n" +
+	"\x05limit\x18\x04 \x01(\x05R\x05limit\x12\x1d\n" +
+	"\n" +
+	"max_looked\x18\x05 \x01(\x05R\tmaxLooked\"\xe9\x01\n" +
 	"\x12DeleteManyResponse\x12\x18\n" +
 	"\amatched\x18\x01 \x01(\x04R\amatched\x12\x18\n" +
 	"\achanged\x18\x02 \x01(\x04R\achanged\x12$\n" +

@@ -1062,6 +1062,10 @@ type Command struct {
 	//	*Command_DeleteLimit
 	//	*Command_PauseLimit
 	//	*Command_ResumeLimit
+	//	*Command_UpdateJob
+	//	*Command_UpdateMany
+	//	*Command_DeleteJob
+	//	*Command_DeleteMany
 	Op isCommand_Op `protobuf_oneof:"op"`
 	// by says who sent the command: the name of an API key, whose limits then hold, or "certificate:NAME" or "socket:USER", which have none. Empty:
 	// a caller without a key, or the cluster itself. Since rules 7.
@@ -1456,6 +1460,42 @@ func (x *Command) GetResumeLimit() *ResumeLimit {
 	return nil
 }
 
+func (x *Command) GetUpdateJob() *UpdateJob {
+	if x != nil {
+		if x, ok := x.Op.(*Command_UpdateJob); ok {
+			return x.UpdateJob
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetUpdateMany() *UpdateMany {
+	if x != nil {
+		if x, ok := x.Op.(*Command_UpdateMany); ok {
+			return x.UpdateMany
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetDeleteJob() *DeleteJob {
+	if x != nil {
+		if x, ok := x.Op.(*Command_DeleteJob); ok {
+			return x.DeleteJob
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetDeleteMany() *DeleteMany {
+	if x != nil {
+		if x, ok := x.Op.(*Command_DeleteMany); ok {
+			return x.DeleteMany
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetBy() string {
 	if x != nil {
 		return x.By
@@ -1624,6 +1664,22 @@ type Command_ResumeLimit struct {
 	ResumeLimit *ResumeLimit `protobuf:"bytes,40,opt,name=resume_limit,json=resumeLimit,proto3,oneof"`
 }
 
+type Command_UpdateJob struct {
+	UpdateJob *UpdateJob `protobuf:"bytes,41,opt,name=update_job,json=updateJob,proto3,oneof"`
+}
+
+type Command_UpdateMany struct {
+	UpdateMany *UpdateMany `protobuf:"bytes,42,opt,name=update_many,json=updateMany,proto3,oneof"`
+}
+
+type Command_DeleteJob struct {
+	DeleteJob *DeleteJob `protobuf:"bytes,43,opt,name=delete_job,json=deleteJob,proto3,oneof"`
+}
+
+type Command_DeleteMany struct {
+	DeleteMany *DeleteMany `protobuf:"bytes,44,opt,name=delete_many,json=deleteMany,proto3,oneof"`
+}
+
 func (*Command_Register) isCommand_Op() {}
 
 func (*Command_OpenSession) isCommand_Op() {}
@@ -1699,6 +1755,14 @@ func (*Command_DeleteLimit) isCommand_Op() {}
 func (*Command_PauseLimit) isCommand_Op() {}
 
 func (*Command_ResumeLimit) isCommand_Op() {}
+
+func (*Command_UpdateJob) isCommand_Op() {}
+
+func (*Command_UpdateMany) isCommand_Op() {}
+
+func (*Command_DeleteJob) isCommand_Op() {}
+
+func (*Command_DeleteMany) isCommand_Op() {}
 
 type Repeat struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3349,8 +3413,10 @@ func (x *Cancel) GetJob() uint64 {
 }
 
 type Retry struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Job           uint64                 `protobuf:"varint,1,opt,name=job,proto3" json:"job,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Job   uint64                 `protobuf:"varint,1,opt,name=job,proto3" json:"job,omitempty"`
+	// payload replaces that of the original job; unset: it is kept. Since rules 8.
+	Payload       *Payload `protobuf:"bytes,2,opt,name=payload,proto3" json:"payload,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3392,6 +3458,352 @@ func (x *Retry) GetJob() uint64 {
 	return 0
 }
 
+func (x *Retry) GetPayload() *Payload {
+	if x != nil {
+		return x.Payload
+	}
+	return nil
+}
+
+type Payload struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Data          []byte                 `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`
+	IsJson        bool                   `protobuf:"varint,2,opt,name=is_json,json=isJson,proto3" json:"is_json,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Payload) Reset() {
+	*x = Payload{}
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Payload) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Payload) ProtoMessage() {}
+
+func (x *Payload) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Payload.ProtoReflect.Descriptor instead.
+func (*Payload) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *Payload) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
+}
+
+func (x *Payload) GetIsJson() bool {
+	if x != nil {
+		return x.IsJson
+	}
+	return false
+}
+
+// JobUpdate changes a scheduled or pending job. Since rules 8, as the next four messages.
+type JobUpdate struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Priority *int32                 `protobuf:"varint,1,opt,name=priority,proto3,oneof" json:"priority,omitempty"`
+	// A start that is not in the future makes the job pending.
+	//
+	// Types that are valid to be assigned to Start:
+	//
+	//	*JobUpdate_DelayMs
+	//	*JobUpdate_RunAtMs
+	Start         isJobUpdate_Start `protobuf_oneof:"start"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JobUpdate) Reset() {
+	*x = JobUpdate{}
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JobUpdate) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JobUpdate) ProtoMessage() {}
+
+func (x *JobUpdate) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JobUpdate.ProtoReflect.Descriptor instead.
+func (*JobUpdate) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *JobUpdate) GetPriority() int32 {
+	if x != nil && x.Priority != nil {
+		return *x.Priority
+	}
+	return 0
+}
+
+func (x *JobUpdate) GetStart() isJobUpdate_Start {
+	if x != nil {
+		return x.Start
+	}
+	return nil
+}
+
+func (x *JobUpdate) GetDelayMs() int64 {
+	if x != nil {
+		if x, ok := x.Start.(*JobUpdate_DelayMs); ok {
+			return x.DelayMs
+		}
+	}
+	return 0
+}
+
+func (x *JobUpdate) GetRunAtMs() int64 {
+	if x != nil {
+		if x, ok := x.Start.(*JobUpdate_RunAtMs); ok {
+			return x.RunAtMs
+		}
+	}
+	return 0
+}
+
+type isJobUpdate_Start interface {
+	isJobUpdate_Start()
+}
+
+type JobUpdate_DelayMs struct {
+	// delay_ms counts from the machine's clock.
+	DelayMs int64 `protobuf:"varint,2,opt,name=delay_ms,json=delayMs,proto3,oneof"`
+}
+
+type JobUpdate_RunAtMs struct {
+	RunAtMs int64 `protobuf:"varint,3,opt,name=run_at_ms,json=runAtMs,proto3,oneof"`
+}
+
+func (*JobUpdate_DelayMs) isJobUpdate_Start() {}
+
+func (*JobUpdate_RunAtMs) isJobUpdate_Start() {}
+
+type UpdateJob struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Job           uint64                 `protobuf:"varint,1,opt,name=job,proto3" json:"job,omitempty"`
+	Update        *JobUpdate             `protobuf:"bytes,2,opt,name=update,proto3" json:"update,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpdateJob) Reset() {
+	*x = UpdateJob{}
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpdateJob) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpdateJob) ProtoMessage() {}
+
+func (x *UpdateJob) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpdateJob.ProtoReflect.Descriptor instead.
+func (*UpdateJob) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *UpdateJob) GetJob() uint64 {
+	if x != nil {
+		return x.Job
+	}
+	return 0
+}
+
+func (x *UpdateJob) GetUpdate() *JobUpdate {
+	if x != nil {
+		return x.Update
+	}
+	return nil
+}
+
+type UpdateMany struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Jobs          []uint64               `protobuf:"varint,1,rep,packed,name=jobs,proto3" json:"jobs,omitempty"`
+	Update        *JobUpdate             `protobuf:"bytes,2,opt,name=update,proto3" json:"update,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpdateMany) Reset() {
+	*x = UpdateMany{}
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[30]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpdateMany) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpdateMany) ProtoMessage() {}
+
+func (x *UpdateMany) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[30]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpdateMany.ProtoReflect.Descriptor instead.
+func (*UpdateMany) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{30}
+}
+
+func (x *UpdateMany) GetJobs() []uint64 {
+	if x != nil {
+		return x.Jobs
+	}
+	return nil
+}
+
+func (x *UpdateMany) GetUpdate() *JobUpdate {
+	if x != nil {
+		return x.Update
+	}
+	return nil
+}
+
+type DeleteJob struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Job           uint64                 `protobuf:"varint,1,opt,name=job,proto3" json:"job,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeleteJob) Reset() {
+	*x = DeleteJob{}
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeleteJob) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeleteJob) ProtoMessage() {}
+
+func (x *DeleteJob) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeleteJob.ProtoReflect.Descriptor instead.
+func (*DeleteJob) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{31}
+}
+
+func (x *DeleteJob) GetJob() uint64 {
+	if x != nil {
+		return x.Job
+	}
+	return 0
+}
+
+// DeleteMany stops early if the jobs have much output. Its result then has fewer outcomes.
+type DeleteMany struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Jobs          []uint64               `protobuf:"varint,1,rep,packed,name=jobs,proto3" json:"jobs,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DeleteMany) Reset() {
+	*x = DeleteMany{}
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[32]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DeleteMany) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DeleteMany) ProtoMessage() {}
+
+func (x *DeleteMany) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[32]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DeleteMany.ProtoReflect.Descriptor instead.
+func (*DeleteMany) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{32}
+}
+
+func (x *DeleteMany) GetJobs() []uint64 {
+	if x != nil {
+		return x.Jobs
+	}
+	return nil
+}
+
 // CancelMany and RetryMany: each job on its own, in order.
 type CancelMany struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3402,7 +3814,7 @@ type CancelMany struct {
 
 func (x *CancelMany) Reset() {
 	*x = CancelMany{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[27]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3414,7 +3826,7 @@ func (x *CancelMany) String() string {
 func (*CancelMany) ProtoMessage() {}
 
 func (x *CancelMany) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[27]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3427,7 +3839,7 @@ func (x *CancelMany) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelMany.ProtoReflect.Descriptor instead.
 func (*CancelMany) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{27}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *CancelMany) GetJobs() []uint64 {
@@ -3446,7 +3858,7 @@ type RetryMany struct {
 
 func (x *RetryMany) Reset() {
 	*x = RetryMany{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[28]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3458,7 +3870,7 @@ func (x *RetryMany) String() string {
 func (*RetryMany) ProtoMessage() {}
 
 func (x *RetryMany) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[28]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3471,7 +3883,7 @@ func (x *RetryMany) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryMany.ProtoReflect.Descriptor instead.
 func (*RetryMany) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{28}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *RetryMany) GetJobs() []uint64 {
@@ -3506,7 +3918,7 @@ type QueueSettings struct {
 
 func (x *QueueSettings) Reset() {
 	*x = QueueSettings{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[29]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3518,7 +3930,7 @@ func (x *QueueSettings) String() string {
 func (*QueueSettings) ProtoMessage() {}
 
 func (x *QueueSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[29]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3531,7 +3943,7 @@ func (x *QueueSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueSettings.ProtoReflect.Descriptor instead.
 func (*QueueSettings) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{29}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *QueueSettings) GetMode() Mode {
@@ -3649,7 +4061,7 @@ type Rate struct {
 
 func (x *Rate) Reset() {
 	*x = Rate{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[30]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3661,7 +4073,7 @@ func (x *Rate) String() string {
 func (*Rate) ProtoMessage() {}
 
 func (x *Rate) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[30]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3674,7 +4086,7 @@ func (x *Rate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rate.ProtoReflect.Descriptor instead.
 func (*Rate) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{30}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Rate) GetAmount() int64 {
@@ -3704,7 +4116,7 @@ type LimitNumbers struct {
 
 func (x *LimitNumbers) Reset() {
 	*x = LimitNumbers{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[31]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3716,7 +4128,7 @@ func (x *LimitNumbers) String() string {
 func (*LimitNumbers) ProtoMessage() {}
 
 func (x *LimitNumbers) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[31]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3729,7 +4141,7 @@ func (x *LimitNumbers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitNumbers.ProtoReflect.Descriptor instead.
 func (*LimitNumbers) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{31}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *LimitNumbers) GetMaxRunning() int64 {
@@ -3776,7 +4188,7 @@ type LimitQueues struct {
 
 func (x *LimitQueues) Reset() {
 	*x = LimitQueues{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[32]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3788,7 +4200,7 @@ func (x *LimitQueues) String() string {
 func (*LimitQueues) ProtoMessage() {}
 
 func (x *LimitQueues) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[32]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3801,7 +4213,7 @@ func (x *LimitQueues) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitQueues.ProtoReflect.Descriptor instead.
 func (*LimitQueues) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{32}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *LimitQueues) GetNames() []string {
@@ -3825,7 +4237,7 @@ type LimitSettings struct {
 
 func (x *LimitSettings) Reset() {
 	*x = LimitSettings{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[33]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3837,7 +4249,7 @@ func (x *LimitSettings) String() string {
 func (*LimitSettings) ProtoMessage() {}
 
 func (x *LimitSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[33]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3850,7 +4262,7 @@ func (x *LimitSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitSettings.ProtoReflect.Descriptor instead.
 func (*LimitSettings) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{33}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *LimitSettings) GetPer() LimitPer {
@@ -3905,7 +4317,7 @@ type LimitTarget struct {
 
 func (x *LimitTarget) Reset() {
 	*x = LimitTarget{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[34]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3917,7 +4329,7 @@ func (x *LimitTarget) String() string {
 func (*LimitTarget) ProtoMessage() {}
 
 func (x *LimitTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[34]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3930,7 +4342,7 @@ func (x *LimitTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitTarget.ProtoReflect.Descriptor instead.
 func (*LimitTarget) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{34}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *LimitTarget) GetUser() string {
@@ -3959,7 +4371,7 @@ type SetLimit struct {
 
 func (x *SetLimit) Reset() {
 	*x = SetLimit{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[35]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3971,7 +4383,7 @@ func (x *SetLimit) String() string {
 func (*SetLimit) ProtoMessage() {}
 
 func (x *SetLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[35]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3984,7 +4396,7 @@ func (x *SetLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLimit.ProtoReflect.Descriptor instead.
 func (*SetLimit) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{35}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *SetLimit) GetName() string {
@@ -4019,7 +4431,7 @@ type DeleteLimit struct {
 
 func (x *DeleteLimit) Reset() {
 	*x = DeleteLimit{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[36]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4031,7 +4443,7 @@ func (x *DeleteLimit) String() string {
 func (*DeleteLimit) ProtoMessage() {}
 
 func (x *DeleteLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[36]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4044,7 +4456,7 @@ func (x *DeleteLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteLimit.ProtoReflect.Descriptor instead.
 func (*DeleteLimit) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{36}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *DeleteLimit) GetName() string {
@@ -4073,7 +4485,7 @@ type PauseLimit struct {
 
 func (x *PauseLimit) Reset() {
 	*x = PauseLimit{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[37]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4085,7 +4497,7 @@ func (x *PauseLimit) String() string {
 func (*PauseLimit) ProtoMessage() {}
 
 func (x *PauseLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[37]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4098,7 +4510,7 @@ func (x *PauseLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseLimit.ProtoReflect.Descriptor instead.
 func (*PauseLimit) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{37}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *PauseLimit) GetName() string {
@@ -4133,7 +4545,7 @@ type ResumeLimit struct {
 
 func (x *ResumeLimit) Reset() {
 	*x = ResumeLimit{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[38]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4145,7 +4557,7 @@ func (x *ResumeLimit) String() string {
 func (*ResumeLimit) ProtoMessage() {}
 
 func (x *ResumeLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[38]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4158,7 +4570,7 @@ func (x *ResumeLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeLimit.ProtoReflect.Descriptor instead.
 func (*ResumeLimit) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{38}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ResumeLimit) GetName() string {
@@ -4195,7 +4607,7 @@ type SetUser struct {
 
 func (x *SetUser) Reset() {
 	*x = SetUser{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[39]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4207,7 +4619,7 @@ func (x *SetUser) String() string {
 func (*SetUser) ProtoMessage() {}
 
 func (x *SetUser) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[39]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4220,7 +4632,7 @@ func (x *SetUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetUser.ProtoReflect.Descriptor instead.
 func (*SetUser) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{39}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *SetUser) GetName() string {
@@ -4257,7 +4669,7 @@ type UserSettings struct {
 
 func (x *UserSettings) Reset() {
 	*x = UserSettings{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[40]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4269,7 +4681,7 @@ func (x *UserSettings) String() string {
 func (*UserSettings) ProtoMessage() {}
 
 func (x *UserSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[40]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4282,7 +4694,7 @@ func (x *UserSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserSettings.ProtoReflect.Descriptor instead.
 func (*UserSettings) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{40}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *UserSettings) GetMaxJobs() int64 {
@@ -4319,7 +4731,7 @@ type SetQueue struct {
 
 func (x *SetQueue) Reset() {
 	*x = SetQueue{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[41]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4331,7 +4743,7 @@ func (x *SetQueue) String() string {
 func (*SetQueue) ProtoMessage() {}
 
 func (x *SetQueue) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[41]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4344,7 +4756,7 @@ func (x *SetQueue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQueue.ProtoReflect.Descriptor instead.
 func (*SetQueue) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{41}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *SetQueue) GetName() string {
@@ -4377,7 +4789,7 @@ type DeleteQueue struct {
 
 func (x *DeleteQueue) Reset() {
 	*x = DeleteQueue{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[42]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4389,7 +4801,7 @@ func (x *DeleteQueue) String() string {
 func (*DeleteQueue) ProtoMessage() {}
 
 func (x *DeleteQueue) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[42]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4402,7 +4814,7 @@ func (x *DeleteQueue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteQueue.ProtoReflect.Descriptor instead.
 func (*DeleteQueue) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{42}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *DeleteQueue) GetName() string {
@@ -4448,7 +4860,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[43]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4460,7 +4872,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[43]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4473,7 +4885,7 @@ func (x *Settings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settings.ProtoReflect.Descriptor instead.
 func (*Settings) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{43}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Settings) GetDefaultMode() Mode {
@@ -4639,7 +5051,7 @@ type SetSettings struct {
 
 func (x *SetSettings) Reset() {
 	*x = SetSettings{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[44]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4651,7 +5063,7 @@ func (x *SetSettings) String() string {
 func (*SetSettings) ProtoMessage() {}
 
 func (x *SetSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[44]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4664,7 +5076,7 @@ func (x *SetSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSettings.ProtoReflect.Descriptor instead.
 func (*SetSettings) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{44}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *SetSettings) GetSettings() *Settings {
@@ -4692,7 +5104,7 @@ type SetNode struct {
 
 func (x *SetNode) Reset() {
 	*x = SetNode{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[45]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4704,7 +5116,7 @@ func (x *SetNode) String() string {
 func (*SetNode) ProtoMessage() {}
 
 func (x *SetNode) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[45]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4717,7 +5129,7 @@ func (x *SetNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNode.ProtoReflect.Descriptor instead.
 func (*SetNode) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{45}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *SetNode) GetId() string {
@@ -4772,7 +5184,7 @@ type SetClock struct {
 
 func (x *SetClock) Reset() {
 	*x = SetClock{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[46]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4784,7 +5196,7 @@ func (x *SetClock) String() string {
 func (*SetClock) ProtoMessage() {}
 
 func (x *SetClock) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[46]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4797,7 +5209,7 @@ func (x *SetClock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetClock.ProtoReflect.Descriptor instead.
 func (*SetClock) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{46}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *SetClock) GetNowMs() int64 {
@@ -4823,7 +5235,7 @@ type NameCluster struct {
 
 func (x *NameCluster) Reset() {
 	*x = NameCluster{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[47]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4835,7 +5247,7 @@ func (x *NameCluster) String() string {
 func (*NameCluster) ProtoMessage() {}
 
 func (x *NameCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[47]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4848,7 +5260,7 @@ func (x *NameCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NameCluster.ProtoReflect.Descriptor instead.
 func (*NameCluster) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{47}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *NameCluster) GetId() string {
@@ -4890,7 +5302,7 @@ type ForgetNode struct {
 
 func (x *ForgetNode) Reset() {
 	*x = ForgetNode{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[48]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4902,7 +5314,7 @@ func (x *ForgetNode) String() string {
 func (*ForgetNode) ProtoMessage() {}
 
 func (x *ForgetNode) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[48]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4915,7 +5327,7 @@ func (x *ForgetNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetNode.ProtoReflect.Descriptor instead.
 func (*ForgetNode) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{48}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ForgetNode) GetId() string {
@@ -4955,7 +5367,7 @@ type Schedule struct {
 
 func (x *Schedule) Reset() {
 	*x = Schedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[49]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4967,7 +5379,7 @@ func (x *Schedule) String() string {
 func (*Schedule) ProtoMessage() {}
 
 func (x *Schedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[49]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4980,7 +5392,7 @@ func (x *Schedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Schedule.ProtoReflect.Descriptor instead.
 func (*Schedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{49}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Schedule) GetName() string {
@@ -5102,7 +5514,7 @@ type Passed struct {
 
 func (x *Passed) Reset() {
 	*x = Passed{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[50]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5114,7 +5526,7 @@ func (x *Passed) String() string {
 func (*Passed) ProtoMessage() {}
 
 func (x *Passed) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[50]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5127,7 +5539,7 @@ func (x *Passed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Passed.ProtoReflect.Descriptor instead.
 func (*Passed) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{50}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Passed) GetCount() int64 {
@@ -5181,7 +5593,7 @@ type PutSchedule struct {
 
 func (x *PutSchedule) Reset() {
 	*x = PutSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[51]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5193,7 +5605,7 @@ func (x *PutSchedule) String() string {
 func (*PutSchedule) ProtoMessage() {}
 
 func (x *PutSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[51]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5206,7 +5618,7 @@ func (x *PutSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutSchedule.ProtoReflect.Descriptor instead.
 func (*PutSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{51}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *PutSchedule) GetSchedule() *Schedule {
@@ -5275,7 +5687,7 @@ type DeleteSchedule struct {
 
 func (x *DeleteSchedule) Reset() {
 	*x = DeleteSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[52]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5287,7 +5699,7 @@ func (x *DeleteSchedule) String() string {
 func (*DeleteSchedule) ProtoMessage() {}
 
 func (x *DeleteSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[52]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5300,7 +5712,7 @@ func (x *DeleteSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSchedule.ProtoReflect.Descriptor instead.
 func (*DeleteSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{52}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *DeleteSchedule) GetName() string {
@@ -5326,7 +5738,7 @@ type PauseSchedule struct {
 
 func (x *PauseSchedule) Reset() {
 	*x = PauseSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[53]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5338,7 +5750,7 @@ func (x *PauseSchedule) String() string {
 func (*PauseSchedule) ProtoMessage() {}
 
 func (x *PauseSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[53]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5351,7 +5763,7 @@ func (x *PauseSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseSchedule.ProtoReflect.Descriptor instead.
 func (*PauseSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{53}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *PauseSchedule) GetName() string {
@@ -5375,7 +5787,7 @@ type ResumeSchedule struct {
 
 func (x *ResumeSchedule) Reset() {
 	*x = ResumeSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[54]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5387,7 +5799,7 @@ func (x *ResumeSchedule) String() string {
 func (*ResumeSchedule) ProtoMessage() {}
 
 func (x *ResumeSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[54]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5400,7 +5812,7 @@ func (x *ResumeSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeSchedule.ProtoReflect.Descriptor instead.
 func (*ResumeSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{54}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ResumeSchedule) GetName() string {
@@ -5448,7 +5860,7 @@ type TriggerSchedule struct {
 
 func (x *TriggerSchedule) Reset() {
 	*x = TriggerSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[55]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5460,7 +5872,7 @@ func (x *TriggerSchedule) String() string {
 func (*TriggerSchedule) ProtoMessage() {}
 
 func (x *TriggerSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[55]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5473,7 +5885,7 @@ func (x *TriggerSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TriggerSchedule.ProtoReflect.Descriptor instead.
 func (*TriggerSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{55}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *TriggerSchedule) GetName() string {
@@ -5498,7 +5910,7 @@ type BackfillSchedule struct {
 
 func (x *BackfillSchedule) Reset() {
 	*x = BackfillSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[56]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5510,7 +5922,7 @@ func (x *BackfillSchedule) String() string {
 func (*BackfillSchedule) ProtoMessage() {}
 
 func (x *BackfillSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[56]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5523,7 +5935,7 @@ func (x *BackfillSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackfillSchedule.ProtoReflect.Descriptor instead.
 func (*BackfillSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{56}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *BackfillSchedule) GetName() string {
@@ -5571,7 +5983,7 @@ type Fire struct {
 
 func (x *Fire) Reset() {
 	*x = Fire{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[57]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5583,7 +5995,7 @@ func (x *Fire) String() string {
 func (*Fire) ProtoMessage() {}
 
 func (x *Fire) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[57]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5596,7 +6008,7 @@ func (x *Fire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fire.ProtoReflect.Descriptor instead.
 func (*Fire) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{57}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Fire) GetDues() []*Due {
@@ -5629,7 +6041,7 @@ type Due struct {
 
 func (x *Due) Reset() {
 	*x = Due{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[58]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5641,7 +6053,7 @@ func (x *Due) String() string {
 func (*Due) ProtoMessage() {}
 
 func (x *Due) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[58]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5654,7 +6066,7 @@ func (x *Due) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Due.ProtoReflect.Descriptor instead.
 func (*Due) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{58}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Due) GetSchedule() uint64 {
@@ -5738,7 +6150,7 @@ type Secret struct {
 
 func (x *Secret) Reset() {
 	*x = Secret{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[59]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5750,7 +6162,7 @@ func (x *Secret) String() string {
 func (*Secret) ProtoMessage() {}
 
 func (x *Secret) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[59]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5763,7 +6175,7 @@ func (x *Secret) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Secret.ProtoReflect.Descriptor instead.
 func (*Secret) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{59}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Secret) GetHash() []byte {
@@ -5843,7 +6255,7 @@ type ApiKey struct {
 
 func (x *ApiKey) Reset() {
 	*x = ApiKey{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[60]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5855,7 +6267,7 @@ func (x *ApiKey) String() string {
 func (*ApiKey) ProtoMessage() {}
 
 func (x *ApiKey) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[60]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5868,7 +6280,7 @@ func (x *ApiKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApiKey.ProtoReflect.Descriptor instead.
 func (*ApiKey) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{60}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ApiKey) GetName() string {
@@ -6028,7 +6440,7 @@ type KeyQuota struct {
 
 func (x *KeyQuota) Reset() {
 	*x = KeyQuota{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[61]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6040,7 +6452,7 @@ func (x *KeyQuota) String() string {
 func (*KeyQuota) ProtoMessage() {}
 
 func (x *KeyQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[61]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6053,7 +6465,7 @@ func (x *KeyQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyQuota.ProtoReflect.Descriptor instead.
 func (*KeyQuota) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{61}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *KeyQuota) GetMaxJobs() int64 {
@@ -6130,7 +6542,7 @@ type PutKey struct {
 
 func (x *PutKey) Reset() {
 	*x = PutKey{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[62]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6142,7 +6554,7 @@ func (x *PutKey) String() string {
 func (*PutKey) ProtoMessage() {}
 
 func (x *PutKey) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[62]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6155,7 +6567,7 @@ func (x *PutKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutKey.ProtoReflect.Descriptor instead.
 func (*PutKey) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{62}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *PutKey) GetKey() *ApiKey {
@@ -6205,7 +6617,7 @@ type RevokeKey struct {
 
 func (x *RevokeKey) Reset() {
 	*x = RevokeKey{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[63]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6217,7 +6629,7 @@ func (x *RevokeKey) String() string {
 func (*RevokeKey) ProtoMessage() {}
 
 func (x *RevokeKey) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[63]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6230,7 +6642,7 @@ func (x *RevokeKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeKey.ProtoReflect.Descriptor instead.
 func (*RevokeKey) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{63}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *RevokeKey) GetName() string {
@@ -6257,7 +6669,7 @@ type UseKeys struct {
 
 func (x *UseKeys) Reset() {
 	*x = UseKeys{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[64]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6269,7 +6681,7 @@ func (x *UseKeys) String() string {
 func (*UseKeys) ProtoMessage() {}
 
 func (x *UseKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[64]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6282,7 +6694,7 @@ func (x *UseKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UseKeys.ProtoReflect.Descriptor instead.
 func (*UseKeys) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{64}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *UseKeys) GetUses() []*KeyUse {
@@ -6302,7 +6714,7 @@ type KeyUse struct {
 
 func (x *KeyUse) Reset() {
 	*x = KeyUse{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[65]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6314,7 +6726,7 @@ func (x *KeyUse) String() string {
 func (*KeyUse) ProtoMessage() {}
 
 func (x *KeyUse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[65]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6327,7 +6739,7 @@ func (x *KeyUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyUse.ProtoReflect.Descriptor instead.
 func (*KeyUse) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{65}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *KeyUse) GetName() string {
@@ -6355,7 +6767,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[66]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6367,7 +6779,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[66]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6380,7 +6792,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{66}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Note) GetAction() string {
@@ -6406,7 +6818,7 @@ type Checkpoint struct {
 
 func (x *Checkpoint) Reset() {
 	*x = Checkpoint{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[67]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6418,7 +6830,7 @@ func (x *Checkpoint) String() string {
 func (*Checkpoint) ProtoMessage() {}
 
 func (x *Checkpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[67]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6431,7 +6843,7 @@ func (x *Checkpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Checkpoint.ProtoReflect.Descriptor instead.
 func (*Checkpoint) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{67}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{73}
 }
 
 // Result is the machine's answer to one command. It is stored as it is and given again to a repeated call, so
@@ -6460,6 +6872,7 @@ type Result struct {
 	//	*Result_Key
 	//	*Result_User
 	//	*Result_Limit
+	//	*Result_Update
 	Value isResult_Value `protobuf_oneof:"value"`
 	// index and place of the log entry that decided this answer; a repeated call gets those of the first.
 	Index         uint64 `protobuf:"varint,13,opt,name=index,proto3" json:"index,omitempty"`
@@ -6470,7 +6883,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[68]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6482,7 +6895,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[68]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6495,7 +6908,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{68}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Result) GetRefusal() *Refusal {
@@ -6674,6 +7087,15 @@ func (x *Result) GetLimit() *LimitSettings {
 	return nil
 }
 
+func (x *Result) GetUpdate() *UpdateResult {
+	if x != nil {
+		if x, ok := x.Value.(*Result_Update); ok {
+			return x.Update
+		}
+	}
+	return nil
+}
+
 func (x *Result) GetIndex() uint64 {
 	if x != nil {
 		return x.Index
@@ -6765,6 +7187,10 @@ type Result_Limit struct {
 	Limit *LimitSettings `protobuf:"bytes,21,opt,name=limit,proto3,oneof"`
 }
 
+type Result_Update struct {
+	Update *UpdateResult `protobuf:"bytes,22,opt,name=update,proto3,oneof"`
+}
+
 func (*Result_Session) isResult_Value() {}
 
 func (*Result_Enqueue) isResult_Value() {}
@@ -6801,6 +7227,8 @@ func (*Result_User) isResult_Value() {}
 
 func (*Result_Limit) isResult_Value() {}
 
+func (*Result_Update) isResult_Value() {}
+
 type Refusal struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Reason Reason                 `protobuf:"varint,1,opt,name=reason,proto3,enum=fairlane.log.v1.Reason" json:"reason,omitempty"`
@@ -6812,7 +7240,7 @@ type Refusal struct {
 
 func (x *Refusal) Reset() {
 	*x = Refusal{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[69]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6824,7 +7252,7 @@ func (x *Refusal) String() string {
 func (*Refusal) ProtoMessage() {}
 
 func (x *Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[69]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6837,7 +7265,7 @@ func (x *Refusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
 func (*Refusal) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{69}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Refusal) GetReason() Reason {
@@ -6864,7 +7292,7 @@ type Param struct {
 
 func (x *Param) Reset() {
 	*x = Param{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[70]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6876,7 +7304,7 @@ func (x *Param) String() string {
 func (*Param) ProtoMessage() {}
 
 func (x *Param) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[70]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6889,7 +7317,7 @@ func (x *Param) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Param.ProtoReflect.Descriptor instead.
 func (*Param) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{70}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *Param) GetKey() string {
@@ -6924,7 +7352,7 @@ type SessionResult struct {
 
 func (x *SessionResult) Reset() {
 	*x = SessionResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[71]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6936,7 +7364,7 @@ func (x *SessionResult) String() string {
 func (*SessionResult) ProtoMessage() {}
 
 func (x *SessionResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[71]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6949,7 +7377,7 @@ func (x *SessionResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionResult.ProtoReflect.Descriptor instead.
 func (*SessionResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{71}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *SessionResult) GetSession() uint64 {
@@ -7017,7 +7445,7 @@ type EnqueueResult struct {
 
 func (x *EnqueueResult) Reset() {
 	*x = EnqueueResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[72]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7029,7 +7457,7 @@ func (x *EnqueueResult) String() string {
 func (*EnqueueResult) ProtoMessage() {}
 
 func (x *EnqueueResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[72]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7042,7 +7470,7 @@ func (x *EnqueueResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueResult.ProtoReflect.Descriptor instead.
 func (*EnqueueResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{72}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *EnqueueResult) GetOutcomes() []*EnqueueOutcome {
@@ -7063,7 +7491,7 @@ type EnqueueOutcome struct {
 
 func (x *EnqueueOutcome) Reset() {
 	*x = EnqueueOutcome{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[73]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7075,7 +7503,7 @@ func (x *EnqueueOutcome) String() string {
 func (*EnqueueOutcome) ProtoMessage() {}
 
 func (x *EnqueueOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[73]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7088,7 +7516,7 @@ func (x *EnqueueOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueOutcome.ProtoReflect.Descriptor instead.
 func (*EnqueueOutcome) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{73}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *EnqueueOutcome) GetJob() uint64 {
@@ -7129,7 +7557,7 @@ type ClaimResult struct {
 
 func (x *ClaimResult) Reset() {
 	*x = ClaimResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[74]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7141,7 +7569,7 @@ func (x *ClaimResult) String() string {
 func (*ClaimResult) ProtoMessage() {}
 
 func (x *ClaimResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[74]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7154,7 +7582,7 @@ func (x *ClaimResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimResult.ProtoReflect.Descriptor instead.
 func (*ClaimResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{74}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ClaimResult) GetRefusal() *Refusal {
@@ -7224,7 +7652,7 @@ type HeartbeatResult struct {
 
 func (x *HeartbeatResult) Reset() {
 	*x = HeartbeatResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[75]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7236,7 +7664,7 @@ func (x *HeartbeatResult) String() string {
 func (*HeartbeatResult) ProtoMessage() {}
 
 func (x *HeartbeatResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[75]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7249,7 +7677,7 @@ func (x *HeartbeatResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatResult.ProtoReflect.Descriptor instead.
 func (*HeartbeatResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{75}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *HeartbeatResult) GetStatuses() []ClaimStatus {
@@ -7285,7 +7713,7 @@ type FinishResult struct {
 
 func (x *FinishResult) Reset() {
 	*x = FinishResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[76]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7297,7 +7725,7 @@ func (x *FinishResult) String() string {
 func (*FinishResult) ProtoMessage() {}
 
 func (x *FinishResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[76]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7310,7 +7738,7 @@ func (x *FinishResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishResult.ProtoReflect.Descriptor instead.
 func (*FinishResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{76}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *FinishResult) GetRefusal() *Refusal {
@@ -7350,7 +7778,7 @@ type ReleaseResult struct {
 
 func (x *ReleaseResult) Reset() {
 	*x = ReleaseResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[77]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7362,7 +7790,7 @@ func (x *ReleaseResult) String() string {
 func (*ReleaseResult) ProtoMessage() {}
 
 func (x *ReleaseResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[77]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7375,7 +7803,7 @@ func (x *ReleaseResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseResult.ProtoReflect.Descriptor instead.
 func (*ReleaseResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{77}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ReleaseResult) GetStatuses() []ClaimStatus {
@@ -7395,7 +7823,7 @@ type CancelResult struct {
 
 func (x *CancelResult) Reset() {
 	*x = CancelResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[78]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7407,7 +7835,7 @@ func (x *CancelResult) String() string {
 func (*CancelResult) ProtoMessage() {}
 
 func (x *CancelResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[78]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7420,7 +7848,7 @@ func (x *CancelResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelResult.ProtoReflect.Descriptor instead.
 func (*CancelResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{78}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *CancelResult) GetCancelled() bool {
@@ -7437,6 +7865,76 @@ func (x *CancelResult) GetState() State {
 	return State_STATE_UNSPECIFIED
 }
 
+// UpdateResult has the job's values after the update.
+type UpdateResult struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Changed  bool                   `protobuf:"varint,1,opt,name=changed,proto3" json:"changed,omitempty"`
+	State    State                  `protobuf:"varint,2,opt,name=state,proto3,enum=fairlane.log.v1.State" json:"state,omitempty"`
+	Priority int32                  `protobuf:"varint,3,opt,name=priority,proto3" json:"priority,omitempty"`
+	// due_ms is 0 unless the job is scheduled.
+	DueMs         int64 `protobuf:"varint,4,opt,name=due_ms,json=dueMs,proto3" json:"due_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UpdateResult) Reset() {
+	*x = UpdateResult{}
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[85]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UpdateResult) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UpdateResult) ProtoMessage() {}
+
+func (x *UpdateResult) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[85]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UpdateResult.ProtoReflect.Descriptor instead.
+func (*UpdateResult) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{85}
+}
+
+func (x *UpdateResult) GetChanged() bool {
+	if x != nil {
+		return x.Changed
+	}
+	return false
+}
+
+func (x *UpdateResult) GetState() State {
+	if x != nil {
+		return x.State
+	}
+	return State_STATE_UNSPECIFIED
+}
+
+func (x *UpdateResult) GetPriority() int32 {
+	if x != nil {
+		return x.Priority
+	}
+	return 0
+}
+
+func (x *UpdateResult) GetDueMs() int64 {
+	if x != nil {
+		return x.DueMs
+	}
+	return 0
+}
+
 type RetryResult struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Job           uint64                 `protobuf:"varint,1,opt,name=job,proto3" json:"job,omitempty"`
@@ -7446,7 +7944,7 @@ type RetryResult struct {
 
 func (x *RetryResult) Reset() {
 	*x = RetryResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[79]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7458,7 +7956,7 @@ func (x *RetryResult) String() string {
 func (*RetryResult) ProtoMessage() {}
 
 func (x *RetryResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[79]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7471,7 +7969,7 @@ func (x *RetryResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryResult.ProtoReflect.Descriptor instead.
 func (*RetryResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{79}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *RetryResult) GetJob() uint64 {
@@ -7490,7 +7988,7 @@ type OutputResult struct {
 
 func (x *OutputResult) Reset() {
 	*x = OutputResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[80]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7502,7 +8000,7 @@ func (x *OutputResult) String() string {
 func (*OutputResult) ProtoMessage() {}
 
 func (x *OutputResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[80]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7515,7 +8013,7 @@ func (x *OutputResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputResult.ProtoReflect.Descriptor instead.
 func (*OutputResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{80}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *OutputResult) GetStatuses() []*OutputStatus {
@@ -7538,7 +8036,7 @@ type OutputStatus struct {
 
 func (x *OutputStatus) Reset() {
 	*x = OutputStatus{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[81]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7550,7 +8048,7 @@ func (x *OutputStatus) String() string {
 func (*OutputStatus) ProtoMessage() {}
 
 func (x *OutputStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[81]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7563,7 +8061,7 @@ func (x *OutputStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputStatus.ProtoReflect.Descriptor instead.
 func (*OutputStatus) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{81}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *OutputStatus) GetStatus() ClaimStatus {
@@ -7596,7 +8094,7 @@ type ManyResult struct {
 
 func (x *ManyResult) Reset() {
 	*x = ManyResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[82]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7608,7 +8106,7 @@ func (x *ManyResult) String() string {
 func (*ManyResult) ProtoMessage() {}
 
 func (x *ManyResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[82]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7621,7 +8119,7 @@ func (x *ManyResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManyResult.ProtoReflect.Descriptor instead.
 func (*ManyResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{82}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *ManyResult) GetOutcomes() []*ManyOutcome {
@@ -7646,7 +8144,7 @@ type ManyOutcome struct {
 
 func (x *ManyOutcome) Reset() {
 	*x = ManyOutcome{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[83]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7658,7 +8156,7 @@ func (x *ManyOutcome) String() string {
 func (*ManyOutcome) ProtoMessage() {}
 
 func (x *ManyOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[83]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7671,7 +8169,7 @@ func (x *ManyOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManyOutcome.ProtoReflect.Descriptor instead.
 func (*ManyOutcome) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{83}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *ManyOutcome) GetJob() uint64 {
@@ -7727,7 +8225,7 @@ type ScheduleResult struct {
 
 func (x *ScheduleResult) Reset() {
 	*x = ScheduleResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[84]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7739,7 +8237,7 @@ func (x *ScheduleResult) String() string {
 func (*ScheduleResult) ProtoMessage() {}
 
 func (x *ScheduleResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[84]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7752,7 +8250,7 @@ func (x *ScheduleResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleResult.ProtoReflect.Descriptor instead.
 func (*ScheduleResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{84}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *ScheduleResult) GetSchedule() uint64 {
@@ -7813,7 +8311,7 @@ type FireResult struct {
 
 func (x *FireResult) Reset() {
 	*x = FireResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[85]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7825,7 +8323,7 @@ func (x *FireResult) String() string {
 func (*FireResult) ProtoMessage() {}
 
 func (x *FireResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[85]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7838,7 +8336,7 @@ func (x *FireResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FireResult.ProtoReflect.Descriptor instead.
 func (*FireResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{85}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *FireResult) GetStatuses() []FireStatus {
@@ -7859,7 +8357,7 @@ type KeyResult struct {
 
 func (x *KeyResult) Reset() {
 	*x = KeyResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[86]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7871,7 +8369,7 @@ func (x *KeyResult) String() string {
 func (*KeyResult) ProtoMessage() {}
 
 func (x *KeyResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[86]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7884,7 +8382,7 @@ func (x *KeyResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyResult.ProtoReflect.Descriptor instead.
 func (*KeyResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{86}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *KeyResult) GetKey() *ApiKey {
@@ -7910,7 +8408,7 @@ type QueueResult struct {
 
 func (x *QueueResult) Reset() {
 	*x = QueueResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[87]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7922,7 +8420,7 @@ func (x *QueueResult) String() string {
 func (*QueueResult) ProtoMessage() {}
 
 func (x *QueueResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[87]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7935,7 +8433,7 @@ func (x *QueueResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueResult.ProtoReflect.Descriptor instead.
 func (*QueueResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{87}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *QueueResult) GetQueue() *Queue {
@@ -7954,7 +8452,7 @@ type SettingsResult struct {
 
 func (x *SettingsResult) Reset() {
 	*x = SettingsResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[88]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7966,7 +8464,7 @@ func (x *SettingsResult) String() string {
 func (*SettingsResult) ProtoMessage() {}
 
 func (x *SettingsResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[88]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7979,7 +8477,7 @@ func (x *SettingsResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingsResult.ProtoReflect.Descriptor instead.
 func (*SettingsResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{88}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *SettingsResult) GetSettings() *Settings {
@@ -7998,7 +8496,7 @@ type DrainResult struct {
 
 func (x *DrainResult) Reset() {
 	*x = DrainResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[89]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8010,7 +8508,7 @@ func (x *DrainResult) String() string {
 func (*DrainResult) ProtoMessage() {}
 
 func (x *DrainResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[89]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8023,7 +8521,7 @@ func (x *DrainResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainResult.ProtoReflect.Descriptor instead.
 func (*DrainResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{89}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *DrainResult) GetRunning() uint32 {
@@ -8089,7 +8587,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[90]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8101,7 +8599,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[90]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8114,7 +8612,7 @@ func (x *Job) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job.ProtoReflect.Descriptor instead.
 func (*Job) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{90}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *Job) GetId() uint64 {
@@ -8409,7 +8907,7 @@ type Queue struct {
 
 func (x *Queue) Reset() {
 	*x = Queue{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[91]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8421,7 +8919,7 @@ func (x *Queue) String() string {
 func (*Queue) ProtoMessage() {}
 
 func (x *Queue) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[91]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8434,7 +8932,7 @@ func (x *Queue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Queue.ProtoReflect.Descriptor instead.
 func (*Queue) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{91}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *Queue) GetName() string {
@@ -8480,7 +8978,7 @@ type Counts struct {
 
 func (x *Counts) Reset() {
 	*x = Counts{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[92]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8492,7 +8990,7 @@ func (x *Counts) String() string {
 func (*Counts) ProtoMessage() {}
 
 func (x *Counts) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[92]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8505,7 +9003,7 @@ func (x *Counts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Counts.ProtoReflect.Descriptor instead.
 func (*Counts) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{92}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *Counts) GetScheduled() int64 {
@@ -8569,7 +9067,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\n" +
 	"leadership\x18\x04 \x01(\x06R\n" +
 	"leadership\x124\n" +
-	"\bcommands\x18\x05 \x03(\v2\x18.fairlane.log.v1.CommandR\bcommands\"\xca\x12\n" +
+	"\bcommands\x18\x05 \x03(\v2\x18.fairlane.log.v1.CommandR\bcommands\"\xc4\x14\n" +
 	"\aCommand\x12/\n" +
 	"\x06repeat\x18\x01 \x01(\v2\x17.fairlane.log.v1.RepeatR\x06repeat\x127\n" +
 	"\bregister\x18\x02 \x01(\v2\x19.fairlane.log.v1.RegisterH\x00R\bregister\x12A\n" +
@@ -8619,7 +9117,15 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\fdelete_limit\x18& \x01(\v2\x1c.fairlane.log.v1.DeleteLimitH\x00R\vdeleteLimit\x12>\n" +
 	"\vpause_limit\x18' \x01(\v2\x1b.fairlane.log.v1.PauseLimitH\x00R\n" +
 	"pauseLimit\x12A\n" +
-	"\fresume_limit\x18( \x01(\v2\x1c.fairlane.log.v1.ResumeLimitH\x00R\vresumeLimit\x12\x0e\n" +
+	"\fresume_limit\x18( \x01(\v2\x1c.fairlane.log.v1.ResumeLimitH\x00R\vresumeLimit\x12;\n" +
+	"\n" +
+	"update_job\x18) \x01(\v2\x1a.fairlane.log.v1.UpdateJobH\x00R\tupdateJob\x12>\n" +
+	"\vupdate_many\x18* \x01(\v2\x1b.fairlane.log.v1.UpdateManyH\x00R\n" +
+	"updateMany\x12;\n" +
+	"\n" +
+	"delete_job\x18+ \x01(\v2\x1a.fairlane.log.v1.DeleteJobH\x00R\tdeleteJob\x12>\n" +
+	"\vdelete_many\x18, \x01(\v2\x1b.fairlane.log.v1.DeleteManyH\x00R\n" +
+	"deleteMany\x12\x0e\n" +
 	"\x02by\x18\x1f \x01(\tR\x02byB\x04\n" +
 	"\x02op\"R\n" +
 	"\x06Repeat\x12\x18\n" +
@@ -8764,9 +9270,31 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x16\n" +
 	"\x06fences\x18\x02 \x03(\x04R\x06fences\"\x1a\n" +
 	"\x06Cancel\x12\x10\n" +
-	"\x03job\x18\x01 \x01(\x04R\x03job\"\x19\n" +
+	"\x03job\x18\x01 \x01(\x04R\x03job\"M\n" +
 	"\x05Retry\x12\x10\n" +
+	"\x03job\x18\x01 \x01(\x04R\x03job\x122\n" +
+	"\apayload\x18\x02 \x01(\v2\x18.fairlane.log.v1.PayloadR\apayload\"6\n" +
+	"\aPayload\x12\x12\n" +
+	"\x04data\x18\x01 \x01(\fR\x04data\x12\x17\n" +
+	"\ais_json\x18\x02 \x01(\bR\x06isJson\"}\n" +
+	"\tJobUpdate\x12\x1f\n" +
+	"\bpriority\x18\x01 \x01(\x05H\x01R\bpriority\x88\x01\x01\x12\x1b\n" +
+	"\bdelay_ms\x18\x02 \x01(\x03H\x00R\adelayMs\x12\x1c\n" +
+	"\trun_at_ms\x18\x03 \x01(\x03H\x00R\arunAtMsB\a\n" +
+	"\x05startB\v\n" +
+	"\t_priority\"Q\n" +
+	"\tUpdateJob\x12\x10\n" +
+	"\x03job\x18\x01 \x01(\x04R\x03job\x122\n" +
+	"\x06update\x18\x02 \x01(\v2\x1a.fairlane.log.v1.JobUpdateR\x06update\"T\n" +
+	"\n" +
+	"UpdateMany\x12\x12\n" +
+	"\x04jobs\x18\x01 \x03(\x04R\x04jobs\x122\n" +
+	"\x06update\x18\x02 \x01(\v2\x1a.fairlane.log.v1.JobUpdateR\x06update\"\x1d\n" +
+	"\tDeleteJob\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\x04R\x03job\" \n" +
+	"\n" +
+	"DeleteMany\x12\x12\n" +
+	"\x04jobs\x18\x01 \x03(\x04R\x04jobs\" \n" +
 	"\n" +
 	"CancelMany\x12\x12\n" +
 	"\x04jobs\x18\x01 \x03(\x04R\x04jobs\"\x1f\n" +
@@ -9069,7 +9597,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x06action\x18\x01 \x01(\tR\x06action\x12,\n" +
 	"\x05about\x18\x02 \x03(\v2\x16.fairlane.log.v1.ParamR\x05about\"\f\n" +
 	"\n" +
-	"Checkpoint\"\xeb\b\n" +
+	"Checkpoint\"\xa4\t\n" +
 	"\x06Result\x122\n" +
 	"\arefusal\x18\x01 \x01(\v2\x18.fairlane.log.v1.RefusalR\arefusal\x12:\n" +
 	"\asession\x18\x02 \x01(\v2\x1e.fairlane.log.v1.SessionResultH\x00R\asession\x12:\n" +
@@ -9090,7 +9618,8 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x04fire\x18\x12 \x01(\v2\x1b.fairlane.log.v1.FireResultH\x00R\x04fire\x12.\n" +
 	"\x03key\x18\x13 \x01(\v2\x1a.fairlane.log.v1.KeyResultH\x00R\x03key\x123\n" +
 	"\x04user\x18\x14 \x01(\v2\x1d.fairlane.log.v1.UserSettingsH\x00R\x04user\x126\n" +
-	"\x05limit\x18\x15 \x01(\v2\x1e.fairlane.log.v1.LimitSettingsH\x00R\x05limit\x12\x14\n" +
+	"\x05limit\x18\x15 \x01(\v2\x1e.fairlane.log.v1.LimitSettingsH\x00R\x05limit\x127\n" +
+	"\x06update\x18\x16 \x01(\v2\x1d.fairlane.log.v1.UpdateResultH\x00R\x06update\x12\x14\n" +
 	"\x05index\x18\r \x01(\x04R\x05index\x12\x14\n" +
 	"\x05place\x18\x0e \x01(\rR\x05placeB\a\n" +
 	"\x05value\"j\n" +
@@ -9138,7 +9667,12 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\bstatuses\x18\x01 \x03(\x0e2\x1c.fairlane.log.v1.ClaimStatusR\bstatuses\"Z\n" +
 	"\fCancelResult\x12\x1c\n" +
 	"\tcancelled\x18\x01 \x01(\bR\tcancelled\x12,\n" +
-	"\x05state\x18\x02 \x01(\x0e2\x16.fairlane.log.v1.StateR\x05state\"\x1f\n" +
+	"\x05state\x18\x02 \x01(\x0e2\x16.fairlane.log.v1.StateR\x05state\"\x89\x01\n" +
+	"\fUpdateResult\x12\x18\n" +
+	"\achanged\x18\x01 \x01(\bR\achanged\x12,\n" +
+	"\x05state\x18\x02 \x01(\x0e2\x16.fairlane.log.v1.StateR\x05state\x12\x1a\n" +
+	"\bpriority\x18\x03 \x01(\x05R\bpriority\x12\x15\n" +
+	"\x06due_ms\x18\x04 \x01(\x03R\x05dueMs\"\x1f\n" +
 	"\vRetryResult\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\x04R\x03job\"I\n" +
 	"\fOutputResult\x129\n" +
@@ -9363,7 +9897,7 @@ func file_fairlane_log_v1_batch_proto_rawDescGZIP() []byte {
 }
 
 var file_fairlane_log_v1_batch_proto_enumTypes = make([]protoimpl.EnumInfo, 15)
-var file_fairlane_log_v1_batch_proto_msgTypes = make([]protoimpl.MessageInfo, 93)
+var file_fairlane_log_v1_batch_proto_msgTypes = make([]protoimpl.MessageInfo, 100)
 var file_fairlane_log_v1_batch_proto_goTypes = []any{
 	(OnTimeout)(0),           // 0: fairlane.log.v1.OnTimeout
 	(Mode)(0),                // 1: fairlane.log.v1.Mode
@@ -9407,72 +9941,79 @@ var file_fairlane_log_v1_batch_proto_goTypes = []any{
 	(*Release)(nil),          // 39: fairlane.log.v1.Release
 	(*Cancel)(nil),           // 40: fairlane.log.v1.Cancel
 	(*Retry)(nil),            // 41: fairlane.log.v1.Retry
-	(*CancelMany)(nil),       // 42: fairlane.log.v1.CancelMany
-	(*RetryMany)(nil),        // 43: fairlane.log.v1.RetryMany
-	(*QueueSettings)(nil),    // 44: fairlane.log.v1.QueueSettings
-	(*Rate)(nil),             // 45: fairlane.log.v1.Rate
-	(*LimitNumbers)(nil),     // 46: fairlane.log.v1.LimitNumbers
-	(*LimitQueues)(nil),      // 47: fairlane.log.v1.LimitQueues
-	(*LimitSettings)(nil),    // 48: fairlane.log.v1.LimitSettings
-	(*LimitTarget)(nil),      // 49: fairlane.log.v1.LimitTarget
-	(*SetLimit)(nil),         // 50: fairlane.log.v1.SetLimit
-	(*DeleteLimit)(nil),      // 51: fairlane.log.v1.DeleteLimit
-	(*PauseLimit)(nil),       // 52: fairlane.log.v1.PauseLimit
-	(*ResumeLimit)(nil),      // 53: fairlane.log.v1.ResumeLimit
-	(*SetUser)(nil),          // 54: fairlane.log.v1.SetUser
-	(*UserSettings)(nil),     // 55: fairlane.log.v1.UserSettings
-	(*SetQueue)(nil),         // 56: fairlane.log.v1.SetQueue
-	(*DeleteQueue)(nil),      // 57: fairlane.log.v1.DeleteQueue
-	(*Settings)(nil),         // 58: fairlane.log.v1.Settings
-	(*SetSettings)(nil),      // 59: fairlane.log.v1.SetSettings
-	(*SetNode)(nil),          // 60: fairlane.log.v1.SetNode
-	(*SetClock)(nil),         // 61: fairlane.log.v1.SetClock
-	(*NameCluster)(nil),      // 62: fairlane.log.v1.NameCluster
-	(*ForgetNode)(nil),       // 63: fairlane.log.v1.ForgetNode
-	(*Schedule)(nil),         // 64: fairlane.log.v1.Schedule
-	(*Passed)(nil),           // 65: fairlane.log.v1.Passed
-	(*PutSchedule)(nil),      // 66: fairlane.log.v1.PutSchedule
-	(*DeleteSchedule)(nil),   // 67: fairlane.log.v1.DeleteSchedule
-	(*PauseSchedule)(nil),    // 68: fairlane.log.v1.PauseSchedule
-	(*ResumeSchedule)(nil),   // 69: fairlane.log.v1.ResumeSchedule
-	(*TriggerSchedule)(nil),  // 70: fairlane.log.v1.TriggerSchedule
-	(*BackfillSchedule)(nil), // 71: fairlane.log.v1.BackfillSchedule
-	(*Fire)(nil),             // 72: fairlane.log.v1.Fire
-	(*Due)(nil),              // 73: fairlane.log.v1.Due
-	(*Secret)(nil),           // 74: fairlane.log.v1.Secret
-	(*ApiKey)(nil),           // 75: fairlane.log.v1.ApiKey
-	(*KeyQuota)(nil),         // 76: fairlane.log.v1.KeyQuota
-	(*PutKey)(nil),           // 77: fairlane.log.v1.PutKey
-	(*RevokeKey)(nil),        // 78: fairlane.log.v1.RevokeKey
-	(*UseKeys)(nil),          // 79: fairlane.log.v1.UseKeys
-	(*KeyUse)(nil),           // 80: fairlane.log.v1.KeyUse
-	(*Note)(nil),             // 81: fairlane.log.v1.Note
-	(*Checkpoint)(nil),       // 82: fairlane.log.v1.Checkpoint
-	(*Result)(nil),           // 83: fairlane.log.v1.Result
-	(*Refusal)(nil),          // 84: fairlane.log.v1.Refusal
-	(*Param)(nil),            // 85: fairlane.log.v1.Param
-	(*SessionResult)(nil),    // 86: fairlane.log.v1.SessionResult
-	(*EnqueueResult)(nil),    // 87: fairlane.log.v1.EnqueueResult
-	(*EnqueueOutcome)(nil),   // 88: fairlane.log.v1.EnqueueOutcome
-	(*ClaimResult)(nil),      // 89: fairlane.log.v1.ClaimResult
-	(*HeartbeatResult)(nil),  // 90: fairlane.log.v1.HeartbeatResult
-	(*FinishResult)(nil),     // 91: fairlane.log.v1.FinishResult
-	(*ReleaseResult)(nil),    // 92: fairlane.log.v1.ReleaseResult
-	(*CancelResult)(nil),     // 93: fairlane.log.v1.CancelResult
-	(*RetryResult)(nil),      // 94: fairlane.log.v1.RetryResult
-	(*OutputResult)(nil),     // 95: fairlane.log.v1.OutputResult
-	(*OutputStatus)(nil),     // 96: fairlane.log.v1.OutputStatus
-	(*ManyResult)(nil),       // 97: fairlane.log.v1.ManyResult
-	(*ManyOutcome)(nil),      // 98: fairlane.log.v1.ManyOutcome
-	(*ScheduleResult)(nil),   // 99: fairlane.log.v1.ScheduleResult
-	(*FireResult)(nil),       // 100: fairlane.log.v1.FireResult
-	(*KeyResult)(nil),        // 101: fairlane.log.v1.KeyResult
-	(*QueueResult)(nil),      // 102: fairlane.log.v1.QueueResult
-	(*SettingsResult)(nil),   // 103: fairlane.log.v1.SettingsResult
-	(*DrainResult)(nil),      // 104: fairlane.log.v1.DrainResult
-	(*Job)(nil),              // 105: fairlane.log.v1.Job
-	(*Queue)(nil),            // 106: fairlane.log.v1.Queue
-	(*Counts)(nil),           // 107: fairlane.log.v1.Counts
+	(*Payload)(nil),          // 42: fairlane.log.v1.Payload
+	(*JobUpdate)(nil),        // 43: fairlane.log.v1.JobUpdate
+	(*UpdateJob)(nil),        // 44: fairlane.log.v1.UpdateJob
+	(*UpdateMany)(nil),       // 45: fairlane.log.v1.UpdateMany
+	(*DeleteJob)(nil),        // 46: fairlane.log.v1.DeleteJob
+	(*DeleteMany)(nil),       // 47: fairlane.log.v1.DeleteMany
+	(*CancelMany)(nil),       // 48: fairlane.log.v1.CancelMany
+	(*RetryMany)(nil),        // 49: fairlane.log.v1.RetryMany
+	(*QueueSettings)(nil),    // 50: fairlane.log.v1.QueueSettings
+	(*Rate)(nil),             // 51: fairlane.log.v1.Rate
+	(*LimitNumbers)(nil),     // 52: fairlane.log.v1.LimitNumbers
+	(*LimitQueues)(nil),      // 53: fairlane.log.v1.LimitQueues
+	(*LimitSettings)(nil),    // 54: fairlane.log.v1.LimitSettings
+	(*LimitTarget)(nil),      // 55: fairlane.log.v1.LimitTarget
+	(*SetLimit)(nil),         // 56: fairlane.log.v1.SetLimit
+	(*DeleteLimit)(nil),      // 57: fairlane.log.v1.DeleteLimit
+	(*PauseLimit)(nil),       // 58: fairlane.log.v1.PauseLimit
+	(*ResumeLimit)(nil),      // 59: fairlane.log.v1.ResumeLimit
+	(*SetUser)(nil),          // 60: fairlane.log.v1.SetUser
+	(*UserSettings)(nil),     // 61: fairlane.log.v1.UserSettings
+	(*SetQueue)(nil),         // 62: fairlane.log.v1.SetQueue
+	(*DeleteQueue)(nil),      // 63: fairlane.log.v1.DeleteQueue
+	(*Settings)(nil),         // 64: fairlane.log.v1.Settings
+	(*SetSettings)(nil),      // 65: fairlane.log.v1.SetSettings
+	(*SetNode)(nil),          // 66: fairlane.log.v1.SetNode
+	(*SetClock)(nil),         // 67: fairlane.log.v1.SetClock
+	(*NameCluster)(nil),      // 68: fairlane.log.v1.NameCluster
+	(*ForgetNode)(nil),       // 69: fairlane.log.v1.ForgetNode
+	(*Schedule)(nil),         // 70: fairlane.log.v1.Schedule
+	(*Passed)(nil),           // 71: fairlane.log.v1.Passed
+	(*PutSchedule)(nil),      // 72: fairlane.log.v1.PutSchedule
+	(*DeleteSchedule)(nil),   // 73: fairlane.log.v1.DeleteSchedule
+	(*PauseSchedule)(nil),    // 74: fairlane.log.v1.PauseSchedule
+	(*ResumeSchedule)(nil),   // 75: fairlane.log.v1.ResumeSchedule
+	(*TriggerSchedule)(nil),  // 76: fairlane.log.v1.TriggerSchedule
+	(*BackfillSchedule)(nil), // 77: fairlane.log.v1.BackfillSchedule
+	(*Fire)(nil),             // 78: fairlane.log.v1.Fire
+	(*Due)(nil),              // 79: fairlane.log.v1.Due
+	(*Secret)(nil),           // 80: fairlane.log.v1.Secret
+	(*ApiKey)(nil),           // 81: fairlane.log.v1.ApiKey
+	(*KeyQuota)(nil),         // 82: fairlane.log.v1.KeyQuota
+	(*PutKey)(nil),           // 83: fairlane.log.v1.PutKey
+	(*RevokeKey)(nil),        // 84: fairlane.log.v1.RevokeKey
+	(*UseKeys)(nil),          // 85: fairlane.log.v1.UseKeys
+	(*KeyUse)(nil),           // 86: fairlane.log.v1.KeyUse
+	(*Note)(nil),             // 87: fairlane.log.v1.Note
+	(*Checkpoint)(nil),       // 88: fairlane.log.v1.Checkpoint
+	(*Result)(nil),           // 89: fairlane.log.v1.Result
+	(*Refusal)(nil),          // 90: fairlane.log.v1.Refusal
+	(*Param)(nil),            // 91: fairlane.log.v1.Param
+	(*SessionResult)(nil),    // 92: fairlane.log.v1.SessionResult
+	(*EnqueueResult)(nil),    // 93: fairlane.log.v1.EnqueueResult
+	(*EnqueueOutcome)(nil),   // 94: fairlane.log.v1.EnqueueOutcome
+	(*ClaimResult)(nil),      // 95: fairlane.log.v1.ClaimResult
+	(*HeartbeatResult)(nil),  // 96: fairlane.log.v1.HeartbeatResult
+	(*FinishResult)(nil),     // 97: fairlane.log.v1.FinishResult
+	(*ReleaseResult)(nil),    // 98: fairlane.log.v1.ReleaseResult
+	(*CancelResult)(nil),     // 99: fairlane.log.v1.CancelResult
+	(*UpdateResult)(nil),     // 100: fairlane.log.v1.UpdateResult
+	(*RetryResult)(nil),      // 101: fairlane.log.v1.RetryResult
+	(*OutputResult)(nil),     // 102: fairlane.log.v1.OutputResult
+	(*OutputStatus)(nil),     // 103: fairlane.log.v1.OutputStatus
+	(*ManyResult)(nil),       // 104: fairlane.log.v1.ManyResult
+	(*ManyOutcome)(nil),      // 105: fairlane.log.v1.ManyOutcome
+	(*ScheduleResult)(nil),   // 106: fairlane.log.v1.ScheduleResult
+	(*FireResult)(nil),       // 107: fairlane.log.v1.FireResult
+	(*KeyResult)(nil),        // 108: fairlane.log.v1.KeyResult
+	(*QueueResult)(nil),      // 109: fairlane.log.v1.QueueResult
+	(*SettingsResult)(nil),   // 110: fairlane.log.v1.SettingsResult
+	(*DrainResult)(nil),      // 111: fairlane.log.v1.DrainResult
+	(*Job)(nil),              // 112: fairlane.log.v1.Job
+	(*Queue)(nil),            // 113: fairlane.log.v1.Queue
+	(*Counts)(nil),           // 114: fairlane.log.v1.Counts
 }
 var file_fairlane_log_v1_batch_proto_depIdxs = []int32{
 	16,  // 0: fairlane.log.v1.Batch.commands:type_name -> fairlane.log.v1.Command
@@ -9488,137 +10029,146 @@ var file_fairlane_log_v1_batch_proto_depIdxs = []int32{
 	39,  // 10: fairlane.log.v1.Command.release:type_name -> fairlane.log.v1.Release
 	40,  // 11: fairlane.log.v1.Command.cancel:type_name -> fairlane.log.v1.Cancel
 	41,  // 12: fairlane.log.v1.Command.retry:type_name -> fairlane.log.v1.Retry
-	56,  // 13: fairlane.log.v1.Command.set_queue:type_name -> fairlane.log.v1.SetQueue
-	57,  // 14: fairlane.log.v1.Command.delete_queue:type_name -> fairlane.log.v1.DeleteQueue
-	59,  // 15: fairlane.log.v1.Command.set_settings:type_name -> fairlane.log.v1.SetSettings
-	60,  // 16: fairlane.log.v1.Command.set_node:type_name -> fairlane.log.v1.SetNode
-	82,  // 17: fairlane.log.v1.Command.checkpoint:type_name -> fairlane.log.v1.Checkpoint
+	62,  // 13: fairlane.log.v1.Command.set_queue:type_name -> fairlane.log.v1.SetQueue
+	63,  // 14: fairlane.log.v1.Command.delete_queue:type_name -> fairlane.log.v1.DeleteQueue
+	65,  // 15: fairlane.log.v1.Command.set_settings:type_name -> fairlane.log.v1.SetSettings
+	66,  // 16: fairlane.log.v1.Command.set_node:type_name -> fairlane.log.v1.SetNode
+	88,  // 17: fairlane.log.v1.Command.checkpoint:type_name -> fairlane.log.v1.Checkpoint
 	32,  // 18: fairlane.log.v1.Command.output:type_name -> fairlane.log.v1.Output
-	42,  // 19: fairlane.log.v1.Command.cancel_many:type_name -> fairlane.log.v1.CancelMany
-	43,  // 20: fairlane.log.v1.Command.retry_many:type_name -> fairlane.log.v1.RetryMany
-	66,  // 21: fairlane.log.v1.Command.put_schedule:type_name -> fairlane.log.v1.PutSchedule
-	67,  // 22: fairlane.log.v1.Command.delete_schedule:type_name -> fairlane.log.v1.DeleteSchedule
-	68,  // 23: fairlane.log.v1.Command.pause_schedule:type_name -> fairlane.log.v1.PauseSchedule
-	69,  // 24: fairlane.log.v1.Command.resume_schedule:type_name -> fairlane.log.v1.ResumeSchedule
-	70,  // 25: fairlane.log.v1.Command.trigger_schedule:type_name -> fairlane.log.v1.TriggerSchedule
-	71,  // 26: fairlane.log.v1.Command.backfill_schedule:type_name -> fairlane.log.v1.BackfillSchedule
-	72,  // 27: fairlane.log.v1.Command.fire:type_name -> fairlane.log.v1.Fire
-	61,  // 28: fairlane.log.v1.Command.set_clock:type_name -> fairlane.log.v1.SetClock
-	62,  // 29: fairlane.log.v1.Command.name_cluster:type_name -> fairlane.log.v1.NameCluster
-	63,  // 30: fairlane.log.v1.Command.forget_node:type_name -> fairlane.log.v1.ForgetNode
-	77,  // 31: fairlane.log.v1.Command.put_key:type_name -> fairlane.log.v1.PutKey
-	78,  // 32: fairlane.log.v1.Command.revoke_key:type_name -> fairlane.log.v1.RevokeKey
-	79,  // 33: fairlane.log.v1.Command.use_keys:type_name -> fairlane.log.v1.UseKeys
-	81,  // 34: fairlane.log.v1.Command.note:type_name -> fairlane.log.v1.Note
-	54,  // 35: fairlane.log.v1.Command.set_user:type_name -> fairlane.log.v1.SetUser
-	50,  // 36: fairlane.log.v1.Command.set_limit:type_name -> fairlane.log.v1.SetLimit
-	51,  // 37: fairlane.log.v1.Command.delete_limit:type_name -> fairlane.log.v1.DeleteLimit
-	52,  // 38: fairlane.log.v1.Command.pause_limit:type_name -> fairlane.log.v1.PauseLimit
-	53,  // 39: fairlane.log.v1.Command.resume_limit:type_name -> fairlane.log.v1.ResumeLimit
-	18,  // 40: fairlane.log.v1.Register.lanes:type_name -> fairlane.log.v1.Lane
-	0,   // 41: fairlane.log.v1.Limits.on_timeout:type_name -> fairlane.log.v1.OnTimeout
-	23,  // 42: fairlane.log.v1.NewJob.limits:type_name -> fairlane.log.v1.Limits
-	24,  // 43: fairlane.log.v1.NewJob.labels:type_name -> fairlane.log.v1.Label
-	26,  // 44: fairlane.log.v1.NewJob.trace:type_name -> fairlane.log.v1.TraceContext
-	25,  // 45: fairlane.log.v1.Enqueue.jobs:type_name -> fairlane.log.v1.NewJob
-	35,  // 46: fairlane.log.v1.Finish.success:type_name -> fairlane.log.v1.Success
-	36,  // 47: fairlane.log.v1.Finish.failure:type_name -> fairlane.log.v1.Failure
-	37,  // 48: fairlane.log.v1.Finish.snooze:type_name -> fairlane.log.v1.Snooze
-	38,  // 49: fairlane.log.v1.Finish.next:type_name -> fairlane.log.v1.NextClaim
-	31,  // 50: fairlane.log.v1.Finish.rest:type_name -> fairlane.log.v1.OutputRest
-	33,  // 51: fairlane.log.v1.Output.parts:type_name -> fairlane.log.v1.OutputPart
-	34,  // 52: fairlane.log.v1.OutputPart.progress:type_name -> fairlane.log.v1.Progress
-	1,   // 53: fairlane.log.v1.QueueSettings.mode:type_name -> fairlane.log.v1.Mode
-	23,  // 54: fairlane.log.v1.QueueSettings.limits:type_name -> fairlane.log.v1.Limits
-	45,  // 55: fairlane.log.v1.LimitNumbers.rate:type_name -> fairlane.log.v1.Rate
-	45,  // 56: fairlane.log.v1.LimitNumbers.cost_rate:type_name -> fairlane.log.v1.Rate
-	2,   // 57: fairlane.log.v1.LimitSettings.per:type_name -> fairlane.log.v1.LimitPer
-	46,  // 58: fairlane.log.v1.LimitSettings.numbers:type_name -> fairlane.log.v1.LimitNumbers
-	47,  // 59: fairlane.log.v1.LimitSettings.queues:type_name -> fairlane.log.v1.LimitQueues
-	48,  // 60: fairlane.log.v1.SetLimit.settings:type_name -> fairlane.log.v1.LimitSettings
-	49,  // 61: fairlane.log.v1.SetLimit.target:type_name -> fairlane.log.v1.LimitTarget
-	49,  // 62: fairlane.log.v1.DeleteLimit.target:type_name -> fairlane.log.v1.LimitTarget
-	49,  // 63: fairlane.log.v1.PauseLimit.target:type_name -> fairlane.log.v1.LimitTarget
-	49,  // 64: fairlane.log.v1.ResumeLimit.target:type_name -> fairlane.log.v1.LimitTarget
-	55,  // 65: fairlane.log.v1.SetUser.settings:type_name -> fairlane.log.v1.UserSettings
-	44,  // 66: fairlane.log.v1.SetQueue.settings:type_name -> fairlane.log.v1.QueueSettings
-	1,   // 67: fairlane.log.v1.Settings.default_mode:type_name -> fairlane.log.v1.Mode
-	23,  // 68: fairlane.log.v1.Settings.limits:type_name -> fairlane.log.v1.Limits
-	6,   // 69: fairlane.log.v1.Settings.auth:type_name -> fairlane.log.v1.Auth
-	58,  // 70: fairlane.log.v1.SetSettings.settings:type_name -> fairlane.log.v1.Settings
-	6,   // 71: fairlane.log.v1.NameCluster.auth:type_name -> fairlane.log.v1.Auth
-	3,   // 72: fairlane.log.v1.Schedule.catch_up:type_name -> fairlane.log.v1.CatchUp
-	4,   // 73: fairlane.log.v1.Schedule.overlap:type_name -> fairlane.log.v1.Overlap
-	25,  // 74: fairlane.log.v1.Schedule.template:type_name -> fairlane.log.v1.NewJob
-	64,  // 75: fairlane.log.v1.PutSchedule.schedule:type_name -> fairlane.log.v1.Schedule
-	65,  // 76: fairlane.log.v1.PutSchedule.passed:type_name -> fairlane.log.v1.Passed
-	65,  // 77: fairlane.log.v1.ResumeSchedule.passed:type_name -> fairlane.log.v1.Passed
-	73,  // 78: fairlane.log.v1.Fire.dues:type_name -> fairlane.log.v1.Due
-	5,   // 79: fairlane.log.v1.ApiKey.roles:type_name -> fairlane.log.v1.Role
-	74,  // 80: fairlane.log.v1.ApiKey.secrets:type_name -> fairlane.log.v1.Secret
-	76,  // 81: fairlane.log.v1.ApiKey.quota:type_name -> fairlane.log.v1.KeyQuota
-	75,  // 82: fairlane.log.v1.PutKey.key:type_name -> fairlane.log.v1.ApiKey
-	74,  // 83: fairlane.log.v1.PutKey.secret:type_name -> fairlane.log.v1.Secret
-	80,  // 84: fairlane.log.v1.UseKeys.uses:type_name -> fairlane.log.v1.KeyUse
-	85,  // 85: fairlane.log.v1.Note.about:type_name -> fairlane.log.v1.Param
-	84,  // 86: fairlane.log.v1.Result.refusal:type_name -> fairlane.log.v1.Refusal
-	86,  // 87: fairlane.log.v1.Result.session:type_name -> fairlane.log.v1.SessionResult
-	87,  // 88: fairlane.log.v1.Result.enqueue:type_name -> fairlane.log.v1.EnqueueResult
-	89,  // 89: fairlane.log.v1.Result.claim:type_name -> fairlane.log.v1.ClaimResult
-	90,  // 90: fairlane.log.v1.Result.heartbeat:type_name -> fairlane.log.v1.HeartbeatResult
-	91,  // 91: fairlane.log.v1.Result.finish:type_name -> fairlane.log.v1.FinishResult
-	92,  // 92: fairlane.log.v1.Result.release:type_name -> fairlane.log.v1.ReleaseResult
-	93,  // 93: fairlane.log.v1.Result.cancel:type_name -> fairlane.log.v1.CancelResult
-	94,  // 94: fairlane.log.v1.Result.retry:type_name -> fairlane.log.v1.RetryResult
-	102, // 95: fairlane.log.v1.Result.queue:type_name -> fairlane.log.v1.QueueResult
-	103, // 96: fairlane.log.v1.Result.settings:type_name -> fairlane.log.v1.SettingsResult
-	104, // 97: fairlane.log.v1.Result.drain:type_name -> fairlane.log.v1.DrainResult
-	95,  // 98: fairlane.log.v1.Result.output:type_name -> fairlane.log.v1.OutputResult
-	97,  // 99: fairlane.log.v1.Result.many:type_name -> fairlane.log.v1.ManyResult
-	99,  // 100: fairlane.log.v1.Result.schedule:type_name -> fairlane.log.v1.ScheduleResult
-	100, // 101: fairlane.log.v1.Result.fire:type_name -> fairlane.log.v1.FireResult
-	101, // 102: fairlane.log.v1.Result.key:type_name -> fairlane.log.v1.KeyResult
-	55,  // 103: fairlane.log.v1.Result.user:type_name -> fairlane.log.v1.UserSettings
-	48,  // 104: fairlane.log.v1.Result.limit:type_name -> fairlane.log.v1.LimitSettings
-	7,   // 105: fairlane.log.v1.Refusal.reason:type_name -> fairlane.log.v1.Reason
-	85,  // 106: fairlane.log.v1.Refusal.params:type_name -> fairlane.log.v1.Param
-	18,  // 107: fairlane.log.v1.SessionResult.lanes:type_name -> fairlane.log.v1.Lane
-	88,  // 108: fairlane.log.v1.EnqueueResult.outcomes:type_name -> fairlane.log.v1.EnqueueOutcome
-	84,  // 109: fairlane.log.v1.EnqueueOutcome.refusal:type_name -> fairlane.log.v1.Refusal
-	84,  // 110: fairlane.log.v1.ClaimResult.refusal:type_name -> fairlane.log.v1.Refusal
-	8,   // 111: fairlane.log.v1.ClaimResult.empty:type_name -> fairlane.log.v1.Empty
-	105, // 112: fairlane.log.v1.ClaimResult.job:type_name -> fairlane.log.v1.Job
-	9,   // 113: fairlane.log.v1.HeartbeatResult.statuses:type_name -> fairlane.log.v1.ClaimStatus
-	84,  // 114: fairlane.log.v1.FinishResult.refusal:type_name -> fairlane.log.v1.Refusal
-	12,  // 115: fairlane.log.v1.FinishResult.state:type_name -> fairlane.log.v1.State
-	89,  // 116: fairlane.log.v1.FinishResult.next:type_name -> fairlane.log.v1.ClaimResult
-	9,   // 117: fairlane.log.v1.ReleaseResult.statuses:type_name -> fairlane.log.v1.ClaimStatus
-	12,  // 118: fairlane.log.v1.CancelResult.state:type_name -> fairlane.log.v1.State
-	96,  // 119: fairlane.log.v1.OutputResult.statuses:type_name -> fairlane.log.v1.OutputStatus
-	9,   // 120: fairlane.log.v1.OutputStatus.status:type_name -> fairlane.log.v1.ClaimStatus
-	84,  // 121: fairlane.log.v1.OutputStatus.refusal:type_name -> fairlane.log.v1.Refusal
-	98,  // 122: fairlane.log.v1.ManyResult.outcomes:type_name -> fairlane.log.v1.ManyOutcome
-	12,  // 123: fairlane.log.v1.ManyOutcome.state:type_name -> fairlane.log.v1.State
-	84,  // 124: fairlane.log.v1.ManyOutcome.refusal:type_name -> fairlane.log.v1.Refusal
-	10,  // 125: fairlane.log.v1.ScheduleResult.change:type_name -> fairlane.log.v1.ScheduleChange
-	11,  // 126: fairlane.log.v1.FireResult.statuses:type_name -> fairlane.log.v1.FireStatus
-	75,  // 127: fairlane.log.v1.KeyResult.key:type_name -> fairlane.log.v1.ApiKey
-	106, // 128: fairlane.log.v1.QueueResult.queue:type_name -> fairlane.log.v1.Queue
-	58,  // 129: fairlane.log.v1.SettingsResult.settings:type_name -> fairlane.log.v1.Settings
-	12,  // 130: fairlane.log.v1.Job.state:type_name -> fairlane.log.v1.State
-	24,  // 131: fairlane.log.v1.Job.labels:type_name -> fairlane.log.v1.Label
-	23,  // 132: fairlane.log.v1.Job.limits:type_name -> fairlane.log.v1.Limits
-	34,  // 133: fairlane.log.v1.Job.progress:type_name -> fairlane.log.v1.Progress
-	14,  // 134: fairlane.log.v1.Job.fire_cause:type_name -> fairlane.log.v1.FireCause
-	13,  // 135: fairlane.log.v1.Job.rounding:type_name -> fairlane.log.v1.Rounding
-	26,  // 136: fairlane.log.v1.Job.trace:type_name -> fairlane.log.v1.TraceContext
-	44,  // 137: fairlane.log.v1.Queue.settings:type_name -> fairlane.log.v1.QueueSettings
-	107, // 138: fairlane.log.v1.Queue.counts:type_name -> fairlane.log.v1.Counts
-	139, // [139:139] is the sub-list for method output_type
-	139, // [139:139] is the sub-list for method input_type
-	139, // [139:139] is the sub-list for extension type_name
-	139, // [139:139] is the sub-list for extension extendee
-	0,   // [0:139] is the sub-list for field type_name
+	48,  // 19: fairlane.log.v1.Command.cancel_many:type_name -> fairlane.log.v1.CancelMany
+	49,  // 20: fairlane.log.v1.Command.retry_many:type_name -> fairlane.log.v1.RetryMany
+	72,  // 21: fairlane.log.v1.Command.put_schedule:type_name -> fairlane.log.v1.PutSchedule
+	73,  // 22: fairlane.log.v1.Command.delete_schedule:type_name -> fairlane.log.v1.DeleteSchedule
+	74,  // 23: fairlane.log.v1.Command.pause_schedule:type_name -> fairlane.log.v1.PauseSchedule
+	75,  // 24: fairlane.log.v1.Command.resume_schedule:type_name -> fairlane.log.v1.ResumeSchedule
+	76,  // 25: fairlane.log.v1.Command.trigger_schedule:type_name -> fairlane.log.v1.TriggerSchedule
+	77,  // 26: fairlane.log.v1.Command.backfill_schedule:type_name -> fairlane.log.v1.BackfillSchedule
+	78,  // 27: fairlane.log.v1.Command.fire:type_name -> fairlane.log.v1.Fire
+	67,  // 28: fairlane.log.v1.Command.set_clock:type_name -> fairlane.log.v1.SetClock
+	68,  // 29: fairlane.log.v1.Command.name_cluster:type_name -> fairlane.log.v1.NameCluster
+	69,  // 30: fairlane.log.v1.Command.forget_node:type_name -> fairlane.log.v1.ForgetNode
+	83,  // 31: fairlane.log.v1.Command.put_key:type_name -> fairlane.log.v1.PutKey
+	84,  // 32: fairlane.log.v1.Command.revoke_key:type_name -> fairlane.log.v1.RevokeKey
+	85,  // 33: fairlane.log.v1.Command.use_keys:type_name -> fairlane.log.v1.UseKeys
+	87,  // 34: fairlane.log.v1.Command.note:type_name -> fairlane.log.v1.Note
+	60,  // 35: fairlane.log.v1.Command.set_user:type_name -> fairlane.log.v1.SetUser
+	56,  // 36: fairlane.log.v1.Command.set_limit:type_name -> fairlane.log.v1.SetLimit
+	57,  // 37: fairlane.log.v1.Command.delete_limit:type_name -> fairlane.log.v1.DeleteLimit
+	58,  // 38: fairlane.log.v1.Command.pause_limit:type_name -> fairlane.log.v1.PauseLimit
+	59,  // 39: fairlane.log.v1.Command.resume_limit:type_name -> fairlane.log.v1.ResumeLimit
+	44,  // 40: fairlane.log.v1.Command.update_job:type_name -> fairlane.log.v1.UpdateJob
+	45,  // 41: fairlane.log.v1.Command.update_many:type_name -> fairlane.log.v1.UpdateMany
+	46,  // 42: fairlane.log.v1.Command.delete_job:type_name -> fairlane.log.v1.DeleteJob
+	47,  // 43: fairlane.log.v1.Command.delete_many:type_name -> fairlane.log.v1.DeleteMany
+	18,  // 44: fairlane.log.v1.Register.lanes:type_name -> fairlane.log.v1.Lane
+	0,   // 45: fairlane.log.v1.Limits.on_timeout:type_name -> fairlane.log.v1.OnTimeout
+	23,  // 46: fairlane.log.v1.NewJob.limits:type_name -> fairlane.log.v1.Limits
+	24,  // 47: fairlane.log.v1.NewJob.labels:type_name -> fairlane.log.v1.Label
+	26,  // 48: fairlane.log.v1.NewJob.trace:type_name -> fairlane.log.v1.TraceContext
+	25,  // 49: fairlane.log.v1.Enqueue.jobs:type_name -> fairlane.log.v1.NewJob
+	35,  // 50: fairlane.log.v1.Finish.success:type_name -> fairlane.log.v1.Success
+	36,  // 51: fairlane.log.v1.Finish.failure:type_name -> fairlane.log.v1.Failure
+	37,  // 52: fairlane.log.v1.Finish.snooze:type_name -> fairlane.log.v1.Snooze
+	38,  // 53: fairlane.log.v1.Finish.next:type_name -> fairlane.log.v1.NextClaim
+	31,  // 54: fairlane.log.v1.Finish.rest:type_name -> fairlane.log.v1.OutputRest
+	33,  // 55: fairlane.log.v1.Output.parts:type_name -> fairlane.log.v1.OutputPart
+	34,  // 56: fairlane.log.v1.OutputPart.progress:type_name -> fairlane.log.v1.Progress
+	42,  // 57: fairlane.log.v1.Retry.payload:type_name -> fairlane.log.v1.Payload
+	43,  // 58: fairlane.log.v1.UpdateJob.update:type_name -> fairlane.log.v1.JobUpdate
+	43,  // 59: fairlane.log.v1.UpdateMany.update:type_name -> fairlane.log.v1.JobUpdate
+	1,   // 60: fairlane.log.v1.QueueSettings.mode:type_name -> fairlane.log.v1.Mode
+	23,  // 61: fairlane.log.v1.QueueSettings.limits:type_name -> fairlane.log.v1.Limits
+	51,  // 62: fairlane.log.v1.LimitNumbers.rate:type_name -> fairlane.log.v1.Rate
+	51,  // 63: fairlane.log.v1.LimitNumbers.cost_rate:type_name -> fairlane.log.v1.Rate
+	2,   // 64: fairlane.log.v1.LimitSettings.per:type_name -> fairlane.log.v1.LimitPer
+	52,  // 65: fairlane.log.v1.LimitSettings.numbers:type_name -> fairlane.log.v1.LimitNumbers
+	53,  // 66: fairlane.log.v1.LimitSettings.queues:type_name -> fairlane.log.v1.LimitQueues
+	54,  // 67: fairlane.log.v1.SetLimit.settings:type_name -> fairlane.log.v1.LimitSettings
+	55,  // 68: fairlane.log.v1.SetLimit.target:type_name -> fairlane.log.v1.LimitTarget
+	55,  // 69: fairlane.log.v1.DeleteLimit.target:type_name -> fairlane.log.v1.LimitTarget
+	55,  // 70: fairlane.log.v1.PauseLimit.target:type_name -> fairlane.log.v1.LimitTarget
+	55,  // 71: fairlane.log.v1.ResumeLimit.target:type_name -> fairlane.log.v1.LimitTarget
+	61,  // 72: fairlane.log.v1.SetUser.settings:type_name -> fairlane.log.v1.UserSettings
+	50,  // 73: fairlane.log.v1.SetQueue.settings:type_name -> fairlane.log.v1.QueueSettings
+	1,   // 74: fairlane.log.v1.Settings.default_mode:type_name -> fairlane.log.v1.Mode
+	23,  // 75: fairlane.log.v1.Settings.limits:type_name -> fairlane.log.v1.Limits
+	6,   // 76: fairlane.log.v1.Settings.auth:type_name -> fairlane.log.v1.Auth
+	64,  // 77: fairlane.log.v1.SetSettings.settings:type_name -> fairlane.log.v1.Settings
+	6,   // 78: fairlane.log.v1.NameCluster.auth:type_name -> fairlane.log.v1.Auth
+	3,   // 79: fairlane.log.v1.Schedule.catch_up:type_name -> fairlane.log.v1.CatchUp
+	4,   // 80: fairlane.log.v1.Schedule.overlap:type_name -> fairlane.log.v1.Overlap
+	25,  // 81: fairlane.log.v1.Schedule.template:type_name -> fairlane.log.v1.NewJob
+	70,  // 82: fairlane.log.v1.PutSchedule.schedule:type_name -> fairlane.log.v1.Schedule
+	71,  // 83: fairlane.log.v1.PutSchedule.passed:type_name -> fairlane.log.v1.Passed
+	71,  // 84: fairlane.log.v1.ResumeSchedule.passed:type_name -> fairlane.log.v1.Passed
+	79,  // 85: fairlane.log.v1.Fire.dues:type_name -> fairlane.log.v1.Due
+	5,   // 86: fairlane.log.v1.ApiKey.roles:type_name -> fairlane.log.v1.Role
+	80,  // 87: fairlane.log.v1.ApiKey.secrets:type_name -> fairlane.log.v1.Secret
+	82,  // 88: fairlane.log.v1.ApiKey.quota:type_name -> fairlane.log.v1.KeyQuota
+	81,  // 89: fairlane.log.v1.PutKey.key:type_name -> fairlane.log.v1.ApiKey
+	80,  // 90: fairlane.log.v1.PutKey.secret:type_name -> fairlane.log.v1.Secret
+	86,  // 91: fairlane.log.v1.UseKeys.uses:type_name -> fairlane.log.v1.KeyUse
+	91,  // 92: fairlane.log.v1.Note.about:type_name -> fairlane.log.v1.Param
+	90,  // 93: fairlane.log.v1.Result.refusal:type_name -> fairlane.log.v1.Refusal
+	92,  // 94: fairlane.log.v1.Result.session:type_name -> fairlane.log.v1.SessionResult
+	93,  // 95: fairlane.log.v1.Result.enqueue:type_name -> fairlane.log.v1.EnqueueResult
+	95,  // 96: fairlane.log.v1.Result.claim:type_name -> fairlane.log.v1.ClaimResult
+	96,  // 97: fairlane.log.v1.Result.heartbeat:type_name -> fairlane.log.v1.HeartbeatResult
+	97,  // 98: fairlane.log.v1.Result.finish:type_name -> fairlane.log.v1.FinishResult
+	98,  // 99: fairlane.log.v1.Result.release:type_name -> fairlane.log.v1.ReleaseResult
+	99,  // 100: fairlane.log.v1.Result.cancel:type_name -> fairlane.log.v1.CancelResult
+	101, // 101: fairlane.log.v1.Result.retry:type_name -> fairlane.log.v1.RetryResult
+	109, // 102: fairlane.log.v1.Result.queue:type_name -> fairlane.log.v1.QueueResult
+	110, // 103: fairlane.log.v1.Result.settings:type_name -> fairlane.log.v1.SettingsResult
+	111, // 104: fairlane.log.v1.Result.drain:type_name -> fairlane.log.v1.DrainResult
+	102, // 105: fairlane.log.v1.Result.output:type_name -> fairlane.log.v1.OutputResult
+	104, // 106: fairlane.log.v1.Result.many:type_name -> fairlane.log.v1.ManyResult
+	106, // 107: fairlane.log.v1.Result.schedule:type_name -> fairlane.log.v1.ScheduleResult
+	107, // 108: fairlane.log.v1.Result.fire:type_name -> fairlane.log.v1.FireResult
+	108, // 109: fairlane.log.v1.Result.key:type_name -> fairlane.log.v1.KeyResult
+	61,  // 110: fairlane.log.v1.Result.user:type_name -> fairlane.log.v1.UserSettings
+	54,  // 111: fairlane.log.v1.Result.limit:type_name -> fairlane.log.v1.LimitSettings
+	100, // 112: fairlane.log.v1.Result.update:type_name -> fairlane.log.v1.UpdateResult
+	7,   // 113: fairlane.log.v1.Refusal.reason:type_name -> fairlane.log.v1.Reason
+	91,  // 114: fairlane.log.v1.Refusal.params:type_name -> fairlane.log.v1.Param
+	18,  // 115: fairlane.log.v1.SessionResult.lanes:type_name -> fairlane.log.v1.Lane
+	94,  // 116: fairlane.log.v1.EnqueueResult.outcomes:type_name -> fairlane.log.v1.EnqueueOutcome
+	90,  // 117: fairlane.log.v1.EnqueueOutcome.refusal:type_name -> fairlane.log.v1.Refusal
+	90,  // 118: fairlane.log.v1.ClaimResult.refusal:type_name -> fairlane.log.v1.Refusal
+	8,   // 119: fairlane.log.v1.ClaimResult.empty:type_name -> fairlane.log.v1.Empty
+	112, // 120: fairlane.log.v1.ClaimResult.job:type_name -> fairlane.log.v1.Job
+	9,   // 121: fairlane.log.v1.HeartbeatResult.statuses:type_name -> fairlane.log.v1.ClaimStatus
+	90,  // 122: fairlane.log.v1.FinishResult.refusal:type_name -> fairlane.log.v1.Refusal
+	12,  // 123: fairlane.log.v1.FinishResult.state:type_name -> fairlane.log.v1.State
+	95,  // 124: fairlane.log.v1.FinishResult.next:type_name -> fairlane.log.v1.ClaimResult
+	9,   // 125: fairlane.log.v1.ReleaseResult.statuses:type_name -> fairlane.log.v1.ClaimStatus
+	12,  // 126: fairlane.log.v1.CancelResult.state:type_name -> fairlane.log.v1.State
+	12,  // 127: fairlane.log.v1.UpdateResult.state:type_name -> fairlane.log.v1.State
+	103, // 128: fairlane.log.v1.OutputResult.statuses:type_name -> fairlane.log.v1.OutputStatus
+	9,   // 129: fairlane.log.v1.OutputStatus.status:type_name -> fairlane.log.v1.ClaimStatus
+	90,  // 130: fairlane.log.v1.OutputStatus.refusal:type_name -> fairlane.log.v1.Refusal
+	105, // 131: fairlane.log.v1.ManyResult.outcomes:type_name -> fairlane.log.v1.ManyOutcome
+	12,  // 132: fairlane.log.v1.ManyOutcome.state:type_name -> fairlane.log.v1.State
+	90,  // 133: fairlane.log.v1.ManyOutcome.refusal:type_name -> fairlane.log.v1.Refusal
+	10,  // 134: fairlane.log.v1.ScheduleResult.change:type_name -> fairlane.log.v1.ScheduleChange
+	11,  // 135: fairlane.log.v1.FireResult.statuses:type_name -> fairlane.log.v1.FireStatus
+	81,  // 136: fairlane.log.v1.KeyResult.key:type_name -> fairlane.log.v1.ApiKey
+	113, // 137: fairlane.log.v1.QueueResult.queue:type_name -> fairlane.log.v1.Queue
+	64,  // 138: fairlane.log.v1.SettingsResult.settings:type_name -> fairlane.log.v1.Settings
+	12,  // 139: fairlane.log.v1.Job.state:type_name -> fairlane.log.v1.State
+	24,  // 140: fairlane.log.v1.Job.labels:type_name -> fairlane.log.v1.Label
+	23,  // 141: fairlane.log.v1.Job.limits:type_name -> fairlane.log.v1.Limits
+	34,  // 142: fairlane.log.v1.Job.progress:type_name -> fairlane.log.v1.Progress
+	14,  // 143: fairlane.log.v1.Job.fire_cause:type_name -> fairlane.log.v1.FireCause
+	13,  // 144: fairlane.log.v1.Job.rounding:type_name -> fairlane.log.v1.Rounding
+	26,  // 145: fairlane.log.v1.Job.trace:type_name -> fairlane.log.v1.TraceContext
+	50,  // 146: fairlane.log.v1.Queue.settings:type_name -> fairlane.log.v1.QueueSettings
+	114, // 147: fairlane.log.v1.Queue.counts:type_name -> fairlane.log.v1.Counts
+	148, // [148:148] is the sub-list for method output_type
+	148, // [148:148] is the sub-list for method input_type
+	148, // [148:148] is the sub-list for extension type_name
+	148, // [148:148] is the sub-list for extension extendee
+	0,   // [0:148] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_log_v1_batch_proto_init() }
@@ -9665,6 +10215,10 @@ func file_fairlane_log_v1_batch_proto_init() {
 		(*Command_DeleteLimit)(nil),
 		(*Command_PauseLimit)(nil),
 		(*Command_ResumeLimit)(nil),
+		(*Command_UpdateJob)(nil),
+		(*Command_UpdateMany)(nil),
+		(*Command_DeleteJob)(nil),
+		(*Command_DeleteMany)(nil),
 	}
 	file_fairlane_log_v1_batch_proto_msgTypes[8].OneofWrappers = []any{}
 	file_fairlane_log_v1_batch_proto_msgTypes[15].OneofWrappers = []any{
@@ -9673,14 +10227,18 @@ func file_fairlane_log_v1_batch_proto_init() {
 		(*Finish_Snooze)(nil),
 	}
 	file_fairlane_log_v1_batch_proto_msgTypes[21].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[29].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[31].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[33].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[40].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[41].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[43].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[28].OneofWrappers = []any{
+		(*JobUpdate_DelayMs)(nil),
+		(*JobUpdate_RunAtMs)(nil),
+	}
+	file_fairlane_log_v1_batch_proto_msgTypes[35].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[37].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[39].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[46].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[47].OneofWrappers = []any{}
 	file_fairlane_log_v1_batch_proto_msgTypes[49].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[68].OneofWrappers = []any{
+	file_fairlane_log_v1_batch_proto_msgTypes[55].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[74].OneofWrappers = []any{
 		(*Result_Session)(nil),
 		(*Result_Enqueue)(nil),
 		(*Result_Claim)(nil),
@@ -9699,6 +10257,7 @@ func file_fairlane_log_v1_batch_proto_init() {
 		(*Result_Key)(nil),
 		(*Result_User)(nil),
 		(*Result_Limit)(nil),
+		(*Result_Update)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -9706,7 +10265,7 @@ func file_fairlane_log_v1_batch_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fairlane_log_v1_batch_proto_rawDesc), len(file_fairlane_log_v1_batch_proto_rawDesc)),
 			NumEnums:      15,
-			NumMessages:   93,
+			NumMessages:   100,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -61,6 +61,12 @@ const (
 	StepKind_STEP_KIND_EXPIRED StepKind = 21
 	// The worker paused one of the job's limits until until_ms, and the job returned to its place. Since rules 8.
 	StepKind_STEP_KIND_RATE_LIMITED StepKind = 22
+	// A caller ended the job's delay or backoff. Since rules 8, as the next two.
+	StepKind_STEP_KIND_RUN_NOW StepKind = 23
+	// A caller moved the job's start to until_ms.
+	StepKind_STEP_KIND_RESCHEDULED StepKind = 24
+	// A caller set the job's priority.
+	StepKind_STEP_KIND_PRIORITY_CHANGED StepKind = 25
 )
 
 // Enum value maps for StepKind.
@@ -89,6 +95,9 @@ var (
 		20: "STEP_KIND_FIRED",
 		21: "STEP_KIND_EXPIRED",
 		22: "STEP_KIND_RATE_LIMITED",
+		23: "STEP_KIND_RUN_NOW",
+		24: "STEP_KIND_RESCHEDULED",
+		25: "STEP_KIND_PRIORITY_CHANGED",
 	}
 	StepKind_value = map[string]int32{
 		"STEP_KIND_UNSPECIFIED":       0,
@@ -114,6 +123,9 @@ var (
 		"STEP_KIND_FIRED":             20,
 		"STEP_KIND_EXPIRED":           21,
 		"STEP_KIND_RATE_LIMITED":      22,
+		"STEP_KIND_RUN_NOW":           23,
+		"STEP_KIND_RESCHEDULED":       24,
+		"STEP_KIND_PRIORITY_CHANGED":  25,
 	}
 )
 
@@ -845,7 +857,9 @@ type JobRecord struct {
 	// steps is an encoded Steps message: one is appended without reading the others.
 	Steps []byte `protobuf:"bytes,4,opt,name=steps,proto3" json:"steps,omitempty"`
 	// earlier finishes, of claims before the last one, oldest first.
-	Earlier       []*FinishRecord `protobuf:"bytes,5,rep,name=earlier,proto3" json:"earlier,omitempty"`
+	Earlier []*FinishRecord `protobuf:"bytes,5,rep,name=earlier,proto3" json:"earlier,omitempty"`
+	// errors is unset unless a failed attempt was retried. Since rules 8.
+	Errors        *AttemptErrors `protobuf:"bytes,6,opt,name=errors,proto3" json:"errors,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -915,6 +929,119 @@ func (x *JobRecord) GetEarlier() []*FinishRecord {
 	return nil
 }
 
+func (x *JobRecord) GetErrors() *AttemptErrors {
+	if x != nil {
+		return x.Errors
+	}
+	return nil
+}
+
+// AttemptErrors holds the errors of a job's latest retried attempts, oldest first.
+type AttemptErrors struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	List          []*AttemptError        `protobuf:"bytes,1,rep,name=list,proto3" json:"list,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AttemptErrors) Reset() {
+	*x = AttemptErrors{}
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AttemptErrors) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AttemptErrors) ProtoMessage() {}
+
+func (x *AttemptErrors) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AttemptErrors.ProtoReflect.Descriptor instead.
+func (*AttemptErrors) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *AttemptErrors) GetList() []*AttemptError {
+	if x != nil {
+		return x.List
+	}
+	return nil
+}
+
+type AttemptError struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Attempt int32                  `protobuf:"varint,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
+	Text    string                 `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"`
+	// truncated is true if text is only the start of the error.
+	Truncated     bool `protobuf:"varint,3,opt,name=truncated,proto3" json:"truncated,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AttemptError) Reset() {
+	*x = AttemptError{}
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AttemptError) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AttemptError) ProtoMessage() {}
+
+func (x *AttemptError) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AttemptError.ProtoReflect.Descriptor instead.
+func (*AttemptError) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *AttemptError) GetAttempt() int32 {
+	if x != nil {
+		return x.Attempt
+	}
+	return 0
+}
+
+func (x *AttemptError) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
+func (x *AttemptError) GetTruncated() bool {
+	if x != nil {
+		return x.Truncated
+	}
+	return false
+}
+
 type ClaimRecord struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Fence   uint64                 `protobuf:"varint,1,opt,name=fence,proto3" json:"fence,omitempty"`
@@ -933,7 +1060,7 @@ type ClaimRecord struct {
 
 func (x *ClaimRecord) Reset() {
 	*x = ClaimRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[6]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -945,7 +1072,7 @@ func (x *ClaimRecord) String() string {
 func (*ClaimRecord) ProtoMessage() {}
 
 func (x *ClaimRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[6]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -958,7 +1085,7 @@ func (x *ClaimRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimRecord.ProtoReflect.Descriptor instead.
 func (*ClaimRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{6}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ClaimRecord) GetFence() uint64 {
@@ -1037,7 +1164,7 @@ type Charges struct {
 
 func (x *Charges) Reset() {
 	*x = Charges{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[7]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1049,7 +1176,7 @@ func (x *Charges) String() string {
 func (*Charges) ProtoMessage() {}
 
 func (x *Charges) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[7]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1062,7 +1189,7 @@ func (x *Charges) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Charges.ProtoReflect.Descriptor instead.
 func (*Charges) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{7}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Charges) GetCosts() []int64 {
@@ -1137,7 +1264,7 @@ type SessionRecord struct {
 
 func (x *SessionRecord) Reset() {
 	*x = SessionRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[8]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1149,7 +1276,7 @@ func (x *SessionRecord) String() string {
 func (*SessionRecord) ProtoMessage() {}
 
 func (x *SessionRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[8]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1162,7 +1289,7 @@ func (x *SessionRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionRecord.ProtoReflect.Descriptor instead.
 func (*SessionRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{8}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *SessionRecord) GetId() uint64 {
@@ -1310,7 +1437,7 @@ type AnswerRecord struct {
 
 func (x *AnswerRecord) Reset() {
 	*x = AnswerRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[9]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1322,7 +1449,7 @@ func (x *AnswerRecord) String() string {
 func (*AnswerRecord) ProtoMessage() {}
 
 func (x *AnswerRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[9]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1335,7 +1462,7 @@ func (x *AnswerRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnswerRecord.ProtoReflect.Descriptor instead.
 func (*AnswerRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{9}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *AnswerRecord) GetSession() uint64 {
@@ -1381,7 +1508,7 @@ type KeyRecord struct {
 
 func (x *KeyRecord) Reset() {
 	*x = KeyRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[10]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1393,7 +1520,7 @@ func (x *KeyRecord) String() string {
 func (*KeyRecord) ProtoMessage() {}
 
 func (x *KeyRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[10]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1406,7 +1533,7 @@ func (x *KeyRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyRecord.ProtoReflect.Descriptor instead.
 func (*KeyRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{10}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *KeyRecord) GetUser() string {
@@ -1462,7 +1589,7 @@ type TurnRecord struct {
 
 func (x *TurnRecord) Reset() {
 	*x = TurnRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[11]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1474,7 +1601,7 @@ func (x *TurnRecord) String() string {
 func (*TurnRecord) ProtoMessage() {}
 
 func (x *TurnRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[11]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1487,7 +1614,7 @@ func (x *TurnRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TurnRecord.ProtoReflect.Descriptor instead.
 func (*TurnRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{11}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *TurnRecord) GetUser() string {
@@ -1524,7 +1651,7 @@ type UserRecord struct {
 
 func (x *UserRecord) Reset() {
 	*x = UserRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[12]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1536,7 +1663,7 @@ func (x *UserRecord) String() string {
 func (*UserRecord) ProtoMessage() {}
 
 func (x *UserRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[12]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1549,7 +1676,7 @@ func (x *UserRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserRecord.ProtoReflect.Descriptor instead.
 func (*UserRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{12}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *UserRecord) GetName() string {
@@ -1585,7 +1712,7 @@ type Steps struct {
 
 func (x *Steps) Reset() {
 	*x = Steps{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[13]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1597,7 +1724,7 @@ func (x *Steps) String() string {
 func (*Steps) ProtoMessage() {}
 
 func (x *Steps) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[13]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1610,7 +1737,7 @@ func (x *Steps) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Steps.ProtoReflect.Descriptor instead.
 func (*Steps) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{13}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Steps) GetSteps() []*Step {
@@ -1640,14 +1767,16 @@ type Step struct {
 	Attempt int32  `protobuf:"varint,7,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	UntilMs int64  `protobuf:"varint,8,opt,name=until_ms,json=untilMs,proto3" json:"until_ms,omitempty"`
 	// by whom, as Command.by. Since rules 7.
-	By            string `protobuf:"bytes,9,opt,name=by,proto3" json:"by,omitempty"`
+	By string `protobuf:"bytes,9,opt,name=by,proto3" json:"by,omitempty"`
+	// priority is the new priority in STEP_KIND_PRIORITY_CHANGED.
+	Priority      int32 `protobuf:"varint,10,opt,name=priority,proto3" json:"priority,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Step) Reset() {
 	*x = Step{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[14]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1659,7 +1788,7 @@ func (x *Step) String() string {
 func (*Step) ProtoMessage() {}
 
 func (x *Step) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[14]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1672,7 +1801,7 @@ func (x *Step) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Step.ProtoReflect.Descriptor instead.
 func (*Step) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{14}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Step) GetKind() StepKind {
@@ -1738,6 +1867,13 @@ func (x *Step) GetBy() string {
 	return ""
 }
 
+func (x *Step) GetPriority() int32 {
+	if x != nil {
+		return x.Priority
+	}
+	return 0
+}
+
 // DecisionRecord says why a claim got its job. The last 16,384 claims have one. Since rules 2.
 type DecisionRecord struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -1779,7 +1915,7 @@ type DecisionRecord struct {
 
 func (x *DecisionRecord) Reset() {
 	*x = DecisionRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[15]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1791,7 +1927,7 @@ func (x *DecisionRecord) String() string {
 func (*DecisionRecord) ProtoMessage() {}
 
 func (x *DecisionRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[15]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1804,7 +1940,7 @@ func (x *DecisionRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DecisionRecord.ProtoReflect.Descriptor instead.
 func (*DecisionRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{15}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *DecisionRecord) GetEpoch() uint32 {
@@ -1989,7 +2125,7 @@ type ChunkRecord struct {
 
 func (x *ChunkRecord) Reset() {
 	*x = ChunkRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[16]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2001,7 +2137,7 @@ func (x *ChunkRecord) String() string {
 func (*ChunkRecord) ProtoMessage() {}
 
 func (x *ChunkRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[16]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2014,7 +2150,7 @@ func (x *ChunkRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ChunkRecord.ProtoReflect.Descriptor instead.
 func (*ChunkRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{16}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ChunkRecord) GetJob() uint64 {
@@ -2076,7 +2212,7 @@ type ScheduleRecord struct {
 
 func (x *ScheduleRecord) Reset() {
 	*x = ScheduleRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[17]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2088,7 +2224,7 @@ func (x *ScheduleRecord) String() string {
 func (*ScheduleRecord) ProtoMessage() {}
 
 func (x *ScheduleRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[17]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2101,7 +2237,7 @@ func (x *ScheduleRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleRecord.ProtoReflect.Descriptor instead.
 func (*ScheduleRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{17}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ScheduleRecord) GetId() uint64 {
@@ -2243,7 +2379,7 @@ type ScheduleTotals struct {
 
 func (x *ScheduleTotals) Reset() {
 	*x = ScheduleTotals{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[18]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2255,7 +2391,7 @@ func (x *ScheduleTotals) String() string {
 func (*ScheduleTotals) ProtoMessage() {}
 
 func (x *ScheduleTotals) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[18]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2268,7 +2404,7 @@ func (x *ScheduleTotals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleTotals.ProtoReflect.Descriptor instead.
 func (*ScheduleTotals) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{18}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ScheduleTotals) GetFired() uint64 {
@@ -2349,7 +2485,7 @@ type WaitingTickRecord struct {
 
 func (x *WaitingTickRecord) Reset() {
 	*x = WaitingTickRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[19]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2361,7 +2497,7 @@ func (x *WaitingTickRecord) String() string {
 func (*WaitingTickRecord) ProtoMessage() {}
 
 func (x *WaitingTickRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[19]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2374,7 +2510,7 @@ func (x *WaitingTickRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitingTickRecord.ProtoReflect.Descriptor instead.
 func (*WaitingTickRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{19}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *WaitingTickRecord) GetSchedule() uint64 {
@@ -2436,7 +2572,7 @@ type TickRecord struct {
 
 func (x *TickRecord) Reset() {
 	*x = TickRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[20]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2448,7 +2584,7 @@ func (x *TickRecord) String() string {
 func (*TickRecord) ProtoMessage() {}
 
 func (x *TickRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[20]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2461,7 +2597,7 @@ func (x *TickRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TickRecord.ProtoReflect.Descriptor instead.
 func (*TickRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{20}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *TickRecord) GetSchedule() uint64 {
@@ -2571,7 +2707,7 @@ type AuditRecord struct {
 
 func (x *AuditRecord) Reset() {
 	*x = AuditRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[21]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2583,7 +2719,7 @@ func (x *AuditRecord) String() string {
 func (*AuditRecord) ProtoMessage() {}
 
 func (x *AuditRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[21]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2596,7 +2732,7 @@ func (x *AuditRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditRecord.ProtoReflect.Descriptor instead.
 func (*AuditRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{21}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *AuditRecord) GetIndex() uint64 {
@@ -2656,7 +2792,7 @@ type BypassRecord struct {
 
 func (x *BypassRecord) Reset() {
 	*x = BypassRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[22]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2668,7 +2804,7 @@ func (x *BypassRecord) String() string {
 func (*BypassRecord) ProtoMessage() {}
 
 func (x *BypassRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[22]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2681,7 +2817,7 @@ func (x *BypassRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BypassRecord.ProtoReflect.Descriptor instead.
 func (*BypassRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{22}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *BypassRecord) GetJob() uint64 {
@@ -2736,7 +2872,7 @@ type TrackRecord struct {
 
 func (x *TrackRecord) Reset() {
 	*x = TrackRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[23]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2748,7 +2884,7 @@ func (x *TrackRecord) String() string {
 func (*TrackRecord) ProtoMessage() {}
 
 func (x *TrackRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[23]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2761,7 +2897,7 @@ func (x *TrackRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TrackRecord.ProtoReflect.Descriptor instead.
 func (*TrackRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{23}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *TrackRecord) GetSession() uint64 {
@@ -2844,7 +2980,7 @@ type UserSettingsRecord struct {
 
 func (x *UserSettingsRecord) Reset() {
 	*x = UserSettingsRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[24]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2856,7 +2992,7 @@ func (x *UserSettingsRecord) String() string {
 func (*UserSettingsRecord) ProtoMessage() {}
 
 func (x *UserSettingsRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[24]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2869,7 +3005,7 @@ func (x *UserSettingsRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserSettingsRecord.ProtoReflect.Descriptor instead.
 func (*UserSettingsRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{24}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *UserSettingsRecord) GetName() string {
@@ -2898,7 +3034,7 @@ type LimitRecord struct {
 
 func (x *LimitRecord) Reset() {
 	*x = LimitRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[25]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2910,7 +3046,7 @@ func (x *LimitRecord) String() string {
 func (*LimitRecord) ProtoMessage() {}
 
 func (x *LimitRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[25]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2923,7 +3059,7 @@ func (x *LimitRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitRecord.ProtoReflect.Descriptor instead.
 func (*LimitRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{25}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *LimitRecord) GetName() string {
@@ -2958,7 +3094,7 @@ type OverrideRecord struct {
 
 func (x *OverrideRecord) Reset() {
 	*x = OverrideRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[26]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2970,7 +3106,7 @@ func (x *OverrideRecord) String() string {
 func (*OverrideRecord) ProtoMessage() {}
 
 func (x *OverrideRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[26]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2983,7 +3119,7 @@ func (x *OverrideRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OverrideRecord.ProtoReflect.Descriptor instead.
 func (*OverrideRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{26}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *OverrideRecord) GetLimit() string {
@@ -3035,7 +3171,7 @@ type GateRecord struct {
 
 func (x *GateRecord) Reset() {
 	*x = GateRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[27]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3047,7 +3183,7 @@ func (x *GateRecord) String() string {
 func (*GateRecord) ProtoMessage() {}
 
 func (x *GateRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[27]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3060,7 +3196,7 @@ func (x *GateRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GateRecord.ProtoReflect.Descriptor instead.
 func (*GateRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{27}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *GateRecord) GetLimit() string {
@@ -3168,7 +3304,7 @@ type BucketRecord struct {
 
 func (x *BucketRecord) Reset() {
 	*x = BucketRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[28]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3180,7 +3316,7 @@ func (x *BucketRecord) String() string {
 func (*BucketRecord) ProtoMessage() {}
 
 func (x *BucketRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[28]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3193,7 +3329,7 @@ func (x *BucketRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BucketRecord.ProtoReflect.Descriptor instead.
 func (*BucketRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{28}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *BucketRecord) GetAmount() int64 {
@@ -3245,7 +3381,7 @@ type LineRecord struct {
 
 func (x *LineRecord) Reset() {
 	*x = LineRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[29]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3257,7 +3393,7 @@ func (x *LineRecord) String() string {
 func (*LineRecord) ProtoMessage() {}
 
 func (x *LineRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[29]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3270,7 +3406,7 @@ func (x *LineRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LineRecord.ProtoReflect.Descriptor instead.
 func (*LineRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{29}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *LineRecord) GetLine() string {
@@ -3320,7 +3456,7 @@ type AccountRecord struct {
 
 func (x *AccountRecord) Reset() {
 	*x = AccountRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[30]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3332,7 +3468,7 @@ func (x *AccountRecord) String() string {
 func (*AccountRecord) ProtoMessage() {}
 
 func (x *AccountRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[30]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3345,7 +3481,7 @@ func (x *AccountRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccountRecord.ProtoReflect.Descriptor instead.
 func (*AccountRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{30}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *AccountRecord) GetUser() string {
@@ -3432,7 +3568,7 @@ type WarmRecord struct {
 
 func (x *WarmRecord) Reset() {
 	*x = WarmRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[31]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3444,7 +3580,7 @@ func (x *WarmRecord) String() string {
 func (*WarmRecord) ProtoMessage() {}
 
 func (x *WarmRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[31]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3457,7 +3593,7 @@ func (x *WarmRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WarmRecord.ProtoReflect.Descriptor instead.
 func (*WarmRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{31}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *WarmRecord) GetSession() uint64 {
@@ -3491,7 +3627,7 @@ type EndRecord struct {
 
 func (x *EndRecord) Reset() {
 	*x = EndRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[32]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3503,7 +3639,7 @@ func (x *EndRecord) String() string {
 func (*EndRecord) ProtoMessage() {}
 
 func (x *EndRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[32]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3516,7 +3652,7 @@ func (x *EndRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndRecord.ProtoReflect.Descriptor instead.
 func (*EndRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{32}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *EndRecord) GetRecords() uint64 {
@@ -3586,7 +3722,7 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x04hash\x18\x01 \x01(\fR\x04hash\x12,\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x16.fairlane.log.v1.StateR\x05state\x12\x1c\n" +
 	"\tcancelled\x18\x03 \x01(\bR\tcancelled\x12\x14\n" +
-	"\x05fence\x18\x04 \x01(\x04R\x05fence\"\xfb\x01\n" +
+	"\x05fence\x18\x04 \x01(\x04R\x05fence\"\xb3\x02\n" +
 	"\tJobRecord\x12&\n" +
 	"\x03job\x18\x01 \x01(\v2\x14.fairlane.log.v1.JobR\x03job\x12@\n" +
 	"\n" +
@@ -3594,7 +3730,14 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"exclusions\x125\n" +
 	"\x06finish\x18\x03 \x01(\v2\x1d.fairlane.log.v1.FinishRecordR\x06finish\x12\x14\n" +
 	"\x05steps\x18\x04 \x01(\fR\x05steps\x127\n" +
-	"\aearlier\x18\x05 \x03(\v2\x1d.fairlane.log.v1.FinishRecordR\aearlier\"\xeb\x01\n" +
+	"\aearlier\x18\x05 \x03(\v2\x1d.fairlane.log.v1.FinishRecordR\aearlier\x126\n" +
+	"\x06errors\x18\x06 \x01(\v2\x1e.fairlane.log.v1.AttemptErrorsR\x06errors\"B\n" +
+	"\rAttemptErrors\x121\n" +
+	"\x04list\x18\x01 \x03(\v2\x1d.fairlane.log.v1.AttemptErrorR\x04list\"Z\n" +
+	"\fAttemptError\x12\x18\n" +
+	"\aattempt\x18\x01 \x01(\x05R\aattempt\x12\x12\n" +
+	"\x04text\x18\x02 \x01(\tR\x04text\x12\x1c\n" +
+	"\ttruncated\x18\x03 \x01(\bR\ttruncated\"\xeb\x01\n" +
 	"\vClaimRecord\x12\x14\n" +
 	"\x05fence\x18\x01 \x01(\x04R\x05fence\x12\x10\n" +
 	"\x03job\x18\x02 \x01(\x04R\x03job\x12\x18\n" +
@@ -3658,7 +3801,7 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x02by\x18\x03 \x01(\tR\x02by\"N\n" +
 	"\x05Steps\x12+\n" +
 	"\x05steps\x18\x01 \x03(\v2\x15.fairlane.log.v1.StepR\x05steps\x12\x18\n" +
-	"\adropped\x18\x02 \x01(\rR\adropped\"\xe7\x01\n" +
+	"\adropped\x18\x02 \x01(\rR\adropped\"\x83\x02\n" +
 	"\x04Step\x12-\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x19.fairlane.log.v1.StepKindR\x04kind\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x13\n" +
@@ -3668,7 +3811,9 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x05fence\x18\x06 \x01(\x04R\x05fence\x12\x18\n" +
 	"\aattempt\x18\a \x01(\x05R\aattempt\x12\x19\n" +
 	"\buntil_ms\x18\b \x01(\x03R\auntilMs\x12\x0e\n" +
-	"\x02by\x18\t \x01(\tR\x02by\"\x88\x05\n" +
+	"\x02by\x18\t \x01(\tR\x02by\x12\x1a\n" +
+	"\bpriority\x18\n" +
+	" \x01(\x05R\bpriority\"\x88\x05\n" +
 	"\x0eDecisionRecord\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\rR\x05epoch\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x14\n" +
@@ -3849,7 +3994,7 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\tbypassing\x18\x03 \x03(\x03R\tbypassing\"=\n" +
 	"\tEndRecord\x12\x18\n" +
 	"\arecords\x18\x01 \x01(\x04R\arecords\x12\x16\n" +
-	"\x06sha256\x18\x02 \x01(\fR\x06sha256*\xd7\x04\n" +
+	"\x06sha256\x18\x02 \x01(\fR\x06sha256*\xa9\x05\n" +
 	"\bStepKind\x12\x19\n" +
 	"\x15STEP_KIND_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12STEP_KIND_ENQUEUED\x10\x01\x12\x15\n" +
@@ -3874,7 +4019,10 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x19STEP_KIND_RETRIED_BY_HAND\x10\x13\x12\x13\n" +
 	"\x0fSTEP_KIND_FIRED\x10\x14\x12\x15\n" +
 	"\x11STEP_KIND_EXPIRED\x10\x15\x12\x1a\n" +
-	"\x16STEP_KIND_RATE_LIMITED\x10\x16*X\n" +
+	"\x16STEP_KIND_RATE_LIMITED\x10\x16\x12\x15\n" +
+	"\x11STEP_KIND_RUN_NOW\x10\x17\x12\x19\n" +
+	"\x15STEP_KIND_RESCHEDULED\x10\x18\x12\x1e\n" +
+	"\x1aSTEP_KIND_PRIORITY_CHANGED\x10\x19*X\n" +
 	"\x06Bypass\x12\x16\n" +
 	"\x12BYPASS_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vBYPASS_HOLD\x10\x01\x12\x10\n" +
@@ -3919,7 +4067,7 @@ func file_fairlane_log_v1_record_proto_rawDescGZIP() []byte {
 }
 
 var file_fairlane_log_v1_record_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_fairlane_log_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
+var file_fairlane_log_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
 var file_fairlane_log_v1_record_proto_goTypes = []any{
 	(StepKind)(0),              // 0: fairlane.log.v1.StepKind
 	(Bypass)(0),                // 1: fairlane.log.v1.Bypass
@@ -3931,86 +4079,90 @@ var file_fairlane_log_v1_record_proto_goTypes = []any{
 	(*ExclusionRecord)(nil),    // 7: fairlane.log.v1.ExclusionRecord
 	(*FinishRecord)(nil),       // 8: fairlane.log.v1.FinishRecord
 	(*JobRecord)(nil),          // 9: fairlane.log.v1.JobRecord
-	(*ClaimRecord)(nil),        // 10: fairlane.log.v1.ClaimRecord
-	(*Charges)(nil),            // 11: fairlane.log.v1.Charges
-	(*SessionRecord)(nil),      // 12: fairlane.log.v1.SessionRecord
-	(*AnswerRecord)(nil),       // 13: fairlane.log.v1.AnswerRecord
-	(*KeyRecord)(nil),          // 14: fairlane.log.v1.KeyRecord
-	(*TurnRecord)(nil),         // 15: fairlane.log.v1.TurnRecord
-	(*UserRecord)(nil),         // 16: fairlane.log.v1.UserRecord
-	(*Steps)(nil),              // 17: fairlane.log.v1.Steps
-	(*Step)(nil),               // 18: fairlane.log.v1.Step
-	(*DecisionRecord)(nil),     // 19: fairlane.log.v1.DecisionRecord
-	(*ChunkRecord)(nil),        // 20: fairlane.log.v1.ChunkRecord
-	(*ScheduleRecord)(nil),     // 21: fairlane.log.v1.ScheduleRecord
-	(*ScheduleTotals)(nil),     // 22: fairlane.log.v1.ScheduleTotals
-	(*WaitingTickRecord)(nil),  // 23: fairlane.log.v1.WaitingTickRecord
-	(*TickRecord)(nil),         // 24: fairlane.log.v1.TickRecord
-	(*AuditRecord)(nil),        // 25: fairlane.log.v1.AuditRecord
-	(*BypassRecord)(nil),       // 26: fairlane.log.v1.BypassRecord
-	(*TrackRecord)(nil),        // 27: fairlane.log.v1.TrackRecord
-	(*UserSettingsRecord)(nil), // 28: fairlane.log.v1.UserSettingsRecord
-	(*LimitRecord)(nil),        // 29: fairlane.log.v1.LimitRecord
-	(*OverrideRecord)(nil),     // 30: fairlane.log.v1.OverrideRecord
-	(*GateRecord)(nil),         // 31: fairlane.log.v1.GateRecord
-	(*BucketRecord)(nil),       // 32: fairlane.log.v1.BucketRecord
-	(*LineRecord)(nil),         // 33: fairlane.log.v1.LineRecord
-	(*AccountRecord)(nil),      // 34: fairlane.log.v1.AccountRecord
-	(*WarmRecord)(nil),         // 35: fairlane.log.v1.WarmRecord
-	(*EndRecord)(nil),          // 36: fairlane.log.v1.EndRecord
-	(*Settings)(nil),           // 37: fairlane.log.v1.Settings
-	(*QueueSettings)(nil),      // 38: fairlane.log.v1.QueueSettings
-	(State)(0),                 // 39: fairlane.log.v1.State
-	(*Job)(nil),                // 40: fairlane.log.v1.Job
-	(*Lane)(nil),               // 41: fairlane.log.v1.Lane
-	(*Result)(nil),             // 42: fairlane.log.v1.Result
-	(Mode)(0),                  // 43: fairlane.log.v1.Mode
-	(*Schedule)(nil),           // 44: fairlane.log.v1.Schedule
-	(FireCause)(0),             // 45: fairlane.log.v1.FireCause
-	(*Refusal)(nil),            // 46: fairlane.log.v1.Refusal
-	(*Param)(nil),              // 47: fairlane.log.v1.Param
-	(*UserSettings)(nil),       // 48: fairlane.log.v1.UserSettings
-	(*LimitSettings)(nil),      // 49: fairlane.log.v1.LimitSettings
-	(*LimitTarget)(nil),        // 50: fairlane.log.v1.LimitTarget
-	(*LimitNumbers)(nil),       // 51: fairlane.log.v1.LimitNumbers
+	(*AttemptErrors)(nil),      // 10: fairlane.log.v1.AttemptErrors
+	(*AttemptError)(nil),       // 11: fairlane.log.v1.AttemptError
+	(*ClaimRecord)(nil),        // 12: fairlane.log.v1.ClaimRecord
+	(*Charges)(nil),            // 13: fairlane.log.v1.Charges
+	(*SessionRecord)(nil),      // 14: fairlane.log.v1.SessionRecord
+	(*AnswerRecord)(nil),       // 15: fairlane.log.v1.AnswerRecord
+	(*KeyRecord)(nil),          // 16: fairlane.log.v1.KeyRecord
+	(*TurnRecord)(nil),         // 17: fairlane.log.v1.TurnRecord
+	(*UserRecord)(nil),         // 18: fairlane.log.v1.UserRecord
+	(*Steps)(nil),              // 19: fairlane.log.v1.Steps
+	(*Step)(nil),               // 20: fairlane.log.v1.Step
+	(*DecisionRecord)(nil),     // 21: fairlane.log.v1.DecisionRecord
+	(*ChunkRecord)(nil),        // 22: fairlane.log.v1.ChunkRecord
+	(*ScheduleRecord)(nil),     // 23: fairlane.log.v1.ScheduleRecord
+	(*ScheduleTotals)(nil),     // 24: fairlane.log.v1.ScheduleTotals
+	(*WaitingTickRecord)(nil),  // 25: fairlane.log.v1.WaitingTickRecord
+	(*TickRecord)(nil),         // 26: fairlane.log.v1.TickRecord
+	(*AuditRecord)(nil),        // 27: fairlane.log.v1.AuditRecord
+	(*BypassRecord)(nil),       // 28: fairlane.log.v1.BypassRecord
+	(*TrackRecord)(nil),        // 29: fairlane.log.v1.TrackRecord
+	(*UserSettingsRecord)(nil), // 30: fairlane.log.v1.UserSettingsRecord
+	(*LimitRecord)(nil),        // 31: fairlane.log.v1.LimitRecord
+	(*OverrideRecord)(nil),     // 32: fairlane.log.v1.OverrideRecord
+	(*GateRecord)(nil),         // 33: fairlane.log.v1.GateRecord
+	(*BucketRecord)(nil),       // 34: fairlane.log.v1.BucketRecord
+	(*LineRecord)(nil),         // 35: fairlane.log.v1.LineRecord
+	(*AccountRecord)(nil),      // 36: fairlane.log.v1.AccountRecord
+	(*WarmRecord)(nil),         // 37: fairlane.log.v1.WarmRecord
+	(*EndRecord)(nil),          // 38: fairlane.log.v1.EndRecord
+	(*Settings)(nil),           // 39: fairlane.log.v1.Settings
+	(*QueueSettings)(nil),      // 40: fairlane.log.v1.QueueSettings
+	(State)(0),                 // 41: fairlane.log.v1.State
+	(*Job)(nil),                // 42: fairlane.log.v1.Job
+	(*Lane)(nil),               // 43: fairlane.log.v1.Lane
+	(*Result)(nil),             // 44: fairlane.log.v1.Result
+	(Mode)(0),                  // 45: fairlane.log.v1.Mode
+	(*Schedule)(nil),           // 46: fairlane.log.v1.Schedule
+	(FireCause)(0),             // 47: fairlane.log.v1.FireCause
+	(*Refusal)(nil),            // 48: fairlane.log.v1.Refusal
+	(*Param)(nil),              // 49: fairlane.log.v1.Param
+	(*UserSettings)(nil),       // 50: fairlane.log.v1.UserSettings
+	(*LimitSettings)(nil),      // 51: fairlane.log.v1.LimitSettings
+	(*LimitTarget)(nil),        // 52: fairlane.log.v1.LimitTarget
+	(*LimitNumbers)(nil),       // 53: fairlane.log.v1.LimitNumbers
 }
 var file_fairlane_log_v1_record_proto_depIdxs = []int32{
-	37, // 0: fairlane.log.v1.HeaderRecord.settings:type_name -> fairlane.log.v1.Settings
-	38, // 1: fairlane.log.v1.QueueRecord.settings:type_name -> fairlane.log.v1.QueueSettings
+	39, // 0: fairlane.log.v1.HeaderRecord.settings:type_name -> fairlane.log.v1.Settings
+	40, // 1: fairlane.log.v1.QueueRecord.settings:type_name -> fairlane.log.v1.QueueSettings
 	6,  // 2: fairlane.log.v1.QueueRecord.creator:type_name -> fairlane.log.v1.Owner
-	39, // 3: fairlane.log.v1.FinishRecord.state:type_name -> fairlane.log.v1.State
-	40, // 4: fairlane.log.v1.JobRecord.job:type_name -> fairlane.log.v1.Job
+	41, // 3: fairlane.log.v1.FinishRecord.state:type_name -> fairlane.log.v1.State
+	42, // 4: fairlane.log.v1.JobRecord.job:type_name -> fairlane.log.v1.Job
 	7,  // 5: fairlane.log.v1.JobRecord.exclusions:type_name -> fairlane.log.v1.ExclusionRecord
 	8,  // 6: fairlane.log.v1.JobRecord.finish:type_name -> fairlane.log.v1.FinishRecord
 	8,  // 7: fairlane.log.v1.JobRecord.earlier:type_name -> fairlane.log.v1.FinishRecord
-	11, // 8: fairlane.log.v1.ClaimRecord.charges:type_name -> fairlane.log.v1.Charges
-	41, // 9: fairlane.log.v1.SessionRecord.lanes:type_name -> fairlane.log.v1.Lane
-	42, // 10: fairlane.log.v1.AnswerRecord.result:type_name -> fairlane.log.v1.Result
-	18, // 11: fairlane.log.v1.Steps.steps:type_name -> fairlane.log.v1.Step
-	0,  // 12: fairlane.log.v1.Step.kind:type_name -> fairlane.log.v1.StepKind
-	43, // 13: fairlane.log.v1.DecisionRecord.mode:type_name -> fairlane.log.v1.Mode
-	1,  // 14: fairlane.log.v1.DecisionRecord.bypass:type_name -> fairlane.log.v1.Bypass
-	44, // 15: fairlane.log.v1.ScheduleRecord.schedule:type_name -> fairlane.log.v1.Schedule
-	22, // 16: fairlane.log.v1.ScheduleRecord.totals:type_name -> fairlane.log.v1.ScheduleTotals
-	39, // 17: fairlane.log.v1.ScheduleRecord.last_state:type_name -> fairlane.log.v1.State
-	45, // 18: fairlane.log.v1.WaitingTickRecord.cause:type_name -> fairlane.log.v1.FireCause
-	2,  // 19: fairlane.log.v1.TickRecord.result:type_name -> fairlane.log.v1.TickResult
-	3,  // 20: fairlane.log.v1.TickRecord.reason:type_name -> fairlane.log.v1.TickReason
-	46, // 21: fairlane.log.v1.TickRecord.refusal:type_name -> fairlane.log.v1.Refusal
-	47, // 22: fairlane.log.v1.AuditRecord.about:type_name -> fairlane.log.v1.Param
-	48, // 23: fairlane.log.v1.UserSettingsRecord.settings:type_name -> fairlane.log.v1.UserSettings
-	49, // 24: fairlane.log.v1.LimitRecord.settings:type_name -> fairlane.log.v1.LimitSettings
-	50, // 25: fairlane.log.v1.LimitRecord.stale:type_name -> fairlane.log.v1.LimitTarget
-	50, // 26: fairlane.log.v1.OverrideRecord.target:type_name -> fairlane.log.v1.LimitTarget
-	51, // 27: fairlane.log.v1.OverrideRecord.numbers:type_name -> fairlane.log.v1.LimitNumbers
-	50, // 28: fairlane.log.v1.GateRecord.target:type_name -> fairlane.log.v1.LimitTarget
-	32, // 29: fairlane.log.v1.GateRecord.starts:type_name -> fairlane.log.v1.BucketRecord
-	32, // 30: fairlane.log.v1.GateRecord.cost:type_name -> fairlane.log.v1.BucketRecord
-	31, // [31:31] is the sub-list for method output_type
-	31, // [31:31] is the sub-list for method input_type
-	31, // [31:31] is the sub-list for extension type_name
-	31, // [31:31] is the sub-list for extension extendee
-	0,  // [0:31] is the sub-list for field type_name
+	10, // 8: fairlane.log.v1.JobRecord.errors:type_name -> fairlane.log.v1.AttemptErrors
+	11, // 9: fairlane.log.v1.AttemptErrors.list:type_name -> fairlane.log.v1.AttemptError
+	13, // 10: fairlane.log.v1.ClaimRecord.charges:type_name -> fairlane.log.v1.Charges
+	43, // 11: fairlane.log.v1.SessionRecord.lanes:type_name -> fairlane.log.v1.Lane
+	44, // 12: fairlane.log.v1.AnswerRecord.result:type_name -> fairlane.log.v1.Result
+	20, // 13: fairlane.log.v1.Steps.steps:type_name -> fairlane.log.v1.Step
+	0,  // 14: fairlane.log.v1.Step.kind:type_name -> fairlane.log.v1.StepKind
+	45, // 15: fairlane.log.v1.DecisionRecord.mode:type_name -> fairlane.log.v1.Mode
+	1,  // 16: fairlane.log.v1.DecisionRecord.bypass:type_name -> fairlane.log.v1.Bypass
+	46, // 17: fairlane.log.v1.ScheduleRecord.schedule:type_name -> fairlane.log.v1.Schedule
+	24, // 18: fairlane.log.v1.ScheduleRecord.totals:type_name -> fairlane.log.v1.ScheduleTotals
+	41, // 19: fairlane.log.v1.ScheduleRecord.last_state:type_name -> fairlane.log.v1.State
+	47, // 20: fairlane.log.v1.WaitingTickRecord.cause:type_name -> fairlane.log.v1.FireCause
+	2,  // 21: fairlane.log.v1.TickRecord.result:type_name -> fairlane.log.v1.TickResult
+	3,  // 22: fairlane.log.v1.TickRecord.reason:type_name -> fairlane.log.v1.TickReason
+	48, // 23: fairlane.log.v1.TickRecord.refusal:type_name -> fairlane.log.v1.Refusal
+	49, // 24: fairlane.log.v1.AuditRecord.about:type_name -> fairlane.log.v1.Param
+	50, // 25: fairlane.log.v1.UserSettingsRecord.settings:type_name -> fairlane.log.v1.UserSettings
+	51, // 26: fairlane.log.v1.LimitRecord.settings:type_name -> fairlane.log.v1.LimitSettings
+	52, // 27: fairlane.log.v1.LimitRecord.stale:type_name -> fairlane.log.v1.LimitTarget
+	52, // 28: fairlane.log.v1.OverrideRecord.target:type_name -> fairlane.log.v1.LimitTarget
+	53, // 29: fairlane.log.v1.OverrideRecord.numbers:type_name -> fairlane.log.v1.LimitNumbers
+	52, // 30: fairlane.log.v1.GateRecord.target:type_name -> fairlane.log.v1.LimitTarget
+	34, // 31: fairlane.log.v1.GateRecord.starts:type_name -> fairlane.log.v1.BucketRecord
+	34, // 32: fairlane.log.v1.GateRecord.cost:type_name -> fairlane.log.v1.BucketRecord
+	33, // [33:33] is the sub-list for method output_type
+	33, // [33:33] is the sub-list for method input_type
+	33, // [33:33] is the sub-list for extension type_name
+	33, // [33:33] is the sub-list for extension extendee
+	0,  // [0:33] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_log_v1_record_proto_init() }
@@ -4025,7 +4177,7 @@ func file_fairlane_log_v1_record_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fairlane_log_v1_record_proto_rawDesc), len(file_fairlane_log_v1_record_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   33,
+			NumMessages:   35,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

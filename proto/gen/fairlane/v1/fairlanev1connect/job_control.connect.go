@@ -68,7 +68,8 @@ type JobControlServiceClient interface {
 	DeleteJob(context.Context, *v1.DeleteJobRequest) (*v1.DeleteJobResponse, error)
 	// DeleteMany deletes the matching finished jobs, in batches like CancelMany.
 	DeleteMany(context.Context, *v1.DeleteManyRequest) (*v1.DeleteManyResponse, error)
-	// ListAttempts lists a job's attempts with their workers, durations and errors.
+	// ListAttempts lists a job's attempts with their workers, durations and errors. It is refused for
+	// a job that the caller does not own.
 	ListAttempts(context.Context, *v1.ListAttemptsRequest) (*v1.ListAttemptsResponse, error)
 }
 
@@ -202,7 +203,8 @@ type JobControlServiceHandler interface {
 	DeleteJob(context.Context, *v1.DeleteJobRequest) (*v1.DeleteJobResponse, error)
 	// DeleteMany deletes the matching finished jobs, in batches like CancelMany.
 	DeleteMany(context.Context, *v1.DeleteManyRequest) (*v1.DeleteManyResponse, error)
-	// ListAttempts lists a job's attempts with their workers, durations and errors.
+	// ListAttempts lists a job's attempts with their workers, durations and errors. It is refused for
+	// a job that the caller does not own.
 	ListAttempts(context.Context, *v1.ListAttemptsRequest) (*v1.ListAttemptsResponse, error)
 }
 

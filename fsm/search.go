@@ -1,0 +1,290 @@
+package fsm
+
+import (
+	"cmp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/fairlane-scheduler/fairlane/fsm/internal/jobstore"
+	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
+)
+
+// JobFilter selects jobs. An empty field selects all.
+type JobFilter struct {
+	Queue, User, Kind string
+	Owned             func(user string) bool              // only jobs of users for whom it is true; nil: all
+	Visible           func(queue, user, kind string) bool // only jobs for which it is true; nil: all
+	Schedule          string                              // that made them
+	Worker            string                              // of the live claim, or the last one
+	States            []logv1.State                       // any of them
+	Labels            []*logv1.Label                      // all of them
+	// EnqueuedFrom <= when the job was enqueued < EnqueuedBefore, milliseconds on the machine's wall clock; 0: no bound.
+	EnqueuedFrom, EnqueuedBefore int64
+	// IDPrefix: the job's number begins with these decimal digits.
+	IDPrefix string
+	Before   JobID // only lower numbers; 0: all
+	Limit    int   // at most so many; 0: none. Count does not heed it
+	// MaxLooked bounds the jobs that a page looks at; 0: 1,000,000. Count does not heed it.
+	MaxLooked int
+
+	// IDs selects only these jobs.
+	IDs []uint64
+	// IdempotencyKey selects the jobs that hold this key now. Each user has at most one.
+	IdempotencyKey string
+	// ErrorContains selects jobs whose last error contains this text, ignoring case.
+	ErrorContains string
+	// Retrying selects the jobs for which IsRetrying is true.
+	Retrying bool
+	// Skip leaves out the jobs for which it is true; nil: none.
+	Skip func(*logv1.Job) bool
+}
+
+// matches tests all but the IDs, the idempotency key and the error.
+func (f *JobFilter) matches(j *logv1.Job) bool {
+	if f.Queue != "" && f.Queue != j.Queue || f.User != "" && f.User != j.User || f.Kind != "" && f.Kind != j.Kind ||
+		f.Schedule != "" && f.Schedule != j.Schedule || f.Worker != "" && f.Worker != j.Worker || len(f.States) > 0 && !slices.Contains(f.States, j.State) || f.EnqueuedFrom > 0 && j.EnqueuedMs < f.EnqueuedFrom ||
+		f.EnqueuedBefore > 0 && j.EnqueuedMs >= f.EnqueuedBefore {
+		return false
+	}
+	if f.Owned != nil && !f.Owned(j.User) || f.Visible != nil && !f.Visible(j.Queue, j.User, j.Kind) {
+		return false
+	}
+	if f.Retrying && !IsRetrying(j) || f.Skip != nil && f.Skip(j) {
+		return false
+	}
+	for _, want := range f.Labels {
+		if !slices.ContainsFunc(j.Labels, func(l *logv1.Label) bool { return l.GetKey() == want.GetKey() && l.GetValue() == want.GetValue() }) {
+			return false
+		}
+	}
+	return true
+}
+
+// halves says whether a job that is not final can match, and whether one that is.
+func (f *JobFilter) halves() (active, final bool) {
+	for _, s := range f.States {
+		active, final = active || !isFinal(s), final || isFinal(s)
+	}
+	return active || len(f.States) == 0, (final || len(f.States) == 0) && !f.Retrying
+}
+
+// idRange holds the numbers from least to most, both included.
+type idRange struct{ least, most uint64 }
+
+// ranges of the numbers that can match, highest first: one for each length that a number with the prefix can have. last: the highest
+// number that there is.
+func (f *JobFilter) ranges(last uint64) []idRange {
+	top := last
+	if f.Before > 0 {
+		top = min(top, uint64(f.Before)-1)
+	}
+	if f.IDPrefix == "" {
+		return []idRange{{0, top}}
+	}
+	least, err := strconv.ParseUint(f.IDPrefix, 10, 64)
+	if err != nil || strings.Trim(f.IDPrefix, "0123456789") != "" || f.IDPrefix[0] == '0' {
+		return nil
+	}
+	var out []idRange
+	for most := least; least <= top; least, most = least*10, most*10+9 {
+		out = append(out, idRange{least, min(most, top)})
+		if most > ^uint64(0)/10-9 {
+			break
+		}
+	}
+	slices.Reverse(out)
+	return out
+}
+
+// mostScanned is how many jobs a page looks at.
+const mostScanned = 1_000_000
+
+// The cost of a search is counted in jobs that it looks at. Slower work counts as several.
+const (
+	errorBytesPerLook = 16
+	looksPerKeyLookup = 8
+)
+
+// maxKeyUsers is the number of users with idempotency keys up to which a key is looked up directly
+// for each of them. With more, a search without a user scans the jobs instead.
+const maxKeyUsers = 4096
+
+// Page is one part of the result of a search.
+type Page struct {
+	// Jobs are the matches, newest first. They may lack their payloads, and must not be changed.
+	Jobs []*logv1.Job
+	// Next is the JobFilter.Before of the next page, or 0 if there is none.
+	Next JobID
+	// Partial is true if the search reached JobFilter.MaxLooked before the page was full.
+	Partial bool
+}
+
+// Search returns the first page of the matching jobs. It looks at 1,000,000 jobs at most, so a page
+// can be short or empty and still have a next one.
+func (i *Insight) Search(f JobFilter) (page Page) {
+	page.Next = i.scan(&f, func() bool { return len(page.Jobs) >= f.Limit }, func(j *logv1.Job) {
+		own := &logv1.Job{}
+		jobstore.CopyJob(own, j)
+		page.Jobs = append(page.Jobs, own)
+	})
+	page.Partial = page.Next != 0 && len(page.Jobs) < f.Limit
+	return page
+}
+
+// Jobs is Search with the payloads. It returns the jobs and Page.Next.
+func (i *Insight) Jobs(f JobFilter) (list []*logv1.Job, next JobID) {
+	page := i.Search(f)
+	for _, j := range page.Jobs {
+		whole, _ := i.Job(JobID(j.Id))
+		list = append(list, whole)
+	}
+	return list, page.Next
+}
+
+// CountPage counts the matches among the first JobFilter.MaxLooked jobs. next is as in Page.
+func (i *Insight) CountPage(f JobFilter) (n uint64, next JobID) {
+	next = i.scan(&f, func() bool { return false }, func(*logv1.Job) { n++ })
+	return n, next
+}
+
+// Count counts the matching jobs, however many there are.
+func (i *Insight) Count(f JobFilter) (total uint64) {
+	for f.MaxLooked = 0; ; {
+		n, next := i.CountPage(f)
+		if total, f.Before = total+n, next; next == 0 {
+			return total
+		}
+	}
+}
+
+// scan passes each match to found, until full is true or the cost reaches its limit. It returns the
+// last job that it looked at, or 0 if no job is left. A message is valid only during the call.
+//
+// The position at which a scan stops must not depend on what the caller may not see. So a job costs
+// extra for its error or its key only after it has passed JobFilter.Visible.
+func (i *Insight) scan(f *JobFilter, full func() bool, found func(*logv1.Job)) (next JobID) {
+	budget, stopped := min(cmp.Or(f.MaxLooked, mostScanned), mostScanned), false
+	text := strings.ToLower(f.ErrorContains)
+	ids, direct := i.candidates(f)
+	visit := func(j *logv1.Job) bool {
+		if stopped = budget <= 0 || full(); stopped {
+			return false
+		}
+		budget--
+		next = JobID(j.Id)
+		if !f.matches(j) {
+			return true
+		}
+		if f.IdempotencyKey != "" && !direct {
+			if budget -= looksPerKeyLookup; i.keyHolder(j.User, f.IdempotencyKey) != j.Id {
+				return true
+			}
+		}
+		if text != "" {
+			if budget -= len(j.Error) / errorBytesPerLook; !strings.Contains(strings.ToLower(j.Error), text) {
+				return true
+			}
+		}
+		found(j)
+		return true
+	}
+	if direct {
+		i.walkIDs(f, ids, visit)
+	} else {
+		i.walk(f, visit)
+	}
+	if !stopped {
+		return 0
+	}
+	return next
+}
+
+// candidates returns the only jobs that can match, if direct lookups find them.
+func (i *Insight) candidates(f *JobFilter) (ids []uint64, direct bool) {
+	switch {
+	case f.IdempotencyKey == "":
+		return slices.Clone(f.IDs), len(f.IDs) > 0
+	case len(f.IDs) > 0:
+		ids = slices.Clone(f.IDs)
+	case f.User != "":
+		ids = []uint64{i.keyHolder(f.User, f.IdempotencyKey)}
+	default:
+		if ids, direct = i.keyHolders(f.IdempotencyKey); !direct {
+			return nil, false
+		}
+	}
+	return slices.DeleteFunc(ids, func(id uint64) bool {
+		rec, ok := i.jobs.Find(id)
+		return !ok || !f.matches(rec.Job) || i.keyHolder(rec.Job.User, f.IdempotencyKey) != id
+	}), true
+}
+
+// keyHolder returns the ID of the user's job with an idempotency key, or 0.
+func (i *Insight) keyHolder(user, key string) uint64 {
+	k, _ := i.keys.Get(user + "\x00" + key)
+	return k.GetJob()
+}
+
+// keyHolders is keyHolder for every user. complete is false if there are too many users.
+func (i *Insight) keyHolders(key string) (ids []uint64, complete bool) {
+	from := ""
+	for range maxKeyUsers + 1 {
+		var first *logv1.KeyRecord
+		i.keys.Ascend(from, func(_ string, k *logv1.KeyRecord) bool { first = k; return false })
+		if first == nil {
+			return ids, true
+		}
+		if id := i.keyHolder(first.GetUser(), key); id != 0 {
+			ids = append(ids, id)
+		}
+		from = first.GetUser() + "\x01"
+	}
+	return nil, false
+}
+
+// walkIDs is walk for the given jobs. It sorts ids.
+func (i *Insight) walkIDs(f *JobFilter, ids []uint64, visit func(*logv1.Job) bool) {
+	ranges, room := f.ranges(i.lastJob), jobstore.NewRecord()
+	slices.Sort(ids)
+	for _, id := range slices.Backward(slices.Compact(ids)) {
+		if !slices.ContainsFunc(ranges, func(r idRange) bool { return r.least <= id && id <= r.most }) {
+			continue
+		}
+		if rec, ok := i.jobs.Look(id, room); ok && !visit(rec.Job) {
+			return
+		}
+	}
+}
+
+// walk visits the jobs in the ranges of the filter, highest number first, until visit returns false. A message is valid during the visit alone.
+func (i *Insight) walk(f *JobFilter, visit func(*logv1.Job) bool) {
+	if len(f.States) == 1 && f.States[0] == running {
+		i.walkRunning(f, visit)
+		return
+	}
+	active, final := f.halves()
+	for _, r := range f.ranges(i.lastJob) {
+		if !i.jobs.Down(r.least, r.most, active, final, func(rec *jobRec) bool { return visit(rec.Job) }) {
+			return
+		}
+	}
+}
+
+// walkRunning is walk for the running jobs alone, which the live claims name: there may be a million others.
+func (i *Insight) walkRunning(f *JobFilter, visit func(*logv1.Job) bool) {
+	ids := make([]uint64, 0, i.claims.Len())
+	ranges := f.ranges(i.lastJob)
+	i.claims.Scan(func(_ uint64, c claim) bool {
+		if slices.ContainsFunc(ranges, func(r idRange) bool { return r.least <= c.job && c.job <= r.most }) {
+			ids = append(ids, c.job)
+		}
+		return true
+	})
+	slices.Sort(ids)
+	for _, id := range slices.Backward(ids) {
+		if rec, ok := i.jobs.FindActive(id); ok && !visit(rec.Job) { // the others were cancelled
+			return
+		}
+	}
+}

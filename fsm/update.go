@@ -1,0 +1,133 @@
+package fsm
+
+import (
+	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
+)
+
+// An update changes only when a waiting job is in line, and where. Whether it may be claimed is
+// still decided by the board, so limits, pauses and coordinators apply as to any other job.
+
+func (m *Machine) update(c *logv1.UpdateJob, res *logv1.Result) {
+	if res.Refusal = checkUpdate(c.GetUpdate()); res.Refusal != nil {
+		return
+	}
+	out, refusal := m.updateJob(c.GetJob(), c.GetUpdate())
+	if res.Refusal = refusal; refusal != nil {
+		return
+	}
+	res.Value = &logv1.Result_Update{Update: out}
+	if out.Changed && m.byOperator() {
+		m.record("update_job", append([]string{"job", number(c.GetJob())}, settingsOf(c.GetUpdate().ProtoReflect(), "")...)...)
+	}
+}
+
+func (m *Machine) updateMany(c *logv1.UpdateMany, res *logv1.Result) {
+	if res.Refusal = checkUpdate(c.GetUpdate()); res.Refusal != nil {
+		return
+	}
+	m.many("update_many", c.GetJobs(), res, func(id uint64, out *logv1.ManyOutcome) {
+		if out.Refusal = m.mayChange(id); out.Refusal != nil {
+			return
+		}
+		one, refusal := m.updateJob(id, c.GetUpdate())
+		out.Changed, out.State, out.Refusal = one.GetChanged(), one.GetState(), refusal
+	}, settingsOf(c.GetUpdate().ProtoReflect(), "")...)
+}
+
+func checkUpdate(u *logv1.JobUpdate) *logv1.Refusal {
+	switch {
+	case u == nil || u.Priority == nil && u.Start == nil:
+		return invalid("update", "empty", "a priority or a start")
+	case u.GetDelayMs() < 0:
+		return invalid("delay_ms", decimal(u.GetDelayMs()), "0 or more")
+	case u.GetRunAtMs() < 0:
+		return invalid("run_at_ms", decimal(u.GetRunAtMs()), "0 or more")
+	}
+	return nil
+}
+
+// updateJob applies all of a valid update to one job, or nothing.
+func (m *Machine) updateJob(id uint64, u *logv1.JobUpdate) (*logv1.UpdateResult, *logv1.Refusal) {
+	rec, ok := m.jobs.Find(id)
+	if !ok {
+		return nil, refuse(logv1.Reason_REASON_UNKNOWN_JOB, "job", number(id))
+	}
+	j := rec.Job
+	if j.State != scheduled && j.State != pending {
+		return nil, refuse(logv1.Reason_REASON_WRONG_STATE, "job", number(id), "state", stateName(j.State))
+	}
+	// A start in the past counts as now, or it would put the job ahead in its coordinator.
+	start := max(later(m.wall, u.GetDelayMs()), min(u.GetRunAtMs(), far))
+	if start > m.wall && isOver(j.StartByMs, start) {
+		return nil, invalid("the new start of job "+number(id), decimal(start-m.wall)+" ms from now",
+			"a start before the job's start_within deadline, which is "+decimal(max(j.StartByMs-m.wall, 0))+" ms from now")
+	}
+	out := &logv1.UpdateResult{}
+	if priority := m.limitsOf(j).priority(u.GetPriority()); u.Priority != nil && priority != j.Priority {
+		rec, out.Changed = m.setPriority(rec, priority), true
+	}
+	if u.Start != nil && (j.State == scheduled && (start != j.DueMs || start == m.wall) || j.State == pending && start > m.wall) {
+		rec, out.Changed = m.setStart(rec, start), true
+	}
+	if out.Changed {
+		m.jobEvent(JobUpdated, rec.Job)
+	}
+	if out.State, out.Priority = rec.Job.State, rec.Job.Priority; out.State == scheduled {
+		out.DueMs = rec.Job.DueMs
+	}
+	return out, nil
+}
+
+// setPriority stores and returns the record with another priority. The job keeps its place among
+// the jobs of that priority.
+func (m *Machine) setPriority(old *jobRec, priority int32) *jobRec {
+	rec := old.Edit()
+	j := rec.Job
+	j.Priority = priority
+	m.note(rec, logv1.StepKind_STEP_KIND_PRIORITY_CHANGED, 0)
+	if j.State == scheduled {
+		m.put(old, rec)
+		return rec
+	}
+	b, passed := m.passed.Get(j.Id)
+	m.reindex(old, rec)
+	m.noteReady(j.Id, j)
+	// A job that moves back may no longer be next, so its hold ends. One that moves up must not
+	// wait for hold_after again.
+	if passed && priority > old.Job.Priority {
+		if m.passed.Set(j.Id, b); b.session != 0 {
+			m.enlistHold(j.Id, b)
+		}
+	}
+	return rec
+}
+
+// setStart stores and returns the record with another start, which is not in the past.
+func (m *Machine) setStart(old *jobRec, start int64) *jobRec {
+	rec := old.Edit()
+	j := rec.Job
+	j.DueMs = start
+	// A job that has started keeps its place in its coordinator, as it does during a backoff.
+	if j.Coordinator != "" && j.Attempt == 0 {
+		j.FirstDueMs = start
+	}
+	if start == m.wall {
+		m.note(rec, logv1.StepKind_STEP_KIND_RUN_NOW, 0)
+		m.pend(old, rec, true)
+		return rec
+	}
+	m.note(rec, logv1.StepKind_STEP_KIND_RESCHEDULED, start)
+	if j.State == scheduled {
+		m.reindex(old, rec)
+	} else {
+		m.schedule(old, rec, start)
+	}
+	return rec
+}
+
+// reindex is put for a waiting job that stays in its state, but moves in that state's order.
+func (m *Machine) reindex(old, rec *jobRec) {
+	m.leaveState(old.Job.State, old)
+	m.enterState(rec)
+	m.put(old, rec)
+}
