@@ -141,15 +141,8 @@ func (n *naive) judge(c *logv1.Command) string {
 		}
 	}
 	n.key = k
-	switch op := c.GetOp().(type) {
-	case *logv1.Command_Cancel:
-		if j := n.jobs[op.Cancel.GetJob()]; j != nil && !n.owns(j.spec) {
-			return "refused not_yours"
-		}
-	case *logv1.Command_Retry:
-		if j := n.jobs[op.Retry.GetJob()]; j != nil && !n.owns(j.spec) {
-			return "refused not_yours"
-		}
+	if !n.mayChange(cmp.Or(c.GetCancel().GetJob(), c.GetRetry().GetJob(), c.GetUpdateJob().GetJob(), c.GetDeleteJob().GetJob())) {
+		return "refused not_yours"
 	}
 	name, template, is := aboutSchedule(c)
 	s := n.schedules[name]
