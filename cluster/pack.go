@@ -99,6 +99,10 @@ func (p *pending) describe(command *logv1.Command) {
 		p.weight = max(1, len(op.CancelMany.GetJobs()))
 	case *logv1.Command_RetryMany:
 		p.weight = max(1, len(op.RetryMany.GetJobs()))
+	case *logv1.Command_UpdateMany:
+		p.weight = max(1, len(op.UpdateMany.GetJobs()))
+	case *logv1.Command_DeleteMany:
+		p.weight = max(1, len(op.DeleteMany.GetJobs()))
 	case *logv1.Command_BackfillSchedule:
 		p.weight = 1 + len(op.BackfillSchedule.GetTimesMs())/timesPerWeight
 	case *logv1.Command_Fire:
