@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"bytes"
 	"cmp"
 	"slices"
 	"strconv"
@@ -40,10 +41,30 @@ type JobFilter struct {
 	Skip func(*logv1.Job) bool
 }
 
-// matches tests all but the IDs, the idempotency key and the error.
+// isRequeued reports whether a job waits for another attempt. Only its steps name its last worker.
+func isRequeued(j *logv1.Job) bool {
+	return j.Attempt > 0 && (j.State == scheduled || j.State == pending)
+}
+
+// ranLast reports whether a worker made the last attempt of a requeued job, and the cost of finding
+// that out.
+func ranLast(rec *jobRec, worker string) (ran bool, looks int) {
+	if !bytes.Contains(rec.Steps, []byte(worker)) {
+		return false, 0
+	}
+	steps := decodeSteps(rec).GetSteps()
+	for _, step := range steps {
+		if step.GetAttempt() != 0 {
+			ran = step.GetWorker() == worker
+		}
+	}
+	return ran, len(steps) * looksPerStep
+}
+
+// matches tests all but the IDs, the idempotency key, the error and the worker of a requeued job.
 func (f *JobFilter) matches(j *logv1.Job) bool {
 	if f.Queue != "" && f.Queue != j.Queue || f.User != "" && f.User != j.User || f.Kind != "" && f.Kind != j.Kind ||
-		f.Schedule != "" && f.Schedule != j.Schedule || f.Worker != "" && f.Worker != j.Worker || len(f.States) > 0 && !slices.Contains(f.States, j.State) || f.EnqueuedFrom > 0 && j.EnqueuedMs < f.EnqueuedFrom ||
+		f.Schedule != "" && f.Schedule != j.Schedule || f.Worker != "" && f.Worker != j.Worker && !isRequeued(j) || len(f.States) > 0 && !slices.Contains(f.States, j.State) || f.EnqueuedFrom > 0 && j.EnqueuedMs < f.EnqueuedFrom ||
 		f.EnqueuedBefore > 0 && j.EnqueuedMs >= f.EnqueuedBefore {
 		return false
 	}
@@ -104,6 +125,7 @@ const mostScanned = 1_000_000
 const (
 	errorBytesPerLook = 16
 	looksPerKeyLookup = 8
+	looksPerStep      = 2
 )
 
 // maxKeyUsers is the number of users with idempotency keys up to which a key is looked up directly
@@ -165,28 +187,24 @@ func (i *Insight) Count(f JobFilter) (total uint64) {
 // extra for its error or its key only after it has passed JobFilter.Visible.
 func (i *Insight) scan(f *JobFilter, full func() bool, found func(*logv1.Job)) (next JobID) {
 	budget, stopped := min(cmp.Or(f.MaxLooked, mostScanned), mostScanned), false
-	text := strings.ToLower(f.ErrorContains)
+	key, text := f.IdempotencyKey, strings.ToLower(f.ErrorContains)
 	ids, direct := i.candidates(f)
-	visit := func(j *logv1.Job) bool {
+	if direct {
+		key = "" // every candidate holds it
+	}
+	visit := func(rec *jobRec) bool {
 		if stopped = budget <= 0 || full(); stopped {
 			return false
 		}
 		budget--
-		next = JobID(j.Id)
-		if !f.matches(j) {
+		next = JobID(rec.Job.Id)
+		if !f.matches(rec.Job) {
 			return true
 		}
-		if f.IdempotencyKey != "" && !direct {
-			if budget -= looksPerKeyLookup; i.keyHolder(j.User, f.IdempotencyKey) != j.Id {
-				return true
-			}
+		match, looks := i.matchesCostly(rec, f.Worker, key, text)
+		if budget -= looks; match {
+			found(rec.Job)
 		}
-		if text != "" {
-			if budget -= len(j.Error) / errorBytesPerLook; !strings.Contains(strings.ToLower(j.Error), text) {
-				return true
-			}
-		}
-		found(j)
 		return true
 	}
 	if direct {
@@ -198,6 +216,21 @@ func (i *Insight) scan(f *JobFilter, full func() bool, found func(*logv1.Job)) (
 		return 0
 	}
 	return next
+}
+
+// matchesCostly tests the conditions that cost extra, and returns that cost. text is in lower case.
+func (i *Insight) matchesCostly(rec *jobRec, worker, key, text string) (match bool, looks int) {
+	j, match := rec.Job, true
+	if worker != "" && isRequeued(j) {
+		match, looks = ranLast(rec, worker)
+	}
+	if match && key != "" {
+		match, looks = i.keyHolder(j.User, key) == j.Id, looks+looksPerKeyLookup
+	}
+	if match && text != "" {
+		match, looks = strings.Contains(strings.ToLower(j.Error), text), looks+len(j.Error)/errorBytesPerLook
+	}
+	return match, looks
 }
 
 // candidates returns the only jobs that can match, if direct lookups find them.
@@ -244,35 +277,35 @@ func (i *Insight) keyHolders(key string) (ids []uint64, complete bool) {
 }
 
 // walkIDs is walk for the given jobs. It sorts ids.
-func (i *Insight) walkIDs(f *JobFilter, ids []uint64, visit func(*logv1.Job) bool) {
+func (i *Insight) walkIDs(f *JobFilter, ids []uint64, visit func(*jobRec) bool) {
 	ranges, room := f.ranges(i.lastJob), jobstore.NewRecord()
 	slices.Sort(ids)
 	for _, id := range slices.Backward(slices.Compact(ids)) {
 		if !slices.ContainsFunc(ranges, func(r idRange) bool { return r.least <= id && id <= r.most }) {
 			continue
 		}
-		if rec, ok := i.jobs.Look(id, room); ok && !visit(rec.Job) {
+		if rec, ok := i.jobs.Look(id, room); ok && !visit(rec) {
 			return
 		}
 	}
 }
 
 // walk visits the jobs in the ranges of the filter, highest number first, until visit returns false. A message is valid during the visit alone.
-func (i *Insight) walk(f *JobFilter, visit func(*logv1.Job) bool) {
+func (i *Insight) walk(f *JobFilter, visit func(*jobRec) bool) {
 	if len(f.States) == 1 && f.States[0] == running {
 		i.walkRunning(f, visit)
 		return
 	}
 	active, final := f.halves()
 	for _, r := range f.ranges(i.lastJob) {
-		if !i.jobs.Down(r.least, r.most, active, final, func(rec *jobRec) bool { return visit(rec.Job) }) {
+		if !i.jobs.Down(r.least, r.most, active, final, visit) {
 			return
 		}
 	}
 }
 
 // walkRunning is walk for the running jobs alone, which the live claims name: there may be a million others.
-func (i *Insight) walkRunning(f *JobFilter, visit func(*logv1.Job) bool) {
+func (i *Insight) walkRunning(f *JobFilter, visit func(*jobRec) bool) {
 	ids := make([]uint64, 0, i.claims.Len())
 	ranges := f.ranges(i.lastJob)
 	i.claims.Scan(func(_ uint64, c claim) bool {
@@ -283,7 +316,7 @@ func (i *Insight) walkRunning(f *JobFilter, visit func(*logv1.Job) bool) {
 	})
 	slices.Sort(ids)
 	for _, id := range slices.Backward(ids) {
-		if rec, ok := i.jobs.FindActive(id); ok && !visit(rec.Job) { // the others were cancelled
+		if rec, ok := i.jobs.FindActive(id); ok && !visit(rec) { // the others were cancelled
 			return
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/fairlane-scheduler/fairlane/fsm"
+	"github.com/fairlane-scheduler/fairlane/internal/compat"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
@@ -150,8 +151,13 @@ func checkCancelMany(r *v1.CancelManyRequest) error {
 
 // cancelMany cancels the jobs that match, one step of them.
 func (s *server) cancelMany(ctx context.Context, r *v1.CancelManyRequest) (*v1.CancelManyResponse, error) {
+	from := canCancel
+	// Earlier releases cancel only the running jobs of a worker, and their callers must not lose more.
+	if r.GetFilter().GetWorker() != "" && compat.NewFilter(r.GetFilter()) == "" {
+		from = []v1.JobState{v1.JobState_JOB_STATE_RUNNING}
+	}
 	step, err := s.many(ctx, manyCall{
-		manyRequest: r, from: canCancel,
+		manyRequest: r, from: from,
 		command: func(ids []uint64) *logv1.Command {
 			return &logv1.Command{Op: &logv1.Command_CancelMany{CancelMany: &logv1.CancelMany{Jobs: ids}}}
 		},

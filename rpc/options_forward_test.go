@@ -44,6 +44,8 @@ func TestNewFieldsAreNotForwardedToAnOldLeader(t *testing.T) {
 	for _, request := range []any{
 		&v1.EnqueueManyRequest{Jobs: []*v1.NewJob{{}, job}}, &v1.PutScheduleRequest{Schedule: &v1.Schedule{Job: job}},
 		&v1.SetQueueRequest{Settings: &v1.QueueSettings{MaxJobs: new(int64)}}, &v1.SetSettingsRequest{Settings: &v1.Settings{HoldAfterMs: new(int64)}},
+		&v1.CancelManyRequest{Filter: &v1.JobFilter{Ids: []uint64{1}}}, &v1.RetryManyRequest{Filter: &v1.JobFilter{ErrorContains: "x"}},
+		&v1.ListRequest{Filter: &v1.JobFilter{Retrying: true}}, &v1.ListRequest{Filter: &v1.JobFilter{IdempotencyKey: "x"}}, &v1.DeleteManyRequest{},
 		&v1.RegisterRequest{MemoryBytes: 1}, &v1.PutKeyRequest{Key: &v1.Key{Prefix: "p"}},
 		&v1.EnqueueRequest{Job: &v1.NewJob{Affinity: "sdxl"}}, &v1.SetLimitRequest{}, &v1.SetQueueRequest{Settings: &v1.QueueSettings{Mode: v1.QueueMode_QUEUE_MODE_SHARE.Enum()}},
 	} {
