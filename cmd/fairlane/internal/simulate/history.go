@@ -30,6 +30,7 @@ type step struct {
 	at      int64
 	jobs    []arrival
 	cancel  uint64
+	update  *logv1.UpdateJob
 	operate *logv1.Command // settings of queues, users, limits and the cluster
 	opens   *workerLife
 	leaves  uint64
@@ -189,6 +190,9 @@ func (h *history) gather(m *fsm.Machine, b *logv1.Batch, out *fsm.Outcome, o *ob
 		if res.GetRefusal() != nil || res.GetIndex() != out.Index || res.GetPlace() != uint32(i) {
 			continue // nothing came of it, or it was a repeat
 		}
+		for _, update := range updatesOf(c, res) {
+			add(step{update: update})
+		}
 		switch op := c.GetOp().(type) {
 		case *logv1.Command_Enqueue:
 			if jobs := arrivals(op.Enqueue, res.GetEnqueue()); len(jobs) > 0 {
@@ -220,6 +224,19 @@ func (h *history) gather(m *fsm.Machine, b *logv1.Batch, out *fsm.Outcome, o *ob
 			add(step{operate: &logv1.Command{Op: op}})
 		}
 	}
+}
+
+// updatesOf returns one update for each job whose priority or start a command changed.
+func updatesOf(c *logv1.Command, res *logv1.Result) (updates []*logv1.UpdateJob) {
+	if res.GetUpdate().GetChanged() {
+		return []*logv1.UpdateJob{c.GetUpdateJob()}
+	}
+	for _, one := range res.GetMany().GetOutcomes() {
+		if many := c.GetUpdateMany(); many != nil && one.GetChanged() {
+			updates = append(updates, &logv1.UpdateJob{Job: one.GetJob(), Update: many.GetUpdate()})
+		}
+	}
+	return updates
 }
 
 // arrivals of an enqueue: the jobs that it made. Keys that guard against repeats have done their work.

@@ -83,6 +83,9 @@ func (e *engine) outside(s *step) error {
 		return e.enqueue(s.jobs)
 	case s.cancel != 0:
 		return e.cancel(s.cancel)
+	case s.update != nil:
+		update := &logv1.UpdateJob{Job: e.numberNow(s.update.GetJob()), Update: s.update.GetUpdate()}
+		return e.apply([]*logv1.Command{{Op: &logv1.Command_UpdateJob{UpdateJob: update}}})
 	case s.operate != nil: // the changes stay, whatever was set meanwhile
 		return e.apply(append([]*logv1.Command{e.changes.over(s.operate)}, e.changes.commands()...))
 	case s.opens != nil:
