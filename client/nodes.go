@@ -30,6 +30,7 @@ var wireOptions = connect.WithClientOptions(connect.WithAcceptCompression("gzip"
 type node struct {
 	url string
 	fairlanev1connect.JobServiceClient
+	fairlanev1connect.JobControlServiceClient
 	fairlanev1connect.WorkerServiceClient
 	fairlanev1connect.QueueServiceClient
 	fairlanev1connect.EventServiceClient
@@ -143,6 +144,7 @@ func (n *nodes) newNode(base string) *node {
 	one := &node{url: base, silent: make(chan struct{})}
 	client := &listener{HTTPClient: n.client, nodes: n, of: one}
 	one.JobServiceClient = fairlanev1connect.NewJobServiceClient(client, base, wireOptions)
+	one.JobControlServiceClient = fairlanev1connect.NewJobControlServiceClient(client, base, wireOptions)
 	one.WorkerServiceClient = fairlanev1connect.NewWorkerServiceClient(client, base, wireOptions)
 	one.QueueServiceClient = fairlanev1connect.NewQueueServiceClient(client, base, wireOptions)
 	one.EventServiceClient = fairlanev1connect.NewEventServiceClient(client, base, wireOptions)

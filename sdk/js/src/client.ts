@@ -1,5 +1,6 @@
 import { Batch } from "./batch.js";
 import type { Codec } from "./codec.js";
+import { explainOldNode, wireUpdate, type JobUpdate } from "./control.js";
 import {
   draft,
   draftAll,
@@ -11,7 +12,7 @@ import {
   type NewJobs,
 } from "./enqueue.js";
 import { FairlaneError, fromBody, invalid, reasonOf, type ErrorBody } from "./errors.js";
-import { bulkFilter, wireFilter, wireStates, type JobFilter } from "./filter.js";
+import { bulkFilter, jobId, wireFilter, wireStates, type JobFilter } from "./filter.js";
 import { Job, type Cancel } from "./job.js";
 import { Limits } from "./limits.js";
 import { Link, type CallOptions } from "./link.js";
@@ -252,6 +253,17 @@ export class Client implements AsyncDisposable {
     );
   }
 
+  /** @internal sealedPayload validates and encodes a job's arguments as enqueue does. */
+  async sealedPayload(job: Draft, o: Cancel): Promise<Json> {
+    this.notice(job);
+    await this.unlessAborted(Promise.resolve(validate(job)), o);
+    const message = (await this.seal([job.message], o))[0]!,
+      error = oversized(message);
+    if (error) throw error;
+    const { json, data = "" } = message;
+    return json === undefined ? { data } : { json };
+  }
+
   private notice({ task, args }: Draft): void {
     this.options.fake?.learn(task);
     if (this.warnedOfEmptyBytes || !isBytes(args) || args.length > 0) return;
@@ -297,12 +309,7 @@ export class Client implements AsyncDisposable {
 
   /** Returns a handle for an existing job ID. Pass the task to type and decode its result. */
   job<R = unknown>(id: string | bigint, task?: Returns<R>): Job<R> {
-    if (typeof id === "number" && !Number.isSafeInteger(id))
-      throw invalid("id", String(id), "a number cannot hold it exactly, so pass a decimal string or bigint");
-    const text = String(id);
-    if (!/^[1-9]\d{0,19}$/.test(text))
-      throw invalid("id", JSON.stringify(text), "expected a job ID as a decimal string or bigint");
-    return new Job<R>(this, text, false, task?.result);
+    return new Job<R>(this, jobId(id), false, task?.result);
   }
 
   /** Lists the matching jobs, newest first, without their arguments and results. */
@@ -314,7 +321,7 @@ export class Client implements AsyncDisposable {
         "JobService/List",
         request,
         filter,
-      );
+      ).catch(explainOldNode);
       yield* (page.jobs ?? []).map(jobInfo);
       if (!page.nextBeforeId) return;
       beforeId = page.nextBeforeId;
@@ -331,19 +338,38 @@ export class Client implements AsyncDisposable {
     return await this.many("JobService/RetryMany", filter);
   }
 
-  private async many(method: string, filter: JobFilter & Cancel): Promise<number> {
+  /**
+   * Updates the matching scheduled and pending jobs, and returns how many changed. If some are refused, it
+   * updates the others and then throws the first refusal.
+   */
+  async updateMany(filter: JobFilter & Cancel, update: JobUpdate): Promise<number> {
+    return await this.many("JobControlService/UpdateMany", filter, wireUpdate(update));
+  }
+
+  /**
+   * Deletes the matching finished jobs, as `job.delete()` does, and returns their number. If some are refused,
+   * it deletes the others and then throws the first refusal.
+   */
+  async deleteMany(filter: JobFilter & Cancel): Promise<number> {
+    return await this.many("JobControlService/DeleteMany", filter);
+  }
+
+  private async many(method: string, filter: JobFilter & Cancel, update?: Json): Promise<number> {
     const selected = bulkFilter(filter);
-    let changed = 0;
+    let changed = 0,
+      refused: ErrorBody | undefined;
     for (let beforeId = "0"; ;) {
-      const request = { filter: selected, beforeId };
+      const request = { filter: selected, beforeId, update };
       // Sent again it skips what it has changed, so it needs no number.
       const step = await this.read<{ changed?: string; nextBeforeId?: string; refused?: ErrorBody }>(
         method,
         request,
         filter,
-      );
+      ).catch(explainOldNode);
       changed += Number(step.changed ?? 0);
-      if (step.refused) throw fromBody(step.refused);
+      refused ??= step.refused;
+      // A refused retry usually means that there is no capacity for the remaining jobs either.
+      if (refused && (!step.nextBeforeId || method === "JobService/RetryMany")) throw fromBody(refused);
       if (!step.nextBeforeId) return changed;
       beforeId = step.nextBeforeId;
     }

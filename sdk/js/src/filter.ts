@@ -1,5 +1,5 @@
 import { invalid } from "./errors.js";
-import { checkNames, defined, millis } from "./options.js";
+import { checkNames, defined, flag, millis } from "./options.js";
 import type { State } from "./types.js";
 import { tagOf } from "./values.js";
 import type { Json } from "./wire.js";
@@ -15,10 +15,20 @@ export interface JobFilter {
   schedule?: string;
   enqueuedFrom?: Date;
   enqueuedBefore?: Date;
+  /** 1 to 1,000 job IDs. */
+  ids?: readonly (string | bigint)[];
+  idempotencyKey?: string;
+  /** The worker that is running the job or ran it last. */
+  worker?: string;
+  /** Text in the job's last error, ignoring case. */
+  errorContains?: string;
+  /** Only scheduled jobs that have a failed attempt. */
+  retrying?: true;
 }
 
 const texts = ["queue", "user", "kind", "schedule"] as const;
-const names = [...texts, "states", "labels", "enqueuedFrom", "enqueuedBefore", "signal"];
+const searches = ["ids", "idempotencyKey", "worker", "errorContains", "retrying"] as const;
+const names = [...texts, ...searches, "states", "labels", "enqueuedFrom", "enqueuedBefore", "signal"];
 const states = ["scheduled", "pending", "running", "succeeded", "failed", "timed_out", "cancelled"];
 
 const shown = (value: unknown): string =>
@@ -34,7 +44,7 @@ export function wireStates(given: unknown): string[] | undefined {
   });
 }
 
-/** wireFilter validates the filter of a list, in which an undefined or empty field matches every job. */
+/** wireFilter validates the filter of a list, in which an undefined field matches every job. */
 export function wireFilter(filter: JobFilter): Json {
   checkNames(filter, names);
   const { labels, enqueuedFrom, enqueuedBefore } = filter;
@@ -48,7 +58,26 @@ export function wireFilter(filter: JobFilter): Json {
   }
   if (enqueuedFrom) out["enqueuedFromMs"] = millis(enqueuedFrom, "enqueuedFrom");
   if (enqueuedBefore) out["enqueuedBeforeMs"] = millis(enqueuedBefore, "enqueuedBefore");
+  for (const name of searches) if (filter[name] !== undefined) out[name] = search(name, filter[name]);
   return out;
+}
+
+/** search rejects an empty value, for which the cluster would return unrelated jobs. */
+function search(name: (typeof searches)[number], value: unknown): unknown {
+  if (isEmpty(name, value)) throw unrestricted(name, value);
+  if (name === "retrying") return flag(value, name);
+  if (name !== "ids") return text(value, name);
+  if (!Array.isArray(value)) throw invalid(name, `of type ${tagOf(value)}`, "expected an array of job IDs");
+  return Array.from(value as string[], jobId);
+}
+
+export function jobId(id: string | bigint): string {
+  if (typeof id === "number" && !Number.isSafeInteger(id))
+    throw invalid("id", String(id), "a number cannot hold it exactly, so pass a decimal string or bigint");
+  const text = String(id);
+  if (!/^[1-9]\d{0,19}$/.test(text))
+    throw invalid("id", JSON.stringify(text), "expected a job ID as a decimal string or bigint");
+  return text;
 }
 
 function text(value: unknown, name: string): unknown {

@@ -1,6 +1,7 @@
 export { Client, type ClientOptions, type EventFilter } from "./client.js";
 export type { NewJob } from "./enqueue.js";
 export type { Codec } from "./codec.js";
+export type { AttemptInfo, JobUpdate, UpdatedJob } from "./control.js";
 export { FairlaneError, JobError, reasonOf, type Reason } from "./errors.js";
 export type { JobFilter } from "./filter.js";
 export { type Cancel, type Chunk, Job } from "./job.js";

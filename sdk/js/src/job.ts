@@ -1,9 +1,20 @@
 import { noticed, OutputReader, type Chunk } from "./chunks.js";
 import type { Client } from "./client.js";
-import { FairlaneError, JobError } from "./errors.js";
+import {
+  attemptOf,
+  explainOldNode,
+  updatedOf,
+  wireUpdate,
+  type AttemptInfo,
+  type JobUpdate,
+  type UpdatedJob,
+} from "./control.js";
+import { draft } from "./enqueue.js";
+import { FairlaneError, invalid, JobError } from "./errors.js";
 import { isFinal, resultOf, stateOf, type JobInfo, type Why, whyOf } from "./types.js";
 import { checkCancel, checkNames, flag } from "./options.js";
 import { response, serverSentEvents } from "./sse.js";
+import type { AnyTask, Input, Task } from "./task.js";
 import { fromBase64, type Json } from "./wire.js";
 
 export type { Chunk };
@@ -142,5 +153,54 @@ export class Job<R = unknown> {
     checkCancel(o);
     const answer = await this.client.change<{ id: string }>("JobService/Retry", { id: this.id }, o);
     return new Job<R>(this.client, answer.id, false, this.result);
+  }
+
+  /**
+   * Retries the job with other arguments, which pass the task's schema and the client's codec and store.
+   * The task must be the job's own. The job keeps its options, so enqueue middleware does not run.
+   */
+  async retryWith<A, T, I = A>(task: Task<A, T, I>, args: NoInfer<Input<A, I>>, o?: Cancel): Promise<Job<T>>;
+  async retryWith(kind: string, args: unknown, o?: Cancel): Promise<Job<R>>;
+  async retryWith(task: AnyTask | string, args: unknown, o: Cancel = {}): Promise<Job> {
+    checkCancel(o);
+    const job = draft(task, args);
+    const kind = (await this.stored(o))["kind"] as string | undefined; // another user's job shows none
+    if (kind && kind !== job.task.kind)
+      throw invalid("task", job.task.kind, `job ${this.id} has the kind ${kind}, so pass that task`);
+    const { id } = await this.control("RetryWithPayload", await this.client.sealedPayload(job, o), o);
+    return new Job(this.client, id as string, false, job.task.result ?? this.result);
+  }
+
+  /** Changes the priority or start time of a scheduled or pending job. */
+  async update(update: JobUpdate, o: Cancel = {}): Promise<UpdatedJob> {
+    return updatedOf(await this.control("UpdateJob", { update: wireUpdate(update) }, o));
+  }
+
+  /** Ends the job's delay or backoff. It still waits for a worker, its limits and its coordinator. */
+  async runNow(o: Cancel = {}): Promise<UpdatedJob> {
+    return await this.update({ runNow: true }, o);
+  }
+
+  /**
+   * Deletes a finished job with its arguments, result and output. This is refused while a worker holds its
+   * claim. Its idempotency key stays in use, and it is not erased from the Raft log, backups or a store.
+   */
+  async delete(o: Cancel = {}): Promise<void> {
+    await this.control("DeleteJob", {}, o);
+  }
+
+  /** Returns the job's attempts, oldest first. The cluster keeps only the latest, so the first number can be above 1. */
+  async attempts(o: Cancel = {}): Promise<AttemptInfo[]> {
+    const { attempts = [] } = await this.client
+      .read<{ attempts?: Json[] }>("JobControlService/ListAttempts", { id: this.id }, o)
+      .catch(explainOldNode);
+    return attempts.map(attemptOf);
+  }
+
+  private async control(method: string, fields: Json, o: Cancel): Promise<Json> {
+    checkCancel(o);
+    return await this.client
+      .change(`JobControlService/${method}`, { id: this.id, ...fields }, o)
+      .catch(explainOldNode);
   }
 }

@@ -25,6 +25,8 @@ export interface QueueCounts {
   failed?: number;
   timedOut?: number;
   cancelled?: number;
+  /** The scheduled jobs that have a failed attempt. They are included in `scheduled`. */
+  retrying?: number;
 }
 
 export interface QueueInfo {

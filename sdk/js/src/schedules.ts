@@ -30,6 +30,8 @@ export interface ScheduleStatus {
   waiting?: number;
   lastJob?: string;
   lastState?: State;
+  /** The number of its jobs that failed or timed out since one last succeeded. */
+  failedInARow?: number;
 }
 
 export interface PutOptions {

@@ -7,6 +7,7 @@ idempotent.
 from ._aio import AsyncClient, AsyncJob
 from ._client import Client, Job
 from ._codec import Codec
+from ._control import AttemptInfo, UpdatedJob
 from ._converters import register_converter
 from ._enqueue import NewJob
 from ._errors import (
@@ -50,6 +51,7 @@ __version__ = "0.1.0"
 __all__ = [
     "AsyncClient",
     "AsyncJob",
+    "AttemptInfo",
     "Cancelled",
     "Chunk",
     "ClaimLost",
@@ -100,6 +102,7 @@ __all__ = [
     "TaskCall",
     "Tick",
     "UnknownOutcome",
+    "UpdatedJob",
     "UserSettings",
     "UserShare",
     "ValueChangedWarning",

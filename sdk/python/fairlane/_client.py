@@ -12,10 +12,11 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
 from ._codec import Codec
 from ._config import settings
+from ._control import AttemptInfo, UpdatedJob, update_message
 from ._core import Core, forget
 from ._enqueue import NewJob, enqueuing
-from ._errors import FairlaneError, InvalidArgument
-from ._filters import JobFilter, bulk_filter_message, filter_message
+from ._errors import FairlaneError
+from ._filters import JobFilter, bulk_filter_message, filter_message, job_id
 from ._http import BlockingIO, run
 from ._limits import LimitInfo, LimitSettings, UserSettings, UserShare
 from ._messages import Chunk, CoordinatorInfo, Event, JobInfo, QueueInfo, ScheduleInfo, Tick, Why
@@ -34,15 +35,6 @@ A = TypeVar("A")
 R = TypeVar("R")
 
 TIMEOUT = timedelta(seconds=30)
-
-
-def job_id(job: object) -> int:
-    """Check the number of a job."""
-    if isinstance(job, str) and job.isdigit():
-        job = int(job)
-    if not isinstance(job, int) or isinstance(job, bool) or not 0 < job < 1 << 64:
-        raise InvalidArgument(f"{job!r} is not a job ID; expected a positive integer, such as job.id of an enqueued job")
-    return job
 
 
 def seconds(timeout: Duration | None, name: str = "timeout") -> float | None:
@@ -109,9 +101,32 @@ class Job(Generic[R]):
         """Cancel the job. Return True if this call cancelled it, and False if it had already finished."""
         return run(self._client._operations.cancel(self.id))
 
-    def retry(self) -> Job[R]:
-        """Enqueue a failed, timed-out or cancelled job again, as a new job."""
-        return Job(self._client, run(self._client._operations.retry(self.id)), self._result)
+    def retry(self, call: TaskCall[R] | None = None) -> Job[R]:
+        """Enqueue a failed, timed-out or cancelled job again, as a new job.
+
+        ``job.retry(resize.with_args(url, width=320))`` replaces the arguments. They pass the client's codec and store.
+        The job keeps its options, so enqueue middleware does not run.
+        """
+        return Job(self._client, run(self._client._operations.retry(self.id, call)), self._result)
+
+    def run_now(self) -> UpdatedJob:
+        """End the job's delay or backoff. It still waits for a worker, its limits and its coordinator."""
+        return run(self._client._operations.update(self.id, {"runNow": True}))
+
+    def update(self, *, priority: int | None = None, delay: Duration | None = None, run_at: datetime | None = None) -> UpdatedJob:
+        """Change the priority or start time of a scheduled or pending job. The priority is lowered to the queue's ceiling."""
+        return run(self._client._operations.update(self.id, update_message(priority, delay, run_at)))
+
+    def delete(self) -> None:
+        """Delete a finished job with its arguments, result and output. This is refused while a worker holds its claim.
+
+        Its idempotency key stays in use, and it is not erased from the Raft log, from backups or from a store.
+        """
+        run(self._client._operations.delete(self.id))
+
+    def attempts(self) -> list[AttemptInfo]:
+        """Return the job's attempts, oldest first. The cluster keeps only the latest, so the first number can be above 1."""
+        return run(self._client._operations.attempts(self.id))
 
 
 class Client:
@@ -222,6 +237,27 @@ class Client:
     def retry_jobs(self, **selected: Unpack[JobFilter]) -> int:
         """Retry all matching jobs that did not succeed and have not been retried yet, and return their number."""
         return run(self._operations.change_jobs("Retry", bulk_filter_message(selected)))
+
+    def run_jobs_now(self, **selected: Unpack[JobFilter]) -> int:
+        """End the delay or backoff of all matching scheduled jobs, and return their number."""
+        return run(self._operations.change_jobs("Update", bulk_filter_message(selected), update={"runNow": True}))
+
+    def update_jobs(
+        self, *, priority: int | None = None, delay: Duration | None = None, run_at: datetime | None = None, **selected: Unpack[JobFilter]
+    ) -> int:
+        """Set the priority or start time of all matching scheduled and pending jobs, and return how many changed.
+
+        If some are refused, this updates the others and then raises the first refusal.
+        """
+        update = update_message(priority, delay, run_at)
+        return run(self._operations.change_jobs("Update", bulk_filter_message(selected), update=update))
+
+    def delete_jobs(self, **selected: Unpack[JobFilter]) -> int:
+        """Delete all matching finished jobs, as ``job.delete()`` does, and return their number.
+
+        If some are refused, this deletes the others and then raises the first refusal.
+        """
+        return run(self._operations.change_jobs("Delete", bulk_filter_message(selected)))
 
     def events(
         self, after: str = "", *, job: int | None = None, queue: str = "", user: str = "", states: Sequence[str] = (), schedule: str = ""

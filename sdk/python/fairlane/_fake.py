@@ -17,6 +17,7 @@ from ._core import Message, dump, from_bytes, logger
 from ._errors import FairlaneError, InvalidArgument, NoAnswer
 from ._execute import Outcome
 from ._fake_calls import call_handler
+from ._fake_control import begin_attempt, check_deletable, end_attempt, require_state, update
 from ._fake_flow import FakeLimits
 from ._fake_limits import check_job
 from ._http import run
@@ -62,6 +63,7 @@ class FakeCore:
         self._eager = eager
         self._on_loop = on_loop
         self.jobs: dict[str, Message] = {}
+        self._deleted: set[str] = set()
         self.limits = FakeLimits(lambda: list(self.jobs.values()))
         self._limited: dict[str, Message] = {}  # in eager mode, the jobs that a limit kept from starting
         self.few_waits = asyncio.Semaphore(1 << 30)
@@ -82,14 +84,29 @@ class FakeCore:
             return {"cancelled": cancelled}
         if method == "JobService/Retry":
             job = self._job(message["id"])
-            self.limits.check(job["new"])
-            new = self._add(job["new"], retry_of=job["id"])
-            job["retriedAs"] = new["id"]
-            if self._eager:
-                await self._run(self.jobs[new["id"]])
-                await self._run_admitted()
-            return new
+            return await self._retry(job, job["new"])
+        if method == "JobControlService/RetryWithPayload":
+            job = self._job(message["id"])
+            require_state(job, "failed", "cancelled")
+            rest = {name: value for name, value in job["new"].items() if name not in ("json", "data")}
+            return await self._retry(job, {**rest, **{name: message[name] for name in ("json", "data") if message.get(name)}})
+        if method == "JobControlService/UpdateJob":
+            return update(self._job(message["id"]), message["update"])
+        if method == "JobControlService/DeleteJob":
+            check_deletable(self._job(message["id"]))
+            del self.jobs[message["id"]]
+            self._deleted.add(message["id"])
+            return {}
         raise self._unknown(method)
+
+    async def _retry(self, job: Message, message: Message) -> Message:
+        self.limits.check(message)
+        new = self._add(message, retry_of=job["id"])
+        job["retriedAs"] = new["id"]
+        if self._eager:
+            await self._run(self.jobs[new["id"]])
+            await self._run_admitted()
+        return new
 
     async def _enqueue(self, jobs: Sequence[Message], *, all_or_nothing: bool) -> list[Message]:
         dump({"jobs": jobs})  # rejects what the real client could not send
@@ -109,7 +126,7 @@ class FakeCore:
                     raise
                 results.append({"error": {"reason": error.reason, "code": error.code, "message": error.message}})
         for result in results if self._eager else ():
-            if "id" in result:
+            if result.get("id") in self.jobs:
                 await self._run(self.jobs[result["id"]])
         await self._run_admitted()
         return results
@@ -118,6 +135,8 @@ class FakeCore:
         """Answer a call that changes nothing."""
         if method == "JobService/Get":
             return {"job": self._job(message["id"])}
+        if method == "JobControlService/ListAttempts":
+            return {"attempts": self._job(message["id"]).get("attempts", [])}
         if method == "JobService/Why":  # a long wait asks for it
             return {"state": self._job(message["id"])["state"], "summary": "the fake client does not explain why a job waits"}
         raise self._unknown(method)
@@ -197,8 +216,9 @@ class FakeCore:
             if _meaning(former) == _meaning(new):
                 return {"id": id, "deduplicated": True}
             raise FairlaneError("KEY_REUSED", f"idempotency key {name[1]} was already used for a different job", code="FL1216")
-        id = str(len(self.jobs) + 1)
-        self._keys[name] = (id, new)
+        id = str(len(self.jobs) + len(self._deleted) + 1)
+        if retry_of == "0":  # the key stays with the original job
+            self._keys[name] = (id, new)
         most = new.get("limits", {}).get("maxAttempts", 4)
         seen = {key: value for key, value in new.items() if key not in ("delayMs", "runAtMs")}
         state = "JOB_STATE_SCHEDULED" if "delayMs" in new or "runAtMs" in new else "JOB_STATE_PENDING"
@@ -223,6 +243,7 @@ class FakeCore:
                 break
             job["attempt"] = job["fence"] = job.get("attempt", 0) + 1
             job["state"] = "JOB_STATE_RUNNING"
+            begin_attempt(job)
             ended: Message = {}
             cost = None
             try:
@@ -231,6 +252,7 @@ class FakeCore:
                 if not isinstance(error, GiveBack) or job.get("state") == "JOB_STATE_CANCELLED":
                     cost = self._outputs[job["id"]].cost
             finally:
+                end_attempt(job, ended)
                 self.limits.drop(job, cost, ended.get("snooze", {}))
                 if job["state"] == "JOB_STATE_RUNNING":
                     job["state"] = "JOB_STATE_PENDING"

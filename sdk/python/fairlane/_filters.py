@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from datetime import datetime
-from typing import Any, TypedDict, cast
+from typing import Any, Literal, TypedDict, cast
 
 from ._errors import InvalidArgument
 from ._options import encode_value, unknown_option
@@ -22,6 +22,46 @@ class JobFilter(TypedDict, total=False):
     schedule: str
     enqueued_from: datetime
     enqueued_before: datetime
+    ids: Sequence[int]
+    """1 to 1,000 job IDs."""
+    idempotency_key: str
+    worker: str
+    """The worker that is running the job or ran it last."""
+    error_contains: str
+    """Text in the job's last error, ignoring case."""
+    retrying: Literal[True]
+    """Only scheduled jobs that have a failed attempt."""
+
+
+_SEARCHES = {
+    "ids": "ids",
+    "idempotency_key": "idempotencyKey",
+    "worker": "worker",
+    "error_contains": "errorContains",
+    "retrying": "retrying",
+}
+
+
+def job_id(job: object) -> int:
+    """Check the number of a job."""
+    if isinstance(job, str) and job.isdigit():
+        job = int(job)
+    if not isinstance(job, int) or isinstance(job, bool) or not 0 < job < 1 << 64:
+        raise InvalidArgument(f"{job!r} is not a job ID; expected a positive integer, such as job.id of an enqueued job")
+    return job
+
+
+def _search_value(name: str, value: Any) -> Any:
+    """Validate a search. The cluster ignores an empty one, and would return unrelated jobs."""
+    if name == "ids":
+        valid, expected = isinstance(value, Collection) and not isinstance(value, (str, bytes)), "a non-empty list of job IDs"
+    elif name == "retrying":
+        valid, expected = value is True, "True"
+    else:
+        valid, expected = isinstance(value, str), "a non-empty string"
+    if not (valid and value):
+        raise InvalidArgument(f"{name} is {value!r}; pass {expected}, or omit {name} to match every job")
+    return [str(job_id(one)) for one in value] if name == "ids" else value
 
 
 def filter_message(selected: JobFilter) -> dict[str, Any]:
@@ -35,6 +75,8 @@ def filter_message(selected: JobFilter) -> dict[str, Any]:
         elif name.startswith("enqueued"):
             time = Option("", "enqueuedFromMs" if name == "enqueued_from" else "enqueuedBeforeMs", "time")
             message[time.json] = encode_value(name, value, time)
+        elif name in _SEARCHES:
+            message[_SEARCHES[name]] = _search_value(name, value)
         else:
             message[name] = value
     return message

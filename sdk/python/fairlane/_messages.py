@@ -151,6 +151,8 @@ class Counts:
     failed: int = _json("failed", int, 0)
     timed_out: int = _json("timedOut", int, 0)
     cancelled: int = _json("cancelled", int, 0)
+    retrying: int = _json("retrying", int, 0)
+    """The scheduled jobs that have a failed attempt. They are included in ``scheduled``."""
 
 
 @dataclass(frozen=True)
@@ -195,6 +197,8 @@ class ScheduleInfo:
     instances: int = _json("instances", int, 0)
     last_job: int = _json("lastJob", int, 0)
     last_state: str = _json("lastState", enum_word, "")
+    failed_in_a_row: int = _json("failedInARow", int, 0)
+    """The number of its jobs that failed or timed out since one last succeeded."""
 
     @property
     def name(self) -> str:

@@ -10,6 +10,7 @@ from datetime import datetime
 from typing import Any, TypeVar
 
 from ._batches import MAX_JOBS, check_atomic, oversized, send_in_batches
+from ._control import AttemptInfo, UpdatedJob, explaining_old_nodes
 from ._core import Call, Core, Follower, Message, from_bytes, logger
 from ._errors import FairlaneError, InvalidArgument, NoAnswer, body_error, job_error
 from ._http import LoopIO, clock
@@ -18,6 +19,7 @@ from ._messages import Chunk, CoordinatorInfo, Event, JobInfo, Progress, QueueIn
 from ._options import encode, millis
 from ._options_gen import QUEUE, QueueSettings
 from ._payloads import Payloads
+from ._task import TaskCall
 
 T = TypeVar("T")
 
@@ -147,27 +149,59 @@ class Operations:
         answer = await self.core.numbered("JobService/Cancel", {"id": str(job)}, self._deadline(), keyed=True)
         return bool(answer.get("cancelled"))
 
-    async def retry(self, job: int) -> int:
+    async def retry(self, job: int, call: TaskCall[Any] | None = None) -> int:
         """Run a job again that did not succeed, and give the number of the new one."""
-        answer = await self.core.numbered("JobService/Retry", {"id": str(job)}, self._deadline())
-        return int(answer["id"])
+        if call is None:
+            return int((await self.core.numbered("JobService/Retry", {"id": str(job)}, self._deadline()))["id"])
+        if not isinstance(call, TaskCall):
+            raise InvalidArgument(f"retry was given a {type(call).__name__}; pass the new arguments as task.with_args(...)")
+        kind = (await self.core.read("JobService/Get", {"id": str(job)}, self._deadline()))["job"].get("kind")
+        if kind and kind != call.task.kind:  # another user's job shows no kind
+            raise InvalidArgument(f"job {job} has the kind {kind}, but the arguments are for {call.task.kind}; pass the job's own task")
+        new = await self._transformed(self.payloads.encode_job, {"kind": call.task.kind, **call.payload})
+        if error := oversized(new):
+            raise error
+        payload = {"json": new["json"]} if "json" in new else {"data": new.get("data", "")}
+        return int((await self._control("RetryWithPayload", job, payload))["id"])
+
+    async def _control(self, method: str, job: int, fields: Message) -> Message:
+        with explaining_old_nodes():
+            return await self.core.numbered(f"JobControlService/{method}", {"id": str(job), **fields}, self._deadline())
+
+    async def update(self, job: int, update: Message) -> UpdatedJob:
+        """Change a waiting job."""
+        return read(UpdatedJob, await self._control("UpdateJob", job, {"update": update}))
+
+    async def delete(self, job: int) -> None:
+        """Delete a finished job."""
+        await self._control("DeleteJob", job, {})
+
+    async def attempts(self, job: int) -> list[AttemptInfo]:
+        """Read the attempts that the cluster keeps."""
+        with explaining_old_nodes():
+            answer = await self.core.read("JobControlService/ListAttempts", {"id": str(job)}, self._deadline())
+        return [read(AttemptInfo, one) for one in answer.get("attempts", [])]
 
     async def jobs(self, selected: Message, before: int) -> tuple[list[JobInfo], int]:
         """Read a page of jobs, newest first, and where the next one begins; 0: nowhere."""
-        answer = await self.core.read("JobService/List", {"filter": selected, "beforeId": str(before)}, self._deadline())
+        with explaining_old_nodes():
+            answer = await self.core.read("JobService/List", {"filter": selected, "beforeId": str(before)}, self._deadline())
         return [read(JobInfo, one) for one in answer.get("jobs", [])], int(answer.get("nextBeforeId", 0))
 
-    async def change_jobs(self, verb: str, selected: Message) -> int:
-        """Cancel or retry many jobs, step by step, and give how many were changed."""
-        changed, before = 0, "0"
+    async def change_jobs(self, verb: str, selected: Message, **fields: Message) -> int:
+        """Cancel, retry, update or delete many jobs, step by step, and give how many were changed."""
+        service = "JobService" if verb in ("Cancel", "Retry") else "JobControlService"
+        changed, before, refused = 0, "0", None
         while True:
             # A step that is repeated passes over what it has changed.
-            message = {"filter": selected, "beforeId": before, "limit": STEP}
-            answer = await self.core.read(f"JobService/{verb}Many", message, self._deadline())
+            message = {"filter": selected, "beforeId": before, "limit": STEP, **fields}
+            with explaining_old_nodes():
+                answer = await self.core.read(f"{service}/{verb}Many", message, self._deadline())
             changed += int(answer.get("changed", 0))
-            if answer.get("refused"):
-                raise body_error(answer["refused"])
-            before = answer.get("nextBeforeId", "0")
+            before, refused = answer.get("nextBeforeId", "0"), refused or answer.get("refused")
+            # A refused retry usually means that there is no capacity for the remaining jobs either.
+            if refused and (before == "0" or verb == "Retry"):
+                raise body_error(refused)
             if before == "0":
                 return changed
 

@@ -13,6 +13,7 @@ import { execute, type Handler, type Handling } from "../worker/execute.js";
 import type { Outcome } from "../worker/messages.js";
 import { Running, type Run } from "../worker/run.js";
 import { serve } from "./api.js";
+import { attemptEnd, checkDeletable, update } from "./control.js";
 import { FakeLimits } from "./flow.js";
 import { checkJob } from "./limits.js";
 
@@ -50,6 +51,7 @@ interface Entry {
   job: FakeJob;
   message: Json;
   charged: number;
+  attempts: Json[];
   /** started: its attempts are being run. active: one of them holds its limits. */
   started: boolean;
   active: boolean;
@@ -86,6 +88,7 @@ export class FakeCluster {
   readonly client: Client;
   private readonly entries = new WeakMap<FakeJob, Entry>();
   private readonly keys = new Map<string, { id: string; meaning: string }>();
+  private deleted = 0;
   private skipping = false;
   private readonly handled = new Map<string, Handling>();
   /** limited has the jobs that a limit keeps from starting. */
@@ -113,6 +116,11 @@ export class FakeCluster {
       Get: (request) => ({ job: wire(this.find(request)) }),
       Cancel: (request) => cancel(this.find(request)),
       Retry: (request) => this.retry(this.find(request)),
+      RetryWithPayload: ({ id, json, data }) =>
+        this.retry(this.find({ id }), { json, data: data || undefined }),
+      UpdateJob: (request) => update(this.find(request), request["update"] as Json),
+      DeleteJob: (request) => this.delete(this.find(request)),
+      ListAttempts: (request) => ({ attempts: this.find(request).attempts }),
       WatchJob: async (request, signal) => ({ job: wire(await this.ended(this.find(request), signal)) }),
       StreamOutput: async (request, signal) => output(await this.ended(this.find(request), signal)),
     });
@@ -227,13 +235,20 @@ export class FakeCluster {
     return new FairlaneError("KEY_REUSED", text, { code: "FL1216" });
   }
 
-  private retry({ job, message }: Entry): Json {
+  private delete(entry: Entry): Json {
+    checkDeletable(entry);
+    this.jobs.splice(this.jobs.indexOf(entry.job), 1);
+    this.deleted++;
+    return {};
+  }
+
+  private retry({ job, message }: Entry, payload: Json = {}): Json {
     if (job.state !== "FAILED" && job.state !== "CANCELLED") {
       const text = `job ${job.id} is ${job.state.toLowerCase()}; only a failed or cancelled job can be retried`;
       throw new FairlaneError("WRONG_STATE", text, { code: "FL1203" });
     }
     this.limits.check(message);
-    return this.add({ ...message, idempotencyKey: undefined, retryOf: job.id });
+    return this.add({ ...message, ...payload, idempotencyKey: undefined, retryOf: job.id });
   }
 
   private add(message: Json): Json {
@@ -242,7 +257,7 @@ export class FakeCluster {
     if (known) return { id: known.id, deduplicated: true };
     const text = (name: string) => message[name] as string | undefined;
     const job: FakeJob = {
-      id: String(this.jobs.length + 1),
+      id: String(this.jobs.length + this.deleted + 1),
       kind: text("kind")!,
       queue: text("queue") || "default",
       user: text("user") ?? "",
@@ -267,6 +282,7 @@ export class FakeCluster {
       job,
       message,
       charged: 0,
+      attempts: [],
       started: false,
       active: false,
       awaited: 0,
@@ -298,8 +314,11 @@ export class FakeCluster {
       this.limited.delete(entry);
       entry.active = true;
       const running = begin(entry, this.client.log);
+      const attempt = { number: job.attempt, worker: "fake", startedMs: Date.now(), outcome: "running" };
+      entry.attempts.push(attempt);
       const { outcome } = await current.run(running, () => execute(running, handling, this.client));
       running.end();
+      Object.assign(attempt, attemptEnd(entry, outcome));
       job.output = Buffer.concat(entry.output).toString();
       entry.active = false;
       const released = "giveBackMs" in outcome && job.state === "PENDING";

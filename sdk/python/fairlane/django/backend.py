@@ -17,10 +17,10 @@ from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist
 from django.tasks.signals import task_enqueued
 from django.utils import timezone
 
-from .._client import job_id
 from .._discovery import members
 from .._enqueue import NewJob
 from .._errors import FairlaneError, InvalidArgument
+from .._filters import job_id
 from .._messages import JobInfo
 from .._options_gen import Options
 from .._task import Task, TaskCall
