@@ -42,6 +42,8 @@ var (
 	usersOf     = fairlanev1connect.NewUserServiceClient
 	limitsOf    = fairlanev1connect.NewLimitServiceClient
 	usageOf     = fairlanev1connect.NewUsageServiceClient
+
+	jobControlOf = fairlanev1connect.NewJobControlServiceClient
 )
 
 // constructor of a service's client: one of those above.
@@ -257,7 +259,16 @@ func (a *app) change(cmd *cobra.Command, do func(context.Context, *fairlane.Clie
 
 // checkSupported refuses settings that an older cluster would silently ignore.
 func (a *app) checkSupported(ctx context.Context, settings proto.Message) error {
-	name := compat.NewOption(settings)
+	return a.requireCurrent(ctx, "the setting", compat.NewOption(settings))
+}
+
+// checkFilter names the cause when an older cluster would reject a filter.
+func (a *app) checkFilter(ctx context.Context, filter *fairlanev1.JobFilter) error {
+	return a.requireCurrent(ctx, "the filter", compat.NewFilter(filter))
+}
+
+// requireCurrent refuses the named feature on an older cluster. An empty name needs nothing.
+func (a *app) requireCurrent(ctx context.Context, what, name string) error {
 	if name == "" {
 		return nil
 	}
@@ -267,7 +278,7 @@ func (a *app) checkSupported(ctx context.Context, settings proto.Message) error 
 	if err != nil || ok {
 		return err
 	}
-	return clusterTooOld("the setting " + name)
+	return clusterTooOld(what + " " + name)
 }
 
 // explainUnknown turns the refusal of a method that an older node does not have into advice.

@@ -90,12 +90,20 @@ func statusTable(w io.Writer, s *fairlanev1.StatusResponse, nodes []*fairlanev1.
 	}
 }
 
+// scheduledText omits a retrying count of 0, which is also what an older node reports.
+func scheduledText(c *fairlanev1.QueueCounts) string {
+	if c.GetRetrying() == 0 {
+		return fmt.Sprintf("%d scheduled", c.GetScheduled())
+	}
+	return fmt.Sprintf("%d scheduled (%d retrying)", c.GetScheduled(), c.GetRetrying())
+}
+
 func totalsRows(w io.Writer, t *fairlanev1.Totals) {
 	c := t.GetJobs()
-	row(w, "jobs", fmt.Sprintf("%d scheduled, %d pending, %d running, %d succeeded, %d failed, %d timed out, %d cancelled",
-		c.GetScheduled(), c.GetPending(), c.GetRunning(), c.GetSucceeded(), c.GetFailed(), c.GetTimedOut(), c.GetCancelled()))
+	row(w, "jobs", fmt.Sprintf("%s, %d pending, %d running, %d succeeded, %d failed, %d timed out, %d cancelled",
+		scheduledText(c), c.GetPending(), c.GetRunning(), c.GetSucceeded(), c.GetFailed(), c.GetTimedOut(), c.GetCancelled()))
 	if own := t.GetOwn(); own != nil {
-		row(w, "your jobs", fmt.Sprintf("%d scheduled, %d pending, %d running", own.GetScheduled(), own.GetPending(), own.GetRunning()))
+		row(w, "your jobs", fmt.Sprintf("%s, %d pending, %d running", scheduledText(own), own.GetPending(), own.GetRunning()))
 	}
 	row(w, "lifetime totals", fmt.Sprintf("%d enqueued, %d claimed, %d finished", t.GetEnqueued(), t.GetClaimed(), t.GetFinished()))
 	row(w, "state", fmt.Sprintf("%d claims, %d workers, %d sessions, %d users, %d bytes",

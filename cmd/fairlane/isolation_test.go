@@ -122,9 +122,9 @@ func TestBulkChangesRefuseEmptyValues(t *testing.T) {
 	t.Parallel()
 	k := startTenants(t)
 	k.as("web", exitOK, words("enqueue k --user ana")...)
-	for _, verb := range []string{"cancel", "retry"} {
+	for _, verb := range []string{"cancel", "retry", "run-now", "update", "delete"} {
 		for _, name := range filterNames {
-			k.says("ops", exitUsage, []string{"job", verb, "--all-matching", "--yes", "--until", "2100-01-01T00:00:00Z", "--" + name, ""}, "--"+name)
+			k.says("ops", exitUsage, []string{"job", verb, "--all-matching", "--yes", "--until", "2100-01-01T00:00:00Z", "--" + name + "="}, "--"+name)
 		}
 	}
 	k.says("ops", exitUsage, []string{"schedule", "pause", "--group", ""}, "--group is empty")

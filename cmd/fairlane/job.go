@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"sort"
@@ -17,56 +18,84 @@ import (
 )
 
 func newJobCmd(a *app) *cobra.Command {
-	job := &cobra.Command{Use: "job", Short: "Inspect, cancel and retry jobs"}
+	job := &cobra.Command{Use: "job", Short: "Find, inspect, change and delete jobs"}
 	job.AddCommand(newJobListCmd(a), newJobGetCmd(a), newJobWhyCmd(a), newJobLogsCmd(a), newJobWaitCmd(a), newJobCancelCmd(a), newJobRetryCmd(a), newJobFailuresCmd(a))
+	job.AddCommand(newJobAttemptsCmd(a), newJobRunNowCmd(a), newJobUpdateCmd(a), newJobDeleteCmd(a))
 	return job
 }
 
 func newJobListCmd(a *app) *cobra.Command {
 	list := &cobra.Command{Use: "list", Short: "List jobs, newest first", Args: cobra.NoArgs,
 		Example: `  fairlane job list --state failed,timed_out --since 2h
-  fairlane job list --queue manual --label team=voice --limit 5000`}
+  fairlane job list --queue manual --label team=voice --limit 5000
+  fairlane job list --retrying --error timeout`}
 	filter := filterFlags(list)
 	limit := list.Flags().Int("limit", 100, "maximum number of jobs to show, 1 to 100000")
 	before := list.Flags().Uint64("before", 0, "show only jobs with an ID lower than this, to get the next page")
+	maxScan := list.Flags().Int32("max-scan", 0, "stop with a partial result if a page is not full after scanning this many jobs, at most 1000000 (default: search all jobs)")
 	list.RunE = func(cmd *cobra.Command, _ []string) error {
 		if *limit < 1 || *limit > mostListed {
 			return usagef("--limit %d: expected 1 to %d", *limit, mostListed)
 		}
-		req := &fairlanev1.ListRequest{BeforeId: *before}
+		if *maxScan < 0 || *maxScan > 1_000_000 {
+			return usagef("--max-scan %d: expected 1 to 1000000", *maxScan)
+		}
+		req := &fairlanev1.ListRequest{BeforeId: *before, MaxLooked: *maxScan}
 		var err error
 		if req.Filter, err = filter(); err != nil {
 			return err
 		}
-		all := &fairlanev1.ListResponse{}
-		for {
-			req.Limit = int32(min(pageSize, *limit-len(all.GetJobs())))
-			page, err := call(cmd.Context(), a, jobsOf, fairlanev1connect.JobServiceClient.List, req)
-			if err != nil {
-				return err
-			}
-			all.Jobs = append(all.Jobs, page.GetJobs()...)
-			all.NextBeforeId, all.Index = page.GetNextBeforeId(), page.GetIndex()
-			next := page.GetNextBeforeId()
-			// The id only falls, so that a confused node cannot keep us here.
-			if next == 0 || req.BeforeId != 0 && next >= req.BeforeId || len(all.GetJobs()) >= *limit {
-				return a.printPage(all, pageAfter("--before", next), func(w io.Writer) { jobTable(w, all) })
-			}
-			req.BeforeId = next
+		all, err := a.listJobs(cmd.Context(), req, *limit)
+		if err != nil {
+			return err
 		}
+		if all.GetPartial() {
+			a.note("partial result: the search reached --max-scan, and jobs with an ID below %d were not searched", all.GetNextBeforeId())
+		}
+		withErrors := req.GetFilter().GetRetrying() || req.GetFilter().GetErrorContains() != ""
+		return a.printPage(all, pageAfter("--before", all.GetNextBeforeId()), func(w io.Writer) { jobTable(w, all, withErrors) })
 	}
 	return list
 }
 
-func jobTable(w io.Writer, all *fairlanev1.ListResponse) {
-	row(w, "ID", "KIND", "QUEUE", "USER", "PRIORITY", "STATE", "ATTEMPT", "WORKER", "ENQUEUED")
+// listJobs reads pages until it has limit jobs. With req.MaxLooked, it stops at a partial page.
+func (a *app) listJobs(ctx context.Context, req *fairlanev1.ListRequest, limit int) (*fairlanev1.ListResponse, error) {
+	if err := a.checkFilter(ctx, req.GetFilter()); err != nil {
+		return nil, err
+	}
+	all := &fairlanev1.ListResponse{}
+	for {
+		req.Limit = int32(min(pageSize, limit-len(all.GetJobs())))
+		page, err := call(ctx, a, jobsOf, fairlanev1connect.JobServiceClient.List, req)
+		if err != nil {
+			return nil, err
+		}
+		next := page.GetNextBeforeId()
+		all.Jobs = append(all.Jobs, page.GetJobs()...)
+		all.NextBeforeId, all.Index, all.Partial = next, page.GetIndex(), page.GetPartial() && req.GetMaxLooked() != 0
+		// The id only falls, so that a confused node cannot keep us here.
+		if next == 0 || req.BeforeId != 0 && next >= req.BeforeId || len(all.GetJobs()) >= limit || all.GetPartial() {
+			return all, nil
+		}
+		req.BeforeId = next
+	}
+}
+
+func jobTable(w io.Writer, all *fairlanev1.ListResponse, withErrors bool) {
+	line := func(cells ...any) {
+		if !withErrors {
+			cells = cells[:len(cells)-1]
+		}
+		row(w, cells...)
+	}
+	line("ID", "KIND", "QUEUE", "USER", "PRIORITY", "STATE", "ATTEMPT", "WORKER", "ENQUEUED", "ERROR")
 	for _, j := range all.GetJobs() {
 		if j.GetRedacted() {
-			row(w, j.GetId(), "", j.GetQueue(), somebodyElse, "", stateName(j.GetState()), "", "", instant(j.GetEnqueuedMs()))
+			line(j.GetId(), "", j.GetQueue(), somebodyElse, "", stateName(j.GetState()), "", "", instant(j.GetEnqueuedMs()), "")
 			continue
 		}
-		row(w, j.GetId(), j.GetKind(), j.GetQueue(), j.GetUser(), j.GetPriority(), stateName(j.GetState()),
-			fmt.Sprintf("%d/%d", j.GetAttempt(), j.GetMaxAttempts()), j.GetWorker(), instant(j.GetEnqueuedMs()))
+		line(j.GetId(), j.GetKind(), j.GetQueue(), j.GetUser(), j.GetPriority(), stateName(j.GetState()),
+			fmt.Sprintf("%d/%d", j.GetAttempt(), j.GetMaxAttempts()), j.GetWorker(), instant(j.GetEnqueuedMs()), printable([]byte(j.GetError())))
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -26,6 +27,7 @@ func newJobCancelCmd(a *app) *cobra.Command {
 With --all-matching, the command shows the number of matching jobs and asks for confirmation. If
 stdin is not a terminal, --yes is required. --dry-run only counts the jobs. A filter flag with an
 empty value is rejected, so that an unset environment variable cannot widen the selection.
+--worker on its own selects only running jobs; add --retrying or --state for those that it ran last.
 
 Cancelling a job that is already cancelled is not an error. If a job has finished in another state,
 the command still cancels the other jobs and exits with status 1.`,
@@ -58,16 +60,38 @@ With --all-matching, jobs that were already retried are skipped. The command sho
 matching jobs and asks for confirmation. If stdin is not a terminal, --yes is required. --dry-run
 only counts the jobs. A filter flag with an empty value is rejected.`,
 		Example: `  fairlane job retry 12
+  fairlane job retry 13 --payload @parameters.json
   fairlane job retry --all-matching --state failed --since 2h --yes`,
 	}
+	source := retry.Flags().String("payload", "", "retry one job with this payload instead of its own: `JSON`, @FILE or - for stdin, as in fairlane enqueue")
+	raw := retry.Flags().Bool("raw", false, "send --payload as raw bytes, without checking for JSON")
+	send := (*fairlane.Client).Retry
+	readPayload := func(ids []uint64) error {
+		switch given := retry.Flags().Changed("payload"); {
+		case !given && !*raw:
+			return nil
+		case !given:
+			return usagef("--raw requires --payload")
+		case len(ids) != 1:
+			return usagef("--payload requires exactly one job ID")
+		}
+		payload, err := a.payload(*source, *raw)
+		if data, isRaw := payload.(fairlane.Raw); err == nil && isRaw && len(data) == 0 && !*raw {
+			return usagef("--payload is empty: omit it to keep the job's payload, or add --raw to send an empty one")
+		}
+		send = func(c *fairlane.Client, ctx context.Context, id fairlane.JobID) (*fairlane.Handle, error) {
+			return c.RetryWith(ctx, id, payload)
+		}
+		return err
+	}
 	one := func(ctx context.Context, c *fairlane.Client, id uint64) error {
-		job, err := c.Retry(ctx, fairlane.JobID(id))
+		job, err := send(c, ctx, fairlane.JobID(id))
 		if err != nil {
 			return err
 		}
 		return a.print(&fairlanev1.RetryResponse{Id: uint64(job.ID)}, func(w io.Writer) { row(w, uint64(job.ID)) })
 	}
-	return jobChange{verb: "retry", done: "retried", one: one, step: retryStep}.on(retry, a)
+	return jobChange{verb: "retry", done: "retried", one: one, step: retryStep, prepare: readPayload}.on(retry, a)
 }
 
 // changeEach changes the jobs one after the other. A job that is refused for what it is does not keep the others from being changed: the refusal
@@ -94,11 +118,27 @@ func (a *app) changeEach(cmd *cobra.Command, ids []uint64, one func(context.Cont
 }
 
 func cancelStep(ctx context.Context, a *app, filter *fairlanev1.JobFilter, dryRun bool, before uint64) (*fairlanev1.RetryManyResponse, error) {
-	r, err := call(ctx, a, jobsOf, fairlanev1connect.JobServiceClient.CancelMany,
-		&fairlanev1.CancelManyRequest{Filter: filter, DryRun: dryRun, BeforeId: before})
-	return &fairlanev1.RetryManyResponse{
+	return asStep(call(ctx, a, jobsOf, fairlanev1connect.JobServiceClient.CancelMany,
+		&fairlanev1.CancelManyRequest{Filter: filter, DryRun: dryRun, BeforeId: before}))
+}
+
+// bulkResponse is what the responses of all bulk changes share.
+type bulkResponse interface {
+	GetMatched() uint64
+	GetChanged() uint64
+	GetNextBeforeId() uint64
+	GetIndex() uint64
+	GetPosition() *fairlanev1.Position
+}
+
+func asStep(r bulkResponse, err error) (*fairlanev1.RetryManyResponse, error) {
+	step := &fairlanev1.RetryManyResponse{
 		Matched: r.GetMatched(), Changed: r.GetChanged(), NextBeforeId: r.GetNextBeforeId(), Index: r.GetIndex(), Position: r.GetPosition(),
-	}, err
+	}
+	if some, ok := r.(interface{ GetRefused() *fairlanev1.ErrorBody }); ok {
+		step.Refused = some.GetRefused()
+	}
+	return step, err
 }
 
 func retryStep(ctx context.Context, a *app, filter *fairlanev1.JobFilter, dryRun bool, before uint64) (*fairlanev1.RetryManyResponse, error) {
@@ -109,13 +149,20 @@ func retryStep(ctx context.Context, a *app, filter *fairlanev1.JobFilter, dryRun
 // mostUnknown is how often in a row a step is repeated whose outcome is not known.
 const mostUnknown = 20
 
-// jobChange is cancel or retry: of the jobs that are named, or of all that a filter selects.
+// bulkProgressEvery is the interval between progress lines on a terminal.
+const bulkProgressEvery = 2 * time.Second
+
+// jobChange is a command that changes the jobs that are named, or all that a filter selects.
 type jobChange struct {
 	verb, done string // "cancel", "cancelled"
 	one        func(ctx context.Context, c *fairlane.Client, id uint64) error
 	// step changes as many of all as the cluster changes at once. It may be repeated: what was
 	// changed before does not match any longer.
 	step func(ctx context.Context, a *app, filter *fairlanev1.JobFilter, dryRun bool, before uint64) (*fairlanev1.RetryManyResponse, error)
+	// prepare, if set, runs before anything is sent. ids is nil with --all-matching.
+	prepare func(ids []uint64) error
+	// alwaysAsks allows --yes with job IDs too.
+	alwaysAsks bool
 
 	filter           func() (*fairlanev1.JobFilter, error)
 	all, dryRun, yes bool
@@ -127,8 +174,14 @@ func (b jobChange) on(cmd *cobra.Command, a *app) *cobra.Command {
 	cmd.Flags().BoolVar(&b.all, "all-matching", false, "select all jobs that match the filter flags; at least one filter is required")
 	cmd.Flags().BoolVar(&b.dryRun, "dry-run", false, "with --all-matching: count the matching jobs without changing them")
 	cmd.Flags().BoolVar(&b.yes, "yes", false, "with --all-matching: skip the confirmation prompt")
+	if b.alwaysAsks {
+		cmd.Flags().Lookup("yes").Usage = "skip the confirmation prompt"
+	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		ids, err := b.ids(cmd, args)
+		if err == nil && b.prepare != nil {
+			err = b.prepare(ids)
+		}
 		switch {
 		case err != nil:
 			return err
@@ -149,7 +202,7 @@ func (b *jobChange) ids(cmd *cobra.Command, args []string) ([]uint64, error) {
 		return nil, usagef("%s --all-matching: select jobs with at least one of --%s", cmd.CommandPath(), strings.Join(filterNames, ", --"))
 	case b.all:
 		return nil, refuseEmpty(cmd, filterNames...)
-	case anyFilter(cmd) || b.dryRun || b.yes:
+	case anyFilter(cmd) || b.dryRun || b.yes && !b.alwaysAsks:
 		return nil, usagef("%s: pass --all-matching to change all jobs that match a filter", cmd.CommandPath())
 	case len(args) == 0:
 		return nil, usagef("%s: specify at least one job ID, or pass --all-matching", cmd.CommandPath())
@@ -164,6 +217,9 @@ func (b *jobChange) run(cmd *cobra.Command, a *app) error {
 	}
 	if !b.yes && !b.dryRun && !a.terminal {
 		return usagef("%s --all-matching: stdin is not a terminal, so pass --yes to confirm, or --dry-run to count the jobs", cmd.CommandPath())
+	}
+	if err := a.checkFilter(cmd.Context(), filter); err != nil {
+		return err
 	}
 	if b.dryRun || !b.yes {
 		count, err := b.step(cmd.Context(), a, filter, true, 0)
@@ -193,8 +249,12 @@ func (b *jobChange) run(cmd *cobra.Command, a *app) error {
 // steps until nothing is left, or the cluster is full. atLeast is a word for the total when the outcome of some step was not known.
 func (b *jobChange) steps(ctx context.Context, a *app, filter *fairlanev1.JobFilter) (total *fairlanev1.RetryManyResponse, atLeast string, err error) {
 	total = &fairlanev1.RetryManyResponse{}
-	unknown := 0
+	unknown, shown := 0, time.Now()
 	for {
+		if a.terminal && time.Since(shown) >= bulkProgressEvery {
+			a.note("%s %s so far", jobsText(total.GetChanged()), b.done)
+			shown = time.Now()
+		}
 		step, err := b.step(ctx, a, filter, false, total.GetNextBeforeId())
 		if err != nil && describe(err).Reason == "UNKNOWN_OUTCOME" && unknown < mostUnknown {
 			unknown++
@@ -231,7 +291,7 @@ func jobsText(n uint64) string {
 }
 
 // filterNames are the flags of filterFlags.
-var filterNames = []string{"queue", "user", "kind", "state", "label", "since", "until", "id-prefix", "schedule"}
+var filterNames = []string{"queue", "user", "kind", "state", "label", "since", "until", "id-prefix", "schedule", "id", "idempotency-key", "worker", "error", "retrying"}
 
 // filterFlags adds the flags that select jobs. The function given back makes the filter of them.
 func filterFlags(cmd *cobra.Command) func() (*fairlanev1.JobFilter, error) {
@@ -246,7 +306,21 @@ func filterFlags(cmd *cobra.Command) func() (*fairlanev1.JobFilter, error) {
 	f.StringToStringVar(&filter.Labels, "label", nil, "select only jobs with this `name=value` label; if repeated, all labels must match")
 	since := f.String("since", "", "select only jobs enqueued since this `time`: a duration ago (2h), 2026-11-24T18:00:00Z, or \"2026-11-24T18:00 Europe/Berlin\"")
 	until := f.String("until", "", "select only jobs enqueued before this `time`, in the same formats as --since")
+	ids := f.StringSlice("id", nil, "select only jobs with these `IDs`, at most 1000")
+	f.StringVar(&filter.IdempotencyKey, "idempotency-key", "", "select only jobs that currently hold this idempotency `key`")
+	f.StringVar(&filter.Worker, "worker", "", "select only jobs that the worker with this `name` is running or ran last")
+	f.StringVar(&filter.ErrorContains, "error", "", "select only jobs whose last error contains this `text`, ignoring case")
+	f.BoolVar(&filter.Retrying, "retrying", false, "select only scheduled jobs that have a failed attempt")
 	return func() (_ *fairlanev1.JobFilter, err error) {
+		if f.Changed("retrying") && !filter.Retrying {
+			return nil, usagef("--retrying=false would not narrow the selection: omit the flag")
+		}
+		if slices.Contains(*states, "retrying") {
+			return nil, usagef("--state retrying: a retrying job is in the state scheduled; use --retrying")
+		}
+		if filter.Ids, err = parseIDs(*ids); err != nil {
+			return nil, err
+		}
 		if filter.States, err = parseStates(*states); err != nil {
 			return nil, err
 		}

@@ -157,7 +157,7 @@ setting create_queues is false.`,
 }
 
 func queueTable(w io.Writer, queues ...*fairlanev1.Queue) {
-	row(w, "QUEUE", "MODE", "STATE", "SCHEDULED", "PENDING", "RUNNING", "USERS", "OLDEST_WAIT", "SUCCEEDED", "FAILED", "TIMED_OUT", "CANCELLED")
+	row(w, "QUEUE", "MODE", "STATE", "SCHEDULED", "PENDING", "RUNNING", "USERS", "OLDEST_WAIT", "SUCCEEDED", "FAILED", "TIMED_OUT", "CANCELLED", "RETRYING")
 	for _, q := range queues {
 		state, c := "open", q.GetCounts()
 		if q.GetPaused() {
@@ -165,7 +165,8 @@ func queueTable(w io.Writer, queues ...*fairlanev1.Queue) {
 		}
 		row(w, q.GetName(), modeName(q.GetSettings().GetMode()), state, ofAll(q.GetOwn(), c, (*fairlanev1.QueueCounts).GetScheduled),
 			ofAll(q.GetOwn(), c, (*fairlanev1.QueueCounts).GetPending), ofAll(q.GetOwn(), c, (*fairlanev1.QueueCounts).GetRunning),
-			q.GetUsers(), waitText(q.GetOldestWaitMs()), c.GetSucceeded(), c.GetFailed(), c.GetTimedOut(), c.GetCancelled())
+			q.GetUsers(), waitText(q.GetOldestWaitMs()), c.GetSucceeded(), c.GetFailed(), c.GetTimedOut(), c.GetCancelled(),
+			ofAll(q.GetOwn(), c, (*fairlanev1.QueueCounts).GetRetrying))
 	}
 }
 
@@ -274,7 +275,7 @@ one JSON object per line.`,
 			return usagef("--every %v: expected a duration of 0 or more", *every)
 		}
 		if a.output != outputJSON {
-			fmt.Fprintf(a.out, queueLine, "PENDING", "RUNNING", "USERS", "OLDEST_WAIT", "HAS_WORK", "SCHEDULED", "STATE")
+			fmt.Fprintf(a.out, queueLine, "PENDING", "RUNNING", "USERS", "OLDEST_WAIT", "HAS_WORK", "SCHEDULED", "STATE", "RETRYING")
 		}
 		req := &fairlanev1.WatchQueueRequest{Name: args[0], LeastMs: every.Milliseconds()}
 		err := follow(cmd.Context(), a, stream[fairlanev1connect.QueueServiceClient, fairlanev1.WatchQueueRequest, fairlanev1.WatchQueueResponse]{
@@ -295,7 +296,7 @@ one JSON object per line.`,
 					wait = "-"
 				}
 				_, err := fmt.Fprintf(a.out, queueLine, fmt.Sprint(q.GetCounts().GetPending()), fmt.Sprint(q.GetCounts().GetRunning()),
-					fmt.Sprint(q.GetUsers()), wait, yesNo(m.GetHasWork()), fmt.Sprint(q.GetCounts().GetScheduled()), state)
+					fmt.Sprint(q.GetUsers()), wait, yesNo(m.GetHasWork()), fmt.Sprint(q.GetCounts().GetScheduled()), state, fmt.Sprint(q.GetCounts().GetRetrying()))
 				return false, err
 			},
 		})
@@ -305,4 +306,4 @@ one JSON object per line.`,
 }
 
 // queueLine has fixed widths: what comes later is not known when a line is written.
-const queueLine = "%-9s  %-9s  %-7s  %-11s  %-8s  %-9s  %s\n"
+const queueLine = "%-9s  %-9s  %-7s  %-11s  %-8s  %-9s  %-6s  %s\n"

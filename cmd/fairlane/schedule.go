@@ -97,11 +97,11 @@ func firesAt(s *fairlanev1.ScheduleStatus) int64 {
 }
 
 func scheduleRows(w io.Writer, list []*fairlanev1.ScheduleStatus) {
-	row(w, "SCHEDULE", "SPEC", "ZONE", "STATE", "NEXT", "RUNNING", "WAITING", "LAST_START", "LAST_END", "LAST_STATE")
+	row(w, "SCHEDULE", "SPEC", "ZONE", "STATE", "NEXT", "RUNNING", "WAITING", "LAST_START", "LAST_END", "LAST_STATE", "FAILED_IN_A_ROW")
 	for _, s := range list {
 		d := s.GetSchedule()
 		row(w, d.GetName(), d.GetSpec(), zoneText(d), scheduleState(s), s.GetNext(), s.GetInstances(), s.GetWaiting(),
-			instant(s.GetLastStartMs()), instant(s.GetLastEndMs()), lastState(s))
+			instant(s.GetLastStartMs()), instant(s.GetLastEndMs()), lastState(s), s.GetFailedInARow())
 	}
 }
 
@@ -219,6 +219,9 @@ func scheduleDetails(w io.Writer, s *fairlanev1.ScheduleStatus) {
 	}
 	if s.GetLastEndMs() != 0 {
 		row(w, "last end", fmt.Sprintf("%s, %s", instant(s.GetLastEndMs()), lastState(s)))
+	}
+	if s.GetFailedInARow() > 0 {
+		row(w, "failed in a row", s.GetFailedInARow())
 	}
 	row(w, "fire times", fmt.Sprintf("%d fired, %d missed, %d skipped, %d coalesced", t.GetFired(), t.GetMissed(), t.GetSkipped(), t.GetCoalesced()))
 	row(w, "manual runs", fmt.Sprintf("%d triggered, %d backfilled", t.GetTriggered(), t.GetBackfilled()))

@@ -41,13 +41,13 @@ func TestScheduleTables(t *testing.T) {
 	}
 	endpoint := f.start(t)
 	for args, want := range map[string]string{
-		"schedule list": `SCHEDULE  SPEC                      ZONE           STATE   NEXT                       RUNNING  WAITING  LAST_START                LAST_END                  LAST_STATE
-nightly   0 2 * * *                 Europe/Berlin  on      2026-09-21T16:13:20+02:00  1        3        2026-09-10T00:26:40.000Z  2026-09-10T00:27:40.000Z  timed_out
-once      @at 2026-01-01T00:00:00Z  UTC            over    -                          0        0        -                         -                         -
-paused    @every 90s                UTC            paused  soon                       0        0        -                         -                         -
+		"schedule list": `SCHEDULE  SPEC                      ZONE           STATE   NEXT                       RUNNING  WAITING  LAST_START                LAST_END                  LAST_STATE  FAILED_IN_A_ROW
+nightly   0 2 * * *                 Europe/Berlin  on      2026-09-21T16:13:20+02:00  1        3        2026-09-10T00:26:40.000Z  2026-09-10T00:27:40.000Z  timed_out   0
+once      @at 2026-01-01T00:00:00Z  UTC            over    -                          0        0        -                         -                         -           0
+paused    @every 90s                UTC            paused  soon                       0        0        -                         -                         -           0
 `,
-		"schedule list --limit 1 --prefix n --group reports": `SCHEDULE  SPEC       ZONE           STATE  NEXT                       RUNNING  WAITING  LAST_START                LAST_END                  LAST_STATE
-nightly   0 2 * * *  Europe/Berlin  on     2026-09-21T16:13:20+02:00  1        3        2026-09-10T00:26:40.000Z  2026-09-10T00:27:40.000Z  timed_out
+		"schedule list --limit 1 --prefix n --group reports": `SCHEDULE  SPEC       ZONE           STATE  NEXT                       RUNNING  WAITING  LAST_START                LAST_END                  LAST_STATE  FAILED_IN_A_ROW
+nightly   0 2 * * *  Europe/Berlin  on     2026-09-21T16:13:20+02:00  1        3        2026-09-10T00:26:40.000Z  2026-09-10T00:27:40.000Z  timed_out   0
 `,
 		"schedule get nightly": `schedule       nightly
 description    each night
@@ -111,9 +111,9 @@ NEXT  JOB  KIND     QUEUE    USER  SCHEDULE  FIRE_TIME
 2     4    migrate  default  -     -         -
 and 1 more
 
-SCHEDULE  SPEC        ZONE           STATE   NEXT                       RUNNING  WAITING  LAST_START                LAST_END                  LAST_STATE
-nightly   0 2 * * *   Europe/Berlin  on      2026-09-22T02:00:00+02:00  1        0        2026-09-21T14:13:20.000Z  2026-09-21T14:13:21.000Z  failed
-sweep     @every 90s  UTC            paused  -                          0        0        -                         -                         -
+SCHEDULE  SPEC        ZONE           STATE   NEXT                       RUNNING  WAITING  LAST_START                LAST_END                  LAST_STATE  FAILED_IN_A_ROW
+nightly   0 2 * * *   Europe/Berlin  on      2026-09-22T02:00:00+02:00  1        0        2026-09-21T14:13:20.000Z  2026-09-21T14:13:21.000Z  failed      0
+sweep     @every 90s  UTC            paused  -                          0        0        -                         -                         -           0
 `,
 	} {
 		code, out, errs := cli{}.run(t, append(strings.Fields(args), "-e", endpoint)...)

@@ -203,9 +203,9 @@ func TestQueueWatch(t *testing.T) {
 	}
 	f := node()
 	out, _ := until(t, f.watch.count, 3, "queue", "watch", "manual", "--every", "2s", "-e", f.start(t))
-	want := "PENDING    RUNNING    USERS    OLDEST_WAIT  HAS_WORK  SCHEDULED  STATE\n" +
-		"5          2          3        1m1s         yes       1          open\n" +
-		"0          0          0        -            no        0          paused\n"
+	want := "PENDING    RUNNING    USERS    OLDEST_WAIT  HAS_WORK  SCHEDULED  STATE   RETRYING\n" +
+		"5          2          3        1m1s         yes       1          open    0\n" +
+		"0          0          0        -            no        0          paused  0\n"
 	if out != want {
 		t.Errorf("out\n%s\nwant\n%s", out, want)
 	}

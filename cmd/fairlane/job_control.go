@@ -1,0 +1,185 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/fairlane-scheduler/fairlane/client"
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/input"
+	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
+	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
+)
+
+const bulkHelp = `
+
+With --all-matching, the command shows the number of matching jobs and asks for confirmation. If
+stdin is not a terminal, --yes is required. --dry-run only counts the jobs. A filter flag with an
+empty value is rejected.`
+
+func newJobRunNowCmd(a *app) *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "run-now ID... | --all-matching", Short: "End the delay or backoff of scheduled jobs", Args: cobra.ArbitraryArgs,
+		Long: `End the delay or backoff of scheduled jobs, so that they become pending. They still wait for a worker,
+their limits and their coordinator. A job that is already pending keeps its place.` + bulkHelp,
+		Example: `  fairlane job run-now 11
+  fairlane job run-now --all-matching --retrying --error "connection refused" --yes`,
+	}
+	change := a.updateChange(&fairlanev1.JobUpdate{Start: &fairlanev1.JobUpdate_RunNow{RunNow: true}})
+	change.verb, change.done = "run", "made pending"
+	return explainUnknown(change.on(cmd, a))
+}
+
+func newJobUpdateCmd(a *app) *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "update ID... | --all-matching", Short: "Change the priority or start time of waiting jobs", Args: cobra.ArbitraryArgs,
+		Long: `Change the priority or start time of scheduled or pending jobs. A priority above the queue's
+priority_ceiling is lowered to it. A pending job that is postponed loses its place in line, and a
+start at or after the job's start_within deadline is rejected.` + bulkHelp,
+		Example: `  fairlane job update 11 --priority 5
+  fairlane job update --all-matching --queue bulk --delay 2h --yes`,
+	}
+	f := cmd.Flags()
+	priority := f.Int32("priority", 0, "new priority; higher values run first (default: unchanged)")
+	delay := f.Duration("delay", 0, "how long from now to wait before the job can run (default: unchanged)")
+	at := f.String("at", "", "earliest `time` at which the job can run: 2026-11-24T18:00:00Z, or \"2026-11-24T18:00 Europe/Berlin\"")
+	update := &fairlanev1.JobUpdate{}
+	change := a.updateChange(update)
+	change.prepare = func([]uint64) (err error) {
+		if f.Changed("priority") {
+			update.Priority = priority
+		}
+		switch {
+		case f.Changed("delay") && f.Changed("at"):
+			return usagef("--delay and --at cannot be used together")
+		case *delay < 0:
+			return usagef("--delay %v: expected a duration of 0 or more", *delay)
+		case f.Changed("delay"):
+			update.Start = &fairlanev1.JobUpdate_DelayMs{DelayMs: delay.Milliseconds()}
+		case f.Changed("at"):
+			update.Start, err = parseStart(*at)
+		case update.Priority == nil:
+			return usagef("%s: specify --priority, --delay or --at", cmd.CommandPath())
+		}
+		return err
+	}
+	return explainUnknown(change.on(cmd, a))
+}
+
+func parseStart(text string) (*fairlanev1.JobUpdate_RunAtMs, error) {
+	var at time.Time
+	local, err := input.ParseTime(text)
+	if err == nil {
+		at, err = local.In("", false)
+	}
+	if err != nil {
+		return nil, usagef("--at %q: %w", text, err)
+	}
+	return &fairlanev1.JobUpdate_RunAtMs{RunAtMs: at.UnixMilli()}, nil
+}
+
+// updateChange reads u only when the command runs.
+func (a *app) updateChange(u *fairlanev1.JobUpdate) jobChange {
+	one := func(ctx context.Context, c *fairlane.Client, id uint64) error {
+		update := fairlane.JobUpdate{Priority: u.Priority, Delay: time.Duration(u.GetDelayMs()) * time.Millisecond}
+		if u.GetRunAtMs() != 0 {
+			update.RunAt = time.UnixMilli(u.GetRunAtMs())
+		} else {
+			update.RunNow = u.Start != nil && update.Delay == 0
+		}
+		res, err := c.Update(ctx, fairlane.JobID(id), update)
+		if err != nil {
+			return err
+		}
+		if u.Priority != nil && res.GetPriority() < u.GetPriority() {
+			a.note("the priority of job %d is limited by its queue's priority_ceiling", id)
+		}
+		return a.print(res, func(w io.Writer) { row(w, updatedText(id, res)) })
+	}
+	step := func(ctx context.Context, a *app, filter *fairlanev1.JobFilter, dryRun bool, before uint64) (*fairlanev1.RetryManyResponse, error) {
+		return asStep(call(ctx, a, jobControlOf, fairlanev1connect.JobControlServiceClient.UpdateMany,
+			&fairlanev1.UpdateManyRequest{Filter: filter, DryRun: dryRun, BeforeId: before, Update: u}))
+	}
+	return jobChange{verb: "update", done: "updated", one: one, step: step}
+}
+
+func updatedText(id uint64, res *fairlanev1.UpdateJobResponse) string {
+	verb, state := "is now", stateName(res.GetState())
+	if !res.GetChanged() {
+		verb = "was already"
+	}
+	if res.GetDueMs() != 0 {
+		state += " for " + instant(res.GetDueMs())
+	}
+	return fmt.Sprintf("job %d %s %s with priority %d", id, verb, state, res.GetPriority())
+}
+
+func newJobDeleteCmd(a *app) *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "delete ID... | --all-matching", Short: "Delete finished jobs with their payloads, results and output", Args: cobra.ArbitraryArgs,
+		Long: `Delete finished jobs with their payloads, results and output. This cannot be undone. It does not erase
+a job from the Raft log or from backups, and its idempotency key stays in use until it expires. A
+cancelled job cannot be deleted while a worker still holds its claim.
+
+The command asks for confirmation. If stdin is not a terminal, --yes is required. With
+--all-matching, --dry-run only counts the jobs, and a filter flag with an empty value is rejected.`,
+		Example: "  fairlane job delete --all-matching --queue bulk --state succeeded --until 24h --yes",
+	}
+	one := func(ctx context.Context, c *fairlane.Client, id uint64) error {
+		if err := c.Delete(ctx, fairlane.JobID(id)); err != nil {
+			return err
+		}
+		return a.print(&fairlanev1.DeleteJobResponse{}, func(w io.Writer) { row(w, fmt.Sprintf("deleted job %d", id)) })
+	}
+	step := func(ctx context.Context, a *app, filter *fairlanev1.JobFilter, dryRun bool, before uint64) (*fairlanev1.RetryManyResponse, error) {
+		return asStep(call(ctx, a, jobControlOf, fairlanev1connect.JobControlServiceClient.DeleteMany,
+			&fairlanev1.DeleteManyRequest{Filter: filter, DryRun: dryRun, BeforeId: before}))
+	}
+	confirm := func(ids []uint64) error {
+		a.note("Deleting a job does not erase it from the Raft log or from backups.")
+		yes, err := cmd.Flags().GetBool("yes")
+		if err != nil || ids == nil { // a bulk change asks once it has counted the jobs
+			return err
+		}
+		return a.confirmDelete(cmd, yes, jobsText(uint64(len(ids))))
+	}
+	return explainUnknown(jobChange{verb: "delete", done: "deleted", one: one, step: step, prepare: confirm, alwaysAsks: true}.on(cmd, a))
+}
+
+func newJobAttemptsCmd(a *app) *cobra.Command {
+	return explainUnknown(&cobra.Command{
+		Use: "attempts ID", Short: "List a job's attempts with their workers, durations and errors", Args: cobra.ExactArgs(1),
+		Long: `List a job's attempts, oldest first. The table shortens long errors; -o json prints all that the
+cluster keeps of them. docs/limits.md says how many attempts and errors are kept.`,
+		Example: "  fairlane job attempts 12",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			id, err := parseID(args[0])
+			if err != nil {
+				return err
+			}
+			return show(cmd, a, jobControlOf, fairlanev1connect.JobControlServiceClient.ListAttempts, &fairlanev1.ListAttemptsRequest{Id: id}, a.attemptTable)
+		},
+	})
+}
+
+func (a *app) attemptTable(w io.Writer, res *fairlanev1.ListAttemptsResponse) {
+	if res.GetOmitted() > 0 {
+		a.note("attempts before number %d are no longer retained", res.GetOmitted()+1)
+	}
+	row(w, "ATTEMPT", "WORKER", "STARTED", "DURATION", "OUTCOME", "ERROR")
+	for _, one := range res.GetAttempts() {
+		duration, text := "", printable([]byte(one.GetError()))
+		if one.GetStartedMs() != 0 && one.GetEndedMs() != 0 {
+			duration = (time.Duration(one.GetEndedMs()-one.GetStartedMs()) * time.Millisecond).String()
+		}
+		if one.GetErrorTruncated() && text == "" {
+			text = "(not retained)"
+		} else if one.GetErrorTruncated() {
+			text += " (truncated)"
+		}
+		row(w, one.GetNumber(), one.GetWorker(), instant(one.GetStartedMs()), duration, one.GetOutcome(), text)
+	}
+}
