@@ -112,7 +112,7 @@ func TestLimitsPage(t *testing.T) {
 			return many(object{"kind": "k", "data": make([]byte, n/2)}, object{"kind": "k", "data": make([]byte, n-n/2)})
 		},
 		"Body of any other method": func(n int) string { return padded("JobService/List", "{}", n) },
-		"Body of `Enqueue`, `EnqueueMany`, `Register`, `Finish`, `AppendOutput`, `PutSchedule` or `PreviewSchedule`": func(n int) string {
+		"Body of `Enqueue`, `EnqueueMany`, `RetryWithPayload`, `Register`, `Finish`, `AppendOutput`, `PutSchedule` or `PreviewSchedule`": func(n int) string {
 			return padded("JobService/Enqueue", `{"job": {"kind": "k"}}`, n)
 		},
 	} {
