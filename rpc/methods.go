@@ -151,7 +151,7 @@ var api = []struct {
 	{access.Operators, operator, small, here(nil, (*server).leave)},
 	{access.Operators, operator, small, onLeader(nil, (*server).setClock, (*peer).SetClock)},
 	{access.Operators, operator, small, here(checkSetLogLevel, (*server).setLogLevel)},
-	{access.Operators, operator, small, here(checkReadLog, (*server).readLog)},
+	{access.Operators, operator, small, here(checkReadLog, (*server).describeLog)},
 	{access.Readers, everybody, small, ownState(checkExplainIndex, (*server).explainIndex, (*peer).ExplainIndex)},
 	{access.Operators, operator, small, streamed(checkRecordTrace, (*server).recordTrace)},
 	{access.Operators, operator, 0, plain{"GET /v1/snapshot", (*server).saveSnapshot}},

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/fairlane-scheduler/fairlane/cluster/raftstore"
+	"github.com/fairlane-scheduler/fairlane/fsm"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
@@ -32,14 +33,18 @@ const (
 // LogEntry puts an entry of the log into words, for operators. It shows who asked for what, with names, numbers and sizes. It
 // never shows what belongs to the jobs themselves: payloads, results, output, error texts, messages of progress, labels,
 // idempotency keys; nor nonces, by which a session could be taken over.
-func LogEntry(record raftstore.LogRecord) *v1.LogEntry {
+func LogEntry(record raftstore.LogRecord) *v1.LogEntry { return NamedLogEntry(record, nil) }
+
+// NamedLogEntry is LogEntry with workers and jobs in place of the sessions and fences that the state
+// still knows. view reads the state, and may be nil. Nothing is redacted, so it is only for operators.
+func NamedLogEntry(record raftstore.LogRecord, view func(func(*fsm.Machine))) *v1.LogEntry {
 	entry := &v1.LogEntry{Index: record.Index, Term: record.Term, Type: record.Type, Bytes: int32(len(record.Data)), Committed: record.Committed}
 	if !record.At.IsZero() {
 		entry.AtMs = record.At.UnixMilli()
 	}
 	switch record.Type {
 	case "commands":
-		entry.Rules, entry.Lines = batchLines(record.Data)
+		entry.Rules, entry.Lines = batchLines(record.Data, namesAt(record.Index, view))
 	case "configuration":
 		entry.Lines = configurationWords(record.Data)
 	}
@@ -63,10 +68,10 @@ func configurationWords(data []byte) (lines []string) {
 
 // commandLines puts a batch into words: one line for each command, with who sent it, in the order in which they lie in it, each of at most 600 bytes. A command of a later
 // version is named by its number.
-func commandLines(b *logv1.Batch) []string {
+func commandLines(b *logv1.Batch, names logNames) []string {
 	lines := make([]string, 0, len(b.GetCommands()))
 	for _, c := range b.GetCommands() {
-		line := cut(words(c), mostLine-mostCall)
+		line := cut(words(c, names), mostLine-mostCall)
 		if c.GetBy() != "" {
 			line = cut(line, mostLine-mostCall-mostBy) + ", by " + name(c.GetBy())
 		}
@@ -79,24 +84,24 @@ func commandLines(b *logv1.Batch) []string {
 }
 
 // batchLines puts an encoded batch into words; a batch that cannot be read says so.
-func batchLines(data []byte) (rules uint32, lines []string) {
+func batchLines(data []byte, names logNames) (rules uint32, lines []string) {
 	b := &logv1.Batch{}
 	if err := proto.Unmarshal(data, b); err != nil {
 		return 0, []string{"this entry cannot be read by this version"}
 	}
-	return b.GetRules(), commandLines(b)
+	return b.GetRules(), commandLines(b, names)
 }
 
-func words(c *logv1.Command) string {
+func words(c *logv1.Command, names logNames) string {
 	switch op := c.GetOp().(type) {
 	case *logv1.Command_Register:
 		return register(op.Register)
 	case *logv1.Command_OpenSession:
 		return "open a session" + about(" for ", op.OpenSession.GetName())
 	case *logv1.Command_Drain:
-		return drain(op.Drain)
+		return drain(op.Drain, names)
 	case *logv1.Command_Deregister:
-		return fmt.Sprintf("deregister session %d", op.Deregister.GetSession())
+		return "deregister " + names.session(op.Deregister.GetSession())
 	case *logv1.Command_Checkpoint:
 		return "checkpoint: every node computes a digest of its state"
 	case *logv1.Command_SetQueue:
@@ -122,7 +127,7 @@ func words(c *logv1.Command) string {
 	case *logv1.Command_ForgetNode:
 		return fmt.Sprintf("remove node %s", name(op.ForgetNode.GetId()))
 	}
-	if line, ok := jobWords(c); ok {
+	if line, ok := jobWords(c, names); ok {
 		return line
 	}
 	if line, ok := scheduleWords(c); ok {
@@ -173,8 +178,8 @@ func register(r *logv1.Register) string {
 	return line
 }
 
-func drain(d *logv1.Drain) string {
-	who := fmt.Sprintf("session %d", d.GetSession())
+func drain(d *logv1.Drain, names logNames) string {
+	who := names.session(d.GetSession())
 	if d.GetSession() == 0 {
 		who = "worker " + name(d.GetName())
 	}
@@ -281,7 +286,7 @@ func list(in []string) string {
 	return fmt.Sprintf("%s and %d more", strings.Join(in[:mostListed], ", "), len(in)-mostListed)
 }
 
-// numbers of jobs or claims.
+// numbers of jobs.
 func numbers(in []uint64) string {
 	out := make([]string, len(in))
 	for i, n := range in {
@@ -291,18 +296,18 @@ func numbers(in []uint64) string {
 }
 
 // jobWords are those of commands about jobs and claims.
-func jobWords(c *logv1.Command) (string, bool) {
+func jobWords(c *logv1.Command, names logNames) (string, bool) {
 	switch op := c.GetOp().(type) {
 	case *logv1.Command_Enqueue:
 		return enqueue(op.Enqueue), true
 	case *logv1.Command_Claim:
-		return fmt.Sprintf("session %d claims a job for lane %d", op.Claim.GetSession(), op.Claim.GetLane()), true
+		return names.session(op.Claim.GetSession()) + " " + names.nextClaim(op.Claim.GetSession(), op.Claim.GetLane()), true
 	case *logv1.Command_Heartbeat:
-		return fmt.Sprintf("heartbeat of session %d, claims %s", op.Heartbeat.GetSession(), numbers(op.Heartbeat.GetFences())), true
+		return "heartbeat of " + names.session(op.Heartbeat.GetSession()) + " for " + names.claims(op.Heartbeat.GetFences()), true
 	case *logv1.Command_Finish:
-		return finish(op.Finish), true
+		return finish(op.Finish, names), true
 	case *logv1.Command_Release:
-		return fmt.Sprintf("session %d releases claims %s", op.Release.GetSession(), numbers(op.Release.GetFences())), true
+		return names.session(op.Release.GetSession()) + " releases " + names.claims(op.Release.GetFences()), true
 	case *logv1.Command_Cancel:
 		return fmt.Sprintf("cancel job %d", op.Cancel.GetJob()), true
 	case *logv1.Command_Retry:
@@ -319,7 +324,7 @@ func jobWords(c *logv1.Command) (string, bool) {
 	case *logv1.Command_DeleteMany:
 		return "delete jobs " + numbers(op.DeleteMany.GetJobs()), true
 	case *logv1.Command_Output:
-		return output(op.Output), true
+		return output(op.Output, names), true
 	case *logv1.Command_CancelMany:
 		return "cancel jobs " + numbers(op.CancelMany.GetJobs()), true
 	case *logv1.Command_RetryMany:
@@ -356,10 +361,10 @@ func enqueue(e *logv1.Enqueue) string {
 }
 
 // texts of the first of a list, which is as long as the list.
-func texts(jobs []*logv1.NewJob, text func(*logv1.NewJob) string) []string {
-	out := make([]string, len(jobs))
-	for i := range min(len(jobs), mostListed) {
-		out[i] = text(jobs[i])
+func texts[T any](in []T, text func(T) string) []string {
+	out := make([]string, len(in))
+	for i := range min(len(in), mostListed) {
+		out[i] = text(in[i])
 	}
 	return out
 }
@@ -388,8 +393,8 @@ func newJob(n *logv1.NewJob) string {
 	return line + fmt.Sprintf(" payload=%dB", len(n.GetPayload()))
 }
 
-func finish(f *logv1.Finish) string {
-	line := fmt.Sprintf("session %d finishes claim %d: ", f.GetSession(), f.GetFence())
+func finish(f *logv1.Finish, names logNames) string {
+	line := names.session(f.GetSession()) + " finishes " + names.claim(f.GetFence()) + ": "
 	switch o := f.GetOutcome().(type) {
 	case *logv1.Finish_Success:
 		line += fmt.Sprintf("success, result=%dB", len(o.Success.GetResult()))
@@ -413,12 +418,12 @@ func finish(f *logv1.Finish) string {
 		line += fmt.Sprintf(", final output=%dB", n)
 	}
 	if f.GetNext() != nil {
-		line += fmt.Sprintf(", and claims the next job for lane %d", f.GetNext().GetLane())
+		line += ", and " + names.nextClaim(f.GetSession(), f.GetNext().GetLane())
 	}
 	return line
 }
 
-func output(o *logv1.Output) string {
+func output(o *logv1.Output, names logNames) string {
 	bytes, told := 0, 0
 	fences := make([]uint64, 0, len(o.GetParts()))
 	for _, p := range o.GetParts() {
@@ -428,7 +433,7 @@ func output(o *logv1.Output) string {
 			told++
 		}
 	}
-	line := fmt.Sprintf("output of session %d, claims %s: %dB", o.GetSession(), numbers(fences), bytes)
+	line := fmt.Sprintf("output of %s for %s: %dB", names.session(o.GetSession()), names.claims(fences), bytes)
 	if told > 0 {
 		line += fmt.Sprintf(", progress updates=%d", told)
 	}

@@ -89,7 +89,7 @@ func TestEveryCommandHasWords(t *testing.T) {
 	for _, n := range []int{0, 1, 3, 200} {
 		seen := map[string]bool{}
 		for _, c := range everyCommand(n) {
-			line := commandLines(&logv1.Batch{Commands: []*logv1.Command{c}})[0]
+			line := commandLines(&logv1.Batch{Commands: []*logv1.Command{c}}, logNames{})[0]
 			kind := fmt.Sprintf("%T", c.GetOp())
 			if strings.Contains(line, "newer version") || strings.Contains(line, "empty command") || len(line) < 10 {
 				t.Errorf("%s has no words: %q", kind, line)
@@ -132,7 +132,7 @@ func TestLines(t *testing.T) {
 			`enqueue 7 jobs, all or nothing: "" payload=0B; "" payload=0B; "" payload=0B; "" payload=0B; "" payload=0B and 2 more`},
 		{&logv1.Command{Op: &logv1.Command_Finish{Finish: &logv1.Finish{Session: 3, Fence: 17, Next: &logv1.NextClaim{Lane: 1},
 			Outcome: &logv1.Finish_Failure{Failure: &logv1.Failure{Error: "secret", RetryAfterMs: proto.Int64(50)}}}}},
-			"session 3 finishes claim 17: failure, error=6B, retry after 50ms, and claims the next job for lane 1"},
+			"session 3 finishes claim 17: failure, error=6B, retry after 50ms, and asks for a job for lane 1"},
 		{&logv1.Command{Op: &logv1.Command_SetQueue{SetQueue: &logv1.SetQueue{Name: "q\nx", Paused: proto.Bool(true),
 			Settings: &logv1.QueueSettings{Mode: logv1.Mode_MODE_FIFO.Enum(), Limits: &logv1.Limits{LeaseMs: proto.Int64(5000)}}}}},
 			`set queue "q\nx" lease_ms=5000 mode=fifo paused`},
@@ -142,7 +142,7 @@ func TestLines(t *testing.T) {
 			"fire due schedules: schedule #4 for 3 fire times up to 2026-09-21T14:13:20.000Z"},
 		{&logv1.Command{}, "an empty command"},
 	} {
-		if got := commandLines(&logv1.Batch{Commands: []*logv1.Command{c.command}})[0]; got != c.want {
+		if got := commandLines(&logv1.Batch{Commands: []*logv1.Command{c.command}}, logNames{})[0]; got != c.want {
 			t.Errorf("%s\nwant %s", got, c.want)
 		}
 	}
@@ -152,10 +152,10 @@ func TestLines(t *testing.T) {
 func TestRead(t *testing.T) {
 	later := protowire.AppendBytes(protowire.AppendTag(nil, 99, protowire.BytesType), []byte(canary))
 	data := protowire.AppendBytes(protowire.AppendTag(protowire.AppendVarint(protowire.AppendTag(nil, 1, protowire.VarintType), 9), 5, protowire.BytesType), later)
-	if rules, lines := batchLines(data); rules != 9 || len(lines) != 1 || lines[0] != "a command from a newer version (number 99)" {
+	if rules, lines := batchLines(data, logNames{}); rules != 9 || len(lines) != 1 || lines[0] != "a command from a newer version (number 99)" {
 		t.Error(rules, lines)
 	}
-	if _, lines := batchLines([]byte{0xff}); len(lines) != 1 || lines[0] != "this entry cannot be read by this version" {
+	if _, lines := batchLines([]byte{0xff}, logNames{}); len(lines) != 1 || lines[0] != "this entry cannot be read by this version" {
 		t.Error(lines)
 	}
 	if long := name(strings.Repeat("ä", 100)); len(long) > mostName+2 {
