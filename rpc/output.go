@@ -112,7 +112,7 @@ func (s *server) followOutput(ctx context.Context, r *v1.StreamOutputRequest, ou
 		return err
 	}
 	defer watch.Stop()
-	if err := s.known(ctx); err != nil {
+	if err := s.awaitJob(ctx, r.GetId()); err != nil {
 		return err
 	}
 	if !access.From(ctx).SeesAll() {
@@ -145,6 +145,22 @@ func (s *server) followOutput(ctx context.Context, r *v1.StreamOutputRequest, ou
 			return err
 		}
 	}
+}
+
+// awaitJob waits until this node's state is recent enough to read a job. As with other reads, a
+// caller that sends indexHeader needs no leader for a job that the node has.
+func (s *server) awaitJob(ctx context.Context, id uint64) error {
+	least, asked, err := leastIndex(ctx)
+	if err != nil {
+		return err
+	}
+	if asked && s.node.CaughtUp() {
+		s.awaitIndex(ctx, least)
+		if job, _ := s.jobAt(id); job != nil {
+			return nil
+		}
+	}
+	return s.known(ctx)
 }
 
 // outputReader goes through the output of a job, attempt by attempt.

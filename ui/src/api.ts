@@ -1,4 +1,7 @@
 import { Client, type Event, FairlaneError, reasonOf } from "@fairlane/client";
+import { type Chunk, OutputReader } from "../../sdk/js/src/chunks.js";
+import { sleep } from "../../sdk/js/src/time.js";
+import { pollMs } from "./connections.js";
 import { num } from "./words.js";
 
 // The node that served the page, and what its API answers. Numbers of 64 bits are text, and fields
@@ -230,13 +233,13 @@ export interface Member {
 export interface Status {
   nodeId: string;
   role: string;
-  term: string;
-  appliedIndex: string;
+  term?: string;
+  appliedIndex?: string;
   commitIndex?: string;
   leaderId?: string;
   members?: Member[];
   version: string;
-  epoch: string;
+  epoch?: string;
   totals?: { jobs?: Counts; own?: Counts; workers?: Num; claims?: Num };
   notReady?: string;
   clockMs?: string;
@@ -260,7 +263,7 @@ export interface LogEntry {
   index: string;
   term: string;
   type: string;
-  atMs: string;
+  atMs?: string;
   lines?: string[];
 }
 
@@ -285,11 +288,27 @@ export const forget = (): void => void (seen = 0);
 let contact: (there: boolean) => void = () => {};
 export const onContact = (f: (there: boolean) => void): void => void (contact = f);
 
+/**
+ * stalled is true while the node has neither caught up nor found a leader, for example after it
+ * restarted alone. It would hold most requests for seconds, which uses up the browser's connections,
+ * so they wait here instead.
+ */
+let stalled = false;
+export const isStalled = (): boolean => stalled;
+const servedWhileStalled = /\/(Status|WhoAmI|ListNodes|ReadLog|GetHistory)$/;
+
+export async function readStatus(signal: AbortSignal): Promise<Status> {
+  const status = await read<Status>("ClusterService/Status", {}, signal);
+  stalled = !status.totals && !status.leaderId;
+  return status;
+}
+
 const client = new Client({
   endpoints: base,
   name: "page",
   firstContactMs: Infinity, // the page came from this node: it is no wrong address
   fetch: async (url, init) => {
+    while (stalled && !servedWhileStalled.test(url as string) && !init?.signal?.aborted) await sleep(100);
     // A node holds a call for 5 s at most. One whose machine is off refuses nothing: it is silent.
     const late = setTimeout(() => contact(false), 6000);
     try {
@@ -308,7 +327,7 @@ const client = new Client({
   },
 });
 
-export { type Event, FairlaneError, reasonOf };
+export { type Event, FairlaneError, OutputReader, reasonOf, sleep };
 
 export const events = (after: string, signal: AbortSignal): AsyncGenerator<Event> =>
   client.events({ after, signal });
@@ -356,7 +375,26 @@ export const change = <T>(method: string, request: object = {}): Promise<T> =>
 /** set makes a call whose repetition changes nothing more, such as pausing a queue. */
 export const set = read;
 
-export const output = (id: string, signal: AbortSignal) => client.job(id).stream({ signal, allowGaps: true });
+/** output yields a job's output from the reader's position until the job has finished. */
+export async function* output(
+  reader: OutputReader,
+  stream: boolean,
+  signal: AbortSignal,
+): AsyncGenerator<Chunk> {
+  for (let finished = false; ; await sleep(pollMs, signal)) {
+    yield* client.link.follow(
+      "JobService/StreamOutput",
+      () => ({ ...reader.request(), follow: stream }),
+      (message) => {
+        const { out, then } = reader.read(message);
+        finished = then === "end";
+        return { out, then: then && "end" };
+      },
+      { signal },
+    );
+    if (finished) return;
+  }
+}
 
 /** dev calls a route that only the nodes of fairlane dev have, all on this machine; undefined: this is none of them. */
 export async function dev(

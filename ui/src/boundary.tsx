@@ -4,6 +4,8 @@ import { forgetReadings } from "./live.js";
 interface Props {
   /** what names the part in the message, for example "This panel". */
   what?: string;
+  /** around wraps the message, for a part that provides its own layout. */
+  around?: (message: ComponentChildren) => ComponentChildren;
   children: ComponentChildren;
 }
 
@@ -42,13 +44,13 @@ export class Boundary extends Component<Props, State> {
   }
 
   override render(): ComponentChildren {
-    const { what = "This part of the dashboard", children } = this.props;
+    const { what = "This part of the dashboard", around = (message) => message, children } = this.props;
     if (!this.state.error) return children;
-    return (
+    return around(
       <p class="pad broken">
         <b>{what} could not be displayed.</b> It is retried automatically.{" "}
         <code class="sub text">{this.state.error}</code>
-      </p>
+      </p>,
     );
   }
 }

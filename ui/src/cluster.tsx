@@ -1,6 +1,6 @@
 import { type NodeReport, read, set, soon } from "./api.js";
 import { Page } from "./frame.js";
-import { live, useReading } from "./live.js";
+import { live, useLive, useReading } from "./live.js";
 import { Needs } from "./needs.js";
 import { Act, ask, Command, may, Panel, Yes } from "./parts.js";
 import { go, to, usePlace } from "./route.js";
@@ -56,7 +56,8 @@ export function nameOf(nodes: NodeReport[], id: string | undefined, short = fals
 }
 
 export function Cluster() {
-  const { query } = usePlace();
+  const { query } = usePlace(),
+    { oldSince } = useLive();
   const reading = useReading("cluster", readCluster, (event) => event.kind === "node_changed", 2000),
     { data } = reading;
   const change = data?.changes.find((one) => one.term === query.get("term")) ?? data?.changes[0];
@@ -67,10 +68,19 @@ export function Cluster() {
       command="fairlane cluster status"
       acts={data && <HandOver done={reading.again} />}
     >
+      {oldSince > 0 && (
+        <p class="lead">
+          <b>The node that serves this dashboard is unreachable.</b> If it was the leader, a majority of the
+          nodes elects a new one, and running jobs continue.{" "}
+          <span class="sub">
+            This view updates when the node is back. To see the cluster now, switch to another node.
+          </span>
+        </p>
+      )}
       {data && (
         <>
           <Needs about={(one) => ["disk_low", "certificate_ends"].includes(one.kind)} />
-          <Lead {...data} />
+          {!oldSince && <Lead {...data} />}
           {change && (
             <Panel
               title="Leader changes"
@@ -348,7 +358,7 @@ function Proofs({ change }: { change: LeaderChange }) {
 }
 
 function Nodes({ nodes }: { nodes: NodeReport[] }) {
-  const last = Math.max(...nodes.map((node) => num(node.status?.commitIndex)));
+  const last = Math.max(...nodes.map((node) => num(node.status?.commitIndex ?? node.status?.appliedIndex)));
   return (
     <Panel label="Nodes">
       <div class="scroll" tabIndex={0} role="group" aria-label="Table">

@@ -1,9 +1,10 @@
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
-import { base, signIn, signOut } from "./api.js";
+import { base, isStalled, signIn, signOut } from "./api.js";
 import { live, useLive, type Reading } from "./live.js";
-import { Act, ask, At, Command, Commands, Panel, Problem } from "./parts.js";
+import { Act, ask, At, Boundary, Command, Commands, Panel, Problem } from "./parts.js";
 import { to, usePlace } from "./route.js";
+import { store } from "./storage.js";
 import { count, num, some } from "./words.js";
 
 // What stands around every view: the pages, the title with its buttons, and how live it is.
@@ -58,7 +59,9 @@ export function Frame({ page, children }: { page: string; children: ComponentChi
             </a>
           ))}
         </nav>
-        <Me />
+        <Boundary>
+          <Me />
+        </Boundary>
       </aside>
       <div>{children}</div>
     </div>
@@ -92,7 +95,7 @@ export function Page(p: {
   of?: Reading<unknown>;
   children: ComponentChildren;
 }) {
-  const { refused } = useLive();
+  const { refused, oldSince } = useLive();
   document.title = `${p.title} · Fairlane`;
   return (
     <>
@@ -103,7 +106,11 @@ export function Page(p: {
           </a>
         )}
         <h1>{p.title}</h1>
-        {!refused && <span class="row">{p.acts}</span>}
+        {!refused && (
+          <span class="row">
+            <Boundary what="The actions">{p.acts}</Boundary>
+          </span>
+        )}
         <span class="grow" />
         <Liveness />
         {!refused && <Commands view={p.command} />}
@@ -118,11 +125,15 @@ export function Page(p: {
         <SignIn why={refused} />
       ) : (
         <>
-          <Old />
+          <Boundary what="The node's status">
+            <Old />
+          </Boundary>
           <Problem of={p.of?.error} old={!!p.of?.data} />
           <main id="main" tabIndex={-1}>
-            {p.children}
-            {p.of && !p.of.data && !p.of.error && <p class="lead dim">Loading…</p>}
+            <Boundary what="This view">{p.children}</Boundary>
+            {p.of && !p.of.data && !p.of.error && (
+              <p class="lead dim">{oldSince || isStalled() ? "Waiting for the node…" : "Loading…"}</p>
+            )}
           </main>
         </>
       )}
@@ -264,7 +275,7 @@ export function turnTheme(): void {
     dark = matchMedia("(prefers-color-scheme: dark)").matches;
   const now = root.dataset["theme"] ?? (dark ? "dark" : "light");
   root.dataset["theme"] = now === "dark" ? "light" : "dark";
-  localStorage.setItem("fairlane-theme", root.dataset["theme"]);
+  store("fairlane-theme", root.dataset["theme"]);
 }
 
 export const tellKeys = (): void =>

@@ -4,7 +4,7 @@ import { read, reasonOf } from "./api.js";
 import { Chart } from "./chart.js";
 import { type Figure, figures } from "./figures.js";
 import "./history.css";
-import { live, useReading } from "./live.js";
+import { live, timerOnly, useReading } from "./live.js";
 import { Boundary } from "./parts.js";
 import { go, usePlace } from "./route.js";
 import { gaps, type HistoryResponse, type Step, type Timeline, timeline } from "./series.js";
@@ -39,7 +39,7 @@ export function History({ queue = "" }: { queue?: string }): VNode {
   const { data, error } = useReading(
     `history ${range} ${queue}`,
     (signal) => readHistory(queue, range, signal),
-    () => false,
+    timerOnly,
   );
   // The cursor is kept as a time, so that it stays on its step when the charts advance.
   const [cursorMs, setCursorMs] = useState(0);

@@ -1,59 +1,34 @@
-import { useEffect, useState } from "preact/hooks";
-import { type Job, output } from "./api.js";
-import { live } from "./live.js";
+import { useEffect, useMemo, useState } from "preact/hooks";
+import { type Job, output, OutputReader } from "./api.js";
+import { useLive } from "./live.js";
 
-/** mostText of an output that stays in the page; the end is what somebody reads. */
-const mostText = 200_000;
-
-/** useHidden: another tab is in front of the page. */
-function useHidden(): boolean {
-  const [hidden, set] = useState(document.hidden);
-  useEffect(() => {
-    const look = (): void => set(document.hidden);
-    document.addEventListener("visibilitychange", look);
-    return () => document.removeEventListener("visibilitychange", look);
-  }, []);
-  return hidden;
-}
+/** maxText is how many characters of the end of an output stay in the page. */
+const maxText = 200_000;
 
 /** useOutput follows a job's output and progress. `cut` is true if earlier output is missing. */
 export function useOutput(job: Job) {
-  const hidden = useHidden(),
-    [text, setText] = useState(""),
-    [progress, setProgress] = useState(job.progress),
-    [attempt, setAttempt] = useState(job.attempt),
-    [cut, setCut] = useState(false);
+  const { mode, held } = useLive();
+  const [shown, show] = useState({ text: "", progress: job.progress, attempt: job.attempt, cut: false });
+  // The reader keeps its position while the window is hidden or paused, and between modes.
+  const reader = useMemo(() => new OutputReader(job.id), [job.id]);
   useEffect(() => {
-    // Without TLS a browser has six connections to a node, for all its tabs together.
-    if (hidden) return;
+    if (mode === "idle" || held) return;
     const ending = new AbortController();
-    let all = "",
-      last = job.attempt,
-      said = job.progress,
-      came = false;
-    const show = (): void => {
-      if (live.held || !came) return;
-      setText(all);
-      setAttempt(last);
-      setProgress(said);
-    };
-    const stop = live.listen(show); // what came while the page was held
     const follow = async (): Promise<void> => {
-      for await (const chunk of output(job.id, ending.signal)) {
-        all = (chunk.restarted ? "" : all) + chunk.text;
-        if (all.length > mostText || chunk.skipped) setCut(true);
-        if (all.length > mostText) all = all.slice(-mostText);
-        last = chunk.attempt;
-        said = chunk.progress ?? said;
-        came = true;
-        show();
-      }
+      for await (const chunk of output(reader, mode === "stream", ending.signal))
+        show((old) => {
+          const kept = chunk.restarted ? undefined : old,
+            text = (kept?.text ?? "") + chunk.text;
+          return {
+            text: text.slice(-maxText),
+            progress: chunk.progress ?? kept?.progress,
+            attempt: chunk.attempt,
+            cut: !!kept?.cut || chunk.skipped > 0 || text.length > maxText,
+          };
+        });
     };
-    follow().catch(() => undefined); // how the job ended stands above
-    return () => {
-      ending.abort();
-      stop();
-    };
-  }, [job.id, hidden]);
-  return { text, progress, attempt, cut };
+    follow().catch(() => undefined); // the view reports a deleted job or a rejected key
+    return () => ending.abort();
+  }, [reader, mode, held]);
+  return shown;
 }

@@ -1,7 +1,7 @@
 import { useState } from "preact/hooks";
 import { isTaken, type NodeReport, read, set } from "./api.js";
 import { Page } from "./frame.js";
-import { live, useReading } from "./live.js";
+import { live, timerOnly, useReading } from "./live.js";
 import { Needs } from "./needs.js";
 import { Act, ask, At, Command, may, Panel } from "./parts.js";
 import { newSecret, sha256 } from "./secret.js";
@@ -52,7 +52,7 @@ async function readKeys(signal: AbortSignal) {
 const ending = (key: Key): number => num(key.expiresMs) || Infinity;
 
 export function Keys() {
-  const reading = useReading(`keys ${live.me?.name ?? ""}`, readKeys, () => false, 30_000),
+  const reading = useReading(`keys ${live.me?.name ?? ""}`, readKeys, timerOnly, 30_000),
     { data } = reading,
     why = may("manage keys");
   return (
@@ -151,13 +151,13 @@ function One({ of: key, done }: { of: Key; done: () => void }) {
     });
   return (
     <tr>
-      <td>
+      <td class="wrap">
         <b>{key.name}</b>
         {key.description && <div class="small sub">{key.description}</div>}
       </td>
       <td>{(key.roles ?? []).map((role) => role.replace("ROLE_", "").toLowerCase()).join(", ")}</td>
-      <td class="hide">{key.users?.join(", ")}</td>
-      <td class="hide">{key.queues?.join(", ") || (key.prefix ? "all with the prefix" : "all")}</td>
+      <td class="hide wrap">{key.users?.join(", ")}</td>
+      <td class="hide wrap">{key.queues?.join(", ") || (key.prefix ? "all with the prefix" : "all")}</td>
       <td class="hide">{key.prefix && <code>{key.prefix}</code>}</td>
       <td class="hide small">
         {Object.entries(key.quota ?? {}).map(([name, most]) => (
@@ -198,7 +198,7 @@ function NewKey({ done }: { done: () => void }) {
     try {
       await set("KeyService/PutKey", { key, createOnly: true, secretSha256: sha256(fresh) });
     } catch (error) {
-      if (!(await isTaken(fresh, name).catch(() => false))) throw error;
+      if (!(await isTaken(fresh, name).catch(timerOnly))) throw error;
     }
     setSecret(fresh);
     done();

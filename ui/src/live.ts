@@ -1,22 +1,27 @@
-import { useEffect, useReducer, useRef, useState } from "preact/hooks";
+import { useEffect, useLayoutEffect, useReducer, useRef, useState } from "preact/hooks";
 import {
   events,
   type Event,
   type FairlaneError,
   forget,
+  isStalled,
   lastSeen,
   type Me,
   onContact,
   read,
+  readStatus,
   reasonOf,
   see,
+  sleep,
   type Status,
 } from "./api.js";
+import { type Mode, pollMs, watchMode } from "./connections.js";
 import type { Alerts } from "./needs.js";
 import { num } from "./words.js";
 
 // What changes while somebody looks: one stream of events for the whole page says when a view is
-// to be read anew. Old data stay in sight until new ones are there.
+// to be read again, or the node's log index does in a window that polls. Old data stay in sight until
+// new ones are there.
 
 /** Live is what every view needs to know of the node. */
 class Live {
@@ -33,11 +38,13 @@ class Live {
   alerts: Alerts | undefined;
   /** leaderless is why this node knows of no leader; empty: it knows one. */
   leaderless = "";
+  mode: Mode = "idle";
   private clockOffset = 0;
   private lastEvent = "";
+  private polledIndex: number | undefined;
   private stream: AbortController | undefined;
   private readonly listeners = new Set<() => void>();
-  private readonly hearers = new Set<(event: Event) => void>();
+  private readonly hearers = new Set<(event: Event | undefined) => void>();
 
   now(): number {
     return Date.now() + this.clockOffset;
@@ -47,10 +54,20 @@ class Live {
     onContact((there) => {
       if (there === !this.oldSince) return;
       this.oldSince = there ? 0 : this.now();
+      if (there) {
+        // The node may have restarted, so start from its status.
+        this.rest();
+        this.follow();
+      }
       this.changed();
     });
-    document.addEventListener("visibilitychange", () => (document.hidden ? this.rest() : this.follow()));
-    this.follow();
+    watchMode((mode) => {
+      if (mode === this.mode) return;
+      this.mode = mode;
+      this.rest();
+      this.follow();
+      this.changed();
+    });
   }
 
   refuse(error: FairlaneError): void {
@@ -74,7 +91,8 @@ class Live {
     return () => this.listeners.delete(f);
   }
 
-  hear(f: (event: Event) => void): () => void {
+  /** hear calls f with each event, and without one when the log has advanced by unknown events. */
+  hear(f: (event: Event | undefined) => void): () => void {
     this.hearers.add(f);
     return () => this.hearers.delete(f);
   }
@@ -85,7 +103,7 @@ class Live {
   }
 
   private follow(): void {
-    if (this.stream || document.hidden) return;
+    if (this.stream || this.mode === "idle") return;
     const stream = (this.stream = new AbortController());
     void this.run(stream.signal).catch((error: unknown) => {
       if (stream.signal.aborted) return;
@@ -96,21 +114,32 @@ class Live {
   }
 
   private async run(signal: AbortSignal): Promise<void> {
-    const [me, status] = await Promise.all([
-      read<Me>("KeyService/WhoAmI", {}, signal),
-      read<Status>("ClusterService/Status", {}, signal),
-    ]);
-    if (this.status && this.status.epoch !== status.epoch) forget(); // a backup was restored
+    const [me] = await Promise.all([read<Me>("KeyService/WhoAmI", {}, signal), this.poll(signal)]);
     this.me = me;
-    this.status = status;
-    this.clockOffset = num(status.clockMs) - Date.now();
-    see(status.appliedIndex);
     this.changed();
-    this.lastEvent ||= `${status.epoch}.${num(status.appliedIndex)}.0`;
+    while (this.mode === "poll" || isStalled()) {
+      this.lastEvent = "";
+      await sleep(pollMs, signal);
+      await this.poll(signal);
+    }
+    this.lastEvent ||= `${num(this.status?.epoch)}.${this.polledIndex}.0`;
     for await (const event of events(this.lastEvent, signal)) {
       this.lastEvent = event.id || this.lastEvent;
       for (const hear of [...this.hearers]) hear(event);
     }
+  }
+
+  private async poll(signal: AbortSignal): Promise<void> {
+    const status = await readStatus(signal),
+      index = num(status.appliedIndex);
+    if (this.status && this.status.epoch !== status.epoch) forget(); // a backup was restored
+    if (this.polledIndex !== undefined && this.polledIndex !== index)
+      for (const hear of [...this.hearers]) hear(undefined);
+    this.polledIndex = index;
+    this.status = status;
+    if (status.clockMs) this.clockOffset = num(status.clockMs) - Date.now();
+    see(status.appliedIndex);
+    this.changed();
   }
 }
 
@@ -122,7 +151,7 @@ const isKeyRefusal = (error: unknown): boolean =>
 /** useLive draws anew when something about the node has changed. */
 export function useLive(): Live {
   const [, draw] = useReducer<number, void>((n) => n + 1, 0);
-  useEffect(() => live.listen(() => draw()), []);
+  useLayoutEffect(() => live.listen(() => draw()), []); // a later effect could miss a change
   return live;
 }
 
@@ -136,6 +165,9 @@ export interface Reading<T> {
 /** kept are the newest readings of views, so that going back shows them at once. */
 const kept = new Map<string, unknown>();
 export const forgetReadings = (): void => kept.clear();
+
+/** timerOnly is the `concerns` of a reading that changes in the cluster do not trigger. */
+export const timerOnly = (): boolean => false;
 
 /**
  * useReading reads what a view shows, and again when an event concerns it, or at the latest after
@@ -196,7 +228,8 @@ export function useReading<T>(
     };
     again.current = () => void run(true);
     const stop = live.hear((event) => {
-      if (event.kind === "reset" || latest.current.concerns(event)) plan(60);
+      const { concerns } = latest.current;
+      if (event ? event.kind === "reset" || concerns(event) : concerns !== timerOnly) plan(60);
     });
     void run(true);
     return () => {

@@ -1,7 +1,7 @@
 import { type FairlaneError, type LogEntry, read, reasonOf } from "./api.js";
 import { Page } from "./frame.js";
-import { live, useReading } from "./live.js";
-import { At, may, Panel, Said } from "./parts.js";
+import { live, timerOnly, useReading } from "./live.js";
+import { At, JobLink, may, Panel, Said } from "./parts.js";
 import { to, usePlace } from "./route.js";
 import { bytes, count, num, some } from "./words.js";
 
@@ -48,8 +48,19 @@ interface Group {
   term?: boolean;
 }
 
-/** told is a line without the number of the call: "claims a job (call 7 of session 3)". */
+/** told is a line without the number of the call: "cancel job 5 (call 7 of session 3)". */
 const told = (line: string): string => line.replace(/ \(call \d+ of session \d+\)$/, "");
+
+/** Line links the jobs of a command. Quoted text is a name that a user chose, and is never a link. */
+const Line = ({ text }: { text: string }) => (
+  <>
+    {text
+      .split(/("(?:\\.|[^"\\])*"|(?<=\bjobs? (?:\d+, )*)\d+\b)/)
+      .map((part, i) =>
+        i % 2 === 0 ? <Said text={part} /> : part.startsWith('"') ? part : <JobLink id={part} />,
+      )}
+  </>
+);
 
 function fold(entries: LogEntry[], at: number): Group[] {
   const out: Group[] = [];
@@ -74,11 +85,7 @@ export function Log() {
   const { query } = usePlace(),
     at = num(query.get("at") ?? 0);
   const why = may("operate");
-  const reading = useReading(
-      `log ${at}`,
-      (signal) => readLog(at, signal),
-      () => !at,
-    ),
+  const reading = useReading(`log ${at}`, (signal) => readLog(at, signal), at ? timerOnly : undefined),
     { data } = reading;
   const oldest = num(data?.entries.at(-1)?.index);
   return (
@@ -87,7 +94,7 @@ export function Log() {
       of={why ? undefined : reading}
       command={at ? `fairlane log show ${at}` : "fairlane log tail"}
     >
-      {why && (
+      {why && live.me && (
         <p class="lead">
           Reading the log requires the operator role, which your key "{live.me?.name}" does not have.
         </p>
@@ -125,10 +132,8 @@ export function Log() {
                       {entry.type === "configuration" && "cluster membership"}
                       {lines.slice(0, 20).map((line, i) => (
                         <div key={i}>
-                          <Said text={sized(told(line))} />
-                          <span class="dim">
-                            {same > 0 ? `, ${same + 1} times` : line.slice(told(line).length)}
-                          </span>
+                          <Line text={sized(told(line))} />
+                          {same > 0 && <span class="dim">, {same + 1} times</span>}
                         </div>
                       ))}
                       {lines.length > 20 && (

@@ -11,10 +11,11 @@ import { live } from "./live.js";
 import { Log } from "./log.js";
 import { useAlerts, way } from "./needs.js";
 import { Overview } from "./overview.js";
-import { Dialog, Panel } from "./parts.js";
+import { Boundary, Dialog, Panel } from "./parts.js";
 import { Queues, QueueView } from "./queues.js";
 import { begin, go, place, to, usePlace } from "./route.js";
 import { Schedules } from "./schedules.js";
+import { stored } from "./storage.js";
 import { Usage } from "./usage.js";
 import { Workers } from "./workers.js";
 
@@ -80,7 +81,13 @@ function App() {
         Skip to content
       </a>
       <Frame page={path[0] ?? ""}>
-        <View />
+        <Boundary
+          key={path.join("/")}
+          what="This view"
+          around={(message) => <Page title="Error">{message}</Page>}
+        >
+          <View />
+        </Boundary>
       </Frame>
       <Dialog />
     </>
@@ -152,7 +159,12 @@ function press(event: KeyboardEvent): void {
 }
 
 begin();
-const theme = localStorage.getItem("fairlane-theme");
+const theme = stored("fairlane-theme");
 if (theme) document.documentElement.dataset["theme"] = theme;
 live.begin();
-render(<App />, document.body);
+render(
+  <Boundary what="The dashboard">
+    <App />
+  </Boundary>,
+  document.body,
+);

@@ -2,7 +2,7 @@ import { dev, read, type NodeReport, soon } from "./api.js";
 import { type LeaderChange, nameOf, readChanges } from "./cluster.js";
 import { Page } from "./frame.js";
 import { History } from "./history.js";
-import { live, useReading } from "./live.js";
+import { live, timerOnly, useReading } from "./live.js";
 import { Needs, readAlerts, retryingJobs } from "./needs.js";
 import "./overview.css";
 import { Act, At, Command, may, Panel, Said } from "./parts.js";
@@ -74,7 +74,7 @@ function Dev() {
   const { data, again } = useReading(
     "dev",
     async (signal) => ({ found: await dev("", signal) }),
-    () => false,
+    timerOnly,
     600_000,
   );
   if (!data?.found) return null;

@@ -1,5 +1,6 @@
 import { type ComponentChildren, Fragment, type VNode } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
+import { stripAnsi } from "./ansi.js";
 import { type FairlaneError, type Job } from "./api.js";
 import { Boundary } from "./boundary.js";
 import { live, useLive, useNow } from "./live.js";
@@ -63,7 +64,7 @@ export function Said({ text = "" }: { text?: string }) {
   const now = live.now();
   return (
     <>
-      {pieces(text, now).map((piece) =>
+      {pieces(stripAnsi(text), now).map((piece) =>
         typeof piece === "string" ? (
           piece.split(unbroken).map((part, i) => (i % 2 ? <span class="nw">{part}</span> : part))
         ) : (
@@ -336,7 +337,9 @@ export function Dialog() {
       {question && (
         <>
           <h2 id="asked">{question.title}</h2>
-          <div class="said">{question.body}</div>
+          <div class="said">
+            <Boundary what="This dialog">{question.body}</Boundary>
+          </div>
           <div class="row end">
             <button type="button" autofocus onClick={close}>
               {question.yes ? "Go back" : "Close"}

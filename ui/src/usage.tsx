@@ -1,6 +1,6 @@
 import { read } from "./api.js";
 import { Page } from "./frame.js";
-import { useLive, useReading } from "./live.js";
+import { useLive, timerOnly, useReading } from "./live.js";
 import { Needs } from "./needs.js";
 import { may, Panel } from "./parts.js";
 import { bytes, count, num } from "./words.js";
@@ -32,7 +32,7 @@ export function Usage() {
   const reading = useReading(
     `usage ${why}`,
     async (signal) => (why ? [] : await readUsage(signal)),
-    () => false,
+    timerOnly,
     15_000,
   );
   return (
@@ -78,8 +78,8 @@ function Limit({ of }: { of: LimitUsage }) {
     percent = (part: number): string => `${most && Math.min(100, (100 * part) / most)}%`;
   const holders = (all: Holder[] = []) =>
     all.map(({ name, held }) => (
-      <div key={name} class="nw">
-        {name || "default user"} <span class="sub">{amount(held)}</span>
+      <div key={name} class="holder">
+        <span title={name}>{name || "default user"}</span> <span class="sub">{amount(held)}</span>
       </div>
     ));
   return (

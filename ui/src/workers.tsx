@@ -1,8 +1,9 @@
+import { stripAnsi } from "./ansi.js";
 import { type Backoff, type Job, type LaneStatus, type Queue, read, set, type Worker } from "./api.js";
 import { Empty, Page } from "./frame.js";
 import { useReading } from "./live.js";
 import { Needs } from "./needs.js";
-import { Act, At, JobLink, may, Panel, Said, Since, userName } from "./parts.js";
+import { Act, At, JobLink, may, Name, Panel, Said, Since, userName } from "./parts.js";
 import { listQueues } from "./queues.js";
 import { go, to, usePlace } from "./route.js";
 import { bytes, count, laneSize, num, shell, some } from "./words.js";
@@ -156,7 +157,7 @@ function Slot({ job, guest }: { job: Job; guest: boolean }) {
     <a
       class={`slot ${guest ? "guest" : ""}`}
       href={to(["jobs", job.id])}
-      title={`job ${job.id}, ${job.kind ?? ""}, ${userName(job)}${job.progress?.message ? ": " + job.progress.message : ""}`}
+      title={`job ${job.id}, ${job.kind ?? ""}, ${userName(job)}${job.progress?.message ? ": " + stripAnsi(job.progress.message) : ""}`}
     >
       <span>
         <b>{userName(job)}</b>
@@ -176,7 +177,7 @@ export const SmallSlots = ({ slots }: { slots: Slots }) => (
   <div class="pad mini">
     {slots.workers.map((worker, i) => (
       <>
-        <a key={worker.session} class="plain nw" href={to("workers")}>
+        <a key={worker.session} class="plain nw" href={to("workers")} title={worker.name}>
           {workerName(worker, i)}
         </a>
         <div>
@@ -324,7 +325,9 @@ export function Workers() {
               data.slots.workers.map((worker, i) => (
                 <div class="wk" key={worker.session}>
                   <div>
-                    <b>{workerName(worker, i)}</b>
+                    <b>
+                      <Name of={workerName(worker, i)} />
+                    </b>
                     {worker.draining && (
                       <div>
                         <span class="tag">draining</span>
