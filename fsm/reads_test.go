@@ -60,7 +60,7 @@ func drawFilter(h *history) fsm.JobFilter {
 }
 
 // naiveMatch looks at one job for itself.
-func naiveMatch(f fsm.JobFilter, j *logv1.Job) bool {
+func naiveMatch(f fsm.JobFilter, j *logv1.Job, worker string) bool {
 	for _, want := range f.Labels {
 		found := false
 		for _, l := range j.GetLabels() {
@@ -71,10 +71,22 @@ func naiveMatch(f fsm.JobFilter, j *logv1.Job) bool {
 		}
 	}
 	return (f.Queue == "" || j.GetQueue() == f.Queue) && (f.User == "" || j.GetUser() == f.User) && (f.Kind == "" || j.GetKind() == f.Kind) &&
-		(f.Schedule == "" || j.GetSchedule() == f.Schedule) && (f.Worker == "" || j.GetWorker() == f.Worker) &&
+		(f.Schedule == "" || j.GetSchedule() == f.Schedule) && (f.Worker == "" || worker == f.Worker) &&
 		(f.States == nil || slices.Contains(f.States, j.GetState())) && (f.EnqueuedFrom == 0 || j.GetEnqueuedMs() >= f.EnqueuedFrom) &&
 		(f.EnqueuedBefore == 0 || j.GetEnqueuedMs() < f.EnqueuedBefore) && (f.Before == 0 || j.GetId() < uint64(f.Before)) &&
 		strings.HasPrefix(strconv.FormatUint(j.GetId(), 10), f.IDPrefix)
+}
+
+// lastWorkers returns each job's worker. For a waiting job, that is the worker of its last attempt.
+func lastWorkers(m *fsm.Machine) map[uint64]string {
+	workers := map[uint64]string{}
+	for _, j := range m.Insight().Search(fsm.JobFilter{Limit: 1 << 20}).Jobs {
+		workers[j.GetId()] = j.GetWorker()
+		if attempts := m.Attempts(fsm.JobID(j.GetId())); len(attempts) > 0 && !isFinal(j.GetState()) {
+			workers[j.GetId()] = attempts[len(attempts)-1].Worker
+		}
+	}
+	return workers
 }
 
 // TestListAndCount: pages of an insight hold exactly the jobs that match, newest first, without a gap or a repeat, and the count is their
@@ -93,7 +105,7 @@ func TestListAndCount(t *testing.T) {
 			}
 			h.observe(b, m.Apply(h.index, b))
 		}
-		insight := m.Insight()
+		insight, workers := m.Insight(), lastWorkers(m)
 		for range 30 {
 			f := drawFilter(h)
 			if j, ok := insight.Job(fsm.JobID(h.job())); ok && h.one(3) { // the bounds to the millisecond
@@ -101,7 +113,7 @@ func TestListAndCount(t *testing.T) {
 			}
 			var want, got []uint64
 			for id := uint64(h.jobs); id > 0; id-- {
-				if j, ok := m.Job(fsm.JobID(id)); ok && naiveMatch(f, j) {
+				if j, ok := m.Job(fsm.JobID(id)); ok && naiveMatch(f, j, workers[j.GetId()]) {
 					want = append(want, id)
 				}
 			}
