@@ -18,7 +18,7 @@ import (
 )
 
 func newJobCmd(a *app) *cobra.Command {
-	job := &cobra.Command{Use: "job", Short: "Find, inspect, change and delete jobs"}
+	job := &cobra.Command{Use: "job", Short: "Inspect, change, retry and delete jobs"}
 	job.AddCommand(newJobListCmd(a), newJobGetCmd(a), newJobWhyCmd(a), newJobLogsCmd(a), newJobWaitCmd(a), newJobCancelCmd(a), newJobRetryCmd(a), newJobFailuresCmd(a))
 	job.AddCommand(newJobAttemptsCmd(a), newJobRunNowCmd(a), newJobUpdateCmd(a), newJobDeleteCmd(a))
 	return job

@@ -22,7 +22,7 @@ empty value is rejected.`
 
 func newJobRunNowCmd(a *app) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "run-now ID... | --all-matching", Short: "End the delay or backoff of scheduled jobs", Args: cobra.ArbitraryArgs,
+		Use: "run-now ID... | --all-matching", Short: "Run scheduled jobs without waiting for their delay or backoff", Args: cobra.ArbitraryArgs,
 		Long: `End the delay or backoff of scheduled jobs, so that they become pending. They still wait for a worker,
 their limits and their coordinator. A job that is already pending keeps its place.` + bulkHelp,
 		Example: `  fairlane job run-now 11
