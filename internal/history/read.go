@@ -135,34 +135,3 @@ func fillBacklogs(points []Point, now fsm.Backlog) {
 		}
 	}
 }
-
-// Recent is what happened in one queue since an instant.
-type Recent struct {
-	Counts[uint32]
-	// LastFailed is the job of the newest failed attempt. FirstFailedMs is the start of the first
-	// step with one.
-	LastFailed    fsm.JobID
-	FirstFailedMs int64
-}
-
-// Since returns the active queues since an instant in the last hour, rounded down to a step.
-func (s *Store) Since(ms int64) map[string]Recent {
-	s.mu.Lock()
-	steps := s.tiers[Hour].since(ms)
-	s.mu.Unlock()
-	out := make(map[string]Recent)
-	for _, one := range steps {
-		for i := range one.rows {
-			r := &one.rows[i]
-			sum := out[r.queue]
-			if r.FailedAttempts > 0 {
-				if sum.LastFailed = r.lastFailed; sum.FailedAttempts == 0 {
-					sum.FirstFailedMs = one.atMs
-				}
-			}
-			sum.merge(&r.Counts)
-			out[r.queue] = sum
-		}
-	}
-	return out
-}
