@@ -56,6 +56,9 @@ func (n *Node) Backups() (status BackupStatus, ok bool) {
 	return n.backups.status, n.config.Backup.Dir != ""
 }
 
+// BackupInterval returns the time between this node's automatic backups.
+func (n *Node) BackupInterval() time.Duration { return n.config.Backup.Every }
+
 // keepBackups writes an archive every so often until the node's life ends. The time counts from the newest one there is, so that restarts neither
 // add any nor leave any out.
 func (n *Node) keepBackups() {

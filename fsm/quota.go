@@ -107,11 +107,16 @@ func (m *Machine) heldByKey(p *plan, key string) holding {
 	return held
 }
 
-func (m *Machine) checkUserQuota(d *demand) *logv1.Refusal {
-	maxJobs, maxBytes := m.settings.GetMaxJobsPerUser(), m.settings.GetMaxBytesPerUser()
-	if own, ok := m.userSettings.Get(d.user); ok {
+func (m *Machine) userQuota(user string) (maxJobs, maxBytes int64) {
+	maxJobs, maxBytes = m.settings.GetMaxJobsPerUser(), m.settings.GetMaxBytesPerUser()
+	if own, ok := m.userSettings.Get(user); ok {
 		maxJobs, maxBytes = inherited(maxJobs, own.MaxJobs), inherited(maxBytes, own.MaxBytes)
 	}
+	return maxJobs, maxBytes
+}
+
+func (m *Machine) checkUserQuota(d *demand) *logv1.Refusal {
+	maxJobs, maxBytes := m.userQuota(d.user)
 	if maxJobs == 0 && maxBytes == 0 {
 		return nil
 	}

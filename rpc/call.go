@@ -156,8 +156,10 @@ func (c *call[Req, Resp]) servePlain(s *server, w http.ResponseWriter, r *http.R
 	kind := r.Header["Content-Type"]
 	codec := plainCodecs[kind[0]]
 	resp, err := c.plain(s, r, codec)
+	err = s.failure(err)
+	s.refusals.count(r.Header, resp, err)
 	if err != nil {
-		_ = s.writer.Write(w, r, s.failure(err))
+		_ = s.writer.Write(w, r, err)
 		return
 	}
 	body := bodies.Get().(*bytes.Buffer)

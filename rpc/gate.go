@@ -31,10 +31,11 @@ var noStore = slices.Clip([]string{"no-store"})
 
 // gate refuses, with a code, what Connect would refuse without one or would not refuse: before anything is decoded.
 type gate struct {
-	next    http.Handler
-	methods map[string]method
-	writer  *connect.ErrorWriter
-	node    string
+	refusals refusals
+	next     http.Handler
+	methods  map[string]method
+	writer   *connect.ErrorWriter
+	node     string
 	// bodyTime is how long a caller may take to send one body.
 	bodyTime time.Duration
 	// writeTime is how long one message of a stream may take to leave.
@@ -154,6 +155,7 @@ func digits(s string) bool {
 
 // refuse reads a bounded rest of the body, so that a client which still sends gets to read the answer.
 func (g *gate) refuse(w http.ResponseWriter, r *http.Request, status int, err *connect.Error) {
+	g.refusals.count(r.Header, nil, err)
 	if r.Body != nil {
 		control := http.NewResponseController(w)
 		_ = control.SetReadDeadline(time.Now().Add(g.bodyTime))

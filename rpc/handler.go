@@ -12,6 +12,7 @@ import (
 
 	"connectrpc.com/connect"
 	"github.com/hashicorp/go-hclog"
+	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/fairlane-scheduler/fairlane/cluster"
 	"github.com/fairlane-scheduler/fairlane/cluster/certs"
@@ -66,7 +67,9 @@ type server struct {
 	failures    *failures.Counts
 	nodes       knownNodes
 	leaderWaits leaderWaits
-	metrics     http.Handler
+	metrics     prometheus.Gatherer
+	refusals    refusals
+	quotas      knownQuotas
 	incidents   atomic.Uint64
 	streams     atomic.Int64 // of workers, open here
 }
@@ -83,6 +86,7 @@ func NewHandler(node *cluster.Node, cfg Config) (handler http.Handler, release f
 	s.retryPause = usualRetryPause
 	s.writeTime = cmp.Or(cfg.WriteTime, usualWriteTime)
 	s.idleTick = cmp.Or(cfg.idleTick, usualIdleTick)
+	s.refusals = newRefusals()
 	options := []connect.HandlerOption{
 		connect.WithReadMaxBytes(maxDeclaredBytes),
 		// No compression in either direction: that of answers costs more than all else in a call, and that of requests
@@ -91,12 +95,13 @@ func NewHandler(node *cluster.Node, cfg Config) (handler http.Handler, release f
 		connect.WithCodec(binaryCodec{}),
 		connect.WithCodec(jsonCodec{"json"}),
 		connect.WithCodec(jsonCodec{"json; charset=utf-8"}),
-		connect.WithInterceptors(checks{}, shows{s}),
+		connect.WithInterceptors(s.refusals, checks{}, shows{s}),
 		connect.WithRecover(s.recovered),
 	}
 	s.writer = connect.NewErrorWriter(options...)
 	s.metrics = newMetrics(node, cfg.Certs, &s.streams)
-	gate := &gate{next: s.procedures(options...), methods: methods(), writer: s.writer, node: node.ID(), bodyTime: maxBodyTime, writeTime: s.writeTime}
+	gate := &gate{next: s.procedures(options...), methods: methods(), writer: s.writer, node: node.ID(), bodyTime: maxBodyTime, writeTime: s.writeTime,
+		refusals: s.refusals}
 	mux := http.NewServeMux()
 	mux.Handle("/", gate)
 	for _, row := range api {

@@ -136,7 +136,7 @@ var api = []struct {
 	{access.Readers, everybody, small, here(nil, (*server).status)},
 	{access.Readers, everybody, small, here(nil, (*server).listNodes)},
 	{access.Readers, everybody, small, here(checkWaitLeader, (*server).waitLeader)},
-	{access.Readers, everybody, small, ownState(nil, (*server).listAlerts, (*peer).ListAlerts)},
+	{access.Readers, everybody, small, ownState(checkListAlerts, (*server).listAlerts, (*peer).ListAlerts)},
 	{access.Readers, everybody, small, here(checkGetHistory, (*server).getHistory)},
 	{access.Readers, everybody, small, onLeader(checkListLeaderChanges, (*server).listLeaderChanges, leaderChangesOf, always)},
 	{access.Readers, everybody, small, fresh(nil, (*server).getSettings, (*peer).GetSettings)},

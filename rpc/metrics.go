@@ -17,12 +17,32 @@ import (
 	"github.com/fairlane-scheduler/fairlane/rpc/explain"
 )
 
-const (
-	// mostQueueLabels bounds the values of the label queue; the other queues are shown together under otherQueues.
-	mostQueueLabels = 100
-	// otherQueues cannot be the name of a queue.
-	otherQueues = "(others)"
-)
+func describe(name, help string, labels ...string) *prometheus.Desc {
+	return prometheus.NewDesc("fairlane_"+name, help, labels, nil)
+}
+
+// samples receives the metrics of one scrape.
+type samples chan<- prometheus.Metric
+
+func (out samples) gauge(d *prometheus.Desc, value float64, labels ...string) {
+	out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, labels...)
+}
+
+func (out samples) counter(d *prometheus.Desc, value uint64, labels ...string) {
+	out <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, float64(value), labels...)
+}
+
+// histogram reports seconds. counts has one more bucket than boundsMs, without an upper bound.
+func (out samples) histogram(d *prometheus.Desc, boundsMs []int64, counts []uint64, sumMs int64, labels ...string) {
+	buckets := make(map[float64]uint64, len(boundsMs))
+	var total uint64
+	for i, n := range counts {
+		if total += n; i < len(boundsMs) {
+			buckets[float64(boundsMs[i])/1000] = total
+		}
+	}
+	out <- prometheus.MustNewConstHistogram(d, total, float64(sumMs)/1000, buckets, labels...)
+}
 
 // metrics of a node, read from it when they are asked for (docs/metrics.md). They name no user, job, schedule, worker or payload.
 type metrics struct {
@@ -34,26 +54,22 @@ type metrics struct {
 	streams                                   *prometheus.Desc
 	isLeader, appliedIndex, commitIndex, term *prometheus.Desc
 	parked, queued                            *prometheus.Desc
-	jobs, stateBytes                          *prometheus.Desc
-	schedules, ticks, lateness, overdue       *prometheus.Desc
+	ticks, lateness                           *prometheus.Desc
 	writes, diskFree, clockOffset, mayLead    *prometheus.Desc
 	diskShortage, diskRefusals                *prometheus.Desc
 	backupSuccess, backupFailures             *prometheus.Desc
-	certExpiry                                *prometheus.Desc
+	backupInterval, certExpiry                *prometheus.Desc
 }
 
-// newMetrics serves them in the text format of Prometheus, from a registry of its own.
-func newMetrics(node *cluster.Node, bundle *certs.Bundle, workStreams *atomic.Int64) http.Handler {
+// newMetrics gathers them and those of the process.
+func newMetrics(node *cluster.Node, bundle *certs.Bundle, workStreams *atomic.Int64) prometheus.Gatherer {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(describeMetrics(node, bundle, workStreams), collectors.NewGoCollector(),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{DisableCompression: true})
+	return registry
 }
 
 func describeMetrics(node *cluster.Node, bundle *certs.Bundle, workStreams *atomic.Int64) *metrics {
-	describe := func(name, help string, labels ...string) *prometheus.Desc {
-		return prometheus.NewDesc("fairlane_"+name, help, labels, nil)
-	}
 	return &metrics{
 		node:         node,
 		certs:        bundle,
@@ -66,11 +82,7 @@ func describeMetrics(node *cluster.Node, bundle *certs.Bundle, workStreams *atom
 		term:         describe("raft_term", "Current Raft term on this node."),
 		parked:       describe("claims_parked", "Claim requests waiting for a job. 0 unless this node is the leader."),
 		queued:       describe("commands_queued", "Commands waiting to be written to the log. 0 unless this node is the leader."),
-		jobs:         describe("jobs", "Number of jobs, by queue and state.", "queue", "state"),
-		stateBytes:   describe("state_bytes", "Size of the cluster state in bytes, as counted toward max_state_bytes."),
-		schedules:    describe("schedules", "Number of schedules, by state.", "state"),
 		ticks:        describe("schedule_ticks_total", "Schedule ticks by outcome, counted while this node was the leader.", "result", "reason"),
-		overdue:      describe("schedule_overdue_seconds", "Seconds by which the most overdue schedule is late. 0 if none is due."),
 		writes:       describe("log_write_seconds", "Duration of writes to this node's log, including fsync."),
 		diskFree:     describe("disk_free_bytes", "Free space on the disk that holds the data directory."),
 		diskShortage: describe("disk_shortage", "1 if this node has too little disk space for new jobs, otherwise 0."),
@@ -79,48 +91,50 @@ func describeMetrics(node *cluster.Node, bundle *certs.Bundle, workStreams *atom
 		mayLead:      describe("may_lead", "0 if a disk or clock problem makes this node ineligible to be the leader, otherwise 1."),
 		backupSuccess: describe("backup_last_success_timestamp_seconds",
 			"Time of this node's last successful automatic backup in Unix seconds, or 0 if there is none. Only with --backup-dir."),
+		backupInterval: describe("backup_interval_seconds", "Time between automatic backups. Only with --backup-dir."),
 		backupFailures: describe("backup_failures_total", "Automatic backups that failed on this node. Only with --backup-dir."),
 		lateness:       describe("schedule_lateness_seconds", "Delay between a tick's due time and its firing, counted while this node was the leader."),
 	}
 }
 
-// scrape serves the metrics. A key with a prefix gets only the job counts of its own queues, and
-// the limits that it sees.
+// collector collects the metrics that depend on the request. prometheus.CollectorFunc would collect
+// twice, in order to describe them.
+type collector func(samples)
+
+func (collector) Describe(out chan<- *prometheus.Desc) {
+	for _, d := range slices.Concat(stateDescs, queueDescs, limitDescs) {
+		out <- d
+	}
+	out <- refusalCount
+}
+
+func (c collector) Collect(out chan<- prometheus.Metric) { c(out) }
+
+// scrape serves the metrics. A key with a prefix gets none about the node.
 func (s *server) scrape(w http.ResponseWriter, r *http.Request) {
-	c := access.From(r.Context())
-	if c.Prefix() == "" {
-		s.metrics.ServeHTTP(w, r)
-		return
-	}
-	var queues []*logv1.Queue
-	var limits []fsm.LimitStatus
-	if now := s.node.Now(); s.node.CaughtUp() {
-		s.node.View(func(state *fsm.Machine) {
-			seen := seenLimits(c, state)
-			queues, limits = state.Queues(), slices.DeleteFunc(state.LimitStatuses(now), func(l fsm.LimitStatus) bool { return !seen(l.Name) })
-		})
-	}
-	queues = slices.DeleteFunc(queues, func(q *logv1.Queue) bool { return !c.SeesName(q.GetName()) })
-	m, registry := describeMetrics(s.node, nil, nil), prometheus.NewRegistry()
-	registry.MustRegister(prometheus.CollectorFunc(func(out chan<- prometheus.Metric) {
-		m.collectJobs(out, queues)
-		for _, limit := range limits {
-			collectLimit(out, limit)
+	registry, whole := prometheus.NewRegistry(), access.From(r.Context()).Prefix() == ""
+	registry.MustRegister(collector(func(out samples) {
+		if whole {
+			s.refusals.collect(out)
+		}
+		if s.node.CaughtUp() { // else an alert would see queues that seem to be empty
+			s.collectState(r.Context(), out)
 		}
 	}))
-	promhttp.HandlerFor(registry, promhttp.HandlerOpts{DisableCompression: true}).ServeHTTP(w, r)
+	all := prometheus.Gatherers{registry}
+	if whole {
+		all = append(all, s.metrics)
+	}
+	promhttp.HandlerFor(all, promhttp.HandlerOpts{DisableCompression: true}).ServeHTTP(w, r)
 }
 
 // Describe implements prometheus.Collector.
 func (m *metrics) Describe(out chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
-		m.isLeader, m.appliedIndex, m.commitIndex, m.term, m.parked, m.queued, m.jobs, m.stateBytes, m.schedules, m.ticks, m.lateness, m.overdue,
+		m.isLeader, m.appliedIndex, m.commitIndex, m.term, m.parked, m.queued, m.ticks, m.lateness,
 		m.writes, m.diskFree, m.clockOffset, m.mayLead, m.certExpiry,
-		m.backupSuccess, m.backupFailures, m.streams, m.diskShortage, m.diskRefusals,
+		m.backupSuccess, m.backupFailures, m.backupInterval, m.streams, m.diskShortage, m.diskRefusals,
 	} {
-		out <- d
-	}
-	for _, d := range limitDescs {
 		out <- d
 	}
 }
@@ -148,44 +162,6 @@ func (m *metrics) Collect(out chan<- prometheus.Metric) {
 
 	m.collectTicks(out)
 	m.collectHealth(out, status)
-	if m.node.CaughtUp() { // else an alert would see queues that seem to be empty
-		m.collectState(out)
-	}
-}
-
-// collectState: what this node's own state holds.
-func (m *metrics) collectState(out chan<- prometheus.Metric) {
-	gauge := func(d *prometheus.Desc, value float64, labels ...string) {
-		out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, labels...)
-	}
-	var queues []*logv1.Queue
-	var limits []fsm.LimitStatus
-	var bytes int64
-	var schedules, paused int
-	overdue, now := int64(0), m.node.Now()
-	m.node.View(func(state *fsm.Machine) {
-		queues, limits, bytes = state.Queues(), state.LimitStatuses(now), state.Totals().Bytes
-		schedules, paused = state.ScheduleCount()
-		if at, ok := state.NextFire(); ok {
-			overdue = max(0, now-at)
-		}
-	})
-	gauge(m.stateBytes, float64(bytes))
-	gauge(m.schedules, float64(schedules-paused), "running")
-	gauge(m.schedules, float64(paused), "paused")
-	gauge(m.overdue, float64(overdue)/1000)
-	m.collectJobs(out, queues)
-	for _, limit := range limits {
-		collectLimit(out, limit)
-	}
-}
-
-func (m *metrics) collectJobs(out chan<- prometheus.Metric, queues []*logv1.Queue) {
-	for _, row := range jobRows(queues) {
-		for i, count := range row.counts {
-			out <- prometheus.MustNewConstMetric(m.jobs, prometheus.GaugeValue, float64(count), row.queue, jobStates[i])
-		}
-	}
 }
 
 // collectHealth: the disk and the clock.
@@ -223,6 +199,7 @@ func (m *metrics) collectHealth(out chan<- prometheus.Metric, status cluster.Sta
 			last = float64(backups.LastSuccess.UnixMilli()) / 1000
 		}
 		gauge(m.backupSuccess, last)
+		gauge(m.backupInterval, m.node.BackupInterval().Seconds())
 		out <- prometheus.MustNewConstMetric(m.backupFailures, prometheus.CounterValue, float64(backups.Failures))
 	}
 }
@@ -244,40 +221,5 @@ func (m *metrics) collectTicks(out chan<- prometheus.Metric) {
 		out <- prometheus.MustNewConstMetric(m.ticks, prometheus.CounterValue, float64(counts[why]), explain.TickResult(result),
 			explain.TickReason(why))
 	}
-	buckets := make(map[float64]uint64, len(stats.LateBounds))
-	var count uint64
-	for i, late := range stats.Late {
-		if count += late; i < len(stats.LateBounds) {
-			buckets[float64(stats.LateBounds[i])/1000] = count
-		}
-	}
-	out <- prometheus.MustNewConstHistogram(m.lateness, count, float64(stats.LateSumMs)/1000, buckets)
-}
-
-// jobStates in the order of jobRow.counts.
-var jobStates = [...]string{"scheduled", "pending", "running", "succeeded", "failed", "timed_out", "cancelled"}
-
-// jobRow counts the jobs of a queue by state.
-type jobRow struct {
-	queue  string
-	counts [len(jobStates)]int64
-}
-
-// jobRows of queues that are sorted by name: one for each of the first, one for all others together.
-func jobRows(queues []*logv1.Queue) []jobRow {
-	var rows []jobRow
-	for i, q := range queues {
-		if i <= mostQueueLabels {
-			rows = append(rows, jobRow{queue: q.GetName()})
-		}
-		if i == mostQueueLabels {
-			rows[i].queue = otherQueues
-		}
-		c := q.GetCounts()
-		row := &rows[len(rows)-1]
-		for state, count := range [...]int64{c.GetScheduled(), c.GetPending(), c.GetRunning(), c.GetSucceeded(), c.GetFailed(), c.GetTimedOut(), c.GetCancelled()} {
-			row.counts[state] += count
-		}
-	}
-	return rows
+	samples(out).histogram(m.lateness, stats.LateBounds, stats.Late, stats.LateSumMs)
 }

@@ -146,25 +146,6 @@ func TestMetricOfOverdueSchedules(t *testing.T) {
 	}
 }
 
-// However many queues there are, the label has a bounded number of values, and no job is left out.
-func TestMetricsOfManyQueues(t *testing.T) {
-	var queues []*logv1.Queue
-	for i := range 250 {
-		queues = append(queues, &logv1.Queue{Name: fmt.Sprintf("q%03d", i), Counts: &logv1.Counts{Pending: 2, Cancelled: 1}})
-	}
-	rows := jobRows(queues)
-	if len(rows) != mostQueueLabels+1 || rows[0].queue != "q000" || rows[mostQueueLabels].queue != otherQueues {
-		t.Fatalf("%d rows, the first %s, the last %s", len(rows), rows[0].queue, rows[len(rows)-1].queue)
-	}
-	var pending, cancelled int64
-	for _, row := range rows {
-		pending, cancelled = pending+row.counts[1], cancelled+row.counts[6]
-	}
-	if pending != 500 || cancelled != 250 || rows[0].counts[1] != 2 {
-		t.Errorf("%d pending, %d cancelled, want 500 and 250", pending, cancelled)
-	}
-}
-
 // TestMetricsPage: docs/metrics.md lists all metrics with their labels, all outcomes of ticks, and nothing else.
 func TestMetricsPage(t *testing.T) {
 	page, err := os.ReadFile("../docs/metrics.md")
@@ -182,6 +163,7 @@ func TestMetricsPage(t *testing.T) {
 	known := make(map[string]bool)
 	described := make(chan *prometheus.Desc, 100)
 	describeMetrics(nil, nil, nil).Describe(described)
+	collector(nil).Describe(described)
 	close(described)
 	parts := regexp.MustCompile(`fqName: "(\w+)".*variableLabels: \{(.*)\}\}`)
 	for d := range described {

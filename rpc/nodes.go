@@ -1,21 +1,16 @@
 package rpc
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"slices"
 	"sync"
 	"time"
 
 	"connectrpc.com/connect"
 
 	"github.com/fairlane-scheduler/fairlane/cluster"
-	"github.com/fairlane-scheduler/fairlane/fsm"
-	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/access"
-	"github.com/fairlane-scheduler/fairlane/rpc/explain"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
@@ -267,55 +262,6 @@ func (s *server) lastNodes(ctx context.Context) []*v1.NodeReport {
 	k.Lock()
 	defer k.Unlock()
 	return k.nodes
-}
-
-// maxAlerts in one answer.
-const maxAlerts = 20
-
-// listAlerts judges this node's own state, and what the others said last.
-func (s *server) listAlerts(ctx context.Context, _ *v1.ListAlertsRequest) (*v1.ListAlertsResponse, error) {
-	now := explain.Situation{NodeID: s.node.ID(), Nodes: s.lastNodes(ctx)}
-	now.LeaderID, _, _ = s.node.Leader()
-	var insight *fsm.Insight
-	c := access.From(ctx)
-	s.node.Alone(func(m *fsm.Machine) {
-		for _, status := range m.QueueStatuses() {
-			if status.Oldest != nil && ownJob(ctx, status.Oldest) {
-				now.Queues = append(now.Queues, explain.WaitingQueue{QueueStatus: status})
-			}
-		}
-		if c == nil || c.Roles&access.Admins != 0 {
-			m.Keys("", func(key *logv1.ApiKey) bool {
-				now.Keys = append(now.Keys, key)
-				return true
-			})
-		}
-		now.BackedOff, now.Passed, now.Limits = m.BackedOff(), m.Passed(maxPage), m.Limits()
-		insight = m.Insight()
-	})
-	now.ClockMs = insight.Clock()
-	now.Passed = slices.DeleteFunc(now.Passed, func(p fsm.PassedJob) bool { return !ownJob(ctx, p.Job) })
-	for i, worker := range now.BackedOff {
-		if !c.SeesWorker(worker.By, worker.Prefix) { // only its back-offs from the caller's own jobs
-			now.BackedOff[i].Backoffs = slices.DeleteFunc(slices.Clone(worker.Backoffs), func(b fsm.BackoffView) bool {
-				return b.AllUsers || !c.Covers(b.Queue, b.User, b.Kind)
-			})
-		}
-	}
-	slices.SortStableFunc(now.Queues, func(a, b explain.WaitingQueue) int { return cmp.Compare(b.OldestWaitMs, a.OldestWaitMs) })
-	now.Queues = now.Queues[:min(len(now.Queues), mostReasons)]
-	reasons := insight.Reasons()
-	for i := range now.Queues {
-		now.Queues[i].Why = hideQueues(ctx, reasons.Of(fsm.JobID(now.Queues[i].Oldest.GetId())))
-	}
-	now.Failures = s.failures.Since(now.ClockMs-time.Hour.Milliseconds(), "")
-	now.Missed = slices.DeleteFunc(insight.Missed(now.ClockMs-explain.MissedForMs, c.Owns), func(m fsm.MissedTimes) bool { return !c.CoversSchedule(m.Schedule) })
-	out := &v1.ListAlertsResponse{Alerts: explain.Alerts(&now), Index: insight.Index()}
-	out = show(ctx, s, out)
-	if more := len(out.Alerts) - maxAlerts; more > 0 {
-		out.Alerts, out.More = out.Alerts[:maxAlerts], int32(more)
-	}
-	return out, nil
 }
 
 func checkListLeaderChanges(r *v1.ListLeaderChangesRequest) error {

@@ -38,18 +38,19 @@ func checkListQueues(r *v1.ListQueuesRequest) error {
 func (s *server) listQueues(ctx context.Context, r *v1.ListQueuesRequest) (*v1.ListQueuesResponse, error) {
 	out := &v1.ListQueuesResponse{}
 	var found []fsm.QueueStatus
+	c, now := access.From(ctx), s.node.Now()
 	s.node.View(func(m *fsm.Machine) {
-		found = visibleQueues(ctx, m)
-		out.Total, out.Index = uint64(len(found)), m.AppliedIndex()
+		loads := slices.DeleteFunc(m.QueueLoads(), func(q fsm.QueueLoad) bool { return !c.SeesName(q.Name) })
+		out.Total, out.Index = uint64(len(loads)), m.AppliedIndex()
 		if r.GetByWait() {
-			slices.SortStableFunc(found, func(a, b fsm.QueueStatus) int { return cmp.Compare(b.OldestWaitMs, a.OldestWaitMs) })
+			slices.SortFunc(loads, longestWaitFirst)
 		}
-		found = slices.DeleteFunc(found, func(status fsm.QueueStatus) bool { return status.Queue.GetName() <= r.GetAfterName() })
-		for _, status := range found {
+		for _, load := range slices.DeleteFunc(loads, func(q fsm.QueueLoad) bool { return q.Name <= r.GetAfterName() }) {
 			if limit := int(r.GetLimit()); limit > 0 && len(out.Queues) > limit {
 				break // one more than asked for tells that there are more
 			}
-			out.Queues = append(out.Queues, queueStatusAnswer(status))
+			status, _ := queueStatusAt(m, load.Name, now)
+			found, out.Queues = append(found, status), append(out.Queues, queueStatusAnswer(status))
 			out.Queues[len(out.Queues)-1].Own = ownCounts(ctx, m, status.Queue.GetName())
 		}
 	})
@@ -67,12 +68,6 @@ func (s *server) listQueues(ctx context.Context, r *v1.ListQueuesRequest) (*v1.L
 		}
 	}
 	return out, nil
-}
-
-// visibleQueues lists the queues that exist for the caller.
-func visibleQueues(ctx context.Context, m *fsm.Machine) []fsm.QueueStatus {
-	c := access.From(ctx)
-	return slices.DeleteFunc(m.QueueStatuses(), func(status fsm.QueueStatus) bool { return !c.SeesName(status.Queue.GetName()) })
 }
 
 // mostReasons are given in one list of queues.
@@ -93,9 +88,9 @@ func (s *server) getQueue(ctx context.Context, r *v1.GetQueueRequest) (*v1.GetQu
 	if err := withinPrefix(ctx, "queue", r.GetName()); err != nil {
 		return nil, err
 	}
-	out := &v1.GetQueueResponse{}
+	out, now := &v1.GetQueueResponse{}, s.node.Now()
 	s.node.View(func(m *fsm.Machine) {
-		if status, known := m.QueueStatus(r.GetName()); known {
+		if status, known := queueStatusAt(m, r.GetName(), now); known {
 			out.Queue = queueStatusAnswer(status)
 			out.Queue.Own = ownCounts(ctx, m, r.GetName())
 		}

@@ -189,6 +189,7 @@ func (w *workStream) take(ctx context.Context, message *v1.WorkRequest) error {
 		c := new(workCall) // each by itself: a claim that waits must not keep the others
 		calls[i] = c
 		if err := c.prepare(r, w.session, message.GetLowest()); err != nil {
+			w.refusals.count(nil, nil, err)
 			refused = append(refused, &v1.WorkAnswer{Id: r.GetId(), Answer: &v1.WorkAnswer_Error{Error: rpcerr.Body(err)}})
 			continue
 		}
@@ -439,6 +440,8 @@ func (c *workCall) answer(s *server) *v1.WorkAnswer {
 	if err := c.fill(out); err != nil {
 		out.Answer = &v1.WorkAnswer_Error{Error: rpcerr.Body(s.failure(err))}
 	}
+	s.refusals.countBody(out.GetError())
+	s.refusals.countBody(out.GetFinish().GetError())
 	return out
 }
 

@@ -2,6 +2,7 @@ package access
 
 import (
 	"cmp"
+	"slices"
 
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
@@ -115,13 +116,18 @@ func listAlertsResponse(s *sight, r *v1.ListAlertsResponse) *v1.ListAlertsRespon
 	return &v1.ListAlertsResponse{Alerts: each(s, r.GetAlerts(), alert), Index: r.GetIndex(), More: r.GetMore()}
 }
 
-// alert as the caller sees it: those about own jobs and schedules, and that the cluster has no leader, or a node is away.
+// selectedAlerts do not contain all that decides who sees them, so the handler selects them.
+var selectedAlerts = []string{"worker_backoff", "attempts_failing", "schedule_failing", "quota_full"}
+
+// alert as the caller sees it: those about own jobs and schedules, and that the cluster has no leader or is full, or a node is away.
 func alert(s *sight, a *v1.Alert) *v1.Alert {
 	switch {
 	case a.GetKind() == "no_leader" || a.GetUser() != "" && ownAlert(s, a):
 		return a
-	case a.GetKind() == "worker_backoff": // it does not name the worker's key, so the handler selects these
+	case slices.Contains(selectedAlerts, a.GetKind()):
 		return a
+	case a.GetKind() == "state_full" && a.GetLevel() == v1.AlertLevel_ALERT_LEVEL_BAD && !s.SeesAll(): // its requests may be refused
+		return &v1.Alert{Level: a.GetLevel(), Kind: a.GetKind(), Title: a.GetTitle()}
 	case a.GetKind() == "node_away":
 		return &v1.Alert{Level: a.GetLevel(), Kind: a.GetKind(), NodeId: a.GetNodeId(), Title: a.GetTitle()}
 	case a.GetNodeId() != "": // its disk or certificate

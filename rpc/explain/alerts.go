@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/fairlane-scheduler/fairlane/fsm"
+	"github.com/fairlane-scheduler/fairlane/internal/alerts"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/failures"
@@ -24,8 +25,6 @@ const (
 	renewSoonMs, renewNowMs = 14 * 24 * 3_600_000, 2 * 24 * 3_600_000
 	// MissedForMs is how long it is told that a schedule missed a time, although it goes on.
 	MissedForMs = 24 * 3_600_000
-	// lowDiskShare of its room left, in percent, is little for a node.
-	lowDiskShare = 5
 )
 
 // Situation is all that alerts are made of.
@@ -43,10 +42,14 @@ type Situation struct {
 	Missed []fsm.MissedTimes
 	// Keys that the caller may manage.
 	Keys []*logv1.ApiKey
-	// BackedOff workers, Passed jobs, and the use of the cluster-wide Limits.
-	BackedOff []fsm.WorkerView
-	Passed    []fsm.PassedJob
-	Limits    []fsm.LimitUsage
+	// BackedOff workers, Passed jobs, and the use of the cluster-wide Capacities.
+	BackedOff  []fsm.WorkerView
+	Passed     []fsm.PassedJob
+	Capacities []fsm.Capacity
+	// Attempts of the queues, the FailingSchedules, and the Quotas that are nearly full.
+	Attempts         []QueueAttempts
+	FailingSchedules []fsm.FailingSchedule
+	Quotas           []fsm.QuotaUse
 }
 
 // WaitingQueue is a queue in which jobs wait, and what binds the oldest of them.
@@ -64,11 +67,13 @@ func Alerts(s *Situation) (list []*v1.Alert) {
 		list = append(list, nodeAlerts(s, node)...)
 	}
 	for _, queue := range s.Queues {
-		if alert := queueAlert(queue); alert != nil {
+		if alert := queueAlert(queue, s.ClockMs); alert != nil {
 			list = append(list, alert)
 		}
 	}
-	list = slices.Concat(list, failureAlerts(s), missedAlerts(s), backoffAlerts(s), passedAlerts(s), fullAlerts(s))
+	failedJobs := failureAlerts(s)
+	list = slices.Concat(list, failedJobs, attemptAlerts(s, failedJobs), failingScheduleAlerts(s), missedAlerts(s), backoffAlerts(s), passedAlerts(s),
+		fullAlerts(s), quotaAlerts(s))
 	for _, key := range s.Keys {
 		if level := endLevel(key.GetExpiresMs(), s.ClockMs); level != 0 && key.GetExpiresMs() > s.ClockMs {
 			list = append(list, &v1.Alert{
@@ -77,20 +82,29 @@ func Alerts(s *Situation) (list []*v1.Alert) {
 			})
 		}
 	}
-	slices.SortStableFunc(list, func(a, b *v1.Alert) int {
-		return cmp.Or(cmp.Compare(b.GetLevel(), a.GetLevel()), cmp.Compare(rankOf(a), rankOf(b)), cmp.Compare(b.GetCount(), a.GetCount()))
-	})
+	sortAlerts(list)
 	return list
 }
 
-// alertRanks: within a level, what touches everything comes first.
-var alertRanks = []string{"no_leader", "node_away", "disk_low", "certificate_ends"}
-
-func rankOf(a *v1.Alert) int {
-	if rank := slices.Index(alertRanks, a.GetKind()); rank >= 0 {
-		return rank
+// sortAlerts orders by level. Within a level the kinds take turns, so that many alerts of one kind
+// do not push the others out of a response.
+func sortAlerts(list []*v1.Alert) {
+	ranks := make(map[string]int)
+	for i, c := range alerts.Conditions {
+		ranks[c.Kind] = i
 	}
-	return len(alertRanks)
+	slices.SortStableFunc(list, func(a, b *v1.Alert) int {
+		return cmp.Or(cmp.Compare(b.GetLevel(), a.GetLevel()), cmp.Compare(ranks[a.GetKind()], ranks[b.GetKind()]), cmp.Compare(b.GetCount(), a.GetCount()))
+	})
+	turns := make(map[*v1.Alert]int, len(list))
+	for i := 1; i < len(list); i++ {
+		if a, before := list[i], list[i-1]; a.GetKind() == before.GetKind() && a.GetLevel() == before.GetLevel() {
+			turns[a] = turns[before] + 1
+		}
+	}
+	slices.SortStableFunc(list, func(a, b *v1.Alert) int {
+		return cmp.Or(cmp.Compare(b.GetLevel(), a.GetLevel()), cmp.Compare(turns[a], turns[b]))
+	})
 }
 
 // endLevel of something that ends at an instant; 0: it is far off, or there is none.
@@ -115,6 +129,13 @@ func (s *Situation) voters() (all, answer int) {
 		}
 	}
 	return all, answer
+}
+
+// reportsLeader reports whether a node was the leader and ready when the nodes were asked.
+func (s *Situation) reportsLeader() bool {
+	return slices.ContainsFunc(s.Nodes, func(n *v1.NodeReport) bool {
+		return n.GetStatus().GetRole() == "leader" && n.GetStatus().GetNotReady() == ""
+	})
 }
 
 // leaderAlert says why this node knows of no leader. Where it reaches no majority, the others may well have one.
@@ -153,11 +174,18 @@ func nodeAlerts(s *Situation, node *v1.NodeReport) (list []*v1.Alert) {
 			Level: v1.AlertLevel_ALERT_LEVEL_BAD, Kind: "disk_low", NodeId: id, Title: name + " has too little disk space for new jobs.",
 			Detail: disk.GetShortage() + ". Enqueues are refused unless the leader and a majority of the voters have space. Free space on that disk, or shorten retention.",
 		})
-	} else if disk.GetTotalBytes() > 0 && disk.GetFreeBytes()*100 < disk.GetTotalBytes()*lowDiskShare {
+	} else if level := diskLevel(status); level != 0 {
 		list = append(list, &v1.Alert{
-			Level: v1.AlertLevel_ALERT_LEVEL_LOOK, Kind: "disk_low", NodeId: id,
-			Title: fmt.Sprintf("%s has %d%% of its disk left, %d MiB.", name, disk.GetFreeBytes()*100/disk.GetTotalBytes(), disk.GetFreeBytes()>>20),
+			Level: level, Kind: "disk_low", NodeId: id,
+			Title:  fmt.Sprintf("%s has %d%% of its disk left, %d MiB.", name, disk.GetFreeBytes()*100/disk.GetTotalBytes(), disk.GetFreeBytes()>>20),
+			Detail: "Free space on that disk, or shorten retention.",
 		})
+	} else if why := status.GetNotLeading(); why != "" {
+		list = append(list, &v1.Alert{Level: warning, Kind: "node_unhealthy", NodeId: id, Title: name + " is not eligible to lead.", Detail: upperFirst(why) + "."})
+	}
+	// A report from before the latest election is outdated.
+	if why := status.GetNotReady(); why != "" && s.LeaderID != "" && s.reportsLeader() {
+		list = append(list, &v1.Alert{Level: warning, Kind: "node_unhealthy", NodeId: id, Title: name + " is not ready.", Detail: upperFirst(why) + "."})
 	}
 	if ends := status.GetCertificate().GetNotAfterMs(); endLevel(ends, s.ClockMs) != 0 {
 		list = append(list, &v1.Alert{
@@ -169,11 +197,11 @@ func nodeAlerts(s *Situation, node *v1.NodeReport) (list []*v1.Alert) {
 }
 
 // queueAlert says what keeps the oldest job of a queue from starting, if that does not end by itself, or takes long.
-func queueAlert(q WaitingQueue) *v1.Alert {
+func queueAlert(q WaitingQueue, nowMs int64) *v1.Alert {
 	name, counts := q.Queue.GetName(), q.Queue.GetCounts()
 	stuck := q.Why.Lane == nil && q.Why.Job.GetState() == logv1.State_STATE_PENDING // no lane can take it
 	alert := &v1.Alert{
-		Level: v1.AlertLevel_ALERT_LEVEL_BAD, Queue: name, Job: q.Why.Job.GetId(), User: q.Why.Job.GetUser(), Count: counts.GetPending(), SinceMs: q.Why.ClockMs - q.OldestWaitMs,
+		Level: v1.AlertLevel_ALERT_LEVEL_BAD, Queue: name, Job: q.Why.Job.GetId(), User: q.Why.Job.GetUser(), Count: counts.GetPending(), SinceMs: nowMs - q.OldestWaitMs,
 		Detail: fmt.Sprintf("The queue has %s, and the oldest has waited %s.", countText(counts.GetPending(), "pending job", "pending jobs"), roughSpan(q.OldestWaitMs)),
 	}
 	bound := make(map[fsm.ConstraintKind]*fsm.Constraint)
@@ -200,7 +228,7 @@ func queueAlert(q WaitingQueue) *v1.Alert {
 	case stuck:
 		alert.Kind, alert.Title = "no_lane", "No worker can run the oldest job in queue "+name+"."
 		alert.Detail += " " + upperFirst(waitText(q.Why)) + "."
-	case limitAlert(q.Why, alert):
+	case limitAlert(q.Why, alert), exhaustedAlert(q, alert):
 	case q.OldestWaitMs < leastLimitMs:
 		return nil
 	default:

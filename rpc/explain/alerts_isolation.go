@@ -8,12 +8,8 @@ import (
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
-const (
-	// leastPassedMs is twice the default hold_after, so a hold that works quickly raises no alert.
-	leastPassedMs = 2 * fsm.DefaultHoldAfterMs
-	// nearlyFullShare of a limit, in percent, is little to have left before its reserve.
-	nearlyFullShare = 5
-)
+// leastPassedMs is twice the default hold_after, so a hold that works quickly raises no alert.
+const leastPassedMs = 2 * fsm.DefaultHoldAfterMs
 
 // backoffAlerts name each worker that is backed off.
 func backoffAlerts(s *Situation) (list []*v1.Alert) {
@@ -56,29 +52,6 @@ func passedAlerts(s *Situation) (list []*v1.Alert) {
 		if p.Holder != "" {
 			alert.Detail = "Worker " + p.Holder + " holds room for it. It starts when enough of that worker's running jobs have finished."
 		}
-	}
-	return list
-}
-
-// fullAlerts name the cluster-wide limits that are nearly used up.
-func fullAlerts(s *Situation) (list []*v1.Alert) {
-	for _, u := range s.Limits {
-		open := u.Most - u.Reserve
-		if u.Used < open-u.Most*nearlyFullShare/100 {
-			continue
-		}
-		alert := &v1.Alert{
-			Level: v1.AlertLevel_ALERT_LEVEL_LOOK, Kind: "state_full", Count: u.Used,
-			Title:  fmt.Sprintf("The cluster has used %d%% of %s.", u.Used*100/max(u.Most, 1), u.Limit),
-			Detail: "fairlane cluster usage shows who holds most of it.",
-		}
-		if u.Reserve > 0 {
-			alert.Detail += fmt.Sprintf(" From %d%%, only users and API keys that hold little of it can add more.", (open*100+u.Most/2)/u.Most)
-		}
-		if u.Used >= u.Most-u.Most/100 {
-			alert.Level = v1.AlertLevel_ALERT_LEVEL_BAD
-		}
-		list = append(list, alert)
 	}
 	return list
 }

@@ -46,6 +46,7 @@ func TestAlerts(t *testing.T) {
 	behind := func(limit fsm.Constraint) Situation {
 		return Situation{Queues: []WaitingQueue{waitingQueue("q", 2*minute, lane, limit)}}
 	}
+	const exhausted = "Limit llm is exhausted, and jobs in queue q wait for it."
 	const bad, look = v1.AlertLevel_ALERT_LEVEL_BAD, v1.AlertLevel_ALERT_LEVEL_LOOK
 	for _, c := range []struct {
 		what  string
@@ -64,9 +65,9 @@ func TestAlerts(t *testing.T) {
 			look, "User ana is at the limit of 3 running jobs in queue q."},
 		{"a paused queue", Situation{Queues: []WaitingQueue{waitingQueue("q", 10, lane, fsm.Constraint{Kind: fsm.BoundQueuePaused, Queue: "q"})}}, look, "Queue q is paused and has pending jobs."},
 		{"a limit paused without an end", behind(fsm.Constraint{Kind: fsm.BoundLimitPaused, Limit: "llm"}), look, "Limit llm is paused, and jobs in queue q wait for it."},
-		{"a limit paused for a while", behind(fsm.Constraint{Kind: fsm.BoundLimitPaused, Limit: "llm", UntilMs: 101 * minute}), 0, ""},
-		{"a short debt", behind(fsm.Constraint{Kind: fsm.BoundLimitRate, Limit: "llm", Resource: "cost", Value: -5, UntilMs: 160 * minute}), 0, ""},
-		{"a slow rate", behind(fsm.Constraint{Kind: fsm.BoundLimitRate, Limit: "llm", Resource: "starts", UntilMs: 900 * minute}), 0, ""},
+		{"a limit paused for a while", behind(fsm.Constraint{Kind: fsm.BoundLimitPaused, Limit: "llm", UntilMs: 101 * minute}), look, exhausted},
+		{"a short debt", behind(fsm.Constraint{Kind: fsm.BoundLimitRate, Limit: "llm", Resource: "cost", Value: -5, UntilMs: 160 * minute}), look, exhausted},
+		{"a slow rate", behind(fsm.Constraint{Kind: fsm.BoundLimitRate, Limit: "llm", Resource: "starts", UntilMs: 900 * minute}), look, exhausted},
 		{"a long debt", behind(fsm.Constraint{Kind: fsm.BoundLimitRate, Limit: "llm", PerUser: true, User: "ana", Resource: "cost", Value: -5, UntilMs: 220 * minute}),
 			look, "Limit llm for user ana has a cost debt of 5 and admits no job for another 2 h."},
 		{"a node that is away", Situation{Nodes: away}, bad, "Node 10.0.0.2:7171 is unreachable."},
@@ -127,16 +128,12 @@ func TestIsolationAlerts(t *testing.T) {
 	for _, a := range Alerts(&Situation{LeaderID: "a", ClockMs: noon,
 		BackedOff: []fsm.WorkerView{{Name: "bad", Backoffs: []fsm.BackoffView{{Queue: "q", Kind: "k", AllUsers: true, Failures: 5}}}},
 		Passed:    []fsm.PassedJob{passed(1, "q", 61_000, ""), passed(2, "q", 90_000, "w"), passed(3, "r", 59_000, "")},
-		Limits: []fsm.LimitUsage{{Limit: "max_jobs", Used: 90, Most: 100, Reserve: 5}, {Limit: "max_users", Used: 94, Most: 100},
-			{Limit: "max_queues", Used: 100, Most: 100}},
 	}) {
 		got = append(got, fmt.Sprintf("%s %s worker=%s job=%d count=%d", a.GetLevel(), a.GetKind(), a.GetWorker(), a.GetJob(), a.GetCount()))
 	}
 	slices.Sort(got)
 	if want := []string{
-		"ALERT_LEVEL_BAD state_full worker= job=0 count=100",
 		"ALERT_LEVEL_LOOK job_passed worker=w job=2 count=2",
-		"ALERT_LEVEL_LOOK state_full worker= job=0 count=90",
 		"ALERT_LEVEL_LOOK worker_backoff worker=bad job=0 count=5",
 	}; !slices.Equal(got, want) {
 		t.Errorf("got %q", got)

@@ -109,7 +109,7 @@ func briefLimit(a *fsm.WhyAnswer, c fsm.Constraint) string {
 }
 
 // limitAlert completes the alert of a queue whose oldest job is behind a pause without an end or a
-// long debt. It reports false for any other wait: a backlog behind a limit is normal.
+// long debt. It reports false for any other wait.
 func limitAlert(a *fsm.WhyAnswer, alert *v1.Alert) bool {
 	for _, c := range a.Constraints {
 		switch g := boundGate(c); {
@@ -124,6 +124,31 @@ func limitAlert(a *fsm.WhyAnswer, alert *v1.Alert) bool {
 			continue
 		}
 		alert.Level = v1.AlertLevel_ALERT_LEVEL_LOOK
+		return true
+	}
+	return false
+}
+
+// exhaustedAlert completes the alert of a queue whose oldest job waits long for a limit, including
+// the wait that is still to come. It reports false for any other wait.
+func exhaustedAlert(q WaitingQueue, alert *v1.Alert) bool {
+	for _, c := range q.Why.Constraints {
+		var cause string
+		switch {
+		case q.OldestWaitMs+max(0, c.UntilMs-q.Why.ClockMs) < leastLimitMs:
+			continue
+		case c.Kind == fsm.BoundLimitRate:
+			cause = limitRateText(q.Why, c)
+		case c.Kind == fsm.BoundLimitPaused:
+			cause = limitPausedText(q.Why, c)
+		case c.Kind == fsm.BoundLimitRunning:
+			cause = briefLimit(q.Why, c)
+		default:
+			continue
+		}
+		alert.Level, alert.Kind = warning, "limit_exhausted"
+		alert.Title = upperFirst(boundGate(c).String()) + " is exhausted, and jobs in queue " + alert.GetQueue() + " wait for it."
+		alert.Detail += " " + upperFirst(cause) + "."
 		return true
 	}
 	return false

@@ -13,6 +13,7 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/errtext"
 )
 
 const (
@@ -22,7 +23,7 @@ const (
 	// maxGroups of one hour have their error counted; beyond them a queue's and kind's errors are counted as one.
 	maxGroups = 500
 	// maxErrorBytes of an error tell it from others.
-	maxErrorBytes = 200
+	maxErrorBytes = errtext.MaxBytes
 	// lookTime between two looks: less than the 10 s for which every job that ended is kept.
 	lookTime = 4 * time.Second
 )
@@ -150,24 +151,15 @@ func (c *Counts) count(j *logv1.Job) {
 		h.groups[key] = g
 	}
 	g.Count++
-	g.Job, g.LastMs, g.Last = j.GetId(), at, strings.Clone(firstLine(j))
+	g.Job, g.LastMs, g.Last = j.GetId(), at, strings.Clone(errtext.Summary(j.GetError()))
 	if g.Worker != j.GetWorker() {
 		g.Worker = ""
 	}
 }
 
-// firstLine of the error that a job ended with, not longer than a sort of error.
-func firstLine(j *logv1.Job) string {
-	text, _, _ := strings.Cut(strings.TrimSpace(j.GetError()), "\n")
-	if len(text) > maxErrorBytes {
-		return strings.ToValidUTF8(text[:maxErrorBytes], "") + "…"
-	}
-	return text
-}
-
 // sortOf error that a job ended with: its first line, in which each number is a #.
 func sortOf(j *logv1.Job) string {
-	text, _, _ := strings.Cut(strings.TrimSpace(j.GetError()), "\n")
+	text := errtext.Line(j.GetError())
 	if text == "" {
 		if j.GetState() == logv1.State_STATE_TIMED_OUT {
 			return "timed out"

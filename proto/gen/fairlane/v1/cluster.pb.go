@@ -4163,8 +4163,13 @@ func (x *LateFire) GetJob() uint64 {
 	return 0
 }
 
+// Nodes up to release fc34218 ignore both filters.
 type ListAlertsRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// queue selects the alerts about one queue. Empty means all.
+	Queue string `protobuf:"bytes,1,opt,name=queue,proto3" json:"queue,omitempty"`
+	// kinds selects the alerts of these kinds. Empty means all.
+	Kinds         []string `protobuf:"bytes,2,rep,name=kinds,proto3" json:"kinds,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4197,6 +4202,20 @@ func (x *ListAlertsRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use ListAlertsRequest.ProtoReflect.Descriptor instead.
 func (*ListAlertsRequest) Descriptor() ([]byte, []int) {
 	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{57}
+}
+
+func (x *ListAlertsRequest) GetQueue() string {
+	if x != nil {
+		return x.Queue
+	}
+	return ""
+}
+
+func (x *ListAlertsRequest) GetKinds() []string {
+	if x != nil {
+		return x.Kinds
+	}
+	return nil
 }
 
 type ListAlertsResponse struct {
@@ -4264,9 +4283,7 @@ func (x *ListAlertsResponse) GetMore() int32 {
 type Alert struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Level AlertLevel             `protobuf:"varint,1,opt,name=level,proto3,enum=fairlane.v1.AlertLevel" json:"level,omitempty"`
-	// kind is one of no_leader, node_away, disk_low, certificate_ends, queue_paused, no_lane,
-	// no_handler, lane_too_small, at_limit, failing, attempts_failing, schedule_failing,
-	// schedule_missed, key_ends, worker_backoff, job_passed or state_full. See docs/alerts.md.
+	// kind names the condition, such as no_leader or attempts_failing. docs/alerts.md lists them.
 	Kind string `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
 	// title is a one-sentence summary, and detail has further information.
 	Title  string `protobuf:"bytes,3,opt,name=title,proto3" json:"title,omitempty"`
@@ -4752,8 +4769,10 @@ const file_fairlane_v1_cluster_proto_rawDesc = "" +
 	"\bschedule\x18\x01 \x01(\tR\bschedule\x12\x17\n" +
 	"\afire_ms\x18\x02 \x01(\x03R\x06fireMs\x12\x13\n" +
 	"\x05at_ms\x18\x03 \x01(\x03R\x04atMs\x12\x10\n" +
-	"\x03job\x18\x04 \x01(\x04R\x03job\"\x13\n" +
-	"\x11ListAlertsRequest\"j\n" +
+	"\x03job\x18\x04 \x01(\x04R\x03job\"?\n" +
+	"\x11ListAlertsRequest\x12\x14\n" +
+	"\x05queue\x18\x01 \x01(\tR\x05queue\x12\x14\n" +
+	"\x05kinds\x18\x02 \x03(\tR\x05kinds\"j\n" +
 	"\x12ListAlertsResponse\x12*\n" +
 	"\x06alerts\x18\x01 \x03(\v2\x12.fairlane.v1.AlertR\x06alerts\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x12\n" +

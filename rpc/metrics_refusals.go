@@ -1,0 +1,88 @@
+package rpc
+
+import (
+	"context"
+	"net/http"
+	"sync/atomic"
+
+	"connectrpc.com/connect"
+
+	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
+	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
+)
+
+var refusalCount = describe("refusals_total", "Errors that this node returned to clients, by reason. Each job of a batch counts.", "reason")
+
+// refusals counts errors by reason, and is the interceptor that does so. It is safe for concurrent
+// use. The zero value counts nothing.
+type refusals map[rpcerr.Reason]*atomic.Uint64
+
+func newRefusals() refusals {
+	r := make(refusals)
+	for _, entry := range rpcerr.Table {
+		r[entry.Reason] = new(atomic.Uint64)
+	}
+	return r
+}
+
+// count skips a forwarded request: the node that the client called counts it.
+func (r refusals) count(request http.Header, response any, err error) {
+	if request[forwardedHeader] != nil {
+		return
+	}
+	if err != nil {
+		reason, _, _ := rpcerr.ReasonOf(err)
+		r.add(reason)
+		return
+	}
+	switch response := response.(type) {
+	case *v1.EnqueueManyResponse:
+		for _, result := range response.GetResults() {
+			r.countBody(result.GetError())
+		}
+	case *v1.FinishResponse:
+		r.countBody(response.GetError())
+	}
+}
+
+func (r refusals) countBody(body *v1.ErrorBody) {
+	if body != nil {
+		r.add(rpcerr.Reason(body.GetReason()))
+	}
+}
+
+func (r refusals) add(reason rpcerr.Reason) {
+	if n := r[reason]; n != nil {
+		n.Add(1)
+	}
+}
+
+func (r refusals) collect(out samples) {
+	for reason, n := range r {
+		out.counter(refusalCount, n.Load(), string(reason))
+	}
+}
+
+func (r refusals) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
+	return func(ctx context.Context, request connect.AnyRequest) (connect.AnyResponse, error) {
+		response, err := next(ctx, request)
+		var message any
+		if err == nil {
+			message = response.Any()
+		}
+		r.count(request.Header(), message, err)
+		return response, err
+	}
+}
+
+func (refusals) WrapStreamingClient(next connect.StreamingClientFunc) connect.StreamingClientFunc {
+	return next
+}
+
+func (r refusals) WrapStreamingHandler(next connect.StreamingHandlerFunc) connect.StreamingHandlerFunc {
+	return func(ctx context.Context, conn connect.StreamingHandlerConn) error {
+		err := next(ctx, conn)
+		r.count(conn.RequestHeader(), nil, err)
+		return err
+	}
+}
