@@ -26,7 +26,7 @@ responded within --timeout or the command line is invalid.
 Use --format json for scripts, --format nagios for one line with performance data, or --format
 prometheus for the node exporter's textfile collector.`,
 	}
-	group.AddCommand(newCheckClusterCmd(a), newCheckQueueCmd(a), newCheckWorkersCmd(a), newCheckLagCmd(a))
+	group.AddCommand(newCheckAlertsCmd(a), newCheckClusterCmd(a), newCheckQueueCmd(a), newCheckWorkersCmd(a), newCheckLagCmd(a))
 	return group
 }
 
@@ -42,11 +42,16 @@ func codeOf(cmd *cobra.Command, err error) int {
 // checkFlags are the limits and the format; what the limits count is the check's.
 type checkFlags struct {
 	warn, crit, format string
+	ignored            []string // kinds of alerts
 }
 
 func (f *checkFlags) add(cmd *cobra.Command, warn, crit, unit string) {
 	cmd.Flags().StringVar(&f.warn, "warn", warn, "warning `threshold`: "+unit)
 	cmd.Flags().StringVar(&f.crit, "crit", crit, "critical `threshold`: "+unit)
+	f.addFormat(cmd)
+}
+
+func (f *checkFlags) addFormat(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.format, "format", check.FormatText, "output `format`: text, json, nagios or prometheus; -o json implies json")
 }
 
@@ -59,7 +64,7 @@ func (f *checkFlags) run(cmd *cobra.Command, a *app, name string, parse check.Un
 		return &exitError{exitUnknown, fmt.Errorf("--format %q: expected text, json, nagios or prometheus", f.format)}
 	}
 	limits, err := check.ParseLimits(f.warn, f.crit, parse)
-	if err != nil {
+	if err = errors.Join(err, f.checkIgnored()); err != nil {
 		return &exitError{exitUnknown, err}
 	}
 	ctx, cancel := context.WithTimeout(cmd.Context(), a.timeout+5*time.Second)
@@ -93,9 +98,14 @@ from both thresholds.
 
 The check is also critical if there is no leader or a node's certificate has expired. It also warns
 if a node is unreachable, not ready or not eligible to lead, or if its certificate expires within
---cert-days.`,
+--cert-days.
+
+It reports the alerts disk_low and state_full at their own level. Alerts about jobs, queues and
+workers are mentioned but do not change the exit status, so that one user's failing jobs cannot hold
+up a rolling upgrade that waits for this check. To monitor those, use fairlane check alerts.`,
 	}
 	f.add(cmd, "0", "-1", "at most this many more voters can fail without losing the quorum")
+	f.addIgnore(cmd)
 	days := cmd.Flags().Int("cert-days", 14, "warn if a node's certificate expires within this many days")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		return f.run(cmd, a, "cluster", check.Count, func(ctx context.Context, l check.Limits) (check.Result, error) {
@@ -103,7 +113,16 @@ if a node is unreachable, not ready or not eligible to lead, or if its certifica
 			if err != nil {
 				return check.Result{}, err
 			}
-			return check.Cluster(s, nodes, l, *days, time.Now()), nil
+			result := check.Cluster(s, nodes, l, *days, time.Now())
+			if result.State >= check.Critical {
+				return result, nil
+			}
+			if result, err = f.withAlerts(ctx, a, result, "cluster", ""); err != nil || result.State != check.OK {
+				return result, err
+			}
+			others, err := listAlerts(ctx, a, &fairlanev1.ListAlertsRequest{Kinds: f.kinds("alerts")})
+			result.MentionAlerts(others)
+			return result, err
 		})
 	}
 	return cmd
@@ -115,9 +134,11 @@ func newCheckQueueCmd(a *app) *cobra.Command {
 		Use: "queue QUEUE", Short: "Check a queue's longest wait or its backlog", Args: cobra.ExactArgs(1),
 		Long: `Check how long the oldest pending job in a queue has waited or, with --by jobs, how many jobs are
 pending. The check is a warning or critical if the value is at or above --warn or --crit. A paused
-queue with pending jobs is at least a warning.`,
+queue with pending jobs is at least a warning. The check also reports the queue's alerts about
+failing attempts, jobs and schedules, and about its quotas.`,
 	}
 	f.add(cmd, "5m", "30m", "a wait of at least this duration or, with --by jobs, at least this many pending jobs")
+	f.addIgnore(cmd)
 	by := cmd.Flags().String("by", "wait", "`measure` to check: wait (of the oldest pending job) or jobs (number pending; requires --warn and --crit)")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		unit := check.Duration
@@ -136,7 +157,7 @@ queue with pending jobs is at least a warning.`,
 			if err != nil {
 				return check.Result{}, err
 			}
-			return check.Queue(res.GetQueue(), *by == "jobs", l), nil
+			return f.withAlerts(ctx, a, check.Queue(res.GetQueue(), *by == "jobs", l), "queue", args[0])
 		})
 	}
 	return cmd
@@ -148,9 +169,11 @@ func newCheckWorkersCmd(a *app) *cobra.Command {
 		Use: "workers", Short: "Check the number of workers, and that every backlog has one", Args: cobra.NoArgs,
 		Long: `Check the number of active workers; draining workers do not count. The check is a warning or
 critical if the number is at or below --warn or --crit. It is at least a warning if a queue has
-pending jobs and no active worker has a lane for it.`,
+pending jobs and no active worker has a lane for it. It also reports the alerts about workers that
+are backed off, and about jobs that no worker has a handler or the resources for.`,
 	}
 	f.add(cmd, "0", "0", "at most this many active workers")
+	f.addIgnore(cmd)
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		return f.run(cmd, a, "workers", check.Count, func(ctx context.Context, l check.Limits) (check.Result, error) {
 			workers, err := allWorkers(ctx, a)
@@ -161,7 +184,7 @@ pending jobs and no active worker has a lane for it.`,
 			if err != nil {
 				return check.Result{}, err
 			}
-			return check.Workers(workers.GetWorkers(), queues.GetQueues(), l), nil
+			return f.withAlerts(ctx, a, check.Workers(workers.GetWorkers(), queues.GetQueues(), l), "workers", "")
 		})
 	}
 	return cmd

@@ -99,6 +99,8 @@ func checks(t *testing.T, api string) {
 		{"check queue seen --by jobs", 3, ""},
 		{"check queue", 3, ""},
 		{"check queue seen --nosuch", 3, ""},
+		{"check alerts --ignore nosuch", 3, ""},
+		{"check alerts --ignore no_lane,disk_low --format nagios", 0, "FAIRLANE ALERTS OK - no alerts | active=0"},
 		{"check lag --format xml", 3, ""},
 		{"check workers", 1, "1 pending job in queue seen, which no worker serves"},
 		{"check workers --format prometheus", 1, `fairlane_check_state{check="workers"} 1`},

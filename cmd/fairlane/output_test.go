@@ -93,6 +93,7 @@ var printed = []struct {
 	{"cluster settings get", list, 0},
 	{"cluster settings get max_queues", word, 0},
 	{"cluster settings set max_queues=20000", list, 0},
+	{"check alerts", word, 0},
 	{"check cluster", word, 0},
 	{"check queue default", word, 0},
 	{"check workers", details, 2},

@@ -107,8 +107,8 @@ func (o overview) printJSON(out io.Writer) error {
 
 func (o overview) table(w io.Writer) {
 	jobs := o.status.GetTotals().GetJobs()
-	fmt.Fprintf(w, "%d waiting, %d running, %d failed; %d workers; log index %d\n\n", jobs.GetPending()+jobs.GetScheduled(), jobs.GetRunning(),
-		jobs.GetFailed()+jobs.GetTimedOut(), o.status.GetTotals().GetWorkers(), o.alerts.GetIndex())
+	fmt.Fprintf(w, "%d waiting, %d running, %d retrying, %d failed; %d workers; log index %d\n\n", jobs.GetPending()+jobs.GetScheduled()-jobs.GetRetrying(),
+		jobs.GetRunning(), jobs.GetRetrying(), jobs.GetFailed()+jobs.GetTimedOut(), o.status.GetTotals().GetWorkers(), o.alerts.GetIndex())
 	if len(o.alerts.GetAlerts()) == 0 {
 		fmt.Fprint(w, "No alerts.\n")
 	}
@@ -127,9 +127,9 @@ func (o overview) table(w io.Writer) {
 		return q.GetCounts().GetPending()+q.GetCounts().GetRunning()+q.GetCounts().GetScheduled() == 0
 	})
 	fmt.Fprintln(w)
-	row(w, "QUEUE", "PENDING", "RUNNING", "USERS", "OLDEST_WAIT", "WAITING_FOR")
+	row(w, "QUEUE", "PENDING", "RETRYING", "RUNNING", "USERS", "OLDEST_WAIT", "WAITING_FOR")
 	for _, q := range queues[:min(len(queues), topRows)] {
-		row(w, q.GetName(), q.GetCounts().GetPending(), q.GetCounts().GetRunning(), q.GetUsers(), waitText(q.GetOldestWaitMs()), q.GetWaitReason())
+		row(w, q.GetName(), q.GetCounts().GetPending(), q.GetCounts().GetRetrying(), q.GetCounts().GetRunning(), q.GetUsers(), waitText(q.GetOldestWaitMs()), q.GetWaitReason())
 	}
 	if more := len(queues) - topRows; more > 0 {
 		fmt.Fprintf(w, "and %d more\n", more)

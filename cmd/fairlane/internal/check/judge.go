@@ -86,6 +86,9 @@ func Queue(q *fairlanev1.Queue, byJobs bool, l Limits) Result {
 	waiting := float64(q.GetCounts().GetPending())
 	oldest := max(0, float64(q.GetOldestWaitMs())/1000) // -1: none waits
 	text := fmt.Sprintf("queue %s has %s; the oldest has waited %v", q.GetName(), count(q.GetCounts().GetPending(), "pending job"), time.Duration(oldest*float64(time.Second)).Round(time.Millisecond))
+	if n := q.GetCounts().GetRetrying(); n > 0 {
+		text += "; " + count(n, "job") + " retrying"
+	}
 	judged := oldest
 	if byJobs {
 		judged = waiting
@@ -103,7 +106,8 @@ func Queue(q *fairlanev1.Queue, byJobs bool, l Limits) Result {
 	} else {
 		oldestValue = l.value("oldest_wait", oldest, "s")
 	}
-	r.Values = []Value{oldestValue, waitingValue, {Name: "running", Value: float64(q.GetCounts().GetRunning())}, {Name: "users", Value: float64(q.GetUsers())}}
+	r.Values = []Value{oldestValue, waitingValue, {Name: "running", Value: float64(q.GetCounts().GetRunning())}, {Name: "users", Value: float64(q.GetUsers())},
+		{Name: "retrying", Value: float64(q.GetCounts().GetRetrying())}}
 	return r
 }
 

@@ -7,6 +7,7 @@ import (
 	"io"
 	"strconv"
 	"strings"
+	"unicode"
 
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/input"
 )
@@ -157,7 +158,7 @@ func limit(v *float64) string {
 // clean leaves one line.
 func clean(text string) string {
 	return strings.Map(func(r rune) rune {
-		if r < ' ' || r == 0x7f {
+		if unicode.IsControl(r) {
 			return ' '
 		}
 		return r
