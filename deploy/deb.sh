@@ -14,6 +14,7 @@ install -D -m 755 "$program" "$root/usr/bin/fairlane"
 install -D -m 644 "$here/fairlane.service" "$root/usr/lib/systemd/system/fairlane.service"
 install -D -m 644 "$here/fairlane.toml" "$root/etc/fairlane/fairlane.toml"
 install -D -m 644 "$here/../LICENSE" "$root/usr/share/doc/fairlane/copyright"
+install -D -m 644 -t "$root/usr/share/fairlane" "$here/monitoring/alerts.yml" "$here/monitoring/grafana.json"
 install -D -m 755 -t "$root/DEBIAN" "$here/debian/postinst" "$here/debian/prerm" "$here/debian/postrm"
 echo /etc/fairlane/fairlane.toml >"$root/DEBIAN/conffiles" # an upgrade keeps the operator's changes
 # Debian sorts 0.1.0~dev before 0.1.0, but 0.1.0-dev after it.

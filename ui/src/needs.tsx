@@ -18,6 +18,8 @@ export interface Alert {
   schedule?: string;
   nodeId?: string;
   key?: string;
+  user?: string;
+  count?: string;
 }
 
 export interface Alerts {
@@ -42,7 +44,13 @@ export function way(one: Alert): [path: string, word: string] {
       to("jobs", { f: `state:failed,timed_out${one.queue ? ` queue:${one.queue}` : ""}` }),
       "View failed jobs",
     ];
-  if (one.kind === "attempts_failing") return [retryingJobs(one.queue), "View retrying jobs"];
+  if (one.kind === "attempts_failing" && one.count) return [retryingJobs(one.queue), "View retrying jobs"];
+  if (one.kind === "attempts_failing" && one.job) return [to(["jobs", one.job]), "View a failed attempt"];
+  if (one.kind === "quota_full" && !one.queue)
+    return [
+      to("jobs", { f: `state:scheduled,pending,running${one.user ? " " + term("user", one.user) : ""}` }),
+      "View jobs",
+    ];
   if (one.kind === "schedule_failing" && one.schedule)
     return [
       to("jobs", { f: `state:failed,timed_out ${term("schedule", one.schedule)}` }),
@@ -110,7 +118,9 @@ export function Needs(p: {
   const list = p.about ? alerts.list.filter(p.about) : alerts.list;
   if (!list.length && !alerts.error) {
     if (p.notice) return <section class="panel calm notice">{p.notice}</section>;
-    return p.children && !leaderless && !oldSince ? <section class="panel calm">{p.children}</section> : null;
+    return p.children && !leaderless && !oldSince && !alerts.more ? (
+      <section class="panel calm">{p.children}</section>
+    ) : null;
   }
   return (
     <section class="panel needs" aria-label="Alerts">

@@ -9,10 +9,11 @@ import { Hands } from "./town.js";
 // What the page costs while very many jobs wait: when each view shows what it read, and how long the
 // browser waits for the answer to each of its requests. It only reports times. ui/ci leaves it out.
 // After "make build" and "ui/ci quick":
-//   FAIRLANE_BINARY=$PWD/bin/fairlane FAIRLANE_PAGE_JOBS=1000000 node ui/build/test/scale.test.js
+//   FAIRLANE_BINARY=$PWD/bin/fairlane FAIRLANE_PAGE_JOBS=1000000 FAIRLANE_PAGE_QUEUES=10000 node ui/build/test/scale.test.js
 
 const jobs = Number(process.env["FAIRLANE_PAGE_JOBS"] ?? 5000),
   users = Math.max(20, jobs / 100),
+  queues = Number(process.env["FAIRLANE_PAGE_QUEUES"] ?? 1), // half of the jobs are spread over them
   busy = 20, // so many run, and so many have ended
   rounds = Number(process.env["FAIRLANE_PAGE_ROUNDS"] ?? 3);
 
@@ -35,6 +36,7 @@ before(async () => {
   cluster = await Cluster.start();
   client = new Client({ endpoints: cluster.endpoints, timeoutMs: 120_000 });
   browser = await browse();
+  await client.read("ClusterService/SetSettings", { settings: { maxQueues: 20_000 } });
   await fill();
   hands = await Hands.register((method, request) => client.read(method, request), "gpu-1", "scale:32 *:8");
   for (let i = 0; i < busy; i++) {
@@ -66,7 +68,7 @@ async function fill(): Promise<void> {
       next += n;
       const list = Array.from({ length: n }, (_, i) => ({
         kind: "image.generate",
-        queue: "scale",
+        queue: first >= jobs / 2 && (first + i) % queues ? `queue-${(first + i) % queues}` : "scale",
         user: `user-${(first + i) % users}`,
         json: '{"prompt":"harbour at dawn","steps":60}',
       }));
@@ -81,12 +83,15 @@ const views = (): string[] => [
   "jobs",
   ...["running", "pending", "succeeded", "failed"].map((state) => filtered(`state:${state}`)),
   ...["queue:scale", "user:user-7", "user:nobody", "kind:nothing", "label:a=b", "id:77"].map(filtered),
+  ...["state:retrying", "error:nothing", "worker:nobody", "key:nothing"].map(filtered),
   ...["oldest", "newest", "runs", "failed"].map((name) => `jobs/${ids[name as keyof typeof ids]}`),
   "queues",
   "queues/scale",
   "workers",
   "schedules",
   "cluster",
+  "limits",
+  "usage",
   "log",
   "keys",
 ];
@@ -113,6 +118,11 @@ for (const [name, settings, paused, of] of [
       const times: number[] = [];
       for (let round = 0; round < rounds; round++) times.push(await visit(path, requests));
       console.log(`shown after ${row(times)}  /${decodeURIComponent(path)}`);
+    }
+    for (let round = 0; round < rounds; round++) {
+      const start = performance.now();
+      await (await fetch(`${cluster.endpoints[0]}/metrics`)).text();
+      requests.set("/metrics", [...(requests.get("/metrics") ?? []), performance.now() - start]);
     }
     tell(requests);
   });

@@ -1,0 +1,74 @@
+package alerts
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
+)
+
+// names returns the distinct matches of a pattern's group in some files, split at "|".
+func names(t *testing.T, pattern string, globs ...string) (found []string) {
+	t.Helper()
+	for _, glob := range globs {
+		paths, _ := filepath.Glob("../../" + glob)
+		for _, path := range paths {
+			text, err := os.ReadFile(path)
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, match := range regexp.MustCompile(pattern).FindAllStringSubmatch(string(text), -1) {
+				if !strings.HasSuffix(path, "_test.go") {
+					found = append(found, strings.Split(match[1], "|")...)
+				}
+			}
+		}
+	}
+	slices.Sort(found)
+	return slices.Compact(found)
+}
+
+func TestOneListOfConditions(t *testing.T) {
+	want := slices.Sorted(slices.Values(KindsOf("alerts")))
+	for where, got := range map[string][]string{
+		"the server": names(t, `(?:\bKind: |alert\.Kind\b[^"\n]* = [^"\n]*)"(\w+)"`, "rpc/explain/alerts*.go", "rpc/explain/limits.go"),
+		"the manual": names(t, "(?m)^\\| \\[?`(\\w+)`", "docs/alerts.md"),
+		"the rules":  names(t, `kind=~?"([\w|]+)"`, "deploy/monitoring/alerts.yml"),
+	} {
+		if !slices.Equal(got, want) {
+			t.Errorf("%s has %v, want %v", where, got, want)
+		}
+	}
+}
+
+// A misspelled metric would make a rule silent, in its unit test too. TestMetricsPage checks that
+// the manual lists the real metrics.
+func TestRulesUseRealMetrics(t *testing.T) {
+	known := names(t, "(?m)^\\| `(fairlane_\\w+)`", "docs/metrics.md")
+	for _, name := range names(t, `(fairlane_\w+)`, "deploy/monitoring/*") {
+		if !slices.Contains(known, strings.TrimSuffix(name, "_bucket")) {
+			t.Errorf("there is no metric %s", name)
+		}
+	}
+}
+
+func TestPrometheusRules(t *testing.T) {
+	rules, tested := names(t, `alert: (\w+)`, "deploy/monitoring/alerts.yml"), names(t, `alertname="(\w+)"`, "deploy/monitoring/alerts_test.yml")
+	if len(rules) == 0 || !slices.Equal(rules, tested) {
+		t.Errorf("the rules are %v, but the tests expect %v", rules, tested)
+	}
+	testenv.Long(t)
+	testenv.Program(t, "promtool", "install Prometheus")
+	for _, args := range [][]string{{"check", "rules", "alerts.yml"}, {"test", "rules", "alerts_test.yml"}} {
+		cmd := exec.CommandContext(t.Context(), "promtool", args...)
+		cmd.Dir = "../../deploy/monitoring"
+		if out, err := cmd.CombinedOutput(); err != nil {
+			t.Errorf("promtool %v: %v\n%s", args, err, out)
+		}
+	}
+}
