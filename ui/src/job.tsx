@@ -1,10 +1,15 @@
 import { useLayoutEffect, useRef } from "preact/hooks";
-import { change, type Job, read, reasonOf, type Step, type Why } from "./api.js";
+import { stripAnsi } from "./ansi.js";
+import { type Job, read, reasonOf, type Step, type Why } from "./api.js";
+import { type AttemptList, Attempts, Preformatted, readAttempts } from "./attempts.js";
 import { Page } from "./frame.js";
+import { JobButtons } from "./job-forms.js";
 import { useOutput } from "./job-stream.js";
+import { JobState, shownState } from "./job-table.js";
 import { live, type Reading, useReading } from "./live.js";
-import { Act, At, JobLink, Lasts, LimitedBy, may, Panel, Said, State, stateOf, User } from "./parts.js";
-import { go, to } from "./route.js";
+import { At, JobLink, Lasts, LimitedBy, Panel, Said, stateOf, User } from "./parts.js";
+import { decodeText } from "./payload.js";
+import { place, to } from "./route.js";
 import { amount, bytes, count, num, term } from "./words.js";
 import { readWhy, type Waiting, WhyWaiting } from "./why.js";
 
@@ -14,18 +19,18 @@ interface Data {
   job: Job;
   steps: Step[];
   waiting?: Waiting;
+  attempts?: AttemptList;
 }
-
-const isOver = (state: string): boolean => ["succeeded", "failed", "timed_out", "cancelled"].includes(state);
 
 async function readJob(id: string, signal: AbortSignal): Promise<Data> {
   const { job } = await read<{ job: Job }>("JobService/Get", { id }, signal);
+  const attempts = job.attempt && !job.redacted ? await readAttempts(id, signal) : undefined;
   if (["pending", "scheduled"].includes(stateOf(job))) {
     const waiting = await readWhy(job, signal);
-    return { job, steps: waiting.why.steps ?? [], waiting };
+    return { job, steps: waiting.why.steps ?? [], waiting, attempts };
   }
   const why = await read<Why>("JobService/Why", { id }, signal);
-  return { job, steps: why.steps ?? [] };
+  return { job, steps: why.steps ?? [], attempts };
 }
 
 export function JobView({ id }: { id: string }) {
@@ -36,14 +41,15 @@ export function JobView({ id }: { id: string }) {
     (event) => event.job === id || reading.data?.waiting !== undefined,
   );
   const { data, error } = reading;
-  if (!data && error && ["UNKNOWN_JOB", "INVALID_ARGUMENT", "MALFORMED"].includes(reasonOf(error) ?? ""))
+  if (error && ["UNKNOWN_JOB", "INVALID_ARGUMENT", "MALFORMED"].includes(reasonOf(error) ?? ""))
     return (
       <Page title={id} parent={["Jobs", "jobs"]}>
         <Panel label="Not found">
           <div class="empty">
             <b>Job {id} was not found.</b>
             <span class="sub">
-              Either the ID is wrong, or the job finished and was deleted after its queue's retention period.
+              The ID is wrong, or the job finished and was deleted, either manually or after its queue's
+              retention period.
             </span>
             <div>
               <a class="btn" href={to("jobs")}>
@@ -60,74 +66,46 @@ export function JobView({ id }: { id: string }) {
       parent={["Jobs", "jobs"]}
       of={reading}
       command={`fairlane job why ${id}`}
-      acts={data && <JobActs job={data.job} done={reading.again} />}
+      acts={data && <JobButtons job={data.job} done={reading.again} />}
     >
       {data && <Body data={data} done={reading.again} />}
     </Page>
   );
 }
 
-function JobActs({ job, done }: { job: Job; done: () => void }) {
-  const state = stateOf(job),
-    why = may(job),
-    { id } = job;
-  if (state === "succeeded") return null;
-  if (!isOver(state))
-    return (
-      <Act
-        why={why}
-        act={() => change("JobService/Cancel", { id }).then(done)}
-        command={`fairlane job cancel ${id}`}
-      >
-        Cancel
-      </Act>
-    );
-  if (job.retriedAs)
-    return (
-      <a class="btn" href={to(["jobs", job.retriedAs])}>
-        Retried as {job.retriedAs}
-      </a>
-    );
-  return (
-    <Act
-      why={why}
-      command={`fairlane job retry ${id}`}
-      act={async () => {
-        const next = await change<{ id: string }>("JobService/Retry", { id });
-        go(to(["jobs", next.id]));
-      }}
-    >
-      Retry
-    </Act>
-  );
-}
-
 function Body({ data, done }: { data: Data; done: () => void }) {
-  const { job, steps, waiting } = data,
+  const { job, steps, waiting, attempts } = data,
     state = stateOf(job);
   const failed = state === "failed" || state === "timed_out";
   return (
     <>
-      <div class="row base">
+      {place().query.has("deduplicated") && (
+        <p role="status">No new job was created, because this job already has that idempotency key.</p>
+      )}
+      <div class="row base text">
         <b>{job.kind ?? "another user's job"}</b>
-        <State of={state} />
+        <JobState of={shownState(job)} />
         <span>
           <Lasts job={job} />
         </span>
         {job.user && <span class="sub">for {job.user}</span>}
       </div>
       {(failed || waiting) && job.error && (
-        <section class="panel needs" aria-label="Error">
+        <section class="panel needs job-error" aria-label="Error">
           <div class={`pad ${failed ? "bad" : ""}`}>
-            <b class="text">{job.error}</b>
+            <Preformatted text={job.error} />
             <p class="sub">
               {waiting
                 ? `Attempt ${job.attempt} ended with this error. The job will be retried (max_attempts is ${job.maxAttempts}).`
                 : job.attempt
                   ? `Attempt ${job.attempt} of ${job.maxAttempts}${job.worker ? `, on ${job.worker}` : ""}.`
                   : "No attempt was started."}{" "}
-              <a href={to("jobs", { f: `state:failed,timed_out queue:${job.queue}` })}>
-                Other failed jobs in this queue
+              <a
+                href={to("jobs", {
+                  f: `state:${waiting ? "retrying" : "failed,timed_out"} queue:${job.queue}`,
+                })}
+              >
+                Other {waiting ? "retrying" : "failed"} jobs in this queue
               </a>
             </p>
           </div>
@@ -137,6 +115,7 @@ function Body({ data, done }: { data: Data; done: () => void }) {
       <div class="cols">
         <div>
           {!waiting && !job.redacted && <Output key={job.id} job={job} />}
+          {attempts && <Attempts {...attempts} />}
           <Steps job={job} steps={steps} />
         </div>
         <Facts job={job} />
@@ -166,7 +145,7 @@ function Output({ job }: { job: Job }) {
             {runs && ", live"}
           </span>
           <span class="grow" />
-          <span class="text">{progress?.message}</span>
+          <span class="text">{stripAnsi(progress?.message ?? "")}</span>
         </>
       }
     >
@@ -200,7 +179,7 @@ function Output({ job }: { job: Job }) {
             {"\n"}
           </span>
         )}
-        {text || <span class="dim">No output yet.</span>}
+        {stripAnsi(text) || <span class="dim">No output yet.</span>}
       </pre>
     </Panel>
   );
@@ -316,7 +295,7 @@ function Steps({ job, steps }: { job: Job; steps: Step[] }) {
                 </td>
                 <td>{what}</td>
                 <td class="sub">
-                  <Said text={more} />
+                  <Said text={stripAnsi(more)} />
                 </td>
                 <td class="num">
                   <a class="dim" href={to("log", { at: step.index })}>
@@ -333,14 +312,8 @@ function Steps({ job, steps }: { job: Job; steps: Step[] }) {
 }
 
 /** textOf bytes that may be text. */
-function textOf(base64: string): string {
-  const data = Uint8Array.from(atob(base64), (letter) => letter.charCodeAt(0));
-  try {
-    return new TextDecoder("utf-8", { fatal: true }).decode(data);
-  } catch {
-    return `${bytes(data.length)} of binary data`;
-  }
-}
+const textOf = (base64: string): string =>
+  decodeText(base64) ?? `${bytes(atob(base64).length)} of binary data`;
 
 function Facts({ job }: { job: Job }) {
   const payload = job.json ?? (job.data ? textOf(job.data) : "");
@@ -359,6 +332,8 @@ function Facts({ job }: { job: Job }) {
         </dd>
         {!job.redacted && (
           <>
+            <dt>Priority</dt>
+            <dd>{job.priority ?? 0}</dd>
             <dt>Attempt</dt>
             <dd>
               {num(job.attempt)} of {job.maxAttempts}
@@ -472,7 +447,7 @@ function Facts({ job }: { job: Job }) {
           <>
             <dt>Payload</dt>
             <dd>
-              <code class="text">{payload}</code>
+              <Preformatted text={payload} />
             </dd>
           </>
         )}
@@ -480,7 +455,7 @@ function Facts({ job }: { job: Job }) {
           <>
             <dt>Result</dt>
             <dd>
-              <code class="text">{textOf(job.result)}</code>
+              <Preformatted text={textOf(job.result)} />
             </dd>
           </>
         )}

@@ -1,20 +1,14 @@
-import { useState } from "preact/hooks";
-import {
-  change,
-  type Queue,
-  type QueueSettings,
-  type QueueUser,
-  read,
-  reasonOf,
-  set,
-  type Turn,
-} from "./api.js";
+import { type Queue, type QueueSettings, type QueueUser, read, reasonOf, set, type Turn } from "./api.js";
+import { formatField } from "./fields.js";
 import { Empty, Page } from "./frame.js";
+import { History } from "./history.js";
+import { NewJob } from "./job-forms.js";
+import { JobState } from "./job-table.js";
 import { useLive, useReading } from "./live.js";
-import { Needs } from "./needs.js";
+import { Needs, retryingJobs } from "./needs.js";
+import { queueFields } from "./options.gen.js";
 import {
   Act,
-  ask,
   Command,
   JobLink,
   LimitedBy,
@@ -26,9 +20,10 @@ import {
   User,
   userName,
 } from "./parts.js";
+import { editQueue } from "./queue-form.js";
 import { go, to, usePlace } from "./route.js";
 import { Shares } from "./shares.js";
-import { bytes, count, num, shell, some, span } from "./words.js";
+import { bytes, count, counted, num, shell, shownStates, some, span } from "./words.js";
 
 // The queues, and the turns of their users: one row a user, one column a turn, and the line is now.
 
@@ -56,12 +51,16 @@ export function Queues() {
     after = query.get("after") ?? undefined;
   const reading = useReading(`queues ${after ?? "by wait"}`, (signal) => listQueues(signal, 100, after)),
     { data } = reading,
-    byName = after !== undefined;
+    byName = after !== undefined,
+    retrying = data?.queues.reduce((sum, queue) => sum + num(queue.counts?.retrying), 0) ?? 0;
   return (
     <Page title="Queues" of={reading} command="fairlane queue list">
       {data?.total === 0 && <Empty of="queues" />}
       {!!data?.total && (
-        <Needs about={(one) => !!one.queue && !one.schedule}>
+        <Needs
+          about={(one) => !!one.queue && !one.schedule}
+          notice={retrying > 0 && <Retrying jobs={retrying} />}
+        >
           <Moves queues={data.queues} byName={byName} total={data.total} />
         </Needs>
       )}
@@ -97,6 +96,13 @@ export function Queues() {
   );
 }
 
+const Retrying = ({ jobs, queue }: { jobs: number; queue?: string }) => (
+  <>
+    <b>{some(jobs, "job is", "jobs are")} waiting to retry after a failed attempt.</b>{" "}
+    <a href={retryingJobs(queue)}>View retrying jobs</a>
+  </>
+);
+
 /** Moves says that nothing is stuck, and how long jobs wait at most. */
 function Moves({ queues, byName, total }: { queues: Queue[]; byName: boolean; total: number }) {
   const longest = byName ? undefined : queues.find((queue) => num(queue.oldestWaitMs) >= 0);
@@ -131,7 +137,8 @@ const Find = () => (
 function holds(queue: Queue): string {
   const running = num(queue.liveClaims),
     most = num(queue.settings?.maxRunning);
-  if (!num(queue.counts?.pending)) return "no pending jobs";
+  if (!num(queue.counts?.pending))
+    return num(queue.counts?.retrying) ? "backoff after failed attempts" : "no pending jobs";
   if (queue.waitReason) return queue.waitReason;
   if (most && running >= most) return `queue at its limit, ${most} running`;
   if (!running) return "no running jobs";
@@ -152,13 +159,14 @@ export function QueueRows({ queues, view }: { queues: Queue[]; view?: string }) 
           {steady.waiting} new
         </button>
       )}
-      <table {...steady.hold}>
+      <table class="queue-list" {...steady.hold}>
         <thead>
           <tr>
             <th>Queue</th>
             <th class="num">Pending</th>
+            <th class="num">Retrying</th>
             <th class="num">Running</th>
-            <th class="num">Failed</th>
+            <th class="num hide">Failed</th>
             <th class="num">Longest wait</th>
             <th class="hide">Blocked by</th>
           </tr>
@@ -177,11 +185,18 @@ export function QueueRows({ queues, view }: { queues: Queue[]; view?: string }) 
                   </a>
                 </td>
                 <td class="num">{count(queue.counts?.pending)}</td>
+                <td class="num">
+                  {num(queue.counts?.retrying) ? (
+                    <b class="st retrying">{count(queue.counts?.retrying)}</b>
+                  ) : (
+                    0
+                  )}
+                </td>
                 <td class="num nw">
                   {count(queue.counts?.running)}
                   {most ? ` of ${count(most)}` : ""}
                 </td>
-                <td class="num">{count(queue.counts?.failed)}</td>
+                <td class="num hide">{count(queue.counts?.failed)}</td>
                 <td class="num nw">{num(queue.oldestWaitMs) < 0 ? "–" : span(num(queue.oldestWaitMs))}</td>
                 <td class="hide sub cut" title={queue.waitReason}>
                   {queue.paused ? (
@@ -397,6 +412,12 @@ function Who({ turns }: { turns: Turns }) {
       </p>
     );
   const first = next[0];
+  if (!waiting && num(queue.counts?.retrying))
+    return (
+      <p class="lead">
+        <Retrying jobs={num(queue.counts?.retrying)} queue={queue.name} />
+      </p>
+    );
   if (!waiting) return <p class="lead">{queue.name} has no pending jobs.</p>;
   if (!first)
     return (
@@ -503,6 +524,7 @@ export function QueueView({ name }: { name: string }) {
         <>
           <Needs about={(one) => one.queue === name && !one.schedule} />
           <Who turns={data} />
+          <JobCounts queue={data.queue} />
           {data.queue.settings?.mode === "QUEUE_MODE_SHARE" && <Shares line={name} />}
           {num(data.queue.counts?.pending) > 0 && (
             <Panel label="Turns">
@@ -520,6 +542,7 @@ export function QueueView({ name }: { name: string }) {
               </p>
             </Panel>
           )}
+          <History queue={name} />
           <div class="cols">
             {data.next.length > 0 && <Next turns={data.next} />}
             <Rules queue={data.queue} />
@@ -529,6 +552,17 @@ export function QueueView({ name }: { name: string }) {
     </Page>
   );
 }
+
+const JobCounts = ({ queue }: { queue: Queue }) => (
+  <div class="chips" role="group" aria-label="Jobs by state">
+    {shownStates.map((state) => (
+      <a key={state} class="chip" href={to("jobs", { f: `state:${state} queue:${queue.name}` })}>
+        <JobState of={state} />
+        <span>{count(queue.counts?.[counted(state)])}</span>
+      </a>
+    ))}
+  </div>
+);
 
 const Next = ({ turns }: { turns: Turn[] }) => (
   <Panel title="Next jobs" note="in dispatch order, if nothing else changes">
@@ -590,6 +624,15 @@ function ceilings(settings: QueueSettings = {}): string[] {
   ].filter(Boolean);
 }
 
+/** overrides lists the retention settings and job defaults that a queue does not inherit. */
+const overrides = (settings: QueueSettings = {}): string[] =>
+  queueFields
+    .filter(
+      (field) =>
+        (field.path[0] === "limits" || field.name.startsWith("retention")) && formatField(field, settings),
+    )
+    .map((field) => `${field.name} ${formatField(field, settings)}`);
+
 function Rules({ queue }: { queue: Queue }) {
   const { settings } = queue,
     most = num(settings?.maxRunning),
@@ -640,6 +683,8 @@ function Rules({ queue }: { queue: Queue }) {
         <dd>{backoff ? `starts at ${span(backoff)}` : "off"}</dd>
         <dt>Affinity</dt>
         <dd>{affinityWait ? `warm jobs can go first for ${span(affinityWait)}` : "off"}</dd>
+        <dt>Overrides</dt>
+        <dd>{overrides(settings).join(", ") || "none"}</dd>
         <dt>Jobs</dt>
         <dd>
           <a href={to("jobs", { f: `queue:${queue.name}` })}>all</a>,{" "}
@@ -654,71 +699,20 @@ function Rules({ queue }: { queue: Queue }) {
 
 /** QueueActs are the buttons beside the title of a queue. */
 function QueueActs({ queue, done }: { queue: Queue; done: () => void }) {
-  const { name, paused, settings } = queue,
+  useLive();
+  const { name, paused } = queue,
     why = may("operate");
   const turn = async (): Promise<void> => {
     await set(`QueueService/${paused ? "Resume" : "Pause"}Queue`, { name });
     done();
   };
-  const limits = (): void =>
-    ask({
-      title: `Concurrency limits for ${name}`,
-      body: <Limits name={name} settings={settings} done={done} />,
-    });
   return (
-    <>
+    <span class="job-actions">
       <Act why={why} act={turn} command={`fairlane queue ${paused ? "resume" : "pause"} ${shell(name)}`}>
         {paused ? "Resume" : "Pause"}
       </Act>
-      <Act
-        why={why}
-        act={limits}
-        command={`fairlane queue set ${shell(name)} --max-running ${num(settings?.maxRunning)}`}
-      >
-        Limits
-      </Act>
-    </>
-  );
-}
-
-function Limits({ name, settings, done }: { name: string; settings: Queue["settings"]; done: () => void }) {
-  const [most, setMost] = useState(String(num(settings?.maxRunning))),
-    [perUser, setPerUser] = useState(String(num(settings?.maxRunningPerUser))),
-    [said, say] = useState("");
-  const field = (label: string, value: string, set: (value: string) => void) => (
-    <label>
-      <span>{label}</span>
-      <input type="number" min="0" value={value} onInput={(event) => set(event.currentTarget.value)} />
-    </label>
-  );
-  return (
-    <div class="form">
-      {field("Maximum running jobs", most, setMost)}
-      {field("Maximum running jobs per user", perUser, setPerUser)}
-      <p class="small sub">0 means no limit. Lowering a limit does not stop running jobs.</p>
-      <Command
-        text={`fairlane queue set ${shell(name)} --max-running ${most} --max-running-per-user ${perUser}`}
-      />
-      <div class="row">
-        <Act
-          go
-          why={most && perUser ? "" : "Enter a number, or 0 for no limit"}
-          act={async () => {
-            // What was not changed here may have been changed elsewhere.
-            const maxRunning = num(most) === num(settings?.maxRunning) ? undefined : most,
-              each = num(perUser) === num(settings?.maxRunningPerUser) ? undefined : perUser;
-            await change("QueueService/SetQueue", {
-              name,
-              settings: { maxRunning, maxRunningPerUser: each },
-            });
-            say("Saved.");
-            done();
-          }}
-        >
-          Save limits
-        </Act>
-        <span role="status">{said}</span>
-      </div>
-    </div>
+      {!why && <Act act={() => editQueue(name, done)}>Edit settings…</Act>}
+      <NewJob queue={name} />
+    </span>
   );
 }

@@ -1,9 +1,10 @@
 import { change, read } from "./api.js";
 import { Empty, Page } from "./frame.js";
-import { useNow, useReading } from "./live.js";
+import { useLive, useNow, useReading } from "./live.js";
 import { Needs } from "./needs.js";
 import { Act, JobLink, may, Name, Panel, Said } from "./parts.js";
 import { to } from "./route.js";
+import { editSchedule } from "./schedule-form.js";
 import { minute, minuteIn, num, shell, span, some, term } from "./words.js";
 
 // Schedules: did it run, and when next?
@@ -33,6 +34,7 @@ interface Status {
   totals?: Record<string, string>;
   lastJob?: string;
   lastState?: string;
+  failedInARow?: string;
   words?: string;
   /** ticks, newest first. */
   ticks?: Tick[];
@@ -64,12 +66,16 @@ export function Schedules({ after }: { after: string }) {
     next = data?.rows
       .filter((row) => num(row.nextMs) && !row.paused)
       .sort((a, b) => num(a.nextMs) - num(b.nextMs))[0];
+  const failing = data?.rows.filter((row) => num(row.failedInARow)).length ?? 0;
   return (
     <Page title="Schedules" of={reading} command="fairlane schedule list">
       {data?.rows.length === 0 && !after && <Empty of="schedules" />}
       {!!data?.rows.length && (
         <>
-          <Needs about={(one) => one.kind === "schedule_missed" || !!one.schedule}>
+          <Needs
+            about={(one) => one.kind.startsWith("schedule_") || !!one.schedule}
+            notice={failing > 0 && <b>The last run of {some(failing, "schedule")} failed.</b>}
+          >
             <b>No schedule has missed a run in the last day.</b>{" "}
             {next && !after && !data.next && (
               <span class="sub">
@@ -134,14 +140,15 @@ function In({ ms }: { ms: string | undefined }) {
 }
 
 function One({ row, done }: { row: Status; done: () => void }) {
+  useLive();
   const now = useNow(),
     { schedule } = row,
     { name } = schedule,
-    why = may({ user: schedule.job?.user }),
+    canChange = !may({ user: schedule.job?.user }),
+    failing = num(row.failedInARow) > 0,
     ticks = fires(row);
   const act = (method: string, word: string) => (
     <Act
-      why={why}
       label={`${word}: ${name}`}
       command={`fairlane schedule ${method.toLowerCase()} ${shell(name)}`}
       act={async () => {
@@ -153,13 +160,14 @@ function One({ row, done }: { row: Status; done: () => void }) {
     </Act>
   );
   return (
-    <tr>
+    <tr class={failing ? "failing" : undefined}>
       <td>
         <a class="plain" href={to("jobs", { f: term("schedule", name) })}>
           <b>
             <Name of={name} />
           </b>
-        </a>
+        </a>{" "}
+        {failing && <span class="tag bad">failing</span>}
         {schedule.job?.coordinator && <div class="small sub">coordinator: {schedule.job.coordinator}</div>}
       </td>
       <td>
@@ -193,10 +201,15 @@ function One({ row, done }: { row: Status; done: () => void }) {
         <Note row={row} />
       </td>
       <td class="num">
-        <span class="acts">
-          {act("Trigger", "Run now")}
-          {row.paused ? act("Resume", "Resume") : act("Pause", "Pause")}
-        </span>
+        {canChange && (
+          <span class="acts">
+            {act("Trigger", "Run now")}
+            {row.paused ? act("Resume", "Resume") : act("Pause", "Pause")}
+            <Act label={`Edit: ${name}`} act={() => editSchedule(name, done)}>
+              Edit…
+            </Act>
+          </span>
+        )}
       </td>
     </tr>
   );
@@ -227,6 +240,19 @@ function Note({ row }: { row: Status }) {
     now = useNow();
   const last = ticks.at(-1),
     state = (row.lastState ?? "").replace("JOB_STATE_", "").toLowerCase();
+  const failed = num(row.failedInARow);
+  if (failed)
+    return (
+      <>
+        <a
+          class="failed"
+          href={to("jobs", { f: `state:failed,timed_out ${term("schedule", row.schedule.name)}` })}
+        >
+          <b>{failed === 1 ? "the last run failed" : `${some(failed, "run")} failed in a row`}</b>
+        </a>
+        {missed.length > 0 && `, ${missed.length} missed`}
+      </>
+    );
   if (missed.length) {
     const at = missed.at(-1)!;
     return (

@@ -595,7 +595,7 @@ function Gates(p: { why: Why; job: Job; lanes: LaneState[]; never: boolean; runn
                 const [slot, memory, closed] = laneBounds(lane, constraints);
                 return (
                   <tr key={lane.worker + lane.lane} class={sameLane(lane, why.lane) ? "best" : ""}>
-                    <td class="nw">
+                    <td class="lane-name">
                       {lane.worker} <code>{lane.text}</code>
                     </td>
                     {cell(slot, "yes")}

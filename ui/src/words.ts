@@ -1,3 +1,6 @@
+import { stripAnsi } from "./ansi.js";
+import type { Counts } from "./api.js";
+
 // Numbers, times and the filter line as text. Nothing here touches the page.
 
 /** num reads a number of the API's JSON: 64-bit ones are text, and 0 is left out. */
@@ -131,6 +134,10 @@ function did(act: Act, more: number): string {
       return `${some(num(about["jobs"]), "job")} cancelled`;
     case "retry_many":
       return `${some(num(about["jobs"]), "job")} retried`;
+    case "update_many":
+      return `${some(num(about["jobs"]), "job")} updated`;
+    case "delete_many":
+      return `${some(num(about["jobs"]), "job")} deleted`;
   }
   return act.text;
 }
@@ -180,6 +187,13 @@ export const states = [
   "cancelled",
 ] as const;
 
+/** shownStates adds "retrying", which is a part of "scheduled". */
+export const shownStates = ["scheduled", "retrying", ...states.slice(1)];
+
+/** counted returns the field of Counts for a state. */
+export const counted = (state: string): keyof Counts =>
+  state === "timed_out" ? "timedOut" : (state as keyof Counts);
+
 /** JobFilter as the API takes it. */
 export interface JobFilter {
   queue?: string;
@@ -188,13 +202,26 @@ export interface JobFilter {
   schedule?: string;
   worker?: string;
   idPrefix?: string;
+  ids?: string[];
+  idempotencyKey?: string;
+  errorContains?: string;
+  retrying?: boolean;
   states?: string[];
   labels?: Record<string, string>;
   enqueuedFromMs?: string;
   enqueuedBeforeMs?: string;
 }
 
-const fields = { queue: "queue", user: "user", kind: "kind", schedule: "schedule", id: "idPrefix" } as const;
+const fields = {
+  queue: "queue",
+  user: "user",
+  kind: "kind",
+  schedule: "schedule",
+  id: "idPrefix",
+  key: "idempotencyKey",
+  worker: "worker",
+  error: "errorContains",
+} as const;
 const units: Record<string, number> = { s: 1e3, m: 6e4, h: 36e5, d: 864e5 };
 
 /** instant reads "2h" ago, or a date. */
@@ -204,13 +231,35 @@ function instant(text: string, now: number): number | undefined {
   return Number.isNaN(at) ? undefined : at;
 }
 
-/** terms of a filter line. Quotes hold a value with blanks together: kind:"two words". */
+/** filterNames lists the names that a filter line can use. */
+export const filterNames = `state, ${Object.keys(fields).join(", ")}, label, since or until`;
+
+const quoted = /"((?:\\.|[^"\\])*)"/gs;
+const words = (line: string): string[] => line.match(/(?:"(?:\\.|[^"\\])*"|\S)+/gs) ?? [];
+
+/** terms splits a filter line. A value with spaces needs quotes, in which \" is a quote and \\ a backslash. */
 export function terms(line: string): [string, string][] {
-  return [...line.matchAll(/(?:[^\s"]|"[^"]*")+/g)].map(([word]) => {
-    const i = word.indexOf(":");
-    return i < 0 ? [word, ""] : [word.slice(0, i), word.slice(i + 1).replaceAll('"', "")];
+  return words(line).map((word) => {
+    const [name = "", ...rest] = word.split(":");
+    return [name, rest.join(":").replace(quoted, (_, text: string) => text.replace(/\\(["\\])/g, "$1"))];
   });
 }
+
+const isJobId = (name: string, value: string): boolean => /^[1-9]\d{0,18}$/.test(name) && !value;
+const flags = new Map([
+  ["id", "id-prefix"],
+  ["key", "idempotency-key"],
+]);
+
+/** flagsOf returns the CLI flags for a filter line. */
+export const flagsOf = (line: string): string =>
+  terms(line)
+    .map(([name, value]) => {
+      if (isJobId(name, value)) return `--id ${name}`;
+      if (name === "state" && value === "retrying") return "--retrying";
+      return `--${shell(flags.get(name) ?? name)} ${shell(value)}`;
+    })
+    .join(" ");
 
 /** parse a filter line such as state:failed queue:image since:2h. wrong says what is no filter, and what to write. */
 export function parse(line: string, now = Date.now()): { filter: JobFilter; wrong: string[] } {
@@ -218,12 +267,14 @@ export function parse(line: string, now = Date.now()): { filter: JobFilter; wron
     wrong: string[] = [];
   for (const [name, value] of terms(line)) {
     const at = name === "since" || name === "until" ? instant(value, now) : undefined;
-    if (name in fields && value) filter[fields[name as keyof typeof fields]] = value;
+    if (isJobId(name, value)) (filter.ids ??= []).push(name);
+    else if (Object.hasOwn(fields, name) && value) filter[fields[name as keyof typeof fields]] = value;
     else if (name === "state" && value) {
       for (const state of value.split(",")) {
-        if ((states as readonly string[]).includes(state))
+        if (state === "retrying") filter.retrying = true;
+        else if ((states as readonly string[]).includes(state))
           (filter.states ??= []).push("JOB_STATE_" + state.toUpperCase());
-        else wrong.push(`Unknown state "${state}". Use one of ${states.join(", ")}.`);
+        else wrong.push(`Unknown state "${state}". Use one of ${shownStates.join(", ")}.`);
       }
     } else if (name === "label" && value.includes("=")) {
       const i = value.indexOf("=");
@@ -235,22 +286,32 @@ export function parse(line: string, now = Date.now()): { filter: JobFilter; wron
     else if (name === "label") wrong.push("label: needs a name and a value, such as label:tenant=7.");
     else
       wrong.push(
-        `"${name}" is not a valid filter. Use name:value, where the name is state, queue, user, kind, schedule, id, label, since or until.`,
+        `"${name}" is not a valid filter. Use a job ID or name:value, where the name is ${filterNames}.`,
       );
+  }
+  if (filter.retrying) {
+    if (filter.states)
+      wrong.push("state:retrying cannot be combined with other states. Search for them separately.");
+    filter.states = ["JOB_STATE_SCHEDULED"];
   }
   return { filter, wrong };
 }
 
 /** word of a filter line; blanks need quotes. */
 export const term = (name: string, value: string): string =>
-  `${name}:${/\s/.test(value) ? `"${value}"` : value}`;
+  `${name}:${/[\s"]/.test(value) ? `"${value.replace(/["\\]/g, "\\$&")}"` : value}`;
 
 /** without takes a field out of a filter line. */
 export const without = (line: string, name: string): string =>
-  terms(line)
-    .filter(([one]) => one !== name)
-    .map(([one, value]) => term(one, value))
+  words(line)
+    .filter((word) => !word.startsWith(name + ":"))
     .join(" ");
+
+/** errorLine returns the line of an error that names its cause: the first, or the last of a Python traceback. */
+export function errorLine(error: string): string {
+  const lines = stripAnsi(error).trim().split("\n");
+  return lines.at(lines[0]!.startsWith("Traceback (") ? -1 : 0)!.trim();
+}
 
 const sizes: Record<string, number> = { KiB: 2 ** 10, MiB: 2 ** 20, GiB: 2 ** 30 };
 

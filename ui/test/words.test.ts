@@ -3,7 +3,13 @@ import { createHash } from "node:crypto";
 import { test } from "node:test";
 import { limitCommand, numbersText, observed, rateText, withSample } from "../src/flow.js";
 import { newSecret, sha256 } from "../src/secret.js";
+import { stripAnsi } from "../src/ansi.js";
+import { applyEdits, formatField, parseField, queuePatch } from "../src/fields.js";
+import { jobFields, queueFields, scheduleFields } from "../src/options.gen.js";
+import { parsePayload, payloadTexts } from "../src/payload.js";
 import {
+  errorLine,
+  flagsOf,
   bytes,
   clock,
   deedsOf,
@@ -161,4 +167,106 @@ test("the recent rate covers the last minute of one limit", () => {
   assert.equal(rate([0, 0], [1000, 50]), undefined);
   assert.equal(rate([0, 0], [70_000, 900], [100_000, 1000]), 200);
   assert.equal(rate([0, 900], [10_000, 0], [20_000, 10]), 60); // it was deleted and created again
+});
+
+test("a filter finds jobs by ID, key, worker, error and retrying", () => {
+  const error = 'no file "C:\\a b\\"',
+    line = `12 34 key:a:b worker:w ${term("error", error)} state:retrying`;
+  assert.deepEqual(parse(line), {
+    filter: {
+      ids: ["12", "34"],
+      idempotencyKey: "a:b",
+      worker: "w",
+      errorContains: error,
+      retrying: true,
+      states: ["JOB_STATE_SCHEDULED"],
+    },
+    wrong: [],
+  });
+  assert.equal(
+    flagsOf(line),
+    `--id 12 --id 34 --idempotency-key a:b --worker w --error '${error}' --retrying`,
+  );
+  assert.equal(without(line, "state") + " state:retrying", line);
+  assert.match(parse("state:retrying,failed").wrong.join(), /cannot be combined/);
+  assert.match(parse("constructor:x").wrong.join(), /not a valid filter/);
+});
+
+test("errors lose their escape sequences and are summarized by their cause", () => {
+  assert.equal(
+    stripAnsi("\x1b[1;31ma\x1b(B\x1b[m[0] \x1b]8;;file:///x\x1b\\b\x1b]8;;\x07\n\x1b[3"),
+    "a[0] b\n",
+  );
+  assert.equal(errorLine("\x1b[31mError: a\n  at b"), "Error: a");
+  assert.equal(errorLine("Traceback (most recent call last):\n  File x\nKeyError: 1\n"), "KeyError: 1");
+});
+
+const field = (name: string) =>
+  [...jobFields, ...queueFields, ...scheduleFields].find((one) => one.name === name)!;
+
+test("form fields convert exactly in both directions", () => {
+  for (const [name, text, value] of [
+    ["lease", "1d2h3m4s5ms", "93784005"],
+    ["misfire_grace", "unlimited", "-1"],
+    ["max_run", "0", "0"],
+    ["memory", "1536MiB", "1610612736"],
+    ["max_jobs", "9223372036854775807", "9223372036854775807"],
+    ["labels", '"a=b"=" c\\n"\nd=', { "a=b": " c\n", d: "" }],
+    ["needs", "gpu=8", { gpu: "8" }],
+    ["mode", "round_robin", "QUEUE_MODE_ROUND_ROBIN"],
+  ] as const) {
+    assert.deepEqual(parseField(field(name), text), value);
+    assert.equal(formatField(field(name), applyEdits([field(name)], {}, { [name]: text })), text);
+  }
+  assert.equal(parseField(field("memory"), "1.5 GiB"), "1610612736");
+});
+
+test("invalid input names its field and a remedy", () => {
+  for (const [name, text, message] of [
+    ["lease", "30", /Lease: enter a duration/],
+    ["lease", "1h 30", /enter a duration/],
+    ["lease", "1s", /at least 3s/],
+    ["delay", "0.5ms", /enter a duration/],
+    ["delay", "unlimited", /enter a duration/],
+    ["priority", "2147483648", /at most 2147483647/],
+    ["priority", "1.5", /whole number/],
+    ["labels", "a=1\na=2", /appears twice/],
+    ["needs", "gpu", /name=value/],
+  ] as const)
+    assert.throws(() => parseField(field(name), text), message);
+});
+
+test("clearing a queue setting resets it", () => {
+  const settings = {
+    mode: "QUEUE_MODE_FIFO",
+    priorityCeiling: 0,
+    maxJobs: "5",
+    options: { limitedBy: ["a"] },
+  };
+  assert.deepEqual(
+    queuePatch(queueFields, settings, {
+      mode: "",
+      priority_ceiling: "",
+      limited_by: "",
+      max_jobs: "5",
+      lease: "",
+    }),
+    {
+      mode: "QUEUE_MODE_UNSPECIFIED",
+      priorityCeiling: "2147483647",
+      options: { limitedBy: [""] },
+    },
+  );
+});
+
+test("the payload editor keeps every byte", () => {
+  for (const [bytes, format] of [
+    ["\xef\xbb\xbf\xc3\xa9\n", "text"],
+    ["a\r\n", "base64"],
+    ["\xff\0", "base64"],
+  ] as const) {
+    const texts = payloadTexts({ data: btoa(bytes) });
+    assert.equal(texts["format"], format);
+    assert.deepEqual(parsePayload(texts), { data: btoa(bytes) });
+  }
 });

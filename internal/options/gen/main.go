@@ -20,6 +20,7 @@ func outputs() map[string]string {
 		"sdk/python/fairlane/_options_gen.py": python(),
 		"sdk/js/src/options.gen.ts":           typeScript(),
 		"docs/options.md":                     reference(),
+		"ui/src/options.gen.ts":               dashboard(),
 	}
 }
 

@@ -1,0 +1,147 @@
+import { change, type Job } from "./api.js";
+import { applyEdits, type Field, isNested, type Texts } from "./fields.js";
+import { Form, Inputs, openForm, PayloadInput, Section } from "./form.js";
+import {
+  type Action,
+  allows,
+  cancel,
+  canWrite,
+  changeJob,
+  changePriority,
+  changeStart,
+  remove,
+  retry,
+  runNow,
+} from "./job-actions.js";
+import { useLive } from "./live.js";
+import { jobFields } from "./options.gen.js";
+import { Act } from "./parts.js";
+import { parsePayload, payloadTexts } from "./payload.js";
+import { go, to } from "./route.js";
+
+// The buttons and dialogs that create or change one job.
+
+export const kindField: Field = {
+  name: "kind",
+  path: ["kind"],
+  unit: "text",
+  required: true,
+  help: "Name of the handler that runs the job. Required.",
+};
+
+const isBasic = ({ name }: Field): boolean => ["kind", "queue", "user", "priority"].includes(name);
+
+/** JobInputs edits a new job, or the job of a schedule. */
+export const JobInputs = ({ fields }: { fields: Field[] }) => (
+  <>
+    <Inputs fields={fields.filter(isBasic)} />
+    <PayloadInput />
+    <Section title="Job options">
+      <Inputs fields={fields.filter((field) => !isBasic(field) && !isNested(field))} />
+    </Section>
+    <Section title="Retries, timeouts and resources">
+      <Inputs fields={fields.filter(isNested)} />
+    </Section>
+  </>
+);
+
+/** createJob calls a method that returns a job's ID, and opens that job. */
+async function createJob(method: string, request: object): Promise<void> {
+  const { id, deduplicated } = await change<{ id: string; deduplicated?: boolean }>(method, request);
+  go(to(["jobs", id], { deduplicated: deduplicated ? "true" : "" }));
+}
+
+/** NewJob is the button that creates a job. */
+export function NewJob({ queue }: { queue?: string }) {
+  const key: { users?: string[]; queues?: string[]; kinds?: string[] } = useLive().me?.key ?? {};
+  if (!canWrite() || (queue && key.queues && !key.queues.includes(queue))) return null;
+  const fields = [kindField, ...jobFields],
+    original = {
+      queue: queue ?? key.queues?.[0],
+      kind: key.kinds?.[0],
+      user: key.users?.find((user) => user !== "*"),
+    };
+  const submit = (edits: Texts) =>
+    createJob("JobService/Enqueue", {
+      job: { ...applyEdits(fields, original, edits), ...parsePayload(edits) },
+    });
+  const open = (): void =>
+    openForm(
+      <Form
+        wide
+        title="New job"
+        confirm="Create job"
+        original={original}
+        initialEdits={payloadTexts({})}
+        submit={submit}
+      >
+        <JobInputs fields={fields} />
+      </Form>,
+    );
+  return <Act act={open}>New job…</Act>;
+}
+
+const EditAndRetry = ({ job }: { job: Job }) => (
+  <Form
+    wide
+    title={`Edit and retry job ${job.id}`}
+    confirm="Retry"
+    initialEdits={payloadTexts(job)}
+    submit={(edits) =>
+      createJob("JobControlService/RetryWithPayload", { id: job.id, ...parsePayload(edits) })
+    }
+  >
+    <p>This creates a new job with the same options and the payload below. Job {job.id} keeps its payload.</p>
+    <PayloadInput rows={12} />
+  </Form>
+);
+
+/** JobButtons shows the actions that the job's state and the caller's key allow. */
+export function JobButtons({ job, done }: { job: Job; done: () => void }) {
+  useLive();
+  const { id } = job;
+  const apply = (action: Action, edits: Texts = {}) =>
+    changeJob(action, id, action.update?.(edits)).then(
+      action === remove ? () => go(to("jobs"), { replace: true }) : done,
+    );
+  const button = (
+    action: Action,
+    act: () => Promise<void> | void = () => apply(action),
+    label = action.label,
+  ) =>
+    allows(action, job) && (
+      <Act key={label} act={act} command={action.command && `fairlane job ${action.command} ${id}`}>
+        {label}
+      </Act>
+    );
+  const withDialog = (action: Action, initialEdits?: Texts) => {
+    const form = (
+      <Form
+        title={`${action.phrase(`job ${id}`)}?`}
+        confirm={action.verb}
+        initialEdits={initialEdits}
+        submit={(edits) => apply(action, edits)}
+      >
+        <p>{action.explanation}</p>
+        {action.fields && <Inputs fields={action.fields} />}
+      </Form>
+    );
+    return button(action, () => openForm(form), `${action.label}…`);
+  };
+  return (
+    <span class="job-actions">
+      {button(runNow)}
+      {withDialog(changePriority, { priority: String(job.priority ?? 0) })}
+      {withDialog(changeStart)}
+      {button(cancel)}
+      {button(retry, () => createJob(retry.method, { id }))}
+      {allows(retry, job) && <Act act={() => openForm(<EditAndRetry job={job} />)}>Edit and retry…</Act>}
+      {job.retriedAs && (
+        <a class="btn" href={to(["jobs", job.retriedAs])}>
+          Retried as {job.retriedAs}
+        </a>
+      )}
+      {withDialog(remove)}
+    </span>
+  );
+}

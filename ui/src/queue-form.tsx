@@ -1,0 +1,35 @@
+import { change, type Queue, read } from "./api.js";
+import { type Field, formatField, isNested, queuePatch, type Texts } from "./fields.js";
+import { Form, Inputs, openForm, Section } from "./form.js";
+import { queueFields } from "./options.gen.js";
+
+/** editQueue opens a form with every setting of a queue. */
+export async function editQueue(name: string, done: () => void): Promise<void> {
+  const [{ queue }, cluster] = await Promise.all([
+    read<{ queue: Queue }>("QueueService/GetQueue", { name }),
+    read<{ settings?: object }>("ClusterService/GetSettings"),
+  ]);
+  const original = queue.settings ?? {};
+  const fallback = (field: Field): string | undefined => {
+    if (field.name === "mode") return "the cluster's mode";
+    const value = field.inherited && formatField(field, cluster.settings ?? {});
+    return value ? `${value}, from the cluster` : undefined;
+  };
+  const submit = async (edits: Texts): Promise<void> => {
+    const settings = queuePatch(queueFields, original, edits);
+    if (Object.keys(settings).length) await change("QueueService/SetQueue", { name, settings });
+    done();
+  };
+  openForm(
+    <Form wide title={`Settings of queue ${name}`} confirm="Save" original={original} submit={submit}>
+      <p class="sub">
+        Only the settings that you change are saved. Write durations as 90s or 1h30m, and sizes as 512MiB.
+        Lowering a limit does not stop running jobs.
+      </p>
+      <Inputs fields={queueFields.filter((field) => !isNested(field))} fallback={fallback} />
+      <Section open title="Defaults for jobs">
+        <Inputs fields={queueFields.filter(isNested)} fallback={fallback} />
+      </Section>
+    </Form>,
+  );
+}
