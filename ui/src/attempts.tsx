@@ -64,7 +64,7 @@ function AttemptRow({ attempt }: { attempt: Attempt }) {
           </span>
         )}
         {worker && (
-          <span class="sub">
+          <span class="sub one-line" title={worker}>
             on <a href={to("jobs", { f: term("worker", worker) })}>{worker}</a>
           </span>
         )}

@@ -123,7 +123,7 @@ function BulkForm({
       </p>
       {target.skipped && <p class="sub">{target.skipped}</p>}
       {action.fields && <Inputs fields={action.fields} />}
-      {target.command && <Command text={target.command} />}
+      <Command text={target.command} />
       {phase === "running" && (
         <div role="status">
           <progress aria-label="Progress" value={processed} max={total} />

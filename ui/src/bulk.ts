@@ -21,7 +21,7 @@ export interface Target {
   line?: string;
   /** skipped says which jobs the action leaves out. */
   skipped?: string;
-  command?: string;
+  command: string;
   count(): AsyncIterable<[state: string, jobs: number]> | Iterable<[state: string, jobs: number]>;
   change(update?: Message): AsyncIterable<Step>;
 }
@@ -33,7 +33,7 @@ export function selectedJobs(action: Action, selected: Job[]): Target | undefine
   if (!jobs.length) return undefined;
   return {
     skipped: others ? `This action does not apply to ${others} of the ${selected.length} selected jobs.` : "",
-    command: action.command && `fairlane job ${action.command} ${jobs.map((job) => job.id).join(" ")}`,
+    command: `fairlane job ${action.command} ${jobs.map((job) => job.id).join(" ")}`,
     count: () => jobs.map((job): [string, number] => [stateOf(job), 1]),
     // Unlike the bulk methods, a request per job reports why a job was skipped.
     async *change(update) {
@@ -90,7 +90,7 @@ export function matchingJobs(
   return {
     line,
     skipped: others && `Jobs that were ${others} are skipped unless the filter includes state:${others}.`,
-    command: action.command && `fairlane job ${action.command} --all-matching ${flags}`,
+    command: `fairlane job ${action.command} --all-matching ${flags}`,
     async *count() {
       // A dry run needs an update, but its values are not known yet and do not affect the count.
       const update = action.update && { priority: 0 };

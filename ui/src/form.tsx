@@ -60,8 +60,13 @@ export function Form(p: {
     [error, setError] = useState<{ message: string; input?: HTMLInputElement }>(),
     [busy, setBusy] = useState(false),
     form = useRef<HTMLFormElement>(null);
-  const close = (): void => form.current?.closest("dialog")?.close(),
-    edit = (name: string, text: string): void => setEdits((old) => ({ ...old, [name]: text }));
+  const close = (): void => form.current?.closest("dialog")?.close();
+  const edit = (name: string, text: string): void => {
+    setEdits((old) => ({ ...old, [name]: text }));
+    if (name === error?.input?.name) setError(undefined);
+  };
+  // The inputs of a bulk change appear only after its jobs are counted.
+  useLayoutEffect(() => form.current?.querySelector<HTMLElement>("[data-path]")?.focus(), [p.confirm]);
   useLayoutEffect(() => {
     error?.input?.closest("details")?.setAttribute("open", "");
     error?.input?.focus();

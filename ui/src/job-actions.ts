@@ -17,7 +17,7 @@ export interface Action {
   method: string;
   bulkMethod: string;
   /** command is the subcommand of "fairlane job". */
-  command?: string;
+  command: string;
   /** states allow the action. defaultStates, if set, apply to a filter that names none. */
   states: string[];
   defaultStates?: string[];
@@ -55,6 +55,7 @@ export const changePriority: Action = {
   label: "Change priority",
   phrase: (jobs) => `Change priority of ${jobs}`,
   explanation: "A priority above the queue's ceiling is lowered to the ceiling.",
+  command: "update --priority N",
   fields: priorityFields,
   update(edits) {
     const update = applyEdits(priorityFields, {}, edits);
@@ -71,6 +72,7 @@ export const changeStart: Action = {
   phrase: (jobs) => `Change start time of ${jobs}`,
   explanation:
     "Enter a delay from now, such as 30m, or a time. A pending job that is postponed loses its place in line.",
+  command: "update --delay DURATION",
   fields: startFields,
   update(edits) {
     const update = applyEdits(startFields, {}, edits);

@@ -110,7 +110,7 @@ export function JobButtons({ job, done }: { job: Job; done: () => void }) {
     label = action.label,
   ) =>
     allows(action, job) && (
-      <Act key={label} act={act} command={action.command && `fairlane job ${action.command} ${id}`}>
+      <Act key={label} act={act} command={`fairlane job ${action.command} ${id}`}>
         {label}
       </Act>
     );

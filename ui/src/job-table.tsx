@@ -11,7 +11,7 @@ export const shownState = (job: Job): string =>
 /** JobState is State with a glyph for retrying jobs. */
 export const JobState = ({ of }: { of: string }) =>
   of === "retrying" ? (
-    <span class="st retrying">
+    <span class="st retrying" title="Scheduled after a failed attempt. Also counted as scheduled.">
       <svg viewBox="0 0 12 12" aria-hidden="true">
         <path d="M10.2 7.2A4.3 4.3 0 1 1 9.8 4M10.4 1.2v3.1H7.3" class="o" />
       </svg>

@@ -203,7 +203,7 @@ function Results(p: { found: Found; line: string; before: string; done: (outcome
   return (
     <Panel label="Jobs">
       {selected.length > 0 ? (
-        <header class="job-toolbar">
+        <header class="job-toolbar has-selection">
           <b>{selected.length} selected</b>
           <button type="button" class="quiet" onClick={() => select([])}>
             Clear selection

@@ -711,7 +711,14 @@ function QueueActs({ queue, done }: { queue: Queue; done: () => void }) {
       <Act why={why} act={turn} command={`fairlane queue ${paused ? "resume" : "pause"} ${shell(name)}`}>
         {paused ? "Resume" : "Pause"}
       </Act>
-      {!why && <Act act={() => editQueue(name, done)}>Edit settings…</Act>}
+      {!why && (
+        <Act
+          act={() => editQueue(name, done)}
+          command={`fairlane queue set ${shell(name)} --max-running ${num(queue.settings?.maxRunning)}`}
+        >
+          Edit settings…
+        </Act>
+      )}
       <NewJob queue={name} />
     </span>
   );

@@ -218,7 +218,7 @@ export function WhyWaiting({ job, waiting, done }: { job: Job; waiting: Waiting;
                 : "The smallest change that would start this job"}
             </span>
             {why.lane && (
-              <span>
+              <span class="one-line" title={why.lane.worker}>
                 on {why.lane.worker}, lane {why.lane.text}
               </span>
             )}

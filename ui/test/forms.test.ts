@@ -134,6 +134,12 @@ test("editing a schedule keeps its other fields, and does not overwrite a concur
   await sees(/Next, .* 02:30:00/);
   await inspect("schedule");
   await expand("Schedule options");
+  for (const [label, valid] of Object.entries({ Group: "app", Queue: "reports", User: "ana" })) {
+    await fill({ [label]: markup });
+    await confirm("Save", new RegExp(label, "i"));
+    assert.equal(await dialog().locator("img").count(), 0);
+    await fill({ [label]: valid });
+  }
   await fill({ Description: markup });
   await input("Overlap").selectOption("queue");
   await inspect("schedule-options");
