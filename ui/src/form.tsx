@@ -1,6 +1,7 @@
 import { type ComponentChildren, createContext, render, type VNode } from "preact";
 import { useContext, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { type FairlaneError } from "./api.js";
+import { Boundary } from "./boundary.js";
 import { type Field, FieldError, formatField, labelOf, type Texts } from "./fields.js";
 import "./form.css";
 import { payloadField, payloadFormats } from "./payload.js";
@@ -19,7 +20,7 @@ export function openForm(form: VNode): void {
     render(null, dialog);
     dialog.remove();
   });
-  render(form, dialog);
+  render(<Boundary what="This dialog">{form}</Boundary>, dialog);
   dialog.showModal();
 }
 

@@ -295,7 +295,7 @@ function Steps({ job, steps }: { job: Job; steps: Step[] }) {
                 </td>
                 <td>{what}</td>
                 <td class="sub">
-                  <Said text={stripAnsi(more)} />
+                  <Said text={more} />
                 </td>
                 <td class="num">
                   <a class="dim" href={to("log", { at: step.index })}>
