@@ -27,6 +27,9 @@ func keyWords(c *logv1.Command) (string, bool) {
 
 func putKey(p *logv1.PutKey) string {
 	key := p.GetKey()
+	if p.GetSecret().GetSession() && len(key.GetRoles()) == 0 {
+		return "sign in to the dashboard with API key " + name(key.GetName())
+	}
 	line := "put API key " + name(key.GetName())
 	if len(key.GetRoles()) > 0 {
 		line += " with roles " + strings.Join(each(key.GetRoles(), func(r logv1.Role) string {

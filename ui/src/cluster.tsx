@@ -370,7 +370,7 @@ function Nodes({ nodes }: { nodes: NodeReport[] }) {
               <th class="num">Entries behind</th>
               <th class="num hide">Applied index</th>
               <th class="num hide">Log write p99</th>
-              <th class="num">Disk free</th>
+              <th class="num hide">Disk free</th>
               <th class="num hide">Clock offset</th>
               <th class="hide">Certificate expires in</th>
             </tr>
@@ -398,7 +398,7 @@ function Nodes({ nodes }: { nodes: NodeReport[] }) {
                       <td class="num hide">
                         {status.disk ? `${(num(status.disk.p99Us) / 1000).toFixed(2)} ms` : "–"}
                       </td>
-                      <td class="num nw">{status.disk ? bytes(status.disk.freeBytes) : "–"}</td>
+                      <td class="num nw hide">{status.disk ? bytes(status.disk.freeBytes) : "–"}</td>
                       <td class="num hide">{status.clockKnown ? `${num(status.clockOffsetMs)} ms` : "–"}</td>
                       <td class="hide">
                         {status.certificate

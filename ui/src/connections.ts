@@ -7,7 +7,7 @@ import { stored, store } from "./storage.js";
 /** pollMs is the time between two requests of a window that may not stream. */
 export const pollMs = 1000;
 
-const ownerKey = "fairlane-streaming-window";
+const ownerKey = "fairlane-stream-owner";
 const windowId = String(Math.random());
 
 const [navigation] = performance.getEntriesByType("navigation") as PerformanceNavigationTiming[];

@@ -105,7 +105,7 @@ export function Limits() {
                     <div class="small sub nw">per {perOf(limit)}</div>
                   </td>
                   <Use limit={limit} state={limit.state} />
-                  <td>
+                  <td data-label="Who is waiting">
                     {limit.users
                       ?.filter((user) => num(user.pending))
                       .map((user, i) => (
@@ -194,11 +194,13 @@ function Use({ limit, state = {} }: { limit: Limit; state?: LimitState }) {
   };
   return (
     <>
-      <td class="nw">
+      <td class="nw" data-label="Status">
         <Status of={state} isSum={!!each} />
       </td>
-      <td class="num">{count(state.pending)}</td>
-      <td class="nw">
+      <td class="num" data-label="Pending">
+        {count(state.pending)}
+      </td>
+      <td class="nw" data-label="Running">
         {count(state.running)}
         {most > 0 &&
           (each ? (
@@ -213,8 +215,12 @@ function Use({ limit, state = {} }: { limit: Limit; state?: LimitState }) {
             </>
           ))}
       </td>
-      <td class="nw">{bucket("starts", numbers.rate, num(numbers.burst))}</td>
-      <td class="nw">{bucket("cost", numbers.costRate, num(numbers.costBurst))}</td>
+      <td class="nw" data-label="Starts">
+        {bucket("starts", numbers.rate, num(numbers.burst))}
+      </td>
+      <td class="nw" data-label="Cost">
+        {bucket("cost", numbers.costRate, num(numbers.costBurst))}
+      </td>
     </>
   );
 }

@@ -57,8 +57,8 @@ export const At = ({ ms }: { ms: string | number | undefined }) =>
 const unbroken = /((?<![^\s(])(?:[^\s-]{1,20}(?:-[^\s-]{1,20})+|\d[\d.,]* (?:ms|s|min|h|d|[KMGT]iB)\b))/;
 
 /**
- * Said is a sentence of the server. Its instants are short, with the exact ones behind them. A name such
- * as run-1 stays on one line, and so does a number with its unit.
+ * Said is a sentence of the server. Its instants are short, with the exact ones behind them. A short name
+ * such as run-1 stays on one line, and so does a number with its unit.
  */
 export function Said({ text = "" }: { text?: string }) {
   const now = live.now();
@@ -66,7 +66,9 @@ export function Said({ text = "" }: { text?: string }) {
     <>
       {pieces(stripAnsi(text), now).map((piece) =>
         typeof piece === "string" ? (
-          piece.split(unbroken).map((part, i) => (i % 2 ? <span class="nw">{part}</span> : part))
+          piece
+            .split(unbroken)
+            .map((part, i) => (i % 2 && part.length <= 24 ? <span class="nw">{part}</span> : part))
         ) : (
           <time title={piece.text}>{minute(piece.ms, now)}</time>
         ),

@@ -48,7 +48,7 @@ export function Usage() {
                   <th>Limit</th>
                   <th>Usage</th>
                   <th class="num">Used</th>
-                  <th class="num hide">Reserve</th>
+                  <th class="num">Reserve</th>
                   <th>Top users</th>
                   <th>Top API keys</th>
                 </tr>
@@ -100,12 +100,14 @@ function Limit({ of }: { of: LimitUsage }) {
           {reserve > 0 && <b style={{ "--w": percent(reserve) }} />}
         </div>
       </td>
-      <td class="num nw">
+      <td class="num nw" data-label="Used">
         {amount(used)} of {amount(most)}
       </td>
-      <td class="num nw hide">{reserve ? amount(reserve) : "none"}</td>
-      <td>{holders(of.users)}</td>
-      <td>{holders(of.keys)}</td>
+      <td class="num nw" data-label="Reserve">
+        {reserve ? amount(reserve) : "none"}
+      </td>
+      <td data-label="Top users">{holders(of.users)}</td>
+      <td data-label="Top API keys">{holders(of.keys)}</td>
     </tr>
   );
 }

@@ -178,9 +178,11 @@ test("an outage of the whole cluster is a gap, followed by a leader change", asy
 
   await signed.shows("", /No data from \S+ to/, /[Ll]eader change/);
   await panel().getByRole("button", { name: "Show as table" }).click();
-  const rows = await panel().getByRole("rowheader").allInnerTexts(); // newest first
-  const gap = rows.findIndex((row) => row.includes("no data"));
-  assert(gap > 0 && rows.slice(0, gap).some((row) => row.includes("leader changed")), rows.join("\n"));
+  // The rows are newest first.
+  await panel()
+    .getByRole("table")
+    .filter({ hasText: /leader changed.*no data/s })
+    .waitFor();
   const cells = panel().getByRole("row", { name: "no data" }).first().getByRole("cell");
   assert.deepEqual(new Set(await cells.allInnerTexts()), new Set(["–"]));
 });

@@ -123,6 +123,7 @@ test("the log names workers and links jobs, for operators only", async (t) => {
     assert((await row.innerText()).includes(`worker "${markup} job 77`));
     assert.deepEqual(await row.getByRole("link").allInnerTexts(), [failedJob]);
   }
+  await page.getByText("sign in to the dashboard with API key the-operator").waitFor();
   assert.doesNotMatch(await page.locator("main").innerText(), /(session|claim) \d/);
   await inspect(page);
 
@@ -134,7 +135,17 @@ test("the log names workers and links jobs, for operators only", async (t) => {
 });
 
 test("long names, wide lanes, markup and color codes stay inside their boxes", async (t) => {
-  const page = await signIn(t, operator);
+  const longName = "mailer-deployment-7d9f8b6c5d-x2k4q-eu-central-1-compute-internal";
+  const page = await signIn(t, operator),
+    alerts = [
+      {
+        level: "ALERT_LEVEL_BAD",
+        kind: "worker_backoff",
+        title: `Worker ${longName} fails.`,
+        detail: `\x1b[31m${markup}`,
+      },
+    ];
+  await page.route("**/ListAlerts", (route) => route.fulfill({ json: { alerts } }));
   for (const path of ["", "workers", "workers?small=yes", "usage"]) {
     await page.goto(`${url}/${path}`);
     await page
