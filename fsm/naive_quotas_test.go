@@ -212,7 +212,11 @@ func sameUsage(m *fsm.Machine, n *naive) error {
 	if n.index%5 != 0 {
 		return nil
 	}
-	for _, u := range m.Insight().Usage(100)[:7] {
+	usage := m.Insight().Usage(100)
+	if live := m.Usage(100); fmt.Sprint(live) != fmt.Sprint(usage) {
+		return fmt.Errorf("the ledger has the usage %v, the state %v", live, usage)
+	}
+	for _, u := range usage[:7] {
 		if u.Limit == "max_state_bytes" {
 			continue
 		}

@@ -64,7 +64,22 @@ func (i *Insight) Usage(top int) []LimitUsage {
 			return true
 		})
 	}
-	list := slices.Clone(i.limits)
+	return i.withHolders(slices.Clone(i.limits), l, top)
+}
+
+// Usage is Insight.Usage at the cost of one pass over the users, keys and sessions.
+func (m *Machine) Usage(top int) []LimitUsage {
+	l := &ledger{users: make(holdings, len(m.userLive)), keys: m.ledger.keys}
+	for name, h := range m.ledger.users { // sums, so the order does not show
+		l.users.add(name, h, 1)
+	}
+	for name, u := range m.userLive { // sums, so the order does not show
+		l.users.add(name, &holding{heldJobs: u.busy, heldJobBytes: u.bytes}, 1)
+	}
+	return m.withHolders(m.Limits(), l, top)
+}
+
+func (f *facts) withHolders(list []LimitUsage, l *ledger, top int) []LimitUsage {
 	for at := range list {
 		u := &list[at]
 		for name, h := range l.users { // ranked, so the order does not show
@@ -74,7 +89,7 @@ func (i *Insight) Usage(top int) []LimitUsage {
 			u.Keys = rank(u.Keys, Holder{name, h.of(u.Limit)}, top)
 		}
 		if u.Limit == limitScopes {
-			u.Keys = i.scopeHolders(top)
+			u.Keys = f.scopeHolders(top)
 		}
 	}
 	return list
@@ -89,9 +104,9 @@ func (f *facts) isSettled(j *logv1.Job) bool {
 	return !claimed
 }
 
-func (i *Insight) scopeHolders(top int) (list []Holder) {
+func (f *facts) scopeHolders(top int) (list []Holder) {
 	scopes := map[string]map[scheduler.ScopeID]bool{}
-	i.sessions.Scan(func(_ uint64, s *session) bool {
+	f.sessions.Scan(func(_ uint64, s *session) bool {
 		if s.scope != nil && isKey(s.by) {
 			if scopes[s.by] == nil {
 				scopes[s.by] = map[scheduler.ScopeID]bool{}
@@ -108,10 +123,13 @@ func (i *Insight) scopeHolders(top int) (list []Holder) {
 
 // rank adds a holder to the largest ones.
 func rank(list []Holder, h Holder, top int) []Holder {
+	if h.Held == 0 {
+		return list
+	}
 	at, _ := slices.BinarySearchFunc(list, h, func(a, b Holder) int {
 		return cmp.Or(cmp.Compare(b.Held, a.Held), strings.Compare(a.Name, b.Name))
 	})
-	if h.Held == 0 || at >= top {
+	if at >= top {
 		return list
 	}
 	list = slices.Insert(list, at, h)

@@ -23,9 +23,19 @@ func checkGetUsage(r *v1.GetUsageRequest) error {
 func (s *server) getUsage(_ context.Context, r *v1.GetUsageRequest) (*v1.GetUsageResponse, error) {
 	out := &v1.GetUsageResponse{}
 	var insight *fsm.Insight
-	s.node.Alone(func(m *fsm.Machine) { insight, out.Index = m.Insight(), m.AppliedIndex() })
-	// The pass over the state runs on the copy, so that it does not delay writes.
-	for _, use := range insight.Usage(cmp.Or(int(r.GetTop()), defaultHolders)) {
+	var usage []fsm.LimitUsage
+	top := cmp.Or(int(r.GetTop()), defaultHolders)
+	s.node.Alone(func(m *fsm.Machine) {
+		if out.Index = m.AppliedIndex(); m.Totals().Users > manyUsers {
+			insight = m.Insight()
+		} else {
+			usage = m.Usage(top)
+		}
+	})
+	if insight != nil { // a pass over a copy takes much longer, but does not delay writes
+		usage = insight.Usage(top)
+	}
+	for _, use := range usage {
 		out.Limits = append(out.Limits, &v1.LimitUsage{
 			Limit: use.Limit, Used: use.Used, Most: use.Most, Reserve: use.Reserve,
 			Users: holdersAnswer(use.Users), Keys: holdersAnswer(use.Keys),
