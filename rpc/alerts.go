@@ -20,13 +20,16 @@ const (
 	// maxSubjects is the number of queues, schedules or quotas that one condition reports.
 	maxSubjects = 200
 	// maxAlertKinds in a request leaves space for kinds that only a newer client knows.
-	maxAlertKinds = 100
+	maxAlertKinds, maxAlertKindBytes = 100, 64
 )
 
 func checkListAlerts(r *v1.ListAlertsRequest) error {
 	var f fields
 	f.queue("queue", r.GetQueue())
 	f.between("kinds", int64(len(r.GetKinds())), 0, maxAlertKinds, "kinds")
+	for _, kind := range r.GetKinds() {
+		f.text("kinds", kind, maxAlertKindBytes)
+	}
 	return f.result()
 }
 
@@ -154,7 +157,7 @@ func (s *server) failingAttempts(ctx context.Context, insight *fsm.Insight, load
 // With more than manyUsers, a pass over the quotas delays writes noticeably, so all callers share
 // its result for quotasFresh.
 const (
-	manyUsers   = 10_000
+	manyUsers   = 20_000
 	quotasFresh = 10 * time.Second
 )
 

@@ -130,7 +130,7 @@ var goodCalls = map[string]goodCall{
 	"ClusterService/ConfirmBootstrap":   {`{"node_ids":["n"]}`, []string{"node_ids"}, map[string]int{"node_ids": 128, "cluster_name": 128, "cluster_id": 128}},
 	"ClusterService/ListNodes":          {`{}`, nil, nil},
 	"HistoryService/GetHistory":         {`{}`, nil, map[string]int{"queue": 64}},
-	"ClusterService/ListAlerts":         {`{}`, nil, nil},
+	"ClusterService/ListAlerts":         {`{}`, nil, map[string]int{"queue": 64, "kinds": 64}},
 	"ClusterService/ListLeaderChanges":  {`{}`, nil, nil},
 	"ClusterService/Verify":             {`{}`, nil, nil},
 	"ClusterService/RemoveNode":         {`{"node_id":"n"}`, []string{"node_id"}, map[string]int{"node_id": 128}},

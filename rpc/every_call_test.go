@@ -57,7 +57,6 @@ func TestEveryCall(t *testing.T) {
 }
 
 var (
-	refusalMetric = regexp.MustCompile(`fairlane_refusals_total.*`)
 	internalError = regexp.MustCompile(`INTERNAL|"code":"(internal|unknown|data_loss)"`)
 	badRequest    = regexp.MustCompile(`INVALID_ARGUMENT|MALFORMED|NOT_PERMITTED|NO_KEY|BAD_KEY`)
 )
@@ -272,7 +271,6 @@ func (f *jobFixture) requests(t *testing.T, r route) []fixtureRequest {
 func (f *jobFixture) call(t *testing.T, caller fixtureCaller, name string, r fixtureRequest) []byte {
 	t.Helper()
 	status, answer := caller.world.send(t, caller.client, name, r.body, r.header...)
-	answer = refusalMetric.ReplaceAll(answer, nil) // it names every reason
 	if status == http.StatusInternalServerError || status == http.StatusTooManyRequests || internalError.Match(answer) {
 		t.Errorf("%s as %s with %v: status %d: %q", name, caller.name, r, status, answer)
 	}

@@ -94,6 +94,8 @@ func TestRetryStormReachesThoseAffected(t *testing.T) {
 	m.expect(ben, alertsMethod, `{}`, title, "20 jobs are waiting to retry. Latest error: card 4242 declined", "!pay.js")
 	m.expect(ana, alertsMethod, `{}`, title, "!card")
 	m.expect(m.viewer(&logv1.ApiKey{Name: "cho", Users: []string{"cho"}}), alertsMethod, `{}`, "!attempts")
+	byKind := m.viewer(&logv1.ApiKey{Name: "kind", Users: []string{"ben"}, Kinds: []string{"k"}})
+	m.expect(byKind, "QueueService/GetQueue", `{"name":"work"}`, `"retrying":"19"`, `"retrying":"20"`)
 	shop := m.viewer(&logv1.ApiKey{Name: "shop", AllUsers: true, Prefix: "shop_"})
 	m.expect(shop, alertsMethod, `{"queue":"work"}`, "!attempts")
 	m.expect(shop, metricsMethod, "", "!work", "!others")

@@ -42,20 +42,24 @@ func (s *server) countKinds(ctx context.Context, queues ...*v1.Queue) {
 	if !countsByKind(ctx) {
 		return
 	}
-	c, insight := access.From(ctx), s.node.Insight()
-	count := func(state logv1.State) map[string]int64 {
-		byQueue := make(map[string]int64)
-		insight.Count(fsm.JobFilter{States: []logv1.State{state}, Visible: func(queue, user, kind string) bool {
-			if c.Covers(queue, user, kind) {
-				byQueue[queue]++
-			}
-			return false
-		}})
-		return byQueue
-	}
-	scheduled, pending, running := count(logv1.State_STATE_SCHEDULED), count(logv1.State_STATE_PENDING), count(logv1.State_STATE_RUNNING)
+	byQueue := make(map[string]*v1.QueueCounts, len(queues))
 	for _, queue := range queues {
-		name := queue.GetName()
-		queue.Own = &v1.QueueCounts{Scheduled: scheduled[name], Pending: pending[name], Running: running[name]}
+		queue.Own = &v1.QueueCounts{}
+		byQueue[queue.GetName()] = queue.Own
 	}
+	unfinished := []logv1.State{logv1.State_STATE_SCHEDULED, logv1.State_STATE_PENDING, logv1.State_STATE_RUNNING}
+	s.node.Insight().Count(fsm.JobFilter{States: unfinished, Visible: access.From(ctx).Covers, Skip: func(job *logv1.Job) bool {
+		switch own := byQueue[job.GetQueue()]; {
+		case own == nil:
+		case job.GetState() == logv1.State_STATE_RUNNING:
+			own.Running++
+		case job.GetState() == logv1.State_STATE_PENDING:
+			own.Pending++
+		default:
+			if own.Scheduled++; fsm.IsRetrying(job) {
+				own.Retrying++
+			}
+		}
+		return true
+	}})
 }

@@ -282,8 +282,11 @@ func (w *world) send(t *testing.T, as *http.Client, name, body string, header ..
 	if answer, err = io.ReadAll(response.Body); err != nil {
 		t.Errorf("%s %s: %v after %q", name, body, err, answer)
 	}
-	return response.StatusCode, readable(answer)
+	return response.StatusCode, readable(refusalMetric.ReplaceAll(answer, nil))
 }
+
+// refusalMetric names every error reason, which would make a scrape look like an error.
+var refusalMetric = regexp.MustCompile(`fairlane_refusals_total.*`)
 
 var inBase64 = regexp.MustCompile(`[A-Za-z0-9+/]{12,}`)
 

@@ -68,7 +68,7 @@ async function fill(): Promise<void> {
       next += n;
       const list = Array.from({ length: n }, (_, i) => ({
         kind: "image.generate",
-        queue: first >= jobs / 2 && (first + i) % queues ? `queue-${(first + i) % queues}` : "scale",
+        queue: first >= jobs / 2 && (first + i) % queues ? `queue_${(first + i) % queues}` : "scale",
         user: `user-${(first + i) % users}`,
         json: '{"prompt":"harbour at dawn","steps":60}',
       }));

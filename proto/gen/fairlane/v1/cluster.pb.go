@@ -4163,7 +4163,7 @@ func (x *LateFire) GetJob() uint64 {
 	return 0
 }
 
-// Nodes up to release fc34218 ignore both filters.
+// Nodes up to release fc34218 ignore both filters in protobuf, and reject them in JSON.
 type ListAlertsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// queue selects the alerts about one queue. Empty means all.
