@@ -64,7 +64,7 @@ export function Form(p: {
   const close = (): void => form.current?.closest("dialog")?.close();
   const edit = (name: string, text: string): void => {
     setEdits((old) => ({ ...old, [name]: text }));
-    if (name === error?.input?.name) setError(undefined);
+    if (!error?.input || name === error.input.name) setError(undefined);
   };
   // The inputs of a bulk change appear only after its jobs are counted.
   useLayoutEffect(() => form.current?.querySelector<HTMLElement>("[data-path]")?.focus(), [p.confirm]);
