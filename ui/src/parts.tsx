@@ -3,7 +3,7 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import { stripAnsi } from "./ansi.js";
 import { type FairlaneError, type Job } from "./api.js";
 import { Boundary } from "./boundary.js";
-import { live, useLive, useNow } from "./live.js";
+import { live, useNow } from "./live.js";
 import { to } from "./route.js";
 import { clock, exact, minute, num, pieces, span } from "./words.js";
 
@@ -394,49 +394,6 @@ export function useSteady<T>(rows: T[], key: (row: T) => string, view = "") {
   };
 }
 
-/** JobRows is the table of jobs that several views have. */
-export function JobRows({ jobs, gone, hold }: { jobs: Job[]; gone?: string[]; hold?: object }) {
-  useLive();
-  return (
-    <div class="scroll" tabIndex={0} role="group" aria-label="Table">
-      <table class="jobs" {...hold}>
-        <thead>
-          <tr>
-            <th>
-              <span>State</span>
-            </th>
-            <th class="num">Job</th>
-            <th>Kind</th>
-            <th>User</th>
-            <th class="hide">Queue</th>
-            <th class="num">Duration</th>
-            <th class="hide">Details</th>
-          </tr>
-        </thead>
-        <tbody>
-          {jobs.map((job) => (
-            <tr key={job.id} data-row>
-              <td>
-                {gone?.includes(job.id) ? <span class="dim">changed</span> : <State of={stateOf(job)} />}
-              </td>
-              <td class="num">
-                <JobLink id={job.id} plain />
-              </td>
-              <td class="wrap">{job.kind ? <Name of={job.kind} /> : <span class="dim">hidden</span>}</td>
-              <td class="wrap">
-                <User of={job} />
-              </td>
-              <td class="hide">{job.queue}</td>
-              <td class="num nw">{!gone?.includes(job.id) && <Lasts job={job} />}</td>
-              <td class="hide cut sub">{!gone?.includes(job.id) && place(job)}</td>
-            </tr>
-          ))}
-        </tbody>
-      </table>
-    </div>
-  );
-}
-
 /** Lasts is how long a job has been in its state, or ran. */
 export function Lasts({ job }: { job: Job }) {
   const state = stateOf(job);
@@ -446,18 +403,4 @@ export function Lasts({ job }: { job: Job }) {
   if (!job.startedMs) return <>–</>;
   const ran = num(job.finishedMs) - num(job.startedMs);
   return <>{ran < 1000 ? "< 1s" : span(ran)}</>;
-}
-
-function place(job: Job): ComponentChildren {
-  const state = stateOf(job);
-  if (state === "running") return [job.worker, job.progress?.message].filter(Boolean).join(", ");
-  if (state === "pending" || state === "scheduled")
-    return job.waitReason ? <Said text={job.waitReason} /> : job.error;
-  if (job.error) return job.error;
-  return (
-    <>
-      finished <At ms={job.finishedMs} />
-      {job.worker && ` on ${job.worker}`}
-    </>
-  );
 }

@@ -176,7 +176,8 @@ test("a view that throws leaves the navigation working, and recovers", async (t)
 });
 
 test("a key that is not told the epoch receives events", async (t) => {
-  const page = await signIn(t, viewer);
+  const key = { name: "app", roles: ["ROLE_CLIENT"], users: ["ana"] };
+  const page = await signIn(t, (await call<{ secret: string }>("KeyService/PutKey", { key })).secret);
   await page.goto("about:blank");
   const request = page.waitForRequest("**/WatchEvents");
   await page.goto(url);

@@ -75,7 +75,7 @@ async function overview(): Promise<void> {
     traffic.webhooksFail = true;
     await pause(150_000);
     traffic.webhooksFail = false;
-    await pause(45_000);
+    await pause(12_000);
     await page.goto(cluster.endpoints[0]!);
     await page.getByRole("figure", { name: "Throughput" }).waitFor();
     await save("overview");
