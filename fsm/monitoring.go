@@ -40,7 +40,7 @@ func (m *Machine) QueueLoads() []QueueLoad {
 		}
 		if !q.closed {
 			load.Demand += load.Pending
-			load.Demand = min(load.Demand, cmp.Or(int64(rec.GetSettings().GetMaxRunning()), load.Demand))
+			load.Demand = min(load.Demand, cmp.Or(rec.GetSettings().GetMaxRunning(), load.Demand))
 		}
 		out = append(out, load)
 		return true

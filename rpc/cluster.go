@@ -258,38 +258,6 @@ func checkReadLog(r *v1.ReadLogRequest) error {
 	return f.result()
 }
 
-// readLog may give fewer entries than were asked for; who wants more asks from the next one on.
-func (s *server) readLog(ctx context.Context, r *v1.ReadLogRequest) (*v1.ReadLogResponse, error) {
-	limit := int(r.GetLimit())
-	if limit == 0 {
-		limit = logEntries
-	}
-	page, err := s.node.ReadLog(ctx, r.GetFrom(), limit, time.Duration(r.GetWaitMs())*time.Millisecond)
-	var none *raftstore.NoEntryError
-	if errors.As(err, &none) {
-		return nil, rpcerr.New(rpcerr.LogCompacted, "index", number(none.Index), "node_id", s.node.ID(), "first", number(none.First), "last", number(none.Last))
-	}
-	if err != nil {
-		return nil, s.failure(err)
-	}
-	out := &v1.ReadLogResponse{FirstIndex: page.First, LastIndex: page.Last, CommitIndex: page.Commit}
-	text := 0
-	for _, record := range page.Entries {
-		entry := explain.LogEntry(record)
-		for i, line := range entry.GetLines() {
-			if text += len(line); text > maxLogText && len(out.Entries) == 0 {
-				entry.Lines = append(entry.Lines[:i:i], fmt.Sprintf("and %d more lines that do not fit in one response", len(entry.Lines)-i))
-				break
-			}
-		}
-		if text += fieldNameBytes; text > maxLogText && len(out.Entries) > 0 {
-			break
-		}
-		out.Entries = append(out.Entries, entry)
-	}
-	return out, nil
-}
-
 func checkExplainIndex(r *v1.ExplainIndexRequest) error {
 	var f fields
 	f.check(r.GetIndex() != 0, "index", "missing", "specify the index of a log entry in which a job was claimed")

@@ -77,6 +77,7 @@ func (s *server) guarded(r *http.Request, stream *sseStream, run func(*sseStream
 
 // plainError answers in Connect's JSON form, as every error of the API looks to curl.
 func (s *server) plainError(w http.ResponseWriter, r *http.Request, err error) {
+	s.refusals.count(r.Header, nil, err)
 	r = r.Clone(r.Context())
 	r.Header.Set("Content-Type", "application/json")
 	_ = s.writer.Write(w, r, err)

@@ -52,7 +52,8 @@ func fullAlerts(s *Situation) (list []*v1.Alert) {
 // quotaAlerts are never critical: a full quota affects only its holder, as it is meant to.
 func quotaAlerts(s *Situation) (list []*v1.Alert) {
 	for _, q := range s.Quotas {
-		alert, holder, who := &v1.Alert{Level: warning, Kind: "quota_full", Count: q.Used}, "", "An operator"
+		var holder string
+		alert, who := &v1.Alert{Level: warning, Kind: "quota_full", Count: q.Used}, "An operator"
 		switch q.Of {
 		case "queue":
 			alert.Queue, holder = q.Name, "Queue "+q.Name
