@@ -79,7 +79,7 @@ export function Cluster() {
       )}
       {data && (
         <>
-          <Needs about={(one) => ["disk_low", "certificate_ends"].includes(one.kind)} />
+          <Needs about={(one) => ["disk_low", "node_unhealthy", "certificate_ends"].includes(one.kind)} />
           {!oldSince && <Lead {...data} />}
           {change && (
             <Panel
