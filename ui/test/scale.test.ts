@@ -119,12 +119,15 @@ for (const [name, settings, paused, of] of [
       for (let round = 0; round < rounds; round++) times.push(await visit(path, requests));
       console.log(`shown after ${row(times)}  /${decodeURIComponent(path)}`);
     }
-    for (let round = 0; round < rounds; round++) {
-      const start = performance.now();
-      await (await fetch(`${cluster.endpoints[0]}/metrics`)).text();
-      requests.set("/metrics", [...(requests.get("/metrics") ?? []), performance.now() - start]);
-    }
     tell(requests);
+    console.log("The same requests, and a scrape, while the browser uses no CPU:");
+    tell(
+      await replay([
+        ...requests.keys(),
+        'HistoryService/GetHistory {"range":"HISTORY_RANGE_DAY"}',
+        "metrics",
+      ]),
+    );
   });
 
 /** visit a view as somebody who has never been there, and note how long each answer took. */
@@ -157,6 +160,24 @@ async function visit(path: string, requests: Map<string, number[]>): Promise<num
   return time;
 }
 
+/** replay sends each request ten times, one at a time. A key is a method with its body, or a path. */
+async function replay(keys: string[]): Promise<Map<string, number[]>> {
+  const times = new Map(keys.map((key) => [key, [] as number[]]));
+  for (let round = 0; round < 10; round++)
+    for (const [key, all] of times) {
+      const [method, body] = key.split(/ (.*)/),
+        post = { method: "POST", headers: { "content-type": "application/json" }, body },
+        start = performance.now();
+      const response = await fetch(
+        `${cluster.endpoints[0]}/${body ? "fairlane.v1." : ""}${method}`,
+        body ? post : {},
+      );
+      await response.arrayBuffer();
+      all.push(performance.now() - start);
+    }
+  return times;
+}
+
 const row = (all: number[]): string =>
   `${median(all).toFixed(0).padStart(5)} ms, at most ${Math.max(...all)
     .toFixed(0)
@@ -164,6 +185,6 @@ const row = (all: number[]): string =>
 
 /** tell the slowest requests. */
 function tell(requests: Map<string, number[]>): void {
-  for (const [key, all] of [...requests].sort((a, b) => median(b[1]) - median(a[1])).slice(0, 15))
+  for (const [key, all] of [...requests].sort((a, b) => Math.max(...b[1]) - Math.max(...a[1])).slice(0, 15))
     console.log(`answered after ${row(all)}  ${key.slice(0, 150)}`);
 }
