@@ -33,6 +33,7 @@ var printed = []struct {
 	shape shape
 	code  int
 }{
+	{"check alerts", word, 0}, // before a job can wait long enough to raise one
 	{"job list", list, 0},
 	{"queue list", list, 0},
 	{"worker list", list, 0},
@@ -93,7 +94,6 @@ var printed = []struct {
 	{"cluster settings get", list, 0},
 	{"cluster settings get max_queues", word, 0},
 	{"cluster settings set max_queues=20000", list, 0},
-	{"check alerts", word, 0},
 	{"check cluster", word, 0},
 	{"check queue default", word, 0},
 	{"check workers", details, 2},

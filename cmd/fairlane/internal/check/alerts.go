@@ -28,10 +28,10 @@ func (r *Result) AddAlerts(found *fairlanev1.ListAlertsResponse) {
 	}
 }
 
-// MentionAlerts points to alerts that do not change the result.
+// MentionAlerts points to alerts that do not change an OK result, which remains one line.
 func (r *Result) MentionAlerts(found *fairlanev1.ListAlertsResponse) {
-	if list := found.GetAlerts(); len(list) > 0 {
-		r.More = append(r.More, fmt.Sprintf("fairlane check alerts reports %s outside this check: %s", count(alertCount(found), "alert"), list[0].GetTitle()))
+	if n := alertCount(found); n > 0 {
+		r.Text += "; but fairlane check alerts reports " + count(n, "alert")
 	}
 }
 
