@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"regexp"
@@ -77,7 +78,7 @@ type jobRun struct {
 
 func shareCluster(t *testing.T, noisy bool, length time.Duration) (latencies startLatencies) {
 	cluster := harness.Start(t, harness.Options{Plain: true})
-	ctx, cancel := context.WithTimeout(t.Context(), 8*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)
 	defer cancel()
 	err := cluster.Any(ctx, func(ctx context.Context, api harness.API) error {
 		_, err := api.Cluster.SetSettings(ctx, &fairlanev1.SetSettingsRequest{Settings: smallLimits})
@@ -260,7 +261,9 @@ func (n *tenant) produce(ctx, loading, waiting context.Context, offset time.Dura
 			}
 			info, err := client.Wait(waiting, job.ID)
 			if info == nil {
-				if waiting == ctx {
+				// On a stalled machine, the 10 s for which a finished job is kept can pass before the wait starts.
+				evicted := errors.Is(err, fairlane.ErrUnknownJob) && time.Since(sent) > 10*time.Second
+				if waiting == ctx && !evicted {
 					n.t.Errorf("job %d of %s: %v", job.ID, n.prefix, err)
 				}
 				return

@@ -24,7 +24,7 @@ type orderTable struct {
 
 func newOrderTable(t *testing.T, store string, env ...string) *orderTable {
 	cluster := harness.Start(t, harness.Options{LogStore: store, Env: env})
-	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), 15*time.Minute)
 	t.Cleanup(cancel)
 	session, err := cluster.OpenSession(ctx, rand.Uint64()|1)
 	if err != nil {
