@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -14,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/config"
+	"github.com/fairlane-scheduler/fairlane/internal/textfile"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -183,15 +183,18 @@ type keyStep struct {
 // hash of a secret.
 var hash = regexp.MustCompile(`^[0-9a-f]{64}$`)
 
+// keyFileLimit allows about 1,600 bytes for each of the 10,000 keys that a cluster holds.
+var keyFileLimit = textfile.Limit{Bytes: 16 << 20, Remedy: "split the keys into several files, each with its own group"}
+
 // read the file and check what can be known without the cluster.
 func (p *keyPlan) read(a *app, path string) error {
 	var raw []byte
 	var err error
 	if p.path = path; path == "-" {
 		p.path = "stdin"
-		raw, err = io.ReadAll(a.in)
+		raw, err = keyFileLimit.ReadAll(p.path, a.in)
 	} else {
-		raw, err = os.ReadFile(path)
+		raw, err = keyFileLimit.ReadFile(path)
 	}
 	if err != nil {
 		return err

@@ -225,7 +225,7 @@ func instant(ms int64) string {
 // ask a question on a terminal.
 func (a *app) ask(question string) bool {
 	fmt.Fprintf(a.err, "%s [y/N] ", question)
-	answer, _ := bufio.NewReader(a.in).ReadString('\n')
+	answer, _ := bufio.NewReader(io.LimitReader(a.in, 1024)).ReadString('\n')
 	return strings.HasPrefix(strings.ToLower(strings.TrimSpace(answer)), "y")
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"slices"
 	"strconv"
 	"strings"
@@ -112,7 +111,7 @@ func (f schedulePut) read(a *app) (*schedulefile.File, error) {
 	if f.file != "-" {
 		return schedulefile.Read(f.file)
 	}
-	text, err := io.ReadAll(a.in)
+	text, err := schedulefile.Limit.ReadAll("stdin", a.in)
 	if err != nil {
 		return nil, err
 	}

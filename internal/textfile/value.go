@@ -3,13 +3,12 @@ package textfile
 import (
 	"bytes"
 	"fmt"
-	"io"
 	"os"
 	"strings"
 )
 
-// maxSecretBytes bounds a key or certificate file. A bundle of all public CAs has about 250 KiB.
-const maxSecretBytes = 4 << 20
+// secretLimit applies to key and certificate files. A bundle of all public CAs has about 250 KiB.
+var secretLimit = Limit{Bytes: 4 << 20, Remedy: "it is not a key or certificate file, so check the path"}
 
 // Plain removes what docker --env-file and Windows editors leave around the value of an environment
 // variable: a byte-order mark, whitespace and quotes. A value of only separators, which "$A,$B"
@@ -31,17 +30,9 @@ func Variable(name string) string { return Plain(os.Getenv(name)) }
 // ReadASCII reads a small file, such as a key or a certificate, of which only the ASCII text
 // matters. Comments in any code page are therefore accepted. Lines end with "\n".
 func ReadASCII(path string) ([]byte, error) {
-	file, err := os.Open(path)
+	raw, err := secretLimit.ReadFile(path)
 	if err != nil {
 		return nil, err
-	}
-	defer file.Close()
-	raw, err := io.ReadAll(io.LimitReader(file, maxSecretBytes+1))
-	if err != nil {
-		return nil, err
-	}
-	if len(raw) > maxSecretBytes {
-		return nil, fmt.Errorf("%s is larger than %d bytes, so it is not a key or certificate file", path, maxSecretBytes)
 	}
 	if IsUTF32(raw) || utf16Order(raw) != nil {
 		if raw, err = Decode(raw); err != nil {

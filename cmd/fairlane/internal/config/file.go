@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"os"
 	"reflect"
 	"regexp"
 	"slices"
@@ -118,11 +117,21 @@ func (e *FileError) Error() string {
 	return fmt.Sprintf("%s:%d:%d: %s", e.Path, e.Line, e.Column, e.Message)
 }
 
+// ReadError returns the *FileError for a file that could not be read.
+func ReadError(path string, err error) error {
+	if large, ok := errors.AsType[*textfile.TooLargeError](err); ok {
+		err = &textfile.TooLargeError{Name: "the file", Limit: large.Limit}
+	}
+	return &FileError{Path: path, Message: err.Error()}
+}
+
+var fileLimit = textfile.Limit{Bytes: 1 << 20, Remedy: "it is not a configuration file, so check the path"}
+
 // ReadFile reads a TOML file strictly: an unknown key is an error that names its line and the known key it resembles.
 func ReadFile(path string) (*File, error) {
-	text, err := os.ReadFile(path)
+	text, err := fileLimit.ReadFile(path)
 	if err != nil {
-		return nil, &FileError{Path: path, Message: err.Error()}
+		return nil, ReadError(path, err)
 	}
 	return parse(path, text)
 }

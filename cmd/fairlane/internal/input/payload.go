@@ -15,6 +15,13 @@ import (
 	"github.com/fairlane-scheduler/fairlane/internal/textfile"
 )
 
+// PayloadLimit applies to the file of one payload. It exceeds the limit of the payload itself,
+// because indented or UTF-16 JSON shrinks before it is sent.
+var PayloadLimit = textfile.Limit{
+	Bytes:  16 << 20,
+	Remedy: "a payload is limited to 1 MiB. Store large data elsewhere, and put a reference to it in the payload",
+}
+
 // Payload of a job. JSON is given as UTF-8, however it was saved; other text and bytes are given as they are. What begins like
 // JSON and is none is an error with its place: it was meant to be JSON.
 func Payload(raw []byte) (payload []byte, isJSON bool, err error) {

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"os"
 	"regexp"
 	"slices"
 	"strconv"
@@ -35,11 +34,14 @@ type File struct {
 	places places
 }
 
+// Limit allows about 670 bytes for each of the 100,000 schedules that a cluster holds by default.
+var Limit = textfile.Limit{Bytes: 64 << 20, Remedy: "split the schedules into several files, each with its own group"}
+
 // Read a file. The error is one or several *config.FileError, joined.
 func Read(path string) (*File, error) {
-	text, err := os.ReadFile(path)
+	text, err := Limit.ReadFile(path)
 	if err != nil {
-		return nil, &config.FileError{Path: path, Message: err.Error()}
+		return nil, config.ReadError(path, err)
 	}
 	return Parse(path, text)
 }

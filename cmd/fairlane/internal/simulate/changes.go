@@ -3,7 +3,6 @@ package simulate
 import (
 	"cmp"
 	"fmt"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -14,6 +13,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/input"
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	"github.com/fairlane-scheduler/fairlane/internal/options"
+	"github.com/fairlane-scheduler/fairlane/internal/textfile"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	"github.com/fairlane-scheduler/fairlane/scheduler"
 )
@@ -261,9 +261,11 @@ type changesFile struct {
 	WithoutRecorded bool                      `toml:"without_recorded"`
 }
 
+var changesLimit = textfile.Limit{Bytes: 16 << 20, Remedy: "--changes takes a TOML file of changes, so check the path"}
+
 // ReadFile adds the changes that a TOML file says, strictly.
 func (c *Changes) ReadFile(path string) error {
-	text, err := os.ReadFile(path)
+	text, err := changesLimit.ReadFile(path)
 	if err != nil {
 		return err
 	}
