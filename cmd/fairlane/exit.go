@@ -21,6 +21,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/cluster/fault"
 	"github.com/fairlane-scheduler/fairlane/cluster/raftstore"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/config"
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/terminal"
 	"github.com/fairlane-scheduler/fairlane/internal/endpoint"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
@@ -125,7 +126,7 @@ func (a *app) report(err error) {
 	d.Message = endpoint.HideKeys(d.Message) // wherever one was typed
 	if a.output == outputJSON {
 		text, _ := json.Marshal(map[string]description{"error": d})
-		fmt.Fprintf(a.err, "%s\n", text)
+		fmt.Fprintf(a.err, "%s\n", terminal.JSON(text))
 		return
 	}
 	text := d.Message
@@ -135,7 +136,7 @@ func (a *app) report(err error) {
 	if d.Reason != "" {
 		text += fmt.Sprintf(" (%s)", strings.TrimSpace(d.Reason+" "+d.Code))
 	}
-	fmt.Fprintln(a.err, text)
+	fmt.Fprintln(a.err, terminal.Indent(text))
 }
 
 // description is an error as scripts see it. Reason and Code are the cluster's stable words; empty: it is not the cluster's.

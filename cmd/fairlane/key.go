@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/input"
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/terminal"
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
@@ -413,7 +414,7 @@ it an added permission.`,
 			return err
 		}
 		for _, warning := range append(lifted(key, res.GetKey(), "lifted"), res.GetWarnings()...) {
-			fmt.Fprintf(a.err, "warning: %s\n", warning) // also with -o json, whose result is only the key
+			terminal.Printf(a.err, "warning: %s\n", warning) // also with -o json, whose result is only the key
 		}
 		return a.print(res.GetKey(), func(w io.Writer) { keyDetails(w, res.GetKey()) })
 	}

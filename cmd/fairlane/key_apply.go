@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/config"
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/terminal"
 	"github.com/fairlane-scheduler/fairlane/internal/textfile"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
@@ -319,23 +320,23 @@ func (p *keyPlan) show(w io.Writer) {
 		if step.Action == planUnchanged {
 			continue
 		}
-		fmt.Fprintf(w, "%s %s\n", map[planAction]string{planAdd: "+", planChange: "~", planPrune: "-"}[step.Action], step.Name)
+		terminal.Printf(w, "%s %s\n", map[planAction]string{planAdd: "+", planChange: "~", planPrune: "-"}[step.Action], step.Name)
 		for _, d := range step.Differences {
 			if step.Action == planAdd {
-				fmt.Fprintf(w, "    %s: %s\n", d.Field, shownValue(d.To))
+				terminal.Printf(w, "    %s: %s\n", d.Field, shownValue(d.To))
 			} else {
-				fmt.Fprintf(w, "    %s: %s -> %s\n", d.Field, shownKeyValue(d.Field, d.From), shownKeyValue(d.Field, d.To))
+				terminal.Printf(w, "    %s: %s -> %s\n", d.Field, shownKeyValue(d.Field, d.From), shownKeyValue(d.Field, d.To))
 			}
 		}
 	}
 	for _, step := range p.Keys {
 		for _, warning := range step.Warnings {
-			fmt.Fprintf(w, "warning: %s\n", warning)
+			terminal.Printf(w, "warning: %s\n", warning)
 		}
 	}
 	fmt.Fprintf(w, "Plan: %d to add, %d to change, %d to revoke, %d unchanged\n", count[planAdd], count[planChange], count[planPrune], count[planUnchanged])
 	if p.left > 0 {
-		fmt.Fprintf(w, "%d of the keys in group %s are not in the file; --prune revokes them\n", p.left, p.Group)
+		terminal.Printf(w, "%d of the keys in group %s are not in the file; --prune revokes them\n", p.left, p.Group)
 	}
 }
 
@@ -380,7 +381,7 @@ func (p *keyPlan) print(a *app) error {
 	}
 	for _, step := range p.Keys {
 		if step.Secret != "" {
-			fmt.Fprintf(a.out, "%s %s\n", step.Name, step.Secret)
+			terminal.Printf(a.out, "%s %s\n", step.Name, step.Secret)
 		}
 	}
 	return nil

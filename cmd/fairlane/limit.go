@@ -262,7 +262,7 @@ schedule names it. With --user, the command deletes only that override.`,
 		if target != nil {
 			what = "the override of " + what
 		}
-		if err := a.confirmDelete(cmd, *yes, harmless(what)); err != nil {
+		if err := a.confirmDelete(cmd, *yes, what); err != nil {
 			return err
 		}
 		return show(cmd, a, limitsOf, fairlanev1connect.LimitServiceClient.DeleteLimit, &fairlanev1.DeleteLimitRequest{Name: args[0], Target: target},

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/terminal"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
 )
@@ -33,7 +34,7 @@ in a job's history. Explanations are kept for the last 16,384 claims.`,
 			return show(cmd, a, clusterOf, fairlanev1connect.ClusterServiceClient.ExplainIndex, &fairlanev1.ExplainIndexRequest{Index: index},
 				func(w io.Writer, res *fairlanev1.ExplainIndexResponse) {
 					for _, d := range res.GetDecisions() {
-						fmt.Fprintf(w, "%s, claim %d, attempt %d\n  %s\n", instant(d.GetAtMs()), d.GetFence(), d.GetAttempt(), harmless(d.GetText()))
+						terminal.Printf(w, "%s, claim %d, attempt %d\n  %s\n", instant(d.GetAtMs()), d.GetFence(), d.GetAttempt(), d.GetText())
 					}
 				})
 		},
@@ -151,7 +152,7 @@ func entryText(w io.Writer, e *fairlanev1.LogEntry) {
 	}
 	fmt.Fprintln(w, head)
 	for _, line := range e.GetLines() {
-		fmt.Fprintln(w, "  "+line)
+		row(w, "  "+line)
 	}
 }
 

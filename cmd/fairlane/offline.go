@@ -12,6 +12,7 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/cluster/offline"
 	"github.com/fairlane-scheduler/fairlane/cluster/raftstore"
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/terminal"
 	"github.com/fairlane-scheduler/fairlane/rpc/explain"
 )
 
@@ -165,7 +166,7 @@ would form a second cluster. Empty their data directories, then let them join.`,
 		}
 		switch {
 		case *yes == "":
-			fmt.Fprintf(a.err, "\nThis node will become a single-node cluster. Its node ID is %s. ", s.NodeID)
+			terminal.Printf(a.err, "\nThis node will become a single-node cluster. Its node ID is %s. ", s.NodeID)
 			if err := a.askWord(s.NodeID); err != nil {
 				return err
 			}

@@ -7,7 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strconv"
+	"os"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -18,6 +18,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/input"
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/terminal"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -45,7 +46,7 @@ func (a *app) printTable(table func(w io.Writer)) error {
 // field, and nothing is written.
 func (a *app) note(format string, args ...any) {
 	if a.output != outputJSON {
-		fmt.Fprintf(a.err, format+"\n", args...)
+		terminal.Printf(a.err, format+"\n", args...)
 	}
 }
 
@@ -81,6 +82,9 @@ func shellWord(text string) string {
 	}) {
 		return text
 	}
+	if terminal.Escape(text) != text { // only $'...' turns escapes back into characters
+		return "$'" + terminal.Escape(strings.NewReplacer(`\`, `\\`, "'", `\'`).Replace(text)) + "'"
+	}
 	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
 }
 
@@ -97,7 +101,7 @@ func printIndented(out io.Writer, v any) error {
 	if err != nil {
 		return err
 	}
-	_, err = fmt.Fprintf(out, "%s\n", text)
+	_, err = fmt.Fprintf(out, "%s\n", terminal.JSON(text))
 	return err
 }
 
@@ -119,7 +123,7 @@ func printLaidOut(out io.Writer, m proto.Message, layOut func(to *bytes.Buffer, 
 		return err
 	}
 	laidOut.WriteByte('\n')
-	_, err = out.Write(laidOut.Bytes())
+	_, err = out.Write(terminal.JSON(laidOut.Bytes()))
 	return err
 }
 
@@ -148,7 +152,19 @@ func printJoined(out io.Writer, m proto.Message, field string, list proto.Messag
 	return printIndented(out, whole)
 }
 
-// row writes one line of a table.
+// streamOut returns stdout for a job's own bytes, which are escaped only on a terminal. Call flush
+// after the last write.
+func (a *app) streamOut() (out io.Writer, flush func() error) {
+	if file, ok := a.out.(*os.File); ok {
+		if info, err := file.Stat(); err == nil && info.Mode()&os.ModeCharDevice != 0 { // whatever TERM says
+			w := &terminal.Writer{Out: file}
+			return w, w.Flush
+		}
+	}
+	return a.out, func() error { return nil }
+}
+
+// row writes one line of a table, with each cell escaped. For other text, use terminal.Printf.
 func row(w io.Writer, cells ...any) {
 	for i, c := range cells {
 		if i > 0 {
@@ -157,28 +173,13 @@ func row(w io.Writer, cells ...any) {
 		if c == "" {
 			c = "-"
 		}
-		fmt.Fprint(w, harmless(fmt.Sprint(c)))
+		fmt.Fprint(w, terminal.Escape(fmt.Sprint(c)))
 	}
 	fmt.Fprintln(w)
 }
 
-// harmless escapes the characters with which a name or a message of another user could control the
-// terminal, or forge a row or a column.
-func harmless(text string) string {
-	controls := func(r rune) bool { return unicode.IsControl(r) || unicode.Is(unicode.Bidi_Control, r) }
-	if !strings.ContainsFunc(text, controls) {
-		return text
-	}
-	var out strings.Builder
-	for _, r := range text {
-		if controls(r) {
-			out.WriteString(strings.Trim(strconv.QuoteRuneToASCII(r), "'"))
-		} else {
-			out.WriteRune(r)
-		}
-	}
-	return out.String()
-}
+// harmless is short for terminal.Escape.
+func harmless(text string) string { return terminal.Escape(text) }
 
 // stateName is the state as people write it: JOB_STATE_TIMED_OUT is timed_out.
 func stateName(s fairlanev1.JobState) string { return input.Word(s, "unspecified") }
@@ -224,7 +225,7 @@ func instant(ms int64) string {
 
 // ask a question on a terminal.
 func (a *app) ask(question string) bool {
-	fmt.Fprintf(a.err, "%s [y/N] ", question)
+	terminal.Printf(a.err, "%s [y/N] ", question)
 	answer, _ := bufio.NewReader(io.LimitReader(a.in, 1024)).ReadString('\n')
 	return strings.HasPrefix(strings.ToLower(strings.TrimSpace(answer)), "y")
 }
@@ -248,7 +249,7 @@ func (a *app) askWord(word string) error {
 		fmt.Fprintln(a.err)
 		return usagef("nothing was changed: stdin is not a terminal, so pass --yes to confirm")
 	}
-	fmt.Fprintf(a.err, "Type %s to continue: ", word)
+	terminal.Printf(a.err, "Type %s to continue: ", word)
 	line, err := bufio.NewReader(io.LimitReader(a.in, 1024)).ReadString('\n')
 	if err != nil && !errors.Is(err, io.EOF) {
 		return err

@@ -15,6 +15,7 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/input"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/schedulefile"
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/terminal"
 	"github.com/fairlane-scheduler/fairlane/internal/options"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
@@ -412,10 +413,10 @@ func (a *app) nextNotes(ctx context.Context, name string) {
 	}
 	s := res.GetStatus()
 	if s.GetPaused() {
-		fmt.Fprintf(a.err, "%s is paused: it will not fire until it is resumed\n", name)
+		terminal.Printf(a.err, "%s is paused: it will not fire until it is resumed\n", name)
 	}
 	if s.GetOffsetMs() != 0 {
-		fmt.Fprintf(a.err, "each run starts %s later because of the schedule's jitter or spread\n", input.DurationText(s.GetOffsetMs()))
+		terminal.Printf(a.err, "each run starts %s later because of the schedule's jitter or spread\n", input.DurationText(s.GetOffsetMs()))
 	}
 }
 
@@ -488,7 +489,7 @@ func (a *app) listAsTOML(ctx context.Context, all *fairlanev1.ListSchedulesRespo
 		all.Schedules[i] = res.GetStatus()
 	}
 	if next := all.GetNextAfterName(); next != "" {
-		fmt.Fprintf(a.err, "the output is incomplete; for the next page, use --after %s\n", next)
+		terminal.Printf(a.err, "the output is incomplete; for the next page, use --after %s\n", next)
 	}
 	return a.printTOML(all.GetSchedules())
 }

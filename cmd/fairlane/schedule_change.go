@@ -132,7 +132,7 @@ func (s scheduleSwitch) run(ctx context.Context, a *app, client *fairlane.Client
 		status.Schedule = &fairlanev1.Schedule{Name: name}
 		all.Schedules = append(all.Schedules, status)
 		if a.output != outputJSON {
-			fmt.Fprintln(a.out, s.done(status))
+			row(a.out, s.done(status))
 		}
 	}
 	switch {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/client"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/schedulefile"
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/terminal"
 	"github.com/fairlane-scheduler/fairlane/internal/options"
 )
 
@@ -244,23 +245,23 @@ func (p *plan) show(w io.Writer) {
 	for _, step := range p.Schedules {
 		switch step.Action {
 		case planAdd:
-			fmt.Fprintf(w, "+ %s\n", step.Name)
+			terminal.Printf(w, "+ %s\n", step.Name)
 			for _, d := range step.Differences {
-				fmt.Fprintf(w, "    %s: %s\n", d.scheduleKey(), shownValue(d.To))
+				terminal.Printf(w, "    %s: %s\n", d.scheduleKey(), shownValue(d.To))
 			}
 			if step.Next != "" {
-				fmt.Fprintf(w, "    next: %s\n", step.Next)
+				terminal.Printf(w, "    next: %s\n", step.Next)
 			}
 		case planChange:
-			fmt.Fprintf(w, "~ %s\n", step.Name)
+			terminal.Printf(w, "~ %s\n", step.Name)
 			for _, d := range step.Differences {
-				fmt.Fprintf(w, "    %s: %s -> %s\n", d.scheduleKey(), shownValue(d.From), shownValue(d.To))
+				terminal.Printf(w, "    %s: %s -> %s\n", d.scheduleKey(), shownValue(d.From), shownValue(d.To))
 			}
 			if step.Next != "" {
-				fmt.Fprintf(w, "    next: %s -> %s\n", shownValue(step.NextBefore), step.Next)
+				terminal.Printf(w, "    next: %s -> %s\n", shownValue(step.NextBefore), step.Next)
 			}
 		case planPrune:
-			fmt.Fprintf(w, "- %s\n", step.Name)
+			terminal.Printf(w, "- %s\n", step.Name)
 		}
 	}
 	fmt.Fprintf(w, "Plan: %d to add, %d to change, %d to prune, %d unchanged\n", p.Add, p.Change, p.Prune, p.Unchanged)
@@ -286,13 +287,13 @@ func (p *plan) notes(w io.Writer) {
 		}
 	}
 	for _, warning := range order {
-		fmt.Fprintf(w, "warning: %s: %s\n", someNames(about[warning]), warning)
+		terminal.Printf(w, "warning: %s: %s\n", someNames(about[warning]), warning)
 	}
 	if len(p.definitions) == 0 {
 		fmt.Fprintf(w, "the file has no [[schedule]]\n")
 	}
 	if p.left > 0 {
-		fmt.Fprintf(w, "%d of the schedules in group %s are not in the file; --prune deletes them\n", p.left, p.Group)
+		terminal.Printf(w, "%d of the schedules in group %s are not in the file; --prune deletes them\n", p.left, p.Group)
 	}
 }
 
@@ -320,7 +321,7 @@ func (p *plan) apply(ctx context.Context, a *app) error {
 		}
 		p.Applied++
 		if a.output != outputJSON {
-			fmt.Fprintln(a.out, line)
+			row(a.out, line)
 		}
 	}
 	return nil

@@ -13,6 +13,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/client"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/input"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/schedulefile"
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/terminal"
 	"github.com/fairlane-scheduler/fairlane/internal/options"
 )
 
@@ -309,7 +310,7 @@ func (f *scheduleSet) run(cmd *cobra.Command, a *app) error {
 		if !errors.Is(err, fairlane.ErrStaleRevision) || attempt == setAttempts {
 			return err
 		}
-		fmt.Fprintf(a.err, "another client changed %s concurrently; retrying\n", f.name)
+		terminal.Printf(a.err, "another client changed %s concurrently; retrying\n", f.name)
 	}
 }
 

@@ -234,7 +234,7 @@ func TestPutFileRefused(t *testing.T) {
 	path := file(t, "bad.toml", "[[schedule]]\nname='a'\nspec='bad'\nkind='k'\n[[schedule]]\nname='good'\nspec='@daily'\nkind='k'\n[[schedule]]\nname='b'\nspec='@daily'\nkind='k'\nlease='1ms'\n")
 	f := &fakeNode{}
 	code, out, errs := cli{}.run(t, "schedule", "put", "-f", path, "--yes", "-e", f.start(t))
-	want := "fairlane: " + path + ":3:1: schedule a: spec is bad; give five fields\n" +
+	want := "fairlane: " + path + ":3:1: schedule a: spec is bad; give five fields\n  " +
 		path + ":13:1: schedule b: schedule.job.limits.lease_ms is 1; give at least 3000 (BAD_SPEC FL1314)\n"
 	if code != exitFailed || out != "" || errs != want || f.names() != "" {
 		t.Errorf("exit code %d, %q\n%s\nwant\n%s", code, out, errs, want)

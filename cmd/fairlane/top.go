@@ -13,6 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/terminal"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
 )
@@ -50,7 +51,7 @@ Ctrl-C. Otherwise, and with -o json, it is printed once.`,
 			}
 			screen := &bytes.Buffer{}
 			if err != nil { // what was shown before would look like the present
-				fmt.Fprintf(screen, "%s  %v\n", time.Now().Format(time.TimeOnly), err)
+				terminal.Printf(screen, "%s  %v\n", time.Now().Format(time.TimeOnly), err)
 			} else if err := (&app{out: screen}).printTable(now.table); err != nil {
 				return err
 			}
@@ -117,7 +118,7 @@ func (o overview) table(w io.Writer) {
 		if alert.GetLevel() == fairlanev1.AlertLevel_ALERT_LEVEL_BAD {
 			mark = "CRITICAL"
 		}
-		fmt.Fprintf(w, "%s  %s\n", mark, printable([]byte(alert.GetTitle()+" "+alert.GetDetail()))) // errors of jobs stand in it
+		terminal.Printf(w, "%s  %s\n", mark, printable([]byte(alert.GetTitle()+" "+alert.GetDetail()))) // errors of jobs stand in it
 	}
 	if more := o.alerts.GetMore(); more > 0 {
 		fmt.Fprintf(w, "and %d more\n", more)

@@ -21,6 +21,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/config"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/input"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/shell"
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/terminal"
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	"github.com/fairlane-scheduler/fairlane/internal/apikey"
 	"github.com/fairlane-scheduler/fairlane/scheduler"
@@ -123,13 +124,13 @@ func (a *app) lanesOf(cmd *cobra.Command, lanes, capacity string) (string, error
 	_, warnings, err := scheduler.ParseLanes(text)
 	var bad *scheduler.LaneError
 	if errors.As(err, &bad) {
-		return "", usagef("lanes: %s: %s\n  %s\n  %s^", bad.Code, bad.Message, oneLine(text), strings.Repeat(" ", bad.Offset))
+		return "", usagef("lanes: %s: %s\n%s\n%s^", bad.Code, bad.Message, oneLine(text), strings.Repeat(" ", bad.Offset))
 	}
 	if err != nil {
 		return "", usagef("lanes %q: %w", text, err)
 	}
 	for _, w := range warnings {
-		fmt.Fprintf(a.err, "fairlane: lanes: %s: %s\n", w.Code, w.Message)
+		terminal.Printf(a.err, "fairlane: lanes: %s: %s\n", w.Code, w.Message)
 	}
 	return text, nil
 }

@@ -7,9 +7,9 @@ import (
 	"io"
 	"strconv"
 	"strings"
-	"unicode"
 
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/input"
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/terminal"
 )
 
 // State of a check; the number is the exit code that Nagios and its kin expect.
@@ -111,7 +111,7 @@ func (r Result) printJSON(out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	_, err = fmt.Fprintf(out, "%s\n", text)
+	_, err = fmt.Fprintf(out, "%s\n", terminal.JSON(text))
 	return err
 }
 
@@ -158,7 +158,7 @@ func limit(v *float64) string {
 // clean leaves one line.
 func clean(text string) string {
 	return strings.Map(func(r rune) rune {
-		if unicode.IsControl(r) {
+		if terminal.IsControl(r) {
 			return ' '
 		}
 		return r

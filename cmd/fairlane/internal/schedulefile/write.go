@@ -11,7 +11,6 @@ import (
 	"strconv"
 	"strings"
 	"time"
-	"unicode"
 	"unicode/utf8"
 
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -19,6 +18,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/calendar"
 	"github.com/fairlane-scheduler/fairlane/client"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/input"
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/terminal"
 	"github.com/fairlane-scheduler/fairlane/internal/options"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
@@ -109,7 +109,7 @@ func tomlKey(key string) string {
 
 // tomlText quotes text so that it is easy to read: JSON stands in single quotes, in which nothing is escaped.
 func tomlText(text string) string {
-	if strings.ContainsAny(text, `"\`) && !strings.ContainsFunc(text, func(r rune) bool { return r == '\'' || unicode.IsControl(r) }) {
+	if strings.ContainsAny(text, `"\`) && !strings.ContainsFunc(text, func(r rune) bool { return r == '\'' || terminal.IsControl(r) }) {
 		return "'" + text + "'"
 	}
 	var out strings.Builder
@@ -123,7 +123,7 @@ func tomlText(text string) string {
 			out.WriteString(`\n`)
 		case r == '\t':
 			out.WriteString(`\t`)
-		case unicode.IsControl(r):
+		case terminal.IsControl(r):
 			fmt.Fprintf(&out, `\u%04X`, r)
 		default:
 			out.WriteRune(r)
