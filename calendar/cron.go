@@ -9,6 +9,8 @@ type cron struct {
 	minute, hour, day, month, weekday field
 	// fixed: the hours are fixed times of the clock; else each real hour counts.
 	fixed bool
+	// extended: older releases cannot read the spec; see FormatVersion.
+	extended bool
 }
 
 // cycleMonths is how many months the calendar takes to repeat, with its days of the week.
@@ -106,14 +108,29 @@ func (c *cron) clockCount(before int64) int64 {
 // daysOf are the days of a month that the fields name: bit 1 is the first.
 func (c *cron) daysOf(first int64, length int) uint64 {
 	all := uint64(1)<<(length+1) - 2
-	// Day 1 is a weekday w, so day d is w + d - 1: the seven bits, turned by w, and repeated five times.
 	w := floorMod(first+4, 7)
-	week := (c.weekday.bits>>w | c.weekday.bits<<(7-w)) & 0x7f
-	weekdays := (week | week<<7 | week<<14 | week<<21 | week<<28) << 1
-	if !c.day.star && !c.weekday.star {
-		return (c.day.bits | weekdays) & all
+	dates, weekdays := c.day.bits, daysOn(c.weekday.bits, w)
+	if c.extended {
+		dates |= uint64(c.day.nth[lastInMonth]) << length
+		for n := 1; n <= lastInMonth; n++ {
+			from := 7*n - 6 // the nth occurrence is within seven days from here
+			if n == lastInMonth {
+				from = length - 6
+			}
+			weekdays |= daysOn(uint64(c.weekday.nth[n]), w) & (0x7f << from)
+		}
 	}
-	return c.day.bits & weekdays & all
+	if !c.day.star && !c.weekday.star {
+		return (dates | weekdays) & all
+	}
+	return dates & weekdays & all
+}
+
+// daysOn returns the days of a month that fall on the given weekdays. Day 1 is the weekday w, so
+// day d is w + d - 1: the seven bits, rotated by w and repeated five times.
+func daysOn(weekdays uint64, w int64) uint64 {
+	week := (weekdays>>w | weekdays<<(7-w)) & 0x7f
+	return (week | week<<7 | week<<14 | week<<21 | week<<28) << 1
 }
 
 // civil is the date of a day counted from 1970-01-01. The year is counted from March, so that the leap day is its last.

@@ -13,14 +13,14 @@ func (g *Grid) normal() string {
 	switch {
 	case g.cron != nil:
 		c := g.cron
-		return strings.Join([]string{c.minute.normal(), c.hour.normal(), c.day.normal(), c.month.normal(), c.weekday.normal()}, " ")
+		return strings.Join([]string{c.minute.normal(), c.hour.normal(), c.day.normal(), c.month.normal(), c.weekday.normal(weekdaysOfSpecs...)}, " ")
 	case g.periodMs > 0:
 		return "@every " + strconv.FormatInt(g.periodMs, 10) + "ms"
 	}
 	return "@at " + time.UnixMilli(g.onceMs).UTC().Format("2006-01-02T15:04:05.000Z")
 }
 
-func (f field) normal() string {
+func (f field) normal(names ...string) string {
 	var parts []string
 	for _, it := range f.items {
 		text := strconv.Itoa(it.first)
@@ -29,7 +29,14 @@ func (f field) normal() string {
 		} else if it.ranged {
 			text += "-" + strconv.Itoa(it.last)
 		}
-		if it.step > 1 {
+		switch {
+		case it.nth != 0 && names == nil:
+			text = "L"
+		case it.nth == lastInMonth:
+			text = names[it.first] + "L"
+		case it.nth != 0:
+			text = names[it.first] + "#" + strconv.Itoa(it.nth)
+		case it.step > 1:
 			text += "/" + strconv.Itoa(it.step)
 		}
 		parts = append(parts, text)
@@ -40,7 +47,7 @@ func (f field) normal() string {
 // FuzzParse: no text breaks it; an error names the field and what would be right; the normal text means the same; the next time ends the search.
 func FuzzParse(f *testing.F) {
 	for _, spec := range []string{"* * * * *", "*/5 9-17/2 1,15 jan-mar fri", "@daily", "@every 1w2d3h4m5.5s", "@at 2026-12-24T18:00:00+01:00", "0 0 29 2 */6",
-		"0 0 L * *", "5/15 * * * *", "TZ=UTC @daily", "@reboot", "0 0 31 4 *", "60 24 32 13 8", "*,1 1,* * * sun-7"} {
+		"0 0 L * *", "0 0 ? nov-jan sun#2,friL", "5/15 * * * *", "TZ=UTC @daily", "@reboot", "0 0 31 4 *", "60 24 32 13 8", "*,1 1,* * * sun-7"} {
 		f.Add(spec, "Europe/Berlin", int64(1_790_000_000_000))
 	}
 	f.Add("@every 9999999999999999999999w", "", int64(-1))

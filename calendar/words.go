@@ -106,12 +106,15 @@ func (f field) words(unit, of string, name func(int) string) string {
 	var single, stepped []string
 	several := false // single names more than one value
 	for _, it := range f.items {
+		it = it.simplified()
 		span := name(it.first)
-		ranged := it.ranged && it.last > it.first
+		ranged := it.ranged && it.last != it.first
 		if ranged {
 			span += " to " + name(it.last)
 		}
 		switch {
+		case it.nth != 0:
+			stepped = append(stepped, it.occurrenceWords(unit))
 		case it.step > 1: // from the first value, also of `*`: each second day of the month could be the even ones
 			stepped = append(stepped, "every "+nth(it.step)+" "+unit+" from "+span)
 		case it.star:
@@ -137,6 +140,24 @@ func (f field) words(unit, of string, name func(int) string) string {
 		text += " " + of
 	}
 	return text
+}
+
+// simplified turns an item whose step never reaches a second value into its first value.
+func (it item) simplified() item {
+	if it.step > 1 && it.first+it.step > it.last {
+		return item{first: it.first, last: it.first, step: 1}
+	}
+	return it
+}
+
+func (it item) occurrenceWords(unit string) string {
+	switch {
+	case unit == "day":
+		return "the last day"
+	case it.nth == lastInMonth:
+		return "the last " + weekdayNames[it.first] + " of the month"
+	}
+	return "the " + nth(it.nth) + " " + weekdayNames[it.first] + " of the month"
 }
 
 // and joins a list as a sentence does.

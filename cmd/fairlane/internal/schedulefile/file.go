@@ -78,7 +78,14 @@ func (d *Definition) path() string { return "schedule." + strconv.Itoa(d.index) 
 // otherFormat begins as YAML or JSON does: a key with a colon, a list, a document, a brace.
 var otherFormat = regexp.MustCompile(`^(\s|#.*\n)*(---|\{|- |["']?[\w./-]+["']?[ \t]*:)`)
 
+// crontab matches a file whose first line after comments and variables is a spec with a command.
+var crontab = regexp.MustCompile(`^(\s|#.*\n|[A-Z_]+ *=.*\n)*(@[a-z]+|[\d*]\S*[ \t]+[\d*]\S*([ \t]+\S+){3})[ \t]+\S`)
+
 func syntaxError(path string, text []byte, err error) error {
+	if crontab.Match(text) {
+		return &config.FileError{Path: path, Message: "this file looks like a crontab, but it must be TOML. For each line, add a [[schedule]] table " +
+			"with name, spec and kind, and run the command with fairlane work; see docs/schedules.md"}
+	}
 	if otherFormat.Match(text) && textfile.Cause(text, 1) == nil {
 		return &config.FileError{Path: path, Message: `this file looks like YAML or JSON, but it must be TOML. Start with group = "...", then add a [[schedule]] table with name, spec and kind for each schedule; see docs/schedules.md`}
 	}

@@ -298,3 +298,11 @@ func TestOtherFormats(t *testing.T) {
 		}
 	}
 }
+
+func TestCrontabIsRecognized(t *testing.T) {
+	for _, text := range []string{"# m h dom mon dow\nPATH=/bin\n\n*/5 2 * * mon backup\n", "@daily /bin/backup"} {
+		if _, err := Parse("mine", []byte(text)); err == nil || !strings.Contains(err.Error(), "looks like a crontab") {
+			t.Errorf("%q: %v", text, err)
+		}
+	}
+}
