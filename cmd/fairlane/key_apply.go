@@ -106,7 +106,7 @@ keys that already match are left unchanged.
   roles = ["client"]
   users = ["*"]
 
-Each key can also have prefix, queues, kinds, max_slots, calls_per_second, expires (a quoted time),
+Each key can also have prefix, queues, kinds, max_slots, calls_per_second, expires (a date or time),
 description, sha256, and the quotas max_jobs, max_bytes (such as "64MiB"), max_idempotency_keys,
 max_queues, max_schedules, max_sessions, max_users and max_new_users_per_minute. An empty
 restriction, such as queues = [], is refused: omit it to allow everything.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"maps"
 	"reflect"
 	"regexp"
 	"slices"
@@ -211,7 +212,12 @@ func Unmarshal(path string, raw []byte, value any, unknown func(key string) stri
 	if err != nil {
 		return err
 	}
-	err = toml.NewDecoder(bytes.NewReader(text)).DisallowUnknownFields().Decode(value)
+	var contents map[string]any
+	if err := toml.Unmarshal(text, &contents); err != nil {
+		return SyntaxError(path, text, err)
+	}
+	text, contents = quoteDates(text), nil
+	err = decodeStrictly(text, value)
 	if missing, ok := errors.AsType[*toml.StrictMissingError](err); ok {
 		first := &missing.Errors[0]
 		line, column := first.Position()
@@ -221,13 +227,22 @@ func Unmarshal(path string, raw []byte, value any, unknown func(key string) stri
 		return nil
 	}
 	out := SyntaxError(path, text, err)
-	var contents map[string]any
 	if toml.Unmarshal(text, &contents) == nil {
 		if wrong := mistyped(reflect.TypeOf(value), contents, ""); wrong != "" {
 			out.Message = wrong
 		}
 	}
 	return out
+}
+
+// decodeStrictly also returns an error where go-toml panics, as for a table in place of a string.
+func decodeStrictly(text []byte, value any) (err error) {
+	defer func() {
+		if cause := recover(); cause != nil {
+			err = fmt.Errorf("a value has the wrong type: %v", cause)
+		}
+	}()
+	return toml.NewDecoder(bytes.NewReader(text)).DisallowUnknownFields().Decode(value)
 }
 
 // mistyped finds the first value that is not of the kind that its place takes, and says what would be right.
@@ -250,6 +265,8 @@ func mistyped(place reflect.Type, value any, key string) string {
 				}
 			}
 		}
+	case reflect.Map:
+		return mistypedTable(place.Elem(), value, key)
 	case reflect.String:
 		if _, ok := value.(string); !ok {
 			want = "a string in quotes"
@@ -264,7 +281,10 @@ func mistyped(place reflect.Type, value any, key string) string {
 		}
 	case reflect.Slice:
 		list, ok := value.([]any)
-		if ok && place.Elem().Kind() == reflect.Struct {
+		if place.Elem().Kind() == reflect.Struct {
+			if !ok {
+				return fmt.Sprintf("%s is a list of tables: start each with [[%s]]", key, key)
+			}
 			for _, one := range list {
 				if wrong := mistyped(place.Elem(), one, key); wrong != "" {
 					return wrong
@@ -280,6 +300,20 @@ func mistyped(place reflect.Type, value any, key string) string {
 		return ""
 	}
 	return fmt.Sprintf("%s: expected %s", key, want)
+}
+
+// mistypedTable is mistyped for a table whose keys are chosen by the user.
+func mistypedTable(place reflect.Type, value any, key string) string {
+	table, ok := value.(map[string]any)
+	if !ok {
+		return fmt.Sprintf("%s is a table: declare it once, as [%s]", key, key)
+	}
+	for _, name := range slices.Sorted(maps.Keys(table)) {
+		if wrong := mistyped(place, table[name], key+"."+name); wrong != "" {
+			return wrong
+		}
+	}
+	return ""
 }
 
 // mistakes that people make in TOML who know other formats, by the line that the parser refuses.
