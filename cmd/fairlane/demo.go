@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -10,9 +11,6 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/demo"
 )
-
-// demoFiles is as many as take well under a minute on two cores, kills included.
-const demoFiles = 10000
 
 func newDemoCmd(a *app) *cobra.Command {
 	o := demo.Options{Out: a.out, OnAbort: a.onAbort}
@@ -27,8 +25,8 @@ limits held, that users took turns, and that all nodes have the same state. It e
 if a check fails.`,
 	}
 	flags := cmd.Flags()
-	flags.StringVar(&o.Dir, "dir", "", "`directory` of files to hash (default: the source tree of the installed Go distribution)")
-	flags.IntVar(&o.Files, "files", demoFiles, "maximum number of files to hash; 0 means all")
+	flags.StringVar(&o.Dir, "dir", "", "`directory` of files to hash (default: the source tree of the installed Go distribution, or generated files if there is none)")
+	flags.IntVar(&o.Files, "files", demo.DefaultFiles, "maximum number of files to hash; 0 means all")
 	flags.IntVar(&o.Kills, "kills", 2, "number of times to kill the leader")
 	flags.Int64Var(&o.Seed, "seed", 1, "random seed that chooses the files, their users and when the leader is killed")
 	flags.StringVar(&o.LogStore, "log-store", defaultLogStore, "storage `backend` for the Raft log: raft-wal or raft-boltdb")
@@ -41,13 +39,10 @@ if a check fails.`,
 			return err
 		}
 		var err error
-		if o.Dir == "" {
-			if o.Dir, err = goSources(); err != nil {
+		if o.Dir = cmp.Or(o.Dir, goSources()); o.Dir != "" {
+			if o.Dir, err = filepath.Abs(o.Dir); err != nil {
 				return err
 			}
-		}
-		if o.Dir, err = filepath.Abs(o.Dir); err != nil {
-			return err
 		}
 		if o.Binary, err = os.Executable(); err != nil {
 			return err
@@ -58,13 +53,14 @@ if a check fails.`,
 	return cmd
 }
 
-// goSources asks the Go distribution, which whoever built this has, where its sources are.
-func goSources() (string, error) {
+// goSources returns the source tree of the installed Go distribution, or "" if there is none.
+func goSources() string {
 	root, err := exec.Command("go", "env", "GOROOT").Output()
-	if err != nil {
-		return "", usagef("go env GOROOT: %v; specify a directory with --dir", err)
+	dir := filepath.Join(strings.TrimSpace(string(root)), "src")
+	if err != nil || !isFile(filepath.Join(dir, "go.mod")) {
+		return ""
 	}
-	return filepath.Join(strings.TrimSpace(string(root)), "src"), nil
+	return dir
 }
 
 func isTerminal(f *os.File) bool {

@@ -40,6 +40,11 @@ func TestPackage(t *testing.T) {
 	}
 	run("dpkg", "--purge", "fairlane") // this machine may have one
 	install("1.0.0-dev")
+	// The demo needs no checkout, Go distribution or privileges.
+	demo := run("setpriv", "--reuid=nobody", "env", "PATH=/nonexistent", "/usr/bin/fairlane", "demo", "--files", "300", "--kills", "0")
+	if !strings.Contains(demo, "All checks passed.") {
+		t.Errorf("the demo printed:\n%s", demo)
+	}
 
 	run("fairlane", "tls", "init", "--dir", "/etc/fairlane/tls", "--node", "127.0.0.1")
 	run("fairlane", "gossip", "keygen", "--file", "/etc/fairlane/gossip.keys")
@@ -131,6 +136,7 @@ func copyOfSystem(t *testing.T) string {
 		func() error {
 			return syscall.Mount("overlay", root, "overlay", 0, "lowerdir=/,upperdir="+base+"/changes,workdir="+base+"/work")
 		},
+		func() error { return syscall.Mount("/dev", root+"/dev", "", syscall.MS_BIND|syscall.MS_REC, "") },
 		func() error { return syscall.Mount("proc", root+"/proc", "proc", 0, "") },
 	} {
 		if err := step(); err != nil {

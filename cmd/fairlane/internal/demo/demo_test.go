@@ -222,3 +222,18 @@ func TestFind(t *testing.T) {
 		t.Error("an empty folder is no input")
 	}
 }
+
+func TestGeneratedFilesBehindALink(t *testing.T) {
+	dir, link := t.TempDir(), filepath.Join(t.TempDir(), "src")
+	if err := errors.Join(generate(dir, 50, 1), os.Symlink(dir, link)); err != nil {
+		t.Fatal(err)
+	}
+	work, err := Find(link, 0, 1)
+	queues := map[string]int{}
+	for _, w := range work {
+		queues[w.Queue]++
+	}
+	if err != nil || len(work) != 50 || len(queues) != 3 {
+		t.Errorf("files by queue: %v, %v", queues, err)
+	}
+}

@@ -5,7 +5,9 @@ import (
 	"fmt"
 	"io/fs"
 	"math/rand"
+	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 )
 
@@ -34,7 +36,8 @@ type Work struct {
 // the queue fast_lane, files of testdata folders to default, all others to manual.
 func Find(dir string, limit int, seed int64) ([]Work, error) {
 	var found []Work
-	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
+	// The separator makes WalkDir follow dir if it is a symbolic link, as Debian's GOROOT/src is.
+	err := filepath.WalkDir(dir+string(filepath.Separator), func(path string, d fs.DirEntry, err error) error {
 		if err != nil || !d.Type().IsRegular() {
 			return err
 		}
@@ -63,6 +66,28 @@ func Find(dir string, limit int, seed int64) ([]Work, error) {
 		found[i].User = []string{Flooder, Flooder, Flooder, Flooder, Second, Flooder, Flooder, Flooder, Flooder, Third}[i%10]
 	}
 	return found, nil
+}
+
+// DefaultFiles take well under a minute on two cores, kills included.
+const DefaultFiles = 10000
+
+// generate writes n files of up to 4 KiB below dir, with some for each queue.
+func generate(dir string, n int, seed int64) error {
+	if err := os.MkdirAll(filepath.Join(dir, "testdata"), 0o700); err != nil {
+		return err
+	}
+	rng := rand.New(rand.NewSource(seed))
+	for i := range n {
+		name, data := strconv.Itoa(i), make([]byte, rng.Intn(4*smallBytes))
+		if i%4 == 0 {
+			name = filepath.Join("testdata", name)
+		}
+		rng.Read(data)
+		if err := os.WriteFile(filepath.Join(dir, name), data, 0o600); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func queueOf(path string, size int64) string {

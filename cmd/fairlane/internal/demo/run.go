@@ -7,11 +7,13 @@
 package demo
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
 	"math/rand"
 	"os"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"time"
@@ -22,7 +24,7 @@ import (
 // Options of a run.
 type Options struct {
 	Binary   string // this binary
-	Dir      string // whose files are hashed
+	Dir      string // whose files are hashed; empty: generate files
 	Files    int    // at most; 0: all
 	Kills    int
 	Seed     int64
@@ -104,6 +106,12 @@ func (r *run) cleanUp() {
 // prepare finds the input, starts the servers, enqueues everything and starts the workers. The jobs of all users wait before
 // the first claim, so that the order of the claims can be checked claim for claim.
 func (r *run) prepare(ctx context.Context) (err error) {
+	if r.Dir == "" {
+		r.Dir = filepath.Join(r.temp, "files")
+		if err := generate(r.Dir, min(DefaultFiles, cmp.Or(r.Files, DefaultFiles)+len(Users)), r.Seed); err != nil {
+			return fmt.Errorf("generate the files to hash: %w", err)
+		}
+	}
 	if r.work, err = Find(r.Dir, r.Files, r.Seed); err != nil {
 		return err
 	}
