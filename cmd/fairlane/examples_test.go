@@ -10,6 +10,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/spf13/cobra"
@@ -74,13 +75,17 @@ func TestExamplesRun(t *testing.T) {
 		"for i in 1 2 3 4 5 6 7 8 9 10 11 12 13; do fairlane enqueue hello; done", "fairlane queue set import_2025; fairlane queue set import_2026",
 		"fairlane schedule put nightly --spec '0 19 * * *' --kind report", "fairlane schedule put bill --group billing --spec @daily --kind bill",
 		"fairlane limit set llm; fairlane limit set site --per key; fairlane limit set old_api",
+		"fairlane user set ana --weight 1", // the simulations name this user, and the worker with its queues
 		"fairlane trace record friday.trace --for 0s",
 	}
+	worker := start(t, "work", "-e", api, "--worker-name", "w1", "--only-user", "nobody", "--lanes", "fast_lane:1 manual:1", "--", "true")
+	eventually(t, "the worker is registered", func() bool { return strings.Contains(must(t, "worker", "list", "-e", api), "w1") })
 	for _, line := range prepare {
 		if code, out := shell(line); code != 0 {
 			t.Fatalf("%s: exit code %d: %s", line, code, out)
 		}
 	}
+	worker.stop(t, syscall.SIGTERM)
 	slices.SortStableFunc(lines, func(a, b string) int { // the authority comes before the certificates that it makes
 		return strings.Count(b, "tls init") - strings.Count(a, "tls init")
 	})

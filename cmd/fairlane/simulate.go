@@ -33,8 +33,9 @@ If you change settings, lanes or workers, the command also simulates the same pe
 changes. The same jobs arrive at the same times and run for as long as they originally did, and the
 cluster's own state machine makes every decision. See docs/explain.md for what the model leaves out.
 
-A backup from "fairlane snapshot save" is not a trace. To simulate the current backlog, record it
-with "fairlane trace record FILE --for 0s".`,
+FILE can also be a backup from "fairlane snapshot save", to simulate its backlog. A backup has no
+run times, so pass --run. A change to a worker, queue, user or limit that is not in FILE is
+rejected.`,
 		Example: `  fairlane simulate friday.trace
   fairlane simulate friday.trace --lanes 'w1=fast_lane:1 manual>*:8' --set-queue manual:max_running_per_user=2
   fairlane simulate friday.trace --without-recorded --worker 'a=*:4' --worker 'b=*:4' --order 20

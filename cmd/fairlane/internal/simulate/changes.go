@@ -22,7 +22,7 @@ import (
 type Changes struct {
 	// Settings of the cluster that are present are changed, from the beginning to the end; nil: none.
 	Settings *logv1.Settings
-	// Queues whose settings are changed, likewise. A queue that does not exist is made.
+	// Queues whose settings are changed, likewise.
 	Queues []*logv1.SetQueue
 	// Users whose quotas or weights are changed, likewise.
 	Users []*logv1.SetUser
@@ -153,23 +153,6 @@ func (c *Changes) SetResources(worker, amounts string) error {
 		c.Resources = map[string]input.Amounts{}
 	}
 	c.Resources[worker] = parsed
-	return nil
-}
-
-// checkWorkers refuses a budget or resources for a name that no worker has, which is likely a typo.
-func (c *Changes) checkWorkers(recorded map[uint64]*workerLife) error {
-	known := map[string]bool{"*": true}
-	for _, w := range recorded {
-		known[w.name] = true
-	}
-	for _, w := range c.Workers {
-		known[w.Name] = true
-	}
-	for _, name := range slices.Concat(sorted(c.Memory), sorted(c.Resources), sorted(c.Warm)) {
-		if !known[name] {
-			return &RefusedError{"the change of worker " + strconv.Quote(name), "no worker has that name; valid names are " + strings.Join(sorted(known), ", ")}
-		}
-	}
 	return nil
 }
 

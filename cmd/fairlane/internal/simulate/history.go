@@ -22,7 +22,10 @@ type history struct {
 	plans map[uint64]*plan
 	means map[meanKey]*mean
 	// limits has the name of each limit that existed at some time.
-	limits map[string]bool
+	limits        map[string]bool
+	queues, users nameSet
+	// start is the initial state. The file is read only once, because it can be a pipe.
+	start *fsm.Snapshot
 }
 
 // step is one thing from outside. One field beside at is set.
@@ -65,12 +68,14 @@ type mean struct{ sum, count int64 }
 
 // read replays the trace and gives its history and what was observed.
 func read(ctx context.Context, path string, mostOrder int) (*history, *observer, trace.Summary, error) {
-	h := &history{plans: map[uint64]*plan{}, means: map[meanKey]*mean{}, limits: map[string]bool{}}
+	h := &history{plans: map[uint64]*plan{}, means: map[meanKey]*mean{}, limits: map[string]bool{}, queues: nameSet{"default": true}, users: nameSet{}}
 	o := newObserver(mostOrder)
 	summary, err := trace.Replay(path, trace.Visitor{
 		Begin: func(m *fsm.Machine) {
 			at, _ := m.Clocks()
 			o.begin(m, at)
+			h.start = m.Snapshot()
+			h.noteNames(m)
 			for _, l := range m.LimitStatuses(at) {
 				h.limits[l.Name] = true
 			}
@@ -173,7 +178,9 @@ func (h *history) gather(m *fsm.Machine, b *logv1.Batch, out *fsm.Outcome, o *ob
 		h.steps = append(h.steps, s)
 	}
 	for i := range out.Events {
-		switch e := &out.Events[i]; e.Kind {
+		e := &out.Events[i]
+		h.queues[e.Queue], h.users[e.User] = true, true
+		switch e.Kind {
 		case fsm.SessionOpened:
 			if w := o.workers[uint64(e.Session)]; w != nil {
 				copied := *w

@@ -120,7 +120,7 @@ func TestRandomHistories(t *testing.T) {
 			if err != nil {
 				t.Fatalf("seed %d: %v", seed, err)
 			}
-			e, err := newEngine(path, h, o)
+			e, err := newEngine(h, o)
 			if err != nil {
 				t.Fatalf("seed %d: %v", seed, err)
 			}

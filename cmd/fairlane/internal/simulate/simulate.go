@@ -4,10 +4,11 @@ import (
 	"cmp"
 	"context"
 	"encoding/hex"
-	"errors"
+	"io"
 	"slices"
 
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/trace"
+	"github.com/fairlane-scheduler/fairlane/fsm"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	"github.com/fairlane-scheduler/fairlane/scheduler"
 )
@@ -36,10 +37,10 @@ func Run(ctx context.Context, path string, o Options) (*Report, error) {
 	if o.Changes.Empty() && !o.Resimulate {
 		return report, nil
 	}
-	if err := cmp.Or(o.Changes.checkWorkers(seen.workers), o.Changes.checkLimits(h.limits)); err != nil {
+	if err := cmp.Or(o.Changes.checkNames(h, seen.workers), o.Changes.checkLimits(h.limits)); err != nil {
 		return nil, err
 	}
-	e, err := newEngine(path, h, o)
+	e, err := newEngine(h, o)
 	if err != nil {
 		return nil, err
 	}
@@ -52,13 +53,14 @@ func Run(ctx context.Context, path string, o Options) (*Report, error) {
 }
 
 // newEngine on the state with which the trace begins.
-func newEngine(path string, h *history, o Options) (_ *engine, err error) {
-	r, err := trace.Open(path)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, r.Close()) }()
-	m, err := r.Machine()
+func newEngine(h *history, o Options) (*engine, error) {
+	state, into := io.Pipe()
+	defer state.Close()
+	go func() {
+		_, err := h.start.WriteTo(into)
+		into.CloseWithError(err)
+	}()
+	m, err := fsm.Restore(state)
 	if err != nil {
 		return nil, err
 	}

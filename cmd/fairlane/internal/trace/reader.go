@@ -2,12 +2,14 @@ package trace
 
 import (
 	"bufio"
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 
+	"github.com/fairlane-scheduler/fairlane/cluster/archive"
 	"github.com/fairlane-scheduler/fairlane/fsm"
 )
 
@@ -28,7 +30,8 @@ type Reader struct {
 	file   *os.File
 	in     *bufio.Reader
 	offset int64
-	plain  bool // a snapshot and nothing else
+	// restore reads a file that has only a state; it is nil for a trace.
+	restore func(io.Reader) (*fsm.Machine, error)
 
 	machine bool
 	kind    kind // of the frame that was read ahead; 0: none
@@ -38,7 +41,15 @@ type Reader struct {
 	end     *End
 }
 
-// Open a trace, or a plain snapshot.
+// backupMagic starts a backup of any file format.
+const backupMagic = "fairlane arc"
+
+func restoreBackup(in io.Reader) (*fsm.Machine, error) {
+	_, m, err := archive.Read(in)
+	return m, err
+}
+
+// Open opens a trace. It reads a backup or a Raft snapshot as a trace without entries.
 func Open(path string) (*Reader, error) {
 	file, err := os.Open(path)
 	if err != nil {
@@ -50,10 +61,13 @@ func Open(path string) (*Reader, error) {
 		return nil, errors.Join(err, file.Close())
 	}
 	switch {
+	case bytes.HasPrefix(head, []byte(backupMagic)):
+		r.restore = restoreBackup
+		return r, nil
 	case len(head) < len(magic)+4 || string(head[:len(magic)]) != magic && string(head[:len(magic)]) != snapshotMagic:
-		return nil, errors.Join(r.damaged("the file has no trace header; create a trace with fairlane trace record (a backup is not a trace)"), file.Close())
+		return nil, errors.Join(r.damaged("the file is neither a trace nor a backup; use the uncompressed file that fairlane trace record or fairlane snapshot save wrote"), file.Close())
 	case string(head[:len(magic)]) == snapshotMagic:
-		r.plain = true
+		r.restore = fsm.Restore
 		return r, nil
 	}
 	if v := binary.BigEndian.Uint32(head[len(magic):]); v != version {
@@ -72,8 +86,8 @@ func (r *Reader) damaged(why string) error { return &DamagedError{r.path, r.offs
 // Machine is the state at the beginning; call it once, before Next.
 func (r *Reader) Machine() (*fsm.Machine, error) {
 	r.machine = true
-	if r.plain {
-		m, err := fsm.Restore(r.in)
+	if r.restore != nil {
+		m, err := r.restore(r.in)
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", r.path, err)
 		}
