@@ -155,7 +155,7 @@ func validateFile(a *app, path string) error {
 		_, _, err = scheduler.ParseLanes(lanes)
 	}
 	if problems = append(problems, err); errors.Join(problems...) != nil {
-		return usagef("%s: %w", path, errors.Join(problems...))
+		return usagef("%s: %s", path, strings.TrimPrefix(errors.Join(problems...).Error(), path+": ")) // some name the file themselves
 	}
 	return nil
 }
