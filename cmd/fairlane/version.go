@@ -64,6 +64,9 @@ func revision() string {
 		return "unknown"
 	}
 	found, dirty := "unknown", ""
+	if info.Main.Sum != "" { // go install records the module version instead of the commit
+		found = info.Main.Version
+	}
 	for _, s := range info.Settings {
 		switch s.Key {
 		case "vcs.revision":
