@@ -105,13 +105,13 @@ func (a *app) payload(argument string, raw bool) (any, error) {
 // contents of an argument: the text itself, a file (@FILE), or the standard input (- or @-).
 func (a *app) contents(argument string) ([]byte, error) {
 	if argument == "-" || argument == "@-" {
-		return io.ReadAll(a.in)
+		return input.PayloadLimit.ReadAll("stdin", a.in)
 	}
 	path, named := strings.CutPrefix(argument, "@")
 	if !named {
 		return []byte(argument), nil
 	}
-	text, err := os.ReadFile(path)
+	text, err := input.PayloadLimit.ReadFile(path)
 	switch {
 	case errors.Is(err, os.ErrNotExist) && strings.HasPrefix(path, "~"):
 		return nil, usagef("%w. The shell does not expand ~ after @: use the full path or \"$HOME\"", err)

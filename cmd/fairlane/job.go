@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -369,7 +370,8 @@ func linePlaceText(line *fairlanev1.LinePlace) string {
 func newJobLogsCmd(a *app) *cobra.Command {
 	logs := &cobra.Command{
 		Use: "logs ID", Short: "Print or follow a job's output", Args: cobra.ExactArgs(1),
-		Long: `Print a job's output to stdout, byte for byte.
+		Long: `Print a job's output to stdout. A pipe or file receives it byte for byte. On a terminal, control
+characters are shown as escapes; to see colors, pipe the output to "less -R".
 
 With -f, follow the output until the job finishes, even across a leader failover. The exit status is
 then the same as for "fairlane job wait": 0 succeeded, 4 failed, 5 cancelled, 6 timed out. Each
@@ -386,14 +388,12 @@ output printed so far.`,
 		if *attempt < 0 {
 			return usagef("--attempt %d: expected a positive integer", *attempt)
 		}
-		r := &outputReader{app: a, id: id, follow: *wantFollow, only: *attempt, attempt: *attempt}
+		out, flush := a.streamOut()
+		r := &outputReader{app: a, out: out, id: id, follow: *wantFollow, only: *attempt, attempt: *attempt}
 		err = follow(cmd.Context(), a, stream[fairlanev1connect.JobServiceClient, fairlanev1.StreamOutputRequest, fairlanev1.StreamOutputResponse]{
 			service: jobsOf, open: fairlanev1connect.JobServiceClient.StreamOutput, request: r.request, receive: r.receive,
 		})
-		if err != nil {
-			return err
-		}
-		return r.end()
+		return cmp.Or(err, flush(), r.end())
 	}
 	return logs
 }
@@ -401,6 +401,7 @@ output printed so far.`,
 // outputReader writes each byte of an output once, however often the stream breaks.
 type outputReader struct {
 	app     *app
+	out     io.Writer
 	id      uint64
 	follow  bool
 	only    int32  // the attempt that was asked for; 0: any
@@ -434,7 +435,7 @@ func (r *outputReader) receive(m *fairlanev1.StreamOutputResponse) (done bool, e
 		default:
 			data = data[r.offset-at:]
 		}
-		if _, err := r.app.out.Write(data); err != nil {
+		if _, err := r.out.Write(data); err != nil {
 			return true, err
 		}
 		r.offset += uint64(len(data))
