@@ -19,7 +19,10 @@ import (
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
-type enqueueFlags struct{ wait, raw bool }
+type enqueueFlags struct {
+	wait, raw bool
+	from      *fromFlags
+}
 
 func newEnqueueCmd(a *app) *cobra.Command {
 	var f enqueueFlags
@@ -36,7 +39,11 @@ Retry and timeout options that you omit come from the queue's settings, or else 
 docs/options.md lists every default.
 
 With --wait, the command waits for the job to finish, prints it, and exits with the same status as
-"fairlane job wait".`,
+"fairlane job wait".
+
+With --from, each row of a CSV, TSV or JSON Lines file, or each element of a JSON array, becomes the
+payload of one job. The whole input is validated first. The job IDs go to stdout in the order of the
+rows, and stderr says how to resume after an interruption. See docs/howto/jobs-from-files.md.`,
 		Example: `  fairlane enqueue hello '{"name":"world"}' --user ana
   fairlane enqueue report @parameters.json --queue manual --delay 10m --idempotency-key report:2026-11`,
 		RunE: func(cmd *cobra.Command, args []string) error { return runEnqueue(cmd, a, f, args) },
@@ -45,6 +52,7 @@ With --wait, the command waits for the job to finish, prints it, and exits with 
 	input.AddOptionFlags(flags, options.Job)
 	flags.BoolVar(&f.raw, "raw", false, "send the payload as raw bytes, without checking for JSON")
 	flags.BoolVar(&f.wait, "wait", false, "wait for the job to finish")
+	f.from = addFromFlags(cmd)
 	return cmd
 }
 
@@ -56,6 +64,16 @@ func runEnqueue(cmd *cobra.Command, a *app, f enqueueFlags, args []string) error
 	}
 	if given.GetDelayMs() != 0 && given.GetRunAtMs() != 0 {
 		return usagef("--delay and --at cannot be used together")
+	}
+	if cmd.Flags().Changed("from") {
+		if len(args) > 1 {
+			return usagef("unexpected argument %q: --from takes one file, and its rows are the payloads", args[1])
+		}
+		given.Kind = args[0]
+		return a.enqueueFrom(cmd, f.from, given)
+	}
+	if err := f.from.checkUnused(); err != nil {
+		return err
 	}
 	var payload any
 	if len(args) > 1 {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"math"
 	"sort"
 	"strconv"
 	"strings"
@@ -29,11 +30,13 @@ func newJobListCmd(a *app) *cobra.Command {
 	list := &cobra.Command{Use: "list", Short: "List jobs, newest first", Args: cobra.NoArgs,
 		Example: `  fairlane job list --state failed,timed_out --since 2h
   fairlane job list --queue manual --label team=voice --limit 5000
-  fairlane job list --retrying --error timeout`}
+  fairlane job list --retrying --error timeout
+  fairlane job list --state succeeded --export csv`}
 	filter := filterFlags(list)
 	limit := list.Flags().Int("limit", 100, "maximum number of jobs to show, 1 to 100000")
 	before := list.Flags().Uint64("before", 0, "show only jobs with an ID lower than this, to get the next page")
 	maxScan := list.Flags().Int32("max-scan", 0, "stop with a partial result if a page is not full after scanning this many jobs, at most 1000000 (default: search all jobs)")
+	export := list.Flags().String("export", "", "print the jobs with their payloads and results in this `format`: csv or jsonl; exports all matching jobs unless you pass --limit")
 	list.RunE = func(cmd *cobra.Command, _ []string) error {
 		if *limit < 1 || *limit > mostListed {
 			return usagef("--limit %d: expected 1 to %d", *limit, mostListed)
@@ -45,6 +48,12 @@ func newJobListCmd(a *app) *cobra.Command {
 		var err error
 		if req.Filter, err = filter(); err != nil {
 			return err
+		}
+		if cmd.Flags().Changed("export") {
+			if !cmd.Flags().Changed("limit") {
+				*limit = math.MaxInt
+			}
+			return a.exportJobs(cmd.Context(), *export, req, *limit)
 		}
 		all, err := a.listJobs(cmd.Context(), req, *limit)
 		if err != nil {

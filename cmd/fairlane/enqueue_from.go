@@ -1,0 +1,289 @@
+package main
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/signal"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/rows"
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/terminal"
+	"github.com/fairlane-scheduler/fairlane/fsm"
+	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
+)
+
+// fromFlags are the flags of "enqueue --from".
+type fromFlags struct {
+	set                                    *pflag.FlagSet
+	input                                  rows.Options
+	delimiter, userField, keyField, resume string
+	skip                                   int
+	dryRun                                 bool
+}
+
+func addFromFlags(cmd *cobra.Command) *fromFlags {
+	f := &fromFlags{set: pflag.NewFlagSet("", pflag.ContinueOnError)}
+	f.set.StringVar(&f.input.Name, "from", "", "enqueue one job per row of this CSV, TSV, JSON Lines or JSON array `file`; - is stdin")
+	f.set.StringVar(&f.input.Format, "format", "", "with --from, the input `format`: csv, tsv, jsonl or json (default: detected)")
+	f.set.StringVar(&f.delimiter, "delimiter", "", "with --from, the `character` between cells, or tab (default: detected)")
+	f.set.IntVar(&f.input.HeaderLine, "header-line", 0, "with --from, the `line` that has the column names; earlier lines are ignored (default: the first that is not empty)")
+	f.set.StringSliceVar(&f.input.Columns, "columns", nil, "with --from, the column `names` for a file without a header, separated by commas")
+	f.set.StringVar(&f.userField, "user-field", "", "with --from, the column or top-level `field` that has each job's user")
+	f.set.StringVar(&f.keyField, "idempotency-key-field", "", "with --from, the column or top-level `field` that has each job's idempotency key")
+	f.set.StringVar(&f.resume, "resume", "", "with --from, continue the interrupted run that printed this `token`")
+	f.set.IntVar(&f.skip, "skip", 0, "with --from, skip this `number` of rows, not counting the header and empty rows")
+	f.set.BoolVar(&f.dryRun, "dry-run", false, "with --from, validate the input and print the jobs as JSON Lines, without contacting the cluster")
+	cmd.Flags().AddFlagSet(f.set)
+	return f
+}
+
+// checkUnused rejects the flags that have no meaning without --from.
+func (f *fromFlags) checkUnused() (err error) {
+	f.set.VisitAll(func(flag *pflag.Flag) {
+		if flag.Changed {
+			err = usagef("--%s requires --from", flag.Name)
+		}
+	})
+	return err
+}
+
+func (f *fromFlags) check(cmd *cobra.Command) error {
+	for _, pair := range [][2]string{{"from", "wait"}, {"from", "raw"}, {"user-field", "user"}, {"columns", "header-line"}, {"resume", "idempotency-key-field"}, {"resume", "dry-run"}} {
+		if cmd.Flags().Changed(pair[0]) && cmd.Flags().Changed(pair[1]) {
+			return usagef("--%s and --%s cannot be used together", pair[0], pair[1])
+		}
+	}
+	// An unset shell variable must not turn off the protection against duplicates.
+	for _, name := range []string{"from", "resume", "user-field", "idempotency-key-field"} {
+		if flag := f.set.Lookup(name); flag.Changed && flag.Value.String() == "" {
+			return usagef("--%s is empty: give it a value", name)
+		}
+	}
+	if f.skip < 0 || f.input.HeaderLine < 0 {
+		return usagef("--skip and --header-line cannot be negative")
+	}
+	switch letters := []rune(f.delimiter); {
+	case f.delimiter == "tab", f.delimiter == `\t`:
+		f.input.Delimiter = '\t'
+	case len(letters) > 1, strings.ContainsAny(f.delimiter, "\"\r\n"):
+		return usagef("--delimiter %q: expected tab, or one character other than a quote or a line break", f.delimiter)
+	case len(letters) == 1:
+		f.input.Delimiter = letters[0]
+	}
+	f.input.Fields = slices.DeleteFunc([]string{f.userField, f.keyField}, func(name string) bool { return name == "" })
+	return nil
+}
+
+func (f *fromFlags) checkTemplate(job *fairlanev1.NewJob) error {
+	_, reserved := job.GetLabels()[markerLabel]
+	switch {
+	case job.GetKind() == "" || len(job.GetKind()) > fsm.MaxTextBytes:
+		return usagef("the kind must be 1 to %d bytes", fsm.MaxTextBytes)
+	case job.GetIdempotencyKey() != "":
+		return usagef("--idempotency-key identifies one job: with --from, use --idempotency-key-field")
+	case f.keyField == "" && (reserved || len(job.GetLabels()) >= fsm.MaxLabels):
+		return usagef("--from needs the label %s to resume: pass at most %d other labels, or use --idempotency-key-field", markerLabel, fsm.MaxLabels-1)
+	}
+	return nil
+}
+
+func (a *app) enqueueFrom(cmd *cobra.Command, f *fromFlags, template *fairlanev1.NewJob) error {
+	if err := cmp.Or(f.check(cmd), f.checkTemplate(template)); err != nil {
+		return err
+	}
+	s, err := newSpool()
+	if err != nil {
+		return err
+	}
+	defer s.file.Close()
+	read := make(chan error, 1)
+	go func() { read <- f.read(a.in, s) }() // reading stdin or a FIFO cannot be cancelled
+	select {
+	case err = <-read:
+	case <-cmd.Context().Done():
+		return fmt.Errorf("%w. No job was enqueued", context.Cause(cmd.Context()))
+	}
+	switch {
+	case err != nil:
+		return usagef("--from %s: %w. No job was enqueued", f.input.Name, err)
+	case f.dryRun:
+		return a.printRows(cmd.Context(), s, template)
+	}
+	return a.load(cmd.Context(), f, &loader{timeout: a.timeout, template: template, spool: s})
+}
+
+// read validates the input and copies it to s.
+func (f *fromFlags) read(in io.Reader, s *spool) error {
+	if f.input.Name != "-" {
+		file, err := os.Open(f.input.Name)
+		if err != nil {
+			return err
+		}
+		defer file.Close()
+		if info, err := file.Stat(); err == nil && info.Size() > maxLoadBytes {
+			return errLoadTooLarge
+		}
+		in = file
+	}
+	count := 0
+	err := rows.Read(&loadLimiter{in: in}, f.input, func(r rows.Row) error {
+		if count++; count <= f.skip {
+			return nil
+		}
+		job := jobRow{line: uint32(r.Line), payload: string(r.Payload)}
+		if f.userField != "" {
+			job.user = r.Fields[0]
+		}
+		if f.keyField != "" {
+			job.key = r.Fields[len(r.Fields)-1]
+		}
+		return cmp.Or(checkRowField(f.userField, job.user, fsm.MaxTextBytes), checkRowField(f.keyField, job.key, fsm.MaxKeyBytes), s.add(job))
+	})
+	switch {
+	case err != nil:
+		return err
+	case count == 0:
+		return errors.New("the input is empty, or has only a header")
+	case count < f.skip:
+		return fmt.Errorf("--skip is %d, but the input has only %d rows", f.skip, count)
+	}
+	return s.finish()
+}
+
+func (a *app) printRows(ctx context.Context, s *spool, template *fairlanev1.NewJob) error {
+	out := bufio.NewWriter(a.out)
+	for range s.rows {
+		r, err := s.next()
+		if err = cmp.Or(err, ctx.Err()); err != nil {
+			return err
+		}
+		err = printJSONLine(out, struct {
+			Line    uint32          `json:"line"`
+			Kind    string          `json:"kind"`
+			Queue   string          `json:"queue"`
+			User    string          `json:"user,omitempty"`
+			Key     string          `json:"idempotency_key,omitempty"`
+			Payload json.RawMessage `json:"payload"`
+		}{r.line, template.GetKind(), cmp.Or(template.GetQueue(), fsm.DefaultQueue), cmp.Or(r.user, template.GetUser()), r.key, json.RawMessage(r.payload)})
+		if err != nil {
+			return err
+		}
+	}
+	defer a.note("dry run: %d rows are valid; no job was enqueued", s.rows)
+	return out.Flush()
+}
+
+// setToken gives a new or resumed load its token, unless the rows have their own keys.
+func (f *fromFlags) setToken(l *loader) (err error) {
+	if f.keyField != "" {
+		return nil
+	}
+	l.digest, err = proto.MarshalOptions{Deterministic: true}.MarshalAppend(l.spool.digest.Sum(nil), l.template)
+	if err != nil {
+		return usageError(err)
+	}
+	l.token = cmp.Or(f.resume, loadToken(strconv.FormatInt(time.Now().Unix(), 10), rand.Text()[:10], l.digest))
+	return l.checkToken()
+}
+
+func (a *app) load(ctx context.Context, f *fromFlags, l *loader) (err error) {
+	if err := f.setToken(l); err != nil {
+		return err
+	}
+	if l.client, err = a.connect(ctx); err != nil {
+		return err
+	}
+	defer l.client.Close()
+	// Without this, a closed stdout would kill the process before it says where it stopped.
+	brokenPipe := make(chan os.Signal, 1)
+	signal.Notify(brokenPipe, syscall.SIGPIPE)
+	defer signal.Stop(brokenPipe)
+
+	// The advice comes first, because SIGKILL leaves no time for it.
+	advice := "run the same command within 24 hours of the first run"
+	if l.token != "" {
+		advice = "run the same command within 23 hours of the first run, with --resume " + l.token
+	}
+	a.note("enqueueing %d rows. If interrupted, %s", l.spool.rows, advice)
+	if a.output == outputJSON {
+		_ = printJSONLine(a.err, map[string]any{"rows": l.spool.rows, "resume": l.token})
+	}
+	bar := newProgressBar(a, l.spool.rows)
+	err = l.run(ctx, func(batch []jobRow, outcomes []rowOutcome) error {
+		for _, o := range outcomes {
+			if o.existing {
+				l.existing++
+			}
+		}
+		bar.erase()
+		defer bar.draw(l.done)
+		return a.printIDs(batch, outcomes)
+	})
+	bar.erase()
+	if err != nil {
+		return &hintedError{err, fmt.Sprintf("\n%s\nTo continue without duplicates, %s", f.progress(l), advice)}
+	}
+	a.note("%d jobs enqueued, %d already existed", l.done-l.existing, l.existing)
+	return nil
+}
+
+// progress says what is known about the rows of a load that stopped.
+func (f *fromFlags) progress(l *loader) string {
+	text := fmt.Sprintf("The first %d of %d rows are enqueued.", f.skip+l.done, f.skip+l.spool.rows)
+	if l.uncertain > 0 {
+		text += fmt.Sprintf(" The outcome of the next %d is unknown.", l.uncertain)
+	}
+	if l.done == l.existing && (f.resume != "" || l.done > 0) {
+		text += " An earlier run may have enqueued more."
+	}
+	return text
+}
+
+func (a *app) printIDs(batch []jobRow, outcomes []rowOutcome) error {
+	var text []byte
+	for i, o := range outcomes {
+		if a.output == outputJSON {
+			text = fmt.Appendf(text, `{"line":%d,"id":"%d","deduplicated":%t}`+"\n", batch[i].line, o.id, o.existing)
+		} else {
+			text = append(strconv.AppendUint(text, o.id, 10), '\n')
+		}
+	}
+	if _, err := a.out.Write(text); err != nil {
+		return fmt.Errorf("cannot print the job IDs: %w", err)
+	}
+	return nil
+}
+
+// progressBar draws on stderr if that is a terminal.
+type progressBar struct {
+	out   io.Writer
+	total int
+}
+
+func newProgressBar(a *app, total int) progressBar {
+	if file, ok := a.err.(*os.File); ok && isTerminal(file) && a.output != outputJSON {
+		return progressBar{file, total}
+	}
+	return progressBar{io.Discard, total}
+}
+
+func (b progressBar) erase() { terminal.Printf(b.out, "\r\x1b[K") }
+
+func (b progressBar) draw(done int) {
+	terminal.Printf(b.out, "[%-30s] %3d%% %d/%d", strings.Repeat("=", 30*done/b.total), 100*done/b.total, done, b.total)
+}

@@ -1,0 +1,218 @@
+package main
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/terminal"
+	"github.com/fairlane-scheduler/fairlane/internal/endpoint"
+	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
+	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
+)
+
+// exportReads is the number of jobs that are read concurrently and held in memory.
+const exportReads = 16
+
+var exportColumns = []string{"id", "kind", "queue", "user", "state", "priority", "attempt", "worker", "enqueued", "started", "finished",
+	"labels", "error", "payload_encoding", "payload", "result_encoding", "result"}
+
+// exportValues returns the values of exportColumns.
+func exportValues(j *fairlanev1.Job) []any {
+	labels := json.RawMessage("{}")
+	if len(j.GetLabels()) > 0 {
+		labels, _ = json.Marshal(j.GetLabels())
+	}
+	payloadEncoding, payload := exportBytes(append([]byte(j.GetJson()), j.GetData()...))
+	resultEncoding, result := exportBytes(j.GetResult())
+	return []any{strconv.FormatUint(j.GetId(), 10), j.GetKind(), j.GetQueue(), j.GetUser(), stateName(j.GetState()), j.GetPriority(), j.GetAttempt(),
+		j.GetWorker(), instant(j.GetEnqueuedMs()), instant(j.GetStartedMs()), instant(j.GetFinishedMs()),
+		labels, j.GetError(), payloadEncoding, payload, resultEncoding, result}
+}
+
+func exportBytes(data []byte) (encoding string, value any) {
+	switch {
+	case len(data) == 0:
+		return "", nil
+	case !utf8.Valid(data) || bytes.IndexByte(data, 0) >= 0:
+		return "base64", base64.StdEncoding.EncodeToString(data)
+	case json.Valid(data):
+		return "json", json.RawMessage(bytes.TrimSpace(data))
+	}
+	return "text", string(data)
+}
+
+func printJSONLine(out io.Writer, value any) error {
+	var text bytes.Buffer
+	encoder := json.NewEncoder(&text)
+	encoder.SetEscapeHTML(false)
+	if err := encoder.Encode(value); err != nil {
+		return err
+	}
+	_, err := out.Write(terminal.JSON(text.Bytes()))
+	return err
+}
+
+func exportJSON(out io.Writer, values []any) error {
+	object := make(map[string]any, len(values))
+	for i, value := range values {
+		object[exportColumns[i]] = value
+	}
+	return printJSONLine(out, object)
+}
+
+var (
+	// formulaStart matches where a spreadsheet could start a formula. One that expects another
+	// delimiter ignores our quotes, so a cell can also start after a semicolon, tab or line break.
+	formulaStart   = regexp.MustCompile(`(^|[;\t\r\n])((?:[ "\x00-\x08\v\f\x0E-\x1F]|\pZ|\p{Cf})*[-=+@＝＋－＠])`)
+	negativeNumber = regexp.MustCompile(`^-\d+(\.\d+)?([eE][-+]?\d+)?$`)
+)
+
+// csvCell always quotes, which encoding/csv cannot do, so that no other delimiter splits the cell.
+func csvCell(text string) string {
+	if !negativeNumber.MatchString(text) {
+		text = formulaStart.ReplaceAllString(text, "$1'$2")
+	}
+	return `"` + strings.ReplaceAll(text, `"`, `""`) + `"`
+}
+
+func exportCSV(out io.Writer, values []any) error {
+	cells := make([]string, len(values))
+	for i, value := range values {
+		switch value := value.(type) {
+		case nil:
+		case json.RawMessage:
+			var compact bytes.Buffer
+			if err := json.Compact(&compact, value); err != nil {
+				return err
+			}
+			cells[i] = csvCell(compact.String())
+		default:
+			cells[i] = csvCell(fmt.Sprint(value))
+		}
+	}
+	_, err := io.WriteString(out, strings.Join(cells, ",")+"\n")
+	return err
+}
+
+// exportJobs writes up to limit jobs with their payloads and results, newest first.
+func (a *app) exportJobs(ctx context.Context, format string, req *fairlanev1.ListRequest, limit int) error {
+	stdout, flush := a.streamOut()
+	e := &exporter{app: a, out: bufio.NewWriter(stdout), write: exportJSON}
+	switch {
+	case format != "csv" && format != "jsonl":
+		return usagef("--export %q: expected csv or jsonl", format)
+	case req.GetMaxLooked() != 0:
+		return usagef("--export and --max-scan cannot be used together")
+	case format == "csv":
+		e.write = exportCSV
+		// Without the byte-order mark, Excel assumes a legacy code page.
+		_, _ = e.out.WriteString("\uFEFF" + strings.Join(exportColumns, ",") + "\n")
+	}
+	if !a.tls.Given() { // the default of two idle connections would cost a new one for most jobs
+		transport := http.DefaultTransport.(*http.Transport).Clone()
+		transport.MaxIdleConnsPerHost = exportReads
+		defer transport.CloseIdleConnections()
+		a.httpClient = a.keys.Client(&http.Client{Transport: endpoint.Transport{RoundTripper: endpoint.WithSockets(transport)}})
+	}
+	if err := cmp.Or(e.run(ctx, req, limit), e.out.Flush(), flush()); err != nil {
+		return &hintedError{err, "\nThe export is incomplete."}
+	}
+	if e.omitted > 0 {
+		a.note("%d jobs were omitted: they belong to other users, or were deleted during the export", e.omitted)
+	}
+	return nil
+}
+
+type exporter struct {
+	app              *app
+	out              *bufio.Writer
+	write            func(io.Writer, []any) error
+	written, omitted int
+}
+
+func (e *exporter) run(ctx context.Context, req *fairlanev1.ListRequest, limit int) error {
+	for e.written < limit {
+		before := req.GetBeforeId()
+		page, err := withinRateLimit(ctx, e.app.timeout, func() (*fairlanev1.ListResponse, error) {
+			req.BeforeId = before // listJobs advances it
+			return e.app.listJobs(ctx, req, min(pageSize, limit-e.written))
+		})
+		if err != nil {
+			return err
+		}
+		for jobs := range slices.Chunk(page.GetJobs(), exportReads) {
+			if err := e.export(ctx, jobs); err != nil {
+				return err
+			}
+		}
+		if req.BeforeId = page.GetNextBeforeId(); req.BeforeId == 0 || before != 0 && req.BeforeId >= before {
+			break
+		}
+	}
+	return nil
+}
+
+// export reads each job again, because a list has neither payloads nor results.
+func (e *exporter) export(ctx context.Context, listed []*fairlanev1.Job) error {
+	jobs := make([]*fairlanev1.Job, len(listed))
+	group, ctx := errgroup.WithContext(ctx)
+	for i, job := range listed {
+		if job.GetRedacted() {
+			continue
+		}
+		group.Go(func() error {
+			res, err := withinRateLimit(ctx, e.app.timeout, func() (*fairlanev1.GetResponse, error) {
+				return call(ctx, e.app, jobsOf, fairlanev1connect.JobServiceClient.Get, &fairlanev1.GetRequest{Id: job.GetId()})
+			})
+			if jobs[i] = res.GetJob(); describe(err).Reason == "UNKNOWN_JOB" {
+				return nil
+			}
+			return err
+		})
+	}
+	if err := group.Wait(); err != nil {
+		return err
+	}
+	for _, job := range jobs {
+		if job == nil || job.GetRedacted() {
+			e.omitted++
+			continue
+		}
+		e.written++
+		if err := e.write(e.out, exportValues(job)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// withinRateLimit retries a read that the API key's rate limit rejects. The concurrent reads share
+// that limit, so each can have to wait for all the others.
+func withinRateLimit[T any](ctx context.Context, timeout time.Duration, read func() (T, error)) (T, error) {
+	for began := time.Now(); ; {
+		res, err := read()
+		if describe(err).Reason != "TOO_MANY_CALLS" || time.Since(began)/exportReads > timeout {
+			return res, err
+		}
+		select {
+		case <-time.After(250 * time.Millisecond):
+		case <-ctx.Done():
+			return res, ctx.Err()
+		}
+	}
+}
