@@ -28,7 +28,7 @@ import (
 // request of a killed process. Resending the first marker with the right size then returns its ID,
 // and the IDs in an atomic batch are consecutive.
 const (
-	markerLabel = "fairlane_load"
+	markerLabel = "load-marker"
 	// Changing the batch limits makes existing tokens fail.
 	maxBatchRows  = 1000
 	maxBatchBytes = 900 << 10 // under the 1 MB that proxies accept by default
