@@ -218,6 +218,7 @@ func (c *call[Req, Resp]) serve(ctx context.Context, s *server, r *Req) (*Resp, 
 			return nil, err
 		}
 	}
+	limitWait(ctx, r)
 	if c.forward == nil {
 		return c.answer(ctx, s, r, c.run)
 	}

@@ -60,11 +60,15 @@ func checkWatchEvents(r *v1.WatchEventsRequest) error {
 }
 
 func (s *server) watchEvents(ctx context.Context, r *v1.WatchEventsRequest, stream *connect.ServerStream[v1.WatchEventsResponse]) error {
-	return s.followEvents(ctx, r, eventSink{send: stream.Send, idle: func(id string, moved bool) error {
+	out := keepAlive(s, stream.Send, func(last *v1.WatchEventsResponse) *v1.WatchEventsResponse {
+		return &v1.WatchEventsResponse{EventId: last.GetEventId()}
+	})
+	defer out.stop()
+	return s.followEvents(ctx, r, eventSink{send: out.send, idle: func(id string, moved bool) error {
 		if !moved {
 			return nil
 		}
-		return stream.Send(&v1.WatchEventsResponse{EventId: id})
+		return out.send(&v1.WatchEventsResponse{EventId: id})
 	}})
 }
 
@@ -223,7 +227,23 @@ func checkWatchJob(r *v1.WatchJobRequest) error {
 }
 
 func (s *server) watchJob(ctx context.Context, r *v1.WatchJobRequest, stream *connect.ServerStream[v1.WatchJobResponse]) error {
-	return s.followJob(ctx, r, sink[v1.WatchJobResponse]{send: stream.Send})
+	out := keepAlive(s, stream.Send, func(last *v1.WatchJobResponse) *v1.WatchJobResponse { return s.repeatJob(r, last) })
+	defer out.stop()
+	return s.followJob(ctx, r, sink[v1.WatchJobResponse]{send: out.send})
+}
+
+// repeatJob returns the keepalive of WatchJob: the unfinished job as the client knows it.
+func (s *server) repeatJob(r *v1.WatchJobRequest, last *v1.WatchJobResponse) *v1.WatchJobResponse {
+	job, _ := s.jobAt(r.GetId())
+	if job == nil || isFinal(v1.JobState(job.GetState())) {
+		return nil
+	}
+	if last == nil { // the client resumed, and nothing has changed
+		return &v1.WatchJobResponse{Job: jobSummary(job), EventId: r.GetAfter()}
+	}
+	known := proto.CloneOf(last.GetJob())
+	known.Payload = nil
+	return &v1.WatchJobResponse{Job: known, EventId: last.GetEventId()}
 }
 
 // sink takes what is found for one reader. Its functions are called by one goroutine.
@@ -359,6 +379,8 @@ func (s *server) watchQueue(ctx context.Context, r *v1.WatchQueueRequest, stream
 			return err
 		}
 	}
+	out := keepAlive(s, stream.Send, proto.CloneOf)
+	defer out.stop()
 	sent := uint64(0)
 	for {
 		view := watch.Queue()
@@ -372,7 +394,7 @@ func (s *server) watchQueue(ctx context.Context, r *v1.WatchQueueRequest, stream
 				s.node.View(func(m *fsm.Machine) { queue.Own = ownCounts(ctx, m, r.GetName()) })
 				s.countKinds(ctx, queue)
 			}
-			if err := stream.Send(&v1.WatchQueueResponse{Queue: queue, HasWork: view.HasWork, EventId: view.At.String()}); err != nil {
+			if err := out.send(&v1.WatchQueueResponse{Queue: queue, HasWork: view.HasWork, EventId: view.At.String()}); err != nil {
 				return err
 			}
 		}

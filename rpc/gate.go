@@ -46,6 +46,9 @@ func (g *gate) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header()["Cache-Control"] = noStore
 	called, known := g.methods[r.URL.Path]
 	if !known {
+		if mayStream(r) {
+			r.Body = http.NoBody
+		}
 		g.refuse(w, r, 0, rpcerr.New(rpcerr.UnknownMethod, "method", r.Method, "path", r.URL.Path))
 		return
 	}
@@ -58,6 +61,9 @@ func (g *gate) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 		g.refuse(w, r, status, err)
 		return
+	}
+	if called.waits {
+		r = markProxied(r)
 	}
 	var c *control
 	switch {
@@ -81,6 +87,13 @@ func (g *gate) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w = &unaryWriter{ResponseWriter: w, limit: g.writeTime}
 	}
 	g.next.ServeHTTP(w, r)
+}
+
+// mayStream reports whether the client may keep its request open until it gets a response, in which
+// case draining the body would block both sides.
+func mayStream(r *http.Request) bool {
+	kind := r.Header.Get("Content-Type")
+	return r.ProtoMajor >= 2 && (strings.HasPrefix(kind, "application/grpc") || strings.HasPrefix(kind, "application/connect+"))
 }
 
 // check the head of a request. status is the HTTP status when it is not the one of the error.
@@ -199,7 +212,7 @@ func (g *gate) TurnAway(w http.ResponseWriter, r *http.Request, err *connect.Err
 		w.Header().Set("Retry-After", strconv.Itoa(1+ms/1000))
 	}
 	if r.Body != nil && r.Body != http.NoBody {
-		if called := g.methods[r.URL.Path]; called.sends || r.ContentLength > strangerBytes {
+		if called, known := g.methods[r.URL.Path]; called.sends || !known && mayStream(r) || r.ContentLength > strangerBytes {
 			if r.ProtoMajor < 2 {
 				w.Header().Set("Connection", "close")
 			}
@@ -217,7 +230,7 @@ func (g *gate) TurnAway(w http.ResponseWriter, r *http.Request, err *connect.Err
 
 // statusOf an error for a path that is none of Connect's, whose error writer would guess; 0: it is one.
 func (g *gate) statusOf(r *http.Request, err *connect.Error) int {
-	if _, known := g.methods[r.URL.Path]; known {
+	if _, known := g.methods[r.URL.Path]; known || mayStream(r) {
 		return 0
 	}
 	switch err.Code() {

@@ -412,15 +412,15 @@ func TestForeignPages(t *testing.T) {
 		want   string
 	}{
 		{"a program by a public name", []string{"Host", "balancer.example.com"}, "MALFORMED"},
-		{"a rebound page", []string{"Host", "evil.example.com", "Accept-Language", "en"}, "FOREIGN_PAGE"},
-		{"one that empties what it can", []string{"Host", "evil.example.com:7600", "Accept-Language", ""}, "FOREIGN_PAGE"},
+		{"the fetch of Node.js", []string{"Host", "balancer.example.com", "Accept-Language", "*"}, "MALFORMED"},
+		{"a rebound page", []string{"Host", "evil.example.com:7600", "Origin", "null"}, "FOREIGN_PAGE"},
 		{"one that posts", []string{"Host", "evil.example.com", "Origin", "http://evil.example.com"}, "FOREIGN_PAGE"},
-		{"one by a name that ends like a private one", []string{"Host", "evillocal", "Accept-Language", "en"}, "MALFORMED"},
-		{"a page by address", []string{"Accept-Language", "en"}, "MALFORMED"},
-		{"a page by an address of IPv6", []string{"Host", "[::1]:7600", "Accept-Language", "en"}, "MALFORMED"},
-		{"a page at localhost", []string{"Host", "localhost:7600", "Accept-Language", "en"}, "MALFORMED"},
-		{"a page of the company's network", []string{"Host", "fairlane.prod.svc.cluster.local", "Accept-Language", "en"}, "MALFORMED"},
-		{"a page of an allowed name", []string{"Host", "Jobs.Example.com.:7600", "Accept-Language", "en"}, "MALFORMED"},
+		{"one by a name that ends like a private one", []string{"Host", "evillocal", "Origin", "null"}, "MALFORMED"},
+		{"a page by address", []string{"Origin", "null"}, "MALFORMED"},
+		{"a page by an address of IPv6", []string{"Host", "[::1]:7600", "Origin", "null"}, "MALFORMED"},
+		{"a page at localhost", []string{"Host", "localhost:7600", "Origin", "null"}, "MALFORMED"},
+		{"a page of the company's network", []string{"Host", "fairlane.prod.svc.cluster.local", "Origin", "null"}, "MALFORMED"},
+		{"a page of an allowed name", []string{"Host", "Jobs.Example.com.:7600", "Origin", "null"}, "MALFORMED"},
 		{"a change from elsewhere", []string{"Sec-Fetch-Site", "cross-site", "Origin", "https://example.com"}, "FOREIGN_PAGE"},
 		{"a change from an allowed page", []string{"Sec-Fetch-Site", "cross-site", "Origin", "https://app.example.com"}, "MALFORMED"},
 	} {

@@ -43,7 +43,7 @@ type Config struct {
 	// Dev serves /v1/dev and what lies below it, to operators; nil: there is no such path.
 	Dev http.Handler
 
-	idleTick, usesEvery time.Duration // 0: the defaults; tests set others
+	idleTick, keepalive, usesEvery time.Duration // 0: the defaults; tests set others
 }
 
 // CheckOrigin returns an error if origin is not valid in Config.AllowedOrigins.
@@ -59,6 +59,7 @@ type server struct {
 	retryPause  time.Duration
 	writeTime   time.Duration
 	idleTick    time.Duration
+	keepalive   time.Duration
 	writer      *connect.ErrorWriter
 	peers       *peers
 	certs       *certs.Bundle // nil: no TLS
@@ -86,6 +87,7 @@ func NewHandler(node *cluster.Node, cfg Config) (handler http.Handler, release f
 	s.retryPause = usualRetryPause
 	s.writeTime = cmp.Or(cfg.WriteTime, usualWriteTime)
 	s.idleTick = cmp.Or(cfg.idleTick, usualIdleTick)
+	s.keepalive = cmp.Or(cfg.keepalive, defaultKeepalive)
 	s.refusals = newRefusals()
 	options := []connect.HandlerOption{
 		connect.WithReadMaxBytes(maxDeclaredBytes),
@@ -114,6 +116,7 @@ func NewHandler(node *cluster.Node, cfg Config) (handler http.Handler, release f
 		}
 	}
 	known := rights()
+	s.addStandardServices(gate, known)
 	if cfg.Dev != nil {
 		for _, path := range []string{"/v1/dev", "/v1/dev/example", "/v1/dev/kill"} {
 			known[path] = auth.Right{Roles: access.Operators}

@@ -102,7 +102,17 @@ func checkStreamOutput(r *v1.StreamOutputRequest) error {
 }
 
 func (s *server) streamOutput(ctx context.Context, r *v1.StreamOutputRequest, stream *connect.ServerStream[v1.StreamOutputResponse]) error {
-	return s.followOutput(ctx, r, sink[v1.StreamOutputResponse]{send: stream.Send})
+	out := keepAlive(s, stream.Send, func(last *v1.StreamOutputResponse) *v1.StreamOutputResponse {
+		switch {
+		case last == nil:
+			return &v1.StreamOutputResponse{Attempt: r.GetAttempt(), Offset: r.GetOffset()}
+		case last.GetLast():
+			return nil
+		}
+		return &v1.StreamOutputResponse{Attempt: last.GetAttempt(), Offset: last.GetOffset() + uint64(len(last.GetData()))}
+	})
+	defer out.stop()
+	return s.followOutput(ctx, r, sink[v1.StreamOutputResponse]{send: out.send})
 }
 
 // followOutput sends output from this node's own state.

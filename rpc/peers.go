@@ -42,6 +42,9 @@ type peer struct {
 	fairlanev1connect.UserServiceClient
 	fairlanev1connect.UsageServiceClient
 	fairlanev1connect.LimitServiceClient
+	// http and base are for routes that are not RPCs.
+	http connect.HTTPClient
+	base string
 	// streams of workers, over one connection.
 	streams fairlanev1connect.WorkerServiceClient
 	// gone ends when another node leads: calls that still wait for an answer of this one give up.
@@ -159,6 +162,8 @@ func (p *peers) close() {
 func dial(client connect.HTTPClient, base string, options ...connect.ClientOption) *peer {
 	options = append(options, connect.WithCodec(binaryCodec{}), connect.WithAcceptCompression("gzip", nil, nil))
 	return &peer{
+		http: client, base: base,
+
 		JobServiceClient:      fairlanev1connect.NewJobServiceClient(client, base, options...),
 		WorkerServiceClient:   fairlanev1connect.NewWorkerServiceClient(client, base, options...),
 		QueueServiceClient:    fairlanev1connect.NewQueueServiceClient(client, base, options...),

@@ -57,6 +57,7 @@ func (s *server) saveSnapshot(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	w.Header().Set("Content-Type", archive.ContentType)
+	w.Header().Set("X-Accel-Buffering", "no") // or nginx copies the backup to its disk
 	w.Header().Set("Content-Disposition", `attachment; filename="fairlane.archive"`)
 	control := http.NewResponseController(w)
 	defer control.SetWriteDeadline(time.Time{})
@@ -95,7 +96,7 @@ func (s *server) captureOnce(ctx context.Context) (cluster.Captured, error) {
 	return capture.At(ctx, mark.GetIndex())
 }
 
-// restoreSnapshot serves POST /v1/snapshot on the leader; other nodes say where it is.
+// restoreSnapshot serves POST /v1/snapshot on the leader; other nodes say where it is, or forward a request that came through a proxy.
 func (s *server) restoreSnapshot(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-store")
 	options, err := restoreOptions(r.URL.RawQuery)
@@ -109,6 +110,12 @@ func (s *server) restoreSnapshot(w http.ResponseWriter, r *http.Request) {
 		options.Permit = func(keys *cluster.RestoredKeys) error { return permitRestore(caller, keys) }
 	}
 	body := &pacedReader{r: http.MaxBytesReader(w, r.Body, archive.MaxBytes), control: http.NewResponseController(w)}
+	if auth.IsProxied(r) && !s.isElected() {
+		if leader := s.leaderPeer(); leader != nil {
+			s.forwardRestore(w, r, body, leader)
+			return
+		}
+	}
 	if err := s.mayRestore(r); err != nil {
 		if r.Header.Get("Expect") == "" { // else nothing comes before it is asked for
 			_ = body.drain()

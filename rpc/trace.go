@@ -50,8 +50,10 @@ func (s *server) recordTrace(ctx context.Context, r *v1.RecordTraceRequest, out 
 
 // sendTrace sends all of a recording; last gets the state after it when it was stopped.
 func (s *server) sendTrace(ctx context.Context, recording *cluster.Recording, last <-chan *fsm.Snapshot,
-	out *connect.ServerStream[v1.RecordTraceResponse],
+	stream *connect.ServerStream[v1.RecordTraceResponse],
 ) error {
+	out := keepAlive(s, stream.Send, func(*v1.RecordTraceResponse) *v1.RecordTraceResponse { return &v1.RecordTraceResponse{} })
+	defer out.stop()
 	pieces := bufio.NewWriterSize(traceSnapshot{out}, tracePiece)
 	if _, err := recording.Start().WriteTo(pieces); err != nil {
 		return s.traceFailure(err)
@@ -68,7 +70,7 @@ func (s *server) sendTrace(ctx context.Context, recording *cluster.Recording, la
 			return s.traceFailure(err)
 		}
 		part := &v1.RecordTraceResponse_Entry{Entry: &v1.TraceEntry{Index: entry.Index, Batch: entry.Batch}}
-		if err := out.Send(&v1.RecordTraceResponse{Part: part}); err != nil {
+		if err := out.send(&v1.RecordTraceResponse{Part: part}); err != nil {
 			return s.traceFailure(err)
 		}
 	}
@@ -78,18 +80,18 @@ func (s *server) sendTrace(ctx context.Context, recording *cluster.Recording, la
 		return s.traceFailure(err)
 	}
 	part := &v1.RecordTraceResponse_End{End: &v1.TraceEnd{Index: end.Index(), Digest: digest[:]}}
-	return out.Send(&v1.RecordTraceResponse{Part: part})
+	return out.send(&v1.RecordTraceResponse{Part: part})
 }
 
 // traceSnapshot sends each write as a piece of the snapshot; none may be longer than tracePiece.
 type traceSnapshot struct {
-	out *connect.ServerStream[v1.RecordTraceResponse]
+	out *keepalive[v1.RecordTraceResponse]
 }
 
 func (t traceSnapshot) Write(p []byte) (int, error) {
 	for at := 0; at < len(p); at += tracePiece {
 		part := &v1.RecordTraceResponse_Snapshot{Snapshot: p[at:min(len(p), at+tracePiece)]}
-		if err := t.out.Send(&v1.RecordTraceResponse{Part: part}); err != nil {
+		if err := t.out.send(&v1.RecordTraceResponse{Part: part}); err != nil {
 			return at, err
 		}
 	}

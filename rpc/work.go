@@ -298,8 +298,15 @@ func (w *workStream) awaitRoom(ctx context.Context) error {
 func (w *workStream) write(ctx context.Context) error {
 	var tickets []*cluster.Ticket
 	var settled bool
+	tick := time.NewTicker(w.keepalive)
+	defer tick.Stop()
 	for {
 		select {
+		case <-tick.C:
+			if err := w.stream.Send(&v1.WorkResponse{}); err != nil {
+				return err
+			}
+			continue
 		case <-w.ready:
 		case <-w.news:
 			if err := w.stream.Send(&v1.WorkResponse{HeartbeatNow: true}); err != nil {

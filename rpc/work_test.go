@@ -447,7 +447,7 @@ func TestPanicOfAStream(t *testing.T) {
 	passing := &server{lead: lead, log: hclog.NewNullLogger(), leaderWait: time.Second, peers: newPeers(nil, nil)}
 	t.Cleanup(passing.peers.close)
 	lead.follow((&workerLeader{work: stands}).start(t))
-	leading := &server{node: node.Node, lead: node.Node, log: hclog.NewNullLogger(), leaderWait: time.Second, peers: newPeers(nil, nil)}
+	leading := &server{keepalive: defaultKeepalive, node: node.Node, lead: node.Node, log: hclog.NewNullLogger(), leaderWait: time.Second, peers: newPeers(nil, nil)}
 	t.Cleanup(leading.peers.close)
 	for name, s := range map[string]*server{"leader": leading, "follower": passing} {
 		t.Run(name, func(t *testing.T) {

@@ -14,13 +14,15 @@ import (
 	connectcors "connectrpc.com/cors"
 	"github.com/rs/cors"
 
+	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
+	"github.com/fairlane-scheduler/fairlane/rpc/access"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
 // privateSuffixes of host names that the public DNS does not have. So no stranger can give such a name to a page of his.
 var privateSuffixes = []string{".localhost", ".local", ".internal", ".svc", ".test", ".home.arpa", ".cluster.local"}
 
-// Pages decides what web pages may do here. A program is no page: it sends none of the headers below.
+// Pages decides what web pages may do here.
 type Pages struct {
 	hosts  []string // in lower case; besides those that hasPrivateName knows
 	cross  http.CrossOriginProtection
@@ -67,10 +69,32 @@ func hostOf(address string) string {
 	return strings.TrimSuffix(strings.ToLower(strings.Trim(address, "[]")), ".")
 }
 
-// isPage tells whether a browser sent a request. It always sends Accept-Language or Sec-Fetch-Site, which scripts may empty but not leave out; programs send
-// neither. Over plain HTTP and within one origin there may be no other sign.
-func isPage(h http.Header) bool {
-	return h["Accept-Language"] != nil || h["Origin"] != nil || h["Sec-Fetch-Site"] != nil || h["Referer"] != nil
+// isPage reports whether a web page may have sent a request. Over plain HTTP, the only sign of a
+// same-origin GET is Accept-Language, which a page can change but not remove. Node's fetch sends it
+// too, so a request with no other sign is exempt if it cannot be a DNS rebinding attack.
+func (g *Guard) isPage(r *http.Request, from *origin, need Right) bool {
+	switch h := r.Header; {
+	case h["Origin"] != nil || h["Sec-Fetch-Site"] != nil || h["Referer"] != nil:
+		return true
+	case h["Accept-Language"] == nil:
+		return false
+	case from.inside:
+		return true
+	case r.Method != http.MethodGet && r.Method != http.MethodHead:
+		return false // the Fetch standard requires Origin with every other method
+	case !hasBearer(h):
+		return true
+	case need.Roles != access.Everybody && g.Keys.ring.mode() == logv1.Auth_AUTH_ON:
+		return false // an invalid key is refused later, with a more useful error
+	}
+	p, err := g.prove(r, from)
+	return p == nil || err != nil
+}
+
+// hasBearer reports a bearer token. Unlike cookies and Basic credentials, browsers never add one.
+func hasBearer(h http.Header) bool {
+	scheme, _, _ := strings.Cut(h.Get("Authorization"), " ")
+	return strings.EqualFold(scheme, "Bearer")
 }
 
 // check a request of a page: that it came to a name of this node and not to one that somebody has pointed at its address (DNS rebinding: to the browser the
@@ -93,7 +117,7 @@ func (p *Pages) check(r *http.Request, connect, inside bool) *connect.Error {
 
 // sameOrigin refuses changes by pages of other origins than this node's, unless they are allowed.
 func (p *Pages) sameOrigin(r *http.Request) *connect.Error {
-	if p.cross.Check(r) == nil {
+	if p.cross.Check(r) == nil || passedPreflight(r) {
 		return nil
 	}
 	origin := rpcerr.Shorten(r.Header.Get("Origin"))
@@ -103,7 +127,7 @@ func (p *Pages) sameOrigin(r *http.Request) *connect.Error {
 
 // ownPage refuses a change by a browser's session unless a page of this node asks for it. Cookies come along by themselves.
 func (p *Pages) ownPage(r *http.Request) *connect.Error {
-	if r.Method == http.MethodGet || r.Method == http.MethodHead || r.Header.Get("Sec-Fetch-Site") == "same-origin" {
+	if r.Method == http.MethodGet || r.Method == http.MethodHead || r.Header.Get("Sec-Fetch-Site") == "same-origin" || passedPreflight(r) {
 		return nil
 	}
 	origin := r.Header.Get("Origin")
@@ -111,7 +135,7 @@ func (p *Pages) ownPage(r *http.Request) *connect.Error {
 		return nil
 	}
 	return rpcerr.New(rpcerr.ForeignPage, "why", fmt.Sprintf("its origin is %q, and the session cookie is valid only for this node's dashboard", rpcerr.Shorten(origin)),
-		"todo", "Send an API key instead of the cookie.")
+		"todo", "Send an API key instead of the cookie. If this is the dashboard behind a proxy, make the proxy preserve the Host header.")
 }
 
 // hasPrivateName tells whether no public name can be this one: an IP address, a single word, or one with a suffix of its own.

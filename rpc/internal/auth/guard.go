@@ -53,7 +53,7 @@ func (g *Guard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		need = g.Rights[strings.TrimSuffix(r.URL.Path, "/")]
 	}
 	from := originOf(r)
-	if from.socket == nil && isPage(r.Header) {
+	if from.socket == nil && g.isPage(r, from, need) {
 		_, connect := g.Gate.Procedure(r.URL.Path)
 		if err := g.Pages.check(r, connect, from.inside); err != nil {
 			g.Gate.TurnAway(w, r, err)
@@ -78,6 +78,9 @@ func (g *Guard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if !g.permits(caller, need) {
 		g.forbid(w, r, caller, need)
 		return
+	}
+	if known && use == nil && IsProxied(r) {
+		g.Keyless.warnOfProxy(r, caller)
 	}
 	if use != nil {
 		if r.Header.Get(CallerHeader) == "" { // else the node that passed it on has counted it

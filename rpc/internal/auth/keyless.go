@@ -32,6 +32,8 @@ type Keyless struct {
 	forgot bool
 	lines  int       // since that time
 	since  time.Time // when lines was 0
+
+	proxyWarned time.Time
 }
 
 type keylessID struct{ host, program string }

@@ -1,0 +1,127 @@
+package rpc
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"slices"
+	"time"
+
+	"connectrpc.com/connect"
+	"connectrpc.com/grpchealth"
+	"connectrpc.com/grpcreflect"
+
+	"github.com/fairlane-scheduler/fairlane/rpc/access"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/auth"
+	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
+)
+
+const (
+	// maxStandardBytes limits a health or reflection request, which contains only a name.
+	maxStandardBytes = 4 << 10
+	// maxStandardStreams limits the open streams of each health and reflection method.
+	maxStandardStreams = 256
+	// maxStandardTime limits the life of such a stream. Clients reopen it.
+	maxStandardTime = 5 * time.Minute
+)
+
+// addStandardServices puts gRPC's health and reflection services behind the gate. Like /readyz,
+// health needs no API key. Reflection accepts any key.
+func (s *server) addStandardServices(g *gate, rights map[string]auth.Right) {
+	services := []string{grpchealth.HealthV1ServiceName}
+	for _, row := range api {
+		if p, ok := row.route.(procedure); ok {
+			services = append(services, string(p.described().Parent().FullName()))
+		}
+	}
+	slices.Sort(services)
+	services = slices.Compact(services)
+
+	handlers, own := map[string]http.Handler{}, g.next
+	add := func(path string, handler http.Handler, roles access.Role, m method) {
+		if m.streams {
+			handler = s.limitStreams(handler)
+		}
+		m.maxBytes, m.waits = maxStandardBytes, m.streams
+		handlers[path], g.methods[path], rights[path] = handler, m, auth.Right{Roles: roles}
+	}
+	options := connect.WithHandlerOptions(connect.WithReadMaxBytes(maxStandardBytes), connect.WithCompression("gzip", nil, nil), connect.WithRecover(s.recovered))
+	path, handler := grpchealth.NewHandler(healthChecker{s, services}, options)
+	add(path+"Check", handler, access.Everybody, method{})
+	add(path+"Watch", handler, access.Everybody, method{streams: true})
+	reflector := grpcreflect.NewStaticReflector(services...)
+	path, handler = grpcreflect.NewHandlerV1(reflector, options)
+	add(path+"ServerReflectionInfo", handler, access.Readers, method{streams: true, sends: true})
+	path, handler = grpcreflect.NewHandlerV1Alpha(reflector, options)
+	add(path+"ServerReflectionInfo", handler, access.Readers, method{streams: true, sends: true})
+
+	g.next = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if handler := handlers[r.URL.Path]; handler != nil {
+			handler.ServeHTTP(w, r)
+			return
+		}
+		own.ServeHTTP(w, r)
+	})
+}
+
+// limitStreams limits the number and duration of a method's streams, and closes them when the
+// caller's key is revoked or the node shuts down.
+func (s *server) limitStreams(next http.Handler) http.Handler {
+	open := make(chan struct{}, maxStandardStreams)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		select {
+		case open <- struct{}{}:
+			defer func() { <-open }()
+		default:
+			_ = s.writer.Write(w, r, rpcerr.New(rpcerr.Busy, "node_id", s.node.ID(), "retry_ms", "1000"))
+			return
+		}
+		ctx, stop := auth.WhileAllowed(r.Context())
+		defer stop()
+		ctx, cancel := context.WithTimeout(ctx, maxStandardTime)
+		defer cancel()
+		go func() {
+			select {
+			case <-s.node.Closing():
+				cancel()
+			case <-ctx.Done():
+			}
+			stopReading(ctx)
+		}()
+		w.Header().Set("X-Accel-Buffering", "no")
+		next.ServeHTTP(w, r.WithContext(ctx))
+	})
+}
+
+// healthChecker reports the state of /readyz, for the node and for each of its services.
+type healthChecker struct {
+	server   *server
+	services []string
+}
+
+// Check implements grpchealth.Checker.
+func (h healthChecker) Check(_ context.Context, r *grpchealth.CheckRequest) (*grpchealth.CheckResponse, error) {
+	if r.Service != "" && !slices.Contains(h.services, r.Service) {
+		return nil, connect.NewError(connect.CodeNotFound, errors.New("unknown service: omit the name, or use one such as fairlane.v1.JobService"))
+	}
+	if h.server.notReady(h.server.node.Status()) != "" {
+		return &grpchealth.CheckResponse{Status: grpchealth.StatusNotServing}, nil
+	}
+	return &grpchealth.CheckResponse{Status: grpchealth.StatusServing}, nil
+}
+
+// Watch implements grpchealth.Watcher by polling. The library sends a status only if it changed.
+func (healthChecker) Watch(ctx context.Context, _ *grpchealth.CheckRequest, recheck func()) (stop func(), err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	go func() {
+		for {
+			select {
+			case <-time.After(time.Second):
+				recheck()
+			case <-ctx.Done():
+				return
+			}
+		}
+	}()
+	return cancel, nil
+}
