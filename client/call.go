@@ -8,6 +8,7 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/fairlane-scheduler/fairlane/internal/endpoint"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -92,7 +93,10 @@ func do[Req, Res any](ctx context.Context, k *call, method service[Req, Res], bu
 		if _, count := k.client.nodes.pick(); k.mismatches >= count && !k.client.nodes.met.Load() {
 			return nil, k.refused(e)
 		}
-		last = e
+		// An attempt that the deadline cut short must not hide a proxy's error, which has the cause.
+		if !errors.Is(err, context.DeadlineExceeded) || !errors.As(last, new(*endpoint.GatewayError)) {
+			last = e
+		}
 		if k.failed != nil {
 			k.failed(e)
 		}

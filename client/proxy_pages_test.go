@@ -87,3 +87,12 @@ func TestAnOversizedResponseIsRefused(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 }
+
+func TestAGatewayErrorNamesTheProxyAndIsRetried(t *testing.T) {
+	for status, want := range map[int]string{502: "proxy's upstream", 503: "proxy's upstream", 504: "proxy's read timeout"} {
+		err := attemptAt(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) }, 1)
+		if e := fromWire(err); !strings.Contains(e.Error(), want) || e.judge() != verdictUnknown {
+			t.Errorf("%d: got %v", status, err)
+		}
+	}
+}

@@ -311,8 +311,8 @@ func clusterTooOld(feature string) error {
 const pauseBeforeReconnect = 100 * time.Millisecond
 
 // streamSilence is how long a stream may say nothing before it is taken up elsewhere: a frozen node does not hang up, and going on by position
-// costs nothing.
-const streamSilence = time.Minute
+// costs nothing. It is below the 60 s after which proxies typically time out.
+const streamSilence = 45 * time.Second
 
 // stream is a server stream that goes on at another node when one breaks.
 type stream[S, Req, Res any] struct {
@@ -432,6 +432,9 @@ const maxProblem = 64 << 10
 // do a request and give its answer if that is a good one; else an error with the cluster's words.
 func (a *app) do(request *http.Request) (*http.Response, error) {
 	response, err := a.httpClient.Do(request)
+	if gateway, ok := errors.AsType[*endpoint.GatewayError](err); ok {
+		return nil, &exitError{exitUnreachable, gateway}
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/cluster"
 	"github.com/fairlane-scheduler/fairlane/cluster/archive"
 	"github.com/fairlane-scheduler/fairlane/cluster/durable"
+	"github.com/fairlane-scheduler/fairlane/internal/endpoint"
 )
 
 // restoreTries of other nodes until one is the leader.
@@ -329,6 +330,8 @@ func sendArchive(ctx context.Context, a *app, path string, query url.Values, out
 			targets = []string{host}
 		case d.Reason == "NOT_LEADER", isRefused(err):
 			targets = targets[1:]
+		case errors.As(err, new(*endpoint.GatewayError)) && !query.Has("dry_run"):
+			return fmt.Errorf("%w. The backup may have been restored: check fairlane audit before you retry", err)
 		default:
 			return err
 		}

@@ -27,6 +27,9 @@ type MismatchError struct {
 const proxyLimit = "is behind a proxy that rejected the request with HTTP status 413: the proxy's limit on request bodies is lower than " +
 	"Fairlane's. Raise it to 4 MiB (in nginx: client_max_body_size 4m), or store large values elsewhere and send a reference"
 
+const proxyBackupLimit = "is behind a proxy that rejected the backup with HTTP status 413, so nothing was restored. Remove the proxy's limit on " +
+	"request bodies for /v1/snapshot (in nginx: client_max_body_size 0), or connect directly to a node"
+
 func (e *MismatchError) Error() string { return e.Address + " " + e.Cause }
 
 func (e *MismatchError) Unwrap() error { return e.err }
@@ -40,7 +43,15 @@ func Do(send func(*http.Request) (*http.Response, error), req *http.Request) (*h
 	}
 	if err == nil && res.StatusCode == http.StatusRequestEntityTooLarge {
 		_ = res.Body.Close()
-		return nil, &MismatchError{Address: hostName(req.URL.Host), TooLarge: true, Cause: proxyLimit}
+		cause := proxyLimit
+		if strings.HasSuffix(req.URL.Path, "/v1/snapshot") {
+			cause = proxyBackupLimit
+		}
+		return nil, &MismatchError{Address: hostName(req.URL.Host), TooLarge: true, Cause: cause}
+	}
+	if err == nil && isGatewayFailure(res) {
+		_ = res.Body.Close()
+		return nil, &GatewayError{Address: hostName(req.URL.Host), Status: res.StatusCode}
 	}
 	cause := causeIn(req, res)
 	if err != nil {

@@ -1,5 +1,6 @@
 import { Client, type Event, FairlaneError, reasonOf } from "@fairlane/client";
 import { type Chunk, OutputReader } from "../../sdk/js/src/chunks.js";
+import { proxyFailure } from "../../sdk/js/src/errors.js";
 import { sleep } from "../../sdk/js/src/time.js";
 import { pollMs } from "./connections.js";
 import { num } from "./words.js";
@@ -284,6 +285,15 @@ export const see = (index: string | undefined): void => void (seen = Math.max(se
 /** forget what was seen: the cluster has begun to count anew. */
 export const forget = (): void => void (seen = 0);
 
+/** proxyProblem explains the last response if it was a proxy's error. Otherwise it is empty. */
+let proxyProblem = "";
+export const lastProxyProblem = (): string => proxyProblem;
+
+function proxyProblemOf({ status, headers }: Response): string {
+  if (status < 502 || status > 504 || headers.has("fairlane-reason")) return "";
+  return proxyFailure(location.host, status).replace(/^a/, "A") + ".";
+}
+
 /** contact is told whether the node answers. */
 let contact: (there: boolean) => void = () => {};
 export const onContact = (f: (there: boolean) => void): void => void (contact = f);
@@ -316,10 +326,14 @@ const client = new Client({
       const headers = new Headers(init?.headers);
       headers.set("fairlane-index", String(seen));
       const answer = await fetch(url, { ...init, headers });
-      contact(answer.status !== 502 && answer.status !== 504);
+      proxyProblem = proxyProblemOf(answer);
+      contact(!proxyProblem);
       return answer;
     } catch (error) {
-      if (!init?.signal?.aborted) contact(false);
+      if (!init?.signal?.aborted) {
+        proxyProblem = "";
+        contact(false);
+      }
       throw error;
     } finally {
       clearTimeout(late);
@@ -434,5 +448,7 @@ export async function signOut(): Promise<void> {
 
 async function refusal(answer: Response): Promise<Error> {
   const body = (await answer.json().catch(() => ({}))) as { message?: string };
-  return new Error(body.message ?? `The node responded with HTTP status ${answer.status}.`);
+  return new Error(
+    proxyProblemOf(answer) || (body.message ?? `The node responded with HTTP status ${answer.status}.`),
+  );
 }

@@ -1,6 +1,6 @@
 import type { ComponentChildren } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
-import { base, isStalled, signIn, signOut } from "./api.js";
+import { base, isStalled, lastProxyProblem, signIn, signOut } from "./api.js";
 import { live, useLive, type Reading } from "./live.js";
 import { Act, ask, At, Boundary, Command, Commands, Panel, Problem } from "./parts.js";
 import { to, usePlace } from "./route.js";
@@ -175,7 +175,7 @@ function Old() {
         </b>
         <span>
           This node is unreachable, so the data below may be out of date. The dashboard reconnects
-          automatically.
+          automatically. {lastProxyProblem()}
         </span>
         <Others />
       </div>

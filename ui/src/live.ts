@@ -7,6 +7,7 @@ import {
   isStalled,
   lastSeen,
   type Me,
+  lastProxyProblem,
   onContact,
   read,
   readStatus,
@@ -51,9 +52,11 @@ class Live {
   }
 
   begin(): void {
+    let problem = "";
     onContact((there) => {
-      if (there === !this.oldSince) return;
-      this.oldSince = there ? 0 : this.now();
+      if (there === !this.oldSince && problem === lastProxyProblem()) return;
+      problem = lastProxyProblem();
+      this.oldSince = there ? 0 : this.oldSince || this.now();
       if (there) {
         // The node may have restarted, so start from its status.
         this.rest();

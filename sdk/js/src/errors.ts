@@ -153,6 +153,16 @@ export function proxyLimit(url: string, requestBytes: number): FairlaneError {
   );
 }
 
+/** proxyFailure describes an error status that a proxy sent in place of a node's response. */
+export function proxyFailure(url: string, status: number): string {
+  const what = `a proxy or load balancer responded with HTTP status ${status} at ${url}`;
+  if (status === 504)
+    return `${what}: it timed out waiting for a node. Check that the nodes are reachable, and raise the proxy's read timeout`;
+  if (status === 502 || status === 503)
+    return `${what}: it probably cannot reach a node. Check that the nodes are running, and the proxy's upstream addresses and TLS settings`;
+  return what;
+}
+
 /** isProxyLimit reports whether a proxy, not the cluster, rejected the request as too large. */
 export function isProxyLimit(error: unknown): boolean {
   return reasonOf(error) === "TOO_LARGE" && (error as FairlaneError).metadata["by"] === "proxy";

@@ -1,4 +1,4 @@
-import { FairlaneError, isUnknownField, judge, proxyLimit, type Verdict } from "./errors.js";
+import { FairlaneError, isUnknownField, judge, proxyFailure, proxyLimit, type Verdict } from "./errors.js";
 import type { Fetch, Reply } from "./node.js";
 import { isError } from "./values.js";
 
@@ -349,8 +349,7 @@ function refusal(url: string, { ok, status, headers }: Reply, body: string): Fai
     return mismatch(url, "redirects to another address: use that address if it is a node of the cluster");
   }
   const unknown = (words: string) => new Failure(new FairlaneError("NO_ANSWER", words), "unknown");
-  if (status >= 500 || retryStatuses.has(status))
-    return unknown(`a proxy or load balancer responded with HTTP status ${status} at ${url}`);
+  if (status >= 500 || retryStatuses.has(status)) return unknown(proxyFailure(url, status));
   if (!json && headers.get("content-type")?.startsWith("application/json"))
     return unknown(`the response from ${url} is truncated or is not a JSON object`);
   const words = `is not a Fairlane node: a web server or proxy responded with status ${status}. Check the address`;

@@ -94,6 +94,14 @@ test("a damaged or foreign response is retried, and adds one job", async (t) => 
   }
 });
 
+test("a gateway error names the proxy", async (t) => {
+  for (const status of [502, 504]) {
+    const page = response(status, "<html>", "text/html");
+    await using client = new Client({ endpoints: await rewriting(t, node, () => page) });
+    await assert.rejects(client.enqueue("k"), status === 504 ? /proxy's read timeout/ : /proxy's upstream/);
+  }
+});
+
 test("a wrong address is named as such", async (t) => {
   for (const page of [response(200, '{"status":"ok"}'), response(401, '{"code":"Unauthorized"}')]) {
     await using client = new Client({ endpoints: await rewriting(t, node, () => page) });

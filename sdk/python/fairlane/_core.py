@@ -27,6 +27,7 @@ from ._errors import (
     Refused,
     UnknownOutcome,
     did_nothing,
+    gateway_failure,
     is_final,
     is_proxy_limit,
     is_unknown_field,
@@ -198,6 +199,8 @@ class Core:
             content_type = headers.get("content-type", "")
             if status == 413:
                 return Refused(proxy_limit(str(address), request_bytes), status)
+            if status in (502, 503, 504):
+                refused = Refused(gateway_failure(str(address), status), status)
             if status == 407:
                 raise proxy_wants_credentials(address)
             if status == 400 and b"HTTP request to an HTTPS server" in answer[:80]:
@@ -291,7 +294,9 @@ class Core:
                     await scope.sleep(min(wait + _jitter(pause), max(deadline - clock(), 0)))
                     continue
             except Broken as broken:
-                last = broken
+                # An attempt that the deadline cut short must not hide a proxy's error, which has the cause.
+                if not (isinstance(last, FairlaneError) and not last.reason and clock() >= deadline):
+                    last = broken
                 call.unknown = call.unknown or broken.sent
                 # A node that has no leader holds a call. What is not the API closes the connection.
                 held = clock() >= until or call.waits and clock() - now >= FIRST_CONTACT  # a proxy ends long polls that way

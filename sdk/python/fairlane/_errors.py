@@ -147,6 +147,14 @@ def proxy_limit(address: str, request_bytes: int) -> FairlaneError:
     )
 
 
+def gateway_failure(address: str, status: int) -> FairlaneError:
+    """Give the error for a proxy that got no response from a node."""
+    advice = "it probably cannot reach a node. Check that the nodes are running, and the proxy's upstream addresses and TLS settings"
+    if status == 504:
+        advice = "it timed out waiting for a node. Check that the nodes are reachable, and raise the proxy's read timeout"
+    return FairlaneError("", f"a proxy or load balancer responded with HTTP status {status} at {address}: {advice}")
+
+
 def is_proxy_limit(error: FairlaneError) -> bool:
     """Report whether a proxy, not the cluster, rejected the request as too large."""
     return error.reason == "TOO_LARGE" and error.metadata.get("by") == "proxy"

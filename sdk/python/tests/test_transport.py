@@ -106,6 +106,11 @@ class ResponseTest(unittest.TestCase):
                 enqueue(proxy.endpoint, "x", queue)
                 self.assertEqual((left, pending(queue)), ([], 1))
 
+    def test_a_gateway_error_names_the_proxy(self):
+        proxy = Proxy(self, node(), lambda *_: response(b"<html>", 504, "text/html"))
+        with Client(proxy.endpoint, timeout=3) as client, self.assertRaisesRegex(FairlaneError, "proxy's read timeout"):
+            client.enqueue(Task("k", str, str), "x")
+
     def test_a_node_that_does_not_know_trace_contexts(self):
         class Tracing(Middleware):
             def around_enqueue(self, jobs):

@@ -266,6 +266,6 @@ function answered(url: string, status: number, words: string): Failure {
   try {
     return fromConnect(JSON.parse(words) as ConnectError);
   } catch {
-    return noAnswer(url, new Error(`HTTP status ${status} instead of a stream`));
+    return noAnswer(url, new Error(`HTTP status ${status} instead of a stream, probably from a proxy`));
   }
 }
