@@ -47,7 +47,7 @@ func InitCerts(dir string, nodes int) error {
 	}
 	args := []string{"tls", "init", "--dir", dir}
 	for i := range nodes {
-		args = append(args, "--node", fmt.Sprintf("node%d,127.0.0.1", i))
+		args = append(args, "--node", fmt.Sprintf("node%d,127.0.0.1,fairlane.internal", i))
 	}
 	if out, err := exec.Command(binary, args...).CombinedOutput(); err != nil {
 		return fmt.Errorf("fairlane %v: %w\n%s", args, err, out)

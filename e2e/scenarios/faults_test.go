@@ -158,7 +158,7 @@ func (r *run) addresses(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if err := r.save(name, nodes[0].API); err != nil {
+		if err := r.save(name, r.via.toNode[nodes[0]]); err != nil {
 			return err
 		}
 	}

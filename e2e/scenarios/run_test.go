@@ -26,6 +26,7 @@ type run struct {
 	language language
 	other    language // that values travel to
 	cluster  *harness.Cluster
+	via      route
 	clock    string // path of the file that moves the clocks of the nodes
 	dir      string
 	long     bool
@@ -217,6 +218,7 @@ func (r *run) start(ctx context.Context, name string, other bool) error {
 	if other {
 		l = r.other
 	}
+	l.env = slices.Concat(l.env, r.via.env)
 	p, err := startProcess(l, name, r.dir)
 	if err != nil {
 		return err
@@ -229,7 +231,7 @@ func (r *run) start(ctx context.Context, name string, other bool) error {
 
 // client returns the options of a client that knows all nodes and has the key of a role.
 func (r *run) client(name string, role harness.Role) map[string]any {
-	return map[string]any{"name": name, "endpoints": r.cluster.Addresses(), "key": harness.Secret(role)}
+	return map[string]any{"name": name, "endpoints": r.via.endpoints, "key": harness.Secret(role)}
 }
 
 // speak is a step about a process: [background] [times N | together N] NAME CALL {...} [-> NAME | fails REASON | may fail REASON].

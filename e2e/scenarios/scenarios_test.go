@@ -67,10 +67,10 @@ func TestScenarios(t *testing.T) {
 			defer players.Wait()
 			for range clustersPerLanguage {
 				clock := filepath.Join(t.TempDir(), "clock")
-				cluster := harness.Start(t, harness.Options{Env: []string{"FAIRLANE_CLOCK_FILE=" + clock}})
+				cluster, via := startCluster(t, clock)
 				players.Go(func() {
 					for s := range next {
-						t.Run(s.name, func(t *testing.T) { play(t, l, other, s, cluster, clock) })
+						t.Run(s.name, func(t *testing.T) { play(t, l, other, s, cluster, via, clock) })
 					}
 				})
 			}
@@ -78,9 +78,9 @@ func TestScenarios(t *testing.T) {
 	}
 }
 
-func play(t *testing.T, l, other language, s scenario, cluster *harness.Cluster, clock string) {
+func play(t *testing.T, l, other language, s scenario, cluster *harness.Cluster, via route, clock string) {
 	r := &run{
-		t: t, language: l, other: other, cluster: cluster, clock: clock, dir: t.TempDir(), long: *long,
+		t: t, language: l, other: other, cluster: cluster, via: via, clock: clock, dir: t.TempDir(), long: *long,
 		processes: map[string]*process{}, vars: vars{}, later: map[string]chan outcome{}, asked: map[string]bool{}, queues: map[string]bool{}, schedules: map[string]bool{},
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Hour)
