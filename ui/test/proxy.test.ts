@@ -87,11 +87,11 @@ for (const secure of [true, false])
           body: JSON.stringify({ job: { kind: "k", queue } }),
         }).catch(() => {});
     };
-    await sibling.evaluate(enqueue, [url, "from-sibling"]);
+    await sibling.evaluate(enqueue, [url, "from_sibling"]);
     await sibling.close();
-    await page.evaluate(enqueue, [url, "from-dashboard"]);
-    await page.getByText("from-dashboard").first().waitFor();
-    assert.equal(await page.getByText("from-sibling").count(), 0);
+    await page.evaluate(enqueue, [url, "from_dashboard"]);
+    await page.getByText("from_dashboard").first().waitFor();
+    assert.equal(await page.getByText("from_sibling").count(), 0);
 
     await cluster.kill(0);
     await page.getByText("A proxy or load balancer responded with HTTP status 502").first().waitFor();
