@@ -4,6 +4,8 @@ import (
 	"bufio"
 	"context"
 	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
 	"flag"
 	"fmt"
 	"io"
@@ -18,7 +20,6 @@ import (
 	connectrpc "connectrpc.com/connect"
 	"connectrpc.com/grpcreflect"
 
-	"github.com/fairlane-scheduler/fairlane/cluster/certs"
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
 	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
@@ -97,9 +98,9 @@ func TestBehindAProxy(t *testing.T) {
 }
 
 func (p proxied) checkGRPC(ctx context.Context) {
-	settings, err := certs.Client(certs.Files{CA: p.ca})
-	if err != nil {
-		p.Fatal(err)
+	settings := &tls.Config{RootCAs: x509.NewCertPool()}
+	if text, err := os.ReadFile(p.ca); !settings.RootCAs.AppendCertsFromPEM(text) {
+		p.Fatalf("no certificate in %s: %v", p.ca, err)
 	}
 	client := &http.Client{Transport: &http.Transport{TLSClientConfig: settings, ForceAttemptHTTP2: true}}
 	defer client.CloseIdleConnections()
