@@ -141,7 +141,7 @@ func chosen(dir string) ([]language, error) {
 		case "python":
 			python, failed := findPython()
 			err = failed
-			l.env = []string{"PYTHONPATH=" + absolute("../sdk/python"), "PYTHONPYCACHEPREFIX=" + dir}
+			l.env = []string{"PYTHONPATH=" + absolute("../sdk/python"), "PYTHONPYCACHEPREFIX=" + dir, "PYTHONDONTWRITEBYTECODE="}
 			l.command = []string{python, absolute("../sdk/python/tests/scenario.py")}
 		case "js":
 			l.command = []string{"node", absolute("../sdk/js/build/test/scenario.js")}
