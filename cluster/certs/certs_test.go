@@ -286,3 +286,17 @@ func TestLoadNamesAnExpiredAuthority(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestOverwriteReplacesOnlyLeafCertificates(t *testing.T) {
+	a, dir := authority(t, "prod")
+	issue(t, a, dir, "prod", Party{Name: "n", Role: RoleWorker})
+	files := issue(t, a, dir, "prod", Party{Name: "n", Role: RoleNode, Hosts: here, Overwrite: true})
+	for _, refused := range []Party{{Name: "n", Role: RoleWorker}, {Name: "ca", Role: RoleWorker, Overwrite: true}} {
+		if a.Issue(dir, "prod", refused) == nil {
+			t.Errorf("%s was overwritten", refused.Name)
+		}
+	}
+	if _, err := Load(files, "prod"); err != nil {
+		t.Fatal(err)
+	}
+}

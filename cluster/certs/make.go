@@ -49,6 +49,8 @@ type Party struct {
 	// From and For: how long the certificate is valid. A zero From is now.
 	From time.Time
 	For  time.Duration
+	// Overwrite replaces existing files of this name, except those of a CA.
+	Overwrite bool
 }
 
 // CheckName refuses what cannot be the name of a cluster or of a file.
@@ -93,7 +95,7 @@ func ReadAuthority(dir string) (*Authority, error) {
 // Write ca.pem and ca.key to dir. It replaces nothing.
 func (a *Authority) Write(dir string) error { return writePair(dir, "ca", a.cert, a.key) }
 
-// Issue a certificate of the named cluster, and write NAME.pem and NAME.key to dir. It replaces nothing.
+// Issue a certificate of the named cluster, and write NAME.pem and NAME.key to dir. It replaces nothing without p.Overwrite.
 func (a *Authority) Issue(dir, cluster string, p Party) error {
 	if err := errors.Join(CheckName("cluster name", cluster), CheckName("name", p.Name)); err != nil {
 		return err
@@ -131,7 +133,33 @@ func (a *Authority) Issue(dir, cluster string, p Party) error {
 	if err != nil {
 		return err
 	}
+	if p.Overwrite {
+		return replacePair(dir, p.Name, cert, key)
+	}
 	return writePair(dir, p.Name, cert, key)
+}
+
+// replacePair keeps the previous files until both new ones are written.
+func replacePair(dir, name string, cert *x509.Certificate, key crypto.Signer) error {
+	path := filepath.Join(dir, name+".pem")
+	if old, err := Read(path); err == nil && old.IsCA {
+		return fmt.Errorf("%s is a certificate authority (CA), which is never overwritten: use another name", path)
+	}
+	if err := durable.MkdirAll(dir, 0o700); err != nil {
+		return err
+	}
+	staging, err := os.MkdirTemp(dir, ".new-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(staging)
+	if err := writePair(staging, name, cert, key); err != nil {
+		return err
+	}
+	if err := durable.Move(filepath.Join(staging, name+".key"), dir); err != nil {
+		return err
+	}
+	return durable.Move(filepath.Join(staging, name+".pem"), dir)
 }
 
 func (a *Authority) sign(template *x509.Certificate, key crypto.Signer) (*x509.Certificate, error) {

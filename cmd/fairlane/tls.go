@@ -74,14 +74,15 @@ Do not store ca.key on a node: anyone who has it can issue certificates for this
 }
 
 func newTLSAddCmd(a *app) *cobra.Command {
-	var dir, cluster, role, name, key string
+	var dir, out, cluster, role, name, key string
+	var overwrite bool
 	var hosts []string
 	var days int
 	cmd := &cobra.Command{
 		Use: "add", Short: "Issue or renew a certificate", Args: cobra.NoArgs,
 		Long: `Issue a certificate signed by the certificate authority (CA) in --dir, and write it to NAME.pem and
-NAME.key. Existing files are never overwritten. To renew a certificate, issue one with a different
---name, then copy the new files over the ones in use.`,
+NAME.key. Existing files are kept unless you pass --overwrite. To renew a certificate, issue one with
+a different --name, then copy the new files over the ones in use.`,
 		Example: `  fairlane tls add --dir certs --cluster-name prod --role node --host n4.example.org,10.0.0.14
   fairlane tls add --dir certs --cluster-name prod --role worker --name builders
   fairlane tls add --dir certs --cluster-name prod --for-key volunteer-7`,
@@ -105,11 +106,14 @@ NAME.key. Existing files are never overwritten. To renew a certificate, issue on
 			if name == "" {
 				name = role
 			}
-			return issue(a, authority, dir, cluster, certs.Party{Name: fileName(name), Role: role, Hosts: hosts}, days)
+			party := certs.Party{Name: fileName(name), Role: role, Hosts: hosts, Overwrite: overwrite}
+			return issue(a, authority, cmp.Or(out, dir), cluster, party, days)
 		},
 	}
 	flags := cmd.Flags()
-	flags.StringVar(&dir, "dir", "certs", "`directory` that contains ca.pem and ca.key, and receives the new files")
+	flags.StringVar(&dir, "dir", "certs", "`directory` that contains ca.pem and ca.key")
+	flags.StringVar(&out, "out", "", "`directory` for the new files (default: --dir)")
+	flags.BoolVar(&overwrite, "overwrite", false, "replace an existing certificate and private key of the same name")
 	flags.StringVar(&cluster, "cluster-name", "fairlane", "`name` of the cluster, which must match --cluster-name of fairlane server")
 	flags.StringVar(&role, "role", certs.RoleNode, "`role` of the certificate: "+strings.Join(certs.Roles, ", "))
 	flags.StringVar(&key, "for-key", "", "`name` of an API key; the certificate has that key's permissions until the key is revoked")
