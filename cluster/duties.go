@@ -114,6 +114,7 @@ func (l *leadership) serve() {
 	l.running.Go(l.keepMembers)
 	l.running.Go(l.keepFit)
 	l.running.Go(l.keepName)
+	l.running.Go(l.createInitialKey)
 	l.propose()
 }
 

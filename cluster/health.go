@@ -37,6 +37,8 @@ type Neighbour struct {
 	NotLeading bool
 	// AppliedIndex of its state.
 	AppliedIndex uint64
+	// Stopping: it is shutting down.
+	Stopping bool
 }
 
 // health is what this node knows of its own fitness, and what the others said. The zero value knows nothing.

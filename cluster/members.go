@@ -155,6 +155,7 @@ const (
 type membership struct {
 	changing chan struct{} // has room for the one change under way
 	leaving  atomic.Bool   // this node asked to be removed
+	stopping atomic.Bool   // this node is shutting down
 	left     chan struct{} // closed when it was
 	once     sync.Once     // of the removal of this node
 }

@@ -35,6 +35,11 @@ func checkRemoved(c Config) error {
 	case err != nil:
 		return fmt.Errorf("cluster: %w", err)
 	case c.Rejoin:
+		if c.AutoShrink { // removals are routine, and their copies would fill the disk
+			if err := deleteAside(c.DataDir); err != nil {
+				return fmt.Errorf("cluster: delete the data of earlier removals: %w", err)
+			}
+		}
 		return setAside(c.DataDir)
 	}
 	id, _ := raftstore.NodeID(c.DataDir)
@@ -64,6 +69,15 @@ func setAside(dir string) error {
 		return fmt.Errorf("cluster: move the removed node's data aside: %w", err)
 	}
 	return nil
+}
+
+// deleteAside deletes the copies that setAside has completed.
+func deleteAside(dir string) error {
+	notes, err := fs.Glob(os.DirFS(dir), asidePrefix+"*/"+removedFile)
+	for _, note := range notes {
+		err = errors.Join(err, os.RemoveAll(filepath.Join(dir, filepath.Dir(note))))
+	}
+	return err
 }
 
 // outlivesNode reports whether an entry of a data directory stays when the node's data is set aside:

@@ -31,10 +31,11 @@ const (
 type patience struct {
 	began   time.Time
 	healthy map[raft.ServerID]time.Time // since when a non-voter is healthy and caught up
+	listed  map[raft.ServerID]time.Time // when shrink first saw a member
 }
 
 func newPatience() *patience {
-	return &patience{began: time.Now(), healthy: make(map[raft.ServerID]time.Time)}
+	return &patience{began: time.Now(), healthy: make(map[raft.ServerID]time.Time), listed: make(map[raft.ServerID]time.Time)}
 }
 
 // silence of a node so far, as this leader has seen it.
@@ -94,7 +95,7 @@ func (l *leadership) lookAfter(p *patience) {
 			if l.moveSelf(r, server) {
 				return
 			}
-		} else if l.promote(r, server, p) || l.revive(r, server) || l.replace(r, server, p) {
+		} else if l.promote(r, server, p) || l.revive(r, server) || l.replace(r, server, p) || l.shrink(r, server, p) {
 			return
 		}
 	}
@@ -129,7 +130,7 @@ func (l *leadership) promote(r roster, server raft.Server, p *patience) bool {
 		p.healthy[server.ID] = time.Now()
 		return false
 	}
-	if time.Since(began) < n.config.Timing.PromoteAfter {
+	if time.Since(began) < n.config.Timing.PromoteAfter || n.mayBeStopping(server.ID, began) {
 		return false
 	}
 	delete(p.healthy, server.ID) // an attempt that fails is not repeated at once

@@ -123,6 +123,6 @@ func (s *server) introduce(_ context.Context, r *v1.IntroduceRequest) (*v1.Intro
 		RaftAddress: self.RaftAddress, ApiAddress: self.APIAddress, GossipAddress: self.GossipAddress,
 		ClockMs: self.ClockMillis, LeaderId: self.LeaderID, Rules: self.Rules, AppliedIndex: self.AppliedIndex,
 		LeaderUnreachableMs: s.node.LeaderUnreachable().Milliseconds(), NotLeading: s.node.NotLeading() != "",
-		Removed: r.GetNodeId() != "" && s.node.WasRemoved(r.GetNodeId()),
+		Removed: r.GetNodeId() != "" && s.node.WasRemoved(r.GetNodeId()), Stopping: s.node.Stopping(),
 	}, nil
 }

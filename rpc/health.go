@@ -33,7 +33,7 @@ func (s *server) healthz(w http.ResponseWriter, _ *http.Request) {
 }
 
 // readyz says whether this node serves: 200, or 503 with the reason. With ?leader only the leader is ready, for load
-// balancers that want it.
+// balancers that want it. With ?voter only voters are, for orchestrators that restart nodes.
 func (s *server) readyz(w http.ResponseWriter, r *http.Request) {
 	status := s.node.Status()
 	out := health{
@@ -47,6 +47,9 @@ func (s *server) readyz(w http.ResponseWriter, r *http.Request) {
 	}
 	if out.Reason == "" && r.URL.Query().Has("leader") && !s.node.IsLeader() {
 		out.Reason = "this node is not the leader"
+	}
+	if out.Reason == "" && r.URL.Query().Has("voter") && !status.Voter {
+		out.Reason = "this node is not a voter"
 	}
 	if !access.From(r.Context()).SeesNodes() {
 		out.NotLeading = "" // it tells of the disk

@@ -209,7 +209,13 @@ func (s *server) join(ctx context.Context, r *v1.JoinRequest) (*v1.JoinResponse,
 	if err := s.admit(ctx, r); err != nil {
 		return nil, err
 	}
-	if err := s.node.AddNode(ctx, r.GetNodeId(), r.GetRaftAddress(), r.GetApiAddress(), r.GetRules()); err != nil {
+	var err error
+	if r.GetStopping() {
+		err = s.node.ReleaseVote(ctx, r.GetNodeId())
+	} else {
+		err = s.node.AddNode(ctx, r.GetNodeId(), r.GetRaftAddress(), r.GetApiAddress(), r.GetRules())
+	}
+	if err != nil {
 		return nil, err
 	}
 	return &v1.JoinResponse{LeaderId: s.node.ID(), ClusterId: s.node.Introduction().ClusterID}, nil

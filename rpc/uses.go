@@ -19,6 +19,7 @@ func (s *server) learnKeys(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	s.node.WaitInitialKey(ctx)
 	return s.failure(s.node.WaitApplied(ctx, index))
 }
 

@@ -128,6 +128,9 @@ func (n *node) run(ctx context.Context) error {
 	})
 	life.Go(func() error {
 		<-ended.Done()
+		if ctx.Err() != nil {
+			n.releaseVote()
+		}
 		limit, cancel := context.WithTimeout(context.Background(), shutdownLimit)
 		defer cancel()
 		err := n.cluster.Shutdown(limit)
@@ -139,6 +142,15 @@ func (n *node) run(ctx context.Context) error {
 		return nil
 	}
 	return err
+}
+
+// releaseVote keeps the node running until the cluster no longer counts on it, for --auto-shrink.
+func (n *node) releaseVote() {
+	ctx, cancel := context.WithTimeout(context.Background(), shutdownLimit)
+	defer cancel()
+	if err := rpc.ReleaseVote(ctx, n.cluster); err != nil {
+		n.logger.Warn("this node is shutting down, but may still count toward the quorum", "error", err)
+	}
 }
 
 // openAdmins listens at the socket in the data directory. A node whose disk has no sockets does without.
@@ -161,7 +173,7 @@ func (n *node) serveAdmins(ctx context.Context, handler http.Handler) error {
 
 // firstKey says, once in the life of a cluster that begins with keys, how the first one is made.
 func (n *node) firstKey(ctx context.Context, out io.Writer) {
-	if !n.fresh || n.options.machine.Auth != logv1.Auth_AUTH_ON || n.cluster.WaitLeader(ctx) != nil {
+	if !n.fresh || n.options.machine.InitialAdminKey != nil || n.options.machine.Auth != logv1.Auth_AUTH_ON || n.cluster.WaitLeader(ctx) != nil {
 		return
 	}
 	keys := false

@@ -39,6 +39,8 @@ var settings = []config.Setting{
 	{Flag: "bootstrap-expect", Env: "FAIRLANE_BOOTSTRAP_EXPECT", Key: "node.bootstrap_expect"},
 	{Flag: "promote-after", Env: "FAIRLANE_PROMOTE_AFTER", Key: "node.promote_after"},
 	{Flag: "dead-after", Env: "FAIRLANE_DEAD_AFTER", Key: "node.dead_after"},
+	{Flag: "auto-shrink", Env: "FAIRLANE_AUTO_SHRINK", Key: "node.auto_shrink"},
+	{Flag: "initial-admin-key-file", Env: "FAIRLANE_INITIAL_ADMIN_KEY_FILE", Key: "node.initial_admin_key_file"},
 	{Flag: "repair", Env: "FAIRLANE_REPAIR", Key: "node.repair"},
 	{Flag: "disk-low-water", Env: "FAIRLANE_DISK_LOW_WATER", Key: "node.disk_low_water"},
 	{Flag: "disk-reserve", Env: "FAIRLANE_DISK_RESERVE", Key: "node.disk_reserve"},
@@ -137,7 +139,9 @@ Exit statuses: 0 success, 1 failure, 2 usage error, 3 the cluster is unreachable
 	addGroup(root, "Run and manage jobs", newEnqueueCmd(a), newWorkCmd(a), newJobCmd(a), newQueueCmd(a), newScheduleCmd(a), newCoordinatorCmd(a), newWorkerCmd(a), newUserCmd(a), newLimitCmd(a))
 	addGroup(root, "Monitor", newTopCmd(a), newEventsCmd(a), newCheckCmd(a))
 	addGroup(root, "Operate a cluster", newServerCmd(a), newClusterCmd(a), newConfigCmd(a), newSnapshotCmd(a), newOfflineCmd(a))
-	addGroup(root, "Secure a cluster", newKeyCmd(a), newAuthCmd(a), newAuditCmd(a), newTLSCmd(a), newGossipCmd(a))
+	key := newKeyCmd(a)
+	key.AddCommand(newKeyGenerateCmd(a))
+	addGroup(root, "Secure a cluster", key, newAuthCmd(a), newAuditCmd(a), newTLSCmd(a), newGossipCmd(a))
 	addGroup(root, "Debug and tune", newLogCmd(a), newDebugCmd(a), newTraceCmd(a), newSimulateCmd(a), newBenchCmd(a))
 	addGroup(root, "Other", newVersionCmd(a))
 	root.SetHelpCommandGroupID("Other")

@@ -18,9 +18,12 @@ import (
 	"github.com/fairlane-scheduler/fairlane/cluster/fault"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/process"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/repair"
+	"github.com/fairlane-scheduler/fairlane/internal/apikey"
 	"github.com/fairlane-scheduler/fairlane/internal/endpoint"
+	"github.com/fairlane-scheduler/fairlane/internal/textfile"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc"
+	"github.com/fairlane-scheduler/fairlane/rpc/access"
 )
 
 type serverFlags struct {
@@ -32,6 +35,7 @@ type serverFlags struct {
 	logLevel      string
 	readyFile     string
 	repair        string
+	adminKeyFile  string
 
 	diskLowWater, diskReserve string
 	operatorListen            string
@@ -84,6 +88,8 @@ operator. After any other status, restart the node.`,
 	flags.IntVar(&m.BootstrapExpect, "bootstrap-expect", 0, "create a new cluster once `N` new nodes, including this one, have found each other")
 	flags.DurationVar(&m.Timing.PromoteAfter, "promote-after", m.Timing.PromoteAfter, "how long a new node must be healthy before it is promoted to voter (default 10s)")
 	flags.DurationVar(&m.Timing.DeadAfter, "dead-after", m.Timing.DeadAfter, "how long a voter can be unreachable before it is considered dead; it is removed once a replacement is promoted (default 1m)")
+	flags.BoolVar(&m.AutoShrink, "auto-shrink", false, "demote nodes that stop or are unreachable, and remove them after --dead-after, as long as three voters remain")
+	flags.StringVar(&f.adminKeyFile, "initial-admin-key-file", "", "`file` with the secret for the API key admin, which is created if the cluster has never had a key")
 	flags.BoolVar(&m.Rejoin, "rejoin", false, "if this node was removed from the cluster, move its data aside and join as a new member")
 	flags.StringVar(&f.repair, "repair", repairOff, "`mode` for corrupt data: auto moves it aside and joins as a new member; off exits with status 70")
 	flags.StringVar(&m.Gossip.Listen, "gossip", "", "`address` to listen on for gossip (UDP and TCP), or off to disable gossip (default: the --raft address with the port plus 1)")
@@ -144,7 +150,8 @@ func (f serverFlags) complete(a *app) (nodeOptions, error) {
 	if level == hclog.NoLevel {
 		problems = append(problems, usagef("--log-level %q: expected trace, debug, info, warn or error", f.logLevel))
 	}
-	problems = append(problems, o.checkPages())
+	o.machine.InitialAdminKey, err = readInitialKey(f.adminKeyFile)
+	problems = append(problems, err, o.checkPages())
 	o.machine.Auth = firstAuth(f.listen, bundle != nil)
 	problems = append(problems, checkOperatorListen(f.operatorListen), completeGossip(&o.machine, o.raft, f.insecure), checkForming(o))
 	o.logger = hclog.New(&hclog.LoggerOptions{Name: "fairlane", Level: level, Output: a.err})
@@ -162,6 +169,26 @@ func firstAuth(listen string, tls bool) logv1.Auth {
 		return logv1.Auth_AUTH_ON
 	}
 	return logv1.Auth_AUTH_WARN
+}
+
+// readInitialKey returns the hashed secret in a file, or nil for an empty path.
+func readInitialKey(path string) (*logv1.Secret, error) {
+	if path == "" {
+		return nil, nil
+	}
+	if _, err := apikey.Parse(path); err == nil {
+		return nil, fault.Settingsf("--initial-admin-key-file: the value is an API key instead of a path; save the key in a file")
+	}
+	text, err := textfile.ReadASCII(path)
+	if err != nil {
+		return nil, fault.Settingsf("--initial-admin-key-file: %w", err)
+	}
+	secret, err := apikey.Parse(string(text))
+	if err != nil {
+		return nil, fault.Settingsf("--initial-admin-key-file: %s must contain one secret, flk_ followed by 43 letters and digits; fairlane key generate prints one", path)
+	}
+	hash := access.Hash(secret)
+	return &logv1.Secret{Hash: hash[:], Ending: access.Ending(secret)}, nil
 }
 
 func checkLogStore(name string) error {

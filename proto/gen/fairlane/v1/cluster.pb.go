@@ -1526,7 +1526,10 @@ type JoinRequest struct {
 	ClusterId   string `protobuf:"bytes,6,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	// process is a random number that identifies the calling process. It distinguishes a node that
 	// has moved from a copy of that node.
-	Process       uint64 `protobuf:"fixed64,7,opt,name=process,proto3" json:"process,omitempty"`
+	Process uint64 `protobuf:"fixed64,7,opt,name=process,proto3" json:"process,omitempty"`
+	// stopping means that this member is about to shut down. A leader with --auto-shrink demotes it
+	// until it returns, if at least three voters remain.
+	Stopping      bool `protobuf:"varint,8,opt,name=stopping,proto3" json:"stopping,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1608,6 +1611,13 @@ func (x *JoinRequest) GetProcess() uint64 {
 		return x.Process
 	}
 	return 0
+}
+
+func (x *JoinRequest) GetStopping() bool {
+	if x != nil {
+		return x.Stopping
+	}
+	return false
 }
 
 type JoinResponse struct {
@@ -1745,7 +1755,9 @@ type IntroduceResponse struct {
 	Rules        uint32 `protobuf:"varint,14,opt,name=rules,proto3" json:"rules,omitempty"`
 	AppliedIndex uint64 `protobuf:"varint,15,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"`
 	// not_leading is true if a clock or disk problem makes this node ineligible to be the leader.
-	NotLeading    bool `protobuf:"varint,16,opt,name=not_leading,json=notLeading,proto3" json:"not_leading,omitempty"`
+	NotLeading bool `protobuf:"varint,16,opt,name=not_leading,json=notLeading,proto3" json:"not_leading,omitempty"`
+	// stopping means that the node is shutting down, and must not be promoted.
+	Stopping      bool `protobuf:"varint,17,opt,name=stopping,proto3" json:"stopping,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1888,6 +1900,13 @@ func (x *IntroduceResponse) GetAppliedIndex() uint64 {
 func (x *IntroduceResponse) GetNotLeading() bool {
 	if x != nil {
 		return x.NotLeading
+	}
+	return false
+}
+
+func (x *IntroduceResponse) GetStopping() bool {
+	if x != nil {
+		return x.Stopping
 	}
 	return false
 }
@@ -4578,7 +4597,7 @@ const file_fairlane_v1_cluster_proto_rawDesc = "" +
 	"\x0eDigestResponse\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x16\n" +
 	"\x06digest\x18\x02 \x01(\tR\x06digest\x12\x17\n" +
-	"\anode_id\x18\x03 \x01(\tR\x06nodeId\"\xdc\x01\n" +
+	"\anode_id\x18\x03 \x01(\tR\x06nodeId\"\xf8\x01\n" +
 	"\vJoinRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12!\n" +
 	"\fraft_address\x18\x02 \x01(\tR\vraftAddress\x12\x1f\n" +
@@ -4588,7 +4607,8 @@ const file_fairlane_v1_cluster_proto_rawDesc = "" +
 	"\fcluster_name\x18\x05 \x01(\tR\vclusterName\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x06 \x01(\tR\tclusterId\x12\x18\n" +
-	"\aprocess\x18\a \x01(\x06R\aprocess\"J\n" +
+	"\aprocess\x18\a \x01(\x06R\aprocess\x12\x1a\n" +
+	"\bstopping\x18\b \x01(\bR\bstopping\"J\n" +
 	"\fJoinResponse\x12\x1b\n" +
 	"\tleader_id\x18\x01 \x01(\tR\bleaderId\x12\x1d\n" +
 	"\n" +
@@ -4596,7 +4616,7 @@ const file_fairlane_v1_cluster_proto_rawDesc = "" +
 	"\x10IntroduceRequest\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x18\n" +
 	"\aprocess\x18\x02 \x01(\x06R\aprocess\x12!\n" +
-	"\fcluster_name\x18\x03 \x01(\tR\vclusterName\"\x96\x04\n" +
+	"\fcluster_name\x18\x03 \x01(\tR\vclusterName\"\xb2\x04\n" +
 	"\x11IntroduceResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x18\n" +
 	"\aprocess\x18\x02 \x01(\x06R\aprocess\x12!\n" +
@@ -4617,7 +4637,8 @@ const file_fairlane_v1_cluster_proto_rawDesc = "" +
 	"\x05rules\x18\x0e \x01(\rR\x05rules\x12#\n" +
 	"\rapplied_index\x18\x0f \x01(\x04R\fappliedIndex\x12\x1f\n" +
 	"\vnot_leading\x18\x10 \x01(\bR\n" +
-	"notLeading\"v\n" +
+	"notLeading\x12\x1a\n" +
+	"\bstopping\x18\x11 \x01(\bR\bstopping\"v\n" +
 	"\x17ConfirmBootstrapRequest\x12\x19\n" +
 	"\bnode_ids\x18\x01 \x03(\tR\anodeIds\x12!\n" +
 	"\fcluster_name\x18\x02 \x01(\tR\vclusterName\x12\x1d\n" +
