@@ -1,4 +1,14 @@
-# An image that contains only the fairlane binary. `make release` copies this file next to the binaries:
+# `make release` copies this file next to the binaries.
+
+# The example worker, which needs a shell for its jobs:
+#   docker build --target worker -t fairlane-worker bin/release
+FROM busybox:1.37 AS worker
+ARG TARGETARCH
+COPY fairlane-linux-$TARGETARCH /usr/bin/fairlane
+USER 65532:65532
+ENTRYPOINT ["/usr/bin/fairlane"]
+
+# An image that contains only the fairlane binary:
 #   docker build -t fairlane bin/release
 FROM scratch
 ARG TARGETARCH

@@ -1,0 +1,92 @@
+# See docs/kubernetes.md.
+
+# Three nodes tolerate one failure, and five tolerate two.
+replicas: 3
+
+# Build the image with `make release && docker build -t fairlane bin/release`.
+image:
+  repository: fairlane
+  tag: latest
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# The name in node certificates. It cannot be changed later.
+clusterName: fairlane
+# The DNS suffix of the Kubernetes cluster.
+clusterDomain: cluster.local
+
+# By default, the chart generates a certificate authority (CA), and each pod issues its own
+# certificate when it starts. Alternatively, set either issuerRef or existingSecret.
+tls:
+  # A cert-manager issuer that allows URI names and provides ca.crt, such as a CA or Vault issuer.
+  issuerRef: {name: "", kind: Issuer}
+  # A Secret with ca.crt, tls.crt and tls.key, which all nodes share.
+  existingSecret: ""
+  # Additional DNS names for the certificates, such as that of a load balancer.
+  extraHosts: []
+
+adminKey:
+  # A Secret whose entry "key" holds the output of `fairlane key generate`. Default: generated.
+  existingSecret: ""
+gossip:
+  # A Secret whose entry "keys" holds the output of `fairlane gossip keygen`. Default: generated.
+  existingSecret: ""
+
+# Kubernetes does not allow changes to these after the installation.
+persistence:
+  size: 20Gi
+  # Default: the cluster's default class. Choose block storage with a fast fsync.
+  storageClass: ""
+
+# The limit leaves space for the default maximum state of 1 GiB. See docs/performance.md for sizing.
+resources:
+  requests: {cpu: 500m, memory: 1Gi}
+  limits: {memory: 4Gi}
+
+# How long a pod can be absent before its node is removed. If it returns later, it copies the state again.
+deadAfter: 5m
+# The pause after each pod of a rolling update, in which DNS caches learn its new address.
+minReadySeconds: 30
+# Other node settings, such as {FAIRLANE_LOG_LEVEL: debug}. See docs/commands.md.
+env: {}
+# For example, a volume for FAIRLANE_BACKUP_DIR.
+extraVolumes: []
+extraVolumeMounts: []
+
+# "required" gives each pod its own machine. Use "preferred" only for a trial on fewer machines.
+antiAffinity: required
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+podAnnotations: {}
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+
+service:
+  type: ClusterIP
+  annotations: {}
+
+ingress:
+  enabled: false
+  className: ""
+  host: ""
+  # The Secret with the certificate for the host. Default: the controller's certificate.
+  tlsSecret: ""
+  # These add to or replace the chart's annotations, which are for ingress-nginx.
+  annotations: {}
+
+# These two need the Prometheus Operator. The labels must match its selectors.
+serviceMonitor:
+  enabled: false
+  # A Secret whose entry "key" holds an API key with the role viewer for all users.
+  keySecret: ""
+  interval: 30s
+  labels: {}
+prometheusRule:
+  enabled: false
+  labels: {}
