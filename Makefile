@@ -9,6 +9,9 @@ BUF_VERSION                   := 1.75.0
 PROTOC_GEN_GO_VERSION         := v1.36.12
 PROTOC_GEN_CONNECT_GO_VERSION := v1.21.1
 GOLANGCI_LINT_VERSION         := v2.12.2
+KUBE_TOOLS                    := kubernetes-helm=4.2 kubernetes-server=1.34 kubernetes-client=1.34 etcd docker-compose=5.5
+
+export PATH := $(BIN)/kube/bin:$(PATH)
 
 LINT := $(BIN)/golangci-lint-$(GOLANGCI_LINT_VERSION)/golangci-lint
 # npm has buf as a program; without npm it is compiled.
@@ -28,7 +31,7 @@ BENCH_FLAGS ?=
 
 .DEFAULT_GOAL := help
 .PHONY: help build test test-all test-rest test-processes test-compute race race-e2e sdk sdk-python sdk-js scenarios ui
-.PHONY: lint lint-new cross generate check-generate tools zones demo dev release e2e scale bench gobench clean
+.PHONY: lint lint-new cross generate check-generate tools kube-tools zones demo dev release e2e scale bench gobench clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -133,9 +136,13 @@ tools: ## the pinned code generators, into bin/
 	GOBIN=$(BIN) $(GO) install google.golang.org/protobuf/cmd/protoc-gen-go@$(PROTOC_GEN_GO_VERSION)
 	GOBIN=$(BIN) $(GO) install connectrpc.com/connect/cmd/protoc-gen-connect-go@$(PROTOC_GEN_CONNECT_GO_VERSION)
 
+kube-tools: ## Helm, a Kubernetes control plane and Compose for e2e/deploy, into bin/kube/bin; needs micromamba
+	micromamba create -y -q -p $(BIN)/kube --override-channels -c conda-forge $(KUBE_TOOLS)
+
 generate: tools ## Go code from proto/, then what follows from the option table
 	cd proto && PATH="$(BIN):$$PATH" $(BUF) generate
 	$(GO) run ./internal/options/gen
+	cp deploy/monitoring/alerts.yml deploy/helm/fairlane/files/
 	$(GO) test ./cmd/fairlane -run TestCommandsPage -rewrite
 
 check-generate: tools ## fails when proto/gen is not what make generate writes; Go tests check the other generated files
