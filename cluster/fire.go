@@ -273,6 +273,16 @@ func weightOf(due *logv1.Due) int { return 1 + len(due.GetTimesMs())/timesPerWei
 // mostGrids that the leader keeps read.
 const mostGrids = 32_768
 
+// AwaitSpecRules returns the error that storing this spec would get because of the cluster's format
+// version: a *RulesError, or ErrNotLeader.
+func (n *Node) AwaitSpecRules(ctx context.Context, spec string) error {
+	l := n.leading.Load()
+	if l == nil {
+		return ErrNotLeader
+	}
+	return l.awaitRules(ctx, calendar.FormatVersion(spec))
+}
+
 // grids that were read, by what they depend on.
 type grids map[calendar.Definition]*calendar.Grid
 

@@ -7,6 +7,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/fairlane-scheduler/fairlane/calendar"
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
@@ -162,11 +163,15 @@ func (l *leadership) admit(ctx context.Context, p *pending) error {
 	if l.rules.Load() < fsm.TraceRules { // tracing must not fail an enqueue during a rolling upgrade
 		p.command = fsm.WithoutTraces(p.command)
 	}
+	needs := fsm.Needs(p.command)
+	if put := p.command.GetPutSchedule(); put != nil && l.rules.Load() < fsm.Rules { // the machine never reads a spec, but every leader does
+		needs = max(needs, calendar.FormatVersion(put.GetSchedule().GetSpec()))
+	}
 	switch noSpace := l.checkSpace(p); {
 	case l.closed != nil:
 		return l.closed
-	case fsm.Needs(p.command) > l.rules.Load():
-		return l.tooOld(fsm.Needs(p.command))
+	case needs > l.rules.Load():
+		return l.tooOld(needs)
 	case noSpace != nil:
 		return noSpace
 	case p.urgent:

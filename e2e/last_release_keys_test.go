@@ -72,6 +72,15 @@ func TestPrefixDuringAnUpgrade(t *testing.T) {
 	makeLeader(ctx, t, cluster, node)
 	refused(admin, "CLUSTER_TOO_OLD", create...)
 	refused(admin, "UNKNOWN_KEY", "key", "get", "shop")
+	// Nor is a spec stored that the old nodes could not read as leaders.
+	refused(admin, "CLUSTER_TOO_OLD", "schedule", "put", "monthly", "--spec", "0 12 * * sun#2", "--kind", "k", "--dry-run")
+	operator, hangUp := cluster.As(admin)
+	defer hangUp()
+	monthly := &fairlanev1.Schedule{Name: "monthly", Spec: "0 12 * * sun#2", Job: &fairlanev1.NewJob{Kind: "k"}}
+	_, err = operator.At(node).Schedules.PutSchedule(ctx, &fairlanev1.PutScheduleRequest{Schedule: monthly})
+	if err == nil || !strings.Contains(err.Error(), "needs format version 8") {
+		t.Errorf("a new cron form during the upgrade: %v", err)
+	}
 
 	shop := secretOf(ctx, t, cluster, &fairlanev1.Key{Name: "shop", Roles: roles(asClient), Users: []string{"*"}, Queues: []string{"shop"}})
 	id := cli.run(ctx, admin, "enqueue", "page", "--queue", "wiki")

@@ -232,6 +232,9 @@ func (s *server) tryPut(ctx context.Context, normal *logv1.Schedule, r *v1.PutSc
 	case expected != 0 && expected != view.Record.GetRevision():
 		return nil, rpcerr.New(rpcerr.StaleRevision, "schedule", normal.GetName(), "revision", number(view.Record.GetRevision()), "expected", number(expected))
 	}
+	if err := s.node.AwaitSpecRules(ctx, normal.GetSpec()); err != nil {
+		return nil, err
+	}
 	_, grid, err := s.computePut(normal, view.Record)
 	if err != nil {
 		return nil, err

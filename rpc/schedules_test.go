@@ -200,8 +200,10 @@ func TestScheduleRefusals(t *testing.T) {
 	t.Parallel()
 	node := startNode(t)
 	ctx := t.Context()
-	node.put(t, yearly("y"))
-	every := &v1.Schedule{Name: "h", Spec: "@every 1s", StartMs: 1_700_000_000_000, Job: &v1.NewJob{Kind: "k", Queue: "served"}}
+	idle := yearly("y")
+	idle.Job.Queue = "served" // it must stay empty, and h can fire before it is paused
+	node.put(t, idle)
+	every := &v1.Schedule{Name: "h", Spec: "@every 1s", StartMs: 1_700_000_000_000, Job: &v1.NewJob{Kind: "k"}}
 	node.put(t, every)
 	if _, err := node.schedules().PauseSchedule(ctx, &v1.PauseScheduleRequest{Name: "h"}); err != nil {
 		t.Fatal(err)

@@ -5,7 +5,6 @@ import (
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
-	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/pem"
@@ -21,7 +20,6 @@ import (
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/cluster/durable"
-
 	"github.com/fairlane-scheduler/fairlane/internal/tlsfiles"
 )
 
@@ -81,7 +79,7 @@ func NewAuthority(cluster string, valid time.Duration) (*Authority, error) {
 
 // ReadAuthority from the files ca.pem and ca.key in dir.
 func ReadAuthority(dir string) (*Authority, error) {
-	both, err := tls.LoadX509KeyPair(filepath.Join(dir, caFile), filepath.Join(dir, caKeyFile))
+	both, err := tlsfiles.Files{Cert: filepath.Join(dir, caFile), Key: filepath.Join(dir, caKeyFile)}.Certificate()
 	if err != nil {
 		return nil, fmt.Errorf("certificate authority (CA) in %s: %w", dir, err)
 	}

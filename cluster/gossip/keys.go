@@ -61,7 +61,7 @@ func (k *keyring) read() ([][]byte, error) {
 	if info.Size() > maxKeyFile {
 		return nil, fmt.Errorf("gossip keys: %s is %d bytes, and the limit is %d", k.path, info.Size(), maxKeyFile)
 	}
-	text, err := os.ReadFile(k.path)
+	text, err := textfile.Limit{Bytes: maxKeyFile, Remedy: "check the path"}.ReadFile(k.path) // a device or pipe has no size
 	if err != nil {
 		return nil, fmt.Errorf("gossip keys: %w", err)
 	}

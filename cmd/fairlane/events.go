@@ -5,6 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/terminal"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
 )
@@ -79,6 +80,6 @@ func (a *app) printEvent(e *fairlanev1.Event) error {
 	if e.GetTicks() != 0 {
 		text += "  " + ticksText(e.GetFirstFireMs(), e.GetLastFireMs(), e.GetTicks(), false) + ": " + e.GetTickReason()
 	}
-	_, err := fmt.Fprintln(a.out, text)
+	_, err := fmt.Fprintln(a.out, terminal.Escape(text))
 	return err
 }

@@ -40,7 +40,7 @@ func TestEndlessInputIsRefused(t *testing.T) {
 	for want, lines := range map[string][]string{
 		"larger than 1 MiB":   {"config validate FILE", "job list --config FILE"},
 		"larger than 4 MiB":   {"job list --api-key-file FILE", "job list --tls-ca FILE", "job list --tls-cert FILE", "tls show FILE"},
-		"larger than 16 MiB":  {"key apply FILE", "key apply -", "simulate trace --changes FILE"},
+		"larger than 16 MiB":  {"key apply FILE", "key apply -", "enqueue k @FILE", "enqueue k -", "job retry 1 --payload @FILE", "simulate trace --changes FILE"},
 		"larger than 64 MiB":  {"schedule put --yes -f FILE", "schedule put --yes -f -"},
 		"neither a trace nor": {"simulate FILE", "trace verify FILE", "trace events FILE"},
 		"invalid backup":      {"snapshot inspect FILE", "snapshot inspect -"},

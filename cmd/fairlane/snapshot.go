@@ -20,6 +20,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/cluster"
 	"github.com/fairlane-scheduler/fairlane/cluster/archive"
 	"github.com/fairlane-scheduler/fairlane/cluster/durable"
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/terminal"
 	"github.com/fairlane-scheduler/fairlane/internal/endpoint"
 )
 
@@ -226,7 +227,7 @@ func (a *app) askRestore(ctx context.Context, path string, h archive.Header, que
 	fmt.Fprintf(a.err, "The state of the cluster at %s will be replaced with the backup of %q at index %d, created %s.\nAll later changes will be lost, and all claims and sessions will end.\n",
 		shownAddresses(a.endpoints, ", "), h.ClusterName, h.Index, instant(h.MadeMs))
 	for _, line := range keyChanges(plan.Keys) {
-		fmt.Fprintf(a.err, "  %s: %s\n", line[0], line[1])
+		terminal.Printf(a.err, "  %s: %s\n", line[0], line[1])
 	}
 	return a.askWord("restore")
 }

@@ -94,6 +94,7 @@ func TestNamesStayText(t *testing.T) {
 		"limit delete site --user ODD --key k", "key list", "key get web", "key apply DIR/keys.toml --dry-run", "log tail -n 1000",
 		"schedule put odd --spec @yearly --kind ODD --user ODD --label a=ODD", "schedule get odd", "schedule get odd -o toml",
 		"schedule set odd --kind ODDER")
+	h.streams("events --after 0")
 	h.streams("events --after 0 -o json")
 	for index := range 40 {
 		h.run("log explain " + strconv.Itoa(index))
