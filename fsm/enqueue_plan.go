@@ -6,8 +6,8 @@ import "slices"
 type plan struct {
 	jobs, bytes   int64
 	queues, users []string
-	keys          []plannedKey
-	held          *ledger // also with the users' unfinished jobs, and with only the shapes that are new
+	keys          map[string][]byte // job hashes by idempotency key
+	held          *ledger           // also with the users' unfinished jobs, and with only the shapes that are new
 	byQueue       holdings
 	limited       plannedGates
 }
@@ -67,11 +67,7 @@ func (p *plan) hasUser(name string) bool { return p != nil && slices.Contains(p.
 // hashOfKey is that of the job that has the key; nil: none has.
 func (p *plan) hashOfKey(id string) []byte {
 	if p != nil {
-		for _, k := range p.keys {
-			if k.id == id {
-				return k.hash
-			}
-		}
+		return p.keys[id]
 	}
 	return nil
 }
@@ -108,7 +104,10 @@ func (p *plan) add(held *ledger, d *demand, size int64, key plannedKey) {
 		adds[heldUsers] = 0
 	}
 	if key.id != "" {
-		p.keys = append(p.keys, key)
+		if p.keys == nil {
+			p.keys = map[string][]byte{}
+		}
+		p.keys[key.id] = key.hash
 	}
 	p.held.charge(d.user, d.by, &adds, 1)
 	p.byQueue.add(d.queue, &adds, 1)
