@@ -26,6 +26,8 @@ DEV_FLAGS   ?=
 TEST_FLAGS  ?=
 E2E_FLAGS   ?=
 SCENARIO_FLAGS ?=
+# Through a proxy, these scenarios depend on the machine's speed. PROXY_FLAGS= runs them too.
+PROXY_FLAGS ?= -skip 'TestScenarios/.*/(deadlines|frozen_leader|leader_cut_off)'
 BENCH       ?= .
 BENCH_FLAGS ?=
 
@@ -103,6 +105,8 @@ sdk-js: build
 # The package for TypeScript must be built: make sdk-js does it.
 scenarios: ## what every SDK promises, played in Go, Python and TypeScript against real clusters while leaders die
 	$(REPORT) $(GO) test -json -count=1 -timeout 60m ./e2e/scenarios -languages go,python,js $(SCENARIO_FLAGS)
+	for proxy in nginx haproxy; do $(REPORT) $(GO) test -json -count=1 -timeout 60m ./e2e/scenarios -languages go,python,js \
+		-run TestScenarios -proxy $$proxy $(PROXY_FLAGS) || exit 1; done
 	$(REPORT) $(GO) test -json -count=1 ./cmd/fairlane -run TestEveryOption -sdks python,js
 
 ui: build ## the web page: types, style, the built files, and its tests in Chromium
@@ -165,7 +169,7 @@ e2e: ## the long tests: real processes, SIGKILL, both log stores; random histori
 	$(GO) test -count=1 -timeout 60m ./cluster/raftstore -run 'Crash|Recovered|Sweep' -crash.all -sweep.faults 2500
 	$(GO) test -count=1 ./cmd/fairlane -run TestWhatIf -whatif
 	$(GO) test -count=1 -timeout 120m -v $(E2E_FLAGS) ./e2e -chaos.full
-	$(MAKE) sdk SCENARIO_FLAGS=-long
+	$(MAKE) sdk SCENARIO_FLAGS=-long PROXY_FLAGS=
 
 scale: ## what a million waiting jobs, snapshots under load and 10,000 workers cost: real processes, 8 GiB of memory (minutes)
 	$(GO) test -count=1 -timeout 60m -v -run TestScale $(E2E_FLAGS) ./e2e -scale.full
