@@ -28,6 +28,7 @@ func newKeyCmd(a *app) *cobra.Command {
 	a.suggest("UNKNOWN_KEY", "key", a.keyNames, get, set, rotate, revoke)
 	key.AddCommand(newKeyCreateCmd(a), newKeyListCmd(a), get, set, rotate, revoke, newKeyWhoamiCmd(a), newKeyApplyCmd(a))
 	a.dataFlag(key.Commands()...)
+	key.AddCommand(newKeyGenerateCmd(a))
 	return key
 }
 

@@ -116,6 +116,7 @@ var printed = []struct {
 	{"debug bundle -f DIR/bundle", word, 0},
 	{"tls init --dir DIR/certs --node n1", details, 0},
 	{"tls add --dir DIR/certs --role worker --name w", word, 0},
+	{"key generate", word, 0},
 	{"tls show DIR/certs/ca.pem", details, 0},
 	{"config show", list, 0},
 	{"config validate DIR/empty.toml", word, 0},

@@ -2,8 +2,8 @@
 nginx.ingress.kubernetes.io/backend-protocol: HTTPS
 nginx.ingress.kubernetes.io/proxy-body-size: "0" # the nodes limit each request
 nginx.ingress.kubernetes.io/proxy-request-buffering: "off"
-nginx.ingress.kubernetes.io/proxy-read-timeout: "3600"
-nginx.ingress.kubernetes.io/proxy-send-timeout: "3600"
+nginx.ingress.kubernetes.io/proxy-read-timeout: "600"
+nginx.ingress.kubernetes.io/proxy-send-timeout: "600"
 {{- end }}
 {{- if .Values.ingress.enabled }}
 {{- $host := required "ingress.host is not set: specify the public host name" .Values.ingress.host }}
