@@ -70,14 +70,16 @@ func callOK[Req, Res any](t *testing.T, method func(context.Context, *Req) (*Res
 }
 
 // sampleOf returns a message in which every option of a scope has a value of its own that is not
-// its default. Only options with a rule beyond their bounds are named here.
+// its default. Only options with a rule beyond their bounds are named here. Durations are hours
+// long, so that no retention, delay or deadline expires during the test.
 func sampleOf(scope options.Scope, without ...string) proto.Message {
-	special := map[string]any{"user": "ana", "zone": "Europe/Berlin", "lease": int64(600_000), "auth": int64(v1.Auth_AUTH_ON)}
+	const hourMs = int64(3_600_000)
+	special := map[string]any{"user": "ana", "zone": "Europe/Berlin", "lease": 1000 * hourMs, "auth": int64(v1.Auth_AUTH_ON)}
 	m := scope.Message()
 	for i, o := range options.In(scope) {
 		n := int64(i + 2)
 		value := map[options.Unit]any{
-			options.Count: min(max(o.Min, 0)+100*n, o.Max), options.Duration: min(o.Min+1000*n+1, o.Max), options.Time: 4_000_000_000_000 + n*86_400_000,
+			options.Count: min(max(o.Min, 0)+100*n, o.Max), options.Duration: min(o.Min+hourMs*n+1001, o.Max), options.Time: 4_000_000_000_000 + n*86_400_000,
 			options.Size: min(n<<20, o.Max), options.Bool: o.Default != "true", options.Text: "the_" + o.Name, options.Name: "the/" + o.Name,
 			options.Labels: map[string]string{"team": "voice"}, options.Amounts: map[string]uint32{"gpu": 2, "nic": 1},
 			options.List: []string{"llm", "site:a,b"},
