@@ -3,6 +3,7 @@ package cluster
 import (
 	"bytes"
 	"context"
+	"errors"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -148,9 +149,9 @@ func (w *world) join(node *Node) {
 	w.t.Helper()
 	s := node.Status()
 	var err error
-	w.until("the leader to reach the node", func() bool { // On a stalled machine its handshake times out.
+	w.until("the leader to reach the node", func() bool { // On a stalled machine the attempt times out.
 		err = w.leader().AddNode(w.limit(hangLimit), s.ID, s.RaftAddress, s.APIAddress, s.Rules)
-		return err == nil || !strings.Contains(err.Error(), "i/o timeout")
+		return err == nil || !strings.Contains(err.Error(), "i/o timeout") && !errors.Is(err, raft.ErrEnqueueTimeout)
 	})
 	if err != nil {
 		w.t.Fatal(err)

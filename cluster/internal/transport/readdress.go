@@ -1,7 +1,7 @@
 package transport
 
 import (
-	"sync"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -21,29 +21,48 @@ const (
 
 // Readdress changes the address of a member. Its suffrage stays the same; an unknown node is added
 // as a non-voter. prevIndex is as for raft.AddNonvoter. Calls must not overlap.
+//
+// If Raft does not accept a member's new address within maxHold, the future fails with
+// raft.ErrEnqueueTimeout and nothing is changed. Pause before a retry, so that the follower can
+// make progress.
 func (t *Transport) Readdress(id raft.ServerID, address raft.ServerAddress, prevIndex uint64) raft.IndexFuture {
+	node := t.raft.Load()
+	if !slices.ContainsFunc(node.GetConfiguration().Configuration().Servers, func(s raft.Server) bool { return s.ID == id }) {
+		return node.AddNonvoter(id, address, prevIndex, 0) // Raft has no address to overwrite.
+	}
+
 	held := make(chan struct{})
 	t.replicas.update(id, func(r *replica) { r.held = held })
-	release := sync.OnceFunc(func() {
-		t.replicas.update(id, func(r *replica) { r.held = nil })
-		close(held)
-	})
-	defer release()
-	defer time.AfterFunc(maxHold, release).Stop()
+	defer close(held)
+	defer t.replicas.update(id, func(r *replica) { r.held = nil })
 
-	node := t.raft.Load()
-	for node.State() == raft.Leader && t.holdAwaitsHandler(id) && t.sleep(holdPoll) {
+	deadline := time.Now().Add(maxHold)
+	for t.isHandling(id) {
+		switch {
+		case node.State() != raft.Leader:
+			return refusedChange{raft.ErrNotLeader}
+		case time.Now().After(deadline):
+			return refusedChange{raft.ErrEnqueueTimeout}
+		case !t.sleep(holdPoll):
+			return refusedChange{raft.ErrRaftShutdown}
+		}
 	}
-	change := node.AddNonvoter(id, address, prevIndex, 0)
-	// The main goroutine has taken the change, and has made it by the time it refuses this request.
+	change := node.AddNonvoter(id, address, prevIndex, max(time.Until(deadline), holdPoll))
+	// If the main goroutine has taken the change, it has made it by the time it refuses this request.
 	// Raft has no other call that only waits for that goroutine.
 	_ = node.BootstrapCluster(raft.Configuration{}).Error()
 	return change
 }
 
-func (t *Transport) holdAwaitsHandler(id raft.ServerID) (waits bool) {
-	t.replicas.update(id, func(r *replica) { waits = r.held != nil && r.handling })
-	return waits
+// refusedChange is the future of a change that never reached Raft.
+type refusedChange struct{ err error }
+
+func (c refusedChange) Error() error  { return c.err }
+func (c refusedChange) Index() uint64 { return 0 }
+
+func (t *Transport) isHandling(id raft.ServerID) (handling bool) {
+	t.replicas.update(id, func(r *replica) { handling = r.handling })
+	return handling
 }
 
 // beginHandling returns when Raft may handle a follower's response.

@@ -1,8 +1,9 @@
 package transport
 
 import (
+	"errors"
 	"fmt"
-	"strings"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -45,20 +46,44 @@ func TestReaddressDuringWrites(t *testing.T) {
 	})
 }
 
+// A change that Raft accepted after the hold had ended would overwrite the address unguarded.
 func TestReaddressLetsThePreviousChangeCommit(t *testing.T) {
 	inGroup(t, 3, func(g *group) {
 		leader, moved, dead := g.leader(), g.followers()[0], g.followers()[1]
 		g.kill(dead)
 		moved.writeTime.Store(int64(50 * time.Millisecond))
 		previous, began := leader.RemoveServer(dead.server().ID, 0, 0), time.Now()
-		const bootstrapIndex = 1
-		err := leader.wire.Readdress(moved.server().ID, moved.port(2), bootstrapIndex).Error()
-		if err == nil || !strings.HasPrefix(err.Error(), "configuration changed") {
-			g.t.Errorf("a change of an outdated configuration returned %v", err)
+		if err := leader.wire.Readdress(moved.server().ID, moved.port(2), 0).Error(); !errors.Is(err, raft.ErrEnqueueTimeout) {
+			g.t.Errorf("a change that had to wait for the held follower returned %v", err)
 		}
 		g.must(previous)
 		if took := time.Since(began); took > maxHold+electionTimeout {
 			g.t.Errorf("the change took %v", took)
 		}
+		if !leader.lists(moved.server()) {
+			g.t.Error("a refused change was made")
+		}
+		g.must(leader.wire.Readdress(moved.server().ID, moved.port(2), 0))
+		if !leader.lists(raft.Server{ID: moved.server().ID, Address: moved.port(2)}) {
+			g.t.Error("the retry changed nothing")
+		}
 	})
+}
+
+// A goroutine that ends after it has handled a response never calls the transport again.
+func TestReaddressAfterAnUnfinishedResponse(t *testing.T) {
+	inGroup(t, 3, func(g *group) {
+		leader, gone := g.leader(), g.followers()[0]
+		g.must(leader.RemoveServer(gone.server().ID, 0, 0))
+		time.Sleep(electionTimeout)
+		leader.wire.beginHandling(gone.server().ID)
+		g.must(leader.wire.Readdress(gone.server().ID, gone.port(2), 0))
+		if !leader.lists(raft.Server{ID: gone.server().ID, Address: gone.port(2), Suffrage: raft.Nonvoter}) {
+			g.t.Error("the node was not added")
+		}
+	})
+}
+
+func (m *member) lists(server raft.Server) bool {
+	return slices.Contains(m.GetConfiguration().Configuration().Servers, server)
 }
