@@ -319,7 +319,7 @@ func (w *liveness) join(leader *simProcess, host int) {
 	r := w.committed()
 	if i := slices.IndexFunc(r.servers, func(s raft.Server) bool { return s.Address == address }); i >= 0 {
 		id := r.servers[i].ID // See vacate.
-		w.request(leader, r, r.servers, func() { leader.raft.AddNonvoter(id, nowhereOf(id), r.index, time.Millisecond) })
+		w.request(leader, r, r.servers, func() { leader.wire.Readdress(id, nowhereOf(id), r.index) })
 		r = w.committed()
 	}
 	after := append(slices.Clone(r.servers), raft.Server{ID: n.serverID(), Address: address, Suffrage: raft.Nonvoter})
