@@ -2,7 +2,9 @@ package simulate
 
 import (
 	"encoding/json"
+	"maps"
 	"math/rand/v2"
+	"slices"
 	"testing"
 
 	"google.golang.org/protobuf/proto"
@@ -103,13 +105,15 @@ func TestRandomHistories(t *testing.T) {
 	if testing.Short() {
 		rounds = 15
 	}
-	base := rand.Uint64()
-	for round := range rounds {
-		seed := base + uint64(round)
+	seeds := []uint64{4936059951932590145} // No worker named "u" registers in this history.
+	for range rounds {
+		seeds = append(seeds, rand.Uint64())
+	}
+	for _, seed := range seeds {
 		path := randomScene(t, seed)
 		for name, c := range map[string]Changes{
 			"none":    {},
-			"lanes":   {Lanes: map[string][]*logv1.Lane{"u": lanesOf(t, "r:5")}},
+			"lanes":   {Lanes: map[string][]*logv1.Lane{firstWorker(t, path): lanesOf(t, "r:5")}},
 			"limits":  {Queues: []*logv1.SetQueue{{Name: "q", Settings: &logv1.QueueSettings{MaxRunningPerUser: proto.Int64(1)}}}},
 			"limit":   {Settings: &logv1.Settings{Limits: &logv1.Limits{MaxRunMs: proto.Int64(300)}}},
 			"refuse":  {Settings: &logv1.Settings{MaxJobs: proto.Int64(5)}},
@@ -144,6 +148,17 @@ func TestRandomHistories(t *testing.T) {
 			}
 		}
 	}
+}
+
+// firstWorker returns the name of a recording's oldest worker. A change that names an unknown
+// worker is refused.
+func firstWorker(t *testing.T, path string) string {
+	t.Helper()
+	_, seen, _, err := read(t.Context(), path, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return seen.workers[slices.Min(slices.Collect(maps.Keys(seen.workers)))].name
 }
 
 func checkEngine(t *testing.T, e *engine, seed uint64, name string) {
