@@ -148,3 +148,91 @@ func Affinity(value string) EnqueueOption {
 		j.Options.Affinity = &value
 	}
 }
+
+// Unique sets the unique option.
+// Key that only one job of the same user, queue and kind can hold at a time; enqueueing a duplicate returns the job that holds it.
+func Unique(value string) EnqueueOption {
+	return func(j *fairlanev1.NewJob) {
+		if j.Options == nil {
+			j.Options = &fairlanev1.JobOptions{}
+		}
+		j.Options.Unique = &value
+	}
+}
+
+// UniqueUntil sets the unique_until option.
+// Whether the job holds its unique key until its first claim or until it has finished. Default: claimed.
+func UniqueUntil(value fairlanev1.UniqueUntil) EnqueueOption {
+	return func(j *fairlanev1.NewJob) {
+		if j.Options == nil {
+			j.Options = &fairlanev1.JobOptions{}
+		}
+		j.Options.UniqueUntil = &value
+	}
+}
+
+// Debounce sets the debounce option.
+// How long a unique job waits for a duplicate; each duplicate replaces the payload and restarts the wait; 0 means no debouncing.
+func Debounce(value time.Duration) EnqueueOption {
+	return func(j *fairlanev1.NewJob) {
+		if j.Options == nil {
+			j.Options = &fairlanev1.JobOptions{}
+		}
+		j.Options.DebounceMs = millis(value)
+	}
+}
+
+// MaxDebounce sets the max_debounce option.
+// Longest time that debouncing delays a job, measured from its first enqueue; defaults to ten times the debounce time.
+func MaxDebounce(value time.Duration) EnqueueOption {
+	return func(j *fairlanev1.NewJob) {
+		if j.Options == nil {
+			j.Options = &fairlanev1.JobOptions{}
+		}
+		j.Options.MaxDebounceMs = millis(value)
+	}
+}
+
+// After sets the after option.
+// Jobs of the same user that must finish before this job can run.
+func After(value ...uint64) EnqueueOption {
+	return func(j *fairlanev1.NewJob) {
+		if j.Options == nil {
+			j.Options = &fairlanev1.JobOptions{}
+		}
+		j.Options.After = slices.Clone(value)
+	}
+}
+
+// When sets the when option.
+// Whether the job runs only if all jobs that it waits for succeed, and is cancelled otherwise, or runs after any outcome. Default: succeeded.
+func When(value fairlanev1.When) EnqueueOption {
+	return func(j *fairlanev1.NewJob) {
+		if j.Options == nil {
+			j.Options = &fairlanev1.JobOptions{}
+		}
+		j.Options.When = &value
+	}
+}
+
+// InBatch sets the batch option.
+// Batch that the job joins as a member.
+func InBatch(value uint64) EnqueueOption {
+	return func(j *fairlanev1.NewJob) {
+		if j.Options == nil {
+			j.Options = &fairlanev1.JobOptions{}
+		}
+		j.Options.Batch = &value
+	}
+}
+
+// OpenBatch sets the open option.
+// Make the job a batch, which runs after it is sealed and all of its members have finished.
+func OpenBatch(value bool) EnqueueOption {
+	return func(j *fairlanev1.NewJob) {
+		if j.Options == nil {
+			j.Options = &fairlanev1.JobOptions{}
+		}
+		j.Options.Open = &value
+	}
+}

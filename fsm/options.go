@@ -28,6 +28,14 @@ var (
 		{name: "limited_by", most: mostText, since: 8},
 		{name: "cost", most: MaxAmount, since: 8},
 		{name: "affinity", most: mostName, since: 8},
+		{name: "unique", most: MaxKeyBytes, since: 8},
+		{name: "unique_until", most: int64(logv1.UniqueUntil_UNIQUE_UNTIL_ENDED), words: "claimed or ended", since: 8},
+		{name: "debounce_ms", most: mostMillis, since: 8},
+		{name: "max_debounce_ms", most: mostMillis, since: 8},
+		{name: "after", most: MaxAfter, since: 8},
+		{name: "when", most: int64(logv1.When_WHEN_ENDED), words: "succeeded or ended", since: 8},
+		{name: "batch", most: maxJobID, since: 8},
+		{name: "open", since: 8},
 	})
 	queueBounds = boundsOf(&logv1.QueueSettings{}, []bound{
 		{name: "mode", most: int64(logv1.Mode_MODE_SHARE), words: "round_robin, fifo or share"},
@@ -93,7 +101,7 @@ var (
 // bound describes one field of a message.
 type bound struct {
 	name string
-	// least and most bound a number, an enum's number, or the length of a string in bytes.
+	// least and most bound a number, an enum's number, or the length of a list or, in bytes, a string.
 	least, most int64
 	// words are the values of an enum, for its refusal.
 	words string
@@ -127,7 +135,18 @@ func (rows bounds) check(m protoreflect.Message) *logv1.Refusal {
 }
 
 func (b *bound) check(value protoreflect.Value) *logv1.Refusal {
+	if b.field.IsList() {
+		if n := int64(value.List().Len()); n > b.most {
+			return invalid(b.name, decimal(n)+" entries", "at most "+decimal(b.most))
+		}
+		return nil
+	}
 	switch b.field.Kind() {
+	case protoreflect.Uint64Kind:
+		if value.Uint() > uint64(b.most) {
+			return invalid(b.name, number(value.Uint()), "at most "+decimal(b.most))
+		}
+		return nil
 	case protoreflect.MessageKind:
 		return b.nested.check(value.Message())
 	case protoreflect.BoolKind:

@@ -24,4 +24,12 @@ var generatedGoOptions = map[string]any{
 	"limited_by":           fairlane.LimitedBy,
 	"cost":                 fairlane.Cost,
 	"affinity":             fairlane.Affinity,
+	"unique":               fairlane.Unique,
+	"unique_until":         fairlane.UniqueUntil,
+	"debounce":             fairlane.Debounce,
+	"max_debounce":         fairlane.MaxDebounce,
+	"after":                fairlane.After,
+	"when":                 fairlane.When,
+	"batch":                fairlane.InBatch,
+	"open":                 fairlane.OpenBatch,
 }

@@ -66,6 +66,8 @@ func NewFilter(f *v1.JobFilter) string {
 		return "error_contains"
 	case f.GetRetrying():
 		return "retrying"
+	case f.GetBatch() != 0:
+		return "batch"
 	}
 	return ""
 }

@@ -50,6 +50,9 @@ const (
 	Amounts
 	// List is a list of texts. A queue's list is removed by a single empty entry.
 	List
+	// JobID is the ID of a job, and JobIDs a list of them.
+	JobID
+	JobIDs
 )
 
 // Option is one row of the table.
@@ -183,7 +186,8 @@ func (o *Option) Get(m proto.Message) (protoreflect.Value, bool) {
 }
 
 // Set stores a value in a message of the option's scope. The value is an int64 that fits the field,
-// a bool, a string, a []string, a map[string]string or a map[string]uint32; a Word is its number.
+// a bool, a string, a []string, a []uint64, a map[string]string or a map[string]uint32; a Word is
+// its number.
 func (o *Option) Set(m proto.Message, value any) {
 	in, field := m.ProtoReflect(), o.Descriptor()
 	for _, nested := range o.Path[:len(o.Path)-1] {
@@ -206,6 +210,12 @@ func (o *Option) Set(m proto.Message, value any) {
 		in.Clear(field)
 		for _, entry := range v {
 			in.Mutable(field).List().Append(protoreflect.ValueOfString(entry))
+		}
+		return
+	case []uint64:
+		in.Clear(field)
+		for _, id := range v {
+			in.Mutable(field).List().Append(protoreflect.ValueOfUint64(id))
 		}
 		return
 	case int64:
@@ -248,6 +258,15 @@ func Entries(v protoreflect.Value) []string {
 		entries[i] = v.List().Get(i).String()
 	}
 	return entries
+}
+
+// IDs returns the value of a JobIDs option.
+func IDs(v protoreflect.Value) []uint64 {
+	ids := make([]uint64, v.List().Len())
+	for i := range ids {
+		ids[i] = v.List().Get(i).Uint()
+	}
+	return ids
 }
 
 // Words returns the values of a Word as users write them. The first one has the number 1.

@@ -139,6 +139,24 @@ var table = []Option{
 	{Name: "affinity", Scopes: Job | Schedule, Unit: Text, Max: fsm.MaxScheduleNameBytes,
 		Help: "what the job needs loaded, such as a model; workers prefer jobs with the affinities that they ran last"},
 
+	// Whether a job is added, and what it waits for. These are fields of JobOptions too.
+	{Name: "unique", Scopes: Job, Unit: Text, Max: fsm.MaxKeyBytes,
+		Help: "key that only one job of the same user, queue and kind can hold at a time; enqueueing a duplicate returns the job that holds it"},
+	{Name: "unique_until", Scopes: Job, Unit: Word, Default: "claimed",
+		Help: "whether the job holds its unique key until its first claim or until it has finished"},
+	{Name: "debounce", Scopes: Job, Unit: Duration, Max: tenYears, Zero: "no debouncing", Default: "0s",
+		Help: "how long a unique job waits for a duplicate; each duplicate replaces the payload and restarts the wait"},
+	{Name: "max_debounce", Scopes: Job, Unit: Duration, Max: tenYears,
+		Help: "longest time that debouncing delays a job, measured from its first enqueue; defaults to ten times the debounce time"},
+	{Name: "after", Scopes: Job, Unit: JobIDs, Max: fsm.MaxAfter,
+		Help: "jobs of the same user that must finish before this job can run"},
+	{Name: "when", Scopes: Job, Unit: Word, Default: "succeeded",
+		Help: "whether the job runs only if all jobs that it waits for succeed, and is cancelled otherwise, or runs after any outcome"},
+	{Name: "batch", Scopes: Job, Unit: JobID,
+		Help: "batch that the job joins as a member"},
+	{Name: "open", Scopes: Job, Unit: Bool,
+		Help: "make the job a batch, which runs after it is sealed and all of its members have finished"},
+
 	// How much the cluster may hold.
 	{Name: "max_state_bytes", Scopes: Cluster, Unit: Size, Min: 1, Max: unbounded, Default: "1GiB",
 		Help: "maximum size of the replicated state"},

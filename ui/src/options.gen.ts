@@ -28,6 +28,14 @@ export const jobFields: Field[] = [
   { name: "limited_by", path: ["options", "limitedBy"], unit: "list", min: 0n, max: 3n, inherited: true, help: "Concurrency and rate limits that must admit a job before it starts, each as name or, for a limit per key, name:key; a queue's limits apply to every job that is added to it." },
   { name: "cost", path: ["options", "cost"], unit: "count", min: 0n, max: 1000000000000n, default: "1", help: "Estimated cost of an attempt, such as a number of tokens, which is charged to the cost rates of the job's limits." },
   { name: "affinity", path: ["options", "affinity"], unit: "text", min: 0n, max: 128n, help: "What the job needs loaded, such as a model; workers prefer jobs with the affinities that they ran last." },
+  { name: "unique", path: ["options", "unique"], unit: "text", min: 0n, max: 256n, help: "Key that only one job of the same user, queue and kind can hold at a time; enqueueing a duplicate returns the job that holds it." },
+  { name: "unique_until", path: ["options", "uniqueUntil"], unit: "word", prefix: "UNIQUE_UNTIL_", words: ["claimed", "ended"], default: "claimed", help: "Whether the job holds its unique key until its first claim or until it has finished." },
+  { name: "debounce", path: ["options", "debounceMs"], unit: "duration", min: 0n, max: 316224000000n, default: "0s", help: "How long a unique job waits for a duplicate; each duplicate replaces the payload and restarts the wait; 0 means no debouncing." },
+  { name: "max_debounce", path: ["options", "maxDebounceMs"], unit: "duration", min: 0n, max: 316224000000n, help: "Longest time that debouncing delays a job, measured from its first enqueue; defaults to ten times the debounce time." },
+  { name: "after", path: ["options", "after"], unit: "ids", min: 0n, max: 100n, help: "Jobs of the same user that must finish before this job can run." },
+  { name: "when", path: ["options", "when"], unit: "word", prefix: "WHEN_", words: ["succeeded", "ended"], default: "succeeded", help: "Whether the job runs only if all jobs that it waits for succeed, and is cancelled otherwise, or runs after any outcome." },
+  { name: "batch", path: ["options", "batch"], unit: "id", help: "Batch that the job joins as a member." },
+  { name: "open", path: ["options", "open"], unit: "bool", help: "Make the job a batch, which runs after it is sealed and all of its members have finished." },
 ];
 
 // prettier-ignore

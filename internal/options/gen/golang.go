@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"go/format"
 	"strings"
 
@@ -17,11 +18,14 @@ func goGenerated() []options.Option {
 	return append(where(options.Queue, own), where(options.Job, func(o *options.Option) bool { return o.Parent() == "options" })...)
 }
 
+// goNames has the options whose own name means something else in the Go SDK.
+var goNames = map[string]string{"open": "OpenBatch", "batch": "InBatch"}
+
 func goName(o options.Option) string {
 	if own(&o) {
 		return "Queue" + pascal(o.Name)
 	}
-	return pascal(o.Name)
+	return cmp.Or(goNames[o.Name], pascal(o.Name))
 }
 
 func goOptions() string {
@@ -38,6 +42,8 @@ func goOptions() string {
 			kind, value = "map[string]uint32", "maps.Clone(value)"
 		case o.Unit == options.List:
 			kind, value = "...string", "slices.Clone(value)"
+		case o.Unit == options.JobIDs:
+			kind, value = "...uint64", "slices.Clone(value)"
 		case o.Descriptor().Kind() == protoreflect.EnumKind:
 			kind = "fairlanev1." + string(o.Descriptor().Enum().Name())
 		}

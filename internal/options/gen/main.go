@@ -56,7 +56,7 @@ func renamed(o *options.Option) bool { return o.OldName != "" }
 var unitNames = map[options.Unit]string{
 	options.Count: "count", options.Duration: "duration", options.Time: "time", options.Size: "size", options.Bool: "bool",
 	options.Word: "word", options.Text: "text", options.Name: "text", options.Labels: "labels", options.Amounts: "amounts",
-	options.List: "list",
+	options.List: "list", options.JobID: "id", options.JobIDs: "ids",
 }
 
 // sentence is an option's help as a sentence.

@@ -17,10 +17,21 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from datetime import datetime, timedelta
-from typing import Literal, NamedTuple, TypedDict
+from typing import Literal, NamedTuple, Protocol, TypedDict
 
 Duration = timedelta | float
 """A timedelta, or a number of seconds."""
+
+
+class HasId(Protocol):
+    """A job, a job handle or a batch."""
+
+    @property
+    def id(self) -> int: ...
+
+
+JobRef = int | HasId
+"""A job's ID, or an object that has one."""
 
 
 class Option(NamedTuple):
@@ -68,7 +79,7 @@ func pythonType(f *file, head, doc string, list []options.Option) {
 		kind, doc := map[options.Unit]string{
 			options.Count: "int", options.Duration: "Duration", options.Time: "datetime", options.Size: "int", options.Bool: "bool",
 			options.Text: "str", options.Name: "str", options.Labels: "Mapping[str, str]", options.Amounts: "Mapping[str, int]",
-			options.List: "str | Sequence[str]",
+			options.List: "str | Sequence[str]", options.JobID: "JobRef", options.JobIDs: "JobRef | Sequence[JobRef]",
 		}[o.Unit], apiDoc(o)
 		switch {
 		case o.Unit == options.Word && o.Zero != "":

@@ -101,6 +101,10 @@ func values(o options.Option) string {
 		return fmt.Sprintf("up to %d resources, each with a count from 1 to %d; names have letters, digits and `_`", o.Max, math.MaxInt32)
 	case options.List:
 		return fmt.Sprintf("up to %d limits: one per cluster, one per user and one per key; keys up to %d bytes", o.Max, fsm.MaxLimitKeyBytes)
+	case options.JobID:
+		return "a job ID"
+	case options.JobIDs:
+		return fmt.Sprintf("up to %d job IDs", o.Max)
 	case options.Time:
 		return "a time up to the year 9999"
 	case options.Duration:

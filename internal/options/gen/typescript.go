@@ -11,11 +11,14 @@ func typeScript() string {
 	var f file
 	f.line(`// %s
 
+/** JobRef is a job's ID, or a job, a job handle or a batch. */
+export type JobRef = string | number | bigint | { readonly id: string | number | bigint };
+
 /** Option says how an option is sent: in which nested message, under which name, and as what. */
 export interface Option {
   parent?: "limits" | "options";
   json: string;
-  unit: "count" | "duration" | "time" | "size" | "bool" | "word" | "text" | "labels" | "amounts" | "list";
+  unit: "count" | "duration" | "time" | "size" | "bool" | "word" | "text" | "labels" | "amounts" | "list" | "id" | "ids";
   /** prefix of the names of an enum's values. */
   prefix?: string;
 }`, notice)
@@ -71,7 +74,7 @@ func typeScriptType(f *file, name, doc string, list []options.Option) {
 		kind, doc := map[options.Unit]string{
 			options.Count: "number", options.Duration: "number", options.Time: "Date", options.Size: "number", options.Bool: "boolean",
 			options.Text: "string", options.Name: "string", options.Labels: "Record<string, string>", options.Amounts: "Record<string, number>",
-			options.List: "string | readonly string[]",
+			options.List: "string | readonly string[]", options.JobID: "JobRef", options.JobIDs: "JobRef | readonly JobRef[]",
 		}[o.Unit], apiDoc(o)
 		if o.Unit == options.Word {
 			kind = quoted(o.Words(), " | ")

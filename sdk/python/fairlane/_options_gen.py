@@ -7,10 +7,21 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from datetime import datetime, timedelta
-from typing import Literal, NamedTuple, TypedDict
+from typing import Literal, NamedTuple, Protocol, TypedDict
 
 Duration = timedelta | float
 """A timedelta, or a number of seconds."""
+
+
+class HasId(Protocol):
+    """A job, a job handle or a batch."""
+
+    @property
+    def id(self) -> int: ...
+
+
+JobRef = int | HasId
+"""A job's ID, or an object that has one."""
 
 
 class Option(NamedTuple):
@@ -76,6 +87,22 @@ class Options(TypedDict, total=False):
     """Estimated cost of an attempt, such as a number of tokens, which is charged to the cost rates of the job's limits. Default: 1."""
     affinity: str
     """What the job needs loaded, such as a model; workers prefer jobs with the affinities that they ran last."""
+    unique: str
+    """Key that only one job of the same user, queue and kind can hold at a time; enqueueing a duplicate returns the job that holds it."""
+    unique_until: Literal["claimed", "ended"]
+    """Whether the job holds its unique key until its first claim or until it has finished. Default: claimed."""
+    debounce: Duration
+    """How long a unique job waits for a duplicate; each duplicate replaces the payload and restarts the wait; 0 means no debouncing."""
+    max_debounce: Duration
+    """Longest time that debouncing delays a job, measured from its first enqueue; defaults to ten times the debounce time."""
+    after: JobRef | Sequence[JobRef]
+    """Jobs of the same user that must finish before this job can run."""
+    when: Literal["succeeded", "ended"]
+    """Whether the job runs only if all jobs that it waits for succeed, and is cancelled otherwise, or runs after any outcome. Default: succeeded."""
+    batch: JobRef
+    """Batch that the job joins as a member."""
+    open: bool
+    """Make the job a batch, which runs after it is sealed and all of its members have finished."""
 
 
 class ScheduleOptions(Options, total=False):
@@ -189,6 +216,14 @@ JOB = {
     "limited_by": Option("options", "limitedBy", "list"),
     "cost": Option("options", "cost", "count"),
     "affinity": Option("options", "affinity", "text"),
+    "unique": Option("options", "unique", "text"),
+    "unique_until": Option("options", "uniqueUntil", "word", {"claimed": "UNIQUE_UNTIL_CLAIMED", "ended": "UNIQUE_UNTIL_ENDED"}),
+    "debounce": Option("options", "debounceMs", "duration"),
+    "max_debounce": Option("options", "maxDebounceMs", "duration"),
+    "after": Option("options", "after", "ids"),
+    "when": Option("options", "when", "word", {"succeeded": "WHEN_SUCCEEDED", "ended": "WHEN_ENDED"}),
+    "batch": Option("options", "batch", "id"),
+    "open": Option("options", "open", "bool"),
 }
 
 SCHEDULE = {
@@ -258,6 +293,10 @@ RANGES = {
     "limited_by": (0, 3),
     "cost": (0, 1000000000000),
     "affinity": (0, 128),
+    "unique": (0, 256),
+    "debounce": (0, 316224000000),
+    "max_debounce": (0, 316224000000),
+    "after": (0, 100),
 }
 
 OLD_NAMES = {

@@ -29,7 +29,7 @@ type JobState int32
 
 const (
 	JobState_JOB_STATE_UNSPECIFIED JobState = 0
-	// The job is waiting for its delay, or for the backoff before its next attempt.
+	// The job is waiting for its delay, its prerequisites, or the backoff before its next attempt.
 	JobState_JOB_STATE_SCHEDULED JobState = 1
 	JobState_JOB_STATE_PENDING   JobState = 2
 	JobState_JOB_STATE_RUNNING   JobState = 3
@@ -139,6 +139,108 @@ func (OnTimeout) EnumDescriptor() ([]byte, []int) {
 	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{1}
 }
 
+type UniqueUntil int32
+
+const (
+	UniqueUntil_UNIQUE_UNTIL_UNSPECIFIED UniqueUntil = 0
+	// The key is free once the job is claimed for the first time, or finishes without a claim.
+	UniqueUntil_UNIQUE_UNTIL_CLAIMED UniqueUntil = 1
+	// The key is free once the job has finished and its claim has ended.
+	UniqueUntil_UNIQUE_UNTIL_ENDED UniqueUntil = 2
+)
+
+// Enum value maps for UniqueUntil.
+var (
+	UniqueUntil_name = map[int32]string{
+		0: "UNIQUE_UNTIL_UNSPECIFIED",
+		1: "UNIQUE_UNTIL_CLAIMED",
+		2: "UNIQUE_UNTIL_ENDED",
+	}
+	UniqueUntil_value = map[string]int32{
+		"UNIQUE_UNTIL_UNSPECIFIED": 0,
+		"UNIQUE_UNTIL_CLAIMED":     1,
+		"UNIQUE_UNTIL_ENDED":       2,
+	}
+)
+
+func (x UniqueUntil) Enum() *UniqueUntil {
+	p := new(UniqueUntil)
+	*p = x
+	return p
+}
+
+func (x UniqueUntil) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (UniqueUntil) Descriptor() protoreflect.EnumDescriptor {
+	return file_fairlane_v1_job_proto_enumTypes[2].Descriptor()
+}
+
+func (UniqueUntil) Type() protoreflect.EnumType {
+	return &file_fairlane_v1_job_proto_enumTypes[2]
+}
+
+func (x UniqueUntil) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use UniqueUntil.Descriptor instead.
+func (UniqueUntil) EnumDescriptor() ([]byte, []int) {
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{2}
+}
+
+type When int32
+
+const (
+	When_WHEN_UNSPECIFIED When = 0
+	// The job runs if every prerequisite succeeds. Any other outcome cancels it.
+	When_WHEN_SUCCEEDED When = 1
+	// The job runs when every prerequisite has finished, whatever the outcome.
+	When_WHEN_ENDED When = 2
+)
+
+// Enum value maps for When.
+var (
+	When_name = map[int32]string{
+		0: "WHEN_UNSPECIFIED",
+		1: "WHEN_SUCCEEDED",
+		2: "WHEN_ENDED",
+	}
+	When_value = map[string]int32{
+		"WHEN_UNSPECIFIED": 0,
+		"WHEN_SUCCEEDED":   1,
+		"WHEN_ENDED":       2,
+	}
+)
+
+func (x When) Enum() *When {
+	p := new(When)
+	*p = x
+	return p
+}
+
+func (x When) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (When) Descriptor() protoreflect.EnumDescriptor {
+	return file_fairlane_v1_job_proto_enumTypes[3].Descriptor()
+}
+
+func (When) Type() protoreflect.EnumType {
+	return &file_fairlane_v1_job_proto_enumTypes[3]
+}
+
+func (x When) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use When.Descriptor instead.
+func (When) EnumDescriptor() ([]byte, []int) {
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{3}
+}
+
 type ConstraintKind int32
 
 const (
@@ -187,6 +289,9 @@ const (
 	// The lane's worker has not loaded the job's affinity, and prefers jobs for what it has loaded
 	// until until_ms.
 	ConstraintKind_CONSTRAINT_KIND_AFFINITY ConstraintKind = 21
+	// value of the job's most prerequisites have not finished. jobs lists those of them that are in
+	// options.after. If until_ms is set, the job is a batch that is not sealed and expires then.
+	ConstraintKind_CONSTRAINT_KIND_DEPENDENCY ConstraintKind = 22
 )
 
 // Enum value maps for ConstraintKind.
@@ -214,6 +319,7 @@ var (
 		19: "CONSTRAINT_KIND_LIMIT_RATE",
 		20: "CONSTRAINT_KIND_LIMIT_PAUSED",
 		21: "CONSTRAINT_KIND_AFFINITY",
+		22: "CONSTRAINT_KIND_DEPENDENCY",
 	}
 	ConstraintKind_value = map[string]int32{
 		"CONSTRAINT_KIND_UNSPECIFIED":      0,
@@ -238,6 +344,7 @@ var (
 		"CONSTRAINT_KIND_LIMIT_RATE":       19,
 		"CONSTRAINT_KIND_LIMIT_PAUSED":     20,
 		"CONSTRAINT_KIND_AFFINITY":         21,
+		"CONSTRAINT_KIND_DEPENDENCY":       22,
 	}
 )
 
@@ -252,11 +359,11 @@ func (x ConstraintKind) String() string {
 }
 
 func (ConstraintKind) Descriptor() protoreflect.EnumDescriptor {
-	return file_fairlane_v1_job_proto_enumTypes[2].Descriptor()
+	return file_fairlane_v1_job_proto_enumTypes[4].Descriptor()
 }
 
 func (ConstraintKind) Type() protoreflect.EnumType {
-	return &file_fairlane_v1_job_proto_enumTypes[2]
+	return &file_fairlane_v1_job_proto_enumTypes[4]
 }
 
 func (x ConstraintKind) Number() protoreflect.EnumNumber {
@@ -265,7 +372,7 @@ func (x ConstraintKind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ConstraintKind.Descriptor instead.
 func (ConstraintKind) EnumDescriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{2}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{4}
 }
 
 type ChangeKind int32
@@ -300,6 +407,10 @@ const (
 	ChangeKind_CHANGE_KIND_RAISE_LIMIT ChangeKind = 14
 	// Resume the limit, which is paused without an end.
 	ChangeKind_CHANGE_KIND_RESUME_LIMIT ChangeKind = 15
+	// value prerequisites must finish.
+	ChangeKind_CHANGE_KIND_PREREQUISITES ChangeKind = 16
+	// The batch must be sealed.
+	ChangeKind_CHANGE_KIND_SEAL_BATCH ChangeKind = 17
 )
 
 // Enum value maps for ChangeKind.
@@ -321,6 +432,8 @@ var (
 		13: "CHANGE_KIND_HOLD_ENDS",
 		14: "CHANGE_KIND_RAISE_LIMIT",
 		15: "CHANGE_KIND_RESUME_LIMIT",
+		16: "CHANGE_KIND_PREREQUISITES",
+		17: "CHANGE_KIND_SEAL_BATCH",
 	}
 	ChangeKind_value = map[string]int32{
 		"CHANGE_KIND_UNSPECIFIED":            0,
@@ -339,6 +452,8 @@ var (
 		"CHANGE_KIND_HOLD_ENDS":              13,
 		"CHANGE_KIND_RAISE_LIMIT":            14,
 		"CHANGE_KIND_RESUME_LIMIT":           15,
+		"CHANGE_KIND_PREREQUISITES":          16,
+		"CHANGE_KIND_SEAL_BATCH":             17,
 	}
 )
 
@@ -353,11 +468,11 @@ func (x ChangeKind) String() string {
 }
 
 func (ChangeKind) Descriptor() protoreflect.EnumDescriptor {
-	return file_fairlane_v1_job_proto_enumTypes[3].Descriptor()
+	return file_fairlane_v1_job_proto_enumTypes[5].Descriptor()
 }
 
 func (ChangeKind) Type() protoreflect.EnumType {
-	return &file_fairlane_v1_job_proto_enumTypes[3]
+	return &file_fairlane_v1_job_proto_enumTypes[5]
 }
 
 func (x ChangeKind) Number() protoreflect.EnumNumber {
@@ -366,7 +481,7 @@ func (x ChangeKind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ChangeKind.Descriptor instead.
 func (ChangeKind) EnumDescriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{3}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{5}
 }
 
 // Repeat makes a write idempotent, so that it is safe to retry. The requests of a session are
@@ -737,7 +852,29 @@ type JobOptions struct {
 	Cost *int64 `protobuf:"varint,4,opt,name=cost,proto3,oneof" json:"cost,omitempty"`
 	// affinity names what the job needs loaded, such as a model. Workers prefer jobs with the
 	// affinities that they ran last. It is at most 128 bytes.
-	Affinity      *string `protobuf:"bytes,5,opt,name=affinity,proto3,oneof" json:"affinity,omitempty"`
+	Affinity *string `protobuf:"bytes,5,opt,name=affinity,proto3,oneof" json:"affinity,omitempty"`
+	// unique is a key of at most 256 bytes. While a job of the same user, queue and kind holds it, an
+	// enqueue returns that job instead of adding one.
+	Unique *string `protobuf:"bytes,6,opt,name=unique,proto3,oneof" json:"unique,omitempty"`
+	// unique_until says how long the job holds its unique key. The default is until its first claim.
+	UniqueUntil *UniqueUntil `protobuf:"varint,7,opt,name=unique_until,json=uniqueUntil,proto3,enum=fairlane.v1.UniqueUntil,oneof" json:"unique_until,omitempty"`
+	// debounce_ms delays a unique job until no duplicate has arrived for this long. Each duplicate
+	// replaces the payload. It cannot be combined with a delay, a start time or UNIQUE_UNTIL_ENDED.
+	DebounceMs *int64 `protobuf:"varint,8,opt,name=debounce_ms,json=debounceMs,proto3,oneof" json:"debounce_ms,omitempty"`
+	// max_debounce_ms is how long after the first enqueue a debounced job becomes pending at the
+	// latest. The default is ten times debounce_ms.
+	MaxDebounceMs *int64 `protobuf:"varint,9,opt,name=max_debounce_ms,json=maxDebounceMs,proto3,oneof" json:"max_debounce_ms,omitempty"`
+	// after lists up to 100 existing jobs of the same user that must finish first. A member of a
+	// batch can list only other members of that batch.
+	After []uint64 `protobuf:"varint,10,rep,packed,name=after,proto3" json:"after,omitempty"`
+	// when says which outcomes of its prerequisites let the job run. The default is WHEN_SUCCEEDED.
+	When *When `protobuf:"varint,11,opt,name=when,proto3,enum=fairlane.v1.When,oneof" json:"when,omitempty"`
+	// batch is the ID of the batch that the job joins as a member. Members can join until the batch
+	// is sealed and all of its prerequisites have finished.
+	Batch *uint64 `protobuf:"varint,12,opt,name=batch,proto3,oneof" json:"batch,omitempty"`
+	// open makes the job a batch: it waits until it is sealed and all of its members have finished.
+	// See DependencyService.SealBatch.
+	Open          *bool `protobuf:"varint,13,opt,name=open,proto3,oneof" json:"open,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -807,6 +944,204 @@ func (x *JobOptions) GetAffinity() string {
 	return ""
 }
 
+func (x *JobOptions) GetUnique() string {
+	if x != nil && x.Unique != nil {
+		return *x.Unique
+	}
+	return ""
+}
+
+func (x *JobOptions) GetUniqueUntil() UniqueUntil {
+	if x != nil && x.UniqueUntil != nil {
+		return *x.UniqueUntil
+	}
+	return UniqueUntil_UNIQUE_UNTIL_UNSPECIFIED
+}
+
+func (x *JobOptions) GetDebounceMs() int64 {
+	if x != nil && x.DebounceMs != nil {
+		return *x.DebounceMs
+	}
+	return 0
+}
+
+func (x *JobOptions) GetMaxDebounceMs() int64 {
+	if x != nil && x.MaxDebounceMs != nil {
+		return *x.MaxDebounceMs
+	}
+	return 0
+}
+
+func (x *JobOptions) GetAfter() []uint64 {
+	if x != nil {
+		return x.After
+	}
+	return nil
+}
+
+func (x *JobOptions) GetWhen() When {
+	if x != nil && x.When != nil {
+		return *x.When
+	}
+	return When_WHEN_UNSPECIFIED
+}
+
+func (x *JobOptions) GetBatch() uint64 {
+	if x != nil && x.Batch != nil {
+		return *x.Batch
+	}
+	return 0
+}
+
+func (x *JobOptions) GetOpen() bool {
+	if x != nil && x.Open != nil {
+		return *x.Open
+	}
+	return false
+}
+
+// Prerequisites counts the jobs that a job waits for: those in options.after and, for a batch, its
+// members. A prerequisite is counted by its outcome once it has finished and its claim has ended.
+type Prerequisites struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// total is the sum of the next five fields.
+	Total      uint64 `protobuf:"varint,1,opt,name=total,proto3" json:"total,omitempty"`
+	Unfinished uint64 `protobuf:"varint,2,opt,name=unfinished,proto3" json:"unfinished,omitempty"`
+	Succeeded  uint64 `protobuf:"varint,3,opt,name=succeeded,proto3" json:"succeeded,omitempty"`
+	Failed     uint64 `protobuf:"varint,4,opt,name=failed,proto3" json:"failed,omitempty"`
+	TimedOut   uint64 `protobuf:"varint,5,opt,name=timed_out,json=timedOut,proto3" json:"timed_out,omitempty"`
+	Cancelled  uint64 `protobuf:"varint,6,opt,name=cancelled,proto3" json:"cancelled,omitempty"`
+	// is_batch is true for a batch, which is the same job as its completion job.
+	IsBatch bool `protobuf:"varint,7,opt,name=is_batch,json=isBatch,proto3" json:"is_batch,omitempty"`
+	// open is true for a batch that has not been sealed. seal_by_ms is when it expires, or 0 if it is
+	// sealed or has finished.
+	Open     bool  `protobuf:"varint,8,opt,name=open,proto3" json:"open,omitempty"`
+	SealByMs int64 `protobuf:"varint,9,opt,name=seal_by_ms,json=sealByMs,proto3" json:"seal_by_ms,omitempty"`
+	// blocked is true while the job is scheduled and waits for a prerequisite or for its seal.
+	Blocked bool `protobuf:"varint,10,opt,name=blocked,proto3" json:"blocked,omitempty"`
+	// cause is the prerequisite whose outcome cancelled the job, or 0.
+	Cause uint64 `protobuf:"varint,11,opt,name=cause,proto3" json:"cause,omitempty"`
+	// source is set in a manual retry, which waits for nothing. It is the original job, whose counts
+	// these are and whose prerequisites ListPrerequisites returns.
+	Source        uint64 `protobuf:"varint,12,opt,name=source,proto3" json:"source,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Prerequisites) Reset() {
+	*x = Prerequisites{}
+	mi := &file_fairlane_v1_job_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Prerequisites) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Prerequisites) ProtoMessage() {}
+
+func (x *Prerequisites) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_v1_job_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Prerequisites.ProtoReflect.Descriptor instead.
+func (*Prerequisites) Descriptor() ([]byte, []int) {
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *Prerequisites) GetTotal() uint64 {
+	if x != nil {
+		return x.Total
+	}
+	return 0
+}
+
+func (x *Prerequisites) GetUnfinished() uint64 {
+	if x != nil {
+		return x.Unfinished
+	}
+	return 0
+}
+
+func (x *Prerequisites) GetSucceeded() uint64 {
+	if x != nil {
+		return x.Succeeded
+	}
+	return 0
+}
+
+func (x *Prerequisites) GetFailed() uint64 {
+	if x != nil {
+		return x.Failed
+	}
+	return 0
+}
+
+func (x *Prerequisites) GetTimedOut() uint64 {
+	if x != nil {
+		return x.TimedOut
+	}
+	return 0
+}
+
+func (x *Prerequisites) GetCancelled() uint64 {
+	if x != nil {
+		return x.Cancelled
+	}
+	return 0
+}
+
+func (x *Prerequisites) GetIsBatch() bool {
+	if x != nil {
+		return x.IsBatch
+	}
+	return false
+}
+
+func (x *Prerequisites) GetOpen() bool {
+	if x != nil {
+		return x.Open
+	}
+	return false
+}
+
+func (x *Prerequisites) GetSealByMs() int64 {
+	if x != nil {
+		return x.SealByMs
+	}
+	return 0
+}
+
+func (x *Prerequisites) GetBlocked() bool {
+	if x != nil {
+		return x.Blocked
+	}
+	return false
+}
+
+func (x *Prerequisites) GetCause() uint64 {
+	if x != nil {
+		return x.Cause
+	}
+	return 0
+}
+
+func (x *Prerequisites) GetSource() uint64 {
+	if x != nil {
+		return x.Source
+	}
+	return 0
+}
+
 // JobLimits holds the limits of one job, or the defaults of a queue. An omitted field is inherited.
 type JobLimits struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -834,7 +1169,7 @@ type JobLimits struct {
 
 func (x *JobLimits) Reset() {
 	*x = JobLimits{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[4]
+	mi := &file_fairlane_v1_job_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -846,7 +1181,7 @@ func (x *JobLimits) String() string {
 func (*JobLimits) ProtoMessage() {}
 
 func (x *JobLimits) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[4]
+	mi := &file_fairlane_v1_job_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -859,7 +1194,7 @@ func (x *JobLimits) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobLimits.ProtoReflect.Descriptor instead.
 func (*JobLimits) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{4}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *JobLimits) GetLeaseMs() int64 {
@@ -945,7 +1280,8 @@ type Job struct {
 	Charged     int32 `protobuf:"varint,11,opt,name=charged,proto3" json:"charged,omitempty"`
 	MaxAttempts int32 `protobuf:"varint,12,opt,name=max_attempts,json=maxAttempts,proto3" json:"max_attempts,omitempty"`
 	EnqueuedMs  int64 `protobuf:"varint,13,opt,name=enqueued_ms,json=enqueuedMs,proto3" json:"enqueued_ms,omitempty"`
-	// due_ms is when a scheduled job becomes pending.
+	// due_ms is when a scheduled job becomes pending. For a job that waits for prerequisites, it is
+	// the earliest start, or 0 if there is none.
 	DueMs      int64 `protobuf:"varint,14,opt,name=due_ms,json=dueMs,proto3" json:"due_ms,omitempty"`
 	StartedMs  int64 `protobuf:"varint,15,opt,name=started_ms,json=startedMs,proto3" json:"started_ms,omitempty"`
 	FinishedMs int64 `protobuf:"varint,16,opt,name=finished_ms,json=finishedMs,proto3" json:"finished_ms,omitempty"`
@@ -1000,13 +1336,15 @@ type Job struct {
 	// affinity_ignored is true if too many shapes were in use when the job was enqueued; see
 	// docs/limits.md.
 	AffinityIgnored bool `protobuf:"varint,42,opt,name=affinity_ignored,json=affinityIgnored,proto3" json:"affinity_ignored,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// prerequisites is set for a batch, and for a job that was enqueued with options.after.
+	Prerequisites *Prerequisites `protobuf:"bytes,43,opt,name=prerequisites,proto3" json:"prerequisites,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[5]
+	mi := &file_fairlane_v1_job_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1018,7 +1356,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[5]
+	mi := &file_fairlane_v1_job_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1031,7 +1369,7 @@ func (x *Job) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job.ProtoReflect.Descriptor instead.
 func (*Job) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{5}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Job) GetId() uint64 {
@@ -1339,6 +1677,13 @@ func (x *Job) GetAffinityIgnored() bool {
 	return false
 }
 
+func (x *Job) GetPrerequisites() *Prerequisites {
+	if x != nil {
+		return x.Prerequisites
+	}
+	return nil
+}
+
 type isJob_Payload interface {
 	isJob_Payload()
 }
@@ -1368,7 +1713,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[6]
+	mi := &file_fairlane_v1_job_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1380,7 +1725,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[6]
+	mi := &file_fairlane_v1_job_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1393,7 +1738,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{6}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Progress) GetFraction() float64 {
@@ -1430,7 +1775,7 @@ type OpenSessionRequest struct {
 
 func (x *OpenSessionRequest) Reset() {
 	*x = OpenSessionRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[7]
+	mi := &file_fairlane_v1_job_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1442,7 +1787,7 @@ func (x *OpenSessionRequest) String() string {
 func (*OpenSessionRequest) ProtoMessage() {}
 
 func (x *OpenSessionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[7]
+	mi := &file_fairlane_v1_job_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1455,7 +1800,7 @@ func (x *OpenSessionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenSessionRequest.ProtoReflect.Descriptor instead.
 func (*OpenSessionRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{7}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *OpenSessionRequest) GetNonce() uint64 {
@@ -1481,7 +1826,7 @@ type OpenSessionResponse struct {
 
 func (x *OpenSessionResponse) Reset() {
 	*x = OpenSessionResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[8]
+	mi := &file_fairlane_v1_job_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1493,7 +1838,7 @@ func (x *OpenSessionResponse) String() string {
 func (*OpenSessionResponse) ProtoMessage() {}
 
 func (x *OpenSessionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[8]
+	mi := &file_fairlane_v1_job_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1506,7 +1851,7 @@ func (x *OpenSessionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenSessionResponse.ProtoReflect.Descriptor instead.
 func (*OpenSessionResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{8}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *OpenSessionResponse) GetSession() uint64 {
@@ -1526,7 +1871,7 @@ type EnqueueRequest struct {
 
 func (x *EnqueueRequest) Reset() {
 	*x = EnqueueRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[9]
+	mi := &file_fairlane_v1_job_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1538,7 +1883,7 @@ func (x *EnqueueRequest) String() string {
 func (*EnqueueRequest) ProtoMessage() {}
 
 func (x *EnqueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[9]
+	mi := &file_fairlane_v1_job_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1551,7 +1896,7 @@ func (x *EnqueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueRequest.ProtoReflect.Descriptor instead.
 func (*EnqueueRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{9}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *EnqueueRequest) GetJob() *NewJob {
@@ -1571,7 +1916,8 @@ func (x *EnqueueRequest) GetRepeat() *Repeat {
 type EnqueueResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	// deduplicated is true if the idempotency key was already used and the existing job is returned.
+	// deduplicated is true if an existing job is returned, because it has the same idempotency key or
+	// holds the unique key.
 	Deduplicated  bool      `protobuf:"varint,2,opt,name=deduplicated,proto3" json:"deduplicated,omitempty"`
 	Position      *Position `protobuf:"bytes,3,opt,name=position,proto3" json:"position,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1580,7 +1926,7 @@ type EnqueueResponse struct {
 
 func (x *EnqueueResponse) Reset() {
 	*x = EnqueueResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[10]
+	mi := &file_fairlane_v1_job_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1592,7 +1938,7 @@ func (x *EnqueueResponse) String() string {
 func (*EnqueueResponse) ProtoMessage() {}
 
 func (x *EnqueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[10]
+	mi := &file_fairlane_v1_job_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1605,7 +1951,7 @@ func (x *EnqueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueResponse.ProtoReflect.Descriptor instead.
 func (*EnqueueResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{10}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *EnqueueResponse) GetId() uint64 {
@@ -1640,7 +1986,7 @@ type EnqueueManyRequest struct {
 
 func (x *EnqueueManyRequest) Reset() {
 	*x = EnqueueManyRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[11]
+	mi := &file_fairlane_v1_job_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1652,7 +1998,7 @@ func (x *EnqueueManyRequest) String() string {
 func (*EnqueueManyRequest) ProtoMessage() {}
 
 func (x *EnqueueManyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[11]
+	mi := &file_fairlane_v1_job_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1665,7 +2011,7 @@ func (x *EnqueueManyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueManyRequest.ProtoReflect.Descriptor instead.
 func (*EnqueueManyRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{11}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *EnqueueManyRequest) GetJobs() []*NewJob {
@@ -1700,7 +2046,7 @@ type EnqueueManyResponse struct {
 
 func (x *EnqueueManyResponse) Reset() {
 	*x = EnqueueManyResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[12]
+	mi := &file_fairlane_v1_job_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1712,7 +2058,7 @@ func (x *EnqueueManyResponse) String() string {
 func (*EnqueueManyResponse) ProtoMessage() {}
 
 func (x *EnqueueManyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[12]
+	mi := &file_fairlane_v1_job_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1725,7 +2071,7 @@ func (x *EnqueueManyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueManyResponse.ProtoReflect.Descriptor instead.
 func (*EnqueueManyResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{12}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *EnqueueManyResponse) GetResults() []*EnqueueOutcome {
@@ -1754,7 +2100,7 @@ type EnqueueOutcome struct {
 
 func (x *EnqueueOutcome) Reset() {
 	*x = EnqueueOutcome{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[13]
+	mi := &file_fairlane_v1_job_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1766,7 +2112,7 @@ func (x *EnqueueOutcome) String() string {
 func (*EnqueueOutcome) ProtoMessage() {}
 
 func (x *EnqueueOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[13]
+	mi := &file_fairlane_v1_job_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1779,7 +2125,7 @@ func (x *EnqueueOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueOutcome.ProtoReflect.Descriptor instead.
 func (*EnqueueOutcome) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{13}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *EnqueueOutcome) GetId() uint64 {
@@ -1819,7 +2165,7 @@ type ErrorBody struct {
 
 func (x *ErrorBody) Reset() {
 	*x = ErrorBody{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[14]
+	mi := &file_fairlane_v1_job_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1831,7 +2177,7 @@ func (x *ErrorBody) String() string {
 func (*ErrorBody) ProtoMessage() {}
 
 func (x *ErrorBody) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[14]
+	mi := &file_fairlane_v1_job_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1844,7 +2190,7 @@ func (x *ErrorBody) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ErrorBody.ProtoReflect.Descriptor instead.
 func (*ErrorBody) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{14}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ErrorBody) GetCode() string {
@@ -1886,7 +2232,7 @@ type Position struct {
 
 func (x *Position) Reset() {
 	*x = Position{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[15]
+	mi := &file_fairlane_v1_job_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1898,7 +2244,7 @@ func (x *Position) String() string {
 func (*Position) ProtoMessage() {}
 
 func (x *Position) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[15]
+	mi := &file_fairlane_v1_job_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1911,7 +2257,7 @@ func (x *Position) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Position.ProtoReflect.Descriptor instead.
 func (*Position) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{15}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Position) GetIndex() uint64 {
@@ -1937,7 +2283,7 @@ type GetRequest struct {
 
 func (x *GetRequest) Reset() {
 	*x = GetRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[16]
+	mi := &file_fairlane_v1_job_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1949,7 +2295,7 @@ func (x *GetRequest) String() string {
 func (*GetRequest) ProtoMessage() {}
 
 func (x *GetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[16]
+	mi := &file_fairlane_v1_job_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1962,7 +2308,7 @@ func (x *GetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRequest.ProtoReflect.Descriptor instead.
 func (*GetRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{16}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *GetRequest) GetId() uint64 {
@@ -1983,7 +2329,7 @@ type GetResponse struct {
 
 func (x *GetResponse) Reset() {
 	*x = GetResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[17]
+	mi := &file_fairlane_v1_job_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1995,7 +2341,7 @@ func (x *GetResponse) String() string {
 func (*GetResponse) ProtoMessage() {}
 
 func (x *GetResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[17]
+	mi := &file_fairlane_v1_job_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2008,7 +2354,7 @@ func (x *GetResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetResponse.ProtoReflect.Descriptor instead.
 func (*GetResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{17}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *GetResponse) GetJob() *Job {
@@ -2036,7 +2382,7 @@ type WaitRequest struct {
 
 func (x *WaitRequest) Reset() {
 	*x = WaitRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[18]
+	mi := &file_fairlane_v1_job_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2048,7 +2394,7 @@ func (x *WaitRequest) String() string {
 func (*WaitRequest) ProtoMessage() {}
 
 func (x *WaitRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[18]
+	mi := &file_fairlane_v1_job_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2061,7 +2407,7 @@ func (x *WaitRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitRequest.ProtoReflect.Descriptor instead.
 func (*WaitRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{18}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *WaitRequest) GetId() uint64 {
@@ -2088,7 +2434,7 @@ type WaitResponse struct {
 
 func (x *WaitResponse) Reset() {
 	*x = WaitResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[19]
+	mi := &file_fairlane_v1_job_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2100,7 +2446,7 @@ func (x *WaitResponse) String() string {
 func (*WaitResponse) ProtoMessage() {}
 
 func (x *WaitResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[19]
+	mi := &file_fairlane_v1_job_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2113,7 +2459,7 @@ func (x *WaitResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitResponse.ProtoReflect.Descriptor instead.
 func (*WaitResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{19}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *WaitResponse) GetJob() *Job {
@@ -2157,14 +2503,16 @@ type JobFilter struct {
 	// error_contains matches jobs whose last error contains this text, ignoring case.
 	ErrorContains string `protobuf:"bytes,13,opt,name=error_contains,json=errorContains,proto3" json:"error_contains,omitempty"`
 	// retrying matches scheduled jobs that have a failed attempt.
-	Retrying      bool `protobuf:"varint,14,opt,name=retrying,proto3" json:"retrying,omitempty"`
+	Retrying bool `protobuf:"varint,14,opt,name=retrying,proto3" json:"retrying,omitempty"`
+	// batch matches the members of this batch.
+	Batch         uint64 `protobuf:"varint,15,opt,name=batch,proto3" json:"batch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *JobFilter) Reset() {
 	*x = JobFilter{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[20]
+	mi := &file_fairlane_v1_job_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2176,7 +2524,7 @@ func (x *JobFilter) String() string {
 func (*JobFilter) ProtoMessage() {}
 
 func (x *JobFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[20]
+	mi := &file_fairlane_v1_job_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2189,7 +2537,7 @@ func (x *JobFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobFilter.ProtoReflect.Descriptor instead.
 func (*JobFilter) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{20}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *JobFilter) GetQueue() string {
@@ -2290,6 +2638,13 @@ func (x *JobFilter) GetRetrying() bool {
 	return false
 }
 
+func (x *JobFilter) GetBatch() uint64 {
+	if x != nil {
+		return x.Batch
+	}
+	return 0
+}
+
 type ListRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Filter *JobFilter             `protobuf:"bytes,7,opt,name=filter,proto3" json:"filter,omitempty"`
@@ -2308,7 +2663,7 @@ type ListRequest struct {
 
 func (x *ListRequest) Reset() {
 	*x = ListRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[21]
+	mi := &file_fairlane_v1_job_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2320,7 +2675,7 @@ func (x *ListRequest) String() string {
 func (*ListRequest) ProtoMessage() {}
 
 func (x *ListRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[21]
+	mi := &file_fairlane_v1_job_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2333,7 +2688,7 @@ func (x *ListRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRequest.ProtoReflect.Descriptor instead.
 func (*ListRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{21}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *ListRequest) GetFilter() *JobFilter {
@@ -2389,7 +2744,7 @@ type ListResponse struct {
 
 func (x *ListResponse) Reset() {
 	*x = ListResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[22]
+	mi := &file_fairlane_v1_job_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2401,7 +2756,7 @@ func (x *ListResponse) String() string {
 func (*ListResponse) ProtoMessage() {}
 
 func (x *ListResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[22]
+	mi := &file_fairlane_v1_job_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2414,7 +2769,7 @@ func (x *ListResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListResponse.ProtoReflect.Descriptor instead.
 func (*ListResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{22}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ListResponse) GetJobs() []*Job {
@@ -2455,7 +2810,7 @@ type CancelRequest struct {
 
 func (x *CancelRequest) Reset() {
 	*x = CancelRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[23]
+	mi := &file_fairlane_v1_job_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2467,7 +2822,7 @@ func (x *CancelRequest) String() string {
 func (*CancelRequest) ProtoMessage() {}
 
 func (x *CancelRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[23]
+	mi := &file_fairlane_v1_job_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2480,7 +2835,7 @@ func (x *CancelRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelRequest.ProtoReflect.Descriptor instead.
 func (*CancelRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{23}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *CancelRequest) GetId() uint64 {
@@ -2510,7 +2865,7 @@ type CancelResponse struct {
 
 func (x *CancelResponse) Reset() {
 	*x = CancelResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[24]
+	mi := &file_fairlane_v1_job_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2522,7 +2877,7 @@ func (x *CancelResponse) String() string {
 func (*CancelResponse) ProtoMessage() {}
 
 func (x *CancelResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[24]
+	mi := &file_fairlane_v1_job_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2535,7 +2890,7 @@ func (x *CancelResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelResponse.ProtoReflect.Descriptor instead.
 func (*CancelResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{24}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *CancelResponse) GetCancelled() bool {
@@ -2569,7 +2924,7 @@ type RetryRequest struct {
 
 func (x *RetryRequest) Reset() {
 	*x = RetryRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[25]
+	mi := &file_fairlane_v1_job_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2581,7 +2936,7 @@ func (x *RetryRequest) String() string {
 func (*RetryRequest) ProtoMessage() {}
 
 func (x *RetryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[25]
+	mi := &file_fairlane_v1_job_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2594,7 +2949,7 @@ func (x *RetryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryRequest.ProtoReflect.Descriptor instead.
 func (*RetryRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{25}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *RetryRequest) GetId() uint64 {
@@ -2622,7 +2977,7 @@ type RetryResponse struct {
 
 func (x *RetryResponse) Reset() {
 	*x = RetryResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[26]
+	mi := &file_fairlane_v1_job_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2634,7 +2989,7 @@ func (x *RetryResponse) String() string {
 func (*RetryResponse) ProtoMessage() {}
 
 func (x *RetryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[26]
+	mi := &file_fairlane_v1_job_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2647,7 +3002,7 @@ func (x *RetryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryResponse.ProtoReflect.Descriptor instead.
 func (*RetryResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{26}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *RetryResponse) GetId() uint64 {
@@ -2683,7 +3038,7 @@ type CancelManyRequest struct {
 
 func (x *CancelManyRequest) Reset() {
 	*x = CancelManyRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[27]
+	mi := &file_fairlane_v1_job_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2695,7 +3050,7 @@ func (x *CancelManyRequest) String() string {
 func (*CancelManyRequest) ProtoMessage() {}
 
 func (x *CancelManyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[27]
+	mi := &file_fairlane_v1_job_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2708,7 +3063,7 @@ func (x *CancelManyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelManyRequest.ProtoReflect.Descriptor instead.
 func (*CancelManyRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{27}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *CancelManyRequest) GetFilter() *JobFilter {
@@ -2763,7 +3118,7 @@ type CancelManyResponse struct {
 
 func (x *CancelManyResponse) Reset() {
 	*x = CancelManyResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[28]
+	mi := &file_fairlane_v1_job_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2775,7 +3130,7 @@ func (x *CancelManyResponse) String() string {
 func (*CancelManyResponse) ProtoMessage() {}
 
 func (x *CancelManyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[28]
+	mi := &file_fairlane_v1_job_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2788,7 +3143,7 @@ func (x *CancelManyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelManyResponse.ProtoReflect.Descriptor instead.
 func (*CancelManyResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{28}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *CancelManyResponse) GetMatched() uint64 {
@@ -2839,7 +3194,7 @@ type RetryManyRequest struct {
 
 func (x *RetryManyRequest) Reset() {
 	*x = RetryManyRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[29]
+	mi := &file_fairlane_v1_job_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2851,7 +3206,7 @@ func (x *RetryManyRequest) String() string {
 func (*RetryManyRequest) ProtoMessage() {}
 
 func (x *RetryManyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[29]
+	mi := &file_fairlane_v1_job_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2864,7 +3219,7 @@ func (x *RetryManyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryManyRequest.ProtoReflect.Descriptor instead.
 func (*RetryManyRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{29}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *RetryManyRequest) GetFilter() *JobFilter {
@@ -2917,7 +3272,7 @@ type RetryManyResponse struct {
 
 func (x *RetryManyResponse) Reset() {
 	*x = RetryManyResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[30]
+	mi := &file_fairlane_v1_job_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2929,7 +3284,7 @@ func (x *RetryManyResponse) String() string {
 func (*RetryManyResponse) ProtoMessage() {}
 
 func (x *RetryManyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[30]
+	mi := &file_fairlane_v1_job_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2942,7 +3297,7 @@ func (x *RetryManyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryManyResponse.ProtoReflect.Descriptor instead.
 func (*RetryManyResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{30}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *RetryManyResponse) GetMatched() uint64 {
@@ -2996,7 +3351,7 @@ type WhyRequest struct {
 
 func (x *WhyRequest) Reset() {
 	*x = WhyRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[31]
+	mi := &file_fairlane_v1_job_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3008,7 +3363,7 @@ func (x *WhyRequest) String() string {
 func (*WhyRequest) ProtoMessage() {}
 
 func (x *WhyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[31]
+	mi := &file_fairlane_v1_job_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3021,7 +3376,7 @@ func (x *WhyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhyRequest.ProtoReflect.Descriptor instead.
 func (*WhyRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{31}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *WhyRequest) GetId() uint64 {
@@ -3071,7 +3426,7 @@ type WhyResponse struct {
 
 func (x *WhyResponse) Reset() {
 	*x = WhyResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[32]
+	mi := &file_fairlane_v1_job_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3083,7 +3438,7 @@ func (x *WhyResponse) String() string {
 func (*WhyResponse) ProtoMessage() {}
 
 func (x *WhyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[32]
+	mi := &file_fairlane_v1_job_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3096,7 +3451,7 @@ func (x *WhyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhyResponse.ProtoReflect.Descriptor instead.
 func (*WhyResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{32}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *WhyResponse) GetId() uint64 {
@@ -3210,7 +3565,7 @@ type LaneRef struct {
 
 func (x *LaneRef) Reset() {
 	*x = LaneRef{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[33]
+	mi := &file_fairlane_v1_job_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3222,7 +3577,7 @@ func (x *LaneRef) String() string {
 func (*LaneRef) ProtoMessage() {}
 
 func (x *LaneRef) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[33]
+	mi := &file_fairlane_v1_job_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3235,7 +3590,7 @@ func (x *LaneRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneRef.ProtoReflect.Descriptor instead.
 func (*LaneRef) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{33}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *LaneRef) GetWorker() string {
@@ -3295,7 +3650,7 @@ type LinePlace struct {
 
 func (x *LinePlace) Reset() {
 	*x = LinePlace{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[34]
+	mi := &file_fairlane_v1_job_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3307,7 +3662,7 @@ func (x *LinePlace) String() string {
 func (*LinePlace) ProtoMessage() {}
 
 func (x *LinePlace) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[34]
+	mi := &file_fairlane_v1_job_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3320,7 +3675,7 @@ func (x *LinePlace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinePlace.ProtoReflect.Descriptor instead.
 func (*LinePlace) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{34}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *LinePlace) GetLine() string {
@@ -3397,7 +3752,7 @@ type UserAhead struct {
 
 func (x *UserAhead) Reset() {
 	*x = UserAhead{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[35]
+	mi := &file_fairlane_v1_job_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3409,7 +3764,7 @@ func (x *UserAhead) String() string {
 func (*UserAhead) ProtoMessage() {}
 
 func (x *UserAhead) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[35]
+	mi := &file_fairlane_v1_job_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3422,7 +3777,7 @@ func (x *UserAhead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserAhead.ProtoReflect.Descriptor instead.
 func (*UserAhead) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{35}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *UserAhead) GetUser() string {
@@ -3467,14 +3822,15 @@ type Constraint struct {
 	LimitKey string `protobuf:"bytes,17,opt,name=limit_key,json=limitKey,proto3" json:"limit_key,omitempty"`
 	PeriodMs int64  `protobuf:"varint,18,opt,name=period_ms,json=periodMs,proto3" json:"period_ms,omitempty"`
 	// affinity is the job's own affinity.
-	Affinity      string `protobuf:"bytes,19,opt,name=affinity,proto3" json:"affinity,omitempty"`
+	Affinity      string   `protobuf:"bytes,19,opt,name=affinity,proto3" json:"affinity,omitempty"`
+	Jobs          []uint64 `protobuf:"varint,20,rep,packed,name=jobs,proto3" json:"jobs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Constraint) Reset() {
 	*x = Constraint{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[36]
+	mi := &file_fairlane_v1_job_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3486,7 +3842,7 @@ func (x *Constraint) String() string {
 func (*Constraint) ProtoMessage() {}
 
 func (x *Constraint) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[36]
+	mi := &file_fairlane_v1_job_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3499,7 +3855,7 @@ func (x *Constraint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Constraint.ProtoReflect.Descriptor instead.
 func (*Constraint) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{36}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Constraint) GetKind() ConstraintKind {
@@ -3635,6 +3991,13 @@ func (x *Constraint) GetAffinity() string {
 	return ""
 }
 
+func (x *Constraint) GetJobs() []uint64 {
+	if x != nil {
+		return x.Jobs
+	}
+	return nil
+}
+
 type Change struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Kind        ChangeKind             `protobuf:"varint,1,opt,name=kind,proto3,enum=fairlane.v1.ChangeKind" json:"kind,omitempty"`
@@ -3659,7 +4022,7 @@ type Change struct {
 
 func (x *Change) Reset() {
 	*x = Change{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[37]
+	mi := &file_fairlane_v1_job_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3671,7 +4034,7 @@ func (x *Change) String() string {
 func (*Change) ProtoMessage() {}
 
 func (x *Change) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[37]
+	mi := &file_fairlane_v1_job_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3684,7 +4047,7 @@ func (x *Change) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Change.ProtoReflect.Descriptor instead.
 func (*Change) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{37}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Change) GetKind() ChangeKind {
@@ -3802,7 +4165,7 @@ type Step struct {
 
 func (x *Step) Reset() {
 	*x = Step{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[38]
+	mi := &file_fairlane_v1_job_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3814,7 +4177,7 @@ func (x *Step) String() string {
 func (*Step) ProtoMessage() {}
 
 func (x *Step) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[38]
+	mi := &file_fairlane_v1_job_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3827,7 +4190,7 @@ func (x *Step) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Step.ProtoReflect.Descriptor instead.
 func (*Step) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{38}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Step) GetRule() string {
@@ -3912,7 +4275,7 @@ type WatchJobRequest struct {
 
 func (x *WatchJobRequest) Reset() {
 	*x = WatchJobRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[39]
+	mi := &file_fairlane_v1_job_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3924,7 +4287,7 @@ func (x *WatchJobRequest) String() string {
 func (*WatchJobRequest) ProtoMessage() {}
 
 func (x *WatchJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[39]
+	mi := &file_fairlane_v1_job_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3937,7 +4300,7 @@ func (x *WatchJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchJobRequest.ProtoReflect.Descriptor instead.
 func (*WatchJobRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{39}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *WatchJobRequest) GetId() uint64 {
@@ -3967,7 +4330,7 @@ type WatchJobResponse struct {
 
 func (x *WatchJobResponse) Reset() {
 	*x = WatchJobResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[40]
+	mi := &file_fairlane_v1_job_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3979,7 +4342,7 @@ func (x *WatchJobResponse) String() string {
 func (*WatchJobResponse) ProtoMessage() {}
 
 func (x *WatchJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[40]
+	mi := &file_fairlane_v1_job_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3992,7 +4355,7 @@ func (x *WatchJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchJobResponse.ProtoReflect.Descriptor instead.
 func (*WatchJobResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{40}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *WatchJobResponse) GetJob() *Job {
@@ -4032,7 +4395,7 @@ type StreamOutputRequest struct {
 
 func (x *StreamOutputRequest) Reset() {
 	*x = StreamOutputRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[41]
+	mi := &file_fairlane_v1_job_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4044,7 +4407,7 @@ func (x *StreamOutputRequest) String() string {
 func (*StreamOutputRequest) ProtoMessage() {}
 
 func (x *StreamOutputRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[41]
+	mi := &file_fairlane_v1_job_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4057,7 +4420,7 @@ func (x *StreamOutputRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamOutputRequest.ProtoReflect.Descriptor instead.
 func (*StreamOutputRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{41}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *StreamOutputRequest) GetId() uint64 {
@@ -4110,7 +4473,7 @@ type StreamOutputResponse struct {
 
 func (x *StreamOutputResponse) Reset() {
 	*x = StreamOutputResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[42]
+	mi := &file_fairlane_v1_job_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4122,7 +4485,7 @@ func (x *StreamOutputResponse) String() string {
 func (*StreamOutputResponse) ProtoMessage() {}
 
 func (x *StreamOutputResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[42]
+	mi := &file_fairlane_v1_job_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4135,7 +4498,7 @@ func (x *StreamOutputResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamOutputResponse.ProtoReflect.Descriptor instead.
 func (*StreamOutputResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{42}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *StreamOutputResponse) GetAttempt() int32 {
@@ -4202,7 +4565,7 @@ type ListFailuresRequest struct {
 
 func (x *ListFailuresRequest) Reset() {
 	*x = ListFailuresRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[43]
+	mi := &file_fairlane_v1_job_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4214,7 +4577,7 @@ func (x *ListFailuresRequest) String() string {
 func (*ListFailuresRequest) ProtoMessage() {}
 
 func (x *ListFailuresRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[43]
+	mi := &file_fairlane_v1_job_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4227,7 +4590,7 @@ func (x *ListFailuresRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFailuresRequest.ProtoReflect.Descriptor instead.
 func (*ListFailuresRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{43}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *ListFailuresRequest) GetQueue() string {
@@ -4267,7 +4630,7 @@ type ListFailuresResponse struct {
 
 func (x *ListFailuresResponse) Reset() {
 	*x = ListFailuresResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[44]
+	mi := &file_fairlane_v1_job_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4279,7 +4642,7 @@ func (x *ListFailuresResponse) String() string {
 func (*ListFailuresResponse) ProtoMessage() {}
 
 func (x *ListFailuresResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[44]
+	mi := &file_fairlane_v1_job_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4292,7 +4655,7 @@ func (x *ListFailuresResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFailuresResponse.ProtoReflect.Descriptor instead.
 func (*ListFailuresResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{44}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ListFailuresResponse) GetEnded() int64 {
@@ -4349,7 +4712,7 @@ type FailureGroup struct {
 
 func (x *FailureGroup) Reset() {
 	*x = FailureGroup{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[45]
+	mi := &file_fairlane_v1_job_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4361,7 +4724,7 @@ func (x *FailureGroup) String() string {
 func (*FailureGroup) ProtoMessage() {}
 
 func (x *FailureGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[45]
+	mi := &file_fairlane_v1_job_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4374,7 +4737,7 @@ func (x *FailureGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailureGroup.ProtoReflect.Descriptor instead.
 func (*FailureGroup) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{45}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *FailureGroup) GetError() string {
@@ -4437,7 +4800,7 @@ type FailureHour struct {
 
 func (x *FailureHour) Reset() {
 	*x = FailureHour{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[46]
+	mi := &file_fairlane_v1_job_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4449,7 +4812,7 @@ func (x *FailureHour) String() string {
 func (*FailureHour) ProtoMessage() {}
 
 func (x *FailureHour) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[46]
+	mi := &file_fairlane_v1_job_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4462,7 +4825,7 @@ func (x *FailureHour) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailureHour.ProtoReflect.Descriptor instead.
 func (*FailureHour) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{46}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *FailureHour) GetFromMs() int64 {
@@ -4522,7 +4885,7 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\vtraceparent\x18\x01 \x01(\tR\vtraceparent\x12\x1e\n" +
 	"\n" +
 	"tracestate\x18\x02 \x01(\tR\n" +
-	"tracestate\"\xb0\x02\n" +
+	"tracestate\"\xb4\x05\n" +
 	"\n" +
 	"JobOptions\x128\n" +
 	"\x05needs\x18\x01 \x03(\v2\".fairlane.v1.JobOptions.NeedsEntryR\x05needs\x12+\n" +
@@ -4530,14 +4893,48 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\n" +
 	"limited_by\x18\x03 \x03(\tR\tlimitedBy\x12\x17\n" +
 	"\x04cost\x18\x04 \x01(\x03H\x01R\x04cost\x88\x01\x01\x12\x1f\n" +
-	"\baffinity\x18\x05 \x01(\tH\x02R\baffinity\x88\x01\x01\x1a8\n" +
+	"\baffinity\x18\x05 \x01(\tH\x02R\baffinity\x88\x01\x01\x12\x1b\n" +
+	"\x06unique\x18\x06 \x01(\tH\x03R\x06unique\x88\x01\x01\x12@\n" +
+	"\funique_until\x18\a \x01(\x0e2\x18.fairlane.v1.UniqueUntilH\x04R\vuniqueUntil\x88\x01\x01\x12$\n" +
+	"\vdebounce_ms\x18\b \x01(\x03H\x05R\n" +
+	"debounceMs\x88\x01\x01\x12+\n" +
+	"\x0fmax_debounce_ms\x18\t \x01(\x03H\x06R\rmaxDebounceMs\x88\x01\x01\x12\x14\n" +
+	"\x05after\x18\n" +
+	" \x03(\x04R\x05after\x12*\n" +
+	"\x04when\x18\v \x01(\x0e2\x11.fairlane.v1.WhenH\aR\x04when\x88\x01\x01\x12\x19\n" +
+	"\x05batch\x18\f \x01(\x04H\bR\x05batch\x88\x01\x01\x12\x17\n" +
+	"\x04open\x18\r \x01(\bH\tR\x04open\x88\x01\x01\x1a8\n" +
 	"\n" +
 	"NeedsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01B\x12\n" +
 	"\x10_start_within_msB\a\n" +
 	"\x05_costB\v\n" +
-	"\t_affinity\"\xcf\x04\n" +
+	"\t_affinityB\t\n" +
+	"\a_uniqueB\x0f\n" +
+	"\r_unique_untilB\x0e\n" +
+	"\f_debounce_msB\x12\n" +
+	"\x10_max_debounce_msB\a\n" +
+	"\x05_whenB\b\n" +
+	"\x06_batchB\a\n" +
+	"\x05_open\"\xcb\x02\n" +
+	"\rPrerequisites\x12\x14\n" +
+	"\x05total\x18\x01 \x01(\x04R\x05total\x12\x1e\n" +
+	"\n" +
+	"unfinished\x18\x02 \x01(\x04R\n" +
+	"unfinished\x12\x1c\n" +
+	"\tsucceeded\x18\x03 \x01(\x04R\tsucceeded\x12\x16\n" +
+	"\x06failed\x18\x04 \x01(\x04R\x06failed\x12\x1b\n" +
+	"\ttimed_out\x18\x05 \x01(\x04R\btimedOut\x12\x1c\n" +
+	"\tcancelled\x18\x06 \x01(\x04R\tcancelled\x12\x19\n" +
+	"\bis_batch\x18\a \x01(\bR\aisBatch\x12\x12\n" +
+	"\x04open\x18\b \x01(\bR\x04open\x12\x1c\n" +
+	"\n" +
+	"seal_by_ms\x18\t \x01(\x03R\bsealByMs\x12\x18\n" +
+	"\ablocked\x18\n" +
+	" \x01(\bR\ablocked\x12\x14\n" +
+	"\x05cause\x18\v \x01(\x04R\x05cause\x12\x16\n" +
+	"\x06source\x18\f \x01(\x04R\x06source\"\xcf\x04\n" +
 	"\tJobLimits\x12\x1e\n" +
 	"\blease_ms\x18\x01 \x01(\x03H\x00R\aleaseMs\x88\x01\x01\x12&\n" +
 	"\fheartbeat_ms\x18\x02 \x01(\x03H\x01R\vheartbeatMs\x88\x01\x01\x12&\n" +
@@ -4558,8 +4955,7 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\x10_backoff_most_msB\r\n" +
 	"\v_on_timeoutB\r\n" +
 	"\v_max_run_msB\x16\n" +
-	"\x14_exclusion_window_ms\"\xc6\n" +
-	"\n" +
+	"\x14_exclusion_window_ms\"\x88\v\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x14\n" +
@@ -4609,7 +5005,8 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\x0ereserved_bytes\x18' \x01(\x04R\rreservedBytes\x12\x1e\n" +
 	"\vstart_by_ms\x18( \x01(\x03R\tstartByMs\x12/\n" +
 	"\x05trace\x18) \x01(\v2\x19.fairlane.v1.TraceContextR\x05trace\x12)\n" +
-	"\x10affinity_ignored\x18* \x01(\bR\x0faffinityIgnored\x1a9\n" +
+	"\x10affinity_ignored\x18* \x01(\bR\x0faffinityIgnored\x12@\n" +
+	"\rprerequisites\x18+ \x01(\v2\x1a.fairlane.v1.PrerequisitesR\rprerequisites\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\t\n" +
@@ -4663,7 +5060,7 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\await_ms\x18\x02 \x01(\x03R\x06waitMs\"H\n" +
 	"\fWaitResponse\x12\"\n" +
 	"\x03job\x18\x01 \x01(\v2\x10.fairlane.v1.JobR\x03job\x12\x14\n" +
-	"\x05index\x18\x02 \x01(\x04R\x05index\"\x96\x04\n" +
+	"\x05index\x18\x02 \x01(\x04R\x05index\"\xac\x04\n" +
 	"\tJobFilter\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12\x12\n" +
 	"\x04user\x18\x02 \x01(\tR\x04user\x12\x12\n" +
@@ -4679,7 +5076,8 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\x03ids\x18\v \x03(\x04R\x03ids\x12'\n" +
 	"\x0fidempotency_key\x18\f \x01(\tR\x0eidempotencyKey\x12%\n" +
 	"\x0eerror_contains\x18\r \x01(\tR\rerrorContains\x12\x1a\n" +
-	"\bretrying\x18\x0e \x01(\bR\bretrying\x1a9\n" +
+	"\bretrying\x18\x0e \x01(\bR\bretrying\x12\x14\n" +
+	"\x05batch\x18\x0f \x01(\x04R\x05batch\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xaf\x01\n" +
@@ -4772,7 +5170,7 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\testimated\x18\t \x01(\bR\testimated\"3\n" +
 	"\tUserAhead\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x12\n" +
-	"\x04jobs\x18\x02 \x01(\x04R\x04jobs\"\x94\x04\n" +
+	"\x04jobs\x18\x02 \x01(\x04R\x04jobs\"\xa8\x04\n" +
 	"\n" +
 	"Constraint\x12/\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1b.fairlane.v1.ConstraintKindR\x04kind\x12\x14\n" +
@@ -4794,7 +5192,8 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\bper_user\x18\x10 \x01(\bR\aperUser\x12\x1b\n" +
 	"\tlimit_key\x18\x11 \x01(\tR\blimitKey\x12\x1b\n" +
 	"\tperiod_ms\x18\x12 \x01(\x03R\bperiodMs\x12\x1a\n" +
-	"\baffinity\x18\x13 \x01(\tR\baffinity\"\xdf\x02\n" +
+	"\baffinity\x18\x13 \x01(\tR\baffinity\x12\x12\n" +
+	"\x04jobs\x18\x14 \x03(\x04R\x04jobs\"\xdf\x02\n" +
 	"\x06Change\x12+\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x17.fairlane.v1.ChangeKindR\x04kind\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x12\n" +
@@ -4876,7 +5275,16 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\tOnTimeout\x12\x1a\n" +
 	"\x16ON_TIMEOUT_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10ON_TIMEOUT_RETRY\x10\x01\x12\x13\n" +
-	"\x0fON_TIMEOUT_FAIL\x10\x02*\xe7\x05\n" +
+	"\x0fON_TIMEOUT_FAIL\x10\x02*]\n" +
+	"\vUniqueUntil\x12\x1c\n" +
+	"\x18UNIQUE_UNTIL_UNSPECIFIED\x10\x00\x12\x18\n" +
+	"\x14UNIQUE_UNTIL_CLAIMED\x10\x01\x12\x16\n" +
+	"\x12UNIQUE_UNTIL_ENDED\x10\x02*@\n" +
+	"\x04When\x12\x14\n" +
+	"\x10WHEN_UNSPECIFIED\x10\x00\x12\x12\n" +
+	"\x0eWHEN_SUCCEEDED\x10\x01\x12\x0e\n" +
+	"\n" +
+	"WHEN_ENDED\x10\x02*\x87\x06\n" +
 	"\x0eConstraintKind\x12\x1f\n" +
 	"\x1bCONSTRAINT_KIND_UNSPECIFIED\x10\x00\x12\x1d\n" +
 	"\x19CONSTRAINT_KIND_SCHEDULED\x10\x01\x12 \n" +
@@ -4900,7 +5308,8 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\x1dCONSTRAINT_KIND_LIMIT_RUNNING\x10\x12\x12\x1e\n" +
 	"\x1aCONSTRAINT_KIND_LIMIT_RATE\x10\x13\x12 \n" +
 	"\x1cCONSTRAINT_KIND_LIMIT_PAUSED\x10\x14\x12\x1c\n" +
-	"\x18CONSTRAINT_KIND_AFFINITY\x10\x15*\xe9\x03\n" +
+	"\x18CONSTRAINT_KIND_AFFINITY\x10\x15\x12\x1e\n" +
+	"\x1aCONSTRAINT_KIND_DEPENDENCY\x10\x16*\xa4\x04\n" +
 	"\n" +
 	"ChangeKind\x12\x1b\n" +
 	"\x17CHANGE_KIND_UNSPECIFIED\x10\x00\x12\x14\n" +
@@ -4919,7 +5328,9 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\x19CHANGE_KIND_FREE_RESOURCE\x10\f\x12\x19\n" +
 	"\x15CHANGE_KIND_HOLD_ENDS\x10\r\x12\x1b\n" +
 	"\x17CHANGE_KIND_RAISE_LIMIT\x10\x0e\x12\x1c\n" +
-	"\x18CHANGE_KIND_RESUME_LIMIT\x10\x0f2\x8d\b\n" +
+	"\x18CHANGE_KIND_RESUME_LIMIT\x10\x0f\x12\x1d\n" +
+	"\x19CHANGE_KIND_PREREQUISITES\x10\x10\x12\x1a\n" +
+	"\x16CHANGE_KIND_SEAL_BATCH\x10\x112\x8d\b\n" +
 	"\n" +
 	"JobService\x12P\n" +
 	"\vOpenSession\x12\x1f.fairlane.v1.OpenSessionRequest\x1a .fairlane.v1.OpenSessionResponse\x12D\n" +
@@ -4950,152 +5361,158 @@ func file_fairlane_v1_job_proto_rawDescGZIP() []byte {
 	return file_fairlane_v1_job_proto_rawDescData
 }
 
-var file_fairlane_v1_job_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_fairlane_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 52)
+var file_fairlane_v1_job_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
+var file_fairlane_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 53)
 var file_fairlane_v1_job_proto_goTypes = []any{
 	(JobState)(0),                // 0: fairlane.v1.JobState
 	(OnTimeout)(0),               // 1: fairlane.v1.OnTimeout
-	(ConstraintKind)(0),          // 2: fairlane.v1.ConstraintKind
-	(ChangeKind)(0),              // 3: fairlane.v1.ChangeKind
-	(*Repeat)(nil),               // 4: fairlane.v1.Repeat
-	(*NewJob)(nil),               // 5: fairlane.v1.NewJob
-	(*TraceContext)(nil),         // 6: fairlane.v1.TraceContext
-	(*JobOptions)(nil),           // 7: fairlane.v1.JobOptions
-	(*JobLimits)(nil),            // 8: fairlane.v1.JobLimits
-	(*Job)(nil),                  // 9: fairlane.v1.Job
-	(*Progress)(nil),             // 10: fairlane.v1.Progress
-	(*OpenSessionRequest)(nil),   // 11: fairlane.v1.OpenSessionRequest
-	(*OpenSessionResponse)(nil),  // 12: fairlane.v1.OpenSessionResponse
-	(*EnqueueRequest)(nil),       // 13: fairlane.v1.EnqueueRequest
-	(*EnqueueResponse)(nil),      // 14: fairlane.v1.EnqueueResponse
-	(*EnqueueManyRequest)(nil),   // 15: fairlane.v1.EnqueueManyRequest
-	(*EnqueueManyResponse)(nil),  // 16: fairlane.v1.EnqueueManyResponse
-	(*EnqueueOutcome)(nil),       // 17: fairlane.v1.EnqueueOutcome
-	(*ErrorBody)(nil),            // 18: fairlane.v1.ErrorBody
-	(*Position)(nil),             // 19: fairlane.v1.Position
-	(*GetRequest)(nil),           // 20: fairlane.v1.GetRequest
-	(*GetResponse)(nil),          // 21: fairlane.v1.GetResponse
-	(*WaitRequest)(nil),          // 22: fairlane.v1.WaitRequest
-	(*WaitResponse)(nil),         // 23: fairlane.v1.WaitResponse
-	(*JobFilter)(nil),            // 24: fairlane.v1.JobFilter
-	(*ListRequest)(nil),          // 25: fairlane.v1.ListRequest
-	(*ListResponse)(nil),         // 26: fairlane.v1.ListResponse
-	(*CancelRequest)(nil),        // 27: fairlane.v1.CancelRequest
-	(*CancelResponse)(nil),       // 28: fairlane.v1.CancelResponse
-	(*RetryRequest)(nil),         // 29: fairlane.v1.RetryRequest
-	(*RetryResponse)(nil),        // 30: fairlane.v1.RetryResponse
-	(*CancelManyRequest)(nil),    // 31: fairlane.v1.CancelManyRequest
-	(*CancelManyResponse)(nil),   // 32: fairlane.v1.CancelManyResponse
-	(*RetryManyRequest)(nil),     // 33: fairlane.v1.RetryManyRequest
-	(*RetryManyResponse)(nil),    // 34: fairlane.v1.RetryManyResponse
-	(*WhyRequest)(nil),           // 35: fairlane.v1.WhyRequest
-	(*WhyResponse)(nil),          // 36: fairlane.v1.WhyResponse
-	(*LaneRef)(nil),              // 37: fairlane.v1.LaneRef
-	(*LinePlace)(nil),            // 38: fairlane.v1.LinePlace
-	(*UserAhead)(nil),            // 39: fairlane.v1.UserAhead
-	(*Constraint)(nil),           // 40: fairlane.v1.Constraint
-	(*Change)(nil),               // 41: fairlane.v1.Change
-	(*Step)(nil),                 // 42: fairlane.v1.Step
-	(*WatchJobRequest)(nil),      // 43: fairlane.v1.WatchJobRequest
-	(*WatchJobResponse)(nil),     // 44: fairlane.v1.WatchJobResponse
-	(*StreamOutputRequest)(nil),  // 45: fairlane.v1.StreamOutputRequest
-	(*StreamOutputResponse)(nil), // 46: fairlane.v1.StreamOutputResponse
-	(*ListFailuresRequest)(nil),  // 47: fairlane.v1.ListFailuresRequest
-	(*ListFailuresResponse)(nil), // 48: fairlane.v1.ListFailuresResponse
-	(*FailureGroup)(nil),         // 49: fairlane.v1.FailureGroup
-	(*FailureHour)(nil),          // 50: fairlane.v1.FailureHour
-	nil,                          // 51: fairlane.v1.NewJob.LabelsEntry
-	nil,                          // 52: fairlane.v1.JobOptions.NeedsEntry
-	nil,                          // 53: fairlane.v1.Job.LabelsEntry
-	nil,                          // 54: fairlane.v1.ErrorBody.MetadataEntry
-	nil,                          // 55: fairlane.v1.JobFilter.LabelsEntry
+	(UniqueUntil)(0),             // 2: fairlane.v1.UniqueUntil
+	(When)(0),                    // 3: fairlane.v1.When
+	(ConstraintKind)(0),          // 4: fairlane.v1.ConstraintKind
+	(ChangeKind)(0),              // 5: fairlane.v1.ChangeKind
+	(*Repeat)(nil),               // 6: fairlane.v1.Repeat
+	(*NewJob)(nil),               // 7: fairlane.v1.NewJob
+	(*TraceContext)(nil),         // 8: fairlane.v1.TraceContext
+	(*JobOptions)(nil),           // 9: fairlane.v1.JobOptions
+	(*Prerequisites)(nil),        // 10: fairlane.v1.Prerequisites
+	(*JobLimits)(nil),            // 11: fairlane.v1.JobLimits
+	(*Job)(nil),                  // 12: fairlane.v1.Job
+	(*Progress)(nil),             // 13: fairlane.v1.Progress
+	(*OpenSessionRequest)(nil),   // 14: fairlane.v1.OpenSessionRequest
+	(*OpenSessionResponse)(nil),  // 15: fairlane.v1.OpenSessionResponse
+	(*EnqueueRequest)(nil),       // 16: fairlane.v1.EnqueueRequest
+	(*EnqueueResponse)(nil),      // 17: fairlane.v1.EnqueueResponse
+	(*EnqueueManyRequest)(nil),   // 18: fairlane.v1.EnqueueManyRequest
+	(*EnqueueManyResponse)(nil),  // 19: fairlane.v1.EnqueueManyResponse
+	(*EnqueueOutcome)(nil),       // 20: fairlane.v1.EnqueueOutcome
+	(*ErrorBody)(nil),            // 21: fairlane.v1.ErrorBody
+	(*Position)(nil),             // 22: fairlane.v1.Position
+	(*GetRequest)(nil),           // 23: fairlane.v1.GetRequest
+	(*GetResponse)(nil),          // 24: fairlane.v1.GetResponse
+	(*WaitRequest)(nil),          // 25: fairlane.v1.WaitRequest
+	(*WaitResponse)(nil),         // 26: fairlane.v1.WaitResponse
+	(*JobFilter)(nil),            // 27: fairlane.v1.JobFilter
+	(*ListRequest)(nil),          // 28: fairlane.v1.ListRequest
+	(*ListResponse)(nil),         // 29: fairlane.v1.ListResponse
+	(*CancelRequest)(nil),        // 30: fairlane.v1.CancelRequest
+	(*CancelResponse)(nil),       // 31: fairlane.v1.CancelResponse
+	(*RetryRequest)(nil),         // 32: fairlane.v1.RetryRequest
+	(*RetryResponse)(nil),        // 33: fairlane.v1.RetryResponse
+	(*CancelManyRequest)(nil),    // 34: fairlane.v1.CancelManyRequest
+	(*CancelManyResponse)(nil),   // 35: fairlane.v1.CancelManyResponse
+	(*RetryManyRequest)(nil),     // 36: fairlane.v1.RetryManyRequest
+	(*RetryManyResponse)(nil),    // 37: fairlane.v1.RetryManyResponse
+	(*WhyRequest)(nil),           // 38: fairlane.v1.WhyRequest
+	(*WhyResponse)(nil),          // 39: fairlane.v1.WhyResponse
+	(*LaneRef)(nil),              // 40: fairlane.v1.LaneRef
+	(*LinePlace)(nil),            // 41: fairlane.v1.LinePlace
+	(*UserAhead)(nil),            // 42: fairlane.v1.UserAhead
+	(*Constraint)(nil),           // 43: fairlane.v1.Constraint
+	(*Change)(nil),               // 44: fairlane.v1.Change
+	(*Step)(nil),                 // 45: fairlane.v1.Step
+	(*WatchJobRequest)(nil),      // 46: fairlane.v1.WatchJobRequest
+	(*WatchJobResponse)(nil),     // 47: fairlane.v1.WatchJobResponse
+	(*StreamOutputRequest)(nil),  // 48: fairlane.v1.StreamOutputRequest
+	(*StreamOutputResponse)(nil), // 49: fairlane.v1.StreamOutputResponse
+	(*ListFailuresRequest)(nil),  // 50: fairlane.v1.ListFailuresRequest
+	(*ListFailuresResponse)(nil), // 51: fairlane.v1.ListFailuresResponse
+	(*FailureGroup)(nil),         // 52: fairlane.v1.FailureGroup
+	(*FailureHour)(nil),          // 53: fairlane.v1.FailureHour
+	nil,                          // 54: fairlane.v1.NewJob.LabelsEntry
+	nil,                          // 55: fairlane.v1.JobOptions.NeedsEntry
+	nil,                          // 56: fairlane.v1.Job.LabelsEntry
+	nil,                          // 57: fairlane.v1.ErrorBody.MetadataEntry
+	nil,                          // 58: fairlane.v1.JobFilter.LabelsEntry
 }
 var file_fairlane_v1_job_proto_depIdxs = []int32{
-	8,  // 0: fairlane.v1.NewJob.limits:type_name -> fairlane.v1.JobLimits
-	51, // 1: fairlane.v1.NewJob.labels:type_name -> fairlane.v1.NewJob.LabelsEntry
-	7,  // 2: fairlane.v1.NewJob.options:type_name -> fairlane.v1.JobOptions
-	6,  // 3: fairlane.v1.NewJob.trace:type_name -> fairlane.v1.TraceContext
-	52, // 4: fairlane.v1.JobOptions.needs:type_name -> fairlane.v1.JobOptions.NeedsEntry
-	1,  // 5: fairlane.v1.JobLimits.on_timeout:type_name -> fairlane.v1.OnTimeout
-	0,  // 6: fairlane.v1.Job.state:type_name -> fairlane.v1.JobState
-	53, // 7: fairlane.v1.Job.labels:type_name -> fairlane.v1.Job.LabelsEntry
-	10, // 8: fairlane.v1.Job.progress:type_name -> fairlane.v1.Progress
-	8,  // 9: fairlane.v1.Job.limits:type_name -> fairlane.v1.JobLimits
-	7,  // 10: fairlane.v1.Job.options:type_name -> fairlane.v1.JobOptions
-	6,  // 11: fairlane.v1.Job.trace:type_name -> fairlane.v1.TraceContext
-	5,  // 12: fairlane.v1.EnqueueRequest.job:type_name -> fairlane.v1.NewJob
-	4,  // 13: fairlane.v1.EnqueueRequest.repeat:type_name -> fairlane.v1.Repeat
-	19, // 14: fairlane.v1.EnqueueResponse.position:type_name -> fairlane.v1.Position
-	5,  // 15: fairlane.v1.EnqueueManyRequest.jobs:type_name -> fairlane.v1.NewJob
-	4,  // 16: fairlane.v1.EnqueueManyRequest.repeat:type_name -> fairlane.v1.Repeat
-	17, // 17: fairlane.v1.EnqueueManyResponse.results:type_name -> fairlane.v1.EnqueueOutcome
-	19, // 18: fairlane.v1.EnqueueManyResponse.position:type_name -> fairlane.v1.Position
-	18, // 19: fairlane.v1.EnqueueOutcome.error:type_name -> fairlane.v1.ErrorBody
-	54, // 20: fairlane.v1.ErrorBody.metadata:type_name -> fairlane.v1.ErrorBody.MetadataEntry
-	9,  // 21: fairlane.v1.GetResponse.job:type_name -> fairlane.v1.Job
-	9,  // 22: fairlane.v1.WaitResponse.job:type_name -> fairlane.v1.Job
-	0,  // 23: fairlane.v1.JobFilter.states:type_name -> fairlane.v1.JobState
-	55, // 24: fairlane.v1.JobFilter.labels:type_name -> fairlane.v1.JobFilter.LabelsEntry
-	24, // 25: fairlane.v1.ListRequest.filter:type_name -> fairlane.v1.JobFilter
-	9,  // 26: fairlane.v1.ListResponse.jobs:type_name -> fairlane.v1.Job
-	4,  // 27: fairlane.v1.CancelRequest.repeat:type_name -> fairlane.v1.Repeat
-	0,  // 28: fairlane.v1.CancelResponse.state:type_name -> fairlane.v1.JobState
-	19, // 29: fairlane.v1.CancelResponse.position:type_name -> fairlane.v1.Position
-	4,  // 30: fairlane.v1.RetryRequest.repeat:type_name -> fairlane.v1.Repeat
-	19, // 31: fairlane.v1.RetryResponse.position:type_name -> fairlane.v1.Position
-	24, // 32: fairlane.v1.CancelManyRequest.filter:type_name -> fairlane.v1.JobFilter
-	19, // 33: fairlane.v1.CancelManyResponse.position:type_name -> fairlane.v1.Position
-	24, // 34: fairlane.v1.RetryManyRequest.filter:type_name -> fairlane.v1.JobFilter
-	19, // 35: fairlane.v1.RetryManyResponse.position:type_name -> fairlane.v1.Position
-	18, // 36: fairlane.v1.RetryManyResponse.refused:type_name -> fairlane.v1.ErrorBody
-	0,  // 37: fairlane.v1.WhyResponse.state:type_name -> fairlane.v1.JobState
-	38, // 38: fairlane.v1.WhyResponse.lines:type_name -> fairlane.v1.LinePlace
-	40, // 39: fairlane.v1.WhyResponse.constraints:type_name -> fairlane.v1.Constraint
-	41, // 40: fairlane.v1.WhyResponse.start:type_name -> fairlane.v1.Change
-	37, // 41: fairlane.v1.WhyResponse.lane:type_name -> fairlane.v1.LaneRef
-	42, // 42: fairlane.v1.WhyResponse.steps:type_name -> fairlane.v1.Step
-	39, // 43: fairlane.v1.LinePlace.users:type_name -> fairlane.v1.UserAhead
-	2,  // 44: fairlane.v1.Constraint.kind:type_name -> fairlane.v1.ConstraintKind
-	37, // 45: fairlane.v1.Constraint.lane:type_name -> fairlane.v1.LaneRef
-	3,  // 46: fairlane.v1.Change.kind:type_name -> fairlane.v1.ChangeKind
-	9,  // 47: fairlane.v1.WatchJobResponse.job:type_name -> fairlane.v1.Job
-	10, // 48: fairlane.v1.StreamOutputResponse.progress:type_name -> fairlane.v1.Progress
-	0,  // 49: fairlane.v1.StreamOutputResponse.state:type_name -> fairlane.v1.JobState
-	49, // 50: fairlane.v1.ListFailuresResponse.failures:type_name -> fairlane.v1.FailureGroup
-	50, // 51: fairlane.v1.ListFailuresResponse.hours:type_name -> fairlane.v1.FailureHour
-	11, // 52: fairlane.v1.JobService.OpenSession:input_type -> fairlane.v1.OpenSessionRequest
-	13, // 53: fairlane.v1.JobService.Enqueue:input_type -> fairlane.v1.EnqueueRequest
-	15, // 54: fairlane.v1.JobService.EnqueueMany:input_type -> fairlane.v1.EnqueueManyRequest
-	20, // 55: fairlane.v1.JobService.Get:input_type -> fairlane.v1.GetRequest
-	22, // 56: fairlane.v1.JobService.Wait:input_type -> fairlane.v1.WaitRequest
-	25, // 57: fairlane.v1.JobService.List:input_type -> fairlane.v1.ListRequest
-	27, // 58: fairlane.v1.JobService.Cancel:input_type -> fairlane.v1.CancelRequest
-	29, // 59: fairlane.v1.JobService.Retry:input_type -> fairlane.v1.RetryRequest
-	31, // 60: fairlane.v1.JobService.CancelMany:input_type -> fairlane.v1.CancelManyRequest
-	33, // 61: fairlane.v1.JobService.RetryMany:input_type -> fairlane.v1.RetryManyRequest
-	35, // 62: fairlane.v1.JobService.Why:input_type -> fairlane.v1.WhyRequest
-	47, // 63: fairlane.v1.JobService.ListFailures:input_type -> fairlane.v1.ListFailuresRequest
-	43, // 64: fairlane.v1.JobService.WatchJob:input_type -> fairlane.v1.WatchJobRequest
-	45, // 65: fairlane.v1.JobService.StreamOutput:input_type -> fairlane.v1.StreamOutputRequest
-	12, // 66: fairlane.v1.JobService.OpenSession:output_type -> fairlane.v1.OpenSessionResponse
-	14, // 67: fairlane.v1.JobService.Enqueue:output_type -> fairlane.v1.EnqueueResponse
-	16, // 68: fairlane.v1.JobService.EnqueueMany:output_type -> fairlane.v1.EnqueueManyResponse
-	21, // 69: fairlane.v1.JobService.Get:output_type -> fairlane.v1.GetResponse
-	23, // 70: fairlane.v1.JobService.Wait:output_type -> fairlane.v1.WaitResponse
-	26, // 71: fairlane.v1.JobService.List:output_type -> fairlane.v1.ListResponse
-	28, // 72: fairlane.v1.JobService.Cancel:output_type -> fairlane.v1.CancelResponse
-	30, // 73: fairlane.v1.JobService.Retry:output_type -> fairlane.v1.RetryResponse
-	32, // 74: fairlane.v1.JobService.CancelMany:output_type -> fairlane.v1.CancelManyResponse
-	34, // 75: fairlane.v1.JobService.RetryMany:output_type -> fairlane.v1.RetryManyResponse
-	36, // 76: fairlane.v1.JobService.Why:output_type -> fairlane.v1.WhyResponse
-	48, // 77: fairlane.v1.JobService.ListFailures:output_type -> fairlane.v1.ListFailuresResponse
-	44, // 78: fairlane.v1.JobService.WatchJob:output_type -> fairlane.v1.WatchJobResponse
-	46, // 79: fairlane.v1.JobService.StreamOutput:output_type -> fairlane.v1.StreamOutputResponse
-	66, // [66:80] is the sub-list for method output_type
-	52, // [52:66] is the sub-list for method input_type
-	52, // [52:52] is the sub-list for extension type_name
-	52, // [52:52] is the sub-list for extension extendee
-	0,  // [0:52] is the sub-list for field type_name
+	11, // 0: fairlane.v1.NewJob.limits:type_name -> fairlane.v1.JobLimits
+	54, // 1: fairlane.v1.NewJob.labels:type_name -> fairlane.v1.NewJob.LabelsEntry
+	9,  // 2: fairlane.v1.NewJob.options:type_name -> fairlane.v1.JobOptions
+	8,  // 3: fairlane.v1.NewJob.trace:type_name -> fairlane.v1.TraceContext
+	55, // 4: fairlane.v1.JobOptions.needs:type_name -> fairlane.v1.JobOptions.NeedsEntry
+	2,  // 5: fairlane.v1.JobOptions.unique_until:type_name -> fairlane.v1.UniqueUntil
+	3,  // 6: fairlane.v1.JobOptions.when:type_name -> fairlane.v1.When
+	1,  // 7: fairlane.v1.JobLimits.on_timeout:type_name -> fairlane.v1.OnTimeout
+	0,  // 8: fairlane.v1.Job.state:type_name -> fairlane.v1.JobState
+	56, // 9: fairlane.v1.Job.labels:type_name -> fairlane.v1.Job.LabelsEntry
+	13, // 10: fairlane.v1.Job.progress:type_name -> fairlane.v1.Progress
+	11, // 11: fairlane.v1.Job.limits:type_name -> fairlane.v1.JobLimits
+	9,  // 12: fairlane.v1.Job.options:type_name -> fairlane.v1.JobOptions
+	8,  // 13: fairlane.v1.Job.trace:type_name -> fairlane.v1.TraceContext
+	10, // 14: fairlane.v1.Job.prerequisites:type_name -> fairlane.v1.Prerequisites
+	7,  // 15: fairlane.v1.EnqueueRequest.job:type_name -> fairlane.v1.NewJob
+	6,  // 16: fairlane.v1.EnqueueRequest.repeat:type_name -> fairlane.v1.Repeat
+	22, // 17: fairlane.v1.EnqueueResponse.position:type_name -> fairlane.v1.Position
+	7,  // 18: fairlane.v1.EnqueueManyRequest.jobs:type_name -> fairlane.v1.NewJob
+	6,  // 19: fairlane.v1.EnqueueManyRequest.repeat:type_name -> fairlane.v1.Repeat
+	20, // 20: fairlane.v1.EnqueueManyResponse.results:type_name -> fairlane.v1.EnqueueOutcome
+	22, // 21: fairlane.v1.EnqueueManyResponse.position:type_name -> fairlane.v1.Position
+	21, // 22: fairlane.v1.EnqueueOutcome.error:type_name -> fairlane.v1.ErrorBody
+	57, // 23: fairlane.v1.ErrorBody.metadata:type_name -> fairlane.v1.ErrorBody.MetadataEntry
+	12, // 24: fairlane.v1.GetResponse.job:type_name -> fairlane.v1.Job
+	12, // 25: fairlane.v1.WaitResponse.job:type_name -> fairlane.v1.Job
+	0,  // 26: fairlane.v1.JobFilter.states:type_name -> fairlane.v1.JobState
+	58, // 27: fairlane.v1.JobFilter.labels:type_name -> fairlane.v1.JobFilter.LabelsEntry
+	27, // 28: fairlane.v1.ListRequest.filter:type_name -> fairlane.v1.JobFilter
+	12, // 29: fairlane.v1.ListResponse.jobs:type_name -> fairlane.v1.Job
+	6,  // 30: fairlane.v1.CancelRequest.repeat:type_name -> fairlane.v1.Repeat
+	0,  // 31: fairlane.v1.CancelResponse.state:type_name -> fairlane.v1.JobState
+	22, // 32: fairlane.v1.CancelResponse.position:type_name -> fairlane.v1.Position
+	6,  // 33: fairlane.v1.RetryRequest.repeat:type_name -> fairlane.v1.Repeat
+	22, // 34: fairlane.v1.RetryResponse.position:type_name -> fairlane.v1.Position
+	27, // 35: fairlane.v1.CancelManyRequest.filter:type_name -> fairlane.v1.JobFilter
+	22, // 36: fairlane.v1.CancelManyResponse.position:type_name -> fairlane.v1.Position
+	27, // 37: fairlane.v1.RetryManyRequest.filter:type_name -> fairlane.v1.JobFilter
+	22, // 38: fairlane.v1.RetryManyResponse.position:type_name -> fairlane.v1.Position
+	21, // 39: fairlane.v1.RetryManyResponse.refused:type_name -> fairlane.v1.ErrorBody
+	0,  // 40: fairlane.v1.WhyResponse.state:type_name -> fairlane.v1.JobState
+	41, // 41: fairlane.v1.WhyResponse.lines:type_name -> fairlane.v1.LinePlace
+	43, // 42: fairlane.v1.WhyResponse.constraints:type_name -> fairlane.v1.Constraint
+	44, // 43: fairlane.v1.WhyResponse.start:type_name -> fairlane.v1.Change
+	40, // 44: fairlane.v1.WhyResponse.lane:type_name -> fairlane.v1.LaneRef
+	45, // 45: fairlane.v1.WhyResponse.steps:type_name -> fairlane.v1.Step
+	42, // 46: fairlane.v1.LinePlace.users:type_name -> fairlane.v1.UserAhead
+	4,  // 47: fairlane.v1.Constraint.kind:type_name -> fairlane.v1.ConstraintKind
+	40, // 48: fairlane.v1.Constraint.lane:type_name -> fairlane.v1.LaneRef
+	5,  // 49: fairlane.v1.Change.kind:type_name -> fairlane.v1.ChangeKind
+	12, // 50: fairlane.v1.WatchJobResponse.job:type_name -> fairlane.v1.Job
+	13, // 51: fairlane.v1.StreamOutputResponse.progress:type_name -> fairlane.v1.Progress
+	0,  // 52: fairlane.v1.StreamOutputResponse.state:type_name -> fairlane.v1.JobState
+	52, // 53: fairlane.v1.ListFailuresResponse.failures:type_name -> fairlane.v1.FailureGroup
+	53, // 54: fairlane.v1.ListFailuresResponse.hours:type_name -> fairlane.v1.FailureHour
+	14, // 55: fairlane.v1.JobService.OpenSession:input_type -> fairlane.v1.OpenSessionRequest
+	16, // 56: fairlane.v1.JobService.Enqueue:input_type -> fairlane.v1.EnqueueRequest
+	18, // 57: fairlane.v1.JobService.EnqueueMany:input_type -> fairlane.v1.EnqueueManyRequest
+	23, // 58: fairlane.v1.JobService.Get:input_type -> fairlane.v1.GetRequest
+	25, // 59: fairlane.v1.JobService.Wait:input_type -> fairlane.v1.WaitRequest
+	28, // 60: fairlane.v1.JobService.List:input_type -> fairlane.v1.ListRequest
+	30, // 61: fairlane.v1.JobService.Cancel:input_type -> fairlane.v1.CancelRequest
+	32, // 62: fairlane.v1.JobService.Retry:input_type -> fairlane.v1.RetryRequest
+	34, // 63: fairlane.v1.JobService.CancelMany:input_type -> fairlane.v1.CancelManyRequest
+	36, // 64: fairlane.v1.JobService.RetryMany:input_type -> fairlane.v1.RetryManyRequest
+	38, // 65: fairlane.v1.JobService.Why:input_type -> fairlane.v1.WhyRequest
+	50, // 66: fairlane.v1.JobService.ListFailures:input_type -> fairlane.v1.ListFailuresRequest
+	46, // 67: fairlane.v1.JobService.WatchJob:input_type -> fairlane.v1.WatchJobRequest
+	48, // 68: fairlane.v1.JobService.StreamOutput:input_type -> fairlane.v1.StreamOutputRequest
+	15, // 69: fairlane.v1.JobService.OpenSession:output_type -> fairlane.v1.OpenSessionResponse
+	17, // 70: fairlane.v1.JobService.Enqueue:output_type -> fairlane.v1.EnqueueResponse
+	19, // 71: fairlane.v1.JobService.EnqueueMany:output_type -> fairlane.v1.EnqueueManyResponse
+	24, // 72: fairlane.v1.JobService.Get:output_type -> fairlane.v1.GetResponse
+	26, // 73: fairlane.v1.JobService.Wait:output_type -> fairlane.v1.WaitResponse
+	29, // 74: fairlane.v1.JobService.List:output_type -> fairlane.v1.ListResponse
+	31, // 75: fairlane.v1.JobService.Cancel:output_type -> fairlane.v1.CancelResponse
+	33, // 76: fairlane.v1.JobService.Retry:output_type -> fairlane.v1.RetryResponse
+	35, // 77: fairlane.v1.JobService.CancelMany:output_type -> fairlane.v1.CancelManyResponse
+	37, // 78: fairlane.v1.JobService.RetryMany:output_type -> fairlane.v1.RetryManyResponse
+	39, // 79: fairlane.v1.JobService.Why:output_type -> fairlane.v1.WhyResponse
+	51, // 80: fairlane.v1.JobService.ListFailures:output_type -> fairlane.v1.ListFailuresResponse
+	47, // 81: fairlane.v1.JobService.WatchJob:output_type -> fairlane.v1.WatchJobResponse
+	49, // 82: fairlane.v1.JobService.StreamOutput:output_type -> fairlane.v1.StreamOutputResponse
+	69, // [69:83] is the sub-list for method output_type
+	55, // [55:69] is the sub-list for method input_type
+	55, // [55:55] is the sub-list for extension type_name
+	55, // [55:55] is the sub-list for extension extendee
+	0,  // [0:55] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_v1_job_proto_init() }
@@ -5108,8 +5525,8 @@ func file_fairlane_v1_job_proto_init() {
 		(*NewJob_Data)(nil),
 	}
 	file_fairlane_v1_job_proto_msgTypes[3].OneofWrappers = []any{}
-	file_fairlane_v1_job_proto_msgTypes[4].OneofWrappers = []any{}
-	file_fairlane_v1_job_proto_msgTypes[5].OneofWrappers = []any{
+	file_fairlane_v1_job_proto_msgTypes[5].OneofWrappers = []any{}
+	file_fairlane_v1_job_proto_msgTypes[6].OneofWrappers = []any{
 		(*Job_Json)(nil),
 		(*Job_Data)(nil),
 	}
@@ -5118,8 +5535,8 @@ func file_fairlane_v1_job_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fairlane_v1_job_proto_rawDesc), len(file_fairlane_v1_job_proto_rawDesc)),
-			NumEnums:      4,
-			NumMessages:   52,
+			NumEnums:      6,
+			NumMessages:   53,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -72,6 +72,104 @@ func (OnTimeout) EnumDescriptor() ([]byte, []int) {
 	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{0}
 }
 
+type UniqueUntil int32
+
+const (
+	UniqueUntil_UNIQUE_UNTIL_UNSPECIFIED UniqueUntil = 0
+	UniqueUntil_UNIQUE_UNTIL_CLAIMED     UniqueUntil = 1
+	UniqueUntil_UNIQUE_UNTIL_ENDED       UniqueUntil = 2
+)
+
+// Enum value maps for UniqueUntil.
+var (
+	UniqueUntil_name = map[int32]string{
+		0: "UNIQUE_UNTIL_UNSPECIFIED",
+		1: "UNIQUE_UNTIL_CLAIMED",
+		2: "UNIQUE_UNTIL_ENDED",
+	}
+	UniqueUntil_value = map[string]int32{
+		"UNIQUE_UNTIL_UNSPECIFIED": 0,
+		"UNIQUE_UNTIL_CLAIMED":     1,
+		"UNIQUE_UNTIL_ENDED":       2,
+	}
+)
+
+func (x UniqueUntil) Enum() *UniqueUntil {
+	p := new(UniqueUntil)
+	*p = x
+	return p
+}
+
+func (x UniqueUntil) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (UniqueUntil) Descriptor() protoreflect.EnumDescriptor {
+	return file_fairlane_log_v1_batch_proto_enumTypes[1].Descriptor()
+}
+
+func (UniqueUntil) Type() protoreflect.EnumType {
+	return &file_fairlane_log_v1_batch_proto_enumTypes[1]
+}
+
+func (x UniqueUntil) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use UniqueUntil.Descriptor instead.
+func (UniqueUntil) EnumDescriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{1}
+}
+
+type When int32
+
+const (
+	When_WHEN_UNSPECIFIED When = 0
+	When_WHEN_SUCCEEDED   When = 1
+	When_WHEN_ENDED       When = 2
+)
+
+// Enum value maps for When.
+var (
+	When_name = map[int32]string{
+		0: "WHEN_UNSPECIFIED",
+		1: "WHEN_SUCCEEDED",
+		2: "WHEN_ENDED",
+	}
+	When_value = map[string]int32{
+		"WHEN_UNSPECIFIED": 0,
+		"WHEN_SUCCEEDED":   1,
+		"WHEN_ENDED":       2,
+	}
+)
+
+func (x When) Enum() *When {
+	p := new(When)
+	*p = x
+	return p
+}
+
+func (x When) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (When) Descriptor() protoreflect.EnumDescriptor {
+	return file_fairlane_log_v1_batch_proto_enumTypes[2].Descriptor()
+}
+
+func (When) Type() protoreflect.EnumType {
+	return &file_fairlane_log_v1_batch_proto_enumTypes[2]
+}
+
+func (x When) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use When.Descriptor instead.
+func (When) EnumDescriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{2}
+}
+
 type Mode int32
 
 const (
@@ -109,11 +207,11 @@ func (x Mode) String() string {
 }
 
 func (Mode) Descriptor() protoreflect.EnumDescriptor {
-	return file_fairlane_log_v1_batch_proto_enumTypes[1].Descriptor()
+	return file_fairlane_log_v1_batch_proto_enumTypes[3].Descriptor()
 }
 
 func (Mode) Type() protoreflect.EnumType {
-	return &file_fairlane_log_v1_batch_proto_enumTypes[1]
+	return &file_fairlane_log_v1_batch_proto_enumTypes[3]
 }
 
 func (x Mode) Number() protoreflect.EnumNumber {
@@ -122,7 +220,7 @@ func (x Mode) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Mode.Descriptor instead.
 func (Mode) EnumDescriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{1}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{3}
 }
 
 // LimitPer says what a limit counts separately. The limit messages have the fields of the API's, and all are since rules 8.
@@ -162,11 +260,11 @@ func (x LimitPer) String() string {
 }
 
 func (LimitPer) Descriptor() protoreflect.EnumDescriptor {
-	return file_fairlane_log_v1_batch_proto_enumTypes[2].Descriptor()
+	return file_fairlane_log_v1_batch_proto_enumTypes[4].Descriptor()
 }
 
 func (LimitPer) Type() protoreflect.EnumType {
-	return &file_fairlane_log_v1_batch_proto_enumTypes[2]
+	return &file_fairlane_log_v1_batch_proto_enumTypes[4]
 }
 
 func (x LimitPer) Number() protoreflect.EnumNumber {
@@ -175,7 +273,7 @@ func (x LimitPer) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use LimitPer.Descriptor instead.
 func (LimitPer) EnumDescriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{2}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{4}
 }
 
 // CatchUp says what becomes of several fire times that are due at once.
@@ -218,11 +316,11 @@ func (x CatchUp) String() string {
 }
 
 func (CatchUp) Descriptor() protoreflect.EnumDescriptor {
-	return file_fairlane_log_v1_batch_proto_enumTypes[3].Descriptor()
+	return file_fairlane_log_v1_batch_proto_enumTypes[5].Descriptor()
 }
 
 func (CatchUp) Type() protoreflect.EnumType {
-	return &file_fairlane_log_v1_batch_proto_enumTypes[3]
+	return &file_fairlane_log_v1_batch_proto_enumTypes[5]
 }
 
 func (x CatchUp) Number() protoreflect.EnumNumber {
@@ -231,7 +329,7 @@ func (x CatchUp) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use CatchUp.Descriptor instead.
 func (CatchUp) EnumDescriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{3}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{5}
 }
 
 // Overlap says what becomes of a fire time that comes while max_instances run.
@@ -269,11 +367,11 @@ func (x Overlap) String() string {
 }
 
 func (Overlap) Descriptor() protoreflect.EnumDescriptor {
-	return file_fairlane_log_v1_batch_proto_enumTypes[4].Descriptor()
+	return file_fairlane_log_v1_batch_proto_enumTypes[6].Descriptor()
 }
 
 func (Overlap) Type() protoreflect.EnumType {
-	return &file_fairlane_log_v1_batch_proto_enumTypes[4]
+	return &file_fairlane_log_v1_batch_proto_enumTypes[6]
 }
 
 func (x Overlap) Number() protoreflect.EnumNumber {
@@ -282,7 +380,7 @@ func (x Overlap) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Overlap.Descriptor instead.
 func (Overlap) EnumDescriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{4}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{6}
 }
 
 // Role of an API key. A key may have several.
@@ -328,11 +426,11 @@ func (x Role) String() string {
 }
 
 func (Role) Descriptor() protoreflect.EnumDescriptor {
-	return file_fairlane_log_v1_batch_proto_enumTypes[5].Descriptor()
+	return file_fairlane_log_v1_batch_proto_enumTypes[7].Descriptor()
 }
 
 func (Role) Type() protoreflect.EnumType {
-	return &file_fairlane_log_v1_batch_proto_enumTypes[5]
+	return &file_fairlane_log_v1_batch_proto_enumTypes[7]
 }
 
 func (x Role) Number() protoreflect.EnumNumber {
@@ -341,7 +439,7 @@ func (x Role) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Role.Descriptor instead.
 func (Role) EnumDescriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{5}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{7}
 }
 
 // Auth says whether callers need a key or certificate.
@@ -384,11 +482,11 @@ func (x Auth) String() string {
 }
 
 func (Auth) Descriptor() protoreflect.EnumDescriptor {
-	return file_fairlane_log_v1_batch_proto_enumTypes[6].Descriptor()
+	return file_fairlane_log_v1_batch_proto_enumTypes[8].Descriptor()
 }
 
 func (Auth) Type() protoreflect.EnumType {
-	return &file_fairlane_log_v1_batch_proto_enumTypes[6]
+	return &file_fairlane_log_v1_batch_proto_enumTypes[8]
 }
 
 func (x Auth) Number() protoreflect.EnumNumber {
@@ -397,7 +495,7 @@ func (x Auth) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Auth.Descriptor instead.
 func (Auth) EnumDescriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{6}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{8}
 }
 
 type Reason int32
@@ -455,6 +553,11 @@ const (
 	Reason_REASON_UNKNOWN_LIMIT Reason = 29
 	// Something names the limit: params limit, and one of jobs (their number), queue or schedule (a name).
 	Reason_REASON_LIMIT_IN_USE Reason = 30
+	// The batch takes no more members: params job, state, and cause if a prerequisite cancelled it.
+	Reason_REASON_BATCH_CLOSED Reason = 31
+	// The holder of a unique key lacks a dependency that its duplicate asks for: params unique, option, and job unless the holder is in the
+	// same command.
+	Reason_REASON_UNIQUE_CONFLICT Reason = 32
 )
 
 // Enum value maps for Reason.
@@ -491,6 +594,8 @@ var (
 		28: "REASON_QUOTA_EXCEEDED",
 		29: "REASON_UNKNOWN_LIMIT",
 		30: "REASON_LIMIT_IN_USE",
+		31: "REASON_BATCH_CLOSED",
+		32: "REASON_UNIQUE_CONFLICT",
 	}
 	Reason_value = map[string]int32{
 		"REASON_UNSPECIFIED":      0,
@@ -524,6 +629,8 @@ var (
 		"REASON_QUOTA_EXCEEDED":   28,
 		"REASON_UNKNOWN_LIMIT":    29,
 		"REASON_LIMIT_IN_USE":     30,
+		"REASON_BATCH_CLOSED":     31,
+		"REASON_UNIQUE_CONFLICT":  32,
 	}
 )
 
@@ -538,11 +645,11 @@ func (x Reason) String() string {
 }
 
 func (Reason) Descriptor() protoreflect.EnumDescriptor {
-	return file_fairlane_log_v1_batch_proto_enumTypes[7].Descriptor()
+	return file_fairlane_log_v1_batch_proto_enumTypes[9].Descriptor()
 }
 
 func (Reason) Type() protoreflect.EnumType {
-	return &file_fairlane_log_v1_batch_proto_enumTypes[7]
+	return &file_fairlane_log_v1_batch_proto_enumTypes[9]
 }
 
 func (x Reason) Number() protoreflect.EnumNumber {
@@ -551,7 +658,7 @@ func (x Reason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Reason.Descriptor instead.
 func (Reason) EnumDescriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{7}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{9}
 }
 
 type Empty int32
@@ -590,11 +697,11 @@ func (x Empty) String() string {
 }
 
 func (Empty) Descriptor() protoreflect.EnumDescriptor {
-	return file_fairlane_log_v1_batch_proto_enumTypes[8].Descriptor()
+	return file_fairlane_log_v1_batch_proto_enumTypes[10].Descriptor()
 }
 
 func (Empty) Type() protoreflect.EnumType {
-	return &file_fairlane_log_v1_batch_proto_enumTypes[8]
+	return &file_fairlane_log_v1_batch_proto_enumTypes[10]
 }
 
 func (x Empty) Number() protoreflect.EnumNumber {
@@ -603,7 +710,7 @@ func (x Empty) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Empty.Descriptor instead.
 func (Empty) EnumDescriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{8}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{10}
 }
 
 type ClaimStatus int32
@@ -642,11 +749,11 @@ func (x ClaimStatus) String() string {
 }
 
 func (ClaimStatus) Descriptor() protoreflect.EnumDescriptor {
-	return file_fairlane_log_v1_batch_proto_enumTypes[9].Descriptor()
+	return file_fairlane_log_v1_batch_proto_enumTypes[11].Descriptor()
 }
 
 func (ClaimStatus) Type() protoreflect.EnumType {
-	return &file_fairlane_log_v1_batch_proto_enumTypes[9]
+	return &file_fairlane_log_v1_batch_proto_enumTypes[11]
 }
 
 func (x ClaimStatus) Number() protoreflect.EnumNumber {
@@ -655,7 +762,7 @@ func (x ClaimStatus) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ClaimStatus.Descriptor instead.
 func (ClaimStatus) EnumDescriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{9}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{11}
 }
 
 type ScheduleChange int32
@@ -694,11 +801,11 @@ func (x ScheduleChange) String() string {
 }
 
 func (ScheduleChange) Descriptor() protoreflect.EnumDescriptor {
-	return file_fairlane_log_v1_batch_proto_enumTypes[10].Descriptor()
+	return file_fairlane_log_v1_batch_proto_enumTypes[12].Descriptor()
 }
 
 func (ScheduleChange) Type() protoreflect.EnumType {
-	return &file_fairlane_log_v1_batch_proto_enumTypes[10]
+	return &file_fairlane_log_v1_batch_proto_enumTypes[12]
 }
 
 func (x ScheduleChange) Number() protoreflect.EnumNumber {
@@ -707,7 +814,7 @@ func (x ScheduleChange) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ScheduleChange.Descriptor instead.
 func (ScheduleChange) EnumDescriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{10}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{12}
 }
 
 // FireStatus says whether the machine took what was said to be due.
@@ -749,11 +856,11 @@ func (x FireStatus) String() string {
 }
 
 func (FireStatus) Descriptor() protoreflect.EnumDescriptor {
-	return file_fairlane_log_v1_batch_proto_enumTypes[11].Descriptor()
+	return file_fairlane_log_v1_batch_proto_enumTypes[13].Descriptor()
 }
 
 func (FireStatus) Type() protoreflect.EnumType {
-	return &file_fairlane_log_v1_batch_proto_enumTypes[11]
+	return &file_fairlane_log_v1_batch_proto_enumTypes[13]
 }
 
 func (x FireStatus) Number() protoreflect.EnumNumber {
@@ -762,7 +869,7 @@ func (x FireStatus) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use FireStatus.Descriptor instead.
 func (FireStatus) EnumDescriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{11}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{13}
 }
 
 type State int32
@@ -813,11 +920,11 @@ func (x State) String() string {
 }
 
 func (State) Descriptor() protoreflect.EnumDescriptor {
-	return file_fairlane_log_v1_batch_proto_enumTypes[12].Descriptor()
+	return file_fairlane_log_v1_batch_proto_enumTypes[14].Descriptor()
 }
 
 func (State) Type() protoreflect.EnumType {
-	return &file_fairlane_log_v1_batch_proto_enumTypes[12]
+	return &file_fairlane_log_v1_batch_proto_enumTypes[14]
 }
 
 func (x State) Number() protoreflect.EnumNumber {
@@ -826,7 +933,7 @@ func (x State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use State.Descriptor instead.
 func (State) EnumDescriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{12}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{14}
 }
 
 type Rounding int32
@@ -864,11 +971,11 @@ func (x Rounding) String() string {
 }
 
 func (Rounding) Descriptor() protoreflect.EnumDescriptor {
-	return file_fairlane_log_v1_batch_proto_enumTypes[13].Descriptor()
+	return file_fairlane_log_v1_batch_proto_enumTypes[15].Descriptor()
 }
 
 func (Rounding) Type() protoreflect.EnumType {
-	return &file_fairlane_log_v1_batch_proto_enumTypes[13]
+	return &file_fairlane_log_v1_batch_proto_enumTypes[15]
 }
 
 func (x Rounding) Number() protoreflect.EnumNumber {
@@ -877,7 +984,7 @@ func (x Rounding) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Rounding.Descriptor instead.
 func (Rounding) EnumDescriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{13}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{15}
 }
 
 type FireCause int32
@@ -921,11 +1028,11 @@ func (x FireCause) String() string {
 }
 
 func (FireCause) Descriptor() protoreflect.EnumDescriptor {
-	return file_fairlane_log_v1_batch_proto_enumTypes[14].Descriptor()
+	return file_fairlane_log_v1_batch_proto_enumTypes[16].Descriptor()
 }
 
 func (FireCause) Type() protoreflect.EnumType {
-	return &file_fairlane_log_v1_batch_proto_enumTypes[14]
+	return &file_fairlane_log_v1_batch_proto_enumTypes[16]
 }
 
 func (x FireCause) Number() protoreflect.EnumNumber {
@@ -934,7 +1041,7 @@ func (x FireCause) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use FireCause.Descriptor instead.
 func (FireCause) EnumDescriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{14}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{16}
 }
 
 // Batch is what one log entry carries.
@@ -1066,6 +1173,7 @@ type Command struct {
 	//	*Command_UpdateMany
 	//	*Command_DeleteJob
 	//	*Command_DeleteMany
+	//	*Command_SealBatch
 	Op isCommand_Op `protobuf_oneof:"op"`
 	// by says who sent the command: the name of an API key, whose limits then hold, or "certificate:NAME" or "socket:USER", which have none. Empty:
 	// a caller without a key, or the cluster itself. Since rules 7.
@@ -1496,6 +1604,15 @@ func (x *Command) GetDeleteMany() *DeleteMany {
 	return nil
 }
 
+func (x *Command) GetSealBatch() *SealBatch {
+	if x != nil {
+		if x, ok := x.Op.(*Command_SealBatch); ok {
+			return x.SealBatch
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetBy() string {
 	if x != nil {
 		return x.By
@@ -1680,6 +1797,10 @@ type Command_DeleteMany struct {
 	DeleteMany *DeleteMany `protobuf:"bytes,44,opt,name=delete_many,json=deleteMany,proto3,oneof"`
 }
 
+type Command_SealBatch struct {
+	SealBatch *SealBatch `protobuf:"bytes,45,opt,name=seal_batch,json=sealBatch,proto3,oneof"`
+}
+
 func (*Command_Register) isCommand_Op() {}
 
 func (*Command_OpenSession) isCommand_Op() {}
@@ -1763,6 +1884,8 @@ func (*Command_UpdateMany) isCommand_Op() {}
 func (*Command_DeleteJob) isCommand_Op() {}
 
 func (*Command_DeleteMany) isCommand_Op() {}
+
+func (*Command_SealBatch) isCommand_Op() {}
 
 type Repeat struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2180,9 +2303,18 @@ type Limits struct {
 	StartWithinMs *int64  `protobuf:"varint,11,opt,name=start_within_ms,json=startWithinMs,proto3,oneof" json:"start_within_ms,omitempty"`
 	// limited_by has "name" or "name:key" on each line. A stored job has three lines, of which some may be empty: its limit per cluster, per
 	// user and per key.
-	LimitedBy     *string `protobuf:"bytes,12,opt,name=limited_by,json=limitedBy,proto3,oneof" json:"limited_by,omitempty"`
-	Cost          *int64  `protobuf:"varint,13,opt,name=cost,proto3,oneof" json:"cost,omitempty"`
-	Affinity      *string `protobuf:"bytes,14,opt,name=affinity,proto3,oneof" json:"affinity,omitempty"`
+	LimitedBy     *string      `protobuf:"bytes,12,opt,name=limited_by,json=limitedBy,proto3,oneof" json:"limited_by,omitempty"`
+	Cost          *int64       `protobuf:"varint,13,opt,name=cost,proto3,oneof" json:"cost,omitempty"`
+	Affinity      *string      `protobuf:"bytes,14,opt,name=affinity,proto3,oneof" json:"affinity,omitempty"`
+	Unique        *string      `protobuf:"bytes,15,opt,name=unique,proto3,oneof" json:"unique,omitempty"`
+	UniqueUntil   *UniqueUntil `protobuf:"varint,16,opt,name=unique_until,json=uniqueUntil,proto3,enum=fairlane.log.v1.UniqueUntil,oneof" json:"unique_until,omitempty"`
+	DebounceMs    *int64       `protobuf:"varint,17,opt,name=debounce_ms,json=debounceMs,proto3,oneof" json:"debounce_ms,omitempty"`
+	MaxDebounceMs *int64       `protobuf:"varint,18,opt,name=max_debounce_ms,json=maxDebounceMs,proto3,oneof" json:"max_debounce_ms,omitempty"`
+	// after is in ascending order, without duplicates.
+	After         []uint64 `protobuf:"varint,19,rep,packed,name=after,proto3" json:"after,omitempty"`
+	When          *When    `protobuf:"varint,20,opt,name=when,proto3,enum=fairlane.log.v1.When,oneof" json:"when,omitempty"`
+	Batch         *uint64  `protobuf:"varint,21,opt,name=batch,proto3,oneof" json:"batch,omitempty"`
+	Open          *bool    `protobuf:"varint,22,opt,name=open,proto3,oneof" json:"open,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2315,6 +2447,219 @@ func (x *Limits) GetAffinity() string {
 	return ""
 }
 
+func (x *Limits) GetUnique() string {
+	if x != nil && x.Unique != nil {
+		return *x.Unique
+	}
+	return ""
+}
+
+func (x *Limits) GetUniqueUntil() UniqueUntil {
+	if x != nil && x.UniqueUntil != nil {
+		return *x.UniqueUntil
+	}
+	return UniqueUntil_UNIQUE_UNTIL_UNSPECIFIED
+}
+
+func (x *Limits) GetDebounceMs() int64 {
+	if x != nil && x.DebounceMs != nil {
+		return *x.DebounceMs
+	}
+	return 0
+}
+
+func (x *Limits) GetMaxDebounceMs() int64 {
+	if x != nil && x.MaxDebounceMs != nil {
+		return *x.MaxDebounceMs
+	}
+	return 0
+}
+
+func (x *Limits) GetAfter() []uint64 {
+	if x != nil {
+		return x.After
+	}
+	return nil
+}
+
+func (x *Limits) GetWhen() When {
+	if x != nil && x.When != nil {
+		return *x.When
+	}
+	return When_WHEN_UNSPECIFIED
+}
+
+func (x *Limits) GetBatch() uint64 {
+	if x != nil && x.Batch != nil {
+		return *x.Batch
+	}
+	return 0
+}
+
+func (x *Limits) GetOpen() bool {
+	if x != nil && x.Open != nil {
+		return *x.Open
+	}
+	return false
+}
+
+// Prerequisites counts the jobs in a job's Limits.after, and its members. Since rules 8.
+type Prerequisites struct {
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Unfinished uint64                 `protobuf:"varint,1,opt,name=unfinished,proto3" json:"unfinished,omitempty"`
+	Succeeded  uint64                 `protobuf:"varint,2,opt,name=succeeded,proto3" json:"succeeded,omitempty"`
+	Failed     uint64                 `protobuf:"varint,3,opt,name=failed,proto3" json:"failed,omitempty"`
+	TimedOut   uint64                 `protobuf:"varint,4,opt,name=timed_out,json=timedOut,proto3" json:"timed_out,omitempty"`
+	Cancelled  uint64                 `protobuf:"varint,5,opt,name=cancelled,proto3" json:"cancelled,omitempty"`
+	IsBatch    bool                   `protobuf:"varint,6,opt,name=is_batch,json=isBatch,proto3" json:"is_batch,omitempty"`
+	// open: the batch has not been sealed.
+	Open bool `protobuf:"varint,7,opt,name=open,proto3" json:"open,omitempty"`
+	// cause is the prerequisite whose outcome cancelled the job.
+	Cause uint64 `protobuf:"varint,8,opt,name=cause,proto3" json:"cause,omitempty"`
+	// source is set in a manual retry: the job from which the counts were copied.
+	Source        uint64 `protobuf:"varint,9,opt,name=source,proto3" json:"source,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Prerequisites) Reset() {
+	*x = Prerequisites{}
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Prerequisites) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Prerequisites) ProtoMessage() {}
+
+func (x *Prerequisites) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Prerequisites.ProtoReflect.Descriptor instead.
+func (*Prerequisites) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *Prerequisites) GetUnfinished() uint64 {
+	if x != nil {
+		return x.Unfinished
+	}
+	return 0
+}
+
+func (x *Prerequisites) GetSucceeded() uint64 {
+	if x != nil {
+		return x.Succeeded
+	}
+	return 0
+}
+
+func (x *Prerequisites) GetFailed() uint64 {
+	if x != nil {
+		return x.Failed
+	}
+	return 0
+}
+
+func (x *Prerequisites) GetTimedOut() uint64 {
+	if x != nil {
+		return x.TimedOut
+	}
+	return 0
+}
+
+func (x *Prerequisites) GetCancelled() uint64 {
+	if x != nil {
+		return x.Cancelled
+	}
+	return 0
+}
+
+func (x *Prerequisites) GetIsBatch() bool {
+	if x != nil {
+		return x.IsBatch
+	}
+	return false
+}
+
+func (x *Prerequisites) GetOpen() bool {
+	if x != nil {
+		return x.Open
+	}
+	return false
+}
+
+func (x *Prerequisites) GetCause() uint64 {
+	if x != nil {
+		return x.Cause
+	}
+	return 0
+}
+
+func (x *Prerequisites) GetSource() uint64 {
+	if x != nil {
+		return x.Source
+	}
+	return 0
+}
+
+// SealBatch is since rules 8.
+type SealBatch struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Job           uint64                 `protobuf:"varint,1,opt,name=job,proto3" json:"job,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SealBatch) Reset() {
+	*x = SealBatch{}
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SealBatch) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SealBatch) ProtoMessage() {}
+
+func (x *SealBatch) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SealBatch.ProtoReflect.Descriptor instead.
+func (*SealBatch) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *SealBatch) GetJob() uint64 {
+	if x != nil {
+		return x.Job
+	}
+	return 0
+}
+
 type Label struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Key           string                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
@@ -2325,7 +2670,7 @@ type Label struct {
 
 func (x *Label) Reset() {
 	*x = Label{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[9]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2337,7 +2682,7 @@ func (x *Label) String() string {
 func (*Label) ProtoMessage() {}
 
 func (x *Label) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[9]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2350,7 +2695,7 @@ func (x *Label) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Label.ProtoReflect.Descriptor instead.
 func (*Label) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{9}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Label) GetKey() string {
@@ -2395,7 +2740,7 @@ type NewJob struct {
 
 func (x *NewJob) Reset() {
 	*x = NewJob{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[10]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2407,7 +2752,7 @@ func (x *NewJob) String() string {
 func (*NewJob) ProtoMessage() {}
 
 func (x *NewJob) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[10]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2420,7 +2765,7 @@ func (x *NewJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewJob.ProtoReflect.Descriptor instead.
 func (*NewJob) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{10}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *NewJob) GetKind() string {
@@ -2539,7 +2884,7 @@ type TraceContext struct {
 
 func (x *TraceContext) Reset() {
 	*x = TraceContext{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[11]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2551,7 +2896,7 @@ func (x *TraceContext) String() string {
 func (*TraceContext) ProtoMessage() {}
 
 func (x *TraceContext) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[11]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2564,7 +2909,7 @@ func (x *TraceContext) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceContext.ProtoReflect.Descriptor instead.
 func (*TraceContext) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{11}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *TraceContext) GetTraceparent() string {
@@ -2591,7 +2936,7 @@ type Enqueue struct {
 
 func (x *Enqueue) Reset() {
 	*x = Enqueue{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[12]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2603,7 +2948,7 @@ func (x *Enqueue) String() string {
 func (*Enqueue) ProtoMessage() {}
 
 func (x *Enqueue) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[12]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2616,7 +2961,7 @@ func (x *Enqueue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enqueue.ProtoReflect.Descriptor instead.
 func (*Enqueue) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{12}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Enqueue) GetJobs() []*NewJob {
@@ -2643,7 +2988,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[13]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2655,7 +3000,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[13]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2668,7 +3013,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{13}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Claim) GetSession() uint64 {
@@ -2695,7 +3040,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[14]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2707,7 +3052,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[14]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2720,7 +3065,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{14}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Heartbeat) GetSession() uint64 {
@@ -2759,7 +3104,7 @@ type Finish struct {
 
 func (x *Finish) Reset() {
 	*x = Finish{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[15]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2771,7 +3116,7 @@ func (x *Finish) String() string {
 func (*Finish) ProtoMessage() {}
 
 func (x *Finish) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[15]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2784,7 +3129,7 @@ func (x *Finish) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finish.ProtoReflect.Descriptor instead.
 func (*Finish) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{15}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Finish) GetSession() uint64 {
@@ -2888,7 +3233,7 @@ type OutputRest struct {
 
 func (x *OutputRest) Reset() {
 	*x = OutputRest{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[16]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2900,7 +3245,7 @@ func (x *OutputRest) String() string {
 func (*OutputRest) ProtoMessage() {}
 
 func (x *OutputRest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[16]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2913,7 +3258,7 @@ func (x *OutputRest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputRest.ProtoReflect.Descriptor instead.
 func (*OutputRest) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{16}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *OutputRest) GetOffset() uint64 {
@@ -2941,7 +3286,7 @@ type Output struct {
 
 func (x *Output) Reset() {
 	*x = Output{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[17]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2953,7 +3298,7 @@ func (x *Output) String() string {
 func (*Output) ProtoMessage() {}
 
 func (x *Output) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[17]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2966,7 +3311,7 @@ func (x *Output) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Output.ProtoReflect.Descriptor instead.
 func (*Output) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{17}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Output) GetSession() uint64 {
@@ -2997,7 +3342,7 @@ type OutputPart struct {
 
 func (x *OutputPart) Reset() {
 	*x = OutputPart{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[18]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3009,7 +3354,7 @@ func (x *OutputPart) String() string {
 func (*OutputPart) ProtoMessage() {}
 
 func (x *OutputPart) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[18]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3022,7 +3367,7 @@ func (x *OutputPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputPart.ProtoReflect.Descriptor instead.
 func (*OutputPart) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{18}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *OutputPart) GetFence() uint64 {
@@ -3066,7 +3411,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[19]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3078,7 +3423,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[19]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3091,7 +3436,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{19}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Progress) GetPpm() uint32 {
@@ -3124,7 +3469,7 @@ type Success struct {
 
 func (x *Success) Reset() {
 	*x = Success{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[20]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3136,7 +3481,7 @@ func (x *Success) String() string {
 func (*Success) ProtoMessage() {}
 
 func (x *Success) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[20]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3149,7 +3494,7 @@ func (x *Success) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Success.ProtoReflect.Descriptor instead.
 func (*Success) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{20}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Success) GetResult() []byte {
@@ -3170,7 +3515,7 @@ type Failure struct {
 
 func (x *Failure) Reset() {
 	*x = Failure{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[21]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3182,7 +3527,7 @@ func (x *Failure) String() string {
 func (*Failure) ProtoMessage() {}
 
 func (x *Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[21]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3195,7 +3540,7 @@ func (x *Failure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Failure.ProtoReflect.Descriptor instead.
 func (*Failure) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{21}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Failure) GetError() string {
@@ -3230,7 +3575,7 @@ type Snooze struct {
 
 func (x *Snooze) Reset() {
 	*x = Snooze{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[22]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3242,7 +3587,7 @@ func (x *Snooze) String() string {
 func (*Snooze) ProtoMessage() {}
 
 func (x *Snooze) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[22]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3255,7 +3600,7 @@ func (x *Snooze) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snooze.ProtoReflect.Descriptor instead.
 func (*Snooze) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{22}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Snooze) GetDelayMs() int64 {
@@ -3281,7 +3626,7 @@ type NextClaim struct {
 
 func (x *NextClaim) Reset() {
 	*x = NextClaim{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[23]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3293,7 +3638,7 @@ func (x *NextClaim) String() string {
 func (*NextClaim) ProtoMessage() {}
 
 func (x *NextClaim) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[23]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3306,7 +3651,7 @@ func (x *NextClaim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NextClaim.ProtoReflect.Descriptor instead.
 func (*NextClaim) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{23}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *NextClaim) GetLane() uint32 {
@@ -3326,7 +3671,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[24]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3338,7 +3683,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[24]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3351,7 +3696,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{24}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Release) GetSession() uint64 {
@@ -3377,7 +3722,7 @@ type Cancel struct {
 
 func (x *Cancel) Reset() {
 	*x = Cancel{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[25]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3389,7 +3734,7 @@ func (x *Cancel) String() string {
 func (*Cancel) ProtoMessage() {}
 
 func (x *Cancel) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[25]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3402,7 +3747,7 @@ func (x *Cancel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cancel.ProtoReflect.Descriptor instead.
 func (*Cancel) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{25}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Cancel) GetJob() uint64 {
@@ -3423,7 +3768,7 @@ type Retry struct {
 
 func (x *Retry) Reset() {
 	*x = Retry{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[26]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3435,7 +3780,7 @@ func (x *Retry) String() string {
 func (*Retry) ProtoMessage() {}
 
 func (x *Retry) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[26]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3448,7 +3793,7 @@ func (x *Retry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retry.ProtoReflect.Descriptor instead.
 func (*Retry) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{26}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Retry) GetJob() uint64 {
@@ -3475,7 +3820,7 @@ type Payload struct {
 
 func (x *Payload) Reset() {
 	*x = Payload{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[27]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3487,7 +3832,7 @@ func (x *Payload) String() string {
 func (*Payload) ProtoMessage() {}
 
 func (x *Payload) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[27]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3500,7 +3845,7 @@ func (x *Payload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Payload.ProtoReflect.Descriptor instead.
 func (*Payload) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{27}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Payload) GetData() []byte {
@@ -3534,7 +3879,7 @@ type JobUpdate struct {
 
 func (x *JobUpdate) Reset() {
 	*x = JobUpdate{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[28]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3546,7 +3891,7 @@ func (x *JobUpdate) String() string {
 func (*JobUpdate) ProtoMessage() {}
 
 func (x *JobUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[28]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3559,7 +3904,7 @@ func (x *JobUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobUpdate.ProtoReflect.Descriptor instead.
 func (*JobUpdate) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{28}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *JobUpdate) GetPriority() int32 {
@@ -3621,7 +3966,7 @@ type UpdateJob struct {
 
 func (x *UpdateJob) Reset() {
 	*x = UpdateJob{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[29]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3633,7 +3978,7 @@ func (x *UpdateJob) String() string {
 func (*UpdateJob) ProtoMessage() {}
 
 func (x *UpdateJob) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[29]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3646,7 +3991,7 @@ func (x *UpdateJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateJob.ProtoReflect.Descriptor instead.
 func (*UpdateJob) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{29}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *UpdateJob) GetJob() uint64 {
@@ -3673,7 +4018,7 @@ type UpdateMany struct {
 
 func (x *UpdateMany) Reset() {
 	*x = UpdateMany{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[30]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3685,7 +4030,7 @@ func (x *UpdateMany) String() string {
 func (*UpdateMany) ProtoMessage() {}
 
 func (x *UpdateMany) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[30]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3698,7 +4043,7 @@ func (x *UpdateMany) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateMany.ProtoReflect.Descriptor instead.
 func (*UpdateMany) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{30}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *UpdateMany) GetJobs() []uint64 {
@@ -3724,7 +4069,7 @@ type DeleteJob struct {
 
 func (x *DeleteJob) Reset() {
 	*x = DeleteJob{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[31]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3736,7 +4081,7 @@ func (x *DeleteJob) String() string {
 func (*DeleteJob) ProtoMessage() {}
 
 func (x *DeleteJob) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[31]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3749,7 +4094,7 @@ func (x *DeleteJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteJob.ProtoReflect.Descriptor instead.
 func (*DeleteJob) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{31}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *DeleteJob) GetJob() uint64 {
@@ -3769,7 +4114,7 @@ type DeleteMany struct {
 
 func (x *DeleteMany) Reset() {
 	*x = DeleteMany{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[32]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3781,7 +4126,7 @@ func (x *DeleteMany) String() string {
 func (*DeleteMany) ProtoMessage() {}
 
 func (x *DeleteMany) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[32]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3794,7 +4139,7 @@ func (x *DeleteMany) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteMany.ProtoReflect.Descriptor instead.
 func (*DeleteMany) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{32}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *DeleteMany) GetJobs() []uint64 {
@@ -3814,7 +4159,7 @@ type CancelMany struct {
 
 func (x *CancelMany) Reset() {
 	*x = CancelMany{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[33]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3826,7 +4171,7 @@ func (x *CancelMany) String() string {
 func (*CancelMany) ProtoMessage() {}
 
 func (x *CancelMany) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[33]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3839,7 +4184,7 @@ func (x *CancelMany) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelMany.ProtoReflect.Descriptor instead.
 func (*CancelMany) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{33}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *CancelMany) GetJobs() []uint64 {
@@ -3858,7 +4203,7 @@ type RetryMany struct {
 
 func (x *RetryMany) Reset() {
 	*x = RetryMany{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[34]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3870,7 +4215,7 @@ func (x *RetryMany) String() string {
 func (*RetryMany) ProtoMessage() {}
 
 func (x *RetryMany) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[34]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3883,7 +4228,7 @@ func (x *RetryMany) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryMany.ProtoReflect.Descriptor instead.
 func (*RetryMany) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{34}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *RetryMany) GetJobs() []uint64 {
@@ -3918,7 +4263,7 @@ type QueueSettings struct {
 
 func (x *QueueSettings) Reset() {
 	*x = QueueSettings{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[35]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3930,7 +4275,7 @@ func (x *QueueSettings) String() string {
 func (*QueueSettings) ProtoMessage() {}
 
 func (x *QueueSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[35]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3943,7 +4288,7 @@ func (x *QueueSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueSettings.ProtoReflect.Descriptor instead.
 func (*QueueSettings) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{35}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *QueueSettings) GetMode() Mode {
@@ -4061,7 +4406,7 @@ type Rate struct {
 
 func (x *Rate) Reset() {
 	*x = Rate{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[36]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4073,7 +4418,7 @@ func (x *Rate) String() string {
 func (*Rate) ProtoMessage() {}
 
 func (x *Rate) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[36]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4086,7 +4431,7 @@ func (x *Rate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rate.ProtoReflect.Descriptor instead.
 func (*Rate) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{36}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Rate) GetAmount() int64 {
@@ -4116,7 +4461,7 @@ type LimitNumbers struct {
 
 func (x *LimitNumbers) Reset() {
 	*x = LimitNumbers{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[37]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4128,7 +4473,7 @@ func (x *LimitNumbers) String() string {
 func (*LimitNumbers) ProtoMessage() {}
 
 func (x *LimitNumbers) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[37]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4141,7 +4486,7 @@ func (x *LimitNumbers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitNumbers.ProtoReflect.Descriptor instead.
 func (*LimitNumbers) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{37}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *LimitNumbers) GetMaxRunning() int64 {
@@ -4188,7 +4533,7 @@ type LimitQueues struct {
 
 func (x *LimitQueues) Reset() {
 	*x = LimitQueues{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[38]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4200,7 +4545,7 @@ func (x *LimitQueues) String() string {
 func (*LimitQueues) ProtoMessage() {}
 
 func (x *LimitQueues) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[38]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4213,7 +4558,7 @@ func (x *LimitQueues) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitQueues.ProtoReflect.Descriptor instead.
 func (*LimitQueues) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{38}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *LimitQueues) GetNames() []string {
@@ -4237,7 +4582,7 @@ type LimitSettings struct {
 
 func (x *LimitSettings) Reset() {
 	*x = LimitSettings{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[39]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4249,7 +4594,7 @@ func (x *LimitSettings) String() string {
 func (*LimitSettings) ProtoMessage() {}
 
 func (x *LimitSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[39]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4262,7 +4607,7 @@ func (x *LimitSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitSettings.ProtoReflect.Descriptor instead.
 func (*LimitSettings) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{39}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *LimitSettings) GetPer() LimitPer {
@@ -4317,7 +4662,7 @@ type LimitTarget struct {
 
 func (x *LimitTarget) Reset() {
 	*x = LimitTarget{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[40]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4329,7 +4674,7 @@ func (x *LimitTarget) String() string {
 func (*LimitTarget) ProtoMessage() {}
 
 func (x *LimitTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[40]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4342,7 +4687,7 @@ func (x *LimitTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitTarget.ProtoReflect.Descriptor instead.
 func (*LimitTarget) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{40}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *LimitTarget) GetUser() string {
@@ -4371,7 +4716,7 @@ type SetLimit struct {
 
 func (x *SetLimit) Reset() {
 	*x = SetLimit{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[41]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4383,7 +4728,7 @@ func (x *SetLimit) String() string {
 func (*SetLimit) ProtoMessage() {}
 
 func (x *SetLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[41]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4396,7 +4741,7 @@ func (x *SetLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLimit.ProtoReflect.Descriptor instead.
 func (*SetLimit) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{41}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *SetLimit) GetName() string {
@@ -4431,7 +4776,7 @@ type DeleteLimit struct {
 
 func (x *DeleteLimit) Reset() {
 	*x = DeleteLimit{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[42]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4443,7 +4788,7 @@ func (x *DeleteLimit) String() string {
 func (*DeleteLimit) ProtoMessage() {}
 
 func (x *DeleteLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[42]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4456,7 +4801,7 @@ func (x *DeleteLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteLimit.ProtoReflect.Descriptor instead.
 func (*DeleteLimit) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{42}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *DeleteLimit) GetName() string {
@@ -4485,7 +4830,7 @@ type PauseLimit struct {
 
 func (x *PauseLimit) Reset() {
 	*x = PauseLimit{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[43]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4497,7 +4842,7 @@ func (x *PauseLimit) String() string {
 func (*PauseLimit) ProtoMessage() {}
 
 func (x *PauseLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[43]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4510,7 +4855,7 @@ func (x *PauseLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseLimit.ProtoReflect.Descriptor instead.
 func (*PauseLimit) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{43}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *PauseLimit) GetName() string {
@@ -4545,7 +4890,7 @@ type ResumeLimit struct {
 
 func (x *ResumeLimit) Reset() {
 	*x = ResumeLimit{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[44]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4557,7 +4902,7 @@ func (x *ResumeLimit) String() string {
 func (*ResumeLimit) ProtoMessage() {}
 
 func (x *ResumeLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[44]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4570,7 +4915,7 @@ func (x *ResumeLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeLimit.ProtoReflect.Descriptor instead.
 func (*ResumeLimit) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{44}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ResumeLimit) GetName() string {
@@ -4607,7 +4952,7 @@ type SetUser struct {
 
 func (x *SetUser) Reset() {
 	*x = SetUser{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[45]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4619,7 +4964,7 @@ func (x *SetUser) String() string {
 func (*SetUser) ProtoMessage() {}
 
 func (x *SetUser) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[45]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4632,7 +4977,7 @@ func (x *SetUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetUser.ProtoReflect.Descriptor instead.
 func (*SetUser) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{45}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *SetUser) GetName() string {
@@ -4669,7 +5014,7 @@ type UserSettings struct {
 
 func (x *UserSettings) Reset() {
 	*x = UserSettings{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[46]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4681,7 +5026,7 @@ func (x *UserSettings) String() string {
 func (*UserSettings) ProtoMessage() {}
 
 func (x *UserSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[46]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4694,7 +5039,7 @@ func (x *UserSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserSettings.ProtoReflect.Descriptor instead.
 func (*UserSettings) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{46}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *UserSettings) GetMaxJobs() int64 {
@@ -4731,7 +5076,7 @@ type SetQueue struct {
 
 func (x *SetQueue) Reset() {
 	*x = SetQueue{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[47]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4743,7 +5088,7 @@ func (x *SetQueue) String() string {
 func (*SetQueue) ProtoMessage() {}
 
 func (x *SetQueue) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[47]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4756,7 +5101,7 @@ func (x *SetQueue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQueue.ProtoReflect.Descriptor instead.
 func (*SetQueue) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{47}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *SetQueue) GetName() string {
@@ -4789,7 +5134,7 @@ type DeleteQueue struct {
 
 func (x *DeleteQueue) Reset() {
 	*x = DeleteQueue{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[48]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4801,7 +5146,7 @@ func (x *DeleteQueue) String() string {
 func (*DeleteQueue) ProtoMessage() {}
 
 func (x *DeleteQueue) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[48]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4814,7 +5159,7 @@ func (x *DeleteQueue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteQueue.ProtoReflect.Descriptor instead.
 func (*DeleteQueue) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{48}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *DeleteQueue) GetName() string {
@@ -4860,7 +5205,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[49]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4872,7 +5217,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[49]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4885,7 +5230,7 @@ func (x *Settings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settings.ProtoReflect.Descriptor instead.
 func (*Settings) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{49}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Settings) GetDefaultMode() Mode {
@@ -5051,7 +5396,7 @@ type SetSettings struct {
 
 func (x *SetSettings) Reset() {
 	*x = SetSettings{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[50]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5063,7 +5408,7 @@ func (x *SetSettings) String() string {
 func (*SetSettings) ProtoMessage() {}
 
 func (x *SetSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[50]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5076,7 +5421,7 @@ func (x *SetSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSettings.ProtoReflect.Descriptor instead.
 func (*SetSettings) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{50}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *SetSettings) GetSettings() *Settings {
@@ -5104,7 +5449,7 @@ type SetNode struct {
 
 func (x *SetNode) Reset() {
 	*x = SetNode{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[51]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5116,7 +5461,7 @@ func (x *SetNode) String() string {
 func (*SetNode) ProtoMessage() {}
 
 func (x *SetNode) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[51]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5129,7 +5474,7 @@ func (x *SetNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNode.ProtoReflect.Descriptor instead.
 func (*SetNode) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{51}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *SetNode) GetId() string {
@@ -5184,7 +5529,7 @@ type SetClock struct {
 
 func (x *SetClock) Reset() {
 	*x = SetClock{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[52]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5196,7 +5541,7 @@ func (x *SetClock) String() string {
 func (*SetClock) ProtoMessage() {}
 
 func (x *SetClock) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[52]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5209,7 +5554,7 @@ func (x *SetClock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetClock.ProtoReflect.Descriptor instead.
 func (*SetClock) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{52}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *SetClock) GetNowMs() int64 {
@@ -5235,7 +5580,7 @@ type NameCluster struct {
 
 func (x *NameCluster) Reset() {
 	*x = NameCluster{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[53]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5247,7 +5592,7 @@ func (x *NameCluster) String() string {
 func (*NameCluster) ProtoMessage() {}
 
 func (x *NameCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[53]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5260,7 +5605,7 @@ func (x *NameCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NameCluster.ProtoReflect.Descriptor instead.
 func (*NameCluster) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{53}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *NameCluster) GetId() string {
@@ -5302,7 +5647,7 @@ type ForgetNode struct {
 
 func (x *ForgetNode) Reset() {
 	*x = ForgetNode{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[54]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5314,7 +5659,7 @@ func (x *ForgetNode) String() string {
 func (*ForgetNode) ProtoMessage() {}
 
 func (x *ForgetNode) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[54]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5327,7 +5672,7 @@ func (x *ForgetNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetNode.ProtoReflect.Descriptor instead.
 func (*ForgetNode) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{54}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ForgetNode) GetId() string {
@@ -5367,7 +5712,7 @@ type Schedule struct {
 
 func (x *Schedule) Reset() {
 	*x = Schedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[55]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5379,7 +5724,7 @@ func (x *Schedule) String() string {
 func (*Schedule) ProtoMessage() {}
 
 func (x *Schedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[55]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5392,7 +5737,7 @@ func (x *Schedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Schedule.ProtoReflect.Descriptor instead.
 func (*Schedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{55}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Schedule) GetName() string {
@@ -5514,7 +5859,7 @@ type Passed struct {
 
 func (x *Passed) Reset() {
 	*x = Passed{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[56]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5526,7 +5871,7 @@ func (x *Passed) String() string {
 func (*Passed) ProtoMessage() {}
 
 func (x *Passed) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[56]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5539,7 +5884,7 @@ func (x *Passed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Passed.ProtoReflect.Descriptor instead.
 func (*Passed) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{56}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Passed) GetCount() int64 {
@@ -5593,7 +5938,7 @@ type PutSchedule struct {
 
 func (x *PutSchedule) Reset() {
 	*x = PutSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[57]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5605,7 +5950,7 @@ func (x *PutSchedule) String() string {
 func (*PutSchedule) ProtoMessage() {}
 
 func (x *PutSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[57]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5618,7 +5963,7 @@ func (x *PutSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutSchedule.ProtoReflect.Descriptor instead.
 func (*PutSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{57}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *PutSchedule) GetSchedule() *Schedule {
@@ -5687,7 +6032,7 @@ type DeleteSchedule struct {
 
 func (x *DeleteSchedule) Reset() {
 	*x = DeleteSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[58]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5699,7 +6044,7 @@ func (x *DeleteSchedule) String() string {
 func (*DeleteSchedule) ProtoMessage() {}
 
 func (x *DeleteSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[58]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5712,7 +6057,7 @@ func (x *DeleteSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSchedule.ProtoReflect.Descriptor instead.
 func (*DeleteSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{58}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *DeleteSchedule) GetName() string {
@@ -5738,7 +6083,7 @@ type PauseSchedule struct {
 
 func (x *PauseSchedule) Reset() {
 	*x = PauseSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[59]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5750,7 +6095,7 @@ func (x *PauseSchedule) String() string {
 func (*PauseSchedule) ProtoMessage() {}
 
 func (x *PauseSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[59]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5763,7 +6108,7 @@ func (x *PauseSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseSchedule.ProtoReflect.Descriptor instead.
 func (*PauseSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{59}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *PauseSchedule) GetName() string {
@@ -5787,7 +6132,7 @@ type ResumeSchedule struct {
 
 func (x *ResumeSchedule) Reset() {
 	*x = ResumeSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[60]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5799,7 +6144,7 @@ func (x *ResumeSchedule) String() string {
 func (*ResumeSchedule) ProtoMessage() {}
 
 func (x *ResumeSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[60]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5812,7 +6157,7 @@ func (x *ResumeSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeSchedule.ProtoReflect.Descriptor instead.
 func (*ResumeSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{60}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ResumeSchedule) GetName() string {
@@ -5860,7 +6205,7 @@ type TriggerSchedule struct {
 
 func (x *TriggerSchedule) Reset() {
 	*x = TriggerSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[61]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5872,7 +6217,7 @@ func (x *TriggerSchedule) String() string {
 func (*TriggerSchedule) ProtoMessage() {}
 
 func (x *TriggerSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[61]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5885,7 +6230,7 @@ func (x *TriggerSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TriggerSchedule.ProtoReflect.Descriptor instead.
 func (*TriggerSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{61}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *TriggerSchedule) GetName() string {
@@ -5910,7 +6255,7 @@ type BackfillSchedule struct {
 
 func (x *BackfillSchedule) Reset() {
 	*x = BackfillSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[62]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5922,7 +6267,7 @@ func (x *BackfillSchedule) String() string {
 func (*BackfillSchedule) ProtoMessage() {}
 
 func (x *BackfillSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[62]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5935,7 +6280,7 @@ func (x *BackfillSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackfillSchedule.ProtoReflect.Descriptor instead.
 func (*BackfillSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{62}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *BackfillSchedule) GetName() string {
@@ -5983,7 +6328,7 @@ type Fire struct {
 
 func (x *Fire) Reset() {
 	*x = Fire{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[63]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5995,7 +6340,7 @@ func (x *Fire) String() string {
 func (*Fire) ProtoMessage() {}
 
 func (x *Fire) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[63]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6008,7 +6353,7 @@ func (x *Fire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fire.ProtoReflect.Descriptor instead.
 func (*Fire) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{63}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Fire) GetDues() []*Due {
@@ -6041,7 +6386,7 @@ type Due struct {
 
 func (x *Due) Reset() {
 	*x = Due{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[64]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6053,7 +6398,7 @@ func (x *Due) String() string {
 func (*Due) ProtoMessage() {}
 
 func (x *Due) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[64]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6066,7 +6411,7 @@ func (x *Due) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Due.ProtoReflect.Descriptor instead.
 func (*Due) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{64}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Due) GetSchedule() uint64 {
@@ -6150,7 +6495,7 @@ type Secret struct {
 
 func (x *Secret) Reset() {
 	*x = Secret{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[65]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6162,7 +6507,7 @@ func (x *Secret) String() string {
 func (*Secret) ProtoMessage() {}
 
 func (x *Secret) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[65]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6175,7 +6520,7 @@ func (x *Secret) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Secret.ProtoReflect.Descriptor instead.
 func (*Secret) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{65}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Secret) GetHash() []byte {
@@ -6255,7 +6600,7 @@ type ApiKey struct {
 
 func (x *ApiKey) Reset() {
 	*x = ApiKey{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[66]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6267,7 +6612,7 @@ func (x *ApiKey) String() string {
 func (*ApiKey) ProtoMessage() {}
 
 func (x *ApiKey) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[66]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6280,7 +6625,7 @@ func (x *ApiKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApiKey.ProtoReflect.Descriptor instead.
 func (*ApiKey) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{66}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *ApiKey) GetName() string {
@@ -6440,7 +6785,7 @@ type KeyQuota struct {
 
 func (x *KeyQuota) Reset() {
 	*x = KeyQuota{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[67]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6452,7 +6797,7 @@ func (x *KeyQuota) String() string {
 func (*KeyQuota) ProtoMessage() {}
 
 func (x *KeyQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[67]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6465,7 +6810,7 @@ func (x *KeyQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyQuota.ProtoReflect.Descriptor instead.
 func (*KeyQuota) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{67}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *KeyQuota) GetMaxJobs() int64 {
@@ -6542,7 +6887,7 @@ type PutKey struct {
 
 func (x *PutKey) Reset() {
 	*x = PutKey{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[68]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6554,7 +6899,7 @@ func (x *PutKey) String() string {
 func (*PutKey) ProtoMessage() {}
 
 func (x *PutKey) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[68]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6567,7 +6912,7 @@ func (x *PutKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutKey.ProtoReflect.Descriptor instead.
 func (*PutKey) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{68}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *PutKey) GetKey() *ApiKey {
@@ -6617,7 +6962,7 @@ type RevokeKey struct {
 
 func (x *RevokeKey) Reset() {
 	*x = RevokeKey{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[69]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6629,7 +6974,7 @@ func (x *RevokeKey) String() string {
 func (*RevokeKey) ProtoMessage() {}
 
 func (x *RevokeKey) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[69]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6642,7 +6987,7 @@ func (x *RevokeKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeKey.ProtoReflect.Descriptor instead.
 func (*RevokeKey) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{69}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *RevokeKey) GetName() string {
@@ -6669,7 +7014,7 @@ type UseKeys struct {
 
 func (x *UseKeys) Reset() {
 	*x = UseKeys{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[70]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6681,7 +7026,7 @@ func (x *UseKeys) String() string {
 func (*UseKeys) ProtoMessage() {}
 
 func (x *UseKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[70]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6694,7 +7039,7 @@ func (x *UseKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UseKeys.ProtoReflect.Descriptor instead.
 func (*UseKeys) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{70}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *UseKeys) GetUses() []*KeyUse {
@@ -6714,7 +7059,7 @@ type KeyUse struct {
 
 func (x *KeyUse) Reset() {
 	*x = KeyUse{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[71]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6726,7 +7071,7 @@ func (x *KeyUse) String() string {
 func (*KeyUse) ProtoMessage() {}
 
 func (x *KeyUse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[71]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6739,7 +7084,7 @@ func (x *KeyUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyUse.ProtoReflect.Descriptor instead.
 func (*KeyUse) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{71}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *KeyUse) GetName() string {
@@ -6767,7 +7112,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[72]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6779,7 +7124,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[72]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6792,7 +7137,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{72}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Note) GetAction() string {
@@ -6818,7 +7163,7 @@ type Checkpoint struct {
 
 func (x *Checkpoint) Reset() {
 	*x = Checkpoint{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[73]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6830,7 +7175,7 @@ func (x *Checkpoint) String() string {
 func (*Checkpoint) ProtoMessage() {}
 
 func (x *Checkpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[73]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6843,7 +7188,7 @@ func (x *Checkpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Checkpoint.ProtoReflect.Descriptor instead.
 func (*Checkpoint) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{73}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{75}
 }
 
 // Result is the machine's answer to one command. It is stored as it is and given again to a repeated call, so
@@ -6883,7 +7228,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[74]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6895,7 +7240,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[74]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6908,7 +7253,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{74}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *Result) GetRefusal() *Refusal {
@@ -7188,6 +7533,7 @@ type Result_Limit struct {
 }
 
 type Result_Update struct {
+	// update is also the result of a SealBatch.
 	Update *UpdateResult `protobuf:"bytes,22,opt,name=update,proto3,oneof"`
 }
 
@@ -7240,7 +7586,7 @@ type Refusal struct {
 
 func (x *Refusal) Reset() {
 	*x = Refusal{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[75]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7252,7 +7598,7 @@ func (x *Refusal) String() string {
 func (*Refusal) ProtoMessage() {}
 
 func (x *Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[75]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7265,7 +7611,7 @@ func (x *Refusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
 func (*Refusal) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{75}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Refusal) GetReason() Reason {
@@ -7292,7 +7638,7 @@ type Param struct {
 
 func (x *Param) Reset() {
 	*x = Param{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[76]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7304,7 +7650,7 @@ func (x *Param) String() string {
 func (*Param) ProtoMessage() {}
 
 func (x *Param) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[76]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7317,7 +7663,7 @@ func (x *Param) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Param.ProtoReflect.Descriptor instead.
 func (*Param) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{76}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *Param) GetKey() string {
@@ -7352,7 +7698,7 @@ type SessionResult struct {
 
 func (x *SessionResult) Reset() {
 	*x = SessionResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[77]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7364,7 +7710,7 @@ func (x *SessionResult) String() string {
 func (*SessionResult) ProtoMessage() {}
 
 func (x *SessionResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[77]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7377,7 +7723,7 @@ func (x *SessionResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionResult.ProtoReflect.Descriptor instead.
 func (*SessionResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{77}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *SessionResult) GetSession() uint64 {
@@ -7445,7 +7791,7 @@ type EnqueueResult struct {
 
 func (x *EnqueueResult) Reset() {
 	*x = EnqueueResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[78]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7457,7 +7803,7 @@ func (x *EnqueueResult) String() string {
 func (*EnqueueResult) ProtoMessage() {}
 
 func (x *EnqueueResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[78]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7470,7 +7816,7 @@ func (x *EnqueueResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueResult.ProtoReflect.Descriptor instead.
 func (*EnqueueResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{78}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *EnqueueResult) GetOutcomes() []*EnqueueOutcome {
@@ -7491,7 +7837,7 @@ type EnqueueOutcome struct {
 
 func (x *EnqueueOutcome) Reset() {
 	*x = EnqueueOutcome{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[79]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7503,7 +7849,7 @@ func (x *EnqueueOutcome) String() string {
 func (*EnqueueOutcome) ProtoMessage() {}
 
 func (x *EnqueueOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[79]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7516,7 +7862,7 @@ func (x *EnqueueOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueOutcome.ProtoReflect.Descriptor instead.
 func (*EnqueueOutcome) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{79}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *EnqueueOutcome) GetJob() uint64 {
@@ -7557,7 +7903,7 @@ type ClaimResult struct {
 
 func (x *ClaimResult) Reset() {
 	*x = ClaimResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[80]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7569,7 +7915,7 @@ func (x *ClaimResult) String() string {
 func (*ClaimResult) ProtoMessage() {}
 
 func (x *ClaimResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[80]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7582,7 +7928,7 @@ func (x *ClaimResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimResult.ProtoReflect.Descriptor instead.
 func (*ClaimResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{80}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *ClaimResult) GetRefusal() *Refusal {
@@ -7652,7 +7998,7 @@ type HeartbeatResult struct {
 
 func (x *HeartbeatResult) Reset() {
 	*x = HeartbeatResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[81]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7664,7 +8010,7 @@ func (x *HeartbeatResult) String() string {
 func (*HeartbeatResult) ProtoMessage() {}
 
 func (x *HeartbeatResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[81]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7677,7 +8023,7 @@ func (x *HeartbeatResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatResult.ProtoReflect.Descriptor instead.
 func (*HeartbeatResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{81}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *HeartbeatResult) GetStatuses() []ClaimStatus {
@@ -7713,7 +8059,7 @@ type FinishResult struct {
 
 func (x *FinishResult) Reset() {
 	*x = FinishResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[82]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7725,7 +8071,7 @@ func (x *FinishResult) String() string {
 func (*FinishResult) ProtoMessage() {}
 
 func (x *FinishResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[82]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7738,7 +8084,7 @@ func (x *FinishResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishResult.ProtoReflect.Descriptor instead.
 func (*FinishResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{82}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *FinishResult) GetRefusal() *Refusal {
@@ -7778,7 +8124,7 @@ type ReleaseResult struct {
 
 func (x *ReleaseResult) Reset() {
 	*x = ReleaseResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[83]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7790,7 +8136,7 @@ func (x *ReleaseResult) String() string {
 func (*ReleaseResult) ProtoMessage() {}
 
 func (x *ReleaseResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[83]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7803,7 +8149,7 @@ func (x *ReleaseResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseResult.ProtoReflect.Descriptor instead.
 func (*ReleaseResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{83}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *ReleaseResult) GetStatuses() []ClaimStatus {
@@ -7823,7 +8169,7 @@ type CancelResult struct {
 
 func (x *CancelResult) Reset() {
 	*x = CancelResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[84]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7835,7 +8181,7 @@ func (x *CancelResult) String() string {
 func (*CancelResult) ProtoMessage() {}
 
 func (x *CancelResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[84]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7848,7 +8194,7 @@ func (x *CancelResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelResult.ProtoReflect.Descriptor instead.
 func (*CancelResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{84}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *CancelResult) GetCancelled() bool {
@@ -7879,7 +8225,7 @@ type UpdateResult struct {
 
 func (x *UpdateResult) Reset() {
 	*x = UpdateResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[85]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7891,7 +8237,7 @@ func (x *UpdateResult) String() string {
 func (*UpdateResult) ProtoMessage() {}
 
 func (x *UpdateResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[85]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7904,7 +8250,7 @@ func (x *UpdateResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateResult.ProtoReflect.Descriptor instead.
 func (*UpdateResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{85}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *UpdateResult) GetChanged() bool {
@@ -7944,7 +8290,7 @@ type RetryResult struct {
 
 func (x *RetryResult) Reset() {
 	*x = RetryResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[86]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7956,7 +8302,7 @@ func (x *RetryResult) String() string {
 func (*RetryResult) ProtoMessage() {}
 
 func (x *RetryResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[86]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7969,7 +8315,7 @@ func (x *RetryResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryResult.ProtoReflect.Descriptor instead.
 func (*RetryResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{86}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *RetryResult) GetJob() uint64 {
@@ -7988,7 +8334,7 @@ type OutputResult struct {
 
 func (x *OutputResult) Reset() {
 	*x = OutputResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[87]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8000,7 +8346,7 @@ func (x *OutputResult) String() string {
 func (*OutputResult) ProtoMessage() {}
 
 func (x *OutputResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[87]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8013,7 +8359,7 @@ func (x *OutputResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputResult.ProtoReflect.Descriptor instead.
 func (*OutputResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{87}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *OutputResult) GetStatuses() []*OutputStatus {
@@ -8036,7 +8382,7 @@ type OutputStatus struct {
 
 func (x *OutputStatus) Reset() {
 	*x = OutputStatus{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[88]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8048,7 +8394,7 @@ func (x *OutputStatus) String() string {
 func (*OutputStatus) ProtoMessage() {}
 
 func (x *OutputStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[88]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8061,7 +8407,7 @@ func (x *OutputStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputStatus.ProtoReflect.Descriptor instead.
 func (*OutputStatus) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{88}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *OutputStatus) GetStatus() ClaimStatus {
@@ -8094,7 +8440,7 @@ type ManyResult struct {
 
 func (x *ManyResult) Reset() {
 	*x = ManyResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[89]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8106,7 +8452,7 @@ func (x *ManyResult) String() string {
 func (*ManyResult) ProtoMessage() {}
 
 func (x *ManyResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[89]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8119,7 +8465,7 @@ func (x *ManyResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManyResult.ProtoReflect.Descriptor instead.
 func (*ManyResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{89}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *ManyResult) GetOutcomes() []*ManyOutcome {
@@ -8144,7 +8490,7 @@ type ManyOutcome struct {
 
 func (x *ManyOutcome) Reset() {
 	*x = ManyOutcome{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[90]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8156,7 +8502,7 @@ func (x *ManyOutcome) String() string {
 func (*ManyOutcome) ProtoMessage() {}
 
 func (x *ManyOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[90]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8169,7 +8515,7 @@ func (x *ManyOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManyOutcome.ProtoReflect.Descriptor instead.
 func (*ManyOutcome) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{90}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *ManyOutcome) GetJob() uint64 {
@@ -8225,7 +8571,7 @@ type ScheduleResult struct {
 
 func (x *ScheduleResult) Reset() {
 	*x = ScheduleResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[91]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8237,7 +8583,7 @@ func (x *ScheduleResult) String() string {
 func (*ScheduleResult) ProtoMessage() {}
 
 func (x *ScheduleResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[91]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8250,7 +8596,7 @@ func (x *ScheduleResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleResult.ProtoReflect.Descriptor instead.
 func (*ScheduleResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{91}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *ScheduleResult) GetSchedule() uint64 {
@@ -8311,7 +8657,7 @@ type FireResult struct {
 
 func (x *FireResult) Reset() {
 	*x = FireResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[92]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8323,7 +8669,7 @@ func (x *FireResult) String() string {
 func (*FireResult) ProtoMessage() {}
 
 func (x *FireResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[92]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8336,7 +8682,7 @@ func (x *FireResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FireResult.ProtoReflect.Descriptor instead.
 func (*FireResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{92}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *FireResult) GetStatuses() []FireStatus {
@@ -8357,7 +8703,7 @@ type KeyResult struct {
 
 func (x *KeyResult) Reset() {
 	*x = KeyResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[93]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8369,7 +8715,7 @@ func (x *KeyResult) String() string {
 func (*KeyResult) ProtoMessage() {}
 
 func (x *KeyResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[93]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8382,7 +8728,7 @@ func (x *KeyResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyResult.ProtoReflect.Descriptor instead.
 func (*KeyResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{93}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *KeyResult) GetKey() *ApiKey {
@@ -8408,7 +8754,7 @@ type QueueResult struct {
 
 func (x *QueueResult) Reset() {
 	*x = QueueResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[94]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8420,7 +8766,7 @@ func (x *QueueResult) String() string {
 func (*QueueResult) ProtoMessage() {}
 
 func (x *QueueResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[94]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8433,7 +8779,7 @@ func (x *QueueResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueResult.ProtoReflect.Descriptor instead.
 func (*QueueResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{94}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *QueueResult) GetQueue() *Queue {
@@ -8452,7 +8798,7 @@ type SettingsResult struct {
 
 func (x *SettingsResult) Reset() {
 	*x = SettingsResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[95]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8464,7 +8810,7 @@ func (x *SettingsResult) String() string {
 func (*SettingsResult) ProtoMessage() {}
 
 func (x *SettingsResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[95]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8477,7 +8823,7 @@ func (x *SettingsResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingsResult.ProtoReflect.Descriptor instead.
 func (*SettingsResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{95}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *SettingsResult) GetSettings() *Settings {
@@ -8496,7 +8842,7 @@ type DrainResult struct {
 
 func (x *DrainResult) Reset() {
 	*x = DrainResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[96]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8508,7 +8854,7 @@ func (x *DrainResult) String() string {
 func (*DrainResult) ProtoMessage() {}
 
 func (x *DrainResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[96]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8521,7 +8867,7 @@ func (x *DrainResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainResult.ProtoReflect.Descriptor instead.
 func (*DrainResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{96}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *DrainResult) GetRunning() uint32 {
@@ -8580,14 +8926,15 @@ type Job struct {
 	StartByMs int64         `protobuf:"varint,38,opt,name=start_by_ms,json=startByMs,proto3" json:"start_by_ms,omitempty"`
 	Trace     *TraceContext `protobuf:"bytes,39,opt,name=trace,proto3" json:"trace,omitempty"`
 	// affinity_ignored: there were too many shapes when the job was enqueued.
-	AffinityIgnored bool `protobuf:"varint,40,opt,name=affinity_ignored,json=affinityIgnored,proto3" json:"affinity_ignored,omitempty"`
+	AffinityIgnored bool           `protobuf:"varint,40,opt,name=affinity_ignored,json=affinityIgnored,proto3" json:"affinity_ignored,omitempty"`
+	Prerequisites   *Prerequisites `protobuf:"bytes,41,opt,name=prerequisites,proto3" json:"prerequisites,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[97]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8599,7 +8946,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[97]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8612,7 +8959,7 @@ func (x *Job) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job.ProtoReflect.Descriptor instead.
 func (*Job) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{97}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *Job) GetId() uint64 {
@@ -8895,6 +9242,13 @@ func (x *Job) GetAffinityIgnored() bool {
 	return false
 }
 
+func (x *Job) GetPrerequisites() *Prerequisites {
+	if x != nil {
+		return x.Prerequisites
+	}
+	return nil
+}
+
 type Queue struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -8907,7 +9261,7 @@ type Queue struct {
 
 func (x *Queue) Reset() {
 	*x = Queue{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[98]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8919,7 +9273,7 @@ func (x *Queue) String() string {
 func (*Queue) ProtoMessage() {}
 
 func (x *Queue) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[98]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8932,7 +9286,7 @@ func (x *Queue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Queue.ProtoReflect.Descriptor instead.
 func (*Queue) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{98}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *Queue) GetName() string {
@@ -8978,7 +9332,7 @@ type Counts struct {
 
 func (x *Counts) Reset() {
 	*x = Counts{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[99]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8990,7 +9344,7 @@ func (x *Counts) String() string {
 func (*Counts) ProtoMessage() {}
 
 func (x *Counts) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[99]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9003,7 +9357,7 @@ func (x *Counts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Counts.ProtoReflect.Descriptor instead.
 func (*Counts) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{99}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *Counts) GetScheduled() int64 {
@@ -9067,7 +9421,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\n" +
 	"leadership\x18\x04 \x01(\x06R\n" +
 	"leadership\x124\n" +
-	"\bcommands\x18\x05 \x03(\v2\x18.fairlane.log.v1.CommandR\bcommands\"\xc4\x14\n" +
+	"\bcommands\x18\x05 \x03(\v2\x18.fairlane.log.v1.CommandR\bcommands\"\x81\x15\n" +
 	"\aCommand\x12/\n" +
 	"\x06repeat\x18\x01 \x01(\v2\x17.fairlane.log.v1.RepeatR\x06repeat\x127\n" +
 	"\bregister\x18\x02 \x01(\v2\x19.fairlane.log.v1.RegisterH\x00R\bregister\x12A\n" +
@@ -9125,7 +9479,9 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\n" +
 	"delete_job\x18+ \x01(\v2\x1a.fairlane.log.v1.DeleteJobH\x00R\tdeleteJob\x12>\n" +
 	"\vdelete_many\x18, \x01(\v2\x1b.fairlane.log.v1.DeleteManyH\x00R\n" +
-	"deleteMany\x12\x0e\n" +
+	"deleteMany\x12;\n" +
+	"\n" +
+	"seal_batch\x18- \x01(\v2\x1a.fairlane.log.v1.SealBatchH\x00R\tsealBatch\x12\x0e\n" +
 	"\x02by\x18\x1f \x01(\tR\x02byB\x04\n" +
 	"\x02op\"R\n" +
 	"\x06Repeat\x12\x18\n" +
@@ -9157,7 +9513,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x04undo\x18\x03 \x01(\bR\x04undo\"&\n" +
 	"\n" +
 	"Deregister\x12\x18\n" +
-	"\asession\x18\x01 \x01(\x04R\asession\"\xb9\x06\n" +
+	"\asession\x18\x01 \x01(\x04R\asession\"\xc5\t\n" +
 	"\x06Limits\x12\x1e\n" +
 	"\blease_ms\x18\x01 \x01(\x03H\x00R\aleaseMs\x88\x01\x01\x12&\n" +
 	"\fheartbeat_ms\x18\x02 \x01(\x03H\x01R\vheartbeatMs\x88\x01\x01\x12&\n" +
@@ -9177,7 +9533,16 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\n" +
 	"limited_by\x18\f \x01(\tH\vR\tlimitedBy\x88\x01\x01\x12\x17\n" +
 	"\x04cost\x18\r \x01(\x03H\fR\x04cost\x88\x01\x01\x12\x1f\n" +
-	"\baffinity\x18\x0e \x01(\tH\rR\baffinity\x88\x01\x01B\v\n" +
+	"\baffinity\x18\x0e \x01(\tH\rR\baffinity\x88\x01\x01\x12\x1b\n" +
+	"\x06unique\x18\x0f \x01(\tH\x0eR\x06unique\x88\x01\x01\x12D\n" +
+	"\funique_until\x18\x10 \x01(\x0e2\x1c.fairlane.log.v1.UniqueUntilH\x0fR\vuniqueUntil\x88\x01\x01\x12$\n" +
+	"\vdebounce_ms\x18\x11 \x01(\x03H\x10R\n" +
+	"debounceMs\x88\x01\x01\x12+\n" +
+	"\x0fmax_debounce_ms\x18\x12 \x01(\x03H\x11R\rmaxDebounceMs\x88\x01\x01\x12\x14\n" +
+	"\x05after\x18\x13 \x03(\x04R\x05after\x12.\n" +
+	"\x04when\x18\x14 \x01(\x0e2\x15.fairlane.log.v1.WhenH\x12R\x04when\x88\x01\x01\x12\x19\n" +
+	"\x05batch\x18\x15 \x01(\x04H\x13R\x05batch\x88\x01\x01\x12\x17\n" +
+	"\x04open\x18\x16 \x01(\bH\x14R\x04open\x88\x01\x01B\v\n" +
 	"\t_lease_msB\x0f\n" +
 	"\r_heartbeat_msB\x0f\n" +
 	"\r_max_attemptsB\x13\n" +
@@ -9191,7 +9556,28 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x10_start_within_msB\r\n" +
 	"\v_limited_byB\a\n" +
 	"\x05_costB\v\n" +
-	"\t_affinity\"/\n" +
+	"\t_affinityB\t\n" +
+	"\a_uniqueB\x0f\n" +
+	"\r_unique_untilB\x0e\n" +
+	"\f_debounce_msB\x12\n" +
+	"\x10_max_debounce_msB\a\n" +
+	"\x05_whenB\b\n" +
+	"\x06_batchB\a\n" +
+	"\x05_open\"\xfd\x01\n" +
+	"\rPrerequisites\x12\x1e\n" +
+	"\n" +
+	"unfinished\x18\x01 \x01(\x04R\n" +
+	"unfinished\x12\x1c\n" +
+	"\tsucceeded\x18\x02 \x01(\x04R\tsucceeded\x12\x16\n" +
+	"\x06failed\x18\x03 \x01(\x04R\x06failed\x12\x1b\n" +
+	"\ttimed_out\x18\x04 \x01(\x04R\btimedOut\x12\x1c\n" +
+	"\tcancelled\x18\x05 \x01(\x04R\tcancelled\x12\x19\n" +
+	"\bis_batch\x18\x06 \x01(\bR\aisBatch\x12\x12\n" +
+	"\x04open\x18\a \x01(\bR\x04open\x12\x14\n" +
+	"\x05cause\x18\b \x01(\x04R\x05cause\x12\x16\n" +
+	"\x06source\x18\t \x01(\x04R\x06source\"\x1d\n" +
+	"\tSealBatch\x12\x10\n" +
+	"\x03job\x18\x01 \x01(\x04R\x03job\"/\n" +
 	"\x05Label\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value\"\x82\x04\n" +
@@ -9709,7 +10095,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x0eSettingsResult\x125\n" +
 	"\bsettings\x18\x01 \x01(\v2\x19.fairlane.log.v1.SettingsR\bsettings\"'\n" +
 	"\vDrainResult\x12\x18\n" +
-	"\arunning\x18\x01 \x01(\rR\arunning\"\x85\n" +
+	"\arunning\x18\x01 \x01(\rR\arunning\"\xcb\n" +
 	"\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
@@ -9759,7 +10145,8 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\brounding\x18% \x01(\x0e2\x19.fairlane.log.v1.RoundingR\brounding\x12\x1e\n" +
 	"\vstart_by_ms\x18& \x01(\x03R\tstartByMs\x123\n" +
 	"\x05trace\x18' \x01(\v2\x1d.fairlane.log.v1.TraceContextR\x05trace\x12)\n" +
-	"\x10affinity_ignored\x18( \x01(\bR\x0faffinityIgnored\"\xa0\x01\n" +
+	"\x10affinity_ignored\x18( \x01(\bR\x0faffinityIgnored\x12D\n" +
+	"\rprerequisites\x18) \x01(\v2\x1e.fairlane.log.v1.PrerequisitesR\rprerequisites\"\xa0\x01\n" +
 	"\x05Queue\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12:\n" +
 	"\bsettings\x18\x02 \x01(\v2\x1e.fairlane.log.v1.QueueSettingsR\bsettings\x12\x16\n" +
@@ -9776,7 +10163,16 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\tOnTimeout\x12\x1a\n" +
 	"\x16ON_TIMEOUT_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10ON_TIMEOUT_RETRY\x10\x01\x12\x13\n" +
-	"\x0fON_TIMEOUT_FAIL\x10\x02*Q\n" +
+	"\x0fON_TIMEOUT_FAIL\x10\x02*]\n" +
+	"\vUniqueUntil\x12\x1c\n" +
+	"\x18UNIQUE_UNTIL_UNSPECIFIED\x10\x00\x12\x18\n" +
+	"\x14UNIQUE_UNTIL_CLAIMED\x10\x01\x12\x16\n" +
+	"\x12UNIQUE_UNTIL_ENDED\x10\x02*@\n" +
+	"\x04When\x12\x14\n" +
+	"\x10WHEN_UNSPECIFIED\x10\x00\x12\x12\n" +
+	"\x0eWHEN_SUCCEEDED\x10\x01\x12\x0e\n" +
+	"\n" +
+	"WHEN_ENDED\x10\x02*Q\n" +
 	"\x04Mode\x12\x14\n" +
 	"\x10MODE_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10MODE_ROUND_ROBIN\x10\x01\x12\r\n" +
@@ -9809,7 +10205,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x10AUTH_UNSPECIFIED\x10\x00\x12\f\n" +
 	"\bAUTH_OFF\x10\x01\x12\r\n" +
 	"\tAUTH_WARN\x10\x02\x12\v\n" +
-	"\aAUTH_ON\x10\x03*\x82\x06\n" +
+	"\aAUTH_ON\x10\x03*\xb7\x06\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12REASON_UNKNOWN_JOB\x10\x01\x12\x15\n" +
@@ -9842,7 +10238,9 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x12REASON_OUTSIDE_KEY\x10\x1b\x12\x19\n" +
 	"\x15REASON_QUOTA_EXCEEDED\x10\x1c\x12\x18\n" +
 	"\x14REASON_UNKNOWN_LIMIT\x10\x1d\x12\x17\n" +
-	"\x13REASON_LIMIT_IN_USE\x10\x1e*\\\n" +
+	"\x13REASON_LIMIT_IN_USE\x10\x1e\x12\x17\n" +
+	"\x13REASON_BATCH_CLOSED\x10\x1f\x12\x1a\n" +
+	"\x16REASON_UNIQUE_CONFLICT\x10 *\\\n" +
 	"\x05Empty\x12\x15\n" +
 	"\x11EMPTY_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rEMPTY_NOTHING\x10\x01\x12\x15\n" +
@@ -9896,279 +10294,287 @@ func file_fairlane_log_v1_batch_proto_rawDescGZIP() []byte {
 	return file_fairlane_log_v1_batch_proto_rawDescData
 }
 
-var file_fairlane_log_v1_batch_proto_enumTypes = make([]protoimpl.EnumInfo, 15)
-var file_fairlane_log_v1_batch_proto_msgTypes = make([]protoimpl.MessageInfo, 100)
+var file_fairlane_log_v1_batch_proto_enumTypes = make([]protoimpl.EnumInfo, 17)
+var file_fairlane_log_v1_batch_proto_msgTypes = make([]protoimpl.MessageInfo, 102)
 var file_fairlane_log_v1_batch_proto_goTypes = []any{
 	(OnTimeout)(0),           // 0: fairlane.log.v1.OnTimeout
-	(Mode)(0),                // 1: fairlane.log.v1.Mode
-	(LimitPer)(0),            // 2: fairlane.log.v1.LimitPer
-	(CatchUp)(0),             // 3: fairlane.log.v1.CatchUp
-	(Overlap)(0),             // 4: fairlane.log.v1.Overlap
-	(Role)(0),                // 5: fairlane.log.v1.Role
-	(Auth)(0),                // 6: fairlane.log.v1.Auth
-	(Reason)(0),              // 7: fairlane.log.v1.Reason
-	(Empty)(0),               // 8: fairlane.log.v1.Empty
-	(ClaimStatus)(0),         // 9: fairlane.log.v1.ClaimStatus
-	(ScheduleChange)(0),      // 10: fairlane.log.v1.ScheduleChange
-	(FireStatus)(0),          // 11: fairlane.log.v1.FireStatus
-	(State)(0),               // 12: fairlane.log.v1.State
-	(Rounding)(0),            // 13: fairlane.log.v1.Rounding
-	(FireCause)(0),           // 14: fairlane.log.v1.FireCause
-	(*Batch)(nil),            // 15: fairlane.log.v1.Batch
-	(*Command)(nil),          // 16: fairlane.log.v1.Command
-	(*Repeat)(nil),           // 17: fairlane.log.v1.Repeat
-	(*Lane)(nil),             // 18: fairlane.log.v1.Lane
-	(*Register)(nil),         // 19: fairlane.log.v1.Register
-	(*OpenSession)(nil),      // 20: fairlane.log.v1.OpenSession
-	(*Drain)(nil),            // 21: fairlane.log.v1.Drain
-	(*Deregister)(nil),       // 22: fairlane.log.v1.Deregister
-	(*Limits)(nil),           // 23: fairlane.log.v1.Limits
-	(*Label)(nil),            // 24: fairlane.log.v1.Label
-	(*NewJob)(nil),           // 25: fairlane.log.v1.NewJob
-	(*TraceContext)(nil),     // 26: fairlane.log.v1.TraceContext
-	(*Enqueue)(nil),          // 27: fairlane.log.v1.Enqueue
-	(*Claim)(nil),            // 28: fairlane.log.v1.Claim
-	(*Heartbeat)(nil),        // 29: fairlane.log.v1.Heartbeat
-	(*Finish)(nil),           // 30: fairlane.log.v1.Finish
-	(*OutputRest)(nil),       // 31: fairlane.log.v1.OutputRest
-	(*Output)(nil),           // 32: fairlane.log.v1.Output
-	(*OutputPart)(nil),       // 33: fairlane.log.v1.OutputPart
-	(*Progress)(nil),         // 34: fairlane.log.v1.Progress
-	(*Success)(nil),          // 35: fairlane.log.v1.Success
-	(*Failure)(nil),          // 36: fairlane.log.v1.Failure
-	(*Snooze)(nil),           // 37: fairlane.log.v1.Snooze
-	(*NextClaim)(nil),        // 38: fairlane.log.v1.NextClaim
-	(*Release)(nil),          // 39: fairlane.log.v1.Release
-	(*Cancel)(nil),           // 40: fairlane.log.v1.Cancel
-	(*Retry)(nil),            // 41: fairlane.log.v1.Retry
-	(*Payload)(nil),          // 42: fairlane.log.v1.Payload
-	(*JobUpdate)(nil),        // 43: fairlane.log.v1.JobUpdate
-	(*UpdateJob)(nil),        // 44: fairlane.log.v1.UpdateJob
-	(*UpdateMany)(nil),       // 45: fairlane.log.v1.UpdateMany
-	(*DeleteJob)(nil),        // 46: fairlane.log.v1.DeleteJob
-	(*DeleteMany)(nil),       // 47: fairlane.log.v1.DeleteMany
-	(*CancelMany)(nil),       // 48: fairlane.log.v1.CancelMany
-	(*RetryMany)(nil),        // 49: fairlane.log.v1.RetryMany
-	(*QueueSettings)(nil),    // 50: fairlane.log.v1.QueueSettings
-	(*Rate)(nil),             // 51: fairlane.log.v1.Rate
-	(*LimitNumbers)(nil),     // 52: fairlane.log.v1.LimitNumbers
-	(*LimitQueues)(nil),      // 53: fairlane.log.v1.LimitQueues
-	(*LimitSettings)(nil),    // 54: fairlane.log.v1.LimitSettings
-	(*LimitTarget)(nil),      // 55: fairlane.log.v1.LimitTarget
-	(*SetLimit)(nil),         // 56: fairlane.log.v1.SetLimit
-	(*DeleteLimit)(nil),      // 57: fairlane.log.v1.DeleteLimit
-	(*PauseLimit)(nil),       // 58: fairlane.log.v1.PauseLimit
-	(*ResumeLimit)(nil),      // 59: fairlane.log.v1.ResumeLimit
-	(*SetUser)(nil),          // 60: fairlane.log.v1.SetUser
-	(*UserSettings)(nil),     // 61: fairlane.log.v1.UserSettings
-	(*SetQueue)(nil),         // 62: fairlane.log.v1.SetQueue
-	(*DeleteQueue)(nil),      // 63: fairlane.log.v1.DeleteQueue
-	(*Settings)(nil),         // 64: fairlane.log.v1.Settings
-	(*SetSettings)(nil),      // 65: fairlane.log.v1.SetSettings
-	(*SetNode)(nil),          // 66: fairlane.log.v1.SetNode
-	(*SetClock)(nil),         // 67: fairlane.log.v1.SetClock
-	(*NameCluster)(nil),      // 68: fairlane.log.v1.NameCluster
-	(*ForgetNode)(nil),       // 69: fairlane.log.v1.ForgetNode
-	(*Schedule)(nil),         // 70: fairlane.log.v1.Schedule
-	(*Passed)(nil),           // 71: fairlane.log.v1.Passed
-	(*PutSchedule)(nil),      // 72: fairlane.log.v1.PutSchedule
-	(*DeleteSchedule)(nil),   // 73: fairlane.log.v1.DeleteSchedule
-	(*PauseSchedule)(nil),    // 74: fairlane.log.v1.PauseSchedule
-	(*ResumeSchedule)(nil),   // 75: fairlane.log.v1.ResumeSchedule
-	(*TriggerSchedule)(nil),  // 76: fairlane.log.v1.TriggerSchedule
-	(*BackfillSchedule)(nil), // 77: fairlane.log.v1.BackfillSchedule
-	(*Fire)(nil),             // 78: fairlane.log.v1.Fire
-	(*Due)(nil),              // 79: fairlane.log.v1.Due
-	(*Secret)(nil),           // 80: fairlane.log.v1.Secret
-	(*ApiKey)(nil),           // 81: fairlane.log.v1.ApiKey
-	(*KeyQuota)(nil),         // 82: fairlane.log.v1.KeyQuota
-	(*PutKey)(nil),           // 83: fairlane.log.v1.PutKey
-	(*RevokeKey)(nil),        // 84: fairlane.log.v1.RevokeKey
-	(*UseKeys)(nil),          // 85: fairlane.log.v1.UseKeys
-	(*KeyUse)(nil),           // 86: fairlane.log.v1.KeyUse
-	(*Note)(nil),             // 87: fairlane.log.v1.Note
-	(*Checkpoint)(nil),       // 88: fairlane.log.v1.Checkpoint
-	(*Result)(nil),           // 89: fairlane.log.v1.Result
-	(*Refusal)(nil),          // 90: fairlane.log.v1.Refusal
-	(*Param)(nil),            // 91: fairlane.log.v1.Param
-	(*SessionResult)(nil),    // 92: fairlane.log.v1.SessionResult
-	(*EnqueueResult)(nil),    // 93: fairlane.log.v1.EnqueueResult
-	(*EnqueueOutcome)(nil),   // 94: fairlane.log.v1.EnqueueOutcome
-	(*ClaimResult)(nil),      // 95: fairlane.log.v1.ClaimResult
-	(*HeartbeatResult)(nil),  // 96: fairlane.log.v1.HeartbeatResult
-	(*FinishResult)(nil),     // 97: fairlane.log.v1.FinishResult
-	(*ReleaseResult)(nil),    // 98: fairlane.log.v1.ReleaseResult
-	(*CancelResult)(nil),     // 99: fairlane.log.v1.CancelResult
-	(*UpdateResult)(nil),     // 100: fairlane.log.v1.UpdateResult
-	(*RetryResult)(nil),      // 101: fairlane.log.v1.RetryResult
-	(*OutputResult)(nil),     // 102: fairlane.log.v1.OutputResult
-	(*OutputStatus)(nil),     // 103: fairlane.log.v1.OutputStatus
-	(*ManyResult)(nil),       // 104: fairlane.log.v1.ManyResult
-	(*ManyOutcome)(nil),      // 105: fairlane.log.v1.ManyOutcome
-	(*ScheduleResult)(nil),   // 106: fairlane.log.v1.ScheduleResult
-	(*FireResult)(nil),       // 107: fairlane.log.v1.FireResult
-	(*KeyResult)(nil),        // 108: fairlane.log.v1.KeyResult
-	(*QueueResult)(nil),      // 109: fairlane.log.v1.QueueResult
-	(*SettingsResult)(nil),   // 110: fairlane.log.v1.SettingsResult
-	(*DrainResult)(nil),      // 111: fairlane.log.v1.DrainResult
-	(*Job)(nil),              // 112: fairlane.log.v1.Job
-	(*Queue)(nil),            // 113: fairlane.log.v1.Queue
-	(*Counts)(nil),           // 114: fairlane.log.v1.Counts
+	(UniqueUntil)(0),         // 1: fairlane.log.v1.UniqueUntil
+	(When)(0),                // 2: fairlane.log.v1.When
+	(Mode)(0),                // 3: fairlane.log.v1.Mode
+	(LimitPer)(0),            // 4: fairlane.log.v1.LimitPer
+	(CatchUp)(0),             // 5: fairlane.log.v1.CatchUp
+	(Overlap)(0),             // 6: fairlane.log.v1.Overlap
+	(Role)(0),                // 7: fairlane.log.v1.Role
+	(Auth)(0),                // 8: fairlane.log.v1.Auth
+	(Reason)(0),              // 9: fairlane.log.v1.Reason
+	(Empty)(0),               // 10: fairlane.log.v1.Empty
+	(ClaimStatus)(0),         // 11: fairlane.log.v1.ClaimStatus
+	(ScheduleChange)(0),      // 12: fairlane.log.v1.ScheduleChange
+	(FireStatus)(0),          // 13: fairlane.log.v1.FireStatus
+	(State)(0),               // 14: fairlane.log.v1.State
+	(Rounding)(0),            // 15: fairlane.log.v1.Rounding
+	(FireCause)(0),           // 16: fairlane.log.v1.FireCause
+	(*Batch)(nil),            // 17: fairlane.log.v1.Batch
+	(*Command)(nil),          // 18: fairlane.log.v1.Command
+	(*Repeat)(nil),           // 19: fairlane.log.v1.Repeat
+	(*Lane)(nil),             // 20: fairlane.log.v1.Lane
+	(*Register)(nil),         // 21: fairlane.log.v1.Register
+	(*OpenSession)(nil),      // 22: fairlane.log.v1.OpenSession
+	(*Drain)(nil),            // 23: fairlane.log.v1.Drain
+	(*Deregister)(nil),       // 24: fairlane.log.v1.Deregister
+	(*Limits)(nil),           // 25: fairlane.log.v1.Limits
+	(*Prerequisites)(nil),    // 26: fairlane.log.v1.Prerequisites
+	(*SealBatch)(nil),        // 27: fairlane.log.v1.SealBatch
+	(*Label)(nil),            // 28: fairlane.log.v1.Label
+	(*NewJob)(nil),           // 29: fairlane.log.v1.NewJob
+	(*TraceContext)(nil),     // 30: fairlane.log.v1.TraceContext
+	(*Enqueue)(nil),          // 31: fairlane.log.v1.Enqueue
+	(*Claim)(nil),            // 32: fairlane.log.v1.Claim
+	(*Heartbeat)(nil),        // 33: fairlane.log.v1.Heartbeat
+	(*Finish)(nil),           // 34: fairlane.log.v1.Finish
+	(*OutputRest)(nil),       // 35: fairlane.log.v1.OutputRest
+	(*Output)(nil),           // 36: fairlane.log.v1.Output
+	(*OutputPart)(nil),       // 37: fairlane.log.v1.OutputPart
+	(*Progress)(nil),         // 38: fairlane.log.v1.Progress
+	(*Success)(nil),          // 39: fairlane.log.v1.Success
+	(*Failure)(nil),          // 40: fairlane.log.v1.Failure
+	(*Snooze)(nil),           // 41: fairlane.log.v1.Snooze
+	(*NextClaim)(nil),        // 42: fairlane.log.v1.NextClaim
+	(*Release)(nil),          // 43: fairlane.log.v1.Release
+	(*Cancel)(nil),           // 44: fairlane.log.v1.Cancel
+	(*Retry)(nil),            // 45: fairlane.log.v1.Retry
+	(*Payload)(nil),          // 46: fairlane.log.v1.Payload
+	(*JobUpdate)(nil),        // 47: fairlane.log.v1.JobUpdate
+	(*UpdateJob)(nil),        // 48: fairlane.log.v1.UpdateJob
+	(*UpdateMany)(nil),       // 49: fairlane.log.v1.UpdateMany
+	(*DeleteJob)(nil),        // 50: fairlane.log.v1.DeleteJob
+	(*DeleteMany)(nil),       // 51: fairlane.log.v1.DeleteMany
+	(*CancelMany)(nil),       // 52: fairlane.log.v1.CancelMany
+	(*RetryMany)(nil),        // 53: fairlane.log.v1.RetryMany
+	(*QueueSettings)(nil),    // 54: fairlane.log.v1.QueueSettings
+	(*Rate)(nil),             // 55: fairlane.log.v1.Rate
+	(*LimitNumbers)(nil),     // 56: fairlane.log.v1.LimitNumbers
+	(*LimitQueues)(nil),      // 57: fairlane.log.v1.LimitQueues
+	(*LimitSettings)(nil),    // 58: fairlane.log.v1.LimitSettings
+	(*LimitTarget)(nil),      // 59: fairlane.log.v1.LimitTarget
+	(*SetLimit)(nil),         // 60: fairlane.log.v1.SetLimit
+	(*DeleteLimit)(nil),      // 61: fairlane.log.v1.DeleteLimit
+	(*PauseLimit)(nil),       // 62: fairlane.log.v1.PauseLimit
+	(*ResumeLimit)(nil),      // 63: fairlane.log.v1.ResumeLimit
+	(*SetUser)(nil),          // 64: fairlane.log.v1.SetUser
+	(*UserSettings)(nil),     // 65: fairlane.log.v1.UserSettings
+	(*SetQueue)(nil),         // 66: fairlane.log.v1.SetQueue
+	(*DeleteQueue)(nil),      // 67: fairlane.log.v1.DeleteQueue
+	(*Settings)(nil),         // 68: fairlane.log.v1.Settings
+	(*SetSettings)(nil),      // 69: fairlane.log.v1.SetSettings
+	(*SetNode)(nil),          // 70: fairlane.log.v1.SetNode
+	(*SetClock)(nil),         // 71: fairlane.log.v1.SetClock
+	(*NameCluster)(nil),      // 72: fairlane.log.v1.NameCluster
+	(*ForgetNode)(nil),       // 73: fairlane.log.v1.ForgetNode
+	(*Schedule)(nil),         // 74: fairlane.log.v1.Schedule
+	(*Passed)(nil),           // 75: fairlane.log.v1.Passed
+	(*PutSchedule)(nil),      // 76: fairlane.log.v1.PutSchedule
+	(*DeleteSchedule)(nil),   // 77: fairlane.log.v1.DeleteSchedule
+	(*PauseSchedule)(nil),    // 78: fairlane.log.v1.PauseSchedule
+	(*ResumeSchedule)(nil),   // 79: fairlane.log.v1.ResumeSchedule
+	(*TriggerSchedule)(nil),  // 80: fairlane.log.v1.TriggerSchedule
+	(*BackfillSchedule)(nil), // 81: fairlane.log.v1.BackfillSchedule
+	(*Fire)(nil),             // 82: fairlane.log.v1.Fire
+	(*Due)(nil),              // 83: fairlane.log.v1.Due
+	(*Secret)(nil),           // 84: fairlane.log.v1.Secret
+	(*ApiKey)(nil),           // 85: fairlane.log.v1.ApiKey
+	(*KeyQuota)(nil),         // 86: fairlane.log.v1.KeyQuota
+	(*PutKey)(nil),           // 87: fairlane.log.v1.PutKey
+	(*RevokeKey)(nil),        // 88: fairlane.log.v1.RevokeKey
+	(*UseKeys)(nil),          // 89: fairlane.log.v1.UseKeys
+	(*KeyUse)(nil),           // 90: fairlane.log.v1.KeyUse
+	(*Note)(nil),             // 91: fairlane.log.v1.Note
+	(*Checkpoint)(nil),       // 92: fairlane.log.v1.Checkpoint
+	(*Result)(nil),           // 93: fairlane.log.v1.Result
+	(*Refusal)(nil),          // 94: fairlane.log.v1.Refusal
+	(*Param)(nil),            // 95: fairlane.log.v1.Param
+	(*SessionResult)(nil),    // 96: fairlane.log.v1.SessionResult
+	(*EnqueueResult)(nil),    // 97: fairlane.log.v1.EnqueueResult
+	(*EnqueueOutcome)(nil),   // 98: fairlane.log.v1.EnqueueOutcome
+	(*ClaimResult)(nil),      // 99: fairlane.log.v1.ClaimResult
+	(*HeartbeatResult)(nil),  // 100: fairlane.log.v1.HeartbeatResult
+	(*FinishResult)(nil),     // 101: fairlane.log.v1.FinishResult
+	(*ReleaseResult)(nil),    // 102: fairlane.log.v1.ReleaseResult
+	(*CancelResult)(nil),     // 103: fairlane.log.v1.CancelResult
+	(*UpdateResult)(nil),     // 104: fairlane.log.v1.UpdateResult
+	(*RetryResult)(nil),      // 105: fairlane.log.v1.RetryResult
+	(*OutputResult)(nil),     // 106: fairlane.log.v1.OutputResult
+	(*OutputStatus)(nil),     // 107: fairlane.log.v1.OutputStatus
+	(*ManyResult)(nil),       // 108: fairlane.log.v1.ManyResult
+	(*ManyOutcome)(nil),      // 109: fairlane.log.v1.ManyOutcome
+	(*ScheduleResult)(nil),   // 110: fairlane.log.v1.ScheduleResult
+	(*FireResult)(nil),       // 111: fairlane.log.v1.FireResult
+	(*KeyResult)(nil),        // 112: fairlane.log.v1.KeyResult
+	(*QueueResult)(nil),      // 113: fairlane.log.v1.QueueResult
+	(*SettingsResult)(nil),   // 114: fairlane.log.v1.SettingsResult
+	(*DrainResult)(nil),      // 115: fairlane.log.v1.DrainResult
+	(*Job)(nil),              // 116: fairlane.log.v1.Job
+	(*Queue)(nil),            // 117: fairlane.log.v1.Queue
+	(*Counts)(nil),           // 118: fairlane.log.v1.Counts
 }
 var file_fairlane_log_v1_batch_proto_depIdxs = []int32{
-	16,  // 0: fairlane.log.v1.Batch.commands:type_name -> fairlane.log.v1.Command
-	17,  // 1: fairlane.log.v1.Command.repeat:type_name -> fairlane.log.v1.Repeat
-	19,  // 2: fairlane.log.v1.Command.register:type_name -> fairlane.log.v1.Register
-	20,  // 3: fairlane.log.v1.Command.open_session:type_name -> fairlane.log.v1.OpenSession
-	21,  // 4: fairlane.log.v1.Command.drain:type_name -> fairlane.log.v1.Drain
-	22,  // 5: fairlane.log.v1.Command.deregister:type_name -> fairlane.log.v1.Deregister
-	27,  // 6: fairlane.log.v1.Command.enqueue:type_name -> fairlane.log.v1.Enqueue
-	28,  // 7: fairlane.log.v1.Command.claim:type_name -> fairlane.log.v1.Claim
-	29,  // 8: fairlane.log.v1.Command.heartbeat:type_name -> fairlane.log.v1.Heartbeat
-	30,  // 9: fairlane.log.v1.Command.finish:type_name -> fairlane.log.v1.Finish
-	39,  // 10: fairlane.log.v1.Command.release:type_name -> fairlane.log.v1.Release
-	40,  // 11: fairlane.log.v1.Command.cancel:type_name -> fairlane.log.v1.Cancel
-	41,  // 12: fairlane.log.v1.Command.retry:type_name -> fairlane.log.v1.Retry
-	62,  // 13: fairlane.log.v1.Command.set_queue:type_name -> fairlane.log.v1.SetQueue
-	63,  // 14: fairlane.log.v1.Command.delete_queue:type_name -> fairlane.log.v1.DeleteQueue
-	65,  // 15: fairlane.log.v1.Command.set_settings:type_name -> fairlane.log.v1.SetSettings
-	66,  // 16: fairlane.log.v1.Command.set_node:type_name -> fairlane.log.v1.SetNode
-	88,  // 17: fairlane.log.v1.Command.checkpoint:type_name -> fairlane.log.v1.Checkpoint
-	32,  // 18: fairlane.log.v1.Command.output:type_name -> fairlane.log.v1.Output
-	48,  // 19: fairlane.log.v1.Command.cancel_many:type_name -> fairlane.log.v1.CancelMany
-	49,  // 20: fairlane.log.v1.Command.retry_many:type_name -> fairlane.log.v1.RetryMany
-	72,  // 21: fairlane.log.v1.Command.put_schedule:type_name -> fairlane.log.v1.PutSchedule
-	73,  // 22: fairlane.log.v1.Command.delete_schedule:type_name -> fairlane.log.v1.DeleteSchedule
-	74,  // 23: fairlane.log.v1.Command.pause_schedule:type_name -> fairlane.log.v1.PauseSchedule
-	75,  // 24: fairlane.log.v1.Command.resume_schedule:type_name -> fairlane.log.v1.ResumeSchedule
-	76,  // 25: fairlane.log.v1.Command.trigger_schedule:type_name -> fairlane.log.v1.TriggerSchedule
-	77,  // 26: fairlane.log.v1.Command.backfill_schedule:type_name -> fairlane.log.v1.BackfillSchedule
-	78,  // 27: fairlane.log.v1.Command.fire:type_name -> fairlane.log.v1.Fire
-	67,  // 28: fairlane.log.v1.Command.set_clock:type_name -> fairlane.log.v1.SetClock
-	68,  // 29: fairlane.log.v1.Command.name_cluster:type_name -> fairlane.log.v1.NameCluster
-	69,  // 30: fairlane.log.v1.Command.forget_node:type_name -> fairlane.log.v1.ForgetNode
-	83,  // 31: fairlane.log.v1.Command.put_key:type_name -> fairlane.log.v1.PutKey
-	84,  // 32: fairlane.log.v1.Command.revoke_key:type_name -> fairlane.log.v1.RevokeKey
-	85,  // 33: fairlane.log.v1.Command.use_keys:type_name -> fairlane.log.v1.UseKeys
-	87,  // 34: fairlane.log.v1.Command.note:type_name -> fairlane.log.v1.Note
-	60,  // 35: fairlane.log.v1.Command.set_user:type_name -> fairlane.log.v1.SetUser
-	56,  // 36: fairlane.log.v1.Command.set_limit:type_name -> fairlane.log.v1.SetLimit
-	57,  // 37: fairlane.log.v1.Command.delete_limit:type_name -> fairlane.log.v1.DeleteLimit
-	58,  // 38: fairlane.log.v1.Command.pause_limit:type_name -> fairlane.log.v1.PauseLimit
-	59,  // 39: fairlane.log.v1.Command.resume_limit:type_name -> fairlane.log.v1.ResumeLimit
-	44,  // 40: fairlane.log.v1.Command.update_job:type_name -> fairlane.log.v1.UpdateJob
-	45,  // 41: fairlane.log.v1.Command.update_many:type_name -> fairlane.log.v1.UpdateMany
-	46,  // 42: fairlane.log.v1.Command.delete_job:type_name -> fairlane.log.v1.DeleteJob
-	47,  // 43: fairlane.log.v1.Command.delete_many:type_name -> fairlane.log.v1.DeleteMany
-	18,  // 44: fairlane.log.v1.Register.lanes:type_name -> fairlane.log.v1.Lane
-	0,   // 45: fairlane.log.v1.Limits.on_timeout:type_name -> fairlane.log.v1.OnTimeout
-	23,  // 46: fairlane.log.v1.NewJob.limits:type_name -> fairlane.log.v1.Limits
-	24,  // 47: fairlane.log.v1.NewJob.labels:type_name -> fairlane.log.v1.Label
-	26,  // 48: fairlane.log.v1.NewJob.trace:type_name -> fairlane.log.v1.TraceContext
-	25,  // 49: fairlane.log.v1.Enqueue.jobs:type_name -> fairlane.log.v1.NewJob
-	35,  // 50: fairlane.log.v1.Finish.success:type_name -> fairlane.log.v1.Success
-	36,  // 51: fairlane.log.v1.Finish.failure:type_name -> fairlane.log.v1.Failure
-	37,  // 52: fairlane.log.v1.Finish.snooze:type_name -> fairlane.log.v1.Snooze
-	38,  // 53: fairlane.log.v1.Finish.next:type_name -> fairlane.log.v1.NextClaim
-	31,  // 54: fairlane.log.v1.Finish.rest:type_name -> fairlane.log.v1.OutputRest
-	33,  // 55: fairlane.log.v1.Output.parts:type_name -> fairlane.log.v1.OutputPart
-	34,  // 56: fairlane.log.v1.OutputPart.progress:type_name -> fairlane.log.v1.Progress
-	42,  // 57: fairlane.log.v1.Retry.payload:type_name -> fairlane.log.v1.Payload
-	43,  // 58: fairlane.log.v1.UpdateJob.update:type_name -> fairlane.log.v1.JobUpdate
-	43,  // 59: fairlane.log.v1.UpdateMany.update:type_name -> fairlane.log.v1.JobUpdate
-	1,   // 60: fairlane.log.v1.QueueSettings.mode:type_name -> fairlane.log.v1.Mode
-	23,  // 61: fairlane.log.v1.QueueSettings.limits:type_name -> fairlane.log.v1.Limits
-	51,  // 62: fairlane.log.v1.LimitNumbers.rate:type_name -> fairlane.log.v1.Rate
-	51,  // 63: fairlane.log.v1.LimitNumbers.cost_rate:type_name -> fairlane.log.v1.Rate
-	2,   // 64: fairlane.log.v1.LimitSettings.per:type_name -> fairlane.log.v1.LimitPer
-	52,  // 65: fairlane.log.v1.LimitSettings.numbers:type_name -> fairlane.log.v1.LimitNumbers
-	53,  // 66: fairlane.log.v1.LimitSettings.queues:type_name -> fairlane.log.v1.LimitQueues
-	54,  // 67: fairlane.log.v1.SetLimit.settings:type_name -> fairlane.log.v1.LimitSettings
-	55,  // 68: fairlane.log.v1.SetLimit.target:type_name -> fairlane.log.v1.LimitTarget
-	55,  // 69: fairlane.log.v1.DeleteLimit.target:type_name -> fairlane.log.v1.LimitTarget
-	55,  // 70: fairlane.log.v1.PauseLimit.target:type_name -> fairlane.log.v1.LimitTarget
-	55,  // 71: fairlane.log.v1.ResumeLimit.target:type_name -> fairlane.log.v1.LimitTarget
-	61,  // 72: fairlane.log.v1.SetUser.settings:type_name -> fairlane.log.v1.UserSettings
-	50,  // 73: fairlane.log.v1.SetQueue.settings:type_name -> fairlane.log.v1.QueueSettings
-	1,   // 74: fairlane.log.v1.Settings.default_mode:type_name -> fairlane.log.v1.Mode
-	23,  // 75: fairlane.log.v1.Settings.limits:type_name -> fairlane.log.v1.Limits
-	6,   // 76: fairlane.log.v1.Settings.auth:type_name -> fairlane.log.v1.Auth
-	64,  // 77: fairlane.log.v1.SetSettings.settings:type_name -> fairlane.log.v1.Settings
-	6,   // 78: fairlane.log.v1.NameCluster.auth:type_name -> fairlane.log.v1.Auth
-	3,   // 79: fairlane.log.v1.Schedule.catch_up:type_name -> fairlane.log.v1.CatchUp
-	4,   // 80: fairlane.log.v1.Schedule.overlap:type_name -> fairlane.log.v1.Overlap
-	25,  // 81: fairlane.log.v1.Schedule.template:type_name -> fairlane.log.v1.NewJob
-	70,  // 82: fairlane.log.v1.PutSchedule.schedule:type_name -> fairlane.log.v1.Schedule
-	71,  // 83: fairlane.log.v1.PutSchedule.passed:type_name -> fairlane.log.v1.Passed
-	71,  // 84: fairlane.log.v1.ResumeSchedule.passed:type_name -> fairlane.log.v1.Passed
-	79,  // 85: fairlane.log.v1.Fire.dues:type_name -> fairlane.log.v1.Due
-	5,   // 86: fairlane.log.v1.ApiKey.roles:type_name -> fairlane.log.v1.Role
-	80,  // 87: fairlane.log.v1.ApiKey.secrets:type_name -> fairlane.log.v1.Secret
-	82,  // 88: fairlane.log.v1.ApiKey.quota:type_name -> fairlane.log.v1.KeyQuota
-	81,  // 89: fairlane.log.v1.PutKey.key:type_name -> fairlane.log.v1.ApiKey
-	80,  // 90: fairlane.log.v1.PutKey.secret:type_name -> fairlane.log.v1.Secret
-	86,  // 91: fairlane.log.v1.UseKeys.uses:type_name -> fairlane.log.v1.KeyUse
-	91,  // 92: fairlane.log.v1.Note.about:type_name -> fairlane.log.v1.Param
-	90,  // 93: fairlane.log.v1.Result.refusal:type_name -> fairlane.log.v1.Refusal
-	92,  // 94: fairlane.log.v1.Result.session:type_name -> fairlane.log.v1.SessionResult
-	93,  // 95: fairlane.log.v1.Result.enqueue:type_name -> fairlane.log.v1.EnqueueResult
-	95,  // 96: fairlane.log.v1.Result.claim:type_name -> fairlane.log.v1.ClaimResult
-	96,  // 97: fairlane.log.v1.Result.heartbeat:type_name -> fairlane.log.v1.HeartbeatResult
-	97,  // 98: fairlane.log.v1.Result.finish:type_name -> fairlane.log.v1.FinishResult
-	98,  // 99: fairlane.log.v1.Result.release:type_name -> fairlane.log.v1.ReleaseResult
-	99,  // 100: fairlane.log.v1.Result.cancel:type_name -> fairlane.log.v1.CancelResult
-	101, // 101: fairlane.log.v1.Result.retry:type_name -> fairlane.log.v1.RetryResult
-	109, // 102: fairlane.log.v1.Result.queue:type_name -> fairlane.log.v1.QueueResult
-	110, // 103: fairlane.log.v1.Result.settings:type_name -> fairlane.log.v1.SettingsResult
-	111, // 104: fairlane.log.v1.Result.drain:type_name -> fairlane.log.v1.DrainResult
-	102, // 105: fairlane.log.v1.Result.output:type_name -> fairlane.log.v1.OutputResult
-	104, // 106: fairlane.log.v1.Result.many:type_name -> fairlane.log.v1.ManyResult
-	106, // 107: fairlane.log.v1.Result.schedule:type_name -> fairlane.log.v1.ScheduleResult
-	107, // 108: fairlane.log.v1.Result.fire:type_name -> fairlane.log.v1.FireResult
-	108, // 109: fairlane.log.v1.Result.key:type_name -> fairlane.log.v1.KeyResult
-	61,  // 110: fairlane.log.v1.Result.user:type_name -> fairlane.log.v1.UserSettings
-	54,  // 111: fairlane.log.v1.Result.limit:type_name -> fairlane.log.v1.LimitSettings
-	100, // 112: fairlane.log.v1.Result.update:type_name -> fairlane.log.v1.UpdateResult
-	7,   // 113: fairlane.log.v1.Refusal.reason:type_name -> fairlane.log.v1.Reason
-	91,  // 114: fairlane.log.v1.Refusal.params:type_name -> fairlane.log.v1.Param
-	18,  // 115: fairlane.log.v1.SessionResult.lanes:type_name -> fairlane.log.v1.Lane
-	94,  // 116: fairlane.log.v1.EnqueueResult.outcomes:type_name -> fairlane.log.v1.EnqueueOutcome
-	90,  // 117: fairlane.log.v1.EnqueueOutcome.refusal:type_name -> fairlane.log.v1.Refusal
-	90,  // 118: fairlane.log.v1.ClaimResult.refusal:type_name -> fairlane.log.v1.Refusal
-	8,   // 119: fairlane.log.v1.ClaimResult.empty:type_name -> fairlane.log.v1.Empty
-	112, // 120: fairlane.log.v1.ClaimResult.job:type_name -> fairlane.log.v1.Job
-	9,   // 121: fairlane.log.v1.HeartbeatResult.statuses:type_name -> fairlane.log.v1.ClaimStatus
-	90,  // 122: fairlane.log.v1.FinishResult.refusal:type_name -> fairlane.log.v1.Refusal
-	12,  // 123: fairlane.log.v1.FinishResult.state:type_name -> fairlane.log.v1.State
-	95,  // 124: fairlane.log.v1.FinishResult.next:type_name -> fairlane.log.v1.ClaimResult
-	9,   // 125: fairlane.log.v1.ReleaseResult.statuses:type_name -> fairlane.log.v1.ClaimStatus
-	12,  // 126: fairlane.log.v1.CancelResult.state:type_name -> fairlane.log.v1.State
-	12,  // 127: fairlane.log.v1.UpdateResult.state:type_name -> fairlane.log.v1.State
-	103, // 128: fairlane.log.v1.OutputResult.statuses:type_name -> fairlane.log.v1.OutputStatus
-	9,   // 129: fairlane.log.v1.OutputStatus.status:type_name -> fairlane.log.v1.ClaimStatus
-	90,  // 130: fairlane.log.v1.OutputStatus.refusal:type_name -> fairlane.log.v1.Refusal
-	105, // 131: fairlane.log.v1.ManyResult.outcomes:type_name -> fairlane.log.v1.ManyOutcome
-	12,  // 132: fairlane.log.v1.ManyOutcome.state:type_name -> fairlane.log.v1.State
-	90,  // 133: fairlane.log.v1.ManyOutcome.refusal:type_name -> fairlane.log.v1.Refusal
-	10,  // 134: fairlane.log.v1.ScheduleResult.change:type_name -> fairlane.log.v1.ScheduleChange
-	11,  // 135: fairlane.log.v1.FireResult.statuses:type_name -> fairlane.log.v1.FireStatus
-	81,  // 136: fairlane.log.v1.KeyResult.key:type_name -> fairlane.log.v1.ApiKey
-	113, // 137: fairlane.log.v1.QueueResult.queue:type_name -> fairlane.log.v1.Queue
-	64,  // 138: fairlane.log.v1.SettingsResult.settings:type_name -> fairlane.log.v1.Settings
-	12,  // 139: fairlane.log.v1.Job.state:type_name -> fairlane.log.v1.State
-	24,  // 140: fairlane.log.v1.Job.labels:type_name -> fairlane.log.v1.Label
-	23,  // 141: fairlane.log.v1.Job.limits:type_name -> fairlane.log.v1.Limits
-	34,  // 142: fairlane.log.v1.Job.progress:type_name -> fairlane.log.v1.Progress
-	14,  // 143: fairlane.log.v1.Job.fire_cause:type_name -> fairlane.log.v1.FireCause
-	13,  // 144: fairlane.log.v1.Job.rounding:type_name -> fairlane.log.v1.Rounding
-	26,  // 145: fairlane.log.v1.Job.trace:type_name -> fairlane.log.v1.TraceContext
-	50,  // 146: fairlane.log.v1.Queue.settings:type_name -> fairlane.log.v1.QueueSettings
-	114, // 147: fairlane.log.v1.Queue.counts:type_name -> fairlane.log.v1.Counts
-	148, // [148:148] is the sub-list for method output_type
-	148, // [148:148] is the sub-list for method input_type
-	148, // [148:148] is the sub-list for extension type_name
-	148, // [148:148] is the sub-list for extension extendee
-	0,   // [0:148] is the sub-list for field type_name
+	18,  // 0: fairlane.log.v1.Batch.commands:type_name -> fairlane.log.v1.Command
+	19,  // 1: fairlane.log.v1.Command.repeat:type_name -> fairlane.log.v1.Repeat
+	21,  // 2: fairlane.log.v1.Command.register:type_name -> fairlane.log.v1.Register
+	22,  // 3: fairlane.log.v1.Command.open_session:type_name -> fairlane.log.v1.OpenSession
+	23,  // 4: fairlane.log.v1.Command.drain:type_name -> fairlane.log.v1.Drain
+	24,  // 5: fairlane.log.v1.Command.deregister:type_name -> fairlane.log.v1.Deregister
+	31,  // 6: fairlane.log.v1.Command.enqueue:type_name -> fairlane.log.v1.Enqueue
+	32,  // 7: fairlane.log.v1.Command.claim:type_name -> fairlane.log.v1.Claim
+	33,  // 8: fairlane.log.v1.Command.heartbeat:type_name -> fairlane.log.v1.Heartbeat
+	34,  // 9: fairlane.log.v1.Command.finish:type_name -> fairlane.log.v1.Finish
+	43,  // 10: fairlane.log.v1.Command.release:type_name -> fairlane.log.v1.Release
+	44,  // 11: fairlane.log.v1.Command.cancel:type_name -> fairlane.log.v1.Cancel
+	45,  // 12: fairlane.log.v1.Command.retry:type_name -> fairlane.log.v1.Retry
+	66,  // 13: fairlane.log.v1.Command.set_queue:type_name -> fairlane.log.v1.SetQueue
+	67,  // 14: fairlane.log.v1.Command.delete_queue:type_name -> fairlane.log.v1.DeleteQueue
+	69,  // 15: fairlane.log.v1.Command.set_settings:type_name -> fairlane.log.v1.SetSettings
+	70,  // 16: fairlane.log.v1.Command.set_node:type_name -> fairlane.log.v1.SetNode
+	92,  // 17: fairlane.log.v1.Command.checkpoint:type_name -> fairlane.log.v1.Checkpoint
+	36,  // 18: fairlane.log.v1.Command.output:type_name -> fairlane.log.v1.Output
+	52,  // 19: fairlane.log.v1.Command.cancel_many:type_name -> fairlane.log.v1.CancelMany
+	53,  // 20: fairlane.log.v1.Command.retry_many:type_name -> fairlane.log.v1.RetryMany
+	76,  // 21: fairlane.log.v1.Command.put_schedule:type_name -> fairlane.log.v1.PutSchedule
+	77,  // 22: fairlane.log.v1.Command.delete_schedule:type_name -> fairlane.log.v1.DeleteSchedule
+	78,  // 23: fairlane.log.v1.Command.pause_schedule:type_name -> fairlane.log.v1.PauseSchedule
+	79,  // 24: fairlane.log.v1.Command.resume_schedule:type_name -> fairlane.log.v1.ResumeSchedule
+	80,  // 25: fairlane.log.v1.Command.trigger_schedule:type_name -> fairlane.log.v1.TriggerSchedule
+	81,  // 26: fairlane.log.v1.Command.backfill_schedule:type_name -> fairlane.log.v1.BackfillSchedule
+	82,  // 27: fairlane.log.v1.Command.fire:type_name -> fairlane.log.v1.Fire
+	71,  // 28: fairlane.log.v1.Command.set_clock:type_name -> fairlane.log.v1.SetClock
+	72,  // 29: fairlane.log.v1.Command.name_cluster:type_name -> fairlane.log.v1.NameCluster
+	73,  // 30: fairlane.log.v1.Command.forget_node:type_name -> fairlane.log.v1.ForgetNode
+	87,  // 31: fairlane.log.v1.Command.put_key:type_name -> fairlane.log.v1.PutKey
+	88,  // 32: fairlane.log.v1.Command.revoke_key:type_name -> fairlane.log.v1.RevokeKey
+	89,  // 33: fairlane.log.v1.Command.use_keys:type_name -> fairlane.log.v1.UseKeys
+	91,  // 34: fairlane.log.v1.Command.note:type_name -> fairlane.log.v1.Note
+	64,  // 35: fairlane.log.v1.Command.set_user:type_name -> fairlane.log.v1.SetUser
+	60,  // 36: fairlane.log.v1.Command.set_limit:type_name -> fairlane.log.v1.SetLimit
+	61,  // 37: fairlane.log.v1.Command.delete_limit:type_name -> fairlane.log.v1.DeleteLimit
+	62,  // 38: fairlane.log.v1.Command.pause_limit:type_name -> fairlane.log.v1.PauseLimit
+	63,  // 39: fairlane.log.v1.Command.resume_limit:type_name -> fairlane.log.v1.ResumeLimit
+	48,  // 40: fairlane.log.v1.Command.update_job:type_name -> fairlane.log.v1.UpdateJob
+	49,  // 41: fairlane.log.v1.Command.update_many:type_name -> fairlane.log.v1.UpdateMany
+	50,  // 42: fairlane.log.v1.Command.delete_job:type_name -> fairlane.log.v1.DeleteJob
+	51,  // 43: fairlane.log.v1.Command.delete_many:type_name -> fairlane.log.v1.DeleteMany
+	27,  // 44: fairlane.log.v1.Command.seal_batch:type_name -> fairlane.log.v1.SealBatch
+	20,  // 45: fairlane.log.v1.Register.lanes:type_name -> fairlane.log.v1.Lane
+	0,   // 46: fairlane.log.v1.Limits.on_timeout:type_name -> fairlane.log.v1.OnTimeout
+	1,   // 47: fairlane.log.v1.Limits.unique_until:type_name -> fairlane.log.v1.UniqueUntil
+	2,   // 48: fairlane.log.v1.Limits.when:type_name -> fairlane.log.v1.When
+	25,  // 49: fairlane.log.v1.NewJob.limits:type_name -> fairlane.log.v1.Limits
+	28,  // 50: fairlane.log.v1.NewJob.labels:type_name -> fairlane.log.v1.Label
+	30,  // 51: fairlane.log.v1.NewJob.trace:type_name -> fairlane.log.v1.TraceContext
+	29,  // 52: fairlane.log.v1.Enqueue.jobs:type_name -> fairlane.log.v1.NewJob
+	39,  // 53: fairlane.log.v1.Finish.success:type_name -> fairlane.log.v1.Success
+	40,  // 54: fairlane.log.v1.Finish.failure:type_name -> fairlane.log.v1.Failure
+	41,  // 55: fairlane.log.v1.Finish.snooze:type_name -> fairlane.log.v1.Snooze
+	42,  // 56: fairlane.log.v1.Finish.next:type_name -> fairlane.log.v1.NextClaim
+	35,  // 57: fairlane.log.v1.Finish.rest:type_name -> fairlane.log.v1.OutputRest
+	37,  // 58: fairlane.log.v1.Output.parts:type_name -> fairlane.log.v1.OutputPart
+	38,  // 59: fairlane.log.v1.OutputPart.progress:type_name -> fairlane.log.v1.Progress
+	46,  // 60: fairlane.log.v1.Retry.payload:type_name -> fairlane.log.v1.Payload
+	47,  // 61: fairlane.log.v1.UpdateJob.update:type_name -> fairlane.log.v1.JobUpdate
+	47,  // 62: fairlane.log.v1.UpdateMany.update:type_name -> fairlane.log.v1.JobUpdate
+	3,   // 63: fairlane.log.v1.QueueSettings.mode:type_name -> fairlane.log.v1.Mode
+	25,  // 64: fairlane.log.v1.QueueSettings.limits:type_name -> fairlane.log.v1.Limits
+	55,  // 65: fairlane.log.v1.LimitNumbers.rate:type_name -> fairlane.log.v1.Rate
+	55,  // 66: fairlane.log.v1.LimitNumbers.cost_rate:type_name -> fairlane.log.v1.Rate
+	4,   // 67: fairlane.log.v1.LimitSettings.per:type_name -> fairlane.log.v1.LimitPer
+	56,  // 68: fairlane.log.v1.LimitSettings.numbers:type_name -> fairlane.log.v1.LimitNumbers
+	57,  // 69: fairlane.log.v1.LimitSettings.queues:type_name -> fairlane.log.v1.LimitQueues
+	58,  // 70: fairlane.log.v1.SetLimit.settings:type_name -> fairlane.log.v1.LimitSettings
+	59,  // 71: fairlane.log.v1.SetLimit.target:type_name -> fairlane.log.v1.LimitTarget
+	59,  // 72: fairlane.log.v1.DeleteLimit.target:type_name -> fairlane.log.v1.LimitTarget
+	59,  // 73: fairlane.log.v1.PauseLimit.target:type_name -> fairlane.log.v1.LimitTarget
+	59,  // 74: fairlane.log.v1.ResumeLimit.target:type_name -> fairlane.log.v1.LimitTarget
+	65,  // 75: fairlane.log.v1.SetUser.settings:type_name -> fairlane.log.v1.UserSettings
+	54,  // 76: fairlane.log.v1.SetQueue.settings:type_name -> fairlane.log.v1.QueueSettings
+	3,   // 77: fairlane.log.v1.Settings.default_mode:type_name -> fairlane.log.v1.Mode
+	25,  // 78: fairlane.log.v1.Settings.limits:type_name -> fairlane.log.v1.Limits
+	8,   // 79: fairlane.log.v1.Settings.auth:type_name -> fairlane.log.v1.Auth
+	68,  // 80: fairlane.log.v1.SetSettings.settings:type_name -> fairlane.log.v1.Settings
+	8,   // 81: fairlane.log.v1.NameCluster.auth:type_name -> fairlane.log.v1.Auth
+	5,   // 82: fairlane.log.v1.Schedule.catch_up:type_name -> fairlane.log.v1.CatchUp
+	6,   // 83: fairlane.log.v1.Schedule.overlap:type_name -> fairlane.log.v1.Overlap
+	29,  // 84: fairlane.log.v1.Schedule.template:type_name -> fairlane.log.v1.NewJob
+	74,  // 85: fairlane.log.v1.PutSchedule.schedule:type_name -> fairlane.log.v1.Schedule
+	75,  // 86: fairlane.log.v1.PutSchedule.passed:type_name -> fairlane.log.v1.Passed
+	75,  // 87: fairlane.log.v1.ResumeSchedule.passed:type_name -> fairlane.log.v1.Passed
+	83,  // 88: fairlane.log.v1.Fire.dues:type_name -> fairlane.log.v1.Due
+	7,   // 89: fairlane.log.v1.ApiKey.roles:type_name -> fairlane.log.v1.Role
+	84,  // 90: fairlane.log.v1.ApiKey.secrets:type_name -> fairlane.log.v1.Secret
+	86,  // 91: fairlane.log.v1.ApiKey.quota:type_name -> fairlane.log.v1.KeyQuota
+	85,  // 92: fairlane.log.v1.PutKey.key:type_name -> fairlane.log.v1.ApiKey
+	84,  // 93: fairlane.log.v1.PutKey.secret:type_name -> fairlane.log.v1.Secret
+	90,  // 94: fairlane.log.v1.UseKeys.uses:type_name -> fairlane.log.v1.KeyUse
+	95,  // 95: fairlane.log.v1.Note.about:type_name -> fairlane.log.v1.Param
+	94,  // 96: fairlane.log.v1.Result.refusal:type_name -> fairlane.log.v1.Refusal
+	96,  // 97: fairlane.log.v1.Result.session:type_name -> fairlane.log.v1.SessionResult
+	97,  // 98: fairlane.log.v1.Result.enqueue:type_name -> fairlane.log.v1.EnqueueResult
+	99,  // 99: fairlane.log.v1.Result.claim:type_name -> fairlane.log.v1.ClaimResult
+	100, // 100: fairlane.log.v1.Result.heartbeat:type_name -> fairlane.log.v1.HeartbeatResult
+	101, // 101: fairlane.log.v1.Result.finish:type_name -> fairlane.log.v1.FinishResult
+	102, // 102: fairlane.log.v1.Result.release:type_name -> fairlane.log.v1.ReleaseResult
+	103, // 103: fairlane.log.v1.Result.cancel:type_name -> fairlane.log.v1.CancelResult
+	105, // 104: fairlane.log.v1.Result.retry:type_name -> fairlane.log.v1.RetryResult
+	113, // 105: fairlane.log.v1.Result.queue:type_name -> fairlane.log.v1.QueueResult
+	114, // 106: fairlane.log.v1.Result.settings:type_name -> fairlane.log.v1.SettingsResult
+	115, // 107: fairlane.log.v1.Result.drain:type_name -> fairlane.log.v1.DrainResult
+	106, // 108: fairlane.log.v1.Result.output:type_name -> fairlane.log.v1.OutputResult
+	108, // 109: fairlane.log.v1.Result.many:type_name -> fairlane.log.v1.ManyResult
+	110, // 110: fairlane.log.v1.Result.schedule:type_name -> fairlane.log.v1.ScheduleResult
+	111, // 111: fairlane.log.v1.Result.fire:type_name -> fairlane.log.v1.FireResult
+	112, // 112: fairlane.log.v1.Result.key:type_name -> fairlane.log.v1.KeyResult
+	65,  // 113: fairlane.log.v1.Result.user:type_name -> fairlane.log.v1.UserSettings
+	58,  // 114: fairlane.log.v1.Result.limit:type_name -> fairlane.log.v1.LimitSettings
+	104, // 115: fairlane.log.v1.Result.update:type_name -> fairlane.log.v1.UpdateResult
+	9,   // 116: fairlane.log.v1.Refusal.reason:type_name -> fairlane.log.v1.Reason
+	95,  // 117: fairlane.log.v1.Refusal.params:type_name -> fairlane.log.v1.Param
+	20,  // 118: fairlane.log.v1.SessionResult.lanes:type_name -> fairlane.log.v1.Lane
+	98,  // 119: fairlane.log.v1.EnqueueResult.outcomes:type_name -> fairlane.log.v1.EnqueueOutcome
+	94,  // 120: fairlane.log.v1.EnqueueOutcome.refusal:type_name -> fairlane.log.v1.Refusal
+	94,  // 121: fairlane.log.v1.ClaimResult.refusal:type_name -> fairlane.log.v1.Refusal
+	10,  // 122: fairlane.log.v1.ClaimResult.empty:type_name -> fairlane.log.v1.Empty
+	116, // 123: fairlane.log.v1.ClaimResult.job:type_name -> fairlane.log.v1.Job
+	11,  // 124: fairlane.log.v1.HeartbeatResult.statuses:type_name -> fairlane.log.v1.ClaimStatus
+	94,  // 125: fairlane.log.v1.FinishResult.refusal:type_name -> fairlane.log.v1.Refusal
+	14,  // 126: fairlane.log.v1.FinishResult.state:type_name -> fairlane.log.v1.State
+	99,  // 127: fairlane.log.v1.FinishResult.next:type_name -> fairlane.log.v1.ClaimResult
+	11,  // 128: fairlane.log.v1.ReleaseResult.statuses:type_name -> fairlane.log.v1.ClaimStatus
+	14,  // 129: fairlane.log.v1.CancelResult.state:type_name -> fairlane.log.v1.State
+	14,  // 130: fairlane.log.v1.UpdateResult.state:type_name -> fairlane.log.v1.State
+	107, // 131: fairlane.log.v1.OutputResult.statuses:type_name -> fairlane.log.v1.OutputStatus
+	11,  // 132: fairlane.log.v1.OutputStatus.status:type_name -> fairlane.log.v1.ClaimStatus
+	94,  // 133: fairlane.log.v1.OutputStatus.refusal:type_name -> fairlane.log.v1.Refusal
+	109, // 134: fairlane.log.v1.ManyResult.outcomes:type_name -> fairlane.log.v1.ManyOutcome
+	14,  // 135: fairlane.log.v1.ManyOutcome.state:type_name -> fairlane.log.v1.State
+	94,  // 136: fairlane.log.v1.ManyOutcome.refusal:type_name -> fairlane.log.v1.Refusal
+	12,  // 137: fairlane.log.v1.ScheduleResult.change:type_name -> fairlane.log.v1.ScheduleChange
+	13,  // 138: fairlane.log.v1.FireResult.statuses:type_name -> fairlane.log.v1.FireStatus
+	85,  // 139: fairlane.log.v1.KeyResult.key:type_name -> fairlane.log.v1.ApiKey
+	117, // 140: fairlane.log.v1.QueueResult.queue:type_name -> fairlane.log.v1.Queue
+	68,  // 141: fairlane.log.v1.SettingsResult.settings:type_name -> fairlane.log.v1.Settings
+	14,  // 142: fairlane.log.v1.Job.state:type_name -> fairlane.log.v1.State
+	28,  // 143: fairlane.log.v1.Job.labels:type_name -> fairlane.log.v1.Label
+	25,  // 144: fairlane.log.v1.Job.limits:type_name -> fairlane.log.v1.Limits
+	38,  // 145: fairlane.log.v1.Job.progress:type_name -> fairlane.log.v1.Progress
+	16,  // 146: fairlane.log.v1.Job.fire_cause:type_name -> fairlane.log.v1.FireCause
+	15,  // 147: fairlane.log.v1.Job.rounding:type_name -> fairlane.log.v1.Rounding
+	30,  // 148: fairlane.log.v1.Job.trace:type_name -> fairlane.log.v1.TraceContext
+	26,  // 149: fairlane.log.v1.Job.prerequisites:type_name -> fairlane.log.v1.Prerequisites
+	54,  // 150: fairlane.log.v1.Queue.settings:type_name -> fairlane.log.v1.QueueSettings
+	118, // 151: fairlane.log.v1.Queue.counts:type_name -> fairlane.log.v1.Counts
+	152, // [152:152] is the sub-list for method output_type
+	152, // [152:152] is the sub-list for method input_type
+	152, // [152:152] is the sub-list for extension type_name
+	152, // [152:152] is the sub-list for extension extendee
+	0,   // [0:152] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_log_v1_batch_proto_init() }
@@ -10219,26 +10625,27 @@ func file_fairlane_log_v1_batch_proto_init() {
 		(*Command_UpdateMany)(nil),
 		(*Command_DeleteJob)(nil),
 		(*Command_DeleteMany)(nil),
+		(*Command_SealBatch)(nil),
 	}
 	file_fairlane_log_v1_batch_proto_msgTypes[8].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[15].OneofWrappers = []any{
+	file_fairlane_log_v1_batch_proto_msgTypes[17].OneofWrappers = []any{
 		(*Finish_Success)(nil),
 		(*Finish_Failure)(nil),
 		(*Finish_Snooze)(nil),
 	}
-	file_fairlane_log_v1_batch_proto_msgTypes[21].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[28].OneofWrappers = []any{
+	file_fairlane_log_v1_batch_proto_msgTypes[23].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[30].OneofWrappers = []any{
 		(*JobUpdate_DelayMs)(nil),
 		(*JobUpdate_RunAtMs)(nil),
 	}
-	file_fairlane_log_v1_batch_proto_msgTypes[35].OneofWrappers = []any{}
 	file_fairlane_log_v1_batch_proto_msgTypes[37].OneofWrappers = []any{}
 	file_fairlane_log_v1_batch_proto_msgTypes[39].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[46].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[47].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[41].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[48].OneofWrappers = []any{}
 	file_fairlane_log_v1_batch_proto_msgTypes[49].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[55].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[74].OneofWrappers = []any{
+	file_fairlane_log_v1_batch_proto_msgTypes[51].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[57].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[76].OneofWrappers = []any{
 		(*Result_Session)(nil),
 		(*Result_Enqueue)(nil),
 		(*Result_Claim)(nil),
@@ -10264,8 +10671,8 @@ func file_fairlane_log_v1_batch_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fairlane_log_v1_batch_proto_rawDesc), len(file_fairlane_log_v1_batch_proto_rawDesc)),
-			NumEnums:      15,
-			NumMessages:   100,
+			NumEnums:      17,
+			NumMessages:   102,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

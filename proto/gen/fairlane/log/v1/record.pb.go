@@ -67,6 +67,17 @@ const (
 	StepKind_STEP_KIND_RESCHEDULED StepKind = 24
 	// A caller set the job's priority.
 	StepKind_STEP_KIND_PRIORITY_CHANGED StepKind = 25
+	// Enqueued to wait for prerequisites or a seal. Since rules 8, as what follows.
+	StepKind_STEP_KIND_BLOCKED StepKind = 26
+	StepKind_STEP_KIND_SEALED  StepKind = 27
+	// Nothing is left to wait for, except the job's own start time until_ms if that is set.
+	StepKind_STEP_KIND_UNBLOCKED StepKind = 28
+	// A prerequisite did not succeed, which cancelled the job.
+	StepKind_STEP_KIND_PREREQUISITE_FAILED StepKind = 29
+	// The batch was not sealed in time.
+	StepKind_STEP_KIND_NEVER_SEALED StepKind = 30
+	// A duplicate replaced the payload, and moved the start to until_ms if that is set.
+	StepKind_STEP_KIND_DEBOUNCED StepKind = 31
 )
 
 // Enum value maps for StepKind.
@@ -98,34 +109,46 @@ var (
 		23: "STEP_KIND_RUN_NOW",
 		24: "STEP_KIND_RESCHEDULED",
 		25: "STEP_KIND_PRIORITY_CHANGED",
+		26: "STEP_KIND_BLOCKED",
+		27: "STEP_KIND_SEALED",
+		28: "STEP_KIND_UNBLOCKED",
+		29: "STEP_KIND_PREREQUISITE_FAILED",
+		30: "STEP_KIND_NEVER_SEALED",
+		31: "STEP_KIND_DEBOUNCED",
 	}
 	StepKind_value = map[string]int32{
-		"STEP_KIND_UNSPECIFIED":       0,
-		"STEP_KIND_ENQUEUED":          1,
-		"STEP_KIND_DELAYED":           2,
-		"STEP_KIND_DUE":               3,
-		"STEP_KIND_CLAIMED":           4,
-		"STEP_KIND_SUCCEEDED":         5,
-		"STEP_KIND_FAILED_RETRY":      6,
-		"STEP_KIND_FAILED":            7,
-		"STEP_KIND_DISCARDED":         8,
-		"STEP_KIND_SNOOZED":           9,
-		"STEP_KIND_RELEASED":          10,
-		"STEP_KIND_LEASE_ENDED_RETRY": 11,
-		"STEP_KIND_LEASE_ENDED":       12,
-		"STEP_KIND_RUN_LIMIT_RETRY":   13,
-		"STEP_KIND_RUN_LIMIT":         14,
-		"STEP_KIND_WORKER_GONE_RETRY": 15,
-		"STEP_KIND_WORKER_GONE":       16,
-		"STEP_KIND_CANCELLED":         17,
-		"STEP_KIND_LET_GO":            18,
-		"STEP_KIND_RETRIED_BY_HAND":   19,
-		"STEP_KIND_FIRED":             20,
-		"STEP_KIND_EXPIRED":           21,
-		"STEP_KIND_RATE_LIMITED":      22,
-		"STEP_KIND_RUN_NOW":           23,
-		"STEP_KIND_RESCHEDULED":       24,
-		"STEP_KIND_PRIORITY_CHANGED":  25,
+		"STEP_KIND_UNSPECIFIED":         0,
+		"STEP_KIND_ENQUEUED":            1,
+		"STEP_KIND_DELAYED":             2,
+		"STEP_KIND_DUE":                 3,
+		"STEP_KIND_CLAIMED":             4,
+		"STEP_KIND_SUCCEEDED":           5,
+		"STEP_KIND_FAILED_RETRY":        6,
+		"STEP_KIND_FAILED":              7,
+		"STEP_KIND_DISCARDED":           8,
+		"STEP_KIND_SNOOZED":             9,
+		"STEP_KIND_RELEASED":            10,
+		"STEP_KIND_LEASE_ENDED_RETRY":   11,
+		"STEP_KIND_LEASE_ENDED":         12,
+		"STEP_KIND_RUN_LIMIT_RETRY":     13,
+		"STEP_KIND_RUN_LIMIT":           14,
+		"STEP_KIND_WORKER_GONE_RETRY":   15,
+		"STEP_KIND_WORKER_GONE":         16,
+		"STEP_KIND_CANCELLED":           17,
+		"STEP_KIND_LET_GO":              18,
+		"STEP_KIND_RETRIED_BY_HAND":     19,
+		"STEP_KIND_FIRED":               20,
+		"STEP_KIND_EXPIRED":             21,
+		"STEP_KIND_RATE_LIMITED":        22,
+		"STEP_KIND_RUN_NOW":             23,
+		"STEP_KIND_RESCHEDULED":         24,
+		"STEP_KIND_PRIORITY_CHANGED":    25,
+		"STEP_KIND_BLOCKED":             26,
+		"STEP_KIND_SEALED":              27,
+		"STEP_KIND_UNBLOCKED":           28,
+		"STEP_KIND_PREREQUISITE_FAILED": 29,
+		"STEP_KIND_NEVER_SEALED":        30,
+		"STEP_KIND_DEBOUNCED":           31,
 	}
 )
 
@@ -3617,6 +3640,155 @@ func (x *WarmRecord) GetBypassing() []int64 {
 	return nil
 }
 
+// EdgeRecord says that a job has not yet been told the outcome of a job in its Limits.after.
+type EdgeRecord struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Prerequisite  uint64                 `protobuf:"varint,1,opt,name=prerequisite,proto3" json:"prerequisite,omitempty"`
+	Dependent     uint64                 `protobuf:"varint,2,opt,name=dependent,proto3" json:"dependent,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EdgeRecord) Reset() {
+	*x = EdgeRecord{}
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EdgeRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EdgeRecord) ProtoMessage() {}
+
+func (x *EdgeRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EdgeRecord.ProtoReflect.Descriptor instead.
+func (*EdgeRecord) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{34}
+}
+
+func (x *EdgeRecord) GetPrerequisite() uint64 {
+	if x != nil {
+		return x.Prerequisite
+	}
+	return 0
+}
+
+func (x *EdgeRecord) GetDependent() uint64 {
+	if x != nil {
+		return x.Dependent
+	}
+	return 0
+}
+
+// FollowUpRecord is what remains to be done for a job that has finished. The lowest number is next.
+type FollowUpRecord struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Number uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
+	Job    uint64                 `protobuf:"varint,2,opt,name=job,proto3" json:"job,omitempty"`
+	State  State                  `protobuf:"varint,3,opt,name=state,proto3,enum=fairlane.log.v1.State" json:"state,omitempty"`
+	// batch has not yet counted the job; 0: none.
+	Batch uint64 `protobuf:"varint,4,opt,name=batch,proto3" json:"batch,omitempty"`
+	// members_from is the first of the job's own members that has not been released; 0: none is left.
+	MembersFrom uint64 `protobuf:"varint,5,opt,name=members_from,json=membersFrom,proto3" json:"members_from,omitempty"`
+	// cancels: unfinished members are cancelled, in the name of by.
+	Cancels       bool   `protobuf:"varint,6,opt,name=cancels,proto3" json:"cancels,omitempty"`
+	By            string `protobuf:"bytes,7,opt,name=by,proto3" json:"by,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FollowUpRecord) Reset() {
+	*x = FollowUpRecord{}
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[35]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FollowUpRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FollowUpRecord) ProtoMessage() {}
+
+func (x *FollowUpRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[35]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FollowUpRecord.ProtoReflect.Descriptor instead.
+func (*FollowUpRecord) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{35}
+}
+
+func (x *FollowUpRecord) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *FollowUpRecord) GetJob() uint64 {
+	if x != nil {
+		return x.Job
+	}
+	return 0
+}
+
+func (x *FollowUpRecord) GetState() State {
+	if x != nil {
+		return x.State
+	}
+	return State_STATE_UNSPECIFIED
+}
+
+func (x *FollowUpRecord) GetBatch() uint64 {
+	if x != nil {
+		return x.Batch
+	}
+	return 0
+}
+
+func (x *FollowUpRecord) GetMembersFrom() uint64 {
+	if x != nil {
+		return x.MembersFrom
+	}
+	return 0
+}
+
+func (x *FollowUpRecord) GetCancels() bool {
+	if x != nil {
+		return x.Cancels
+	}
+	return false
+}
+
+func (x *FollowUpRecord) GetBy() string {
+	if x != nil {
+		return x.By
+	}
+	return ""
+}
+
 type EndRecord struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Records       uint64                 `protobuf:"varint,1,opt,name=records,proto3" json:"records,omitempty"`
@@ -3627,7 +3799,7 @@ type EndRecord struct {
 
 func (x *EndRecord) Reset() {
 	*x = EndRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[34]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3639,7 +3811,7 @@ func (x *EndRecord) String() string {
 func (*EndRecord) ProtoMessage() {}
 
 func (x *EndRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[34]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3652,7 +3824,7 @@ func (x *EndRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndRecord.ProtoReflect.Descriptor instead.
 func (*EndRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{34}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *EndRecord) GetRecords() uint64 {
@@ -3991,10 +4163,22 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\n" +
 	"affinities\x18\x02 \x03(\tR\n" +
 	"affinities\x12\x1c\n" +
-	"\tbypassing\x18\x03 \x03(\x03R\tbypassing\"=\n" +
+	"\tbypassing\x18\x03 \x03(\x03R\tbypassing\"N\n" +
+	"\n" +
+	"EdgeRecord\x12\"\n" +
+	"\fprerequisite\x18\x01 \x01(\x04R\fprerequisite\x12\x1c\n" +
+	"\tdependent\x18\x02 \x01(\x04R\tdependent\"\xcb\x01\n" +
+	"\x0eFollowUpRecord\x12\x16\n" +
+	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x10\n" +
+	"\x03job\x18\x02 \x01(\x04R\x03job\x12,\n" +
+	"\x05state\x18\x03 \x01(\x0e2\x16.fairlane.log.v1.StateR\x05state\x12\x14\n" +
+	"\x05batch\x18\x04 \x01(\x04R\x05batch\x12!\n" +
+	"\fmembers_from\x18\x05 \x01(\x04R\vmembersFrom\x12\x18\n" +
+	"\acancels\x18\x06 \x01(\bR\acancels\x12\x0e\n" +
+	"\x02by\x18\a \x01(\tR\x02by\"=\n" +
 	"\tEndRecord\x12\x18\n" +
 	"\arecords\x18\x01 \x01(\x04R\arecords\x12\x16\n" +
-	"\x06sha256\x18\x02 \x01(\fR\x06sha256*\xa9\x05\n" +
+	"\x06sha256\x18\x02 \x01(\fR\x06sha256*\xc7\x06\n" +
 	"\bStepKind\x12\x19\n" +
 	"\x15STEP_KIND_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12STEP_KIND_ENQUEUED\x10\x01\x12\x15\n" +
@@ -4022,7 +4206,13 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x16STEP_KIND_RATE_LIMITED\x10\x16\x12\x15\n" +
 	"\x11STEP_KIND_RUN_NOW\x10\x17\x12\x19\n" +
 	"\x15STEP_KIND_RESCHEDULED\x10\x18\x12\x1e\n" +
-	"\x1aSTEP_KIND_PRIORITY_CHANGED\x10\x19*X\n" +
+	"\x1aSTEP_KIND_PRIORITY_CHANGED\x10\x19\x12\x15\n" +
+	"\x11STEP_KIND_BLOCKED\x10\x1a\x12\x14\n" +
+	"\x10STEP_KIND_SEALED\x10\x1b\x12\x17\n" +
+	"\x13STEP_KIND_UNBLOCKED\x10\x1c\x12!\n" +
+	"\x1dSTEP_KIND_PREREQUISITE_FAILED\x10\x1d\x12\x1a\n" +
+	"\x16STEP_KIND_NEVER_SEALED\x10\x1e\x12\x17\n" +
+	"\x13STEP_KIND_DEBOUNCED\x10\x1f*X\n" +
 	"\x06Bypass\x12\x16\n" +
 	"\x12BYPASS_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vBYPASS_HOLD\x10\x01\x12\x10\n" +
@@ -4067,7 +4257,7 @@ func file_fairlane_log_v1_record_proto_rawDescGZIP() []byte {
 }
 
 var file_fairlane_log_v1_record_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_fairlane_log_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 35)
+var file_fairlane_log_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
 var file_fairlane_log_v1_record_proto_goTypes = []any{
 	(StepKind)(0),              // 0: fairlane.log.v1.StepKind
 	(Bypass)(0),                // 1: fairlane.log.v1.Bypass
@@ -4107,62 +4297,65 @@ var file_fairlane_log_v1_record_proto_goTypes = []any{
 	(*LineRecord)(nil),         // 35: fairlane.log.v1.LineRecord
 	(*AccountRecord)(nil),      // 36: fairlane.log.v1.AccountRecord
 	(*WarmRecord)(nil),         // 37: fairlane.log.v1.WarmRecord
-	(*EndRecord)(nil),          // 38: fairlane.log.v1.EndRecord
-	(*Settings)(nil),           // 39: fairlane.log.v1.Settings
-	(*QueueSettings)(nil),      // 40: fairlane.log.v1.QueueSettings
-	(State)(0),                 // 41: fairlane.log.v1.State
-	(*Job)(nil),                // 42: fairlane.log.v1.Job
-	(*Lane)(nil),               // 43: fairlane.log.v1.Lane
-	(*Result)(nil),             // 44: fairlane.log.v1.Result
-	(Mode)(0),                  // 45: fairlane.log.v1.Mode
-	(*Schedule)(nil),           // 46: fairlane.log.v1.Schedule
-	(FireCause)(0),             // 47: fairlane.log.v1.FireCause
-	(*Refusal)(nil),            // 48: fairlane.log.v1.Refusal
-	(*Param)(nil),              // 49: fairlane.log.v1.Param
-	(*UserSettings)(nil),       // 50: fairlane.log.v1.UserSettings
-	(*LimitSettings)(nil),      // 51: fairlane.log.v1.LimitSettings
-	(*LimitTarget)(nil),        // 52: fairlane.log.v1.LimitTarget
-	(*LimitNumbers)(nil),       // 53: fairlane.log.v1.LimitNumbers
+	(*EdgeRecord)(nil),         // 38: fairlane.log.v1.EdgeRecord
+	(*FollowUpRecord)(nil),     // 39: fairlane.log.v1.FollowUpRecord
+	(*EndRecord)(nil),          // 40: fairlane.log.v1.EndRecord
+	(*Settings)(nil),           // 41: fairlane.log.v1.Settings
+	(*QueueSettings)(nil),      // 42: fairlane.log.v1.QueueSettings
+	(State)(0),                 // 43: fairlane.log.v1.State
+	(*Job)(nil),                // 44: fairlane.log.v1.Job
+	(*Lane)(nil),               // 45: fairlane.log.v1.Lane
+	(*Result)(nil),             // 46: fairlane.log.v1.Result
+	(Mode)(0),                  // 47: fairlane.log.v1.Mode
+	(*Schedule)(nil),           // 48: fairlane.log.v1.Schedule
+	(FireCause)(0),             // 49: fairlane.log.v1.FireCause
+	(*Refusal)(nil),            // 50: fairlane.log.v1.Refusal
+	(*Param)(nil),              // 51: fairlane.log.v1.Param
+	(*UserSettings)(nil),       // 52: fairlane.log.v1.UserSettings
+	(*LimitSettings)(nil),      // 53: fairlane.log.v1.LimitSettings
+	(*LimitTarget)(nil),        // 54: fairlane.log.v1.LimitTarget
+	(*LimitNumbers)(nil),       // 55: fairlane.log.v1.LimitNumbers
 }
 var file_fairlane_log_v1_record_proto_depIdxs = []int32{
-	39, // 0: fairlane.log.v1.HeaderRecord.settings:type_name -> fairlane.log.v1.Settings
-	40, // 1: fairlane.log.v1.QueueRecord.settings:type_name -> fairlane.log.v1.QueueSettings
+	41, // 0: fairlane.log.v1.HeaderRecord.settings:type_name -> fairlane.log.v1.Settings
+	42, // 1: fairlane.log.v1.QueueRecord.settings:type_name -> fairlane.log.v1.QueueSettings
 	6,  // 2: fairlane.log.v1.QueueRecord.creator:type_name -> fairlane.log.v1.Owner
-	41, // 3: fairlane.log.v1.FinishRecord.state:type_name -> fairlane.log.v1.State
-	42, // 4: fairlane.log.v1.JobRecord.job:type_name -> fairlane.log.v1.Job
+	43, // 3: fairlane.log.v1.FinishRecord.state:type_name -> fairlane.log.v1.State
+	44, // 4: fairlane.log.v1.JobRecord.job:type_name -> fairlane.log.v1.Job
 	7,  // 5: fairlane.log.v1.JobRecord.exclusions:type_name -> fairlane.log.v1.ExclusionRecord
 	8,  // 6: fairlane.log.v1.JobRecord.finish:type_name -> fairlane.log.v1.FinishRecord
 	8,  // 7: fairlane.log.v1.JobRecord.earlier:type_name -> fairlane.log.v1.FinishRecord
 	10, // 8: fairlane.log.v1.JobRecord.errors:type_name -> fairlane.log.v1.AttemptErrors
 	11, // 9: fairlane.log.v1.AttemptErrors.list:type_name -> fairlane.log.v1.AttemptError
 	13, // 10: fairlane.log.v1.ClaimRecord.charges:type_name -> fairlane.log.v1.Charges
-	43, // 11: fairlane.log.v1.SessionRecord.lanes:type_name -> fairlane.log.v1.Lane
-	44, // 12: fairlane.log.v1.AnswerRecord.result:type_name -> fairlane.log.v1.Result
+	45, // 11: fairlane.log.v1.SessionRecord.lanes:type_name -> fairlane.log.v1.Lane
+	46, // 12: fairlane.log.v1.AnswerRecord.result:type_name -> fairlane.log.v1.Result
 	20, // 13: fairlane.log.v1.Steps.steps:type_name -> fairlane.log.v1.Step
 	0,  // 14: fairlane.log.v1.Step.kind:type_name -> fairlane.log.v1.StepKind
-	45, // 15: fairlane.log.v1.DecisionRecord.mode:type_name -> fairlane.log.v1.Mode
+	47, // 15: fairlane.log.v1.DecisionRecord.mode:type_name -> fairlane.log.v1.Mode
 	1,  // 16: fairlane.log.v1.DecisionRecord.bypass:type_name -> fairlane.log.v1.Bypass
-	46, // 17: fairlane.log.v1.ScheduleRecord.schedule:type_name -> fairlane.log.v1.Schedule
+	48, // 17: fairlane.log.v1.ScheduleRecord.schedule:type_name -> fairlane.log.v1.Schedule
 	24, // 18: fairlane.log.v1.ScheduleRecord.totals:type_name -> fairlane.log.v1.ScheduleTotals
-	41, // 19: fairlane.log.v1.ScheduleRecord.last_state:type_name -> fairlane.log.v1.State
-	47, // 20: fairlane.log.v1.WaitingTickRecord.cause:type_name -> fairlane.log.v1.FireCause
+	43, // 19: fairlane.log.v1.ScheduleRecord.last_state:type_name -> fairlane.log.v1.State
+	49, // 20: fairlane.log.v1.WaitingTickRecord.cause:type_name -> fairlane.log.v1.FireCause
 	2,  // 21: fairlane.log.v1.TickRecord.result:type_name -> fairlane.log.v1.TickResult
 	3,  // 22: fairlane.log.v1.TickRecord.reason:type_name -> fairlane.log.v1.TickReason
-	48, // 23: fairlane.log.v1.TickRecord.refusal:type_name -> fairlane.log.v1.Refusal
-	49, // 24: fairlane.log.v1.AuditRecord.about:type_name -> fairlane.log.v1.Param
-	50, // 25: fairlane.log.v1.UserSettingsRecord.settings:type_name -> fairlane.log.v1.UserSettings
-	51, // 26: fairlane.log.v1.LimitRecord.settings:type_name -> fairlane.log.v1.LimitSettings
-	52, // 27: fairlane.log.v1.LimitRecord.stale:type_name -> fairlane.log.v1.LimitTarget
-	52, // 28: fairlane.log.v1.OverrideRecord.target:type_name -> fairlane.log.v1.LimitTarget
-	53, // 29: fairlane.log.v1.OverrideRecord.numbers:type_name -> fairlane.log.v1.LimitNumbers
-	52, // 30: fairlane.log.v1.GateRecord.target:type_name -> fairlane.log.v1.LimitTarget
+	50, // 23: fairlane.log.v1.TickRecord.refusal:type_name -> fairlane.log.v1.Refusal
+	51, // 24: fairlane.log.v1.AuditRecord.about:type_name -> fairlane.log.v1.Param
+	52, // 25: fairlane.log.v1.UserSettingsRecord.settings:type_name -> fairlane.log.v1.UserSettings
+	53, // 26: fairlane.log.v1.LimitRecord.settings:type_name -> fairlane.log.v1.LimitSettings
+	54, // 27: fairlane.log.v1.LimitRecord.stale:type_name -> fairlane.log.v1.LimitTarget
+	54, // 28: fairlane.log.v1.OverrideRecord.target:type_name -> fairlane.log.v1.LimitTarget
+	55, // 29: fairlane.log.v1.OverrideRecord.numbers:type_name -> fairlane.log.v1.LimitNumbers
+	54, // 30: fairlane.log.v1.GateRecord.target:type_name -> fairlane.log.v1.LimitTarget
 	34, // 31: fairlane.log.v1.GateRecord.starts:type_name -> fairlane.log.v1.BucketRecord
 	34, // 32: fairlane.log.v1.GateRecord.cost:type_name -> fairlane.log.v1.BucketRecord
-	33, // [33:33] is the sub-list for method output_type
-	33, // [33:33] is the sub-list for method input_type
-	33, // [33:33] is the sub-list for extension type_name
-	33, // [33:33] is the sub-list for extension extendee
-	0,  // [0:33] is the sub-list for field type_name
+	43, // 33: fairlane.log.v1.FollowUpRecord.state:type_name -> fairlane.log.v1.State
+	34, // [34:34] is the sub-list for method output_type
+	34, // [34:34] is the sub-list for method input_type
+	34, // [34:34] is the sub-list for extension type_name
+	34, // [34:34] is the sub-list for extension extendee
+	0,  // [0:34] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_log_v1_record_proto_init() }
@@ -4177,7 +4370,7 @@ func file_fairlane_log_v1_record_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fairlane_log_v1_record_proto_rawDesc), len(file_fairlane_log_v1_record_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   35,
+			NumMessages:   37,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -85,7 +85,7 @@ type JobServiceClient interface {
 	// log index of that state.
 	List(context.Context, *v1.ListRequest) (*v1.ListResponse, error)
 	// Cancel cancels a scheduled, pending or running job. If two requests race, exactly one returns
-	// cancelled = true.
+	// cancelled = true. Cancelling a batch also cancels its members.
 	Cancel(context.Context, *v1.CancelRequest) (*v1.CancelResponse, error)
 	// Retry runs a failed, timed-out or cancelled job again, as a new job that links to the original.
 	Retry(context.Context, *v1.RetryRequest) (*v1.RetryResponse, error)
@@ -365,7 +365,7 @@ type JobServiceHandler interface {
 	// log index of that state.
 	List(context.Context, *v1.ListRequest) (*v1.ListResponse, error)
 	// Cancel cancels a scheduled, pending or running job. If two requests race, exactly one returns
-	// cancelled = true.
+	// cancelled = true. Cancelling a batch also cancels its members.
 	Cancel(context.Context, *v1.CancelRequest) (*v1.CancelResponse, error)
 	// Retry runs a failed, timed-out or cancelled job again, as a new job that links to the original.
 	Retry(context.Context, *v1.RetryRequest) (*v1.RetryResponse, error)
