@@ -32,6 +32,12 @@
 // [Middleware] runs around enqueues and handlers; the package otelfairlane has one for OpenTelemetry.
 // A [Store] holds arguments and results that exceed the cluster's limit of 1 MiB.
 //
+// # Unique jobs, dependencies and batches
+//
+// [Unique] and [Debounce] merge duplicates into one job. [AfterJobs] makes a job wait for others.
+// [Client.Batch] runs a completion job when any number of members have finished; its handler finds
+// their counts in [JobMeta.Prerequisites] and reads their results with [JobMeta.Results].
+//
 // # Schedules
 //
 // [Task.Declare] declares a [Schedule] next to its handler, and [Worker.Run] creates or updates it

@@ -59,6 +59,8 @@ const (
 	ErrUnknownCoordinator Reason = "UNKNOWN_COORDINATOR"
 	ErrUnknownLimit       Reason = "UNKNOWN_LIMIT"
 	ErrLimitInUse         Reason = "LIMIT_IN_USE"
+	ErrBatchClosed        Reason = "BATCH_CLOSED"
+	ErrUniqueConflict     Reason = "UNIQUE_CONFLICT"
 	ErrInvalidArgument    Reason = "INVALID_ARGUMENT"
 	ErrTooLarge           Reason = "TOO_LARGE"
 	ErrMalformed          Reason = "MALFORMED"
@@ -80,7 +82,8 @@ const (
 	// discarded.
 	ErrFailed Reason = "JOB_FAILED"
 	// ErrTimedOut is returned by [TaskHandle.Wait] for a job whose last attempt lost its lease or
-	// timed out, or that expired before it could start ([StartWithin]).
+	// timed out, or that expired before it could start ([StartWithin]), and for a batch that was
+	// not sealed in time.
 	ErrTimedOut Reason = "JOB_TIMED_OUT"
 	// ErrDraining is the cause of a handler's context when the worker's shutdown grace period
 	// expires.
@@ -94,6 +97,8 @@ const (
 	ErrStore Reason = "STORE"
 	// ErrOutputDropped is returned by [Client.StreamAll] if output was dropped before it was read.
 	ErrOutputDropped Reason = "OUTPUT_DROPPED"
+	// ErrResultsMissing is returned by [Client.Results] if prerequisites have been deleted.
+	ErrResultsMissing Reason = "RESULTS_MISSING"
 	// ErrSnoozed matches the error of [Snooze], for example in middleware.
 	ErrSnoozed Reason = "SNOOZED"
 	// ErrRateLimited matches the error of [RateLimited], which also matches ErrSnoozed.

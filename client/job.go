@@ -36,8 +36,8 @@ func Final(s State) bool { return s >= StateSucceeded }
 // Handle refers to an enqueued job. It is safe for concurrent use.
 type Handle struct {
 	ID JobID
-	// Deduplicated reports that the idempotency key matched an existing job, which this handle
-	// refers to.
+	// Deduplicated reports that an existing job has the idempotency key or holds the unique key.
+	// This handle refers to that job.
 	Deduplicated bool
 
 	client *Client
@@ -77,6 +77,7 @@ func (c *Client) getSealed(ctx context.Context, id JobID) (*JobInfo, error) {
 // Cancel cancels a scheduled, pending or running job and reports whether this call cancelled it. Of
 // several concurrent calls, only one returns true. It returns [ErrWrongState] if the job has
 // already finished in a state other than cancelled. A running handler's context is cancelled.
+// Cancelling a batch also cancels its members.
 func (c *Client) Cancel(ctx context.Context, id JobID) (bool, error) {
 	res, err := numbered(ctx, c, false, (*node).Cancel, func(r *fairlanev1.Repeat) *fairlanev1.CancelRequest {
 		return &fairlanev1.CancelRequest{Id: uint64(id), Repeat: r}

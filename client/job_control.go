@@ -39,8 +39,8 @@ func (u JobUpdate) message() (*fairlanev1.JobUpdate, error) {
 // UpdatedJob has a job's state, priority and due time after an update.
 type UpdatedJob = fairlanev1.UpdateJobResponse
 
-// Update changes the priority or start time of a job, which remains subject to its limits and its
-// coordinator. It returns [ErrWrongState] unless the job is scheduled or pending.
+// Update changes the priority or start time of a job, which remains subject to its limits, its
+// coordinator and its prerequisites. It returns [ErrWrongState] unless the job is scheduled or pending.
 func (c *Client) Update(ctx context.Context, id JobID, update JobUpdate) (*UpdatedJob, error) {
 	m, err := update.message()
 	if err != nil {
@@ -84,7 +84,8 @@ func (c *Client) RetryWith(ctx context.Context, id JobID, args any) (*Handle, er
 
 // Delete deletes a finished job with its payload, result and output. Its idempotency key stays in
 // use, and it is not erased from the Raft log, from backups or from a [Store]. It returns
-// [ErrWrongState] if the job has not finished, or a worker still holds its claim.
+// [ErrWrongState] if the job has not finished, a worker still holds its claim, or it is a member of an
+// unfinished batch.
 func (c *Client) Delete(ctx context.Context, id JobID) error {
 	if err := c.requireCurrent(ctx, "deleting a job"); err != nil {
 		return err

@@ -105,6 +105,11 @@ func (f JobFilter) Retrying() JobFilter {
 	return f.with("retrying", false, func(m *fairlanev1.JobFilter) { m.Retrying = true })
 }
 
+// Batch selects the members of a batch.
+func (f JobFilter) Batch(id JobID) JobFilter {
+	return f.with("batch", id == 0, func(m *fairlanev1.JobFilter) { m.Batch = uint64(id) })
+}
+
 func (c *Client) checkFilter(ctx context.Context, f JobFilter) error {
 	if err := cmp.Or(f.err, checkEncodes("filter", f.filter)); err != nil {
 		return err

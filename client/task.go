@@ -99,9 +99,15 @@ type JobMeta struct {
 	FireCause FireCause
 	// Trace is the trace context that the job was enqueued with, or zero. See [Trace].
 	Trace TraceContext
+	// Batch is the batch that the job is a member of, or 0.
+	Batch JobID
+	// Prerequisites counts the jobs that this job waited for, or is nil. See [JobMeta.Results].
+	Prerequisites *Prerequisites
 
-	output *output     // nil: made by hand
-	actual *actualCost // nil: made by hand
+	client  *Client     // nil: made by hand
+	results []*JobInfo  // set by WithResults
+	output  *output     // nil: made by hand
+	actual  *actualCost // nil: made by hand
 }
 
 // WillRetry reports whether the job runs again if the handler returns err, unless it is cancelled or
@@ -174,6 +180,7 @@ func fillRaw(out *RawJob, c *fairlanev1.Claim, laneText string) {
 		Lane: int(c.GetLane()), LaneText: laneText,
 		Coordinator: j.GetCoordinator(), Schedule: j.GetSchedule(), FireCause: FireCause(j.GetFireCause()),
 		Trace: TraceContext{Traceparent: j.GetTrace().GetTraceparent(), Tracestate: j.GetTrace().GetTracestate()},
+		Batch: JobID(j.GetOptions().GetBatch()), Prerequisites: j.GetPrerequisites(),
 	}
 	if o := j.GetOptions(); o != nil && o.Cost != nil {
 		out.Cost = o.GetCost()
