@@ -12,6 +12,8 @@
 //
 //   - Jobs come at the recorded instants, with their payloads, priorities, delays and limits. Jobs that were retried by hand come as new
 //     ones. Jobs that were refused in the recording don't come.
+//   - A job waits for the same prerequisites, and is refused if one of them was. Batches are sealed when they were. Duplicates of unique
+//     jobs come too, so faster workers can run more jobs than the recorded ones did.
 //   - A run takes as long as that run of that job took, and ends as it did. A run whose lease ended is a failed one of the same length. A
 //     run that nobody saw end takes the mean of its kind in its queue, else of its kind, else Options.RunMs.
 //   - Workers come and go when the recorded ones did. Each keeps one claim waiting for each lane that has room, the oldest first, as real

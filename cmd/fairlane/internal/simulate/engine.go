@@ -51,6 +51,7 @@ type engine struct {
 	touched []*lane // by the batch that is applied
 	parked  []*lane // oldest first
 	look    bool    // a parked claim may find something
+	stalled int64   // ms without a run or a step, since stalls last looked at the jobs
 	refused int     // jobs that the changed settings refuse
 }
 
@@ -134,6 +135,9 @@ func (e *engine) simulate(ctx context.Context) error {
 			}
 		} else {
 			idle = 0
+		}
+		if e.stalls(next) {
+			return nil
 		}
 		if err := e.walk(next); err != nil {
 			return err

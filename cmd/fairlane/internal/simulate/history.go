@@ -33,6 +33,7 @@ type step struct {
 	at      int64
 	jobs    []arrival
 	cancel  uint64
+	seal    uint64
 	update  *logv1.UpdateJob
 	operate *logv1.Command // settings of queues, users, limits and the cluster
 	opens   *workerLife
@@ -42,7 +43,7 @@ type step struct {
 }
 
 type arrival struct {
-	id  uint64
+	id  uint64 // 0 for a duplicate of a unique job
 	job *logv1.NewJob
 }
 
@@ -205,6 +206,8 @@ func (h *history) gather(m *fsm.Machine, b *logv1.Batch, out *fsm.Outcome, o *ob
 			if jobs := arrivals(op.Enqueue, res.GetEnqueue()); len(jobs) > 0 {
 				add(step{jobs: jobs})
 			}
+		case *logv1.Command_SealBatch:
+			add(step{seal: op.SealBatch.GetJob()})
 		case *logv1.Command_Retry:
 			add(step{jobs: again(m, res.GetRetry().GetJob())})
 		case *logv1.Command_RetryMany:
@@ -235,7 +238,7 @@ func (h *history) gather(m *fsm.Machine, b *logv1.Batch, out *fsm.Outcome, o *ob
 
 // updatesOf returns one update for each job whose priority or start a command changed.
 func updatesOf(c *logv1.Command, res *logv1.Result) (updates []*logv1.UpdateJob) {
-	if res.GetUpdate().GetChanged() {
+	if c.GetUpdateJob() != nil && res.GetUpdate().GetChanged() {
 		return []*logv1.UpdateJob{c.GetUpdateJob()}
 	}
 	for _, one := range res.GetMany().GetOutcomes() {
@@ -247,14 +250,23 @@ func updatesOf(c *logv1.Command, res *logv1.Result) (updates []*logv1.UpdateJob)
 }
 
 // arrivals of an enqueue: the jobs that it made. Keys that guard against repeats have done their work.
+// Duplicates of unique jobs come again too, because they extend a debounce or may find the key free.
+// Only their idempotency keys tell them from repeats, so unique jobs keep those.
 func arrivals(e *logv1.Enqueue, res *logv1.EnqueueResult) (jobs []arrival) {
 	for k, outcome := range res.GetOutcomes() {
-		if outcome.GetRefusal() != nil || outcome.GetDeduplicated() || k >= len(e.GetJobs()) {
+		if outcome.GetRefusal() != nil || k >= len(e.GetJobs()) {
 			continue
 		}
 		job := proto.CloneOf(e.GetJobs()[k])
-		job.IdempotencyKey = ""
-		jobs = append(jobs, arrival{outcome.GetJob(), job})
+		unique := job.GetLimits().GetUnique() != ""
+		if !unique {
+			job.IdempotencyKey = ""
+		}
+		if !outcome.GetDeduplicated() {
+			jobs = append(jobs, arrival{outcome.GetJob(), job})
+		} else if unique {
+			jobs = append(jobs, arrival{0, job})
+		}
 	}
 	return jobs
 }

@@ -83,6 +83,8 @@ func (e *engine) outside(s *step) error {
 		return e.enqueue(s.jobs)
 	case s.cancel != 0:
 		return e.cancel(s.cancel)
+	case s.seal != 0:
+		return e.seal(s.seal)
 	case s.update != nil:
 		update := &logv1.UpdateJob{Job: e.numberNow(s.update.GetJob()), Update: s.update.GetUpdate()}
 		return e.apply([]*logv1.Command{{Op: &logv1.Command_UpdateJob{UpdateJob: update}}})
@@ -107,10 +109,18 @@ func (e *engine) outside(s *step) error {
 	return nil
 }
 
-func (e *engine) enqueue(jobs []arrival) error {
+func (e *engine) enqueue(recorded []arrival) error {
 	c := &logv1.Enqueue{}
-	for _, one := range jobs {
-		c.Jobs = append(c.Jobs, one.job)
+	var jobs []arrival
+	for _, one := range recorded {
+		if job, ok := e.renumbered(one.job); ok {
+			c.Jobs, jobs = append(c.Jobs, job), append(jobs, one)
+		} else {
+			e.refuse(one.id)
+		}
+	}
+	if jobs == nil {
+		return nil
 	}
 	results, err := e.applied([]*logv1.Command{{Op: &logv1.Command_Enqueue{Enqueue: c}}})
 	if err != nil {
@@ -118,13 +128,20 @@ func (e *engine) enqueue(jobs []arrival) error {
 	}
 	for i, outcome := range results[0].GetEnqueue().GetOutcomes() {
 		if outcome.GetRefusal() != nil {
-			e.refused++
-			e.ids[jobs[i].id] = 0 // its number goes to another job, which a recorded cancel must not hit
+			e.refuse(jobs[i].id)
 			continue
 		}
-		e.ids[jobs[i].id], e.former[outcome.GetJob()] = outcome.GetJob(), jobs[i].id
+		e.ids[jobs[i].id] = outcome.GetJob()
+		if !outcome.GetDeduplicated() {
+			e.former[outcome.GetJob()] = jobs[i].id
+		}
 	}
 	return nil
+}
+
+func (e *engine) refuse(recorded uint64) {
+	e.refused++
+	e.ids[recorded] = 0 // its number goes to another job, which a recorded cancel must not hit
 }
 
 // numberNow of a recorded job. It is another one when a job before it was refused.
