@@ -43,7 +43,8 @@ var (
 	limitsOf    = fairlanev1connect.NewLimitServiceClient
 	usageOf     = fairlanev1connect.NewUsageServiceClient
 
-	jobControlOf = fairlanev1connect.NewJobControlServiceClient
+	jobControlOf   = fairlanev1connect.NewJobControlServiceClient
+	dependenciesOf = fairlanev1connect.NewDependencyServiceClient
 )
 
 // constructor of a service's client: one of those above.

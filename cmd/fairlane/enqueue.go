@@ -38,6 +38,9 @@ you pass --raw.
 Retry and timeout options that you omit come from the queue's settings, or else from the cluster's.
 docs/options.md lists every default.
 
+With --unique, a duplicate prints the ID of the job that holds the key. With --after, the job waits for
+other jobs. --open creates a batch: add its members with --batch, then run "fairlane job seal".
+
 With --wait, the command waits for the job to finish, prints it, and exits with the same status as
 "fairlane job wait".
 
@@ -45,7 +48,9 @@ With --from, each row of a CSV, TSV or JSON Lines file, or each element of a JSO
 payload of one job. The whole input is validated first. The job IDs go to stdout in the order of the
 rows, and stderr says how to resume after an interruption. See docs/howto/jobs-from-files.md.`,
 		Example: `  fairlane enqueue hello '{"name":"world"}' --user ana
-  fairlane enqueue report @parameters.json --queue manual --delay 10m --idempotency-key report:2026-11`,
+  fairlane enqueue report @parameters.json --queue manual --delay 10m --idempotency-key report:2026-11
+  fairlane enqueue index '{"doc":7}' --unique doc:7 --debounce 5s --max-debounce 1m
+  fairlane enqueue publish --after 11 --after 12`,
 		RunE: func(cmd *cobra.Command, args []string) error { return runEnqueue(cmd, a, f, args) },
 	}
 	flags := cmd.Flags()
@@ -90,12 +95,26 @@ func runEnqueue(cmd *cobra.Command, a *app, f enqueueFlags, args []string) error
 		return err
 	}
 	if job.Deduplicated {
-		a.note("job %d already has this idempotency key; no new job was enqueued", job.ID)
+		a.note("job %d %s", job.ID, duplicateText(given))
 	}
 	if f.wait {
 		return a.waitForJob(cmd, uint64(job.ID), 0)
 	}
 	return a.print(&fairlanev1.EnqueueResponse{Id: uint64(job.ID), Deduplicated: job.Deduplicated}, func(w io.Writer) { row(w, uint64(job.ID)) })
+}
+
+// duplicateText says why an enqueue returned an existing job. The response does not say which of
+// two keys matched.
+func duplicateText(given *fairlanev1.NewJob) string {
+	switch o := given.GetOptions(); {
+	case o.GetUnique() == "":
+		return "already has this idempotency key; no new job was enqueued"
+	case given.GetIdempotencyKey() != "":
+		return "already has this idempotency key or holds this unique key; no new job was enqueued"
+	case o.GetDebounceMs() > 0:
+		return "holds this unique key, and gets the new payload unless it has already started; no new job was enqueued"
+	}
+	return "holds this unique key; no new job was enqueued, and its payload is unchanged"
 }
 
 // payload of a job: JSON, or bytes. What was meant to be JSON and is none is refused; raw takes everything as bytes.

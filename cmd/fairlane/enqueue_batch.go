@@ -27,6 +27,9 @@ import (
 // differs, and the cluster rejects the whole batch with KEY_REUSED. That also holds for a delayed
 // request of a killed process. Resending the first marker with the right size then returns its ID,
 // and the IDs in an atomic batch are consecutive.
+//
+// Rows with unique keys get no markers: a duplicate creates no job, so a marker could be lost and
+// the IDs are not consecutive.
 const (
 	markerLabel = "load-marker"
 	// Changing the batch limits makes existing tokens fail.
@@ -187,6 +190,9 @@ func (l *loader) build(j *fairlanev1.NewJob, i, size int) {
 	r := l.window[i]
 	proto.Merge(j, l.template)
 	j.User, j.IdempotencyKey, j.Payload = cmp.Or(r.user, j.GetUser()), r.key, &fairlanev1.NewJob_Json{Json: r.payload}
+	if r.options != "" {
+		j.Options = r.jobOptions(l.template)
+	}
 	if l.token != "" && i < 2 {
 		j.IdempotencyKey = fmt.Sprintf("load:%s:%d:%d", l.token, l.done, i)
 		j.Labels = map[string]string{markerLabel: []string{strconv.Itoa(size), rand.Text()}[i]}

@@ -11,7 +11,6 @@ import (
 	"io"
 	"os"
 	"os/signal"
-	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -21,19 +20,20 @@ import (
 	"github.com/spf13/pflag"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/input"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/rows"
-	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/terminal"
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
 // fromFlags are the flags of "enqueue --from".
 type fromFlags struct {
-	set                                    *pflag.FlagSet
-	input                                  rows.Options
-	delimiter, userField, keyField, resume string
-	skip                                   int
-	dryRun                                 bool
+	set               *pflag.FlagSet
+	input             rows.Options
+	fields            rowFields
+	delimiter, resume string
+	skip              int
+	dryRun            bool
 }
 
 func addFromFlags(cmd *cobra.Command) *fromFlags {
@@ -43,8 +43,11 @@ func addFromFlags(cmd *cobra.Command) *fromFlags {
 	f.set.StringVar(&f.delimiter, "delimiter", "", "with --from, the `character` between cells, or tab (default: detected)")
 	f.set.IntVar(&f.input.HeaderLine, "header-line", 0, "with --from, the `line` that has the column names; earlier lines are ignored (default: the first that is not empty)")
 	f.set.StringSliceVar(&f.input.Columns, "columns", nil, "with --from, the column `names` for a file without a header, separated by commas")
-	f.set.StringVar(&f.userField, "user-field", "", "with --from, the column or top-level `field` that has each job's user")
-	f.set.StringVar(&f.keyField, "idempotency-key-field", "", "with --from, the column or top-level `field` that has each job's idempotency key")
+	f.set.StringVar(&f.fields.user, "user-field", "", "with --from, the column or top-level `field` that has each job's user")
+	f.set.StringVar(&f.fields.key, "idempotency-key-field", "", "with --from, the column or top-level `field` that has each job's idempotency key")
+	f.set.StringVar(&f.fields.unique, "unique-field", "", "with --from, the column or top-level `field` that has each job's unique key")
+	f.set.StringVar(&f.fields.after, "after-field", "", "with --from, the column or top-level `field` that has the IDs of the jobs that each job waits for")
+	f.set.StringVar(&f.fields.batch, "batch-field", "", "with --from, the column or top-level `field` that has the ID of each job's batch")
 	f.set.StringVar(&f.resume, "resume", "", "with --from, continue the interrupted run that printed this `token`")
 	f.set.IntVar(&f.skip, "skip", 0, "with --from, skip this `number` of rows, not counting the header and empty rows")
 	f.set.BoolVar(&f.dryRun, "dry-run", false, "with --from, validate the input and print the jobs as JSON Lines, without contacting the cluster")
@@ -63,13 +66,16 @@ func (f *fromFlags) checkUnused() (err error) {
 }
 
 func (f *fromFlags) check(cmd *cobra.Command) error {
-	for _, pair := range [][2]string{{"from", "wait"}, {"from", "raw"}, {"user-field", "user"}, {"columns", "header-line"}, {"resume", "idempotency-key-field"}, {"resume", "dry-run"}} {
+	for _, pair := range [][2]string{
+		{"from", "wait"}, {"from", "raw"}, {"user-field", "user"}, {"after-field", "after"}, {"batch-field", "batch"}, {"columns", "header-line"},
+		{"resume", "idempotency-key-field"}, {"resume", "unique-field"}, {"resume", "dry-run"},
+	} {
 		if cmd.Flags().Changed(pair[0]) && cmd.Flags().Changed(pair[1]) {
 			return usagef("--%s and --%s cannot be used together", pair[0], pair[1])
 		}
 	}
 	// An unset shell variable must not turn off the protection against duplicates.
-	for _, name := range []string{"from", "resume", "user-field", "idempotency-key-field"} {
+	for _, name := range []string{"from", "resume", "user-field", "idempotency-key-field", "unique-field", "after-field", "batch-field"} {
 		if flag := f.set.Lookup(name); flag.Changed && flag.Value.String() == "" {
 			return usagef("--%s is empty: give it a value", name)
 		}
@@ -85,18 +91,25 @@ func (f *fromFlags) check(cmd *cobra.Command) error {
 	case len(letters) == 1:
 		f.input.Delimiter = letters[0]
 	}
-	f.input.Fields = slices.DeleteFunc([]string{f.userField, f.keyField}, func(name string) bool { return name == "" })
+	f.input.Fields = f.fields.names()
 	return nil
 }
 
+// needsMarkers reports whether the rows have no keys by which a second run could recognize them.
+func (f *fromFlags) needsMarkers() bool { return f.fields.key == "" && f.fields.unique == "" }
+
 func (f *fromFlags) checkTemplate(job *fairlanev1.NewJob) error {
 	_, reserved := job.GetLabels()[markerLabel]
-	switch {
+	switch o := job.GetOptions(); {
 	case job.GetKind() == "" || len(job.GetKind()) > fsm.MaxTextBytes:
 		return usagef("the kind must be 1 to %d bytes", fsm.MaxTextBytes)
 	case job.GetIdempotencyKey() != "":
 		return usagef("--idempotency-key identifies one job: with --from, use --idempotency-key-field")
-	case f.keyField == "" && (reserved || len(job.GetLabels()) >= fsm.MaxLabels):
+	case o.GetUnique() != "":
+		return usagef("--unique would turn all rows into one job: with --from, use --unique-field")
+	case f.fields.unique == "" && (o.GetDebounceMs() != 0 || o.GetMaxDebounceMs() != 0 || o.GetUniqueUntil() != 0):
+		return usagef("with --from, --debounce, --max-debounce and --unique-until require --unique-field")
+	case f.needsMarkers() && (reserved || len(job.GetLabels()) >= fsm.MaxLabels):
 		return usagef("--from needs the label %s to resume: pass at most %d other labels, or use --idempotency-key-field", markerLabel, fsm.MaxLabels-1)
 	}
 	return nil
@@ -145,14 +158,11 @@ func (f *fromFlags) read(in io.Reader, s *spool) error {
 		if count++; count <= f.skip {
 			return nil
 		}
-		job := jobRow{line: uint32(r.Line), payload: string(r.Payload)}
-		if f.userField != "" {
-			job.user = r.Fields[0]
+		job, err := f.fields.parse(r)
+		if err != nil {
+			return err
 		}
-		if f.keyField != "" {
-			job.key = r.Fields[len(r.Fields)-1]
-		}
-		return cmp.Or(checkRowField(f.userField, job.user, fsm.MaxTextBytes), checkRowField(f.keyField, job.key, fsm.MaxKeyBytes), s.add(job))
+		return s.add(job)
 	})
 	switch {
 	case err != nil:
@@ -172,14 +182,21 @@ func (a *app) printRows(ctx context.Context, s *spool, template *fairlanev1.NewJ
 		if err = cmp.Or(err, ctx.Err()); err != nil {
 			return err
 		}
+		o := r.jobOptions(template)
 		err = printJSONLine(out, struct {
 			Line    uint32          `json:"line"`
 			Kind    string          `json:"kind"`
 			Queue   string          `json:"queue"`
 			User    string          `json:"user,omitempty"`
 			Key     string          `json:"idempotency_key,omitempty"`
+			Unique  string          `json:"unique,omitempty"`
+			After   string          `json:"after,omitempty"`
+			Batch   uint64          `json:"batch,omitempty,string"`
 			Payload json.RawMessage `json:"payload"`
-		}{r.line, template.GetKind(), cmp.Or(template.GetQueue(), fsm.DefaultQueue), cmp.Or(r.user, template.GetUser()), r.key, json.RawMessage(r.payload)})
+		}{
+			r.line, template.GetKind(), cmp.Or(template.GetQueue(), fsm.DefaultQueue), cmp.Or(r.user, template.GetUser()), r.key,
+			o.GetUnique(), input.IDs(o.GetAfter()).String(), o.GetBatch(), json.RawMessage(r.payload),
+		})
 		if err != nil {
 			return err
 		}
@@ -190,7 +207,7 @@ func (a *app) printRows(ctx context.Context, s *spool, template *fairlanev1.NewJ
 
 // setToken gives a new or resumed load its token, unless the rows have their own keys.
 func (f *fromFlags) setToken(l *loader) (err error) {
-	if f.keyField != "" {
+	if !f.needsMarkers() {
 		return nil
 	}
 	l.digest, err = proto.MarshalOptions{Deterministic: true}.MarshalAppend(l.spool.digest.Sum(nil), l.template)
@@ -215,15 +232,12 @@ func (a *app) load(ctx context.Context, f *fromFlags, l *loader) (err error) {
 	defer signal.Stop(brokenPipe)
 
 	// The advice comes first, because SIGKILL leaves no time for it.
-	advice := "run the same command within 24 hours of the first run"
-	if l.token != "" {
-		advice = "run the same command within 23 hours of the first run, with --resume " + l.token
-	}
+	advice := f.resumeAdvice(l.token)
 	a.note("enqueueing %d rows. If interrupted, %s", l.spool.rows, advice)
 	if a.output == outputJSON {
 		_ = printJSONLine(a.err, map[string]any{"rows": l.spool.rows, "resume": l.token})
 	}
-	bar := newProgressBar(a, l.spool.rows)
+	bar := newProgressBar(a)
 	err = l.run(ctx, func(batch []jobRow, outcomes []rowOutcome) error {
 		for _, o := range outcomes {
 			if o.existing {
@@ -231,7 +245,7 @@ func (a *app) load(ctx context.Context, f *fromFlags, l *loader) (err error) {
 			}
 		}
 		bar.erase()
-		defer bar.draw(l.done)
+		defer bar.draw(uint64(l.done), uint64(l.spool.rows), "")
 		return a.printIDs(batch, outcomes)
 	})
 	bar.erase()
@@ -240,6 +254,16 @@ func (a *app) load(ctx context.Context, f *fromFlags, l *loader) (err error) {
 	}
 	a.note("%d jobs enqueued, %d already existed", l.done-l.existing, l.existing)
 	return nil
+}
+
+func (f *fromFlags) resumeAdvice(token string) string {
+	switch {
+	case token != "":
+		return "run the same command within 23 hours of the first run, with --resume " + token
+	case f.fields.key != "":
+		return "run the same command within 24 hours of the first run"
+	}
+	return "run the same command with --skip and the number of rows that are enqueued; a unique key prevents a duplicate only while its job holds it"
 }
 
 // progress says what is known about the rows of a load that stopped.
@@ -267,23 +291,4 @@ func (a *app) printIDs(batch []jobRow, outcomes []rowOutcome) error {
 		return fmt.Errorf("cannot print the job IDs: %w", err)
 	}
 	return nil
-}
-
-// progressBar draws on stderr if that is a terminal.
-type progressBar struct {
-	out   io.Writer
-	total int
-}
-
-func newProgressBar(a *app, total int) progressBar {
-	if file, ok := a.err.(*os.File); ok && isTerminal(file) && a.output != outputJSON {
-		return progressBar{file, total}
-	}
-	return progressBar{io.Discard, total}
-}
-
-func (b progressBar) erase() { terminal.Printf(b.out, "\r\x1b[K") }
-
-func (b progressBar) draw(done int) {
-	terminal.Printf(b.out, "[%-30s] %3d%% %d/%d", strings.Repeat("=", 30*done/b.total), 100*done/b.total, done, b.total)
 }

@@ -29,9 +29,10 @@ var errLoadTooLarge = errors.New("the input exceeds 2,000,000 rows or 1 GiB: spl
 type jobRow struct {
 	line               uint32
 	user, key, payload string
+	options            string // an encoded JobOptions
 }
 
-func (r jobRow) size() int { return len(r.user) + len(r.key) + len(r.payload) }
+func (r jobRow) size() int { return len(r.user) + len(r.key) + len(r.options) + len(r.payload) }
 
 // spool keeps validated rows in a temporary file. The input is read only once, so the jobs are the
 // ones that were validated even if it is a pipe or changes later.
@@ -75,10 +76,10 @@ func (s *spool) add(r jobRow) error {
 		return errLoadTooLarge
 	}
 	b := s.buffer[:0]
-	for _, n := range []int{int(r.line), len(r.user), len(r.key), len(r.payload)} {
+	for _, n := range []int{int(r.line), len(r.user), len(r.key), len(r.options), len(r.payload)} {
 		b = binary.BigEndian.AppendUint32(b, uint32(n))
 	}
-	s.buffer = append(append(append(b, r.user...), r.key...), r.payload...)
+	s.buffer = append(append(append(append(b, r.user...), r.key...), r.options...), r.payload...)
 	s.digest.Write(s.buffer[4:])
 	s.keyed = r.key != ""
 	_, err := s.writer.Write(s.buffer)
@@ -104,12 +105,12 @@ func (s *spool) checkKeys() error {
 	s.rewind()
 	keys := make([]keyDigest, s.rows)
 	for i := range keys {
-		line, userEnd, keyEnd, body, err := s.read()
+		h, body, err := s.read()
 		if err != nil {
 			return err
 		}
-		sum := sha256.Sum256(append(body[:keyEnd], byte(userEnd)))
-		keys[i] = keyDigest{binary.BigEndian.Uint64(sum[:]), binary.BigEndian.Uint32(sum[8:]), line}
+		sum := sha256.Sum256(append(body[:h.keyEnd], byte(h.userEnd)))
+		keys[i] = keyDigest{binary.BigEndian.Uint64(sum[:]), binary.BigEndian.Uint32(sum[8:]), h.line}
 	}
 	slices.SortFunc(keys, func(a, b keyDigest) int {
 		return cmp.Or(cmp.Compare(a.high, b.high), cmp.Compare(a.low, b.low), cmp.Compare(a.line, b.line))
@@ -126,27 +127,31 @@ func (s *spool) checkKeys() error {
 	return nil
 }
 
-// read returns the next row's user, key and payload in body, which is valid until the next call.
-func (s *spool) read() (line, userEnd, keyEnd uint32, body []byte, err error) {
-	header := s.buffer[:16]
+// rowHeader has a row's line, and the offsets in its body.
+type rowHeader struct{ line, userEnd, keyEnd, optionsEnd uint32 }
+
+// read returns the next row's user, key, options and payload in body, which is valid until the next
+// call.
+func (s *spool) read() (h rowHeader, body []byte, err error) {
+	header := s.buffer[:20]
 	if _, err := io.ReadFull(s.reader, header); err != nil {
-		return 0, 0, 0, nil, spoolError(err)
+		return h, nil, spoolError(err)
 	}
 	number := func(i int) uint32 { return binary.BigEndian.Uint32(header[4*i:]) }
-	line, userEnd, keyEnd = number(0), number(1), number(1)+number(2)
-	body = s.buffer[:keyEnd+number(3)] // add has grown it to the largest row
+	h = rowHeader{number(0), number(1), number(1) + number(2), number(1) + number(2) + number(3)}
+	body = s.buffer[:h.optionsEnd+number(4)] // add has grown it to the largest row
 	_, err = io.ReadFull(s.reader, body)
-	return line, userEnd, keyEnd, body, spoolError(err)
+	return h, body, spoolError(err)
 }
 
 // next returns the next of s.rows rows.
 func (s *spool) next() (jobRow, error) {
-	line, userEnd, keyEnd, body, err := s.read()
+	h, body, err := s.read()
 	text := string(body)
-	return jobRow{line, text[:userEnd], text[userEnd:keyEnd], text[keyEnd:]}, err
+	return jobRow{h.line, text[:h.userEnd], text[h.userEnd:h.keyEnd], text[h.optionsEnd:], text[h.keyEnd:h.optionsEnd]}, err
 }
 
-// checkRowField validates a user or an idempotency key. An empty name means that there is none.
+// checkRowField validates a user or a key. An empty name means that there is none.
 func checkRowField(name, value string, maxBytes int) error {
 	switch {
 	case name == "":

@@ -22,7 +22,7 @@ import (
 func newJobCmd(a *app) *cobra.Command {
 	job := &cobra.Command{Use: "job", Short: "Inspect, change, retry and delete jobs"}
 	job.AddCommand(newJobListCmd(a), newJobGetCmd(a), newJobWhyCmd(a), newJobLogsCmd(a), newJobWaitCmd(a), newJobCancelCmd(a), newJobRetryCmd(a), newJobFailuresCmd(a))
-	job.AddCommand(newJobAttemptsCmd(a), newJobRunNowCmd(a), newJobUpdateCmd(a), newJobDeleteCmd(a))
+	job.AddCommand(newJobAttemptsCmd(a), newJobRunNowCmd(a), newJobUpdateCmd(a), newJobDeleteCmd(a), newJobSealCmd(a), newJobResultsCmd(a))
 	return job
 }
 
@@ -141,7 +141,7 @@ func jobDetails(w io.Writer, j *fairlanev1.Job) {
 	row(w, "state", stateName(j.GetState()))
 	row(w, "attempt", fmt.Sprintf("%d (%d of %d counted toward max_attempts)", j.GetAttempt(), j.GetCharged(), j.GetMaxAttempts()))
 	row(w, "enqueued", instant(j.GetEnqueuedMs()))
-	row(w, "due", instant(j.GetDueMs()))
+	row(w, "due", dueText(j))
 	optional(w, "start by", instant(j.GetStartByMs()))
 	row(w, "started", instant(j.GetStartedMs()))
 	row(w, "finished", instant(j.GetFinishedMs()))
@@ -161,6 +161,7 @@ func jobDetails(w io.Writer, j *fairlanev1.Job) {
 		row(w, "schedule", j.GetSchedule())
 		row(w, "fire time", fmt.Sprintf("%s (%s)", instant(j.GetFireMs()), j.GetFireCause()))
 	}
+	prerequisiteRows(w, j)
 	if p := j.GetProgress(); p != nil {
 		row(w, "progress", progressText(p))
 	}
@@ -231,7 +232,10 @@ func newJobWaitCmd(a *app) *cobra.Command {
 	wait := &cobra.Command{
 		Use: "wait ID", Short: "Wait for a job to finish", Args: cobra.ExactArgs(1),
 		Long: `Wait for a job to finish, then print it. The exit status is 0 if the job succeeded, 4 if it failed,
-5 if it was cancelled, 6 if it timed out, and 1 if it did not finish within --for.`,
+5 if it was cancelled, 6 if it timed out, and 1 if it did not finish within --for.
+
+While a batch or another job waits for its prerequisites, stderr shows how many have finished: as a
+progress bar on a terminal, and otherwise as at most one line every 10 seconds.`,
 	}
 	limit := wait.Flags().Duration("for", 0, "maximum time to wait (default: no limit)")
 	wait.RunE = func(cmd *cobra.Command, args []string) error {
@@ -248,8 +252,9 @@ func newJobWaitCmd(a *app) *cobra.Command {
 func (a *app) waitForJob(cmd *cobra.Command, id uint64, limit time.Duration) error {
 	const longestCall = time.Minute
 	began := time.Now()
-	for {
-		wait := longestCall
+	progress := &waitProgress{app: a, bar: newProgressBar(a)}
+	defer progress.erase()
+	for wait := barInterval; ; { // the first response says whether there is progress to show
 		if limit > 0 {
 			wait = max(0, min(wait, limit-time.Since(began)))
 		}
@@ -261,8 +266,10 @@ func (a *app) waitForJob(cmd *cobra.Command, id uint64, limit time.Duration) err
 		over := limit > 0 && time.Since(began) >= limit
 		code, final := codeOfState(res.GetJob().GetState())
 		if !final && !over {
+			wait = cmp.Or(progress.show(res.GetJob()), longestCall)
 			continue
 		}
+		progress.erase()
 		if err := a.print(res, func(w io.Writer) { jobDetails(w, res.GetJob()) }); err != nil {
 			return err
 		}

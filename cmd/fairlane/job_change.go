@@ -29,8 +29,9 @@ stdin is not a terminal, --yes is required. --dry-run only counts the jobs. A fi
 empty value is rejected, so that an unset environment variable cannot widen the selection.
 --worker on its own selects only running jobs; add --retrying or --state for those that it ran last.
 
-Cancelling a job that is already cancelled is not an error. If a job has finished in another state,
-the command still cancels the other jobs and exits with status 1.`,
+Cancelling a batch also cancels its members. Cancelling a job that is already cancelled is not an
+error. If a job has finished in another state, the command still cancels the other jobs and exits
+with status 1.`,
 		Example: `  fairlane job cancel 12 13
   fairlane job cancel --all-matching --queue bulk --user ana --dry-run`,
 	}
@@ -54,7 +55,8 @@ func newJobRetryCmd(a *app) *cobra.Command {
 	retry := &cobra.Command{
 		Use: "retry ID... | --all-matching", Short: "Retry failed, timed-out or cancelled jobs as new jobs", Args: cobra.ArbitraryArgs,
 		Long: `Retry failed, timed-out or cancelled jobs, either by ID or, with --all-matching, by filter. Each
-retry is a new job. The command prints the new job IDs or, with --all-matching, their number.
+retry is a new job. The command prints the new job IDs or, with --all-matching, their number. A
+retry does not join the original's batch, wait for prerequisites or take a unique key.
 
 With --all-matching, jobs that were already retried are skipped. The command shows the number of
 matching jobs and asks for confirmation. If stdin is not a terminal, --yes is required. --dry-run
@@ -161,6 +163,8 @@ type jobChange struct {
 	step func(ctx context.Context, a *app, filter *fairlanev1.JobFilter, dryRun bool, before uint64) (*fairlanev1.RetryManyResponse, error)
 	// prepare, if set, runs before anything is sent. ids is nil with --all-matching.
 	prepare func(ids []uint64) error
+	// finish, if set, runs after the last step of --all-matching.
+	finish func(context.Context, *fairlanev1.JobFilter)
 	// alwaysAsks allows --yes with job IDs too.
 	alwaysAsks bool
 
@@ -240,6 +244,9 @@ func (b *jobChange) run(cmd *cobra.Command, a *app) error {
 	if err := a.print(total, func(w io.Writer) { row(w, fmt.Sprintf("%s%s %s", atLeast, jobsText(total.GetChanged()), b.done)) }); err != nil {
 		return err
 	}
+	if b.finish != nil {
+		b.finish(cmd.Context(), filter)
+	}
 	if refused := total.GetRefused(); refused != nil {
 		return &exitError{exitFailed, fmt.Errorf("not all jobs were %s: %s (%s %s)", b.done, refused.GetMessage(), refused.GetReason(), refused.GetCode())}
 	}
@@ -291,7 +298,7 @@ func jobsText(n uint64) string {
 }
 
 // filterNames are the flags of filterFlags.
-var filterNames = []string{"queue", "user", "kind", "state", "label", "since", "until", "id-prefix", "schedule", "id", "idempotency-key", "worker", "error", "retrying"}
+var filterNames = []string{"queue", "user", "kind", "state", "label", "since", "until", "id-prefix", "schedule", "id", "idempotency-key", "worker", "error", "retrying", "batch"}
 
 // filterFlags adds the flags that select jobs. The function given back makes the filter of them.
 func filterFlags(cmd *cobra.Command) func() (*fairlanev1.JobFilter, error) {
@@ -311,7 +318,13 @@ func filterFlags(cmd *cobra.Command) func() (*fairlanev1.JobFilter, error) {
 	f.StringVar(&filter.Worker, "worker", "", "select only jobs that the worker with this `name` is running or ran last")
 	f.StringVar(&filter.ErrorContains, "error", "", "select only jobs whose last error contains this `text`, ignoring case")
 	f.BoolVar(&filter.Retrying, "retrying", false, "select only scheduled jobs that have a failed attempt")
+	batch := f.String("batch", "", "select only the members of the batch with this `ID`")
 	return func() (_ *fairlanev1.JobFilter, err error) {
+		if *batch != "" {
+			if filter.Batch, err = parseID(*batch); err != nil {
+				return nil, err
+			}
+		}
 		if f.Changed("retrying") && !filter.Retrying {
 			return nil, usagef("--retrying=false would not narrow the selection: omit the flag")
 		}

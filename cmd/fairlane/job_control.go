@@ -24,13 +24,28 @@ func newJobRunNowCmd(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "run-now ID... | --all-matching", Short: "Run scheduled jobs without waiting for their delay or backoff", Args: cobra.ArbitraryArgs,
 		Long: `End the delay or backoff of scheduled jobs, so that they become pending. They still wait for a worker,
-their limits and their coordinator. A job that is already pending keeps its place.` + bulkHelp,
+their limits and their coordinator. A job that is already pending keeps its place. A job with
+unfinished prerequisites, or a batch that is not sealed, stays scheduled and keeps waiting.` + bulkHelp,
 		Example: `  fairlane job run-now 11
   fairlane job run-now --all-matching --retrying --error "connection refused" --yes`,
 	}
 	change := a.updateChange(&fairlanev1.JobUpdate{Start: &fairlanev1.JobUpdate_RunNow{RunNow: true}})
 	change.verb, change.done = "run", "made pending"
+	change.finish = a.noteBlocked
 	return explainUnknown(change.on(cmd, a))
+}
+
+// noteBlocked says if run-now left matching jobs waiting. The change has succeeded, so a failure to
+// find out is not an error.
+func (a *app) noteBlocked(ctx context.Context, filter *fairlanev1.JobFilter) {
+	filter.States = []fairlanev1.JobState{fairlane.StateScheduled}
+	res, _ := call(ctx, a, jobsOf, fairlanev1connect.JobServiceClient.List, &fairlanev1.ListRequest{Filter: filter})
+	for _, job := range res.GetJobs() {
+		if job.GetPrerequisites().GetBlocked() {
+			a.note("some matching jobs have no delay, but still wait for their prerequisites; see fairlane job why %d", job.GetId())
+			return
+		}
+	}
 }
 
 func newJobUpdateCmd(a *app) *cobra.Command {
@@ -97,7 +112,11 @@ func (a *app) updateChange(u *fairlanev1.JobUpdate) jobChange {
 		if u.Priority != nil && res.GetPriority() < u.GetPriority() {
 			a.note("the priority of job %d is limited by its queue's priority_ceiling", id)
 		}
-		return a.print(res, func(w io.Writer) { row(w, updatedText(id, res)) })
+		text := updatedText(id, res)
+		if res.GetState() == fairlane.StateScheduled && (update.RunNow || res.GetDueMs() == 0) {
+			text = fmt.Sprintf("job %d has priority %d and no delay, but still waits for its prerequisites; see fairlane job why %d", id, res.GetPriority(), id)
+		}
+		return a.print(res, func(w io.Writer) { row(w, text) })
 	}
 	step := func(ctx context.Context, a *app, filter *fairlanev1.JobFilter, dryRun bool, before uint64) (*fairlanev1.RetryManyResponse, error) {
 		return asStep(call(ctx, a, jobControlOf, fairlanev1connect.JobControlServiceClient.UpdateMany,
@@ -122,7 +141,8 @@ func newJobDeleteCmd(a *app) *cobra.Command {
 		Use: "delete ID... | --all-matching", Short: "Delete finished jobs with their payloads, results and output", Args: cobra.ArbitraryArgs,
 		Long: `Delete finished jobs with their payloads, results and output. This cannot be undone. It does not erase
 a job from the Raft log or from backups, and its idempotency key stays in use until it expires. A
-cancelled job cannot be deleted while a worker still holds its claim.
+cancelled job cannot be deleted while a worker still holds its claim, nor a member of a batch until
+the batch has finished.
 
 The command asks for confirmation. If stdin is not a terminal, --yes is required. With
 --all-matching, --dry-run only counts the jobs, and a filter flag with an empty value is rejected.`,

@@ -109,19 +109,28 @@ func exportCSV(out io.Writer, values []any) error {
 	return err
 }
 
-// exportJobs writes up to limit jobs with their payloads and results, newest first.
-func (a *app) exportJobs(ctx context.Context, format string, req *fairlanev1.ListRequest, limit int) error {
-	stdout, flush := a.streamOut()
-	e := &exporter{app: a, out: bufio.NewWriter(stdout), write: exportJSON}
-	switch {
-	case format != "csv" && format != "jsonl":
-		return usagef("--export %q: expected csv or jsonl", format)
-	case req.GetMaxLooked() != 0:
-		return usagef("--export and --max-scan cannot be used together")
-	case format == "csv":
-		e.write = exportCSV
+// beginExport writes the format's header, and returns the function that writes a job.
+func beginExport(out *bufio.Writer, format string) (func(io.Writer, []any) error, error) {
+	switch format {
+	case "jsonl":
+		return exportJSON, nil
+	case "csv":
 		// Without the byte-order mark, Excel assumes a legacy code page.
-		_, _ = e.out.WriteString("\uFEFF" + strings.Join(exportColumns, ",") + "\n")
+		_, err := out.WriteString("\uFEFF" + strings.Join(exportColumns, ",") + "\n")
+		return exportCSV, err
+	}
+	return nil, usagef("--export %q: expected csv or jsonl", format)
+}
+
+// exportJobs writes up to limit jobs with their payloads and results, newest first.
+func (a *app) exportJobs(ctx context.Context, format string, req *fairlanev1.ListRequest, limit int) (err error) {
+	stdout, flush := a.streamOut()
+	e := &exporter{app: a, out: bufio.NewWriter(stdout)}
+	if e.write, err = beginExport(e.out, format); err != nil {
+		return err
+	}
+	if req.GetMaxLooked() != 0 {
+		return usagef("--export and --max-scan cannot be used together")
 	}
 	if !a.tls.Given() { // the default of two idle connections would cost a new one for most jobs
 		transport := http.DefaultTransport.(*http.Transport).Clone()

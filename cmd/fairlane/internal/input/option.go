@@ -12,7 +12,8 @@ import (
 )
 
 // OptionValue returns an option of a message as a schedule file writes it: a string, an int64, a
-// bool, a map of labels, Amounts or a List. A time is its Unix milliseconds. It returns nil if the option is not set.
+// bool, a map of labels, Amounts, a List, a uint64 job ID or IDs. A time is its Unix milliseconds. It
+// returns nil if the option is not set.
 func OptionValue(o options.Option, m proto.Message) any {
 	value, set := o.Get(m)
 	if !set {
@@ -43,6 +44,8 @@ func OptionValue(o options.Option, m proto.Message) any {
 		return Amounts(options.Counts(value))
 	case options.List:
 		return List(options.Entries(value))
+	case options.JobIDs:
+		return IDs(options.IDs(value))
 	}
 	return value.Interface()
 }
@@ -66,6 +69,10 @@ func OptionUsage(o options.Option) string {
 		return o.Usage() + "; for example gpu=1; can be repeated"
 	case o.Unit == options.List:
 		return o.Usage() + "; can be repeated"
+	case o.Unit == options.JobID:
+		return o.Usage() + ", as a job `ID`"
+	case o.Unit == options.JobIDs:
+		return o.Usage() + "; separate the IDs with commas, or repeat the flag"
 	case o.Unlimited:
 		return o.Usage() + "; can be \"unlimited\""
 	}
@@ -92,6 +99,8 @@ func AddOptionFlags(flags *pflag.FlagSet, scope options.Scope) {
 			flags.Var(&List{}, o.Flag, usage+`; "" removes them`)
 		case o.Unit == options.List:
 			flags.Var(&List{}, o.Flag, usage)
+		case o.Unit == options.JobIDs:
+			flags.Var(&IDs{}, o.Flag, usage)
 		default:
 			flags.String(o.Flag, "", usage)
 		}
@@ -149,7 +158,7 @@ func ReadOptionFlags(flags *pflag.FlagSet, scope options.Scope, m proto.Message)
 			continue
 		}
 		// Scripts pass an empty variable for a job option that they leave out.
-		if !flags.Changed(o.Flag) || text == "" && o.Scopes&options.Job != 0 {
+		if !flags.Changed(o.Flag) || text == "" && o.Scopes&options.Job != 0 && o.Unit != options.JobID {
 			continue
 		}
 		value, err := flagValue(flags, o, text)
@@ -199,6 +208,10 @@ func flagValue(flags *pflag.FlagSet, o options.Option, text string) (any, error)
 		return map[string]uint32(flags.Lookup(o.Flag).Value.(Amounts)), nil
 	case options.List:
 		return []string(*flags.Lookup(o.Flag).Value.(*List)), nil
+	case options.JobID:
+		return ID(text)
+	case options.JobIDs:
+		return []uint64(*flags.Lookup(o.Flag).Value.(*IDs)), nil
 	}
 	return text, nil
 }
