@@ -1,124 +1,152 @@
-import { FairlaneError, fromBody, isKeyRefusal, reasonOf, unknownOutcome } from "./errors.js";
-import { maxBytes, maxJobs, requestBytes, type Added } from "./split.js";
-import { onAbort } from "./time.js";
+import type { Client } from "./client.js";
+import type { Members, NewJob, NewJobs } from "./enqueue.js";
+import { FairlaneError, invalid } from "./errors.js";
+import type { Cancel, Job } from "./job.js";
+import { mergeOptions } from "./options.js";
+import type { AnyTask, EnqueueOptions, Input, Task } from "./task.js";
+import { jobInfo } from "./types.js";
+import { isError } from "./values.js";
 import type { Json } from "./wire.js";
 
-interface Waiting {
-  job: Json;
-  signal: AbortSignal;
-  resolve: (added: Added) => void;
-  reject: (error: unknown) => void;
-  /** sent together with others, so that it can't be taken back. */
-  sent: boolean;
-}
+/** Adds the members of a batch. */
+export type Fill<R = unknown> = (batch: Batch<R>) => unknown;
 
-/** maxFlights calls at a time; what is added meanwhile shares the next one. */
-const maxFlights = 4;
+type Options = EnqueueOptions & Cancel;
 
 /**
- * Batch sends jobs together that are added at the same time, as the handlers of a web server do. A
- * lone one goes at once. Each has its own outcome and its own signal.
+ * An open batch, which `client.batch` passes to its callback. Members get the batch's user by default,
+ * and choose their own queue and kind.
  */
-export class Batch {
-  private flights = 0;
-  private queue: Waiting[] = [];
-  private planned = false;
+export class Batch<R = unknown> {
+  /** The ID of the batch, which is also that of its completion job. */
+  readonly id: string;
+  /** adding has the calls that have not settled. */
+  private readonly adding = new Set<Promise<unknown>>();
 
+  /** @internal */
   constructor(
-    private readonly one: (job: Json, signal: AbortSignal) => Promise<Added>,
-    private readonly many: (jobs: Json[]) => Promise<Added[]>,
-  ) {}
-
-  async add(job: Json, signal: AbortSignal): Promise<Added> {
-    signal.throwIfAborted();
-    return await new Promise<Added>((resolve, reject) => {
-      const waiting: Waiting = {
-        job,
-        signal,
-        sent: false,
-        resolve: (added) => {
-          leave();
-          resolve(added);
-        },
-        reject: (error) => {
-          leave();
-          reject(error);
-        },
-      };
-      const leave = onAbort(signal, () => {
-        const i = this.queue.indexOf(waiting);
-        if (i >= 0) this.queue.splice(i, 1);
-        if (i >= 0) reject(signal.reason as Error);
-        else if (waiting.sent) reject(unknownOutcome(signal.reason));
-        // Else it is on its way alone: that call heeds the signal, and knows whether it was sent.
-      });
-      this.queue.push(waiting);
-      this.plan();
-    });
+    /** @internal */ private readonly client: Client,
+    /** The completion job. */
+    readonly job: Job<R>,
+    /** @internal */ private readonly user: string | undefined,
+    /** @internal */ private readonly signal: AbortSignal | undefined,
+  ) {
+    this.id = job.id;
   }
 
-  /** plan takes off after everything that runs now has added its jobs. */
-  private plan(): void {
-    if (this.planned || this.flights === maxFlights || this.queue.length === 0) return;
-    this.planned = true;
-    // Not queueMicrotask, which Jest's fake timers stop.
-    void Promise.resolve().then(() => {
-      this.planned = false;
-      const jobs = this.take();
-      if (jobs.length === 0) return;
-      this.flights++;
-      void this.fly(jobs).finally(() => {
-        this.flights--;
-        this.plan();
-      });
-      this.plan();
-    });
+  /** Enqueues a member. It throws BATCH_CLOSED if the batch has finished, or is sealed and waits for nothing. */
+  async enqueue<A, T, I = A>(
+    task: Task<A, T, I>,
+    args: NoInfer<Input<A, I>>,
+    options?: Options,
+  ): Promise<Job<T>>;
+  async enqueue(kind: string, args?: unknown, options?: Options): Promise<Job>;
+  async enqueue(task: AnyTask | string, args?: unknown, o: Options = {}): Promise<Job> {
+    const options = { ...this.member(o), signal: o.signal ?? this.signal };
+    return await this.track(this.client.enqueue(task as string, args, options));
   }
 
-  /** take gives the jobs of the next call: all with an idempotency key, or all without, since only the former may change sessions. */
-  private take(): Waiting[] {
-    if (this.queue.length === 1) return this.queue.splice(0);
-    const keyed = this.queue[0]?.job["idempotencyKey"] !== undefined;
-    let count = 0,
-      bytes = 0;
-    for (const { job } of this.queue) {
-      if (count === maxJobs || (job["idempotencyKey"] !== undefined) !== keyed) break;
-      const own = requestBytes(job);
-      if (count > 0 && bytes + own > maxBytes) break;
-      bytes += own;
-      count++;
-    }
-    return this.queue.splice(0, count);
+  /**
+   * Enqueues any number of members. Unlike `client.enqueueMany`, it throws the first error instead of
+   * returning it, so that a batch with missing members is not sealed by accident.
+   */
+  async enqueueMany<T extends readonly (AnyTask | string)[]>(
+    jobs: NewJobs<T>,
+    o?: Cancel & { allOrNothing?: boolean },
+  ): Promise<Members<T>>;
+  async enqueueMany(jobs: unknown, o: Cancel = {}): Promise<unknown> {
+    // The client reports what is not an array of jobs.
+    const members = Array.isArray(jobs)
+      ? jobs.map((job: NewJob) => job && { ...job, options: this.member(job.options ?? {}) })
+      : (jobs as never);
+    const adding = this.client.enqueueMany(members, { ...o, signal: o.signal ?? this.signal });
+    return await this.track(
+      adding.then((outcomes) => {
+        const error = outcomes.find((one) => one instanceof FairlaneError);
+        if (error) throw error;
+        return outcomes;
+      }),
+    );
   }
 
-  private async fly(jobs: Waiting[]): Promise<void> {
-    if (jobs.length === 1) return await this.alone(jobs[0]!);
-    for (const job of jobs) job.sent = true;
+  /** Adds a member that is itself a batch, as `client.batch` creates one. */
+  async batch<A, T, I = A>(
+    task: Task<A, T, I>,
+    args: NoInfer<Input<A, I>>,
+    options: Options,
+    fill: Fill<T>,
+  ): Promise<Job<T>>;
+  async batch(kind: string, args: unknown, options: Options, fill: Fill): Promise<Job>;
+  async batch(task: AnyTask | string, args: unknown, o: Options, fill: Fill): Promise<Job> {
+    const options = { ...this.member(o), signal: o.signal ?? this.signal };
+    return await this.track(createBatch(this.client, task, args, options, fill));
+  }
+
+  /** @internal settled waits for the calls that the callback did not await, and throws if one of them fails. */
+  async settled(): Promise<void> {
+    while (this.adding.size) await Promise.all(this.adding);
+  }
+
+  private member(options: EnqueueOptions): EnqueueOptions {
+    if (options?.batch !== undefined)
+      throw invalid("option batch", "set on a member", "omit it, or use client.enqueue for another batch");
+    return mergeOptions<EnqueueOptions>({ user: this.user, batch: this.id }, options);
+  }
+
+  private async track<T>(call: Promise<T>): Promise<T> {
+    this.adding.add(call);
     try {
-      const added = await this.many(jobs.map(({ job }) => job));
-      jobs.forEach((job, i) => {
-        const { error } = added[i]!;
-        if (error) job.reject(fromBody(error));
-        else job.resolve(added[i]!);
-      });
-    } catch (error) {
-      const whole = !(error instanceof FairlaneError) || isKeyRefusal(error);
-      if (
-        whole ||
-        ["UNKNOWN_OUTCOME", "NO_ANSWER", "CLIENT_CLOSED", "INTERNAL", "QUOTA_EXCEEDED"].includes(
-          reasonOf(error) ?? "",
-        )
-      ) {
-        for (const job of jobs) job.reject(error);
-        return;
-      }
-      // One job was refused, and with it the call, before anything was done: each by itself then.
-      for (const job of jobs) job.sent = false;
-      await Promise.all(jobs.filter((job) => !job.signal.aborted).map((job) => this.alone(job)));
+      return await call;
+    } finally {
+      this.adding.delete(call);
     }
   }
+}
 
-  private async alone({ job, signal, resolve, reject }: Waiting): Promise<void> {
-    await this.one(job, signal).then(resolve, reject);
+/** createBatch implements `client.batch`. */
+export async function createBatch(
+  client: Client,
+  task: AnyTask | string,
+  args: unknown,
+  o: Options,
+  fill: Fill,
+): Promise<Job> {
+  if (typeof fill !== "function")
+    throw invalid(
+      "the callback",
+      "not a function",
+      "expected batch(task, args, options, async (batch) => { ... })",
+    );
+  const options = mergeOptions(typeof task === "string" ? {} : task?.options, o),
+    { signal } = o;
+  const job = await client.enqueue(task as string, args, { ...options, open: true, signal });
+  if (job.deduplicated) {
+    const found = await client.read<{ job: Json }>("JobService/Get", { id: job.id }, { signal });
+    const { prerequisites, state } = jobInfo(found.job);
+    if (state !== "scheduled" || !prerequisites?.open) return job;
+  }
+  const batch = new Batch(client, job, options.user, signal);
+  try {
+    await fill(batch);
+    await batch.settled();
+    await job.seal({ signal });
+    return job;
+  } catch (error) {
+    // The producer that created a deduplicated batch may still be adding to it.
+    if (!job.deduplicated) await abandon(client, job);
+    throw error;
+  }
+}
+
+/** abandon does not use the caller's signal, whose abort can be the reason for the cancellation. */
+async function abandon(client: Client, job: Job): Promise<void> {
+  try {
+    await job.cancel();
+  } catch (error) {
+    const why = isError(error) ? error.message : String(error);
+    client.log(
+      "warn",
+      `fairlane: cannot cancel the incomplete batch ${job.id}; it expires after 24 hours unless it is sealed: ${why}`,
+    );
   }
 }

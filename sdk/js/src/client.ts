@@ -1,4 +1,5 @@
-import { Batch } from "./batch.js";
+import { createBatch, type Fill } from "./batch.js";
+import { Coalescer } from "./coalescer.js";
 import type { Codec } from "./codec.js";
 import { explainOldNode, wireUpdate, type JobUpdate } from "./control.js";
 import {
@@ -12,7 +13,8 @@ import {
   type NewJobs,
 } from "./enqueue.js";
 import { FairlaneError, fromBody, invalid, reasonOf, type ErrorBody } from "./errors.js";
-import { bulkFilter, jobId, wireFilter, wireStates, type JobFilter } from "./filter.js";
+import { bulkFilter, wireFilter, wireStates, type JobFilter } from "./filter.js";
+import { jobId } from "./ids.js";
 import { Job, type Cancel } from "./job.js";
 import { Limits } from "./limits.js";
 import { Link, type CallOptions } from "./link.js";
@@ -35,7 +37,7 @@ import {
   type Outcome,
 } from "./split.js";
 import type { Store } from "./store.js";
-import type { AnyTask, EnqueueOptions, Input, Task } from "./task.js";
+import type { AnyTask, EnqueueOptions, Input, Returns, Task } from "./task.js";
 import { orAbort, span } from "./time.js";
 import { eventOf, isAfter, jobInfo, type Event, type JobInfo, type State } from "./types.js";
 import { Users } from "./users.js";
@@ -129,7 +131,7 @@ export class Client implements AsyncDisposable {
   readonly limits: Limits;
   readonly users: Users;
   private readonly session: Session;
-  private readonly batch = new Batch(
+  private readonly coalescer = new Coalescer(
     (job, signal) => this.session.call<Added>("JobService/Enqueue", { job }, signal, isKeyed(job)),
     async (jobs) => {
       const limit = this.limit({});
@@ -199,7 +201,7 @@ export class Client implements AsyncDisposable {
       if (error) throw error;
       const limit = this.limit(o);
       try {
-        return [await this.batch.add(message, limit.signal)];
+        return [await this.coalescer.add(message, limit.signal)];
       } finally {
         limit.end();
       }
@@ -253,6 +255,28 @@ export class Client implements AsyncDisposable {
     );
   }
 
+  /**
+   * Creates a batch, calls `fill` to add its members, seals it, and returns its completion job. That job
+   * runs `task` after all members have finished. If `fill` throws, the batch and its members are cancelled.
+   *
+   *     const job = await client.batch(zip, { name }, { when: "ended" }, async (batch) => {
+   *       for (const prompt of prompts) await batch.enqueue(draw, prompt);
+   *     });
+   *
+   * If `idempotencyKey` or `unique` matches an existing batch, `fill` runs only if that batch is still
+   * open, and an error does not cancel it. Give the members idempotency keys too, so that they are added once.
+   */
+  async batch<A, R, I = A>(
+    task: Task<A, R, I>,
+    args: NoInfer<Input<A, I>>,
+    options: EnqueueOptions & Cancel,
+    fill: Fill<R>,
+  ): Promise<Job<R>>;
+  async batch(kind: string, args: unknown, options: EnqueueOptions & Cancel, fill: Fill): Promise<Job>;
+  async batch(task: AnyTask | string, args: unknown, o: EnqueueOptions & Cancel, fill: Fill): Promise<Job> {
+    return await createBatch(this, task, args, o, fill);
+  }
+
   /** @internal sealedPayload validates and encodes a job's arguments as enqueue does. */
   async sealedPayload(job: Draft, o: Cancel): Promise<Json> {
     this.notice(job);
@@ -278,7 +302,9 @@ export class Client implements AsyncDisposable {
   private warnOfMissing(outcomes: Outcome[]): void {
     const missing = outcomes
       .filter(isFailure)
-      .filter((error) => !["KEY_REUSED", "NOT_ALL", "QUOTA_EXCEEDED"].includes(error.reason));
+      .filter(
+        (error) => !["KEY_REUSED", "NOT_ALL", "QUOTA_EXCEEDED", "UNIQUE_CONFLICT"].includes(error.reason),
+      );
     if (missing.length)
       this.log(
         "warn",
@@ -490,13 +516,6 @@ export class Client implements AsyncDisposable {
 }
 
 type ManyOptions = Cancel & { allOrNothing?: boolean };
-
-/** Returns is what a job's handle needs of a task with any arguments. */
-interface Returns<R> {
-  readonly kind: string;
-  readonly result?: "bytes";
-  readonly _?: (args: never) => R;
-}
 
 /** isKeyed reports that a job protects itself, so that it may be sent again in another session. */
 const isKeyed = (job: Json) => job["idempotencyKey"] !== undefined;

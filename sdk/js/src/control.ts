@@ -7,7 +7,7 @@ import type { Json } from "./wire.js";
 export interface JobUpdate {
   /** A priority above the queue's ceiling is lowered to it. */
   priority?: number;
-  /** Ends the job's delay or backoff. */
+  /** Ends the job's delay or backoff, but not its wait for prerequisites. */
   runNow?: boolean;
   /** The earliest start, counted from now. */
   delayMs?: number;
@@ -20,7 +20,7 @@ export interface UpdatedJob {
   changed: boolean;
   state: State;
   priority: number;
-  /** Undefined if the job is pending. */
+  /** Undefined if the job is pending, or waits only for its prerequisites. */
   dueAt?: Date;
 }
 
@@ -77,7 +77,7 @@ export function attemptOf(m: Json): AttemptInfo {
   };
 }
 
-const newFilters = ["ids", "idempotencyKey", "errorContains", "retrying", "worker"];
+const newFilters = ["ids", "idempotencyKey", "errorContains", "retrying", "worker", "batch"];
 
 /** explainOldNode rethrows an error, and names its cause if an older node did not know a method or a filter. */
 export function explainOldNode(cause: unknown): never {

@@ -1,4 +1,5 @@
 import { FairlaneError, invalid, reasonOf } from "./errors.js";
+import { idOf, idsOf } from "./ids.js";
 import type { Job } from "./job.js";
 import { around, type Layer, type Middleware, type OutgoingJob } from "./middleware.js";
 import { aliases, jobOptions } from "./options.gen.js";
@@ -28,6 +29,8 @@ type InputOfTask<T> = T extends Task<infer A, unknown, infer I> ? Input<A, I> : 
 
 /** The outcomes for a list of tasks. */
 export type Enqueued<T> = { -readonly [K in keyof T]: Job<ResultOf<T[K]>> | FairlaneError };
+/** The handles for a list of tasks. */
+export type Members<T> = { -readonly [K in keyof T]: Job<ResultOf<T[K]>> };
 type ResultOf<T> = T extends { readonly _?: (args: never) => infer R } ? R : unknown;
 
 /** Draft is a job whose arguments are encoded, so that the caller can no longer change them. */
@@ -134,8 +137,11 @@ export async function through(
   return outcomes;
 }
 
-/** copy keeps middleware from changing the task's defaults or the caller's labels. */
-function copy(options: EnqueueOptions): EnqueueOptions {
+/** copy keeps middleware from changing the task's defaults or the caller's labels. It replaces handles with IDs. */
+function copy(given: EnqueueOptions): EnqueueOptions {
+  const options = { ...given };
+  if (given.after !== undefined) options.after = idsOf(given.after, "after");
+  if (given.batch !== undefined) options.batch = idOf(given.batch, "batch");
   const own = (value: unknown) =>
     tagOf(value) === "Object"
       ? { ...(value as object) }

@@ -9,6 +9,8 @@ export type Reason =
   | "UNKNOWN_JOB"
   | "WRONG_STATE"
   | "KEY_REUSED"
+  | "UNIQUE_CONFLICT"
+  | "BATCH_CLOSED"
   | "UNKNOWN_QUEUE"
   | "BAD_LANES"
   | "SESSION_REPLACED"
@@ -44,6 +46,7 @@ export type Reason =
   | "STORE"
   | "NOT_SENT"
   | "OUTPUT_DROPPED"
+  | "RESULTS_MISSING"
   | (string & {});
 
 export interface ErrorParts {

@@ -1,4 +1,6 @@
 import { invalid } from "./errors.js";
+import { idOf, jobId } from "./ids.js";
+import type { JobRef } from "./options.gen.js";
 import { checkNames, defined, flag, millis } from "./options.js";
 import type { State } from "./types.js";
 import { tagOf } from "./values.js";
@@ -24,10 +26,12 @@ export interface JobFilter {
   errorContains?: string;
   /** Only scheduled jobs that have a failed attempt. */
   retrying?: true;
+  /** The members of this batch. */
+  batch?: JobRef;
 }
 
 const texts = ["queue", "user", "kind", "schedule"] as const;
-const searches = ["ids", "idempotencyKey", "worker", "errorContains", "retrying"] as const;
+const searches = ["ids", "idempotencyKey", "worker", "errorContains", "retrying", "batch"] as const;
 const names = [...texts, ...searches, "states", "labels", "enqueuedFrom", "enqueuedBefore", "signal"];
 const states = ["scheduled", "pending", "running", "succeeded", "failed", "timed_out", "cancelled"];
 
@@ -66,18 +70,10 @@ export function wireFilter(filter: JobFilter): Json {
 function search(name: (typeof searches)[number], value: unknown): unknown {
   if (isEmpty(name, value)) throw unrestricted(name, value);
   if (name === "retrying") return flag(value, name);
+  if (name === "batch") return idOf(value, name);
   if (name !== "ids") return text(value, name);
   if (!Array.isArray(value)) throw invalid(name, `of type ${tagOf(value)}`, "expected an array of job IDs");
-  return Array.from(value as string[], jobId);
-}
-
-export function jobId(id: string | bigint): string {
-  if (typeof id === "number" && !Number.isSafeInteger(id))
-    throw invalid("id", String(id), "a number cannot hold it exactly, so pass a decimal string or bigint");
-  const text = String(id);
-  if (!/^[1-9]\d{0,19}$/.test(text))
-    throw invalid("id", JSON.stringify(text), "expected a job ID as a decimal string or bigint");
-  return text;
+  return Array.from(value as string[], (id) => jobId(id));
 }
 
 function text(value: unknown, name: string): unknown {

@@ -1,3 +1,4 @@
+export type { Batch } from "./batch.js";
 export { Client, type ClientOptions, type EventFilter } from "./client.js";
 export type { NewJob } from "./enqueue.js";
 export type { Codec } from "./codec.js";
@@ -17,6 +18,8 @@ export type {
 export type { Logger } from "./log.js";
 export type { Middleware, OutgoingJob } from "./middleware.js";
 export type { TLS } from "./node.js";
+export type { JobRef } from "./options.gen.js";
+export type { Prerequisite, ResultsOptions } from "./prerequisites.js";
 export type { QueueCounts, QueueInfo, Queues, QueueSettings, UserShare } from "./queues.js";
 export type {
   Coordinator,
@@ -31,5 +34,13 @@ export type {
 export { DirectoryStore, type Store } from "./store.js";
 export { task, type EnqueueOptions, type Schema, type Task } from "./task.js";
 export type { TraceContext } from "./trace.js";
-export { type Event, isFinal, type JobInfo, type Progress, type State, type Why } from "./types.js";
+export {
+  type Event,
+  isFinal,
+  type JobInfo,
+  type Prerequisites,
+  type Progress,
+  type State,
+  type Why,
+} from "./types.js";
 export type { Users, UserSettings } from "./users.js";

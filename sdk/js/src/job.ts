@@ -13,6 +13,7 @@ import { draft } from "./enqueue.js";
 import { FairlaneError, invalid, JobError } from "./errors.js";
 import { isFinal, resultOf, stateOf, type JobInfo, type Why, whyOf } from "./types.js";
 import { checkCancel, checkNames, flag } from "./options.js";
+import { readResults, resultsQuery, type Prerequisite, type ResultsOptions } from "./prerequisites.js";
 import { response, serverSentEvents } from "./sse.js";
 import type { AnyTask, Input, Task } from "./task.js";
 import { fromBase64, type Json } from "./wire.js";
@@ -29,7 +30,7 @@ export class Job<R = unknown> {
   constructor(
     /** @internal */ private readonly client: Client,
     readonly id: string,
-    /** Whether the idempotency key matched an existing job, which this handle refers to. */
+    /** Whether `idempotencyKey` or `unique` matched an existing job, which this handle refers to. */
     readonly deduplicated = false,
     /** @internal */ private readonly result?: "bytes",
   ) {}
@@ -141,14 +142,34 @@ export class Job<R = unknown> {
     return response(this, o);
   }
 
-  /** Cancels the job. Returns true if this call cancelled it, and false if it had already finished. */
+  /**
+   * Yields the jobs that this job waits for, by ascending ID, with their current states and results. It
+   * does not wait for them. If some were deleted, it throws RESULTS_MISSING unless you pass `allowMissing`.
+   */
+  async *results<T = unknown>(o: ResultsOptions<T> = {}): AsyncGenerator<Prerequisite<T>, void, void> {
+    yield* readResults(this.client, this.id, resultsQuery(o), o.signal) as AsyncIterable<Prerequisite<T>>;
+  }
+
+  /**
+   * Seals a batch that was enqueued with `open`, so that it runs after its members have finished. Returns
+   * true if this call sealed it, and false if it was already sealed or has finished.
+   */
+  async seal(o: Cancel = {}): Promise<boolean> {
+    checkCancel(o);
+    const { sealed } = await this.client
+      .change<{ sealed?: boolean }>("DependencyService/SealBatch", { id: this.id }, o)
+      .catch(explainOldNode);
+    return sealed === true;
+  }
+
+  /** Cancels the job, and a batch's members too. Returns true if this call cancelled it, and false if it had already finished. */
   async cancel(o: Cancel = {}): Promise<boolean> {
     checkCancel(o);
     const answer = await this.client.change<{ cancelled?: boolean }>("JobService/Cancel", { id: this.id }, o);
     return answer.cancelled === true;
   }
 
-  /** Enqueues a failed, timed-out or cancelled job again, as a new job. */
+  /** Enqueues a failed, timed-out or cancelled job again, as a new job that is not unique, is in no batch and waits for nothing. */
   async retry(o: Cancel = {}): Promise<Job<R>> {
     checkCancel(o);
     const answer = await this.client.change<{ id: string }>("JobService/Retry", { id: this.id }, o);
@@ -176,7 +197,7 @@ export class Job<R = unknown> {
     return updatedOf(await this.control("UpdateJob", { update: wireUpdate(update) }, o));
   }
 
-  /** Ends the job's delay or backoff. It still waits for a worker, its limits and its coordinator. */
+  /** Ends the job's delay or backoff. It still waits for its prerequisites, a worker, its limits and its coordinator. */
   async runNow(o: Cancel = {}): Promise<UpdatedJob> {
     return await this.update({ runNow: true }, o);
   }

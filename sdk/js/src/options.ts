@@ -1,4 +1,5 @@
 import { invalid } from "./errors.js";
+import { idOf, idsOf } from "./ids.js";
 import { checkText, encode } from "./json.js";
 import { aliases, jobOptions, oldNames, type Option } from "./options.gen.js";
 import { tagOf } from "./values.js";
@@ -126,6 +127,9 @@ function encodeJobValue(name: string, value: unknown, option: Option): unknown {
   if (option.unit === "time") return millis(value, name);
   if (option.unit === "duration" || option.unit === "size") return String(whole(value, name));
   if (option.unit === "count" && option.parent) return whole(value, name);
+  if (option.unit === "id") return idOf(value, name);
+  if (option.unit === "ids") return idsOf(value, name);
+  if (option.unit === "bool") return flag(value, name);
   if (option.unit === "amounts") return amounts(value, name);
   if (option.unit === "labels") {
     for (const [key, one] of Object.entries(value ?? {})) checkString(one, `${name}.${key}`);

@@ -32,6 +32,13 @@ export interface Task<A, R, I = NoInfer<A>> {
 /** AnyTask is what the client reads of a task of any type. */
 export type AnyTask = Omit<Task<unknown, unknown>, "_">;
 
+/** Returns is what a job's handle needs of a task with any arguments. */
+export interface Returns<R> {
+  readonly kind: string;
+  readonly result?: "bytes";
+  readonly _?: (args: never) => R;
+}
+
 /** What `enqueue` takes: the input type, and also the output type if its JSON form is valid input. */
 export type Input<A, I> = I | ([A] extends [I] ? never : [AsJSON<A>] extends [I] ? A : never);
 type AsJSON<T> = T extends { toJSON(): infer J }

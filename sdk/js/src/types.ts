@@ -24,6 +24,30 @@ export interface Progress {
   at: Date;
 }
 
+/**
+ * Counts the jobs that a job waits for: those in its option `after` and, for a batch, its members. Each is
+ * counted by its outcome once it has finished and its claim has ended.
+ */
+export interface Prerequisites {
+  /** The sum of the next five counts. */
+  total: number;
+  unfinished: number;
+  succeeded: number;
+  failed: number;
+  timedOut: number;
+  cancelled: number;
+  isBatch: boolean;
+  /** The job is a batch that has not been sealed. It expires at `sealBy`. */
+  open: boolean;
+  sealBy?: Date;
+  /** The job is scheduled, and waits for a prerequisite or for its seal. */
+  blocked: boolean;
+  /** The ID of the prerequisite whose outcome cancelled the job. */
+  cause?: string;
+  /** In a manual retry, the ID of the original job, whose prerequisites these are. */
+  source?: string;
+}
+
 /** The cluster's record of a job. 64-bit IDs are strings. */
 export interface JobInfo {
   id: string;
@@ -46,7 +70,7 @@ export interface JobInfo {
   charged: number;
   maxAttempts: number;
   enqueuedAt: Date;
-  /** When a scheduled job becomes pending. */
+  /** When a scheduled job becomes pending. For a job that waits for prerequisites, its earliest start, if any. */
   dueAt?: Date;
   startedAt?: Date;
   finishedAt?: Date;
@@ -70,6 +94,14 @@ export interface JobInfo {
   affinity?: string;
   /** Too many shapes were in use when the job was enqueued, so workers do not prefer it for its affinity. */
   affinityIgnored?: boolean;
+  /** The unique key that the job was enqueued with. The job may no longer hold it. */
+  unique?: string;
+  /** The IDs of the jobs in the option `after`. */
+  after?: string[];
+  /** The ID of the batch that the job is a member of. */
+  batch?: string;
+  /** Set for a batch, and for a job with the option `after`. */
+  prerequisites?: Prerequisites;
   /** The deadline that `startWithinMs` set. No attempt starts after it. */
   startBy?: Date;
   /** The inheritable options, such as `leaseMs`, that were set on the job itself. */
@@ -113,10 +145,29 @@ export function flowOf(job: Json): Pick<JobInfo, "limitedBy" | "cost" | "affinit
   return defined({ limitedBy, cost: cost === undefined ? undefined : Number(cost), affinity });
 }
 
+export function prerequisitesOf(m: Json): Prerequisites {
+  const count = (name: string) => Number(m[name] ?? 0);
+  return defined({
+    total: count("total"),
+    unfinished: count("unfinished"),
+    succeeded: count("succeeded"),
+    failed: count("failed"),
+    timedOut: count("timedOut"),
+    cancelled: count("cancelled"),
+    isBatch: m["isBatch"] === true,
+    open: m["open"] === true,
+    sealBy: time(m["sealByMs"]),
+    blocked: m["blocked"] === true,
+    cause: m["cause"] as string | undefined,
+    source: m["source"] as string | undefined,
+  });
+}
+
 export function jobInfo(m: Json): JobInfo {
   const text = m as Wire,
     count = (name: string) => Number(m[name] ?? 0);
-  const { limits, options } = m;
+  const { limits, options, prerequisites } = m;
+  const { unique, after, batch } = (options ?? {}) as Pick<JobInfo, "unique" | "after" | "batch">;
   return {
     id: text["id"] ?? "0",
     kind: text["kind"] ?? "",
@@ -145,6 +196,12 @@ export function jobInfo(m: Json): JobInfo {
     needs: needsOf(m),
     ...flowOf(m),
     affinityIgnored: m["affinityIgnored"] as boolean | undefined,
+    ...defined({
+      unique,
+      after,
+      batch,
+      prerequisites: prerequisites ? prerequisitesOf(prerequisites as Json) : undefined,
+    }),
     startBy: time(m["startByMs"]),
     options: (limits ?? options) ? decodeOptions(jobOptions, { limits, options }) : undefined,
     schedule: text["schedule"],

@@ -131,7 +131,7 @@ test("an older node's refusals name their cause", async (t) => {
   // A node rejects a filter outside its message, as an older one rejects it inside.
   const older: typeof fetch = (url, init) => {
     const { filter, ...rest } = JSON.parse(init!.body as string) as { filter?: object };
-    return fetch((url as string).replace("JobControlService", "UnknownService"), {
+    return fetch((url as string).replace(/JobControlService|DependencyService/, "UnknownService"), {
       ...init,
       body: JSON.stringify({ ...rest, ...filter }),
     });
@@ -139,6 +139,9 @@ test("an older node's refusals name their cause", async (t) => {
   const client = connect(t, { fetch: older });
   await assert.rejects(found(client, { retrying: true }), fails("CLUSTER_TOO_OLD"));
   await assert.rejects(client.cancelMany({ errorContains: "x" }), fails("CLUSTER_TOO_OLD"));
+  await assert.rejects(found(client, { batch: "1" }), fails("CLUSTER_TOO_OLD"));
+  await assert.rejects(client.job("1").seal(), fails("CLUSTER_TOO_OLD"));
+  await assert.rejects(client.job("1").results().next(), fails("CLUSTER_TOO_OLD"));
   await assert.rejects(client.job("1").delete(), fails("CLUSTER_TOO_OLD"));
   await assert.rejects(client.job("1").attempts(), fails("CLUSTER_TOO_OLD"));
 });

@@ -72,14 +72,26 @@ test("a run is the same over the binary stream and over unary JSON", async () =>
       if (runs.push(run) === 2) both.tell();
     });
     const over = worker.run({ signal: new AbortController().signal });
-    await (await client.enqueue("all", bytes, { ...options, trace, maxAttempts: 1 })).wait();
+    const batch = await client.enqueue("idle", null, { user: "ana", open: true, when: "ended" }),
+      after = await client.enqueue("idle", null, { user: "ana", batch }),
+      job = await client.enqueue("all", bytes, {
+        ...options,
+        trace,
+        maxAttempts: 1,
+        batch,
+        after,
+        when: "ended",
+      });
+    await after.cancel();
+    await job.wait();
     await client.schedules.put({ name: "s", spec: "0 0 1 1 *" }, "all", bytes, options);
     await client.schedules.backfill("s", new Date("2020-01-01Z"), new Date("2020-01-02Z"));
     await both.wait;
     await Promise.all([worker.stop(), over]);
     await client.schedules.delete("s");
+    assert.deepEqual([runs[0]!.batch, runs[0]!.prerequisites.cancelled], [batch.id, 1]);
     const data = ([name, value]: [string, unknown]) =>
-      typeof value !== "function" && !["id", "fence", "signal"].includes(name);
+      typeof value !== "function" && !["id", "batch", "fence", "signal"].includes(name);
     seen.push(runs.map((run) => Object.fromEntries(Object.entries(run).filter(data))));
   }
   assert.deepEqual(seen[0], seen[1]);

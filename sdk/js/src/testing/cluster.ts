@@ -1,8 +1,9 @@
 import { setImmediate } from "node:timers/promises";
 import { Client, type ClientOptions } from "../client.js";
 import { FairlaneError, invalid } from "../errors.js";
-import { strayMessage, type Log } from "../log.js";
-import { checkNames } from "../options.js";
+import { strayMessage } from "../log.js";
+import { checkNames, defined } from "../options.js";
+import { readResults } from "../prerequisites.js";
 import type { AnyTask, Task } from "../task.js";
 import { orAbort } from "../time.js";
 import type { TraceContext } from "../trace.js";
@@ -13,9 +14,12 @@ import { execute, type Handler, type Handling } from "../worker/execute.js";
 import type { Outcome } from "../worker/messages.js";
 import { Running, type Run } from "../worker/run.js";
 import { serve } from "./api.js";
-import { attemptEnd, checkDeletable, update } from "./control.js";
+import { attemptEnd, checkDeletable, list, update } from "./control.js";
+import { FakeDependencies, listPrerequisites, unlinked, withPrerequisites } from "./dependencies.js";
+import { isBlocked, linksOf, wire, wireState, type Entry } from "./entry.js";
 import { FakeLimits } from "./flow.js";
 import { checkJob } from "./limits.js";
+import { checkDuplicate, debounce, holdsKey, uniqueKey } from "./unique.js";
 
 export interface FakeJob {
   id: string;
@@ -31,8 +35,15 @@ export interface FakeJob {
   limitedBy?: string[];
   cost?: number;
   affinity?: string;
+  unique?: string;
+  /** The IDs of the jobs in the option `after`, and of the batch that the job is a member of. */
+  after?: string[];
+  batch?: string;
   trace?: TraceContext;
-  /** A job stays PENDING while its handler runs. */
+  /**
+   * A job stays PENDING while it is debounced, waits for prerequisites, or runs. A batch that was never sealed
+   * is FAILED. `job.get()` reports scheduled and timed_out as a cluster does.
+   */
   state: "PENDING" | "SUCCEEDED" | "FAILED" | "CANCELLED";
   attempt: number;
   /** The encoded result as text. `job.wait()` and `job.get()` return bytes exactly. */
@@ -46,27 +57,13 @@ const optionNames = ["codec", "store", "middleware", "logger", "name", "timeoutM
 /** The options of the fake cluster's client, which its handlers use too. */
 export type FakeOptions = Pick<ClientOptions, (typeof optionNames)[number]>;
 
-/** Entry is what the fake knows about a job beyond FakeJob. */
-interface Entry {
-  job: FakeJob;
-  message: Json;
-  charged: number;
-  attempts: Json[];
-  /** started: its attempts are being run. active: one of them holds its limits. */
-  started: boolean;
-  active: boolean;
-  /** awaited is the number of callers that wait for the job to finish. */
-  awaited: number;
-  running?: Running;
-  result?: Uint8Array;
-  output: Uint8Array[];
-  progress?: Json;
-  ended: Promise<void>;
-  end(state: FakeJob["state"]): void;
+/** Earlier has the idempotency keys and unique keys of the previous jobs in a request. */
+interface Earlier {
+  keys: Map<string, string>;
+  holders: Map<string, Json>;
 }
 
-// The defaults of a new cluster.
-const defaultMaxAttempts = 4;
+// The default of a new cluster.
 const maxOutputBytes = 1 << 20;
 
 /**
@@ -78,6 +75,9 @@ const maxOutputBytes = 1 << 20;
  * Limits that the test creates with `client.limits.set` apply, on a clock that only `advance` and waiting
  * for a job move: a wait skips the time for which a rate or a pause delays the job. Shares, weights and
  * affinities have no effect.
+ *
+ * Unique jobs, dependencies and batches work as in a cluster. Debouncing and the expiry of an unsealed batch
+ * use the same clock.
  *
  *     const fake = new FakeCluster().handle(resize, () => ({ path: "x" }));
  *     await myRoute(fake.client);
@@ -91,7 +91,15 @@ export class FakeCluster {
   private deleted = 0;
   private skipping = false;
   private readonly handled = new Map<string, Handling>();
-  /** limited has the jobs that a limit keeps from starting. */
+  /** holders has the latest job of each unique key, which may no longer hold it. */
+  private readonly holders = new Map<string, Entry>();
+  private readonly dependencies = new FakeDependencies(
+    (id, user) => this.find({ id }, user),
+    (entry) => void this.run(entry),
+  );
+  /** awaited has a job once for each caller that waits for it to finish. */
+  private readonly awaited: Entry[] = [];
+  /** limited has the jobs that a limit or a debounce keeps from starting. */
   private readonly limited = new Set<Entry>();
   private readonly limits = new FakeLimits(() =>
     this.jobs.filter(({ state }) => state === "PENDING").map((job) => this.entries.get(job)!),
@@ -114,11 +122,18 @@ export class FakeCluster {
       Enqueue: (request) => this.enqueue(request["job"] as Json),
       EnqueueMany: (request) => this.enqueueMany(request["jobs"] as Json[], request["allOrNothing"] === true),
       Get: (request) => ({ job: wire(this.find(request)) }),
-      Cancel: (request) => cancel(this.find(request)),
+      Cancel: (request) => this.cancel(this.find(request)),
+      List: ({ filter = {} }) =>
+        list(
+          this.jobs.map((job) => this.entries.get(job)!),
+          filter as Json,
+        ),
+      SealBatch: (request) => this.dependencies.seal(this.find(request)),
+      ListPrerequisites: (request) => listPrerequisites(this.find(request), request),
       Retry: (request) => this.retry(this.find(request)),
       RetryWithPayload: ({ id, json, data }) =>
         this.retry(this.find({ id }), { json, data: data || undefined }),
-      UpdateJob: (request) => update(this.find(request), request["update"] as Json),
+      UpdateJob: (request) => this.update(this.find(request), request["update"] as Json),
       DeleteJob: (request) => this.delete(this.find(request)),
       ListAttempts: (request) => ({ attempts: this.find(request).attempts }),
       WatchJob: async (request, signal) => ({ job: wire(await this.ended(this.find(request), signal)) }),
@@ -153,10 +168,16 @@ export class FakeCluster {
     }
   }
 
+  /** delay is the time until a job's debounce has ended and its limits' pauses and rates admit it. */
+  private delay({ dueMs, message }: Entry): number {
+    return dueMs ? dueMs - this.limits.now : this.limits.delay(message);
+  }
+
   /** step moves the clock by at most ms. It stops when a job can start, so that no bucket overflows meanwhile. */
   private step(ms: number): void {
-    for (const { message } of this.limited) ms = Math.min(ms, this.limits.delay(message) || ms);
-    this.limits.now += ms;
+    for (const entry of this.limited) ms = Math.min(ms, this.delay(entry) || ms);
+    this.limits.now = Math.min(this.limits.now + ms, this.dependencies.nextExpiry);
+    this.dependencies.expire(this.limits.now);
     this.admit();
   }
 
@@ -168,93 +189,161 @@ export class FakeCluster {
   }
 
   private skip(): void {
-    if (this.skipping || ![...this.limited].some(({ awaited }) => awaited)) return;
+    if (this.skipping || !this.awaited.length || !this.limited.size) return;
     this.skipping = true;
     // Handlers that have just started get to report their costs first.
     void setImmediate().then(() => {
       this.skipping = false;
-      const delays = [...this.limited].map(({ awaited, message }) => awaited && this.limits.delay(message));
-      const ms = delays.reduce((least, delay) => Math.min(least, delay || Infinity), Infinity);
+      const delays = [...withPrerequisites(this.awaited)].map(
+        (one) => this.limited.has(one) && this.delay(one),
+      );
+      const ms = delays.reduce<number>((least, delay) => Math.min(least, delay || Infinity), Infinity);
       if (ms < Infinity) this.step(ms);
     });
   }
 
   private async ended(entry: Entry, signal: AbortSignal | undefined): Promise<Entry> {
     if (entry.job.state !== "PENDING") return entry;
-    entry.awaited++;
+    this.awaited.push(entry);
     this.skip();
     try {
       await (signal ? orAbort(entry.ended, signal) : entry.ended);
     } finally {
-      entry.awaited--;
+      this.awaited.splice(this.awaited.indexOf(entry), 1);
     }
     return entry;
   }
 
-  private find({ id }: Json): Entry {
+  private lookUp(id: unknown): Entry | undefined {
     const job = this.jobs.find((one) => one.id === id);
-    if (!job) throw new FairlaneError("UNKNOWN_JOB", "the job does not exist", { code: "FL1202" });
-    return this.entries.get(job)!;
+    return job && this.entries.get(job);
+  }
+
+  /** find returns a job. If a user is given, the jobs of other users are unknown. */
+  private find({ id }: Json, user?: string): Entry {
+    const entry = this.lookUp(id);
+    if (entry && (user === undefined || user === entry.job.user)) return entry;
+    throw new FairlaneError("UNKNOWN_JOB", "the job does not exist", { code: "FL1202" });
   }
 
   private enqueue(message: Json): Json {
     checkJob(message);
-    this.limits.check(message);
-    const conflict = this.conflict(message, this.keys);
-    if (conflict) throw conflict;
-    return this.add(message);
+    this.check(message, { keys: new Map(), holders: new Map() });
+    return this.starting(() => this.add(message));
   }
 
   private enqueueMany(messages: Json[], allOrNothing: boolean): Json {
     messages.forEach(checkJob);
-    const keys = new Map(this.keys);
+    const earlier: Earlier = { keys: new Map(), holders: new Map() };
     const errors = messages.map((message) => {
       try {
-        this.limits.check(message);
+        this.check(message, earlier);
+        return undefined;
       } catch (error) {
         return error as FairlaneError;
       }
-      const key = keyOf(message);
-      if (key && !keys.has(key)) keys.set(key, { id: "", meaning: meaning(message) });
-      return this.conflict(message, keys);
     });
     const notAll = allOrNothing && errors.some(Boolean) ? notAllError() : undefined;
-    const results = messages.map((message, i) => {
+    const add = (message: Json, i: number) => {
       const error = errors[i] ?? notAll;
       return error
         ? { error: { reason: error.reason, code: error.code, message: error.message } }
         : this.add(message);
-    });
-    return { results };
+    };
+    return { results: this.starting(() => messages.map(add)) };
   }
 
-  private conflict(message: Json, keys: FakeCluster["keys"]): FairlaneError | undefined {
-    const known = keys.get(keyOf(message));
-    if (!known || known.meaning === meaning(message)) return undefined;
-    const text = `idempotency key ${message["idempotencyKey"] as string} was already used for a different job`;
-    return new FairlaneError("KEY_REUSED", text, { code: "FL1216" });
+  /** check throws the error with which the cluster would reject a job, and otherwise adds its keys to `earlier`. */
+  private check(message: Json, earlier: Earlier): void {
+    this.limits.check(message);
+    const key = keyOf(message),
+      known = this.keys.get(key)?.meaning ?? earlier.keys.get(key);
+    if (known === meaning(message)) return;
+    if (known) {
+      const text = `idempotency key ${message["idempotencyKey"] as string} was already used for a different job`;
+      throw new FairlaneError("KEY_REUSED", text, { code: "FL1216" });
+    }
+    const { after, batch } = this.dependencies.named(message),
+      unique = uniqueKey(message),
+      holder = this.holder(unique)?.message ?? earlier.holders.get(unique);
+    if (holder) checkDuplicate(message, holder, after);
+    else if (batch) this.dependencies.checkOpen(batch);
+    if (key) earlier.keys.set(key, meaning(message));
+    if (unique && !holder) earlier.holders.set(unique, message);
+  }
+
+  private holder(unique: string): Entry | undefined {
+    const entry = this.holders.get(unique);
+    return entry && holdsKey(entry) ? entry : undefined;
+  }
+
+  /** starting runs the jobs that `add` creates only after all of them exist, as a cluster does for one request. */
+  private starting<T>(add: () => T): T {
+    const first = this.jobs.length,
+      added = add();
+    for (const job of this.jobs.slice(first)) void this.run(this.entries.get(job)!);
+    return added;
+  }
+
+  private cancel(entry: Entry): Json {
+    const cancelled = entry.job.state === "PENDING";
+    if (cancelled) this.dependencies.stop(entry, "CANCELLED");
+    return { cancelled, state: wireState(entry) };
+  }
+
+  private update(entry: Entry, changes: Json): Json {
+    const updated = update(entry, changes);
+    void this.run(entry);
+    return updated;
   }
 
   private delete(entry: Entry): Json {
-    checkDeletable(entry);
+    checkDeletable(entry, this.lookUp(linksOf(entry.message).batch));
     this.jobs.splice(this.jobs.indexOf(entry.job), 1);
     this.deleted++;
+    entry.deleted = true;
     return {};
   }
 
-  private retry({ job, message }: Entry, payload: Json = {}): Json {
+  private retry({ job, message, waits }: Entry, payload: Json = {}): Json {
     if (job.state !== "FAILED" && job.state !== "CANCELLED") {
       const text = `job ${job.id} is ${job.state.toLowerCase()}; only a failed or cancelled job can be retried`;
       throw new FairlaneError("WRONG_STATE", text, { code: "FL1203" });
     }
     this.limits.check(message);
-    return this.add({ ...message, ...payload, idempotencyKey: undefined, retryOf: job.id });
+    const copy = {
+      ...message,
+      ...payload,
+      options: unlinked(message),
+      idempotencyKey: undefined,
+      retryOf: job.id,
+    };
+    return this.starting(() => {
+      const entry = this.create(copy);
+      if (waits) {
+        const { jobs, counts, source = job.id } = waits;
+        entry.waits = { jobs, counts: { ...counts }, isBatch: false, open: false, source };
+      }
+      return { id: entry.job.id };
+    });
   }
 
   private add(message: Json): Json {
     const key = keyOf(message),
       known = this.keys.get(key);
     if (known) return { id: known.id, deduplicated: true };
+    const unique = uniqueKey(message),
+      holder = this.holder(unique),
+      entry = holder ?? this.create(message);
+    if (holder) debounce(holder, message, this.limits.now);
+    else this.dependencies.link(entry);
+    if (holder?.dueMs) this.limited.add(holder);
+    if (unique) this.holders.set(unique, entry);
+    if (key) this.keys.set(key, { id: entry.job.id, meaning: meaning(message) });
+    return holder ? { id: holder.job.id, deduplicated: true } : { id: entry.job.id };
+  }
+
+  private create(message: Json): Entry {
     const text = (name: string) => message[name] as string | undefined;
     const job: FakeJob = {
       id: String(this.jobs.length + this.deleted + 1),
@@ -269,7 +358,9 @@ export class FakeCluster {
     if (text("data") !== undefined) job.data = fromBase64(text("data")!);
     if (Number(message["memoryBytes"])) job.memoryBytes = Number(message["memoryBytes"]);
     if (needsOf(message)) job.needs = needsOf(message);
-    Object.assign(job, flowOf(message));
+    const { unique, after, batch, debounceMs } = linksOf(message),
+      { now } = this.limits;
+    Object.assign(job, flowOf(message), defined({ unique, after, batch }));
     if (message["trace"]) job.trace = message["trace"] as TraceContext;
     let wake!: () => void;
     const ended = new Promise<void>((resolve) => (wake = resolve));
@@ -285,20 +376,24 @@ export class FakeCluster {
       attempts: [],
       started: false,
       active: false,
-      awaited: 0,
+      enqueuedMs: now,
+      dueMs: Number(debounceMs) ? now + Number(debounceMs) : undefined,
+      dependents: [],
       output: [],
       ended,
       end,
     };
     this.jobs.push(job);
     this.entries.set(job, entry);
-    if (key) this.keys.set(key, { id: job.id, meaning: meaning(message) });
-    void this.run(entry);
-    return { id: job.id };
+    return entry;
   }
 
   private async run(entry: Entry): Promise<void> {
     const { job } = entry;
+    if (job.state !== "PENDING") return;
+    if (entry.dueMs && entry.dueMs > this.limits.now) return this.hold(entry);
+    entry.dueMs = undefined;
+    if (isBlocked(entry)) return;
     const handler = Object.hasOwn(this.handlers, job.kind) ? (this.handlers[job.kind] as Handler) : undefined;
     const handling =
       this.handled.get(job.kind) ?? (handler && { task: this.enqueued.get(job.kind), handler });
@@ -307,13 +402,11 @@ export class FakeCluster {
     while (job.state === "PENDING") {
       if (!this.limits.take(entry.message)) {
         entry.started = false;
-        this.limited.add(entry);
-        if (entry.awaited) this.skip();
-        return;
+        return this.hold(entry);
       }
       this.limited.delete(entry);
       entry.active = true;
-      const running = begin(entry, this.client.log);
+      const running = begin(entry, this.client);
       const attempt = { number: job.attempt, worker: "fake", startedMs: Date.now(), outcome: "running" };
       entry.attempts.push(attempt);
       const { outcome } = await current.run(running, () => execute(running, handling, this.client));
@@ -326,12 +419,19 @@ export class FakeCluster {
       if (error) job.error = error;
       if (job.state === "PENDING") settle(entry, outcome, running.run.lastAttempt);
       if (job.limitedBy) this.admit();
-      if (job.state === "PENDING") await setImmediate(); // other jobs get a turn between attempts
+      if (job.state === "PENDING")
+        await setImmediate(); // other jobs get a turn between attempts
+      else this.dependencies.report([entry]);
     }
+  }
+
+  private hold(entry: Entry): void {
+    this.limited.add(entry);
+    this.skip();
   }
 }
 
-function begin(entry: Entry, log: Log): Running {
+function begin(entry: Entry, client: Client): Running {
   let written = 0;
   entry.output = [];
   const running: Running = new Running(String(++entry.job.attempt), structuredClone(wire(entry)), {
@@ -339,7 +439,8 @@ function begin(entry: Entry, log: Log): Running {
       entry.output.push(new Uint8Array(data));
       running.has((written += data.length));
     },
-    stray: (error) => log("warn", strayMessage, { job: entry.job.id }, error),
+    results: (query) => readResults(client, entry.job.id, query, running.signal()),
+    stray: (error) => client.log("warn", strayMessage, { job: entry.job.id }, error),
     progress: (fraction, message) => (entry.progress = { fraction, message, atMs: String(Date.now()) }),
   });
   return (entry.running = running);
@@ -357,24 +458,8 @@ function settle(entry: Entry, outcome: Outcome, lastAttempt: boolean): void {
   }
 }
 
-function cancel(entry: Entry): Json {
-  const cancelled = entry.job.state === "PENDING";
-  if (cancelled) {
-    entry.end("CANCELLED");
-    entry.running?.stop("CANCELLED");
-  }
-  return { cancelled, state: "JOB_STATE_" + entry.job.state };
-}
-
-/** wire is a job as the API returns it. */
-function wire({ job, message, charged, result, progress }: Entry): Json {
-  const { id, queue, attempt, error } = job;
-  const maxAttempts = (message["limits"] as Json | undefined)?.["maxAttempts"] ?? defaultMaxAttempts;
-  const own = { id, queue, attempt, error, charged, maxAttempts, progress };
-  return { ...message, ...own, state: "JOB_STATE_" + job.state, result: result && toBase64(result) };
-}
-
-function output({ job, output, progress }: Entry): Json {
+function output(entry: Entry): Json {
+  const { job, output, progress } = entry;
   const all = Buffer.concat(output),
     skipped = Math.max(0, all.length - maxOutputBytes),
     data = toBase64(all.subarray(skipped));
@@ -385,7 +470,7 @@ function output({ job, output, progress }: Entry): Json {
     data,
     progress,
     last: true,
-    state: "JOB_STATE_" + job.state,
+    state: wireState(entry),
   };
 }
 

@@ -22,7 +22,7 @@ export function checkJob(job: Json): void {
       { unit } = jobOptions.get(option)!;
     if (value === undefined) continue;
     if (unit === "text") fits(option, value, max);
-    else if (unit === "labels" || unit === "amounts" || unit === "list")
+    else if (unit === "labels" || unit === "amounts" || unit === "list" || unit === "ids")
       holds(Object.keys(value!).length <= max, option, `the limit is ${max} entries`);
     else {
       const n = Number(value);
@@ -57,6 +57,31 @@ export function checkJob(job: Json): void {
     !(Number(values["leaseMs"]) < 3 * Number(values["heartbeatMs"])),
     "leaseMs",
     "it must be at least three times heartbeatMs",
+  );
+  checkUnique(values);
+}
+
+function checkUnique({ unique, uniqueUntil, when, ...values }: Json): void {
+  const number = (option: string) => Number(values[option] ?? 0),
+    debounceMs = number("debounceMs"),
+    maxMs = number("maxDebounceMs");
+  holds(
+    !uniqueUntil || /_(CLAIMED|ENDED)$/.test(uniqueUntil as string),
+    "uniqueUntil",
+    "expected claimed or ended",
+  );
+  holds(!when || /_(SUCCEEDED|ENDED)$/.test(when as string), "when", "expected succeeded or ended");
+  holds(unique || !uniqueUntil, "uniqueUntil", "it requires the option unique");
+  holds(unique || !debounceMs, "debounceMs", "it requires the option unique");
+  holds(
+    !maxMs || (debounceMs && maxMs >= debounceMs),
+    "maxDebounceMs",
+    "it requires debounceMs, and cannot be below it",
+  );
+  holds(
+    !debounceMs || !(uniqueUntil === "UNIQUE_UNTIL_ENDED" || number("delayMs") || number("runAt")),
+    "debounceMs",
+    'it cannot be combined with delayMs, runAt or uniqueUntil: "ended"',
   );
 }
 

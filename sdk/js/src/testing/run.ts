@@ -1,6 +1,8 @@
 import { invalid } from "../errors.js";
 import { defined, entries } from "../options.js";
+import type { Prerequisite } from "../prerequisites.js";
 import type { TraceContext } from "../trace.js";
+import { isFinal } from "../types.js";
 import type { Stop } from "../worker/messages.js";
 import { Running, type Run } from "../worker/run.js";
 
@@ -23,6 +25,8 @@ export class FakeRun {
     limitedBy = [],
     cost,
     affinity,
+    batch,
+    results,
     lastAttempt,
     ...given
   }: {
@@ -43,6 +47,9 @@ export class FakeRun {
     limitedBy?: string | readonly string[];
     cost?: number;
     affinity?: string;
+    batch?: string;
+    /** The prerequisites, which also set the counts in `run.prerequisites`. Their state defaults to succeeded. */
+    results?: readonly Partial<Prerequisite>[];
   } = {}) {
     const attempt = given.attempt ?? (lastAttempt ? (given.maxAttempts ?? 1) : 1);
     const maxAttempts =
@@ -54,6 +61,7 @@ export class FakeRun {
         `that contradicts attempt ${attempt} of ${maxAttempts}`,
       );
     const job = { ...defined(given), attempt, maxAttempts, charged: attempt - 1 };
+    const prerequisites = results?.map(prerequisite);
     let written = 0;
     this.running = new Running(
       "1",
@@ -61,13 +69,15 @@ export class FakeRun {
         id: "1",
         kind: "test",
         ...job,
-        options: { needs, limitedBy: entries(limitedBy, "limitedBy"), cost, affinity },
+        options: { needs, limitedBy: entries(limitedBy, "limitedBy"), cost, affinity, batch },
+        prerequisites: prerequisites && countsOf(prerequisites),
       },
       {
         write: (data) => {
           this.parts.push(new Uint8Array(data));
           this.running.has((written += data.length));
         },
+        results: () => prerequisites!.values(),
         progress: (fraction, message) => this.reports.push({ fraction, message }),
       },
     );
@@ -92,4 +102,25 @@ export class FakeRun {
   stop(reason: Stop = "CANCELLED"): void {
     this.running.stop(reason);
   }
+}
+
+function prerequisite(given: Partial<Prerequisite>, i: number): Prerequisite {
+  const defaults = {
+    id: String(i + 2),
+    kind: "test",
+    queue: "default",
+    labels: {},
+    result: undefined,
+    error: "",
+  };
+  return { ...defaults, state: "succeeded", ...defined(given) };
+}
+
+function countsOf(all: Prerequisite[]): Record<string, number> {
+  const counts: Record<string, number> = { total: all.length };
+  for (const { state } of all) {
+    const name = state === "timed_out" ? "timedOut" : isFinal(state) ? state : "unfinished";
+    counts[name] = (counts[name] ?? 0) + 1;
+  }
+  return counts;
 }

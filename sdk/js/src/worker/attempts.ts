@@ -3,6 +3,7 @@ import type { Client } from "../client.js";
 import { Live } from "../live.js";
 import { strayMessage, type Log } from "../log.js";
 import type { Middleware } from "../middleware.js";
+import { readResults } from "../prerequisites.js";
 import { sleep } from "../time.js";
 import { current } from "./current.js";
 import { execute, type Executed, type Handling } from "./execute.js";
@@ -32,6 +33,7 @@ export class Attempts {
       handling: (kind: string) => Handling | undefined;
       middleware: readonly Middleware[];
       payloads: Client["payloads"];
+      client: Client;
       stopMs: number;
       log: Log;
       send: (m: ToThread) => void;
@@ -55,10 +57,11 @@ export class Attempts {
 
   /** prepare returns the function that begins the attempt, which can already be told to stop. */
   private prepare({ fence, job, lane, timed }: Assigned): () => void {
-    const { send, log } = this.o;
+    const { send, log, client } = this.o;
     const running: Running = new Running(fence, Object.assign(jobOf(job), { lane }), {
       write: (data) => send({ t: "write", fence, data }),
       progress: (fraction, message) => send({ t: "progress", fence, fraction, message }),
+      results: (query) => readResults(client, running.run.id, query, running.signal()),
       stray: (error) => log("warn", strayMessage, { job: running.run.id }, error),
       ambiguous: () => this.warnAmbiguous(running.run.kind),
     });

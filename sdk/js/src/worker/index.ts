@@ -290,6 +290,7 @@ export class Worker {
       handling: (kind) => this.handlers.get(kind) ?? this.rest,
       middleware: this.middleware,
       payloads: this.client.payloads,
+      client: this.client,
       stopMs: this.stopMs,
       log: this.log,
       send: connection.send,

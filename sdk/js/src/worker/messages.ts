@@ -1,4 +1,5 @@
 import type { TLS } from "../node.js";
+import type { Prerequisite, ResultsQuery } from "../prerequisites.js";
 import type { Json } from "../wire.js";
 import type { Thrown } from "./portable.js";
 
@@ -100,7 +101,11 @@ export type FromRoom =
   | { t: "retire" };
 
 export type ToJob =
-  { t: "stop"; reason: Stop } | { t: "has"; bytes: number } | { t: "failed"; error: Thrown };
+  | { t: "stop"; reason: Stop }
+  | { t: "has"; bytes: number }
+  | { t: "failed"; error: Thrown }
+  | { t: "result"; pass: number; next: IteratorResult<Prerequisite, void> }
+  | { t: "result"; pass: number; error: Thrown };
 
 export type FromJob =
   | { t: "started" }
@@ -108,6 +113,8 @@ export type FromJob =
   | { t: "progress"; fraction: number; message: string }
   | { t: "cost"; cost: number }
   | { t: "ambiguous" }
+  /** result asks for the next prerequisite of one pass. The main thread has the client, the codec and the store. */
+  | { t: "result"; pass: number; query: ResultsQuery }
   | { t: "returned"; result: Uint8Array }
   | { t: "threw"; error: Thrown }
   /** stuck: a stray error has kept the handler from returning, so the thread exits. */

@@ -1,4 +1,5 @@
 import { workerData, type MessagePort } from "node:worker_threads";
+import type { ResultsQuery } from "../prerequisites.js";
 import { longest } from "../time.js";
 import type { Json } from "../wire.js";
 import { current } from "./current.js";
@@ -6,7 +7,7 @@ import { execute } from "./execute.js";
 import { load, type HandlerFile } from "./load.js";
 import type { FromJob, FromRoom, RoomData, ToJob, ToRoom } from "./messages.js";
 import { pack, unpack } from "./portable.js";
-import { Running } from "./run.js";
+import { Running, type Results } from "./run.js";
 import { Discard } from "./steer.js";
 
 // The program of a handler thread, which runs the handlers of one file, one job at a time. It does not
@@ -27,6 +28,9 @@ class Attempt {
   readonly running: Running;
   private written = 0;
   private taken = 0;
+  private passes = 0;
+  /** reading has the passes over the results that wait for the main thread. */
+  private readonly reading = new Map<number, (m: Extract<ToJob, { t: "result" }>) => void>();
   private stray: { error: unknown } | undefined;
   private timer: NodeJS.Timeout | undefined;
 
@@ -43,11 +47,13 @@ class Attempt {
       },
       progress: (fraction, message) => this.send({ t: "progress", fraction, message }),
       cost: (cost) => this.send({ t: "cost", cost }),
+      results: (query) => this.results(query),
       ambiguous: () => this.send({ t: "ambiguous" }),
     }));
     port.on("message", (m: ToJob) => {
       if (m.t === "stop") current.run(running, () => running.stop(m.reason));
       else if (m.t === "has") running.has((this.taken += m.bytes));
+      else if (m.t === "result") this.reading.get(m.pass)?.(m);
       else running.fail(unpack(m.error));
       this.hold();
     });
@@ -57,6 +63,22 @@ class Attempt {
     this.port.postMessage(m);
   }
 
+  private results(query: ResultsQuery): Results {
+    const pass = this.passes++;
+    return {
+      next: () =>
+        new Promise((resolve, reject) => {
+          this.reading.set(pass, (m) => {
+            this.reading.delete(pass);
+            if ("error" in m) reject(unpack(m.error));
+            else resolve(m.next);
+          });
+          this.send({ t: "result", pass, query });
+          this.hold();
+        }),
+    };
+  }
+
   suspect(error: unknown, isException: boolean): void {
     this.stray = { error };
     if (isException) this.timer ??= setTimeout(() => this.giveUp(), Math.min(stopMs, longest)).unref();
@@ -64,9 +86,9 @@ class Attempt {
     this.hold();
   }
 
-  /** hold keeps the thread alive unless there was a stray error and no write waits. */
+  /** hold keeps the thread alive unless there was a stray error and no write or read waits. */
   private hold(): void {
-    if (this.stray && this.taken >= this.written) this.port.unref();
+    if (this.stray && this.taken >= this.written && !this.reading.size) this.port.unref();
     else this.port.ref();
   }
 

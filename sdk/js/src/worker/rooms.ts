@@ -13,7 +13,7 @@ import type { Handling } from "./execute.js";
 import type { FromJob, FromRoom, RoomData, Stop, ToJob, ToRoom } from "./messages.js";
 import { firstInstance, pack, unpack } from "./portable.js";
 import { room as program } from "./programs.js";
-import type { Running } from "./run.js";
+import type { Results, Running } from "./run.js";
 import { Discard } from "./steer.js";
 
 /** exitMs is how long an idle thread has to exit cleanly, which flushes its stdout. */
@@ -147,6 +147,15 @@ class Room {
     const { port1: port, port2 } = new MessageChannel(),
       { run } = running;
     const send = (m: ToJob): void => port.postMessage(m);
+    const passes = new Map<number, Results>();
+    const nextResult = async ({ pass, query }: Extract<FromJob, { t: "result" }>): Promise<void> => {
+      if (!passes.has(pass)) passes.set(pass, running.readResults(query));
+      try {
+        send({ t: "result", pass, next: await passes.get(pass)!.next() });
+      } catch (error) {
+        send({ t: "result", pass, error: pack(error) });
+      }
+    };
     let timer: NodeJS.Timeout | undefined;
     this.started = false;
     const leave = onAbort(run.signal, () => {
@@ -169,6 +178,7 @@ class Room {
           else if (m.t === "progress") run.progress(m.fraction, m.message);
           else if (m.t === "cost") run.setCost(m.cost);
           else if (m.t === "ambiguous") running.ambiguous();
+          else if (m.t === "result") void nextResult(m);
           else {
             run.write(m.data).then(
               () => send({ t: "has", bytes: m.data.length }),

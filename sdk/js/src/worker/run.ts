@@ -1,7 +1,9 @@
 import { FairlaneError, invalid } from "../errors.js";
 import { checkText } from "../json.js";
+import { resultsQuery, type Prerequisite, type ResultsOptions, type ResultsQuery } from "../prerequisites.js";
+import { orAbort } from "../time.js";
 import type { TraceContext } from "../trace.js";
-import { argsOf, flowOf, needsOf, time } from "../types.js";
+import { argsOf, flowOf, needsOf, prerequisitesOf, time, type Prerequisites } from "../types.js";
 import { isBytes, tagOf } from "../values.js";
 import type { Json } from "../wire.js";
 import type { Stop } from "./messages.js";
@@ -41,6 +43,10 @@ export interface Run {
   readonly cost: number;
   /** What the job needs loaded, such as a model, or "". */
   readonly affinity: string;
+  /** The ID of the batch that the job is a member of. While the job runs, it can add members to that batch. */
+  readonly batch?: string;
+  /** The outcomes of the jobs that this job waited for. All counts are 0 if it had none. */
+  readonly prerequisites: Readonly<Prerequisites>;
   readonly coordinator?: string;
   readonly schedule?: string;
   /** The planned time of a scheduled run. It is the same for every attempt, however late it runs. */
@@ -68,6 +74,12 @@ export interface Run {
    * lost, the estimate stands.
    */
   setCost(cost: number): void;
+  /**
+   * Yields the jobs that this job waited for, by ascending ID, with their states, results and errors. It reads
+   * them page by page, and needs only the worker role. If some were deleted, it throws RESULTS_MISSING unless
+   * you pass `allowMissing`. It throws the reason of `signal` once that has aborted.
+   */
+  results<R = unknown>(options?: ResultsOptions<R>): AsyncGenerator<Prerequisite<R>, void, void>;
   /** Reports whether the job runs again if the handler throws this error. */
   willRetry(error: unknown): boolean;
 }
@@ -83,7 +95,15 @@ const reasons: Record<Stop, string> = {
   DRAINING: "the worker's shutdown grace period has expired",
 };
 
+const noPrerequisites = Object.freeze(prerequisitesOf({}));
+
+/** Results is one pass over a job's prerequisites. */
+export interface Results {
+  next(): IteratorResult<Prerequisite, void> | Promise<IteratorResult<Prerequisite, void>>;
+}
+
 export interface RunPort {
+  results(query: ResultsQuery): Results;
   write(data: Uint8Array): void;
   progress(fraction: number, message: string): void;
   /** cost passes the actual cost on immediately, so that it counts even if the thread is terminated. */
@@ -154,11 +174,14 @@ export class Running {
       limitedBy,
       cost,
       affinity,
+      batch: (job["options"] as { batch?: string } | undefined)?.batch,
+      prerequisites: job["prerequisites"] ? prerequisitesOf(job["prerequisites"] as Json) : noPrerequisites,
       coordinator: job["coordinator"] as string | undefined,
       schedule: job["schedule"] as string | undefined,
       fireTime: time(job["fireMs"]),
       fireCause: job["fireCause"] as string | undefined,
       write: (data) => this.write(data),
+      results: (options = {}) => this.results(options),
       setCost: (actual) => {
         if (!Number.isInteger(actual) || actual < 0 || actual > 1e12)
           throw invalid(
@@ -181,6 +204,26 @@ export class Running {
     };
     Object.defineProperty(run, owner, { value: this });
     this.run = Object.defineProperty(run, "signal", lazySignal) as Run;
+  }
+
+  private async *results<R>(options: ResultsOptions<R>): AsyncGenerator<Prerequisite<R>, void, void> {
+    const query = resultsQuery(options),
+      { signal } = options;
+    if (!this.job["prerequisites"]) return;
+    for (const results = this.port.results(query); ;) {
+      if (this.over) throw new Error("the results cannot be read because the handler has returned");
+      if (this.stopped) throw this.stopped;
+      signal?.throwIfAborted();
+      const next = Promise.resolve(results.next()),
+        { done, value } = await (signal ? orAbort(next, signal) : next);
+      if (done) return;
+      yield value as Prerequisite<R>;
+    }
+  }
+
+  /** readResults starts a pass for a handler in another thread. */
+  readResults(query: ResultsQuery): Results {
+    return this.port.results(query);
   }
 
   /** write hands everything over before it waits, so that writes keep their order and none is cut short. */

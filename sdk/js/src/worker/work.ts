@@ -100,9 +100,25 @@ const job = new Message({
       limitedBy: [3, "string", "list"],
       cost: [4, "int64"],
       affinity: [5, "string"],
+      batch: [12, "uint64"],
     }),
   ],
   trace: [41, new Message({ traceparent: [1, "string"], tracestate: [2, "string"] })],
+  prerequisites: [
+    43,
+    new Message({
+      total: [1, "uint64"],
+      unfinished: [2, "uint64"],
+      succeeded: [3, "uint64"],
+      failed: [4, "uint64"],
+      timedOut: [5, "uint64"],
+      cancelled: [6, "uint64"],
+      isBatch: [7, "bool"],
+      open: [8, "bool"],
+      cause: [11, "uint64"],
+      source: [12, "uint64"],
+    }),
+  ],
 });
 
 export function jobOf(claimed: ClaimedJob): Json {
