@@ -5,12 +5,14 @@ idempotent.
 """
 
 from ._aio import AsyncClient, AsyncJob
+from ._batch import AsyncBatch, Batch
 from ._client import Client, Job
 from ._codec import Codec
 from ._control import AttemptInfo, UpdatedJob
 from ._converters import register_converter
 from ._enqueue import NewJob
 from ._errors import (
+    BatchClosed,
     FairlaneError,
     InvalidArgument,
     JobCancelled,
@@ -19,13 +21,16 @@ from ._errors import (
     JobTimedOut,
     NoAnswer,
     QuotaExceeded,
+    ResultsMissing,
+    UniqueConflict,
     UnknownOutcome,
 )
 from ._health import Health
 from ._limits import LimitInfo, LimitOverride, LimitSettings, LimitState, LimitUser, UserSettings, UserShare
-from ._messages import Chunk, CoordinatorInfo, Counts, Event, JobInfo, Progress, QueueInfo, ScheduleInfo, Tick, Why
+from ._messages import Chunk, CoordinatorInfo, Counts, Event, JobInfo, Prerequisites, Progress, QueueInfo, ScheduleInfo, Tick, Why
 from ._middleware import Middleware, OutgoingJob
 from ._options_gen import Duration, Options, QueueSettings, ScheduleOptions
+from ._results import JobResult, Results
 from ._run import (
     Cancelled,
     ClaimLost,
@@ -49,9 +54,12 @@ from ._worker import Worker
 __version__ = "0.1.0"
 
 __all__ = [
+    "AsyncBatch",
     "AsyncClient",
     "AsyncJob",
     "AttemptInfo",
+    "Batch",
+    "BatchClosed",
     "Cancelled",
     "Chunk",
     "ClaimLost",
@@ -75,6 +83,7 @@ __all__ = [
     "JobFailed",
     "JobFilter",
     "JobInfo",
+    "JobResult",
     "JobTimedOut",
     "LimitInfo",
     "LimitOverride",
@@ -86,11 +95,14 @@ __all__ = [
     "NoAnswer",
     "Options",
     "OutgoingJob",
+    "Prerequisites",
     "Progress",
     "QueueInfo",
     "QueueSettings",
     "QuotaExceeded",
     "RateLimited",
+    "Results",
+    "ResultsMissing",
     "RetryAfter",
     "Run",
     "ScheduleInfo",
@@ -101,6 +113,7 @@ __all__ = [
     "Task",
     "TaskCall",
     "Tick",
+    "UniqueConflict",
     "UnknownOutcome",
     "UpdatedJob",
     "UserSettings",

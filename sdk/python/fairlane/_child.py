@@ -86,6 +86,9 @@ class PipeSink:
         self._pipe = pipe
         self._sending = threading.Lock()
         self._over = False
+        self._pid = os.getpid()
+        self._asking = threading.Lock()
+        self.pages: queue.SimpleQueue[dict[str, Any] | BaseException] = queue.SimpleQueue()
 
     def stop(self, reason: type[Stopped]) -> None:
         """Tell the handler to stop."""
@@ -100,6 +103,8 @@ class PipeSink:
             if self._over:  # or it would appear in the output of the next job
                 if message[0] == "write":
                     raise RuntimeError("the job's output is closed because the handler has returned")
+                if message[0] == "prerequisites":
+                    raise RuntimeError("the results cannot be read because the handler has returned")
                 return
             self._over = message[0] == "end"
             self._pipe.send(message)
@@ -120,6 +125,17 @@ class PipeSink:
     def set_cost(self, cost: int) -> None:
         """Report the cost immediately, so that it counts even if this process is killed."""
         self.send("cost", cost)
+
+    def prerequisites(self, after: int) -> dict[str, Any]:
+        """Ask the worker for a page of the job's prerequisites."""
+        if os.getpid() != self._pid:  # the response would go to the parent
+            raise RuntimeError("a forked process cannot read the results; read them in the handler's own process")
+        with self._asking:
+            self.send("prerequisites", after)
+            page = self.pages.get()
+        if isinstance(page, BaseException):
+            raise page
+        return page
 
     def why(self, within: float) -> type[Stopped] | None:
         """Tell why the run should end."""
@@ -209,6 +225,10 @@ class _Process:
                 if word == "stop":
                     if sink and sink.fence == rest[0]:
                         sink.stop(_REASONS.get(rest[1], ClaimLost))
+                    continue
+                if word == "prerequisites":
+                    if sink and sink.fence == rest[0]:
+                        sink.pages.put(rest.pop())
                     continue
                 if word == "run":
                     sink = PipeSink(self._pipe, rest[0])

@@ -10,20 +10,22 @@ from datetime import datetime, timedelta
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
+from ._batch import Batch, completion_job
 from ._codec import Codec
 from ._config import settings
 from ._control import AttemptInfo, UpdatedJob, update_message
 from ._core import Core, forget
 from ._enqueue import NewJob, enqueuing
 from ._errors import FairlaneError
-from ._filters import JobFilter, bulk_filter_message, filter_message, job_id
+from ._filters import JobFilter, bulk_filter_message, filter_message
 from ._http import BlockingIO, run
 from ._limits import LimitInfo, LimitSettings, UserSettings, UserShare
 from ._messages import Chunk, CoordinatorInfo, Event, JobInfo, QueueInfo, ScheduleInfo, Tick, Why
 from ._middleware import Middleware
 from ._operations import EventReader, Operations, OutputReader, QueueReader
-from ._options import duration
+from ._options import duration, job_id
 from ._options_gen import Duration, Options, QueueSettings, ScheduleOptions
+from ._results import Cursor, JobResult
 from ._store import Store
 from ._task import NO_ARGS, TakesNone, TakesOne, Task, TaskCall, task_and_args
 from ._values import read_result
@@ -33,6 +35,7 @@ if TYPE_CHECKING:
 
 A = TypeVar("A")
 R = TypeVar("R")
+T = TypeVar("T")
 
 TIMEOUT = timedelta(seconds=30)
 
@@ -55,7 +58,7 @@ def event_filters(job: int | None, queue: str, user: str, states: Sequence[str],
 
 
 class Job(Generic[R]):
-    """A handle to a job. ``deduplicated`` is true if its idempotency key matched an existing job, which this refers to."""
+    """A handle to a job. ``deduplicated`` is true if its idempotency key or unique key matched an existing job, which this refers to."""
 
     def __init__(self, client: Client, id: int, result: Any, deduplicated: bool = False) -> None:
         self._client = client
@@ -98,19 +101,34 @@ class Job(Generic[R]):
         return run(self._client._operations.why(self.id))
 
     def cancel(self) -> bool:
-        """Cancel the job. Return True if this call cancelled it, and False if it had already finished."""
+        """Cancel the job and, if it is a batch, its members. Return False if it had already finished."""
         return run(self._client._operations.cancel(self.id))
+
+    def seal(self) -> bool:
+        """Say that all members of this batch have been added. Return False if it was already sealed or has finished."""
+        return run(self._client._operations.seal(self.id))
+
+    @overload
+    def results(self, task: None = None, *, allow_missing: bool = False) -> Generator[JobResult[Any], None, None]: ...
+    @overload
+    def results(self, task: Task[Any, T], *, allow_missing: bool = False) -> Generator[JobResult[T], None, None]: ...
+    def results(self, task: Task[Any, Any] | None = None, *, allow_missing: bool = False) -> Generator[JobResult[Any], None, None]:
+        """Yield the job's prerequisites as ``Run.results`` does. This does not wait, so some may be unfinished."""
+        cursor = Cursor(self.id, task, allow_missing)
+        while cursor.after is not None:
+            yield from cursor.take(run(self._client._operations.prerequisites(self.id, cursor.after)))
 
     def retry(self, call: TaskCall[R] | None = None) -> Job[R]:
         """Enqueue a failed, timed-out or cancelled job again, as a new job.
 
         ``job.retry(resize.with_args(url, width=320))`` replaces the arguments. They pass the client's codec and store.
-        The job keeps its options, so enqueue middleware does not run.
+        The job keeps its options, so enqueue middleware does not run. It has no unique key, joins no batch and waits for
+        no prerequisite, but can read the original's ``results``.
         """
         return Job(self._client, run(self._client._operations.retry(self.id, call)), self._result)
 
     def run_now(self) -> UpdatedJob:
-        """End the job's delay or backoff. It still waits for a worker, its limits and its coordinator."""
+        """End the job's delay or backoff. It still waits for its prerequisites, a worker, its limits and its coordinator."""
         return run(self._client._operations.update(self.id, {"runNow": True}))
 
     def update(self, *, priority: int | None = None, delay: Duration | None = None, run_at: datetime | None = None) -> UpdatedJob:
@@ -118,9 +136,10 @@ class Job(Generic[R]):
         return run(self._client._operations.update(self.id, update_message(priority, delay, run_at)))
 
     def delete(self) -> None:
-        """Delete a finished job with its arguments, result and output. This is refused while a worker holds its claim.
+        """Delete a finished job with its arguments, result and output.
 
-        Its idempotency key stays in use, and it is not erased from the Raft log, from backups or from a store.
+        This is refused while a worker holds its claim, and until its batch has finished. Its idempotency key stays in
+        use, and it is not erased from the Raft log, from backups or from a store.
         """
         run(self._client._operations.delete(self.id))
 
@@ -201,20 +220,36 @@ class Client:
 
         When this returns, the job is stored on disk on a majority of nodes.
         """
-        job = NewJob.of(task, args, **options)
-        with enqueuing(self._config.middleware, [job]) as batch:
-            id, deduplicated = run(self._operations.enqueue(batch.messages[0]))
-            batch.outcomes = [(id, deduplicated)]
-        return Job(self, id, job.task.types[1], deduplicated)
+        return self._enqueue(NewJob.of(task, args, **options))[0]
+
+    def _enqueue(self, job: NewJob[R]) -> tuple[Job[R], str]:
+        """Return the handle, and the user that the job was sent with after the middleware."""
+        with enqueuing(self._config.middleware, [job]) as call:
+            id, deduplicated = run(self._operations.enqueue(call.messages[0]))
+            call.outcomes = [(id, deduplicated)]
+        return Job(self, id, job.task.types[1], deduplicated), call.messages[0].get("user", "")
+
+    @overload
+    def batch(self, task: TaskCall[R] | TakesNone[R], **options: Unpack[Options]) -> Batch[R]: ...
+    @overload
+    def batch(self, task: TakesOne[A, R], args: A, **options: Unpack[Options]) -> Batch[R]: ...
+    def batch(self, task: Any, args: Any = NO_ARGS, **options: Unpack[Options]) -> Batch[Any]:
+        """Open a batch: ``with client.batch(make_zip, name) as batch: batch.enqueue(draw, prompt)``.
+
+        The arguments are those of ``enqueue``, and describe the completion job. It becomes pending once the batch is
+        sealed and all members have succeeded or, with ``when="ended"``, have finished. A batch expires unless it is
+        sealed within 24 hours.
+        """
+        return Batch(*self._enqueue(completion_job(task, args, options)))
 
     def enqueue_many(self, jobs: Iterable[NewJob[Any]], *, all_or_nothing: bool = False) -> list[Job[Any] | FairlaneError]:
-        """Enqueue jobs in batches. Return one entry per job, in order: its handle, or the error that rejected it."""
+        """Enqueue many jobs in few requests. Return one entry per job, in order: its handle, or the error that rejected it."""
         listed = list(jobs)
-        with enqueuing(self._config.middleware, listed) as batch:
-            batch.outcomes = run(self._operations.enqueue_many(batch.messages, all_or_nothing))
+        with enqueuing(self._config.middleware, listed) as call:
+            call.outcomes = run(self._operations.enqueue_many(call.messages, all_or_nothing))
         return [
             outcome if isinstance(outcome, FairlaneError) else Job(self, outcome[0], one.task.types[1], outcome[1])
-            for one, outcome in zip(listed, batch.outcomes, strict=True)
+            for one, outcome in zip(listed, call.outcomes, strict=True)
         ]
 
     def job(self, id: int, task: Task[Any, R] | None = None) -> Job[R]:

@@ -41,8 +41,14 @@ class NewJob(Generic[R]):
         return NewJob(checked, checked.message(args, options), options)
 
 
+def with_options(job: NewJob[R], options: Mapping[str, Any]) -> NewJob[R]:
+    """Return a job with the same arguments and other options."""
+    payload = {name: job.message[name] for name in ("json", "data") if name in job.message}
+    return NewJob(job.task, {**job.task.message(None, options, check_only=True), **payload}, options)
+
+
 @dataclass
-class Batch:
+class Outgoing:
     """The messages of one call. The caller sends them and sets ``outcomes``: an ID and whether it was a duplicate, or an error."""
 
     messages: list[dict[str, Any]]
@@ -50,21 +56,21 @@ class Batch:
 
 
 @contextmanager
-def enqueuing(middleware: Sequence[Middleware], jobs: Sequence[NewJob[Any]]) -> Generator[Batch, None, None]:
+def enqueuing(middleware: Sequence[Middleware], jobs: Sequence[NewJob[Any]]) -> Generator[Outgoing, None, None]:
     """Run the middleware around the block that sends ``jobs``."""
     for job in jobs:
         if not isinstance(job, NewJob):
             raise InvalidArgument(f"enqueue_many was given a {type(job).__name__}; build each job with NewJob.of(...)")
     if not middleware:
-        yield Batch([dict(job.message) for job in jobs])
+        yield Outgoing([dict(job.message) for job in jobs])
         return
     outgoing = [OutgoingJob(job.task, _options(job)) for job in jobs]
     with ExitStack() as stack:
         for one in middleware:
             stack.enter_context(one.around_enqueue(outgoing))
-        batch = Batch([_message(job, changed) for job, changed in zip(jobs, outgoing, strict=True)])
-        yield batch
-        for changed, outcome in zip(outgoing, batch.outcomes, strict=True):
+        call = Outgoing([_message(job, changed) for job, changed in zip(jobs, outgoing, strict=True)])
+        yield call
+        for changed, outcome in zip(outgoing, call.outcomes, strict=True):
             if isinstance(outcome, FairlaneError):
                 changed.error = outcome
             else:
@@ -86,8 +92,7 @@ def _copy(value: Any) -> Any:
 def _message(job: NewJob[Any], changed: OutgoingJob) -> dict[str, Any]:
     message = dict(job.message)
     if changed.options != job.task.merged_options(job.options):
-        payload = {name: message[name] for name in ("json", "data") if name in message}
-        message = {**job.task.message(None, changed.options, check_only=True), **payload}
+        message = dict(with_options(job, changed.options).message)
     if changed.trace.get("traceparent"):
         message["trace"] = {name: changed.trace[name] for name in ("traceparent", "tracestate") if name in changed.trace}
     return message

@@ -73,6 +73,27 @@ class QuotaExceeded(FairlaneError):
     """
 
 
+class UniqueConflict(FairlaneError):
+    """The job that holds the unique key lacks the duplicate's batch or prerequisites, so it cannot stand in for the duplicate."""
+
+
+class BatchClosed(FairlaneError):
+    """The batch has finished, or it is sealed and all of its members have finished, so no member can join."""
+
+
+class ResultsMissing(FairlaneError):
+    """Some of a job's prerequisites have been deleted, so their results are gone. ``missing`` is their number."""
+
+    def __init__(self, job: int, missing: int) -> None:
+        super().__init__(
+            "RESULTS_MISSING",
+            f"{missing} of the prerequisites of job {job} were deleted or outlived their queue's retention. Raise the retention, use "
+            "a batch, which keeps its members until it finishes, or read the rest with results(allow_missing=True)",
+            metadata={"job": str(job), "missing": str(missing)},
+        )
+        self.missing = missing
+
+
 class JobError(FairlaneError):
     """The job finished without succeeding. ``error`` is the error from its last attempt."""
 
@@ -95,7 +116,7 @@ class JobTimedOut(JobError):
 
 
 class JobCancelled(JobError):
-    """The job was cancelled."""
+    """The job was cancelled, by a request or because a prerequisite did not succeed."""
 
 
 def job_error(state: str, job: int, error: str) -> JobError | None:
@@ -189,7 +210,7 @@ def is_unknown_field(error: FairlaneError) -> bool:
 
 
 def _class_of(reason: str) -> type[FairlaneError]:
-    return QuotaExceeded if reason == "QUOTA_EXCEEDED" else FairlaneError
+    return {"QUOTA_EXCEEDED": QuotaExceeded, "UNIQUE_CONFLICT": UniqueConflict, "BATCH_CLOSED": BatchClosed}.get(reason, FairlaneError)
 
 
 def body_error(body: Mapping[str, Any]) -> FairlaneError:

@@ -17,9 +17,11 @@ from ._core import Message, dump, from_bytes, logger
 from ._errors import FairlaneError, InvalidArgument, NoAnswer
 from ._execute import Outcome
 from ._fake_calls import call_handler
-from ._fake_control import begin_attempt, check_deletable, end_attempt, require_state, update
+from ._fake_control import FINAL, begin_attempt, check_deletable, end_attempt, is_blocked, is_settled, require_state, update
+from ._fake_dependencies import FakeDependencies
 from ._fake_flow import FakeLimits
 from ._fake_limits import check_job
+from ._fake_unique import FakeUniqueKeys, Undo
 from ._http import run
 from ._messages import JobInfo, read
 from ._middleware import Middleware
@@ -29,11 +31,11 @@ from ._options_gen import Duration
 from ._outcome import outcome, too_large
 from ._payloads import MAX_PAYLOAD
 from ._recording import Recorder
+from ._results import LIST_PREREQUISITES, decode_page, page_request
 from ._run import Discard, GiveBack, Run
 from ._store import Store
-from ._task import Task
+from ._task import Task, without_relations
 
-_FINAL = ("JOB_STATE_SUCCEEDED", "JOB_STATE_FAILED", "JOB_STATE_CANCELLED")
 _MAX_OUTPUT = 1 << 20  # the default of max_output_bytes
 _POLL = 0.001  # seconds
 _MAX_UNCOUNTED = 1000  # attempts that are snoozed or released; there is no delay between them
@@ -65,7 +67,9 @@ class FakeCore:
         self.jobs: dict[str, Message] = {}
         self._deleted: set[str] = set()
         self.limits = FakeLimits(lambda: list(self.jobs.values()))
-        self._limited: dict[str, Message] = {}  # in eager mode, the jobs that a limit kept from starting
+        self._limited: dict[str, Message] = {}  # in eager mode, the jobs that a limit or a prerequisite kept from starting
+        self._unique = FakeUniqueKeys(self.jobs)
+        self._dependencies = FakeDependencies(self.jobs, lambda job: eager and self._limited.setdefault(job["id"], job))
         self.few_waits = asyncio.Semaphore(1 << 30)
         self._outputs: dict[str, Recorder] = {}
         self._keys: dict[tuple[str, str], tuple[str, Message]] = {}
@@ -77,11 +81,13 @@ class FakeCore:
         if method == "JobService/EnqueueMany":
             return {"results": await self._enqueue(message["jobs"], all_or_nothing=message.get("allOrNothing", False))}
         if method == "JobService/Cancel":
-            job = self._job(message["id"])
-            cancelled = job["state"] not in _FINAL
-            if cancelled:
-                job["state"] = "JOB_STATE_CANCELLED"
+            cancelled = self._dependencies.cancel(self._job(message["id"]))
+            await self._run_admitted()
             return {"cancelled": cancelled}
+        if method == "DependencyService/SealBatch":
+            answer = self._dependencies.seal(self._job(message["id"]))
+            await self._run_admitted()
+            return answer
         if method == "JobService/Retry":
             job = self._job(message["id"])
             return await self._retry(job, job["new"])
@@ -94,6 +100,7 @@ class FakeCore:
             return update(self._job(message["id"]), message["update"])
         if method == "JobControlService/DeleteJob":
             check_deletable(self._job(message["id"]))
+            self._dependencies.check_deletable(self._job(message["id"]))
             del self.jobs[message["id"]]
             self._deleted.add(message["id"])
             return {}
@@ -101,7 +108,10 @@ class FakeCore:
 
     async def _retry(self, job: Message, message: Message) -> Message:
         self.limits.check(message)
-        new = self._add(message, retry_of=job["id"])
+        new = self._add(without_relations(message), [], retry_of=job["id"])
+        if counts := job.get("prerequisites"):
+            kept = {name: value for name, value in counts.items() if name not in ("blocked", "open", "sealByMs", "cause")}
+            self.jobs[new["id"]]["prerequisites"] = {"source": job["id"], **kept}
         job["retriedAs"] = new["id"]
         if self._eager:
             await self._run(self.jobs[new["id"]])
@@ -111,23 +121,25 @@ class FakeCore:
     async def _enqueue(self, jobs: Sequence[Message], *, all_or_nothing: bool) -> list[Message]:
         dump({"jobs": jobs})  # rejects what the real client could not send
         results: list[Message] = []
-        before = (dict(self.jobs), dict(self._keys)) if all_or_nothing and len(jobs) > 1 else None
+        undo: Undo = []
         for job in jobs:
             try:
                 check_job(job)
                 self.limits.check(job)
                 if self._eager:
                     self._task(job)
-                results.append(self._add(job))
+                results.append(self._add(job, undo))
             except FairlaneError as error:
-                if before:
-                    self.jobs, self._keys = before
                 if all_or_nothing:
+                    for step in reversed(undo):
+                        step()
                     raise
                 results.append({"error": {"reason": error.reason, "code": error.code, "message": error.message}})
-        for result in results if self._eager else ():
-            if result.get("id") in self.jobs:
-                await self._run(self.jobs[result["id"]])
+        added = [self.jobs[result["id"]] for result in results if result.get("id") in self.jobs]
+        for job in added:
+            self._dependencies.start(job)
+        for job in added if self._eager else ():
+            await self._run(job)
         await self._run_admitted()
         return results
 
@@ -137,6 +149,8 @@ class FakeCore:
             return {"job": self._job(message["id"])}
         if method == "JobControlService/ListAttempts":
             return {"attempts": self._job(message["id"]).get("attempts", [])}
+        if method == LIST_PREREQUISITES:
+            return self._dependencies.page(self._job(message["id"]), message)
         if method == "JobService/Why":  # a long wait asks for it
             return {"state": self._job(message["id"])["state"], "summary": "the fake client does not explain why a job waits"}
         raise self._unknown(method)
@@ -161,24 +175,35 @@ class FakeCore:
             raise InvalidArgument(f"by is {by!r}; the clock cannot go back")
         end = self.limits.now + ms
         while self.limits.now < end:
-            delays = (self.limits.delay(job) for job in list(self._limited.values()) if job["state"] not in _FINAL)
+            delays = (self.limits.delay(job) for job in list(self._limited.values()) if job["state"] not in FINAL)
             self.limits.now += int(min([end - self.limits.now, *filter(None, delays)]))
             await self._run_admitted()
 
     async def _wait(self, job: Message) -> None:
-        """Run a job, and skip the time for which its limits would delay it. The caller asks again if it has not ended."""
+        """Run a job after its prerequisites. The caller asks again if it has not ended."""
+        path = [job]  # a chain can be longer than the interpreter's stack
+        while path:
+            if is_blocked(path[-1]) and (prerequisite := self._dependencies.next_prerequisite(path[-1])):
+                path.append(prerequisite)
+                continue
+            await self._run_past_limits(path[-1])
+            if not is_settled(path.pop()):  # another thread or task runs it, or holds its limit
+                if job["state"] not in FINAL:
+                    await asyncio.sleep(_POLL) if self._on_loop else time.sleep(_POLL)
+                return
+
+    async def _run_past_limits(self, job: Message) -> None:
+        """Run a job, and skip the time for which its limits would delay it."""
         await self._run(job)
-        while job["state"] not in (*_FINAL, "JOB_STATE_RUNNING") and (delay := self.limits.delay(job)):
+        while job["state"] not in (*FINAL, "JOB_STATE_RUNNING") and not is_blocked(job) and (delay := self.limits.delay(job)):
             if delay == math.inf:
                 raise NoAnswer(f"job {job['id']} cannot start, because one of its limits is paused; call resume_limit first")
             await self.advance(timedelta(milliseconds=delay))
             await self._run(job)
         await self._run_admitted()
-        if job["state"] not in _FINAL:  # another thread or task runs it, or holds its limit
-            await asyncio.sleep(_POLL) if self._on_loop else time.sleep(_POLL)
 
     async def _run_admitted(self) -> None:
-        """In eager mode, run the jobs that their limits now admit."""
+        """In eager mode, run the jobs that their limits and prerequisites now admit."""
         progress = True
         while progress:
             progress = False
@@ -209,20 +234,30 @@ class FakeCore:
             raise FairlaneError("UNKNOWN_JOB", f"job {id} does not exist", code="FL1202")
         return self.jobs[id]
 
-    def _add(self, new: Message, retry_of: str = "0") -> Message:
+    def _add(self, new: Message, undo: Undo, retry_of: str = "0") -> Message:
         name = (new.get("user", ""), new.get("idempotencyKey", ""))
         if name[1] and retry_of == "0" and name in self._keys:
             id, former = self._keys[name]
             if _meaning(former) == _meaning(new):
                 return {"id": id, "deduplicated": True}
             raise FairlaneError("KEY_REUSED", f"idempotency key {name[1]} was already used for a different job", code="FL1216")
-        id = str(len(self.jobs) + len(self._deleted) + 1)
-        if retry_of == "0":  # the key stays with the original job
+        self._dependencies.check(new)
+        if holder := self._unique.holder(new):
+            self._unique.merge(holder, new, undo)
+        id = holder["id"] if holder else str(len(self.jobs) + len(self._deleted) + 1)
+        if name[1] and retry_of == "0":  # the key stays with the original job
             self._keys[name] = (id, new)
+            undo.append(lambda: self._keys.pop(name))
+        if holder:
+            return {"id": id, "deduplicated": True}
         most = new.get("limits", {}).get("maxAttempts", 4)
         seen = {key: value for key, value in new.items() if key not in ("delayMs", "runAtMs")}
-        state = "JOB_STATE_SCHEDULED" if "delayMs" in new or "runAtMs" in new else "JOB_STATE_PENDING"
-        self.jobs[id] = {"queue": "default", **seen, "id": id, "state": state, "maxAttempts": most, "retryOf": retry_of, "new": new}
+        delayed = "delayMs" in new or "runAtMs" in new
+        job = self.jobs[id] = {"queue": "default", **seen, "id": id, "maxAttempts": most, "retryOf": retry_of, "new": new}
+        job.update(state="JOB_STATE_SCHEDULED" if delayed else "JOB_STATE_PENDING", delayed=delayed)
+        undo.append(lambda: self.jobs.pop(id))
+        self._unique.take(job)
+        self._dependencies.add(job, undo)
         return {"id": id}
 
     def _task(self, job: Message) -> Task[Any, Any]:
@@ -233,7 +268,7 @@ class FakeCore:
     async def _run(self, job: Message) -> bool:
         """Run a job until it ends or a limit keeps it from starting, and report whether it started."""
         before = job.get("attempt", 0)
-        while job["state"] not in (*_FINAL, "JOB_STATE_RUNNING"):
+        while job["state"] not in (*FINAL, "JOB_STATE_RUNNING") and not is_blocked(job):
             task = self._task(job)
             if job.get("attempt", 0) - job.get("charged", 0) >= _MAX_UNCOUNTED:
                 raise RuntimeError(f"job {job['id']} was snoozed or released {_MAX_UNCOUNTED} times; the fake client does not wait")
@@ -256,14 +291,17 @@ class FakeCore:
                 self.limits.drop(job, cost, ended.get("snooze", {}))
                 if job["state"] == "JOB_STATE_RUNNING":
                     job["state"] = "JOB_STATE_PENDING"
+                self._dependencies.settle(job)  # it may have been cancelled while it ran
             if error and isinstance(error.__cause__, KeyboardInterrupt):
                 raise error.__cause__
             _record(job, ended)
+            self._dependencies.settle(job)
         return job.get("attempt", 0) > before
 
     async def _attempt(self, task: Task[Any, Any], job: Message) -> Outcome:
         sink = self._outputs[job["id"]] = Recorder()
         payloads = self._config.payloads
+        sink.read_page = lambda after: decode_page(payloads, self._dependencies.page(job, page_request(job["id"], after)))
         try:
             message = payloads.decode_job(job)
             attempt = Run(read(JobInfo, message), sink)
@@ -281,7 +319,7 @@ class FakeCore:
 
 
 def _record(job: Message, ended: Message) -> None:
-    if job["state"] in _FINAL:
+    if job["state"] in FINAL:
         return  # it was cancelled while it ran
     if "success" in ended:
         job.update(state="JOB_STATE_SUCCEEDED", result=ended["success"]["result"])
@@ -305,6 +343,9 @@ class FakeClient(Client):
     A job runs in the calling thread when you wait for it or read its output or, with ``eager=True``, when it is
     enqueued. A failure is logged and stored in the job. Jobs and results must be within the cluster's limits. Delays
     and ``start_within`` are ignored, and any ``memory`` and ``needs`` fit. ``jobs`` lists all enqueued jobs.
+
+    Waiting for a job runs its prerequisites first, and raises NoAnswer for a batch that is not sealed. Unique keys
+    apply, but a debounce time is ignored like any delay, and batches do not expire.
 
     Limits that the test creates with ``set_limit`` apply, on a clock that only ``advance`` and waiting for a job move:
     a wait skips the time for which a rate or a pause delays the job. Shares, weights and affinities have no effect.

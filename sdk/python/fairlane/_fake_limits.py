@@ -26,7 +26,7 @@ def check_job(job: Mapping[str, Any]) -> None:
             continue
         if unit == "text":
             _fits(name, value.encode(), most)
-        elif unit in ("labels", "amounts", "list"):
+        elif unit in ("labels", "amounts", "list", "ids"):
             _holds(len(value) <= most, f"{name} has {len(value)} entries, and the limit is {most}")
         else:
             ms = " ms" if unit in ("duration", "time") else ""
@@ -47,8 +47,18 @@ def check_job(job: Mapping[str, Any]) -> None:
         valid = LIMIT_NAME.fullmatch(name) and (key or not colon) and not _CONTROL.search(key)
         _holds(valid, f"limited_by has {entry!r}; expected name or name:key, without control characters")
     _holds(not (int(values["delay"] or 0) and int(values["run_at"] or 0)), "specify only one of delay and run_at")
+    _check_unique(values)
     if values["lease"] and values["heartbeat"]:
         _holds(int(values["lease"]) >= 3 * int(values["heartbeat"]), "lease must be at least three times heartbeat")
+
+
+def _check_unique(values: Mapping[str, Any]) -> None:
+    debounce, most = int(values["debounce"] or 0), int(values["max_debounce"] or 0)
+    _holds(values["unique"] or not (debounce or values["unique_until"]), "debounce and unique_until require unique")
+    _holds(not most or 0 < debounce <= most, "max_debounce requires debounce, and must not be below it")
+    delayed = int(values["delay"] or 0) or int(values["run_at"] or 0)
+    _holds(not (debounce and delayed), "debounce sets the start time, so omit delay and run_at")
+    _holds(not (debounce and values["unique_until"] == "UNIQUE_UNTIL_ENDED"), "debounce cannot be combined with unique_until=ended")
 
 
 def _fits(name: str, data: bytes, most: int) -> None:

@@ -7,8 +7,8 @@ from datetime import datetime
 from typing import Any, Literal, TypedDict, cast
 
 from ._errors import InvalidArgument
-from ._options import encode_value, unknown_option
-from ._options_gen import Option
+from ._options import encode_value, job_id, job_reference, unknown_option
+from ._options_gen import JobRef, Option
 
 
 class JobFilter(TypedDict, total=False):
@@ -31,6 +31,8 @@ class JobFilter(TypedDict, total=False):
     """Text in the job's last error, ignoring case."""
     retrying: Literal[True]
     """Only scheduled jobs that have a failed attempt."""
+    batch: JobRef
+    """Only the members of this batch."""
 
 
 _SEARCHES = {
@@ -40,15 +42,6 @@ _SEARCHES = {
     "error_contains": "errorContains",
     "retrying": "retrying",
 }
-
-
-def job_id(job: object) -> int:
-    """Check the number of a job."""
-    if isinstance(job, str) and job.isdigit():
-        job = int(job)
-    if not isinstance(job, int) or isinstance(job, bool) or not 0 < job < 1 << 64:
-        raise InvalidArgument(f"{job!r} is not a job ID; expected a positive integer, such as job.id of an enqueued job")
-    return job
 
 
 def _search_value(name: str, value: Any) -> Any:
@@ -75,6 +68,8 @@ def filter_message(selected: JobFilter) -> dict[str, Any]:
         elif name.startswith("enqueued"):
             time = Option("", "enqueuedFromMs" if name == "enqueued_from" else "enqueuedBeforeMs", "time")
             message[time.json] = encode_value(name, value, time)
+        elif name == "batch":
+            message[name] = str(job_reference(name, value))
         elif name in _SEARCHES:
             message[_SEARCHES[name]] = _search_value(name, value)
         else:

@@ -14,6 +14,7 @@ from ._options_gen import JOB, QUEUE, Options, QueueSettings
 
 T = TypeVar("T")
 _NESTED = {name: option for name, option in JOB.items() if option.parent}
+_JOB_FIELDS = ("needs", "cost", "affinity", "unique", "batch")  # options that JobInfo also has as fields
 
 
 def enum_word(text: str) -> str:
@@ -42,7 +43,8 @@ def read(cls: type[T], message: Mapping[str, Any]) -> T:
     values = {known[name][0]: known[name][1](value) for name, value in message.items() if name in known}
     if cls is JobInfo and ("limits" in message or "options" in message):
         values["options"] = decode(_NESTED, message)
-        values.update({name: values["options"][name] for name in ("needs", "cost", "affinity") if name in values["options"]})
+        values.update({name: values["options"][name] for name in _JOB_FIELDS if name in values["options"]})
+        values["after"] = tuple(values["options"].get("after", ()))
         values["limited_by"] = tuple(values["options"].get("limited_by", ()))
     return cls(**values)
 
@@ -54,6 +56,32 @@ class Progress:
     fraction: float = _json("fraction", float, 0.0)
     message: str = _json("message", str, "")
     at: datetime | None = _json("atMs", moment)
+
+
+@dataclass(frozen=True)
+class Prerequisites:
+    """Counts the jobs that a job waits for: those in ``after`` and, for a batch, its members.
+
+    A prerequisite is counted by its outcome once it has finished and its handler has stopped.
+    """
+
+    total: int = _json("total", int, 0)
+    unfinished: int = _json("unfinished", int, 0)
+    succeeded: int = _json("succeeded", int, 0)
+    failed: int = _json("failed", int, 0)
+    timed_out: int = _json("timedOut", int, 0)
+    cancelled: int = _json("cancelled", int, 0)
+    is_batch: bool = _json("isBatch", bool, False)
+    open: bool = _json("open", bool, False)
+    """The job is a batch that has not been sealed."""
+    seal_by: datetime | None = _json("sealByMs", moment)
+    """When the batch expires unless it is sealed."""
+    blocked: bool = _json("blocked", bool, False)
+    """The job is waiting for a prerequisite or for its seal."""
+    cause: int = _json("cause", int, 0)
+    """The prerequisite whose outcome cancelled the job, or 0."""
+    source: int = _json("source", int, 0)
+    """In a manual retry, which waits for nothing: the original job, whose prerequisites these are."""
 
 
 @dataclass(frozen=True)
@@ -113,6 +141,14 @@ class JobInfo:
     """What the job needs loaded, such as a model."""
     affinity_ignored: bool = _json("affinityIgnored", bool, False)
     """Too many shapes were in use when the job was enqueued, so workers do not prefer it for its affinity."""
+    unique: str = ""
+    """The unique key that the job was enqueued with. It may no longer hold it."""
+    after: tuple[int, ...] = ()
+    """The jobs that it was enqueued to wait for."""
+    batch: int = 0
+    """The batch that the job is a member of, or 0."""
+    prerequisites: Prerequisites | None = _json("prerequisites", lambda message: read(Prerequisites, message))
+    """The counts of a batch, or of a job that was enqueued with ``after``."""
 
     @property
     def final(self) -> bool:

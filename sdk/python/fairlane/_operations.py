@@ -9,7 +9,6 @@ from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
 from typing import Any, TypeVar
 
-from ._batches import MAX_JOBS, check_atomic, oversized, send_in_batches
 from ._control import AttemptInfo, UpdatedJob, explaining_old_nodes
 from ._core import Call, Core, Follower, Message, from_bytes, logger
 from ._errors import FairlaneError, InvalidArgument, NoAnswer, body_error, job_error
@@ -19,6 +18,8 @@ from ._messages import Chunk, CoordinatorInfo, Event, JobInfo, Progress, QueueIn
 from ._options import encode, millis
 from ._options_gen import QUEUE, QueueSettings
 from ._payloads import Payloads
+from ._requests import MAX_JOBS, check_atomic, oversized, send_in_batches
+from ._results import LIST_PREREQUISITES, decode_page, page_request
 from ._task import TaskCall
 
 T = TypeVar("T")
@@ -51,7 +52,7 @@ class Operations:
         return transform(value)
 
     async def enqueue(self, job: Message) -> tuple[int, bool]:
-        """Add a job; give its number, and whether an idempotency key made it an older one."""
+        """Add a job; give its number, and whether an idempotency key or a unique key made it an older one."""
         job = await self._transformed(self.payloads.encode_job, job)
         if error := oversized(job):
             raise error
@@ -112,9 +113,14 @@ class Operations:
                 return info
             if clock() >= deadline:
                 raise NoAnswer(f"job {job} did not finish within {seconds:g} s; it is still {info.state}")
-            if info.state == "pending" and clock() >= max(began + HINT, self._next_hint):
+            if clock() < max(began + HINT, self._next_hint):
+                continue
+            if info.state == "pending":
                 self._next_hint = clock() + HINTS
                 await self._hint(job)
+            elif info.prerequisites and info.prerequisites.open and not info.prerequisites.unfinished:
+                self._next_hint = clock() + HINTS
+                logger.warning("batch %d does not start until it is sealed; wait after its with block, or call seal first", job)
 
     async def _hint(self, job: int) -> None:
         """Say that a job waits for something that does not come by itself."""
@@ -148,6 +154,18 @@ class Operations:
         """Cancel a job; False: it had ended before."""
         answer = await self.core.numbered("JobService/Cancel", {"id": str(job)}, self._deadline(), keyed=True)
         return bool(answer.get("cancelled"))
+
+    async def seal(self, job: int) -> bool:
+        """Seal a batch, and report whether this call did it."""
+        with explaining_old_nodes():
+            answer = await self.core.numbered("DependencyService/SealBatch", {"id": str(job)}, self._deadline(), keyed=True)
+        return bool(answer.get("sealed"))
+
+    async def prerequisites(self, job: int, after: int) -> Message:
+        """Read a page of a job's prerequisites with their decoded results."""
+        with explaining_old_nodes():
+            page = await self.core.read(LIST_PREREQUISITES, page_request(job, after), self._deadline())
+        return await self._transformed(lambda stored: decode_page(self.payloads, stored), page)
 
     async def retry(self, job: int, call: TaskCall[Any] | None = None) -> int:
         """Run a job again that did not succeed, and give the number of the new one."""

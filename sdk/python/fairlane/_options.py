@@ -14,10 +14,14 @@ from ._options_gen import ALIASES, OLD_NAMES, Option
 _TYPES: dict[str, type] = {"count": int, "size": int, "bool": bool, "text": str, "labels": Mapping}
 
 
+RELATIONS = ("unique", "unique_until", "debounce", "max_debounce", "after", "when", "batch", "open")
+"""The options that relate a job to other jobs. Schedules and manual retries do not have them."""
+
 _CELERY = {
     "autoretry_for": "use retry_on= in @task",
     "bind": "give the handler a first parameter run: Run",
     "expires": "did you mean start_within?",
+    "link": "enqueue the next job with after=job",
     "rate_limit": 'create a limit with set_limit("name", rate=(10, 60)), and pass limited_by="name"',
     "retry_backoff": "did you mean backoff?",
     "soft_time_limit": "did you mean max_run?",
@@ -45,6 +49,23 @@ def duration(value: object, name: str) -> timedelta:
         with contextlib.suppress(OverflowError, ValueError):  # infinity or NaN
             return timedelta(seconds=value)
     raise InvalidArgument(f"{name} is {value!r}; expected a number of seconds or a timedelta, for example 60 or timedelta(minutes=1)")
+
+
+def job_id(job: object) -> int:
+    """Check the number of a job."""
+    if isinstance(job, str) and job.isdigit():
+        job = int(job)
+    if not isinstance(job, int) or isinstance(job, bool) or not 0 < job < 1 << 64:
+        raise InvalidArgument(f"{job!r} is not a job ID; expected a positive integer, such as job.id of an enqueued job")
+    return job
+
+
+def job_reference(name: str, job: object) -> int:
+    """Return the ID that an option names, directly or as the ``id`` of a handle."""
+    try:
+        return job_id(getattr(job, "id", job))
+    except ValueError:
+        raise InvalidArgument(f"{name} has {job!r}; expected an enqueued job or its ID") from None
 
 
 def current_names(values: Mapping[str, Any]) -> dict[str, Any]:
@@ -93,6 +114,11 @@ def encode_value(name: str, value: Any, option: Option) -> Any:
         return _entries(name, value)
     if option.unit == "rate":
         return _rate(name, value)
+    if option.unit == "id":
+        return str(job_reference(name, value))
+    if option.unit == "ids":
+        jobs = value if isinstance(value, (Sequence, Set)) and not isinstance(value, (str, bytes)) else [value]
+        return [str(id) for id in sorted({job_reference(name, job) for job in jobs})]
     kind = _TYPES[option.unit]
     if not isinstance(value, kind):
         raise InvalidArgument(f"{name} is {value!r}; expected {'a dict' if kind is Mapping else kind.__name__}")
@@ -138,8 +164,10 @@ def decode(table: Mapping[str, Option], message: Mapping[str, Any]) -> Any:
             value = timedelta(milliseconds=int(value))
         elif option.unit == "time":
             value = moment(value)
-        elif option.unit in ("count", "size"):
+        elif option.unit in ("count", "size", "id"):
             value = int(value)
+        elif option.unit == "ids":
+            value = [int(id) for id in value]
         elif option.unit == "rate":
             amount = int(value.get("amount", 0))
             value = (amount, timedelta(milliseconds=int(value["periodMs"]))) if amount else None

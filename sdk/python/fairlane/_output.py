@@ -13,6 +13,7 @@ from ._core import Call, from_bytes, logger
 from ._errors import FairlaneError, body_error
 from ._http import clock, run
 from ._lease import Claim, State
+from ._results import LIST_PREREQUISITES, decode_page, page_request
 from ._run import Cancelled, ClaimLost, Stopped
 
 if TYPE_CHECKING:
@@ -107,6 +108,23 @@ class Output:
     def set_cost(self, cost: int) -> None:
         """Keep the actual cost for the outcome."""
         self.claim.cost = cost
+
+    def prerequisites(self, after: int) -> dict[str, Any]:
+        """Read a page of the job's prerequisites. The request is retried until the handler is told to stop."""
+        session, claim = self._sender.session, self.claim
+
+        def build(_: bool) -> dict[str, Any]:
+            if claim.why:
+                raise claim.why
+            return page_request(claim.id, after)
+
+        try:
+            page = run(session.core.call(LIST_PREREQUISITES, build, call=Call(harmless=True), scope=session.scope))
+        except FairlaneError:
+            if claim.why:
+                raise claim.why from None
+            raise
+        return decode_page(session.core.config.payloads, page)
 
     def why(self, within: float) -> type[Stopped] | None:
         """Tell why the run should end."""

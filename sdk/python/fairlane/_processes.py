@@ -305,6 +305,11 @@ class Pool:
                     claim.output.progress(*rest)
                 elif word == "cost":
                     claim.output.set_cost(*rest)
+                elif word == "prerequisites":
+                    try:
+                        child.send(word, claim.fence, claim.output.prerequisites(*rest))
+                    except (FairlaneError, Stopped) as error:
+                        child.send(word, claim.fence, error)
                 else:
                     with contextlib.suppress(Stopped):
                         claim.output.write(rest[0], True)

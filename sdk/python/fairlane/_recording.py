@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from typing import Any
+
 from ._messages import JobInfo
 from ._run import Cancelled, Run, Stopped
 
@@ -10,6 +13,7 @@ class Recorder:
     """Keeps what a handler writes and reports."""
 
     def __init__(self) -> None:
+        self.read_page: Callable[[int], dict[str, Any]] = lambda _: {}
         self.output = bytearray()
         self.reports: list[tuple[float, str]] = []
         self.cost: int | None = None
@@ -28,6 +32,11 @@ class Recorder:
 
     def set_cost(self, cost: int) -> None:
         self.cost = cost
+
+    def prerequisites(self, after: int) -> dict[str, Any]:
+        if self.stop:
+            raise self.stop
+        return self.read_page(after)
 
     def why(self, within: float) -> type[Stopped] | None:
         return self.stop

@@ -9,12 +9,18 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from numbers import Integral
-from typing import Literal, Protocol
+from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeVar, overload
 
 from ._errors import InvalidArgument
-from ._messages import JobInfo
+from ._messages import JobInfo, Prerequisites
 from ._options import duration
 from ._options_gen import Duration
+from ._results import Cursor, Results
+
+if TYPE_CHECKING:
+    from ._task import Task
+
+T = TypeVar("T")
 
 
 class Stopped(BaseException):
@@ -127,6 +133,7 @@ class Sink(Protocol):
     def progress(self, fraction: float, message: str) -> None: ...
     def why(self, within: float) -> type[Stopped] | None: ...
     def set_cost(self, cost: int) -> None: ...
+    def prerequisites(self, after: int) -> dict[str, Any]: ...
 
 
 class Run:
@@ -202,6 +209,25 @@ class Run:
     def fire_time(self) -> datetime | None:
         """The planned time of a scheduled run, which is the same for every attempt. None if no schedule enqueued the job."""
         return self.job.fire_time
+
+    @property
+    def prerequisites(self) -> Prerequisites:
+        """The number of jobs in ``after`` and of the batch's members, by outcome. All are 0 if the job waited for none."""
+        return self.job.prerequisites or Prerequisites()
+
+    @overload
+    def results(self, task: None = None, *, allow_missing: bool = False) -> Results[Any]: ...
+    @overload
+    def results(self, task: Task[Any, T], *, allow_missing: bool = False) -> Results[T]: ...
+    def results(self, task: Task[Any, Any] | None = None, *, allow_missing: bool = False) -> Results[Any]:
+        """Iterate over the jobs in ``after`` and then the batch's members, by ascending ID, with ``for`` or ``async for``.
+
+        Each has a ``state``, and a ``result`` or an ``error``. With ``task``, results are decoded into its return type.
+        Pages are read as needed. Raises ResultsMissing if some of the jobs have been deleted, unless ``allow_missing``
+        is true, and ClaimLost, Cancelled or Draining if the handler should stop.
+        """
+        fetch = self._sink.prerequisites if self.prerequisites.total else lambda _: dict[str, Any]()
+        return Results(Cursor(self.id, task, allow_missing), fetch)
 
     def will_retry(self, error: BaseException) -> bool:
         """Return whether the job runs again if the handler raises ``error``, unless it is cancelled or expires first."""

@@ -13,7 +13,7 @@ from inspect import Parameter
 from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Protocol, TypeVar, cast, overload
 
 from ._errors import InvalidArgument
-from ._options import current_names, encode
+from ._options import RELATIONS, current_names, encode
 from ._options_gen import JOB, SCHEDULE, Options, ScheduleOptions
 from ._recording import RecordingRun
 from ._run import Run
@@ -156,7 +156,8 @@ class Task(Generic[A, R]):
 
     def merged_options(self, options: Mapping[str, Any]) -> dict[str, Any]:
         """Return the task's defaults, overridden by ``options``."""
-        return {**current_names(self.defaults), **current_names(options)}
+        user = getattr(options.get("batch"), "_members_user", "")  # a member must have its batch's user
+        return {**current_names(self.defaults), **({"user": user} if user else {}), **current_names(options)}
 
     def message(self, args: Any, options: Mapping[str, Any], *, check_only: bool = False) -> dict[str, Any]:
         """Build the API message for a job."""
@@ -183,9 +184,11 @@ class Task(Generic[A, R]):
         """Build the API message for a schedule."""
         if not isinstance(spec, str):
             raise InvalidArgument(f'the spec of the schedule {name} is {spec!r}; expected a string, such as "0 2 * * *" or "@every 90s"')
+        if given := [key for key in RELATIONS if key in options]:
+            raise InvalidArgument(f"the schedule {name} cannot have {given[0]}; omit it, or let the schedule's handler enqueue such a job")
         own = {key: value for key, value in options.items() if key in SCHEDULE}
         job = self.message(args, {key: value for key, value in options.items() if key not in SCHEDULE})
-        return {"name": name, "spec": spec, "job": job, **encode(SCHEDULE, own)}
+        return {"name": name, "spec": spec, "job": without_relations(job), **encode(SCHEDULE, own)}
 
     def read_args(self, job: Mapping[str, Any]) -> Any:
         """Decode the first argument of a claimed job."""
@@ -259,6 +262,13 @@ class FunctionTask(Task[Any, R], Generic[P, R]):
         @overload
         def schedule(self: TakesOne[A, Any], name: str, spec: str, args: A, **options: Unpack[ScheduleOptions]) -> None: ...
         def schedule(self, name: str, spec: str, args: Any = NO_ARGS, **options: Unpack[ScheduleOptions]) -> None: ...
+
+
+def without_relations(job: Mapping[str, Any]) -> dict[str, Any]:
+    """Copy a job's message without the options that relate it to other jobs."""
+    dropped = {JOB[name].json for name in RELATIONS}
+    options = {name: value for name, value in job.get("options", {}).items() if name not in dropped}
+    return {**{name: value for name, value in job.items() if name != "options"}, **({"options": options} if options else {})}
 
 
 def task_and_args(given: Any, args: Any) -> tuple[Task[Any, Any], Any]:

@@ -7,11 +7,16 @@ import random
 import shutil
 import subprocess
 import tempfile
-from collections.abc import Generator
+from collections.abc import Generator, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
+from typing import Any
 
+from ._core import from_bytes
 from ._fake import FakeAsyncClient, FakeClient
+from ._messages import JobInfo, Prerequisites
 from ._recording import RecordingRun
+from ._values import write_result
 
 __all__ = ["FakeAsyncClient", "FakeClient", "FakeRun", "cluster"]
 
@@ -20,7 +25,23 @@ class FakeRun(RecordingRun):
     """A run for calling a handler directly in a test: ``resize(Resize(url), FakeRun())``.
 
     ``output`` and ``reports`` record the handler's output and progress reports, and ``actual_cost`` its ``set_cost``.
+    ``results`` are the outcomes of the job's prerequisites: a return value for each job that succeeded, and an
+    exception for each that failed.
     """
+
+    def __init__(self, job: JobInfo | None = None, *, results: Sequence[object] = ()) -> None:
+        super().__init__(job)
+        if results:
+            jobs = [{"id": self.id + place, **_prerequisite(outcome)} for place, outcome in enumerate(results, 1)]
+            failed = sum("error" in one for one in jobs)
+            self.job = replace(self.job, prerequisites=Prerequisites(total=len(jobs), succeeded=len(jobs) - failed, failed=failed))
+            self._recorder.read_page = lambda _: {"jobs": jobs}
+
+
+def _prerequisite(outcome: object) -> dict[str, Any]:
+    if isinstance(outcome, BaseException):
+        return {"state": "JOB_STATE_FAILED", "error": f"{type(outcome).__name__}: {outcome}"}
+    return {"state": "JOB_STATE_SUCCEEDED", "result": from_bytes(write_result(outcome, type(outcome)).encoded)}
 
 
 @contextmanager

@@ -28,7 +28,7 @@ class DjangoTest(ProgramTest):
         return self.start("manage.py", "fairlane_worker", "--lanes", f"{self.queue}:1", *flags, **environment)
 
     def test_own_tasks(self):
-        self.assertIn("Ran 6 tests", self.succeed("manage.py", "test", "own_tasks"))
+        self.assertIn("Ran 7 tests", self.succeed("manage.py", "test", "own_tasks"))
 
     def test_builtin_tasks(self):
         self.needs_django_6()

@@ -122,6 +122,27 @@ def several_arguments(client: Client) -> None:
     client.enqueue(cleanup, 1)  # type: ignore  # pyright: ignore
 
 
+def batches(client: Client, run: Run) -> None:
+    with client.batch(plain, 1, when="ended") as batch:
+        member = batch.enqueue(resize, Resize("u"))
+        assert_type(member.wait(), Thumb)
+        batch.enqueue(resize, "u")  # type: ignore  # pyright: ignore
+    assert_type(batch.job.wait(), str)
+    client.enqueue(cleanup, after=[batch, member, 7], unique="k", debounce=timedelta(seconds=5))
+    client.enqueue(cleanup, after=[cleanup])  # type: ignore  # pyright: ignore
+    assert_type([one.result for one in run.results(resize)], list[Thumb])
+    assert_type([one.result for one in batch.job.results(resize)], list[Thumb])
+    for untyped in run.results():
+        len(untyped.result)
+
+
+async def async_batches(client: AsyncClient, run: Run) -> None:
+    async with client.batch(cleanup) as batch:
+        assert_type(await (await batch.enqueue(plain, 1)).wait(), str)
+    assert_type(await (await client.batch(plain, 1)).job.wait(), str)
+    assert_type([one.result async for one in run.results(plain)], list[str])
+
+
 async def loop(client: AsyncClient) -> None:
     job = await client.enqueue(resize, Resize("u"))
     assert_type(await job.wait(), Thumb)

@@ -20,8 +20,8 @@ from django.utils import timezone
 from .._discovery import members
 from .._enqueue import NewJob
 from .._errors import FairlaneError, InvalidArgument
-from .._filters import job_id
 from .._messages import JobInfo
+from .._options import job_id
 from .._options_gen import Options
 from .._task import Task, TaskCall
 from ._adapter import Adapter, adapters, declare, payload, signature

@@ -46,6 +46,18 @@ class WorkerTest(TransactionTestCase):
             with self.assertRaisesRegex(FairlaneError, "FL1216"):
                 enqueue_on_commit(add, ["c"], idempotency_key="once")
 
+    def test_on_commit_with_batches(self):
+        with override_settings(FAIRLANE={"FAKE": True}):
+            with get_client().batch(count, "", user="ana") as batch, transaction.atomic():
+                enqueue_on_commit(add, ["a"], batch=batch, unique="a")
+                with self.assertRaises(KeyError), transaction.atomic():
+                    enqueue_on_commit(add, ["rolled back"], batch=batch)
+                    raise KeyError
+            self.assertEqual(batch.job.wait(), 1)
+            with self.assertRaisesRegex(InvalidArgument, "its transaction"), transaction.atomic(), get_client().batch(count, "") as early:
+                enqueue_on_commit(add, ["b"], batch=early)
+            self.assertEqual(early.job.get().state, "cancelled")
+
     def test_a_plain_worker_replaces_broken_connections_and_rolls_back_open_transactions(self):
         for processes in (False, True):
             with Worker(get_client(), f"{QUEUE}:1", [count, count_async], processes=processes):

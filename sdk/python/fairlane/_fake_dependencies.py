@@ -1,0 +1,165 @@
+"""Dependencies and batches in the fake clients. A test compares them with a real cluster."""
+
+from __future__ import annotations
+
+import threading
+from collections import defaultdict, deque
+from collections.abc import Callable, Mapping
+
+from ._core import Message
+from ._errors import BatchClosed, FairlaneError, NoAnswer
+from ._fake_control import FINAL, is_blocked, is_settled, now_ms
+from ._fake_limits import _holds
+from ._fake_unique import Undo, replace_job
+from ._messages import enum_word
+
+_SEAL_WITHIN_MS = 24 * 3600 * 1000
+
+
+def _counted(counts: Message, **changes: int) -> Message:
+    return {**counts, **{name: counts.get(name, 0) + change for name, change in changes.items()}}
+
+
+class FakeDependencies:
+    """The edges between ``jobs``. ``unblocked`` is called with each job that no longer waits."""
+
+    def __init__(self, jobs: Mapping[str, Message], unblocked: Callable[[Message], object]) -> None:
+        self._jobs = jobs
+        self._unblocked = unblocked
+        self._prerequisites: defaultdict[str, list[str]] = defaultdict(list)  # by dependent, in ascending order
+        self._unfinished: defaultdict[str, deque[str]] = defaultdict(deque)  # the same, without leading finished jobs
+        self._dependents: defaultdict[str, list[str]] = defaultdict(list)  # that have not counted the prerequisite yet
+        self._lock = threading.RLock()
+
+    def _named(self, id: str, new: Message) -> Message:
+        job = self._jobs.get(id)
+        if not job or job.get("user", "") != new.get("user", ""):
+            raise FairlaneError("UNKNOWN_JOB", f"job {id} does not exist, or belongs to another user", code="FL1202")
+        return job
+
+    def check(self, new: Message) -> None:
+        """Raise the error with which the cluster would reject a job's references."""
+        options = new.get("options", {})
+        after = [self._named(id, new) for id in options.get("after", ())]
+        if id := options.get("batch"):
+            batch = self._named(id, new)
+            _holds(batch.get("options", {}).get("open"), f"job {id} is not a batch; create one with Client.batch")
+            if not is_blocked(batch):
+                raise BatchClosed("BATCH_CLOSED", f"batch {id} no longer accepts members; create a new batch", code="FL1206")
+            fellows = all(job.get("options", {}).get("batch") == id for job in after)
+            _holds(fellows, f"a member of batch {id} can wait only for other members of that batch")
+
+    def add(self, job: Message, undo: Undo) -> None:
+        """Link a new job to its prerequisites and its batch. ``start`` must follow once the request is accepted."""
+        options = job.get("options", {})
+        if options.get("after") or options.get("open"):
+            batch = {"isBatch": True, "open": True, "sealByMs": now_ms() + _SEAL_WITHIN_MS} if options.get("open") else {}
+            job.update(state="JOB_STATE_SCHEDULED", prerequisites={"blocked": True, **batch})
+        for id in sorted(set(options.get("after", ())), key=int):
+            self._link(id, job, undo)
+        if options.get("batch"):
+            self._link(job["id"], self._jobs[options["batch"]], undo)
+
+    def _link(self, id: str, dependent: Message, undo: Undo) -> None:
+        with self._lock:
+            for edges, item in (
+                (self._prerequisites[dependent["id"]], id),
+                (self._unfinished[dependent["id"]], id),
+                (self._dependents[id], dependent["id"]),
+            ):
+                edges.append(item)
+                undo.append(edges.pop)
+            replace_job(dependent, {**dependent, "prerequisites": _counted(dependent["prerequisites"], total=1, unfinished=1)}, undo)
+
+    def start(self, job: Message) -> None:
+        """Count the prerequisites of a new job that have already finished."""
+        for id in job.get("options", {}).get("after", ()):
+            if id in self._jobs:
+                self.settle(self._jobs[id])
+
+    def settle(self, job: Message) -> None:
+        """Tell a job's dependents its outcome, if it has finished and its handler has returned."""
+        with self._lock:
+            work = [job]
+            while work:
+                job = work.pop()
+                for id in self._dependents.pop(job["id"], ()) if is_settled(job) else ():
+                    if (dependent := self._jobs.get(id)) and self._count(dependent, job):
+                        work.append(dependent)
+
+    def _count(self, dependent: Message, job: Message) -> bool:
+        """Count one outcome, and report whether it cancelled the dependent."""
+        outcome = enum_word(job["state"])
+        dependent["prerequisites"] = _counted(dependent["prerequisites"], unfinished=-1, **{outcome: 1})
+        if is_blocked(dependent) and outcome != "succeeded" and dependent["options"].get("when") != "WHEN_ENDED":
+            self._cancel(dependent, cause=job["id"])
+            dependent["error"] = f"cancelled: prerequisite job {job['id']} {'failed' if outcome == 'failed' else 'was cancelled'}"
+            return True
+        self._release(dependent)
+        return False
+
+    def _release(self, job: Message) -> None:
+        counts = job["prerequisites"]
+        if is_blocked(job) and not counts.get("unfinished") and not counts.get("open"):
+            job["prerequisites"] = {**counts, "blocked": False}
+            job["state"] = "JOB_STATE_SCHEDULED" if job.get("delayed") else "JOB_STATE_PENDING"
+            self._unblocked(job)
+
+    def _cancel(self, job: Message, **fields: str) -> None:
+        job["state"] = "JOB_STATE_CANCELLED"
+        if "prerequisites" in job:
+            job["prerequisites"] = {**job["prerequisites"], "blocked": False, "sealByMs": 0, **fields}
+
+    def cancel(self, job: Message) -> bool:
+        """Cancel a job and, if it is a batch, its members. Report whether the job was unfinished."""
+        with self._lock:
+            cancelled: list[Message] = []
+            work = [job]
+            while work:
+                if (job := work.pop())["state"] not in FINAL:
+                    self._cancel(job)
+                    cancelled.append(job)
+                    work += [
+                        self._jobs[id] for id in self._prerequisites.get(job["id"], ()) if id in self._jobs and int(id) > int(job["id"])
+                    ]
+            for job in cancelled:
+                self.settle(job)
+            return bool(cancelled)
+
+    def seal(self, job: Message) -> Message:
+        """Answer SealBatch."""
+        with self._lock:
+            _holds(job.get("options", {}).get("open"), f"job {job['id']} is not a batch; create one with Client.batch")
+            sealed = job["prerequisites"]["open"] and job["state"] not in FINAL
+            if sealed:
+                job["prerequisites"] = {**job["prerequisites"], "open": False, "sealByMs": 0}
+                self._release(job)
+            return {"sealed": sealed, "state": job["state"]}
+
+    def next_prerequisite(self, job: Message) -> Message | None:
+        """Return the prerequisite to run for a blocked job. None means that another thread is about to unblock it."""
+        with self._lock:
+            unfinished = self._unfinished[job["id"]]
+            while unfinished and (unfinished[0] not in self._jobs or is_settled(self._jobs[unfinished[0]])):
+                unfinished.popleft()
+            if not unfinished and is_blocked(job) and job["prerequisites"].get("open"):
+                raise NoAnswer(f"batch {job['id']} cannot start, because it is not sealed; wait after its with block, or call seal first")
+            return self._jobs[unfinished[0]] if unfinished else None
+
+    def check_deletable(self, job: Message) -> None:
+        """Raise the cluster's error for a member whose batch may still read its result."""
+        batch = self._jobs.get(job.get("options", {}).get("batch", ""))
+        if batch and batch["state"] not in FINAL:
+            raise FairlaneError("WRONG_STATE", f"job {job['id']} is kept until its batch {batch['id']} finishes", code="FL1203")
+
+    def page(self, job: Message, request: Message) -> Message:
+        """Answer ListPrerequisites."""
+        ids = self._prerequisites.get(job.get("prerequisites", {}).get("source") or job["id"], [])
+        kept = [id for id in ids if id in self._jobs]
+        rest = [id for id in kept if int(id) > int(request["afterId"])]
+        listed = rest[: request["limit"]]
+        return {
+            "jobs": [{name: value for name, value in self._jobs[id].items() if name not in ("json", "data")} for id in listed],
+            "nextAfterId": listed[-1] if len(rest) > len(listed) else "0",
+            "missing": len(ids) - len(kept),
+        }
