@@ -1,9 +1,10 @@
 // Studio is a picture queue that several users share. The API key in FAIRLANE_API_KEY identifies
 // the user; README.md explains how to create the keys.
 //
-//	go run . paint "a red fox"    # enqueues a picture and prints its job ID
-//	go run . wall                 # shows the queue as this user may see it
-//	go run . print                # runs the painter, a worker, until Ctrl-C
+//	go run . paint "a red fox"        # enqueues a picture and prints its job ID
+//	go run . album pets.zip cat dog   # paints a batch of pictures and saves them as an archive
+//	go run . wall                     # shows the queue as this user may see it
+//	go run . print                    # runs the painter, a worker, until Ctrl-C
 package main
 
 import (
@@ -44,6 +45,10 @@ func run(ctx context.Context, args []string) error {
 			fmt.Println(job.ID)
 		}
 		return err
+	case "album":
+		if len(args) > 1 {
+			return orderAlbum(ctx, cluster, args[1], args[2:])
+		}
 	case "wall":
 		return wall(ctx, cluster)
 	case "print":
@@ -51,9 +56,10 @@ func run(ctx context.Context, args []string) error {
 		paint.Handle(w, func(_ context.Context, job *fairlane.Job[prompt]) (string, error) {
 			return "[" + job.Args.Text + "]", nil
 		})
+		makeZip.Handle(w, zipPictures)
 		return w.Run(ctx)
 	}
-	return fmt.Errorf("usage: studio paint TEXT | wall | print")
+	return fmt.Errorf("usage: studio paint TEXT | album FILE TEXT... | wall | print")
 }
 
 // wall prints the number of pending pictures, and how many of them belong to the caller.

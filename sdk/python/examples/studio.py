@@ -18,10 +18,19 @@ def draw(prompt: str, run: Run) -> str:
     return f"/pictures/{run.id}.png"
 
 
+@task("studio.zip", queue="studio")
+def make_zip(name: str, run: Run) -> str:
+    pictures = [one.result for one in run.results(draw) if one.succeeded]
+    return f"{name} has {len(pictures)} of {run.prerequisites.total} pictures"  # placeholder for writing the archive
+
+
 if __name__ == "__main__":
-    wishes = [("ana", "a cat"), ("ana", "a dog"), ("ana", "a cow"), ("ben", "a ship"), ("cleo", "a tree")]
     with Client() as fl:
-        jobs = [fl.enqueue(draw, prompt, user=user) for user, prompt in wishes]
-        with Worker(fl, "studio:1", [draw]):  # one GPU, so one slot
+        with fl.batch(make_zip, "animals.zip", user="ana", when="ended") as album:  # zipped even if some pictures fail
+            for prompt in ("a cat", "a dog", "a cow"):
+                album.enqueue(draw, prompt)
+        jobs = [fl.enqueue(draw, "a ship", user="ben"), fl.enqueue(draw, "a tree", user="cleo")]
+        with Worker(fl, "studio:1", [draw, make_zip]):  # one GPU, so one slot
             for job in jobs:
                 job.wait()
+            print(album.job.wait())

@@ -31,7 +31,8 @@ class ExamplesTest(unittest.TestCase):
     def test_studio(self) -> None:
         out = subprocess.run([sys.executable, EXAMPLES / "studio.py"], capture_output=True, text=True, timeout=60)
         self.assertEqual((out.returncode, out.stderr), (0, ""))
-        self.assertEqual(out.stdout.split("\n")[:-1], ["ana: a cat", "ben: a ship", "cleo: a tree", "ana: a dog", "ana: a cow"])
+        drawn = ["ana: a cat", "ben: a ship", "cleo: a tree", "ana: a dog", "ana: a cow"]
+        self.assertEqual(out.stdout.splitlines(), [*drawn, "animals.zip has 3 of 3 pictures"])
 
     def test_agents(self) -> None:
         call: Task[dict[str, object], str] = Task("agent.call", queue="calls")
