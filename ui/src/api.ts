@@ -23,7 +23,19 @@ export interface Job {
   memoryBytes?: string;
   /** reservedBytes is set only if the cluster rounded memoryBytes up. */
   reservedBytes?: string;
-  options?: { needs?: Record<string, number>; limitedBy?: string[]; cost?: string; affinity?: string };
+  options?: {
+    needs?: Record<string, number>;
+    limitedBy?: string[];
+    cost?: string;
+    affinity?: string;
+    unique?: string;
+    uniqueUntil?: string;
+    after?: string[];
+    when?: string;
+    batch?: string;
+    open?: boolean;
+  };
+  prerequisites?: Prerequisites;
   affinityIgnored?: boolean;
   startByMs?: string;
   attempt?: number;
@@ -50,6 +62,23 @@ export interface Job {
   cancelledBy?: string;
   redacted?: boolean;
   waitReason?: string;
+}
+
+/** Prerequisites counts the jobs in options.after and a batch's members. */
+export interface Prerequisites {
+  total?: string;
+  unfinished?: string;
+  succeeded?: string;
+  failed?: string;
+  timedOut?: string;
+  cancelled?: string;
+  /** open: the job is a batch that was not sealed. */
+  open?: boolean;
+  sealByMs?: string;
+  blocked?: boolean;
+  /** cause is the prerequisite that cancelled the job. source is the original job of a manual retry. */
+  cause?: string;
+  source?: string;
 }
 
 export interface Counts {
@@ -179,6 +208,7 @@ export interface Constraint {
   jobKind?: string;
   resource?: string;
   limit?: string;
+  jobs?: string[];
 }
 
 export interface Change {

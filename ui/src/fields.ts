@@ -5,7 +5,19 @@ export interface Field {
   name: string;
   /** path leads from the form's message to the value. */
   path: string[];
-  unit: "count" | "duration" | "time" | "size" | "bool" | "word" | "text" | "labels" | "amounts" | "list";
+  unit:
+    | "count"
+    | "duration"
+    | "time"
+    | "size"
+    | "bool"
+    | "word"
+    | "text"
+    | "labels"
+    | "amounts"
+    | "list"
+    | "id"
+    | "ids";
   help: string;
   min?: bigint;
   max?: bigint;
@@ -95,6 +107,21 @@ function parseNumber(field: Field, text: string): string {
   return String(value);
 }
 
+function parseId(field: Field, text: string): string {
+  if (/^[1-9]\d*$/.test(text) && BigInt(text) < 2n ** 64n) return text;
+  throw new FieldError(
+    field.name,
+    `enter ${field.unit === "id" ? "one job ID, such as 41" : "job IDs, such as 41, 42"}.`,
+  );
+}
+
+function parseIds(field: Field, text: string): string[] {
+  const ids = new Set(text.match(/[^\s,]+/g) ?? [text]);
+  if (field.max !== undefined && ids.size > field.max)
+    throw new FieldError(field.name, `enter at most ${field.max} job IDs.`);
+  return [...ids].map((id) => parseId(field, id));
+}
+
 /** quote writes text as a JSON string if it would be ambiguous in a name=value line. */
 const quote = (text: string): string => (/^["\s]|[=\r\n]|\s$/.test(text) ? JSON.stringify(text) : text);
 
@@ -136,7 +163,10 @@ export function formatField(field: Field, message: object): string {
   if (value === undefined) return "";
   switch (field.unit) {
     case "text":
+    case "id":
       return value as string;
+    case "ids":
+      return (value as string[]).join(", ");
     case "bool":
       return value ? "true" : "";
     case "word":
@@ -163,6 +193,10 @@ export function parseField(field: Field, text: string): unknown {
   switch (field.unit) {
     case "text":
       return text;
+    case "id":
+      return parseId(field, text.trim());
+    case "ids":
+      return parseIds(field, text);
     case "bool":
       return true;
     case "word":

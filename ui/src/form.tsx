@@ -125,6 +125,7 @@ const syntax: Partial<Record<Field["unit"], string>> = {
   labels: "One name=value per line.",
   amounts: "One name=count per line.",
   list: "One per line.",
+  ids: "Job IDs, separated by commas or spaces.",
   time: "In your browser's time zone.",
 };
 

@@ -3,6 +3,7 @@ import { applyEdits, type Field, FieldError, type Message, type Texts } from "./
 import { live } from "./live.js";
 import { jobFields } from "./options.gen.js";
 import { may, stateOf } from "./parts.js";
+import { num } from "./words.js";
 
 // The changes that can be made to one job, to selected jobs, or to all that match a filter.
 
@@ -40,7 +41,8 @@ export const runNow: Action = {
   phrase: (jobs) => `Run ${jobs} now`,
   verb: "Run",
   past: "Ended the delay of",
-  explanation: "The delay or backoff ends now. Limits, coordinators and paused queues still apply.",
+  explanation:
+    "The delay or backoff ends now. Prerequisites, limits, coordinators and paused queues still apply.",
   command: "run-now",
   states: ["scheduled"],
   update: () => ({ runNow: true }),
@@ -87,7 +89,8 @@ export const cancel: Action = {
   phrase: (jobs) => `Cancel ${jobs}`,
   verb: "Cancel",
   past: "Cancelled",
-  explanation: "Workers are told to stop the jobs that are running.",
+  explanation:
+    "Workers are told to stop the jobs that are running. Cancelling a batch also cancels its members.",
   method: "JobService/Cancel",
   bulkMethod: "JobService/CancelMany",
   command: "cancel",
@@ -100,7 +103,7 @@ export const retry: Action = {
   verb: "Retry",
   past: "Retried",
   explanation:
-    "Each is retried as a new job that links to the original. Jobs that were already retried are skipped.",
+    "Each is retried as a new job that links to the original. A retry is in no batch and waits for no prerequisites. Jobs that were already retried are skipped.",
   method: "JobService/Retry",
   bulkMethod: "JobService/RetryMany",
   command: "retry",
@@ -126,9 +129,15 @@ export const actions = [runNow, changePriority, changeStart, cancel, retry, remo
 /** canWrite reports whether the caller can create and change jobs of a user, or of any user. */
 export const canWrite = (user = live.me?.key?.users?.[0] ?? live.me?.name): boolean => !may({ user });
 
+/** isOnlyBlocked reports whether a job waits for prerequisites and has no delay that could be ended. */
+const isOnlyBlocked = (job: Job): boolean => !!job.prerequisites?.blocked && num(job.dueMs) <= live.now();
+
 /** allows reports whether both the job's state and the caller's key allow an action. */
 export const allows = (action: Action, job: Job): boolean =>
-  !may(job) && action.states.includes(stateOf(job)) && !(action === retry && job.retriedAs);
+  !may(job) &&
+  action.states.includes(stateOf(job)) &&
+  !(action === retry && job.retriedAs) &&
+  !(action === runNow && isOnlyBlocked(job));
 
 /** changeJob applies an action to one job, and returns whether that changed it. */
 export async function changeJob(action: Action, id: string, update?: Message): Promise<boolean> {

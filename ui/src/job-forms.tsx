@@ -1,4 +1,6 @@
+import type { VNode } from "preact";
 import { change, type Job } from "./api.js";
+import { CancelBatch, SealButton } from "./batch-forms.js";
 import { applyEdits, type Field, isNested, type Texts } from "./fields.js";
 import { Form, Inputs, openForm, PayloadInput, Section } from "./form.js";
 import {
@@ -31,6 +33,9 @@ export const kindField: Field = {
 
 const isBasic = ({ name }: Field): boolean => ["kind", "queue", "user", "priority"].includes(name);
 
+const isLink = ({ name }: Field): boolean =>
+  ["unique", "unique_until", "debounce", "max_debounce", "after", "when", "batch", "open"].includes(name);
+
 /** JobInputs edits a new job, or the job of a schedule. */
 export const JobInputs = ({ fields }: { fields: Field[] }) => (
   <>
@@ -40,8 +45,13 @@ export const JobInputs = ({ fields }: { fields: Field[] }) => (
       <Inputs fields={fields.filter((field) => !isBasic(field) && !isNested(field))} />
     </Section>
     <Section title="Retries, timeouts and resources">
-      <Inputs fields={fields.filter(isNested)} />
+      <Inputs fields={fields.filter((field) => isNested(field) && !isLink(field))} />
     </Section>
+    {fields.some(isLink) && (
+      <Section title="Unique jobs, dependencies and batches">
+        <Inputs fields={fields.filter(isLink)} />
+      </Section>
+    )}
   </>
 );
 
@@ -81,6 +91,16 @@ export function NewJob({ queue }: { queue?: string }) {
   return <Act act={open}>New job…</Act>;
 }
 
+/** isLinked reports whether a job has options that its retry does not get. */
+const isLinked = ({ options: o }: Job): boolean => !!(o?.unique ?? o?.after ?? o?.batch ?? o?.open);
+
+const Unlinked = () => (
+  <p>
+    The new job does not wait for the original's prerequisites, does not join its batch, and has no unique
+    key.
+  </p>
+);
+
 const EditAndRetry = ({ job }: { job: Job }) => (
   <Form
     wide
@@ -92,6 +112,7 @@ const EditAndRetry = ({ job }: { job: Job }) => (
     }
   >
     <p>This creates a new job with the same options and the payload below. Job {job.id} keeps its payload.</p>
+    {isLinked(job) && <Unlinked />}
     <PayloadInput rows={12} />
   </Form>
 );
@@ -114,6 +135,7 @@ export function JobButtons({ job, done }: { job: Job; done: () => void }) {
         {label}
       </Act>
     );
+  const confirmed = (action: Action, form: VNode) => button(action, () => openForm(form), `${action.label}…`);
   const withDialog = (action: Action, initialEdits?: Texts) => {
     const form = (
       <Form
@@ -126,15 +148,27 @@ export function JobButtons({ job, done }: { job: Job; done: () => void }) {
         {action.fields && <Inputs fields={action.fields} />}
       </Form>
     );
-    return button(action, () => openForm(form), `${action.label}…`);
+    return confirmed(action, form);
   };
+  const blocked = job.prerequisites?.blocked,
+    retryJob = () => createJob(retry.method, { id });
   return (
     <span class="job-actions">
-      {button(runNow)}
+      <SealButton job={job} done={done} />
+      {button(runNow, undefined, blocked ? "End delay" : runNow.label)}
       {withDialog(changePriority, { priority: String(job.priority ?? 0) })}
       {withDialog(changeStart)}
-      {button(cancel)}
-      {button(retry, () => createJob(retry.method, { id }))}
+      {blocked && job.options?.open
+        ? confirmed(cancel, <CancelBatch job={job} submit={() => apply(cancel)} />)
+        : button(cancel)}
+      {isLinked(job)
+        ? confirmed(
+            retry,
+            <Form title={`Retry job ${id}?`} confirm="Retry" submit={retryJob}>
+              <Unlinked />
+            </Form>,
+          )
+        : button(retry, retryJob)}
       {allows(retry, job) && <Act act={() => openForm(<EditAndRetry job={job} />)}>Edit and retry…</Act>}
       {job.retriedAs && (
         <a class="btn" href={to(["jobs", job.retriedAs])}>

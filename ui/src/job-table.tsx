@@ -21,7 +21,7 @@ export const JobState = ({ of }: { of: string }) =>
     <State of={of} />
   );
 
-function Details({ job }: { job: Job }) {
+export function Details({ job }: { job: Job }) {
   const state = shownState(job);
   if (state === "running")
     return <>{stripAnsi([job.worker, job.progress?.message].filter(Boolean).join(", "))}</>;

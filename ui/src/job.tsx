@@ -9,6 +9,7 @@ import { JobState, shownState } from "./job-table.js";
 import { live, type Reading, useReading } from "./live.js";
 import { At, JobLink, Lasts, LimitedBy, Panel, Said, stateOf, User } from "./parts.js";
 import { decodeText } from "./payload.js";
+import { PrerequisitesPanel, readRelated, type Related } from "./prerequisites.js";
 import { place, to } from "./route.js";
 import { amount, bytes, count, num, term } from "./words.js";
 import { readWhy, type Waiting, WhyWaiting } from "./why.js";
@@ -20,17 +21,19 @@ interface Data {
   steps: Step[];
   waiting?: Waiting;
   attempts?: AttemptList;
+  related: Related;
 }
 
 async function readJob(id: string, signal: AbortSignal): Promise<Data> {
   const { job } = await read<{ job: Job }>("JobService/Get", { id }, signal);
   const attempts = job.attempt && !job.redacted ? await readAttempts(id, signal) : undefined;
+  const related = await readRelated(job, signal);
   if (["pending", "scheduled"].includes(stateOf(job))) {
     const waiting = await readWhy(job, signal);
-    return { job, steps: waiting.why.steps ?? [], waiting, attempts };
+    return { job, steps: waiting.why.steps ?? [], waiting, attempts, related };
   }
   const why = await read<Why>("JobService/Why", { id }, signal);
-  return { job, steps: why.steps ?? [], attempts };
+  return { job, steps: why.steps ?? [], attempts, related };
 }
 
 export function JobView({ id }: { id: string }) {
@@ -38,7 +41,10 @@ export function JobView({ id }: { id: string }) {
     "job " + id,
     (signal) => readJob(id, signal),
     // A job that waits depends on all others; another one on its own events alone.
-    (event) => event.job === id || reading.data?.waiting !== undefined,
+    (event) =>
+      event.job === id ||
+      reading.data?.waiting !== undefined ||
+      !!reading.data?.job.prerequisites?.unfinished,
   );
   const { data, error } = reading;
   if (error && ["UNKNOWN_JOB", "INVALID_ARGUMENT", "MALFORMED"].includes(reasonOf(error) ?? ""))
@@ -74,13 +80,17 @@ export function JobView({ id }: { id: string }) {
 }
 
 function Body({ data, done }: { data: Data; done: () => void }) {
-  const { job, steps, waiting, attempts } = data,
+  const { job, steps, waiting, attempts, related } = data,
     state = stateOf(job);
-  const failed = state === "failed" || state === "timed_out";
+  const failed = state === "failed" || state === "timed_out",
+    prerequisites = <PrerequisitesPanel job={job} related={related} />;
   return (
     <>
       {place().query.has("deduplicated") && (
-        <p role="status">No new job was created, because this job already has that idempotency key.</p>
+        <p role="status">
+          No new job was created, because this job already has that idempotency key
+          {job.options?.unique && " or unique key"}.
+        </p>
       )}
       <div class="row base text">
         <b>{job.kind ?? "another user's job"}</b>
@@ -111,7 +121,21 @@ function Body({ data, done }: { data: Data; done: () => void }) {
           </div>
         </section>
       )}
-      {waiting && <WhyWaiting job={job} waiting={waiting} done={done} />}
+      {job.prerequisites?.cause && (
+        <p class="lead">
+          <b>
+            This job was cancelled because its prerequisite, job <JobLink id={job.prerequisites.cause} />, did
+            not succeed.
+          </b>
+        </p>
+      )}
+      {waiting ? (
+        <WhyWaiting job={job} waiting={waiting} done={done}>
+          {prerequisites}
+        </WhyWaiting>
+      ) : (
+        prerequisites
+      )}
       <div class="cols">
         <div>
           {!waiting && !job.redacted && <Output key={job.id} job={job} />}
@@ -378,6 +402,26 @@ function Facts({ job }: { job: Job }) {
               {job.affinityIgnored && (
                 <span class="sub">, ignored because too many job shapes were in use</span>
               )}
+            </dd>
+          </>
+        )}
+        {job.options?.batch && (
+          <>
+            <dt>Member of batch</dt>
+            <dd>
+              <JobLink id={job.options.batch} />
+            </dd>
+          </>
+        )}
+        {job.options?.unique && (
+          <>
+            <dt>Unique key</dt>
+            <dd>
+              {job.options.unique}
+              <span class="sub">
+                , until{" "}
+                {job.options.uniqueUntil === "UNIQUE_UNTIL_ENDED" ? "it has finished" : "its first claim"}
+              </span>
             </dd>
           </>
         )}

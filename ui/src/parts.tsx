@@ -399,7 +399,8 @@ export function Lasts({ job }: { job: Job }) {
   const state = stateOf(job);
   if (state === "running") return <Since ms={job.startedMs} />;
   if (state === "pending") return <Since ms={job.placedMs ?? job.enqueuedMs} />;
-  if (state === "scheduled") return <>in {span(num(job.dueMs) - live.now())}</>;
+  if (job.prerequisites?.blocked) return <>blocked</>;
+  if (state === "scheduled") return num(job.dueMs) ? <>in {span(num(job.dueMs) - live.now())}</> : <>–</>;
   if (!job.startedMs) return <>–</>;
   const ran = num(job.finishedMs) - num(job.startedMs);
   return <>{ran < 1000 ? "< 1s" : span(ran)}</>;

@@ -13,6 +13,7 @@ import {
 import { limitCommand } from "./flow.js";
 import { live } from "./live.js";
 import { Act, At, Command, JobLink, may, No, Panel, Said, userName, Yes } from "./parts.js";
+import { JobLinks, membersAddress } from "./prerequisites.js";
 import { to } from "./route.js";
 import {
   amount,
@@ -113,6 +114,8 @@ function reason(why: Why, job: Job, lanes: LaneState[]): string {
     find = (...kinds: string[]) => all.find((one) => kinds.includes(kindOf(one)));
   const nobody = why.start?.some((one) => kindOf(one) === "ADD_LANE");
   const small = all.filter(tooSmall);
+  const dependency = find("DEPENDENCY");
+  if (dependency) return `The job is waiting for ${awaited(dependency)}.`;
   if (find("NO_LANE"))
     return `No worker has a lane for queue ${job.queue}${job.user ? ` and user ${job.user}` : ""}.`;
   if (find("NO_HANDLER")) return `No worker that serves queue ${job.queue} handles jobs of kind ${job.kind}.`;
@@ -148,6 +151,12 @@ function reason(why: Why, job: Job, lanes: LaneState[]): string {
   if (ahead)
     return `A slot is free, but ${some(ahead, "job")} ${ahead === 1 ? "is" : "are"} ahead of this one.`;
   return "This job is next and will start in the first free slot.";
+}
+
+/** awaited names what a blocked job waits for. */
+function awaited({ value, most, untilMs }: Constraint): string {
+  const jobs = num(value) && `${count(value)} of its ${some(num(most), "prerequisite")} to finish`;
+  return [jobs, num(untilMs) && "the batch to be sealed"].filter(Boolean).join(", and for ");
 }
 
 /** limitState says after a limit's name why it admits no job. */
@@ -188,8 +197,15 @@ function then(start: Change[]): string {
   return words.length ? `Then ${words.join(", and ")}.` : "";
 }
 
-export function WhyWaiting({ job, waiting, done }: { job: Job; waiting: Waiting; done: () => void }) {
-  const { why, running, first } = waiting;
+/** WhyWaiting shows its children between the explanation and the conditions. */
+export function WhyWaiting(p: {
+  job: Job;
+  waiting: Waiting;
+  done: () => void;
+  children?: ComponentChildren;
+}) {
+  const { job, done } = p,
+    { why, running, first } = p.waiting;
   if (why.redacted)
     return <p class="lead">This job belongs to another user, so you can see only its state.</p>;
   const lanes = lanesOf(why),
@@ -238,6 +254,7 @@ export function WhyWaiting({ job, waiting, done }: { job: Job; waiting: Waiting;
           </ol>
         </section>
       )}
+      {p.children}
       <Gates why={why} job={job} lanes={lanes} never={never} running={running} />
     </>
   );
@@ -310,6 +327,29 @@ function Needed(p: { one: Change; job: Job; why: Why; running: Job[]; first: Tur
             {one.limit && <>, when {named} opens</>}
           </>,
           comes,
+        ];
+      case "PREREQUISITES": {
+        const after = why.constraints?.find((other) => kindOf(other) === "DEPENDENCY")?.jobs ?? [];
+        return [
+          `${some(value, "prerequisite")} must finish`,
+          <>
+            {after.length > 0 && (
+              <>
+                {after.length > 1 ? "Jobs" : "Job"} <JobLinks ids={after} />.{" "}
+              </>
+            )}
+            {job.options?.open && value > after.length && (
+              <a href={membersAddress(job.id, "scheduled,pending,running")}>List the unfinished members</a>
+            )}
+          </>,
+          comes,
+        ];
+      }
+      case "SEAL_BATCH":
+        return [
+          "The batch must be sealed",
+          "Its producer normally seals it after adding the last member.",
+          "",
         ];
       case "RAISE_LIMIT":
         return [
@@ -551,6 +591,15 @@ function Gates(p: { why: Why; job: Job; lanes: LaneState[]; never: boolean; runn
   if (p.job.options?.limitedBy) {
     const closed = all.filter((one) => one.limit).map((one) => `${one.limit} ${limitState(one)}`);
     gates.splice(3, 0, ["Limits", closed.join("; "), "open"]);
+  }
+  const dependency = find("DEPENDENCY");
+  if (dependency) {
+    const left = num(dependency.value) && `${count(dependency.value)} unfinished`;
+    gates.unshift([
+      "Prerequisites",
+      [left, num(dependency.untilMs) && "not sealed"].filter(Boolean).join(", "),
+      "",
+    ]);
   }
   const cell = (bad: string, good: string) =>
     bad ? (

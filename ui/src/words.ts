@@ -206,6 +206,7 @@ export interface JobFilter {
   idempotencyKey?: string;
   errorContains?: string;
   retrying?: boolean;
+  batch?: string;
   states?: string[];
   labels?: Record<string, string>;
   enqueuedFromMs?: string;
@@ -232,7 +233,7 @@ function instant(text: string, now: number): number | undefined {
 }
 
 /** filterNames lists the names that a filter line can use. */
-export const filterNames = `state, ${Object.keys(fields).join(", ")}, label, since or until`;
+export const filterNames = `state, ${Object.keys(fields).join(", ")}, batch, label, since or until`;
 
 const quoted = /"((?:\\.|[^"\\])*)"/gs;
 const words = (line: string): string[] => line.match(/(?:"(?:\\.|[^"\\])*"|\S)+/gs) ?? [];
@@ -269,6 +270,8 @@ export function parse(line: string, now = Date.now()): { filter: JobFilter; wron
     const at = name === "since" || name === "until" ? instant(value, now) : undefined;
     if (isJobId(name, value)) (filter.ids ??= []).push(name);
     else if (Object.hasOwn(fields, name) && value) filter[fields[name as keyof typeof fields]] = value;
+    else if (name === "batch" && isJobId(value, "")) filter.batch = value;
+    else if (name === "batch") wrong.push("batch: needs the ID of a batch, such as batch:40.");
     else if (name === "state" && value) {
       for (const state of value.split(",")) {
         if (state === "retrying") filter.retrying = true;

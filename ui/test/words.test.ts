@@ -213,6 +213,8 @@ test("form fields convert exactly in both directions", () => {
     ["max_jobs", "9223372036854775807", "9223372036854775807"],
     ["labels", '"a=b"=" c\\n"\nd=', { "a=b": " c\n", d: "" }],
     ["needs", "gpu=8", { gpu: "8" }],
+    ["batch", "18446744073709551615", "18446744073709551615"],
+    ["after", "9007199254740993, 7", ["9007199254740993", "7"]],
     ["mode", "round_robin", "QUEUE_MODE_ROUND_ROBIN"],
   ] as const) {
     assert.deepEqual(parseField(field(name), text), value);
@@ -223,6 +225,11 @@ test("form fields convert exactly in both directions", () => {
 
 test("invalid input names its field and a remedy", () => {
   for (const [name, text, message] of [
+    ["batch", "1 2", /one job ID/],
+    ["batch", "18446744073709551616", /one job ID/],
+    ["after", "1, 0", /enter job IDs/],
+    ["after", ",", /enter job IDs/],
+    ["after", Array.from({ length: 101 }, (_, i) => i + 1).join(), /at most 100 job IDs/],
     ["lease", "30", /Lease: enter a duration/],
     ["lease", "1h 30", /enter a duration/],
     ["lease", "1s", /at least 3s/],
