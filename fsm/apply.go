@@ -47,6 +47,7 @@ func (m *Machine) apply(index uint64, b *logv1.Batch) Outcome {
 	}
 	m.batch.by, m.batch.key = "", nil
 	m.runTimers()
+	m.runFollowUps()
 	m.pumpSchedules()
 	for i, c := range commands {
 		m.turnTo(i, c)
@@ -59,6 +60,9 @@ func (m *Machine) apply(index uint64, b *logv1.Batch) Outcome {
 	}
 	clear(parts)
 	m.batch.by, m.batch.key = "", nil
+	if m.runFollowUps(); m.followUps.Len() > 0 {
+		m.batch.out.More = true
+	}
 	m.pumpSchedules()
 	m.reviewHolds()
 	m.reviewSuspects(leaseBefore)
@@ -215,6 +219,8 @@ func (m *Machine) executeRare(c *logv1.Command, res *logv1.Result) {
 		m.update(op.UpdateJob, res)
 	case *logv1.Command_UpdateMany:
 		m.updateMany(op.UpdateMany, res)
+	case *logv1.Command_SealBatch:
+		m.sealBatch(op.SealBatch.GetJob(), res)
 	case *logv1.Command_DeleteJob:
 		m.delete(op.DeleteJob.GetJob(), res)
 	case *logv1.Command_DeleteMany:

@@ -36,10 +36,7 @@ func (m *Machine) keepError(rec *jobRec) {
 		list = slices.Delete(list, 0, 1)
 	}
 	rec.Errors = &logv1.AttemptErrors{List: list}
-	grown := jobstore.ErrorBytes(list) - jobstore.ErrorBytes(before)
-	m.queueLive[j.Queue].bytes += grown
-	m.userLive[j.User].bytes += grown
-	m.ledger.chargeKey(j.By, &holding{heldJobBytes: grown}, 1)
+	m.countGrowth(j, jobstore.ErrorBytes(list)-jobstore.ErrorBytes(before))
 }
 
 func (c *check) checkErrors(r *jobRec) error {
@@ -90,7 +87,7 @@ func attemptOutcome(kind logv1.StepKind) string {
 		return "released"
 	case logv1.StepKind_STEP_KIND_SNOOZED, logv1.StepKind_STEP_KIND_RATE_LIMITED:
 		return "snoozed"
-	case logv1.StepKind_STEP_KIND_CANCELLED, logv1.StepKind_STEP_KIND_LET_GO:
+	case logv1.StepKind_STEP_KIND_CANCELLED, logv1.StepKind_STEP_KIND_BATCH_CANCELLED, logv1.StepKind_STEP_KIND_LET_GO:
 		return "cancelled"
 	}
 	return "lost"

@@ -24,19 +24,34 @@ func (m *Machine) cancelJob(id uint64) (did bool, state logv1.State, refusal *lo
 	if !ok {
 		return false, none, refuse(logv1.Reason_REASON_UNKNOWN_JOB, "job", number(id))
 	}
+	did, state = m.cancelRecord(old, logv1.StepKind_STEP_KIND_CANCELLED)
+	return did, state, nil
+}
+
+// cancelRecord also cancels the members of a batch, even of one that a failure has cancelled already.
+func (m *Machine) cancelRecord(old *jobRec, why logv1.StepKind) (did bool, state logv1.State) {
 	if isFinal(old.Job.State) {
-		return false, old.Job.State, nil
+		if old.Job.State == cancelled && old.Job.Attempt == 0 {
+			m.cancelMembers(old)
+		}
+		return false, old.Job.State
 	}
 	rec := old.Edit()
 	rec.Job.CancelledBy = m.batch.by
-	m.note(rec, logv1.StepKind_STEP_KIND_CANCELLED, 0)
+	if why == logv1.StepKind_STEP_KIND_BATCH_CANCELLED && rec.Job.Attempt == 0 {
+		rec.Job.Error = "cancelled with batch " + number(rec.Job.Limits.GetBatch())
+	}
+	m.note(rec, why, 0)
 	if old.Job.State == running {
 		c, _ := m.claims.Get(old.Job.Fence)
 		m.news(c.session)
 	}
 	m.end(old, rec, cancelled, old.Job.State == running)
 	m.jobEvent(JobCancelled, rec.Job)
-	return true, cancelled, nil
+	if rec.Job.Attempt == 0 { // the members of a batch that has run have all finished
+		m.cancelMembers(rec)
+	}
+	return true, cancelled
 }
 
 func (m *Machine) retry(r *logv1.Retry, res *logv1.Result) {
@@ -79,6 +94,7 @@ func (m *Machine) retryJob(id uint64, payload *logv1.Payload) (made uint64, refu
 	j.Result, j.Error, j.RetriedAs, j.DueMs, j.Progress = nil, "", 0, 0, nil
 	j.RetryOf, j.EnqueuedMs, j.By, j.CancelledBy = id, m.wall, m.batch.by, ""
 	j.Schedule, j.ScheduleId, j.FireMs, j.FireCause = "", 0, 0, 0 // a run by hand is no instance
+	detach(j, id)
 	if j.Coordinator != "" || j.FirstDueMs != 0 {
 		j.FirstDueMs = m.wall
 	}

@@ -106,6 +106,9 @@ func (m *Machine) take(s *session, live *sessionLive, lane uint32, pick *choice,
 	}
 	j.State, j.Fence, j.Worker, j.Lane, j.StartedMs = running, fence, s.name, lane, m.wall
 	j.DueMs, j.Progress = 0, nil
+	if holdsKey(j) && !untilEnded(j.Limits) {
+		delete(m.uniques, uniqueOf(j))
+	}
 	j.Attempt++
 	l := m.limitsOf(j)
 	j.MaxAttempts = l.maxAttempts()

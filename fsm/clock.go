@@ -73,6 +73,7 @@ func (m *Machine) runTimers() {
 		m.news(s.id)
 	})
 	runDue(m, m.deadlines, m.wall, func(s stamp) int64 { return s.at }, func(s stamp) { m.expire(s.id) })
+	runDue(m, m.sealEnds, m.wall, func(s stamp) int64 { return s.at }, func(s stamp) { m.expireUnsealed(s.id) })
 	runDue(m, m.dues, m.wall, func(s stamp) int64 { return s.at }, func(s stamp) {
 		old, _ := m.jobs.FindActive(s.id)
 		rec := old.Edit()
@@ -119,7 +120,7 @@ func (m *Machine) NextTimers() (wallMs, leaseMs int64, hasWall, hasLease bool) {
 			*best, *has = at, true
 		}
 	}
-	for _, tree := range []*btree.BTreeG[stamp]{m.dues, m.exclEnds, m.deadlines} {
+	for _, tree := range []*btree.BTreeG[stamp]{m.dues, m.exclEnds, m.deadlines, m.sealEnds} {
 		first, ok := tree.Min()
 		note(&wallMs, &hasWall, first.at, ok)
 	}
@@ -131,7 +132,7 @@ func (m *Machine) NextTimers() (wallMs, leaseMs int64, hasWall, hasLease bool) {
 		note(&wallMs, &hasWall, at, true)
 	}
 	note(&wallMs, &hasWall, m.wall, m.stalled.Len() > 0) // waiting ticks that a bounded pump left over
-	note(&wallMs, &hasWall, m.wall, m.staleLimits.Len() > 0)
+	note(&wallMs, &hasWall, m.wall, m.staleLimits.Len() > 0 || m.followUps.Len() > 0)
 	if g, ok := m.gateDues.Min(); ok {
 		note(&wallMs, &hasWall, g.due, true)
 	}

@@ -23,7 +23,12 @@ type queueLive struct {
 	history  *btree.BTreeG[stamp] // (finished, job) of final jobs without a live claim
 	retain   int64                // its entry in retainEnds
 	retained bool                 // it has one
+
+	keptResults int64 // settled jobs that are not in history, because a batch keeps them
 }
+
+// settledJobs counts the final jobs without a live claim.
+func (q *queueLive) settledJobs() int64 { return int64(q.history.Len()) + q.keptResults }
 
 // queueUser is derived from the jobs and claims of a user in a queue. It is kept while one of the counts is not 0.
 type queueUser struct {

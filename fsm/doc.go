@@ -16,6 +16,10 @@
 //	apply.go          the order in which a batch is run, and which function runs a command
 //	enqueue, claim, finish, cancel_retry, update, delete, lease, session, queue, settings, output,
 //	schedule_*, keys  one file for each family of commands
+//	unique.go         unique keys and debouncing
+//	dependency*.go    jobs that wait for other jobs. There, "batch" is a job with members
+//	follow_up.go      how the end of a job reaches its dependents and members, in bounded steps
+//	kept_results.go   which finished members are kept for their batch
 //	job.go            the states of a job and the moves between them
 //	internal/jobstore how jobs and their payloads are stored; the hand-written codecs
 //	finish.go         how a run ends, and how long a retry waits
@@ -71,7 +75,8 @@
 // # A batch
 //
 // First the clocks move; then heartbeats, output, finishes and releases run; then the timers that are
-// due; then all other commands in order. So a finish that arrives in the batch in which its lease ends
+// due; then all other commands in order. Follow-ups run before and after those commands.
+// So a finish that arrives in the batch in which its lease ends
 // still counts, and a slot that it frees is free for every claim of the batch.
 //
 // # Rules
@@ -92,7 +97,8 @@
 //	   a snapshot records how many IDs a restore skipped; exact memory, worker budgets and counted
 //	   resources; holds; back-offs; start_within; ceilings; quotas and the reserve; key prefixes;
 //	   a key's queues and kinds restrict every command; limits, the mode share and affinities;
-//	   updates, deletes and retries with a new payload; the errors of retried attempts
+//	   updates, deletes and retries with a new payload; the errors of retried attempts; unique
+//	   jobs, debouncing, dependencies and batches of jobs
 //
 // No other number stands in data that commit e439b8b or a later one wrote. Needs says which one a
 // command needs.

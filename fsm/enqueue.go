@@ -52,6 +52,18 @@ func (m *Machine) enqueueOne(n *logv1.NewJob, out *logv1.EnqueueOutcome) {
 		out.Job, out.Deduplicated = a.known.GetJob(), true
 		return
 	}
+	if out.Job, out.Deduplicated = a.holder, a.holder != 0; !out.Deduplicated {
+		out.Job = m.create(n, &a)
+	} else if a.replaces {
+		m.debounce(a.holder, n)
+	}
+	if n.GetIdempotencyKey() != "" {
+		m.addKey(n, a.hash, out.Job)
+	}
+}
+
+// create adds a job that was admitted, and returns its ID.
+func (m *Machine) create(n *logv1.NewJob, a *admission) uint64 {
 	rec := m.jobOf(n, &a.demand)
 	j := rec.Job
 	if n.GetInsertFront() {
@@ -61,8 +73,8 @@ func (m *Machine) enqueueOne(n *logv1.NewJob, out *logv1.EnqueueOutcome) {
 		}
 	}
 	due := n.GetRunAtMs()
-	if n.GetDelayMs() > 0 {
-		due = later(m.wall, n.GetDelayMs())
+	if delay := max(n.GetDelayMs(), j.Limits.GetDebounceMs()); delay > 0 {
+		due = later(m.wall, delay)
 	}
 	if j.Coordinator = n.GetCoordinator(); j.Coordinator != "" {
 		if j.FirstDueMs = due; due == 0 {
@@ -72,11 +84,13 @@ func (m *Machine) enqueueOne(n *logv1.NewJob, out *logv1.EnqueueOutcome) {
 			j.FirstDueMs = min(j.FirstDueMs, m.beforeHead(j.Coordinator))
 		}
 	}
-	m.addJob(rec, due)
-	if n.GetIdempotencyKey() != "" {
-		m.addKey(n, a.hash, j.Id)
+	if j.Limits != nil {
+		m.link(j, a.after)
 	}
-	out.Job = j.Id
+	if m.addJob(rec, due); holdsKey(j) {
+		m.uniques[uniqueOf(j)] = j.Id
+	}
+	return j.Id
 }
 
 // frontPriority is the highest of the jobs behind which a job at the front must not stand. Before rules 6 those that a coordinator holds back do
@@ -127,7 +141,7 @@ func (m *Machine) jobOf(n *logv1.NewJob, d *demand) *jobRec {
 	return rec
 }
 
-// addJob stores a new job: scheduled if its due time is to come, else pending.
+// addJob stores a new job: scheduled if it is blocked or its due time is to come, else pending.
 func (m *Machine) addJob(rec *jobRec, due int64) {
 	j := rec.Job
 	m.lastJob++
@@ -141,13 +155,20 @@ func (m *Machine) addJob(rec *jobRec, due int64) {
 		m.enterLimits(j)
 	}
 	j.PlacedMs = 0
-	enters := pending
-	if due > m.wall {
+	enters, blocked := pending, awaits(j.Prerequisites)
+	if due > m.wall || blocked {
 		enters = scheduled
 	}
 	m.event(Event{Kind: JobEnqueued, Job: JobID(j.Id), Queue: j.Queue, User: j.User, State: enters, Schedule: j.Schedule})
 	if enters == scheduled {
-		m.note(rec, logv1.StepKind_STEP_KIND_DELAYED, due)
+		step := logv1.StepKind_STEP_KIND_DELAYED
+		if blocked {
+			step = logv1.StepKind_STEP_KIND_BLOCKED
+		}
+		if due <= m.wall {
+			due = 0
+		}
+		m.note(rec, step, due)
 		m.schedule(nil, rec, due)
 		return
 	}
@@ -172,6 +193,10 @@ type admission struct {
 	demand
 	known *logv1.KeyRecord // the idempotency key of a job that was enqueued before
 	hash  []byte           // of a job with such a key
+	after []prerequisite
+	// holder has the job's unique key; 0: the job is new. replaces: the holder takes the job's payload.
+	holder   uint64
+	replaces bool
 }
 
 // admit checks one job of a sender, beside those that the plan holds, and adds it to the plan; nil: it is alone. It changes nothing of
@@ -205,6 +230,19 @@ func (m *Machine) admit(p *plan, by string, n *logv1.NewJob, a *admission) *logv
 			return refusal
 		}
 	}
+	var unique uniqueID
+	if l := n.GetLimits(); l != nil {
+		var refusal *logv1.Refusal
+		if a.after, refusal = m.checkReferences(n); refusal != nil {
+			return refusal
+		}
+		if l.GetUnique() != "" {
+			unique = uniqueID{n.GetUser(), queueName(n), n.GetKind(), l.GetUnique()}
+			if h, held := m.holderOf(p, unique); held {
+				return m.admitDuplicate(p, by, n, unique, h, a)
+			}
+		}
+	}
 	d := &a.demand
 	*d = m.newDemand(p, by, n.GetUser(), queueName(n), newJobBytes(n))
 	if key != "" {
@@ -225,6 +263,9 @@ func (m *Machine) admit(p *plan, by string, n *logv1.NewJob, a *admission) *logv
 	if p != nil {
 		p.add(m.ledger, d, size, plannedKey{key, a.hash})
 		p.addGates(m.keyUse, d)
+		if unique.key != "" {
+			p.hold(unique, keyHolder{limits: limits, by: by, payload: len(n.GetPayload())})
+		}
 	}
 	return nil
 }
@@ -261,11 +302,18 @@ func (m *Machine) room(p planned, size int64, newUser bool) *logv1.Refusal {
 	if r := full("job_ids", int64(m.lastJob)+p.jobs, maxJobID); r != nil && m.rules >= 8 {
 		return r
 	}
-	if m.bytes+p.bytes+size > m.settings.GetMaxStateBytes() {
-		return refuse(logv1.Reason_REASON_STATE_FULL, "limit", "max_state_bytes", "value", decimal(m.bytes), "most", decimal(m.settings.GetMaxStateBytes()))
+	if r := m.roomForBytes(p, size); r != nil {
+		return r
 	}
 	if newUser {
 		return full("max_users", int64(m.users.Len())+p.users, m.settings.GetMaxUsers())
+	}
+	return nil
+}
+
+func (m *Machine) roomForBytes(p planned, size int64) *logv1.Refusal {
+	if m.bytes+p.bytes+size > m.settings.GetMaxStateBytes() {
+		return refuse(logv1.Reason_REASON_STATE_FULL, "limit", "max_state_bytes", "value", decimal(m.bytes), "most", decimal(m.settings.GetMaxStateBytes()))
 	}
 	return nil
 }
@@ -299,7 +347,7 @@ func checkNewJob(n *logv1.NewJob) *logv1.Refusal {
 		}
 	}
 	return firstOf(checkText("kind", n.GetKind(), 1, mostName), checkText("user", n.GetUser(), 0, mostName),
-		checkText("idempotency_key", n.GetIdempotencyKey(), 0, MaxKeyBytes), checkLimits(n.GetLimits()), checkTrace(n.GetTrace()))
+		checkText("idempotency_key", n.GetIdempotencyKey(), 0, MaxKeyBytes), checkLimits(n.GetLimits()), checkTrace(n.GetTrace()), checkUnique(n))
 }
 
 // keyLife is how long an idempotency key is kept, in milliseconds. It outlives its job.

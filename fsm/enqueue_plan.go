@@ -10,6 +10,7 @@ type plan struct {
 	held          *ledger           // also with the users' unfinished jobs, and with only the shapes that are new
 	byQueue       holdings
 	limited       plannedGates
+	uniques       map[uniqueID]keyHolder
 }
 
 // plannedGates are the gates and backlogs of a plan that the machine does not have.
@@ -103,12 +104,7 @@ func (p *plan) add(held *ledger, d *demand, size int64, key plannedKey) {
 	if !d.introduces() {
 		adds[heldUsers] = 0
 	}
-	if key.id != "" {
-		if p.keys == nil {
-			p.keys = map[string][]byte{}
-		}
-		p.keys[key.id] = key.hash
-	}
+	p.addKey(key)
 	p.held.charge(d.user, d.by, &adds, 1)
 	p.byQueue.add(d.queue, &adds, 1)
 	s := d.stored()
@@ -120,4 +116,38 @@ func (p *plan) add(held *ledger, d *demand, size int64, key plannedKey) {
 			p.held.countHeldShape(key, 1)
 		}
 	}
+}
+
+func (p *plan) addKey(key plannedKey) {
+	if key.id == "" {
+		return
+	}
+	if p.keys == nil {
+		p.keys = map[string][]byte{}
+	}
+	p.keys[key.id] = key.hash
+}
+
+// addDuplicate is add for a job whose unique key is held.
+func (p *plan) addDuplicate(size int64, key plannedKey, demands ...*demand) {
+	p.bytes += size
+	p.addKey(key)
+	for _, d := range demands {
+		p.held.charge(d.user, d.by, &d.adds, 1)
+		p.byQueue.add(d.queue, &d.adds, 1)
+	}
+}
+
+func (p *plan) holderOf(key uniqueID) (h keyHolder, planned bool) {
+	if p != nil {
+		h, planned = p.uniques[key]
+	}
+	return h, planned
+}
+
+func (p *plan) hold(key uniqueID, h keyHolder) {
+	if p.uniques == nil {
+		p.uniques = map[uniqueID]keyHolder{}
+	}
+	p.uniques[key] = h
 }

@@ -119,7 +119,7 @@ type Outcome struct {
 	News []SessionID
 	// WallMs is the machine's wall clock during the batch: the time of all its events.
 	WallMs int64
-	// Outputs lists the jobs whose output or progress grew, once each, rising.
+	// Outputs lists the jobs whose output, progress or counts of prerequisites changed, once each, rising.
 	Outputs []JobID
 	// KeysChanged: an API key, one of its secrets or the setting auth changed, or a key or secret expired.
 	KeysChanged bool
@@ -149,6 +149,8 @@ type current struct {
 	// pump names schedules whose waiting ticks may start; pumped counts those that did, or were dropped.
 	pump   []uint64
 	pumped int
+	// followed counts the dependents and members that follow-ups have visited.
+	followed int
 }
 
 // mostKept is how many entries of a list that a batch fills are kept as room for the next batch.

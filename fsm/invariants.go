@@ -16,10 +16,10 @@ import (
 // slow: its cost grows with the whole state.
 func (m *Machine) CheckInvariants() error {
 	c := &check{m: m, claims: map[uint64]uint64{}, queues: map[string]*queueLive{}, users: make(map[string]*userLive, len(m.userLive)), oldest: map[string]scheduler.Job{},
-		numbers: map[uint64]bool{}, coordinators: map[string]*coordinatorCheck{}, ledger: newLedger()}
+		numbers: map[uint64]bool{}, coordinators: map[string]*coordinatorCheck{}, ledger: newLedger(), dependencies: newDependencyCheck()}
 	for _, step := range []func() error{c.checkClaims, c.checkScheduleRecords, c.checkLimitRecords, c.checkJobs, c.checkQueues, c.checkUsers, c.checkSessions, c.checkCoordinators,
 		c.checkDecisions, c.checkOutput, c.checkSchedules, c.checkKeys, c.checkHolds, c.checkTracks, c.checkGates, c.checkAccounts, c.checkWarmths,
-		c.checkLedger, c.checkBytes, c.checkIdentity} {
+		c.checkDependencies, c.checkLedger, c.checkBytes, c.checkIdentity} {
 		if err := step(); err != nil {
 			return fmt.Errorf("broken invariant: %w", err)
 		}
@@ -49,6 +49,7 @@ type check struct {
 	schedules    map[uint64]*scheduleCount
 	numbers      map[uint64]bool // of waiting ticks and tick records
 	coordinators map[string]*coordinatorCheck
+	dependencies dependencyCheck
 }
 
 func (c *check) queue(name string) *queueLive {
@@ -149,11 +150,13 @@ func (c *check) checkJob(id uint64, r *jobRec, final bool) error {
 	if onBoard != (j.State == pending) || (j.State == running) != (claimed && !final) {
 		return fmt.Errorf("job %d is %v, claimed %v, on the board %v", id, j.State, claimed, onBoard)
 	}
-	if _, due := m.dues.Get(stamp{j.DueMs, id}); due != (j.State == scheduled) {
+	if _, due := m.dues.Get(stamp{j.DueMs, id}); due != (j.State == scheduled && !IsBlocked(j)) {
 		return fmt.Errorf("job %d is %v, with a due time %v", id, j.State, due)
 	}
 	if j.State == scheduled {
-		c.dues++
+		if !IsBlocked(j) {
+			c.dues++
+		}
 		q.delay(j, 1)
 	}
 	if j.State == pending {
@@ -172,12 +175,15 @@ func (c *check) checkJob(id uint64, r *jobRec, final bool) error {
 	if err := checkSteps(r); err != nil {
 		return err
 	}
-	if err := cmp.Or(c.checkInstance(j), c.checkShape(j), c.checkErrors(r)); err != nil {
+	if err := cmp.Or(c.checkInstance(j), c.checkShape(j), c.checkErrors(r), c.dependentJob(r, final && !claimed)); err != nil {
 		return err
 	}
 	bytes := enqueuedBytes(r)
 	if final && !claimed {
 		c.ledger.countFinished(j, bytes, 1)
+		if m.isKept(j) {
+			return nil
+		}
 		c.past++
 		if _, ok := c.m.history.Get(stamp{j.FinishedMs, id}); !ok {
 			return fmt.Errorf("final job %d is not in the history", id)
@@ -199,7 +205,7 @@ func (c *check) checkQueues() error {
 	for _, name := range sortedKeys(m.queueLive) {
 		want, have := c.queue(name), m.queueLive[name]
 		rec, ok := m.queues.Get(name)
-		if !ok || want.counts != have.counts || want.running != have.running || want.bytes != have.bytes || have.rec != rec {
+		if !ok || want.counts != have.counts || want.running != have.running || want.bytes != have.bytes || want.keptResults != have.keptResults || have.rec != rec {
 			return fmt.Errorf("queue %s counts %v, %d claims; it has %v, %d", name, have.counts, have.running, want.counts, want.running)
 		}
 		first, waits := c.oldest[name]
@@ -225,7 +231,7 @@ func (c *check) checkQueues() error {
 		}
 		if rec.GetDeleted() {
 			deleted++
-			if live := have.counts[scheduled] + have.counts[pending] + have.counts[running]; live+have.running > 0 || have.history.Len() == 0 {
+			if live := have.counts[scheduled] + have.counts[pending] + have.counts[running]; live+have.running > 0 || have.settledJobs() == 0 {
 				return fmt.Errorf("queue %s is deleted and has %d jobs, %d claims, %d jobs in its history", name, live, have.running, have.history.Len())
 			}
 		}

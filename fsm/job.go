@@ -3,6 +3,8 @@ package fsm
 import (
 	"fmt"
 
+	"github.com/tidwall/btree"
+
 	"github.com/fairlane-scheduler/fairlane/fsm/internal/jobstore"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	"github.com/fairlane-scheduler/fairlane/scheduler"
@@ -90,7 +92,9 @@ func (m *Machine) leaveState(from logv1.State, old *jobRec) {
 		m.countWaiting(old.Job, -1)
 		m.unstampExclusions(old)
 	case scheduled:
-		m.dues.Delete(stamp{old.Job.DueMs, old.Job.Id})
+		if timers, at := m.timerOf(old.Job); timers != nil {
+			timers.Delete(at)
+		}
 		m.queueLive[old.Job.Queue].delay(old.Job, -1)
 	}
 }
@@ -106,9 +110,22 @@ func (m *Machine) enterState(rec *jobRec) {
 		m.countWaiting(j, 1)
 		m.stampExclusions(rec)
 	case scheduled:
-		m.dues.Set(stamp{j.DueMs, j.Id})
+		if timers, at := m.timerOf(j); timers != nil {
+			timers.Set(at)
+		}
 		m.queueLive[j.Queue].delay(j, 1)
 	}
+}
+
+// timerOf returns the timer of a scheduled job and its tree; nil: the job waits only for other jobs.
+func (m *Machine) timerOf(j *logv1.Job) (*btree.BTreeG[stamp], stamp) {
+	if !IsBlocked(j) {
+		return m.dues, stamp{j.DueMs, j.Id}
+	}
+	if at := SealBy(j); at != 0 {
+		return m.sealEnds, stamp{at, j.Id}
+	}
+	return nil, stamp{}
 }
 
 func boardJob(j *logv1.Job) scheduler.Job {
@@ -160,11 +177,12 @@ func (m *Machine) end(old, rec *jobRec, s logv1.State, claimLives bool) {
 // settle is the moment when a job is final and its claim has ended: from now on it is history.
 func (m *Machine) settle(rec *jobRec) {
 	j := rec.Job
-	m.history.Load(stamp{j.FinishedMs, j.Id}) // Load is Set for what comes last, as nearly all of them
-	q := m.queueLive[j.Queue]
-	q.history.Load(stamp{j.FinishedMs, j.Id})
-	m.indexRetention(j.Queue, q)
-	u := m.userLive[j.User]
+	if m.isKept(j) {
+		m.countKept(rec, 1)
+	} else {
+		m.addToHistory(j)
+	}
+	q, u := m.queueLive[j.Queue], m.userLive[j.User]
 	m.ledger.countFinished(j, m.countUnfinished(rec, q, u, -1), 1)
 	m.userRests(u)
 	if j.ScheduleId != 0 {
@@ -174,6 +192,18 @@ func (m *Machine) settle(rec *jobRec) {
 	if isLimited(j) {
 		m.leaveLimits(j)
 	}
+	if holdsKey(j) {
+		delete(m.uniques, uniqueOf(j))
+	}
+	m.startFollowUps(j)
+}
+
+// addToHistory hands a settled job over to retention.
+func (m *Machine) addToHistory(j *logv1.Job) {
+	m.history.Load(stamp{j.FinishedMs, j.Id}) // Load is Set for what comes last, as nearly all of them
+	q := m.queueLive[j.Queue]
+	q.history.Load(stamp{j.FinishedMs, j.Id})
+	m.indexRetention(j.Queue, q)
 }
 
 // letGo clears what belongs to a run: the job waits again.

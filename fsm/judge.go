@@ -67,6 +67,8 @@ func (m *Machine) judgeLimits(k *logv1.ApiKey, c *logv1.Command) *logv1.Refusal 
 		return m.ownsJob(k, op.UpdateJob.GetJob())
 	case *logv1.Command_DeleteJob:
 		return m.ownsJob(k, op.DeleteJob.GetJob())
+	case *logv1.Command_SealBatch:
+		return m.ownsJob(k, op.SealBatch.GetJob())
 	case *logv1.Command_PutSchedule:
 		if refusal := m.ownsSchedule(k, op.PutSchedule.GetSchedule().GetName()); refusal != nil {
 			return refusal
@@ -103,7 +105,7 @@ func (m *Machine) rolesFor(k *logv1.ApiKey, c *logv1.Command) []logv1.Role {
 	case *logv1.Command_OpenSession:
 		return anyMember
 	case *logv1.Command_Enqueue, *logv1.Command_Cancel, *logv1.Command_Retry, *logv1.Command_CancelMany, *logv1.Command_RetryMany,
-		*logv1.Command_UpdateJob, *logv1.Command_UpdateMany, *logv1.Command_DeleteJob, *logv1.Command_DeleteMany,
+		*logv1.Command_UpdateJob, *logv1.Command_UpdateMany, *logv1.Command_DeleteJob, *logv1.Command_DeleteMany, *logv1.Command_SealBatch,
 		*logv1.Command_PutSchedule, *logv1.Command_DeleteSchedule, *logv1.Command_PauseSchedule, *logv1.Command_ResumeSchedule,
 		*logv1.Command_TriggerSchedule, *logv1.Command_BackfillSchedule:
 		return clients

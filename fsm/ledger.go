@@ -137,7 +137,7 @@ func (l *ledger) chargeKey(sender string, h *holding, by int64) {
 	}
 }
 
-// enqueuedBytes is the size of a job for quotas. Only keepError changes it.
+// enqueuedBytes is the size of a job for quotas. Whatever changes it calls countGrowth.
 func enqueuedBytes(rec *jobRec) int64 {
 	j := rec.Job
 	return int64(jobstore.JobOverhead+len(j.Kind)+len(j.Queue)+len(j.User)+rec.Payload+len(j.Coordinator)) +
@@ -248,6 +248,13 @@ func (m *Machine) countUnfinished(rec *jobRec, q *queueLive, u *userLive, by int
 	u.bytes += by * bytes
 	m.ledger.countUnfinished(rec.Job, bytes, by)
 	return bytes
+}
+
+// countGrowth counts a change of an unfinished job's enqueuedBytes in every quota.
+func (m *Machine) countGrowth(j *logv1.Job, grown int64) {
+	m.queueLive[j.Queue].bytes += grown
+	m.userLive[j.User].bytes += grown
+	m.ledger.chargeKey(j.By, &holding{heldJobBytes: grown}, 1)
 }
 
 // countAnswer counts the bytes of a stored answer of a live session.

@@ -90,6 +90,7 @@ type facts struct {
 	introduced   *btree.Map[string, string]              // the API key that chose the name, by user
 
 	flowFacts
+	dependencyFacts
 
 	clusterID, clusterName string   // empty until it is named; then they never change
 	removed                []string // node ids, oldest first; the slice is never changed
@@ -120,9 +121,9 @@ type derived struct {
 
 	leaseEnds   *btree.BTreeG[stamp] // (end, fence)
 	sessionEnds *btree.BTreeG[stamp] // (end, session)
-	dues        *btree.BTreeG[stamp] // (due, job) of scheduled jobs
+	dues        *btree.BTreeG[stamp] // (due, job) of scheduled jobs that are not blocked
 	exclEnds    *btree.BTreeG[stamp] // (end, job) of pending jobs
-	history     *btree.BTreeG[stamp] // (finished, job) of final jobs without a live claim
+	history     *btree.BTreeG[stamp] // (finished, job) of final jobs without a live claim that no batch keeps
 	keyEnds     *btree.BTreeG[nameStamp]
 	idleEnds    *btree.BTreeG[nameStamp]
 	retainEnds  *btree.BTreeG[nameStamp] // (when its oldest goes, queue)
@@ -142,6 +143,7 @@ type derived struct {
 	sharing   int                  // live workers whose lanes share memory or resources
 
 	flowDerived
+	dependencyDerived
 }
 
 // stamp orders by time, then by a unique number.
@@ -186,7 +188,7 @@ func emptyFacts(epoch uint32, store PayloadStore) facts {
 		schedules: new(btree.Map[string, *scheduleRec]), waiting: newTree(waitingLess), ticks: newTree(tickLess),
 		apiKeys: new(btree.Map[string, *logv1.ApiKey]), audit: newTree(auditLess),
 		passed: new(btree.Map[uint64, bypass]), tracks: newTree(trackLess), userSettings: new(btree.Map[string, *logv1.UserSettings]),
-		introduced: new(btree.Map[string, string]), flowFacts: emptyFlowFacts(),
+		introduced: new(btree.Map[string, string]), flowFacts: emptyFlowFacts(), dependencyFacts: emptyDependencyFacts(),
 	}
 }
 
@@ -194,7 +196,7 @@ func (m *Machine) emptyDerived() derived {
 	board := scheduler.NewBoard(turnsOf{m}, m.defaultMode())
 	board.OnStand(func(id JobID) { m.noteReady(uint64(id), nil) })
 	return derived{
-		board: board, flowDerived: emptyFlowDerived(),
+		board: board, flowDerived: emptyFlowDerived(), dependencyDerived: emptyDependencyDerived(),
 		queueLive: map[string]*queueLive{}, userLive: map[string]*userLive{}, live: map[uint64]*sessionLive{}, byName: map[string]uint64{},
 		byClient: map[clientKey]uint64{}, endedName: map[string][]uint64{}, cover: map[coverKey]int{},
 		excluded: newTree(lapseLess), finishes: newFences(), kept: map[uint64]int64{},

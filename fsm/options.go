@@ -34,7 +34,7 @@ var (
 		{name: "max_debounce_ms", most: mostMillis, since: 8},
 		{name: "after", most: MaxAfter, since: 8},
 		{name: "when", most: int64(logv1.When_WHEN_ENDED), words: "succeeded or ended", since: 8},
-		{name: "batch", most: maxJobID, since: 8},
+		{name: "batch", since: 8},
 		{name: "open", since: 8},
 	})
 	queueBounds = boundsOf(&logv1.QueueSettings{}, []bound{
@@ -142,14 +142,9 @@ func (b *bound) check(value protoreflect.Value) *logv1.Refusal {
 		return nil
 	}
 	switch b.field.Kind() {
-	case protoreflect.Uint64Kind:
-		if value.Uint() > uint64(b.most) {
-			return invalid(b.name, number(value.Uint()), "at most "+decimal(b.most))
-		}
-		return nil
 	case protoreflect.MessageKind:
 		return b.nested.check(value.Message())
-	case protoreflect.BoolKind:
+	case protoreflect.BoolKind, protoreflect.Uint64Kind: // an ID is looked up instead
 		return nil
 	case protoreflect.StringKind:
 		return checkText(b.name, value.String(), int(b.least), int(b.most))
@@ -181,7 +176,7 @@ func checkLimits(l *logv1.Limits) *logv1.Refusal {
 	if l == nil {
 		return nil
 	}
-	return firstOf(limitBounds.check(l.ProtoReflect()), checkAmounts("needs", l.GetNeeds(), MaxNeeds))
+	return firstOf(limitBounds.check(l.ProtoReflect()), checkAmounts("needs", l.GetNeeds(), MaxNeeds), checkAfter(l.GetAfter()))
 }
 
 // checkQueueSettings checks what the table cannot express.
@@ -203,6 +198,8 @@ func checkDefaults(l *logv1.Limits) *logv1.Refusal {
 		return invalid("cost", decimal(l.GetCost()), want)
 	case l.Affinity != nil:
 		return invalid("affinity", l.GetAffinity(), want)
+	case oneJobOption(l) != "":
+		return invalid(oneJobOption(l), "set", want)
 	}
 	return nil
 }

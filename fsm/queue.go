@@ -173,7 +173,7 @@ func (m *Machine) deleteQueue(name string, res *logv1.Result) {
 		jobs += n
 	}
 	if m.batch.rules >= 6 {
-		jobs -= int64(q.history.Len())
+		jobs -= q.settledJobs()
 	}
 	if jobs > 0 {
 		res.Refusal = refuse(logv1.Reason_REASON_QUEUE_NOT_EMPTY, "queue", name, "jobs", decimal(jobs))
@@ -185,7 +185,7 @@ func (m *Machine) deleteQueue(name string, res *logv1.Result) {
 	}
 	m.ledger.countQueue(rec, -1)
 	m.dropLines(func(l scheduler.Line) bool { return l.Name == name })
-	if q.history.Len() == 0 {
+	if q.settledJobs() == 0 {
 		m.dropQueue(name)
 	} else {
 		kept := rec.GetSettings()

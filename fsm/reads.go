@@ -19,6 +19,7 @@ type Insight struct {
 	excluded     *btree.BTreeG[lapse]
 	coordinators *btree.Map[string, coordination]
 	history      *btree.BTreeG[stamp]
+	keptByTime   *btree.BTreeG[stamp]
 	limits       []LimitUsage
 }
 
@@ -26,7 +27,7 @@ type Insight struct {
 // same time as Apply, Snapshot or another Insight.
 func (m *Machine) Insight() *Insight {
 	return &Insight{facts: m.Snapshot().facts, roll: m.board.Roll(), excluded: m.excluded.Copy(), coordinators: m.coordinators.Copy(),
-		history: m.history.Copy(), limits: m.Limits()}
+		history: m.history.Copy(), keptByTime: m.keptByTime.Copy(), limits: m.Limits()}
 }
 
 // Index is the log index of the insight.
@@ -42,15 +43,25 @@ func (i *Insight) Epoch() uint32 { return i.epoch }
 // during the visit alone, and must not be changed.
 func (i *Insight) Ended(fromMs, beforeMs int64, visit func(*logv1.Job)) {
 	room := jobstore.NewRecord()
-	i.history.Ascend(stamp{at: fromMs}, func(s stamp) bool {
+	past, kept := i.history.Iter(), i.keptByTime.Iter()
+	defer past.Release()
+	defer kept.Release()
+	for morePast, moreKept := past.Seek(stamp{at: fromMs}), kept.Seek(stamp{at: fromMs}); morePast || moreKept; {
+		var s stamp
+		if !moreKept || morePast && stampLess(past.Item(), kept.Item()) {
+			s = past.Item()
+			morePast = past.Next()
+		} else {
+			s = kept.Item()
+			moreKept = kept.Next()
+		}
 		if s.at >= beforeMs {
-			return false
+			return
 		}
 		if rec, ok := i.jobs.Look(s.id, room); ok {
 			visit(rec.Job)
 		}
-		return true
-	})
+	}
 }
 
 // reader is a machine without anything derived, for what needs facts alone.

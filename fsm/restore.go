@@ -181,6 +181,8 @@ func (m *Machine) rebuild() error {
 	if err := m.rebuildSchedules(); err != nil {
 		return err
 	}
+	m.rebuildOutput()
+	m.rebuildFollowUps()
 	if err := m.rebuildJobs(); err != nil {
 		return err
 	}
@@ -194,7 +196,6 @@ func (m *Machine) rebuild() error {
 		m.bytes += keyBytes(id)
 		return true
 	})
-	m.rebuildOutput()
 	m.rebuildStalled()
 	err := m.rebuildIsolation()
 	m.batch = current{}
@@ -249,9 +250,19 @@ func (r *restoring) enlist(rec *jobRec) error {
 	for _, x := range rec.Exclusions {
 		m.excluded.Set(lapse{x.GetWorker(), x.GetAge(), j.Id})
 	}
-	if isFinal(j.State) && !r.claimed[j.Id] {
-		m.history.Set(stamp{j.FinishedMs, j.Id})
-		q.history.Set(stamp{j.FinishedMs, j.Id})
+	settled := isFinal(j.State) && !r.claimed[j.Id]
+	if j.Limits != nil {
+		if err := m.enlistDependencies(j, settled); err != nil {
+			return err
+		}
+	}
+	if settled {
+		if m.isKept(j) {
+			m.countKept(rec, 1)
+		} else {
+			m.history.Set(stamp{j.FinishedMs, j.Id})
+			q.history.Set(stamp{j.FinishedMs, j.Id})
+		}
 		m.ledger.countFinished(j, enqueuedBytes(rec), 1)
 		return nil
 	}
@@ -332,6 +343,8 @@ func (m *Machine) loadSchedules(k kind, body []byte) error {
 		}
 		m.userSettings.Load(r.GetName(), r.GetSettings())
 		return err
+	case kindEdge, kindFollowUp:
+		return m.loadDependency(k, body)
 	}
 	return m.loadFlow(k, body)
 }

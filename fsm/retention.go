@@ -36,7 +36,20 @@ func (m *Machine) runRetention() {
 // nextEviction returns the finished job that a crowded state deletes next, and the earliest wall
 // time at which it may. ok is false if the state is not crowded or has no history.
 func (m *Machine) nextEviction() (id uint64, atMillis int64, ok bool) {
-	if !m.crowded() || m.history.Len() == 0 {
+	if !m.crowded() {
+		return 0, 0, false
+	}
+	if id, atMillis, ok = m.nextHistoryEviction(); ok && atMillis <= m.wall {
+		return id, atMillis, true
+	}
+	if kept, at, any := m.nextKeptEviction(); any && (!ok || at < atMillis) {
+		return kept, at, true
+	}
+	return id, atMillis, ok
+}
+
+func (m *Machine) nextHistoryEviction() (id uint64, atMillis int64, ok bool) {
+	if m.history.Len() == 0 {
 		return 0, 0, false
 	}
 	oldest, _ := m.history.Min()
@@ -104,13 +117,17 @@ func (m *Machine) deleteJob(id uint64) (work int) {
 	m.bytes -= rec.Size()
 	m.ledger.countFinished(j, enqueuedBytes(rec), -1)
 	m.ledger.countOutput(j, -m.kept[id])
-	m.history.Delete(stamp{j.FinishedMs, id})
-	q.history.Delete(stamp{j.FinishedMs, id})
-	m.indexRetention(j.Queue, q)
-	if q.rec.GetDeleted() && q.history.Len() == 0 {
+	if m.isKept(j) {
+		m.countKept(rec, -1)
+	} else {
+		m.history.Delete(stamp{j.FinishedMs, id})
+		q.history.Delete(stamp{j.FinishedMs, id})
+		m.indexRetention(j.Queue, q)
+	}
+	if q.rec.GetDeleted() && q.settledJobs() == 0 {
 		m.dropQueue(j.Queue)
 	}
-	return 1 + m.deleteOutput(id)
+	return 1 + m.unlink(j) + m.deleteOutput(id)
 }
 
 // indexAllRetention is for rules that begin to keep jobs in another way.

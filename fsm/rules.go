@@ -43,7 +43,7 @@ func Needs(c *logv1.Command) uint32 {
 		return max(modeNeeds(op.SetQueue.GetSettings().GetMode()), queueBounds.needs(op.SetQueue.GetSettings().ProtoReflect()))
 	case *logv1.Command_SetUser, *logv1.Command_SetLimit, *logv1.Command_DeleteLimit, *logv1.Command_PauseLimit, *logv1.Command_ResumeLimit:
 		return 8
-	case *logv1.Command_UpdateJob, *logv1.Command_UpdateMany, *logv1.Command_DeleteJob, *logv1.Command_DeleteMany:
+	case *logv1.Command_UpdateJob, *logv1.Command_UpdateMany, *logv1.Command_DeleteJob, *logv1.Command_DeleteMany, *logv1.Command_SealBatch:
 		return 8
 	case *logv1.Command_Retry:
 		if op.Retry.GetPayload() != nil {

@@ -294,6 +294,8 @@ func checkTemplate(n *logv1.NewJob) *logv1.Refusal {
 		return invalid("insert_front", "true", want)
 	case n.GetTrace() != nil:
 		return invalid("trace", "set", want)
+	case oneJobOption(n.GetLimits()) != "":
+		return invalid(oneJobOption(n.GetLimits()), "set", want)
 	}
 	return firstOf(checkNewJob(n), checkScheduleName("coordinator", n.GetCoordinator(), 0))
 }

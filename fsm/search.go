@@ -37,6 +37,8 @@ type JobFilter struct {
 	ErrorContains string
 	// Retrying selects the jobs for which IsRetrying is true.
 	Retrying bool
+	// Batch selects the members of this batch.
+	Batch JobID
 	// Skip leaves out the jobs for which it is true; nil: none.
 	Skip func(*logv1.Job) bool
 }
@@ -71,7 +73,7 @@ func (f *JobFilter) matches(j *logv1.Job) bool {
 	if f.Owned != nil && !f.Owned(j.User) || f.Visible != nil && !f.Visible(j.Queue, j.User, j.Kind) {
 		return false
 	}
-	if f.Retrying && !IsRetrying(j) || f.Skip != nil && f.Skip(j) {
+	if f.Retrying && !IsRetrying(j) || f.Batch != 0 && uint64(f.Batch) != j.Limits.GetBatch() || f.Skip != nil && f.Skip(j) {
 		return false
 	}
 	for _, want := range f.Labels {
@@ -101,7 +103,7 @@ func (f *JobFilter) ranges(last uint64) []idRange {
 		top = min(top, uint64(f.Before)-1)
 	}
 	if f.IDPrefix == "" {
-		return []idRange{{0, top}}
+		return []idRange{{uint64(f.Batch), top}} // members are newer than their batch
 	}
 	least, err := strconv.ParseUint(f.IDPrefix, 10, 64)
 	if err != nil || strings.Trim(f.IDPrefix, "0123456789") != "" || f.IDPrefix[0] == '0' {

@@ -33,7 +33,7 @@ func (m *Machine) Snapshot() *Snapshot {
 	f.schedules, f.waiting, f.ticks = m.schedules.Copy(), m.waiting.Copy(), m.ticks.Copy()
 	f.apiKeys, f.audit = m.apiKeys.Copy(), m.audit.Copy()
 	f.passed, f.tracks, f.userSettings, f.introduced = m.passed.Copy(), m.tracks.Copy(), m.userSettings.Copy(), m.introduced.Copy()
-	f.flowFacts = m.flowFacts.copy()
+	f.flowFacts, f.dependencyFacts = m.flowFacts.copy(), m.dependencyFacts.copy()
 	return &Snapshot{f}
 }
 
@@ -112,6 +112,7 @@ func (s *Snapshot) write(e *encoder) {
 		return e.frame(kindUserSettings, &logv1.UserSettingsRecord{Name: name, Settings: own})
 	})
 	s.flowFacts.write(e)
+	s.dependencyFacts.write(e)
 }
 
 // headerRules: 1 is not written.
@@ -170,6 +171,8 @@ const (
 	kindLine
 	kindAccount
 	kindWarm
+	kindEdge
+	kindFollowUp
 	kindEnd kind = 255
 )
 

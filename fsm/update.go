@@ -5,7 +5,8 @@ import (
 )
 
 // An update changes only when a waiting job is in line, and where. Whether it may be claimed is
-// still decided by the board, so limits, pauses and coordinators apply as to any other job.
+// still decided by the board, so limits, pauses and coordinators apply as to any other job. A
+// blocked job keeps waiting for its prerequisites.
 
 func (m *Machine) update(c *logv1.UpdateJob, res *logv1.Result) {
 	if res.Refusal = checkUpdate(c.GetUpdate()); res.Refusal != nil {
@@ -66,7 +67,7 @@ func (m *Machine) updateJob(id uint64, u *logv1.JobUpdate) (*logv1.UpdateResult,
 	if priority := m.limitsOf(j).priority(u.GetPriority()); u.Priority != nil && priority != j.Priority {
 		rec, out.Changed = m.setPriority(rec, priority), true
 	}
-	if u.Start != nil && (j.State == scheduled && (start != j.DueMs || start == m.wall) || j.State == pending && start > m.wall) {
+	if u.Start != nil && m.movesStart(j, start) {
 		rec, out.Changed = m.setStart(rec, start), true
 	}
 	if out.Changed {
@@ -76,6 +77,17 @@ func (m *Machine) updateJob(id uint64, u *logv1.JobUpdate) (*logv1.UpdateResult,
 		out.DueMs = rec.Job.DueMs
 	}
 	return out, nil
+}
+
+// movesStart reports whether a start, which is not in the past, changes a waiting job.
+func (m *Machine) movesStart(j *logv1.Job, start int64) bool {
+	switch {
+	case j.State == pending:
+		return start > m.wall
+	case IsBlocked(j):
+		return start != max(j.DueMs, m.wall)
+	}
+	return start != j.DueMs || start == m.wall
 }
 
 // setPriority stores and returns the record with another priority. The job keeps its place among
@@ -105,24 +117,36 @@ func (m *Machine) setPriority(old *jobRec, priority int32) *jobRec {
 // setStart stores and returns the record with another start, which is not in the past.
 func (m *Machine) setStart(old *jobRec, start int64) *jobRec {
 	rec := old.Edit()
+	if start == m.wall {
+		m.note(rec, logv1.StepKind_STEP_KIND_RUN_NOW, 0)
+	} else {
+		m.note(rec, logv1.StepKind_STEP_KIND_RESCHEDULED, start)
+	}
+	m.moveStart(old, rec, start)
+	return rec
+}
+
+// moveStart stores an edit of a waiting job with another start. A blocked job stays blocked.
+func (m *Machine) moveStart(old, rec *jobRec, start int64) {
 	j := rec.Job
 	j.DueMs = start
 	// A job that has started keeps its place in its coordinator, as it does during a backoff.
 	if j.Coordinator != "" && j.Attempt == 0 {
 		j.FirstDueMs = start
 	}
-	if start == m.wall {
-		m.note(rec, logv1.StepKind_STEP_KIND_RUN_NOW, 0)
+	switch {
+	case IsBlocked(j):
+		if start == m.wall {
+			j.DueMs = 0
+		}
+		m.put(old, rec)
+	case start == m.wall:
 		m.pend(old, rec, true)
-		return rec
-	}
-	m.note(rec, logv1.StepKind_STEP_KIND_RESCHEDULED, start)
-	if j.State == scheduled {
+	case j.State == scheduled:
 		m.reindex(old, rec)
-	} else {
+	default:
 		m.schedule(old, rec, start)
 	}
-	return rec
 }
 
 // reindex is put for a waiting job that stays in its state, but moves in that state's order.

@@ -20,8 +20,10 @@ type WhyAnswer struct {
 	Lane *LaneName
 	// Steps of the past.
 	Steps *logv1.Steps
-	// Estimated: a hold or a back-off on the worker of Lane, a limit, an affinity or the mode share can change Start and the claims ahead.
+	// Estimated: a hold or a back-off on the worker of Lane, a limit, an affinity, prerequisites or the mode share can change Start and the claims ahead.
 	Estimated bool
+	// Awaited are the jobs in the option after for which a blocked job still waits.
+	Awaited []JobID
 }
 
 // LaneName names a lane of a live worker.
@@ -79,6 +81,7 @@ const (
 	BoundLimitRate
 	BoundLimitPaused
 	BoundAffinity
+	BoundDependency
 )
 
 // Constraint binds a waiting job now. Value and Most are the numbers of a limit: live claims of the limit, taken slots of the slots, needed
@@ -123,6 +126,8 @@ const (
 	ChangeHoldEnds
 	ChangeRaiseLimit
 	ChangeResumeLimit
+	ChangePrerequisites
+	ChangeSealBatch
 )
 
 // Change is a part of the smallest change that would start a job. Value is the new limit, the slots or bytes to free, the claims ahead, or the
@@ -169,6 +174,9 @@ func (i *Insight) Why(id JobID) (*WhyAnswer, bool) {
 	q.bindGates()
 	q.lookAtLanes()
 	q.compareLanes()
+	if IsBlocked(rec.Job) { // the claims of its prerequisites take turns too
+		a.Estimated = true
+	}
 	return a, true
 }
 
@@ -199,7 +207,10 @@ func (q *inquiry) bindGates() {
 	j := q.job
 	rec, _ := q.queues.Get(j.Queue)
 	s, g := rec.GetSettings(), gates{facts: &q.facts, use: q.use}
-	if j.State == scheduled {
+	if IsBlocked(j) {
+		q.bindPrerequisites()
+	}
+	if j.State == scheduled && (!IsBlocked(j) || j.DueMs > q.wall) {
 		q.due = max(q.wall, j.DueMs)
 		q.bind(Constraint{Kind: BoundScheduled, UntilMs: j.DueMs})
 		q.start(Change{Kind: ChangeWait, UntilMs: j.DueMs})

@@ -202,11 +202,11 @@ func (w *recordWriter) finish(f *logv1.FinishRecord) {
 func (w *recordWriter) others(r *Record) {
 	j := r.Job
 	strange := len(j.Labels) > 0 && w.has>>hasLabels&1 == 0
-	if j.Limits == nil && j.Progress == nil && j.Trace == nil && r.Earlier == nil && r.Errors == nil && !j.AffinityIgnored && !strange {
+	if j.Limits == nil && j.Progress == nil && j.Trace == nil && r.Earlier == nil && r.Errors == nil && !j.AffinityIgnored && j.Prerequisites == nil && !strange {
 		return
 	}
 	few := &logv1.JobRecord{Job: &logv1.Job{Limits: j.Limits, Progress: j.Progress, Trace: j.Trace, AffinityIgnored: j.AffinityIgnored}, Earlier: r.Before()}
-	few.Errors = r.Errors
+	few.Errors, few.Job.Prerequisites = r.Errors, j.Prerequisites
 	if strange {
 		few.Job.Labels = j.Labels
 	}
@@ -324,7 +324,7 @@ func (p *jobPage) decode(data []byte, into *Record) {
 	into.Steps = r.bytes(hasSteps)
 	into.Finish = r.finish()
 	into.Exclusions, into.Earlier, j.Limits, j.Progress, j.Trace, j.AffinityIgnored = nil, nil, nil, nil, nil, false
-	if into.Errors = nil; r.is(hasOthers) {
+	if into.Errors, j.Prerequisites = nil, nil; r.is(hasOthers) {
 		r.others(into)
 	}
 }
@@ -358,7 +358,7 @@ func (r *recordReader) others(into *Record) {
 		panic("broken invariant: the record of a job cannot be decoded: " + err.Error())
 	}
 	into.Earlier, into.Job.AffinityIgnored = FinishesBefore(few.GetEarlier()), few.GetJob().GetAffinityIgnored()
-	into.Errors = few.GetErrors()
+	into.Errors, into.Job.Prerequisites = few.GetErrors(), few.GetJob().GetPrerequisites()
 	into.Job.Limits, into.Job.Progress, into.Job.Trace = few.GetJob().GetLimits(), few.GetJob().GetProgress(), few.GetJob().GetTrace()
 	if len(few.GetJob().GetLabels()) > 0 {
 		into.Job.Labels = few.GetJob().GetLabels()

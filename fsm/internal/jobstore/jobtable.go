@@ -189,7 +189,7 @@ func KeepsDecoded(r *Record) bool {
 	return r.Job.State == logv1.State_STATE_RUNNING || len(r.Exclusions) > 0
 }
 
-// Set stores the record of a job. The payload is stored only with a new job, as it never changes.
+// Set stores the record of a job. The payload is stored only with a new job; see ReplacePayload.
 func (t *Table) Set(r *Record) {
 	page, slot := placeOf(r.Job.Id)
 	p := t.own(page)

@@ -31,9 +31,16 @@ const (
 type packedPayloads struct {
 	StoredPayloads
 	at [pageJobs + 1]uint32 // where the payload of each slot begins; the next one's begin is its end
+	// replaced has a bit for each slot whose payload here is out of date.
+	replaced uint64
 }
 
-func (p *packedPayloads) size(slot int) int { return int(p.at[slot+1] - p.at[slot]) }
+func (p *packedPayloads) size(slot int) int {
+	if p.replaced>>slot&1 != 0 {
+		return 0
+	}
+	return int(p.at[slot+1] - p.at[slot])
+}
 
 // payload of a job, nil if it has none.
 func (p *jobPage) payload(slot int) []byte {
@@ -73,7 +80,7 @@ func (r *pagePayloads) read(p *jobPage, pieces []*packedPayloads) (size int) {
 		rest = rest[len(data):]
 		packed.Read(data, 0)
 		for slot := range eachBit(p.active | p.final) {
-			if from, to := packed.at[slot], packed.at[slot+1]; from < to {
+			if from, to := packed.at[slot], packed.at[slot+1]; packed.size(slot) > 0 {
 				r.of[slot] = data[from:to:to]
 				size += int(to - from)
 			}
@@ -110,6 +117,30 @@ func (t *Table) keepPayload(p *jobPage, slot int, payload []byte) {
 	}
 	p.loose[slot] = payload
 	if t.loose += len(payload); len(payload) >= leastLarge {
+		t.pack(p)
+	}
+}
+
+// ReplacePayload changes the payload of a job whose record is encoded. The caller then stores the
+// record with the new size.
+func (t *Table) ReplacePayload(id uint64, payload []byte) {
+	page, slot := placeOf(id)
+	p := t.own(page)
+	t.dropPayload(p, slot)
+	var pieces []*packedPayloads // a new list: copies of the table share the old one
+	for _, packed := range p.packed {
+		if packed.size(slot) > 0 {
+			packed = &packedPayloads{packed.StoredPayloads, packed.at, packed.replaced | 1<<slot}
+		}
+		for other := range eachBit(p.active | p.final) {
+			if packed.size(other) > 0 {
+				pieces = append(pieces, packed)
+				break
+			}
+		}
+	}
+	p.packed = pieces
+	if t.keepPayload(p, slot, payload); page < t.packed { // complete does not return to this page
 		t.pack(p)
 	}
 }

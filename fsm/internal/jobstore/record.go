@@ -65,7 +65,14 @@ func TraceBytes(t *logv1.TraceContext) int64 {
 	return int64(len(t.GetTraceparent()) + len(t.GetTracestate()))
 }
 
-// OptionBytes is the length of the text in a job's nested options. Numbers are part of JobOverhead.
+// What the index entries of some options cost, in the bytes of the state.
+const (
+	edgeOverhead   = 32
+	uniqueOverhead = 128
+)
+
+// OptionBytes is the length of the text in a job's nested options, and the cost of indexing them.
+// Other numbers are part of JobOverhead.
 func OptionBytes(l *logv1.Limits) (n int64) {
 	if l == nil {
 		return 0
@@ -73,7 +80,10 @@ func OptionBytes(l *logv1.Limits) (n int64) {
 	for _, field := range textOptions {
 		n += int64(len(l.ProtoReflect().Get(field).String()))
 	}
-	return n
+	if l.GetUnique() != "" {
+		n += uniqueOverhead
+	}
+	return n + edgeOverhead*int64(len(l.GetAfter()))
 }
 
 var textOptions = func() (text []protoreflect.FieldDescriptor) {
@@ -120,7 +130,7 @@ func CopyJob(to, j *logv1.Job) {
 	to.Limits, to.PlacedMs, to.Progress, to.Coordinator = j.Limits, j.PlacedMs, j.Progress, j.Coordinator
 	to.FirstDueMs, to.Schedule, to.ScheduleId, to.FireMs, to.FireCause = j.FirstDueMs, j.Schedule, j.ScheduleId, j.FireMs, j.FireCause
 	to.By, to.CancelledBy, to.Rounding, to.StartByMs, to.Trace = j.By, j.CancelledBy, j.Rounding, j.StartByMs, j.Trace
-	to.AffinityIgnored = j.AffinityIgnored
+	to.AffinityIgnored, to.Prerequisites = j.AffinityIgnored, j.Prerequisites
 }
 
 // OwnRecord is a record and its job in one allocation.

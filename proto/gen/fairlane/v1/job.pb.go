@@ -3416,9 +3416,9 @@ type WhyResponse struct {
 	User string `protobuf:"bytes,12,opt,name=user,proto3" json:"user,omitempty"`
 	// redacted is true for another user's job. Only its state is included.
 	Redacted bool `protobuf:"varint,13,opt,name=redacted,proto3" json:"redacted,omitempty"`
-	// estimated is true if a hold, a worker back-off, a limit, an affinity or the mode share can
-	// change the number of claims ahead, or the changes in start. The other constraints are always
-	// exact.
+	// estimated is true if a hold, a worker back-off, a limit, an affinity, a prerequisite or the
+	// mode share can change the number of claims ahead, or the changes in start. The other
+	// constraints are always exact.
 	Estimated     bool `protobuf:"varint,14,opt,name=estimated,proto3" json:"estimated,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -2517,9 +2517,11 @@ type Prerequisites struct {
 	// cause is the prerequisite whose outcome cancelled the job.
 	Cause uint64 `protobuf:"varint,8,opt,name=cause,proto3" json:"cause,omitempty"`
 	// source is set in a manual retry: the job from which the counts were copied.
-	Source        uint64 `protobuf:"varint,9,opt,name=source,proto3" json:"source,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Source uint64 `protobuf:"varint,9,opt,name=source,proto3" json:"source,omitempty"`
+	// cancels_members: the batch has finished, and its members have been or are being cancelled.
+	CancelsMembers bool `protobuf:"varint,10,opt,name=cancels_members,json=cancelsMembers,proto3" json:"cancels_members,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Prerequisites) Reset() {
@@ -2613,6 +2615,13 @@ func (x *Prerequisites) GetSource() uint64 {
 		return x.Source
 	}
 	return 0
+}
+
+func (x *Prerequisites) GetCancelsMembers() bool {
+	if x != nil {
+		return x.CancelsMembers
+	}
+	return false
 }
 
 // SealBatch is since rules 8.
@@ -9563,7 +9572,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x10_max_debounce_msB\a\n" +
 	"\x05_whenB\b\n" +
 	"\x06_batchB\a\n" +
-	"\x05_open\"\xfd\x01\n" +
+	"\x05_open\"\xa6\x02\n" +
 	"\rPrerequisites\x12\x1e\n" +
 	"\n" +
 	"unfinished\x18\x01 \x01(\x04R\n" +
@@ -9575,7 +9584,9 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\bis_batch\x18\x06 \x01(\bR\aisBatch\x12\x12\n" +
 	"\x04open\x18\a \x01(\bR\x04open\x12\x14\n" +
 	"\x05cause\x18\b \x01(\x04R\x05cause\x12\x16\n" +
-	"\x06source\x18\t \x01(\x04R\x06source\"\x1d\n" +
+	"\x06source\x18\t \x01(\x04R\x06source\x12'\n" +
+	"\x0fcancels_members\x18\n" +
+	" \x01(\bR\x0ecancelsMembers\"\x1d\n" +
 	"\tSealBatch\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\x04R\x03job\"/\n" +
 	"\x05Label\x12\x10\n" +

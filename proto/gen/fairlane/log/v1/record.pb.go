@@ -78,6 +78,8 @@ const (
 	StepKind_STEP_KIND_NEVER_SEALED StepKind = 30
 	// A duplicate replaced the payload, and moved the start to until_ms if that is set.
 	StepKind_STEP_KIND_DEBOUNCED StepKind = 31
+	// Cancelled because its batch was cancelled or expired.
+	StepKind_STEP_KIND_BATCH_CANCELLED StepKind = 32
 )
 
 // Enum value maps for StepKind.
@@ -115,6 +117,7 @@ var (
 		29: "STEP_KIND_PREREQUISITE_FAILED",
 		30: "STEP_KIND_NEVER_SEALED",
 		31: "STEP_KIND_DEBOUNCED",
+		32: "STEP_KIND_BATCH_CANCELLED",
 	}
 	StepKind_value = map[string]int32{
 		"STEP_KIND_UNSPECIFIED":         0,
@@ -149,6 +152,7 @@ var (
 		"STEP_KIND_PREREQUISITE_FAILED": 29,
 		"STEP_KIND_NEVER_SEALED":        30,
 		"STEP_KIND_DEBOUNCED":           31,
+		"STEP_KIND_BATCH_CANCELLED":     32,
 	}
 )
 
@@ -3693,7 +3697,8 @@ func (x *EdgeRecord) GetDependent() uint64 {
 	return 0
 }
 
-// FollowUpRecord is what remains to be done for a job that has finished. The lowest number is next.
+// FollowUpRecord is work that a finished job causes: its outcome is delivered or, with members_from, its members are visited. The lowest
+// number is next.
 type FollowUpRecord struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Number uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
@@ -3701,9 +3706,9 @@ type FollowUpRecord struct {
 	State  State                  `protobuf:"varint,3,opt,name=state,proto3,enum=fairlane.log.v1.State" json:"state,omitempty"`
 	// batch has not yet counted the job; 0: none.
 	Batch uint64 `protobuf:"varint,4,opt,name=batch,proto3" json:"batch,omitempty"`
-	// members_from is the first of the job's own members that has not been released; 0: none is left.
+	// members_from is the lowest member that has not been visited.
 	MembersFrom uint64 `protobuf:"varint,5,opt,name=members_from,json=membersFrom,proto3" json:"members_from,omitempty"`
-	// cancels: unfinished members are cancelled, in the name of by.
+	// cancels: a visit cancels the member in the name of by, instead of releasing its result.
 	Cancels       bool   `protobuf:"varint,6,opt,name=cancels,proto3" json:"cancels,omitempty"`
 	By            string `protobuf:"bytes,7,opt,name=by,proto3" json:"by,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -4178,7 +4183,7 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x02by\x18\a \x01(\tR\x02by\"=\n" +
 	"\tEndRecord\x12\x18\n" +
 	"\arecords\x18\x01 \x01(\x04R\arecords\x12\x16\n" +
-	"\x06sha256\x18\x02 \x01(\fR\x06sha256*\xc7\x06\n" +
+	"\x06sha256\x18\x02 \x01(\fR\x06sha256*\xe6\x06\n" +
 	"\bStepKind\x12\x19\n" +
 	"\x15STEP_KIND_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12STEP_KIND_ENQUEUED\x10\x01\x12\x15\n" +
@@ -4212,7 +4217,8 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x13STEP_KIND_UNBLOCKED\x10\x1c\x12!\n" +
 	"\x1dSTEP_KIND_PREREQUISITE_FAILED\x10\x1d\x12\x1a\n" +
 	"\x16STEP_KIND_NEVER_SEALED\x10\x1e\x12\x17\n" +
-	"\x13STEP_KIND_DEBOUNCED\x10\x1f*X\n" +
+	"\x13STEP_KIND_DEBOUNCED\x10\x1f\x12\x1d\n" +
+	"\x19STEP_KIND_BATCH_CANCELLED\x10 *X\n" +
 	"\x06Bypass\x12\x16\n" +
 	"\x12BYPASS_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vBYPASS_HOLD\x10\x01\x12\x10\n" +
