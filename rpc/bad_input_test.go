@@ -72,12 +72,14 @@ var name64 = map[string]int{"name": 64}
 
 // goodCalls has an entry for every method, or the test fails.
 var goodCalls = map[string]goodCall{
-	"JobControlService/UpdateJob":        {`{"id":"1","update":{"priority":1}}`, []string{"id", "update"}, nil},
-	"JobControlService/UpdateMany":       {`{"filter":{"queue":"q"},"update":{"priority":1}}`, []string{"filter", "update"}, under("filter.", filterMost)},
-	"JobControlService/RetryWithPayload": {`{"id":"1","json":"1"}`, []string{"id", "payload"}, map[string]int{"json": 1 << 20, "data": 1 << 20}},
-	"JobControlService/DeleteJob":        {`{"id":"1"}`, []string{"id"}, nil},
-	"JobControlService/DeleteMany":       {`{"filter":{"queue":"q"}}`, []string{"filter"}, under("filter.", filterMost)},
-	"JobControlService/ListAttempts":     {`{"id":"1"}`, []string{"id"}, nil},
+	"JobControlService/UpdateJob":         {`{"id":"1","update":{"priority":1}}`, []string{"id", "update"}, nil},
+	"JobControlService/UpdateMany":        {`{"filter":{"queue":"q"},"update":{"priority":1}}`, []string{"filter", "update"}, under("filter.", filterMost)},
+	"JobControlService/RetryWithPayload":  {`{"id":"1","json":"1"}`, []string{"id", "payload"}, map[string]int{"json": 1 << 20, "data": 1 << 20}},
+	"JobControlService/DeleteJob":         {`{"id":"1"}`, []string{"id"}, nil},
+	"JobControlService/DeleteMany":        {`{"filter":{"queue":"q"}}`, []string{"filter"}, under("filter.", filterMost)},
+	"DependencyService/SealBatch":         {`{"id":"1"}`, []string{"id"}, nil},
+	"DependencyService/ListPrerequisites": {`{"id":"1"}`, []string{"id"}, nil},
+	"JobControlService/ListAttempts":      {`{"id":"1"}`, []string{"id"}, nil},
 
 	"JobService/OpenSession":      {`{"nonce":"7"}`, []string{"nonce"}, map[string]int{"name": 128}},
 	"JobService/Enqueue":          {`{"job":{"kind":"k"}}`, []string{"job", "job.kind"}, under("job.", newJobMost)},

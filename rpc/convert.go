@@ -75,6 +75,7 @@ func filterFrom(f *v1.JobFilter) fsm.JobFilter {
 		EnqueuedFrom: f.GetEnqueuedFromMs(), EnqueuedBefore: f.GetEnqueuedBeforeMs(), IDPrefix: f.GetIdPrefix(),
 		Schedule: f.GetSchedule(), Worker: f.GetWorker(),
 		IDs: f.GetIds(), IdempotencyKey: f.GetIdempotencyKey(), ErrorContains: f.GetErrorContains(), Retrying: f.GetRetrying(),
+		Batch: fsm.JobID(f.GetBatch()),
 	}
 	for _, state := range f.GetStates() {
 		out.States = append(out.States, logv1.State(state))
@@ -118,6 +119,7 @@ func jobSummary(job *logv1.Job) *v1.Job {
 		Progress: progressAnswer(job.GetProgress()), PlacedMs: job.GetPlacedMs(),
 		Coordinator: job.GetCoordinator(), Schedule: job.GetSchedule(), FireMs: job.GetFireMs(), FireCause: explain.FireCause(job.GetFireCause()),
 		By: job.GetBy(), CancelledBy: job.GetCancelledBy(), StartByMs: job.GetStartByMs(), AffinityIgnored: job.GetAffinityIgnored(),
+		Prerequisites: prerequisitesAnswer(job),
 	}
 	out.Limits, out.Options = limitsAnswer(job.GetLimits())
 	if reserved := fsm.ReservedBytes(job); reserved != job.GetMemoryBytes() {

@@ -130,7 +130,7 @@ func deleteJobCommand(r *v1.DeleteJobRequest) *logv1.Command {
 func aboutDelete(r *v1.DeleteJobRequest) []string { return aboutDeleted(r.GetId()) }
 
 func aboutDeleted(id uint64) []string {
-	return []string{"job", number(id), "want", "finished and no longer claimed: wait for that, or cancel the job if it has not finished"}
+	return []string{"job", number(id), "want", "finished, and no longer claimed or needed: wait for that, or cancel the job or its batch"}
 }
 
 func deleteJobResponse(_ *v1.DeleteJobRequest, result *logv1.Result) (*v1.DeleteJobResponse, error) {

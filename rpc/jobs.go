@@ -241,7 +241,7 @@ func checkList(r *v1.ListRequest) error {
 // searchesHidden reports whether a filter selects by something that others' jobs do not show.
 func searchesHidden(f *fsm.JobFilter) bool {
 	return f.User != "" || f.Kind != "" || f.Schedule != "" || f.Worker != "" || len(f.Labels) > 0 ||
-		f.IdempotencyKey != "" || f.ErrorContains != "" || f.Retrying
+		f.IdempotencyKey != "" || f.ErrorContains != "" || f.Retrying || f.Batch != 0
 }
 
 func (s *server) listJobs(ctx context.Context, r *v1.ListRequest) (*v1.ListResponse, error) {

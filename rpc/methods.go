@@ -55,6 +55,8 @@ var api = []struct {
 	{access.Clients, everybody, small, logged(checkJobChange, deleteJobCommand, aboutDelete, deleteJobResponse, (*peer).DeleteJob)},
 	{access.Clients, everybody, small, onLeader(checkDeleteMany, (*server).deleteMany, (*peer).DeleteMany, dryRun)},
 	{access.Readers, everybody, small, fresh(checkJobID, (*server).listAttempts, (*peer).ListAttempts)},
+	{access.Clients, everybody, small, logged(checkJobChange, sealBatchCommand, nil, sealBatchResponse, (*peer).SealBatch)},
+	{access.Readers, everybody, small, fresh(checkListPrerequisites, (*server).listPrerequisites, (*peer).ListPrerequisites)},
 	{access.Readers, everybody, small, getJob},
 	{access.Readers, everybody, small, here(checkWait, (*server).wait)},
 	{access.Readers, everybody, small, ownState(checkList, (*server).listJobs, (*peer).List)},

@@ -100,6 +100,13 @@ func (f *fields) option(field string, o *options.Option, value protoreflect.Valu
 		f.longName(field, value.String())
 	case options.Amounts:
 		f.amounts(field, options.Counts(value), int(o.Max))
+	case options.JobID:
+		f.requiredID(field, value.Uint())
+	case options.JobIDs:
+		f.check(int64(value.List().Len()) <= o.Max, field, strconv.Itoa(value.List().Len())+" jobs", "specify at most "+decimal(o.Max)+", or use a batch")
+		for i := 0; i < value.List().Len() && f.err == nil; i++ {
+			f.requiredID(field, value.List().Get(i).Uint())
+		}
 	}
 }
 
@@ -179,6 +186,9 @@ func limitsFrom(m withOptions) *logv1.Limits {
 		// Sorted, so that their order does not matter to an idempotency key or a schedule's revision.
 		out.LimitedBy = proto.String(fsm.JoinLimits(slices.Compact(slices.Sorted(slices.Values(entries)))))
 	}
+	if after := more.GetAfter(); len(after) > 0 {
+		out.After = slices.Compact(slices.Sorted(slices.Values(after)))
+	}
 	return out
 }
 
@@ -187,7 +197,7 @@ func limitsAnswer(l *logv1.Limits) (*v1.JobLimits, *v1.JobOptions) {
 	if l == nil {
 		return nil, nil
 	}
-	more := copyFields(&v1.JobOptions{Needs: amountsAnswer(l.GetNeeds()), LimitedBy: fsm.SplitLimits(l.GetLimitedBy())}, l)
+	more := copyFields(&v1.JobOptions{Needs: amountsAnswer(l.GetNeeds()), LimitedBy: fsm.SplitLimits(l.GetLimitedBy()), After: l.GetAfter()}, l)
 	if proto.Size(more) == 0 {
 		more = nil
 	}

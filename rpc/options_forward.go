@@ -47,7 +47,7 @@ func hasNewFields(request any) bool {
 	case limitRequest, *v1.ListLimitsRequest, *v1.ListSharesRequest, *v1.SetUserRequest:
 		return true
 	case *v1.UpdateJobRequest, *v1.UpdateManyRequest, *v1.RetryWithPayloadRequest, *v1.DeleteJobRequest, *v1.DeleteManyRequest,
-		*v1.ListAttemptsRequest:
+		*v1.ListAttemptsRequest, *v1.SealBatchRequest, *v1.ListPrerequisitesRequest:
 		return true
 	case interface{ GetFilter() *v1.JobFilter }:
 		return compat.NewFilter(r.GetFilter()) != ""

@@ -34,6 +34,7 @@ const leaderHeader = "Fairlane-Leader"
 type peer struct {
 	fairlanev1connect.JobServiceClient
 	fairlanev1connect.JobControlServiceClient
+	fairlanev1connect.DependencyServiceClient
 	fairlanev1connect.WorkerServiceClient
 	fairlanev1connect.QueueServiceClient
 	fairlanev1connect.ClusterServiceClient
@@ -174,6 +175,7 @@ func dial(client connect.HTTPClient, base string, options ...connect.ClientOptio
 		UsageServiceClient:    fairlanev1connect.NewUsageServiceClient(client, base, options...),
 		LimitServiceClient:    fairlanev1connect.NewLimitServiceClient(client, base, options...),
 
+		DependencyServiceClient: fairlanev1connect.NewDependencyServiceClient(client, base, options...),
 		JobControlServiceClient: fairlanev1connect.NewJobControlServiceClient(client, base, options...),
 	}
 }

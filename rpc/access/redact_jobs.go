@@ -16,6 +16,12 @@ func job(s *sight, j *v1.Job) *v1.Job {
 	if j == nil || j.GetRedacted() || s.sees(j.GetQueue(), j.GetUser(), j.GetKind(), j.GetId()) {
 		return j
 	}
+	return Redacted(s.Caller, j)
+}
+
+// Redacted returns what a caller sees of a job that is not theirs.
+func Redacted(c *Caller, j *v1.Job) *v1.Job {
+	s := sight{Caller: c}
 	return &v1.Job{
 		Id: j.GetId(), Queue: s.queue(j.GetQueue()), State: j.GetState(), Redacted: true,
 		EnqueuedMs: j.GetEnqueuedMs(), DueMs: j.GetDueMs(), PlacedMs: j.GetPlacedMs(), StartedMs: j.GetStartedMs(), FinishedMs: j.GetFinishedMs(),

@@ -54,7 +54,7 @@ func isStuck(a *fsm.WhyAnswer) bool {
 
 // briefFirst are the constraints that hold a job whatever the lanes do, in the order in which they matter.
 var briefFirst = []fsm.ConstraintKind{
-	fsm.BoundQueuePaused, fsm.BoundScheduled, fsm.BoundNoLane, fsm.BoundNoHandler, fsm.BoundLimitPaused, fsm.BoundCoordinator, fsm.BoundQueueLimit,
+	fsm.BoundQueuePaused, fsm.BoundDependency, fsm.BoundScheduled, fsm.BoundNoLane, fsm.BoundNoHandler, fsm.BoundLimitPaused, fsm.BoundCoordinator, fsm.BoundQueueLimit,
 	fsm.BoundUserQueueLimit, fsm.BoundUserLimit, fsm.BoundLimitRunning, fsm.BoundLimitRate, fsm.BoundHold,
 }
 
@@ -62,6 +62,8 @@ func briefText(a *fsm.WhyAnswer, c fsm.Constraint) string {
 	switch c.Kind {
 	case fsm.BoundQueuePaused:
 		return "queue is paused"
+	case fsm.BoundDependency:
+		return briefDependency(a, c)
 	case fsm.BoundScheduled:
 		return "due at " + instantText(c.UntilMs, a.ClockMs)
 	case fsm.BoundNoLane:

@@ -319,6 +319,8 @@ func jobWords(c *logv1.Command, names logNames) (string, bool) {
 		return fmt.Sprintf("update job %d:%s", op.UpdateJob.GetJob(), updateWords(op.UpdateJob.GetUpdate())), true
 	case *logv1.Command_UpdateMany:
 		return "update jobs " + numbers(op.UpdateMany.GetJobs()) + ":" + updateWords(op.UpdateMany.GetUpdate()), true
+	case *logv1.Command_SealBatch:
+		return fmt.Sprintf("seal batch %d", op.SealBatch.GetJob()), true
 	case *logv1.Command_DeleteJob:
 		return fmt.Sprintf("delete job %d", op.DeleteJob.GetJob()), true
 	case *logv1.Command_DeleteMany:
@@ -383,7 +385,7 @@ func newJob(n *logv1.NewJob) string {
 	if m := n.GetMemoryBytes(); m != 0 {
 		line += fmt.Sprintf(" memory=%d", m)
 	}
-	line += about(" coordinator=", n.GetCoordinator()) + flowWords(n.GetLimits())
+	line += about(" coordinator=", n.GetCoordinator()) + flowWords(n.GetLimits()) + dependencyWords(n.GetLimits())
 	if n.GetInsertFront() {
 		line += " at the front"
 	}

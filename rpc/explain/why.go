@@ -24,6 +24,7 @@ func Why(a *fsm.WhyAnswer) *v1.WhyResponse {
 			Kind: v1.ConstraintKind(c.Kind), Queue: c.Queue, User: c.User, Lane: laneAnswer(c.Lane), Value: c.Value, Most: c.Most, UntilMs: c.UntilMs,
 			Text: constraintText(a, c), Coordinator: c.Coordinator, BusyJob: uint64(c.Busy), HeadJob: uint64(c.Head), More: c.More,
 			JobKind: c.JobKind, Resource: c.Resource, Limit: c.Limit, PerUser: c.PerUser, LimitKey: c.LimitKey, PeriodMs: c.PeriodMs, Affinity: c.Affinity,
+			Jobs: awaitedJobs(a, c),
 		})
 	}
 	for _, c := range a.Start {
@@ -78,12 +79,15 @@ func summaryText(a *fsm.WhyAnswer) string {
 		}
 		return fmt.Sprintf("Job %d %s at %s%s.", job.GetId(), verb, at, endText(a))
 	case logv1.State_STATE_CANCELLED:
-		return fmt.Sprintf("Job %d was cancelled at %s.", job.GetId(), at)
+		return fmt.Sprintf("Job %d was cancelled at %s%s.", job.GetId(), at, cancelledText(a))
 	}
 	return fmt.Sprintf("Job %d is in a state that this version does not recognize (%d).", job.GetId(), job.GetState())
 }
 
 func scheduledText(a *fsm.WhyAnswer) string {
+	if fsm.IsBlocked(a.Job) {
+		return blockedText(a)
+	}
 	why := ""
 	steps := a.Steps.GetSteps()
 	for len(steps) > 0 && steps[len(steps)-1].GetKind() == logv1.StepKind_STEP_KIND_PRIORITY_CHANGED {
@@ -100,6 +104,9 @@ func scheduledText(a *fsm.WhyAnswer) string {
 		case logv1.StepKind_STEP_KIND_RATE_LIMITED:
 			why = ", because its worker was rate limited"
 		}
+	}
+	if why == "" && a.Job.GetAttempt() == 0 && a.Job.GetLimits().GetDebounceMs() > 0 {
+		why = ", or longer if a duplicate arrives (debounce)"
 	}
 	return fmt.Sprintf("Job %d is scheduled and waits %s%s.", a.Job.GetId(), untilText(a.Job.GetDueMs(), a.ClockMs), why)
 }
@@ -121,7 +128,8 @@ func endText(a *fsm.WhyAnswer) string {
 	for i := len(steps) - 1; i >= 0; i-- {
 		switch steps[i].GetKind() {
 		case logv1.StepKind_STEP_KIND_FAILED, logv1.StepKind_STEP_KIND_DISCARDED, logv1.StepKind_STEP_KIND_LEASE_ENDED,
-			logv1.StepKind_STEP_KIND_RUN_LIMIT, logv1.StepKind_STEP_KIND_WORKER_GONE, logv1.StepKind_STEP_KIND_EXPIRED:
+			logv1.StepKind_STEP_KIND_RUN_LIMIT, logv1.StepKind_STEP_KIND_WORKER_GONE, logv1.StepKind_STEP_KIND_EXPIRED,
+			logv1.StepKind_STEP_KIND_NEVER_SEALED:
 			return ": " + stepText(a, i, steps[i])
 		}
 	}
@@ -198,6 +206,9 @@ func stepText(a *fsm.WhyAnswer, i int, step *logv1.Step) string {
 	case logv1.StepKind_STEP_KIND_EXPIRED:
 		return "expired, because no further attempt could start before its deadline (start_within)"
 	}
+	if text, known := dependencyStepText(a, step); known {
+		return text
+	}
 	return "a step that this version does not recognize (" + ruleName(step.GetKind()) + ")"
 }
 
@@ -239,6 +250,8 @@ func constraintText(a *fsm.WhyAnswer, c fsm.Constraint) string {
 	switch c.Kind {
 	case fsm.BoundScheduled:
 		return "it is delayed " + untilText(c.UntilMs, a.ClockMs)
+	case fsm.BoundDependency:
+		return dependencyText(a, c)
 	case fsm.BoundQueuePaused:
 		return "queue " + c.Queue + " is paused"
 	case fsm.BoundQueueLimit:
@@ -337,6 +350,10 @@ func changeText(a *fsm.WhyAnswer, c fsm.Change) string {
 			return fmt.Sprintf("wait %s, when %s admits a job", untilText(c.UntilMs, a.ClockMs), changedGate(c))
 		}
 		return "wait " + untilText(c.UntilMs, a.ClockMs)
+	case fsm.ChangePrerequisites:
+		return countText(c.Value, "prerequisite", "prerequisites") + " must finish"
+	case fsm.ChangeSealBatch:
+		return fmt.Sprintf("seal the batch (fairlane job seal %d)", a.Job.GetId())
 	case fsm.ChangeRaiseLimit:
 		return raiseLimitText(c)
 	case fsm.ChangeResumeLimit:

@@ -177,6 +177,12 @@ func translate(refusal *logv1.Refusal, about []string) (Reason, []string) {
 		switch key := param.GetKey(); {
 		case reason == WrongState && key == "state":
 			values = append(values, "is", stateWords(value))
+		case reason == BatchClosed && key == "state":
+			if is := stateWords(value); value == "cancelled" || value == "timed_out" {
+				values = append(values, "is", is)
+			} else {
+				values = append(values, "is", "is complete")
+			}
 		case reason == UnknownLane && key == "lanes":
 			if value += " lanes"; value == "1 lanes" {
 				value = "1 lane"
@@ -206,6 +212,9 @@ func stateWords(state string) string {
 	if next, again := strings.CutPrefix(state, "retried_as_"); again {
 		return "was already retried as job " + next
 	}
+	if batch, kept := strings.CutPrefix(state, "kept_for_"); kept {
+		return "is kept until its batch, job " + batch + ", has finished"
+	}
 	switch state {
 	case "succeeded", "failed":
 		return "has " + state
@@ -225,6 +234,9 @@ func (e *Entry) sentence(values map[string]string) string {
 	rest := e.Template
 	if e.Reason == Busy && values["disk"] != "" {
 		rest = diskTemplate
+	}
+	if e.Reason == UnknownJob && values["option"] != "" {
+		rest = referenceTemplate
 	}
 	if e.Reason == NotPermitted && strings.Contains(values["role"], ",") {
 		rest = strings.Replace(rest, "the role {role}", "one of the roles {role}", 1)

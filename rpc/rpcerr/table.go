@@ -26,12 +26,14 @@ const (
 	WrongState         Reason = "WRONG_STATE"
 	OutputGap          Reason = "OUTPUT_GAP"
 	JobCancelled       Reason = "JOB_CANCELLED"
+	BatchClosed        Reason = "BATCH_CLOSED"
 	SessionEnded       Reason = "SESSION_ENDED"
 	SessionReplaced    Reason = "SESSION_REPLACED"
 	TooOld             Reason = "TOO_OLD"
 	TooManyOpen        Reason = "TOO_MANY_OPEN"
 	NumberReused       Reason = "NUMBER_REUSED"
 	KeyReused          Reason = "KEY_REUSED"
+	UniqueConflict     Reason = "UNIQUE_CONFLICT"
 	UnknownQueue       Reason = "UNKNOWN_QUEUE"
 	BadLanes           Reason = "BAD_LANES"
 	QueueNotEmpty      Reason = "QUEUE_NOT_EMPTY"
@@ -99,6 +101,11 @@ type Entry struct {
 const diskTemplate = "node {node_id} is low on disk space: {disk}. The request had no effect. Retry in {retry_ms} ms. " +
 	"If the error persists, free space on that disk, or reduce the cluster state: finished jobs take up space until their retention expires."
 
+// referenceTemplate is the sentence of UnknownJob for a job that an option names. It is the same
+// whether the job does not exist or the caller may not see it.
+const referenceTemplate = "job {job}, which the option {option} names, was not found among the jobs of this job's user that you can access. " +
+	"Nothing was enqueued. Check the ID, and enqueue both jobs for the same user. A finished job can be named only until its retention expires."
+
 // Table is every error that a call can get, ordered by code.
 var Table = []Entry{
 	{NotLeader, "FL1101", connect.CodeUnavailable, true,
@@ -131,6 +138,8 @@ var Table = []Entry{
 		"output at offset {offset} would leave a gap: the cluster has {end} bytes for this attempt. The output was not stored. Resend it from offset {end}."},
 	{JobCancelled, "FL1205", connect.CodeAborted, false,
 		"the job of claim {fence} was cancelled, so its result is discarded. Stop the handler, and release the claim unless this request finished it."},
+	{BatchClosed, "FL1206", connect.CodeFailedPrecondition, false,
+		"batch {job} takes no more members, because it {is}[ after its prerequisite job {cause} did not succeed]. Nothing was enqueued. Members can join until a batch is sealed and all of its members have finished. Open a new batch."},
 	{SessionEnded, "FL1211", connect.CodeFailedPrecondition, false,
 		"session[ {session}] has expired after a period of inactivity, was closed, or never existed. Nothing was changed. Register again (workers) or open a new session (clients)."},
 	{SessionReplaced, "FL1212", connect.CodeFailedPrecondition, false,
@@ -143,6 +152,8 @@ var Table = []Entry{
 		"request number {number} of session {session} was already used for a different request. Nothing was changed. Give every request a new number, and reuse a number only to retry the same request."},
 	{KeyReused, "FL1216", connect.CodeAlreadyExists, false,
 		"idempotency key {key} was already used for a different job of the same user. Nothing was enqueued. Use a new key, or send exactly the same job. A key can be reused after 24 hours."},
+	{UniqueConflict, "FL1217", connect.CodeAlreadyExists, false,
+		"unique key {unique} is held by another job[ (job {job})] that does not satisfy this job's option {option}, so it cannot stand in for this job. Nothing was enqueued. Use a different key, or enqueue the job again once the key is free."},
 	{UnknownQueue, "FL1301", connect.CodeNotFound, false,
 		"queue {queue} does not exist. Nothing was changed. See fairlane queue list, or create the queue with fairlane queue set {queue}. Enqueueing a job also creates its queue, unless the create_queues setting is false."},
 	{BadLanes, "FL1302", connect.CodeInvalidArgument, false,

@@ -1,0 +1,76 @@
+package rpc
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/fairlane-scheduler/fairlane/fsm"
+	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
+	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
+	"github.com/fairlane-scheduler/fairlane/rpc/access"
+	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
+)
+
+func sealBatchCommand(r *v1.SealBatchRequest) *logv1.Command {
+	return &logv1.Command{Repeat: repeatFrom(r.GetRepeat()), Op: &logv1.Command_SealBatch{SealBatch: &logv1.SealBatch{Job: r.GetId()}}}
+}
+
+func sealBatchResponse(_ *v1.SealBatchRequest, result *logv1.Result) (*v1.SealBatchResponse, error) {
+	u := result.GetUpdate()
+	return &v1.SealBatchResponse{Sealed: u.GetChanged(), State: v1.JobState(u.GetState()), Position: positionOf(result)}, nil
+}
+
+func checkListPrerequisites(r *v1.ListPrerequisitesRequest) error {
+	var f fields
+	f.requiredID("id", r.GetId())
+	f.page(r.GetLimit(), "jobs")
+	return f.result()
+}
+
+func (s *server) listPrerequisites(ctx context.Context, r *v1.ListPrerequisitesRequest) (*v1.ListPrerequisitesResponse, error) {
+	job, _ := s.readJob(r.GetId())
+	if job == nil {
+		return nil, rpcerr.New(rpcerr.UnknownJob, "job", number(r.GetId()))
+	}
+	// A worker needs the results to run the job, even if its key covers none of the jobs that made them.
+	caller := access.From(ctx)
+	seesAll := caller.Unlimited() || slices.Contains(s.Held(caller.Name), r.GetId())
+	if !seesAll && !ownJob(ctx, job) {
+		return nil, notYours(ctx, "job")
+	}
+	out := &v1.ListPrerequisitesResponse{}
+	limit, bytes := cmp.Or(int(r.GetLimit()), usualPage), 0
+	add := func(one *logv1.Job) bool {
+		listed := jobSummary(one)
+		if !seesAll && !ownJob(ctx, one) { // before it is measured: the page's length tells nothing of what is hidden
+			listed = access.Redacted(caller, listed)
+		} else if r.GetResults() {
+			listed.Result = one.GetResult()
+		}
+		if bytes += sizeInJSON(listed); len(out.Jobs) == limit || len(out.Jobs) > 0 && bytes > maxPageBytes {
+			out.NextAfterId = out.Jobs[len(out.Jobs)-1].GetId()
+			return false
+		}
+		out.Jobs = append(out.Jobs, listed)
+		return true
+	}
+	s.node.View(func(m *fsm.Machine) {
+		out.Missing = m.Prerequisites(fsm.JobID(r.GetId()), fsm.JobID(r.GetAfterId()), add)
+		out.Index = m.AppliedIndex()
+	})
+	return out, nil
+}
+
+func prerequisitesAnswer(job *logv1.Job) *v1.Prerequisites {
+	p := job.GetPrerequisites()
+	if p == nil {
+		return nil
+	}
+	return &v1.Prerequisites{
+		Total: fsm.TotalOf(p), Unfinished: p.GetUnfinished(),
+		Succeeded: p.GetSucceeded(), Failed: p.GetFailed(), TimedOut: p.GetTimedOut(), Cancelled: p.GetCancelled(),
+		IsBatch: p.GetIsBatch(), Open: p.GetOpen(), SealByMs: fsm.SealBy(job), Blocked: fsm.IsBlocked(job),
+		Cause: p.GetCause(), Source: p.GetSource(),
+	}
+}
