@@ -110,6 +110,9 @@ func TestOptionExamples(t *testing.T) {
 		"## Queues": "ops queue set q", "## The cluster": "root cluster settings set",
 	}
 	example := regexp.MustCompile("\\| `(--[a-z-]+)[ =]\"?([^`\"]+)\"?` \\|\n")
+	requires := map[string]string{"--unique-until": "--unique a", "--debounce": "--unique b", "--max-debounce": "--unique c --debounce 1s"}
+	table, _ := numberedRows(41) // the examples name a batch and a job
+	w.as("web", exitOK, "enqueue", "kind", "--open", "--from", file(t, "rows.csv", table))
 	var command []string
 	ran := 0
 	for line := range strings.Lines(string(page)) {
@@ -117,11 +120,11 @@ func TestOptionExamples(t *testing.T) {
 			command = strings.Fields(commands[strings.TrimSpace(line)])
 		}
 		if found := example.FindStringSubmatch(line); found != nil && len(command) > 0 {
-			w.as(command[0], exitOK, slices.Concat(command[1:], []string{found[1] + "=" + found[2]})...)
+			w.as(command[0], exitOK, slices.Concat(command[1:], []string{found[1] + "=" + found[2]}, words(requires[found[1]]))...)
 			ran++
 		}
 	}
-	if ran < 49 {
+	if ran < 57 {
 		t.Errorf("found only %d examples", ran)
 	}
 }

@@ -82,7 +82,7 @@ func sampleOf(scope options.Scope, without ...string) proto.Message {
 			options.Count: min(max(o.Min, 0)+100*n, o.Max), options.Duration: min(o.Min+hourMs*n+1001, o.Max), options.Time: 4_000_000_000_000 + n*86_400_000,
 			options.Size: min(n<<20, o.Max), options.Bool: o.Default != "true", options.Text: "the_" + o.Name, options.Name: "the/" + o.Name,
 			options.Labels: map[string]string{"team": "voice"}, options.Amounts: map[string]uint32{"gpu": 2, "nic": 1},
-			options.List: []string{"llm", "site:a,b"},
+			options.List: []string{"llm", "site:a,b"}, options.JobID: n, options.JobIDs: []uint64{1, 2},
 		}[o.Unit]
 		if o.Unit == options.Word {
 			value = int64(len(o.Words()))
@@ -97,7 +97,7 @@ func sampleOf(scope options.Scope, without ...string) proto.Message {
 	return m
 }
 
-// optionCase is what one writer sets: two jobs, since some options exclude each other.
+// optionCase is what one writer sets: three jobs, since some options exclude each other.
 type optionCase struct {
 	jobs     []*v1.NewJob
 	schedule *v1.Schedule
@@ -105,17 +105,27 @@ type optionCase struct {
 	settings *v1.QueueSettings
 }
 
-func newOptionCase(name string) optionCase {
+// admissionOptions apply to one enqueue, so a retry does not have them.
+var admissionOptions = []string{"unique", "unique_until", "debounce", "max_debounce", "after", "when", "batch", "open"}
+
+func (w optionWorld) newCase(t *testing.T, name string) optionCase {
+	enqueue := func(o *v1.JobOptions) uint64 {
+		return callOK(t, w.jobs.Enqueue, &v1.EnqueueRequest{Job: &v1.NewJob{Kind: "kind", Options: o}}).GetId()
+	}
+	batch := enqueue(&v1.JobOptions{Open: proto.Bool(true)})
+	members := []uint64{enqueue(&v1.JobOptions{Batch: &batch}), enqueue(&v1.JobOptions{Batch: &batch})}
 	c := optionCase{
 		jobs: []*v1.NewJob{
-			sampleOf(options.Job, "run_at", "insert_front").(*v1.NewJob),
-			sampleOf(options.Job, "delay", "priority", "user").(*v1.NewJob), // the key supplies the user
+			sampleOf(options.Job, "run_at", "insert_front", "debounce", "max_debounce", "after", "batch", "open").(*v1.NewJob),
+			sampleOf(options.Job, "delay", "priority", "user", "debounce", "max_debounce").(*v1.NewJob), // the key supplies the user
+			sampleOf(options.Job, "delay", "run_at", "insert_front", "unique_until", "after", "batch", "open").(*v1.NewJob),
 		},
 		schedule: sampleOf(options.Schedule).(*v1.Schedule), queue: name, settings: sampleOf(options.Queue).(*v1.QueueSettings),
 	}
 	for i, job := range c.jobs {
-		job.Kind, job.IdempotencyKey = "kind", fmt.Sprint(name, i)
+		job.Kind, job.IdempotencyKey, job.Options.Unique = "kind", fmt.Sprint(name, i), proto.String(fmt.Sprint("unique_", name, i))
 	}
+	c.jobs[1].Options.Batch, c.jobs[1].Options.After = &batch, members
 	c.schedule.Name, c.schedule.Spec, c.schedule.Group, c.schedule.Job.Kind = name, "@daily", name, "kind"
 	return c
 }
@@ -129,7 +139,7 @@ func TestEveryOption(t *testing.T) {
 	var again []func(*testing.T)
 	for name, write := range optionWriters {
 		t.Run(name, func(t *testing.T) {
-			w, c := w, newOptionCase(name)
+			w, c := w, w.newCase(t, name)
 			w.t = t
 			write(t, w, c)
 			again = append(again, w.checkCase(t, c))
@@ -164,18 +174,22 @@ func TestEveryOption(t *testing.T) {
 func (w optionWorld) checkCase(t *testing.T, c optionCase) func(*testing.T) {
 	made := map[uint64]*v1.NewJob{}
 	for _, want := range c.jobs {
-		// The cluster deduplicates only a job that is equal in every field.
+		// An idempotency key deduplicates only a job that is equal in every field.
 		res := callOK(t, w.jobs.Enqueue, &v1.EnqueueRequest{Job: want})
 		if !res.GetDeduplicated() {
 			t.Fatalf("no job has the key %s", want.GetIdempotencyKey())
 		}
 		job := callOK(t, w.jobs.Get, &v1.GetRequest{Id: res.GetId()}).GetJob()
-		if due := max(want.GetRunAtMs(), job.GetEnqueuedMs()+want.GetDelayMs()); job.GetDueMs() != due || job.GetPriority() <= 0 {
+		if due := max(want.GetRunAtMs(), job.GetEnqueuedMs()+want.GetDelayMs()+want.GetOptions().GetDebounceMs()); job.GetDueMs() != due || job.GetPriority() <= 0 {
 			t.Errorf("due at %d with priority %d, want %d and a priority above 0", job.GetDueMs(), job.GetPriority(), due)
 		}
 		callOK(t, w.jobs.Cancel, &v1.CancelRequest{Id: job.GetId()})
 		retried := proto.CloneOf(want)
 		retried.Options.StartWithinMs = proto.Int64(0) // a retry has no deadline
+		for _, name := range admissionOptions {
+			o, _ := options.Find(options.Job, func(o options.Option) bool { return o.Name == name })
+			retried.GetOptions().ProtoReflect().Clear(o.Descriptor())
+		}
 		made[job.GetId()], made[callOK(t, w.jobs.Retry, &v1.RetryRequest{Id: job.GetId()}).GetId()] = want, retried
 	}
 	made[callOK(t, w.schedules.TriggerSchedule, &v1.TriggerScheduleRequest{Name: c.schedule.GetName()}).GetJob()] = c.schedule.GetJob()
@@ -330,6 +344,14 @@ func outOfBounds(o options.Option) (values []any) {
 		return []any{labels}
 	case options.List:
 		return []any{[]string{"a", "b", "c", "d"}, []string{"a b"}, []string{"a:"}, []string{"a:b\nc"}, []string{"a", ""}}
+	case options.JobID:
+		return []any{int64(0)}
+	case options.JobIDs:
+		many := make([]uint64, o.Max+1)
+		for i := range many {
+			many[i] = uint64(i + 1)
+		}
+		return []any{many, []uint64{0}}
 	case options.Amounts:
 		many := map[string]uint32{}
 		for i := range o.Max + 1 {

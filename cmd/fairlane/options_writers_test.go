@@ -189,14 +189,32 @@ func sdkOptions(scope options.Scope, m proto.Message) (out []sdkOption) {
 	return out
 }
 
+// quoteIDs turns job IDs into strings, as the TypeScript SDK returns them.
+func quoteIDs(list []sdkOption) {
+	for i, o := range list {
+		switch value := o.Value.(type) {
+		case uint64:
+			list[i].Value = fmt.Sprint(value)
+		case input.IDs:
+			list[i].Value = strings.Split(value.String(), ",")
+		}
+	}
+}
+
 func writeBySDK(t *testing.T, w optionWorld, c optionCase, sdk, program string, args ...string) {
 	if !slices.Contains(strings.Split(*optionSDKs, ","), sdk) {
 		testenv.Manual(t, "make sdk")
 	}
+	var jobs [][]sdkOption
+	for _, job := range c.jobs {
+		jobs = append(jobs, sdkOptions(options.Job, job))
+		if sdk == "js" {
+			quoteIDs(jobs[len(jobs)-1])
+		}
+	}
 	text, err := json.Marshal(map[string]any{
 		"endpoint": "http://" + w.api, "keys": w.keys, "name": c.queue,
-		"jobs":     [][]sdkOption{sdkOptions(options.Job, c.jobs[0]), sdkOptions(options.Job, c.jobs[1])},
-		"schedule": sdkOptions(options.Schedule, c.schedule), "queue": sdkOptions(options.Queue, c.settings),
+		"jobs": jobs, "schedule": sdkOptions(options.Schedule, c.schedule), "queue": sdkOptions(options.Queue, c.settings),
 	})
 	if err != nil {
 		t.Fatal(err)
