@@ -38,6 +38,17 @@ func TestFlowControlNeedsACurrentCluster(t *testing.T) {
 		_, err = c.SetQueue(ctx, "q", option)
 		wantErr(t, err, ErrClusterTooOld)
 	}
+	for _, option := range []EnqueueOption{Unique("k"), UniqueUntil(UntilEnded), Debounce(1), MaxDebounce(1), After(1), When(WhenEnded), InBatch(1), OpenBatch(true)} {
+		_, err = c.Enqueue(ctx, "k", nil, option)
+		wantErr(t, err, ErrClusterTooOld)
+	}
+	_, err = c.SealBatch(ctx, 1)
+	wantErr(t, err, ErrClusterTooOld)
+	_, err = c.CancelMany(ctx, JobFilter{}.Batch(1))
+	wantErr(t, err, ErrClusterTooOld)
+	for _, err = range c.Results(ctx, 1) {
+		wantErr(t, err, ErrClusterTooOld)
+	}
 	_, err = c.SetLimit(ctx, "llm", LimitMaxRunning(1))
 	wantErr(t, err, ErrClusterTooOld)
 	_, err = c.SetUser(ctx, "ana", UserWeight(2))

@@ -159,13 +159,18 @@ func TestFlowControlDuringAnUpgrade(t *testing.T) {
 		commands := []string{"limit set llm --rate 1/s", "limit pause llm", "limit resume llm", "limit delete llm --yes", "user set ana --weight 2"}
 		if i == 0 { // at a new node, each of these first waits 5 s for the format version to rise
 			commands = append(commands, "queue set q --mode share", "queue set q --limit llm", "cluster settings set affinity_wait=1s",
-				"enqueue k --limit llm", "enqueue k --cost 5", "enqueue k --affinity sdxl", "schedule put s --spec @daily --kind k --limit llm")
+				"enqueue k --limit llm", "enqueue k --cost 5", "enqueue k --affinity sdxl", "schedule put s --spec @daily --kind k --limit llm",
+				"enqueue k --unique a --debounce 1s", "enqueue k --after 1", "enqueue k --batch 1", "enqueue k --open", "job seal 1", "job results 1",
+				"job cancel --all-matching --batch 1 --yes")
 		}
 		for _, line := range commands {
 			out, err := cli.command(ctx, harness.Secret(harness.RoleAdmin), strings.Fields(line+" -e "+node.API)...).CombinedOutput()
 			if err == nil || !strings.Contains(string(out), "CLUSTER_TOO_OLD") {
 				t.Errorf("node %d: %s: %v: %s", i, line, err, out)
 			}
+		}
+		if i == 1 {
+			refusesDependencies(ctx, t, node)
 		}
 		cli.start(ctx, harness.Secret(harness.RoleWorker), "work", "-e", node.API, "--lanes", queue+":1", "--warm", "2", "--", "sh", "-c",
 			`echo cost=7 >>"$FAIRLANE_REPORT"; [ "$FAIRLANE_ATTEMPT" = 2 ] || printf 'rate_limited=llm\nretry_after=1ms\n' >>"$FAIRLANE_REPORT"; printf done`)
@@ -177,4 +182,18 @@ func TestFlowControlDuringAnUpgrade(t *testing.T) {
 		cli.run(ctx, operator, "queue", "users", queue, "-e", node.API)
 	}
 	cluster.CheckDigests(t)
+}
+
+// refusesDependencies checks a new leader's own guard, for callers without an SDK.
+func refusesDependencies(ctx context.Context, t *testing.T, node *harness.Node) {
+	t.Helper()
+	check := func(procedure string, request proto.Message) {
+		if _, body, err := node.Raw(ctx, procedure, request); !strings.Contains(string(body), "CLUSTER_TOO_OLD") {
+			t.Errorf("%s %v: %v: %s", procedure, request, err, body)
+		}
+	}
+	check("DependencyService/SealBatch", &fairlanev1.SealBatchRequest{Id: 1})
+	for _, o := range []*fairlanev1.JobOptions{{Unique: proto.String("a")}, {After: []uint64{1}}, {Batch: proto.Uint64(1)}, {Open: proto.Bool(true)}} {
+		check("JobService/Enqueue", &fairlanev1.EnqueueRequest{Job: &fairlanev1.NewJob{Kind: "k", User: "ana", Options: o}})
+	}
 }
