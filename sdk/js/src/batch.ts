@@ -23,6 +23,9 @@ export class Batch<R = unknown> {
   /** adding has the calls that have not settled. */
   private readonly adding = new Set<Promise<unknown>>();
 
+  /** @internal used: the callback has tried to add a member. */
+  used = false;
+
   /** @internal */
   constructor(
     /** @internal */ private readonly client: Client,
@@ -94,6 +97,7 @@ export class Batch<R = unknown> {
   }
 
   private async track<T>(call: Promise<T>): Promise<T> {
+    this.used = true;
     this.adding.add(call);
     try {
       return await call;
@@ -129,10 +133,10 @@ export async function createBatch(
   try {
     await fill(batch);
     await batch.settled();
-    await job.seal({ signal });
+    // The producer that created a deduplicated batch may still be adding to it.
+    if (batch.used || !job.deduplicated) await job.seal({ signal });
     return job;
   } catch (error) {
-    // The producer that created a deduplicated batch may still be adding to it.
     if (!job.deduplicated) await abandon(client, job);
     throw error;
   }

@@ -264,7 +264,8 @@ export class Client implements AsyncDisposable {
    *     });
    *
    * If `idempotencyKey` or `unique` matches an existing batch, `fill` runs only if that batch is still
-   * open, and an error does not cancel it. Give the members idempotency keys too, so that they are added once.
+   * open. It is then sealed only if `fill` enqueues a member, and an error does not cancel it. Give the
+   * members idempotency keys too, so that they are added once.
    */
   async batch<A, R, I = A>(
     task: Task<A, R, I>,

@@ -147,7 +147,7 @@ both("invalid options and references create nothing", async ({ client, at, add }
   const other = await add("idle"),
     batch = await add("idle", 0, { open: true }),
     foreign = await add("idle", 0, { user: "ben", open: true });
-  await add("idle", 0, { unique: "held" });
+  await add("idle", 0, { unique: "held", after: other, when: "ended" });
   const unique = "k",
     debounceMs = hour;
   const cases: Record<string, EnqueueOptions[]> = {
@@ -164,7 +164,10 @@ both("invalid options and references create nothing", async ({ client, at, add }
       { batch, after: other },
     ],
     UNKNOWN_JOB: [{ after: 2n ** 63n }, { batch: "999999" }, { after: [other, foreign] }, { batch: foreign }],
-    UNIQUE_CONFLICT: [{ batch }, { after: other }, { open: true }].map((one) => ({ ...one, unique: "held" })),
+    UNIQUE_CONFLICT: [{ batch }, { after: other }, { after: batch }, { open: true }].map((one) => ({
+      ...one,
+      unique: "held",
+    })),
   };
   for (const [reason, options] of Object.entries(cases))
     for (const [i, one] of options.entries())
@@ -306,6 +309,7 @@ both(
     });
     await assert.rejects(incomplete, fails("UNKNOWN_JOB"));
     for (const job of jobs) assert.equal((await job.ended()).state, "cancelled");
+    assert.equal((await jobs[2]!.get()).error, `cancelled with batch ${jobs[1]!.id}`);
 
     let sibling!: Job;
     const job = await client.batch("collect", {}, at, async (batch) => {
@@ -325,6 +329,7 @@ both(
       first = await add("idle", 0, { ...options, open: true });
     const giveUp = () => Promise.reject(new Error("gave up"));
     await assert.rejects(client.batch("idle", 0, options, giveUp), /gave up/);
+    await client.batch("idle", 0, options, () => {});
     await client.batch("idle", 0, options, (batch) => batch.enqueue("idle"));
     const job = await client.batch("idle", 0, options, giveUp),
       { total, open } = (await job.get()).prerequisites!;

@@ -266,8 +266,8 @@ export class FakeCluster {
     const { after, batch } = this.dependencies.named(message),
       unique = uniqueKey(message),
       holder = this.holder(unique)?.message ?? earlier.holders.get(unique);
+    if (batch) this.dependencies.checkOpen(batch);
     if (holder) checkDuplicate(message, holder, after);
-    else if (batch) this.dependencies.checkOpen(batch);
     if (key) earlier.keys.set(key, meaning(message));
     if (unique && !holder) earlier.holders.set(unique, message);
   }
@@ -321,8 +321,8 @@ export class FakeCluster {
     return this.starting(() => {
       const entry = this.create(copy);
       if (waits) {
-        const { jobs, counts, source = job.id } = waits;
-        entry.waits = { jobs, counts: { ...counts }, isBatch: false, open: false, source };
+        const { jobs, counts, isBatch, source = job.id } = waits;
+        entry.waits = { jobs, counts: { ...counts }, isBatch, open: false, source };
       }
       return { id: entry.job.id };
     });

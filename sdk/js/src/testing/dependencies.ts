@@ -97,6 +97,7 @@ export class FakeDependencies {
   stop(entry: Entry, state: "CANCELLED" | "FAILED"): void {
     const stopped = [entry];
     for (const one of stopped) {
+      if (one !== entry && !one.job.attempt) one.job.error = `cancelled with batch ${one.job.batch}`;
       one.end(one === entry ? state : "CANCELLED");
       one.running?.stop("CANCELLED");
       for (const member of membersOf(one)) if (isUnfinished(member)) stopped.push(member);
@@ -114,7 +115,7 @@ export class FakeDependencies {
     for (const batch of this.unsealed) {
       if (batch.enqueuedMs + sealWithinMs > now) return;
       batch.timedOut = true;
-      batch.job.error = "the batch was not sealed within 24 hours";
+      batch.job.error = "expired: the batch was not sealed within 24 hours";
       this.stop(batch, "FAILED");
     }
   }

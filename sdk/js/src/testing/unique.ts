@@ -23,15 +23,21 @@ export function checkDuplicate(duplicate: Json, holder: Json, after: Entry[]): v
     held = linksOf(holder);
   const matters = (one: Entry) =>
     !isSettled(one) || (wanted.when !== "WHEN_ENDED" && one.job.state !== "SUCCEEDED");
+  const asStrict = held.when !== "WHEN_ENDED" || wanted.when === "WHEN_ENDED";
   if (
     (wanted.batch && wanted.batch !== held.batch) ||
     (wanted.open && !held.open) ||
-    after.some((one) => matters(one) && !held.after?.includes(one.job.id))
+    after.some((one) => matters(one) && !(asStrict && held.after?.includes(one.job.id)))
   ) {
     const text =
       "the job that holds the unique key has other dependencies; use another key, or cancel that job";
     throw new FairlaneError("UNIQUE_CONFLICT", text, { code: "FL1217" });
   }
+}
+
+function maxDebounce(message: Json): number {
+  const { debounceMs = 0, maxDebounceMs } = linksOf(message);
+  return Number(maxDebounceMs) || 10 * Number(debounceMs);
 }
 
 /** debounce applies a duplicate to the job that holds its key. */
@@ -44,7 +50,6 @@ export function debounce(holder: Entry, duplicate: Json, now: number): void {
   if (data === undefined) delete holder.job.data;
   else holder.job.data = fromBase64(data);
   if (!holder.dueMs && !isBlocked(holder)) return;
-  const { debounceMs, maxDebounceMs } = linksOf(holder.message);
-  const latest = holder.enqueuedMs + (Number(maxDebounceMs) || 10 * (Number(debounceMs) || ms));
+  const latest = holder.enqueuedMs + (maxDebounce(holder.message) || maxDebounce(duplicate));
   holder.dueMs = latest > now ? Math.min(now + ms, latest) : undefined;
 }
