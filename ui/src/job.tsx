@@ -237,7 +237,13 @@ function stepWords({ rule, text, worker, lane = 0, attempt, by }: Step): [what: 
   switch (rule) {
     case "enqueued":
     case "cancelled":
+    case "sealed":
       return [rule, name];
+    case "blocked":
+      return ["enqueued", text.replace(/^enqueued /, "")];
+    case "batch_cancelled":
+    case "prerequisite_failed":
+      return ["cancelled", text.replace(/^cancelled,? /, "")];
     case "delayed":
       return ["enqueued", text.replace(/^enqueued( by .*?)?, /, "") + (name && `, ${name}`)];
     case "due":

@@ -146,8 +146,8 @@ function Rule({ job, of }: { job: Job; of: Prerequisites }) {
         </>
       )}
       {job.options?.when === "WHEN_ENDED"
-        ? "This job runs after all have finished, whatever their outcome."
-        : "This job is cancelled if any of them does not succeed."}
+        ? "This job runs after all of its prerequisites have finished, whatever their outcome."
+        : "This job is cancelled if a prerequisite does not succeed."}
     </p>
   );
 }

@@ -219,7 +219,7 @@ export function WhyWaiting(p: {
     <>
       <p class="lead">
         <b>{reason(why, job, lanes)}</b> {!never && then(start)}{" "}
-        {why.estimated && (
+        {why.estimated && !job.prerequisites?.blocked && (
           <span class="sub">
             The order is an estimate, because run times, limits, affinities, holds or back-offs can change it.
           </span>

@@ -67,7 +67,7 @@ test("a job from the form waits for other jobs, and links to the one that cancel
   const first = await enqueue("steps"),
     second = await enqueue("steps");
   await signInAs("client", { users: ["ana"] });
-  await signed.shows("jobs", /New job/);
+  await signed.shows("jobs", /matching jobs/);
   await button("New job…").click();
   await dialog().getByText("Job options").click();
   await dialog().getByText("Unique jobs, dependencies and batches").click();
