@@ -77,9 +77,8 @@ class BatchBase:
 
 
 def _added(outcomes: list[T | FairlaneError]) -> list[T]:
-    for outcome in outcomes:
-        if isinstance(outcome, FairlaneError):
-            raise outcome
+    if errors := [outcome for outcome in outcomes if isinstance(outcome, FairlaneError)]:
+        raise min(errors, key=lambda error: error.reason == "NOT_ALL")  # the cause, not a job that was only rejected with it
     return cast("list[T]", outcomes)
 
 

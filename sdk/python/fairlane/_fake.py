@@ -37,6 +37,7 @@ from ._store import Store
 from ._task import Task, without_relations
 
 _MAX_OUTPUT = 1 << 20  # the default of max_output_bytes
+_NOT_ALL = {"error": {"reason": "NOT_ALL", "code": "FL1402", "message": "another job of this all-or-nothing request was rejected"}}
 _POLL = 0.001  # seconds
 _MAX_UNCOUNTED = 1000  # attempts that are snoozed or released; there is no delay between them
 
@@ -77,7 +78,7 @@ class FakeCore:
     async def numbered(self, method: str, message: Message, deadline: float, *, keyed: bool = False) -> Message:
         """Answer a call that changes something."""
         if method == "JobService/Enqueue":
-            return (await self._enqueue([message["job"]], all_or_nothing=True))[0]
+            return (await self._enqueue([message["job"]], single=True))[0]
         if method == "JobService/EnqueueMany":
             return {"results": await self._enqueue(message["jobs"], all_or_nothing=message.get("allOrNothing", False))}
         if method == "JobService/Cancel":
@@ -118,23 +119,25 @@ class FakeCore:
             await self._run_admitted()
         return new
 
-    async def _enqueue(self, jobs: Sequence[Message], *, all_or_nothing: bool) -> list[Message]:
+    async def _enqueue(self, jobs: Sequence[Message], *, all_or_nothing: bool = False, single: bool = False) -> list[Message]:
         dump({"jobs": jobs})  # rejects what the real client could not send
         results: list[Message] = []
         undo: Undo = []
+        for job in jobs if all_or_nothing else ():
+            self._check(job)
         for job in jobs:
             try:
-                check_job(job)
+                self._check(job)
                 self.limits.check(job)
-                if self._eager:
-                    self._task(job)
                 results.append(self._add(job, undo))
             except FairlaneError as error:
-                if all_or_nothing:
-                    for step in reversed(undo):
-                        step()
+                if single:
                     raise
                 results.append({"error": {"reason": error.reason, "code": error.code, "message": error.message}})
+        if all_or_nothing and any("error" in result for result in results):
+            for step in reversed(undo):
+                step()
+            return [result if "error" in result else _NOT_ALL for result in results]
         added = [self.jobs[result["id"]] for result in results if result.get("id") in self.jobs]
         for job in added:
             self._dependencies.start(job)
@@ -142,6 +145,11 @@ class FakeCore:
             await self._run(job)
         await self._run_admitted()
         return results
+
+    def _check(self, job: Message) -> None:
+        check_job(job)
+        if self._eager:
+            self._task(job)
 
     async def read(self, method: str, message: Message, deadline: float) -> Message:
         """Answer a call that changes nothing."""

@@ -111,20 +111,21 @@ class FakeDependencies:
             job["prerequisites"] = {**job["prerequisites"], "blocked": False, "sealByMs": 0, **fields}
 
     def cancel(self, job: Message) -> bool:
-        """Cancel a job and, if it is a batch, its members. Report whether the job was unfinished."""
+        """Cancel a job and its members, even if a failure has already cancelled the job. Report whether it was unfinished."""
         with self._lock:
-            cancelled: list[Message] = []
-            work = [job]
-            while work:
-                if (job := work.pop())["state"] not in FINAL:
-                    self._cancel(job)
-                    cancelled.append(job)
-                    work += [
-                        self._jobs[id] for id in self._prerequisites.get(job["id"], ()) if id in self._jobs and int(id) > int(job["id"])
-                    ]
-            for job in cancelled:
-                self.settle(job)
-            return bool(cancelled)
+            unfinished, tree = job["state"] not in FINAL, [job]
+            for one in tree:  # it grows by the members of each batch
+                if one["state"] not in FINAL:
+                    self._cancel(one)
+                    if one is not job and not one.get("attempt"):
+                        one["error"] = f"cancelled with batch {one['options']['batch']}"
+                tree += self._members(one["id"])
+            for one in tree:
+                self.settle(one)
+            return unfinished
+
+    def _members(self, batch: str) -> list[Message]:
+        return [self._jobs[id] for id in self._prerequisites.get(batch, ()) if id in self._jobs and int(id) > int(batch)]
 
     def seal(self, job: Message) -> Message:
         """Answer SealBatch."""
@@ -149,7 +150,7 @@ class FakeDependencies:
     def check_deletable(self, job: Message) -> None:
         """Raise the cluster's error for a member whose batch may still read its result."""
         batch = self._jobs.get(job.get("options", {}).get("batch", ""))
-        if batch and batch["state"] not in FINAL:
+        if batch and not is_settled(batch):
             raise FairlaneError("WRONG_STATE", f"job {job['id']} is kept until its batch {batch['id']} finishes", code="FL1203")
 
     def page(self, job: Message, request: Message) -> Message:

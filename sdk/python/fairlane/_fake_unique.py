@@ -30,6 +30,10 @@ def _key(job: Message) -> tuple[str, ...] | None:
     return (job.get("user", ""), job.get("queue") or "default", job["kind"], unique) if unique else None
 
 
+def _max_debounce(options: Message) -> int:
+    return int(options.get("maxDebounceMs", 0)) or 10 * int(options.get("debounceMs", 0))
+
+
 class FakeUniqueKeys:
     """The holders of the unique keys among ``jobs``."""
 
@@ -48,18 +52,18 @@ class FakeUniqueKeys:
         """Give a new job its key, and start its debounce time."""
         if key := _key(job):
             self._latest[key] = job
+            job["heldSinceMs"] = now_ms()
             if debounce := int(job["options"].get("debounceMs", 0)):
-                now, most = now_ms(), int(job["options"].get("maxDebounceMs", 0)) or 10 * debounce
-                job.update(state="JOB_STATE_SCHEDULED", delayed=True, dueMs=now + debounce, latestDueMs=now + most)
+                job.update(state="JOB_STATE_SCHEDULED", delayed=True, dueMs=job["heldSinceMs"] + debounce)
 
     def merge(self, holder: Message, new: Message, undo: Undo) -> None:
         """Apply a duplicate to the job that holds its key."""
         asked, held = new["options"], holder["options"]
-        outcomes = ("JOB_STATE_SUCCEEDED",) if asked.get("when") != "WHEN_ENDED" else None
-        others = [self._jobs[id] for id in asked.get("after", ()) if id not in held.get("after", ())]
-        if any(asked.get(name) and asked[name] != held.get(name) for name in ("batch", "open")) or any(
-            not is_settled(job) or outcomes and job["state"] not in outcomes for job in others
-        ):
+        lenient = asked.get("when") == "WHEN_ENDED"
+        awaited = held.get("after", ()) if lenient or held.get("when") != "WHEN_ENDED" else ()
+        others = [self._jobs[id] for id in asked.get("after", ()) if id not in awaited]
+        met = all(is_settled(job) and (lenient or job["state"] == "JOB_STATE_SUCCEEDED") for job in others)
+        if not met or any(asked.get(name) and asked[name] != held.get(name) for name in ("batch", "open")):
             problem = f"job {holder['id']} holds the unique key, but has another batch or other prerequisites; use a different key"
             raise UniqueConflict("UNIQUE_CONFLICT", problem, code="FL1217")
         debounce = int(asked.get("debounceMs", 0))
@@ -71,6 +75,7 @@ class FakeUniqueKeys:
             return {**rest, **{name: new[name] for name in ("json", "data") if name in new}}
 
         changed = {**with_payload(holder), "new": with_payload(holder["new"])}
-        if holder["state"] == "JOB_STATE_SCHEDULED" and "latestDueMs" in holder:
-            changed.update(delayed=True, dueMs=min(now_ms() + debounce, holder["latestDueMs"]))
+        if holder["state"] == "JOB_STATE_SCHEDULED":
+            latest = holder["heldSinceMs"] + (_max_debounce(held) or _max_debounce(asked))
+            changed.update(delayed=True, dueMs=min(now_ms() + debounce, latest))
         replace_job(holder, changed, undo)

@@ -173,9 +173,12 @@ class Cases:
                 self.assertRaises(UniqueConflict, fl.enqueue, draw, "a", unique="k", **options)
         self.refused("INVALID_ARGUMENT", plain.seal)
         jobs = [NewJob.of(draw, "b", unique="k", debounce=5), NewJob.of(draw, "c", batch=batch), NewJob.of(draw, "d", after=foreign)]
-        self.refused("UNKNOWN_JOB", fl.enqueue_many, jobs, all_or_nothing=True)
+        self.assertEqual([error.reason for error in fl.enqueue_many(jobs, all_or_nothing=True)], ["NOT_ALL", "NOT_ALL", "UNKNOWN_JOB"])
+        self.refused("UNKNOWN_JOB", batch.enqueue_many, jobs[1:], all_or_nothing=True)
         self.assertEqual((plain.get().json, batch.job.get().prerequisites.total, list(batch.job.results())), ('"a"', 0, []))
-        self.assertEqual(fl.enqueue(draw, "a").id, batch.id + 1)
+        lenient = fl.enqueue(draw, "a", unique="l", after=plain, when="ended")
+        self.assertEqual([lenient.id, fl.enqueue(draw, "a", unique="l", after=plain, when="ended").id], [batch.id + 1] * 2)
+        self.assertRaises(UniqueConflict, fl.enqueue, draw, "a", unique="l", after=plain)
 
     def test_a_job_runs_or_is_cancelled_by_the_outcomes_of_its_prerequisites(self):
         fl = self.fl
@@ -242,11 +245,14 @@ class Cases:
     def test_a_failed_member_cancels_only_the_completion_job(self):
         batch = self.fl.enqueue(make_zip, open=True)
         _, other = self.fl.enqueue(draw, "bad", batch=batch), self.fl.enqueue(draw, "a", batch=batch.id, delay=HOUR)
+        last = self.fl.enqueue(draw, "b", batch=batch, delay=HOUR)
         self.assertEqual([self.fl.job(batch.id).seal(), batch.seal()], [True, False])
         self.work()
         self.assertRaises(JobCancelled, batch.wait, PATIENCE)
         other.run_now()
         self.assertEqual(other.wait(PATIENCE), Image("a"))
+        self.assertFalse(batch.cancel())
+        self.assertRaisesRegex(JobCancelled, f"with batch {batch.id}", last.wait, PATIENCE)
 
     def test_an_exception_cancels_the_batch_and_its_members(self):
         with self.assertRaises(KeyError), self.fl.batch(make_zip, when="ended") as batch:

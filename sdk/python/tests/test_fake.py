@@ -58,11 +58,14 @@ def boundary_options():
                 "labels": lambda n=n: {f"k{i}": "v" for i in range(n)},
                 "amounts": lambda n=n: {f"k{i}": 1 for i in range(n)},
                 "list": lambda n=n: ["a b"] * n,  # test_flow has the valid ones
+                "ids": lambda n=n: range(1 << 62, (1 << 62) + n),  # jobs that do not exist
                 "duration": lambda n=n: timedelta(milliseconds=n),
                 "time": lambda n=n: datetime(1970, 1, 1, tzinfo=timezone.utc) + timedelta(milliseconds=n),
             }.get(JOB[name].unit, lambda n=n: n)
             if name != "priority" or least <= n <= most:  # the cluster cannot even parse these
                 yield {name: make()}
+            if name in ("debounce", "max_debounce"):
+                yield {"unique": f"{name} {n}", "debounce": 0.001, name: make()}
 
 
 class FakeTest(unittest.TestCase):
@@ -171,4 +174,4 @@ class FakeTest(unittest.TestCase):
                     self.assertEqual(fake, actual)
                     seen.add(actual)
             real.cancel_jobs(kind="k")
-        self.assertEqual(seen, {"accepted", "TOO_LARGE", "INVALID_ARGUMENT"})
+        self.assertEqual(seen, {"accepted", "TOO_LARGE", "INVALID_ARGUMENT", "UNKNOWN_JOB"})
