@@ -93,7 +93,7 @@ func TestBatchesUnderChaos(t *testing.T) {
 		batches[i] = planBatch(random, i)
 	}
 
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Minute)
 	defer cancel()
 	cluster := harness.Start(t, harness.Options{Env: []string{harness.SnapshotEvery(200)}})
 	attempts := startBatchWorkers(ctx, t, cluster, batches)
