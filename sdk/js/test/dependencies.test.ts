@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { join } from "node:path";
 import { after, before, test, type TestContext } from "node:test";
+import { setTimeout } from "node:timers/promises";
 import { Client, type ClientOptions, type EnqueueOptions, type Job, reasonOf, task } from "../src/index.js";
 import { FakeCluster, FakeRun } from "../src/testing.js";
 import { Discard, Worker, type Run } from "../src/worker/index.js";
@@ -277,7 +278,7 @@ both("batches nest, and a running member adds more", async ({ client, at, add, s
     { began, open, handler } = gate();
   serve({ gate: handler });
   const job = await client.batch("collect", {}, at, (batch) => {
-    void batch.enqueue("gate", null, { queue }); // it is sealed only after these
+    void batch.enqueue("gate", null, { queue });
     void batch.batch("collect", {}, { queue }, async (inner) => {
       await inner.enqueue("echo", 2, { queue, after: await inner.enqueue("echo", 1, { queue }) });
     });
@@ -359,6 +360,13 @@ test("fake: debouncing and the expiry of a batch follow its clock", async () => 
   assert.equal(await stateOf(batch), "scheduled");
   await fake.advance(1);
   assert.deepEqual([await stateOf(batch), await stateOf(member)], ["timed_out", "cancelled"]);
+});
+
+test("fake: a batch is not sealed before an enqueue that its callback did not await", async () => {
+  const slow = async (data: Uint8Array) => (await setTimeout(20), data);
+  const { client } = new FakeCluster({ echo, collect }, { codec: { encode: slow, decode: slow } });
+  const job = await client.batch("collect", {}, {}, (batch) => void batch.enqueue("echo", 1));
+  assert.deepEqual(await job.wait(), { total: 1, succeeded: 1, failed: 0, results: [1] });
 });
 
 test("FakeRun supplies results and their counts", async () => {
