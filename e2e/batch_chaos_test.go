@@ -80,10 +80,10 @@ func (b *batchRecord) doomed() bool { return b.when == fairlane.WhenSucceeded &&
 // Leases are too long to expire, so every job's outcome follows from its plan.
 func TestBatchesUnderChaos(t *testing.T) {
 	testenv.Long(t)
-	kills, perKill := 20, 50
+	kills, perKill, limit := 20, 50, 20*time.Minute
 	if !*full {
 		t.Parallel()
-		kills, perKill = 3, 16
+		kills, perKill, limit = 3, 16, 3*time.Minute
 	}
 	seed := cmp.Or(*seedFlag, rand.Uint64())
 	t.Logf("-chaos.seed %d", seed)
@@ -93,7 +93,7 @@ func TestBatchesUnderChaos(t *testing.T) {
 		batches[i] = planBatch(random, i)
 	}
 
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), limit)
 	defer cancel()
 	cluster := harness.Start(t, harness.Options{Env: []string{harness.SnapshotEvery(200)}})
 	attempts := startBatchWorkers(ctx, t, cluster, batches)
