@@ -58,7 +58,8 @@ type history struct {
 	opened     bool                    // the theme has had its first commands
 	flavored   map[*logv1.Command]bool // commands that addFlow has seen; nil: no flow control
 	hasLimits  bool
-	controls   bool // jobs are updated and deleted
+	controls   bool        // jobs are updated and deleted
+	links      *drawnLinks // nil: no unique jobs, dependencies or batches
 }
 
 type drawnSession struct {
@@ -113,6 +114,9 @@ func newHistoryOf(seed uint64, rules uint32) *history {
 	if rules >= 8 && seed%3 == 0 {
 		h.flavored = map[*logv1.Command]bool{}
 	}
+	if rules >= 8 && seed%7 < 2 {
+		h.links = &drawnLinks{commands: map[*logv1.Command]bool{}}
+	}
 	return h
 }
 
@@ -166,6 +170,7 @@ func (h *history) batch() *logv1.Batch {
 	}
 	b.Commands = slices.DeleteFunc(append(b.Commands, h.themedCommands()...), func(c *logv1.Command) bool { return c == nil })
 	h.addFlow(b)
+	h.addDependencies(b)
 	h.addControl(b)
 	return b
 }
@@ -205,6 +210,7 @@ func (h *history) observe(b *logv1.Batch, out fsm.Outcome) {
 		case *logv1.Result_Session:
 			h.observeSession(b.Commands[i], v.Session)
 		case *logv1.Result_Enqueue:
+			h.observeLinks(b.Commands[i], v.Enqueue)
 			for _, o := range v.Enqueue.GetOutcomes() {
 				h.jobs = max(h.jobs, int(o.GetJob()))
 			}

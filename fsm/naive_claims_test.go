@@ -175,6 +175,7 @@ func (n *naive) take(p naivePick, s *naiveSession, lane uint32) string {
 	j.state, j.last, j.outcome, j.progress = logv1.State_STATE_RUNNING, fence, "", ""
 	j.passed, j.holder = false, nil
 	j.attempt++
+	j.ownsKey = j.ownsKey && j.spec.GetLimits().GetUniqueUntil() == logv1.UniqueUntil_UNIQUE_UNTIL_ENDED
 	c.attempt = j.attempt
 	n.spend(c)
 	n.step(j, c, "claimed", 0)

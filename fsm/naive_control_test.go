@@ -91,6 +91,12 @@ func (n *naive) update(id uint64, u *logv1.JobUpdate) (result *logv1.UpdateResul
 func (n *naive) move(j *naiveJob, start int64) bool {
 	scheduled := j.state == logv1.State_STATE_SCHEDULED
 	switch {
+	case start == n.wall && j.isBlocked():
+		if j.due <= n.wall {
+			return false
+		}
+		n.step(j, nil, "run_now", 0)
+		j.due = 0
 	case start == n.wall && scheduled:
 		n.step(j, nil, "run_now", 0)
 		n.pend(j, true)
@@ -109,7 +115,7 @@ func (n *naive) delete(id uint64) (refusal string) {
 		return "not_yours"
 	case j == nil:
 		return "unknown_job"
-	case !isFinal(j.state) || n.claimOf(j) != nil:
+	case !isFinal(j.state) || n.claimOf(j) != nil || n.keeping[j.spec.GetLimits().GetBatch()]:
 		return "wrong_state"
 	}
 	delete(n.jobs, id)
@@ -118,7 +124,7 @@ func (n *naive) delete(id uint64) (refusal string) {
 
 var naiveOutcomes = map[string]string{
 	"succeeded": "succeeded", "failed": "failed", "discarded": "failed", "run_limit": "timed_out", "lease_ended": "lost", "worker_gone": "lost",
-	"released": "released", "snoozed": "snoozed", "rate_limited": "snoozed", "cancelled": "cancelled",
+	"released": "released", "snoozed": "snoozed", "rate_limited": "snoozed", "cancelled": "cancelled", "batch_cancelled": "cancelled",
 }
 
 // noteAttempt is told each step of a claim.

@@ -40,6 +40,7 @@ func (n *naive) enqueue(e *logv1.Enqueue) string {
 	var out []string
 	refused := false
 	before := n.fork(e.GetAllOrNothing())
+	n.unborn = (n.nextJob + 1) * uint64(count(e.GetAllOrNothing()))
 	for _, spec := range e.GetJobs() {
 		text := n.enqueueOne(proto.Clone(n.filled(spec)).(*logv1.NewJob))
 		refused = refused || strings.HasPrefix(text, "(")
@@ -71,7 +72,9 @@ func (n *naive) fork(wanted bool) func() {
 	}
 	users, minutes, turns := maps.Clone(n.users), maps.Clone(n.minutes), maps.Clone(n.turns)
 	gates, accounts := maps.Clone(n.flow.gates), maps.Clone(n.accounts)
+	undoLinks := n.forkLinks()
 	return func() {
+		undoLinks()
 		n.users, n.minutes, n.turns, n.flow.gates, n.accounts = users, minutes, turns, gates, accounts
 		for id := next + 1; id <= n.nextJob; id++ {
 			delete(n.jobs, id)
@@ -95,7 +98,7 @@ func (n *naive) enqueueOne(spec *logv1.NewJob) string {
 	if err != nil {
 		panic(err)
 	}
-	if spec.GetCoordinator() != "" && !validName(spec.GetCoordinator()) {
+	if spec.GetCoordinator() != "" && !validName(spec.GetCoordinator()) || isContradictory(spec) {
 		return "(refused invalid)"
 	}
 	if !n.mayEnqueue(spec) {
@@ -113,21 +116,19 @@ func (n *naive) enqueueOne(spec *logv1.NewJob) string {
 			return fmt.Sprintf("%d(deduplicated)", k.job)
 		}
 	}
-	if refusal := n.admit(spec, n.by, false); refusal != "" {
+	if spec.GetIdempotencyKey() != "" && n.isFull("max_idempotency_keys", n.settings.MaxIdempotencyKeys) {
+		return "(refused state_full)"
+	}
+	j, refusal, suffix := n.holderOf(spec), n.checkReferences(spec), ""
+	switch {
+	case refusal != "":
+	case j != nil:
+		refusal, suffix = n.duplicate(j, spec), "(deduplicated)"
+	default:
+		j, refusal = n.create(spec)
+	}
+	if refusal != "" {
 		return "(refused " + refusal + ")"
-	}
-	j := n.newJob(spec, 0, n.by)
-	n.join(j, spec)
-	due := spec.GetRunAtMs()
-	if spec.GetDelayMs() > 0 {
-		due = n.wall + spec.GetDelayMs()
-	}
-	if due > n.wall {
-		j.state, j.due, j.placed, j.startBy = logv1.State_STATE_SCHEDULED, due, 0, 0
-		n.step(j, nil, "delayed", due)
-	} else {
-		n.step(j, nil, "enqueued", 0)
-		n.startsWaiting(j)
 	}
 	if spec.GetIdempotencyKey() != "" {
 		n.keys[key] = &naiveKey{j.id, string(body), n.wall, naiveOwner{user: spec.GetUser()}}
@@ -135,7 +136,29 @@ func (n *naive) enqueueOne(spec *logv1.NewJob) string {
 			n.keys[key].owner.by = n.by
 		}
 	}
-	return fmt.Sprint(j.id)
+	return fmt.Sprint(j.id) + suffix
+}
+
+func (n *naive) create(spec *logv1.NewJob) (j *naiveJob, refusal string) {
+	if refusal := n.admit(spec, n.by, false); refusal != "" {
+		return nil, refusal
+	}
+	j = n.newJob(spec, 0, n.by)
+	spec = proto.CloneOf(spec)
+	spec.DelayMs += spec.GetLimits().GetDebounceMs()
+	n.join(j, spec)
+	due := spec.GetRunAtMs()
+	if spec.GetDelayMs() > 0 {
+		due = n.wall + spec.GetDelayMs()
+	}
+	if waits := n.link(j); waits || due > n.wall {
+		j.state, j.due, j.placed, j.startBy = logv1.State_STATE_SCHEDULED, due*count(due > n.wall), 0, 0
+		n.step(j, nil, map[bool]string{true: "blocked", false: "delayed"}[waits], j.due)
+	} else {
+		n.step(j, nil, "enqueued", 0)
+		n.startsWaiting(j)
+	}
+	return j, ""
 }
 
 func (n *naive) newJob(spec *logv1.NewJob, retryOf uint64, by string) *naiveJob {
@@ -244,11 +267,7 @@ func (n *naive) cancel(id uint64) string {
 	if !ok {
 		return "refused unknown_job"
 	}
-	did := !isFinal(j.state)
-	if did {
-		n.step(j, n.claimOf(j), "cancelled", 0)
-		n.final(j, logv1.State_STATE_CANCELLED)
-	}
+	did := n.cancelJob(j, "cancelled")
 	return fmt.Sprintf("cancel did=%v state=%s", did, stateText(j.state))
 }
 
@@ -265,6 +284,9 @@ func (n *naive) retry(id uint64, payload *logv1.Payload) string {
 	spec := proto.Clone(j.spec).(*logv1.NewJob)
 	spec.Priority = j.prio
 	spec.IdempotencyKey = ""
+	if l := spec.Limits; l != nil {
+		l.Unique, l.UniqueUntil, l.DebounceMs, l.MaxDebounceMs, l.After, l.When, l.Batch, l.Open = nil, nil, nil, nil, nil, nil, nil, nil
+	}
 	if payload != nil {
 		spec.Payload = payload.GetData()
 		if !n.mayEnqueue(spec) {
@@ -278,7 +300,7 @@ func (n *naive) retry(id uint64, payload *logv1.Payload) string {
 		return "refused " + refusal
 	}
 	made := n.newJob(spec, j.id, n.by)
-	if made.startBy != 0 {
+	if made.detach(j); made.startBy != 0 {
 		made.startBy, spec.Limits = 0, cmp.Or(spec.Limits, &logv1.Limits{})
 		spec.Limits.StartWithinMs = proto.Int64(0)
 	}
@@ -478,7 +500,7 @@ func (n *naive) timers() {
 		}
 	}
 	for id, j := range n.jobs {
-		if j.state == logv1.State_STATE_SCHEDULED {
+		if j.state == logv1.State_STATE_SCHEDULED && !j.isBlocked() {
 			jobs = append(jobs, end{j.due, id})
 		}
 	}
@@ -501,6 +523,7 @@ func (n *naive) timers() {
 	})
 	run(sessions, n.lease, func(id uint64) { n.sessions[id].ended = true })
 	n.expireAll()
+	n.expireUnsealed()
 	run(jobs, n.wall, func(id uint64) {
 		if isFinal(n.jobs[id].state) { // it has just expired
 			return
@@ -539,7 +562,7 @@ func (n *naive) retain() {
 		}
 		var final []*naiveJob
 		for _, j := range n.jobs {
-			if j.spec.GetQueue() == q.name && isFinal(j.state) && !live[j.id] {
+			if j.spec.GetQueue() == q.name && isFinal(j.state) && !live[j.id] && !n.keeping[j.spec.GetLimits().GetBatch()] {
 				final = append(final, j)
 			}
 		}

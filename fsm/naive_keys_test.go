@@ -141,7 +141,7 @@ func (n *naive) judge(c *logv1.Command) string {
 		}
 	}
 	n.key = k
-	if !n.mayChange(cmp.Or(c.GetCancel().GetJob(), c.GetRetry().GetJob(), c.GetUpdateJob().GetJob(), c.GetDeleteJob().GetJob())) {
+	if !n.mayChange(cmp.Or(c.GetCancel().GetJob(), c.GetRetry().GetJob(), c.GetUpdateJob().GetJob(), c.GetDeleteJob().GetJob(), c.GetSealBatch().GetJob())) {
 		return "refused not_yours"
 	}
 	name, template, is := aboutSchedule(c)
@@ -195,7 +195,7 @@ func (n *naive) hasRole(k *logv1.ApiKey, c *logv1.Command) bool {
 	case *logv1.Command_OpenSession:
 		return isOperator(k) || hasAny(k, logv1.Role_ROLE_CLIENT, logv1.Role_ROLE_WORKER)
 	case *logv1.Command_Enqueue, *logv1.Command_Cancel, *logv1.Command_Retry, *logv1.Command_CancelMany, *logv1.Command_RetryMany,
-		*logv1.Command_UpdateJob, *logv1.Command_UpdateMany, *logv1.Command_DeleteJob, *logv1.Command_DeleteMany:
+		*logv1.Command_UpdateJob, *logv1.Command_UpdateMany, *logv1.Command_DeleteJob, *logv1.Command_DeleteMany, *logv1.Command_SealBatch:
 		return isOperator(k) || hasAny(k, logv1.Role_ROLE_CLIENT)
 	case *logv1.Command_Register:
 		return isOperator(k) || hasAny(k, logv1.Role_ROLE_WORKER)

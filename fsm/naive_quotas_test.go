@@ -21,7 +21,8 @@ type naiveMinute struct{ users, since int64 }
 
 func bytesOf(spec *logv1.NewJob) int64 {
 	return int64(512 + len(spec.GetKind()) + len(spec.GetQueue()) + len(spec.GetUser()) + len(spec.GetPayload()) + len(spec.GetCoordinator()) +
-		len(spec.GetLimits().GetNeeds()+spec.GetLimits().GetLimitedBy()+spec.GetLimits().GetAffinity()) + 32*len(spec.GetLabels()))
+		len(spec.GetLimits().GetNeeds()+spec.GetLimits().GetLimitedBy()+spec.GetLimits().GetAffinity()) + 32*len(spec.GetLabels()) +
+		len(spec.GetLimits().GetUnique()) + 128*int(count(spec.GetLimits().GetUnique() != "")) + 32*len(spec.GetLimits().GetAfter()))
 }
 
 // unfinished counts the jobs and bytes of the unfinished jobs that match.
@@ -141,10 +142,11 @@ func (n *naive) admit(spec *logv1.NewJob, by string, retry bool) (refusal string
 	return ""
 }
 
-func (n *naive) exceedsQuota(spec *logv1.NewJob, by string) bool {
+// exceedsJobQuotas reports whether the user, queue or sender of a job may not have so many more jobs and bytes.
+func (n *naive) exceedsJobQuotas(spec *logv1.NewJob, by string, moreJobs, moreBytes int64) bool {
 	exceeds := func(maxJobs, maxBytes int64, match func(*naiveJob) bool) bool {
 		jobs, bytes := n.unfinished(match)
-		return maxJobs > 0 && jobs >= maxJobs || maxBytes > 0 && bytes+bytesOf(spec) > maxBytes
+		return moreJobs > 0 && maxJobs > 0 && jobs >= maxJobs || maxBytes > 0 && bytes+moreBytes > maxBytes
 	}
 	user := &logv1.UserSettings{MaxJobs: n.settings.MaxJobsPerUser, MaxBytes: n.settings.MaxBytesPerUser}
 	if own := n.userSettings[spec.GetUser()]; own != nil {
@@ -156,13 +158,18 @@ func (n *naive) exceedsQuota(spec *logv1.NewJob, by string) bool {
 		queue = q.settings
 	}
 	quota := n.limited(by).GetQuota()
-	_, known := n.users[spec.GetUser()]
-	rate := quota.GetMaxNewUsersPerMinute()
 	return exceeds(user.GetMaxJobs(), user.GetMaxBytes(), func(j *naiveJob) bool { return j.spec.GetUser() == spec.GetUser() }) ||
 		exceeds(queue.GetMaxJobs(), queue.GetMaxBytes(), func(j *naiveJob) bool { return j.spec.GetQueue() == spec.GetQueue() }) ||
-		exceeds(quota.GetMaxJobs(), quota.GetMaxBytes(), func(j *naiveJob) bool { return j.by == by }) ||
+		exceeds(quota.GetMaxJobs(), quota.GetMaxBytes(), func(j *naiveJob) bool { return j.by == by })
+}
+
+func (n *naive) exceedsQuota(spec *logv1.NewJob, by string) bool {
+	quota := n.limited(by).GetQuota()
+	_, known := n.users[spec.GetUser()]
+	rate := quota.GetMaxNewUsersPerMinute()
+	return n.exceedsJobQuotas(spec, by, 1, bytesOf(spec)) ||
 		spec.GetIdempotencyKey() != "" && n.overQuota("max_idempotency_keys", by, quota.GetMaxIdempotencyKeys()) ||
-		queue == nil && n.overQuota("max_queues", by, quota.GetMaxQueues()) ||
+		n.queues[spec.GetQueue()] == nil && n.overQuota("max_queues", by, quota.GetMaxQueues()) ||
 		!known && n.limited(by).GetAllUsers() && (n.overQuota("max_users", by, quota.GetMaxUsers()) || rate > 0 && n.minute(by).users >= rate)
 }
 

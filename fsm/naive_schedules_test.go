@@ -449,6 +449,7 @@ func (n *naive) jobEnded(j *naiveJob) {
 }
 
 func (n *naive) jobSettled(j *naiveJob) {
+	n.settleLinks(j)
 	for _, id := range n.gatesOf(j.spec) {
 		if jobs, _, _ := n.under(id); jobs == 0 && id.user != "-" {
 			n.review(id)

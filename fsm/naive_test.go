@@ -64,6 +64,10 @@ type naive struct {
 	flow     naiveLimits
 	accounts map[naiveAccountID]naiveAccount
 	floors   map[naiveLine]int64
+
+	todo    []func()        // follow-ups
+	keeping map[uint64]bool // batches that keep their members
+	unborn  uint64          // during an all-or-nothing enqueue, the first of its own jobs
 }
 
 type naiveJob struct {
@@ -108,6 +112,8 @@ type naiveJob struct {
 
 	attempts []fsm.Attempt // all of them, with their whole errors
 	errors   []int         // the attempts whose errors are kept
+
+	naiveLinks
 }
 
 type naiveFinish struct {
@@ -181,7 +187,7 @@ func newNaive() *naive {
 		claims: map[uint64]*naiveClaim{}, turns: map[string]uint64{}, keys: map[string]*naiveKey{}, schedules: map[string]*naiveSchedule{}, nodes: map[string]string{}, apiKeys: map[string]*logv1.ApiKey{},
 		users: map[string]string{}, userSettings: map[string]*logv1.UserSettings{}, minutes: map[string]naiveMinute{},
 		flow:     naiveLimits{map[string]*logv1.LimitSettings{}, map[naiveGateID]*logv1.LimitNumbers{}, map[naiveGateID]*naiveGate{}},
-		accounts: map[naiveAccountID]naiveAccount{}, floors: map[naiveLine]int64{},
+		accounts: map[naiveAccountID]naiveAccount{}, floors: map[naiveLine]int64{}, keeping: map[uint64]bool{},
 		settings: &logv1.Settings{DefaultMode: logv1.Mode_MODE_ROUND_ROBIN.Enum(), MultiUser: proto.Bool(true), CreateQueues: proto.Bool(true),
 			RetentionMs: proto.Int64(86_400_000), RetentionJobs: proto.Int64(100_000), Limits: &logv1.Limits{
 				LeaseMs: proto.Int64(60_000), HeartbeatMs: proto.Int64(20_000), MaxAttempts: proto.Int32(4), BackoffFirstMs: proto.Int64(1000),
@@ -213,6 +219,7 @@ func (n *naive) apply(index uint64, b *logv1.Batch) []string {
 	}
 	n.key, n.by = nil, ""
 	n.timers()
+	n.followUp()
 	n.pumpMarked()
 	for i, c := range b.GetCommands() {
 		switch {
@@ -229,6 +236,7 @@ func (n *naive) apply(index uint64, b *logv1.Batch) []string {
 		}
 	}
 	n.key, n.by = nil, ""
+	n.followUp()
 	n.pumpMarked()
 	n.endHolds()
 	for i, a := range stored {
@@ -374,6 +382,8 @@ func (n *naive) late(c *logv1.Command) string {
 		return n.cancel(op.Cancel.GetJob())
 	case *logv1.Command_Retry:
 		return n.retry(op.Retry.GetJob(), op.Retry.GetPayload())
+	case *logv1.Command_SealBatch:
+		return n.seal(op.SealBatch.GetJob())
 	case *logv1.Command_CancelMany:
 		return n.many(op.CancelMany.GetJobs(), n.cancelOfMany)
 	case *logv1.Command_RetryMany:

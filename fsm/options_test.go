@@ -34,7 +34,7 @@ func TestEveryOptionHasBounds(t *testing.T) {
 				t.Errorf("%s has no row in options.go", field.FullName())
 			case field.Number() > c.lastUngated && (c.rows[at].since == 0 || c.rows[at].since > Rules):
 				t.Errorf("%s: set since to the rules that introduce it", field.FullName())
-			case !field.HasPresence():
+			case !field.HasPresence() && !field.IsList():
 				t.Errorf("%s must be optional, so that a queue's or the cluster's value can apply", field.FullName())
 			}
 		}

@@ -65,6 +65,7 @@ func TestNaive(t *testing.T) {
 				func() error { return sameKeys(m, n) },
 				func() error { return sameRoom(m, n, seen) },
 				func() error { return sameLimits(m, n, seen) },
+				func() error { return sameLinks(m, n, seen) },
 				func() error { return sameUsage(m, n) },
 				func() error { return samePeeks(m, n) },
 				func() error { return parked.after(m, out) },
@@ -77,6 +78,7 @@ func TestNaive(t *testing.T) {
 			}
 			h.observe(b, out)
 			countAfter(seen, before, m, b, out)
+			countDependencies(seen, h, m, b, out)
 		}
 		return nil
 	})
@@ -303,7 +305,7 @@ func checkSeen(t *testing.T, seen map[string]int) {
 	if *histories < 300 || *batches < 80 {
 		return
 	}
-	for _, name := range slices.Concat(wantedOfSchedules(), wantedOfIsolation, wantedOfFlow, wantedOfControl) {
+	for _, name := range slices.Concat(wantedOfSchedules(), wantedOfIsolation, wantedOfFlow, wantedOfControl, wantedOfDependencies) {
 		if seen[name] < 5 {
 			t.Errorf("%q happened %d times", name, seen[name])
 		}

@@ -24,6 +24,8 @@ const (
 	frameSchedule = 16
 	frameWaiting  = 17
 	frameTick     = 18
+	frameEdge     = 30
+	frameFollowUp = 31
 )
 
 // changed gives the frames with the message of the first frame of a kind changed.

@@ -47,6 +47,8 @@ func (r *scriptRun) command(verb string, w words) (c *logv1.Command, ok bool) {
 		c.Op = &logv1.Command_Retry{Retry: &logv1.Retry{Job: mustUint(arg(0)), Payload: w.newPayload()}}
 	case "update":
 		c.Op = &logv1.Command_UpdateJob{UpdateJob: &logv1.UpdateJob{Job: mustUint(arg(0)), Update: w.update()}}
+	case "seal":
+		c.Op = &logv1.Command_SealBatch{SealBatch: &logv1.SealBatch{Job: mustUint(arg(0))}}
 	case "update_many":
 		c.Op = &logv1.Command_UpdateMany{UpdateMany: &logv1.UpdateMany{Jobs: manyOf(w), Update: w.update()}}
 	case "delete_job":
@@ -319,7 +321,7 @@ func (w words) limits() *logv1.Limits {
 	case "fail":
 		l.OnTimeout = logv1.OnTimeout_ON_TIMEOUT_FAIL.Enum()
 	}
-	if proto.Size(l) == 0 {
+	if w.addLinks(l); proto.Size(l) == 0 {
 		return nil
 	}
 	return l

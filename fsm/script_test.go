@@ -129,6 +129,7 @@ func splitScript(text string) ([]block, error) {
 //	                 delete QUEUE | settings ... | node ID RAFT API | forget ID | name id= name= | set_clock T | checkpoint | unknown |
 //	                 output NAME FENCE OFFSET [DATA] [bytes=N] [ppm=N] [message=M] [+ FENCE OFFSET [DATA]]... |
 //	                 update JOB [prio= delay= at=] | update_many JOB... | delete_job JOB | delete_many JOB... [n=N] |
+//	                 seal JOB; enqueue takes the words of addLinks |
 //	                 retry takes payload_bytes=N, and finish error_bytes=N |
 //	                 cancel_many JOB... [n=N] | retry_many JOB... [n=N]; finish takes rest=OFFSET:DATA and rest_bytes=N, too |
 //	                 put NAME next=T [spec= max= catch_up= overlap= grace= min_interval= jitter= offset= ...] [passed=N:FIRST:LAST] |
@@ -152,7 +153,8 @@ func splitScript(text string) ([]block, error) {
 //	job N..., clocks, timers, queue Q, peek NAME LANE, totals, steps JOB..., attempts JOB, placed JOB..., decisions INDEX,
 //	schedule NAME..., schedules [prefix= group= after= limit=], ticks NAME [before= limit=] [count], waiting NAME, due NOW, sums, made JOB...,
 //	read JOB [ATTEMPT [OFFSET [MOST]]], coordinator NAME..., coordinators (all), order NAME LANE, identity,
-//	keys, audit [before=INDEX/PLACE limit=N], own [queue=] USER..., auth, why JOB, backoffs, passed, reserved JOB..., usage LIMIT
+//	keys, audit [before=INDEX/PLACE limit=N], own [queue=] USER..., auth, why JOB, backoffs, passed, reserved JOB..., usage LIMIT,
+//	links JOB..., payload JOB...
 type scriptRun struct {
 	t     *testing.T
 	m     *fsm.Machine
@@ -267,7 +269,7 @@ func (r *scriptRun) other(verb string, w words) {
 	case "wakes":
 		r.showWk = w.has("on")
 	default:
-		if !r.isolationQuery(verb, w) {
+		if !r.isolationQuery(verb, w) && !r.dependencyQuery(verb, w) {
 			r.query(verb, w)
 		}
 	}

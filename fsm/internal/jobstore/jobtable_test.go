@@ -69,6 +69,8 @@ func drawFields(rng *rand.Rand, msg protoreflect.Message, skip ...protoreflect.N
 			for range 1 + rng.IntN(3) {
 				drawFields(rng, msg.Mutable(f).List().AppendMutable().Message())
 			}
+		case f.IsList():
+			msg.Mutable(f).List().Append(drawValue(rng, f))
 		case f.Kind() == protoreflect.MessageKind:
 			drawFields(rng, msg.Mutable(f).Message())
 		default:
@@ -142,6 +144,10 @@ func (d *drawnJobs) step() {
 	case n < 8:
 		old := d.want[ids[d.rng.IntN(len(ids))]]
 		r := d.draw(old.GetJob().GetId(), old.GetJob().GetPayload())
+		if rec, _ := d.jobs.Find(r.GetJob().GetId()); !KeepsDecoded(rec) && d.rng.IntN(2) == 0 {
+			r.Job.Payload = bytes.Repeat([]byte{byte(d.rng.IntN(256))}, 300*d.rng.IntN(4))
+			d.jobs.ReplacePayload(r.GetJob().GetId(), r.GetJob().GetPayload())
+		}
 		d.set(r)
 	default:
 		for range min(len(ids), 1+d.rng.IntN(8)) {
@@ -277,6 +283,19 @@ func TestSparsePayloads(t *testing.T) {
 	})
 }
 
+// TestReplacedPayloadsAreFreed: a job that is debounced again and again holds the room of one payload.
+func TestReplacedPayloadsAreFreed(t *testing.T) {
+	jobs := NewTable(&heapStore{})
+	jobs.maxLoose = 0
+	jobs.Set(&Record{Job: &logv1.Job{Id: 1, State: pending}})
+	for range 100 {
+		jobs.ReplacePayload(1, make([]byte, leastLarge))
+	}
+	if pieces := len(jobs.on(0).packed); pieces != 1 || jobs.loose != 0 {
+		t.Errorf("%d pieces are stored, and %d bytes are in memory", pieces, jobs.loose)
+	}
+}
+
 // TestOldestPayloadsArePacked: the newest stay in memory, as their jobs are often claimed at once.
 func TestOldestPayloadsArePacked(t *testing.T) {
 	jobs := NewTable(&heapStore{})
@@ -321,7 +340,11 @@ func TestWaitingJobsAreSmall(t *testing.T) {
 func TestJobFrames(t *testing.T) {
 	d := &drawnJobs{t: t, rng: rand.New(rand.NewPCG(1, 0)), jobs: NewTable(nil), want: map[uint64]*logv1.JobRecord{}}
 	for id := uint64(1); id <= 40_000; id++ {
-		d.set(d.draw(id, make([]byte, d.rng.IntN(20_000)>>d.rng.IntN(16))))
+		r := d.draw(id, make([]byte, d.rng.IntN(20_000)>>d.rng.IntN(16)))
+		if id%2 == 0 { // or too few records would lack all of the rare fields
+			r.Job.Prerequisites, r.Job.Limits = nil, nil
+		}
+		d.set(r)
 	}
 	plain := 0
 	for _, final := range []bool{false, true} {

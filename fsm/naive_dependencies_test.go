@@ -1,0 +1,324 @@
+package fsm_test
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/fairlane-scheduler/fairlane/fsm"
+	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
+)
+
+// This file has the naive machine's unique jobs, dependencies and batches.
+
+// naiveLinks is what a job knows about other jobs.
+type naiveLinks struct {
+	// outcomes has every prerequisite, and the state that was counted for it.
+	outcomes map[uint64]logv1.State
+	open     bool
+	blamed   uint64 // the prerequisite that cancelled it
+	source   uint64 // of a manual retry
+	ownsKey  bool
+	cascaded bool // its members were cancelled
+}
+
+const dayMillis = 86_400_000
+
+func (j *naiveJob) awaits(id uint64) bool {
+	outcome, named := j.outcomes[id]
+	return named && outcome == 0 && j.source == 0
+}
+
+func (j *naiveJob) isBlocked() bool {
+	return j.state == logv1.State_STATE_SCHEDULED && (j.open || slices.ContainsFunc(sortedKeys(j.outcomes), j.awaits))
+}
+
+func (n *naive) outcomeOf(id uint64) logv1.State {
+	if j := n.jobs[id]; isFinal(j.state) && n.claimOf(j) == nil {
+		return j.state
+	}
+	return 0
+}
+
+func runsAfter(l *logv1.Limits, outcome logv1.State) bool {
+	return outcome == logv1.State_STATE_SUCCEEDED || outcome != 0 && l.GetWhen() == logv1.When_WHEN_ENDED
+}
+
+func isContradictory(spec *logv1.NewJob) bool {
+	l := spec.GetLimits()
+	if l.GetDebounceMs() == 0 {
+		return l.GetMaxDebounceMs() > 0 || l.GetUniqueUntil() != 0 && l.GetUnique() == ""
+	}
+	return l.GetUnique() == "" || l.GetUniqueUntil() == logv1.UniqueUntil_UNIQUE_UNTIL_ENDED || spec.GetDelayMs()+spec.GetRunAtMs() > 0 ||
+		l.GetMaxDebounceMs() > 0 && l.GetMaxDebounceMs() < l.GetDebounceMs()
+}
+
+func (n *naive) checkReferences(spec *logv1.NewJob) (refusal string) {
+	isUnknown := func(id uint64) bool {
+		return n.jobs[id] == nil || n.jobs[id].spec.GetUser() != spec.GetUser() || !n.mayChange(id) || n.unborn != 0 && id >= n.unborn
+	}
+	batch := spec.GetLimits().GetBatch()
+	switch {
+	case batch == 0:
+	case isUnknown(batch):
+		return "unknown_job"
+	case !n.jobs[batch].spec.GetLimits().GetOpen():
+		return "invalid"
+	case !n.jobs[batch].isBlocked():
+		return "batch_closed"
+	}
+	for _, id := range spec.GetLimits().GetAfter() {
+		if isUnknown(id) {
+			return "unknown_job"
+		} else if batch != 0 && n.jobs[id].spec.GetLimits().GetBatch() != batch {
+			return "invalid"
+		}
+	}
+	return ""
+}
+
+func (n *naive) holderOf(spec *logv1.NewJob) *naiveJob {
+	for _, j := range n.jobs {
+		if o := j.spec; j.ownsKey && o.GetLimits().GetUnique() == spec.GetLimits().GetUnique() && o.GetUser() == spec.GetUser() &&
+			o.GetQueue() == spec.GetQueue() && o.GetKind() == spec.GetKind() {
+			return j
+		}
+	}
+	return nil
+}
+
+// duplicate refuses a duplicate of j, or lets it debounce j.
+func (n *naive) duplicate(j *naiveJob, spec *logv1.NewJob) (refusal string) {
+	asked, has := spec.GetLimits(), j.spec.GetLimits()
+	unmet := func(id uint64) bool {
+		stricter := has.GetWhen() == logv1.When_WHEN_ENDED && asked.GetWhen() != logv1.When_WHEN_ENDED
+		return !runsAfter(asked, n.outcomeOf(id)) && (stricter || !slices.Contains(has.GetAfter(), id))
+	}
+	if asked.GetBatch() != 0 && asked.GetBatch() != has.GetBatch() || asked.GetOpen() && !has.GetOpen() || slices.ContainsFunc(asked.GetAfter(), unmet) {
+		return "unique_conflict"
+	}
+	replaces, keyed := asked.GetDebounceMs() > 0 && j.attempt == 0, spec.GetIdempotencyKey() != ""
+	switch growth := int64(len(spec.GetPayload()) - len(j.spec.GetPayload())); {
+	case replaces && growth > 0 && n.exceedsJobQuotas(j.spec, j.by, 0, growth),
+		keyed && n.overQuota("max_idempotency_keys", n.by, n.key.GetQuota().GetMaxIdempotencyKeys()):
+		return "quota_exceeded"
+	case keyed && n.inReserve("max_idempotency_keys", n.settings.MaxIdempotencyKeys, naiveOwner{spec.GetUser(), n.by}):
+		return "state_full"
+	case !replaces:
+		return ""
+	}
+	j.spec = proto.CloneOf(j.spec)
+	if j.spec.Payload = spec.GetPayload(); j.state == logv1.State_STATE_PENDING {
+		n.step(j, nil, "debounced", 0)
+		return ""
+	}
+	most := cmp.Or(has.GetMaxDebounceMs(), 10*has.GetDebounceMs(), asked.GetMaxDebounceMs(), 10*asked.GetDebounceMs())
+	start := max(n.wall, min(n.wall+asked.GetDebounceMs(), j.made+most))
+	n.step(j, nil, "debounced", start)
+	if j.due, j.firstDue = start*count(start > n.wall), start; start == n.wall && !j.isBlocked() {
+		n.pend(j, true)
+	}
+	return ""
+}
+
+// link reports whether a new job has to wait for others.
+func (n *naive) link(j *naiveJob) (waits bool) {
+	l := j.spec.GetLimits()
+	j.ownsKey, j.open = l.GetUnique() != "", l.GetOpen()
+	if j.open || len(l.GetAfter()) > 0 {
+		j.outcomes, n.keeping[j.id] = map[uint64]logv1.State{}, j.open
+	}
+	doomed := false
+	for _, id := range l.GetAfter() {
+		outcome := n.outcomeOf(id)
+		if outcome != 0 && !doomed && !runsAfter(l, outcome) {
+			n.deliver(id, outcome)
+			doomed, outcome = true, 0
+		}
+		j.outcomes[id], waits = outcome, waits || outcome == 0
+	}
+	if batch := l.GetBatch(); batch != 0 {
+		n.jobs[batch].outcomes[j.id], n.grown[batch] = 0, true
+	}
+	return waits || j.open
+}
+
+// detach is link for the manual retry of a job.
+func (j *naiveJob) detach(original *naiveJob) {
+	if original.outcomes != nil {
+		j.outcomes, j.source = maps.Clone(original.outcomes), cmp.Or(original.source, original.id)
+	}
+}
+
+// settleLinks is called when a job is final and its claim has ended.
+func (n *naive) settleLinks(j *naiveJob) {
+	j.ownsKey = false
+	if slices.ContainsFunc(slices.Collect(maps.Values(n.jobs)), func(other *naiveJob) bool { return other.awaits(j.id) }) {
+		n.deliver(j.id, j.state)
+	}
+	n.todo = append(n.todo, func() { delete(n.keeping, j.id) })
+}
+
+func (n *naive) deliver(id uint64, outcome logv1.State) {
+	n.todo = append(n.todo, func() {
+		for _, other := range sortedKeys(n.jobs) {
+			j := n.jobs[other]
+			if !j.awaits(id) {
+				continue
+			}
+			switch j.outcomes[id] = outcome; {
+			case !isFinal(j.state) && !runsAfter(j.spec.GetLimits(), outcome):
+				j.blamed = id
+				n.step(j, nil, "prerequisite_failed", 0)
+				n.final(j, logv1.State_STATE_CANCELLED)
+			case isFinal(j.state) || j.isBlocked():
+				n.grown[j.id] = true
+			default:
+				n.unblock(j)
+			}
+		}
+	})
+}
+
+func (n *naive) unblock(j *naiveJob) {
+	if j.due > n.wall {
+		n.step(j, nil, "unblocked", j.due)
+		return
+	}
+	j.firstDue = n.wall
+	n.step(j, nil, "unblocked", 0)
+	n.pend(j, true)
+}
+
+func (n *naive) followUp() {
+	for ; len(n.todo) > 0; n.todo = n.todo[1:] {
+		n.todo[0]()
+	}
+}
+
+// cancelJob reports whether the job had not finished.
+func (n *naive) cancelJob(j *naiveJob, step string) bool {
+	did := !isFinal(j.state)
+	if did {
+		n.step(j, n.claimOf(j), step, 0)
+		n.final(j, logv1.State_STATE_CANCELLED)
+	}
+	if j.state == logv1.State_STATE_CANCELLED && j.attempt == 0 {
+		n.cascade(j)
+	}
+	return did
+}
+
+func (n *naive) cascade(batch *naiveJob) {
+	if batch.cascaded {
+		return
+	}
+	batch.cascaded = true
+	by := n.by
+	n.todo = append(n.todo, func() {
+		n.by = by
+		for _, id := range sortedKeys(n.jobs) {
+			if n.jobs[id].spec.GetLimits().GetBatch() == batch.id {
+				n.cancelJob(n.jobs[id], "batch_cancelled")
+			}
+		}
+		n.by = ""
+	})
+}
+
+func (n *naive) seal(id uint64) string {
+	j := n.jobs[id]
+	switch {
+	case j == nil:
+		return "refused unknown_job"
+	case !j.spec.GetLimits().GetOpen():
+		return "refused invalid"
+	}
+	changed := j.open && !isFinal(j.state)
+	if changed {
+		n.step(j, nil, "sealed", 0)
+		if j.open = false; !j.isBlocked() {
+			n.unblock(j)
+		}
+	}
+	return describeUpdate(&logv1.UpdateResult{Changed: changed, State: j.state})
+}
+
+func (n *naive) expireUnsealed() {
+	jobs := slices.SortedFunc(maps.Values(n.jobs), func(a, b *naiveJob) int { return cmp.Or(cmp.Compare(a.made, b.made), cmp.Compare(a.id, b.id)) })
+	for _, j := range jobs {
+		if j.open && !isFinal(j.state) && j.made+dayMillis <= n.wall {
+			n.step(j, nil, "never_sealed", 0)
+			n.final(j, logv1.State_STATE_TIMED_OUT)
+			n.cascade(j)
+		}
+	}
+}
+
+// forkLinks is fork for what an enqueue does to other jobs.
+func (n *naive) forkLinks() func() {
+	saved, todo, grown := map[*naiveJob]naiveJob{}, len(n.todo), maps.Clone(n.grown)
+	for _, j := range n.jobs {
+		before := *j
+		before.outcomes, before.steps = maps.Clone(j.outcomes), slices.Clone(j.steps)
+		saved[j] = before
+	}
+	return func() {
+		for j, before := range saved {
+			*j = before
+		}
+		n.todo, n.grown = n.todo[:todo], grown
+	}
+}
+
+// sameLinks compares payloads, counts and lists of prerequisites, and checks the promises directly.
+func sameLinks(m *fsm.Machine, n *naive, seen map[string]int) error {
+	for _, id := range sortedKeys(n.jobs) {
+		want := n.jobs[id]
+		j, _ := m.Job(fsm.JobID(id))
+		if string(j.GetPayload()) != string(want.spec.GetPayload()) {
+			return fmt.Errorf("job %d has the payload %q, should have %q", id, j.GetPayload(), want.spec.GetPayload())
+		}
+		p := j.GetPrerequisites()
+		if p == nil && want.outcomes == nil {
+			continue
+		}
+		var counts [logv1.State_STATE_CANCELLED + 1]uint64
+		var stored, listed []uint64
+		for _, other := range sortedKeys(want.outcomes) {
+			counts[want.outcomes[other]]++
+			isAfter := other < cmp.Or(want.source, id)
+			if n.jobs[other] != nil && (!isAfter || n.jobs[cmp.Or(want.source, id)] != nil) {
+				stored = append(stored, other)
+			} else if !isAfter && want.source == 0 && n.outcomeOf(id) == 0 {
+				return fmt.Errorf("member %d was deleted before its batch %d finished", other, id)
+			}
+		}
+		missing := m.Prerequisites(fsm.JobID(id), 0, func(one *logv1.Job) bool { listed = append(listed, one.GetId()); return true })
+		got := fmt.Sprint(p.GetUnfinished(), p.GetSucceeded(), p.GetFailed(), p.GetTimedOut(), p.GetCancelled(), p.GetOpen(), p.GetCause(),
+			p.GetSource(), fsm.IsBlocked(j), listed, missing)
+		text := fmt.Sprint(counts[0], counts[4], counts[5], counts[6], counts[7], want.open, want.blamed, want.source, want.isBlocked(), stored,
+			len(want.outcomes)-len(stored))
+		if got != text {
+			return fmt.Errorf("job %d has the prerequisites %s, should have %s", id, got, text)
+		}
+		if released := strings.Count("\n"+strings.Join(want.steps, "\n"), "\nunblocked "); released > 1 || want.attempt > 0 && want.source == 0 && counts[0] > 0 {
+			return fmt.Errorf("job %d was unblocked %d times, and ran with %d unfinished prerequisites", id, released, counts[0])
+		}
+		if want.isBlocked() && n.index%5 == 0 {
+			a, _ := m.Insight().Why(fsm.JobID(id))
+			awaited := slices.DeleteFunc(slices.Clone(want.spec.GetLimits().GetAfter()), func(other uint64) bool { return !want.awaits(other) })
+			if c := a.Constraints[0]; c.Kind != fsm.BoundDependency || uint64(c.Value) != counts[0] || fmt.Sprint(a.Awaited) != fmt.Sprint(awaited) {
+				return fmt.Errorf("why says that job %d waits for %v, %+v", id, a.Awaited, c)
+			}
+		}
+		seen["a completion job ran"] += int(count(p.GetIsBatch() && want.attempt > 0 && len(stored) > 0))
+		seen["a prerequisite is missing"] += int(count(missing > 0))
+		seen["a dependent was retried"] += int(count(want.source != 0))
+	}
+	return nil
+}
