@@ -41,7 +41,7 @@ func (l *leadership) wakeFor(m *fsm.Machine, b *batch, jobs []*logv1.NewJob) (cl
 		if len(l.byAge) == 0 || b.weight >= packCommands {
 			return claims
 		}
-		if job.GetDelayMs() > 0 || job.GetRunAtMs() > 0 || b.behind(m, job.GetCoordinator()) || m.IsLimited(job) {
+		if mayStartLater(job) || b.behind(m, job.GetCoordinator()) || m.IsLimited(job) {
 			continue
 		}
 		w := wish{queue: job.GetQueue(), user: job.GetUser(), size: scheduler.SizeOf(job.GetMemoryBytes()), affinity: job.GetLimits().GetAffinity(), count: 1}
@@ -64,6 +64,13 @@ func (l *leadership) wakeFor(m *fsm.Machine, b *batch, jobs []*logv1.NewJob) (cl
 		claims = append(claims, p)
 	}
 	return claims
+}
+
+// mayStartLater reports whether a new job is likely to be scheduled. If it is pending after all, the
+// machine says so, and a claim joins the next batch.
+func mayStartLater(job *logv1.NewJob) bool {
+	l := job.GetLimits()
+	return job.GetDelayMs() > 0 || job.GetRunAtMs() > 0 || l.GetDebounceMs() > 0 || l.GetOpen() || len(l.GetAfter()) > 0
 }
 
 // behind tells whether a new job of a coordinator comes behind another one, so that nobody can claim it in this batch. When its turn
