@@ -30,7 +30,9 @@ func (m *Machine) allFit(jobs []*logv1.NewJob, outcomes []*logv1.EnqueueOutcome)
 	for i, n := range jobs {
 		refusal := m.admit(p, m.batch.by, m.asUser(n), new(admission))
 		outcomes[i].Refusal = refusal
-		fits = fits && refusal == nil
+		if fits = fits && refusal == nil; refusal == nil && m.rules >= 8 {
+			p.bytes += uncheckedBytes(n, m.batch.by)
+		}
 	}
 	if fits {
 		return true

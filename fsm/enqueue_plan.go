@@ -1,6 +1,10 @@
 package fsm
 
-import "slices"
+import (
+	"slices"
+
+	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
+)
 
 // plan is what the jobs of an all-or-nothing command before this one would add. nil is the empty plan.
 type plan struct {
@@ -150,4 +154,14 @@ func (p *plan) hold(key uniqueID, h keyHolder) {
 		p.uniques = map[uniqueID]keyHolder{}
 	}
 	p.uniques[key] = h
+}
+
+// uncheckedBytes is the most that an enqueue adds to the state beyond what admit checks: a step, and
+// perhaps a follow-up. A plan must count it, or a later job could pass the plan and then be refused.
+func uncheckedBytes(n *logv1.NewJob, by string) int64 {
+	const stepBytes = 48
+	if len(n.GetLimits().GetAfter()) > 0 {
+		return stepBytes + int64(len(by)) + followUpBytes
+	}
+	return stepBytes + int64(len(by))
 }

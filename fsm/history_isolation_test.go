@@ -168,7 +168,7 @@ func (h *history) quotaKey() *logv1.Command {
 	some := func(most int64) int64 { return count(h.one(4)) * most }
 	k := &logv1.ApiKey{Name: pick(&h.dice, drawnKeys...), Roles: []logv1.Role{logv1.Role_ROLE_CLIENT, logv1.Role_ROLE_WORKER}, AllUsers: true,
 		Prefix: pick(&h.dice, "", "", "", "q"), Quota: &logv1.KeyQuota{
-			MaxJobs: some(12), MaxBytes: some(7_000), MaxIdempotencyKeys: some(2), MaxQueues: some(1), MaxSchedules: some(1), MaxSessions: some(1),
+			MaxJobs: some(12), MaxBytes: some(7_000), MaxIdempotencyKeys: some(2), MaxQueues: count(h.one(2)), MaxSchedules: some(1), MaxSessions: some(1),
 			MaxUsers: some(1), MaxNewUsersPerMinute: some(1),
 		}}
 	return &logv1.Command{Op: &logv1.Command_PutKey{PutKey: &logv1.PutKey{Key: k}}}
