@@ -37,7 +37,7 @@ type goodCall struct {
 
 var newJobMost = map[string]int{
 	"kind": 128, "queue": 64, "user": 128, "json": 1 << 20, "data": 1 << 20, "idempotency_key": 256, "labels.key": 128, "labels.value": 128,
-	"coordinator": 128, "options.needs.key": 64, "options.limited_by": 128, "options.affinity": 128, "affinity": 128,
+	"coordinator": 128, "options.needs.key": 64, "options.limited_by": 128, "options.affinity": 128, "affinity": 128, "options.unique": 256,
 }
 
 var limitMost = map[string]int{"name": 128, "target.user": 128, "target.key": 256, "settings.queues.names": 64}
@@ -104,7 +104,7 @@ var goodCalls = map[string]goodCall{
 	"WorkerService/ListWorkers":   {`{}`, nil, nil},
 	"QueueService/ListQueues":     {`{}`, nil, map[string]int{"after_name": 64}},
 	"QueueService/GetQueue":       {`{"name":"q"}`, []string{"name"}, name64},
-	"QueueService/SetQueue":       {`{"name":"q"}`, []string{"name"}, map[string]int{"name": 64, "settings.options.limited_by": 128, "settings.options.affinity": notHere}},
+	"QueueService/SetQueue":       {`{"name":"q"}`, []string{"name"}, map[string]int{"name": 64, "settings.options.limited_by": 128, "settings.options.affinity": notHere, "settings.options.unique": notHere}},
 	"UserService/ListShares":      {`{"line":"*"}`, []string{"line"}, map[string]int{"line": 64}},
 	"QueueService/PauseQueue":     {`{"name":"q"}`, []string{"name"}, name64},
 	"QueueService/ResumeQueue":    {`{"name":"q"}`, []string{"name"}, name64},
@@ -113,7 +113,7 @@ var goodCalls = map[string]goodCall{
 	"QueueService/DeleteQueue":    {`{"name":"q"}`, []string{"name"}, name64},
 	"ClusterService/Status":       {`{}`, nil, nil},
 	"ClusterService/GetSettings":  {`{}`, nil, nil},
-	"ClusterService/SetSettings":  {`{"settings":{}}`, []string{"settings"}, map[string]int{"settings.options.limited_by": notHere, "settings.options.affinity": notHere}},
+	"ClusterService/SetSettings":  {`{"settings":{}}`, []string{"settings"}, map[string]int{"settings.options.limited_by": notHere, "settings.options.affinity": notHere, "settings.options.unique": notHere}},
 	"ClusterService/Checkpoint":   {`{}`, nil, nil},
 	"ClusterService/SetClock":     {`{}`, nil, nil},
 	"ClusterService/Digest":       {`{"index":"1"}`, []string{"index"}, nil},

@@ -138,6 +138,12 @@ func TestWhyExplainsDependencies(t *testing.T) {
 	w.must(t, w.ana, "JobService/Cancel", jobRequest(batch, ""))
 	explains(member, "together with batch 3.")
 
+	delayed := w.enqueue(w.ana, inAnHour+`,"options":{"after":[2]}`)
+	w.must(t, w.ana, updateJobMethod, jobRequest(delayed, runNow))
+	if step := explains(delayed, "it waits for job 2.").GetSteps()[1].GetText(); step != "delay ended by ana; the job still waits for its prerequisites" {
+		t.Errorf("run-now is explained as %q", step)
+	}
+
 	const debounced = `,"options":{"unique":"doc","debounce_ms":3600000}`
 	w.enqueue(w.ana, debounced)
 	explains(w.enqueue(w.ana, debounced), "or longer if a duplicate arrives")

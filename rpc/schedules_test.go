@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/fairlane-scheduler/fairlane/cluster"
+	"github.com/fairlane-scheduler/fairlane/internal/options"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/explain"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
@@ -446,6 +447,9 @@ func TestEveryDifferenceShows(t *testing.T) {
 			name := path + string(field.Name())
 			if slices.Contains([]string{"name", "job.delay_ms", "job.run_at_ms", "job.idempotency_key", "job.insert_front", "job.trace"}, name) {
 				continue // the same by their nature, refused, or dropped
+			}
+			if _, known := options.Find(options.Schedule, func(o options.Option) bool { return o.Descriptor() == field }); !known && path == "job.options." {
+				continue // refused
 			}
 			if field.Message() != nil && !field.IsMap() {
 				visit(name+".", field.Message(), func(s *v1.Schedule) protoreflect.Message { return of(s).Mutable(field).Message() })

@@ -2,6 +2,7 @@ package explain
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/fairlane-scheduler/fairlane/fsm"
@@ -69,6 +70,15 @@ func briefDependency(a *fsm.WhyAnswer, c fsm.Constraint) string {
 		return fmt.Sprintf("waiting for job %d", a.Awaited[0])
 	}
 	return fmt.Sprintf("waiting for %d of %s", c.Value, countText(c.Most, "job", "jobs"))
+}
+
+// wasBlockedAt reports whether the job waited for prerequisites at the step with this position.
+func wasBlockedAt(a *fsm.WhyAnswer, i int) bool {
+	steps := a.Steps.GetSteps()[:i]
+	ends := func(s *logv1.Step) bool {
+		return s.GetKind() == logv1.StepKind_STEP_KIND_UNBLOCKED || s.GetAttempt() > 0
+	}
+	return i > 0 && steps[0].GetKind() == logv1.StepKind_STEP_KIND_BLOCKED && !slices.ContainsFunc(steps, ends)
 }
 
 // dependencyStepText is stepText for the steps of unique jobs, dependencies and batches.

@@ -196,6 +196,9 @@ func stepText(a *fsm.WhyAnswer, i int, step *logv1.Step) string {
 	case logv1.StepKind_STEP_KIND_RETRIED_BY_HAND:
 		return retriedText(a, i) + byText(step.GetBy())
 	case logv1.StepKind_STEP_KIND_RUN_NOW:
+		if wasBlockedAt(a, i) {
+			return "delay ended" + byText(step.GetBy()) + "; the job still waits for its prerequisites"
+		}
 		return "set to run now" + byText(step.GetBy())
 	case logv1.StepKind_STEP_KIND_RESCHEDULED:
 		return "rescheduled" + byText(step.GetBy()) + " to start at " + instantText(step.GetUntilMs(), a.ClockMs)

@@ -50,6 +50,7 @@ var everyConstraint = []fsm.Constraint{
 	{Kind: fsm.BoundLimitRate, Limit: "llm", Resource: "cost", Value: -3999, Most: 60_000, PeriodMs: 60_000, UntilMs: noon + 4000},
 	{Kind: fsm.BoundLimitPaused, Limit: "mail", PerUser: true, User: "ana", UntilMs: noon + 30_000},
 	{Kind: fsm.BoundAffinity, Lane: oneLane, Affinity: "sdxl", UntilMs: noon + 12_000},
+	{Kind: fsm.BoundDependency, Value: 3, Most: 200, UntilMs: noon + 3600_000},
 }
 
 // everyChange has one of each kind.
@@ -69,6 +70,8 @@ var everyChange = []fsm.Change{
 	{Kind: fsm.ChangeHoldEnds, Value: 9},
 	{Kind: fsm.ChangeRaiseLimit, Limit: "site", PerUser: true, User: "ana", LimitKey: "it's", Value: 3},
 	{Kind: fsm.ChangeResumeLimit, Limit: "-mail", PerUser: true},
+	{Kind: fsm.ChangePrerequisites, Value: 3},
+	{Kind: fsm.ChangeSealBatch},
 }
 
 // everyStep has one of each kind, in the order of their numbers.
