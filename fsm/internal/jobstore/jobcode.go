@@ -45,7 +45,14 @@ const (
 	hasLabels
 	hasSteps
 	hasFinish
-	hasOthers // fields that few jobs have, as a logv1.JobRecord
+	hasOthers // fields that few jobs have, in protobuf
+)
+
+// The messages that can follow hasOthers.
+const (
+	withLimits = 1 << iota
+	withPrerequisites
+	withRare // a logv1.JobRecord with the remaining fields
 )
 
 const (
@@ -199,22 +206,42 @@ func (w *recordWriter) finish(f *logv1.FinishRecord) {
 	w.data = append(binary.AppendUvarint(w.data, uint64(len(f.GetHash()))), f.GetHash()...)
 }
 
+// others appends a byte that says which of its three messages follow. The options and the counts
+// have their own, because a JobRecord around them would triple the cost of every read.
 func (w *recordWriter) others(r *Record) {
 	j := r.Job
 	strange := len(j.Labels) > 0 && w.has>>hasLabels&1 == 0
-	if j.Limits == nil && j.Progress == nil && j.Trace == nil && r.Earlier == nil && r.Errors == nil && !j.AffinityIgnored && j.Prerequisites == nil && !strange {
+	rare := j.Progress != nil || j.Trace != nil || r.Earlier != nil || r.Errors != nil || j.AffinityIgnored || strange
+	if j.Limits == nil && j.Prerequisites == nil && !rare {
 		return
 	}
-	few := &logv1.JobRecord{Job: &logv1.Job{Limits: j.Limits, Progress: j.Progress, Trace: j.Trace, AffinityIgnored: j.AffinityIgnored}, Earlier: r.Before()}
-	few.Errors, few.Job.Prerequisites = r.Errors, j.Prerequisites
+	w.has |= 1 << hasOthers
+	at := len(w.data)
+	w.data = append(w.data, 0)
+	if j.Limits != nil {
+		w.message(at, withLimits, j.Limits)
+	}
+	if j.Prerequisites != nil {
+		w.message(at, withPrerequisites, j.Prerequisites)
+	}
+	if !rare {
+		return
+	}
+	few := &logv1.JobRecord{Job: &logv1.Job{Progress: j.Progress, Trace: j.Trace, AffinityIgnored: j.AffinityIgnored}, Earlier: r.Before(), Errors: r.Errors}
 	if strange {
 		few.Job.Labels = j.Labels
 	}
-	data, err := proto.Marshal(few)
+	w.message(at, withRare, few)
+}
+
+// message appends a message after its length, and sets its bit in the byte at a position.
+func (w *recordWriter) message(at int, bit byte, m proto.Message) {
+	w.data[at] |= bit
+	data, err := proto.MarshalOptions{UseCachedSize: true}.MarshalAppend(binary.AppendUvarint(w.data, uint64(proto.Size(m))), m)
 	if err != nil {
 		panic("broken invariant: the record of a job cannot be encoded: " + err.Error())
 	}
-	w.bytes(hasOthers, data)
+	w.data = data
 }
 
 // recordReader reads the fields of a record in their order.
@@ -353,14 +380,30 @@ func (r *recordReader) finish() *logv1.FinishRecord {
 }
 
 func (r *recordReader) others(into *Record) {
-	few := &logv1.JobRecord{}
-	if err := proto.Unmarshal(r.take(), few); err != nil {
-		panic("broken invariant: the record of a job cannot be decoded: " + err.Error())
+	j, with := into.Job, r.next()
+	if with&withLimits != 0 {
+		j.Limits = &logv1.Limits{}
+		r.message(j.Limits)
 	}
-	into.Earlier, into.Job.AffinityIgnored = FinishesBefore(few.GetEarlier()), few.GetJob().GetAffinityIgnored()
-	into.Errors, into.Job.Prerequisites = few.GetErrors(), few.GetJob().GetPrerequisites()
-	into.Job.Limits, into.Job.Progress, into.Job.Trace = few.GetJob().GetLimits(), few.GetJob().GetProgress(), few.GetJob().GetTrace()
+	if with&withPrerequisites != 0 {
+		j.Prerequisites = &logv1.Prerequisites{}
+		r.message(j.Prerequisites)
+	}
+	if with&withRare == 0 {
+		return
+	}
+	few := &logv1.JobRecord{}
+	r.message(few)
+	into.Earlier, into.Errors = FinishesBefore(few.GetEarlier()), few.GetErrors()
+	j.Progress, j.Trace, j.AffinityIgnored = few.GetJob().GetProgress(), few.GetJob().GetTrace(), few.GetJob().GetAffinityIgnored()
 	if len(few.GetJob().GetLabels()) > 0 {
-		into.Job.Labels = few.GetJob().GetLabels()
+		j.Labels = few.GetJob().GetLabels()
+	}
+}
+
+// message decodes into an empty message.
+func (r *recordReader) message(into proto.Message) {
+	if err := (proto.UnmarshalOptions{Merge: true}).Unmarshal(r.take(), into); err != nil {
+		panic("broken invariant: the record of a job cannot be decoded: " + err.Error())
 	}
 }
