@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
@@ -23,14 +24,16 @@ type Batch struct {
 	Job *Handle
 
 	user string
+	used atomic.Bool // Member was called
 }
 
 // Batch creates a batch, calls fill to add its members, and seals it. It returns the completion job,
 // which becomes pending when all members have finished; see [When].
 //
 // If fill returns an error or panics, the batch and its members are cancelled, even if ctx is done.
-// The exception is a batch that already existed ([Handle.Deduplicated]): fill still runs, so give the
-// members idempotency keys too. The handle is returned with any error after the batch was created.
+// A batch that already existed ([Handle.Deduplicated]) is never cancelled, and is sealed only if fill
+// adds a member. fill still runs for it, so give the members idempotency keys too. The handle is
+// returned with any error after the batch was created.
 func (c *Client) Batch(ctx context.Context, completion NewJob, fill func(*Batch) error) (job *Handle, err error) {
 	b, err := c.OpenBatch(ctx, completion)
 	if err != nil {
@@ -46,7 +49,9 @@ func (c *Client) Batch(ctx context.Context, completion NewJob, fill func(*Batch)
 		return b.Job, err
 	}
 	filled = true
-	_, err = b.Seal(ctx)
+	if b.used.Load() || !b.Job.Deduplicated { // otherwise its creator may still be adding members
+		_, err = b.Seal(ctx)
+	}
 	return b.Job, err
 }
 
@@ -82,6 +87,7 @@ func (c *Client) JoinBatch(ctx context.Context, id JobID) (*Batch, error) {
 // Member returns the option that makes a job a member, for [Producer.Send] or a nested batch. Flush a
 // producer before you seal the batch.
 func (b *Batch) Member() EnqueueOption {
+	b.used.Store(true)
 	join := InBatch(uint64(b.Job.ID))
 	return func(j *fairlanev1.NewJob) {
 		join(j)

@@ -135,8 +135,9 @@ func testAbandonedBatches(ctx context.Context, t *testing.T, client *fairlane.Cl
 
 	shared := sumTask.New(0, fairlane.Unique("shared"))
 	first := checked(client.OpenBatch(ctx, shared))(t)
+	checked(client.Batch(ctx, shared, func(*fairlane.Batch) error { return nil }))(t)
 	if _, err := client.Batch(ctx, shared, func(*fairlane.Batch) error { return context.Canceled }); err == nil || !checked(first.Seal(ctx))(t).GetSealed() {
-		t.Errorf("a duplicate cancelled the batch that it did not create: %v", err)
+		t.Errorf("a duplicate sealed or cancelled the batch that it did not create: %v", err)
 	}
 }
 
@@ -157,6 +158,14 @@ func testAfterJobs(ctx context.Context, t *testing.T, client *fairlane.Client) {
 	}
 	if !slices.Equal(got, []string{"RESULTS_MISSING", "4"}) {
 		t.Errorf("after a deletion, Results yielded %q", got)
+	}
+
+	// The list exceeds the limit on prerequisites in one request, so the SDK must split it.
+	wide := sumTask.New(0, fairlane.After(slices.Repeat([]uint64{uint64(b.ID)}, 100)...), fairlane.Delay(time.Hour))
+	for _, one := range checked(client.EnqueueMany(ctx, slices.Repeat([]fairlane.NewJob{wide}, 51)))(t) {
+		if one.Err != nil {
+			t.Fatal(one.Err)
+		}
 	}
 
 	checked(sumTask.Enqueue(ctx, client, 0, fairlane.Unique("k"), fairlane.Delay(time.Hour)))(t)
