@@ -90,7 +90,11 @@ func (p *pending) describe(command *logv1.Command) {
 	case *logv1.Command_Heartbeat, *logv1.Command_Finish, *logv1.Command_Release, *logv1.Command_Cancel:
 		p.urgent = true
 	case *logv1.Command_Enqueue:
-		p.weight = max(1, len(op.Enqueue.GetJobs()))
+		named := 0
+		for _, job := range op.Enqueue.GetJobs() {
+			named += len(job.GetLimits().GetAfter())
+		}
+		p.weight = max(1, len(op.Enqueue.GetJobs()), named*fsm.MaxJobsAtOnce/fsm.MaxAfterAtOnce)
 	case *logv1.Command_Claim:
 		p.claim = op.Claim
 	case *logv1.Command_Output:

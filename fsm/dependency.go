@@ -15,6 +15,9 @@ import (
 const (
 	// MaxAfter is how many jobs one job can name in its option after. It belongs to Rules.
 	MaxAfter = 100
+	// MaxAfterAtOnce is how many the jobs of one request can name together, which bounds the time
+	// that its log entry takes. The API enforces it.
+	MaxAfterAtOnce = 5 * MaxJobsAtOnce
 	// SealWithinMs is how long after its enqueue an unsealed batch expires. It belongs to Rules.
 	SealWithinMs = 24 * 60 * 60 * 1000
 
@@ -209,51 +212,16 @@ func (m *Machine) link(j *logv1.Job, after []prerequisite) {
 		old, _ := m.jobs.FindActive(batch)
 		rec, p := editPrerequisites(old)
 		p.Unfinished++
-		m.putCounts(old, rec)
+		m.put(old, rec)
+		m.noteCounts(batch)
 	}
 }
 
-// putCounts stores an edit that changed nothing but counts, and wakes those who watch the job.
-func (m *Machine) putCounts(old, rec *jobRec) {
-	m.put(old, rec)
-	if grown := m.batch.grown; len(grown) == 0 || grown[len(grown)-1] != rec.Job.Id {
-		m.batch.grown = append(grown, rec.Job.Id)
+// noteCounts wakes those who watch a job whose counts have changed.
+func (m *Machine) noteCounts(id uint64) {
+	if grown := m.batch.grown; len(grown) == 0 || grown[len(grown)-1] != id {
+		m.batch.grown = append(grown, id)
 	}
-}
-
-// deliver tells a dependent the outcome of one prerequisite. A dependent that has finished keeps
-// counting, so that a cancelled batch shows what became of its members.
-func (m *Machine) deliver(dependent, prerequisite uint64, outcome logv1.State) {
-	old, ok := m.jobs.Find(dependent)
-	if !ok { // a batch can be deleted before its members finish
-		return
-	}
-	rec, p := editPrerequisites(old)
-	p.Unfinished--
-	countOutcome(p, outcome)
-	switch j := rec.Job; {
-	case isFinal(j.State):
-		m.putCounts(old, rec)
-	case !accepts(j.Limits, outcome):
-		p.Cause, j.Error = prerequisite, "cancelled: prerequisite job "+number(prerequisite)+" "+outcomeVerb(outcome)
-		m.note(rec, logv1.StepKind_STEP_KIND_PREREQUISITE_FAILED, 0)
-		m.end(old, rec, cancelled, false)
-		m.jobEvent(JobCancelled, j)
-	case IsBlocked(j):
-		m.putCounts(old, rec)
-	default:
-		m.unblock(old, rec)
-	}
-}
-
-func outcomeVerb(outcome logv1.State) string {
-	switch outcome {
-	case failed:
-		return "failed"
-	case timedOut:
-		return "timed out"
-	}
-	return "was cancelled"
 }
 
 // unblock stores an edit with nothing left to wait for, except perhaps its own start time.

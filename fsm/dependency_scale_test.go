@@ -113,14 +113,15 @@ func (l *linked) expire() {
 	}
 }
 
-// A log entry handles at most 4,096 dependents and members, whatever the shape, and a snapshot taken
+// A log entry handles at most 1,024 dependents and members, whatever the shape, and a snapshot taken
 // in between continues in the same way.
 func TestFollowUpsAreBounded(t *testing.T) {
-	const jobs = 9_000
+	const jobs = 2_500
 	for shape := range linkedShapes {
 		t.Run(shape, func(t *testing.T) {
 			t.Parallel()
 			l := newLinked(t, shape, jobs)
+			l.mostEvents = 0
 			if out := l.apply(cancelCommand(1)); !out.More {
 				t.Fatalf("one entry did all the work: %d events", len(out.Events))
 			}
@@ -136,7 +137,7 @@ func TestFollowUpsAreBounded(t *testing.T) {
 			if half.drain(); digest(t, l.m) != digest(t, half.m) {
 				t.Error("the restored machine went on differently")
 			}
-			if cancelled := l.m.Totals().Final; cancelled != jobs+1 || l.mostEvents > 4096+1 || entries > 4*jobs/4096 {
+			if cancelled := l.m.Totals().Final; cancelled != jobs+1 || l.mostEvents > 1024+1 || entries > 4*jobs/1024 {
 				t.Errorf("%d jobs were cancelled in %d more entries, with up to %d events each", cancelled, entries, l.mostEvents)
 			}
 			l.expire()
@@ -149,7 +150,7 @@ func TestFollowUpsAreBounded(t *testing.T) {
 
 func TestLargeCancelDelaysNoOtherDependency(t *testing.T) {
 	t.Parallel()
-	const jobs = 9_000
+	const jobs = 2_500
 	l := newLinked(t, "fan-out", jobs)
 	l.enqueue(1, func(uint64) *logv1.Limits { return nil })
 	l.enqueue(1, func(id uint64) *logv1.Limits {
@@ -164,7 +165,7 @@ func TestLargeCancelDelaysNoOtherDependency(t *testing.T) {
 // The work that remains does not need the job that caused it.
 func TestDeletedPrerequisiteStrandsNobody(t *testing.T) {
 	for _, shape := range []string{"fan-out", "batch"} {
-		l := newLinked(t, shape, 5_000)
+		l := newLinked(t, shape, 1_500)
 		out := l.apply(cancelCommand(1), &logv1.Command{Op: &logv1.Command_DeleteJob{DeleteJob: &logv1.DeleteJob{Job: 1}}})
 		if err := l.m.CheckInvariants(); err != nil || out.Results[1].GetRefusal() != nil {
 			t.Fatal(shape, err, out.Results[1])
@@ -176,7 +177,7 @@ func TestDeletedPrerequisiteStrandsNobody(t *testing.T) {
 
 // A snapshot with valid checksums is refused if a job in it would wait forever, or run too early.
 func TestRestoreChecksDependencies(t *testing.T) {
-	l := newLinked(t, "fan-out", 4_100)
+	l := newLinked(t, "fan-out", 1_100)
 	l.apply(cancelCommand(1))
 	whole := snapshotBytes(t, l.m)
 	frames := framesOf(whole)
@@ -242,13 +243,14 @@ func BenchmarkDependencies(b *testing.B) {
 	}
 }
 
-// BenchmarkWidestEnqueue is the largest request: 1,000 jobs, all or nothing, each after 100 others.
+// BenchmarkWidestEnqueue is the costliest request: 1,000 jobs, all or nothing, with as many different
+// prerequisites as one request can name.
 func BenchmarkWidestEnqueue(b *testing.B) {
-	l := newLinked(b, "batch", 100_000)
+	l := newLinked(b, "batch", fsm.MaxAfterAtOnce)
 	e := &logv1.Enqueue{AllOrNothing: true}
 	for i := range uint64(fsm.MaxJobsAtOnce) {
 		e.Jobs = append(e.Jobs, &logv1.NewJob{Kind: "zip", User: "ana", Limits: &logv1.Limits{}})
-		for k := range uint64(fsm.MaxAfter) {
+		for k := range uint64(fsm.MaxAfterAtOnce / fsm.MaxJobsAtOnce) {
 			e.Jobs[i].Limits.After = append(e.Jobs[i].Limits.After, 2+i+k*fsm.MaxJobsAtOnce)
 		}
 	}

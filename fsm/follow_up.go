@@ -12,11 +12,12 @@ import (
 
 // These belong to Rules.
 const (
-	// maxFollowUpWork is how many dependents and members one log entry visits.
-	maxFollowUpWork = 4096
+	// maxFollowUpWork is how many dependents and members one log entry visits. A visit can cancel a
+	// job, so this is about the work of the largest enqueue.
+	maxFollowUpWork = 1024
 	// followUpTurn is how many of them one follow-up visits before it goes to the end of the list,
 	// so that a large batch does not hold up the dependencies of others.
-	followUpTurn = 256
+	followUpTurn = 128
 	// followUpBytes is what a follow-up counts in the bytes of the state.
 	followUpBytes = 128
 )
@@ -58,25 +59,29 @@ func (m *Machine) startFollowUps(j *logv1.Job) {
 
 // runFollowUps works off follow-ups until the log entry has used up its bound.
 func (m *Machine) runFollowUps() {
+	var unstored recount
 	for m.followUps.Len() > 0 && m.batch.followed < maxFollowUpWork {
 		_, f, _ := m.followUps.PopMin()
 		m.bytes -= followUpBytes
-		visit := m.deliverNext
 		if f.membersFrom != 0 {
-			visit = m.visitMember
+			m.storeRecount(&unstored)
 		}
 		turn, done := min(followUpTurn, maxFollowUpWork-m.batch.followed), 0
-		for done < turn && visit(&f) {
+		for done < turn && m.visitNext(&f, &unstored) {
 			done++
 		}
 		if m.batch.followed += max(done, 1); done == turn {
 			m.pushFollowUp(f)
 		}
 	}
+	m.storeRecount(&unstored)
 }
 
-// deliverNext tells one more dependent the outcome, and reports whether there was one.
-func (m *Machine) deliverNext(f *followUp) bool {
+// visitNext visits one more dependent or member, and reports whether there was one.
+func (m *Machine) visitNext(f *followUp, unstored *recount) bool {
+	if f.membersFrom != 0 {
+		return m.visitMember(f)
+	}
 	dependent := f.batch
 	if f.batch = 0; dependent == 0 {
 		var found bool
@@ -85,8 +90,59 @@ func (m *Machine) deliverNext(f *followUp) bool {
 		}
 		m.edges.Delete(edge{f.job, dependent})
 	}
-	m.deliver(dependent, f.job, f.outcome)
+	m.deliver(unstored, dependent, f.job, f.outcome)
 	return true
+}
+
+// recount is an edit that has changed only counts, and is not stored yet. Members of one batch tend
+// to finish together, and then share one write of its record.
+type recount struct{ old, rec *jobRec }
+
+// storeRecount must be called before anything but deliver reads a job.
+func (m *Machine) storeRecount(r *recount) {
+	if r.rec != nil {
+		m.put(r.old, r.rec)
+		*r = recount{}
+	}
+}
+
+// deliver tells a dependent the outcome of one prerequisite. A dependent that has finished keeps
+// counting, so that a cancelled batch shows what became of its members.
+func (m *Machine) deliver(r *recount, dependent, prerequisite uint64, outcome logv1.State) {
+	if r.rec == nil || r.rec.Job.Id != dependent {
+		m.storeRecount(r)
+		old, ok := m.jobs.Find(dependent)
+		if !ok { // a batch can be deleted before its members finish
+			return
+		}
+		r.old = old
+		r.rec, _ = editPrerequisites(old)
+	}
+	old, rec, j := r.old, r.rec, r.rec.Job
+	j.Prerequisites.Unfinished--
+	countOutcome(j.Prerequisites, outcome)
+	if isFinal(j.State) || IsBlocked(j) && accepts(j.Limits, outcome) {
+		m.noteCounts(j.Id)
+		return
+	}
+	if *r = (recount{}); accepts(j.Limits, outcome) {
+		m.unblock(old, rec)
+		return
+	}
+	j.Prerequisites.Cause, j.Error = prerequisite, "cancelled: prerequisite job "+number(prerequisite)+" "+outcomeVerb(outcome)
+	m.note(rec, logv1.StepKind_STEP_KIND_PREREQUISITE_FAILED, 0)
+	m.end(old, rec, cancelled, false)
+	m.jobEvent(JobCancelled, j)
+}
+
+func outcomeVerb(outcome logv1.State) string {
+	switch outcome {
+	case failed:
+		return "failed"
+	case timedOut:
+		return "timed out"
+	}
+	return "was cancelled"
 }
 
 // visitMember cancels or releases one more member, and reports whether there was one.

@@ -111,6 +111,18 @@ func TestReferencesRevealNoJob(t *testing.T) {
 	}
 }
 
+func TestPrerequisitesOfOneRequestAreBounded(t *testing.T) {
+	w := newControlWorld(t)
+	job := func(ids int) string {
+		return `{"kind":"k","options":{"after":[1` + strings.Repeat(",1", ids-1) + `]}}`
+	}
+	w.enqueue(w.ana, "")
+	w.refuses(t, w.ana, "JobService/Enqueue", `{"job":`+job(101)+`}`, "INVALID_ARGUMENT", "specify at most 100, or use a batch")
+	most := `{"jobs":[` + job(100) + strings.Repeat(","+job(100), 49)
+	w.refuses(t, w.ana, "JobService/EnqueueMany", most+","+job(1)+"]}", "TOO_LARGE", "5001 job IDs, and the limit for one request is 5000")
+	w.must(t, w.ana, "JobService/EnqueueMany", most+"]}")
+}
+
 func TestWhyExplainsDependencies(t *testing.T) {
 	w := newControlWorld(t)
 	explains := func(id uint64, want string) *v1.WhyResponse {

@@ -68,13 +68,17 @@ func checkEnqueueMany(r *v1.EnqueueManyRequest) error {
 	var f fields
 	f.check(len(r.GetJobs()) != 0, "jobs", "missing", "specify 1 to "+strconv.Itoa(fsm.MaxJobsAtOnce)+" jobs")
 	f.atMost("jobs", len(r.GetJobs()), fsm.MaxJobsAtOnce, "jobs", " per request")
-	total := 0
+	total, named := 0, 0
 	for i, job := range r.GetJobs() {
 		if !goodJob(job) {
 			f.newJob(fmt.Sprintf("jobs[%d]", i), job)
 			break
 		}
 		total += len(job.GetJson()) + len(job.GetData())
+		named += len(job.GetOptions().GetAfter())
+	}
+	if named > fsm.MaxAfterAtOnce { // TOO_LARGE, because the SDKs then split the request
+		f.tooLarge(rpcerr.AfterLists, named, fsm.MaxAfterAtOnce)
 	}
 	f.bytes("the total size of the payloads", total, fsm.MaxPayloadBytes)
 	f.repeat("repeat", r.GetRepeat())

@@ -238,6 +238,9 @@ func (e *Entry) sentence(values map[string]string) string {
 	if e.Reason == UnknownJob && values["option"] != "" {
 		rest = referenceTemplate
 	}
+	if e.Reason == TooLarge && values["field"] == AfterLists {
+		rest = afterListsTemplate
+	}
 	if e.Reason == NotPermitted && strings.Contains(values["role"], ",") {
 		rest = strings.Replace(rest, "the role {role}", "one of the roles {role}", 1)
 	}

@@ -106,6 +106,11 @@ const diskTemplate = "node {node_id} is low on disk space: {disk}. The request h
 const referenceTemplate = "job {job}, which the option {option} names, was not found among the jobs of this job's user that you can access. " +
 	"Nothing was enqueued. Check the ID, and enqueue both jobs for the same user. A finished job can be named only until its retention expires."
 
+// AfterLists is the field of TooLarge when the jobs of one request name too many prerequisites.
+const AfterLists = "the total length of options.after"
+
+const afterListsTemplate = "{field} is {value} job IDs, and the limit for one request is {most}. Nothing was changed. Send fewer jobs in each request, or use a batch."
+
 // Table is every error that a call can get, ordered by code.
 var Table = []Entry{
 	{NotLeader, "FL1101", connect.CodeUnavailable, true,
