@@ -220,7 +220,7 @@ func (m *Machine) link(j *logv1.Job, after []prerequisite) {
 // noteCounts wakes those who watch a job whose counts have changed.
 func (m *Machine) noteCounts(id uint64) {
 	if grown := m.batch.grown; len(grown) == 0 || grown[len(grown)-1] != id {
-		m.batch.grown = append(grown, id)
+		m.batch.grown = append(m.batch.grown, id)
 	}
 }
 

@@ -335,7 +335,7 @@ func whyText(w io.Writer, r *fairlanev1.WhyResponse) {
 		}
 	}
 	if r.GetEstimated() {
-		fmt.Fprint(w, "\nThe position and the smallest change are estimates: a hold, a worker back-off, a limit, an affinity or the mode share can change them.\n")
+		fmt.Fprint(w, "\nThe position and the smallest change are estimates: a hold, a worker back-off, a limit, an affinity, a prerequisite or the mode share can change them.\n")
 	}
 	if len(r.GetSteps()) > 0 {
 		fmt.Fprint(w, "\nHistory:\n")

@@ -76,7 +76,7 @@ func notesText(a *fsm.WhyAnswer) (text string) {
 	if a.Job.GetAffinityIgnored() {
 		text += " Its affinity is ignored, because too many different job shapes were in use when it was enqueued (see docs/limits.md)."
 	}
-	if a.Estimated {
+	if a.Estimated && !fsm.IsBlocked(a.Job) { // the summary of a blocked job gives no position
 		text += " Its position is an estimate, because run times, limits, affinities, holds or back-offs can change the order."
 	}
 	return text

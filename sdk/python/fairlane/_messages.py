@@ -170,7 +170,7 @@ class Why:
     start: tuple[str, ...] = _json("start", _texts, ())
     steps: tuple[str, ...] = _json("steps", _texts, ())
     estimated: bool = _json("estimated", bool, False)
-    """Whether a hold, a worker back-off, a limit, an affinity or the mode share can change the number of claims ahead, or ``start``."""
+    """Whether a hold, a back-off, a limit, an affinity, a prerequisite or the mode share can change the claims ahead, or ``start``."""
 
     def __str__(self) -> str:
         return "\n".join([self.summary, *(f"To start it: {text}" for text in self.start)])
