@@ -94,6 +94,7 @@ func TestLimitsPage(t *testing.T) {
 		return call("ScheduleService/PutSchedule", object{"schedule": object{"name": name, "spec": spec, "job": object{"kind": "k"}}})
 	}
 	many := func(jobs ...object) string { return call("JobService/EnqueueMany", object{"jobs": jobs}) }
+	waiting := func(n int) object { return object{"kind": "k", "options": object{"after": slices.Repeat([]int{1}, n)}} }
 
 	for name, probe := range map[string]func(n int) string{
 		"Payload or result":                    func(n int) string { return enqueue("data", make([]byte, n)) },
@@ -101,13 +102,18 @@ func TestLimitsPage(t *testing.T) {
 		"Label value":                          func(n int) string { return enqueue("labels", object{"a": text(n)}) },
 		"Queue name":                           func(n int) string { return enqueue("queue", text(n)) },
 		"Idempotency key":                      func(n int) string { return enqueue("idempotencyKey", text(n)) },
-		"Lanes":                                func(n int) string { return register(strings.Join(names(n, ":1"), " "), nil) },
-		"Queues in a lane":                     func(n int) string { return register(strings.Join(names(n, ""), ">")+":1", nil) },
-		"Declared kinds":                       func(n int) string { return register("*:1", names(n, "")) },
-		"Schedule, group or coordinator name":  func(n int) string { return schedule(text(n), "@daily") },
-		"Spec":                                 func(n int) string { return schedule("s", fmt.Sprintf("%-*s", n, "@daily")) },
-		"Items in one page of a list":          func(n int) string { return call("JobService/List", object{"limit": n}) },
-		"Jobs in one `EnqueueMany`":            func(n int) string { return many(slices.Repeat([]object{{"kind": "k"}}, n)...) },
+		"Unique key":                           func(n int) string { return enqueue("options", object{"unique": text(n)}) },
+		"Jobs that it waits for with `after`":  func(n int) string { return many(waiting(n)) },
+		"All job IDs in the `after` options of one `EnqueueMany`": func(n int) string {
+			return many(append(slices.Repeat([]object{waiting(100)}, n/100), waiting(n%100))...)
+		},
+		"Lanes":                               func(n int) string { return register(strings.Join(names(n, ":1"), " "), nil) },
+		"Queues in a lane":                    func(n int) string { return register(strings.Join(names(n, ""), ">")+":1", nil) },
+		"Declared kinds":                      func(n int) string { return register("*:1", names(n, "")) },
+		"Schedule, group or coordinator name": func(n int) string { return schedule(text(n), "@daily") },
+		"Spec":                                func(n int) string { return schedule("s", fmt.Sprintf("%-*s", n, "@daily")) },
+		"Items in one page of a list":         func(n int) string { return call("JobService/List", object{"limit": n}) },
+		"Jobs in one `EnqueueMany`":           func(n int) string { return many(slices.Repeat([]object{{"kind": "k"}}, n)...) },
 		"All payloads of one `EnqueueMany`": func(n int) string {
 			return many(object{"kind": "k", "data": make([]byte, n/2)}, object{"kind": "k", "data": make([]byte, n-n/2)})
 		},

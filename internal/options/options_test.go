@@ -35,7 +35,7 @@ func TestTableCoversTheAPI(t *testing.T) {
 				}
 				seen[name] = true
 			}
-			if bounded := o.Unit != Bool && o.Unit != Word; o.Help == "" || bounded && o.Max <= o.Min {
+			if bounded := o.Unit != Bool && o.Unit != Word && o.Unit != JobID; o.Help == "" || bounded && o.Max <= o.Min {
 				t.Errorf("%s lacks help or bounds", o.Name)
 			}
 		}
@@ -62,7 +62,7 @@ func TestLogHasEveryOption(t *testing.T) {
 			if at >= 0 && (o.Unit == Amounts || o.Unit == List) && fields[at].Kind() == protoreflect.StringKind {
 				continue // the log stores amounts and lists as text
 			}
-			if at < 0 || fields[at].Kind() != api.Kind() || !api.HasPresence() {
+			if at < 0 || fields[at].Kind() != api.Kind() || fields[at].IsList() != api.IsList() || !api.HasPresence() && !api.IsList() {
 				t.Errorf("%s must be optional, and %T needs a field of the same name and type", api.FullName(), stored)
 				continue
 			}
