@@ -82,16 +82,18 @@ func TestGossipReplayed(t *testing.T) {
 		t.Fatal(err)
 	}
 	until(t, "packets", func() bool { return len(tap.packets()) >= 5 })
+	to, err := net.ResolveUDPAddr("udp", a.address)
+	if err != nil {
+		t.Fatal(err)
+	}
+	// The packets so far may all be gossip, which gets no answer. Only the ping matters, not its outcome.
+	_, _ = ghost.Ping(a.id, to)
 	recorded := tap.packets()
 	if err := ghost.Leave(5 * time.Second); err != nil {
 		t.Fatal(err)
 	}
 	until(t, "the other to be gone", func() bool { return !slices.Contains(a.ids(), id) })
 	if err := ghost.Shutdown(); err != nil {
-		t.Fatal(err)
-	}
-	to, err := net.ResolveUDPAddr("udp", a.address)
-	if err != nil {
 		t.Fatal(err)
 	}
 	// At its address: an answer goes to where the packet says that it comes from.
