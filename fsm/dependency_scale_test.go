@@ -195,7 +195,7 @@ func TestRestoreChecksDependencies(t *testing.T) {
 		"a missing edge":            without(frameEdge),
 		"a missing follow-up":       without(frameFollowUp),
 		"an edge to an unknown job": changed(t, frames, frameEdge, &logv1.EdgeRecord{}, func(r *logv1.EdgeRecord) { r.Dependent = 9_999 }),
-		"an outcome that is none":   changed(t, frames, frameFollowUp, &logv1.FollowUpRecord{}, func(r *logv1.FollowUpRecord) { r.State = 0 }),
+		"a missing outcome":         changed(t, frames, frameFollowUp, &logv1.FollowUpRecord{}, func(r *logv1.FollowUpRecord) { r.State = 0 }),
 		"a wrong count":             job(func(j *logv1.Job) { j.Prerequisites.Unfinished++ }),
 		"no counts":                 job(func(j *logv1.Job) { j.Prerequisites = nil }),
 		"a pending job that waits":  job(func(j *logv1.Job) { j.State = logv1.State_STATE_PENDING }),

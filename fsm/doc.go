@@ -75,9 +75,9 @@
 // # A batch
 //
 // First the clocks move; then heartbeats, output, finishes and releases run; then the timers that are
-// due; then all other commands in order. Follow-ups run before and after those commands.
-// So a finish that arrives in the batch in which its lease ends
-// still counts, and a slot that it frees is free for every claim of the batch.
+// due; then all other commands in order. Follow-ups run before and after those commands. So
+// a finish that arrives in the batch in which its lease ends still counts, and a slot that it frees is
+// free for every claim of the batch.
 //
 // # Rules
 //

@@ -7,7 +7,7 @@ import (
 )
 
 // The end of one job can concern a million others. What it causes is therefore stored in a list of
-// follow-ups, of which each log entry works off a bounded part. A follow-up carries all that it
+// follow-ups, of which each log entry processes a bounded part. A follow-up carries all that it
 // needs, so it does not matter if the job is deleted meanwhile.
 
 // These belong to Rules.
@@ -57,7 +57,7 @@ func (m *Machine) startFollowUps(j *logv1.Job) {
 	}
 }
 
-// runFollowUps works off follow-ups until the log entry has used up its bound.
+// runFollowUps processes follow-ups until the log entry reaches maxFollowUpWork.
 func (m *Machine) runFollowUps() {
 	var unstored recount
 	for m.followUps.Len() > 0 && m.batch.followed < maxFollowUpWork {
