@@ -96,15 +96,13 @@ func closedLoop(ctx context.Context, callers int, length time.Duration, call fun
 		})
 	}
 	pause(work, warmUp)
-	begin, before := time.Now(), counted.Load()
-	pause(work, length)
-	took, done := time.Since(begin).Seconds(), counted.Load()-before
+	rate := rateOf(work, &counted, length)
 	stop()
 	all.Wait()
 	if err := failure.Load(); err != nil {
 		return outcome{}, *err
 	}
-	return outcome{perSecond: float64(done) / took}, ctx.Err()
+	return outcome{perSecond: rate}, ctx.Err()
 }
 
 // sdkTransport is what package client makes (client/client.go).

@@ -287,6 +287,17 @@ func measureWaiting(ctx context.Context, q queue, jobs int) (outcome, error) {
 	return outcome{memoryMB: megabytes}, err
 }
 
+// rateOf returns a counter's growth per second over a period. If it does not grow, the period is
+// extended by up to warmUpLimit, so that a stall gives a low figure instead of none.
+func rateOf(ctx context.Context, counter *atomic.Int64, length time.Duration) float64 {
+	begin, before := time.Now(), counter.Load()
+	pause(ctx, length)
+	for counter.Load() == before && time.Since(begin) < length+warmUpLimit && ctx.Err() == nil {
+		pause(ctx, warmUp/10)
+	}
+	return float64(counter.Load()-before) / time.Since(begin).Seconds()
+}
+
 // positive value, or 0 for none.
 func positive(value float64) float64 {
 	if math.IsNaN(value) {

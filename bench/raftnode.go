@@ -184,15 +184,13 @@ func (n raftNode) lead(ctx context.Context, r *raft.Raft) (raftResult, error) {
 	}
 	go p.pack(ctx)
 	pause(work, raftWarmUp)
-	begin, before := time.Now(), counted.Load()
-	pause(work, n.Length)
-	took, done := time.Since(begin).Seconds(), counted.Load()-before
+	rate := rateOf(work, &counted, n.Length)
 	stop()
 	callers.Wait()
 	if err := failure.Load(); err != nil {
 		return raftResult{}, *err
 	}
-	return raftResult{PerSecond: float64(done) / took}, nil
+	return raftResult{PerSecond: rate}, nil
 }
 
 // packer puts commands of many callers into entries.

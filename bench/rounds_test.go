@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -117,7 +118,9 @@ func TestFairlaneArgs(t *testing.T) {
 }
 
 // TestLoad measures a queue in memory: closed and open loop, with batches, and what a failure does.
-func TestLoad(t *testing.T) {
+func TestLoad(t *testing.T) { synctest.Test(t, testLoad) }
+
+func testLoad(t *testing.T) {
 	for _, s := range []step{
 		{producers: 2, workers: 2, batch: 1}, {producers: 2, workers: 2, batch: 5}, {producers: 3, batch: 1}, {producers: 2, workers: 2, batch: 1, rate: 200},
 	} {
@@ -136,7 +139,9 @@ func TestLoad(t *testing.T) {
 }
 
 // TestUnstartedCounts: jobs that never start stand in the latencies, as late as they are in the end.
-func TestUnstartedCounts(t *testing.T) {
+func TestUnstartedCounts(t *testing.T) { synctest.Test(t, testUnstartedCounts) }
+
+func testUnstartedCounts(t *testing.T) {
 	q := &lossyQueue{fakeQueue: fakeQueue{jobs: make(chan []byte)}}
 	out, err := measureQueue(t.Context(), q, step{producers: 2, workers: 1, batch: 1, rate: 200}, 500*time.Millisecond)
 	if least := float64(warmUp.Milliseconds()); err != nil || out.p99MS < least {
@@ -176,6 +181,7 @@ func (q *fakeQueue) servers() []int { return []int{os.Getpid()} }
 
 func (q *fakeQueue) produce(context.Context) (func(context.Context, [][]byte) error, func(), error) {
 	return func(ctx context.Context, payloads [][]byte) error {
+		time.Sleep(time.Millisecond) // virtual time advances only while every goroutine waits
 		for _, p := range payloads {
 			select {
 			case q.jobs <- p:

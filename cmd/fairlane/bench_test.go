@@ -2,6 +2,10 @@ package main
 
 import (
 	"encoding/json"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"os"
 	"strings"
 	"testing"
@@ -75,7 +79,7 @@ func TestBenchSelf(t *testing.T) {
 		var out, errs string
 		for range 10 { // The command reports a machine that stalled during its one second of measuring.
 			code, out, errs = cli{}.run(t, strings.Fields("bench "+args+short+"--json")...)
-			if !strings.Contains(errs, "the target rate was") && !strings.Contains(out, `"jobs": 0,`) {
+			if !strings.Contains(errs, "the target rate was") {
 				break
 			}
 		}
@@ -129,8 +133,36 @@ func TestBenchRunning(t *testing.T) {
 		t.Errorf("a used queue: exit code %d: %s\n%s", code, out, errs)
 	}
 	// Twenty thousand jobs/s are beyond two callers: the report comes all the same, with what was reached.
-	code, out, errs = cli{}.run(t, args("latency", "--rate", "20000", "--producers", "2", "--patience", time.Second.String())...)
+	code, out, errs = cli{}.run(t, args("latency", "--rate", "20000", "--producers", "2", "--warmup", "0s", "--duration", "100ms")...)
 	if code != exitFailed || !strings.Contains(out, "enqueue to start") || !strings.Contains(errs, "the target rate was 20000 jobs/s but only ") {
 		t.Errorf("too high a rate: exit code %d: %s\n%s", code, out, errs)
+	}
+}
+
+// TestBenchStall checks that a run has its latencies even if no request completes within --duration.
+func TestBenchStall(t *testing.T) {
+	t.Parallel()
+	slow := httptest.NewUnstartedServer(nil)
+	defer slow.Close()
+	_, api := server(t, t.TempDir(), "raft-wal", "--advertise", slow.Listener.Addr().String())
+	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: api})
+	slow.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasSuffix(r.URL.Path, "/Enqueue") || strings.HasSuffix(r.URL.Path, "/Claim") {
+			time.Sleep(400 * time.Millisecond)
+		}
+		proxy.ServeHTTP(w, r)
+	})
+	slow.Start()
+	for args, latencies := range map[string][]string{
+		"enqueue --producers 1":           {"enqueue_ms"},
+		"claim --waiting 1":               {"claim_ms"},
+		"cycle --producers 1 --workers 1": {"enqueue_ms", "start_ms", "cycle_ms"},
+	} {
+		code, out, errs := cli{}.run(t, strings.Fields("bench "+args+" --json --warmup 0s --duration 100ms -e "+slow.URL)...)
+		for _, name := range latencies {
+			if code != exitOK || !strings.Contains(out, name) {
+				t.Errorf("%s: exit code %d, want 0 and %s: %s\n%s", args, code, name, out, errs)
+			}
+		}
 	}
 }

@@ -39,6 +39,9 @@ type ledger struct {
 	started  atomic.Int64
 	finished atomic.Int64
 	strange  atomic.Int64 // claims of jobs that are not this run's
+
+	// The times of the most recently recorded acknowledgement, start and finish.
+	lastAck, lastStart, lastFinish atomic.Int64
 }
 
 func newLedger(run uint64) *ledger { return &ledger{run: run, epoch: time.Now()} }
@@ -91,6 +94,7 @@ func (l *ledger) ack(seq, id uint64, at int64) {
 	r.id.Store(id)
 	if r.acked.Swap(at) == 0 {
 		l.acked.Add(1)
+		l.lastAck.Store(at)
 	}
 }
 
@@ -111,6 +115,7 @@ func (l *ledger) start(payload []byte, id uint64, asked, at int64) (seq uint64, 
 		r.asked.Store(asked)
 		r.started.Store(at)
 		l.started.Add(1)
+		l.lastStart.Store(at)
 	}
 	return seq, true
 }
@@ -123,7 +128,20 @@ func (l *ledger) finish(seq uint64, at int64) bool {
 	}
 	r.finished.Store(at)
 	l.finished.Add(1)
+	l.lastFinish.Store(at)
 	return true
+}
+
+// sampledSince reports whether each latency of a closed loop has a sample at or after a time.
+func (l *ledger) sampledSince(mode Mode, from int64) bool {
+	switch mode {
+	case Enqueue:
+		return l.lastAck.Load() >= from
+	case Claim:
+		return l.lastStart.Load() >= from
+	default:
+		return min(l.lastAck.Load(), l.lastStart.Load(), l.lastFinish.Load()) >= from
+	}
 }
 
 // drained reports whether every acknowledged job is finished. The counters alone cannot tell: a

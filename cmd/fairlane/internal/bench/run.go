@@ -194,6 +194,9 @@ func (r *run) watch(ctx context.Context) (sees [2]view, err error) {
 		if i == 1 && r.restarted != nil {
 			<-r.restarted
 		}
+		if i == 1 && r.o.Mode != Latency {
+			r.awaitSamples(ctx, sees[0].at)
+		}
 		if sees[i], err = r.look(ctx); err != nil {
 			return sees, err
 		}
@@ -203,6 +206,22 @@ func (r *run) watch(ctx context.Context) (sees [2]view, err error) {
 		at = sees[i].at + int64(r.o.Duration)
 	}
 	return sees, nil
+}
+
+// awaitSamples extends a window in which the cluster stalled, by at most Patience, so that the
+// report shows the stall instead of no latencies.
+func (r *run) awaitSamples(ctx context.Context, from int64) {
+	if r.ledger.sampledSince(r.o.Mode, from) {
+		return
+	}
+	r.note("too few responses in %v; measuring for up to %v more", r.o.Duration, r.o.Patience)
+	ctx, cancel := context.WithTimeout(ctx, r.o.Patience)
+	defer cancel()
+	for pause(ctx, 10*time.Millisecond) {
+		if r.ledger.sampledSince(r.o.Mode, from) {
+			return
+		}
+	}
 }
 
 // reach waits until a time of the ledger, and says now and then how far the run is. false: ctx ended.
