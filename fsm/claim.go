@@ -138,7 +138,9 @@ func (m *Machine) take(s *session, live *sessionLive, lane uint32, pick *choice,
 	if w := m.warmthAfter(live.warmth, s, lane, pick); w != nil {
 		m.setWarmth(s.id, w)
 	}
-	m.indexSession(s.id)
+	if c.lease > m.settings.GetLimits().GetLeaseMs() { // a shorter lease does not extend the session
+		m.indexSession(s.id)
+	}
 	var before turn
 	if s.user == "" {
 		before, _ = m.turns.Set(turn{user: j.User, line: pick.Line, fence: fence})
@@ -171,7 +173,7 @@ func (m *Machine) enlistClaim(fence uint64, c claim, j *logv1.Job) {
 // drop ends a claim: slot, memory, limits and coordinator are free. The caller decides about the job.
 func (m *Machine) drop(fence uint64, c claim, j *logv1.Job) {
 	m.claims.Delete(fence)
-	m.leaseEnds.Delete(stamp{c.end(), fence})
+	m.leaseEnds.DeleteHint(stamp{c.end(), fence}, &m.hints.leaseEnd)
 	if live := m.live[c.session]; live != nil {
 		at, ok := slices.BinarySearch(live.fences, fence)
 		if !ok {

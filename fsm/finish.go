@@ -3,9 +3,11 @@ package fsm
 import (
 	"bytes"
 	"cmp"
+	"crypto/sha256"
 	"slices"
 
 	"github.com/fairlane-scheduler/fairlane/fsm/internal/jobstore"
+	"github.com/fairlane-scheduler/fairlane/fsm/internal/wire"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
@@ -61,19 +63,24 @@ func (m *Machine) finish(f *logv1.Finish, r *finishReply) {
 	out.State, out.Cancelled = rec.Job.State, rec.Finish.Cancelled
 }
 
-// outcomeHash tells a repeated finish from another one. The slice must not be changed. Most outcomes are like the one before (no result), and
-// share its slice.
+// emptySuccessHash is the outcomeHash of the most common outcome, a success without a result.
+var emptySuccessHash = func() digest {
+	data, _ := appendOutcome(nil, &logv1.Finish{Outcome: &logv1.Finish_Success{Success: &logv1.Success{}}})
+	return sha256.Sum256(data)
+}()
+
+// outcomeHash tells a repeated finish from another one. The slice must not be changed.
 func (m *Machine) outcomeHash(f *logv1.Finish) []byte {
+	if s := f.GetSuccess(); s != nil && len(s.GetResult()) == 0 && wire.IsKnown(s) {
+		return emptySuccessHash[:]
+	}
 	var hash digest
 	if data, ok := appendOutcome(m.scratch[:0], f); ok {
 		hash = m.sum(data)
 	} else {
 		hash = m.hashOf(&logv1.Finish{Outcome: f.GetOutcome()})
 	}
-	if !bytes.Equal(hash[:], m.lastOutcome) {
-		m.lastOutcome = bytes.Clone(hash[:])
-	}
-	return m.lastOutcome
+	return hash[:]
 }
 
 func (m *Machine) finishAgain(fence uint64, hash []byte, out *logv1.FinishResult) {

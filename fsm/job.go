@@ -131,6 +131,9 @@ func (m *Machine) timerOf(j *logv1.Job) (*btree.BTreeG[stamp], stamp) {
 func boardJob(j *logv1.Job) scheduler.Job {
 	job := scheduler.Job{ID: JobID(j.Id), Queue: j.Queue, User: j.User, Priority: j.Priority, Place: scheduler.Place(j.Place),
 		Size: scheduler.SizeOf(j.MemoryBytes), Coordinator: j.Coordinator, Due: j.FirstDueMs, Kind: j.Kind}
+	if j.MemoryBytes == 0 && j.Limits == nil {
+		return job
+	}
 	if s := shapeOf(j); !s.isPlain() {
 		uses := s.uses()
 		if s.limits != "" || s.affinity != "" {
@@ -200,9 +203,10 @@ func (m *Machine) settle(rec *jobRec) {
 
 // addToHistory hands a settled job over to retention.
 func (m *Machine) addToHistory(j *logv1.Job) {
-	m.history.Load(stamp{j.FinishedMs, j.Id}) // Load is Set for what comes last, as nearly all of them
+	// Load would rarely help: the jobs of one entry share a time, and finish in any order.
+	m.history.SetHint(stamp{j.FinishedMs, j.Id}, &m.hints.history)
 	q := m.queueLive[j.Queue]
-	q.history.Load(stamp{j.FinishedMs, j.Id})
+	q.history.SetHint(stamp{j.FinishedMs, j.Id}, &m.hints.queueHistory)
 	m.indexRetention(j.Queue, q)
 }
 

@@ -35,8 +35,13 @@ type Machine struct {
 	// room for the next records of decisions, and for the events of the next batch.
 	newDecisions []logv1.DecisionRecord
 	events       []Event
-	// lastOutcome is the hash of the last outcome of a finish, to be shared; it says nothing.
-	lastOutcome []byte
+	hints        hints
+}
+
+// hints remember where the last search of a tree ended, because the next one usually ends nearby.
+// They affect no result. A search changes its hint, so reads must not use them.
+type hints struct {
+	newAnswer, oldAnswer, leaseEnd, history, queueHistory btree.PathHint
 }
 
 // facts is what a snapshot holds. Values in the trees are immutable, and every tree copies in O(1).

@@ -106,7 +106,7 @@ func (m *Machine) repeated(r *logv1.Repeat, hash *digest) (*reply, *logv1.Refusa
 	if r.GetNumber() < p.lowest {
 		return nil, refuse(logv1.Reason_REASON_TOO_OLD, "number", number(r.GetNumber()), "lowest", number(p.lowest))
 	}
-	if a, ok := m.answers.Get(answer{session: r.GetSession(), number: r.GetNumber()}); ok {
+	if a, ok := m.answers.GetHint(answer{session: r.GetSession(), number: r.GetNumber()}, &m.hints.newAnswer); ok {
 		if a.hash != *hash {
 			return nil, refuse(logv1.Reason_REASON_NUMBER_REUSED, "number", number(r.GetNumber()))
 		}
@@ -126,7 +126,7 @@ func (m *Machine) storeAnswer(r *logv1.Repeat, hash *digest, res *reply) {
 		return
 	}
 	res.hash, res.bytes = *hash, answerBytes(res.result)
-	m.answers.Set(answer{r.GetSession(), r.GetNumber(), res.short()})
+	m.answers.SetHint(answer{r.GetSession(), r.GetNumber(), res.short()}, &m.hints.newAnswer)
 	m.countAnswer(r.GetSession(), res.bytes)
 }
 
@@ -154,7 +154,7 @@ func (m *Machine) dropBelow(session, from, lowest uint64) {
 		return
 	}
 	for number := from; number < lowest; number++ {
-		if a, ok := m.answers.Delete(answer{session: session, number: number}); ok {
+		if a, ok := m.answers.DeleteHint(answer{session: session, number: number}, &m.hints.oldAnswer); ok {
 			m.uncount(session, a.reply)
 		}
 	}
@@ -171,7 +171,7 @@ func (m *Machine) dropAnswers(session, lowest uint64) {
 		return true
 	})
 	for _, a := range gone {
-		m.answers.Delete(a)
+		m.answers.DeleteHint(a, &m.hints.oldAnswer)
 		m.uncount(session, a.reply)
 	}
 }

@@ -83,6 +83,9 @@ func (s shape) uses() scheduler.Shape {
 
 // usesOf is what a job takes of its worker.
 func usesOf(j *logv1.Job) scheduler.Shape {
+	if j.MemoryBytes == 0 && j.Limits == nil {
+		return scheduler.Shape{}
+	}
 	needs, _ := scheduler.ParseAmounts(j.Limits.GetNeeds())
 	return scheduler.Shape{MemoryBytes: ReservedBytes(j), Needs: needs}
 }

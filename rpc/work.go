@@ -438,6 +438,9 @@ func prepare[Req, Resp any](c *workCall, alone *call[Req, Resp], r *Req, field *
 		return err
 	}
 	c.Command = alone.command(r)
+	if c.Command.GetClaim() != nil || c.Command.GetFinish() != nil && c.Command.GetFinish().GetRest() == nil {
+		return nil // the limits of their fields keep these far below maxCommandBytes
+	}
 	return checkSize(c.Command)
 }
 

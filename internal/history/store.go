@@ -66,7 +66,7 @@ func (s *Store) Observe(t fsm.Transition) {
 	s.advance(t.AtMs)
 	s.backlog.Add(t.Change, 1)
 	for i := range s.tiers {
-		s.tiers[i].add(&t, s.backlog)
+		s.tiers[i].add(&t, &s.backlog)
 	}
 	// Prometheus has already seen what is replayed. A scrape also ends the replay, in case this
 	// node's clock is ahead of the leader's.

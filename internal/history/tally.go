@@ -64,8 +64,11 @@ func (p *Percentiles) merge(other Percentiles) {
 // smallBacklog is fsm.Backlog at half the size.
 type smallBacklog [4]int32
 
-func shrink(b fsm.Backlog) smallBacklog {
-	return smallBacklog{int32(b.Pending), int32(b.Retrying), int32(b.Delayed), int32(b.Running)}
+func (b *smallBacklog) add(more *fsm.Backlog) {
+	b[0] += int32(more.Pending)
+	b[1] += int32(more.Retrying)
+	b[2] += int32(more.Delayed)
+	b[3] += int32(more.Running)
 }
 
 func (b smallBacklog) expand() fsm.Backlog {
@@ -87,12 +90,11 @@ type tally struct {
 	waits, runs histogram
 }
 
-func (t *tally) add(move *fsm.Transition, backlog fsm.Backlog) {
+func (t *tally) add(move *fsm.Transition, backlog *fsm.Backlog) {
 	t.count(move)
-	t.backlog = shrink(backlog)
-	for i, by := range shrink(move.Change) {
-		t.change[i] += by
-	}
+	t.backlog = smallBacklog{}
+	t.backlog.add(backlog)
+	t.change.add(&move.Change)
 	if move.AttemptFailed {
 		t.lastFailed = move.Job
 	}

@@ -44,7 +44,7 @@ func (s *step) find(queue string) *row {
 	return &s.rows[at]
 }
 
-func (t *tier) add(move *fsm.Transition, cluster fsm.Backlog) {
+func (t *tier) add(move *fsm.Transition, cluster *fsm.Backlog) {
 	if t.queues == nil || move.AtMs >= t.atMs+t.stepMs {
 		t.open(move.AtMs - move.AtMs%t.stepMs)
 	}
@@ -53,7 +53,7 @@ func (t *tier) add(move *fsm.Transition, cluster fsm.Backlog) {
 		t.last = t.tallyOf(move.Queue)
 	}
 	if t.last != nil {
-		t.last.add(move, move.Backlog)
+		t.last.add(move, &move.Backlog)
 	}
 }
 

@@ -9,18 +9,23 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
+// appendTag is protowire.AppendTag in a form that the compiler can inline.
+func appendTag(b []byte, field protowire.Number, kind protowire.Type) []byte {
+	return binary.AppendUvarint(b, protowire.EncodeTag(field, kind))
+}
+
 func AppendNumber(b []byte, field protowire.Number, n uint64) []byte {
 	if n == 0 {
 		return b
 	}
-	return protowire.AppendVarint(protowire.AppendTag(b, field, protowire.VarintType), n)
+	return binary.AppendUvarint(appendTag(b, field, protowire.VarintType), n)
 }
 
 func AppendText[T string | []byte](b []byte, field protowire.Number, text T) []byte {
 	if len(text) == 0 {
 		return b
 	}
-	b = protowire.AppendVarint(protowire.AppendTag(b, field, protowire.BytesType), uint64(len(text)))
+	b = binary.AppendUvarint(appendTag(b, field, protowire.BytesType), uint64(len(text)))
 	return append(b, text...)
 }
 
@@ -28,12 +33,12 @@ func AppendFlag(b []byte, field protowire.Number, set bool) []byte {
 	if !set {
 		return b
 	}
-	return append(protowire.AppendTag(b, field, protowire.VarintType), 1)
+	return append(appendTag(b, field, protowire.VarintType), 1)
 }
 
 // OpenMessage begins a field that is a message, with room for a short length.
 func OpenMessage(b []byte, field protowire.Number) []byte {
-	return append(protowire.AppendTag(b, field, protowire.BytesType), 0)
+	return append(appendTag(b, field, protowire.BytesType), 0)
 }
 
 // CloseMessage writes the length of the message that begins at a position, before it.
