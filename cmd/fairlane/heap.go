@@ -19,7 +19,7 @@ import (
 const (
 	// heapFloor is the size, in bytes, up to which the heap of a busy server may grow however little of it is
 	// live. A node with few jobs keeps about 10 MiB, and would collect them dozens of times a second.
-	heapFloor = 64 << 20
+	heapFloor = 96 << 20
 	// busyPercent is half of Go's own. Most of a large heap are jobs, which have no pointers to follow: to
 	// collect it more often costs little.
 	busyPercent = 50

@@ -18,7 +18,7 @@ func TestHeapPercent(t *testing.T) {
 		want            int
 		least           bool
 	}{
-		{0, 1000 * mb, 6300, false}, {10 * mb, 1000 * mb, 540, false}, {32 * mb, 1000 * mb, 100, false}, {64 * mb, 1000 * mb, 50, false}, {1000 * mb, 1000 * mb, 50, false},
+		{0, 1000 * mb, 9500, false}, {10 * mb, 1000 * mb, 860, false}, {32 * mb, 1000 * mb, 200, false}, {64 * mb, 1000 * mb, 50, false}, {1000 * mb, 1000 * mb, 50, false},
 		{0, 0, 600, true}, {10 * mb, 0, 60, true}, {60 * mb, 2 * mb, 10, true}, {1000 * mb, 3 * mb, 10, true},
 		{30 * mb, 10 * mb, 33, false}, {50 * mb, 10 * mb, 20, false}, {100 * mb, 2 * mb, 18, false}, {200 * mb, 2 * mb, 30, false}, {1000 * mb, 200 * mb, 50, false},
 	} {
