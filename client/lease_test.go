@@ -30,7 +30,7 @@ func TestCutOff(t *testing.T) {
 		w.lease = time.Minute // nothing more is to be lost
 		w.mu.Unlock()
 		w.faults(func(s seen) fault { return fault{dial: s.method == "Claim"} })
-		advance(900 * time.Millisecond)
+		advance(pauseMost)
 		if j := w.job(id); j.released != 1 || j.State != StatePending {
 			t.Errorf("released %d times, state %v; want once, pending", j.released, j.State)
 		}
