@@ -184,7 +184,7 @@ func (n raftNode) lead(ctx context.Context, r *raft.Raft) (raftResult, error) {
 	}
 	go p.pack(ctx)
 	pause(work, raftWarmUp)
-	rate := rateOf(work, &counted, n.Length)
+	rate := rateOf(work, counted, n.Length)
 	stop()
 	callers.Wait()
 	if err := failure.Load(); err != nil {
