@@ -102,6 +102,9 @@ func (r *run) step(ctx, life context.Context, s step) error {
 			all[i] = job
 		}
 		return errors.Join(err, r.save(word(2), all))
+	case "sync":
+		_, err := r.cluster.Digests(ctx) // A node responds once it has applied a new checkpoint.
+		return err
 	case "every":
 		return r.everyJobRanOnce(ctx)
 	case "kill", "freeze", "thaw", "cut", "terminate":
