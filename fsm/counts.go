@@ -24,7 +24,7 @@ type queueLive struct {
 	retain   int64                // its entry in retainEnds
 	retained bool                 // it has one
 
-	keptResults int64 // settled jobs that are not in history, because a batch keeps them
+	keptResults int64 // settled jobs that are not in history; see kept_results.go
 }
 
 // settledJobs counts the final jobs without a live claim.

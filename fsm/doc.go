@@ -19,7 +19,7 @@
 //	unique.go         unique keys and debouncing
 //	dependency*.go    jobs that wait for other jobs. There, "batch" is a job with members
 //	follow_up.go      how the end of a job reaches its dependents and members, in bounded steps
-//	kept_results.go   which finished members are kept for their batch
+//	kept_results.go   which finished members and batches are kept beyond retention
 //	job.go            the states of a job and the moves between them
 //	internal/jobstore how jobs and their payloads are stored; the hand-written codecs
 //	finish.go         how a run ends, and how long a retry waits

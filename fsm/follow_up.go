@@ -121,6 +121,10 @@ func (m *Machine) deliver(r *recount, dependent, prerequisite uint64, outcome lo
 	old, rec, j := r.old, r.rec, r.rec.Job
 	j.Prerequisites.Unfinished--
 	countOutcome(j.Prerequisites, outcome)
+	if isFinal(j.State) && j.Limits.GetOpen() && j.Prerequisites.Unfinished == 0 {
+		m.storeRecount(r)
+		m.releaseKept(rec)
+	}
 	if isFinal(j.State) || IsBlocked(j) && accepts(j.Limits, outcome) {
 		m.noteCounts(j.Id)
 		return
@@ -163,8 +167,7 @@ func (m *Machine) visitMember(f *followUp) bool {
 		return true
 	}
 	if m.keepsFrom[f.job] = f.membersFrom; m.isSettled(rec.Job) {
-		m.countKept(rec, -1)
-		m.addToHistory(rec.Job)
+		m.releaseKept(rec)
 	}
 	return true
 }

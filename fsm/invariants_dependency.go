@@ -57,11 +57,16 @@ func (c *check) dependentJob(r *jobRec, settled bool) error {
 	if !settled && l.GetOpen() {
 		d.keepsFrom[j.Id] = firstMember
 	}
-	return c.memberJob(r, settled)
+	if settled && m.isKept(j) {
+		if err := c.keptJob(r); err != nil {
+			return err
+		}
+	}
+	return c.memberJob(j, settled)
 }
 
-func (c *check) memberJob(r *jobRec, settled bool) error {
-	m, j, d := c.m, r.Job, &c.dependencies
+func (c *check) memberJob(j *logv1.Job, settled bool) error {
+	m, d := c.m, &c.dependencies
 	batch := j.Limits.GetBatch()
 	if batch == 0 {
 		return nil
@@ -74,9 +79,11 @@ func (c *check) memberJob(r *jobRec, settled bool) error {
 	if !settled && m.jobs.Has(batch) {
 		tally(d.owed, batch, -1)
 	}
-	if !settled || !m.isKept(j) {
-		return nil
-	}
+	return nil
+}
+
+func (c *check) keptJob(r *jobRec) error {
+	m, j, d := c.m, r.Job, &c.dependencies
 	d.kept++
 	c.queue(j.Queue).keptResults++
 	k := d.keepers[j.User]

@@ -7,8 +7,12 @@ import (
 // A finished member stays out of the history until its batch has finished, so retention does not
 // delete it. A finish cannot be refused, though, so these results could fill the state. A crowded
 // state that has no other history to delete therefore takes them from the user who keeps the most.
+//
+// A batch that was cancelled or has expired is kept in the same way until its members have finished.
+// Otherwise those members would push it out of the history, and the rest could not be cancelled
+// through it.
 
-// keptResult is a settled member that its batch keeps.
+// keptResult is a settled job that is kept out of the history.
 type keptResult struct {
 	user string
 	stamp
@@ -24,8 +28,12 @@ func keptResultLess(a, b keptResult) bool {
 // keeper is how much the batches of one user keep.
 type keeper struct{ jobs, bytes int64 }
 
-// isKept reports whether a job, once it has settled, is kept for its batch.
+// isKept reports whether a job, once it has settled, is kept out of the history.
 func (m *Machine) isKept(j *logv1.Job) bool {
+	return j.Limits.GetOpen() && j.Prerequisites.GetUnfinished() > 0 || m.isKeptForBatch(j)
+}
+
+func (m *Machine) isKeptForBatch(j *logv1.Job) bool {
 	batch := j.Limits.GetBatch()
 	if batch == 0 {
 		return false
@@ -38,7 +46,15 @@ func (m *Machine) keptBytes(rec *jobRec) int64 {
 	return enqueuedBytes(rec) + int64(len(rec.Job.Result)+len(rec.Job.Error)) + m.kept[rec.Job.Id]
 }
 
-// countKept starts (by 1) or stops (by -1) keeping a settled member.
+// releaseKept moves a job that was kept into the history, unless it is kept for another reason too.
+func (m *Machine) releaseKept(rec *jobRec) {
+	if !m.isKept(rec.Job) {
+		m.countKept(rec, -1)
+		m.addToHistory(rec.Job)
+	}
+}
+
+// countKept starts (by 1) or stops (by -1) keeping a settled job.
 func (m *Machine) countKept(rec *jobRec, by int64) {
 	j := rec.Job
 	finished := stamp{j.FinishedMs, j.Id}

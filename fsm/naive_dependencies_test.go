@@ -37,6 +37,12 @@ func (j *naiveJob) isBlocked() bool {
 	return j.state == logv1.State_STATE_SCHEDULED && (j.open || slices.ContainsFunc(sortedKeys(j.outcomes), j.awaits))
 }
 
+// isKept reports whether retention spares a finished job.
+func (n *naive) isKept(j *naiveJob) bool {
+	l := j.spec.GetLimits()
+	return n.keeping[l.GetBatch()] || l.GetOpen() && slices.ContainsFunc(sortedKeys(j.outcomes), j.awaits)
+}
+
 func (n *naive) outcomeOf(id uint64) logv1.State {
 	if j := n.jobs[id]; isFinal(j.state) && n.claimOf(j) == nil {
 		return j.state

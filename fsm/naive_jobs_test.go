@@ -562,7 +562,7 @@ func (n *naive) retain() {
 		}
 		var final []*naiveJob
 		for _, j := range n.jobs {
-			if j.spec.GetQueue() == q.name && isFinal(j.state) && !live[j.id] && !n.keeping[j.spec.GetLimits().GetBatch()] {
+			if j.spec.GetQueue() == q.name && isFinal(j.state) && !live[j.id] && !n.isKept(j) {
 				final = append(final, j)
 			}
 		}
