@@ -68,9 +68,9 @@ class FakeCore:
         self.jobs: dict[str, Message] = {}
         self._deleted: set[str] = set()
         self.limits = FakeLimits(lambda: list(self.jobs.values()))
-        self._limited: dict[str, Message] = {}  # in eager mode, the jobs that a limit or a prerequisite kept from starting
-        self._unique = FakeUniqueKeys(self.jobs)
-        self._dependencies = FakeDependencies(self.jobs, lambda job: eager and self._limited.setdefault(job["id"], job))
+        self._limited: dict[str, Message] = {}  # in eager mode, the jobs that a limit, a debounce or a prerequisite kept from starting
+        self._unique = FakeUniqueKeys(self.jobs, lambda: self.limits.now)
+        self._dependencies = FakeDependencies(self.jobs, lambda: self.limits.now, self._run_later)
         self.few_waits = asyncio.Semaphore(1 << 30)
         self._outputs: dict[str, Recorder] = {}
         self._keys: dict[tuple[str, str], tuple[str, Message]] = {}
@@ -94,11 +94,13 @@ class FakeCore:
             return await self._retry(job, job["new"])
         if method == "JobControlService/RetryWithPayload":
             job = self._job(message["id"])
-            require_state(job, "failed", "cancelled")
+            require_state(job, "failed", "timed_out", "cancelled")
             rest = {name: value for name, value in job["new"].items() if name not in ("json", "data")}
             return await self._retry(job, {**rest, **{name: message[name] for name in ("json", "data") if message.get(name)}})
         if method == "JobControlService/UpdateJob":
-            return update(self._job(message["id"]), message["update"])
+            answer = update(self._job(message["id"]), message["update"])
+            await self._run_admitted()
+            return answer
         if method == "JobControlService/DeleteJob":
             check_deletable(self._job(message["id"]))
             self._dependencies.check_deletable(self._job(message["id"]))
@@ -177,15 +179,22 @@ class FakeCore:
         return {"job": job}
 
     async def advance(self, by: Duration) -> None:
-        """Move the limits' clock. It stops at each time at which a job starts, so that a bucket does not overflow meanwhile."""
+        """Move the clock. It stops at each time at which a job starts, so that a bucket does not overflow meanwhile."""
         ms = duration(by, "by") // timedelta(milliseconds=1)
         if ms < 0:
             raise InvalidArgument(f"by is {by!r}; the clock cannot go back")
         end = self.limits.now + ms
         while self.limits.now < end:
-            delays = (self.limits.delay(job) for job in list(self._limited.values()) if job["state"] not in FINAL)
-            self.limits.now += int(min([end - self.limits.now, *filter(None, delays)]))
+            delays = (self._delay(job) for job in list(self._limited.values()) if job["state"] not in FINAL)
+            stop = min(end, self._dependencies.next_expiry())
+            self.limits.now += int(min([stop - self.limits.now, *filter(None, delays)]))
+            self._unique.expire()
+            self._dependencies.expire()
             await self._run_admitted()
+
+    def _delay(self, job: Message) -> float:
+        """Return the milliseconds until a job's debounce time ends or, after that, until its limits admit it."""
+        return self._unique.delay(job) or self.limits.delay(job)
 
     async def _wait(self, job: Message) -> None:
         """Run a job after its prerequisites. The caller asks again if it has not ended."""
@@ -201,17 +210,21 @@ class FakeCore:
                 return
 
     async def _run_past_limits(self, job: Message) -> None:
-        """Run a job, and skip the time for which its limits would delay it."""
+        """Run a job, and skip the time for which its debounce and its limits would delay it."""
         await self._run(job)
-        while job["state"] not in (*FINAL, "JOB_STATE_RUNNING") and not is_blocked(job) and (delay := self.limits.delay(job)):
+        while job["state"] not in (*FINAL, "JOB_STATE_RUNNING") and not is_blocked(job) and (delay := self._delay(job)):
             if delay == math.inf:
                 raise NoAnswer(f"job {job['id']} cannot start, because one of its limits is paused; call resume_limit first")
             await self.advance(timedelta(milliseconds=delay))
             await self._run(job)
         await self._run_admitted()
 
+    def _run_later(self, job: Message) -> None:
+        if self._eager:
+            self._limited[job["id"]] = job
+
     async def _run_admitted(self) -> None:
-        """In eager mode, run the jobs that their limits and prerequisites now admit."""
+        """In eager mode, run the jobs that nothing keeps from starting any more."""
         progress = True
         while progress:
             progress = False
@@ -274,15 +287,14 @@ class FakeCore:
         return self.tasks[job["kind"]]
 
     async def _run(self, job: Message) -> bool:
-        """Run a job until it ends or a limit keeps it from starting, and report whether it started."""
+        """Run a job until it ends or a debounce or a limit keeps it from starting, and report whether it started."""
         before = job.get("attempt", 0)
         while job["state"] not in (*FINAL, "JOB_STATE_RUNNING") and not is_blocked(job):
             task = self._task(job)
             if job.get("attempt", 0) - job.get("charged", 0) >= _MAX_UNCOUNTED:
                 raise RuntimeError(f"job {job['id']} was snoozed or released {_MAX_UNCOUNTED} times; the fake client does not wait")
-            if not self.limits.take(job):
-                if self._eager:
-                    self._limited[job["id"]] = job
+            if self._unique.delay(job) or not self.limits.take(job):
+                self._run_later(job)
                 break
             job["attempt"] = job["fence"] = job.get("attempt", 0) + 1
             job["state"] = "JOB_STATE_RUNNING"
@@ -352,11 +364,11 @@ class FakeClient(Client):
     enqueued. A failure is logged and stored in the job. Jobs and results must be within the cluster's limits. Delays
     and ``start_within`` are ignored, and any ``memory`` and ``needs`` fit. ``jobs`` lists all enqueued jobs.
 
-    Waiting for a job runs its prerequisites first, and raises NoAnswer for a batch that is not sealed. Unique keys
-    apply, but a debounce time is ignored like any delay, and batches do not expire.
+    Waiting for a job runs its prerequisites first, and raises NoAnswer for a batch that is not sealed.
 
-    Limits that the test creates with ``set_limit`` apply, on a clock that only ``advance`` and waiting for a job move:
-    a wait skips the time for which a rate or a pause delays the job. Shares, weights and affinities have no effect.
+    Limits that the test creates with ``set_limit``, debounce times and the expiry of unsealed batches apply, on a clock
+    that only ``advance`` and waiting for a job move: a wait skips the time for which a debounce, a rate or a pause delays
+    the job. Shares, weights and affinities have no effect.
     """
 
     def __init__(
@@ -382,11 +394,11 @@ class FakeClient(Client):
 
     @property
     def elapsed(self) -> timedelta:
-        """How far the limits' clock has moved."""
+        """How far the fake's clock has moved."""
         return timedelta(milliseconds=self._core.limits.now - self._core.limits.began)
 
     def advance(self, by: Duration) -> None:
-        """Move the limits' clock. With ``eager=True``, this runs the jobs that the limits admit meanwhile."""
+        """Move the fake's clock. With ``eager=True``, this runs the jobs that can start meanwhile."""
         run(self._core.advance(by))
 
 
@@ -416,9 +428,9 @@ class FakeAsyncClient(AsyncClient):
 
     @property
     def elapsed(self) -> timedelta:
-        """How far the limits' clock has moved."""
+        """How far the fake's clock has moved."""
         return timedelta(milliseconds=self._core.limits.now - self._core.limits.began)
 
     async def advance(self, by: Duration) -> None:
-        """Move the limits' clock. With ``eager=True``, this runs the jobs that the limits admit meanwhile."""
+        """Move the fake's clock. With ``eager=True``, this runs the jobs that can start meanwhile."""
         await self._core.advance(by)

@@ -8,7 +8,7 @@ from ._core import Message
 from ._errors import FairlaneError
 from ._messages import enum_word
 
-FINAL = ("JOB_STATE_SUCCEEDED", "JOB_STATE_FAILED", "JOB_STATE_CANCELLED")
+FINAL = ("JOB_STATE_SUCCEEDED", "JOB_STATE_FAILED", "JOB_STATE_TIMED_OUT", "JOB_STATE_CANCELLED")
 
 
 def now_ms() -> int:
@@ -34,20 +34,20 @@ def require_state(job: Message, *states: str) -> None:
 
 def check_deletable(job: Message) -> None:
     """Raise the cluster's error unless a job has finished and its handler has returned."""
-    require_state(job, "succeeded", "failed", "cancelled")
+    require_state(job, "succeeded", "failed", "timed_out", "cancelled")
     if not is_settled(job):
         raise FairlaneError("WRONG_STATE", f"job {job['id']} is cancelled, but its handler is still running", code="FL1203")
 
 
 def update(job: Message, changes: Message) -> Message:
-    """Apply an update. As with any delay, the job still runs when somebody waits for it."""
+    """Apply an update. A new start time ends a debounce, and is then ignored like any delay."""
     require_state(job, "scheduled", "pending")
     before = {"state": job["state"], "priority": job.get("priority", 0), "dueMs": job.get("dueMs", 0)}
     after = {**before, "priority": changes.get("priority", before["priority"])}
     if changes.keys() - {"priority"}:
         now = now_ms()
         due = int(changes.get("runAtMs", now + int(changes.get("delayMs", 0))))
-        job["delayed"] = due > now
+        job.update(delayed=due > now, debounced=False)
         after.update(state="JOB_STATE_SCHEDULED" if due > now or is_blocked(job) else "JOB_STATE_PENDING", dueMs=due if due > now else 0)
     job.update(after, new={**job["new"], "priority": after["priority"]})
     return {**after, "changed": after != before}

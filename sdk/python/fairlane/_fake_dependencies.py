@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
+import math
 import threading
 from collections import defaultdict, deque
 from collections.abc import Callable, Mapping
 
 from ._core import Message
 from ._errors import BatchClosed, FairlaneError, NoAnswer
-from ._fake_control import FINAL, is_blocked, is_settled, now_ms
+from ._fake_control import FINAL, is_blocked, is_settled
 from ._fake_limits import _holds
 from ._fake_unique import Undo, replace_job
 from ._messages import enum_word
 
 _SEAL_WITHIN_MS = 24 * 3600 * 1000
+_VERBS = {"failed": "failed", "timed_out": "timed out", "cancelled": "was cancelled"}
 
 
 def _counted(counts: Message, **changes: int) -> Message:
@@ -21,11 +23,13 @@ def _counted(counts: Message, **changes: int) -> Message:
 
 
 class FakeDependencies:
-    """The edges between ``jobs``. ``unblocked`` is called with each job that no longer waits."""
+    """The edges between ``jobs``. ``now`` reads the fake's clock, and ``unblocked`` is called with each job that no longer waits."""
 
-    def __init__(self, jobs: Mapping[str, Message], unblocked: Callable[[Message], object]) -> None:
+    def __init__(self, jobs: Mapping[str, Message], now: Callable[[], int], unblocked: Callable[[Message], object]) -> None:
         self._jobs = jobs
+        self._now = now
         self._unblocked = unblocked
+        self._unsealed: deque[Message] = deque()  # oldest first; some may have been sealed or cancelled since
         self._prerequisites: defaultdict[str, list[str]] = defaultdict(list)  # by dependent, in ascending order
         self._unfinished: defaultdict[str, deque[str]] = defaultdict(deque)  # the same, without leading finished jobs
         self._dependents: defaultdict[str, list[str]] = defaultdict(list)  # that have not counted the prerequisite yet
@@ -53,8 +57,12 @@ class FakeDependencies:
         """Link a new job to its prerequisites and its batch. ``start`` must follow once the request is accepted."""
         options = job.get("options", {})
         if options.get("after") or options.get("open"):
-            batch = {"isBatch": True, "open": True, "sealByMs": now_ms() + _SEAL_WITHIN_MS} if options.get("open") else {}
+            batch = {"isBatch": True, "open": True, "sealByMs": self._now() + _SEAL_WITHIN_MS} if options.get("open") else {}
             job.update(state="JOB_STATE_SCHEDULED", prerequisites={"blocked": True, **batch})
+        if options.get("open"):
+            with self._lock:
+                self._unsealed.append(job)
+            undo.append(lambda: job["prerequisites"].update(sealByMs=0))
         for id in sorted(set(options.get("after", ())), key=int):
             self._link(id, job, undo)
         if options.get("batch"):
@@ -90,10 +98,10 @@ class FakeDependencies:
     def _count(self, dependent: Message, job: Message) -> bool:
         """Count one outcome, and report whether it cancelled the dependent."""
         outcome = enum_word(job["state"])
-        dependent["prerequisites"] = _counted(dependent["prerequisites"], unfinished=-1, **{outcome: 1})
+        dependent["prerequisites"] = _counted(dependent["prerequisites"], unfinished=-1, **{outcome.replace("timed_out", "timedOut"): 1})
         if is_blocked(dependent) and outcome != "succeeded" and dependent["options"].get("when") != "WHEN_ENDED":
             self._cancel(dependent, cause=job["id"])
-            dependent["error"] = f"cancelled: prerequisite job {job['id']} {'failed' if outcome == 'failed' else 'was cancelled'}"
+            dependent["error"] = f"cancelled: prerequisite job {job['id']} {_VERBS[outcome]}"
             return True
         self._release(dependent)
         return False
@@ -123,6 +131,24 @@ class FakeDependencies:
             for one in tree:
                 self.settle(one)
             return unfinished
+
+    def next_expiry(self) -> float:
+        """Return when the oldest unsealed batch expires; infinite if there is none."""
+        with self._lock:
+            while self._unsealed and not self._unsealed[0]["prerequisites"]["sealByMs"]:
+                self._unsealed.popleft()
+            return self._unsealed[0]["prerequisites"]["sealByMs"] if self._unsealed else math.inf
+
+    def expire(self) -> None:
+        """End the batches that were not sealed in time, and cancel their members."""
+        with self._lock:
+            expired: list[Message] = []
+            while self.next_expiry() <= self._now():
+                expired.append(batch := self._unsealed.popleft())
+                self._cancel(batch)
+                batch.update(state="JOB_STATE_TIMED_OUT", error="expired: the batch was not sealed within 24 hours")
+            for batch in expired:
+                self.cancel(batch)
 
     def _members(self, batch: str) -> list[Message]:
         return [self._jobs[id] for id in self._prerequisites.get(batch, ()) if id in self._jobs and int(id) > int(batch)]

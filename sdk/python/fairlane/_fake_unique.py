@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 
 from ._core import Message
 from ._errors import UniqueConflict
-from ._fake_control import is_settled, now_ms
+from ._fake_control import is_blocked, is_settled
 
 Undo = list[Callable[[], object]]
 """The steps that take back a request with ``all_or_nothing``, to be run in reverse."""
@@ -35,10 +35,11 @@ def _max_debounce(options: Message) -> int:
 
 
 class FakeUniqueKeys:
-    """The holders of the unique keys among ``jobs``."""
+    """The holders of the unique keys among ``jobs``. ``now`` reads the fake's clock, in milliseconds."""
 
-    def __init__(self, jobs: Mapping[str, Message]) -> None:
+    def __init__(self, jobs: Mapping[str, Message], now: Callable[[], int]) -> None:
         self._jobs = jobs
+        self._now = now
         self._latest: dict[tuple[str, ...] | None, Message] = {}
 
     def holder(self, new: Message) -> Message | None:
@@ -52,9 +53,24 @@ class FakeUniqueKeys:
         """Give a new job its key, and start its debounce time."""
         if key := _key(job):
             self._latest[key] = job
-            job["heldSinceMs"] = now_ms()
+            job["heldSinceMs"] = self._now()
             if debounce := int(job["options"].get("debounceMs", 0)):
-                job.update(state="JOB_STATE_SCHEDULED", delayed=True, dueMs=job["heldSinceMs"] + debounce)
+                job.update(state="JOB_STATE_SCHEDULED", delayed=True, debounced=True, dueMs=self._now() + debounce)
+
+    def delay(self, job: Message) -> int:
+        """Return the milliseconds until a job's debounce time ends."""
+        return max(job["dueMs"] - self._now(), 0) if job.get("debounced") else 0
+
+    def expire(self) -> None:
+        """End the debounce times that the clock has reached."""
+        for job in list(self._latest.values()):
+            self._end_debounce(job)
+
+    def _end_debounce(self, job: Message) -> None:
+        if job.get("debounced") and not self.delay(job):
+            job.update(delayed=False, debounced=False, dueMs=0)
+            if job["state"] == "JOB_STATE_SCHEDULED" and not is_blocked(job):
+                job["state"] = "JOB_STATE_PENDING"
 
     def merge(self, holder: Message, new: Message, undo: Undo) -> None:
         """Apply a duplicate to the job that holds its key."""
@@ -77,5 +93,6 @@ class FakeUniqueKeys:
         changed = {**with_payload(holder), "new": with_payload(holder["new"])}
         if holder["state"] == "JOB_STATE_SCHEDULED":
             latest = holder["heldSinceMs"] + (_max_debounce(held) or _max_debounce(asked))
-            changed.update(delayed=True, dueMs=min(now_ms() + debounce, latest))
+            changed.update(delayed=True, debounced=True, dueMs=min(self._now() + debounce, latest))
+            self._end_debounce(changed)
         replace_job(holder, changed, undo)

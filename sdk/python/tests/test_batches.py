@@ -23,6 +23,7 @@ from fairlane import (
     InvalidArgument,
     JobCancelled,
     JobFailed,
+    JobTimedOut,
     Middleware,
     NewJob,
     NoAnswer,
@@ -332,6 +333,63 @@ class FakeTest(Cases, unittest.TestCase):
             self.assertEqual([job.state for job in fl.jobs], ["scheduled", "succeeded", "scheduled"])
             self.assertRaisesRegex(NoAnswer, "not sealed", last.wait)
         self.assertEqual({job.state for job in fl.jobs}, {"succeeded"})
+
+    def test_eager_mode_debounces_until_a_pause_or_the_maximum(self):
+        fl = FakeClient(TASKS, eager=True)
+        for n in range(21):
+            last = fl.enqueue(draw, str(n), unique="k", debounce=1)
+            fl.advance(0.5)
+        self.assertEqual([(job.json, job.state) for job in fl.jobs], [('"19"', "succeeded"), ('"20"', "scheduled")])
+        fl.advance(0.499)
+        self.assertEqual(last.get().state, "scheduled")
+        fl.advance(0.001)
+        self.assertEqual(last.get().state, "succeeded")
+        hurried = fl.enqueue(draw, "a", unique="k", debounce=HOUR)
+        hurried.update(priority=1)
+        self.assertEqual(hurried.get().state, "scheduled")
+        hurried.run_now()
+        self.assertEqual((hurried.get().state, fl.elapsed), ("succeeded", timedelta(seconds=11)))
+        postponed = fl.enqueue(draw, "a", unique="k", debounce=HOUR)
+        postponed.update(delay=HOUR)  # replaces the debounce, and the fake ignores delays
+        self.assertEqual(postponed.get().state, "succeeded")
+
+    def test_a_wait_skips_the_debounce_time(self):
+        with self.fl.batch(make_zip) as batch:
+            batch.enqueue(draw, "a", unique="k", debounce=HOUR)
+        self.assertEqual((batch.job.wait(), self.fl.elapsed), ("1/0/0 a", HOUR))
+
+    def test_a_pending_job_takes_new_arguments_without_a_new_delay(self):
+        job = self.fl.enqueue(draw, "a", unique="k", debounce=HOUR)
+        self.fl.advance(HOUR)
+        self.fl.enqueue(draw, "b", unique="k", debounce=HOUR)
+        self.assertEqual((job.get().state, job.get().due, job.wait(), self.fl.elapsed), ("pending", None, Image("b"), HOUR))
+
+    def test_a_debounce_that_ends_skips_no_prerequisite(self):
+        fl = FakeClient(TASKS, eager=True)
+        batch = fl.batch(make_zip, unique="k", debounce=HOUR)
+        fl.advance(11 * HOUR)
+        fl.enqueue(make_zip, unique="k", debounce=HOUR)
+        self.assertEqual((batch.job.get().state, batch.job.get().due), ("scheduled", None))
+        batch.seal()
+        self.assertEqual(batch.job.get().state, "succeeded")
+
+    def test_an_unsealed_batch_expires_with_its_members(self):
+        fl = self.fl
+        with fl.batch(make_zip) as sealed:
+            sealed.enqueue(draw, "a")
+        fl.enqueue_many([NewJob.of(make_zip, open=True), NewJob.of(draw, "a", after=999)], all_or_nothing=True)
+        fl.advance(HOUR)
+        batch = fl.batch(make_zip)
+        member, strict, lenient = batch.enqueue(draw, "a"), fl.enqueue(collect, after=batch), fl.enqueue(collect, after=batch, when="ended")
+        fl.advance(24 * HOUR - timedelta(milliseconds=1))
+        self.assertEqual((batch.job.get().state, strict.get().state), ("scheduled", "scheduled"))
+        fl.advance(0.001)
+        self.assertRaisesRegex(JobTimedOut, "not sealed within 24 hours", batch.job.wait)
+        self.assertRaisesRegex(JobCancelled, f"with batch {batch.id}", member.wait)
+        self.assertRaisesRegex(JobCancelled, f"prerequisite job {batch.id} timed out", strict.wait)
+        self.assertEqual((lenient.get().state, lenient.get().prerequisites.timed_out, batch.seal()), ("pending", 1, False))
+        self.assertEqual((batch.job.retry().wait(), sealed.job.wait()), ("0/0/1 cancelled", "1/0/0 a"))
+        batch.job.delete()
 
     def test_a_long_chain_needs_no_recursion(self):
         for first, outcome in (("a", "succeeded"), ("bad", "cancelled")):
