@@ -4,6 +4,7 @@ go 1.26.0
 
 require (
 	connectrpc.com/connect v1.21.1
+	github.com/fairlane-scheduler/fairlane v0.0.0
 	github.com/hashicorp/go-hclog v1.6.3
 	github.com/hashicorp/raft v1.7.3
 	github.com/hashicorp/raft-boltdb/v2 v2.3.1
@@ -58,3 +59,5 @@ require (
 )
 
 tool github.com/nats-io/nats-server/v2
+
+replace github.com/fairlane-scheduler/fairlane => ../

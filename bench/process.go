@@ -4,13 +4,14 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/fairlane-scheduler/fairlane/internal/testenv/ports"
 )
 
 const (
@@ -182,16 +183,15 @@ func sumOf(pids []int, measure func(int) (float64, error)) (float64, error) {
 	return sum, nil
 }
 
-// freeAddresses on loopback. Another program could take one before it is used; then the server says so and the measurement fails.
+// freeAddresses returns loopback addresses that stay reserved until this process exits.
 func freeAddresses(count int) ([]string, error) {
 	var out []string
 	for range count {
-		listener, err := net.Listen("tcp", "127.0.0.1:0")
+		port, _, err := ports.Reserve()
 		if err != nil {
 			return nil, err
 		}
-		defer listener.Close() // only when all are found, so that they differ
-		out = append(out, listener.Addr().String())
+		out = append(out, ports.Address(port))
 	}
 	return out, nil
 }

@@ -4,8 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"io"
-	"math/rand/v2"
-	"net"
 	"net/http"
 	"strconv"
 	"strings"
@@ -13,13 +11,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
 // TestDev: the cluster says where its page is. The page's button ends the leader, which comes back, and the example survives it.
 func TestDev(t *testing.T) {
 	t.Parallel()
-	port := freePorts(t)
+	port := strconv.Itoa(testenv.ReservedPort(t, 1, 2, devRaftOffset, devRaftOffset+1, devRaftOffset+2))
 	dev := start(t, "dev", "--port", port, "--example")
 	banner := ""
 	for !strings.HasSuffix(banner, "job list\n") {
@@ -117,25 +116,6 @@ func TestTop(t *testing.T) {
 	if err := json.Unmarshal([]byte(text), &all); code != exitOK || err != nil || len(all) != 5 || all["queues"]["queues"] == nil {
 		t.Errorf("%d %s%s %v", code, text, errs, err)
 	}
-}
-
-// freePorts finds the first of the ports that three nodes take.
-func freePorts(t *testing.T) string {
-	t.Helper()
-	for range 100 {
-		first, free := 8_100+rand.IntN(1_500), true // below the ports of other tests, and of the kernel
-		for _, port := range []int{first, first + 1, first + 2, first + devRaftOffset, first + devRaftOffset + 1, first + devRaftOffset + 2} {
-			listener, err := net.Listen("tcp", local(port))
-			if free = free && err == nil; err == nil {
-				listener.Close()
-			}
-		}
-		if free {
-			return strconv.Itoa(first)
-		}
-	}
-	t.Fatal("no six ports are free")
-	return ""
 }
 
 func devCall(t *testing.T, ctx context.Context, url string, header ...string) (status int, body string) {

@@ -191,6 +191,9 @@ func (c *Cluster) end(t testing.TB) {
 	var cpu time.Duration
 	for _, n := range c.added {
 		n.Kill()
+		for _, release := range n.releases {
+			release()
+		}
 		if n.command != nil {
 			CheckLog(t, n.LogPath())
 			cpu += n.cpu

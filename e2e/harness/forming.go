@@ -10,6 +10,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/fairlane-scheduler/fairlane/internal/testenv/ports"
 )
 
 // Add a node that is not started: with a folder and ports of its own.
@@ -35,11 +37,11 @@ func (n *Node) Move() error {
 		addresses = append(addresses, &n.Gossip)
 	}
 	for _, address := range addresses {
-		port, err := given.free()
+		port, release, err := ports.Reserve()
 		if err != nil {
 			return err
 		}
-		*address = fmt.Sprintf("127.0.0.1:%d", port)
+		*address, n.releases = ports.Address(port), append(n.releases, release)
 	}
 	return nil
 }

@@ -28,6 +28,8 @@ type Node struct {
 	command *exec.Cmd     // nil before the first start
 	exited  chan struct{} // closed when the process has ended
 	cpu     time.Duration // used by the processes that have exited
+
+	releases []func() // of its ports
 }
 
 // serverArgs is the one place that knows the flags of `fairlane server`.

@@ -25,11 +25,7 @@ func (c *Cluster) ProxyCA() string { return filepath.Join(c.Dir, "public", "ca.p
 // kind is DefaultNginx, or "nginx" or "haproxy" for a file in deploy/proxy, which needs Options.TLS.
 func (c *Cluster) Proxy(t testing.TB, kind string, nodes ...*Node) string {
 	t.Helper()
-	port, err := given.free()
-	if err != nil {
-		t.Fatal(err)
-	}
-	address, dir := fmt.Sprintf("127.0.0.1:%d", port), t.TempDir()
+	address, dir := testenv.ReservedAddress(t), t.TempDir()
 	file, url := filepath.Join(dir, "config"), "https://"+address
 	program, args := "nginx", []string{"-e", "stderr", "-c", file}
 	var config string

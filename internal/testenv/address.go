@@ -1,12 +1,11 @@
 package testenv
 
 import (
-	"io"
-	"math/rand/v2"
 	"net"
-	"strconv"
 	"sync"
 	"testing"
+
+	"github.com/fairlane-scheduler/fairlane/internal/testenv/ports"
 )
 
 // RefusingAddress returns a loopback address that refuses connections for as long as this process
@@ -32,26 +31,20 @@ var heldPort = sync.OnceValue(func() held {
 	return held{listener, conn}
 })
 
-// ReservedAddress returns a loopback address at which a server can listen, stop and listen again
-// until the test ends. Its port is below the range from which the kernel picks, and other tests,
-// also in other processes, avoid it because this one holds the UDP port of the same number.
+// ReservedPort returns a port at which a server can listen, stop and listen again until the test
+// ends. So it can at the ports that are the given offsets above it.
+func ReservedPort(t testing.TB, offsets ...int) int {
+	t.Helper()
+	port, release, err := ports.Reserve(offsets...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(release)
+	return port
+}
+
+// ReservedAddress returns the loopback address of a ReservedPort.
 func ReservedAddress(t testing.TB) string {
 	t.Helper()
-	var err error
-	for range 100 {
-		address := "127.0.0.1:" + strconv.Itoa(10_000+rand.IntN(10_000))
-		var lock, probe io.Closer
-		if lock, err = net.ListenPacket("udp", address); err != nil {
-			continue
-		}
-		if probe, err = net.Listen("tcp", address); err != nil {
-			lock.Close()
-			continue
-		}
-		probe.Close()
-		t.Cleanup(func() { lock.Close() })
-		return address
-	}
-	t.Fatal("no free port: ", err)
-	return ""
+	return ports.Address(ReservedPort(t))
 }

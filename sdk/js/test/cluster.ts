@@ -1,9 +1,10 @@
 import assert from "node:assert/strict";
 import { execFileSync, spawn, type ChildProcess } from "node:child_process";
 import { mkdtempSync, rmSync } from "node:fs";
-import { createServer, type Server } from "node:net";
+import type { Socket } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { createInterface } from "node:readline";
 import { nodeFetch } from "../src/http.js";
 import { Certificates, type TLS } from "../src/node.js";
 
@@ -150,33 +151,22 @@ function program(): string {
   return binary;
 }
 
-const block = 200; // ports; sdk/python/tests/cluster.py shares the blocks
-
-function listen(port: number): Promise<Server | undefined> {
-  return new Promise((resolve) => {
-    const server = createServer()
-      .once("error", () => resolve(undefined))
-      .listen(port, "127.0.0.1", () => resolve(server));
-  });
-}
-
-/** reservedPorts yields unused ports. Other test processes avoid them, because this one listens on the first port of their block. */
+/** reservedPorts yields ports from the allocator that all tests share. It holds them until this process exits. */
 async function* reservedPorts(): AsyncGenerator<number, never> {
+  const command = ["run", "github.com/fairlane-scheduler/fairlane/internal/testenv/ports/reserve"];
+  const cwd = new URL("../../../", import.meta.url); // in the Go module, from ui/build too
   for (;;) {
-    const first = 10_000 + block * Math.floor((Math.random() * 10_000) / block);
-    if (!(await listen(first))?.unref()) continue;
-    for (let port = first + 1; port < first + block; port++) {
-      const probe = await listen(port);
-      if (!probe) continue;
-      await new Promise((resolve) => probe.close(resolve));
-      yield port;
-    }
+    const allocator = spawn("go", command, { cwd, stdio: ["pipe", "pipe", "inherit"] });
+    const line = await createInterface(allocator.stdout)[Symbol.asyncIterator]().next();
+    assert(!line.done, "the port allocator failed");
+    for (const handle of [allocator, allocator.stdin as Socket, allocator.stdout as Socket]) handle.unref();
+    yield* line.value.split(" ").map(Number);
   }
 }
 
 const reserved = reservedPorts();
 
-/** freePort is below the ports of startCluster and of outgoing connections, which could take it before a node does. */
+/** freePort returns an unused port, which stays reserved until this process exits. */
 export async function freePort(): Promise<number> {
   return (await reserved.next()).value;
 }

@@ -3,13 +3,10 @@
 from __future__ import annotations
 
 import atexit
-import contextlib
 import json
 import os
-import random
 import shutil
 import signal
-import socket
 import subprocess
 import tempfile
 import time
@@ -20,7 +17,6 @@ from pathlib import Path
 from typing import Any
 
 ROOT = Path(__file__).resolve().parents[3]
-BLOCK = 200  # ports
 _direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
@@ -37,18 +33,13 @@ def binary() -> str:
 
 
 def _reserved_ports() -> Iterator[int]:
-    """Yield ports that no other test process uses, because this one listens on the first port of their block.
-
-    sdk/js/test/cluster.ts shares the blocks. They lie below the ports of testing.cluster and of outgoing connections.
-    """
+    """Yield ports from the allocator that all tests share. It holds them until its stdin is closed."""
+    command = ["go", "run", "./internal/testenv/ports/reserve"]
     while True:
-        first = random.randrange(10_000, 20_000, BLOCK)
-        try:
-            lock = socket.create_server(("127.0.0.1", first))
-        except OSError:
-            continue
-        atexit.register(lock.close)
-        yield from range(first + 1, first + BLOCK)
+        allocator = subprocess.Popen(command, cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        atexit.register(allocator.kill)
+        assert allocator.stdout and (line := allocator.stdout.readline()), "the port allocator failed"
+        yield from map(int, line.split())
 
 
 _ports = _reserved_ports()
@@ -56,11 +47,7 @@ _ports = _reserved_ports()
 
 def free_ports(count: int) -> list[int]:
     """Return unused ports, which stay reserved until this process exits."""
-    found: list[int] = []
-    while len(found) < count:
-        with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", port := next(_ports))):
-            found.append(port)
-    return found
+    return [next(_ports) for _ in range(count)]
 
 
 class Cluster:
