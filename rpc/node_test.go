@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -33,6 +34,25 @@ type testNode struct {
 
 // edit changes how a test's node runs.
 type edit func(*cluster.Config, *Config)
+
+// leaseClock is a cluster.ClockSource under which leases, run limits and sessions expire only when
+// a test advances it.
+type leaseClock struct{ millis atomic.Int64 }
+
+func (c *leaseClock) WallMillis() int64                 { return time.Now().UnixMilli() }
+func (c *leaseClock) MonotonicMillis() int64            { return c.millis.Load() }
+func (c *leaseClock) use(to *cluster.Config, _ *Config) { to.Clock = c }
+
+// advance commits one batch for each second, which is the most that a batch moves the lease clock.
+func (c *leaseClock) advance(t testing.TB, leader *testNode, seconds int) {
+	t.Helper()
+	for range seconds {
+		c.millis.Add(1000)
+		if _, err := leader.ReadBarrier(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
 
 // elect makes a follower start an election now, instead of after campaign.Timeout.
 func (n *testNode) elect(t testing.TB) {
@@ -192,11 +212,11 @@ func (n *testNode) schedules() fairlanev1connect.ScheduleServiceClient {
 }
 
 // startThree starts a cluster of three nodes, the first of which leads, and waits until all vote.
-func startThree(t testing.TB) []*testNode {
+func startThree(t testing.TB, edits ...edit) []*testNode {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	nodes := []*testNode{startNode(t), openNode(t, false), openNode(t, false)}
+	nodes := []*testNode{startNode(t, edits...), openNode(t, false, edits...), openNode(t, false, edits...)}
 	for _, node := range nodes[1:] {
 		if err := Join(ctx, node.Node, nil, []string{nodes[0].url}); err != nil {
 			t.Fatal(err)

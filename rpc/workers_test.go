@@ -16,7 +16,8 @@ import (
 // the leader and through a follower. A heartbeat then says what it is.
 func TestNewsOfClaims(t *testing.T) {
 	t.Parallel()
-	nodes := startThree(t)
+	var clock leaseClock
+	nodes := startThree(t, clock.use)
 	leader := nodes[0]
 	for _, node := range nodes {
 		if node.IsLeader() {
@@ -47,14 +48,13 @@ func TestNewsOfClaims(t *testing.T) {
 		"cancelled with others": {&v1.NewJob{}, func(name string, _ uint64) {
 			ok(leader.jobs().CancelMany(ctx, &v1.CancelManyRequest{Filter: &v1.JobFilter{Queue: name}}))
 		}, cancelled},
-		"time limit":  {&v1.NewJob{Limits: &v1.JobLimits{MaxRunMs: proto.Int64(1000)}}, func(string, uint64) {}, lost},
-		"lease ended": {&v1.NewJob{Limits: &v1.JobLimits{LeaseMs: proto.Int64(3000), HeartbeatMs: proto.Int64(1000)}}, func(string, uint64) {}, lost},
+		"time limit":  {&v1.NewJob{Limits: &v1.JobLimits{MaxRunMs: proto.Int64(1000)}}, func(string, uint64) { clock.advance(t, leader, 1) }, lost},
+		"lease ended": {&v1.NewJob{Limits: &v1.JobLimits{LeaseMs: proto.Int64(3000), HeartbeatMs: proto.Int64(1000)}}, func(string, uint64) { clock.advance(t, leader, 3) }, lost},
 		"drained":     {&v1.NewJob{}, func(name string, _ uint64) { ok(leader.workers().Drain(ctx, &v1.DrainRequest{Name: name})) }, v1.ClaimStatus_CLAIM_STATUS_OK},
 		"replaced":    {&v1.NewJob{}, func(name string, _ uint64) { register(name, 99) }, v1.ClaimStatus_CLAIM_STATUS_UNSPECIFIED},
 	} {
 		for i, node := range nodes {
 			t.Run(fmt.Sprintf("%s/%d", reason, i), func(t *testing.T) {
-				t.Parallel()
 				name := fmt.Sprintf("w%d%s", i, reason[:4]+reason[len(reason)-4:])
 				session := register(name, 1)
 				stream := openStream(t, h2c(t), node.url, session)
