@@ -27,6 +27,7 @@
 //   - It verifies only the last write, and takes any zeroed frame for the end of the log (walscan.go).
 //   - It lists a segment before it creates the file, so it can't notice that the file was lost. It
 //     only logs a failed rotation, and Close abandons one in progress (wal.go).
+//   - Its file format and file system are internal, and package walformat and segments.go rely on them.
 //   - bbolt falls back to its previous transaction if a meta page is corrupt (table.go), and has no
 //     checksums for its other pages (bolt.go, boltlog.go). Its first write isn't atomic.
 //
@@ -42,12 +43,17 @@
 //     (the transport in package cluster).
 //   - #661: a vote is written as two records, and a crash between them makes a vote that was never
 //     given. Here it is one record (vote.go).
+//   - #681: a follower's address is changed while it is read (readdress.go of package transport).
 //   - #695: the fast path for heartbeats lets replicas diverge. There is none: heartbeats wait behind
 //     appends (the transport).
 //   - #696: a transfer of leadership can leave a leader that refuses everything. There is one attempt;
 //     a leader that is still stuck 5 s after it ends its process (watchdog.go of package cluster).
 //   - #697: a follower whose log contradicts a snapshot installs that snapshot again and again. The
 //     log is thrown away (agree.go).
+//   - Replication to a follower backs off for up to 10 s, even after it is back (replicate.go of
+//     package transport).
+//   - A leader writes its own log before it replicates (writebehind.go), and a follower always waits
+//     for its timer before an election (early.go of package transport).
 //
 // # Where the library departs from the Raft paper
 //
