@@ -177,7 +177,7 @@ var zonesWithHabits = []string{
 }
 
 // TestAgainstTheWalk compares random specs over ten years with the slow reading, in two random zones. CALENDAR_SPECS=2 takes
-// so many specs in every zone, which is minutes of work; CALENDAR_SEED says which.
+// so many specs in every zone, which is minutes of work; SEED says which.
 func TestAgainstTheWalk(t *testing.T) {
 	testenv.Long(t)
 	r := seeded(t)

@@ -3,13 +3,12 @@ package calendar
 import (
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
@@ -386,12 +385,7 @@ func TestPeriod(t *testing.T) {
 // seeded is a source of random numbers; a failing run can be had again with the seed that it prints.
 func seeded(t *testing.T) *rand.Rand {
 	t.Helper()
-	seed := uint64(time.Now().UnixNano())
-	if s, err := strconv.ParseUint(os.Getenv("CALENDAR_SEED"), 10, 64); err == nil {
-		seed = s
-	}
-	fmt.Printf("%s: CALENDAR_SEED=%d\n", t.Name(), seed)
-	return rand.New(rand.NewPCG(seed, 0))
+	return rand.New(rand.NewPCG(testenv.Seed(t), 0))
 }
 
 // mustParse gives the grid of a definition.

@@ -85,7 +85,7 @@ var wrongs = []fault{{dial: true}, {before: true}, {after: true}, {refuse: ErrUn
 // TestProducerAtRandom: through failovers, refused jobs and a queue that is full, each job that is good exists once, each that is not has
 // its own error, and the ids of one goroutine rise.
 func TestProducerAtRandom(t *testing.T) {
-	for seed := range testenv.Size[uint64](3, 20) {
+	for _, seed := range testenv.Seeds(t, testenv.Size(3, 20)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			inWorld(t, func(t *testing.T, w *world) {
 				dice := rand.New(rand.NewPCG(seed, 1))

@@ -224,7 +224,7 @@ func TestSharedOneLeaves(t *testing.T) {
 // TestEnqueueAtRandom: through everything that goes wrong, many goroutines that use the client add each job once, learn of
 // each bad one, and get rising ids.
 func TestEnqueueAtRandom(t *testing.T) {
-	for seed := range testenv.Size[uint64](3, 20) {
+	for _, seed := range testenv.Seeds(t, testenv.Size(3, 20)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			inWorld(t, func(t *testing.T, w *world) {
 				dice := rand.New(rand.NewPCG(seed, 1))

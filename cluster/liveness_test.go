@@ -16,10 +16,10 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/fairlane-scheduler/fairlane/cluster/internal/transport"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 )
 
 var (
-	livenessSeed  = flag.Uint64("liveness.seed", 0, "first seed of TestLiveness; 0: random")
 	livenessCount = flag.Int("liveness.count", 24, "number of consecutive seeds that TestLiveness runs")
 	livenessLog   = flag.Bool("liveness.log", false, "print the nodes' logs for each failed seed of TestLiveness")
 )
@@ -50,29 +50,25 @@ const (
 // A seed determines the faults, but not raft's random timeouts or the order of goroutines, so a
 // replay may need several runs:
 //
-//	go test ./cluster -run TestLiveness -liveness.seed N -liveness.count 1 -liveness.log -count 20 -failfast
+//	SEED=N go test ./cluster -run TestLiveness -liveness.count 1 -liveness.log -count 20 -failfast
 func TestLiveness(t *testing.T) {
 	beside(t)
 	if *livenessCount < 1 {
 		t.Fatal("-liveness.count must be at least 1")
 	}
-	first := *livenessSeed
-	if first == 0 {
-		first = uint64(rand.Uint32())
-	}
 	var took []time.Duration
-	for i := range uint64(*livenessCount) {
-		w := newLiveness(first + i)
+	for _, seed := range testenv.Seeds(t, *livenessCount) {
+		w := newLiveness(seed)
 		w.run(t, func() { took = append(took, w.play()) })
 		if len(w.failures) > 0 {
 			if *livenessLog {
 				fmt.Fprint(os.Stderr, w.logged.String())
 			}
-			t.Errorf("-liveness.seed %d: %s\n%s", w.seed, w.failures[0], strings.Join(w.history[max(0, len(w.history)-40):], "\n"))
+			t.Errorf("SEED=%d: %s\n%s", w.seed, w.failures[0], strings.Join(w.history[max(0, len(w.history)-40):], "\n"))
 		}
 	}
 	slices.Sort(took)
-	t.Logf("%d seeds from %d; time to the first commit: median %v, p99 %v, maximum %v", len(took), first, took[len(took)/2], took[len(took)*99/100], took[len(took)-1])
+	t.Logf("time to the first commit: median %v, p99 %v, maximum %v", took[len(took)/2], took[len(took)*99/100], took[len(took)-1])
 }
 
 // liveness is a simulation with the real transport. Only the goroutine that plays it uses its fields.

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"math/rand/v2"
 	"strings"
 	"testing"
 	"time"
@@ -174,10 +173,7 @@ func TestParkedClaimsAreToldOfTheEnd(t *testing.T) {
 	}
 }
 
-var (
-	stageSeed  = flag.Uint64("stage.seed", 0, "first seed of the histories of parked claims; 0: drawn")
-	stageCount = flag.Int("stage.count", 200, "how many of them")
-)
+var stageCount = flag.Int("stage.count", 200, "number of random histories of parked claims")
 
 // checkParking compares what is kept of parked claims with what there is. The caller holds mu.
 func (l *leadership) checkParking() error {
@@ -247,17 +243,12 @@ func (l *leadership) checkNoneLeft(m *fsm.Machine) error {
 // TestNoJobWaitsForAParkedClaim: in random histories, whenever the proposer has nothing to do, no parked claim would get a job or an answer, and what
 // is counted of parked claims is what there is; and not many of them go through the log for a job.
 func TestNoJobWaitsForAParkedClaim(t *testing.T) {
-	first := *stageSeed
-	if first == 0 {
-		first = rand.Uint64()
-	}
-	count := uint64(*stageCount)
+	count := *stageCount
 	if testenv.Race {
 		count = min(count, 20)
 	}
-	t.Logf("seeds %d to %d", first, first+count-1)
 	var woken, begun, most float64
-	for seed := first; seed < first+count; seed++ {
+	for _, seed := range testenv.Seeds(t, count) {
 		s := newStage(t, seed)
 		err := s.play(150)
 		if s.begun > 20 && !s.memory {

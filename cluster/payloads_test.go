@@ -19,6 +19,7 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/cluster/fault"
 	"github.com/fairlane-scheduler/fairlane/fsm"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
@@ -128,7 +129,8 @@ func stops(read func()) (stopped bool) {
 // TestPayloadCorruptionSweep: after a flipped bit, a zeroed sector or a truncation, every job and
 // the snapshot either have the right bytes or stop the node with status 75.
 func TestPayloadCorruptionSweep(t *testing.T) {
-	const seed, faults, jobs = 25, 210, 400
+	const faults, jobs = 210, 400
+	seed := testenv.Seed(t)
 	rng := rand.New(rand.NewPCG(seed, 0))
 	var reason error
 	files := newPayloadFiles(Config{DataDir: t.TempDir(), Logger: hclog.NewNullLogger()}, func(err error) { reason = err })

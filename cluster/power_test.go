@@ -18,10 +18,11 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
+
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 )
 
 var (
-	powerSeed  = flag.Uint64("power.seed", 0, "first seed of the random faults of TestPower; 0: drawn")
 	powerCount = flag.Int("power.count", 30, "how many runs it makes")
 	powerLog   = flag.Bool("power.log", false, "show the log of raft")
 )
@@ -30,14 +31,10 @@ var (
 // node applies another entry than the others, nothing acknowledged is lost, and when the faults end somebody leads.
 func TestPower(t *testing.T) {
 	beside(t)
-	seed := *powerSeed
-	if seed == 0 {
-		seed = rand.Uint64()
-	}
-	for i := range uint64(*powerCount) {
-		w := inVirtualTime(t, seed+i, 3+int((seed+i)%3), func(w *simulation) { w.play(4 * time.Second) })
+	for _, seed := range testenv.Seeds(t, *powerCount) {
+		w := inVirtualTime(t, seed, 3+int(seed%3), func(w *simulation) { w.play(4 * time.Second) })
 		if len(w.failures) > 0 {
-			t.Errorf("-power.seed %d: %d failures, the first: %s", seed+i, len(w.failures), w.failures[0])
+			t.Errorf("SEED=%d: %d failures, the first: %s", seed, len(w.failures), w.failures[0])
 		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/cluster/raftstore"
 	"github.com/fairlane-scheduler/fairlane/fsm"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
@@ -447,9 +448,7 @@ func TestRoomForManyWakesMany(t *testing.T) {
 // TestNoParkedClaimIsLeft: whatever happens, no claim stays parked while it would get a job, and all that is counted of the parked ones is 0 in
 // the end.
 func TestNoParkedClaimIsLeft(t *testing.T) {
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
-	rng := rand.New(rand.NewPCG(seed, 0))
+	rng := rand.New(rand.NewPCG(testenv.Seed(t), 0))
 	w := newWorld(t, raftstore.WAL, 1, nil)
 	n := w.nodes[0]
 	r := &restless{w: w, n: n, rng: rng, line: w.line(n)}

@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -85,8 +84,7 @@ func TestBatchesUnderChaos(t *testing.T) {
 		t.Parallel()
 		kills, perKill, limit = 3, 16, 3*time.Minute
 	}
-	seed := cmp.Or(*seedFlag, rand.Uint64())
-	t.Logf("-chaos.seed %d", seed)
+	seed := testenv.Seed(t)
 	random := rand.New(rand.NewPCG(seed, 0))
 	batches := make([]*batchRecord, kills*perKill)
 	for i := range batches {

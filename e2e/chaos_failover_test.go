@@ -1,7 +1,6 @@
 package e2e
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,8 +19,7 @@ func TestFailoverChaos(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	run := func(t *testing.T, plan chaosPlan) {
-		plan.Seed, plan.Limit = cmp.Or(*seedFlag, rand.Uint64()), 5*time.Minute
-		t.Logf("seed %d", plan.Seed)
+		plan.Seed, plan.Limit = testenv.Seed(t), 5*time.Minute
 		runChaos(t, plan)
 	}
 	if !*full {

@@ -84,14 +84,10 @@ func TestChaos(t *testing.T) {
 			if !*full { // the long form is also a measurement, and runs alone
 				t.Parallel()
 			}
-			plan := chaosPlan{Store: store, Seed: *seedFlag, Jobs: 500, Kills: 2, PerSecond: 100, Limit: 4 * time.Minute, Keys: store == harness.LogStores[0]}
+			plan := chaosPlan{Store: store, Seed: testenv.Seed(t), Jobs: 500, Kills: 2, PerSecond: 100, Limit: 4 * time.Minute, Keys: store == harness.LogStores[0]}
 			if *full {
 				plan.Jobs, plan.Kills, plan.PerSecond, plan.Limit = 20_000, 22, 300, 10*time.Minute
 			}
-			if plan.Seed == 0 {
-				plan.Seed = rand.Uint64()
-			}
-			t.Logf("seed %d", plan.Seed)
 			runChaos(t, plan)
 		})
 	}
@@ -107,14 +103,10 @@ func TestClocks(t *testing.T) {
 			break
 		}
 		t.Run(store, func(t *testing.T) {
-			plan := chaosPlan{Store: store, Seed: *seedFlag, Jobs: 300, Kills: 1, Freezes: 1, PerSecond: 60, Limit: 4 * time.Minute, Clocks: true}
+			plan := chaosPlan{Store: store, Seed: testenv.Seed(t), Jobs: 300, Kills: 1, Freezes: 1, PerSecond: 60, Limit: 4 * time.Minute, Clocks: true}
 			if *full {
 				plan.Jobs, plan.Kills, plan.Freezes, plan.Limit = 2000, 6, 6, 10*time.Minute
 			}
-			if plan.Seed == 0 {
-				plan.Seed = rand.Uint64()
-			}
-			t.Logf("seed %d", plan.Seed)
 			runChaos(t, plan)
 		})
 	}
@@ -127,7 +119,7 @@ func runChaos(t *testing.T, plan chaosPlan) {
 		options.Nodes, options.Env = 5, append(options.Env, deadAfter)
 	}
 	if plan.Former > 0 {
-		options.Binary, options.BinaryNodes = buildFormer(t, lastRelease), plan.Former
+		options.Binary, options.BinaryNodes = buildFormer(t, format7Release), plan.Former
 	}
 	if plan.Clocks {
 		wrong = newClocks(t.TempDir())

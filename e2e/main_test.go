@@ -12,11 +12,8 @@ import (
 	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 )
 
-// full turns on the long forms that `make e2e` runs. The others are part of `make test-all`.
+// full turns on the long forms that `make e2e` runs. The others are part of CI and the soak.
 var full = flag.Bool("chaos.full", false, "run the long forms: 20,000 jobs and 20 leader kills on each log store, 1,000 rounds of bursts")
-
-// seedFlag repeats a run's choices. It does not repeat its timing: these are real processes.
-var seedFlag = flag.Uint64("chaos.seed", 0, "seed of the random choices; 0 draws one")
 
 // logStores returns the log stores of this tier: only the default one under -short.
 func logStores() []string { return testenv.Size(harness.LogStores[:1], harness.LogStores) }

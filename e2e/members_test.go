@@ -34,14 +34,10 @@ func TestMembership(t *testing.T) {
 	if !*full {
 		t.Parallel()
 	}
-	plan := chaosPlan{Store: harness.LogStores[0], Seed: *seedFlag, Jobs: 1000, Changes: memberChanges, PerSecond: 100, Limit: 3 * time.Minute}
+	plan := chaosPlan{Store: harness.LogStores[0], Seed: testenv.Seed(t), Jobs: 1000, Changes: memberChanges, PerSecond: 100, Limit: 3 * time.Minute}
 	if !*full {
 		plan.Jobs, plan.PerSecond = 300, 20
 	}
-	if plan.Seed == 0 {
-		plan.Seed = rand.Uint64()
-	}
-	t.Logf("seed %d", plan.Seed)
 	runChaos(t, plan)
 }
 

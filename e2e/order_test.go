@@ -278,10 +278,7 @@ func TestOrderThroughKills(t *testing.T) {
 	if *full {
 		calls, kills = 3000, 8
 	}
-	seed := *seedFlag
-	if seed == 0 {
-		seed = rand.Uint64()
-	}
+	seed := testenv.Seed(t)
 	t.Logf("seed %d, %d calls, %d kills", seed, calls, kills)
 	var quiet, shaken []string
 	t.Run("quiet", func(t *testing.T) { quiet = play(t, seed, calls, 0) })

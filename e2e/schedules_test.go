@@ -56,11 +56,7 @@ func TestSchedules(t *testing.T) {
 
 func runSchedules(t *testing.T, store string, count, longest int, lasts time.Duration) {
 	clock := sharedClock{newClocks(t.TempDir())}
-	run := &ticking{seed: *seedFlag, cluster: harness.Start(t, harness.Options{LogStore: store, Env: []string{clock.env()}}), runs: map[tick]map[uint64]bool{}}
-	if run.seed == 0 {
-		run.seed = rand.Uint64()
-	}
-	t.Logf("seed %d", run.seed)
+	run := &ticking{seed: testenv.Seed(t), cluster: harness.Start(t, harness.Options{LogStore: store, Env: []string{clock.env()}}), runs: map[tick]map[uint64]bool{}}
 	ctx, cancel := context.WithTimeout(context.Background(), lasts+3*time.Minute)
 	t.Cleanup(cancel)
 	run.first = time.Now().Add(time.Hour).Truncate(time.Second)

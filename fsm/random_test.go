@@ -16,23 +16,23 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/fairlane-scheduler/fairlane/fsm"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
 var (
 	histories = flag.Int("histories", 300, "random histories of every random test; the full form is 10,000")
-	firstSeed = flag.Uint64("seed", 1, "first seed of the random tests")
 	batches   = flag.Int("batches", 80, "batches of a random history")
 )
 
 // eachSeed runs one random history after another, beside those of other tests, and names the seed of the first that fails.
-func eachSeed(t *testing.T, run func(seed uint64) error) {
+func eachSeed(t *testing.T, run func(seed uint64) error) { eachOfSeeds(t, *histories, run) }
+
+func eachOfSeeds(t *testing.T, count int, run func(seed uint64) error) {
 	t.Parallel()
-	t.Logf("seeds %d to %d, %d batches each", *firstSeed, *firstSeed+uint64(*histories)-1, *batches)
-	for i := range uint64(*histories) {
-		seed := *firstSeed + i
+	for _, seed := range testenv.Seeds(t, count) {
 		if err := run(seed); err != nil {
-			t.Fatalf("seed %d (go test ./fsm -run %s -seed %d -histories 1): %v", seed, t.Name(), seed, err)
+			t.Fatalf("SEED=%d go test ./fsm -run %s -histories 1: %v", seed, t.Name(), err)
 		}
 	}
 }

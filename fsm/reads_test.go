@@ -393,10 +393,7 @@ func (s *still) claimsAre(session uint64, lane uint32, list []fsm.OrderedJob, n 
 
 // TestOrderIsUndone: a machine that is asked for previews all the time is, in every answer and in what its board knows, like one that is not.
 func TestOrderIsUndone(t *testing.T) {
-	eachSeed(t, func(seed uint64) error {
-		if seed%4 != *firstSeed%4 {
-			return nil // a history with previews takes long
-		}
+	eachOfSeeds(t, (*histories+3)/4, func(seed uint64) error { // fewer, because a run is long
 		h, m, asked := newCoordinated(seed), fsm.New(), fsm.New()
 		for i := range *batches {
 			b := h.batch()

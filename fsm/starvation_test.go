@@ -119,10 +119,7 @@ func TestLargeJobsStartAndMemoryStaysUsed(t *testing.T) {
 // without end. The other two have one job at a time, so the bound is on the wait of each of their jobs.
 func TestNoJobStarves(t *testing.T) {
 	seeds, worst, starved := uint64(0), 0.0, 0
-	eachSeed(t, func(seed uint64) error {
-		if seed%4 != *firstSeed%4 { // a run is long
-			return nil
-		}
+	eachOfSeeds(t, (*histories+3)/4, func(seed uint64) error { // fewer, because a run is long
 		seeds++
 		share, err := starvation(seed, 2_000)
 		if worst = max(worst, share); err == nil && share > 1 {

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
@@ -121,7 +122,7 @@ func textsOf(request string) (texts []string) {
 // things: no answer, and no error, holds a text of a user that is not his.
 func TestNothingOfOthers(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(2) {
+	for _, seed := range testenv.Seeds(t, 2) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			random := rand.New(rand.NewPCG(seed, 15))
 			w := newWorld(t)

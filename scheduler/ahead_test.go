@@ -12,10 +12,10 @@ import (
 // is closed are random; sometimes the question is asked about a job that is not on the roll yet, or
 // under the assumption that something closed opens.
 func TestAhead(t *testing.T) {
-	first, count := seeds(t)
-	found, closed, absent, held := 0, 0, 0, 0
-	for i := range count {
-		h := newHistory(t, first+uint64(i))
+	all, found, closed, absent, held := seeds(t, 1), 0, 0, 0, 0
+	count := len(all)
+	for _, seed := range all {
+		h := newHistory(t, seed)
 		for range 120 {
 			h.step()
 		}
@@ -156,9 +156,8 @@ func sameUsers(s Standing, before []Pick) error {
 
 // TestAheadCounts checks the numbers beside the claims against the naive model.
 func TestAheadCounts(t *testing.T) {
-	first, count := seeds(t)
-	for i := range count / 2 {
-		h := newHistory(t, first+uint64(i))
+	for _, seed := range seeds(t, 2) {
+		h := newHistory(t, seed)
 		for range 100 {
 			h.step()
 		}
@@ -219,9 +218,8 @@ func TestRollIsACopy(t *testing.T) {
 // TestRollStays: whatever happens on the board, and however often it is copied again, a copy holds
 // what it held.
 func TestRollStays(t *testing.T) {
-	first, count := seeds(t)
-	for i := range count / 4 {
-		h := newHistory(t, first+uint64(i))
+	for _, seed := range seeds(t, 4) {
+		h := newHistory(t, seed)
 		for range 100 {
 			h.step()
 		}
@@ -238,9 +236,8 @@ func TestRollStays(t *testing.T) {
 
 // TestUsersIn compares pages of users with the jobs that wait.
 func TestUsersIn(t *testing.T) {
-	first, count := seeds(t)
-	for i := range count / 4 {
-		h := newHistory(t, first+uint64(i))
+	for _, seed := range seeds(t, 4) {
+		h := newHistory(t, seed)
 		for range 120 {
 			h.step()
 		}

@@ -4,6 +4,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 )
 
 // TestBacklog lets jobs come and go in many ways: mostly in order, some late, some from the middle,
@@ -11,7 +13,7 @@ import (
 // always those of a plain list.
 func TestBacklog(t *testing.T) {
 	listed, late, most := 0, 0, 0
-	for seed := range uint64(200) {
+	for _, seed := range testenv.Seeds(t, 200) {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		store, by := newJobs(), ranking(seed%2)
 		var b backlog

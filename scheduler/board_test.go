@@ -139,10 +139,10 @@ func TestHeapsShrink(t *testing.T) {
 // TestPreview: the picks are those of the claims that follow, and a board that was asked is
 // afterwards, whatever it is asked, like the one that was not.
 func TestPreview(t *testing.T) {
-	first, count := seeds(t)
-	long := 0
-	for i := range count {
-		h := newHistory(t, first+uint64(i))
+	all, long := seeds(t, 1), 0
+	count := len(all)
+	for _, seed := range all {
+		h := newHistory(t, seed)
 		for range 120 {
 			h.step()
 		}

@@ -6,13 +6,11 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
-	"time"
+
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 )
 
-var (
-	seedFlag      = flag.Uint64("seed", 0, "seed of the random histories; 0: from the clock")
-	historiesFlag = flag.Int("histories", 2000, "number of random histories")
-)
+var historiesFlag = flag.Int("histories", 2000, "number of random histories")
 
 // history drives a Board and the naive model through the same random events.
 type history struct {
@@ -66,7 +64,7 @@ func newHistory(t *testing.T, seed uint64) *history {
 
 func (h *history) fatalf(format string, args ...any) {
 	h.t.Helper()
-	h.t.Fatalf("run again with -seed=%d -histories=1: "+format, append([]any{h.seed}, args...)...)
+	h.t.Fatalf("run again with SEED=%d and -histories=1: "+format, append([]any{h.seed}, args...)...)
 }
 
 func (h *history) queue() string { return h.queues[h.rng.IntN(len(h.queues))] }
@@ -322,29 +320,21 @@ func (h *history) rebuilt() *Board {
 	return b
 }
 
-func seeds(t *testing.T) (first uint64, count int) {
-	first, count = *seedFlag, *historiesFlag
-	if first == 0 {
-		first = uint64(time.Now().UnixNano())
-	}
-	if testing.Short() {
-		count = min(count, 200)
-	}
-	t.Logf("%d histories from -seed=%d on", count, first)
-	return first, count
+// seeds returns the seeds of a test that runs one in every n of the histories.
+func seeds(t *testing.T, n int) []uint64 {
+	return testenv.Seeds(t, (testenv.Size(min(*historiesFlag, 200), *historiesFlag)+n-1)/n)
 }
 
 // TestHistories compares the Board with the naive model, step by step.
 func TestHistories(t *testing.T) {
-	first, count := seeds(t)
-	for i := range count {
-		h := newHistory(t, first+uint64(i))
+	for _, seed := range seeds(t, 1) {
+		h := newHistory(t, seed)
 		for step := range 150 {
 			h.step()
 			h.compare(h.offer())
 			if step%10 == 0 {
 				if err := checkBoard(h.board); err != nil {
-					t.Fatalf("seed %d step %d: %v", first+uint64(i), step, err)
+					t.Fatalf("seed %d step %d: %v", seed, step, err)
 				}
 			}
 		}
@@ -354,9 +344,8 @@ func TestHistories(t *testing.T) {
 // TestRebuiltBoard proves that a board made from the waiting jobs in any order
 // gives the picks of the one that lived through the history (law 2).
 func TestRebuiltBoard(t *testing.T) {
-	first, count := seeds(t)
-	for i := range (count + 3) / 4 {
-		h := newHistory(t, first+uint64(i))
+	for _, seed := range seeds(t, 4) {
+		h := newHistory(t, seed)
 		for range 200 {
 			h.step()
 		}
@@ -367,7 +356,7 @@ func TestRebuiltBoard(t *testing.T) {
 			got, gotOK := other.Next(o)
 			got.Job.Kind, kept.Job.Kind = "", ""
 			if got != kept || gotOK != ok {
-				t.Fatalf("seed %d offer %+v: rebuilt %+v %v, kept %+v %v", first+uint64(i), o, got, gotOK, kept, ok)
+				t.Fatalf("seed %d offer %+v: rebuilt %+v %v, kept %+v %v", seed, o, got, gotOK, kept, ok)
 			}
 			if !ok {
 				kept.Job = h.model.jobs[h.rng.IntN(len(h.model.jobs))]

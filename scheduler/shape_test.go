@@ -6,6 +6,8 @@ import (
 	"reflect"
 	"slices"
 	"testing"
+
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 )
 
 func TestAmounts(t *testing.T) {
@@ -43,7 +45,7 @@ func skipping(skip func(JobID) bool, queues ...string) *Filter {
 
 // An offer gets what an unlimited one would get from a board that has only the jobs that it may take.
 func TestOffersSeeOnlyTheirJobs(t *testing.T) {
-	for seed := range uint64(300) {
+	for _, seed := range testenv.Seeds(t, 300) {
 		r := rand.New(rand.NewPCG(seed, 0))
 		turns, mode := facts{}, []Mode{FIFO, RoundRobin}[seed%2]
 		queues, users := []string{"t_a", "t_b", "c"}, []string{"t_x", "t_y", "t_z", "w"}

@@ -8,16 +8,15 @@ import (
 // TestWaitersTakeWhatOffersTake compares Wake with asking every parked offer
 // (Offer.Takes), oldest first, over random histories.
 func TestWaitersTakeWhatOffersTake(t *testing.T) {
-	first, count := seeds(t)
-	for i := range count {
-		rng := rand.New(rand.NewPCG(first+uint64(i), 2))
+	for _, seed := range seeds(t, 1) {
+		rng := rand.New(rand.NewPCG(seed, 2))
 		h := &history{rng: rng, queues: []string{"a", "b", "c"}, users: []string{"", "u", "v"}, model: &naive{},
 			worked: []*Scope{ofKinds("k"), ofKinds("k", "l"), ofKinds("l", "m"), NewScope(nil, []string{"a"}, nil), NewScope(nil, nil, []string{"u", "v"})}}
 		w, parked := NewWaiters(), map[uint64]Offer{}
 		for range 60 {
 			age := rng.Uint64N(40)
 			if o, there := parked[age]; there != w.Unpark(age) {
-				t.Fatalf("seed %d: Unpark(%d) of %+v is not %v", first+uint64(i), age, o, there)
+				t.Fatalf("seed %d: Unpark(%d) of %+v is not %v", seed, age, o, there)
 			}
 			delete(parked, age)
 			if rng.IntN(3) > 0 {
@@ -39,7 +38,7 @@ func TestWaitersTakeWhatOffersTake(t *testing.T) {
 				}
 			}
 			if got, ok := w.WakeOf(scopes, job.Queue, job.User, job.Size); got != want || ok != found {
-				t.Fatalf("seed %d: the oldest claim for %+v is %d %v, want %d %v of %+v", first+uint64(i), job, got, ok, want, found, parked)
+				t.Fatalf("seed %d: the oldest claim for %+v is %d %v, want %d %v of %+v", seed, job, got, ok, want, found, parked)
 			}
 			if w.Len() != len(parked) {
 				t.Fatalf("Len %d of %d", w.Len(), len(parked))
@@ -49,7 +48,7 @@ func TestWaitersTakeWhatOffersTake(t *testing.T) {
 			w.Unpark(age)
 		}
 		if len(w.shelves)+len(w.ofScopes)+len(w.parked) != 0 {
-			t.Fatalf("seed %d: %d shelves are left of nothing", first+uint64(i), len(w.shelves)+len(w.ofScopes))
+			t.Fatalf("seed %d: %d shelves are left of nothing", seed, len(w.shelves)+len(w.ofScopes))
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/fairlane-scheduler/fairlane/fsm"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
@@ -168,7 +169,7 @@ func TestRingKeepsAll(t *testing.T) {
 // TestRingsAgree feeds two nodes' rings alike, one of them later and with snapshots between, and reads with watchers that move from one
 // to the other: what each got is the log without gap and repeat, but where it was told of a reset.
 func TestRingsAgree(t *testing.T) {
-	for seed := range uint64(200) {
+	for _, seed := range testenv.Seeds(t, 200) {
 		t.Run(fmt.Sprint("seed", seed), func(t *testing.T) { ringsAgree(t, rand.New(rand.NewPCG(seed, 1))) })
 	}
 }

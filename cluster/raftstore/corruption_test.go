@@ -18,6 +18,7 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/cluster/fault"
 	"github.com/fairlane-scheduler/fairlane/cluster/internal/checksum"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 )
 
 var sweepFaults = flag.Int("sweep.faults", 300, "faults for each log store and way of stopping")
@@ -63,7 +64,7 @@ func usedNode(t *testing.T, store string) *workload {
 	must(t, err)
 	t.Cleanup(func() { s.Close() })
 	must(t, checksum.WriteFile(filepath.Join(dir, ClusterFile), "1b4e28ba-2fa1-41d2-883f-0016d3cca427\nfairlane\n"))
-	w, err := newWorkload(s, dir, store, *faultSeed)
+	w, err := newWorkload(s, dir, store, testenv.Seed(t))
 	must(t, err)
 	must(t, w.run("vaaaasaaaasaaaatvaaaaacaaa"))
 	must(t, w.Log.DeleteRange(0, 0)) // clears the cache, and waits for a rotation
@@ -119,7 +120,7 @@ func TestCorruptionSweep(t *testing.T) {
 }
 
 func sweep(t *testing.T, w *workload, intact dirCopy, least model) {
-	rng, counts := rand.New(rand.NewPCG(*faultSeed, 2)), make(map[string]int)
+	rng, counts := rand.New(rand.NewPCG(testenv.Seed(t), 2)), make(map[string]int)
 	names := slices.Sorted(maps.Keys(intact))
 	for _, name := range slices.Clone(names) {
 		if strings.HasSuffix(name, ".db") { // They have many kinds of pages.
@@ -132,7 +133,7 @@ func sweep(t *testing.T, w *workload, intact dirCopy, least model) {
 		files[name], how = corrupt(rng, intact[name])
 		files.write(t, dir)
 		fail := func(format string, args ...any) {
-			t.Errorf("seed %d: %s: %s: %s", *faultSeed, name, how, fmt.Sprintf(format, args...))
+			t.Errorf("%s: %s: %s", name, how, fmt.Sprintf(format, args...))
 		}
 		_, verifyErr := Verify(dir, func(string, int64, int64) {})
 		if !maps.EqualFunc(copyOf(t, dir), files, bytes.Equal) {
@@ -171,7 +172,7 @@ func sweep(t *testing.T, w *workload, intact dirCopy, least model) {
 	if counts["detected"] < *sweepFaults/3 {
 		t.Error("too few faults had an effect")
 	}
-	t.Logf("seed %d: %d faults in %d files: %v", *faultSeed, *sweepFaults, len(intact), counts)
+	t.Logf("%d faults in %d files: %v", *sweepFaults, len(intact), counts)
 }
 
 // An entry that changes while the node runs stops the node when it is read.
@@ -297,7 +298,7 @@ func TestCorruptionInAnOlderLog(t *testing.T) {
 	must(t, os.Mkdir(filepath.Join(dir, walDirectory), 0o700))
 	s, err := openWithLibraries(dir, WAL)
 	must(t, err)
-	w, err := newWorkload(s, dir, WAL, *faultSeed)
+	w, err := newWorkload(s, dir, WAL, testenv.Seed(t))
 	must(t, err)
 	must(t, w.run("v"))
 	must(t, s.Log.StoreLog(&raft.Log{Index: 1, Term: 2, Data: []byte("pay 1000")}))

@@ -85,9 +85,9 @@ type crashTest struct {
 func forEachStore(t *testing.T, test func(c *crashTest)) {
 	for _, store := range []string{WAL, Bolt} {
 		t.Run(store, func(t *testing.T) {
-			c := &crashTest{t, store, memoryDir(t), rand.New(rand.NewPCG(*faultSeed, 1)), make(map[string]int)}
+			c := &crashTest{t, store, memoryDir(t), rand.New(rand.NewPCG(testenv.Seed(t), 1)), make(map[string]int)}
 			test(c)
-			t.Logf("seed %d: %v", *faultSeed, c.counts)
+			t.Log(c.counts)
 		})
 	}
 }
@@ -125,7 +125,7 @@ func (c *crashTest) record(from crashPoint, script string, libraries bool) (poin
 		testenv.Missing(c, "ptrace", "run it where a process may trace its children")
 	}
 	if err != nil {
-		c.Fatalf("seed %d: %v", *faultSeed, err)
+		c.Fatal(err)
 	}
 	return points
 }
@@ -139,7 +139,7 @@ func (c *crashTest) check(p crashPoint, history string) (started bool) {
 	}
 	must := func(doing string, err error) {
 		if err != nil {
-			c.Fatalf("seed %d: %s: %s: %v", *faultSeed, history, doing, err)
+			c.Fatalf("%s: %s: %v", history, doing, err)
 		}
 	}
 	c.counts["crashes"]++

@@ -2,7 +2,6 @@ package raftstore
 
 import (
 	"errors"
-	"flag"
 	"fmt"
 	"hash/crc32"
 	"io"
@@ -20,8 +19,6 @@ import (
 
 // testSegmentBytes makes the log rotate every few appends.
 const testSegmentBytes = 8 << 10
-
-var faultSeed = flag.Uint64("seed", 1, "seed of the crash and corruption tests")
 
 // memoryDir is a temporary directory in which syncs cost nothing, if the system has such a place.
 func memoryDir(t *testing.T) string {

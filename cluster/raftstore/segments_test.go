@@ -12,6 +12,8 @@ import (
 	walfs "github.com/hashicorp/raft-wal/fs"
 	"github.com/hashicorp/raft-wal/segment"
 	"github.com/hashicorp/raft-wal/types"
+
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 )
 
 // writeRandomLog appends, truncates and reopens a log, and returns its segments by name.
@@ -53,7 +55,7 @@ func writeRandomLog(t *testing.T, seed uint64, files types.VFS) map[string][]byt
 
 // TestSegmentsAreUnchanged: the files are those of raft-wal's own file system, so every version reads them.
 func TestSegmentsAreUnchanged(t *testing.T) {
-	for seed := range uint64(3) {
+	for _, seed := range testenv.Seeds(t, 3) {
 		got, want := writeRandomLog(t, seed, &segmentFiles{}), writeRandomLog(t, seed, walfs.New())
 		if len(got) != len(want) || len(want) < 3 {
 			t.Fatalf("seed %d: %d segments, want %d and at least 3", seed, len(got), len(want))

@@ -26,7 +26,7 @@ func attempts(s *Store, atMs int64, queue string, succeeded, failed int) {
 }
 
 func TestPointsMatchTheTransitions(t *testing.T) {
-	for seed := range uint64(20) {
+	for _, seed := range testenv.Seeds(t, 20) {
 		random, s, now := rand.New(rand.NewPCG(seed, 0)), New(startMs), int64(startMs)
 		var moves []fsm.Transition
 		pending := map[string]int64{}
@@ -67,7 +67,7 @@ func TestPointsMatchTheTransitions(t *testing.T) {
 }
 
 func TestPercentilesAreClose(t *testing.T) {
-	for seed := range uint64(100) {
+	for _, seed := range testenv.Seeds(t, 100) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		var h histogram
 		values := make([]int64, 200)

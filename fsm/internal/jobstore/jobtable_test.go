@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
@@ -215,7 +216,7 @@ func (d *drawnJobs) check(jobs *Table, want map[uint64]*logv1.JobRecord) {
 // TestJobTable: whatever is stored, with any value in any field, is read again, and a copy stays as it was while the table goes on. So a new field of
 // a job that is not encoded is noticed here.
 func TestJobTable(t *testing.T) {
-	for seed := range uint64(8) {
+	for _, seed := range testenv.Seeds(t, 8) {
 		store := &heapStore{}
 		d := &drawnJobs{t: t, rng: rand.New(rand.NewPCG(seed, 0)), jobs: NewTable(store), want: map[uint64]*logv1.JobRecord{}}
 		d.jobs.maxLoose = int(seed%3) * 10_000

@@ -83,7 +83,7 @@ test("ordinary values are written as JSON.stringify writes them", () => {
 });
 
 test("random values survive a round trip", () => {
-  const seed = Number(process.env["SEED"] ?? 1 + (Date.now() % 1e9));
+  const seed = Number(process.env["SEED"] ?? 1);
   let state = seed;
   const below = (n: number) => (state = (state * 48271) % 2147483647) % n;
   const pieces = [

@@ -1,4 +1,4 @@
-"""Every value arrives equal or is refused, over generated annotations. SEEDS sets the number of seeds."""
+"""Every value arrives equal or is refused, over generated annotations. SEED is the first seed, and SEEDS their number."""
 
 import collections
 import importlib
@@ -14,7 +14,7 @@ from shapes import Generator, same
 
 from fairlane import Client, InvalidArgument, NewJob, Run, ValueChangedWarning, Worker, task
 
-SEEDS = int(os.environ.get("SEEDS", 600))
+SEED, SEEDS = int(os.environ.get("SEED", 0)), int(os.environ.get("SEEDS", 600))
 
 
 def handlers(seed, shape):
@@ -75,7 +75,7 @@ class RoundTripTest(unittest.TestCase):
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")  # pydantic's, about values that were not validated
             warnings.simplefilter("error", ValueChangedWarning)
-            accepted = list(accepted_jobs(self, range(SEEDS), pydantic))[:300]
+            accepted = list(accepted_jobs(self, range(SEED, SEED + SEEDS), pydantic))[:300]
             tasks = [job.task for job, _, _ in accepted]
             with Client(*shared().endpoints) as client, Worker(client, "default:4", tasks):
                 for handle, (_, value, about) in zip(client.enqueue_many(job for job, _, _ in accepted), accepted, strict=True):

@@ -15,6 +15,8 @@ import (
 	"testing/iotest"
 	"unicode/utf16"
 	"unicode/utf8"
+
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 )
 
 func TestRead(t *testing.T) {
@@ -135,7 +137,7 @@ func save(random *rand.Rand, format string, records []map[string]string) []byte 
 
 // TestSavedForms reads 500 forms of each format, and then each with one corrupt byte.
 func TestSavedForms(t *testing.T) {
-	for seed := range uint64(2000) {
+	for _, seed := range testenv.Seeds(t, 2000) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		var want, got []map[string]string
 		for i := range 2 + random.IntN(4) {

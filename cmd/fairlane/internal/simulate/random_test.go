@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/fairlane-scheduler/fairlane/fsm"
+	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
@@ -101,15 +102,7 @@ func randomScene(t *testing.T, seed uint64) string {
 // TestRandomHistories: whatever happened, the replay gives the recorded digest; the simulation ends, breaks no invariant, agrees with the
 // machine about every slot, leaves no job behind that a free lane could take, and gives the same bytes again.
 func TestRandomHistories(t *testing.T) {
-	rounds := 60
-	if testing.Short() {
-		rounds = 15
-	}
-	seeds := []uint64{4936059951932590145} // No worker named "u" registers in this history.
-	for range rounds {
-		seeds = append(seeds, rand.Uint64())
-	}
-	for _, seed := range seeds {
+	for _, seed := range testenv.Seeds(t, testenv.Size(15, 60)) {
 		path := randomScene(t, seed)
 		for name, c := range map[string]Changes{
 			"none":    {},

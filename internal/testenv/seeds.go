@@ -1,0 +1,40 @@
+package testenv
+
+import (
+	"os"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+// failedSeeds lists, by the name of a top-level test, the seeds that once found a fault. Add a
+// seed here when it fails in the soak, so that CI runs it from then on.
+var failedSeeds = map[string][]uint64{
+	"TestRandomHistories": {4936059951932590145}, // in package simulate: no worker named "u" registers
+}
+
+// Seeds returns count consecutive seeds for a randomized test. They start at the environment
+// variable SEED, which the soak draws. Without it they start at 1, after the test's failedSeeds.
+func Seeds(t testing.TB, count int) (seeds []uint64) {
+	t.Helper()
+	first, err := strconv.ParseUint(os.Getenv("SEED"), 10, 64)
+	if os.Getenv("SEED") == "" {
+		name, _, _ := strings.Cut(t.Name(), "/")
+		first, seeds = 1, append(seeds, failedSeeds[name]...)
+	} else if err != nil {
+		t.Fatalf("SEED must be a whole number: %v", err)
+	}
+	t.Logf("%d seeds from %d; to start at seed N, set SEED=N", count, first)
+	for i := range uint64(count) {
+		seeds = append(seeds, first+i)
+	}
+	return seeds
+}
+
+// Seed returns the first of Seeds, for a test that is too slow to run more than one.
+func Seed(t testing.TB) uint64 {
+	t.Helper()
+	seed := Seeds(t, 1)[0]
+	t.Logf("seed %d", seed)
+	return seed
+}
