@@ -121,7 +121,7 @@ func (c *chaos) table(r *history.Result, took time.Duration) string {
 		row("of these, during membership changes", "%d (%d requests got no response)", c.changeKills.Load(), c.cutShort.Load())
 	}
 	if c.plan.Former > 0 {
-		row("of these, of a leader of "+lastRelease, "%d (%d of %d nodes run it)", c.formerKills.Load(), c.plan.Former, len(c.cluster.Nodes))
+		row("of these, of a leader of "+format7Release, "%d (%d of %d nodes run it)", c.formerKills.Load(), c.plan.Former, len(c.cluster.Nodes))
 	}
 	row("early elections", "%d", earlyElections(c.cluster))
 	if c.plan.Freezes > 0 {

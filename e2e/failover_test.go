@@ -72,7 +72,7 @@ func TestFailoverWithoutTimers(t *testing.T) {
 func TestFailoverBesideLastRelease(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	cluster := harness.Start(t, harness.Options{Binary: buildFormer(t, lastRelease), BinaryNodes: 1})
+	cluster := harness.Start(t, harness.Options{Binary: buildFormer(t, format7Release), BinaryNodes: 1})
 	if early := failOver(failoverContext(t), t, cluster, cluster.Nodes[1]); early != 0 {
 		t.Errorf("%d early elections without a majority for them", early)
 	}

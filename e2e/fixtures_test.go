@@ -30,6 +30,9 @@ var (
 
 const fixtureDeadline = 2 * time.Minute
 
+// The format versions that introduced API keys, and limits, dependencies and quotas.
+const keysFormat, flowFormat = 7, 8
+
 // fixtureParts name the two halves of a fixture's content: one is in its snapshot, and the other
 // is only in the log after the snapshot.
 var fixtureParts = []string{"snapshot", "log"}
@@ -54,7 +57,7 @@ type fixture struct {
 	cluster *harness.Cluster
 	node    *harness.Node
 	path    string // of the two files, without an extension
-	hasKeys bool
+	format  uint32 // the newest version that its release writes
 	record  fixtureRecord
 }
 
@@ -70,7 +73,7 @@ func prepareFixture(t *testing.T, commit, store string, now time.Time) *fixture 
 	t.Cleanup(cancel)
 	cluster.UseKey(fixtureSecret("admin"))
 	return &fixture{t: t, ctx: ctx, cluster: cluster, node: cluster.Nodes[0],
-		path: filepath.Join("testdata", commit+"-"+store), hasKeys: commit != firstRelease}
+		path: filepath.Join("testdata", commit+"-"+store), format: releases[commit]}
 }
 
 // fixtureSecret returns the secret of a key in the fixtures.
@@ -82,7 +85,7 @@ func fixtureSecret(name string) string {
 // respond as they did, enforce their keys, and finish their jobs.
 func TestReleasedDataOpens(t *testing.T) {
 	t.Parallel()
-	for _, commit := range []string{firstRelease, lastRelease} {
+	for commit := range releases {
 		for _, store := range logStores() {
 			t.Run(commit+"/"+store, func(t *testing.T) {
 				t.Parallel()
@@ -195,7 +198,7 @@ func compareRecorded(t *testing.T, path string, recorded, got any) {
 }
 
 func (f *fixture) checkKeys() {
-	if !f.hasKeys {
+	if f.format < keysFormat {
 		return
 	}
 	want := map[string]int{"": http.StatusUnauthorized}
@@ -223,6 +226,15 @@ func (f *fixture) checkWorkContinues() {
 		f.call(`QueueService/ResumeQueue {"name":"` + part + `_night"}`)
 		for _, kind := range []string{"picture", "second", "first", "triggered"} {
 			finished = append(finished, f.record.Jobs[part+"/"+kind])
+		}
+		if f.format >= flowFormat {
+			if id := f.enqueue(part, "limited", `"queue":"PART_flow","user":"PART_cy","options":{"unique":"PART"}`); id != f.record.Jobs[part+"/limited"] {
+				f.t.Errorf("the unique key in the %s returned job %d", part, id)
+			}
+			f.call(`LimitService/ResumeLimit {"name":"` + part + `_api"}`)
+			for _, kind := range []string{"limited", "member", "batch"} {
+				finished = append(finished, f.record.Jobs[part+"/"+kind])
+			}
 		}
 	}
 	worker, err := f.cluster.Register(f.ctx, "new", "*:1")

@@ -33,7 +33,7 @@ func (f *fixture) write(binary string) {
 	f.node.Binary = binary
 	f.check(f.cluster.Restart(f.ctx, f.node, harness.SnapshotEvery(1)))
 	await(f.ctx, f.t, "the format version rises", func() bool { return f.status().GetClusterRules() > 2 })
-	if f.hasKeys {
+	if f.format >= keysFormat {
 		f.putKey("admin", fairlanev1.Role_ROLE_ADMIN)
 		f.check(f.cluster.SetAuth(f.ctx, fairlanev1.Auth_AUTH_ON))
 	}
@@ -129,11 +129,24 @@ func (f *fixture) fill(part string) {
 	running := add("running", `"queue":"PART_work","limits":{"leaseMs":3600000}`)
 	f.record.Claims = append(f.record.Claims, fixtureClaim{running, worker.ID, f.claim(worker).GetFence()})
 
-	if f.hasKeys {
+	if f.format >= keysFormat {
 		f.putKey(part+"-valid", fairlanev1.Role_ROLE_OPERATOR)
 		f.putKey(part+"-revoked", fairlanev1.Role_ROLE_OPERATOR)
 		f.check(f.cluster.RevokeKey(f.ctx, part+"-revoked"))
 	}
+	if f.format < flowFormat {
+		return
+	}
+	call(`UserService/SetUser {"name":"PART_cy","settings":{"maxJobs":50,"weight":3}}`)
+	call(`QueueService/SetQueue {"name":"PART_flow","settings":{"mode":"QUEUE_MODE_SHARE"}}`)
+	call(`LimitService/SetLimit {"name":"PART_api","settings":{"numbers":{"maxRunning":2,"costRate":{"amount":900,"periodMs":60000}}}}`)
+	call(`LimitService/PauseLimit {"name":"PART_api"}`)
+	const flow = `"queue":"PART_flow","user":"PART_cy","options":`
+	batch := add("batch", flow+`{"open":true}`)
+	limited := add("limited", fmt.Sprintf(flow+`{"batch":%d,"limitedBy":["PART_api"],"cost":7,"unique":"PART"}`, batch))
+	add("member", fmt.Sprintf(flow+`{"batch":%d,"after":[%d]}`, batch, limited))
+	call(fmt.Sprintf(`DependencyService/SealBatch {"id":%d}`, batch))
+	call(fmt.Sprintf(`JobControlService/UpdateJob {"id":%d,"update":{"priority":4}}`, limited))
 }
 
 func (f *fixture) recordResponses() {
@@ -150,8 +163,11 @@ func (f *fixture) recordResponses() {
 		`ScheduleService/ListTicks {"name":"PART_books"}`,
 		`ScheduleService/GetCoordinator {"name":"PART_books"}`,
 	}
-	if f.hasKeys {
+	if f.format >= keysFormat {
 		calls = append(calls, `KeyService/ListKeys {}`)
+	}
+	if f.format >= flowFormat {
+		calls = append(calls, `LimitService/GetLimit {"name":"PART_api"}`, `UserService/ListUsers {}`)
 	}
 	for _, id := range f.record.Jobs {
 		calls = append(calls, fmt.Sprintf(`JobService/Get {"id":%d}`, id))
@@ -171,7 +187,7 @@ func (f *fixture) recordResponses() {
 func deleteVolatile(value any) {
 	switch value := value.(type) {
 	case map[string]any:
-		for _, name := range []string{"waitMs", "oldestWaitMs", "lastUsedMs"} {
+		for _, name := range []string{"waitMs", "oldestWaitMs", "lastUsedMs", "clockMs"} {
 			delete(value, name)
 		}
 		for _, field := range value {

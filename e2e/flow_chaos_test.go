@@ -145,7 +145,7 @@ func enqueueFlowJobs(ctx context.Context, t *testing.T, cluster *harness.Cluster
 func TestFlowControlDuringAnUpgrade(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	cluster := harness.Start(t, harness.Options{Binary: buildFormer(t, lastRelease), BinaryNodes: 1})
+	cluster := harness.Start(t, harness.Options{Binary: buildFormer(t, format7Release), BinaryNodes: 1})
 	binary, err := harness.Binary()
 	if err != nil {
 		t.Fatal(err)

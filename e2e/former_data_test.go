@@ -123,7 +123,7 @@ func (p formerProgram) look(ctx context.Context) map[string]string {
 func TestFormerDataOpen(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	for _, commit := range []string{firstRelease, lastRelease} {
+	for commit := range releases {
 		for _, store := range harness.LogStores {
 			for _, batches := range []int{100_000, 5} {
 				t.Run(fmt.Sprintf("%s/%s/snapshot every %d", commit, store, batches), func(t *testing.T) {

@@ -133,7 +133,7 @@ func TestJobControlDuringAnUpgrade(t *testing.T) {
 	testenv.Long(t)
 	testenv.Program(t, "python3", "install Python 3.10 or later")
 	t.Parallel()
-	cluster := harness.Start(t, harness.Options{Binary: buildFormer(t, lastRelease)})
+	cluster := harness.Start(t, harness.Options{Binary: buildFormer(t, format7Release)})
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
 	client := connect(t, cluster, harness.RoleClient)

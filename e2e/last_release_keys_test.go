@@ -17,7 +17,7 @@ func TestLastReleaseWithAPrefix(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	cluster := harness.Start(t, harness.Options{Nodes: 1})
-	old := example{t, cluster, buildFormer(t, lastRelease)}
+	old := example{t, cluster, buildFormer(t, format7Release)}
 	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 	defer cancel()
 	shop := secretOf(ctx, t, cluster, &fairlanev1.Key{Name: "shop", Roles: roles(asClient, asWorker), Prefix: "shop_", Quota: &fairlanev1.KeyQuota{MaxJobs: 5}})
@@ -44,7 +44,7 @@ func TestLastReleaseWithAPrefix(t *testing.T) {
 func TestPrefixDuringAnUpgrade(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	cluster := harness.Start(t, harness.Options{Binary: buildFormer(t, lastRelease)})
+	cluster := harness.Start(t, harness.Options{Binary: buildFormer(t, format7Release)})
 	binary, err := harness.Binary()
 	if err != nil {
 		t.Fatal(err)

@@ -28,7 +28,7 @@ func TestRollingUpgradeGuide(t *testing.T) {
 	for _, book := range runbooks(string(page)) {
 		sections[book.title] = book.commands
 	}
-	old := buildFormer(t, lastRelease)
+	old := buildFormer(t, format7Release)
 	o := operate(t, harness.Options{Binary: old})
 	current, err := harness.Binary()
 	o.must(err)

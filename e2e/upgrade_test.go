@@ -15,11 +15,15 @@ import (
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
-// The releases whose data and nodes this version must work with.
+// The releases that tests of a particular feature need.
 const (
-	firstRelease = "e439b8b" // rules 5
-	lastRelease  = "fc34218" // rules 7
+	firstRelease   = "e439b8b"
+	format7Release = "fc34218"
 )
+
+// releases maps each release whose data and nodes this version must work with to its newest format
+// version.
+var releases = map[string]uint32{firstRelease: 5, format7Release: 7, "246fb86": 8}
 
 // risenRules are those of this version.
 const risenRules = 8
@@ -29,9 +33,10 @@ const risenRules = 8
 func TestRollingUpgrade(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	t.Run(firstRelease, func(t *testing.T) { upgradeRolling(t, firstRelease, "") })
-	for _, store := range harness.LogStores {
-		t.Run(lastRelease+"/"+store, func(t *testing.T) { upgradeRolling(t, lastRelease, store) })
+	for commit := range releases {
+		for _, store := range harness.LogStores {
+			t.Run(commit+"/"+store, func(t *testing.T) { upgradeRolling(t, commit, store) })
+		}
 	}
 }
 
@@ -65,7 +70,7 @@ func upgradeRolling(t *testing.T, commit, store string) {
 		await(ctx, t, "the cluster takes jobs", func() bool { return jobs.count.Load() >= acknowledged+50 })
 		cluster.CheckDigests(t)
 		// With the last node the rules may have risen already.
-		if _, status, err := cluster.Leader(ctx); err != nil || step.node != 1 && status.GetClusterRules() >= risenRules {
+		if _, status, err := cluster.Leader(ctx); err != nil || step.node != 1 && status.GetClusterRules() > releases[commit] {
 			t.Errorf("rules %d in a mixed cluster: %v", status.GetClusterRules(), err)
 		}
 	}
@@ -119,7 +124,7 @@ func leadAndSnapshot(ctx context.Context, t *testing.T, cluster *harness.Cluster
 func TestRestoreDuringUpgrade(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	cluster := harness.Start(t, harness.Options{Keyless: "it tests a restore that replaces the keys", Binary: buildFormer(t, lastRelease)})
+	cluster := harness.Start(t, harness.Options{Keyless: "it tests a restore that replaces the keys", Binary: buildFormer(t, format7Release)})
 	ctx, cancel := context.WithTimeout(context.Background(), 3*time.Minute)
 	t.Cleanup(cancel)
 	file, upgraded := filepath.Join(t.TempDir(), "backup"), cluster.Nodes[2]

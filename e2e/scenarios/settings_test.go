@@ -179,7 +179,7 @@ func (w *settingsWorld) expand(t *testing.T, name string) string {
 		return value
 	}
 	if name == "port6" {
-		t.Skip("this machine has no IPv6 loopback address")
+		testenv.Missing(t, "an IPv6 loopback address", "enable IPv6")
 	}
 	file, form, copied := strings.Cut(name, "|")
 	if !copied {
