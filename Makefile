@@ -9,6 +9,7 @@ BUF_VERSION                   := 1.75.0
 PROTOC_GEN_GO_VERSION         := v1.36.12
 PROTOC_GEN_CONNECT_GO_VERSION := v1.21.1
 GOLANGCI_LINT_VERSION         := v2.12.2
+GOVULNCHECK_VERSION           := v1.11.0
 KUBE_TOOLS                    := kubernetes-helm=4.2 kubernetes-server=1.34 kubernetes-client=1.34 etcd docker-compose=5.5
 
 export PATH := $(BIN)/kube/bin:$(PATH)
@@ -17,9 +18,7 @@ LINT := $(BIN)/golangci-lint-$(GOLANGCI_LINT_VERSION)/golangci-lint
 # npm has buf as a program; without npm it is compiled.
 BUF  := $(if $(shell command -v npx),npx --yes @bufbuild/buf@$(BUF_VERSION),$(GO) run github.com/bufbuild/buf/cmd/buf@v$(BUF_VERSION))
 
-# Runs go test without its result cache, shows progress and failures, and lists the skipped tests.
-REPORT := $(GO) run ./internal/testenv/report
-TEST   := $(REPORT) $(GO) test -json -count=1 -shuffle=on
+TEST := GO=$(GO) .ci/gotest
 
 DEMO_FLAGS  ?=
 DEV_FLAGS   ?=
@@ -28,11 +27,13 @@ E2E_FLAGS   ?=
 SCENARIO_FLAGS ?=
 # Through a proxy, these scenarios depend on the machine's speed. PROXY_FLAGS= runs them too.
 PROXY_FLAGS ?= -skip 'TestScenarios/.*/(deadlines|frozen_leader|leader_cut_off)'
+VULN_DB     ?= https://vuln.go.dev
 BENCH       ?= .
 BENCH_FLAGS ?=
 
 .DEFAULT_GOAL := help
-.PHONY: help build test test-all test-rest test-processes test-compute race race-e2e sdk sdk-python sdk-js scenarios ui
+SOAK := soak-engine soak-sdk soak-ui soak-deploy
+.PHONY: help build test test-all soak $(SOAK) vulnerabilities sdk sdk-python sdk-js scenarios ui
 .PHONY: lint lint-new cross generate check-generate tools kube-tools zones demo dev release e2e scale bench gobench clean
 
 help: ## this list
@@ -56,42 +57,21 @@ release: build ## what users install, into bin/release: static programs, Debian 
 test: ## the short tests of every package; needs only Go
 	$(TEST) -short -p 4 -timeout 10m $(TEST_FLAGS) ./...
 
-test-all: test ## make test, then make test-rest
-	$(MAKE) --no-print-directory test-rest
+test-all: ## everything: .ci/run, make soak, and a check that no test was left out
+	.ci/run
+	$(MAKE) --no-print-directory soak
+	.ci/tiers
 
-# The tests of real processes mostly wait, so the tests that only compute run beside them at a
-# low priority.
-test-rest: ## long tests, the race detector, both log stores, failpoints, bench/, SDKs, dashboard, scenarios
-	$(MAKE) --no-print-directory race
-	nice -n 10 $(MAKE) --no-print-directory test-compute & \
-		$(MAKE) --no-print-directory test-processes; status=$$?; wait $$! && exit $$status
+soak: ## what CI leaves out, with new seeds; its parts are soak-engine, soak-sdk, soak-ui and soak-deploy
+	$(MAKE) --no-print-directory -k -j 1 $(SOAK)
 
-test-processes:
-	$(MAKE) --no-print-directory race-e2e
-	$(MAKE) --no-print-directory $(if $(filter output-sync,$(.FEATURES)),-j 3 --output-sync=target) sdk-python sdk-js ui
-	$(MAKE) --no-print-directory scenarios
+$(SOAK):
+	.ci/run $@
 
-# No test of these packages depends on real time. Those in PURE start no goroutines, so their random
-# tests run without the race detector, and with it only the tests that read a copy concurrently.
-PURE    := fsm scheduler calendar cmd/fairlane/internal/simulate
-COMPUTE := cluster/raftstore cluster/events cluster/archive
-# The servers of the e2e tests have failpoints too, so one build serves both.
-RACE    := -race -tags failpoint -vet=off
-
-test-compute:
-	$(TEST) $(RACE) -timeout 60m $(TEST_FLAGS) $(COMPUTE:%=./%)
-	$(TEST) $(RACE) -timeout 60m $(TEST_FLAGS) -run 'OfOneMoment|IsACopy' ./fsm ./scheduler
-	GOGC=400 $(TEST) -timeout 60m $(TEST_FLAGS) $(PURE:%=./%)
-
-# The longest packages start first.
-race: ## the long tests outside e2e/ and test-compute, with the race detector
-	$(TEST) $(RACE) -p 4 -timeout 40m $(TEST_FLAGS) ./cluster ./rpc ./client ./cmd/fairlane \
-		$$($(GO) list ./... | grep -v -e /e2e -e /testenv/report $(PURE:%=-e /%$$) $(COMPUTE:%=-e /%$$))
-	$(TEST) -timeout 10m $(TEST_FLAGS) -run 'TenThousand|NoJobWaits' ./cluster
-	$(REPORT) $(GO) test -C bench -json -count=1 -shuffle=on -race -timeout 10m $(TEST_FLAGS) ./...
-
-race-e2e: ## the e2e tests, with the race detector in the tests and in the servers
-	$(TEST) -race -vet=off -p 1 -timeout 40m $(TEST_FLAGS) $$($(GO) list ./e2e/... | grep -v /scenarios)
+vulnerabilities: ## govulncheck, if its database is reachable
+	@if curl -fsS -m 20 -o /dev/null $(VULN_DB)/index/db.json; \
+	then $(GO) run golang.org/x/vuln/cmd/govulncheck@$(GOVULNCHECK_VERSION) -db $(VULN_DB) ./...; \
+	else echo "NOT CHECKED: govulncheck cannot reach $(VULN_DB); set VULN_DB to a mirror"; fi
 
 sdk: sdk-python sdk-js ## types, style and tests of the packages for Python and TypeScript, then the scenarios
 	$(MAKE) --no-print-directory scenarios
@@ -104,10 +84,10 @@ sdk-js: build
 
 # The package for TypeScript must be built: make sdk-js does it.
 scenarios: ## what every SDK promises, played in Go, Python and TypeScript against real clusters while leaders die
-	$(REPORT) $(GO) test -json -count=1 -timeout 60m ./e2e/scenarios -languages go,python,js $(SCENARIO_FLAGS)
-	for proxy in nginx haproxy; do $(REPORT) $(GO) test -json -count=1 -timeout 60m ./e2e/scenarios -languages go,python,js \
+	$(TEST) -timeout 60m ./e2e/scenarios -languages go,python,js $(SCENARIO_FLAGS)
+	for proxy in nginx haproxy; do $(TEST) -timeout 60m ./e2e/scenarios -languages go,python,js \
 		-run TestScenarios -proxy $$proxy $(PROXY_FLAGS) || exit 1; done
-	$(REPORT) $(GO) test -json -count=1 ./cmd/fairlane -run TestEveryOption -sdks python,js
+	$(TEST) ./cmd/fairlane -run TestEveryOption -sdks python,js
 
 ui: build ## the web page: types, style, the built files, and its tests in Chromium
 	FAIRLANE_BINARY=$(BIN)/fairlane ui/ci

@@ -1,5 +1,5 @@
-// Package testenv decides whether a test can run here. Every skip goes through it, so that
-// `make test` can list what it skipped and how to run it, and so that CI skips nothing unnoticed.
+// Package testenv decides whether a test can run here, and gives it seeds and ports. Every skip
+// goes through it, so that each says how to run the test, and so that CI skips nothing unnoticed.
 package testenv
 
 import (
@@ -11,13 +11,12 @@ import (
 	"testing"
 )
 
-// skip prints the line that internal/testenv/report groups skipped tests by.
 func skip(t testing.TB, reason, remedy string) {
 	t.Helper()
 	t.Skipf("skipped: %s; to run it: %s", reason, remedy)
 }
 
-// Long skips a test under -short: it is left to `make test-all`.
+// Long skips a test under -short: it is left to the soak, unless .ci/run names it.
 func Long(t testing.TB) {
 	t.Helper()
 	if testing.Short() {
@@ -97,7 +96,7 @@ func FlagDefault(name string, short, full int) {
 }
 
 // WithoutRace skips a test that the race detector would falsify or slow down too much. The
-// Makefile must run it without the detector; `make test` does unless the test is long.
+// soak must run it without the detector; `make test` does unless the test is long.
 func WithoutRace(t testing.TB) {
 	t.Helper()
 	if Race {
