@@ -149,6 +149,7 @@ func splitScript(text string) ([]block, error) {
 //	reopen EPOCH NODE... [id= name= removed=A,B]  it is replaced by one that goes on in another epoch
 //	events on|off    prints the events of every batch; wakes on|off: what became ready, freed lanes, rescans
 //	outputs on|off   prints the jobs whose output or progress grew
+//	fold             prints equal consecutive results of a batch once, followed by xN, from here on
 //	rules N          the rules of the batches from here on; without this line the script runs once under each rules
 //	job N..., clocks, timers, queue Q, peek NAME LANE, totals, steps JOB..., attempts JOB, placed JOB..., decisions INDEX,
 //	schedule NAME..., schedules [prefix= group= after= limit=], ticks NAME [before= limit=] [count], waiting NAME, due NOW, sums, made JOB...,
@@ -169,7 +170,7 @@ type scriptRun struct {
 	bind               []binding
 	out                strings.Builder
 	showEvents, showWk bool
-	showOut            bool
+	showOut, fold      bool
 }
 
 // binding gives a name to the session in the answer at a position of the batch.
@@ -262,6 +263,8 @@ func (r *scriptRun) other(verb string, w words) {
 		r.reopen(w)
 	case "rules":
 		r.rules = uint32(mustUint(w.bare[0]))
+	case "fold":
+		r.fold = true
 	case "outputs":
 		r.showOut = w.has("on")
 	case "events":
@@ -329,11 +332,20 @@ func (r *scriptRun) apply(commands []*logv1.Command, timed string) {
 	if d := digest(r.t, r.m); d != digest(r.t, r.twin) || d != digest(r.t, half) {
 		r.t.Fatalf("index %d: the machine, its twin and the restored one differ", r.index)
 	}
+	equal := 1
 	for i, res := range out.Results {
 		if res.GetIndex() == 0 {
 			r.t.Fatalf("index %d: the answer at %d has no index", r.index, i)
 		}
-		r.printf("%s", describe(res, r.index))
+		switch text := describe(res, r.index); {
+		case r.fold && i+1 < len(out.Results) && text == describe(out.Results[i+1], r.index):
+			equal++
+		case equal > 1:
+			r.printf("%s x%d", text, equal)
+			equal = 1
+		default:
+			r.printf("%s", text)
+		}
 	}
 	for _, n := range r.bind {
 		if s := out.Results[n.at].GetSession(); s != nil {
