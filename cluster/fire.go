@@ -20,8 +20,6 @@ const (
 	// three times as late; 1,024 make the jobs of others wait six times as long, and save nothing.
 	fireDues   = 256
 	fireWeight = packCommands / 4
-	// timesPerWeight: so many times in a command cost what one command costs.
-	timesPerWeight = 16
 	// fireLook is the longest time between two looks at the clock: it may have been set forward.
 	fireLook = time.Second
 )
@@ -268,7 +266,12 @@ func (d *dueBook) answered(fire *logv1.Fire, result *logv1.FireResult) (some boo
 	return some
 }
 
-func weightOf(due *logv1.Due) int { return 1 + len(due.GetTimesMs())/timesPerWeight }
+// weightOf returns what one due schedule adds to the weight of a Fire.
+func weightOf(due *logv1.Due) int {
+	fire := &logv1.Fire{Dues: []*logv1.Due{due}}
+	weight, _, _, _ := fsm.Queueing(&logv1.Command{Op: &logv1.Command_Fire{Fire: fire}})
+	return weight
+}
 
 // mostGrids that the leader keeps read.
 const mostGrids = 32_768

@@ -31,8 +31,6 @@ const (
 	lazyBytes  = packBytes / 2
 	// maxLazyBytes of output wait on the leader; then callers are told to come back later. maxQueued bounds the commands.
 	maxLazyBytes = 16 << 20
-	// partsPerWeight: so many parts of output cost what one command costs.
-	partsPerWeight = 16
 	// busyRetry is what a caller is told when the queue is full.
 	busyRetry = 200 * time.Millisecond
 )
@@ -50,13 +48,14 @@ const (
 
 // pending is one caller's command on its way.
 type pending struct {
-	command *logv1.Command
-	bytes   int
-	weight  int
-	urgent  bool
-	lazy    bool
-	claim   *logv1.Claim // nil for other commands
-	since   time.Time    // of submit; lazy commands only
+	command  *logv1.Command
+	bytes    int
+	weight   int
+	urgent   bool
+	lazy     bool
+	addsJobs bool
+	claim    *logv1.Claim // nil for other commands
+	since    time.Time    // of submit; lazy commands only
 
 	// Guarded by leadership.mu from submit on.
 	where where
@@ -85,38 +84,8 @@ func newPending(command *logv1.Command) *pending {
 
 // describe a command as the queues see it. From now on it must not be changed.
 func (p *pending) describe(command *logv1.Command) {
-	p.command, p.bytes, p.weight = command, proto.Size(command), 1
-	switch op := command.GetOp().(type) {
-	case *logv1.Command_Heartbeat, *logv1.Command_Finish, *logv1.Command_Release, *logv1.Command_Cancel:
-		p.urgent = true
-	case *logv1.Command_Enqueue:
-		named := 0
-		for _, job := range op.Enqueue.GetJobs() {
-			named += len(job.GetLimits().GetAfter())
-		}
-		p.weight = max(1, len(op.Enqueue.GetJobs()), named*fsm.MaxJobsAtOnce/fsm.MaxAfterAtOnce)
-	case *logv1.Command_Claim:
-		p.claim = op.Claim
-	case *logv1.Command_Output:
-		p.lazy = true
-		p.weight = max(1, len(op.Output.GetParts())/partsPerWeight)
-	case *logv1.Command_CancelMany:
-		p.weight = max(1, len(op.CancelMany.GetJobs()))
-	case *logv1.Command_RetryMany:
-		p.weight = max(1, len(op.RetryMany.GetJobs()))
-	case *logv1.Command_UpdateMany:
-		p.weight = max(1, len(op.UpdateMany.GetJobs()))
-	case *logv1.Command_DeleteMany:
-		p.weight = max(1, len(op.DeleteMany.GetJobs()))
-	case *logv1.Command_BackfillSchedule:
-		p.weight = 1 + len(op.BackfillSchedule.GetTimesMs())/timesPerWeight
-	case *logv1.Command_Fire:
-		p.weight = 0
-		for _, due := range op.Fire.GetDues() {
-			p.weight += weightOf(due)
-		}
-		p.weight = max(1, p.weight)
-	}
+	p.command, p.bytes, p.claim = command, proto.Size(command), command.GetClaim()
+	p.weight, p.urgent, p.lazy, p.addsJobs = fsm.Queueing(command)
 }
 
 // queue of pending commands, first in first out. Abandoned ones are skipped when they come to the front.

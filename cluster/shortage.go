@@ -127,27 +127,15 @@ func (h *health) hasSpace(id string) bool {
 	return known && report.shortage == "" && time.Since(report.at) <= heardAge
 }
 
-// addsJobs reports whether a caller's command creates jobs. Everything else continues during a
-// shortage. That includes a Fire, since a delayed one would miss runs, and output, without which
-// running jobs could not finish.
-func addsJobs(c *logv1.Command) bool {
-	switch c.GetOp().(type) {
-	case *logv1.Command_Enqueue, *logv1.Command_Retry, *logv1.Command_RetryMany,
-		*logv1.Command_TriggerSchedule, *logv1.Command_BackfillSchedule:
-		return true
-	}
-	return false
-}
-
 // refuses reports whether a shortage keeps a command out of the log. A repeat passes, so that its
 // caller learns the outcome of the original.
-func refuses(m *fsm.Machine, p *pending) bool { return addsJobs(p.command) && !m.IsRepeat(p.command) }
+func refuses(m *fsm.Machine, p *pending) bool { return p.addsJobs && !m.IsRepeat(p.command) }
 
 // checkSpace returns the error for a command that arrives during a shortage, or nil. Packing checks
 // again, but it does not run while a batch waits for full disks. The caller holds mu.
 func (l *leadership) checkSpace(p *pending) (err error) {
 	refusal := l.node.refusal.Load()
-	if refusal == nil || !addsJobs(p.command) || slices.ContainsFunc(l.flying, p.mayRepeat) {
+	if refusal == nil || !p.addsJobs || slices.ContainsFunc(l.flying, p.mayRepeat) {
 		return nil
 	}
 	l.node.View(func(m *fsm.Machine) {
@@ -187,7 +175,7 @@ func (l *leadership) refuseUnlogged(b *batch, err error) {
 	l.mu.Lock()
 	l.node.View(func(m *fsm.Machine) {
 		for _, p := range b.pending {
-			if addsJobs(p.command) && !refuses(m, p) {
+			if p.addsJobs && !refuses(m, p) {
 				l.answer(p, answer{err: fmt.Errorf("%w: %w", ErrUnknownOutcome, err)})
 			}
 		}

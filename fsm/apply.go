@@ -83,22 +83,7 @@ func (m *Machine) turnTo(place int, c *logv1.Command) {
 }
 
 // isEarly commands run before the timers.
-func isEarly(c *logv1.Command) bool {
-	switch c.GetOp().(type) {
-	case *logv1.Command_Heartbeat, *logv1.Command_Output, *logv1.Command_Finish, *logv1.Command_Release:
-		return true
-	}
-	return false
-}
-
-// isRepeatable commands have an answer that is kept. The others may run twice: output says where it belongs.
-func isRepeatable(c *logv1.Command) bool {
-	switch c.GetOp().(type) {
-	case *logv1.Command_Heartbeat, *logv1.Command_Output:
-		return false
-	}
-	return c.GetRepeat() != nil
-}
+func isEarly(c *logv1.Command) bool { return rowOf(c).phase == early }
 
 // run answers one command, from the stored answers if it was answered before. A claim part is left for the last phase.
 func (m *Machine) run(c *logv1.Command) claimPart {
@@ -108,7 +93,7 @@ func (m *Machine) run(c *logv1.Command) claimPart {
 			return m.refused(refusal)
 		}
 	}
-	if !isRepeatable(c) {
+	if c.GetRepeat() == nil || rowOf(c).resend == rerun {
 		done := m.execute(c)
 		m.stamp(done.reply)
 		return done

@@ -13,6 +13,7 @@
 //
 // # Where to look
 //
+//	commands.go       the table of commands: format version, roles, phase, urgency and weight
 //	apply.go          the order in which a batch is run, and which function runs a command
 //	enqueue, claim, finish, cancel_retry, update, delete, lease, session, queue, settings, output,
 //	schedule_*, keys  one file for each family of commands
@@ -101,7 +102,8 @@
 //	   jobs, debouncing, dependencies and batches of jobs
 //
 // No other number stands in data that commit e439b8b or a later one wrote. Needs says which one a
-// command needs.
+// command needs: the version in its row in commands.go, or a later one if it sets a newer field. A
+// command has no default version. New code uses the names in rules.go instead of these numbers.
 //
 // # Failure
 //

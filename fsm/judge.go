@@ -100,23 +100,14 @@ var (
 	everybody = []logv1.Role{logv1.Role_ROLE_VIEWER, logv1.Role_ROLE_CLIENT, logv1.Role_ROLE_WORKER}
 )
 
+// rolesFor returns the roles in the command's row, unless its content or the format version makes
+// an exception.
 func (m *Machine) rolesFor(k *logv1.ApiKey, c *logv1.Command) []logv1.Role {
 	switch op := c.GetOp().(type) {
-	case *logv1.Command_OpenSession:
-		return anyMember
-	case *logv1.Command_Enqueue, *logv1.Command_Cancel, *logv1.Command_Retry, *logv1.Command_CancelMany, *logv1.Command_RetryMany,
-		*logv1.Command_UpdateJob, *logv1.Command_UpdateMany, *logv1.Command_DeleteJob, *logv1.Command_DeleteMany, *logv1.Command_SealBatch,
-		*logv1.Command_PutSchedule, *logv1.Command_DeleteSchedule, *logv1.Command_PauseSchedule, *logv1.Command_ResumeSchedule,
-		*logv1.Command_TriggerSchedule, *logv1.Command_BackfillSchedule:
-		return clients
-	case *logv1.Command_Register, *logv1.Command_Claim, *logv1.Command_Heartbeat, *logv1.Command_Finish, *logv1.Command_Release,
-		*logv1.Command_Output, *logv1.Command_Drain:
-		return workers
 	case *logv1.Command_Deregister:
-		if m.rules >= 8 { // a client ends its own session
-			return anyMember
+		if m.rules < formatFlow { // a client could not yet end its own session
+			return workers
 		}
-		return workers
 	case *logv1.Command_SetSettings:
 		if s := op.SetSettings.GetSettings(); s != nil && s.Auth != nil {
 			return admins
@@ -125,14 +116,12 @@ func (m *Machine) rolesFor(k *logv1.ApiKey, c *logv1.Command) []logv1.Role {
 		if p := op.PutKey; p.GetKey().GetName() == k.GetName() && len(p.GetKey().GetRoles()) == 0 && p.GetSecret().GetSession() && p.GetFormerExpiresMs() == 0 {
 			return everybody
 		}
-		return admins
 	case *logv1.Command_RevokeKey: // and takes it back
 		if r := op.RevokeKey; r.GetName() == k.GetName() && len(r.GetHash()) > 0 {
 			return everybody
 		}
-		return admins
 	}
-	return operators
+	return *rowOf(c).roles
 }
 
 // hasRole tells whether a key has one of the roles. Operators have those of clients, workers and viewers, and admins all.

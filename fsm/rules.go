@@ -11,6 +11,15 @@ import (
 // the log means never changes; see "Rules" in the comment of this package.
 const Rules = 8
 
+// The format versions, each named after one of its features. The package comment lists the rest.
+const (
+	formatBase      = 2
+	formatSchedules = 5
+	formatKinds     = 6
+	formatKeys      = 7
+	formatFlow      = 8
+)
+
 // KnownRules are the highest that this version applies, up to most; 0: there are none.
 func KnownRules(most uint32) uint32 {
 	switch {
@@ -29,60 +38,50 @@ func KnownRules(most uint32) uint32 {
 }
 
 // Needs is the lowest rules that know a command and all that it says.
-func Needs(c *logv1.Command) uint32 {
+func Needs(c *logv1.Command) uint32 { return max(rowOf(c).format, fieldsNeed(c)) }
+
+// fieldsNeed returns the format version that the fields of a command need, or 0. Only a command
+// that can carry a field newer than the command itself has a case.
+func fieldsNeed(c *logv1.Command) (format uint32) {
 	switch op := c.GetOp().(type) {
 	case *logv1.Command_Enqueue:
-		rules := uint32(2)
 		for _, n := range op.Enqueue.GetJobs() {
-			rules = max(rules, jobNeeds(n))
+			format = max(format, jobNeeds(n))
 		}
-		return rules
 	case *logv1.Command_PutSchedule:
-		return max(5, jobNeeds(op.PutSchedule.GetSchedule().GetTemplate()))
+		return jobNeeds(op.PutSchedule.GetSchedule().GetTemplate())
 	case *logv1.Command_SetQueue:
 		return max(modeNeeds(op.SetQueue.GetSettings().GetMode()), queueBounds.needs(op.SetQueue.GetSettings().ProtoReflect()))
-	case *logv1.Command_SetUser, *logv1.Command_SetLimit, *logv1.Command_DeleteLimit, *logv1.Command_PauseLimit, *logv1.Command_ResumeLimit:
-		return 8
-	case *logv1.Command_UpdateJob, *logv1.Command_UpdateMany, *logv1.Command_DeleteJob, *logv1.Command_DeleteMany, *logv1.Command_SealBatch:
-		return 8
 	case *logv1.Command_Retry:
 		if op.Retry.GetPayload() != nil {
-			return 8
+			return formatFlow
 		}
 	case *logv1.Command_Finish:
 		if f := op.Finish; f != nil && (f.Cost != nil || f.GetSnooze().GetLimit() != "") {
-			return 8
+			return formatFlow
 		}
 	case *logv1.Command_Register:
 		r := op.Register
 		reserves := func(l *logv1.Lane) bool { return l.GetReservedBytes() > 0 }
 		if r.GetMemoryBytes() > 0 || r.GetResources() != "" || r.GetWarm() > 0 || slices.ContainsFunc(r.GetLanes(), reserves) {
-			return 8
+			return formatFlow
 		}
 	case *logv1.Command_PutKey:
 		if k := op.PutKey.GetKey(); k.GetPrefix() != "" || k.GetQuota() != nil {
-			return 8
+			return formatFlow
 		}
-		return 7
-	case *logv1.Command_RevokeKey, *logv1.Command_UseKeys, *logv1.Command_Note:
-		return 7
 	case *logv1.Command_SetSettings:
 		s := op.SetSettings.GetSettings().ProtoReflect()
 		return max(modeNeeds(op.SetSettings.GetSettings().GetDefaultMode()), firstSettingBounds.needs(s), laterSettingBounds.needs(s))
 	case *logv1.Command_NameCluster:
 		if op.NameCluster.GetReservePercent() != 0 {
-			return 8
+			return formatFlow
 		}
 		if op.NameCluster.GetAuth() != 0 {
-			return 7
+			return formatKeys
 		}
-		return 5
-	case *logv1.Command_DeleteSchedule, *logv1.Command_PauseSchedule, *logv1.Command_ResumeSchedule,
-		*logv1.Command_TriggerSchedule, *logv1.Command_BackfillSchedule, *logv1.Command_Fire,
-		*logv1.Command_SetClock, *logv1.Command_ForgetNode:
-		return 5
 	}
-	return 2
+	return format
 }
 
 func modeNeeds(mode logv1.Mode) uint32 {
