@@ -22,6 +22,7 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	"github.com/fairlane-scheduler/fairlane/rpc/access"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/gate"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
@@ -323,7 +324,7 @@ func badCalls(t *testing.T, method protoreflect.MethodDescriptor, good goodCall)
 	if err := protojson.Unmarshal([]byte(good.body), request); err != nil {
 		t.Fatalf("%s: %v", method.FullName(), err)
 	}
-	most := cmp.Or(methods()[pathOf(method)].maxBytes, maxMessageBytes)
+	most := cmp.Or(methods()[pathOf(method)].MaxBytes, gate.MaxMessageBytes)
 	out := []badCall{
 		{"empty JSON", asJSON, nil, 400, rpcerr.Malformed, ""},
 		{"broken JSON", asJSON, []byte(good.body[:len(good.body)-1] + `,`), 400, rpcerr.Malformed, ""},

@@ -18,6 +18,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/cluster"
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/gate"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
@@ -127,7 +128,7 @@ func TestSlowReader(t *testing.T) {
 	t.Parallel()
 	ended := make(chan error, 1)
 	handler := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		out := newStreamWriter(w, 50*time.Millisecond)
+		out := gate.NewStreamWriter(w, 50*time.Millisecond)
 		for {
 			if _, err := out.Write(make([]byte, 64<<10)); err != nil {
 				ended <- err
@@ -184,7 +185,7 @@ func TestBadWork(t *testing.T) {
 		return out
 	}
 	large := &v1.WorkCall{Id: 1, Call: &v1.WorkCall_Finish{Finish: &v1.FinishRequest{
-		Fence: 1, Outcome: &v1.FinishRequest_Success{Success: &v1.Success{Result: make([]byte, maxMessageBytes)}},
+		Fence: 1, Outcome: &v1.FinishRequest_Success{Success: &v1.Success{Result: make([]byte, gate.MaxMessageBytes)}},
 	}}}
 	for name, c := range map[string]struct {
 		messages []*v1.WorkRequest

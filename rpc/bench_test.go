@@ -14,6 +14,7 @@ import (
 
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/codec"
 )
 
 // BenchmarkUnary is the path of one call through the handler, the log of a single node and back, without a socket: what matters here are the
@@ -103,7 +104,7 @@ func benchmarkWork(b *testing.B, atLeader bool) {
 		}
 	}
 	fill(ahead)
-	s, err := fairlanev1connect.NewWorkerServiceClient(h2c(b), entry.url, connect.WithCodec(binaryCodec{})).Work(ctx)
+	s, err := fairlanev1connect.NewWorkerServiceClient(h2c(b), entry.url, connect.WithCodec(codec.Binary{})).Work(ctx)
 	if err != nil {
 		b.Fatal(err)
 	}

@@ -22,6 +22,8 @@ import (
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/access"
 	"github.com/fairlane-scheduler/fairlane/rpc/internal/auth"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/codec"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/gate"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
@@ -128,13 +130,13 @@ func (c *call[Req, Resp]) handler(s *server, options ...connect.HandlerOption) h
 var plainCodecs = map[string]interface {
 	connect.Codec
 	MarshalAppend(dst []byte, message any) ([]byte, error)
-}{"application/proto": binaryCodec{}, "application/json": jsonCodec{"json"}}
+}{"application/proto": codec.Binary{}, "application/json": codec.JSON{Subtype: "json"}}
 
 // isPlain tells whether a request for a logged call is one that the leader gets by the thousand: a message, and no header that asks for
 // more. The gate has looked at those that every request may have.
 func isPlain(r *http.Request) bool {
 	kind, shown := r.Header["Content-Type"], r.Header["Authorization"]
-	return r.Method == http.MethodPost && len(kind) == 1 && plainCodecs[kind[0]] != nil && r.Header[strictHeader] == nil &&
+	return r.Method == http.MethodPost && len(kind) == 1 && plainCodecs[kind[0]] != nil && r.Header[gate.StrictHeader] == nil &&
 		r.Header[forwardedHeader] == nil && (len(shown) == 0 || strings.HasPrefix(shown[0], "Bearer "))
 }
 
@@ -154,17 +156,17 @@ func keepBody(body *bytes.Buffer) {
 // servePlain answers as Connect would, with half of the work.
 func (c *call[Req, Resp]) servePlain(s *server, w http.ResponseWriter, r *http.Request) {
 	kind := r.Header["Content-Type"]
-	codec := plainCodecs[kind[0]]
-	resp, err := c.plain(s, r, codec)
+	format := plainCodecs[kind[0]]
+	resp, err := c.plain(s, r, format)
 	err = s.failure(err)
-	s.refusals.count(r.Header, resp, err)
+	s.refusals.Count(r.Header, resp, err)
 	if err != nil {
 		_ = s.writer.Write(w, r, err)
 		return
 	}
 	body := bodies.Get().(*bytes.Buffer)
 	defer keepBody(body)
-	out, err := codec.MarshalAppend(body.AvailableBuffer(), resp)
+	out, err := format.MarshalAppend(body.AvailableBuffer(), resp)
 	if err != nil {
 		_ = s.writer.Write(w, r, s.internal("writing a response", err))
 		return
@@ -174,7 +176,7 @@ func (c *call[Req, Resp]) servePlain(s *server, w http.ResponseWriter, r *http.R
 }
 
 // plain reads a request and runs it.
-func (c *call[Req, Resp]) plain(s *server, r *http.Request, codec connect.Codec) (resp *Resp, err error) {
+func (c *call[Req, Resp]) plain(s *server, r *http.Request, format connect.Codec) (resp *Resp, err error) {
 	ctx := r.Context()
 	defer func() {
 		if cause := recover(); cause != nil {
@@ -196,10 +198,10 @@ func (c *call[Req, Resp]) plain(s *server, r *http.Request, codec connect.Codec)
 	}
 	req := new(Req)
 	message := any(req).(proto.Message)
-	_ = codec.Unmarshal(body.Bytes(), message) // an error is left in the message
-	keepBody(body)                             // the call may wait for long
-	if why, found := unreadable(message); found {
-		return nil, decodeError(why, methodName(c.path()))
+	_ = format.Unmarshal(body.Bytes(), message) // an error is left in the message
+	keepBody(body)                              // the call may wait for long
+	if why, found := codec.Unreadable(message); found {
+		return nil, codec.DecodeError(why, codec.MethodName(c.path()))
 	}
 	if waitOf(req) <= 0 {
 		resp, err = c.serve(ctx, s, req)
@@ -494,4 +496,15 @@ func (s *server) propose(ctx context.Context, command *logv1.Command, about ...s
 		err = refused(command, result, about...)
 	}
 	return result, err
+}
+
+// maxProxiedWait limits a long poll that came through a proxy, so that the response arrives before
+// the usual timeout of 60 s even after a wait for a leader.
+const maxProxiedWait = 50 * time.Second
+
+// limitWait applies maxProxiedWait to a request message.
+func limitWait(ctx context.Context, request any) {
+	if waitOf(request) > maxProxiedWait && gate.Proxied(ctx) {
+		setWait(request, maxProxiedWait)
+	}
 }

@@ -15,6 +15,7 @@ import (
 
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/codec"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
@@ -76,7 +77,7 @@ func TestPlainCalls(t *testing.T) {
 	}
 	answer := func(lead leadership, r request) (*httptest.ResponseRecorder, bool) {
 		s := &server{lead: lead, log: hclog.NewNullLogger()}
-		options := []connect.HandlerOption{connect.WithCompression("gzip", nil, nil), connect.WithCodec(binaryCodec{}), connect.WithCodec(jsonCodec{"json"}),
+		options := []connect.HandlerOption{connect.WithCompression("gzip", nil, nil), connect.WithCodec(codec.Binary{}), connect.WithCodec(codec.JSON{Subtype: "json"}),
 			connect.WithInterceptors(checks{}), connect.WithRecover(s.recovered)}
 		s.writer = connect.NewErrorWriter(options...)
 		sent := httptest.NewRequest(http.MethodPost, "/", strings.NewReader(r.body))

@@ -19,6 +19,7 @@ import (
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/access"
 	"github.com/fairlane-scheduler/fairlane/rpc/explain"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/convert"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
@@ -113,7 +114,7 @@ func totalsAnswer(t fsm.Totals, queues []*logv1.Queue) *v1.Totals {
 func (s *server) getSettings(_ context.Context, _ *v1.GetSettingsRequest) (*v1.GetSettingsResponse, error) {
 	out := &v1.GetSettingsResponse{}
 	s.node.View(func(m *fsm.Machine) {
-		out.Settings = settingsAnswer(m.Settings())
+		out.Settings = convert.SettingsAnswer(m.Settings())
 		out.Index = m.AppliedIndex()
 	})
 	return out, nil
@@ -133,7 +134,7 @@ func checkSetSettings(r *v1.SetSettingsRequest) error {
 
 // setSettings on this node, which leads. Who sets auth needs the right to manage keys: with it off, anybody could make one.
 func (s *server) setSettings(ctx context.Context, r *v1.SetSettingsRequest) (*v1.SetSettingsResponse, error) {
-	settings := settingsFrom(r.GetSettings())
+	settings := convert.SettingsFrom(r.GetSettings())
 	if caller := access.From(ctx); settings.Auth != nil && caller != nil && caller.Roles&access.Admins == 0 {
 		values := []string{"method", "SetSettings with auth", "role", access.Admin.String()}
 		if caller.Roles != access.Nobody {
@@ -145,7 +146,7 @@ func (s *server) setSettings(ctx context.Context, r *v1.SetSettingsRequest) (*v1
 	if err != nil {
 		return nil, err
 	}
-	out := &v1.SetSettingsResponse{Settings: settingsAnswer(result.GetSettings().GetSettings()), Position: positionOf(result)}
+	out := &v1.SetSettingsResponse{Settings: convert.SettingsAnswer(result.GetSettings().GetSettings()), Position: convert.PositionOf(result)}
 	if settings.GetAuth() == logv1.Auth_AUTH_ON && !s.hasAdminKey() {
 		out.Warnings = append(out.Warnings, "no API key has the admin role: until you create one, manage keys on a node's machine through the socket admin.sock in its data directory")
 	}

@@ -11,6 +11,7 @@ import (
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/access"
 	"github.com/fairlane-scheduler/fairlane/rpc/explain"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/convert"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
@@ -134,16 +135,16 @@ func (s *server) getCoordinator(ctx context.Context, r *v1.GetCoordinatorRequest
 		return nil, rpcerr.New(rpcerr.UnknownCoordinator, "coordinator", r.GetName())
 	}
 	if running != nil {
-		out.Coordinator.Running = jobSummary(running)
+		out.Coordinator.Running = convert.JobSummary(running)
 	}
 	for _, job := range line {
-		out.Coordinator.Line = append(out.Coordinator.Line, jobSummary(job))
+		out.Coordinator.Line = append(out.Coordinator.Line, convert.JobSummary(job))
 	}
 	out = show(ctx, s, out)
 	out.Coordinator.Line = out.Coordinator.Line[:fitting(out.Coordinator.Line, sizeInJSON)]
 	in := make(explain.Zones)
 	for _, view := range members {
-		out.Coordinator.Members = append(out.Coordinator.Members, listedStatus(view, in))
+		out.Coordinator.Members = append(out.Coordinator.Members, convert.ListedStatus(view, in))
 	}
 	return out, nil
 }

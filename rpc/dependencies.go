@@ -9,16 +9,17 @@ import (
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/access"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/convert"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
 func sealBatchCommand(r *v1.SealBatchRequest) *logv1.Command {
-	return &logv1.Command{Repeat: repeatFrom(r.GetRepeat()), Op: &logv1.Command_SealBatch{SealBatch: &logv1.SealBatch{Job: r.GetId()}}}
+	return &logv1.Command{Repeat: convert.RepeatFrom(r.GetRepeat()), Op: &logv1.Command_SealBatch{SealBatch: &logv1.SealBatch{Job: r.GetId()}}}
 }
 
 func sealBatchResponse(_ *v1.SealBatchRequest, result *logv1.Result) (*v1.SealBatchResponse, error) {
 	u := result.GetUpdate()
-	return &v1.SealBatchResponse{Sealed: u.GetChanged(), State: v1.JobState(u.GetState()), Position: positionOf(result)}, nil
+	return &v1.SealBatchResponse{Sealed: u.GetChanged(), State: v1.JobState(u.GetState()), Position: convert.PositionOf(result)}, nil
 }
 
 func checkListPrerequisites(r *v1.ListPrerequisitesRequest) error {
@@ -42,7 +43,7 @@ func (s *server) listPrerequisites(ctx context.Context, r *v1.ListPrerequisitesR
 	out := &v1.ListPrerequisitesResponse{}
 	limit, bytes := cmp.Or(int(r.GetLimit()), usualPage), 0
 	add := func(one *logv1.Job) bool {
-		listed := jobSummary(one)
+		listed := convert.JobSummary(one)
 		if !seesAll && !ownJob(ctx, one) { // before it is measured: the page's length tells nothing of what is hidden
 			listed = access.Redacted(caller, listed)
 		} else if r.GetResults() {
@@ -60,17 +61,4 @@ func (s *server) listPrerequisites(ctx context.Context, r *v1.ListPrerequisitesR
 		out.Index = m.AppliedIndex()
 	})
 	return out, nil
-}
-
-func prerequisitesAnswer(job *logv1.Job) *v1.Prerequisites {
-	p := job.GetPrerequisites()
-	if p == nil {
-		return nil
-	}
-	return &v1.Prerequisites{
-		Total: fsm.TotalOf(p), Unfinished: p.GetUnfinished(),
-		Succeeded: p.GetSucceeded(), Failed: p.GetFailed(), TimedOut: p.GetTimedOut(), Cancelled: p.GetCancelled(),
-		IsBatch: p.GetIsBatch(), Open: p.GetOpen(), SealByMs: fsm.SealBy(job), Blocked: fsm.IsBlocked(job),
-		Cause: p.GetCause(), Source: p.GetSource(),
-	}
 }

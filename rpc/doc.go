@@ -2,8 +2,10 @@
 //
 // # The way of a call
 //
-// A call passes the guard (who calls, and whether he may: internal/auth), the gate (its HTTP method, content type and size: gate.go), the codec (unknown JSON fields and broken
-// messages become errors with a code: codec.go) and the check of its fields. Then it is answered in one of the ways of
+// A call passes the guard (who calls, and with which roles: internal/auth), the gate (its HTTP
+// method, content type and size: internal/gate), the codec (unknown JSON fields and broken messages
+// become errors with a code: internal/codec, checks.go) and the validation of its fields
+// (fields.go). Then it is answered in one of the ways of
 // call.go. Most calls become a command of the log: the leader proposes it; any other node sends the call, not the command,
 // to the leader, once. The response is made of the stored result alone, and messages are marshalled deterministically, so a
 // repeated call gets the same bytes from whichever node leads then.
@@ -11,7 +13,10 @@
 // A worker's stream (work.go) carries the calls of workers, many at a time, by the same descriptors as the single calls.
 //
 // The other streams are made from this node's own state (events.go, output.go; sse.go for plain HTTP). Each message has a time
-// in which it must leave (stream.go), and each watch waits for a signal, never the node for a watch.
+// in which it must leave (internal/gate), and each watch waits for a signal, never the node for a watch.
+//
+// Package internal/convert translates between the API's messages and the log's, and
+// internal/metrics serves /metrics.
 //
 // A new node asks to become a member, and the leader admits it, in join.go.
 //

@@ -17,6 +17,7 @@ import (
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/access"
 	"github.com/fairlane-scheduler/fairlane/rpc/explain"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/convert"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
@@ -239,7 +240,7 @@ func (s *server) repeatJob(r *v1.WatchJobRequest, last *v1.WatchJobResponse) *v1
 		return nil
 	}
 	if last == nil { // the client resumed, and nothing has changed
-		return &v1.WatchJobResponse{Job: jobSummary(job), EventId: r.GetAfter()}
+		return &v1.WatchJobResponse{Job: convert.JobSummary(job), EventId: r.GetAfter()}
 	}
 	known := proto.CloneOf(last.GetJob())
 	known.Payload = nil
@@ -311,9 +312,9 @@ func (s *server) followJob(ctx context.Context, r *v1.WatchJobRequest, out sink[
 		}
 		final := isFinal(v1.JobState(job.GetState()))
 		if (news || final) && (!proto.Equal(job, last) || reset) {
-			answer := jobSummary(job)
+			answer := convert.JobSummary(job)
 			if last == nil || final {
-				answer = jobAnswer(job)
+				answer = convert.JobAnswer(job)
 			}
 			message := show(ctx, s, &v1.WatchJobResponse{Job: answer, EventId: at.String(), Reset_: reset})
 			if !message.GetJob().GetRedacted() || reset || !proto.Equal(message.GetJob(), told) { // when somebody else's job makes progress is not told
@@ -389,7 +390,7 @@ func (s *server) watchQueue(ctx context.Context, r *v1.WatchQueueRequest, stream
 		}
 		if view.Version != sent {
 			sent = view.Version
-			queue := queueStatusAnswer(view.QueueStatus)
+			queue := convert.QueueStatusAnswer(view.QueueStatus)
 			if !access.From(ctx).SeesAll() {
 				s.node.View(func(m *fsm.Machine) { queue.Own = ownCounts(ctx, m, r.GetName()) })
 				s.countKinds(ctx, queue)
@@ -402,4 +403,13 @@ func (s *server) watchQueue(ctx context.Context, r *v1.WatchQueueRequest, stream
 			return s.failure(err)
 		}
 	}
+}
+
+// watch a topic in this node's own state once the node has caught up: else what happened long ago would come as news.
+func (s *server) watch(ctx context.Context, name events.Topic, kind events.WatchKind) (*events.Watch, error) {
+	if err := s.caughtUp(ctx); err != nil {
+		return nil, err
+	}
+	w, err := s.node.Watch(name, kind)
+	return w, s.failure(err)
 }

@@ -15,6 +15,7 @@ import (
 
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/gate"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
@@ -119,7 +120,7 @@ func TestUnreadResponseTimesOut(t *testing.T) {
 			}
 		}
 	})
-	url := serve(t, &gate{next: endless, methods: methods(), bodyTime: time.Minute, writeTime: 50 * time.Millisecond})
+	url := serve(t, &gate.Gate{Next: endless, Methods: methods(), BodyTime: time.Minute, WriteTime: 50 * time.Millisecond})
 	conn, err := net.Dial("tcp", url[len("http://"):])
 	if err != nil {
 		t.Fatal(err)

@@ -21,14 +21,16 @@ import (
 
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/codec"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/gate"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
 // shortGate is a gate at which a body or a message may take 100 ms.
-func shortGate(next http.Handler) *gate {
-	return &gate{
-		next: next, methods: methods(), writer: connect.NewErrorWriter(), node: "n",
-		bodyTime: 100 * time.Millisecond, writeTime: 100 * time.Millisecond,
+func shortGate(next http.Handler) *gate.Gate {
+	return &gate.Gate{
+		Next: next, Methods: methods(), Writer: connect.NewErrorWriter(), Node: "n",
+		BodyTime: 100 * time.Millisecond, WriteTime: 100 * time.Millisecond,
 	}
 }
 
@@ -38,7 +40,7 @@ func TestBodyThatDoesNotCome(t *testing.T) {
 	handler := connect.NewUnaryHandlerSimple(path, func(context.Context, *v1.GetRequest) (*v1.GetResponse, error) {
 		t.Error("the handler ran")
 		return &v1.GetResponse{}, nil
-	}, connect.WithCodec(jsonCodec{"json"}))
+	}, connect.WithCodec(codec.JSON{Subtype: "json"}))
 	conn, err := net.Dial("tcp", strings.TrimPrefix(serve(t, shortGate(handler)), "http://"))
 	if err != nil {
 		t.Fatal(err)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/rpc/access"
 	"github.com/fairlane-scheduler/fairlane/rpc/internal/auth"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/gate"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
@@ -27,7 +28,7 @@ const (
 
 // addStandardServices puts gRPC's health and reflection services behind the gate. Like /readyz,
 // health needs no API key. Reflection accepts any key.
-func (s *server) addStandardServices(g *gate, rights map[string]auth.Right) {
+func (s *server) addStandardServices(g *gate.Gate, rights map[string]auth.Right) {
 	services := []string{grpchealth.HealthV1ServiceName}
 	for _, row := range api {
 		if p, ok := row.route.(procedure); ok {
@@ -37,25 +38,25 @@ func (s *server) addStandardServices(g *gate, rights map[string]auth.Right) {
 	slices.Sort(services)
 	services = slices.Compact(services)
 
-	handlers, own := map[string]http.Handler{}, g.next
-	add := func(path string, handler http.Handler, roles access.Role, m method) {
-		if m.streams {
+	handlers, own := map[string]http.Handler{}, g.Next
+	add := func(path string, handler http.Handler, roles access.Role, m gate.Method) {
+		if m.Streams {
 			handler = s.limitStreams(handler)
 		}
-		m.maxBytes, m.waits = maxStandardBytes, m.streams
-		handlers[path], g.methods[path], rights[path] = handler, m, auth.Right{Roles: roles}
+		m.MaxBytes, m.Waits = maxStandardBytes, m.Streams
+		handlers[path], g.Methods[path], rights[path] = handler, m, auth.Right{Roles: roles}
 	}
 	options := connect.WithHandlerOptions(connect.WithReadMaxBytes(maxStandardBytes), connect.WithCompression("gzip", nil, nil), connect.WithRecover(s.recovered))
 	path, handler := grpchealth.NewHandler(healthChecker{s, services}, options)
-	add(path+"Check", handler, access.Everybody, method{})
-	add(path+"Watch", handler, access.Everybody, method{streams: true})
+	add(path+"Check", handler, access.Everybody, gate.Method{})
+	add(path+"Watch", handler, access.Everybody, gate.Method{Streams: true})
 	reflector := grpcreflect.NewStaticReflector(services...)
 	path, handler = grpcreflect.NewHandlerV1(reflector, options)
-	add(path+"ServerReflectionInfo", handler, access.Readers, method{streams: true, sends: true})
+	add(path+"ServerReflectionInfo", handler, access.Readers, gate.Method{Streams: true, Sends: true})
 	path, handler = grpcreflect.NewHandlerV1Alpha(reflector, options)
-	add(path+"ServerReflectionInfo", handler, access.Readers, method{streams: true, sends: true})
+	add(path+"ServerReflectionInfo", handler, access.Readers, gate.Method{Streams: true, Sends: true})
 
-	g.next = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	g.Next = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if handler := handlers[r.URL.Path]; handler != nil {
 			handler.ServeHTTP(w, r)
 			return
@@ -86,7 +87,7 @@ func (s *server) limitStreams(next http.Handler) http.Handler {
 				cancel()
 			case <-ctx.Done():
 			}
-			stopReading(ctx)
+			gate.StopReading(ctx)
 		}()
 		w.Header().Set("X-Accel-Buffering", "no")
 		next.ServeHTTP(w, r.WithContext(ctx))

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/gate"
 )
 
 func grpcClient(t *testing.T) *http.Client {
@@ -79,7 +80,7 @@ func TestAnUnknownGRPCStreamIsRefusedWhileOpen(t *testing.T) {
 	node := startNode(t)
 	body, open := io.Pipe()
 	defer open.Close()
-	ctx, cancel := context.WithTimeout(t.Context(), maxBodyTime*9/10)
+	ctx, cancel := context.WithTimeout(t.Context(), gate.MaxBodyTime*9/10)
 	defer cancel()
 	r, _ := http.NewRequestWithContext(ctx, http.MethodPost, node.url+"/other.Service/Stream", body)
 	r.Header.Set("Content-Type", "application/grpc")

@@ -20,6 +20,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
 	"github.com/fairlane-scheduler/fairlane/rpc/access"
 	"github.com/fairlane-scheduler/fairlane/rpc/internal/auth"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/codec"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
@@ -131,7 +132,7 @@ func TestModes(t *testing.T) {
 		{"half a key", "Bearer " + ana[:20], enqueuePath, may, bad, bad},
 	} {
 		for mode, want := range map[logv1.Auth]string{logv1.Auth_AUTH_OFF: c.off, logv1.Auth_AUTH_WARN: c.warn, logv1.Auth_AUTH_ON: c.on} {
-			t.Run(fmt.Sprintf("%s %s %s", mode, c.who, methodName(c.path)), func(t *testing.T) {
+			t.Run(fmt.Sprintf("%s %s %s", mode, c.who, codec.MethodName(c.path)), func(t *testing.T) {
 				node.setAuth(t, mode)
 				var header []string
 				if c.authorization != "" {
@@ -536,7 +537,7 @@ func TestPageNeedsNoKey(t *testing.T) {
 func TestWaitingCallsTakeNoTurn(t *testing.T) {
 	served := methods()
 	for path, waits := range map[string]bool{enqueuePath: false, "/fairlane.v1.WorkerService/Claim": true, "/fairlane.v1.JobService/Wait": true, "/fairlane.v1.WorkerService/Work": true} {
-		if served[path].waits != waits {
+		if served[path].Waits != waits {
 			t.Errorf("%s: waits %v", path, !waits)
 		}
 	}

@@ -12,16 +12,24 @@ import (
 
 	"connectrpc.com/connect"
 	"github.com/hashicorp/go-hclog"
-	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/fairlane-scheduler/fairlane/cluster"
 	"github.com/fairlane-scheduler/fairlane/cluster/certs"
 	"github.com/fairlane-scheduler/fairlane/rpc/access"
 	"github.com/fairlane-scheduler/fairlane/rpc/failures"
 	"github.com/fairlane-scheduler/fairlane/rpc/internal/auth"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/codec"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/gate"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/metrics"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 	"github.com/fairlane-scheduler/fairlane/ui"
 )
+
+// usualWriteTime is how long one message of a stream may take to leave. A connection that takes longer is ended: nobody reads it.
+const usualWriteTime = 20 * time.Second
+
+// maxDeclaredBytes is Connect's own limit. It is above ours, because its error carries no code.
+const maxDeclaredBytes = 1 << 30
 
 // Config of the handler.
 type Config struct {
@@ -68,8 +76,8 @@ type server struct {
 	failures    *failures.Counts
 	nodes       knownNodes
 	leaderWaits leaderWaits
-	metrics     prometheus.Gatherer
-	refusals    refusals
+	metrics     *metrics.Scraper
+	refusals    metrics.Refusals
 	quotas      knownQuotas
 	incidents   atomic.Uint64
 	streams     atomic.Int64 // of workers, open here
@@ -88,24 +96,27 @@ func NewHandler(node *cluster.Node, cfg Config) (handler http.Handler, release f
 	s.writeTime = cmp.Or(cfg.WriteTime, usualWriteTime)
 	s.idleTick = cmp.Or(cfg.idleTick, usualIdleTick)
 	s.keepalive = cmp.Or(cfg.keepalive, defaultKeepalive)
-	s.refusals = newRefusals()
+	s.refusals = metrics.NewRefusals()
 	options := []connect.HandlerOption{
 		connect.WithReadMaxBytes(maxDeclaredBytes),
 		// No compression in either direction: that of answers costs more than all else in a call, and that of requests
 		// would have to be bounded a second time.
 		connect.WithCompression("gzip", nil, nil),
-		connect.WithCodec(binaryCodec{}),
-		connect.WithCodec(jsonCodec{"json"}),
-		connect.WithCodec(jsonCodec{"json; charset=utf-8"}),
+		connect.WithCodec(codec.Binary{}),
+		connect.WithCodec(codec.JSON{Subtype: "json"}),
+		connect.WithCodec(codec.JSON{Subtype: "json; charset=utf-8"}),
 		connect.WithInterceptors(s.refusals, checks{}, shows{s}),
 		connect.WithRecover(s.recovered),
 	}
 	s.writer = connect.NewErrorWriter(options...)
-	s.metrics = newMetrics(node, cfg.Certs, &s.streams)
-	gate := &gate{next: s.procedures(options...), methods: methods(), writer: s.writer, node: node.ID(), bodyTime: maxBodyTime, writeTime: s.writeTime,
-		refusals: s.refusals}
+	s.metrics = &metrics.Scraper{
+		Node: node, Refusals: s.refusals, Gatherer: metrics.NewGatherer(node, cfg.Certs, &s.streams),
+		QueueLoads: s.queueLoads, Alerts: s.alerts, SeenLimits: seenLimits,
+	}
+	front := &gate.Gate{Next: s.procedures(options...), Methods: methods(), Writer: s.writer, Node: node.ID(), BodyTime: gate.MaxBodyTime, WriteTime: s.writeTime,
+		Refusals: s.refusals}
 	mux := http.NewServeMux()
-	mux.Handle("/", gate)
+	mux.Handle("/", front)
 	for _, row := range api {
 		if p, ok := row.route.(plain); ok {
 			mux.HandleFunc(p.pattern, func(w http.ResponseWriter, r *http.Request) {
@@ -116,7 +127,7 @@ func NewHandler(node *cluster.Node, cfg Config) (handler http.Handler, release f
 		}
 	}
 	known := rights()
-	s.addStandardServices(gate, known)
+	s.addStandardServices(front, known)
 	if cfg.Dev != nil {
 		for _, path := range []string{"/v1/dev", "/v1/dev/example", "/v1/dev/kill"} {
 			known[path] = auth.Right{Roles: access.Operators}
@@ -140,8 +151,8 @@ func NewHandler(node *cluster.Node, cfg Config) (handler http.Handler, release f
 	follower.Go(func() { node.WatchDisks(ctx, s.askShortage) })
 	handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		// Nearly every request; the pattern "/" would find the same. Only CONNECT has no path, and fits no pattern.
-		if _, known := gate.methods[r.URL.Path]; known || r.URL.Path == "" {
-			gate.ServeHTTP(w, r)
+		if _, known := front.Methods[r.URL.Path]; known || r.URL.Path == "" {
+			front.ServeHTTP(w, r)
 			return
 		}
 		mux.ServeHTTP(w, r)
@@ -153,7 +164,7 @@ func NewHandler(node *cluster.Node, cfg Config) (handler http.Handler, release f
 		return r.URL.Path // CONNECT has none
 	}
 	guard := &auth.Guard{
-		Next: handler, PathOf: pathOf, Gate: gate, Node: node.ID(), Certs: cfg.Certs, Rights: known, Keys: s.keys, Keyless: s.keyless,
+		Next: handler, PathOf: pathOf, Gate: front, Node: node.ID(), Certs: cfg.Certs, Rights: known, Keys: s.keys, Keyless: s.keyless,
 		Pages: auth.NewPages(addressesOf(node), cfg.AllowedHosts, cfg.AllowedOrigins, indexHeader, leaderHeader), Cookie: s.cookieName, Site: ui.New(),
 	}
 	return guard.Pages.Share(guard), func() {

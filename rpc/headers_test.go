@@ -13,13 +13,14 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/codec"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
 // TestEveryErrorIsLabelled: each error of the table has its reason and code in the headers, in gRPC and at the end of a stream in the trailing metadata. An
 // error of another node has them too, when this one passes it on.
 func TestEveryErrorIsLabelled(t *testing.T) {
-	options := []connect.HandlerOption{connect.WithInterceptors(checks{}), connect.WithCodec(jsonCodec{"json"})}
+	options := []connect.HandlerOption{connect.WithInterceptors(checks{}), connect.WithCodec(codec.JSON{Subtype: "json"})}
 	serve := func(refuse func(context.Context, rpcerr.Reason) error) *httptest.Server {
 		mux := http.NewServeMux()
 		mux.Handle("/once", connect.NewUnaryHandlerSimple("/once", func(ctx context.Context, r *v1.GetRequest) (*v1.GetResponse, error) {

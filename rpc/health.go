@@ -81,3 +81,5 @@ func writeJSON(w http.ResponseWriter, code int, value any) {
 	w.WriteHeader(code)
 	_ = json.NewEncoder(w).Encode(value) // the caller has left: nobody to tell
 }
+
+func (s *server) scrape(w http.ResponseWriter, r *http.Request) { s.metrics.ServeHTTP(w, r) }

@@ -137,7 +137,7 @@ func TestNothingOfOthers(t *testing.T) {
 				if random.IntN(2) == 0 {
 					as = withKey(of.workerKey)
 				}
-				if name := nameOf(row.route); !methods()[row.route.path()].streams && !strings.Contains(name, " ") {
+				if name := nameOf(row.route); !methods()[row.route.path()].Streams && !strings.Contains(name, " ") {
 					w.send(t, as, name, of.request(name))
 				}
 			}

@@ -8,6 +8,7 @@ import (
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/access"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/convert"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
@@ -50,7 +51,7 @@ func checkUpdateJob(r *v1.UpdateJobRequest) error {
 
 func updateJobCommand(r *v1.UpdateJobRequest) *logv1.Command {
 	update := &logv1.UpdateJob{Job: r.GetId(), Update: updateFrom(r.GetUpdate())}
-	return &logv1.Command{Repeat: repeatFrom(r.GetRepeat()), Op: &logv1.Command_UpdateJob{UpdateJob: update}}
+	return &logv1.Command{Repeat: convert.RepeatFrom(r.GetRepeat()), Op: &logv1.Command_UpdateJob{UpdateJob: update}}
 }
 
 func aboutUpdate(r *v1.UpdateJobRequest) []string { return aboutUpdated(r.GetId()) }
@@ -62,7 +63,7 @@ func aboutUpdated(id uint64) []string {
 func updateJobResponse(_ *v1.UpdateJobRequest, result *logv1.Result) (*v1.UpdateJobResponse, error) {
 	u := result.GetUpdate()
 	return &v1.UpdateJobResponse{
-		Changed: u.GetChanged(), State: v1.JobState(u.GetState()), Priority: u.GetPriority(), DueMs: u.GetDueMs(), Position: positionOf(result),
+		Changed: u.GetChanged(), State: v1.JobState(u.GetState()), Priority: u.GetPriority(), DueMs: u.GetDueMs(), Position: convert.PositionOf(result),
 	}, nil
 }
 
@@ -114,17 +115,17 @@ func retryWithPayloadCommand(r *v1.RetryWithPayloadRequest) *logv1.Command {
 	if text, ok := r.GetPayload().(*v1.RetryWithPayloadRequest_Json); ok {
 		payload.Data, payload.IsJson = []byte(text.Json), true
 	}
-	return &logv1.Command{Repeat: repeatFrom(r.GetRepeat()), Op: &logv1.Command_Retry{Retry: &logv1.Retry{Job: r.GetId(), Payload: payload}}}
+	return &logv1.Command{Repeat: convert.RepeatFrom(r.GetRepeat()), Op: &logv1.Command_Retry{Retry: &logv1.Retry{Job: r.GetId(), Payload: payload}}}
 }
 
 func aboutRetryWithPayload(r *v1.RetryWithPayloadRequest) []string { return aboutRetried(r.GetId()) }
 
 func retryWithPayloadResponse(_ *v1.RetryWithPayloadRequest, result *logv1.Result) (*v1.RetryWithPayloadResponse, error) {
-	return &v1.RetryWithPayloadResponse{Id: result.GetRetry().GetJob(), Position: positionOf(result)}, nil
+	return &v1.RetryWithPayloadResponse{Id: result.GetRetry().GetJob(), Position: convert.PositionOf(result)}, nil
 }
 
 func deleteJobCommand(r *v1.DeleteJobRequest) *logv1.Command {
-	return &logv1.Command{Repeat: repeatFrom(r.GetRepeat()), Op: &logv1.Command_DeleteJob{DeleteJob: &logv1.DeleteJob{Job: r.GetId()}}}
+	return &logv1.Command{Repeat: convert.RepeatFrom(r.GetRepeat()), Op: &logv1.Command_DeleteJob{DeleteJob: &logv1.DeleteJob{Job: r.GetId()}}}
 }
 
 func aboutDelete(r *v1.DeleteJobRequest) []string { return aboutDeleted(r.GetId()) }
@@ -134,7 +135,7 @@ func aboutDeleted(id uint64) []string {
 }
 
 func deleteJobResponse(_ *v1.DeleteJobRequest, result *logv1.Result) (*v1.DeleteJobResponse, error) {
-	return &v1.DeleteJobResponse{Position: positionOf(result)}, nil
+	return &v1.DeleteJobResponse{Position: convert.PositionOf(result)}, nil
 }
 
 func checkDeleteMany(r *v1.DeleteManyRequest) error { return checkMany(r, "deleted", canDelete) }

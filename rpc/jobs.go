@@ -16,6 +16,7 @@ import (
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/access"
 	"github.com/fairlane-scheduler/fairlane/rpc/explain"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/convert"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
@@ -45,8 +46,8 @@ func checkEnqueue(r *v1.EnqueueRequest) error {
 }
 
 func enqueueCommand(r *v1.EnqueueRequest) *logv1.Command {
-	jobs := []*logv1.NewJob{newJobFrom(r.GetJob())}
-	return &logv1.Command{Repeat: repeatFrom(r.GetRepeat()), Op: &logv1.Command_Enqueue{Enqueue: &logv1.Enqueue{Jobs: jobs}}}
+	jobs := []*logv1.NewJob{convert.NewJobFrom(r.GetJob())}
+	return &logv1.Command{Repeat: convert.RepeatFrom(r.GetRepeat()), Op: &logv1.Command_Enqueue{Enqueue: &logv1.Enqueue{Jobs: jobs}}}
 }
 
 func aboutEnqueue(r *v1.EnqueueRequest) []string { return aboutNewJob(r.GetJob()) }
@@ -61,7 +62,7 @@ func enqueueResponse(r *v1.EnqueueRequest, result *logv1.Result) (*v1.EnqueueRes
 	if outcome.GetRefusal() != nil {
 		return nil, rpcerr.Refused(outcome.GetRefusal(), aboutEnqueue(r)...)
 	}
-	return &v1.EnqueueResponse{Id: outcome.GetJob(), Deduplicated: outcome.GetDeduplicated(), Position: positionOf(result)}, nil
+	return &v1.EnqueueResponse{Id: outcome.GetJob(), Deduplicated: outcome.GetDeduplicated(), Position: convert.PositionOf(result)}, nil
 }
 
 func checkEnqueueMany(r *v1.EnqueueManyRequest) error {
@@ -88,15 +89,15 @@ func checkEnqueueMany(r *v1.EnqueueManyRequest) error {
 func enqueueManyCommand(r *v1.EnqueueManyRequest) *logv1.Command {
 	jobs := make([]*logv1.NewJob, len(r.GetJobs()))
 	for i, job := range r.GetJobs() {
-		jobs[i] = newJobFrom(job)
+		jobs[i] = convert.NewJobFrom(job)
 	}
 	enqueue := &logv1.Enqueue{Jobs: jobs, AllOrNothing: r.GetAllOrNothing()}
-	return &logv1.Command{Repeat: repeatFrom(r.GetRepeat()), Op: &logv1.Command_Enqueue{Enqueue: enqueue}}
+	return &logv1.Command{Repeat: convert.RepeatFrom(r.GetRepeat()), Op: &logv1.Command_Enqueue{Enqueue: enqueue}}
 }
 
 func enqueueManyResponse(r *v1.EnqueueManyRequest, result *logv1.Result) (*v1.EnqueueManyResponse, error) {
 	outcomes := result.GetEnqueue().GetOutcomes()
-	out := &v1.EnqueueManyResponse{Results: make([]*v1.EnqueueOutcome, len(outcomes)), Position: positionOf(result)}
+	out := &v1.EnqueueManyResponse{Results: make([]*v1.EnqueueOutcome, len(outcomes)), Position: convert.PositionOf(result)}
 	wrong := slices.IndexFunc(outcomes, func(o *logv1.EnqueueOutcome) bool {
 		return o.GetRefusal() != nil && o.GetRefusal().GetReason() != logv1.Reason_REASON_NOT_ALL
 	})
@@ -134,18 +135,18 @@ func checkJobChange[R jobChange](r R) error {
 }
 
 func cancelCommand(r *v1.CancelRequest) *logv1.Command {
-	return &logv1.Command{Repeat: repeatFrom(r.GetRepeat()), Op: &logv1.Command_Cancel{Cancel: &logv1.Cancel{Job: r.GetId()}}}
+	return &logv1.Command{Repeat: convert.RepeatFrom(r.GetRepeat()), Op: &logv1.Command_Cancel{Cancel: &logv1.Cancel{Job: r.GetId()}}}
 }
 
 func aboutCancel(r *v1.CancelRequest) []string { return []string{"job", number(r.GetId())} }
 
 func cancelResponse(_ *v1.CancelRequest, result *logv1.Result) (*v1.CancelResponse, error) {
 	cancel := result.GetCancel()
-	return &v1.CancelResponse{Cancelled: cancel.GetCancelled(), State: v1.JobState(cancel.GetState()), Position: positionOf(result)}, nil
+	return &v1.CancelResponse{Cancelled: cancel.GetCancelled(), State: v1.JobState(cancel.GetState()), Position: convert.PositionOf(result)}, nil
 }
 
 func retryCommand(r *v1.RetryRequest) *logv1.Command {
-	return &logv1.Command{Repeat: repeatFrom(r.GetRepeat()), Op: &logv1.Command_Retry{Retry: &logv1.Retry{Job: r.GetId()}}}
+	return &logv1.Command{Repeat: convert.RepeatFrom(r.GetRepeat()), Op: &logv1.Command_Retry{Retry: &logv1.Retry{Job: r.GetId()}}}
 }
 
 func aboutRetry(r *v1.RetryRequest) []string { return aboutRetried(r.GetId()) }
@@ -155,7 +156,7 @@ func aboutRetried(id uint64) []string {
 }
 
 func retryResponse(_ *v1.RetryRequest, result *logv1.Result) (*v1.RetryResponse, error) {
-	return &v1.RetryResponse{Id: result.GetRetry().GetJob(), Position: positionOf(result)}, nil
+	return &v1.RetryResponse{Id: result.GetRetry().GetJob(), Position: convert.PositionOf(result)}, nil
 }
 
 var getJob = fresh(checkJobID, (*server).getJob, (*peer).Get)
@@ -165,7 +166,7 @@ func (s *server) getJob(ctx context.Context, r *v1.GetRequest) (*v1.GetResponse,
 	if job == nil {
 		return nil, rpcerr.New(rpcerr.UnknownJob, "job", number(r.GetId()))
 	}
-	return &v1.GetResponse{Job: jobAnswer(job), Index: index}, nil
+	return &v1.GetResponse{Job: convert.JobAnswer(job), Index: index}, nil
 }
 
 // readJob from this node's own state; nil when there is none. Records are never changed, so it is used outside the lock.
@@ -225,7 +226,7 @@ func (s *server) waitHere(ctx context.Context, r *v1.WaitRequest) (*v1.WaitRespo
 		case job == nil:
 			return nil, rpcerr.New(rpcerr.UnknownJob, "job", number(r.GetId()))
 		default:
-			answer = &v1.WaitResponse{Job: jobAnswer(job), Index: index}
+			answer = &v1.WaitResponse{Job: convert.JobAnswer(job), Index: index}
 		}
 	}
 	return answer, nil
@@ -249,7 +250,7 @@ func searchesHidden(f *fsm.JobFilter) bool {
 }
 
 func (s *server) listJobs(ctx context.Context, r *v1.ListRequest) (*v1.ListResponse, error) {
-	filter := filterFrom(r.GetFilter())
+	filter := convert.FilterFrom(r.GetFilter())
 	filter.Before, filter.Limit, filter.MaxLooked = fsm.JobID(r.GetBeforeId()), cmp.Or(int(r.GetLimit()), usualPage), int(r.GetMaxLooked())
 	if searchesHidden(&filter) {
 		filter.Visible = visibleTo(ctx)
@@ -264,7 +265,7 @@ func (s *server) listJobs(ctx context.Context, r *v1.ListRequest) (*v1.ListRespo
 		reasons = insight.Reasons()
 	}
 	for _, job := range page.Jobs {
-		listed := jobSummary(job)
+		listed := convert.JobSummary(job)
 		listed.Line = insight.Line(job)
 		if reasons != nil {
 			listed.WaitReason, _ = explain.Brief(reasons.Of(fsm.JobID(job.GetId())))

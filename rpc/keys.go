@@ -15,6 +15,7 @@ import (
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/access"
 	"github.com/fairlane-scheduler/fairlane/rpc/explain"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/convert"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
@@ -109,7 +110,7 @@ func (s *server) putKey(ctx context.Context, r *v1.PutKeyRequest) (*v1.PutKeyRes
 			return nil, rpcerr.Refused(result.GetRefusal(), "key", key.GetName())
 		}
 		return &v1.PutKeyResponse{
-			Key: s.keyAnswer(result.GetKey().GetKey()), Secret: secret, Created: result.GetKey().GetCreated(), Position: positionOf(result),
+			Key: s.keyAnswer(result.GetKey().GetKey()), Secret: secret, Created: result.GetKey().GetCreated(), Position: convert.PositionOf(result),
 			Warnings: keyWarnings(r.GetKey()),
 		}, nil
 	}
@@ -189,7 +190,7 @@ func (s *server) rotateKey(ctx context.Context, r *v1.RotateKeyRequest) (*v1.Rot
 	if err != nil {
 		return nil, err
 	}
-	return &v1.RotateKeyResponse{Key: s.keyAnswer(result.GetKey().GetKey()), Secret: secret, Position: positionOf(result)}, nil
+	return &v1.RotateKeyResponse{Key: s.keyAnswer(result.GetKey().GetKey()), Secret: secret, Position: convert.PositionOf(result)}, nil
 }
 
 func checkRevokeKey(r *v1.RevokeKeyRequest) error {
@@ -203,7 +204,7 @@ func revokeKeyCommand(r *v1.RevokeKeyRequest) *logv1.Command {
 }
 
 func revokeKeyResponse(_ *v1.RevokeKeyRequest, result *logv1.Result) (*v1.RevokeKeyResponse, error) {
-	return &v1.RevokeKeyResponse{Position: positionOf(result)}, nil
+	return &v1.RevokeKeyResponse{Position: convert.PositionOf(result)}, nil
 }
 
 func checkListKeys(r *v1.ListKeysRequest) error {

@@ -21,6 +21,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/codec"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
@@ -73,7 +74,7 @@ func forwarding(t *testing.T, wait time.Duration) (*follower, *server, fairlanev
 	lead := &follower{}
 	s := &server{lead: lead, log: hclog.NewNullLogger(), leaderWait: wait, retryPause: usualRetryPause, peers: newPeers(nil, nil)}
 	t.Cleanup(s.peers.close)
-	served := httptest.NewServer(s.procedures(connect.WithCodec(binaryCodec{})))
+	served := httptest.NewServer(s.procedures(connect.WithCodec(codec.Binary{})))
 	t.Cleanup(served.Close)
 	return lead, s, fairlanev1connect.NewJobServiceClient(served.Client(), served.URL)
 }

@@ -11,6 +11,7 @@ import (
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/access"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/convert"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
@@ -53,7 +54,7 @@ func setLimitCommand(r *v1.SetLimitRequest) *logv1.Command {
 }
 
 func setLimitResponse(_ *v1.SetLimitRequest, result *logv1.Result) (*v1.SetLimitResponse, error) {
-	return &v1.SetLimitResponse{Settings: recoded[v1.LimitSettings](result.GetLimit()), Position: positionOf(result)}, nil
+	return &v1.SetLimitResponse{Settings: recoded[v1.LimitSettings](result.GetLimit()), Position: convert.PositionOf(result)}, nil
 }
 
 func pauseLimitCommand(r *v1.PauseLimitRequest) *logv1.Command {
@@ -62,7 +63,7 @@ func pauseLimitCommand(r *v1.PauseLimitRequest) *logv1.Command {
 }
 
 func pauseLimitResponse(_ *v1.PauseLimitRequest, result *logv1.Result) (*v1.PauseLimitResponse, error) {
-	return &v1.PauseLimitResponse{Position: positionOf(result)}, nil
+	return &v1.PauseLimitResponse{Position: convert.PositionOf(result)}, nil
 }
 
 func resumeLimitCommand(r *v1.ResumeLimitRequest) *logv1.Command {
@@ -71,7 +72,7 @@ func resumeLimitCommand(r *v1.ResumeLimitRequest) *logv1.Command {
 }
 
 func resumeLimitResponse(_ *v1.ResumeLimitRequest, result *logv1.Result) (*v1.ResumeLimitResponse, error) {
-	return &v1.ResumeLimitResponse{Position: positionOf(result)}, nil
+	return &v1.ResumeLimitResponse{Position: convert.PositionOf(result)}, nil
 }
 
 func deleteLimitCommand(r *v1.DeleteLimitRequest) *logv1.Command {
@@ -80,7 +81,7 @@ func deleteLimitCommand(r *v1.DeleteLimitRequest) *logv1.Command {
 }
 
 func deleteLimitResponse(_ *v1.DeleteLimitRequest, result *logv1.Result) (*v1.DeleteLimitResponse, error) {
-	return &v1.DeleteLimitResponse{Position: positionOf(result)}, nil
+	return &v1.DeleteLimitResponse{Position: convert.PositionOf(result)}, nil
 }
 
 // seenLimits returns the filter for the names of the limits that exist for the caller.

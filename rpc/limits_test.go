@@ -15,6 +15,7 @@ import (
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/convert"
 )
 
 // slowRate does not refill a unit during a test.
@@ -259,8 +260,8 @@ func TestAffinityShorthand(t *testing.T) {
 	t.Parallel()
 	nested := &v1.NewJob{Kind: "k", Options: &v1.JobOptions{Affinity: proto.String("sdxl")}}
 	short := &v1.NewJob{Kind: "k", Affinity: "sdxl"}
-	if err := checkEnqueue(&v1.EnqueueRequest{Job: short}); err != nil || !proto.Equal(newJobFrom(short), newJobFrom(nested)) {
-		t.Errorf("the shorthand gives %v, %v", newJobFrom(short), err)
+	if err := checkEnqueue(&v1.EnqueueRequest{Job: short}); err != nil || !proto.Equal(convert.NewJobFrom(short), convert.NewJobFrom(nested)) {
+		t.Errorf("the shorthand gives %v, %v", convert.NewJobFrom(short), err)
 	}
 	nested.Affinity = "flux"
 	if err := checkEnqueue(&v1.EnqueueRequest{Job: nested}); err == nil || !strings.Contains(err.Error(), "options.affinity") {

@@ -11,6 +11,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/internal/compat"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/convert"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
@@ -46,7 +47,7 @@ type manyStep struct {
 
 // jobFilter of a call: jobs of the caller, in states that can be changed, unless the call names some of them.
 func (c *manyCall) jobFilter(ctx context.Context) fsm.JobFilter {
-	filter := filterFrom(c.GetFilter())
+	filter := convert.FilterFrom(c.GetFilter())
 	if len(filter.States) == 0 {
 		for _, state := range c.from {
 			filter.States = append(filter.States, logv1.State(state))
@@ -81,7 +82,7 @@ func (s *server) changeMany(ctx context.Context, c manyCall) (manyStep, error) {
 	if err != nil {
 		return manyStep{}, err
 	}
-	step.outcomes, step.position = result.GetMany().GetOutcomes(), positionOf(result)
+	step.outcomes, step.position = result.GetMany().GetOutcomes(), convert.PositionOf(result)
 	if done := len(step.outcomes); 0 < done && done < len(ids) { // the machine left the rest for the next step
 		step.matched, step.next = uint64(done), ids[done-1]
 	}

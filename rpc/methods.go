@@ -14,6 +14,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
 	"github.com/fairlane-scheduler/fairlane/rpc/access"
 	"github.com/fairlane-scheduler/fairlane/rpc/internal/auth"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/gate"
 )
 
 // role that a trusted caller's certificate must have at least (see access.Caller): what everybody may do as long as no key is needed. Without TLS nobody
@@ -233,27 +234,17 @@ func pathOf(m protoreflect.MethodDescriptor) string {
 	return "/" + string(m.Parent().FullName()) + "/" + string(m.Name())
 }
 
-// method is how a procedure is called.
-type method struct {
-	get     bool // with GET too
-	streams bool // it answers with a stream
-	sends   bool // the caller sends one too
-	waits   bool // it may wait for more than the log
-	// maxBytes of the request.
-	maxBytes int64
-}
-
 // methods of the protos, by path.
-func methods() map[string]method {
-	out := make(map[string]method)
+func methods() map[string]gate.Method {
+	out := make(map[string]gate.Method)
 	for _, row := range api {
 		if p, ok := row.route.(procedure); ok {
 			d := p.described()
 			options, _ := d.Options().(*descriptorpb.MethodOptions)
-			out[p.path()] = method{
-				get:     options.GetIdempotencyLevel() == descriptorpb.MethodOptions_NO_SIDE_EFFECTS,
-				streams: d.IsStreamingServer(), sends: d.IsStreamingClient(), maxBytes: row.maxBytes,
-				waits: d.IsStreamingServer() || d.Input().Fields().ByName("wait_ms") != nil,
+			out[p.path()] = gate.Method{
+				Get:     options.GetIdempotencyLevel() == descriptorpb.MethodOptions_NO_SIDE_EFFECTS,
+				Streams: d.IsStreamingServer(), Sends: d.IsStreamingClient(), MaxBytes: row.maxBytes,
+				Waits: d.IsStreamingServer() || d.Input().Fields().ByName("wait_ms") != nil,
 			}
 		}
 	}
@@ -286,7 +277,7 @@ func (s *server) procedures(options ...connect.HandlerOption) http.Handler {
 	for _, row := range api {
 		if p, ok := row.route.(procedure); ok {
 			own := []connect.HandlerOption{connect.WithSchema(p.described()), connect.WithHandlerOptions(options...)}
-			if known[p.path()].get {
+			if known[p.path()].Get {
 				own = append(own, connect.WithIdempotency(connect.IdempotencyNoSideEffects))
 			}
 			handlers[p.path()] = p.handler(s, own...)

@@ -4,9 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"maps"
 	"net/http"
-	"os"
 	"regexp"
 	"runtime"
 	"strconv"
@@ -14,11 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
-	"github.com/fairlane-scheduler/fairlane/rpc/explain"
 )
 
 // scrape gives the samples of a node by name and labels.
@@ -143,40 +138,5 @@ func TestMetricOfOverdueSchedules(t *testing.T) {
 	}
 	if late, err := strconv.ParseFloat(scrape(t, n)["fairlane_schedule_overdue_seconds"], 64); err != nil || late < 90 || late > 1000 {
 		t.Errorf("overdue for %v s, want 90 and a little (%v)", late, err)
-	}
-}
-
-// TestMetricsPage: docs/metrics.md lists all metrics with their labels, all outcomes of ticks, and nothing else.
-func TestMetricsPage(t *testing.T) {
-	page, err := os.ReadFile("../docs/metrics.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	listed := make(map[string]bool)
-	for _, row := range regexp.MustCompile("(?m)^\\| `(fairlane_\\w+)` \\| [^|]+ \\| ([^|]*)\\|").FindAllStringSubmatch(string(page), -1) {
-		listed[row[1]+" "+strings.NewReplacer("`", "", " ", "").Replace(row[2])] = true
-	}
-	for _, row := range regexp.MustCompile("(?m)^\\| `(\\w+)` \\| `(\\w+)` \\|").FindAllStringSubmatch(string(page), -1) {
-		listed[row[1]+" "+row[2]] = true
-	}
-
-	known := make(map[string]bool)
-	described := make(chan *prometheus.Desc, 100)
-	describeMetrics(nil, nil, nil).Describe(described)
-	collector(nil).Describe(described)
-	close(described)
-	parts := regexp.MustCompile(`fqName: "(\w+)".*variableLabels: \{(.*)\}\}`)
-	for d := range described {
-		found := parts.FindStringSubmatch(d.String())
-		known[found[1]+" "+found[2]] = true
-	}
-	for number := range logv1.TickReason_name {
-		why := logv1.TickReason(number)
-		if result := fsm.TickResult(why); result != logv1.TickResult_TICK_RESULT_UNSPECIFIED {
-			known[explain.TickResult(result)+" "+explain.TickReason(why)] = true
-		}
-	}
-	if !maps.Equal(listed, known) {
-		t.Errorf("the page lists\n%v\nthere are\n%v", listed, known)
 	}
 }

@@ -9,22 +9,14 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/fairlane-scheduler/fairlane/fsm"
 	"github.com/fairlane-scheduler/fairlane/internal/options"
-	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/convert"
 	"github.com/fairlane-scheduler/fairlane/scheduler"
 )
 
-// Options and settings are validated by the table in internal/options, and converted between the
-// API and the log by field name, so a new option needs no change here.
-
-// withOptions is a NewJob, QueueSettings or Settings.
-type withOptions interface {
-	proto.Message
-	GetLimits() *v1.JobLimits
-	GetOptions() *v1.JobOptions
-}
+// Options and settings are validated by the table in internal/options, so a new option needs no
+// change here.
 
 // ownOptions checks the options of a scope that are fields of m itself, not of its nested messages.
 func (f *fields) ownOptions(at string, scope options.Scope, m proto.Message) {
@@ -44,7 +36,7 @@ func (f *fields) ownOptions(at string, scope options.Scope, m proto.Message) {
 }
 
 // nestedOptions checks the JobLimits and JobOptions of a scope's message.
-func (f *fields) nestedOptions(at string, scope options.Scope, m withOptions) {
+func (f *fields) nestedOptions(at string, scope options.Scope, m convert.WithOptions) {
 	l, more := m.GetLimits(), m.GetOptions()
 	if l == nil && more == nil {
 		return
@@ -130,19 +122,6 @@ func (f *fields) amounts(field string, counts map[string]uint32, most int) {
 	}
 }
 
-// amountsAnswer turns the log's form of counted resources into the API's.
-func amountsAnswer(text string) map[string]uint32 {
-	if text == "" {
-		return nil
-	}
-	amounts, _ := scheduler.ParseAmounts(text) // the state machine stores only valid text
-	counts := make(map[string]uint32, len(amounts))
-	for _, amount := range amounts {
-		counts[amount.Name] = uint32(amount.Count)
-	}
-	return counts
-}
-
 // unitText ends the advice about a number that is out of bounds.
 func unitText(o *options.Option) string {
 	unit := map[options.Unit]string{options.Count: o.Of, options.Duration: "ms", options.Time: "ms since 1970", options.Size: "bytes"}[o.Unit]
@@ -153,85 +132,4 @@ func unitText(o *options.Option) string {
 		return unit + " (or -1 for unlimited)"
 	}
 	return unit
-}
-
-// copyFields sets the fields of to that from has under the same name, except nested messages,
-// maps and lists.
-func copyFields[T proto.Message](to T, from proto.Message) T {
-	in, out := from.ProtoReflect(), to.ProtoReflect()
-	if !in.IsValid() {
-		return to
-	}
-	fields := out.Descriptor().Fields()
-	in.Range(func(field protoreflect.FieldDescriptor, value protoreflect.Value) bool {
-		if same := fields.ByName(field.Name()); same != nil && same.Message() == nil && !field.IsMap() && !field.IsList() && !same.IsList() {
-			out.Set(same, value)
-		}
-		return true
-	})
-	return to
-}
-
-// limitsFrom merges JobLimits and JobOptions into the one nested message that the log has for both.
-func limitsFrom(m withOptions) *logv1.Limits {
-	l, more := m.GetLimits(), m.GetOptions()
-	if l == nil && (more == nil || proto.Size(more) == 0) {
-		return nil
-	}
-	out := copyFields(copyFields(&logv1.Limits{}, l), more)
-	if needs := more.GetNeeds(); len(needs) > 0 {
-		out.Needs = proto.String(scheduler.FormatAmounts(needs))
-	}
-	if entries := more.GetLimitedBy(); len(entries) > 0 {
-		// Sorted, so that their order does not matter to an idempotency key or a schedule's revision.
-		out.LimitedBy = proto.String(fsm.JoinLimits(slices.Compact(slices.Sorted(slices.Values(entries)))))
-	}
-	if after := more.GetAfter(); len(after) > 0 {
-		out.After = slices.Compact(slices.Sorted(slices.Values(after)))
-	}
-	return out
-}
-
-// limitsAnswer is the inverse of limitsFrom.
-func limitsAnswer(l *logv1.Limits) (*v1.JobLimits, *v1.JobOptions) {
-	if l == nil {
-		return nil, nil
-	}
-	more := copyFields(&v1.JobOptions{Needs: amountsAnswer(l.GetNeeds()), LimitedBy: fsm.SplitLimits(l.GetLimitedBy()), After: l.GetAfter()}, l)
-	if proto.Size(more) == 0 {
-		more = nil
-	}
-	return copyFields(&v1.JobLimits{}, l), more
-}
-
-func queueSettingsFrom(s *v1.QueueSettings) *logv1.QueueSettings {
-	if s == nil {
-		return nil
-	}
-	return copyFields(&logv1.QueueSettings{Limits: limitsFrom(s)}, s)
-}
-
-func queueSettingsAnswer(s *logv1.QueueSettings) *v1.QueueSettings {
-	if s == nil {
-		return nil
-	}
-	out := copyFields(&v1.QueueSettings{}, s)
-	out.Limits, out.Options = limitsAnswer(s.GetLimits())
-	return out
-}
-
-func settingsFrom(s *v1.Settings) *logv1.Settings {
-	return copyFields(&logv1.Settings{Limits: limitsFrom(s)}, s)
-}
-
-func settingsAnswer(s *logv1.Settings) *v1.Settings {
-	// A fresh state does not hold these.
-	defaults := &v1.Settings{
-		MaxOutputBytes: proto.Int64(fsm.DefaultOutputBytes), MaxSchedules: proto.Int64(fsm.DefaultSchedules),
-		HoldAfterMs: proto.Int64(fsm.DefaultHoldAfterMs), WorkerBackoffMs: proto.Int64(fsm.DefaultWorkerBackoffMs),
-		AffinityWaitMs: proto.Int64(fsm.DefaultAffinityWaitMs),
-	}
-	out := copyFields(defaults, s)
-	out.Limits, out.Options = limitsAnswer(s.GetLimits())
-	return out
 }

@@ -3,7 +3,6 @@ package rpc
 import (
 	"bytes"
 	"context"
-	"math"
 	"slices"
 	"strconv"
 
@@ -15,6 +14,7 @@ import (
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/access"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/convert"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
@@ -23,8 +23,6 @@ const (
 	pieceBytes = 64 << 10
 	// attemptsLooked is how many attempts a reader looks back for one with output.
 	attemptsLooked = 64
-	// millionths of the work.
-	millionths = 1_000_000
 )
 
 func checkAppendOutput(r *v1.AppendOutputRequest) error {
@@ -61,28 +59,14 @@ func (f *fields) progress(name string, p *v1.Progress) {
 func appendOutputCommand(r *v1.AppendOutputRequest) *logv1.Command {
 	out := &logv1.Output{Session: r.GetSession(), Parts: make([]*logv1.OutputPart, len(r.GetParts()))}
 	for i, part := range r.GetParts() {
-		out.Parts[i] = &logv1.OutputPart{Fence: part.GetFence(), Offset: part.GetOffset(), Data: part.GetData(), Progress: progressFrom(part.GetProgress())}
+		out.Parts[i] = &logv1.OutputPart{Fence: part.GetFence(), Offset: part.GetOffset(), Data: part.GetData(), Progress: convert.ProgressFrom(part.GetProgress())}
 	}
 	return &logv1.Command{Op: &logv1.Command_Output{Output: out}}
 }
 
-func progressFrom(p *v1.Progress) *logv1.Progress {
-	if p == nil {
-		return nil
-	}
-	return &logv1.Progress{Ppm: uint32(math.Round(p.GetFraction() * millionths)), Message: p.GetMessage()}
-}
-
-func progressAnswer(p *logv1.Progress) *v1.Progress {
-	if p == nil {
-		return nil
-	}
-	return &v1.Progress{Fraction: float64(p.GetPpm()) / millionths, Message: p.GetMessage(), AtMs: p.GetAtMs()}
-}
-
 func appendOutputResponse(r *v1.AppendOutputRequest, result *logv1.Result) (*v1.AppendOutputResponse, error) {
 	statuses := result.GetOutput().GetStatuses()
-	out := &v1.AppendOutputResponse{Statuses: make([]*v1.OutputStatus, len(statuses)), Position: positionOf(result)}
+	out := &v1.AppendOutputResponse{Statuses: make([]*v1.OutputStatus, len(statuses)), Position: convert.PositionOf(result)}
 	for i, status := range statuses {
 		part := r.GetParts()[i]
 		out.Statuses[i] = &v1.OutputStatus{
@@ -199,7 +183,7 @@ func (o *outputReader) next() (message *v1.StreamOutputResponse, more bool, err 
 	say := len(message.Data) > 0 || message.Skipped > 0 || message.Attempt != o.announced && message.Attempt != 0 && !ahead
 	if message.Attempt == piece.Newest && piece.Progress != nil && !proto.Equal(piece.Progress, o.progress) {
 		o.progress = piece.Progress
-		message.Progress, say = progressAnswer(piece.Progress), true
+		message.Progress, say = convert.ProgressAnswer(piece.Progress), true
 	}
 	if message.Attempt != 0 {
 		o.attempt, o.offset = message.Attempt, message.Offset+uint64(len(message.Data))

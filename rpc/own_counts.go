@@ -7,6 +7,7 @@ import (
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/access"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/convert"
 )
 
 // countsByKind reports whether the caller's own counts need a pass over the unfinished jobs: the
@@ -27,9 +28,9 @@ func ownCounts(ctx context.Context, m *fsm.Machine, queue string) *v1.QueueCount
 	case c.Roles&(access.Client|access.Viewer) == 0:
 		return &v1.QueueCounts{}
 	case !c.Key.GetAllUsers() && c.Prefix() == "" && len(c.Key.GetQueues()) == 0:
-		own = countsAnswer(m.Own(queue, c.Key.GetUsers())) // looks at no other user
+		own = convert.CountsAnswer(m.Own(queue, c.Key.GetUsers())) // looks at no other user
 	default:
-		own = countsAnswer(m.OwnWhere(queue, c.CoversSomeKind))
+		own = convert.CountsAnswer(m.OwnWhere(queue, c.CoversSomeKind))
 	}
 	if own.GetScheduled() > 0 {
 		own.Retrying = m.RetryingWhere(queue, c.CoversSomeKind)

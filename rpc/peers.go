@@ -21,6 +21,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/cluster/certs"
 	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
 	"github.com/fairlane-scheduler/fairlane/rpc/internal/auth"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/codec"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
@@ -161,7 +162,7 @@ func (p *peers) close() {
 
 // dial makes the typed clients of a URL. Nothing is sent.
 func dial(client connect.HTTPClient, base string, options ...connect.ClientOption) *peer {
-	options = append(options, connect.WithCodec(binaryCodec{}), connect.WithAcceptCompression("gzip", nil, nil))
+	options = append(options, connect.WithCodec(codec.Binary{}), connect.WithAcceptCompression("gzip", nil, nil))
 	return &peer{
 		http: client, base: base,
 

@@ -13,6 +13,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/cluster"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/gate"
 )
 
 // awaitFillers reads a stream until three messages in a row are fillers.
@@ -79,7 +80,7 @@ func TestOnlyProxiedLongPollsAreShortened(t *testing.T) {
 		r := httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/", nil)
 		r.Header.Set(header, "127.0.0.1")
 		echo := here(nil, func(_ *server, _ context.Context, m *v1.WaitRequest) (*v1.WaitRequest, error) { return m, nil })
-		got, err := echo.serve(markProxied(r).Context(), &server{}, &v1.WaitRequest{WaitMs: maxWaitMs})
+		got, err := echo.serve(gate.MarkProxied(r).Context(), &server{}, &v1.WaitRequest{WaitMs: maxWaitMs})
 		if err != nil || got.GetWaitMs() != want {
 			t.Errorf("%s: got %v, %v; want %d ms", header, got, err, want)
 		}

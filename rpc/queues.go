@@ -16,6 +16,7 @@ import (
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/access"
 	"github.com/fairlane-scheduler/fairlane/rpc/explain"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/convert"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
@@ -50,7 +51,7 @@ func (s *server) listQueues(ctx context.Context, r *v1.ListQueuesRequest) (*v1.L
 				break // one more than asked for tells that there are more
 			}
 			status, _ := queueStatusAt(m, load.Name, now)
-			found, out.Queues = append(found, status), append(out.Queues, queueStatusAnswer(status))
+			found, out.Queues = append(found, status), append(out.Queues, convert.QueueStatusAnswer(status))
 			out.Queues[len(out.Queues)-1].Own = ownCounts(ctx, m, status.Queue.GetName())
 		}
 	})
@@ -91,7 +92,7 @@ func (s *server) getQueue(ctx context.Context, r *v1.GetQueueRequest) (*v1.GetQu
 	out, now := &v1.GetQueueResponse{}, s.node.Now()
 	s.node.View(func(m *fsm.Machine) {
 		if status, known := queueStatusAt(m, r.GetName(), now); known {
-			out.Queue = queueStatusAnswer(status)
+			out.Queue = convert.QueueStatusAnswer(status)
 			out.Queue.Own = ownCounts(ctx, m, r.GetName())
 		}
 		out.Index = m.AppliedIndex()
@@ -113,12 +114,12 @@ func checkSetQueue(r *v1.SetQueueRequest) error {
 }
 
 func setQueueCommand(r *v1.SetQueueRequest) *logv1.Command {
-	set := &logv1.SetQueue{Name: r.GetName(), Settings: queueSettingsFrom(r.GetSettings())}
-	return &logv1.Command{Repeat: repeatFrom(r.GetRepeat()), Op: &logv1.Command_SetQueue{SetQueue: set}}
+	set := &logv1.SetQueue{Name: r.GetName(), Settings: convert.QueueSettingsFrom(r.GetSettings())}
+	return &logv1.Command{Repeat: convert.RepeatFrom(r.GetRepeat()), Op: &logv1.Command_SetQueue{SetQueue: set}}
 }
 
 func setQueueResponse(_ *v1.SetQueueRequest, result *logv1.Result) (*v1.SetQueueResponse, error) {
-	return &v1.SetQueueResponse{Queue: queueAnswer(result.GetQueue().GetQueue()), Position: positionOf(result)}, nil
+	return &v1.SetQueueResponse{Queue: convert.QueueAnswer(result.GetQueue().GetQueue()), Position: convert.PositionOf(result)}, nil
 }
 
 func pauseCommand(name string, paused bool) *logv1.Command {
@@ -130,7 +131,7 @@ func pauseQueueCommand(r *v1.PauseQueueRequest) *logv1.Command {
 }
 
 func pauseQueueResponse(_ *v1.PauseQueueRequest, result *logv1.Result) (*v1.PauseQueueResponse, error) {
-	return &v1.PauseQueueResponse{Position: positionOf(result)}, nil
+	return &v1.PauseQueueResponse{Position: convert.PositionOf(result)}, nil
 }
 
 func resumeQueueCommand(r *v1.ResumeQueueRequest) *logv1.Command {
@@ -138,7 +139,7 @@ func resumeQueueCommand(r *v1.ResumeQueueRequest) *logv1.Command {
 }
 
 func resumeQueueResponse(_ *v1.ResumeQueueRequest, result *logv1.Result) (*v1.ResumeQueueResponse, error) {
-	return &v1.ResumeQueueResponse{Position: positionOf(result)}, nil
+	return &v1.ResumeQueueResponse{Position: convert.PositionOf(result)}, nil
 }
 
 func deleteQueueCommand(r *v1.DeleteQueueRequest) *logv1.Command {
@@ -146,7 +147,7 @@ func deleteQueueCommand(r *v1.DeleteQueueRequest) *logv1.Command {
 }
 
 func deleteQueueResponse(_ *v1.DeleteQueueRequest, result *logv1.Result) (*v1.DeleteQueueResponse, error) {
-	return &v1.DeleteQueueResponse{Position: positionOf(result)}, nil
+	return &v1.DeleteQueueResponse{Position: convert.PositionOf(result)}, nil
 }
 
 func checkListQueueUsers(r *v1.ListQueueUsersRequest) error {

@@ -194,7 +194,7 @@ func TestTrusted(t *testing.T) {
 // renewAfter a call that may have changed somebody's things.
 func (w *world) renewAfter(t *testing.T, name string, of *things) {
 	t.Helper()
-	if about, known := aboutThings[name]; known && strings.Contains(about, "{") && !methods()["/fairlane.v1."+name].get && !methods()["/fairlane.v1."+name].streams {
+	if about, known := aboutThings[name]; known && strings.Contains(about, "{") && !methods()["/fairlane.v1."+name].Get && !methods()["/fairlane.v1."+name].Streams {
 		w.renew(t, of)
 	}
 }

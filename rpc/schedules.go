@@ -18,6 +18,7 @@ import (
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/access"
 	"github.com/fairlane-scheduler/fairlane/rpc/explain"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/convert"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 	"github.com/fairlane-scheduler/fairlane/scheduler"
 )
@@ -67,7 +68,7 @@ func (s *server) proposeComputed(ctx context.Context, c computedCall) (*logv1.Re
 				return nil, err
 			}
 		}
-		cmd.Repeat = repeatFrom(c.repeat)
+		cmd.Repeat = convert.RepeatFrom(c.repeat)
 		result, _, err := s.submit(ctx, cmd, 0)
 		switch {
 		case err != nil:
@@ -109,7 +110,7 @@ func checkPutSchedule(r *v1.PutScheduleRequest) error {
 // putSchedule makes or changes a schedule. What follows from the clock and the zone data is computed on the leader and goes with the command;
 // the machine refuses it if the schedule is not the one of which it was computed.
 func (s *server) putSchedule(ctx context.Context, r *v1.PutScheduleRequest) (*v1.PutScheduleResponse, error) {
-	normal := scheduleFrom(r.GetSchedule())
+	normal := convert.ScheduleFrom(r.GetSchedule())
 	if user := impliedUser(ctx); normal.GetTemplate().GetUser() == "" { // as the machine would: else the same definition would differ from what is stored
 		normal.Template.User = user
 	}
@@ -145,12 +146,12 @@ func (s *server) put(ctx context.Context, normal *logv1.Schedule, r *v1.PutSched
 	if err != nil {
 		return nil, err
 	}
-	out := storedPut(normal, result)
+	out := convert.StoredPut(normal, result)
 	if r.GetRepeat().GetNumber() != 0 {
 		return out, nil
 	}
 	if view, known := s.look(normal.GetName()); known {
-		out.Status = statusAnswer(view, make(explain.Zones))
+		out.Status = convert.StatusAnswer(view, make(explain.Zones))
 	}
 	out.Differences = explain.Differences(old.GetSchedule(), normal)
 	out.Warnings = s.warnings(old.GetSchedule(), normal, grid)
@@ -208,7 +209,7 @@ func (s *server) tryPut(ctx context.Context, normal *logv1.Schedule, r *v1.PutSc
 	if err := s.freshen(ctx); err != nil {
 		return nil, err
 	}
-	out := &v1.PutScheduleResponse{Change: v1.ScheduleChange_SCHEDULE_CHANGE_CREATED, Normal: scheduleAnswer(normal)}
+	out := &v1.PutScheduleResponse{Change: v1.ScheduleChange_SCHEDULE_CHANGE_CREATED, Normal: convert.ScheduleAnswer(normal)}
 	view, known := s.look(normal.GetName())
 	if err := mayChange(ctx, normal.GetName(), view.Record.GetSchedule()); err != nil {
 		return nil, err
@@ -217,7 +218,7 @@ func (s *server) tryPut(ctx context.Context, normal *logv1.Schedule, r *v1.PutSc
 		return nil, err
 	}
 	if known {
-		out.Status = statusAnswer(view, make(explain.Zones))
+		out.Status = convert.StatusAnswer(view, make(explain.Zones))
 		out.Change = v1.ScheduleChange_SCHEDULE_CHANGE_UPDATED
 		if proto.Equal(view.Record.GetSchedule(), normal) {
 			out.Change = v1.ScheduleChange_SCHEDULE_CHANGE_UNCHANGED
@@ -287,30 +288,30 @@ func aboutSchedule[R scheduleChange](r R) []string { return []string{"schedule",
 
 func deleteScheduleCommand(r *v1.DeleteScheduleRequest) *logv1.Command {
 	op := &logv1.Command_DeleteSchedule{DeleteSchedule: &logv1.DeleteSchedule{Name: r.GetName(), ExpectedRevision: r.GetExpectedRevision()}}
-	return &logv1.Command{Repeat: repeatFrom(r.GetRepeat()), Op: op}
+	return &logv1.Command{Repeat: convert.RepeatFrom(r.GetRepeat()), Op: op}
 }
 
 func deleteScheduleResponse(_ *v1.DeleteScheduleRequest, result *logv1.Result) (*v1.DeleteScheduleResponse, error) {
-	return &v1.DeleteScheduleResponse{Position: positionOf(result)}, nil
+	return &v1.DeleteScheduleResponse{Position: convert.PositionOf(result)}, nil
 }
 
 // changedStatus is the status in the answer to a change: what is stored, and for a call without a number all that is there now.
 func (s *server) changedStatus(name string, repeat *v1.Repeat, result *logv1.Result) *v1.ScheduleStatus {
 	if repeat.GetNumber() == 0 {
 		if view, known := s.look(name); known {
-			return statusAnswer(view, make(explain.Zones))
+			return convert.StatusAnswer(view, make(explain.Zones))
 		}
 	}
-	return storedStatus(name, result.GetSchedule())
+	return convert.StoredStatus(name, result.GetSchedule())
 }
 
 func (s *server) pauseSchedule(ctx context.Context, r *v1.PauseScheduleRequest) (*v1.PauseScheduleResponse, error) {
 	op := &logv1.Command_PauseSchedule{PauseSchedule: &logv1.PauseSchedule{Name: r.GetName()}}
-	result, err := s.propose(ctx, &logv1.Command{Repeat: repeatFrom(r.GetRepeat()), Op: op}, aboutSchedule(r)...)
+	result, err := s.propose(ctx, &logv1.Command{Repeat: convert.RepeatFrom(r.GetRepeat()), Op: op}, aboutSchedule(r)...)
 	if err != nil {
 		return nil, err
 	}
-	out := &v1.PauseScheduleResponse{Status: s.changedStatus(r.GetName(), r.GetRepeat(), result), Position: positionOf(result)}
+	out := &v1.PauseScheduleResponse{Status: s.changedStatus(r.GetName(), r.GetRepeat(), result), Position: convert.PositionOf(result)}
 	out.Status.Paused = true
 	return out, nil
 }
@@ -335,16 +336,16 @@ func (s *server) resumeSchedule(ctx context.Context, r *v1.ResumeScheduleRequest
 	if err != nil {
 		return nil, err
 	}
-	return &v1.ResumeScheduleResponse{Status: s.changedStatus(r.GetName(), r.GetRepeat(), result), Position: positionOf(result)}, nil
+	return &v1.ResumeScheduleResponse{Status: s.changedStatus(r.GetName(), r.GetRepeat(), result), Position: convert.PositionOf(result)}, nil
 }
 
 func triggerScheduleCommand(r *v1.TriggerScheduleRequest) *logv1.Command {
 	op := &logv1.Command_TriggerSchedule{TriggerSchedule: &logv1.TriggerSchedule{Name: r.GetName()}}
-	return &logv1.Command{Repeat: repeatFrom(r.GetRepeat()), Op: op}
+	return &logv1.Command{Repeat: convert.RepeatFrom(r.GetRepeat()), Op: op}
 }
 
 func triggerScheduleResponse(_ *v1.TriggerScheduleRequest, result *logv1.Result) (*v1.TriggerScheduleResponse, error) {
-	return &v1.TriggerScheduleResponse{Job: result.GetSchedule().GetJob(), Position: positionOf(result)}, nil
+	return &v1.TriggerScheduleResponse{Job: result.GetSchedule().GetJob(), Position: convert.PositionOf(result)}, nil
 }
 
 func checkGetSchedule(r *v1.GetScheduleRequest) error {
@@ -365,10 +366,10 @@ func (s *server) getSchedule(ctx context.Context, r *v1.GetScheduleRequest) (*v1
 	if !known || !ownSchedule(ctx, view.Record.GetSchedule()) {
 		return nil, rpcerr.New(rpcerr.UnknownSchedule, "schedule", r.GetName())
 	}
-	out.Status = statusAnswer(view, make(explain.Zones))
+	out.Status = convert.StatusAnswer(view, make(explain.Zones))
 	if most := min(int(r.GetInstances()), view.Instances); most > 0 {
 		for _, job := range s.node.Insight().Instances(r.GetName(), most) {
-			out.Instances = append(out.Instances, jobSummary(job))
+			out.Instances = append(out.Instances, convert.JobSummary(job))
 		}
 		out = show(ctx, s, out)
 		out.Instances = out.Instances[:fitting(out.Instances, sizeInJSON)]
@@ -428,7 +429,7 @@ func (s *server) listSchedules(ctx context.Context, r *v1.ListSchedulesRequest) 
 	})
 	in := make(explain.Zones)
 	for i, view := range views {
-		status := listedStatus(view, in)
+		status := convert.ListedStatus(view, in)
 		if r.GetTicks() > 0 {
 			definition := calendar.DefinitionOf(view.Record.GetSchedule(), view.Record.GetAnchorMs())
 			if grid, err := calendar.Parse(definition); err == nil {
@@ -436,7 +437,7 @@ func (s *server) listSchedules(ctx context.Context, r *v1.ListSchedulesRequest) 
 			}
 			texts := explain.HistoryOf(view.Record)
 			for _, tick := range ticks[i] {
-				status.Ticks = append(status.Ticks, tickAnswer(tick, texts))
+				status.Ticks = append(status.Ticks, convert.TickAnswer(tick, texts))
 			}
 		}
 		out.Schedules = append(out.Schedules, status)

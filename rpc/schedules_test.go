@@ -17,6 +17,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/internal/options"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/explain"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/convert"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
@@ -438,7 +439,7 @@ func TestPreviewWords(t *testing.T) {
 
 // TestEveryDifferenceShows: whatever field of a definition is another one, exactly one difference says so, with its name.
 func TestEveryDifferenceShows(t *testing.T) {
-	base := scheduleFrom(&v1.Schedule{Name: "s", Spec: "@daily", Job: &v1.NewJob{Kind: "k"}})
+	base := convert.ScheduleFrom(&v1.Schedule{Name: "s", Spec: "@daily", Job: &v1.NewJob{Kind: "k"}})
 	var visit func(path string, message protoreflect.MessageDescriptor, of func(*v1.Schedule) protoreflect.Message)
 	seen := 0
 	visit = func(path string, message protoreflect.MessageDescriptor, of func(*v1.Schedule) protoreflect.Message) {
@@ -458,11 +459,11 @@ func TestEveryDifferenceShows(t *testing.T) {
 			seen++
 			changed := &v1.Schedule{Name: "s", Spec: "@daily", Job: &v1.NewJob{Kind: "k"}}
 			setOther(of(changed), field)
-			got := explain.Differences(base, scheduleFrom(changed))
+			got := explain.Differences(base, convert.ScheduleFrom(changed))
 			if want := strings.NewReplacer("job.json", "job.payload", "job.data", "job.payload", "job.affinity", "job.options.affinity").Replace(name); len(got) != 1 || got[0].GetField() != want {
 				t.Errorf("%s: %v", name, got)
 			}
-			if !proto.Equal(scheduleFrom(scheduleAnswer(scheduleFrom(changed))), scheduleFrom(changed)) {
+			if !proto.Equal(convert.ScheduleFrom(convert.ScheduleAnswer(convert.ScheduleFrom(changed))), convert.ScheduleFrom(changed)) {
 				t.Errorf("%s is lost in an answer", name)
 			}
 		}
@@ -503,8 +504,8 @@ func setOther(m protoreflect.Message, field protoreflect.FieldDescriptor) {
 func TestDifferenceTexts(t *testing.T) {
 	const noon = 1_795_521_600_000 // 2026-11-24T12:00:00Z
 	long := `"` + strings.Repeat("x", 200) + `"`
-	from := scheduleFrom(&v1.Schedule{Name: "s", Spec: "@daily", StartMs: noon, JitterMs: 1500, Job: &v1.NewJob{Kind: "k", Payload: &v1.NewJob_Json{Json: "1"}}})
-	to := scheduleFrom(&v1.Schedule{
+	from := convert.ScheduleFrom(&v1.Schedule{Name: "s", Spec: "@daily", StartMs: noon, JitterMs: 1500, Job: &v1.NewJob{Kind: "k", Payload: &v1.NewJob_Json{Json: "1"}}})
+	to := convert.ScheduleFrom(&v1.Schedule{
 		Name: "s", Spec: "@daily", Zone: "Europe/Berlin", StartMs: noon, EndMs: noon + 1, JitterMs: 90_061_001, MisfireGraceMs: proto.Int64(-1), Description: "two\nlines",
 		Job: &v1.NewJob{Kind: "k", Payload: &v1.NewJob_Json{Json: long}, MemoryBytes: 2 << 30, Labels: map[string]string{"b": "2", "a": "1"}, Limits: &v1.JobLimits{MaxRunMs: proto.Int64(0)}},
 	})

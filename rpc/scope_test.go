@@ -84,7 +84,7 @@ func TestEveryMethodKeepsToTheScope(t *testing.T) {
 			}
 			// Reads go first: a write may legitimately give the caller something with ben's name in it.
 			writes := func(r [2]string) int {
-				if m, known := methods()["/fairlane.v1."+r[0]]; known && !m.get && !m.streams {
+				if m, known := methods()["/fairlane.v1."+r[0]]; known && !m.Get && !m.Streams {
 					return 1
 				}
 				return 0

@@ -28,7 +28,7 @@ const (
 )
 
 // NewServer is the HTTP server for a handler: HTTP/1.1 and h2c on one port. Calls wait for jobs, so there is no limit for
-// a whole request or answer; the head, the body (see gate.go), idle connections and silent HTTP/2 peers have theirs.
+// a whole request or answer; the head, the body (see internal/gate), idle connections and silent HTTP/2 peers have theirs.
 func NewServer(handler http.Handler) *http.Server {
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)

@@ -14,6 +14,7 @@ import (
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/access"
 	"github.com/fairlane-scheduler/fairlane/rpc/internal/auth"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/gate"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
@@ -261,7 +262,7 @@ func (p *pacedReader) Read(b []byte) (int, error) {
 
 // drain some of what a caller still sends, so that it reads the answer and no broken connection.
 func (p *pacedReader) drain() error {
-	_, err := io.CopyN(io.Discard, p, maxDrainBytes)
+	_, err := io.CopyN(io.Discard, p, gate.MaxDrainBytes)
 	_ = p.control.SetReadDeadline(time.Time{})
 	return err
 }

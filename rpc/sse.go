@@ -16,6 +16,8 @@ import (
 
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/internal/auth"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/codec"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/gate"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
@@ -47,7 +49,7 @@ func wantsEvents(r *http.Request) bool {
 // plainStream serves a stream for any HTTP client, unless err says what is wrong with the request. run gives nil when all is sent.
 func (s *server) plainStream(w http.ResponseWriter, r *http.Request, err error, contentType string, run func(*sseStream) error) {
 	w.Header().Set("Cache-Control", "no-store")
-	stream := &sseStream{out: newStreamWriter(w, s.writeTime), contentType: contentType}
+	stream := &sseStream{out: gate.NewStreamWriter(w, s.writeTime), contentType: contentType}
 	if err == nil {
 		err = auth.WhyEnded(r.Context(), s.guarded(r, stream, run))
 	}
@@ -77,7 +79,7 @@ func (s *server) guarded(r *http.Request, stream *sseStream, run func(*sseStream
 
 // plainError answers in Connect's JSON form, as every error of the API looks to curl.
 func (s *server) plainError(w http.ResponseWriter, r *http.Request, err error) {
-	s.refusals.count(r.Header, nil, err)
+	s.refusals.Count(r.Header, nil, err)
 	r = r.Clone(r.Context())
 	r.Header.Set("Content-Type", "application/json")
 	_ = s.writer.Write(w, r, err)
@@ -166,7 +168,7 @@ func jsonText(text string) []byte {
 
 // sseStream writes the events of one connection.
 type sseStream struct {
-	out         *streamWriter
+	out         *gate.StreamWriter
 	contentType string
 	begun       bool
 	broken      bool // the connection is gone
@@ -194,7 +196,7 @@ func (s *sseStream) write(text string) error {
 		s.broken = true
 		return err
 	}
-	if err := s.out.flush(); err != nil {
+	if err := s.out.Send(); err != nil {
 		s.broken = true
 		return err
 	}
@@ -207,7 +209,7 @@ func (s *sseStream) send(m *v1.WatchEventsResponse) error {
 		fmt.Fprintf(&text, "id: %s\nevent: reset\ndata: {\"reason\":%s}\n\n", m.GetEventId(), jsonText(m.GetReason()))
 	}
 	for _, event := range m.GetEvents() {
-		data, err := jsonCodec{}.Marshal(event)
+		data, err := codec.JSON{}.Marshal(event)
 		if err != nil {
 			return err
 		}
@@ -276,7 +278,7 @@ func (s *server) jobState(w http.ResponseWriter, r *http.Request) {
 			if m == nil {
 				return stream.write("")
 			}
-			data, err := jsonCodec{}.Marshal(show(r.Context(), s, m).GetJob())
+			data, err := codec.JSON{}.Marshal(show(r.Context(), s, m).GetJob())
 			if err != nil {
 				return err
 			}
@@ -295,7 +297,7 @@ func (s *server) plainJob(w http.ResponseWriter, r *http.Request, id uint64) {
 	var text []byte
 	answer, err := getJob.serve(r.Context(), s, &v1.GetRequest{Id: id})
 	if err == nil {
-		text, err = jsonCodec{}.Marshal(answer.GetJob())
+		text, err = codec.JSON{}.Marshal(answer.GetJob())
 	}
 	if err != nil {
 		s.plainError(w, r, rpcerr.Relayed(err))
@@ -428,7 +430,7 @@ func (o *sseOutput) text(m *v1.StreamOutputResponse) (string, error) {
 		out.WriteString("\n\n")
 	}
 	if m.GetProgress() != nil {
-		text, err := jsonCodec{}.Marshal(m.GetProgress())
+		text, err := codec.JSON{}.Marshal(m.GetProgress())
 		if err != nil {
 			return "", err
 		}

@@ -12,6 +12,7 @@ import (
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/explain"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/convert"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
@@ -48,10 +49,10 @@ func (s *server) listTicks(ctx context.Context, r *v1.ListTicksRequest) (*v1.Lis
 	}
 	texts := explain.HistoryOf(view.Record)
 	for _, tick := range ticks {
-		out.Ticks = append(out.Ticks, tickAnswer(tick, texts))
+		out.Ticks = append(out.Ticks, convert.TickAnswer(tick, texts))
 	}
 	for _, tick := range waiting {
-		out.Waiting = append(out.Waiting, waitingTickAnswer(tick))
+		out.Waiting = append(out.Waiting, convert.WaitingTickAnswer(tick))
 	}
 	return out, nil
 }
@@ -106,7 +107,7 @@ func (s *server) backfill(ctx context.Context, r *v1.BackfillScheduleRequest) (*
 	if err != nil {
 		return nil, err
 	}
-	return &v1.BackfillScheduleResponse{Ticks: result.GetSchedule().GetTicks(), Position: positionOf(result)}, nil
+	return &v1.BackfillScheduleResponse{Ticks: result.GetSchedule().GetTicks(), Position: convert.PositionOf(result)}, nil
 }
 
 // tryBackfill counts, on this node, which leads.
@@ -186,7 +187,7 @@ func (s *server) previewSchedule(ctx context.Context, r *v1.PreviewScheduleReque
 		return previewStored.serve(ctx, s, r)
 	}
 	now := s.node.Now()
-	return preview(calendar.DefinitionOf(scheduleFrom(r.GetSchedule()), now), cmp.Or(r.GetFromMs(), now), r.GetLimit())
+	return preview(calendar.DefinitionOf(convert.ScheduleFrom(r.GetSchedule()), now), cmp.Or(r.GetFromMs(), now), r.GetLimit())
 }
 
 func (s *server) previewStored(ctx context.Context, r *v1.PreviewScheduleRequest) (*v1.PreviewScheduleResponse, error) {

@@ -10,6 +10,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/convert"
 )
 
 func checkSetUser(r *v1.SetUserRequest) error {
@@ -28,13 +29,13 @@ func checkSetUser(r *v1.SetUserRequest) error {
 }
 
 func setUserCommand(r *v1.SetUserRequest) *logv1.Command {
-	set := &logv1.SetUser{Name: r.GetName(), Settings: copyFields(&logv1.UserSettings{}, r.GetSettings()), Clear: r.GetClear()}
+	set := &logv1.SetUser{Name: r.GetName(), Settings: convert.CopyFields(&logv1.UserSettings{}, r.GetSettings()), Clear: r.GetClear()}
 	return &logv1.Command{Op: &logv1.Command_SetUser{SetUser: set}}
 }
 
 func setUserResponse(r *v1.SetUserRequest, result *logv1.Result) (*v1.SetUserResponse, error) {
-	user := &v1.User{Name: r.GetName(), Settings: copyFields(&v1.UserSettings{}, result.GetUser())}
-	return &v1.SetUserResponse{User: user, Position: positionOf(result)}, nil
+	user := &v1.User{Name: r.GetName(), Settings: convert.CopyFields(&v1.UserSettings{}, result.GetUser())}
+	return &v1.SetUserResponse{User: user, Position: convert.PositionOf(result)}, nil
 }
 
 func checkListUsers(r *v1.ListUsersRequest) error {
@@ -54,7 +55,7 @@ func (s *server) listUsers(_ context.Context, r *v1.ListUsersRequest) (*v1.ListU
 		users, out.NextAfterName = users[:limit], users[limit-1].Name
 	}
 	for _, u := range users {
-		out.Users = append(out.Users, &v1.User{Name: u.Name, Settings: copyFields(&v1.UserSettings{}, u.Settings), Jobs: u.Jobs, Bytes: u.Bytes})
+		out.Users = append(out.Users, &v1.User{Name: u.Name, Settings: convert.CopyFields(&v1.UserSettings{}, u.Settings), Jobs: u.Jobs, Bytes: u.Bytes})
 	}
 	return out, nil
 }

@@ -17,6 +17,7 @@ import (
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/access"
 	"github.com/fairlane-scheduler/fairlane/rpc/internal/auth"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/gate"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
@@ -124,7 +125,7 @@ func (w *workStream) run(ctx context.Context) error {
 	reader.Go(func() { w.read(ctx) })
 	err := w.write(ctx)
 	cancel()
-	stopReading(ctx)
+	gate.StopReading(ctx)
 	reader.Wait()
 	if w.stopWatch != nil {
 		w.stopWatch()
@@ -189,7 +190,7 @@ func (w *workStream) take(ctx context.Context, message *v1.WorkRequest) error {
 		c := new(workCall) // each by itself: a claim that waits must not keep the others
 		calls[i] = c
 		if err := c.prepare(r, w.session, message.GetLowest()); err != nil {
-			w.refusals.count(nil, nil, err)
+			w.refusals.Count(nil, nil, err)
 			refused = append(refused, &v1.WorkAnswer{Id: r.GetId(), Answer: &v1.WorkAnswer_Error{Error: rpcerr.Body(err)}})
 			continue
 		}
@@ -450,8 +451,8 @@ func (c *workCall) answer(s *server) *v1.WorkAnswer {
 	if err := c.fill(out); err != nil {
 		out.Answer = &v1.WorkAnswer_Error{Error: rpcerr.Body(s.failure(err))}
 	}
-	s.refusals.countBody(out.GetError())
-	s.refusals.countBody(out.GetFinish().GetError())
+	s.refusals.CountBody(out.GetError())
+	s.refusals.CountBody(out.GetFinish().GetError())
 	return out
 }
 

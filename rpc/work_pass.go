@@ -10,6 +10,7 @@ import (
 	"connectrpc.com/connect"
 
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/gate"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
@@ -55,7 +56,7 @@ func (s *server) passOn(ctx context.Context, stream *workConn, leader *peer) (er
 		}
 		if err != nil {
 			cancel()
-			stopReading(ctx)
+			gate.StopReading(ctx)
 			running.Wait()
 			return p.why(ctx, err), false
 		}

@@ -14,6 +14,8 @@ import (
 	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/codec"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/gate"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
@@ -23,8 +25,8 @@ func passing(t *testing.T, wait time.Duration) (lead *follower, s *server, url s
 	lead = &follower{}
 	s = &server{lead: lead, log: hclog.NewNullLogger(), leaderWait: wait, retryPause: usualRetryPause, peers: newPeers(nil, nil)}
 	t.Cleanup(s.peers.close)
-	handler := s.procedures(connect.WithCodec(binaryCodec{}), connect.WithInterceptors(checks{}))
-	return lead, s, serve(t, &gate{next: handler, methods: methods(), writer: connect.NewErrorWriter(), node: "me", bodyTime: time.Minute, writeTime: time.Minute})
+	handler := s.procedures(connect.WithCodec(codec.Binary{}), connect.WithInterceptors(checks{}))
+	return lead, s, serve(t, &gate.Gate{Next: handler, Methods: methods(), Writer: connect.NewErrorWriter(), Node: "me", BodyTime: time.Minute, WriteTime: time.Minute})
 }
 
 // workerLeader serves Work with a function.
@@ -153,7 +155,7 @@ func TestPassedMessageTooLarge(t *testing.T) {
 	lead.follow(leader.start(t))
 	stream := openStream(t, h2c(t), url, 1)
 	_ = stream.Send(&v1.WorkRequest{Calls: []*v1.WorkCall{{Id: 1, Call: &v1.WorkCall_Finish{Finish: &v1.FinishRequest{
-		Outcome: &v1.FinishRequest_Success{Success: &v1.Success{Result: make([]byte, maxMessageBytes)}},
+		Outcome: &v1.FinishRequest_Success{Success: &v1.Success{Result: make([]byte, gate.MaxMessageBytes)}},
 	}}}}})
 	wantReason(t, stream.end(), rpcerr.TooLarge)
 	<-ended

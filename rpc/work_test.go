@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/http/httptest"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -18,6 +17,8 @@ import (
 
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/codec"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/gate"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
@@ -393,41 +394,6 @@ func TestStreamThroughAFollower(t *testing.T) {
 	wantReason(t, again.end(), rpcerr.ShuttingDown)
 }
 
-// deadlines is a ResponseWriter that counts them.
-type deadlines struct {
-	*httptest.ResponseRecorder
-	set int
-}
-
-func (d *deadlines) SetReadDeadline(time.Time) error  { d.set++; return nil }
-func (d *deadlines) SetWriteDeadline(time.Time) error { d.set++; return nil }
-
-// TestTimersOfAnEndedStream: one that fires as the handler returns leaves the connection alone. net/http's writer is nil then, and a timer's panic would end the
-// process.
-func TestTimersOfAnEndedStream(t *testing.T) {
-	const path = "/fairlane.v1.WorkerService/Work"
-	var body *messageBody
-	var writer *messageWriter
-	w := &deadlines{ResponseRecorder: httptest.NewRecorder()}
-	g := &gate{methods: methods(), writeTime: time.Hour, next: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		body, writer = r.Body.(*messageBody), w.(*messageWriter)
-		body.control.endReading()
-		writer.control.endWriting()
-	})}
-	request := httptest.NewRequest(http.MethodPost, path, http.NoBody)
-	request.ProtoMajor = 2
-	request.Header.Set("Content-Type", "application/connect+proto")
-	g.ServeHTTP(w, request)
-	if w.set != 2 {
-		t.Errorf("%d deadlines while it runs", w.set)
-	}
-	body.control.endReading()
-	writer.control.endWriting()
-	if w.set != 2 {
-		t.Errorf("%d deadlines after its end", w.set-2)
-	}
-}
-
 // panicking is a conn whose messages cannot be taken.
 type panicking struct{ connect.StreamingHandlerConn }
 
@@ -451,8 +417,8 @@ func TestPanicOfAStream(t *testing.T) {
 	t.Cleanup(leading.peers.close)
 	for name, s := range map[string]*server{"leader": leading, "follower": passing} {
 		t.Run(name, func(t *testing.T) {
-			handler := s.procedures(connect.WithCodec(binaryCodec{}), connect.WithInterceptors(panics{}))
-			url := serve(t, &gate{next: handler, methods: methods(), writer: connect.NewErrorWriter(), node: "n", bodyTime: time.Minute, writeTime: time.Minute})
+			handler := s.procedures(connect.WithCodec(codec.Binary{}), connect.WithInterceptors(panics{}))
+			url := serve(t, &gate.Gate{Next: handler, Methods: methods(), Writer: connect.NewErrorWriter(), Node: "n", BodyTime: time.Minute, WriteTime: time.Minute})
 			wantReason(t, dialStream(t, h2c(t), url).end(), rpcerr.Internal)
 		})
 	}

@@ -16,6 +16,8 @@ import (
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/access"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/convert"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/gate"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 	"github.com/fairlane-scheduler/fairlane/scheduler"
 )
@@ -80,7 +82,7 @@ func registerCommand(r *v1.RegisterRequest) *logv1.Command {
 		warm = 0
 	}
 	return &logv1.Command{Op: &logv1.Command_Register{Register: &logv1.Register{
-		Name: r.GetName(), Nonce: r.GetNonce(), Lanes: lanesFrom(lanes), FormerGone: r.GetFormerGone(), User: r.GetUser(), Kinds: r.GetKinds(),
+		Name: r.GetName(), Nonce: r.GetNonce(), Lanes: convert.LanesFrom(lanes), FormerGone: r.GetFormerGone(), User: r.GetUser(), Kinds: r.GetKinds(),
 		MemoryBytes: r.GetMemoryBytes(), Resources: scheduler.FormatAmounts(r.GetResources()), Warm: warm,
 	}}}
 }
@@ -90,8 +92,8 @@ func aboutRegister(r *v1.RegisterRequest) []string { return []string{"name", r.G
 func registerResponse(r *v1.RegisterRequest, result *logv1.Result) (*v1.RegisterResponse, error) {
 	session := result.GetSession()
 	out := &v1.RegisterResponse{
-		Session: session.GetSession(), Lanes: lanesAnswer(session.GetLanes()), Fences: session.GetFences(), HeartbeatMs: session.GetHeartbeatMs(),
-		Existing: session.GetExisting(), MemoryBytes: session.GetMemoryBytes(), Resources: amountsAnswer(session.GetResources()),
+		Session: session.GetSession(), Lanes: convert.LanesAnswer(session.GetLanes()), Fences: session.GetFences(), HeartbeatMs: session.GetHeartbeatMs(),
+		Existing: session.GetExisting(), MemoryBytes: session.GetMemoryBytes(), Resources: convert.AmountsAnswer(session.GetResources()),
 	}
 	_, warnings, _ := scheduler.ParseLanes(r.GetLanes()) // checked before
 	for _, w := range warnings {
@@ -114,7 +116,7 @@ func checkClaim(r *v1.ClaimRequest) error {
 
 func claimCommand(r *v1.ClaimRequest) *logv1.Command {
 	return &logv1.Command{
-		Repeat: repeatOf(r.GetSession(), r.GetNumber(), r.GetLowest()),
+		Repeat: convert.RepeatOf(r.GetSession(), r.GetNumber(), r.GetLowest()),
 		Op:     &logv1.Command_Claim{Claim: &logv1.Claim{Session: r.GetSession(), Lane: r.GetLane()}},
 	}
 }
@@ -132,10 +134,10 @@ func claimResponse(r *v1.ClaimRequest, result *logv1.Result) (*v1.ClaimResponse,
 
 // claimAnswer leaves parked_ms out: it is about the call, not about the answer, and 0 in a repeated one.
 func claimAnswer(r *logv1.Result, claim *logv1.ClaimResult) *v1.ClaimResponse {
-	out := &v1.ClaimResponse{Reason: v1.EmptyReason(claim.GetEmpty()), Position: positionOf(r)}
+	out := &v1.ClaimResponse{Reason: v1.EmptyReason(claim.GetEmpty()), Position: convert.PositionOf(r)}
 	if claim.GetJob() != nil {
 		out.Claim = &v1.Claim{
-			Fence: claim.GetFence(), Job: jobAnswer(claim.GetJob()), Lane: claim.GetLane(),
+			Fence: claim.GetFence(), Job: convert.JobAnswer(claim.GetJob()), Lane: claim.GetLane(),
 			LeaseMs: claim.GetLeaseMs(), HeartbeatMs: claim.GetHeartbeatMs(), MaxRunMs: claim.GetMaxRunMs(),
 		}
 	}
@@ -163,7 +165,7 @@ func heartbeatCommand(r *v1.HeartbeatRequest) *logv1.Command {
 func heartbeatResponse(_ *v1.HeartbeatRequest, result *logv1.Result) (*v1.HeartbeatResponse, error) {
 	beat := result.GetHeartbeat()
 	return &v1.HeartbeatResponse{
-		Statuses: statusesAnswer(beat.GetStatuses()), Unlisted: beat.GetUnlisted(), Draining: beat.GetDraining(), Position: positionOf(result),
+		Statuses: statusesAnswer(beat.GetStatuses()), Unlisted: beat.GetUnlisted(), Draining: beat.GetDraining(), Position: convert.PositionOf(result),
 	}, nil
 }
 
@@ -209,7 +211,7 @@ func finishCommand(r *v1.FinishRequest) *logv1.Command {
 	if rest := r.GetRest(); rest != nil {
 		finish.Rest = &logv1.OutputRest{Offset: rest.GetOffset(), Data: rest.GetData()}
 	}
-	return &logv1.Command{Repeat: repeatOf(r.GetSession(), r.GetNumber(), r.GetLowest()), Op: &logv1.Command_Finish{Finish: finish}}
+	return &logv1.Command{Repeat: convert.RepeatOf(r.GetSession(), r.GetNumber(), r.GetLowest()), Op: &logv1.Command_Finish{Finish: finish}}
 }
 
 // defaultLimitPauseMs is the pause of a limit for which the worker names no delay.
@@ -238,7 +240,7 @@ func finishResponse(r *v1.FinishRequest, result *logv1.Result) (*v1.FinishRespon
 	}
 	out := &v1.FinishResponse{
 		Error: rpcerr.RefusedBody(finish.GetRefusal(), about...), State: v1.JobState(finish.GetState()),
-		Cancelled: finish.GetCancelled(), Position: positionOf(result),
+		Cancelled: finish.GetCancelled(), Position: convert.PositionOf(result),
 	}
 	if next := finish.GetNext(); next != nil {
 		out.Next = claimAnswer(result, next)
@@ -258,13 +260,13 @@ func checkRelease(r *v1.ReleaseRequest) error {
 
 func releaseCommand(r *v1.ReleaseRequest) *logv1.Command {
 	return &logv1.Command{
-		Repeat: repeatOf(r.GetSession(), r.GetNumber(), r.GetLowest()),
+		Repeat: convert.RepeatOf(r.GetSession(), r.GetNumber(), r.GetLowest()),
 		Op:     &logv1.Command_Release{Release: &logv1.Release{Session: r.GetSession(), Fences: r.GetFences()}},
 	}
 }
 
 func releaseResponse(_ *v1.ReleaseRequest, result *logv1.Result) (*v1.ReleaseResponse, error) {
-	return &v1.ReleaseResponse{Statuses: statusesAnswer(result.GetRelease().GetStatuses()), Position: positionOf(result)}, nil
+	return &v1.ReleaseResponse{Statuses: statusesAnswer(result.GetRelease().GetStatuses()), Position: convert.PositionOf(result)}, nil
 }
 
 func statusesAnswer(statuses []logv1.ClaimStatus) []v1.ClaimStatus {
@@ -275,15 +277,11 @@ func statusesAnswer(statuses []logv1.ClaimStatus) []v1.ClaimStatus {
 	return out
 }
 
-// strictHeader asks for an error instead of an answer which says that a claim is lost or its job cancelled. So a shell
-// script sees it in the HTTP status. It is for workers that run one job at a time.
-const strictHeader = "Fairlane-Strict"
-
-// strictly serves the calls that have strictHeader. They are decided and stored as without it: a repeated call gets the
+// strictly serves the calls that have gate.StrictHeader. They are decided and stored as without it: a repeated call gets the
 // same.
 func strictly(next connect.UnaryFunc) connect.UnaryFunc {
 	return func(ctx context.Context, request connect.AnyRequest) (connect.AnyResponse, error) {
-		if len(request.Header()[strictHeader]) == 0 {
+		if len(request.Header()[gate.StrictHeader]) == 0 {
 			return next(ctx, request)
 		}
 		if err := checkStrict(request.Any()); err != nil {
@@ -303,7 +301,7 @@ func strictly(next connect.UnaryFunc) connect.UnaryFunc {
 // checkStrict refuses what has several outcomes: one error can't tell them.
 func checkStrict(request any) error {
 	var f fields
-	only := "specify only one, or omit the header " + strictHeader
+	only := "specify only one, or omit the header " + gate.StrictHeader
 	switch r := request.(type) {
 	case *v1.HeartbeatRequest:
 		f.check(len(r.GetFences()) <= 1, "fences", strconv.Itoa(len(r.GetFences()))+" claims", only)
@@ -312,7 +310,7 @@ func checkStrict(request any) error {
 	case *v1.AppendOutputRequest:
 		f.check(len(r.GetParts()) <= 1, "parts", strconv.Itoa(len(r.GetParts()))+" claims", only)
 	case *v1.FinishRequest:
-		f.check(r.GetNext() == nil, "next", "set", "claim the next job in a separate request, or omit the header "+strictHeader)
+		f.check(r.GetNext() == nil, "next", "set", "claim the next job in a separate request, or omit the header "+gate.StrictHeader)
 	}
 	return f.result()
 }
@@ -409,7 +407,7 @@ func aboutDrain(r *v1.DrainRequest) []string {
 }
 
 func drainResponse(_ *v1.DrainRequest, result *logv1.Result) (*v1.DrainResponse, error) {
-	return &v1.DrainResponse{Running: result.GetDrain().GetRunning(), Position: positionOf(result)}, nil
+	return &v1.DrainResponse{Running: result.GetDrain().GetRunning(), Position: convert.PositionOf(result)}, nil
 }
 
 func deregisterCommand(r *v1.DeregisterRequest) *logv1.Command {
@@ -417,7 +415,7 @@ func deregisterCommand(r *v1.DeregisterRequest) *logv1.Command {
 }
 
 func deregisterResponse(_ *v1.DeregisterRequest, result *logv1.Result) (*v1.DeregisterResponse, error) {
-	return &v1.DeregisterResponse{Released: uint32(len(result.GetRelease().GetStatuses())), Position: positionOf(result)}, nil
+	return &v1.DeregisterResponse{Released: uint32(len(result.GetRelease().GetStatuses())), Position: convert.PositionOf(result)}, nil
 }
 
 func checkListWorkers(r *v1.ListWorkersRequest) error {
@@ -498,7 +496,7 @@ func jobsOfLanes(insight *fsm.Insight, workers []*v1.Worker) {
 			lane := lanes[job.GetLane()]
 			lane.Jobs = append(lane.Jobs, &v1.Job{
 				Id: job.GetId(), Kind: job.GetKind(), Queue: job.GetQueue(), User: job.GetUser(), State: v1.JobState(job.GetState()),
-				StartedMs: job.GetStartedMs(), Fence: job.GetFence(), Progress: progressAnswer(job.GetProgress()),
+				StartedMs: job.GetStartedMs(), Fence: job.GetFence(), Progress: convert.ProgressAnswer(job.GetProgress()),
 			})
 		}
 	}
@@ -542,7 +540,7 @@ func workerAnswer(view fsm.WorkerView) *v1.Worker {
 	}
 	for _, lane := range view.Lanes {
 		out.Lanes = append(out.Lanes, &v1.LaneStatus{
-			Lane: laneAnswer(lane.Lane), Running: lane.Running, ReservedBytes: lane.UsedMemory, HeldJob: uint64(lane.HeldJob),
+			Lane: convert.LaneAnswer(lane.Lane), Running: lane.Running, ReservedBytes: lane.UsedMemory, HeldJob: uint64(lane.HeldJob),
 		})
 	}
 	return out

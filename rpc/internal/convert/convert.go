@@ -1,7 +1,11 @@
-package rpc
+// Package convert translates validated requests into what the log stores (...From), and stored
+// records into responses (...Answer). Each result depends only on the arguments, so a retried
+// request gets an equal response.
+package convert
 
 import (
 	"cmp"
+	"math"
 	"sort"
 	"strings"
 
@@ -14,27 +18,24 @@ import (
 	"github.com/fairlane-scheduler/fairlane/scheduler"
 )
 
-// What callers send becomes what the log stores (...From), and what the machine stored becomes what they get (...Answer).
-// Both are made of their argument alone, which makes the answers to a repeated call equal.
-
-// repeatOf a call's numbers; nil when the call is not protected.
-func repeatOf(session, number, lowest uint64) *logv1.Repeat {
+// RepeatOf a call's numbers; nil when the call is not protected.
+func RepeatOf(session, number, lowest uint64) *logv1.Repeat {
 	if number == 0 {
 		return nil
 	}
 	return &logv1.Repeat{Session: session, Number: number, Lowest: lowest}
 }
 
-func repeatFrom(r *v1.Repeat) *logv1.Repeat {
-	return repeatOf(r.GetSession(), r.GetNumber(), r.GetLowest())
+func RepeatFrom(r *v1.Repeat) *logv1.Repeat {
+	return RepeatOf(r.GetSession(), r.GetNumber(), r.GetLowest())
 }
 
-// newJobFrom: the log's form of a job to enqueue. Two calls with equal fields give equal bytes.
-func newJobFrom(job *v1.NewJob) *logv1.NewJob {
+// NewJobFrom: the log's form of a job to enqueue. Two calls with equal fields give equal bytes.
+func NewJobFrom(job *v1.NewJob) *logv1.NewJob {
 	out := &logv1.NewJob{
 		Kind: job.GetKind(), Queue: job.GetQueue(), User: job.GetUser(), Priority: job.GetPriority(),
 		MemoryBytes: job.GetMemoryBytes(), DelayMs: job.GetDelayMs(), RunAtMs: job.GetRunAtMs(),
-		IdempotencyKey: job.GetIdempotencyKey(), Limits: limitsFrom(job),
+		IdempotencyKey: job.GetIdempotencyKey(), Limits: LimitsFrom(job),
 		Labels: labelsFrom(job.GetLabels()), InsertFront: job.GetInsertFront(), Coordinator: job.GetCoordinator(),
 		Trace: traceContextFrom(job.GetTrace()),
 	}
@@ -68,8 +69,8 @@ func labelsFrom(labels map[string]string) []*logv1.Label {
 	return out
 }
 
-// filterFrom a checked filter.
-func filterFrom(f *v1.JobFilter) fsm.JobFilter {
+// FilterFrom a checked filter.
+func FilterFrom(f *v1.JobFilter) fsm.JobFilter {
 	out := fsm.JobFilter{
 		Queue: f.GetQueue(), User: f.GetUser(), Kind: f.GetKind(), Labels: labelsFrom(f.GetLabels()),
 		EnqueuedFrom: f.GetEnqueuedFromMs(), EnqueuedBefore: f.GetEnqueuedBeforeMs(), IDPrefix: f.GetIdPrefix(),
@@ -83,7 +84,7 @@ func filterFrom(f *v1.JobFilter) fsm.JobFilter {
 	return out
 }
 
-func lanesFrom(lanes []scheduler.Lane) []*logv1.Lane {
+func LanesFrom(lanes []scheduler.Lane) []*logv1.Lane {
 	out := make([]*logv1.Lane, len(lanes))
 	for i, lane := range lanes {
 		out[i] = &logv1.Lane{Chain: lane.Chain, Slots: lane.Slots, MemoryBytes: lane.MemoryBytes, ReservedBytes: lane.ReservedBytes}
@@ -91,13 +92,13 @@ func lanesFrom(lanes []scheduler.Lane) []*logv1.Lane {
 	return out
 }
 
-func positionOf(r *logv1.Result) *v1.Position {
+func PositionOf(r *logv1.Result) *v1.Position {
 	return &v1.Position{Index: r.GetIndex(), Place: r.GetPlace()}
 }
 
-// jobAnswer shows a job. The payload shares the record's memory and must not be changed.
-func jobAnswer(job *logv1.Job) *v1.Job {
-	out := jobSummary(job)
+// JobAnswer shows a job. The payload shares the record's memory and must not be changed.
+func JobAnswer(job *logv1.Job) *v1.Job {
+	out := JobSummary(job)
 	out.Result, out.Trace = job.GetResult(), traceContextAnswer(job.GetTrace())
 	if job.GetPayloadIsJson() {
 		out.Payload = &v1.Job_Json{Json: string(job.GetPayload())}
@@ -107,8 +108,8 @@ func jobAnswer(job *logv1.Job) *v1.Job {
 	return out
 }
 
-// jobSummary is a job without payload, result and trace context.
-func jobSummary(job *logv1.Job) *v1.Job {
+// JobSummary is a job without payload, result and trace context.
+func JobSummary(job *logv1.Job) *v1.Job {
 	out := &v1.Job{
 		Id: job.GetId(), Kind: job.GetKind(), Queue: job.GetQueue(), User: job.GetUser(), Priority: job.GetPriority(),
 		State: v1.JobState(job.GetState()), MemoryBytes: job.GetMemoryBytes(),
@@ -116,12 +117,12 @@ func jobSummary(job *logv1.Job) *v1.Job {
 		EnqueuedMs: job.GetEnqueuedMs(), DueMs: job.GetDueMs(), StartedMs: job.GetStartedMs(), FinishedMs: job.GetFinishedMs(),
 		Fence: job.GetFence(), Worker: job.GetWorker(), Lane: job.GetLane(), Error: job.GetError(),
 		RetryOf: job.GetRetryOf(), RetriedAs: job.GetRetriedAs(), Place: job.GetPlace(),
-		Progress: progressAnswer(job.GetProgress()), PlacedMs: job.GetPlacedMs(),
+		Progress: ProgressAnswer(job.GetProgress()), PlacedMs: job.GetPlacedMs(),
 		Coordinator: job.GetCoordinator(), Schedule: job.GetSchedule(), FireMs: job.GetFireMs(), FireCause: explain.FireCause(job.GetFireCause()),
 		By: job.GetBy(), CancelledBy: job.GetCancelledBy(), StartByMs: job.GetStartByMs(), AffinityIgnored: job.GetAffinityIgnored(),
 		Prerequisites: prerequisitesAnswer(job),
 	}
-	out.Limits, out.Options = limitsAnswer(job.GetLimits())
+	out.Limits, out.Options = LimitsAnswer(job.GetLimits())
 	if reserved := fsm.ReservedBytes(job); reserved != job.GetMemoryBytes() {
 		out.ReservedBytes = reserved
 	}
@@ -134,42 +135,42 @@ func jobSummary(job *logv1.Job) *v1.Job {
 	return out
 }
 
-func lanesAnswer(lanes []*logv1.Lane) []*v1.Lane {
+func LanesAnswer(lanes []*logv1.Lane) []*v1.Lane {
 	out := make([]*v1.Lane, len(lanes))
 	for i, lane := range lanes {
-		out[i] = laneAnswer(lane)
+		out[i] = LaneAnswer(lane)
 	}
 	return out
 }
 
-func laneAnswer(lane *logv1.Lane) *v1.Lane {
+func LaneAnswer(lane *logv1.Lane) *v1.Lane {
 	return &v1.Lane{Chain: lane.GetChain(), Slots: lane.GetSlots(), MemoryBytes: lane.GetMemoryBytes(), ReservedMemoryBytes: lane.GetReservedBytes()}
 }
 
-func queueAnswer(q *logv1.Queue) *v1.Queue {
+func QueueAnswer(q *logv1.Queue) *v1.Queue {
 	return &v1.Queue{
-		Name: q.GetName(), Paused: q.GetPaused(), Settings: queueSettingsAnswer(q.GetSettings()), Counts: countsAnswer(q.GetCounts()),
+		Name: q.GetName(), Paused: q.GetPaused(), Settings: queueSettingsAnswer(q.GetSettings()), Counts: CountsAnswer(q.GetCounts()),
 	}
 }
 
-// queueStatusAnswer is a queue as it is now, which no stored answer is.
-func queueStatusAnswer(status fsm.QueueStatus) *v1.Queue {
-	out := queueAnswer(status.Queue)
+// QueueStatusAnswer is a queue as it is now, which no stored answer is.
+func QueueStatusAnswer(status fsm.QueueStatus) *v1.Queue {
+	out := QueueAnswer(status.Queue)
 	out.Users, out.LiveClaims, out.OldestWaitMs = status.Users, status.LiveClaims, status.OldestWaitMs
 	out.Counts.Retrying = status.Retrying
 	return out
 }
 
-func countsAnswer(c *logv1.Counts) *v1.QueueCounts {
+func CountsAnswer(c *logv1.Counts) *v1.QueueCounts {
 	return &v1.QueueCounts{
 		Scheduled: c.GetScheduled(), Pending: c.GetPending(), Running: c.GetRunning(), Succeeded: c.GetSucceeded(),
 		Failed: c.GetFailed(), TimedOut: c.GetTimedOut(), Cancelled: c.GetCancelled(),
 	}
 }
 
-// scheduleFrom gives the normal form of a checked definition, by which schedules are compared: two definitions that mean the same by their
+// ScheduleFrom gives the normal form of a checked definition, by which schedules are compared: two definitions that mean the same by their
 // defaults have the same one.
-func scheduleFrom(s *v1.Schedule) *logv1.Schedule {
+func ScheduleFrom(s *v1.Schedule) *logv1.Schedule {
 	return &logv1.Schedule{
 		Name: s.GetName(), Spec: strings.Join(strings.Fields(s.GetSpec()), " "), Zone: cmp.Or(s.GetZone(), "UTC"),
 		StartMs: s.GetStartMs(), EndMs: s.GetEndMs(), JitterMs: s.GetJitterMs(), Spread: s.GetSpread(), MisfireGraceMs: s.MisfireGraceMs,
@@ -182,7 +183,7 @@ func scheduleFrom(s *v1.Schedule) *logv1.Schedule {
 
 // templateFrom the job of a definition: its queue filled in, its labels sorted, limits only if one is set.
 func templateFrom(job *v1.NewJob) *logv1.NewJob {
-	out := newJobFrom(job)
+	out := NewJobFrom(job)
 	out.Trace = nil // the runs of a schedule are not part of the trace that declared it
 	if proto.Size(out.Limits) == 0 {
 		out.Limits = nil
@@ -193,8 +194,8 @@ func templateFrom(job *v1.NewJob) *logv1.NewJob {
 	return out
 }
 
-// scheduleAnswer shows a definition in its normal form. The payload shares the record's memory and must not be changed.
-func scheduleAnswer(s *logv1.Schedule) *v1.Schedule {
+// ScheduleAnswer shows a definition in its normal form. The payload shares the record's memory and must not be changed.
+func ScheduleAnswer(s *logv1.Schedule) *v1.Schedule {
 	return &v1.Schedule{
 		Name: s.GetName(), Spec: s.GetSpec(), Zone: s.GetZone(), StartMs: s.GetStartMs(), EndMs: s.GetEndMs(), JitterMs: s.GetJitterMs(),
 		Spread: s.GetSpread(), MisfireGraceMs: s.MisfireGraceMs, CatchUp: v1.CatchUp(s.GetCatchUp()), MaxInstances: s.GetMaxInstances(),
@@ -208,7 +209,7 @@ func templateAnswer(job *logv1.NewJob) *v1.NewJob {
 		Kind: job.GetKind(), Queue: job.GetQueue(), User: job.GetUser(), Priority: job.GetPriority(), MemoryBytes: job.GetMemoryBytes(),
 		Coordinator: job.GetCoordinator(),
 	}
-	out.Limits, out.Options = limitsAnswer(job.GetLimits())
+	out.Limits, out.Options = LimitsAnswer(job.GetLimits())
 	if job.GetPayloadIsJson() {
 		out.Payload = &v1.NewJob_Json{Json: string(job.GetPayload())}
 	} else if len(job.GetPayload()) > 0 {
@@ -229,27 +230,27 @@ const listedPayloadBytes = 1 << 10
 // A change of a schedule answers in two parts: what is stored with the command's answer, which a repeated call gets again, equal byte for
 // byte; and, for calls without a number only, what the state says right after it. The functions named stored... make the first part.
 
-// storedStatus is all that the stored result of a command says of a schedule.
-func storedStatus(name string, r *logv1.ScheduleResult) *v1.ScheduleStatus {
+// StoredStatus is all that the stored result of a command says of a schedule.
+func StoredStatus(name string, r *logv1.ScheduleResult) *v1.ScheduleStatus {
 	return &v1.ScheduleStatus{Schedule: &v1.Schedule{Name: name}, Revision: r.GetRevision(), NextMs: r.GetNextMs(), OffsetMs: r.GetOffsetMs()}
 }
 
-// storedPut is what a put answers to every repetition of it. normal is made of the request alone.
-func storedPut(normal *logv1.Schedule, r *logv1.Result) *v1.PutScheduleResponse {
+// StoredPut is what a put answers to every repetition of it. normal is made of the request alone.
+func StoredPut(normal *logv1.Schedule, r *logv1.Result) *v1.PutScheduleResponse {
 	result := r.GetSchedule()
 	out := &v1.PutScheduleResponse{
-		Change: v1.ScheduleChange(result.GetChange()), Normal: scheduleAnswer(normal), Position: positionOf(r), Status: storedStatus(normal.GetName(), result),
+		Change: v1.ScheduleChange(result.GetChange()), Normal: ScheduleAnswer(normal), Position: PositionOf(r), Status: StoredStatus(normal.GetName(), result),
 	}
 	out.Status.Schedule = out.Normal
 	out.Status.Next = make(explain.Zones).Instant(normal.GetZone(), result.GetNextMs())
 	return out
 }
 
-// statusAnswer is a schedule as it is.
-func statusAnswer(view fsm.ScheduleView, in explain.Zones) *v1.ScheduleStatus {
+// StatusAnswer is a schedule as it is.
+func StatusAnswer(view fsm.ScheduleView, in explain.Zones) *v1.ScheduleStatus {
 	r := view.Record
 	out := &v1.ScheduleStatus{
-		Schedule: scheduleAnswer(r.GetSchedule()), Revision: r.GetRevision(), Paused: r.GetPaused(), NextMs: r.GetNextMs(), OffsetMs: r.GetOffsetMs(),
+		Schedule: ScheduleAnswer(r.GetSchedule()), Revision: r.GetRevision(), Paused: r.GetPaused(), NextMs: r.GetNextMs(), OffsetMs: r.GetOffsetMs(),
 		CreatedMs: r.GetCreatedMs(), ChangedMs: r.GetChangedMs(), Instances: int32(view.Instances), Waiting: int32(view.Waiting),
 		Totals: scheduleTotalsAnswer(r.GetTotals()), LastStartMs: r.GetLastStartMs(), LastEndMs: r.GetLastEndMs(), LastJob: r.GetLastJob(),
 		LastState: v1.JobState(r.GetLastState()), FailedInARow: r.GetFailedInARow(),
@@ -258,9 +259,9 @@ func statusAnswer(view fsm.ScheduleView, in explain.Zones) *v1.ScheduleStatus {
 	return out
 }
 
-// listedStatus leaves out a long payload.
-func listedStatus(view fsm.ScheduleView, in explain.Zones) *v1.ScheduleStatus {
-	out := statusAnswer(view, in)
+// ListedStatus leaves out a long payload.
+func ListedStatus(view fsm.ScheduleView, in explain.Zones) *v1.ScheduleStatus {
+	out := StatusAnswer(view, in)
 	if len(view.Record.GetSchedule().GetTemplate().GetPayload()) > listedPayloadBytes {
 		out.Schedule.Job.Payload = nil
 	}
@@ -278,7 +279,7 @@ func scheduleTotalsAnswer(t *logv1.ScheduleTotals) *v1.ScheduleTotals {
 	return out
 }
 
-func tickAnswer(tick *logv1.TickRecord, of *explain.History) *v1.Tick {
+func TickAnswer(tick *logv1.TickRecord, of *explain.History) *v1.Tick {
 	return &v1.Tick{
 		Number: tick.GetNumber(), Result: explain.TickResult(tick.GetResult()), Reason: explain.TickReason(tick.GetReason()),
 		FirstFireMs: tick.GetFirstMs(), LastFireMs: tick.GetLastMs(), Count: tick.GetCount(), More: tick.GetMore(),
@@ -286,27 +287,36 @@ func tickAnswer(tick *logv1.TickRecord, of *explain.History) *v1.Tick {
 	}
 }
 
-func waitingTickAnswer(tick *logv1.WaitingTickRecord) *v1.WaitingTick {
+func WaitingTickAnswer(tick *logv1.WaitingTickRecord) *v1.WaitingTick {
 	return &v1.WaitingTick{FireMs: tick.GetFireMs(), Cause: explain.FireCause(tick.GetCause()), DeadlineMs: tick.GetDeadlineMs()}
 }
 
-const (
-	// maxPageBytes of a page of a list. gRPC clients refuse an answer of more than 4 MiB.
-	maxPageBytes = 1<<20 - 64<<10
-	// fieldNameBytes of an item in JSON, roughly.
-	fieldNameBytes = 400
-)
-
-// fitting counts the first items that fit into a page by their sizes; the first one always does.
-func fitting[T proto.Message](items []T, size func(T) int) int {
-	bytes := 0
-	for i, item := range items {
-		if bytes += size(item); bytes > maxPageBytes && i > 0 {
-			return i
-		}
+func prerequisitesAnswer(job *logv1.Job) *v1.Prerequisites {
+	p := job.GetPrerequisites()
+	if p == nil {
+		return nil
 	}
-	return len(items)
+	return &v1.Prerequisites{
+		Total: fsm.TotalOf(p), Unfinished: p.GetUnfinished(),
+		Succeeded: p.GetSucceeded(), Failed: p.GetFailed(), TimedOut: p.GetTimedOut(), Cancelled: p.GetCancelled(),
+		IsBatch: p.GetIsBatch(), Open: p.GetOpen(), SealByMs: fsm.SealBy(job), Blocked: fsm.IsBlocked(job),
+		Cause: p.GetCause(), Source: p.GetSource(),
+	}
 }
 
-// sizeInJSON is roughly that of an item with the names of its fields.
-func sizeInJSON[T proto.Message](item T) int { return proto.Size(item) + fieldNameBytes }
+// millionths of the work.
+const millionths = 1_000_000
+
+func ProgressFrom(p *v1.Progress) *logv1.Progress {
+	if p == nil {
+		return nil
+	}
+	return &logv1.Progress{Ppm: uint32(math.Round(p.GetFraction() * millionths)), Message: p.GetMessage()}
+}
+
+func ProgressAnswer(p *logv1.Progress) *v1.Progress {
+	if p == nil {
+		return nil
+	}
+	return &v1.Progress{Fraction: float64(p.GetPpm()) / millionths, Message: p.GetMessage(), AtMs: p.GetAtMs()}
+}

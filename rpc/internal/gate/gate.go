@@ -1,4 +1,6 @@
-package rpc
+// Package gate checks the HTTP method, headers and size of a request before it is decoded, and
+// limits how long reading a body or writing a response may take.
+package gate
 
 import (
 	"errors"
@@ -12,16 +14,15 @@ import (
 
 	"connectrpc.com/connect"
 
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/metrics"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
 const (
-	// maxDrainBytes of a refused body are read and thrown away, so that the caller gets the answer and not a reset.
-	maxDrainBytes = 64 << 20
-	// maxDeclaredBytes is Connect's own limit. It is above ours, because its error carries no code.
-	maxDeclaredBytes = 1 << 30
-	// maxBodyTime for one body to come.
-	maxBodyTime = 30 * time.Second
+	// MaxDrainBytes of a refused body are read and thrown away, so that the caller gets the answer and not a reset.
+	MaxDrainBytes = 64 << 20
+	// MaxBodyTime for one body to come.
+	MaxBodyTime = 30 * time.Second
 	// maxTimeoutDigits that a caller may ask for, in ms. Connect does not accept a longer time.
 	maxTimeoutDigits = 10
 )
@@ -29,22 +30,36 @@ const (
 // noStore is shared by all answers: who adds to it copies it.
 var noStore = slices.Clip([]string{"no-store"})
 
-// gate refuses, with a code, what Connect would refuse without one or would not refuse: before anything is decoded.
-type gate struct {
-	refusals refusals
-	next     http.Handler
-	methods  map[string]method
-	writer   *connect.ErrorWriter
-	node     string
-	// bodyTime is how long a caller may take to send one body.
-	bodyTime time.Duration
-	// writeTime is how long one message of a stream may take to leave.
-	writeTime time.Duration
+// StrictHeader asks for an error instead of an answer which says that a claim is lost or its job cancelled. So a shell
+// script sees it in the HTTP status. It is for workers that run one job at a time.
+const StrictHeader = "Fairlane-Strict"
+
+// Method is how a procedure is called.
+type Method struct {
+	Get     bool // with GET too
+	Streams bool // it answers with a stream
+	Sends   bool // the caller sends one too
+	Waits   bool // it may wait for more than the log
+	// MaxBytes of the request.
+	MaxBytes int64
 }
 
-func (g *gate) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+// Gate refuses, with a code, what Connect would refuse without one or would not refuse: before anything is decoded.
+type Gate struct {
+	Refusals metrics.Refusals
+	Next     http.Handler
+	Methods  map[string]Method
+	Writer   *connect.ErrorWriter
+	Node     string
+	// BodyTime is how long a caller may take to send one body.
+	BodyTime time.Duration
+	// WriteTime is how long one message of a stream may take to leave.
+	WriteTime time.Duration
+}
+
+func (g *Gate) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header()["Cache-Control"] = noStore
-	called, known := g.methods[r.URL.Path]
+	called, known := g.Methods[r.URL.Path]
 	if !known {
 		if mayStream(r) {
 			r.Body = http.NoBody
@@ -53,7 +68,7 @@ func (g *gate) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if err, status := g.check(r, called); err != nil {
-		if called.sends { // it may go on sending for ever
+		if called.Sends { // it may go on sending for ever
 			r.Body = http.NoBody
 			if r.ProtoMajor < 2 {
 				w.Header().Set("Connection", "close")
@@ -62,31 +77,31 @@ func (g *gate) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		g.refuse(w, r, status, err)
 		return
 	}
-	if called.waits {
-		r = markProxied(r)
+	if called.Waits {
+		r = MarkProxied(r)
 	}
 	var c *control
 	switch {
-	case called.sends:
+	case called.Sends:
 		c = newControl(w)
 		defer c.leave()
 		r = g.withMessages(c, r)
 	case r.Body != nil && r.Body != http.NoBody:
-		r.Body = &boundedBody{ReadCloser: r.Body, gate: g, control: *http.NewResponseController(w), most: called.maxBytes}
+		r.Body = &boundedBody{ReadCloser: r.Body, gate: g, control: *http.NewResponseController(w), most: called.MaxBytes}
 	}
 	switch {
-	case called.sends:
-		out := newMessageWriter(w, c, g.writeTime)
+	case called.Sends:
+		out := newMessageWriter(w, c, g.WriteTime)
 		defer out.Flush()
 		w = out
-	case called.streams:
-		out := newStreamWriter(w, g.writeTime)
+	case called.Streams:
+		out := NewStreamWriter(w, g.WriteTime)
 		defer out.Flush()
 		w = out
 	default:
-		w = &unaryWriter{ResponseWriter: w, limit: g.writeTime}
+		w = &unaryWriter{ResponseWriter: w, limit: g.WriteTime}
 	}
-	g.next.ServeHTTP(w, r)
+	g.Next.ServeHTTP(w, r)
 }
 
 // mayStream reports whether the client may keep its request open until it gets a response, in which
@@ -97,26 +112,26 @@ func mayStream(r *http.Request) bool {
 }
 
 // check the head of a request. status is the HTTP status when it is not the one of the error.
-func (g *gate) check(r *http.Request, called method) (err *connect.Error, status int) {
+func (g *Gate) check(r *http.Request, called Method) (err *connect.Error, status int) {
 	want := "a POST with content type application/json, application/proto or application/grpc"
-	if called.streams {
+	if called.Streams {
 		want = "a POST with content type application/connect+json, application/connect+proto or application/grpc and the message in an " +
 			"envelope, because this is a streaming method. To stream events with curl, use GET /v1/events"
 	}
 	switch {
 	case r.Method == http.MethodPost:
-		if !readableType(r.Header.Get("Content-Type"), called.streams) {
+		if !readableType(r.Header.Get("Content-Type"), called.Streams) {
 			return rpcerr.New(rpcerr.Malformed, "why", "content type "+strconv.Quote(rpcerr.Shorten(r.Header.Get("Content-Type")))+" is not supported", "want", want),
 				http.StatusUnsupportedMediaType
 		}
-	case r.Method == http.MethodGet && called.get && !called.streams:
+	case r.Method == http.MethodGet && called.Get && !called.Streams:
 		if encoding := r.URL.Query().Get("encoding"); encoding != "json" && encoding != "proto" {
 			return rpcerr.New(rpcerr.Malformed, "why", "the GET request has no encoding parameter", "want", "?encoding=json&message={...}"), http.StatusUnsupportedMediaType
 		}
 	default:
 		return rpcerr.New(rpcerr.Malformed, "why", r.Method+" is not supported for this method", "want", want), http.StatusMethodNotAllowed
 	}
-	if called.sends && r.ProtoMajor < 2 {
+	if called.Sends && r.ProtoMajor < 2 {
 		return rpcerr.New(rpcerr.Malformed, "why", r.Proto+" does not support bidirectional streams", "want", "it over HTTP/2, or use the unary RPCs, which work with any HTTP version"), 0
 	}
 	for _, header := range []string{"Content-Encoding", "Grpc-Encoding", "Connect-Content-Encoding"} {
@@ -130,8 +145,8 @@ func (g *gate) check(r *http.Request, called method) (err *connect.Error, status
 	if ms := r.Header.Get("Connect-Timeout-Ms"); ms != "" && !digits(ms) {
 		return rpcerr.New(rpcerr.InvalidArgument, "field", "Connect-Timeout-Ms", "value", strconv.Quote(rpcerr.Shorten(ms)), "want", "specify milliseconds, with at most 10 digits"), 0
 	}
-	if v := r.Header.Get(strictHeader); v != "" && v != "1" {
-		return rpcerr.New(rpcerr.InvalidArgument, "field", strictHeader, "value", strconv.Quote(rpcerr.Shorten(v)), "want", "set it to 1, or omit it"), 0
+	if v := r.Header.Get(StrictHeader); v != "" && v != "1" {
+		return rpcerr.New(rpcerr.InvalidArgument, "field", StrictHeader, "value", strconv.Quote(rpcerr.Shorten(v)), "want", "set it to 1, or omit it"), 0
 	}
 	return nil, 0
 }
@@ -167,12 +182,12 @@ func digits(s string) bool {
 }
 
 // refuse reads a bounded rest of the body, so that a client which still sends gets to read the answer.
-func (g *gate) refuse(w http.ResponseWriter, r *http.Request, status int, err *connect.Error) {
-	g.refusals.count(r.Header, nil, err)
+func (g *Gate) refuse(w http.ResponseWriter, r *http.Request, status int, err *connect.Error) {
+	g.Refusals.Count(r.Header, nil, err)
 	if r.Body != nil {
 		control := http.NewResponseController(w)
-		_ = control.SetReadDeadline(time.Now().Add(g.bodyTime))
-		if _, e := io.CopyN(io.Discard, r.Body, maxDrainBytes); e == io.EOF {
+		_ = control.SetReadDeadline(time.Now().Add(g.BodyTime))
+		if _, e := io.CopyN(io.Discard, r.Body, MaxDrainBytes); errors.Is(e, io.EOF) {
 			_ = control.SetReadDeadline(time.Time{})
 		}
 	}
@@ -182,7 +197,7 @@ func (g *gate) refuse(w http.ResponseWriter, r *http.Request, status int, err *c
 		r.Header.Set("Content-Type", "application/json")
 		w = &statusWriter{ResponseWriter: w, status: status}
 	}
-	_ = g.writer.Write(w, r, err)
+	_ = g.Writer.Write(w, r, err)
 }
 
 const (
@@ -192,18 +207,18 @@ const (
 )
 
 // Procedure implements auth.Gate.
-func (g *gate) Procedure(path string) (waits, known bool) {
-	called, known := g.methods[path]
-	return called.waits, known
+func (g *Gate) Procedure(path string) (waits, known bool) {
+	called, known := g.Methods[path]
+	return called.Waits, known
 }
 
 // Refuse implements auth.Gate.
-func (g *gate) Refuse(w http.ResponseWriter, r *http.Request, err *connect.Error) {
+func (g *Gate) Refuse(w http.ResponseWriter, r *http.Request, err *connect.Error) {
 	g.refuse(w, r, g.statusOf(r, err), err)
 }
 
 // TurnAway a caller before his body is read. He costs less than with refuse.
-func (g *gate) TurnAway(w http.ResponseWriter, r *http.Request, err *connect.Error) {
+func (g *Gate) TurnAway(w http.ResponseWriter, r *http.Request, err *connect.Error) {
 	switch reason, metadata, _ := rpcerr.ReasonOf(err); {
 	case err.Code() == connect.CodeUnauthenticated:
 		w.Header().Set("WWW-Authenticate", `Bearer realm="fairlane"`)
@@ -212,7 +227,7 @@ func (g *gate) TurnAway(w http.ResponseWriter, r *http.Request, err *connect.Err
 		w.Header().Set("Retry-After", strconv.Itoa(1+ms/1000))
 	}
 	if r.Body != nil && r.Body != http.NoBody {
-		if called, known := g.methods[r.URL.Path]; called.sends || !known && mayStream(r) || r.ContentLength > strangerBytes {
+		if called, known := g.Methods[r.URL.Path]; called.Sends || !known && mayStream(r) || r.ContentLength > strangerBytes {
 			if r.ProtoMajor < 2 {
 				w.Header().Set("Connection", "close")
 			}
@@ -229,8 +244,8 @@ func (g *gate) TurnAway(w http.ResponseWriter, r *http.Request, err *connect.Err
 }
 
 // statusOf an error for a path that is none of Connect's, whose error writer would guess; 0: it is one.
-func (g *gate) statusOf(r *http.Request, err *connect.Error) int {
-	if _, known := g.methods[r.URL.Path]; known || mayStream(r) {
+func (g *Gate) statusOf(r *http.Request, err *connect.Error) int {
+	if _, known := g.Methods[r.URL.Path]; known || mayStream(r) {
 		return 0
 	}
 	switch err.Code() {
@@ -290,7 +305,7 @@ func (w *statusWriter) WriteHeader(int) { w.ResponseWriter.WriteHeader(w.status)
 // boundedBody ends a body that is too large with an error of the table, which Connect passes on as it is.
 type boundedBody struct {
 	io.ReadCloser
-	gate    *gate
+	gate    *Gate
 	control http.ResponseController
 	most    int64
 	read    int64
@@ -300,12 +315,12 @@ type boundedBody struct {
 func (b *boundedBody) Read(p []byte) (int, error) {
 	if !b.begun {
 		b.begun = true
-		_ = b.control.SetReadDeadline(time.Now().Add(b.gate.bodyTime))
+		_ = b.control.SetReadDeadline(time.Now().Add(b.gate.BodyTime))
 	}
 	n, err := b.ReadCloser.Read(p)
 	b.read += int64(n)
 	if b.read > b.most {
-		more, e := io.CopyN(io.Discard, b.ReadCloser, maxDrainBytes)
+		more, e := io.CopyN(io.Discard, b.ReadCloser, MaxDrainBytes)
 		if e == io.EOF {
 			_ = b.control.SetReadDeadline(time.Time{})
 		}
@@ -317,7 +332,7 @@ func (b *boundedBody) Read(p []byte) (int, error) {
 		_ = b.control.SetReadDeadline(time.Time{})
 	}
 	if errors.Is(err, os.ErrDeadlineExceeded) {
-		err = rpcerr.New(rpcerr.TimedOut, "node_id", b.gate.node, "doing", "reading the request")
+		err = rpcerr.New(rpcerr.TimedOut, "node_id", b.gate.Node, "doing", "reading the request")
 	}
 	return n, err
 }

@@ -1,7 +1,8 @@
-package rpc
+package metrics
 
 import (
 	"context"
+	"slices"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -29,31 +30,31 @@ var (
 
 // collectState reports this node's copy of the cluster state. A key with a prefix gets only its
 // own queues and alerts, and the limits that it sees.
-func (s *server) collectState(ctx context.Context, out samples) {
+func (s *Scraper) collectState(ctx context.Context, out samples) {
 	if access.From(ctx).Prefix() == "" {
 		ctx = access.With(ctx, nil) // no label names a user or a job
 		s.collectCluster(out)
 	}
-	c, loads, now := access.From(ctx), s.queueLoads(), s.node.Now()
+	c, loads, now := access.From(ctx), s.QueueLoads(), s.Node.Now()
 	s.collectQueues(out, c, loads)
 	var limits []fsm.LimitStatus
-	s.node.View(func(m *fsm.Machine) {
-		seen := seenLimits(c, m)
-		limits = filtered(m.LimitStatuses(now), fsm.MaxLimits, func(l fsm.LimitStatus) bool { return seen(l.Name) })
+	s.Node.View(func(m *fsm.Machine) {
+		seen := s.SeenLimits(c, m)
+		limits = slices.DeleteFunc(m.LimitStatuses(now), func(l fsm.LimitStatus) bool { return !seen(l.Name) })
 	})
 	for _, limit := range limits {
 		collectLimit(out, limit)
 	}
-	collectAlerts(out, s.alerts(ctx, loads, "").GetAlerts())
+	collectAlerts(out, s.Alerts(ctx, loads, "").GetAlerts())
 }
 
-func (s *server) collectCluster(out samples) {
+func (s *Scraper) collectCluster(out samples) {
 	var capacities []fsm.Capacity
 	var workers fsm.WorkerTotals
 	var bytes, overdueMs int64
 	var schedules, paused int
-	now := s.node.Now()
-	s.node.View(func(m *fsm.Machine) {
+	now := s.Node.Now()
+	s.Node.View(func(m *fsm.Machine) {
 		capacities, workers, bytes = m.Capacities(), m.WorkerTotals(), m.Totals().Bytes
 		schedules, paused = m.ScheduleCount()
 		if at, ok := m.NextFire(); ok {

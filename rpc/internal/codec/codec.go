@@ -1,4 +1,6 @@
-package rpc
+// Package codec reads and writes the API's messages as protobuf and JSON, and turns decoding
+// failures into errors of package rpcerr.
+package codec
 
 import (
 	"bytes"
@@ -25,23 +27,23 @@ import (
 // field itself gets an error that it wrote itself.
 const unreadableField = protowire.MaxValidNumber
 
-// binaryCodec reads and writes protobuf; it writes deterministically, for answers that are equal byte for byte.
-type binaryCodec struct{}
+// Binary reads and writes protobuf; it writes deterministically, for answers that are equal byte for byte.
+type Binary struct{}
 
-func (binaryCodec) Name() string   { return "proto" }
-func (binaryCodec) IsBinary() bool { return true }
+func (Binary) Name() string   { return "proto" }
+func (Binary) IsBinary() bool { return true }
 
-func (binaryCodec) Marshal(message any) ([]byte, error) {
+func (Binary) Marshal(message any) ([]byte, error) {
 	return proto.MarshalOptions{Deterministic: true}.Marshal(message.(proto.Message))
 }
 
-func (binaryCodec) MarshalAppend(dst []byte, message any) ([]byte, error) {
+func (Binary) MarshalAppend(dst []byte, message any) ([]byte, error) {
 	return proto.MarshalOptions{Deterministic: true}.MarshalAppend(dst, message.(proto.Message))
 }
 
-func (c binaryCodec) MarshalStable(message any) ([]byte, error) { return c.Marshal(message) }
+func (c Binary) MarshalStable(message any) ([]byte, error) { return c.Marshal(message) }
 
-func (binaryCodec) Unmarshal(data []byte, message any) error {
+func (Binary) Unmarshal(data []byte, message any) error {
 	msg := message.(proto.Message)
 	if err := proto.Unmarshal(data, msg); err != nil {
 		if field := notText(data, msg.ProtoReflect().Descriptor(), 0); field != "" {
@@ -52,16 +54,16 @@ func (binaryCodec) Unmarshal(data []byte, message any) error {
 	return nil
 }
 
-// jsonCodec reads and writes JSON. Connect's own drops fields that it does not know; here they are errors, because who
+// JSON reads and writes JSON. Connect's own drops fields that it does not know; here they are errors, because who
 // writes JSON by hand would otherwise enqueue into the wrong queue in silence. Clients of another version use protobuf.
-type jsonCodec struct{ name string }
+type JSON struct{ Subtype string }
 
-func (c jsonCodec) Name() string { return c.name }
-func (jsonCodec) IsBinary() bool { return false }
+func (c JSON) Name() string { return c.Subtype }
+func (JSON) IsBinary() bool { return false }
 
-func (c jsonCodec) Marshal(message any) ([]byte, error) { return c.MarshalAppend(nil, message) }
+func (c JSON) Marshal(message any) ([]byte, error) { return c.MarshalAppend(nil, message) }
 
-func (jsonCodec) MarshalAppend(dst []byte, message any) ([]byte, error) {
+func (JSON) MarshalAppend(dst []byte, message any) ([]byte, error) {
 	text, err := protojson.Marshal(message.(proto.Message))
 	if err != nil {
 		return nil, err
@@ -74,9 +76,9 @@ func (jsonCodec) MarshalAppend(dst []byte, message any) ([]byte, error) {
 	return compact.Bytes(), nil
 }
 
-func (c jsonCodec) MarshalStable(message any) ([]byte, error) { return c.Marshal(message) }
+func (c JSON) MarshalStable(message any) ([]byte, error) { return c.Marshal(message) }
 
-func (jsonCodec) Unmarshal(data []byte, message any) error {
+func (JSON) Unmarshal(data []byte, message any) error {
 	msg := message.(proto.Message)
 	if len(bytes.TrimSpace(data)) == 0 {
 		setUnreadable(msg, fmt.Errorf("the body is empty; an empty request is {}"))
@@ -95,8 +97,8 @@ func setUnreadable(msg proto.Message, why error) {
 	msg.ProtoReflect().SetUnknown(protowire.AppendString(field, why.Error()))
 }
 
-// unreadable gives the reason that setUnreadable left.
-func unreadable(msg proto.Message) (why string, found bool) {
+// Unreadable gives the reason that setUnreadable left.
+func Unreadable(msg proto.Message) (why string, found bool) {
 	for rest := msg.ProtoReflect().GetUnknown(); len(rest) > 0; {
 		number, kind, n := protowire.ConsumeField(rest)
 		if n < 0 {
@@ -118,8 +120,8 @@ var (
 	invalidUTF8  = regexp.MustCompile(`field ([\w.]+) contains invalid UTF-8`)
 )
 
-// decodeError turns what a decoder said into an error of the table.
-func decodeError(why, method string) *connect.Error {
+// DecodeError turns what a decoder said into an error of the table.
+func DecodeError(why, method string) *connect.Error {
 	// protobuf mixes in no-break spaces to keep anybody from depending on its texts; these matches only choose how good an
 	// error is, never whether there is one.
 	why = strings.ReplaceAll(why, "\u00a0", " ")
@@ -138,20 +140,20 @@ func decodeError(why, method string) *connect.Error {
 	return rpcerr.New(rpcerr.Malformed, "why", why, "want", "one "+method+" request, as a JSON object or protobuf")
 }
 
-// refuseUnreadable is the interceptor that answers messages which a codec could not read.
-func refuseUnreadable(next connect.UnaryFunc) connect.UnaryFunc {
+// RefuseUnreadable is the interceptor that answers messages which a codec could not read.
+func RefuseUnreadable(next connect.UnaryFunc) connect.UnaryFunc {
 	return func(ctx context.Context, request connect.AnyRequest) (connect.AnyResponse, error) {
 		if msg, ok := request.Any().(proto.Message); ok && len(msg.ProtoReflect().GetUnknown()) > 0 {
-			if why, found := unreadable(msg); found {
-				return nil, decodeError(why, methodName(request.Spec().Procedure))
+			if why, found := Unreadable(msg); found {
+				return nil, DecodeError(why, MethodName(request.Spec().Procedure))
 			}
 		}
 		return next(ctx, request)
 	}
 }
 
-// methodName is the last part of a procedure.
-func methodName(procedure string) string { return procedure[strings.LastIndexByte(procedure, '/')+1:] }
+// MethodName is the last part of a procedure.
+func MethodName(procedure string) string { return procedure[strings.LastIndexByte(procedure, '/')+1:] }
 
 // maxNesting of messages that notText looks into; requests are not deeper.
 const maxNesting = 8

@@ -1,4 +1,4 @@
-package rpc
+package metrics
 
 import (
 	"cmp"
@@ -39,13 +39,13 @@ var (
 )
 
 // collectQueues reports the queues that the caller sees. loads has all queues.
-func (s *server) collectQueues(out samples, c *access.Caller, loads []fsm.QueueLoad) {
-	activity := s.node.History().Activity(s.node.Now() - activityMs)
+func (s *Scraper) collectQueues(out samples, c *access.Caller, loads []fsm.QueueLoad) {
+	activity := s.Node.History().Activity(s.Node.Now() - activityMs)
 	ranked := make([]history.Load, len(loads))
 	for i, q := range loads {
 		ranked[i] = history.Load{Queue: q.Name, Load: activity[q.Name] + q.Pending + q.Retrying + q.Running}
 	}
-	totals, others := s.node.History().Relabel(ranked)
+	totals, others := s.Node.History().Relabel(ranked)
 	labelled := make(map[string]bool)
 	for queue, t := range totals {
 		if labelled[queue] = c.SeesName(queue); labelled[queue] {
@@ -53,7 +53,7 @@ func (s *server) collectQueues(out samples, c *access.Caller, loads []fsm.QueueL
 		}
 	}
 	if c.Prefix() != "" { // other tenants' queues must not displace its gauges
-		loads = filtered(loads, len(loads), func(q fsm.QueueLoad) bool { return c.SeesName(q.Name) })
+		loads = slices.DeleteFunc(slices.Clone(loads), func(q fsm.QueueLoad) bool { return !c.SeesName(q.Name) })
 		for _, q := range history.Busiest(slices.DeleteFunc(ranked, func(q history.Load) bool { return !c.SeesName(q.Queue) })) {
 			labelled[q.Queue] = true
 		}
@@ -68,7 +68,7 @@ func (s *server) collectQueues(out samples, c *access.Caller, loads []fsm.QueueL
 		out.gauge(queueOldest, float64(max(0, q.OldestWaitMs))/1000, q.Name)
 	}
 
-	waiting := filtered(loads, len(loads), func(q fsm.QueueLoad) bool { return q.Demand > 0 })
+	waiting := slices.DeleteFunc(slices.Clone(loads), func(q fsm.QueueLoad) bool { return q.Demand <= 0 })
 	slices.SortFunc(waiting, func(a, b fsm.QueueLoad) int { return cmp.Compare(b.Demand, a.Demand) })
 	for _, q := range waiting[:min(len(waiting), maxBacklogLabels)] {
 		labelled[q.Name] = true

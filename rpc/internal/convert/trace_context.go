@@ -1,4 +1,4 @@
-package rpc
+package convert
 
 import (
 	"regexp"

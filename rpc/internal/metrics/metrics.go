@@ -1,6 +1,8 @@
-package rpc
+// Package metrics serves a node's Prometheus metrics, which docs/metrics.md lists.
+package metrics
 
 import (
+	"context"
 	"net/http"
 	"slices"
 	"sync/atomic"
@@ -13,6 +15,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/cluster/certs"
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
+	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/access"
 	"github.com/fairlane-scheduler/fairlane/rpc/explain"
 )
@@ -61,8 +64,8 @@ type metrics struct {
 	backupInterval, certExpiry                *prometheus.Desc
 }
 
-// newMetrics gathers them and those of the process.
-func newMetrics(node *cluster.Node, bundle *certs.Bundle, workStreams *atomic.Int64) prometheus.Gatherer {
+// NewGatherer gathers the metrics of the node and those of the process.
+func NewGatherer(node *cluster.Node, bundle *certs.Bundle, workStreams *atomic.Int64) prometheus.Gatherer {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(describeMetrics(node, bundle, workStreams), collectors.NewGoCollector(),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
@@ -110,20 +113,32 @@ func (collector) Describe(out chan<- *prometheus.Desc) {
 
 func (c collector) Collect(out chan<- prometheus.Metric) { c(out) }
 
-// scrape serves the metrics. A key with a prefix gets none about the node.
-func (s *server) scrape(w http.ResponseWriter, r *http.Request) {
+// Scraper serves the metrics of one node. It is safe for concurrent use.
+type Scraper struct {
+	Node     *cluster.Node
+	Refusals Refusals
+	Gatherer prometheus.Gatherer // from NewGatherer
+
+	// These read the state as the API does, so that both show a caller the same.
+	QueueLoads func() []fsm.QueueLoad
+	Alerts     func(ctx context.Context, loads []fsm.QueueLoad, queue string) *v1.ListAlertsResponse
+	SeenLimits func(*access.Caller, *fsm.Machine) func(name string) bool
+}
+
+// ServeHTTP serves the metrics. A key with a prefix gets none about the node.
+func (s *Scraper) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	registry, whole := prometheus.NewRegistry(), access.From(r.Context()).Prefix() == ""
 	registry.MustRegister(collector(func(out samples) {
 		if whole {
-			s.refusals.collect(out)
+			s.Refusals.collect(out)
 		}
-		if s.node.CaughtUp() { // else an alert would see queues that seem to be empty
+		if s.Node.CaughtUp() { // else an alert would see queues that seem to be empty
 			s.collectState(r.Context(), out)
 		}
 	}))
 	all := prometheus.Gatherers{registry}
 	if whole {
-		all = append(all, s.metrics)
+		all = append(all, s.Gatherer)
 	}
 	promhttp.HandlerFor(all, promhttp.HandlerOpts{DisableCompression: true}).ServeHTTP(w, r)
 }

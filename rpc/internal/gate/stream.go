@@ -1,4 +1,4 @@
-package rpc
+package gate
 
 import (
 	"context"
@@ -12,145 +12,46 @@ import (
 	"sync/atomic"
 	"time"
 
-	"connectrpc.com/connect"
-	"google.golang.org/protobuf/proto"
-
-	"github.com/fairlane-scheduler/fairlane/cluster/events"
-	"github.com/fairlane-scheduler/fairlane/rpc/internal/auth"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
-// usualWriteTime is how long one message of a stream may take to leave. A connection that takes longer is ended: nobody reads it.
-const usualWriteTime = 20 * time.Second
-
-// streamWriter gives each write of a stream its own time.
-type streamWriter struct {
+// StreamWriter gives each write of a stream its own time.
+type StreamWriter struct {
 	http.ResponseWriter
 	control *http.ResponseController
 	limit   time.Duration
 }
 
-func newStreamWriter(w http.ResponseWriter, limit time.Duration) *streamWriter {
-	return &streamWriter{ResponseWriter: w, control: http.NewResponseController(w), limit: limit}
+func NewStreamWriter(w http.ResponseWriter, limit time.Duration) *StreamWriter {
+	return &StreamWriter{ResponseWriter: w, control: http.NewResponseController(w), limit: limit}
 }
 
-func (w *streamWriter) Write(p []byte) (int, error) {
+func (w *StreamWriter) Write(p []byte) (int, error) {
 	defer w.timed()()
 	return w.ResponseWriter.Write(p)
 }
 
 // Flush what was written. An error shows at the next write.
-func (w *streamWriter) Flush() { _ = w.flush() }
+func (w *StreamWriter) Flush() { _ = w.Send() }
 
-func (w *streamWriter) flush() error {
+// Send is Flush, but returns the error.
+func (w *StreamWriter) Send() error {
 	defer w.timed()()
 	return w.control.Flush()
 }
 
 // timed gives what follows its time. It must be taken back: HTTP/2 ends a stream at its deadline whether it writes or not.
-func (w *streamWriter) timed() (done func()) {
+func (w *StreamWriter) timed() (done func()) {
 	_ = w.control.SetWriteDeadline(time.Now().Add(w.limit))
 	return func() { _ = w.control.SetWriteDeadline(time.Time{}) }
 }
 
 // Unwrap is for http.ResponseController.
-func (w *streamWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
-
-// checks are the interceptors that give what a codec or Connect found wrong with a request an error of the table.
-type checks struct{}
-
-func (checks) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
-	next = strictly(next)
-	return refuseUnreadable(func(ctx context.Context, request connect.AnyRequest) (connect.AnyResponse, error) {
-		if waitOf(request.Any()) <= 0 {
-			response, err := next(ctx, request)
-			return response, asTold(ctx, err)
-		}
-		bound, stop := auth.WhileAllowed(ctx)
-		defer stop()
-		response, err := next(bound, request)
-		return response, asTold(ctx, auth.WhyEnded(bound, err))
-	})
-}
-
-func (checks) WrapStreamingClient(next connect.StreamingClientFunc) connect.StreamingClientFunc {
-	return next
-}
-
-func (checks) WrapStreamingHandler(next connect.StreamingHandlerFunc) connect.StreamingHandlerFunc {
-	return func(ctx context.Context, conn connect.StreamingHandlerConn) error {
-		bound, stop := auth.WhileAllowed(ctx)
-		defer stop()
-		if conn.Spec().StreamType == connect.StreamTypeBidi {
-			return asTold(ctx, auth.WhyEnded(bound, next(bound, &checkedStream{conn})))
-		}
-		return asTold(ctx, auth.WhyEnded(bound, next(bound, &checkedConn{StreamingHandlerConn: conn})))
-	}
-}
-
-// checkedConn reads the one request of a server stream.
-type checkedConn struct {
-	connect.StreamingHandlerConn
-	received int
-}
-
-func (c *checkedConn) Receive(message any) error {
-	err := c.StreamingHandlerConn.Receive(message)
-	method := methodName(c.Spec().Procedure)
-	want := "one " + method + " request in one envelope"
-	switch {
-	case errors.Is(err, io.EOF) && c.received > 0:
-		return err // the regular end
-	case errors.Is(err, io.EOF):
-		return rpcerr.New(rpcerr.Malformed, "why", "it contains no message", "want", want)
-	case err != nil:
-		if _, _, ok := rpcerr.ReasonOf(err); ok {
-			return err
-		}
-		return rpcerr.New(rpcerr.Malformed, "why", err.Error(), "want", want)
-	}
-	if c.received++; c.received > 1 {
-		return rpcerr.New(rpcerr.Malformed, "why", "it contains more than one message", "want", want)
-	}
-	if why, found := unreadable(message.(proto.Message)); found {
-		return decodeError(why, method)
-	}
-	return nil
-}
-
-// checkedStream reads the messages of a caller that streams.
-type checkedStream struct{ connect.StreamingHandlerConn }
-
-func (c *checkedStream) Receive(message any) error {
-	err := c.StreamingHandlerConn.Receive(message)
-	method := methodName(c.Spec().Procedure)
-	switch {
-	case errors.Is(err, io.EOF):
-		return err
-	case err != nil:
-		if _, _, ok := rpcerr.ReasonOf(err); ok || connect.CodeOf(err) == connect.CodeCanceled {
-			return err
-		}
-		return rpcerr.New(rpcerr.Malformed, "why", err.Error(), "want", method+" requests, each in an envelope")
-	}
-	if why, found := unreadable(message.(proto.Message)); found {
-		return decodeError(why, method)
-	}
-	return nil
-}
-
-// watch a topic in this node's own state once the node has caught up: else what happened long ago would come as news.
-func (s *server) watch(ctx context.Context, name events.Topic, kind events.WatchKind) (*events.Watch, error) {
-	if err := s.caughtUp(ctx); err != nil {
-		return nil, err
-	}
-	w, err := s.node.Watch(name, kind)
-	return w, s.failure(err)
-}
+func (w *StreamWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
 const (
-	// maxMessageBytes of one message of a stream that a caller sends.
-	maxMessageBytes = 4 << 20
+	// MaxMessageBytes of one message of a stream that a caller sends.
+	MaxMessageBytes = 4 << 20
 	// envelopeHead is the flags and the length before each message, in all protocols served here.
 	envelopeHead = 5
 	// messageBuffer: what one read of a connection gives, mostly.
@@ -161,7 +62,7 @@ const (
 // limit: a peer that is gone is found by the pings of HTTP/2.
 type messageBody struct {
 	io.ReadCloser
-	gate    *gate
+	gate    *Gate
 	control *control
 	late    atomic.Bool // the message that came took too long
 	timer   *time.Timer // of the message that is coming; nil until one needs it
@@ -177,15 +78,15 @@ type messageBody struct {
 type messageBodyKey struct{}
 
 // withMessages replaces the body of a request whose caller streams.
-func (g *gate) withMessages(c *control, r *http.Request) *http.Request {
+func (g *Gate) withMessages(c *control, r *http.Request) *http.Request {
 	body := &messageBody{ReadCloser: r.Body, gate: g, control: c, storage: make([]byte, messageBuffer)}
 	r = r.WithContext(context.WithValue(r.Context(), messageBodyKey{}, body))
 	r.Body = body
 	return r
 }
 
-// stopReading ends the reading of a stream's messages, so that the goroutine which does it ends.
-func stopReading(ctx context.Context) {
+// StopReading ends the reading of a stream's messages, so that the goroutine which does it ends.
+func StopReading(ctx context.Context) {
 	if body, ok := ctx.Value(messageBodyKey{}).(*messageBody); ok {
 		body.control.endReading()
 	}
@@ -205,7 +106,7 @@ func (b *messageBody) Read(p []byte) (int, error) {
 		switch {
 		case n > 0: // an error comes again
 		case b.late.Load() && errors.Is(err, os.ErrDeadlineExceeded):
-			return 0, rpcerr.New(rpcerr.TimedOut, "node_id", b.gate.node, "doing", "reading a message")
+			return 0, rpcerr.New(rpcerr.TimedOut, "node_id", b.gate.Node, "doing", "reading a message")
 		default:
 			return 0, err
 		}
@@ -228,12 +129,12 @@ func (b *messageBody) begin() {
 	case b.timed:
 		return
 	case b.timer == nil:
-		b.timer = time.AfterFunc(b.gate.bodyTime, func() {
+		b.timer = time.AfterFunc(b.gate.BodyTime, func() {
 			b.late.Store(true)
 			b.control.endReading()
 		})
 	default:
-		b.timer.Reset(b.gate.bodyTime)
+		b.timer.Reset(b.gate.BodyTime)
 	}
 	b.timed = true
 }
@@ -253,8 +154,8 @@ func (b *messageBody) follow(p []byte) error {
 				return nil
 			}
 			b.have, b.left = 0, int64(binary.BigEndian.Uint32(b.head[1:]))
-			if b.left > maxMessageBytes {
-				return rpcerr.New(rpcerr.TooLarge, "field", "the message", "value", strconv.FormatInt(b.left, 10), "most", strconv.Itoa(maxMessageBytes))
+			if b.left > MaxMessageBytes {
+				return rpcerr.New(rpcerr.TooLarge, "field", "the message", "value", strconv.FormatInt(b.left, 10), "most", strconv.Itoa(MaxMessageBytes))
 			}
 		}
 		if b.timed && b.left == 0 && b.have == 0 {

@@ -1,4 +1,4 @@
-package rpc
+package metrics
 
 import (
 	"context"
@@ -8,26 +8,28 @@ import (
 	"connectrpc.com/connect"
 
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/auth"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
 var refusalCount = describe("refusals_total", "Errors that this node returned to clients, by reason. Each job of a batch counts.", "reason")
 
-// refusals counts errors by reason, and is the interceptor that does so. It is safe for concurrent
+// Refusals counts errors by reason, and is the interceptor that does so. It is safe for concurrent
 // use. The zero value counts nothing.
-type refusals map[rpcerr.Reason]*atomic.Uint64
+type Refusals map[rpcerr.Reason]*atomic.Uint64
 
-func newRefusals() refusals {
-	r := make(refusals)
+// NewRefusals returns a counter for every reason in the error table.
+func NewRefusals() Refusals {
+	r := make(Refusals)
 	for _, entry := range rpcerr.Table {
 		r[entry.Reason] = new(atomic.Uint64)
 	}
 	return r
 }
 
-// count skips a forwarded request: the node that the client called counts it.
-func (r refusals) count(request http.Header, response any, err error) {
-	if request[forwardedHeader] != nil {
+// Count skips a forwarded request: the node that the client called counts it.
+func (r Refusals) Count(request http.Header, response any, err error) {
+	if request[auth.ForwardedHeader] != nil {
 		return
 	}
 	if err != nil {
@@ -38,51 +40,52 @@ func (r refusals) count(request http.Header, response any, err error) {
 	switch response := response.(type) {
 	case *v1.EnqueueManyResponse:
 		for _, result := range response.GetResults() {
-			r.countBody(result.GetError())
+			r.CountBody(result.GetError())
 		}
 	case *v1.FinishResponse:
-		r.countBody(response.GetError())
+		r.CountBody(response.GetError())
 	}
 }
 
-func (r refusals) countBody(body *v1.ErrorBody) {
+// CountBody counts an error that is part of a response, if body is not nil.
+func (r Refusals) CountBody(body *v1.ErrorBody) {
 	if body != nil {
 		r.add(rpcerr.Reason(body.GetReason()))
 	}
 }
 
-func (r refusals) add(reason rpcerr.Reason) {
+func (r Refusals) add(reason rpcerr.Reason) {
 	if n := r[reason]; n != nil {
 		n.Add(1)
 	}
 }
 
-func (r refusals) collect(out samples) {
+func (r Refusals) collect(out samples) {
 	for reason, n := range r {
 		out.counter(refusalCount, n.Load(), string(reason))
 	}
 }
 
-func (r refusals) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
+func (r Refusals) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 	return func(ctx context.Context, request connect.AnyRequest) (connect.AnyResponse, error) {
 		response, err := next(ctx, request)
 		var message any
 		if err == nil {
 			message = response.Any()
 		}
-		r.count(request.Header(), message, err)
+		r.Count(request.Header(), message, err)
 		return response, err
 	}
 }
 
-func (refusals) WrapStreamingClient(next connect.StreamingClientFunc) connect.StreamingClientFunc {
+func (Refusals) WrapStreamingClient(next connect.StreamingClientFunc) connect.StreamingClientFunc {
 	return next
 }
 
-func (r refusals) WrapStreamingHandler(next connect.StreamingHandlerFunc) connect.StreamingHandlerFunc {
+func (r Refusals) WrapStreamingHandler(next connect.StreamingHandlerFunc) connect.StreamingHandlerFunc {
 	return func(ctx context.Context, conn connect.StreamingHandlerConn) error {
 		err := next(ctx, conn)
-		r.count(conn.RequestHeader(), nil, err)
+		r.Count(conn.RequestHeader(), nil, err)
 		return err
 	}
 }
