@@ -2,308 +2,15 @@ import { Client, type Event, FairlaneError, reasonOf } from "@fairlane/client";
 import { type Chunk, OutputReader } from "../../sdk/js/src/chunks.js";
 import { proxyFailure } from "../../sdk/js/src/errors.js";
 import { sleep } from "../../sdk/js/src/time.js";
+import type { Responses, StatusResponse, WhoAmIResponse } from "./api.gen.js";
 import { pollMs } from "./connections.js";
 import { num } from "./words.js";
 
 // The node that served the page, and what its API answers. Numbers of 64 bits are text, and fields
 // that are 0, false or empty are left out: see proto/fairlane/v1.
 
-type Num = string | undefined;
-
-export interface Job {
-  id: string;
-  kind?: string;
-  /** queue is hidden from a key with a prefix if the job belongs to another team. */
-  queue?: string;
-  user?: string;
-  priority?: number;
-  state: string;
-  json?: string;
-  data?: string;
-  memoryBytes?: string;
-  /** reservedBytes is set only if the cluster rounded memoryBytes up. */
-  reservedBytes?: string;
-  options?: {
-    needs?: Record<string, number>;
-    limitedBy?: string[];
-    cost?: string;
-    affinity?: string;
-    unique?: string;
-    uniqueUntil?: string;
-    after?: string[];
-    when?: string;
-    batch?: string;
-    open?: boolean;
-  };
-  prerequisites?: Prerequisites;
-  affinityIgnored?: boolean;
-  startByMs?: string;
-  attempt?: number;
-  charged?: number;
-  maxAttempts?: number;
-  enqueuedMs: string;
-  dueMs?: string;
-  startedMs?: string;
-  finishedMs?: string;
-  placedMs?: string;
-  fence?: string;
-  worker?: string;
-  lane?: number;
-  result?: string;
-  error?: string;
-  labels?: Record<string, string>;
-  retryOf?: string;
-  retriedAs?: string;
-  progress?: { fraction?: number; message?: string; atMs?: string };
-  coordinator?: string;
-  schedule?: string;
-  fireMs?: string;
-  by?: string;
-  cancelledBy?: string;
-  redacted?: boolean;
-  waitReason?: string;
-}
-
-/** Prerequisites counts the jobs in options.after and a batch's members. */
-export interface Prerequisites {
-  total?: string;
-  unfinished?: string;
-  succeeded?: string;
-  failed?: string;
-  timedOut?: string;
-  cancelled?: string;
-  /** open: the job is a batch that was not sealed. */
-  open?: boolean;
-  sealByMs?: string;
-  blocked?: boolean;
-  /** cause is the prerequisite that cancelled the job. source is the original job of a manual retry. */
-  cause?: string;
-  source?: string;
-}
-
-export interface Counts {
-  scheduled?: string;
-  /** retrying counts the scheduled jobs that have a failed attempt. They are included in scheduled. */
-  retrying?: string;
-  pending?: string;
-  running?: string;
-  succeeded?: string;
-  failed?: string;
-  timedOut?: string;
-  cancelled?: string;
-}
-
-export interface QueueSettings {
-  mode?: string;
-  maxRunning?: string;
-  maxRunningPerUser?: string;
-  holdAfterMs?: string;
-  workerBackoffMs?: string;
-  maxJobs?: string;
-  maxBytes?: string;
-  maxRunCeilingMs?: string;
-  leaseCeilingMs?: string;
-  maxAttemptsCeiling?: number;
-  priorityCeiling?: number;
-  affinityWaitMs?: string;
-  options?: { startWithinMs?: string; limitedBy?: string[] };
-}
-
-export interface Queue {
-  name: string;
-  settings?: QueueSettings;
-  paused?: boolean;
-  counts?: Counts;
-  users?: string;
-  liveClaims?: string;
-  oldestWaitMs?: string;
-  own?: Counts;
-  /** waitReason of the job that has waited longest; stuck: it starts only if somebody changes something. */
-  waitReason?: string;
-  stuck?: boolean;
-}
-
-export interface QueueUser {
-  user?: string;
-  pending?: string;
-  running?: string;
-  oldestWaitMs?: string;
-  atLimit?: boolean;
-  lastTurn?: string;
-  redacted?: boolean;
-}
-
-export interface Turn {
-  id: string;
-  queue?: string;
-  user?: string;
-  kind?: string;
-  line?: string;
-  waitMs?: string;
-  redacted?: boolean;
-  /** passed: later jobs started first because it did not fit. held: a worker keeps capacity for it. */
-  passed?: boolean;
-  held?: boolean;
-  /** estimated: the position depends on run times, costs or affinities. */
-  estimated?: boolean;
-}
-
-export interface LaneStatus {
-  lane: { chain: string[]; slots: number; memoryBytes?: string; reservedMemoryBytes?: string };
-  running?: number;
-  reservedBytes?: string;
-  /** jobs that run in it, the oldest claim first; others' are left out. */
-  jobs?: Job[];
-  /** next is the job that gets its next slot. */
-  next?: Turn;
-  /** heldJob is the job for which the lane holds capacity. */
-  heldJob?: string;
-}
-
-export interface Worker {
-  session: string;
-  name?: string;
-  draining?: boolean;
-  user?: string;
-  lanes: LaneStatus[];
-  kinds?: string[];
-  redacted?: boolean;
-  memoryBytes?: string;
-  resources?: { name: string; total?: number; used?: number }[];
-  backoffs?: Backoff[];
-  prefix?: string;
-  /** warm is how many affinities it keeps loaded; affinities are those, the most recent first. */
-  warm?: number;
-  affinities?: string[];
-}
-
-/** Backoff says that a worker gets only probes of one queue and kind. */
-export interface Backoff {
-  queue: string;
-  kind: string;
-  allUsers?: boolean;
-  user?: string;
-  failures?: number;
-  probeMs?: string;
-}
-
-export interface LaneRef {
-  worker: string;
-  lane?: number;
-  text: string;
-}
-
-export interface Constraint {
-  kind: string;
-  queue?: string;
-  user?: string;
-  lane?: LaneRef;
-  value?: string;
-  most?: string;
-  untilMs?: string;
-  text: string;
-  coordinator?: string;
-  busyJob?: string;
-  headJob?: string;
-  jobKind?: string;
-  resource?: string;
-  limit?: string;
-  jobs?: string[];
-}
-
-export interface Change {
-  kind: string;
-  queue?: string;
-  user?: string;
-  value?: string;
-  untilMs?: string;
-  text: string;
-  coordinator?: string;
-  jobKind?: string;
-  resource?: string;
-  /** With perUser, the change concerns only this user of the limit, or their limitKey. */
-  limit?: string;
-  perUser?: boolean;
-  limitKey?: string;
-}
-
-export interface Step {
-  rule: string;
-  index: string;
-  atMs: string;
-  worker?: string;
-  lane?: number;
-  attempt?: number;
-  text: string;
-  by?: string;
-}
-
-export interface Why {
-  state: string;
-  index: string;
-  summary?: string;
-  lines?: { line: string; ahead?: string; users?: { user?: string; jobs: string }[] }[];
-  constraints?: Constraint[];
-  start?: Change[];
-  lane?: LaneRef;
-  steps?: Step[];
-  stepsDropped?: number;
-  /** estimated: run times, limits, affinities, holds or back-offs can change the claims ahead, and start. */
-  estimated?: boolean;
-  redacted?: boolean;
-}
-
-export interface Member {
-  nodeId: string;
-  /** apiAddress is missing while a restarted node has not applied the log yet. */
-  apiAddress?: string;
-  voter?: boolean;
-  leader?: boolean;
-}
-
-export interface Status {
-  nodeId: string;
-  role: string;
-  term?: string;
-  appliedIndex?: string;
-  commitIndex?: string;
-  leaderId?: string;
-  members?: Member[];
-  version: string;
-  epoch?: string;
-  totals?: { jobs?: Counts; own?: Counts; workers?: Num; claims?: Num };
-  notReady?: string;
-  clockMs?: string;
-  /** stateMs is the cluster's clock when the newest entry came that the node has. */
-  stateMs?: string;
-  clockOffsetMs?: string;
-  clockKnown?: boolean;
-  clusterName?: string;
-  disk?: { p99Us?: string; freeBytes?: string };
-  certificate?: { notAfterMs?: string };
-  gossipKeys?: string[];
-}
-
-export interface NodeReport {
-  member: Member;
-  status?: Status;
-  unreachable?: string;
-}
-
-export interface LogEntry {
-  index: string;
-  term: string;
-  type: string;
-  atMs?: string;
-  lines?: string[];
-}
-
-export interface Me {
-  name?: string;
-  key?: { users?: string[] };
-  roles?: string[];
-  auth?: string;
-}
+export type * from "./api.gen.js";
+export type Method = keyof Responses;
 
 /** base is the address of the page's root: paths of views and calls are relative to it. */
 export const base = document.baseURI;
@@ -337,8 +44,8 @@ let stalled = false;
 export const isStalled = (): boolean => stalled;
 const servedWhileStalled = /\/(Status|WhoAmI|ListNodes|ReadLog|GetHistory)$/;
 
-export async function readStatus(signal: AbortSignal): Promise<Status> {
-  const status = await read<Status>("ClusterService/Status", {}, signal);
+export async function readStatus(signal: AbortSignal): Promise<StatusResponse> {
+  const status = await read("ClusterService/Status", {}, signal);
   stalled = !status.totals && !status.leaderId;
   return status;
 }
@@ -385,8 +92,11 @@ async function noted<T>(answering: Promise<T>): Promise<T> {
 }
 
 /** read makes a call that changes nothing. */
-export const read = <T>(method: string, request: object = {}, signal?: AbortSignal): Promise<T> =>
-  noted(client.read<T>(method, request, { signal }));
+export const read = <M extends Method>(
+  method: M,
+  request: object = {},
+  signal?: AbortSignal,
+): Promise<Responses[M]> => noted(client.read<Responses[M]>(method, request, { signal }));
 
 /**
  * soon gives `otherwise` where an answer takes long or is refused: only a leader has some, and the
@@ -413,8 +123,8 @@ export async function soon<T>(
 }
 
 /** change makes a call that takes effect once, however often it is sent. */
-export const change = <T>(method: string, request: object = {}): Promise<T> =>
-  noted(client.change<T>(method, request));
+export const change = <M extends Method>(method: M, request: object = {}): Promise<Responses[M]> =>
+  noted(client.change<Responses[M]>(method, request));
 
 /** set makes a call whose repetition changes nothing more, such as pausing a queue. */
 export const set = read;
@@ -459,7 +169,7 @@ export async function isTaken(secret: string, name: string): Promise<boolean> {
     headers: { authorization: "Bearer " + secret, "content-type": "application/json" },
     body: "{}",
   });
-  return answer.ok && ((await answer.json()) as Me).name === name;
+  return answer.ok && ((await answer.json()) as WhoAmIResponse).name === name;
 }
 
 /** signIn shows a key once, and leaves a cookie that no script can read. */

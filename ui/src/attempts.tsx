@@ -1,18 +1,8 @@
 import { stripAnsi } from "./ansi.js";
-import { read } from "./api.js";
+import { type Attempt, read } from "./api.js";
 import { At, Glyph, Panel, Since } from "./parts.js";
 import { to } from "./route.js";
 import { errorLine, num, some, span, term } from "./words.js";
-
-interface Attempt {
-  number: number;
-  worker?: string;
-  startedMs?: string;
-  endedMs?: string;
-  outcome: string;
-  error?: string;
-  errorTruncated?: boolean;
-}
 
 export interface AttemptList {
   attempts?: Attempt[];
@@ -23,7 +13,7 @@ export interface AttemptList {
 
 /** readAttempts returns a failure as part of the list, because the rest of the page works without it. */
 export const readAttempts = (id: string, signal: AbortSignal): Promise<AttemptList> =>
-  read<AttemptList>("JobControlService/ListAttempts", { id }, signal).catch((error: Error) => {
+  read("JobControlService/ListAttempts", { id }, signal).catch((error: Error) => {
     if (signal.aborted) throw error;
     return { error: error.message };
   });

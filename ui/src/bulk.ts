@@ -1,8 +1,8 @@
-import { type Job, read, reasonOf } from "./api.js";
+import { type Job, type JobFilter, type JobState, read, reasonOf, type RetryManyResponse } from "./api.js";
 import type { Message } from "./fields.js";
 import { type Action, allows, changeJob, retry } from "./job-actions.js";
 import { stateOf } from "./parts.js";
-import { flagsOf, type JobFilter, num, without } from "./words.js";
+import { flagsOf, num, without } from "./words.js";
 
 // Counts and changes many jobs in bounded steps.
 
@@ -50,16 +50,9 @@ export function selectedJobs(action: Action, selected: Job[]): Target | undefine
   };
 }
 
-interface ManyResponse {
-  matched?: string;
-  changed?: string;
-  nextBeforeId?: string;
-  refused?: { message?: string };
-}
-
-async function* batches(method: string, request: object): AsyncGenerator<Step> {
+async function* batches(method: Action["bulkMethod"], request: object): AsyncGenerator<Step> {
   for (let beforeId: string | undefined = "0"; beforeId;) {
-    const step: ManyResponse = await read(method, { ...request, beforeId, maxLooked });
+    const step: RetryManyResponse = await read(method, { ...request, beforeId, maxLooked });
     yield { matched: num(step.matched), changed: num(step.changed), refusal: step.refused?.message };
     beforeId = step.nextBeforeId;
   }
@@ -84,7 +77,7 @@ export function matchingJobs(
   const flags = flagsOf(filter.retrying ? line : `state:${states.join()} ${without(line, "state")}`);
   const inStates = (states: string[]): JobFilter => ({
     ...filter,
-    states: states.map((state) => "JOB_STATE_" + state.toUpperCase()),
+    states: states.map((state) => ("JOB_STATE_" + state.toUpperCase()) as JobState),
     enqueuedBeforeMs: String(Math.min(Math.round(nowMs), Number(filter.enqueuedBeforeMs ?? Infinity))),
   });
   return {

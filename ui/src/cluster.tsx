@@ -1,4 +1,4 @@
-import { type NodeReport, read, set, soon } from "./api.js";
+import { type LeaderChange, type NodeReport, read, set, soon } from "./api.js";
 import { Page } from "./frame.js";
 import { live, useLive, useReading } from "./live.js";
 import { Needs } from "./needs.js";
@@ -8,38 +8,17 @@ import { bytes, clock, count, num, seconds, some, span } from "./words.js";
 
 // The nodes, and each change of the leader as an event with its proofs.
 
-/** LeaderChange is one gap between two leaders. */
-export interface LeaderChange {
-  term: string;
-  /** index and time of the first entry of the new term, and of the last one of the old. */
-  index: string;
-  atMs: string;
-  formerIndex?: string;
-  formerMs?: string;
-  leaderId?: string;
-  formerId?: string;
-  /** claims just before, and how many of them were the same after. */
-  claims?: string;
-  kept?: string;
-  late?: { schedule: string; fireMs: string; atMs: string }[];
-  /** entriesMs: when entries were added around it. */
-  entriesMs?: string[];
-  cause?: string;
-}
-
 interface Data {
   nodes: NodeReport[];
   changes: LeaderChange[];
 }
 
 export const readChanges = (signal: AbortSignal): Promise<LeaderChange[]> =>
-  read<{ changes?: LeaderChange[] }>("ClusterService/ListLeaderChanges", { limit: 10 }, signal).then(
-    (answer) => answer.changes ?? [],
-  );
+  read("ClusterService/ListLeaderChanges", { limit: 10 }, signal).then((answer) => answer.changes ?? []);
 
 async function readCluster(signal: AbortSignal): Promise<Data> {
   const [nodes, changes] = await Promise.all([
-    read<{ nodes?: NodeReport[] }>("ClusterService/ListNodes", {}, signal),
+    read("ClusterService/ListNodes", {}, signal),
     soon<LeaderChange[]>(signal, [], readChanges),
   ]);
   return { nodes: nodes.nodes ?? [], changes };

@@ -1,57 +1,7 @@
+import type { Limit, LimitNumbers, LimitTarget, Rate } from "./api.js";
 import { count, num, shell } from "./words.js";
 
 // Limits as the API returns them, and as text. Nothing here touches the page.
-
-export interface Rate {
-  amount?: string;
-  periodMs?: string;
-}
-
-export interface Numbers {
-  maxRunning?: string;
-  rate?: Rate;
-  burst?: string;
-  costRate?: Rate;
-  costBurst?: string;
-}
-
-/** Target is one user of a limit, or one key of that user. */
-export interface Target {
-  user?: string;
-  key?: string;
-}
-
-export interface LimitState {
-  target?: Target;
-  numbers?: Numbers;
-  running?: string;
-  pending?: string;
-  /** starts and cost are the balances of the buckets; a negative one is a debt. */
-  starts?: string;
-  cost?: string;
-  open?: boolean;
-  paused?: boolean;
-  pausedUntilMs?: string;
-  opensMs?: string;
-}
-
-export interface Limit {
-  name: string;
-  settings?: {
-    per?: string;
-    numbers?: Numbers;
-    maxPauseMs?: string;
-    maxCost?: string;
-    maxKeys?: string;
-    queues?: { names?: string[] };
-  };
-  state?: LimitState;
-  keys?: string;
-  totalStarts?: string;
-  totalCost?: string;
-  users?: { user?: string; pending?: string; running?: string; redacted?: boolean }[];
-  userCount?: string;
-}
 
 /** perOf is "cluster", "user" or "key". */
 export const perOf = (limit: Limit): string =>
@@ -72,7 +22,7 @@ export function rateText(rate: Rate | undefined): string {
 }
 
 /** numbersText lists what is set. In an override, 0 lifts the limit's own number. */
-export function numbersText({ maxRunning, rate, burst, costRate, costBurst }: Numbers = {}): string {
+export function numbersText({ maxRunning, rate, burst, costRate, costBurst }: LimitNumbers = {}): string {
   return [
     maxRunning && (num(maxRunning) ? `${count(maxRunning)} running` : "any number running"),
     rate && (num(rate.amount) ? `starts ${rateText(rate)}` : "any rate"),
@@ -85,7 +35,7 @@ export function numbersText({ maxRunning, rate, burst, costRate, costBurst }: Nu
 }
 
 /** limitCommand is a "fairlane limit" subcommand for a whole limit, or for one target. */
-export function limitCommand(verb: string, name: string, target?: Target, ...more: string[]): string {
+export function limitCommand(verb: string, name: string, target?: LimitTarget, ...more: string[]): string {
   const flags = [
     ...(target ? ["--user", shell(target.user ?? "")] : []),
     ...(target?.key ? ["--key", shell(target.key)] : []),

@@ -1,6 +1,6 @@
 import { type ComponentChildren, createContext, render, type VNode } from "preact";
 import { useContext, useLayoutEffect, useRef, useState } from "preact/hooks";
-import { type FairlaneError } from "./api.js";
+import type { FairlaneError } from "./api.js";
 import { Boundary } from "./boundary.js";
 import { type Field, FieldError, formatField, labelOf, type Texts } from "./fields.js";
 import "./form.css";

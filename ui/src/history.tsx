@@ -7,7 +7,7 @@ import "./history.css";
 import { live, timerOnly, useReading } from "./live.js";
 import { Boundary } from "./parts.js";
 import { go, usePlace } from "./route.js";
-import { gaps, type HistoryResponse, type Step, type Timeline, timeline } from "./series.js";
+import { gaps, type Step, type Timeline, timeline } from "./series.js";
 import { minute, some } from "./words.js";
 
 // The panel of charts for the cluster or for one queue.
@@ -19,7 +19,7 @@ type Range = keyof typeof ranges;
 async function readHistory(queue: string, range: Range, signal: AbortSignal): Promise<Timeline | null> {
   const request = { queue, range: `HISTORY_RANGE_${range.toUpperCase()}` };
   try {
-    return timeline(await read<HistoryResponse>("HistoryService/GetHistory", request, signal));
+    return timeline(await read("HistoryService/GetHistory", request, signal));
   } catch (error) {
     if (reasonOf(error) === "UNKNOWN_METHOD") return null;
     throw error;

@@ -1,4 +1,4 @@
-import { change, type Job } from "./api.js";
+import { type CancelResponse, change, type Job, type UpdateJobResponse } from "./api.js";
 import { applyEdits, type Field, FieldError, type Message, type Texts } from "./fields.js";
 import { live } from "./live.js";
 import { jobFields } from "./options.gen.js";
@@ -15,8 +15,8 @@ export interface Action {
   verb: string;
   past: string;
   explanation: string;
-  method: string;
-  bulkMethod: string;
+  method: `JobService/${"Cancel" | "Retry"}` | `JobControlService/${"Update" | "Delete"}Job`;
+  bulkMethod: `JobService/${"Cancel" | "Retry"}Many` | `JobControlService/${"Update" | "Delete"}Many`;
   /** command is the subcommand of "fairlane job". */
   command: string;
   /** states allow the action. defaultStates, if set, apply to a filter that names none. */
@@ -30,8 +30,8 @@ export interface Action {
 const updating = {
   verb: "Update",
   past: "Updated",
-  method: "JobControlService/UpdateJob",
-  bulkMethod: "JobControlService/UpdateMany",
+  method: "JobControlService/UpdateJob" as const,
+  bulkMethod: "JobControlService/UpdateMany" as const,
   states: ["scheduled", "pending"],
 };
 
@@ -141,7 +141,7 @@ export const allows = (action: Action, job: Job): boolean =>
 
 /** changeJob applies an action to one job, and returns whether that changed it. */
 export async function changeJob(action: Action, id: string, update?: Message): Promise<boolean> {
-  const response = await change<{ changed?: boolean; cancelled?: boolean }>(action.method, { id, update });
+  const response: CancelResponse & UpdateJobResponse = await change(action.method, { id, update });
   if (action === cancel) return !!response.cancelled;
   return !update || !!response.changed;
 }

@@ -1,5 +1,5 @@
 import type { VNode } from "preact";
-import { change, type Job } from "./api.js";
+import { change, type EnqueueResponse, type Job, type Method } from "./api.js";
 import { CancelBatch, SealButton } from "./batch-forms.js";
 import { applyEdits, type Field, isNested, type Texts } from "./fields.js";
 import { Form, Inputs, openForm, PayloadInput, Section } from "./form.js";
@@ -56,8 +56,8 @@ export const JobInputs = ({ fields }: { fields: Field[] }) => (
 );
 
 /** createJob calls a method that returns a job's ID, and opens that job. */
-async function createJob(method: string, request: object): Promise<void> {
-  const { id, deduplicated } = await change<{ id: string; deduplicated?: boolean }>(method, request);
+async function createJob(method: Method, request: object): Promise<void> {
+  const { id, deduplicated } = (await change(method, request)) as EnqueueResponse;
   go(to(["jobs", id], { deduplicated: deduplicated ? "true" : "" }));
 }
 

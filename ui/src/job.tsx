@@ -1,6 +1,6 @@
 import { useLayoutEffect, useRef } from "preact/hooks";
 import { stripAnsi } from "./ansi.js";
-import { type Job, read, reasonOf, type Step, type Why } from "./api.js";
+import { type Job, read, reasonOf, type Step } from "./api.js";
 import { type AttemptList, Attempts, Preformatted, readAttempts } from "./attempts.js";
 import { Page } from "./frame.js";
 import { JobButtons } from "./job-forms.js";
@@ -25,14 +25,14 @@ interface Data {
 }
 
 async function readJob(id: string, signal: AbortSignal): Promise<Data> {
-  const { job } = await read<{ job: Job }>("JobService/Get", { id }, signal);
+  const { job } = await read("JobService/Get", { id }, signal);
   const attempts = job.attempt && !job.redacted ? await readAttempts(id, signal) : undefined;
   const related = await readRelated(job, signal);
   if (["pending", "scheduled"].includes(stateOf(job))) {
     const waiting = await readWhy(job, signal);
     return { job, steps: waiting.why.steps ?? [], waiting, attempts, related };
   }
-  const why = await read<Why>("JobService/Why", { id }, signal);
+  const why = await read("JobService/Why", { id }, signal);
   return { job, steps: why.steps ?? [], attempts, related };
 }
 

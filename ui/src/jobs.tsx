@@ -1,5 +1,5 @@
 import { useEffect, useState } from "preact/hooks";
-import { type Counts, type Job, type Queue, read } from "./api.js";
+import { type Alert, type Job, type JobFilter, type QueueCounts, read } from "./api.js";
 import { BulkButtons } from "./bulk-form.js";
 import { matchingJobs, maxLooked, selectedJobs } from "./bulk.js";
 import { Empty, Page } from "./frame.js";
@@ -7,7 +7,7 @@ import { canWrite } from "./job-actions.js";
 import { NewJob } from "./job-forms.js";
 import { JobState, JobTable } from "./job-table.js";
 import { live, useLive, useReading } from "./live.js";
-import { type Alert, Needs } from "./needs.js";
+import { Needs } from "./needs.js";
 import { Panel, stateOf, useSteady } from "./parts.js";
 import { go, to, usePlace } from "./route.js";
 import {
@@ -16,7 +16,6 @@ import {
   errorLine,
   filterNames,
   flagsOf,
-  type JobFilter,
   parse,
   shownStates,
   some,
@@ -35,13 +34,7 @@ interface Found {
   /** partial is true if the search stopped at its scan limit before the page was full. */
   partial: boolean;
   /** counts by state, where the filter is one for which the cluster keeps them. */
-  counts?: Counts;
-}
-
-interface Listed {
-  jobs?: Job[];
-  nextBeforeId?: string;
-  partial?: boolean;
+  counts?: QueueCounts;
 }
 
 /** list fills a page in short steps, so that no request keeps the node busy for long. */
@@ -55,7 +48,7 @@ async function list(filter: JobFilter, before: string, signal: AbortSignal): Pro
       reasons: true,
       maxLooked,
     };
-    const page = await read<Listed>("JobService/List", request, signal);
+    const page = await read("JobService/List", request, signal);
     found.jobs.push(...(page.jobs ?? []));
     found.older = page.nextBeforeId ?? "";
     found.partial = !!page.partial;
@@ -72,15 +65,13 @@ async function find(filter: JobFilter, before: string, signal: AbortSignal): Pro
   const [page, counts] = await Promise.all([
     list(filter, before, signal),
     byQueue
-      ? read<{ queue: Queue }>("QueueService/GetQueue", { name: filter.queue }, signal).then(
+      ? read("QueueService/GetQueue", { name: filter.queue }, signal).then(
           (answer) => answer.queue.counts ?? {},
           () => undefined, // there is no such queue
         )
       : rest.length
         ? undefined
-        : read<{ totals?: { jobs?: Counts } }>("ClusterService/Status", {}, signal).then(
-            (status) => status.totals?.jobs ?? {},
-          ),
+        : read("ClusterService/Status", {}, signal).then((status) => status.totals?.jobs ?? {}),
   ]);
   // The two answers are some milliseconds apart: where the list is whole, its own number is shown.
   const [state, another] = statesOf(filter);

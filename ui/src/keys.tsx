@@ -1,5 +1,5 @@
 import { useState } from "preact/hooks";
-import { isTaken, type NodeReport, read, set } from "./api.js";
+import { isTaken, type Key, type NodeReport, read, set } from "./api.js";
 import { Page } from "./frame.js";
 import { live, timerOnly, useReading } from "./live.js";
 import { Needs } from "./needs.js";
@@ -9,19 +9,6 @@ import { bytes, count, num, shell, span } from "./words.js";
 
 // Who may do what, and until when.
 
-interface Key {
-  name: string;
-  roles?: string[];
-  users?: string[];
-  queues?: string[];
-  prefix?: string;
-  /** quota is a KeyQuota, such as { maxJobs: "1000" }. */
-  quota?: Record<string, string>;
-  expiresMs?: string;
-  lastUsedMs?: string;
-  description?: string;
-}
-
 const roles = ["viewer", "client", "worker", "operator", "admin"];
 const day = 864e5,
   soon = 30 * day;
@@ -30,11 +17,7 @@ const day = 864e5,
 async function allKeys(signal: AbortSignal): Promise<Key[]> {
   const all: Key[] = [];
   for (let afterName: string | undefined; ;) {
-    const page = await read<{ keys?: Key[]; nextAfterName?: string }>(
-      "KeyService/ListKeys",
-      { limit: 1000, afterName },
-      signal,
-    );
+    const page = await read("KeyService/ListKeys", { limit: 1000, afterName }, signal);
     all.push(...(page.keys ?? []));
     if (!page.nextAfterName) return all;
     afterName = page.nextAfterName;
@@ -44,7 +27,7 @@ async function allKeys(signal: AbortSignal): Promise<Key[]> {
 async function readKeys(signal: AbortSignal) {
   const [keys, nodes] = await Promise.all([
     may("manage keys") ? undefined : allKeys(signal),
-    read<{ nodes?: NodeReport[] }>("ClusterService/ListNodes", {}, signal),
+    read("ClusterService/ListNodes", {}, signal),
   ]);
   return { keys: keys ?? [], nodes: nodes.nodes ?? [] };
 }
@@ -160,7 +143,7 @@ function One({ of: key, done }: { of: Key; done: () => void }) {
       <td class="hide wrap">{key.queues?.join(", ") || (key.prefix ? "all with the prefix" : "all")}</td>
       <td class="hide">{key.prefix && <code>{key.prefix}</code>}</td>
       <td class="hide small">
-        {Object.entries(key.quota ?? {}).map(([name, most]) => (
+        {Object.entries({ ...key.quota }).map(([name, most]) => (
           <div key={name} class="nw">
             {name.replace(/[A-Z]/g, "_$&").toLowerCase()} {name === "maxBytes" ? bytes(most) : count(most)}
           </div>

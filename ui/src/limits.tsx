@@ -1,18 +1,15 @@
 import type { ComponentChildren } from "preact";
-import { read, reasonOf, set } from "./api.js";
 import {
+  type GetLimitResponse,
   type Limit,
-  limitCommand,
+  type LimitNumbers,
   type LimitState,
-  type Numbers,
-  numbersText,
-  observed,
-  perOf,
-  rateText,
-  type Sample,
-  type Target,
-  withSample,
-} from "./flow.js";
+  type LimitTarget,
+  read,
+  reasonOf,
+  set,
+} from "./api.js";
+import { limitCommand, numbersText, observed, perOf, rateText, type Sample, withSample } from "./flow.js";
 import { Page } from "./frame.js";
 import { live, useReading } from "./live.js";
 import { Needs } from "./needs.js";
@@ -28,7 +25,7 @@ const refreshMs = 2000;
 /** samples of each limit's totals while a view of it is open. The server keeps no history of rates. */
 const samples = new Map<string, Sample[]>();
 
-function sample({ name, totalStarts, totalCost }: Limit, clockMs: string): void {
+function sample({ name, totalStarts, totalCost }: Limit, clockMs: string | undefined): void {
   const next = { atMs: num(clockMs), starts: num(totalStarts), cost: num(totalCost) };
   samples.set(name, withSample(samples.get(name) ?? [], next));
 }
@@ -55,11 +52,7 @@ export function Limits() {
   const reading = useReading(
     "limits",
     async (signal) => {
-      const { limits = [], clockMs } = await read<{ limits?: Limit[]; clockMs: string }>(
-        "LimitService/ListLimits",
-        { users: 3 },
-        signal,
-      );
+      const { limits = [], clockMs } = await read("LimitService/ListLimits", { users: 3 }, signal);
       for (const limit of limits) sample(limit, clockMs);
       return limits;
     },
@@ -170,7 +163,7 @@ function Use({ limit, state = {} }: { limit: Limit; state?: LimitState }) {
     numbers = (each ? limit.settings?.numbers : state.numbers) ?? {},
     most = num(numbers.maxRunning),
     label = labelOf(limit.name, state.target);
-  const bucket = (of: "starts" | "cost", rate: Numbers["rate"], burst: number) => {
+  const bucket = (of: "starts" | "cost", rate: LimitNumbers["rate"], burst: number) => {
     if (!num(rate?.amount)) return <span class="dim">no limit</span>;
     if (each)
       return (
@@ -225,7 +218,7 @@ function Use({ limit, state = {} }: { limit: Limit; state?: LimitState }) {
   );
 }
 
-const labelOf = (name: string, target?: Target): string =>
+const labelOf = (name: string, target?: LimitTarget): string =>
   target ? `${name} for ${userName(target)}${target.key ? `, key ${target.key}` : ""}` : name;
 
 /** LimitActs pause or resume a whole limit, or one of its users or keys. */
@@ -233,7 +226,7 @@ function LimitActs({ name, state = {}, done }: { name: string; state?: LimitStat
   const { target, paused } = state,
     inDebt = num(state.cost) < 0,
     why = may("operate");
-  const call = (method: string, more: object = {}) =>
+  const call = (method: "Pause" | "Resume", more: object = {}) =>
     set(`LimitService/${method}Limit`, { name, target, ...more }).then(done);
   const verb = paused ? "Resume" : "Pause",
     forgive = paused ? "Resume and forgive debt" : "Forgive debt";
@@ -261,20 +254,13 @@ function LimitActs({ name, state = {}, done }: { name: string; state?: LimitStat
   );
 }
 
-interface Detail {
-  limit: Limit;
-  states?: LimitState[];
-  overrides?: { target?: Target; numbers?: Numbers }[];
-  clockMs: string;
-}
-
 const maxRows = 50;
 
 export function LimitView({ name }: { name: string }) {
   const reading = useReading(
     "limit " + name,
     async (signal) => {
-      const detail = await read<Detail>("LimitService/GetLimit", { name, limit: maxRows }, signal);
+      const detail = await read("LimitService/GetLimit", { name, limit: maxRows }, signal);
       sample(detail.limit, detail.clockMs);
       return detail;
     },
@@ -331,7 +317,7 @@ export function LimitView({ name }: { name: string }) {
 }
 
 /** Targets lists the users or keys that are counted separately. */
-function Targets({ detail: { limit, states = [] }, done }: { detail: Detail; done: () => void }) {
+function Targets({ detail: { limit, states = [] }, done }: { detail: GetLimitResponse; done: () => void }) {
   const byKey = perOf(limit) === "key",
     rows = states.filter((state) => state.target);
   if (!rows.length) return null;
@@ -410,7 +396,7 @@ function Users({ limit: { users = [], userCount } }: { limit: Limit }) {
   );
 }
 
-function Settings({ detail: { limit, overrides = [] } }: { detail: Detail }) {
+function Settings({ detail: { limit, overrides = [] } }: { detail: GetLimitResponse }) {
   const { maxPauseMs, maxCost, maxKeys, queues } = limit.settings ?? {};
   return (
     <Panel title="Settings">

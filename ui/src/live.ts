@@ -1,20 +1,20 @@
 import { useEffect, useLayoutEffect, useReducer, useRef, useState } from "preact/hooks";
 import {
-  events,
   type Event,
+  events,
   type FairlaneError,
   forget,
   isStalled,
-  lastSeen,
-  type Me,
   lastProxyProblem,
+  lastSeen,
   onContact,
   read,
   readStatus,
   reasonOf,
   see,
   sleep,
-  type Status,
+  type StatusResponse,
+  type WhoAmIResponse,
 } from "./api.js";
 import { type Mode, pollMs, watchMode } from "./connections.js";
 import type { Alerts } from "./needs.js";
@@ -26,8 +26,8 @@ import { num } from "./words.js";
 
 /** Live is what every view needs to know of the node. */
 class Live {
-  status: Status | undefined;
-  me: Me | undefined;
+  status: StatusResponse | undefined;
+  me: WhoAmIResponse | undefined;
   /** oldSince: since when the node has not answered. */
   oldSince = 0;
   held = false;
@@ -117,7 +117,7 @@ class Live {
   }
 
   private async run(signal: AbortSignal): Promise<void> {
-    const [me] = await Promise.all([read<Me>("KeyService/WhoAmI", {}, signal), this.poll(signal)]);
+    const [me] = await Promise.all([read("KeyService/WhoAmI", {}, signal), this.poll(signal)]);
     this.me = me;
     this.changed();
     while (this.mode === "poll" || isStalled()) {

@@ -16,12 +16,7 @@ interface Log {
 }
 
 async function readLog(at: number, signal: AbortSignal): Promise<Log> {
-  const part = (from: number) =>
-    read<{ entries?: LogEntry[]; firstIndex: string; lastIndex: string }>(
-      "ClusterService/ReadLog",
-      { from: String(from), limit: page },
-      signal,
-    );
+  const part = (from: number) => read("ClusterService/ReadLog", { from: String(from), limit: page }, signal);
   const log = await part(at ? Math.max(1, at - page / 2) : 0).catch((error: FairlaneError) => {
     // The node no longer has that much before it: then from its first entry on.
     const first = num(error.metadata?.["first"]);

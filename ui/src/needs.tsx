@@ -1,26 +1,11 @@
 import type { ComponentChildren } from "preact";
-import { read, see, type Status } from "./api.js";
+import { type Alert, read, see } from "./api.js";
 import { live, useLive, useReading } from "./live.js";
 import { Glyph, Said } from "./parts.js";
 import { to } from "./route.js";
 import { count, term } from "./words.js";
 
 // What needs somebody. The server judges it; the overview tells all of it, other pages what concerns them.
-
-/** Alert is one thing that needs somebody. */
-export interface Alert {
-  level: string;
-  kind: string;
-  title: string;
-  detail?: string;
-  queue?: string;
-  job?: string;
-  schedule?: string;
-  nodeId?: string;
-  key?: string;
-  user?: string;
-  count?: string;
-}
 
 export interface Alerts {
   list: Alert[];
@@ -69,7 +54,7 @@ export function way(one: Alert): [path: string, word: string] {
 async function listAlerts(signal: AbortSignal): Promise<Alerts> {
   const timeout = AbortSignal.timeout(maxAlertsWaitMs);
   try {
-    const { alerts = [], more = 0 } = await read<{ alerts?: Alert[]; more?: number }>(
+    const { alerts = [], more = 0 } = await read(
       "ClusterService/ListAlerts",
       {},
       AbortSignal.any([signal, timeout]),
@@ -84,10 +69,7 @@ async function listAlerts(signal: AbortSignal): Promise<Alerts> {
 
 /** readAlerts updates live.status and live.alerts. A failure to list alerts is kept in the latter. */
 export async function readAlerts(signal: AbortSignal): Promise<void> {
-  const [alerts, status] = await Promise.all([
-    listAlerts(signal),
-    read<Status>("ClusterService/Status", {}, signal),
-  ]);
+  const [alerts, status] = await Promise.all([listAlerts(signal), read("ClusterService/Status", {}, signal)]);
   // What every page says of the node.
   live.status = status;
   if (!alerts.error) live.leaderless = alerts.list.find((one) => one.kind === "no_leader")?.title ?? "";

@@ -1,5 +1,13 @@
-import { dev, read, type NodeReport, soon } from "./api.js";
-import { type LeaderChange, nameOf, readChanges } from "./cluster.js";
+import {
+  type AuditEntry,
+  dev,
+  type LeaderChange,
+  type ListFailuresResponse,
+  type NodeReport,
+  read,
+  soon,
+} from "./api.js";
+import { nameOf, readChanges } from "./cluster.js";
 import { Page } from "./frame.js";
 import { History } from "./history.js";
 import { live, timerOnly, useReading } from "./live.js";
@@ -8,16 +16,10 @@ import "./overview.css";
 import { Act, At, Command, may, Panel, Said } from "./parts.js";
 import { Board, listQueues, type QueueList, QueueRows, readTurns, type Turns } from "./queues.js";
 import { go, to } from "./route.js";
-import { type Act as Deed, count, deedsOf, hour, num, seconds, some, span } from "./words.js";
+import { count, deedsOf, hour, num, seconds, some, span } from "./words.js";
 import { readSlots, type Slots, SmallSlots } from "./workers.js";
 
 // Is something wrong, and where do I go?
-
-/** Failures since the last full hour and the hour before. */
-interface Failures {
-  ended?: string;
-  failed?: string;
-}
 
 interface Data {
   queues: QueueList;
@@ -25,23 +27,21 @@ interface Data {
   nodes: NodeReport[];
   turns?: Turns;
   changes: LeaderChange[];
-  failures: Failures;
-  audit: Deed[];
+  failures: ListFailuresResponse;
+  audit: AuditEntry[];
 }
 
 async function readOverview(signal: AbortSignal): Promise<Data> {
   const [queues, slots, { nodes = [] }, changes, failures, audit] = await Promise.all([
     listQueues(signal),
     readSlots(signal, mostWorkers),
-    read<{ nodes?: NodeReport[] }>("ClusterService/ListNodes", {}, signal),
+    read("ClusterService/ListNodes", {}, signal),
     soon<LeaderChange[]>(signal, [], readChanges),
-    read<Failures>("JobService/ListFailures", { limit: 1 }, signal),
+    read("JobService/ListFailures", { limit: 1 }, signal),
     live.me && may("operate")
       ? []
-      : soon<Deed[]>(signal, [], (own) =>
-          read<{ entries?: Deed[] }>("KeyService/ListAudit", { limit: 40 }, own).then(
-            (answer) => answer.entries ?? [],
-          ),
+      : soon<AuditEntry[]>(signal, [], (own) =>
+          read("KeyService/ListAudit", { limit: 40 }, own).then((answer) => answer.entries ?? []),
         ),
     readAlerts(signal),
   ]);

@@ -1,7 +1,7 @@
 import { type ComponentChildren, Fragment, type VNode } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { stripAnsi } from "./ansi.js";
-import { type FairlaneError, type Job } from "./api.js";
+import type { FairlaneError, Job } from "./api.js";
 import { Boundary } from "./boundary.js";
 import { live, useNow } from "./live.js";
 import { to } from "./route.js";

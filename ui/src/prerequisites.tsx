@@ -1,11 +1,11 @@
 import { Fragment } from "preact";
-import { type Job, type Prerequisites, read } from "./api.js";
+import { type Job, type JobFilter, type Prerequisites, read } from "./api.js";
 import { maxLooked } from "./bulk.js";
 import { Details, JobState, shownState } from "./job-table.js";
 import { At, JobLink, Name, Panel, State } from "./parts.js";
 import "./prerequisites.css";
 import { to } from "./route.js";
-import { count, type JobFilter, num, some } from "./words.js";
+import { count, num, some } from "./words.js";
 
 // What a job waits for: the jobs in its option "after" and, for a batch, its members.
 
@@ -21,7 +21,7 @@ export interface Related {
 export async function readRelated(job: Job, signal: AbortSignal): Promise<Related> {
   const list = async (filter: JobFilter, limit: number): Promise<Job[]> => {
     const request = { filter, limit, reasons: true, maxLooked };
-    return (await read<{ jobs?: Job[] }>("JobService/List", request, signal)).jobs ?? [];
+    return (await read("JobService/List", request, signal)).jobs ?? [];
   };
   const ids = job.options?.after;
   const [after, members] = await Promise.all([

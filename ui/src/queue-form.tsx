@@ -1,4 +1,4 @@
-import { change, type Queue, read } from "./api.js";
+import { change, read } from "./api.js";
 import { type Field, formatField, isNested, queuePatch, type Texts } from "./fields.js";
 import { Form, Inputs, openForm, Section } from "./form.js";
 import { queueFields } from "./options.gen.js";
@@ -6,8 +6,8 @@ import { queueFields } from "./options.gen.js";
 /** editQueue opens a form with every setting of a queue. */
 export async function editQueue(name: string, done: () => void): Promise<void> {
   const [{ queue }, cluster] = await Promise.all([
-    read<{ queue: Queue }>("QueueService/GetQueue", { name }),
-    read<{ settings?: object }>("ClusterService/GetSettings"),
+    read("QueueService/GetQueue", { name }),
+    read("ClusterService/GetSettings"),
   ]);
   const original = queue.settings ?? {};
   const fallback = (field: Field): string | undefined => {

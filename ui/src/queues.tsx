@@ -1,4 +1,12 @@
-import { type Queue, type QueueSettings, type QueueUser, read, reasonOf, set, type Turn } from "./api.js";
+import {
+  type PreviewedJob,
+  type Queue,
+  type QueueSettings,
+  type QueueUser,
+  read,
+  reasonOf,
+  set,
+} from "./api.js";
 import { formatField } from "./fields.js";
 import { Empty, Page } from "./frame.js";
 import { History } from "./history.js";
@@ -38,11 +46,7 @@ export interface QueueList {
 /** listQueues with the longest wait first, or by name from one on. */
 export async function listQueues(signal: AbortSignal, limit = 100, after?: string): Promise<QueueList> {
   const order = after === undefined ? { byWait: true } : { afterName: after };
-  const answer = await read<{ queues?: Queue[]; total?: string; nextAfterName?: string }>(
-    "QueueService/ListQueues",
-    { limit, reasons: true, ...order },
-    signal,
-  );
+  const answer = await read("QueueService/ListQueues", { limit, reasons: true, ...order }, signal);
   return { queues: answer.queues ?? [], total: num(answer.total), next: answer.nextAfterName ?? "" };
 }
 
@@ -220,7 +224,7 @@ export function QueueRows({ queues, view }: { queues: Queue[]; view?: string }) 
 export interface Turns {
   queue: Queue;
   users: QueueUser[];
-  next: Turn[];
+  next: PreviewedJob[];
   past: { user?: string; redacted?: boolean }[];
 }
 
@@ -230,22 +234,10 @@ const ahead = 18,
 
 export async function readTurns(name: string, signal: AbortSignal): Promise<Turns> {
   const [queue, whole, users, order] = await Promise.all([
-    read<{ queue: Queue }>("QueueService/GetQueue", { name }, signal),
-    read<{ settings?: { defaultMode?: string; multiUser?: boolean } & QueueSettings }>(
-      "ClusterService/GetSettings",
-      {},
-      signal,
-    ),
-    read<{ users?: QueueUser[] }>(
-      "QueueService/ListQueueUsers",
-      { name, limit: mostRows, byTurn: true },
-      signal,
-    ),
-    read<{ jobs?: Turn[]; past?: Turns["past"]; index: string }>(
-      "QueueService/PreviewOrder",
-      { queue: name, limit: ahead, past: back },
-      signal,
-    ),
+    read("QueueService/GetQueue", { name }, signal),
+    read("ClusterService/GetSettings", {}, signal),
+    read("QueueService/ListQueueUsers", { name, limit: mostRows, byTurn: true }, signal),
+    read("QueueService/PreviewOrder", { queue: name, limit: ahead, past: back }, signal),
   ]);
   // A queue without a mode of its own has the cluster's; with a single user all are fifo.
   const own = queue.queue.settings?.mode ?? "QUEUE_MODE_UNSPECIFIED",
@@ -302,7 +294,8 @@ function rows({ users, next, past }: Turns): Row[] {
 const times = (n: number): number[] => Array.from({ length: n }, (_, i) => i);
 
 /** misfit says why a job may not start in its turn; empty: nothing is known against that. */
-const misfit = (turn: Turn): string => (turn.held ? "capacity held" : turn.passed ? "does not fit" : "");
+const misfit = (turn: PreviewedJob): string =>
+  turn.held ? "capacity held" : turn.passed ? "does not fit" : "";
 
 /** Board draws the turns. small: for the overview. */
 export function Board({ turns, small }: { turns: Turns; small?: boolean }) {
@@ -564,7 +557,7 @@ const JobCounts = ({ queue }: { queue: Queue }) => (
   </div>
 );
 
-const Next = ({ turns }: { turns: Turn[] }) => (
+const Next = ({ turns }: { turns: PreviewedJob[] }) => (
   <Panel title="Next jobs" note="in dispatch order, if nothing else changes">
     <table class="fit">
       <thead>

@@ -1,10 +1,10 @@
 import { useEffect, useState } from "preact/hooks";
-import { change, read, reasonOf } from "./api.js";
+import { change, type PreviewScheduleResponse, read, reasonOf } from "./api.js";
 import { applyEdits, type Field, type Texts } from "./fields.js";
 import { Form, Inputs, openForm, Section, useForm } from "./form.js";
 import { JobInputs, kindField } from "./job-forms.js";
 import { scheduleFields } from "./options.gen.js";
-import { parsePayload, type Payload, payloadTexts } from "./payload.js";
+import { parsePayload, payloadTexts } from "./payload.js";
 
 const specField: Field = {
   name: "spec",
@@ -23,10 +23,7 @@ const fields = [specField, { ...kindField, path: ["job", "kind"] }, ...scheduleF
 /** editSchedule opens a form with a schedule's definition. */
 export async function editSchedule(name: string, done: () => void): Promise<void> {
   // PutSchedule replaces the whole definition, and the list omits large payloads.
-  const { status } = await read<{ status: { schedule: { job: Payload }; revision: string } }>(
-    "ScheduleService/GetSchedule",
-    { name },
-  );
+  const { status } = await read("ScheduleService/GetSchedule", { name });
   const submit = async (edits: Texts): Promise<void> => {
     const edited = applyEdits(fields, status.schedule, edits),
       { json, data } = parsePayload(edits),
@@ -61,11 +58,7 @@ export async function editSchedule(name: string, done: () => void): Promise<void
   );
 }
 
-interface Previewed {
-  words?: string;
-  ticks?: { local: string }[];
-  error?: string;
-}
+type Previewed = PreviewScheduleResponse & { error?: string };
 
 /** Preview describes the spec and lists its next fire times while it is being edited. */
 function Preview({ name }: { name: string }) {

@@ -1,4 +1,4 @@
-import { change, read } from "./api.js";
+import { change, read, type ScheduleStatus, type Tick } from "./api.js";
 import { Empty, Page } from "./frame.js";
 import { useLive, useNow, useReading } from "./live.js";
 import { Needs } from "./needs.js";
@@ -9,39 +9,11 @@ import { minute, minuteIn, num, shell, span, some, term } from "./words.js";
 
 // Schedules: did it run, and when next?
 
-interface Tick {
-  result: string;
-  reason: string;
-  count?: string;
-  firstFireMs?: string;
-  lastFireMs?: string;
-  text?: string;
-}
-
-interface Status {
-  schedule: {
-    name: string;
-    spec: string;
-    zone?: string;
-    minIntervalMs?: string;
-    job?: { coordinator?: string; user?: string };
-  };
-  revision?: string;
-  paused?: boolean;
-  nextMs?: string;
-  next?: string;
-  waiting?: number;
-  totals?: Record<string, string>;
-  lastJob?: string;
-  lastState?: string;
-  failedInARow?: string;
-  words?: string;
-  /** ticks, newest first. */
-  ticks?: Tick[];
-}
-
-async function readSchedules(after: string, signal: AbortSignal): Promise<{ rows: Status[]; next: string }> {
-  const list = await read<{ schedules?: Status[]; nextAfterName?: string; index: string }>(
+async function readSchedules(
+  after: string,
+  signal: AbortSignal,
+): Promise<{ rows: ScheduleStatus[]; next: string }> {
+  const list = await read(
     "ScheduleService/ListSchedules",
     { limit: 50, afterName: after, ticks: 10 },
     signal,
@@ -50,7 +22,7 @@ async function readSchedules(after: string, signal: AbortSignal): Promise<{ rows
 }
 
 /** fires are the newest ten fire times, the oldest first. A tick may stand for several. */
-const fires = (row: Status): Tick[] =>
+const fires = (row: ScheduleStatus): Tick[] =>
   (row.ticks ?? [])
     .flatMap((tick) => Array.from({ length: Math.min(10, num(tick.count) || 1) }, () => tick))
     .slice(0, 10)
@@ -139,7 +111,7 @@ function In({ ms }: { ms: string | undefined }) {
   return <>in {span(Math.max(0, num(ms) - now))}</>;
 }
 
-function One({ row, done }: { row: Status; done: () => void }) {
+function One({ row, done }: { row: ScheduleStatus; done: () => void }) {
   useLive();
   const now = useNow(),
     { schedule } = row,
@@ -147,7 +119,7 @@ function One({ row, done }: { row: Status; done: () => void }) {
     canChange = !may({ user: schedule.job?.user }),
     failing = num(row.failedInARow) > 0,
     ticks = fires(row);
-  const act = (method: string, word: string) => (
+  const act = (method: "Trigger" | "Pause" | "Resume", word: string) => (
     <Act
       label={`${word}: ${name}`}
       command={`fairlane schedule ${method.toLowerCase()} ${shell(name)}`}
@@ -216,11 +188,11 @@ function One({ row, done }: { row: Status; done: () => void }) {
 }
 
 /** inShort says when a schedule fires, without its zone and where it is counted from: the zone stands below. */
-const inShort = ({ words = "", schedule }: Status): string =>
+const inShort = ({ words = "", schedule }: ScheduleStatus): string =>
   words.replace(/, counted from [^,]+/, "").replace(`, ${schedule.zone ?? "UTC"}`, "");
 
 /** isInterval: it counts from a time of its own, so its zone says nothing. */
-const isInterval = ({ schedule }: Status): boolean => schedule.spec.startsWith("@every");
+const isInterval = ({ schedule }: ScheduleStatus): boolean => schedule.spec.startsWith("@every");
 
 /** skipped: why a time was, by the reason that the server gives. */
 const skipped: Record<string, string> = {
@@ -234,7 +206,7 @@ const skipped: Record<string, string> = {
 };
 
 /** Note is the one thing that is odd about a schedule; most have none. */
-function Note({ row }: { row: Status }) {
+function Note({ row }: { row: ScheduleStatus }) {
   const ticks = fires(row),
     missed = ticks.filter((tick) => tick.result === "missed"),
     now = useNow();
@@ -271,7 +243,7 @@ function Note({ row }: { row: Status }) {
       </>
     );
   if (last?.result === "skipped" && !row.paused) {
-    const why = skipped[last.reason],
+    const why = skipped[last.reason ?? ""],
       inRow = ticks.length - 1 - ticks.findLastIndex((tick) => tick.result !== "skipped");
     return (
       <a href={to("jobs", { f: term("schedule", row.schedule.name) })} title={last.text}>

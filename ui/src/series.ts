@@ -1,38 +1,11 @@
+import type { Backlog, GetHistoryResponse, HistoryPoint, Percentiles } from "./api.js";
 import { num } from "./words.js";
 
 // Converts a response of HistoryService into evenly spaced steps. Nothing here touches the DOM.
 
-export interface Percentiles {
-  p50Ms?: number;
-  p95Ms?: number;
-  p99Ms?: number;
-}
-
-export interface Backlog {
-  pending?: number;
-  retrying?: number;
-  delayed?: number;
-  running?: number;
-}
+export type Point = HistoryPoint;
 
 export type Counter = "enqueued" | "succeeded" | "failed" | "failedAttempts";
-
-export interface Point extends Partial<Record<Counter, number>> {
-  atMs: string;
-  coveredMs?: string;
-  backlog?: Backlog;
-  wait?: Percentiles;
-  run?: Percentiles;
-}
-
-export interface HistoryResponse {
-  fromMs: string;
-  toMs: string;
-  stepMs: string;
-  points?: Point[];
-  leaderChangesMs?: string[];
-  nodeId?: string;
-}
 
 /** Step is one interval of a timeline. It has no point if the node has no data for it. */
 export interface Step {
@@ -60,7 +33,7 @@ const minSteps = 8;
 const minCoveredMs = 5000;
 
 /** timeline starts at the node's first data, so that a young cluster fills the charts. */
-export function timeline(history: HistoryResponse): Timeline {
+export function timeline(history: GetHistoryResponse): Timeline {
   const fromMs = num(history.fromMs),
     toMs = num(history.toMs),
     stepMs = num(history.stepMs);

@@ -1,24 +1,9 @@
-import { read, soon } from "./api.js";
+import { type ListSharesResponse, read, soon } from "./api.js";
 import { useReading } from "./live.js";
 import { Panel, User, userName } from "./parts.js";
 import { count, num, some, span } from "./words.js";
 
 // Each user's actual share of slot time beside the one that their weight entitles them to.
-
-interface ShareList {
-  shares?: {
-    user?: string;
-    redacted?: boolean;
-    weight?: number;
-    entitled?: number;
-    actual?: number;
-    runMs?: string;
-    pending?: string;
-    running?: string;
-  }[];
-  users?: string;
-  windowMs?: string;
-}
 
 const maxRows = 20;
 
@@ -29,7 +14,9 @@ export function Shares({ line }: { line: string }) {
   const { data } = useReading(
     "shares " + line,
     (signal) =>
-      soon<ShareList>(signal, {}, (own) => read("UserService/ListShares", { line, limit: maxRows }, own)),
+      soon<ListSharesResponse>(signal, {}, (own) =>
+        read("UserService/ListShares", { line, limit: maxRows }, own),
+      ),
     (event) => line === "*" || event.queue === line,
   );
   const shares = data?.shares ?? [],

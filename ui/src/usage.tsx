@@ -1,4 +1,4 @@
-import { read } from "./api.js";
+import { type Holder, type LimitUsage, read } from "./api.js";
 import { Page } from "./frame.js";
 import { useLive, timerOnly, useReading } from "./live.js";
 import { Needs } from "./needs.js";
@@ -7,22 +7,8 @@ import { bytes, count, num } from "./words.js";
 
 // How much of each cluster-wide limit is in use, and who holds most of it.
 
-interface Holder {
-  name?: string;
-  held?: string;
-}
-
-interface LimitUsage {
-  limit: string;
-  used?: string;
-  most?: string;
-  reserve?: string;
-  users?: Holder[];
-  keys?: Holder[];
-}
-
 async function readUsage(signal: AbortSignal): Promise<LimitUsage[]> {
-  return (await read<{ limits?: LimitUsage[] }>("UsageService/GetUsage", {}, signal)).limits ?? [];
+  return (await read("UsageService/GetUsage", {}, signal)).limits ?? [];
 }
 
 export function Usage() {

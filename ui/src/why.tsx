@@ -4,43 +4,33 @@ import {
   type Change,
   type Constraint,
   type Job,
+  type JobFilter,
   type LaneRef,
+  type PreviewedJob,
   read,
   set,
-  type Turn,
-  type Why,
+  type WhyResponse,
 } from "./api.js";
 import { limitCommand } from "./flow.js";
 import { live } from "./live.js";
 import { Act, At, Command, JobLink, may, No, Panel, Said, userName, Yes } from "./parts.js";
 import { JobLinks, membersAddress } from "./prerequisites.js";
 import { to } from "./route.js";
-import {
-  amount,
-  bytes,
-  count,
-  type JobFilter,
-  laneMemory,
-  laneSize,
-  num,
-  shell,
-  some,
-  span,
-} from "./words.js";
+import { amount, bytes, count, laneMemory, laneSize, num, shell, some, span } from "./words.js";
 
 // Why a job waits, and the smallest change that starts it.
 
 export interface Waiting {
-  why: Why;
+  why: WhyResponse;
   /** running jobs: of many, those that matter here. */
   running: Job[];
   /** first are the jobs that the lane takes before this one. */
-  first: Turn[];
+  first: PreviewedJob[];
 }
 
 /** readRunning jobs, the oldest claim first. */
 async function readRunning(filter: JobFilter, signal: AbortSignal): Promise<{ jobs: Job[]; more: boolean }> {
-  const { jobs = [], nextBeforeId } = await read<{ jobs?: Job[]; nextBeforeId?: string }>(
+  const { jobs = [], nextBeforeId } = await read(
     "JobService/List",
     { filter: { states: ["JOB_STATE_RUNNING"], ...filter }, limit: 1000 },
     signal,
@@ -54,10 +44,7 @@ const holders = (running: Job[], at: LaneRef | undefined): Job[] =>
 
 /** readWhy a job waits, which the caller has just read. */
 export async function readWhy({ id, queue, user }: Job, signal: AbortSignal): Promise<Waiting> {
-  const [why, some] = await Promise.all([
-    read<Why>("JobService/Why", { id }, signal),
-    readRunning({}, signal),
-  ]);
+  const [why, some] = await Promise.all([read("JobService/Why", { id }, signal), readRunning({}, signal)]);
   let running = some.jobs;
   if (some.more) {
     const parts = await Promise.all([
@@ -69,11 +56,9 @@ export async function readWhy({ id, queue, user }: Job, signal: AbortSignal): Pr
   const ahead = why.start?.some((one) => one.kind === "CHANGE_KIND_CLAIMS_AHEAD");
   if (!ahead || !why.lane) return { why, running, first: [] };
   const { worker, lane } = why.lane;
-  const order = await read<{ jobs?: Turn[] }>(
-    "QueueService/PreviewOrder",
-    { worker, lane, limit: 3 },
-    signal,
-  ).catch(() => ({ jobs: [] as Turn[] })); // a user's key is told nothing of others' workers
+  const order = await read("QueueService/PreviewOrder", { worker, lane, limit: 3 }, signal).catch(() => ({
+    jobs: [] as PreviewedJob[],
+  })); // a user's key is told nothing of others' workers
   return { why, running, first: (order.jobs ?? []).filter((turn) => turn.id !== id) };
 }
 
@@ -94,7 +79,7 @@ interface LaneState {
   constraints: Constraint[];
 }
 
-function lanesOf(why: Why): LaneState[] {
+function lanesOf(why: WhyResponse): LaneState[] {
   const out: LaneState[] = [];
   const find = (lane: LaneRef): LaneState => {
     let found = out.find((one) => sameLane(one.lane, lane));
@@ -109,7 +94,7 @@ function lanesOf(why: Why): LaneState[] {
 const limits = ["USER_QUEUE_LIMIT", "USER_LIMIT", "QUEUE_LIMIT"];
 
 /** reason gives the answer in one sentence: what somebody must know first. */
-function reason(why: Why, job: Job, lanes: LaneState[]): string {
+function reason(why: WhyResponse, job: Job, lanes: LaneState[]): string {
   const all = why.constraints ?? [],
     find = (...kinds: string[]) => all.find((one) => kinds.includes(kindOf(one)));
   const nobody = why.start?.some((one) => kindOf(one) === "ADD_LANE");
@@ -279,7 +264,14 @@ const Ends = ({ job }: { job: Job }) => (
 );
 
 /** Needed is one change: what it is, what stands behind it, and who acts. */
-function Needed(p: { one: Change; job: Job; why: Why; running: Job[]; first: Turn[]; done: () => void }) {
+function Needed(p: {
+  one: Change;
+  job: Job;
+  why: WhyResponse;
+  running: Job[];
+  first: PreviewedJob[];
+  done: () => void;
+}) {
   const { one, job, why, running, first } = p,
     value = num(one.value),
     { queue = "" } = one;
@@ -557,7 +549,7 @@ function refusal(one: Constraint): string {
 }
 
 /** Gates are what every job must pass, in this order, and the lanes one by one. */
-function Gates(p: { why: Why; job: Job; lanes: LaneState[]; never: boolean; running: Job[] }) {
+function Gates(p: { why: WhyResponse; job: Job; lanes: LaneState[]; never: boolean; running: Job[] }) {
   const { why, lanes, never } = p,
     all = why.constraints ?? [];
   const find = (...kinds: string[]) => all.find((one) => kinds.includes(kindOf(one)));

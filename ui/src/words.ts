@@ -1,5 +1,5 @@
 import { stripAnsi } from "./ansi.js";
-import type { Counts } from "./api.js";
+import type { AuditEntry, JobFilter, JobState, QueueCounts } from "./api.js";
 
 // Numbers, times and the filter line as text. Nothing here touches the page.
 
@@ -79,15 +79,6 @@ export function pieces(text: string, now = Date.now()): Piece[] {
     .filter((part) => part !== "");
 }
 
-/** Act is one entry of the record of what operators did. */
-export interface Act {
-  atMs: string;
-  by?: string;
-  action?: string;
-  about?: Record<string, string>;
-  text: string;
-}
-
 /** deeds that are told in the same way: what was done to a queue, a schedule or a key. */
 const deeds: Record<string, string> = {
   pause_queue: "paused",
@@ -107,13 +98,13 @@ const deeds: Record<string, string> = {
 };
 
 /** thing that an operator changed, and its name. */
-function thing({ about = {} }: Act): [what: string, name: string] {
+function thing({ about = {} }: AuditEntry): [what: string, name: string] {
   const what = ["limit", "queue", "schedule", "key", "worker"].find((one) => about[one]) ?? "";
   return [what, about[what] ?? ""];
 }
 
 /** did says in a few words what an operator did, and to how many others too. What is not known here has the server's words. */
-function did(act: Act, more: number): string {
+function did(act: AuditEntry, more: number): string {
   const { action = "", about = {} } = act,
     [what, name] = thing(act);
   const all = `${what} ${name}${more ? ` and ${some(more, "other")}` : ""}`;
@@ -143,8 +134,8 @@ function did(act: Act, more: number): string {
 }
 
 /** deedsOf the record, newest first. What a program does to many things at once is one line. */
-export function deedsOf(acts: Act[]): { atMs: string; text: string }[] {
-  const groups: [Act, ...Act[]][] = [];
+export function deedsOf(acts: AuditEntry[]): { atMs: string; text: string }[] {
+  const groups: [AuditEntry, ...AuditEntry[]][] = [];
   for (const act of acts) {
     const group = groups.at(-1),
       last = group?.at(-1);
@@ -190,28 +181,9 @@ export const states = [
 /** shownStates adds "retrying", which is a part of "scheduled". */
 export const shownStates = ["scheduled", "retrying", ...states.slice(1)];
 
-/** counted returns the field of Counts for a state. */
-export const counted = (state: string): keyof Counts =>
-  state === "timed_out" ? "timedOut" : (state as keyof Counts);
-
-/** JobFilter as the API takes it. */
-export interface JobFilter {
-  queue?: string;
-  user?: string;
-  kind?: string;
-  schedule?: string;
-  worker?: string;
-  idPrefix?: string;
-  ids?: string[];
-  idempotencyKey?: string;
-  errorContains?: string;
-  retrying?: boolean;
-  batch?: string;
-  states?: string[];
-  labels?: Record<string, string>;
-  enqueuedFromMs?: string;
-  enqueuedBeforeMs?: string;
-}
+/** counted returns the field of QueueCounts for a state. */
+export const counted = (state: string): keyof QueueCounts =>
+  state === "timed_out" ? "timedOut" : (state as keyof QueueCounts);
 
 const fields = {
   queue: "queue",
@@ -276,7 +248,7 @@ export function parse(line: string, now = Date.now()): { filter: JobFilter; wron
       for (const state of value.split(",")) {
         if (state === "retrying") filter.retrying = true;
         else if ((states as readonly string[]).includes(state))
-          (filter.states ??= []).push("JOB_STATE_" + state.toUpperCase());
+          (filter.states ??= []).push(("JOB_STATE_" + state.toUpperCase()) as JobState);
         else wrong.push(`Unknown state "${state}". Use one of ${shownStates.join(", ")}.`);
       }
     } else if (name === "label" && value.includes("=")) {

@@ -1,5 +1,14 @@
 import { stripAnsi } from "./ansi.js";
-import { type Backoff, type Job, type LaneStatus, type Queue, read, set, type Worker } from "./api.js";
+import {
+  type Job,
+  type Lane,
+  type LaneStatus,
+  type Queue,
+  read,
+  set,
+  type Worker,
+  type WorkerBackoff,
+} from "./api.js";
 import { Empty, Page } from "./frame.js";
 import { useReading } from "./live.js";
 import { Needs } from "./needs.js";
@@ -28,11 +37,7 @@ export interface Slots {
 
 /** readSlots of the workers that have been here longest, or of those after a session. */
 export async function readSlots(signal: AbortSignal, limit = 100, after = ""): Promise<Slots> {
-  const list = await read<{
-    workers?: Worker[];
-    nextAfterSession?: string;
-    totals?: Partial<Record<keyof Totals, string>>;
-  }>(
+  const list = await read(
     "WorkerService/ListWorkers",
     { limit, afterSession: after || undefined, next: true, jobs: true },
     signal,
@@ -45,16 +50,20 @@ export async function readSlots(signal: AbortSignal, limit = 100, after = ""): P
   };
 }
 
+/** chainOf returns a lane's queues. It is empty if all are outside the API key's prefix. */
+const chainOf = (lane: Lane): string[] => lane.chain ?? [];
+
 export function laneText({ lane }: LaneStatus): string {
   const memory = [lane.reservedMemoryBytes, lane.memoryBytes].filter(num).map(laneSize).join("..");
-  return `${lane.chain.join(">")}:${lane.slots}${memory && "@" + memory}`;
+  return `${chainOf(lane).join(">")}:${lane.slots}${memory && "@" + memory}`;
 }
 
 /** workerName, or its place in the list: the server leaves out the names of others' workers. */
 const workerName = ({ name }: Worker, i: number): string => name ?? `worker ${i + 1}`;
 
 /** isGuest: the lane does not name the job's queue; it came through "*". */
-const isGuest = (lane: LaneStatus, job: Job): boolean => !!job.queue && !lane.lane.chain.includes(job.queue);
+const isGuest = (lane: LaneStatus, job: Job): boolean =>
+  !!job.queue && !chainOf(lane.lane).includes(job.queue);
 
 const times = (n: number): number[] => Array.from({ length: Math.max(0, n) }, (_, i) => i);
 
@@ -81,7 +90,7 @@ function Capacity({ worker }: { worker: Worker }) {
   if (num(worker.memoryBytes)) parts.unshift(`${bytes(used)} of ${bytes(worker.memoryBytes)} memory`);
   const reserved = worker.lanes
     .filter(({ lane }) => num(lane.reservedMemoryBytes))
-    .map(({ lane }) => `${bytes(lane.reservedMemoryBytes)} for ${lane.chain.join(">")}`);
+    .map(({ lane }) => `${bytes(lane.reservedMemoryBytes)} for ${chainOf(lane).join(">")}`);
   if (!parts.length) return null;
   return (
     <p class="facts small sub">
@@ -90,7 +99,7 @@ function Capacity({ worker }: { worker: Worker }) {
   );
 }
 
-const BackedOff = ({ of }: { of: Backoff }) => (
+const BackedOff = ({ of }: { of: WorkerBackoff }) => (
   <p class="facts small">
     <span class="tag bad">backed off</span> from kind {of.kind} in queue {of.queue}
     {!of.allUsers && `, for ${userName(of)}`}, after {some(num(of.failures), "consecutive failure")}. The next
@@ -239,7 +248,7 @@ function story(slots: Slots, queues: Queue[]): string {
     for (const worker of slots.workers) {
       worker.lanes.forEach((_, i) => {
         const { lane, jobs, free } = split(worker, i);
-        if (!lane.lane.chain.includes(queue.name) || !worker.name) return;
+        if (!chainOf(lane.lane).includes(queue.name) || !worker.name) return;
         const guests = jobs.filter((job) => isGuest(lane, job));
         if (worker.draining) parts.push(`${worker.name} is draining`);
         else if (free) open = true;

@@ -1,5 +1,5 @@
-// Command gen writes the files that are generated from the option table. Run it from the root of
-// the repository, or through make generate.
+// Command gen writes the files that are generated from the option table, and the dashboard's API
+// types. Run it from the root of the repository, or through make generate.
 package main
 
 import (
@@ -21,6 +21,7 @@ func outputs() map[string]string {
 		"sdk/js/src/options.gen.ts":           typeScript(),
 		"docs/options.md":                     reference(),
 		"ui/src/options.gen.ts":               dashboard(),
+		"ui/src/api.gen.ts":                   apiTypes(),
 	}
 }
 
