@@ -12,6 +12,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/cluster/certs"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/config"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/input"
+	"github.com/fairlane-scheduler/fairlane/internal/apikey"
 	"github.com/fairlane-scheduler/fairlane/scheduler"
 )
 
@@ -41,7 +42,7 @@ It does not contact a node, and it reads no file except the configuration file.`
 		if err != nil {
 			return err
 		}
-		found = config.Resolve(cmd.Flags(), everySetting(), a.env, file)
+		found = config.Resolve(cmd.Flags(), config.All(), a.env, file)
 		if err := a.fill(cmd, file); err != nil {
 			return err
 		}
@@ -127,13 +128,13 @@ func validateFile(a *app, path string) error {
 	server.Flags().AddFlagSet(root.PersistentFlags())
 	input.DurationFlags(server.Flags())
 	var problems []error
-	origins := config.Resolve(server.Flags(), settings, none, file)
+	origins := config.Resolve(server.Flags(), config.Settings, none, file)
 	work := newWorkCmd(scratch)
 	input.DurationFlags(work.Flags())
-	for _, s := range settings {
+	for _, s := range config.Settings {
 		problems = append(problems, config.Apply(server.Flags(), []config.Setting{s}, none, file))
 	}
-	for _, s := range workSettings {
+	for _, s := range config.WorkSettings {
 		problems = append(problems, config.Apply(work.Flags(), []config.Setting{s}, none, file))
 	}
 	problems = append(problems, readAddresses(server, origins))
@@ -145,6 +146,9 @@ func validateFile(a *app, path string) error {
 		machine := f.options.machine
 		problems = append(problems, completeGossip(&machine, address{"raft", f.raft, "raft-advertise", f.raftAdvertise}, f.insecure))
 		scratch.tls, f.insecure = certs.Files{}, true
+	}
+	if _, err := apikey.Parse(f.adminKeyFile); err != nil {
+		f.adminKeyFile = "" // the file is not read here, but a key in place of its path is reported
 	}
 	if hasTable(file, "node") && errors.Join(problems...) == nil {
 		_, err := f.complete(scratch)

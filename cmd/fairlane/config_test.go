@@ -63,6 +63,8 @@ func TestConfigValidate(t *testing.T) {
 		{"[log]\nlevel = 'loud'\n[node]\ndata = '/d'\n", `--log-level "loud"`},
 		{"[client]\noutput = 'xml'\n", "expected table or json"},
 		{"[client]\ntimeout = 'long'\n", "client.timeout"},
+		{"[node]\ndata = '/d'\ninitial_admin_key_file = '/not/read'\n", ""},
+		{"[worker]\nwarm = -1\n", `worker.warm = "-1": expected a whole number`},
 		{"[worker]\nlanes = ''\n", "lanes"},
 		{"[worker]\nlanes = 'a:1'\ncapacity = 3\n", "cannot be used together"},
 	} {
@@ -91,7 +93,7 @@ func TestSettingsAreDocumented(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, s := range everySetting() {
+	for _, s := range config.All() {
 		for _, name := range []string{"`--" + s.Flag + "`", "`" + s.Env + "`", "`" + s.Key + "`"} {
 			if !strings.Contains(string(page), name) {
 				t.Errorf("%s does not name %s", commandsPage, name)
@@ -104,7 +106,7 @@ func TestSettingsAreDocumented(t *testing.T) {
 // one start; what describes one job has none, since a command of work finds such variables in its environment.
 func TestEverySettingIsAVariable(t *testing.T) {
 	variables := map[string]string{}
-	for _, s := range everySetting() {
+	for _, s := range config.All() {
 		variables[s.Flag] = s.Env
 		if slices.Contains(jobVariables, s.Env) || slices.Contains(jobVariables, s.Other) {
 			t.Errorf("%s describes one job and is a setting", s.Env)
@@ -128,7 +130,7 @@ func TestEverySettingIsAVariable(t *testing.T) {
 		})
 	}
 	verb("enqueue").VisitAll(func(f *pflag.Flag) {
-		if slices.ContainsFunc(settings, func(s config.Setting) bool { return s.Flag == f.Name }) { // workSettings apply only to work
+		if slices.ContainsFunc(config.Settings, func(s config.Setting) bool { return s.Flag == f.Name }) { // config.WorkSettings apply only to work
 			t.Errorf("enqueue --%s is a setting", f.Name)
 		}
 	})

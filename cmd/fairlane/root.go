@@ -16,71 +16,6 @@ import (
 	"github.com/fairlane-scheduler/fairlane/internal/apikey"
 )
 
-// settings are the flags whose values may also come from a variable or from the file. Variables that a job's command
-// finds in its environment (FAIRLANE_USER, FAIRLANE_QUEUE and their like, see docs/cli.md) are never settings: a command
-// that enqueues more jobs would inherit them unseen.
-var settings = []config.Setting{
-	{Flag: "output", Env: "FAIRLANE_OUTPUT", Key: "client.output"},
-	{Flag: "endpoints", Env: "FAIRLANE_ENDPOINTS", Other: "FAIRLANE_ENDPOINT", Key: "client.endpoints"},
-	{Flag: "timeout", Env: "FAIRLANE_TIMEOUT", Key: "client.timeout"},
-	{Flag: "api-key-file", Env: apikey.FileVariable, Key: "client.api_key_file"},
-	{Flag: "data", Env: "FAIRLANE_DATA", Key: "node.data"},
-	{Flag: "listen", Env: "FAIRLANE_LISTEN", Key: "node.listen"},
-	{Flag: "advertise", Env: "FAIRLANE_ADVERTISE", Key: "node.advertise"},
-	{Flag: "raft", Env: "FAIRLANE_RAFT", Other: "FAIRLANE_RAFT_LISTEN", Key: "node.raft"},
-	{Flag: "raft-advertise", Env: "FAIRLANE_RAFT_ADVERTISE", Key: "node.raft_advertise"},
-	{Flag: "bootstrap", Env: "FAIRLANE_BOOTSTRAP", Key: "node.bootstrap"},
-	{Flag: "join", Env: "FAIRLANE_JOIN", Key: "node.join"},
-	{Flag: "log-store", Env: "FAIRLANE_LOG_STORE", Key: "node.log_store"},
-	{Flag: "insecure-listen", Env: "FAIRLANE_INSECURE_LISTEN", Key: "node.insecure_listen"},
-	{Flag: "allowed-origin", Env: "FAIRLANE_ALLOWED_ORIGIN", Key: "node.allowed_origin"},
-	{Flag: "allowed-host", Env: "FAIRLANE_ALLOWED_HOST", Key: "node.allowed_host"},
-	{Flag: "cluster-name", Env: "FAIRLANE_CLUSTER_NAME", Key: "node.cluster_name"},
-	{Flag: "bootstrap-expect", Env: "FAIRLANE_BOOTSTRAP_EXPECT", Key: "node.bootstrap_expect"},
-	{Flag: "promote-after", Env: "FAIRLANE_PROMOTE_AFTER", Key: "node.promote_after"},
-	{Flag: "dead-after", Env: "FAIRLANE_DEAD_AFTER", Key: "node.dead_after"},
-	{Flag: "auto-shrink", Env: "FAIRLANE_AUTO_SHRINK", Key: "node.auto_shrink"},
-	{Flag: "initial-admin-key-file", Env: "FAIRLANE_INITIAL_ADMIN_KEY_FILE", Key: "node.initial_admin_key_file"},
-	{Flag: "repair", Env: "FAIRLANE_REPAIR", Key: "node.repair"},
-	{Flag: "disk-low-water", Env: "FAIRLANE_DISK_LOW_WATER", Key: "node.disk_low_water"},
-	{Flag: "disk-reserve", Env: "FAIRLANE_DISK_RESERVE", Key: "node.disk_reserve"},
-	{Flag: "operator-listen", Env: "FAIRLANE_OPERATOR_LISTEN", Key: "node.operator_listen"},
-	{Flag: "tls-ca", Env: "FAIRLANE_TLS_CA", Key: "tls.ca"},
-	{Flag: "tls-cert", Env: "FAIRLANE_TLS_CERT", Key: "tls.cert"},
-	{Flag: "tls-key", Env: "FAIRLANE_TLS_KEY", Key: "tls.key"},
-	{Flag: "gossip", Env: "FAIRLANE_GOSSIP", Key: "gossip.listen"},
-	{Flag: "gossip-advertise", Env: "FAIRLANE_GOSSIP_ADVERTISE", Key: "gossip.advertise"},
-	{Flag: "gossip-keys", Env: "FAIRLANE_GOSSIP_KEYS", Key: "gossip.keys"},
-	{Flag: "backup-dir", Env: "FAIRLANE_BACKUP_DIR", Key: "backup.dir"},
-	{Flag: "backup-every", Env: "FAIRLANE_BACKUP_EVERY", Key: "backup.every"},
-	{Flag: "backup-keep", Env: "FAIRLANE_BACKUP_KEEP", Key: "backup.keep"},
-	{Flag: "log-level", Env: "FAIRLANE_LOG_LEVEL", Key: "log.level"},
-	{Flag: "ready-file", Env: "FAIRLANE_READY_FILE", Key: "node.ready_file"},
-}
-
-// workSettings are those of work alone: other verbs have flags of the same name that mean something else.
-var workSettings = []config.Setting{
-	{Flag: "worker-name", Env: "FAIRLANE_WORKER_NAME", Key: "worker.name"},
-	{Flag: "only-user", Env: "FAIRLANE_ONLY_USER", Key: "worker.only_user"},
-	{Flag: "memory", Env: "FAIRLANE_MEMORY", Key: "worker.memory"},
-	{Flag: "resource", Env: "FAIRLANE_RESOURCE", Key: "worker.resource"},
-	{Flag: "warm", Env: "FAIRLANE_WARM", Key: "worker.warm"},
-	{Flag: "snooze", Env: "FAIRLANE_SNOOZE", Key: "worker.snooze"},
-	{Flag: "grace", Env: "FAIRLANE_GRACE", Key: "worker.grace"},
-	{Flag: "kill-after", Env: "FAIRLANE_KILL_AFTER", Key: "worker.kill_after"},
-	{Flag: "stream", Env: "FAIRLANE_STREAM", Key: "worker.stream"},
-	{Flag: "pass-api-key", Env: "FAIRLANE_PASS_API_KEY", Key: "worker.pass_api_key"},
-}
-
-// laneSettings have a rule of their own when they are used: lanes and capacity exclude each other.
-var laneSettings = []config.Setting{
-	{Flag: "lanes", Env: "FAIRLANE_LANES", Other: "FAIRLANE_WORKLOOPS", Key: "worker.lanes"},
-	{Flag: "capacity", Env: "FAIRLANE_CAPACITY", Key: "worker.capacity"},
-}
-
-// everySetting there is.
-func everySetting() []config.Setting { return slices.Concat(settings, workSettings, laneSettings) }
-
 // jobVariables are what a job's command finds in its environment.
 var jobVariables = []string{
 	"FAIRLANE_JOB_ID", "FAIRLANE_FENCE", "FAIRLANE_KIND", "FAIRLANE_QUEUE", "FAIRLANE_USER", "FAIRLANE_ATTEMPT", "FAIRLANE_LANE",
@@ -189,7 +124,7 @@ func (a *app) prepare(cmd *cobra.Command) error {
 		return err
 	}
 	if a.output != outputJSON { // errors are an object there
-		for _, note := range config.Misnamed(a.names(), everySetting(), append(jobVariables, "FAIRLANE_CONFIG", apikey.Variable)) {
+		for _, note := range config.Misnamed(a.names(), config.All(), append(jobVariables, "FAIRLANE_CONFIG", apikey.Variable)) {
 			_, _ = fmt.Fprintf(a.err, "fairlane: %s\n", note)
 		}
 	}
@@ -201,9 +136,9 @@ func (a *app) prepare(cmd *cobra.Command) error {
 
 // fill in the settings alone: nothing is opened.
 func (a *app) fill(cmd *cobra.Command, file *config.File) error {
-	given := settings
+	given := config.Settings
 	if cmd.Name() == "work" {
-		given = slices.Concat(settings, workSettings)
+		given = slices.Concat(config.Settings, config.WorkSettings)
 	}
 	a.given = config.Resolve(cmd.Flags(), given, a.env, file) // Apply hides them
 	if err := config.Apply(cmd.Flags(), given, a.env, file); err != nil {

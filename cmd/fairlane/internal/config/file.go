@@ -2,6 +2,7 @@ package config
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -15,86 +16,26 @@ import (
 	"github.com/fairlane-scheduler/fairlane/internal/textfile"
 )
 
-// contents is the whole of what a configuration file may say. Pointers, so that a value that was not written is not a value.
-type contents struct {
-	Node   nodeTable   `toml:"node"`
-	TLS    tlsTable    `toml:"tls"`
-	Gossip gossipTable `toml:"gossip"`
-	Backup backupTable `toml:"backup"`
-	Log    logTable    `toml:"log"`
-	Client clientTable `toml:"client"`
-	Worker workerTable `toml:"worker"`
-}
-
-type nodeTable struct {
-	Data           *string   `toml:"data"`
-	Listen         *string   `toml:"listen"`
-	Advertise      *string   `toml:"advertise"`
-	Raft           *string   `toml:"raft"`
-	RaftAdvertise  *string   `toml:"raft_advertise"`
-	Bootstrap      *bool     `toml:"bootstrap"`
-	Join           *[]string `toml:"join"`
-	LogStore       *string   `toml:"log_store"`
-	InsecureListen *bool     `toml:"insecure_listen"`
-	AllowedOrigin  *[]string `toml:"allowed_origin"`
-	AllowedHost    *[]string `toml:"allowed_host"`
-
-	ClusterName     *string `toml:"cluster_name"`
-	BootstrapExpect *int64  `toml:"bootstrap_expect"`
-	PromoteAfter    *string `toml:"promote_after"`
-	DeadAfter       *string `toml:"dead_after"`
-	Repair          *string `toml:"repair"`
-	DiskLowWater    *string `toml:"disk_low_water"`
-	DiskReserve     *string `toml:"disk_reserve"`
-	OperatorListen  *string `toml:"operator_listen"`
-	ReadyFile       *string `toml:"ready_file"`
-}
-
-type tlsTable struct {
-	CA   *string `toml:"ca"`
-	Cert *string `toml:"cert"`
-	Key  *string `toml:"key"`
-}
-
-type gossipTable struct {
-	Listen    *string `toml:"listen"`
-	Advertise *string `toml:"advertise"`
-	Keys      *string `toml:"keys"`
-}
-
-type backupTable struct {
-	Dir   *string `toml:"dir"`
-	Every *string `toml:"every"`
-	Keep  *int64  `toml:"keep"`
-}
-
-type logTable struct {
-	Level *string `toml:"level"`
-}
-
-type clientTable struct {
-	Endpoints *[]string `toml:"endpoints"`
-	Output    *string   `toml:"output"`
-	Timeout   *string   `toml:"timeout"`
-
-	APIKeyFile *string `toml:"api_key_file"`
-}
-
-type workerTable struct {
-	Name     *string `toml:"name"`
-	Lanes    *string `toml:"lanes"`
-	Capacity *int64  `toml:"capacity"`
-
-	Memory   *string   `toml:"memory"`
-	Resource *[]string `toml:"resource"`
-
-	OnlyUser  *string `toml:"only_user"`
-	Snooze    *string `toml:"snooze"`
-	Grace     *string `toml:"grace"`
-	KillAfter *string `toml:"kill_after"`
-	Stream    *bool   `toml:"stream"`
-
-	PassAPIKey *bool `toml:"pass_api_key"`
+// contents returns the struct type that a file is decoded into, with a field for each table and in
+// it a field for each key. These are pointers, so that an omitted key differs from a zero value.
+func contents() reflect.Type {
+	field := func(name string, of reflect.Type) reflect.StructField {
+		return reflect.StructField{Name: strings.ToUpper(name), Type: of, Tag: reflect.StructTag(`toml:"` + name + `"`)}
+	}
+	order := []string{"node", "tls", "gossip", "backup", "log", "client", "worker"} // for error messages
+	keys := map[string][]reflect.StructField{}
+	for _, s := range All() {
+		table, name, _ := strings.Cut(s.Key, ".")
+		keys[table] = append(keys[table], field(name, reflect.PointerTo(cmp.Or(s.Type, reflect.TypeFor[string]()))))
+		if !slices.Contains(order, table) {
+			order = append(order, table)
+		}
+	}
+	var tables []reflect.StructField
+	for _, table := range order {
+		tables = append(tables, field(table, reflect.StructOf(keys[table])))
+	}
+	return reflect.StructOf(tables)
 }
 
 // File is a configuration file that was read and found free of unknown keys. Its values are kept as the text that the
@@ -138,12 +79,12 @@ func ReadFile(path string) (*File, error) {
 }
 
 func parse(path string, raw []byte) (*File, error) {
-	var c contents
-	if err := Unmarshal(path, raw, &c, unknownKey); err != nil {
+	c := reflect.New(contents())
+	if err := Unmarshal(path, raw, c.Interface(), unknownKey); err != nil {
 		return nil, err
 	}
 	f := &File{Path: path, values: map[string]string{}}
-	walk(reflect.ValueOf(c), "", func(key string, v reflect.Value) {
+	walk(c.Elem(), "", func(key string, v reflect.Value) {
 		if !v.IsNil() {
 			f.values[key] = asFlag(v.Elem())
 		}
@@ -160,10 +101,10 @@ func (f *File) Value(key string) (string, bool) {
 	return v, ok
 }
 
-// Keys that a file may have, in the order of the tables above.
+// Keys that a file may have, grouped by table.
 func Keys() []string {
 	var keys []string
-	walk(reflect.ValueOf(contents{}), "", func(key string, _ reflect.Value) { keys = append(keys, key) })
+	walk(reflect.Zero(contents()), "", func(key string, _ reflect.Value) { keys = append(keys, key) })
 	return keys
 }
 

@@ -5,6 +5,7 @@ package config
 import (
 	"errors"
 	"fmt"
+	"reflect"
 	"strings"
 	"unicode"
 
@@ -21,8 +22,12 @@ type Setting struct {
 	Env string
 	// Other name of the variable, as the flag has one; empty: none.
 	Other string
-	// Key in the file, for example "node.listen"; empty: none.
+	// Key in the file, for example "node.listen".
 	Key string
+	// Type of the key's value in the file; nil means a string.
+	Type reflect.Type
+	// Reason explains the default in docs/commands.md.
+	Reason string
 }
 
 // Lookup finds a variable of the environment; os.LookupEnv outside tests.
@@ -70,7 +75,7 @@ func Apply(flags *pflag.FlagSet, settings []Setting, env Lookup, file *File) err
 			switch f.Value.Type() {
 			case "bool":
 				err = errors.New("expected true or false")
-			case "int":
+			case "int", "uint32":
 				err = errors.New("expected a whole number")
 			}
 			return &SettingError{Origin: origin, Value: value, Err: err}
