@@ -13,20 +13,20 @@ import (
 
 // passing says which files make names by themselves, because nothing is lost with them.
 var passing = map[string]string{
-	"cmd/fairlane/enqueue_spool.go": "the file is unlinked immediately, and ends with the command",
-	"client/store_directory.go":     "it syncs its own files, because the SDK imports no server package and also runs on Windows",
-	"cluster/raftstore/disk.go":     "the reserve is made again",
-	"cmd/fairlane/debug.go":         "a report, which can be made again",
-	"cmd/fairlane/dev.go":           "data of a cluster for trying out",
-	"cmd/fairlane/node.go":          "the ready file holds for this process",
-	"cmd/fairlane/internal/demo":    "data of a cluster for trying out",
-	"cmd/fairlane/internal/fleet":   "data of a cluster for trying out",
-	"cmd/fairlane/internal/report":  "a report lives as long as its attempt",
-	"internal/endpoint/socket.go":   "a socket lives as long as its process",
-	"internal/options/gen":          "generated source, which can be generated again",
-	"cluster/payloads.go":           "payloads are rebuilt from the log and the snapshot",
-	"cluster/durable":               "this package",
-	"cluster/owner":                 "called by this package",
+	"cmd/fairlane/internal/load/spool.go":  "the file is unlinked immediately, and ends with the command",
+	"client/store_directory.go":            "it syncs its own files, because the SDK imports no server package and also runs on Windows",
+	"cluster/raftstore/disk.go":            "the reserve is made again",
+	"cmd/fairlane/debug.go":                "a report, which can be made again",
+	"cmd/fairlane/internal/server/dev.go":  "data of a cluster for trying out",
+	"cmd/fairlane/internal/server/node.go": "the ready file holds for this process",
+	"cmd/fairlane/internal/demo":           "data of a cluster for trying out",
+	"cmd/fairlane/internal/fleet":          "data of a cluster for trying out",
+	"cmd/fairlane/internal/report":         "a report lives as long as its attempt",
+	"internal/endpoint/socket.go":          "a socket lives as long as its process",
+	"internal/options/gen":                 "generated source, which can be generated again",
+	"cluster/payloads.go":                  "payloads are rebuilt from the log and the snapshot",
+	"cluster/durable":                      "this package",
+	"cluster/owner":                        "called by this package",
 }
 
 // names of package os that this package has instead; what the others make, this package must finish.

@@ -15,6 +15,7 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/cluster/certs"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/bench"
+	serverpkg "github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/server"
 )
 
 func newBenchCmd(a *app) *cobra.Command {
@@ -99,7 +100,7 @@ func benchFlags(cmd *cobra.Command, o *bench.Options) (self *benchSelf, asJSON *
 	flags.BoolVar(&self.on, "self", false, "start a temporary cluster on this machine, and benchmark it")
 	flags.IntVar(&self.Nodes, "nodes", 3, "with --self: number of nodes")
 	flags.StringVar(&self.Binary, "server", "", "with --self: Fairlane `binary` to run the nodes with, such as another version (default: this binary)")
-	flags.StringVar(&self.LogStore, "log-store", defaultLogStore, "with --self: storage `backend` for the Raft log: raft-wal or raft-boltdb")
+	flags.StringVar(&self.LogStore, "log-store", serverpkg.DefaultLogStore, "with --self: storage `backend` for the Raft log: raft-wal or raft-boltdb")
 	flags.StringVar(&self.Dir, "dir", "", "with --self: parent `directory` for the nodes' temporary data (default: the system's temporary directory)")
 	return self, flags.Bool("json", false, "print one JSON object (same as -o json)")
 }
@@ -178,7 +179,7 @@ func (s *benchSelf) apply(cmd *cobra.Command, a *app, o *bench.Options) (err err
 	if cmd.Flags().Changed("endpoints") {
 		return usagef("--self and --endpoints cannot be used together: benchmark either a temporary cluster or a running one")
 	}
-	if err := checkLogStore(s.LogStore); err != nil {
+	if err := serverpkg.CheckLogStore(s.LogStore); err != nil {
 		return err
 	}
 	if s.Binary == "" {

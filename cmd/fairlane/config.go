@@ -9,10 +9,9 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/fairlane-scheduler/fairlane/cluster/certs"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/config"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/input"
-	"github.com/fairlane-scheduler/fairlane/internal/apikey"
+	serverpkg "github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/server"
 	"github.com/fairlane-scheduler/fairlane/scheduler"
 )
 
@@ -32,7 +31,7 @@ environment variable, which overrides the file given by --config, which override
 It does not contact a node, and it reads no file except the configuration file.`,
 		Example: "  fairlane config show --origin -c /etc/fairlane/fairlane.toml",
 	}
-	cmd.Flags().AddFlagSet(serverCmd(a, &serverFlags{}).Flags())
+	cmd.Flags().AddFlagSet(serverCmd(a, &serverpkg.Flags{}).Flags())
 	cmd.Flags().AddFlagSet(newWorkCmd(a).Flags())
 	origin := cmd.Flags().Bool("origin", false, "show where each value comes from")
 	var found []config.Resolved
@@ -101,8 +100,7 @@ invalid addresses, sizes, log levels and lanes, and then exits with status 2.
 It ignores environment variables, does not read the files that the configuration refers to, and
 opens no ports.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			variable, _ := a.env("FAIRLANE_CONFIG")
-			path := cmp.Or(strings.Join(args, ""), a.configPath, variable)
+			path := cmp.Or(strings.Join(args, ""), a.configFile())
 			if path == "" {
 				return usagef("%s: specify a file", cmd.CommandPath())
 			}
@@ -121,7 +119,7 @@ func validateFile(a *app, path string) error {
 		return err
 	}
 	none := func(string) (string, bool) { return "", false }
-	var f serverFlags
+	var f serverpkg.Flags
 	scratch := newApp(a.in, a.out, a.err, a.env) // the flags of all verbs write here
 	server := serverCmd(scratch, &f)
 	root := newRoot(scratch)
@@ -141,19 +139,7 @@ func validateFile(a *app, path string) error {
 	if scratch.output != outputTable && scratch.output != outputJSON {
 		problems = append(problems, usagef("client.output %q: expected table or json", scratch.output))
 	}
-	if scratch.tls.CA != "" && scratch.tls.Cert != "" && scratch.tls.Key != "" {
-		// There will be TLS. The files may be elsewhere: they are not what is looked at here. It does not protect gossip.
-		machine := f.options.machine
-		problems = append(problems, completeGossip(&machine, address{"raft", f.raft, "raft-advertise", f.raftAdvertise}, f.insecure))
-		scratch.tls, f.insecure = certs.Files{}, true
-	}
-	if _, err := apikey.Parse(f.adminKeyFile); err != nil {
-		f.adminKeyFile = "" // the file is not read here, but a key in place of its path is reported
-	}
-	if hasTable(file, "node") && errors.Join(problems...) == nil {
-		_, err := f.complete(scratch)
-		problems = append(problems, err)
-	}
+	problems = append(problems, f.Validate(scratch.serverHost(), hasTable(file, "node") && errors.Join(problems...) == nil))
 	lanes, err := config.Lanes(config.LaneSources{Env: none, File: file})
 	if err == nil {
 		_, _, err = scheduler.ParseLanes(lanes)

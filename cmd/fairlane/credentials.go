@@ -8,13 +8,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/config"
+	serverpkg "github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/server"
 	"github.com/fairlane-scheduler/fairlane/internal/apikey"
 	"github.com/fairlane-scheduler/fairlane/internal/endpoint"
 	"github.com/fairlane-scheduler/fairlane/internal/textfile"
 )
-
-// adminSocket is the name of the socket in a data directory. Whoever can open it is an admin.
-const adminSocket = "admin.sock"
 
 // dataFlag lets verbs call the node on this machine through its socket.
 func (a *app) dataFlag(verbs ...*cobra.Command) {
@@ -78,7 +76,7 @@ func socketsIn(dir string) (addresses []string, found bool) {
 		info, err := os.Stat(path)
 		return err == nil && info.Mode()&os.ModeSocket != 0
 	}
-	path := filepath.Join(dir, adminSocket)
+	path := filepath.Join(dir, serverpkg.AdminSocket)
 	if isSocket(dir) {
 		path = dir
 	}
@@ -86,7 +84,7 @@ func socketsIn(dir string) (addresses []string, found bool) {
 		return []string{endpoint.Socket(path)}, true
 	}
 	for _, below := range []string{"n1", "n2", "n3", "n4", "n5", "n6", "n7"} {
-		if one := filepath.Join(dir, below, adminSocket); isSocket(one) {
+		if one := filepath.Join(dir, below, serverpkg.AdminSocket); isSocket(one) {
 			addresses = append(addresses, endpoint.Socket(one))
 		}
 	}

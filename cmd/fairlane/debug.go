@@ -21,6 +21,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/fairlane-scheduler/fairlane/cluster/owner"
+	serverpkg "github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/server"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
 )
@@ -52,7 +53,7 @@ output, user names, labels, idempotency keys, environment variables or file cont
 	place := cmd.Flags().String("operator", "", "the --operator-listen `address` or unix:PATH of a node on this machine, to collect profiles from")
 	noVerify := cmd.Flags().Bool("no-verify", false, "skip the state digests, which require a leader and append a marker to the log")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		if err := checkOperatorListen(*place); err != nil {
+		if err := serverpkg.CheckOperatorListen(*place); err != nil {
 			return err
 		}
 		now := time.Now().UTC()
@@ -115,7 +116,7 @@ func (b *bundle) collect(ctx context.Context, a *app, place string, verify bool)
 	}
 	for name, path := range map[string]string{"goroutines.txt": "/debug/pprof/goroutine?debug=1", "heap.pprof": "/debug/pprof/heap", "loglevel.txt": "/loglevel"} {
 		limited, cancel := context.WithTimeout(ctx, a.timeout)
-		text, err := operatorGet(limited, place, path, mostBundled)
+		text, err := serverpkg.OperatorGet(limited, place, path, mostBundled)
 		cancel()
 		b.add("process/"+name, text, err)
 	}
@@ -186,7 +187,7 @@ func getPlain(ctx context.Context, a *app, endpoint, path string) ([]byte, error
 	if err != nil {
 		return nil, fmt.Errorf("the endpoint is not a valid address")
 	}
-	text, err := fetch(a.httpClient, request, mostBundled)
+	text, err := serverpkg.Fetch(a.httpClient, request, mostBundled)
 	if failed, ok := err.(*url.Error); ok {
 		err = failed.Err
 	}

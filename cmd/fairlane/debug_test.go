@@ -19,7 +19,7 @@ import (
 // thing that a caller gave is a word that must not be found in it.
 func TestSeeingOneNode(t *testing.T) {
 	const canary = "k4n4ry"
-	socket := unixPrefix + filepath.Join(t.TempDir(), "o.sock")
+	socket := "unix:" + filepath.Join(t.TempDir(), "o.sock")
 	t.Setenv("FAIRLANE_WORKER_NAME", canary+"variable")
 	_, api := server(t, t.TempDir(), "raft-wal", "--operator-listen", socket)
 	ok := func(args ...string) string {

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/demo"
+	serverpkg "github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/server"
 )
 
 func newDemoCmd(a *app) *cobra.Command {
@@ -29,13 +30,13 @@ if a check fails.`,
 	flags.IntVar(&o.Files, "files", demo.DefaultFiles, "maximum number of files to hash; 0 means all")
 	flags.IntVar(&o.Kills, "kills", 2, "number of times to kill the leader")
 	flags.Int64Var(&o.Seed, "seed", 1, "random seed that chooses the files, their users and when the leader is killed")
-	flags.StringVar(&o.LogStore, "log-store", defaultLogStore, "storage `backend` for the Raft log: raft-wal or raft-boltdb")
+	flags.StringVar(&o.LogStore, "log-store", serverpkg.DefaultLogStore, "storage `backend` for the Raft log: raft-wal or raft-boltdb")
 	flags.BoolVar(&o.Keep, "keep", false, "keep the nodes' data directories and logs afterward")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		if o.Files < 0 || o.Kills < 0 {
 			return usagef("--files and --kills cannot be negative")
 		}
-		if err := checkLogStore(o.LogStore); err != nil {
+		if err := serverpkg.CheckLogStore(o.LogStore); err != nil {
 			return err
 		}
 		var err error

@@ -16,6 +16,7 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/cluster/certs"
 	"github.com/fairlane-scheduler/fairlane/cluster/fault"
+	serverpkg "github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/server"
 	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 )
 
@@ -52,8 +53,8 @@ func unit(t *testing.T) map[string]string {
 // TestUnit: systemd takes the unit, which gives the node the time that its end takes.
 func TestUnit(t *testing.T) {
 	values := unit(t)
-	if stop, err := time.ParseDuration(values["TimeoutStopSec"]); err != nil || stop < shutdownLimit+10*time.Second {
-		t.Errorf("TimeoutStopSec %q, and an orderly end may take %v and the calls", values["TimeoutStopSec"], shutdownLimit)
+	if stop, err := time.ParseDuration(values["TimeoutStopSec"]); err != nil || stop < serverpkg.ShutdownLimit+10*time.Second {
+		t.Errorf("TimeoutStopSec %q, and an orderly end may take %v and the calls", values["TimeoutStopSec"], serverpkg.ShutdownLimit)
 	}
 	if values["Type"] != "notify" || values["Restart"] != "always" || values["ExecStartPre"] != "" {
 		t.Errorf("Type=%s Restart=%s ExecStartPre=%s", values["Type"], values["Restart"], values["ExecStartPre"])

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	serverpkg "github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/server"
 	"github.com/fairlane-scheduler/fairlane/internal/testenv"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
@@ -18,7 +19,8 @@ import (
 // TestDev: the cluster says where its page is. The page's button ends the leader, which comes back, and the example survives it.
 func TestDev(t *testing.T) {
 	t.Parallel()
-	port := strconv.Itoa(testenv.ReservedPort(t, 1, 2, devRaftOffset, devRaftOffset+1, devRaftOffset+2))
+	const raft = serverpkg.DevRaftOffset
+	port := strconv.Itoa(testenv.ReservedPort(t, 1, 2, raft, raft+1, raft+2))
 	dev := start(t, "dev", "--port", port, "--example")
 	banner := ""
 	for !strings.HasSuffix(banner, "job list\n") {

@@ -15,13 +15,14 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/client"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/input"
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/load"
 	"github.com/fairlane-scheduler/fairlane/internal/options"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
 type enqueueFlags struct {
 	wait, raw bool
-	from      *fromFlags
+	from      *load.Flags
 }
 
 func newEnqueueCmd(a *app) *cobra.Command {
@@ -57,7 +58,7 @@ rows, and stderr says how to resume after an interruption. See docs/howto/jobs-f
 	input.AddOptionFlags(flags, options.Job)
 	flags.BoolVar(&f.raw, "raw", false, "send the payload as raw bytes, without checking for JSON")
 	flags.BoolVar(&f.wait, "wait", false, "wait for the job to finish")
-	f.from = addFromFlags(cmd)
+	f.from = load.AddFlags(cmd)
 	return cmd
 }
 
@@ -75,9 +76,14 @@ func runEnqueue(cmd *cobra.Command, a *app, f enqueueFlags, args []string) error
 			return usagef("unexpected argument %q: --from takes one file, and its rows are the payloads", args[1])
 		}
 		given.Kind = args[0]
-		return a.enqueueFrom(cmd, f.from, given)
+		bar := newProgressBar(a)
+		host := load.Host{
+			In: a.in, Out: a.out, Err: a.err, JSON: a.output == outputJSON, Timeout: a.timeout,
+			Connect: a.connect, Note: a.note, DrawBar: bar.draw, EraseBar: bar.erase,
+		}
+		return host.Enqueue(cmd, f.from, given)
 	}
-	if err := f.from.checkUnused(); err != nil {
+	if err := f.from.CheckUnused(); err != nil {
 		return err
 	}
 	var payload any
@@ -161,16 +167,4 @@ func (a *app) contents(argument string) ([]byte, error) {
 func isFile(path string) bool {
 	info, err := os.Stat(path)
 	return err == nil && info.Mode().IsRegular()
-}
-
-// parseSize reads the size that a flag gives; empty: 0.
-func parseSize(flag, text string) (uint64, error) {
-	if text == "" {
-		return 0, nil
-	}
-	size, err := input.Size(text)
-	if err != nil {
-		return 0, usagef("--%s %q: %w", flag, text, err)
-	}
-	return size, nil
 }

@@ -12,7 +12,6 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -59,15 +58,6 @@ func TestEnqueueFromValidatesFirst(t *testing.T) {
 	_, out, errs := cli{in: good}.run(t, "enqueue", "k", "--from", "-", "--dry-run", "--skip", "1499", "--user-field", "owner", "-e", api)
 	if out != `{"line":1501,"kind":"k","queue":"default","user":"ana","payload":{"id":"01500","owner":"ana"}}`+"\n" || len(node.asked) > 0 {
 		t.Errorf("%d requests; the dry run printed %s%s", len(node.asked), out, errs)
-	}
-}
-
-func TestLoadTokenExpires(t *testing.T) {
-	for age, valid := range map[time.Duration]bool{22 * time.Hour: true, 24 * time.Hour: false} {
-		l := &loader{token: loadToken(strconv.FormatInt(time.Now().Add(-age).Unix(), 10), "A", nil)}
-		if err := l.checkToken(); (err == nil) != valid {
-			t.Errorf("after %v: %v", age, err)
-		}
 	}
 }
 

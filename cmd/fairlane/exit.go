@@ -20,6 +20,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/cluster/certs"
 	"github.com/fairlane-scheduler/fairlane/cluster/fault"
 	"github.com/fairlane-scheduler/fairlane/cluster/raftstore"
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/clierr"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/config"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/terminal"
 	"github.com/fairlane-scheduler/fairlane/internal/endpoint"
@@ -89,6 +90,7 @@ func serverError(err error) error {
 
 func exitCode(err error) int {
 	var own *exitError
+	var usage *clierr.UsageError
 	var removed *cluster.RemovedError
 	var damaged *fault.DataError
 	var unconfirmed *raftstore.UnconfirmedError
@@ -100,6 +102,8 @@ func exitCode(err error) int {
 		return exitOK
 	case errors.As(err, &own):
 		return own.code
+	case errors.As(err, &usage):
+		return exitUsage
 	case errors.As(err, &removed), errors.As(err, &unconfirmed), errors.As(err, &damaged):
 		return exitFatal
 	case errors.As(err, &again):
@@ -150,9 +154,9 @@ type description struct {
 
 // describe takes the sentence and, if it came from the cluster, the stable words out of an error.
 func describe(err error) description {
-	if hinted, ok := errors.AsType[*hintedError](err); ok {
-		d := describe(hinted.error)
-		d.Message += hinted.hint
+	if hinted, ok := errors.AsType[*clierr.HintedError](err); ok {
+		d := describe(hinted.Unwrap())
+		d.Message += hinted.Hint
 		return d
 	}
 	d := description{ExitCode: exitCode(err)}
@@ -183,14 +187,6 @@ func describe(err error) description {
 	return d
 }
 
-// hintedError is a refusal with a word about what was perhaps meant.
-type hintedError struct {
-	error
-	hint string
-}
-
-func (e *hintedError) Unwrap() error { return e.error }
-
 // suggest makes verbs that name something look, when there is no such thing, for a name that is near.
 // what is the name's place in the refusal.
 func (a *app) suggest(reason, what string, names func(context.Context) ([]string, error), verbs ...*cobra.Command) {
@@ -205,7 +201,7 @@ func (a *app) suggest(reason, what string, names func(context.Context) ([]string
 			missing := cmp.Or(d.Metadata[what], slices.Concat(args, []string{""})[0])
 			known, failed := names(cmd.Context())
 			if near, ok := config.Nearest(missing, known); ok && failed == nil {
-				return &hintedError{err, fmt.Sprintf(" Did you mean %s?", near)}
+				return clierr.WithHint(err, fmt.Sprintf(" Did you mean %s?", near))
 			}
 			return err
 		}

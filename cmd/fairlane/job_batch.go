@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/fairlane-scheduler/fairlane/client"
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/clierr"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
 )
@@ -162,7 +163,7 @@ func (r *resultReader) export(ctx context.Context, format string) error {
 		return write(out, exportValues(j))
 	})
 	if err := cmp.Or(err, out.Flush(), flush()); err != nil {
-		return &hintedError{err, "\nThe export is incomplete."}
+		return clierr.WithHint(err, "\nThe export is incomplete.")
 	}
 	if omitted > 0 {
 		r.app.note("omitted %s that this API key may not read", jobsText(uint64(omitted)))

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/fairlane-scheduler/fairlane/client"
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/clierr"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/input"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
@@ -109,7 +110,7 @@ func (a *app) changeEach(cmd *cobra.Command, ids []uint64, one func(context.Cont
 				a.report(err)
 				refused++
 			default:
-				return after(fmt.Sprintf("after %d of %d jobs, at job %d: ", i, len(ids), id), err, len(ids) == 1)
+				return clierr.After(fmt.Sprintf("after %d of %d jobs, at job %d: ", i, len(ids), id), err, len(ids) == 1)
 			}
 		}
 		if refused > 0 {

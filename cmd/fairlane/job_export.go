@@ -19,6 +19,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/clierr"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/terminal"
 	"github.com/fairlane-scheduler/fairlane/internal/endpoint"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
@@ -56,23 +57,12 @@ func exportBytes(data []byte) (encoding string, value any) {
 	return "text", string(data)
 }
 
-func printJSONLine(out io.Writer, value any) error {
-	var text bytes.Buffer
-	encoder := json.NewEncoder(&text)
-	encoder.SetEscapeHTML(false)
-	if err := encoder.Encode(value); err != nil {
-		return err
-	}
-	_, err := out.Write(terminal.JSON(text.Bytes()))
-	return err
-}
-
 func exportJSON(out io.Writer, values []any) error {
 	object := make(map[string]any, len(values))
 	for i, value := range values {
 		object[exportColumns[i]] = value
 	}
-	return printJSONLine(out, object)
+	return terminal.PrintJSONLine(out, object)
 }
 
 var (
@@ -139,7 +129,7 @@ func (a *app) exportJobs(ctx context.Context, format string, req *fairlanev1.Lis
 		a.httpClient = a.keys.Client(&http.Client{Transport: endpoint.Transport{RoundTripper: endpoint.WithSockets(transport)}})
 	}
 	if err := cmp.Or(e.run(ctx, req, limit), e.out.Flush(), flush()); err != nil {
-		return &hintedError{err, "\nThe export is incomplete."}
+		return clierr.WithHint(err, "\nThe export is incomplete.")
 	}
 	if e.omitted > 0 {
 		a.note("%d jobs were omitted: they belong to other users, or were deleted during the export", e.omitted)

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/clierr"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/input"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/terminal"
 	"github.com/fairlane-scheduler/fairlane/fsm"
@@ -265,7 +266,7 @@ func (a *app) printSecret(m proto.Message, secret, about string) error {
 // aboutFirstKey says how keys are made by somebody who has none.
 func (a *app) aboutFirstKey(err error) error {
 	if reason := describe(err).Reason; a.keys == nil && (reason == "NO_KEY" || reason == "NOT_PERMITTED") {
-		return &hintedError{err, " To create the first admin key, run the command on a node's machine with --data DIRECTORY, the node's data directory."}
+		return clierr.WithHint(err, " To create the first admin key, run the command on a node's machine with --data DIRECTORY, the node's data directory.")
 	}
 	return err
 }
@@ -457,7 +458,7 @@ The command does not ask for confirmation and cannot be undone. To restore acces
 			for i, name := range args {
 				res, err := call(cmd.Context(), a, keysOf, keyService.RevokeKey, &fairlanev1.RevokeKeyRequest{Name: name})
 				if err != nil {
-					return after(fmt.Sprintf("after %d of %d keys: ", i, len(args)), a.aboutFirstKey(err), i == 0)
+					return clierr.After(fmt.Sprintf("after %d of %d keys: ", i, len(args)), a.aboutFirstKey(err), i == 0)
 				}
 				last = res
 			}

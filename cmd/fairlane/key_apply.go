@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/clierr"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/config"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/terminal"
 	"github.com/fairlane-scheduler/fairlane/internal/textfile"
@@ -258,7 +259,7 @@ func (p *keyPlan) look(ctx context.Context, a *app) error {
 		}
 		step, err := planKey(ctx, a, before, put)
 		if err != nil {
-			return after(fmt.Sprintf("%s: key %s: ", p.path, put.GetKey().GetName()), err, false)
+			return clierr.After(fmt.Sprintf("%s: key %s: ", p.path, put.GetKey().GetName()), err, false)
 		}
 		p.Keys = append(p.Keys, step)
 	}
@@ -367,7 +368,7 @@ func (p *keyPlan) apply(ctx context.Context, a *app) error {
 			step.Secret = res.GetSecret()
 		}
 		if err != nil {
-			return after(fmt.Sprintf("after %d of %s, at key %s: ", p.Applied, changesText(p.changes()), step.Name), err, false)
+			return clierr.After(fmt.Sprintf("after %d of %s, at key %s: ", p.Applied, changesText(p.changes()), step.Name), err, false)
 		}
 		p.Applied++
 	}

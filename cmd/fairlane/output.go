@@ -11,7 +11,6 @@ import (
 	"strings"
 	"text/tabwriter"
 	"time"
-	"unicode"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/encoding/protojson"
@@ -72,20 +71,7 @@ func pageAfterName(name string) string {
 	if name == "" {
 		return ""
 	}
-	return "--after " + shellWord(name)
-}
-
-// shellWord is text as a shell takes it as one word.
-func shellWord(text string) string {
-	if text != "" && !strings.ContainsFunc(text, func(r rune) bool {
-		return !strings.ContainsRune("_-./:@,+=", r) && (r > unicode.MaxASCII || !unicode.IsLetter(r) && !unicode.IsDigit(r))
-	}) {
-		return text
-	}
-	if terminal.Escape(text) != text { // only $'...' turns escapes back into characters
-		return "$'" + terminal.Escape(strings.NewReplacer(`\`, `\\`, "'", `\'`).Replace(text)) + "'"
-	}
-	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
+	return "--after " + terminal.ShellWord(name)
 }
 
 // printJSON is print for what is not a message of the API.

@@ -158,12 +158,15 @@ func (a *app) fill(cmd *cobra.Command, file *config.File) error {
 	return nil
 }
 
+// configFile returns the path that --config or FAIRLANE_CONFIG gives, if any.
+func (a *app) configFile() string {
+	variable, _ := a.env("FAIRLANE_CONFIG")
+	return cmp.Or(a.configPath, variable)
+}
+
 // file reads the configuration file that the flag or its variable names; nil when neither does.
 func (a *app) file() (*config.File, error) {
-	path := a.configPath
-	if path == "" {
-		path, _ = a.env("FAIRLANE_CONFIG")
-	}
+	path := a.configFile()
 	if path == "" {
 		return nil, nil
 	}

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/fairlane-scheduler/fairlane/client"
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/clierr"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
 )
@@ -127,7 +128,7 @@ func (s scheduleSwitch) run(ctx context.Context, a *app, client *fairlane.Client
 	for i, name := range names {
 		status, err := s.one(ctx, a, client, name)
 		if err != nil {
-			return after(fmt.Sprintf("after %d of %d schedules, at %s: ", i, len(names), name), err, alone)
+			return clierr.After(fmt.Sprintf("after %d of %d schedules, at %s: ", i, len(names), name), err, alone)
 		}
 		status.Schedule = &fairlanev1.Schedule{Name: name}
 		all.Schedules = append(all.Schedules, status)

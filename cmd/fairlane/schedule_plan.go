@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/client"
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/clierr"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/schedulefile"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/terminal"
 	"github.com/fairlane-scheduler/fairlane/internal/options"
@@ -357,19 +358,5 @@ func (s *planStep) apply(ctx context.Context, c *fairlane.Client) (string, error
 
 // stopped says how far it came.
 func (p *plan) stopped(step *planStep, err error) error {
-	return after(fmt.Sprintf("after %d of %s, at schedule %s: ", p.Applied, changesText(p.changes()), step.Name), err, false)
-}
-
-// after puts how far it came before an error. The reason of a refusal stays. alone: there is nothing to tell.
-func after(before string, err error, alone bool) error {
-	var e *fairlane.Error
-	switch {
-	case alone:
-		return err
-	case errors.As(err, &e):
-		out := *e
-		out.Message = before + strings.TrimPrefix(e.Message, "fairlane: ")
-		return &out
-	}
-	return fmt.Errorf("%s%w", before, err)
+	return clierr.After(fmt.Sprintf("after %d of %s, at schedule %s: ", p.Applied, changesText(p.changes()), step.Name), err, false)
 }

@@ -11,7 +11,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/fairlane-scheduler/fairlane/cluster/certs"
-	"github.com/fairlane-scheduler/fairlane/cluster/fault"
 )
 
 // authorityYears is how long the authority that tls init makes is valid.
@@ -191,18 +190,3 @@ func checkDays(days int) error {
 func fileName(host string) string { return strings.ReplaceAll(host, ":", "-") }
 
 func usageError(err error) error { return &exitError{exitUsage, err} }
-
-// loadCerts of this node; nil without TLS.
-func (a *app) loadCerts(clusterName string) (*certs.Bundle, error) {
-	if a.tls == (certs.Files{}) {
-		return nil, nil
-	}
-	if a.tls.CA == "" || a.tls.Cert == "" || a.tls.Key == "" {
-		return nil, usagef("--tls-ca %q, --tls-cert %q, --tls-key %q: a node needs all three, or none", a.tls.CA, a.tls.Cert, a.tls.Key)
-	}
-	bundle, err := certs.Load(a.tls, clusterName)
-	if err != nil {
-		return nil, &fault.SettingsError{Err: fmt.Errorf("TLS: %w", err)}
-	}
-	return bundle, nil
-}

@@ -7,6 +7,7 @@ package terminal
 
 import (
 	"bytes"
+	"encoding/json"
 	"fmt"
 	"io"
 	"strconv"
@@ -102,5 +103,30 @@ func (w *Writer) Write(p []byte) (int, error) {
 func (w *Writer) Flush() error {
 	_, err := io.WriteString(w.Out, Escape(string(w.partial)))
 	w.partial = nil
+	return err
+}
+
+// ShellWord is text as a shell takes it as one word.
+func ShellWord(text string) string {
+	if text != "" && !strings.ContainsFunc(text, func(r rune) bool {
+		return !strings.ContainsRune("_-./:@,+=", r) && (r > unicode.MaxASCII || !unicode.IsLetter(r) && !unicode.IsDigit(r))
+	}) {
+		return text
+	}
+	if Escape(text) != text { // only $'...' turns escapes back into characters
+		return "$'" + Escape(strings.NewReplacer(`\`, `\\`, "'", `\'`).Replace(text)) + "'"
+	}
+	return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
+}
+
+// PrintJSONLine writes value as one line of JSON, with control characters escaped.
+func PrintJSONLine(out io.Writer, value any) error {
+	var text bytes.Buffer
+	encoder := json.NewEncoder(&text)
+	encoder.SetEscapeHTML(false)
+	if err := encoder.Encode(value); err != nil {
+		return err
+	}
+	_, err := out.Write(JSON(text.Bytes()))
 	return err
 }

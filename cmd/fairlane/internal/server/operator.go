@@ -1,4 +1,4 @@
-package main
+package server
 
 import (
 	"context"
@@ -14,6 +14,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/clierr"
 	"github.com/fairlane-scheduler/fairlane/internal/endpoint"
 )
 
@@ -28,23 +29,23 @@ type operator struct {
 	ended  chan struct{}
 }
 
-// checkOperatorListen refuses every place that another machine could reach.
-func checkOperatorListen(place string) error {
+// CheckOperatorListen refuses every place that another machine could reach.
+func CheckOperatorListen(place string) error {
 	if place == "" {
 		return nil
 	}
 	if path, ok := strings.CutPrefix(place, unixPrefix); ok {
 		if path == "" {
-			return usagef("--operator-listen %q: expected unix:PATH", place)
+			return clierr.Usagef("--operator-listen %q: expected unix:PATH", place)
 		}
 		return nil
 	}
 	host, _, err := endpoint.HostPort(place)
 	if err != nil {
-		return usagef("--operator-listen %q: %w; or unix:PATH", place, err)
+		return clierr.Usagef("--operator-listen %q: %w; or unix:PATH", place, err)
 	}
 	if !isLoopback(host) {
-		return usagef("--operator-listen %s is not a loopback address: profiles expose process internals, so they are served only to this machine", place)
+		return clierr.Usagef("--operator-listen %s is not a loopback address: profiles expose process internals, so they are served only to this machine", place)
 	}
 	return nil
 }
@@ -126,8 +127,8 @@ func onlyHere(next http.Handler) http.Handler {
 	})
 }
 
-// operatorGet asks an operator's listener, at most most bytes.
-func operatorGet(ctx context.Context, place, path string, most int64) ([]byte, error) {
+// OperatorGet asks an operator's listener, at most most bytes.
+func OperatorGet(ctx context.Context, place, path string, most int64) ([]byte, error) {
 	dialer := &net.Dialer{Timeout: 2 * time.Second}
 	transport := &http.Transport{DisableKeepAlives: true, DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		if socket, ok := strings.CutPrefix(place, unixPrefix); ok {
@@ -139,11 +140,11 @@ func operatorGet(ctx context.Context, place, path string, most int64) ([]byte, e
 	if err != nil {
 		return nil, err
 	}
-	return fetch(&http.Client{Transport: transport}, request, most)
+	return Fetch(&http.Client{Transport: transport}, request, most)
 }
 
-// fetch the body of an answer that is a success, at most most bytes.
-func fetch(client *http.Client, request *http.Request, most int64) ([]byte, error) {
+// Fetch the body of an answer that is a success, at most most bytes.
+func Fetch(client *http.Client, request *http.Request, most int64) ([]byte, error) {
 	response, err := client.Do(request)
 	if err != nil {
 		return nil, err

@@ -1,4 +1,4 @@
-package main
+package server
 
 import (
 	"context"
@@ -24,14 +24,18 @@ import (
 	"github.com/fairlane-scheduler/fairlane/cluster/certs"
 	"github.com/fairlane-scheduler/fairlane/cluster/owner"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/repair"
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/terminal"
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	"github.com/fairlane-scheduler/fairlane/internal/endpoint"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc"
 )
 
-// shutdownLimit bounds the orderly end of a node: parked claims answered, leadership handed over, stores closed.
-const shutdownLimit = 10 * time.Second
+// ShutdownLimit bounds the orderly end of a node: parked claims answered, leadership handed over, stores closed.
+const ShutdownLimit = 10 * time.Second
+
+// AdminSocket is the name of the socket in a data directory. Whoever can open it is an admin.
+const AdminSocket = "admin.sock"
 
 // nodeOptions say how a node runs; server takes them from its flags, dev makes them up.
 type nodeOptions struct {
@@ -40,6 +44,7 @@ type nodeOptions struct {
 	bootstrap bool
 	join      []string
 	logStore  string
+	version   string
 	// machine has what is not named here, as the flags give it.
 	machine cluster.Config
 	logger  hclog.Logger
@@ -74,7 +79,7 @@ func openNode(o nodeOptions) (*node, error) {
 	}
 	real := listener.Addr().String()
 	settings := o.machine
-	settings.DataDir, settings.LogStore, settings.Backup.Version = o.data, o.logStore, version
+	settings.DataDir, settings.LogStore, settings.Backup.Version = o.data, o.logStore, o.version
 	settings.RaftListen, settings.RaftAdvertise, settings.APIAdvertise = o.raft.listen, o.raft.advertise, o.api.public(real)
 	settings.Bootstrap, settings.Logger, settings.OnFatal = o.bootstrap, o.logger, o.onFatal
 	_, known := os.Stat(filepath.Join(o.data, "cluster")) // every node of a cluster has this file
@@ -94,7 +99,7 @@ var errLeft = errors.New("the node left its cluster")
 // run serves until the context ends, then ends in order: the machine answers its parked claims, hands leadership over and
 // closes its stores; then the port closes. It returns when nothing of the node runs any longer.
 func (n *node) run(ctx context.Context) error {
-	handler, release := rpc.NewHandler(n.cluster, rpc.Config{Version: version, Logger: n.logger, Certs: n.certs,
+	handler, release := rpc.NewHandler(n.cluster, rpc.Config{Version: n.options.version, Logger: n.logger, Certs: n.certs,
 		AllowedHosts: n.options.allowedHosts, AllowedOrigins: n.options.allowedOrigins, Dev: n.options.dev})
 	defer release()
 	serving, stopServing := context.WithCancel(context.Background())
@@ -131,7 +136,7 @@ func (n *node) run(ctx context.Context) error {
 		if ctx.Err() != nil {
 			n.releaseVote()
 		}
-		limit, cancel := context.WithTimeout(context.Background(), shutdownLimit)
+		limit, cancel := context.WithTimeout(context.Background(), ShutdownLimit)
 		defer cancel()
 		err := n.cluster.Shutdown(limit)
 		stopServing()
@@ -146,7 +151,7 @@ func (n *node) run(ctx context.Context) error {
 
 // releaseVote keeps the node running until the cluster no longer counts on it, for --auto-shrink.
 func (n *node) releaseVote() {
-	ctx, cancel := context.WithTimeout(context.Background(), shutdownLimit)
+	ctx, cancel := context.WithTimeout(context.Background(), ShutdownLimit)
 	defer cancel()
 	if err := rpc.ReleaseVote(ctx, n.cluster); err != nil {
 		n.logger.Warn("this node is shutting down, but may still count toward the quorum", "error", err)
@@ -156,7 +161,7 @@ func (n *node) releaseVote() {
 // openAdmins listens at the socket in the data directory. A node whose disk has no sockets does without.
 func (n *node) openAdmins() {
 	var err error
-	if n.admins, err = endpoint.ListenSocket(filepath.Join(n.options.data, adminSocket)); err != nil {
+	if n.admins, err = endpoint.ListenSocket(filepath.Join(n.options.data, AdminSocket)); err != nil {
 		n.logger.Warn("cannot open the admin socket; creating API keys on this node requires an existing admin key", "error", err)
 	}
 }
@@ -167,7 +172,7 @@ func (n *node) serveAdmins(ctx context.Context, handler http.Handler) error {
 		return nil
 	}
 	// At once: when the node has ended, the directory may be another process's.
-	defer context.AfterFunc(ctx, func() { _ = os.Remove(filepath.Join(n.options.data, adminSocket)) })()
+	defer context.AfterFunc(ctx, func() { _ = os.Remove(filepath.Join(n.options.data, AdminSocket)) })()
 	return rpc.ServeSocket(ctx, n.admins, handler)
 }
 
@@ -179,7 +184,7 @@ func (n *node) firstKey(ctx context.Context, out io.Writer) {
 	keys := false
 	n.cluster.View(func(m *fsm.Machine) { m.Keys("", func(*logv1.ApiKey) bool { keys = true; return false }) })
 	if !keys {
-		fmt.Fprintf(out, "This cluster requires an API key, but none exists yet. Create the first one on this machine:\n  fairlane key create admin --role admin --data %s\n", shellWord(n.options.data))
+		fmt.Fprintf(out, "This cluster requires an API key, but none exists yet. Create the first one on this machine:\n  fairlane key create admin --role admin --data %s\n", terminal.ShellWord(n.options.data))
 	}
 }
 

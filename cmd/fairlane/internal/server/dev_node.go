@@ -1,4 +1,4 @@
-package main
+package server
 
 import (
 	"bufio"
@@ -20,13 +20,13 @@ import (
 )
 
 // runDevNode is one node of a development cluster. It ends when its standard input does: with the process that started it.
-func runDevNode(ctx context.Context, a *app, o devOptions) error {
+func runDevNode(ctx context.Context, a *Host, o devOptions) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	say := &devLine{out: a.out}
+	say := &devLine{out: a.Out}
 	settings := o.nodeOptions(a)
 	settings.dev = say
-	go say.listen(a.in, cancel)
+	go say.listen(a.In, cancel)
 	n, err := openNode(settings)
 	if err != nil {
 		return fmt.Errorf("node n%d: %w", o.node, err)
@@ -75,17 +75,18 @@ func waitWhole(ctx context.Context, node *cluster.Node, nodes int) error {
 	}
 }
 
-func (o devOptions) nodeOptions(a *app) nodeOptions {
+func (o devOptions) nodeOptions(a *Host) nodeOptions {
 	name := "n" + strconv.Itoa(o.node)
 	n := nodeOptions{
 		data:      filepath.Join(o.data, name),
 		api:       address{flag: "port", listen: o.api(o.node)},
-		raft:      address{flag: "port", listen: local(o.port + devRaftOffset + o.node - 1)},
+		raft:      address{flag: "port", listen: local(o.port + DevRaftOffset + o.node - 1)},
 		bootstrap: o.node == 1,
 		logStore:  o.logStore,
+		version:   a.Version,
 
 		allowedHosts: o.pages.allowedHosts, allowedOrigins: o.pages.allowedOrigins,
-		logger:  hclog.New(&hclog.LoggerOptions{Name: name, Level: hclog.Error, Output: a.err}),
+		logger:  hclog.New(&hclog.LoggerOptions{Name: name, Level: hclog.Error, Output: a.Err}),
 		onFatal: a.fatal,
 	}
 	n.machine.Timing.PromoteAfter = 300 * time.Millisecond // one machine and one disk: nothing to wait and see

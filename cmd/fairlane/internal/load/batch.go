@@ -1,4 +1,4 @@
-package main
+package load
 
 import (
 	"cmp"
@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/fairlane-scheduler/fairlane/client"
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/clierr"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -56,9 +57,9 @@ func (l *loader) checkToken() error {
 	seconds, err := strconv.ParseInt(began, 10, 64)
 	switch {
 	case err != nil || l.token != loadToken(began, random, l.digest):
-		return usagef("--resume: the token is mistyped, or the rows or options differ from the first run. To continue with changed input, use --skip instead")
+		return clierr.Usagef("--resume: the token is mistyped, or the rows or options differ from the first run. To continue with changed input, use --skip instead")
 	case time.Since(time.Unix(seconds, 0)) > resumeWindow:
-		return usagef("--resume: the token expired 23 hours after the first run. Use --skip with the number of rows that were enqueued instead")
+		return clierr.Usagef("--resume: the token expired 23 hours after the first run. Use --skip with the number of rows that were enqueued instead")
 	}
 	return nil
 }
@@ -103,7 +104,7 @@ func (l *loader) run(ctx context.Context, report func([]jobRow, []rowOutcome) er
 			continue
 		}
 		if err != nil {
-			return after(fmt.Sprintf("line %d: ", l.window[0].line), err, false)
+			return clierr.After(fmt.Sprintf("line %d: ", l.window[0].line), err, false)
 		}
 		l.done += len(outcomes)
 		if err := report(l.window, outcomes); err != nil {

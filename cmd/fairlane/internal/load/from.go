@@ -1,4 +1,6 @@
-package main
+// Package load implements "fairlane enqueue --from". It validates the whole input into a temporary
+// file, and then enqueues the rows in batches that an interrupted run can resume.
+package load
 
 import (
 	"bufio"
@@ -20,14 +22,29 @@ import (
 	"github.com/spf13/pflag"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/fairlane-scheduler/fairlane/client"
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/clierr"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/input"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/rows"
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/terminal"
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
-// fromFlags are the flags of "enqueue --from".
-type fromFlags struct {
+// Host is what a load needs from the process that runs it.
+type Host struct {
+	In       io.Reader
+	Out, Err io.Writer
+	JSON     bool          // -o json
+	Timeout  time.Duration // for each batch
+	Connect  func(context.Context) (*fairlane.Client, error)
+	Note     func(format string, args ...any) // prints a line for people, unless JSON is set
+	DrawBar  func(done, total uint64, suffix string)
+	EraseBar func()
+}
+
+// Flags are the flags of "enqueue --from".
+type Flags struct {
 	set               *pflag.FlagSet
 	input             rows.Options
 	fields            rowFields
@@ -36,8 +53,9 @@ type fromFlags struct {
 	dryRun            bool
 }
 
-func addFromFlags(cmd *cobra.Command) *fromFlags {
-	f := &fromFlags{set: pflag.NewFlagSet("", pflag.ContinueOnError)}
+// AddFlags defines the flags on cmd.
+func AddFlags(cmd *cobra.Command) *Flags {
+	f := &Flags{set: pflag.NewFlagSet("", pflag.ContinueOnError)}
 	f.set.StringVar(&f.input.Name, "from", "", "enqueue one job per row of this CSV, TSV, JSON Lines or JSON array `file`; - is stdin")
 	f.set.StringVar(&f.input.Format, "format", "", "with --from, the input `format`: csv, tsv, jsonl or json (default: detected)")
 	f.set.StringVar(&f.delimiter, "delimiter", "", "with --from, the `character` between cells, or tab (default: detected)")
@@ -55,39 +73,39 @@ func addFromFlags(cmd *cobra.Command) *fromFlags {
 	return f
 }
 
-// checkUnused rejects the flags that have no meaning without --from.
-func (f *fromFlags) checkUnused() (err error) {
+// CheckUnused rejects the flags that have no meaning without --from.
+func (f *Flags) CheckUnused() (err error) {
 	f.set.VisitAll(func(flag *pflag.Flag) {
 		if flag.Changed {
-			err = usagef("--%s requires --from", flag.Name)
+			err = clierr.Usagef("--%s requires --from", flag.Name)
 		}
 	})
 	return err
 }
 
-func (f *fromFlags) check(cmd *cobra.Command) error {
+func (f *Flags) check(cmd *cobra.Command) error {
 	for _, pair := range [][2]string{
 		{"from", "wait"}, {"from", "raw"}, {"user-field", "user"}, {"after-field", "after"}, {"batch-field", "batch"}, {"columns", "header-line"},
 		{"resume", "idempotency-key-field"}, {"resume", "unique-field"}, {"resume", "dry-run"},
 	} {
 		if cmd.Flags().Changed(pair[0]) && cmd.Flags().Changed(pair[1]) {
-			return usagef("--%s and --%s cannot be used together", pair[0], pair[1])
+			return clierr.Usagef("--%s and --%s cannot be used together", pair[0], pair[1])
 		}
 	}
 	// An unset shell variable must not turn off the protection against duplicates.
 	for _, name := range []string{"from", "resume", "user-field", "idempotency-key-field", "unique-field", "after-field", "batch-field"} {
 		if flag := f.set.Lookup(name); flag.Changed && flag.Value.String() == "" {
-			return usagef("--%s is empty: give it a value", name)
+			return clierr.Usagef("--%s is empty: give it a value", name)
 		}
 	}
 	if f.skip < 0 || f.input.HeaderLine < 0 {
-		return usagef("--skip and --header-line cannot be negative")
+		return clierr.Usagef("--skip and --header-line cannot be negative")
 	}
 	switch letters := []rune(f.delimiter); {
 	case f.delimiter == "tab", f.delimiter == `\t`:
 		f.input.Delimiter = '\t'
 	case len(letters) > 1, strings.ContainsAny(f.delimiter, "\"\r\n"):
-		return usagef("--delimiter %q: expected tab, or one character other than a quote or a line break", f.delimiter)
+		return clierr.Usagef("--delimiter %q: expected tab, or one character other than a quote or a line break", f.delimiter)
 	case len(letters) == 1:
 		f.input.Delimiter = letters[0]
 	}
@@ -96,26 +114,27 @@ func (f *fromFlags) check(cmd *cobra.Command) error {
 }
 
 // needsMarkers reports whether the rows have no keys by which a second run could recognize them.
-func (f *fromFlags) needsMarkers() bool { return f.fields.key == "" && f.fields.unique == "" }
+func (f *Flags) needsMarkers() bool { return f.fields.key == "" && f.fields.unique == "" }
 
-func (f *fromFlags) checkTemplate(job *fairlanev1.NewJob) error {
+func (f *Flags) checkTemplate(job *fairlanev1.NewJob) error {
 	_, reserved := job.GetLabels()[markerLabel]
 	switch o := job.GetOptions(); {
 	case job.GetKind() == "" || len(job.GetKind()) > fsm.MaxTextBytes:
-		return usagef("the kind must be 1 to %d bytes", fsm.MaxTextBytes)
+		return clierr.Usagef("the kind must be 1 to %d bytes", fsm.MaxTextBytes)
 	case job.GetIdempotencyKey() != "":
-		return usagef("--idempotency-key identifies one job: with --from, use --idempotency-key-field")
+		return clierr.Usagef("--idempotency-key identifies one job: with --from, use --idempotency-key-field")
 	case o.GetUnique() != "":
-		return usagef("--unique would turn all rows into one job: with --from, use --unique-field")
+		return clierr.Usagef("--unique would turn all rows into one job: with --from, use --unique-field")
 	case f.fields.unique == "" && (o.GetDebounceMs() != 0 || o.GetMaxDebounceMs() != 0 || o.GetUniqueUntil() != 0):
-		return usagef("with --from, --debounce, --max-debounce and --unique-until require --unique-field")
+		return clierr.Usagef("with --from, --debounce, --max-debounce and --unique-until require --unique-field")
 	case f.needsMarkers() && (reserved || len(job.GetLabels()) >= fsm.MaxLabels):
-		return usagef("--from needs the label %s to resume: pass at most %d other labels, or use --idempotency-key-field", markerLabel, fsm.MaxLabels-1)
+		return clierr.Usagef("--from needs the label %s to resume: pass at most %d other labels, or use --idempotency-key-field", markerLabel, fsm.MaxLabels-1)
 	}
 	return nil
 }
 
-func (a *app) enqueueFrom(cmd *cobra.Command, f *fromFlags, template *fairlanev1.NewJob) error {
+// Enqueue adds one job per row of the input. template has what the jobs have in common.
+func (a *Host) Enqueue(cmd *cobra.Command, f *Flags, template *fairlanev1.NewJob) error {
 	if err := cmp.Or(f.check(cmd), f.checkTemplate(template)); err != nil {
 		return err
 	}
@@ -125,7 +144,7 @@ func (a *app) enqueueFrom(cmd *cobra.Command, f *fromFlags, template *fairlanev1
 	}
 	defer s.file.Close()
 	read := make(chan error, 1)
-	go func() { read <- f.read(a.in, s) }() // reading stdin or a FIFO cannot be cancelled
+	go func() { read <- f.read(a.In, s) }() // reading stdin or a FIFO cannot be cancelled
 	select {
 	case err = <-read:
 	case <-cmd.Context().Done():
@@ -133,15 +152,15 @@ func (a *app) enqueueFrom(cmd *cobra.Command, f *fromFlags, template *fairlanev1
 	}
 	switch {
 	case err != nil:
-		return usagef("--from %s: %w. No job was enqueued", f.input.Name, err)
+		return clierr.Usagef("--from %s: %w. No job was enqueued", f.input.Name, err)
 	case f.dryRun:
 		return a.printRows(cmd.Context(), s, template)
 	}
-	return a.load(cmd.Context(), f, &loader{timeout: a.timeout, template: template, spool: s})
+	return a.load(cmd.Context(), f, &loader{timeout: a.Timeout, template: template, spool: s})
 }
 
 // read validates the input and copies it to s.
-func (f *fromFlags) read(in io.Reader, s *spool) error {
+func (f *Flags) read(in io.Reader, s *spool) error {
 	if f.input.Name != "-" {
 		file, err := os.Open(f.input.Name)
 		if err != nil {
@@ -175,15 +194,15 @@ func (f *fromFlags) read(in io.Reader, s *spool) error {
 	return s.finish()
 }
 
-func (a *app) printRows(ctx context.Context, s *spool, template *fairlanev1.NewJob) error {
-	out := bufio.NewWriter(a.out)
+func (a *Host) printRows(ctx context.Context, s *spool, template *fairlanev1.NewJob) error {
+	out := bufio.NewWriter(a.Out)
 	for range s.rows {
 		r, err := s.next()
 		if err = cmp.Or(err, ctx.Err()); err != nil {
 			return err
 		}
 		o := r.jobOptions(template)
-		err = printJSONLine(out, struct {
+		err = terminal.PrintJSONLine(out, struct {
 			Line    uint32          `json:"line"`
 			Kind    string          `json:"kind"`
 			Queue   string          `json:"queue"`
@@ -201,28 +220,28 @@ func (a *app) printRows(ctx context.Context, s *spool, template *fairlanev1.NewJ
 			return err
 		}
 	}
-	defer a.note("dry run: %d rows are valid; no job was enqueued", s.rows)
+	defer a.Note("dry run: %d rows are valid; no job was enqueued", s.rows)
 	return out.Flush()
 }
 
 // setToken gives a new or resumed load its token, unless the rows have their own keys.
-func (f *fromFlags) setToken(l *loader) (err error) {
+func (f *Flags) setToken(l *loader) (err error) {
 	if !f.needsMarkers() {
 		return nil
 	}
 	l.digest, err = proto.MarshalOptions{Deterministic: true}.MarshalAppend(l.spool.digest.Sum(nil), l.template)
 	if err != nil {
-		return usageError(err)
+		return clierr.Usagef("%w", err)
 	}
 	l.token = cmp.Or(f.resume, loadToken(strconv.FormatInt(time.Now().Unix(), 10), rand.Text()[:10], l.digest))
 	return l.checkToken()
 }
 
-func (a *app) load(ctx context.Context, f *fromFlags, l *loader) (err error) {
+func (a *Host) load(ctx context.Context, f *Flags, l *loader) (err error) {
 	if err := f.setToken(l); err != nil {
 		return err
 	}
-	if l.client, err = a.connect(ctx); err != nil {
+	if l.client, err = a.Connect(ctx); err != nil {
 		return err
 	}
 	defer l.client.Close()
@@ -233,30 +252,29 @@ func (a *app) load(ctx context.Context, f *fromFlags, l *loader) (err error) {
 
 	// The advice comes first, because SIGKILL leaves no time for it.
 	advice := f.resumeAdvice(l.token)
-	a.note("enqueueing %d rows. If interrupted, %s", l.spool.rows, advice)
-	if a.output == outputJSON {
-		_ = printJSONLine(a.err, map[string]any{"rows": l.spool.rows, "resume": l.token})
+	a.Note("enqueueing %d rows. If interrupted, %s", l.spool.rows, advice)
+	if a.JSON {
+		_ = terminal.PrintJSONLine(a.Err, map[string]any{"rows": l.spool.rows, "resume": l.token})
 	}
-	bar := newProgressBar(a)
 	err = l.run(ctx, func(batch []jobRow, outcomes []rowOutcome) error {
 		for _, o := range outcomes {
 			if o.existing {
 				l.existing++
 			}
 		}
-		bar.erase()
-		defer bar.draw(uint64(l.done), uint64(l.spool.rows), "")
+		a.EraseBar()
+		defer a.DrawBar(uint64(l.done), uint64(l.spool.rows), "")
 		return a.printIDs(batch, outcomes)
 	})
-	bar.erase()
+	a.EraseBar()
 	if err != nil {
-		return &hintedError{err, fmt.Sprintf("\n%s\nTo continue without duplicates, %s", f.progress(l), advice)}
+		return clierr.WithHint(err, fmt.Sprintf("\n%s\nTo continue without duplicates, %s", f.progress(l), advice))
 	}
-	a.note("%d jobs enqueued, %d already existed", l.done-l.existing, l.existing)
+	a.Note("%d jobs enqueued, %d already existed", l.done-l.existing, l.existing)
 	return nil
 }
 
-func (f *fromFlags) resumeAdvice(token string) string {
+func (f *Flags) resumeAdvice(token string) string {
 	switch {
 	case token != "":
 		return "run the same command within 23 hours of the first run, with --resume " + token
@@ -267,7 +285,7 @@ func (f *fromFlags) resumeAdvice(token string) string {
 }
 
 // progress says what is known about the rows of a load that stopped.
-func (f *fromFlags) progress(l *loader) string {
+func (f *Flags) progress(l *loader) string {
 	text := fmt.Sprintf("The first %d of %d rows are enqueued.", f.skip+l.done, f.skip+l.spool.rows)
 	if l.uncertain > 0 {
 		text += fmt.Sprintf(" The outcome of the next %d is unknown.", l.uncertain)
@@ -278,16 +296,16 @@ func (f *fromFlags) progress(l *loader) string {
 	return text
 }
 
-func (a *app) printIDs(batch []jobRow, outcomes []rowOutcome) error {
+func (a *Host) printIDs(batch []jobRow, outcomes []rowOutcome) error {
 	var text []byte
 	for i, o := range outcomes {
-		if a.output == outputJSON {
+		if a.JSON {
 			text = fmt.Appendf(text, `{"line":%d,"id":"%d","deduplicated":%t}`+"\n", batch[i].line, o.id, o.existing)
 		} else {
 			text = append(strconv.AppendUint(text, o.id, 10), '\n')
 		}
 	}
-	if _, err := a.out.Write(text); err != nil {
+	if _, err := a.Out.Write(text); err != nil {
 		return fmt.Errorf("cannot print the job IDs: %w", err)
 	}
 	return nil

@@ -1,4 +1,4 @@
-package main
+package server
 
 import (
 	"bytes"
@@ -36,11 +36,11 @@ func TestOperatorListener(t *testing.T) {
 		second.close()
 		t.Error("two listeners at one socket")
 	}
-	text, err := operatorGet(t.Context(), unixPrefix+path, "/debug/pprof/goroutine?debug=1", 1<<20)
+	text, err := OperatorGet(t.Context(), unixPrefix+path, "/debug/pprof/goroutine?debug=1", 1<<20)
 	if err != nil || !strings.Contains(string(text), "goroutine profile:") {
 		t.Errorf("%.100s %v", text, err)
 	}
-	text, err = operatorGet(t.Context(), unixPrefix+path, "/loglevel", 100)
+	text, err = OperatorGet(t.Context(), unixPrefix+path, "/loglevel", 100)
 	if err != nil || string(text) != "warn\n" {
 		t.Errorf("%q %v", text, err)
 	}
@@ -76,12 +76,12 @@ func TestOperatorListener(t *testing.T) {
 // TestOperatorListensHereOnly: no place that another machine reaches.
 func TestOperatorListensHereOnly(t *testing.T) {
 	for _, bad := range []string{"0.0.0.0:1", ":1", "10.0.0.1:1", "example.org:1", "127.0.0.1", "unix:", "[::]:1"} {
-		if checkOperatorListen(bad) == nil {
+		if CheckOperatorListen(bad) == nil {
 			t.Errorf("%s was taken", bad)
 		}
 	}
 	for _, good := range []string{"", "127.0.0.1:1", "localhost:1", "[::1]:0", "unix:/run/x"} {
-		if err := checkOperatorListen(good); err != nil {
+		if err := CheckOperatorListen(good); err != nil {
 			t.Error(err)
 		}
 	}

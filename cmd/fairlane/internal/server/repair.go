@@ -1,13 +1,13 @@
-package main
+package server
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"strings"
 	"sync"
 	"time"
 
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/clierr"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/repair"
 )
 
@@ -19,18 +19,17 @@ const (
 
 func checkRepair(mode string) error {
 	if mode != repairAuto && mode != repairOff {
-		return usagef("--repair %q: expected auto or off", mode)
+		return clierr.Usagef("--repair %q: expected auto or off", mode)
 	}
 	return nil
 }
 
 // repairConfig describes a server to package repair.
-func repairConfig(a *app, f serverFlags, o nodeOptions) repair.Config {
-	configVariable, _ := a.env("FAIRLANE_CONFIG")
+func repairConfig(a *Host, f Flags, o nodeOptions) repair.Config {
 	return repair.Config{
 		Dir: o.data, Auto: f.repair == repairAuto, Rejoin: o.machine.Rejoin, JoinAddresses: o.join, Certs: o.machine.Certs, Logger: o.logger,
 		Keep: []string{
-			cmp.Or(a.configPath, configVariable), a.tls.CA, a.tls.Cert, a.tls.Key, o.machine.Gossip.KeyFile, o.machine.Backup.Dir,
+			a.ConfigPath, a.TLS.CA, a.TLS.Cert, a.TLS.Key, o.machine.Gossip.KeyFile, o.machine.Backup.Dir,
 			f.readyFile, strings.TrimPrefix(f.operatorListen, unixPrefix),
 		},
 		Waiting: func(why string) { notify("STATUS=Repairing: " + strings.ReplaceAll(why, "\n", " ")) },
