@@ -35,14 +35,16 @@ def binary() -> str:
 def _reserved_ports() -> Iterator[int]:
     """Yield ports from the allocator that all tests share. It holds them until its stdin is closed."""
     command = ["go", "run", "./internal/testenv/ports/reserve"]
-    while True:
-        allocator = subprocess.Popen(command, cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
-        atexit.register(allocator.kill)
-        assert allocator.stdout and (line := allocator.stdout.readline()), "the port allocator failed"
-        yield from map(int, line.split())
+    with subprocess.Popen(command, cwd=ROOT, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as allocator:
+        atexit.register(allocator.kill)  # a forked child may still have its stdin open
+        ports = allocator.stdout.readline().split()
+        assert ports, "the port allocator failed"
+        yield from map(int, ports)
+        yield from _reserved_ports()
 
 
 _ports = _reserved_ports()
+atexit.register(_ports.close)
 
 
 def free_ports(count: int) -> list[int]:
