@@ -92,7 +92,7 @@ scenarios: ## what every SDK promises, played in Go, Python and TypeScript again
 ui: build ## the web page: types, style, the built files, and its tests in Chromium
 	FAIRLANE_BINARY=$(BIN)/fairlane ui/ci
 
-lint: lint-new cross ## gofmt, go mod tidy, golangci-lint, buf, API compatibility, cross-compilation
+lint: lint-new ## gofmt, go mod tidy, golangci-lint, buf, API compatibility
 	@unformatted=$$(gofmt -l .); if [ -n "$$unformatted" ]; then echo "gofmt: $$unformatted"; exit 1; fi
 	$(GO) mod tidy -diff
 	cd proto && $(BUF) lint

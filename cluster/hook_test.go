@@ -15,8 +15,6 @@ import (
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
-// `make test-all` runs the tests with this build tag by the word Failpoint in their names.
-
 // The third committed batch with an enqueue kills the process before its caller is answered.
 func TestFailpointKillsBeforeTheAnswer(t *testing.T) {
 	if os.Getenv("FAIRLANE_FAILPOINT") != "" {

@@ -20,3 +20,23 @@ func TestSkipsAreExplained(t *testing.T) {
 		}
 	}
 }
+
+// TestCINamesExist: go test ignores a name that matches nothing, so a renamed test would leave CI unnoticed.
+func TestCINamesExist(t *testing.T) {
+	files, declared := documents(t), ""
+	for path, text := range files {
+		if strings.HasPrefix(path, "e2e/") {
+			declared += strings.Join(testFunc.FindAllString(text, -1), "")
+		}
+	}
+	for _, name := range regexp.MustCompile(`\bTest[A-Z]\w*\$?`).FindAllString(files[".ci/run"], -1) {
+		if !strings.Contains(declared, "func "+strings.Replace(name, "$", "(", 1)) {
+			t.Errorf(".ci/run names %s, which is not a test in e2e", name)
+		}
+	}
+	for _, name := range strings.Fields(regexp.MustCompile(`scenarios=\(([^)]+)`).FindStringSubmatch(files[".ci/run"])[1]) {
+		if files["sdk/scenarios/"+name+".txt"] == "" {
+			t.Errorf(".ci/run names %s, which is not a file in sdk/scenarios", name)
+		}
+	}
+}
