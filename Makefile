@@ -89,8 +89,8 @@ scenarios: ## what every SDK promises, played in Go, Python and TypeScript again
 		-run TestScenarios -proxy $$proxy $(PROXY_FLAGS) || exit 1; done
 	$(TEST) ./cmd/fairlane -run TestEveryOption -sdks python,js
 
-ui: build ## the web page: types, style, the built files, and its tests in Chromium
-	FAIRLANE_BINARY=$(BIN)/fairlane ui/ci
+ui: ## the dashboard: types, style, the built files, and its tests in Chromium
+	ui/ci
 
 lint: lint-new ## gofmt, go mod tidy, golangci-lint, buf, API compatibility
 	@unformatted=$$(gofmt -l .); if [ -n "$$unformatted" ]; then echo "gofmt: $$unformatted"; exit 1; fi

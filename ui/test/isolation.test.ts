@@ -1,4 +1,6 @@
 import assert from "node:assert/strict";
+import { rmSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
 import { after, before, test } from "node:test";
 import { setTimeout } from "node:timers/promises";
 import { Client } from "@fairlane/client";
@@ -8,6 +10,7 @@ import { type Call, Hands } from "./town.js";
 // Resources, holds, back-offs, quotas and usage in a real browser, on a cluster that requires API keys.
 
 const GiB = 2 ** 30;
+const clockFile = (process.env["FAIRLANE_CLOCK_FILE"] = `${tmpdir()}/fairlane-clock-${process.pid}`);
 let signed: Signed, client: Client;
 const call: Call = (method, request) => client.read(method, request),
   shows = (path: string, ...all: RegExp[]) => signed.shows(path, ...all);
@@ -17,8 +20,10 @@ before(async () => {
   client = signed.client;
 });
 after(() => signed?.stop());
+after(() => rmSync(clockFile, { force: true }));
 
 async function historyIsDeleted(): Promise<void> {
+  writeFileSync(clockFile, "10000"); // advances the clock of nodes that were built with failpoints
   const remains = async () => !(await client.jobs({ states: ["succeeded"] }).next()).done;
   for (let i = 0; i < 600 && (await remains()); i++) await setTimeout(200);
   assert(!(await remains()), "a crowded cluster kept its finished jobs");
@@ -126,4 +131,6 @@ test("usage shows each limit with its reserve and holders, to operators only", a
   await signed.signIn(secret);
   await shows("usage", /It requires the operator role/);
   await shows("jobs/1", /Queue hidden/); // another team's job
+  await Hands.register(call, "shop_mixed", "shop_mail:3 images:2"); // the key sees no queue of one lane
+  await shows("workers", /shop_mail:3/, /:2/);
 });
