@@ -100,6 +100,7 @@ func TestPages(t *testing.T) {
 	for _, path := range []string{"__main__.py", "_flags.py", "django/management/commands/fairlane_worker.py"} {
 		known += files["sdk/python/fairlane/"+path]
 	}
+	words := strings.FieldsFunc(known, func(r rune) bool { return r != '_' && r != '-' && !unicode.IsLetter(r) && !unicode.IsDigit(r) })
 	for path, text := range files {
 		if !isManual(path) {
 			continue
@@ -117,7 +118,7 @@ func TestPages(t *testing.T) {
 		}
 		for _, name := range lookedUp.FindAllString(text, -1) {
 			name = strings.TrimSuffix(strings.TrimPrefix(name, "`"), "_bucket")
-			if !regexp.MustCompile(`(^|[^\w-])` + name + `($|[^\w-])`).MatchString(known) {
+			if !slices.Contains(words, name) {
 				t.Errorf("%s: %s is on none of %v", path, name, lookUpPages)
 			}
 		}

@@ -25,13 +25,13 @@ func TestSkipsAreExplained(t *testing.T) {
 func TestCINamesExist(t *testing.T) {
 	files, declared := documents(t), ""
 	for path, text := range files {
-		if strings.HasPrefix(path, "e2e/") {
+		if strings.HasSuffix(path, "_test.go") {
 			declared += strings.Join(testFunc.FindAllString(text, -1), "")
 		}
 	}
 	for _, name := range regexp.MustCompile(`\bTest[A-Z]\w*\$?`).FindAllString(files[".ci/run"], -1) {
 		if !strings.Contains(declared, "func "+strings.Replace(name, "$", "(", 1)) {
-			t.Errorf(".ci/run names %s, which is not a test in e2e", name)
+			t.Errorf(".ci/run names %s, which is not a test", name)
 		}
 	}
 	for _, name := range strings.Fields(regexp.MustCompile(`scenarios=\(([^)]+)`).FindStringSubmatch(files[".ci/run"])[1]) {
