@@ -435,7 +435,7 @@ test("a key sees its own jobs whole and no name of others, and may do no more th
   assert.equal(await pause.getAttribute("aria-disabled"), "true");
   await pause.click({ force: true }); // it says why not
   await page.getByRole("alert").getByText("is not allowed to do this").waitFor();
-  await page.getByRole("button", { name: "Sign out" }).click();
+  await Promise.all([page.waitForEvent("load"), page.getByRole("button", { name: "Sign out" }).click()]);
   await page.getByLabel("API key").waitFor();
   await close();
   await admin.close();

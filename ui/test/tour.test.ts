@@ -116,9 +116,9 @@ test("signing in", async (t) => {
   await page.getByRole("button", { name: signOut! }).waitFor();
   await openView(page, "Log");
   await page.getByText("Reading the log requires the operator role").waitFor();
-  await page.getByRole("button", { name: signOut! }).click();
+  // The form can appear before the reload, and Chromium can hang if a page is closed while it reloads.
+  await Promise.all([page.waitForEvent("load"), page.getByRole("button", { name: signOut! }).click()]);
   await page.getByLabel(field!).waitFor();
-  await page.close();
 });
 
 test("every section with a label was followed", () => {
