@@ -151,9 +151,13 @@ function program(): string {
   return binary;
 }
 
-/** reservedPorts yields ports from the allocator that all tests share. It holds them until this process exits. */
-async function* reservedPorts(): AsyncGenerator<number, never> {
-  const command = ["run", "github.com/fairlane-scheduler/fairlane/internal/testenv/ports/reserve"];
+/**
+ * reservedPorts yields ports from the allocator that all tests share. It holds them, and those at
+ * the given offsets above them, until this process exits.
+ */
+export async function* reservedPorts(...offsets: number[]): AsyncGenerator<number, never> {
+  const program = "github.com/fairlane-scheduler/fairlane/internal/testenv/ports/reserve";
+  const command = ["run", program, ...offsets.map(String)];
   const cwd = new URL("../../../", import.meta.url); // in the Go module, from ui/build too
   for (;;) {
     const allocator = spawn("go", command, { cwd, stdio: ["pipe", "pipe", "inherit"] });

@@ -1,5 +1,6 @@
-// Command reserve prints 100 unused ports on one line, and keeps them reserved until its stdin is
-// closed, which happens at the latest when its parent exits.
+// Command reserve prints some unused ports on one line, and keeps them reserved until its stdin is
+// closed, which happens at the latest when its parent exits. Its arguments are the offsets of
+// further ports to reserve above each.
 package main
 
 import (
@@ -12,9 +13,15 @@ import (
 )
 
 func main() {
+	offsets := make([]int, len(os.Args)-1)
+	for i, text := range os.Args[1:] {
+		if _, err := fmt.Sscan(text, &offsets[i]); err != nil {
+			log.Fatalf("offset %q: %v", text, err)
+		}
+	}
 	var reserved []any
-	for range 100 {
-		port, _, err := ports.Reserve()
+	for range 100 / len(os.Args) {
+		port, _, err := ports.Reserve(offsets...)
 		if err != nil {
 			log.Fatal(err)
 		}
