@@ -29,8 +29,24 @@ var (
 func eachSeed(t *testing.T, run func(seed uint64) error) { eachOfSeeds(t, *histories, run) }
 
 func eachOfSeeds(t *testing.T, count int, run func(seed uint64) error) {
+	runSeeds(t, testenv.Seeds(t, count), run)
+}
+
+// eachCoveringSeed is eachSeed for a test that requires rare situations to occur. New seeds can
+// miss one by chance, so the fixed seeds always run too.
+func eachCoveringSeed(t *testing.T, run func(seed uint64) error) {
+	seeds := testenv.Seeds(t, *histories)
+	for i := range uint64(*histories) {
+		if !slices.Contains(seeds, i+1) {
+			seeds = append(seeds, i+1)
+		}
+	}
+	runSeeds(t, seeds, run)
+}
+
+func runSeeds(t *testing.T, seeds []uint64, run func(seed uint64) error) {
 	t.Parallel()
-	for _, seed := range testenv.Seeds(t, count) {
+	for _, seed := range seeds {
 		if err := run(seed); err != nil {
 			t.Fatalf("SEED=%d go test ./fsm -run %s -histories 1: %v", seed, t.Name(), err)
 		}
@@ -41,7 +57,7 @@ func eachOfSeeds(t *testing.T, count int, run func(seed uint64) error) {
 // looks at what reads say of the state, and at what wakes parked claims.
 func TestNaive(t *testing.T) {
 	seen := map[string]int{}
-	eachSeed(t, func(seed uint64) error {
+	eachCoveringSeed(t, func(seed uint64) error {
 		h, m, n := newHistory(seed), fsm.New(), newNaive()
 		trail, parked := []string{}, parkedLanes{}
 		for range *batches {
