@@ -106,8 +106,14 @@ func (n *Node) RestoreWith(ctx context.Context, in io.Reader, options RestoreOpt
 	if state, err = fsm.Reopen(state, o); err != nil {
 		return Restored{}, &archive.Error{Why: err.Error()}
 	}
+	old := n.leading.Load()
 	if err := n.replaceState(ctx, state, term); err != nil {
 		return Restored{}, err
+	}
+	if old != nil {
+		// watchLeadership restarts the duties, but perhaps only after writes resume. Until then the
+		// old proposer would commit to the restored state, and be cancelled with a batch in flight.
+		old.cancel()
 	}
 	n.log.Warn("the cluster state was restored from a backup", "cluster", header.ClusterID, "index", header.Index, "epoch", state.Epoch(),
 		"by", options.By, "keys_from", keys.From, "auth", keys.AuthAfter)

@@ -255,6 +255,43 @@ func TestRevokeJustBeforeRestore(t *testing.T) {
 	}
 }
 
+// TestRestoreStopsTheProposer: a command that waited for a restore is refused, so that it can be
+// retried safely, even if the node is slow to restart the leader's duties.
+func TestRestoreStopsTheProposer(t *testing.T) {
+	beside(t)
+	w := newWorld(t, raftstore.WAL, 1, nil)
+	w.named()
+	n := w.leader()
+	whole, _ := w.save(n)
+	old, proposed := n.leading.Load(), make(chan error, 1)
+	_, err := n.RestoreWith(w.limit(hangLimit), bytes.NewReader(whole), RestoreOptions{Permit: func(*RestoredKeys) error {
+		go func() {
+			_, err := n.Propose(w.limit(hangLimit), enqueueIn(1))
+			proposed <- err
+		}()
+		w.until("the command is packed", func() bool {
+			old.mu.Lock()
+			defer old.mu.Unlock()
+			return len(old.flying) > 0
+		})
+		n.leaderChange.mu.Lock() // stalls leadership.end before it cancels the proposer
+		return nil
+	}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	err = <-proposed
+	n.leaderChange.mu.Unlock()
+	if !errors.Is(err, ErrNotLeader) {
+		t.Errorf("the command: %v, want ErrNotLeader", err)
+	}
+	w.until("the duties restart", func() bool { l := n.leading.Load(); return l != nil && l != old })
+	w.propose(n, enqueueIn(1))
+	if jobs, _ := jobsOf(n); jobs != 1 {
+		t.Errorf("%d jobs after the retry, want 1", jobs)
+	}
+}
+
 // TestHalfRestored: a node that stopped after raft stored a restored state, and before a majority
 // had it, does not start again. If it stopped before the snapshot was stored, it does.
 func TestHalfRestored(t *testing.T) {
