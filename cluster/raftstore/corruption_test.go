@@ -187,7 +187,7 @@ func TestCorruptionAfterTheStart(t *testing.T) {
 		defer s.Close()
 		// One entry was there at the start, and one is appended afterwards.
 		entries := []*raft.Log{{}, {Index: w.now.end() + 1, Term: w.now.Term, Data: w.bytes(100)}}
-		for index := w.now.SnapshotIndex; len(entries[0].Data) < 100; index++ {
+		for index := w.now.SnapshotIndex + 1; len(entries[0].Data) < 100; index++ {
 			must(t, s.Log.GetLog(index, entries[0]))
 		}
 		must(t, errors.Join(s.Log.StoreLog(entries[1]), s.Log.DeleteRange(0, 0)))
@@ -226,14 +226,21 @@ func segmentsOf(t *testing.T, dir string) []string {
 	return paths
 }
 
+// A node starts without a segment only if its snapshot covers that segment.
 func TestMissingSegments(t *testing.T) {
 	w := usedNode(t, WAL)
 	killed, segments := copyOf(t, w.dir), segmentsOf(t, w.dir)
 	must(t, w.Close())
-	for _, path := range segments[1:] {
+	for i, path := range segments {
 		killed.write(t, w.dir)
 		must(t, os.Remove(path))
-		if _, err := readNode(w.dir, WAL); !errors.As(err, new(*DamageError)) || !strings.Contains(err.Error(), path) {
+		got, err := readNode(w.dir, WAL)
+		// A segment's name starts with its first index.
+		if i+1 < len(segments) && filepath.Base(segments[i+1])[:20] <= fmt.Sprintf("%020d", w.now.SnapshotIndex+1) {
+			if err = errors.Join(err, got.between(w.now, w.now)); err != nil {
+				t.Errorf("without %s, which the snapshot covers: %v", path, err)
+			}
+		} else if !errors.As(err, new(*DamageError)) || !strings.Contains(err.Error(), path) {
 			t.Errorf("without %s: %v", path, err)
 		}
 	}
@@ -281,6 +288,9 @@ func TestCorruptMetaPage(t *testing.T) {
 // The remedy for a corrupt segment that a snapshot covers works, and loses nothing.
 func TestCorruptSegmentBeforeTheSnapshot(t *testing.T) {
 	w := usedNode(t, WAL)
+	for len(segmentsOf(t, w.dir)) < 3 { // the second segment must be sealed
+		must(t, errors.Join(w.run("a"), w.Log.DeleteRange(0, 0)))
+	}
 	must(t, errors.Join(w.writeSnapshot("snapshot", w.now.end(), w.now.Term), w.run("aa"), w.Close()))
 	path := segmentsOf(t, w.dir)[1]
 	must(t, os.Truncate(path, 100))

@@ -11,6 +11,11 @@ import (
 // seed here when it fails in the soak, so that CI runs it from then on.
 var failedSeeds = map[string][]uint64{
 	"TestRandomHistories": {4936059951932590145}, // in package simulate: no worker named "u" registers
+
+	// In package raftstore.
+	"TestMissingSegments":                 {680948332}, // the snapshot covers two segments
+	"TestCorruptionAfterTheStart":         {2},         // the log starts right after the snapshot
+	"TestCorruptSegmentBeforeTheSnapshot": {92},        // the workload leaves only two segments
 }
 
 // Seeds returns count consecutive seeds for a randomized test. They start at the environment
