@@ -121,13 +121,32 @@ func TestParkedClaimOfAFullLane(t *testing.T) {
 	}
 }
 
+// A claim waits as long as it asked to. It reports only the part of that time for which it was parked, which on a busy node
+// may be none. It never reports more, because a worker adds that time to its lease.
 func TestParkedClaimWaitEnds(t *testing.T) {
 	w := newWorld(t, raftstore.WAL, 1, nil)
 	n := w.nodes[0]
-	c := w.claimLater(n, w.worker(n, "worker", 1), 30*time.Millisecond)
+	session := w.worker(n, "worker", 1)
+	const wait = 30 * time.Millisecond
+	began := time.Now()
+	c := w.claimLater(n, session, wait)
 	c.wait(t)
-	if c.err != nil || c.result.GetClaim().GetEmpty() != logv1.Empty_EMPTY_NOTHING || c.parked < 30*time.Millisecond/2 {
-		t.Errorf("got %v after %v, %v", c.result, c.parked, c.err)
+	if took := time.Since(began); c.err != nil || c.result.GetClaim().GetEmpty() != logv1.Empty_EMPTY_NOTHING || took < wait || c.parked > took {
+		t.Errorf("got %v, %v after %v, parked for %v", c.result, c.err, took, c.parked)
+	}
+	w.parked(n, 0)
+
+	// The test ends this wait itself, so that the claim is certain to have been parked.
+	c = w.claimLater(n, session, time.Hour)
+	w.parked(n, 1)
+	time.Sleep(wait)
+	l := n.leading.Load()
+	l.mu.Lock()
+	l.waitNoLonger(l.byAge[l.ages])
+	l.unlock()
+	c.wait(t)
+	if c.err != nil || c.result.GetClaim().GetEmpty() != logv1.Empty_EMPTY_NOTHING || c.parked < wait {
+		t.Errorf("got %v, %v, parked for %v", c.result, c.err, c.parked)
 	}
 	w.parked(n, 0)
 }
