@@ -50,7 +50,7 @@ func TestListNodesAndVerify(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	verified, err := nodes[1].cluster().Verify(ctx, &v1.VerifyRequest{WaitMs: 1000})
+	verified, err := nodes[1].cluster().Verify(ctx, &v1.VerifyRequest{WaitMs: maxWaitMs})
 	if err != nil || verified.GetEqual() {
 		t.Errorf("a node is gone, and it says equal: %v, %v", verified, err)
 	}

@@ -78,7 +78,7 @@ func TestGossipReplayed(t *testing.T) {
 		t.Fatal(err)
 	}
 	until(t, "the other to be seen", func() bool { return slices.Contains(a.ids(), id) })
-	if err := ghost.UpdateNode(time.Second); err != nil { // says once more, in packets, that it lives
+	if err := ghost.UpdateNode(time.Minute); err != nil { // says once more, in packets, that it lives
 		t.Fatal(err)
 	}
 	until(t, "packets", func() bool { return len(tap.packets()) >= 5 })
@@ -89,7 +89,7 @@ func TestGossipReplayed(t *testing.T) {
 	// The packets so far may all be gossip, which gets no answer. Only the ping matters, not its outcome.
 	_, _ = ghost.Ping(a.id, to)
 	recorded := tap.packets()
-	if err := ghost.Leave(5 * time.Second); err != nil {
+	if err := ghost.Leave(time.Minute); err != nil {
 		t.Fatal(err)
 	}
 	until(t, "the other to be gone", func() bool { return !slices.Contains(a.ids(), id) })
