@@ -33,7 +33,7 @@ func TestParkedClaimWakesInTheBatchOfTheEnqueue(t *testing.T) {
 			w := newWorld(t, store, 1, nil)
 			n := w.nodes[0]
 			first, second := w.worker(n, "first", 1), w.worker(n, "second", 1)
-			before := w.quiet(n)
+			before, began := w.quiet(n), time.Now()
 			older := w.claimLater(n, first, 20*time.Second)
 			w.parked(n, 1)
 			younger := w.claimLater(n, second, 20*time.Second)
@@ -53,8 +53,9 @@ func TestParkedClaimWakesInTheBatchOfTheEnqueue(t *testing.T) {
 				if c.result.GetIndex() != job.GetIndex() || c.result.GetPlace() <= job.GetPlace() {
 					t.Errorf("claim %d was answered at %d.%d, the enqueue at %d.%d", i, c.result.GetIndex(), c.result.GetPlace(), job.GetIndex(), job.GetPlace())
 				}
-				if c.parked <= 0 {
-					t.Errorf("claim %d says that it was parked for %v", i, c.parked)
+				// A worker adds the parked time to its lease, so it must never be too high.
+				if took := time.Since(began); c.parked <= 0 || c.parked > took {
+					t.Errorf("claim %d says that it was parked for %v of %v", i, c.parked, took)
 				}
 			}
 			if got := n.raft.LastIndex(); got != before+2 {
@@ -122,7 +123,7 @@ func TestParkedClaimOfAFullLane(t *testing.T) {
 }
 
 // A claim waits as long as it asked to. It reports only the part of that time for which it was parked, which on a busy node
-// may be none. It never reports more, because a worker adds that time to its lease.
+// may be none.
 func TestParkedClaimWaitEnds(t *testing.T) {
 	w := newWorld(t, raftstore.WAL, 1, nil)
 	n := w.nodes[0]
@@ -139,7 +140,7 @@ func TestParkedClaimWaitEnds(t *testing.T) {
 	// The test ends this wait itself, so that the claim is certain to have been parked.
 	c = w.claimLater(n, session, time.Hour)
 	w.parked(n, 1)
-	time.Sleep(wait)
+	time.Sleep(wait) // a lower bound for the parked time; a slow machine only adds to it
 	l := n.leading.Load()
 	l.mu.Lock()
 	l.waitNoLonger(l.byAge[l.ages])
