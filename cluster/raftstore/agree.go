@@ -22,6 +22,7 @@ import (
 type Log struct {
 	raft.LogStore
 	behind *writeBehind // below LogStore
+	stable raft.StableStore
 
 	mu          sync.Mutex
 	index, term uint64 // of the newest snapshot
@@ -60,6 +61,8 @@ func (a *Log) snapshotKept(index, term uint64) error {
 	switch err := a.LogStore.GetLog(index, &entry); {
 	case err == nil && entry.Term == term:
 		return nil
+	case errors.Is(err, errCorruptEntry):
+		return nil // It was applied, so it agrees.
 	case errors.Is(err, raft.ErrLogNotFound):
 		last = min(last, index) // Entries behind the snapshot continue it.
 	case err != nil:
@@ -122,6 +125,9 @@ func (a *Log) Holds(index, term, applied uint64) bool {
 
 func (a *Log) GetLog(index uint64, log *raft.Log) error {
 	err := a.LogStore.GetLog(index, log)
+	if errors.Is(err, errCorruptEntry) {
+		return raft.ErrLogNotFound // Only this exact error makes raft send a snapshot.
+	}
 	if !errors.Is(err, raft.ErrLogNotFound) {
 		return err
 	}
@@ -168,9 +174,10 @@ func (a *Log) IsMonotonic() bool {
 // older one is gone, and raft would begin from that old state.
 type Snapshots struct {
 	raft.SnapshotStore
-	log *Log
-	dir string // empty: they are no files
-	// renew asks for a new snapshot, since the newest cannot be read. Set before raft starts; nil: nobody.
+	log    *Log
+	damage *damage
+	dir    string // empty: they are no files
+	// Renew asks for a new snapshot, since the newest cannot be read. Set before raft starts; nil: nobody.
 	Renew func()
 	// unread is why a snapshot could not be opened. raft does not pass it on.
 	unread atomic.Pointer[error]
@@ -184,6 +191,9 @@ func (s *Snapshots) List() ([]*raft.SnapshotMeta, error) {
 	s.log.mu.Lock()
 	newest := raft.SnapshotMeta{Index: s.log.index, Term: s.log.term}
 	s.log.mu.Unlock()
+	if corrupt := s.damage.get().entry; corrupt > newest.Index { // raft would send the old one again and again
+		return nil, fmt.Errorf("cluster: no snapshot covers the corrupt log entry %d yet", corrupt)
+	}
 	if newest.Index > 0 && (len(list) == 0 || newer(newest, raft.SnapshotMeta{Index: list[0].Index, Term: list[0].Term})) {
 		return nil, s.failed(fmt.Errorf("cluster: cannot read the newest snapshot, at index %d", newest.Index))
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"sync"
 	"syscall"
 
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
@@ -68,33 +69,94 @@ func checkBolt(path string) (err error) {
 		return boltError(path, err)
 	}
 	defer lock.Close()
-	_, err = walkBolt(path, func(_, _, _ []byte) error { return nil })
+	_, err = walkBolt(path, anyKey)
 	return err
 }
 
 // walkBolt is boltfile.Walk for a file that nobody writes to meanwhile.
 func walkBolt(path string, visit boltfile.Visitor) (txID uint64, err error) {
-	defer blame(path, &err)()
-	file, err := os.Open(path)
+	m := mappedBolt{path: path}
+	defer func() { err = errors.Join(err, m.Close()) }()
+	return m.walk(nil, visit)
+}
+
+// mappedBolt reads a database without bbolt. It is safe for concurrent use, but a concurrent write
+// can make an intact file look corrupt.
+type mappedBolt struct {
+	path string
+
+	mu   sync.Mutex
+	data []byte
+}
+
+// walk is boltfile.WalkTo.
+func (m *mappedBolt) walk(key []byte, visit boltfile.Visitor) (txID uint64, err error) {
+	err = m.read(func(data []byte) (err error) {
+		txID, err = boltfile.WalkTo(data, key, visit)
+		return err
+	})
+	return txID, err
+}
+
+// read passes the contents of the file to use.
+func (m *mappedBolt) read(use func(data []byte) error) (err error) {
+	defer blame(m.path, &err)()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	switch info, err := os.Stat(m.path); {
+	case err != nil:
+		return damageOf(m.path, err)
+	case info.Size() == 0:
+		return &DamageError{Path: m.path, Cause: errors.New("it is empty")}
+	case info.Size() != int64(len(m.data)):
+		if err := m.remap(info.Size()); err != nil {
+			return damageOf(m.path, err)
+		}
+	}
+	return damageOf(m.path, use(m.data))
+}
+
+func (m *mappedBolt) remap(size int64) error {
+	if err := m.unmap(); err != nil {
+		return err
+	}
+	file, err := os.Open(m.path)
 	if err != nil {
-		return 0, damageOf(path, err)
+		return err
 	}
 	defer file.Close()
-	info, err := file.Stat()
-	if err != nil {
-		return 0, err
-	}
-	if info.Size() == 0 {
-		return 0, &DamageError{Path: path, Cause: errors.New("it is empty")}
-	}
-	data, err := syscall.Mmap(int(file.Fd()), 0, int(info.Size()), syscall.PROT_READ, syscall.MAP_SHARED)
-	if err != nil {
-		return 0, &fs.PathError{Op: "mmap", Path: path, Err: err}
-	}
-	defer func() { err = errors.Join(err, syscall.Munmap(data)) }()
-	txID, err = boltfile.Walk(data, visit)
-	return txID, damageOf(path, err)
+	m.data, err = syscall.Mmap(int(file.Fd()), 0, int(size), syscall.PROT_READ, syscall.MAP_SHARED)
+	return os.NewSyscallError("mmap", err)
 }
+
+func (m *mappedBolt) unmap() (err error) {
+	if m.data != nil {
+		m.data, err = nil, syscall.Munmap(m.data)
+	}
+	return err
+}
+
+// Close releases the mapping.
+func (m *mappedBolt) Close() error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.unmap()
+}
+
+// checkWritable judges the result of a walk before a write: the pages must be intact, and bbolt must
+// see the last transaction that this process has committed. A walk that could not run, for lack of a
+// file descriptor for example, does not prevent the write.
+func checkWritable(path string, found, committed uint64, walked error) error {
+	switch {
+	case isCorruption(walked):
+		return walked
+	case walked == nil && found < committed:
+		return &DamageError{Path: path, Cause: fmt.Errorf("the meta page of transaction %d is invalid", committed)}
+	}
+	return nil
+}
+
+func anyKey(_, _, _ []byte) error { return nil }
 
 // openBolt opens a database that is new or whose structure was checked.
 func openBolt(path string) (*raftboltdb.BoltStore, error) { return openBoltWith(path, boltOptions()) }

@@ -20,16 +20,16 @@ const (
 	boltConf = "conf"
 )
 
-// boltLog is the log in raft-boltdb, with a checksum in the Extensions field of each stored entry.
-// Older versions ignore that field. Their entries have no checksum and are accepted.
-type boltLog struct {
+// boltReader reads the log in raft-boltdb, which has a checksum in the Extensions field of each
+// stored entry. Older versions ignore that field. Their entries have no checksum and are accepted.
+type boltReader struct {
 	*raftboltdb.BoltStore
 	path string
 }
 
 // readBoltLog opens the log for reading, after it has checked the file's structure and that no
 // entry after the snapshot is missing. Older versions left gaps before a snapshot.
-func readBoltLog(path string, snapshotIndex uint64) (*boltLog, error) {
+func readBoltLog(path string, snapshotIndex uint64) (*boltReader, error) {
 	previous, found := uint64(0), false
 	_, err := walkBolt(path, func(bucket, key, _ []byte) error {
 		switch {
@@ -57,7 +57,7 @@ func readBoltLog(path string, snapshotIndex uint64) (*boltLog, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &boltLog{store, path}, nil
+	return &boltReader{store, path}, nil
 }
 
 func entryChecksum(entry *raft.Log) []byte {
@@ -66,12 +66,6 @@ func entryChecksum(entry *raft.Log) []byte {
 		header = binary.BigEndian.AppendUint64(header, field)
 	}
 	return binary.BigEndian.AppendUint32(nil, checksum.Of(header, entry.Data))
-}
-
-func (l *boltLog) StoreLog(entry *raft.Log) error { return l.StoreLogs([]*raft.Log{entry}) }
-
-func (l *boltLog) StoreLogs(entries []*raft.Log) error {
-	return l.BoltStore.StoreLogs(withExtensions(entries, entryChecksum))
 }
 
 // withExtensions returns copies of the entries with other Extensions: raft still uses the originals.
@@ -85,21 +79,21 @@ func withExtensions(entries []*raft.Log, extensions func(*raft.Log) []byte) []*r
 	return copies
 }
 
-func (l *boltLog) GetLog(index uint64, entry *raft.Log) error {
+func (l *boltReader) GetLog(index uint64, entry *raft.Log) error {
 	_, err := l.read(index, entry)
 	return err
 }
 
 // read is GetLog, and also reports whether the entry had a checksum.
-func (l *boltLog) read(index uint64, entry *raft.Log) (verified bool, err error) {
+func (l *boltReader) read(index uint64, entry *raft.Log) (verified bool, err error) {
 	defer blame(l.path, &err)()
 	var stored raft.Log
 	switch err = l.BoltStore.GetLog(index, &stored); {
 	case errors.Is(err, raft.ErrLogNotFound), isClosed(err):
 		return false, err
 	case err != nil:
-	case stored.Index != index || stored.Term == 0:
-		err = fmt.Errorf("it claims to be entry %d of term %d", stored.Index, stored.Term)
+	case stored.Index != index || stored.Term == 0 || stored.Type > raft.LogConfiguration:
+		err = fmt.Errorf("it claims to be entry %d of term %d and type %d", stored.Index, stored.Term, stored.Type)
 	case len(stored.Extensions) > 0 && !bytes.Equal(stored.Extensions, entryChecksum(&stored)):
 		err = errChecksum
 	}

@@ -105,8 +105,18 @@ func readNode(dir, store string) (m model, err error) {
 	return readModel(s)
 }
 
+// discardedIn starts on a directory and returns its Log.DiscardedIn.
+func discardedIn(t *testing.T, dir, store string) uint64 {
+	t.Helper()
+	s, err := openNode(dir, store)
+	must(t, err)
+	defer s.Close()
+	return s.Log.DiscardedIn()
+}
+
 // Every single fault in every file is detected, names its file and exits with status 70, or it is
-// harmless. After a kill, the newest writes can also be lost: they look like a torn write.
+// harmless. After a kill, the newest writes can also be lost: they look like a torn write. The
+// node then records that, also for its next start.
 func TestCorruptionSweep(t *testing.T) {
 	for _, store := range []string{WAL, Bolt} {
 		w := usedNode(t, store)
@@ -165,6 +175,9 @@ func sweep(t *testing.T, w *workload, intact dirCopy, least model) {
 			fail("served: %v", err)
 		case got.end() < w.now.end():
 			counts["newest writes lost"]++
+			if term := discardedIn(t, dir, w.store); term != w.now.Term {
+				fail("entries were lost, and the node records term %d for that instead of %d", term, w.now.Term)
+			}
 		default:
 			counts["harmless"]++
 		}
@@ -175,7 +188,7 @@ func sweep(t *testing.T, w *workload, intact dirCopy, least model) {
 	t.Logf("%d faults in %d files: %v", *sweepFaults, len(intact), counts)
 }
 
-// An entry that changes while the node runs stops the node when it is read.
+// An entry that changes before the running node has applied it stops the node when it is read.
 func TestCorruptionAfterTheStart(t *testing.T) {
 	for _, store := range []string{WAL, Bolt} {
 		w := usedNode(t, store)

@@ -9,8 +9,6 @@ import (
 	"slices"
 )
 
-const sectorBytes = 512
-
 // inode is a file, or a directory if names is not nil.
 type inode struct {
 	data  []byte

@@ -2,6 +2,7 @@ package raftstore
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"runtime/debug"
@@ -54,20 +55,34 @@ func blame(path string, err *error) (done func()) {
 	}
 }
 
+// isCorruption reports whether an error of reading a file is the fault of the file or its disk.
+func isCorruption(err error) bool {
+	return errors.As(err, new(*DamageError)) && !errors.Is(err, context.Canceled) || errors.Is(err, syscall.EIO)
+}
+
 func isClosed(err error) bool {
 	return errors.Is(err, wal.ErrClosed) || errors.Is(err, bolterrors.ErrDatabaseNotOpen)
 }
 
-// failOnRead stops the node when its log can't be read. raft would retry forever, or panic.
+// errCorruptEntry is the error of an unreadable entry that the state in memory already includes.
+var errCorruptEntry = errors.New("cluster: the log entry is corrupt, and a snapshot will replace it")
+
+// failOnRead stops the node when it can't read an entry that it still has to apply. raft would retry
+// forever, or panic.
 type failOnRead struct {
 	raft.LogStore
-	fatal func(error)
+	damage *damage
+	fatal  func(error)
 }
 
 func (s *failOnRead) GetLog(index uint64, entry *raft.Log) error {
 	err := s.LogStore.GetLog(index, entry)
 	if err == nil || errors.Is(err, raft.ErrLogNotFound) || isClosed(err) {
 		return err
+	}
+	if index <= s.damage.applied() {
+		s.damage.inEntry(index, err)
+		return errCorruptEntry
 	}
 	if !errors.As(err, new(*DamageError)) {
 		err = &fault.RestartError{Err: fmt.Errorf("a read of the log failed: %w", err)}

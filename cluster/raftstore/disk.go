@@ -150,6 +150,9 @@ func (d *Disk) room() string {
 
 // broken explains a failed write, and gives up the reserve when the disk is full, so that the next start has room to compact the log.
 func (d *Disk) broken(doing string, cause error) error {
+	if errors.As(cause, new(*DamageError)) {
+		return cause // A restart would not help.
+	}
 	err := fmt.Errorf("%s failed: %w; %s", doing, cause, d.room())
 	if errors.Is(cause, syscall.ENOSPC) && d.giveUpReserve() {
 		err = fmt.Errorf("%w; the %s reserve file was released so that the node can start again: free up more disk space", err, inBytes(d.limits.Reserve))

@@ -10,13 +10,15 @@
 //	writeBehind  lets a leader send entries while its disk still writes them
 //	failStop     ends the node when its disk fails or hangs
 //
-// Below them, walLog or boltLog verifies each entry that is read, and failOnRead stops the node if one
-// is corrupt. Below raft-wal, segmentFiles lets an append wait for the disk once.
+// Below them, walLog or boltLog verifies each entry that is read. failOnRead stops the node if one is
+// corrupt, unless a snapshot can replace it (heal.go); scrub.go looks for such entries. Below raft-wal,
+// segmentFiles lets an append wait for the disk once.
 //
 // # Opening a data directory
 //
 // Open verifies first (integrity.go, walscan.go) and repairs afterwards (walrepair.go), so a refused
 // start leaves the evidence in place. Verify and OpenOffline run the same checks without the repair.
+// A write that it discards is recorded (discarded.go).
 // The files keep the libraries' formats, and checksums are stored where older versions don't look.
 //
 // # Known issues of raft-wal v0.4.2 and bbolt
@@ -29,7 +31,7 @@
 //     only logs a failed rotation, and Close abandons one in progress (wal.go).
 //   - Its file format and file system are internal, and package walformat and segments.go rely on them.
 //   - bbolt falls back to its previous transaction if a meta page is corrupt (table.go), and has no
-//     checksums for its other pages (bolt.go, boltlog.go). Its first write isn't atomic.
+//     checksums for its other pages (bolt.go, boltlog.go, boltwriter.go). Its first write isn't atomic.
 //
 // # Known issues of hashicorp/raft v1.7.3
 //

@@ -5,6 +5,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"syscall"
 
 	walfs "github.com/hashicorp/raft-wal/fs"
@@ -18,11 +19,31 @@ const (
 	zeroAheadBytes = 256 << 10
 	// maxSmallWriteBytes: for a larger write, writing its blocks twice costs more than it saves.
 	maxSmallWriteBytes = 32 << 10
+	// sectorBytes is the smallest unit that a disk loses.
+	sectorBytes = 512
 )
 
 var zeros [zeroAheadBytes]byte
 
-// segmentFiles is raft-wal's file system with cheaper appends. The files have the same bytes.
+// endMark follows a log that ends at a sector boundary, until the next write replaces it. Without
+// it, a zeroed sector that held the last writes would look like space that was never used. raft-wal
+// reads its zeros as the end of the log, so older versions open the file.
+const endMark = "\x00\x00\x00\x00\x00\x00\x00\x00log end\n"
+
+// markEnd writes the end mark into a segment that is opened for appending, if it needs one. If that
+// fails, the node only waits for the other voters after a crash (discarded.go).
+func markEnd(path string, end int) {
+	if end%sectorBytes != 0 {
+		return
+	}
+	if file, err := os.OpenFile(path, os.O_WRONLY, 0); err == nil {
+		_, _ = file.WriteAt([]byte(endMark), int64(end))
+		_ = durable.Close(file)
+	}
+}
+
+// segmentFiles is raft-wal's file system with cheaper appends. Except for endMark, the files have
+// the same bytes.
 type segmentFiles struct {
 	walfs.FS
 	disk *Disk // nil: there is no reserve
@@ -105,12 +126,16 @@ type segmentFile struct {
 
 // WriteAt appends: raft-wal needs nothing after the end of a write, and reads zeros as the end of the log.
 func (f *segmentFile) WriteAt(data []byte, offset int64) (n int, err error) {
+	size := len(data)
+	if end := offset + int64(size); end%sectorBytes == 0 && end < f.size {
+		data = append(slices.Clip(data), endMark...)
+	}
 	err = f.disk.withReserve(func() error {
 		n, err = f.File.WriteAt(data, offset)
 		return err
 	})
 	end := offset + int64(n)
-	if err != nil || end <= f.written {
+	if n = min(n, size); err != nil || end <= f.written {
 		return n, err
 	}
 	f.written = end

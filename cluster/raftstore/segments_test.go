@@ -53,7 +53,8 @@ func writeRandomLog(t *testing.T, seed uint64, files types.VFS) map[string][]byt
 	return segments
 }
 
-// TestSegmentsAreUnchanged: the files are those of raft-wal's own file system, so every version reads them.
+// TestSegmentsAreUnchanged: the files are those of raft-wal's own file system, except
+// for the end mark.
 func TestSegmentsAreUnchanged(t *testing.T) {
 	for _, seed := range testenv.Seeds(t, 3) {
 		got, want := writeRandomLog(t, seed, &segmentFiles{}), writeRandomLog(t, seed, walfs.New())
@@ -61,7 +62,7 @@ func TestSegmentsAreUnchanged(t *testing.T) {
 			t.Fatalf("seed %d: %d segments, want %d and at least 3", seed, len(got), len(want))
 		}
 		for name := range want {
-			if !bytes.Equal(got[name], want[name]) {
+			if !bytes.Equal(bytes.ReplaceAll(got[name], []byte(endMark), zeros[:len(endMark)]), want[name]) {
 				t.Errorf("seed %d: segment %s differs", seed, name)
 			}
 		}

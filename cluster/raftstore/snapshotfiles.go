@@ -120,11 +120,17 @@ func (s *diskSnapshot) verify(watcher io.Writer) error {
 		return damageOf(path, err)
 	}
 	defer file.Close()
+	return s.verifyFrom(io.TeeReader(file, watcher))
+}
+
+// verifyFrom is verify with the state read from a reader.
+func (s *diskSnapshot) verifyFrom(state io.Reader) error {
 	sum := crc64.New(crc64.MakeTable(crc64.ECMA))
-	if _, err = io.Copy(io.MultiWriter(sum, watcher), file); err == nil && !bytes.Equal(sum.Sum(nil), s.CRC) {
+	_, err := io.CopyBuffer(sum, state, make([]byte, min(s.Size+1, scrubStepBytes)))
+	if err == nil && !bytes.Equal(sum.Sum(nil), s.CRC) {
 		err = fmt.Errorf("it doesn't match its checksum in %s", snapshotMetaFile)
 	}
-	return damageOf(path, err)
+	return damageOf(filepath.Join(s.path, snapshotStateFile), err)
 }
 
 // sync makes the names of a snapshot durable. Its contents were synced before it got its name.

@@ -20,6 +20,8 @@ var (
 	keyApplied = []byte("Applied")
 	// keyClosedAt is the last index of the log at a clean shutdown. It is deleted at the next start.
 	keyClosedAt = []byte("ClosedAt")
+	// keyDiscardedIn is what Log.DiscardedIn returns.
+	keyDiscardedIn = []byte("DiscardedIn")
 )
 
 // stableStore is raft's StableStore in the format of raft-boltdb. Its file lock is the lock of the
@@ -60,9 +62,7 @@ func creationWasInterrupted(dir string) bool {
 func (s *stableStore) Set(key, value []byte) error {
 	err := s.set(key, value)
 	if err != nil {
-		if !errors.As(err, new(*DamageError)) {
-			err = s.disk.broken("a write of the term or vote", err)
-		}
+		err = s.disk.broken("a write of the term or vote", err)
 		s.fatal(err)
 	}
 	return err
@@ -89,12 +89,18 @@ func (s *stableStore) GetUint64(key []byte) (uint64, error) {
 }
 
 // begin starts a run on verified data. Its write also syncs what a killed process left in the page
-// cache, and adds the checksum to a file that an older version wrote.
-func (s *stableStore) begin(hasState bool) error {
+// cache, and adds the checksum to a file that an older version wrote. If the log may
+// have lost writes, that is recorded before opening the log erases the evidence.
+func (s *stableStore) begin(hasState, mayHaveLostWrites bool) error {
 	// Bootstrapping writes term 1 and then the first entry. After a crash between the two, raft would
 	// never bootstrap again. Nobody votes in term 1, so it is safe to forget.
 	if term, _ := s.get(keyCurrentTerm); !hasState && numberIn(term) == 1 {
 		if err := s.set(keyCurrentTerm, nil); err != nil {
+			return err
+		}
+	}
+	if term, _ := s.get(keyCurrentTerm); mayHaveLostWrites && numberIn(term) > 1 { // Term 1 has no leader.
+		if err := s.set(keyDiscardedIn, term); err != nil {
 			return err
 		}
 	}

@@ -47,6 +47,8 @@ type Stores struct {
 	Disk      *Disk
 	dir       string // of the node's data
 	logPath   string
+	log       diskLog // below all layers; nil in simulations
+	damage    *damage
 	stable    *stableStore
 	bolt      *raftboltdb.BoltStore // nil unless it has the log
 	closers   []io.Closer
@@ -86,7 +88,7 @@ func OpenToRecover(c Config) (*Stores, error) {
 
 func openAll(c Config, disk *Disk) (_ *Stores, err error) {
 	defer fault.BlameData(c.Dir, &err)()
-	s := &Stores{dir: c.Dir, Disk: disk}
+	s := &Stores{dir: c.Dir, Disk: disk, damage: newDamage(c.Logger)}
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, s.Close())
@@ -99,8 +101,7 @@ func openAll(c Config, disk *Disk) (_ *Stores, err error) {
 	if err := removeHalfWritten(c.Dir); err != nil {
 		return nil, err
 	}
-	log, err := s.openLog(c)
-	if err != nil {
+	if s.log, err = s.openLog(c); err != nil {
 		return nil, err
 	}
 	if err := addChecksums(c.Dir); err != nil {
@@ -110,8 +111,8 @@ func openAll(c Config, disk *Disk) (_ *Stores, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("cluster: open the snapshots: %w", err)
 	}
-	s.closers = append(s.closers, closerFunc(func() error { s.noteEnd(log, c.Logger); return nil }))
-	s.layer(&failStop{LogStore: &failOnRead{log, c.Fatal}, disk: disk, stall: cmp.Or(c.WriteStall, 5*time.Second), fatal: c.Fatal}, s.stable, files)
+	s.closers = append(s.closers, closerFunc(func() error { s.noteEnd(s.log, c.Logger); return nil }))
+	s.layer(&failStop{LogStore: &failOnRead{s.log, s.damage, c.Fatal}, disk: disk, stall: cmp.Or(c.WriteStall, 5*time.Second), fatal: c.Fatal}, s.stable, files)
 	s.Snapshots.dir = filepath.Join(c.Dir, snapshotDirectory)
 	for _, dir := range []string{c.Dir, filepath.Join(c.Dir, walDirectory), s.Snapshots.dir} { // The libraries don't.
 		if err := durable.SyncDirectory(dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -122,12 +123,13 @@ func openAll(c Config, disk *Disk) (_ *Stores, err error) {
 }
 
 // openLog verifies the data directory, and only then opens the log for writing.
-func (s *Stores) openLog(c Config) (raft.LogStore, error) {
+func (s *Stores) openLog(c Config) (diskLog, error) {
 	in, err := inspect(c.Dir, c.LogStore, s.stable.records, func(string, int64, int64) {})
 	if err != nil {
 		return nil, err
 	}
 	s.logPath = in.logPath
+	discards := in.mayHaveLostWrites()
 	if err := errors.Join(in.compare(), in.log.Close()); err != nil {
 		return nil, err
 	}
@@ -136,7 +138,7 @@ func (s *Stores) openLog(c Config) (raft.LogStore, error) {
 	if err := in.snapshot.sync(); err != nil {
 		return nil, err
 	}
-	if err := s.stable.begin(in.last > 0 || in.snapshot.Index > 0); err != nil {
+	if err := s.stable.begin(in.last > 0 || in.snapshot.Index > 0, discards); err != nil {
 		return nil, fmt.Errorf("cluster: write %s: %w", filepath.Join(c.Dir, stableFile), err)
 	}
 	if c.LogStore != Bolt {
@@ -153,8 +155,9 @@ func (s *Stores) openLog(c Config) (raft.LogStore, error) {
 	if s.bolt, err = openBolt(s.logPath); err != nil {
 		return nil, err
 	}
-	s.closers = append(s.closers, s.bolt)
-	return &boltLog{s.bolt, s.logPath}, nil
+	log := newBoltLog(s.bolt, in, s.damage)
+	s.closers = append(s.closers, log)
+	return log, nil
 }
 
 // noteEnd records where the log ends at a shutdown. The next start can then tell a corrupt last
@@ -177,13 +180,13 @@ func (f closerFunc) Close() error { return f() }
 func (s *Stores) layer(log raft.LogStore, stable raft.StableStore, snapshots raft.SnapshotStore) {
 	behind := newWriteBehind(log)
 	s.closers = append(s.closers, behind)
-	s.Log, s.Stable = &Log{LogStore: newLogCache(behind), behind: behind}, &voteStore{StableStore: stable}
-	s.Snapshots = &Snapshots{SnapshotStore: snapshots, log: s.Log}
+	s.Log, s.Stable = &Log{LogStore: newLogCache(behind), behind: behind, stable: stable}, &voteStore{StableStore: stable}
+	s.Snapshots = &Snapshots{SnapshotStore: snapshots, log: s.Log, damage: s.damage}
 }
 
 // Over gives the stores of a node whose data lie in others than files: for simulations.
 func Over(log raft.LogStore, stable raft.StableStore, snapshots raft.SnapshotStore) (*Stores, error) {
-	s := &Stores{}
+	s := &Stores{damage: newDamage(hclog.NewNullLogger())}
 	s.layer(log, stable, snapshots)
 	return s, agreeAtStart(s.Log, snapshots)
 }

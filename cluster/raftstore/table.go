@@ -24,6 +24,7 @@ type records struct {
 	values map[string][]byte
 	// verified is false if the table is new or was last written by a version without checksums.
 	verified bool
+	txID     uint64 // of the transaction that wrote them
 }
 
 // readRecords reads and verifies a table. The caller holds the lock of the data directory.
@@ -41,6 +42,7 @@ func readRecords(path, bucket string) (records, error) {
 	if err != nil {
 		return r, err
 	}
+	r.txID = txID
 	if len(buckets) > 0 && !slices.Contains(buckets, bucket) {
 		return r, &DamageError{Path: path, Cause: fmt.Errorf("its bucket %q is missing", bucket)}
 	}
@@ -122,13 +124,30 @@ func (t *table) setOnce(key []byte, value []byte) (err error) {
 	if delete(values, string(key)); value != nil {
 		values[string(key)] = bytes.Clone(value)
 	}
+	// A failed transaction on corrupt pages makes bbolt panic in a goroutine of its own.
+	found, err := walkBolt(t.db.Path(), anyKey)
+	if err = checkWritable(t.db.Path(), found, t.txID, err); err != nil {
+		return err
+	}
 	err = t.disk.withReserve(func() error {
 		return t.db.Update(func(tx *bbolt.Tx) error { return t.write(tx, values) })
 	})
 	if err == nil {
-		t.values = values
+		t.values, t.txID = values, found+1
 	}
 	return err
+}
+
+// scrub verifies the file, and rewrites it from memory if only its records are corrupt.
+func (t *table) scrub() error {
+	t.mu.Lock()
+	r, err := readRecords(t.db.Path(), t.buckets[0])
+	intact := err == nil && r.verified && r.txID == t.txID
+	t.mu.Unlock()
+	if intact {
+		return nil
+	}
+	return t.set([]byte(keyChecksum), nil) // Any write replaces all records.
 }
 
 // write replaces all records, so that none is copied unverified from the file.

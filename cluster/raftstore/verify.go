@@ -61,7 +61,7 @@ func (v *Verified) readLog(in *inspection, progress func(path string, done, tota
 		for _, s := range log.segments {
 			v.TornBytes += s.tornBytes
 		}
-	case *boltLog:
+	case *boltReader:
 		for index := in.first; index > 0 && index <= in.last; index++ {
 			progress(in.logPath, int64(index-in.first), int64(in.last-in.first+1))
 			verified, err := log.read(index, new(raft.Log))

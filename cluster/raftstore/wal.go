@@ -24,7 +24,8 @@ import (
 // walLog is the log in raft-wal, with every read verified.
 type walLog struct {
 	*wal.WAL
-	list *segmentList
+	list  *segmentList
+	filer *verifyingFiler
 }
 
 // openWAL repairs a scanned log and opens it for writing.
@@ -52,8 +53,8 @@ func openWAL(c Config, scanned *scannedWAL, disk *Disk) (_ *walLog, err error) {
 		err = list.CommitState(list.opening)
 	}
 	var log *wal.WAL
+	filer := &verifyingFiler{Filer: segment.NewFiler(dir, &segmentFiles{disk: disk}), dir: dir, disk: disk, scanned: make(map[uint64]walformat.Contents)}
 	if err == nil {
-		filer := &verifyingFiler{segment.NewFiler(dir, &segmentFiles{disk: disk}), dir, disk, make(map[uint64]walformat.Contents)}
 		for _, s := range scanned.segments {
 			filer.scanned[s.ID] = s.Contents
 		}
@@ -62,7 +63,7 @@ func openWAL(c Config, scanned *scannedWAL, disk *Disk) (_ *walLog, err error) {
 	if err != nil {
 		return nil, errors.Join(damageOf(dir, err), t.Close())
 	}
-	return &walLog{log, list}, nil
+	return &walLog{log, list, filer}, nil
 }
 
 func (l *walLog) StoreLog(entry *raft.Log) error { return l.StoreLogs([]*raft.Log{entry}) }
@@ -80,6 +81,21 @@ func (l *walLog) StoreLogs(entries []*raft.Log) error {
 	return err
 }
 
+// isolate implements diskLog. A segment is verified as a whole at the next start, so all of it must go.
+func (l *walLog) isolate(index uint64) (through uint64, held bool, err error) {
+	l.filer.sealUpTo.Store(index)
+	for _, s := range slices.Backward(l.list.segments()) {
+		if s.BaseIndex > index {
+			continue
+		}
+		if through = s.MaxIndex; s.SealTime.IsZero() {
+			through, err = l.LastIndex()
+		}
+		return through, true, err
+	}
+	return 0, false, nil
+}
+
 // Close waits for a rotation in progress. raft-wal would abandon it, and older versions can't open
 // the log then.
 func (l *walLog) Close() error {
@@ -92,8 +108,12 @@ type segmentList struct {
 	*table
 	dir     string
 	opening types.PersistentState
+	current atomic.Pointer[[]types.SegmentInfo]
 	failure atomic.Pointer[error] // of the last failed commit
 }
+
+// segments returns the committed list, which must not be changed.
+func (l *segmentList) segments() []types.SegmentInfo { return *l.current.Load() }
 
 // Load implements types.MetaStore.
 func (l *segmentList) Load(string) (types.PersistentState, error) { return l.opening, nil }
@@ -110,8 +130,10 @@ func (l *segmentList) CommitState(state types.PersistentState) error {
 	}
 	if err != nil {
 		l.failure.Store(&err)
+		return err
 	}
-	return err
+	l.current.Store(new(slices.Clone(state.Segments)))
+	return nil
 }
 
 // GetStable implements types.MetaStore. Term and vote are in stable.db.
@@ -127,6 +149,8 @@ type verifyingFiler struct {
 	disk *Disk
 	// scanned has the contents of the segments that wal.Open has yet to open, by ID.
 	scanned map[uint64]walformat.Contents
+	// sealUpTo makes the next append the last one of a segment that starts at or before this index.
+	sealUpTo atomic.Uint64
 }
 
 // Create implements types.SegmentFiler. segmentList has created the file already.
@@ -144,12 +168,13 @@ func (f *verifyingFiler) RecoverTail(info types.SegmentInfo) (types.SegmentWrite
 	if err != nil {
 		return nil, errors.Join(damageOf(reader.file.Name(), err), reader.Close())
 	}
-	w := &segmentWriter{writer, reader, f.disk, min(allocatedBytes(reader.file), int64(info.SizeLimit))}
+	w := &segmentWriter{SegmentWriter: writer, reader: reader, filer: f, allocated: min(allocatedBytes(reader.file), int64(info.SizeLimit))}
 	f.disk.setSegmentRoom(w.allocated - int64(reader.contents.Load().End))
 	if n := uint64(len(reader.contents.Load().Entries)); max(writer.LastIndex()+1, info.BaseIndex) != info.BaseIndex+n {
 		err := fmt.Errorf("it ends at entry %d, after %d entries were verified", writer.LastIndex(), n)
 		return nil, errors.Join(&DamageError{Path: reader.file.Name(), Cause: err}, w.Close())
 	}
+	markEnd(reader.file.Name(), reader.contents.Load().End)
 	return w, nil
 }
 
@@ -198,7 +223,7 @@ func (r *segmentReader) Close() error { return r.file.Close() }
 type segmentWriter struct {
 	types.SegmentWriter
 	reader    *segmentReader
-	disk      *Disk
+	filer     *verifyingFiler
 	allocated int64 // bytes of the file that were reserved on the disk when it was opened
 }
 
@@ -212,8 +237,17 @@ func (w *segmentWriter) Append(entries []types.LogEntry) error {
 		w.reader.contents.Store(before)
 		return err
 	}
-	w.disk.setSegmentRoom(w.allocated - int64(after.End))
+	w.filer.disk.setSegmentRoom(w.allocated - int64(after.End))
 	return nil
+}
+
+// Sealed implements types.SegmentWriter. raft-wal asks after each append, and rotates if it is true.
+func (w *segmentWriter) Sealed() (sealed bool, indexStart uint64, err error) {
+	if w.reader.info.BaseIndex > w.filer.sealUpTo.Load() {
+		return w.SegmentWriter.Sealed()
+	}
+	indexStart, err = w.ForceSeal()
+	return err == nil, indexStart, err
 }
 
 // GetLog implements types.SegmentReader.

@@ -42,6 +42,8 @@ type scannedSegment struct {
 	file *os.File // nil if it is the tail and was never created
 	// tornBytes of an interrupted write follow the contents.
 	tornBytes int
+	// marked is true if endMark follows them instead.
+	marked bool
 }
 
 func (s *scannedSegment) isTail() bool { return s.SealTime.IsZero() }
@@ -179,7 +181,7 @@ func (s *scannedSegment) scan(preallocated bool) error {
 	if s.Contents, rest, err = walformat.Scan(file, int(used), s.BaseIndex); err != nil {
 		return err
 	}
-	if s.isTail() {
+	if s.marked = string(rest) == endMark; s.isTail() && !s.marked {
 		s.tornBytes = len(rest)
 	}
 	next := s.BaseIndex + uint64(len(s.Entries))

@@ -37,7 +37,11 @@ type Visitor func(bucket, key, value []byte) error
 
 // Walk checks every page that the newest transaction can reach, and returns that transaction's ID.
 // Nested buckets are not supported.
-func Walk(data []byte, visit Visitor) (txID uint64, err error) {
+func Walk(data []byte, visit Visitor) (txID uint64, err error) { return WalkTo(data, nil, visit) }
+
+// WalkTo is Walk for only the pages that bbolt reads to get or put a key. It visits their other keys
+// too. With a nil key it is Walk.
+func WalkTo(data, key []byte, visit Visitor) (txID uint64, err error) {
 	m, ok := newestMeta(data)
 	if !ok {
 		return 0, errors.New("neither of its two meta pages is valid")
@@ -45,15 +49,15 @@ func Walk(data []byte, visit Visitor) (txID uint64, err error) {
 	if want := m.pages * m.pageBytes; uint64(len(data)) < want {
 		return 0, fmt.Errorf("it is %d bytes, expected %d", len(data), want)
 	}
-	w := &walker{data: data, meta: m, used: make([]bool, m.pages)}
-	return m.txID, w.tree(m.root, nil, nil, 0, func(flags uint32, name, value []byte) error {
+	w := &walker{data: data, meta: m, used: make(map[uint64]bool)}
+	return m.txID, w.tree(m.root, nil, nil, nil, 0, func(flags uint32, name, value []byte) error {
 		if flags != bucketFlag || len(value) < bucketBytes {
 			return fmt.Errorf("its bucket %q is invalid", name)
 		}
 		if err := visit(name, nil, nil); err != nil {
 			return err
 		}
-		return w.bucket(value, func(flags uint32, key, value []byte) error {
+		return w.bucket(value, key, func(flags uint32, key, value []byte) error {
 			if flags != 0 {
 				return fmt.Errorf("key %x has the flags %#x", key, flags)
 			}
@@ -78,6 +82,15 @@ func newestMeta(data []byte) (meta, bool) {
 	return first, found
 }
 
+// HasBothMetas reports whether both meta pages are valid. Otherwise the newest transaction may be lost.
+func HasBothMetas(data []byte) bool {
+	first, ok := metaAt(data, 0)
+	if ok {
+		_, ok = metaAt(data, first.pageBytes)
+	}
+	return ok
+}
+
 func metaAt(data []byte, offset uint64) (meta, bool) {
 	if uint64(len(data)) < offset+headerBytes+metaBytes {
 		return meta{}, false
@@ -94,13 +107,13 @@ type leafVisitor func(flags uint32, key, value []byte) error
 type walker struct {
 	data []byte
 	meta meta
-	used []bool // by page ID
+	used map[uint64]bool // by page ID
 }
 
-func (w *walker) bucket(value []byte, visit leafVisitor) error {
+func (w *walker) bucket(value, only []byte, visit leafVisitor) error {
 	root, inline := native.Uint64(value), value[bucketBytes:]
 	if root != 0 && len(inline) == 0 {
-		return w.tree(root, nil, nil, 0, visit)
+		return w.tree(root, only, nil, nil, 0, visit)
 	}
 	if root != 0 || len(inline) < headerBytes || native.Uint16(inline[8:]) != leafPage {
 		return errors.New("the header of a bucket is invalid")
@@ -115,8 +128,9 @@ func (w *walker) bucket(value []byte, visit leafVisitor) error {
 	return visitAll(list, visit)
 }
 
-// tree walks the pages below id, whose keys must be in [low, high). A nil bound is open.
-func (w *walker) tree(id uint64, low, high []byte, depth int, visit leafVisitor) error {
+// tree walks the pages below id, whose keys must be in [low, high). A nil bound is open. Unless
+// only is nil, it descends only towards that key.
+func (w *walker) tree(id uint64, only, low, high []byte, depth int, visit leafVisitor) error {
 	if depth > maxDepth {
 		return fmt.Errorf("page %d is nested too deeply", id)
 	}
@@ -140,7 +154,10 @@ func (w *walker) tree(id uint64, low, high []byte, depth int, visit leafVisitor)
 		if i+1 < len(list) {
 			next = list[i+1].key
 		}
-		if err := w.tree(e.child, e.key, next, depth+1, visit); err != nil {
+		if only != nil && (i > 0 && bytes.Compare(only, e.key) < 0 || i+1 < len(list) && bytes.Compare(only, next) >= 0) {
+			continue
+		}
+		if err := w.tree(e.child, only, e.key, next, depth+1, visit); err != nil {
 			return err
 		}
 	}

@@ -49,3 +49,9 @@ func Allocated(info fs.FileInfo) int64 {
 	}
 	return info.Size()
 }
+
+// Evict drops a part of a file from the page cache, so that the next read comes from the disk. Pages
+// that are not written yet, or are only partly in the range, stay.
+func Evict(file *os.File, offset, size int64) {
+	_ = unix.Fadvise(int(file.Fd()), offset, size, unix.FADV_DONTNEED) // It is only advice.
+}

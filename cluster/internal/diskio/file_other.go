@@ -12,3 +12,6 @@ func WriteBack(*os.File, int64, int64) error { return nil }
 
 // Allocated returns the size of a file.
 func Allocated(info fs.FileInfo) int64 { return info.Size() }
+
+// Evict leaves the page cache as it is.
+func Evict(*os.File, int64, int64) {}

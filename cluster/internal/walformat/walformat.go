@@ -12,6 +12,7 @@ import (
 	"errors"
 	"hash/crc32"
 	"io"
+	"math"
 	"slices"
 
 	"github.com/hashicorp/raft-wal/segment"
@@ -62,8 +63,13 @@ type Contents struct {
 // Scan verifies the batches in the first size bytes of a segment, up to the first invalid one. rest
 // has the bytes from c.End on.
 func Scan(file io.ReaderAt, size int, baseIndex uint64) (c Contents, rest []byte, err error) {
+	return ScanThrough(file, size, baseIndex, math.MaxUint64)
+}
+
+// ScanThrough is Scan that stops reading, without rest, once it has verified the entry at an index.
+func ScanThrough(file io.ReaderAt, size int, baseIndex, index uint64) (c Contents, rest []byte, err error) {
 	var buffer []byte
-	for window := windowBytes; ; {
+	for window := windowBytes; baseIndex+uint64(len(c.Entries)) <= index; {
 		start, length := c.End, min(window, size-c.End)
 		buffer = slices.Grow(buffer[:0], length)[:length]
 		if _, err := file.ReadAt(buffer, int64(start)); err != nil {
@@ -78,6 +84,7 @@ func Scan(file io.ReaderAt, size int, baseIndex uint64) (c Contents, rest []byte
 			window *= 2
 		}
 	}
+	return c, nil, nil
 }
 
 // firstFrame returns where the next batch has its first frame, relative to c.End.
