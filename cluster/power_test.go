@@ -217,7 +217,7 @@ const settled = 30 * time.Second
 // check that a leader takes entries, and that it has everything that was applied.
 func (w *simulation) check() {
 	dogs := make(map[*simProcess]*watchdog)
-	for end := time.Now().Add(settled); time.Now().Before(end); {
+	for end := time.Now().Add(settled + w.grace); time.Now().Before(end); {
 		time.Sleep(healthLook)
 		all, leader := w.processes()
 		for _, p := range all {
@@ -236,7 +236,7 @@ func (w *simulation) check() {
 			return
 		}
 	}
-	w.fail("nobody leads %v after the last fault", settled)
+	w.fail("nobody leads %v after the last fault", settled+w.grace)
 }
 
 // watch a leader as real nodes do: one that raft refuses everything ends, and starts again.

@@ -33,6 +33,7 @@ type simulation struct {
 	timing     Timing
 	founders   raft.Configuration // the first configuration; any other node starts empty
 	padding    int                // bytes added to each snapshot when it is read
+	grace      time.Duration      // added to settled
 	// connect sets p.wire and returns the transport for raft. It may adjust raft's configuration.
 	connect func(p *simProcess, c *raft.Config) raft.Transport
 
@@ -58,6 +59,8 @@ type simNode struct {
 	id int
 
 	process *simProcess // nil: no power. Guarded by w.mu
+	// stopped is called when the power has failed; nil: the disk stays as it is.
+	stopped func(*simProcess)
 
 	mu        sync.Mutex // guards the disk, and what the process has in memory
 	log       []*raft.Log
@@ -195,6 +198,9 @@ func (n *simNode) stop() {
 	close(p.ended)
 	p.raft.Shutdown()
 	go p.stores.Close()
+	if n.stopped != nil {
+		n.stopped(p)
+	}
 }
 
 func (p *simProcess) isDead() bool {
@@ -440,7 +446,7 @@ func (s simState) Persist(sink raft.SnapshotSink) error {
 // The network without the real transport: requests are corrected and passed on as values.
 
 func (p *simProcess) connectDirectly(*raft.Config) raft.Transport {
-	p.wire = transport.Detached(p.calls, p.ended, p.stores.Log, p.fatal)
+	p.wire = transport.Detached(p.n.serverID(), p.calls, p.ended, p.stores.Log, p.fatal)
 	return p
 }
 
@@ -493,14 +499,18 @@ func (p *simProcess) AppendEntries(id raft.ServerID, target raft.ServerAddress, 
 	return ask(p, target, &own, nil, answer)
 }
 
-func (p *simProcess) RequestVote(_ raft.ServerID, target raft.ServerAddress, request *raft.RequestVoteRequest, answer *raft.RequestVoteResponse) error {
+func (p *simProcess) RequestVote(id raft.ServerID, target raft.ServerAddress, request *raft.RequestVoteRequest, answer *raft.RequestVoteResponse) error {
 	own := *request // raft sends the same one to every voter, and each changes it
-	return ask(p, target, &own, nil, answer)
+	err := ask(p, target, &own, nil, answer)
+	answer.Granted = answer.Granted && p.wire.CountVote(id)
+	return err
 }
 
-func (p *simProcess) RequestPreVote(_ raft.ServerID, target raft.ServerAddress, request *raft.RequestPreVoteRequest, answer *raft.RequestPreVoteResponse) error {
+func (p *simProcess) RequestPreVote(id raft.ServerID, target raft.ServerAddress, request *raft.RequestPreVoteRequest, answer *raft.RequestPreVoteResponse) error {
 	own := *request
-	return ask(p, target, &own, nil, answer)
+	err := ask(p, target, &own, nil, answer)
+	answer.Granted = answer.Granted && p.wire.CountVote(id)
+	return err
 }
 
 func (p *simProcess) InstallSnapshot(_ raft.ServerID, target raft.ServerAddress, request *raft.InstallSnapshotRequest, answer *raft.InstallSnapshotResponse, data io.Reader) error {

@@ -101,8 +101,10 @@ func (t *Transport) handle(rpc raft.RPC) {
 		rpc.Respond(nil, err)
 		return
 	}
+	var reachesEnd bool
 	switch request := rpc.Command.(type) {
 	case *raft.AppendEntriesRequest:
+		reachesEnd = t.discarded.reachesEnd(request)
 		boundCommit(request)
 		if applied, now := t.progress(); request.Term >= now {
 			if err := t.log.TrimCovered(request, applied); err != nil {
@@ -117,12 +119,24 @@ func (t *Transport) handle(rpc raft.RPC) {
 			return
 		}
 	case *raft.RequestPreVoteRequest:
+		log := logEnd{request.LastLogTerm, request.LastLogIndex}
+		if !t.mayVoteFor(raft.ServerID(request.ID), request.Term, log) {
+			_, term := t.progress()
+			rpc.Respond(&raft.RequestPreVoteResponse{Term: term}, nil)
+			return
+		}
 		t.forgetLostLeader()
-		t.admitCandidate(&request.RPCHeader, logEnd{request.LastLogTerm, request.LastLogIndex})
+		t.admitCandidate(&request.RPCHeader, log)
 	case *raft.RequestVoteRequest:
+		log := logEnd{request.LastLogTerm, request.LastLogIndex}
+		if !t.mayVoteFor(raft.ServerID(request.ID), request.Term, log) {
+			_, term := t.progress()
+			rpc.Respond(&raft.RequestVoteResponse{Term: term}, nil)
+			return
+		}
 		t.forgetLostLeader()
 		t.nameCandidate(&request.RPCHeader)
-		t.admitCandidate(&request.RPCHeader, logEnd{request.LastLogTerm, request.LastLogIndex})
+		t.admitCandidate(&request.RPCHeader, log)
 	case *raft.TimeoutNowRequest:
 		if err := t.checkTransfer(request); err != nil {
 			rpc.Respond(nil, err)
@@ -130,6 +144,9 @@ func (t *Transport) handle(rpc raft.RPC) {
 		}
 	}
 	if r, ok := t.ask(rpc.Command, rpc.Reader); ok {
+		if answer, _ := r.Response.(*raft.AppendEntriesResponse); reachesEnd && answer != nil && answer.Success {
+			t.discarded.caughtUp()
+		}
 		rpc.RespChan <- r // It has room for one.
 	}
 }

@@ -53,6 +53,7 @@ type Transport struct {
 	heartbeats heartbeats
 	replicas   replicas
 	early      earlyElections
+	discarded  *discarded // nil: the log is known to be complete
 
 	mu      sync.Mutex
 	reached map[raft.ServerID]Contact
@@ -144,16 +145,20 @@ func Open(c Config) (*Transport, error) {
 		},
 	}
 	if c.Self != nil {
+		t.discarded = newDiscarded(t.ownID(), c.Log, c.Logger)
 		port.serving.Go(t.serveWitness)
 		port.serving.Go(t.watchLeader)
 	}
 	return t, nil
 }
 
-// Detached returns a transport without a network, for simulations. Only Correct, Consumer and
-// Started may be called. It passes requests on to raft until closing is closed.
-func Detached(requests <-chan raft.RPC, closing chan struct{}, log *raftstore.Log, fatal func(error)) *Transport {
-	return &Transport{stream: &stream{}, log: log, requests: requests, received: make(chan raft.RPC), closing: closing, fatal: fatal}
+// Detached returns a transport without a network, for simulations. Only Correct, CountVote,
+// Consumer and Started may be called. It passes requests on to raft until closing is closed.
+func Detached(self raft.ServerID, requests <-chan raft.RPC, closing chan struct{}, log *raftstore.Log, fatal func(error)) *Transport {
+	return &Transport{
+		stream: &stream{}, log: log, requests: requests, received: make(chan raft.RPC), closing: closing, fatal: fatal,
+		discarded: newDiscarded(self, log, hclog.NewNullLogger()),
+	}
 }
 
 // Serve the handshakes of other nodes from now on. Once.
@@ -258,7 +263,9 @@ func (t *Transport) RequestVote(id raft.ServerID, target raft.ServerAddress, req
 	if err != nil {
 		return err
 	}
-	return t.heardOf(id, at, pastHangUps(func() error { return t.NetworkTransport.RequestVote(id, at, request, answer) }))
+	err = t.heardOf(id, at, pastHangUps(func() error { return t.NetworkTransport.RequestVote(id, at, request, answer) }))
+	answer.Granted = err == nil && answer.Granted && t.CountVote(id)
+	return err
 }
 
 // RequestPreVote makes the transport one that raft asks for its vote before the vote.
@@ -267,7 +274,9 @@ func (t *Transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress, 
 	if err != nil {
 		return err
 	}
-	return t.heardOf(id, at, pastHangUps(func() error { return t.NetworkTransport.RequestPreVote(id, at, request, answer) }))
+	err = t.heardOf(id, at, pastHangUps(func() error { return t.NetworkTransport.RequestPreVote(id, at, request, answer) }))
+	answer.Granted = err == nil && answer.Granted && t.CountVote(id)
+	return err
 }
 
 // TimeoutNow hands leadership over.
