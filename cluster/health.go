@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"strings"
@@ -49,6 +50,8 @@ type health struct {
 
 	clock clockJudgement
 	disk  string // why the disk keeps this node from leading; empty: it does not
+
+	corruptSince time.Time // when retireIfCorrupt first had a cause
 
 	shortage   string                // why this node's disk has too little space for new jobs
 	shortSince time.Time             // valid during a shortage
@@ -124,10 +127,11 @@ func (n *Node) AllWell() bool {
 
 // NotLeading says what keeps this node from leading; empty: nothing does.
 func (n *Node) NotLeading() string {
+	restricted := n.wire.VoteRestriction()
 	n.health.mu.Lock()
 	defer n.health.mu.Unlock()
 	var reasons []string
-	for _, reason := range []string{n.health.clock.reason, n.health.disk} {
+	for _, reason := range []string{n.health.clock.reason, n.health.disk, restricted} {
 		if reason != "" {
 			reasons = append(reasons, reason)
 		}
@@ -142,6 +146,7 @@ func (n *Node) watchHealth() {
 	for looks := 1; ; looks++ {
 		looked := time.Now()
 		n.judge()
+		n.retireIfCorrupt()
 		if looks%reserveLooks == 0 {
 			n.stores.Disk.KeepReserve()
 		}
@@ -159,7 +164,7 @@ func (n *Node) watchHealth() {
 // judge this node by its disk and, as far as others answer, by its clock.
 func (n *Node) judge() {
 	before := n.NotLeading()
-	low := n.stores.Disk.Look()
+	low := cmp.Or(n.corruption(), n.stores.Disk.Look())
 	servers := n.servers()
 	n.health.mu.Lock()
 	if n.health.disk = low; n.health.hasLastingShortage() {

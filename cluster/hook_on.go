@@ -51,13 +51,17 @@ func holds(batch *logv1.Batch, op string) bool {
 }
 
 // hookTiming makes snapshots as often as FAIRLANE_SNAPSHOT_BATCHES says, so that short runs have some.
-// FAIRLANE_RAFT_TIMEOUT replaces the heartbeat, election and lease timeouts.
+// FAIRLANE_RAFT_TIMEOUT replaces the heartbeat, election and lease timeouts, and FAIRLANE_SCRUB_PAUSE
+// Timing.ScrubPause.
 func hookTiming(t Timing) Timing {
 	if batches, err := strconv.ParseUint(os.Getenv("FAIRLANE_SNAPSHOT_BATCHES"), 10, 64); err == nil {
 		t.SnapshotBatches, t.SnapshotInterval = batches, 500*time.Millisecond
 	}
 	if timeout, err := time.ParseDuration(os.Getenv("FAIRLANE_RAFT_TIMEOUT")); err == nil {
 		t.Heartbeat, t.Election, t.LeaderLease = timeout, timeout, timeout
+	}
+	if pause, err := time.ParseDuration(os.Getenv("FAIRLANE_SCRUB_PAUSE")); err == nil {
+		t.ScrubPause = pause
 	}
 	return t
 }

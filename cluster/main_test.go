@@ -14,6 +14,7 @@ func TestMain(m *testing.M) {
 	testenv.FlagDefault("test.parallel", 8, 4)
 	testenv.FlagDefault("stage.count", 20, 200)
 	testenv.FlagDefault("power.count", 5, 30)
+	testenv.FlagDefault("sweep.faults", 12, 150)
 	// raft never answers some of what it was asked at the moment of its shutdown.
 	leak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/fairlane-scheduler/fairlane/cluster.await.func1"),
 		goleak.IgnoreAnyFunction("github.com/fairlane-scheduler/fairlane/cluster.(*leadership).commit.func1"),

@@ -330,6 +330,8 @@ func (l *lines) Write(p []byte) (int, error) {
 	return l.text.Write(p)
 }
 
+func (l *lines) logger() hclog.Logger { return hclog.New(&hclog.LoggerOptions{Output: l}) }
+
 func (l *lines) all() []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
