@@ -255,28 +255,55 @@ func TestRepairUnderLoad(t *testing.T) {
 	}
 }
 
-// Corruption that a running node finds leads to status 75, and the next start repairs it.
+// A leader finds corruption that no snapshot replaces. It keeps serving while the cluster needs it.
+// Then it exits with status 75, and the next start repairs it.
 func TestRepairAtRunTime(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
-	r := startRepairRun(t, harness.Options{Env: []string{repairAuto}})
-	for i := range 48 { // pushes the marker out of the log's cache
-		r.must(r.enqueue(i, fmt.Sprint("large-", i), strings.Repeat("x", 60_000)))
-	}
-	_, err := r.Digests(r.ctx)
-	r.must(err)
+	r := startRepairRun(t, harness.Options{LogStore: "raft-boltdb", Env: []string{repairAuto, "FAIRLANE_SCRUB_PAUSE=100ms"}})
 	n, _, err := r.Leader(r.ctx)
 	r.must(err)
-	old := r.nodeID(n)
-	r.awaitRecord(n)
-	r.flipBit(n)
-	if _, err := n.Dial().Cluster.ReadLog(r.ctx, &fairlanev1.ReadLogRequest{From: 1, Limit: 1000}); err == nil {
-		t.Fatal("the corrupt entry was served")
+	away, old := r.Nodes[(n.Number+1)%len(r.Nodes)], r.nodeID(n)
+	for i := range 8 { // so that the marker's page is not the one that appends write to
+		r.must(r.enqueue(i, fmt.Sprint("large-", i), strings.Repeat("x", 60_000)))
 	}
+	r.awaitRecord(n)
+	away.Kill()
+	r.zeroMarkedPages(n)
+	r.until("the node to report the file", func() bool {
+		status, _ := n.Dial().Cluster.Status(r.ctx, &fairlanev1.StatusRequest{})
+		return strings.Contains(status.GetNotLeading(), repairData(n, "log.db")+" is corrupt")
+	})
+	r.must(sleep(r.ctx, 7*time.Second)) // longer than it waits in a healthy cluster
+	if !n.Running() {
+		t.Fatal("the node exited although the majority needs it")
+	}
+	r.must(r.enqueue(0, "meanwhile", "x"))
+	r.must(away.Start())
 	r.expectExit(n, 75, "begin the repair")
-	r.must(n.Start())
+	keyFile := repairData(n, "admin.key") // A configured file is not part of the corrupt data.
+	r.must(os.WriteFile(keyFile, []byte(harness.NewSecret()), 0o600))
+	r.must(n.Start("FAIRLANE_INITIAL_ADMIN_KEY_FILE=" + keyFile))
 	r.awaitRepaired(n, old)
+	_, err = os.Stat(keyFile)
+	r.must(err)
 	r.checkJobs()
+}
+
+// zeroMarkedPages zeroes the pages of log.db that have the marker.
+func (r *repairRun) zeroMarkedPages(n *harness.Node) {
+	data, err := os.ReadFile(repairData(n, "log.db"))
+	r.must(err)
+	file, err := os.OpenFile(repairData(n, "log.db"), os.O_WRONLY, 0)
+	r.must(err)
+	defer file.Close()
+	size := os.Getpagesize()
+	for at := 0; at < len(data); at += size {
+		if bytes.Contains(data[at:at+size], []byte(repairMarker)) {
+			_, err := file.WriteAt(make([]byte, size), int64(at))
+			r.must(err)
+		}
+	}
 }
 
 // checksums of the files that hold the node's identity, vote and log.

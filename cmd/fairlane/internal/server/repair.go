@@ -30,7 +30,7 @@ func repairConfig(a *Host, f Flags, o nodeOptions) repair.Config {
 		Dir: o.data, Auto: f.repair == repairAuto, Rejoin: o.machine.Rejoin, JoinAddresses: o.join, Certs: o.machine.Certs, Logger: o.logger,
 		Keep: []string{
 			a.ConfigPath, a.TLS.CA, a.TLS.Cert, a.TLS.Key, o.machine.Gossip.KeyFile, o.machine.Backup.Dir,
-			f.readyFile, strings.TrimPrefix(f.operatorListen, unixPrefix),
+			f.readyFile, f.adminKeyFile, strings.TrimPrefix(f.operatorListen, unixPrefix),
 		},
 		Waiting: func(why string) { notify("STATUS=Repairing: " + strings.ReplaceAll(why, "\n", " ")) },
 	}
