@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -64,8 +65,8 @@ func (d imageDisk) remount() {
 	d.run("mount", "-o", "loop", d.image, d.dir)
 }
 
-// TestPowerLoss: under load, all nodes lose everything that they have not synced, again and again. They start
-// without help, agree, and have every acknowledged job with its payload.
+// TestPowerLoss: under load, all nodes lose everything that they have not synced, again and again. Any two
+// of them commit a write in the time that docs/guarantees.md states. All agree, and have every acknowledged job with its payload.
 func TestPowerLoss(t *testing.T) {
 	if !*full || os.Geteuid() != 0 {
 		testenv.Manual(t, "make e2e, as root")
@@ -76,8 +77,8 @@ func TestPowerLoss(t *testing.T) {
 }
 
 func powerLoss(t *testing.T, store string) {
-	const losses = 20
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+	const losses, statedOutage = 50, 40 * time.Second
+	ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 	defer cancel()
 	c := harness.Prepare(t, harness.Options{LogStore: store, Env: []string{harness.SnapshotEvery(1000)}})
 	var disks []imageDisk
@@ -85,12 +86,8 @@ func powerLoss(t *testing.T, store string) {
 		disks = append(disks, mountImageDisk(t, filepath.Join(n.Dir, "data")))
 		t.Cleanup(n.Kill) // before its disk is unmounted
 	}
-	start := func() {
-		for _, n := range c.Nodes {
-			if err := n.Start(); err != nil {
-				t.Fatal(err)
-			}
-		}
+	start := func(nodes ...*harness.Node) {
+		startAll(t, nodes...)
 		for _, n := range c.Nodes {
 			if err := n.WaitReady(ctx); err != nil {
 				t.Fatal(err)
@@ -100,11 +97,12 @@ func powerLoss(t *testing.T, store string) {
 			t.Fatal(err)
 		}
 	}
-	start()
+	start(c.Nodes...)
 	if err := c.Secure(ctx); err != nil {
 		t.Fatal(err)
 	}
 	var jobs []acknowledgedJob
+	var outages []time.Duration
 	for loss := range uint64(losses) {
 		jobs = append(jobs, enqueueUntil(ctx, t, c, loss, func() {
 			// Freeze first: a node without power does nothing more, whatever its last calls return.
@@ -121,9 +119,18 @@ func powerLoss(t *testing.T, store string) {
 			n.Kill()
 			disks[i].remount()
 		}
-		start()
+		late := c.Nodes[loss%3]
+		began := time.Now()
+		startAll(t, c.Nodes[(loss+1)%3], c.Nodes[(loss+2)%3])
+		if _, err := c.OpenSession(ctx, 1+loss); err != nil || time.Since(began) > statedOutage {
+			t.Fatalf("loss %d: two nodes needed %v for a write: %v", loss, time.Since(began), err)
+		}
+		outages = append(outages, time.Since(began))
+		start(late)
 		c.CheckDigests(t)
 	}
+	slices.Sort(outages)
+	t.Logf("from the start of two nodes to a write: median %v, maximum %v", outages[losses/2], outages[losses-1])
 	err := each(ctx, 16, jobs, func(ctx context.Context, want acknowledgedJob) error {
 		got, err := c.Get(ctx, want.id)
 		if err == nil && !bytes.Equal(got.GetData(), want.payload) {
@@ -149,7 +156,7 @@ func enqueueUntil(ctx context.Context, t *testing.T, c *harness.Cluster, seed ui
 	defer producers.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	enough, wanted := make(chan struct{}), 300+rand.New(rand.NewPCG(seed, 0)).IntN(700)
+	enough, wanted := make(chan struct{}), 100+rand.New(rand.NewPCG(seed, 0)).IntN(300)
 	for producer := range uint64(4) {
 		producers.Go(func() {
 			for rng := rand.New(rand.NewPCG(seed, 1+producer)); ctx.Err() == nil; {
