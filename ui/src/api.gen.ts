@@ -187,6 +187,7 @@ export interface Certificate {
   subject?: string;
   roles?: string[];
   notAfterMs?: string;
+  expiringCa?: string;
 }
 
 export interface Change {

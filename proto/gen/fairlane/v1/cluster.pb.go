@@ -630,10 +630,14 @@ func (x *Disk) GetShortage() string {
 }
 
 type Certificate struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Subject       string                 `protobuf:"bytes,1,opt,name=subject,proto3" json:"subject,omitempty"`
-	Roles         []string               `protobuf:"bytes,2,rep,name=roles,proto3" json:"roles,omitempty"`
-	NotAfterMs    int64                  `protobuf:"varint,3,opt,name=not_after_ms,json=notAfterMs,proto3" json:"not_after_ms,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Subject string                 `protobuf:"bytes,1,opt,name=subject,proto3" json:"subject,omitempty"`
+	Roles   []string               `protobuf:"bytes,2,rep,name=roles,proto3" json:"roles,omitempty"`
+	// not_after_ms is the earliest expiry in the chain: of the node's certificate, an intermediate
+	// certificate authority (CA) or the root CA.
+	NotAfterMs int64 `protobuf:"varint,3,opt,name=not_after_ms,json=notAfterMs,proto3" json:"not_after_ms,omitempty"`
+	// expiring_ca is the name of the CA that expires then, or empty if the node's certificate does.
+	ExpiringCa    string `protobuf:"bytes,4,opt,name=expiring_ca,json=expiringCa,proto3" json:"expiring_ca,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -687,6 +691,13 @@ func (x *Certificate) GetNotAfterMs() int64 {
 		return x.NotAfterMs
 	}
 	return 0
+}
+
+func (x *Certificate) GetExpiringCa() string {
+	if x != nil {
+		return x.ExpiringCa
+	}
+	return ""
 }
 
 type Member struct {
@@ -4501,12 +4512,14 @@ const file_fairlane_v1_cluster_proto_rawDesc = "" +
 	"free_bytes\x18\x05 \x01(\x04R\tfreeBytes\x12\x1f\n" +
 	"\vtotal_bytes\x18\x06 \x01(\x04R\n" +
 	"totalBytes\x12\x1a\n" +
-	"\bshortage\x18\a \x01(\tR\bshortage\"_\n" +
+	"\bshortage\x18\a \x01(\tR\bshortage\"\x80\x01\n" +
 	"\vCertificate\x12\x18\n" +
 	"\asubject\x18\x01 \x01(\tR\asubject\x12\x14\n" +
 	"\x05roles\x18\x02 \x03(\tR\x05roles\x12 \n" +
 	"\fnot_after_ms\x18\x03 \x01(\x03R\n" +
-	"notAfterMs\"\xa9\x01\n" +
+	"notAfterMs\x12\x1f\n" +
+	"\vexpiring_ca\x18\x04 \x01(\tR\n" +
+	"expiringCa\"\xa9\x01\n" +
 	"\x06Member\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12!\n" +
 	"\fraft_address\x18\x02 \x01(\tR\vraftAddress\x12\x1f\n" +
