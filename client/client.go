@@ -15,6 +15,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/internal/apikey"
 	"github.com/fairlane-scheduler/fairlane/internal/endpoint"
 	"github.com/fairlane-scheduler/fairlane/internal/textfile"
+	"github.com/fairlane-scheduler/fairlane/internal/tlsfiles"
 )
 
 // Client sends requests to a cluster. It is safe for concurrent use. Create one per process and
@@ -49,7 +50,8 @@ type Config struct {
 	// name.
 	Name string
 	// Logger receives messages about problems that the client and its workers recover from
-	// automatically. If it is nil, nothing is logged.
+	// automatically. If it is nil, only two kinds of warnings are logged, to [slog.Default]: that a
+	// worker cannot reach the cluster or has reconnected, and that a TLS file cannot be reloaded.
 	Logger *slog.Logger
 	// APIKey is sent with every request. An admin creates one with fairlane key create. The key can
 	// also be part of an endpoint, as in http://key:SECRET@host:7171. If no key is configured, the
@@ -83,7 +85,7 @@ type Config struct {
 	// system's trusted CAs. TLSCertFile and TLSKeyFile are a client certificate and its private key,
 	// for mTLS. If all three are empty, the client uses FAIRLANE_TLS_CA, FAIRLANE_TLS_CERT and
 	// FAIRLANE_TLS_KEY. With any of them, endpoints without a scheme use https. They cannot be
-	// combined with HTTPClient.
+	// combined with HTTPClient. The files are reloaded when they change.
 	TLSCAFile, TLSCertFile, TLSKeyFile string
 }
 
@@ -108,14 +110,22 @@ func Open(cfg Config) (*Client, error) {
 	if err != nil {
 		return nil, fmt.Errorf("fairlane: %w", err)
 	}
-	secure, err := findTLS(cfg, addresses)
+	secure, err := findTLS(cfg, addresses, orDefault(cfg.Logger))
 	if err != nil {
 		return nil, fmt.Errorf("fairlane: %w", err)
 	}
 	client, forStreams, idle := cfg.HTTPClient, cfg.HTTPClient, func() {}
 	if client == nil {
-		single, streamed := newTransport(), newStreamTransport()
-		single.TLSClientConfig, streamed.secure.TLSClientConfig = secure, secure.Clone() // HTTP/2 modifies its copy
+		single := secure.Transport(func(settings *tls.Config) tlsfiles.Transport {
+			t := newTransport()
+			t.TLSClientConfig = settings
+			return t
+		})
+		streamed := secure.Transport(func(settings *tls.Config) tlsfiles.Transport {
+			t := newStreamTransport()
+			t.secure.TLSClientConfig = settings
+			return t
+		})
 		client, forStreams = &http.Client{Transport: single}, &http.Client{Transport: streamed}
 		idle = func() {
 			single.CloseIdleConnections()
@@ -131,7 +141,7 @@ func Open(cfg Config) (*Client, error) {
 		streams: &streams{client: http2Only{forStreams}}}
 	c.store, c.enqueueLayers, c.handlerLayers = store, layersOf(cfg.Middleware, enqueueLayer), layersOf(cfg.Middleware, handlerLayer)
 	if c.logger == nil {
-		c.logger = slog.New(slog.DiscardHandler)
+		c.logger = noLogger
 	}
 	c.warnOfPlainKey()
 	name := cfg.Name
@@ -145,6 +155,17 @@ func Open(cfg Config) (*Client, error) {
 	c.alive, c.close = context.WithCancelCause(context.Background())
 	list.alive = c.alive
 	return c, nil
+}
+
+// noLogger stands for a Config without a Logger.
+var noLogger = slog.New(slog.DiscardHandler)
+
+// orDefault returns the logger for warnings that must be seen even if no logger is configured.
+func orDefault(logger *slog.Logger) *slog.Logger {
+	if logger == nil || logger == noLogger {
+		return slog.Default()
+	}
+	return logger
 }
 
 // Close fails in-flight requests with [ErrClosed], ends the client's session and closes the

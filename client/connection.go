@@ -188,6 +188,7 @@ func (c *callStream) run(ctx context.Context) {
 	client := c.session.client
 	o := &outage{began: client.clock.now(), tries: &call{client: client}}
 	again := false // calls were made before this stream
+	probe := c.session.prober()
 	for ctx.Err() == nil {
 		key := client.keys.Key()
 		target, count := client.nodes.pick()
@@ -202,7 +203,7 @@ func (c *callStream) run(ctx context.Context) {
 			if again {
 				poke(c.session.news) // nobody watched the claims in between
 			}
-			again = true
+			again, probe = true, c.session.prober()
 			target, err = k.target, c.serve(k)
 			if now := client.clock.now(); now.since(began) >= streamSettled {
 				o = &outage{began: now, tries: &call{client: client}}
@@ -227,6 +228,9 @@ func (c *callStream) run(ctx context.Context) {
 		}
 		if !c.consider(ctx, o, e, count) {
 			return
+		}
+		if c.streaming() { // otherwise the unary claims do it
+			probe(e)
 		}
 		c.move(ctx, o, target, e)
 	}

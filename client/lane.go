@@ -348,7 +348,7 @@ func (s *slotRunner) ask() (*claim, fairlanev1.EmptyReason, error) {
 	if streamed {
 		res = answer.GetClaim()
 	} else {
-		s.k.interrupt = t.interrupt()
+		s.k.interrupt, s.k.failed = t.interrupt(), l.prober()
 		res, err = do(s.taking, &s.k, (*node).Claim, func(interrupted bool) *fairlanev1.ClaimRequest {
 			req := &fairlanev1.ClaimRequest{Session: l.id, Lane: uint32(n.index), Number: t.number, Lowest: l.book.low()}
 			if !interrupted {

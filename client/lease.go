@@ -327,11 +327,17 @@ func (l *workerSession) beats(ctx context.Context) {
 		case <-timer.C:
 		}
 		last = l.client.clock.now()
-		if err := p.beat(ctx); err != nil && ctx.Err() == nil {
+		err := p.beat(ctx)
+		if ctx.Err() != nil {
+			return
+		}
+		if err != nil {
 			failures++
 			l.logger.Debug("heartbeat failed", "err", err, "failures", failures)
+			l.worker.reachability.failed("cannot reach the cluster; retrying", heartbeatPatience, err)
 			continue
 		}
+		l.worker.reachability.reached()
 		failures = 0
 		// The news may be about a claim that is still on its way to us: ask again, until it is here or the usual heartbeat does.
 		if soon *= 2; len(p.ghosts) == 0 || soon >= l.heartbeat {

@@ -1,9 +1,9 @@
 package fairlane
 
 import (
-	"crypto/tls"
 	"errors"
 	"fmt"
+	"log/slog"
 	"strings"
 
 	"github.com/fairlane-scheduler/fairlane/internal/endpoint"
@@ -12,7 +12,7 @@ import (
 
 // findTLS returns the TLS settings in cfg or else in the environment, or nil if there are none.
 // With settings, it changes the addresses that have no scheme to https.
-func findTLS(cfg Config, addresses []string) (*tls.Config, error) {
+func findTLS(cfg Config, addresses []string, logger *slog.Logger) (*tlsfiles.Source, error) {
 	files, origin := tlsfiles.Files{CA: cfg.TLSCAFile, Cert: cfg.TLSCertFile, Key: cfg.TLSKeyFile}, "TLS"
 	if files.Given() && cfg.HTTPClient != nil {
 		return nil, errors.New("the TLS files do not apply to Config.HTTPClient: remove it, or configure TLS in its transport")
@@ -23,7 +23,7 @@ func findTLS(cfg Config, addresses []string) (*tls.Config, error) {
 	if !files.Given() {
 		return nil, nil
 	}
-	settings, err := files.Client()
+	source, err := files.Open(func(err error) { logger.Warn(tlsfiles.ReloadWarning, "err", err) })
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", origin, err)
 	}
@@ -32,7 +32,7 @@ func findTLS(cfg Config, addresses []string) (*tls.Config, error) {
 			addresses[i] = endpoint.URL(address, "https")
 		}
 	}
-	return settings, nil
+	return source, nil
 }
 
 func mayUseTLS(addresses []string) bool {

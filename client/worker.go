@@ -37,6 +37,8 @@ type Worker struct {
 	fallback RawHandler
 	declared []declared // that are not put yet; while the worker runs, its session has them
 	running  bool
+
+	reachability reachability
 }
 
 type workerConfig struct {
@@ -128,7 +130,9 @@ func NewWorker(c *Client, options ...WorkerOption) *Worker {
 	}
 	unnamed := cfg.logger
 	cfg.logger = unnamed.With("worker", cfg.name)
-	return &Worker{client: c, config: cfg, unnamed: unnamed, handlers: map[string]RawHandler{}}
+	w := &Worker{client: c, config: cfg, unnamed: unnamed, handlers: map[string]RawHandler{}}
+	w.reachability.worker = w
+	return w
 }
 
 // HandleFunc registers f as the untyped handler for a job kind. It panics if the kind already has a
@@ -180,6 +184,8 @@ func (w *Worker) handler(kind string) RawHandler {
 // Run claims and runs jobs until ctx is done, then shuts down gracefully and returns nil. It stops
 // claiming jobs, lets handlers finish within the grace period, and releases the remaining jobs
 // without counting an attempt. To shut down on SIGTERM, pass a context from signal.NotifyContext.
+//
+// While Run cannot reach the cluster, it keeps retrying and logs a warning every 30 seconds.
 //
 // If other sessions of the API key use up its slots or sessions, for example after a crash, Run
 // logs that and waits for them to end.

@@ -25,10 +25,14 @@ func (w *Worker) admit(ctx context.Context) (*fairlanev1.RegisterResponse, error
 	if err := checkEncodes("the worker's name, lanes, user or resources", req); err != nil {
 		return nil, err
 	}
+	failed := func(e *Error) {
+		w.reachability.failed("cannot register the worker with any node; retrying", registerPatience, e)
+	}
 	for told := false; ; {
-		k := &call{client: w.client, limit: attemptLimit, harmless: true, failed: w.unserved()}
+		k := &call{client: w.client, limit: attemptLimit, harmless: true, failed: failed}
 		res, err := do(ctx, k, (*node).Register, func(bool) *fairlanev1.RegisterRequest { return req })
 		if err == nil {
+			w.reachability.reached()
 			return res, w.checkEcho(ctx, res)
 		}
 		refusal, ok := errors.AsType[*Error](err)
@@ -43,6 +47,7 @@ func (w *Worker) admit(ctx context.Context) (*fairlanev1.RegisterResponse, error
 		if never != nil {
 			return nil, err
 		}
+		w.reachability.reached()
 		left := max(time.Duration(ms)*time.Millisecond, time.Second)
 		if !told {
 			told = true

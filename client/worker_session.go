@@ -83,23 +83,6 @@ func (w *Worker) run(ctx context.Context) error {
 	}
 }
 
-// unserved says that no node answers, once that has lasted for a moment and then from time to time: else a worker with a wrong address waits and nobody
-// knows why.
-func (w *Worker) unserved() func(*Error) {
-	began, next := w.client.clock.now(), unservedFirst
-	return func(e *Error) {
-		if waited := w.client.clock.now().since(began); waited >= next {
-			next = waited + unservedAgain
-			w.config.logger.Warn("cannot register the worker with any node; retrying", "endpoints", w.client.nodes.named(), "waited", waited.Round(time.Second), "err", e)
-		}
-	}
-}
-
-const (
-	unservedFirst = 2 * time.Second
-	unservedAgain = 30 * time.Second
-)
-
 // register makes a session.
 func (w *Worker) register(ctx context.Context) (*workerSession, error) {
 	ctx, cancel := w.client.bound(ctx)

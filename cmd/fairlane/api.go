@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -22,10 +23,10 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/fairlane-scheduler/fairlane/client"
-	"github.com/fairlane-scheduler/fairlane/cluster/certs"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/config"
 	"github.com/fairlane-scheduler/fairlane/internal/compat"
 	"github.com/fairlane-scheduler/fairlane/internal/endpoint"
+	"github.com/fairlane-scheduler/fairlane/internal/tlsfiles"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
 )
@@ -98,19 +99,29 @@ func (a *app) openHTTP() error {
 	if !a.tls.Given() {
 		return nil
 	}
-	settings, err := certs.Client(a.tls)
+	source, err := a.openTLS()
 	if err != nil {
 		return usageError(fmt.Errorf("TLS: %w", err))
 	}
-	a.httpClient = &http.Client{Transport: endpoint.Transport{RoundTripper: endpoint.WithSockets(&http.Transport{
+	a.httpClient = &http.Client{Transport: endpoint.Transport{RoundTripper: source.Transport(newTLSTransport)}}
+	return nil
+}
+
+// openTLS reads the TLS files, which are reloaded for as long as the command runs.
+func (a *app) openTLS() (*tlsfiles.Source, error) {
+	log := slog.New(slog.NewTextHandler(a.err, nil))
+	return tlsfiles.Files(a.tls).Open(func(err error) { log.Warn(tlsfiles.ReloadWarning, "err", err) })
+}
+
+func newTLSTransport(settings *tls.Config) tlsfiles.Transport {
+	return endpoint.WithSockets(&http.Transport{
 		DialContext:         new(endpoint.Dialer).DialContext,
 		TLSHandshakeTimeout: 5 * time.Second, TLSClientConfig: settings, MaxIdleConnsPerHost: 1024, IdleConnTimeout: 90 * time.Second,
 		DisableCompression: true,
 		// The stream of a worker needs HTTP/2, which a transport with settings of its own speaks only when told; the pings find a peer that is gone.
 		ForceAttemptHTTP2: true,
 		HTTP2:             &http.HTTP2Config{SendPingTimeout: 2 * time.Second, PingTimeout: 2 * time.Second, WriteByteTimeout: 5 * time.Second},
-	})}}
-	return nil
+	})
 }
 
 // call asks the endpoints in turn, round after round, until one gives an answer that is not "unavailable" or the time of

@@ -13,7 +13,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/fairlane-scheduler/fairlane/cluster/certs"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/bench"
 	serverpkg "github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/server"
 )
@@ -170,7 +169,7 @@ func (s *benchSelf) apply(cmd *cobra.Command, a *app, o *bench.Options) (err err
 		}
 		o.Keys = a.keys
 		if a.tls.Given() {
-			if o.TLS, err = certs.Client(a.tls); err != nil {
+			if o.TLS, err = a.openTLS(); err != nil {
 				return usageError(err)
 			}
 		}

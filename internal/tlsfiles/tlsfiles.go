@@ -27,16 +27,21 @@ func FromEnvironment() Files {
 func (f Files) Given() bool { return f != Files{} }
 
 // Client returns a client's settings. Without a CA it trusts the system's.
-func (f Files) Client() (*tls.Config, error) {
+func (f Files) Client() (*tls.Config, error) { return f.client(ReadPEM) }
+
+// reader returns the PEM text of a file.
+type reader func(path string) ([]byte, error)
+
+func (f Files) client(read reader) (*tls.Config, error) {
 	settings := &tls.Config{MinVersion: tls.VersionTLS12}
 	var err error
 	if f.CA != "" {
-		if settings.RootCAs, err = f.Authorities(); err != nil {
+		if settings.RootCAs, err = f.authorities(read); err != nil {
 			return nil, err
 		}
 	}
 	if f.Cert != "" || f.Key != "" {
-		cert, err := f.Certificate()
+		cert, err := f.certificate(read)
 		if err != nil {
 			return nil, err
 		}
@@ -46,8 +51,10 @@ func (f Files) Client() (*tls.Config, error) {
 }
 
 // Authorities reads the CA file.
-func (f Files) Authorities() (*x509.CertPool, error) {
-	text, err := ReadPEM(f.CA)
+func (f Files) Authorities() (*x509.CertPool, error) { return f.authorities(ReadPEM) }
+
+func (f Files) authorities(read reader) (*x509.CertPool, error) {
+	text, err := read(f.CA)
 	if err != nil {
 		return nil, fmt.Errorf("certificate authority (CA): %w", err)
 	}
@@ -61,17 +68,19 @@ func (f Files) Authorities() (*x509.CertPool, error) {
 var errHalf = errors.New("--tls-cert and --tls-key must be set together (FAIRLANE_TLS_CERT and FAIRLANE_TLS_KEY)")
 
 // Certificate reads the certificate and its key. Key may be empty if the certificate's file contains the key.
-func (f Files) Certificate() (tls.Certificate, error) {
+func (f Files) Certificate() (tls.Certificate, error) { return f.certificate(ReadPEM) }
+
+func (f Files) certificate(read reader) (tls.Certificate, error) {
 	if f.Cert == "" {
 		return tls.Certificate{}, errHalf
 	}
-	chain, err := ReadPEM(f.Cert)
+	chain, err := read(f.Cert)
 	if err != nil {
 		return tls.Certificate{}, fmt.Errorf("certificate: %w", err)
 	}
 	key := chain
 	if f.Key != "" {
-		if key, err = ReadPEM(f.Key); err != nil {
+		if key, err = read(f.Key); err != nil {
 			return tls.Certificate{}, fmt.Errorf("key: %w", err)
 		}
 	} else if !bytes.Contains(chain, []byte("PRIVATE KEY-----")) {

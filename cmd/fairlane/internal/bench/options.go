@@ -1,7 +1,6 @@
 package bench
 
 import (
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -9,6 +8,7 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	"github.com/fairlane-scheduler/fairlane/internal/apikey"
+	"github.com/fairlane-scheduler/fairlane/internal/tlsfiles"
 )
 
 // Mode says what a run measures.
@@ -65,7 +65,7 @@ type Options struct {
 
 	// Endpoints are base URLs of a running cluster, and TLS how its certificates are checked; nil: without TLS. Not with Self.
 	Endpoints []string
-	TLS       *tls.Config
+	TLS       *tlsfiles.Source
 	// Keys to show; nil: none.
 	Keys *apikey.Source
 	// Self starts a cluster for the run; nil: measure that of the endpoints.

@@ -3,7 +3,6 @@ package bench
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"sync"
 	"time"
 
@@ -14,9 +13,7 @@ import (
 func (r *run) sdkClient() (*fairlane.Client, error) {
 	settings := fairlane.Config{Endpoints: r.target.endpoints, Name: "bench", APIKey: r.target.keys.Key()}
 	if r.target.tls != nil {
-		t := newTransport(r.target.tls)
-		t.Protocols.SetHTTP1(true)
-		settings.HTTPClient = &http.Client{Transport: t}
+		settings.HTTPClient = unaryHTTP(r.target.tls)
 	}
 	return fairlane.Open(settings)
 }

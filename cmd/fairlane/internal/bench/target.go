@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/fairlane-scheduler/fairlane/internal/apikey"
+	"github.com/fairlane-scheduler/fairlane/internal/tlsfiles"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
 )
@@ -34,7 +35,7 @@ type node struct {
 type target struct {
 	http      *http.Client
 	keys      *apikey.Source
-	tls       *tls.Config // nil: without
+	tls       *tlsfiles.Source // nil: without
 	endpoints []string
 	patience  time.Duration
 	note      func(format string, args ...any)
@@ -58,20 +59,26 @@ func newTransport(settings *tls.Config) *http.Transport {
 }
 
 // unaryHTTP is HTTP/1.1: the fastest for calls of one request and one answer.
-func unaryHTTP(settings *tls.Config) *http.Client {
-	t := newTransport(settings)
-	t.Protocols.SetHTTP1(true)
-	if settings == nil {
-		return &http.Client{Transport: &plainTransport{rest: t}}
+func unaryHTTP(source *tlsfiles.Source) *http.Client {
+	build := func(settings *tls.Config) *http.Transport {
+		t := newTransport(settings)
+		t.Protocols.SetHTTP1(true)
+		return t
 	}
-	return &http.Client{Transport: t}
+	if source == nil {
+		return &http.Client{Transport: &plainTransport{rest: build(nil)}}
+	}
+	return &http.Client{Transport: source.Transport(func(settings *tls.Config) tlsfiles.Transport { return build(settings) })}
 }
 
 // connection gives a client for one stream: HTTP/2, with TLS or without.
 func (t *target) connection() *http.Client {
-	transport := newTransport(t.tls)
-	transport.Protocols.SetHTTP2(true)
-	transport.Protocols.SetUnencryptedHTTP2(true)
+	transport := t.tls.Transport(func(settings *tls.Config) tlsfiles.Transport {
+		one := newTransport(settings)
+		one.Protocols.SetHTTP2(true)
+		one.Protocols.SetUnencryptedHTTP2(true)
+		return one
+	})
 	return t.keys.Client(&http.Client{Transport: transport})
 }
 
