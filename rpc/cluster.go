@@ -41,7 +41,7 @@ func (s *server) status(ctx context.Context, _ *v1.StatusRequest) (*v1.StatusRes
 	}
 	if s.certs != nil {
 		info := s.certs.Info()
-		out.Certificate = &v1.Certificate{Subject: info.Subject, Roles: info.Roles, NotAfterMs: info.NotAfter.UnixMilli()}
+		out.Certificate = &v1.Certificate{Subject: info.Subject, Roles: info.Roles, NotAfterMs: info.NotAfter.UnixMilli(), ExpiringCa: info.ExpiringCA}
 	}
 	for _, member := range status.Members {
 		out.Members = append(out.Members, memberAnswer(member))

@@ -49,9 +49,13 @@ const scheme = "fairlane"
 
 // Info of a certificate.
 type Info struct {
-	Subject  string
-	Roles    []string
+	Subject string
+	Roles   []string
+	// NotAfter is the earliest expiry in the chain that verifies the certificate.
 	NotAfter time.Time
+	// ExpiringCA names the intermediate or root CA that expires then. It is empty if the
+	// certificate itself does.
+	ExpiringCA string
 }
 
 // pair is what one reading of the files gave.
@@ -81,7 +85,7 @@ func (b *Bundle) Reload() error {
 		return err
 	}
 	leaf := read.cert.Leaf
-	read.info = Info{Subject: leaf.Subject.CommonName, Roles: rolesIn(leaf, b.cluster), NotAfter: leaf.NotAfter}
+	read.info = Info{Subject: leaf.Subject.CommonName, Roles: rolesIn(leaf, b.cluster)}
 	if !slices.Contains(read.info.Roles, RoleNode) {
 		todo := "Issue one with fairlane tls add"
 		for _, u := range leaf.URIs {
@@ -103,12 +107,13 @@ func (b *Bundle) Reload() error {
 const day = "2006-01-02 15:04 MST"
 
 // check that the nodes of a cluster would take this certificate from each other. Each is server and client.
+// It also records when they stop taking it.
 func (p *pair) check(cluster string) error {
 	for _, use := range []struct {
 		use  x509.ExtKeyUsage
 		name string
 	}{{x509.ExtKeyUsageServerAuth, "serverAuth"}, {x509.ExtKeyUsageClientAuth, "clientAuth"}} {
-		err := verify(p.cert.Leaf, p.others(), p.authorities, use.use)
+		chains, err := verify(p.cert.Leaf, p.others(), p.authorities, use.use)
 		var invalid x509.CertificateInvalidError
 		if err == nil || !errors.As(err, &invalid) {
 			if err != nil {
@@ -119,6 +124,9 @@ func (p *pair) check(cluster string) error {
 		}
 		if err != nil {
 			return err
+		}
+		if expiry := tlsfiles.ChainExpiry(chains); p.info.NotAfter.IsZero() || expiry.At.Before(p.info.NotAfter) {
+			p.info.NotAfter, p.info.ExpiringCA = expiry.At, expiry.CA
 		}
 	}
 	return p.meetItself(cluster)
@@ -133,16 +141,17 @@ func (e *TimeError) Unwrap() error { return e.Err }
 
 // explain why a certificate in the chain of leaf is not valid.
 func explain(invalid x509.CertificateInvalidError, leaf *x509.Certificate, use string, err error) error {
-	whose, now := "it", time.Now()
+	whose, remedy, now := "it", "Issue a new one with fairlane tls", time.Now()
 	if invalid.Cert != nil && !invalid.Cert.Equal(leaf) {
 		whose = fmt.Sprintf("the certificate of its CA %q", invalid.Cert.Subject.CommonName)
+		remedy = "Renew or replace that CA: see docs/howto/own-ca.md"
 	}
 	switch {
 	case invalid.Reason == x509.Expired && invalid.Cert != nil && now.Before(invalid.Cert.NotBefore):
 		return &TimeError{fmt.Errorf("%s is not valid until %s, and the current time is %s: check this machine's clock",
 			whose, invalid.Cert.NotBefore.UTC().Format(day), now.UTC().Format(day))}
 	case invalid.Reason == x509.Expired && invalid.Cert != nil:
-		return &TimeError{fmt.Errorf("%s expired on %s. Issue a new one with fairlane tls", whose, invalid.Cert.NotAfter.UTC().Format(day))}
+		return &TimeError{fmt.Errorf("%s expired on %s. %s", whose, invalid.Cert.NotAfter.UTC().Format(day), remedy)}
 	case invalid.Reason == x509.IncompatibleUsage:
 		return fmt.Errorf("%s is not valid for %s. Nodes connect to each other, so they need both extended key usages, serverAuth and clientAuth. fairlane tls add issues such a certificate",
 			whose, use)
@@ -212,7 +221,7 @@ func (b *Bundle) ClusterClient() *tls.Config {
 			if len(state.PeerCertificates) == 0 {
 				return errors.New("the other node presented no certificate")
 			}
-			err := verify(state.PeerCertificates[0], state.PeerCertificates[1:], b.now.Load().authorities, x509.ExtKeyUsageServerAuth)
+			_, err := verify(state.PeerCertificates[0], state.PeerCertificates[1:], b.now.Load().authorities, x509.ExtKeyUsageServerAuth)
 			if err != nil {
 				return err
 			}
@@ -261,13 +270,12 @@ func RolesOf(state *tls.ConnectionState, cluster string) []string {
 // Client settings of a caller: the authorities to trust and, if given, the certificate to show.
 func Client(files Files) (*tls.Config, error) { return tlsfiles.Files(files).Client() }
 
-func verify(leaf *x509.Certificate, others []*x509.Certificate, authorities *x509.CertPool, use x509.ExtKeyUsage) error {
+func verify(leaf *x509.Certificate, others []*x509.Certificate, authorities *x509.CertPool, use x509.ExtKeyUsage) ([][]*x509.Certificate, error) {
 	between := x509.NewCertPool()
 	for _, one := range others {
 		between.AddCert(one)
 	}
-	_, err := leaf.Verify(x509.VerifyOptions{Roots: authorities, Intermediates: between, KeyUsages: []x509.ExtKeyUsage{use}})
-	return err
+	return leaf.Verify(x509.VerifyOptions{Roots: authorities, Intermediates: between, KeyUsages: []x509.ExtKeyUsage{use}})
 }
 
 func roleURI(cluster, role string) string { return scheme + "://" + cluster + "/" + role }

@@ -98,7 +98,7 @@ from both thresholds.
 
 The check is also critical if there is no leader or a node's certificate has expired. It also warns
 if a node is unreachable, not ready or not eligible to lead, or if its certificate expires within
---cert-days.
+--cert-days. A certificate expires as soon as any certificate authority (CA) in its chain does.
 
 It reports the alerts disk_low and state_full at their own level. Alerts about jobs, queues and
 workers are mentioned but do not change the exit status, so that one user's failing jobs cannot hold
@@ -106,7 +106,7 @@ up a rolling upgrade that waits for this check. To monitor those, use fairlane c
 	}
 	f.add(cmd, "0", "-1", "at most this many more voters can fail without losing the quorum")
 	f.addIgnore(cmd)
-	days := cmd.Flags().Int("cert-days", 14, "warn if a node's certificate expires within this many days")
+	days := cmd.Flags().Int("cert-days", 14, "warn if a node's certificate or a CA in its chain expires within this many days")
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		return f.run(cmd, a, "cluster", check.Count, func(ctx context.Context, l check.Limits) (check.Result, error) {
 			s, nodes, err := clusterStatus(cmd, a, false)

@@ -202,13 +202,17 @@ func certificateLeft(c *fairlanev1.Certificate, now time.Time) string {
 	if c == nil {
 		return ""
 	}
+	whose := ""
+	if c.GetExpiringCa() != "" {
+		whose = " (CA)"
+	}
 	switch left := time.UnixMilli(c.GetNotAfterMs()).Sub(now); {
 	case left <= 0:
-		return "expired"
+		return "expired" + whose
 	case left < 48*time.Hour:
-		return left.Round(time.Minute).String()
+		return left.Round(time.Minute).String() + whose
 	default:
-		return fmt.Sprintf("%dd", int(left.Hours()/24))
+		return fmt.Sprintf("%dd%s", int(left.Hours()/24), whose)
 	}
 }
 

@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"crypto/x509"
 	"fmt"
 	"io"
 	"path/filepath"
@@ -11,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/fairlane-scheduler/fairlane/cluster/certs"
+	"github.com/fairlane-scheduler/fairlane/internal/tlsfiles"
 )
 
 // authorityYears is how long the authority that tls init makes is valid.
@@ -57,7 +59,7 @@ Do not store ca.key on a node: anyone who has it can issue certificates for this
 				return err
 			}
 			for _, p := range parties {
-				if err := issue(a, authority, dir, cluster, p, days); err != nil {
+				if err := issue(a, authority, dir, dir, cluster, p, days); err != nil {
 					return err
 				}
 			}
@@ -106,7 +108,7 @@ a different --name, then copy the new files over the ones in use.`,
 				name = role
 			}
 			party := certs.Party{Name: fileName(name), Role: role, Hosts: hosts, Overwrite: overwrite}
-			return issue(a, authority, cmp.Or(out, dir), cluster, party, days)
+			return issue(a, authority, dir, cmp.Or(out, dir), cluster, party, days)
 		},
 	}
 	flags := cmd.Flags()
@@ -125,14 +127,20 @@ a different --name, then copy the new files over the ones in use.`,
 func newTLSShowCmd(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use: "show FILE", Short: "Show a certificate's subject, roles, hosts and expiry", Args: cobra.ExactArgs(1),
+		Long: `Show the first certificate in FILE. It stops working when any certificate authority (CA) in its chain
+expires, so the expiry also covers the intermediate CAs in FILE, and the CA that verifies it in
+--tls-ca or, without that flag, in the ca.pem next to FILE.`,
 		RunE: func(_ *cobra.Command, args []string) error {
-			cert, err := certs.Read(args[0])
+			chain, err := tlsfiles.ReadCertificates(args[0])
 			if err != nil {
 				return err
 			}
+			cert := chain[0]
+			expiry, caFile := expiryOf(chain, cmp.Or(a.tls.CA, filepath.Join(filepath.Dir(args[0]), "ca.pem")))
 			shown := shownCertificate{
 				Subject: cert.Subject.CommonName, Issuer: cert.Issuer.CommonName, Authority: cert.IsCA, Hosts: cert.DNSNames,
-				NotBefore: cert.NotBefore.UTC(), NotAfter: cert.NotAfter.UTC(), Expired: time.Now().After(cert.NotAfter),
+				NotBefore: cert.NotBefore.UTC(), NotAfter: cert.NotAfter.UTC(), Expired: time.Now().After(expiry.At),
+				ChainNotAfter: expiry.At.UTC(), ExpiringCA: expiry.CA, CAFile: caFile,
 			}
 			for _, ip := range cert.IPAddresses {
 				shown.Hosts = append(shown.Hosts, ip.String())
@@ -145,6 +153,21 @@ func newTLSShowCmd(a *app) *cobra.Command {
 	}
 }
 
+// expiryOf returns the expiry of a certificate's chain, and caFile if a CA in it is part of that chain.
+func expiryOf(chain []*x509.Certificate, caFile string) (tlsfiles.Expiry, string) {
+	if roots, err := tlsfiles.ReadCertificates(caFile); err == nil {
+		if expiry, ok := tlsfiles.FindExpiry(chain, roots); ok {
+			return expiry, caFile
+		}
+	}
+	for last := len(chain) - 1; last > 0; last-- {
+		if expiry, ok := tlsfiles.FindExpiry(chain, chain[last:last+1]); ok {
+			return expiry, ""
+		}
+	}
+	return tlsfiles.Expiry{At: chain[0].NotAfter}, ""
+}
+
 type shownCertificate struct {
 	Subject   string    `json:"subject"`
 	Issuer    string    `json:"issuer"`
@@ -153,7 +176,11 @@ type shownCertificate struct {
 	Hosts     []string  `json:"hosts"`
 	NotBefore time.Time `json:"not_before"`
 	NotAfter  time.Time `json:"not_after"`
-	Expired   bool      `json:"expired"`
+	Expired   bool      `json:"expired"` // by ChainNotAfter
+
+	ChainNotAfter time.Time `json:"chain_not_after"`
+	ExpiringCA    string    `json:"expiring_ca"`
+	CAFile        string    `json:"ca_file"`
 }
 
 func (c shownCertificate) table(w io.Writer) {
@@ -163,19 +190,38 @@ func (c shownCertificate) table(w io.Writer) {
 	row(w, "roles", strings.Join(c.Roles, " "))
 	row(w, "hosts", strings.Join(c.Hosts, " "))
 	row(w, "not before", c.NotBefore.Format(time.RFC3339))
-	left := fmt.Sprintf("%d days left", int(time.Until(c.NotAfter)/day))
+	left := fmt.Sprintf("%d days left", int(time.Until(c.ChainNotAfter)/day))
 	if c.Expired {
 		left = "expired"
 	}
-	row(w, "not after", c.NotAfter.Format(time.RFC3339)+" ("+left+")")
+	if c.ExpiringCA == "" {
+		row(w, "not after", c.NotAfter.Format(time.RFC3339)+" ("+left+")")
+	} else {
+		row(w, "not after", c.NotAfter.Format(time.RFC3339))
+		row(w, "chain expires", fmt.Sprintf("%s (%s), with the CA %q", c.ChainNotAfter.Format(time.RFC3339), left, c.ExpiringCA))
+	}
+	if c.CAFile != "" || !c.Authority {
+		row(w, "CA file", cmp.Or(c.CAFile, "none that verifies it; pass --tls-ca to include the CA's expiry"))
+	}
 }
 
-func issue(a *app, authority *certs.Authority, dir, cluster string, p certs.Party, days int) error {
+// issue writes a certificate to dir. caDir is the directory of the authority.
+func issue(a *app, authority *certs.Authority, caDir, dir, cluster string, p certs.Party, days int) error {
 	p.For = time.Duration(days) * day
 	if err := authority.Issue(dir, cluster, p); err != nil {
 		return err
 	}
-	_, err := fmt.Fprintf(a.out, "%s: %s certificate for cluster %s, valid for %d days\n", filepath.Join(dir, p.Name+".pem"), p.Role, cluster, days)
+	path := filepath.Join(dir, p.Name+".pem")
+	chain, err := tlsfiles.ReadCertificates(path)
+	if err != nil {
+		return err
+	}
+	valid := fmt.Sprintf("valid for %d days", days)
+	// The margin is for tls init, whose CA can be a moment older than certificates of the same lifetime.
+	if expiry, _ := expiryOf(chain, filepath.Join(caDir, "ca.pem")); chain[0].NotAfter.Sub(expiry.At) > time.Hour {
+		valid = fmt.Sprintf("valid only until %s, when its CA expires: renew or replace the CA (docs/howto/own-ca.md)", expiry.At.UTC().Format(time.RFC3339))
+	}
+	_, err = fmt.Fprintf(a.out, "%s: %s certificate for cluster %s, %s\n", path, p.Role, cluster, valid)
 	return err
 }
 

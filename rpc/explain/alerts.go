@@ -187,13 +187,28 @@ func nodeAlerts(s *Situation, node *v1.NodeReport) (list []*v1.Alert) {
 	if why := status.GetNotReady(); why != "" && s.LeaderID != "" && s.reportsLeader() {
 		list = append(list, &v1.Alert{Level: warning, Kind: "node_unhealthy", NodeId: id, Title: name + " is not ready.", Detail: upperFirst(why) + "."})
 	}
-	if ends := status.GetCertificate().GetNotAfterMs(); endLevel(ends, s.ClockMs) != 0 {
-		list = append(list, &v1.Alert{
-			Level: endLevel(ends, s.ClockMs), Kind: "certificate_ends", NodeId: id, SinceMs: ends,
-			Title: fmt.Sprintf("The certificate of %s expires in %s.", lowerFirst(name), roughSpan(ends-s.ClockMs)), Detail: "Renew it with fairlane tls add. The other nodes reject an expired certificate.",
-		})
+	if c := status.GetCertificate(); endLevel(c.GetNotAfterMs(), s.ClockMs) != 0 {
+		list = append(list, certificateAlert(c, id, lowerFirst(name), s.ClockMs))
 	}
 	return list
+}
+
+// certificateAlert names the certificate in a node's chain that expires first.
+func certificateAlert(c *v1.Certificate, id, node string, clockMs int64) *v1.Alert {
+	ends := c.GetNotAfterMs()
+	when := "has expired"
+	if ends > clockMs {
+		when = "expires in " + roughSpan(ends-clockMs)
+	}
+	alert := &v1.Alert{
+		Level: endLevel(ends, clockMs), Kind: "certificate_ends", NodeId: id, SinceMs: ends,
+		Title: fmt.Sprintf("The certificate of %s %s.", node, when), Detail: "Renew it with fairlane tls add. The other nodes reject an expired certificate.",
+	}
+	if ca := c.GetExpiringCa(); ca != "" {
+		alert.Title = fmt.Sprintf("The certificate authority (CA) %q of %s %s.", ca, node, when)
+		alert.Detail = "Renew or replace the CA: see docs/howto/own-ca.md. Nodes and clients reject every certificate from an expired CA, so renewing only the node's certificate does not help."
+	}
+	return alert
 }
 
 // queueAlert says what keeps the oldest job of a queue from starting, if that does not end by itself, or takes long.

@@ -78,7 +78,7 @@ func describeMetrics(node *cluster.Node, bundle *certs.Bundle, workStreams *atom
 		certs:        bundle,
 		workStreams:  workStreams,
 		streams:      describe("work_streams", "Worker streams open on this node, including those forwarded to the leader."),
-		certExpiry:   describe("certificate_expiry_seconds", "Expiry time of this node's certificate in Unix seconds. Only with TLS."),
+		certExpiry:   describe("certificate_expiry_seconds", "Earliest expiry time of this node's certificate and the CAs in its chain, in Unix seconds. Only with TLS."),
 		isLeader:     describe("raft_is_leader", "1 if this node is the leader and accepts writes, otherwise 0."),
 		appliedIndex: describe("fsm_applied_index", "Index of the last log entry that this node has applied."),
 		commitIndex:  describe("raft_commit_index", "Index of the last log entry that this node knows to be committed."),

@@ -64,11 +64,15 @@ func (r *Result) certificate(id string, c *fairlanev1.Certificate, days int, now
 		return
 	}
 	left := time.UnixMilli(c.GetNotAfterMs()).Sub(now)
+	what, remedy := "the certificate of node "+id, ""
+	if ca := c.GetExpiringCa(); ca != "" {
+		what, remedy = fmt.Sprintf("the certificate authority (CA) %q of node %s", ca, id), ": renew or replace the CA (docs/howto/own-ca.md)"
+	}
 	switch {
 	case left <= 0:
-		r.raise(Critical, fmt.Sprintf("the certificate of node %s expired %v ago", id, (-left).Round(time.Minute)))
+		r.raise(Critical, fmt.Sprintf("%s expired %v ago%s", what, (-left).Round(time.Minute), remedy))
 	case left < time.Duration(days)*24*time.Hour:
-		r.raise(Warning, fmt.Sprintf("the certificate of node %s expires in %v", id, left.Round(time.Minute)))
+		r.raise(Warning, fmt.Sprintf("%s expires in %v%s", what, left.Round(time.Minute), remedy))
 	}
 }
 
