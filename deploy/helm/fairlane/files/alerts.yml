@@ -33,8 +33,8 @@ groups:
         expr: max by (namespace, job, queue, severity) (fairlane_alerts{kind="certificate_ends"})
         for: 5m
         annotations:
-          summary: A node's certificate expires soon.
-          runbook_url: https://github.com/fairlane-scheduler/fairlane/blob/main/docs/operations.md#renew-a-certificate
+          summary: A node's certificate, or a certificate authority (CA) in its chain, expires soon.
+          runbook_url: https://github.com/fairlane-scheduler/fairlane/blob/main/docs/howto/own-ca.md#renew-certificates-or-replace-the-ca
       - alert: FairlaneAPIKeyExpiring
         expr: max by (namespace, job, queue, severity) (fairlane_alerts{kind="key_ends"})
         for: 5m
