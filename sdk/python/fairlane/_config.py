@@ -17,7 +17,7 @@ from ._middleware import Middleware, checked_middleware
 from ._payloads import Payloads
 from ._settings import variable
 from ._store import Store
-from ._tls import tls_from_environment
+from ._tls import TLS, fixed, tls_from_environment
 
 
 @dataclass(frozen=True)
@@ -25,7 +25,7 @@ class Config:
     """Settings of one client."""
 
     addresses: tuple[Address, ...]
-    tls: ssl.SSLContext | None
+    tls: TLS | None
     key: Key
     name: str
     payloads: Payloads
@@ -49,7 +49,7 @@ def settings(
     middleware: Iterable[Middleware] = (),
 ) -> Config:
     """Read the settings; nothing is connected yet."""
-    tls = tls or tls_from_environment()
+    secure = fixed(tls) if tls else tls_from_environment()
     texts = list(endpoints) or [variable("FAIRLANE_ENDPOINTS") or variable("FAIRLANE_ENDPOINT") or "127.0.0.1:7171"]
     for text in texts:
         if not isinstance(text, str):
@@ -57,9 +57,9 @@ def settings(
                 f"endpoint {text!r} is not a string; pass each one separately: Client('10.0.0.11:7171', '10.0.0.12:7171')"
             )
     texts, in_address = take_from(texts)
-    addresses = parse_list(texts, tls is not None)
+    addresses = parse_list(texts, secure is not None)
     if not addresses:
         raise InvalidArgument("no endpoint given: specify at least one, for example 127.0.0.1:7171")
     shown = Key(key, in_address)
     shown.warn(addresses)
-    return Config(tuple(addresses), tls, shown, process_name(), Payloads(codec, store), checked_middleware(middleware))
+    return Config(tuple(addresses), secure, shown, process_name(), Payloads(codec, store), checked_middleware(middleware))

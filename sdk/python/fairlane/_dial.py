@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import socket
-import ssl
 import tempfile
 from collections.abc import Callable
 from typing import Any
@@ -13,6 +12,7 @@ from ._address import Address
 from ._errors import Broken
 from ._http import IO, Connection, Wire, clock, explain
 from ._proxy import Route
+from ._tls import TLS
 
 MIN_CONNECT = 0.25  # seconds that one of many addresses gets
 MAX_FAILURES = 256  # addresses whose failure is remembered
@@ -24,7 +24,7 @@ Attach = Callable[[Wire], None]
 class Dialer:
     """Connects to one endpoint, and remembers which addresses of its name failed. Safe for threads."""
 
-    def __init__(self, address: Address, route: Route, tls: ssl.SSLContext | None) -> None:
+    def __init__(self, address: Address, route: Route, tls: TLS | None) -> None:
         self._address = address
         self._route = route
         self._tls = tls
@@ -92,7 +92,7 @@ class Dialer:
                 wire.limit(deadline)
                 if self._route.tunnel:
                     await self._tunnel(wire)
-                await wire.start_tls(self._tls)
+                await wire.start_tls(self._tls())
         except BaseException:
             wire.close()
             raise

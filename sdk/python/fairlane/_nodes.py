@@ -15,6 +15,7 @@ from ._errors import Broken
 from ._failover import Failover
 from ._http import IO, Connection, clock
 from ._proxy import route
+from ._tls import TLS, fixed
 
 CONNECT = 3.0  # seconds for a connection
 IDLE = 50.0  # seconds after which an idle connection is not used again; many proxies close it after 60
@@ -24,7 +25,7 @@ FRESH = 0.02  # seconds for which an idle connection is used without system call
 class Node:
     """One endpoint and the idle connections to it. Safe for threads."""
 
-    def __init__(self, address: Address, tls: ssl.SSLContext | None) -> None:
+    def __init__(self, address: Address, tls: TLS | None) -> None:
         way = route(address)
         self.dialer = Dialer(address, way, tls if address.tls else None)
         self._idle: list[Connection] = []
@@ -81,7 +82,7 @@ class Nodes:
     def __init__(self, config: Config) -> None:
         tls = config.tls
         if any(address.tls for address in config.addresses) and not tls:
-            tls = ssl.create_default_context()
+            tls = fixed(ssl.create_default_context())
         self.at = {address: Node(address, tls) for address in config.addresses}
         self.reached = False  # a node answered once
         self.current = 0  # the node that is asked next

@@ -7,8 +7,9 @@ from collections.abc import Mapping
 
 from ._core import Call, Core, Message, logger, new_nonce
 from ._errors import FairlaneError, InvalidArgument, is_unknown_field
-from ._http import clock, run
+from ._http import run
 from ._options import amounts
+from ._reachability import REGISTER_PATIENCE, Reachability
 
 RETRY = 2.0  # seconds between attempts while another session uses the API key's slots
 NAME = 128  # bytes in a worker's name
@@ -25,12 +26,13 @@ def capacity(memory: object, resources: Mapping[str, int] | None, warm: object) 
     return {name: value for name, value in {**fields, "warm": warm if warm > 1 else 0}.items() if value}
 
 
-def register(core: Core, message: Message, *, default_name: bool) -> tuple[str, Message]:
+def register(core: Core, message: Message, reachability: Reachability, *, default_name: bool) -> tuple[str, Message]:
     """Open a worker session, and return the name that was registered and the response."""
     name, waiting = message["name"], False
     while True:
         try:
-            answer = _send(core, {**message, "name": name})
+            answer = _send(core, {**message, "name": name}, reachability)
+            reachability.reached()
             break
         except FairlaneError as error:
             prefix = error.metadata.get("prefix", "")
@@ -38,6 +40,7 @@ def register(core: Core, message: Message, *, default_name: bool) -> tuple[str, 
                 # The end of a default name is what makes it unique.
                 name = prefix + message["name"].encode()[len(prefix) - NAME :].decode(errors="ignore")
             elif "expires_in_ms" in error.metadata:
+                reachability.reached()
                 if not waiting:
                     seconds = math.ceil(int(error.metadata["expires_in_ms"]) / 1000)
                     logger.warning(
@@ -70,18 +73,9 @@ def _too_old() -> FairlaneError:
     )
 
 
-def _send(core: Core, message: Message) -> Message:
+def _send(core: Core, message: Message, reachability: Reachability) -> Message:
     """Send Register until a node responds. The nonce is new, because an old one would return a session that has ended."""
     whole = {**message, "nonce": new_nonce()}
     call = Call(harmless=True)
-    began, told = clock(), 0.0
-
-    def failed(error: Exception) -> None:
-        nonlocal told
-        now = clock()
-        if now - began >= 2 and now - told >= 30:
-            told = now
-            logger.warning("cannot register the worker with any node; retrying: %s", core.unreachable(error))
-
-    call.failed = failed
+    call.failed = lambda error: reachability.failed("cannot register the worker with any node", REGISTER_PATIENCE, core.unreachable(error))
     return run(core.call("WorkerService/Register", lambda _: whole, call=call))

@@ -20,6 +20,7 @@ from ._key import is_key_refusal
 from ._lane import Lane
 from ._lease import Claims, State
 from ._output import Sender
+from ._reachability import HEARTBEAT_PATIENCE, Reachability, prober
 from ._run import Cancelled, ClaimLost, Draining
 
 if TYPE_CHECKING:
@@ -33,9 +34,10 @@ GOODBYE = 5.0  # seconds for each of the last calls: a cluster that does not ans
 class Session:
     """A session of a worker, until the cluster or the worker ends it."""
 
-    def __init__(self, worker: Worker, core: Core, answer: Message) -> None:
+    def __init__(self, worker: Worker, core: Core, answer: Message, reachability: Reachability) -> None:
         self.worker = worker
         self.core = core
+        self._reachability = reachability
         self.id: str = answer["session"]
         self.heartbeat = int(answer.get("heartbeatMs", 20_000)) / 1000
         # A server that hangs must not cost the leases: then another node is asked.
@@ -212,12 +214,14 @@ class Session:
             try:
                 self._beat()
             except FairlaneError as error:
-                if self.ends_with(error):
+                if self.ends_with(error) or self.scope.ended:
                     return
                 failures += 1
                 self.unanswered = True
                 logger.debug("heartbeat %d failed: %s", failures, error)
+                self._reachability.failed("cannot reach the cluster", HEARTBEAT_PATIENCE, error)
                 continue
+            self._reachability.reached()
             failures, self.unanswered = 0, False
             # The news may be about a claim that is still on its way to us: ask again, until it is here.
             soon = soon * 2 if self._ghosts and soon * 2 < self.heartbeat else 0.0
@@ -267,6 +271,7 @@ class Session:
         ticket = run(self.core.begin(self.book, scope, brings_claim=claims))
         try:
             if call.waits:
+                call.failed = prober(self._poke)
                 ticket.settle = call.settle
                 if ticket.asked_to_settle:
                     call.settle()

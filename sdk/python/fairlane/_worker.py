@@ -25,6 +25,7 @@ from ._lifespan import Lifespan
 from ._middleware import Middleware, checked_middleware
 from ._options_gen import Duration
 from ._processes import GOODBYE, PROCESS, Pool, pickled
+from ._reachability import Reachability
 from ._register import capacity, register
 from ._run import WorkerEvent
 from ._runner import Runner
@@ -137,6 +138,7 @@ class Worker:
         self._observed = observe is not None
         attempts = Attempts(self._stop_within, killable=processes)
         self._runner = Runner(self._tasks, rest, self._middleware, client._config.payloads, observe, attempts)
+        self._reachability = Reachability()
         self._former: list[Session] = []  # ended sessions whose handlers are still running
         self._thread: threading.Thread | None = None
         self._changed = threading.Condition()
@@ -313,8 +315,8 @@ class Worker:
             if self._stopping or self._error:
                 return False
             self._registered = False
-        name, answer = register(core, self._registration, default_name=self._default_name)
-        session, pool = Session(self, core, answer), self._runner.pool
+        name, answer = register(core, self._registration, self._reachability, default_name=self._default_name)
+        session, pool = Session(self, core, answer, self._reachability), self._runner.pool
         session.begin()
         try:
             if pool and not self._session:

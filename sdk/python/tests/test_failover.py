@@ -141,7 +141,7 @@ class FailoverTest(unittest.TestCase):
                 wire.on_slow = wire.abort
 
             with self.assertRaises(Broken) as caught:
-                await Dialer(address, route(address), ssl.create_default_context()).open(io(), clock() + TIMEOUT, attach)
+                await Dialer(address, route(address), ssl.create_default_context).open(io(), clock() + TIMEOUT, attach)
             self.assertNotIn("in time", str(caught.exception))
 
         with socket.create_server(("127.0.0.1", 0)) as frozen:

@@ -122,6 +122,27 @@ class TLSTest(unittest.TestCase):
                 with self.assertRaisesRegex(FairlaneError, "untrusted certificate"):
                     asyncio.run(AsyncClient(endpoint).queues())
 
+    def test_new_connections_use_the_current_files(self) -> None:
+        other, path = self.folder / "other", self.folder / "changing.pem"
+        subprocess.run([binary(), "tls", "init", f"--dir={other}", "--node=other"], check=True, capture_output=True)
+        right, wrong = (self.folder / "ca.pem").read_text(), (other / "ca.pem").read_text()
+        for asynchronous in (False, True):
+            path.write_text(right)
+            with environment(**{**self.files, "FAIRLANE_TLS_CA": str(path)}):
+                client, aio = Client(self.endpoint), AsyncClient(self.endpoint)
+            call = (lambda aio=aio: asyncio.run(aio.queues())) if asynchronous else client.queues
+            path.write_text(wrong)
+            with self.assertRaisesRegex(FairlaneError, "untrusted certificate"):
+                call()
+            path.write_text(right + wrong[:100])
+            with self.assertLogs("fairlane") as logs, self.assertRaisesRegex(FairlaneError, "untrusted certificate"):
+                call()
+            self.assertEqual(["is incomplete" in line for line in logs.output], [True])
+            path.write_text(right)
+            call()
+            client.close()
+            asyncio.run(aio.close())
+
     def test_a_socket_with_a_long_path(self):
         with environment():
             self.round_trip(f"unix:{self.data}/admin.sock")
