@@ -159,7 +159,7 @@ export class Client implements AsyncDisposable {
     checkNames(options?.fake ? { ...options, fake: undefined } : options, optionNames);
     this.options = options = defined(options);
     const linkOptions = { ...options, ignoreEnvironment: options.fake !== undefined };
-    this.link = new Link(linkOptions);
+    this.link = new Link(linkOptions, (message) => this.log("warn", `fairlane: ${message}`));
     this.payloads = new Payloads(options.codec, options.store);
     this.middleware = checkMiddleware(options.middleware);
     this.log = logTo(options.logger);

@@ -5,7 +5,7 @@ import { FairlaneError, invalid, isKeyRefusal, isProxyLimit, reasonOf, unknownOu
 import { Failover, failedOver, uncountedOnRetry } from "./failover.js";
 import { nodeFetch } from "./http.js";
 import { Key } from "./key.js";
-import { Certificates, tlsOfEnvironment, type Fetch, type TLS } from "./node.js";
+import { Certificates, tlsOfEnvironment, type Fetch, type Loaded, type TLS } from "./node.js";
 import { variable } from "./settings.js";
 import { jitter, onAbort, sleep, span } from "./time.js";
 import { Failure, messages, timeout, unary, type Json } from "./wire.js";
@@ -14,7 +14,7 @@ export interface LinkOptions {
   endpoints?: string[] | string;
   key?: string;
   keyFile?: string;
-  tls?: TLS;
+  tls?: TLS | Loaded;
   fetch?: typeof fetch;
   firstContactMs?: number;
   /** @internal */
@@ -83,10 +83,10 @@ export class Link {
   private readonly room = new Room(maxCalls);
   private readonly resolver = new Resolver();
 
-  constructor(o: LinkOptions) {
+  constructor(o: LinkOptions, warn?: (message: string) => void) {
     const env = o.ignoreEnvironment ? () => "" : variable;
     const tls = o.tls ?? tlsOfEnvironment(env);
-    this.certificates = tls && new Certificates(tls);
+    this.certificates = tls && new Certificates(tls, warn);
     const { urls, key } = endpoints(o.endpoints, tls ? "https" : "http", env);
     this.nodes = new Nodes(urls);
     const own = o.fetch ? undefined : nodeFetch(this.certificates, this.disconnecting.signal, this.resolver);

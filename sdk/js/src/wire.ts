@@ -390,6 +390,18 @@ export function noAnswer(url: string, error: unknown): Failure {
   if (code === "ERR_TLS_CERT_ALTNAME_INVALID") {
     return mismatch(url, `presented a certificate that is not valid for this host name: ${words}`, error);
   }
+  if (code === "CERT_HAS_EXPIRED")
+    return mismatch(
+      url,
+      "presented a certificate that has expired, or whose certificate authority (CA) has: renew it",
+      error,
+    );
+  if (code.includes("_ALERT_") && untrusted.test(code))
+    return mismatch(
+      url,
+      `rejected the client's certificate (${code}): check tls.cert or FAIRLANE_TLS_CERT`,
+      error,
+    );
   if (untrusted.test(code)) {
     return mismatch(
       url,

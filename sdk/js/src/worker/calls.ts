@@ -2,6 +2,7 @@ import { fromBody, judge, reasonOf, workerEnd, type ErrorBody } from "../errors.
 import { attemptMs, Pace, settledMs, type Attempts, type Link } from "../link.js";
 import { jitter, orAbort, sleep, span } from "../time.js";
 import { Failure, type Json } from "../wire.js";
+import { prober } from "./reachability.js";
 import { Broken, late, WorkStream } from "./stream.js";
 
 /** pollMs is how long a unary claim waits. It is short, so that a suspended worker soon stops getting jobs. */
@@ -23,6 +24,8 @@ export interface AskOptions {
   waits?: boolean;
   /** once: a heartbeat, which overtakes the others and is not sent again. */
   once?: boolean;
+  /** failed is called for each unary attempt that got no response. */
+  failed?: (error: Error) => void;
   /** settler is given what makes the call settle. */
   settler?: (settle: () => void) => void;
 }
@@ -66,6 +69,7 @@ export class Calls {
       pace = new Pace(this.link),
       since = performance.now(),
       stood = false,
+      probe = prober(this.o.news),
       pause = 1000;
     while (!signal.aborted) {
       const key = await this.link.key.current();
@@ -88,6 +92,7 @@ export class Calls {
         this.set(stream, false);
         if (stood) this.o.news(); // nobody watched the claims in between
         stood = true;
+        probe = prober(this.o.news);
         why = await stream.ended;
         since = performance.now();
         if (since - stream.began > settledMs) pace = new Pace(this.link);
@@ -108,6 +113,7 @@ export class Calls {
         });
         this.set(undefined, true);
       }
+      if (!this.alone) probe(); // otherwise the unary claims do it
       pace.failed(why, url);
       if (this.alone) await sleep(jitter((pause = Math.min(2 * pause, retryMost))), signal);
       else await pace.wait(signal);
@@ -207,7 +213,7 @@ export class Calls {
             limitMs: waits ? pollMs + attemptMs : undefined,
             harmless: o.once,
             apart: waits || o.once,
-            failed: () => {},
+            failed: (error) => o.failed?.(error),
           },
         );
       } catch (error) {

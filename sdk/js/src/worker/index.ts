@@ -229,7 +229,7 @@ export class Worker {
       endpoints: [...client.link.nodes.urls],
       key: client.link.key.file ? undefined : client.link.key.value,
       keyFile: client.link.key.file,
-      tls: client.link.certificates?.tls,
+      tls: client.link.certificates?.loaded,
       name:
         options.name ??
         `${hostname().slice(0, 100)}-${process.pid}-${BigInt(newNonce()).toString(16).slice(-8)}`,

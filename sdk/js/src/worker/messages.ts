@@ -1,4 +1,4 @@
-import type { TLS } from "../node.js";
+import type { Loaded } from "../node.js";
 import type { Prerequisite, ResultsQuery } from "../prerequisites.js";
 import type { Json } from "../wire.js";
 import type { Thrown } from "./portable.js";
@@ -11,7 +11,7 @@ export interface Config {
   endpoints: string[];
   key: string | undefined;
   keyFile: string | undefined;
-  tls: TLS | undefined;
+  tls: Loaded | undefined;
   name: string;
   /** defaultName: the SDK chose the name, so it can add the API key's prefix. */
   defaultName: boolean;

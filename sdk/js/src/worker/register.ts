@@ -3,6 +3,7 @@ import type { Link } from "../link.js";
 import { newNonce } from "../session.js";
 import { sleep } from "../time.js";
 import type { Config } from "./messages.js";
+import { Reachability, registerPatienceMs } from "./reachability.js";
 
 /** Registered is the response to Register. */
 export interface Registered {
@@ -26,19 +27,22 @@ export async function register(
   config: Config,
   signal: AbortSignal,
   warn: Warn,
+  reachability = new Reachability(warn),
 ): Promise<Registered> {
   let { name, warm } = config,
     waiting = false,
     answer: Registered | undefined;
   while (!answer) {
     try {
-      answer = await send(link, { ...config, name, warm }, signal, warn);
+      answer = await send(link, { ...config, name, warm }, signal, reachability);
+      reachability.reached();
     } catch (error) {
       if (!(error instanceof FairlaneError)) throw error;
       const { prefix = "", field = "", expires_in_ms: expiresMs } = error.metadata;
       if (config.defaultName && error.reason === "OUTSIDE_KEY" && !name.startsWith(prefix)) {
         name = prefix + config.name.slice(prefix.length - maxNameBytes); // the end makes it unique
       } else if (expiresMs !== undefined) {
+        reachability.reached();
         if (!waiting) {
           warn(
             `waiting for the API key's previous session to expire, in about ${Math.ceil(Number(expiresMs) / 1000)} s ` +
@@ -63,18 +67,19 @@ export async function register(
 }
 
 /** send retries Register until a node responds. */
-async function send(link: Link, config: Config, signal: AbortSignal, warn: Warn): Promise<Registered> {
+async function send(
+  link: Link,
+  config: Config,
+  signal: AbortSignal,
+  reachability: Reachability,
+): Promise<Registered> {
   const { name, lanes, formerGone, user, kinds, memoryBytes, resources, warm } = config;
   const request = { name, nonce: newNonce(), lanes, formerGone, user, kinds, memoryBytes, resources, warm };
-  let next = performance.now() + 2000;
   return await link.call<Registered>("WorkerService/Register", () => request, {
     signal,
     harmless: true,
-    failed: (error) => {
-      if (performance.now() < next) return;
-      next += 30_000;
-      warn(`cannot register the worker with any node; retrying: ${error.message}`);
-    },
+    failed: (error) =>
+      reachability.failed("cannot register the worker with any node", registerPatienceMs, error),
   });
 }
 

@@ -7,6 +7,7 @@ import { Calls } from "./calls.js";
 import { Claims, type Claim, type HeartbeatAnswer } from "./claims.js";
 import type { Assigned, ClaimedJob, Config, Outcome, ToMain, WorkerEvent } from "./messages.js";
 import { Sender, type Answer } from "./output.js";
+import { heartbeatPatienceMs, prober, type Reachability } from "./reachability.js";
 import type { Registered } from "./register.js";
 import { report } from "./report.js";
 import { jobOf } from "./work.js";
@@ -71,6 +72,7 @@ export class WorkerSession {
     answer: Registered,
     private readonly tell: (m: ToMain) => void,
     blocked: () => boolean,
+    private readonly reachability: Reachability,
   ) {
     const { signal } = this.ending;
     const log = (level: "debug" | "info" | "warn", message: string, details?: object) =>
@@ -255,6 +257,7 @@ export class WorkerSession {
           signal,
           attempts,
           waits: true,
+          failed: prober(this.claims.news),
           settler: (settle) => {
             own.settle = settle;
             this.settlers.set(own, settle);
@@ -454,12 +457,20 @@ export class WorkerSession {
 
   private async heartbeat(fences: string[], limitMs: number): Promise<HeartbeatAnswer> {
     const limit = span([this.ending.signal], limitMs, () => new Error("the heartbeat timed out"));
+    let cause: Error | undefined; // of the last attempt, which says more than the timeout
+    const failed = (error: Error) =>
+      this.reachability.failed("cannot reach the cluster", heartbeatPatienceMs, (cause = error));
     try {
-      return await this.calls.ask<HeartbeatAnswer>(
+      const answer = await this.calls.ask<HeartbeatAnswer>(
         "heartbeat",
         { fences },
-        { signal: limit.signal, attempts: fresh(), once: true },
+        { signal: limit.signal, attempts: fresh(), once: true, failed },
       );
+      this.reachability.reached();
+      return answer;
+    } catch (error) {
+      if (!this.ending.signal.aborted && !workerEnd(error)) failed(cause ?? (error as Error));
+      throw error;
     } finally {
       limit.end();
     }

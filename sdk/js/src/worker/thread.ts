@@ -3,6 +3,7 @@ import { workerData } from "node:worker_threads";
 import { FairlaneError, reasonOf } from "../errors.js";
 import { Link } from "../link.js";
 import type { ThreadData, ToMain, ToThread } from "./messages.js";
+import { Reachability } from "./reachability.js";
 import { register } from "./register.js";
 import { WorkerSession } from "./session.js";
 
@@ -15,7 +16,8 @@ const tell = (m: ToMain) => {
 };
 const warn = (message: string, details?: object) => tell({ t: "log", level: "warn", message, details });
 const { endpoints, key, keyFile, tls } = config;
-const link = new Link({ endpoints, key, keyFile, tls });
+const link = new Link({ endpoints, key, keyFile, tls }, warn);
+const reachability = new Reachability(warn);
 const drain = new AbortController();
 let session: WorkerSession | undefined;
 
@@ -59,8 +61,8 @@ const blocked = (() => {
 async function run(): Promise<void> {
   while (!drain.signal.aborted) {
     const key = await link.key.current();
-    const answer = await register(link, config, drain.signal, warn);
-    session = new WorkerSession(link, config, answer, tell, blocked);
+    const answer = await register(link, config, drain.signal, warn, reachability);
+    session = new WorkerSession(link, config, answer, tell, blocked, reachability);
     const why = await session.live(drain.signal);
     if (why === undefined) return;
     if (await link.key.renewed(why, key)) continue;
