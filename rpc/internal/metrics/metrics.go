@@ -59,7 +59,7 @@ type metrics struct {
 	parked, queued                            *prometheus.Desc
 	ticks, lateness                           *prometheus.Desc
 	writes, diskFree, clockOffset, mayLead    *prometheus.Desc
-	diskShortage, diskRefusals                *prometheus.Desc
+	diskShortage, diskRefusals, corruptions   *prometheus.Desc
 	backupSuccess, backupFailures             *prometheus.Desc
 	backupInterval, certExpiry                *prometheus.Desc
 }
@@ -90,6 +90,7 @@ func describeMetrics(node *cluster.Node, bundle *certs.Bundle, workStreams *atom
 		diskFree:     describe("disk_free_bytes", "Free space on the disk that holds the data directory."),
 		diskShortage: describe("disk_shortage", "1 if this node has too little disk space for new jobs, otherwise 0."),
 		diskRefusals: describe("disk_refusals_total", "Commands that this node refused, as the leader, for lack of disk space."),
+		corruptions:  describe("corruptions_total", "Corrupt log entries and snapshots that this node found while it was running."),
 		clockOffset:  describe("clock_offset_seconds", "Offset of this node's clock from the median of the reachable voters; positive means ahead. Absent if unknown."),
 		mayLead:      describe("may_lead", "0 if a disk or clock problem makes this node ineligible to be the leader, otherwise 1."),
 		backupSuccess: describe("backup_last_success_timestamp_seconds",
@@ -148,7 +149,7 @@ func (m *metrics) Describe(out chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		m.isLeader, m.appliedIndex, m.commitIndex, m.term, m.parked, m.queued, m.ticks, m.lateness,
 		m.writes, m.diskFree, m.clockOffset, m.mayLead, m.certExpiry,
-		m.backupSuccess, m.backupFailures, m.backupInterval, m.streams, m.diskShortage, m.diskRefusals,
+		m.backupSuccess, m.backupFailures, m.backupInterval, m.streams, m.diskShortage, m.diskRefusals, m.corruptions,
 	} {
 		out <- d
 	}
@@ -191,6 +192,7 @@ func (m *metrics) collectHealth(out chan<- prometheus.Metric, status cluster.Sta
 	}
 	gauge(m.diskShortage, short)
 	out <- prometheus.MustNewConstMetric(m.diskRefusals, prometheus.CounterValue, float64(status.DiskRefusals))
+	out <- prometheus.MustNewConstMetric(m.corruptions, prometheus.CounterValue, float64(status.Corruptions))
 	if status.ClockKnown {
 		gauge(m.clockOffset, status.ClockOffset.Seconds())
 	}
