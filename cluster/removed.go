@@ -83,7 +83,8 @@ func deleteAside(dir string) error {
 // outlivesNode reports whether an entry of a data directory stays when the node's data is set aside:
 // earlier copies, the record of a repair, and the directory that the file system owns.
 func outlivesNode(name string) bool {
-	return strings.HasPrefix(name, asidePrefix) || strings.HasPrefix(name, "corrupt-") || name == "repair" || name == "lost+found"
+	return strings.HasPrefix(name, asidePrefix) || strings.HasPrefix(name, "corrupt-") || strings.HasPrefix(name, "before-recover-") ||
+		name == "repair" || name == "lost+found"
 }
 
 // watchRemoval ends this node once the configurations that it applies no longer have it, and the newest that it knows has not either. A node

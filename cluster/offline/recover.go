@@ -3,17 +3,12 @@ package offline
 import (
 	"errors"
 	"fmt"
-	"io"
-	"io/fs"
-	"os"
 	"path/filepath"
-	"strings"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
-	"github.com/fairlane-scheduler/fairlane/cluster/durable"
 	"github.com/fairlane-scheduler/fairlane/cluster/owner"
 	"github.com/fairlane-scheduler/fairlane/cluster/raftstore"
 	"github.com/fairlane-scheduler/fairlane/fsm"
@@ -30,7 +25,7 @@ type Recovered struct {
 }
 
 // Recover makes a cluster of one node out of the data directory of a node that does not run, after a majority was lost for good. The
-// directory is copied first, beside itself. All entries of its log count, committed or not; all claims and sessions end, and the epoch rises.
+// directory is copied first, to a subdirectory. All entries of its log count, committed or not; all claims and sessions end, and the epoch rises.
 // Job IDs continue above all that the cluster issued, including those in entries that this node lacks.
 // The other nodes must not come back with their data: they would form a second cluster.
 func Recover(dir string, logger hclog.Logger) (_ Recovered, err error) {
@@ -43,11 +38,11 @@ func Recover(dir string, logger hclog.Logger) (_ Recovered, err error) {
 	}
 	now := time.Now().UTC()
 	dir = filepath.Clean(dir)
-	out := Recovered{Copy: fmt.Sprintf("%s.before-recover-%s", dir, now.Format("20060102T150405Z"))}
-	if err := copyDirectory(dir, out.Copy); err != nil {
-		return out, fmt.Errorf("cluster: copy the data before recovery: %w. Nothing was changed", err)
+	var out Recovered
+	if out.Copy, err = saveCopy(dir, now); err != nil {
+		return out, fmt.Errorf("cluster: copy the data before recovery: %w. Nothing was changed. %s must be writable and have free space for a copy of the data", err, dir)
 	}
-	defer func() { err = errors.Join(err, owner.KeepAll(dir, dir), owner.KeepAll(out.Copy, dir)) }()
+	defer func() { err = errors.Join(err, owner.KeepAll(dir, dir)) }()
 	var broken error // of a store: raft is told too, and gives up
 	stores, err := raftstore.OpenToRecover(raftstore.Config{
 		Dir: dir, LogStore: survey.LogStore, Logger: logger, Fatal: func(err error) { broken = errors.Join(broken, err) },
@@ -131,45 +126,4 @@ func withOthers(removed []string, s Survey) []string {
 		}
 	}
 	return removed[max(0, len(removed)-fsm.MaxRemovedNodes):]
-}
-
-// copyDirectory with everything in it, durably. The target must not be there.
-func copyDirectory(from, to string) error {
-	if _, err := os.Lstat(to); !errors.Is(err, fs.ErrNotExist) {
-		return errors.Join(err, fmt.Errorf("%s already exists", to))
-	}
-	if err := durable.MkdirAll(to, 0o700); err != nil {
-		return err
-	}
-	return filepath.WalkDir(from, func(path string, entry fs.DirEntry, err error) error {
-		if err != nil {
-			return err
-		}
-		target := filepath.Join(to, strings.TrimPrefix(path, from))
-		switch {
-		case path == from:
-			return nil
-		case entry.IsDir():
-			return durable.MkdirAll(target, 0o700)
-		case entry.Type().IsRegular():
-			return copyFile(path, target)
-		}
-		return nil // sockets and the like are not data
-	})
-}
-
-func copyFile(from, to string) error {
-	in, err := os.Open(from)
-	if err != nil {
-		return err
-	}
-	defer in.Close()
-	out, err := os.OpenFile(to, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
-	if err != nil {
-		return err
-	}
-	if _, err := io.Copy(out, in); err != nil {
-		return errors.Join(err, out.Close())
-	}
-	return durable.Close(out)
 }

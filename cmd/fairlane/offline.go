@@ -133,10 +133,10 @@ func newOfflineRecoverCmd(a *app) *cobra.Command {
 		Long: `Turn the data directory of a stopped node into a single-node cluster. Use this only if a majority of
 the voters is permanently lost. If you can restart a majority, do that instead.
 
-The command first copies the directory next to the original. It then treats the node's whole log as
-committed, including entries that may never have been. All claims and sessions end, running jobs
-become pending again, and the epoch increases, which invalidates everything that was dispatched
-earlier.
+The command first copies the data to DIR/before-recover-TIME; delete that copy when you no longer
+need it. It then treats the node's whole log as committed, including entries that may never have
+been. All claims and sessions end, running jobs become pending again, and the epoch increases, which
+invalidates everything that was dispatched earlier.
 
 If several nodes survive, recover the one with the most recent log. --compare shows the other
 directories, and refuses to continue if one of them is more recent.
