@@ -140,7 +140,8 @@ func (r *Repairer) moveData() error {
 // stays reports whether an entry of the data directory is left for the new node. With "auth-on" it
 // requires API keys from its first request on, before it has the cluster's settings.
 func (r *Repairer) stays(name string) bool {
-	if name == stateFile || name == "auth-on" || name == "lost+found" || strings.HasPrefix(name, copyPrefix) || strings.HasPrefix(name, "removed-") {
+	if name == stateFile || name == "auth-on" || name == "lost+found" || strings.HasPrefix(name, copyPrefix) || strings.HasPrefix(name, "removed-") ||
+		strings.HasPrefix(name, "before-recover-") {
 		return true
 	}
 	entry, err := os.Stat(filepath.Join(r.Dir, name))
