@@ -80,15 +80,15 @@ func (n *Node) RestoreWith(ctx context.Context, in io.Reader, options RestoreOpt
 		return Restored{}, &RestoreError{"another restore is in progress", "Wait for it to finish."}
 	}
 	defer n.restoring.Unlock()
-	if !n.IsLeader() {
-		return Restored{}, ErrNotLeader
+	if err := n.awaitDuties(ctx); err != nil {
+		return Restored{}, err
 	}
 	header, state, err := archive.Read(in)
 	if err != nil {
 		return Restored{}, err
 	}
 	n.awaitFormed(ctx, header.Rules)
-	if err := n.votersAnswer(); err != nil { // first: without a majority the pause would not end
+	if err := n.awaitVoters(ctx); err != nil { // first: without a majority the pause would not end
 		return Restored{}, err
 	}
 	term, resume, err := n.pauseWrites(ctx)
@@ -106,18 +106,48 @@ func (n *Node) RestoreWith(ctx context.Context, in io.Reader, options RestoreOpt
 	if state, err = fsm.Reopen(state, o); err != nil {
 		return Restored{}, &archive.Error{Why: err.Error()}
 	}
-	old := n.leading.Load()
+	old := n.activeLeadership()
+	if old == nil { // duties that start during the restore would escape the cancellation below
+		return Restored{}, ErrNotLeader
+	}
 	if err := n.replaceState(ctx, state, term); err != nil {
 		return Restored{}, err
 	}
-	if old != nil {
-		// watchLeadership restarts the duties, but perhaps only after writes resume. Until then the
-		// old proposer would commit to the restored state, and be cancelled with a batch in flight.
-		old.cancel()
-	}
+	// watchLeadership restarts the duties, but perhaps only after writes resume. Until then the
+	// old proposer would commit to the restored state, and be cancelled with a batch in flight.
+	old.cancel()
 	n.log.Warn("the cluster state was restored from a backup", "cluster", header.ClusterID, "index", header.Index, "epoch", state.Epoch(),
 		"by", options.By, "keys_from", keys.From, "auth", keys.AuthAfter)
 	return Restored{Header: header, Epoch: state.Epoch(), Keys: keys}, nil
+}
+
+// activeLeadership returns nil unless this node's duties are running and have not been cancelled.
+func (n *Node) activeLeadership() *leadership {
+	if l := n.leading.Load(); l != nil && l.ctx.Err() == nil {
+		return l
+	}
+	return nil
+}
+
+// awaitDuties waits while a leader's duties start, as they do after an election or a restore.
+func (n *Node) awaitDuties(ctx context.Context) error {
+	limit := time.After(formingWait)
+	for {
+		changed := n.NextLeaderChange()
+		if n.activeLeadership() != nil {
+			return nil
+		}
+		if n.raft.State() != raft.Leader {
+			return ErrNotLeader
+		}
+		select {
+		case <-changed:
+		case <-limit:
+			return ErrNotLeader
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
 }
 
 // pauseWrites stops the proposer until resume is called. When it returns, this node's state holds
@@ -188,8 +218,27 @@ func named(clusterID string) string {
 	return clusterID
 }
 
+// awaitVoters is votersAnswer, but gives a new leader time to hear from the voters. A client that
+// retries after a leader change arrives before they have responded.
+func (n *Node) awaitVoters(ctx context.Context) error {
+	for {
+		err, l := n.votersAnswer(), n.leading.Load()
+		if err == nil || l == nil || time.Since(l.began) > restoreContact {
+			return err
+		}
+		select {
+		case <-time.After(leaderLook):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
 // votersAnswer refuses a restore while a voter is away: it would come back with a log of which nobody knows what it is worth.
 func (n *Node) votersAnswer() error {
+	if n.raft.State() != raft.Leader { // only a leader hears from the voters
+		return ErrNotLeader
+	}
 	var silent []string
 	for _, server := range n.servers() {
 		if isVoter(server) && string(server.ID) != n.id && time.Since(n.wire.Contact(server.ID).At) > restoreContact {

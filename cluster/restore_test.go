@@ -292,6 +292,26 @@ func TestRestoreStopsTheProposer(t *testing.T) {
 	}
 }
 
+// TestRestoresBackToBack: a restore waits for the duties that the previous one restarts, and always
+// cancels those that began on the state that it replaces.
+func TestRestoresBackToBack(t *testing.T) {
+	beside(t)
+	w := newWorld(t, raftstore.WAL, 1, nil)
+	w.named()
+	n := w.leader()
+	whole, _ := w.save(n)
+	for i := range 20 {
+		var during *leadership
+		_, err := n.RestoreWith(w.limit(hangLimit), bytes.NewReader(whole), RestoreOptions{Permit: func(*RestoredKeys) error {
+			during = n.activeLeadership()
+			return nil
+		}})
+		if err != nil || during == nil || during.ctx.Err() == nil {
+			t.Fatalf("restore %d: %v; it saw running duties: %v", i, err, during != nil)
+		}
+	}
+}
+
 // TestHalfRestored: a node that stopped after raft stored a restored state, and before a majority
 // had it, does not start again. If it stopped before the snapshot was stored, it does.
 func TestHalfRestored(t *testing.T) {
@@ -358,7 +378,6 @@ func TestRecover(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				t.Cleanup(func() { os.RemoveAll(out.Copy) })
 				if kept, err := offline.Look(out.Copy); err != nil || len(kept.Members) != 3 || kept.LastIndex != before.LastIndex {
 					t.Errorf("the copy: %+v, %v", kept, err)
 				}
