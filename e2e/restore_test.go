@@ -78,3 +78,28 @@ func TestJobIDsAreNeverReused(t *testing.T) {
 		t.Errorf("the audit trail lacks the restore or the recovery:\n%s%s", out, errs)
 	}
 }
+
+// TestRestoreThroughFollowerOfOldLeader: during a rolling upgrade, an upgraded follower forwards a
+// restore from its admin socket to the leader of each release.
+func TestRestoreThroughFollowerOfOldLeader(t *testing.T) {
+	testenv.Long(t)
+	t.Parallel()
+	for release := range releases {
+		t.Run(release, func(t *testing.T) {
+			options := harness.Options{Binary: buildFormer(t, release), BinaryNodes: 1}
+			if release == firstRelease {
+				options.Keyless = "this release has no API keys"
+			}
+			cluster := harness.Start(t, options)
+			ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+			defer cancel()
+			file, follower := filepath.Join(t.TempDir(), "backup"), cluster.Nodes[1]
+			waitNamed(ctx, t, follower, file)
+			var result restoreResult
+			told(ctx, t, &result, "snapshot", "restore", file, "--yes", "-e", "unix:"+follower.AdminSocket())
+			if !result.Equal || len(result.Nodes) != 3 {
+				t.Errorf("restored %+v", result)
+			}
+		})
+	}
+}

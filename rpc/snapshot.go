@@ -97,7 +97,7 @@ func (s *server) captureOnce(ctx context.Context) (cluster.Captured, error) {
 	return capture.At(ctx, mark.GetIndex())
 }
 
-// restoreSnapshot serves POST /v1/snapshot on the leader; other nodes say where it is, or forward a request that came through a proxy.
+// restoreSnapshot serves POST /v1/snapshot on any node. A follower forwards it to the leader.
 func (s *server) restoreSnapshot(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-store")
 	options, err := restoreOptions(r.URL.RawQuery)
@@ -111,17 +111,21 @@ func (s *server) restoreSnapshot(w http.ResponseWriter, r *http.Request) {
 		options.Permit = func(keys *cluster.RestoredKeys) error { return permitRestore(caller, keys) }
 	}
 	body := &pacedReader{r: http.MaxBytesReader(w, r.Body, archive.MaxBytes), control: http.NewResponseController(w)}
-	if auth.IsProxied(r) && !s.isElected() {
-		if leader := s.leaderPeer(); leader != nil {
-			s.forwardRestore(w, r, body, leader)
-			return
-		}
+	var leader *peer
+	if err = checkRestoreType(r); err == nil {
+		leader, err = s.restoreLeader(r)
 	}
-	if err := s.mayRestore(r); err != nil {
+	if err != nil {
 		if r.Header.Get("Expect") == "" { // else nothing comes before it is asked for
 			_ = body.drain()
 		}
 		s.plainError(w, r, err)
+		return
+	}
+	if leader != nil {
+		if err := s.forwardRestore(w, r, body, leader, options.DryRun); err != nil {
+			s.plainError(w, r, err)
+		}
 		return
 	}
 	restored, err := s.node.RestoreWith(r.Context(), body, options)
@@ -141,11 +145,7 @@ func (s *server) restoreSnapshot(w http.ResponseWriter, r *http.Request) {
 	// The node compares in its own name, because the restore may have removed the caller's key.
 	ctx, cancel := context.WithTimeout(access.With(context.WithoutCancel(r.Context()), nil), restoreTime)
 	defer cancel()
-	answer, err := s.compareRestored(ctx, restored)
-	if err != nil {
-		s.plainError(w, r, rpcerr.New(rpcerr.UnknownOutcome, "why", "the backup was restored, but the nodes' states could not be compared: "+err.Error()))
-		return
-	}
+	answer := s.compareRestored(ctx, restored)
 	if !answer.Equal {
 		s.log.Error("could not confirm that all nodes have the same state after the restore", "index", answer.Index, "nodes", answer.Nodes)
 	}
@@ -193,14 +193,11 @@ func permitRestore(caller *access.Caller, keys *cluster.RestoredKeys) error {
 	return nil
 }
 
-// mayRestore refuses what needs no look at the archive. Before it sends anything of this content type to a stranger a browser asks, and gets no
+// checkRestoreType refuses what needs no look at the archive. Before it sends anything of this content type to a stranger a browser asks, and gets no
 // permission: so no page can replace the state of a node that its reader happens to reach.
-func (s *server) mayRestore(r *http.Request) error {
+func checkRestoreType(r *http.Request) error {
 	if kind := r.Header.Get("Content-Type"); kind != archive.ContentType {
 		return rpcerr.New(rpcerr.Malformed, "why", "content type "+strconv.Quote(rpcerr.Shorten(kind))+" is not supported", "want", "the backup with Content-Type: "+archive.ContentType)
-	}
-	if !s.lead.IsLeader() {
-		return s.notLeader()
 	}
 	return nil
 }
@@ -216,18 +213,31 @@ func (s *server) restoreFailure(body *pacedReader, err error) error {
 		return rpcerr.New(rpcerr.ForeignArchive, "archive", foreign.Archive, "cluster", foreign.Cluster)
 	case errors.As(err, &refused):
 		return rpcerr.New(rpcerr.RestoreRefused, "why", refused.Why, "todo", refused.Todo)
+	case errors.Is(err, cluster.ErrUnknownOutcome):
+		return unknownRestore("the leader stopped or lost its leadership before a majority confirmed the restored state")
 	case body.err != nil:
 		return rpcerr.New(rpcerr.Malformed, "why", "the backup upload is incomplete: "+body.err.Error(), "want", "the whole file as the body of the POST")
 	}
 	return s.failure(err)
 }
 
-// compareRestored asks every member for its digest behind the restore.
-func (s *server) compareRestored(ctx context.Context, restored cluster.Restored) (restoreAnswer, error) {
+func unknownRestore(why string) error {
+	return rpcerr.New(rpcerr.UnknownOutcome, "why", why, "operation", "restore")
+}
+
+// compareRestored asks every member for its digest behind the restore. The restore has succeeded
+// even if that fails, so a failure is reported as a problem of this node and not as an error.
+func (s *server) compareRestored(ctx context.Context, restored cluster.Restored) restoreAnswer {
 	out := restoreAnswer{Archive: restored.Header, Epoch: restored.Epoch, Keys: restored.Keys}
 	compared, err := s.verify(ctx, &v1.VerifyRequest{WaitMs: digestWait.Milliseconds()})
 	if err != nil {
-		return out, err
+		// The error's own message says whether the comparison had an effect, which would mislead here.
+		problem := "the nodes' states could not be compared"
+		if reason, _, _ := rpcerr.ReasonOf(s.failure(err)); reason != "" {
+			problem += " (" + string(reason) + ")"
+		}
+		out.Nodes = []nodeDigest{{NodeID: s.node.ID(), Problem: problem}}
+		return out
 	}
 	out.Index, out.Equal = compared.GetIndex(), compared.GetEqual()
 	for _, line := range compared.GetDigests() {
@@ -236,7 +246,7 @@ func (s *server) compareRestored(ctx context.Context, restored cluster.Restored)
 			out.Digest = line.GetDigest()
 		}
 	}
-	return out, nil
+	return out
 }
 
 // pacedReader gives every piece of a body its own time to come, and remembers how the body failed.

@@ -235,6 +235,12 @@ func (e *Entry) sentence(values map[string]string) string {
 	if e.Reason == Busy && values["disk"] != "" {
 		rest = diskTemplate
 	}
+	if e.Reason == NoLeader && values["awaiting"] != "" {
+		rest = awaitTemplate
+	}
+	if e.Reason == UnknownOutcome && values["operation"] == "restore" {
+		rest = restoreTemplate
+	}
 	if e.Reason == UnknownJob && values["option"] != "" {
 		rest = referenceTemplate
 	}

@@ -101,6 +101,17 @@ type Entry struct {
 const diskTemplate = "node {node_id} is low on disk space: {disk}. The request had no effect. Retry in {retry_ms} ms. " +
 	"If the error persists, free space on that disk, or reduce the cluster state: finished jobs take up space until their retention expires."
 
+// awaitTemplate is the sentence of NoLeader while a new cluster waits for a restore. Every released
+// client retries that reason.
+const awaitTemplate = "this new cluster is waiting for a restore (--await-restore), and serves no clients until then. The request had no effect. " +
+	"An operator must run fairlane snapshot restore, or restart every node without --await-restore. The backup's API keys are not valid yet: " +
+	"use a node's admin socket, an operator certificate or the initial admin key."
+
+// restoreTemplate is the sentence of UnknownOutcome for a restore, which has no session or
+// idempotency key.
+const restoreTemplate = "the outcome of this restore is unknown: {why}. Check fairlane cluster status, and look for restore_snapshot in fairlane audit. " +
+	"Restoring the backup again is safe, but discards any changes since the first restore."
+
 // referenceTemplate is the sentence of UnknownJob for a job that an option names. It is the same
 // whether the job does not exist or the caller may not see it.
 const referenceTemplate = "job {job}, which the option {option} names, was not found among the jobs of this job's user that you can access. " +
