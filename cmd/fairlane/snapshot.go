@@ -3,7 +3,6 @@ package main
 import (
 	"bufio"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -21,11 +20,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/cluster/archive"
 	"github.com/fairlane-scheduler/fairlane/cluster/durable"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/terminal"
-	"github.com/fairlane-scheduler/fairlane/internal/endpoint"
 )
-
-// restoreTries of other nodes until one is the leader.
-const restoreTries = 5
 
 func newSnapshotCmd(a *app) *cobra.Command {
 	cmd := &cobra.Command{
@@ -169,11 +164,14 @@ func (a *app) printArchive(h archive.Header) error {
 
 func newSnapshotRestoreCmd(a *app) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "restore FILE", Short: "Replace the cluster state with a backup", Args: cobra.ExactArgs(1),
+		Use: "restore FILE|-", Short: "Replace the cluster state with a backup", Args: cobra.ExactArgs(1),
 		Long: `Replace the cluster state with a backup. All changes since the backup was taken are lost. All claims
 and sessions end: workers register again, and jobs that were running return to their previous place
 in the queue. The cluster keeps its members, name and ID. Job IDs are never reused, so new jobs get
 much larger IDs.
+
+Any node accepts the backup and forwards it to the leader. If FILE is -, the backup is read from
+stdin, which requires --yes.
 
 Every voter must be reachable. The leader verifies the whole backup before it changes anything, and
 compares the state of all nodes afterward. A backup of another cluster is rejected unless you pass
@@ -183,7 +181,8 @@ A backup of this cluster keeps the current API keys, auth mode and audit trail. 
 cluster brings its own keys and audit trail, and the stricter of the two auth modes applies.
 --keys-from overrides both defaults. With auth on, a restore that changes keys or the auth mode
 needs the admin role.`,
-		Example: "  fairlane snapshot restore monday.backup\n  fairlane snapshot restore monday.backup --from-cluster 1b4e28ba-2fa1-41d2-883f-0016d3cca427 --yes",
+		Example: "  fairlane snapshot restore monday.backup\n  fairlane snapshot restore monday.backup --from-cluster 1b4e28ba-2fa1-41d2-883f-0016d3cca427 --yes\n" +
+			"  fairlane snapshot restore - --yes < monday.backup",
 	}
 	from := cmd.Flags().String("from-cluster", "", "`ID` of the cluster that the backup came from, if it is not this cluster")
 	keysFrom := cmd.Flags().String("keys-from", "", "`source` of the API keys, auth mode and audit trail: cluster or backup "+
@@ -201,27 +200,35 @@ needs the admin role.`,
 		default:
 			return usagef("--keys-from %q: expected cluster or backup", *keysFrom)
 		}
-		header, err := a.readArchive(args[0])
+		backup, err := a.openBackup(args[0])
+		if err != nil {
+			return err
+		}
+		defer backup.close()
+		if backup.pipe != nil && !*yes {
+			return usagef("nothing was changed: a backup from stdin or a pipe cannot be previewed, so pass --yes to confirm")
+		}
+		header, err := backup.check(args[0])
 		if err != nil {
 			return err
 		}
 		if !*yes {
-			if err := a.askRestore(cmd.Context(), args[0], header, query); err != nil {
+			if err := a.askRestore(cmd.Context(), backup, header, query); err != nil {
 				return err
 			}
 		}
-		return restoreArchive(cmd.Context(), a, args[0], query)
+		return restoreArchive(cmd.Context(), a, backup, query)
 	}
 	return cmd
 }
 
 // askRestore shows what the restore would change, as a dry run on the leader reports it, and asks
 // for confirmation.
-func (a *app) askRestore(ctx context.Context, path string, h archive.Header, query url.Values) error {
+func (a *app) askRestore(ctx context.Context, backup *backupSource, h archive.Header, query url.Values) error {
 	dry := maps.Clone(query)
 	dry.Set("dry_run", "true")
 	var plan restored
-	if err := sendArchive(ctx, a, path, dry, &plan); err != nil && (!isUnknownParameter(err) || query.Has("keys_from")) {
+	if err := sendArchive(ctx, a, backup, dry, &plan); err != nil && (!isUnknownParameter(err) || query.Has("keys_from")) {
 		return explainOldLeader(err)
 	}
 	fmt.Fprintf(a.err, "The state of the cluster at %s will be replaced with the backup of %q at index %d, created %s.\nAll later changes will be lost, and all claims and sessions will end.\n",
@@ -290,9 +297,9 @@ type restored struct {
 	Keys *cluster.RestoredKeys `json:"keys,omitempty"`
 }
 
-func restoreArchive(ctx context.Context, a *app, path string, query url.Values) error {
+func restoreArchive(ctx context.Context, a *app, backup *backupSource, query url.Values) error {
 	var out restored
-	if err := sendArchive(ctx, a, path, query, &out); err != nil {
+	if err := sendArchive(ctx, a, backup, query, &out); err != nil {
 		return explainOldLeader(err)
 	}
 	err := a.printJSON(out, func(w io.Writer) {
@@ -310,72 +317,4 @@ func restoreArchive(ctx context.Context, a *app, path string, query url.Values) 
 		err = errors.New("the state was restored, but not every node reported the same digest: run fairlane cluster verify")
 	}
 	return err
-}
-
-// sendArchive to the leader: the first endpoint that answers is it, or says where it is.
-func sendArchive(ctx context.Context, a *app, path string, query url.Values, out *restored) error {
-	targets := a.endpoints
-	var last error
-	for try := 0; try < restoreTries; try++ {
-		if len(targets) == 0 {
-			break
-		}
-		err := sendTo(ctx, a, targets[0], path, query, out)
-		if err == nil {
-			return nil
-		}
-		d := describe(err)
-		switch {
-		case d.Reason == "NOT_LEADER" && d.Metadata["leader_url"] != "":
-			_, host, _ := strings.Cut(d.Metadata["leader_url"], "://")
-			targets = []string{host}
-		case d.Reason == "NOT_LEADER", isRefused(err):
-			targets = targets[1:]
-		case errors.As(err, new(*endpoint.GatewayError)) && !query.Has("dry_run"):
-			return fmt.Errorf("%w. The backup may have been restored: check fairlane audit before you retry", err)
-		default:
-			return err
-		}
-		last = err
-	}
-	if isRefused(last) {
-		return unreachable(a.endpoints, last)
-	}
-	return last
-}
-
-// sendTo posts an archive to one node.
-func sendTo(ctx context.Context, a *app, endpoint, path string, query url.Values, out *restored) error {
-	file, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	defer file.Close()
-	info, err := file.Stat()
-	if err != nil {
-		return err
-	}
-	address := a.baseURL(endpoint) + "/v1/snapshot"
-	if len(query) > 0 {
-		address += "?" + query.Encode()
-	}
-	request, err := http.NewRequestWithContext(ctx, http.MethodPost, address, file)
-	if err != nil {
-		return usagef("--endpoints %s: %w", endpoint, err)
-	}
-	request.ContentLength = info.Size()
-	request.Header.Set("Content-Type", archive.ContentType)
-	request.Header.Set("Expect", "100-continue") // a node that is not the leader says so before the file is sent
-	response, err := a.do(request)
-	if err != nil {
-		return err
-	}
-	defer response.Body.Close()
-	if err := json.NewDecoder(response.Body).Decode(out); err != nil {
-		if query.Has("dry_run") {
-			return fmt.Errorf("nothing was restored: the response to the dry run cannot be read: %w", err)
-		}
-		return fmt.Errorf("the backup was restored, but the response cannot be read: %w", err)
-	}
-	return nil
 }
