@@ -79,7 +79,8 @@ func (n *Node) keepBackups() {
 		case <-n.life.Done():
 			return
 		}
-		if n.machine.applied() == 0 || !n.CaughtUp() { // an archive would lack what is already committed
+		// An archive would lack what is already committed, or would hide the one to restore.
+		if n.machine.applied() == 0 || !n.CaughtUp() || n.AwaitsRestore() {
 			timer.Reset(min(c.Every, backupLook))
 			continue
 		}

@@ -196,7 +196,7 @@ func (l *leadership) keepName() {
 		if id, _ := n.Cluster(); id != "" {
 			return
 		}
-		if l.rules.Load() >= namingRules {
+		if l.rules.Load() >= namingRules && l.recordAwait() == nil {
 			name := &logv1.NameCluster{Id: cmp.Or(n.clusterID(), uuid.NewString()), Name: n.config.ClusterName}
 			if l.rules.Load() >= KeyRules && n.young() {
 				name.Auth = n.config.Auth

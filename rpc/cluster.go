@@ -37,7 +37,7 @@ func (s *server) status(ctx context.Context, _ *v1.StatusRequest) (*v1.StatusRes
 		ClockMs: time.Now().UnixMilli(), ClockOffsetMs: status.ClockOffset.Milliseconds(), ClockKnown: status.ClockKnown,
 		Disk: diskAnswer(status.Disk), StartedMs: instantMillis(status.Started),
 		ConfigurationIndex: status.ConfigurationIndex, SnapshotIndex: status.SnapshotIndex,
-		LogLevel: levelWord(s.log.GetLevel()),
+		LogLevel: levelWord(s.log.GetLevel()), AwaitingRestore: s.awaitsRestore(),
 	}
 	if s.certs != nil {
 		info := s.certs.Info()

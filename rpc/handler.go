@@ -80,6 +80,7 @@ type server struct {
 	refusals    metrics.Refusals
 	quotas      knownQuotas
 	incidents   atomic.Uint64
+	serving     atomic.Bool  // see awaitsRestore
 	streams     atomic.Int64 // of workers, open here
 }
 
@@ -141,6 +142,7 @@ func NewHandler(node *cluster.Node, cfg Config) (handler http.Handler, release f
 	unwatch := node.WatchKeyNames(s.keys.Change)
 	s.keys.Change(nil, true) // only now, so that no change falls between the read and the watch
 	var follower sync.WaitGroup
+	follower.Go(func() { s.reportAwait(ctx) })
 	follower.Go(s.keys.Watch)
 	follower.Go(func() { s.failures.Follow(ctx) })
 	follower.Go(func() { s.tellUses(ctx, cmp.Or(cfg.usesEvery, tellUsesEvery)) })
@@ -164,7 +166,7 @@ func NewHandler(node *cluster.Node, cfg Config) (handler http.Handler, release f
 		return r.URL.Path // CONNECT has none
 	}
 	guard := &auth.Guard{
-		Next: handler, PathOf: pathOf, Gate: front, Node: node.ID(), Certs: cfg.Certs, Rights: known, Keys: s.keys, Keyless: s.keyless,
+		Next: handler, PathOf: pathOf, Gate: front, Node: node.ID(), Certs: cfg.Certs, Rights: known, Keys: s.keys, Keyless: s.keyless, AwaitsRestore: s.awaitsRestore,
 		Pages: auth.NewPages(addressesOf(node), cfg.AllowedHosts, cfg.AllowedOrigins, indexHeader, leaderHeader), Cookie: s.cookieName, Site: ui.New(),
 	}
 	return guard.Pages.Share(guard), func() {

@@ -25,6 +25,8 @@ type health struct {
 	LeaderContactMs int64 `json:"leader_contact_ms"`
 	// NotLeading says why the node does not lead; it serves all the same.
 	NotLeading string `json:"not_leading,omitempty"`
+	// AwaitingRestore does not affect Ready: a restore must get through load balancers and Services.
+	AwaitingRestore bool `json:"awaiting_restore,omitempty"`
 }
 
 // healthz says that the process is alive; always 200.
@@ -40,7 +42,7 @@ func (s *server) readyz(w http.ResponseWriter, r *http.Request) {
 		NodeID: status.ID, Role: status.Role, LeaderID: status.LeaderID,
 		AppliedIndex: status.AppliedIndex, CommitIndex: status.CommitIndex,
 		Voter: status.Voter, Behind: status.Behind, LeaderContactMs: status.LeaderContact.Milliseconds(), NotLeading: status.NotLeading,
-		Reason: s.notReady(status),
+		Reason: s.notReady(status), AwaitingRestore: s.awaitsRestore(),
 	}
 	if status.LeaderContact < 0 {
 		out.LeaderContactMs = -1

@@ -266,7 +266,7 @@ func rights() map[string]auth.Right {
 	for _, row := range api {
 		path := row.route.path()
 		known := row.roles == access.Admins || row.roles == access.Node && strings.HasPrefix(path, "/fairlane.v1.KeyService/")
-		out[path] = auth.Right{Roles: row.roles, Needs: string(row.needs), Known: known, Diagnostic: diagnostics[path]}
+		out[path] = auth.Right{Roles: row.roles, Needs: string(row.needs), Known: known, Diagnostic: diagnostics[path], BeforeRestore: servedBeforeRestore(path)}
 	}
 	return out
 }

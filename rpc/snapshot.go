@@ -52,6 +52,10 @@ type nodeDigest struct {
 // that breaks off has none.
 func (s *server) saveSnapshot(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-store")
+	if s.awaitsRestore() { // a scheduled job could replace a good backup with an empty one
+		s.plainError(w, r, auth.AwaitingRestore(s.node.ID()))
+		return
+	}
 	state, err := s.captureState(r.Context())
 	if err != nil {
 		s.plainError(w, r, s.failure(err))

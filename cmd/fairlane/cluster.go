@@ -88,6 +88,9 @@ func statusTable(w io.Writer, s *fairlanev1.StatusResponse, nodes []*fairlanev1.
 	if s.GetNotReady() != "" {
 		row(w, "not ready", s.GetNotReady())
 	}
+	if s.GetAwaitingRestore() {
+		row(w, "waiting for a restore", "clients are refused until you run fairlane snapshot restore, or restart every node without --await-restore")
+	}
 }
 
 // scheduledText omits a retrying count of 0, which is also what an older node reports.

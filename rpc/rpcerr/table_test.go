@@ -75,6 +75,8 @@ In the messages below, {name} stands for a value, and a part in [ ] is omitted w
 		fmt.Fprintf(&out, "| %s | %s | %s | %d | %s | %s |\n", e.Code, e.Reason, e.Connect, httpStatus(e.Connect), retry, e.Template)
 	}
 	fmt.Fprintf(&out, "\nWhen the cause of BUSY is disk space, its metadata has the key `disk` and the message is:\n\n> %s\n", diskTemplate)
+	fmt.Fprintf(&out, "\nWhile a cluster [waits for a restore](howto/lost-cluster.md), NO_LEADER has the metadata key `awaiting` and the message is:\n\n> %s\n", awaitTemplate)
+	fmt.Fprintf(&out, "\nFor a restore, the message of UNKNOWN_OUTCOME is:\n\n> %s\n", restoreTemplate)
 	return out.Bytes()
 }
 

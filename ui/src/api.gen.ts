@@ -1464,6 +1464,7 @@ export interface StatusResponse {
   logLevel?: string;
   snapshotIndex?: string;
   stateMs?: string;
+  awaitingRestore?: boolean;
 }
 
 export interface Step {

@@ -40,6 +40,8 @@ type Guard struct {
 	Pages   *Pages
 	Cookie  func() string // its name
 	Site    *ui.Site
+	// AwaitsRestore reports whether the cluster refuses clients until it is restored; nil: never.
+	AwaitsRestore func() bool
 	// PathOf gives the path of a request's route, as in /v1/jobs/{id}.
 	PathOf func(*http.Request) string
 }
@@ -70,7 +72,7 @@ func (g *Guard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
-	caller, use, err := g.identify(r, from, need)
+	caller, use, err := g.admit(r, from, need)
 	if err != nil {
 		g.Gate.TurnAway(w, r, err)
 		return
@@ -258,4 +260,6 @@ type Right struct {
 	Known bool
 	// Diagnostic methods describe the node itself, and must work while it cannot catch up.
 	Diagnostic bool
+	// BeforeRestore methods work while the cluster waits for a restore.
+	BeforeRestore bool
 }

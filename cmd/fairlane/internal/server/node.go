@@ -178,7 +178,7 @@ func (n *node) serveAdmins(ctx context.Context, handler http.Handler) error {
 
 // firstKey says, once in the life of a cluster that begins with keys, how the first one is made.
 func (n *node) firstKey(ctx context.Context, out io.Writer) {
-	if !n.fresh || n.options.machine.InitialAdminKey != nil || n.options.machine.Auth != logv1.Auth_AUTH_ON || n.cluster.WaitLeader(ctx) != nil {
+	if !n.fresh || n.options.machine.InitialAdminKey != nil || n.options.machine.AwaitRestore || n.options.machine.Auth != logv1.Auth_AUTH_ON || n.cluster.WaitLeader(ctx) != nil {
 		return
 	}
 	keys := false

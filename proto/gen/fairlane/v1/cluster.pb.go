@@ -268,9 +268,11 @@ type StatusResponse struct {
 	SnapshotIndex uint64 `protobuf:"varint,32,opt,name=snapshot_index,json=snapshotIndex,proto3" json:"snapshot_index,omitempty"`
 	// state_ms is the cluster clock at applied_index. While there is no leader, this node's data is
 	// as old as that time.
-	StateMs       int64 `protobuf:"varint,33,opt,name=state_ms,json=stateMs,proto3" json:"state_ms,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	StateMs int64 `protobuf:"varint,33,opt,name=state_ms,json=stateMs,proto3" json:"state_ms,omitempty"`
+	// awaiting_restore is true while this node refuses clients because of --await-restore.
+	AwaitingRestore bool `protobuf:"varint,34,opt,name=awaiting_restore,json=awaitingRestore,proto3" json:"awaiting_restore,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *StatusResponse) Reset() {
@@ -532,6 +534,13 @@ func (x *StatusResponse) GetStateMs() int64 {
 		return x.StateMs
 	}
 	return 0
+}
+
+func (x *StatusResponse) GetAwaitingRestore() bool {
+	if x != nil {
+		return x.AwaitingRestore
+	}
+	return false
 }
 
 // Disk reports a node's disk space and the duration of its recent log writes, including fsync.
@@ -4460,7 +4469,7 @@ var File_fairlane_v1_cluster_proto protoreflect.FileDescriptor
 const file_fairlane_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"\x19fairlane/v1/cluster.proto\x12\vfairlane.v1\x1a\x15fairlane/v1/job.proto\x1a\x17fairlane/v1/queue.proto\"\x0f\n" +
-	"\rStatusRequest\"\xd1\b\n" +
+	"\rStatusRequest\"\xfc\b\n" +
 	"\x0eStatusResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
 	"\x04role\x18\x02 \x01(\tR\x04role\x12\x12\n" +
@@ -4502,7 +4511,8 @@ const file_fairlane_v1_cluster_proto_rawDesc = "" +
 	"gossipKeys\x12\x1b\n" +
 	"\tlog_level\x18\x1f \x01(\tR\blogLevel\x12%\n" +
 	"\x0esnapshot_index\x18  \x01(\x04R\rsnapshotIndex\x12\x19\n" +
-	"\bstate_ms\x18! \x01(\x03R\astateMs\"\xbf\x01\n" +
+	"\bstate_ms\x18! \x01(\x03R\astateMs\x12)\n" +
+	"\x10awaiting_restore\x18\" \x01(\bR\x0fawaitingRestore\"\xbf\x01\n" +
 	"\x04Disk\x12\x16\n" +
 	"\x06writes\x18\x01 \x01(\x03R\x06writes\x12\x15\n" +
 	"\x06p50_us\x18\x02 \x01(\x03R\x05p50Us\x12\x15\n" +
