@@ -15,6 +15,9 @@ func Cluster(s *fairlanev1.StatusResponse, reports []*fairlanev1.NodeReport, l L
 	if s.GetLeaderId() == "" {
 		r.raise(Critical, "node "+s.GetNodeId()+" has no leader")
 	}
+	if s.GetAwaitingRestore() {
+		r.raise(Critical, "the cluster refuses clients until a backup is restored (--await-restore)")
+	}
 	if reports == nil {
 		if r.State == OK {
 			r.raise(Unknown, "the node that responded runs an older version and cannot query the other nodes")
