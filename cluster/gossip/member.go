@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"strings"
 
 	"github.com/google/uuid"
 	"github.com/hashicorp/memberlist"
@@ -12,12 +13,16 @@ import (
 
 const (
 	metaVersion = 1
-	// maxMeta bytes of what a node says of itself in gossip: it goes into every packet that tells of the node.
-	maxMeta = 199
 	// metaHead is what comes before the addresses at most: version, two UUIDs, the process, flags, and two small numbers.
 	metaHead = 1 + 16 + 16 + 8 + 1 + 2*binary.MaxVarintLen32
+	// maxAddressBytes is the space that memberlist leaves for both addresses.
+	maxAddressBytes = memberlist.MetaMaxSize - metaHead - 2*binary.MaxVarintLen16
 
 	metaFresh = 1
+	// metaSharedHost means that the API address is empty, and that its port follows it. Its host is
+	// that of the Raft address. Older nodes ignore the port, so this is only for addresses that would
+	// not fit otherwise.
+	metaSharedHost = 2
 )
 
 // Member is a node as it says itself in gossip.
@@ -43,23 +48,30 @@ func (m Member) encode() ([]byte, error) {
 			return nil, fmt.Errorf("cluster: cluster ID: %w", err)
 		}
 	}
-	if most := maxMeta - metaHead - 2*binary.MaxVarintLen16; len(m.RaftAddress)+len(m.APIAddress) > most {
+	var flags byte
+	texts := []string{m.RaftAddress, m.APIAddress}
+	raftHost, _, _ := net.SplitHostPort(m.RaftAddress)
+	apiHost, apiPort, _ := net.SplitHostPort(m.APIAddress)
+	if len(m.RaftAddress)+len(m.APIAddress) > maxAddressBytes && apiHost != "" && apiHost == raftHost {
+		flags, texts = metaSharedHost, []string{m.RaftAddress, "", apiPort}
+	}
+	if len(strings.Join(texts, "")) > maxAddressBytes {
 		return nil, fmt.Errorf("cluster: the Raft address (%d bytes) and the API address (%d bytes) are too long for gossip: "+
-			"the combined limit is %d; advertise shorter names or IP addresses", len(m.RaftAddress), len(m.APIAddress), most)
+			"the combined limit is %d; advertise shorter names, IP addresses, or the same host name in both",
+			len(m.RaftAddress), len(m.APIAddress), maxAddressBytes)
 	}
 	out := append([]byte{metaVersion}, id[:]...)
 	out = append(out, cluster[:]...)
 	out = binary.BigEndian.AppendUint64(out, m.Process)
-	var flags byte
 	if m.Fresh {
 		flags |= metaFresh
 	}
 	out = append(out, flags)
 	out = binary.AppendUvarint(out, uint64(m.Expect))
 	out = binary.AppendUvarint(out, uint64(m.Rules))
-	for _, address := range []string{m.RaftAddress, m.APIAddress} {
-		out = binary.AppendUvarint(out, uint64(len(address)))
-		out = append(out, address...)
+	for _, text := range texts {
+		out = binary.AppendUvarint(out, uint64(len(text)))
+		out = append(out, text...)
 	}
 	return out, nil
 }
@@ -78,6 +90,7 @@ func decodeMeta(in []byte) (Member, error) {
 	}
 	m.Process = binary.BigEndian.Uint64(in[33:41])
 	m.Fresh = in[41]&metaFresh != 0
+	sharedHost := in[41]&metaSharedHost != 0
 	in = in[42:]
 	number := func() (uint64, bool) {
 		value, n := binary.Uvarint(in)
@@ -93,12 +106,24 @@ func decodeMeta(in []byte) (Member, error) {
 		return Member{}, errMeta
 	}
 	m.Expect, m.Rules = uint32(expect), uint32(rules)
-	for _, address := range []*string{&m.RaftAddress, &m.APIAddress} {
+	var apiPort string
+	texts := []*string{&m.RaftAddress, &m.APIAddress}
+	if sharedHost {
+		texts = append(texts, &apiPort)
+	}
+	for _, text := range texts {
 		size, ok := number()
 		if !ok || size > uint64(len(in)) {
 			return Member{}, errMeta
 		}
-		*address, in = string(in[:size]), in[size:]
+		*text, in = string(in[:size]), in[size:]
+	}
+	if sharedHost {
+		host, _, err := net.SplitHostPort(m.RaftAddress)
+		if err != nil {
+			return Member{}, errMeta
+		}
+		m.APIAddress = net.JoinHostPort(host, apiPort)
 	}
 	return m, nil
 }

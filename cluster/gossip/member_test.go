@@ -11,32 +11,58 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+	"github.com/hashicorp/memberlist"
 )
 
-// The longest addresses that are taken fit into gossip's packets; longer ones are refused with the numbers.
+// The longest addresses fit into memberlist's metadata and reach another node.
 func TestGossipMetaFits(t *testing.T) {
-	longest := Member{
-		ID: uuid.NewString(), ClusterID: uuid.NewString(), Process: 1 << 63, Fresh: true, Expect: 1<<31 - 1, Rules: 1<<31 - 1,
-		RaftAddress: strings.Repeat("r", 70), APIAddress: strings.Repeat("a", maxMeta-metaHead-6-70),
+	t.Parallel()
+	host := strings.Repeat("h", 253) // the limit of DNS
+	for name, addresses := range map[string][2]string{
+		"two hosts": {host[:222] + ":7172", strings.Repeat("a", 222) + ":7171"},
+		"one host":  {host + ":65535", host + ":65534"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			longest := Member{
+				ID: uuid.NewString(), ClusterID: uuid.NewString(), Process: 1 << 63, Fresh: true, Expect: 1<<31 - 1, Rules: 1<<31 - 1,
+				RaftAddress: addresses[0], APIAddress: addresses[1],
+			}
+			meta, err := longest.encode()
+			if err != nil || len(meta) > memberlist.MetaMaxSize {
+				t.Fatalf("%d bytes: %v", len(meta), err)
+			}
+			if got, err := decodeMeta(append(meta, "what a later version adds"...)); err != nil || got != longest {
+				t.Errorf("decoded %+v (%v), want %+v", got, err, longest)
+			}
+			for n := range meta {
+				if got, err := decodeMeta(meta[:n]); err == nil {
+					t.Errorf("%d bytes of %d are taken for %+v", n, len(meta), got)
+				}
+			}
+
+			options := chatOptions{name: strings.Repeat("c", 64), key: keyLine(1, 32)}
+			receiver := startChat(t, options)
+			options.id, options.seeds = longest.ID, []string{receiver.Address()}
+			sender := startChat(t, options)
+			_ = sender.Tell(longest) // an error only means that the broadcast is still under way
+			longest.GossipAddress = sender.Address()
+			until(t, "the addresses arrive", func() bool { return slices.Contains(receiver.Members(), longest) })
+
+			longest.APIAddress = "a" + longest.APIAddress
+			if _, err := longest.encode(); err == nil || !strings.Contains(err.Error(), "limit is 454; advertise shorter") {
+				t.Errorf("too long addresses: %v", err)
+			}
+		})
 	}
-	bytes, err := longest.encode()
-	if err != nil || len(bytes) > maxMeta || maxMeta >= 200 {
-		t.Fatalf("%d bytes of at most %d: %v", len(bytes), maxMeta, err)
-	}
-	if got, err := decodeMeta(bytes); err != nil || got != longest {
-		t.Errorf("decoded %+v (%v), want %+v", got, err, longest)
-	}
-	if got, err := decodeMeta(append(bytes, "what a later version adds"...)); err != nil || got != longest {
-		t.Errorf("a later version is not understood: %v", err)
-	}
-	for n := range bytes {
-		if got, err := decodeMeta(bytes[:n]); err == nil {
-			t.Errorf("%d bytes of %d are taken for %+v", n, len(bytes), got)
-		}
-	}
-	longest.APIAddress += "a"
-	if _, err := longest.encode(); err == nil || !strings.Contains(err.Error(), "advertise shorter") {
-		t.Errorf("too long addresses: %v", err)
+}
+
+// Older nodes read an API address only if it is complete.
+func TestGossipMetaRepeatsAHostThatFits(t *testing.T) {
+	host := strings.Repeat("h", 222)
+	meta, err := Member{ID: uuid.NewString(), RaftAddress: host + ":7172", APIAddress: host + ":7171"}.encode()
+	if err != nil || !bytes.HasSuffix(meta, []byte(host+":7171")) {
+		t.Errorf("%q, %v", meta, err)
 	}
 }
 
@@ -48,7 +74,7 @@ func FuzzGossipMeta(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if len(meta.RaftAddress)+len(meta.APIAddress) > len(in) {
+		if max(len(meta.RaftAddress), len(meta.APIAddress)) > len(in) {
 			t.Errorf("more came out than went in: %+v", meta)
 		}
 	})
