@@ -128,7 +128,7 @@ var goodCalls = map[string]goodCall{
 	"EventService/WatchEvents":   {`{}`, nil, map[string]int{"after": 64, "queue": 64, "user": 128, "schedule": 128}},
 	"ClusterService/RecordTrace": {`{}`, nil, nil},
 	"ClusterService/Join": {`{"node_id":"n","raft_address":"` + testenv.RefusingAddress() + `","api_address":"` + testenv.RefusingAddress() + `"}`, []string{"node_id", "raft_address", "api_address"},
-		map[string]int{"node_id": 128, "raft_address": 256, "api_address": 256, "cluster_name": 128, "cluster_id": 128}},
+		map[string]int{"node_id": 128, "raft_address": 259, "api_address": 259, "cluster_name": 128, "cluster_id": 128}},
 	"ClusterService/Introduce":          {`{}`, nil, map[string]int{"node_id": 128, "cluster_name": 128}},
 	"ClusterService/ConfirmBootstrap":   {`{"node_ids":["n"]}`, []string{"node_ids"}, map[string]int{"node_ids": 128, "cluster_name": 128, "cluster_id": 128}},
 	"ClusterService/ListNodes":          {`{}`, nil, nil},

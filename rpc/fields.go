@@ -313,7 +313,8 @@ func (f *fields) idPrefix(field, value string) {
 
 // address as host:port that other nodes can dial.
 func (f *fields) address(field, value string) {
-	f.requiredText(field, value, fsm.MaxAddressBytes, "other nodes connect to this address")
+	const longest = max(fsm.MaxAddressBytes, 253+len(":65535")) // any DNS name and port
+	f.requiredText(field, value, longest, "other nodes connect to this address")
 	host, port, err := net.SplitHostPort(value)
 	number, portErr := strconv.ParseUint(port, 10, 16)
 	f.check(err == nil && host != "" && portErr == nil && number != 0, field, strconv.Quote(value), "specify a host:port that other nodes can reach, for example 10.0.0.11:7171")
