@@ -24,6 +24,8 @@ const (
 	maxStandardStreams = 256
 	// maxStandardTime limits the life of such a stream. Clients reopen it.
 	maxStandardTime = 5 * time.Minute
+	// statusServiceUnknown is the health protocol's SERVICE_UNKNOWN, which grpchealth does not name.
+	statusServiceUnknown grpchealth.Status = 3
 )
 
 // addStandardServices puts gRPC's health and reflection services behind the gate. Like /readyz,
@@ -47,8 +49,10 @@ func (s *server) addStandardServices(g *gate.Gate, rights map[string]auth.Right)
 		handlers[path], g.Methods[path], rights[path] = handler, m, auth.Right{Roles: roles}
 	}
 	options := connect.WithHandlerOptions(connect.WithReadMaxBytes(maxStandardBytes), connect.WithCompression("gzip", nil, nil), connect.WithRecover(s.recovered))
-	path, handler := grpchealth.NewHandler(healthChecker{s, services}, options)
+	checker := healthChecker{s, services}
+	path, handler := grpchealth.NewHandler(checker, options)
 	add(path+"Check", handler, access.Everybody, gate.Method{})
+	path, handler = grpchealth.NewHandler(healthWatcher{checker}, options)
 	add(path+"Watch", handler, access.Everybody, gate.Method{Streams: true})
 	reflector := grpcreflect.NewStaticReflector(services...)
 	path, handler = grpcreflect.NewHandlerV1(reflector, options)
@@ -111,8 +115,20 @@ func (h healthChecker) Check(_ context.Context, r *grpchealth.CheckRequest) (*gr
 	return &grpchealth.CheckResponse{Status: grpchealth.StatusServing}, nil
 }
 
+// healthWatcher serves Watch, where an unknown service is a status and the stream stays open.
+type healthWatcher struct{ checker healthChecker }
+
+// Check implements grpchealth.Checker.
+func (h healthWatcher) Check(ctx context.Context, r *grpchealth.CheckRequest) (*grpchealth.CheckResponse, error) {
+	response, err := h.checker.Check(ctx, r)
+	if connect.CodeOf(err) == connect.CodeNotFound {
+		return &grpchealth.CheckResponse{Status: statusServiceUnknown}, nil
+	}
+	return response, err
+}
+
 // Watch implements grpchealth.Watcher by polling. The library sends a status only if it changed.
-func (healthChecker) Watch(ctx context.Context, _ *grpchealth.CheckRequest, recheck func()) (stop func(), err error) {
+func (healthWatcher) Watch(ctx context.Context, _ *grpchealth.CheckRequest, recheck func()) (stop func(), err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	go func() {
 		for {

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"slices"
 	"testing"
+	"time"
 
 	"connectrpc.com/connect"
 	"connectrpc.com/grpchealth"
@@ -50,6 +51,22 @@ func TestGRPCHealthNeedsNoKey(t *testing.T) {
 		if stream.Receive() != (i < maxStandardStreams) {
 			t.Fatalf("watch %d: %v", i, stream.Err())
 		}
+	}
+}
+
+func TestGRPCWatchOfAnUnknownServiceStaysOpen(t *testing.T) {
+	ctx, cancel := context.WithCancel(limited(t))
+	defer cancel()
+	stream, err := healthMethod(t, startNode(t), "Watch").CallServerStream(ctx, connect.NewRequest(wrapperspb.String("other")))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !stream.Receive() || stream.Msg().GetValue() != 3 {
+		t.Fatalf("got %v, %v; want SERVICE_UNKNOWN", stream.Msg(), stream.Err())
+	}
+	time.AfterFunc(1200*time.Millisecond, cancel) // after the node has checked again
+	if stream.Receive() || connect.CodeOf(stream.Err()) != connect.CodeCanceled {
+		t.Errorf("the stream continued with %v, %v", stream.Msg(), stream.Err())
 	}
 }
 
