@@ -14,6 +14,8 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -87,6 +89,7 @@ func TestBehindAProxy(t *testing.T) {
 			p := proxied{T: t, cluster: c, url: c.Proxy(t, kind, followers[0])}
 			if kind != harness.DefaultNginx {
 				p.ca = c.ProxyCA()
+				p.checkPublicName(ctx)
 				p.checkGRPC(ctx)
 			}
 			p.checkStreams(ctx)
@@ -97,13 +100,33 @@ func TestBehindAProxy(t *testing.T) {
 	}
 }
 
-func (p proxied) checkGRPC(ctx context.Context) {
+func (p proxied) httpClient() *http.Client {
 	settings := &tls.Config{RootCAs: x509.NewCertPool()}
 	if text, err := os.ReadFile(p.ca); !settings.RootCAs.AppendCertsFromPEM(text) {
 		p.Fatalf("no certificate in %s: %v", p.ca, err)
 	}
 	client := &http.Client{Transport: &http.Transport{TLSClientConfig: settings, ForceAttemptHTTP2: true}}
-	defer client.CloseIdleConnections()
+	p.Cleanup(client.CloseIdleConnections)
+	return client
+}
+
+// checkPublicName sends a Host header that is not in the nodes' certificates. HAProxy 3.3 and later
+// verify that name unless the configuration sets SNI.
+func (p proxied) checkPublicName(ctx context.Context) {
+	request, _ := http.NewRequestWithContext(ctx, http.MethodGet, p.url+"/healthz", nil)
+	request.Host = "jobs.example.com"
+	response, err := p.httpClient().Do(request)
+	if err != nil {
+		p.Fatal(err)
+	}
+	defer response.Body.Close()
+	if response.StatusCode != http.StatusOK {
+		p.Errorf("under the public name: %s", response.Status)
+	}
+}
+
+func (p proxied) checkGRPC(ctx context.Context) {
+	client := p.httpClient()
 	key := http.Header{"Authorization": {"Bearer " + harness.Secret(harness.RoleViewer)}}
 	stream := grpcreflect.NewClient(client, p.url, connectrpc.WithGRPC()).NewStream(ctx, grpcreflect.WithRequestHeaders(key))
 	defer stream.Close()
@@ -154,6 +177,49 @@ func (p proxied) checkRestore(ctx context.Context) {
 		restore("client_max_body_size 0")
 	} else {
 		restore("compared at index")
+	}
+}
+
+// The dashboard loads its files concurrently, and needs all of them from the one remaining node.
+func TestAProxyServesTheDashboardWithoutALeader(t *testing.T) {
+	testenv.Long(t)
+	t.Parallel()
+	c := harness.Start(t, harness.Options{TLS: true})
+	urls := []string{c.Proxy(t, "nginx", c.Nodes...), c.Proxy(t, "haproxy", c.Nodes...)}
+	client := proxied{T: t, ca: c.ProxyCA()}.httpClient()
+	get := func(url string) int {
+		request, _ := http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil)
+		request.Header.Set("Accept", "text/html")
+		response, err := client.Do(request)
+		if err != nil {
+			return 0
+		}
+		defer response.Body.Close()
+		return response.StatusCode
+	}
+	c.Nodes[0].Kill()
+	c.Nodes[1].Kill()
+	for _, url := range urls {
+		// Every request must succeed for longer than HAProxy needs to find the last node unready.
+		end := time.Now().Add(time.Minute)
+		for good := time.Now(); time.Since(good) < 5*time.Second; time.Sleep(200 * time.Millisecond) {
+			var failed atomic.Int32
+			var requests sync.WaitGroup
+			for range 30 {
+				requests.Go(func() {
+					if get(url+"/") != http.StatusOK {
+						failed.Add(1)
+					}
+				})
+			}
+			requests.Wait()
+			if failed.Load() > 0 || get(url+"/readyz") != http.StatusServiceUnavailable {
+				good = time.Now()
+			}
+			if good.After(end) {
+				t.Fatalf("%s: %d of 30 requests failed", url, failed.Load())
+			}
+		}
 	}
 }
 

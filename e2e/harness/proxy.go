@@ -47,7 +47,10 @@ func (c *Cluster) Proxy(t testing.TB, kind string, nodes ...*Node) string {
 	if err := os.WriteFile(file, []byte(config), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	path, err := exec.LookPath("/usr/sbin/" + program) // not in an ordinary user's PATH
+	path, err := exec.LookPath(program)
+	if err != nil {
+		path, err = exec.LookPath("/usr/sbin/" + program) // not in an ordinary user's PATH
+	}
 	if err != nil {
 		path = testenv.Program(t, program, "apt-get install "+program)
 	}
