@@ -49,6 +49,11 @@ func startControlPlane(t *testing.T) {
 	eventually(t, func() error { return api("GET", "/readyz", nil, nil) })
 	start("kube-controller-manager", `--kubeconfig=config --leader-elect=false --secure-port=0
 		--controllers=statefulset,deployment,replicaset,disruption,endpoint,serviceaccount,pvc-protection,garbagecollector`)
+	defineResource(t, "cert-manager.io", "Certificate")
+	defineResource(t, "monitoring.coreos.com", "ServiceMonitor")
+	defineResource(t, "monitoring.coreos.com", "PrometheusRule")
+	defineResource(t, "gateway.networking.k8s.io", "HTTPRoute")
+	defineResource(t, "gateway.networking.k8s.io", "BackendTLSPolicy")
 }
 
 func api(method, path string, in, out any) error {
@@ -79,10 +84,10 @@ func api(method, path string, in, out any) error {
 
 // defineResource adds a custom resource that accepts any content.
 func defineResource(t *testing.T, group, kind string) {
-	plural := strings.ToLower(kind) + "s"
+	plural := strings.Replace(strings.ToLower(kind)+"s", "policys", "policies", 1)
 	schema := object{"openAPIV3Schema": object{"type": "object", "x-kubernetes-preserve-unknown-fields": true}}
 	check(t, api("POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", object{
-		"metadata": object{"name": plural + "." + group},
+		"metadata": object{"name": plural + "." + group, "annotations": object{"api-approved.kubernetes.io": "unapproved, for tests"}},
 		"spec": object{"group": group, "scope": "Namespaced", "names": object{"kind": kind, "plural": plural},
 			"versions": []object{{"name": "v1", "served": true, "storage": true, "schema": schema}}},
 	}, nil))

@@ -20,12 +20,10 @@ func TestHelm(t *testing.T) {
 	m := newMachine(t)
 	startControlPlane(t)
 	k := startKubelet(t, m)
-	defineResource(t, "cert-manager.io", "Certificate")
-	defineResource(t, "monitoring.coreos.com", "ServiceMonitor")
-	defineResource(t, "monitoring.coreos.com", "PrometheusRule")
 	t.Run("bad values", testBadValues)
 	t.Run("lifecycle", func(t *testing.T) { t.Parallel(); testLifecycle(t, k) })
 	t.Run("options", func(t *testing.T) { t.Parallel(); testOptions(t, k) })
+	t.Run("longest names", func(t *testing.T) { t.Parallel(); testLongestNames(t, k) })
 }
 
 // release is an installation of the chart in a namespace that admits only restricted pods.
@@ -73,6 +71,14 @@ func (r release) caller(caSecret, keySecret string) caller {
 	return c
 }
 
+func (r release) loseVolume(k *kubelet, pod string) {
+	r.t.Helper()
+	k.hold(pod, true)
+	r.kubectl("delete", "pvc/data-"+pod, "pod/"+pod)
+	r.kubectl("delete", "pod/"+pod, "--ignore-not-found") // it may have been created before the claim was gone
+	k.hold(pod, false)
+}
+
 func testLifecycle(t *testing.T, k *kubelet) {
 	r := newRelease(t, "fairlane", "jobs")
 	const shorterWaits = "minReadySeconds=0,deadAfter=15s,env.FAIRLANE_PROMOTE_AFTER=3s"
@@ -104,10 +110,7 @@ func testLifecycle(t *testing.T, k *kubelet) {
 	}
 	load.progresses(t, "rolling restart")
 
-	k.hold("fairlane-0", true)
-	r.kubectl("delete", "pvc/data-fairlane-0", "pod/fairlane-0")
-	r.kubectl("delete", "pod/fairlane-0", "--ignore-not-found") // it may have been created before the claim was gone
-	k.hold("fairlane-0", false)
+	r.loseVolume(k, "fairlane-0")
 	r.rolledOut()
 	three := admin.replacedOne(t, founders)
 	load.progresses(t, "lost volume")

@@ -19,12 +19,16 @@ func TestChartHasTheAlertRules(t *testing.T) {
 
 func testBadValues(t *testing.T) {
 	for values, cause := range map[string]string{
-		"replicas=2":                                "replicas",
-		"replicaCount=5":                            "replicaCount",
-		"deadAfter=5":                               "deadAfter",
-		"ingress.enabled=true":                      "ingress.host is not set",
-		"serviceMonitor.enabled=true":               "serviceMonitor.keySecret is not set",
-		"tls.existingSecret=a,tls.issuerRef.name=b": "cannot be used together",
+		"replicas=2":                                       "replicas",
+		"replicaCount=5":                                   "replicaCount",
+		"deadAfter=5":                                      "deadAfter",
+		"ingress.enabled=true":                             "ingress.host is not set",
+		"httpRoute.enabled=true":                           "httpRoute.parentRefs is not set",
+		withRoute + ",httpRoute.host=":                     "httpRoute.host is not set",
+		withRoute + ",tls.existingSecret=a":                "httpRoute.caConfigMap is not set",
+		"clusterDomain=" + strings.Repeat("d.", 110) + "d": "DNS allows 253",
+		"serviceMonitor.enabled=true":                      "serviceMonitor.keySecret is not set",
+		"tls.existingSecret=a,tls.issuerRef.name=b":        "cannot be used together",
 	} {
 		_, err := run("helm", "template", chart, "--set", values)
 		if _, message, _ := strings.Cut(fmt.Sprint(err), "\n"); !strings.Contains(message, cause) {

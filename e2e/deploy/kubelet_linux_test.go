@@ -204,12 +204,14 @@ func (k *kubelet) syncServices() error {
 	var hosts []string
 	backends := map[string][]string{}
 	for _, e := range endpoints.Items {
-		name := e.Metadata.Name + "." + e.Metadata.Namespace + ".svc.cluster.local"
+		name := e.Metadata.Name + "." + e.Metadata.Namespace + ".svc."
 		for _, subset := range e.Subsets {
 			for _, a := range subset.Addresses {
 				backends[e.Metadata.Name] = append(backends[e.Metadata.Name], fmt.Sprintf("%s:%d", a.IP, subset.Ports[0].Port))
 				if a.Hostname != "" { // only for a StatefulSet's headless Service
-					hosts = append(hosts, a.IP+" "+name+" "+a.Hostname+"."+name)
+					for _, domain := range []string{"cluster.local", longestDomain} {
+						hosts = append(hosts, a.IP+" "+name+domain+" "+a.Hostname+"."+name+domain)
+					}
 				}
 			}
 		}

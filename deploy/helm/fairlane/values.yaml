@@ -6,6 +6,7 @@ replicas: 3
 # Build the image with `make release && docker build -t fairlane bin/release`.
 image:
   repository: fairlane
+  # Quote a tag that looks like a number: YAML reads 2.0 as 2, and 010 as 8.
   tag: latest
   pullPolicy: IfNotPresent
 imagePullSecrets: []
@@ -32,7 +33,7 @@ gossip:
   # A Secret whose entry "keys" holds the output of `fairlane gossip keygen`. Default: generated.
   existingSecret: ""
 
-# Kubernetes does not allow changes to these after the installation.
+# Kubernetes rejects an upgrade that changes these. See docs/kubernetes.md#enlarge-the-volumes.
 persistence:
   size: 20Gi
   # Default: the cluster's default class. Choose block storage with a fast fsync.
@@ -46,7 +47,10 @@ resources:
 # How long a pod can be absent before its node is removed. If it returns later, it copies the state again.
 deadAfter: 5m
 # The pause after each pod of a rolling update, in which DNS caches learn its new address.
+# Before Kubernetes 1.34, it is instead the minimum time from a container's start until it is ready.
 minReadySeconds: 30
+# The one Helm revision that may stop pods while others are unready. A refused upgrade prints its number.
+forceRevision: 0
 # Other node settings, such as {FAIRLANE_LOG_LEVEL: debug}. See docs/commands.md.
 env: {}
 # For example, a volume for FAIRLANE_BACKUP_DIR.
@@ -79,6 +83,15 @@ ingress:
   tlsSecret: ""
   # These add to or replace the chart's annotations, which are for ingress-nginx.
   annotations: {}
+
+# An HTTPRoute with backend TLS. It needs Gateway API 1.4 or later.
+httpRoute:
+  enabled: false
+  # The Gateway and its HTTPS listener, such as [{name: public, namespace: gateways, sectionName: https}].
+  parentRefs: []
+  host: ""
+  # A ConfigMap whose entry "ca.crt" holds the nodes' CA. Required with tls.issuerRef or tls.existingSecret.
+  caConfigMap: ""
 
 # These two need the Prometheus Operator. The labels must match its selectors.
 serviceMonitor:

@@ -1,6 +1,18 @@
 {{/* Kubernetes appends 11 characters to a StatefulSet's name in a label of at most 63. */}}
 {{- define "fairlane.name" -}}
-{{- ternary .Release.Name (printf "%s-fairlane" .Release.Name) (contains "fairlane" .Release.Name) | replace "." "-" | trunc 52 | trimSuffix "-" -}}
+{{- ternary .Release.Name (printf "%s-fairlane" .Release.Name) (contains "fairlane" .Release.Name) | replace "." "-" | trunc 52 | trimAll "-" -}}
+{{- end }}
+
+{{/*
+The name of the clients' Service, and the prefix of the others. Most Kubernetes versions reject one
+that starts with a digit. A release whose cluster has accepted it keeps it.
+*/}}
+{{- define "fairlane.service" -}}
+{{- $name := include "fairlane.name" . -}}
+{{- if and (regexMatch "^[0-9]" $name) (not (lookup "v1" "Service" .Release.Namespace $name)) -}}
+{{- $name = printf "fairlane-%s" (trimSuffix "-fairlane" $name) | trunc 52 | trimAll "-" -}}
+{{- end -}}
+{{- $name -}}
 {{- end }}
 
 {{- define "fairlane.selector" -}}
@@ -15,16 +27,21 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 
 {{/* The headless Service. Each pod has a name below it. */}}
 {{- define "fairlane.nodesHost" -}}
-{{ include "fairlane.name" . }}-nodes.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- $host := printf "%s-nodes.%s.svc.%s" (include "fairlane.service" .) .Release.Namespace .Values.clusterDomain -}}
+{{- $pod := printf "%s-0.%s" (include "fairlane.name" .) $host -}}
+{{- if gt (len $pod) 253 -}}
+{{- fail (printf "the pod's DNS name %s has %d characters, and DNS allows 253: choose a shorter release name or namespace" $pod (len $pod)) -}}
+{{- end -}}
+{{- $host -}}
 {{- end }}
 
 {{- define "fairlane.serviceHost" -}}
-{{ include "fairlane.name" . }}.{{ .Release.Namespace }}.svc
+{{ include "fairlane.service" . }}.{{ .Release.Namespace }}.svc
 {{- end }}
 
 {{/* The DNS names in a node's certificate, separated by commas. localhost is for port forwarding. */}}
 {{- define "fairlane.hosts" -}}
-{{- $name := include "fairlane.name" . -}}
+{{- $name := include "fairlane.service" . -}}
 {{- $service := include "fairlane.serviceHost" . -}}
 {{- $hosts := list $name (printf "%s.%s" $name .Release.Namespace) $service (printf "%s.%s" $service .Values.clusterDomain) -}}
 {{- concat $hosts (list (printf "*.%s" (include "fairlane.nodesHost" .)) "localhost") .Values.tls.extraHosts | join "," -}}
@@ -50,8 +67,20 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{ .Values.adminKey.existingSecret | default (printf "%s-admin" (include "fairlane.name" .)) }}
 {{- end }}
 
+{{/* Helm stores numbers as floats, which lose the 0 of 1.10 and the digits beyond the 15th. */}}
+{{- define "fairlane.tag" -}}
+{{- $tag := .Values.image.tag -}}
+{{- if kindIs "string" $tag -}}
+{{- $tag -}}
+{{- else if regexMatch "^[0-9]{1,15}$" (toJson $tag) -}}
+{{- toJson $tag -}}
+{{- else -}}
+{{- fail (printf "image.tag was read as the number %s, which may have lost digits: put the tag in quotes, or use --set-string" (toJson $tag)) -}}
+{{- end -}}
+{{- end }}
+
 {{- define "fairlane.container" -}}
-image: {{ printf "%s:%s" .Values.image.repository .Values.image.tag | quote }}
+image: {{ printf "%s:%s" .Values.image.repository (include "fairlane.tag" .) | quote }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 resources: {{ toJson .Values.resources }}
 terminationMessagePolicy: FallbackToLogsOnError

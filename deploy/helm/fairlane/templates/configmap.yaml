@@ -2,7 +2,7 @@
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  name: {{ include "fairlane.name" . }}
+  name: {{ include "fairlane.name" . | quote }}
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "fairlane.labels" . | nindent 4 }}
 data:

@@ -1,7 +1,7 @@
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: {{ include "fairlane.name" . }}
+  name: {{ include "fairlane.name" . | quote }}
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "fairlane.labels" . | nindent 4 }}
 spec:

@@ -1,5 +1,6 @@
 {{- define "fairlane.ingressAnnotations" -}}
 nginx.ingress.kubernetes.io/backend-protocol: HTTPS
+nginx.ingress.kubernetes.io/default-backend: {{ include "fairlane.service" . }}-dashboard # while no pod is ready
 nginx.ingress.kubernetes.io/proxy-body-size: "0" # the nodes limit each request
 nginx.ingress.kubernetes.io/proxy-request-buffering: "off"
 nginx.ingress.kubernetes.io/proxy-read-timeout: "600"
@@ -10,7 +11,7 @@ nginx.ingress.kubernetes.io/proxy-send-timeout: "600"
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
-  name: {{ include "fairlane.name" . }}
+  name: {{ include "fairlane.name" . | quote }}
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "fairlane.labels" . | nindent 4 }}
   annotations: {{- mergeOverwrite (include "fairlane.ingressAnnotations" . | fromYaml) .Values.ingress.annotations | toYaml | nindent 4 }}
@@ -28,5 +29,5 @@ spec:
           - path: /
             pathType: Prefix
             backend:
-              service: {name: {{ include "fairlane.name" . }}, port: {name: https}}
+              service: {name: {{ include "fairlane.service" . }}, port: {name: https}}
 {{- end }}

@@ -2,7 +2,7 @@
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
-  name: {{ include "fairlane.name" . }}
+  name: {{ include "fairlane.name" . | quote }}
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "fairlane.labels" . | nindent 4 }}
     {{- with .Values.serviceMonitor.labels }}{{ toYaml . | nindent 4 }}{{ end }}
@@ -31,7 +31,7 @@ spec:
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
-  name: {{ include "fairlane.name" . }}
+  name: {{ include "fairlane.name" . | quote }}
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "fairlane.labels" . | nindent 4 }}
     {{- with .Values.prometheusRule.labels }}{{ toYaml . | nindent 4 }}{{ end }}

@@ -37,3 +37,16 @@ metadata:
 immutable: true
 data: {{ toJson $data }}
 {{- end }}
+{{- $route := .Values.httpRoute | default dict }}
+{{- if and $route.enabled (not $route.caConfigMap) $secrets.ca }}
+---
+# A Gateway need not accept a CA certificate in a Secret.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $name }}-ca
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "fairlane.labels" . | nindent 4 }}
+data:
+  ca.crt: {{ get $secrets.ca "ca.crt" | b64dec | quote }}
+{{- end }}

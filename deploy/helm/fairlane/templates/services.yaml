@@ -2,7 +2,7 @@
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ include "fairlane.name" . }}
+  name: {{ include "fairlane.service" . }}
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "fairlane.labels" . | nindent 4 }}
   annotations: {{ toJson .Values.service.annotations }}
@@ -12,11 +12,24 @@ spec:
   ports:
     - {name: https, port: 7171, targetPort: https, appProtocol: https}
 ---
+# For the dashboard, which must be reachable without a leader, when no pod is ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ include "fairlane.service" . }}-dashboard
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "fairlane.labels" . | nindent 4 }}
+spec:
+  publishNotReadyAddresses: true
+  selector: {{- include "fairlane.selector" . | nindent 4 }}
+  ports:
+    - {name: https, port: 7171, targetPort: https, appProtocol: https}
+---
 # For the nodes, which must find each other before any of them is ready.
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ include "fairlane.name" . }}-nodes
+  name: {{ include "fairlane.service" . }}-nodes
   namespace: {{ .Release.Namespace | quote }}
   labels: {{- include "fairlane.labels" . | nindent 4 }}
     app.kubernetes.io/component: nodes

@@ -18,26 +18,14 @@ FAIRLANE_REPAIR: auto
 FAIRLANE_AUTO_SHRINK: "true"
 FAIRLANE_DEAD_AFTER: {{ quote .Values.deadAfter }}
 FAIRLANE_LOG_LEVEL: info
-{{- with append .Values.tls.extraHosts .Values.ingress.host | compact }}
+{{- with concat .Values.tls.extraHosts (list .Values.ingress.host (.Values.httpRoute).host) | compact }}
 FAIRLANE_ALLOWED_HOST: {{ join "," . | quote }}
 {{- end }}
 {{- end }}
+{{- define "fairlane.podTemplate" }}
 {{- $name := include "fairlane.name" . }}
 {{- $tlsSecret := include "fairlane.tlsSecret" . }}
 {{- $pods := dict "matchLabels" (include "fairlane.selector" . | fromYaml) | toJson }}
-apiVersion: apps/v1
-kind: StatefulSet
-metadata:
-  name: {{ $name }}
-  namespace: {{ .Release.Namespace | quote }}
-  labels: {{- include "fairlane.labels" . | nindent 4 }}
-spec:
-  replicas: {{ .Values.replicas }}
-  serviceName: {{ $name }}-nodes
-  podManagementPolicy: Parallel # no pod is ready without a majority
-  minReadySeconds: {{ .Values.minReadySeconds }}
-  selector: {{ $pods }}
-  template:
     metadata:
       labels: {{- include "fairlane.labels" . | nindent 8 }}
       annotations: {{ toJson .Values.podAnnotations }}
@@ -92,7 +80,7 @@ spec:
             - name: POD_IP
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
             - name: FAIRLANE_BOOTSTRAP_EXPECT
-              valueFrom: {configMapKeyRef: {name: {{ $name }}, key: replicas}}
+              valueFrom: {configMapKeyRef: {name: {{ quote $name }}, key: replicas}}
             {{- range $key, $value := mergeOverwrite (include "fairlane.env" . | fromYaml) .Values.env }}
             - {name: {{ quote $key }}, value: {{ kindIs "string" $value | ternary $value (toJson $value) | quote }}}
             {{- end }}
@@ -111,6 +99,10 @@ spec:
             httpGet: {path: "/readyz?voter", port: https, scheme: HTTPS}
             periodSeconds: 2
             timeoutSeconds: 2
+            {{- /* These controllers ignore minReadySeconds when they update Parallel pods. */}}
+            {{- if semverCompare "<1.34.0-0" .Capabilities.KubeVersion.Version }}
+            initialDelaySeconds: {{ .Values.minReadySeconds }}
+            {{- end }}
           volumeMounts:
             - {name: data, mountPath: /var/lib/fairlane}
             {{- range list "ca" "tls" "gossip" "admin" }}
@@ -134,6 +126,26 @@ spec:
           secret: {secretName: {{ $name }}-ca-key, defaultMode: 0440}
         {{- end }}
         {{- with .Values.extraVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
+{{- end }}
+{{- $podTemplate := include "fairlane.podTemplate" . }}
+{{- $checksum := fromYaml $podTemplate | toJson | sha256sum }}
+{{- include "fairlane.checkUpgrade" (list . $checksum) }}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ include "fairlane.name" . | quote }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "fairlane.labels" . | nindent 4 }}
+  annotations:
+    checksum/pod-template: {{ quote $checksum }}
+spec:
+  replicas: {{ .Values.replicas }}
+  serviceName: {{ include "fairlane.service" . }}-nodes
+  podManagementPolicy: Parallel # no pod is ready without a majority
+  minReadySeconds: {{ .Values.minReadySeconds }}
+  selector:
+    matchLabels: {{- include "fairlane.selector" . | nindent 6 }}
+  template: {{- $podTemplate }}
   volumeClaimTemplates:
     - apiVersion: v1
       kind: PersistentVolumeClaim
