@@ -29,13 +29,17 @@ func saveCopy(dir string, now time.Time) (string, error) {
 	if err == nil {
 		err = copyData(dir, partial)
 	}
+	var copied *os.File
 	if err == nil {
-		err = os.Rename(partial, target)
+		copied, err = os.Open(partial)
+	}
+	if err == nil {
+		err = durable.Rename(copied, target)
 	}
 	if err != nil {
 		return "", errors.Join(err, os.RemoveAll(partial))
 	}
-	return target, durable.SyncDirectory(dir)
+	return target, nil
 }
 
 func copyData(from, to string) error {

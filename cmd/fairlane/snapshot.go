@@ -181,8 +181,9 @@ A backup of this cluster keeps the current API keys, auth mode and audit trail. 
 cluster brings its own keys and audit trail, and the stricter of the two auth modes applies.
 --keys-from overrides both defaults. With auth on, a restore that changes keys or the auth mode
 needs the admin role.`,
-		Example: "  fairlane snapshot restore monday.backup\n  fairlane snapshot restore monday.backup --from-cluster 1b4e28ba-2fa1-41d2-883f-0016d3cca427 --yes\n" +
-			"  fairlane snapshot restore - --yes < monday.backup",
+		Example: `  fairlane snapshot restore monday.backup
+  fairlane snapshot restore monday.backup --from-cluster 1b4e28ba-2fa1-41d2-883f-0016d3cca427 --yes
+  fairlane snapshot restore - --yes < monday.backup`,
 	}
 	from := cmd.Flags().String("from-cluster", "", "`ID` of the cluster that the backup came from, if it is not this cluster")
 	keysFrom := cmd.Flags().String("keys-from", "", "`source` of the API keys, auth mode and audit trail: cluster or backup "+
