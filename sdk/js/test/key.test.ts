@@ -41,7 +41,9 @@ test("keys: who has none is refused, a rotated one needs no restart, a revoked o
   over.catch(() => undefined);
   const mine = { user: "ana" };
   assert.equal(await (await client.enqueue("k", 1, mine)).wait(), 1);
-  keep(admin("key", "rotate", "web", "--former", "100ms"));
+  keep(admin("key", "rotate", "web", "--former", "1h"));
+  // The first secret must not end before the file has the second. Another rotation ends it now.
+  admin("key", "rotate", "web");
   await new Promise((go) => setTimeout(go, 500));
   assert.equal(await (await client.enqueue("k", 2, mine)).wait(), 2);
 
