@@ -104,11 +104,18 @@ func TestLeaderThatNobodyReachesGivesWay(t *testing.T) {
 			said.LeaderUnreachable = time.Minute
 		}
 	}, func() bool { return cut.cutOff() == "" && cut.IsLeader() })
-	w.say("another leader", func(from *Node, said *Neighbour) {
+	complain := func(_ *Node, said *Neighbour) {
 		if said.LeaderID == cut.ID() {
 			said.LeaderUnreachable = unreachable + time.Second
 		}
-	}, func() bool { return !cut.IsLeader() && cut.raft.State() == raft.Follower })
+	}
+	cut.replacing.Store(true)
+	end := time.Now().Add(3 * healthLook)
+	if w.say("a restore to end", complain, func() bool { return time.Now().After(end) }); !cut.IsLeader() {
+		t.Error("it gave its leadership away during a restore")
+	}
+	cut.replacing.Store(false)
+	w.say("another leader", complain, func() bool { return !cut.IsLeader() && cut.raft.State() == raft.Follower })
 }
 
 func TestUnreachableLeaderIsCounted(t *testing.T) {
