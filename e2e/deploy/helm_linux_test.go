@@ -168,4 +168,5 @@ func testLifecycle(t *testing.T, k *kubelet) {
 	}
 	admin.settled(t, 3)
 	load.verify(t)
+	r.replaceLostCluster(k, admin, "minReadySeconds: 0\n")
 }
