@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"sync"
 	"sync/atomic"
 
@@ -107,7 +108,7 @@ func (s *Stores) Tolerate(applied func() uint64) <-chan struct{} {
 // gone. If not, the node must take a snapshot and call it again. One caller at a time.
 func (s *Stores) Heal() (healed bool, err error) {
 	found := s.damage.get()
-	newest, err := newestSnapshot(s.dir)
+	newest, err := s.newestInUse()
 	if newest == nil || err != nil || newest.path == found.snapshot {
 		newest = &diskSnapshot{} // It replaces nothing.
 	}
@@ -131,6 +132,19 @@ func (s *Stores) Heal() (healed bool, err error) {
 		s.damage.log.Info("a snapshot has replaced the corrupt data")
 	}
 	return healed, nil
+}
+
+// newestInUse is newestSnapshot, but reports corruption if the one that raft uses has been deleted.
+func (s *Stores) newestInUse() (*diskSnapshot, error) {
+	s.Log.mu.Lock()
+	index, term := s.Log.index, s.Log.term
+	s.Log.mu.Unlock()
+	newest, err := newestSnapshot(s.dir)
+	if index > 0 && err == nil && (newest == nil || newest.Index < index) {
+		path := filepath.Join(s.Snapshots.dir, fmt.Sprintf("%d-%d-*", term, index))
+		return &diskSnapshot{path: path}, &DamageError{Path: path, Cause: errors.New("it is missing")}
+	}
+	return newest, err
 }
 
 func (s *Stores) deleteEntry(index uint64, newest *diskSnapshot) error {

@@ -142,6 +142,26 @@ func (r *running) suffer(rng *rand.Rand, round int) (outcome string) {
 	return "healed"
 }
 
+// A running node replaces a snapshot or a segment that somebody has deleted.
+func TestFilesDeletedWhileRunning(t *testing.T) {
+	w := usedNode(t, WAL)
+	intact := copyOf(t, w.dir)
+	must(t, w.Close())
+	newest, err := newestSnapshot(w.dir)
+	must(t, err)
+	for _, path := range append(segmentsOf(t, w.dir), newest.path) {
+		r := startRunning(t, intact, w.dir, WAL)
+		must(t, errors.Join(r.run("ac"), r.Log.DeleteRange(0, 0), os.RemoveAll(path), r.Scrub(t.Context(), 0)))
+		if r.heal() == 0 && r.Corruptions() == 0 {
+			t.Errorf("the scrub did not miss %s", path)
+		}
+		must(t, errors.Join(r.run("a"), r.Close()))
+		if got, err := readNode(w.dir, WAL); errors.Join(err, got.between(r.now, r.now)) != nil {
+			t.Errorf("without %s: %v", path, errors.Join(err, got.between(r.now, r.now)))
+		}
+	}
+}
+
 // Scrubbing beside appends, truncations and snapshots finds nothing in intact files.
 func TestScrubOfIntactFiles(t *testing.T) {
 	for _, store := range []string{WAL, Bolt} {

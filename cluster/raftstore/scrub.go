@@ -46,14 +46,14 @@ func (s *Stores) Scrub(ctx context.Context, pause time.Duration) error {
 
 // scrubSnapshot verifies the newest snapshot. A node never starts from an older one.
 func (s *Stores) scrubSnapshot(pace *pacer) error {
-	newest, err := newestSnapshot(s.dir)
+	newest, err := s.newestInUse()
 	if newest != nil && err == nil {
 		err = newest.verifyFrom(io.NewSectionReader(pace.file(filepath.Join(newest.path, snapshotStateFile)), 0, newest.Size))
 	}
 	if newest == nil || !isCorruption(err) {
 		return err
 	}
-	if now, _ := newestSnapshot(s.dir); now != nil && now.path == newest.path { // Otherwise it may have been deleted.
+	if now, _ := s.newestInUse(); now != nil && now.path == newest.path { // Otherwise it may have been deleted.
 		s.damage.inSnapshot(newest.path, err)
 	}
 	return nil
