@@ -148,6 +148,7 @@ func (c *crashed) corrupt(rng *rand.Rand, round int) (name, how string) {
 		file.content[at] ^= 1 << bit
 		how = fmt.Sprint("bit ", bit, " flipped at ", at)
 	}
+	c.config.OnFatal = func(error) {} // raft-boltdb reports a corrupt entry this way too, before Open fails.
 	c.files = maps.Clone(c.files)
 	c.files[name] = file
 	return name, how
