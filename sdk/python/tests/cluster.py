@@ -143,6 +143,7 @@ def shared() -> Cluster:
     """Give the cluster that tests share which leave it as it was. It ends with the process."""
     global _shared
     if not _shared:
-        _shared = Cluster()
-        atexit.register(_shared.close)
+        cluster = _shared = Cluster()
+        owner = os.getpid()  # a forked child must not delete the data of the running nodes
+        atexit.register(lambda: os.getpid() == owner and cluster.close())
     return _shared
