@@ -27,7 +27,8 @@ def binary() -> str:
         return given
     built = Path(tempfile.gettempdir()) / f"fairlane-python-tests-{os.getpid()}"
     subprocess.run(["go", "build", "-buildvcs=false", "-o", str(built), "./cmd/fairlane"], cwd=ROOT, check=True)
-    atexit.register(built.unlink)
+    owner = os.getpid()  # a forked child must leave the file to its parent
+    atexit.register(lambda: os.getpid() == owner and built.unlink())
     os.environ["FAIRLANE_BINARY"] = str(built)
     return str(built)
 
