@@ -142,7 +142,7 @@ func (r *running) suffer(rng *rand.Rand, round int) (outcome string) {
 	return "healed"
 }
 
-// A running node replaces a snapshot or a segment that somebody has deleted.
+// A running node replaces a snapshot or a segment that was deleted.
 func TestFilesDeletedWhileRunning(t *testing.T) {
 	w := usedNode(t, WAL)
 	intact := copyOf(t, w.dir)
