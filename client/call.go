@@ -51,6 +51,7 @@ type service[Req, Res any] func(*node, context.Context, *Req) (*Res, error)
 // do sends the request until an answer arrives, a refusal is final, or ctx ends. build is called for each attempt.
 func do[Req, Res any](ctx context.Context, k *call, method service[Req, Res], build func(interrupted bool) *Req) (*Res, error) {
 	var last error
+	var series failing
 	for {
 		if ctx.Err() != nil {
 			return nil, k.gaveUp(ctx, last)
@@ -65,7 +66,7 @@ func do[Req, Res any](ctx context.Context, k *call, method service[Req, Res], bu
 			err = errTruncated
 		}
 		if err == nil {
-			k.client.nodes.met.Store(true)
+			k.client.reached()
 			return res, nil
 		}
 		e := fromWire(err)
@@ -99,6 +100,9 @@ func do[Req, Res any](ctx context.Context, k *call, method service[Req, Res], bu
 		}
 		if k.failed != nil {
 			k.failed(e)
+		}
+		if ctx.Err() == nil {
+			k.client.failed(&series, e)
 		}
 		if !k.wait(ctx, target, e) {
 			return nil, k.gaveUp(ctx, last)
@@ -199,7 +203,7 @@ func (k *call) wait(ctx context.Context, target *node, e *Error) bool {
 	_, count := k.client.nodes.pick()
 	var pause time.Duration
 	switch {
-	case e.Reason == ErrBusy || e.Reason == ErrTooManyOpen || e.Reason == ErrTooManyCalls:
+	case e.isOverload():
 		// The leader is known and at work; the other nodes would ask the same one. And a limit of calls is not got round.
 		pause = e.RetryAfter + jitter(k.nextPause())
 	case k.interrupted && e.Reason == "":
@@ -215,6 +219,11 @@ func (k *call) wait(ctx context.Context, target *node, e *Error) bool {
 		}
 	}
 	return sleep(ctx, pause)
+}
+
+// isOverload reports that the cluster is reachable, and asks for a pause.
+func (e *Error) isOverload() bool {
+	return e.Reason == ErrBusy || e.Reason == ErrTooManyOpen || e.Reason == ErrTooManyCalls
 }
 
 // nextPause doubles up to the most.

@@ -31,6 +31,7 @@ type Client struct {
 	streams *streams
 	current atomic.Bool // the cluster is known to support the options of this release
 	shared  *Producer   // of Enqueue; nil: each job has a call of its own
+	outages outages
 
 	enqueueLayers []layer[[]*OutgoingJob]
 	handlerLayers []layer[JobMeta]
@@ -49,9 +50,8 @@ type Config struct {
 	// Name identifies the client to operators. It is at most 128 bytes and defaults to the host
 	// name.
 	Name string
-	// Logger receives messages about problems that the client and its workers recover from
-	// automatically. If it is nil, only two kinds of warnings are logged, to [slog.Default]: that a
-	// worker cannot reach the cluster or has reconnected, and that a TLS file cannot be reloaded.
+	// Logger receives the messages of the client and its workers, such as failed attempts and lost
+	// connections. If it is nil, warnings and errors go to [slog.Default].
 	Logger *slog.Logger
 	// APIKey is sent with every request. An admin creates one with fairlane key create. The key can
 	// also be part of an endpoint, as in http://key:SECRET@host:7171. If no key is configured, the
@@ -110,7 +110,8 @@ func Open(cfg Config) (*Client, error) {
 	if err != nil {
 		return nil, fmt.Errorf("fairlane: %w", err)
 	}
-	secure, err := findTLS(cfg, addresses, orDefault(cfg.Logger))
+	logger := cmp.Or(cfg.Logger, defaultLogger)
+	secure, err := findTLS(cfg, addresses, logger)
 	if err != nil {
 		return nil, fmt.Errorf("fairlane: %w", err)
 	}
@@ -137,12 +138,9 @@ func Open(cfg Config) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &Client{nodes: list, keys: keys, codec: cfg.Codec, clock: newMachineClock(), logger: cfg.Logger, idle: idle,
+	c := &Client{nodes: list, keys: keys, codec: cfg.Codec, clock: newMachineClock(), logger: logger, idle: idle,
 		streams: &streams{client: http2Only{forStreams}}}
 	c.store, c.enqueueLayers, c.handlerLayers = store, layersOf(cfg.Middleware, enqueueLayer), layersOf(cfg.Middleware, handlerLayer)
-	if c.logger == nil {
-		c.logger = noLogger
-	}
 	c.warnOfPlainKey()
 	name := cfg.Name
 	if name == "" {
@@ -155,17 +153,6 @@ func Open(cfg Config) (*Client, error) {
 	c.alive, c.close = context.WithCancelCause(context.Background())
 	list.alive = c.alive
 	return c, nil
-}
-
-// noLogger stands for a Config without a Logger.
-var noLogger = slog.New(slog.DiscardHandler)
-
-// orDefault returns the logger for warnings that must be seen even if no logger is configured.
-func orDefault(logger *slog.Logger) *slog.Logger {
-	if logger == nil || logger == noLogger {
-		return slog.Default()
-	}
-	return logger
 }
 
 // Close fails in-flight requests with [ErrClosed], ends the client's session and closes the

@@ -67,6 +67,8 @@ type follower[Req, Res any] struct {
 	// it does. A nil function: there is nothing to know.
 	confirm func(context.Context) error
 	came    bool // a message, on the last connection
+	opened  bool // the last connection got a response
+	series  failing
 }
 
 // run reads until take has enough, a refusal is final, or ctx ends. It begins where the streams before it did.
@@ -98,6 +100,10 @@ func (f *follower[Req, Res]) run(ctx context.Context) error {
 			return end
 		}
 		last = e
+		if f.opened && f.client.clock.now().since(began) >= attemptLimit {
+			f.series = failing{} // it was idle, and an older node sends no keepalives
+		}
+		f.client.failed(&f.series, e)
 		if f.client.clock.now().since(began) >= streamSettled {
 			tries, pause, keyTold = 0, 0, false
 		}
@@ -141,12 +147,16 @@ func (f *follower[Req, Res]) connection(ctx context.Context, target *node) error
 		case <-ctx.Done():
 		}
 	}()
-	f.came = false
+	f.came, f.opened = false, false
 	stream, err := f.open(target, ctx, f.request())
 	if err == nil {
 		defer stream.Close()
+		f.opened = len(stream.ResponseHeader()) > 0
 		for stream.Receive() {
-			f.came = true
+			if !f.came {
+				f.came, f.series = true, failing{}
+				f.client.reached()
+			}
 			silence.Stop() // the time that our reader takes is not the node's
 			if err := f.take(stream.Msg()); err != nil {
 				if errors.Is(err, errLast) {

@@ -3,6 +3,7 @@ package fairlane
 import (
 	"context"
 	"fmt"
+	"reflect"
 
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
@@ -104,13 +105,13 @@ func (c *Client) Retry(ctx context.Context, id JobID) (*Handle, error) {
 }
 
 // ResultOf decodes the result of a finished job into R. It returns a [*JobError] if the job did not
-// succeed, and [ErrNotYours] if the API key cannot read the result.
+// succeed, and [ErrNotYours] if the API key cannot read the result, unless R is an empty struct.
 func ResultOf[R any](job *JobInfo) (R, error) {
 	var result R
 	if job.GetState() != StateSucceeded {
 		return result, &JobError{ID: JobID(job.GetId()), State: job.GetState(), Message: job.GetError()}
 	}
-	if job.GetRedacted() {
+	if job.GetRedacted() && reflect.TypeFor[R]().Size() > 0 {
 		return result, &Error{Reason: ErrNotYours, Code: "FL1515", Metadata: map[string]string{"what": "job"}, Message: fmt.Sprintf(
 			"job %d succeeded, but it belongs to someone else, so this API key cannot read its result. "+
 				"Use a key that can act for the job's user, or Client.Wait to wait without the result", job.GetId())}

@@ -18,14 +18,15 @@ import (
 
 var errNotUTF8 = errors.New("a string is not valid UTF-8; use []byte or Raw for binary data, or strings.ToValidUTF8 for text")
 
-// marshal is json.Marshal, except that it rejects invalid UTF-8.
+// marshal is json.Marshal, except that it returns errNotUTF8 with the text of a value that has
+// invalid UTF-8.
 func marshal(value any) ([]byte, error) {
 	text, err := json.Marshal(value)
 	if err != nil {
 		return nil, err
 	}
 	if !utf8.Valid(text) || bytes.Contains(text, []byte(`\ufffd`)) && hasInvalidText(reflect.ValueOf(value)) {
-		return nil, errNotUTF8
+		return text, errNotUTF8
 	}
 	return text, nil
 }

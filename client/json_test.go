@@ -63,3 +63,12 @@ func TestValuesThatJSONWouldChange(t *testing.T) {
 		t.Errorf("invalid UTF-8 arrived as %q", got)
 	}
 }
+
+func TestHiddenResultOfATaskWithoutOne(t *testing.T) {
+	hidden := &JobInfo{State: StateSucceeded, Redacted: true}
+	if _, err := ResultOf[struct{}](hidden); err != nil {
+		t.Error(err)
+	}
+	_, err := ResultOf[string](hidden)
+	wantErr(t, err, ErrNotYours)
+}

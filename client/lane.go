@@ -386,6 +386,7 @@ func (s *slotRunner) runOne(c *claim) *claim {
 func (s *slotRunner) returned(c *claim, result []byte, err error) *claim {
 	l := s.lane.session
 	l.tell(EventReturned, c, err)
+	l.logFailure(c, err)
 	switch l.claims.returned(c) {
 	case claimLost:
 		l.claims.remove(c)

@@ -57,11 +57,14 @@ func (m JobMeta) Token(s string) error {
 	return err
 }
 
-// Progress reports a fraction from 0 to 1 and a message, which is truncated to 1 KiB. It never
-// blocks. Each report replaces the previous one and at most four per second are sent, so a report
-// made just before the handler returns may never be seen.
+// Progress reports a fraction from 0 to 1 and a message, which is truncated to 1 KiB. Any other
+// value is clamped, with a warning. Progress never blocks.
+//
+// Each report replaces the previous one and at most four per second are sent, so a report made
+// just before the handler returns may never be seen.
 func (m JobMeta) Progress(fraction float64, message string) {
 	if m.output != nil {
+		m.output.sender.session.worker.checkProgress(&m, fraction)
 		m.output.report(fraction, message)
 	}
 }

@@ -1,7 +1,8 @@
 package fairlane
 
 import (
-	"log/slog"
+	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -38,19 +39,15 @@ func (r *reachability) failed(message string, patience time.Duration, err error)
 		return
 	}
 	r.warned, r.next = true, waited+warnEvery
-	r.logger().Warn(message, "endpoints", client.nodes.named(), "waited", waited.Round(time.Second), "err", err)
+	r.worker.config.logger.Warn(message, "endpoints", client.nodes.named(), "waited", waited.Round(time.Second), "err", err)
 }
 
 // reached ends an outage. Its message is a warning too, so that whoever saw the others sees it.
 func (r *reachability) reached() {
 	if r.warned {
-		r.logger().Warn("connected to the cluster", "waited", r.worker.client.clock.now().since(r.since).Round(time.Second))
+		r.worker.config.logger.Warn("connected to the cluster", "waited", r.worker.client.clock.now().since(r.since).Round(time.Second))
 	}
 	r.failing, r.warned = false, false
-}
-
-func (r *reachability) logger() *slog.Logger {
-	return orDefault(r.worker.unnamed).With("worker", r.worker.config.name)
 }
 
 // prober returns a function for the failed attempts of one claim or stream. If they persist, it
@@ -66,5 +63,56 @@ func (l *workerSession) prober() func(*Error) {
 			since = now
 			poke(l.news)
 		}
+	}
+}
+
+// outages warns while a client's requests and streams cannot reach the cluster, because they wait
+// for as long as their context lasts. Safe for concurrent use.
+type outages struct {
+	workers atomic.Int32 // that are running; they have warnings of their own
+	warned  atomic.Bool  // about an outage that has not ended
+
+	mu       sync.Mutex
+	warnedAt instant
+}
+
+// failing is the series of failed attempts of one request or stream.
+type failing struct {
+	began bool
+	since instant
+}
+
+// failed records a failed attempt, and logs a warning if one is due.
+func (c *Client) failed(series *failing, e *Error) {
+	if e.isOverload() {
+		*series = failing{}
+		return
+	}
+	now, o := c.clock.now(), &c.outages
+	if !series.began {
+		*series = failing{began: true, since: now}
+	}
+	patience := heartbeatPatience
+	if !c.nodes.met.Load() {
+		patience = registerPatience
+	}
+	waited := now.since(series.since)
+	if waited < patience || o.workers.Load() > 0 || c.alive.Err() != nil {
+		return
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.warned.Swap(true) && now.since(o.warnedAt) < warnEvery {
+		return
+	}
+	o.warnedAt = now
+	c.logger.Warn("cannot reach the cluster; retrying", "endpoints", c.nodes.named(), "waited", waited.Round(time.Second), "err", e)
+}
+
+// reached records a response of the cluster, which ends an outage.
+func (c *Client) reached() {
+	c.nodes.met.Store(true)
+	if c.outages.warned.Load() && c.outages.warned.Swap(false) {
+		c.logger.Warn("connected to the cluster")
 	}
 }

@@ -1,6 +1,7 @@
 package fairlane
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -161,6 +162,10 @@ func (t Task[A, R]) Handle(w *Worker, f func(ctx context.Context, job *Job[A]) (
 			return data, nil
 		}
 		out, err := marshal(result)
+		if errors.Is(err, errNotUTF8) { // the work is done, so this must not fail the job
+			w.warnOnce(&raw.JobMeta, "the result is stored with U+FFFD in place of its invalid bytes", "err", err)
+			return bytes.ToValidUTF8(out, []byte("\uFFFD")), nil
+		}
 		if err != nil {
 			return nil, Discard(fmt.Errorf("result of %q: %w", t.kind, err))
 		}

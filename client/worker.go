@@ -8,6 +8,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 	"unicode/utf8"
 )
@@ -39,6 +40,9 @@ type Worker struct {
 	running  bool
 
 	reachability reachability
+
+	warnedMu sync.Mutex
+	warned   map[warning]bool
 }
 
 type workerConfig struct {
@@ -130,7 +134,7 @@ func NewWorker(c *Client, options ...WorkerOption) *Worker {
 	}
 	unnamed := cfg.logger
 	cfg.logger = unnamed.With("worker", cfg.name)
-	w := &Worker{client: c, config: cfg, unnamed: unnamed, handlers: map[string]RawHandler{}}
+	w := &Worker{client: c, config: cfg, unnamed: unnamed, handlers: map[string]RawHandler{}, warned: map[warning]bool{}}
 	w.reachability.worker = w
 	return w
 }
@@ -198,6 +202,8 @@ func (w *Worker) Run(ctx context.Context) error {
 		panic("fairlane: Run was called twice on the same worker")
 	}
 	w.running = true
+	w.client.outages.workers.Add(1)
+	defer w.client.outages.workers.Add(-1)
 	return w.run(ctx)
 }
 

@@ -9,7 +9,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"os"
 	"os/signal"
 	"strconv"
@@ -167,7 +166,7 @@ func (a *adapter) call(r request) (any, error) {
 var waits = map[string]bool{"wait": true, "output": true, "events": true}
 
 func (a *adapter) connect(o options) (any, error) {
-	made, err := fairlane.Open(fairlane.Config{Endpoints: o.Endpoints, APIKey: o.Key, Logger: slog.New(slog.NewTextHandler(os.Stderr, nil))})
+	made, err := fairlane.Open(fairlane.Config{Endpoints: o.Endpoints, APIKey: o.Key})
 	if err != nil {
 		return nil, err
 	}

@@ -3,6 +3,7 @@ package bench
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"sync"
 	"time"
 
@@ -11,7 +12,7 @@ import (
 
 // sdkClient makes a client of the SDK, as a program of a user would.
 func (r *run) sdkClient() (*fairlane.Client, error) {
-	settings := fairlane.Config{Endpoints: r.target.endpoints, Name: "bench", APIKey: r.target.keys.Key()}
+	settings := fairlane.Config{Endpoints: r.target.endpoints, Name: "bench", APIKey: r.target.keys.Key(), Logger: slog.New(slog.DiscardHandler)}
 	if r.target.tls != nil {
 		settings.HTTPClient = unaryHTTP(r.target.tls)
 	}

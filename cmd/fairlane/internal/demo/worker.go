@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"log/slog"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -94,7 +95,7 @@ func connectPlain(addresses []string) (*fairlane.Client, error) {
 	for _, address := range addresses {
 		urls = append(urls, endpoint.URL(address, "http"))
 	}
-	return fairlane.Connect(urls...)
+	return fairlane.Open(fairlane.Config{Endpoints: urls, Logger: slog.New(slog.DiscardHandler)}) // it causes failures on purpose
 }
 
 // ServeHash runs a worker that hashes files and reports, until ctx ends.

@@ -39,7 +39,7 @@ func runExample(ctx context.Context, addresses []string) error {
 	for _, address := range addresses {
 		urls = append(urls, endpoint.URL(address, "http")) // these nodes have no TLS, whatever FAIRLANE_TLS_CA says
 	}
-	c, err := fairlane.Connect(urls...)
+	c, err := fairlane.Open(fairlane.Config{Endpoints: urls, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		return err
 	}
@@ -57,7 +57,7 @@ func runExample(ctx context.Context, addresses []string) error {
 	life, ctx := errgroup.WithContext(ctx)
 	for _, w := range []struct{ name, lanes string }{{"studio", "pictures:3"}, {"office", "mail>*:2"}} {
 		worker := fairlane.NewWorker(c, fairlane.WorkerName(w.name), fairlane.Lanes(w.lanes), fairlane.FormerGone(),
-			fairlane.Grace(time.Millisecond), fairlane.StopWithin(time.Second), fairlane.WorkerLogger(slog.New(slog.DiscardHandler)))
+			fairlane.Grace(time.Millisecond), fairlane.StopWithin(time.Second))
 		examplePaint.Handle(worker, func(ctx context.Context, job *fairlane.Job[picture]) (string, error) {
 			defer func() { again <- "paint " + job.User }()
 			return "picture of " + job.Args.Text, exampleWork(ctx, job.JobMeta, 20+rand.IntN(40), "stroke")

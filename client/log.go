@@ -1,0 +1,79 @@
+package fairlane
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+)
+
+// defaultLogger is the logger of a client without Config.Logger.
+var defaultLogger = slog.New(defaultHandler{derive: func(h slog.Handler) slog.Handler { return h }})
+
+// defaultHandler passes warnings and errors to slog.Default. It looks that logger up for each
+// record, because a program may create its client before it calls slog.SetDefault.
+type defaultHandler struct {
+	derive func(slog.Handler) slog.Handler // adds the attributes and groups
+}
+
+func (h defaultHandler) Enabled(ctx context.Context, level slog.Level) bool {
+	return level >= slog.LevelWarn && slog.Default().Enabled(ctx, level)
+}
+
+func (h defaultHandler) Handle(ctx context.Context, record slog.Record) error {
+	return h.derive(slog.Default().Handler()).Handle(ctx, record)
+}
+
+func (h defaultHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return defaultHandler{func(next slog.Handler) slog.Handler { return h.derive(next).WithAttrs(attrs) }}
+}
+
+func (h defaultHandler) WithGroup(name string) slog.Handler {
+	return defaultHandler{func(next slog.Handler) slog.Handler { return h.derive(next).WithGroup(name) }}
+}
+
+// logFailure logs the error that a handler returned, unless it is no failure: the handler asked to
+// run later, or was told to stop. A panic is always logged.
+func (l *workerSession) logFailure(c *claim, err error) {
+	if err == nil {
+		return
+	}
+	level, message := slog.LevelWarn, "attempt failed"
+	if _, panicked := errors.AsType[*PanicError](err); panicked {
+		level, message = slog.LevelError, "handler panicked"
+	} else if errors.Is(err, ErrSnoozed) || errors.Is(err, ErrGivenBack) || c.ctx.Err() != nil {
+		return
+	} else if _, permanent := errors.AsType[*discard](err); permanent {
+		message = "job failed permanently"
+	}
+	l.logger.Log(c.ctx, level, message, "job", c.raw.ID, "kind", c.raw.Kind, "attempt", c.raw.Attempt, "err", cut(err.Error(), maxErrorBytes))
+}
+
+// progressSlack is how far rounding may take a fraction beyond 0 or 1 without a warning.
+const progressSlack = 0.01
+
+// checkProgress warns about a value that is not a fraction, such as a percentage.
+func (w *Worker) checkProgress(job *JobMeta, fraction float64) {
+	if fraction < -progressSlack || fraction > 1+progressSlack {
+		w.warnOnce(job, "progress must be a fraction from 0 to 1, so this value was clamped; pass done/total, such as 0.42 for 42%", "value", fraction)
+	}
+}
+
+// maxWarnings bounds the warnings that a worker remembers, because producers choose the kinds.
+const maxWarnings = 1000
+
+// warning is a message about the jobs of one kind.
+type warning struct{ kind, message string }
+
+// warnOnce logs a message for the first job of each kind.
+func (w *Worker) warnOnce(job *JobMeta, message string, args ...any) {
+	key := warning{job.Kind, message}
+	w.warnedMu.Lock()
+	first := !w.warned[key] && len(w.warned) < maxWarnings
+	if first {
+		w.warned[key] = true
+	}
+	w.warnedMu.Unlock()
+	if first {
+		w.unnamed.With("job", job.ID, "kind", job.Kind).Warn(message, args...)
+	}
+}

@@ -1,0 +1,99 @@
+package fairlane
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestDefaultLogHasFailuresAndPanics(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		out := defaultLog(t)
+		stop := w.start("*:1", func(_ context.Context, job *RawJob) ([]byte, error) {
+			switch job.Queue {
+			case "panics":
+				panic("out of range")
+			case "fails":
+				return nil, errors.New("no\ninput")
+			case "discards":
+				return nil, Discard(errors.New("bad prompt"))
+			case "snoozes":
+				return nil, Snooze(time.Hour)
+			}
+			job.Progress(1.001, "")
+			job.Progress(42, "")
+			return nil, nil
+		})
+		for _, queue := range []string{"panics", "fails", "discards", "snoozes", "percent", "percent"} {
+			w.enqueue(queue)
+		}
+		advance(time.Millisecond)
+		if err := stop(); err != nil {
+			t.Fatal(err)
+		}
+		text := out.String()
+		for _, want := range []string{
+			`ERROR handler panicked worker=w job=1 kind=k attempt=1 err="panic: out of range`, "log_test.go",
+			`WARN attempt failed worker=w job=2 kind=k attempt=1 err="no\ninput"`, "WARN job failed permanently worker=w job=3", "job=5 kind=k value=42",
+		} {
+			if !strings.Contains(text, want) {
+				t.Errorf("%s is missing:\n%s", want, text)
+			}
+		}
+		for _, unwanted := range []string{"job=4", "job=6", "INFO"} {
+			if strings.Contains(text, unwanted) {
+				t.Errorf("%s is logged:\n%s", unwanted, text)
+			}
+		}
+	})
+}
+
+func TestClientWarnsWithoutACluster(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		out := defaultLog(t)
+		w.faults(func(seen) fault { return fault{dial: true} })
+		time.AfterFunc(40*time.Second, func() { w.faults(func(seen) fault { return fault{} }) })
+		go func() { _, _ = w.client.Wait(t.Context(), 1) }()
+		w.enqueue("a")
+		text := out.String()
+		if strings.Count(text, "WARN cannot reach the cluster") != 2 || !strings.Contains(text, "n3:1") || strings.Count(text, "WARN connected to") != 1 {
+			t.Errorf("want a warning after 2 s and 32 s, and one recovery:\n%s", text)
+		}
+		w.faults(func(seen) fault { return fault{refuse: ErrNoLeader} })
+		time.AfterFunc(3*time.Second, func() { w.faults(func(seen) fault { return fault{} }) })
+		if w.enqueue("a"); out.String() != text {
+			t.Errorf("a failover is logged:\n%s", out)
+		}
+	})
+}
+
+// A handler that cuts a text in the middle of a character has still done its work.
+func TestResultWithInvalidTextSucceeds(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		out := defaultLog(t)
+		task := Define[int, any]("cut")
+		ctx, cancel := context.WithCancel(t.Context())
+		worker := NewWorker(w.client)
+		task.Handle(worker, func(_ context.Context, job *Job[int]) (any, error) {
+			return []any{"café"[:4], json.RawMessage("\"caf\xc3\"")}[job.Args], nil
+		})
+		done := make(chan error)
+		go func() { done <- worker.Run(ctx) }()
+		for i := range 2 {
+			job, err := task.Enqueue(ctx, w.client, i)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if got, err := job.Wait(ctx); err != nil || got != "caf\uFFFD" {
+				t.Errorf("got %q, %v", got, err)
+			}
+		}
+		cancel()
+		if err := <-done; err != nil || strings.Count(out.String(), "not valid UTF-8") != 1 {
+			t.Errorf("%v; want one warning:\n%s", err, out)
+		}
+	})
+}
