@@ -13,7 +13,8 @@ import (
 
 // A leader that freezes or loses power does not close its connections. So while a request or stream
 // is slow, the client keeps one long poll open at a follower, the witness, which responds as soon
-// as there is a new leader. The Python and TypeScript SDKs do the same.
+// as there is a new leader. With each response, the client also checks any other node at which an
+// attempt is slow. The Python and TypeScript SDKs do the same.
 const (
 	// slowAfter is how long an attempt is pending before the watch starts. No election is that fast.
 	slowAfter = 250 * time.Millisecond
@@ -134,18 +135,43 @@ func (n *nodes) poll(witness *node, wait time.Duration) bool {
 	if err != nil {
 		return false
 	}
+	lasted, leader := time.Since(began) >= wait/2, leaderURL(res.GetLeaderUrl(), witness)
+	leave := res.GetFailover() || res.GetLeaderUrl() != "" && slices.ContainsFunc(n.suspects(witness, leader), n.isUseless)
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	// A lower term comes from a node that lags, unless it lasts: then the cluster was replaced.
-	lasted := time.Since(began) >= wait/2
 	if res.GetTerm() > term || wait > 0 && lasted {
 		n.failover.term = res.GetTerm()
 	}
-	if res.GetFailover() {
-		n.failOver(witness, leaderURL(res.GetLeaderUrl(), witness))
+	if leave {
+		n.failOver(witness, leader)
 	}
 	isolated := wait > 0 && res.GetLeaderUrl() == ""
 	return !res.GetIsLeader() && (lasted && !isolated || res.GetTerm() > term)
+}
+
+// suspects returns the nodes with a slow attempt, other than the two that are known to work.
+func (n *nodes) suspects(witness *node, leader string) (found []*node) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for f := range n.failover.pending {
+		if one := f.target; one != witness && one.url != leader && time.Since(f.began) >= slowAfter && !slices.Contains(found, one) {
+			found = append(found, one)
+		}
+	}
+	return found
+}
+
+// isUseless reports whether a node does not respond, or knows no leader. The cluster cannot report
+// that about a machine that is no longer a member.
+func (n *nodes) isUseless(one *node) bool {
+	ctx, cancel := context.WithTimeout(n.alive, witnessLimit)
+	defer cancel()
+	res, err := one.WaitLeader(ctx, &fairlanev1.WaitLeaderRequest{})
+	if err != nil {
+		return errors.Is(ctx.Err(), context.DeadlineExceeded)
+	}
+	return res.GetTerm() == 0
 }
 
 // failOver moves everything to the two nodes that are known to work. It does not need to know the

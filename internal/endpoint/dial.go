@@ -11,6 +11,8 @@ import (
 
 const (
 	dialLimit = 2 * time.Second
+	// lookupLimit leaves time for a second DNS server after the resolver's usual timeout of 5 s.
+	lookupLimit = 15 * time.Second
 	// minDial is the least time that one of many addresses gets.
 	minDial = 250 * time.Millisecond
 	// maxFailures bounds the addresses whose failure is remembered.
@@ -30,9 +32,6 @@ type Dialer struct {
 // DialContext tries the addresses in random order, because a frozen node still accepts connections.
 // Addresses that have failed come last.
 func (d *Dialer) DialContext(ctx context.Context, network, address string) (conn net.Conn, err error) {
-	deadline := time.Now().Add(dialLimit)
-	ctx, cancel := context.WithDeadline(ctx, deadline)
-	defer cancel()
 	host, port, err := net.SplitHostPort(address)
 	var peers []string
 	if err == nil {
@@ -41,6 +40,9 @@ func (d *Dialer) DialContext(ctx context.Context, network, address string) (conn
 	if err != nil {
 		return nil, &net.OpError{Op: "dial", Net: network, Err: err}
 	}
+	deadline := time.Now().Add(dialLimit)
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
 	for i, peer := range peers {
 		share := max(time.Until(deadline)/time.Duration(len(peers)-i), minDial)
 		dialer := net.Dialer{Timeout: share, KeepAlive: 15 * time.Second}
@@ -60,6 +62,8 @@ func (d *Dialer) resolve(ctx context.Context, host string) ([]string, error) {
 	if lookup == nil {
 		lookup = net.DefaultResolver.LookupHost
 	}
+	ctx, cancel := context.WithTimeout(ctx, lookupLimit)
+	defer cancel()
 	peers, err := lookup(ctx, host)
 	if err != nil {
 		return nil, err

@@ -3,7 +3,7 @@ import type { Key } from "./key.js";
 import { Live } from "./live.js";
 import type { Fetch } from "./node.js";
 import { jitter, sleep, span } from "./time.js";
-import { timeout, unary } from "./wire.js";
+import { isTimeout, timeout, unary, type Json } from "./wire.js";
 
 /** slowMs is how long an attempt is pending before the watch starts. No election is that fast. */
 const slowMs = 250;
@@ -34,7 +34,8 @@ interface Pending {
 /**
  * Failover moves requests and streams away from a leader that froze or lost power, and so did not
  * close its connections. While an attempt is slow, it keeps one long poll open at a follower, the
- * witness, which responds as soon as there is a new leader. The Go and Python SDKs do the same.
+ * witness, which responds as soon as there is a new leader. With each response, it also checks any
+ * other node at which an attempt is slow. The Go and Python SDKs do the same.
  */
 export class Failover {
   private readonly pending = new Live<Pending, Pending>();
@@ -116,19 +117,14 @@ export class Failover {
       began = performance.now(),
       before = this.term;
     try {
-      const key = await this.link.key.current();
-      limit.signal.throwIfAborted();
-      const response = await unary(
-        { fetch: this.link.fetch, url: witness, key, signal: limit.signal },
-        "LeaderService/WaitLeader",
-        JSON.stringify({ term: String(before), waitMs: String(waitMs) }),
-      );
+      const response = await this.ask(witness, before, waitMs, limit.signal);
       const term = Number(response["term"]) || 0;
       // A lower term comes from a node that lags, unless it lasts: then the cluster was replaced.
       const lasted = performance.now() - began >= waitMs / 2;
       if (term > before || (waitMs && lasted)) this.term = term;
       const leader = (response["leaderUrl"] as string | undefined) ?? "";
-      if (response["failover"]) this.failOver(witness, leader);
+      if (response["failover"] || (leader && (await this.hasUseless([witness, leader], signal))))
+        this.failOver(witness, leader);
       const isolated = waitMs > 0 && !leader;
       return !response["isLeader"] && ((lasted && !isolated) || term > before);
     } catch {
@@ -136,6 +132,32 @@ export class Failover {
     } finally {
       limit.end();
     }
+  }
+
+  private async ask(url: string, term: number, waitMs: number, signal: AbortSignal): Promise<Json> {
+    const key = await this.link.key.current();
+    signal.throwIfAborted();
+    const body = JSON.stringify({ term: String(term), waitMs: String(waitMs) });
+    return await unary({ fetch: this.link.fetch, url, key, signal }, "LeaderService/WaitLeader", body);
+  }
+
+  /**
+   * hasUseless reports whether an attempt is slow at a node that does not respond, or knows no
+   * leader. The cluster cannot report that about a machine that is no longer a member.
+   */
+  private async hasUseless(working: string[], signal: AbortSignal): Promise<boolean> {
+    const slow = this.pending.values().filter(({ began }) => performance.now() - began >= slowMs);
+    for (const url of new Set(slow.map((one) => one.url))) {
+      if (working.includes(url)) continue;
+      const limit = span([signal], limitMs, timeout);
+      const useless = await this.ask(url, 0, 0, limit.signal).then(
+        (response) => !Number(response["term"]),
+        () => isTimeout(limit.signal.reason),
+      );
+      limit.end();
+      if (useless) return true;
+    }
+    return false;
   }
 
   /**

@@ -5,10 +5,12 @@ import { socketPath } from "./endpoints.js";
 import type { Call, Certificates, Fetch, Reply } from "./node.js";
 import { builtins } from "./settings.js";
 import { onAbort } from "./time.js";
-import { checkSize, isTimeout } from "./wire.js";
+import { checkSize, isTimeout, timeout } from "./wire.js";
 
 /** idleMs after which a connection is closed. Many proxies drop one after 60 s. */
 const idleMs = 50_000;
+/** connectMs is the time for a connection, after the lookup of its host. A machine that is off never refuses one. */
+const connectMs = 3000;
 /** continueMs is how long a request waits for "100 Continue", which not every proxy sends. */
 const continueMs = 1000;
 /** minCut is the size below which a failed write is not blamed on a proxy's limit. */
@@ -67,7 +69,7 @@ export function nodeFetch(
           peer = { remoteAddress: socket.remoteAddress, remotePort: socket.remotePort };
         };
         connecting = socket.connecting;
-        if (connecting) socket.once("connect", connected);
+        if (connecting) limitConnect(socket.once("connect", connected), request.host);
         else connected();
       });
       request.on("error", (error: NodeJS.ErrnoException) => {
@@ -89,6 +91,15 @@ export function nodeFetch(
       if (body.length < cutAt) request.end(body);
       else uploadOnConsent(request, body);
     });
+}
+
+function limitConnect(socket: Socket, host: string): void {
+  const start = () => {
+    const timer = setTimeout(() => socket.destroy(timeout("the connection timed out")), connectMs);
+    for (const end of ["connect", "close"]) socket.once(end, () => clearTimeout(timer));
+  };
+  if (builtins!.getBuiltinModule!("node:net").isIP(host)) start();
+  else socket.once("lookup", start);
 }
 
 type Peer = Partial<Pick<Socket, "remoteAddress" | "remotePort">>;

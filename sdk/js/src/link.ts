@@ -79,6 +79,8 @@ export class Link {
   private readonly disconnecting = new AbortController();
   /** met: a node has answered once, so that an outage is not a wrong address. */
   private met = false;
+  /** lastFailure is why the latest attempt of any call failed, if it did. */
+  private lastFailure: FairlaneError | undefined;
   private readonly firstContactMs: number;
   private readonly room = new Room(maxCalls);
   private readonly resolver = new Resolver();
@@ -153,7 +155,8 @@ export class Link {
         continue;
       }
       if (!attempts.unknown) attempts.first = performance.now();
-      const url = this.nodes.pick();
+      const url = this.nodes.pick(),
+        began = performance.now();
       const limit = span([o.signal, this.closed], o.limitMs ?? attemptMs, timeout);
       const untrack = uncountedOnRetry.includes(method)
         ? undefined
@@ -168,6 +171,7 @@ export class Link {
         };
         const answer = await unary(target, method, JSON.stringify(build()));
         this.met = true;
+        this.lastFailure = undefined;
         return answer as T;
       } catch (error) {
         if (!(error instanceof Failure)) throw error;
@@ -180,8 +184,9 @@ export class Link {
           throw this.refused(error.error, attempts, o);
         }
         pace.failed(error, url);
+        this.lastFailure = error.error;
         o.failed?.(error.error);
-        if (pace.hopeless(this.met, o.failed ? Infinity : this.firstContactMs))
+        if (pace.hopeless(this.met, began, o.failed ? Infinity : this.firstContactMs))
           throw attempts.unknown && !o.harmless ? unknownOutcome(error.error) : error.error;
       } finally {
         untrack?.();
@@ -193,7 +198,7 @@ export class Link {
   }
 
   /** check throws when nobody wants the answer any more. */
-  private check(o: CallOptions, attempts: Attempts, last: FairlaneError | undefined): void {
+  check(o: CallOptions, attempts: Attempts, last = this.lastFailure): void {
     const over = this.closed.aborted ? this.closed : o.signal?.aborted ? o.signal : undefined;
     if (!over) return;
     const why: unknown = over.reason;
@@ -269,7 +274,7 @@ export class Link {
         const held = performance.now() - began >= this.firstContactMs && !silence.signal.aborted;
         if (held && error.verdict === "unknown" && !error.mismatch) this.met = true;
         pace.failed(error, url);
-        if (pace.hopeless(this.met, this.firstContactMs)) throw error.error;
+        if (pace.hopeless(this.met, began, this.firstContactMs)) throw error.error;
       } finally {
         untrack();
         clearTimeout(timer);
@@ -341,6 +346,7 @@ export class Pace {
   last: FairlaneError | undefined;
   private readonly began = performance.now();
   private tries = 0;
+  private failures = 0;
   private mismatches = 0;
   private pause = 0;
   private delay = 0;
@@ -353,6 +359,7 @@ export class Pace {
 
   failed(failure: Failure, url: string): void {
     this.last = failure.error;
+    this.failures++;
     this.mismatches = failure.mismatch ? this.mismatches + 1 : 0;
     this.delay = 0;
     const { reason, retryAfterMs } = failure.error;
@@ -366,12 +373,13 @@ export class Pace {
 
   /**
    * hopeless: no node can be talked to in this way, or none has ever answered and that has lasted.
-   * Once nodes have answered, a page in their place is a proxy's, and passes.
+   * Once nodes have answered, a page in their place is a proxy's, and passes. What counts is when
+   * the last attempt began, because a blocked event loop also makes an attempt time out.
    */
-  hopeless(met: boolean, firstContactMs: number): boolean {
-    if (met) return false;
+  hopeless(met: boolean, attemptBegan: number, firstContactMs: number): boolean {
+    if (met || this.failures < this.link.nodes.count) return false;
     if (this.mismatches >= this.link.nodes.count) return true;
-    return this.last?.reason === "NO_ANSWER" && performance.now() - this.began >= firstContactMs;
+    return this.last?.reason === "NO_ANSWER" && attemptBegan - this.began >= firstContactMs;
   }
 
   reset(): void {

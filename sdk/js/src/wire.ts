@@ -422,9 +422,10 @@ export function noAnswer(url: string, error: unknown): Failure {
     );
   }
   const nothing = noConnection.has(code);
-  const hint = nothing
-    ? ". Is the node running, and is the address correct (endpoints, FAIRLANE_ENDPOINTS)?"
-    : "";
+  const hint =
+    nothing || (unsent && code === "ETIMEDOUT")
+      ? ". Is the node running, and is the address correct (endpoints, FAIRLANE_ENDPOINTS)?"
+      : "";
   return new Failure(
     new FairlaneError("NO_ANSWER", `no response from ${url}: ${words}${hint}`, { cause: error }),
     nothing || unsent ? "nothing" : "unknown",

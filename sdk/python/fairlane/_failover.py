@@ -1,7 +1,7 @@
 """Moves requests and streams away from a leader that froze or lost power, and so did not close its connections.
 
 While an attempt is slow, a thread keeps one long poll open at a follower, the witness, which responds as soon as there is a new
-leader. The Go and TypeScript SDKs do the same.
+leader. With each response, it also checks any other node at which an attempt is slow. The Go and TypeScript SDKs do the same.
 """
 
 from __future__ import annotations
@@ -156,7 +156,7 @@ class Failover:
         """Make one request and act on the response. Return whether to keep the witness."""
         witness, began, before = self._config.addresses[place], clock(), self._term
         try:
-            response = run(self._request(nodes.at[witness], wait))
+            response = run(self._request(nodes.at[witness], before, wait))
             term, leader = int(response.get("term", 0)), str(response.get("leaderUrl", ""))
         except (Broken, FairlaneError, ValueError, TypeError, AttributeError):  # whatever responds may not be a node
             return False
@@ -164,18 +164,31 @@ class Failover:
         lasted = clock() - began >= wait / 2
         if term > before or wait and lasted:
             self._term = term
-        if response.get("failover"):
-            self._fail_over(nodes, place, leader_address(leader, witness.tls) if leader else None)
+        address = leader_address(leader, witness.tls) if leader else None
+        suspects = {attempt.address for attempt in self.pending.copy() if attempt.slow} - {witness, address}
+        if response.get("failover") or leader and any(self._is_useless(nodes.at[one]) for one in suspects):
+            self._fail_over(nodes, place, address)
         isolated = wait > 0 and not leader
         return not response.get("isLeader") and (lasted and not isolated or term > before)
 
-    async def _request(self, node: Node, wait: float) -> Any:
+    def _is_useless(self, node: Node) -> bool:
+        """Report whether a node does not respond, or knows no leader. The cluster cannot report that about a former member."""
+        self._disconnect()
+        began = clock()
+        try:
+            return not int(run(self._request(node, 0, 0.0)).get("term", 0))
+        except (Broken, FairlaneError, ValueError, TypeError, AttributeError):
+            return clock() - began >= LIMIT
+        finally:
+            self._disconnect()
+
+    async def _request(self, node: Node, term: int, wait: float) -> Any:
         deadline = clock() + wait + LIMIT
         if not (self._connection and self._connection.reusable()):
             self._disconnect()
             self._connection = await node.dialer.open(BlockingIO(), clock() + LIMIT, self._attach)
         connection = self._connection
-        body = json.dumps({"term": str(self._term), "waitMs": str(int(wait * 1000))}).encode()
+        body = json.dumps({"term": str(term), "waitMs": str(int(wait * 1000))}).encode()
         connection.wire.limit(deadline)
         await connection.wire.send(node.request("LeaderService/WaitLeader", body, "application/json", self._config.key.current()))
         await connection.read_head()
