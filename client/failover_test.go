@@ -19,7 +19,8 @@ import (
 type election struct {
 	*fake
 	elected   chan struct{}
-	successor string // its advertised address
+	leader    string // the advertised address before that
+	successor string // and after it
 	old       bool   // the cluster has no LeaderService
 	isolated  string // a node that knows no leader
 	polls     atomic.Int32
@@ -62,7 +63,7 @@ func (e *election) WaitLeader(ctx context.Context, r *fairlanev1.WaitLeaderReque
 	case <-time.After(time.Duration(r.GetWaitMs()) * time.Millisecond):
 	case <-ctx.Done():
 	}
-	return &fairlanev1.WaitLeaderResponse{Term: max(1, r.GetTerm()), LeaderUrl: "http://n1:1"}, nil
+	return &fairlanev1.WaitLeaderResponse{Term: max(1, r.GetTerm()), LeaderUrl: e.leader}, nil
 }
 
 type isolatedNode struct{}
@@ -75,7 +76,7 @@ func (isolatedNode) WaitLeader(ctx context.Context, r *fairlanev1.WaitLeaderRequ
 func inElection(t *testing.T, endpoints string, body func(*testing.T, *world, *election)) {
 	t.Helper()
 	inWorld(t, func(t *testing.T, w *world) {
-		e := &election{fake: w.fake, elected: make(chan struct{}), successor: "http://n3:1"}
+		e := &election{fake: w.fake, elected: make(chan struct{}), leader: "http://n1:1", successor: "http://n3:1"}
 		c, err := Open(Config{Endpoints: []string{endpoints}, HTTPClient: &http.Client{Transport: e}})
 		if err != nil {
 			t.Fatal(err)
@@ -215,5 +216,39 @@ func TestLearntAddressIsNotTrustedInAFailover(t *testing.T) {
 		if _, asked := e.polled.Load("n3:1"); asked {
 			t.Error("it was asked for the leader")
 		}
+	})
+}
+
+// The cluster reports no failover for a machine that is not a member, or for a follower that stops later.
+func TestStreamLeavesAUselessNode(t *testing.T) {
+	for _, first := range []string{"n1:1", "n3:1"} {
+		inElection(t, first+",n2:1", func(t *testing.T, w *world, e *election) {
+			e.leader, e.isolated = "http://n2:1", "n3:1"
+			id := w.enqueue("a")
+			w.faults(func(s seen) fault { return fault{hang: s.node == first} })
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			w.listen(ctx, id)
+			advance(slowAfter + witnessLimit)
+			if all := w.requests("StreamOutput"); len(all) != 2 || all[1].node != "n2:1" {
+				t.Errorf("with %s first, the stream went to %v", first, all)
+			}
+		})
+	}
+}
+
+func TestWriteAfterALongPause(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		for _, pause := range []time.Duration{0, 20 * time.Second, 20 * time.Second, time.Minute} {
+			time.Sleep(pause)
+			w.enqueue("a")
+		}
+		if opened := len(w.requests("OpenSession")); opened != 2 || len(w.sessions) != 1 || len(w.jobs) != 4 {
+			t.Errorf("%d openings, %d sessions and %d jobs, want 2, 1 and 4", opened, len(w.sessions), len(w.jobs))
+		}
+		time.Sleep(time.Hour)
+		w.sessions[1].ended, w.sessions[1].nonce = ErrSessionEnded, 0
+		w.faults(func(s seen) fault { return fault{hang: s.node == "n1:1"} })
+		w.enqueue("a")
 	})
 }

@@ -19,9 +19,32 @@ type session struct {
 	// lock is held while book is read or the session is being opened; a channel, so that waiting for it can end.
 	lock chan struct{}
 	book *book // nil: not open
-	// unanswered is the nonce of an opening that may have taken place, or 0. Using it again finds
+	// nonce is that of book, or of an opening that may have taken place, or 0. Using it again finds
 	// that session instead of leaving it behind.
-	unanswered uint64
+	nonce uint64
+
+	mu    sync.Mutex
+	heard instant // of the last response in the session
+}
+
+// confirmAfter is how long a session can be idle before it is opened again, ahead of the next
+// write. If the write itself found that the session has expired, after an attempt that got no
+// response, nobody could tell what that attempt did. The other SDKs do the same.
+const confirmAfter = 30 * time.Second
+
+// responded records that the cluster has just renewed the session.
+func (s *session) responded() {
+	now := s.client.clock.now()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.heard = now
+}
+
+func (s *session) isFresh() bool {
+	now := s.client.clock.now()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return now.since(s.heard) < confirmAfter
 }
 
 func newSession(c *Client, name string) *session {
@@ -36,25 +59,34 @@ func (s *session) current(ctx context.Context) (*book, error) {
 		return nil, context.Cause(ctx)
 	}
 	defer func() { <-s.lock }()
-	if s.book != nil {
+	if s.book != nil && s.isFresh() {
 		return s.book, nil
 	}
-	return s.open(ctx, &call{client: s.client, limit: attemptLimit, harmless: true})
+	b, err := s.open(ctx, &call{client: s.client, limit: attemptLimit, harmless: true})
+	if isForeignSession(err) {
+		s.book, s.nonce = nil, 0
+		return s.open(ctx, &call{client: s.client, limit: attemptLimit, harmless: true})
+	}
+	return b, err
 }
 
 // open opens the session; s.lock is held.
 func (s *session) open(ctx context.Context, k *call) (*book, error) {
-	nonce := cmp.Or(s.unanswered, newNonce())
+	nonce := cmp.Or(s.nonce, newNonce())
 	res, err := do(ctx, k, (*node).OpenSession, func(bool) *fairlanev1.OpenSessionRequest {
 		return &fairlanev1.OpenSessionRequest{Nonce: nonce, Name: s.name}
 	})
 	if err != nil {
 		if k.unknown {
-			s.unanswered = nonce
+			s.nonce = nonce
 		}
 		return nil, err
 	}
-	s.book, s.unanswered = newBook(res.GetSession()), 0
+	if s.book == nil || s.book.session != res.GetSession() {
+		s.book = newBook(res.GetSession())
+	}
+	s.nonce = nonce
+	s.responded()
 	return s.book, nil
 }
 
@@ -68,13 +100,13 @@ func (s *session) close() {
 	defer func() { <-s.lock }()
 	ctx, cancel := context.WithTimeout(context.Background(), closeLimit)
 	defer cancel()
-	if s.unanswered != 0 {
+	if s.book == nil && s.nonce != 0 {
 		_, _ = s.open(ctx, s.client.lastCall(cancel))
 	}
 	if s.book != nil {
 		s.client.endSession(ctx, s.book.session)
 	}
-	s.book, s.unanswered = nil, 0
+	s.book, s.nonce = nil, 0
 }
 
 // endSession tries to end a session. An old cluster refuses that for a client's session.
@@ -109,7 +141,7 @@ func (s *session) forget(ctx context.Context, b *book) {
 		return
 	}
 	if s.book == b {
-		s.book = nil
+		s.book, s.nonce = nil, 0
 	}
 	<-s.lock
 }
@@ -149,6 +181,9 @@ func sendChange[Req, Res any](ctx context.Context, c *Client, how change, method
 			k.failed = func(e *Error) { how.failed(e, k.unknown) }
 		}
 		res, err := sendNumbered(ctx, k, b, method, build)
+		if err == nil {
+			c.session.responded()
+		}
 		if err == nil || !isSessionEnd(err) {
 			return res, err
 		}

@@ -14,6 +14,13 @@ const window = 1024;
 const untracedMs = 60_000;
 
 /**
+ * confirmMs is how long a session can be idle before it is opened again, ahead of the next write.
+ * If the write itself found that the session has expired, after an attempt that got no response,
+ * nobody could tell what that attempt did. The other SDKs do the same.
+ */
+const confirmMs = 30_000;
+
+/**
  * Ticket is one numbered call, from before its first attempt until its answer or until nobody waits
  * for it any more.
  */
@@ -99,9 +106,11 @@ export function newNonce(): string {
  * once.
  */
 export class Session {
-  /** id is the session that was opened last, if any. */
-  id: string | undefined;
+  private book: Book | undefined;
+  private nonce = newNonce();
   private opening: Promise<Book> | undefined;
+  /** heard is the last use on both clocks: one stops while the machine sleeps, and the other can be set. */
+  private heard = { mono: 0, wall: 0 };
   private untracedUntil = 0;
 
   constructor(
@@ -109,19 +118,54 @@ export class Session {
     private readonly name: string,
   ) {}
 
+  /** id is the session that was opened last, if any. */
+  get id(): string | undefined {
+    return this.book?.session;
+  }
+
   private current(): Promise<Book> {
-    if (this.opening) return this.opening;
-    const nonce = newNonce();
+    const idleMs = Math.max(performance.now() - this.heard.mono, Date.now() - this.heard.wall);
+    if (this.opening && idleMs < confirmMs) return this.opening;
+    this.touch();
     const limit = span([], openingMs, () => abandoned);
-    const opening = this.link
-      .call<{ session: string }>("JobService/OpenSession", () => ({ nonce, name: this.name }), {
-        harmless: true,
-        signal: limit.signal,
-      })
-      .then((answer) => new Book((this.id = answer.session)));
+    const opening = this.open(limit.signal).catch((error: unknown) => {
+      if (!isForeign(error)) throw error;
+      this.nonce = newNonce();
+      return this.open(limit.signal);
+    });
     // Without a session the next call tries again.
     opening.catch(() => this.forget(opening)).finally(() => limit.end());
     return (this.opening = opening);
+  }
+
+  /** open gets the same session for the same nonce, unless that session has ended. */
+  private async open(signal: AbortSignal): Promise<Book> {
+    const request = { nonce: this.nonce, name: this.name };
+    const { session } = await this.link.call<{ session: string }>("JobService/OpenSession", () => request, {
+      harmless: true,
+      signal,
+    });
+    if (this.book?.session !== session) this.book = new Book(session);
+    return this.book;
+  }
+
+  private touch(): void {
+    this.heard = { mono: performance.now(), wall: Date.now() };
+  }
+
+  /** until waits for the shared opening, or until the caller goes; undefined: it was given up. */
+  private async until(
+    opening: Promise<Book>,
+    signal: AbortSignal,
+    attempts: Attempts,
+  ): Promise<Book | undefined> {
+    try {
+      return await orAbort(opening, signal);
+    } catch (error) {
+      this.link.check({ signal }, attempts);
+      if (error === abandoned) return undefined;
+      throw attempts.unknown ? unknownOutcome(error) : error;
+    }
   }
 
   private forget(opening: Promise<Book>): void {
@@ -136,7 +180,7 @@ export class Session {
     const attempts: Attempts = { unknown: false, first: 0 };
     for (;;) {
       const opening = this.current();
-      const book = await until(opening, signal, attempts);
+      const book = await this.until(opening, signal, attempts);
       if (!book) continue;
       const ticket = await book.begin(signal);
       try {
@@ -145,8 +189,12 @@ export class Session {
           number: String(ticket.number),
           lowest: String(book.lowest),
         });
-        const send = (message: object) =>
-          this.link.call<T>(method, () => ({ ...message, repeat: repeat() }), { signal, attempts });
+        const send = async (message: object) => {
+          const build = () => ({ ...message, repeat: repeat() });
+          const response = await this.link.call<T>(method, build, { signal, attempts });
+          this.touch();
+          return response;
+        };
         if (performance.now() >= this.untracedUntil) {
           try {
             return await send(request);
@@ -159,9 +207,7 @@ export class Session {
         return await send(withoutTraces(request));
       } catch (error) {
         const why = reasonOf(error) === "UNKNOWN_OUTCOME" ? (error as FairlaneError).cause : error;
-        // After the key in the file was replaced by another one, the session is somebody else's.
-        const foreign = (why as FairlaneError | undefined)?.metadata?.["what"] === "session";
-        if (!isSessionEnd(why) && !foreign) throw error;
+        if (!isSessionEnd(why) && !isForeign(why)) throw error;
         this.forget(opening);
         // Unknown and without a key: sent again in a new session it might take place twice.
         if (attempts.unknown && !keyed) throw error;
@@ -179,19 +225,7 @@ export class Session {
 const openingMs = 10_000;
 const abandoned = new Error("timed out opening a session");
 
-/**
- * until waits for the shared opening of a session, or until the caller goes; undefined: it was
- * given up.
- */
-async function until(
-  opening: Promise<Book>,
-  signal: AbortSignal,
-  attempts: Attempts,
-): Promise<Book | undefined> {
-  try {
-    return await orAbort(opening, signal);
-  } catch (error) {
-    if (error === abandoned && !signal.aborted) return undefined;
-    throw attempts.unknown ? unknownOutcome(error) : error;
-  }
+/** isForeign: after the key in the file was replaced by another one, the session is somebody else's. */
+function isForeign(error: unknown): boolean {
+  return (error as FairlaneError | undefined)?.metadata?.["what"] === "session";
 }

@@ -251,3 +251,33 @@ test("base64 covers only the view, and decodes into memory of its own", () => {
   const bytes = fromBase64("//4");
   assert.deepEqual([bytes, bytes.buffer.byteLength], [Uint8Array.of(255, 254), 2]);
 });
+
+test("a write after a pause longer than the session succeeds", async (t) => {
+  const sessions: string[] = [];
+  let lose = false;
+  const proxy = await rewriting(t, node, (method, body) => {
+    if (method === "OpenSession") sessions.push((JSON.parse(body) as { session: string }).session);
+    return lose ? ((lose = false), "") : undefined;
+  });
+  await using client = new Client({ endpoints: proxy });
+  let now = Date.now();
+  t.mock.method(Date, "now", () => now);
+  const ids = [(await client.enqueue("k")).id];
+  now += 60_000;
+  ids.push((await client.enqueue("k")).id);
+  assert.deepEqual(sessions, [sessions[0], sessions[0]], "a live session is kept");
+  await client.link.endSession(sessions[0]!);
+  now += 190_000;
+  lose = true;
+  ids.push((await client.enqueue("k")).id);
+  assert.deepEqual(
+    ids.map(Number),
+    [0, 1, 2].map((n) => Number(ids[0]) + n),
+  );
+});
+
+test("a new client tries every endpoint, however long that takes", async () => {
+  const endpoints = [`127.0.0.1:${await freePort()}`, `127.0.0.1:${await freePort()}`, node];
+  await using client = new Client({ endpoints, firstContactMs: 0 });
+  assert.ok((await client.enqueue("k")).id);
+});

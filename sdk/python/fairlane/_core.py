@@ -50,7 +50,11 @@ FIRST_CONTACT = 1.5  # seconds after which a client that never reached any node 
 # Seconds after which a silent stream is opened again elsewhere. Many proxies time out after 60, and then count the node as failed.
 SILENCE = 45.0
 SETTLED = 1.0  # seconds that a stream has to live for the next one to be opened without a pause
+WARN_EVERY = 30.0  # seconds between warnings that the cluster is unreachable
 GOODBYE = 1.0  # seconds that closing a client waits for its session to end
+# Seconds for which a session can be idle before it is opened again, ahead of the next write. If the write itself found that the
+# session has expired, after an attempt that got no response, nobody could tell what that attempt did. The other SDKs do the same.
+CONFIRM = 30.0
 UNTRACED = 60.0  # seconds for which jobs are sent without their trace context after a node of an older release rejected it
 # Refusals of a leader that is at work. Other nodes would ask the same one.
 _OVERLOADED = ("BUSY", "TOO_MANY_OPEN", "TOO_MANY_CALLS")
@@ -313,7 +317,8 @@ class Core:
             self.leave(address, leader)
             tries += 1
             if tries % count == 0:
-                if not self.nodes.reached and not scope.patient and clock() - began >= FIRST_CONTACT:
+                # What counts is when the attempt began, because a blocked event loop also makes an attempt time out.
+                if not self.nodes.reached and not scope.patient and now - began >= FIRST_CONTACT:
                     raise call.over(FairlaneError("UNREACHABLE", self.unreachable(last))) from None
                 pause = _longer(pause)
                 wait = max(wait, _jitter(pause))
@@ -357,16 +362,18 @@ class Core:
 
     async def _session(self, deadline: float) -> Book:
         nodes = self.nodes
-        while not (book := nodes.book):
+        while not (book := nodes.book) or clock() - nodes.heard >= CONFIRM:
             async with self._lock:
                 request = {"nonce": nodes.nonce, "name": self.config.name}
-                if nodes.book:
+                if nodes.book and clock() - nodes.heard < CONFIRM:
                     continue
                 try:
                     answer = await self._read("JobService/OpenSession", request, deadline)
-                except FairlaneError:
-                    nodes.drop_session(None)  # the nonce may belong to a session of a key that was replaced since
-                    raise
+                except FairlaneError as error:
+                    if error.metadata.get("what") != "session":
+                        raise
+                    nodes.drop_session(nodes.book)  # it belongs to a key that was replaced since
+                    continue
                 nodes.opened(request["nonce"], answer["session"])
         return book
 
@@ -403,7 +410,9 @@ class Core:
                 return {**message, "repeat": repeat}
 
             try:
-                return await self._traced_call(method, build, call, deadline)
+                response = await self._traced_call(method, build, call, deadline)
+                self.nodes.heard = clock()
+                return response
             except FairlaneError as error:
                 cause = error.__cause__ if isinstance(error, UnknownOutcome) else error
                 if not isinstance(cause, FairlaneError) or cause.reason != "SESSION_ENDED" and cause.metadata.get("what") != "session":
@@ -478,6 +487,7 @@ class Follower:
         self._tries = 0
         self._shown = ""
         self._pause = 0.0
+        self._warn_at = 0.0
         self.deadline = float("inf")
 
     async def next(self) -> Message:
@@ -513,10 +523,19 @@ class Follower:
             if clock() - self._began >= SETTLED:
                 self._tries, self._pause = 0, 0.0
             self._leave()
+            self._warn(last)
             self._tries += 1
             if self._tries % count == 0:
                 self._pause = _longer(self._pause)
                 await self._scope.sleep(min(max(wait, _jitter(self._pause)), max(self.deadline - clock(), 0)))
+
+    def _warn(self, last: Exception) -> None:
+        """Warn while no node has ever responded. Unlike a request, a stream waits for the cluster to start."""
+        if not self._warn_at:
+            self._warn_at = clock() + FIRST_CONTACT
+        elif clock() >= self._warn_at and not self._core.nodes.reached and not self._scope.ended:
+            self._warn_at = clock() + WARN_EVERY
+            logger.warning("cannot reach the cluster; retrying: %s", self._core.unreachable(last))
 
     async def _open(self, address: Address) -> None:
         deadline = min(self.deadline, clock() + SILENCE)

@@ -91,14 +91,17 @@ class Nodes:
         # The cluster returns the same session for the same nonce, so callers that open it concurrently need not wait for each other.
         self.nonce = new_nonce()
         self.book: Book | None = None
+        self.heard = 0.0  # the last response in the session
         self.failover = Failover(config, self)
         self._lock = threading.Lock()
 
     def opened(self, nonce: str, session: str) -> None:
-        """Start to use a session, unless another caller already has."""
+        """Start to use a session, unless it is the current one."""
         with self._lock:
-            if self.nonce == nonce and not self.book:
-                self.book = Book(session)
+            if self.nonce == nonce:
+                self.heard = clock()
+                if not self.book or self.book.session != session:
+                    self.book = Book(session)
 
     def drop_session(self, book: Book | None) -> None:
         """Make the next call open a new session, if ``book`` is still the current one. None stands for a failed opening."""

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from ._core import logger
+from ._core import WARN_EVERY, logger
 from ._http import clock
 
 # Seconds for which these requests fail before the first warning. A failover takes less.
 REGISTER_PATIENCE, HEARTBEAT_PATIENCE = 2.0, 5.0
-WARN_EVERY = 30.0  # seconds
 PROBE_AFTER = 2.0  # seconds for which a claim fails before a heartbeat is sent early
 
 

@@ -1,19 +1,21 @@
 """Requests and streams leave a frozen leader when the other nodes have elected its successor."""
 
 import asyncio
+import json
 import signal
 import socket
 import ssl
 import threading
 import time
 import unittest
+import uuid
 from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
 from cluster import Cluster, shared
-from proxies import until
+from proxies import Proxy, until
 
-from fairlane import Client
+from fairlane import Client, Task
 from fairlane._address import parse
 from fairlane._core import Call, Core
 from fairlane._dial import Dialer
@@ -148,3 +150,24 @@ class FailoverTest(unittest.TestCase):
             address = parse(f"127.0.0.1:{frozen.getsockname()[1]}", True)
             run(connect(BlockingIO, address))
             asyncio.run(connect(LoopIO, address))
+
+    def test_write_after_a_pause_longer_than_the_session(self):
+        cluster, sessions, lose = shared(), [], []
+
+        def rewrite(method, status, body):
+            if method.endswith("OpenSession"):
+                sessions.append(json.loads(body)["session"])
+            return lose.pop() if lose else None
+
+        proxy = Proxy(self, cluster.endpoints[cluster.leader()], rewrite)
+        with Client(proxy.endpoint) as client:
+            nodes, queue = client._live.core.nodes, f"q{uuid.uuid4().hex}"
+            client.enqueue(Task("k"), None, queue=queue)
+            nodes.heard -= 60
+            client.enqueue(Task("k"), None, queue=queue)
+            self.assertEqual(sessions, [sessions[0]] * 2, "a live session is kept")
+            cluster.call(cluster.leader(), "WorkerService/Deregister", session=sessions[0])
+            nodes.heard -= 190
+            lose.append(b"HTTP/1.1 200")
+            client.enqueue(Task("k"), None, queue=queue)
+            self.assertEqual(client.queue(queue).counts.pending, 3)
