@@ -8,9 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"log/slog"
-	"net"
 	"net/http"
 	"slices"
 	"strings"
@@ -113,6 +111,14 @@ func (a *app) openTLS() (*tlsfiles.Source, error) {
 	return tlsfiles.Files(a.tls).Open(func(err error) { log.Warn(tlsfiles.ReloadWarning, "err", err) })
 }
 
+// newPlainTransport is for a command without TLS files.
+func newPlainTransport() *http.Transport {
+	t := http.DefaultTransport.(*http.Transport).Clone()
+	t.DialContext = new(endpoint.Dialer).DialContext
+	t.MaxIdleConnsPerHost = exportReads // the default of two would cost a new connection for most exported jobs
+	return endpoint.WithSockets(t)
+}
+
 func newTLSTransport(settings *tls.Config) tlsfiles.Transport {
 	return endpoint.WithSockets(&http.Transport{
 		DialContext:         new(endpoint.Dialer).DialContext,
@@ -126,7 +132,7 @@ func newTLSTransport(settings *tls.Config) tlsfiles.Transport {
 
 // call asks the endpoints in turn, round after round, until one gives an answer that is not "unavailable" or the time of
 // --timeout is over. It is for calls that may be made twice: reads, and writes that say what shall be and not what shall
-// change. When no endpoint even accepts a connection it does not wait: there is no node to wait for.
+// change. When no endpoint even accepts a connection it waits only for the first contact.
 func call[S, Req, Res any](ctx context.Context, a *app, service constructor[S], method func(S, context.Context, *Req) (*Res, error), req *Req) (*Res, error) {
 	return callFor(ctx, a, a.timeout, service, method, req)
 }
@@ -154,12 +160,22 @@ func callFor[S, Req, Res any](ctx context.Context, a *app, limit time.Duration, 
 	var last error
 	for {
 		refused := 0
-		for _, address := range a.endpoints {
-			res, err := method(service(a.httpClient, a.baseURL(address)), ctx, req)
+	round:
+		for _, address := range a.liveFirst(ctx) {
+			attempt, stop := a.watching(ctx, address)
+			res, err := method(service(a.httpClient, a.baseURL(address)), attempt, req)
+			stop()
 			if err == nil {
+				a.prefer.set(address)
 				return res, nil
 			}
+			if !connect.IsWireError(err) && !isRefused(err) {
+				a.resent.Add(1)
+			}
 			switch {
+			case errors.Is(context.Cause(attempt), errMoved) && !connect.IsWireError(err):
+				last = connect.NewError(connect.CodeUnavailable, fmt.Errorf("%s: %w", endpoint.Shown(address), errMoved))
+				break round
 			case isRefused(err): // also by a machine that is off: the connection timed out, whatever the code
 				refused++
 			case ctx.Err() != nil && connect.CodeOf(err) == connect.CodeDeadlineExceeded:
@@ -167,7 +183,8 @@ func callFor[S, Req, Res any](ctx context.Context, a *app, limit time.Duration, 
 				if last != nil { // the deadline may have interrupted a retry, so the earlier error has the cause
 					err = fmt.Errorf("%w; an earlier attempt failed: %s", err, last.Error())
 				}
-				return nil, fmt.Errorf("%s did not respond within %v (--timeout): see fairlane cluster status. %w", endpoint.Shown(address), limit, err)
+				return nil, fmt.Errorf("%s did not respond within %v (--timeout). Check that it is running and reachable, or list the cluster's other nodes in --endpoints: %w",
+					endpoint.Shown(address), limit, err)
 			case connect.CodeOf(err) != connect.CodeUnavailable:
 				return res, err
 			}
@@ -203,35 +220,6 @@ func eachPage[K cmp.Ordered](after K, ask func(after K) (next K, more bool, err 
 	}
 }
 
-// isRefused reports that nothing listens at the address, that there is no such host, or that what answers there is no node that can be
-// talked to in this way.
-func isRefused(err error) bool {
-	var dial *net.OpError
-	var mismatch *endpoint.MismatchError
-	return errors.As(err, &dial) && dial.Op == "dial" || errors.As(err, &mismatch)
-}
-
-func unreachable(endpoints []string, err error) error {
-	if mismatch, ok := errors.AsType[*endpoint.MismatchError](err); ok {
-		return &exitError{exitUnreachable, mismatch}
-	}
-	if errors.Is(err, fs.ErrPermission) && slices.ContainsFunc(endpoints, endpoint.IsSocket) {
-		return &exitError{exitUnreachable, fmt.Errorf("permission denied for %s: run the command as the user that runs the node, or as root", shownAddresses(endpoints, ", "))}
-	}
-	return &exitError{exitUnreachable, fmt.Errorf(
-		"no node is reachable at %s: %w. Start one (fairlane dev, fairlane server) or specify other nodes with --endpoints",
-		shownAddresses(endpoints, ", "), err)}
-}
-
-// shownAddresses are those of nodes without passwords, for people.
-func shownAddresses(endpoints []string, between string) string {
-	shown := make([]string, len(endpoints))
-	for i, address := range endpoints {
-		shown[i] = endpoint.Shown(address)
-	}
-	return strings.Join(shown, between)
-}
-
 // connect makes a client of the SDK, for calls that change something: the SDK numbers them, so that a repeated one has one
 // effect. It asks one node for a sign of life first: the SDK waits for a cluster as long as its context lasts, and whoever
 // mistyped an address should not.
@@ -248,7 +236,7 @@ func (a *app) connectLogging(ctx context.Context, first slog.Level) (*fairlane.C
 	level.Set(first)
 	defer level.Set(slog.LevelWarn)
 	settings := fairlane.Config{APIKey: a.shows.key, APIKeyFile: a.shows.keyFile, Logger: slog.New(slog.NewTextHandler(a.err, &slog.HandlerOptions{Level: level}))}
-	for _, endpoint := range a.endpoints {
+	for _, endpoint := range a.liveFirst(ctx) {
 		settings.Endpoints = append(settings.Endpoints, a.baseURL(endpoint))
 	}
 	if a.tls.Given() {
@@ -338,12 +326,19 @@ type stream[S, Req, Res any] struct {
 
 // follow reads the stream from one of the endpoints, and goes on at the next one when it breaks, until receive says that it is done or an
 // answer is final. It gives up when nothing came for the time of --timeout since the last break; a quiet stream is no break. When no
-// endpoint accepts a connection from the beginning it does not wait, as call does not.
+// endpoint accepts a connection from the beginning it waits only for the first contact, as call does.
 func follow[S, Req, Res any](ctx context.Context, a *app, s stream[S, Req, Res]) error {
 	var broken time.Time      // since when nothing came; zero: it does
 	refused, ever := 0, false // connections refused in a row; something came
-	for turn := 0; ; turn++ {
-		got, done, err := s.once(ctx, a, a.endpoints[turn%len(a.endpoints)])
+	for address := a.liveFirst(ctx)[0]; ; {
+		attempt, stop := a.watching(ctx, address)
+		got, done, err := s.once(attempt, a, address)
+		stop()
+		if !done && errors.Is(context.Cause(attempt), errMoved) {
+			address = a.prefer.get()
+			continue
+		}
+		address = a.startingAt(address)[1%len(a.endpoints)]
 		if done || err != nil && !goesOn(err) {
 			return err
 		}

@@ -26,7 +26,7 @@ import (
 
 // TestCallGoesOnWhereAMachineIsOff: a connection that times out is no answer; the next endpoint is asked.
 func TestCallGoesOnWhereAMachineIsOff(t *testing.T) {
-	a := &app{endpoints: []string{"off:1", "on:1"}, timeout: 10 * time.Second}
+	a := &app{endpoints: []string{"off:1", "on:1"}, timeout: 10 * time.Second, httpClient: &http.Client{Transport: namedHosts{}}}
 	asked := ""
 	res, err := call(t.Context(), a, func(_ connect.HTTPClient, url string, _ ...connect.ClientOption) string { return url },
 		func(url string, _ context.Context, n *int) (*int, error) {
@@ -43,7 +43,7 @@ func TestCallGoesOnWhereAMachineIsOff(t *testing.T) {
 
 // A node that answers nothing within --timeout is named, with what to do.
 func TestCallNamesTheNodeThatIsSilent(t *testing.T) {
-	a := &app{endpoints: []string{"silent:1"}, timeout: time.Millisecond}
+	a := &app{endpoints: []string{"silent:1"}, timeout: time.Millisecond, httpClient: &http.Client{Transport: namedHosts{}}}
 	_, err := call(t.Context(), a, func(_ connect.HTTPClient, url string, _ ...connect.ClientOption) string { return url },
 		func(_ string, ctx context.Context, _ *int) (*int, error) {
 			<-ctx.Done()

@@ -164,7 +164,7 @@ func (s *benchSelf) apply(cmd *cobra.Command, a *app, o *bench.Options) (err err
 				return usagef("--%s requires --self", name)
 			}
 		}
-		for _, endpoint := range a.endpoints {
+		for _, endpoint := range a.liveFirst(cmd.Context()) {
 			o.Endpoints = append(o.Endpoints, a.baseURL(endpoint))
 		}
 		o.Keys = a.keys

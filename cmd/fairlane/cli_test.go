@@ -54,7 +54,7 @@ func (c cli) runIn(ctx context.Context, args ...string) (code int, out, errs str
 		return v, ok
 	})
 	a.names = func() []string { return slices.Sorted(maps.Keys(c.env)) }
-	a.terminal = c.terminal
+	a.terminal, a.firstContact = c.terminal, 0
 	if c.silence > 0 {
 		a.silence = c.silence
 	}

@@ -422,7 +422,7 @@ To stop a node temporarily, send it SIGTERM instead, which does not change the m
 func callOnce[S, Res any](ctx context.Context, a *app, service constructor[S], do func(context.Context, S) (Res, error)) (res Res, err error) {
 	ctx, cancel := context.WithTimeout(ctx, a.timeout)
 	defer cancel()
-	for _, endpoint := range a.endpoints {
+	for _, endpoint := range a.liveFirst(ctx) {
 		if res, err = do(ctx, service(a.httpClient, a.baseURL(endpoint))); err == nil || !isRefused(err) {
 			return res, err
 		}

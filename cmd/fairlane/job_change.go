@@ -263,7 +263,11 @@ func (b *jobChange) steps(ctx context.Context, a *app, filter *fairlanev1.JobFil
 			a.note("%s %s so far", jobsText(total.GetChanged()), b.done)
 			shown = time.Now()
 		}
+		resent := a.resent.Load()
 		step, err := b.step(ctx, a, filter, false, total.GetNextBeforeId())
+		if a.resent.Load() > resent {
+			atLeast = "at least "
+		}
 		if err != nil && describe(err).Reason == "UNKNOWN_OUTCOME" && unknown < mostUnknown {
 			unknown++
 			atLeast = "at least "

@@ -9,7 +9,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"net/http"
 	"regexp"
 	"slices"
 	"strconv"
@@ -21,7 +20,6 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/clierr"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/terminal"
-	"github.com/fairlane-scheduler/fairlane/internal/endpoint"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
 )
@@ -121,12 +119,6 @@ func (a *app) exportJobs(ctx context.Context, format string, req *fairlanev1.Lis
 	}
 	if req.GetMaxLooked() != 0 {
 		return usagef("--export and --max-scan cannot be used together")
-	}
-	if !a.tls.Given() { // the default of two idle connections would cost a new one for most jobs
-		transport := http.DefaultTransport.(*http.Transport).Clone()
-		transport.MaxIdleConnsPerHost = exportReads
-		defer transport.CloseIdleConnections()
-		a.httpClient = a.keys.Client(&http.Client{Transport: endpoint.Transport{RoundTripper: endpoint.WithSockets(transport)}})
 	}
 	if err := cmp.Or(e.run(ctx, req, limit), e.out.Flush(), flush()); err != nil {
 		return clierr.WithHint(err, "\nThe export is incomplete.")

@@ -15,6 +15,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -49,6 +50,11 @@ type app struct {
 	terminal bool
 	// silence after which a stream is taken up at another node; tests change it.
 	silence time.Duration
+	// firstContact is how long to wait for a node to accept connections, within --timeout.
+	firstContact time.Duration
+	prefer       preference
+	// resent counts the requests that were sent again although an earlier attempt may have been applied.
+	resent atomic.Int64
 
 	// Values of the flags that every verb has.
 	output     string
@@ -68,7 +74,8 @@ type app struct {
 
 func newApp(in io.Reader, out, err io.Writer, env config.Lookup) *app {
 	file, ok := in.(*os.File)
-	return &app{in: in, out: out, err: err, env: env, names: func() []string { return nil }, terminal: ok && isTerminal(file), silence: streamSilence, httpClient: &http.Client{Transport: endpoint.Transport{RoundTripper: endpoint.WithSockets(http.DefaultTransport.(*http.Transport).Clone())}}}
+	return &app{in: in, out: out, err: err, env: env, names: func() []string { return nil }, terminal: ok && isTerminal(file), silence: streamSilence,
+		firstContact: firstContact, httpClient: &http.Client{Transport: endpoint.Transport{RoundTripper: newPlainTransport()}}}
 }
 
 // run executes one command line and gives the exit code of the process.

@@ -86,7 +86,7 @@ func openSnapshot(ctx context.Context, a *app) (io.ReadCloser, error) {
 	for {
 		refused := 0
 		var last error
-		for _, endpoint := range a.endpoints {
+		for _, endpoint := range a.liveFirst(ctx) {
 			request, err := http.NewRequestWithContext(ctx, http.MethodGet, a.baseURL(endpoint)+"/v1/snapshot", nil)
 			if err != nil {
 				return nil, usagef("--endpoints %s: %w", endpoint, err)

@@ -22,7 +22,7 @@ func sendArchive(ctx context.Context, a *app, backup *backupSource, query url.Va
 	var end time.Time
 	for {
 		var last, refusal error
-		for _, address := range a.endpoints {
+		for _, address := range a.liveFirst(ctx) {
 			err := sendThrough(ctx, a, address, backup, query, out)
 			switch {
 			case err == nil:

@@ -54,7 +54,7 @@ func recordTrace(ctx context.Context, a *app, path string, span time.Duration) e
 	}
 	defer func() { _ = w.Discard() }()
 	var last error
-	for _, endpoint := range a.endpoints {
+	for _, endpoint := range a.liveFirst(ctx) {
 		end, err := receiveTrace(ctx, a, a.baseURL(endpoint), w, span)
 		if isRefused(err) {
 			last = err
