@@ -49,6 +49,7 @@ type Flags struct {
 	input             rows.Options
 	fields            rowFields
 	delimiter, resume string
+	types             []string
 	skip              int
 	dryRun            bool
 }
@@ -57,10 +58,11 @@ type Flags struct {
 func AddFlags(cmd *cobra.Command) *Flags {
 	f := &Flags{set: pflag.NewFlagSet("", pflag.ContinueOnError)}
 	f.set.StringVar(&f.input.Name, "from", "", "enqueue one job per row of this CSV, TSV, JSON Lines or JSON array `file`; - is stdin")
-	f.set.StringVar(&f.input.Format, "format", "", "with --from, the input `format`: csv, tsv, jsonl or json (default: detected)")
+	f.set.StringVar(&f.input.Format, "format", "", "with --from, the input `format`: csv, tsv, jsonl, json, lines for one value per line, or plain-tsv if quotes are plain text (default: detected, except lines)")
 	f.set.StringVar(&f.delimiter, "delimiter", "", "with --from, the `character` between cells, or tab (default: detected)")
 	f.set.IntVar(&f.input.HeaderLine, "header-line", 0, "with --from, the `line` that has the column names; earlier lines are ignored (default: the first that is not empty)")
 	f.set.StringSliceVar(&f.input.Columns, "columns", nil, "with --from, the column `names` for a file without a header, separated by commas")
+	f.set.StringSliceVar(&f.types, "types", nil, "with --from, the columns that are not strings, as `column=type`, separated by commas; the types are int, float, bool and json")
 	f.set.StringVar(&f.fields.user, "user-field", "", "with --from, the column or top-level `field` that has each job's user")
 	f.set.StringVar(&f.fields.key, "idempotency-key-field", "", "with --from, the column or top-level `field` that has each job's idempotency key")
 	f.set.StringVar(&f.fields.unique, "unique-field", "", "with --from, the column or top-level `field` that has each job's unique key")
@@ -109,7 +111,14 @@ func (f *Flags) check(cmd *cobra.Command) error {
 	case len(letters) == 1:
 		f.input.Delimiter = letters[0]
 	}
-	f.input.Fields = f.fields.names()
+	f.input.Fields, f.input.Types = f.fields.names(), map[string]string{}
+	for _, entry := range f.types {
+		i := strings.LastIndexByte(entry, '=')
+		if _, repeated := f.input.Types[entry[:max(i, 0)]]; i < 0 || repeated {
+			return clierr.Usagef("--types %q: expected column=type, such as width=int, once for each column", entry)
+		}
+		f.input.Types[entry[:i]] = entry[i+1:]
+	}
 	return nil
 }
 
@@ -143,6 +152,8 @@ func (a *Host) Enqueue(cmd *cobra.Command, f *Flags, template *fairlanev1.NewJob
 		return err
 	}
 	defer s.file.Close()
+	var warnings []string
+	f.input.Warn = func(text string) { warnings = append(warnings, text) }
 	read := make(chan error, 1)
 	go func() { read <- f.read(a.In, s) }() // reading stdin or a FIFO cannot be cancelled
 	select {
@@ -150,10 +161,15 @@ func (a *Host) Enqueue(cmd *cobra.Command, f *Flags, template *fairlanev1.NewJob
 	case <-cmd.Context().Done():
 		return fmt.Errorf("%w. No job was enqueued", context.Cause(cmd.Context()))
 	}
-	switch {
-	case err != nil:
+	if err != nil {
 		return clierr.Usagef("--from %s: %w. No job was enqueued", f.input.Name, err)
-	case f.dryRun:
+	}
+	for _, text := range warnings {
+		if a.Note("warning: %s", text); a.JSON {
+			_ = terminal.PrintJSONLine(a.Err, map[string]any{"warning": text})
+		}
+	}
+	if f.dryRun {
 		return a.printRows(cmd.Context(), s, template)
 	}
 	return a.load(cmd.Context(), f, &loader{timeout: a.Timeout, template: template, spool: s})
@@ -187,7 +203,7 @@ func (f *Flags) read(in io.Reader, s *spool) error {
 	case err != nil:
 		return err
 	case count == 0:
-		return errors.New("the input is empty, or has only a header")
+		return errors.New("the input is empty, or has only a header; if its only line is a value, pass --format lines")
 	case count < f.skip:
 		return fmt.Errorf("--skip is %d, but the input has only %d rows", f.skip, count)
 	}

@@ -23,6 +23,9 @@ var (
 	dataCell = regexp.MustCompile(`^[-+]?\d[-\d.,:/ TZ]*$|^\S+@\S+\.\w+$|^\w+://`)
 	// unitCell matches (kg) and [ms].
 	unitCell = regexp.MustCompile(`^[(\[][^\d"()\[\]]{1,12}[)\]]$`)
+	// quotedIndex matches what R's write.table writes: a quoted header, and a quoted row number.
+	quotedIndex = regexp.MustCompile(`^"[^\n]+"\r*\n"\d+"`)
+	rowNumber   = regexp.MustCompile(`^\d+$`)
 	// otherSyntax matches the start of a comment, JSON, markup, a quoted email or a Markdown table.
 	otherSyntax = regexp.MustCompile("^(# ?[^,;\t]|//|[{<>|'“]|```|\\[\\s*[{\"\\[])")
 )
@@ -30,6 +33,10 @@ var (
 // open skips the lines above the header and chooses the delimiter.
 func (t *table) open(in *bufio.Reader) error {
 	o := &t.options
+	if o.Format == "lines" {
+		t.startCSV(in, ',', plainValues)
+		return nil
+	}
 	head, _ := in.Peek(textfile.PeekBytes)
 	skip := o.HeaderLine - 1
 	if sep := sepLine.FindSubmatch(head); sep != nil {
@@ -46,16 +53,22 @@ func (t *table) open(in *bufio.Reader) error {
 	start := bytes.TrimLeft(head, " \r\n")
 	line := t.skipped + 1 + bytes.Count(head[:len(head)-len(start)], []byte("\n"))
 	if o.guessesHeader() && otherSyntax.Match(start) {
-		return errorAt(line, "%.40q looks like a comment, JSON, markup or a wrong kind of quote, not a CSV header: pass --format for JSON, or --header-line with the line of the header", textfile.Line(start, 1))
+		return errorAt(line, "%.40q looks like a comment, JSON, markup or a wrong kind of quote, not a CSV header: pass --format for JSON or for one value per line, or --header-line with the line of the header", textfile.Line(start, 1))
 	}
 	unquoted := quotedText.ReplaceAll(start, []byte(`"`))
 	delimiter, err := o.chooseDelimiter(string(textfile.Line(unquoted, 1)))
 	if err != nil {
 		return errorAt(line, "%w", err)
 	}
-	t.limiter = rowLimiter{in: in, delimiter: []byte(string(delimiter))}
-	t.csv = csv.NewReader(&t.limiter)
-	t.csv.Comma, t.csv.FieldsPerRecord, t.csv.ReuseRecord = delimiter, -1, true
+	switch {
+	case o.Format == "plain-tsv":
+		t.startCSV(in, delimiter, plainCells)
+	case delimiter == '\t':
+		t.startCSV(in, delimiter, undecided)
+	default:
+		t.startCSV(in, delimiter, quoted)
+	}
+	t.mayLackIndexName = quotedIndex.Match(start)
 	if header, rest, _ := bytes.Cut(unquoted, []byte("\n")); isSpaced(header, delimiter) {
 		t.csv.TrimLeadingSpace = isSpaced(textfile.Line(bytes.TrimLeft(rest, "\r\n"), 1), delimiter)
 		if !t.csv.TrimLeadingSpace && !o.describesTable() {
@@ -63,6 +76,12 @@ func (t *table) open(in *bufio.Reader) error {
 		}
 	}
 	return nil
+}
+
+func (t *table) startCSV(in *bufio.Reader, delimiter rune, mode quoting) {
+	t.limiter = rowLimiter{in: &quoter{in: in, mode: mode, line: t.skipped}, delimiter: []byte(string(delimiter))}
+	t.csv = csv.NewReader(&t.limiter)
+	t.csv.Comma, t.csv.FieldsPerRecord, t.csv.ReuseRecord = delimiter, -1, true
 }
 
 // isSpaced reports whether a line is written as "a, b, c". A quoted cell needs no space.
@@ -76,7 +95,7 @@ func (o Options) chooseDelimiter(header string) (rune, error) {
 	switch {
 	case o.Delimiter != 0:
 		return o.Delimiter, nil
-	case o.Format == "tsv", o.Format == "" && o.extension() == ".tsv" && (len(found) == 0 || found[0] == '\t'):
+	case o.Format == "tsv", o.Format == "plain-tsv", o.Format == "" && o.extension() == ".tsv" && (len(found) == 0 || found[0] == '\t'):
 		return '\t', nil
 	case len(o.Columns) == 1, len(found) == 0:
 		return ',', nil
@@ -88,13 +107,16 @@ func (o Options) chooseDelimiter(header string) (rune, error) {
 
 func (t *table) readHeader() (err error) {
 	names := t.options.Columns
+	if len(names) == 0 && t.options.Format == "lines" {
+		return nil
+	}
 	if len(names) == 0 {
 		if names, t.headerLine, err = t.next(t.skipped); err != nil {
 			return err
 		}
 	}
 	if err = t.setNames(names); err == nil {
-		return nil
+		return t.setTypes()
 	}
 	if t.headerLine == 0 {
 		return fmt.Errorf("--columns: %w", err)
@@ -103,12 +125,15 @@ func (t *table) readHeader() (err error) {
 }
 
 func (t *table) setNames(names []string) error {
+	if isBlank(names) {
+		return errors.New("no column has a name")
+	}
 	guessed := t.options.guessesHeader()
 	columns := map[string]int{}
 	for i, name := range names {
 		name = trim(name)
 		if guessed && (dataCell.MatchString(name) || len(names) == 1 && strings.Contains(name, " ")) {
-			return fmt.Errorf("%.60q looks like a title or data, not a column name: pass --header-line with the line of the header, or --columns if there is none", name)
+			return fmt.Errorf("%.60q looks like a title or data, not a column name: %s", name, headerRemedy(len(names)))
 		}
 		if first, ok := columns[name]; ok && name != "" {
 			return fmt.Errorf("columns %d and %d are both named %.60q: rename one", first+1, i+1, name)
@@ -126,7 +151,9 @@ func (t *table) setNames(names []string) error {
 	return nil
 }
 
-func (o Options) guessesHeader() bool { return o.HeaderLine == 0 && len(o.Columns) == 0 }
+func (o Options) guessesHeader() bool {
+	return o.HeaderLine == 0 && len(o.Columns) == 0 && o.Format != "lines"
+}
 
 // isUnits reports whether a row looks like the second line of a header: it has only units in
 // brackets, or it has no first cell and only short words without digits.

@@ -1,5 +1,5 @@
-// Package rows reads CSV, TSV, JSON Lines and JSON arrays as a stream of JSON payloads, in bounded
-// memory. It rejects ambiguous input with the line and the cause. Its errors name the flags of
+// Package rows reads CSV, TSV, lists, JSON Lines and JSON arrays as a stream of JSON payloads, in
+// bounded memory. It rejects ambiguous input with the line and the cause. Its errors name the flags of
 // "fairlane enqueue".
 package rows
 
@@ -23,11 +23,15 @@ var errLongRow = errors.New("the row is too long, and a payload is limited to 1 
 // Options describe the input. Whatever is left unset is detected.
 type Options struct {
 	Name       string // of the file; its extension is a hint
-	Format     string // csv, tsv, jsonl or json
+	Format     string // csv, tsv, plain-tsv, lines, jsonl or json
 	Delimiter  rune
 	HeaderLine int      // the lines above it are ignored
 	Columns    []string // the names for a table that has no header
 	Fields     []string // the columns or top-level keys to return in Row.Fields
+	// Types has the types of the columns that are not strings, by name.
+	Types map[string]string
+	// Warn is told of a guess that leaves something out of the payloads. It can be nil.
+	Warn func(string)
 }
 
 // Row is one row or element. Its slices are valid only during the call that receives it.
@@ -50,12 +54,18 @@ func Read(in io.Reader, o Options, each func(Row) error) error {
 	}
 	head = bytes.TrimSpace(head)
 	switch format := o.detect(head); {
-	case format == "csv", format == "tsv":
+	case format == "plain-tsv" && o.Delimiter != 0 && o.Delimiter != '\t':
+		return errors.New("--format plain-tsv and --delimiter cannot be used together")
+	case format == "lines" && (o.Delimiter != 0 || o.HeaderLine != 0 || len(o.Columns) > 1):
+		return errors.New("--format lines has one column and no header: omit --delimiter and --header-line, and pass at most one name with --columns")
+	case format == "lines" && len(o.Columns) == 0 && len(o.Fields)+len(o.Types) > 0:
+		return errors.New("with --format lines, name the column with --columns before you refer to it")
+	case format == "csv", format == "tsv", format == "plain-tsv", format == "lines":
 		return readTable(text, o, each)
 	case format != "json" && format != "jsonl":
-		return fmt.Errorf("--format %q: expected csv, tsv, jsonl or json", format)
-	case o.describesTable():
-		return errors.New("--delimiter, --header-line and --columns apply only to CSV and TSV")
+		return fmt.Errorf("--format %q: expected csv, tsv, plain-tsv, lines, jsonl or json", format)
+	case o.describesTable(), len(o.Types) > 0:
+		return errors.New("--delimiter, --header-line, --columns and --types apply only to CSV and TSV")
 	default:
 		r := &jsonReader{in: text, options: o, each: each, line: 1}
 		if format == "json" {
@@ -85,6 +95,12 @@ func (o Options) detect(head []byte) string {
 		return "jsonl"
 	}
 	return "csv"
+}
+
+func (o Options) warn(format string, args ...any) {
+	if o.Warn != nil {
+		o.Warn(fmt.Sprintf(format, args...))
+	}
 }
 
 func errorAt(line int, format string, args ...any) error {

@@ -22,9 +22,14 @@ type table struct {
 	limiter    rowLimiter
 	skipped    int // lines before the first that csv reads
 	headerLine int
-	names      []string // "" for a column that must stay empty
+	names      []string // "" for a column that must stay empty, or for the index
 	keys       [][]byte // the names as JSON
-	fields     []int    // the columns of options.Fields
+	convert    []converter
+	fields     []int // the columns of options.Fields
+
+	mayLackIndexName bool // the header may start with the second column
+	lacksIndexName   bool // it does
+	hasIndex         bool // row numbers were left out
 }
 
 // rowLimiter fails when too much was read since its counts were reset.
@@ -71,30 +76,73 @@ func readTable(in *bufio.Reader, o Options, each func(Row) error) error {
 
 func (t *table) readRows(each func(Row) error) error {
 	row := Row{Line: t.headerLine, Fields: make([]string, len(t.fields))}
-	for endsWithTotals := false; ; {
+	for count, endsWithTotals := 0, false; ; count++ {
 		cells, line, err := t.next(row.Line)
 		if errors.Is(err, io.EOF) && endsWithTotals {
 			return t.doubt(row.Line, "totals")
 		}
+		if errors.Is(err, io.EOF) {
+			t.warn()
+		}
 		if err != nil {
 			return err
 		}
-		if err := t.checkRow(cells); err != nil {
+		if t.options.Format != "lines" {
+			if cells, err = t.withoutIndex(cells, count == 0); err == nil {
+				err = t.checkRow(cells)
+			}
+		}
+		if err != nil {
 			return errorAt(line, "%w", err)
 		}
 		if t.options.guessesHeader() {
-			if row.Line == t.headerLine && isUnits(cells) {
+			if count == 0 && !t.hasIndex && isUnits(cells) {
 				return t.doubt(line, "units")
+			}
+			if count < sampleRows {
+				if err := t.checkHeader(cells); err != nil {
+					return err
+				}
 			}
 			endsWithTotals = isTotals(cells)
 		}
-		row.Line, row.Payload = line, t.appendObject(row.Payload[:0], cells)
+		row.Line = line
+		if row.Payload, err = t.appendPayload(row.Payload[:0], cells); err != nil {
+			return errorAt(line, "%w", err)
+		}
 		for i, column := range t.fields {
 			row.Fields[i] = cells[column]
 		}
 		if err := each(row); err != nil {
 			return errorAt(line, "%w", err)
 		}
+	}
+}
+
+// withoutIndex leaves out the row numbers that pandas and R write in a first column without a name.
+// Any other value there is data, which checkRow rejects.
+func (t *table) withoutIndex(cells []string, first bool) ([]string, error) {
+	numbered := len(cells) > 1 && (t.names[0] == "" || t.mayLackIndexName) && rowNumber.MatchString(cells[0])
+	if first {
+		t.lacksIndexName = numbered && t.names[0] != "" && len(cells) == len(t.names)+1 && cells[len(cells)-1] != ""
+	}
+	switch {
+	case t.lacksIndexName && (!numbered || len(cells) != len(t.names)+1):
+		return nil, fmt.Errorf("expected a row number and %d cells, as in the first row", len(t.names))
+	case t.lacksIndexName:
+		cells, t.hasIndex = cells[1:], true
+	case numbered && t.names[0] == "":
+		cells[0], t.hasIndex = "", true
+	}
+	return cells, nil
+}
+
+func (t *table) warn() {
+	if t.hasIndex {
+		t.options.warn("column 1 has no name, so its row numbers are left out of the payloads. To keep them, name it in the header")
+	}
+	if t.options.guessesHeader() {
+		t.warnOfList()
 	}
 }
 
@@ -119,26 +167,38 @@ func (t *table) next(previous int) (cells []string, line int, err error) {
 
 func (t *table) explain(err error, line int) error {
 	syntax, ok := errors.AsType[*csv.ParseError](err)
+	hint := t.titleHint()
+	if t.csv.Comma == '\t' {
+		hint = plainHint + hint
+	}
 	switch {
+	case errors.As(err, new(lineError)):
+		return err
 	case t.limiter.exceeded() != nil:
 		return errorAt(line, "%w", t.limiter.exceeded())
 	case !ok:
 		return errorAt(line, "%w", err)
 	case errors.Is(err, csv.ErrBareQuote):
-		return errorAt(t.skipped+syntax.Line, `a cell contains a quote but does not start with one: write it as "a ""quoted"" word", with no space before it%s`, t.titleHint())
+		return errorAt(t.skipped+syntax.Line, `a cell contains a quote but does not start with one: write it as "a ""quoted"" word", with no space before it%s`, hint)
 	}
-	return errorAt(t.skipped+syntax.StartLine, `a quoted cell is not closed, or its closing quote is not followed by %q: write a quote inside a cell as ""%s`, t.csv.Comma, t.titleHint())
+	return errorAt(t.skipped+syntax.StartLine, `a quoted cell is not closed, or its closing quote is not followed by %q: write a quote inside a cell as ""%s`, t.csv.Comma, hint)
 }
 
 func (t *table) checkRow(cells []string) error {
 	if len(cells) != len(t.names) {
+		hint := t.titleHint()
+		if len(t.names) == 1 && t.options.guessesHeader() {
+			hint += ". For one value per line without a header, pass --format lines"
+		} else if len(cells) == len(t.names)+1 {
+			hint += ". If the first column has row names, add a name for it to the header"
+		}
 		return fmt.Errorf("the row has %d cells, but the header has %d: give every row the same columns, and quote cells that contain %q or a line break%s",
-			len(cells), len(t.names), t.csv.Comma, t.titleHint())
+			len(cells), len(t.names), t.csv.Comma, hint)
 	}
 	repeated := true
 	for i, name := range t.names {
 		if name == "" && trim(cells[i]) != "" {
-			return fmt.Errorf("column %d has a value but no name: name it in the header%s", i+1, t.titleHint())
+			return fmt.Errorf("column %d has a value but no name: name it in the header. Only row numbers in the first column need none%s", i+1, t.titleHint())
 		}
 		repeated = repeated && trim(cells[i]) == name
 	}
@@ -154,15 +214,22 @@ func (t *table) checkRow(cells []string) error {
 	return nil
 }
 
-func (t *table) appendObject(out []byte, cells []string) []byte {
+// appendPayload appends an object, or the value itself for a list whose column has no name.
+func (t *table) appendPayload(out []byte, cells []string) (_ []byte, err error) {
+	if len(t.keys) == 0 {
+		return appendString(out, cells[0]), nil
+	}
 	separator := byte('{')
 	for i, name := range t.names {
 		if name != "" {
 			out = append(append(append(out, separator), t.keys[i]...), ':')
-			out, separator = appendString(out, cells[i]), ','
+			if out, err = t.convert[i](out, cells[i]); err != nil {
+				return nil, fmt.Errorf("the column %.60q has %.60q: %w", name, cells[i], err)
+			}
+			separator = ','
 		}
 	}
-	return append(out, '}')
+	return append(out, '}'), nil
 }
 
 // appendString encodes valid UTF-8 as a JSON string, without the allocations of json.Marshal.
