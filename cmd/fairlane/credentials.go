@@ -46,7 +46,7 @@ func (a *app) findCredentials(given []config.Resolved) error {
 		bare, key := apikey.CutAddress(address)
 		if key != "" {
 			if a.shows.key != "" && a.shows.key != key {
-				return usagef("%s: the addresses contain different API keys; remove all but one", origin("endpoints"))
+				a.note("warning: %s: the addresses contain different API keys, and the last is sent to all of them; remove all but one", origin("endpoints"))
 			}
 			a.shows.key, a.endpoints[i] = key, bare
 		}

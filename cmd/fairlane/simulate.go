@@ -72,6 +72,9 @@ rejected.`,
 			}
 			return err
 		}
+		for _, warning := range report.Warnings {
+			a.note("warning: %s", warning)
+		}
 		return a.printJSON(report, func(w io.Writer) { simulateTable(w, report) })
 	}
 	return cmd

@@ -49,7 +49,7 @@ var spellings = append([]spelling{
 	{name: "a missing key file", refused: "no such file", env: settings{"API_KEY": "-", "API_KEY_FILE": "{dir}/missing"}},
 	{name: "an endless key file", refused: "larger than", env: settings{"API_KEY": "-", "API_KEY_FILE": "/dev/zero"}},
 	{name: "a key file in UTF-32", refused: "UTF-32", env: settings{"API_KEY": "-", "API_KEY_FILE": "{key.txt|UTF-32}"}},
-	{name: "two keys in addresses", refused: "different API keys", env: settings{"ENDPOINTS": "a:{wrong}@{down},a:{key}@{tls}"}},
+	{name: "two keys in addresses", refused: "different API keys", except: "cli", env: settings{"ENDPOINTS": "a:{wrong}@{down},a:{key}@{tls}"}},
 	{name: "a key in place of an address", refused: "host:port", env: settings{"ENDPOINTS": "{key}:a:b"}},
 
 	{name: "no CA", refused: "requires TLS.*FAIRLANE_TLS_CA", env: settings{"TLS_CA": "-"}},

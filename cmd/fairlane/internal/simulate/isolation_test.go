@@ -2,7 +2,6 @@ package simulate
 
 import (
 	"cmp"
-	"errors"
 	"testing"
 
 	"google.golang.org/protobuf/proto"
@@ -48,12 +47,12 @@ func TestBudgetsAndResources(t *testing.T) {
 			t.Errorf("%s: %d jobs in %d ms, want 4 in %d", name, got.Jobs, got.MakespanMs, c.makespan)
 		}
 	}
-	var typo Options
+	typo := Options{RunMs: 10_000}
 	if err := typo.Changes.SetMemory("v", "1GiB"); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Run(t.Context(), path, typo); !errors.As(err, new(*RefusedError)) {
-		t.Errorf("a budget for an unknown worker: %v", err)
+	if r, err := Run(t.Context(), path, typo); err != nil || len(r.Warnings) != 1 {
+		t.Errorf("a budget for an unknown worker: %+v, %v", r, err)
 	}
 }
 

@@ -1,7 +1,6 @@
 package simulate
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"math"
@@ -14,7 +13,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/scheduler"
 )
 
-// maxListedNames limits the valid names in an error message.
+// maxListedNames limits the valid names in a warning.
 const maxListedNames = 20
 
 // nameSet holds the names of one type that occur in a recording.
@@ -33,9 +32,9 @@ func (h *history) noteNames(m *fsm.Machine) {
 	}
 }
 
-// checkNames refuses a change to a worker, queue or user that the recording does not have. It
-// would have no effect, so a typo would look like a change that does not help.
-func (c *Changes) checkNames(h *history, recorded map[uint64]*workerLife) error {
+// unknownNames warns of each change to a worker, queue or user that the recording does not have. It
+// has no effect, so a typo would look like a change that does not help.
+func (c *Changes) unknownNames(h *history, recorded map[uint64]*workerLife) []string {
 	workers, queues := nameSet{"*": true}, maps.Clone(h.queues)
 	delete(queues, "")
 	for _, w := range recorded {
@@ -44,26 +43,28 @@ func (c *Changes) checkNames(h *history, recorded map[uint64]*workerLife) error 
 			queues[name] = true
 		}
 	}
-	err := workers.check("recorded worker", sorted(c.Lanes)...)
+	warnings := workers.check("recorded worker", sorted(c.Lanes)...)
 	for _, name := range sorted(c.Lanes) {
-		err = cmp.Or(err, queues.checkLanes(c.Lanes[name]))
+		warnings = append(warnings, queues.checkLanes(c.Lanes[name])...)
 	}
 	for _, w := range c.Workers {
 		workers[w.Name] = true
-		err = cmp.Or(err, queues.checkLanes(w.Lanes))
+		warnings = append(warnings, queues.checkLanes(w.Lanes)...)
 	}
+	var queueNames, userNames []string
 	for _, q := range c.Queues {
-		err = cmp.Or(err, queues.check("queue", q.GetName()))
+		queueNames = append(queueNames, q.GetName())
 	}
 	for _, u := range c.Users {
-		err = cmp.Or(err, h.users.check("user", u.GetName()))
+		userNames = append(userNames, u.GetName())
 	}
-	return cmp.Or(err, workers.check("worker", slices.Concat(sorted(c.Memory), sorted(c.Resources), sorted(c.Warm))...))
+	return slices.Concat(warnings, queues.check("queue", queueNames...), h.users.check("user", userNames...),
+		workers.check("worker", slices.Concat(sorted(c.Memory), sorted(c.Resources), sorted(c.Warm))...))
 }
 
-// checkLanes refuses only a queue that resembles a known one. A lane for an unused queue is valid:
+// checkLanes warns only of a queue that resembles a known one. A lane for an unused queue is valid:
 // it stays idle, and can reserve memory.
-func (s nameSet) checkLanes(lanes []*logv1.Lane) error {
+func (s nameSet) checkLanes(lanes []*logv1.Lane) []string {
 	return s.check("queue", slices.DeleteFunc(queuesOf(lanes), func(name string) bool {
 		_, similar := config.Nearest(strings.ToLower(name), sorted(s))
 		return !similar
@@ -77,17 +78,21 @@ func queuesOf(lanes []*logv1.Lane) (names []string) {
 	return slices.DeleteFunc(names, func(name string) bool { return name == scheduler.Any })
 }
 
-func (s nameSet) check(what string, names ...string) error {
-	at := slices.IndexFunc(names, func(name string) bool { return !s[name] })
-	if at < 0 {
-		return nil
+func (s nameSet) check(what string, names ...string) (warnings []string) {
+	for _, name := range names {
+		if s[name] {
+			continue
+		}
+		known := slices.DeleteFunc(sorted(s), func(name string) bool { return name == "" || name == "*" })
+		hint := fmt.Sprintf("valid names include %q", known[:min(len(known), maxListedNames)])
+		if near, ok := config.Nearest(name, known); ok {
+			hint = fmt.Sprintf("did you mean %q?", near)
+		} else if len(known) == 0 {
+			hint = "the recording has none"
+		}
+		if warnings = append(warnings, fmt.Sprintf("a change names %q, but no %s has that name; %s", name, what, hint)); len(warnings) == maxListedNames {
+			break
+		}
 	}
-	known := slices.DeleteFunc(sorted(s), func(name string) bool { return name == "" || name == "*" })
-	hint := fmt.Sprintf("valid names include %q", known[:min(len(known), maxListedNames)])
-	if near, ok := config.Nearest(names[at], known); ok {
-		hint = fmt.Sprintf("did you mean %q?", near)
-	} else if len(known) == 0 {
-		hint = "the recording has none"
-	}
-	return &RefusedError{fmt.Sprintf("the change that names %q", names[at]), fmt.Sprintf("no %s has that name; %s", what, hint)}
+	return warnings
 }

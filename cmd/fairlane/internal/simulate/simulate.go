@@ -37,9 +37,10 @@ func Run(ctx context.Context, path string, o Options) (*Report, error) {
 	if o.Changes.Empty() && !o.Resimulate {
 		return report, nil
 	}
-	if err := cmp.Or(o.Changes.checkNames(h, seen.workers), o.Changes.checkLimits(h.limits)); err != nil {
+	if err := o.Changes.checkLimits(h.limits); err != nil {
 		return nil, err
 	}
+	report.Warnings = o.Changes.unknownNames(h, seen.workers)
 	e, err := newEngine(h, o)
 	if err != nil {
 		return nil, err
@@ -81,6 +82,8 @@ type Report struct {
 	Recorded Side   `json:"recorded"`
 	// Simulated is missing when nothing was changed and no simulation was asked for.
 	Simulated *Side `json:"simulated,omitempty"`
+	// Warnings name the changes to something that the recording does not have.
+	Warnings []string `json:"warnings,omitempty"`
 }
 
 // Replay says how the trace was read.
