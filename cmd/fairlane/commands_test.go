@@ -68,7 +68,7 @@ func renderCommands() []byte {
 			fmt.Fprintf(&out, "\n%s\n", cmd.Example)
 		}
 		if flags := cmd.LocalNonPersistentFlags(); flags.HasAvailableFlags() {
-			fmt.Fprintf(&out, "\n%s", flags.FlagUsagesWrapped(pageWidth))
+			fmt.Fprintf(&out, "\n%s", flagHelp(cmd, flags, pageWidth))
 		}
 		out.WriteString("```\n")
 	}

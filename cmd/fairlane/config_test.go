@@ -124,6 +124,9 @@ func TestEverySettingIsAVariable(t *testing.T) {
 	for _, flags := range []*pflag.FlagSet{root.PersistentFlags(), verb("server"), verb("work")} {
 		flags.VisitAll(func(f *pflag.Flag) {
 			want := "FAIRLANE_" + strings.ToUpper(strings.ReplaceAll(f.Name, "-", "_"))
+			if f.Name == "kind" { // FAIRLANE_KIND describes one job
+				want = "FAIRLANE_WORKER_KINDS"
+			}
 			if variables[f.Name] != want && !slices.Contains(oneStart, f.Name) {
 				t.Errorf("--%s has the variable %q, want %s", f.Name, variables[f.Name], want)
 			}

@@ -16,6 +16,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/client"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/input"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/load"
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/terminal"
 	"github.com/fairlane-scheduler/fairlane/internal/options"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
@@ -45,9 +46,10 @@ other jobs. --open creates a batch: add its members with --batch, then run "fair
 With --wait, the command waits for the job to finish, prints it, and exits with the same status as
 "fairlane job wait".
 
-With --from, each row of a CSV, TSV or JSON Lines file, or each element of a JSON array, becomes the
-payload of one job. The whole input is validated first. The job IDs go to stdout in the order of the
-rows, and stderr says how to resume after an interruption. See docs/howto/jobs-from-files.md.`,
+With --from, each row of a CSV, TSV or JSON Lines file, each element of a JSON array or, with
+--format lines, each line becomes the payload of one job. The whole input is validated first. The
+job IDs go to stdout in the order of the rows, and stderr says how to resume after an interruption.
+See docs/howto/jobs-from-files.md.`,
 		Example: `  fairlane enqueue hello '{"name":"world"}' --user ana
   fairlane enqueue report @parameters.json --queue manual --delay 10m --idempotency-key report:2026-11
   fairlane enqueue index '{"doc":7}' --unique doc:7 --debounce 5s --max-debounce 1m
@@ -59,10 +61,22 @@ rows, and stderr says how to resume after an interruption. See docs/howto/jobs-f
 	flags.BoolVar(&f.raw, "raw", false, "send the payload as raw bytes, without checking for JSON")
 	flags.BoolVar(&f.wait, "wait", false, "wait for the job to finish")
 	f.from = load.AddFlags(cmd)
+	groupFlags(cmd,
+		flagGroup{"Basics", "queue user label raw wait"},
+		flagGroup{"When the job starts", "delay at start-within priority front"},
+		flagGroup{"Retries and timeouts", "max-attempts backoff backoff-factor-percent max-backoff exclusion-window max-run on-timeout lease heartbeat"},
+		flagGroup{"Duplicates", "idempotency-key unique unique-until debounce max-debounce"},
+		flagGroup{"Dependencies and batches", "after when open batch"},
+		flagGroup{"Resources and limits", "memory need affinity limit cost coordinator"},
+		flagGroup{"Jobs from a file", "from format delimiter header-line columns types dry-run resume skip"},
+		flagGroup{"Options from each row of a file", "user-field idempotency-key-field unique-field after-field batch-field"})
 	return cmd
 }
 
 func runEnqueue(cmd *cobra.Command, a *app, f enqueueFlags, args []string) error {
+	if isPayload(args[0]) {
+		return usagef("the kind %.60q looks like a payload. Put the job's kind first, as in: fairlane enqueue report %s", args[0], terminal.ShellWord(args[0]))
+	}
 	given := &fairlanev1.NewJob{}
 	err := input.ReadOptionFlags(cmd.Flags(), options.Job, given)
 	if err != nil {
@@ -107,6 +121,20 @@ func runEnqueue(cmd *cobra.Command, a *app, f enqueueFlags, args []string) error
 		return a.waitForJob(cmd, uint64(job.ID), 0)
 	}
 	return a.print(&fairlanev1.EnqueueResponse{Id: uint64(job.ID), Deduplicated: job.Deduplicated}, func(w io.Writer) { row(w, uint64(job.ID)) })
+}
+
+// isPayload reports whether a kind is a JSON object or array, a file or stdin. PowerShell removes
+// the quotes from an object.
+func isPayload(kind string) bool {
+	text := strings.TrimSpace(kind)
+	path, named := strings.CutPrefix(kind, "@")
+	switch {
+	case strings.HasPrefix(text, "{"):
+		return json.Valid([]byte(text)) || strings.HasPrefix(text, `{"`) || strings.HasSuffix(text, "}") && strings.Contains(text, ":")
+	case strings.HasPrefix(text, "["):
+		return json.Valid([]byte(text))
+	}
+	return kind == "-" || kind == "@-" || named && isFile(path)
 }
 
 // duplicateText says why an enqueue returned an existing job. The response does not say which of

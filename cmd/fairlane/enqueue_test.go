@@ -64,3 +64,26 @@ func TestEnqueuePayload(t *testing.T) {
 		}
 	}
 }
+
+func TestEnqueueRefusesAPayloadAsTheKind(t *testing.T) {
+	for kind, refused := range map[string]bool{
+		`{"a":1}`: true, ` [1, 2]`: true, `{a:1}`: true, `{"a":1,`: true, `{}`: true, "-": true, "@enqueue_test.go": true,
+		"mail": false, "@acme/mail": false, "[eu]mail": false, "{tenant}": false, "7": false,
+	} {
+		f := &fakeNode{}
+		code, _, errs := cli{}.run(t, "enqueue", kind, "-e", f.start(t))
+		if refused != (code == exitUsage && len(f.asked) == 0 && strings.Contains(errs, "Put the job's kind first")) || !refused && code != exitOK {
+			t.Errorf("%s: exit status %d, %d calls, %q", kind, code, len(f.asked), errs)
+		}
+	}
+}
+
+// A new option must be given a group.
+func TestEnqueueHelpGroupsEveryFlag(t *testing.T) {
+	out, _ := expect(t, exitOK, "enqueue", "--help")
+	_, others, _ := strings.Cut(out, otherFlags+":\n")
+	others, _, _ = strings.Cut(others, "\n\nGlobal Flags:")
+	if !strings.Contains(out, "Retries and timeouts:\n      --backoff ") || !strings.HasSuffix(others, "help for enqueue") || strings.Contains(others, "\n") {
+		t.Errorf("add each flag to groupFlags in enqueue.go:\n%s", out)
+	}
+}

@@ -101,6 +101,9 @@ func printLine(out io.Writer, m proto.Message) error { return printLaidOut(out, 
 
 func printLaidOut(out io.Writer, m proto.Message, layOut func(to *bytes.Buffer, text []byte) error) error {
 	text, err := messageJSON(m)
+	if err == nil {
+		text, err = withValues(m, text)
+	}
 	if err != nil {
 		return err
 	}

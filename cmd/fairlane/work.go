@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 
@@ -30,6 +31,7 @@ import (
 type workFlags struct {
 	lanes, capacity string
 	name, user      string
+	kinds           []string
 	memory          string
 	resources       input.Amounts
 	warm            uint32
@@ -46,7 +48,10 @@ func newWorkCmd(a *app) *cobra.Command {
 		Use: "work [flags] -- COMMAND [ARGUMENT]...", Short: "Run a command for each job", Args: cobra.MinimumNArgs(1),
 		Long: `Start a worker that runs a command for each job. The command reads the job's payload on stdin, and
 its stdout (at most 1 MiB) becomes the result. With --stream, clients can also read stdout while the
-command runs. If the command fails, the end of its stderr becomes the job's error.
+command runs. If the command fails, that is logged, and the end of its stderr becomes the job's error.
+
+By default the worker takes jobs of every kind from every queue. On a shared cluster, restrict it
+with --kind or --lanes.
 
 The command's environment contains FAIRLANE_JOB_ID, FAIRLANE_FENCE (the fencing token),
 FAIRLANE_KIND, FAIRLANE_QUEUE, FAIRLANE_USER, FAIRLANE_ATTEMPT, FAIRLANE_LANE and
@@ -77,7 +82,7 @@ jobs to finish, and releases the rest back to their queues.
 The worker removes its API key from the command's environment unless you pass --pass-api-key. A
 command that runs as the same operating system user can still read that user's files, including the
 key file, so run untrusted commands as a different user.`,
-		Example: `  fairlane work -- sh -c 'cat; sleep 1'
+		Example: `  fairlane work --kind hello -- sh -c 'cat; sleep 1'
   fairlane work --lanes "fast_lane:1 manual>*:4" -- ./convert.sh
   fairlane work --memory 24GiB --resource gpu=2 --lanes "fast:1@2GiB..4GiB images:4" -- ./convert.sh`,
 		RunE: func(cmd *cobra.Command, args []string) error { return runWork(cmd, a, f, args) },
@@ -85,6 +90,7 @@ key file, so run untrusted commands as a different user.`,
 	laneFlags(cmd, &f.lanes, &f.capacity)
 	flags := cmd.Flags()
 	flags.StringVar(&f.name, "worker-name", "", "`name` of this worker, which must be unique among live workers (default: derived from the API key's prefix, the host name and the process ID)")
+	flags.StringSliceVar(&f.kinds, "kind", nil, "run only jobs of these `kinds`, separated by commas; can be repeated (default: all kinds)")
 	flags.StringVar(&f.user, "only-user", "", "run only the jobs of this `user` (default: all users)")
 	flags.StringVar(&f.memory, "memory", "", "memory budget of all lanes together, a `size` such as 24GiB (default: no limit)")
 	flags.Var(f.resources, "resource", "a counted resource that this worker has, such as gpu=2; can be repeated")
@@ -153,6 +159,10 @@ func runWork(cmd *cobra.Command, a *app, f workFlags, argv []string) error {
 	if f.warm < 1 || f.warm > fsm.MaxWarm {
 		return usagef("--warm %d: expected 1 to %d", f.warm, fsm.MaxWarm)
 	}
+	kinds, err := workKinds(cmd, f.kinds)
+	if err != nil {
+		return err
+	}
 	var memory int64
 	if cmd.Flags().Changed("memory") {
 		if memory, err = input.Quota(f.memory); err != nil {
@@ -165,6 +175,7 @@ func runWork(cmd *cobra.Command, a *app, f workFlags, argv []string) error {
 	if err := checkCommand(cmd, command); err != nil {
 		return err
 	}
+	a.firstContact = a.timeout // a worker often starts together with the nodes
 	client, err := a.connectLogging(cmd.Context(), slog.LevelWarn)
 	if err != nil {
 		return err
@@ -188,13 +199,19 @@ func runWork(cmd *cobra.Command, a *app, f workFlags, argv []string) error {
 	}
 	worker := fairlane.NewWorker(client, options...)
 	judge := &runJudge{flags: f, stopped: ctx.Done(), log: log}
-	worker.HandleRest(func(ctx context.Context, job *fairlane.RawJob) ([]byte, error) {
+	run := func(ctx context.Context, job *fairlane.RawJob) ([]byte, error) {
 		command := command
 		if f.stream {
 			command.Stdout = job.Output()
 		}
 		return judge.run(ctx, command, jobEnv(environment, job), job)
-	})
+	}
+	for _, kind := range kinds {
+		worker.HandleFunc(kind, run)
+	}
+	if len(kinds) == 0 {
+		worker.HandleRest(run)
+	}
 	fmt.Fprintf(a.err, "worker started with lanes %q\n", lanes)
 	orphans, stopOrphans := context.WithCancel(context.Background())
 	defer stopOrphans()
@@ -214,6 +231,22 @@ func runWork(cmd *cobra.Command, a *app, f workFlags, argv []string) error {
 		select {} // the process ends with the code of the signal
 	}
 	return err
+}
+
+// workKinds returns the distinct kinds of --kind. An unset shell variable must not select all kinds.
+func workKinds(cmd *cobra.Command, given []string) ([]string, error) {
+	var kinds []string
+	for _, kind := range given {
+		kinds = append(kinds, strings.TrimSpace(kind))
+	}
+	if slices.Contains(kinds, "") || len(kinds) == 0 && cmd.Flags().Changed("kind") {
+		return nil, usagef("--kind has an empty value: name a kind, or omit the flag to run jobs of all kinds")
+	}
+	if slices.ContainsFunc(kinds, func(kind string) bool { return len(kind) > fsm.MaxTextBytes || !utf8.ValidString(kind) }) {
+		return nil, usagef("--kind: a kind is at most %d bytes of UTF-8", fsm.MaxTextBytes)
+	}
+	slices.Sort(kinds)
+	return slices.Compact(kinds), nil
 }
 
 // abortLimit is how long a second signal waits for the cluster to take the jobs back.

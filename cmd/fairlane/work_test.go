@@ -320,3 +320,29 @@ func childrenOf(t *testing.T, parent int) (out []int) {
 	}
 	return out
 }
+
+func TestWorkTakesOnlyItsKinds(t *testing.T) {
+	t.Parallel()
+	_, api := server(t, filepath.Join(t.TempDir(), "data"), "raft-wal")
+	fl := func(want int, args ...string) string {
+		t.Helper()
+		out, errs := expect(t, want, append([]string{"-e", api}, args...)...)
+		return out + errs
+	}
+	for _, kinds := range []string{"", "a,", strings.Repeat("k", 1000)} {
+		fl(exitUsage, "work", "--kind", kinds, "--", "cat")
+	}
+	fl(0, "enqueue", "invoice", "--queue", "manual")
+	worker := start(t, "work", "-e", api, "--kind", "hello, bad", "--kind", "hello", "--", "sh", "-c", `test "$FAIRLANE_KIND" = hello && cat`)
+	if out := fl(0, "enqueue", "hello", `{"n":1}`, "--wait", "-o", "json"); !strings.Contains(out, "\"value\": {\n      \"n\": 1\n") {
+		t.Errorf("no decoded result:\n%s", out)
+	}
+	fl(exitJobFailed, "enqueue", "bad", "--max-attempts", "1", "--wait")
+	if out := fl(0, "job", "get", "1", "-o", "json"); !strings.Contains(out, "JOB_STATE_PENDING") || !strings.Contains(out, `"attempt": 0`) {
+		t.Errorf("the worker claimed another kind:\n%s", out)
+	}
+	worker.stop(t, syscall.SIGTERM)
+	if log := worker.err.String(); strings.Count(log, "attempt failed") != 1 || !strings.Contains(log, `job=3 kind=bad attempt=1 err="exit status 1`) {
+		t.Errorf("the worker logged:\n%s", log)
+	}
+}

@@ -57,6 +57,7 @@ var Settings = []Setting{
 var WorkSettings = []Setting{
 	{Flag: "worker-name", Env: "FAIRLANE_WORKER_NAME", Key: "worker.name", Reason: "Several workers on one host get distinct names."},
 	{Flag: "only-user", Env: "FAIRLANE_ONLY_USER", Key: "worker.only_user", Reason: "Workers are normally shared by all users."},
+	{Flag: "kind", Env: "FAIRLANE_WORKER_KINDS", Key: "worker.kinds", Type: list, Reason: "The command can read each job's kind from its environment."},
 	{Flag: "memory", Env: "FAIRLANE_MEMORY", Key: "worker.memory", Reason: "Only you know how much of the machine's memory the jobs may use."},
 	{Flag: "resource", Env: "FAIRLANE_RESOURCE", Key: "worker.resource", Type: list, Reason: "Fairlane does not detect hardware, and a resource can be anything that you count."},
 	{Flag: "warm", Env: "FAIRLANE_WARM", Key: "worker.warm", Type: integer, Reason: "Most workers have room for one model, and a higher number than fits causes reloads."},
