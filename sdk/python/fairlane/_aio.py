@@ -66,8 +66,8 @@ class AsyncJob(Generic[R]):
         """Yield the job's output from the beginning, and follow it until the job finishes.
 
         The output is valid only if the loop ends without an exception. When ``chunk.restarted`` is true, discard what
-        you have read. If the cluster has dropped output, this raises an error with the reason OUTPUT_DROPPED, unless
-        you read ``chunk.skipped`` of the chunk after the gap or pass ``allow_gaps=True``.
+        you have read. If the cluster has dropped output, using ``data`` of the chunk after the gap raises an error with
+        the reason OUTPUT_DROPPED, unless you read ``skipped`` or ``offset`` of any chunk or pass ``allow_gaps=True``.
         """
         reader = OutputReader(self._client._operations, self.id, allow_gaps)
         try:

@@ -12,6 +12,7 @@ from typing import Any, TypeVar
 from ._control import AttemptInfo, UpdatedJob, explaining_old_nodes
 from ._core import Call, Core, Follower, Message, from_bytes, logger
 from ._errors import FairlaneError, InvalidArgument, NoAnswer, body_error, job_error
+from ._gaps import Gaps
 from ._http import LoopIO, clock
 from ._limits import LimitCalls
 from ._messages import Chunk, CoordinatorInfo, Event, JobInfo, Progress, QueueInfo, ScheduleInfo, Tick, Why, enum_word, read
@@ -301,38 +302,13 @@ class Operations:
         return read(CoordinatorInfo, answer["coordinator"])
 
 
-class _GapChunk(Chunk):
-    """A chunk after dropped output. A reader that looks at ``skipped`` handles gaps itself, and needs no error."""
-
-    noticed = False
-
-    def __getattribute__(self, name: str) -> Any:
-        if name == "skipped":
-            object.__setattr__(self, "noticed", True)
-        return super().__getattribute__(name)
-
-    def plain(self) -> Chunk:
-        """Copy the chunk without noticing the gap, as logging or comparing it must not."""
-        return Chunk(**{name: value for name, value in vars(self).items() if name != "noticed"})
-
-    def __repr__(self) -> str:
-        return repr(self.plain())
-
-    def __eq__(self, other: object) -> bool:
-        return self.plain() == other
-
-    def __hash__(self) -> int:
-        return hash(self.plain())
-
-
 class OutputReader:
     """Where a reader is in the output of a job."""
 
     def __init__(self, operations: Operations, job: int, allow_gaps: bool = False) -> None:
         self._operations = operations
         self._job = job
-        self._allow_gaps = allow_gaps
-        self._gap: _GapChunk | None = None  # the last chunk that followed a gap
+        self._gaps = Gaps(job, allow_gaps)
         self._attempt = 0  # 0: nothing came yet
         self._offset = 0
         self._given = False
@@ -346,15 +322,7 @@ class OutputReader:
 
     async def next(self) -> Chunk | None:
         """Give the next chunk; None: the job has succeeded and this was all. Another end is raised."""
-        if self._gap and not self._gap.noticed:
-            gap = self._gap.plain()
-            raise FairlaneError(
-                "OUTPUT_DROPPED",
-                f"the cluster dropped {gap.skipped} bytes of job {self._job}'s output before offset {gap.offset}, because it keeps only "
-                "the last max_output_bytes of each job. Raise that limit for future jobs with fairlane cluster settings set "
-                "max_output_bytes=8MiB, or accept gaps by checking chunk.skipped or with stream(allow_gaps=True)",
-                metadata={"job": str(self._job), "offset": str(gap.offset), "skipped": str(gap.skipped)},
-            )
+        self._gaps.advance()
         while not self._final:
             try:
                 message = await self._stream.next()
@@ -365,7 +333,7 @@ class OutputReader:
                 await self._stream.elsewhere()
                 continue
             if chunk := await self._take(message):
-                return chunk
+                return self._gaps.watch(chunk)
         self.close()
         if self._final != "succeeded":
             try:
@@ -410,10 +378,7 @@ class OutputReader:
             self._stream.close()
         if not (data or skipped or self._restarted or progress):
             return None
-        if skipped and not self._allow_gaps:
-            chunk = self._gap = _GapChunk(data, self._attempt, self._restarted, start, skipped, progress)
-        else:
-            chunk = Chunk(data, self._attempt, self._restarted, start, skipped, progress)
+        chunk = Chunk(data, self._attempt, self._restarted, start, skipped, progress)
         self._given, self._restarted = True, False
         return chunk
 
