@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import ipaddress
 import re
+import socket
 from collections.abc import Iterable
 from dataclasses import dataclass
 from urllib.parse import quote
 
 from ._errors import InvalidArgument
+from ._once import warn_once
 
 DEFAULT_PORT = 7171
 
@@ -64,7 +66,11 @@ def parse(text: str, tls: bool) -> Address:
     if not match:
         host, _, port = authority.rpartition(":")
         if port.isdigit() and _is_ip(host):  # the last group could also be a part of the address
-            raise bad(f"expected host:port, with an IPv6 address in brackets: write [{host}]:{port}")
+            if port == str(DEFAULT_PORT) or not _is_ip(authority):
+                raise bad(f"expected host:port, with an IPv6 address in brackets: write [{host}]:{port}")
+            warn_once(
+                authority, f"the endpoint {authority} is read as an IPv6 address without a port; write [{authority}] or [{host}]:{port}"
+            )
         try:
             host, port = str(ipaddress.IPv6Address(authority)), ""
         except ValueError:
@@ -75,8 +81,13 @@ def parse(text: str, tls: bool) -> Address:
         raise bad("expected host:port")
     if host.isdigit() and not port:
         raise bad(f"the host is missing; use 127.0.0.1:{host}")
-    if re.fullmatch(r"[0-9]*\.[0-9.]*", host) and not _is_ip(host):  # the resolver would read 10.0.11 as 10.0.0.11
-        raise bad(f"{host} is not an IP address")
+    if re.fullmatch(r"[0-9]*\.[0-9.]*", host) and not _is_ip(host):
+        try:
+            whole = socket.inet_ntoa(socket.inet_aton(host))  # as the resolver reads 127.1 or 10.0.11
+        except OSError:
+            raise bad(f"{host} is not an IP address") from None
+        warn_once(host, f"the endpoint's host {host} is read as {whole}; write the four numbers of the IP address")
+        host = whole
     if port and not 0 < int(port) < 65536:
         raise bad("expected a port from 1 to 65535")
     try:

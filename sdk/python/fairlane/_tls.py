@@ -12,6 +12,7 @@ from collections.abc import Callable
 from contextlib import ExitStack, suppress
 
 from ._errors import InvalidArgument
+from ._once import warn_once
 from ._settings import decode, read_file, variable
 
 CA, CERT, KEY = "FAIRLANE_TLS_CA", "FAIRLANE_TLS_CERT", "FAIRLANE_TLS_KEY"
@@ -23,7 +24,8 @@ def tls_from_environment() -> TLS | None:
     """Return the settings that the environment variables describe, or None if they are not set."""
     paths = {name: path for name in (CA, CERT, KEY) if (path := variable(name))}
     if KEY in paths and CERT not in paths:
-        raise InvalidArgument("FAIRLANE_TLS_CERT and FAIRLANE_TLS_KEY must be set together")
+        del paths[KEY]
+        warn_once(KEY, "FAIRLANE_TLS_KEY is ignored, because FAIRLANE_TLS_CERT is not set; set both to present a client certificate")
     return Files(paths).context if paths else None
 
 
