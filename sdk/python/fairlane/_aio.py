@@ -27,7 +27,6 @@ from ._options_gen import Duration, Options, QueueSettings, ScheduleOptions
 from ._results import Cursor, JobResult
 from ._store import Store
 from ._task import NO_ARGS, TakesNone, TakesOne, Task, TaskCall, task_and_args
-from ._values import read_result
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -55,8 +54,7 @@ class AsyncJob(Generic[R]):
         Raises JobFailed, JobTimedOut or JobCancelled if the job does not succeed. Raises NoAnswer, a TimeoutError, if
         it has not finished within ``timeout``; the job is not cancelled.
         """
-        data = await self._client._operations.result(self.id, seconds(timeout))
-        return read_result(data, self._result)
+        return await self._client._operations.result(self.id, seconds(timeout), self._result)
 
     async def get(self) -> JobInfo:
         """Return the job's current state."""

@@ -28,7 +28,6 @@ from ._options_gen import Duration, Options, QueueSettings, ScheduleOptions
 from ._results import Cursor, JobResult
 from ._store import Store
 from ._task import NO_ARGS, TakesNone, TakesOne, Task, TaskCall, task_and_args
-from ._values import read_result
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -75,8 +74,7 @@ class Job(Generic[R]):
         Raises JobFailed, JobTimedOut or JobCancelled if the job does not succeed. Raises NoAnswer, a TimeoutError, if
         it has not finished within ``timeout``; the job is not cancelled.
         """
-        data = run(self._client._operations.result(self.id, seconds(timeout)))
-        return read_result(data, self._result)
+        return run(self._client._operations.result(self.id, seconds(timeout), self._result))
 
     def get(self) -> JobInfo:
         """Return the job's current state."""

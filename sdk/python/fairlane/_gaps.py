@@ -54,6 +54,7 @@ class _Watched(Chunk):
     """A chunk that reports access to its fields. It prints, compares and is copied as a plain Chunk."""
 
     __slots__ = ("_gaps", "_plain")
+    __dataclass_fields__ = Chunk.__dataclass_fields__  # orjson does not look in base classes
     _gaps: Gaps
     _plain: Chunk
 

@@ -7,10 +7,18 @@ import functools
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, fields
 from datetime import datetime
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
+from ._encoding import to_text
 from ._options import decode, moment
 from ._options_gen import JOB, QUEUE, Options, QueueSettings
+from ._values import read_result
+
+if TYPE_CHECKING:
+    _Options = Options
+    _QueueSettings = QueueSettings
+else:  # pydantic rejects those types, and a FastAPI route can be annotated with JobInfo or QueueInfo
+    _Options = _QueueSettings = dict[str, Any]
 
 T = TypeVar("T")
 _NESTED = {name: option for name, option in JOB.items() if option.parent}
@@ -41,12 +49,25 @@ def read(cls: type[T], message: Mapping[str, Any]) -> T:
     """Make one of the classes below of the cluster's JSON, which leaves out zeros."""
     known = _fields(cls)
     values = {known[name][0]: known[name][1](value) for name, value in message.items() if name in known}
-    if cls is JobInfo and ("limits" in message or "options" in message):
+    is_job = bool(cls is JobInfo)
+    if is_job and ("limits" in message or "options" in message):
         values["options"] = decode(_NESTED, message)
         values.update({name: values["options"][name] for name in _JOB_FIELDS if name in values["options"]})
         values["after"] = tuple(values["options"].get("after", ()))
         values["limited_by"] = tuple(values["options"].get("limited_by", ()))
+    if is_job and "result" in values and "unreadable" not in message:
+        values["value"] = _value(values["result"])
     return cls(**values)
+
+
+def _value(result: bytes) -> Any:
+    value = read_result(result, Any)
+    if not isinstance(value, bytes):
+        try:
+            to_text(value, "result")
+        except (ValueError, RecursionError):  # Python parses NaN and unpaired surrogates, but a web framework cannot send them
+            return result
+    return value
 
 
 @dataclass(frozen=True)
@@ -121,7 +142,7 @@ class JobInfo:
     fire_cause: str = _json("fireCause", str, "")
     memory: int = _json("memoryBytes", int, 0)
     lane: int = _json("lane", int, 0)
-    options: Options = field(default_factory=Options)
+    options: _Options = field(default_factory=Options)
     """The inheritable options, such as ``lease``, that were set on the job itself."""
     needs: Mapping[str, int] = field(default_factory=dict)
     """The counted resources that the job uses while it runs."""
@@ -149,6 +170,8 @@ class JobInfo:
     """The batch that the job is a member of, or 0."""
     prerequisites: Prerequisites | None = _json("prerequisites", lambda message: read(Prerequisites, message))
     """The counts of a batch, or of a job that was enqueued with ``after``."""
+    value: Any = None
+    """The decoded ``result``: JSON's types, or bytes if it is not JSON. None if there is none, or the codec or store fails."""
 
     @property
     def final(self) -> bool:
@@ -199,7 +222,7 @@ class QueueInfo:
     paused: bool = _json("paused", bool, False)
     counts: Counts = _json("counts", lambda message: read(Counts, message), Counts())
     users: int = _json("users", int, 0)
-    settings: QueueSettings = field(
+    settings: _QueueSettings = field(
         default_factory=QueueSettings, hash=False, metadata={"json": "settings", "read": functools.partial(decode, QUEUE)}
     )
     """The settings that were set on the queue, without those inherited from the cluster."""

@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
 from typing import Any, TypeVar
 
+from ._annotations import NoneType, form
 from ._control import AttemptInfo, UpdatedJob, explaining_old_nodes
 from ._core import Call, Core, Follower, Message, from_bytes, logger
 from ._errors import FairlaneError, InvalidArgument, NoAnswer, body_error, job_error
@@ -22,6 +23,7 @@ from ._payloads import Payloads
 from ._requests import MAX_JOBS, check_atomic, oversized, send_in_batches
 from ._results import LIST_PREREQUISITES, decode_page, page_request
 from ._task import TaskCall
+from ._values import read_result
 
 T = TypeVar("T")
 
@@ -31,6 +33,7 @@ HINT = 3.0  # seconds after which a job that nobody can run is worth a word
 HINTS = 60.0  # seconds between two such words
 # What does not pass by itself.
 _STUCK = {"CONSTRAINT_KIND_NO_LANE", "CONSTRAINT_KIND_NO_HANDLER", "CONSTRAINT_KIND_QUEUE_PAUSED"}
+_UNDECODED = "cannot decode job %d; returning the value as stored: %s"
 
 
 class Operations:
@@ -80,17 +83,18 @@ class Operations:
     async def get(self, job: int) -> JobInfo:
         """Read a job. Arguments or a result that cannot be decoded, or are missing from the store, are returned as stored."""
         message: Message = (await self.core.read("JobService/Get", {"id": str(job)}, self._deadline()))["job"]
-
-        def decode_result(stored: Message) -> Message:
-            return {**stored, "result": from_bytes(self.payloads.decode_result(base64.b64decode(stored.get("result", ""))))}
-
         if self.payloads.active:
-            for decode in (self.payloads.decode_job, decode_result):
-                try:
-                    message = await self._transformed(decode, message)
-                except FairlaneError as error:
-                    logger.warning("cannot decode job %d; returning the value as stored: %s", job, error)
-        return read(JobInfo, message)
+            try:
+                message = await self._transformed(self.payloads.decode_job, message)
+            except FairlaneError as error:
+                logger.warning(_UNDECODED, job, error)
+        try:
+            result = await self._transformed(self.payloads.decode_result, base64.b64decode(message.get("result", "")))
+        except FairlaneError as error:
+            if self.payloads.active:
+                logger.warning(_UNDECODED, job, error)
+            return read(JobInfo, {**message, "unreadable": error})
+        return read(JobInfo, {**message, "result": from_bytes(result)})
 
     async def wait(self, job: int, seconds: float | None) -> JobInfo:
         """Wait until a job has ended."""
@@ -109,7 +113,7 @@ class Operations:
             # A little more than the time that was given, so that the answer to it can arrive.
             async with self.core.few_waits:
                 answer = await self.core.call("JobService/Wait", build, call=call, deadline=max(deadline, clock()) + 2)
-            info = read(JobInfo, answer["job"])
+            info = read(JobInfo, {**answer["job"], "unreadable": True})  # the result has not passed the codec and the store
             if info.final:
                 return info
             if clock() >= deadline:
@@ -136,12 +140,12 @@ class Operations:
         """Ask what a job waits for."""
         return read(Why, await self.core.read("JobService/Why", {"id": str(job)}, self._deadline()))
 
-    async def result(self, job: int, seconds: float | None) -> bytes:
-        """Wait for a job and give its result; its failure is raised."""
+    async def result(self, job: int, seconds: float | None, annotation: Any) -> Any:
+        """Wait for a job and return its result as the annotated type; its failure is raised."""
         info = await self.wait(job, seconds)
         if error := job_error(info.state, job, info.error):
             raise error
-        if info.redacted:
+        if info.redacted and form(annotation).origin is not NoneType:
             raise FairlaneError(
                 "NOT_YOURS",
                 f"job {job} succeeded, but it belongs to someone else, so this API key cannot read its result. "
@@ -149,7 +153,7 @@ class Operations:
                 code="FL1515",
                 metadata={"what": "job"},
             )
-        return await self._transformed(self.payloads.decode_result, info.result)
+        return read_result(await self._transformed(self.payloads.decode_result, info.result), annotation)
 
     async def cancel(self, job: int) -> bool:
         """Cancel a job; False: it had ended before."""
