@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Set as AbstractSet
 from datetime import date, time
 from decimal import Decimal
 from enum import Enum
 from typing import Any, NamedTuple
 
 from ._annotations import has_choice
-from ._converters import converter, is_model
+from ._converters import adapter, converter, is_model
 from ._encoding import encode, item_type
 
 
@@ -39,6 +41,9 @@ def difference(sent: Any, got: Any) -> Difference | None:
         return _first((f".{f.name}", getattr(sent, f.name), getattr(got, f.name, None), None if f.init else True) for f in compared)
     if isinstance(sent, Mapping) and isinstance(got, Mapping) and not dataclasses.is_dataclass(sent):
         if missing := [key for key in sent if key not in got]:
+            if len(sent) == len(got) and all(str(key) in got for key in sent):  # in a pydantic model
+                inner = difference({str(key): one for key, one in sent.items()}, got)
+                return inner or Difference("", "would arrive with strings as its keys", True)
             return Difference("", f"would lose its key {missing[0]!r}")
         return _first((f".{key}", one, got[key], None) for key, one in sent.items())
     if isinstance(sent, (list, tuple, deque)) and isinstance(got, (list, tuple, deque)) and len(sent) == len(got):
@@ -98,14 +103,41 @@ def _changed(sent: Any, got: Any) -> Difference:
     if before == after:
         return Difference("", f"would arrive as a different {after}")
     text = f"is {_a(before)}, but would arrive as {_a(after)}"
-    if type(sent) in (str, int, float, dict, list) and got is not None and not isinstance(got, (bytes, bytearray, bool, int, float)):
+    plain = type(sent) in (str, int, float, list) or isinstance(sent, Mapping)
+    if plain and got is not None and not isinstance(got, (bytes, bytearray, bool, int, float)):
         return Difference("", text, True)  # the annotation asks for this conversion
-    if isinstance(sent, Sequence) and not isinstance(sent, (str, bytes)) and isinstance(got, list):
+    if isinstance(sent, Sequence) and not isinstance(sent, (str, bytes)) and isinstance(got, (list, tuple)):
         return Difference("", text, len(sent) == len(got))
-    try:
-        return Difference("", text, not converter(type(sent)) and encode(sent, "") == got)
-    except ValueError:
-        return Difference("", text)
+    if type(sent) in (dict, list) and isinstance(got, bytes):
+        return Difference("", text, True)  # the annotation asks for the JSON text
+    if got is None:
+        return Difference("", text, type(sent) in (str, dict, list, tuple) and not sent)
+    return Difference("", text, not converter(type(sent)) and _keeps_data(sent, got))
+
+
+def _keeps_data(sent: Any, got: Any) -> bool:
+    with contextlib.suppress(ValueError):
+        if _is_record(sent) and _is_record(got):  # a producer can have its own class, or a subclass without further fields
+            return _contains(encode(got, ""), encode(sent, ""))
+        if encode(sent, "") == got:
+            return True
+    with contextlib.suppress(Exception):  # a model writes the values in an untyped field in its own way, such as a time with Z
+        plain = adapter(Any).dump_python(sent, mode="json")
+        return sorted(plain, key=repr) == sorted(got, key=repr) if isinstance(sent, AbstractSet) else plain == got
+    return False
+
+
+def _is_record(value: Any) -> bool:
+    return hasattr(value, "model_dump") or is_model(value) or dataclasses.is_dataclass(value)
+
+
+def _contains(whole: Any, part: Any) -> bool:
+    """Report whether two JSON values are equal, except for further keys in the first."""
+    if isinstance(whole, dict) and isinstance(part, dict):
+        return all(key in whole and _contains(whole[key], one) for key, one in part.items())
+    if isinstance(whole, list) and isinstance(part, list):
+        return len(whole) == len(part) and all(map(_contains, whole, part))
+    return whole == part
 
 
 def _a(name: str) -> str:

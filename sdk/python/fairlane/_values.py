@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Callable, Generator, Iterable
 from typing import Any, NamedTuple
 
@@ -43,12 +44,12 @@ STYLES: tuple[Style, ...] = (
 
 
 def choose(
-    value: Any, candidates: Iterable[Callable[[], Any]], read: Callable[[Reader, Any], Any], where: str, *, may_be_unreadable: bool = False
+    value: Any, candidates: Iterable[Callable[[], Any]], read: Callable[[Reader, Any], Any], where: str, *, lenient: bool = False
 ) -> Chosen:
-    """Return the first candidate that ``read`` turns into an equal value, or else the first that changes only its form.
+    """Return the first candidate that ``read`` turns into an equal value, or else the first one if it changes only the form.
 
-    If there is none, raise InvalidArgument with the first candidate's problem. With ``may_be_unreadable``, a first
-    candidate that makes the receiver raise an error is returned instead.
+    Otherwise, raise InvalidArgument with the first candidate's problem. With ``lenient``, do so only if that candidate
+    cannot be encoded at all.
     """
     fallback: Chosen | None = None
     problem = ""
@@ -62,14 +63,13 @@ def choose(
         try:
             found = difference(value, read(reader, encoded))
         except Exception as error:
-            if may_be_unreadable and not problem:
-                fallback = fallback or Chosen(encoded, _describe(error, where))
-            problem = problem or _describe(error, where)
-            continue
-        if not found:
-            return Chosen(encoded)
-        change = f"{where}{found.path} {found.text}; {_UNION if reader.ambiguous else _OWN_TYPE}"
-        if found.mild and not problem and not reader.ambiguous and not reader.ignored:
+            change, mild = _describe(error, where), False
+        else:
+            if not found:
+                return Chosen(encoded)
+            change = f"{where}{found.path} {found.text}; {_UNION if reader.ambiguous else _OWN_TYPE}"
+            mild = found.mild and not reader.ambiguous and not reader.ignored
+        if not problem and (mild or lenient):
             fallback = Chosen(encoded, change)
         problem = problem or change
     if fallback:
@@ -92,7 +92,19 @@ def texts(value: Any, annotation: Any, where: str) -> Generator[Callable[[], str
 
 
 def write_result(result: Any, annotation: Any) -> Chosen:
-    """Encode a handler's result. Bytes are stored unchanged if they can be read back."""
+    """Encode a handler's result. The handler has done its work, so this raises only for a value that JSON cannot represent."""
+    try:
+        return _write_result(result, annotation)
+    except InvalidArgument as error:
+        if form(annotation).origin is NoneType:  # readers get None anyway
+            return Chosen(b"null", f"the result is not stored, because {error.message}")
+        with contextlib.suppress(Exception):
+            return Chosen(to_text(encode(result, "result", masks=True), "result").encode(), error.message)
+        raise
+
+
+def _write_result(result: Any, annotation: Any) -> Chosen:
+    """Bytes are stored unchanged if they can be read back."""
     origin = form(annotation).origin
     binary = isinstance(result, (bytes, bytearray))
     if binary and (origin is bytes or origin is NoneType):
@@ -104,13 +116,12 @@ def write_result(result: Any, annotation: Any) -> Chosen:
         equal = read_result(raw, Any) == raw
         return Chosen(raw, "" if equal else "result is bytes, but would be read as JSON; annotate the result as bytes")
     candidates = [lambda text=text: text().encode() for text in texts(result, annotation, "result")]
-    # The handler has done its work, and often nobody reads the result. A reader that cannot decode it gets an error.
     return choose(
         result,
         [lambda: bytes(result), *candidates] if binary else candidates,
         lambda reader, data: read_result(data, annotation, reader),
         "result",
-        may_be_unreadable=True,
+        lenient=True,
     )
 
 

@@ -14,7 +14,7 @@ from unittest import mock
 
 from optional import needs
 
-from fairlane import InvalidArgument, JobFailed, NewJob, Task, ValueChangedWarning, _converters, register_converter, task
+from fairlane import InvalidArgument, NewJob, Task, ValueChangedWarning, _converters, register_converter, task
 from fairlane.testing import FakeClient
 
 T = typing.TypeVar("T")
@@ -120,10 +120,11 @@ class StandardTypesTest(Conversions):
             self.assertEqual((job.wait(), caught.filename), (arrives, __file__))
         self.assertEqual(NewJob.of(Task("in.go"), Refund(1)).message["json"], '{"order":1}')
 
-    def test_a_result_is_never_read_as_something_else(self):
+    def test_a_result_that_does_not_match_its_annotation_is_stored_with_a_warning(self):
         one = echo(PartRefund, Refund)
-        with self.assertLogs("fairlane"), self.assertRaisesRegex(JobFailed, "result is a PartRefund, but would arrive as a Refund"):
-            FakeClient([one]).enqueue(one, PartRefund(1, 50)).wait()
+        with self.assertWarnsRegex(ValueChangedWarning, "result is a PartRefund, but would arrive as a Refund"):
+            job = FakeClient([one], eager=True).enqueue(one, PartRefund(1, 50))
+        self.assertEqual((job.wait(), job.get().value), (Refund(1), {"order": 1, "cents": 50}))
         one = echo(str, int)
         with self.assertWarns(ValueChangedWarning):
             job = FakeClient([one], eager=True).enqueue(one, "a")
