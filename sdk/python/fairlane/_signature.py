@@ -1,54 +1,45 @@
 """Maps a handler's parameters to a job's payload and back.
 
-A call that passes only the first parameter is sent as that value. Any other call is a JSON object of parameter names.
+A call that passes only the first parameter is sent as that value. Any other call is a JSON object of parameter names, and so
+is a value that would be mistaken for one.
 """
 
 from __future__ import annotations
 
 import base64
-import inspect
-import sys
-import typing
+import contextlib
+import functools
 from collections.abc import Callable, Generator, Mapping
 from inspect import Parameter
 from typing import Any
 
-from ._annotations import UNIONS, NoneType, admits, form
+from ._annotations import NoneType, admits, form
 from ._decoding import Reader, parse
 from ._encoding import encode, to_text
 from ._errors import InvalidArgument
 from ._run import Run
-from ._values import STYLES, Chosen, choose, texts
-
-if sys.version_info >= (3, 14):
-    import annotationlib
-
-    _LAZY: dict[str, Any] = {"annotation_format": annotationlib.Format.FORWARDREF}
-else:
-    _LAZY: dict[str, Any] = {}
+from ._run_parameter import POSITIONAL, receiver, uses
+from ._values import STYLES, Chosen, Style, choose, texts
 
 Arguments = dict[str, Any]
 Payload = dict[str, str]  # the field json or data of a job, or neither
 
-_POSITIONAL = (Parameter.POSITIONAL_ONLY, Parameter.POSITIONAL_OR_KEYWORD, Parameter.VAR_POSITIONAL)
-
-
-def parameters_of(handler: Callable[..., Any]) -> list[Parameter]:
-    """List a function's parameters without evaluating their annotations."""
-    return list(inspect.signature(handler, **_LAZY).parameters.values())
+_NAMED = "*"  # a key that marks an object as one of parameter names; no parameter can have this name
 
 
 class Signature:
     """The parameters of a task. ``hints`` has their annotations and that of ``return``."""
 
-    def __init__(self, kind: str, parameters: list[Parameter], hints: Mapping[str, Any], *, decorated: bool = False) -> None:
+    def __init__(self, kind: str, parameters: list[Parameter], hints: Mapping[str, Any], handler: Callable[..., Any] | None = None) -> None:
         self.kind = kind
         self.hints = hints
         if parameters and parameters[0].name == "self" and "self" not in hints:
             raise InvalidArgument(
                 f"the first parameter of {kind} is self, but a task is not a method; for Celery's bind=True, use run: Run"
             )
-        self.run = _run_parameter(parameters, hints)
+        self._receiver = receiver(parameters, hints, handler)
+        self.run = "" if self._receiver.unless_passed else self._receiver.name
+        self._spare = self._receiver.name if self._receiver.unless_passed else ""
         implicit = self.run not in ("", "run") and self.run not in hints
         self.run_hint = f"{self.run} receives the Run, so annotate it if it is an argument" if implicit else ""
         self._variadic = any(one.kind is Parameter.VAR_POSITIONAL and one.name != self.run for one in parameters)
@@ -61,12 +52,17 @@ class Signature:
         self._rest = next((one.name for one in parameters if one.kind is Parameter.VAR_KEYWORD), "")
         self._named = {one.name: one for one in self._all if one.name != self.run}
         # A decorator may supply keyword-only arguments.
+        decorated = hasattr(handler, "__wrapped__")
         self._required = [
-            name for name, one in self._named.items() if one.default is one.empty and (one.kind in _POSITIONAL or not decorated)
+            name
+            for name, one in self._named.items()
+            if one.default is one.empty and (one.kind in POSITIONAL or not decorated) and (name != self._spare or self._receiver.guessed)
         ]
-        self.first = next((name for name, one in self._named.items() if one.kind in _POSITIONAL), "")
-        self.takes_one = bool(self.first) and self._required in ([], [self.first])
+        self.first = next((name for name, one in self._named.items() if one.kind in POSITIONAL), "")
+        self.takes_one = bool(self.first) and set(self._required) <= {self.first, self._spare}
         self._only_one = self.takes_one and len(self._named) == 1 and not self._rest
+        # In def f(args, **unused), keys beside "args" are more likely a part of the value than keywords that nobody reads.
+        self._ignores_rest = self.first == "args" and bool(self._rest) and not uses(handler, self._rest)
 
     def type_of(self, name: str) -> Any:
         """Return the annotation of an argument."""
@@ -74,7 +70,7 @@ class Signature:
 
     def bind(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> Arguments:
         """Name the arguments of a call, or refuse a call that the handler would not accept."""
-        places = [name for name, one in self._named.items() if one.kind in _POSITIONAL]
+        places = [name for name, one in self._named.items() if one.kind in POSITIONAL]
         arguments = dict(zip(places, args, strict=False))
         if len(args) > len(places):
             problem = f"got {len(args)} positional arguments"
@@ -88,6 +84,19 @@ class Signature:
             raise InvalidArgument(f"{self.kind} {problem}; call it as with_args({', '.join(self._named)})" + (hint and f"; {hint}"))
         return {name: arguments[name] for name in [*self._named, *sorted(kwargs)] if name in arguments}  # one order, for idempotency
 
+    def bind_direct(self, args: tuple[Any, ...], kwargs: Mapping[str, Any]) -> Arguments:
+        """Like ``bind``, for a call in which one argument is always enough for a handler of one argument and the Run."""
+        return {self.first: args[0]} if self.takes_one and len(args) == 1 and not kwargs else self.bind(args, kwargs)
+
+    def doubt(self, arguments: Arguments) -> str:
+        """Return a warning if earlier releases disagree about what the handler receives for these arguments."""
+        if list(arguments) != [self.first]:
+            return ""
+        value = arguments[self.first]
+        if self._ignores_rest and isinstance(value, dict) and self.first in value and len(value) > 1:
+            return f"args receives a whole object that has the key args. Remove **{self._rest}, or rename args if the keys are parameters"
+        return self._receiver.doubt
+
     def without_run(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[tuple[Any, ...], dict[str, Any], Any]:
         """Take the Run, or a test's stand-in for it, out of a direct call. ``task(args, run)`` works for every handler of one argument."""
         if self.takes_one and not args and "args" in kwargs and "args" not in self._named and not self._rest:
@@ -96,7 +105,7 @@ class Signature:
             if name in kwargs and name not in self._named:
                 return args, kwargs, kwargs.pop(name)
         at = next((i for i, one in enumerate(args) if isinstance(one, Run)), None)
-        if at is None and len(args) == 1 + sum(one.kind in _POSITIONAL for one in self._named.values()):
+        if at is None and len(args) == 1 + sum(one.kind in POSITIONAL for one in self._named.values()):
             at = next((i for i, one in enumerate(self._all) if one.name == self.run), 1 if self.takes_one else None)
         return (args, kwargs, None) if at is None or at >= len(args) else (args[:at] + args[at + 1 :], kwargs, args[at])
 
@@ -108,7 +117,7 @@ class Signature:
 
     def call(self, handler: Callable[..., Any], arguments: Arguments, run: Run | None) -> Any:
         """Call the handler, by position as far as possible, because a decorator may use other names."""
-        keywords = {**arguments, self.run: run} if self.run else dict(arguments)
+        keywords = {self._receiver.name: run, **arguments} if self._receiver.name else dict(arguments)
         positional: list[Any] = []
         for one in self._all:
             if one.kind is Parameter.POSITIONAL_ONLY:
@@ -128,7 +137,8 @@ class Signature:
         if self.takes_one and self.first not in arguments:
             arguments = {self.first: self._named[self.first].default, **arguments}  # without it, the payload would be ambiguous
         if not (self.takes_one and len(arguments) == 1):
-            return choose(arguments, self._objects(arguments), self._read, "args")
+            marked = self._ignores_rest and not arguments.keys() <= self._named.keys()
+            return choose(arguments, self._objects(arguments, marked), self._read, "args")
         value = arguments[self.first]
         if (
             self._only_one
@@ -140,10 +150,16 @@ class Signature:
         def read(reader: Reader, payload: Payload) -> Any:
             got = self._read(reader, payload)
             if len(got) > 1:
-                raise InvalidArgument(f"args has only keys that are parameters of {self.kind}, so it is ambiguous; rename a parameter")
+                raise InvalidArgument(f"args would be read as several arguments of {self.kind}")
             return got.get(self.first, self._named[self.first].default)
 
-        return choose(value, self._values(value), read, "args")
+        try:
+            return choose(value, self._values(value), read, "args")
+        except InvalidArgument:
+            if not self._only_one:
+                with contextlib.suppress(InvalidArgument):
+                    return choose(value, self._objects(arguments, marked=True), read, "args")
+            raise
 
     def _values(self, value: Any) -> Generator[Callable[[], Payload], None, None]:
         if value is None or isinstance(value, (bytes, bytearray)) and value:
@@ -153,11 +169,13 @@ class Signature:
         for text in texts(value, self.type_of(self.first), "args"):
             yield lambda text=text: {"json": text()}
 
-    def _objects(self, arguments: Arguments) -> Generator[Callable[[], Payload], None, None]:
+    def _objects(self, arguments: Arguments, marked: bool) -> Generator[Callable[[], Payload], None, None]:
+        def write(style: Style) -> Payload:
+            fields = {name: style(value, self.type_of(name), f"args.{name}") for name, value in arguments.items()}
+            return {"json": to_text({**fields, _NAMED: None} if marked else fields, "args")}
+
         for style in STYLES:
-            yield lambda style=style: {
-                "json": to_text({name: style(value, self.type_of(name), f"args.{name}") for name, value in arguments.items()}, "args")
-            }
+            yield functools.partial(write, style)
 
     # ---- workers
 
@@ -189,14 +207,29 @@ class Signature:
             return {self.first: job["json"].encode()}
         value = parse(job["json"], "args")
         named = not self._only_one and isinstance(value, dict) and not self._mismatch(value)
-        if named and self.first in value and len(value) > 1:
-            return self._read_object(reader, value)
+        if not self._only_one and isinstance(value, dict) and (self.first in value or self._receiver.guessed and self._spare in value):
+            if self.first in value and value.get(_NAMED, "") is None:
+                del value[_NAMED]
+                if len(value) == 1:
+                    return {self.first: reader.read(value[self.first], annotation, "args")}
+                return self._read_object(reader, value)
+            if self._receiver.guessed or named and len(value) > 1 and not self._is_one_value(value):
+                return self._read_object(reader, value)
         try:
             return {self.first: job["json"].encode() if raw else reader.read(value, annotation, "args")}
         except ValueError:
             if not isinstance(value, dict) or not (named and value or self.first in value):
                 raise
         return self._read_object(reader, value)
+
+    def _is_one_value(self, value: dict[str, Any]) -> bool:
+        """Report whether an object that could name the parameters is rather the first argument, as fc34218 read it."""
+        if self._ignores_rest and not value.keys() <= self._named.keys():
+            return True
+        inner, annotation = value[self.first], self.type_of(self.first)
+        if inner is None or any(one.kind in POSITIONAL and name not in (self.first, self._spare) for name, one in self._named.items()):
+            return False
+        return _fits(value, annotation) and not _fits(inner, annotation)
 
     def _read_object(self, reader: Reader, value: Any) -> Arguments:
         if not isinstance(value, dict) and value is not None:
@@ -211,36 +244,17 @@ class Signature:
         }
 
 
+def _fits(value: Any, annotation: Any) -> bool:
+    reader = Reader()
+    try:
+        reader.read(value, annotation, "args")
+    except Exception:  # a constructor or a validator can raise anything
+        return False
+    return not reader.ignored
+
+
 def untyped_payload(value: Any) -> Payload:
     """Encode a value without checking how it is read."""
     if isinstance(value, (bytes, bytearray)):
         return {"data": base64.b64encode(value).decode("ascii")}
     return {} if value is None else {"json": to_text(encode(value, "args"), "args")}
-
-
-def _run_parameter(parameters: list[Parameter], hints: Mapping[str, Any]) -> str:
-    """Return the name of the parameter that receives the Run, or an empty string."""
-    for one in parameters:
-        if one.kind is not Parameter.VAR_KEYWORD and _is_run(hints.get(one.name)):
-            return one.name
-    places = [one for one in parameters if one.kind in _POSITIONAL]
-    if len(places) < 2:
-        return ""
-    second = places[1]
-    if second.name == "run":
-        return "run" if form(hints.get("run", Any)).origin is Any or _describes_run(hints["run"]) else ""
-    if second.name in hints:
-        return second.name if _describes_run(hints[second.name]) else ""
-    return second.name if len(places) == 2 and second.default is second.empty else ""
-
-
-def _is_run(annotation: Any) -> bool:
-    _, origin, arguments = form(annotation)
-    return any(map(_is_run, arguments)) if origin in UNIONS else isinstance(origin, type) and issubclass(origin, Run)
-
-
-def _describes_run(annotation: Any) -> bool:
-    """Report whether the annotation is one of the application's own protocols, which a handler can use for its Run."""
-    cls = form(annotation).origin
-    own = getattr(cls, "__module__", "") not in (typing.__name__, "typing_extensions", "collections.abc")
-    return own and bool(getattr(cls, "_is_protocol", False))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib
+import inspect
 import re
 import sys
 import typing
@@ -13,11 +14,13 @@ from inspect import Parameter
 from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Protocol, TypeVar, cast, overload
 
 from ._errors import InvalidArgument
+from ._once import Once
 from ._options import RELATIONS, current_names, encode
 from ._options_gen import JOB, SCHEDULE, Options, ScheduleOptions
 from ._recording import RecordingRun
 from ._run import Run
-from ._signature import Arguments, Payload, Signature, parameters_of, untyped_payload
+from ._run_parameter import function_of, parameters_of
+from ._signature import Arguments, Payload, Signature, untyped_payload
 from ._values import Chosen, ValueChangedWarning, read_result, write_result
 
 if TYPE_CHECKING:
@@ -52,6 +55,7 @@ class Task(Generic[A, R]):
         self._declared = args, result
         self._resolved: Signature | None = None
         self._warned: set[str] = set()
+        self._once = Once()
         self.message(None, {}, check_only=True)
 
     def __repr__(self) -> str:
@@ -66,6 +70,8 @@ class Task(Generic[A, R]):
     def __reduce__(self) -> Any:
         if self.handler is None:
             return Task, (self.kind, *self._declared)
+        if not hasattr(self.handler, "__qualname__"):  # a partial or a callable object
+            return _make, (self.handler, self.kind, self.retry_on, self.discard_on)
         # As functions travel: by the name under which the module has it.
         return _find, (self.handler.__module__, self.handler.__qualname__, self.kind, self.retry_on, self.discard_on)
 
@@ -73,7 +79,7 @@ class Task(Generic[A, R]):
         self.handler = handler
         self._resolved = None
         self.__doc__ = handler.__doc__
-        self.__name__ = handler.__name__
+        self.__name__ = getattr(handler, "__name__", self.kind)
         self.__module__ = handler.__module__
         self.__wrapped__ = handler
 
@@ -85,13 +91,14 @@ class Task(Generic[A, R]):
         if not self.handler:
             hints = {name: kind for name, kind in zip(("args", "return"), self._declared, strict=True) if kind is not None}
             return self._remember(Signature(self.kind, [Parameter("args", Parameter.POSITIONAL_OR_KEYWORD)], hints))
+        annotated = self.handler if inspect.isroutine(self.handler) else function_of(self.handler)
         try:
-            hints = typing.get_type_hints(self.handler, include_extras=True)
+            hints = typing.get_type_hints(annotated, include_extras=True)
         except NameError as error:
             raise InvalidArgument(
                 f"cannot resolve the annotations of {self.kind} ({error}); define the types at the top level of a module"
             ) from None
-        return self._remember(Signature(self.kind, parameters_of(self.handler), hints, decorated=hasattr(self.handler, "__wrapped__")))
+        return self._remember(Signature(self.kind, parameters_of(self.handler), hints, self.handler))
 
     def _remember(self, signature: Signature) -> Signature:
         self._resolved = signature
@@ -115,11 +122,10 @@ class Task(Generic[A, R]):
         except InvalidArgument:  # a test can use local types, and a direct call converts nothing
             parameters = parameters_of(self.handler)
             names = {one.name: str(one.annotation) for one in parameters if one.annotation is not one.empty}
-            signature = Signature(
-                self.kind, parameters, {name: Run if "Run" in re.split(r"\W", text) else Any for name, text in names.items()}
-            )
+            hints = {name: Run if "Run" in re.split(r"\W", text) else Any for name, text in names.items()}
+            signature = Signature(self.kind, parameters, hints, self.handler)
         args, kwargs, run = signature.without_run(args, kwargs)
-        return signature.call(self.handler, signature.bind(args, kwargs), RecordingRun() if run is None else run)
+        return signature.call(self.handler, signature.bind_direct(args, kwargs), RecordingRun() if run is None else run)
 
     def with_args(self, args: A, /) -> TaskCall[R]:
         """Bind arguments for ``enqueue``. Raises InvalidArgument unless the handler would receive equal values."""
@@ -144,8 +150,7 @@ class Task(Generic[A, R]):
         signature = self._signature
         if args is NO_ARGS or args is None and not signature.first:
             return self._with_args((), {}).payload
-        arguments = {signature.first: args} if signature.takes_one else signature.bind((args,), {})
-        return self._accept(signature.write(arguments), "args")
+        return self._accept(signature.write(signature.bind_direct((args,), {})), "args")
 
     def _accept(self, chosen: Chosen, what: str) -> Any:
         """Allow a change of form with a warning, because programs written for earlier releases can depend on it."""
@@ -297,7 +302,11 @@ def _find(module: str, name: str, kind: str, retry_on: Exceptions | None = None,
     value: Any = importlib.import_module(module)
     for part in name.split("."):
         value = getattr(value, part)
-    return value if isinstance(value, Task) else task(kind, retry_on=retry_on, discard_on=discard_on)(value)
+    return value if isinstance(value, Task) else _make(value, kind, retry_on, discard_on)
+
+
+def _make(handler: Any, kind: str, retry_on: Exceptions | None, discard_on: Exceptions) -> Any:
+    return task(kind, retry_on=retry_on, discard_on=discard_on)(handler)
 
 
 class _Unannotated:

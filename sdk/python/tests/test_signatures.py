@@ -80,7 +80,7 @@ class SignaturesTest(unittest.TestCase):
         self.assertEqual(received(lambda *, a, **rest: (a, rest), a=1, self=2, args=3), [1, {"self": 2, "args": 3}])
         self.assertEqual(received(lambda *args, **kwargs: args, 1), [1])
         self.assertEqual(received(lambda args, *, other=1: (args, other), {"args": 5}), [{"args": 5}, 1])
-        self.assertRaisesRegex(InvalidArgument, "ambiguous", received, lambda args, *, other=1: 0, {"args": 5, "other": 2})
+        self.assertEqual(received(lambda args, *, other=1: (args, other), {"args": 5, "other": 2}), [{"args": 5, "other": 2}, 1])
 
     def test_a_decorator_can_supply_arguments(self):
         def handler(args: int, run: Run, *, database) -> list[Any]:

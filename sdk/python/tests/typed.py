@@ -67,6 +67,47 @@ async def record(args: dict[str, Any], run: Run) -> int:
     return 0
 
 
+@task("optional")
+def optional(args: str, ctx: Run | None = None) -> int:
+    return 0
+
+
+@task("unused")
+def unused(args: str, _ctx: object) -> int:
+    return 0
+
+
+@task("untyped")
+async def any_context(args: str, ctx: Any = None) -> int:
+    return 0
+
+
+@task("keywords")
+def keywords(args: str, **unused: object) -> int:
+    return 0
+
+
+class Service:
+    def __call__(self, args: str, ctx: Any) -> int:
+        return 0
+
+
+def earlier_releases(client: Client) -> None:
+    assert_type(client.enqueue(optional, "a").wait(), int)
+    assert_type(client.enqueue(unused, "a").wait(), int)
+    client.enqueue(any_context, "a")
+    assert_type(client.enqueue(keywords, "a").wait(), int)
+    assert_type(client.enqueue(task("object")(Service()), "a").wait(), int)
+    tasks: list[Task[str, int]] = [optional, unused, any_context, keywords]
+    Worker(client, "default:1", tasks)
+    optional("a")
+    unused("a")
+    unused("a", FakeRun())
+    keywords("a", FakeRun())
+    unused.schedule("name", "@daily", "a")
+    client.enqueue(unused, 1)  # type: ignore  # pyright: ignore
+
+
 class Tenant(Middleware):
     @contextmanager
     def around_enqueue(self, jobs: Sequence[OutgoingJob]) -> Generator[None, None, None]:
