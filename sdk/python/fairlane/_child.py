@@ -122,6 +122,10 @@ class PipeSink:
         """Report progress."""
         self.send("progress", fraction, message)
 
+    def warn(self, cause: str, message: str) -> None:
+        """Let the worker log a warning, unless another job or process has had the same cause."""
+        self.send("warn", cause, message)
+
     def set_cost(self, cost: int) -> None:
         """Report the cost immediately, so that it counts even if this process is killed."""
         self.send("cost", cost)
@@ -298,7 +302,7 @@ class _Process:
         if not inspect.iscoroutinefunction(task.handler):
             self._loop.lend()
         run = Run(read(JobInfo, {**message, "fence": sink.fence}), sink)
-        result, error = execute(task, message, run, self._middleware, lambda awaitable: self._loop.run(awaitable, sink))
+        result, error = execute(task, message, run, self._middleware, lambda awaitable: self._loop.run(awaitable, sink), sink.warn)
         if os.getpid() != pid:
             exit_forked(error and (error.__cause__ or error))
         self._loop.reclaim()

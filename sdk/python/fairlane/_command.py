@@ -61,6 +61,8 @@ def run(flags: Namespace, application: Application) -> int:
         worker = _worker(flags, application)
         with Probe(flags.health_listen, worker.health) if flags.health_listen else contextlib.nullcontext():
             worker.run()
+        if worker._handlers_left:
+            raise worker._handlers_left
     except KeyboardInterrupt:  # a second Ctrl-C, or one during the imports
         return 128 + signal.SIGINT
     except (FairlaneError, ImportFailed) as error:

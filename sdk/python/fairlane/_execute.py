@@ -13,6 +13,7 @@ from typing import Any
 from ._core import logger
 from ._failure import failure
 from ._middleware import Middleware
+from ._once import Warn
 from ._run import Discard, GiveBack, RetryAfter, Run, Snooze, Stopped, current_run
 from ._task import Task
 
@@ -24,10 +25,18 @@ _GROUP: Any = getattr(builtins, "BaseExceptionGroup", ())  # since Python 3.11
 
 
 def execute(
-    task: Task[Any, Any], message: Mapping[str, Any], run: Run, middleware: Sequence[Middleware], wait_for: Callable[[Awaitable[Any]], Any]
+    task: Task[Any, Any],
+    message: Mapping[str, Any],
+    run: Run,
+    middleware: Sequence[Middleware],
+    wait_for: Callable[[Awaitable[Any]], Any],
+    warn: Warn | None = None,
 ) -> Outcome:
-    """Run a handler and return its encoded result, or the error to report. ``wait_for`` runs an awaitable on an event loop."""
-    run._retries = functools.partial(_is_retried, task)
+    """Run a handler and return its encoded result, or the error to report.
+
+    ``wait_for`` runs an awaitable on an event loop. ``warn`` is the worker's; without one, each task warns once.
+    """
+    run._retries, run._warn = functools.partial(_is_retried, task), warn or task._once.warn
     token = current_run.set(run)
     try:
         if inspect.iscoroutinefunction(task.handler):
@@ -41,7 +50,7 @@ def execute(
 
 async def execute_async(task: Task[Any, Any], message: Mapping[str, Any], run: Run, middleware: Sequence[Middleware]) -> Outcome:
     """Like ``execute``, for an ``async def`` handler on the caller's event loop. Cancellation propagates."""
-    run._retries = functools.partial(_is_retried, task)
+    run._retries, run._warn = functools.partial(_is_retried, task), task._once.warn
     token = current_run.set(run)
     try:
         return await _attempt_async(task, message, run, middleware), None
@@ -75,6 +84,8 @@ def _call(task: Task[Any, Any], message: Mapping[str, Any], run: Run) -> Any:
         arguments = task.read_arguments(message)
     except ValueError as error:
         raise Discard(f"arguments of {task.kind}: {error}") from error  # another attempt would read the same
+    if doubt := task._signature.doubt(arguments):
+        run._warn(f"signature {task.kind}", f"{task.kind}: {doubt}")
     return task.invoke(arguments, run)
 
 

@@ -24,6 +24,7 @@ from ._execute import Outcome
 from ._failure import Failure, unpack
 from ._http import clock
 from ._lease import Claim
+from ._once import Warn
 from ._run import GiveBack, Stopped
 
 PROCESS = "fairlane handler"  # the name of handler processes
@@ -66,6 +67,7 @@ class _Child:
         self.jobs = 0  # so far
         self.lifespan_programs: set[_programs.Program] | None = None
         self.doomed: set[_programs.Program] = set()  # to kill with it, even if they have left its session
+        self.cut_programs_short = False  # it exited normally, but programs of finished jobs were still running
         self.gone = threading.Event()
         self._sending = threading.Lock()
 
@@ -80,6 +82,8 @@ class _Child:
         self.send("quit")
 
     def kill(self) -> None:
+        if self.process.exitcode == 0 and not self.doomed and _programs.started_by(self.pid, self.lifespan_programs):
+            self.cut_programs_short = True
         self.process.kill()
         _programs.kill(self.pid, self.doomed)
 
@@ -105,6 +109,7 @@ class Pool:
         max_memory: int | None,
         changed: Callable[[], object],
         failed: Callable[[BaseException], object],
+        warn: Warn,
     ) -> None:
         self.usable = 0  # processes, idle or not
         self.problem = ""  # why the latest process did not start
@@ -114,6 +119,7 @@ class Pool:
         self._max_memory = max_memory or math.inf
         self._tell_changed = changed
         self._tell_failed = failed
+        self._warn = warn
         self._changed = threading.Condition()
         self._idle: list[_Child] = []  # the most recently used one last
         self._all: set[_Child] = set()
@@ -251,6 +257,12 @@ class Pool:
     def _bury(self, child: _Child) -> None:
         self._withdraw(child)
         child.kill()
+        if child.cut_programs_short:
+            self._warn(
+                "programs",
+                "killed programs that a handler had left running, because its process has exited. Wait for them in the handler, "
+                "or start those that must survive with subprocess.Popen(..., start_new_session=True)",
+            )
         child.process.join(GOODBYE)
         child.notes.pipe.close()
         with self._changed:
@@ -303,6 +315,8 @@ class Pool:
                     return rest
                 if word == "progress":
                     claim.output.progress(*rest)
+                elif word == "warn":
+                    self._warn(*rest)
                 elif word == "cost":
                     claim.output.set_cost(*rest)
                 elif word == "prerequisites":

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeVar, overload
 
 from ._errors import InvalidArgument
 from ._messages import JobInfo, Prerequisites
+from ._once import Once, Warn
 from ._options import duration
 from ._options_gen import Duration
 from ._results import Cursor, Results
@@ -144,6 +145,7 @@ class Run:
     def __init__(self, job: JobInfo, sink: Sink) -> None:
         self.job = job
         self._sink = sink
+        self._warn: Warn = Once().warn  # execute replaces it with one that outlives the attempt
 
     @property
     def id(self) -> int:
@@ -252,6 +254,12 @@ class Run:
 
     def progress(self, fraction: float, message: str = "") -> None:
         """Report progress from 0 to 1. This never blocks, and each report replaces the previous one."""
+        if fraction > 1.01 or fraction < -0.01:  # the margin allows for rounding
+            self._warn(
+                f"progress {self.job.kind}",
+                f"job {self.id} {self.job.kind} reported the progress {fraction}, which is clamped to the range from 0 to 1; "
+                "pass done / total, so that 42% is 0.42",
+            )
         self._sink.progress(fraction, message)
 
     def set_cost(self, cost: int) -> None:

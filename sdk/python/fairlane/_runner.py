@@ -21,6 +21,7 @@ from ._lease import Claim, ClaimedRun, Claims
 from ._lifespan import JobContexts, Lifespan
 from ._loop import HandlerLoop
 from ._middleware import Middleware
+from ._once import Once
 from ._payloads import Payloads
 from ._processes import Pool
 from ._run import Discard, Snooze, WorkerEvent
@@ -40,6 +41,7 @@ class Runner:
         attempts: Attempts,
     ) -> None:
         self.attempts = attempts
+        self.warn = Once().warn
         self.pool: Pool | None = None
         self.program_loop: asyncio.AbstractEventLoop | None = None
         self._tasks = tasks
@@ -99,7 +101,7 @@ class Runner:
             else:
                 assert claim.output
                 run = ClaimedRun(claim, claim.output)
-                result, error = execute(task, message, run, self._middleware, functools.partial(self._wait_for, claim, claims))
+                result, error = execute(task, message, run, self._middleware, functools.partial(self._wait_for, claim, claims), self.warn)
                 if os.getpid() != self._pid:
                     exit_forked(error and (error.__cause__ or error))
             return (result, error) if error is not None else (self._payloads.encode_result(result), None)

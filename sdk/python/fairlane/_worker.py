@@ -157,7 +157,8 @@ class Worker:
         """Run jobs until SIGTERM or SIGINT, then shut down gracefully as ``stop`` does.
 
         Receiving the same signal again invokes its previous handler, which normally ends the process. This must be
-        called from the main thread; in other threads, use ``start`` and ``stop``.
+        called from the main thread; in other threads, use ``start`` and ``stop``. If handlers do not stop in time, this
+        logs a warning with the reason HANDLERS_LEFT and returns.
         """
         if multiprocessing.current_process().name == PROCESS:
             return  # the process of a handler imports the main module again, for its tasks
@@ -168,8 +169,6 @@ class Worker:
             self._launch()
             shutdown.wait()
             self.stop()
-        if self._handlers_left:
-            raise self._handlers_left
 
     def start(self) -> None:
         """Start running jobs in the background and return once the worker is registered. Raises if the cluster rejects it.
@@ -287,6 +286,7 @@ class Worker:
             max_memory=self._max_memory_per_process,
             changed=self._notify,
             failed=self._fail,
+            warn=self._runner.warn,
         )
 
     def _notify(self) -> None:

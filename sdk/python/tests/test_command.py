@@ -121,6 +121,14 @@ class CommandTest(ProgramTest):
         self.assertIn("lifespan began", worker.output)
         self.assertNotIn("INFO", worker.output)
 
+    def test_a_handler_that_does_not_stop_sets_the_exit_status(self):
+        self.write("hangs.py", "import time, fairlane\nhang = fairlane.task('hang')(lambda args: (print('began'), time.sleep(600)))")
+        worker = self.worker("hangs", "--grace=1ms", "--stop-within=1ms")
+        self.enqueue("hang", None)
+        worker.expect("began")
+        self.assertEqual(worker.stop(), 1, worker.output)
+        self.assertIn("HANDLERS_LEFT", worker.output)
+
     def test_the_default_name_has_the_package_that_was_run(self):
         self.worker("tasks")
         job = self.enqueue("echo", "hi")

@@ -383,7 +383,7 @@ class HungTest(HostingTest):
         """)
         next(self.enqueue(Task("hang")).stream())
         program.terminate()
-        self.assertEqual(program.wait(PATIENCE), 1)
+        self.assertEqual(program.wait(PATIENCE), 0)
         self.assertIn("HANDLERS_LEFT", (self.directory / "stderr").read_text())
 
 

@@ -240,6 +240,7 @@ class ProgramsTest(HostingTest):
                 job, program = self.start(how)
                 until(lambda job=job, program=program: job.get().final and not is_running(program))
                 self.assertEqual(job.get().state, expected)
+        self.assertEqual(len(self.logged("start_new_session=True")), sys.platform == "linux")
 
     @linux
     def test_the_programs_of_the_lifespan_live_as_long_as_their_process(self):
@@ -249,6 +250,7 @@ class ProgramsTest(HostingTest):
             self.assertEqual(self.result(encode, "server"), program)
             self.assertTrue(is_running(program))
         until(lambda: not is_running(program))
+        self.assertEqual(self.logged("start_new_session=True"), [])
 
     @linux
     def test_a_killed_worker_leaves_nothing_even_if_a_handler_holds_the_gil(self):
