@@ -40,7 +40,8 @@ class JobStream(StreamingResponse):
     """Unlike StreamingResponse, this always notices a disconnect while nothing is sent, and closes its generator."""
 
     def __init__(self, texts: AsyncGenerator[bytes, None]) -> None:
-        super().__init__(texts, media_type="text/plain")
+        # Without this header, nginx delivers the whole answer at the end.
+        super().__init__(texts, media_type="text/plain", headers={"X-Accel-Buffering": "no"})
         self.texts = texts
 
     async def __call__(self, scope: Any, receive: Any, send: Any) -> None:

@@ -92,7 +92,9 @@ async def app(scope: dict[str, Any], receive: Receive, send: Callable[[Any], Awa
         question, more = question + message.get("body", b""), message.get("more_body", False)
 
     async def respond() -> None:
-        await send({"type": "http.response.start", "status": 200, "headers": [(b"content-type", b"text/plain; charset=utf-8")]})
+        # Without the second header, nginx delivers the whole answer at the end.
+        headers = [(b"content-type", b"text/plain; charset=utf-8"), (b"x-accel-buffering", b"no")]
+        await send({"type": "http.response.start", "status": 200, "headers": headers})
         async with aclosing(answers(question.decode(), scope["client"][0])) as texts:
             async for text in texts:
                 await send({"type": "http.response.body", "body": text, "more_body": True})

@@ -1,7 +1,9 @@
 """The Django and FastAPI examples on three nodes with authentication, through a database restart and a leader kill."""
 
+import http.client
 import json
 import os
+import re
 import signal
 import socket
 import subprocess
@@ -12,9 +14,10 @@ from datetime import timedelta
 import postgres
 from cluster import Cluster, free_ports
 from optional import needs
-from programs import PATIENCE, SDK, ProgramTest, fetch, until
+from programs import DOCS, PATIENCE, SDK, ProgramTest, fetch, until
+from proxies import Nginx, needs_nginx
 
-from fairlane import Client, Worker, task
+from fairlane import Client, FairlaneError, Task, Worker, task
 
 EXAMPLES = SDK / "examples"
 SHOP = EXAMPLES / "django_shop"
@@ -207,6 +210,72 @@ class ApplicationTest(ProgramTest):
         server.stop()
         self.assertIn("Application shutdown complete", server.output)
         self.assertNotIn("Traceback", server.output)
+
+    def test_waiting_for_the_job_of_another_user(self):
+        done = task("done")(lambda: 1)
+        with (
+            Worker(self.admin, "default:1", [done]),
+            Client(*self.cluster.endpoints, key=self.key("ana", "--role=client", "--user=ana")) as ana,
+        ):
+            id = self.admin.enqueue(done, user="ben").id
+            self.assertIsNone(ana.job(id, Task("done", None, type(None))).wait(PATIENCE))
+            self.assertRaisesRegex(FairlaneError, "FL1515", ana.job(id).wait)
+            self.assertIsNone(ana.job(id).get().value)
+
+    def through_nginx(self, path, body=None):
+        """Send a request through nginx with its default settings, and return the open response."""
+        connection = http.client.HTTPConnection(Nginx(self, f"127.0.0.1:{self.port}").endpoint, timeout=PATIENCE)
+        self.addCleanup(connection.close)
+        connection.request("POST" if body else "GET", path, body, {"Content-Type": "application/json"})
+        response = connection.getresponse()
+        self.addCleanup(response.close)
+        return response
+
+    @needs("fastapi", "uvicorn")
+    @needs_nginx
+    def test_tokens_pass_nginx_while_the_job_runs(self):
+        @task("web.answer")
+        def endless(question, run):
+            run.write("Well")
+            run.stopped(timedelta(days=1))
+
+        web_key = self.key("web", "--role=client", "--user=*", "--queue=questions")
+        with Worker(self.admin, "questions:2", [endless], grace=0):
+            for app in ("web:app", "fastapi_app:app"):
+                server = self.start("-m", "uvicorn", f"--port={self.port}", app, directory=EXAMPLES, FAIRLANE_API_KEY=web_key)
+                server.expect("Uvicorn running")
+                self.assertEqual(self.through_nginx("/answers", b'{"user": "ana", "text": "Why?"}').read(4), b"Well")
+                server.kill()
+
+    @needs("fastapi", "uvicorn")
+    @needs_nginx
+    def test_the_guide_to_a_worker_beside_a_server(self):
+        guide = (DOCS / "python-worker.md").read_text()
+        source, command = re.search(r"```python\n# app.py\n(.*?)```\n\n```bash\n(.*?)```", guide, re.S).groups()
+        self.write("app.py", source)
+        key = self.key("app", "--role=client", "--role=worker", "--user=*", "--queue=default", "--kind=count")
+        server = self.start("-m", *command.split(), f"--port={self.port}", FAIRLANE_API_KEY=key)
+
+        def start(last):
+            return self.admin.job(json.loads(fetch(self.port, f"/jobs?last={last}", b"")[1])["id"])
+
+        def status(job):
+            return json.loads(fetch(self.port, f"/jobs/{job.id}")[1])
+
+        server.expect("Application startup complete")
+        short, long = start(1), start(100_000)
+        self.assertEqual(self.through_nginx(f"/jobs/{long.id}/output").read(2), b"1\n")  # this stream stays open
+        short.wait(PATIENCE)
+        self.assertEqual([status(short)["value"], status(long)["state"]], ["counted to 1", "running"])
+
+        self.write("app.py", source.replace("counted to", "reached"))
+        server.expect("Application startup complete", 2)
+        self.assertEqual(start(0).wait(PATIENCE), "reached 0")
+        until(lambda: long.get().attempt == 2, "the new worker to continue the job")
+
+        self.assertEqual(server.stop(), 0, server.output)
+        self.assertEqual(server.output.count("Application shutdown complete"), 2)
+        self.assertEqual((long.get().state, long.get().charged), ("pending", 0))
 
 
 if __name__ == "__main__":
