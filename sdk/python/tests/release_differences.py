@@ -1,0 +1,135 @@
+"""Every edit that the tests of an earlier release need in order to pass against today's package, with its reason.
+
+Each replaces some text, so the rest of that test still runs. No example needs an edit.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+
+class Difference(NamedTuple):
+    file: str
+    old: str
+    new: str
+    reason: str
+
+
+def _wording(file: str, messages: dict[str, str]) -> list[Difference]:
+    return [Difference(file, f'"{old}"', f'"{new}"', "the message has new wording") for old, new in messages.items()]
+
+
+def _private(file: str, edits: dict[str, str]) -> list[Difference]:
+    return [Difference(file, old, new, "the test uses a private name") for old, new in edits.items()]
+
+
+_FC34218 = [
+    *_wording(
+        "test_client.py",
+        {
+            "queue may be meant": "did you mean queue",
+            "a zone": "a time zone",
+            "with a zone": "with a time zone",
+            "args.born is a time without a zone": "args.born is a naive datetime",
+            "half a character": "unpaired surrogate",
+            "give a name of 1 to 64": "specify a name of 1 to 64",
+            "job.json has": "limit for a payload",
+            "there is no job 18446744073709551615": "job 18446744073709551615 was not found",
+            "want its number": "is not a job ID",
+            "no node answers": "no node is reachable",
+            "speaks no TLS": "does not use TLS",
+            "is no node": "is not a Fairlane node",
+            "port alone": "host is missing",
+            "path of a socket": "PATH is a Unix socket",
+            "no password": "username or password",
+            "want a timedelta": "seconds or a timedelta",
+        },
+    ),
+    *_wording(
+        "test_values.py",
+        {
+            "args.a is a time without a zone": "args.a is a naive datetime",
+            "half a character": "unpaired surrogate",
+            "args has no size": "args is missing size",
+            "args.data is 1; want text": "args.data is 1; expected a string",
+            "want a number": "expected a number",
+            "want a time with its zone": "expected a time with a UTC offset",
+            "want 'red'": "expected 'red'",
+            "is not JSON": "is not valid JSON",
+        },
+    ),
+    *_wording(
+        "test_worker.py",
+        {
+            "refused": "rejected",
+            "at the top of a module": "at the top level of a module",
+            "write RetryAfter(timedelta(": "for example RetryAfter(30)",
+            "write Snooze(timedelta(": "for example Snooze(30)",
+        },
+    ),
+    *_private(
+        "test_client.py",
+        {"_address import Route, parse, route": "_address import parse\nfrom fairlane._proxy import Route, route"},
+    ),
+    *_private(
+        "test_values.py",
+        {
+            "from fairlane._processes import _PipeSink, _run": "from fairlane._child import PipeSink as _PipeSink, portable",
+            '_run(nothing, pay, nothing, {"json": "3"}, nothing)': 'None, portable(NoFunds("ana", 3))',
+            "fairlane._session import outcome": "fairlane._outcome import outcome",
+            "from fairlane._values import dump, load": (
+                'dump = lambda value, _: Task("k").message(value, {})["json"]\n'
+                'load = lambda text, kind, _: Task("k", kind).read_args({"json": text})'
+            ),
+            "fairlane._worker import HandlerLoop": "fairlane._loop import HandlerLoop",
+            "HandlerLoop(None, None)": "HandlerLoop(None)",
+        },
+    ),
+    Difference("test_client.py", "delay=60", 'delay="60"', "a number of seconds is no longer an error"),
+    Difference("test_worker.py", "number: Any = 30", 'number: Any = "30"', "a number of seconds is no longer an error"),
+    Difference("test_worker.py", '[task("sum")(untyped)], ', "", "a handler with two arguments is no longer an error"),
+    Difference(
+        "test_worker.py",
+        "(signal.signal, (signal.SIGUSR1, signal.SIG_DFL))",
+        '(sys.exit, ("main thread",))',
+        "a process imports its tasks in the main thread, so a module can handle signals",
+    ),
+    Difference(
+        "test_worker.py",
+        'with Worker(self.client, "where:1", [where], processes=True, lifespan=no_model), self.assertRaises(JobFailed) as caught:\n'
+        "            self.client.enqueue(where, None).wait()\n"
+        '        self.assertIn("FileNotFoundError: model.bin", str(caught.exception))',
+        'self.assertRaises(FileNotFoundError, Worker(self.client, "where:1", [where], processes=True, lifespan=no_model).start)',
+        "corrected: a lifespan that raises stops the worker, instead of failing every job",
+    ),
+    Difference(
+        "test_worker.py",
+        'job.stream()).endswith(b"aend")',
+        'job.stream(allow_gaps=True)).endswith(b"aend")',
+        "corrected: a reader that joins the data without looking for gaps gets OUTPUT_DROPPED",
+    ),
+]
+
+_246FB86 = [
+    *_private("test_failover.py", {"ssl.create_default_context())": "ssl.create_default_context)"}),
+    Difference(
+        "test_signatures.py",
+        'self.assertRaisesRegex(InvalidArgument, "ambiguous", received, lambda',
+        "received(lambda",
+        "a value whose keys are parameters is no longer an error, as in fc34218",
+    ),
+    Difference(
+        "test_conversions.py",
+        'self.assertLogs("fairlane"), self.assertRaisesRegex(JobFailed, "result is a PartRefund',
+        'self.assertWarnsRegex(ValueChangedWarning, "result is a PartRefund',
+        "a result that does not match its annotation is stored, as in fc34218, with a warning",
+    ),
+    Difference(
+        "test_containment.py",
+        'self.assertEqual(program.wait(PATIENCE), 1)\n        self.assertIn("HANDLERS_LEFT"',
+        'self.assertEqual(program.wait(PATIENCE), 0)\n        self.assertIn("HANDLERS_LEFT"',
+        "run() returns although handlers are left, as in fc34218, with a warning",
+    ),
+]
+
+DIFFERENCES = {"fc34218": _FC34218, "246fb86": _246FB86}
