@@ -21,6 +21,7 @@ from fairlane import Client, FairlaneError, Task, Worker, task
 
 EXAMPLES = SDK / "examples"
 SHOP = EXAMPLES / "django_shop"
+H11 = "--http=h11"  # the default of a plain installation; httptools sends chunks even to HTTP/1.0, which nginx happens to pass on
 
 
 class ApplicationTest(ProgramTest):
@@ -242,7 +243,7 @@ class ApplicationTest(ProgramTest):
         web_key = self.key("web", "--role=client", "--user=*", "--queue=questions")
         with Worker(self.admin, "questions:2", [endless], grace=0):
             for app in ("web:app", "fastapi_app:app"):
-                server = self.start("-m", "uvicorn", f"--port={self.port}", app, directory=EXAMPLES, FAIRLANE_API_KEY=web_key)
+                server = self.start("-m", "uvicorn", H11, f"--port={self.port}", app, directory=EXAMPLES, FAIRLANE_API_KEY=web_key)
                 server.expect("Uvicorn running")
                 self.assertEqual(self.through_nginx("/answers", b'{"user": "ana", "text": "Why?"}').read(4), b"Well")
                 server.kill()
@@ -254,7 +255,7 @@ class ApplicationTest(ProgramTest):
         source, command = re.search(r"```python\n# app.py\n(.*?)```\n\n```bash\n(.*?)```", guide, re.S).groups()
         self.write("app.py", source)
         key = self.key("app", "--role=client", "--role=worker", "--user=*", "--queue=default", "--kind=count")
-        server = self.start("-m", *command.split(), f"--port={self.port}", FAIRLANE_API_KEY=key)
+        server = self.start("-m", *command.split(), H11, f"--port={self.port}", FAIRLANE_API_KEY=key)
 
         def start(last):
             return self.admin.job(json.loads(fetch(self.port, f"/jobs?last={last}", b"")[1])["id"])
