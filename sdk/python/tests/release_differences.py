@@ -114,8 +114,8 @@ _246FB86 = [
     *_private("test_failover.py", {"ssl.create_default_context())": "ssl.create_default_context)"}),
     Difference(
         "test_signatures.py",
-        'self.assertRaisesRegex(InvalidArgument, "ambiguous", received, lambda',
-        "received(lambda",
+        'self.assertRaisesRegex(InvalidArgument, "ambiguous", received, lambda args, *, other=1: 0',
+        "received(lambda args, *, other=1: []",
         "a value whose keys are parameters is no longer an error, as in fc34218",
     ),
     Difference(
