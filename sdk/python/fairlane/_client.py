@@ -191,6 +191,9 @@ class Client:
             forget(old.core)
         return self._live
 
+    def _check_for_worker(self) -> None:
+        """Raise if a worker cannot use this client, which is the case for the fakes."""
+
     def __enter__(self) -> Client:
         return self
 

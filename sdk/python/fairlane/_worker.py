@@ -183,6 +183,7 @@ class Worker:
                 raise self._error
 
     def _launch(self) -> None:
+        self._client._check_for_worker()
         if self._thread:
             raise RuntimeError("a worker can be started only once; create a new one")
         if self._processes and getattr(multiprocessing.current_process(), "_inheriting", False):
