@@ -3,26 +3,31 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import itertools
 import math
 import time
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from dataclasses import replace
 from datetime import timedelta
-from typing import Any
+from typing import Any, NoReturn
 
 from ._aio import AsyncClient
 from ._client import Client
 from ._codec import Codec
 from ._config import Config
-from ._core import Message, dump, from_bytes, logger
+from ._core import Message, dump, from_bytes
 from ._errors import FairlaneError, InvalidArgument, NoAnswer
 from ._execute import Outcome
-from ._fake_calls import call_handler
-from ._fake_control import FINAL, begin_attempt, check_deletable, end_attempt, is_blocked, is_settled, require_state, update
+from ._fake_calls import Attempt, call_handler
+from ._fake_clock import Clock
+from ._fake_control import FINAL, begin_attempt, check_deletable, end_attempt, is_blocked, is_settled, require_state, set_start, update
 from ._fake_dependencies import FakeDependencies
 from ._fake_flow import FakeLimits
 from ._fake_limits import check_job
 from ._fake_unique import FakeUniqueKeys, Undo
-from ._http import run
+from ._fake_unsupported import REMEDY, Differences, unsupported
+from ._http import clock, run
 from ._messages import JobInfo, read
 from ._middleware import Middleware
 from ._operations import Operations
@@ -30,15 +35,15 @@ from ._options import duration
 from ._options_gen import Duration
 from ._outcome import outcome, too_large
 from ._payloads import MAX_PAYLOAD
-from ._recording import Recorder
 from ._results import LIST_PREREQUISITES, decode_page, page_request
-from ._run import Discard, GiveBack, Run
+from ._run import ClaimLost, Discard, GiveBack, Run
 from ._store import Store
 from ._task import Task, without_relations
 
 _MAX_OUTPUT = 1 << 20  # the default of max_output_bytes
 _NOT_ALL = {"error": {"reason": "NOT_ALL", "code": "FL1402", "message": "another job of this all-or-nothing request was rejected"}}
 _POLL = 0.001  # seconds
+_WAIT_MARGIN = 2  # seconds that Operations.wait adds to the deadline of its requests
 _MAX_UNCOUNTED = 1000  # attempts that are snoozed or released; there is no delay between them
 
 
@@ -69,10 +74,12 @@ class FakeCore:
         self._deleted: set[str] = set()
         self.limits = FakeLimits(lambda: list(self.jobs.values()))
         self._limited: dict[str, Message] = {}  # in eager mode, the jobs that a limit, a debounce or a prerequisite kept from starting
+        self._clock = Clock(lambda: self.limits.now - self.limits.began)
         self._unique = FakeUniqueKeys(self.jobs, lambda: self.limits.now)
-        self._dependencies = FakeDependencies(self.jobs, lambda: self.limits.now, self._run_later)
+        self._dependencies = FakeDependencies(self.jobs, lambda: self.limits.now, self._clock, self._run_later)
+        self._fences = itertools.count(1)
+        self.differences = Differences()
         self.few_waits = asyncio.Semaphore(1 << 30)
-        self._outputs: dict[str, Recorder] = {}
         self._keys: dict[tuple[str, str], tuple[str, Message]] = {}
 
     async def numbered(self, method: str, message: Message, deadline: float, *, keyed: bool = False) -> Message:
@@ -81,55 +88,55 @@ class FakeCore:
             return (await self._enqueue([message["job"]], single=True))[0]
         if method == "JobService/EnqueueMany":
             return {"results": await self._enqueue(message["jobs"], all_or_nothing=message.get("allOrNothing", False))}
-        if method == "JobService/Cancel":
-            cancelled = self._dependencies.cancel(self._job(message["id"]))
-            await self._run_admitted()
-            return {"cancelled": cancelled}
-        if method == "DependencyService/SealBatch":
-            answer = self._dependencies.seal(self._job(message["id"]))
-            await self._run_admitted()
-            return answer
-        if method == "JobService/Retry":
-            job = self._job(message["id"])
-            return await self._retry(job, job["new"])
-        if method == "JobControlService/RetryWithPayload":
-            job = self._job(message["id"])
-            require_state(job, "failed", "timed_out", "cancelled")
-            rest = {name: value for name, value in job["new"].items() if name not in ("json", "data")}
-            return await self._retry(job, {**rest, **{name: message[name] for name in ("json", "data") if message.get(name)}})
-        if method == "JobControlService/UpdateJob":
-            answer = update(self._job(message["id"]), message["update"])
-            await self._run_admitted()
-            return answer
-        if method == "JobControlService/DeleteJob":
-            check_deletable(self._job(message["id"]))
-            self._dependencies.check_deletable(self._job(message["id"]))
-            del self.jobs[message["id"]]
-            self._deleted.add(message["id"])
-            return {}
-        raise self._unknown(method)
+        job = self._job(message["id"]) if "id" in message else {}
+        if method.endswith(("/Cancel", "/UpdateJob")) and self._clock.is_early(job, 0):
+            raise unsupported(f"changing job {job['id']}, which it ran without its delay")
+        self._seen(job)
+        if method in ("JobService/Retry", "JobControlService/RetryWithPayload"):
+            answer = self._retry(job, message if method.endswith("Payload") else job["new"])
+        elif method == "JobService/Cancel":
+            answer = {"cancelled": self._dependencies.cancel(job)}
+        elif method == "DependencyService/SealBatch":
+            answer = self._dependencies.seal(job)
+        elif method == "JobControlService/UpdateJob":
+            answer = update(job, message["update"], self._clock.now())
+        elif method == "JobControlService/DeleteJob":
+            check_deletable(job)
+            self._dependencies.check_deletable(job)
+            self._deleted.add(self.jobs.pop(job["id"])["id"])
+            answer = {}
+        else:
+            raise unsupported(method)
+        await self._run_admitted()
+        return answer
 
-    async def _retry(self, job: Message, message: Message) -> Message:
+    def _retry(self, job: Message, payload: Message) -> Message:
+        require_state(job, "failed", "timed_out", "cancelled")
+        message = {name: value for name, value in job["new"].items() if name not in ("json", "data", "delayMs", "runAtMs")}
+        message = without_relations({**message, **{name: payload[name] for name in ("json", "data") if payload.get(name)}})
+        if "startWithinMs" in message.get("options", {}):
+            message["options"] = {**message["options"], "startWithinMs": "0"}
         self.limits.check(message)
-        new = self._add(without_relations(message), [], retry_of=job["id"])
+        new = self.jobs[self._add(message, [], retry_of=job["id"])["id"]]
         if counts := job.get("prerequisites"):
             kept = {name: value for name, value in counts.items() if name not in ("blocked", "open", "sealByMs", "cause")}
-            self.jobs[new["id"]]["prerequisites"] = {"source": job["id"], **kept}
+            new["prerequisites"] = {"source": job["id"], **kept}
         job["retriedAs"] = new["id"]
-        if self._eager:
-            await self._run(self.jobs[new["id"]])
-            await self._run_admitted()
-        return new
+        self._run_later(new)
+        return {"id": new["id"]}
 
     async def _enqueue(self, jobs: Sequence[Message], *, all_or_nothing: bool = False, single: bool = False) -> list[Message]:
         dump({"jobs": jobs})  # rejects what the real client could not send
         results: list[Message] = []
         undo: Undo = []
-        for job in jobs if all_or_nothing else ():
-            self._check(job)
+        for job in jobs:
+            check_job(job)
+            if self._eager and all_or_nothing:
+                self._task(job)
         for job in jobs:
             try:
-                self._check(job)
+                if self._eager:
+                    self._task(job)
                 self.limits.check(job)
                 results.append(self._add(job, undo))
             except FairlaneError as error:
@@ -148,34 +155,41 @@ class FakeCore:
         await self._run_admitted()
         return results
 
-    def _check(self, job: Message) -> None:
-        check_job(job)
-        if self._eager:
-            self._task(job)
-
     async def read(self, method: str, message: Message, deadline: float) -> Message:
         """Answer a call that changes nothing."""
         if method == "JobService/Get":
-            return {"job": self._job(message["id"])}
+            return {"job": self._seen(self._job(message["id"]))}
         if method == "JobControlService/ListAttempts":
-            return {"attempts": self._job(message["id"]).get("attempts", [])}
+            return {"attempts": self._seen(self._job(message["id"])).get("attempts", [])}
         if method == LIST_PREREQUISITES:
             return self._dependencies.page(self._job(message["id"]), message)
-        if method == "JobService/Why":  # a long wait asks for it
-            return {"state": self._job(message["id"])["state"], "summary": "the fake client does not explain why a job waits"}
-        raise self._unknown(method)
+        if method == "JobService/Why":
+            self.differences.warn(summary := "does not explain why a job waits")
+            return {"state": self._job(message["id"])["state"], "summary": f"the fake client {summary}"}
+        raise unsupported(method)
 
-    async def call(self, method: str, build: Callable[[bool], Message], **_: Any) -> Message:
+    def _seen(self, job: Message) -> Message:
+        """Note that the test reads a job."""
+        if self._clock.is_early(job):
+            self.differences.warn("runs a job without its delay or backoff")
+        self._clock.follow(job)
+        return job
+
+    async def call(self, method: str, build: Callable[[bool], Message], *, deadline: float = math.inf, **_: Any) -> Message:
         """Answer a call about limits, or wait for a job."""
         service, _slash, name = method.partition("/")
         if service == "LimitService":
+            if build(False).get("settings", {}).get("maxKeys"):
+                self.differences.warn("ignores the max_keys of a limit")
             answer = self.limits.serve(name, build(False))
             await self._run_admitted()
             return answer
         if method != "JobService/Wait":
-            raise self._unknown(method)
-        job = self._job(build(False)["id"])
+            raise unsupported(method)
+        job, timeout = self._job(build(False)["id"]), self._clock.now() + (deadline - _WAIT_MARGIN - clock()) * 1000
         await self._wait(job)
+        if job.get("finishedMs", 0) > timeout + 1:
+            self.differences.warn("runs a job to its end although the timeout of a wait has passed")
         return {"job": job}
 
     async def advance(self, by: Duration) -> None:
@@ -207,7 +221,8 @@ class FakeCore:
             if not is_settled(path.pop()):  # another thread or task runs it, or holds its limit
                 if job["state"] not in FINAL:
                     await asyncio.sleep(_POLL) if self._on_loop else time.sleep(_POLL)
-                return
+                break
+        self._clock.follow(job)
 
     async def _run_past_limits(self, job: Message) -> None:
         """Run a job, and skip the time for which its debounce and its limits would delay it."""
@@ -235,25 +250,31 @@ class FakeCore:
     def follow(self, method: str, request: Callable[[], Message]) -> _Stream:
         """Give the output of a job."""
         if method != "JobService/StreamOutput":
-            raise self._unknown(method)
+            raise unsupported(method)
 
         async def message() -> Message:
             job = self._job(request()["id"])
             await self._wait(job)
-            data = self._outputs[job["id"]].output if job["id"] in self._outputs else b""
+            data = job["sink"].output if "sink" in job else b""
             skipped = max(len(data) - _MAX_OUTPUT, 0)
             kept = {"data": from_bytes(data[skipped:]), "offset": skipped, "skipped": skipped}
-            return {"attempt": job.get("attempt", 0), **kept, "last": True, "state": job["state"]}
+            return {**{name: job[name] for name in ("attempt", "progress", "state") if name in job}, **kept, "last": True}
 
         return _Stream(message)
-
-    def _unknown(self, method: str) -> Exception:
-        return NotImplementedError(f"the fake client does not support {method}; use fairlane.testing.cluster() to start a real cluster")
 
     def _job(self, id: str) -> Message:
         if id not in self.jobs:
             raise FairlaneError("UNKNOWN_JOB", f"job {id} does not exist", code="FL1202")
-        return self.jobs[id]
+        job, now = self.jobs[id], self._clock.now()
+        if job["state"] == "JOB_STATE_SCHEDULED" and 0 < job["dueMs"] <= now and not self._unique.delay(job):
+            set_start(job, {}, now)
+        if job["state"] == "JOB_STATE_PENDING":
+            self._check_deadline(job, job.get("deadlineMs" if job["kind"] in self.tasks else "startByMs", 0))
+        return job
+
+    def _check_deadline(self, job: Message, deadline: int) -> None:
+        if 0 < deadline < self._clock.now(job):
+            raise unsupported(f"the expiry of job {job['id']}, which has passed its start_within")
 
     def _add(self, new: Message, undo: Undo, retry_of: str = "0") -> Message:
         name = (new.get("user", ""), new.get("idempotencyKey", ""))
@@ -271,19 +292,24 @@ class FakeCore:
             undo.append(lambda: self._keys.pop(name))
         if holder:
             return {"id": id, "deduplicated": True}
-        most = new.get("limits", {}).get("maxAttempts", 4)
-        seen = {key: value for key, value in new.items() if key not in ("delayMs", "runAtMs")}
-        delayed = "delayMs" in new or "runAtMs" in new
-        job = self.jobs[id] = {"queue": "default", **seen, "id": id, "maxAttempts": most, "retryOf": retry_of, "new": new}
-        job.update(state="JOB_STATE_SCHEDULED" if delayed else "JOB_STATE_PENDING", delayed=delayed)
+        if (previous := self._unique.latest(new)) and self._clock.is_early(previous):
+            self.differences.warn("frees the unique key of a job that it ran without its delay")
+        most, now = new.get("limits", {}).get("maxAttempts", 4), self._clock.now()
+        job = {"queue": "default", "priority": 0, **new, "id": id, "maxAttempts": most, "charged": 0, "retryOf": retry_of, "new": new}
+        self.differences.check_order(job, self.jobs)
+        job["enqueuedMs"] = now
+        set_start(job, new, now)
+        self.jobs[id] = job
         undo.append(lambda: self.jobs.pop(id))
         self._unique.take(job)
         self._dependencies.add(job, undo)
+        if job["state"] == "JOB_STATE_PENDING" and _start_within(job):
+            job["startByMs"] = now + _start_within(job)
         return {"id": id}
 
     def _task(self, job: Message) -> Task[Any, Any]:
         if job["kind"] not in self.tasks:
-            raise InvalidArgument(f"no handler for {job['kind']} in this test; pass its task to the fake client")
+            raise InvalidArgument(f"no handler for {job['kind']} in this test; pass its task to the fake client, or {REMEDY}")
         return self.tasks[job["kind"]]
 
     async def _run(self, job: Message) -> bool:
@@ -292,63 +318,56 @@ class FakeCore:
         while job["state"] not in (*FINAL, "JOB_STATE_RUNNING") and not is_blocked(job):
             task = self._task(job)
             if job.get("attempt", 0) - job.get("charged", 0) >= _MAX_UNCOUNTED:
-                raise RuntimeError(f"job {job['id']} was snoozed or released {_MAX_UNCOUNTED} times; the fake client does not wait")
+                raise unsupported(f"waiting for job {job['id']}, which was snoozed or released {_MAX_UNCOUNTED} times")
+            if not self._unique.delay(job):
+                self._clock.skip(job, job["dueMs"])
+                if not self._eager:  # then the test is waiting for it
+                    self._clock.follow(job)
+                if _start_within(job):  # counted from here, because a worker would not have waited until the test does
+                    deadline = job.setdefault("deadlineMs", self._clock.now(job) + _start_within(job))
+                    self._check_deadline(job, deadline)
+                    job.setdefault("startByMs", deadline)
             if self._unique.delay(job) or not self.limits.take(job):
                 self._run_later(job)
                 break
-            job["attempt"] = job["fence"] = job.get("attempt", 0) + 1
-            job["state"] = "JOB_STATE_RUNNING"
-            begin_attempt(job)
+            sink = job["sink"] = Attempt(job, lambda: self._clock.now(job))
+            begin_attempt(job, next(self._fences), self._clock.now(job))
             ended: Message = {}
             cost = None
             try:
-                result, error = await self._attempt(task, job)
-                ended = outcome(result, error)
-                if not isinstance(error, GiveBack) or job.get("state") == "JOB_STATE_CANCELLED":
-                    cost = self._outputs[job["id"]].cost
+                result, error = await self._attempt(task, job, sink)
+                if error and isinstance(error.__cause__, KeyboardInterrupt):
+                    raise error.__cause__
+                if sink.why(0) is ClaimLost:
+                    ended = {"timeout": {}}
+                elif not isinstance(error, GiveBack) or sink.stop:
+                    ended, cost = outcome(result, error), sink.cost
             finally:
-                end_attempt(job, ended)
-                self.limits.drop(job, cost, ended.get("snooze", {}))
-                if job["state"] == "JOB_STATE_RUNNING":
-                    job["state"] = "JOB_STATE_PENDING"
-                self._dependencies.settle(job)  # it may have been cancelled while it ran
-            if error and isinstance(error.__cause__, KeyboardInterrupt):
-                raise error.__cause__
-            _record(job, ended)
-            self._dependencies.settle(job)
+                if self.limits.drop(job, cost, ended.get("snooze", {})):
+                    ended = {"snooze": {}}  # the limit's pause replaces the job's own delay
+                end_attempt(job, ended, job["startedMs"] + sink.max_run_ms if "timeout" in ended else self._clock.now(job))
+                self._dependencies.settle(job)
         return job.get("attempt", 0) > before
 
-    async def _attempt(self, task: Task[Any, Any], job: Message) -> Outcome:
-        sink = self._outputs[job["id"]] = Recorder()
+    async def _attempt(self, task: Task[Any, Any], job: Message, sink: Attempt) -> Outcome:
         payloads = self._config.payloads
         sink.read_page = lambda after: decode_page(payloads, self._dependencies.page(job, page_request(job["id"], after)))
         try:
             message = payloads.decode_job(job)
             attempt = Run(read(JobInfo, message), sink)
-            result, error = await call_handler(task, message, attempt, self._config.middleware, on_loop=self._on_loop)
+            result, error = await call_handler(task, message, attempt, sink, self._config.middleware, on_loop=self._on_loop)
             result = payloads.encode_result(result)
         except InvalidArgument as invalid:
             return b"", Discard(invalid)
         except FairlaneError as failed:
             return b"", failed
-        if sink.reports:
-            job["progress"] = dict(zip(("fraction", "message"), sink.reports[-1], strict=True))
         if len(result) > MAX_PAYLOAD:
             return b"", Discard(too_large(len(result)))
         return result, error
 
 
-def _record(job: Message, ended: Message) -> None:
-    if job["state"] in FINAL:
-        return  # it was cancelled while it ran
-    if "success" in ended:
-        job.update(state="JOB_STATE_SUCCEEDED", result=ended["success"]["result"])
-    elif "failure" in ended:
-        job["charged"] = job.get("charged", 0) + 1
-        job["error"] = ended["failure"]["error"]
-        logger.warning("job %s %s failed on attempt %d: %s", job["id"], job["kind"], job["attempt"], job["error"])
-        if ended["failure"].get("discard") or job["charged"] >= job["maxAttempts"]:
-            job["state"] = "JOB_STATE_FAILED"
+def _start_within(job: Message) -> int:
+    return int(job.get("options", {}).get("startWithinMs", 0))
 
 
 def _meaning(job: Message) -> Message:
@@ -357,19 +376,11 @@ def _meaning(job: Message) -> Message:
     return {key: value for key, value in job.items() if value and key != "trace" and (key, value) not in zero}
 
 
-class FakeClient(Client):
-    """An in-memory client for testing code that enqueues jobs: ``FakeClient([greet])``.
+class _Fake:
+    """What both fake clients add to the real ones."""
 
-    A job runs in the calling thread when you wait for it or read its output or, with ``eager=True``, when it is
-    enqueued. A failure is logged and stored in the job. Jobs and results must be within the cluster's limits. Delays
-    and ``start_within`` are ignored, and any ``memory`` and ``needs`` fit. ``jobs`` lists all enqueued jobs.
-
-    Waiting for a job runs its prerequisites first, and raises NoAnswer for a batch that is not sealed.
-
-    Limits that the test creates with ``set_limit``, debounce times and the expiry of unsealed batches apply, on a clock
-    that only ``advance`` and waiting for a job move: a wait skips the time for which a debounce, a rate or a pause delays
-    the job. Shares, weights and affinities have no effect.
-    """
+    _config: Config
+    _closed: bool
 
     def __init__(
         self,
@@ -380,56 +391,57 @@ class FakeClient(Client):
         store: Store | None = None,
         middleware: Iterable[Middleware] = (),
     ) -> None:
-        super().__init__("127.0.0.1", key=None, codec=codec, store=store, middleware=middleware)
-        self._core = FakeCore(tasks, self._config, eager=eager, on_loop=False)
+        super().__init__("127.0.0.1", key=None, codec=codec, store=store, middleware=middleware)  # pyright: ignore[reportCallIssue]
+        self._core = FakeCore(tasks, self._config, eager=eager, on_loop=isinstance(self, AsyncClient))
 
     @property
     def _operations(self) -> Operations:
+        if self._closed:
+            self._core.differences.warn("keeps working after it was closed")
         return Operations(self._core, 1, self._config.payloads)  # pyright: ignore[reportArgumentType]
+
+    def _check_for_worker(self) -> NoReturn:
+        raise unsupported("workers, because it runs the handlers itself")
 
     @property
     def jobs(self) -> list[JobInfo]:
         """All jobs, in the order in which they were enqueued."""
-        return [read(JobInfo, self._config.payloads.decode_job(job)) for job in self._core.jobs.values()]
+        return [self._info(self._config.payloads.decode_job(job)) for job in list(self._core.jobs.values())]
+
+    def _info(self, job: Message) -> JobInfo:
+        """Read a job as ``get`` does, except that ``result`` stays as it is stored."""
+        stored = read(JobInfo, job)
+        with contextlib.suppress(FairlaneError):
+            job = {**job, "result": from_bytes(self._config.payloads.decode_result(stored.result))}
+        return replace(read(JobInfo, job), result=stored.result)
 
     @property
     def elapsed(self) -> timedelta:
-        """How far the fake's clock has moved."""
+        """How far the clock of limits and debouncing has moved."""
         return timedelta(milliseconds=self._core.limits.now - self._core.limits.began)
+
+
+class FakeClient(_Fake, Client):
+    """An in-memory client for testing code that enqueues jobs: ``FakeClient([greet])``.
+
+    A job runs in the calling thread when you wait for it or read its output or, with ``eager=True``, when it is
+    enqueued. A failure is logged and stored in the job. Delays and backoffs take no real time, but show in the job's
+    times; ``max_run`` counts real time. Any ``memory`` and ``needs`` fit. ``jobs`` lists all enqueued jobs.
+
+    Waiting for a job runs its prerequisites first, and raises NoAnswer for a batch that is not sealed.
+
+    Limits that the test creates with ``set_limit``, debounce times and the expiry of unsealed batches apply, on a clock
+    that only ``advance`` and waiting for a job move: a wait skips the time for which a debounce, a rate or a pause delays
+    the job. What needs a cluster raises NotImplementedError or logs a warning; see docs/howto/testing.md.
+    """
 
     def advance(self, by: Duration) -> None:
         """Move the fake's clock. With ``eager=True``, this runs the jobs that can start meanwhile."""
         run(self._core.advance(by))
 
 
-class FakeAsyncClient(AsyncClient):
+class FakeAsyncClient(_Fake, AsyncClient):
     """FakeClient for code that uses AsyncClient. ``async def`` handlers run on the caller's event loop, and others in a thread."""
-
-    def __init__(
-        self,
-        tasks: Sequence[Task[Any, Any]] = (),
-        *,
-        eager: bool = False,
-        codec: Codec | None = None,
-        store: Store | None = None,
-        middleware: Iterable[Middleware] = (),
-    ) -> None:
-        super().__init__("127.0.0.1", key=None, codec=codec, store=store, middleware=middleware)
-        self._core = FakeCore(tasks, self._config, eager=eager, on_loop=True)
-
-    @property
-    def _operations(self) -> Operations:
-        return Operations(self._core, 1, self._config.payloads)  # pyright: ignore[reportArgumentType]
-
-    @property
-    def jobs(self) -> list[JobInfo]:
-        """All jobs, in the order in which they were enqueued."""
-        return [read(JobInfo, self._config.payloads.decode_job(job)) for job in self._core.jobs.values()]
-
-    @property
-    def elapsed(self) -> timedelta:
-        """How far the fake's clock has moved."""
-        return timedelta(milliseconds=self._core.limits.now - self._core.limits.began)
 
     async def advance(self, by: Duration) -> None:
         """Move the fake's clock. With ``eager=True``, this runs the jobs that can start meanwhile."""

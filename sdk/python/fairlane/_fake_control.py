@@ -1,19 +1,12 @@
-"""Updates and attempts in the fake clients."""
+"""The changes of a job's record in the fake clients. ``now`` is a time in milliseconds."""
 
 from __future__ import annotations
 
-import time
-
-from ._core import Message
+from ._core import Message, logger
 from ._errors import FairlaneError
 from ._messages import enum_word
 
 FINAL = ("JOB_STATE_SUCCEEDED", "JOB_STATE_FAILED", "JOB_STATE_TIMED_OUT", "JOB_STATE_CANCELLED")
-
-
-def now_ms() -> int:
-    """Return the wall-clock time in milliseconds."""
-    return time.time_ns() // 1_000_000
 
 
 def is_settled(job: Message) -> bool:
@@ -39,32 +32,65 @@ def check_deletable(job: Message) -> None:
         raise FairlaneError("WRONG_STATE", f"job {job['id']} is cancelled, but its handler is still running", code="FL1203")
 
 
-def update(job: Message, changes: Message) -> Message:
-    """Apply an update. A new start time ends a debounce, and is then ignored like any delay."""
+def set_start(job: Message, start: Message, now: int) -> None:
+    """Apply the delay or start time of a new job or an update."""
+    due = max(int(start.get("runAtMs", 0)), now + int(start.get("delayMs", 0)))
+    job.update(state="JOB_STATE_SCHEDULED" if due > now or is_blocked(job) else "JOB_STATE_PENDING", dueMs=due if due > now else 0)
+
+
+def update(job: Message, changes: Message, now: int) -> Message:
+    """Apply an update. A new start time ends a debounce."""
     require_state(job, "scheduled", "pending")
-    before = {"state": job["state"], "priority": job.get("priority", 0), "dueMs": job.get("dueMs", 0)}
-    after = {**before, "priority": changes.get("priority", before["priority"])}
+    before = {name: job[name] for name in ("state", "priority", "dueMs")}
+    job["priority"] = changes.get("priority", job["priority"])
+    job["new"] = {**job["new"], "priority": job["priority"]}
     if changes.keys() - {"priority"}:
-        now = now_ms()
-        due = int(changes.get("runAtMs", now + int(changes.get("delayMs", 0))))
-        job.update(delayed=due > now, debounced=False)
-        after.update(state="JOB_STATE_SCHEDULED" if due > now or is_blocked(job) else "JOB_STATE_PENDING", dueMs=due if due > now else 0)
-    job.update(after, new={**job["new"], "priority": after["priority"]})
+        job["debouncedUntil"] = 0
+        set_start(job, changes, now)
+    after = {name: job[name] for name in before}
     return {**after, "changed": after != before}
 
 
-def begin_attempt(job: Message) -> None:
+def begin_attempt(job: Message, fence: int, now: int) -> None:
     """Record that an attempt has started."""
-    job.setdefault("attempts", []).append({"number": job["attempt"], "worker": "fake", "startedMs": now_ms(), "outcome": "running"})
+    job.update(state="JOB_STATE_RUNNING", attempt=job.get("attempt", 0) + 1, fence=fence, worker="fake", startedMs=now, dueMs=0)
+    job.pop("progress", None)
+    job.setdefault("attempts", []).append({"number": job["attempt"], "worker": "fake", "startedMs": now, "outcome": "running"})
 
 
-def end_attempt(job: Message, ended: Message) -> None:
-    """Record the outcome of the running attempt."""
-    attempt = job["attempts"][-1]
-    attempt["endedMs"] = now_ms()
-    if job["state"] == "JOB_STATE_CANCELLED":
+def end_attempt(job: Message, ended: Message, now: int) -> None:
+    """Record the outcome of the running attempt: the fields of a Finish request, a timeout, or nothing for a release."""
+    attempt, limits = job["attempts"][-1], job.get("limits", {})
+    attempt["endedMs"] = now
+    if job["state"] in FINAL:
         attempt["outcome"] = "cancelled"
-    elif "failure" in ended:
-        attempt.update(outcome="failed", error=ended["failure"]["error"])
+        return
+    state, delay = "", 0
+    if "success" in ended:
+        attempt["outcome"], state = "succeeded", "JOB_STATE_SUCCEEDED"
+        job.update(result=ended["success"]["result"], error="")
+    elif "timeout" in ended:
+        attempt["outcome"] = "timed_out"
+        job["charged"] += 1
+        if limits.get("onTimeout") == "ON_TIMEOUT_FAIL" or job["charged"] >= job["maxAttempts"]:
+            state = "JOB_STATE_TIMED_OUT"
+    elif failure := ended.get("failure"):
+        attempt.update(outcome="failed", error=failure["error"])
+        job.update(error=failure["error"], charged=job["charged"] + 1)
+        logger.warning("job %s %s failed on attempt %d: %s", job["id"], job["kind"], job["attempt"], job["error"])
+        if failure.get("discard") or job["charged"] >= job["maxAttempts"]:
+            state = "JOB_STATE_FAILED"
+        delay = int(failure.get("retryAfterMs", _backoff(limits, job["charged"])))
     else:
-        attempt["outcome"] = "succeeded" if "success" in ended else "snoozed" if "snooze" in ended else "released"
+        attempt["outcome"] = "snoozed" if "snooze" in ended else "released"
+        delay = int(ended.get("snooze", {}).get("delayMs", 0))
+    if state:
+        job.update(state=state, finishedMs=now)
+    else:
+        job.update(fence=0, worker="", startedMs=0)
+        set_start(job, {"delayMs": delay}, now)
+
+
+def _backoff(limits: Message, charged: int) -> float:
+    factor = (limits.get("backoffFactorPercent", 200) / 100) ** min(charged - 1, 100)
+    return min(int(limits.get("backoffFirstMs", 1000)) * factor, int(limits.get("backoffMostMs", 600_000)))

@@ -9,10 +9,12 @@ from collections.abc import Callable, Mapping
 
 from ._core import Message
 from ._errors import BatchClosed, FairlaneError, NoAnswer
+from ._fake_clock import Clock
 from ._fake_control import FINAL, is_blocked, is_settled
 from ._fake_limits import _holds
 from ._fake_unique import Undo, replace_job
 from ._messages import enum_word
+from ._run import Cancelled
 
 _SEAL_WITHIN_MS = 24 * 3600 * 1000
 _VERBS = {"failed": "failed", "timed_out": "timed out", "cancelled": "was cancelled"}
@@ -23,9 +25,10 @@ def _counted(counts: Message, **changes: int) -> Message:
 
 
 class FakeDependencies:
-    """The edges between ``jobs``. ``now`` reads the fake's clock, and ``unblocked`` is called with each job that no longer waits."""
+    """The edges between ``jobs``. ``now`` times the expiry of batches, and ``unblocked`` is called with each job that no longer waits."""
 
-    def __init__(self, jobs: Mapping[str, Message], now: Callable[[], int], unblocked: Callable[[Message], object]) -> None:
+    def __init__(self, jobs: Mapping[str, Message], now: Callable[[], int], clock: Clock, unblocked: Callable[[Message], object]) -> None:
+        self._clock = clock
         self._jobs = jobs
         self._now = now
         self._unblocked = unblocked
@@ -98,6 +101,7 @@ class FakeDependencies:
     def _count(self, dependent: Message, job: Message) -> bool:
         """Count one outcome, and report whether it cancelled the dependent."""
         outcome = enum_word(job["state"])
+        self._clock.skip(dependent, job["finishedMs"])
         dependent["prerequisites"] = _counted(dependent["prerequisites"], unfinished=-1, **{outcome.replace("timed_out", "timedOut"): 1})
         if is_blocked(dependent) and outcome != "succeeded" and dependent["options"].get("when") != "WHEN_ENDED":
             self._cancel(dependent, cause=job["id"])
@@ -110,11 +114,13 @@ class FakeDependencies:
         counts = job["prerequisites"]
         if is_blocked(job) and not counts.get("unfinished") and not counts.get("open"):
             job["prerequisites"] = {**counts, "blocked": False}
-            job["state"] = "JOB_STATE_SCHEDULED" if job.get("delayed") else "JOB_STATE_PENDING"
+            job["state"] = "JOB_STATE_SCHEDULED" if job["dueMs"] else "JOB_STATE_PENDING"
             self._unblocked(job)
 
     def _cancel(self, job: Message, **fields: str) -> None:
-        job["state"] = "JOB_STATE_CANCELLED"
+        job.update(state="JOB_STATE_CANCELLED", finishedMs=self._clock.now(job))
+        if sink := job.get("sink"):
+            sink.halt(Cancelled)
         if "prerequisites" in job:
             job["prerequisites"] = {**job["prerequisites"], "blocked": False, "sealByMs": 0, **fields}
 

@@ -16,6 +16,7 @@ from ._fake_limits import LIMIT_NAME, _holds
 Target = tuple[str, str] | None  # a user and a key; None: the whole limit
 _BUCKETS = {"rate": "burst", "costRate": "costBurst"}
 _DEFAULTS = {"per": "LIMIT_PER_CLUSTER", "maxPauseMs": "3600000"}
+_NOT_LIMITED = "which is not in the job's limited_by; only this job was delayed"
 
 
 @dataclass
@@ -139,12 +140,12 @@ class FakeLimits:
                 self._limits[name].total_cost += _estimate(job)
             return True
 
-    def drop(self, job: Message, cost: int | None, snooze: Message) -> None:
-        """End an attempt, with the cost and the pause that it reported."""
+    def drop(self, job: Message, cost: int | None, snooze: Message) -> bool:
+        """End an attempt, with the cost and the pause that it reported. Report whether that paused a limit."""
         with self._lock:
-            paused = snooze.get("limit", "").partition(":")[0]
+            paused, pause = snooze.get("limit", "").partition(":")[0], 0
             if paused and paused not in _entries(job):
-                job["error"] = f"the job has no limit {paused}, so no limit was paused"
+                job["error"] = f'the handler reported the rate limit "{paused}", {_NOT_LIMITED}'
             for name in _entries(job).keys() & self._limits.keys():  # a cancelled job does not keep its limits from being deleted
                 limit, gates = self._limits[name], self._gates(job, name)
                 extra = 0 if cost is None else min(cost, limit.settings.get("maxCost") or cost) - _estimate(job)
@@ -155,6 +156,7 @@ class FakeLimits:
                 if name == paused:
                     pause = min(int(snooze["delayMs"]), int(limit.settings["maxPauseMs"]))
                     gates[-1].paused_until = max(gates[-1].paused_until, self.now + pause)
+            return pause > 0
 
     # ---- LimitService
 

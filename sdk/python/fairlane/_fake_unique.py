@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 
 from ._core import Message
 from ._errors import UniqueConflict
-from ._fake_control import is_blocked, is_settled
+from ._fake_control import FINAL, is_settled, set_start
 
 Undo = list[Callable[[], object]]
 """The steps that take back a request with ``all_or_nothing``, to be run in reverse."""
@@ -35,16 +35,20 @@ def _max_debounce(options: Message) -> int:
 
 
 class FakeUniqueKeys:
-    """The holders of the unique keys among ``jobs``. ``now`` reads the fake's clock, in milliseconds."""
+    """The holders of the unique keys among ``jobs``. ``now`` reads the clock that only the test and its waits move, in milliseconds."""
 
     def __init__(self, jobs: Mapping[str, Message], now: Callable[[], int]) -> None:
         self._jobs = jobs
         self._now = now
         self._latest: dict[tuple[str, ...] | None, Message] = {}
 
+    def latest(self, new: Message) -> Message | None:
+        """Return the last job that took a new job's key."""
+        return self._latest.get(_key(new))
+
     def holder(self, new: Message) -> Message | None:
         """Return the job that holds a new job's key."""
-        job = self._latest.get(_key(new))
+        job = self.latest(new)
         if not job or self._jobs.get(job["id"]) is not job or is_settled(job):
             return None
         return job if job["options"].get("uniqueUntil") == "UNIQUE_UNTIL_ENDED" or not job.get("attempt") else None
@@ -55,22 +59,21 @@ class FakeUniqueKeys:
             self._latest[key] = job
             job["heldSinceMs"] = self._now()
             if debounce := int(job["options"].get("debounceMs", 0)):
-                job.update(state="JOB_STATE_SCHEDULED", delayed=True, debounced=True, dueMs=self._now() + debounce)
+                self._debounce(job, debounce)
 
     def delay(self, job: Message) -> int:
         """Return the milliseconds until a job's debounce time ends."""
-        return max(job["dueMs"] - self._now(), 0) if job.get("debounced") else 0
+        return max(job.get("debouncedUntil", 0) - self._now(), 0)
 
     def expire(self) -> None:
         """End the debounce times that the clock has reached."""
         for job in list(self._latest.values()):
-            self._end_debounce(job)
+            if job.get("debouncedUntil") and not self.delay(job) and job["state"] not in FINAL:
+                self._debounce(job, 0)
 
-    def _end_debounce(self, job: Message) -> None:
-        if job.get("debounced") and not self.delay(job):
-            job.update(delayed=False, debounced=False, dueMs=0)
-            if job["state"] == "JOB_STATE_SCHEDULED" and not is_blocked(job):
-                job["state"] = "JOB_STATE_PENDING"
+    def _debounce(self, job: Message, ms: int) -> None:
+        job["debouncedUntil"] = self._now() + ms if ms > 0 else 0
+        set_start(job, {"delayMs": ms}, job["enqueuedMs"] + self._now() - job["heldSinceMs"])
 
     def merge(self, holder: Message, new: Message, undo: Undo) -> None:
         """Apply a duplicate to the job that holds its key."""
@@ -93,6 +96,5 @@ class FakeUniqueKeys:
         changed = {**with_payload(holder), "new": with_payload(holder["new"])}
         if holder["state"] == "JOB_STATE_SCHEDULED":
             latest = holder["heldSinceMs"] + (_max_debounce(held) or _max_debounce(asked))
-            changed.update(delayed=True, debounced=True, dueMs=min(self._now() + debounce, latest))
-            self._end_debounce(changed)
+            self._debounce(changed, min(debounce, latest - self._now()))
         replace_job(holder, changed, undo)

@@ -10,7 +10,7 @@ from datetime import datetime, timedelta, timezone
 
 from cluster import shared
 
-from fairlane import Client, DirectoryStore, FairlaneError, JobFailed, NewJob, Run, Snooze, Task, current_run, task
+from fairlane import Client, DirectoryStore, FairlaneError, JobCancelled, JobFailed, NewJob, Run, Snooze, Task, current_run, task
 from fairlane._options_gen import JOB, RANGES
 from fairlane.testing import FakeAsyncClient, FakeClient
 
@@ -134,9 +134,45 @@ class FakeTest(unittest.TestCase):
         fl = FakeClient()
         jobs = [NewJob.of(where, idempotency_key="k"), NewJob.of(where, queue="a-b")]
         self.assertRaises(FairlaneError, fl.enqueue_many, jobs, all_or_nothing=True)
+        self.assertRaises(FairlaneError, fl.enqueue_many, jobs)
         self.assertEqual(fl.jobs, [])
-        good, bad = fl.enqueue_many(jobs)
-        self.assertEqual((good.deduplicated, bad.reason), (False, "INVALID_ARGUMENT"))
+
+    def test_an_eager_job_that_failed_can_be_retried_without_a_wait(self):
+        fl = FakeClient([sized], eager=True)
+        job = fl.enqueue(sized, -1)
+        self.assertEqual((job.cancel(), job.retry(sized.with_args(1)).wait(), fl.elapsed), (False, b"\0", timedelta()))
+
+    def test_a_delay_that_nobody_waited_for_does_not_move_other_jobs(self):
+        fl = FakeClient([where], eager=True)
+        fl.enqueue(where, delay=3600)
+        fl.enqueue(where)
+        delayed, prompt = fl.jobs
+        self.assertLess(prompt.finished, delayed.started - timedelta(minutes=30))
+
+    def test_cancelling_stops_an_async_handler(self):
+        async def main():
+            started = asyncio.Event()
+
+            @task("forever")
+            async def forever() -> None:
+                started.set()
+                await asyncio.Event().wait()
+
+            job = await FakeAsyncClient([forever]).enqueue(forever)
+            waiting = asyncio.ensure_future(job.wait())
+            await started.wait()
+            await job.cancel()
+            await asyncio.wait_for(waiting, 30)
+
+        self.assertRaises(JobCancelled, asyncio.run, main())
+
+    def test_a_closed_fake_works_and_warns_once(self):
+        with FakeClient([own_loop]) as fl:
+            job = fl.enqueue(own_loop)
+        with self.assertLogs("fairlane", "WARNING") as logs:
+            self.assertEqual((job.wait(), job.wait()), ("done", "done"))
+        (line,) = logs.output
+        self.assertRegex(line, "closed.*use a test cluster")
 
     def test_the_limits_are_those_of_a_real_cluster(self):
         soon = datetime.now(timezone.utc) + timedelta(hours=1)
