@@ -78,8 +78,8 @@ export interface ClientOptions {
   fetch?: typeof fetch;
   /** Receives log messages from the client and its workers. By default, warnings go to the console. */
   logger?: Logger;
-  /** @internal The fake cluster ignores FAIRLANE_* variables, and learns the schemas of tasks. */
-  fake?: { learn(task: AnyTask): void };
+  /** @internal The fake cluster ignores FAIRLANE_* variables, learns the schemas of tasks, and rejects workers. */
+  fake?: { learn(task: AnyTask): void; checkWorker(): void };
 }
 
 const optionNames = [

@@ -180,6 +180,27 @@ test("the fake works while a test fakes the timers, as Jest does", async (t) => 
   assert.doesNotMatch(callers.join(), /build\/src/);
 });
 
+test("a delay takes no time in the fake, and moves only the times of a job that is awaited", async () => {
+  const fake = new FakeCluster({ one: () => 1 }, { logger: quiet });
+  const delayed = await fake.client.enqueue("one", null, { delayMs: 3_600_000 }),
+    prompt = await (await fake.client.enqueue("one")).ended();
+  assert.deepEqual([fake.jobs[0]?.state, fake.elapsedMs], ["SUCCEEDED", 0]);
+  assert(Number((await delayed.ended()).startedAt) - Number(prompt.finishedAt) > 1_800_000);
+});
+
+test("the timer of maxRunMs keeps the process alive only for a wait", async () => {
+  const program = `
+    import { FakeCluster } from ${JSON.stringify(new URL("../src/testing.js", import.meta.url))};
+    const { client } = new FakeCluster({ hang: () => new Promise(() => {}) });
+    await client.enqueue("hang", null, { maxRunMs: 3_600_000 });
+    console.log((await (await client.enqueue("hang", null, { maxRunMs: 50 })).ended()).state);`;
+  const args = ["--input-type=module", "-e", program];
+  assert.equal(
+    (await promisify(execFile)(process.execPath, args, { timeout: 60_000 })).stdout,
+    "timed_out\n",
+  );
+});
+
 test("FakeRun takes the last attempt", () => {
   const last = (o?: ConstructorParameters<typeof FakeRun>[0]) => new FakeRun(o).run.lastAttempt;
   assert.deepEqual(

@@ -1,7 +1,8 @@
 import { reasonOf, type FairlaneError } from "../errors.js";
 import { envelope, type Json } from "../wire.js";
+import { Unsupported } from "./unsupported.js";
 
-/** Method handles one request of the API, and throws a FairlaneError to reject it. */
+/** Method handles one request of the API, and throws a FairlaneError or Unsupported to reject it. */
 export type Method = (request: Json, signal: AbortSignal | undefined) => Json | Promise<Json>;
 
 /** serve returns a fetch that speaks the Connect protocol. A stream has exactly one message. */
@@ -12,18 +13,15 @@ export function serve(methods: Record<string, Method>): typeof fetch {
       streams = typeof body !== "string";
     const request = JSON.parse(streams ? Buffer.from(body.subarray(5)).toString() : body) as Json;
     const method = methods[name];
-    let error: Json = {
-      code: "unimplemented",
-      message: `${name} is not supported by FakeCluster; use startCluster()`,
-    };
+    let error: Json;
     try {
-      if (method) {
-        const message = await method(request, init!.signal ?? undefined);
-        return streams ? stream([envelope(message)], {}) : Response.json(message);
-      }
+      if (!method) throw new Unsupported(name);
+      const message = await method(request, init!.signal ?? undefined);
+      return streams ? stream([envelope(message)], {}) : Response.json(message);
     } catch (thrown) {
-      if (!reasonOf(thrown) || init!.signal?.aborted) throw thrown;
-      error = refusal(thrown as FairlaneError);
+      if (thrown instanceof Unsupported) error = { code: "unimplemented", message: thrown.message };
+      else if (reasonOf(thrown) && !init!.signal?.aborted) error = refusal(thrown as FairlaneError);
+      else throw thrown;
     }
     return streams ? stream([], { error }) : Response.json(error, { status: 400 });
   };

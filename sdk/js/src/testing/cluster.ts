@@ -1,25 +1,25 @@
+import { clearInterval, setInterval } from "node:timers";
 import { setImmediate } from "node:timers/promises";
 import { Client, type ClientOptions } from "../client.js";
 import { FairlaneError, invalid } from "../errors.js";
-import { strayMessage } from "../log.js";
 import { checkNames, defined } from "../options.js";
-import { readResults } from "../prerequisites.js";
 import type { AnyTask, Task } from "../task.js";
 import { orAbort } from "../time.js";
 import type { TraceContext } from "../trace.js";
 import { flowOf, needsOf } from "../types.js";
 import { fromBase64, toBase64, type Json } from "../wire.js";
-import { current } from "../worker/current.js";
-import { execute, type Handler, type Handling } from "../worker/execute.js";
-import type { Outcome } from "../worker/messages.js";
-import { Running, type Run } from "../worker/run.js";
+import type { Handler, Handling } from "../worker/execute.js";
+import type { Run } from "../worker/run.js";
 import { serve } from "./api.js";
-import { attemptEnd, checkDeletable, list, update } from "./control.js";
+import { attempt, endAttempt } from "./attempt.js";
+import { Clock } from "./clock.js";
+import { checkDeletable, list, update } from "./control.js";
 import { FakeDependencies, listPrerequisites, unlinked, withPrerequisites } from "./dependencies.js";
-import { isBlocked, linksOf, wire, wireState, type Entry } from "./entry.js";
+import { isBlocked, limitsOf, linksOf, setStart, wire, wireState, type Entry } from "./entry.js";
 import { FakeLimits } from "./flow.js";
 import { checkJob } from "./limits.js";
 import { checkDuplicate, debounce, holdsKey, uniqueKey } from "./unique.js";
+import { Differences, expiry, isOverdue, Unsupported } from "./unsupported.js";
 
 export interface FakeJob {
   id: string;
@@ -41,13 +41,14 @@ export interface FakeJob {
   batch?: string;
   trace?: TraceContext;
   /**
-   * A job stays PENDING while it is debounced, waits for prerequisites, or runs. A batch that was never sealed
-   * is FAILED. `job.get()` reports scheduled and timed_out as a cluster does.
+   * A job stays PENDING while it is debounced, waits for prerequisites, or runs. A job that timed out
+   * is FAILED. `job.get()` reports scheduled, running and timed_out as a cluster does.
    */
   state: "PENDING" | "SUCCEEDED" | "FAILED" | "CANCELLED";
   attempt: number;
   /** The encoded result as text. `job.wait()` and `job.get()` return bytes exactly. */
   result?: string;
+  /** The error of the last failed attempt. Unlike that of `job.get()`, it stays after a success. */
   error?: string;
   output: string;
 }
@@ -65,16 +66,18 @@ interface Earlier {
 
 // The default of a new cluster.
 const maxOutputBytes = 1 << 20;
+/** pollMs is how often a wait checks deadlines. */
+const pollMs = 20;
 
 /**
  * An in-memory cluster for tests, with the real client and the real worker's handling of schemas,
- * middleware and results. A job whose kind has a handler runs immediately and is retried without
- * backoff. Other jobs stay pending until they are cancelled. Any `memoryBytes` and `needs` fit. Queues,
- * delays, start deadlines, events and schedules are not supported; use `startCluster` for those.
+ * middleware and results. A job whose kind has a handler runs immediately: delays and backoffs take no
+ * real time, but show in the job's times. `maxRunMs` counts real time. Other jobs wait until they are
+ * cancelled. Any `memoryBytes` and `needs` fit. What needs a cluster throws or logs a warning that says
+ * "use a test cluster"; see docs/howto/testing.md.
  *
  * Limits that the test creates with `client.limits.set` apply, on a clock that only `advance` and waiting
- * for a job move: a wait skips the time for which a rate or a pause delays the job. Shares, weights and
- * affinities have no effect.
+ * for a job move: a wait skips the time for which a rate or a pause delays the job.
  *
  * Unique jobs, dependencies and batches work as in a cluster. Debouncing and the expiry of an unsealed batch
  * use the same clock.
@@ -101,9 +104,14 @@ export class FakeCluster {
   private readonly awaited: Entry[] = [];
   /** limited has the jobs that a limit or a debounce keeps from starting. */
   private readonly limited = new Set<Entry>();
-  private readonly limits = new FakeLimits(() =>
-    this.jobs.filter(({ state }) => state === "PENDING").map((job) => this.entries.get(job)!),
-  );
+  private readonly unfinished = () =>
+    this.jobs.filter(({ state }) => state === "PENDING").map((job) => this.entries.get(job)!);
+  private readonly limits = new FakeLimits(this.unfinished);
+  private readonly clock = new Clock(() => this.elapsedMs);
+  private readonly differences = new Differences((...entry) => this.client.log(...entry));
+  private fences = 0;
+  /** timed: a job has had the option maxRunMs or startWithinMs. */
+  private timed = false;
   private readonly enqueued = new Map<string, AnyTask>();
 
   /** `handlers` maps kinds to handlers. Each gets the output of the schema that its job was enqueued with. */
@@ -116,13 +124,17 @@ export class FakeCluster {
       if (handler !== undefined && typeof handler !== "function")
         throw invalid(`the handler of ${kind}`, "not a function", "pass options as the second argument");
     const fetch = serve({
-      ...this.limits.methods(() => this.admit()),
+      ...this.limits.methods(({ settings }) => {
+        if ((settings as Json | undefined)?.["maxKeys"])
+          this.differences.warn("ignores the maxKeys of a limit");
+        this.admit();
+      }),
       OpenSession: () => ({ session: "1" }),
       Deregister: () => ({}),
       Enqueue: (request) => this.enqueue(request["job"] as Json),
       EnqueueMany: (request) => this.enqueueMany(request["jobs"] as Json[], request["allOrNothing"] === true),
-      Get: (request) => ({ job: wire(this.find(request)) }),
-      Cancel: (request) => this.cancel(this.find(request)),
+      Get: (request) => ({ job: wire(this.seen(request)) }),
+      Cancel: (request) => this.cancel(this.changing(request)),
       List: ({ filter = {} }) =>
         list(
           this.jobs.map((job) => this.entries.get(job)!),
@@ -130,17 +142,17 @@ export class FakeCluster {
         ),
       SealBatch: (request) => this.dependencies.seal(this.find(request)),
       ListPrerequisites: (request) => listPrerequisites(this.find(request), request),
-      Retry: (request) => this.retry(this.find(request)),
+      Retry: (request) => this.retry(this.seen(request)),
       RetryWithPayload: ({ id, json, data }) =>
-        this.retry(this.find({ id }), { json, data: data || undefined }),
-      UpdateJob: (request) => this.update(this.find(request), request["update"] as Json),
-      DeleteJob: (request) => this.delete(this.find(request)),
-      ListAttempts: (request) => ({ attempts: this.find(request).attempts }),
+        this.retry(this.seen({ id }), { json, data: data || undefined }),
+      UpdateJob: (request) => this.update(this.changing(request), request["update"] as Json),
+      DeleteJob: (request) => this.delete(this.seen(request)),
+      ListAttempts: (request) => ({ attempts: this.seen(request).attempts }),
       WatchJob: async (request, signal) => ({ job: wire(await this.ended(this.find(request), signal)) }),
       StreamOutput: async (request, signal) => output(await this.ended(this.find(request), signal)),
     });
     const learn = (task: AnyTask) => void (task.args && this.enqueued.set(task.kind, task));
-    this.client = new Client({ ...options, endpoints: "http://fake", fetch, fake: { learn } });
+    this.client = new Client({ ...options, endpoints: "http://fake", fetch, fake: { learn, checkWorker } });
   }
 
   /** Registers a handler, as `Worker.handle` does. Pending jobs of its kind start to run. */
@@ -203,15 +215,43 @@ export class FakeCluster {
   }
 
   private async ended(entry: Entry, signal: AbortSignal | undefined): Promise<Entry> {
-    if (entry.job.state !== "PENDING") return entry;
-    this.awaited.push(entry);
-    this.skip();
-    try {
-      await (signal ? orAbort(entry.ended, signal) : entry.ended);
-    } finally {
-      this.awaited.splice(this.awaited.indexOf(entry), 1);
+    if (entry.job.state === "PENDING") {
+      this.awaited.push(entry);
+      this.skip();
+      let poll: NodeJS.Timeout | undefined;
+      const ended = new Promise((resolve, reject) => {
+        void entry.ended.then(resolve);
+        // This also keeps the process alive for the timer of maxRunMs, which must not do so by itself.
+        if (!this.timed) return;
+        poll = setInterval(() => {
+          const overdue = [...withPrerequisites([entry])].find(isOverdue);
+          if (overdue) reject(expiry(overdue));
+        }, pollMs);
+      });
+      try {
+        await (signal ? orAbort(ended, signal) : ended);
+      } finally {
+        clearInterval(poll);
+        this.awaited.splice(this.awaited.indexOf(entry), 1);
+      }
     }
+    this.clock.follow(entry);
     return entry;
+  }
+
+  /** seen returns a job whose state the test is about to learn. */
+  private seen(request: Json): Entry {
+    const entry = this.find(request);
+    if (isOverdue(entry)) throw expiry(entry);
+    if (this.clock.isEarly(entry)) this.differences.warn("runs a job without its delay or backoff");
+    this.clock.follow(entry);
+    return entry;
+  }
+
+  /** changing is like seen, for a change that needs an unfinished job. */
+  private changing(request: Json): Entry {
+    if (!this.clock.isEarly(this.find(request), 0)) return this.seen(request);
+    throw new Unsupported(`changing job ${request["id"] as string}, which it ran without its delay`);
   }
 
   private lookUp(id: unknown): Entry | undefined {
@@ -287,12 +327,13 @@ export class FakeCluster {
 
   private cancel(entry: Entry): Json {
     const cancelled = entry.job.state === "PENDING";
-    if (cancelled) this.dependencies.stop(entry, "CANCELLED");
+    if (cancelled || (entry.job.state === "CANCELLED" && !entry.job.attempt))
+      this.dependencies.stop(entry, "CANCELLED");
     return { cancelled, state: wireState(entry) };
   }
 
   private update(entry: Entry, changes: Json): Json {
-    const updated = update(entry, changes);
+    const updated = update(entry, changes, this.limits.now);
     void this.run(entry);
     return updated;
   }
@@ -305,7 +346,8 @@ export class FakeCluster {
     return {};
   }
 
-  private retry({ job, message, waits }: Entry, payload: Json = {}): Json {
+  private retry(original: Entry, payload: Json = {}): Json {
+    const { job, message, waits } = original;
     if (job.state !== "FAILED" && job.state !== "CANCELLED") {
       const text = `job ${job.id} is ${job.state.toLowerCase()}; only a failed or cancelled job can be retried`;
       throw new FairlaneError("WRONG_STATE", text, { code: "FL1203" });
@@ -316,6 +358,8 @@ export class FakeCluster {
       ...payload,
       options: unlinked(message),
       idempotencyKey: undefined,
+      delayMs: undefined,
+      runAtMs: undefined,
       retryOf: job.id,
     };
     return this.starting(() => {
@@ -324,7 +368,7 @@ export class FakeCluster {
         const { jobs, counts, isBatch, source = job.id } = waits;
         entry.waits = { jobs, counts: { ...counts }, isBatch, open: false, source };
       }
-      return { id: entry.job.id };
+      return { id: (original.retriedAs = entry.job.id) };
     });
   }
 
@@ -338,6 +382,9 @@ export class FakeCluster {
     if (holder) debounce(holder, message, this.limits.now);
     else this.dependencies.link(entry);
     if (holder?.dueMs) this.limited.add(holder);
+    const previous = this.holders.get(unique);
+    if (previous && this.clock.isEarly(previous))
+      this.differences.warn("frees the unique key of a job that it ran without its delay");
     if (unique) this.holders.set(unique, entry);
     if (key) this.keys.set(key, { id: entry.job.id, meaning: meaning(message) });
     return holder ? { id: holder.job.id, deduplicated: true } : { id: entry.job.id };
@@ -364,8 +411,9 @@ export class FakeCluster {
     if (message["trace"]) job.trace = message["trace"] as TraceContext;
     let wake!: () => void;
     const ended = new Promise<void>((resolve) => (wake = resolve));
-    const end = (state: FakeJob["state"]) => {
+    const end = (state: FakeJob["state"], atMs = this.clock.now(entry)) => {
       job.state = state;
+      entry.times.finishedMs = atMs;
       this.limited.delete(entry);
       wake();
     };
@@ -376,6 +424,9 @@ export class FakeCluster {
       attempts: [],
       started: false,
       active: false,
+      clock: this.clock,
+      times: { enqueuedMs: this.clock.now() },
+      aheadMs: 0,
       enqueuedMs: now,
       dueMs: Number(debounceMs) ? now + Number(debounceMs) : undefined,
       dependents: [],
@@ -383,6 +434,9 @@ export class FakeCluster {
       ended,
       end,
     };
+    setStart(entry, entry.dueMs ? { delayMs: debounceMs } : message, entry.times.enqueuedMs!);
+    this.timed ||= Boolean(limitsOf(entry).maxRunMs ?? linksOf(message).startWithinMs);
+    this.differences.checkOrder(entry, this.unfinished);
     this.jobs.push(job);
     this.entries.set(job, entry);
     return entry;
@@ -397,27 +451,25 @@ export class FakeCluster {
     const handler = Object.hasOwn(this.handlers, job.kind) ? (this.handlers[job.kind] as Handler) : undefined;
     const handling =
       this.handled.get(job.kind) ?? (handler && { task: this.enqueued.get(job.kind), handler });
+    const startWithinMs = Number(linksOf(entry.message).startWithinMs ?? 0),
+      { enqueuedMs, dueMs = 0 } = entry.times;
+    if (startWithinMs)
+      entry.times.startByMs ??=
+        Math.max(entry.waits ? this.clock.now(entry) : enqueuedMs!, dueMs) + startWithinMs;
     if (!handling || entry.started) return;
     entry.started = true;
     while (job.state === "PENDING") {
+      this.clock.skip(entry, entry.times.dueMs);
+      if (isOverdue(entry)) return;
       if (!this.limits.take(entry.message)) {
         entry.started = false;
         return this.hold(entry);
       }
       this.limited.delete(entry);
-      entry.active = true;
-      const running = begin(entry, this.client);
-      const attempt = { number: job.attempt, worker: "fake", startedMs: Date.now(), outcome: "running" };
-      entry.attempts.push(attempt);
-      const { outcome } = await current.run(running, () => execute(running, handling, this.client));
-      running.end();
-      Object.assign(attempt, attemptEnd(entry, outcome));
-      job.output = Buffer.concat(entry.output).toString();
-      entry.active = false;
-      const released = "giveBackMs" in outcome && job.state === "PENDING";
-      const error = this.limits.drop(entry.message, released ? undefined : running.cost, outcome);
-      if (error) job.error = error;
-      if (job.state === "PENDING") settle(entry, outcome, running.run.lastAttempt);
+      const outcome = await attempt(entry, String(++this.fences), handling, this.client);
+      const reported = outcome && !("giveBackMs" in outcome && job.state === "PENDING");
+      const paused = this.limits.drop(entry, reported ? entry.running!.cost : undefined, outcome);
+      endAttempt(entry, paused ? { snoozeMs: 0 } : outcome); // a limit's pause replaces the job's own delay
       if (job.limitedBy) this.admit();
       if (job.state === "PENDING")
         await setImmediate(); // other jobs get a turn between attempts
@@ -431,31 +483,8 @@ export class FakeCluster {
   }
 }
 
-function begin(entry: Entry, client: Client): Running {
-  let written = 0;
-  entry.output = [];
-  const running: Running = new Running(String(++entry.job.attempt), structuredClone(wire(entry)), {
-    write: (data) => {
-      entry.output.push(new Uint8Array(data));
-      running.has((written += data.length));
-    },
-    results: (query) => readResults(client, entry.job.id, query, running.signal()),
-    stray: (error) => client.log("warn", strayMessage, { job: entry.job.id }, error),
-    progress: (fraction, message) => (entry.progress = { fraction, message, atMs: String(Date.now()) }),
-  });
-  return (entry.running = running);
-}
-
-function settle(entry: Entry, outcome: Outcome, lastAttempt: boolean): void {
-  if ("result" in outcome) {
-    entry.result = new Uint8Array(outcome.result);
-    entry.job.result = Buffer.from(entry.result).toString();
-    entry.end("SUCCEEDED");
-  } else if ("error" in outcome) {
-    entry.charged++;
-    entry.job.error = outcome.error;
-    if (outcome.discard || lastAttempt) entry.end("FAILED");
-  }
+function checkWorker(): never {
+  throw new Unsupported("workers, because it runs the handlers that you pass to handle()");
 }
 
 function output(entry: Entry): Json {

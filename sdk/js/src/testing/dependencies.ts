@@ -68,6 +68,7 @@ export class FakeDependencies {
       const outcome = entry.timedOut ? "timedOut" : outcomes[entry.job.state as keyof typeof outcomes];
       for (const dependent of entry.dependents.splice(0)) {
         const waits = dependent.waits!;
+        dependent.clock.skip(dependent, entry.times.finishedMs);
         waits.counts.unfinished--;
         waits.counts[outcome]++;
         if (!isUnfinished(dependent)) continue;
@@ -93,12 +94,12 @@ export class FakeDependencies {
     return { sealed, state: wireState(entry) };
   }
 
-  /** stop ends a job and cancels its members. */
+  /** stop ends a job and cancels its members, even if a failure has already cancelled the job. */
   stop(entry: Entry, state: "CANCELLED" | "FAILED"): void {
     const stopped = [entry];
     for (const one of stopped) {
       if (one !== entry && !one.job.attempt) one.job.error = `cancelled with batch ${one.job.batch}`;
-      one.end(one === entry ? state : "CANCELLED");
+      if (isUnfinished(one)) one.end(one === entry ? state : "CANCELLED");
       one.running?.stop("CANCELLED");
       for (const member of membersOf(one)) if (isUnfinished(member)) stopped.push(member);
     }
@@ -153,9 +154,10 @@ export function listPrerequisites({ waits }: Entry, { afterId = 0, limit, result
   };
 }
 
-/** unlinked returns a job's options for a manual retry, which is not unique and waits for nothing. */
+/** unlinked returns a job's options for a manual retry, which is not unique, waits for nothing and never expires. */
 export function unlinked(message: Json): Json | undefined {
   const links = ["unique", "uniqueUntil", "debounceMs", "maxDebounceMs", "after", "when", "batch", "open"];
   const others = Object.entries(linksOf(message)).filter(([name]) => !links.includes(name));
-  return others.length ? Object.fromEntries(others) : undefined;
+  const deadline = linksOf(message).startWithinMs && { startWithinMs: "0" };
+  return others.length ? { ...Object.fromEntries(others), ...deadline } : undefined;
 }

@@ -1,5 +1,6 @@
 import { toBase64, type Json } from "../wire.js";
 import type { Running } from "../worker/run.js";
+import type { Clock } from "./clock.js";
 import type { FakeJob } from "./cluster.js";
 
 /** Entry is what the fake knows about a job beyond FakeJob. */
@@ -11,7 +12,13 @@ export interface Entry {
   /** started: its attempts are being run. active: one of them holds its limits. */
   started: boolean;
   active: boolean;
-  /** enqueuedMs and dueMs are on the fake's clock. dueMs is set only while the job is debounced. */
+  clock: Clock;
+  /** times are those of the job's record. aheadMs is how far its time has moved ahead; see Clock. */
+  times: Partial<Record<"enqueuedMs" | "dueMs" | "startedMs" | "finishedMs" | "startByMs", number>>;
+  aheadMs: number;
+  fence?: string;
+  retriedAs?: string;
+  /** enqueuedMs and dueMs are on the clock of limits. dueMs is set only while the job is debounced. */
   enqueuedMs: number;
   dueMs?: number;
   /** waits is set for a batch, and for a job with the option `after`. */
@@ -25,7 +32,7 @@ export interface Entry {
   output: Uint8Array[];
   progress?: Json;
   ended: Promise<void>;
-  end(state: FakeJob["state"]): void;
+  end(state: FakeJob["state"], atMs?: number): void;
 }
 
 export interface Waits {
@@ -38,7 +45,7 @@ export interface Waits {
   source?: string;
 }
 
-/** Links are the options that decide whether a job is added, and what it waits for. */
+/** Links are the options that decide whether a job is added, what it waits for, and how long. */
 export interface Links {
   unique?: string;
   uniqueUntil?: string;
@@ -48,12 +55,22 @@ export interface Links {
   when?: string;
   batch?: string;
   open?: boolean;
+  startWithinMs?: string;
 }
 
 export const linksOf = (message: Json): Links => message["options"] ?? {};
 
+type Limits = Partial<
+  Record<
+    "maxAttempts" | "maxRunMs" | "onTimeout" | "backoffFirstMs" | "backoffFactorPercent" | "backoffMostMs",
+    string | number
+  >
+>;
+
+export const limitsOf = ({ message }: Entry): Limits => message["limits"] ?? {};
+
 // The defaults of a new cluster.
-const defaultMaxAttempts = 4;
+export const maxAttemptsOf = (entry: Entry): number => Number(limitsOf(entry).maxAttempts ?? 4);
 export const sealWithinMs = 24 * 3_600_000;
 
 export const isUnfinished = ({ job }: Entry): boolean => job.state === "PENDING";
@@ -66,19 +83,37 @@ export function isBlocked(entry: Entry): boolean {
   return isUnfinished(entry) && !!waits && !waits.source && (waits.open || waits.counts.unfinished > 0);
 }
 
+/** setStart applies the delay or start time of a new job, an update or an outcome. */
+export function setStart({ times }: Entry, { delayMs = 0, runAtMs = 0 }: Json, now: number): void {
+  const due = Math.max(now + Number(delayMs), Number(runAtMs));
+  times.dueMs = due > now ? due : undefined;
+}
+
+const isDelayed = (entry: Entry): boolean =>
+  !!entry.dueMs || (entry.times.dueMs ?? 0) > entry.clock.now(entry);
+
 export function wireState(entry: Entry): string {
-  if (isBlocked(entry) || (isUnfinished(entry) && entry.dueMs)) return "JOB_STATE_SCHEDULED";
+  if (isUnfinished(entry) && entry.active) return "JOB_STATE_RUNNING";
+  if (isBlocked(entry) || (isUnfinished(entry) && isDelayed(entry))) return "JOB_STATE_SCHEDULED";
   return "JOB_STATE_" + (entry.timedOut ? "TIMED_OUT" : entry.job.state);
 }
 
 /** wire is a job as the API returns it. */
 export function wire(entry: Entry): Json {
-  const { job, message, charged, result, progress, dueMs } = entry;
-  const { id, queue, attempt, error } = job;
-  const maxAttempts = (message["limits"] as Json | undefined)?.["maxAttempts"] ?? defaultMaxAttempts;
-  const own = { id, queue, attempt, error, charged, maxAttempts, progress, dueMs };
-  const prerequisites = wirePrerequisites(entry);
-  return { ...message, ...own, prerequisites, state: wireState(entry), result: result && toBase64(result) };
+  const { job, message, charged, result, progress, times, fence, retriedAs } = entry;
+  const { id, queue, attempt } = job,
+    state = wireState(entry);
+  return {
+    ...message,
+    ...times,
+    ...{ id, queue, attempt, state, charged, progress, fence, retriedAs },
+    dueMs: state === "JOB_STATE_PENDING" ? undefined : times.dueMs,
+    error: job.state === "SUCCEEDED" ? undefined : job.error,
+    maxAttempts: maxAttemptsOf(entry),
+    prerequisites: wirePrerequisites(entry),
+    result: result && toBase64(result),
+    worker: fence && "fake",
+  };
 }
 
 function wirePrerequisites(entry: Entry): Json | undefined {

@@ -3,6 +3,7 @@ import { flowOf } from "../types.js";
 import type { Json } from "../wire.js";
 import type { Outcome } from "../worker/messages.js";
 import type { Method } from "./api.js";
+import type { Entry } from "./entry.js";
 import { holds, limitName } from "./limits.js";
 
 // Concurrency and rate limits for FakeCluster, on a clock that moves only when the test or a wait moves it.
@@ -141,9 +142,11 @@ export class FakeLimits {
     return true;
   }
 
-  /** drop ends an attempt, with the cost and the pause that it reported. It returns an error for the job. */
-  drop(job: Json, cost: number | undefined, outcome: Outcome): string | undefined {
-    const [paused] = split(("snoozeMs" in outcome && outcome.limit) || "");
+  /** drop ends an attempt, with the cost and the pause that it reported. It returns whether that paused a limit. */
+  drop({ job: record, message: job }: Entry, cost: number | undefined, outcome?: Outcome): boolean {
+    const { limit: named = "", snoozeMs = 0 } = outcome && "snoozeMs" in outcome ? outcome : {},
+      [paused] = split(named);
+    let pauseMs = 0;
     for (const { name, limit, gates } of this.gatesOf(job)) {
       const extra = cost === undefined ? 0 : Math.min(cost, limit.settings.maxCost || cost) - estimate(job);
       limit.totalCost += extra;
@@ -151,26 +154,24 @@ export class FakeLimits {
         gate.running--;
         gate.add("costRate", -extra);
       }
-      if (name !== paused || !("snoozeMs" in outcome)) continue;
+      if (name !== paused) continue;
       const own = gates.at(-1)!;
-      own.pausedUntil = Math.max(
-        own.pausedUntil,
-        this.now + Math.min(outcome.snoozeMs, limit.settings.maxPauseMs),
-      );
+      pauseMs = Math.min(snoozeMs, limit.settings.maxPauseMs);
+      own.pausedUntil = Math.max(own.pausedUntil, this.now + pauseMs);
     }
-    return paused && !keysOf(job).has(paused)
-      ? `the job has no limit ${paused}, so no limit was paused`
-      : undefined;
+    if (paused && !keysOf(job).has(paused))
+      record.error = `the handler reported the rate limit "${paused}", which is not in the job's limited_by; only this job was delayed`;
+    return pauseMs > 0;
   }
 
   /** methods are those of LimitService. `changed` is called after each. */
-  methods(changed: () => void): Record<string, Method> {
+  methods(changed: (request: Json) => void): Record<string, Method> {
     const method =
       (f: (name: string, target: Target, request: Json) => Json | void): Method =>
       (request) => {
         const name = request["name"] as string;
         const answer = f(name, this.targetOf(name, request["target"] as Json | undefined), request);
-        changed();
+        changed(request);
         return answer ?? {};
       };
     return {

@@ -52,4 +52,5 @@ export function debounce(holder: Entry, duplicate: Json, now: number): void {
   if (!holder.dueMs && !isBlocked(holder)) return;
   const latest = holder.enqueuedMs + (maxDebounce(holder.message) || maxDebounce(duplicate));
   holder.dueMs = latest > now ? Math.min(now + ms, latest) : undefined;
+  holder.times.dueMs = holder.dueMs && holder.times.enqueuedMs! + holder.dueMs - holder.enqueuedMs;
 }

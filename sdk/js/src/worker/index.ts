@@ -219,6 +219,7 @@ export class Worker {
   }
 
   private async live(o: Cancel): Promise<void> {
+    this.client.options.fake?.checkWorker();
     if (this.began) throw new Error("a worker can be started only once; create a new one");
     if (this.handlers.size === 0 && !this.rest)
       throw new Error("the worker has no handler: call handle before run");
