@@ -43,8 +43,11 @@ var errReturned = errors.New("fairlane: the job's output is closed because the h
 // Write blocks, and an error after the handler has returned. If the cluster or a proxy rejects
 // output permanently, Write returns that error, and the attempt fails. The writer is safe for concurrent use,
 // but a Write that blocks can be interleaved with others. A job constructed directly in a test
-// discards its output.
+// discards its output, unless fairlanetest.Run records it.
 func (m JobMeta) Output() io.Writer {
+	if m.recorder != nil {
+		return m.recorder
+	}
 	if m.output == nil {
 		return io.Discard
 	}
@@ -66,6 +69,8 @@ func (m JobMeta) Progress(fraction float64, message string) {
 	if m.output != nil {
 		m.output.sender.session.worker.checkProgress(&m, fraction)
 		m.output.report(fraction, message)
+	} else if m.recorder != nil {
+		m.recorder.Progress(fraction, cut(message, messageBytes))
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/fairlane-scheduler/fairlane/client/internal/testhook"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -109,6 +110,8 @@ type JobMeta struct {
 	results []*JobInfo  // set by WithResults
 	output  *output     // nil: made by hand
 	actual  *actualCost // nil: made by hand
+
+	recorder testhook.Recorder // set only by fairlanetest.Run
 }
 
 // WillRetry reports whether the job runs again if the handler returns err, unless it is cancelled or
