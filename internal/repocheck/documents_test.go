@@ -96,8 +96,8 @@ func TestPages(t *testing.T) {
 	for _, path := range lookUpPages {
 		known += files[path]
 	}
-	// The Python worker's commands have no generated reference.
-	for _, path := range []string{"__main__.py", "_flags.py", "django/management/commands/fairlane_worker.py"} {
+	// The Python worker's commands and the test clusters have no generated reference.
+	for _, path := range []string{"__main__.py", "_flags.py", "django/management/commands/fairlane_worker.py", "testing.py"} {
 		known += files["sdk/python/fairlane/"+path]
 	}
 	words := strings.FieldsFunc(known, func(r rune) bool { return r != '_' && r != '-' && !unicode.IsLetter(r) && !unicode.IsDigit(r) })
