@@ -37,6 +37,9 @@ func TestReleasedClientTests(t *testing.T) {
 		t.Run(commit, func(t *testing.T) {
 			overlay := releasedOverlay(t, commit)
 			command := exec.CommandContext(t.Context(), "go", "test", "-overlay", overlay, "-json", "-short", "-vet=off", "./client", "./examples/...")
+			if commit == format7Release { // its version waits less than the longest backoff, and so fails once in 100 runs
+				command.Args = append(command.Args, "-skip", "^TestCutOff$")
+			}
 			command.Dir = ".."
 			out, _ := command.Output() // the events say what failed
 			var failed []string
