@@ -19,6 +19,7 @@ func TestOutcomes(t *testing.T) {
 	returns := func(result any, err error) func() (any, error) { return func() (any, error) { return result, err } }
 	for want, handler := range map[string]func() (any, error){
 		"succeeded retry=false 0s float64": returns(1, nil), // the result has passed through JSON
+		"succeeded retry=false 0s string":  returns("caf\xc3", nil),
 		"failed retry=true 0s":             returns(1, boom),
 		"retry_after retry=true 0s":        returns(nil, fairlane.RetryAfter(0, boom)),
 		"retry_after retry=true 1m0s":      returns(nil, fmt.Errorf("wrapped: %w", fairlane.RetryAfter(time.Minute, boom))),
