@@ -3,18 +3,47 @@
 /** maxFileBytes of a key or certificate file. A bundle of all public CAs has about 250 KiB. */
 const maxFileBytes = 4 << 20;
 
+const host = globalThis as {
+  process?: Partial<typeof process>;
+  EdgeRuntime?: unknown;
+  navigator?: { userAgent?: string };
+};
+
 /**
- * builtins gives access to Node's modules without an import, which bundlers for browsers reject.
+ * builtins gives access to Node's modules without an import, which bundlers for browsers reject. It is
+ * undefined in a runtime that only imitates `process`.
  * @internal
  */
-export const builtins = (globalThis as { process?: Partial<typeof process> }).process;
+export const builtins = hasNodeModules() ? host.process : undefined;
+
+function hasNodeModules(): boolean {
+  // Next.js logs an error for the attempt, even if it is caught. Cloudflare's node:http is a partial
+  // wrapper of its fetch.
+  if (typeof host.EdgeRuntime === "string" || host.navigator?.userAgent === "Cloudflare-Workers")
+    return false;
+  try {
+    return host.process?.getBuiltinModule?.("node:path") !== undefined;
+  } catch {
+    return false;
+  }
+}
+
+function environment(name: string): string {
+  try {
+    return host.process?.env?.[name] ?? "";
+  } catch {
+    return ""; // Deno without --allow-env
+  }
+}
 
 /** Variables returns an environment variable, or "" if it is unset or blank. */
 export type Variables = (name: string) => string;
 
 /** variable removes the whitespace and quotes that `docker --env-file` and Windows editors leave. */
 export const variable: Variables = (name) => {
-  const value = (builtins?.env?.[name] ?? "").trim().replace(/^(["'])(.*)\1$/s, "$2");
+  const value = environment(name)
+    .trim()
+    .replace(/^(["'])(.*)\1$/s, "$2");
   return /^[\s,;]*$/.test(value) ? "" : value; // "$A,$B" leaves a comma if both are unset
 };
 
