@@ -1,4 +1,3 @@
-import { FairlaneError } from "./errors.js";
 import { isFinal, progressOf, stateOf, type Progress, type State } from "./types.js";
 import { fromBase64, type Json } from "./wire.js";
 
@@ -94,24 +93,3 @@ export class OutputReader {
 
 /** newDecoder keeps a leading byte order mark, which is part of what the handler wrote. */
 const newDecoder = () => new TextDecoder("utf-8", { ignoreBOM: true });
-
-/** noticed yields a chunk that follows a gap, and then throws unless the reader has looked at `skipped`. */
-export function* noticed(id: string, chunk: Chunk): Generator<Chunk, void, void> {
-  const { skipped, offset } = chunk;
-  let seen = false;
-  yield {
-    ...chunk,
-    get skipped() {
-      seen = true;
-      return skipped;
-    },
-  };
-  if (seen) return;
-  throw new FairlaneError(
-    "OUTPUT_DROPPED",
-    `the cluster dropped ${skipped} bytes of job ${id}'s output before offset ${offset}, because it keeps only the ` +
-      "last max_output_bytes of each job. Raise that limit for future jobs with fairlane cluster settings set " +
-      "max_output_bytes=8MiB, or accept gaps by checking chunk.skipped or with stream({ allowGaps: true })",
-    { metadata: { job: id, offset: String(offset), skipped: String(skipped) } },
-  );
-}

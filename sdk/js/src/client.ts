@@ -1,6 +1,7 @@
 import { createBatch, type Fill } from "./batch.js";
 import { Coalescer } from "./coalescer.js";
 import type { Codec } from "./codec.js";
+import { checkContext } from "./context.js";
 import { explainOldNode, wireUpdate, type JobUpdate } from "./control.js";
 import {
   draft,
@@ -13,12 +14,12 @@ import {
   type NewJobs,
 } from "./enqueue.js";
 import { FairlaneError, fromBody, invalid, reasonOf, type ErrorBody } from "./errors.js";
-import { bulkFilter, wireFilter, wireStates, type JobFilter } from "./filter.js";
+import { bulkFilter, filterNames, wireFilter, wireStates, type JobFilter } from "./filter.js";
 import { jobId } from "./ids.js";
 import { Job, type Cancel } from "./job.js";
 import { Limits } from "./limits.js";
 import { Link, type CallOptions } from "./link.js";
-import { logTo, type Log, type Logger } from "./log.js";
+import { logTo, warnOnceTo, type Log, type Logger, type Warn } from "./log.js";
 import type { TLS } from "./node.js";
 import { Queues } from "./queues.js";
 import { Schedules } from "./schedules.js";
@@ -39,7 +40,7 @@ import {
 import type { Store } from "./store.js";
 import type { AnyTask, EnqueueOptions, Input, Returns, Task } from "./task.js";
 import { orAbort, span } from "./time.js";
-import { eventOf, isAfter, jobInfo, type Event, type JobInfo, type State } from "./types.js";
+import { eventOf, isAfter, jobInfo, withResult, type Event, type JobInfo, type State } from "./types.js";
 import { Users } from "./users.js";
 import { isBytes } from "./values.js";
 import type { Json } from "./wire.js";
@@ -124,6 +125,7 @@ export class Client implements AsyncDisposable {
   /** @internal */ readonly link: Link;
   /** @internal */ readonly options: ClientOptions;
   /** @internal */ readonly log: Log;
+  /** @internal */ readonly warn: Warn;
   /** @internal */ readonly payloads: Payloads;
   /** @internal */ readonly middleware: readonly Middleware[];
   readonly queues: Queues;
@@ -152,7 +154,6 @@ export class Client implements AsyncDisposable {
     },
   );
   private readonly timeoutMs: number;
-  private warnedOfEmptyBytes = false;
   private closing: Promise<void> | undefined;
 
   constructor(options: ClientOptions = {}) {
@@ -163,6 +164,7 @@ export class Client implements AsyncDisposable {
     this.payloads = new Payloads(options.codec, options.store);
     this.middleware = checkMiddleware(options.middleware);
     this.log = logTo(options.logger);
+    this.warn = warnOnceTo((...line) => this.log(...line));
     const { key, nodes } = this.link;
     const open = nodes.urls.find(
       (url) => url.startsWith("http:") && !/\/\/(localhost|127\.|\[::1\])/.test(url),
@@ -189,8 +191,8 @@ export class Client implements AsyncDisposable {
   ): Promise<Job<R>>;
   async enqueue(kind: string, args?: unknown, options?: EnqueueOptions & Cancel): Promise<Job>;
   async enqueue(task: AnyTask | string, args?: unknown, o: EnqueueOptions & Cancel = {}): Promise<Job> {
-    const job = draft(task, args, o),
-      validating = validate(job);
+    const job = draft(this.warn, task, args, o),
+      validating = validate(this.warn, job);
     this.notice(job);
     if (validating) await this.unlessAborted(validating, o);
     const [added] = (await through(this.middleware, [job], async (jobs) => {
@@ -228,9 +230,9 @@ export class Client implements AsyncDisposable {
     o?: ManyOptions,
   ): Promise<(Job | FairlaneError)[]>;
   async enqueueMany(jobs: unknown, o: ManyOptions = {}): Promise<unknown> {
-    checkNames(o, ["allOrNothing", "signal"]);
+    checkContext(this.warn, o, "write", ["allOrNothing"]);
     const allOrNothing = flag(o.allOrNothing, "allOrNothing");
-    const drafts = await this.unlessAborted(draftAll(jobs as NewJob[]), o);
+    const drafts = await this.unlessAborted(draftAll(this.warn, jobs as NewJob[]), o);
     if (drafts.length === 0) return [];
     for (const job of drafts) this.notice(job);
     if (allOrNothing && drafts.length > maxJobs) {
@@ -281,7 +283,7 @@ export class Client implements AsyncDisposable {
   /** @internal sealedPayload validates and encodes a job's arguments as enqueue does. */
   async sealedPayload(job: Draft, o: Cancel): Promise<Json> {
     this.notice(job);
-    await this.unlessAborted(Promise.resolve(validate(job)), o);
+    await this.unlessAborted(Promise.resolve(validate(this.warn, job)), o);
     const message = (await this.seal([job.message], o))[0]!,
       error = oversized(message);
     if (error) throw error;
@@ -291,11 +293,10 @@ export class Client implements AsyncDisposable {
 
   private notice({ task, args }: Draft): void {
     this.options.fake?.learn(task);
-    if (this.warnedOfEmptyBytes || !isBytes(args) || args.length > 0) return;
-    this.warnedOfEmptyBytes = true;
-    this.log(
-      "warn",
-      `fairlane: the arguments of ${task.kind} are an empty Uint8Array, which a TypeScript handler receives as undefined`,
+    if (!isBytes(args) || args.length > 0) return;
+    this.warn(
+      "empty bytes",
+      `the arguments of ${task.kind} are an empty Uint8Array, which a TypeScript handler receives as undefined`,
     );
   }
 
@@ -341,6 +342,7 @@ export class Client implements AsyncDisposable {
 
   /** Lists the matching jobs, newest first, without their arguments and results. */
   async *jobs(filter: JobFilter & Cancel = {}): AsyncGenerator<JobInfo, void, void> {
+    checkContext(this.warn, filter, "filter", filterNames);
     const selected = wireFilter(filter);
     for (let beforeId = "0"; ;) {
       const request = { filter: selected, beforeId, limit: 1000 };
@@ -407,7 +409,7 @@ export class Client implements AsyncDisposable {
    * process, pass the last event's ID as `after`.
    */
   async *events(o: EventFilter & Cancel = {}): AsyncGenerator<Event, void, void> {
-    checkNames(o, ["after", "job", "queue", "user", "states", "schedule", "signal"]);
+    checkContext(this.warn, o, "filter", ["after", "job", "queue", "user", "states", "schedule"]);
     let after = o.after ?? "";
     const filter = {
       job: o.job,
@@ -504,7 +506,8 @@ export class Client implements AsyncDisposable {
         return stored;
       };
     const info = jobInfo(await this.payloads.openJob(job).catch(orStored(job)));
-    return { ...info, result: await this.payloads.openResult(info.result).catch(orStored(info.result)) };
+    const result = await this.payloads.openResult(info.result).catch(orStored(undefined));
+    return result ? withResult(info, result) : info;
   }
 
   private limit(o: Cancel) {

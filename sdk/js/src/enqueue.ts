@@ -1,9 +1,11 @@
 import { FairlaneError, invalid, reasonOf } from "./errors.js";
 import { idOf, idsOf } from "./ids.js";
 import type { Job } from "./job.js";
+import { describeLoss } from "./json.js";
+import type { Warn } from "./log.js";
 import { around, type Layer, type Middleware, type OutgoingJob } from "./middleware.js";
 import { aliases, jobOptions } from "./options.gen.js";
-import { mergeOptions } from "./options.js";
+import { isNonFinite, mergeOptions, warnNonFinite } from "./options.js";
 import { checkArgs } from "./schema.js";
 import { isFailure, type Outcome } from "./split.js";
 import { newJob, payloadOf, type AnyTask, type EnqueueOptions, type Input, type Task } from "./task.js";
@@ -42,12 +44,13 @@ export interface Draft {
   message: Json;
 }
 
-export function draft(named: AnyTask | string, args: unknown, given: EnqueueOptions = {}): Draft {
+export function draft(warn: Warn, named: AnyTask | string, args: unknown, given: EnqueueOptions = {}): Draft {
   const task = typeof named === "string" ? { kind: named, options: {} } : named;
   if (typeof task?.kind !== "string")
     throw invalid("task", "not a task", "expected a kind, or what task() returns");
   const options = mergeOptions(task.options, given),
-    payload = payloadOf(args);
+    payload = payloadOf(args, (loss) => warn(...describeLoss(task.kind, loss)));
+  if (isNonFinite(options.priority)) warnNonFinite(warn, task.kind, "priority", options.priority);
   return { task, args, options, payload, message: newJob(task.kind, payload, options) };
 }
 
@@ -55,16 +58,26 @@ export function draft(named: AnyTask | string, args: unknown, given: EnqueueOpti
  * validate checks the arguments as the worker will see them. It returns no promise if the schema accepts
  * them synchronously, so that concurrent calls stay in order and in one batch.
  */
-export function validate({ task, payload }: Draft): Promise<unknown> | undefined {
+export function validate(warn: Warn, { task, args, payload }: Draft): Promise<unknown> | undefined {
   if (!task.args) return undefined;
   const checked = task.args["~standard"].validate(argsOf(payload));
   if (!("then" in checked) && !checked.issues) return undefined;
   const verdict = { "~standard": { version: 1 as const, vendor: "", validate: () => checked } };
-  return checkArgs({ kind: task.kind, args: verdict }, undefined);
+  return checkArgs({ kind: task.kind, args: verdict }, undefined).catch(async (error: unknown) => {
+    // The schema may describe only the producer's values, such as a Date for a worker in another language.
+    if (reasonOf(error) !== "INVALID_ARGUMENT") throw error;
+    await checkArgs(task, args).catch(() => Promise.reject(error));
+    warn(
+      `schema ${task.kind}`,
+      `the schema of ${task.kind} accepts the arguments, but not their JSON form, so a worker with this schema ` +
+        "fails the job. Make the schema accept JSON, as z.coerce.date() does",
+    );
+  });
 }
 
 /** draftAll encodes and validates the jobs of enqueueMany. An error names the job's index. */
 export async function draftAll(
+  warn: Warn,
   jobs: readonly { task: AnyTask | string; args?: unknown; options?: EnqueueOptions }[],
 ): Promise<Draft[]> {
   if (tagOf(jobs) !== "Array") throw invalid("jobs", "not an array", "expected [{ task, args, options }]");
@@ -75,11 +88,11 @@ export async function draftAll(
       const job = jobs[index];
       if (typeof job !== "object" || !job)
         throw invalid("job", "not an object", "expected { task, args, options }");
-      checkFields(job);
-      drafts.push(draft(job.task, job.args, job.options));
+      checkFields(warn, job);
+      drafts.push(draft(warn, job.task, job.args, job.options));
     }
     for (index = 0; index < drafts.length; index++) {
-      const pending = validate(drafts[index]!);
+      const pending = validate(warn, drafts[index]!);
       if (pending) await pending;
     }
     return drafts;
@@ -93,20 +106,21 @@ export async function draftAll(
   }
 }
 
-/** checkFields rejects a field that was meant to affect the job. Callers can keep fields of their own. */
-function checkFields(job: object): void {
+/**
+ * checkFields rejects arguments and options under a wrong name, which would be lost. Callers can keep
+ * fields of their own, so one that is only named like an option gets a warning.
+ */
+function checkFields(warn: Warn, job: { args?: unknown; options?: EnqueueOptions }): void {
+  const want = "expected { task, args, options }, with job options in options";
   for (const [name, value] of Object.entries(job)) {
     if (name === "args" || name === "options" || value === undefined) continue;
     if (
-      jobOptions.has(name) ||
-      aliases.has(name) ||
-      /^(opts?|option|arg|arguments|data|payload|trace)$/.test(name)
+      (!("args" in job) && /^(arg|arguments|data|payload)$/.test(name)) ||
+      (!("options" in job) && /^(opts?|option)$/.test(name))
     )
-      throw invalid(
-        "field " + name,
-        "unknown",
-        "expected { task, args, options }, with job options in options",
-      );
+      throw invalid("field " + name, "unknown", want);
+    if ((jobOptions.has(name) || aliases.has(name) || name === "trace") && !(name in (job.options ?? {})))
+      warn(`field ${name}`, `enqueueMany ignores the field ${name} of a job; ${want}`);
   }
 }
 

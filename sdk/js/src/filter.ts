@@ -32,7 +32,7 @@ export interface JobFilter {
 
 const texts = ["queue", "user", "kind", "schedule"] as const;
 const searches = ["ids", "idempotencyKey", "worker", "errorContains", "retrying", "batch"] as const;
-const names = [...texts, ...searches, "states", "labels", "enqueuedFrom", "enqueuedBefore", "signal"];
+export const filterNames = [...texts, ...searches, "states", "labels", "enqueuedFrom", "enqueuedBefore"];
 const states = ["scheduled", "pending", "running", "succeeded", "failed", "timed_out", "cancelled"];
 
 const shown = (value: unknown): string =>
@@ -50,7 +50,6 @@ export function wireStates(given: unknown): string[] | undefined {
 
 /** wireFilter validates the filter of a list, in which an undefined field matches every job. */
 export function wireFilter(filter: JobFilter): Json {
-  checkNames(filter, names);
   const { labels, enqueuedFrom, enqueuedBefore } = filter;
   const out: Json = { states: wireStates(filter.states) };
   for (const name of texts) out[name] = text(filter[name], name);
@@ -91,7 +90,7 @@ export function bulkFilter(filter: JobFilter): Json {
     throw invalid("filter", tagOf(filter).toLowerCase(), 'expected an object such as { queue: "images" }');
   for (const [name, value] of Object.entries(filter) as [string, unknown][]) {
     if (name === "signal") continue;
-    checkNames({ [name]: true }, names);
+    checkNames({ [name]: true }, [...filterNames, "signal"]);
     if (isEmpty(name, value)) throw unrestricted(name, value);
   }
   if (Object.keys(filter).every((name) => name === "signal"))

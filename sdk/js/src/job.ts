@@ -1,4 +1,4 @@
-import { noticed, OutputReader, type Chunk } from "./chunks.js";
+import { OutputReader, type Chunk } from "./chunks.js";
 import type { Client } from "./client.js";
 import {
   attemptOf,
@@ -9,10 +9,12 @@ import {
   type JobUpdate,
   type UpdatedJob,
 } from "./control.js";
+import { checkContext } from "./context.js";
 import { draft } from "./enqueue.js";
 import { FairlaneError, invalid, JobError } from "./errors.js";
+import { guardGaps } from "./gaps.js";
 import { isFinal, resultOf, stateOf, type JobInfo, type Why, whyOf } from "./types.js";
-import { checkCancel, checkNames, flag } from "./options.js";
+import { flag } from "./options.js";
 import { readResults, resultsQuery, type Prerequisite, type ResultsOptions } from "./prerequisites.js";
 import { response, serverSentEvents } from "./sse.js";
 import type { AnyTask, Input, Task } from "./task.js";
@@ -55,7 +57,7 @@ export class Job<R = unknown> {
    * succeed, and NOT_YOURS if the API key cannot read the result. There is no timeout unless you pass a signal.
    */
   async wait(o: Cancel = {}): Promise<R> {
-    checkCancel(o);
+    checkContext(this.client.warn, o, "read");
     const job = await this.final(o),
       state = stateOf(job["state"]);
     if (state !== "succeeded") throw new JobError(this.id, state, (job["error"] as string | undefined) ?? "");
@@ -72,7 +74,7 @@ export class Job<R = unknown> {
 
   /** Waits for the job to finish and returns it, whether or not it succeeded. */
   async ended(o: Cancel = {}): Promise<JobInfo> {
-    checkCancel(o);
+    checkContext(this.client.warn, o, "read");
     return await this.client.opened(await this.final(o));
   }
 
@@ -93,14 +95,15 @@ export class Job<R = unknown> {
   /**
    * Yields the job's output from the beginning and follows it until the job finishes. Each byte of
    * an attempt is yielded once. The output is valid only if the loop ends without an error: a job
-   * that does not succeed throws a JobError. If the cluster has dropped output, this throws
-   * OUTPUT_DROPPED, unless you read `chunk.skipped` of the chunk after the gap or pass `allowGaps`.
+   * that does not succeed throws a JobError. If the cluster has dropped output, using the `data` or
+   * `text` after the gap throws OUTPUT_DROPPED, unless you pass `allowGaps` or read `skipped` or `offset`
+   * of any chunk.
    *
    *     let text = "";
    *     for await (const chunk of job.stream()) text = (chunk.restarted ? "" : text) + chunk.text;
    */
   async *stream(o: Cancel & { allowGaps?: boolean } = {}): AsyncGenerator<Chunk, void, void> {
-    if (!("signal" in o)) checkNames(o, ["allowGaps", "signal"]);
+    checkContext(this.client.warn, o, "read", ["allowGaps"]);
     const allowGaps = flag(o.allowGaps, "allowGaps");
     const reader = new OutputReader(this.id);
     const chunks = this.client.link.follow(
@@ -109,10 +112,7 @@ export class Job<R = unknown> {
       (m) => reader.read(m),
       { signal: o.signal, confirm: () => this.stored(o) },
     );
-    for await (const chunk of chunks) {
-      if (chunk.skipped && !allowGaps) yield* noticed(this.id, chunk);
-      else yield chunk;
-    }
+    yield* allowGaps ? chunks : guardGaps(this.id, chunks);
     if (reader.state !== "succeeded") {
       const error = await this.stored(o).then(
         (job) => (job["error"] as string | undefined) ?? "",
@@ -125,7 +125,7 @@ export class Job<R = unknown> {
   /**
    * Yields the output as Server-Sent Events for a browser's EventSource. The events are the same as
    * at the cluster's /v1/jobs/ID/output: attempt (discard earlier output), output, progress and
-   * done.
+   * done. Behind nginx, send them with the header `X-Accel-Buffering: no`.
    *
    *     for await (const event of job.sse({ signal })) res.write(event);
    */
@@ -155,7 +155,7 @@ export class Job<R = unknown> {
    * true if this call sealed it, and false if it was already sealed or has finished.
    */
   async seal(o: Cancel = {}): Promise<boolean> {
-    checkCancel(o);
+    checkContext(this.client.warn, o, "write");
     const { sealed } = await this.client
       .change<{ sealed?: boolean }>("DependencyService/SealBatch", { id: this.id }, o)
       .catch(explainOldNode);
@@ -164,14 +164,14 @@ export class Job<R = unknown> {
 
   /** Cancels the job, and a batch's members too. Returns true if this call cancelled it, and false if it had already finished. */
   async cancel(o: Cancel = {}): Promise<boolean> {
-    checkCancel(o);
+    checkContext(this.client.warn, o, "write");
     const answer = await this.client.change<{ cancelled?: boolean }>("JobService/Cancel", { id: this.id }, o);
     return answer.cancelled === true;
   }
 
   /** Enqueues a failed, timed-out or cancelled job again, as a new job that is not unique, is in no batch and waits for nothing. */
   async retry(o: Cancel = {}): Promise<Job<R>> {
-    checkCancel(o);
+    checkContext(this.client.warn, o, "write");
     const answer = await this.client.change<{ id: string }>("JobService/Retry", { id: this.id }, o);
     return new Job<R>(this.client, answer.id, false, this.result);
   }
@@ -183,8 +183,8 @@ export class Job<R = unknown> {
   async retryWith<A, T, I = A>(task: Task<A, T, I>, args: NoInfer<Input<A, I>>, o?: Cancel): Promise<Job<T>>;
   async retryWith(kind: string, args: unknown, o?: Cancel): Promise<Job<R>>;
   async retryWith(task: AnyTask | string, args: unknown, o: Cancel = {}): Promise<Job> {
-    checkCancel(o);
-    const job = draft(task, args);
+    checkContext(this.client.warn, o, "write");
+    const job = draft(this.client.warn, task, args);
     const kind = (await this.stored(o))["kind"] as string | undefined; // another user's job shows none
     if (kind && kind !== job.task.kind)
       throw invalid("task", job.task.kind, `job ${this.id} has the kind ${kind}, so pass that task`);
@@ -219,7 +219,7 @@ export class Job<R = unknown> {
   }
 
   private async control(method: string, fields: Json, o: Cancel): Promise<Json> {
-    checkCancel(o);
+    checkContext(this.client.warn, o, "write");
     return await this.client
       .change(`JobControlService/${method}`, { id: this.id, ...fields }, o)
       .catch(explainOldNode);

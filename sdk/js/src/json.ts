@@ -1,13 +1,35 @@
 import { invalid } from "./errors.js";
-import { isError, tagOf } from "./values.js";
+import { isBytes, isError, tagOf } from "./values.js";
+
+/** Loss is a part of a value that does not arrive as it was sent. */
+export interface Loss {
+  path: string;
+  /** What is at the path, such as "a Promise". */
+  is: string;
+  remedy: string;
+}
 
 /**
- * encode writes a value as JSON, and rejects what JSON.stringify would drop or change silently. A Date
- * becomes an ISO 8601 string, a bigint becomes a number, and an undefined property is omitted.
+ * encode writes a value as JSON. A Date becomes an ISO 8601 string, a bigint becomes a number, and an
+ * undefined property is omitted. It throws for anything else that JSON.stringify would drop or change.
+ *
+ * With `lost`, it reports the losses that release fc34218 accepted, and writes what that release wrote.
  */
-export function encode(value: unknown, field: string): string {
+export function encode(value: unknown, field: string, lost?: (loss: Loss) => void): string {
   if (value === undefined) return "null";
-  return isPlain(value, 0) ? JSON.stringify(value) : required(write(value, "", field, new Set()), field);
+  if (isPlain(value, 0)) return JSON.stringify(value);
+  const writer = new Writer(lost);
+  return writer.write(value, "", field, false) ?? writer.absent(field);
+}
+
+/** describeLoss returns the cause and the text of a warning about a job of this kind. */
+export function describeLoss(kind: string, { path, is, remedy }: Loss): [cause: string, message: string] {
+  // Paths contain indexes and users' keys, so only their first part identifies the cause.
+  const shown = JSON.stringify(path.slice(0, 200)).slice(1, -1);
+  return [
+    `${kind} ${/^\w*/.exec(path)![0]} ${is}`,
+    `a value of ${kind} does not arrive unchanged: ${shown} is ${is}; ${remedy}`,
+  ];
 }
 
 /** maxPlainDepth also stops isPlain in a cycle. */
@@ -32,99 +54,150 @@ function isPlain(value: unknown, depth: number): boolean {
   return true;
 }
 
-/** write returns the JSON of any value, or undefined for one that an object omits. */
-function write(given: unknown, key: string, path: string, above: Set<unknown>): string | undefined {
-  const value = converted(given, key, path);
-  switch (typeof value) {
-    case "undefined":
-      return undefined;
-    case "string":
-      checkText(value, path);
+/** Writer encodes one value that is not plain. */
+class Writer {
+  private readonly above = new Set<unknown>();
+
+  constructor(private readonly lost: ((loss: Loss) => void) | undefined) {}
+
+  /**
+   * write returns the JSON of a value, or undefined for one that an object omits. `custom` is set
+   * inside the output of toJSON, where only a cycle is fatal.
+   */
+  write(given: unknown, key: string, path: string, custom: boolean): string | undefined {
+    const tag = tagOf(given);
+    if (tag === "Date" && Number.isNaN((given as Date).getTime()))
+      this.report(path, "an invalid Date", "expected a valid date", !custom);
+    const value = converted(given, key);
+    if (typeof given === "object" && (value !== given || hasToJSON(given))) custom = true;
+    if (isBytes(given) && value !== given) {
+      const remedy = 'it arrives as { type: "Buffer", data }, so restore it with Buffer.from, or send base64';
+      this.report(path, "a Buffer", remedy, false);
       return JSON.stringify(value);
-    case "number":
-      if (!Number.isFinite(value))
-        throw invalid(path, String(value), "JSON cannot represent this number, so send null or a string");
-      // Written as digits, it would be read as a bigint.
-      return Math.abs(value) > Number.MAX_SAFE_INTEGER ? value.toExponential() : String(value);
-    case "bigint":
-    case "boolean":
-      return String(value);
-    case "function":
-    case "symbol":
-      throw invalid(path, `a ${typeof value}`, "only data can be sent");
-  }
-  if (value === null || (JSON as { isRawJSON?(value: unknown): boolean }).isRawJSON?.(value))
-    return JSON.stringify(value);
-  if (above.has(given)) throw invalid(path, "a circular reference", "remove the cycle");
-  above.add(given);
-  const parts: string[] = [];
-  if (Array.isArray(value)) {
-    for (let i = 0; i < value.length; i++) {
-      const at = `${path}[${i}]`;
-      parts.push(required(write(value[i], String(i), at, above), at));
     }
-  } else {
-    checkObject(value as object, path);
-    for (const [name, one] of Object.entries(value as object)) {
-      const text = write(one, name, `${path}.${name}`, above);
+    switch (typeof value) {
+      case "undefined":
+        return undefined;
+      case "string":
+        if (!isWellFormed(value)) this.report(path, unpaired, pairRemedy, !custom);
+        return JSON.stringify(value);
+      case "number":
+        return this.number(value, path, custom);
+      case "bigint":
+      case "boolean":
+        return String(value);
+      case "function":
+      case "symbol":
+        this.report(path, `a ${typeof value}`, "only data can be sent", !custom);
+        return undefined;
+    }
+    if (value === null || (JSON as { isRawJSON?(value: unknown): boolean }).isRawJSON?.(value))
+      return JSON.stringify(value);
+    if (this.above.has(given)) throw invalid(path, "a circular reference", "remove the cycle");
+    this.above.add(given);
+    const text = Array.isArray(value)
+      ? this.array(value, path, custom)
+      : this.object(value as object, path, custom);
+    this.above.delete(given);
+    return text;
+  }
+
+  absent(path: string): string {
+    this.report(path, "undefined", "JSON turns it into null, so send null or remove it", false);
+    return "null";
+  }
+
+  private number(value: number, path: string, custom: boolean): string {
+    if (!Number.isFinite(value)) {
+      this.report(
+        path,
+        String(value),
+        "JSON cannot represent this number, so send null or a string",
+        !custom,
+      );
+      return "null";
+    }
+    if (Math.abs(value) <= Number.MAX_SAFE_INTEGER) return String(value);
+    if (Math.abs(value) < 2 ** 64) {
+      const remedy = "it is written with an exponent, so send a bigint if Go or Python expects an integer";
+      this.lost?.({ path, is: "a number beyond 2^53", remedy });
+    }
+    return value.toExponential(); // written as digits, it would be read as a bigint
+  }
+
+  private array(value: unknown[], path: string, custom: boolean): string {
+    // What Promise.all returns for functions without a result has nothing to lose.
+    if (this.lost && value.every((one) => one === undefined)) return JSON.stringify(value);
+    const parts = Array.from(value, (one, i) => {
+      const at = `${path}[${i}]`;
+      return this.write(one, String(i), at, custom) ?? this.absent(at);
+    });
+    return `[${parts.join()}]`;
+  }
+
+  private object(value: object, path: string, custom: boolean): string {
+    const remedy = remedyFor(value);
+    if (remedy) {
+      const tag = tagOf(value),
+        name = (tag === "Object" && value.constructor?.name) || tag;
+      const fatal = !custom && (isBinary(value) || tag === "Map" || tag === "Set");
+      this.report(path, `${/^[AEIO]/.test(name) ? "an" : "a"} ${name}`, remedy, fatal);
+    }
+    const parts: string[] = [];
+    for (const [name, one] of Object.entries(value)) {
+      const text = this.write(one, name, `${path}.${name}`, custom);
       if (text === undefined) continue;
-      checkText(name, `a key of ${path}`);
+      if (!isWellFormed(name))
+        this.report(path, "an object whose key has an unpaired surrogate", pairRemedy, false);
       parts.push(`${JSON.stringify(name)}:${text}`);
     }
+    return `{${parts.join()}}`;
   }
-  above.delete(given);
-  return Array.isArray(value) ? `[${parts.join()}]` : `{${parts.join()}}`;
+
+  private report(path: string, is: string, remedy: string, fatal: boolean): void {
+    if (fatal || !this.lost) throw invalid(path, is, remedy);
+    this.lost({ path, is, remedy });
+  }
 }
 
-function required(text: string | undefined, path: string): string {
-  if (text !== undefined) return text;
-  throw invalid(path, "undefined", "JSON would turn it into null, so send null or remove it");
-}
+const hasToJSON = (value: unknown): value is { toJSON(key: string): unknown } =>
+  (typeof value === "bigint" || typeof value === "object") &&
+  typeof (value as { toJSON?: unknown } | null)?.toJSON === "function";
 
 /** converted calls toJSON and unwraps a boxed primitive, as JSON.stringify does. */
-function converted(value: unknown, key: string, path: string): unknown {
-  if (typeof value !== "bigint" && (typeof value !== "object" || value === null)) return value;
-  if (ArrayBuffer.isView(value)) return value; // for checkObject, although a Buffer has toJSON
-  const tag = tagOf(value);
-  if (tag === "Date" && Number.isNaN((value as Date).getTime()))
-    throw invalid(path, "an invalid Date", "expected a valid date");
-  const { toJSON } = value as { toJSON?: unknown };
-  if (typeof toJSON === "function") return toJSON.call(value, key);
-  return ["String", "Number", "Boolean", "BigInt"].includes(tag) ? value.valueOf() : value;
+function converted(value: unknown, key: string): unknown {
+  if (hasToJSON(value)) return value.toJSON(key);
+  return ["String", "Number", "Boolean", "BigInt"].includes(tagOf(value)) ? value!.valueOf() : value;
 }
 
 const isSequence = (value: object) => Symbol.iterator in value || Symbol.asyncIterator in value;
+const isBinary = (value: object) => ArrayBuffer.isView(value) || tagOf(value).endsWith("ArrayBuffer");
 
-/** checkObject rejects an object whose content is not in its enumerable properties. */
-function checkObject(value: object, path: string): void {
+/** remedyFor returns advice for an object whose content is not in its enumerable properties. */
+function remedyFor(value: object): string | undefined {
   const tag = tagOf(value),
     prototype = Object.getPrototypeOf(value) as object | null;
   const has = (method: string) => typeof (value as Record<string, unknown>)[method] === "function";
-  const bad = (want: string) => {
-    const name = (tag === "Object" && prototype?.constructor?.name) || tag;
-    return invalid(path, `${/^[AEIO]/.test(name) ? "an" : "a"} ${name}`, want);
-  };
-  if (ArrayBuffer.isView(value) || tag.endsWith("ArrayBuffer")) {
+  if (isBinary(value)) {
     const bytes = ArrayBuffer.isView(value) ? "x.buffer, x.byteOffset, x.byteLength" : "x";
-    throw bad(
-      tag === "Uint8Array"
-        ? "JSON cannot hold binary data, so encode it as base64, or pass a Uint8Array as the entire value"
-        : `binary data must be a Uint8Array that is the entire value, such as new Uint8Array(${bytes}), or a base64 string`,
-    );
+    return tag === "Uint8Array"
+      ? "JSON cannot hold binary data, so encode it as base64, or pass a Uint8Array as the entire value"
+      : `binary data must be a Uint8Array that is the entire value, such as new Uint8Array(${bytes}), or a base64 string`;
   }
-  if (has("then")) throw bad("await it first");
-  if (isError(value)) throw bad("JSON would drop its message, so throw it, or send error.message");
-  if (tag === "RegExp") throw bad("send its source and flags as strings");
-  if (tag === "Map") throw bad("send an object or an array, such as Object.fromEntries(map)");
-  if (has("arrayBuffer") && has("text")) throw bad("send its content, such as await x.text()");
-  if (Symbol.asyncIterator in value) throw bad("read it first, and send its items as an array");
+  if (has("then")) return "await it first";
+  if (isError(value)) return "JSON drops its message, so throw it, or send error.message";
+  if (tag === "RegExp") return "send its source and flags as strings";
+  if (tag === "Map") return "send an object or an array, such as Object.fromEntries(map)";
+  if (has("arrayBuffer") && has("text")) return "send its content, such as await x.text()";
+  if (Symbol.asyncIterator in value) return "read it first, and send its items as an array";
   const empty = Object.keys(value).length === 0;
   if (tag === "Set" || (Symbol.iterator in value && (empty || has("next"))))
-    throw bad("send its items as an array, such as [...x]");
+    return "send its items as an array, such as [...x]";
   // Without fields, a class that has methods or getters keeps its state out of JSON's reach.
   const isClass = prototype !== null && Object.getPrototypeOf(prototype) !== null;
   if (empty && (tag !== "Object" || (isClass && Reflect.ownKeys(prototype).length > 1)))
-    throw bad("JSON would turn it into {}, so send a plain object, or give its class a toJSON method");
+    return "JSON turns it into {}, so send a plain object, or give its class a toJSON method";
+  return undefined;
 }
 
 /** decode reads JSON. Every integer beyond Number.MAX_SAFE_INTEGER becomes a bigint. */
@@ -161,14 +234,12 @@ function endOfString(text: string, start: number): number {
 /** With the flag u, only an unpaired surrogate matches. Older browsers lack String.isWellFormed. */
 const isWellFormed = (text: string): boolean => text.isWellFormed?.() ?? !/\p{Surrogate}/u.test(text);
 
+const unpaired = "a string with an unpaired surrogate",
+  pairRemedy = "split strings at code point boundaries, or call toWellFormed()";
+
 /** checkText rejects an unpaired surrogate, which would arrive as another character. */
 export function checkText(text: string, field: string): void {
-  if (!isWellFormed(text))
-    throw invalid(
-      field,
-      "a string with an unpaired surrogate",
-      "split strings at code point boundaries, or call toWellFormed()",
-    );
+  if (!isWellFormed(text)) throw invalid(field, unpaired, pairRemedy);
 }
 
 /** utf8Length returns the size of a text in bytes. */

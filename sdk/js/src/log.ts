@@ -49,6 +49,21 @@ export function logTo(given: Logger | undefined): Log {
   };
 }
 
+/** Warn logs a warning, unless it has already logged one for the same cause. */
+export type Warn = (cause: string, message: string, details?: object) => void;
+
+/** maxCauses limits the memory and the log lines of one Warn. */
+const maxCauses = 1000;
+
+export function warnOnceTo(log: Log): Warn {
+  const seen = new Set<string>();
+  return (cause, message, details) => {
+    if (seen.has(cause) || seen.size >= maxCauses) return;
+    seen.add(cause);
+    log("warn", `fairlane: ${message}`, details);
+  };
+}
+
 const maxErrors = 20;
 
 /** Returns the stack of an error, followed by those of its causes and inner errors. It never throws. */

@@ -1,6 +1,7 @@
 import { invalid } from "./errors.js";
 import { idOf, idsOf } from "./ids.js";
 import { checkText, encode } from "./json.js";
+import type { Warn } from "./log.js";
 import { aliases, jobOptions, oldNames, type Option } from "./options.gen.js";
 import { tagOf } from "./values.js";
 import type { Json } from "./wire.js";
@@ -58,7 +59,7 @@ export function mergeOptions<T extends object>(defaults: T | undefined, given: T
   return out as T;
 }
 
-function checkObject(o: unknown): void {
+export function checkObject(o: unknown): void {
   if (tagOf(o) === "AbortSignal") throw invalid("options", "an AbortSignal", "pass it as { signal }");
   if (typeof o !== "object" || o === null || Array.isArray(o))
     throw invalid("options", "not an object", "expected an object of named options");
@@ -70,15 +71,6 @@ export function checkNames(o: object, names: readonly string[]): void {
   for (const [name, value] of Object.entries(o))
     if (value !== undefined && !names.includes(name))
       throw invalid("option " + name, "unknown", `expected one of ${names.join(", ")}`);
-}
-
-/**
- * checkCancel validates the options of a method that takes only a signal, so that `{ dryRun: true }` or
- * `{ timeout }` is not ignored. Any object that carries a signal is accepted, such as a Request or a run.
- */
-export function checkCancel(o: object): void {
-  checkObject(o);
-  if (!("signal" in o) || "dryRun" in o) checkNames(o, ["signal"]);
 }
 
 /** flag validates a boolean option. */
@@ -108,8 +100,29 @@ function encodeValue(name: string, value: unknown, { unit, prefix }: Option): un
 
 /** checkFinite rejects NaN and Infinity, which would be sent as null and so be ignored. */
 export function checkFinite(value: unknown, name: string): void {
-  if (typeof value === "number" && !Number.isFinite(value))
-    throw invalid(name, String(value), "expected a finite number");
+  if (isNonFinite(value)) throw invalid(name, String(value), "expected a finite number");
+}
+
+export const isNonFinite = (value: unknown): value is number =>
+  typeof value === "number" && !Number.isFinite(value);
+
+export function warnNonFinite(warn: Warn, owner: string, name: string, value: number): void {
+  warn(
+    `${owner} ${name}`,
+    `${name} of ${owner} is ${value}, so it is ignored; pass a finite number, or omit it`,
+  );
+}
+
+/** withoutNonFinite omits the named settings if they are NaN or infinite, which release fc34218 ignored. */
+export function withoutNonFinite<T extends object>(warn: Warn, owner: string, values: T, names: string[]): T {
+  const out = { ...values } as Json;
+  for (const name of names) {
+    const value = out[name];
+    if (!isNonFinite(value)) continue;
+    warnNonFinite(warn, owner, name, value);
+    delete out[name];
+  }
+  return out as T;
 }
 
 export function millis(value: unknown, name: string): string {
@@ -124,6 +137,7 @@ export function millis(value: unknown, name: string): string {
 }
 
 function encodeJobValue(name: string, value: unknown, option: Option): unknown {
+  if (name === "priority" && isNonFinite(value)) return undefined; // draft warns
   if (option.unit === "time") return millis(value, name);
   if (option.unit === "duration" || option.unit === "size") return String(whole(value, name));
   if (option.unit === "count" && option.parent) return whole(value, name);

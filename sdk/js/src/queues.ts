@@ -1,8 +1,9 @@
 import type { Client } from "./client.js";
+import { checkContext } from "./context.js";
 import type { Cancel } from "./job.js";
 import { counts } from "./limits.js";
 import { jobOptions, queueOptions, type QueueOptions } from "./options.gen.js";
-import { checkCancel, checkFinite, currentNames, decodeOptions, encodeOptions } from "./options.js";
+import { currentNames, decodeOptions, encodeOptions, withoutNonFinite } from "./options.js";
 import { tidy } from "./tidy.js";
 import type { Json } from "./wire.js";
 
@@ -88,11 +89,16 @@ export class Queues {
 
   /** Changes the given settings, creating the queue if necessary. Requires the operator role. */
   async set(name: string, settings: QueueSettings, o: Cancel = {}): Promise<QueueInfo> {
-    checkCancel(o);
-    const request = { name, settings: encodeOptions(queueOptions, settings) };
+    checkContext(this.client.warn, o, "write");
+    const finite = <T extends object>(values: T, names: string[]): T =>
+      withoutNonFinite(this.client.warn, `queue ${name}`, values, names);
+    // Not the retention: ignoring an infinite one would delete jobs that were meant to stay.
+    const given = finite(settings, ["maxRunning", "maxRunningPerUser"]),
+      request = { name, settings: encodeOptions(queueOptions, given) };
     // The cluster cannot tell an empty list from none.
     if (settings.limitedBy?.length === 0) (request.settings["options"] as Json)["limitedBy"] = [""];
-    if (settings.limits) request.settings["limits"] = encodeLimits(settings.limits);
+    if (settings.limits)
+      request.settings["limits"] = encodeLimits(finite(settings.limits, Object.keys(settings.limits)));
     return queue((await this.client.change<{ queue: Json }>("QueueService/SetQueue", request, o)).queue);
   }
 
@@ -111,12 +117,12 @@ export class Queues {
 
   /** Stops dispatching the queue's jobs. Running jobs continue. */
   async pause(name: string, o: Cancel = {}): Promise<void> {
-    checkCancel(o);
+    checkContext(this.client.warn, o, "write");
     await this.client.read("QueueService/PauseQueue", { name }, o); // twice is once
   }
 
   async resume(name: string, o: Cancel = {}): Promise<void> {
-    checkCancel(o);
+    checkContext(this.client.warn, o, "write");
     await this.client.read("QueueService/ResumeQueue", { name }, o);
   }
 }
@@ -126,7 +132,6 @@ function encodeLimits(limits: Json): Json {
   const out: Json = {};
   for (const [name, value] of Object.entries(currentNames(limits))) {
     if (value === undefined) continue;
-    checkFinite(value, name);
     const short = name === "onTimeout" && (value === "retry" || value === "fail");
     const option = jobOptions.get(name);
     out[option?.parent ? option.json : name] = short ? "ON_TIMEOUT_" + value.toUpperCase() : value;

@@ -1,9 +1,11 @@
 import type { Client } from "./client.js";
+import { checkContext } from "./context.js";
 import { draft, validate } from "./enqueue.js";
 import type { Cancel } from "./job.js";
 import { Job } from "./job.js";
+import type { Warn } from "./log.js";
 import { scheduleOptions, type ScheduleOptions } from "./options.gen.js";
-import { checkCancel, checkNames, encodeOptions, millis } from "./options.js";
+import { encodeOptions, millis, withoutNonFinite } from "./options.js";
 import type { EnqueueOptions, Input, Task } from "./task.js";
 import { tidy } from "./tidy.js";
 import type { State } from "./types.js";
@@ -94,9 +96,9 @@ export class Schedules {
     o: EnqueueOptions & PutOptions & Cancel = {},
   ): Promise<PutResult> {
     const { dryRun, expectRevision, createOnly, ...options } = o;
-    const job = draft(task, args, options),
-      definition = wire(schedule);
-    await validate(job);
+    const job = draft(this.client.warn, task, args, options),
+      definition = wire(this.client.warn, schedule);
+    await validate(this.client.warn, job);
     const { trace: _trace, ...untraced } = job.message;
     const message = { ...definition, job: await this.client.payloads.sealJob(untraced, false) };
     const answer = await this.client.change<Partial<PutResult>>(
@@ -113,7 +115,8 @@ export class Schedules {
 
   /** Returns the next fire times of a stored schedule, or of a definition that is not stored. */
   async next(schedule: string | Schedule, count = 5, o: Cancel = {}): Promise<FireTime[]> {
-    const of = typeof schedule === "string" ? { name: schedule } : { schedule: wire(schedule) };
+    const of =
+      typeof schedule === "string" ? { name: schedule } : { schedule: wire(this.client.warn, schedule) };
     const answer = await this.client.read<{ ticks?: { fireMs: string; local: string; note?: string }[] }>(
       "ScheduleService/PreviewSchedule",
       { ...of, limit: count },
@@ -131,7 +134,7 @@ export class Schedules {
 
   /** Runs the fire times in an inclusive range, one at a time, and returns their number. */
   async backfill(name: string, from: Date, to: Date, o: Cancel & { dryRun?: boolean } = {}): Promise<number> {
-    checkNames(o, ["dryRun", "signal"]);
+    checkContext(this.client.warn, o, "write", ["dryRun"]);
     const request = { name, fromMs: millis(from, "from"), toMs: millis(to, "to"), dryRun: o.dryRun };
     const answer = await this.client.change<{ ticks?: string }>(
       "ScheduleService/BackfillSchedule",
@@ -148,13 +151,13 @@ export class Schedules {
   }
 
   async list(o: Cancel & { prefix?: string; group?: string } = {}): Promise<ScheduleStatus[]> {
-    checkNames(o, ["prefix", "group", "signal"]);
-    const { signal, ...filter } = o,
+    checkContext(this.client.warn, o, "filter", ["prefix", "group"]);
+    const { signal, prefix, group } = o,
       out: ScheduleStatus[] = [];
     for (let afterName = ""; ;) {
       const page = await this.client.read<{ schedules?: Json[]; nextAfterName?: string }>(
         "ScheduleService/ListSchedules",
-        { ...filter, afterName },
+        { prefix, group, afterName },
         { signal },
       );
       out.push(...(page.schedules ?? []).map((one) => tidy<ScheduleStatus>(one)));
@@ -164,24 +167,24 @@ export class Schedules {
   }
 
   async delete(name: string, o: Cancel = {}): Promise<void> {
-    checkCancel(o);
+    checkContext(this.client.warn, o, "write");
     await this.client.change("ScheduleService/DeleteSchedule", { name }, o);
   }
 
   async pause(name: string, o: Cancel = {}): Promise<void> {
-    checkCancel(o);
+    checkContext(this.client.warn, o, "write");
     await this.client.change("ScheduleService/PauseSchedule", { name }, o);
   }
 
   /** Resumes a paused schedule at its next fire time. */
   async resume(name: string, o: Cancel = {}): Promise<void> {
-    checkCancel(o);
+    checkContext(this.client.warn, o, "write");
     await this.client.change("ScheduleService/ResumeSchedule", { name }, o);
   }
 
   /** Runs a schedule immediately, even if it is paused. */
   async trigger(name: string, o: Cancel = {}): Promise<Job> {
-    checkCancel(o);
+    checkContext(this.client.warn, o, "write");
     return new Job(
       this.client,
       (await this.client.change<{ job: string }>("ScheduleService/TriggerSchedule", { name }, o)).job,
@@ -206,6 +209,10 @@ export class Schedules {
 }
 
 /** wire is a schedule as the API has it, without its job. */
-function wire(schedule: Schedule): Json {
-  return encodeOptions(scheduleOptions, schedule);
+function wire(warn: Warn, schedule: Schedule): Json {
+  const numbers = ["jitterMs", "misfireGraceMs", "maxInstances", "minIntervalMs"];
+  return encodeOptions(
+    scheduleOptions,
+    withoutNonFinite(warn, `schedule ${schedule.name}`, schedule, numbers),
+  );
 }

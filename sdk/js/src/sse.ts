@@ -8,7 +8,7 @@ const beatMs = 15_000;
 /** serverSentEvents is Job.sse. */
 export async function* serverSentEvents(job: Job, o: Cancel): AsyncGenerator<string, void, void> {
   const own = span([o.signal]),
-    chunks = job.stream({ signal: own.signal });
+    chunks = job.stream({ signal: own.signal, allowGaps: true });
   let attempt = 0,
     next = chunks.next();
   try {
@@ -70,6 +70,10 @@ export function response(job: Job, o: Cancel): Response {
     },
   });
   return new Response(body, {
-    headers: { "content-type": "text/event-stream; charset=utf-8", "cache-control": "no-store" },
+    headers: {
+      "content-type": "text/event-stream; charset=utf-8",
+      "cache-control": "no-store",
+      "x-accel-buffering": "no", // or nginx holds events back until its buffer is full
+    },
   });
 }

@@ -1,9 +1,9 @@
 import { invalid } from "./errors.js";
-import { checkText, encode } from "./json.js";
+import { checkText, encode, type Loss } from "./json.js";
 import type { EnqueueOptions as JobOptions } from "./options.gen.js";
 import { encodeJobOptions } from "./options.js";
 import { traceMessage, type TraceContext } from "./trace.js";
-import { isBytes } from "./values.js";
+import { isBytes, tagOf } from "./values.js";
 import type { Json } from "./wire.js";
 
 /** Options for a job. Retry and timeout options that you omit are inherited from the queue, then from the cluster. */
@@ -96,10 +96,14 @@ export function task<A = unknown, R = void, I = A>(
 }
 
 /** payloadOf encodes arguments. A Uint8Array is copied and sent as bytes, and everything else as JSON. */
-export function payloadOf(args: unknown): Json {
+export function payloadOf(args: unknown, lost: (loss: Loss) => void): Json {
   // The cluster does not distinguish empty bytes from no arguments.
   if (isBytes(args)) return args.length ? { data: new Uint8Array(args) } : {};
-  return args === undefined ? {} : { json: encode(args, "args") };
+  if (args === undefined) return {};
+  const json = encode(args, "args", lost);
+  // Nothing is left of a promise or a Response, so no handler can use it. Without `lost`, encode throws.
+  if (json === "{}" && tagOf(args) !== "Object") encode(args, "args");
+  return { json };
 }
 
 /** newJob is the message of a job, before the codec and the store. */

@@ -60,6 +60,11 @@ export interface JobInfo {
   args: unknown;
   /** The encoded result, which is empty if there is none. */
   result: Uint8Array;
+  /**
+   * The decoded result, as `wait()` returns it without a task. It is undefined if there is none, or if
+   * the store cannot supply it. In the JSON of this record, a bigint in it is a string.
+   */
+  value?: unknown;
   /** The error from the last failed or lost attempt. */
   error: string;
   /**
@@ -212,6 +217,30 @@ export function jobInfo(m: Json): JobInfo {
     cancelledBy: text["cancelledBy"],
     redacted: m["redacted"] === true,
   };
+}
+
+/** withResult returns a record with a result that has passed the store and the codec. */
+export function withResult(info: JobInfo, result: Uint8Array): JobInfo {
+  const value = resultOf(result),
+    record = value === undefined ? { ...info, result } : { ...info, result, value };
+  // JSON.stringify throws for a bigint. Other records get no toJSON, because React rejects it in props.
+  return hasBigint(value) ? Object.defineProperty(record, "toJSON", { value: recordJSON }) : record;
+}
+
+function hasBigint(value: unknown): boolean {
+  // A loop, because a result can be nested deeper than the stack allows.
+  for (const rest = [value]; rest.length;) {
+    const one = rest.pop();
+    if (typeof one === "bigint") return true;
+    if (typeof one !== "object" || one === null || ArrayBuffer.isView(one)) continue;
+    for (const part of Object.values(one)) rest.push(part);
+  }
+  return false;
+}
+
+function recordJSON(this: JobInfo): object {
+  const text = JSON.stringify(this.value, (_, one: unknown) => (typeof one === "bigint" ? String(one) : one));
+  return { ...this, value: JSON.parse(text) as unknown };
 }
 
 /** resultOf decodes a result: JSON, or else the bytes as they are. */

@@ -85,8 +85,14 @@ test("a filter or an option that would be ignored is an error, and changes nothi
     () => client.enqueueMany(numbered(1, queue), { atomic: true } as never),
     () => client.enqueueMany(numbered(1, queue), { allOrNothing: "yes" } as never),
     () => client.enqueueMany([{ task: "a", opts: { queue } }] as never),
-    () => client.enqueue("a", 1, { queue, priority: NaN }),
-    () => client.queues.set(queue, { maxRunning: NaN }),
+    () => client.enqueueMany([{ task: "a", data: 1, options: { queue } }] as never),
+    () => client.enqueueMany(numbered(1, queue), { allOrNothng: true, signal: t.signal } as never),
+    () => client.jobs({ status: "failed", signal: t.signal } as never).next(),
+    () => client.cancelMany({ queue, requestId: "r", signal: t.signal } as never),
+    () => job.cancel({ dryRun: true, signal: t.signal } as never),
+    () => client.enqueue("a", Promise.resolve(1), { queue }),
+    () => client.enqueue("a", { seen: new Set([1]) }, { queue }),
+    () => client.queues.set(queue, { retentionJobs: Infinity }),
     () => job.cancel({ dryRun: true } as never),
     () => job.wait({ timeout: 5 } as never),
     () => job.wait(AbortSignal.abort() as never),
@@ -123,8 +129,6 @@ test("a schema checks what the worker will see, and the input is sent", async (t
     const both = client.enqueueMany([{ tags: "a" }, bad].map((args) => ({ task: one, args })));
     await assert.rejects(both, /jobs\[1\]: .*tags: /);
   }
-  // The worker would get a string.
-  await assert.rejects(client.enqueue(task("date", { queue, args: z.date() }), new Date()), /expected date/);
   assert.deepEqual(await counts(client, queue), { succeeded: 2 });
 });
 

@@ -93,6 +93,43 @@ for (const way of ways) {
     await discarded(/never again/, "discard");
   });
 
+  test(`${way}: a result that JSON changes is stored, with one warning for each kind`, async () => {
+    const rejected = { status: "rejected", reason: {} };
+    log.length = 0;
+    for (let round = 0; round < 2; round++) {
+      assert.deepEqual(await result("voids"), [null, null]);
+      assert.deepEqual(await result("settled"), [{ status: "fulfilled" }, rejected, rejected]);
+      assert.deepEqual(await result("response"), {});
+      assert.deepEqual(await result("error"), { code: 7 });
+      assert.deepEqual(await result("instance"), {});
+    }
+    const { copy } = (await result("attach", { file: Buffer.from([0, 255]) })) as { copy: Buffer };
+    assert.deepEqual(Buffer.from(copy), Buffer.from([0, 255]));
+    await logged(undefined, /value of attach/);
+    assert.deepEqual(
+      log.flatMap(({ message }) => /value of (\w+) .*: (.*);/.exec(message)?.slice(1).join(": ") ?? []),
+      [
+        "settled: result[1].reason is an Error",
+        "response: result is a Response",
+        "error: result is an Error",
+        "instance: result is a Receipt",
+        "attach: result.copy is a Buffer",
+      ],
+    );
+  });
+
+  test(`${way}: progress beyond 0 to 1 is clamped, with one warning`, async () => {
+    log.length = 0;
+    await result("percent", [-0.005, 1.005]);
+    const job = await add("percent", [42, 43]);
+    await job.wait();
+    await result("percent", [-3]);
+    await logged(await add("discard"), /never again/); // the last line of the log
+    const lines = log.filter(({ message }) => message.includes("progress"));
+    assert.equal(lines.length, 1);
+    assert.match(lines[0]!.message, new RegExp(`job ${job.id} .*progress 42,.*done / total; 42% is 0.42`));
+  });
+
   test(`${way}: a snooze does not count as an attempt`, async () => {
     const job = await add("attempts", null, { maxAttempts: 2 });
     assert.deepEqual(await job.wait(), [3, 1, false, true]);
@@ -117,7 +154,9 @@ for (const way of ways) {
     for await (const { offset, data } of large.stream({ allowGaps: true })) end = offset + data.length;
     assert.equal(end, (3 << 20) + 3);
     assert.match(await output(large), /^x+end$/);
-    await assert.rejects(result("half"), /end of the output is a string with an unpaired surrogate/);
+    const half = await add("half");
+    assert.equal(await output(half), "a\ufffdb\ufffdc\ufffd");
+    await logged(half, /output of half has an unpaired surrogate/);
   });
 
   test(`${way}: a cancel aborts the signal, and an error in its listener is contained`, async () => {

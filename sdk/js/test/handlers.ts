@@ -19,12 +19,26 @@ export const tasks = [
 let pending: (() => void) | undefined;
 const later = () => new Promise<void>((resolve) => (pending = resolve));
 
+class Receipt {
+  readonly #id = 1;
+  get id() {
+    return this.#id;
+  }
+}
+
 export default {
   echo: (args: unknown) => args,
   schema: ({ width, at }: z.output<typeof sized>) => [width, at.getUTCFullYear()],
   raw: (bytes: number[]) => Buffer.from(bytes),
   ambiguous: () => Buffer.from("123"),
   lossy: () => ({ seen: new Set([1]) }),
+  voids: () => Promise.all([sleep(1), sleep(1)]),
+  settled: () => Promise.allSettled([sleep(1), ...[1, 2].map(() => Promise.reject(new Error("gone")))]),
+  response: () => fetch("data:text/plain,ok"),
+  error: () => Object.assign(new Error("skipped"), { code: 7 }),
+  instance: () => new Receipt(),
+  attach: ({ file }: { file: Buffer }) => ({ copy: Buffer.from(file) }),
+  percent: (values: number[], run: Run) => values.forEach((value) => run.progress(value)),
   huge: () => "x".repeat(1 << 20),
   context: async (_: unknown, run: Run) => {
     await sleep(1);
@@ -55,7 +69,9 @@ export default {
     void run.write("x".repeat(3 << 20));
     void run.write("end");
   },
-  half: (_: unknown, run: Run) => run.write("😀".slice(0, 1)),
+  half: async (_: unknown, run: Run) => {
+    for (const part of ["a\ud83d", "b\ud83d", new Uint8Array([99]), "\ud83d"]) await run.write(part);
+  },
   cancelled: async (_: unknown, run: Run) => {
     run.signal.addEventListener("abort", () => {
       throw new Error("from a listener");

@@ -11,10 +11,12 @@ import type { Act } from "./unruly.js";
 
 let cluster: Awaited<ReturnType<typeof startCluster>>, client: Client;
 const dir = mkdtempSync(join(tmpdir(), "fairlane-js-threads-")),
+  warnings: string[] = [],
   strays: { job?: string; error?: Error }[] = [];
 before(async () => {
   cluster = await startCluster();
-  const warn = (line: string, details = {}) => void (line.includes("unhandled") && strays.push(details));
+  const warn = (line: string, details = {}) =>
+    void (line.includes("unhandled") ? strays.push(details) : warnings.push(line));
   client = new Client({ endpoints: cluster.endpoint, logger: { debug() {}, info() {}, warn } });
 });
 after(async () => {
@@ -141,13 +143,12 @@ test("a file that cannot be loaded stops the worker before it claims a job", asy
   assert.equal((await job.get()).attempt, 0);
 });
 
-test("a schema's output that a thread would get as another type fails the job with a remedy", async (t) => {
+test("a handler gets the schema's input if its thread would get the output as another type", async (t) => {
   const link = task("link", { queue: "link", args: z.string().transform((text) => [new URL(text)]) });
-  void work(t, { lanes: "link:1" }, file("link.mjs", "export default { link: ([url]) => url.host }"), [link]);
-  await assert.rejects(
-    (await client.enqueue(link, "http://a/")).wait(),
-    /returned a URL.*create it in the handler/,
-  );
+  const handlers = file("link.mjs", "export default { link: (text) => new URL(text).host }");
+  void work(t, { lanes: "link:1" }, handlers, [link]);
+  assert.equal(await (await client.enqueue(link, "http://a/")).wait(), "a");
+  assert.match(warnings.join(), /returned a URL.*create it in the handler/);
 });
 
 test("a schema's output that cannot be cloned fails only its job", async (t) => {

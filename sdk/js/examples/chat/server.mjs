@@ -34,7 +34,11 @@ async function answer(ask, res) {
       user: ask.get("user") ?? "",
       idempotencyKey: ask.get("id") ?? undefined,
     });
-    res.writeHead(200, { "content-type": "text/event-stream", "cache-control": "no-store" });
+    res.writeHead(200, {
+      "content-type": "text/event-stream",
+      "cache-control": "no-store",
+      "x-accel-buffering": "no", // or nginx holds the words back until its buffer is full
+    });
     for await (const event of job.sse({ signal: gone.signal })) res.write(event);
   } catch (error) {
     if (!gone.signal.aborted) console.error(error);

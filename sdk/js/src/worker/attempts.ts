@@ -1,7 +1,7 @@
 import { setImmediate } from "node:timers"; // not the global one, which Jest's fake timers stop
 import type { Client } from "../client.js";
 import { Live } from "../live.js";
-import { strayMessage, type Log } from "../log.js";
+import { strayMessage, type Log, type Warn } from "../log.js";
 import type { Middleware } from "../middleware.js";
 import { readResults } from "../prerequisites.js";
 import { sleep } from "../time.js";
@@ -25,7 +25,6 @@ export class Attempts {
   private readonly byJob = new Live<string, Running>();
   /** slow has the attempts that have ended since takeRecent, and can have blocked the loop. */
   private slow: Running[] = [];
-  private readonly ambiguous = new Set<string>();
   private done: { fence: string; outcome: Outcome }[] = [];
 
   constructor(
@@ -36,6 +35,7 @@ export class Attempts {
       client: Client;
       stopMs: number;
       log: Log;
+      warn: Warn;
       send: (m: ToThread) => void;
     },
   ) {}
@@ -63,7 +63,6 @@ export class Attempts {
       progress: (fraction, message) => send({ t: "progress", fence, fraction, message }),
       results: (query) => readResults(client, running.run.id, query, running.signal()),
       stray: (error) => log("warn", strayMessage, { job: running.run.id }, error),
-      ambiguous: () => this.warnAmbiguous(running.run.kind),
     });
     this.running.set(fence, running);
     return () => void current.run(running, () => this.attempt(running, timed));
@@ -122,15 +121,5 @@ export class Attempts {
       `an earlier attempt is still running on this worker, ${Math.round(late / 1000)} s after it was told to ` +
       "stop. Pass run.signal to the handler's calls, or use handleIn, whose threads can be terminated";
     return { outcome: { error } };
-  }
-
-  private warnAmbiguous(kind: string): void {
-    if (this.ambiguous.has(kind) || this.ambiguous.size >= 1000) return;
-    this.ambiguous.add(kind);
-    this.o.log(
-      "warn",
-      `fairlane: the handler of ${kind} returned bytes that are empty or valid JSON, so job.wait() decodes them. ` +
-        'To get the bytes, give the task the option result: "bytes"',
-    );
   }
 }

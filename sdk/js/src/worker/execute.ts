@@ -1,6 +1,7 @@
 import type { Client } from "../client.js";
 import { reasonOf } from "../errors.js";
-import { encode } from "../json.js";
+import { describeLoss, encode } from "../json.js";
+import type { Warn } from "../log.js";
 import { around, type Layer, type Middleware } from "../middleware.js";
 import { maxPayloadBytes } from "../payloads.js";
 import { checkArgs } from "../schema.js";
@@ -37,10 +38,15 @@ const empty = new Uint8Array();
 export async function execute(
   running: Running,
   handling: Handling,
-  { middleware, payloads }: { middleware: readonly Middleware[]; payloads?: Client["payloads"] },
+  {
+    middleware,
+    payloads,
+    warn,
+  }: { middleware: readonly Middleware[]; payloads?: Client["payloads"]; warn?: Warn },
 ): Promise<Executed> {
   const { run } = running,
     { task } = handling;
+  running.warnings = warn;
   let result: Uint8Array = empty;
   const attempt = async (): Promise<void> => {
     if (payloads && running.job["data"]) running.job = await payloads.openJob(running.job);
@@ -71,15 +77,24 @@ function discard(error: unknown): never {
 }
 
 function encoded(value: unknown, declared: "bytes" | undefined, running: Running): Uint8Array {
+  const { kind } = running.run;
   if (isBytes(value)) {
-    if (!declared && !isBytes(resultOf(value))) running.ambiguous();
+    if (!declared && !isBytes(resultOf(value))) {
+      running.warn(
+        "bytes",
+        `the handler of ${kind} returned bytes that are empty or valid JSON, so job.wait() decodes them. ` +
+          'To get the bytes, give the task the option result: "bytes"',
+      );
+    }
     return new Uint8Array(value); // the handler can reuse its buffer before the result is sent
   }
   if (declared)
     throw new Discard('the task has result: "bytes", but its handler did not return a Uint8Array');
   if (value === undefined) return empty;
   try {
-    return new TextEncoder().encode(encode(value, "result"));
+    return new TextEncoder().encode(
+      encode(value, "result", (loss) => running.warn(...describeLoss(kind, loss))),
+    );
   } catch (error) {
     throw new Discard(`the result cannot be sent: ${(error as Error).message}`);
   }

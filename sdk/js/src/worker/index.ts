@@ -3,7 +3,7 @@ import { pathToFileURL } from "node:url";
 import type { Client } from "../client.js";
 import { FairlaneError, invalid, reasonOf } from "../errors.js";
 import type { Cancel } from "../job.js";
-import { logTo, type Log } from "../log.js";
+import { logTo, warnOnceTo, type Log } from "../log.js";
 import { checkMiddleware, type Middleware } from "../middleware.js";
 import { amounts } from "../options.js";
 import type { Schedule } from "../schedules.js";
@@ -294,6 +294,7 @@ export class Worker {
       client: this.client,
       stopMs: this.stopMs,
       log: this.log,
+      warn: warnOnceTo(this.log),
       send: connection.send,
     });
     onAbort(drain, () => connection.send({ t: "drain" }));

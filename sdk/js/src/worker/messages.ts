@@ -112,7 +112,7 @@ export type FromJob =
   | { t: "write"; data: Uint8Array }
   | { t: "progress"; fraction: number; message: string }
   | { t: "cost"; cost: number }
-  | { t: "ambiguous" }
+  | { t: "warn"; cause: string; message: string }
   /** result asks for the next prerequisite of one pass. The main thread has the client, the codec and the store. */
   | { t: "result"; pass: number; query: ResultsQuery }
   | { t: "returned"; result: Uint8Array }

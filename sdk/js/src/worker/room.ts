@@ -48,7 +48,6 @@ class Attempt {
       progress: (fraction, message) => this.send({ t: "progress", fraction, message }),
       cost: (cost) => this.send({ t: "cost", cost }),
       results: (query) => this.results(query),
-      ambiguous: () => this.send({ t: "ambiguous" }),
     }));
     port.on("message", (m: ToJob) => {
       if (m.t === "stop") current.run(running, () => running.stop(m.reason));
@@ -150,7 +149,12 @@ async function begin({ port, fence, job, checked, result }: Extract<ToRoom, { t:
   };
   active = attempt;
   const handling = { task: { kind, result }, handler };
-  const { outcome, error } = await current.run(running, execute, running, handling, { middleware });
+  const sent = new Set<string>(); // an array can have the same problem in each element
+  const warn = (cause: string, message: string): void => {
+    if (!sent.has(cause)) attempt.send({ t: "warn", cause, message });
+    sent.add(cause);
+  };
+  const { outcome, error } = await current.run(running, execute, running, handling, { middleware, warn });
   active = undefined;
   attempt.end(
     "result" in outcome ? { t: "returned", result: outcome.result } : { t: "threw", error: pack(error) },

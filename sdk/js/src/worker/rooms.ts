@@ -46,12 +46,14 @@ export class Rooms {
   async run(running: Running, task: Handling["task"], args: unknown): Promise<Uint8Array> {
     const lost = task?.args && firstInstance(args);
     if (lost) {
-      throw new Discard(
-        `the schema of ${task.kind} returned a ${lost}, which cannot be passed to a thread; create it in the handler instead`,
+      running.warn(
+        "schema",
+        `the schema of ${task.kind} returned a ${lost}, which cannot be passed to a thread, so the handler gets ` +
+          "the schema's input; create it in the handler instead",
       );
     }
     const { json: _json, data: _data, ...withoutArgs } = running.job;
-    const request = task?.args ? { job: withoutArgs, checked: { args } } : { job: running.job };
+    const request = task?.args && !lost ? { job: withoutArgs, checked: { args } } : { job: running.job };
     for (;;) {
       running.run.signal.throwIfAborted(); // also keeps a thread from starting after the worker has stopped
       const used = this.idle.pop(),
@@ -177,7 +179,7 @@ class Room {
           else if (m.t === "stuck") this.why = unpack(m.error);
           else if (m.t === "progress") run.progress(m.fraction, m.message);
           else if (m.t === "cost") run.setCost(m.cost);
-          else if (m.t === "ambiguous") running.ambiguous();
+          else if (m.t === "warn") running.warnings?.(m.cause, m.message, { job: run.id });
           else if (m.t === "result") void nextResult(m);
           else {
             run.write(m.data).then(

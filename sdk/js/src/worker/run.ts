@@ -1,5 +1,5 @@
 import { FairlaneError, invalid } from "../errors.js";
-import { checkText } from "../json.js";
+import { logTo, warnOnceTo, type Warn } from "../log.js";
 import { resultsQuery, type Prerequisite, type ResultsOptions, type ResultsQuery } from "../prerequisites.js";
 import { orAbort } from "../time.js";
 import type { TraceContext } from "../trace.js";
@@ -65,7 +65,7 @@ export interface Run {
    * it rejects and the attempt fails.
    */
   write(data: string | Uint8Array): Promise<void>;
-  /** Reports progress from 0 to 1. It never blocks, and each report replaces the previous one. */
+  /** Reports progress as a fraction from 0 to 1, so 42% is 0.42. It never blocks, and replaces the previous report. */
   progress(fraction: number, message?: string): void;
   /**
    * Reports what this attempt actually cost, such as the tokens that it used: a whole number from 0 to 10^12.
@@ -110,8 +110,6 @@ export interface RunPort {
   cost?(cost: number): void;
   /** stray reports an error of the attempt that nobody awaits. */
   stray?(error: unknown): void;
-  /** ambiguous reports a result of bytes that a reader would decode. */
-  ambiguous?(): void;
 }
 
 const owner = Symbol("running");
@@ -132,6 +130,8 @@ export class Running {
   stoppedAt: number | undefined;
   /** cost is the last value of setCost. */
   cost: number | undefined;
+  /** warnings is the worker's log. A handler that a test calls directly warns on the console. */
+  warnings: Warn | undefined;
   /** stopping is made for the first one who asks for the signal: most handlers never do. */
   private stopping: AbortController | undefined;
   private stopped: FairlaneError | undefined;
@@ -198,12 +198,23 @@ export class Running {
         return !("error" in outcome) || !(outcome.discard || lastAttempt);
       },
       progress: (fraction, message = "") => {
-        if (!this.over)
-          port.progress(Math.min(Math.max(Number(fraction) || 0, 0), 1), truncate(message, maxMessage));
+        if (!this.over) port.progress(this.clamped(Number(fraction) || 0), truncate(message, maxMessage));
       },
     };
     Object.defineProperty(run, owner, { value: this });
     this.run = Object.defineProperty(run, "signal", lazySignal) as Run;
+  }
+
+  private clamped(fraction: number): number {
+    // The margin allows for rounding errors in a sum of fractions.
+    if (fraction > 1.01 || fraction < -0.01) {
+      this.warn(
+        "progress",
+        `job ${this.run.id} (${this.run.kind}) reported the progress ${fraction}, which is clamped to the range 0 to 1. ` +
+          "Pass done / total; 42% is 0.42",
+      );
+    }
+    return Math.min(Math.max(fraction, 0), 1);
   }
 
   private async *results<R>(options: ResultsOptions<R>): AsyncGenerator<Prerequisite<R>, void, void> {
@@ -230,9 +241,7 @@ export class Running {
   private async write(data: string | Uint8Array): Promise<void> {
     if (this.over) throw new Error("the job's output is closed because the handler has returned");
     this.checkWritable();
-    const bytes = this.bytesOf(data);
-    this.written += bytes.length;
-    if (bytes.length) this.port.write(bytes);
+    this.send(this.bytesOf(data));
     while (this.written - this.taken > maxAhead && !this.over) {
       await new Promise<void>((resolve) => this.waiting.push(resolve));
       if (!this.over) this.checkWritable();
@@ -246,7 +255,7 @@ export class Running {
 
   private bytesOf(data: unknown): Uint8Array {
     if (isBytes(data)) {
-      checkText(this.half, "the output");
+      this.flushHalf();
       return new Uint8Array(data); // a message would copy the whole buffer behind a view
     }
     if (typeof data !== "string")
@@ -257,15 +266,36 @@ export class Running {
       );
     const text = this.half + data,
       whole = /[\ud800-\udbff]/.test(text.slice(-1)) ? text.slice(0, -1) : text;
-    checkText(whole, "the output");
     this.half = text.slice(whole.length);
-    return utf8.encode(whole);
+    return this.encodeText(whole);
+  }
+
+  private encodeText(text: string): Uint8Array {
+    if (!text.isWellFormed()) {
+      this.warn(
+        "surrogate",
+        `the output of ${this.run.kind} has an unpaired surrogate, which is stored as U+FFFD; split strings at ` +
+          "code point boundaries",
+      );
+    }
+    return utf8.encode(text);
+  }
+
+  /** flushHalf writes the first half of a pair whose second half did not follow. */
+  private flushHalf(): void {
+    if (this.half) this.send(this.encodeText(this.half));
+    this.half = "";
+  }
+
+  private send(bytes: Uint8Array): void {
+    this.written += bytes.length;
+    if (bytes.length) this.port.write(bytes);
   }
 
   /** checkOutput throws if the handler has returned although a part of its output is not stored. */
   checkOutput(): void {
     if (this.rejected) throw this.rejected;
-    if (this.half) checkText(this.half, "the end of the output");
+    this.flushHalf();
   }
 
   /** fail makes the pending and all later writes throw. */
@@ -278,8 +308,10 @@ export class Running {
     this.port.stray?.(error);
   }
 
-  ambiguous(): void {
-    this.port.ambiguous?.();
+  /** warn logs a problem of the handler, once for each kind and cause. */
+  warn(cause: string, message: string): void {
+    this.warnings ??= warnOnceTo(logTo(undefined));
+    this.warnings(`${this.run.kind} ${cause}`, message, { job: this.run.id });
   }
 
   signal(): AbortSignal {
