@@ -1,19 +1,22 @@
-// Programs written for release fc34218, taken from git history, against today's package.
+// The README and the examples of each release, taken from git history, against today's package.
+// `./ci releases` also runs their tests.
 import assert from "node:assert/strict";
 import { execFileSync, spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
-import { cpSync, mkdirSync, writeFileSync } from "node:fs";
+import { cpSync, mkdirSync, symlinkSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
-import { test } from "node:test";
+import { test, type TestContext } from "node:test";
 import { startCluster } from "../src/testing.js";
 import { freePort, owned } from "./cluster.js";
 import { Project, root } from "./project.js";
 
-const release = "fc34218580deac0786a4e5f631f533eadc1915c9";
 const git = (...args: string[]) => execFileSync("git", args, { cwd: root, encoding: "utf8" });
-const old = (file: string) => git("show", `${release}:sdk/js/${file}`);
-const missing = spawnSync("git", ["cat-file", "-e", release], { cwd: root }).status !== 0;
-const skip = missing && !process.env["CI"] && "this clone lacks the release";
+
+for (const release of ["fc34218", "246fb86"]) {
+  const missing = spawnSync("git", ["cat-file", "-e", release], { cwd: root }).status !== 0;
+  const skip = missing && !process.env["CI"] && "this clone lacks the release";
+  test(`programs written for ${release}`, { skip }, (t) => programsOf(t, release));
+}
 
 function tsc(project: Project, ...args: string[]): void {
   const program = [join(root, "node_modules/typescript/bin/tsc"), ...args];
@@ -25,16 +28,19 @@ function tsc(project: Project, ...args: string[]): void {
 function install(project: Project): void {
   const home = join(project.dir, "node_modules/@fairlane/client");
   cpSync(root + "build/src", join(home, "dist"), { recursive: true });
+  symlinkSync(join(root, "node_modules/zod"), join(project.dir, "node_modules/zod"));
   const exports = {
     ".": "./dist/index.js",
     "./worker": "./dist/worker/index.js",
     "./testing": "./dist/testing.js",
+    "./opentelemetry": "./dist/opentelemetry.js",
   };
   writeFileSync(join(home, "package.json"), JSON.stringify({ type: "module", exports }));
   tsc(project, "-p", root, "--noCheck", "--emitDeclarationOnly", "--outDir", join(home, "dist"));
 }
 
-test("programs written for fc34218", { skip }, async (t) => {
+async function programsOf(t: TestContext, release: string): Promise<void> {
+  const old = (file: string) => git("show", `${release}:sdk/js/${file}`);
   await using cluster = await startCluster();
   const port = await freePort();
   const project = new Project({
@@ -59,7 +65,7 @@ test("programs written for fc34218", { skip }, async (t) => {
     const constant = (name: string) =>
       new RegExp(`const ${name} = \`([^]*?)\\\\n\``).exec(old("test/package.test.ts"))![1]!;
     const programs = blocks("ts").map(
-      (text) => `${text.startsWith("import") ? "" : constant("imports")}\n${text}\nexport {};`,
+      (text) => `${text.includes('from "@fairlane/') ? "" : constant("imports")}\n${text}\nexport {};`,
     );
     assert(programs.length > 8);
     programs.push(
@@ -98,4 +104,4 @@ test("programs written for fc34218", { skip }, async (t) => {
     const steps = ["ana", '{"names":["Ben","Eva"]}', "fetch", "greet", "count"];
     assert.match(project.run("node", "examples/workflows/start.mjs", ...steps), /2 greetings\n[^]*2\n$/);
   });
-});
+}

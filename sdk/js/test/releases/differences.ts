@@ -1,0 +1,99 @@
+// Every way in which a test of an earlier release must change to pass against today's package.
+
+/** Difference replaces a text in a test of an earlier release. */
+export interface Difference {
+  file: string;
+  why: string;
+  was: string;
+  now: string;
+}
+
+const wording = (file: string, ...pairs: [was: string, now: string][]): Difference[] =>
+  pairs.map(([was, now]) => ({ file, why: "the wording of a message", was, now }));
+
+const fc34218: Difference[] = [
+  ...wording(
+    "client.test.ts",
+    ["number of a job/", "expected a job ID/"],
+    ["waits: /", "is pending: /"],
+    ["speaks no TLS", "does not use TLS"],
+  ),
+  ...wording("codec.test.ts", ["can't read the payload", "cannot decode the payload"]),
+  ...wording("failover.test.ts", ["no answer within", "no response within"]),
+  ...wording("testing.test.ts", ["/start a cluster/", "/use startCluster|use a test cluster/"]),
+  ...wording(
+    "tls.test.ts",
+    ["authority that is not trusted here: ", "untrusted certificate authority "],
+    ["speaks TLS, and was called without", "requires TLS, but the client does not use it"],
+    ["tls\\.key is missing", 'tls\\.cert is "a"; the file cannot be read'],
+  ),
+  ...wording(
+    "unit.test.ts",
+    ["/write 127", "/use 127"],
+    ["part of itself", "circular reference"],
+    ["want one of", "expected one of"],
+    ["here it is maxAttempts", "use maxAttempts instead"],
+    ["is no node", "is not a Fairlane node"],
+  ),
+  ...wording("worker.test.ts", ["result refused", "result rejected"]),
+  {
+    file: "unit.test.ts",
+    why: "corrected: an integer beyond 2^53 was a number if a double held it, and printed with other digits",
+    was: "assert.equal(decode(String(2n ** 64n)), 2 ** 64);",
+    now: "assert.equal(decode(String(2n ** 64n)), 2n ** 64n);",
+  },
+  {
+    file: "unit.test.ts",
+    why: "corrected: such a number stays a number because the SDK writes it with an exponent",
+    was: "decode(JSON.stringify(exact))",
+    now: 'decode(encode(exact, "args"))',
+  },
+  {
+    file: "unit.test.ts",
+    why: "corrected: any JSON with status 200 counted as a session, without which a retry is not deduplicated",
+    was: "Response.json({ queues: [] })",
+    now: 'Response.json({ queues: [], session: "1" })',
+  },
+  {
+    file: "unit.test.ts",
+    why: "the test builds an internal type, which has a new field",
+    was: '    state: "held",\n',
+    now: '    state: "held",\n    timed: false,\n',
+  },
+];
+
+/** These tests expect an error for something that worked in fc34218. It works again, with a warning. */
+const r246fb86: Difference[] = [
+  {
+    file: "enqueue.test.ts",
+    why: "a priority of NaN is ignored",
+    was: '    () => client.enqueue("a", 1, { queue, priority: NaN }),\n',
+    now: "",
+  },
+  {
+    file: "enqueue.test.ts",
+    why: "a maxRunning of NaN is ignored",
+    was: "    () => client.queues.set(queue, { maxRunning: NaN }),\n",
+    now: "",
+  },
+  {
+    file: "enqueue.test.ts",
+    why: "arguments are enqueued if the schema accepts them, although it rejects their JSON form",
+    was: 'await assert.rejects(client.enqueue(task("date", { queue, args: z.date() }), new Date()), /expected date/);',
+    now: 'await client.enqueue(task("date", { args: z.date() }), new Date());',
+  },
+  {
+    file: "handlers.test.ts",
+    why: "half of a surrogate pair in the output becomes U+FFFD",
+    was: 'await assert.rejects(result("half"), /end of the output is a string with an unpaired surrogate/);',
+    now: 'await result("half");',
+  },
+  {
+    file: "threads.test.ts",
+    why: "a handleIn handler gets the schema's input if its output cannot be passed to a thread",
+    was: 'await assert.rejects(\n    (await client.enqueue(link, "http://a/")).wait(),\n    /returned a URL.*create it in the handler/,\n  );',
+    now: 'await (await client.enqueue(link, "http://a/")).wait();',
+  },
+];
+
+export const differences: Record<string, Difference[]> = { fc34218, "246fb86": r246fb86 };
