@@ -21,6 +21,7 @@ var testedElsewhere = []string{
 	"../docs/howto/lost-cluster.md",    // TestLostClusterGuide
 	"../docs/howto/reverse-proxy.md",   // TestBehindAProxy
 	"../docs/howto/rolling-upgrade.md", // TestRollingUpgradeGuide
+	"../docs/howto/web-server.md",      // sdk/js/test/web.test.ts
 }
 
 // TestGuides runs the tutorial, the how-to guides and the examples' READMEs as written, and compares
