@@ -82,6 +82,7 @@ export class Link {
   /** lastFailure is why the latest attempt of any call failed, if it did. */
   private lastFailure: FairlaneError | undefined;
   private readonly firstContactMs: number;
+  private readonly mayBeMock: boolean;
   private readonly room = new Room(maxCalls);
   private readonly resolver = new Resolver();
 
@@ -95,6 +96,7 @@ export class Link {
     if (!own && urls.some(socketPath))
       throw invalid("endpoint", "a Unix socket", "fetch cannot connect to one, so use host:port");
     this.fetch = own ?? o.fetch ?? ((...args) => globalThis.fetch(...args));
+    this.mayBeMock = o.fetch !== undefined;
     this.key = new Key(o, key, env);
     this.firstContactMs = o.firstContactMs ?? 1500;
     this.failover = new Failover(this);
@@ -168,6 +170,7 @@ export class Link {
           key,
           signal: limit.signal,
           leader: (at: string) => this.nodes.leads(at),
+          mayBeMock: this.mayBeMock,
         };
         const answer = await unary(target, method, JSON.stringify(build()));
         this.met = true;

@@ -182,6 +182,7 @@ export class Session {
       const opening = this.current();
       const book = await this.until(opening, signal, attempts);
       if (!book) continue;
+      if (!book.session) this.forget(opening); // only a mock accepts a request without one
       const ticket = await book.begin(signal);
       try {
         const repeat = () => ({

@@ -42,6 +42,8 @@ export interface Target {
   signal: AbortSignal;
   /** leader is told the address of the leader when the node passed the call on. */
   leader?: (url: string) => void;
+  /** mayBeMock: `fetch` is the application's. A mock need not know of sessions. */
+  mayBeMock?: boolean;
 }
 
 export function headers(key: string | undefined, type: string): Record<string, string> {
@@ -121,7 +123,7 @@ export async function unary(t: Target, method: string, body: string): Promise<Js
     throw noAnswer(t.url, error);
   }
   const answer = res.ok ? parseObject(text) : undefined,
-    field = required[method];
+    field = t.mayBeMock && method === "JobService/OpenSession" ? undefined : required[method];
   if (answer && (!field || field in answer)) return answer;
   throw refusal(t.url, res, text);
 }

@@ -151,6 +151,16 @@ test("a record has the decoded result, and its JSON shows it", async (t) => {
   assert.deepEqual([withoutStore.state, withoutStore.value], ["succeeded", undefined]);
 });
 
+test("a mock fetch need not return a session, and the client recovers from a response without one", async (t) => {
+  let mocked = true;
+  const client = connect(t, {
+    fetch: (url, init) => (mocked ? Promise.resolve(Response.json({ id: "7" })) : fetch(url, init)),
+  });
+  assert.equal((await client.enqueue("mail")).id, "7");
+  mocked = false;
+  assert.equal((await (await client.enqueue("mail")).get()).kind, "mail");
+});
+
 test("the fakes warn of progress beyond 0 to 1", async (t) => {
   const warn = t.mock.method(console, "warn", () => {});
   const direct = new FakeRun();

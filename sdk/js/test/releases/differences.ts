@@ -50,12 +50,6 @@ const fc34218: Difference[] = [
   },
   {
     file: "unit.test.ts",
-    why: "corrected: any JSON with status 200 counted as a session, without which a retry is not deduplicated",
-    was: "Response.json({ queues: [] })",
-    now: 'Response.json({ queues: [], session: "1" })',
-  },
-  {
-    file: "unit.test.ts",
     why: "the test builds an internal type, which has a new field",
     was: '    state: "held",\n',
     now: '    state: "held",\n    timed: false,\n',
