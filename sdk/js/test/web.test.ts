@@ -167,7 +167,6 @@ test("a module that is reloaded in one process leaves one worker, with the newes
      await (await client.enqueue(report, { pages: 1 })).wait();
      await import("./app/reports/route2.mjs");
      await import("./app/reports/route3.mjs");
-     process.once("SIGTERM", (await import("./jobs1.mjs")).stopWorker);
      console.log("listening");`,
   );
   await start("node", "dev.mjs").listening();
