@@ -38,7 +38,7 @@ func TestSettings(t *testing.T) {
 			env := world.environment(t, s.env)
 			check := func(program string, err error) {
 				want := s.refused
-				if program == s.except {
+				if strings.Contains(s.except, program) {
 					want = ""
 				}
 				switch {

@@ -159,11 +159,11 @@ export class Client implements AsyncDisposable {
   constructor(options: ClientOptions = {}) {
     checkNames(options?.fake ? { ...options, fake: undefined } : options, optionNames);
     this.options = options = defined(options);
+    this.log = logTo(options.logger);
     const linkOptions = { ...options, ignoreEnvironment: options.fake !== undefined };
     this.link = new Link(linkOptions, (message) => this.log("warn", `fairlane: ${message}`));
     this.payloads = new Payloads(options.codec, options.store);
     this.middleware = checkMiddleware(options.middleware);
-    this.log = logTo(options.logger);
     this.warn = warnOnceTo((...line) => this.log(...line));
     const { key, nodes } = this.link;
     const open = nodes.urls.find(

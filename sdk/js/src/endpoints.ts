@@ -16,6 +16,7 @@ export function endpoints(
   given: string[] | string | undefined,
   scheme: "http" | "https" = "http",
   env: Variables = variable,
+  warn?: (message: string) => void,
 ): { urls: string[]; key?: string } {
   const texts = [given ?? (env("FAIRLANE_ENDPOINTS") || env("FAIRLANE_ENDPOINT"))].flat();
   const out = new Set<string>(),
@@ -23,7 +24,7 @@ export function endpoints(
   for (const one of texts.flatMap((text) => text.replace(inBrackets, "$1").split(/[\s,;]+/))) {
     const key = keyInAddress.exec(one)?.[1];
     if (key) keys.add(key);
-    if (one) out.add(endpoint(one.replace(keyInAddress, ""), scheme));
+    if (one) out.add(endpoint(one.replace(keyInAddress, ""), scheme, warn));
   }
   if (keys.size > 1) throw invalid("endpoints", "a list with different API keys", "remove all but one");
   if (out.size === 0) {
@@ -34,7 +35,11 @@ export function endpoints(
 }
 
 /** endpoint returns the URL of host:port, a host or a URL, and unix:PATH for a socket. */
-export function endpoint(text: string, scheme: "http" | "https" = "http"): string {
+export function endpoint(
+  text: string,
+  scheme: "http" | "https" = "http",
+  warn?: (message: string) => void,
+): string {
   const bad = (want: string) => invalid("endpoint", JSON.stringify(hidden(text)), want);
   const address = text.trim().replace(/^["'<]+|["'>]+$/g, "");
   if (/^(unix:|\.{0,2}\/)/.test(address)) {
@@ -61,8 +66,12 @@ export function endpoint(text: string, scheme: "http" | "https" = "http"): strin
   } catch {
     // Explained below.
   }
-  // URL would read 10.0.11 as 10.0.0.11.
-  if (/^\d*\.[\d.]*$/.test(host) && url?.hostname !== host) throw bad(`${host} is not an IP address`);
+  if (/^\d*\.[\d.]*$/.test(host) && url?.hostname !== host) {
+    if (!url) throw bad(`${host} is not an IP address`);
+    warn?.(
+      `the endpoint's host ${host} is read as ${url.hostname}; write the four numbers of the IP address`,
+    );
+  }
   if (!url || /[*"'<>{}|\\^()=&$!]/.test(host)) throw bad("expected host:port with a valid host name");
   return url.href.replace(/\/+$/, "");
 }

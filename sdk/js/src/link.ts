@@ -90,7 +90,7 @@ export class Link {
     const env = o.ignoreEnvironment ? () => "" : variable;
     const tls = o.tls ?? tlsOfEnvironment(env);
     this.certificates = tls && new Certificates(tls, warn);
-    const { urls, key } = endpoints(o.endpoints, tls ? "https" : "http", env);
+    const { urls, key } = endpoints(o.endpoints, tls ? "https" : "http", env, warn);
     this.nodes = new Nodes(urls);
     const own = o.fetch ? undefined : nodeFetch(this.certificates, this.disconnecting.signal, this.resolver);
     if (!own && urls.some(socketPath))

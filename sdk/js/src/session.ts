@@ -145,7 +145,7 @@ export class Session {
       harmless: true,
       signal,
     });
-    if (this.book?.session !== session) this.book = new Book(session);
+    if (!this.book || this.book.session !== session) this.book = new Book(session);
     return this.book;
   }
 
