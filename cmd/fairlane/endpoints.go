@@ -56,11 +56,17 @@ func (p *preference) set(address string) {
 // liveFirst returns the endpoints in the order in which to try them.
 func (a *app) liveFirst(ctx context.Context) []string {
 	a.prefer.first.Do(func() {
-		for end := time.Now().Add(min(a.firstContact, a.timeout)); ; {
+		// The command's own request needs the rest of the time, to fail with the cause.
+		began, limit := time.Now(), min(a.firstContact, a.timeout*9/10)
+		tell := sync.OnceFunc(func() { a.note("waiting up to %v for a node at %s", a.timeout, shownAddresses(a.endpoints, ", ")) })
+		for {
 			address, state := a.probe(ctx, a.endpoints, headStart)
 			a.prefer.set(address)
-			if state != endpointClosed || time.Now().After(end) || pause(ctx, pauseBeforeReconnect) != nil {
+			if state != endpointClosed || time.Since(began)+pauseBeforeReconnect > limit || pause(ctx, pauseBeforeReconnect) != nil {
 				return
+			}
+			if time.Since(began) > 2*firstContact {
+				tell()
 			}
 		}
 	})

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"io"
 	"net"
 	"net/http"
@@ -50,7 +51,7 @@ func TestLiveFirst(t *testing.T) {
 		{"frozen leaderless1 leaderless2", "leaderless1", headStart + probeLimit},
 		{"refusing frozen filtered", "filtered", headStart + probeLimit},
 		{"refusing starting", "starting", time.Second},
-		{"refusing1 refusing2", "refusing1", firstContact + pauseBeforeReconnect},
+		{"refusing1 refusing2", "refusing1", firstContact},
 		{"frozen", "frozen", probeLimit},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -62,6 +63,21 @@ func TestLiveFirst(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A command that waits as long as --timeout, as work does, must still name the cause.
+func TestLongFirstContact(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var errs strings.Builder
+		began := time.Now()
+		a := newApp(nil, io.Discard, &errs, nil)
+		a.endpoints, a.timeout, a.firstContact, a.httpClient = []string{"refusing"}, 10*time.Second, 10*time.Second, &http.Client{Transport: namedHosts{}}
+		_, err := a.connect(t.Context())
+		if exitCode(err) != exitUnreachable || !errors.Is(err, syscall.ECONNREFUSED) || time.Since(began) != 9*time.Second ||
+			errs.String() != "waiting up to 10s for a node at refusing\n" {
+			t.Errorf("after %v: %v; printed %q", time.Since(began), err, &errs)
+		}
+	})
 }
 
 // freezing returns the address of a node that is ready until its first call, and never responds after it.
