@@ -132,7 +132,11 @@ func TestSimulateABackup(t *testing.T) {
 		"worker.b = 'manul>*:1'": `did you mean "manual"?`, "queue.other.paused = true": `valid names include ["default" "manual"]`,
 		"lanes.gpu1 = '*:1'": "no recorded worker", "memory.gpu = '1GiB'": `did you mean "gpu1"?`, "user.anna.weight = 1": `did you mean "ana"?`,
 	} {
-		if _, errs := expect(t, exitOK, "simulate", backup, "--run", "1s", "--changes", pipe(t, changes+"\n"+typo)); !strings.Contains(errs, want) {
+		status := exitOK
+		if strings.Contains(typo, "paused") { // as on a cluster, only a queue that exists can be paused
+			status = exitUsage
+		}
+		if _, errs := expect(t, status, "simulate", backup, "--run", "1s", "--changes", pipe(t, changes+"\n"+typo)); !strings.Contains(errs, want) {
 			t.Errorf("%s: %s", typo, errs)
 		}
 	}

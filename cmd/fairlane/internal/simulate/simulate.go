@@ -3,6 +3,7 @@ package simulate
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"encoding/hex"
 	"io"
 	"slices"
@@ -42,10 +43,13 @@ func Run(ctx context.Context, path string, o Options) (*Report, error) {
 	}
 	report.Warnings = o.Changes.unknownNames(h, seen.workers)
 	e, err := newEngine(h, o)
-	if err != nil {
-		return nil, err
+	if err == nil {
+		err = e.simulate(ctx)
 	}
-	if err := e.simulate(ctx); err != nil {
+	if err != nil && len(report.Warnings) > 0 { // a typo may be the cause, as when an unknown queue is paused
+		err = fmt.Errorf("%w. Note that %s", err, report.Warnings[0])
+	}
+	if err != nil {
 		return nil, err
 	}
 	side := e.obs.side(e.waiting(), e.refused)
