@@ -25,7 +25,7 @@ func binary() (string, error) {
 	}
 	built, err := buildOnce()
 	if err != nil {
-		return "", fmt.Errorf("cannot build the fairlane binary; add it to PATH, or set FAIRLANE_BINARY to its path: %w", err)
+		return "", fmt.Errorf("cannot build the server; add its binary to PATH, or set FAIRLANE_BINARY to its path: %w", err)
 	}
 	return built, nil
 }

@@ -30,7 +30,7 @@ type Node struct {
 // are removed when the test ends. Each call starts its own node, so parallel tests can use it. If
 // the node cannot start, the test fails.
 //
-// Start runs the binary in the environment variable FAIRLANE_BINARY, or else fairlane from PATH. If
+// Start runs the binary in the environment variable FAIRLANE_BINARY, or else "fairlane" from PATH. If
 // there is neither, it builds the version that your module requires, and keeps it in the user's
 // cache directory. The first build downloads the server's dependencies and can take minutes.
 func Start(t testing.TB) *Node {
@@ -65,7 +65,7 @@ func serve(t testing.TB, program string) (string, error) {
 		err = server.Start()
 	}
 	if err != nil {
-		return "", fmt.Errorf("%w; set FAIRLANE_BINARY to the path of the fairlane binary", err)
+		return "", fmt.Errorf("%w; set FAIRLANE_BINARY to the path of the server's binary", err)
 	}
 	stop := func() error {
 		_ = server.Process.Kill() // it may have exited

@@ -15,6 +15,7 @@ import (
 var passing = map[string]string{
 	"cmd/fairlane/internal/load/spool.go":  "the file is unlinked immediately, and ends with the command",
 	"client/store_directory.go":            "it syncs its own files, because the SDK imports no server package and also runs on Windows",
+	"client/fairlanetest/binary.go":        "a cached build, which can be built again",
 	"cluster/raftstore/disk.go":            "the reserve is made again",
 	"cmd/fairlane/debug.go":                "a report, which can be made again",
 	"cmd/fairlane/internal/server/dev.go":  "data of a cluster for trying out",

@@ -131,8 +131,9 @@ func (c *sdkClient) complains(ctx context.Context, address string) error {
 			return err
 		})
 		if c.name != "go" && (c.name != "python" || name != "output") {
-			if refusal, ok := errors.AsType[*problem](call()); !ok || !strings.Contains(refusal.Message, address) {
-				return fmt.Errorf("%s failed with %v, want an error that names %s", name, refusal, address)
+			err := call()
+			if refusal, ok := errors.AsType[*problem](err); !ok || !strings.Contains(refusal.Message, address) {
+				return errors.Join(fmt.Errorf("%s: want an error that names %s", name, address), err)
 			}
 			continue
 		}

@@ -64,19 +64,19 @@ func (q *quoter) next() error {
 		}
 	}
 	line := bytes.TrimRight(q.text, "\r\n")
-	if q.mode == plainValues {
+	switch {
+	case q.mode == plainValues:
 		q.quoted = appendQuoted(q.quoted[:0], []byte(trim(string(line))))
-	} else if bytes.IndexByte(line, '"') < 0 {
+	case bytes.IndexByte(line, '"') < 0:
 		q.rest = q.text
 		return err
-	} else if q.mode != plainCells && quotedLine.Match(line) {
-		if q.mode == seemsPlain {
-			return lineError{errorAt(q.line, "a cell is in quotes, but on line %d a quote is plain text: quote that cell too, and double its quotes%s", q.first, plainHint)}
-		}
+	case q.mode == plainCells || !quotedLine.Match(line):
+		q.quoteCells(line)
+	case q.mode == seemsPlain:
+		return lineError{errorAt(q.line, "a cell is in quotes, but on line %d a quote is plain text: quote that cell too, and double its quotes%s", q.first, plainHint)}
+	default:
 		q.mode, q.rest = quoted, q.text
 		return err
-	} else {
-		q.quoteCells(line)
 	}
 	q.quoted = append(q.quoted, '\n')
 	q.rest = q.quoted
