@@ -22,30 +22,33 @@ var (
 	serial = regexp.MustCompile(`\d.`)
 )
 
-// resembles reports whether a column's name is of the same kind as one of its values, so that the
-// input probably has no header. A list, which has one column, needs less evidence: it often lacks one.
-func resembles(name, value string, list bool) bool {
-	if name == "" || value == "" || name == value {
-		return false
-	}
+// resembles reports whether a column's name is so much like one of its values that the input has no header.
+func resembles(name, value string) bool {
 	if digits.ReplaceAllString(name, "0") == digits.ReplaceAllString(value, "0") || // web1, web2
-		pathStart.MatchString(name) && pathStart.MatchString(value) ||
-		strings.HasPrefix(value, name+"/") && exists(name) || // the output of find
-		list && exists(name) && exists(value) {
+		pathStart.MatchString(name) && pathStart.MatchString(value) || sharesPrefix(name, value, `/\`) ||
+		strings.HasPrefix(value, name+"/") && exists(name) { // the output of find
 		return true
 	}
-	if nameWord.MatchString(name) && !strings.ContainsAny(name, `/\`) {
+	end := ending.FindString(name)
+	isHash := len(name) >= 16 && len(name) == len(value) && len(digits.FindAllString(name, 3)) == 3
+	return isHash || end != "" && strings.EqualFold(end, ending.FindString(value)) && !nameWord.MatchString(name)
+}
+
+// resemblesInList is resembles for an input of one column, which often has no header and so needs less evidence.
+func resemblesInList(name, value string) bool {
+	if exists(name) && exists(value) {
+		return true
+	}
+	if nameWord.MatchString(name) {
 		return false
 	}
 	end := ending.FindString(name)
-	if end != "" && strings.EqualFold(end, ending.FindString(value)) || sharesPrefix(name, value, `/\`) ||
-		len(name) >= 16 && len(name) == len(value) && len(digits.FindAllString(name, 3)) == 3 { // a hash or UUID
-		return true
-	}
 	isFile := end != "" && len(end) <= len(".jpeg") && ending.MatchString(value) && !strings.ContainsAny(value, "@ ")
+	isHost := sharesPrefix(name, value, "-") && digits.MatchString(name) == digits.MatchString(value)
+	isToken := sharesPrefix(name, value, "_:") && len(name) >= 16 && len(name) == len(value) && name != strings.ToLower(name)
 	isID := serial.MatchString(name) && digits.MatchString(value) && punctuation(name) == punctuation(value) &&
 		(len(name) == len(value) || strings.ContainsFunc(value, unicode.IsLetter) && max(len(name), len(value)) <= 2*min(len(name), len(value)))
-	return list && (isFile || isID || sharesPrefix(name, value, "-_:"))
+	return isFile || isHost || isToken || isID
 }
 
 func exists(path string) bool {
@@ -71,11 +74,22 @@ func punctuation(text string) string {
 // checkHeader compares a guessed header with one of the first rows.
 func (t *table) checkHeader(cells []string) error {
 	for i, name := range t.names {
-		if value := trim(cells[i]); resembles(name, value, len(t.names) == 1) {
+		value := trim(cells[i])
+		if name == "" || value == "" || name == value {
+			continue
+		}
+		likely := len(t.names) == 1 && resemblesInList(name, value)
+		if resembles(name, value) || likely && !t.options.isTable() {
 			return errorAt(t.headerLine, "%.60q looks like a value, as %.60q below it is, not like a column name: %s", name, value, headerRemedy(len(t.names)))
 		}
+		t.mayBeList = t.mayBeList || likely
 	}
 	return nil
+}
+
+// isTable reports whether the file's name or a flag says that the input has a header.
+func (o Options) isTable() bool {
+	return o.Format != "" || o.describesTable() || len(o.Fields) > 0 || len(o.Types) > 0 || o.extension() == ".csv" || o.extension() == ".tsv"
 }
 
 func headerRemedy(columns int) string {
@@ -87,9 +101,7 @@ func headerRemedy(columns int) string {
 
 // warnOfList warns where nothing tells a header from the first entry of a list, as with "ana", "ben".
 func (t *table) warnOfList() {
-	o := t.options
-	declared := o.Format != "" || o.describesTable() || len(o.Fields) > 0 || len(o.Types) > 0 || o.extension() == ".csv" || o.extension() == ".tsv"
-	if len(t.names) == 1 && !declared && !nameWord.MatchString(t.names[0]) {
+	if o := t.options; t.mayBeList || len(t.names) == 1 && !o.isTable() && !nameWord.MatchString(t.names[0]) {
 		o.warn("line %d: %.60q is taken as the column name, and is not a job. If the input has no header, pass --format lines; --header-line %d turns off this warning",
 			t.headerLine, t.names[0], t.headerLine)
 	}

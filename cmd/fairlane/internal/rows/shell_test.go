@@ -51,10 +51,13 @@ func TestOneColumnWithAHeader(t *testing.T) {
 		"prompt fox", "user_id user_123", "order-id order-7", "file.name cat.png", "image.path ./in/cat.png", "host.name example.org", "url https://example.org/a",
 		"sha256 9f86d081", "crc32 1a2b3c4d", "Sepal.Length 5.1", "user.email ana@example.org", "address1 12a", "col1 val1", "s3_key in/a_1.png", "名前 猫",
 		"price/unit 3", "City/State Austin/TX", "sales_2024 100", "iso3166 DE", "ipv4 10.0.0.1", "isbn13 9780306406157", "q1 3", "meta.source example.org",
+		"test_case test_login", "order-no order-17", "sample_label sample_1",
 	} {
 		name, value, _ := strings.Cut(table, " ")
-		if got := load(name+"\n"+value+"\n", Options{Name: "in.csv"}); got != fmt.Sprintf("{%q:%q}", name, value) {
-			t.Errorf("%s: %s", table, got)
+		want := fmt.Sprintf("{%q:%q}", name, value)
+		file, piped := load(name+"\n"+value+"\n", Options{Name: "in.csv"}), load(name+"\n"+value+"\n", Options{Name: "-"})
+		if file != want || !strings.HasPrefix(piped, want) {
+			t.Errorf("%s: %s, and from a pipe %s", table, file, piped)
 		}
 	}
 }
@@ -75,6 +78,7 @@ func TestTablesOfOtherTools(t *testing.T) {
 		want string // the whole output, or a part of an error or a warning that ends in "..."
 	}{
 		{"ana\nben\n", Options{}, `warning: line 1: "ana" is taken as the column name...`},
+		{"img.fn\ncat.png\n", Options{Name: "in.csv"}, `{"img.fn":"cat.png"}` + "\nwarning: line 1..."},
 		{"ana\nben\n", Options{HeaderLine: 1}, `{"ana":"ben"}`},
 		{"web1\nweb2\n", Options{HeaderLine: 1}, `{"web1":"web2"}`},
 		{"a.jpg,cat\nb.jpg,dog\n", Options{}, `error: line 1: "a.jpg" looks like a value...`},

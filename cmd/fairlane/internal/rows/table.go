@@ -30,6 +30,7 @@ type table struct {
 	mayLackIndexName bool // the header may start with the second column
 	lacksIndexName   bool // it does
 	hasIndex         bool // row numbers were left out
+	mayBeList        bool // the header is somewhat like its values
 }
 
 // rowLimiter fails when too much was read since its counts were reset.

@@ -3,8 +3,8 @@ package simulate
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"encoding/hex"
+	"fmt"
 	"io"
 	"slices"
 
