@@ -56,7 +56,9 @@ func TestClientWarnsWithoutACluster(t *testing.T) {
 		out := defaultLog(t)
 		w.faults(func(seen) fault { return fault{dial: true} })
 		time.AfterFunc(40*time.Second, func() { w.faults(func(seen) fault { return fault{} }) })
-		go func() { _, _ = w.client.Wait(t.Context(), 1) }()
+		ctx, cancel := context.WithTimeout(t.Context(), 39*time.Second) // its warnings are not added to the request's
+		defer cancel()
+		go func() { _, _ = w.client.Wait(ctx, 1) }()
 		w.enqueue("a")
 		text := out.String()
 		if strings.Count(text, "WARN cannot reach the cluster") != 2 || !strings.Contains(text, "n3:1") || strings.Count(text, "WARN connected to") != 1 {
