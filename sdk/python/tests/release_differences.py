@@ -130,6 +130,12 @@ _246FB86 = [
         'self.assertEqual(program.wait(PATIENCE), 0)\n        self.assertIn("HANDLERS_LEFT"',
         "run() returns although handlers are left, as in fc34218, with a warning",
     ),
+    Difference(
+        "test_fake.py",
+        'good, bad = fl.enqueue_many(jobs)\n        self.assertEqual((good.deduplicated, bad.reason), (False, "INVALID_ARGUMENT"))',
+        "self.assertRaises(FairlaneError, fl.enqueue_many, jobs)",
+        "corrected: like a node, the fake rejects the whole request if one job has an invalid queue name",
+    ),
 ]
 
 DIFFERENCES = {"fc34218": _FC34218, "246fb86": _246FB86}
