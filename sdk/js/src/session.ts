@@ -226,7 +226,7 @@ export class Session {
 const openingMs = 10_000;
 const abandoned = new Error("timed out opening a session");
 
-/** isForeign: after the key in the file was replaced by another one, the session is somebody else's. */
+/** isForeign: after the key in the file was replaced by another one, the session belongs to the old key. */
 function isForeign(error: unknown): boolean {
   return (error as FairlaneError | undefined)?.metadata?.["what"] === "session";
 }

@@ -221,7 +221,7 @@ export class FakeCluster {
       let poll: NodeJS.Timeout | undefined;
       const ended = new Promise((resolve, reject) => {
         void entry.ended.then(resolve);
-        // This also keeps the process alive for the timer of maxRunMs, which must not do so by itself.
+        // This also keeps the process alive for the timer of maxRunMs, whose own handle is unreferenced.
         if (!this.timed) return;
         poll = setInterval(() => {
           const overdue = [...withPrerequisites([entry])].find(isOverdue);
