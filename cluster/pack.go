@@ -137,7 +137,7 @@ func (l *leadership) admit(ctx context.Context, p *pending) error {
 		p.command = fsm.WithoutTraces(p.command)
 	}
 	needs := fsm.Needs(p.command)
-	if put := p.command.GetPutSchedule(); put != nil && l.rules.Load() < fsm.Rules { // the machine never reads a spec, but every leader does
+	if put := p.command.GetPutSchedule(); put != nil && l.rules.Load() < fsm.FlowRules { // the machine never reads a spec, but every leader does
 		needs = max(needs, calendar.FormatVersion(put.GetSchedule().GetSpec()))
 	}
 	switch noSpace := l.checkSpace(p); {

@@ -26,7 +26,7 @@ const (
 var releases = map[string]uint32{firstRelease: 5, format7Release: 7, "246fb86": 8}
 
 // risenRules are those of this version.
-const risenRules = 8
+const risenRules = 9
 
 // TestRollingUpgrade: a cluster of the former version is upgraded node by node under load, with a rollback of one node in between, and then lets in nobody without an
 // API key. Nothing is lost, a schedule goes on, all nodes have one digest at every stage, and the rules rise when the last node is upgraded, not before.
@@ -139,7 +139,7 @@ func TestRestoreDuringUpgrade(t *testing.T) {
 	var result restoreResult
 	told(ctx, t, &result, "snapshot", "restore", file, "--yes", "-e", upgraded.API) // fails if the digests differ
 	status := makeLeader(ctx, t, cluster, cluster.Nodes[0])
-	if id := enqueueOnce(ctx, t, cluster, "next"); id <= lost || status.GetClusterRules() >= risenRules {
+	if id := enqueueOnce(ctx, t, cluster, "next"); id <= lost || status.GetClusterRules() > releases[format7Release] {
 		t.Errorf("job %d follows job %d, under rules %d", id, lost, status.GetClusterRules())
 	}
 	cluster.CheckDigests(t)

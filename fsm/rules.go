@@ -9,7 +9,7 @@ import (
 
 // Rules is the highest number of the meaning of a batch that this version knows. What an entry of
 // the log means never changes; see "Rules" in the comment of this package.
-const Rules = 8
+const Rules = 9
 
 // The format versions, each named after one of its features. The package comment lists the rest.
 const (
@@ -18,6 +18,7 @@ const (
 	formatKinds     = 6
 	formatKeys      = 7
 	formatFlow      = 8
+	formatBounds    = 9
 )
 
 // KnownRules are the highest that this version applies, up to most; 0: there are none.
@@ -25,6 +26,8 @@ func KnownRules(most uint32) uint32 {
 	switch {
 	case most >= Rules:
 		return Rules
+	case most >= formatFlow:
+		return formatFlow
 	case most >= 7:
 		return 7
 	case most >= 6:

@@ -13,7 +13,7 @@ import (
 )
 
 // storedRules are those that a batch of the log can have.
-var storedRules = []uint32{2, 5, 6, 7, fsm.Rules}
+var storedRules = []uint32{2, 5, 6, 7, 8, fsm.Rules}
 
 var rewrite = flag.Bool("rewrite", false, "write what the machine answers into the golden scripts; then read the difference")
 
