@@ -40,6 +40,7 @@ type Board struct {
 
 	ranks   []rank            // of groups, by number, as far as they need any
 	limits  map[string]*limit // shared with the views
+	holds   map[holder][]Hold // likewise
 	keys    map[Gate]*key
 	firsts  map[JobID]uint32 // the backlogs of keyed jobs that stand
 	fronts  *btree.BTreeG[front]
@@ -81,6 +82,7 @@ func NewBoard(turns Turns, defaultMode Mode) *Board {
 		tops:         btree.NewBTreeGOptions(topLess, btree.Options{NoLocks: true}),
 
 		limits: make(map[string]*limit),
+		holds:  make(map[holder][]Hold),
 		keys:   make(map[Gate]*key),
 		firsts: make(map[JobID]uint32),
 		fronts: btree.NewBTreeGOptions(frontLess, btree.Options{NoLocks: true}),
@@ -443,7 +445,7 @@ func (b *Board) refreshUser(user uint32) {
 func (b *Board) refresh(number uint32) {
 	g := b.roll.groups.edit(number)
 	p, u := b.part(g), b.roll.users.get(g.user)
-	closed, closedIn, limited := u.closed, p.queue.isClosedFor(u.name), p.line.limits[PerUser].isClosedFor(u.name)
+	closed, closedIn, limited := u.closed, p.queue.isClosedFor(u.name), p.isLimitedFor(u.name)
 	moves := g.isClosed() != (closed || closedIn || limited)
 	if moves {
 		p.leave(number)

@@ -19,6 +19,7 @@
 //	coordinator.go      jobs that run one at a time
 //	shape.go            what a job uses: memory, counted resources, limits, affinity
 //	limit.go, keys.go   limits that close shapes, users and keys
+//	hold.go             limits of a user that are kept for some of their jobs
 //	accounts.go         the order of users by what they have used
 //	filter.go           offers that skip some jobs, at a bounded cost
 //	lift.go             who could use a limit that is about to open

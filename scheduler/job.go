@@ -2,6 +2,7 @@ package scheduler
 
 import (
 	"math/bits"
+	"slices"
 )
 
 // JobID is a job's number, drawn from the machine's own counter; never reused.
@@ -108,6 +109,19 @@ type Offer struct {
 func (o Offer) TakesJob(j Job) bool {
 	uses := j.Uses()
 	return o.Scope.Has(j.Queue, j.User, j.Kind) && o.Fits(&uses) && o.serves(j.User) && o.names(j.Queue)
+}
+
+// Finds is TakesJob that also applies the exclusions and the filter.
+func (o *Offer) Finds(j *Job) bool {
+	if !o.TakesJob(*j) || slices.Contains(o.Excluded, j.ID) {
+		return false
+	}
+	if o.Filter == nil {
+		return true
+	}
+	uses := j.Uses()
+	skips := o.Filter.Skips(j.Queue, j.User, &uses)
+	return skips == nil || !skips(j.ID)
 }
 
 // Takes is TakesJob for a job without a Shape in the scope of the worker. Waiters decides by it.

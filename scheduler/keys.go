@@ -107,11 +107,11 @@ func (b *Board) backlogOf(id JobID) (number uint32, isKeyed bool) {
 	return number, isKeyed
 }
 
-// show puts the first job of a backlog into the lines, or notes its priority if the key is closed.
+// show puts the first job of a backlog into the lines, or notes its priority if the key is closed or held.
 func (b *Board) show(number uint32, closed bool) {
 	k := b.roll.keyed.edit(number)
 	job := k.firstJob()
-	if closed {
+	if closed || b.isHeld(holder{job.User, job.Key}, job.Queue, job.Shape.Flow) {
 		b.roll.jobs.edit(job.ID).group = heldByKey + number
 		for _, f := range k.fronts() {
 			b.fronts.Set(f)
@@ -149,12 +149,16 @@ func (b *Board) setKey(gate Gate, closed bool) {
 	of := b.keyOf(gate)
 	if of.closed != closed {
 		of.closed = closed
-		for _, number := range of.backlogs {
-			b.hide(number)
-			b.show(number, closed)
-		}
+		b.refreshKey(of)
 	}
 	b.forgetKey(gate, of)
+}
+
+func (b *Board) refreshKey(of *key) {
+	for _, number := range of.backlogs {
+		b.hide(number)
+		b.show(number, of.closed)
+	}
 }
 
 func (b *Board) keyOf(gate Gate) *key {

@@ -72,11 +72,19 @@ func (b *Board) SetGate(g Gate, closed bool) {
 		} else {
 			delete(users, g.User)
 		}
-		b.refreshNamed(g.User)
-		for _, v := range b.views {
-			v.board.refreshNamed(g.User)
-		}
+		b.refreshEverywhere(g.User)
 	}
+}
+
+func (b *Board) refreshEverywhere(user string) {
+	b.refreshNamed(user)
+	for _, v := range b.views {
+		v.board.refreshNamed(user)
+	}
+}
+
+func (p *part) isLimitedFor(user string) bool {
+	return p.line.limits[PerUser].isClosedFor(user) || p.board.isHeld(holder{user: user}, p.queue.name, p.uses.Flow)
 }
 
 // IsClosed reports what SetGate was last told of a gate.

@@ -20,7 +20,7 @@ type group struct {
 	next, previous uint32 // group of the same user, or none
 
 	closed, closedIn bool // the user is closed everywhere, in this queue
-	limited          bool // the part's limit per user is closed for the user
+	limited          bool // the part's limit per user is closed for the user, or a hold stops the group
 }
 
 func (g *group) isClosed() bool { return g.closed || g.closedIn || g.limited }
@@ -285,7 +285,7 @@ func (b *Board) groupOf(p *part, name string) uint32 {
 	number := b.roll.groups.add(group{
 		part: p.number, user: userAt, next: u.groups, previous: none,
 		own: b.turns.Turn(p.queue.name, name), star: b.turns.Turn(Any, name),
-		closed: u.closed, closedIn: p.queue.isClosedFor(name), limited: p.line.limits[PerUser].isClosedFor(name),
+		closed: u.closed, closedIn: p.queue.isClosedFor(name), limited: p.isLimitedFor(name),
 	})
 	if int(number) == len(b.spots) {
 		b.spots = append(b.spots, spots{})

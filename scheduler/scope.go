@@ -168,7 +168,7 @@ func (b *Board) AddWorker(scope *Scope, kindOf func(JobID) string) {
 		return
 	}
 	v := &view{scope: scope, board: NewBoard(turnsOfBoard{b}, b.roll.mode), workers: 1}
-	v.board.limits = b.limits
+	v.board.limits, v.board.holds = b.limits, b.holds
 	for name, q := range b.queues { // in any order: a board does not depend on it
 		if q.hasMode {
 			v.board.SetMode(name, q.mode)
