@@ -66,6 +66,7 @@ func (m *Machine) apply(index uint64, b *logv1.Batch) Outcome {
 	m.pumpSchedules()
 	m.reviewHolds()
 	m.reviewSuspects(leaseBefore)
+	m.reviewExcluded(leaseBefore)
 	m.gatherReady()
 	m.gatherOpened()
 	m.jobs.Sweep()

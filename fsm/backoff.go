@@ -16,6 +16,9 @@ import (
 // fails several jobs in a row is backed off from the jobs that a witness could run: another worker
 // whose latest jobs there succeeded. After a pause it gets one job as a probe, and a success clears
 // the track. Without a witness the jobs may be at fault, and they are retried as usual.
+//
+// A probe should not use up a job, so it is one with an attempt to spare. From format version 9, any
+// job will do if none has come for another pause, and a back-off that no probe renews expires.
 
 // DefaultWorkerBackoffMs is worker_backoff while neither the queue nor the cluster sets it.
 const DefaultWorkerBackoffMs = 10_000
@@ -28,7 +31,8 @@ const (
 	// witnessFailures in a row end a witness. One is not enough, since healthy workers fail jobs too.
 	witnessFailures = 2
 	maxPauseFactor  = 32
-	maxWitnesses    = 64 // that are looked at
+	expiryFactor    = 2 * maxPauseFactor // of worker_backoff, after a probe is due
+	maxWitnesses    = 64                 // that are looked at
 	maxOwnTracks    = 64
 	maxTracks       = 1 << 18
 	// reviewMillis is how often the lanes of backed-off workers are looked at. Probes are due at
@@ -216,7 +220,7 @@ func (f *facts) witnessesOf(t *track) (list []witness) {
 		if compareTracks(t, other) != 0 || !isWitness(other) {
 			return false
 		}
-		if s, _ := f.sessions.Get(other.Session); s.id != t.Session && !s.draining {
+		if s, _ := f.sessions.Get(other.Session); s.id != t.Session && !s.draining && !f.isUnresponsive(s.id) {
 			list = append(list, witness{s, other.Failures})
 		}
 		return len(list) < maxWitnesses
@@ -230,16 +234,18 @@ type backoff struct {
 	user      string // whose jobs, unless all
 	all       bool
 	probing   bool // the worker may take one job that has an attempt to spare
+	anyProbe  bool // or one that has none
 	witnesses []witness
 }
 
 // backoffsOf returns the back-offs of a worker with these tracks and live claims. It reads only facts.
 func (m *Machine) backoffsOf(tracks []*track, fences []uint64) (list []backoff) {
 	for _, t := range tracks {
-		if t.PauseMs == 0 || m.workerBackoff(t.Queue) == 0 {
+		first := m.workerBackoff(t.Queue)
+		if t.PauseMs == 0 || first == 0 || m.isProbeLate(t, expiryFactor*first) {
 			continue
 		}
-		b := backoff{track: t, witnesses: m.witnessesOf(t)}
+		b := backoff{track: t, witnesses: m.witnessesOf(t), anyProbe: m.isProbeLate(t, t.PauseMs)}
 		if len(b.witnesses) == 0 {
 			continue
 		}
@@ -252,6 +258,11 @@ func (m *Machine) backoffsOf(tracks []*track, fences []uint64) (list []backoff) 
 		list = append(list, b)
 	}
 	return list
+}
+
+// isProbeLate reports whether the probe of a track had been due for this long at the last review.
+func (f *facts) isProbeLate(t *track, ms int64) bool {
+	return f.rules >= formatBounds && f.lease-f.lease%reviewMillis-t.ProbeMs >= ms
 }
 
 // covers reports whether the back-off applies to such jobs of its kind.
@@ -270,7 +281,7 @@ func (m *Machine) hasSpareAttempt(j *logv1.Job) bool {
 func (m *Machine) backoffFrom(list []backoff, j *logv1.Job) *backoff {
 	for i := range list {
 		b, uses := &list[i], usesOf(j)
-		if b.Kind == j.Kind && b.covers(j.Queue, j.User, &uses) && (!b.probing || !m.hasSpareAttempt(j)) {
+		if b.Kind == j.Kind && b.covers(j.Queue, j.User, &uses) && (!b.probing || !b.anyProbe && !m.hasSpareAttempt(j)) {
 			return b
 		}
 	}
@@ -303,7 +314,7 @@ func (m *Machine) filterOf(list []backoff) *scheduler.Filter {
 				return at >= 0
 			}
 			rec, _ := m.jobs.FindActive(uint64(id))
-			return !m.hasSpareAttempt(rec.Job)
+			return !covering[at].anyProbe && !m.hasSpareAttempt(rec.Job)
 		}
 	}
 	return &scheduler.Filter{Queues: slices.Compact(queues), Skips: skips}

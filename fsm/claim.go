@@ -57,7 +57,7 @@ func (m *Machine) claim(id uint64, lane uint32, out *logv1.ClaimResult) *logv1.R
 		case m.isOverdue(pick.Job.ID):
 			m.expire(uint64(pick.Job.ID))
 			expired++
-		case m.closesStale(&pick.Job):
+		case m.closesStale(&pick.Job), m.shutGates > 0 && m.holdsLimitInstead(&pick):
 			expired++
 		case !mayPass || !m.holdsInstead(s, live, lane, &pick.Job):
 			m.take(s, live, lane, &pick, out)
@@ -135,6 +135,12 @@ func (m *Machine) take(s *session, live *sessionLive, lane uint32, pick *choice,
 	if isLimited(j) {
 		m.chargeGates(c.charges, j)
 	}
+	if pick.bypass == logv1.Bypass_BYPASS_AFFINITY {
+		m.stampOvertaken(pick.bypassed)
+	}
+	if pick.overtook != 0 {
+		m.stampOvertaken(pick.overtook)
+	}
 	if w := m.warmthAfter(live.warmth, s, lane, pick); w != nil {
 		m.setWarmth(s.id, w)
 	}
@@ -195,6 +201,9 @@ func (m *Machine) drop(fence uint64, c claim, j *logv1.Job) {
 	m.vacate(j)
 	if c.charges != nil {
 		m.releaseCharges(c.charges, j)
+	}
+	if m.limitHoldDues.Len() > 0 {
+		m.reviewLimitHolds(j)
 	}
 }
 

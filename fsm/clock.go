@@ -36,6 +36,7 @@ func (m *Machine) setClock(c *logv1.SetClock, res *logv1.Result) {
 		m.clockSet = m.wall
 	}
 	m.shiftGates(before - m.wall)
+	m.dropLimitHolds()
 	m.record("set_clock", "now_ms", decimal(m.wall), "before_ms", decimal(before))
 	m.apiKeys.Scan(func(name string, k *logv1.ApiKey) bool { m.indexKey(name, k); return true }) // those that had expired are valid again
 	m.excluded.Scan(func(x lapse) bool {                                                         // exclusions that had run out hold again, so they end again
@@ -60,6 +61,7 @@ const mostTimers = 4096
 // runTimers runs what is due, by (end, fence), (end, session), (end, job); the rest comes in the next batch.
 func (m *Machine) runTimers() {
 	m.runGateTimers()
+	runDue(m, m.limitHoldDues, m.lease, func(h limitHold) int64 { return h.due }, m.reviewLimitHold)
 	runDue(m, m.leaseEnds, m.lease, func(s stamp) int64 { return s.at }, func(s stamp) {
 		why := byLease
 		if c, _ := m.claims.Get(s.id); c.runEnds > 0 && c.runEnds <= c.ends {
@@ -139,6 +141,9 @@ func (m *Machine) NextTimers() (wallMs, leaseMs int64, hasWall, hasLease bool) {
 	for _, tree := range []*btree.BTreeG[stamp]{m.leaseEnds, m.sessionEnds} {
 		first, ok := tree.Min()
 		note(&leaseMs, &hasLease, first.at, ok)
+	}
+	if h, ok := m.limitHoldDues.Min(); ok {
+		note(&leaseMs, &hasLease, h.due, true)
 	}
 	return wallMs, leaseMs, hasWall, hasLease
 }

@@ -29,9 +29,10 @@
 //	clock.go          the two clocks and all timers
 //	counts.go         live claims of queues and users, and what a limit holds back
 //	exclusion.go      which worker does not get a job again after it failed there
+//	servers.go        which responsive workers could run a job
 //	shapes, room      what a job uses, and what a worker has free
 //	holds.go          how a large job gets room among small ones
-//	flow_*.go         limits and their buckets, shares of run time, affinities
+//	flow_*.go         limits, their buckets and holds on them, shares of run time, affinities
 //	preview.go        the next jobs of a lane, by claims that are undone
 //	backoff.go        which jobs a failing worker does not get
 //	ledger, quota     who holds how much of the state, and who may add more
@@ -100,6 +101,9 @@
 //	   a key's queues and kinds restrict every command; limits, the mode share and affinities;
 //	   updates, deletes and retries with a new payload; the errors of retried attempts; unique
 //	   jobs, debouncing, dependencies and batches of jobs
+//	9  bounded waits: only responsive workers count for exclusions, back-offs and holds; every
+//	   back-off ends, and discards start none; overdue cold jobs; holds on limits; a concurrency
+//	   limit is shared by run time in every mode
 //
 // No other number stands in data that commit e439b8b or a later one wrote. Needs says which one a
 // command needs: the version in its row in commands.go, or a later one if it sets a newer field. A

@@ -129,10 +129,18 @@ func (m *Machine) excludes(rec *jobRec, worker string) bool {
 	return false
 }
 
-// othersServe: a live worker that neither drains nor is excluded handles this job's kind and has a lane for its queue and user. The number of all that serve it
-// is kept; those that are excluded are taken away.
+// othersServe reports whether a job's exclusions apply, because another worker could run it. Before
+// format version 9, that is any live worker with a lane for it that neither drains nor is excluded.
 func (m *Machine) othersServe(rec *jobRec) bool {
-	n := servedBy(m.cover, m.board.ScopesFor(rec.Job.Queue, rec.Job.User, rec.Job.Kind), rec.Job)
+	scopes := m.board.ScopesFor(rec.Job.Queue, rec.Job.User, rec.Job.Kind)
+	if m.rules >= formatBounds {
+		return anyCouldRun(m.servers, scopes, rec.Job, func(s *session) bool {
+			live := m.live[s.id]
+			return !m.excludes(rec, s.name) && m.isAwaited(s, &live.workerUse, rec) &&
+				(!live.suspect || m.backoffFrom(m.backoffsOf(live.tracks, live.fences), rec.Job) == nil)
+		})
+	}
+	n := servedBy(m.cover, scopes, rec.Job)
 	for _, x := range rec.Exclusions {
 		if x.GetUntilMs() <= m.wall {
 			continue
@@ -146,6 +154,44 @@ func (m *Machine) othersServe(rec *jobRec) bool {
 		}
 	}
 	return n > 0
+}
+
+// isAwaited reports whether a pending job with exclusions should wait for a worker that could run it.
+// A worker with room for the job gets graceMs to claim it. That is a better test than its heartbeats,
+// which are far apart, and which an idle worker need not send.
+func (m *Machine) isAwaited(s *session, use *workerUse, rec *jobRec) bool {
+	j, uses, hasRoom := rec.Job, usesOf(rec.Job), false
+	for i, l := range s.lanes {
+		hasRoom = hasRoom || lineFor(l.GetChain(), j.Queue) >= 0 && s.hasSlot(use, uint32(i)) && s.fits(use, uint32(i), &uses)
+	}
+	pendingSince := rec.Exclusions[0].GetUntilMs() - m.windowOf(j)
+	switch {
+	case hasRoom && m.wall-pendingSince < graceMs:
+		return true
+	case m.isUnresponsive(s.id):
+		return false
+	}
+	for _, id := range namedIn(j).gates(j.User) {
+		if g, _ := m.gates.Get(&gate{gateID: id}); g.closed || m.wall-g.changed < graceMs {
+			return true
+		}
+	}
+	return !hasRoom || m.silentMs(s.id) < graceMs
+}
+
+// reviewExcluded has the leader look at the lanes of excluded workers once a second: the workers that
+// their jobs wait for may have become unresponsive.
+func (m *Machine) reviewExcluded(leaseBefore int64) {
+	if m.exclEnds.Len() == 0 || leaseBefore/reviewMillis == m.lease/reviewMillis || !m.batch.handsOut || m.rules < formatBounds {
+		return
+	}
+	it := m.excluded.Iter()
+	defer it.Release()
+	for more := it.First(); more; more = it.Seek(lapse{worker: it.Item().worker + "\x00"}) {
+		if id, live := m.byName[it.Item().worker]; live {
+			m.reoffer(id)
+		}
+	}
 }
 
 // servedBy counts the workers that serve the job; scopes are those of workers that it is for.

@@ -124,7 +124,9 @@ func (m *Machine) outcome(f *logv1.Finish, old, rec *jobRec) {
 		m.end(old, rec, succeeded, false)
 		m.jobEvent(JobFinished, j)
 	case *logv1.Finish_Failure:
-		m.trackFailure(f.GetSession(), j)
+		if !o.Failure.GetDiscard() || m.rules < formatBounds { // a discard is the handler's verdict on the job
+			m.trackFailure(f.GetSession(), j)
+		}
 		j.Error = o.Failure.GetError()
 		j.Charged++
 		delay := m.backoff(j)

@@ -9,7 +9,14 @@ import (
 
 // A worker is warm for the latest affinities that it claimed. When the job whose turn it is has
 // another, a lane takes a warm job of the same line instead, for at most affinity_wait since its last
-// fair pick. The wait belongs to the lane and not to the job: in a backlog every job is old.
+// fair pick. The age of a job cannot decide that: in a backlog every job is old.
+//
+// A fair pick can be another user's, so that rule alone could pass a job forever. From format version
+// 9, a job is overdue affinity_wait after it was first passed. A lane takes the job that has been
+// overdue longest, but only once in affinity_wait, so that many users do not mean many loads.
+
+// maxOverdueLooks is how many overdue jobs one claim looks at. It belongs to Rules.
+const maxOverdueLooks = 64
 
 // warmth is immutable once stored; nil is that of a cold worker.
 type warmth = logv1.WarmRecord
@@ -31,31 +38,74 @@ func affinityOf(j *scheduler.Job) string {
 	return j.Shape.Flow.Affinity
 }
 
-// bypassesUntil returns until when on the lease clock a lane can pass a job with this affinity in this
-// queue; 0: it never does.
-func (f *facts) bypassesUntil(w *warmth, lane uint32, affinity, queue string) int64 {
-	if w == nil || affinity == "" || slices.Contains(w.Affinities, affinity) {
-		return 0
-	}
+func (f *facts) affinityWait(queue string) int64 {
 	q, _ := f.queues.Get(queue)
-	wait := inherited(DefaultAffinityWaitMs, q.GetSettings().AffinityWaitMs, f.settings.AffinityWaitMs)
-	switch {
-	case wait == 0:
-		return 0
-	case w.Bypassing[lane] == 0:
-		return later(f.lease, wait)
-	}
-	return later(w.Bypassing[lane]-1, wait)
+	return inherited(DefaultAffinityWaitMs, q.GetSettings().AffinityWaitMs, f.settings.AffinityWaitMs)
 }
 
-// warmer returns the job that a lane takes instead of a cold one.
-func (m *Machine) warmer(o scheduler.Offer, w *warmth, lane uint32, cold *choice) (choice, bool) {
-	if m.bypassesUntil(w, lane, affinityOf(&cold.Job), cold.Job.Queue) <= m.lease {
-		return choice{}, false
+// mayPass reports whether a worker would rather take a warm job than one with this affinity in this queue.
+func (f *facts) mayPass(w *warmth, affinity, queue string) bool {
+	return w != nil && affinity != "" && !slices.Contains(w.Affinities, affinity) && f.affinityWait(queue) > 0
+}
+
+// waitEnds returns when on the lease clock affinity_wait is over for one of a lane's timers. One that
+// has not started would start now.
+func (f *facts) waitEnds(timers []int64, lane uint32, queue string) int64 {
+	since := f.lease
+	if len(timers) > 0 && timers[lane] != 0 {
+		since = timers[lane] - 1
+	}
+	return later(since, f.affinityWait(queue))
+}
+
+// prefer returns the job that a lane of a warm worker takes when it is another job's turn.
+func (m *Machine) prefer(o scheduler.Offer, w *warmth, lane uint32, cold *choice) choice {
+	queue := cold.Job.Queue
+	if !m.mayPass(w, affinityOf(&cold.Job), queue) {
+		return *cold
 	}
 	if b, _ := m.passed.Get(uint64(cold.Job.ID)); m.isHeld(b) {
-		return choice{}, false
+		return *cold
 	}
+	if m.waitEnds(w.Preferring, lane, queue) <= m.lease {
+		if overdue, found := m.overdue(&o, w, cold); found {
+			return overdue
+		}
+	}
+	if cold.forced = m.waitEnds(w.Bypassing, lane, queue) <= m.lease; !cold.forced {
+		if warm, found := m.warmer(o, w, cold); found {
+			return warm
+		}
+	}
+	return *cold
+}
+
+// overdue returns the job of a cold one's line that has been overdue longest, among those that the
+// offer can take and that are not warm.
+func (m *Machine) overdue(o *scheduler.Offer, w *warmth, cold *choice) (c choice, found bool) {
+	latest, looks := m.lease-m.affinityWait(cold.Job.Queue), 0
+	c = *cold
+	c.forced = true
+	m.overtakenOrder.Ascend(overtakenJob{line: cold.Line}, func(passed overtakenJob) bool {
+		if looks++; passed.line != cold.Line || passed.at > latest || JobID(passed.id) == cold.Job.ID || looks > maxOverdueLooks {
+			return false
+		}
+		if !m.board.Admits(JobID(passed.id)) {
+			return true
+		}
+		rec, _ := m.jobs.FindActive(passed.id)
+		j := boardJob(rec.Job)
+		if found = !slices.Contains(w.Affinities, affinityOf(&j)) && !m.gated(j.Queue, j.User) && o.Finds(&j); found {
+			c.Job, c.bypass, c.bypassed = j, logv1.Bypass_BYPASS_OVERDUE, cold.Job.ID
+		}
+		return !found
+	})
+	at, passed := m.overtaken.Get(uint64(cold.Job.ID))
+	return c, found || passed && at <= latest
+}
+
+// warmer returns the warm job that may pass a cold one.
+func (m *Machine) warmer(o scheduler.Offer, w *warmth, cold *choice) (choice, bool) {
 	o.Chain, o.Only = []string{cold.Line}, &scheduler.Narrowing{Affinities: w.Affinities}
 	warm, found := m.fairChoice(o)
 	if !found {
@@ -71,6 +121,9 @@ func (m *Machine) warmer(o scheduler.Offer, w *warmth, lane uint32, cold *choice
 		first = own.Job
 	}
 	warm.Position, warm.bypass, warm.bypassed = cold.Position, logv1.Bypass_BYPASS_AFFINITY, cold.Job.ID
+	if first.ID != warm.Job.ID { // a user whose warm jobs keep starting may never be first in line
+		warm.overtook = first.ID
+	}
 	return warm, warm.Job.Priority >= first.Priority
 }
 
@@ -80,12 +133,19 @@ func (f *facts) warmthAfter(w *warmth, s *session, lane uint32, c *choice) *warm
 	if w == nil && affinity == "" {
 		return nil
 	}
-	next := &warmth{Session: s.id, Affinities: w.GetAffinities(), Bypassing: make([]int64, len(s.lanes))}
-	copy(next.Bypassing, w.GetBypassing())
-	if c.bypass != logv1.Bypass_BYPASS_AFFINITY {
-		next.Bypassing[lane] = 0
-	} else if next.Bypassing[lane] == 0 {
-		next.Bypassing[lane] = f.lease + 1
+	passes := c.bypass == logv1.Bypass_BYPASS_AFFINITY
+	timers := func(old []int64, resets bool) []int64 {
+		list := make([]int64, len(s.lanes))
+		if copy(list, old); resets {
+			list[lane] = 0
+		} else if passes && list[lane] == 0 {
+			list[lane] = f.lease + 1
+		}
+		return list
+	}
+	next := &warmth{Session: s.id, Affinities: w.GetAffinities(), Bypassing: timers(w.GetBypassing(), !passes)}
+	if f.rules >= formatBounds {
+		next.Preferring = timers(w.GetPreferring(), c.forced)
 	}
 	if affinity != "" {
 		others := slices.DeleteFunc(slices.Clone(next.Affinities), func(other string) bool { return other == affinity })

@@ -27,15 +27,15 @@ type choice struct {
 	scheduler.Pick
 	bypass   logv1.Bypass
 	bypassed JobID
+	overtook JobID // an earlier job of the same user that could have started; 0: none
+	forced   bool  // the lane had to take it, although its worker is not warm for it
 }
 
 // choose returns the job for the offer of a lane. It changes nothing.
 func (m *Machine) choose(o scheduler.Offer, w *warmth, lane uint32) (choice, bool) {
 	c, found := m.fairChoice(o)
 	if found && w != nil {
-		if warm, found := m.warmer(o, w, lane, &c); found {
-			return warm, true
-		}
+		return m.prefer(o, w, lane, &c), true
 	}
 	return c, found
 }
@@ -43,7 +43,7 @@ func (m *Machine) choose(o scheduler.Offer, w *warmth, lane uint32) (choice, boo
 // fairChoice is the board's pick, unless that has a scarce limit of which another user has had less.
 // Turns alone would give most of a cost rate to whoever has the costliest jobs. That other user's job
 // then competes by its own turn with the jobs without this limit, which would otherwise wait until
-// the accounts are level.
+// the accounts are level. It can overtake each of its user's own such jobs once.
 func (m *Machine) fairChoice(o scheduler.Offer) (c choice, found bool) {
 	if c.Pick, found = m.board.Next(o); c.Job.Shape == nil {
 		return c, found
@@ -55,8 +55,14 @@ func (m *Machine) fairChoice(o scheduler.Offer) (c choice, found bool) {
 	o.Chain, o.Only = []string{c.Line}, &rest
 	for next, more := first, true; more; next, more = m.board.Next(o) {
 		job := m.leastUsed(o, &next)
-		if next.Job.ID == first.Job.ID || m.isDueBefore(c.Line, job.User, c.Job.User) {
-			c.Job = job
+		switch {
+		case next.Job.ID == first.Job.ID || m.isDueBefore(c.Line, job.User, c.Job.User):
+			c.Job, c.overtook = job, 0
+		case job.User != c.Job.User || !job.Ahead(&c.Job):
+		case has(m.overtaken, uint64(job.ID)):
+			c.Job, c.overtook = job, 0
+		default:
+			c.overtook = job.ID
 		}
 		if job.ID == next.Job.ID || len(rest.Without) == maxScarceLimits-1 {
 			break
@@ -76,10 +82,18 @@ func (m *Machine) leastUsed(o scheduler.Offer, p *scheduler.Pick) scheduler.Job 
 	}
 	o.Chain = []string{p.Job.Queue}
 	o.Only = &scheduler.Narrowing{Affinities: o.Only.Affinities, Limit: p.Job.Shape.Flow.Limits[scheduler.PerCluster]}
-	if other, found := m.board.Next(o); found && other.Job.User != p.Job.User {
+	if other, found := m.board.Next(o); found && other.Job.User != p.Job.User && !m.hasPassedUp(p, other.Job.User) {
 		return other.Job
 	}
 	return p.Job
+}
+
+// hasPassedUp reports whether a user has used a turn for something else while the scarce limit of a
+// pick was open and nobody took it. Keeping the limit for that user would only leave it idle.
+func (m *Machine) hasPassedUp(p *scheduler.Pick, user string) bool {
+	line := scheduler.Line{Name: p.Job.Queue, Limit: p.Job.Shape.Flow.Limits[scheduler.PerCluster]}
+	g := m.gateLive[wholeGate(line.Limit)].rec
+	return m.rules >= formatBounds && !g.closed && uint64(turnsOf{m}.Turn(p.Line, user)) > max(g.openedAfter, m.stateOf(line).turn)
 }
 
 // isDueBefore reports whether a line that is not fifo serves one user before another.
@@ -141,9 +155,13 @@ func (m *Machine) chargeGates(c *logv1.Charges, j *logv1.Job) {
 	for per, id := range namedIn(j).gates(j.User) {
 		m.updateGate(id, func(g *gate) { g.spend(1, c.Costs[per]) })
 	}
+	m.takeLimitTurn(j, j.Fence)
+}
+
+func (m *Machine) takeLimitTurn(j *logv1.Job, fence uint64) {
 	if line := sharedLine(j); line.Limit != "" {
 		l := m.stateOf(line)
-		l.turn = j.Fence
+		l.turn = fence
 		m.lines.Set(l)
 	}
 }
@@ -165,7 +183,7 @@ func (m *Machine) settleAccounts(c *logv1.Charges, j *logv1.Job, now int64) {
 		m.chargeRun(c, j.User, now, true)
 	}
 	if c.LimitCharge != 0 {
-		m.correctScarce(c, sharedLine(j), j.User)
+		m.correctScarce(c, sharedLine(j), j.User, now)
 	}
 }
 

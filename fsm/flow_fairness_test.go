@@ -30,7 +30,8 @@ func TestShareOfShortAndLongJobs(t *testing.T) {
 		mode        logv1.Mode
 		limit       string // of 4 running jobs
 		least, most float64
-	}{{1, share, "", 47, 53}, {4, share, "", 47, 53}, {16, share, "", 47, 53}, {16, share, "gpus", 47, 53}, {4, roundRobin, "", 4, 6}} {
+	}{{1, share, "", 47, 53}, {4, share, "", 47, 53}, {16, share, "", 47, 53}, {16, share, "gpus", 47, 53}, {4, roundRobin, "", 4, 6},
+		{16, roundRobin, "gpus", 47, 53}} {
 		s := newSim(t, c.slots, c.mode)
 		s.setLimit("gpus", perCluster, &logv1.LimitNumbers{MaxRunning: proto.Int64(4)})
 		s.enqueue(20, limitedJob("slow", c.limit, 1))

@@ -142,7 +142,7 @@ func (m *Machine) chargeRun(c *logv1.Charges, user string, now int64, ends bool)
 	units, a.remainder = mulDiv(elapsed, unitsPerCharge, a.remainder, m.weightOf(user))
 	settled := min(units, c.Pending)
 	if ends {
-		settled, a.estimate = c.Pending, max((3*a.estimate+age)/4, 1)
+		settled, a.estimate = c.Pending, nextEstimate(a.estimate, age)
 	} else {
 		a.estimate = max(a.estimate, age)
 	}
@@ -164,6 +164,8 @@ func (m *Machine) chargeRun(c *logv1.Charges, user string, now int64, ends bool)
 		m.lines.Set(l)
 	}
 }
+
+func nextEstimate(estimate, runMs int64) int64 { return max((3*estimate+runMs)/4, 1) }
 
 // slide moves the account's window to the one that contains now.
 func (a *account) slide(now int64) {
@@ -211,6 +213,9 @@ func (m *Machine) chargeScarce(c *logv1.Charges, line scheduler.Line, user strin
 	if a.used = max(a.used, least); inTurn {
 		l.floor = max(l.floor, a.used)
 	}
+	if m.rules >= formatBounds {
+		runMs, c.LimitSinceMs = a.estimate, m.lease+1
+	}
 	c.LimitCharge = m.weighted(user, g.micros(1, c.Costs[scheduler.PerCluster], runMs))
 	a.used += c.LimitCharge
 	m.lines.Set(l)
@@ -218,14 +223,18 @@ func (m *Machine) chargeScarce(c *logv1.Charges, line scheduler.Line, user strin
 }
 
 // correctScarce replaces that charge by one for the claim's actual cost and run time.
-func (m *Machine) correctScarce(c *logv1.Charges, line scheduler.Line, user string) {
+func (m *Machine) correctScarce(c *logv1.Charges, line scheduler.Line, user string, now int64) {
 	a, known := m.accountOf(line, user)
 	runMs := int64(firstEstimateMs)
-	if c.Line != "" {
+	switch {
+	case c.LimitSinceMs != 0:
+		runMs = max(now+1-c.LimitSinceMs, 1)
+		a.estimate = nextEstimate(a.estimate, runMs)
+	case c.Line != "":
 		runMs = c.ChargedMs - c.StartedMs
 	}
 	actual := m.weighted(user, m.gateLive[wholeGate(line.Limit)].rec.micros(1, c.Costs[scheduler.PerCluster], runMs))
-	if known && actual != c.LimitCharge {
+	if known {
 		a.used += actual - c.LimitCharge
 		m.storeAccount(a)
 	}

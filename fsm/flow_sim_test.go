@@ -109,6 +109,10 @@ func (s *sim) end(fence uint64, f *logv1.Finish) {
 func (s *sim) fill() {
 	for len(s.idle) > 0 && s.m.Peek(fsm.SessionID(s.idle[0]), 0) == fsm.PeekJob {
 		next, _ := s.m.OrderOfQueue("default", 1)
+		if len(next) == 0 { // the claim begins a hold
+			s.claim()
+			continue
+		}
 		s.m.WarmFor(next[0].Job.GetLimits().GetAffinity(), func(warm fsm.SessionID) bool {
 			at := slices.Index(s.idle, uint64(warm))
 			if at > 0 {
@@ -130,8 +134,12 @@ func (s *sim) run(ms int64) {
 		if s.start != nil {
 			s.fill()
 		}
-		if due, _, has, _ := s.m.NextTimers(); has {
+		due, leaseDue, has, hasLease := s.m.NextTimers()
+		if has {
 			next = min(next, due)
+		}
+		if _, lease := s.m.Clocks(); hasLease {
+			next = min(next, s.wall+leaseDue-lease)
 		}
 		for _, r := range s.running {
 			next = min(next, r.endMs, r.beatMs)

@@ -19,15 +19,19 @@ type flowFacts struct {
 	lines     *btree.BTreeG[lineState]
 	accounts  *btree.BTreeG[account]
 	warmths   *btree.Map[uint64, *warmth] // by session
+
+	overtaken  *btree.Map[uint64, int64] // by pending job: when on the lease clock that first happened
+	limitHolds *btree.BTreeG[limitHold]
 }
 
 func emptyFlowFacts() flowFacts {
 	return flowFacts{new(btree.Map[string, *logv1.LimitRecord]), newTree(overrideLess), newTree(gateLess), newTree(lineLess),
-		newTree(accountLess), new(btree.Map[uint64, *warmth])}
+		newTree(accountLess), new(btree.Map[uint64, *warmth]), new(btree.Map[uint64, int64]), newTree(limitHoldLess)}
 }
 
 func (f *flowFacts) copy() flowFacts {
-	return flowFacts{f.limitDefs.Copy(), f.overrides.Copy(), f.gates.Copy(), f.lines.Copy(), f.accounts.Copy(), f.warmths.Copy()}
+	return flowFacts{f.limitDefs.Copy(), f.overrides.Copy(), f.gates.Copy(), f.lines.Copy(), f.accounts.Copy(), f.warmths.Copy(),
+		f.overtaken.Copy(), f.limitHolds.Copy()}
 }
 
 type flowDerived struct {
@@ -37,11 +41,14 @@ type flowDerived struct {
 	gateDues    *btree.BTreeG[*gate]
 	staleLimits *btree.Set[string] // those with gates that may have former numbers
 	warmWorkers *btree.BTreeG[warmWorker]
+
+	overtakenOrder *btree.BTreeG[overtakenJob]
+	limitHoldDues  *btree.BTreeG[limitHold]
 }
 
 func emptyFlowDerived() flowDerived {
 	return flowDerived{map[gateID]*gateLive{}, map[string]*limitLive{}, newKeyUse(), newTree(gateDueLess), new(btree.Set[string]),
-		newTree(warmWorkerLess)}
+		newTree(warmWorkerLess), newTree(overtakenJobLess), newTree(limitHoldDueLess)}
 }
 
 func (f *flowFacts) write(e *encoder) {
@@ -50,7 +57,7 @@ func (f *flowFacts) write(e *encoder) {
 	f.gates.Scan(func(g *gate) bool {
 		return e.frame(kindGate, &logv1.GateRecord{Limit: g.Limit, Target: targetOf(g.gateID), By: g.by, MaxRunning: g.maxRunning,
 			Starts: g.starts.record(), Cost: g.cost.record(), FilledMs: g.filled, PausedUntilMs: g.paused, Closed: g.closed, ChangedMs: g.changed,
-			DueMs: g.due, TotalStarts: g.totalStarts, TotalCost: g.totalCost})
+			DueMs: g.due, TotalStarts: g.totalStarts, TotalCost: g.totalCost, OpenedAfter: g.openedAfter})
 	})
 	f.lines.Scan(func(l lineState) bool {
 		return e.frame(kindLine, &logv1.LineRecord{Line: l.line.Name, Limit: l.line.Limit, Floor: l.floor, Turn: l.turn})
@@ -60,6 +67,14 @@ func (f *flowFacts) write(e *encoder) {
 			Remainder: a.remainder, EstimateMs: a.estimate, Window: a.window, WindowMs: a.windowMs, PreviousMs: a.previousMs})
 	})
 	f.warmths.Scan(func(_ uint64, w *warmth) bool { return e.frame(kindWarm, w) })
+}
+
+// writeWaits writes the records of format version 9, which follow those of dependencies.
+func (f *flowFacts) writeWaits(e *encoder) {
+	f.overtaken.Scan(func(job uint64, at int64) bool {
+		return e.frame(kindOvertaken, &logv1.OvertakenRecord{Job: job, PassedMs: at})
+	})
+	f.limitHolds.Scan(func(h limitHold) bool { return e.frame(kindLimitHold, h.record()) })
 }
 
 func (b *bucket) record() *logv1.BucketRecord {
@@ -88,7 +103,8 @@ func (f *flowFacts) loadFlow(k kind, body []byte) error {
 		r, err := decode(body, &logv1.GateRecord{})
 		f.gates.Load(&gate{gateID: targetGate(r.GetLimit(), r.GetTarget()), by: r.GetBy(), maxRunning: r.GetMaxRunning(),
 			starts: bucketOf(r.GetStarts()), cost: bucketOf(r.GetCost()), filled: r.GetFilledMs(), paused: r.GetPausedUntilMs(),
-			closed: r.GetClosed(), changed: r.GetChangedMs(), due: r.GetDueMs(), totalStarts: r.GetTotalStarts(), totalCost: r.GetTotalCost()})
+			closed: r.GetClosed(), changed: r.GetChangedMs(), due: r.GetDueMs(), totalStarts: r.GetTotalStarts(), totalCost: r.GetTotalCost(),
+			openedAfter: r.GetOpenedAfter()})
 		return err
 	case kindLine:
 		r, err := decode(body, &logv1.LineRecord{})
@@ -103,6 +119,14 @@ func (f *flowFacts) loadFlow(k kind, body []byte) error {
 	case kindWarm:
 		r, err := decode(body, &warmth{})
 		f.warmths.Load(r.GetSession(), r)
+		return err
+	case kindOvertaken:
+		r, err := decode(body, &logv1.OvertakenRecord{})
+		f.overtaken.Load(r.GetJob(), r.GetPassedMs())
+		return err
+	case kindLimitHold:
+		r, err := decode(body, &logv1.LimitHoldRecord{})
+		f.limitHolds.Load(limitHoldOf(r))
 		return err
 	}
 	return fmt.Errorf("a record has the unknown kind %d", k)
@@ -121,6 +145,13 @@ func (m *Machine) rebuildFlow() (err error) {
 			return false
 		}
 		m.enlistGate(g)
+		return true
+	})
+	m.overtaken.Scan(func(job uint64, at int64) bool { m.enlistOvertaken(job, at); return true })
+	m.limitHolds.Scan(func(h limitHold) bool {
+		if m.board.SetHold(h.Hold, h.stops); h.due != 0 {
+			m.limitHoldDues.Set(h)
+		}
 		return true
 	})
 	for _, w := range m.warmths.Values() {

@@ -19,7 +19,7 @@ func (m *Machine) CheckInvariants() error {
 		numbers: map[uint64]bool{}, coordinators: map[string]*coordinatorCheck{}, ledger: newLedger(), dependencies: newDependencyCheck()}
 	for _, step := range []func() error{c.checkClaims, c.checkScheduleRecords, c.checkLimitRecords, c.checkJobs, c.checkQueues, c.checkUsers, c.checkSessions, c.checkCoordinators,
 		c.checkDecisions, c.checkOutput, c.checkSchedules, c.checkKeys, c.checkHolds, c.checkTracks, c.checkGates, c.checkAccounts, c.checkWarmths,
-		c.checkDependencies, c.checkLedger, c.checkBytes, c.checkIdentity} {
+		c.checkWaits, c.checkDependencies, c.checkLedger, c.checkBytes, c.checkIdentity} {
 		if err := step(); err != nil {
 			return fmt.Errorf("broken invariant: %w", err)
 		}

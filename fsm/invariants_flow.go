@@ -114,7 +114,7 @@ func (c *check) checkAccounts() (err error) {
 		j, ch := m.claimed(cl).Job, cl.charges
 		if (len(ch.GetCosts()) == MaxJobLimits) != isLimited(j) || slices.ContainsFunc(ch.GetCosts(), func(n int64) bool { return n < 0 || n > MaxAmount }) ||
 			ch.GetStartedMs() < 0 || ch.GetStartedMs() > ch.GetChargedMs() || ch.GetChargedMs() > m.lease || ch.GetPending() < 0 ||
-			ch.GetLimitCharge() != 0 && sharedLine(j).Limit == "" {
+			ch.GetLimitSinceMs() < 0 || ch.GetLimitSinceMs() > m.lease+1 || ch.GetLimitCharge() != 0 && sharedLine(j).Limit == "" {
 			err = fmt.Errorf("claim %d has the impossible charges %v", fence, ch)
 		}
 		if ch.GetLine() != "" {
@@ -148,7 +148,8 @@ func (c *check) checkWarmths() error {
 	for _, w := range m.warmths.Values() {
 		s, live := m.sessions.Get(w.GetSession())
 		if !live || m.live[s.id].warmth != w || len(w.Bypassing) != len(s.lanes) || len(w.Affinities) == 0 || len(w.Affinities) > s.keepsWarm() ||
-			slices.ContainsFunc(w.Bypassing, func(at int64) bool { return at < 0 || at > m.lease+1 }) {
+			len(w.Preferring) != 0 && len(w.Preferring) != len(s.lanes) ||
+			slices.ContainsFunc(slices.Concat(w.Bypassing, w.Preferring), func(at int64) bool { return at < 0 || at > m.lease+1 }) {
 			return fmt.Errorf("session %d has the impossible affinities %v", w.GetSession(), w)
 		}
 		indexed += len(w.Affinities)
@@ -157,4 +158,37 @@ func (c *check) checkWarmths() error {
 		return fmt.Errorf("workers have %d affinities, %d are indexed", indexed, m.warmWorkers.Len())
 	}
 	return nil
+}
+
+// checkWaits checks what format version 9 keeps about pending jobs.
+func (c *check) checkWaits() (err error) {
+	m, timers := c.m, 0
+	m.overtaken.Scan(func(id uint64, at int64) bool {
+		if !m.board.Has(JobID(id)) || at < 0 || at > m.lease {
+			err = fmt.Errorf("job %d was overtaken at %d, and is not pending or that is in the future", id, at)
+		}
+		return err == nil
+	})
+	m.limitHolds.Scan(func(h limitHold) bool {
+		rec, ok := m.jobs.FindActive(h.job)
+		if !ok || rec.Job.State != pending || !h.isPossibleFor(boardJob(rec.Job)) {
+			err = cmp.Or(err, fmt.Errorf("the hold %+v is impossible", h))
+		}
+		if h.due != 0 {
+			timers++
+		}
+		return err == nil
+	})
+	if err == nil && (timers != m.limitHoldDues.Len() || m.overtakenOrder.Len() != 2*m.overtaken.Len()) {
+		return errors.New("holds on limits, or overtaken jobs, are not indexed")
+	}
+	return err
+}
+
+func (h *limitHold) isPossibleFor(j scheduler.Job) bool {
+	own, limits := h.Hold, namedBy(&j).limits
+	own.For = ""
+	return slices.Contains(holdable(&j), own) && h.For != "" && h.For != h.Limit && slices.Contains(limits[:scheduler.PerKey], h.For) &&
+		h.doublings <= maxHoldDoublings && min(h.seen, h.due, h.cost) >= 0 && max(h.seen, h.ends) <= far && h.cost <= MaxAmount &&
+		h.due <= h.ends && (h.due == 0) == (h.ends == 0) && (h.ends != 0 || !h.stops)
 }

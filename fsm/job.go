@@ -89,6 +89,10 @@ func (m *Machine) leaveState(from logv1.State, old *jobRec) {
 	case pending:
 		m.forgetBypass(old.Job.Id)
 		m.leaveBoard(old.Job)
+		if m.overtaken.Len()+m.limitHolds.Len() > 0 {
+			m.forgetOvertaken(old.Job)
+			m.handOnLimitHolds(old.Job)
+		}
 		m.countWaiting(old.Job, -1)
 		m.unstampExclusions(old)
 	case scheduled:

@@ -99,7 +99,7 @@ func stateName(s logv1.State) string {
 	return strings.ToLower(strings.TrimPrefix(s.String(), "STATE_"))
 }
 
-func has[V any](tree *btree.Map[string, V], key string) bool {
+func has[K string | uint64, V any](tree *btree.Map[K, V], key K) bool {
 	_, ok := tree.Get(key)
 	return ok
 }

@@ -113,6 +113,7 @@ type derived struct {
 	byClient      map[clientKey]uint64    // live sessions of other clients
 	endedName     map[string][]uint64     // ended workers, rising
 	cover         map[coverKey]int        // live, not draining workers by what they serve
+	servers       *btree.BTreeG[server]   // the same workers, one by one
 	excluded      *btree.BTreeG[lapse]
 	finishes      fences           // of claims that ended by a finish
 	kept          map[uint64]int64 // bytes of output that are kept, of jobs with a stream
@@ -203,7 +204,7 @@ func (m *Machine) emptyDerived() derived {
 	return derived{
 		board: board, flowDerived: emptyFlowDerived(), dependencyDerived: emptyDependencyDerived(),
 		queueLive: map[string]*queueLive{}, userLive: map[string]*userLive{}, live: map[uint64]*sessionLive{}, byName: map[string]uint64{},
-		byClient: map[clientKey]uint64{}, endedName: map[string][]uint64{}, cover: map[coverKey]int{},
+		byClient: map[clientKey]uint64{}, endedName: map[string][]uint64{}, cover: map[coverKey]int{}, servers: newTree(serverLess),
 		excluded: newTree(lapseLess), finishes: newFences(), kept: map[uint64]int64{},
 		leaseEnds: newTree(stampLess), sessionEnds: newTree(stampLess), dues: newTree(stampLess), exclEnds: newTree(stampLess),
 		history: newTree(stampLess), keyEnds: newTree(nameStampLess), idleEnds: newTree(nameStampLess), retainEnds: newTree(nameStampLess),

@@ -32,6 +32,7 @@ func (n *naive) claim(session uint64, lane uint32) string {
 			return empty
 		case n.isOverdue(p.job):
 			n.expire(p.job)
+		case n.holdsLimitInstead(p):
 		case !n.holdsInstead(s, lane, p.job):
 			return n.take(p, s, lane)
 		}
@@ -97,6 +98,12 @@ func (n *naive) isExcluded(j *naiveJob, s *naiveSession) bool {
 		return false
 	}
 	for _, other := range n.sessions {
+		if n.highest >= 9 {
+			if !active(other.name) && n.isAlternative(j, other, j.excl[s.name].until-n.limits(j).GetExclusionWindowMs()) {
+				return true
+			}
+			continue
+		}
 		if !other.worker || other.ended || other.replaced || other.draining || active(other.name) || other.user != "" && other.user != j.spec.GetUser() ||
 			!other.handles(j) {
 			continue
@@ -174,6 +181,14 @@ func (n *naive) take(p naivePick, s *naiveSession, lane uint32) string {
 	}
 	j.state, j.last, j.outcome, j.progress = logv1.State_STATE_RUNNING, fence, "", ""
 	j.passed, j.holder = false, nil
+	n.leftLine(j)
+	for _, id := range []uint64{p.overtook, p.bypassed * uint64(count(p.bypass == logv1.Bypass_BYPASS_AFFINITY))} {
+		if _, known := n.overtaken[n.jobs[id]]; id != 0 && !known && n.highest >= 9 {
+			n.overtaken[n.jobs[id]] = n.lease
+		}
+	}
+	limits, _ := j.limitsOf()
+	n.limitTurns[naiveLine{j.spec.GetQueue(), limits[0]}] = fence
 	j.attempt++
 	j.ownsKey = j.ownsKey && j.spec.GetLimits().GetUniqueUntil() == logv1.UniqueUntil_UNIQUE_UNTIL_ENDED
 	c.attempt = j.attempt
@@ -296,7 +311,9 @@ func (n *naive) finish(f *logv1.Finish, part func(func() string)) string {
 func (n *naive) outcome(f *logv1.Finish, c *naiveClaim) {
 	switch o := f.GetOutcome().(type) {
 	case *logv1.Finish_Failure:
-		n.track(c, false)
+		if !o.Failure.GetDiscard() || n.highest < 9 {
+			n.track(c, false)
+		}
 		defer n.keepError(c, o.Failure.GetError())
 		n.again(c, func() int64 {
 			if o.Failure.RetryAfterMs != nil {

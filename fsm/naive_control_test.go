@@ -73,6 +73,7 @@ func (n *naive) update(id uint64, u *logv1.JobUpdate) (result *logv1.UpdateResul
 		if priority < j.prio {
 			j.passed, j.holder = false, nil
 		}
+		n.leftLine(j)
 		j.prio, result.Changed = priority, true
 		n.step(j, nil, "priority_changed", 0)
 	}
@@ -103,6 +104,7 @@ func (n *naive) move(j *naiveJob, start int64) bool {
 	case start > n.wall && (!scheduled || start != j.due):
 		n.step(j, nil, "rescheduled", start)
 		j.state, j.due, j.passed, j.holder = logv1.State_STATE_SCHEDULED, start, false, nil
+		n.leftLine(j)
 	default:
 		return false
 	}

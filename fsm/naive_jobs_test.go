@@ -212,6 +212,7 @@ func (n *naive) pend(j *naiveJob, newPlace bool) {
 // final ends the job for good.
 func (n *naive) final(j *naiveJob, s logv1.State) {
 	j.state, j.finished, j.passed, j.holder = s, n.wall, false, nil
+	n.leftLine(j)
 	n.jobEnded(j)
 }
 
@@ -483,6 +484,7 @@ func (n *naive) timers() {
 	}
 	var claims, sessions, jobs []end
 	n.reviewAll()
+	n.reviewLimitHolds(true, func(_ naiveHoldID, h *naiveHold) bool { return h.due != 0 && h.due <= n.lease })
 	for fence, c := range n.claims {
 		at := c.ends
 		if c.runEnd > 0 {

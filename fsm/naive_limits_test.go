@@ -32,6 +32,7 @@ type naiveGate struct {
 	buckets         [2]naiveBucket // starts, cost
 	paused, changed int64
 	closed          bool
+	opened          uint64 // after this claim
 }
 
 // naiveBucket has its balance in units x period.
@@ -112,7 +113,7 @@ func (n *naive) review(ids ...naiveGateID) {
 		jobs, _, running := n.under(id)
 		closed := g.paused > n.wall || g.maxRunning > 0 && running >= g.maxRunning || g.buckets[0].wait()+g.buckets[1].wait() > 0
 		if closed != g.closed {
-			g.closed, g.changed = closed, n.wall
+			g.closed, g.changed, g.opened = closed, n.wall, (1<<40|n.counter)*uint64(count(n.highest >= 9))
 		}
 		isFull := !slices.ContainsFunc(g.buckets[:], func(b naiveBucket) bool { return b.balance < b.burst*b.period })
 		if id.user != "-" && !closed && jobs == 0 && isFull {
@@ -169,6 +170,10 @@ func (n *naive) ownGatesLet(j *naiveJob) bool {
 			return false
 		}
 	}
+	return n.isFirstOfKey(j) && !n.isStopped(j, true) && !n.isStopped(j, false)
+}
+
+func (n *naive) isFirstOfKey(j *naiveJob) bool {
 	if !strings.Contains(j.spec.GetLimits().GetLimitedBy(), ":") {
 		return true
 	}

@@ -152,7 +152,7 @@ func (n *naive) holdAfter(j *naiveJob) int64 {
 
 func (n *naive) isHeld(j *naiveJob) bool {
 	s := j.holder
-	return s != nil && !s.ended && !s.draining && n.mayTake(j, s) && n.holdAfter(j) > 0 && !slices.ContainsFunc(n.gatesOf(j.spec), func(id naiveGateID) bool {
+	return s != nil && !s.ended && !s.draining && !n.isUnresponsive(s) && n.mayTake(j, s) && n.holdAfter(j) > 0 && !slices.ContainsFunc(n.gatesOf(j.spec), func(id naiveGateID) bool {
 		g := n.flow.gates[id]
 		return g.closed && (g.paused > n.wall || n.wall-g.changed >= n.holdAfter(j))
 	})
@@ -255,7 +255,7 @@ func (n *naive) firstPause(j *naiveJob) int64 {
 func (n *naive) witnessed(s *naiveSession, j *naiveJob, failures int) bool {
 	for _, w := range n.sessions {
 		t := w.tracks[trackKey(j)]
-		if w == s || w.ended || w.draining || t == nil || !t.succeeded || len(t.failed) > failures || !w.handles(j) || w.user != "" && w.user != j.spec.GetUser() {
+		if w == s || w.ended || w.draining || n.isUnresponsive(w) || t == nil || !t.succeeded || len(t.failed) > failures || !w.handles(j) || w.user != "" && w.user != j.spec.GetUser() {
 			continue
 		}
 		for i, l := range w.lanes {
@@ -303,11 +303,11 @@ func (n *naive) track(c *naiveClaim, succeeded bool) {
 
 func (n *naive) isBackedOff(j *naiveJob, s *naiveSession) bool {
 	t := s.tracks[trackKey(j)]
-	if t == nil || t.pause == 0 || n.firstPause(j) == 0 || !t.blames(j.spec.GetUser()) || !n.witnessed(s, j, 1) {
+	if t == nil || t.pause == 0 || n.firstPause(j) == 0 || n.isLate(t, 64*n.firstPause(j)) || !t.blames(j.spec.GetUser()) || !n.witnessed(s, j, 1) {
 		return false
 	}
 	probing := slices.ContainsFunc(n.load(s), func(l naiveLoad) bool { return trackKey(l.job) == trackKey(j) && t.blames(l.job.spec.GetUser()) })
-	return n.lease < t.probe || probing || j.charged+1 >= int(n.limits(j).GetMaxAttempts())
+	return n.lease < t.probe || probing || j.charged+1 >= int(n.limits(j).GetMaxAttempts()) && !n.isLate(t, t.pause)
 }
 
 // begin fixes the deadline of a job that may be pending for the first time.

@@ -28,6 +28,8 @@ type naivePick struct {
 	line     string
 	bypass   logv1.Bypass
 	bypassed uint64
+	overtook uint64 // of the same user
+	forced   bool
 }
 
 func (j *naiveJob) goesBefore(other *naiveJob) bool {
@@ -79,6 +81,7 @@ func (n *naive) balance(line naiveLine, user string) int64 {
 }
 
 func (n *naive) dropLines(drops func(naiveLine) bool) {
+	maps.DeleteFunc(n.limitTurns, func(l naiveLine, _ uint64) bool { return drops(l) })
 	maps.DeleteFunc(n.floors, func(l naiveLine, _ int64) bool { return drops(l) })
 	maps.DeleteFunc(n.accounts, func(id naiveAccountID, _ naiveAccount) bool { return drops(id.line) })
 }
@@ -136,8 +139,11 @@ func (n *naive) charge(c *naiveClaim, p naivePick) (aheadMs int64) {
 			least -= n.regained(line.limit, user, g.buckets[0].burst, g.buckets[1].burst, 1000*g.maxRunning)
 		}
 		a := n.account(line, user)
-		if a.used = max(a.used, least); p.bypass != logv1.Bypass_BYPASS_HOLD && p.bypass != logv1.Bypass_BYPASS_AFFINITY {
+		if a.used = max(a.used, least); p.bypass == logv1.Bypass_BYPASS_UNSPECIFIED || p.bypass == logv1.Bypass_BYPASS_LIMIT {
 			n.floors[line] = max(n.floors[line], a.used)
+		}
+		if n.highest >= 9 {
+			runMs, c.since = a.estimate, n.lease+1
 		}
 		c.scarce, c.owed = line, n.regained(line.limit, user, 1, n.costUnder(line.limit, costOf(c.job.spec)), runMs)
 		a.used += c.owed
@@ -188,9 +194,14 @@ func (n *naive) drop(c *naiveClaim) {
 		runMs = c.charged - c.started
 	}
 	if a, known := n.accounts[id]; known && c.owed != 0 {
+		if c.since != 0 {
+			runMs = max(n.lease+1-c.since, 1)
+			a.estimate = max((3*a.estimate+runMs)/4, 1)
+		}
 		a.used = max(a.used-c.owed+n.regained(c.scarce.limit, id.user, 1, c.costs[c.scarce.limit], runMs), 0)
 		n.accounts[id] = a
 	}
+	n.reviewLimitHolds(false, func(id naiveHoldID, h *naiveHold) bool { return h.stops && id.covers(c.job) })
 }
 
 // fair is the pick of a line. If another user has a lower account under its scarce limit, it is that user's job or the fair pick
@@ -201,7 +212,9 @@ func (n *naive) fair(s *naiveSession, line string, may []*naiveJob) naivePick {
 		return p
 	}
 	if under, scarce := n.scarceLine(s, p); scarce {
-		if other := n.first(under, may); other.spec.GetUser() != p.job.spec.GetUser() {
+		other := n.first(under, may)
+		passedUp := n.highest >= 9 && n.turns[line+"\x00"+other.spec.GetUser()] > max(n.limitTurns[under], n.flow.gates[idOf(under.limit, nil)].opened)
+		if other.spec.GetUser() != p.job.spec.GetUser() && !passedUp {
 			rank := func(j *naiveJob) []uint64 {
 				user := j.spec.GetUser()
 				return []uint64{uint64(count(n.mode(line) == share) * n.balance(naiveLine{name: line}, user)), n.turns[line+"\x00"+user]}
@@ -209,10 +222,17 @@ func (n *naive) fair(s *naiveSession, line string, may []*naiveJob) naivePick {
 			rest := n.fair(s, line, slices.DeleteFunc(slices.Clone(may), func(j *naiveJob) bool {
 				return strings.HasPrefix(j.spec.GetLimits().GetLimitedBy(), under.limit+"\n")
 			}))
-			if rest.job != nil && slices.Compare(rank(rest.job), rank(other)) < 0 {
-				other = rest.job
+			p = naivePick{job: other, line: line, bypass: logv1.Bypass_BYPASS_LIMIT, bypassed: p.job.id}
+			if rest.job == nil {
+				return p
 			}
-			return naivePick{other, line, logv1.Bypass_BYPASS_LIMIT, p.job.id}
+			_, before := n.overtaken[rest.job]
+			switch isOwn := rest.job.spec.GetUser() == other.spec.GetUser() && rest.job.goesBefore(other); {
+			case slices.Compare(rank(rest.job), rank(other)) < 0 || isOwn && before:
+				p.job, p.overtook = rest.job, rest.overtook
+			case isOwn:
+				p.overtook = rest.job.id
+			}
 		}
 	}
 	return p
@@ -221,9 +241,19 @@ func (n *naive) fair(s *naiveSession, line string, may []*naiveJob) naivePick {
 // prefer is fair for a lane that may have something loaded.
 func (n *naive) prefer(s *naiveSession, lane uint32, line string, may []*naiveJob) naivePick {
 	cold := n.fair(s, line, may)
-	wait := n.setting(cold.job.spec.GetQueue(), 30_000, n.settings.AffinityWaitMs, func(s *logv1.QueueSettings) *int64 { return s.AffinityWaitMs })
-	since, bypassing := s.bypassing[lane]
-	if cold.job.affinity == "" || slices.Contains(s.loaded, cold.job.affinity) || wait == 0 || bypassing && n.lease-since >= wait || n.isHeld(cold.job) {
+	wait := n.affinityWait(cold.job)
+	if len(s.loaded) == 0 || cold.job.affinity == "" || slices.Contains(s.loaded, cold.job.affinity) || wait == 0 || n.isHeld(cold.job) {
+		return cold
+	}
+	if since, prefers := s.preferring[lane]; prefers && n.lease-since >= wait {
+		if j := n.overdue(s, line, may, wait); j != nil && j != cold.job {
+			return naivePick{job: j, line: line, bypass: logv1.Bypass_BYPASS_OVERDUE, bypassed: cold.job.id, forced: true}
+		} else if cold.forced = j != nil; cold.forced {
+			return cold
+		}
+	}
+	if since, bypassing := s.bypassing[lane]; bypassing && n.lease-since >= wait {
+		cold.forced = true
 		return cold
 	}
 	warm := n.fair(s, line, slices.DeleteFunc(slices.Clone(may), func(j *naiveJob) bool { return !slices.Contains(s.loaded, j.affinity) }))
@@ -233,7 +263,13 @@ func (n *naive) prefer(s *naiveSession, lane uint32, line string, may []*naiveJo
 	}) {
 		return cold
 	}
-	return naivePick{warm.job, line, logv1.Bypass_BYPASS_AFFINITY, cold.job.id}
+	own := n.first(naiveLine{name: line}, slices.DeleteFunc(slices.Clone(may), func(j *naiveJob) bool {
+		return j.spec.GetUser() != warm.job.spec.GetUser() && n.mode(line) != logv1.Mode_MODE_FIFO
+	}))
+	if warm.bypass, warm.bypassed = logv1.Bypass_BYPASS_AFFINITY, cold.job.id; own != warm.job {
+		warm.overtook = own.id
+	}
+	return warm
 }
 
 // load notes what a lane has taken.
@@ -242,6 +278,11 @@ func (s *naiveSession) load(lane uint32, p naivePick, lease int64) {
 		delete(s.bypassing, lane)
 	} else if !bypassing {
 		s.bypassing[lane] = lease
+	}
+	if _, prefers := s.preferring[lane]; p.forced {
+		delete(s.preferring, lane)
+	} else if !prefers && p.bypass == logv1.Bypass_BYPASS_AFFINITY {
+		s.preferring[lane] = lease
 	}
 	if a := p.job.affinity; a != "" {
 		s.loaded = append([]string{a}, slices.DeleteFunc(s.loaded, func(other string) bool { return other == a })...)

@@ -61,9 +61,13 @@ type naive struct {
 	userSettings map[string]*logv1.UserSettings
 	minutes      map[string]naiveMinute // by key
 
-	flow     naiveLimits
-	accounts map[naiveAccountID]naiveAccount
-	floors   map[naiveLine]int64
+	flow       naiveLimits
+	accounts   map[naiveAccountID]naiveAccount
+	floors     map[naiveLine]int64
+	limitTurns map[naiveLine]uint64 // the last claim
+
+	overtaken  map[*naiveJob]int64 // when that first happened
+	limitHolds map[naiveHoldID]*naiveHold
 
 	todo    []func()        // follow-ups
 	keeping map[uint64]bool // batches that keep their members
@@ -151,9 +155,10 @@ type naiveSession struct {
 	resources string
 	tracks    map[[2]string]*naiveTrack
 
-	warm      int
-	loaded    []string
-	bypassing map[uint32]int64 // since, by lane
+	warm       int
+	loaded     []string
+	bypassing  map[uint32]int64 // since, by lane
+	preferring map[uint32]int64
 }
 
 type naiveAnswer struct{ body, text string }
@@ -173,6 +178,7 @@ type naiveClaim struct {
 	started, charged, pending int64
 	scarce                    naiveLine
 	owed                      int64 // there
+	since                     int64 // 1 + when it was charged there; 0: it is not timed
 }
 
 type naiveKey struct {
@@ -188,6 +194,7 @@ func newNaive() *naive {
 		users: map[string]string{}, userSettings: map[string]*logv1.UserSettings{}, minutes: map[string]naiveMinute{},
 		flow:     naiveLimits{map[string]*logv1.LimitSettings{}, map[naiveGateID]*logv1.LimitNumbers{}, map[naiveGateID]*naiveGate{}},
 		accounts: map[naiveAccountID]naiveAccount{}, floors: map[naiveLine]int64{}, keeping: map[uint64]bool{},
+		overtaken: map[*naiveJob]int64{}, limitTurns: map[naiveLine]uint64{}, limitHolds: map[naiveHoldID]*naiveHold{},
 		settings: &logv1.Settings{DefaultMode: logv1.Mode_MODE_ROUND_ROBIN.Enum(), MultiUser: proto.Bool(true), CreateQueues: proto.Bool(true),
 			RetentionMs: proto.Int64(86_400_000), RetentionJobs: proto.Int64(100_000), Limits: &logv1.Limits{
 				LeaseMs: proto.Int64(60_000), HeartbeatMs: proto.Int64(20_000), MaxAttempts: proto.Int32(4), BackoffFirstMs: proto.Int64(1000),
@@ -357,7 +364,7 @@ func (n *naive) late(c *logv1.Command) string {
 	case *logv1.Command_Register:
 		r := op.Register
 		s := &naiveSession{name: r.GetName(), nonce: r.GetNonce(), worker: true, user: r.GetUser(), lanes: r.GetLanes(), memory: r.GetMemoryBytes(),
-			resources: r.GetResources(), warm: int(r.GetWarm()), bypassing: map[uint32]int64{}}
+			resources: r.GetResources(), warm: int(r.GetWarm()), bypassing: map[uint32]int64{}, preferring: map[uint32]int64{}}
 		if s.memory == 0 && slices.ContainsFunc(s.lanes, func(l *logv1.Lane) bool { return l.GetReservedBytes() > 0 }) {
 			return "refused invalid"
 		}
@@ -459,6 +466,7 @@ func (n *naive) identityCommand(c *logv1.Command) (text string, ok bool) {
 			return "refused invalid", true
 		}
 		n.moveWall(op.SetClock.GetNowMs())
+		clear(n.limitHolds)
 		n.reviewAll()
 	case *logv1.Command_NameCluster:
 		id, name := op.NameCluster.GetId(), op.NameCluster.GetName()

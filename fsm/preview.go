@@ -74,6 +74,7 @@ type rehearsal struct {
 
 	gates   map[gateID]*gateLive // as they would be
 	taken   []choice
+	holds   []scheduler.Hold // that would begin
 	touched map[account]bool // only users and lines
 	ended   uint64           // the fence of a claim that seems to have ended; 0: none
 }
@@ -94,6 +95,9 @@ func (r *rehearsal) undo() {
 	m.turns, m.accounts, m.lines = r.turns, r.accounts, r.lines
 	for id := range r.gates { // in any order: a board does not depend on it
 		m.board.SetGate(id, m.gateLive[id].rec.closed)
+	}
+	for _, h := range r.holds {
+		m.board.SetHold(h, false)
 	}
 	for i := len(r.taken) - 1; i >= 0; i-- {
 		job := r.taken[i].Job
@@ -189,10 +193,15 @@ func (r *rehearsal) picks(o scheduler.Offer, n int) []choice {
 		if !found {
 			break
 		}
+		if list := m.holdsAgainst(&c); len(list) > 0 && list[len(list)-1].stops {
+			r.holds = append(r.holds, list[len(list)-1].Hold)
+			m.board.SetHold(r.holds[len(r.holds)-1], true)
+			continue
+		}
 		r.taken = append(r.taken, c)
 		m.board.Remove(c.Job.ID)
+		fence := m.LastFence() + Fence(len(r.taken))
 		if !o.OnlyUser {
-			fence := m.LastFence() + Fence(len(r.taken))
 			m.turns.Set(turn{user: c.Job.User, line: c.Line, fence: uint64(fence)})
 			m.board.ServedBy(c.Line, c.Job.User, fence)
 			r.touched[account{user: c.Job.User, line: scheduler.Line{Name: c.Line}}] = true
@@ -203,8 +212,12 @@ func (r *rehearsal) picks(o scheduler.Offer, n int) []choice {
 		rec, _ := m.jobs.FindActive(uint64(c.Job.ID))
 		j := rec.Job
 		if charges, _ := m.chargeAccounts(&c, j, m.modeOf(c.Line), o.OnlyUser); charges != nil {
+			m.takeLimitTurn(j, uint64(fence))
 			r.changeGates(j, func(per int, live *gateLive) { live.rec.spend(1, charges.Costs[per]) })
 			a, _ := m.accountOf(scheduler.Line{Name: c.Line}, j.User)
+			if charges.LimitSinceMs != 0 {
+				a, _ = m.accountOf(sharedLine(j), j.User)
+			}
 			r.settle(charges, j, m.lease+a.estimate)
 		}
 	}

@@ -17,6 +17,7 @@ type Insight struct {
 	facts
 	roll         *scheduler.Roll
 	excluded     *btree.BTreeG[lapse]
+	servers      *btree.BTreeG[server]
 	coordinators *btree.Map[string, coordination]
 	history      *btree.BTreeG[stamp]
 	keptByTime   *btree.BTreeG[stamp]
@@ -26,8 +27,8 @@ type Insight struct {
 // Insight copies every tree in O(1): a few microseconds, and afterwards each batch copies what it touches, once. It must not run at the
 // same time as Apply, Snapshot or another Insight.
 func (m *Machine) Insight() *Insight {
-	return &Insight{facts: m.Snapshot().facts, roll: m.board.Roll(), excluded: m.excluded.Copy(), coordinators: m.coordinators.Copy(),
-		history: m.history.Copy(), keptByTime: m.keptByTime.Copy(), limits: m.Limits()}
+	return &Insight{facts: m.Snapshot().facts, roll: m.board.Roll(), excluded: m.excluded.Copy(), servers: m.servers.Copy(),
+		coordinators: m.coordinators.Copy(), history: m.history.Copy(), keptByTime: m.keptByTime.Copy(), limits: m.Limits()}
 }
 
 // Index is the log index of the insight.

@@ -39,7 +39,8 @@ func RestoreWith(r io.Reader, store PayloadStore) (*Machine, error) {
 		if err := m.load(k, body, names); err != nil {
 			return nil, d.damaged(err.Error())
 		}
-		if m.rules != d.version || k >= kindSchedule && d.version < 5 || k >= kindAPIKey && d.version < 7 || k >= kindBypass && d.version < 8 {
+		if m.rules != d.version || k >= kindSchedule && d.version < 5 || k >= kindAPIKey && d.version < 7 || k >= kindBypass && d.version < 8 ||
+			k >= kindOvertaken && d.version < formatBounds {
 			return nil, d.damaged("its format version, snapshot version and records are inconsistent")
 		}
 	}

@@ -191,7 +191,7 @@ func (m *Machine) existing(s *session, res *logv1.Result) {
 		panic("broken invariant: a session in the index by name is not live")
 	}
 	res.Value = &logv1.Result_Session{Session: &logv1.SessionResult{Session: s.id, Fences: slices.Clone(m.live[s.id].fences), Existing: true,
-		MemoryBytes: s.memory, Resources: s.declared, Lanes: s.lanes, ByKind: len(s.scope.Kinds()) > 0, HeartbeatMs: min(m.settings.GetLimits().GetHeartbeatMs(), m.settings.GetLimits().GetLeaseMs()/heartbeatsInLease)}}
+		MemoryBytes: s.memory, Resources: s.declared, Lanes: s.lanes, ByKind: len(s.scope.Kinds()) > 0, HeartbeatMs: m.sessionHeartbeat()}}
 }
 
 func (m *Machine) open(s *session, res *logv1.Result) {
@@ -205,7 +205,7 @@ func (m *Machine) open(s *session, res *logv1.Result) {
 	m.event(Event{Kind: SessionOpened, Session: SessionID(s.id), Worker: s.name, User: s.user})
 	res.Value = &logv1.Result_Session{Session: &logv1.SessionResult{Session: s.id, Lanes: s.lanes, ByKind: len(s.scope.Kinds()) > 0,
 		MemoryBytes: s.memory, Resources: s.declared,
-		HeartbeatMs: min(m.settings.GetLimits().GetHeartbeatMs(), m.settings.GetLimits().GetLeaseMs()/heartbeatsInLease)}}
+		HeartbeatMs: m.sessionHeartbeat()}}
 }
 
 // enlist builds the derived parts of a live session.
@@ -368,6 +368,11 @@ func (m *Machine) covers(s *session, by int) {
 		key := coverKey{queue, s.user, s.scope.ID()}
 		if m.cover[key] += by; m.cover[key] == 0 {
 			delete(m.cover, key)
+		}
+		if by > 0 {
+			m.servers.Set(server{key, s})
+		} else {
+			m.servers.Delete(server{key, s})
 		}
 	}
 }

@@ -113,6 +113,7 @@ func (s *Snapshot) write(e *encoder) {
 	})
 	s.flowFacts.write(e)
 	s.dependencyFacts.write(e)
+	s.writeWaits(e)
 }
 
 // headerRules: 1 is not written.
@@ -173,6 +174,8 @@ const (
 	kindWarm
 	kindEdge
 	kindFollowUp
+	kindOvertaken // this and what follows: since version 9
+	kindLimitHold
 	kindEnd kind = 255
 )
 

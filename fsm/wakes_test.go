@@ -15,7 +15,13 @@ type parkable struct {
 }
 
 // parkedLanes has what Peek said of each lane of the live workers after the last batch.
-type parkedLanes map[parkable]fsm.Peek
+type parkedLanes map[parkable]parkedLane
+
+type parkedLane struct {
+	found fsm.Peek
+	// An exclusion can lapse unnoticed until the next full second of the lease clock. 0: the lane has none.
+	lapsesUntil int64
+}
 
 // after checks what parked claims rest on: a lane that would find a job now has a reason to be woken. If it found nothing before the batch, a
 // Ready that its offer takes, Reoffer or Rescan; Freed is a reason only of a lane with a limit of memory, for a lane that had room took what its slots
@@ -27,13 +33,21 @@ func (lanes *parkedLanes) after(m *fsm.Machine, out fsm.Outcome) error {
 		}
 	}
 	now := parkedLanes{}
+	_, lease := m.Clocks()
 	for _, w := range m.Workers(0, 1000) {
 		for lane := range w.Lanes {
 			p := parkable{uint64(w.Session), uint32(lane)}
-			now[p] = m.Peek(w.Session, p.lane)
+			state := parkedLane{found: m.Peek(w.Session, p.lane)}
+			if offer, _ := m.Offer(w.Session, p.lane); len(offer.Excluded) > 0 && m.Rules() >= 9 {
+				state.lapsesUntil = lease/1000*1000 + 1000
+			}
 			before, known := (*lanes)[p]
-			if known && before != fsm.PeekJob && now[p] == fsm.PeekJob && !wakes(m, out, p, before) {
-				return fmt.Errorf("%+v: Peek said %v before, it would find a job now, and nothing wakes it: %+v %+v", p, before, out.Ready, out.Freed)
+			switch now[p] = state; {
+			case !known || before.found == fsm.PeekJob || state.found != fsm.PeekJob || wakes(m, out, p, before.found):
+			case lease < before.lapsesUntil:
+				now[p] = before
+			default:
+				return fmt.Errorf("%+v: Peek said %v before, it would find a job now, and nothing wakes it: %+v %+v", p, before.found, out.Ready, out.Freed)
 			}
 		}
 	}

@@ -20,7 +20,7 @@ type WhyAnswer struct {
 	Lane *LaneName
 	// Steps of the past.
 	Steps *logv1.Steps
-	// Estimated: a hold or a back-off on the worker of Lane, a limit, an affinity, prerequisites or the mode share can change Start and the claims ahead.
+	// Estimated: a hold, a back-off or an exclusion on the worker of Lane, a limit, an affinity, prerequisites or the mode share can change Start and the claims ahead.
 	Estimated bool
 	// Awaited are the jobs in the option after for which a blocked job still waits.
 	Awaited []JobID
@@ -82,6 +82,7 @@ const (
 	BoundLimitPaused
 	BoundAffinity
 	BoundDependency
+	BoundLimitHeld
 )
 
 // Constraint binds a waiting job now. Value and Most are the numbers of a limit: live claims of the limit, taken slots of the slots, needed
@@ -174,7 +175,7 @@ func (i *Insight) Why(id JobID) (*WhyAnswer, bool) {
 	q.bindGates()
 	q.lookAtLanes()
 	q.compareLanes()
-	if IsBlocked(rec.Job) { // the claims of its prerequisites take turns too
+	if IsBlocked(rec.Job) || i.mayHoldPlaces() { // the claims of its prerequisites take turns too
 		a.Estimated = true
 	}
 	return a, true
@@ -230,6 +231,7 @@ func (q *inquiry) bindGates() {
 		q.bind(Constraint{Kind: BoundUserLimit, User: j.User, Value: n, Most: limit})
 	}
 	q.bindLimits()
+	q.bindLimitHolds()
 }
 
 // bindCoordinator notes which jobs of its coordinator the job has to wait for: the one that runs, and those that wait and go first.
@@ -348,6 +350,7 @@ func (q *inquiry) standInLines(tally *scheduler.Tally) {
 	}
 	for _, line := range []string{q.job.Queue, scheduler.Any} {
 		if s, stands := tally.Ahead(scheduler.Offer{Chain: []string{line}}, q.withFlow(scheduler.Assumption{})); stands {
+			s.Estimated = s.Estimated || q.mayHoldPlaces()
 			q.answer.Lines = append(q.answer.Lines, linePlace(s))
 		}
 	}

@@ -35,7 +35,7 @@ func (r *Reasons) Of(id JobID) *WhyAnswer {
 	j := rec.Job
 	key := likeness{j.Queue, j.User, j.Kind, shapeOf(j), namedIn(j).key, len(r.fleet.backoffs) > 0 && r.insight.reader().hasSpareAttempt(j)}
 	_, passed := r.insight.passed.Get(j.Id)
-	alike := j.State == pending && !passed && j.Coordinator == "" && len(rec.Exclusions) == 0
+	alike := j.State == pending && !passed && !has(r.insight.overtaken, j.Id) && j.Coordinator == "" && len(rec.Exclusions) == 0
 	if found := r.known[key]; alike && found != nil {
 		answer := *found
 		answer.Job = j

@@ -46,6 +46,26 @@ func (q *inquiry) bindLimits() {
 	}
 }
 
+// bindLimitHolds notes which earlier jobs of its user hold a limit of the job.
+func (q *inquiry) bindLimitHolds() {
+	job := boardJob(q.job)
+	for _, h := range q.holdsOn(&job) {
+		if h.stops && h.Stops(&job) {
+			until := min(later(q.wall, max(h.ends-q.lease, 0)), MaxInstantMs)
+			q.bind(Constraint{Kind: BoundLimitHeld, Limit: h.Limit, Queue: h.Queue, User: h.User, LimitKey: h.Key, PerUser: h.Limit != "",
+				Head: JobID(h.job), UntilMs: until})
+			q.start(Change{Kind: ChangeWait, UntilMs: until})
+			q.held = true
+		}
+	}
+}
+
+// mayHoldPlaces reports whether a hold on max_running_per_user can change the order of jobs without limits.
+func (f *facts) mayHoldPlaces() bool {
+	h, some := f.limitHolds.Min()
+	return some && h.Limit == ""
+}
+
 func limitChange(kind ChangeKind, id gateID) Change {
 	return Change{Kind: kind, Limit: id.Limit, User: id.User, LimitKey: id.Key, PerUser: !id.Whole}
 }
@@ -93,8 +113,15 @@ func (q *inquiry) withFlow(as scheduler.Assumption) scheduler.Assumption {
 func (q *inquiry) bindsAffinity(name *LaneName) []Constraint {
 	w, _ := q.warmths.Get(uint64(name.Session))
 	affinity := shapeOf(q.job).affinity
-	until := q.bypassesUntil(w, name.Lane, affinity, q.job.Queue)
-	if until <= q.lease || w.Bypassing[name.Lane] == 0 {
+	if !q.mayPass(w, affinity, q.job.Queue) {
+		return nil
+	}
+	until := q.waitEnds(w.Bypassing, name.Lane, q.job.Queue)
+	at, passed := q.overtaken.Get(q.job.Id)
+	if passed {
+		until = min(until, max(later(at, q.affinityWait(q.job.Queue)), q.waitEnds(w.Preferring, name.Lane, q.job.Queue)))
+	}
+	if until <= q.lease || w.Bypassing[name.Lane] == 0 && !passed {
 		return nil
 	}
 	if b, _ := q.passed.Get(q.job.Id); b.session != 0 {

@@ -126,13 +126,25 @@ func (q *inquiry) othersServe(rec *jobRec, wall int64) bool {
 			scopes = append(scopes, scope)
 		}
 	}
+	isActive := func(x *logv1.ExclusionRecord) bool {
+		if rec.Job.State == scheduled {
+			return later(q.due, q.m.windowOf(q.job)) > wall
+		}
+		return x.GetUntilMs() > wall
+	}
+	if q.rules >= formatBounds {
+		return anyCouldRun(q.servers, scopes, rec.Job, func(s *session) bool {
+			awaited := !q.isUnresponsive(s.id)
+			if rec.Job.State == pending {
+				awaited = q.m.isAwaited(s, q.use.of(s), rec)
+			}
+			return !slices.ContainsFunc(rec.Exclusions, func(x *logv1.ExclusionRecord) bool { return x.GetWorker() == s.name && isActive(x) }) &&
+				awaited && q.m.backoffFrom(q.backoffs[s.id], rec.Job) == nil
+		})
+	}
 	n := servedBy(q.cover, scopes, rec.Job)
 	for _, x := range rec.Exclusions {
-		active := x.GetUntilMs() > wall
-		if rec == q.rec && q.job.State == scheduled {
-			active = later(q.due, q.m.windowOf(q.job)) > wall
-		}
-		if s := q.byName[x.GetWorker()]; active && s != nil && s.serves(rec.Job) {
+		if s := q.byName[x.GetWorker()]; isActive(x) && s != nil && s.serves(rec.Job) {
 			n--
 		}
 	}

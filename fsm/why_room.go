@@ -96,13 +96,14 @@ func (q *inquiry) isInTheWay(c *candidate, lane uint32, uses *scheduler.Shape) b
 }
 
 // isEstimate reports whether the worker of a lane may claim in another order than the lines say: it
-// has a back-off or another hold, or could begin one for an overdue job.
+// has a back-off, an exclusion that depends on other workers or another hold, or could begin a hold
+// for an overdue job.
 func (q *inquiry) isEstimate(c *candidate) (overdue bool) {
 	s := c.session
 	if c.holds {
 		return false
 	}
-	if q.holds[s.id] != nil || len(q.backoffs[s.id]) > 0 {
+	if q.holds[s.id] != nil || len(q.backoffs[s.id]) > 0 || q.rules >= formatBounds && q.hasExclusions(s) {
 		return true
 	}
 	if !s.isShared() && c.name.Spec.GetMemoryBytes() == 0 {
@@ -117,4 +118,12 @@ func (q *inquiry) isEstimate(c *candidate) (overdue bool) {
 		return !overdue
 	})
 	return overdue
+}
+
+// hasExclusions reports whether a worker has recently failed or lost this job, or another pending one.
+func (q *inquiry) hasExclusions(s *session) bool {
+	return slices.ContainsFunc(lapsesOf(q.excluded, s.name), func(x lapse) bool {
+		rec, _ := q.jobs.FindActive(x.job)
+		return rec.Job.State == pending && q.m.excludes(rec, s.name) || x.job == q.job.Id && q.job.State == scheduled
+	})
 }

@@ -37,7 +37,7 @@ var table = []Option{
 	{Name: "retention_jobs", Scopes: Queue | Cluster, Max: unbounded, Of: "jobs", Default: "100000",
 		Help: "maximum number of finished jobs kept per queue; jobs that finished in the last 10s are always kept"},
 	{Name: "hold_after", Scopes: Queue | Cluster, Unit: Duration, Max: tenYears, Zero: "no holds", Default: "30s",
-		Help: "how long smaller jobs can pass a job that does not fit, before a worker holds room for it"},
+		Help: "how long smaller jobs can pass a job that does not fit, before a worker holds room for it; also how long a job can hold a limit of its user while it waits for another limit"},
 	{Name: "affinity_wait", Scopes: Queue | Cluster, Unit: Duration, Max: tenYears, Zero: "affinities are ignored", Default: "30s",
 		Help: "how long a lane can prefer jobs whose affinity its worker has loaded, before it must take the job whose turn it is"},
 	{Name: "worker_backoff", Scopes: Queue | Cluster, Unit: Duration, Max: tenYears, Zero: "no back-off", Default: "10s",

@@ -259,7 +259,7 @@ const (
 	ConstraintKind_CONSTRAINT_KIND_LANE_FULL ConstraintKind = 7
 	// The job needs value bytes of memory, and the lane has most bytes free.
 	ConstraintKind_CONSTRAINT_KIND_LANE_MEMORY ConstraintKind = 8
-	// The worker failed or lost this job and is excluded until until_ms.
+	// The worker failed or lost this job and is excluded until until_ms at the latest.
 	ConstraintKind_CONSTRAINT_KIND_WORKER_EXCLUDED ConstraintKind = 9
 	ConstraintKind_CONSTRAINT_KIND_WORKER_DRAINING ConstraintKind = 10
 	// value other jobs are ahead.
@@ -292,6 +292,10 @@ const (
 	// value of the job's most prerequisites have not finished. jobs lists those of them that are in
 	// options.after. If until_ms is set, the job is a batch that is not sealed and expires then.
 	ConstraintKind_CONSTRAINT_KIND_DEPENDENCY ConstraintKind = 22
+	// head_job, an earlier job of the same user, holds the limit until until_ms at the latest, while it
+	// waits for another limit. If limit is empty, it holds the user's last place under
+	// max_running_per_user: that of queue, or of the cluster.
+	ConstraintKind_CONSTRAINT_KIND_LIMIT_HELD ConstraintKind = 23
 )
 
 // Enum value maps for ConstraintKind.
@@ -320,6 +324,7 @@ var (
 		20: "CONSTRAINT_KIND_LIMIT_PAUSED",
 		21: "CONSTRAINT_KIND_AFFINITY",
 		22: "CONSTRAINT_KIND_DEPENDENCY",
+		23: "CONSTRAINT_KIND_LIMIT_HELD",
 	}
 	ConstraintKind_value = map[string]int32{
 		"CONSTRAINT_KIND_UNSPECIFIED":      0,
@@ -345,6 +350,7 @@ var (
 		"CONSTRAINT_KIND_LIMIT_PAUSED":     20,
 		"CONSTRAINT_KIND_AFFINITY":         21,
 		"CONSTRAINT_KIND_DEPENDENCY":       22,
+		"CONSTRAINT_KIND_LIMIT_HELD":       23,
 	}
 )
 
@@ -5284,7 +5290,7 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\x10WHEN_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eWHEN_SUCCEEDED\x10\x01\x12\x0e\n" +
 	"\n" +
-	"WHEN_ENDED\x10\x02*\x87\x06\n" +
+	"WHEN_ENDED\x10\x02*\xa7\x06\n" +
 	"\x0eConstraintKind\x12\x1f\n" +
 	"\x1bCONSTRAINT_KIND_UNSPECIFIED\x10\x00\x12\x1d\n" +
 	"\x19CONSTRAINT_KIND_SCHEDULED\x10\x01\x12 \n" +
@@ -5309,7 +5315,8 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\x1aCONSTRAINT_KIND_LIMIT_RATE\x10\x13\x12 \n" +
 	"\x1cCONSTRAINT_KIND_LIMIT_PAUSED\x10\x14\x12\x1c\n" +
 	"\x18CONSTRAINT_KIND_AFFINITY\x10\x15\x12\x1e\n" +
-	"\x1aCONSTRAINT_KIND_DEPENDENCY\x10\x16*\xa4\x04\n" +
+	"\x1aCONSTRAINT_KIND_DEPENDENCY\x10\x16\x12\x1e\n" +
+	"\x1aCONSTRAINT_KIND_LIMIT_HELD\x10\x17*\xa4\x04\n" +
 	"\n" +
 	"ChangeKind\x12\x1b\n" +
 	"\x17CHANGE_KIND_UNSPECIFIED\x10\x00\x12\x14\n" +

@@ -91,7 +91,8 @@ type QueueSettings struct {
 	// options are the defaults for jobs that do not set their own.
 	Options *JobOptions `protobuf:"bytes,7,opt,name=options,proto3" json:"options,omitempty"`
 	// hold_after_ms is how long smaller jobs can pass a job that does not fit, before a worker holds
-	// room for it. 0 disables holds.
+	// room for it. It is also how long a job can hold a limit of its user while it waits for another
+	// limit. 0 disables holds.
 	HoldAfterMs *int64 `protobuf:"varint,8,opt,name=hold_after_ms,json=holdAfterMs,proto3,oneof" json:"hold_after_ms,omitempty"`
 	// worker_backoff_ms is the first pause of a worker that fails consecutive jobs while another
 	// worker succeeds. 0 disables the back-off.

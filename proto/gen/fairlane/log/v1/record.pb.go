@@ -193,6 +193,8 @@ const (
 	Bypass_BYPASS_LIMIT Bypass = 2
 	// The worker was warm for its affinity.
 	Bypass_BYPASS_AFFINITY Bypass = 3
+	// Warm jobs had passed it for affinity_wait. Since rules 9.
+	Bypass_BYPASS_OVERDUE Bypass = 4
 )
 
 // Enum value maps for Bypass.
@@ -202,12 +204,14 @@ var (
 		1: "BYPASS_HOLD",
 		2: "BYPASS_LIMIT",
 		3: "BYPASS_AFFINITY",
+		4: "BYPASS_OVERDUE",
 	}
 	Bypass_value = map[string]int32{
 		"BYPASS_UNSPECIFIED": 0,
 		"BYPASS_HOLD":        1,
 		"BYPASS_LIMIT":       2,
 		"BYPASS_AFFINITY":    3,
+		"BYPASS_OVERDUE":     4,
 	}
 )
 
@@ -1184,7 +1188,9 @@ type Charges struct {
 	// pending is the claim's part of the account's.
 	Pending int64 `protobuf:"varint,5,opt,name=pending,proto3" json:"pending,omitempty"`
 	// limit_charge is what the account of its scarce limit was charged; 0: nothing.
-	LimitCharge   int64 `protobuf:"varint,6,opt,name=limit_charge,json=limitCharge,proto3" json:"limit_charge,omitempty"`
+	LimitCharge int64 `protobuf:"varint,6,opt,name=limit_charge,json=limitCharge,proto3" json:"limit_charge,omitempty"`
+	// limit_since_ms is 1 + the lease clock of that charge; 0: the claim is not timed for its limit. Since rules 9.
+	LimitSinceMs  int64 `protobuf:"varint,7,opt,name=limit_since_ms,json=limitSinceMs,proto3" json:"limit_since_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1257,6 +1263,13 @@ func (x *Charges) GetPending() int64 {
 func (x *Charges) GetLimitCharge() int64 {
 	if x != nil {
 		return x.LimitCharge
+	}
+	return 0
+}
+
+func (x *Charges) GetLimitSinceMs() int64 {
+	if x != nil {
+		return x.LimitSinceMs
 	}
 	return 0
 }
@@ -3190,8 +3203,10 @@ type GateRecord struct {
 	// due_ms is when it opens or is forgotten; 0: it has no timer.
 	DueMs int64 `protobuf:"varint,11,opt,name=due_ms,json=dueMs,proto3" json:"due_ms,omitempty"`
 	// The totals are kept for the whole limit.
-	TotalStarts   int64 `protobuf:"varint,12,opt,name=total_starts,json=totalStarts,proto3" json:"total_starts,omitempty"`
-	TotalCost     int64 `protobuf:"varint,13,opt,name=total_cost,json=totalCost,proto3" json:"total_cost,omitempty"`
+	TotalStarts int64 `protobuf:"varint,12,opt,name=total_starts,json=totalStarts,proto3" json:"total_starts,omitempty"`
+	TotalCost   int64 `protobuf:"varint,13,opt,name=total_cost,json=totalCost,proto3" json:"total_cost,omitempty"`
+	// opened_after is the last claim before the whole limit opened. Since rules 9.
+	OpenedAfter   uint64 `protobuf:"varint,14,opt,name=opened_after,json=openedAfter,proto3" json:"opened_after,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3313,6 +3328,13 @@ func (x *GateRecord) GetTotalStarts() int64 {
 func (x *GateRecord) GetTotalCost() int64 {
 	if x != nil {
 		return x.TotalCost
+	}
+	return 0
+}
+
+func (x *GateRecord) GetOpenedAfter() uint64 {
+	if x != nil {
+		return x.OpenedAfter
 	}
 	return 0
 }
@@ -3588,7 +3610,9 @@ type WarmRecord struct {
 	// affinities, the most recently claimed first.
 	Affinities []string `protobuf:"bytes,2,rep,name=affinities,proto3" json:"affinities,omitempty"`
 	// bypassing has for each lane 1 + the lease clock of its first bypass since its last fair pick, or 0.
-	Bypassing     []int64 `protobuf:"varint,3,rep,packed,name=bypassing,proto3" json:"bypassing,omitempty"`
+	Bypassing []int64 `protobuf:"varint,3,rep,packed,name=bypassing,proto3" json:"bypassing,omitempty"`
+	// preferring is the same since the lane last had to take a cold job. It is empty before rules 9.
+	Preferring    []int64 `protobuf:"varint,4,rep,packed,name=preferring,proto3" json:"preferring,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3644,6 +3668,206 @@ func (x *WarmRecord) GetBypassing() []int64 {
 	return nil
 }
 
+func (x *WarmRecord) GetPreferring() []int64 {
+	if x != nil {
+		return x.Preferring
+	}
+	return nil
+}
+
+// OvertakenRecord says that a later job started ahead of this pending one, for its affinity or its scarce limit. Since rules 9.
+type OvertakenRecord struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Job   uint64                 `protobuf:"varint,1,opt,name=job,proto3" json:"job,omitempty"`
+	// passed_ms on the lease clock is when that first happened in this wait.
+	PassedMs      int64 `protobuf:"varint,2,opt,name=passed_ms,json=passedMs,proto3" json:"passed_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OvertakenRecord) Reset() {
+	*x = OvertakenRecord{}
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OvertakenRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OvertakenRecord) ProtoMessage() {}
+
+func (x *OvertakenRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OvertakenRecord.ProtoReflect.Descriptor instead.
+func (*OvertakenRecord) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{34}
+}
+
+func (x *OvertakenRecord) GetJob() uint64 {
+	if x != nil {
+		return x.Job
+	}
+	return 0
+}
+
+func (x *OvertakenRecord) GetPassedMs() int64 {
+	if x != nil {
+		return x.PassedMs
+	}
+	return 0
+}
+
+// LimitHoldRecord says that a job needs a limit of its user while it waits for a wider limit. Since rules 9.
+type LimitHoldRecord struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// limit is per user or, with key, per key. If it is empty, the hold is on max_running_per_user: of the queue, or of the cluster.
+	Limit      string `protobuf:"bytes,1,opt,name=limit,proto3" json:"limit,omitempty"`
+	Queue      string `protobuf:"bytes,2,opt,name=queue,proto3" json:"queue,omitempty"`
+	User       string `protobuf:"bytes,3,opt,name=user,proto3" json:"user,omitempty"`
+	Key        string `protobuf:"bytes,4,opt,name=key,proto3" json:"key,omitempty"`
+	WiderLimit string `protobuf:"bytes,5,opt,name=wider_limit,json=widerLimit,proto3" json:"wider_limit,omitempty"`
+	Job        uint64 `protobuf:"varint,6,opt,name=job,proto3" json:"job,omitempty"`
+	// seen_ms on the wall clock: a hold begins only if the wider limit closes later.
+	SeenMs int64 `protobuf:"varint,7,opt,name=seen_ms,json=seenMs,proto3" json:"seen_ms,omitempty"`
+	// doublings of hold_after give the length of a hold.
+	Doublings uint32 `protobuf:"varint,8,opt,name=doublings,proto3" json:"doublings,omitempty"`
+	// ends_ms on the lease clock; 0: no hold has begun.
+	EndsMs int64 `protobuf:"varint,9,opt,name=ends_ms,json=endsMs,proto3" json:"ends_ms,omitempty"`
+	// stops: the hold keeps jobs from starting now. cost is that of the last of them.
+	Stops bool  `protobuf:"varint,10,opt,name=stops,proto3" json:"stops,omitempty"`
+	Cost  int64 `protobuf:"varint,11,opt,name=cost,proto3" json:"cost,omitempty"`
+	// due_ms on the lease clock is the next review; 0: none.
+	DueMs         int64 `protobuf:"varint,12,opt,name=due_ms,json=dueMs,proto3" json:"due_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LimitHoldRecord) Reset() {
+	*x = LimitHoldRecord{}
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[35]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LimitHoldRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LimitHoldRecord) ProtoMessage() {}
+
+func (x *LimitHoldRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[35]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LimitHoldRecord.ProtoReflect.Descriptor instead.
+func (*LimitHoldRecord) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{35}
+}
+
+func (x *LimitHoldRecord) GetLimit() string {
+	if x != nil {
+		return x.Limit
+	}
+	return ""
+}
+
+func (x *LimitHoldRecord) GetQueue() string {
+	if x != nil {
+		return x.Queue
+	}
+	return ""
+}
+
+func (x *LimitHoldRecord) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *LimitHoldRecord) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
+}
+
+func (x *LimitHoldRecord) GetWiderLimit() string {
+	if x != nil {
+		return x.WiderLimit
+	}
+	return ""
+}
+
+func (x *LimitHoldRecord) GetJob() uint64 {
+	if x != nil {
+		return x.Job
+	}
+	return 0
+}
+
+func (x *LimitHoldRecord) GetSeenMs() int64 {
+	if x != nil {
+		return x.SeenMs
+	}
+	return 0
+}
+
+func (x *LimitHoldRecord) GetDoublings() uint32 {
+	if x != nil {
+		return x.Doublings
+	}
+	return 0
+}
+
+func (x *LimitHoldRecord) GetEndsMs() int64 {
+	if x != nil {
+		return x.EndsMs
+	}
+	return 0
+}
+
+func (x *LimitHoldRecord) GetStops() bool {
+	if x != nil {
+		return x.Stops
+	}
+	return false
+}
+
+func (x *LimitHoldRecord) GetCost() int64 {
+	if x != nil {
+		return x.Cost
+	}
+	return 0
+}
+
+func (x *LimitHoldRecord) GetDueMs() int64 {
+	if x != nil {
+		return x.DueMs
+	}
+	return 0
+}
+
 // EdgeRecord says that a job has not yet been told the outcome of a job in its Limits.after.
 type EdgeRecord struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3655,7 +3879,7 @@ type EdgeRecord struct {
 
 func (x *EdgeRecord) Reset() {
 	*x = EdgeRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[34]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3667,7 +3891,7 @@ func (x *EdgeRecord) String() string {
 func (*EdgeRecord) ProtoMessage() {}
 
 func (x *EdgeRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[34]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3680,7 +3904,7 @@ func (x *EdgeRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EdgeRecord.ProtoReflect.Descriptor instead.
 func (*EdgeRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{34}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *EdgeRecord) GetPrerequisite() uint64 {
@@ -3717,7 +3941,7 @@ type FollowUpRecord struct {
 
 func (x *FollowUpRecord) Reset() {
 	*x = FollowUpRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[35]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3729,7 +3953,7 @@ func (x *FollowUpRecord) String() string {
 func (*FollowUpRecord) ProtoMessage() {}
 
 func (x *FollowUpRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[35]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3742,7 +3966,7 @@ func (x *FollowUpRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FollowUpRecord.ProtoReflect.Descriptor instead.
 func (*FollowUpRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{35}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *FollowUpRecord) GetNumber() uint64 {
@@ -3804,7 +4028,7 @@ type EndRecord struct {
 
 func (x *EndRecord) Reset() {
 	*x = EndRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[36]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3816,7 +4040,7 @@ func (x *EndRecord) String() string {
 func (*EndRecord) ProtoMessage() {}
 
 func (x *EndRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[36]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3829,7 +4053,7 @@ func (x *EndRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndRecord.ProtoReflect.Descriptor instead.
 func (*EndRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{36}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *EndRecord) GetRecords() uint64 {
@@ -3923,7 +4147,7 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\blease_ms\x18\x05 \x01(\x03R\aleaseMs\x12\x17\n" +
 	"\aends_ms\x18\x06 \x01(\x03R\x06endsMs\x12\x1e\n" +
 	"\vrun_ends_ms\x18\a \x01(\x03R\trunEndsMs\x122\n" +
-	"\acharges\x18\b \x01(\v2\x18.fairlane.log.v1.ChargesR\acharges\"\xae\x01\n" +
+	"\acharges\x18\b \x01(\v2\x18.fairlane.log.v1.ChargesR\acharges\"\xd4\x01\n" +
 	"\aCharges\x12\x14\n" +
 	"\x05costs\x18\x01 \x03(\x03R\x05costs\x12\x12\n" +
 	"\x04line\x18\x02 \x01(\tR\x04line\x12\x1d\n" +
@@ -3932,7 +4156,8 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\n" +
 	"charged_ms\x18\x04 \x01(\x03R\tchargedMs\x12\x18\n" +
 	"\apending\x18\x05 \x01(\x03R\apending\x12!\n" +
-	"\flimit_charge\x18\x06 \x01(\x03R\vlimitCharge\"\xe4\x03\n" +
+	"\flimit_charge\x18\x06 \x01(\x03R\vlimitCharge\x12$\n" +
+	"\x0elimit_since_ms\x18\a \x01(\x03R\flimitSinceMs\"\xe4\x03\n" +
 	"\rSessionRecord\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -4116,7 +4341,7 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x0eOverrideRecord\x12\x14\n" +
 	"\x05limit\x18\x01 \x01(\tR\x05limit\x124\n" +
 	"\x06target\x18\x02 \x01(\v2\x1c.fairlane.log.v1.LimitTargetR\x06target\x127\n" +
-	"\anumbers\x18\x03 \x01(\v2\x1d.fairlane.log.v1.LimitNumbersR\anumbers\"\xc8\x03\n" +
+	"\anumbers\x18\x03 \x01(\v2\x1d.fairlane.log.v1.LimitNumbersR\anumbers\"\xeb\x03\n" +
 	"\n" +
 	"GateRecord\x12\x14\n" +
 	"\x05limit\x18\x01 \x01(\tR\x05limit\x124\n" +
@@ -4135,7 +4360,8 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x06due_ms\x18\v \x01(\x03R\x05dueMs\x12!\n" +
 	"\ftotal_starts\x18\f \x01(\x03R\vtotalStarts\x12\x1d\n" +
 	"\n" +
-	"total_cost\x18\r \x01(\x03R\ttotalCost\"\x8b\x01\n" +
+	"total_cost\x18\r \x01(\x03R\ttotalCost\x12!\n" +
+	"\fopened_after\x18\x0e \x01(\x04R\vopenedAfter\"\x8b\x01\n" +
 	"\fBucketRecord\x12\x16\n" +
 	"\x06amount\x18\x01 \x01(\x03R\x06amount\x12\x1b\n" +
 	"\tperiod_ms\x18\x02 \x01(\x03R\bperiodMs\x12\x14\n" +
@@ -4161,14 +4387,35 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\twindow_ms\x18\t \x01(\x03R\bwindowMs\x12\x1f\n" +
 	"\vprevious_ms\x18\n" +
 	" \x01(\x03R\n" +
-	"previousMs\"d\n" +
+	"previousMs\"\x84\x01\n" +
 	"\n" +
 	"WarmRecord\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x1e\n" +
 	"\n" +
 	"affinities\x18\x02 \x03(\tR\n" +
 	"affinities\x12\x1c\n" +
-	"\tbypassing\x18\x03 \x03(\x03R\tbypassing\"N\n" +
+	"\tbypassing\x18\x03 \x03(\x03R\tbypassing\x12\x1e\n" +
+	"\n" +
+	"preferring\x18\x04 \x03(\x03R\n" +
+	"preferring\"@\n" +
+	"\x0fOvertakenRecord\x12\x10\n" +
+	"\x03job\x18\x01 \x01(\x04R\x03job\x12\x1b\n" +
+	"\tpassed_ms\x18\x02 \x01(\x03R\bpassedMs\"\xa7\x02\n" +
+	"\x0fLimitHoldRecord\x12\x14\n" +
+	"\x05limit\x18\x01 \x01(\tR\x05limit\x12\x14\n" +
+	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x12\n" +
+	"\x04user\x18\x03 \x01(\tR\x04user\x12\x10\n" +
+	"\x03key\x18\x04 \x01(\tR\x03key\x12\x1f\n" +
+	"\vwider_limit\x18\x05 \x01(\tR\n" +
+	"widerLimit\x12\x10\n" +
+	"\x03job\x18\x06 \x01(\x04R\x03job\x12\x17\n" +
+	"\aseen_ms\x18\a \x01(\x03R\x06seenMs\x12\x1c\n" +
+	"\tdoublings\x18\b \x01(\rR\tdoublings\x12\x17\n" +
+	"\aends_ms\x18\t \x01(\x03R\x06endsMs\x12\x14\n" +
+	"\x05stops\x18\n" +
+	" \x01(\bR\x05stops\x12\x12\n" +
+	"\x04cost\x18\v \x01(\x03R\x04cost\x12\x15\n" +
+	"\x06due_ms\x18\f \x01(\x03R\x05dueMs\"N\n" +
 	"\n" +
 	"EdgeRecord\x12\"\n" +
 	"\fprerequisite\x18\x01 \x01(\x04R\fprerequisite\x12\x1c\n" +
@@ -4218,12 +4465,13 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x1dSTEP_KIND_PREREQUISITE_FAILED\x10\x1d\x12\x1a\n" +
 	"\x16STEP_KIND_NEVER_SEALED\x10\x1e\x12\x17\n" +
 	"\x13STEP_KIND_DEBOUNCED\x10\x1f\x12\x1d\n" +
-	"\x19STEP_KIND_BATCH_CANCELLED\x10 *X\n" +
+	"\x19STEP_KIND_BATCH_CANCELLED\x10 *l\n" +
 	"\x06Bypass\x12\x16\n" +
 	"\x12BYPASS_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vBYPASS_HOLD\x10\x01\x12\x10\n" +
 	"\fBYPASS_LIMIT\x10\x02\x12\x13\n" +
-	"\x0fBYPASS_AFFINITY\x10\x03*\x8c\x01\n" +
+	"\x0fBYPASS_AFFINITY\x10\x03\x12\x12\n" +
+	"\x0eBYPASS_OVERDUE\x10\x04*\x8c\x01\n" +
 	"\n" +
 	"TickResult\x12\x1b\n" +
 	"\x17TICK_RESULT_UNSPECIFIED\x10\x00\x12\x15\n" +
@@ -4263,7 +4511,7 @@ func file_fairlane_log_v1_record_proto_rawDescGZIP() []byte {
 }
 
 var file_fairlane_log_v1_record_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_fairlane_log_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 37)
+var file_fairlane_log_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
 var file_fairlane_log_v1_record_proto_goTypes = []any{
 	(StepKind)(0),              // 0: fairlane.log.v1.StepKind
 	(Bypass)(0),                // 1: fairlane.log.v1.Bypass
@@ -4303,60 +4551,62 @@ var file_fairlane_log_v1_record_proto_goTypes = []any{
 	(*LineRecord)(nil),         // 35: fairlane.log.v1.LineRecord
 	(*AccountRecord)(nil),      // 36: fairlane.log.v1.AccountRecord
 	(*WarmRecord)(nil),         // 37: fairlane.log.v1.WarmRecord
-	(*EdgeRecord)(nil),         // 38: fairlane.log.v1.EdgeRecord
-	(*FollowUpRecord)(nil),     // 39: fairlane.log.v1.FollowUpRecord
-	(*EndRecord)(nil),          // 40: fairlane.log.v1.EndRecord
-	(*Settings)(nil),           // 41: fairlane.log.v1.Settings
-	(*QueueSettings)(nil),      // 42: fairlane.log.v1.QueueSettings
-	(State)(0),                 // 43: fairlane.log.v1.State
-	(*Job)(nil),                // 44: fairlane.log.v1.Job
-	(*Lane)(nil),               // 45: fairlane.log.v1.Lane
-	(*Result)(nil),             // 46: fairlane.log.v1.Result
-	(Mode)(0),                  // 47: fairlane.log.v1.Mode
-	(*Schedule)(nil),           // 48: fairlane.log.v1.Schedule
-	(FireCause)(0),             // 49: fairlane.log.v1.FireCause
-	(*Refusal)(nil),            // 50: fairlane.log.v1.Refusal
-	(*Param)(nil),              // 51: fairlane.log.v1.Param
-	(*UserSettings)(nil),       // 52: fairlane.log.v1.UserSettings
-	(*LimitSettings)(nil),      // 53: fairlane.log.v1.LimitSettings
-	(*LimitTarget)(nil),        // 54: fairlane.log.v1.LimitTarget
-	(*LimitNumbers)(nil),       // 55: fairlane.log.v1.LimitNumbers
+	(*OvertakenRecord)(nil),    // 38: fairlane.log.v1.OvertakenRecord
+	(*LimitHoldRecord)(nil),    // 39: fairlane.log.v1.LimitHoldRecord
+	(*EdgeRecord)(nil),         // 40: fairlane.log.v1.EdgeRecord
+	(*FollowUpRecord)(nil),     // 41: fairlane.log.v1.FollowUpRecord
+	(*EndRecord)(nil),          // 42: fairlane.log.v1.EndRecord
+	(*Settings)(nil),           // 43: fairlane.log.v1.Settings
+	(*QueueSettings)(nil),      // 44: fairlane.log.v1.QueueSettings
+	(State)(0),                 // 45: fairlane.log.v1.State
+	(*Job)(nil),                // 46: fairlane.log.v1.Job
+	(*Lane)(nil),               // 47: fairlane.log.v1.Lane
+	(*Result)(nil),             // 48: fairlane.log.v1.Result
+	(Mode)(0),                  // 49: fairlane.log.v1.Mode
+	(*Schedule)(nil),           // 50: fairlane.log.v1.Schedule
+	(FireCause)(0),             // 51: fairlane.log.v1.FireCause
+	(*Refusal)(nil),            // 52: fairlane.log.v1.Refusal
+	(*Param)(nil),              // 53: fairlane.log.v1.Param
+	(*UserSettings)(nil),       // 54: fairlane.log.v1.UserSettings
+	(*LimitSettings)(nil),      // 55: fairlane.log.v1.LimitSettings
+	(*LimitTarget)(nil),        // 56: fairlane.log.v1.LimitTarget
+	(*LimitNumbers)(nil),       // 57: fairlane.log.v1.LimitNumbers
 }
 var file_fairlane_log_v1_record_proto_depIdxs = []int32{
-	41, // 0: fairlane.log.v1.HeaderRecord.settings:type_name -> fairlane.log.v1.Settings
-	42, // 1: fairlane.log.v1.QueueRecord.settings:type_name -> fairlane.log.v1.QueueSettings
+	43, // 0: fairlane.log.v1.HeaderRecord.settings:type_name -> fairlane.log.v1.Settings
+	44, // 1: fairlane.log.v1.QueueRecord.settings:type_name -> fairlane.log.v1.QueueSettings
 	6,  // 2: fairlane.log.v1.QueueRecord.creator:type_name -> fairlane.log.v1.Owner
-	43, // 3: fairlane.log.v1.FinishRecord.state:type_name -> fairlane.log.v1.State
-	44, // 4: fairlane.log.v1.JobRecord.job:type_name -> fairlane.log.v1.Job
+	45, // 3: fairlane.log.v1.FinishRecord.state:type_name -> fairlane.log.v1.State
+	46, // 4: fairlane.log.v1.JobRecord.job:type_name -> fairlane.log.v1.Job
 	7,  // 5: fairlane.log.v1.JobRecord.exclusions:type_name -> fairlane.log.v1.ExclusionRecord
 	8,  // 6: fairlane.log.v1.JobRecord.finish:type_name -> fairlane.log.v1.FinishRecord
 	8,  // 7: fairlane.log.v1.JobRecord.earlier:type_name -> fairlane.log.v1.FinishRecord
 	10, // 8: fairlane.log.v1.JobRecord.errors:type_name -> fairlane.log.v1.AttemptErrors
 	11, // 9: fairlane.log.v1.AttemptErrors.list:type_name -> fairlane.log.v1.AttemptError
 	13, // 10: fairlane.log.v1.ClaimRecord.charges:type_name -> fairlane.log.v1.Charges
-	45, // 11: fairlane.log.v1.SessionRecord.lanes:type_name -> fairlane.log.v1.Lane
-	46, // 12: fairlane.log.v1.AnswerRecord.result:type_name -> fairlane.log.v1.Result
+	47, // 11: fairlane.log.v1.SessionRecord.lanes:type_name -> fairlane.log.v1.Lane
+	48, // 12: fairlane.log.v1.AnswerRecord.result:type_name -> fairlane.log.v1.Result
 	20, // 13: fairlane.log.v1.Steps.steps:type_name -> fairlane.log.v1.Step
 	0,  // 14: fairlane.log.v1.Step.kind:type_name -> fairlane.log.v1.StepKind
-	47, // 15: fairlane.log.v1.DecisionRecord.mode:type_name -> fairlane.log.v1.Mode
+	49, // 15: fairlane.log.v1.DecisionRecord.mode:type_name -> fairlane.log.v1.Mode
 	1,  // 16: fairlane.log.v1.DecisionRecord.bypass:type_name -> fairlane.log.v1.Bypass
-	48, // 17: fairlane.log.v1.ScheduleRecord.schedule:type_name -> fairlane.log.v1.Schedule
+	50, // 17: fairlane.log.v1.ScheduleRecord.schedule:type_name -> fairlane.log.v1.Schedule
 	24, // 18: fairlane.log.v1.ScheduleRecord.totals:type_name -> fairlane.log.v1.ScheduleTotals
-	43, // 19: fairlane.log.v1.ScheduleRecord.last_state:type_name -> fairlane.log.v1.State
-	49, // 20: fairlane.log.v1.WaitingTickRecord.cause:type_name -> fairlane.log.v1.FireCause
+	45, // 19: fairlane.log.v1.ScheduleRecord.last_state:type_name -> fairlane.log.v1.State
+	51, // 20: fairlane.log.v1.WaitingTickRecord.cause:type_name -> fairlane.log.v1.FireCause
 	2,  // 21: fairlane.log.v1.TickRecord.result:type_name -> fairlane.log.v1.TickResult
 	3,  // 22: fairlane.log.v1.TickRecord.reason:type_name -> fairlane.log.v1.TickReason
-	50, // 23: fairlane.log.v1.TickRecord.refusal:type_name -> fairlane.log.v1.Refusal
-	51, // 24: fairlane.log.v1.AuditRecord.about:type_name -> fairlane.log.v1.Param
-	52, // 25: fairlane.log.v1.UserSettingsRecord.settings:type_name -> fairlane.log.v1.UserSettings
-	53, // 26: fairlane.log.v1.LimitRecord.settings:type_name -> fairlane.log.v1.LimitSettings
-	54, // 27: fairlane.log.v1.LimitRecord.stale:type_name -> fairlane.log.v1.LimitTarget
-	54, // 28: fairlane.log.v1.OverrideRecord.target:type_name -> fairlane.log.v1.LimitTarget
-	55, // 29: fairlane.log.v1.OverrideRecord.numbers:type_name -> fairlane.log.v1.LimitNumbers
-	54, // 30: fairlane.log.v1.GateRecord.target:type_name -> fairlane.log.v1.LimitTarget
+	52, // 23: fairlane.log.v1.TickRecord.refusal:type_name -> fairlane.log.v1.Refusal
+	53, // 24: fairlane.log.v1.AuditRecord.about:type_name -> fairlane.log.v1.Param
+	54, // 25: fairlane.log.v1.UserSettingsRecord.settings:type_name -> fairlane.log.v1.UserSettings
+	55, // 26: fairlane.log.v1.LimitRecord.settings:type_name -> fairlane.log.v1.LimitSettings
+	56, // 27: fairlane.log.v1.LimitRecord.stale:type_name -> fairlane.log.v1.LimitTarget
+	56, // 28: fairlane.log.v1.OverrideRecord.target:type_name -> fairlane.log.v1.LimitTarget
+	57, // 29: fairlane.log.v1.OverrideRecord.numbers:type_name -> fairlane.log.v1.LimitNumbers
+	56, // 30: fairlane.log.v1.GateRecord.target:type_name -> fairlane.log.v1.LimitTarget
 	34, // 31: fairlane.log.v1.GateRecord.starts:type_name -> fairlane.log.v1.BucketRecord
 	34, // 32: fairlane.log.v1.GateRecord.cost:type_name -> fairlane.log.v1.BucketRecord
-	43, // 33: fairlane.log.v1.FollowUpRecord.state:type_name -> fairlane.log.v1.State
+	45, // 33: fairlane.log.v1.FollowUpRecord.state:type_name -> fairlane.log.v1.State
 	34, // [34:34] is the sub-list for method output_type
 	34, // [34:34] is the sub-list for method input_type
 	34, // [34:34] is the sub-list for extension type_name
@@ -4376,7 +4626,7 @@ func file_fairlane_log_v1_record_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fairlane_log_v1_record_proto_rawDesc), len(file_fairlane_log_v1_record_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   37,
+			NumMessages:   39,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
