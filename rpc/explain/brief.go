@@ -55,7 +55,7 @@ func isStuck(a *fsm.WhyAnswer) bool {
 // briefFirst are the constraints that hold a job whatever the lanes do, in the order in which they matter.
 var briefFirst = []fsm.ConstraintKind{
 	fsm.BoundQueuePaused, fsm.BoundDependency, fsm.BoundScheduled, fsm.BoundNoLane, fsm.BoundNoHandler, fsm.BoundLimitPaused, fsm.BoundCoordinator, fsm.BoundQueueLimit,
-	fsm.BoundUserQueueLimit, fsm.BoundUserLimit, fsm.BoundLimitRunning, fsm.BoundLimitRate, fsm.BoundHold,
+	fsm.BoundUserQueueLimit, fsm.BoundUserLimit, fsm.BoundLimitRunning, fsm.BoundLimitRate, fsm.BoundLimitHeld, fsm.BoundHold,
 }
 
 func briefText(a *fsm.WhyAnswer, c fsm.Constraint) string {
@@ -77,6 +77,8 @@ func briefText(a *fsm.WhyAnswer, c fsm.Constraint) string {
 		return "coordinator has jobs ahead"
 	case fsm.BoundLimitRunning, fsm.BoundLimitRate, fsm.BoundLimitPaused:
 		return briefLimit(a, c)
+	case fsm.BoundLimitHeld:
+		return fmt.Sprintf("a limit is held for job %d", c.Head)
 	case fsm.BoundHold:
 		return "a worker is making room for it"
 	case fsm.BoundQueueLimit:

@@ -59,6 +59,15 @@ func limitPausedText(a *fsm.WhyAnswer, c fsm.Constraint) string {
 	return boundGate(c).String() + " is paused " + untilText(c.UntilMs, a.ClockMs)
 }
 
+func limitHeldText(a *fsm.WhyAnswer, c fsm.Constraint) string {
+	held := boundGate(c).String()
+	if c.Limit == "" {
+		held = "the last place of " + userText(c.User) + " under max_running_per_user"
+	}
+	return fmt.Sprintf("job %d, which is ahead of it and waits for another limit, holds %s at most %s (hold_after)", c.Head, held,
+		untilText(c.UntilMs, a.ClockMs))
+}
+
 func limitRateText(a *fsm.WhyAnswer, c fsm.Constraint) string {
 	per, until := " per "+periodText(c.PeriodMs), "admits no job "+untilText(c.UntilMs, a.ClockMs)
 	switch {
@@ -167,6 +176,8 @@ func bypassText(d *logv1.DecisionRecord) string {
 		return text + ", because the user whose turn it was had used more of a scarce limit than another"
 	case logv1.Bypass_BYPASS_AFFINITY:
 		return text + ", because the worker was warm for its affinity"
+	case logv1.Bypass_BYPASS_OVERDUE:
+		return text + ", because warm jobs had passed it for affinity_wait"
 	}
 	return ""
 }

@@ -37,7 +37,7 @@ func backoffText(a *fsm.WhyAnswer, c fsm.Constraint) string {
 	if c.UntilMs > a.ClockMs {
 		return text + ", and gets no probe " + untilText(c.UntilMs, a.ClockMs)
 	}
-	return text + ", and gets only one job at a time that has an attempt to spare"
+	return text + ", and gets only one job at a time, preferably one with an attempt to spare"
 }
 
 // addLaneText suggests a worker that could run the job.
@@ -77,7 +77,7 @@ func notesText(a *fsm.WhyAnswer) (text string) {
 		text += " Its affinity is ignored, because too many different job shapes were in use when it was enqueued (see docs/limits.md)."
 	}
 	if a.Estimated && !fsm.IsBlocked(a.Job) { // the summary of a blocked job gives no position
-		text += " Its position is an estimate, because run times, limits, affinities, holds or back-offs can change the order."
+		text += " Its position is an estimate, because run times, limits, affinities, holds, exclusions or back-offs can change the order."
 	}
 	return text
 }

@@ -276,7 +276,7 @@ func constraintText(a *fsm.WhyAnswer, c fsm.Constraint) string {
 		}
 		return fmt.Sprintf("%s has %s free, but the job needs %s", laneText(c.Lane), memoryText(c.Most), memoryText(c.Value))
 	case fsm.BoundWorkerExcluded:
-		return workerText(c.Lane) + " failed or lost this job and is excluded " + untilText(c.UntilMs, a.ClockMs)
+		return workerText(c.Lane) + " failed or lost this job and is excluded " + untilText(c.UntilMs, a.ClockMs) + ", as long as another worker could run it"
 	case fsm.BoundWorkerDraining:
 		return workerText(c.Lane) + " is draining and accepts no new jobs"
 	case fsm.BoundBehind:
@@ -297,6 +297,8 @@ func constraintText(a *fsm.WhyAnswer, c fsm.Constraint) string {
 		return limitRateText(a, c)
 	case fsm.BoundLimitPaused:
 		return limitPausedText(a, c)
+	case fsm.BoundLimitHeld:
+		return limitHeldText(a, c)
 	case fsm.BoundAffinity:
 		return fmt.Sprintf("%s is not warm for affinity %q, and lane %d can prefer jobs for what it has loaded %s (affinity_wait)", workerText(c.Lane),
 			c.Affinity, laneAnswer(c.Lane).GetLane(), untilText(c.UntilMs, a.ClockMs))

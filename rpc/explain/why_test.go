@@ -51,6 +51,7 @@ var everyConstraint = []fsm.Constraint{
 	{Kind: fsm.BoundLimitPaused, Limit: "mail", PerUser: true, User: "ana", UntilMs: noon + 30_000},
 	{Kind: fsm.BoundAffinity, Lane: oneLane, Affinity: "sdxl", UntilMs: noon + 12_000},
 	{Kind: fsm.BoundDependency, Value: 3, Most: 200, UntilMs: noon + 3600_000},
+	{Kind: fsm.BoundLimitHeld, Limit: "budget", PerUser: true, User: "ana", Head: 9, UntilMs: noon + 25_000},
 }
 
 // everyChange has one of each kind.
@@ -347,6 +348,7 @@ func TestDecisionTexts(t *testing.T) {
 		{with(func(d *logv1.DecisionRecord) { d.OnlyUser, d.Priority = true, -3 }), "job 12 of user ben assigned to worker w1 lane 1: it was first in line at position 0 of the lane, queue manual (round robin): the worker serves only user ben, so turns do not apply; priority -3, place 77, waited 3.2 s; 41 jobs in line"},
 		{with(func(d *logv1.DecisionRecord) { d.Mode, d.AccountMs = logv1.Mode_MODE_SHARE, 1500 }), "job 12 of user ben assigned to worker w1 lane 1: it was first in line at position 0 of the lane, queue manual (share): user ben had the lowest account, and was 1.5 s of weighted run time ahead of the line; priority 0, place 77, waited 3.2 s; 41 jobs in line"},
 		{with(func(d *logv1.DecisionRecord) { d.Bypass, d.BypassedJob = logv1.Bypass_BYPASS_AFFINITY, 9 }), "job 12 of user ben assigned to worker w1 lane 1: it was in line at position 0 of the lane, queue manual (round robin): it went ahead of job 9, because the worker was warm for its affinity; priority 0, place 77, waited 3.2 s; 41 jobs in line"},
+		{with(func(d *logv1.DecisionRecord) { d.Bypass, d.BypassedJob = logv1.Bypass_BYPASS_OVERDUE, 9 }), "job 12 of user ben assigned to worker w1 lane 1: it was in line at position 0 of the lane, queue manual (round robin): it went ahead of job 9, because warm jobs had passed it for affinity_wait; priority 0, place 77, waited 3.2 s; 41 jobs in line"},
 		{with(func(d *logv1.DecisionRecord) { d.Bypass = logv1.Bypass_BYPASS_LIMIT }), "job 12 of user ben assigned to worker w1 lane 1: it was in line at position 0 of the lane, queue manual (round robin): it went ahead of its turn, because the user whose turn it was had used more of a scarce limit than another; priority 0, place 77, waited 3.2 s; 41 jobs in line"},
 	} {
 		got := Decision(c.decision)

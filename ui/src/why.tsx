@@ -124,6 +124,9 @@ function reason(why: WhyResponse, job: Job, lanes: LaneState[]): string {
   if (queue) return `Queue ${job.queue} is at its limit of ${atMost(queue)}.`;
   const named = find("LIMIT_PAUSED") ?? find("LIMIT_RUNNING", "LIMIT_RATE");
   if (named) return `Limit ${named.limit} ${limitState(named)}.`;
+  const held = find("LIMIT_HELD");
+  if (held)
+    return `Job ${held.headJob} is ahead of this one, and holds ${held.limit ? `limit ${held.limit}` : "the user's last slot"} while it waits for another limit.`;
   const hold = find("HOLD");
   if (hold)
     return `${hold.lane?.worker ?? "A worker"} holds capacity for this job, which starts as soon as it fits.`;
@@ -147,6 +150,7 @@ function awaited({ value, most, untilMs }: Constraint): string {
 /** limitState says after a limit's name why it admits no job. */
 function limitState(one: Constraint): string {
   if (kindOf(one) === "LIMIT_PAUSED") return "is paused";
+  if (kindOf(one) === "LIMIT_HELD") return `is held for job ${one.headJob}`;
   if (kindOf(one) === "LIMIT_RUNNING") return `is running ${count(one.value)} of ${count(one.most)}`;
   if (num(one.value) < 0) return `has a cost debt of ${count(-num(one.value))}`;
   return one.resource === "cost" ? "is at its cost rate" : "is at its rate";
@@ -206,7 +210,7 @@ export function WhyWaiting(p: {
         <b>{reason(why, job, lanes)}</b> {!never && then(start)}{" "}
         {why.estimated && !job.prerequisites?.blocked && (
           <span class="sub">
-            The order is an estimate, because run times, limits, affinities, holds or back-offs can change it.
+            The order is an estimate, because run times, limits, affinities, holds, exclusions or back-offs can change it.
           </span>
         )}
       </p>
@@ -555,13 +559,18 @@ function Gates(p: { why: WhyResponse; job: Job; lanes: LaneState[]; never: boole
   const find = (...kinds: string[]) => all.find((one) => kinds.includes(kindOf(one)));
   const runs = (one: Constraint | undefined) => one && `is running ${one.value} of ${one.most}`;
   const user = find(...limits.slice(0, 2)),
+    held = all.find((one) => kindOf(one) === "LIMIT_HELD" && !one.limit),
     behind = num(find("BEHIND")?.value);
   const blocked = lanes.filter(({ constraints }) => constraints.some((one) => kindOf(one) !== "BEHIND"));
   const shut = lanes.length > 0 && blocked.length === lanes.length;
   const gates: [string, string | false | undefined, string][] = [
     ["Time", find("SCHEDULED") ? "not due yet" : find("COORDINATOR") && "coordinator is busy", "due"],
     ["Queue", find("QUEUE_PAUSED") ? "paused" : runs(find("QUEUE_LIMIT")), "not paused or at its limit"],
-    ["User", user && `${user.user || "default user"} ${runs(user)}`, "below the limits"],
+    [
+      "User",
+      user ? `${user.user || "default user"} ${runs(user)}` : held && `last slot ${limitState(held)}`,
+      "below the limits",
+    ],
     [
       "Lane",
       never
