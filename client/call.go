@@ -206,12 +206,9 @@ func (k *call) wait(ctx context.Context, target *node, e *Error) bool {
 	case e.isOverload():
 		// The leader is known and at work; the other nodes would ask the same one. And a limit of calls is not got round.
 		pause = e.RetryAfter + jitter(k.nextPause())
-	case k.interrupted && e.Reason == "":
+	case k.interrupted && e.Reason == "" && k.tries == 1:
 		// We ended this attempt ourselves; or the node is gone, which the next attempt finds out.
 		pause = jitter(pauseFirst)
-		if k.tries > 1 {
-			k.client.nodes.leave(target, "")
-		}
 	default:
 		k.client.nodes.leave(target, e.leader())
 		if k.tries%count == 0 {
