@@ -103,13 +103,14 @@ func (n *lane) look() (sit bool, why pauseReason) {
 
 // mayWait reports whether one more claim may wait; n.mu is held.
 func (n *lane) mayWait() bool {
+	checking, empty := n.session.idleWatch.state(n)
 	switch {
-	case n.paused != pauseNone || n.session.draining.Load():
+	case n.paused != pauseNone || n.session.draining.Load() || empty:
 		return false
 	case n.waiting == 0:
 		return true
 	}
-	return !n.probing && n.session.waiting.Load() < creditMost && n.session.callStream.streaming()
+	return !checking && !n.probing && n.session.waiting.Load() < creditMost && n.session.callStream.streaming()
 }
 
 // wait counts one more claim that waits; n.mu is held.
@@ -203,10 +204,19 @@ func (n *lane) pause(ctx context.Context) {
 	}
 }
 
-// waitWhilePaused waits while an operator drains the worker; heartbeats say when that is over.
+// waitWhilePaused waits while an operator drains the worker; heartbeats say when that is over. It
+// also returns when an idle check needs a claim from the lane.
 func (n *lane) waitWhilePaused(ctx context.Context) {
 	n.session.paused.Store(true)
-	for n.session.paused.Load() && sleep(ctx, time.Second) {
+	for n.session.paused.Load() && ctx.Err() == nil {
+		if checking, empty := n.session.idleWatch.state(n); checking && !empty {
+			return
+		}
+		select {
+		case <-time.After(time.Second):
+		case <-n.freed:
+		case <-ctx.Done():
+		}
 	}
 }
 
@@ -286,8 +296,11 @@ func (s *slotRunner) run(exited *claim) {
 			c = s.runOne(c)
 			poke(s.lane.ended)
 		}
-		if !waits && !s.lane.again(s.taking.Err() == nil) {
-			break
+		if !waits {
+			s.lane.session.idleWatch.ended()
+			if !s.lane.again(s.taking.Err() == nil) {
+				break
+			}
 		}
 		waits = false
 		if c = s.claim(); c == nil {
@@ -305,6 +318,7 @@ func (s *slotRunner) claim() *claim {
 		c, reason, err := s.ask()
 		switch {
 		case c != nil:
+			l.idleWatch.started()
 			n.got()
 			return c
 		case s.taking.Err() != nil:
@@ -322,7 +336,8 @@ func (s *slotRunner) claim() *claim {
 			return nil
 		}
 		// Nothing to do: ask again at once, unless the server did not wait.
-		if !s.k.unknown { // a claim that was resent after a failover is not meant to wait
+		// A claim that was resent after a failover, or that an idle check settled, is not meant to wait.
+		if !s.k.unknown && l.idleWatch.current() == nil {
 			sleep(s.taking, emptyGap-l.client.clock.now().since(began))
 		}
 		if !n.keeps() {
@@ -339,9 +354,11 @@ func (s *slotRunner) ask() (*claim, fairlanev1.EmptyReason, error) {
 		return nil, 0, err
 	}
 	defer t.end()
-	s.k = call{client: l.client, limit: pollWait + attemptLimit}
+	// After the number is drawn, so that a check that starts later settles this claim.
+	check := l.idleWatch.current()
+	s.k = call{client: l.client, limit: pollWait + attemptLimit, interrupted: check != nil}
 	s.asking.Lane, s.asking.WaitMs, s.asking.Number = uint32(n.index), claimWait.Milliseconds(), t.number
-	s.e.call.Call, s.e.bytes, s.e.waits, s.e.interrupted = &s.askingCall, smallCall, &s.asking, false
+	s.e.call.Call, s.e.bytes, s.e.waits, s.e.interrupted = &s.askingCall, smallCall, &s.asking, check != nil
 	t.interrupts(s.e)
 	var res *fairlanev1.ClaimResponse
 	answer, streamed, err := l.callStream.carry(s.taking, s.e)
@@ -361,7 +378,11 @@ func (s *slotRunner) ask() (*claim, fairlanev1.EmptyReason, error) {
 		l.sessionEnd(err)
 		return nil, 0, err
 	}
-	return n.accept(&s.k, res), res.GetReason(), nil
+	reason := res.GetReason()
+	if check != nil && (reason == fairlanev1.EmptyReason_EMPTY_REASON_NOTHING || reason == fairlanev1.EmptyReason_EMPTY_REASON_DRAINING) {
+		l.idleWatch.confirm(check, n)
+	}
+	return n.accept(&s.k, res), reason, nil
 }
 
 // runOne runs one job to the end of its claim; the claim that it gives takes the same slot.

@@ -57,7 +57,8 @@ type workerConfig struct {
 	single      bool
 	grace       time.Duration
 	stopTimeout time.Duration
-	observe     func(Event) // nil: none
+	maxIdle     *time.Duration // nil: no limit
+	observe     func(Event)    // nil: none
 	middleware  []layer[JobMeta]
 	logger      *slog.Logger
 }
@@ -110,6 +111,12 @@ func Grace(d time.Duration) WorkerOption { return func(c *workerConfig) { c.grac
 // StopWithin sets how long Run waits for handlers after it cancels their contexts. The default is
 // 10s.
 func StopWithin(d time.Duration) WorkerOption { return func(c *workerConfig) { c.stopTimeout = d } }
+
+// ExitWhenIdle makes Run return nil once the worker has had no job for d and the cluster confirms
+// that no job is ready for any lane. With 0, the worker runs until nothing is ready. No job is
+// interrupted. By default, an idle worker keeps running. Run returns [ErrInvalidArgument] if d is
+// negative. See docs/howto/graceful-shutdown.md#exit-when-idle.
+func ExitWhenIdle(d time.Duration) WorkerOption { return func(c *workerConfig) { c.maxIdle = &d } }
 
 // Observe calls f for each worker event, on the goroutine where the event occurs. f must be fast
 // and safe for concurrent use. If it panics, the worker logs that and continues.
@@ -188,6 +195,7 @@ func (w *Worker) handler(kind string) RawHandler {
 // Run claims and runs jobs until ctx is done, then shuts down gracefully and returns nil. It stops
 // claiming jobs, lets handlers finish within the grace period, and releases the remaining jobs
 // without counting an attempt. To shut down on SIGTERM, pass a context from signal.NotifyContext.
+// With [ExitWhenIdle], Run also returns nil when the worker is idle.
 //
 // While Run cannot reach the cluster, it keeps retrying and logs a warning every 30 seconds.
 //

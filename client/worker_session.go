@@ -29,6 +29,7 @@ type workerSession struct {
 	sender     *sender
 	callStream *callStream
 	list       []*lane
+	idleWatch  *idleWatch // nil without ExitWhenIdle
 
 	values context.Context // what handlers inherit from Run's context: its values, not its end
 	ctx    context.Context // of all calls; ends with the session, its cause says why
@@ -54,6 +55,9 @@ const keyPause = time.Second
 
 // run keeps one session after the other.
 func (w *Worker) run(ctx context.Context) error {
+	if d := w.config.maxIdle; d != nil && *d < 0 {
+		return invalidArgument("ExitWhenIdle", fmt.Sprintf("is %v; pass 0 or more, or omit the option to keep an idle worker running", *d))
+	}
 	if err := w.checkDeclared(); err != nil {
 		return err
 	}
@@ -99,6 +103,9 @@ func (w *Worker) register(ctx context.Context) (*workerSession, error) {
 		book:      newBook(res.GetSession()), claims: newClaims(w.client.clock), noneWaits: make(chan struct{}, 1), news: make(chan struct{}, 1)}
 	l.callStream = newCallStream(l, w.config.single || w.client.streams.off.Load())
 	l.sender = newSender(l)
+	if d := w.config.maxIdle; d != nil {
+		l.idleWatch = &idleWatch{session: l, after: *d, changed: make(chan struct{}, 1)}
+	}
 	if l.heartbeat <= 0 {
 		l.heartbeat = 20 * time.Second
 	}
@@ -145,15 +152,27 @@ func (l *workerSession) live(ctx context.Context) error {
 			l.lanes.Go(func() { n.run(taking) })
 		}
 	}
-	select {
-	case <-ctx.Done():
+	if l.awaitShutdown(ctx) {
 		err = l.drain(stopTaking)
-	case <-l.ctx.Done():
+	} else {
 		err = l.collapse(ctx)
 	}
 	l.lanes.Wait()
 	l.aux.Wait()
 	return err
+}
+
+// awaitShutdown waits until ctx is done or the worker is idle. It returns false if the session ends first.
+func (l *workerSession) awaitShutdown(ctx context.Context) bool {
+	if l.idleWatch != nil {
+		return l.idleWatch.wait(ctx)
+	}
+	select {
+	case <-ctx.Done():
+		return true
+	case <-l.ctx.Done():
+		return false
+	}
 }
 
 // collapse handles a session that the cluster has ended, or whose key it refuses: its claims are lost. A slot stays taken until
