@@ -37,6 +37,7 @@ type workFlags struct {
 	warm            uint32
 	snooze          time.Duration
 	grace, killWait time.Duration
+	maxIdle         time.Duration
 	formerGone      bool
 	stream          bool
 	passKey         bool
@@ -79,11 +80,16 @@ are killed when it exits.
 SIGTERM starts a graceful shutdown: the worker stops claiming jobs, waits up to --grace for running
 jobs to finish, and releases the rest back to their queues.
 
+With --exit-when-idle, the worker exits with status 0 once it has had no job for that long and the
+cluster confirms that no job is ready for it. This never interrupts a job. Delayed jobs, retries in
+backoff and jobs that wait for a limit are not ready.
+
 The worker removes its API key from the command's environment unless you pass --pass-api-key. A
 command that runs as the same operating system user can still read that user's files, including the
 key file, so run untrusted commands as a different user.`,
 		Example: `  fairlane work --kind hello -- sh -c 'cat; sleep 1'
   fairlane work --lanes "fast_lane:1 manual>*:4" -- ./convert.sh
+  fairlane work --exit-when-idle 0 -- ./convert.sh   # run until no job is ready
   fairlane work --memory 24GiB --resource gpu=2 --lanes "fast:1@2GiB..4GiB images:4" -- ./convert.sh`,
 		RunE: func(cmd *cobra.Command, args []string) error { return runWork(cmd, a, f, args) },
 	}
@@ -98,6 +104,7 @@ key file, so run untrusted commands as a different user.`,
 	flags.DurationVar(&f.snooze, "snooze", time.Minute, "how long to postpone a job whose command exits with status 75")
 	flags.DurationVar(&f.grace, "grace", 30*time.Second, "how long running jobs may continue after the worker receives SIGTERM")
 	flags.DurationVar(&f.killWait, "kill-after", 5*time.Second, "how long to wait between sending SIGTERM and SIGKILL to a command")
+	flags.DurationVar(&f.maxIdle, "exit-when-idle", 0, "exit after this long without a job; 0 exits as soon as no job is ready (default: never)")
 	flags.BoolVar(&f.formerGone, "take-over", false, "take over --worker-name from a previous process that you know is dead, without waiting for its leases to expire")
 	flags.BoolVar(&f.stream, "stream", false, "stream stdout as the job's output while the command runs; stdout is still also the result")
 	flags.BoolVar(&f.passKey, "pass-api-key", false, "keep the API key in the command's environment; do not use this with untrusted commands")
@@ -196,6 +203,9 @@ func runWork(cmd *cobra.Command, a *app, f workFlags, argv []string) error {
 	}
 	if f.formerGone {
 		options = append(options, fairlane.FormerGone())
+	}
+	if cmd.Flags().Changed("exit-when-idle") {
+		options = append(options, fairlane.ExitWhenIdle(f.maxIdle))
 	}
 	worker := fairlane.NewWorker(client, options...)
 	judge := &runJudge{flags: f, stopped: ctx.Done(), log: log}
