@@ -77,6 +77,8 @@ def _check(flags: Namespace) -> None:
     for flag, needed in (("jobs_per_process", "processes"), ("max_memory_per_process", "processes"), ("take_over", "worker_name")):
         if getattr(flags, flag) and not getattr(flags, needed):
             raise InvalidArgument(f"--{flag} requires --{needed}".replace("_", "-"))
+    if flags.reload and flags.exit_when_idle is not None:
+        raise InvalidArgument("--exit-when-idle cannot be used with --reload, which keeps running until it is stopped; omit one of them")
     if len(dict(flags.resource or ())) < len(flags.resource or ()):
         raise InvalidArgument("--resource names the same resource twice; give each one once, with its total count")
 
@@ -91,6 +93,7 @@ def _worker(flags: Namespace, application: Application) -> Worker:
         "user": flags.only_user,
         "grace": hurried if flags.grace is None else flags.grace,
         "stop_within": hurried if flags.stop_within is None else flags.stop_within,
+        "exit_when_idle": flags.exit_when_idle,
         "memory": flags.memory,
         "resources": dict(flags.resource or ()),
         "warm": flags.warm,

@@ -75,6 +75,12 @@ def add_flags(parser: ArgumentParser) -> None:
         metavar="DURATION",
         help="how long a handler has after it is told to stop (default: 10s; 1s with --reload)",
     )
+    add(
+        "--exit-when-idle",
+        type=_duration,
+        metavar="DURATION",
+        help="exit after this long without a job; 0 exits as soon as no job is ready (default: never)",
+    )
     add("--memory", type=_size, metavar="SIZE", help="memory budget of all lanes together, such as 24GiB (default: no limit)")
     add("--resource", type=_resource, action="append", metavar="NAME=COUNT", help="a counted resource, such as gpu=2; can be repeated")
     add("--warm", type=_count, metavar="N", help="how many affinities, such as models, the worker keeps loaded; at most 8 (default: 1)")

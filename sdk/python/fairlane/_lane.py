@@ -45,7 +45,7 @@ class Lane:
     def more(self) -> None:
         """Let another slot wait, if one is free and none does."""
         with self.session.changed:
-            if self.waiting or self.session.draining or self.session.taking.ended:
+            if self.waiting or self.session.draining or self.session.taking.ended or self.session.idle_watch.is_empty(self.index):
                 return
             if self.taken + self.session.worker._left_behind(self.index) >= self.slots:
                 return
@@ -86,6 +86,7 @@ class Lane:
                     session.changed.notify_all()
                 if not claim:
                     return
+                session.idle_watch.started()
                 self.more()
                 while claim:
                     claim = self.runner.contexts.new().run(self._run_one, claim)
@@ -94,6 +95,7 @@ class Lane:
                         with session.changed:
                             session.changed.notify_all()
                 with session.changed:
+                    session.idle_watch.ended()
                     if self.waiting or session.draining or session.taking.ended:
                         return
                     self.waiting = 1
@@ -111,8 +113,8 @@ class Lane:
 
     def _claim(self) -> Claim | None:
         """Ask until there is a job. None: no more jobs are taken."""
-        session = self.session
-        while not session.taking.ended and not session.draining:
+        session, watch = self.session, self.session.idle_watch
+        while not session.taking.ended and not session.draining and not watch.is_empty(self.index):
             if not self.runner.reserve(0.25):
                 continue
             began = clock()
@@ -131,9 +133,9 @@ class Lane:
                 self._pause()
             elif reason == "EMPTY_REASON_DRAINING":
                 session.paused = True
-                while session.paused and not session.taking.ended and not session.draining:
+                while session.paused and not session.taking.ended and not session.draining and not watch.check:
                     run(session.taking.sleep(1))  # heartbeats say when that is over
-            else:
+            elif not watch.check:
                 run(session.taking.sleep(0.05 - (clock() - began)))
         return None
 
@@ -152,8 +154,12 @@ class Lane:
         session = self.session
         call = Call(limit=CLAIM_WAIT + 7, waits=True)
         message = {"lane": self.index, "waitMs": str(int(CLAIM_WAIT * 1000))}
+        if check := session.idle_watch.check:
+            call.settle()
         answer, ticket = session.numbered("Claim", message, call, session.taking, claims=True)
         try:
+            if check and answer.get("reason") in ("EMPTY_REASON_NOTHING", "EMPTY_REASON_DRAINING"):
+                check.empty.add(self.index)
             return self._accept(call, answer), answer.get("reason", "")
         finally:
             session.book.end(ticket)

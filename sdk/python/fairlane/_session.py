@@ -16,6 +16,7 @@ from ._core import Call, Core, Message, Scope, logger
 from ._errors import FairlaneError
 from ._forks import disown_at_fork
 from ._http import clock, run
+from ._idle import IdleWatch
 from ._key import is_key_refusal
 from ._lane import Lane
 from ._lease import Claims, State
@@ -56,6 +57,7 @@ class Session:
         self._pulse = threading.Condition()  # of news, for the heartbeats
         self._news = False
         self.lanes = [Lane(self, index, int(lane["slots"])) for index, lane in enumerate(answer["lanes"])]
+        self.idle_watch = IdleWatch(self)
         self._ghosts: dict[int, int] = {}
         self._threads: weakref.WeakSet[threading.Thread] = weakref.WeakSet()
 
@@ -90,6 +92,16 @@ class Session:
         """Take jobs from now on."""
         for lane in self.lanes:
             lane.more()
+
+    def exit_when_idle(self, after: float) -> None:
+        """Stop the worker once it has been idle for ``after`` seconds."""
+
+        def watch() -> None:
+            if self.idle_watch.wait(after):
+                logger.info("exiting because the worker is idle (exit_when_idle is %g s)", after)
+                self.worker._ask_to_stop()
+
+        self._go("idle", watch)
 
     def end(self, why: FairlaneError | None = None) -> None:
         """End all calls. ``why``: the cluster has ended the session, and the claims are lost."""
@@ -273,7 +285,7 @@ class Session:
             if call.waits:
                 call.failed = prober(self._poke)
                 ticket.settle = call.settle
-                if ticket.asked_to_settle:
+                if ticket.asked_to_settle or self.idle_watch.check:
                     call.settle()
 
             def build(settling: bool) -> Message:

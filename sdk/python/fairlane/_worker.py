@@ -56,6 +56,9 @@ class Worker:
     ``grace`` is how long handlers can keep running during a graceful shutdown. ``stop_within`` is how long they then
     have after being told to stop. Both are seconds or a timedelta.
 
+    ``exit_when_idle`` stops the worker once it has had no job for that long and the cluster confirms that no job is ready
+    for it. ``run`` and ``join`` then return. With 0, it runs until nothing is ready. This never interrupts a job.
+
     ``processes=True`` runs handlers in child processes. Use it for code that holds the GIL, can crash, or must be
     killed on cancellation or timeout, together with the programs that it started. Each process runs one job at a time.
     It is replaced after ``jobs_per_process`` jobs, or when a job leaves its resident memory above
@@ -95,6 +98,7 @@ class Worker:
         max_memory_per_process: int | None = None,
         prune_schedules: str | None = None,
         warm: int = 1,
+        exit_when_idle: Duration | None = None,
     ) -> None:
         if isinstance(tasks, Task):
             raise InvalidArgument(
@@ -114,6 +118,9 @@ class Worker:
         self._schedules = Schedules(tasks, prune_schedules)
         self._grace = seconds(grace, "grace") or 0.0
         self._stop_within = seconds(stop_within, "stop_within") or 0.0
+        self._exit_when_idle = seconds(exit_when_idle, "exit_when_idle")
+        if self._exit_when_idle is not None and self._exit_when_idle < 0:
+            raise InvalidArgument(f"exit_when_idle is {exit_when_idle!r}; expected 0 or more, or None to keep an idle worker running")
         self._default_name = not name
         name = name or f"{client._config.name}-{os.getpid()}-{random.randrange(1 << 32):08x}"
         self._registration: dict[str, Any] = {"name": name, "lanes": lanes, "user": user, "formerGone": former_gone}
@@ -154,7 +161,7 @@ class Worker:
     # ---- life
 
     def run(self) -> None:
-        """Run jobs until SIGTERM or SIGINT, then shut down gracefully as ``stop`` does.
+        """Run jobs until SIGTERM, SIGINT or ``exit_when_idle``, then shut down gracefully as ``stop`` does.
 
         Receiving the same signal again invokes its previous handler, which normally ends the process. This must be
         called from the main thread; in other threads, use ``start`` and ``stop``. If handlers do not stop in time, this
@@ -339,6 +346,8 @@ class Worker:
         logger.info("worker %s is handling %s in lanes %s", name, ", ".join(self._tasks), self._registration["lanes"])
         if not self._stopping:
             session.take()
+            if self._exit_when_idle is not None:
+                session.exit_when_idle(self._exit_when_idle)
         while self._wait(lambda: session.ended):
             self._runner.attempts.report()
             if self._former:

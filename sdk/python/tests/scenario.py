@@ -148,6 +148,9 @@ class Adapter:
         if name == "stop":
             self.workers.pop(options["name"]).stop()
             return {}
+        if name == "join":
+            self.workers.pop(options["name"]).join()
+            return {}
         if name == "go_on":
             let_go.add(options["id"])
             return {}
@@ -234,6 +237,7 @@ class Adapter:
             stop_within=ms(options.get("stopWithinMs", 10_000)),
             processes=options.get("processes", False),
             warm=options.get("warm", 1),
+            exit_when_idle=ms(options["exitWhenIdleMs"]) if "exitWhenIdleMs" in options else None,
         )
         self.workers[options["name"]] = worker
         if not as_program:

@@ -6,7 +6,7 @@ import unittest
 from cluster import free_ports, shared
 from programs import PATIENCE, ProgramTest, fetch, until
 
-from fairlane import Client, Task
+from fairlane import Client, InvalidArgument, Task, Worker, task
 
 ECHO = """
     from fairlane import task
@@ -120,6 +120,33 @@ class CommandTest(ProgramTest):
         self.assertIn("OWN fairlane worker", worker.output)
         self.assertIn("lifespan began", worker.output)
         self.assertNotIn("INFO", worker.output)
+
+    def test_exit_when_idle_waits_for_the_lifespan_of_each_process(self):
+        self.write(
+            "model.py",
+            """
+            import asyncio, contextlib
+
+            @contextlib.asynccontextmanager
+            async def lifespan():
+                await asyncio.sleep(0.3)
+                yield
+            """,
+        )
+        for flags in ([], ["--processes", "--jobs-per-process=1"]):
+            jobs = [self.enqueue("echo", "hi") for _ in range(2)]
+            worker = self.worker("tasks", "--exit-when-idle=0", "--grace=0", "--stop-within=0", "--lifespan=model:lifespan", *flags)
+            self.assertEqual(worker.wait(), 0, worker.output)
+            self.assertEqual([(job.get().state, job.get().attempt) for job in jobs], [("succeeded", 1)] * 2)
+            self.assertEqual(worker.output.count("exiting because the worker is idle"), 1, worker.output)
+
+    def test_exit_when_idle_rejects_bad_values(self):
+        worker = self.worker("tasks", "--exit-when-idle=0", "--reload")
+        self.assertEqual(worker.wait(), 2, worker.output)
+        self.assertIn("cannot be used with --reload", worker.output)
+        for value in (-1, True, "5m", float("nan")):
+            with self.assertRaisesRegex(InvalidArgument, "exit_when_idle"):
+                Worker(self.client, tasks=[task("echo")(lambda args: args)], exit_when_idle=value)
 
     def test_a_handler_that_does_not_stop_sets_the_exit_status(self):
         self.write("hangs.py", "import time, fairlane\nhang = fairlane.task('hang')(lambda args: (print('began'), time.sleep(600)))")
