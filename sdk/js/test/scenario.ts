@@ -17,6 +17,7 @@ type Options = Record<string, unknown>;
 
 const clients = new Map<string, Client>();
 const workers = new Map<string, Worker>();
+const runs = new Map<string, Promise<void>>();
 
 /** made is a job of the API as this SDK takes it. */
 function made(job: Options) {
@@ -62,6 +63,10 @@ async function call(name: string, o: Options): Promise<unknown> {
     const worker = workers.get(o["name"] as string);
     workers.delete(o["name"] as string);
     await worker?.stop();
+    return {};
+  }
+  if (name === "join") {
+    await runs.get(o["name"] as string);
     return {};
   }
   if (name === "go_on") return goOn(o["id"] as string);
@@ -153,12 +158,13 @@ async function aboutJob(name: string, client: Client, o: Options): Promise<unkno
 }
 
 async function work(client: Client, o: Options, main: boolean): Promise<unknown> {
-  const { name, lanes, kinds, graceMs, stopWithinMs, processes, warm, singleCalls } = o as {
+  const { name, lanes, kinds, graceMs, stopWithinMs, exitWhenIdleMs, processes, warm, singleCalls } = o as {
     name: string;
     lanes: string;
     kinds: string[];
     graceMs?: number;
     stopWithinMs?: number;
+    exitWhenIdleMs?: number;
     processes?: boolean;
     warm?: number;
     singleCalls?: boolean;
@@ -176,6 +182,7 @@ async function work(client: Client, o: Options, main: boolean): Promise<unknown>
     lanes,
     graceMs,
     stopMs: stopWithinMs,
+    exitWhenIdleMs,
     observe,
     warm,
     singleCalls,
@@ -186,6 +193,7 @@ async function work(client: Client, o: Options, main: boolean): Promise<unknown>
   const over = main
     ? worker.run().then(() => process.exit(0))
     : worker.run({ signal: new AbortController().signal });
+  runs.set(name, over);
   // A worker that ends by itself says why; one that never began does so in the answer.
   over.catch((error: unknown) => begun && tell({ event: "worker_ended", name, error: problem(error) }));
   await Promise.race([started, over]);

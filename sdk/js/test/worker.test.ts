@@ -376,3 +376,21 @@ test("another process that takes the name ends this worker; bad lanes are told",
     (e: FairlaneError) => e.reason === "BAD_LANES" && e.code === "FL1302",
   );
 });
+
+test("exitWhenIdleMs counts from the last job, and the worker logs why it exits", async () => {
+  const lines: string[] = [];
+  const info = (line: string) => void lines.push(line);
+  await using own = new Client({ endpoints: cluster.endpoints, logger: { ...logger, info } });
+  for (const exitWhenIdleMs of [-1, NaN, "5" as never, null as never])
+    assert.throws(() => new Worker(own, { lanes: "idle:1", exitWhenIdleMs }), /exitWhenIdleMs/);
+  await own.enqueue("idle", null, { queue: "idle" });
+  let ended = Infinity;
+  const worker = new Worker(own, { lanes: "idle:2", exitWhenIdleMs: 200, graceMs: 0 });
+  worker.handle("idle", async () => {
+    await new Promise((resolve) => setTimeout(resolve, 300));
+    ended = performance.now();
+  });
+  await worker.run();
+  assert.ok(performance.now() - ended >= 200);
+  assert.equal(lines.filter((line) => line.includes("exiting because the worker is idle")).length, 1);
+});

@@ -22,6 +22,8 @@ export interface AskOptions {
   attempts: Attempts;
   /** waits: the call waits on the server for a job. */
   waits?: boolean;
+  /** hurried reports that the call must no longer wait. It is asked before each attempt. */
+  hurried?: () => boolean;
   /** once: a heartbeat, which overtakes the others and is not sent again. */
   once?: boolean;
   /** failed is called for each unary attempt that got no response. */
@@ -154,6 +156,7 @@ export class Calls {
     for (;;) {
       const stream = this.stream ?? (o.once ? undefined : await this.ready(o.signal));
       o.signal.throwIfAborted();
+      if (o.hurried?.()) waits = false;
       // A proxy can end a stream at its limit on a request's size. A unary RPC gets its reason.
       if (!stream || breaks >= maxBreaks) return await this.single<T>(kind, request, waits, o);
       const body = kind === "claim" && waits ? { ...request, waitMs: "30000" } : request;

@@ -55,6 +55,12 @@ export interface WorkerOptions {
   /** How long handlers have to return after `run.signal` aborts. Defaults to 10,000. */
   stopMs?: number;
   /**
+   * Makes `run` resolve once the worker has had no job for this long and the cluster confirms that
+   * no job is ready for it. With 0, it runs until nothing is ready. This never interrupts a job. By
+   * default, an idle worker keeps running.
+   */
+  exitWhenIdleMs?: number;
+  /**
    * How long the event loop can be blocked before the worker stops sending heartbeats, which lets
    * its leases expire. Defaults to 600,000.
    */
@@ -77,6 +83,7 @@ const optionNames = [
   "warm",
   "graceMs",
   "stopMs",
+  "exitWhenIdleMs",
   "maxBlockedMs",
   "singleCalls",
   "observe",
@@ -119,7 +126,7 @@ export class Worker {
       if (!optionNames.includes(name))
         throw invalid("option " + name, "unknown", `expected one of ${optionNames.join(", ")}`);
     }
-    const { memoryBytes = 0, resources = {}, warm = 1 } = options;
+    const { memoryBytes = 0, resources = {}, warm = 1, exitWhenIdleMs = 0 } = options;
     if (!Number.isSafeInteger(memoryBytes) || memoryBytes < 0) {
       const want = "expected a whole number of bytes, such as 24 * 2 ** 30 for 24 GiB, or 0 for no limit";
       throw invalid("memoryBytes", String(memoryBytes), want);
@@ -131,6 +138,10 @@ export class Worker {
         String(warm),
         "expected the number of affinities that the worker keeps loaded, from 1 to 8",
       );
+    if (!Number.isFinite(exitWhenIdleMs) || exitWhenIdleMs < 0) {
+      const want = "expected 0 or more milliseconds; omit it to keep an idle worker running";
+      throw invalid("exitWhenIdleMs", String(exitWhenIdleMs), want);
+    }
     this.middleware = [...client.middleware, ...checkMiddleware(options.middleware)];
     this.stopMs = options.stopMs ?? 10_000;
     this.log = logTo(client.options.logger);
@@ -201,7 +212,8 @@ export class Worker {
   /**
    * Claims and runs jobs until the signal aborts or, if you pass no signal, until SIGTERM or
    * SIGINT. It then shuts down gracefully: it stops claiming jobs, lets handlers finish within
-   * `graceMs`, and releases the remaining jobs without counting an attempt.
+   * `graceMs`, and releases the remaining jobs without counting an attempt. With `exitWhenIdleMs`,
+   * it also resolves when the worker is idle.
    *
    * It throws SESSION_REPLACED if another process takes the worker's name, BAD_LANES or another
    * error if the cluster rejects the worker, and HANDLERS_LEFT if handlers keep running after they
@@ -244,6 +256,7 @@ export class Worker {
       formerGone: options.formerGone ?? false,
       graceMs: options.graceMs ?? 30_000,
       stopMs: this.stopMs,
+      exitWhenIdleMs: options.exitWhenIdleMs,
       maxBlockedMs: options.maxBlockedMs ?? 600_000,
       singleCalls: options.singleCalls ?? false,
       observed: options.observe !== undefined,

@@ -25,6 +25,7 @@ export interface Config {
   formerGone: boolean;
   graceMs: number;
   stopMs: number;
+  exitWhenIdleMs: number | undefined;
   maxBlockedMs: number;
   singleCalls: boolean;
   /** observed: events are wanted. Each costs as much as handing over a job. */

@@ -5,6 +5,7 @@ import { onAbort, sleep, span } from "../time.js";
 import type { Json } from "../wire.js";
 import { Calls } from "./calls.js";
 import { Claims, type Claim, type HeartbeatAnswer } from "./claims.js";
+import { IdleWatch } from "./idle.js";
 import type { Assigned, ClaimedJob, Config, Outcome, ToMain, WorkerEvent } from "./messages.js";
 import { Sender, type Answer } from "./output.js";
 import { heartbeatPatienceMs, prober, type Reachability } from "./reachability.js";
@@ -65,6 +66,9 @@ export class WorkerSession {
   private idle: (() => void)[] = [];
   private readonly assigned: Assigned[] = [];
   private watching: AbortController | undefined;
+  private readonly idleWatch: IdleWatch;
+  /** exiting aborts when the worker has been idle for exitWhenIdleMs. */
+  private readonly exiting = new AbortController();
 
   constructor(
     private readonly link: Link,
@@ -89,6 +93,10 @@ export class WorkerSession {
       careful: false,
       restMs: restFirst,
     }));
+    this.idleWatch = new IdleWatch(config.exitWhenIdleMs, () => {
+      for (const settle of [...this.settlers.values()]) settle();
+      this.fill();
+    });
     const end = (error: unknown) => this.end(error);
     this.claims = new Claims(Number(answer.heartbeatMs ?? 0) || 20_000, this.book, {
       signal,
@@ -128,15 +136,17 @@ export class WorkerSession {
   }
 
   /**
-   * live runs jobs until the worker is told to drain, or the session ends. The error says why it
-   * ended; undefined: drained.
+   * live runs jobs until the worker is told to drain, it is idle, or the session ends. The error
+   * says why it ended; undefined: drained.
    */
   async live(drain: AbortSignal): Promise<unknown> {
     this.tell({ t: "event", event: { kind: "registered" } });
     const all = [this.calls.run(), this.claims.watch(), this.claims.beats(), this.sender.run()];
     this.carrierChanged();
     for (const one of all) one.catch((error: unknown) => this.end(error));
-    if (!drain.aborted) await either(drain, this.ending.signal);
+    this.idleWatch.start();
+    if (!drain.aborted) await anyOf([drain, this.exiting.signal, this.ending.signal]);
+    this.idleWatch.stop();
     if (this.ending.signal.aborted) await this.collapse(drain);
     else await this.drain();
     await Promise.allSettled(all);
@@ -210,15 +220,29 @@ export class WorkerSession {
           .catch((error: unknown) => this.end(error))
           .finally(() => {
             lane.taken--;
-            if (this.lanes.every((one) => one.taken === 0)) for (const go of this.idle.splice(0)) go();
+            if (this.lanes.every((one) => one.taken === 0)) {
+              for (const go of this.idle.splice(0)) go();
+              this.exitIfIdle();
+            }
             this.fill();
           });
       }
     }
   }
 
+  /** exitIfIdle is called when no slot is taken. */
+  private exitIfIdle(): void {
+    if (this.idleWatch.check?.empty.size !== this.lanes.length || this.taking.signal.aborted) return;
+    const details = { exitWhenIdleMs: this.config.exitWhenIdleMs };
+    this.tell({ t: "log", level: "info", message: "exiting because the worker is idle", details });
+    this.exiting.abort();
+  }
+
   private mayWait(lane: Lane): boolean {
-    if (this.draining || this.paused || lane.resting || this.ending.signal.aborted) return false;
+    if (this.draining || lane.resting || this.ending.signal.aborted) return false;
+    const { check } = this.idleWatch;
+    if (check) return lane.waiting === 0 && !check.empty.has(lane.index);
+    if (this.paused) return false;
     if (lane.waiting === 0) return true;
     const waiting = this.lanes.reduce((sum, one) => sum + one.waiting, 0);
     return this.calls.streaming && !lane.careful && waiting < maxWaiting;
@@ -233,12 +257,13 @@ export class WorkerSession {
     } finally {
       lane.waiting--;
     }
-    if (claim) {
-      lane.careful = false;
-      lane.restMs = restFirst;
-      this.fill(); // the next claim may wait now
-    }
+    if (!claim) return;
+    this.idleWatch.started();
+    lane.careful = false;
+    lane.restMs = restFirst;
+    this.fill(); // the next claim may wait now
     while (claim) claim = await this.runOne(lane, claim);
+    this.idleWatch.ended();
   }
 
   private async claim(lane: Lane): Promise<Claim | undefined> {
@@ -246,7 +271,8 @@ export class WorkerSession {
       began = performance.now();
     let answer: ClaimAnswer, claim: Claim | undefined;
     let ticket: Ticket | undefined;
-    const attempts = fresh();
+    const attempts = fresh(),
+      { check } = this.idleWatch;
     try {
       ticket = await this.book.begin(signal, true);
       const own = ticket;
@@ -256,7 +282,8 @@ export class WorkerSession {
         {
           signal,
           attempts,
-          waits: true,
+          waits: !check,
+          hurried: () => this.idleWatch.check !== undefined,
           failed: prober(this.claims.news),
           settler: (settle) => {
             own.settle = settle;
@@ -276,11 +303,15 @@ export class WorkerSession {
       }
     }
     if (claim) return claim;
+    if (answer.reason === "EMPTY_REASON_NOTHING" || answer.reason === "EMPTY_REASON_DRAINING")
+      check?.empty.add(lane.index);
     if (answer.reason === "EMPTY_REASON_DRAINING")
       this.paused = true; // heartbeats say when that is over
     else if (answer.reason === "EMPTY_REASON_AT_CAPACITY") this.rest(lane);
-    // Ask a little later, unless the cluster waited or the claim was resent after a failover.
-    else if (!attempts.unknown) await sleep(50 - (performance.now() - began), signal);
+    // Ask a little later, unless the cluster waited, the claim was resent after a failover, or an
+    // idle check settled it.
+    else if (!attempts.unknown && !this.idleWatch.check)
+      await sleep(50 - (performance.now() - began), signal);
     return undefined;
   }
 
@@ -568,9 +599,9 @@ function handlersLeft(count: number, ms: number): FairlaneError {
   );
 }
 
-/** either waits until one of two signals aborts. */
-async function either(a: AbortSignal, b: AbortSignal): Promise<void> {
-  const both = span([a, b]);
-  await new Promise<void>((resolve) => onAbort(both.signal, resolve));
-  both.end();
+/** anyOf waits until one of the signals aborts. */
+async function anyOf(signals: AbortSignal[]): Promise<void> {
+  const all = span(signals);
+  await new Promise<void>((resolve) => onAbort(all.signal, resolve));
+  all.end();
 }
