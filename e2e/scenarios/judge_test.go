@@ -2,6 +2,7 @@ package scenarios
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -119,6 +120,7 @@ func (r *run) list(ctx context.Context, queue string, index uint64) ([]map[strin
 		for _, job := range page.GetJobs() {
 			out = append(out, map[string]any{
 				"id": strconv.FormatUint(job.GetId(), 10), "state": strings.ToLower(strings.TrimPrefix(job.GetState().String(), "JOB_STATE_")),
+				"attempt": json.Number(strconv.Itoa(int(job.GetAttempt()))),
 			})
 		}
 		if before = page.GetNextBeforeId(); before == 0 {

@@ -105,6 +105,10 @@ func (r *run) step(ctx, life context.Context, s step) error {
 	case "sync":
 		_, err := r.cluster.Digests(ctx) // A node responds once it has applied a new checkpoint.
 		return err
+	case "drain":
+		return r.drain(ctx, word(0))
+	case "sessions":
+		return r.sessions(ctx, word(0), word(2))
 	case "every":
 		return r.everyJobRanOnce(ctx)
 	case "kill", "freeze", "thaw", "cut", "terminate":

@@ -39,6 +39,8 @@ type options struct {
 	Warm         uint32   `json:"warm"`
 	SingleCalls  bool     `json:"singleCalls"`
 
+	ExitWhenIdleMs *int64 `json:"exitWhenIdleMs"`
+
 	Settings    settings `json:"settings"`
 	ForMs       int64    `json:"forMs"`
 	ForgiveDebt bool     `json:"forgiveDebt"`

@@ -117,8 +117,8 @@ func (a *adapter) call(r request) (any, error) {
 	switch r.Call {
 	case "client":
 		return a.connect(o)
-	case "stop":
-		return struct{}{}, a.stop(o.Name)
+	case "stop", "join":
+		return struct{}{}, a.join(o.Name, r.Call == "stop")
 	case "go_on":
 		close(a.gate(o.ID))
 		return struct{}{}, nil
@@ -218,6 +218,9 @@ func (a *adapter) work(c *client, o options, program bool) error {
 				}
 			}
 		})}
+	if o.ExitWhenIdleMs != nil {
+		options = append(options, fairlane.ExitWhenIdle(ms(*o.ExitWhenIdleMs)))
+	}
 	made := fairlane.NewWorker(c.Client, appendIf(options, o.SingleCalls, fairlane.SingleCalls())...)
 	for _, kind := range o.Kinds {
 		made.HandleFunc(kind, a.steps)
@@ -242,7 +245,10 @@ func (a *adapter) work(c *client, o options, program bool) error {
 	select {
 	case <-registered:
 	case err := <-w.ended:
-		return err
+		if err != nil {
+			return err
+		}
+		w.ended <- nil // It was idle, and join still needs the result.
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -250,7 +256,8 @@ func (a *adapter) work(c *client, o options, program bool) error {
 	return nil
 }
 
-func (a *adapter) stop(name string) error {
+// join waits until a worker has shut down, and tells it to if stop is true.
+func (a *adapter) join(name string, stop bool) error {
 	a.mu.Lock()
 	w := a.workers[name]
 	delete(a.workers, name)
@@ -258,7 +265,9 @@ func (a *adapter) stop(name string) error {
 	if w == nil {
 		return fmt.Errorf("there is no worker %s", name)
 	}
-	w.stop()
+	if stop {
+		w.stop()
+	}
 	return <-w.ended
 }
 
