@@ -97,6 +97,14 @@ export interface Responses {
   "WorkerService/Release": ReleaseResponse;
 }
 
+export interface Adjustment {
+  option?: string;
+  cause?: string;
+  requested?: string;
+  effective?: string;
+  text?: string;
+}
+
 export interface Alert {
   level: AlertLevel;
   kind: string;
@@ -501,6 +509,8 @@ export interface GetQueueResponse {
 export interface GetResponse {
   job: Job;
   index?: string;
+  effectiveLimits?: JobLimits;
+  adjustments?: Adjustment[];
 }
 
 export interface GetScheduleResponse {
@@ -1391,6 +1401,7 @@ export interface SetLogLevelResponse {
 export interface SetQueueResponse {
   queue?: Queue;
   position?: Position;
+  uncovered?: UncoveredJobs[];
 }
 
 export interface SetSettingsResponse {
@@ -1520,6 +1531,13 @@ export interface TransferLeadershipResponse {
 export interface TriggerScheduleResponse {
   job?: string;
   position?: Position;
+}
+
+export interface UncoveredJobs {
+  limit?: string;
+  waiting?: string;
+  running?: string;
+  command?: string;
 }
 
 // prettier-ignore

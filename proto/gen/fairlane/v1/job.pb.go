@@ -2328,7 +2328,12 @@ type GetResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Job   *Job                   `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
 	// index is the log index at which the job was read.
-	Index         uint64 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
+	Index uint64 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"`
+	// effective_limits are the values that the current settings give the job, after inheritance and
+	// ceilings. A running attempt keeps the lease and timeout that it started with.
+	EffectiveLimits *JobLimits `protobuf:"bytes,3,opt,name=effective_limits,json=effectiveLimits,proto3" json:"effective_limits,omitempty"`
+	// adjustments lists the options whose effective value is not the one that the job set or inherited.
+	Adjustments   []*Adjustment `protobuf:"bytes,4,rep,name=adjustments,proto3" json:"adjustments,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2377,6 +2382,101 @@ func (x *GetResponse) GetIndex() uint64 {
 	return 0
 }
 
+func (x *GetResponse) GetEffectiveLimits() *JobLimits {
+	if x != nil {
+		return x.EffectiveLimits
+	}
+	return nil
+}
+
+func (x *GetResponse) GetAdjustments() []*Adjustment {
+	if x != nil {
+		return x.Adjustments
+	}
+	return nil
+}
+
+// Adjustment says that one option or setting changed the value of another.
+type Adjustment struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// option and cause are names from docs/options.md, such as max_run and max_run_ceiling, or a
+	// limit's max_cost.
+	Option string `protobuf:"bytes,1,opt,name=option,proto3" json:"option,omitempty"`
+	Cause  string `protobuf:"bytes,2,opt,name=cause,proto3" json:"cause,omitempty"`
+	// requested and effective are in milliseconds for a duration.
+	Requested int64 `protobuf:"varint,3,opt,name=requested,proto3" json:"requested,omitempty"`
+	Effective int64 `protobuf:"varint,4,opt,name=effective,proto3" json:"effective,omitempty"`
+	// text is a readable description.
+	Text          string `protobuf:"bytes,5,opt,name=text,proto3" json:"text,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Adjustment) Reset() {
+	*x = Adjustment{}
+	mi := &file_fairlane_v1_job_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Adjustment) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Adjustment) ProtoMessage() {}
+
+func (x *Adjustment) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_v1_job_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Adjustment.ProtoReflect.Descriptor instead.
+func (*Adjustment) Descriptor() ([]byte, []int) {
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *Adjustment) GetOption() string {
+	if x != nil {
+		return x.Option
+	}
+	return ""
+}
+
+func (x *Adjustment) GetCause() string {
+	if x != nil {
+		return x.Cause
+	}
+	return ""
+}
+
+func (x *Adjustment) GetRequested() int64 {
+	if x != nil {
+		return x.Requested
+	}
+	return 0
+}
+
+func (x *Adjustment) GetEffective() int64 {
+	if x != nil {
+		return x.Effective
+	}
+	return 0
+}
+
+func (x *Adjustment) GetText() string {
+	if x != nil {
+		return x.Text
+	}
+	return ""
+}
+
 type WaitRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -2388,7 +2488,7 @@ type WaitRequest struct {
 
 func (x *WaitRequest) Reset() {
 	*x = WaitRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[19]
+	mi := &file_fairlane_v1_job_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2400,7 +2500,7 @@ func (x *WaitRequest) String() string {
 func (*WaitRequest) ProtoMessage() {}
 
 func (x *WaitRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[19]
+	mi := &file_fairlane_v1_job_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2413,7 +2513,7 @@ func (x *WaitRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitRequest.ProtoReflect.Descriptor instead.
 func (*WaitRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{19}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *WaitRequest) GetId() uint64 {
@@ -2440,7 +2540,7 @@ type WaitResponse struct {
 
 func (x *WaitResponse) Reset() {
 	*x = WaitResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[20]
+	mi := &file_fairlane_v1_job_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2452,7 +2552,7 @@ func (x *WaitResponse) String() string {
 func (*WaitResponse) ProtoMessage() {}
 
 func (x *WaitResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[20]
+	mi := &file_fairlane_v1_job_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2465,7 +2565,7 @@ func (x *WaitResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitResponse.ProtoReflect.Descriptor instead.
 func (*WaitResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{20}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *WaitResponse) GetJob() *Job {
@@ -2518,7 +2618,7 @@ type JobFilter struct {
 
 func (x *JobFilter) Reset() {
 	*x = JobFilter{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[21]
+	mi := &file_fairlane_v1_job_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2530,7 +2630,7 @@ func (x *JobFilter) String() string {
 func (*JobFilter) ProtoMessage() {}
 
 func (x *JobFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[21]
+	mi := &file_fairlane_v1_job_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2543,7 +2643,7 @@ func (x *JobFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobFilter.ProtoReflect.Descriptor instead.
 func (*JobFilter) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{21}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *JobFilter) GetQueue() string {
@@ -2669,7 +2769,7 @@ type ListRequest struct {
 
 func (x *ListRequest) Reset() {
 	*x = ListRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[22]
+	mi := &file_fairlane_v1_job_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2681,7 +2781,7 @@ func (x *ListRequest) String() string {
 func (*ListRequest) ProtoMessage() {}
 
 func (x *ListRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[22]
+	mi := &file_fairlane_v1_job_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2694,7 +2794,7 @@ func (x *ListRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRequest.ProtoReflect.Descriptor instead.
 func (*ListRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{22}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ListRequest) GetFilter() *JobFilter {
@@ -2750,7 +2850,7 @@ type ListResponse struct {
 
 func (x *ListResponse) Reset() {
 	*x = ListResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[23]
+	mi := &file_fairlane_v1_job_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2762,7 +2862,7 @@ func (x *ListResponse) String() string {
 func (*ListResponse) ProtoMessage() {}
 
 func (x *ListResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[23]
+	mi := &file_fairlane_v1_job_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2775,7 +2875,7 @@ func (x *ListResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListResponse.ProtoReflect.Descriptor instead.
 func (*ListResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{23}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ListResponse) GetJobs() []*Job {
@@ -2816,7 +2916,7 @@ type CancelRequest struct {
 
 func (x *CancelRequest) Reset() {
 	*x = CancelRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[24]
+	mi := &file_fairlane_v1_job_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2828,7 +2928,7 @@ func (x *CancelRequest) String() string {
 func (*CancelRequest) ProtoMessage() {}
 
 func (x *CancelRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[24]
+	mi := &file_fairlane_v1_job_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2841,7 +2941,7 @@ func (x *CancelRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelRequest.ProtoReflect.Descriptor instead.
 func (*CancelRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{24}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *CancelRequest) GetId() uint64 {
@@ -2871,7 +2971,7 @@ type CancelResponse struct {
 
 func (x *CancelResponse) Reset() {
 	*x = CancelResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[25]
+	mi := &file_fairlane_v1_job_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2883,7 +2983,7 @@ func (x *CancelResponse) String() string {
 func (*CancelResponse) ProtoMessage() {}
 
 func (x *CancelResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[25]
+	mi := &file_fairlane_v1_job_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2896,7 +2996,7 @@ func (x *CancelResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelResponse.ProtoReflect.Descriptor instead.
 func (*CancelResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{25}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *CancelResponse) GetCancelled() bool {
@@ -2930,7 +3030,7 @@ type RetryRequest struct {
 
 func (x *RetryRequest) Reset() {
 	*x = RetryRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[26]
+	mi := &file_fairlane_v1_job_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2942,7 +3042,7 @@ func (x *RetryRequest) String() string {
 func (*RetryRequest) ProtoMessage() {}
 
 func (x *RetryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[26]
+	mi := &file_fairlane_v1_job_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2955,7 +3055,7 @@ func (x *RetryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryRequest.ProtoReflect.Descriptor instead.
 func (*RetryRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{26}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *RetryRequest) GetId() uint64 {
@@ -2983,7 +3083,7 @@ type RetryResponse struct {
 
 func (x *RetryResponse) Reset() {
 	*x = RetryResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[27]
+	mi := &file_fairlane_v1_job_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2995,7 +3095,7 @@ func (x *RetryResponse) String() string {
 func (*RetryResponse) ProtoMessage() {}
 
 func (x *RetryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[27]
+	mi := &file_fairlane_v1_job_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3008,7 +3108,7 @@ func (x *RetryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryResponse.ProtoReflect.Descriptor instead.
 func (*RetryResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{27}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *RetryResponse) GetId() uint64 {
@@ -3044,7 +3144,7 @@ type CancelManyRequest struct {
 
 func (x *CancelManyRequest) Reset() {
 	*x = CancelManyRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[28]
+	mi := &file_fairlane_v1_job_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3056,7 +3156,7 @@ func (x *CancelManyRequest) String() string {
 func (*CancelManyRequest) ProtoMessage() {}
 
 func (x *CancelManyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[28]
+	mi := &file_fairlane_v1_job_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3069,7 +3169,7 @@ func (x *CancelManyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelManyRequest.ProtoReflect.Descriptor instead.
 func (*CancelManyRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{28}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *CancelManyRequest) GetFilter() *JobFilter {
@@ -3124,7 +3224,7 @@ type CancelManyResponse struct {
 
 func (x *CancelManyResponse) Reset() {
 	*x = CancelManyResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[29]
+	mi := &file_fairlane_v1_job_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3136,7 +3236,7 @@ func (x *CancelManyResponse) String() string {
 func (*CancelManyResponse) ProtoMessage() {}
 
 func (x *CancelManyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[29]
+	mi := &file_fairlane_v1_job_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3149,7 +3249,7 @@ func (x *CancelManyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelManyResponse.ProtoReflect.Descriptor instead.
 func (*CancelManyResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{29}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *CancelManyResponse) GetMatched() uint64 {
@@ -3200,7 +3300,7 @@ type RetryManyRequest struct {
 
 func (x *RetryManyRequest) Reset() {
 	*x = RetryManyRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[30]
+	mi := &file_fairlane_v1_job_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3212,7 +3312,7 @@ func (x *RetryManyRequest) String() string {
 func (*RetryManyRequest) ProtoMessage() {}
 
 func (x *RetryManyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[30]
+	mi := &file_fairlane_v1_job_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3225,7 +3325,7 @@ func (x *RetryManyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryManyRequest.ProtoReflect.Descriptor instead.
 func (*RetryManyRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{30}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *RetryManyRequest) GetFilter() *JobFilter {
@@ -3278,7 +3378,7 @@ type RetryManyResponse struct {
 
 func (x *RetryManyResponse) Reset() {
 	*x = RetryManyResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[31]
+	mi := &file_fairlane_v1_job_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3290,7 +3390,7 @@ func (x *RetryManyResponse) String() string {
 func (*RetryManyResponse) ProtoMessage() {}
 
 func (x *RetryManyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[31]
+	mi := &file_fairlane_v1_job_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3303,7 +3403,7 @@ func (x *RetryManyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryManyResponse.ProtoReflect.Descriptor instead.
 func (*RetryManyResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{31}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *RetryManyResponse) GetMatched() uint64 {
@@ -3357,7 +3457,7 @@ type WhyRequest struct {
 
 func (x *WhyRequest) Reset() {
 	*x = WhyRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[32]
+	mi := &file_fairlane_v1_job_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3369,7 +3469,7 @@ func (x *WhyRequest) String() string {
 func (*WhyRequest) ProtoMessage() {}
 
 func (x *WhyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[32]
+	mi := &file_fairlane_v1_job_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3382,7 +3482,7 @@ func (x *WhyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhyRequest.ProtoReflect.Descriptor instead.
 func (*WhyRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{32}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *WhyRequest) GetId() uint64 {
@@ -3432,7 +3532,7 @@ type WhyResponse struct {
 
 func (x *WhyResponse) Reset() {
 	*x = WhyResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[33]
+	mi := &file_fairlane_v1_job_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3444,7 +3544,7 @@ func (x *WhyResponse) String() string {
 func (*WhyResponse) ProtoMessage() {}
 
 func (x *WhyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[33]
+	mi := &file_fairlane_v1_job_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3457,7 +3557,7 @@ func (x *WhyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhyResponse.ProtoReflect.Descriptor instead.
 func (*WhyResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{33}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *WhyResponse) GetId() uint64 {
@@ -3571,7 +3671,7 @@ type LaneRef struct {
 
 func (x *LaneRef) Reset() {
 	*x = LaneRef{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[34]
+	mi := &file_fairlane_v1_job_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3583,7 +3683,7 @@ func (x *LaneRef) String() string {
 func (*LaneRef) ProtoMessage() {}
 
 func (x *LaneRef) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[34]
+	mi := &file_fairlane_v1_job_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3596,7 +3696,7 @@ func (x *LaneRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneRef.ProtoReflect.Descriptor instead.
 func (*LaneRef) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{34}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *LaneRef) GetWorker() string {
@@ -3656,7 +3756,7 @@ type LinePlace struct {
 
 func (x *LinePlace) Reset() {
 	*x = LinePlace{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[35]
+	mi := &file_fairlane_v1_job_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3668,7 +3768,7 @@ func (x *LinePlace) String() string {
 func (*LinePlace) ProtoMessage() {}
 
 func (x *LinePlace) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[35]
+	mi := &file_fairlane_v1_job_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3681,7 +3781,7 @@ func (x *LinePlace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinePlace.ProtoReflect.Descriptor instead.
 func (*LinePlace) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{35}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *LinePlace) GetLine() string {
@@ -3758,7 +3858,7 @@ type UserAhead struct {
 
 func (x *UserAhead) Reset() {
 	*x = UserAhead{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[36]
+	mi := &file_fairlane_v1_job_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3770,7 +3870,7 @@ func (x *UserAhead) String() string {
 func (*UserAhead) ProtoMessage() {}
 
 func (x *UserAhead) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[36]
+	mi := &file_fairlane_v1_job_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3783,7 +3883,7 @@ func (x *UserAhead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserAhead.ProtoReflect.Descriptor instead.
 func (*UserAhead) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{36}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *UserAhead) GetUser() string {
@@ -3836,7 +3936,7 @@ type Constraint struct {
 
 func (x *Constraint) Reset() {
 	*x = Constraint{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[37]
+	mi := &file_fairlane_v1_job_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3848,7 +3948,7 @@ func (x *Constraint) String() string {
 func (*Constraint) ProtoMessage() {}
 
 func (x *Constraint) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[37]
+	mi := &file_fairlane_v1_job_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3861,7 +3961,7 @@ func (x *Constraint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Constraint.ProtoReflect.Descriptor instead.
 func (*Constraint) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{37}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Constraint) GetKind() ConstraintKind {
@@ -4028,7 +4128,7 @@ type Change struct {
 
 func (x *Change) Reset() {
 	*x = Change{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[38]
+	mi := &file_fairlane_v1_job_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4040,7 +4140,7 @@ func (x *Change) String() string {
 func (*Change) ProtoMessage() {}
 
 func (x *Change) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[38]
+	mi := &file_fairlane_v1_job_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4053,7 +4153,7 @@ func (x *Change) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Change.ProtoReflect.Descriptor instead.
 func (*Change) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{38}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Change) GetKind() ChangeKind {
@@ -4171,7 +4271,7 @@ type Step struct {
 
 func (x *Step) Reset() {
 	*x = Step{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[39]
+	mi := &file_fairlane_v1_job_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4183,7 +4283,7 @@ func (x *Step) String() string {
 func (*Step) ProtoMessage() {}
 
 func (x *Step) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[39]
+	mi := &file_fairlane_v1_job_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4196,7 +4296,7 @@ func (x *Step) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Step.ProtoReflect.Descriptor instead.
 func (*Step) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{39}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Step) GetRule() string {
@@ -4281,7 +4381,7 @@ type WatchJobRequest struct {
 
 func (x *WatchJobRequest) Reset() {
 	*x = WatchJobRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[40]
+	mi := &file_fairlane_v1_job_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4293,7 +4393,7 @@ func (x *WatchJobRequest) String() string {
 func (*WatchJobRequest) ProtoMessage() {}
 
 func (x *WatchJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[40]
+	mi := &file_fairlane_v1_job_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4306,7 +4406,7 @@ func (x *WatchJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchJobRequest.ProtoReflect.Descriptor instead.
 func (*WatchJobRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{40}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *WatchJobRequest) GetId() uint64 {
@@ -4336,7 +4436,7 @@ type WatchJobResponse struct {
 
 func (x *WatchJobResponse) Reset() {
 	*x = WatchJobResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[41]
+	mi := &file_fairlane_v1_job_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4348,7 +4448,7 @@ func (x *WatchJobResponse) String() string {
 func (*WatchJobResponse) ProtoMessage() {}
 
 func (x *WatchJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[41]
+	mi := &file_fairlane_v1_job_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4361,7 +4461,7 @@ func (x *WatchJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchJobResponse.ProtoReflect.Descriptor instead.
 func (*WatchJobResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{41}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *WatchJobResponse) GetJob() *Job {
@@ -4401,7 +4501,7 @@ type StreamOutputRequest struct {
 
 func (x *StreamOutputRequest) Reset() {
 	*x = StreamOutputRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[42]
+	mi := &file_fairlane_v1_job_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4413,7 +4513,7 @@ func (x *StreamOutputRequest) String() string {
 func (*StreamOutputRequest) ProtoMessage() {}
 
 func (x *StreamOutputRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[42]
+	mi := &file_fairlane_v1_job_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4426,7 +4526,7 @@ func (x *StreamOutputRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamOutputRequest.ProtoReflect.Descriptor instead.
 func (*StreamOutputRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{42}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *StreamOutputRequest) GetId() uint64 {
@@ -4479,7 +4579,7 @@ type StreamOutputResponse struct {
 
 func (x *StreamOutputResponse) Reset() {
 	*x = StreamOutputResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[43]
+	mi := &file_fairlane_v1_job_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4491,7 +4591,7 @@ func (x *StreamOutputResponse) String() string {
 func (*StreamOutputResponse) ProtoMessage() {}
 
 func (x *StreamOutputResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[43]
+	mi := &file_fairlane_v1_job_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4504,7 +4604,7 @@ func (x *StreamOutputResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamOutputResponse.ProtoReflect.Descriptor instead.
 func (*StreamOutputResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{43}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *StreamOutputResponse) GetAttempt() int32 {
@@ -4571,7 +4671,7 @@ type ListFailuresRequest struct {
 
 func (x *ListFailuresRequest) Reset() {
 	*x = ListFailuresRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[44]
+	mi := &file_fairlane_v1_job_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4583,7 +4683,7 @@ func (x *ListFailuresRequest) String() string {
 func (*ListFailuresRequest) ProtoMessage() {}
 
 func (x *ListFailuresRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[44]
+	mi := &file_fairlane_v1_job_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4596,7 +4696,7 @@ func (x *ListFailuresRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFailuresRequest.ProtoReflect.Descriptor instead.
 func (*ListFailuresRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{44}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *ListFailuresRequest) GetQueue() string {
@@ -4636,7 +4736,7 @@ type ListFailuresResponse struct {
 
 func (x *ListFailuresResponse) Reset() {
 	*x = ListFailuresResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[45]
+	mi := &file_fairlane_v1_job_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4648,7 +4748,7 @@ func (x *ListFailuresResponse) String() string {
 func (*ListFailuresResponse) ProtoMessage() {}
 
 func (x *ListFailuresResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[45]
+	mi := &file_fairlane_v1_job_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4661,7 +4761,7 @@ func (x *ListFailuresResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFailuresResponse.ProtoReflect.Descriptor instead.
 func (*ListFailuresResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{45}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ListFailuresResponse) GetEnded() int64 {
@@ -4718,7 +4818,7 @@ type FailureGroup struct {
 
 func (x *FailureGroup) Reset() {
 	*x = FailureGroup{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[46]
+	mi := &file_fairlane_v1_job_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4730,7 +4830,7 @@ func (x *FailureGroup) String() string {
 func (*FailureGroup) ProtoMessage() {}
 
 func (x *FailureGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[46]
+	mi := &file_fairlane_v1_job_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4743,7 +4843,7 @@ func (x *FailureGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailureGroup.ProtoReflect.Descriptor instead.
 func (*FailureGroup) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{46}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *FailureGroup) GetError() string {
@@ -4806,7 +4906,7 @@ type FailureHour struct {
 
 func (x *FailureHour) Reset() {
 	*x = FailureHour{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[47]
+	mi := &file_fairlane_v1_job_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4818,7 +4918,7 @@ func (x *FailureHour) String() string {
 func (*FailureHour) ProtoMessage() {}
 
 func (x *FailureHour) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[47]
+	mi := &file_fairlane_v1_job_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4831,7 +4931,7 @@ func (x *FailureHour) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailureHour.ProtoReflect.Descriptor instead.
 func (*FailureHour) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{47}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *FailureHour) GetFromMs() int64 {
@@ -5057,10 +5157,19 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\x05place\x18\x02 \x01(\rR\x05place\"\x1c\n" +
 	"\n" +
 	"GetRequest\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\x04R\x02id\"G\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\"\xc5\x01\n" +
 	"\vGetResponse\x12\"\n" +
 	"\x03job\x18\x01 \x01(\v2\x10.fairlane.v1.JobR\x03job\x12\x14\n" +
-	"\x05index\x18\x02 \x01(\x04R\x05index\"6\n" +
+	"\x05index\x18\x02 \x01(\x04R\x05index\x12A\n" +
+	"\x10effective_limits\x18\x03 \x01(\v2\x16.fairlane.v1.JobLimitsR\x0feffectiveLimits\x129\n" +
+	"\vadjustments\x18\x04 \x03(\v2\x17.fairlane.v1.AdjustmentR\vadjustments\"\x8a\x01\n" +
+	"\n" +
+	"Adjustment\x12\x16\n" +
+	"\x06option\x18\x01 \x01(\tR\x06option\x12\x14\n" +
+	"\x05cause\x18\x02 \x01(\tR\x05cause\x12\x1c\n" +
+	"\trequested\x18\x03 \x01(\x03R\trequested\x12\x1c\n" +
+	"\teffective\x18\x04 \x01(\x03R\teffective\x12\x12\n" +
+	"\x04text\x18\x05 \x01(\tR\x04text\"6\n" +
 	"\vWaitRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x17\n" +
 	"\await_ms\x18\x02 \x01(\x03R\x06waitMs\"H\n" +
@@ -5369,7 +5478,7 @@ func file_fairlane_v1_job_proto_rawDescGZIP() []byte {
 }
 
 var file_fairlane_v1_job_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_fairlane_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 53)
+var file_fairlane_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 54)
 var file_fairlane_v1_job_proto_goTypes = []any{
 	(JobState)(0),                // 0: fairlane.v1.JobState
 	(OnTimeout)(0),               // 1: fairlane.v1.OnTimeout
@@ -5396,52 +5505,53 @@ var file_fairlane_v1_job_proto_goTypes = []any{
 	(*Position)(nil),             // 22: fairlane.v1.Position
 	(*GetRequest)(nil),           // 23: fairlane.v1.GetRequest
 	(*GetResponse)(nil),          // 24: fairlane.v1.GetResponse
-	(*WaitRequest)(nil),          // 25: fairlane.v1.WaitRequest
-	(*WaitResponse)(nil),         // 26: fairlane.v1.WaitResponse
-	(*JobFilter)(nil),            // 27: fairlane.v1.JobFilter
-	(*ListRequest)(nil),          // 28: fairlane.v1.ListRequest
-	(*ListResponse)(nil),         // 29: fairlane.v1.ListResponse
-	(*CancelRequest)(nil),        // 30: fairlane.v1.CancelRequest
-	(*CancelResponse)(nil),       // 31: fairlane.v1.CancelResponse
-	(*RetryRequest)(nil),         // 32: fairlane.v1.RetryRequest
-	(*RetryResponse)(nil),        // 33: fairlane.v1.RetryResponse
-	(*CancelManyRequest)(nil),    // 34: fairlane.v1.CancelManyRequest
-	(*CancelManyResponse)(nil),   // 35: fairlane.v1.CancelManyResponse
-	(*RetryManyRequest)(nil),     // 36: fairlane.v1.RetryManyRequest
-	(*RetryManyResponse)(nil),    // 37: fairlane.v1.RetryManyResponse
-	(*WhyRequest)(nil),           // 38: fairlane.v1.WhyRequest
-	(*WhyResponse)(nil),          // 39: fairlane.v1.WhyResponse
-	(*LaneRef)(nil),              // 40: fairlane.v1.LaneRef
-	(*LinePlace)(nil),            // 41: fairlane.v1.LinePlace
-	(*UserAhead)(nil),            // 42: fairlane.v1.UserAhead
-	(*Constraint)(nil),           // 43: fairlane.v1.Constraint
-	(*Change)(nil),               // 44: fairlane.v1.Change
-	(*Step)(nil),                 // 45: fairlane.v1.Step
-	(*WatchJobRequest)(nil),      // 46: fairlane.v1.WatchJobRequest
-	(*WatchJobResponse)(nil),     // 47: fairlane.v1.WatchJobResponse
-	(*StreamOutputRequest)(nil),  // 48: fairlane.v1.StreamOutputRequest
-	(*StreamOutputResponse)(nil), // 49: fairlane.v1.StreamOutputResponse
-	(*ListFailuresRequest)(nil),  // 50: fairlane.v1.ListFailuresRequest
-	(*ListFailuresResponse)(nil), // 51: fairlane.v1.ListFailuresResponse
-	(*FailureGroup)(nil),         // 52: fairlane.v1.FailureGroup
-	(*FailureHour)(nil),          // 53: fairlane.v1.FailureHour
-	nil,                          // 54: fairlane.v1.NewJob.LabelsEntry
-	nil,                          // 55: fairlane.v1.JobOptions.NeedsEntry
-	nil,                          // 56: fairlane.v1.Job.LabelsEntry
-	nil,                          // 57: fairlane.v1.ErrorBody.MetadataEntry
-	nil,                          // 58: fairlane.v1.JobFilter.LabelsEntry
+	(*Adjustment)(nil),           // 25: fairlane.v1.Adjustment
+	(*WaitRequest)(nil),          // 26: fairlane.v1.WaitRequest
+	(*WaitResponse)(nil),         // 27: fairlane.v1.WaitResponse
+	(*JobFilter)(nil),            // 28: fairlane.v1.JobFilter
+	(*ListRequest)(nil),          // 29: fairlane.v1.ListRequest
+	(*ListResponse)(nil),         // 30: fairlane.v1.ListResponse
+	(*CancelRequest)(nil),        // 31: fairlane.v1.CancelRequest
+	(*CancelResponse)(nil),       // 32: fairlane.v1.CancelResponse
+	(*RetryRequest)(nil),         // 33: fairlane.v1.RetryRequest
+	(*RetryResponse)(nil),        // 34: fairlane.v1.RetryResponse
+	(*CancelManyRequest)(nil),    // 35: fairlane.v1.CancelManyRequest
+	(*CancelManyResponse)(nil),   // 36: fairlane.v1.CancelManyResponse
+	(*RetryManyRequest)(nil),     // 37: fairlane.v1.RetryManyRequest
+	(*RetryManyResponse)(nil),    // 38: fairlane.v1.RetryManyResponse
+	(*WhyRequest)(nil),           // 39: fairlane.v1.WhyRequest
+	(*WhyResponse)(nil),          // 40: fairlane.v1.WhyResponse
+	(*LaneRef)(nil),              // 41: fairlane.v1.LaneRef
+	(*LinePlace)(nil),            // 42: fairlane.v1.LinePlace
+	(*UserAhead)(nil),            // 43: fairlane.v1.UserAhead
+	(*Constraint)(nil),           // 44: fairlane.v1.Constraint
+	(*Change)(nil),               // 45: fairlane.v1.Change
+	(*Step)(nil),                 // 46: fairlane.v1.Step
+	(*WatchJobRequest)(nil),      // 47: fairlane.v1.WatchJobRequest
+	(*WatchJobResponse)(nil),     // 48: fairlane.v1.WatchJobResponse
+	(*StreamOutputRequest)(nil),  // 49: fairlane.v1.StreamOutputRequest
+	(*StreamOutputResponse)(nil), // 50: fairlane.v1.StreamOutputResponse
+	(*ListFailuresRequest)(nil),  // 51: fairlane.v1.ListFailuresRequest
+	(*ListFailuresResponse)(nil), // 52: fairlane.v1.ListFailuresResponse
+	(*FailureGroup)(nil),         // 53: fairlane.v1.FailureGroup
+	(*FailureHour)(nil),          // 54: fairlane.v1.FailureHour
+	nil,                          // 55: fairlane.v1.NewJob.LabelsEntry
+	nil,                          // 56: fairlane.v1.JobOptions.NeedsEntry
+	nil,                          // 57: fairlane.v1.Job.LabelsEntry
+	nil,                          // 58: fairlane.v1.ErrorBody.MetadataEntry
+	nil,                          // 59: fairlane.v1.JobFilter.LabelsEntry
 }
 var file_fairlane_v1_job_proto_depIdxs = []int32{
 	11, // 0: fairlane.v1.NewJob.limits:type_name -> fairlane.v1.JobLimits
-	54, // 1: fairlane.v1.NewJob.labels:type_name -> fairlane.v1.NewJob.LabelsEntry
+	55, // 1: fairlane.v1.NewJob.labels:type_name -> fairlane.v1.NewJob.LabelsEntry
 	9,  // 2: fairlane.v1.NewJob.options:type_name -> fairlane.v1.JobOptions
 	8,  // 3: fairlane.v1.NewJob.trace:type_name -> fairlane.v1.TraceContext
-	55, // 4: fairlane.v1.JobOptions.needs:type_name -> fairlane.v1.JobOptions.NeedsEntry
+	56, // 4: fairlane.v1.JobOptions.needs:type_name -> fairlane.v1.JobOptions.NeedsEntry
 	2,  // 5: fairlane.v1.JobOptions.unique_until:type_name -> fairlane.v1.UniqueUntil
 	3,  // 6: fairlane.v1.JobOptions.when:type_name -> fairlane.v1.When
 	1,  // 7: fairlane.v1.JobLimits.on_timeout:type_name -> fairlane.v1.OnTimeout
 	0,  // 8: fairlane.v1.Job.state:type_name -> fairlane.v1.JobState
-	56, // 9: fairlane.v1.Job.labels:type_name -> fairlane.v1.Job.LabelsEntry
+	57, // 9: fairlane.v1.Job.labels:type_name -> fairlane.v1.Job.LabelsEntry
 	13, // 10: fairlane.v1.Job.progress:type_name -> fairlane.v1.Progress
 	11, // 11: fairlane.v1.Job.limits:type_name -> fairlane.v1.JobLimits
 	9,  // 12: fairlane.v1.Job.options:type_name -> fairlane.v1.JobOptions
@@ -5455,71 +5565,73 @@ var file_fairlane_v1_job_proto_depIdxs = []int32{
 	20, // 20: fairlane.v1.EnqueueManyResponse.results:type_name -> fairlane.v1.EnqueueOutcome
 	22, // 21: fairlane.v1.EnqueueManyResponse.position:type_name -> fairlane.v1.Position
 	21, // 22: fairlane.v1.EnqueueOutcome.error:type_name -> fairlane.v1.ErrorBody
-	57, // 23: fairlane.v1.ErrorBody.metadata:type_name -> fairlane.v1.ErrorBody.MetadataEntry
+	58, // 23: fairlane.v1.ErrorBody.metadata:type_name -> fairlane.v1.ErrorBody.MetadataEntry
 	12, // 24: fairlane.v1.GetResponse.job:type_name -> fairlane.v1.Job
-	12, // 25: fairlane.v1.WaitResponse.job:type_name -> fairlane.v1.Job
-	0,  // 26: fairlane.v1.JobFilter.states:type_name -> fairlane.v1.JobState
-	58, // 27: fairlane.v1.JobFilter.labels:type_name -> fairlane.v1.JobFilter.LabelsEntry
-	27, // 28: fairlane.v1.ListRequest.filter:type_name -> fairlane.v1.JobFilter
-	12, // 29: fairlane.v1.ListResponse.jobs:type_name -> fairlane.v1.Job
-	6,  // 30: fairlane.v1.CancelRequest.repeat:type_name -> fairlane.v1.Repeat
-	0,  // 31: fairlane.v1.CancelResponse.state:type_name -> fairlane.v1.JobState
-	22, // 32: fairlane.v1.CancelResponse.position:type_name -> fairlane.v1.Position
-	6,  // 33: fairlane.v1.RetryRequest.repeat:type_name -> fairlane.v1.Repeat
-	22, // 34: fairlane.v1.RetryResponse.position:type_name -> fairlane.v1.Position
-	27, // 35: fairlane.v1.CancelManyRequest.filter:type_name -> fairlane.v1.JobFilter
-	22, // 36: fairlane.v1.CancelManyResponse.position:type_name -> fairlane.v1.Position
-	27, // 37: fairlane.v1.RetryManyRequest.filter:type_name -> fairlane.v1.JobFilter
-	22, // 38: fairlane.v1.RetryManyResponse.position:type_name -> fairlane.v1.Position
-	21, // 39: fairlane.v1.RetryManyResponse.refused:type_name -> fairlane.v1.ErrorBody
-	0,  // 40: fairlane.v1.WhyResponse.state:type_name -> fairlane.v1.JobState
-	41, // 41: fairlane.v1.WhyResponse.lines:type_name -> fairlane.v1.LinePlace
-	43, // 42: fairlane.v1.WhyResponse.constraints:type_name -> fairlane.v1.Constraint
-	44, // 43: fairlane.v1.WhyResponse.start:type_name -> fairlane.v1.Change
-	40, // 44: fairlane.v1.WhyResponse.lane:type_name -> fairlane.v1.LaneRef
-	45, // 45: fairlane.v1.WhyResponse.steps:type_name -> fairlane.v1.Step
-	42, // 46: fairlane.v1.LinePlace.users:type_name -> fairlane.v1.UserAhead
-	4,  // 47: fairlane.v1.Constraint.kind:type_name -> fairlane.v1.ConstraintKind
-	40, // 48: fairlane.v1.Constraint.lane:type_name -> fairlane.v1.LaneRef
-	5,  // 49: fairlane.v1.Change.kind:type_name -> fairlane.v1.ChangeKind
-	12, // 50: fairlane.v1.WatchJobResponse.job:type_name -> fairlane.v1.Job
-	13, // 51: fairlane.v1.StreamOutputResponse.progress:type_name -> fairlane.v1.Progress
-	0,  // 52: fairlane.v1.StreamOutputResponse.state:type_name -> fairlane.v1.JobState
-	52, // 53: fairlane.v1.ListFailuresResponse.failures:type_name -> fairlane.v1.FailureGroup
-	53, // 54: fairlane.v1.ListFailuresResponse.hours:type_name -> fairlane.v1.FailureHour
-	14, // 55: fairlane.v1.JobService.OpenSession:input_type -> fairlane.v1.OpenSessionRequest
-	16, // 56: fairlane.v1.JobService.Enqueue:input_type -> fairlane.v1.EnqueueRequest
-	18, // 57: fairlane.v1.JobService.EnqueueMany:input_type -> fairlane.v1.EnqueueManyRequest
-	23, // 58: fairlane.v1.JobService.Get:input_type -> fairlane.v1.GetRequest
-	25, // 59: fairlane.v1.JobService.Wait:input_type -> fairlane.v1.WaitRequest
-	28, // 60: fairlane.v1.JobService.List:input_type -> fairlane.v1.ListRequest
-	30, // 61: fairlane.v1.JobService.Cancel:input_type -> fairlane.v1.CancelRequest
-	32, // 62: fairlane.v1.JobService.Retry:input_type -> fairlane.v1.RetryRequest
-	34, // 63: fairlane.v1.JobService.CancelMany:input_type -> fairlane.v1.CancelManyRequest
-	36, // 64: fairlane.v1.JobService.RetryMany:input_type -> fairlane.v1.RetryManyRequest
-	38, // 65: fairlane.v1.JobService.Why:input_type -> fairlane.v1.WhyRequest
-	50, // 66: fairlane.v1.JobService.ListFailures:input_type -> fairlane.v1.ListFailuresRequest
-	46, // 67: fairlane.v1.JobService.WatchJob:input_type -> fairlane.v1.WatchJobRequest
-	48, // 68: fairlane.v1.JobService.StreamOutput:input_type -> fairlane.v1.StreamOutputRequest
-	15, // 69: fairlane.v1.JobService.OpenSession:output_type -> fairlane.v1.OpenSessionResponse
-	17, // 70: fairlane.v1.JobService.Enqueue:output_type -> fairlane.v1.EnqueueResponse
-	19, // 71: fairlane.v1.JobService.EnqueueMany:output_type -> fairlane.v1.EnqueueManyResponse
-	24, // 72: fairlane.v1.JobService.Get:output_type -> fairlane.v1.GetResponse
-	26, // 73: fairlane.v1.JobService.Wait:output_type -> fairlane.v1.WaitResponse
-	29, // 74: fairlane.v1.JobService.List:output_type -> fairlane.v1.ListResponse
-	31, // 75: fairlane.v1.JobService.Cancel:output_type -> fairlane.v1.CancelResponse
-	33, // 76: fairlane.v1.JobService.Retry:output_type -> fairlane.v1.RetryResponse
-	35, // 77: fairlane.v1.JobService.CancelMany:output_type -> fairlane.v1.CancelManyResponse
-	37, // 78: fairlane.v1.JobService.RetryMany:output_type -> fairlane.v1.RetryManyResponse
-	39, // 79: fairlane.v1.JobService.Why:output_type -> fairlane.v1.WhyResponse
-	51, // 80: fairlane.v1.JobService.ListFailures:output_type -> fairlane.v1.ListFailuresResponse
-	47, // 81: fairlane.v1.JobService.WatchJob:output_type -> fairlane.v1.WatchJobResponse
-	49, // 82: fairlane.v1.JobService.StreamOutput:output_type -> fairlane.v1.StreamOutputResponse
-	69, // [69:83] is the sub-list for method output_type
-	55, // [55:69] is the sub-list for method input_type
-	55, // [55:55] is the sub-list for extension type_name
-	55, // [55:55] is the sub-list for extension extendee
-	0,  // [0:55] is the sub-list for field type_name
+	11, // 25: fairlane.v1.GetResponse.effective_limits:type_name -> fairlane.v1.JobLimits
+	25, // 26: fairlane.v1.GetResponse.adjustments:type_name -> fairlane.v1.Adjustment
+	12, // 27: fairlane.v1.WaitResponse.job:type_name -> fairlane.v1.Job
+	0,  // 28: fairlane.v1.JobFilter.states:type_name -> fairlane.v1.JobState
+	59, // 29: fairlane.v1.JobFilter.labels:type_name -> fairlane.v1.JobFilter.LabelsEntry
+	28, // 30: fairlane.v1.ListRequest.filter:type_name -> fairlane.v1.JobFilter
+	12, // 31: fairlane.v1.ListResponse.jobs:type_name -> fairlane.v1.Job
+	6,  // 32: fairlane.v1.CancelRequest.repeat:type_name -> fairlane.v1.Repeat
+	0,  // 33: fairlane.v1.CancelResponse.state:type_name -> fairlane.v1.JobState
+	22, // 34: fairlane.v1.CancelResponse.position:type_name -> fairlane.v1.Position
+	6,  // 35: fairlane.v1.RetryRequest.repeat:type_name -> fairlane.v1.Repeat
+	22, // 36: fairlane.v1.RetryResponse.position:type_name -> fairlane.v1.Position
+	28, // 37: fairlane.v1.CancelManyRequest.filter:type_name -> fairlane.v1.JobFilter
+	22, // 38: fairlane.v1.CancelManyResponse.position:type_name -> fairlane.v1.Position
+	28, // 39: fairlane.v1.RetryManyRequest.filter:type_name -> fairlane.v1.JobFilter
+	22, // 40: fairlane.v1.RetryManyResponse.position:type_name -> fairlane.v1.Position
+	21, // 41: fairlane.v1.RetryManyResponse.refused:type_name -> fairlane.v1.ErrorBody
+	0,  // 42: fairlane.v1.WhyResponse.state:type_name -> fairlane.v1.JobState
+	42, // 43: fairlane.v1.WhyResponse.lines:type_name -> fairlane.v1.LinePlace
+	44, // 44: fairlane.v1.WhyResponse.constraints:type_name -> fairlane.v1.Constraint
+	45, // 45: fairlane.v1.WhyResponse.start:type_name -> fairlane.v1.Change
+	41, // 46: fairlane.v1.WhyResponse.lane:type_name -> fairlane.v1.LaneRef
+	46, // 47: fairlane.v1.WhyResponse.steps:type_name -> fairlane.v1.Step
+	43, // 48: fairlane.v1.LinePlace.users:type_name -> fairlane.v1.UserAhead
+	4,  // 49: fairlane.v1.Constraint.kind:type_name -> fairlane.v1.ConstraintKind
+	41, // 50: fairlane.v1.Constraint.lane:type_name -> fairlane.v1.LaneRef
+	5,  // 51: fairlane.v1.Change.kind:type_name -> fairlane.v1.ChangeKind
+	12, // 52: fairlane.v1.WatchJobResponse.job:type_name -> fairlane.v1.Job
+	13, // 53: fairlane.v1.StreamOutputResponse.progress:type_name -> fairlane.v1.Progress
+	0,  // 54: fairlane.v1.StreamOutputResponse.state:type_name -> fairlane.v1.JobState
+	53, // 55: fairlane.v1.ListFailuresResponse.failures:type_name -> fairlane.v1.FailureGroup
+	54, // 56: fairlane.v1.ListFailuresResponse.hours:type_name -> fairlane.v1.FailureHour
+	14, // 57: fairlane.v1.JobService.OpenSession:input_type -> fairlane.v1.OpenSessionRequest
+	16, // 58: fairlane.v1.JobService.Enqueue:input_type -> fairlane.v1.EnqueueRequest
+	18, // 59: fairlane.v1.JobService.EnqueueMany:input_type -> fairlane.v1.EnqueueManyRequest
+	23, // 60: fairlane.v1.JobService.Get:input_type -> fairlane.v1.GetRequest
+	26, // 61: fairlane.v1.JobService.Wait:input_type -> fairlane.v1.WaitRequest
+	29, // 62: fairlane.v1.JobService.List:input_type -> fairlane.v1.ListRequest
+	31, // 63: fairlane.v1.JobService.Cancel:input_type -> fairlane.v1.CancelRequest
+	33, // 64: fairlane.v1.JobService.Retry:input_type -> fairlane.v1.RetryRequest
+	35, // 65: fairlane.v1.JobService.CancelMany:input_type -> fairlane.v1.CancelManyRequest
+	37, // 66: fairlane.v1.JobService.RetryMany:input_type -> fairlane.v1.RetryManyRequest
+	39, // 67: fairlane.v1.JobService.Why:input_type -> fairlane.v1.WhyRequest
+	51, // 68: fairlane.v1.JobService.ListFailures:input_type -> fairlane.v1.ListFailuresRequest
+	47, // 69: fairlane.v1.JobService.WatchJob:input_type -> fairlane.v1.WatchJobRequest
+	49, // 70: fairlane.v1.JobService.StreamOutput:input_type -> fairlane.v1.StreamOutputRequest
+	15, // 71: fairlane.v1.JobService.OpenSession:output_type -> fairlane.v1.OpenSessionResponse
+	17, // 72: fairlane.v1.JobService.Enqueue:output_type -> fairlane.v1.EnqueueResponse
+	19, // 73: fairlane.v1.JobService.EnqueueMany:output_type -> fairlane.v1.EnqueueManyResponse
+	24, // 74: fairlane.v1.JobService.Get:output_type -> fairlane.v1.GetResponse
+	27, // 75: fairlane.v1.JobService.Wait:output_type -> fairlane.v1.WaitResponse
+	30, // 76: fairlane.v1.JobService.List:output_type -> fairlane.v1.ListResponse
+	32, // 77: fairlane.v1.JobService.Cancel:output_type -> fairlane.v1.CancelResponse
+	34, // 78: fairlane.v1.JobService.Retry:output_type -> fairlane.v1.RetryResponse
+	36, // 79: fairlane.v1.JobService.CancelMany:output_type -> fairlane.v1.CancelManyResponse
+	38, // 80: fairlane.v1.JobService.RetryMany:output_type -> fairlane.v1.RetryManyResponse
+	40, // 81: fairlane.v1.JobService.Why:output_type -> fairlane.v1.WhyResponse
+	52, // 82: fairlane.v1.JobService.ListFailures:output_type -> fairlane.v1.ListFailuresResponse
+	48, // 83: fairlane.v1.JobService.WatchJob:output_type -> fairlane.v1.WatchJobResponse
+	50, // 84: fairlane.v1.JobService.StreamOutput:output_type -> fairlane.v1.StreamOutputResponse
+	71, // [71:85] is the sub-list for method output_type
+	57, // [57:71] is the sub-list for method input_type
+	57, // [57:57] is the sub-list for extension type_name
+	57, // [57:57] is the sub-list for extension extendee
+	0,  // [0:57] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_v1_job_proto_init() }
@@ -5543,7 +5655,7 @@ func file_fairlane_v1_job_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fairlane_v1_job_proto_rawDesc), len(file_fairlane_v1_job_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   53,
+			NumMessages:   54,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -36,7 +36,12 @@ type JobUpdate struct {
 	//	*JobUpdate_RunNow
 	//	*JobUpdate_RunAtMs
 	//	*JobUpdate_DelayMs
-	Start         isJobUpdate_Start `protobuf_oneof:"start"`
+	Start isJobUpdate_Start `protobuf_oneof:"start"`
+	// add_limit adds a limit to the job, as "name" or "name:key". It is checked as in an enqueue, and
+	// never replaces a limit of the job or of its queue. The job keeps its place in line. If an
+	// operator sets no other field, it also applies to a running job, which then counts toward the
+	// limit's max_running. It needs format version 9.
+	AddLimit      *string `protobuf:"bytes,5,opt,name=add_limit,json=addLimit,proto3,oneof" json:"add_limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -110,6 +115,13 @@ func (x *JobUpdate) GetDelayMs() int64 {
 		}
 	}
 	return 0
+}
+
+func (x *JobUpdate) GetAddLimit() string {
+	if x != nil && x.AddLimit != nil {
+		return *x.AddLimit
+	}
+	return ""
 }
 
 type isJobUpdate_Start interface {
@@ -278,8 +290,8 @@ func (x *UpdateJobResponse) GetDueMs() int64 {
 }
 
 // The fields of the two bulk methods are as in CancelMany and RetryMany. An update that only sets
-// run_now does not match pending jobs. A job that is claimed, finishes or is deleted between its
-// selection and its change is skipped.
+// run_now does not match pending jobs, and one that only sets add_limit does not match jobs that
+// have the limit. A job that can no longer be updated when its batch is applied is skipped.
 type UpdateManyRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Filter        *JobFilter             `protobuf:"bytes,1,opt,name=filter,proto3" json:"filter,omitempty"`
@@ -1064,14 +1076,17 @@ var File_fairlane_v1_job_control_proto protoreflect.FileDescriptor
 
 const file_fairlane_v1_job_control_proto_rawDesc = "" +
 	"\n" +
-	"\x1dfairlane/v1/job_control.proto\x12\vfairlane.v1\x1a\x15fairlane/v1/job.proto\"\x98\x01\n" +
+	"\x1dfairlane/v1/job_control.proto\x12\vfairlane.v1\x1a\x15fairlane/v1/job.proto\"\xc8\x01\n" +
 	"\tJobUpdate\x12\x1f\n" +
 	"\bpriority\x18\x01 \x01(\x05H\x01R\bpriority\x88\x01\x01\x12\x19\n" +
 	"\arun_now\x18\x02 \x01(\bH\x00R\x06runNow\x12\x1c\n" +
 	"\trun_at_ms\x18\x03 \x01(\x03H\x00R\arunAtMs\x12\x1b\n" +
-	"\bdelay_ms\x18\x04 \x01(\x03H\x00R\adelayMsB\a\n" +
+	"\bdelay_ms\x18\x04 \x01(\x03H\x00R\adelayMs\x12 \n" +
+	"\tadd_limit\x18\x05 \x01(\tH\x02R\baddLimit\x88\x01\x01B\a\n" +
 	"\x05startB\v\n" +
-	"\t_priority\"\x7f\n" +
+	"\t_priorityB\f\n" +
+	"\n" +
+	"_add_limit\"\x7f\n" +
 	"\x10UpdateJobRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12.\n" +
 	"\x06update\x18\x02 \x01(\v2\x16.fairlane.v1.JobUpdateR\x06update\x12+\n" +

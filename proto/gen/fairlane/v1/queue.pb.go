@@ -780,9 +780,13 @@ func (x *SetQueueRequest) GetRepeat() *Repeat {
 }
 
 type SetQueueResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Queue         *Queue                 `protobuf:"bytes,1,opt,name=queue,proto3" json:"queue,omitempty"`
-	Position      *Position              `protobuf:"bytes,2,opt,name=position,proto3" json:"position,omitempty"`
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Queue    *Queue                 `protobuf:"bytes,1,opt,name=queue,proto3" json:"queue,omitempty"`
+	Position *Position              `protobuf:"bytes,2,opt,name=position,proto3" json:"position,omitempty"`
+	// uncovered has an entry for each limit in the request that some of the queue's unfinished jobs
+	// lack, because a queue's limits are copied only to new jobs. It is omitted for a request with a
+	// repeat, whose response must not vary; a dry run of UpdateMany with add_limit counts those jobs too.
+	Uncovered     []*UncoveredJobs `protobuf:"bytes,3,rep,name=uncovered,proto3" json:"uncovered,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -831,6 +835,85 @@ func (x *SetQueueResponse) GetPosition() *Position {
 	return nil
 }
 
+func (x *SetQueueResponse) GetUncovered() []*UncoveredJobs {
+	if x != nil {
+		return x.Uncovered
+	}
+	return nil
+}
+
+// UncoveredJobs counts the jobs of a queue that do not have one of its limits.
+type UncoveredJobs struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// limit is "name" or "name:key".
+	Limit string `protobuf:"bytes,1,opt,name=limit,proto3" json:"limit,omitempty"`
+	// waiting counts scheduled and pending jobs. The running ones can return for a retry.
+	Waiting uint64 `protobuf:"varint,2,opt,name=waiting,proto3" json:"waiting,omitempty"`
+	Running uint64 `protobuf:"varint,3,opt,name=running,proto3" json:"running,omitempty"`
+	// command is the CLI command that adds the limit to all of them.
+	Command       string `protobuf:"bytes,4,opt,name=command,proto3" json:"command,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *UncoveredJobs) Reset() {
+	*x = UncoveredJobs{}
+	mi := &file_fairlane_v1_queue_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *UncoveredJobs) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*UncoveredJobs) ProtoMessage() {}
+
+func (x *UncoveredJobs) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_v1_queue_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use UncoveredJobs.ProtoReflect.Descriptor instead.
+func (*UncoveredJobs) Descriptor() ([]byte, []int) {
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *UncoveredJobs) GetLimit() string {
+	if x != nil {
+		return x.Limit
+	}
+	return ""
+}
+
+func (x *UncoveredJobs) GetWaiting() uint64 {
+	if x != nil {
+		return x.Waiting
+	}
+	return 0
+}
+
+func (x *UncoveredJobs) GetRunning() uint64 {
+	if x != nil {
+		return x.Running
+	}
+	return 0
+}
+
+func (x *UncoveredJobs) GetCommand() string {
+	if x != nil {
+		return x.Command
+	}
+	return ""
+}
+
 type PauseQueueRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -840,7 +923,7 @@ type PauseQueueRequest struct {
 
 func (x *PauseQueueRequest) Reset() {
 	*x = PauseQueueRequest{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[9]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -852,7 +935,7 @@ func (x *PauseQueueRequest) String() string {
 func (*PauseQueueRequest) ProtoMessage() {}
 
 func (x *PauseQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[9]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -865,7 +948,7 @@ func (x *PauseQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseQueueRequest.ProtoReflect.Descriptor instead.
 func (*PauseQueueRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{9}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *PauseQueueRequest) GetName() string {
@@ -884,7 +967,7 @@ type PauseQueueResponse struct {
 
 func (x *PauseQueueResponse) Reset() {
 	*x = PauseQueueResponse{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[10]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -896,7 +979,7 @@ func (x *PauseQueueResponse) String() string {
 func (*PauseQueueResponse) ProtoMessage() {}
 
 func (x *PauseQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[10]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -909,7 +992,7 @@ func (x *PauseQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseQueueResponse.ProtoReflect.Descriptor instead.
 func (*PauseQueueResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{10}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *PauseQueueResponse) GetPosition() *Position {
@@ -928,7 +1011,7 @@ type ResumeQueueRequest struct {
 
 func (x *ResumeQueueRequest) Reset() {
 	*x = ResumeQueueRequest{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[11]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -940,7 +1023,7 @@ func (x *ResumeQueueRequest) String() string {
 func (*ResumeQueueRequest) ProtoMessage() {}
 
 func (x *ResumeQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[11]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -953,7 +1036,7 @@ func (x *ResumeQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeQueueRequest.ProtoReflect.Descriptor instead.
 func (*ResumeQueueRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{11}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ResumeQueueRequest) GetName() string {
@@ -972,7 +1055,7 @@ type ResumeQueueResponse struct {
 
 func (x *ResumeQueueResponse) Reset() {
 	*x = ResumeQueueResponse{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[12]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -984,7 +1067,7 @@ func (x *ResumeQueueResponse) String() string {
 func (*ResumeQueueResponse) ProtoMessage() {}
 
 func (x *ResumeQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[12]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -997,7 +1080,7 @@ func (x *ResumeQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeQueueResponse.ProtoReflect.Descriptor instead.
 func (*ResumeQueueResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{12}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ResumeQueueResponse) GetPosition() *Position {
@@ -1016,7 +1099,7 @@ type DeleteQueueRequest struct {
 
 func (x *DeleteQueueRequest) Reset() {
 	*x = DeleteQueueRequest{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[13]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1028,7 +1111,7 @@ func (x *DeleteQueueRequest) String() string {
 func (*DeleteQueueRequest) ProtoMessage() {}
 
 func (x *DeleteQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[13]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1041,7 +1124,7 @@ func (x *DeleteQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteQueueRequest.ProtoReflect.Descriptor instead.
 func (*DeleteQueueRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{13}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *DeleteQueueRequest) GetName() string {
@@ -1060,7 +1143,7 @@ type DeleteQueueResponse struct {
 
 func (x *DeleteQueueResponse) Reset() {
 	*x = DeleteQueueResponse{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[14]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1072,7 +1155,7 @@ func (x *DeleteQueueResponse) String() string {
 func (*DeleteQueueResponse) ProtoMessage() {}
 
 func (x *DeleteQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[14]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1085,7 +1168,7 @@ func (x *DeleteQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteQueueResponse.ProtoReflect.Descriptor instead.
 func (*DeleteQueueResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{14}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *DeleteQueueResponse) GetPosition() *Position {
@@ -1111,7 +1194,7 @@ type ListQueueUsersRequest struct {
 
 func (x *ListQueueUsersRequest) Reset() {
 	*x = ListQueueUsersRequest{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[15]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1123,7 +1206,7 @@ func (x *ListQueueUsersRequest) String() string {
 func (*ListQueueUsersRequest) ProtoMessage() {}
 
 func (x *ListQueueUsersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[15]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1136,7 +1219,7 @@ func (x *ListQueueUsersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQueueUsersRequest.ProtoReflect.Descriptor instead.
 func (*ListQueueUsersRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{15}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ListQueueUsersRequest) GetName() string {
@@ -1178,7 +1261,7 @@ type ListQueueUsersResponse struct {
 
 func (x *ListQueueUsersResponse) Reset() {
 	*x = ListQueueUsersResponse{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[16]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1190,7 +1273,7 @@ func (x *ListQueueUsersResponse) String() string {
 func (*ListQueueUsersResponse) ProtoMessage() {}
 
 func (x *ListQueueUsersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[16]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1203,7 +1286,7 @@ func (x *ListQueueUsersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListQueueUsersResponse.ProtoReflect.Descriptor instead.
 func (*ListQueueUsersResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{16}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ListQueueUsersResponse) GetUsers() []*QueueUser {
@@ -1248,7 +1331,7 @@ type QueueUser struct {
 
 func (x *QueueUser) Reset() {
 	*x = QueueUser{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[17]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1260,7 +1343,7 @@ func (x *QueueUser) String() string {
 func (*QueueUser) ProtoMessage() {}
 
 func (x *QueueUser) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[17]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1273,7 +1356,7 @@ func (x *QueueUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueUser.ProtoReflect.Descriptor instead.
 func (*QueueUser) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{17}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *QueueUser) GetUser() string {
@@ -1342,7 +1425,7 @@ type PreviewOrderRequest struct {
 
 func (x *PreviewOrderRequest) Reset() {
 	*x = PreviewOrderRequest{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[18]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1354,7 +1437,7 @@ func (x *PreviewOrderRequest) String() string {
 func (*PreviewOrderRequest) ProtoMessage() {}
 
 func (x *PreviewOrderRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[18]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1367,7 +1450,7 @@ func (x *PreviewOrderRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewOrderRequest.ProtoReflect.Descriptor instead.
 func (*PreviewOrderRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{18}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *PreviewOrderRequest) GetQueue() string {
@@ -1418,7 +1501,7 @@ type PreviewOrderResponse struct {
 
 func (x *PreviewOrderResponse) Reset() {
 	*x = PreviewOrderResponse{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[19]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1430,7 +1513,7 @@ func (x *PreviewOrderResponse) String() string {
 func (*PreviewOrderResponse) ProtoMessage() {}
 
 func (x *PreviewOrderResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[19]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1443,7 +1526,7 @@ func (x *PreviewOrderResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewOrderResponse.ProtoReflect.Descriptor instead.
 func (*PreviewOrderResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{19}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *PreviewOrderResponse) GetJobs() []*PreviewedJob {
@@ -1482,7 +1565,7 @@ type PastTurn struct {
 
 func (x *PastTurn) Reset() {
 	*x = PastTurn{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[20]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1494,7 +1577,7 @@ func (x *PastTurn) String() string {
 func (*PastTurn) ProtoMessage() {}
 
 func (x *PastTurn) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[20]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1507,7 +1590,7 @@ func (x *PastTurn) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PastTurn.ProtoReflect.Descriptor instead.
 func (*PastTurn) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{20}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *PastTurn) GetJob() uint64 {
@@ -1579,7 +1662,7 @@ type PreviewedJob struct {
 
 func (x *PreviewedJob) Reset() {
 	*x = PreviewedJob{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[21]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1591,7 +1674,7 @@ func (x *PreviewedJob) String() string {
 func (*PreviewedJob) ProtoMessage() {}
 
 func (x *PreviewedJob) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[21]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1604,7 +1687,7 @@ func (x *PreviewedJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PreviewedJob.ProtoReflect.Descriptor instead.
 func (*PreviewedJob) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{21}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *PreviewedJob) GetId() uint64 {
@@ -1702,7 +1785,7 @@ type WatchQueueRequest struct {
 
 func (x *WatchQueueRequest) Reset() {
 	*x = WatchQueueRequest{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[22]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1714,7 +1797,7 @@ func (x *WatchQueueRequest) String() string {
 func (*WatchQueueRequest) ProtoMessage() {}
 
 func (x *WatchQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[22]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1727,7 +1810,7 @@ func (x *WatchQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchQueueRequest.ProtoReflect.Descriptor instead.
 func (*WatchQueueRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{22}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *WatchQueueRequest) GetName() string {
@@ -1757,7 +1840,7 @@ type WatchQueueResponse struct {
 
 func (x *WatchQueueResponse) Reset() {
 	*x = WatchQueueResponse{}
-	mi := &file_fairlane_v1_queue_proto_msgTypes[23]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1769,7 +1852,7 @@ func (x *WatchQueueResponse) String() string {
 func (*WatchQueueResponse) ProtoMessage() {}
 
 func (x *WatchQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_queue_proto_msgTypes[23]
+	mi := &file_fairlane_v1_queue_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1782,7 +1865,7 @@ func (x *WatchQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchQueueResponse.ProtoReflect.Descriptor instead.
 func (*WatchQueueResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{23}
+	return file_fairlane_v1_queue_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *WatchQueueResponse) GetQueue() *Queue {
@@ -1888,10 +1971,16 @@ const file_fairlane_v1_queue_proto_rawDesc = "" +
 	"\x0fSetQueueRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x126\n" +
 	"\bsettings\x18\x02 \x01(\v2\x1a.fairlane.v1.QueueSettingsR\bsettings\x12+\n" +
-	"\x06repeat\x18\x03 \x01(\v2\x13.fairlane.v1.RepeatR\x06repeat\"o\n" +
+	"\x06repeat\x18\x03 \x01(\v2\x13.fairlane.v1.RepeatR\x06repeat\"\xa9\x01\n" +
 	"\x10SetQueueResponse\x12(\n" +
 	"\x05queue\x18\x01 \x01(\v2\x12.fairlane.v1.QueueR\x05queue\x121\n" +
-	"\bposition\x18\x02 \x01(\v2\x15.fairlane.v1.PositionR\bposition\"'\n" +
+	"\bposition\x18\x02 \x01(\v2\x15.fairlane.v1.PositionR\bposition\x128\n" +
+	"\tuncovered\x18\x03 \x03(\v2\x1a.fairlane.v1.UncoveredJobsR\tuncovered\"s\n" +
+	"\rUncoveredJobs\x12\x14\n" +
+	"\x05limit\x18\x01 \x01(\tR\x05limit\x12\x18\n" +
+	"\awaiting\x18\x02 \x01(\x04R\awaiting\x12\x18\n" +
+	"\arunning\x18\x03 \x01(\x04R\arunning\x12\x18\n" +
+	"\acommand\x18\x04 \x01(\tR\acommand\"'\n" +
 	"\x11PauseQueueRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"G\n" +
 	"\x12PauseQueueResponse\x121\n" +
@@ -1992,7 +2081,7 @@ func file_fairlane_v1_queue_proto_rawDescGZIP() []byte {
 }
 
 var file_fairlane_v1_queue_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_fairlane_v1_queue_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
+var file_fairlane_v1_queue_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
 var file_fairlane_v1_queue_proto_goTypes = []any{
 	(QueueMode)(0),                 // 0: fairlane.v1.QueueMode
 	(*QueueSettings)(nil),          // 1: fairlane.v1.QueueSettings
@@ -2004,69 +2093,71 @@ var file_fairlane_v1_queue_proto_goTypes = []any{
 	(*GetQueueResponse)(nil),       // 7: fairlane.v1.GetQueueResponse
 	(*SetQueueRequest)(nil),        // 8: fairlane.v1.SetQueueRequest
 	(*SetQueueResponse)(nil),       // 9: fairlane.v1.SetQueueResponse
-	(*PauseQueueRequest)(nil),      // 10: fairlane.v1.PauseQueueRequest
-	(*PauseQueueResponse)(nil),     // 11: fairlane.v1.PauseQueueResponse
-	(*ResumeQueueRequest)(nil),     // 12: fairlane.v1.ResumeQueueRequest
-	(*ResumeQueueResponse)(nil),    // 13: fairlane.v1.ResumeQueueResponse
-	(*DeleteQueueRequest)(nil),     // 14: fairlane.v1.DeleteQueueRequest
-	(*DeleteQueueResponse)(nil),    // 15: fairlane.v1.DeleteQueueResponse
-	(*ListQueueUsersRequest)(nil),  // 16: fairlane.v1.ListQueueUsersRequest
-	(*ListQueueUsersResponse)(nil), // 17: fairlane.v1.ListQueueUsersResponse
-	(*QueueUser)(nil),              // 18: fairlane.v1.QueueUser
-	(*PreviewOrderRequest)(nil),    // 19: fairlane.v1.PreviewOrderRequest
-	(*PreviewOrderResponse)(nil),   // 20: fairlane.v1.PreviewOrderResponse
-	(*PastTurn)(nil),               // 21: fairlane.v1.PastTurn
-	(*PreviewedJob)(nil),           // 22: fairlane.v1.PreviewedJob
-	(*WatchQueueRequest)(nil),      // 23: fairlane.v1.WatchQueueRequest
-	(*WatchQueueResponse)(nil),     // 24: fairlane.v1.WatchQueueResponse
-	(*JobLimits)(nil),              // 25: fairlane.v1.JobLimits
-	(*JobOptions)(nil),             // 26: fairlane.v1.JobOptions
-	(*Repeat)(nil),                 // 27: fairlane.v1.Repeat
-	(*Position)(nil),               // 28: fairlane.v1.Position
+	(*UncoveredJobs)(nil),          // 10: fairlane.v1.UncoveredJobs
+	(*PauseQueueRequest)(nil),      // 11: fairlane.v1.PauseQueueRequest
+	(*PauseQueueResponse)(nil),     // 12: fairlane.v1.PauseQueueResponse
+	(*ResumeQueueRequest)(nil),     // 13: fairlane.v1.ResumeQueueRequest
+	(*ResumeQueueResponse)(nil),    // 14: fairlane.v1.ResumeQueueResponse
+	(*DeleteQueueRequest)(nil),     // 15: fairlane.v1.DeleteQueueRequest
+	(*DeleteQueueResponse)(nil),    // 16: fairlane.v1.DeleteQueueResponse
+	(*ListQueueUsersRequest)(nil),  // 17: fairlane.v1.ListQueueUsersRequest
+	(*ListQueueUsersResponse)(nil), // 18: fairlane.v1.ListQueueUsersResponse
+	(*QueueUser)(nil),              // 19: fairlane.v1.QueueUser
+	(*PreviewOrderRequest)(nil),    // 20: fairlane.v1.PreviewOrderRequest
+	(*PreviewOrderResponse)(nil),   // 21: fairlane.v1.PreviewOrderResponse
+	(*PastTurn)(nil),               // 22: fairlane.v1.PastTurn
+	(*PreviewedJob)(nil),           // 23: fairlane.v1.PreviewedJob
+	(*WatchQueueRequest)(nil),      // 24: fairlane.v1.WatchQueueRequest
+	(*WatchQueueResponse)(nil),     // 25: fairlane.v1.WatchQueueResponse
+	(*JobLimits)(nil),              // 26: fairlane.v1.JobLimits
+	(*JobOptions)(nil),             // 27: fairlane.v1.JobOptions
+	(*Repeat)(nil),                 // 28: fairlane.v1.Repeat
+	(*Position)(nil),               // 29: fairlane.v1.Position
 }
 var file_fairlane_v1_queue_proto_depIdxs = []int32{
 	0,  // 0: fairlane.v1.QueueSettings.mode:type_name -> fairlane.v1.QueueMode
-	25, // 1: fairlane.v1.QueueSettings.limits:type_name -> fairlane.v1.JobLimits
-	26, // 2: fairlane.v1.QueueSettings.options:type_name -> fairlane.v1.JobOptions
+	26, // 1: fairlane.v1.QueueSettings.limits:type_name -> fairlane.v1.JobLimits
+	27, // 2: fairlane.v1.QueueSettings.options:type_name -> fairlane.v1.JobOptions
 	1,  // 3: fairlane.v1.Queue.settings:type_name -> fairlane.v1.QueueSettings
 	3,  // 4: fairlane.v1.Queue.counts:type_name -> fairlane.v1.QueueCounts
 	3,  // 5: fairlane.v1.Queue.own:type_name -> fairlane.v1.QueueCounts
 	2,  // 6: fairlane.v1.ListQueuesResponse.queues:type_name -> fairlane.v1.Queue
 	2,  // 7: fairlane.v1.GetQueueResponse.queue:type_name -> fairlane.v1.Queue
 	1,  // 8: fairlane.v1.SetQueueRequest.settings:type_name -> fairlane.v1.QueueSettings
-	27, // 9: fairlane.v1.SetQueueRequest.repeat:type_name -> fairlane.v1.Repeat
+	28, // 9: fairlane.v1.SetQueueRequest.repeat:type_name -> fairlane.v1.Repeat
 	2,  // 10: fairlane.v1.SetQueueResponse.queue:type_name -> fairlane.v1.Queue
-	28, // 11: fairlane.v1.SetQueueResponse.position:type_name -> fairlane.v1.Position
-	28, // 12: fairlane.v1.PauseQueueResponse.position:type_name -> fairlane.v1.Position
-	28, // 13: fairlane.v1.ResumeQueueResponse.position:type_name -> fairlane.v1.Position
-	28, // 14: fairlane.v1.DeleteQueueResponse.position:type_name -> fairlane.v1.Position
-	18, // 15: fairlane.v1.ListQueueUsersResponse.users:type_name -> fairlane.v1.QueueUser
-	22, // 16: fairlane.v1.PreviewOrderResponse.jobs:type_name -> fairlane.v1.PreviewedJob
-	21, // 17: fairlane.v1.PreviewOrderResponse.past:type_name -> fairlane.v1.PastTurn
-	2,  // 18: fairlane.v1.WatchQueueResponse.queue:type_name -> fairlane.v1.Queue
-	4,  // 19: fairlane.v1.QueueService.ListQueues:input_type -> fairlane.v1.ListQueuesRequest
-	6,  // 20: fairlane.v1.QueueService.GetQueue:input_type -> fairlane.v1.GetQueueRequest
-	8,  // 21: fairlane.v1.QueueService.SetQueue:input_type -> fairlane.v1.SetQueueRequest
-	10, // 22: fairlane.v1.QueueService.PauseQueue:input_type -> fairlane.v1.PauseQueueRequest
-	12, // 23: fairlane.v1.QueueService.ResumeQueue:input_type -> fairlane.v1.ResumeQueueRequest
-	16, // 24: fairlane.v1.QueueService.ListQueueUsers:input_type -> fairlane.v1.ListQueueUsersRequest
-	19, // 25: fairlane.v1.QueueService.PreviewOrder:input_type -> fairlane.v1.PreviewOrderRequest
-	23, // 26: fairlane.v1.QueueService.WatchQueue:input_type -> fairlane.v1.WatchQueueRequest
-	14, // 27: fairlane.v1.QueueService.DeleteQueue:input_type -> fairlane.v1.DeleteQueueRequest
-	5,  // 28: fairlane.v1.QueueService.ListQueues:output_type -> fairlane.v1.ListQueuesResponse
-	7,  // 29: fairlane.v1.QueueService.GetQueue:output_type -> fairlane.v1.GetQueueResponse
-	9,  // 30: fairlane.v1.QueueService.SetQueue:output_type -> fairlane.v1.SetQueueResponse
-	11, // 31: fairlane.v1.QueueService.PauseQueue:output_type -> fairlane.v1.PauseQueueResponse
-	13, // 32: fairlane.v1.QueueService.ResumeQueue:output_type -> fairlane.v1.ResumeQueueResponse
-	17, // 33: fairlane.v1.QueueService.ListQueueUsers:output_type -> fairlane.v1.ListQueueUsersResponse
-	20, // 34: fairlane.v1.QueueService.PreviewOrder:output_type -> fairlane.v1.PreviewOrderResponse
-	24, // 35: fairlane.v1.QueueService.WatchQueue:output_type -> fairlane.v1.WatchQueueResponse
-	15, // 36: fairlane.v1.QueueService.DeleteQueue:output_type -> fairlane.v1.DeleteQueueResponse
-	28, // [28:37] is the sub-list for method output_type
-	19, // [19:28] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	29, // 11: fairlane.v1.SetQueueResponse.position:type_name -> fairlane.v1.Position
+	10, // 12: fairlane.v1.SetQueueResponse.uncovered:type_name -> fairlane.v1.UncoveredJobs
+	29, // 13: fairlane.v1.PauseQueueResponse.position:type_name -> fairlane.v1.Position
+	29, // 14: fairlane.v1.ResumeQueueResponse.position:type_name -> fairlane.v1.Position
+	29, // 15: fairlane.v1.DeleteQueueResponse.position:type_name -> fairlane.v1.Position
+	19, // 16: fairlane.v1.ListQueueUsersResponse.users:type_name -> fairlane.v1.QueueUser
+	23, // 17: fairlane.v1.PreviewOrderResponse.jobs:type_name -> fairlane.v1.PreviewedJob
+	22, // 18: fairlane.v1.PreviewOrderResponse.past:type_name -> fairlane.v1.PastTurn
+	2,  // 19: fairlane.v1.WatchQueueResponse.queue:type_name -> fairlane.v1.Queue
+	4,  // 20: fairlane.v1.QueueService.ListQueues:input_type -> fairlane.v1.ListQueuesRequest
+	6,  // 21: fairlane.v1.QueueService.GetQueue:input_type -> fairlane.v1.GetQueueRequest
+	8,  // 22: fairlane.v1.QueueService.SetQueue:input_type -> fairlane.v1.SetQueueRequest
+	11, // 23: fairlane.v1.QueueService.PauseQueue:input_type -> fairlane.v1.PauseQueueRequest
+	13, // 24: fairlane.v1.QueueService.ResumeQueue:input_type -> fairlane.v1.ResumeQueueRequest
+	17, // 25: fairlane.v1.QueueService.ListQueueUsers:input_type -> fairlane.v1.ListQueueUsersRequest
+	20, // 26: fairlane.v1.QueueService.PreviewOrder:input_type -> fairlane.v1.PreviewOrderRequest
+	24, // 27: fairlane.v1.QueueService.WatchQueue:input_type -> fairlane.v1.WatchQueueRequest
+	15, // 28: fairlane.v1.QueueService.DeleteQueue:input_type -> fairlane.v1.DeleteQueueRequest
+	5,  // 29: fairlane.v1.QueueService.ListQueues:output_type -> fairlane.v1.ListQueuesResponse
+	7,  // 30: fairlane.v1.QueueService.GetQueue:output_type -> fairlane.v1.GetQueueResponse
+	9,  // 31: fairlane.v1.QueueService.SetQueue:output_type -> fairlane.v1.SetQueueResponse
+	12, // 32: fairlane.v1.QueueService.PauseQueue:output_type -> fairlane.v1.PauseQueueResponse
+	14, // 33: fairlane.v1.QueueService.ResumeQueue:output_type -> fairlane.v1.ResumeQueueResponse
+	18, // 34: fairlane.v1.QueueService.ListQueueUsers:output_type -> fairlane.v1.ListQueueUsersResponse
+	21, // 35: fairlane.v1.QueueService.PreviewOrder:output_type -> fairlane.v1.PreviewOrderResponse
+	25, // 36: fairlane.v1.QueueService.WatchQueue:output_type -> fairlane.v1.WatchQueueResponse
+	16, // 37: fairlane.v1.QueueService.DeleteQueue:output_type -> fairlane.v1.DeleteQueueResponse
+	29, // [29:38] is the sub-list for method output_type
+	20, // [20:29] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_v1_queue_proto_init() }
@@ -2082,7 +2173,7 @@ func file_fairlane_v1_queue_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fairlane_v1_queue_proto_rawDesc), len(file_fairlane_v1_queue_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   24,
+			NumMessages:   25,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -3881,7 +3881,10 @@ type JobUpdate struct {
 	//
 	//	*JobUpdate_DelayMs
 	//	*JobUpdate_RunAtMs
-	Start         isJobUpdate_Start `protobuf_oneof:"start"`
+	Start isJobUpdate_Start `protobuf_oneof:"start"`
+	// add_limit is one entry of limited_by. On its own, an operator can also add it to a running job.
+	// Since rules 9.
+	AddLimit      *string `protobuf:"bytes,4,opt,name=add_limit,json=addLimit,proto3,oneof" json:"add_limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3946,6 +3949,13 @@ func (x *JobUpdate) GetRunAtMs() int64 {
 		}
 	}
 	return 0
+}
+
+func (x *JobUpdate) GetAddLimit() string {
+	if x != nil && x.AddLimit != nil {
+		return *x.AddLimit
+	}
+	return ""
 }
 
 type isJobUpdate_Start interface {
@@ -9673,13 +9683,16 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\apayload\x18\x02 \x01(\v2\x18.fairlane.log.v1.PayloadR\apayload\"6\n" +
 	"\aPayload\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12\x17\n" +
-	"\ais_json\x18\x02 \x01(\bR\x06isJson\"}\n" +
+	"\ais_json\x18\x02 \x01(\bR\x06isJson\"\xad\x01\n" +
 	"\tJobUpdate\x12\x1f\n" +
 	"\bpriority\x18\x01 \x01(\x05H\x01R\bpriority\x88\x01\x01\x12\x1b\n" +
 	"\bdelay_ms\x18\x02 \x01(\x03H\x00R\adelayMs\x12\x1c\n" +
-	"\trun_at_ms\x18\x03 \x01(\x03H\x00R\arunAtMsB\a\n" +
+	"\trun_at_ms\x18\x03 \x01(\x03H\x00R\arunAtMs\x12 \n" +
+	"\tadd_limit\x18\x04 \x01(\tH\x02R\baddLimit\x88\x01\x01B\a\n" +
 	"\x05startB\v\n" +
-	"\t_priority\"Q\n" +
+	"\t_priorityB\f\n" +
+	"\n" +
+	"_add_limit\"Q\n" +
 	"\tUpdateJob\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\x04R\x03job\x122\n" +
 	"\x06update\x18\x02 \x01(\v2\x1a.fairlane.log.v1.JobUpdateR\x06update\"T\n" +

@@ -1809,9 +1809,13 @@ type Step struct {
 	// by whom, as Command.by. Since rules 7.
 	By string `protobuf:"bytes,9,opt,name=by,proto3" json:"by,omitempty"`
 	// priority is the new priority in STEP_KIND_PRIORITY_CHANGED.
-	Priority      int32 `protobuf:"varint,10,opt,name=priority,proto3" json:"priority,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Priority int32 `protobuf:"varint,10,opt,name=priority,proto3" json:"priority,omitempty"`
+	// requested_priority is set, with priority, if the job got another one than was requested: because
+	// of insert_front if that is set, else because of the queue's ceiling. Since rules 9.
+	RequestedPriority *int32 `protobuf:"varint,11,opt,name=requested_priority,json=requestedPriority,proto3,oneof" json:"requested_priority,omitempty"`
+	InsertFront       bool   `protobuf:"varint,12,opt,name=insert_front,json=insertFront,proto3" json:"insert_front,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *Step) Reset() {
@@ -1912,6 +1916,20 @@ func (x *Step) GetPriority() int32 {
 		return x.Priority
 	}
 	return 0
+}
+
+func (x *Step) GetRequestedPriority() int32 {
+	if x != nil && x.RequestedPriority != nil {
+		return *x.RequestedPriority
+	}
+	return 0
+}
+
+func (x *Step) GetInsertFront() bool {
+	if x != nil {
+		return x.InsertFront
+	}
+	return false
 }
 
 // DecisionRecord says why a claim got its job. The last 16,384 claims have one. Since rules 2.
@@ -4203,7 +4221,7 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x02by\x18\x03 \x01(\tR\x02by\"N\n" +
 	"\x05Steps\x12+\n" +
 	"\x05steps\x18\x01 \x03(\v2\x15.fairlane.log.v1.StepR\x05steps\x12\x18\n" +
-	"\adropped\x18\x02 \x01(\rR\adropped\"\x83\x02\n" +
+	"\adropped\x18\x02 \x01(\rR\adropped\"\xf1\x02\n" +
 	"\x04Step\x12-\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x19.fairlane.log.v1.StepKindR\x04kind\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x13\n" +
@@ -4215,7 +4233,10 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\buntil_ms\x18\b \x01(\x03R\auntilMs\x12\x0e\n" +
 	"\x02by\x18\t \x01(\tR\x02by\x12\x1a\n" +
 	"\bpriority\x18\n" +
-	" \x01(\x05R\bpriority\"\x88\x05\n" +
+	" \x01(\x05R\bpriority\x122\n" +
+	"\x12requested_priority\x18\v \x01(\x05H\x00R\x11requestedPriority\x88\x01\x01\x12!\n" +
+	"\finsert_front\x18\f \x01(\bR\vinsertFrontB\x15\n" +
+	"\x13_requested_priority\"\x88\x05\n" +
 	"\x0eDecisionRecord\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\rR\x05epoch\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x14\n" +
@@ -4620,6 +4641,7 @@ func file_fairlane_log_v1_record_proto_init() {
 		return
 	}
 	file_fairlane_log_v1_batch_proto_init()
+	file_fairlane_log_v1_record_proto_msgTypes[16].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

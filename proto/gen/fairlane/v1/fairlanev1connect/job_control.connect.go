@@ -55,8 +55,8 @@ const (
 
 // JobControlServiceClient is a client for the fairlane.v1.JobControlService service.
 type JobControlServiceClient interface {
-	// UpdateJob changes the priority or start time of a scheduled or pending job. The job remains
-	// subject to its limits, its coordinator and its queue's ceilings.
+	// UpdateJob changes the priority or start time of a scheduled or pending job, or adds a limit to it.
+	// The job remains subject to its limits, its coordinator and its queue's ceilings.
 	UpdateJob(context.Context, *v1.UpdateJobRequest) (*v1.UpdateJobResponse, error)
 	// UpdateMany updates the matching scheduled and pending jobs, in batches like CancelMany.
 	UpdateMany(context.Context, *v1.UpdateManyRequest) (*v1.UpdateManyResponse, error)
@@ -190,8 +190,8 @@ func (c *jobControlServiceClient) ListAttempts(ctx context.Context, req *v1.List
 
 // JobControlServiceHandler is an implementation of the fairlane.v1.JobControlService service.
 type JobControlServiceHandler interface {
-	// UpdateJob changes the priority or start time of a scheduled or pending job. The job remains
-	// subject to its limits, its coordinator and its queue's ceilings.
+	// UpdateJob changes the priority or start time of a scheduled or pending job, or adds a limit to it.
+	// The job remains subject to its limits, its coordinator and its queue's ceilings.
 	UpdateJob(context.Context, *v1.UpdateJobRequest) (*v1.UpdateJobResponse, error)
 	// UpdateMany updates the matching scheduled and pending jobs, in batches like CancelMany.
 	UpdateMany(context.Context, *v1.UpdateManyRequest) (*v1.UpdateManyResponse, error)
