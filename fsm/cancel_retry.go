@@ -112,7 +112,7 @@ func (m *Machine) retryJob(id uint64, payload *logv1.Payload) (made uint64, refu
 		j.Limits = proto.CloneOf(cmp.Or(j.Limits, &logv1.Limits{}))
 		j.Limits.StartWithinMs = proto.Int64(0)
 	}
-	m.addJob(rec, 0)
+	m.addJob(rec, 0, 0)
 	link := old.Edit()
 	link.Job.RetriedAs = j.Id
 	m.note(link, logv1.StepKind_STEP_KIND_RETRIED_BY_HAND, 0)

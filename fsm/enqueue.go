@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"bytes"
+	"cmp"
 	"math"
 
 	"github.com/fairlane-scheduler/fairlane/fsm/internal/jobstore"
@@ -31,7 +32,7 @@ func (m *Machine) allFit(jobs []*logv1.NewJob, outcomes []*logv1.EnqueueOutcome)
 		refusal := m.admit(p, m.batch.by, m.asUser(n), new(admission))
 		outcomes[i].Refusal = refusal
 		if fits = fits && refusal == nil; refusal == nil && m.rules >= 8 {
-			p.bytes += uncheckedBytes(n, m.batch.by)
+			p.bytes += uncheckedBytes(n, m.batch.by, m.batch.rules)
 		}
 	}
 	if fits {
@@ -68,8 +69,9 @@ func (m *Machine) enqueueOne(n *logv1.NewJob, out *logv1.EnqueueOutcome) {
 func (m *Machine) create(n *logv1.NewJob, a *admission) uint64 {
 	rec := m.jobOf(n, &a.demand)
 	j := rec.Job
+	var replaced int32
 	if n.GetInsertFront() {
-		j.Priority = 1
+		replaced, j.Priority = j.Priority, 1
 		if top, found := m.frontPriority(j.Queue, j.User); found {
 			j.Priority = int32(min(int64(top)+1, math.MaxInt32))
 		}
@@ -89,7 +91,7 @@ func (m *Machine) create(n *logv1.NewJob, a *admission) uint64 {
 	if j.Limits != nil {
 		m.link(j, a.after)
 	}
-	if m.addJob(rec, due); holdsKey(j) {
+	if m.addJob(rec, due, replaced); holdsKey(j) {
 		m.uniques[uniqueOf(j)] = j.Id
 	}
 	return j.Id
@@ -144,12 +146,15 @@ func (m *Machine) jobOf(n *logv1.NewJob, d *demand) *jobRec {
 }
 
 // addJob stores a new job: scheduled if it is blocked or its due time is to come, else pending.
-func (m *Machine) addJob(rec *jobRec, due int64) {
+// replaced is the requested priority that insert_front replaced, or 0.
+func (m *Machine) addJob(rec *jobRec, due int64, replaced int32) {
 	j := rec.Job
+	priority := cmp.Or(replaced, j.Priority)
 	m.lastJob++
 	m.lastPlace++
 	l, u := m.limitsOf(j), m.userWorks(j.User)
 	j.Id, j.Place, j.MaxAttempts, j.Priority = m.lastJob, m.lastPlace, l.maxAttempts(), l.priority(j.Priority)
+	requested := m.requestedPriority(j, priority, replaced != 0)
 	j.User = u.name // all jobs of the user share the string
 	m.countUnfinished(rec, m.queueLive[j.Queue], u, 1)
 	m.countCoordinated(j, 1)
@@ -170,15 +175,15 @@ func (m *Machine) addJob(rec *jobRec, due int64) {
 		if due <= m.wall {
 			due = 0
 		}
-		m.note(rec, step, due)
+		m.note(rec, step, due, requested...)
 		m.schedule(nil, rec, due)
 		return
 	}
 	j.PlacedMs = m.wall
 	if j.ScheduleId != 0 {
-		m.note(rec, logv1.StepKind_STEP_KIND_FIRED, j.FireMs)
+		m.note(rec, logv1.StepKind_STEP_KIND_FIRED, j.FireMs, requested...)
 	} else {
-		m.note(rec, logv1.StepKind_STEP_KIND_ENQUEUED, 0)
+		m.note(rec, logv1.StepKind_STEP_KIND_ENQUEUED, 0, requested...)
 	}
 	m.pend(nil, rec, false)
 }

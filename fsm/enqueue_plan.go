@@ -158,8 +158,11 @@ func (p *plan) hold(key uniqueID, h keyHolder) {
 
 // uncheckedBytes is the most that an enqueue adds to the state beyond what admit checks: a step, and
 // perhaps a follow-up. A plan must count it, or a later job could pass the plan and then be refused.
-func uncheckedBytes(n *logv1.NewJob, by string) int64 {
-	const stepBytes = 48
+func uncheckedBytes(n *logv1.NewJob, by string, rules uint32) int64 {
+	stepBytes := int64(48)
+	if rules >= formatBounds {
+		stepBytes += 24 // see requestedPriority
+	}
 	if len(n.GetLimits().GetAfter()) > 0 {
 		return stepBytes + int64(len(by)) + followUpBytes
 	}

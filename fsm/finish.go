@@ -239,10 +239,7 @@ func (m *Machine) giveBack(fence uint64) logv1.ClaimStatus {
 // after as many steps as the attempts, and cannot overflow: the most is below 2^53 and the factor below 2^20, so the quotient goes first.
 func (m *Machine) backoff(j *logv1.Job) int64 {
 	l := m.limitsOf(j)
-	first := pick(l, func(l *logv1.Limits) *int64 { return l.BackoffFirstMs })
-	factor := int64(pick(l, func(l *logv1.Limits) *int32 { return l.BackoffFactorPercent }))
-	most := pick(l, func(l *logv1.Limits) *int64 { return l.BackoffMostMs })
-	delay := min(first, most)
+	delay, factor, most := l.firstBackoff(), int64(pick(l, factorField)), l.maxBackoff()
 	for i := int32(1); i < j.Charged && delay < most && i < 1024; i++ {
 		if delay > most/factor*100+100 {
 			return most

@@ -81,6 +81,17 @@ type naming struct {
 	entries [3]string
 }
 
+// namingIn starts with the limits of a queue.
+func (m *Machine) namingIn(queue string) naming {
+	n := naming{facts: &m.facts, queue: queue}
+	q, _ := m.queues.Get(queue)
+	for _, entry := range SplitLimits(q.GetSettings().GetLimits().GetLimitedBy()) { // checked when they were set
+		name, _, _ := strings.Cut(entry, ":")
+		n.entries[m.settingsOfLimit(name).GetPer()-perCluster] = entry
+	}
+	return n
+}
+
 // add places the entries of limited_by. key is the API key that names them, or nil. An entry whose
 // place is taken is refused, or with yields left out.
 func (n *naming) add(text string, key *logv1.ApiKey, yields bool) *logv1.Refusal {
@@ -128,12 +139,7 @@ func (m *Machine) withLimits(own *logv1.Limits, queue string, key *logv1.ApiKey,
 	if !asks && m.limitDefs.Len() == 0 {
 		return own, nil
 	}
-	n := naming{facts: &m.facts, queue: queue}
-	q, _ := m.queues.Get(queue)
-	for _, entry := range SplitLimits(q.GetSettings().GetLimits().GetLimitedBy()) { // checked when they were set
-		name, _, _ := strings.Cut(entry, ":")
-		n.entries[m.settingsOfLimit(name).GetPer()-perCluster] = entry
-	}
+	n := m.namingIn(queue)
 	if refusal := n.add(own.GetLimitedBy(), key, retry); refusal != nil {
 		return nil, refusal
 	}

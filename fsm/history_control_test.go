@@ -43,6 +43,12 @@ func (h *history) control() *logv1.Command {
 
 func (h *history) update() *logv1.JobUpdate {
 	u := &logv1.JobUpdate{}
+	if h.now >= 9 && h.flavored != nil && !h.one(3) {
+		u.AddLimit = proto.String(pick(&h.dice, "api", "api", "qpool", "each", "each", "site:a", "site:b", "rare:a", "site", "nobody", "api\neach", ""))
+		if !h.one(4) {
+			return u
+		}
+	}
 	if !h.one(3) {
 		u.Priority = proto.Int32(int32(h.below(7) - 3))
 	}
@@ -58,6 +64,7 @@ func (h *history) update() *logv1.JobUpdate {
 var wantedOfControl = []string{
 	"update_job done", "update_job refused wrong_state", "update_job refused invalid", "update_job refused not_yours",
 	"delete_job done", "delete_job refused wrong_state", "delete_job refused not_yours", "retry with a payload done",
+	"limit added to a scheduled job", "limit added to a pending job", "limit added to a running job",
 }
 
 func countControl(seen map[string]int, b *logv1.Batch, out fsm.Outcome) {
@@ -65,6 +72,11 @@ func countControl(seen map[string]int, b *logv1.Batch, out fsm.Outcome) {
 		done := "done"
 		if r := out.Results[i].GetRefusal(); r != nil {
 			done = "refused " + strings.ToLower(strings.TrimPrefix(r.GetReason().String(), "REASON_"))
+		}
+		for _, o := range out.Results[i].GetMany().GetOutcomes() {
+			if c.GetUpdateMany().GetUpdate().GetAddLimit() != "" && o.GetChanged() {
+				seen["limit added to a "+stateText(o.GetState())+" job"]++
+			}
 		}
 		switch {
 		case c.GetUpdateJob() != nil:

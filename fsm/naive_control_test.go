@@ -1,9 +1,12 @@
 package fsm_test
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
+
+	"google.golang.org/protobuf/proto"
 
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
@@ -47,7 +50,10 @@ func (n *naive) controlCommand(c *logv1.Command) (text string, ok bool) {
 }
 
 func isValidUpdate(u *logv1.JobUpdate) bool {
-	return (u.Priority != nil || u.Start != nil) && u.GetDelayMs() >= 0 && u.GetRunAtMs() >= 0
+	if u.AddLimit != nil && (u.GetAddLimit() == "" || strings.Contains(u.GetAddLimit(), "\n")) {
+		return false
+	}
+	return (u.Priority != nil || u.Start != nil || u.AddLimit != nil) && u.GetDelayMs() >= 0 && u.GetRunAtMs() >= 0
 }
 
 func (n *naive) update(id uint64, u *logv1.JobUpdate) (result *logv1.UpdateResult, refusal string) {
@@ -59,12 +65,18 @@ func (n *naive) update(id uint64, u *logv1.JobUpdate) (result *logv1.UpdateResul
 		return nil, "invalid"
 	case j == nil:
 		return nil, "unknown_job"
-	case j.state > logv1.State_STATE_PENDING:
+	case isFinal(j.state), j.state == logv1.State_STATE_RUNNING && (u.Priority != nil || u.Start != nil || n.limited(n.by) != nil):
 		return nil, "wrong_state"
 	case start > n.wall && j.startBy != 0 && start >= j.startBy:
 		return nil, "invalid"
 	}
 	result = &logv1.UpdateResult{}
+	if u.AddLimit != nil && !slices.Contains(strings.Fields(j.spec.GetLimits().GetLimitedBy()), u.GetAddLimit()) {
+		if refusal := n.addLimit(j, u.GetAddLimit()); refusal != "" {
+			return nil, refusal
+		}
+		result.Changed = true
+	}
 	priority := u.GetPriority()
 	if most := n.queues[j.spec.GetQueue()].settings.PriorityCeiling; most != nil {
 		priority = min(priority, *most)
@@ -86,6 +98,49 @@ func (n *naive) update(id uint64, u *logv1.JobUpdate) (result *logv1.UpdateResul
 		result.DueMs = j.due
 	}
 	return result, ""
+}
+
+func (n *naive) addLimit(j *naiveJob, entry string) (refusal string) {
+	if _, refusal := n.resolve(entry, j.spec.GetQueue(), true, n.limited(n.by), false); refusal != "" {
+		return refusal
+	}
+	s, entries := n.flow.limits[strings.Split(entry, ":")[0]], strings.Split(j.spec.GetLimits().GetLimitedBy()+"\n\n", "\n")[:3]
+	if entries[s.GetPer()-1] != "" || s.GetMaxCost() > 0 && costOf(j.spec) > s.GetMaxCost() {
+		return "invalid"
+	}
+	entries[s.GetPer()-1] = entry
+	spec := proto.CloneOf(j.spec)
+	proto.Merge(spec, &logv1.NewJob{Limits: &logv1.Limits{LimitedBy: proto.String(strings.Join(entries, "\n"))}})
+	if n.exceedsJobQuotas(spec, j.by, 0, bytesOf(spec)-bytesOf(j.spec)) || n.hasTooManyKeys(spec) {
+		return "quota_exceeded"
+	}
+	j.spec = spec
+	n.review(n.gatesOf(spec)...)
+	return ""
+}
+
+// yieldToSpecific raises a lease or max_backoff in l that comes from a less specific level than the option that it would lower.
+func (n *naive) yieldToSpecific(j *naiveJob, l *logv1.Limits) {
+	if n.highest < 9 {
+		return
+	}
+	levels := []*logv1.Limits{n.settings.GetLimits(), nil, j.spec.GetLimits()}
+	if q := n.queues[j.spec.GetQueue()]; q != nil {
+		levels[1] = q.settings.GetLimits()
+	}
+	lease, beat, most, first := -count(levels[0].GetLeaseMs() == 60_000), int64(0), -count(levels[0].GetBackoffMostMs() == 600_000), int64(0)
+	for i := int64(1); i <= 2; i++ {
+		if one := levels[i]; one != nil {
+			rank := func(before int64, value *int64) int64 { return cmp.Or(i*count(value != nil), before) }
+			lease, beat, most, first = rank(lease, one.LeaseMs), rank(beat, one.HeartbeatMs), rank(most, one.BackoffMostMs), rank(first, one.BackoffFirstMs)
+		}
+	}
+	if beat > lease {
+		l.LeaseMs = proto.Int64(max(l.GetLeaseMs(), 3*l.GetHeartbeatMs()))
+	}
+	if first > most {
+		l.BackoffMostMs = proto.Int64(max(l.GetBackoffMostMs(), l.GetBackoffFirstMs()))
+	}
 }
 
 // move reports whether the start is another one than the job had.

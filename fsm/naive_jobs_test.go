@@ -22,6 +22,7 @@ func (n *naive) limits(j *naiveJob) *logv1.Limits {
 	if j.spec.GetLimits() != nil {
 		proto.Merge(l, j.spec.GetLimits())
 	}
+	n.yieldToSpecific(j, l)
 	if q := n.queues[j.spec.GetQueue()]; q != nil {
 		if most := q.settings.GetMaxRunCeilingMs(); most > 0 && (l.GetMaxRunMs() == 0 || l.GetMaxRunMs() > most) {
 			l.MaxRunMs = &most

@@ -59,6 +59,10 @@ func fieldsNeed(c *logv1.Command) (format uint32) {
 		if op.Retry.GetPayload() != nil {
 			return formatFlow
 		}
+	case *logv1.Command_UpdateJob:
+		return updateNeeds(op.UpdateJob.GetUpdate())
+	case *logv1.Command_UpdateMany:
+		return updateNeeds(op.UpdateMany.GetUpdate())
 	case *logv1.Command_Finish:
 		if f := op.Finish; f != nil && (f.Cost != nil || f.GetSnooze().GetLimit() != "") {
 			return formatFlow

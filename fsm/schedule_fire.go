@@ -353,7 +353,7 @@ func (s *scheduleStep) fire(t tick) *logv1.Refusal {
 	}
 	s.write(&logv1.TickRecord{Result: logv1.TickResult_TICK_RESULT_FIRED, Reason: firedReasons[t.cause], FirstMs: t.fire, LastMs: t.fire, Count: 1,
 		LateMs: late, Job: m.lastJob + 1}, j)
-	m.addJob(rec, 0)
+	m.addJob(rec, 0, 0)
 	m.instanceBegins(j)
 	return nil
 }

@@ -139,6 +139,8 @@ func (r *scriptRun) operatorCommand(c *logv1.Command, verb string, w words, arg 
 			Mode: w.optMode("mode"), Limits: w.limits(), MaxRunning: w.optInt("max_running"),
 			MaxRunningPerUser: w.optInt("max_running_per_user"), RetentionMs: w.optMillis("retention"),
 			RetentionJobs: w.optInt("retention_jobs")})}}
+	case "limit":
+		c.Op = &logv1.Command_SetLimit{SetLimit: &logv1.SetLimit{Name: arg(0), Settings: with(w, &logv1.LimitSettings{})}}
 	case "user":
 		c.Op = &logv1.Command_SetUser{SetUser: &logv1.SetUser{Name: arg(0), Settings: with(w, &logv1.UserSettings{}), Clear: w.has("clear")}}
 	case "put", "unput", "trigger", "backfill", "fire":
@@ -305,7 +307,7 @@ func (w words) optMode(key string) *logv1.Mode {
 	}
 }
 
-// limits reads lease, beat, attempts, first, factor, most, on_timeout, max_run, exclusion, within and needs; nil when none is given.
+// limits reads lease, beat, attempts, first, factor, most, on_timeout, max_run, exclusion, within, needs, limited_by and cost; nil when none is given.
 func (w words) limits() *logv1.Limits {
 	l := &logv1.Limits{
 		LeaseMs: w.optMillis("lease"), HeartbeatMs: w.optMillis("beat"), MaxAttempts: w.optInt32("attempts"),
@@ -315,6 +317,10 @@ func (w words) limits() *logv1.Limits {
 	if needs, ok := w.pair["needs"]; ok {
 		l.Needs = &needs
 	}
+	if entry, ok := w.pair["limited_by"]; ok {
+		l.LimitedBy = &entry
+	}
+	l.Cost = w.optInt("cost")
 	switch w.pair["on_timeout"] {
 	case "retry":
 		l.OnTimeout = logv1.OnTimeout_ON_TIMEOUT_RETRY.Enum()

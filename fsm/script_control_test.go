@@ -14,6 +14,9 @@ func (w words) update() *logv1.JobUpdate {
 	if priority := w.optInt("prio"); priority != nil {
 		u.Priority = proto.Int32(int32(*priority))
 	}
+	if entry, ok := w.pair["add_limit"]; ok {
+		u.AddLimit = &entry
+	}
 	if delay := w.optMillis("delay"); delay != nil {
 		u.Start = &logv1.JobUpdate_DelayMs{DelayMs: *delay}
 	}

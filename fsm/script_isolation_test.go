@@ -35,7 +35,7 @@ func userText(s *logv1.UserSettings) string {
 	return "jobs:" + value(s.MaxJobs) + " bytes:" + value(s.MaxBytes)
 }
 
-// isolationQuery prints why JOB, backoffs, passed, reserved JOB... and usage LIMIT; false: the verb is none of them.
+// isolationQuery prints why JOB, effective JOB, backoffs, passed, reserved JOB... and usage LIMIT; false: the verb is none of them.
 func (r *scriptRun) isolationQuery(verb string, w words) bool {
 	switch verb {
 	case "why":
@@ -47,6 +47,9 @@ func (r *scriptRun) isolationQuery(verb string, w words) bool {
 			}
 			r.printf("why: %s %s value=%d most=%d job=%d", line, c.Resource, c.Value, c.Most, c.Head)
 		}
+	case "effective":
+		l, adjusted := r.m.Effective(fsm.JobID(mustUint(w.bare[0])))
+		r.printf("effective lease=%d beat=%d first=%d most=%d %v", l.GetLeaseMs(), l.GetHeartbeatMs(), l.GetBackoffFirstMs(), l.GetBackoffMostMs(), adjusted)
 	case "backoffs":
 		r.printf("%d workers are backed off", len(r.m.BackedOff()))
 		for _, worker := range r.m.BackedOff() {

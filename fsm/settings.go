@@ -6,12 +6,18 @@ import (
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
+// These defaults belong to Rules.
+const (
+	defaultLeaseMs      = 60_000
+	defaultMaxBackoffMs = 600_000
+)
+
 func defaultSettings() *logv1.Settings {
 	return &logv1.Settings{
 		DefaultMode: logv1.Mode_MODE_ROUND_ROBIN.Enum(), MultiUser: proto.Bool(true), CreateQueues: proto.Bool(true),
 		Limits: &logv1.Limits{
-			LeaseMs: proto.Int64(60_000), HeartbeatMs: proto.Int64(20_000), MaxAttempts: proto.Int32(4), BackoffFirstMs: proto.Int64(1000),
-			BackoffFactorPercent: proto.Int32(200), BackoffMostMs: proto.Int64(600_000), OnTimeout: logv1.OnTimeout_ON_TIMEOUT_RETRY.Enum(),
+			LeaseMs: proto.Int64(defaultLeaseMs), HeartbeatMs: proto.Int64(20_000), MaxAttempts: proto.Int32(4), BackoffFirstMs: proto.Int64(1000),
+			BackoffFactorPercent: proto.Int32(200), BackoffMostMs: proto.Int64(defaultMaxBackoffMs), OnTimeout: logv1.OnTimeout_ON_TIMEOUT_RETRY.Enum(),
 			MaxRunMs: proto.Int64(0), ExclusionWindowMs: proto.Int64(60_000),
 		},
 		RetentionMs: proto.Int64(24 * 60 * 60 * 1000), RetentionJobs: proto.Int64(100_000), MaxRunningPerUser: proto.Int64(0),
@@ -70,13 +76,14 @@ func (m *Machine) applySettings() {
 
 // limits are where a limit of a job may stand; the first that has it counts. The cluster's have all. The queue's ceilings cap them.
 type limits struct {
-	ofJob, ofQueue, ofCluster *logv1.Limits // not an array, which Go would not pass in registers
-	queue                     *logv1.QueueSettings
+	ofJob, ofCluster *logv1.Limits // not an array, which Go would not pass in registers
+	queue            *logv1.QueueSettings
+	rules            uint32
 }
 
 func (m *Machine) limitsOf(j *logv1.Job) limits {
 	q, _ := m.queues.Get(j.Queue)
-	return limits{j.Limits, q.GetSettings().GetLimits(), m.settings.GetLimits(), q.GetSettings()}
+	return limits{j.Limits, m.settings.GetLimits(), q.GetSettings(), m.rules}
 }
 
 // inherited returns the first value that is set, else the fallback.
@@ -98,7 +105,7 @@ func capped[T int32 | int64](value, ceiling T) T {
 }
 
 func pick[T any](l limits, field func(*logv1.Limits) *T) (found T) {
-	for _, one := range []*logv1.Limits{l.ofJob, l.ofQueue, l.ofCluster} {
+	for _, one := range []*logv1.Limits{l.ofJob, l.queue.GetLimits(), l.ofCluster} {
 		if one != nil {
 			if v := field(one); v != nil {
 				return *v
@@ -108,24 +115,63 @@ func pick[T any](l limits, field func(*logv1.Limits) *T) (found T) {
 	return found
 }
 
-func (l limits) lease() int64 {
-	return capped(pick(l, func(l *logv1.Limits) *int64 { return l.LeaseMs }), l.queue.GetLeaseCeilingMs())
+func leaseField(l *logv1.Limits) *int64      { return l.LeaseMs }
+func heartbeatField(l *logv1.Limits) *int64  { return l.HeartbeatMs }
+func backoffField(l *logv1.Limits) *int64    { return l.BackoffFirstMs }
+func maxBackoffField(l *logv1.Limits) *int64 { return l.BackoffMostMs }
+func maxRunField(l *logv1.Limits) *int64     { return l.MaxRunMs }
+func attemptsField(l *logv1.Limits) *int32   { return l.MaxAttempts }
+func factorField(l *logv1.Limits) *int32     { return l.BackoffFactorPercent }
+
+// outranks reports whether an option is set at a more specific level than the option that bounds it,
+// which must then yield. The cluster stores every option, so there the bound counts as not set while
+// it has its built-in value.
+func (l limits) outranks(option, bound func(*logv1.Limits) *int64, builtIn int64) bool {
+	if l.rules < formatBounds {
+		return false
+	}
+	for _, level := range []*logv1.Limits{l.ofJob, l.queue.GetLimits()} {
+		if level != nil && (option(level) != nil || bound(level) != nil) {
+			return bound(level) == nil
+		}
+	}
+	return *bound(l.ofCluster) == builtIn
 }
+
+func (l limits) lease() int64 { return capped(l.leaseWithoutCeiling(), l.queue.GetLeaseCeilingMs()) }
+
+func (l limits) leaseWithoutCeiling() int64 {
+	lease, needed := pick(l, leaseField), heartbeatsInLease*pick(l, heartbeatField)
+	if needed > lease && l.outranks(heartbeatField, leaseField, defaultLeaseMs) {
+		return min(needed, mostMillis)
+	}
+	return lease
+}
+
+func (l limits) maxBackoff() int64 {
+	first, most := pick(l, backoffField), pick(l, maxBackoffField)
+	if first > most && l.outranks(backoffField, maxBackoffField, defaultMaxBackoffMs) {
+		return first
+	}
+	return most
+}
+
+func (l limits) firstBackoff() int64 { return min(pick(l, backoffField), l.maxBackoff()) }
 
 // heartbeat fits into the lease three times, also when the lease is the queue's and the heartbeat the cluster's.
 func (l limits) heartbeat() int64 {
-	return min(pick(l, func(l *logv1.Limits) *int64 { return l.HeartbeatMs }), l.lease()/heartbeatsInLease)
+	return min(pick(l, heartbeatField), l.lease()/heartbeatsInLease)
 }
 
 // heartbeatsInLease is how many heartbeats a lease is at least long.
 const heartbeatsInLease = 3
 
 func (l limits) maxAttempts() int32 {
-	return capped(pick(l, func(l *logv1.Limits) *int32 { return l.MaxAttempts }), l.queue.GetMaxAttemptsCeiling())
+	return capped(pick(l, attemptsField), l.queue.GetMaxAttemptsCeiling())
 }
 
 func (l limits) maxRun() int64 {
-	return capped(pick(l, func(l *logv1.Limits) *int64 { return l.MaxRunMs }), l.queue.GetMaxRunCeilingMs())
+	return capped(pick(l, maxRunField), l.queue.GetMaxRunCeilingMs())
 }
 
 func (l limits) startWithin() int64 {

@@ -36,10 +36,14 @@ const (
 	stepUntil    = protowire.Number(8)
 	stepBy       = protowire.Number(9)
 	stepPriority = protowire.Number(10)
+
+	stepRequestedPriority = protowire.Number(11)
+	stepInsertFront       = protowire.Number(12)
 )
 
 // note appends a step to an edit, before what its claim was is cleared. until: the instant that the job waits for; 0: none.
-func (m *Machine) note(rec *jobRec, kind logv1.StepKind, until int64) {
+// more are further encoded fields of the step.
+func (m *Machine) note(rec *jobRec, kind logv1.StepKind, until int64, more ...byte) {
 	var space [512]byte // more than the longest step, so it stays off the heap
 	one := wire.AppendNumber(space[:0], stepKind, uint64(kind))
 	one = wire.AppendNumber(one, stepIndex, m.index)
@@ -57,6 +61,7 @@ func (m *Machine) note(rec *jobRec, kind logv1.StepKind, until int64) {
 	if kind == logv1.StepKind_STEP_KIND_PRIORITY_CHANGED {
 		one = wire.AppendNumber(one, stepPriority, uint64(rec.Job.Priority))
 	}
+	one = append(one, more...)
 	if rec != &m.newJob.Record && rec != &m.ending.Record {
 		rec.Steps = appendStep(nil, rec.Steps, one)
 		return

@@ -1,12 +1,15 @@
 package fsm
 
 import (
+	"slices"
+	"strconv"
+
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
-// An update changes only when a waiting job is in line, and where. Whether it may be claimed is
-// still decided by the board, so limits, pauses and coordinators apply as to any other job. A
-// blocked job keeps waiting for its prerequisites.
+// An update changes when a waiting job is in line, and where, or adds a limit; see update_limit.go.
+// Whether it may be claimed is still decided by the board, so limits, pauses and coordinators apply as
+// to any other job. A blocked job keeps waiting for its prerequisites.
 
 func (m *Machine) update(c *logv1.UpdateJob, res *logv1.Result) {
 	if res.Refusal = checkUpdate(c.GetUpdate()); res.Refusal != nil {
@@ -37,8 +40,10 @@ func (m *Machine) updateMany(c *logv1.UpdateMany, res *logv1.Result) {
 
 func checkUpdate(u *logv1.JobUpdate) *logv1.Refusal {
 	switch {
-	case u == nil || u.Priority == nil && u.Start == nil:
+	case u == nil || u.Priority == nil && u.Start == nil && u.AddLimit == nil:
 		return invalid("update", "empty", "a priority or a start")
+	case u.AddLimit != nil && !slices.Equal(SplitLimits(u.GetAddLimit()), []string{u.GetAddLimit()}):
+		return invalid("add_limit", strconv.Quote(u.GetAddLimit()), "one limit, as name or name:key")
 	case u.GetDelayMs() < 0:
 		return invalid("delay_ms", decimal(u.GetDelayMs()), "0 or more")
 	case u.GetRunAtMs() < 0:
@@ -54,7 +59,7 @@ func (m *Machine) updateJob(id uint64, u *logv1.JobUpdate) (*logv1.UpdateResult,
 		return nil, refuse(logv1.Reason_REASON_UNKNOWN_JOB, "job", number(id))
 	}
 	j := rec.Job
-	if j.State != scheduled && j.State != pending {
+	if j.State != scheduled && j.State != pending && (j.State != running || !m.mayLimitRunning(u)) {
 		return nil, refuse(logv1.Reason_REASON_WRONG_STATE, "job", number(id), "state", stateName(j.State))
 	}
 	// A start in the past counts as now, or it would put the job ahead in its coordinator.
@@ -64,8 +69,15 @@ func (m *Machine) updateJob(id uint64, u *logv1.JobUpdate) (*logv1.UpdateResult,
 			"a start before the job's start_within deadline, which is "+decimal(max(j.StartByMs-m.wall, 0))+" ms from now")
 	}
 	out := &logv1.UpdateResult{}
+	if u.AddLimit != nil && !HasLimit(j, u.GetAddLimit()) {
+		options, refusal := m.admitLimit(j, u.GetAddLimit())
+		if refusal != nil {
+			return nil, refusal
+		}
+		rec, out.Changed = m.setLimits(rec, options), true
+	}
 	if priority := m.limitsOf(j).priority(u.GetPriority()); u.Priority != nil && priority != j.Priority {
-		rec, out.Changed = m.setPriority(rec, priority), true
+		rec, out.Changed = m.setPriority(rec, priority, u.GetPriority()), true
 	}
 	if u.Start != nil && m.movesStart(j, start) {
 		rec, out.Changed = m.setStart(rec, start), true
@@ -92,26 +104,32 @@ func (m *Machine) movesStart(j *logv1.Job, start int64) bool {
 
 // setPriority stores and returns the record with another priority. The job keeps its place among
 // the jobs of that priority.
-func (m *Machine) setPriority(old *jobRec, priority int32) *jobRec {
+func (m *Machine) setPriority(old *jobRec, priority, requested int32) *jobRec {
 	rec := old.Edit()
 	j := rec.Job
 	j.Priority = priority
-	m.note(rec, logv1.StepKind_STEP_KIND_PRIORITY_CHANGED, 0)
+	m.note(rec, logv1.StepKind_STEP_KIND_PRIORITY_CHANGED, 0, m.requestedPriority(j, requested, false)...)
 	if j.State == scheduled {
 		m.put(old, rec)
 		return rec
 	}
+	// A job that moves back may no longer be next, so its hold ends. One that moves up must not
+	// wait for hold_after again.
+	m.reindexPending(old, rec, priority > old.Job.Priority)
+	return rec
+}
+
+// reindexPending is reindex for a pending job, which may keep its stamp and its hold.
+func (m *Machine) reindexPending(old, rec *jobRec, keepsHold bool) {
+	j := rec.Job
 	b, passed := m.passed.Get(j.Id)
 	m.reindex(old, rec)
 	m.noteReady(j.Id, j)
-	// A job that moves back may no longer be next, so its hold ends. One that moves up must not
-	// wait for hold_after again.
-	if passed && priority > old.Job.Priority {
+	if passed && keepsHold {
 		if m.passed.Set(j.Id, b); b.session != 0 {
 			m.enlistHold(j.Id, b)
 		}
 	}
-	return rec
 }
 
 // setStart stores and returns the record with another start, which is not in the past.
