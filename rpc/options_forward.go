@@ -14,18 +14,26 @@ import (
 // checkForwardable refuses a request with fields that the leader would silently drop, because it
 // runs an older release. That happens during a rolling upgrade.
 func (s *server) checkForwardable(request any) (err error) {
-	if !hasNewFields(request) {
+	needs := uint32(compat.Version)
+	if addsLimit(request) {
+		needs = fsm.AddLimitRules
+	} else if !hasNewFields(request) {
 		return nil
 	}
 	id, _, _ := s.lead.Leader()
 	s.node.View(func(m *fsm.Machine) {
 		for _, node := range m.Nodes() {
-			if node.GetId() == id && node.GetRules() < compat.Version {
-				err = rpcerr.New(rpcerr.ClusterTooOld, "needs", number(compat.Version), "rules", number(uint64(node.GetRules())), "lowest", id)
+			if node.GetId() == id && node.GetRules() < needs {
+				err = rpcerr.New(rpcerr.ClusterTooOld, "needs", number(uint64(needs)), "rules", number(uint64(node.GetRules())), "lowest", id)
 			}
 		}
 	})
 	return err
+}
+
+func addsLimit(request any) bool {
+	r, ok := request.(interface{ GetUpdate() *v1.JobUpdate })
+	return ok && r.GetUpdate().GetAddLimit() != ""
 }
 
 // hasNewFields reports whether a request uses a field that came with compat.Version.

@@ -13,12 +13,12 @@ import (
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
-// knowingOldLeader returns a node whose state says that "leader" runs format version 7. It is
+// knowingOldLeader returns a node whose state says that "leader" runs an older format version. It is
 // stopped, because a running node soon deletes the record of a node that is not a member.
-func knowingOldLeader(t *testing.T) *cluster.Node {
+func knowingOldLeader(t *testing.T, rules uint32) *cluster.Node {
 	for {
 		node, kept := startNode(t), false
-		old := &logv1.SetNode{Id: "leader", Rules: 7, RaftAddress: testenv.RefusingAddress(), ApiAddress: testenv.RefusingAddress()}
+		old := &logv1.SetNode{Id: "leader", Rules: rules, RaftAddress: testenv.RefusingAddress(), ApiAddress: testenv.RefusingAddress()}
 		if _, err := node.Propose(t.Context(), &logv1.Command{Op: &logv1.Command_SetNode{SetNode: old}}); err != nil {
 			t.Fatal(err)
 		}
@@ -33,7 +33,7 @@ func TestNewFieldsAreNotForwardedToAnOldLeader(t *testing.T) {
 	t.Parallel()
 	node := startNode(t)
 	lead, s, jobs := forwarding(t, time.Minute)
-	s.node = knowingOldLeader(t)
+	s.node = knowingOldLeader(t, 7)
 	lead.follow(strings.TrimPrefix(node.url, "http://"))
 	job := &v1.NewJob{Kind: "k", Options: &v1.JobOptions{Needs: map[string]uint32{"gpu": 1}}}
 	_, err := jobs.Enqueue(t.Context(), &v1.EnqueueRequest{Job: job})
@@ -50,5 +50,10 @@ func TestNewFieldsAreNotForwardedToAnOldLeader(t *testing.T) {
 		&v1.EnqueueRequest{Job: &v1.NewJob{Affinity: "sdxl"}}, &v1.SetLimitRequest{}, &v1.SetQueueRequest{Settings: &v1.QueueSettings{Mode: v1.QueueMode_QUEUE_MODE_SHARE.Enum()}},
 	} {
 		wantReason(t, s.checkForwardable(request), rpcerr.ClusterTooOld)
+	}
+	s.node = knowingOldLeader(t, 8)
+	wantReason(t, s.checkForwardable(&v1.UpdateManyRequest{Update: &v1.JobUpdate{AddLimit: new("api")}}), rpcerr.ClusterTooOld)
+	if err := s.checkForwardable(&v1.UpdateJobRequest{Update: &v1.JobUpdate{Priority: new(int32)}}); err != nil {
+		t.Errorf("an update that format version 8 knows: %v", err)
 	}
 }
