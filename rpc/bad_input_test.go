@@ -64,6 +64,11 @@ func under(prefix string, most map[string]int) map[string]int {
 	return out
 }
 
+func withAddLimit(most map[string]int) map[string]int {
+	most["update.add_limit"] = 128
+	return most
+}
+
 // notHere in goodCall.most marks an option that the request cannot have.
 const notHere = -1
 
@@ -73,8 +78,8 @@ var name64 = map[string]int{"name": 64}
 
 // goodCalls has an entry for every method, or the test fails.
 var goodCalls = map[string]goodCall{
-	"JobControlService/UpdateJob":         {`{"id":"1","update":{"priority":1}}`, []string{"id", "update"}, nil},
-	"JobControlService/UpdateMany":        {`{"filter":{"queue":"q"},"update":{"priority":1}}`, []string{"filter", "update"}, under("filter.", filterMost)},
+	"JobControlService/UpdateJob":         {`{"id":"1","update":{"priority":1}}`, []string{"id", "update"}, withAddLimit(map[string]int{})},
+	"JobControlService/UpdateMany":        {`{"filter":{"queue":"q"},"update":{"priority":1}}`, []string{"filter", "update"}, withAddLimit(under("filter.", filterMost))},
 	"JobControlService/RetryWithPayload":  {`{"id":"1","json":"1"}`, []string{"id", "payload"}, map[string]int{"json": 1 << 20, "data": 1 << 20}},
 	"JobControlService/DeleteJob":         {`{"id":"1"}`, []string{"id"}, nil},
 	"JobControlService/DeleteMany":        {`{"filter":{"queue":"q"}}`, []string{"filter"}, under("filter.", filterMost)},

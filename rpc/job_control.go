@@ -22,9 +22,12 @@ var (
 func checkUpdate(u *v1.JobUpdate) error {
 	var f fields
 	f.check(len(u.ProtoReflect().GetUnknown()) == 0, "update", "using a field that this node does not support", "omit the field, or upgrade the node")
-	f.check(u != nil && (u.Priority != nil || u.Start != nil), "update", "missing", "set priority, or one of run_now, run_at_ms and delay_ms")
+	f.check(u != nil && (u.Priority != nil || u.Start != nil || u.AddLimit != nil), "update", "missing", "set priority, add_limit, or one of run_now, run_at_ms and delay_ms")
 	if now, set := u.GetStart().(*v1.JobUpdate_RunNow); set {
 		f.check(now.RunNow, "update.run_now", "false", "set it to true, or omit it")
+	}
+	if u != nil && u.AddLimit != nil {
+		f.limitedBy("update.add_limit", []string{u.GetAddLimit()})
 	}
 	f.between("update.run_at_ms", u.GetRunAtMs(), 0, fsm.MaxInstantMs, "ms since 1970")
 	f.between("update.delay_ms", u.GetDelayMs(), 0, fsm.MaxDurationMs, "ms")
@@ -32,7 +35,7 @@ func checkUpdate(u *v1.JobUpdate) error {
 }
 
 func updateFrom(u *v1.JobUpdate) *logv1.JobUpdate {
-	out := &logv1.JobUpdate{Priority: u.Priority}
+	out := &logv1.JobUpdate{Priority: u.Priority, AddLimit: u.AddLimit}
 	switch start := u.GetStart().(type) {
 	case *v1.JobUpdate_RunNow, *v1.JobUpdate_DelayMs:
 		out.Start = &logv1.JobUpdate_DelayMs{DelayMs: u.GetDelayMs()}
@@ -68,10 +71,18 @@ func updateJobResponse(_ *v1.UpdateJobRequest, result *logv1.Result) (*v1.Update
 }
 
 func checkUpdateMany(r *v1.UpdateManyRequest) error {
-	if err := checkMany(r, "updated", canUpdate); err != nil {
+	from := canUpdate
+	if onlyAddsLimit(r.GetUpdate()) {
+		from = canCancel
+	}
+	if err := checkMany(r, "updated", from); err != nil {
 		return err
 	}
 	return checkUpdate(r.GetUpdate())
+}
+
+func onlyAddsLimit(u *v1.JobUpdate) bool {
+	return u.GetAddLimit() != "" && u.Priority == nil && u.Start == nil
 }
 
 // updateMany updates one batch of the matching jobs.
@@ -79,9 +90,15 @@ func (s *server) updateMany(ctx context.Context, r *v1.UpdateManyRequest) (*v1.U
 	c := manyCall{manyRequest: r, from: canUpdate, command: func(ids []uint64) *logv1.Command {
 		return &logv1.Command{Op: &logv1.Command_UpdateMany{UpdateMany: &logv1.UpdateMany{Jobs: ids, Update: updateFrom(r.GetUpdate())}}}
 	}}
-	if u := r.GetUpdate(); u.GetRunNow() && u.Priority == nil {
+	if u := r.GetUpdate(); u.GetRunNow() && u.Priority == nil && u.AddLimit == nil {
 		c.from = []v1.JobState{v1.JobState_JOB_STATE_SCHEDULED}
 		c.skips = func(job *logv1.Job) bool { return job.GetState() == logv1.State_STATE_PENDING }
+	} else if onlyAddsLimit(u) {
+		operator := access.From(ctx).Unlimited()
+		c.from = canCancel
+		c.skips = func(job *logv1.Job) bool {
+			return fsm.HasLimit(job, u.GetAddLimit()) || !operator && job.GetState() == logv1.State_STATE_RUNNING
+		}
 	}
 	step, err := s.many(ctx, c)
 	if err != nil {

@@ -161,7 +161,28 @@ func retryResponse(_ *v1.RetryRequest, result *logv1.Result) (*v1.RetryResponse,
 
 var getJob = fresh(checkJobID, (*server).getJob, (*peer).Get)
 
-func (s *server) getJob(ctx context.Context, r *v1.GetRequest) (*v1.GetResponse, error) {
+func (s *server) getJob(_ context.Context, r *v1.GetRequest) (*v1.GetResponse, error) {
+	var job *logv1.Job
+	var effective *logv1.Limits
+	var adjusted []fsm.Adjustment
+	out := &v1.GetResponse{}
+	s.node.View(func(m *fsm.Machine) {
+		job, _ = m.Job(fsm.JobID(r.GetId()))
+		effective, adjusted = m.Effective(fsm.JobID(r.GetId()))
+		out.Index = m.AppliedIndex()
+	})
+	if job == nil {
+		return nil, rpcerr.New(rpcerr.UnknownJob, "job", number(r.GetId()))
+	}
+	out.Job, out.Adjustments = convert.JobAnswer(job), explain.Adjustments(adjusted)
+	out.EffectiveLimits, _ = convert.LimitsAnswer(effective)
+	return out, nil
+}
+
+// getJobOnly is getJob without the effective values, which Wait does not return.
+var getJobOnly = fresh(checkJobID, (*server).getJobOnly, (*peer).Get)
+
+func (s *server) getJobOnly(_ context.Context, r *v1.GetRequest) (*v1.GetResponse, error) {
 	job, index := s.readJob(r.GetId())
 	if job == nil {
 		return nil, rpcerr.New(rpcerr.UnknownJob, "job", number(r.GetId()))
@@ -205,7 +226,7 @@ func (s *server) waitHere(ctx context.Context, r *v1.WaitRequest) (*v1.WaitRespo
 	defer watch.Stop()
 	over := time.NewTimer(time.Duration(r.GetWaitMs()) * time.Millisecond)
 	defer over.Stop()
-	first, err := getJob.serve(ctx, s, &v1.GetRequest{Id: r.GetId()})
+	first, err := getJobOnly.serve(ctx, s, &v1.GetRequest{Id: r.GetId()})
 	if err != nil {
 		return nil, err
 	}

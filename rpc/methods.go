@@ -84,7 +84,7 @@ var api = []struct {
 	// Queues.
 	{access.Readers, everybody, small, ownState(checkListQueues, (*server).listQueues, (*peer).ListQueues)},
 	{access.Readers, everybody, small, fresh(checkQueue, (*server).getQueue, (*peer).GetQueue)},
-	{access.Operators, everybody, small, logged(checkSetQueue, setQueueCommand, aboutQueue, setQueueResponse, (*peer).SetQueue)},
+	{access.Operators, everybody, small, withUncovered(logged(checkSetQueue, setQueueCommand, aboutQueue, setQueueResponse, (*peer).SetQueue))},
 	{access.Operators, everybody, small, logged(checkQueue, pauseQueueCommand, aboutQueue, pauseQueueResponse, (*peer).PauseQueue)},
 	{access.Operators, everybody, small, logged(checkQueue, resumeQueueCommand, aboutQueue, resumeQueueResponse, (*peer).ResumeQueue)},
 	{access.Operators, everybody, small, logged(checkQueue, deleteQueueCommand, aboutQueue, deleteQueueResponse, (*peer).DeleteQueue)},

@@ -29,7 +29,11 @@ func Redacted(c *Caller, j *v1.Job) *v1.Job {
 }
 
 func getResponse(s *sight, r *v1.GetResponse) *v1.GetResponse {
-	return &v1.GetResponse{Job: job(s, r.GetJob()), Index: r.GetIndex()}
+	out := &v1.GetResponse{Job: job(s, r.GetJob()), Index: r.GetIndex()}
+	if !out.GetJob().GetRedacted() {
+		out.EffectiveLimits, out.Adjustments = r.GetEffectiveLimits(), r.GetAdjustments()
+	}
+	return out
 }
 
 func waitResponse(s *sight, r *v1.WaitResponse) *v1.WaitResponse {

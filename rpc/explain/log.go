@@ -339,6 +339,9 @@ func updateWords(u *logv1.JobUpdate) (line string) {
 	if u != nil && u.Priority != nil {
 		line = fmt.Sprintf(" priority=%d", u.GetPriority())
 	}
+	if u.GetAddLimit() != "" {
+		line += " add_limit=" + name(u.GetAddLimit())
+	}
 	switch start := u.GetStart().(type) {
 	case *logv1.JobUpdate_RunAtMs:
 		line += " at=" + Instant(start.RunAtMs)
