@@ -38,7 +38,8 @@ func (c *Client) UpdateMany(ctx context.Context, f JobFilter, update JobUpdate) 
 		return 0, err
 	}
 	return c.changeMany(ctx, f, func(ctx context.Context, k *call, before uint64) (bulkResponse, error) {
-		return administer(ctx, k, (*node).UpdateMany, &fairlanev1.UpdateManyRequest{Filter: f.filter, BeforeId: before, Update: m})
+		res, err := administer(ctx, k, (*node).UpdateMany, &fairlanev1.UpdateManyRequest{Filter: f.filter, BeforeId: before, Update: m})
+		return res, explainOldUpdate(err)
 	})
 }
 

@@ -2,8 +2,10 @@ package fairlane
 
 import (
 	"context"
+	"errors"
 	"time"
 
+	"github.com/fairlane-scheduler/fairlane/internal/compat"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -17,10 +19,16 @@ type JobUpdate struct {
 	// Delay and RunAt set the job's earliest start, with millisecond precision.
 	Delay time.Duration
 	RunAt time.Time
+	// AddLimit adds a limit, as "name" or "name:key", but never replaces one. If an operator sets no
+	// other field, it also applies to a running job.
+	AddLimit string
 }
 
 func (u JobUpdate) message() (*fairlanev1.JobUpdate, error) {
 	m := &fairlanev1.JobUpdate{Priority: u.Priority}
+	if u.AddLimit != "" {
+		m.AddLimit = &u.AddLimit
+	}
 	switch delay, at := u.Delay != 0, !u.RunAt.IsZero(); {
 	case u.RunNow && (delay || at), delay && at:
 		return nil, invalidArgument("update", "has several start times; set only one of RunNow, Delay and RunAt")
@@ -30,17 +38,26 @@ func (u JobUpdate) message() (*fairlanev1.JobUpdate, error) {
 		m.Start = &fairlanev1.JobUpdate_DelayMs{DelayMs: u.Delay.Milliseconds()}
 	case at:
 		m.Start = &fairlanev1.JobUpdate_RunAtMs{RunAtMs: u.RunAt.UnixMilli()}
-	case u.Priority == nil:
-		return nil, invalidArgument("update", "is empty; set Priority, RunNow, Delay or RunAt")
+	case u.Priority == nil && u.AddLimit == "":
+		return nil, invalidArgument("update", "is empty; set Priority, RunNow, Delay, RunAt or AddLimit")
 	}
 	return m, nil
+}
+
+// explainOldUpdate names the cause when an older node rejects AddLimit.
+func explainOldUpdate(err error) error {
+	if e, ok := errors.AsType[*Error](err); ok && compat.RejectsUpdate(e.Metadata) {
+		return &Error{Reason: ErrClusterTooOld, Code: "FL1109", Message: compat.AddLimitTooOld, Metadata: map[string]string{"code": "FL1109"}}
+	}
+	return err
 }
 
 // UpdatedJob has a job's state, priority and due time after an update.
 type UpdatedJob = fairlanev1.UpdateJobResponse
 
-// Update changes the priority or start time of a job, which remains subject to its limits, its
-// coordinator and its prerequisites. It returns [ErrWrongState] unless the job is scheduled or pending.
+// Update changes the priority or start time of a job, or adds a limit. The job remains subject to its
+// limits, its coordinator and its prerequisites. It returns [ErrWrongState] unless the job is scheduled
+// or pending, except as [JobUpdate.AddLimit] says.
 func (c *Client) Update(ctx context.Context, id JobID, update JobUpdate) (*UpdatedJob, error) {
 	m, err := update.message()
 	if err != nil {
@@ -49,9 +66,10 @@ func (c *Client) Update(ctx context.Context, id JobID, update JobUpdate) (*Updat
 	if err := c.requireCurrent(ctx, "updating a job"); err != nil {
 		return nil, err
 	}
-	return numbered(ctx, c, false, (*node).UpdateJob, func(r *fairlanev1.Repeat) *fairlanev1.UpdateJobRequest {
+	res, err := numbered(ctx, c, false, (*node).UpdateJob, func(r *fairlanev1.Repeat) *fairlanev1.UpdateJobRequest {
 		return &fairlanev1.UpdateJobRequest{Id: uint64(id), Update: m, Repeat: r}
 	})
+	return res, explainOldUpdate(err)
 }
 
 // RunNow ends a job's delay or backoff; see [Client.Update].

@@ -112,18 +112,24 @@ func jobTable(w io.Writer, all *fairlanev1.ListResponse, withErrors bool) {
 func newJobGetCmd(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use: "get ID", Short: "Show a job with its payload, progress and result", Args: cobra.ExactArgs(1),
+		Long: `Show a job with its payload, progress and result.
+
+The row "limits" has the options that the job was enqueued with, and "effective" the values that the
+current settings give it. A row "adjusted" appears for each value that a queue's ceiling or another
+option changed. A running attempt keeps the lease and timeout that it started with.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			id, err := parseID(args[0])
 			if err != nil {
 				return err
 			}
 			return show(cmd, a, jobsOf, fairlanev1connect.JobServiceClient.Get, &fairlanev1.GetRequest{Id: id},
-				func(w io.Writer, res *fairlanev1.GetResponse) { jobDetails(w, res.GetJob()) })
+				func(w io.Writer, res *fairlanev1.GetResponse) { jobDetails(w, res) })
 		},
 	}
 }
 
-func jobDetails(w io.Writer, j *fairlanev1.Job) {
+func jobDetails(w io.Writer, res *fairlanev1.GetResponse) {
+	j := res.GetJob()
 	row(w, "job", j.GetId())
 	if j.GetRedacted() {
 		row(w, "user", somebodyElse)
@@ -172,6 +178,10 @@ func jobDetails(w io.Writer, j *fairlanev1.Job) {
 		row(w, "reserves", input.SizeText(j.GetReservedBytes())+" (rounded up; see docs/limits.md)")
 	}
 	optional(w, "limits", limitsText(j.GetLimits(), j.GetOptions()))
+	optional(w, "effective", limitsText(res.GetEffectiveLimits(), nil))
+	for _, adjustment := range res.GetAdjustments() {
+		row(w, "adjusted", adjustment.GetText())
+	}
 	if j.GetAffinityIgnored() {
 		row(w, "affinity", "ignored, because too many job shapes were in use; see docs/limits.md")
 	}
@@ -270,7 +280,7 @@ func (a *app) waitForJob(cmd *cobra.Command, id uint64, limit time.Duration) err
 			continue
 		}
 		progress.erase()
-		if err := a.print(res, func(w io.Writer) { jobDetails(w, res.GetJob()) }); err != nil {
+		if err := a.print(res, func(w io.Writer) { jobDetails(w, &fairlanev1.GetResponse{Job: res.GetJob()}) }); err != nil {
 			return err
 		}
 		switch {

@@ -4,12 +4,14 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/fairlane-scheduler/fairlane/client"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/input"
+	"github.com/fairlane-scheduler/fairlane/internal/compat"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
 )
@@ -50,10 +52,14 @@ func (a *app) noteBlocked(ctx context.Context, filter *fairlanev1.JobFilter) {
 
 func newJobUpdateCmd(a *app) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "update ID... | --all-matching", Short: "Change the priority or start time of waiting jobs", Args: cobra.ArbitraryArgs,
+		Use: "update ID... | --all-matching", Short: "Change the priority or start time of waiting jobs, or add a limit", Args: cobra.ArbitraryArgs,
 		Long: `Change the priority or start time of scheduled or pending jobs. A priority above the queue's
 priority_ceiling is lowered to it. A pending job that is postponed loses its place in line, and a
-start at or after the job's start_within deadline is rejected.` + bulkHelp,
+start at or after the job's start_within deadline is rejected.
+
+--add-limit adds a limit that the job would have been allowed at its enqueue. The job keeps its
+place in line. A job that cannot take the limit, such as one with another limit of the same type, is
+reported and left unchanged. If an operator changes nothing else, running jobs get the limit too.` + bulkHelp,
 		Example: `  fairlane job update 11 --priority 5
   fairlane job update --all-matching --queue bulk --delay 2h --yes`,
 	}
@@ -61,13 +67,24 @@ start at or after the job's start_within deadline is rejected.` + bulkHelp,
 	priority := f.Int32("priority", 0, "new priority; higher values run first (default: unchanged)")
 	delay := f.Duration("delay", 0, "how long from now to wait before the job can run (default: unchanged)")
 	at := f.String("at", "", "earliest `time` at which the job can run: 2026-11-24T18:00:00Z, or \"2026-11-24T18:00 Europe/Berlin\"")
+	limits := f.StringArray("add-limit", nil, "`limit` to add to the job, as name or, for a limit per key, name:key")
 	update := &fairlanev1.JobUpdate{}
 	change := a.updateChange(update)
+	change.finish = func(ctx context.Context, filter *fairlanev1.JobFilter) {
+		if update.AddLimit != nil {
+			a.noteRunningWithout(ctx, filter, update.GetAddLimit())
+		}
+	}
 	change.prepare = func([]uint64) (err error) {
 		if f.Changed("priority") {
 			update.Priority = priority
 		}
+		if len(*limits) == 1 {
+			update.AddLimit = &(*limits)[0]
+		}
 		switch {
+		case len(*limits) > 1 || slices.Contains(*limits, ""):
+			return usagef("--add-limit: expected one limit, as name or name:key; run the command once for each limit")
 		case f.Changed("delay") && f.Changed("at"):
 			return usagef("--delay and --at cannot be used together")
 		case *delay < 0:
@@ -76,12 +93,28 @@ start at or after the job's start_within deadline is rejected.` + bulkHelp,
 			update.Start = &fairlanev1.JobUpdate_DelayMs{DelayMs: delay.Milliseconds()}
 		case f.Changed("at"):
 			update.Start, err = parseStart(*at)
-		case update.Priority == nil:
-			return usagef("%s: specify --priority, --delay or --at", cmd.CommandPath())
+		case update.Priority == nil && update.AddLimit == nil:
+			return usagef("%s: specify --priority, --delay, --at or --add-limit", cmd.CommandPath())
 		}
 		return err
 	}
 	return explainUnknown(change.on(cmd, a))
+}
+
+// noteRunningWithout says if matching jobs are running without a limit that the others got. The
+// change has succeeded, so a failure to find out is not an error.
+func (a *app) noteRunningWithout(ctx context.Context, filter *fairlanev1.JobFilter, limit string) {
+	filter.States = []fairlanev1.JobState{fairlane.StateRunning}
+	res, _ := a.listJobs(ctx, &fairlanev1.ListRequest{Filter: filter}, mostListed)
+	var without uint64
+	for _, job := range res.GetJobs() {
+		if !job.GetRedacted() && !slices.Contains(job.GetOptions().GetLimitedBy(), limit) {
+			without++
+		}
+	}
+	if without > 0 {
+		a.note("still running without the limit: %s. Run this command again to cover those that return for a retry", jobsText(without))
+	}
 }
 
 func parseStart(text string) (*fairlanev1.JobUpdate_RunAtMs, error) {
@@ -99,7 +132,7 @@ func parseStart(text string) (*fairlanev1.JobUpdate_RunAtMs, error) {
 // updateChange reads u only when the command runs.
 func (a *app) updateChange(u *fairlanev1.JobUpdate) jobChange {
 	one := func(ctx context.Context, c *fairlane.Client, id uint64) error {
-		update := fairlane.JobUpdate{Priority: u.Priority, Delay: time.Duration(u.GetDelayMs()) * time.Millisecond}
+		update := fairlane.JobUpdate{Priority: u.Priority, Delay: time.Duration(u.GetDelayMs()) * time.Millisecond, AddLimit: u.GetAddLimit()}
 		if u.GetRunAtMs() != 0 {
 			update.RunAt = time.UnixMilli(u.GetRunAtMs())
 		} else {
@@ -116,11 +149,18 @@ func (a *app) updateChange(u *fairlanev1.JobUpdate) jobChange {
 		if res.GetState() == fairlane.StateScheduled && (update.RunNow || res.GetDueMs() == 0) {
 			text = fmt.Sprintf("job %d has priority %d and no delay, but still waits for its prerequisites; see fairlane job why %d", id, res.GetPriority(), id)
 		}
+		if u.AddLimit != nil && u.Priority == nil && u.Start == nil {
+			text = fmt.Sprintf("job %d %s the limit %s", id, map[bool]string{true: "now has", false: "already has"}[res.GetChanged()], u.GetAddLimit())
+		}
 		return a.print(res, func(w io.Writer) { row(w, text) })
 	}
 	step := func(ctx context.Context, a *app, filter *fairlanev1.JobFilter, dryRun bool, before uint64) (*fairlanev1.RetryManyResponse, error) {
-		return asStep(call(ctx, a, jobControlOf, fairlanev1connect.JobControlServiceClient.UpdateMany,
-			&fairlanev1.UpdateManyRequest{Filter: filter, DryRun: dryRun, BeforeId: before, Update: u}))
+		res, err := call(ctx, a, jobControlOf, fairlanev1connect.JobControlServiceClient.UpdateMany,
+			&fairlanev1.UpdateManyRequest{Filter: filter, DryRun: dryRun, BeforeId: before, Update: u})
+		if compat.RejectsUpdate(describe(err).Metadata) {
+			err = &fairlane.Error{Reason: fairlane.ErrClusterTooOld, Code: "FL1109", Message: compat.AddLimitTooOld}
+		}
+		return asStep(res, err)
 	}
 	return jobChange{verb: "update", done: "updated", one: one, step: step}
 }

@@ -61,3 +61,38 @@ func TestJobControl(t *testing.T) {
 	check(cli{terminal: true, in: "y\n"}, exitOK, "job delete --all-matching --kind k", `(?s)1 job deleted.*backups.*delete 1 job\?`)
 	ok("job list", `^ID.*\n4 .*\n2 .*\n$`)
 }
+
+func TestOverridesAreReported(t *testing.T) {
+	t.Parallel()
+	_, api := server(t, filepath.Join(t.TempDir(), "data"), "raft-wal")
+	check := func(wantCode int, args, want string) string {
+		t.Helper()
+		code, out, errs := cli{}.run(t, append(strings.Fields(args), "-e", api)...)
+		if code != wantCode || !regexp.MustCompile(want).MatchString(out+errs) {
+			t.Fatalf("%s: exit code %d, want %d and %s in\n%s%s", args, code, wantCode, want, out, errs)
+		}
+		return errs
+	}
+	check(exitOK, "queue set default --priority-ceiling 3 --max-run-ceiling 5m", "")
+	check(exitOK, "enqueue k --backoff 1h --priority 9", "1")
+	check(exitOK, "job get 1", `effective .*max_run 5m, backoff 1h, .*max_backoff 1h.*
+adjusted +max_run is 5m, lowered from unlimited by the queue's max_run_ceiling
+adjusted +max_backoff is 1h, raised from 10m by backoff
+adjusted +priority is 3, lowered from 9 by the queue's priority_ceiling
+`)
+
+	check(exitOK, "limit set llm --max-running 1", "")
+	check(exitOK, "limit set other --max-running 1", "")
+	check(exitOK, "enqueue k --limit other", "2")
+	check(exitOK, "enqueue k --delay 1h", "3")
+	_, command, _ := strings.Cut(check(exitOK, "queue set default --limit llm", "3 jobs waiting, and 0 running"), "  fairlane ")
+	check(exitFailed, command, "^2 jobs updated\n.*job 2.*other already applies")
+	check(exitOK, "job update 1 --add-limit llm", "job 1 already has the limit llm")
+	check(exitOK, "job update --all-matching --queue default --add-limit llm --dry-run", "^1 job would be")
+	check(exitUsage, "job update 1 --add-limit=", "expected one limit")
+	check(exitUsage, "job update 1 --add-limit a --add-limit b", "expected one limit")
+	check(exitOK, "log tail", "add_limit=llm")
+
+	check(exitOK, "cluster settings set multi_user=false", "")
+	check(exitOK, "queue set default --mode share", "no effect while the cluster setting multi_user is false")
+}

@@ -75,7 +75,10 @@ func newQueueSetCmd(a *app) *cobra.Command {
 		Use: "set QUEUE", Short: "Change a queue's settings, creating the queue if needed", Args: cobra.ExactArgs(1),
 		Long: `Change the given settings of a queue, and create the queue if it does not exist. Other settings keep
 their values. Where a queue has no setting of its own, the cluster's applies. docs/options.md lists
-every default.`,
+every default.
+
+A --limit is copied only to new jobs. If existing jobs lack it, the command prints their number and
+the command that adds the limit to them.`,
 		Example: "  fairlane queue set bulk --max-running 20 --retention 1h",
 	}
 	input.AddOptionFlags(set.Flags(), options.Queue)
@@ -87,14 +90,40 @@ every default.`,
 		if err := a.checkSupported(cmd.Context(), settings); err != nil {
 			return err
 		}
-		return show(cmd, a, queuesOf, fairlanev1connect.QueueServiceClient.SetQueue, &fairlanev1.SetQueueRequest{Name: args[0], Settings: settings},
-			func(w io.Writer, res *fairlanev1.SetQueueResponse) {
-				row(w, "queue", res.GetQueue().GetName())
-				row(w, "mode", modeName(res.GetQueue().GetSettings().GetMode()))
-				queueSettings(w, res.GetQueue().GetSettings())
-			})
+		res, err := call(cmd.Context(), a, queuesOf, fairlanev1connect.QueueServiceClient.SetQueue, &fairlanev1.SetQueueRequest{Name: args[0], Settings: settings})
+		if err != nil {
+			return err
+		}
+		err = a.print(res, func(w io.Writer) {
+			row(w, "queue", res.GetQueue().GetName())
+			row(w, "mode", modeName(res.GetQueue().GetSettings().GetMode()))
+			queueSettings(w, res.GetQueue().GetSettings())
+		})
+		a.noteUncovered(res.GetUncovered())
+		a.noteIgnoredMode(cmd.Context(), settings.GetMode())
+		return err
 	}
 	return set
+}
+
+func (a *app) noteUncovered(list []*fairlanev1.UncoveredJobs) {
+	for _, u := range list {
+		a.note("the limit %s applies only to new jobs. Not covered: %s waiting, and %d running that can return for a retry. To add it to them, run:",
+			u.GetLimit(), jobsText(u.GetWaiting()), u.GetRunning())
+		a.note("  %s", u.GetCommand())
+	}
+}
+
+// noteIgnoredMode says if single-user mode overrides the mode that a queue was given. The change has
+// succeeded, so a failure to find out is not an error.
+func (a *app) noteIgnoredMode(ctx context.Context, mode fairlanev1.QueueMode) {
+	if mode == fairlanev1.QueueMode_QUEUE_MODE_UNSPECIFIED || mode == fairlanev1.QueueMode_QUEUE_MODE_FIFO {
+		return
+	}
+	res, _ := call(ctx, a, clusterOf, fairlanev1connect.ClusterServiceClient.GetSettings, &fairlanev1.GetSettingsRequest{})
+	if s := res.GetSettings(); s != nil && s.MultiUser != nil && !s.GetMultiUser() {
+		a.note("the mode %s has no effect while the cluster setting multi_user is false, which makes every queue fifo", modeName(mode))
+	}
 }
 
 func newQueuePauseCmd(a *app) *cobra.Command {

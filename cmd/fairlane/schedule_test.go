@@ -204,12 +204,12 @@ func TestCoordinatorsOfJobs(t *testing.T) {
 		t.Errorf("asked %v", f.asked)
 	}
 	var out strings.Builder
-	jobDetails(&out, &fairlanev1.Job{Coordinator: "db", Schedule: "nightly", FireMs: 1_790_000_000_000, FireCause: "catch_up"})
+	jobDetails(&out, &fairlanev1.GetResponse{Job: &fairlanev1.Job{Coordinator: "db", Schedule: "nightly", FireMs: 1_790_000_000_000, FireCause: "catch_up"}})
 	if want := "\ncoordinator\tdb\nschedule\tnightly\nfire time\t2026-09-21T14:13:20.000Z (catch_up)\n"; !strings.Contains(out.String(), want) {
 		t.Errorf("got\n%s", out.String())
 	}
 	out.Reset()
-	if jobDetails(&out, &fairlanev1.Job{}); strings.Contains(out.String(), "schedule\t") || strings.Contains(out.String(), "coordinator\t") {
+	if jobDetails(&out, &fairlanev1.GetResponse{}); strings.Contains(out.String(), "schedule\t") || strings.Contains(out.String(), "coordinator\t") {
 		t.Errorf("an ordinary job shows\n%s", out.String())
 	}
 }

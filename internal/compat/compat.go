@@ -98,3 +98,12 @@ func TooOld(feature string) string {
 	return fmt.Sprintf("%s requires format version %d, but a node of the cluster runs an older release. Nothing was changed. "+
 		"Upgrade every node. fairlane cluster status shows the format version of each node.", feature, Version)
 }
+
+// AddLimitTooOld is the message for a node that does not know JobUpdate.add_limit.
+const AddLimitTooOld = "adding a limit to a job requires format version 9, but a node of the cluster runs an older release. Nothing was changed. " +
+	"Upgrade every node. fairlane cluster status shows the format version of each node."
+
+// RejectsUpdate reports whether the metadata of an error say that a node does not know a field of a JobUpdate.
+func RejectsUpdate(metadata map[string]string) bool {
+	return metadata["field"] == "update" && metadata["value"] == "using a field that this node does not support"
+}

@@ -236,7 +236,7 @@ func (h *history) gather(m *fsm.Machine, b *logv1.Batch, out *fsm.Outcome, o *ob
 	}
 }
 
-// updatesOf returns one update for each job whose priority or start a command changed.
+// updatesOf returns one update for each job whose priority, start or limits a command changed.
 func updatesOf(c *logv1.Command, res *logv1.Result) (updates []*logv1.UpdateJob) {
 	if c.GetUpdateJob() != nil && res.GetUpdate().GetChanged() {
 		return []*logv1.UpdateJob{c.GetUpdateJob()}
