@@ -123,7 +123,7 @@ var table = []Option{
 	{Name: "backoff_factor_percent", Scopes: everywhere, Min: 100, Max: fsm.MaxFactorPercent, Of: "percent", Default: "200",
 		Help: "exponential backoff factor: each retry delay as a percentage of the previous one, so 200 doubles it"},
 	{Name: "max_backoff", OldName: "backoff_most", Field: "backoff_most_ms", Scopes: everywhere, Unit: Duration, Max: tenYears, Default: "10m",
-		Help: "maximum delay between attempts"},
+		Help: "maximum delay between attempts; an inherited or default value never shortens a more specific backoff"},
 	{Name: "on_timeout", Scopes: everywhere, Unit: Word, Default: "retry",
 		Help: "what to do when the lease expires or an attempt times out"},
 	{Name: "exclusion_window", Scopes: everywhere, Unit: Duration, Max: tenYears, Zero: "no exclusion", Default: "1m",

@@ -46,7 +46,7 @@ export interface EnqueueOptions {
   backoffFirstMs?: number;
   /** Exponential backoff factor: each retry delay as a percentage of the previous one, so 200 doubles it. Inherited if not set; a new cluster uses 200. */
   backoffFactorPercent?: number;
-  /** Maximum delay between attempts. Inherited if not set; a new cluster uses 10m. */
+  /** Maximum delay between attempts; an inherited or default value never shortens a more specific backoff. Inherited if not set; a new cluster uses 10m. */
   maxBackoffMs?: number;
   /** Older name of `maxBackoffMs`. */
   backoffMostMs?: number;

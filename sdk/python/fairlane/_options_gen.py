@@ -70,7 +70,7 @@ class Options(TypedDict, total=False):
     backoff_factor_percent: int
     """Exponential backoff factor: each retry delay as a percentage of the previous one, so 200 doubles it. Inherited if not set; a new cluster uses 200."""
     max_backoff: Duration
-    """Maximum delay between attempts. Inherited if not set; a new cluster uses 10m."""
+    """Maximum delay between attempts; an inherited or default value never shortens a more specific backoff. Inherited if not set; a new cluster uses 10m."""
     backoff_most: Duration
     """Older name of ``max_backoff``."""
     on_timeout: Literal["retry", "fail"]
@@ -178,7 +178,7 @@ class QueueSettings(TypedDict, total=False):
     backoff_factor_percent: int
     """Exponential backoff factor: each retry delay as a percentage of the previous one, so 200 doubles it. Inherited if not set; a new cluster uses 200."""
     max_backoff: Duration
-    """Maximum delay between attempts. Inherited if not set; a new cluster uses 10m."""
+    """Maximum delay between attempts; an inherited or default value never shortens a more specific backoff. Inherited if not set; a new cluster uses 10m."""
     backoff_most: Duration
     """Older name of ``max_backoff``."""
     on_timeout: Literal["retry", "fail"]
