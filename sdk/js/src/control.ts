@@ -12,6 +12,8 @@ export interface JobUpdate {
   /** The earliest start, counted from now. */
   delayMs?: number;
   runAt?: Date;
+  /** Adds a limit, as `name` or `name:key`. On its own, an operator can also add it to a running job. */
+  addLimit?: string;
 }
 
 /** A job's values after an update. */
@@ -40,14 +42,19 @@ export interface AttemptInfo {
 }
 
 export function wireUpdate(update: JobUpdate): Json {
-  checkNames(update, ["priority", "runNow", "delayMs", "runAt"]);
+  checkNames(update, ["priority", "runNow", "delayMs", "runAt", "addLimit"]);
   const out = encodeJobOptions({ delayMs: update.delayMs, runAt: update.runAt } as object);
   if (flag(update.runNow, "runNow")) out["runNow"] = true;
   if (Object.keys(out).length > 1)
     throw invalid("update", "ambiguous", "set only one of runNow, delayMs and runAt");
   if (update.priority !== undefined) out["priority"] = integer(update.priority, "priority");
+  if (update.addLimit !== undefined) {
+    if (typeof update.addLimit !== "string")
+      throw invalid("addLimit", "not a string", "set it to name or name:key");
+    out["addLimit"] = update.addLimit;
+  }
   if (Object.keys(out).length === 0)
-    throw invalid("update", "empty", "set priority, runNow, delayMs or runAt");
+    throw invalid("update", "empty", "set priority, runNow, delayMs, runAt or addLimit");
   return out;
 }
 
@@ -82,8 +89,9 @@ const newFilters = ["ids", "idempotencyKey", "errorContains", "retrying", "worke
 /** explainOldNode rethrows an error, and names its cause if an older node did not know a method or a filter. */
 export function explainOldNode(cause: unknown): never {
   const { field = "", value } = reasonOf(cause) ? (cause as FairlaneError).metadata : {};
-  const unknownFilter = newFilters.includes(field) && value === "not a field of this message";
-  if (!unknownFilter && reasonOf(cause) !== "UNKNOWN_METHOD") throw cause;
+  const unknown = value === "not a field of this message" ? field : "",
+    unknownFilter = newFilters.includes(unknown);
+  if (!unknownFilter && unknown !== "addLimit" && reasonOf(cause) !== "UNKNOWN_METHOD") throw cause;
   const what = unknownFilter ? `the filter ${field}` : "this call";
   const text = `a node runs an older release that does not support ${what}; upgrade every node`;
   throw new FairlaneError("CLUSTER_TOO_OLD", text, { code: "FL1109", cause });

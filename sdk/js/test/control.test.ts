@@ -65,6 +65,15 @@ for (const fake of [false, true])
     assert.deepEqual([args, priority], [undefined, 5]);
   });
 
+test("the fake waits for a backoff above the default maximum, and cannot add a limit", async () => {
+  const { client } = new FakeCluster({}, { logger: quiet }).handle(measure, length);
+  const job = await client.enqueue(measure, "bad", { maxAttempts: 2, backoffFirstMs: hour });
+  await job.ended();
+  const [first, second] = await job.attempts();
+  assert.ok(second!.startedAt!.getTime() - first!.endedAt!.getTime() >= hour);
+  await assert.rejects((await client.enqueue("idle", 1)).update({ addLimit: "api" }), /use a test cluster/);
+});
+
 test("searches, counts and bulk changes", async (t) => {
   const client = connect(t),
     queue = "bulk";
@@ -90,6 +99,9 @@ test("searches, counts and bulk changes", async (t) => {
   assert.equal(await client.updateMany({ queue, retrying: true }, { runNow: true }), 1);
   await job.ended();
   assert.equal(await client.deleteMany({ queue }), 1);
+  await client.limits.set(queue, { maxRunning: 1 });
+  assert.equal(await client.updateMany({ queue }, { addLimit: queue }), 1);
+  assert.equal((await delayed.update({ addLimit: queue })).changed, false);
   const runAt = new Date(Date.now() + 2 * hour);
   assert.deepEqual((await delayed.update({ runAt })).dueAt, runAt);
   await delayed.runNow();

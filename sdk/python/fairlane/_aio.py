@@ -110,9 +110,14 @@ class AsyncJob(Generic[R]):
         """End the job's delay or backoff. It still waits for its prerequisites, a worker, its limits and its coordinator."""
         return await self._client._operations.update(self.id, {"runNow": True})
 
-    async def update(self, *, priority: int | None = None, delay: Duration | None = None, run_at: datetime | None = None) -> UpdatedJob:
-        """Change the priority or start time of a scheduled or pending job. The priority is lowered to the queue's ceiling."""
-        return await self._client._operations.update(self.id, update_message(priority, delay, run_at))
+    async def update(
+        self, *, priority: int | None = None, delay: Duration | None = None, run_at: datetime | None = None, add_limit: str | None = None
+    ) -> UpdatedJob:
+        """Change the priority or start time of a scheduled or pending job. The priority is lowered to the queue's ceiling.
+
+        ``add_limit`` adds a limit, as ``name`` or ``name:key``. On its own, an operator can also add it to a running job.
+        """
+        return await self._client._operations.update(self.id, update_message(priority, delay, run_at, add_limit))
 
     async def delete(self) -> None:
         """Delete a finished job with its arguments, result and output.
@@ -247,13 +252,19 @@ class AsyncClient:
         return await self._operations.change_jobs("Update", bulk_filter_message(selected), update={"runNow": True})
 
     async def update_jobs(
-        self, *, priority: int | None = None, delay: Duration | None = None, run_at: datetime | None = None, **selected: Unpack[JobFilter]
+        self,
+        *,
+        priority: int | None = None,
+        delay: Duration | None = None,
+        run_at: datetime | None = None,
+        add_limit: str | None = None,
+        **selected: Unpack[JobFilter],
     ) -> int:
-        """Set the priority or start time of all matching scheduled and pending jobs, and return how many changed.
+        """Update all matching jobs, as ``job.update()`` does, and return how many changed.
 
         If some are refused, this updates the others and then raises the first refusal.
         """
-        update = update_message(priority, delay, run_at)
+        update = update_message(priority, delay, run_at, add_limit)
         return await self._operations.change_jobs("Update", bulk_filter_message(selected), update=update)
 
     async def delete_jobs(self, **selected: Unpack[JobFilter]) -> int:

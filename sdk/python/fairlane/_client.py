@@ -129,9 +129,14 @@ class Job(Generic[R]):
         """End the job's delay or backoff. It still waits for its prerequisites, a worker, its limits and its coordinator."""
         return run(self._client._operations.update(self.id, {"runNow": True}))
 
-    def update(self, *, priority: int | None = None, delay: Duration | None = None, run_at: datetime | None = None) -> UpdatedJob:
-        """Change the priority or start time of a scheduled or pending job. The priority is lowered to the queue's ceiling."""
-        return run(self._client._operations.update(self.id, update_message(priority, delay, run_at)))
+    def update(
+        self, *, priority: int | None = None, delay: Duration | None = None, run_at: datetime | None = None, add_limit: str | None = None
+    ) -> UpdatedJob:
+        """Change the priority or start time of a scheduled or pending job. The priority is lowered to the queue's ceiling.
+
+        ``add_limit`` adds a limit, as ``name`` or ``name:key``. On its own, an operator can also add it to a running job.
+        """
+        return run(self._client._operations.update(self.id, update_message(priority, delay, run_at, add_limit)))
 
     def delete(self) -> None:
         """Delete a finished job with its arguments, result and output.
@@ -279,13 +284,19 @@ class Client:
         return run(self._operations.change_jobs("Update", bulk_filter_message(selected), update={"runNow": True}))
 
     def update_jobs(
-        self, *, priority: int | None = None, delay: Duration | None = None, run_at: datetime | None = None, **selected: Unpack[JobFilter]
+        self,
+        *,
+        priority: int | None = None,
+        delay: Duration | None = None,
+        run_at: datetime | None = None,
+        add_limit: str | None = None,
+        **selected: Unpack[JobFilter],
     ) -> int:
-        """Set the priority or start time of all matching scheduled and pending jobs, and return how many changed.
+        """Update all matching jobs, as ``job.update()`` does, and return how many changed.
 
         If some are refused, this updates the others and then raises the first refusal.
         """
-        update = update_message(priority, delay, run_at)
+        update = update_message(priority, delay, run_at, add_limit)
         return run(self._operations.change_jobs("Update", bulk_filter_message(selected), update=update))
 
     def delete_jobs(self, **selected: Unpack[JobFilter]) -> int:

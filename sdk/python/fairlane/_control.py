@@ -45,14 +45,14 @@ class AttemptInfo:
         return self.ended - self.started if self.started and self.ended else None
 
 
-def update_message(priority: int | None, delay: Duration | None, run_at: datetime | None) -> dict[str, Any]:
+def update_message(priority: int | None, delay: Duration | None, run_at: datetime | None, add_limit: str | None = None) -> dict[str, Any]:
     """Validate an update, in which None leaves a value unchanged."""
     given = {name: value for name, value in (("priority", priority), ("delay", delay), ("run_at", run_at)) if value is not None}
-    if not given:
-        raise InvalidArgument("the update is empty; pass priority, delay or run_at")
+    if not given and add_limit is None:
+        raise InvalidArgument("the update is empty; pass priority, delay, run_at or add_limit")
     if delay is not None and run_at is not None:
         raise InvalidArgument("delay and run_at both set the start time; pass only one")
-    return encode(JOB, given)
+    return encode(JOB, given) | ({} if add_limit is None else {"addLimit": add_limit})
 
 
 @contextmanager
@@ -61,8 +61,9 @@ def explaining_old_nodes() -> Generator[None, None, None]:
     try:
         yield
     except FairlaneError as error:
-        unknown_filter = error.metadata.get("field") in _NEW_FILTERS and error.metadata.get("value") == "not a field of this message"
-        if error.reason != "UNKNOWN_METHOD" and not unknown_filter:
+        unknown = error.metadata.get("field") if error.metadata.get("value") == "not a field of this message" else None
+        unknown_filter = unknown in _NEW_FILTERS
+        if error.reason != "UNKNOWN_METHOD" and not unknown_filter and unknown != "addLimit":
             raise
         problem = f"a node runs an older release that does not support this {'filter' if unknown_filter else 'call'}; upgrade every node"
         raise FairlaneError("CLUSTER_TOO_OLD", problem, code="FL1109") from error

@@ -99,6 +99,8 @@ class FakeCore:
         elif method == "DependencyService/SealBatch":
             answer = self._dependencies.seal(job)
         elif method == "JobControlService/UpdateJob":
+            if "addLimit" in message["update"]:
+                raise unsupported("adding a limit to a job")
             answer = update(job, message["update"], self._clock.now())
         elif method == "JobControlService/DeleteJob":
             check_deletable(job)

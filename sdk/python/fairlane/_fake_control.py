@@ -93,4 +93,5 @@ def end_attempt(job: Message, ended: Message, now: int) -> None:
 
 def _backoff(limits: Message, charged: int) -> float:
     factor = (limits.get("backoffFactorPercent", 200) / 100) ** min(charged - 1, 100)
-    return min(int(limits.get("backoffFirstMs", 1000)) * factor, int(limits.get("backoffMostMs", 600_000)))
+    first = int(limits.get("backoffFirstMs", 1000))
+    return min(first * factor, int(limits.get("backoffMostMs", max(first, 600_000))))

@@ -115,6 +115,9 @@ class ControlTest(unittest.TestCase):
         self.assertRaises(JobFailed, job.wait, 60)
         self.assertEqual(await done(operator.delete_jobs(queue=queue)), 1)
         self.assertEqual((delayed.get().state, delayed.get().priority), ("scheduled", 3))
+        fl.set_limit(queue, max_running=1)
+        self.assertEqual(await done(operator.update_jobs(queue=queue, add_limit=queue)), 1)
+        self.assertEqual((delayed.update(add_limit=queue).changed, delayed.get().limited_by), (False, (queue,)))
         fl.put_schedule(queue, "@yearly", measure, "bad", queue=queue)
         self.addCleanup(fl.delete_schedule, queue)
         fl.trigger_schedule(queue)
@@ -128,6 +131,12 @@ class ControlTest(unittest.TestCase):
             self.assertRaisesRegex(FairlaneError, "start_within", fl.update_jobs, queue=queue, delay=2 * HOUR)
             self.assertEqual(older.get().state, "scheduled")
             fl.cancel_jobs(queue=queue)
+
+    def test_the_fake_waits_for_a_backoff_above_the_default_maximum_and_cannot_add_a_limit(self):
+        with mock.patch("fairlane._core.logger.disabled", True):
+            first, second = FakeClient(tasks=[measure], eager=True).enqueue(measure, "bad", max_attempts=2, backoff=HOUR).attempts()
+        self.assertGreaterEqual((second.started - first.ended).total_seconds(), 3600)
+        self.assertRaises(NotImplementedError, FakeClient().enqueue(measure, "").update, add_limit="api")
 
     def test_values_that_would_widen_a_selection_are_rejected(self):
         fl = FakeClient()

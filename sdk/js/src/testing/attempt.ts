@@ -97,7 +97,8 @@ export function endAttempt(entry: Entry, outcome: Outcome | undefined): void {
 }
 
 function backoff(entry: Entry): number {
-  const { backoffFirstMs = 1000, backoffFactorPercent = 200, backoffMostMs = 600_000 } = limitsOf(entry);
+  const { backoffFirstMs = 1000, backoffFactorPercent = 200 } = limitsOf(entry);
+  const { backoffMostMs = Math.max(Number(backoffFirstMs), 600_000) } = limitsOf(entry);
   const factor = (Number(backoffFactorPercent) / 100) ** Math.min(entry.charged - 1, 100);
   return Math.floor(Math.min(Number(backoffFirstMs) * factor, Number(backoffMostMs)));
 }

@@ -12,6 +12,7 @@ function wrongState({ job, active }: Entry, want: string): FairlaneError {
 
 /** update changes the priority and the start time, which also moves the end of a debounce. */
 export function update(entry: Entry, { priority, ...start }: Json, limitsNow: number): Json {
+  if ("addLimit" in start) throw new Unsupported("adding a limit to a job");
   if (entry.active || entry.job.state !== "PENDING") throw wrongState(entry, "pending");
   const values = () => {
     const { state, priority = 0, dueMs } = wire(entry);
