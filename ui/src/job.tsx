@@ -1,12 +1,14 @@
 import { useLayoutEffect, useRef } from "preact/hooks";
 import { stripAnsi } from "./ansi.js";
-import { type Job, read, reasonOf, type Step } from "./api.js";
+import { type GetResponse, type Job, read, reasonOf, type Step } from "./api.js";
 import { type AttemptList, Attempts, Preformatted, readAttempts } from "./attempts.js";
+import { formatField } from "./fields.js";
 import { Page } from "./frame.js";
 import { JobButtons } from "./job-forms.js";
 import { useOutput } from "./job-stream.js";
 import { JobState, shownState } from "./job-table.js";
 import { live, type Reading, useReading } from "./live.js";
+import { queueFields } from "./options.gen.js";
 import { At, JobLink, Lasts, LimitedBy, Panel, Said, stateOf, User } from "./parts.js";
 import { decodeText } from "./payload.js";
 import { PrerequisitesPanel, readRelated, type Related } from "./prerequisites.js";
@@ -16,7 +18,10 @@ import { readWhy, type Waiting, WhyWaiting } from "./why.js";
 
 // One job: why it waits, what it does, or how it ended.
 
+type Effective = Pick<GetResponse, "effectiveLimits" | "adjustments">;
+
 interface Data {
+  effective: Effective;
   job: Job;
   steps: Step[];
   waiting?: Waiting;
@@ -25,15 +30,15 @@ interface Data {
 }
 
 async function readJob(id: string, signal: AbortSignal): Promise<Data> {
-  const { job } = await read("JobService/Get", { id }, signal);
+  const { job, ...effective } = await read("JobService/Get", { id }, signal);
   const attempts = job.attempt && !job.redacted ? await readAttempts(id, signal) : undefined;
   const related = await readRelated(job, signal);
   if (["pending", "scheduled"].includes(stateOf(job))) {
     const waiting = await readWhy(job, signal);
-    return { job, steps: waiting.why.steps ?? [], waiting, attempts, related };
+    return { job, steps: waiting.why.steps ?? [], waiting, attempts, related, effective };
   }
   const why = await read("JobService/Why", { id }, signal);
-  return { job, steps: why.steps ?? [], attempts, related };
+  return { job, steps: why.steps ?? [], attempts, related, effective };
 }
 
 export function JobView({ id }: { id: string }) {
@@ -142,7 +147,7 @@ function Body({ data, done }: { data: Data; done: () => void }) {
           {attempts && <Attempts {...attempts} />}
           <Steps job={job} steps={steps} />
         </div>
-        <Facts job={job} />
+        <Facts job={job} effective={data.effective} />
       </div>
     </>
   );
@@ -345,7 +350,30 @@ function Steps({ job, steps }: { job: Job; steps: Step[] }) {
 const textOf = (base64: string): string =>
   decodeText(base64) ?? `${bytes(atob(base64).length)} of binary data`;
 
-function Facts({ job }: { job: Job }) {
+function EffectiveOptions({ effectiveLimits: limits, adjustments }: Effective) {
+  if (!limits) return null;
+  const values = queueFields
+    .filter(({ path }) => path[0] === "limits")
+    .map((field) => `${field.name} ${formatField(field, { limits })}`);
+  return (
+    <>
+      <dt>Effective options</dt>
+      <dd>{values.join(", ")}</dd>
+      {adjustments && (
+        <>
+          <dt>Adjusted</dt>
+          <dd>
+            {adjustments.map(({ option, text }) => (
+              <div key={option}>{text}</div>
+            ))}
+          </dd>
+        </>
+      )}
+    </>
+  );
+}
+
+function Facts({ job, effective }: { job: Job; effective: Effective }) {
   const payload = job.json ?? (job.data ? textOf(job.data) : "");
   const labels = Object.entries(job.labels ?? {}),
     needs = Object.entries(job.options?.needs ?? {});
@@ -371,6 +399,7 @@ function Facts({ job }: { job: Job }) {
             </dd>
           </>
         )}
+        <EffectiveOptions {...effective} />
         {!!num(job.memoryBytes) && (
           <>
             <dt>Memory</dt>

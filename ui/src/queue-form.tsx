@@ -1,7 +1,24 @@
-import { change, read } from "./api.js";
+import { change, read, set, type UncoveredJobs } from "./api.js";
 import { type Field, formatField, isNested, queuePatch, type Texts } from "./fields.js";
 import { Form, Inputs, openForm, Section } from "./form.js";
 import { queueFields } from "./options.gen.js";
+import { ask, Command } from "./parts.js";
+import { count, num, some } from "./words.js";
+
+function showUncovered(list: UncoveredJobs[]): void {
+  ask({
+    title: "Existing jobs are not covered",
+    body: list.map(({ limit, waiting, running, command = "" }) => (
+      <div key={limit}>
+        <p>
+          The limit {limit} applies only to new jobs. Not covered: {some(num(waiting), "job")} waiting, and{" "}
+          {count(running)} running that can return for a retry. To add it to them, run:
+        </p>
+        <Command text={command} />
+      </div>
+    )),
+  });
+}
 
 /** editQueue opens a form with every setting of a queue. */
 export async function editQueue(name: string, done: () => void): Promise<void> {
@@ -17,7 +34,12 @@ export async function editQueue(name: string, done: () => void): Promise<void> {
   };
   const submit = async (edits: Texts): Promise<void> => {
     const settings = queuePatch(queueFields, original, edits);
-    if (Object.keys(settings).length) await change("QueueService/SetQueue", { name, settings });
+    if (Object.keys(settings).length) {
+      // Only a request without a repeat number gets the uncovered jobs.
+      const send = "limited_by" in edits ? set : change;
+      const { uncovered } = await send("QueueService/SetQueue", { name, settings });
+      if (uncovered) showUncovered(uncovered);
+    }
     done();
   };
   openForm(

@@ -215,6 +215,9 @@ test("an operator edits every queue setting, and only changes are saved", async 
   for (const [i, field] of queueFields.entries())
     await input(labelOf(field.name))[field.words ? "selectOption" : "fill"](example(field, i));
   await confirm("Save");
+  await sees("Not covered: 1 job waiting");
+  await sees(`fairlane job update --all-matching --queue ${name} --add-limit`);
+  await button("Close").click();
   const saved = await stored();
   assert.deepEqual(
     queueFields.map((field) => formatField(field, saved)),
@@ -235,4 +238,16 @@ test("an operator edits every queue setting, and only changes are saved", async 
   await input("Mode").selectOption("");
   await confirm("Save");
   assert.doesNotMatch(JSON.stringify(await stored()), /limitedBy|SHARE/);
+});
+
+test("a job shows its effective options, and what a ceiling lowered", async () => {
+  await call("QueueService/SetQueue", { name: "capped", settings: { maxAttemptsCeiling: 2 } });
+  const job = { kind: "k", queue: "capped", limits: { maxAttempts: 9, backoffFirstMs: 3_600_000 } };
+  const { id } = await call<{ id: string }>("JobService/Enqueue", { job });
+  await signInAs("viewer", { allUsers: true });
+  await signed.shows(
+    `jobs/${id}`,
+    /max_backoff 1h/,
+    /max_attempts is 2, lowered from 9 by the queue's max_attempts_ceiling/,
+  );
 });
