@@ -244,7 +244,7 @@ test("a job shows its effective options, and what a ceiling lowered", async () =
   await call("QueueService/SetQueue", { name: "capped", settings: { maxAttemptsCeiling: 2 } });
   const job = { kind: "k", queue: "capped", limits: { maxAttempts: 9, backoffFirstMs: 3_600_000 } };
   const { id } = await call<{ id: string }>("JobService/Enqueue", { job });
-  await signInAs("viewer", { allUsers: true });
+  await signInAs("viewer", { users: ["*"] });
   await signed.shows(
     `jobs/${id}`,
     /max_backoff 1h/,
