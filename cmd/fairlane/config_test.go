@@ -124,11 +124,8 @@ func TestEverySettingIsAVariable(t *testing.T) {
 	for _, flags := range []*pflag.FlagSet{root.PersistentFlags(), verb("server"), verb("work")} {
 		flags.VisitAll(func(f *pflag.Flag) {
 			want := "FAIRLANE_" + strings.ToUpper(strings.ReplaceAll(f.Name, "-", "_"))
-			switch f.Name {
-			case "kind": // FAIRLANE_KIND describes one job
+			if f.Name == "kind" { // FAIRLANE_KIND describes one job
 				want = "FAIRLANE_WORKER_KINDS"
-			case "exit-when-idle": // without the prefix, it would seem to apply to a node too
-				want = "FAIRLANE_WORKER_EXIT_WHEN_IDLE"
 			}
 			if variables[f.Name] != want && !slices.Contains(oneStart, f.Name) {
 				t.Errorf("--%s has the variable %q, want %s", f.Name, variables[f.Name], want)

@@ -40,8 +40,8 @@ func TestWorkExitsWhenIdle(t *testing.T) {
 			t.Errorf("%v: the session remains: %s", setting, workers)
 		}
 	}
-	env := map[string]string{"FAIRLANE_WORKER_EXIT_WHEN_IDLE": "-1s"}
-	if code, _, errs := (cli{env: env}).run(t, "work", "-e", api, "--", "true"); code != exitUsage || !strings.Contains(errs, "FAIRLANE_WORKER_EXIT_WHEN_IDLE") {
+	env := map[string]string{"FAIRLANE_EXIT_WHEN_IDLE": "-1s"}
+	if code, _, errs := (cli{env: env}).run(t, "work", "-e", api, "--", "true"); code != exitUsage || !strings.Contains(errs, "FAIRLANE_EXIT_WHEN_IDLE") {
 		t.Errorf("a negative duration: exit status %d: %s", code, errs)
 	}
 }
