@@ -114,6 +114,7 @@ func (n *naive) addLimit(j *naiveJob, entry string) (refusal string) {
 	if n.exceedsJobQuotas(spec, j.by, 0, bytesOf(spec)-bytesOf(j.spec)) || n.hasTooManyKeys(spec) {
 		return "quota_exceeded"
 	}
+	n.leftLine(j)
 	j.spec = spec
 	n.review(n.gatesOf(spec)...)
 	return ""
