@@ -145,6 +145,7 @@ func (b *Board) stand(q *queue, job *Job) {
 	e.group = number
 	isNew := g.jobs.empty()
 	g.jobs.add(&b.roll.jobs, byRank, job.ID, e)
+	p.jobs++
 	s := e.standing(job.ID)
 	if isNew || s.ahead(&g.best) {
 		g.best = s
@@ -175,6 +176,7 @@ func (b *Board) leave(id JobID) *queue {
 	g := b.roll.groups.edit(number)
 	p := b.part(g)
 	g.jobs.remove(&b.roll.jobs, byRank, id, e)
+	p.jobs--
 	e.group = none
 	if g.jobs.empty() {
 		p.leave(number)

@@ -48,6 +48,7 @@ type part struct {
 	scarce userHeap              // open groups by their accounts under the limit per cluster, if it has one
 	away   heap[uint32, byFront] // closed groups, by their best job
 	starAt int32                 // in line; gone: closed queue or no open user
+	jobs   int                   // in its groups
 }
 
 // starLine is the parts of one shape as the line "*" serves them.
