@@ -58,6 +58,12 @@ func QueueWorkerBackoff(value time.Duration) QueueOption {
 	return queueOption(func(s *fairlanev1.QueueSettings) { s.WorkerBackoffMs = millis(value) })
 }
 
+// QueueColdStart sets the cold_start option.
+// How long an autoscaler takes to provide a worker; a missing worker raises no alert within that time; 0 means a worker is always expected.
+func QueueColdStart(value time.Duration) QueueOption {
+	return queueOption(func(s *fairlanev1.QueueSettings) { s.ColdStartMs = millis(value) })
+}
+
 // QueueMaxJobs sets the max_jobs option.
 // Maximum number of unfinished jobs in the queue; 0 means no limit.
 func QueueMaxJobs(value int64) QueueOption {

@@ -53,6 +53,7 @@ var (
 		{name: "max_attempts_ceiling", most: mostAttempts, since: 8},
 		{name: "priority_ceiling", least: math.MinInt32, most: math.MaxInt32, since: 8},
 		{name: "affinity_wait_ms", most: mostMillis, since: 8},
+		{name: "cold_start_ms", most: mostMillis, since: formatBounds},
 	})
 	userBounds = boundsOf(&logv1.UserSettings{}, []bound{
 		{name: "max_jobs", most: mostMillis, since: 8},

@@ -13,6 +13,7 @@ var generatedGoOptions = map[string]any{
 	"hold_after":           fairlane.QueueHoldAfter,
 	"affinity_wait":        fairlane.QueueAffinityWait,
 	"worker_backoff":       fairlane.QueueWorkerBackoff,
+	"cold_start":           fairlane.QueueColdStart,
 	"max_jobs":             fairlane.QueueMaxJobs,
 	"max_bytes":            fairlane.QueueMaxBytes,
 	"max_run_ceiling":      fairlane.QueueMaxRunCeiling,

@@ -42,6 +42,8 @@ var table = []Option{
 		Help: "how long a lane can prefer jobs whose affinity its worker has loaded, before it must take the job whose turn it is"},
 	{Name: "worker_backoff", Scopes: Queue | Cluster, Unit: Duration, Max: tenYears, Zero: "no back-off", Default: "10s",
 		Help: "first pause of a worker that fails consecutive jobs while another worker succeeds; it doubles after each failed probe"},
+	{Name: "cold_start", Scopes: Queue, Unit: Duration, Max: tenYears, Zero: "a worker is always expected", Default: "0s",
+		Help: "how long an autoscaler takes to provide a worker; a missing worker raises no alert within that time"},
 
 	// Quotas and ceilings.
 	{Name: "max_jobs_per_user", Scopes: Cluster, Max: unbounded, Of: "jobs", Zero: "no limit", Default: "0",

@@ -1184,6 +1184,8 @@ export interface Queue {
   own?: QueueCounts;
   waitReason?: string;
   stuck?: boolean;
+  demand?: string;
+  withinColdStart?: boolean;
 }
 
 export interface QueueCounts {
@@ -1221,6 +1223,7 @@ export interface QueueSettings {
   maxAttemptsCeiling?: number;
   priorityCeiling?: number;
   affinityWaitMs?: string;
+  coldStartMs?: string;
 }
 
 export interface QueueUser {

@@ -128,6 +128,8 @@ export interface QueueOptions {
   affinityWaitMs?: number;
   /** First pause of a worker that fails consecutive jobs while another worker succeeds; it doubles after each failed probe; 0 means no back-off. Inherited if not set; a new cluster uses 10s. */
   workerBackoffMs?: number;
+  /** How long an autoscaler takes to provide a worker; a missing worker raises no alert within that time; 0 means a worker is always expected. */
+  coldStartMs?: number;
   /** Maximum number of unfinished jobs in the queue; 0 means no limit. */
   maxJobs?: number;
   /** Maximum total size of the unfinished jobs in the queue; 0 means no limit. The unit is bytes. */
@@ -205,6 +207,7 @@ export const queueOptions = new Map<string, Option>([
   ["holdAfterMs", { json: "holdAfterMs", unit: "duration" }],
   ["affinityWaitMs", { json: "affinityWaitMs", unit: "duration" }],
   ["workerBackoffMs", { json: "workerBackoffMs", unit: "duration" }],
+  ["coldStartMs", { json: "coldStartMs", unit: "duration" }],
   ["maxJobs", { json: "maxJobs", unit: "count" }],
   ["maxBytes", { json: "maxBytes", unit: "size" }],
   ["maxRunCeilingMs", { json: "maxRunCeilingMs", unit: "duration" }],

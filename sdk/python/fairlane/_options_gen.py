@@ -153,6 +153,8 @@ class QueueSettings(TypedDict, total=False):
     """How long a lane can prefer jobs whose affinity its worker has loaded, before it must take the job whose turn it is; 0 means affinities are ignored. Inherited if not set; a new cluster uses 30s."""
     worker_backoff: Duration
     """First pause of a worker that fails consecutive jobs while another worker succeeds; it doubles after each failed probe; 0 means no back-off. Inherited if not set; a new cluster uses 10s."""
+    cold_start: Duration
+    """How long an autoscaler takes to provide a worker; a missing worker raises no alert within that time; 0 means a worker is always expected."""
     max_jobs: int
     """Maximum number of unfinished jobs in the queue; 0 means no limit."""
     max_bytes: int
@@ -250,6 +252,7 @@ QUEUE = {
     "hold_after": Option("", "holdAfterMs", "duration"),
     "affinity_wait": Option("", "affinityWaitMs", "duration"),
     "worker_backoff": Option("", "workerBackoffMs", "duration"),
+    "cold_start": Option("", "coldStartMs", "duration"),
     "max_jobs": Option("", "maxJobs", "count"),
     "max_bytes": Option("", "maxBytes", "size"),
     "max_run_ceiling": Option("", "maxRunCeilingMs", "duration"),

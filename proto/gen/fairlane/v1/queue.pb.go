@@ -109,8 +109,12 @@ type QueueSettings struct {
 	// affinity_wait_ms is how long a lane can prefer jobs for what its worker has loaded, before it
 	// must take the job whose turn it is. 0 disables the preference.
 	AffinityWaitMs *int64 `protobuf:"varint,16,opt,name=affinity_wait_ms,json=affinityWaitMs,proto3,oneof" json:"affinity_wait_ms,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// cold_start_ms is how long an autoscaler takes to provide a worker for the queue. A missing
+	// worker raises no alert within that time, or while the queue's demand is 0. 0 means that the
+	// queue is expected to always have a worker.
+	ColdStartMs   *int64 `protobuf:"varint,17,opt,name=cold_start_ms,json=coldStartMs,proto3,oneof" json:"cold_start_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *QueueSettings) Reset() {
@@ -255,6 +259,13 @@ func (x *QueueSettings) GetAffinityWaitMs() int64 {
 	return 0
 }
 
+func (x *QueueSettings) GetColdStartMs() int64 {
+	if x != nil && x.ColdStartMs != nil {
+		return *x.ColdStartMs
+	}
+	return 0
+}
+
 type Queue struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Name     string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -273,10 +284,17 @@ type Queue struct {
 	// wait_reason briefly says what blocks the oldest pending job. stuck is true if that job cannot
 	// start without intervention. Both are set only by ListQueues, on request, and for jobs that the
 	// caller can see.
-	WaitReason    string `protobuf:"bytes,9,opt,name=wait_reason,json=waitReason,proto3" json:"wait_reason,omitempty"`
-	Stuck         bool   `protobuf:"varint,10,opt,name=stuck,proto3" json:"stuck,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	WaitReason string `protobuf:"bytes,9,opt,name=wait_reason,json=waitReason,proto3" json:"wait_reason,omitempty"`
+	Stuck      bool   `protobuf:"varint,10,opt,name=stuck,proto3" json:"stuck,omitempty"`
+	// demand is the number of slots that the queue can use: its running jobs, plus those that would
+	// start on added workers, given pauses, limits, rates, user caps and coordinators. It is set only
+	// by GetQueue and ListQueues, and not by servers of earlier releases.
+	Demand *int64 `protobuf:"varint,11,opt,name=demand,proto3,oneof" json:"demand,omitempty"`
+	// within_cold_start is true if the queue has a cold start and no worker is overdue: the queue
+	// needs none, has them, or has lacked one for less than its cold start. It is set like demand.
+	WithinColdStart bool `protobuf:"varint,12,opt,name=within_cold_start,json=withinColdStart,proto3" json:"within_cold_start,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Queue) Reset() {
@@ -375,6 +393,20 @@ func (x *Queue) GetWaitReason() string {
 func (x *Queue) GetStuck() bool {
 	if x != nil {
 		return x.Stuck
+	}
+	return false
+}
+
+func (x *Queue) GetDemand() int64 {
+	if x != nil && x.Demand != nil {
+		return *x.Demand
+	}
+	return 0
+}
+
+func (x *Queue) GetWithinColdStart() bool {
+	if x != nil {
+		return x.WithinColdStart
 	}
 	return false
 }
@@ -1893,7 +1925,7 @@ var File_fairlane_v1_queue_proto protoreflect.FileDescriptor
 
 const file_fairlane_v1_queue_proto_rawDesc = "" +
 	"\n" +
-	"\x17fairlane/v1/queue.proto\x12\vfairlane.v1\x1a\x15fairlane/v1/job.proto\"\xee\a\n" +
+	"\x17fairlane/v1/queue.proto\x12\vfairlane.v1\x1a\x15fairlane/v1/job.proto\"\xa9\b\n" +
 	"\rQueueSettings\x12/\n" +
 	"\x04mode\x18\x01 \x01(\x0e2\x16.fairlane.v1.QueueModeH\x00R\x04mode\x88\x01\x01\x12.\n" +
 	"\x06limits\x18\x02 \x01(\v2\x16.fairlane.v1.JobLimitsR\x06limits\x12$\n" +
@@ -1913,7 +1945,8 @@ const file_fairlane_v1_queue_proto_rawDesc = "" +
 	"R\x0eleaseCeilingMs\x88\x01\x01\x125\n" +
 	"\x14max_attempts_ceiling\x18\x0e \x01(\x05H\vR\x12maxAttemptsCeiling\x88\x01\x01\x12.\n" +
 	"\x10priority_ceiling\x18\x0f \x01(\x05H\fR\x0fpriorityCeiling\x88\x01\x01\x12-\n" +
-	"\x10affinity_wait_ms\x18\x10 \x01(\x03H\rR\x0eaffinityWaitMs\x88\x01\x01B\a\n" +
+	"\x10affinity_wait_ms\x18\x10 \x01(\x03H\rR\x0eaffinityWaitMs\x88\x01\x01\x12'\n" +
+	"\rcold_start_ms\x18\x11 \x01(\x03H\x0eR\vcoldStartMs\x88\x01\x01B\a\n" +
 	"\x05_modeB\x0e\n" +
 	"\f_max_runningB\x17\n" +
 	"\x15_max_running_per_userB\x0f\n" +
@@ -1928,7 +1961,8 @@ const file_fairlane_v1_queue_proto_rawDesc = "" +
 	"\x11_lease_ceiling_msB\x17\n" +
 	"\x15_max_attempts_ceilingB\x13\n" +
 	"\x11_priority_ceilingB\x13\n" +
-	"\x11_affinity_wait_ms\"\xdd\x02\n" +
+	"\x11_affinity_wait_msB\x10\n" +
+	"\x0e_cold_start_ms\"\xb1\x03\n" +
 	"\x05Queue\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x126\n" +
 	"\bsettings\x18\x02 \x01(\v2\x1a.fairlane.v1.QueueSettingsR\bsettings\x12\x16\n" +
@@ -1942,7 +1976,10 @@ const file_fairlane_v1_queue_proto_rawDesc = "" +
 	"\vwait_reason\x18\t \x01(\tR\n" +
 	"waitReason\x12\x14\n" +
 	"\x05stuck\x18\n" +
-	" \x01(\bR\x05stuck\"\xec\x01\n" +
+	" \x01(\bR\x05stuck\x12\x1b\n" +
+	"\x06demand\x18\v \x01(\x03H\x00R\x06demand\x88\x01\x01\x12*\n" +
+	"\x11within_cold_start\x18\f \x01(\bR\x0fwithinColdStartB\t\n" +
+	"\a_demand\"\xec\x01\n" +
 	"\vQueueCounts\x12\x1c\n" +
 	"\tscheduled\x18\x01 \x01(\x03R\tscheduled\x12\x18\n" +
 	"\apending\x18\x02 \x01(\x03R\apending\x12\x18\n" +
@@ -2167,6 +2204,7 @@ func file_fairlane_v1_queue_proto_init() {
 	}
 	file_fairlane_v1_job_proto_init()
 	file_fairlane_v1_queue_proto_msgTypes[0].OneofWrappers = []any{}
+	file_fairlane_v1_queue_proto_msgTypes[1].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

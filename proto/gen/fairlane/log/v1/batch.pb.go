@@ -4276,8 +4276,10 @@ type QueueSettings struct {
 	MaxAttemptsCeiling *int32 `protobuf:"varint,13,opt,name=max_attempts_ceiling,json=maxAttemptsCeiling,proto3,oneof" json:"max_attempts_ceiling,omitempty"`
 	PriorityCeiling    *int32 `protobuf:"varint,14,opt,name=priority_ceiling,json=priorityCeiling,proto3,oneof" json:"priority_ceiling,omitempty"`
 	AffinityWaitMs     *int64 `protobuf:"varint,15,opt,name=affinity_wait_ms,json=affinityWaitMs,proto3,oneof" json:"affinity_wait_ms,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// Since rules 9.
+	ColdStartMs   *int64 `protobuf:"varint,16,opt,name=cold_start_ms,json=coldStartMs,proto3,oneof" json:"cold_start_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *QueueSettings) Reset() {
@@ -4411,6 +4413,13 @@ func (x *QueueSettings) GetPriorityCeiling() int32 {
 func (x *QueueSettings) GetAffinityWaitMs() int64 {
 	if x != nil && x.AffinityWaitMs != nil {
 		return *x.AffinityWaitMs
+	}
+	return 0
+}
+
+func (x *QueueSettings) GetColdStartMs() int64 {
+	if x != nil && x.ColdStartMs != nil {
+		return *x.ColdStartMs
 	}
 	return 0
 }
@@ -9709,7 +9718,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"CancelMany\x12\x12\n" +
 	"\x04jobs\x18\x01 \x03(\x04R\x04jobs\"\x1f\n" +
 	"\tRetryMany\x12\x12\n" +
-	"\x04jobs\x18\x01 \x03(\x04R\x04jobs\"\xbb\a\n" +
+	"\x04jobs\x18\x01 \x03(\x04R\x04jobs\"\xf6\a\n" +
 	"\rQueueSettings\x12.\n" +
 	"\x04mode\x18\x01 \x01(\x0e2\x15.fairlane.log.v1.ModeH\x00R\x04mode\x88\x01\x01\x12/\n" +
 	"\x06limits\x18\x02 \x01(\v2\x17.fairlane.log.v1.LimitsR\x06limits\x12$\n" +
@@ -9728,7 +9737,8 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"R\x0eleaseCeilingMs\x88\x01\x01\x125\n" +
 	"\x14max_attempts_ceiling\x18\r \x01(\x05H\vR\x12maxAttemptsCeiling\x88\x01\x01\x12.\n" +
 	"\x10priority_ceiling\x18\x0e \x01(\x05H\fR\x0fpriorityCeiling\x88\x01\x01\x12-\n" +
-	"\x10affinity_wait_ms\x18\x0f \x01(\x03H\rR\x0eaffinityWaitMs\x88\x01\x01B\a\n" +
+	"\x10affinity_wait_ms\x18\x0f \x01(\x03H\rR\x0eaffinityWaitMs\x88\x01\x01\x12'\n" +
+	"\rcold_start_ms\x18\x10 \x01(\x03H\x0eR\vcoldStartMs\x88\x01\x01B\a\n" +
 	"\x05_modeB\x0e\n" +
 	"\f_max_runningB\x17\n" +
 	"\x15_max_running_per_userB\x0f\n" +
@@ -9743,7 +9753,8 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x11_lease_ceiling_msB\x17\n" +
 	"\x15_max_attempts_ceilingB\x13\n" +
 	"\x11_priority_ceilingB\x13\n" +
-	"\x11_affinity_wait_ms\";\n" +
+	"\x11_affinity_wait_msB\x10\n" +
+	"\x0e_cold_start_ms\";\n" +
 	"\x04Rate\x12\x16\n" +
 	"\x06amount\x18\x01 \x01(\x03R\x06amount\x12\x1b\n" +
 	"\tperiod_ms\x18\x02 \x01(\x03R\bperiodMs\"\xfb\x01\n" +
