@@ -20,8 +20,8 @@ type QueueLoad struct {
 	Jobs [cancelled + 1]int64
 	// OldestWaitMs is as in QueueStatus.
 	OldestWaitMs int64
-	// Demand is the number of slots that the queue could use: its running jobs, and the pending
-	// ones that its pause and its max_running allow.
+	// Demand counts the queue's running jobs, and the pending ones that its pause and its
+	// max_running allow. Machine.Demands also considers limits, users and coordinators.
 	Demand int64
 }
 
