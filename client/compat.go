@@ -22,6 +22,20 @@ func (c *Client) checkSupported(ctx context.Context, m proto.Message) error {
 	return c.requireCurrent(ctx, "the option "+option)
 }
 
+// checkQueueSettings is checkSupported for the settings of a queue.
+func (c *Client) checkQueueSettings(ctx context.Context, s *fairlanev1.QueueSettings) error {
+	drops, err := compat.DropsColdStart(ctx, s, func() (*fairlanev1.StatusResponse, error) {
+		return read(ctx, c, attemptLimit, (*node).Status, &fairlanev1.StatusRequest{})
+	})
+	if err != nil {
+		return err
+	}
+	if drops {
+		return &Error{Reason: ErrClusterTooOld, Code: "FL1109", Message: compat.ColdStartTooOld, Metadata: map[string]string{"code": "FL1109"}}
+	}
+	return c.checkSupported(ctx, s)
+}
+
 // requireCurrent returns [ErrClusterTooOld] for the feature unless every node runs this release.
 func (c *Client) requireCurrent(ctx context.Context, feature string) error {
 	if c.current.Load() {

@@ -56,7 +56,7 @@ func (c *Client) SetQueue(ctx context.Context, name string, options ...QueueOpti
 	if err := checkEncodes("queue", &fairlanev1.SetQueueRequest{Name: name, Settings: settings}); err != nil {
 		return nil, err
 	}
-	if err := c.checkSupported(ctx, settings); err != nil {
+	if err := c.checkQueueSettings(ctx, settings); err != nil {
 		return nil, err
 	}
 	res, err := numbered(ctx, c, true, (*node).SetQueue, func(r *fairlanev1.Repeat) *fairlanev1.SetQueueRequest {

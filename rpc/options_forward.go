@@ -17,6 +17,8 @@ func (s *server) checkForwardable(request any) (err error) {
 	needs := uint32(compat.Version)
 	if addsLimit(request) {
 		needs = fsm.AddLimitRules
+	} else if r, ok := request.(*v1.SetQueueRequest); ok && compat.SetsColdStart(r.GetSettings()) {
+		needs = compat.ColdStartVersion
 	} else if !hasNewFields(request) {
 		return nil
 	}

@@ -259,6 +259,16 @@ func (a *app) change(cmd *cobra.Command, do func(context.Context, *fairlane.Clie
 
 // checkSupported refuses settings that an older cluster would silently ignore.
 func (a *app) checkSupported(ctx context.Context, settings proto.Message) error {
+	queue, _ := settings.(*fairlanev1.QueueSettings)
+	drops, err := compat.DropsColdStart(ctx, queue, func() (*fairlanev1.StatusResponse, error) {
+		return call(ctx, a, clusterOf, fairlanev1connect.ClusterServiceClient.Status, &fairlanev1.StatusRequest{})
+	})
+	if err != nil {
+		return err
+	}
+	if drops {
+		return &fairlane.Error{Reason: fairlane.ErrClusterTooOld, Code: "FL1109", Message: compat.ColdStartTooOld}
+	}
 	return a.requireCurrent(ctx, "the setting", compat.NewOption(settings))
 }
 

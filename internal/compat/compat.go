@@ -80,10 +80,14 @@ const (
 
 // Supported reports whether the cluster is at Version or later. The error is that of status or ctx.
 func Supported(ctx context.Context, status func() (*v1.StatusResponse, error)) (bool, error) {
+	return reaches(ctx, Version, status)
+}
+
+func reaches(ctx context.Context, version uint32, status func() (*v1.StatusResponse, error)) (bool, error) {
 	for try := 1; ; try++ {
 		s, err := status()
-		if err != nil || s.GetClusterRules() >= Version || s.GetRules() < Version || try == formingTries {
-			return s.GetClusterRules() >= Version, err
+		if err != nil || s.GetClusterRules() >= version || s.GetRules() < version || try == formingTries {
+			return s.GetClusterRules() >= version, err
 		}
 		select {
 		case <-time.After(formingPause):
@@ -94,9 +98,11 @@ func Supported(ctx context.Context, status func() (*v1.StatusResponse, error)) (
 }
 
 // TooOld is the message for a feature that the cluster does not support.
-func TooOld(feature string) string {
+func TooOld(feature string) string { return tooOld(feature, Version) }
+
+func tooOld(feature string, version uint32) string {
 	return fmt.Sprintf("%s requires format version %d, but a node of the cluster runs an older release. Nothing was changed. "+
-		"Upgrade every node. fairlane cluster status shows the format version of each node.", feature, Version)
+		"Upgrade every node. fairlane cluster status shows the format version of each node.", feature, version)
 }
 
 // AddLimitTooOld is the message for a node that does not know JobUpdate.add_limit.
