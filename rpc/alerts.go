@@ -74,8 +74,9 @@ func (s *server) alerts(ctx context.Context, loads []fsm.QueueLoad, queue string
 			})
 		}
 	}
-	reasons := insight.Reasons()
+	reasons, within := insight.Reasons(), s.withinColdStart()
 	for i := range now.Queues {
+		now.Queues[i].WithinColdStart = within[now.Queues[i].Queue.GetName()]
 		now.Queues[i].Why = hideQueues(ctx, reasons.Of(fsm.JobID(now.Queues[i].Oldest.GetId())))
 	}
 	now.Failures = s.failures.Since(now.ClockMs-time.Hour.Milliseconds(), queue)

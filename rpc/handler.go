@@ -79,6 +79,8 @@ type server struct {
 	metrics     *metrics.Scraper
 	refusals    metrics.Refusals
 	quotas      knownQuotas
+	lastDemands knownDemands
+	shortages   knownShortages
 	incidents   atomic.Uint64
 	serving     atomic.Bool  // see awaitsRestore
 	streams     atomic.Int64 // of workers, open here
@@ -112,7 +114,7 @@ func NewHandler(node *cluster.Node, cfg Config) (handler http.Handler, release f
 	s.writer = connect.NewErrorWriter(options...)
 	s.metrics = &metrics.Scraper{
 		Node: node, Refusals: s.refusals, Gatherer: metrics.NewGatherer(node, cfg.Certs, &s.streams),
-		QueueLoads: s.queueLoads, Alerts: s.alerts, SeenLimits: seenLimits,
+		QueueLoads: s.queueLoads, Demands: s.demands, Alerts: s.alerts, SeenLimits: seenLimits,
 	}
 	front := &gate.Gate{Next: s.procedures(options...), Methods: methods(), Writer: s.writer, Node: node.ID(), BodyTime: gate.MaxBodyTime, WriteTime: s.writeTime,
 		Refusals: s.refusals}
@@ -150,6 +152,7 @@ func NewHandler(node *cluster.Node, cfg Config) (handler http.Handler, release f
 	follower.Go(func() { node.KeepCaughtUp(ctx, s.committed) })
 	follower.Go(func() { s.announce(ctx) })
 	follower.Go(func() { s.neighbours(ctx) })
+	follower.Go(func() { s.watchColdStarts(ctx) })
 	follower.Go(func() { node.WatchDisks(ctx, s.askShortage) })
 	handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		// Nearly every request; the pattern "/" would find the same. Only CONNECT has no path, and fits no pattern.

@@ -56,6 +56,7 @@ func (s *server) listQueues(ctx context.Context, r *v1.ListQueuesRequest) (*v1.L
 		}
 	})
 	s.countKinds(ctx, out.Queues...)
+	s.addScaling(out.Queues...)
 	if r.GetReasons() {
 		s.giveReasons(ctx, out.Queues, found)
 	}
@@ -79,7 +80,11 @@ func (s *server) giveReasons(ctx context.Context, queues []*v1.Queue, found []fs
 	reasons, given := s.node.Insight().Reasons(), 0
 	for i, queue := range queues {
 		if job := found[i].Oldest; job != nil && given < mostReasons && ownJob(ctx, job) {
-			queue.WaitReason, queue.Stuck = explain.Brief(reasons.Of(fsm.JobID(job.GetId())))
+			why := reasons.Of(fsm.JobID(job.GetId()))
+			queue.WaitReason, queue.Stuck = explain.Brief(why)
+			if queue.GetStuck() && queue.GetWithinColdStart() { // a worker needs no intervention
+				queue.Stuck = explain.IsPaused(why)
+			}
 			given++
 		}
 	}
@@ -101,12 +106,14 @@ func (s *server) getQueue(ctx context.Context, r *v1.GetQueueRequest) (*v1.GetQu
 		return nil, rpcerr.New(rpcerr.UnknownQueue, "queue", r.GetName())
 	}
 	s.countKinds(ctx, out.Queue)
+	s.addScaling(out.Queue)
 	return out, nil
 }
 
 func checkSetQueue(r *v1.SetQueueRequest) error {
 	var f fields
 	f.requiredQueue("name", r.GetName())
+	f.supported("settings", r.GetSettings())
 	f.ownOptions("settings", options.Queue, r.GetSettings())
 	f.nestedOptions("settings", options.Queue, r.GetSettings())
 	f.repeat("repeat", r.GetRepeat())

@@ -161,7 +161,13 @@ func (s *server) put(ctx context.Context, normal *logv1.Schedule, r *v1.PutSched
 // warnings about a definition. former is nil for a new one; grid may be nil.
 func (s *server) warnings(former, d *logv1.Schedule, grid *calendar.Grid) []string {
 	served, handled := false, false
-	s.node.View(func(m *fsm.Machine) { served, handled = isServed(m, d.GetTemplate()) })
+	s.node.View(func(m *fsm.Machine) {
+		if queue, _ := m.QueueStatus(d.GetTemplate().GetQueue()); queue.Queue.GetSettings().GetColdStartMs() > 0 {
+			served, handled = true, true // its workers start on demand
+			return
+		}
+		served, handled = isServed(m, d.GetTemplate())
+	})
 	return explain.Warnings(former, d, grid, s.node.Now(), served, handled)
 }
 

@@ -56,6 +56,8 @@ type Situation struct {
 type WaitingQueue struct {
 	fsm.QueueStatus
 	Why *fsm.WhyAnswer
+	// WithinColdStart is true while a missing worker is expected.
+	WithinColdStart bool
 }
 
 // Alerts of a situation, worst first.
@@ -230,6 +232,10 @@ func queueAlert(q WaitingQueue, nowMs int64) *v1.Alert {
 		alert.Level, alert.Kind, alert.Title = v1.AlertLevel_ALERT_LEVEL_LOOK, "queue_paused", "Queue "+name+" is paused and has pending jobs."
 	case q.OldestWaitMs < leastStuckMs:
 		return nil
+	case stuck && q.WithinColdStart:
+		if !limitAlert(q.Why, alert) { // no worker would end these waits
+			return nil
+		}
 	case bound[fsm.BoundNoHandler] != nil:
 		alert.Kind, alert.Title = "no_handler", fmt.Sprintf("No worker handles jobs of kind %s in queue %s.", strconv.Quote(q.Why.Job.GetKind()), name)
 	case bound[fsm.BoundNoLane] != nil:

@@ -44,12 +44,12 @@ func Brief(a *fsm.WhyAnswer) (reason string, stuck bool) {
 
 // isStuck: the job starts only if somebody changes something.
 func isStuck(a *fsm.WhyAnswer) bool {
-	for _, c := range a.Constraints {
-		if c.Kind == fsm.BoundQueuePaused || pausedIndefinitely(c) {
-			return true
-		}
-	}
-	return a.Lane == nil && a.Job.GetState() == logv1.State_STATE_PENDING
+	return IsPaused(a) || a.Lane == nil && a.Job.GetState() == logv1.State_STATE_PENDING
+}
+
+// IsPaused reports whether a job's queue or one of its limits is paused without an end.
+func IsPaused(a *fsm.WhyAnswer) bool {
+	return slices.ContainsFunc(a.Constraints, func(c fsm.Constraint) bool { return c.Kind == fsm.BoundQueuePaused || pausedIndefinitely(c) })
 }
 
 // briefFirst are the constraints that hold a job whatever the lanes do, in the order in which they matter.

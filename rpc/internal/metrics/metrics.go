@@ -122,6 +122,7 @@ type Scraper struct {
 
 	// These read the state as the API does, so that both show a caller the same.
 	QueueLoads func() []fsm.QueueLoad
+	Demands    func() map[string]int64
 	Alerts     func(ctx context.Context, loads []fsm.QueueLoad, queue string) *v1.ListAlertsResponse
 	SeenLimits func(*access.Caller, *fsm.Machine) func(name string) bool
 }

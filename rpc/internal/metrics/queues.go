@@ -27,6 +27,7 @@ var (
 	queueRetrying = describe("jobs_retrying", "Scheduled jobs that are waiting to retry after a failed attempt.", "queue")
 	queueOldest   = describe("queue_oldest_pending_seconds", "How long the oldest pending job has waited. 0 if there is none.", "queue")
 	queueBacklog  = describe("queue_backlog", "Slots that the queue could use: running and pending jobs, within its pause and max_running.", "queue")
+	queueDemand   = describe("queue_demand", "Slots that the queue can use: running jobs, plus those that would start on added workers.", "queue")
 	queueEnqueued = describe("jobs_enqueued_total", "Jobs created.", "queue")
 	queueFinished = describe("jobs_finished_total", "Jobs finished, by outcome.", "queue", "outcome")
 	queueFailures = describe("attempts_failed_total", "Attempts that failed, timed out or lost their lease.", "queue")
@@ -34,7 +35,7 @@ var (
 	queueRun      = describe("job_run_seconds", "Duration of each attempt.", "queue")
 
 	queueDescs = []*prometheus.Desc{
-		queueJobs, queueRetrying, queueOldest, queueBacklog, queueEnqueued, queueFinished, queueFailures, queueWait, queueRun,
+		queueJobs, queueRetrying, queueOldest, queueBacklog, queueDemand, queueEnqueued, queueFinished, queueFailures, queueWait, queueRun,
 	}
 )
 
@@ -68,13 +69,29 @@ func (s *Scraper) collectQueues(out samples, c *access.Caller, loads []fsm.Queue
 		out.gauge(queueOldest, float64(max(0, q.OldestWaitMs))/1000, q.Name)
 	}
 
-	waiting := slices.DeleteFunc(slices.Clone(loads), func(q fsm.QueueLoad) bool { return q.Demand <= 0 })
-	slices.SortFunc(waiting, func(a, b fsm.QueueLoad) int { return cmp.Compare(b.Demand, a.Demand) })
-	for _, q := range waiting[:min(len(waiting), maxBacklogLabels)] {
-		labelled[q.Name] = true
+	demands := s.Demands()
+	collectSlots(out, queueBacklog, loads, labelled, func(q *fsm.QueueLoad) int64 { return q.Demand })
+	collectSlots(out, queueDemand, loads, labelled, func(q *fsm.QueueLoad) int64 { return demands[q.Name] })
+}
+
+// collectSlots reports a gauge for autoscalers. It names the labelled queues, and those with the
+// highest values.
+func collectSlots(out samples, gauge *prometheus.Desc, loads []fsm.QueueLoad, labelled map[string]bool, slots func(*fsm.QueueLoad) int64) {
+	ranked := make([]history.Load, len(loads))
+	for i := range loads {
+		ranked[i] = history.Load{Queue: loads[i].Name, Load: slots(&loads[i])}
 	}
-	for _, q := range mergeOthers(loads, labelled) {
-		out.gauge(queueBacklog, float64(q.Demand), q.Name)
+	slices.SortStableFunc(ranked, func(a, b history.Load) int { return cmp.Compare(b.Load, a.Load) })
+	others, merged := int64(0), false
+	for i, q := range ranked {
+		if labelled[q.Queue] || q.Load > 0 && i < maxBacklogLabels {
+			out.gauge(gauge, float64(q.Load), q.Queue)
+		} else {
+			others, merged = others+q.Load, true
+		}
+	}
+	if merged {
+		out.gauge(gauge, float64(others), otherQueues)
 	}
 }
 
@@ -87,7 +104,6 @@ func mergeOthers(loads []fsm.QueueLoad, labelled map[string]bool) (list []fsm.Qu
 			continue
 		}
 		others.Add(q.Backlog, 1)
-		others.Demand += q.Demand
 		others.OldestWaitMs = max(others.OldestWaitMs, q.OldestWaitMs)
 		for state, n := range q.Jobs {
 			others.Jobs[state] += n
