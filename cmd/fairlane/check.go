@@ -135,7 +135,8 @@ func newCheckQueueCmd(a *app) *cobra.Command {
 		Long: `Check how long the oldest pending job in a queue has waited or, with --by jobs, how many jobs are
 pending. The check is a warning or critical if the value is at or above --warn or --crit. A paused
 queue with pending jobs is at least a warning. The check also reports the queue's alerts about
-failing attempts, jobs and schedules, and about its quotas.`,
+failing attempts, jobs and schedules, and about its quotas. A wait that is shorter than the queue's
+cold_start is accepted, and so is any number of such jobs while none is running.`,
 	}
 	f.add(cmd, "5m", "30m", "a wait of at least this duration or, with --by jobs, at least this many pending jobs")
 	f.addIgnore(cmd)
@@ -170,7 +171,10 @@ func newCheckWorkersCmd(a *app) *cobra.Command {
 		Long: `Check the number of active workers; draining workers do not count. The check is a warning or
 critical if the number is at or below --warn or --crit. It is at least a warning if a queue has
 pending jobs and no active worker has a lane for it. It also reports the alerts about workers that
-are backed off, and about jobs that no worker has a handler or the resources for.`,
+are backed off, and about jobs that no worker has a handler or the resources for.
+
+A queue with a cold_start can lack a worker for that long, and for as long as its demand is 0. If
+that applies to every queue, having no worker is OK, unless --warn or --crit is 1 or more.`,
 	}
 	f.add(cmd, "0", "0", "at most this many active workers")
 	f.addIgnore(cmd)

@@ -186,7 +186,7 @@ setting create_queues is false.`,
 }
 
 func queueTable(w io.Writer, queues ...*fairlanev1.Queue) {
-	row(w, "QUEUE", "MODE", "STATE", "SCHEDULED", "PENDING", "RUNNING", "USERS", "OLDEST_WAIT", "SUCCEEDED", "FAILED", "TIMED_OUT", "CANCELLED", "RETRYING")
+	row(w, "QUEUE", "MODE", "STATE", "SCHEDULED", "PENDING", "RUNNING", "USERS", "OLDEST_WAIT", "SUCCEEDED", "FAILED", "TIMED_OUT", "CANCELLED", "RETRYING", "DEMAND")
 	for _, q := range queues {
 		state, c := "open", q.GetCounts()
 		if q.GetPaused() {
@@ -195,8 +195,16 @@ func queueTable(w io.Writer, queues ...*fairlanev1.Queue) {
 		row(w, q.GetName(), modeName(q.GetSettings().GetMode()), state, ofAll(q.GetOwn(), c, (*fairlanev1.QueueCounts).GetScheduled),
 			ofAll(q.GetOwn(), c, (*fairlanev1.QueueCounts).GetPending), ofAll(q.GetOwn(), c, (*fairlanev1.QueueCounts).GetRunning),
 			q.GetUsers(), waitText(q.GetOldestWaitMs()), c.GetSucceeded(), c.GetFailed(), c.GetTimedOut(), c.GetCancelled(),
-			ofAll(q.GetOwn(), c, (*fairlanev1.QueueCounts).GetRetrying))
+			ofAll(q.GetOwn(), c, (*fairlanev1.QueueCounts).GetRetrying), demandText(q))
 	}
+}
+
+// demandText returns a queue's demand, or "-" if the response does not have it.
+func demandText(q *fairlanev1.Queue) string {
+	if q == nil || q.Demand == nil {
+		return "-"
+	}
+	return fmt.Sprint(q.GetDemand())
 }
 
 // queueSettings shows those settings of a queue that are its own; the others are the cluster's.

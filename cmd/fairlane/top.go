@@ -128,9 +128,10 @@ func (o overview) table(w io.Writer) {
 		return q.GetCounts().GetPending()+q.GetCounts().GetRunning()+q.GetCounts().GetScheduled() == 0
 	})
 	fmt.Fprintln(w)
-	row(w, "QUEUE", "PENDING", "RETRYING", "RUNNING", "USERS", "OLDEST_WAIT", "WAITING_FOR")
+	row(w, "QUEUE", "PENDING", "RETRYING", "RUNNING", "USERS", "OLDEST_WAIT", "DEMAND", "WAITING_FOR")
 	for _, q := range queues[:min(len(queues), topRows)] {
-		row(w, q.GetName(), q.GetCounts().GetPending(), q.GetCounts().GetRetrying(), q.GetCounts().GetRunning(), q.GetUsers(), waitText(q.GetOldestWaitMs()), q.GetWaitReason())
+		row(w, q.GetName(), q.GetCounts().GetPending(), q.GetCounts().GetRetrying(), q.GetCounts().GetRunning(), q.GetUsers(), waitText(q.GetOldestWaitMs()),
+			demandText(q), q.GetWaitReason())
 	}
 	if more := len(queues) - topRows; more > 0 {
 		fmt.Fprintf(w, "and %d more\n", more)

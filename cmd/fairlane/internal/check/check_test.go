@@ -98,6 +98,32 @@ func TestQueueWorkersLag(t *testing.T) {
 	}
 }
 
+func TestColdStart(t *testing.T) {
+	const coldStartMs = 600_000
+	pool := func(waitMs, running int64, within bool) *fairlanev1.Queue {
+		return &fairlanev1.Queue{Name: "gpu", Settings: &fairlanev1.QueueSettings{ColdStartMs: new(int64(coldStartMs))},
+			Counts: &fairlanev1.QueueCounts{Pending: 50, Running: running}, OldestWaitMs: waitMs, WithinColdStart: within}
+	}
+	none := func(l Limits, queues ...*fairlanev1.Queue) Result { return Workers(nil, queues, l) }
+	for name, c := range map[string]struct {
+		got  Result
+		want State
+	}{
+		"the pool starts":             {none(Limits{}, pool(1, 0, true)), OK},
+		"the pool is overdue":         {none(Limits{}, pool(1, 0, false)), Critical},
+		"another queue has no scaler": {none(Limits{}, pool(1, 0, true), &fairlanev1.Queue{Name: "mail"}), Critical},
+		"two workers are required":    {none(Limits{1, 1}, pool(1, 0, true)), Critical},
+		"a wait within it":            {Queue(pool(coldStartMs-1, 1, true), false, Limits{300, 1800}), OK},
+		"a wait beyond it":            {Queue(pool(coldStartMs, 0, true), false, Limits{300, 1800}), Warning},
+		"jobs pile up within it":      {Queue(pool(1, 0, true), true, Limits{10, 20}), OK},
+		"jobs pile up beside workers": {Queue(pool(1, 1, true), true, Limits{10, 20}), Critical},
+	} {
+		if c.got.State != c.want {
+			t.Errorf("%s: %v %q", name, c.got.State, c.got.Text)
+		}
+	}
+}
+
 func TestFormats(t *testing.T) {
 	l := Limits{5, 10}
 	r := Result{Check: "lag", State: Warning, Text: "a | b\nc", More: []string{"a | b\nc", "second"}, Values: []Value{l.value("wait", 7.5, "s"), {Name: "n", Value: 3}}}

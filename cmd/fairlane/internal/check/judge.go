@@ -101,7 +101,9 @@ func Queue(q *fairlanev1.Queue, byJobs bool, l Limits) Result {
 		judged = waiting
 	}
 	r.Text = text
-	if state := l.above(judged); state != OK && waiting > 0 {
+	// Jobs pile up until the first worker starts, and the oldest of them may wait for that long.
+	starting := q.GetOldestWaitMs() < q.GetSettings().GetColdStartMs() && (!byJobs || q.GetCounts().GetRunning() == 0)
+	if state := l.above(judged); state != OK && waiting > 0 && !starting {
 		r.raise(state, text)
 	}
 	if q.GetPaused() && waiting > 0 {
@@ -136,14 +138,17 @@ func Workers(workers []*fairlanev1.Worker, queues []*fairlanev1.Queue, l Limits)
 			chains = append(chains, lane.GetLane().GetChain())
 		}
 	}
-	if state := l.below(float64(live)); state != OK {
+	// An empty cluster is expected if all its pools scale to zero, unless the limits ask for more than one worker.
+	scaledToZero := len(queues) > 0 && l.below(1) == OK &&
+		!slices.ContainsFunc(queues, func(q *fairlanev1.Queue) bool { return !q.GetWithinColdStart() })
+	if state := l.below(float64(live)); state != OK && !scaledToZero {
 		r.raise(state, fmt.Sprintf("%s (%d draining)", count(live, "active worker"), draining))
 	}
 	for _, q := range queues {
 		taken := slices.ContainsFunc(chains, func(chain []string) bool {
 			return slices.Contains(chain, "*") || slices.Contains(chain, q.GetName())
 		})
-		if q.GetCounts().GetPending() > 0 && !taken {
+		if q.GetCounts().GetPending() > 0 && !taken && !q.GetWithinColdStart() {
 			r.raise(Warning, fmt.Sprintf("%s in queue %s, which no worker serves", count(q.GetCounts().GetPending(), "pending job"), q.GetName()))
 		}
 	}
