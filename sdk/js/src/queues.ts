@@ -1,5 +1,6 @@
 import type { Client } from "./client.js";
 import { checkContext } from "./context.js";
+import { FairlaneError, isUnknownField } from "./errors.js";
 import type { Cancel } from "./job.js";
 import { counts } from "./limits.js";
 import { jobOptions, queueOptions, type QueueOptions } from "./options.gen.js";
@@ -39,6 +40,8 @@ export interface QueueInfo {
   settings?: QueueSettings;
   users?: number;
   oldestWaitMs?: number;
+  /** The slots that the queue can use: its running jobs, plus those that would start on added workers. Set only by `get` and `list`. */
+  demand?: number;
   /** Whether a lane could claim a job from this queue now. Set only by `watch`. */
   hasWork?: boolean;
 }
@@ -99,7 +102,14 @@ export class Queues {
     if (settings.limitedBy?.length === 0) (request.settings["options"] as Json)["limitedBy"] = [""];
     if (settings.limits)
       request.settings["limits"] = encodeLimits(finite(settings.limits, Object.keys(settings.limits)));
-    return queue((await this.client.change<{ queue: Json }>("QueueService/SetQueue", request, o)).queue);
+    try {
+      return queue((await this.client.change<{ queue: Json }>("QueueService/SetQueue", request, o)).queue);
+    } catch (cause) {
+      const unknown = cause instanceof FairlaneError && isUnknownField(cause) ? cause.metadata["field"] : "";
+      if (!unknown?.includes("coldStartMs")) throw cause;
+      const text = "the cluster does not support coldStartMs; upgrade every node";
+      throw new FairlaneError("CLUSTER_TOO_OLD", text, { code: "FL1109", cause });
+    }
   }
 
   /** Returns the shares of up to 1,000 users of a queue, or of "*". It is empty unless the mode is "share". */

@@ -3,7 +3,7 @@ import { stateOf } from "./types.js";
 const counts = new Set(
   (
     "scheduled pending running succeeded failed timedOut cancelled users liveClaims waiting memberCount fired missed " +
-    "skipped coalesced triggered backfilled count ticks retrying failedInARow"
+    "skipped coalesced triggered backfilled count ticks retrying failedInARow demand"
   ).split(" "),
 );
 

@@ -115,6 +115,7 @@ test("jobs that are added at the same time share calls; a bad one is told alone"
   assert.equal(ends[77], "job.queue");
   assert.equal(new Set(ends).size, 200);
   assert.deepEqual((await client.queues.get(queue)).counts, { pending: 199 });
+  assert.equal((await client.queues.get(queue)).demand, 199);
   assert(calls > 199, "after the refusal each went alone");
   calls = 0;
   await Promise.all(Array.from({ length: 200 }, () => own.enqueue(greet, { name: "" }, { queue })));

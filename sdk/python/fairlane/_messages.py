@@ -226,6 +226,11 @@ class QueueInfo:
         default_factory=QueueSettings, hash=False, metadata={"json": "settings", "read": functools.partial(decode, QUEUE)}
     )
     """The settings that were set on the queue, without those inherited from the cluster."""
+    demand: int | None = field(default=None, compare=False, metadata={"json": "demand", "read": int})
+    """The slots that the queue can use: its running jobs, plus those that would start on added workers.
+
+    It is None in a watch, after a change of settings, and with a server of an earlier release.
+    """
 
 
 @dataclass(frozen=True)

@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 from ._annotations import NoneType, form
 from ._control import AttemptInfo, UpdatedJob, explaining_old_nodes
 from ._core import Call, Core, Follower, Message, from_bytes, logger
-from ._errors import FairlaneError, InvalidArgument, NoAnswer, body_error, job_error
+from ._errors import FairlaneError, InvalidArgument, NoAnswer, body_error, is_unknown_field, job_error
 from ._gaps import Gaps
 from ._http import LoopIO, clock
 from ._limits import LimitCalls
@@ -133,8 +133,18 @@ class Operations:
             answer = await self.core.read("JobService/Why", {"id": str(job)}, self._deadline())
         except FairlaneError:
             return
-        if any(one.get("kind") in _STUCK for one in answer.get("constraints", [])):
+        stuck = [one for one in answer.get("constraints", []) if one.get("kind") in _STUCK]
+        paused = any(one["kind"] == "CONSTRAINT_KIND_QUEUE_PAUSED" for one in stuck)
+        if paused or (stuck and not await self._within_cold_start(stuck[0].get("queue", ""))):
             logger.warning("%s", read(Why, answer))
+
+    async def _within_cold_start(self, queue: str) -> bool:
+        """Report whether an autoscaler still has time to provide a worker for a queue."""
+        try:
+            answer = await self.core.read("QueueService/GetQueue", {"name": queue}, self._deadline())
+        except FairlaneError:
+            return False
+        return bool(answer["queue"].get("withinColdStart"))
 
     async def why(self, job: int) -> Why:
         """Ask what a job waits for."""
@@ -254,7 +264,13 @@ class Operations:
         message: Message = {"name": name, "settings": encode(QUEUE, settings)}
         if message["settings"].get("options", {}).get("limitedBy") == []:
             message["settings"]["options"]["limitedBy"] = [""]  # the cluster cannot tell an empty list from none
-        return read(QueueInfo, (await self.core.numbered("QueueService/SetQueue", message, self._deadline(), keyed=True))["queue"])
+        try:
+            answer = await self.core.numbered("QueueService/SetQueue", message, self._deadline(), keyed=True)
+        except FairlaneError as error:
+            if not is_unknown_field(error) or "coldStartMs" not in error.metadata.get("field", ""):
+                raise
+            raise FairlaneError("CLUSTER_TOO_OLD", "the cluster does not support cold_start; upgrade every node", code="FL1109") from error
+        return read(QueueInfo, answer["queue"])
 
     async def pause_queue(self, name: str, pause: bool) -> None:
         """Pause or resume a queue; the same again changes nothing."""

@@ -76,6 +76,13 @@ class ClientTest(unittest.TestCase):
             job.wait(timedelta(seconds=1))
         self.assertEqual([record.getMessage() for record in logs.records], [str(job.why())])
 
+    def test_a_cold_start_is_no_reason_to_warn(self) -> None:
+        self.client.set_queue("cold", cold_start=timedelta(hours=1), max_running_per_user=1)
+        jobs = [self.client.enqueue(greet, Person("Ana"), queue="cold") for _ in range(2)]
+        self.assertEqual(self.client.queue("cold").demand, 1)
+        with mock.patch("fairlane._operations.HINT", 0.1), self.assertNoLogs("fairlane", "WARNING"), self.assertRaises(TimeoutError):
+            jobs[0].wait(timedelta(seconds=1))
+
     def test_many_jobs_are_found_cancelled_and_run_again(self) -> None:
         jobs = [self.client.enqueue(greet, Person(str(i)), queue="batches", labels={"batch": str(i % 2)}).id for i in range(10)]
         found = [job.id for job in self.client.find_jobs(queue="batches", labels={"batch": "1"}, states=["pending"])]
