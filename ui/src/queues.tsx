@@ -149,6 +149,8 @@ function holds(queue: Queue): string {
   return num(queue.users) > 1 ? `${some(num(queue.users), "user")} take turns` : "waiting for a free slot";
 }
 
+const demandHelp = "Running jobs, plus those that would start on added workers";
+
 export function QueueRows({ queues, view }: { queues: Queue[]; view?: string }) {
   const steady = useSteady(queues, (queue) => queue.name, view),
     now = new Map(queues.map((queue) => [queue.name, queue])),
@@ -170,6 +172,9 @@ export function QueueRows({ queues, view }: { queues: Queue[]; view?: string }) 
             <th class="num">Pending</th>
             <th class="num">Retrying</th>
             <th class="num">Running</th>
+            <th class="num hide" title={demandHelp}>
+              Demand
+            </th>
             <th class="num hide">Failed</th>
             <th class="num">Longest wait</th>
             <th class="hide">Blocked by</th>
@@ -200,6 +205,7 @@ export function QueueRows({ queues, view }: { queues: Queue[]; view?: string }) 
                   {count(queue.counts?.running)}
                   {most ? ` of ${count(most)}` : ""}
                 </td>
+                <td class="num hide">{queue.demand === undefined ? "–" : count(queue.demand)}</td>
                 <td class="num hide">{count(queue.counts?.failed)}</td>
                 <td class="num nw">{num(queue.oldestWaitMs) < 0 ? "–" : span(num(queue.oldestWaitMs))}</td>
                 <td class="hide sub cut" title={queue.waitReason}>
@@ -660,6 +666,18 @@ function Rules({ queue }: { queue: Queue }) {
           {count(queue.counts?.running)}
           {most ? ` of ${count(most)}` : ", no limit for the queue"}
         </dd>
+        {queue.demand !== undefined && (
+          <>
+            <dt>Demand</dt>
+            <dd title={demandHelp}>{some(num(queue.demand), "slot")}</dd>
+          </>
+        )}
+        {num(settings?.coldStartMs) > 0 && (
+          <>
+            <dt>Cold start</dt>
+            <dd>a missing worker raises an alert after {span(num(settings?.coldStartMs))}</dd>
+          </>
+        )}
         <dt>Quotas</dt>
         <dd>{quotas(queue).join(", ") || "none"}</dd>
         <dt>Ceilings</dt>
