@@ -72,3 +72,39 @@ func TestPrometheusRules(t *testing.T) {
 		}
 	}
 }
+
+// In the namespace prod, node a leads and node b is stale. The other cluster has the same names.
+const autoscalingTest = `tests:
+  - interval: 1m
+    input_series:
+      - {series: 'fairlane_raft_is_leader{namespace="prod", instance="a"}', values: 1 1 0}
+      - {series: 'fairlane_state_bytes{namespace="prod", instance="a"}', values: 9 9 9}
+      - {series: 'fairlane_queue_demand{namespace="prod", instance="a", queue="images"}', values: 3 stale 3}
+      - {series: 'fairlane_queue_demand{namespace="prod", instance="a", queue="mail"}', values: 20x2}
+      - {series: 'fairlane_raft_is_leader{namespace="prod", instance="b"}', values: 0x2}
+      - {series: 'fairlane_state_bytes{namespace="prod", instance="b"}', values: 9x2}
+      - {series: 'fairlane_queue_demand{namespace="prod", instance="b", queue="images"}', values: 50x2}
+      - {series: 'fairlane_raft_is_leader{namespace="staging", instance="b"}', values: 1x2}
+      - {series: 'fairlane_state_bytes{namespace="staging", instance="b"}', values: 9x2}
+      - {series: 'fairlane_queue_demand{namespace="staging", instance="b", queue="images"}', values: 70x2}
+    promql_expr_test:
+      - {expr: 'QUERY', eval_time: 0m, exp_samples: [{value: 3}]}
+      - {expr: 'QUERY', eval_time: 1m, exp_samples: [{value: 0}]} # the queue has no series
+      - {expr: 'QUERY', eval_time: 2m, exp_samples: []} # there is no leader
+`
+
+func TestAutoscalingQuery(t *testing.T) {
+	testenv.Long(t)
+	testenv.Program(t, "promtool", "install Prometheus")
+	queries := names(t, `(?m)^ +query: (.*)`, "docs/howto/autoscaling.md")
+	if len(queries) != 1 {
+		t.Fatalf("the guide has the queries %q, want one", queries)
+	}
+	path := filepath.Join(t.TempDir(), "test.yml")
+	if err := os.WriteFile(path, []byte(strings.ReplaceAll(autoscalingTest, "QUERY", queries[0])), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if out, err := exec.CommandContext(t.Context(), "promtool", "test", "rules", path).CombinedOutput(); err != nil {
+		t.Errorf("promtool: %v\n%s", err, out)
+	}
+}
