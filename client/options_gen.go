@@ -41,7 +41,7 @@ func QueueRetentionJobs(value int64) QueueOption {
 }
 
 // QueueHoldAfter sets the hold_after option.
-// How long smaller jobs can pass a job that does not fit, before a worker holds room for it; 0 means no holds. Inherited if not set; a new cluster uses 30s.
+// How long smaller jobs can pass a job that does not fit, before a worker holds room for it; also how long a job can hold a limit of its user while it waits for another limit; 0 means no holds. Inherited if not set; a new cluster uses 30s.
 func QueueHoldAfter(value time.Duration) QueueOption {
 	return queueOption(func(s *fairlanev1.QueueSettings) { s.HoldAfterMs = millis(value) })
 }

@@ -103,7 +103,8 @@
 //	   jobs, debouncing, dependencies and batches of jobs
 //	9  bounded waits: only responsive workers count for exclusions, back-offs and holds; every
 //	   back-off ends, and discards start none; overdue cold jobs; holds on limits; a concurrency
-//	   limit is shared by run time in every mode
+//	   limit is shared by run time in every mode; a more specific backoff or heartbeat raises its
+//	   bound; updates that add a limit; cold_start
 //
 // No other number stands in data that commit e439b8b or a later one wrote. Needs says which one a
 // command needs: the version in its row in commands.go, or a later one if it sets a newer field. A

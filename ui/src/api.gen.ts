@@ -315,7 +315,8 @@ export type ConstraintKind =
   | "CONSTRAINT_KIND_LIMIT_RATE"
   | "CONSTRAINT_KIND_LIMIT_PAUSED"
   | "CONSTRAINT_KIND_AFFINITY"
-  | "CONSTRAINT_KIND_DEPENDENCY";
+  | "CONSTRAINT_KIND_DEPENDENCY"
+  | "CONSTRAINT_KIND_LIMIT_HELD";
 
 export interface Coordinator {
   name?: string;

@@ -122,7 +122,7 @@ export interface QueueOptions {
   retentionMs?: number;
   /** Maximum number of finished jobs kept per queue; jobs that finished in the last 10s are always kept. Inherited if not set; a new cluster uses 100000. */
   retentionJobs?: number;
-  /** How long smaller jobs can pass a job that does not fit, before a worker holds room for it; 0 means no holds. Inherited if not set; a new cluster uses 30s. */
+  /** How long smaller jobs can pass a job that does not fit, before a worker holds room for it; also how long a job can hold a limit of its user while it waits for another limit; 0 means no holds. Inherited if not set; a new cluster uses 30s. */
   holdAfterMs?: number;
   /** How long a lane can prefer jobs whose affinity its worker has loaded, before it must take the job whose turn it is; 0 means affinities are ignored. Inherited if not set; a new cluster uses 30s. */
   affinityWaitMs?: number;
