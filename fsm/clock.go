@@ -91,6 +91,9 @@ func (m *Machine) runTimers() {
 
 // runDue runs the due timers of one kind up to the bound. run takes its timer out of the tree.
 func runDue[T any](m *Machine, tree *btree.BTreeG[T], clock int64, at func(T) int64, run func(T)) {
+	if tree.Len() == 0 { // most kinds have no timer, and this is cheaper than Min
+		return
+	}
 	for range mostTimers {
 		first, ok := tree.Min()
 		if !ok || at(first) > clock {
