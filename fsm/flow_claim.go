@@ -80,20 +80,16 @@ func (m *Machine) leastUsed(o scheduler.Offer, p *scheduler.Pick) scheduler.Job 
 	if !m.sharesLimit(p, o.OnlyUser) {
 		return p.Job
 	}
-	o.Chain = []string{p.Job.Queue}
-	o.Only = &scheduler.Narrowing{Affinities: o.Only.Affinities, Limit: p.Job.Shape.Flow.Limits[scheduler.PerCluster]}
-	if other, found := m.board.Next(o); found && other.Job.User != p.Job.User && !m.hasPassedUp(p, other.Job.User) {
+	line := scheduler.Line{Name: p.Job.Queue, Limit: p.Job.Shape.Flow.Limits[scheduler.PerCluster]}
+	if m.rules >= formatBounds && (turnsOf{m}).Account(line, p.Job.User) < m.scarceFloor(line) { // the user has not had their share
+		return p.Job
+	}
+	o.Chain = []string{line.Name}
+	o.Only = &scheduler.Narrowing{Affinities: o.Only.Affinities, Limit: line.Limit}
+	if other, found := m.board.Next(o); found && other.Job.User != p.Job.User {
 		return other.Job
 	}
 	return p.Job
-}
-
-// hasPassedUp reports whether a user has used a turn for something else while the scarce limit of a
-// pick was open and nobody took it. Keeping the limit for that user would only leave it idle.
-func (m *Machine) hasPassedUp(p *scheduler.Pick, user string) bool {
-	line := scheduler.Line{Name: p.Job.Queue, Limit: p.Job.Shape.Flow.Limits[scheduler.PerCluster]}
-	g := m.gateLive[wholeGate(line.Limit)].rec
-	return m.rules >= formatBounds && !g.closed && uint64(turnsOf{m}.Turn(p.Line, user)) > max(g.openedAfter, m.stateOf(line).turn)
 }
 
 // isDueBefore reports whether a line that is not fifo serves one user before another.
@@ -153,15 +149,15 @@ func (f *facts) costsOf(n named, cost int64) []int64 {
 // chargeGates takes a start and the costs for a claim that is already counted as running.
 func (m *Machine) chargeGates(c *logv1.Charges, j *logv1.Job) {
 	for per, id := range namedIn(j).gates(j.User) {
-		m.updateGate(id, func(g *gate) { g.spend(1, c.Costs[per]) })
+		m.updateGate(id, func(g *gate) {
+			if g.spend(1, c.Costs[per]); g.Whole && m.rules >= formatBounds {
+				g.taken = m.wall
+			}
+		})
 	}
-	m.takeLimitTurn(j, j.Fence)
-}
-
-func (m *Machine) takeLimitTurn(j *logv1.Job, fence uint64) {
 	if line := sharedLine(j); line.Limit != "" {
 		l := m.stateOf(line)
-		l.turn = fence
+		l.turn = j.Fence
 		m.lines.Set(l)
 	}
 }

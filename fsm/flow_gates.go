@@ -28,10 +28,10 @@ type gate struct {
 	filled                 int64 // when the buckets were last refilled
 	paused                 int64 // until; far: without an end
 	closed                 bool
-	changed                int64  // when it last opened or closed; 0: never
-	openedAfter            uint64 // the last claim before a whole gate opened; 0 before format version 9
-	due                    int64  // when it opens or is forgotten; 0: no timer
-	totalStarts, totalCost int64  // of a whole gate
+	changed                int64 // when it last opened or closed; 0: never
+	taken                  int64 // when a job last started under a whole gate; 0 before format version 9
+	due                    int64 // when it opens or is forgotten; 0: no timer
+	totalStarts, totalCost int64 // of a whole gate
 }
 
 func compareGates(a, b gateID) int {
@@ -106,9 +106,6 @@ func (m *Machine) updateGate(id gateID, change func(*gate)) {
 	if g.closed = g.isShut(live.running); g.closed != old.closed {
 		g.changed = max(m.wall, 1)
 		m.setGate(id, g.closed)
-		if id.Whole && !g.closed && m.rules >= formatBounds {
-			g.openedAfter = uint64(m.LastFence())
-		}
 	}
 	switch g.due = 0; {
 	case g.paused == far || reached(g.maxRunning, live.running): // a command opens it
@@ -272,6 +269,7 @@ func (m *Machine) shiftGates(by int64) {
 		g.filled = m.wall
 		shift(&g.paused)
 		shift(&g.changed)
+		shift(&g.taken)
 		live := m.gateLive[g.gateID]
 		m.replaceGate(live, &g)
 		m.updateGate(g.gateID, nil)

@@ -201,11 +201,24 @@ func (g *gate) micros(starts, cost, runMs int64) int64 {
 	return micros
 }
 
+// scarceFloor returns the floor of a scarce limit's line. From format version 9 it also rises while
+// the limit stands open and unused, as if its users had shared that time. Otherwise, while workers are
+// the bottleneck, a user could wait almost forever for one with small jobs to catch up.
+func (m *Machine) scarceFloor(line scheduler.Line) int64 {
+	g, floor := m.gateLive[wholeGate(line.Limit)].rec, m.stateOf(line).floor
+	if m.rules < formatBounds {
+		return floor
+	}
+	idleMs := min(max(m.wall-max(g.changed, g.taken), 0), scarceMs)
+	return min(floor+1000*idleMs*unitsPerCharge/int64(max(len(m.limitLive[line.Limit].users), 1)), far)
+}
+
 // chargeScarce charges a claim to its user's account under a scarce limit. An account may trail the
 // floor by one burst, so that the lift does not swallow refunds.
 func (m *Machine) chargeScarce(c *logv1.Charges, line scheduler.Line, user string, runMs int64, inTurn bool) {
 	g, l := m.gateLive[wholeGate(line.Limit)].rec, m.stateOf(line)
 	a, known := m.accountOf(line, user)
+	l.floor = m.scarceFloor(line)
 	least := l.floor
 	if known {
 		least -= m.weighted(user, g.micros(g.starts.burst, g.cost.burst, firstEstimateMs*g.maxRunning))

@@ -57,7 +57,7 @@ func (f *flowFacts) write(e *encoder) {
 	f.gates.Scan(func(g *gate) bool {
 		return e.frame(kindGate, &logv1.GateRecord{Limit: g.Limit, Target: targetOf(g.gateID), By: g.by, MaxRunning: g.maxRunning,
 			Starts: g.starts.record(), Cost: g.cost.record(), FilledMs: g.filled, PausedUntilMs: g.paused, Closed: g.closed, ChangedMs: g.changed,
-			DueMs: g.due, TotalStarts: g.totalStarts, TotalCost: g.totalCost, OpenedAfter: g.openedAfter})
+			DueMs: g.due, TotalStarts: g.totalStarts, TotalCost: g.totalCost, TakenMs: g.taken})
 	})
 	f.lines.Scan(func(l lineState) bool {
 		return e.frame(kindLine, &logv1.LineRecord{Line: l.line.Name, Limit: l.line.Limit, Floor: l.floor, Turn: l.turn})
@@ -104,7 +104,7 @@ func (f *flowFacts) loadFlow(k kind, body []byte) error {
 		f.gates.Load(&gate{gateID: targetGate(r.GetLimit(), r.GetTarget()), by: r.GetBy(), maxRunning: r.GetMaxRunning(),
 			starts: bucketOf(r.GetStarts()), cost: bucketOf(r.GetCost()), filled: r.GetFilledMs(), paused: r.GetPausedUntilMs(),
 			closed: r.GetClosed(), changed: r.GetChangedMs(), due: r.GetDueMs(), totalStarts: r.GetTotalStarts(), totalCost: r.GetTotalCost(),
-			openedAfter: r.GetOpenedAfter()})
+			taken: r.GetTakenMs()})
 		return err
 	case kindLine:
 		r, err := decode(body, &logv1.LineRecord{})

@@ -68,6 +68,21 @@ func TestAffinityWithMixedModels(t *testing.T) {
 	s.between("seconds for which a job was its user's oldest", float64(longest)/1000, 0, users*30)
 }
 
+// The only worker is the bottleneck, so Ben's small jobs leave the limit idle most of the time. Ana must
+// not wait until they add up to one of hers.
+func TestIdleLimitIsNotKeptForSmallJobs(t *testing.T) {
+	for _, numbers := range []*logv1.LimitNumbers{running(1), {CostRate: perMinute(6_000), CostBurst: proto.Int64(1)}} {
+		s := newSim(t, 1, roundRobin)
+		s.setLimit("llm", perCluster, numbers)
+		s.enqueue(2, limitedJob("ana", "llm", 2_000))
+		s.enqueue(2, limitedJob("ben", "llm", 1))
+		s.enqueue(2, limitedJob("cy", "", 1))
+		used := s.backlogs(sums{"ana": 20_000, "ben": 10, "cy": 10_000})
+		s.run(1_800_000)
+		s.between("Ana's starts in half an hour", float64(used["ana"]/20_000), 25, 60)
+	}
+}
+
 // twoLimits lets four users keep the limit llm busy. Ana has a backlog that needs only her own limit,
 // and urgent jobs that need both. It returns the starts by user, with Ana's urgent ones apart.
 func (s *sim) twoLimits(own string, runMs int) sums {

@@ -187,8 +187,6 @@ func (n *naive) take(p naivePick, s *naiveSession, lane uint32) string {
 			n.overtaken[n.jobs[id]] = n.lease
 		}
 	}
-	limits, _ := j.limitsOf()
-	n.limitTurns[naiveLine{j.spec.GetQueue(), limits[0]}] = fence
 	j.attempt++
 	j.ownsKey = j.ownsKey && j.spec.GetLimits().GetUniqueUntil() == logv1.UniqueUntil_UNIQUE_UNTIL_ENDED
 	c.attempt = j.attempt

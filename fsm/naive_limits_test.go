@@ -28,11 +28,10 @@ type naiveGateID struct{ limit, user, key string }
 const forever = math.MaxInt64
 
 type naiveGate struct {
-	maxRunning      int64
-	buckets         [2]naiveBucket // starts, cost
-	paused, changed int64
-	closed          bool
-	opened          uint64 // after this claim
+	maxRunning             int64
+	buckets                [2]naiveBucket // starts, cost
+	paused, changed, taken int64
+	closed                 bool
 }
 
 // naiveBucket has its balance in units x period.
@@ -113,7 +112,7 @@ func (n *naive) review(ids ...naiveGateID) {
 		jobs, _, running := n.under(id)
 		closed := g.paused > n.wall || g.maxRunning > 0 && running >= g.maxRunning || g.buckets[0].wait()+g.buckets[1].wait() > 0
 		if closed != g.closed {
-			g.closed, g.changed, g.opened = closed, n.wall, (1<<40|n.counter)*uint64(count(n.highest >= 9))
+			g.closed, g.changed = closed, n.wall
 		}
 		isFull := !slices.ContainsFunc(g.buckets[:], func(b naiveBucket) bool { return b.balance < b.burst*b.period })
 		if id.user != "-" && !closed && jobs == 0 && isFull {
@@ -154,6 +153,7 @@ func (n *naive) moveWall(to int64) {
 		}
 		if back := max(n.wall-to, 0); back > 0 {
 			g.paused, g.changed = g.paused-count(g.paused != forever)*back, g.changed-count(g.changed != 0)*back
+			g.taken -= count(g.taken != 0) * back
 		}
 	}
 	n.wall = to
@@ -258,6 +258,7 @@ func (n *naive) spend(c *naiveClaim) {
 	c.costs = map[string]int64{}
 	for _, id := range n.gatesOf(c.job.spec) {
 		c.costs[id.limit] = n.costUnder(id.limit, costOf(c.job.spec))
+		n.flow.gates[id].taken = n.wall * count(n.highest >= 9)
 		b := &n.flow.gates[id].buckets
 		b[0].add(-b[0].period)
 		b[1].add(-c.costs[id.limit] * b[1].period)
@@ -427,7 +428,7 @@ func sameLimits(m *fsm.Machine, n *naive, seen map[string]int) error {
 
 func limitConstraints(a *fsm.WhyAnswer) (list []string) {
 	for _, c := range a.Constraints {
-		if c.Limit != "" {
+		if c.Limit != "" && c.Kind != fsm.BoundLimitHeld {
 			list = append(list, fmt.Sprint(c.Kind, " ", c.Limit, " ", c.LimitKey, " ", c.PerUser, c.Value, c.Most, c.UntilMs))
 		}
 	}

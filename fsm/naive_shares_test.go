@@ -81,7 +81,6 @@ func (n *naive) balance(line naiveLine, user string) int64 {
 }
 
 func (n *naive) dropLines(drops func(naiveLine) bool) {
-	maps.DeleteFunc(n.limitTurns, func(l naiveLine, _ uint64) bool { return drops(l) })
 	maps.DeleteFunc(n.floors, func(l naiveLine, _ int64) bool { return drops(l) })
 	maps.DeleteFunc(n.accounts, func(id naiveAccountID, _ naiveAccount) bool { return drops(id.line) })
 }
@@ -134,6 +133,7 @@ func (n *naive) charge(c *naiveClaim, p naivePick) (aheadMs int64) {
 		n.accounts[naiveAccountID{line, user}] = a
 	}
 	if line, scarce := n.scarceLine(c.session, p); scarce {
+		n.floors[line] = n.scarceFloor(line, c.job)
 		g, least := n.flow.gates[idOf(line.limit, nil)], n.floors[line]
 		if _, known := n.accounts[naiveAccountID{line, user}]; known {
 			least -= n.regained(line.limit, user, g.buckets[0].burst, g.buckets[1].burst, 1000*g.maxRunning)
@@ -213,8 +213,7 @@ func (n *naive) fair(s *naiveSession, line string, may []*naiveJob) naivePick {
 	}
 	if under, scarce := n.scarceLine(s, p); scarce {
 		other := n.first(under, may)
-		passedUp := n.highest >= 9 && n.turns[line+"\x00"+other.spec.GetUser()] > max(n.limitTurns[under], n.flow.gates[idOf(under.limit, nil)].opened)
-		if other.spec.GetUser() != p.job.spec.GetUser() && !passedUp {
+		if other.spec.GetUser() != p.job.spec.GetUser() && (n.highest < 9 || n.balance(under, p.job.spec.GetUser()) >= n.scarceFloor(under, nil)) {
 			rank := func(j *naiveJob) []uint64 {
 				user := j.spec.GetUser()
 				return []uint64{uint64(count(n.mode(line) == share) * n.balance(naiveLine{name: line}, user)), n.turns[line+"\x00"+user]}

@@ -61,10 +61,9 @@ type naive struct {
 	userSettings map[string]*logv1.UserSettings
 	minutes      map[string]naiveMinute // by key
 
-	flow       naiveLimits
-	accounts   map[naiveAccountID]naiveAccount
-	floors     map[naiveLine]int64
-	limitTurns map[naiveLine]uint64 // the last claim
+	flow     naiveLimits
+	accounts map[naiveAccountID]naiveAccount
+	floors   map[naiveLine]int64
 
 	overtaken  map[*naiveJob]int64 // when that first happened
 	limitHolds map[naiveHoldID]*naiveHold
@@ -194,7 +193,7 @@ func newNaive() *naive {
 		users: map[string]string{}, userSettings: map[string]*logv1.UserSettings{}, minutes: map[string]naiveMinute{},
 		flow:     naiveLimits{map[string]*logv1.LimitSettings{}, map[naiveGateID]*logv1.LimitNumbers{}, map[naiveGateID]*naiveGate{}},
 		accounts: map[naiveAccountID]naiveAccount{}, floors: map[naiveLine]int64{}, keeping: map[uint64]bool{},
-		overtaken: map[*naiveJob]int64{}, limitTurns: map[naiveLine]uint64{}, limitHolds: map[naiveHoldID]*naiveHold{},
+		overtaken: map[*naiveJob]int64{}, limitHolds: map[naiveHoldID]*naiveHold{},
 		settings: &logv1.Settings{DefaultMode: logv1.Mode_MODE_ROUND_ROBIN.Enum(), MultiUser: proto.Bool(true), CreateQueues: proto.Bool(true),
 			RetentionMs: proto.Int64(86_400_000), RetentionJobs: proto.Int64(100_000), Limits: &logv1.Limits{
 				LeaseMs: proto.Int64(60_000), HeartbeatMs: proto.Int64(20_000), MaxAttempts: proto.Int32(4), BackoffFirstMs: proto.Int64(1000),

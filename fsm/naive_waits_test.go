@@ -265,3 +265,14 @@ func (n *naive) leftLine(j *naiveJob) {
 	}
 	j.state = state
 }
+
+// scarceFloor adds to the floor of a limit's line each user's part of the time that it has stood unused.
+func (n *naive) scarceFloor(line naiveLine, starting *naiveJob) int64 {
+	g, users := n.flow.gates[idOf(line.limit, nil)], map[string]bool{}
+	for _, j := range n.jobs {
+		if names, _ := j.limitsOf(); names[0] == line.limit && j != starting && (j.state == logv1.State_STATE_PENDING || n.claimOf(j) != nil) {
+			users[j.spec.GetUser()] = true
+		}
+	}
+	return n.floors[line] + count(n.highest >= 9)*(n.wall-max(g.changed, g.taken))*1000*1024/int64(max(len(users), 1))
+}

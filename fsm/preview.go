@@ -200,8 +200,8 @@ func (r *rehearsal) picks(o scheduler.Offer, n int) []choice {
 		}
 		r.taken = append(r.taken, c)
 		m.board.Remove(c.Job.ID)
-		fence := m.LastFence() + Fence(len(r.taken))
 		if !o.OnlyUser {
+			fence := m.LastFence() + Fence(len(r.taken))
 			m.turns.Set(turn{user: c.Job.User, line: c.Line, fence: uint64(fence)})
 			m.board.ServedBy(c.Line, c.Job.User, fence)
 			r.touched[account{user: c.Job.User, line: scheduler.Line{Name: c.Line}}] = true
@@ -212,7 +212,6 @@ func (r *rehearsal) picks(o scheduler.Offer, n int) []choice {
 		rec, _ := m.jobs.FindActive(uint64(c.Job.ID))
 		j := rec.Job
 		if charges, _ := m.chargeAccounts(&c, j, m.modeOf(c.Line), o.OnlyUser); charges != nil {
-			m.takeLimitTurn(j, uint64(fence))
 			r.changeGates(j, func(per int, live *gateLive) { live.rec.spend(1, charges.Costs[per]) })
 			a, _ := m.accountOf(scheduler.Line{Name: c.Line}, j.User)
 			if charges.LimitSinceMs != 0 {

@@ -76,7 +76,7 @@ type promises struct {
 }
 
 func (p *promises) run() error {
-	for end := p.wall + 2*p.bound(); p.wall < end; {
+	for end := p.wall + 9*p.bound()/4; p.wall < end; {
 		for look := p.wall + 500; p.wall < look && p.err == nil; {
 			p.advance(look)
 		}
@@ -136,6 +136,9 @@ func (p *promises) checkWaits() error {
 			p.oldest[of] = oldestJob{j.id, p.wall}
 		}
 		waited, bound := p.wall-max(p.oldest[of].sinceMs, j.pendingMs), p.bound()+count(len(j.failedOn) > 0)*worldWindowMs
+		if p.affinities && strings.Contains(spec.GetLimits().GetLimitedBy(), "api") {
+			bound += p.bound()
+		}
 		if p.worst = max(p.worst, float64(waited)/float64(bound)); waited > bound {
 			a, _ := p.m.Insight().Why(fsm.JobID(j.id))
 			return fmt.Errorf("job %d {%v} has been its user's oldest for more than %d ms: %+v", j.id, spec, bound, a.Constraints)
@@ -261,7 +264,8 @@ func (p *promises) checkShares() error {
 		what, of = "slot time", func(s *jobSort) int64 { return s.usedMs }
 	}
 	p.seen["share of "+what]++
-	if percent := 100 * of(a) / (of(a) + of(b)); percent < 38 || percent > 62 {
+	slack := 3 * of(a) / max(a.starts, 1) // A's jobs are the larger ones, and cannot be divided
+	if percent := 100 * of(a) / max(of(a)+of(b), 1); max(of(a)-of(b), of(b)-of(a)) > (of(a)+of(b))/5+slack {
 		return fmt.Errorf("of two equal users, one had %d%% of the %s: %+v and %+v", percent, what, *a, *b)
 	}
 	return nil

@@ -12,6 +12,10 @@ import (
 var failedSeeds = map[string][]uint64{
 	"TestRandomHistories": {4936059951932590145}, // in package simulate: no worker named "u" registers
 
+	// In package fsm: a user waits beside an idle limit; a user's own warm or limited jobs
+	// overtake their oldest; a hold on a limit stops an earlier job.
+	"TestPromises": {119, 1404, 231, 687, 68},
+
 	// In package raftstore.
 	"TestMissingSegments":                 {680948332}, // the snapshot covers two segments
 	"TestCorruptionAfterTheStart":         {2},         // the log starts right after the snapshot

@@ -3223,8 +3223,8 @@ type GateRecord struct {
 	// The totals are kept for the whole limit.
 	TotalStarts int64 `protobuf:"varint,12,opt,name=total_starts,json=totalStarts,proto3" json:"total_starts,omitempty"`
 	TotalCost   int64 `protobuf:"varint,13,opt,name=total_cost,json=totalCost,proto3" json:"total_cost,omitempty"`
-	// opened_after is the last claim before the whole limit opened. Since rules 9.
-	OpenedAfter   uint64 `protobuf:"varint,14,opt,name=opened_after,json=openedAfter,proto3" json:"opened_after,omitempty"`
+	// taken_ms is when a job last started under the whole limit. Since rules 9.
+	TakenMs       int64 `protobuf:"varint,14,opt,name=taken_ms,json=takenMs,proto3" json:"taken_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3350,9 +3350,9 @@ func (x *GateRecord) GetTotalCost() int64 {
 	return 0
 }
 
-func (x *GateRecord) GetOpenedAfter() uint64 {
+func (x *GateRecord) GetTakenMs() int64 {
 	if x != nil {
-		return x.OpenedAfter
+		return x.TakenMs
 	}
 	return 0
 }
@@ -4362,7 +4362,7 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x0eOverrideRecord\x12\x14\n" +
 	"\x05limit\x18\x01 \x01(\tR\x05limit\x124\n" +
 	"\x06target\x18\x02 \x01(\v2\x1c.fairlane.log.v1.LimitTargetR\x06target\x127\n" +
-	"\anumbers\x18\x03 \x01(\v2\x1d.fairlane.log.v1.LimitNumbersR\anumbers\"\xeb\x03\n" +
+	"\anumbers\x18\x03 \x01(\v2\x1d.fairlane.log.v1.LimitNumbersR\anumbers\"\xe3\x03\n" +
 	"\n" +
 	"GateRecord\x12\x14\n" +
 	"\x05limit\x18\x01 \x01(\tR\x05limit\x124\n" +
@@ -4381,8 +4381,8 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x06due_ms\x18\v \x01(\x03R\x05dueMs\x12!\n" +
 	"\ftotal_starts\x18\f \x01(\x03R\vtotalStarts\x12\x1d\n" +
 	"\n" +
-	"total_cost\x18\r \x01(\x03R\ttotalCost\x12!\n" +
-	"\fopened_after\x18\x0e \x01(\x04R\vopenedAfter\"\x8b\x01\n" +
+	"total_cost\x18\r \x01(\x03R\ttotalCost\x12\x19\n" +
+	"\btaken_ms\x18\x0e \x01(\x03R\atakenMs\"\x8b\x01\n" +
 	"\fBucketRecord\x12\x16\n" +
 	"\x06amount\x18\x01 \x01(\x03R\x06amount\x12\x1b\n" +
 	"\tperiod_ms\x18\x02 \x01(\x03R\bperiodMs\x12\x14\n" +
