@@ -174,13 +174,16 @@ func (e *engine) next() (int64, bool) {
 	if hasWall && waiting > 0 {
 		note(max(wall, e.now+1))
 	}
-	if hasLease && len(e.obs.byFence) > 0 {
+	// A hold on a limit is reviewed every second, also while no claim lives.
+	if hasLease && (len(e.obs.byFence) > 0 || waiting > 0 && lease-leaseNow <= longestStep) {
 		note(max(e.now+lease-leaseNow, e.now+1))
 	}
 	for _, w := range e.m.BackedOff() { // a pause passes on the lease clock, also while no claim lives
 		for _, b := range w.Backoffs {
 			if b.ProbeMs > e.now {
 				note(min(b.ProbeMs, e.now+longestStep))
+			} else if waiting > 0 && e.m.Rules() > fsm.FlowRules { // any job becomes a probe, and then the back-off expires
+				note(e.now + longestStep)
 			}
 		}
 	}
@@ -213,7 +216,8 @@ func (e *engine) heartbeats() (list []*logv1.Command) {
 	if e.now < e.nextBeat {
 		return nil
 	}
-	e.nextBeat = e.now + e.beat
+	usual := e.m.Settings().GetLimits() // a worker that misses its session's heartbeat counts as unresponsive
+	e.nextBeat = e.now + min(e.beat, usual.GetHeartbeatMs(), usual.GetLeaseMs()/3)
 	fences := map[uint64][]uint64{}
 	for _, fence := range sorted(e.live) {
 		session := e.live[fence].session

@@ -93,21 +93,22 @@ func TestHoldAfter(t *testing.T) {
 	}
 }
 
-// A worker's pause is measured on the lease clock, which must also advance while nothing runs.
+// A worker's pause is measured on the lease clock, which must also advance while nothing runs. No job
+// has an attempt to spare, so the probe comes after two pauses.
 func TestBackoffEndsWhileIdle(t *testing.T) {
 	s := newScene(t)
 	good, bad := s.worker("good", "a>q:1"), s.worker("bad", "q:1")
 	s.at(0, enqueue(job("ana", "q")))
 	s.work(good, 10)
 	s.at(s.ms, &logv1.Command{Op: &logv1.Command_SetQueue{SetQueue: &logv1.SetQueue{Name: "q", Settings: &logv1.QueueSettings{
-		Limits: &logv1.Limits{ExclusionWindowMs: proto.Int64(0)}}}}})
+		Limits: &logv1.Limits{MaxAttempts: proto.Int32(1)}}}}})
 	for range 10 {
 		s.at(s.ms, enqueue(job("ana", "q")))
 		got := s.at(s.ms, claim(bad, 0))[0].GetClaim()
 		if got.GetFence() == 0 {
 			break
 		}
-		s.at(s.ms+1, failed(bad, got.GetFence(), &logv1.Failure{Discard: true}))
+		s.at(s.ms+1, failed(bad, got.GetFence(), &logv1.Failure{}))
 	}
 	if len(s.m.Workers(0, 2)[1].Backoffs) == 0 {
 		t.Fatal("the worker is not backed off")
