@@ -22,7 +22,7 @@ var rewrite = flag.Bool("rewrite", false, "write what the machine answers into t
 //
 // Besides the output, every batch of every script is applied to a twin and to a machine restored from the snapshot
 // before it; all three must have equal digests and sound invariants. A script without a line "rules" runs once under each of storedRules, and must
-// print the same. So must one for rules 8 under the newest.
+// print the same. So must one that goes no further than rules 8 under the newest.
 func TestScripts(t *testing.T) {
 	paths, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(paths) == 0 {
@@ -36,7 +36,8 @@ func TestScripts(t *testing.T) {
 		name := strings.TrimSuffix(filepath.Base(path), ".txt")
 		if strings.Contains(string(text), "\nrules ") { // it says itself under which
 			t.Run(name, func(t *testing.T) { runScriptFile(t, path, text, fsm.Rules) })
-			if newest := strings.Replace(string(text), "\nrules 8\n", fmt.Sprintf("\nrules %d\n", fsm.Rules), 1); newest != string(text) && !*rewrite {
+			isForAllLater := strings.Contains(string(text), "\nrules 8\n") && !strings.Contains(string(text), "\nrules 9\n")
+			if newest := strings.Replace(string(text), "\nrules 8\n", fmt.Sprintf("\nrules %d\n", fsm.Rules), 1); isForAllLater && !*rewrite {
 				t.Run(name+"/newest", func(t *testing.T) { runScriptFile(t, path, []byte(newest), fsm.Rules) })
 			}
 			continue

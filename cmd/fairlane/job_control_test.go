@@ -26,7 +26,7 @@ func TestJobControl(t *testing.T) {
 	start(t, "work", "-e", api, "--worker-name", "w1", "--lanes", "default:1", "--", "sh", "-c", `printf 'Refused \033[2J' >&2; exit 1`)
 	check(cli{}, exitJobFailed, "job wait 3", "") // the only slot has run job 1 before
 
-	ok("queue list", `RETRYING\ndefault .* 1\n`)
+	ok("queue list", `RETRYING +DEMAND\ndefault .* 1 +0\n`)
 	ok("cluster status", `2 scheduled \(1 retrying\)`)
 	ok("schedule list", `FAILED_IN_A_ROW\nnightly .* 1\n`)
 	ok("schedule get nightly", `failed in a row +1\n`)
