@@ -210,7 +210,8 @@ export function WhyWaiting(p: {
         <b>{reason(why, job, lanes)}</b> {!never && then(start)}{" "}
         {why.estimated && !job.prerequisites?.blocked && (
           <span class="sub">
-            The order is an estimate, because run times, limits, affinities, holds, exclusions or back-offs can change it.
+            The order is an estimate, because run times, limits, affinities, holds, exclusions or back-offs
+            can change it.
           </span>
         )}
       </p>
