@@ -177,6 +177,24 @@ func TestHoldOnALimitIsBounded(t *testing.T) {
 	}
 }
 
+func TestHoldDoesNotStopAHigherPriority(t *testing.T) {
+	s := newSim(t, 12, roundRobin)
+	s.setLimit("llm", perCluster, &logv1.LimitNumbers{Rate: perMinute(3)})
+	s.setLimit("own", perUser, running(1))
+	s.twoLimits("own", 1_000)
+	s.run(25_000) // the limit goes to another user after 20 s
+	job := limitedJob("ana", "own", 1)
+	job.Priority = 20
+	id := fsm.JobID(s.enqueue(1, job))
+	if a, _ := s.m.Insight().Why(id); a.Constraints[0].Kind != fsm.BoundLimitHeld {
+		t.Fatalf("the limit is not held: %+v", a.Constraints)
+	}
+	s.run(1_001)
+	if j, known := s.m.Job(id); known && j.GetAttempt() == 0 {
+		t.Error("the job has not started after a second")
+	}
+}
+
 // A hold keeps only as much of a limit as its job needs to start.
 func TestHoldLeavesTheRestOfALimit(t *testing.T) {
 	for name, c := range map[string]struct {

@@ -13,7 +13,7 @@ var failedSeeds = map[string][]uint64{
 	"TestRandomHistories": {4936059951932590145}, // in package simulate: no worker named "u" registers
 
 	// In package fsm: a user waits beside an idle limit; a user's own warm or limited jobs
-	// overtake their oldest; a hold on a limit stops an earlier job.
+	// overtake their oldest.
 	"TestPromises": {119, 1404, 231, 687, 68},
 
 	// In package raftstore.
