@@ -204,35 +204,44 @@ func (n *naive) drop(c *naiveClaim) {
 	n.reviewLimitHolds(false, func(id naiveHoldID, h *naiveHold) bool { return h.stops && id.covers(c.job) })
 }
 
-// fair is the pick of a line. If another user has a lower account under its scarce limit, it is that user's job or the fair pick
-// without this limit, whichever user the line serves first.
-func (n *naive) fair(s *naiveSession, line string, may []*naiveJob) naivePick {
-	p := naivePick{job: n.first(naiveLine{name: line}, may), line: line}
-	if p.job == nil {
-		return p
+// contenders lists the pick of a line. If another user has a lower account under its scarce limit, it lists that user's job instead,
+// and then the contenders without this limit.
+func (n *naive) contenders(s *naiveSession, line string, may []*naiveJob) []*naiveJob {
+	j := n.first(naiveLine{name: line}, may)
+	if j == nil {
+		return nil
 	}
-	if under, scarce := n.scarceLine(s, p); scarce {
-		other := n.first(under, may)
-		if other.spec.GetUser() != p.job.spec.GetUser() && (n.highest < 9 || n.balance(under, p.job.spec.GetUser()) >= n.scarceFloor(under, nil)) {
-			rank := func(j *naiveJob) []uint64 {
-				user := j.spec.GetUser()
-				return []uint64{uint64(count(n.mode(line) == share) * n.balance(naiveLine{name: line}, user)), n.turns[line+"\x00"+user]}
-			}
-			rest := n.fair(s, line, slices.DeleteFunc(slices.Clone(may), func(j *naiveJob) bool {
-				return strings.HasPrefix(j.spec.GetLimits().GetLimitedBy(), under.limit+"\n")
-			}))
-			p = naivePick{job: other, line: line, bypass: logv1.Bypass_BYPASS_LIMIT, bypassed: p.job.id}
-			if rest.job == nil {
-				return p
-			}
-			_, before := n.overtaken[rest.job]
-			switch isOwn := rest.job.spec.GetUser() == other.spec.GetUser() && rest.job.goesBefore(other); {
-			case slices.Compare(rank(rest.job), rank(other)) < 0 || isOwn && before:
-				p.job, p.overtook = rest.job, rest.overtook
-			case isOwn:
-				p.overtook = rest.job.id
-			}
+	under, scarce := n.scarceLine(s, naivePick{job: j, line: line})
+	if !scarce || n.highest >= 9 && n.balance(under, j.spec.GetUser()) < n.scarceFloor(under, nil) {
+		return []*naiveJob{j}
+	}
+	other := n.first(under, may)
+	if other.spec.GetUser() == j.spec.GetUser() {
+		return []*naiveJob{j}
+	}
+	return append([]*naiveJob{other}, n.contenders(s, line, slices.DeleteFunc(slices.Clone(may), func(j *naiveJob) bool {
+		return strings.HasPrefix(j.spec.GetLimits().GetLimitedBy(), under.limit+"\n")
+	}))...)
+}
+
+// fair is the contender whose user the line serves first. It can overtake an earlier job of that user once.
+func (n *naive) fair(s *naiveSession, line string, may []*naiveJob) naivePick {
+	rank := func(j *naiveJob) []uint64 {
+		user := j.spec.GetUser()
+		return []uint64{uint64(count(n.mode(line) == share) * n.balance(naiveLine{name: line}, user)), n.turns[line+"\x00"+user]}
+	}
+	p := naivePick{line: line}
+	for _, j := range n.contenders(s, line, may) {
+		_, before := n.overtaken[j]
+		switch isOwn := p.job != nil && j.spec.GetUser() == p.job.spec.GetUser() && j.goesBefore(p.job); {
+		case p.job == nil || slices.Compare(rank(j), rank(p.job)) < 0 || isOwn && before:
+			p.job, p.overtook = j, 0
+		case isOwn:
+			p.overtook = j.id
 		}
+	}
+	if first := n.first(naiveLine{name: line}, may); first != p.job {
+		p.bypass, p.bypassed = logv1.Bypass_BYPASS_LIMIT, first.id
 	}
 	return p
 }
