@@ -234,9 +234,10 @@ test("every query of the Grafana dashboard returns data", async () => {
   assert(queries.length > panels.length);
   await operate("cluster", "transfer");
   for (const query of queries) await found(`(${query.replace(/\$\w+/g, (name) => values[name]!)}) >= 0`); // not NaN
-  const [, scaler] = /query: (.*)/.exec(readFileSync(shipped("../../docs/metrics.md"), "utf8"))!;
+  const guide = readFileSync(shipped("../../docs/howto/autoscaling.md"), "utf8");
+  const scaler = /query: (.*)/.exec(guide)![1]!.replaceAll('namespace="prod"', 'namespace=~".*"');
   await found(`(${scaler}) == 0`);
-  await found(`(${scaler!.replace("images", "art")}) == 1`);
+  await found(`(${scaler.replace("images", "art")}) == 1`);
 });
 
 test("a full disk", async (t) => {
