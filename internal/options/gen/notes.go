@@ -86,7 +86,7 @@ var notes = map[string]note{
 	"affinity_wait": {"2m", "",
 		"Loading a model takes seconds, so a worker runs several jobs per load, and each user ahead in the line delays a job by at most half a minute more."},
 	"cold_start": {"5m", "",
-		"Without an autoscaler, no worker arrives unless somebody is alerted."},
+		"Without an autoscaler, a queue with no workers needs an operator, so it alerts without delay."},
 	"hold_after": {"2m", "",
 		"A hold leaves capacity idle while it gathers room, so a large job first gets half a minute to fit without one."},
 	"worker_backoff": {"1m", "",
