@@ -64,11 +64,16 @@ func (m *Machine) apply(index uint64, b *logv1.Batch) Outcome {
 		m.batch.out.More = true
 	}
 	m.pumpSchedules()
+	m.trimExtras()
+	m.reviewRounded(leaseBefore)
 	m.reviewHolds()
 	m.reviewSuspects(leaseBefore)
 	m.reviewExcluded(leaseBefore)
 	m.gatherReady()
 	m.gatherOpened()
+	if len(m.owners.stale) > 0 && m.crowded() { // NextTimers reads the ranks
+		m.owners.rank()
+	}
 	m.jobs.Sweep()
 	out := m.batch.out
 	out.Results, out.WallMs, out.Outputs = results, m.wall, m.grown()

@@ -125,7 +125,7 @@ func (m *Machine) Attempts(id JobID) (list []Attempt) {
 func errorOf(rec *jobRec, attempt int32) (text string, truncated bool) {
 	j := rec.Job
 	if attempt == j.Attempt && j.Error != expiredError { // no later attempt has replaced it
-		return j.Error, false
+		return j.Error, strings.HasSuffix(j.Error, shortenedMark)
 	}
 	for _, e := range rec.Errors.GetList() {
 		if e.GetAttempt() == attempt {

@@ -101,6 +101,11 @@ func (m *Machine) carryKeys(o Reopening) error {
 		if o.Replaces == nil {
 			return errors.New("there is no current state whose API keys could be kept")
 		}
+		for _, k := range m.apiKeys.Values() { // the backup's schedules and jobs stay
+			if m.rules >= formatBounds && !has(o.Replaces.apiKeys, k.GetName()) {
+				m.keepQuota(k)
+			}
+		}
 		m.apiKeys, m.audit = o.Replaces.apiKeys.Copy(), o.Replaces.audit.Copy()
 		m.settings.Auth = o.Replaces.settings.Auth
 	}

@@ -25,6 +25,7 @@ type queueLive struct {
 	retained bool                 // it has one
 
 	keptResults int64 // settled jobs that are not in history; see kept_results.go
+	evictions   Evictions
 }
 
 // settledJobs counts the final jobs without a live claim.

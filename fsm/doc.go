@@ -31,11 +31,15 @@
 //	exclusion.go      which worker does not get a job again after it failed there
 //	servers.go        which responsive workers could run a job
 //	shapes, room      what a job uses, and what a worker has free
+//	rounding.go       when a job whose memory was rounded up is counted exactly again
 //	holds.go          how a large job gets room among small ones
 //	flow_*.go         limits, their buckets and holds on them, shares of run time, affinities
 //	preview.go        the next jobs of a lane, by claims that are undone
 //	backoff.go        which jobs a failing worker does not get
 //	ledger, quota     who holds how much of the state, and who may add more
+//	output_quota.go   which output a byte quota drops
+//	revoked.go        the quotas that outlive an API key
+//	retention, eviction*  which finished jobs are deleted, by age or because the state is full
 //	repeat.go         the stored results of commands that a client sends again
 //	judge.go          what the API key of a caller lets it do
 //	audit.go          what operators did
@@ -104,7 +108,8 @@
 //	9  bounded waits: only responsive workers count for exclusions, back-offs and holds; every
 //	   back-off ends, and discards start none; overdue cold jobs; holds on limits; a concurrency
 //	   limit is shared by run time in every mode; a more specific backoff or heartbeat raises its
-//	   bound; updates that add a limit; cold_start
+//	   bound; updates that add a limit; cold_start; eviction by owner; output counts toward byte
+//	   quotas; shapes and scopes of its own for each API key; a revoked key's quotas remain
 //
 // No other number stands in data that commit e439b8b or a later one wrote. Needs says which one a
 // command needs: the version in its row in commands.go, or a later one if it sets a newer field. A

@@ -284,7 +284,7 @@ func (m *Machine) roomForJob(d *demand, size int64) *logv1.Refusal {
 			return refusal
 		}
 	}
-	if refusal := m.room(d.plan.numbers(), size, d.adds[heldUsers] > 0); refusal != nil {
+	if refusal := m.room(d.party, size, d.adds[heldUsers] > 0); refusal != nil {
 		return refusal
 	}
 	return m.checkDemand(d)
@@ -302,14 +302,15 @@ func (m *Machine) roomForQueue(p *plan, queue string) *logv1.Refusal {
 }
 
 // room checks the numbers and bytes of the state for one more job.
-func (m *Machine) room(p planned, size int64, newUser bool) *logv1.Refusal {
-	if r := full("max_jobs", int64(m.jobs.Len())+p.jobs, m.settings.GetMaxJobs()); r != nil {
+func (m *Machine) room(who party, size int64, newUser bool) *logv1.Refusal {
+	p := who.plan.numbers()
+	if r := full("max_jobs", m.usedFor(who, inJobs)+p.jobs, m.settings.GetMaxJobs()); r != nil {
 		return r
 	}
 	if r := full("job_ids", int64(m.lastJob)+p.jobs, maxJobID); r != nil && m.rules >= 8 {
 		return r
 	}
-	if r := m.roomForBytes(p, size); r != nil {
+	if r := m.roomForBytes(who, size); r != nil {
 		return r
 	}
 	if newUser {
@@ -318,9 +319,9 @@ func (m *Machine) room(p planned, size int64, newUser bool) *logv1.Refusal {
 	return nil
 }
 
-func (m *Machine) roomForBytes(p planned, size int64) *logv1.Refusal {
-	if m.bytes+p.bytes+size > m.settings.GetMaxStateBytes() {
-		return refuse(logv1.Reason_REASON_STATE_FULL, "limit", "max_state_bytes", "value", decimal(m.bytes), "most", decimal(m.settings.GetMaxStateBytes()))
+func (m *Machine) roomForBytes(who party, size int64) *logv1.Refusal {
+	if used := m.usedFor(who, inBytes); used+who.plan.numbers().bytes+size > m.settings.GetMaxStateBytes() {
+		return refuse(logv1.Reason_REASON_STATE_FULL, "limit", "max_state_bytes", "value", decimal(used), "most", decimal(m.settings.GetMaxStateBytes()))
 	}
 	return nil
 }

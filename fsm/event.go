@@ -146,6 +146,8 @@ type current struct {
 	opened     []gateID
 	renumbered int      // stale gates that were updated
 	grown      []uint64 // jobs whose output or progress grew
+	extended   []uint64 // jobs whose extras grew
+	rounded    []uint64 // jobs with rounded memory that became pending
 	// pump names schedules whose waiting ticks may start; pumped counts those that did, or were dropped.
 	pump   []uint64
 	pumped int

@@ -16,10 +16,11 @@ import (
 // slow: its cost grows with the whole state.
 func (m *Machine) CheckInvariants() error {
 	c := &check{m: m, claims: map[uint64]uint64{}, queues: map[string]*queueLive{}, users: make(map[string]*userLive, len(m.userLive)), oldest: map[string]scheduler.Job{},
-		numbers: map[uint64]bool{}, coordinators: map[string]*coordinatorCheck{}, ledger: newLedger(), dependencies: newDependencyCheck()}
+		numbers: map[uint64]bool{}, coordinators: map[string]*coordinatorCheck{}, ledger: newLedger(), dependencies: newDependencyCheck(),
+		owned: map[*owner][byAge]int64{}, extras: newExtrasIndex()}
 	for _, step := range []func() error{c.checkClaims, c.checkScheduleRecords, c.checkLimitRecords, c.checkJobs, c.checkQueues, c.checkUsers, c.checkSessions, c.checkCoordinators,
 		c.checkDecisions, c.checkOutput, c.checkSchedules, c.checkKeys, c.checkHolds, c.checkTracks, c.checkGates, c.checkAccounts, c.checkWarmths,
-		c.checkWaits, c.checkDependencies, c.checkLedger, c.checkBytes, c.checkIdentity} {
+		c.checkWaits, c.checkDependencies, c.checkLedger, c.checkOwners, c.checkExtras, c.checkRevoked, c.checkBytes, c.checkIdentity} {
 		if err := step(); err != nil {
 			return fmt.Errorf("broken invariant: %w", err)
 		}
@@ -39,7 +40,10 @@ type check struct {
 	wait      int
 	lapses    int
 	deadlines int
+	rounded   int
 	ledger    *ledger
+	owned     map[*owner][byAge]int64
+	extras    *extrasIndex
 	flow      flowDerived
 	oldest    map[string]scheduler.Job // pending, by queue
 
@@ -125,6 +129,8 @@ func (c *check) checkJobs() (err error) {
 		err = fmt.Errorf("%d finishes, %d indexed", c.ended, m.finishes.n)
 	case m.excluded.Len() != c.lapses:
 		err = fmt.Errorf("%d exclusions, %d indexed", c.lapses, m.excluded.Len())
+	case m.rounded.Len() != c.rounded:
+		err = fmt.Errorf("%d pending jobs have rounded memory, %d indexed", c.rounded, m.rounded.Len())
 	case m.board.Waiting() != c.wait:
 		err = fmt.Errorf("%d pending jobs, %d on the board", c.wait, m.board.Waiting())
 	}
@@ -161,6 +167,9 @@ func (c *check) checkJob(id uint64, r *jobRec, final bool) error {
 	}
 	if j.State == pending {
 		c.wait++
+		if ReservedBytes(j) != j.MemoryBytes {
+			c.rounded++
+		}
 		q.user(j.User).waits++
 		if first, any := c.oldest[j.Queue]; !any || scheduler.Place(j.Place) < first.Place || scheduler.Place(j.Place) == first.Place && JobID(j.Id) < first.ID {
 			c.oldest[j.Queue] = boardJob(j)
@@ -188,8 +197,9 @@ func (c *check) checkJob(id uint64, r *jobRec, final bool) error {
 		if _, ok := c.m.history.Get(stamp{j.FinishedMs, id}); !ok {
 			return fmt.Errorf("final job %d is not in the history", id)
 		}
-		return nil
+		return c.ownedJob(r)
 	}
+	c.extras.set(id, m.extrasOf(j))
 	u := c.user(j.User)
 	u.busy++
 	u.bytes += bytes

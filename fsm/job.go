@@ -78,6 +78,10 @@ func (m *Machine) put(old, rec *jobRec) {
 		}
 		m.enterState(rec)
 	}
+	m.indexExtras(j)
+	if j.MemoryBytes != 0 {
+		m.indexRounded(j, from)
+	}
 	m.jobs.Set(rec)
 }
 
@@ -187,7 +191,7 @@ func (m *Machine) settle(rec *jobRec) {
 	if m.isKept(j) {
 		m.countKept(rec, 1)
 	} else {
-		m.addToHistory(j)
+		m.addToHistory(rec)
 	}
 	q, u := m.queueLive[j.Queue], m.userLive[j.User]
 	m.ledger.countFinished(j, m.countUnfinished(rec, q, u, -1), 1)
@@ -206,7 +210,9 @@ func (m *Machine) settle(rec *jobRec) {
 }
 
 // addToHistory hands a settled job over to retention.
-func (m *Machine) addToHistory(j *logv1.Job) {
+func (m *Machine) addToHistory(rec *jobRec) {
+	j := rec.Job
+	m.owners.count(j, m.keptBytes(rec), 1)
 	// Load would rarely help: the jobs of one entry share a time, and finish in any order.
 	m.history.SetHint(stamp{j.FinishedMs, j.Id}, &m.hints.history)
 	q := m.queueLive[j.Queue]

@@ -50,7 +50,7 @@ func (m *Machine) keptBytes(rec *jobRec) int64 {
 func (m *Machine) releaseKept(rec *jobRec) {
 	if !m.isKept(rec.Job) {
 		m.countKept(rec, -1)
-		m.addToHistory(rec.Job)
+		m.addToHistory(rec)
 	}
 }
 

@@ -162,10 +162,14 @@ func (m *Machine) revokeKey(r *logv1.RevokeKey, res *logv1.Result) {
 		next.Secrets = slices.DeleteFunc(slices.Clone(old.GetSecrets()), func(s *logv1.Secret) bool { return bytes.Equal(s.GetHash(), r.GetHash()) })
 	}
 	m.storeKey(old, next)
+	out := &logv1.KeyResult{Key: next}
 	if next == nil {
 		m.record("revoke_key", "key", r.GetName())
+		if m.rules >= formatBounds {
+			m.afterRevocation(old, out)
+		}
 	}
-	res.Value = &logv1.Result_Key{Key: &logv1.KeyResult{Key: next}}
+	res.Value = &logv1.Result_Key{Key: out}
 }
 
 // useKeys notes when keys were used last. It changes nothing else, and ignores keys that are gone.

@@ -113,6 +113,7 @@ const (
 	byAll = iota
 	byUser
 	byKey
+	byQueue
 )
 
 func newLedger() *ledger {

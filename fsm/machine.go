@@ -87,6 +87,7 @@ type facts struct {
 	ticks        *btree.BTreeG[*logv1.TickRecord] // (schedule, number): the newest of each schedule
 
 	apiKeys *btree.Map[string, *logv1.ApiKey] // by name
+	revoked *btree.Map[string, *logv1.ApiKey] // by name: only their quotas
 	audit   *btree.BTreeG[*logv1.AuditRecord] // (index, place): the newest
 
 	passed       *btree.Map[uint64, bypass]              // by job: pending ones that did not fit
@@ -141,6 +142,11 @@ type derived struct {
 	coordinators *btree.Map[string, coordination]
 	members      *btree.BTreeG[membership]
 
+	owners    *owners
+	evictions Evictions
+	extras    *extrasIndex
+	rounded   *btree.Set[uint64] // pending jobs that reserve more memory than they ask for
+
 	ledger    *ledger
 	deadlines *btree.BTreeG[stamp] // (start by, job) of scheduled and pending jobs
 	holders   *btree.Set[uint64]   // sessions with a hold
@@ -192,7 +198,7 @@ func emptyFacts(epoch uint32, store PayloadStore) facts {
 		turns: newTree(turnLess), users: new(btree.Map[string, int64]), nodes: new(btree.Map[string, *logv1.SetNode]),
 		decisions: new(btree.Map[uint64, *logv1.DecisionRecord]), chunks: newTree(chunkLess), streams: newTree(streamLess),
 		schedules: new(btree.Map[string, *scheduleRec]), waiting: newTree(waitingLess), ticks: newTree(tickLess),
-		apiKeys: new(btree.Map[string, *logv1.ApiKey]), audit: newTree(auditLess),
+		apiKeys: new(btree.Map[string, *logv1.ApiKey]), revoked: new(btree.Map[string, *logv1.ApiKey]), audit: newTree(auditLess),
 		passed: new(btree.Map[uint64, bypass]), tracks: newTree(trackLess), userSettings: new(btree.Map[string, *logv1.UserSettings]),
 		introduced: new(btree.Map[string, string]), flowFacts: emptyFlowFacts(), dependencyFacts: emptyDependencyFacts(),
 	}
@@ -211,6 +217,7 @@ func (m *Machine) emptyDerived() derived {
 		scheduleLive: map[uint64]*scheduleLive{}, schedulesOf: map[string]int{}, fires: newTree(nameStampLess), stalled: new(btree.Set[uint64]),
 		secrets: map[digest]string{}, apiKeyLive: map[string]*apiKeyLive{}, apiKeyEnds: newTree(nameStampLess),
 		coordinators: new(btree.Map[string, coordination]), members: newTree(membershipLess),
+		owners: newOwners(), extras: newExtrasIndex(), rounded: new(btree.Set[uint64]),
 		ledger: newLedger(), deadlines: newTree(stampLess), holders: new(btree.Set[uint64]), suspects: new(btree.Set[uint64]),
 	}
 }

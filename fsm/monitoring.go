@@ -23,6 +23,8 @@ type QueueLoad struct {
 	// Demand counts the queue's running jobs, and the pending ones that its pause and its
 	// max_running allow. Machine.Demands also considers limits, users and coordinators.
 	Demand int64
+	// Evictions are those of the queue's finished jobs.
+	Evictions Evictions
 }
 
 // QueueLoads lists all queues by name.
@@ -33,7 +35,7 @@ func (m *Machine) QueueLoads() []QueueLoad {
 			return true
 		}
 		q := m.queueLive[name]
-		load := QueueLoad{Name: name, Backlog: q.backlog(), Jobs: q.counts, OldestWaitMs: -1, Demand: q.running}
+		load := QueueLoad{Name: name, Backlog: q.backlog(), Jobs: q.counts, OldestWaitMs: -1, Demand: q.running, Evictions: q.evictions}
 		if id, waits := m.board.Oldest(name); waits {
 			oldest, _ := m.jobs.Look(uint64(id), room)
 			load.OldestWaitMs = m.waited(oldest.Job)

@@ -286,6 +286,9 @@ func (n *naive) keyCommand(c *logv1.Command) (text string, ok bool) {
 		if n.apiKeys[name] == nil {
 			return "refused unknown_key", true
 		}
+		if k := n.apiKeys[name]; n.highest >= 9 {
+			n.revoked[name] = &logv1.ApiKey{Roles: k.GetRoles(), Prefix: k.GetPrefix(), Quota: k.GetQuota()}
+		}
 		delete(n.apiKeys, name)
 		delete(n.minutes, name)
 		n.endSessionsOf(name, false)

@@ -86,7 +86,7 @@ func (n *naive) isFull(limit string, most *int64) bool {
 }
 
 func (n *naive) limited(by string) *logv1.ApiKey {
-	if k := n.apiKeys[by]; k != nil && !isOperator(k) {
+	if k := cmp.Or(n.apiKeys[by], n.revoked[by]); k != nil && !isOperator(k) {
 		return k
 	}
 	return nil

@@ -49,9 +49,9 @@ type naive struct {
 
 	settings *logv1.Settings
 
-	apiKeys map[string]*logv1.ApiKey
-	key     *logv1.ApiKey // whose limits hold for the command that runs; nil: it has none
-	by      string        // who sent it
+	apiKeys, revoked map[string]*logv1.ApiKey
+	key              *logv1.ApiKey // whose limits hold for the command that runs; nil: it has none
+	by               string        // who sent it
 
 	clusterID, clusterName string
 	nodes                  map[string]string // raft address by id
@@ -190,7 +190,8 @@ type naiveKey struct {
 func newNaive() *naive {
 	return &naive{jobs: map[uint64]*naiveJob{}, queues: map[string]*naiveQueue{}, deleted: map[string]*naiveQueue{}, sessions: map[uint64]*naiveSession{},
 		claims: map[uint64]*naiveClaim{}, turns: map[string]uint64{}, keys: map[string]*naiveKey{}, schedules: map[string]*naiveSchedule{}, nodes: map[string]string{}, apiKeys: map[string]*logv1.ApiKey{},
-		users: map[string]string{}, userSettings: map[string]*logv1.UserSettings{}, minutes: map[string]naiveMinute{},
+		revoked: map[string]*logv1.ApiKey{},
+		users:   map[string]string{}, userSettings: map[string]*logv1.UserSettings{}, minutes: map[string]naiveMinute{},
 		flow:     naiveLimits{map[string]*logv1.LimitSettings{}, map[naiveGateID]*logv1.LimitNumbers{}, map[naiveGateID]*naiveGate{}},
 		accounts: map[naiveAccountID]naiveAccount{}, floors: map[naiveLine]int64{}, keeping: map[uint64]bool{},
 		overtaken: map[*naiveJob]int64{}, limitHolds: map[naiveHoldID]*naiveHold{},

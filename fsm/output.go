@@ -50,7 +50,7 @@ func (m *Machine) outputPart(session uint64, p *logv1.OutputPart) *logv1.OutputS
 		return out
 	}
 	fresh, refusal := beyond(out.End, p.GetOffset(), p.GetData())
-	out.Refusal = firstOf(refusal, checkProgress(p.GetProgress()), m.roomFor(len(fresh)+len(p.GetProgress().GetMessage())), m.roomForOutput(j, len(fresh)))
+	out.Refusal = firstOf(refusal, checkProgress(p.GetProgress()), m.roomForOutput(j, len(fresh), len(p.GetProgress().GetMessage())))
 	if out.Refusal != nil {
 		return out
 	}
@@ -88,20 +88,21 @@ func checkProgress(p *logv1.Progress) *logv1.Refusal {
 }
 
 // roomFor refuses more bytes than the state may hold.
-func (m *Machine) roomFor(size int) *logv1.Refusal {
-	if most := m.settings.GetMaxStateBytes(); size > 0 && m.bytes+int64(size) > most {
-		return refuse(logv1.Reason_REASON_STATE_FULL, "limit", "max_state_bytes", "value", decimal(m.bytes), "most", decimal(most))
-	}
-	return nil
-}
-
-// roomForOutput keeps the reserve from the output of a user or key that holds much of the state.
-func (m *Machine) roomForOutput(j *logv1.Job, size int) *logv1.Refusal {
-	most := m.settings.GetMaxStateBytes()
-	if !m.reachesReserve(m.bytes, int64(size), most) {
+func (m *Machine) roomFor(who party, size int) *logv1.Refusal {
+	if size == 0 {
 		return nil
 	}
-	return m.checkReserve(party{user: j.User, hasUser: true, key: m.limitedKey(j.By)}, limitBytes, m.bytes, int64(size), most)
+	return m.roomForBytes(who, int64(size))
+}
+
+// roomForOutput also keeps the reserve from the output of a user or key that holds much of the state.
+func (m *Machine) roomForOutput(j *logv1.Job, size, progress int) *logv1.Refusal {
+	most := m.settings.GetMaxStateBytes()
+	if m.bytes+int64(size+progress) <= most-m.reserveOf(most) {
+		return nil
+	}
+	who := m.partyOf(nil, j.By, j.User)
+	return firstOf(m.roomFor(who, size+progress), m.checkReserve(who, limitBytes, m.usedFor(who, inBytes), int64(size), most))
 }
 
 // growOutput appends to the output of a job's attempt, and counts it for the job's owner.
@@ -109,6 +110,7 @@ func (m *Machine) growOutput(j *logv1.Job, data []byte) {
 	before := m.kept[j.Id]
 	m.appendOutput(j.Id, j.Attempt, data)
 	m.ledger.countOutput(j, m.kept[j.Id]-before)
+	m.indexExtras(j)
 }
 
 // takeRest appends what a finish brings of the output of its run. A refusal refuses the whole finish. Like the result it is not held
@@ -206,8 +208,7 @@ func (m *Machine) appendOutput(job uint64, attempt int32, data []byte) {
 	if over := int64(len(data)) - most; over > 0 {        // what was before goes in any case
 		last.offset, last.data = last.end()+uint64(over), nil
 		m.setLast(last)
-		for m.dropOldest(job, m.kept[job]) {
-		}
+		m.trimOutput(job, 0)
 		data = data[over:]
 	}
 	for len(last.data)+len(data) >= leastChunk {
@@ -224,7 +225,12 @@ func (m *Machine) appendOutput(job uint64, attempt int32, data []byte) {
 		last.data = joined(last.data, data)
 		m.setLast(last)
 	}
-	for m.kept[job] > most && m.dropOldest(job, m.kept[job]-most) {
+	m.trimOutput(job, most)
+}
+
+// trimOutput keeps the newest bytes of a job's output: at most this many, and at least seven eighths of that.
+func (m *Machine) trimOutput(job uint64, most int64) {
+	for m.kept[job] > most && m.dropOldest(job, m.kept[job]-most, most/8) {
 	}
 }
 
@@ -262,7 +268,7 @@ func (m *Machine) makeStream(last piece) {
 
 // dropOldest makes the oldest output of a job go: a whole chunk if it is a small part of what may be kept, else as much of the oldest piece
 // as is over. False: nothing is left.
-func (m *Machine) dropOldest(job uint64, over int64) bool {
+func (m *Machine) dropOldest(job uint64, over, small int64) bool {
 	var last piece // the first that is not empty
 	m.streams.Ascend(piece{job: job}, func(p piece) bool {
 		if p.job == job && len(p.data) > 0 {
@@ -275,7 +281,7 @@ func (m *Machine) dropOldest(job uint64, over int64) bool {
 	switch {
 	case chunk.job == job && len(chunk.data) > 0 && (len(last.data) == 0 || chunk.attempt <= last.attempt):
 		m.dropChunk(chunk)
-		if size := int64(len(chunk.data)); size > over && size > m.maxOutput()/8 {
+		if size := int64(len(chunk.data)); size > over && size > small {
 			rest := chunk
 			rest.offset, rest.data = chunk.offset+uint64(over), bytes.Clone(chunk.data[over:])
 			m.chunks.Set(rest)

@@ -12,26 +12,36 @@ import (
 // party is who asks for more.
 type party struct {
 	plan    *plan
+	by      string // as Command.by
 	user    string
 	hasUser bool
 	key     *logv1.ApiKey // a viewer, client or worker key; nil: none
 }
 
-// limitedKey returns the key of this sender, unless it has no limits or no longer exists.
+func (m *Machine) partyOf(p *plan, by, user string) party {
+	return party{plan: p, by: by, user: user, hasUser: true, key: m.limitedKey(by)}
+}
+
+// limitedKey returns the key of this sender, unless it has no limits. Of a revoked key only the
+// quotas are left.
 func (m *Machine) limitedKey(by string) *logv1.ApiKey {
 	if by == m.batch.by {
 		return m.batch.key
 	}
-	if k, _ := m.apiKeys.Get(by); k != nil && !hasRole(k, logv1.Role_ROLE_OPERATOR) {
-		return k
+	k, exists := m.apiKeys.Get(by)
+	if !exists {
+		k, _ = m.revoked.Get(by)
 	}
-	return nil
+	if hasRole(k, logv1.Role_ROLE_OPERATOR) {
+		return nil
+	}
+	return k
 }
 
 // demand is what one new job adds to the state.
 type demand struct {
 	party
-	by, queue       string
+	queue           string
 	adds            holding
 	shape           shape          // as asked for
 	rounding        logv1.Rounding // set by checkDemand, as the next
@@ -43,7 +53,7 @@ type demand struct {
 
 // newDemand is for a job of this size. The caller adds its idempotency key.
 func (m *Machine) newDemand(p *plan, by, user, queue string, bytes int64) demand {
-	d := demand{party: party{plan: p, user: user, hasUser: true, key: m.limitedKey(by)}, by: by, queue: queue}
+	d := demand{party: m.partyOf(p, by, user), queue: queue}
 	d.adds[heldJobs], d.adds[heldJobBytes] = 1, bytes
 	if !m.hasQueue(queue) && !p.hasQueue(queue) {
 		d.adds[heldQueues] = 1
@@ -169,8 +179,8 @@ func (m *Machine) checkReserves(who party, asked *holding) *logv1.Refusal {
 		return nil
 	}
 	s, p := m.settings, who.plan.numbers()
-	refusal := firstOf(m.checkReserve(who, limitJobs, int64(m.jobs.Len())+p.jobs, asked[heldJobs], s.GetMaxJobs()),
-		m.checkReserve(who, limitBytes, m.bytes+p.bytes, asked[heldJobBytes]+asked[heldOtherBytes], s.GetMaxStateBytes()))
+	refusal := firstOf(m.checkReserve(who, limitJobs, m.usedFor(who, inJobs)+p.jobs, asked[heldJobs], s.GetMaxJobs()),
+		m.checkReserve(who, limitBytes, m.usedFor(who, inBytes)+p.bytes, asked[heldJobBytes]+asked[heldOtherBytes], s.GetMaxStateBytes()))
 	if refusal != nil || asked[heldIdempotencyKeys]|asked[heldQueues]|asked[heldUsers]|asked[heldSchedules]|asked[heldSessions] == 0 {
 		return refusal
 	}
@@ -230,13 +240,21 @@ func (m *Machine) roomForSession(worker bool) *logv1.Refusal {
 	if !worker && !isKey(m.batch.by) && m.reachesReserve(used, 1, most) {
 		return m.keepReserve(limitSessions, used, most, "clients", "", m.ledger.keys.get(keylessClients)[heldSessions], 1)
 	}
-	return m.checkGrowth(party{key: m.batch.key}, &holding{heldSessions: 1})
+	return m.checkGrowth(party{by: m.batch.by, key: m.batch.key}, &holding{heldSessions: 1})
 }
+
+// Since format version 9, each API key can have ownScopes scopes even if other keys have used up
+// mostScopes, up to maxScopesOfAllKeys in the cluster. They belong to Rules.
+const (
+	ownScopes          = 16
+	maxScopesOfAllKeys = 4 * mostScopes
+)
 
 // roomForScope checks a scope that no worker has yet, for a worker of the sender.
 func (m *Machine) roomForScope() *logv1.Refusal {
 	used, k := int64(m.board.Scopes()), m.batch.key
-	if refusal := full(limitScopes, used, mostScopes); refusal != nil || k == nil || !m.reachesReserve(used, 1, mostScopes) {
+	refusal := full(limitScopes, used, mostScopes)
+	if k == nil || refusal == nil && !m.reachesReserve(used, 1, mostScopes) {
 		return refusal
 	}
 	own := map[scheduler.ScopeID]bool{}
@@ -245,7 +263,10 @@ func (m *Machine) roomForScope() *logv1.Refusal {
 			own[s.scope.ID()] = true
 		}
 	}
-	return m.keepReserve(limitScopes, used, mostScopes, "key", k.GetName(), int64(len(own)), 1)
+	if m.rules >= formatBounds && len(own) < ownScopes && used < maxScopesOfAllKeys {
+		return nil
+	}
+	return firstOf(refusal, m.keepReserve(limitScopes, used, mostScopes, "key", k.GetName(), int64(len(own)), 1))
 }
 
 // roomForAnswer refuses a numbered command of a key whose sessions keep so many stored answers that

@@ -199,6 +199,7 @@ func (m *Machine) rebuild() error {
 	})
 	m.rebuildStalled()
 	err := m.rebuildIsolation()
+	m.owners.rank()
 	m.batch = current{}
 	return err
 }
@@ -263,6 +264,7 @@ func (r *restoring) enlist(rec *jobRec) error {
 		} else {
 			m.history.Set(stamp{j.FinishedMs, j.Id})
 			q.history.Set(stamp{j.FinishedMs, j.Id})
+			m.owners.count(j, m.keptBytes(rec), 1)
 		}
 		m.ledger.countFinished(j, enqueuedBytes(rec), 1)
 		return nil
@@ -285,6 +287,10 @@ func (r *restoring) enlist(rec *jobRec) error {
 		m.countLimited(j, gateUse{jobs: 1})
 	}
 	m.enterState(rec)
+	m.indexExtras(j)
+	if j.MemoryBytes != 0 {
+		m.indexRounded(j, j.State)
+	}
 	return nil
 }
 
@@ -324,6 +330,10 @@ func (m *Machine) loadSchedules(k kind, body []byte) error {
 	case kindAPIKey:
 		r, err := decode(body, &logv1.ApiKey{})
 		m.apiKeys.Load(r.GetName(), r)
+		return err
+	case kindRevokedKey:
+		r, err := decode(body, &logv1.ApiKey{})
+		m.revoked.Load(r.GetName(), r)
 		return err
 	case kindAudit:
 		r, err := decode(body, &logv1.AuditRecord{})

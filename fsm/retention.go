@@ -17,7 +17,8 @@ func (m *Machine) runRetention() {
 		oldest, _ := m.queueLive[first.name].history.Min()
 		left -= m.deleteJob(oldest.id)
 	}
-	for {
+	for m.crowded() {
+		m.owners.rank()
 		id, at, ok := m.nextEviction()
 		if !ok || at > m.wall {
 			break
@@ -26,7 +27,7 @@ func (m *Machine) runRetention() {
 			m.batch.out.More = true
 			return
 		}
-		left -= m.deleteJob(id)
+		left -= m.evict(id)
 	}
 	if first, ok := m.retainEnds.Min(); left <= 0 && ok && first.at <= m.wall {
 		m.batch.out.More = true
@@ -38,6 +39,9 @@ func (m *Machine) runRetention() {
 func (m *Machine) nextEviction() (id uint64, atMillis int64, ok bool) {
 	if !m.crowded() {
 		return 0, 0, false
+	}
+	if m.rules >= formatBounds {
+		return m.nextOwnedEviction()
 	}
 	if id, atMillis, ok = m.nextHistoryEviction(); ok && atMillis <= m.wall {
 		return id, atMillis, true
@@ -69,14 +73,15 @@ func (m *Machine) nextHistoryEviction() (id uint64, atMillis int64, ok bool) {
 
 // crowded: less than an eighth of the room for state is left, so history gives way before enqueues must be refused.
 func (m *Machine) crowded() bool {
-	return m.shortOfBytes() || m.isShort(int64(m.jobs.Len()), m.settings.GetMaxJobs())
+	return m.shortOfBytes() || m.excess(int64(m.jobs.Len()), m.settings.GetMaxJobs()) > 0
 }
 
-func (m *Machine) shortOfBytes() bool { return m.isShort(m.bytes, m.settings.GetMaxStateBytes()) }
+func (m *Machine) shortOfBytes() bool { return m.excess(m.bytes, m.settings.GetMaxStateBytes()) > 0 }
 
-// isShort keeps its distance from a large reserve too, in which enqueues are refused earlier.
-func (m *Machine) isShort(used, most int64) bool {
-	return used > most-max(most/8, m.reserveOf(most)+most/16)
+// excess is how much must be evicted. It keeps its distance from a large reserve too, in which
+// enqueues are refused earlier.
+func (m *Machine) excess(used, most int64) int64 {
+	return used - (most - max(most/8, m.reserveOf(most)+most/16))
 }
 
 // indexRetention sets when the oldest job of a queue's history goes: at once if there are too many.
@@ -120,6 +125,7 @@ func (m *Machine) deleteJob(id uint64) (work int) {
 	if m.isKept(j) {
 		m.countKept(rec, -1)
 	} else {
+		m.owners.count(j, m.keptBytes(rec), -1)
 		m.history.Delete(stamp{j.FinishedMs, id})
 		q.history.Delete(stamp{j.FinishedMs, id})
 		m.indexRetention(j.Queue, q)

@@ -197,7 +197,7 @@ func (m *Machine) backfillSchedule(b *logv1.BackfillSchedule, res *logv1.Result)
 		return
 	}
 	size := len(times) * waitingTickBytes
-	if res.Refusal = firstOf(m.roomFor(size), m.checkReserves(m.ownerOf(rec.def), &holding{heldOtherBytes: int64(size)})); res.Refusal != nil {
+	if res.Refusal = firstOf(m.roomFor(m.ownerOf(rec.def), size), m.checkReserves(m.ownerOf(rec.def), &holding{heldOtherBytes: int64(size)})); res.Refusal != nil {
 		return
 	}
 	s := m.step(live)

@@ -36,7 +36,7 @@ func (m *Machine) putSchedule(p *logv1.PutSchedule, res *logv1.Result) {
 		return
 	}
 	if more := scheduleBytes(def) - old.size(); more > 0 {
-		if res.Refusal = m.roomFor(int(more)); res.Refusal != nil {
+		if res.Refusal = m.roomFor(m.ownerOf(def), int(more)); res.Refusal != nil {
 			return
 		}
 	}
@@ -70,7 +70,7 @@ func (m *Machine) putBy() string {
 
 // ownerOf a schedule that the sender changes.
 func (m *Machine) ownerOf(def *logv1.Schedule) party {
-	return party{user: def.GetTemplate().GetUser(), hasUser: true, key: m.batch.key}
+	return m.partyOf(nil, m.batch.by, def.GetTemplate().GetUser())
 }
 
 // ownTemplate is the definition with the user that the sender's key stands for. The command stays as it is.
@@ -90,7 +90,7 @@ func (m *Machine) makeSchedule(p *logv1.PutSchedule, def *logv1.Schedule, res *l
 		return
 	}
 	res.Refusal = firstOf((*scheduleRec)(nil).computed(def.GetName(), p.GetComputedFrom(), true),
-		full("max_schedules", int64(m.schedules.Len()), m.maxSchedules()), m.roomFor(int(scheduleBytes(def))),
+		full("max_schedules", int64(m.schedules.Len()), m.maxSchedules()), m.roomFor(m.ownerOf(def), int(scheduleBytes(def))),
 		m.checkGrowth(m.ownerOf(def), &holding{heldSchedules: 1, heldOtherBytes: scheduleBytes(def)}))
 	if res.Refusal != nil {
 		return

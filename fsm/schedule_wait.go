@@ -68,15 +68,14 @@ func (s *scheduleStep) wait(t tick, period int64) {
 // roomToWait in the state. What is caught up leaves the last eighth to others: it may be a thousand ticks of each schedule.
 // A reserve does that instead, and only for large holders, so that they cannot make others skip runs.
 func (s *scheduleStep) roomToWait(t tick) *logv1.Refusal {
-	size := int64(waitingTickBytes)
+	size, owner := int64(waitingTickBytes), s.m.partyOf(nil, s.rec.by, s.rec.def.GetTemplate().GetUser())
 	if s.m.settings.GetReservePercent() > 0 {
-		owner := party{user: s.rec.def.GetTemplate().GetUser(), hasUser: true, key: s.m.limitedKey(s.rec.by)}
-		return firstOf(s.m.roomFor(int(size)), s.m.checkReserves(owner, &holding{heldOtherBytes: size}))
+		return firstOf(s.m.roomFor(owner, int(size)), s.m.checkReserves(owner, &holding{heldOtherBytes: size}))
 	}
 	if t.cause == logv1.FireCause_FIRE_CAUSE_CATCH_UP {
 		size = max(size, s.m.settings.GetMaxStateBytes()/8)
 	}
-	return s.m.roomFor(int(size))
+	return s.m.roomFor(owner, int(size))
 }
 
 func (m *Machine) dropWaiting(t waitingTick) {

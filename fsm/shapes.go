@@ -17,6 +17,9 @@ const (
 	exactClusterShapes = 256
 	shapeSlack         = 4
 	maxShapes          = shapeSlack * exactClusterShapes
+	// Since format version 9, an API key can have as many shapes as a user even if other keys have
+	// used up the cluster's. Together, such keys can take this many exact ones, and twice as many in all.
+	maxExactShapesOfAllKeys = 2 * maxShapes
 )
 
 const (
@@ -159,6 +162,10 @@ func (m *Machine) roomForShape(who party, s shape, slack int64) *logv1.Refusal {
 		return nil
 	}
 	used := m.ledger.allShapes + planned.allShapes
+	if m.rules >= formatBounds && isKey(who.by) && used < min(slack, 2)*maxExactShapesOfAllKeys &&
+		m.heldByKey(who.plan, who.by)[heldShapes] < slack*exactUserShapes {
+		return nil
+	}
 	return firstOf(full(limitShapes, used, slack*exactClusterShapes), m.checkReserve(who, limitShapes, used, 1, maxShapes))
 }
 

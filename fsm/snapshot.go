@@ -31,7 +31,7 @@ func (m *Machine) Snapshot() *Snapshot {
 	f.answers, f.keys, f.turns, f.users, f.nodes = m.answers.Copy(), m.keys.Copy(), m.turns.Copy(), m.users.Copy(), m.nodes.Copy()
 	f.decisions, f.chunks, f.streams = m.decisions.Copy(), m.chunks.Copy(), m.streams.Copy()
 	f.schedules, f.waiting, f.ticks = m.schedules.Copy(), m.waiting.Copy(), m.ticks.Copy()
-	f.apiKeys, f.audit = m.apiKeys.Copy(), m.audit.Copy()
+	f.apiKeys, f.revoked, f.audit = m.apiKeys.Copy(), m.revoked.Copy(), m.audit.Copy()
 	f.passed, f.tracks, f.userSettings, f.introduced = m.passed.Copy(), m.tracks.Copy(), m.userSettings.Copy(), m.introduced.Copy()
 	f.flowFacts, f.dependencyFacts = m.flowFacts.copy(), m.dependencyFacts.copy()
 	return &Snapshot{f}
@@ -114,6 +114,7 @@ func (s *Snapshot) write(e *encoder) {
 	s.flowFacts.write(e)
 	s.dependencyFacts.write(e)
 	s.writeWaits(e)
+	s.revoked.Scan(func(_ string, k *logv1.ApiKey) bool { return e.frame(kindRevokedKey, k) })
 }
 
 // headerRules: 1 is not written.
@@ -176,6 +177,7 @@ const (
 	kindFollowUp
 	kindOvertaken // this and what follows: since version 9
 	kindLimitHold
+	kindRevokedKey
 	kindEnd kind = 255
 )
 

@@ -103,18 +103,18 @@ func (m *Machine) admitDuplicate(p *plan, by string, n *logv1.NewJob, key unique
 	a.holder, a.replaces = h.id, n.GetLimits().GetDebounceMs() > 0 && !h.claimed
 
 	// The payload stays charged to the API key that enqueued the job.
-	growth := demand{party: party{p, key.user, true, m.limitedKey(h.by)}, by: h.by, queue: key.queue}
+	growth := demand{party: m.partyOf(p, h.by, key.user), queue: key.queue}
 	if a.replaces {
 		growth.adds[heldJobBytes], h.payload = int64(len(n.GetPayload())-h.payload), len(n.GetPayload())
 	}
-	record, idempotencyKey := demand{party: party{p, key.user, true, m.limitedKey(by)}, by: by, queue: key.queue}, keyOf(n)
+	record, idempotencyKey := demand{party: m.partyOf(p, by, key.user), queue: key.queue}, keyOf(n)
 	if idempotencyKey != "" {
 		record.adds[heldIdempotencyKeys], record.adds[heldOtherBytes] = 1, keyBytes(idempotencyKey)
 	}
 	size := growth.adds[heldJobBytes] + record.adds[heldOtherBytes]
 	var refusal *logv1.Refusal
 	if size > 0 {
-		refusal = m.roomForBytes(p.numbers(), size)
+		refusal = m.roomForBytes(record.party, size)
 	}
 	if refusal == nil && growth.adds[heldJobBytes] > 0 {
 		refusal = firstOf(m.checkUserQuota(&growth), m.checkQueueQuota(&growth), m.checkGrowth(growth.party, &growth.adds))

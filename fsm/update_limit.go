@@ -66,11 +66,11 @@ func (m *Machine) admitLimit(j *logv1.Job, entry string) (*logv1.Limits, *logv1.
 // roomForLimits checks what new options add to the state. That is charged to the API key that
 // enqueued the job. The job keeps its rounding and its affinity, so only the hard bound on shapes applies.
 func (m *Machine) roomForLimits(j *logv1.Job, options *logv1.Limits) *logv1.Refusal {
-	d := &demand{party: party{user: j.User, hasUser: true, key: m.limitedKey(j.By)}, by: j.By, queue: j.Queue, rounding: j.Rounding}
+	d := &demand{party: m.partyOf(nil, j.By, j.User), queue: j.Queue, rounding: j.Rounding}
 	d.adds[heldJobBytes] = jobstore.OptionBytes(options) - jobstore.OptionBytes(j.Limits)
 	m.demandLimits(d, j.Kind, j.MemoryBytes, options)
 	d.shape.affinity = affinityIn(j)
-	return firstOf(m.roomForBytes(planned{}, d.adds[heldJobBytes]+d.adds[heldOtherBytes]), m.checkUserQuota(d), m.checkQueueQuota(d),
+	return firstOf(m.roomForBytes(d.party, d.adds[heldJobBytes]+d.adds[heldOtherBytes]), m.checkUserQuota(d), m.checkQueueQuota(d),
 		m.checkGrowth(d.party, &d.adds), m.roomForShape(d.party, d.stored(), shapeSlack), m.roomForKeys(d))
 }
 
@@ -78,9 +78,15 @@ func (m *Machine) roomForLimits(j *logv1.Job, options *logv1.Limits) *logv1.Refu
 // its place and its hold.
 func (m *Machine) setLimits(old *jobRec, options *logv1.Limits) *jobRec {
 	rec := old.Edit()
+	rec.Job.Limits = options
+	m.countGrowth(rec.Job, enqueuedBytes(rec)-enqueuedBytes(old))
+	m.reshape(old, rec)
+	return rec
+}
+
+// reshape stores an edit of an unfinished job that has another shape.
+func (m *Machine) reshape(old, rec *jobRec) {
 	j := rec.Job
-	j.Limits = options
-	m.countGrowth(j, enqueuedBytes(rec)-enqueuedBytes(old))
 	m.ledger.countShape(j.User, j.By, shapeOf(old.Job), -1)
 	m.ledger.countShape(j.User, j.By, shapeOf(j), 1)
 	m.enterLimits(j) // first, so that no gate of the job is forgotten in between
@@ -94,7 +100,6 @@ func (m *Machine) setLimits(old *jobRec, options *logv1.Limits) *jobRec {
 	default:
 		m.put(old, rec)
 	}
-	return rec
 }
 
 // limitClaim counts a live claim as running under its job's new limit. The claim did not start under

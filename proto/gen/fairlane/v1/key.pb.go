@@ -765,8 +765,12 @@ func (x *RevokeKeyRequest) GetName() string {
 }
 
 type RevokeKeyResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Position      *Position              `protobuf:"bytes,1,opt,name=position,proto3" json:"position,omitempty"`
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Position *Position              `protobuf:"bytes,1,opt,name=position,proto3" json:"position,omitempty"`
+	// The schedules that the key saved last, at most 100. They keep firing, within the key's quotas.
+	Schedules []string `protobuf:"bytes,2,rep,name=schedules,proto3" json:"schedules,omitempty"`
+	// The number of those schedules, including any that are not listed.
+	ScheduleCount int64 `protobuf:"varint,3,opt,name=schedule_count,json=scheduleCount,proto3" json:"schedule_count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -806,6 +810,20 @@ func (x *RevokeKeyResponse) GetPosition() *Position {
 		return x.Position
 	}
 	return nil
+}
+
+func (x *RevokeKeyResponse) GetSchedules() []string {
+	if x != nil {
+		return x.Schedules
+	}
+	return nil
+}
+
+func (x *RevokeKeyResponse) GetScheduleCount() int64 {
+	if x != nil {
+		return x.ScheduleCount
+	}
+	return 0
 }
 
 type ListKeysRequest struct {
@@ -1713,9 +1731,11 @@ const file_fairlane_v1_key_proto_rawDesc = "" +
 	"\x06secret\x18\x02 \x01(\tR\x06secret\x121\n" +
 	"\bposition\x18\x03 \x01(\v2\x15.fairlane.v1.PositionR\bposition\"&\n" +
 	"\x10RevokeKeyRequest\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\"F\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"\x8b\x01\n" +
 	"\x11RevokeKeyResponse\x121\n" +
-	"\bposition\x18\x01 \x01(\v2\x15.fairlane.v1.PositionR\bposition\"F\n" +
+	"\bposition\x18\x01 \x01(\v2\x15.fairlane.v1.PositionR\bposition\x12\x1c\n" +
+	"\tschedules\x18\x02 \x03(\tR\tschedules\x12%\n" +
+	"\x0eschedule_count\x18\x03 \x01(\x03R\rscheduleCount\"F\n" +
 	"\x0fListKeysRequest\x12\x1d\n" +
 	"\n" +
 	"after_name\x18\x01 \x01(\tR\tafterName\x12\x14\n" +

@@ -8723,8 +8723,11 @@ func (x *FireResult) GetStatuses() []FireStatus {
 type KeyResult struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// key as it is after the command.
-	Key           *ApiKey `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
-	Created       bool    `protobuf:"varint,2,opt,name=created,proto3" json:"created,omitempty"`
+	Key     *ApiKey `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Created bool    `protobuf:"varint,2,opt,name=created,proto3" json:"created,omitempty"`
+	// After a revocation, since rules 9: the first schedules that the key saved last, and their number.
+	Schedules     []string `protobuf:"bytes,3,rep,name=schedules,proto3" json:"schedules,omitempty"`
+	ScheduleCount int64    `protobuf:"varint,4,opt,name=schedule_count,json=scheduleCount,proto3" json:"schedule_count,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8771,6 +8774,20 @@ func (x *KeyResult) GetCreated() bool {
 		return x.Created
 	}
 	return false
+}
+
+func (x *KeyResult) GetSchedules() []string {
+	if x != nil {
+		return x.Schedules
+	}
+	return nil
+}
+
+func (x *KeyResult) GetScheduleCount() int64 {
+	if x != nil {
+		return x.ScheduleCount
+	}
+	return 0
 }
 
 type QueueResult struct {
@@ -10121,10 +10138,12 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x05ticks\x18\a \x01(\x03R\x05ticks\"E\n" +
 	"\n" +
 	"FireResult\x127\n" +
-	"\bstatuses\x18\x01 \x03(\x0e2\x1b.fairlane.log.v1.FireStatusR\bstatuses\"P\n" +
+	"\bstatuses\x18\x01 \x03(\x0e2\x1b.fairlane.log.v1.FireStatusR\bstatuses\"\x95\x01\n" +
 	"\tKeyResult\x12)\n" +
 	"\x03key\x18\x01 \x01(\v2\x17.fairlane.log.v1.ApiKeyR\x03key\x12\x18\n" +
-	"\acreated\x18\x02 \x01(\bR\acreated\";\n" +
+	"\acreated\x18\x02 \x01(\bR\acreated\x12\x1c\n" +
+	"\tschedules\x18\x03 \x03(\tR\tschedules\x12%\n" +
+	"\x0eschedule_count\x18\x04 \x01(\x03R\rscheduleCount\";\n" +
 	"\vQueueResult\x12,\n" +
 	"\x05queue\x18\x01 \x01(\v2\x16.fairlane.log.v1.QueueR\x05queue\"G\n" +
 	"\x0eSettingsResult\x125\n" +

@@ -1,0 +1,189 @@
+package fsm
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"math"
+	"math/bits"
+	"strings"
+
+	"github.com/tidwall/btree"
+
+	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
+)
+
+// Workers add two things to an unfinished job that no enqueue was charged for: its output, and the
+// long error of its last attempt. Since format version 9, these extras get what the jobs leave of
+// the byte quota of their user, queue and API key. Refusing them would fail the job, so a batch in
+// which they grow drops older extras of the same holder instead.
+
+// These numbers belong to Rules.
+const (
+	// leastExtrasShare: the extras can always take a quarter of the quota, so that jobs can stream
+	// beside a backlog that fills it.
+	leastExtrasShare = 4
+	// maxExtrasDrops bounds the work for one holder of one job whose extras grew.
+	maxExtrasDrops = 4096
+	shortenedMark  = "\n[truncated]"
+)
+
+// extrasHolder is a user, a queue or an API key.
+type extrasHolder struct {
+	of   uint8
+	name string
+}
+
+// extras are those of one job.
+type extras struct {
+	holders [3]extrasHolder
+	bytes   int64
+	// rank puts waiting jobs first, and then running ones with the most bytes, to a power of two.
+	rank int
+}
+
+type rankedExtras struct {
+	extrasHolder
+	rank int
+	job  uint64
+}
+
+func rankedExtrasLess(a, b rankedExtras) bool {
+	return cmp.Or(cmp.Compare(a.of, b.of), strings.Compare(a.name, b.name), cmp.Compare(a.rank, b.rank), cmp.Compare(a.job, b.job)) < 0
+}
+
+// extrasIndex is derived. It has only the unfinished jobs that have extras.
+type extrasIndex struct {
+	jobs  map[uint64]extras
+	held  map[extrasHolder]int64
+	order *btree.BTreeG[rankedExtras]
+}
+
+func newExtrasIndex() *extrasIndex {
+	return &extrasIndex{map[uint64]extras{}, map[extrasHolder]int64{}, newTree(rankedExtrasLess)}
+}
+
+const waitingRank = math.MinInt
+
+func (m *Machine) extrasOf(j *logv1.Job) extras {
+	bytes := m.kept[j.Id] + int64(max(len(j.Error)-MaxAttemptErrorBytes, 0))
+	if bytes == 0 || isFinal(j.State) {
+		return extras{}
+	}
+	e := extras{[...]extrasHolder{{byUser, j.User}, {byQueue, j.Queue}, {byKey, keyName(j.By)}}, bytes, waitingRank}
+	if j.State == running {
+		e.rank = -bits.Len64(uint64(bytes))
+	}
+	return e
+}
+
+// set replaces the extras of a job, and reports whether they grew.
+func (x *extrasIndex) set(job uint64, now extras) (grew bool) {
+	old := x.jobs[job]
+	if old == now {
+		return false
+	}
+	holders := now.holders
+	if x.jobs[job] = now; now.bytes == 0 {
+		holders = old.holders
+		delete(x.jobs, job)
+	}
+	for _, h := range holders {
+		tally(x.held, h, now.bytes-old.bytes)
+		if old.rank != now.rank && old.bytes > 0 {
+			x.order.Delete(rankedExtras{h, old.rank, job})
+		}
+		if old.rank != now.rank && now.bytes > 0 {
+			x.order.Set(rankedExtras{h, now.rank, job})
+		}
+	}
+	return now.bytes > old.bytes
+}
+
+// indexExtras is called after a job's state, error or output has changed.
+func (m *Machine) indexExtras(j *logv1.Job) {
+	if len(m.extras.jobs) == 0 && len(m.kept) == 0 && len(j.Error) <= MaxAttemptErrorBytes {
+		return
+	}
+	if m.extras.set(j.Id, m.extrasOf(j)) && m.batch.rules >= formatBounds {
+		m.batch.extended = append(m.batch.extended, j.Id)
+	}
+}
+
+// extrasAllowed returns how many bytes of extras a holder may keep.
+func (m *Machine) extrasAllowed(h extrasHolder) int64 {
+	var quota, jobs int64
+	switch h.of {
+	case byUser:
+		_, quota = m.userQuota(h.name)
+		jobs = m.userLive[h.name].bytes
+	case byQueue:
+		q := m.queueLive[h.name]
+		quota, jobs = q.rec.GetSettings().GetMaxBytes(), q.bytes
+	case byKey:
+		if quota = m.limitedKey(h.name).GetQuota().GetMaxBytes(); quota > 0 {
+			jobs = m.ledger.keys[h.name][heldJobBytes]
+		}
+	}
+	if quota == 0 {
+		return math.MaxInt64
+	}
+	return max(quota-jobs, quota/leastExtrasShare)
+}
+
+// trimExtras runs at the end of a batch, so the output of a job that has just finished stays whole.
+func (m *Machine) trimExtras() {
+	for _, id := range m.batch.extended {
+		if e, unfinished := m.extras.jobs[id]; unfinished {
+			for _, h := range e.holders {
+				m.trimHolder(h)
+			}
+		}
+	}
+}
+
+func (m *Machine) trimHolder(h extrasHolder) {
+	allowed := m.extrasAllowed(h)
+	for drops := 0; drops < maxExtrasDrops && m.extras.held[h] > allowed; drops++ {
+		m.dropExtras(m.extras.firstOf(h), m.extras.held[h]-allowed)
+	}
+}
+
+func (x *extrasIndex) firstOf(h extrasHolder) (job uint64) {
+	x.order.Ascend(rankedExtras{h, waitingRank, 0}, func(r rankedExtras) bool {
+		job = r.job
+		return false
+	})
+	return job
+}
+
+// dropExtras drops a job's oldest output, or shortens its error. A running job loses at most half of
+// its output in one step, after which another job may have more.
+func (m *Machine) dropExtras(id uint64, over int64) {
+	old, _ := m.jobs.FindActive(id)
+	j, before := old.Job, m.kept[id]
+	if len(j.Error) > MaxAttemptErrorBytes && (before == 0 || j.State == running) {
+		rec := old.Edit()
+		rec.Job.Error = strings.ToValidUTF8(j.Error[:MaxAttemptErrorBytes-len(shortenedMark)], "") + shortenedMark
+		m.put(old, rec)
+		return
+	}
+	keep := max(before-over, 0)
+	if j.State == running {
+		keep = max(keep, before/2)
+	}
+	m.trimOutput(id, keep)
+	m.ledger.countOutput(j, m.kept[id]-before)
+	m.indexExtras(j)
+}
+
+// OutputBytes returns the output and long errors that the unfinished jobs of an API key hold.
+func (m *Machine) OutputBytes(key string) int64 { return m.extras.held[extrasHolder{byKey, key}] }
+
+func (c *check) checkExtras() error {
+	have := c.m.extras
+	if !maps.Equal(c.extras.jobs, have.jobs) || !maps.Equal(c.extras.held, have.held) || c.extras.order.Len() != have.order.Len() {
+		return fmt.Errorf("%d unfinished jobs have output or a long error, and %d are counted, or other amounts", len(c.extras.jobs), len(have.jobs))
+	}
+	return nil
+}
