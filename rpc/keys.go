@@ -204,7 +204,8 @@ func revokeKeyCommand(r *v1.RevokeKeyRequest) *logv1.Command {
 }
 
 func revokeKeyResponse(_ *v1.RevokeKeyRequest, result *logv1.Result) (*v1.RevokeKeyResponse, error) {
-	return &v1.RevokeKeyResponse{Position: convert.PositionOf(result)}, nil
+	remaining := result.GetKey()
+	return &v1.RevokeKeyResponse{Position: convert.PositionOf(result), Schedules: remaining.GetSchedules(), ScheduleCount: remaining.GetScheduleCount()}, nil
 }
 
 func checkListKeys(r *v1.ListKeysRequest) error {

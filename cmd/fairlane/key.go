@@ -450,13 +450,14 @@ func newKeyRevokeCmd(a *app) *cobra.Command {
 		Use: "revoke NAME...", Short: "Revoke keys immediately, even for running workers", Args: cobra.MinimumNArgs(1),
 		Long: `Revoke API keys immediately. Open streams and waiting claims that use the keys are closed. Jobs that
 their workers were running return to their queues, and the attempt does not count toward
-max_attempts.
+max_attempts. The keys' jobs and schedules remain, within the keys' quotas. The command lists those
+schedules.
 
 The command does not ask for confirmation and cannot be undone. To restore access, create a new key.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var last *fairlanev1.RevokeKeyResponse
 			for i, name := range args {
-				res, err := call(cmd.Context(), a, keysOf, keyService.RevokeKey, &fairlanev1.RevokeKeyRequest{Name: name})
+				res, err := a.revokeKey(cmd.Context(), name)
 				if err != nil {
 					return clierr.After(fmt.Sprintf("after %d of %d keys: ", i, len(args)), a.aboutFirstKey(err), i == 0)
 				}

@@ -357,7 +357,7 @@ func (p *keyPlan) apply(ctx context.Context, a *app) error {
 		case planUnchanged:
 			continue
 		case planPrune:
-			_, err = call(ctx, a, keysOf, keyService.RevokeKey, &fairlanev1.RevokeKeyRequest{Name: step.Name})
+			_, err = a.revokeKey(ctx, step.Name)
 		case planChange:
 			_, err = call(ctx, a, keysOf, keyService.PutKey, step.put)
 		case planAdd:
