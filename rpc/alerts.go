@@ -87,6 +87,9 @@ func (s *server) alerts(ctx context.Context, loads []fsm.QueueLoad, queue string
 	now.FailingSchedules = filtered(failing, maxSubjects, func(f fsm.FailingSchedule) bool {
 		return selected(f.Schedule.GetTemplate().GetQueue()) && c.CoversSchedule(f.Schedule)
 	})
+	now.Evicted = filtered(loads, maxSubjects, func(q fsm.QueueLoad) bool {
+		return q.Evictions.Jobs > 0 && now.ClockMs-q.Evictions.LastMs < explain.EvictedForMs && seesQuota(c, fsm.QuotaUse{Of: "queue", Name: q.Name})
+	})
 	now.Quotas = filtered(s.fullQuotas(), maxSubjects, func(q fsm.QuotaUse) bool { return selected(q.Name) && seesQuota(c, q) })
 
 	list := slices.DeleteFunc(explain.Alerts(&now), func(a *v1.Alert) bool { return !selected(a.GetQueue()) })

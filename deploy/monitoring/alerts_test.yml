@@ -80,6 +80,7 @@ tests:
       - { series: 'fairlane_alerts{job="a", instance="n1", kind="schedule_missed", severity="warning"}', values: 1x20 stale }
       - { series: 'fairlane_alerts{job="a", instance="n1", kind="limit_exhausted", severity="warning", queue="q"}', values: 1x20 stale }
       - { series: 'fairlane_alerts{job="a", instance="n1", kind="queue_paused", severity="warning", queue="q"}', values: 1x20 stale }
+      - { series: 'fairlane_alerts{job="a", instance="n1", kind="jobs_evicted", severity="warning", queue="q"}', values: 1x20 stale }
       - { series: 'fairlane_alerts{job="a", instance="n1", kind="quota_full", severity="warning"}', values: 1x20 stale }
       - { series: 'fairlane_alerts{job="a", instance="n2", kind="node_away", severity="critical"}', values: 1x20 stale }
     promql_expr_test:
@@ -102,6 +103,7 @@ tests:
           - { labels: '{alertname="FairlaneScheduleMissed", severity="warning", job="a"}', value: 1 }
           - { labels: '{alertname="FairlaneLimitExhausted", severity="warning", job="a", queue="q"}', value: 1 }
           - { labels: '{alertname="FairlaneJobsBlocked", severity="warning", job="a", queue="q"}', value: 1 }
+          - { labels: '{alertname="FairlaneJobsEvicted", severity="warning", job="a", queue="q"}', value: 1 }
           - { labels: '{alertname="FairlaneQuotaFillingUp", severity="warning", job="a"}', value: 1 }
       - expr: count by (alertname, severity, job, queue) (ALERTS{alertstate="firing"})
         eval_time: 22m

@@ -18,6 +18,7 @@ var Conditions = []Condition{
 	{Kind: "node_away"},
 	{Kind: "disk_low", Check: "cluster"},
 	{Kind: "state_full", Check: "cluster"},
+	{Kind: "jobs_evicted", Check: "cluster"},
 	{Kind: "node_unhealthy"},
 	{Kind: "certificate_ends"},
 	{Kind: "no_lane"},

@@ -117,7 +117,7 @@ func listAlertsResponse(s *sight, r *v1.ListAlertsResponse) *v1.ListAlertsRespon
 }
 
 // selectedAlerts do not contain all that decides who sees them, so the handler selects them.
-var selectedAlerts = []string{"worker_backoff", "attempts_failing", "schedule_failing", "quota_full"}
+var selectedAlerts = []string{"worker_backoff", "attempts_failing", "schedule_failing", "quota_full", "jobs_evicted"}
 
 // alert as the caller sees it: those about own jobs and schedules, and that the cluster has no leader or is full, or a node is away.
 func alert(s *sight, a *v1.Alert) *v1.Alert {

@@ -50,6 +50,8 @@ type Situation struct {
 	Attempts         []QueueAttempts
 	FailingSchedules []fsm.FailingSchedule
 	Quotas           []fsm.QuotaUse
+	// Evicted are the queues that lost finished jobs within EvictedForMs.
+	Evicted []fsm.QueueLoad
 }
 
 // WaitingQueue is a queue in which jobs wait, and what binds the oldest of them.
@@ -75,7 +77,7 @@ func Alerts(s *Situation) (list []*v1.Alert) {
 	}
 	failedJobs := failureAlerts(s)
 	list = slices.Concat(list, failedJobs, attemptAlerts(s, failedJobs), failingScheduleAlerts(s), missedAlerts(s), backoffAlerts(s), passedAlerts(s),
-		fullAlerts(s), quotaAlerts(s))
+		fullAlerts(s), evictionAlerts(s), quotaAlerts(s))
 	for _, key := range s.Keys {
 		if level := endLevel(key.GetExpiresMs(), s.ClockMs); level != 0 && key.GetExpiresMs() > s.ClockMs {
 			list = append(list, &v1.Alert{

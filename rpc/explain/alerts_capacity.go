@@ -14,6 +14,8 @@ const (
 	// Finished jobs normally fill the state until they are evicted, so they raise a warning only
 	// within evictionMarginPercent of the reserve. That is above the level at which eviction starts.
 	evictionMarginPercent = 5
+	// EvictedForMs is how long an eviction raises an alert.
+	EvictedForMs = 3_600_000
 
 	// A node needs space for a snapshot and for its log. diskMarginBytes more than twice the state
 	// warns before it stops leading or refuses enqueues.
@@ -45,6 +47,18 @@ func fullAlerts(s *Situation) (list []*v1.Alert) {
 			alert.Level = critical
 		}
 		list = append(list, alert)
+	}
+	return list
+}
+
+func evictionAlerts(s *Situation) (list []*v1.Alert) {
+	for _, q := range s.Evicted {
+		list = append(list, &v1.Alert{
+			Level: warning, Kind: "jobs_evicted", Queue: q.Name,
+			Title: fmt.Sprintf("Finished jobs of queue %s were deleted before their retention ended.", q.Name),
+			Detail: "The cluster state is nearly full, so it evicts the finished jobs of whoever holds the most. " +
+				"Return smaller results, or ask an operator to shorten a retention or raise the limit: see fairlane cluster usage.",
+		})
 	}
 	return list
 }

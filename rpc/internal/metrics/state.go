@@ -21,10 +21,12 @@ var (
 	capacityUsed    = describe("capacity_used", "How much of a cluster-wide limit is in use.", "resource")
 	capacityLimit   = describe("capacity_limit", "The value of a cluster-wide limit.", "resource")
 	capacityReserve = describe("capacity_reserve", "The last part of a cluster-wide limit, which only small holders can use.", "resource")
+	jobsEvicted     = describe("jobs_evicted_total", "Finished jobs that a nearly full state deleted before their retention ended.", "outcome")
 	activeAlerts    = describe("alerts", "Active alerts, as in the dashboard and fairlane check alerts.", "kind", "severity", "queue")
 
 	stateDescs = []*prometheus.Desc{
-		stateBytes, scheduleCount, scheduleOverdue, workerCount, workerSlots, capacityUsed, capacityLimit, capacityReserve, activeAlerts,
+		stateBytes, scheduleCount, scheduleOverdue, workerCount, workerSlots, capacityUsed, capacityLimit, capacityReserve, jobsEvicted,
+		activeAlerts,
 	}
 )
 
@@ -51,17 +53,21 @@ func (s *Scraper) collectState(ctx context.Context, out samples) {
 func (s *Scraper) collectCluster(out samples) {
 	var capacities []fsm.Capacity
 	var workers fsm.WorkerTotals
+	var evicted fsm.Evictions
 	var bytes, overdueMs int64
 	var schedules, paused int
 	now := s.Node.Now()
 	s.Node.View(func(m *fsm.Machine) {
 		capacities, workers, bytes = m.Capacities(), m.WorkerTotals(), m.Totals().Bytes
+		evicted = m.Evictions()
 		schedules, paused = m.ScheduleCount()
 		if at, ok := m.NextFire(); ok {
 			overdueMs = max(0, now-at)
 		}
 	})
 	out.gauge(stateBytes, float64(bytes))
+	out.counter(jobsEvicted, uint64(evicted.Failures), "failure")
+	out.counter(jobsEvicted, uint64(evicted.Jobs-evicted.Failures), "other")
 	out.gauge(scheduleCount, float64(schedules-paused), "running")
 	out.gauge(scheduleCount, float64(paused), "paused")
 	out.gauge(scheduleOverdue, float64(overdueMs)/1000)

@@ -83,6 +83,12 @@ groups:
         annotations:
           summary: Jobs in queue {{ $labels.queue }} are held back by a pause, a concurrency limit or smaller jobs.
           runbook_url: https://github.com/fairlane-scheduler/fairlane/blob/main/docs/troubleshooting.md#jobs-stay-pending
+      - alert: FairlaneJobsEvicted
+        expr: max by (namespace, job, queue, severity) (fairlane_alerts{kind="jobs_evicted"})
+        for: 1m
+        annotations:
+          summary: A nearly full state deleted finished jobs of queue {{ $labels.queue }} before their retention ended.
+          runbook_url: https://github.com/fairlane-scheduler/fairlane/blob/main/docs/troubleshooting.md#the-state-is-full
       - alert: FairlaneQuotaFillingUp
         expr: max by (namespace, job, queue, severity) (fairlane_alerts{kind="quota_full"})
         for: 5m
