@@ -111,7 +111,7 @@ func (m *Machine) run(c *logv1.Command) claimPart {
 	} else if stored != nil {
 		return claimPart{reply: stored}
 	}
-	if refusal := m.roomForAnswer(c); refusal != nil {
+	if refusal := firstOf(m.limitAnswers(c), m.roomForAnswer(c)); refusal != nil {
 		return m.refused(refusal)
 	}
 	done := m.execute(c)

@@ -40,7 +40,7 @@
 //	output_quota.go   which output a byte quota drops
 //	revoked.go        the quotas that outlive an API key
 //	retention, eviction*  which finished jobs are deleted, by age or because the state is full
-//	repeat.go         the stored results of commands that a client sends again
+//	repeat*.go        the stored results of commands that a client sends again
 //	judge.go          what the API key of a caller lets it do
 //	audit.go          what operators did
 //	limits.go         bounds of what is stored; the defaults are in settings.go
@@ -109,7 +109,8 @@
 //	   back-off ends, and discards start none; overdue cold jobs; holds on limits; a concurrency
 //	   limit is shared by run time in every mode; a more specific backoff or heartbeat raises its
 //	   bound; updates that add a limit; cold_start; eviction by owner; output counts toward byte
-//	   quotas; shapes and scopes of its own for each API key; a revoked key's quotas remain
+//	   quotas; shapes and scopes of its own for each API key; a revoked key's quotas remain; a key's
+//	   share of stored answers
 //
 // No other number stands in data that commit e439b8b or a later one wrote. Needs says which one a
 // command needs: the version in its row in commands.go, or a later one if it sets a newer field. A
