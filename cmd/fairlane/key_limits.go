@@ -20,7 +20,7 @@ type keyQuota struct{ name, usage string }
 
 var keyQuotas = []keyQuota{
 	{"max_jobs", "maximum `number` of the key's unfinished jobs, including those of its schedules"},
-	{"max_bytes", "maximum total `size` of the key's unfinished jobs, such as 64MiB"},
+	{"max_bytes", "maximum total `size` of the key's unfinished jobs and their output, such as 64MiB"},
 	{"max_idempotency_keys", "maximum `number` of idempotency keys that the cluster remembers for the key"},
 	{"max_queues", "maximum `number` of queues that the key creates by enqueueing to them"},
 	{"max_schedules", "maximum `number` of the key's schedules"},
