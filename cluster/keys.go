@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/fairlane-scheduler/fairlane/cluster/durable"
@@ -66,12 +67,35 @@ func (n *Node) Auth(m *fsm.Machine) logv1.Auth {
 	return m.Auth()
 }
 
-// strictFile lies in the data directory while callers need a key.
-const strictFile = "auth-on"
+// CertificatesNeedKey is Auth for the cluster setting certificates_need_key. It ignores the node's
+// own configuration, which says nothing about a cluster that the node is joining.
+func (n *Node) CertificatesNeedKey(m *fsm.Machine) bool {
+	return n.strictCertificates.Load() || m.CertificatesNeedKey()
+}
+
+// strictFile lies in the data directory while callers need a key. It has strictCertificatesLine
+// while callers with a certificate do too.
+const (
+	strictFile             = "auth-on"
+	strictLine             = "callers need a key\n"
+	strictCertificatesLine = "certificates need a key\n"
+)
 
 func (n *Node) readStrict() {
-	_, err := os.Stat(filepath.Join(n.config.DataDir, strictFile))
+	text, err := os.ReadFile(filepath.Join(n.config.DataDir, strictFile))
 	n.strict.Store(!errors.Is(err, fs.ErrNotExist))
+	n.strictCertificates.Store(strings.Contains(string(text), strictCertificatesLine))
+}
+
+// strictText returns the content of strictFile, or "" if there is to be no such file.
+func strictText(authOn, certificates bool) string {
+	switch {
+	case !authOn:
+		return ""
+	case certificates:
+		return strictLine + strictCertificatesLine
+	}
+	return strictLine
 }
 
 // noteStrict writes down whether callers need a key, each time that it changes.
@@ -81,7 +105,7 @@ func (n *Node) noteStrict() {
 	}
 	changed := make(chan struct{}, 1)
 	defer n.WatchKeys(func() { poke(changed) })()
-	noted := n.strict.Swap(false)
+	noted := strictText(n.strict.Swap(false), n.strictCertificates.Swap(false))
 	n.machine.keyWatches.tell(nil, false)
 	for {
 		select {
@@ -89,15 +113,15 @@ func (n *Node) noteStrict() {
 		case <-n.life.Done():
 			return
 		}
-		strict := false
-		n.View(func(m *fsm.Machine) { strict = n.Auth(m) == logv1.Auth_AUTH_ON })
-		if strict == noted {
+		var text string
+		n.View(func(m *fsm.Machine) { text = strictText(n.Auth(m) == logv1.Auth_AUTH_ON, n.CertificatesNeedKey(m)) })
+		if text == noted {
 			continue
 		}
 		path := filepath.Join(n.config.DataDir, strictFile)
 		var err error
-		if strict {
-			err = durable.WriteFile(path, "callers need a key\n")
+		if text != "" {
+			err = durable.WriteFile(path, text)
 		} else {
 			err = durable.Remove(path)
 		}
@@ -105,7 +129,7 @@ func (n *Node) noteStrict() {
 			n.log.Warn("could not save the auth mode to the data directory", "error", err)
 			continue
 		}
-		noted = strict
+		noted = text
 	}
 }
 

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"errors"
 	"testing"
 	"time"
 
@@ -87,4 +88,55 @@ func TestAuthBeforeTheClusterHasAnID(t *testing.T) {
 			t.Errorf("configured %v and set to %v: got %v, want %v", c.configured, c.set, got, c.want)
 		}
 	}
+}
+
+func TestCertificatesNeedKeyOnlyInANewCluster(t *testing.T) {
+	flagged := func(c *Config) { c.Auth, c.CertificatesNeedKey = logv1.Auth_AUTH_ON, true }
+	needKey := func(n *Node) (need bool) {
+		n.View(func(m *fsm.Machine) { need = n.CertificatesNeedKey(m) })
+		return need
+	}
+	named := func(t *testing.T, edit func(*Config)) (*world, *Node) {
+		w := newWorld(t, raftstore.WAL, 1, edit)
+		n := w.leader()
+		w.until("the cluster has a name", func() bool { id, _ := n.Cluster(); return id != "" })
+		return w, n
+	}
+	restart := func(w *world, edit func(*Config)) {
+		dir := w.nodes[0].config.DataDir
+		w.close(w.nodes[0])
+		w.edit = edit
+		w.nodes[0] = w.open(dir, false)
+	}
+	t.Run("new", func(t *testing.T) {
+		w, n := named(t, flagged)
+		w.until("the setting is written down", func() bool {
+			fresh := &Node{config: n.config}
+			fresh.readStrict()
+			return fresh.strictCertificates.Load()
+		})
+		restart(w, func(c *Config) { c.Timing.Heartbeat, c.Timing.Election = time.Hour, time.Hour }) // it does not lead
+		if !needKey(w.nodes[0]) {
+			t.Error("a node that has not read its log admits certificates")
+		}
+	})
+	t.Run("upgraded", func(t *testing.T) {
+		w, n := named(t, func(c *Config) { c.Auth, c.rules = logv1.Auth_AUTH_ON, certificateRules-1 })
+		set := &logv1.SetSettings{Settings: &logv1.Settings{CertificatesNeedKey: new(true)}}
+		_, err := n.Propose(w.limit(hangLimit), &logv1.Command{Op: &logv1.Command_SetSettings{SetSettings: set}})
+		if _, tooOld := errors.AsType[*RulesError](err); !tooOld {
+			t.Errorf("setting it beside an older node: %v", err)
+		}
+		restart(w, flagged)
+		n = w.leader()
+		w.until("the format version is raised", func() bool { return n.rulesInForce() >= certificateRules })
+		if w.propose(n, checkpoint()); needKey(n) {
+			t.Error("the upgrade turned the setting on")
+		}
+	})
+	t.Run("awaiting a restore", func(t *testing.T) {
+		if _, n := named(t, func(c *Config) { flagged(c); c.AwaitRestore = true }); needKey(n) {
+			t.Error("the setting is on, although the backup may not have it")
+		}
+	})
 }

@@ -28,6 +28,8 @@ const (
 	namingPause = time.Second
 	// reserveRules know reserve_percent. Only a new cluster starts with newReservePercent: an upgraded one may already use that part.
 	reserveRules, newReservePercent = 8, 5
+	// certificateRules know certificates_need_key.
+	certificateRules = 9
 	// namingRules know NameCluster.
 	namingRules = 5
 	// earlyNameRules are those of nodes that take over the id that a cluster has from before its first leader: one of them that leads first draws no other.
@@ -203,6 +205,12 @@ func (l *leadership) keepName() {
 			}
 			if l.rules.Load() >= reserveRules && n.young() {
 				name.ReservePercent = newReservePercent
+			}
+			if n.config.CertificatesNeedKey && !n.config.AwaitRestore && n.young() {
+				if name.CertificatesNeedKey = l.rules.Load() >= certificateRules; !name.GetCertificatesNeedKey() {
+					n.log.Warn("--initial-certificates-need-key has no effect, because a node runs an older release; " +
+						"upgrade it, and run fairlane cluster settings set certificates_need_key=true")
+				}
 			}
 			result, err := n.Propose(l.ctx, &logv1.Command{Op: &logv1.Command_NameCluster{NameCluster: name}})
 			switch {

@@ -27,6 +27,8 @@ type RestoredKeys struct {
 	AuthBefore string `json:"auth_before"`
 	AuthAfter  string `json:"auth_after"`
 	AuthBackup string `json:"auth_backup"`
+	// CertificatesNeedKey is true if the restore turns that setting on. No restore turns it off.
+	CertificatesNeedKey bool `json:"certificates_need_key,omitempty"`
 	// Names of keys, sorted. Added keys are only in the backup: they may have been revoked since.
 	// Changed keys get other secrets, roles or limits.
 	Added   []string `json:"added,omitempty"`
@@ -37,19 +39,21 @@ type RestoredKeys struct {
 	NoAdmin bool `json:"no_admin,omitempty"`
 }
 
-// Changes reports whether the restore changes a key or the auth mode.
+// Changes reports whether the restore changes a key, the auth mode or certificates_need_key.
 func (k *RestoredKeys) Changes() bool {
-	return k.AuthBefore != k.AuthAfter || len(k.Added)+len(k.Removed)+len(k.Changed) > 0
+	return k.AuthBefore != k.AuthAfter || k.CertificatesNeedKey || len(k.Added)+len(k.Removed)+len(k.Changed) > 0
 }
 
 // keySet holds the API keys and the auth mode of one state.
 type keySet struct {
 	auth logv1.Auth
 	keys map[string]*logv1.ApiKey
+
+	certificatesNeedKey bool
 }
 
 func keysOf(m *fsm.Machine) keySet {
-	set := keySet{auth: max(m.Auth(), logv1.Auth_AUTH_OFF), keys: map[string]*logv1.ApiKey{}}
+	set := keySet{auth: max(m.Auth(), logv1.Auth_AUTH_OFF), keys: map[string]*logv1.ApiKey{}, certificatesNeedKey: m.CertificatesNeedKey()}
 	m.Keys("", func(key *logv1.ApiKey) bool {
 		set.keys[key.GetName()] = key
 		return true
@@ -81,7 +85,7 @@ func chooseKeys(o *fsm.Reopening, current, backup keySet, from string, sameClust
 	if from == "" && current.auth > after { // the modes are ordered: off, warn, on
 		after, o.Auth = current.auth, current.auth
 	}
-	k.AuthAfter = authName(after)
+	k.AuthAfter, k.CertificatesNeedKey = authName(after), backup.certificatesNeedKey && !current.certificatesNeedKey
 	for _, name := range slices.Sorted(maps.Keys(backup.keys)) {
 		if was := current.keys[name]; was == nil {
 			k.Added = append(k.Added, name)
@@ -114,6 +118,9 @@ func restoreNote(h archive.Header, k *RestoredKeys) *logv1.Note {
 	about("keys_from", k.From)
 	if k.AuthAfter != k.AuthBefore {
 		about("auth", k.AuthBefore+" to "+k.AuthAfter)
+	}
+	if k.CertificatesNeedKey {
+		about("certificates_need_key", "true")
 	}
 	count := func(key string, names []string) {
 		if len(names) > 0 {

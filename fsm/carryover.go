@@ -94,7 +94,7 @@ func (m *Machine) succeed(old *Snapshot) {
 	})
 }
 
-// carryKeys applies KeepKeys and Auth.
+// carryKeys applies KeepKeys and Auth, and decides certificates_need_key.
 func (m *Machine) carryKeys(o Reopening) error {
 	m.settings = proto.CloneOf(m.settings)
 	if o.KeepKeys {
@@ -108,6 +108,10 @@ func (m *Machine) carryKeys(o Reopening) error {
 		}
 		m.apiKeys, m.audit = o.Replaces.apiKeys.Copy(), o.Replaces.audit.Copy()
 		m.settings.Auth = o.Replaces.settings.Auth
+	}
+	// No restore turns it off, because the CLI of an older release would not show that in its prompt.
+	if o.KeepKeys || o.Replaces != nil && o.Replaces.settings.GetCertificatesNeedKey() {
+		m.settings.CertificatesNeedKey = o.Replaces.settings.CertificatesNeedKey
 	}
 	if o.Auth != logv1.Auth_AUTH_UNSPECIFIED {
 		if m.rules < 7 || checkAuth(o.Auth) != nil {

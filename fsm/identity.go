@@ -26,6 +26,10 @@ func (m *Machine) nameCluster(n *logv1.NameCluster, res *logv1.Result) {
 			m.settings = proto.CloneOf(m.settings)
 			m.settings.Auth, m.batch.out.KeysChanged = n.GetAuth().Enum(), true
 		}
+		if n.GetCertificatesNeedKey() && m.settings.CertificatesNeedKey == nil {
+			m.settings = proto.CloneOf(m.settings)
+			m.settings.CertificatesNeedKey, m.batch.out.KeysChanged = proto.Bool(true), true
+		}
 		if reserve != 0 && m.settings.ReservePercent == nil {
 			m.settings = proto.CloneOf(m.settings)
 			m.settings.ReservePercent = proto.Int32(n.GetReservePercent())

@@ -109,7 +109,7 @@ func (m *Machine) rolesFor(k *logv1.ApiKey, c *logv1.Command) []logv1.Role {
 			return workers
 		}
 	case *logv1.Command_SetSettings:
-		if s := op.SetSettings.GetSettings(); s != nil && s.Auth != nil {
+		if s := op.SetSettings.GetSettings(); s != nil && (s.Auth != nil || s.CertificatesNeedKey != nil) {
 			return admins
 		}
 	case *logv1.Command_PutKey: // who logs in with a browser gives his key a session

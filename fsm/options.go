@@ -96,6 +96,7 @@ var (
 		{name: "max_bytes_per_user", most: mostMillis, since: 8},
 		{name: "reserve_percent", most: MaxReservePercent, since: 8},
 		{name: "affinity_wait_ms", most: mostMillis, since: 8},
+		{name: "certificates_need_key", since: formatBounds},
 	})
 )
 

@@ -81,6 +81,9 @@ func fieldsNeed(c *logv1.Command) (format uint32) {
 		s := op.SetSettings.GetSettings().ProtoReflect()
 		return max(modeNeeds(op.SetSettings.GetSettings().GetDefaultMode()), firstSettingBounds.needs(s), laterSettingBounds.needs(s))
 	case *logv1.Command_NameCluster:
+		if op.NameCluster.GetCertificatesNeedKey() {
+			return formatBounds
+		}
 		if op.NameCluster.GetReservePercent() != 0 {
 			return formatFlow
 		}

@@ -41,11 +41,13 @@ func (m *Machine) setSettings(s *logv1.Settings, res *logv1.Result) {
 	if merged.GetLimits().GetOnTimeout() == logv1.OnTimeout_ON_TIMEOUT_UNSPECIFIED {
 		merged.Limits.OnTimeout = logv1.OnTimeout_ON_TIMEOUT_RETRY.Enum()
 	}
-	if merged.GetAuth() != m.settings.GetAuth() {
-		m.batch.out.KeysChanged = true
-	}
+	before := m.settings
 	m.settings = merged
 	m.applySettings()
+	if merged.GetAuth() != before.GetAuth() || merged.GetCertificatesNeedKey() != before.GetCertificatesNeedKey() {
+		m.batch.out.KeysChanged = true
+		m.endLockedOutWorkers(before)
+	}
 	m.event(Event{Kind: SettingsChanged})
 	if m.batch.rules >= 7 {
 		m.record("set_settings", settingsOf(s.ProtoReflect(), "")...)

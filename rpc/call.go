@@ -456,6 +456,9 @@ func checkSize(command *logv1.Command) error {
 
 // submit a command on this node, which leads, and wait for the machine's result. A claim waits for a job too.
 func (s *server) submit(ctx context.Context, command *logv1.Command, wait time.Duration) (*logv1.Result, time.Duration, error) {
+	if err := auth.LockedOut(ctx); err != nil {
+		return nil, 0, err
+	}
 	if err := s.confine(ctx, command); err != nil {
 		return nil, 0, err
 	}

@@ -8,6 +8,7 @@ import (
 	"connectrpc.com/connect"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/fairlane-scheduler/fairlane/rpc/access"
 	"github.com/fairlane-scheduler/fairlane/rpc/internal/auth"
 	"github.com/fairlane-scheduler/fairlane/rpc/internal/codec"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
@@ -19,6 +20,9 @@ type checks struct{}
 func (checks) WrapUnary(next connect.UnaryFunc) connect.UnaryFunc {
 	next = strictly(next)
 	return codec.RefuseUnreadable(func(ctx context.Context, request connect.AnyRequest) (connect.AnyResponse, error) {
+		if err := auth.LockedOut(ctx); err != nil {
+			return nil, err
+		}
 		if waitOf(request.Any()) <= 0 {
 			response, err := next(ctx, request)
 			return response, asTold(ctx, err)
@@ -41,14 +45,24 @@ func (checks) WrapStreamingHandler(next connect.StreamingHandlerFunc) connect.St
 		if conn.Spec().StreamType == connect.StreamTypeBidi {
 			return asTold(ctx, auth.WhyEnded(bound, next(bound, &checkedStream{conn})))
 		}
-		return asTold(ctx, auth.WhyEnded(bound, next(bound, &checkedConn{StreamingHandlerConn: conn})))
+		return asTold(ctx, auth.WhyEnded(bound, next(bound, &checkedConn{StreamingHandlerConn: conn, caller: access.From(ctx)})))
 	}
 }
 
 // checkedConn reads the one request of a server stream.
 type checkedConn struct {
 	connect.StreamingHandlerConn
+	caller   *access.Caller
 	received int
+}
+
+// Send sends nothing once the caller's right to call has ended. The stream's context is cancelled
+// only a moment later, and a handler with a backlog does not look at it.
+func (c *checkedConn) Send(message any) error {
+	if err := auth.Ended(c.caller); err != nil {
+		return err
+	}
+	return c.StreamingHandlerConn.Send(message)
 }
 
 func (c *checkedConn) Receive(message any) error {

@@ -43,6 +43,9 @@ func (s *server) status(ctx context.Context, _ *v1.StatusRequest) (*v1.StatusRes
 		info := s.certs.Info()
 		out.Certificate = &v1.Certificate{Subject: info.Subject, Roles: info.Roles, NotAfterMs: info.NotAfter.UnixMilli(), ExpiringCa: info.ExpiringCA}
 	}
+	if access.From(ctx).SeesAll() {
+		out.KeylessCertificates = s.certUse.Names()
+	}
 	for _, member := range status.Members {
 		out.Members = append(out.Members, memberAnswer(member))
 	}
@@ -135,8 +138,8 @@ func checkSetSettings(r *v1.SetSettingsRequest) error {
 // setSettings on this node, which leads. Who sets auth needs the right to manage keys: with it off, anybody could make one.
 func (s *server) setSettings(ctx context.Context, r *v1.SetSettingsRequest) (*v1.SetSettingsResponse, error) {
 	settings := convert.SettingsFrom(r.GetSettings())
-	if caller := access.From(ctx); settings.Auth != nil && caller != nil && caller.Roles&access.Admins == 0 {
-		values := []string{"method", "SetSettings with auth", "role", access.Admin.String()}
+	if caller := access.From(ctx); adminSetting(settings) != "" && caller != nil && caller.Roles&access.Admins == 0 {
+		values := []string{"method", "SetSettings with " + adminSetting(settings), "role", access.Admin.String()}
 		if caller.Roles != access.Nobody {
 			values = append(values, "roles", caller.Roles.String())
 		}
@@ -150,7 +153,21 @@ func (s *server) setSettings(ctx context.Context, r *v1.SetSettingsRequest) (*v1
 	if settings.GetAuth() == logv1.Auth_AUTH_ON && !s.hasAdminKey() {
 		out.Warnings = append(out.Warnings, "no API key has the admin role: until you create one, manage keys on a node's machine through the socket admin.sock in its data directory")
 	}
+	if settings.GetCertificatesNeedKey() && result.GetSettings().GetSettings().GetAuth() != logv1.Auth_AUTH_ON {
+		out.Warnings = append(out.Warnings, "certificates_need_key has no effect until auth is on: run fairlane auth on")
+	}
 	return out, nil
+}
+
+// adminSetting names a setting in s that only admins can change, or returns "".
+func adminSetting(s *logv1.Settings) string {
+	switch {
+	case s.Auth != nil:
+		return "auth"
+	case s.CertificatesNeedKey != nil:
+		return "certificates_need_key"
+	}
+	return ""
 }
 
 func (s *server) hasAdminKey() (found bool) {

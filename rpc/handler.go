@@ -73,6 +73,7 @@ type server struct {
 	certs       *certs.Bundle // nil: no TLS
 	keys        *auth.Keyring
 	keyless     *auth.Keyless
+	certUse     auth.CertificateUse
 	failures    *failures.Counts
 	nodes       knownNodes
 	leaderWaits leaderWaits
@@ -171,6 +172,7 @@ func NewHandler(node *cluster.Node, cfg Config) (handler http.Handler, release f
 	guard := &auth.Guard{
 		Next: handler, PathOf: pathOf, Gate: front, Node: node.ID(), Certs: cfg.Certs, Rights: known, Keys: s.keys, Keyless: s.keyless, AwaitsRestore: s.awaitsRestore,
 		Pages: auth.NewPages(addressesOf(node), cfg.AllowedHosts, cfg.AllowedOrigins, indexHeader, leaderHeader), Cookie: s.cookieName, Site: ui.New(),
+		Certificates: &s.certUse,
 	}
 	return guard.Pages.Share(guard), func() {
 		stop()

@@ -134,7 +134,7 @@ func (s *server) restoreSnapshot(w http.ResponseWriter, r *http.Request) {
 	}
 	restored, err := s.node.RestoreWith(r.Context(), body, options)
 	if errors.Is(err, context.Canceled) && auth.HasEnded(caller) { // the request ends with its key
-		err = auth.KeyEnded(caller.Name)
+		err = auth.Ended(caller)
 	}
 	if err != nil {
 		_ = body.drain()
@@ -185,7 +185,7 @@ func restoreOptions(rawQuery string) (options cluster.RestoreOptions, err error)
 func permitRestore(caller *access.Caller, keys *cluster.RestoredKeys) error {
 	switch {
 	case auth.HasEnded(caller):
-		return auth.KeyEnded(caller.Name)
+		return auth.Ended(caller)
 	case keys.AuthBefore != "on":
 		return nil
 	case caller.Name == "":

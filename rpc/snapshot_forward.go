@@ -63,7 +63,7 @@ func (s *server) forwardRestore(w http.ResponseWriter, r *http.Request, body *pa
 	}
 	switch {
 	case incomplete && auth.HasEnded(caller):
-		return auth.KeyEnded(caller.Name)
+		return auth.Ended(caller)
 	case err == nil && isDeposed(response):
 		// The leader's own error would send the client to an address that it may be unable to reach.
 		return s.noLeader(time.Since(began), errLeaderChanged)

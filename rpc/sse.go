@@ -15,6 +15,7 @@ import (
 	"connectrpc.com/connect"
 
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
+	"github.com/fairlane-scheduler/fairlane/rpc/access"
 	"github.com/fairlane-scheduler/fairlane/rpc/internal/auth"
 	"github.com/fairlane-scheduler/fairlane/rpc/internal/codec"
 	"github.com/fairlane-scheduler/fairlane/rpc/internal/gate"
@@ -49,7 +50,7 @@ func wantsEvents(r *http.Request) bool {
 // plainStream serves a stream for any HTTP client, unless err says what is wrong with the request. run gives nil when all is sent.
 func (s *server) plainStream(w http.ResponseWriter, r *http.Request, err error, contentType string, run func(*sseStream) error) {
 	w.Header().Set("Cache-Control", "no-store")
-	stream := &sseStream{out: gate.NewStreamWriter(w, s.writeTime), contentType: contentType}
+	stream := &sseStream{out: gate.NewStreamWriter(w, s.writeTime), contentType: contentType, caller: access.From(r.Context())}
 	if err == nil {
 		err = auth.WhyEnded(r.Context(), s.guarded(r, stream, run))
 	}
@@ -170,6 +171,7 @@ func jsonText(text string) []byte {
 type sseStream struct {
 	out         *gate.StreamWriter
 	contentType string
+	caller      *access.Caller
 	begun       bool
 	broken      bool // the connection is gone
 	quiet       int  // idle ticks since something was written
@@ -188,8 +190,16 @@ func (s *sseStream) begin() {
 	s.out.WriteHeader(http.StatusOK)
 }
 
-// write and flush one piece.
+// write one piece, unless the caller's right to call has ended.
 func (s *sseStream) write(text string) error {
+	if err := auth.Ended(s.caller); err != nil {
+		return err
+	}
+	return s.flush(text)
+}
+
+// flush writes and sends one piece.
+func (s *sseStream) flush(text string) error {
 	s.begin()
 	s.quiet = 0
 	if _, err := s.out.Write([]byte(text)); err != nil {
@@ -242,7 +252,7 @@ func (s *sseStream) end(err error) {
 	if e := (*connect.Error)(nil); errors.As(err, &e) {
 		message = e.Message()
 	}
-	_ = s.write(fmt.Sprintf("event: end\ndata: {\"code\":%s,\"reason\":%s,\"message\":%s}\n\n",
+	_ = s.flush(fmt.Sprintf("event: end\ndata: {\"code\":%s,\"reason\":%s,\"message\":%s}\n\n",
 		jsonText(metadata["code"]), jsonText(string(reason)), jsonText(message)))
 }
 

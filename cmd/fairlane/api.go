@@ -259,15 +259,25 @@ func (a *app) change(cmd *cobra.Command, do func(context.Context, *fairlane.Clie
 
 // checkSupported refuses settings that an older cluster would silently ignore.
 func (a *app) checkSupported(ctx context.Context, settings proto.Message) error {
-	queue, _ := settings.(*fairlanev1.QueueSettings)
-	drops, err := compat.DropsColdStart(ctx, queue, func() (*fairlanev1.StatusResponse, error) {
+	status := func() (*fairlanev1.StatusResponse, error) {
 		return call(ctx, a, clusterOf, fairlanev1connect.ClusterServiceClient.Status, &fairlanev1.StatusRequest{})
-	})
+	}
+	var drops bool
+	var message string
+	var err error
+	switch s := settings.(type) {
+	case *fairlanev1.QueueSettings:
+		message = compat.ColdStartTooOld
+		drops, err = compat.DropsColdStart(ctx, s, status)
+	case *fairlanev1.Settings:
+		message = compat.CertificatesTooOld
+		drops, err = compat.DropsCertificates(ctx, s, status)
+	}
 	if err != nil {
 		return err
 	}
 	if drops {
-		return &fairlane.Error{Reason: fairlane.ErrClusterTooOld, Code: "FL1109", Message: compat.ColdStartTooOld}
+		return &fairlane.Error{Reason: fairlane.ErrClusterTooOld, Code: "FL1109", Message: message}
 	}
 	return a.requireCurrent(ctx, "the setting", compat.NewOption(settings))
 }

@@ -96,7 +96,12 @@ Single-user mode (--single-user, or multi_user=false) makes every queue first in
 			return err
 		}
 		return show(cmd, a, clusterOf, fairlanev1connect.ClusterServiceClient.SetSettings, &fairlanev1.SetSettingsRequest{Settings: settings},
-			func(w io.Writer, res *fairlanev1.SetSettingsResponse) { settingsTable(w, res.GetSettings()) })
+			func(w io.Writer, res *fairlanev1.SetSettingsResponse) {
+				for _, warning := range res.GetWarnings() {
+					a.note("warning: %s", warning)
+				}
+				settingsTable(w, res.GetSettings())
+			})
 	}
 	return set
 }

@@ -275,3 +275,15 @@ func TestTakeOverSkipsTheWait(t *testing.T) {
 	k.work("home", words("--worker-name w --lanes default:1 --take-over -- true")...)
 	k.as("web", exitOK, words("job wait 1 --for 2m")...)
 }
+
+func TestSetCertificatesNeedKey(t *testing.T) {
+	t.Parallel()
+	k := startWithKeys(t)
+	set := words("cluster settings set certificates_need_key=true")
+	k.says("ops", exitOK, words("cluster settings get"), "certificates_need_key false")
+	if out, warning := k.as("root", exitOK, set...); !strings.Contains(warning, "no effect until auth is on") {
+		t.Errorf("while auth is off: %s%s", out, warning)
+	}
+	k.says("ops", exitOK, words("cluster settings set max_queues=5"), "certificates_need_key true")
+	k.says("root", exitOK, words("audit"), "root set_settings", "certificates")
+}

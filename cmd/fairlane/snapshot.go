@@ -269,6 +269,9 @@ func keyChanges(k *cluster.RestoredKeys) [][2]string {
 		auth += " (the backup has " + k.AuthBackup + ")"
 	}
 	lines := [][2]string{{"keys and audit trail", source}, {"auth mode", auth}}
+	if k.CertificatesNeedKey {
+		lines = append(lines, [2]string{"certificates_need_key", "changes from false to true"})
+	}
 	list := func(label string, names []string) {
 		if len(names) > 0 {
 			lines = append(lines, [2]string{label, strings.Join(names, ", ")})

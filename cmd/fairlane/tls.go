@@ -36,6 +36,9 @@ func newTLSInitCmd(a *app) *cobra.Command {
 one for each node, named after its first host, and one each for operators, workers and clients.
 Existing files are never overwritten.
 
+The worker and client certificates can read and change all jobs, unless the cluster setting
+certificates_need_key is on.
+
 Do not store ca.key on a node: anyone who has it can issue certificates for this cluster.`,
 		Example: `  fairlane tls init --dir certs --cluster-name prod --node n1.example.org,10.0.0.11 --node n2.example.org,10.0.0.12`,
 		RunE: func(*cobra.Command, []string) error {

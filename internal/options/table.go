@@ -22,6 +22,8 @@ var table = []Option{
 		Help: "dispatch order for queues that do not set a mode"},
 	{Name: "auth", Scopes: Cluster, Unit: Word, Min: 1,
 		Help: "whether requests need an API key (see fairlane auth)"},
+	{Name: "certificates_need_key", Scopes: Cluster, Unit: Bool,
+		Help: "whether callers with a client, worker or viewer certificate must also send an API key while auth is on"},
 	{Name: "create_queues", Scopes: Cluster, Unit: Bool, Default: "true",
 		Help: "whether enqueueing to an unknown queue creates it; if false, create queues with fairlane queue set"},
 	{Name: "max_running_per_user", Scopes: Cluster, Max: unbounded, Of: "jobs", Zero: "no limit", Default: "0",

@@ -247,7 +247,7 @@ var Table = []Entry{
 	{NotPermitted, "FL1511", connect.CodePermissionDenied, false,
 		"{method} requires the role {role}[; this caller has {roles}]. Nothing was changed. Use an API key or a certificate that has the role: see --role of fairlane key create and fairlane tls add."},
 	{NoKey, "FL1512", connect.CodeUnauthenticated, false,
-		"this cluster requires authentication, and the request has no API key. Nothing was changed. Set FAIRLANE_API_KEY, or send the header Authorization: Bearer KEY. An admin can create a key with fairlane key create."},
+		"this cluster requires authentication, and the request has no API key[; the certificate {certificate} is not sufficient, because the cluster setting certificates_need_key is on]. Nothing was changed. Set FAIRLANE_API_KEY, or send the header Authorization: Bearer KEY. An admin can create a key with fairlane key create."},
 	{BadKey, "FL1513", connect.CodeUnauthenticated, false,
 		"the API key is not valid: {why}. Nothing was changed. Check FAIRLANE_API_KEY. An admin can list the keys with fairlane key list."},
 	{KeyEnded, "FL1514", connect.CodeUnauthenticated, false,

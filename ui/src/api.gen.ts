@@ -3,6 +3,7 @@
 
 /** Responses has the response type of each unary method. */
 export interface Responses {
+  "AuditService/AddAuditEntry": AddAuditEntryResponse;
   "ClusterService/Checkpoint": CheckpointResponse;
   "ClusterService/ConfirmBootstrap": ConfirmBootstrapResponse;
   "ClusterService/DemoteNode": DemoteNodeResponse;
@@ -96,6 +97,8 @@ export interface Responses {
   "WorkerService/Register": RegisterResponse;
   "WorkerService/Release": ReleaseResponse;
 }
+
+export type AddAuditEntryResponse = Record<string, never>;
 
 export interface Adjustment {
   option?: string;
@@ -839,6 +842,8 @@ export interface LimitState {
   paused?: boolean;
   pausedUntilMs?: string;
   opensMs?: string;
+  pausedBy?: string;
+  pausedByJob?: string;
 }
 
 export interface LimitTarget {
@@ -1443,6 +1448,7 @@ export interface Settings {
   maxBytesPerUser?: string;
   reservePercent?: number;
   affinityWaitMs?: string;
+  certificatesNeedKey?: boolean;
 }
 
 export interface StatusResponse {
@@ -1480,6 +1486,7 @@ export interface StatusResponse {
   snapshotIndex?: string;
   stateMs?: string;
   awaitingRestore?: boolean;
+  keylessCertificates?: string[];
 }
 
 export interface Step {

@@ -147,6 +147,8 @@ var notes = map[string]note{
 		"One user's backlog does not hold up other users."},
 	"auth": {"on", "depends on the listen address",
 		"A new cluster that listens only on loopback starts with `off`, for local development. One that is reachable over the network starts with `on` if it uses TLS. Without TLS it starts with `warn`, which lets requests without a key through."},
+	"certificates_need_key": {"true", "`false`; `true` in a new installation of the Helm chart",
+		"Applications that authenticate with only a certificate keep working. Turn it on in a multi-tenant cluster, because prefixes and quotas do not apply to them."},
 	"create_queues": {"false", "",
 		"No setup is needed before the first enqueue. Turn it off to catch misspelled queue names."},
 	"max_state_bytes": {"4GiB", "",

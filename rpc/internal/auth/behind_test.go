@@ -18,9 +18,10 @@ import (
 // stateStub is an empty state. Tests put keys directly into the ring.
 type stateStub struct{ caughtUp bool }
 
-func (stateStub) View(func(*fsm.Machine))      {}
-func (stateStub) Auth(*fsm.Machine) logv1.Auth { return logv1.Auth_AUTH_OFF }
-func (s stateStub) CaughtUp() bool             { return s.caughtUp }
+func (stateStub) View(func(*fsm.Machine))               {}
+func (stateStub) CertificatesNeedKey(*fsm.Machine) bool { return false }
+func (stateStub) Auth(*fsm.Machine) logv1.Auth          { return logv1.Auth_AUTH_OFF }
+func (s stateStub) CaughtUp() bool                      { return s.caughtUp }
 
 func TestKeysAtANodeThatIsBehind(t *testing.T) {
 	secret := access.NewSecret()
@@ -54,6 +55,7 @@ func TestKeysAtANodeThatIsBehind(t *testing.T) {
 			hold := func(p *proof) {
 				r := g.Keys.ring
 				r.auth = logv1.Auth_AUTH_OFF
+				r.require(false, false, nil)
 				if p != nil {
 					r.bySecret, r.byName = map[Digest]*proof{access.Hash(secret): p}, map[string]heldKey{"w": {own: p}}
 				}
@@ -93,7 +95,7 @@ func outcome(g *Guard, caller *access.Caller, need Right, err *connect.Error) st
 		return string(reason)
 	case !g.permits(caller, need):
 		return string(rpcerr.NotPermitted)
-	case caller == stranger:
+	case isAnonymous(caller):
 		return "keyless"
 	}
 	return caller.Name

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/fairlane-scheduler/fairlane/cluster/certs"
+	"github.com/fairlane-scheduler/fairlane/fsm"
 	"github.com/fairlane-scheduler/fairlane/rpc/access"
 )
 
@@ -70,7 +71,7 @@ func certified(bundle *certs.Bundle, state *tls.ConnectionState) (c *access.Call
 	if len(roles) == 0 {
 		return nil, ""
 	}
-	c = &access.Caller{Name: "certificate:" + state.PeerCertificates[0].Subject.CommonName}
+	c = &access.Caller{Name: fsm.CertificatePrefix + state.PeerCertificates[0].Subject.CommonName}
 	for _, role := range roles {
 		switch role {
 		case certs.RoleNode:

@@ -37,9 +37,11 @@ type Guard struct {
 	Rights  map[string]Right
 	Keys    *Keyring
 	Keyless *Keyless
-	Pages   *Pages
-	Cookie  func() string // its name
-	Site    *ui.Site
+	// Certificates tracks those that are used without an API key.
+	Certificates *CertificateUse
+	Pages        *Pages
+	Cookie       func() string // its name
+	Site         *ui.Site
 	// AwaitsRestore reports whether the cluster refuses clients until it is restored; nil: never.
 	AwaitsRestore func() bool
 	// PathOf gives the path of a request's route, as in /v1/jobs/{id}.
@@ -101,6 +103,9 @@ func (g *Guard) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	if caller != nil {
+		if isBareCertificate(caller) {
+			defer g.Certificates.enter(caller.Name)()
+		}
 		r = r.WithContext(access.With(r.Context(), caller))
 	}
 	g.Next.ServeHTTP(w, r)
@@ -136,37 +141,32 @@ func (g *Guard) identify(r *http.Request, from *origin, need Right) (*access.Cal
 			return nil, nil, err
 		}
 		return &p.caller, p.use, nil
-	case shown != nil:
-		return shown, nil, nil
+	case shown == nil:
+		shown = stranger
 	}
-	switch g.Keys.ring.mode() {
-	case logv1.Auth_AUTH_ON:
-		if g.Certs == nil && r.URL.Path == introducePath { // a node that joins has nothing to show
-			return stranger, nil, nil
-		}
-		return nil, nil, rpcerr.New(rpcerr.NoKey)
-	case logv1.Auth_AUTH_WARN:
-		if need.Roles != access.Node { // nodes that look for each other are no programs
-			g.Keyless.note(r)
-		}
+	if g.Certs == nil && r.URL.Path == introducePath { // a node that joins has nothing to show
+		return stranger, nil, nil
 	}
-	return stranger, nil, nil
+	// Nodes that look for each other are not applications.
+	if shown == stranger && need.Roles != access.Node && g.Keys.ring.mode() == logv1.Auth_AUTH_WARN {
+		g.Keyless.note(r)
+	}
+	caller, err := g.Keys.admitWithoutKey(shown)
+	return caller, nil, err
 }
 
 // forwarded call of a caller that another node names. What a key may do is looked up again.
 func (g *Guard) forwarded(r *http.Request, told string) (*access.Caller, *KeyUse, *connect.Error) {
 	c := ReadCaller(told)
-	switch {
-	case isKeyName(c.Name):
-		p, err := g.Keys.named(r.Context(), c.Name)
-		if err != nil {
-			return nil, nil, err
-		}
-		return &p.caller, p.use, nil
-	case c.Trusted && c.Name == "" && g.Keys.ring.mode() == logv1.Auth_AUTH_ON:
-		return nil, nil, rpcerr.New(rpcerr.NoKey)
+	if !isKeyName(c.Name) {
+		caller, err := g.Keys.admitWithoutKey(c)
+		return caller, nil, err
 	}
-	return c, nil, nil
+	p, err := g.Keys.named(r.Context(), c.Name)
+	if err != nil {
+		return nil, nil, err
+	}
+	return &p.caller, p.use, nil
 }
 
 // prove by a secret who calls; nil without an error: none was shown, or one that does not matter here.

@@ -36,6 +36,7 @@ type Digest [sha256.Size]byte
 type keyState interface {
 	View(func(*fsm.Machine))
 	Auth(*fsm.Machine) logv1.Auth
+	CertificatesNeedKey(*fsm.Machine) bool
 	CaughtUp() bool
 }
 
@@ -86,8 +87,9 @@ func (k *Keyring) Change(names []string, all bool) {
 		k.ring.each(func(p *proof) { keys[p.caller.Name] = nil })
 	}
 	var mode logv1.Auth
+	var certificates bool
 	k.state.View(func(m *fsm.Machine) {
-		mode = k.state.Auth(m)
+		mode, certificates = k.state.Auth(m), k.state.CertificatesNeedKey(m)
 		for _, name := range names {
 			keys[name] = m.Key(name)
 		}
@@ -98,6 +100,8 @@ func (k *Keyring) Change(names []string, all bool) {
 			})
 		}
 	})
+	on := mode == logv1.Auth_AUTH_ON
+	k.ring.require(on, on && certificates, lockout{k})
 	k.ring.update(mode, keys, time.Now().UnixMilli())
 	k.seeking.Lock()
 	k.seeking.unknown = nil

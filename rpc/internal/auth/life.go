@@ -7,7 +7,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/rpc/access"
 )
 
-// WhileAllowed gives a context for what takes long. It ends with the caller's key; stop it.
+// WhileAllowed gives a context for what takes long. It ends with the caller's right to call; stop it.
 func WhileAllowed(ctx context.Context) (bound context.Context, stop func()) {
 	c := access.From(ctx)
 	if c == nil || c.Life == nil {
@@ -26,15 +26,33 @@ type endOfKey struct{ name string }
 
 func (e *endOfKey) Error() string { return "API key " + e.name + " is no longer valid" }
 
-// WhyEnded is the error of what took long: if the caller's key ended, that.
+// WhyEnded is the error of what took long: if the caller's right to call ended, that.
 func WhyEnded(ctx context.Context, err error) error {
 	if c := access.From(ctx); err != nil && HasEnded(c) {
-		if ended := (*endOfKey)(nil); errors.As(context.Cause(c.Life), &ended) {
-			return KeyEnded(ended.name)
-		}
+		return Ended(c)
 	}
 	return err
 }
 
-// HasEnded tells whether a caller's key has.
+// HasEnded tells whether a caller's right to call has: its key has ended, or it now needs one.
 func HasEnded(c *access.Caller) bool { return c != nil && c.Life != nil && c.Life.Err() != nil }
+
+// Ended returns the error for a caller whose right to call has ended, or else nil.
+func Ended(c *access.Caller) error {
+	if !HasEnded(c) {
+		return nil
+	}
+	if locked, ok := errors.AsType[lockout](context.Cause(c.Life)); ok {
+		return locked.refusal(c)
+	}
+	return KeyEnded(c.Name)
+}
+
+// LockedOut is Ended for callers without an API key. It is for unary requests, whose body can arrive
+// long after the guard admitted them. The state machine checks keys again.
+func LockedOut(ctx context.Context) error {
+	if c := access.From(ctx); c != nil && c.Key == nil {
+		return Ended(c)
+	}
+	return nil
+}

@@ -53,7 +53,7 @@ func (k *Keyless) warnOfProxy(r *http.Request, caller *access.Caller) {
 		return
 	}
 	remedy := "connect the proxy to the API port, without a client certificate"
-	if caller == stranger {
+	if caller != nil && isAnonymous(caller) {
 		remedy = "run fairlane auth on"
 	}
 	k.Log.Warn("accepted a request without an API key that appears to come through a reverse proxy; everyone who can reach the proxy has the same access",

@@ -41,8 +41,11 @@ type expiry struct {
 
 // ring indexes the valid keys and secrets. It is safe for concurrent use.
 type ring struct {
-	mu       sync.RWMutex
-	auth     logv1.Auth
+	mu   sync.RWMutex
+	auth logv1.Auth
+	// anonymous callers send nothing, and certificates only a client, worker or viewer certificate.
+	anonymous, certificates admission
+
 	byName   map[string]heldKey
 	bySecret map[Digest]*proof
 	// ended secrets, with the names of their keys.
@@ -62,6 +65,14 @@ func (r *ring) mode() logv1.Auth {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
 	return r.auth
+}
+
+// require sets who needs an API key, and ends the streams of those callers with cause.
+func (r *ring) require(ofAnonymous, ofCertificates bool, cause error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.anonymous.set(!ofAnonymous, cause)
+	r.certificates.set(!ofCertificates, cause)
 }
 
 func (r *ring) ofName(name string) *proof {

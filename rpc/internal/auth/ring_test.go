@@ -16,9 +16,10 @@ type machineState struct {
 	keys *Keyring
 }
 
-func (s *machineState) View(read func(*fsm.Machine)) { read(s.Machine) }
-func (*machineState) Auth(m *fsm.Machine) logv1.Auth { return m.Auth() }
-func (*machineState) CaughtUp() bool                 { return true }
+func (s *machineState) View(read func(*fsm.Machine))          { read(s.Machine) }
+func (*machineState) CertificatesNeedKey(m *fsm.Machine) bool { return m.CertificatesNeedKey() }
+func (*machineState) Auth(m *fsm.Machine) logv1.Auth          { return m.Auth() }
+func (*machineState) CaughtUp() bool                          { return true }
 
 func (s *machineState) put(t *testing.T, name string) {
 	t.Helper()

@@ -35,6 +35,7 @@ var Settings = []Setting{
 	{Flag: "dead-after", Env: "FAIRLANE_DEAD_AFTER", Key: "node.dead_after", Reason: "A voter that is only restarting should not be replaced."},
 	{Flag: "auto-shrink", Env: "FAIRLANE_AUTO_SHRINK", Key: "node.auto_shrink", Type: boolean, Reason: "Outside an orchestrator, a stopped node is expected to return."},
 	{Flag: "initial-admin-key-file", Env: "FAIRLANE_INITIAL_ADMIN_KEY_FILE", Key: "node.initial_admin_key_file", Reason: "The admin socket creates the first key without a secret on disk."},
+	{Flag: "initial-certificates-need-key", Env: "FAIRLANE_INITIAL_CERTIFICATES_NEED_KEY", Key: "node.initial_certificates_need_key", Type: boolean, Reason: "The certificates that `fairlane tls init` writes work without further setup."},
 	{Flag: "await-restore", Env: "FAIRLANE_AWAIT_RESTORE", Key: "node.await_restore", Type: boolean, Reason: "Most new clusters do not replace a lost one."},
 	{Flag: "repair", Env: "FAIRLANE_REPAIR", Key: "node.repair", Reason: "Repair changes the cluster's membership, so it is opt-in."},
 	{Flag: "disk-low-water", Env: "FAIRLANE_DISK_LOW_WATER", Key: "node.disk_low_water", Reason: "Leadership moves before the disk is full, while the node can still write."},

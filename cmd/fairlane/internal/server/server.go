@@ -79,6 +79,7 @@ func (f *Flags) Add(cmd *cobra.Command) {
 	flags.DurationVar(&m.Timing.PromoteAfter, "promote-after", m.Timing.PromoteAfter, "how long a new node must be healthy before it is promoted to voter (default 10s)")
 	flags.DurationVar(&m.Timing.DeadAfter, "dead-after", m.Timing.DeadAfter, "how long a voter can be unreachable before it is considered dead; it is removed once a replacement is promoted (default 1m)")
 	flags.BoolVar(&m.AutoShrink, "auto-shrink", false, "demote nodes that stop or are unreachable, and remove them after --dead-after, as long as three voters remain")
+	flags.BoolVar(&m.CertificatesNeedKey, "initial-certificates-need-key", false, "start a new cluster with the setting certificates_need_key; it has no effect on an existing cluster, or with --await-restore")
 	flags.StringVar(&f.adminKeyFile, "initial-admin-key-file", "", "`file` with the secret for the API key admin, which is created if the cluster has never had a key")
 	flags.BoolVar(&m.AwaitRestore, "await-restore", false, "make a new cluster refuse clients with a retryable error until a backup is restored; set it on every node. An existing cluster ignores it")
 	flags.BoolVar(&m.Rejoin, "rejoin", false, "if this node was removed from the cluster, move its data aside and join as a new member")

@@ -73,10 +73,18 @@ func forWorker[T any](changes map[string]T, name string, recorded T) T {
 	return recorded
 }
 
+// setSettings leaves out who needs an API key. Simulated workers have none, and would be locked out.
+func setSettings(s *logv1.Settings) *logv1.Command {
+	if s = proto.CloneOf(s); s != nil {
+		s.Auth, s.CertificatesNeedKey = nil, nil
+	}
+	return &logv1.Command{Op: &logv1.Command_SetSettings{SetSettings: &logv1.SetSettings{Settings: s}}}
+}
+
 // commands that make the changes of settings.
 func (c *Changes) commands() (list []*logv1.Command) {
 	if c.Settings != nil {
-		list = append(list, &logv1.Command{Op: &logv1.Command_SetSettings{SetSettings: &logv1.SetSettings{Settings: c.Settings}}})
+		list = append(list, setSettings(c.Settings))
 	}
 	for _, l := range c.Limits { // before the queues that name them
 		list = append(list, &logv1.Command{Op: &logv1.Command_SetLimit{SetLimit: l}})

@@ -226,9 +226,11 @@ func (h *history) gather(m *fsm.Machine, b *logv1.Batch, out *fsm.Outcome, o *ob
 					add(step{cancel: one.GetJob()})
 				}
 			}
-		case *logv1.Command_SetQueue, *logv1.Command_DeleteQueue, *logv1.Command_SetSettings, *logv1.Command_SetUser,
+		case *logv1.Command_SetQueue, *logv1.Command_DeleteQueue, *logv1.Command_SetUser,
 			*logv1.Command_DeleteLimit, *logv1.Command_PauseLimit, *logv1.Command_ResumeLimit:
 			add(step{operate: &logv1.Command{Op: c.GetOp()}})
+		case *logv1.Command_SetSettings:
+			add(step{operate: setSettings(op.SetSettings.GetSettings())})
 		case *logv1.Command_SetLimit:
 			h.limits[op.SetLimit.GetName()] = true
 			add(step{operate: &logv1.Command{Op: op}})

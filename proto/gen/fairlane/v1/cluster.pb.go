@@ -271,8 +271,11 @@ type StatusResponse struct {
 	StateMs int64 `protobuf:"varint,33,opt,name=state_ms,json=stateMs,proto3" json:"state_ms,omitempty"`
 	// awaiting_restore is true while this node refuses clients because of --await-restore.
 	AwaitingRestore bool `protobuf:"varint,34,opt,name=awaiting_restore,json=awaitingRestore,proto3" json:"awaiting_restore,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// keyless_certificates names the client, worker and viewer certificates that called this node
+	// without an API key in the last hour, at most 100. It is empty for callers with restrictions.
+	KeylessCertificates []string `protobuf:"bytes,40,rep,name=keyless_certificates,json=keylessCertificates,proto3" json:"keyless_certificates,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *StatusResponse) Reset() {
@@ -541,6 +544,13 @@ func (x *StatusResponse) GetAwaitingRestore() bool {
 		return x.AwaitingRestore
 	}
 	return false
+}
+
+func (x *StatusResponse) GetKeylessCertificates() []string {
+	if x != nil {
+		return x.KeylessCertificates
+	}
+	return nil
 }
 
 // Disk reports a node's disk space and the duration of its recent log writes, including fsync.
@@ -952,8 +962,12 @@ type Settings struct {
 	ReservePercent *int32 `protobuf:"varint,22,opt,name=reserve_percent,json=reservePercent,proto3,oneof" json:"reserve_percent,omitempty"`
 	// affinity_wait_ms is the default for queues; see QueueSettings.
 	AffinityWaitMs *int64 `protobuf:"varint,23,opt,name=affinity_wait_ms,json=affinityWaitMs,proto3,oneof" json:"affinity_wait_ms,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// certificates_need_key makes callers with a client, worker or viewer certificate send an API key
+	// too, while auth is on. It does not affect certificates that are bound to a key. Only admins can
+	// change it. It needs format version 9.
+	CertificatesNeedKey *bool `protobuf:"varint,24,opt,name=certificates_need_key,json=certificatesNeedKey,proto3,oneof" json:"certificates_need_key,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *Settings) Reset() {
@@ -1145,6 +1159,13 @@ func (x *Settings) GetAffinityWaitMs() int64 {
 		return *x.AffinityWaitMs
 	}
 	return 0
+}
+
+func (x *Settings) GetCertificatesNeedKey() bool {
+	if x != nil && x.CertificatesNeedKey != nil {
+		return *x.CertificatesNeedKey
+	}
+	return false
 }
 
 type GetSettingsRequest struct {
@@ -4469,7 +4490,7 @@ var File_fairlane_v1_cluster_proto protoreflect.FileDescriptor
 const file_fairlane_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"\x19fairlane/v1/cluster.proto\x12\vfairlane.v1\x1a\x15fairlane/v1/job.proto\x1a\x17fairlane/v1/queue.proto\"\x0f\n" +
-	"\rStatusRequest\"\xfc\b\n" +
+	"\rStatusRequest\"\xaf\t\n" +
 	"\x0eStatusResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
 	"\x04role\x18\x02 \x01(\tR\x04role\x12\x12\n" +
@@ -4512,7 +4533,8 @@ const file_fairlane_v1_cluster_proto_rawDesc = "" +
 	"\tlog_level\x18\x1f \x01(\tR\blogLevel\x12%\n" +
 	"\x0esnapshot_index\x18  \x01(\x04R\rsnapshotIndex\x12\x19\n" +
 	"\bstate_ms\x18! \x01(\x03R\astateMs\x12)\n" +
-	"\x10awaiting_restore\x18\" \x01(\bR\x0fawaitingRestore\"\xbf\x01\n" +
+	"\x10awaiting_restore\x18\" \x01(\bR\x0fawaitingRestore\x121\n" +
+	"\x14keyless_certificates\x18( \x03(\tR\x13keylessCertificates\"\xbf\x01\n" +
 	"\x04Disk\x12\x16\n" +
 	"\x06writes\x18\x01 \x01(\x03R\x06writes\x12\x15\n" +
 	"\x06p50_us\x18\x02 \x01(\x03R\x05p50Us\x12\x15\n" +
@@ -4550,7 +4572,7 @@ const file_fairlane_v1_cluster_proto_rawDesc = "" +
 	"\aclaimed\x18\b \x01(\x04R\aclaimed\x12\x1a\n" +
 	"\bfinished\x18\t \x01(\x04R\bfinished\x12*\n" +
 	"\x03own\x18\n" +
-	" \x01(\v2\x18.fairlane.v1.QueueCountsR\x03own\"\x9a\v\n" +
+	" \x01(\v2\x18.fairlane.v1.QueueCountsR\x03own\"\xed\v\n" +
 	"\bSettings\x12>\n" +
 	"\fdefault_mode\x18\x01 \x01(\x0e2\x16.fairlane.v1.QueueModeH\x00R\vdefaultMode\x88\x01\x01\x12\"\n" +
 	"\n" +
@@ -4578,7 +4600,8 @@ const file_fairlane_v1_cluster_proto_rawDesc = "" +
 	"\x11max_jobs_per_user\x18\x14 \x01(\x03H\x11R\x0emaxJobsPerUser\x88\x01\x01\x120\n" +
 	"\x12max_bytes_per_user\x18\x15 \x01(\x03H\x12R\x0fmaxBytesPerUser\x88\x01\x01\x12,\n" +
 	"\x0freserve_percent\x18\x16 \x01(\x05H\x13R\x0ereservePercent\x88\x01\x01\x12-\n" +
-	"\x10affinity_wait_ms\x18\x17 \x01(\x03H\x14R\x0eaffinityWaitMs\x88\x01\x01B\x0f\n" +
+	"\x10affinity_wait_ms\x18\x17 \x01(\x03H\x14R\x0eaffinityWaitMs\x88\x01\x01\x127\n" +
+	"\x15certificates_need_key\x18\x18 \x01(\bH\x15R\x13certificatesNeedKey\x88\x01\x01B\x0f\n" +
 	"\r_default_modeB\r\n" +
 	"\v_multi_userB\x10\n" +
 	"\x0e_create_queuesB\x0f\n" +
@@ -4600,7 +4623,8 @@ const file_fairlane_v1_cluster_proto_rawDesc = "" +
 	"\x12_max_jobs_per_userB\x15\n" +
 	"\x13_max_bytes_per_userB\x12\n" +
 	"\x10_reserve_percentB\x13\n" +
-	"\x11_affinity_wait_ms\"\x14\n" +
+	"\x11_affinity_wait_msB\x18\n" +
+	"\x16_certificates_need_key\"\x14\n" +
 	"\x12GetSettingsRequest\"^\n" +
 	"\x13GetSettingsResponse\x121\n" +
 	"\bsettings\x18\x01 \x01(\v2\x15.fairlane.v1.SettingsR\bsettings\x12\x14\n" +

@@ -5227,8 +5227,10 @@ type Settings struct {
 	ReservePercent  *int32 `protobuf:"varint,21,opt,name=reserve_percent,json=reservePercent,proto3,oneof" json:"reserve_percent,omitempty"`
 	// affinity_wait_ms; unset: 30 s.
 	AffinityWaitMs *int64 `protobuf:"varint,22,opt,name=affinity_wait_ms,json=affinityWaitMs,proto3,oneof" json:"affinity_wait_ms,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Since rules 9.
+	CertificatesNeedKey *bool `protobuf:"varint,23,opt,name=certificates_need_key,json=certificatesNeedKey,proto3,oneof" json:"certificates_need_key,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *Settings) Reset() {
@@ -5413,6 +5415,13 @@ func (x *Settings) GetAffinityWaitMs() int64 {
 		return *x.AffinityWaitMs
 	}
 	return 0
+}
+
+func (x *Settings) GetCertificatesNeedKey() bool {
+	if x != nil && x.CertificatesNeedKey != nil {
+		return *x.CertificatesNeedKey
+	}
+	return false
 }
 
 type SetSettings struct {
@@ -5602,8 +5611,10 @@ type NameCluster struct {
 	Auth Auth `protobuf:"varint,3,opt,name=auth,proto3,enum=fairlane.log.v1.Auth" json:"auth,omitempty"`
 	// reserve_percent that a new cluster begins with. Since rules 8.
 	ReservePercent int32 `protobuf:"varint,4,opt,name=reserve_percent,json=reservePercent,proto3" json:"reserve_percent,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// certificates_need_key that a new cluster begins with. Since rules 9.
+	CertificatesNeedKey bool `protobuf:"varint,5,opt,name=certificates_need_key,json=certificatesNeedKey,proto3" json:"certificates_need_key,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *NameCluster) Reset() {
@@ -5662,6 +5673,13 @@ func (x *NameCluster) GetReservePercent() int32 {
 		return x.ReservePercent
 	}
 	return 0
+}
+
+func (x *NameCluster) GetCertificatesNeedKey() bool {
+	if x != nil {
+		return x.CertificatesNeedKey
+	}
+	return false
 }
 
 // ForgetNode drops the record of a node that was removed, and remembers its id among the removed: SetNode of it is refused until then 1,024 others
@@ -9837,8 +9855,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x06paused\x18\x03 \x01(\bH\x00R\x06paused\x88\x01\x01B\t\n" +
 	"\a_paused\"!\n" +
 	"\vDeleteQueue\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\"\xeb\n" +
-	"\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\"\xbe\v\n" +
 	"\bSettings\x12=\n" +
 	"\fdefault_mode\x18\x01 \x01(\x0e2\x15.fairlane.log.v1.ModeH\x00R\vdefaultMode\x88\x01\x01\x12\"\n" +
 	"\n" +
@@ -9865,7 +9882,8 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x11max_jobs_per_user\x18\x13 \x01(\x03H\x11R\x0emaxJobsPerUser\x88\x01\x01\x120\n" +
 	"\x12max_bytes_per_user\x18\x14 \x01(\x03H\x12R\x0fmaxBytesPerUser\x88\x01\x01\x12,\n" +
 	"\x0freserve_percent\x18\x15 \x01(\x05H\x13R\x0ereservePercent\x88\x01\x01\x12-\n" +
-	"\x10affinity_wait_ms\x18\x16 \x01(\x03H\x14R\x0eaffinityWaitMs\x88\x01\x01B\x0f\n" +
+	"\x10affinity_wait_ms\x18\x16 \x01(\x03H\x14R\x0eaffinityWaitMs\x88\x01\x01\x127\n" +
+	"\x15certificates_need_key\x18\x17 \x01(\bH\x15R\x13certificatesNeedKey\x88\x01\x01B\x0f\n" +
 	"\r_default_modeB\r\n" +
 	"\v_multi_userB\x10\n" +
 	"\x0e_create_queuesB\x0f\n" +
@@ -9887,7 +9905,8 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x12_max_jobs_per_userB\x15\n" +
 	"\x13_max_bytes_per_userB\x12\n" +
 	"\x10_reserve_percentB\x13\n" +
-	"\x11_affinity_wait_ms\"D\n" +
+	"\x11_affinity_wait_msB\x18\n" +
+	"\x16_certificates_need_key\"D\n" +
 	"\vSetSettings\x125\n" +
 	"\bsettings\x18\x01 \x01(\v2\x19.fairlane.log.v1.SettingsR\bsettings\"\xab\x01\n" +
 	"\aSetNode\x12\x0e\n" +
@@ -9899,12 +9918,13 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\ademoted\x18\x05 \x01(\bR\ademoted\x12\x1c\n" +
 	"\tsuccessor\x18\x06 \x01(\tR\tsuccessor\"!\n" +
 	"\bSetClock\x12\x15\n" +
-	"\x06now_ms\x18\x01 \x01(\x03R\x05nowMs\"\x85\x01\n" +
+	"\x06now_ms\x18\x01 \x01(\x03R\x05nowMs\"\xb9\x01\n" +
 	"\vNameCluster\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12)\n" +
 	"\x04auth\x18\x03 \x01(\x0e2\x15.fairlane.log.v1.AuthR\x04auth\x12'\n" +
-	"\x0freserve_percent\x18\x04 \x01(\x05R\x0ereservePercent\"\x1c\n" +
+	"\x0freserve_percent\x18\x04 \x01(\x05R\x0ereservePercent\x122\n" +
+	"\x15certificates_need_key\x18\x05 \x01(\bR\x13certificatesNeedKey\"\x1c\n" +
 	"\n" +
 	"ForgetNode\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"\x94\x04\n" +
