@@ -57,6 +57,9 @@ func (s *server) alerts(ctx context.Context, loads []fsm.QueueLoad, queue string
 	var insight *fsm.Insight
 	s.node.Alone(func(m *fsm.Machine) {
 		now.Queues = waitingQueues(ctx, m, loads, now.ClockMs)
+		if c.SeesAll() {
+			now.Bypassing = bypassingCertificates(m, now.Nodes)
+		}
 		if isAdmin(c) {
 			m.Keys("", func(key *logv1.ApiKey) bool {
 				now.Keys = append(now.Keys, key)

@@ -72,6 +72,7 @@ tests:
       - { series: 'fairlane_alerts{job="a", instance="n1", kind="state_full", severity="warning"}', values: 1x20 stale }
       - { series: 'fairlane_alerts{job="a", instance="n1", kind="node_unhealthy", severity="warning"}', values: 1x20 stale }
       - { series: 'fairlane_alerts{job="a", instance="n1", kind="certificate_ends", severity="warning"}', values: 1x20 stale }
+      - { series: 'fairlane_alerts{job="a", instance="n1", kind="certificate_bypass", severity="warning"}', values: 1x20 stale }
       - { series: 'fairlane_alerts{job="a", instance="n1", kind="key_ends", severity="warning"}', values: 1x20 stale }
       - { series: 'fairlane_alerts{job="a", instance="n1", kind="no_lane", severity="critical", queue="q"}', values: 1x20 stale }
       - { series: 'fairlane_alerts{job="a", instance="n1", kind="worker_backoff", severity="warning", queue="q"}', values: 1x20 stale }
@@ -95,6 +96,7 @@ tests:
           - { labels: '{alertname="FairlaneStateFillingUp", severity="warning", job="a"}', value: 1 }
           - { labels: '{alertname="FairlaneNodeUnhealthy", severity="warning", job="a"}', value: 1 }
           - { labels: '{alertname="FairlaneCertificateExpiring", severity="warning", job="a"}', value: 1 }
+          - { labels: '{alertname="FairlaneCertificateBypassesKeys", severity="warning", job="a"}', value: 1 }
           - { labels: '{alertname="FairlaneAPIKeyExpiring", severity="warning", job="a"}', value: 1 }
           - { labels: '{alertname="FairlaneNoWorker", severity="critical", job="a", queue="q"}', value: 1 }
           - { labels: '{alertname="FairlaneWorkerBroken", severity="warning", job="a", queue="q"}', value: 1 }

@@ -21,6 +21,7 @@ var Conditions = []Condition{
 	{Kind: "jobs_evicted", Check: "cluster"},
 	{Kind: "node_unhealthy"},
 	{Kind: "certificate_ends"},
+	{Kind: "certificate_bypass"},
 	{Kind: "no_lane"},
 	{Kind: "no_handler", Check: "workers"},
 	{Kind: "lane_too_small", Check: "workers"},

@@ -40,6 +40,8 @@ type Situation struct {
 	Failures failures.Report
 	// Missed since MissedForMs ago.
 	Missed []fsm.MissedTimes
+	// Bypassing names the certificates that are used without an API key beside restricted keys.
+	Bypassing []string
 	// Keys that the caller may manage.
 	Keys []*logv1.ApiKey
 	// BackedOff workers, Passed jobs, and the use of the cluster-wide Capacities.
@@ -77,7 +79,7 @@ func Alerts(s *Situation) (list []*v1.Alert) {
 	}
 	failedJobs := failureAlerts(s)
 	list = slices.Concat(list, failedJobs, attemptAlerts(s, failedJobs), failingScheduleAlerts(s), missedAlerts(s), backoffAlerts(s), passedAlerts(s),
-		fullAlerts(s), evictionAlerts(s), quotaAlerts(s))
+		fullAlerts(s), evictionAlerts(s), quotaAlerts(s), bypassAlerts(s.Bypassing))
 	for _, key := range s.Keys {
 		if level := endLevel(key.GetExpiresMs(), s.ClockMs); level != 0 && key.GetExpiresMs() > s.ClockMs {
 			list = append(list, &v1.Alert{

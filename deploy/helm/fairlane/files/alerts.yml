@@ -35,6 +35,12 @@ groups:
         annotations:
           summary: A node's certificate, or a certificate authority (CA) in its chain, expires soon.
           runbook_url: https://github.com/fairlane-scheduler/fairlane/blob/main/docs/howto/own-ca.md#renew-certificates-or-replace-the-ca
+      - alert: FairlaneCertificateBypassesKeys
+        expr: max by (namespace, job, queue, severity) (fairlane_alerts{kind="certificate_bypass"})
+        for: 5m
+        annotations:
+          summary: A certificate is used without an API key, which bypasses prefixes and quotas.
+          runbook_url: https://github.com/fairlane-scheduler/fairlane/blob/main/docs/security.md#require-api-keys-with-certificates
       - alert: FairlaneAPIKeyExpiring
         expr: max by (namespace, job, queue, severity) (fairlane_alerts{kind="key_ends"})
         for: 5m
