@@ -89,6 +89,13 @@ func testLifecycle(t *testing.T, k *kubelet) {
 	generated, admin := secrets(), r.caller("fairlane-ca", "fairlane-admin")
 	founders := admin.settled(t, 3)
 	admin.checkAuthIsOn(t)
+	certificatesNeedKey := func() any {
+		return decode[struct{ Settings object }](t, admin.must(t, "cluster", "settings", "get", "-o", "json")).Settings["certificatesNeedKey"]
+	}
+	if got := certificatesNeedKey(); got != true {
+		t.Errorf("certificates_need_key of a new installation is %v", got)
+	}
+	admin.must(t, "cluster", "settings", "set", "certificates_need_key=false")
 	r.kubectl("wait", "poddisruptionbudget/fairlane", "--for=jsonpath={.status.disruptionsAllowed}=1", "--timeout="+patience.String())
 	// As with kubectl exec, which needs no API key.
 	workerKey, err := output(k.pod("fairlane-0").command("fairlane", "key", "create", "worker", "--role=worker"))
@@ -107,6 +114,9 @@ func testLifecycle(t *testing.T, k *kubelet) {
 	r.rolledOut()
 	if now := admin.settled(t, 3); !slices.Equal(now, founders) || common(before, addresses()) != 0 {
 		t.Fatalf("the nodes %v at %v became %v at %v", founders, before, now, addresses())
+	}
+	if got := certificatesNeedKey(); got != false {
+		t.Errorf("an upgrade changed certificates_need_key to %v", got)
 	}
 	load.progresses(t, "rolling restart")
 

@@ -14,6 +14,7 @@ FAIRLANE_TLS_CERT: /etc/fairlane/tls/{{ ternary "tls.pem" "tls.crt" $issued }}
 FAIRLANE_TLS_KEY: /etc/fairlane/tls/tls.key
 FAIRLANE_GOSSIP_KEYS: /etc/fairlane/gossip/keys
 FAIRLANE_INITIAL_ADMIN_KEY_FILE: /etc/fairlane/admin/key
+FAIRLANE_INITIAL_CERTIFICATES_NEED_KEY: "true" # has no effect on an existing cluster
 FAIRLANE_REPAIR: auto
 FAIRLANE_AUTO_SHRINK: "true"
 FAIRLANE_DEAD_AFTER: {{ quote .Values.deadAfter }}
