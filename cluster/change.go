@@ -74,10 +74,13 @@ func (n *Node) PromoteNode(ctx context.Context, id string, expected uint64) (uin
 		if err := l.succeed(r, server, newPatience()); err != nil { // It may replace a displaced voter.
 			return err
 		}
-		if n.record(id).GetDemoted() {
-			if err := n.mark(ctx, server, func(node *logv1.SetNode) { node.Demoted = false }); err != nil {
-				return err
-			}
+		if n.record(id).GetDemoted() { // the state machine records this change as a promotion
+			err = n.mark(ctx, server, func(node *logv1.SetNode) { node.Demoted = false })
+		} else {
+			err = n.recordPromotion(ctx, id)
+		}
+		if err != nil {
+			return err
 		}
 		n.log.Info("promoting a node at an operator's request", "node", id)
 		return n.reconfigure(ctx, r, n.raft.AddVoter(server.ID, server.Address, r.index, 0))
@@ -256,6 +259,9 @@ func (n *Node) reconfigure(ctx context.Context, r roster, change raft.Future) er
 // remove a server and remember that it was. The caller holds the members and has checked that it is safe.
 func (n *Node) remove(ctx context.Context, r roster, server raft.Server, why string) error {
 	n.log.Warn("removing a node from the cluster", "node", server.ID, "address", server.Address, "voter", isVoter(server), "reason", why)
+	// The request may have come through the removed node, which stops. The record that the leader
+	// would add later could not name the caller.
+	ctx = n.outlasting(ctx)
 	if err := n.reconfigure(ctx, r, n.raft.RemoveServer(server.ID, r.index, 0)); err != nil {
 		return err
 	}
@@ -270,7 +276,7 @@ func (n *Node) forget(ctx context.Context, id string) error {
 	if n.rulesInForce() < memberRules {
 		return nil // the state cannot remember it: the id may come back
 	}
-	result, err := n.Propose(ctx, &logv1.Command{Op: &logv1.Command_ForgetNode{ForgetNode: &logv1.ForgetNode{Id: id}}})
+	result, err := n.Propose(ctx, n.signed(ctx, &logv1.Command{Op: &logv1.Command_ForgetNode{ForgetNode: &logv1.ForgetNode{Id: id}}}))
 	if err == nil && result.GetRefusal() != nil {
 		err = fmt.Errorf("cluster: the removal of node %s was not recorded: %v", id, result.GetRefusal())
 	}

@@ -125,7 +125,7 @@ func (n *Node) recordNode(ctx context.Context, node *logv1.SetNode) error {
 }
 
 func (n *Node) setNode(ctx context.Context, node *logv1.SetNode) error {
-	result, err := n.Propose(ctx, &logv1.Command{Op: &logv1.Command_SetNode{SetNode: node}})
+	result, err := n.Propose(ctx, n.signed(ctx, &logv1.Command{Op: &logv1.Command_SetNode{SetNode: node}}))
 	if err == nil && result.GetRefusal() != nil {
 		err = fmt.Errorf("cluster: the record of node %s was rejected: %v", node.GetId(), result.GetRefusal())
 	}

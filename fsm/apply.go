@@ -253,8 +253,10 @@ func (m *Machine) executeRare(c *logv1.Command, res *logv1.Result) {
 		m.recordSchedule("resume_schedule", op.ResumeSchedule.GetName(), res)
 	case *logv1.Command_TriggerSchedule:
 		m.triggerSchedule(op.TriggerSchedule, res)
+		m.recordRun("trigger_schedule", op.TriggerSchedule.GetName(), res)
 	case *logv1.Command_BackfillSchedule:
 		m.backfillSchedule(op.BackfillSchedule, res)
+		m.recordRun("backfill_schedule", op.BackfillSchedule.GetName(), res)
 	case *logv1.Command_Fire:
 		m.fire(op.Fire, res)
 	case *logv1.Command_SetClock:

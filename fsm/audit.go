@@ -71,6 +71,20 @@ func (m *Machine) recordSchedule(action, name string, res *logv1.Result) {
 	}
 }
 
+// recordRun records that an operator ran a schedule by hand.
+func (m *Machine) recordRun(action, name string, res *logv1.Result) {
+	if m.batch.rules >= formatBounds {
+		m.recordSchedule(action, name, res)
+	}
+}
+
+// recordDeregister records that an operator removed a worker that another caller registered.
+func (m *Machine) recordDeregister(s *session) {
+	if m.batch.rules >= formatBounds && s.worker && m.byOperator() && s.by != m.batch.by {
+		m.record("deregister", "worker", s.name)
+	}
+}
+
 func auditBytes(a *logv1.AuditRecord) int64 {
 	n := 128 + len(a.By) + len(a.Action)
 	for _, p := range a.About {

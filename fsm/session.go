@@ -351,6 +351,7 @@ func (m *Machine) deregister(id uint64, res *logv1.Result) {
 		statuses = append(statuses, m.giveBack(fence))
 	}
 	m.close(s, false)
+	m.recordDeregister(s)
 	res.Value = &logv1.Result_Release{Release: &logv1.ReleaseResult{Statuses: statuses}}
 }
 

@@ -171,6 +171,7 @@ var goodCalls = map[string]goodCall{
 	"KeyService/ListKeyless":           {`{}`, nil, nil},
 	"KeyService/ListAudit":             {`{}`, nil, nil},
 	"KeyService/KeepSession":           {`{"name":"k","secret_sha256":"` + strings.Repeat("0", 64) + `"}`, []string{"name", "secret_sha256"}, map[string]int{"name": 64, "secret_sha256": 64}},
+	"AuditService/AddAuditEntry":       {`{"by":"socket:root","action":"a"}`, []string{"action"}, map[string]int{"by": 1024, "action": 128, "about.key": 128, "about.value": 128}},
 	"KeyService/UseKeys":               {`{"uses":[{"name":"k"}]}`, []string{"uses.name"}, map[string]int{"uses.name": 64}},
 	"UserService/SetUser":              {`{"settings":{"max_jobs":"1"}}`, []string{"settings"}, name128},
 	"UserService/ListUsers":            {`{}`, nil, map[string]int{"after_name": 128}},
@@ -509,7 +510,8 @@ func (l leaf) spoiledMap(t *testing.T, request proto.Message, good goodCall) []b
 	for i := range 17 {
 		many = append(many, strings.Repeat("k", i+1), "v")
 	}
-	if name := string(l.field.Name()); counts {
+	name := string(l.field.Name())
+	if counts {
 		if good.most[l.path()+".key"] == 0 {
 			return []badCall{{"needs outside a job", asProto, with("gpu", "v"), 400, rpcerr.InvalidArgument, name}}
 		}
@@ -523,11 +525,11 @@ func (l leaf) spoiledMap(t *testing.T, request proto.Message, good goodCall) []b
 		}
 	}
 	return []badCall{
-		{"17 labels", asProto, with(many...), 400, rpcerr.InvalidArgument, "labels"},
-		{"a label's key too long", asProto, with(strings.Repeat("k", good.most[l.path()+".key"]+1), ""), 400, rpcerr.TooLarge, "labels"},
-		{"a label's value too long", asProto, with("k", strings.Repeat("k", good.most[l.path()+".value"]+1)), 400, rpcerr.TooLarge, "labels"},
-		{"a label's key empty", asProto, with("", "v"), 400, rpcerr.InvalidArgument, "labels"},
-		{"a label's value with NUL", asProto, with("k", "\x00"), 400, rpcerr.InvalidArgument, "labels"},
+		{"17 labels", asProto, with(many...), 400, rpcerr.InvalidArgument, name},
+		{"a label's key too long", asProto, with(strings.Repeat("k", good.most[l.path()+".key"]+1), ""), 400, rpcerr.TooLarge, name},
+		{"a label's value too long", asProto, with("k", strings.Repeat("k", good.most[l.path()+".value"]+1)), 400, rpcerr.TooLarge, name},
+		{"a label's key empty", asProto, with("", "v"), 400, rpcerr.InvalidArgument, name},
+		{"a label's value with NUL", asProto, with("k", "\x00"), 400, rpcerr.InvalidArgument, name},
 	}
 }
 

@@ -242,12 +242,13 @@ func checkSetLogLevel(r *v1.SetLogLevelRequest) error {
 }
 
 // setLogLevel of this process: raft, gossip and the calls log through one level. It lasts until the process ends.
-func (s *server) setLogLevel(_ context.Context, r *v1.SetLogLevelRequest) (*v1.SetLogLevelResponse, error) {
+func (s *server) setLogLevel(ctx context.Context, r *v1.SetLogLevelRequest) (*v1.SetLogLevelResponse, error) {
 	level := hclog.LevelFromString(r.GetLevel())
 	before := s.log.GetLevel()
 	s.log.SetLevel(level)
 	if before != level {
 		s.log.Warn("log level changed", "from", levelWord(before), "to", levelWord(level))
+		s.auditDiagnosis(ctx, "set_log_level", map[string]string{"node_id": s.node.ID(), "level": levelWord(level)})
 	}
 	return &v1.SetLogLevelResponse{Before: levelWord(before)}, nil
 }

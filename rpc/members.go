@@ -19,17 +19,17 @@ func checkNodeID[R interface{ GetNodeId() string }](r R) error {
 }
 
 func (s *server) removeNode(ctx context.Context, r *v1.RemoveNodeRequest) (*v1.RemoveNodeResponse, error) {
-	index, err := s.node.RemoveNode(ctx, r.GetNodeId(), r.GetConfigurationIndex())
+	index, err := s.node.RemoveNode(asOperator(ctx), r.GetNodeId(), r.GetConfigurationIndex())
 	return &v1.RemoveNodeResponse{ConfigurationIndex: index}, err
 }
 
 func (s *server) promoteNode(ctx context.Context, r *v1.PromoteNodeRequest) (*v1.PromoteNodeResponse, error) {
-	index, err := s.node.PromoteNode(ctx, r.GetNodeId(), r.GetConfigurationIndex())
+	index, err := s.node.PromoteNode(asOperator(ctx), r.GetNodeId(), r.GetConfigurationIndex())
 	return &v1.PromoteNodeResponse{ConfigurationIndex: index}, err
 }
 
 func (s *server) demoteNode(ctx context.Context, r *v1.DemoteNodeRequest) (*v1.DemoteNodeResponse, error) {
-	index, err := s.node.DemoteNode(ctx, r.GetNodeId(), r.GetConfigurationIndex())
+	index, err := s.node.DemoteNode(asOperator(ctx), r.GetNodeId(), r.GetConfigurationIndex())
 	return &v1.DemoteNodeResponse{ConfigurationIndex: index}, err
 }
 
@@ -42,6 +42,9 @@ func checkTransfer(r *v1.TransferLeadershipRequest) error {
 
 func (s *server) transferLeadership(ctx context.Context, r *v1.TransferLeadershipRequest) (*v1.TransferLeadershipResponse, error) {
 	leader, err := s.node.TransferLeadership(ctx, r.GetNodeId())
+	if err == nil && leader != s.node.ID() {
+		_ = s.audit(ctx, "transfer_leadership", map[string]string{"node_id": leader}) // it has happened; audit logs a failure
+	}
 	return &v1.TransferLeadershipResponse{LeaderId: leader}, err
 }
 

@@ -166,6 +166,7 @@ var api = []struct {
 	// Between nodes.
 	{access.Node, member, small, join},
 	{access.Node, member, small, readIndex},
+	{access.Node, member, small, addAuditEntry},
 	{access.Node, member, small, here(checkIntroduce, (*server).introduce)},
 	{access.Node, member, small, here(checkConfirmBootstrap, (*server).confirmBootstrap)},
 
@@ -265,7 +266,8 @@ func rights() map[string]auth.Right {
 	out := make(map[string]auth.Right)
 	for _, row := range api {
 		path := row.route.path()
-		known := row.roles == access.Admins || row.roles == access.Node && strings.HasPrefix(path, "/fairlane.v1.KeyService/")
+		known := row.roles == access.Admins || row.roles == access.Node && strings.HasPrefix(path, "/fairlane.v1.KeyService/") ||
+			row.route == addAuditEntry
 		out[path] = auth.Right{Roles: row.roles, Needs: string(row.needs), Known: known, Diagnostic: diagnostics[path], BeforeRestore: servedBeforeRestore(path)}
 	}
 	return out

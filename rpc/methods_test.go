@@ -44,7 +44,7 @@ func TestWhoMayCall(t *testing.T) {
 	}
 	slices.Sort(got)
 	want := strings.Fields(`
-		node:ConfirmBootstrap node:Introduce node:Join node:KeyService/KeepSession node:KeyService/UseKeys node:ReadIndex
+		node:AuditService/AddAuditEntry node:ConfirmBootstrap node:Introduce node:Join node:KeyService/KeepSession node:KeyService/UseKeys node:ReadIndex
 		operator:/v1/snapshot operator:DemoteNode operator:KeyService/ListAudit operator:KeyService/ListKeyless operator:KeyService/ListKeys
 		operator:KeyService/PutKey operator:KeyService/RevokeKey operator:KeyService/RotateKey
 		operator:Leave operator:PromoteNode operator:ReadLog operator:RecordTrace operator:RemoveNode

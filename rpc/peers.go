@@ -44,6 +44,7 @@ type peer struct {
 	fairlanev1connect.UserServiceClient
 	fairlanev1connect.UsageServiceClient
 	fairlanev1connect.LimitServiceClient
+	fairlanev1connect.AuditServiceClient
 	// http and base are for routes that are not RPCs.
 	http connect.HTTPClient
 	base string
@@ -174,6 +175,7 @@ func dial(client connect.HTTPClient, base string, options ...connect.ClientOptio
 		KeyServiceClient:      fairlanev1connect.NewKeyServiceClient(client, base, options...),
 		UserServiceClient:     fairlanev1connect.NewUserServiceClient(client, base, options...),
 		UsageServiceClient:    fairlanev1connect.NewUsageServiceClient(client, base, options...),
+		AuditServiceClient:    fairlanev1connect.NewAuditServiceClient(client, base, options...),
 		LimitServiceClient:    fairlanev1connect.NewLimitServiceClient(client, base, options...),
 
 		DependencyServiceClient: fairlanev1connect.NewDependencyServiceClient(client, base, options...),

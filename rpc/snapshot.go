@@ -56,6 +56,10 @@ func (s *server) saveSnapshot(w http.ResponseWriter, r *http.Request) {
 		s.plainError(w, r, auth.AwaitingRestore(s.node.ID()))
 		return
 	}
+	if err := s.audit(r.Context(), "save_snapshot", map[string]string{"node_id": s.node.ID()}); err != nil {
+		s.plainError(w, r, rpcerr.Relayed(s.failure(err)))
+		return
+	}
 	state, err := s.captureState(r.Context())
 	if err != nil {
 		s.plainError(w, r, s.failure(err))

@@ -33,6 +33,7 @@ func (s *server) recordTrace(ctx context.Context, r *v1.RecordTraceRequest, out 
 	if err := s.caughtUp(ctx); err != nil { // else the trace would show what happened long ago
 		return err
 	}
+	s.auditDiagnosis(ctx, "record_trace", map[string]string{"node_id": s.node.ID(), "for_ms": decimal(r.GetForMs())})
 	recording, err := s.node.Record()
 	if err != nil {
 		return s.traceFailure(err)

@@ -15,7 +15,8 @@ func newAuditCmd(a *app) *cobra.Command {
 	audit := &cobra.Command{
 		Use: "audit", Short: "Show the audit trail, newest first", Args: cobra.NoArgs,
 		Long: `Show the audit trail, newest first: what operators did, when, and with which API key. It records
-changes to keys, queues, schedules and settings, and cancellations and retries of other users' jobs.
+changes to keys, queues, limits, schedules, settings and members, bulk changes to jobs, backup
+downloads, restores and trace recordings.
 
 The cluster keeps the newest 10,000 entries. Other operations appear only in the Raft log, until it
 is compacted; see "fairlane log tail".`,

@@ -59,4 +59,5 @@ var messages = []entry{
 
 	// Between nodes.
 	between[v1.JoinResponse](), between[v1.ReadIndexResponse](), between[v1.IntroduceResponse](), between[v1.ConfirmBootstrapResponse](), between[v1.UseKeysResponse](), between[v1.KeepSessionResponse](),
+	between[v1.AddAuditEntryResponse](),
 }
