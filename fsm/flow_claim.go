@@ -200,8 +200,9 @@ func (m *Machine) takeReport(f *logv1.Finish, c *claim, j *logv1.Job) (pausedUnt
 		if more := c.charges.Costs[per] - before[per]; more != 0 || pause > 0 {
 			m.updateGate(id, func(g *gate) {
 				if g.spend(0, more); pause > 0 {
-					pausedUntil = later(m.wall, pause)
-					g.paused = max(g.paused, pausedUntil)
+					if pausedUntil = later(m.wall, pause); pausedUntil > g.paused {
+						m.pauseGate(g, pausedUntil, j.Id)
+					}
 				}
 			})
 		}

@@ -25,13 +25,42 @@ type gate struct {
 	by                     string // the API key that it counts against
 	maxRunning             int64
 	starts, cost           bucket
-	filled                 int64 // when the buckets were last refilled
-	paused                 int64 // until; far: without an end
+	filled                 int64   // when the buckets were last refilled
+	paused                 int64   // until; far: without an end
+	pauser                 *pauser // nil without a pause, and for one from before format version 9
 	closed                 bool
 	changed                int64 // when it last opened or closed; 0: never
 	taken                  int64 // when a job last started under a whole gate; 0 before format version 9
 	due                    int64 // when it opens or is forgotten; 0: no timer
 	totalStarts, totalCost int64 // of a whole gate
+}
+
+// pauser is the origin of a pause. It is immutable.
+type pauser struct {
+	by  string // as Command.by
+	job uint64 // 0: an operator paused the gate
+}
+
+func (g *gate) pausedBy() (by string, job uint64) {
+	if g.pauser == nil {
+		return "", 0
+	}
+	return g.pauser.by, g.pauser.job
+}
+
+// pauserOf returns nil if there is nothing to remember.
+func pauserOf(by string, job uint64) *pauser {
+	if by == "" && job == 0 {
+		return nil
+	}
+	return &pauser{by, job}
+}
+
+// pauseGate sets the end of a pause, in the name of the command's sender.
+func (m *Machine) pauseGate(g *gate, until int64, job uint64) {
+	if g.paused = until; m.batch.rules >= formatBounds {
+		g.pauser = pauserOf(m.batch.by, job)
+	}
 }
 
 func compareGates(a, b gateID) int {
@@ -102,6 +131,9 @@ func (m *Machine) updateGate(id gateID, change func(*gate)) {
 	old, g := live.rec, m.refilled(live.rec, m.wall)
 	if change != nil {
 		change(g)
+	}
+	if g.paused <= m.wall {
+		g.pauser = nil
 	}
 	if g.closed = g.isShut(live.running); g.closed != old.closed {
 		g.changed = max(m.wall, 1)

@@ -213,7 +213,7 @@ func (m *Machine) pauseLimit(c *logv1.PauseLimit, res *logv1.Result) {
 		}
 		m.makeGate(id, "")
 	}
-	m.updateGate(id, func(g *gate) { g.paused = later(m.wall, cmp.Or(length, far)) })
+	m.updateGate(id, func(g *gate) { m.pauseGate(g, later(m.wall, cmp.Or(length, far)), 0) })
 	m.record("pause_limit", append(aboutLimit(id.Limit, c.GetTarget(), nil), "for_ms", decimal(length))...)
 }
 

@@ -42,6 +42,9 @@ type LimitState struct {
 	Open, Paused bool
 	// PausedUntilMs and OpensMs are 0 for a pause without an end.
 	PausedUntilMs, OpensMs int64
+	// PausedBy set the pause, as in Command.by. PausedByJob is the job that it reported, or 0.
+	PausedBy    string
+	PausedByJob uint64
 }
 
 // LimitStatus is a limit and its use.
@@ -98,6 +101,9 @@ func (m *Machine) limitState(live *gateLive, nowMs int64) LimitState {
 	g := m.refilled(live.rec, max(nowMs, m.wall))
 	s := LimitState{Target: targetOf(g.gateID), Numbers: &logv1.LimitNumbers{Rate: g.starts.rate(), CostRate: g.cost.rate()},
 		Running: live.running, Pending: live.pending, Starts: g.starts.units, Cost: g.cost.units, Open: !g.isShut(live.running), Paused: g.paused > g.filled}
+	if s.Paused {
+		s.PausedBy, s.PausedByJob = g.pausedBy()
+	}
 	unlessZero := func(n int64) *int64 {
 		if n == 0 {
 			return nil

@@ -55,9 +55,10 @@ func (f *flowFacts) write(e *encoder) {
 	f.limitDefs.Scan(func(_ string, def *logv1.LimitRecord) bool { return e.frame(kindLimit, def) })
 	f.overrides.Scan(func(o *override) bool { return e.frame(kindOverride, o) })
 	f.gates.Scan(func(g *gate) bool {
+		pausedBy, pausedByJob := g.pausedBy()
 		return e.frame(kindGate, &logv1.GateRecord{Limit: g.Limit, Target: targetOf(g.gateID), By: g.by, MaxRunning: g.maxRunning,
 			Starts: g.starts.record(), Cost: g.cost.record(), FilledMs: g.filled, PausedUntilMs: g.paused, Closed: g.closed, ChangedMs: g.changed,
-			DueMs: g.due, TotalStarts: g.totalStarts, TotalCost: g.totalCost, TakenMs: g.taken})
+			DueMs: g.due, TotalStarts: g.totalStarts, TotalCost: g.totalCost, TakenMs: g.taken, PausedBy: pausedBy, PausedByJob: pausedByJob})
 	})
 	f.lines.Scan(func(l lineState) bool {
 		return e.frame(kindLine, &logv1.LineRecord{Line: l.line.Name, Limit: l.line.Limit, Floor: l.floor, Turn: l.turn})
@@ -104,7 +105,7 @@ func (f *flowFacts) loadFlow(k kind, body []byte) error {
 		f.gates.Load(&gate{gateID: targetGate(r.GetLimit(), r.GetTarget()), by: r.GetBy(), maxRunning: r.GetMaxRunning(),
 			starts: bucketOf(r.GetStarts()), cost: bucketOf(r.GetCost()), filled: r.GetFilledMs(), paused: r.GetPausedUntilMs(),
 			closed: r.GetClosed(), changed: r.GetChangedMs(), due: r.GetDueMs(), totalStarts: r.GetTotalStarts(), totalCost: r.GetTotalCost(),
-			taken: r.GetTakenMs()})
+			taken: r.GetTakenMs(), pauser: pauserOf(r.GetPausedBy(), r.GetPausedByJob())})
 		return err
 	case kindLine:
 		r, err := decode(body, &logv1.LineRecord{})

@@ -161,5 +161,6 @@ func limitStateAnswer(state fsm.LimitState) *v1.LimitState {
 		Target: recoded[v1.LimitTarget](state.Target), Numbers: recoded[v1.LimitNumbers](state.Numbers),
 		Running: state.Running, Pending: state.Pending, Starts: state.Starts, Cost: state.Cost,
 		Open: state.Open, Paused: state.Paused, PausedUntilMs: state.PausedUntilMs, OpensMs: state.OpensMs,
+		PausedBy: state.PausedBy, PausedByJob: state.PausedByJob,
 	}
 }

@@ -83,15 +83,28 @@ func limitStateText(s *fairlanev1.LimitState, nowMs int64) string {
 	case s.GetOpen():
 		return "open"
 	case s.GetPaused() && s.GetPausedUntilMs() == 0:
-		return "paused until resumed"
+		return "paused until resumed" + pauserText(s)
 	case s.GetPaused():
-		return "paused, " + opens
+		return "paused, " + opens + pauserText(s)
 	case s.GetOpensMs() != 0:
 		return "rate limited, " + opens
 	case s.GetNumbers().GetMaxRunning() > 0 && s.GetRunning() >= s.GetNumbers().GetMaxRunning():
 		return "at max_running"
 	}
 	return "closed"
+}
+
+// pauserText says who set a pause, as far as the caller may know.
+func pauserText(s *fairlanev1.LimitState) string {
+	switch by, job := s.GetPausedBy(), s.GetPausedByJob(); {
+	case job != 0 && by != "":
+		return fmt.Sprintf(" (by %s, for job %d)", by, job)
+	case job != 0:
+		return fmt.Sprintf(" (for job %d)", job)
+	case by != "":
+		return " (by " + by + ")"
+	}
+	return ""
 }
 
 func runningText(s *fairlanev1.LimitState) string {

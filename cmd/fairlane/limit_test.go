@@ -63,7 +63,7 @@ func TestLimitCommands(t *testing.T) {
 	k.says("ops", exitFailed, words("limit delete llm --yes"), "LIMIT_IN_USE")
 
 	k.says("ops", exitOK, words("limit pause llm"), "paused llm until it is resumed")
-	k.says("ops", exitOK, words("limit list"), "paused until resumed")
+	k.says("ops", exitOK, words("limit list"), "paused until resumed (by ops)")
 	k.says("ops", exitOK, words("limit resume llm --forgive-debt"), "resumed llm")
 	k.says("ops", exitOK, words("limit get llm"), "cost left 0 of 10000")
 	k.says("ops", exitOK, words("limit set llm --rate 0 --cost-rate 0"), "rate no limit cost_rate no limit")

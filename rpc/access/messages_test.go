@@ -36,7 +36,7 @@ func fill(m protoreflect.Message, user string) {
 func scalar(field protoreflect.FieldDescriptor, user string) protoreflect.Value {
 	switch field.Kind() {
 	case protoreflect.StringKind:
-		if field.Name() == "user" {
+		if field.Name() == "user" || field.Name() == "paused_by" {
 			return protoreflect.ValueOfString(user)
 		}
 		return protoreflect.ValueOfString("the " + string(field.Name()))

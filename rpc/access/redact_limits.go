@@ -14,7 +14,7 @@ func listLimitsResponse(s *sight, r *v1.ListLimitsResponse) *v1.ListLimitsRespon
 
 func getLimitResponse(s *sight, r *v1.GetLimitResponse) *v1.GetLimitResponse {
 	return &v1.GetLimitResponse{
-		Limit: limit(s, r.GetLimit()), States: each(s, r.GetStates(), ownTarget), Overrides: each(s, r.GetOverrides(), ownTarget),
+		Limit: limit(s, r.GetLimit()), States: each(s, each(s, r.GetStates(), ownTarget), limitState), Overrides: each(s, r.GetOverrides(), ownTarget),
 		ClockMs: r.GetClockMs(), Index: r.GetIndex(),
 	}
 }
@@ -28,9 +28,20 @@ func limit(s *sight, l *v1.Limit) *v1.Limit {
 		settings.Queues.Names = s.SeenQueues(settings.GetQueues().GetNames())
 	}
 	return &v1.Limit{
-		Name: l.GetName(), Settings: settings, State: l.GetState(), Keys: l.GetKeys(), TotalStarts: l.GetTotalStarts(), TotalCost: l.GetTotalCost(),
+		Name: l.GetName(), Settings: settings, State: limitState(s, l.GetState()), Keys: l.GetKeys(), TotalStarts: l.GetTotalStarts(), TotalCost: l.GetTotalCost(),
 		Users: each(s, l.GetUsers(), limitUser), UserCount: l.GetUserCount(),
 	}
+}
+
+// limitState says who paused a limit only if that was the caller, or one of its jobs.
+func limitState(s *sight, state *v1.LimitState) *v1.LimitState {
+	by, job := state.GetPausedBy(), state.GetPausedByJob()
+	if by == "" && job == 0 || s.SeesAll() || by == s.Name || s.coversJob(job) {
+		return state
+	}
+	state = proto.CloneOf(state)
+	state.PausedBy, state.PausedByJob = "", 0
+	return state
 }
 
 func limitUser(s *sight, u *v1.LimitUser) *v1.LimitUser {

@@ -423,7 +423,12 @@ type LimitState struct {
 	PausedUntilMs int64 `protobuf:"varint,9,opt,name=paused_until_ms,json=pausedUntilMs,proto3" json:"paused_until_ms,omitempty"`
 	// opens_ms is the earliest time at which the pause and the rates admit a job. It is 0 if they do
 	// now, or if the pause has no end.
-	OpensMs       int64 `protobuf:"varint,10,opt,name=opens_ms,json=opensMs,proto3" json:"opens_ms,omitempty"`
+	OpensMs int64 `protobuf:"varint,10,opt,name=opens_ms,json=opensMs,proto3" json:"opens_ms,omitempty"`
+	// paused_by identifies the caller that set the current pause, as in Event.by. paused_by_job is the
+	// job for which a worker requested it, or 0 if an operator did. A restricted API key gets them
+	// only if the job is its own, or if it requested the pause itself.
+	PausedBy      string `protobuf:"bytes,11,opt,name=paused_by,json=pausedBy,proto3" json:"paused_by,omitempty"`
+	PausedByJob   uint64 `protobuf:"varint,12,opt,name=paused_by_job,json=pausedByJob,proto3" json:"paused_by_job,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -524,6 +529,20 @@ func (x *LimitState) GetPausedUntilMs() int64 {
 func (x *LimitState) GetOpensMs() int64 {
 	if x != nil {
 		return x.OpensMs
+	}
+	return 0
+}
+
+func (x *LimitState) GetPausedBy() string {
+	if x != nil {
+		return x.PausedBy
+	}
+	return ""
+}
+
+func (x *LimitState) GetPausedByJob() uint64 {
+	if x != nil {
+		return x.PausedByJob
 	}
 	return 0
 }
@@ -1459,7 +1478,7 @@ const file_fairlane_v1_limit_proto_rawDesc = "" +
 	"\t_max_keys\"3\n" +
 	"\vLimitTarget\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x10\n" +
-	"\x03key\x18\x02 \x01(\tR\x03key\"\xc2\x02\n" +
+	"\x03key\x18\x02 \x01(\tR\x03key\"\x83\x03\n" +
 	"\n" +
 	"LimitState\x120\n" +
 	"\x06target\x18\x01 \x01(\v2\x18.fairlane.v1.LimitTargetR\x06target\x123\n" +
@@ -1472,7 +1491,9 @@ const file_fairlane_v1_limit_proto_rawDesc = "" +
 	"\x06paused\x18\b \x01(\bR\x06paused\x12&\n" +
 	"\x0fpaused_until_ms\x18\t \x01(\x03R\rpausedUntilMs\x12\x19\n" +
 	"\bopens_ms\x18\n" +
-	" \x01(\x03R\aopensMs\"\xa5\x02\n" +
+	" \x01(\x03R\aopensMs\x12\x1b\n" +
+	"\tpaused_by\x18\v \x01(\tR\bpausedBy\x12\"\n" +
+	"\rpaused_by_job\x18\f \x01(\x04R\vpausedByJob\"\xa5\x02\n" +
 	"\x05Limit\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x126\n" +
 	"\bsettings\x18\x02 \x01(\v2\x1a.fairlane.v1.LimitSettingsR\bsettings\x12-\n" +

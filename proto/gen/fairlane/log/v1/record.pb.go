@@ -3224,7 +3224,10 @@ type GateRecord struct {
 	TotalStarts int64 `protobuf:"varint,12,opt,name=total_starts,json=totalStarts,proto3" json:"total_starts,omitempty"`
 	TotalCost   int64 `protobuf:"varint,13,opt,name=total_cost,json=totalCost,proto3" json:"total_cost,omitempty"`
 	// taken_ms is when a job last started under the whole limit. Since rules 9.
-	TakenMs       int64 `protobuf:"varint,14,opt,name=taken_ms,json=takenMs,proto3" json:"taken_ms,omitempty"`
+	TakenMs int64 `protobuf:"varint,14,opt,name=taken_ms,json=takenMs,proto3" json:"taken_ms,omitempty"`
+	// paused_by set the current pause, as Command.by, for the job paused_by_job or 0. Since rules 9.
+	PausedBy      string `protobuf:"bytes,15,opt,name=paused_by,json=pausedBy,proto3" json:"paused_by,omitempty"`
+	PausedByJob   uint64 `protobuf:"varint,16,opt,name=paused_by_job,json=pausedByJob,proto3" json:"paused_by_job,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3353,6 +3356,20 @@ func (x *GateRecord) GetTotalCost() int64 {
 func (x *GateRecord) GetTakenMs() int64 {
 	if x != nil {
 		return x.TakenMs
+	}
+	return 0
+}
+
+func (x *GateRecord) GetPausedBy() string {
+	if x != nil {
+		return x.PausedBy
+	}
+	return ""
+}
+
+func (x *GateRecord) GetPausedByJob() uint64 {
+	if x != nil {
+		return x.PausedByJob
 	}
 	return 0
 }
@@ -4362,7 +4379,7 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x0eOverrideRecord\x12\x14\n" +
 	"\x05limit\x18\x01 \x01(\tR\x05limit\x124\n" +
 	"\x06target\x18\x02 \x01(\v2\x1c.fairlane.log.v1.LimitTargetR\x06target\x127\n" +
-	"\anumbers\x18\x03 \x01(\v2\x1d.fairlane.log.v1.LimitNumbersR\anumbers\"\xe3\x03\n" +
+	"\anumbers\x18\x03 \x01(\v2\x1d.fairlane.log.v1.LimitNumbersR\anumbers\"\xa4\x04\n" +
 	"\n" +
 	"GateRecord\x12\x14\n" +
 	"\x05limit\x18\x01 \x01(\tR\x05limit\x124\n" +
@@ -4382,7 +4399,9 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\ftotal_starts\x18\f \x01(\x03R\vtotalStarts\x12\x1d\n" +
 	"\n" +
 	"total_cost\x18\r \x01(\x03R\ttotalCost\x12\x19\n" +
-	"\btaken_ms\x18\x0e \x01(\x03R\atakenMs\"\x8b\x01\n" +
+	"\btaken_ms\x18\x0e \x01(\x03R\atakenMs\x12\x1b\n" +
+	"\tpaused_by\x18\x0f \x01(\tR\bpausedBy\x12\"\n" +
+	"\rpaused_by_job\x18\x10 \x01(\x04R\vpausedByJob\"\x8b\x01\n" +
 	"\fBucketRecord\x12\x16\n" +
 	"\x06amount\x18\x01 \x01(\x03R\x06amount\x12\x1b\n" +
 	"\tperiod_ms\x18\x02 \x01(\x03R\bperiodMs\x12\x14\n" +
