@@ -57,6 +57,8 @@ type BusyError struct {
 	RetryAfter time.Duration
 	// Shortage describes the disk of node NodeID. Both are empty unless the cause is disk space.
 	NodeID, Shortage string
+	// Key is the API key that holds too much of Table. Both are empty unless that is the cause.
+	Key, Table string
 }
 
 func (e *BusyError) Error() string {

@@ -90,22 +90,29 @@ func (p *pending) describe(command *logv1.Command) {
 
 // queue of pending commands, first in first out. Abandoned ones are skipped when they come to the front.
 type queue struct {
-	list  []*pending
-	bytes int
+	list    []*pending
+	bytes   int
+	holders *queueHolders // nil unless the queue has been crowded since it was last empty
 }
 
 func (q *queue) push(p *pending) {
 	q.list = append(q.list, p)
 	q.bytes += p.bytes
+	if q.holders != nil {
+		q.holders.add(p, 1)
+	}
 }
 
 // pop the first; the caller has looked at list[0].
 func (q *queue) pop() {
 	q.bytes -= q.list[0].bytes
+	if q.holders != nil {
+		q.holders.add(q.list[0], -1)
+	}
 	q.list[0] = nil
 	q.list = q.list[1:]
 	if len(q.list) == 0 {
-		q.list = nil
+		q.list, q.holders = nil, nil
 	}
 }
 
@@ -154,6 +161,9 @@ func (l *leadership) admit(ctx context.Context, p *pending) error {
 	case len(l.normal.list) >= maxQueued, l.normal.bytes > maxQueuedBytes:
 		return &BusyError{RetryAfter: busyRetry}
 	default:
+		if err := l.normal.checkHeadroom(p, maxQueuedBytes); err != nil {
+			return err
+		}
 		l.normal.push(p)
 	}
 	poke(l.work)
@@ -167,6 +177,9 @@ func (l *leadership) admit(ctx context.Context, p *pending) error {
 func (l *leadership) submitLazy(p *pending) error {
 	if l.lazy.bytes > maxLazyBytes || len(l.lazy.list) >= maxQueued {
 		return &BusyError{RetryAfter: busyRetry}
+	}
+	if err := l.lazy.checkHeadroom(p, maxLazyBytes); err != nil {
+		return err
 	}
 	p.since = time.Now()
 	l.lazy.push(p)

@@ -8,6 +8,7 @@ import (
 	"github.com/tidwall/btree"
 
 	"github.com/fairlane-scheduler/fairlane/fsm"
+	"github.com/fairlane-scheduler/fairlane/internal/headroom"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	"github.com/fairlane-scheduler/fairlane/scheduler"
 )
@@ -22,8 +23,9 @@ type claimSpot struct {
 	age    uint64 // 0: never parked; lower is older; kept when the claim is woken in vain
 	first  bool   // woken for its lane, not for a job that is known: the lane is looked at again afterwards
 	wish   wish
-	since  time.Time     // parked first
-	parked time.Duration // until it last went into a batch
+	since  time.Time       // parked first
+	parked time.Duration   // until it last went into a batch
+	holder headroom.Holder // that it counts against while it is parked
 }
 
 // parking holds the claims that wait on the leader. Guarded by leadership.mu.
@@ -39,6 +41,7 @@ type parking struct {
 	ages     uint64
 	waiters  *scheduler.Waiters
 	byAge    map[uint64]*pending
+	holders  headroom.Counts[headroom.Holder]
 	sessions map[fsm.SessionID]map[uint32]*parkedLane
 	// numbered are the parked claims by their call, for which there may be more than one.
 	numbered map[callID][]*pending
@@ -181,8 +184,8 @@ func (l *leadership) park(m *fsm.Machine, p *pending) {
 		l.hurry(p)
 		return
 	}
-	if len(l.byAge) >= maxParked {
-		l.answer(p, answer{err: &BusyError{RetryAfter: busyRetry}})
+	if err := l.takeParkingSpace(m, p); err != nil {
+		l.answer(p, answer{err: err})
 		return
 	}
 	if p.age == 0 {
@@ -216,6 +219,7 @@ func (l *leadership) park(m *fsm.Machine, p *pending) {
 // unpark takes a claim out of the parking; the caller says what becomes of it.
 func (l *leadership) unpark(p *pending) {
 	delete(l.byAge, p.age)
+	l.leaveParkingSpace(p)
 	if id, numbered := p.id(); numbered {
 		if l.numbered[id] = slices.DeleteFunc(l.numbered[id], func(other *pending) bool { return other == p }); len(l.numbered[id]) == 0 {
 			delete(l.numbered, id)

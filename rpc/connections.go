@@ -7,6 +7,8 @@ import (
 	"net/netip"
 	"sync"
 	"time"
+
+	"github.com/fairlane-scheduler/fairlane/internal/headroom"
 )
 
 const (
@@ -26,6 +28,8 @@ type connections struct {
 	hosts map[netip.Prefix]int
 	open  map[net.Conn]netip.Prefix
 	said  time.Time
+
+	holders connectionHolders
 }
 
 // connectionLimit returns how many connections one port accepts.
@@ -38,7 +42,10 @@ func connectionLimit() int {
 
 func newConnections() *connections {
 	most := connectionLimit()
-	return &connections{most: most, mostFromHost: min(maxFromHost, most/4*3), hosts: make(map[netip.Prefix]int), open: make(map[net.Conn]netip.Prefix)}
+	return &connections{
+		most: most, mostFromHost: min(maxFromHost, most/4*3), hosts: make(map[netip.Prefix]int), open: make(map[net.Conn]netip.Prefix),
+		holders: connectionHolders{byConn: make(map[net.Conn]headroom.Holder)},
+	}
 }
 
 // follow a connection through its states: see http.Server.ConnState. One too many is closed.
@@ -81,6 +88,7 @@ func (c *connections) leave(conn net.Conn) {
 		return
 	}
 	delete(c.open, conn)
+	c.holders.release(conn, host)
 	if c.hosts[host]--; c.hosts[host] == 0 {
 		delete(c.hosts, host)
 	}

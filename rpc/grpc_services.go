@@ -11,6 +11,7 @@ import (
 	"connectrpc.com/grpchealth"
 	"connectrpc.com/grpcreflect"
 
+	"github.com/fairlane-scheduler/fairlane/internal/headroom"
 	"github.com/fairlane-scheduler/fairlane/rpc/access"
 	"github.com/fairlane-scheduler/fairlane/rpc/internal/auth"
 	"github.com/fairlane-scheduler/fairlane/rpc/internal/gate"
@@ -73,7 +74,14 @@ func (s *server) addStandardServices(g *gate.Gate, rights map[string]auth.Right)
 // caller's key is revoked or the node shuts down.
 func (s *server) limitStreams(next http.Handler) http.Handler {
 	open := make(chan struct{}, maxStandardStreams)
+	byKey := &headroom.Table{Name: "reflection streams", Limit: maxStandardStreams}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		leave, err := s.enter(r.Context(), byKey)
+		if err != nil {
+			_ = s.writer.Write(w, r, err)
+			return
+		}
+		defer leave()
 		select {
 		case open <- struct{}{}:
 			defer func() { <-open }()

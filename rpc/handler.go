@@ -52,6 +52,7 @@ type Config struct {
 	Dev http.Handler
 
 	idleTick, keepalive, usesEvery time.Duration // 0: the defaults; tests set others
+	workerStreams, leaderWaits     int           // likewise
 }
 
 // CheckOrigin returns an error if origin is not valid in Config.AllowedOrigins.
@@ -77,6 +78,7 @@ type server struct {
 	failures    *failures.Counts
 	nodes       knownNodes
 	leaderWaits leaderWaits
+	open        *openRequests
 	metrics     *metrics.Scraper
 	refusals    metrics.Refusals
 	quotas      knownQuotas
@@ -95,7 +97,8 @@ func NewHandler(node *cluster.Node, cfg Config) (handler http.Handler, release f
 		s.log = hclog.NewNullLogger()
 	}
 	s.leaderWait = cmp.Or(cfg.LeaderWait, 5*time.Second)
-	s.leaderWaits.limit = int64(connectionLimit() / 4)
+	s.leaderWaits.limit = int64(cmp.Or(cfg.leaderWaits, connectionLimit()/4))
+	s.open = newOpenRequests(int(node.Events().MaxWatches()), cmp.Or(cfg.workerStreams, maxWorkerStreams), int(s.leaderWaits.limit))
 	s.retryPause = usualRetryPause
 	s.writeTime = cmp.Or(cfg.WriteTime, usualWriteTime)
 	s.idleTick = cmp.Or(cfg.idleTick, usualIdleTick)
@@ -170,7 +173,7 @@ func NewHandler(node *cluster.Node, cfg Config) (handler http.Handler, release f
 		return r.URL.Path // CONNECT has none
 	}
 	guard := &auth.Guard{
-		Next: handler, PathOf: pathOf, Gate: front, Node: node.ID(), Certs: cfg.Certs, Rights: known, Keys: s.keys, Keyless: s.keyless, AwaitsRestore: s.awaitsRestore,
+		Next: s.keepHeadroom(front, handler), PathOf: pathOf, Gate: front, Node: node.ID(), Certs: cfg.Certs, Rights: known, Keys: s.keys, Keyless: s.keyless, AwaitsRestore: s.awaitsRestore,
 		Pages: auth.NewPages(addressesOf(node), cfg.AllowedHosts, cfg.AllowedOrigins, indexHeader, leaderHeader), Cookie: s.cookieName, Site: ui.New(),
 		Certificates: &s.certUse,
 	}

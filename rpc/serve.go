@@ -29,16 +29,20 @@ const (
 
 // NewServer is the HTTP server for a handler: HTTP/1.1 and h2c on one port. Calls wait for jobs, so there is no limit for
 // a whole request or answer; the head, the body (see internal/gate), idle connections and silent HTTP/2 peers have theirs.
-func NewServer(handler http.Handler) *http.Server {
+func NewServer(handler http.Handler) *http.Server { return newServer(handler, newConnections()) }
+
+func newServer(handler http.Handler, open *connections) *http.Server {
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(true)
 	protocols.SetUnencryptedHTTP2(true)
-	open := newConnections()
+	remember := func(ctx context.Context, conn net.Conn) context.Context {
+		return auth.RememberOrigin(open.remember(ctx, conn), conn)
+	}
 	return &http.Server{
 		ConnState:         open.follow,
 		Handler:           handler,
 		Protocols:         protocols,
-		ConnContext:       auth.RememberOrigin,
+		ConnContext:       remember,
 		ReadHeaderTimeout: 10 * time.Second,
 		IdleTimeout:       3 * time.Minute,
 		MaxHeaderBytes:    64 << 10,

@@ -68,8 +68,13 @@ func (s *server) plainStream(w http.ResponseWriter, r *http.Request, err error, 
 	}
 }
 
-// guarded runs what sends a stream. If it panics, that is an error like others.
+// guarded runs what sends a stream, and counts it as a watch. If it panics, that is an error like others.
 func (s *server) guarded(r *http.Request, stream *sseStream, run func(*sseStream) error) (err error) {
+	leave, refusal := s.enter(r.Context(), &s.open.watches)
+	if refusal != nil {
+		return refusal
+	}
+	defer leave()
 	defer func() {
 		if cause := recover(); cause != nil {
 			err = s.recovered(r.Context(), connect.Spec{Procedure: r.Pattern}, r.Header, cause)

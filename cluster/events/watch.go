@@ -48,6 +48,9 @@ type Watch struct {
 	soonest time.Time
 }
 
+// MaxWatches returns how many watches can be open at the same time.
+func (f *Feed) MaxWatches() int64 { return f.config.MaxWatches }
+
 // Watch a topic from now on. What happened before is to be read after this returns. Stop must be called. False: there are too many watches.
 func (f *Feed) Watch(name Topic, kind WatchKind) (*Watch, bool) {
 	f.mu.Lock()

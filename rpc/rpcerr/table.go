@@ -131,7 +131,7 @@ var Table = []Entry{
 	{UnknownOutcome, "FL1103", connect.CodeUnknown, true,
 		"the outcome of this request is unknown[: {why}]. It may have been applied. Retry it with the same session and number, or the same idempotency key, so that it is applied only once and returns its actual result."},
 	{Busy, "FL1104", connect.CodeResourceExhausted, true,
-		"node {node_id} is overloaded: it has too many queued commands or open watches. The request had no effect. Retry in {retry_ms} ms with fewer concurrent requests."},
+		"node {node_id} is overloaded: it has too many queued commands or open watches[; API key {key} holds most of its {table}, and the rest is kept for other callers]. The request had no effect. Retry in {retry_ms} ms with fewer concurrent requests."},
 	{ShuttingDown, "FL1105", connect.CodeUnavailable, true,
 		"node {node_id} is shutting down. The request had no effect. Retry on another node."},
 	{TimedOut, "FL1106", connect.CodeDeadlineExceeded, false,

@@ -1,0 +1,71 @@
+package cluster
+
+import (
+	"strings"
+
+	"github.com/fairlane-scheduler/fairlane/fsm"
+	"github.com/fairlane-scheduler/fairlane/internal/headroom"
+)
+
+// No API key can fill the leader's queues or its parking. See package headroom.
+
+// sender returns the API key that sent a command, or "".
+func (p *pending) sender() string {
+	if by := p.command.GetBy(); !strings.Contains(by, ":") {
+		return by
+	}
+	return ""
+}
+
+// queueHolders counts the commands of a queue by the name of their API key. A prefix would have to
+// be read from the state, which the log locks when the queue is long.
+type queueHolders struct{ commands, bytes headroom.Counts[string] }
+
+func (h *queueHolders) add(p *pending, n int) {
+	h.commands.Add(p.sender(), n)
+	h.bytes.Add(p.sender(), n*p.bytes)
+}
+
+// checkHeadroom refuses a command whose API key holds too much of the queue. Counting starts only
+// when the queue is half full, so that it costs nothing otherwise.
+func (q *queue) checkHeadroom(p *pending, maxBytes int) error {
+	if len(q.list) < maxQueued/2 && q.bytes < maxBytes/2 {
+		return nil
+	}
+	if q.holders == nil {
+		q.holders = new(queueHolders)
+		for _, queued := range q.list {
+			q.holders.add(queued, 1)
+		}
+	}
+	key := p.sender()
+	if key == "" || headroom.Admits(q.holders.commands[key], 1, len(q.list), maxQueued) &&
+		headroom.Admits(q.holders.bytes[key], p.bytes, q.bytes, maxBytes) {
+		return nil
+	}
+	return &BusyError{RetryAfter: busyRetry, Key: key, Table: "queued writes"}
+}
+
+// takeParkingSpace counts a claim that is about to be parked, unless there is no space for it.
+func (l *leadership) takeParkingSpace(m *fsm.Machine, p *pending) error {
+	if len(l.byAge) >= maxParked {
+		return &BusyError{RetryAfter: busyRetry}
+	}
+	key := p.sender()
+	if key == "" {
+		return nil
+	}
+	holder := headroom.Of(m.Key(key))
+	if !headroom.Admits(l.holders[holder], 1, len(l.byAge), maxParked) {
+		return &BusyError{RetryAfter: busyRetry, Key: key, Table: "waiting claim requests"}
+	}
+	p.holder = holder
+	l.holders.Add(holder, 1)
+	return nil
+}
+
+func (l *leadership) leaveParkingSpace(p *pending) {
+	if p.sender() != "" {
+		l.holders.Add(p.holder, -1)
+	}
+}
