@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -37,8 +38,8 @@ func nameOf(r route) string {
 	return strings.TrimPrefix(r.path(), "/fairlane.v1.")
 }
 
-// notThere is what a caller is told of somebody else's schedules, coordinators and workers.
-var notThere = regexp.MustCompile(`^UNKNOWN_(SCHEDULE|COORDINATOR|WORKER)$`)
+// notThere is what a caller is told of somebody else's jobs, schedules, coordinators and workers.
+var notThere = regexp.MustCompile(`^UNKNOWN_(JOB|SCHEDULE|COORDINATOR|WORKER)$`)
 
 var reasonIn = regexp.MustCompile(`"reason":"([A-Z_]+)"`)
 
@@ -99,14 +100,15 @@ This table shows which API methods each role can call, for callers that send an 
 to its roles, but callers can omit the key unless ` + "`auth`" + ` is ` + "`on`" + `. [Security](security.md) describes what callers without
 a key and callers with a client certificate can do.
 
-- **yes**: the role has full access to the method.
+- **yes**: access does not depend on the key's users. A prefix still hides the queues of other teams.
 - **own**: access is limited to the jobs, schedules and coordinators of the key's users, and to the sessions and claims
   of its own workers. For other users' jobs, the key sees only the ID, queue, state and times. A key's queues, kinds
   and prefix limit this further; see [what a key sees](security.md#what-a-key-sees).
 - **no**: the request fails with ` + "`NOT_PERMITTED`" + `.
 
-A key can have several roles. Changing the ` + "`auth`" + ` setting requires the admin role, although operators can change the
-other settings. Methods that only nodes call are not listed. A test generates this page from a running node's responses.
+A key can have several roles. Changing the settings ` + "`auth` and `certificates_need_key`" + ` requires the admin role, although
+operators can change the others. Methods that only nodes call are not listed.
+A test generates this page from a running node's responses.
 
 | Method | viewer | client | worker | operator | admin |
 |---|---|---|---|---|---|
@@ -146,6 +148,9 @@ other settings. Methods that only nodes call are not listed. A test generates th
 			if may := row.roles == access.Everybody || name == "ClusterService/Introduce" && caller.role == access.Nobody || row.roles&caller.role != 0; may == (cell == refusedRole) {
 				t.Errorf("%s for a %s: %s, and the table of methods says %v", name, caller.name, cell, may)
 			}
+			if cell == everything && caller.role&access.Operators == 0 && !slices.Contains(ofNoUser, name) {
+				t.Errorf("%s responds alike to a %s for its own things and for others': add a request about them to aboutThings, or the method to ofNoUser", name, caller.name)
+			}
 			cells[i] = cell
 		}
 		if row.roles != access.Node {
@@ -160,6 +165,14 @@ other settings. Methods that only nodes call are not listed. A test generates th
 	if written, _ := os.ReadFile(rolesPage); string(written) != page.String() {
 		t.Errorf("%s is not what a node answers: go test ./rpc -run TestRolesPage -rewrite, and read the difference", rolesPage)
 	}
+}
+
+// ofNoUser are the methods that are about no user's things. Without this list, a request that names
+// nothing of either user would pass for full access.
+var ofNoUser = []string{
+	"JobService/OpenSession", "QueueService/ListQueues", "QueueService/GetQueue", "QueueService/WatchQueue", "KeyService/WhoAmI",
+	"ClusterService/Status", "ClusterService/ListNodes", "ClusterService/ListLeaderChanges", "ClusterService/GetSettings", "ClusterService/Introduce",
+	"LeaderService/WaitLeader", "HistoryService/GetHistory", "GET /metrics", "GET /healthz", "GET /readyz", "POST /v1/session", "DELETE /v1/session",
 }
 
 // alertsOfNow depend on how long jobs have waited, so two answers differ. TestNothingOfOthers looks at them.
