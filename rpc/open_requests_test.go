@@ -24,10 +24,10 @@ type openBy func(ctx context.Context, of *things) (refusal string)
 func TestOneKeyCannotHoldEveryStream(t *testing.T) {
 	t.Parallel()
 	const limit = 10
-	for _, name := range []string{
-		"EventService/WatchEvents", "JobService/WatchJob", "JobService/StreamOutput", "QueueService/WatchQueue",
-		"WorkerService/WatchClaims", "WorkerService/Work", "GET /v1/events", "GET /v1/jobs/{id}", "GET /v1/jobs/{id}/output",
-	} {
+	for _, name := range streamNames() {
+		if name == "ClusterService/RecordTrace" { // only operators record, and only two at a time
+			continue
+		}
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			w := newWorld(t, func(c *cluster.Config, r *Config) { c.MaxWatches, r.workerStreams = limit, limit })
@@ -54,22 +54,11 @@ func TestOneKeyCannotHoldEveryStream(t *testing.T) {
 func (w *world) opener(t *testing.T, name string) openBy {
 	transport := h2c(t).Transport
 	return func(ctx context.Context, of *things) string {
-		secret, body := of.client, strings.TrimSuffix(of.request(name), "?follow=false")
+		secret := of.client
 		if strings.HasPrefix(name, "WorkerService/") {
 			secret = of.workerKey
 		}
-		request := w.newRequest(ctx, t, name, body)
-		request.Header.Set("Accept", "text/event-stream")
-		if name == "WorkerService/Work" { // it ends with its request
-			silent, end := io.Pipe()
-			context.AfterFunc(ctx, func() { _ = end.Close() })
-			request.Body, request.ContentLength, request.GetBody = silent, -1, nil
-		}
-		response, err := overHTTP2{bearer(secret), transport}.RoundTrip(request)
-		if err != nil {
-			t.Fatal(err)
-		}
-		context.AfterFunc(ctx, func() { _ = response.Body.Close() })
+		response := w.openStream(ctx, t, overHTTP2{bearer(secret), transport}, name, of)
 		const endOfStream = 2 // the flag of Connect's envelope
 		var first [1]byte
 		if _, err := io.ReadFull(response.Body, first[:]); err != nil {
