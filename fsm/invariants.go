@@ -119,6 +119,9 @@ func (c *check) checkJobs() (err error) {
 	if err == nil {
 		m.jobs.Scan(true, false, look(true))
 	}
+	if err == nil {
+		err = m.jobs.CheckIndex()
+	}
 	switch {
 	case err != nil:
 	case m.dues.Len() != c.dues:

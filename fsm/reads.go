@@ -22,6 +22,29 @@ type Insight struct {
 	history      *btree.BTreeG[stamp]
 	keptByTime   *btree.BTreeG[stamp]
 	limits       []LimitUsage
+
+	pace      func() bool // see Pace
+	looks     int
+	pacedAt   int // looks at the last call of pace
+	abandoned bool
+}
+
+// looksPerPace is the work between two calls of the function given to Pace: about 0.2 ms.
+const looksPerPace = 2048
+
+// Pace makes searches, counts and Usage call f at short intervals, so that f can delay them. Once f
+// returns false, they all return early, with results that must be discarded.
+func (i *Insight) Pace(f func() (more bool)) { i.pace = f }
+
+// Looks is the work that searches, counts and Usage have done so far, in jobs read.
+func (i *Insight) Looks() int { return i.looks }
+
+// spend counts work, and reports whether to continue.
+func (i *Insight) spend(looks int) bool {
+	if i.looks += looks; i.looks >= i.pacedAt+looksPerPace && i.pace != nil && !i.abandoned {
+		i.pacedAt, i.abandoned = i.looks, !i.pace()
+	}
+	return !i.abandoned
 }
 
 // Insight copies every tree in O(1): a few microseconds, and afterwards each batch copies what it touches, once. It must not run at the

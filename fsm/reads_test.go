@@ -47,6 +47,12 @@ func drawFilter(h *history) fsm.JobFilter {
 	if h.one(5) {
 		f.EnqueuedBefore = h.wall - int64(h.below(20_000))
 	}
+	if h.one(6) {
+		f.FinishedFrom = h.wall - int64(h.below(20_000))
+	}
+	if h.one(6) {
+		f.FinishedBefore = h.wall - int64(h.below(20_000))
+	}
 	if h.one(3) {
 		f.IDPrefix = strconv.Itoa(h.below(25))
 	}
@@ -69,6 +75,9 @@ func naiveMatch(f fsm.JobFilter, j *logv1.Job, worker string) bool {
 		if !found {
 			return false
 		}
+	}
+	if f.FinishedFrom != 0 && j.GetFinishedMs() < f.FinishedFrom || f.FinishedBefore != 0 && (!isFinal(j.GetState()) || j.GetFinishedMs() >= f.FinishedBefore) {
+		return false
 	}
 	return (f.Queue == "" || j.GetQueue() == f.Queue) && (f.User == "" || j.GetUser() == f.User) && (f.Kind == "" || j.GetKind() == f.Kind) &&
 		(f.Schedule == "" || j.GetSchedule() == f.Schedule) && (f.Worker == "" || worker == f.Worker) &&
@@ -189,10 +198,10 @@ func BenchmarkList(b *testing.B) {
 		f    fsm.JobFilter
 		jobs float64
 	}{
-		{"user", fsm.JobFilter{User: "nobody", Limit: 1}, 1_000_000},
+		{"kind", fsm.JobFilter{Kind: "none", Limit: 1}, 1_000_000},
 		{"label", fsm.JobFilter{Labels: []*logv1.Label{{Key: "a", Value: "b"}}, Limit: 1}, 1_000_000},
 		{"waiting", fsm.JobFilter{States: []logv1.State{logv1.State_STATE_RUNNING}, Limit: 1}, 500_000},
-		{"prefix", fsm.JobFilter{IDPrefix: "7777", User: "nobody", Limit: 1}, 111},
+		{"prefix", fsm.JobFilter{IDPrefix: "7777", Kind: "none", Limit: 1}, 111},
 	} {
 		b.Run(c.name, func(b *testing.B) {
 			insight := l.m.Insight()

@@ -41,6 +41,59 @@ type JobFilter struct {
 	Batch JobID
 	// Skip leaves out the jobs for which it is true; nil: none.
 	Skip func(*logv1.Job) bool
+
+	// FinishedFrom <= when the job finished < FinishedBefore, like the bounds on enqueuing. With
+	// either, only final jobs match.
+	FinishedFrom, FinishedBefore int64
+	// Within says where the jobs that pass Visible are, so that a search need not read the others.
+	Within Within
+	// Hurry is asked at intervals, and ends the page early by returning true; nil: never. Count ignores it.
+	Hurry func() bool
+}
+
+// Within narrows a search. An empty field narrows nothing.
+type Within struct {
+	QueuePrefix   string
+	Queues, Users []string
+}
+
+func (f *JobFilter) byFinish() bool { return f.FinishedFrom > 0 || f.FinishedBefore > 0 }
+
+// names returns the queues and users to look up in the name index.
+func (i *Insight) names(f *JobFilter) jobstore.Names {
+	names := jobstore.Names{Queues: narrowed(f.Queue, f.Within.Queues), Users: narrowed(f.User, f.Within.Users)}
+	switch prefix := f.Within.QueuePrefix; {
+	case prefix == "":
+	case names.Queues != nil:
+		names.Queues = slices.DeleteFunc(names.Queues, func(name string) bool { return !strings.HasPrefix(name, prefix) })
+	default:
+		names.Queues = []string{}
+		i.queues.Ascend(prefix, func(name string, _ *logv1.QueueRecord) bool { // a deleted queue is here while it has jobs
+			if !strings.HasPrefix(name, prefix) {
+				return false
+			}
+			names.Queues = append(names.Queues, name)
+			return true
+		})
+	}
+	return names
+}
+
+// narrowed returns a new list of the names that both conditions allow, or nil if neither is set.
+func narrowed(name string, within []string) []string {
+	switch {
+	case name == "":
+		return append([]string(nil), within...)
+	case len(within) == 0 || slices.Contains(within, name):
+		return []string{name}
+	}
+	return []string{}
+}
+
+// inScope tests the conditions on a job's queue, user and visibility.
+func (f *JobFilter) inScope(j *logv1.Job) bool {
+	return (f.Queue == "" || f.Queue == j.Queue) && (f.User == "" || f.User == j.User) &&
+		(f.Owned == nil || f.Owned(j.User)) && (f.Visible == nil || f.Visible(j.Queue, j.User, j.Kind))
 }
 
 // isRequeued reports whether a job waits for another attempt. Only its steps name its last worker.
@@ -65,12 +118,15 @@ func ranLast(rec *jobRec, worker string) (ran bool, looks int) {
 
 // matches tests all but the IDs, the idempotency key, the error and the worker of a requeued job.
 func (f *JobFilter) matches(j *logv1.Job) bool {
-	if f.Queue != "" && f.Queue != j.Queue || f.User != "" && f.User != j.User || f.Kind != "" && f.Kind != j.Kind ||
+	if f.Kind != "" && f.Kind != j.Kind ||
 		f.Schedule != "" && f.Schedule != j.Schedule || f.Worker != "" && f.Worker != j.Worker && !isRequeued(j) || len(f.States) > 0 && !slices.Contains(f.States, j.State) || f.EnqueuedFrom > 0 && j.EnqueuedMs < f.EnqueuedFrom ||
 		f.EnqueuedBefore > 0 && j.EnqueuedMs >= f.EnqueuedBefore {
 		return false
 	}
-	if f.Owned != nil && !f.Owned(j.User) || f.Visible != nil && !f.Visible(j.Queue, j.User, j.Kind) {
+	if !f.inScope(j) {
+		return false
+	}
+	if f.byFinish() && (!isFinal(j.State) || j.FinishedMs < f.FinishedFrom || f.FinishedBefore > 0 && j.FinishedMs >= f.FinishedBefore) {
 		return false
 	}
 	if f.Retrying && !IsRetrying(j) || f.Batch != 0 && uint64(f.Batch) != j.Limits.GetBatch() || f.Skip != nil && f.Skip(j) {
@@ -89,7 +145,7 @@ func (f *JobFilter) halves() (active, final bool) {
 	for _, s := range f.States {
 		active, final = active || !isFinal(s), final || isFinal(s)
 	}
-	return active || len(f.States) == 0, (final || len(f.States) == 0) && !f.Retrying
+	return (active || len(f.States) == 0) && !f.byFinish(), (final || len(f.States) == 0) && !f.Retrying
 }
 
 // idRange holds the numbers from least to most, both included.
@@ -140,7 +196,7 @@ type Page struct {
 	Jobs []*logv1.Job
 	// Next is the JobFilter.Before of the next page, or 0 if there is none.
 	Next JobID
-	// Partial is true if the search reached JobFilter.MaxLooked before the page was full.
+	// Partial is true if the search reached JobFilter.MaxLooked, or was hurried, before the page was full.
 	Partial bool
 }
 
@@ -154,6 +210,14 @@ func (i *Insight) Search(f JobFilter) (page Page) {
 	})
 	page.Partial = page.Next != 0 && len(page.Jobs) < f.Limit
 	return page
+}
+
+// Each passes the jobs of a page to take, which returns false to end the page with that job. A
+// message may lack its payload, is valid only during the call, and must not be changed. Each ignores
+// JobFilter.Limit, and returns Page.Next.
+func (i *Insight) Each(f JobFilter, take func(*logv1.Job) (more bool)) (next JobID) {
+	more := true
+	return i.scan(&f, func() bool { return !more }, func(j *logv1.Job) { more = take(j) })
 }
 
 // Jobs is Search with the payloads. It returns the jobs and Page.Next.
@@ -174,7 +238,7 @@ func (i *Insight) CountPage(f JobFilter) (n uint64, next JobID) {
 
 // Count counts the matching jobs, however many there are.
 func (i *Insight) Count(f JobFilter) (total uint64) {
-	for f.MaxLooked = 0; ; {
+	for f.MaxLooked, f.Hurry = 0, nil; ; {
 		n, next := i.CountPage(f)
 		if total, f.Before = total+n, next; next == 0 {
 			return total
@@ -186,7 +250,8 @@ func (i *Insight) Count(f JobFilter) (total uint64) {
 // last job that it looked at, or 0 if no job is left. A message is valid only during the call.
 //
 // The position at which a scan stops must not depend on what the caller may not see. So a job costs
-// extra for its error or its key only after it has passed JobFilter.Visible.
+// extra for its error or its key only after it has passed JobFilter.Visible. And if a scan is by
+// queue or user, jobs outside its scope count for nothing: stopping at one would reveal its names.
 func (i *Insight) scan(f *JobFilter, full func() bool, found func(*logv1.Job)) (next JobID) {
 	budget, stopped := min(cmp.Or(f.MaxLooked, mostScanned), mostScanned), false
 	key, text := f.IdempotencyKey, strings.ToLower(f.ErrorContains)
@@ -194,7 +259,20 @@ func (i *Insight) scan(f *JobFilter, full func() bool, found func(*logv1.Job)) (
 	if direct {
 		key = "" // every candidate holds it
 	}
+	names, askedAt := i.names(f), i.looks
+	named := names.Queues != nil || names.Users != nil
 	visit := func(rec *jobRec) bool {
+		if !i.spend(1) {
+			return false
+		}
+		if named && !f.inScope(rec.Job) {
+			return true
+		}
+		if f.Hurry != nil && next != 0 && i.looks >= askedAt+looksPerPace {
+			if askedAt = i.looks; f.Hurry() {
+				budget = 0
+			}
+		}
 		if stopped = budget <= 0 || full(); stopped {
 			return false
 		}
@@ -207,12 +285,12 @@ func (i *Insight) scan(f *JobFilter, full func() bool, found func(*logv1.Job)) (
 		if budget -= looks; match {
 			found(rec.Job)
 		}
-		return true
+		return i.spend(looks)
 	}
 	if direct {
 		i.walkIDs(f, ids, visit)
 	} else {
-		i.walk(f, visit)
+		i.walk(f, names, visit)
 	}
 	if !stopped {
 		return 0
@@ -293,14 +371,14 @@ func (i *Insight) walkIDs(f *JobFilter, ids []uint64, visit func(*jobRec) bool) 
 }
 
 // walk visits the jobs in the ranges of the filter, highest number first, until visit returns false. A message is valid during the visit alone.
-func (i *Insight) walk(f *JobFilter, visit func(*jobRec) bool) {
+func (i *Insight) walk(f *JobFilter, names jobstore.Names, visit func(*jobRec) bool) {
 	if len(f.States) == 1 && f.States[0] == running {
 		i.walkRunning(f, visit)
 		return
 	}
 	active, final := f.halves()
 	for _, r := range f.ranges(i.lastJob) {
-		if !i.jobs.Down(r.least, r.most, active, final, visit) {
+		if !i.jobs.DownNamed(names, r.least, r.most, active, final, visit) {
 			return
 		}
 	}

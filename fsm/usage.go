@@ -57,11 +57,11 @@ func (i *Insight) Usage(top int) []LimitUsage {
 			j, bytes := rec.Job, enqueuedBytes(rec)
 			if i.isSettled(j) {
 				l.countFinished(j, bytes, 1)
-				return true
+				return i.spend(1)
 			}
 			l.countUnfinished(j, bytes, 1)
 			l.users.add(j.User, &holding{heldJobs: 1, heldJobBytes: bytes}, 1)
-			return true
+			return i.spend(1)
 		})
 	}
 	return i.withHolders(slices.Clone(i.limits), l, top)

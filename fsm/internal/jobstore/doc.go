@@ -2,6 +2,7 @@
 //
 //	record.go     a job as the state machine reads and edits it, and its size
 //	jobtable.go   all records by ID, in copy-on-write pages
+//	nameindex.go  the jobs of a queue or a user
 //	jobcode.go    the packed form of a record in a page, which never leaves the process
 //	payloads.go   payloads, in memory or in a PayloadStore
 //	jobrecord.go  the protobuf form of a record in a snapshot

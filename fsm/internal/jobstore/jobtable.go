@@ -30,6 +30,12 @@ type Table struct {
 	filling       uint64 // the page to which the last new job was added
 	scratch       []byte // buffer in which write encodes a record
 
+	// The name index; see nameindex.go.
+	segments   *btree.Map[uint64, *segment] // by id / segmentJobs
+	openNumber uint64                       // the segment to which the last new job was added
+	open       *segment                     // that segment; nil: not looked up yet
+	isCopy     bool
+
 	store    PayloadStore // nil: all payloads stay in memory
 	loose    int          // bytes of payloads that are not in the store
 	maxLoose int          // with more of them pages are packed, the oldest first
@@ -49,13 +55,15 @@ type numberedPage struct {
 type tableOwner struct{ _ byte }
 
 func NewTable(store PayloadStore) *Table {
-	return &Table{pages: new(btree.Map[uint64, *jobPage]), owner: new(tableOwner), store: store, maxLoose: maxLoose}
+	return &Table{pages: new(btree.Map[uint64, *jobPage]), segments: new(btree.Map[uint64, *segment]), owner: new(tableOwner),
+		store: store, maxLoose: maxLoose}
 }
 
 // Copy returns a copy of the table. From now on both copy a page before they change it.
 func (t *Table) Copy() *Table {
 	next := *t
 	next.pages, next.owner, next.scratch = t.pages.Copy(), new(tableOwner), nil
+	next.segments, next.isCopy = t.segments.Copy(), true
 	t.owner = new(tableOwner)
 	return &next
 }
@@ -202,6 +210,7 @@ func (t *Table) Set(r *Record) {
 			t.filling = page
 		}
 		t.keepPayload(p, slot, r.Job.Payload)
+		t.index(r)
 	}
 	t.clear(p, slot)
 	if KeepsDecoded(r) {
@@ -250,6 +259,7 @@ func (t *Table) Drop(r *Record) {
 	p := t.own(page)
 	t.dropPayload(p, slot)
 	t.clear(p, slot)
+	t.unindex(r.Job.Id)
 	if p.active|p.final == 0 {
 		t.pages.Delete(page)
 		t.recent[page%recentPages] = numberedPage{}
@@ -390,29 +400,43 @@ func (t *Table) Scan(final, payload bool, visit func(id uint64, r *Record) bool)
 // Down visits jobs from id most down to least, both included, until visit returns false. A record is
 // valid only during the visit.
 func (t *Table) Down(least, most uint64, active, final bool, visit func(r *Record) bool) (more bool) {
-	room := NewRecord()
+	walk := descent{least: least, most: most, active: active, final: final, room: NewRecord(), visit: visit}
 	more = true
 	t.pages.Descend(most/pageJobs, func(page uint64, p *jobPage) bool {
 		if page < least/pageJobs {
 			return false
 		}
-		which := uint64(0)
-		if active {
-			which |= p.active
-		}
-		if final {
-			which |= p.final
-		}
-		for which != 0 && more {
-			slot := bits.Len64(which) - 1
-			which &^= 1 << slot
-			if id := page*pageJobs + uint64(slot); least <= id && id <= most {
-				more = visit(p.read(id, slot, room))
-			}
-		}
+		more = walk.page(page, p, ^uint64(0))
 		return more
 	})
 	return more
+}
+
+// descent holds the arguments of Down.
+type descent struct {
+	least, most   uint64
+	active, final bool
+	room          *Record
+	visit         func(*Record) bool
+}
+
+// page visits the jobs in the given slots, highest first. It returns false once visit has.
+func (d *descent) page(page uint64, p *jobPage, slots uint64) bool {
+	which := uint64(0)
+	if d.active {
+		which |= p.active
+	}
+	if d.final {
+		which |= p.final
+	}
+	for which &= slots; which != 0; {
+		slot := bits.Len64(which) - 1
+		which &^= 1 << slot
+		if id := page*pageJobs + uint64(slot); d.least <= id && id <= d.most && !d.visit(p.read(id, slot, d.room)) {
+			return false
+		}
+	}
+	return true
 }
 
 // recordLen is the length of the encoded record with which data begins.
