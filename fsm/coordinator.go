@@ -1,6 +1,10 @@
 package fsm
 
 import (
+	"math"
+	"slices"
+
+	"github.com/fairlane-scheduler/fairlane/fsm/internal/jobstore"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
@@ -161,4 +165,20 @@ func (m *Machine) coordinatorView(name string, c coordination) CoordinatorView {
 		v.Busy = JobID(cl.job)
 	}
 	return v
+}
+
+// CoordinatorHas reports whether visible is true for the running job of a coordinator, or for one
+// that waits in it.
+func (i *Insight) CoordinatorHas(name string, visible func(queue, user, kind string) bool) bool {
+	room := jobstore.NewRecord()
+	isVisible := func(id JobID) bool {
+		rec, ok := i.jobs.Look(uint64(id), room)
+		return !i.spend(1) || ok && visible(rec.Job.Queue, rec.Job.User, rec.Job.Kind)
+	}
+	c, _ := i.coordinators.Get(name)
+	if cl, busy := i.claims.Get(c.busy); busy && isVisible(JobID(cl.job)) {
+		return true
+	}
+	// The first job usually decides, and the whole sequence can be long.
+	return slices.ContainsFunc(i.roll.Sequence(name, 1), isVisible) || slices.ContainsFunc(i.roll.Sequence(name, math.MaxInt), isVisible)
 }

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"slices"
 	"sort"
 
 	"github.com/tidwall/btree"
@@ -36,6 +37,21 @@ type queueUser struct {
 	running int64 // live claims
 	waits   int64 // pending jobs
 	shut    bool  // running is at the limit in this queue
+}
+
+// userLoad is a copy of a user's counts in one queue.
+type userLoad struct {
+	user           string
+	waits, running int64
+}
+
+// appendLoads appends the counts of the queue's users, in no particular order.
+func (q *queueLive) appendLoads(loads []userLoad) []userLoad {
+	loads = slices.Grow(loads, len(q.users))
+	for user, in := range q.users { // the callers sum or sort, so the order does not show
+		loads = append(loads, userLoad{user, in.waits, in.running})
+	}
+	return loads
 }
 
 // userLive is derived from the jobs and claims of a user.

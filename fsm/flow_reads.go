@@ -215,19 +215,40 @@ func (m *Machine) LimitsOfKey(k *logv1.ApiKey) map[string]bool {
 
 // Shares lists the n users of a line with the largest actual shares, and counts all. A line in another mode has none.
 func (m *Machine) Shares(line string, n int) (list []UserShare, users int64) {
+	return m.rankShares(line, m.loadsOfLine(line), n)
+}
+
+// SharesLater is Shares in two steps. It only copies counts, and must run alone, like Insight. The
+// function that it returns does the rest, and may run beside Apply.
+func (m *Machine) SharesLater(line string, n int) func() (list []UserShare, users int64) {
+	loads, reader := m.loadsOfLine(line), m.Insight().reader()
+	return func() ([]UserShare, int64) { return reader.rankShares(line, loads, n) }
+}
+
+// loadsOfLine returns the counts of a line with the mode share, in no particular order.
+func (m *Machine) loadsOfLine(line string) (loads []userLoad) {
 	if m.modeOf(line) != logv1.Mode_MODE_SHARE {
+		return nil
+	}
+	if line == scheduler.Any {
+		line = ""
+	}
+	for _, q := range m.queueOrAll(line) { // summed by rankShares, so the order does not show
+		loads = q.appendLoads(loads)
+	}
+	return loads
+}
+
+// rankShares reads only facts.
+func (m *Machine) rankShares(line string, loads []userLoad, n int) (list []UserShare, users int64) {
+	if len(loads) == 0 {
 		return nil, 0
 	}
-	byUser := map[string]UserShare{}
-	for name, q := range m.queueLive { // sums, so the order does not show
-		if name != line && line != scheduler.Any {
-			continue
-		}
-		for user, in := range q.users {
-			s := byUser[user]
-			s.Pending, s.Running = s.Pending+in.waits, s.Running+in.running
-			byUser[user] = s
-		}
+	byUser := make(map[string]UserShare, len(loads))
+	for _, load := range loads {
+		s := byUser[load.user]
+		s.Pending, s.Running = s.Pending+load.waits, s.Running+load.running
+		byUser[load.user] = s
 	}
 	uncharged := map[string]int64{} // since the last heartbeats
 	m.claims.Scan(func(_ uint64, c claim) bool {

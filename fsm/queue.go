@@ -363,10 +363,21 @@ func (i *Insight) QueueUsers(queue, after string, limit int) (users []QueueUser,
 //
 // It borrows the board, so it must run alone, like Apply.
 func (m *Machine) QueueTurns(queue string, limit int) (users []QueueUser, ok bool) {
+	rest, ok := m.QueueTurnsLater(queue, limit)
+	if !ok {
+		return nil, false
+	}
+	return rest(), true
+}
+
+// QueueTurnsLater is QueueTurns in two steps. It must run alone. The function that it returns sorts
+// the users who are not next, and may run beside Apply, once.
+func (m *Machine) QueueTurnsLater(queue string, limit int) (rest func() []QueueUser, ok bool) {
 	rec, ok := m.queue(queue)
 	if !ok {
 		return nil, false
 	}
+	var users []QueueUser
 	q, turns := m.queueLive[queue], turnsOf{m}
 	known := make(map[string]bool, limit)
 	add := func(user string) {
@@ -389,40 +400,37 @@ func (m *Machine) QueueTurns(queue string, limit int) (users []QueueUser, ok boo
 		add(pick.Job.User)
 	}
 	if len(users) == limit {
-		return users, true
+		return func() []QueueUser { return users }, true
 	}
-	next := len(users)
-	waiting := 0
-	for _, in := range q.users { // counted only
-		if in.waits > 0 {
-			waiting++
-		}
+	loads, insight := q.appendLoads(nil), m.Insight()
+	return func() []QueueUser { return append(users, insight.laterTurns(rec, loads, known, limit-len(users))...) }, true
+}
+
+// laterTurns returns the first n waiting users of a queue that are not yet listed: by their last
+// turn, and those at a limit last.
+func (i *Insight) laterTurns(rec *logv1.QueueRecord, loads []userLoad, listed map[string]bool, n int) (users []QueueUser) {
+	turns, everywhere := turnsOf{i.reader()}, map[string]int64(nil)
+	if i.settings.GetMaxRunningPerUser() > 0 {
+		_, everywhere = i.runningIn(rec.GetName())
 	}
-	if waiting > next {
-		type waiter struct {
-			user  string
-			shut  int
-			turn  Fence
-			waits int64
-		}
-		rest := make([]waiter, 0, waiting-next)
-		for user, in := range q.users { // sorted below
-			if in.waits > 0 && !known[user] {
-				w := waiter{user: user, turn: turns.Turn(queue, user), waits: in.waits}
-				if u := m.userLive[user]; in.shut || u != nil && u.closed {
-					w.shut = 1
-				}
-				rest = append(rest, w)
+	order := func(a, b QueueUser) int {
+		if a.AtLimit != b.AtLimit {
+			if a.AtLimit {
+				return 1
 			}
+			return -1
 		}
-		slices.SortFunc(rest, func(a, b waiter) int {
-			return cmp.Or(a.shut-b.shut, cmp.Compare(a.turn, b.turn), cmp.Compare(b.waits, a.waits), strings.Compare(a.user, b.user))
-		})
-		for _, w := range rest {
-			add(w.user)
-		}
+		return cmp.Or(cmp.Compare(a.LastTurn, b.LastTurn), cmp.Compare(b.Pending, a.Pending), strings.Compare(a.User, b.User))
 	}
-	return users, true
+	for _, load := range loads {
+		if load.waits == 0 || listed[load.user] {
+			continue
+		}
+		atLimit := reached(rec.GetSettings().GetMaxRunningPerUser(), load.running) || reached(i.settings.GetMaxRunningPerUser(), everywhere[load.user])
+		user := QueueUser{User: load.user, Pending: load.waits, Running: load.running, LastTurn: turns.Turn(rec.GetName(), load.user), AtLimit: atLimit}
+		users = keepFirst(users, user, n, order)
+	}
+	return users
 }
 
 // OldestOf fills in how long the oldest job of each of these users of a queue has waited. It looks once at every group of jobs that are alike.
