@@ -83,6 +83,7 @@ var goodCalls = map[string]goodCall{
 	"JobControlService/RetryWithPayload":  {`{"id":"1","json":"1"}`, []string{"id", "payload"}, map[string]int{"json": 1 << 20, "data": 1 << 20}},
 	"JobControlService/DeleteJob":         {`{"id":"1"}`, []string{"id"}, nil},
 	"JobControlService/DeleteMany":        {`{"filter":{"queue":"q"}}`, []string{"filter"}, under("filter.", filterMost)},
+	"ExportService/ExportJobs":            {`{}`, nil, under("filter.", filterMost)},
 	"DependencyService/SealBatch":         {`{"id":"1"}`, []string{"id"}, nil},
 	"DependencyService/ListPrerequisites": {`{"id":"1"}`, []string{"id"}, nil},
 	"JobControlService/ListAttempts":      {`{"id":"1"}`, []string{"id"}, nil},

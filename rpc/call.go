@@ -24,10 +24,11 @@ import (
 	"github.com/fairlane-scheduler/fairlane/rpc/internal/auth"
 	"github.com/fairlane-scheduler/fairlane/rpc/internal/codec"
 	"github.com/fairlane-scheduler/fairlane/rpc/internal/gate"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/pace"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
-// call is a method that answers once. One of the functions logged, onLeader, fresh, ownState and here makes it.
+// call is a method that answers once. One of the functions below, such as logged or fresh, makes it.
 type call[Req, Resp any] struct {
 	// check the fields of a request, at the node that was asked; nil: none of them can be wrong.
 	check func(*Req) error
@@ -41,6 +42,8 @@ type call[Req, Resp any] struct {
 	look func(*server, context.Context, *Req) (*Resp, error)
 	// own: a node that has caught up looks for itself, unasked. See indexHeader.
 	own bool
+	// paced: the call's work is charged to its caller; see paced.go.
+	paced bool
 
 	// Of logged calls. about gives pairs that the sentence of a refusal may need; nil: none.
 	command  func(*Req) *logv1.Command
@@ -77,6 +80,15 @@ func onLeader[Req, Resp any](check func(*Req) error, run func(*server, context.C
 func fresh[Req, Resp any](check func(*Req) error, read func(*server, context.Context, *Req) (*Resp, error),
 	forward func(*peer, context.Context, *Req) (*Resp, error),
 ) *call[Req, Resp] {
+	c := lookup(check, pacedRead(read), forward)
+	c.paced = true
+	return c
+}
+
+// lookup is fresh for a read of one record. It is not paced, so it never waits for its caller's scans.
+func lookup[Req, Resp any](check func(*Req) error, read func(*server, context.Context, *Req) (*Resp, error),
+	forward func(*peer, context.Context, *Req) (*Resp, error),
+) *call[Req, Resp] {
 	c := onLeader(check, func(s *server, ctx context.Context, r *Req) (*Resp, error) {
 		if err := s.freshen(ctx); err != nil {
 			return nil, err
@@ -92,14 +104,19 @@ func fresh[Req, Resp any](check func(*Req) error, read func(*server, context.Con
 func ownState[Req, Resp any](check func(*Req) error, read func(*server, context.Context, *Req) (*Resp, error),
 	forward func(*peer, context.Context, *Req) (*Resp, error),
 ) *call[Req, Resp] {
-	c := onLeader(check, read, forward, always)
-	c.look, c.own = read, true
+	c := onLeader(check, pacedRead(read), forward, always)
+	c.look, c.own, c.paced = c.run, true, true
 	return c
 }
 
 // here is a call about the node that was asked, and never forwarded.
 func here[Req, Resp any](check func(*Req) error, run func(*server, context.Context, *Req) (*Resp, error)) *call[Req, Resp] {
 	return &call[Req, Resp]{check: check, run: run}
+}
+
+// pacedHere is here for a read whose cost depends on the state or on the request.
+func pacedHere[Req, Resp any](check func(*Req) error, read func(*server, context.Context, *Req) (*Resp, error)) *call[Req, Resp] {
+	return &call[Req, Resp]{check: check, run: pacedRead(read), paced: true}
 }
 
 // What makes a request repeatable.
@@ -114,6 +131,9 @@ func (c *call[Req, Resp]) described() protoreflect.MethodDescriptor { return met
 
 func (c *call[Req, Resp]) handler(s *server, options ...connect.HandlerOption) http.Handler {
 	every := connect.NewUnaryHandlerSimple(c.path(), func(ctx context.Context, r *Req) (*Resp, error) { return c.serve(ctx, s, r) }, options...)
+	if c.paced {
+		return s.pacedHandler(every)
+	}
 	if c.command == nil {
 		return every
 	}
@@ -225,6 +245,7 @@ func (c *call[Req, Resp]) serve(ctx context.Context, s *server, r *Req) (*Resp, 
 		return c.answer(ctx, s, r, c.run)
 	}
 	if c.look != nil {
+		pace.From(ctx).Pause() // of a paced read that makes this call: it waits for the leader now
 		least, asked, err := leastIndex(ctx)
 		if err != nil {
 			return nil, err

@@ -3,8 +3,8 @@ package rpc
 import (
 	"cmp"
 	"context"
-	"math"
 	"slices"
+	"sync"
 
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
@@ -12,6 +12,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/rpc/access"
 	"github.com/fairlane-scheduler/fairlane/rpc/explain"
 	"github.com/fairlane-scheduler/fairlane/rpc/internal/convert"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/pace"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
@@ -41,42 +42,43 @@ func (s *server) listCoordinators(ctx context.Context, r *v1.ListCoordinatorsReq
 // coordinators after a name, at most limit. For a limited caller the page is as long, and says whether another one
 // follows, as if there were no coordinators but his.
 func (s *server) coordinators(ctx context.Context, after string, limit int) (list []fsm.CoordinatorView, next string, index uint64) {
-	for more := true; more; {
+	c := access.From(ctx)
+	if c.SeesAll() {
 		s.node.View(func(m *fsm.Machine) {
-			if index = m.AppliedIndex(); access.From(ctx).SeesAll() {
-				list, next = m.Coordinators(after, limit)
-				more = false
-				return
-			}
-			var page []fsm.CoordinatorView
+			index = m.AppliedIndex()
+			list, next = m.Coordinators(after, limit)
+		})
+		return list, next, index
+	}
+	for more := true; more && pace.From(ctx).Yield(ctx) == nil; more = after != "" {
+		var page []fsm.CoordinatorView
+		s.node.View(func(m *fsm.Machine) {
+			index = m.AppliedIndex()
 			page, after = m.Coordinators(after, usualPage)
-			more = after != ""
-			for _, view := range page {
-				switch {
-				case !onlyOwn(ctx, m, &view):
-				case len(list) == limit:
-					next, more = list[limit-1].Name, false
-					return
-				default:
-					list = append(list, view)
-				}
+			page = slices.DeleteFunc(page, func(view fsm.CoordinatorView) bool { return !c.SeesName(view.Name) })
+			for i := range page {
+				page[i].Members = len(ownMembersOf(ctx, m, page[i]))
 			}
 		})
+		insight := sync.OnceValue(func() *fsm.Insight { return s.insight(ctx) })
+		for _, view := range page {
+			switch {
+			case view.Members == 0 && !insight().CoordinatorHas(view.Name, c.Covers):
+			case len(list) == limit:
+				return list, list[limit-1].Name, index
+			default:
+				list = append(list, view)
+			}
+		}
 	}
-	return list, next, index
+	return list, "", index
 }
 
-// onlyOwn counts the caller's schedules in a coordinator, instead of all. False: none of his jobs and schedules is in it, so it does not exist for him.
-func onlyOwn(ctx context.Context, m *fsm.Machine, view *fsm.CoordinatorView) bool {
-	if !access.From(ctx).SeesName(view.Name) {
-		return false
-	}
-	_, line, members, _ := m.Coordinator(view.Name, math.MaxInt)
-	view.Members = len(ownMembers(ctx, m, members))
-	return view.Members > 0 || slices.ContainsFunc(append(line, view.Busy), func(id fsm.JobID) bool {
-		job, known := m.Job(id)
-		return known && ownJob(ctx, job)
-	})
+// ownMembersOf lists the caller's schedules in a coordinator. One that holds neither a schedule nor
+// a job of the caller does not exist for the caller.
+func ownMembersOf(ctx context.Context, m *fsm.Machine, view fsm.CoordinatorView) []string {
+	_, _, members, _ := m.Coordinator(view.Name, view.Members)
+	return ownMembers(ctx, m, members)
 }
 
 // ownMembers are the schedules of the caller among these.
@@ -105,15 +107,16 @@ func (s *server) getCoordinator(ctx context.Context, r *v1.GetCoordinatorRequest
 	var running *logv1.Job
 	var line []*logv1.Job
 	var members []fsm.ScheduleView
-	known, all := false, access.From(ctx).SeesAll()
+	c := access.From(ctx)
+	known, all := false, c.SeesAll()
 	s.node.View(func(m *fsm.Machine) {
 		view, waiting, schedules, ok := m.Coordinator(r.GetName(), listedLine)
-		if known = ok && (all || onlyOwn(ctx, m, &view)); !known {
+		if known = ok && c.SeesName(view.Name); !known {
 			return
 		}
 		if !all {
-			_, _, schedules, _ = m.Coordinator(r.GetName(), math.MaxInt)
-			schedules = ownMembers(ctx, m, schedules)
+			schedules = ownMembersOf(ctx, m, view)
+			view.Members = len(schedules)
 			schedules = schedules[:min(len(schedules), listedLine)]
 		}
 		out.Coordinator, out.Index = coordinatorAnswer(view), m.AppliedIndex()
@@ -131,7 +134,7 @@ func (s *server) getCoordinator(ctx context.Context, r *v1.GetCoordinatorRequest
 			}
 		}
 	})
-	if !known {
+	if !known || !all && len(members) == 0 && !s.insight(ctx).CoordinatorHas(r.GetName(), c.Covers) {
 		return nil, rpcerr.New(rpcerr.UnknownCoordinator, "coordinator", r.GetName())
 	}
 	if running != nil {

@@ -392,8 +392,13 @@ func (s *server) watchQueue(ctx context.Context, r *v1.WatchQueueRequest, stream
 			sent = view.Version
 			queue := convert.QueueStatusAnswer(view.QueueStatus)
 			if !access.From(ctx).SeesAll() {
-				s.node.View(func(m *fsm.Machine) { queue.Own = ownCounts(ctx, m, r.GetName()) })
-				s.countKinds(ctx, queue)
+				err := s.paced(ctx, func(ctx context.Context) {
+					s.node.View(func(m *fsm.Machine) { queue.Own = ownCounts(ctx, m, r.GetName()) })
+					s.countKinds(ctx, queue)
+				})
+				if err != nil {
+					return s.failure(err)
+				}
 			}
 			if err := out.send(&v1.WatchQueueResponse{Queue: queue, HasWork: view.HasWork, EventId: view.At.String()}); err != nil {
 				return err

@@ -287,6 +287,10 @@ func (f *fields) filter(r *v1.JobFilter) {
 	f.between("filter.enqueued_before_ms", r.GetEnqueuedBeforeMs(), 0, fsm.MaxInstantMs, "ms since 1970 (0 means no limit)")
 	f.check(r.GetEnqueuedBeforeMs() == 0 || r.GetEnqueuedFromMs() < r.GetEnqueuedBeforeMs(), "filter.enqueued_before_ms",
 		strconv.FormatInt(r.GetEnqueuedBeforeMs(), 10), "specify a time after enqueued_from_ms, "+strconv.FormatInt(r.GetEnqueuedFromMs(), 10))
+	f.between("filter.finished_from_ms", r.GetFinishedFromMs(), 0, fsm.MaxInstantMs, "ms since 1970 (0 means no limit)")
+	f.between("filter.finished_before_ms", r.GetFinishedBeforeMs(), 0, fsm.MaxInstantMs, "ms since 1970 (0 means no limit)")
+	f.check(r.GetFinishedBeforeMs() == 0 || r.GetFinishedFromMs() < r.GetFinishedBeforeMs(), "filter.finished_before_ms",
+		strconv.FormatInt(r.GetFinishedBeforeMs(), 10), "specify a time after finished_from_ms, "+strconv.FormatInt(r.GetFinishedFromMs(), 10))
 	f.idPrefix("filter.id_prefix", r.GetIdPrefix())
 	f.longName("filter.schedule", r.GetSchedule())
 	f.text("filter.worker", r.GetWorker(), fsm.MaxTextBytes)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"net/http"
+	"runtime"
 	"runtime/debug"
 	"strconv"
 	"sync"
@@ -21,6 +22,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/rpc/internal/codec"
 	"github.com/fairlane-scheduler/fairlane/rpc/internal/gate"
 	"github.com/fairlane-scheduler/fairlane/rpc/internal/metrics"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/pace"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 	"github.com/fairlane-scheduler/fairlane/ui"
 )
@@ -76,6 +78,7 @@ type server struct {
 	keyless     *auth.Keyless
 	certUse     auth.CertificateUse
 	failures    *failures.Counts
+	pacer       *pace.Pacer
 	nodes       knownNodes
 	leaderWaits leaderWaits
 	open        *openRequests
@@ -104,6 +107,7 @@ func NewHandler(node *cluster.Node, cfg Config) (handler http.Handler, release f
 	s.idleTick = cmp.Or(cfg.idleTick, usualIdleTick)
 	s.keepalive = cmp.Or(cfg.keepalive, defaultKeepalive)
 	s.refusals = metrics.NewRefusals()
+	s.pacer = pace.New(runtime.GOMAXPROCS(0))
 	options := []connect.HandlerOption{
 		connect.WithReadMaxBytes(maxDeclaredBytes),
 		// No compression in either direction: that of answers costs more than all else in a call, and that of requests

@@ -1,6 +1,7 @@
 package rpc
 
 import (
+	"context"
 	"encoding/json"
 	"net/http"
 
@@ -84,4 +85,8 @@ func writeJSON(w http.ResponseWriter, code int, value any) {
 	_ = json.NewEncoder(w).Encode(value) // the caller has left: nobody to tell
 }
 
-func (s *server) scrape(w http.ResponseWriter, r *http.Request) { s.metrics.ServeHTTP(w, r) }
+func (s *server) scrape(w http.ResponseWriter, r *http.Request) {
+	s.pacedHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		_ = s.paced(r.Context(), func(context.Context) { s.metrics.ServeHTTP(w, r) }) // an error means that the caller has gone
+	})).ServeHTTP(w, r)
+}

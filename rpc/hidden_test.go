@@ -25,6 +25,8 @@ var widely = [][2]string{
 	{"JobService/List", `{"reasons":true}`},
 	{"JobService/List", `{"filter":{"worker":"{worker}"}}`},
 	{"JobService/List", `{"filter":{"states":["JOB_STATE_RUNNING"]}}`},
+	{"ExportService/ExportJobs", `{}`},
+	{"ExportService/ExportJobs", `{"filter":{"user":"{user}"}}`},
 	{"JobService/ListFailures", `{}`},
 	{"LimitService/GetLimit", `{"name":"site","target":{"user":"{user}"}}`},
 	{"UserService/ListShares", `{"line":"*"}`},

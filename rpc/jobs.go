@@ -159,7 +159,7 @@ func retryResponse(_ *v1.RetryRequest, result *logv1.Result) (*v1.RetryResponse,
 	return &v1.RetryResponse{Id: result.GetRetry().GetJob(), Position: convert.PositionOf(result)}, nil
 }
 
-var getJob = fresh(checkJobID, (*server).getJob, (*peer).Get)
+var getJob = lookup(checkJobID, (*server).getJob, (*peer).Get)
 
 func (s *server) getJob(_ context.Context, r *v1.GetRequest) (*v1.GetResponse, error) {
 	var job *logv1.Job
@@ -180,7 +180,7 @@ func (s *server) getJob(_ context.Context, r *v1.GetRequest) (*v1.GetResponse, e
 }
 
 // getJobOnly is getJob without the effective values, which Wait does not return.
-var getJobOnly = fresh(checkJobID, (*server).getJobOnly, (*peer).Get)
+var getJobOnly = lookup(checkJobID, (*server).getJobOnly, (*peer).Get)
 
 func (s *server) getJobOnly(_ context.Context, r *v1.GetRequest) (*v1.GetResponse, error) {
 	job, index := s.readJob(r.GetId())
@@ -270,19 +270,26 @@ func searchesHidden(f *fsm.JobFilter) bool {
 		f.IdempotencyKey != "" || f.ErrorContains != "" || f.Retrying || f.Batch != 0
 }
 
-func (s *server) listJobs(ctx context.Context, r *v1.ListRequest) (*v1.ListResponse, error) {
-	filter := convert.FilterFrom(r.GetFilter())
-	filter.Before, filter.Limit, filter.MaxLooked = fsm.JobID(r.GetBeforeId()), cmp.Or(int(r.GetLimit()), usualPage), int(r.GetMaxLooked())
+// listFilter selects what a list or an export shows the caller, which can include redacted jobs.
+func listFilter(ctx context.Context, f *v1.JobFilter, beforeID uint64) fsm.JobFilter {
+	filter := convert.FilterFrom(f)
+	filter.Before, filter.Hurry = fsm.JobID(beforeID), hurry(ctx)
 	if searchesHidden(&filter) {
-		filter.Visible = visibleTo(ctx)
+		filter.Visible, filter.Within = visibleTo(ctx)
 	} else if c := access.From(ctx); c.Prefix() != "" {
-		filter.Visible = func(queue, _, _ string) bool { return c.SeesName(queue) }
+		filter.Visible, filter.Within.QueuePrefix = func(queue, _, _ string) bool { return c.SeesName(queue) }, c.Prefix()
 	}
-	insight := s.node.Insight()
+	return filter
+}
+
+func (s *server) listJobs(ctx context.Context, r *v1.ListRequest) (*v1.ListResponse, error) {
+	filter := listFilter(ctx, r.GetFilter(), r.GetBeforeId())
+	filter.Limit, filter.MaxLooked = cmp.Or(int(r.GetLimit()), usualPage), int(r.GetMaxLooked())
+	insight := s.insight(ctx)
 	page := insight.Search(filter)
 	out := &v1.ListResponse{NextBeforeId: uint64(page.Next), Index: insight.Index(), Partial: page.Partial}
 	var reasons *fsm.Reasons
-	if r.GetReasons() {
+	if r.GetReasons() && len(page.Jobs) > 0 {
 		reasons = insight.Reasons()
 	}
 	for _, job := range page.Jobs {

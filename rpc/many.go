@@ -53,8 +53,9 @@ func (c *manyCall) jobFilter(ctx context.Context) fsm.JobFilter {
 			filter.States = append(filter.States, logv1.State(state))
 		}
 	}
-	filter.Before, filter.Limit, filter.Visible = fsm.JobID(c.GetBeforeId()), int(c.GetLimit()), visibleTo(ctx)
-	filter.MaxLooked = int(c.GetMaxLooked())
+	filter.Before, filter.Limit, filter.MaxLooked = fsm.JobID(c.GetBeforeId()), int(c.GetLimit()), int(c.GetMaxLooked())
+	filter.Visible, filter.Within = visibleTo(ctx)
+	filter.Hurry = hurry(ctx)
 	if filter.Limit == 0 {
 		filter.Limit = maxPage
 	}
@@ -66,9 +67,16 @@ func (s *server) changeMany(ctx context.Context, c manyCall) (manyStep, error) {
 	if err := s.freshen(ctx); err != nil {
 		return manyStep{}, err
 	}
-	insight := s.node.Insight()
-	page := insight.Search(c.jobFilter(ctx))
-	step := manyStep{next: uint64(page.Next), index: insight.Index()}
+	var page fsm.Page
+	var step manyStep
+	err := s.paced(ctx, func(ctx context.Context) {
+		insight := s.insight(ctx)
+		page = insight.Search(c.jobFilter(ctx))
+		step = manyStep{next: uint64(page.Next), index: insight.Index()}
+	})
+	if err != nil {
+		return manyStep{}, err
+	}
 	ids := make([]uint64, 0, len(page.Jobs))
 	for _, job := range page.Jobs { // skipped jobs fill the page too, so a repeated step covers the same ones
 		if c.skips == nil || !c.skips(job) {
@@ -100,18 +108,19 @@ func (s *server) countMany(ctx context.Context, c manyCall) (manyStep, error) {
 	if err := s.freshen(ctx); err != nil {
 		return manyStep{}, err
 	}
-	insight := s.node.Insight()
 	filter := c.jobFilter(ctx)
 	filter.Skip = c.skips
-	step := manyStep{index: insight.Index()}
-	for ctx.Err() == nil {
-		n, next := insight.CountPage(filter)
-		step.matched, step.next, filter.Before = step.matched+n, uint64(next), next
-		if next == 0 || c.GetMaxLooked() != 0 {
-			return step, nil
+	var step manyStep
+	err := s.paced(ctx, func(ctx context.Context) {
+		insight := s.insight(ctx)
+		if step.index = insight.Index(); c.GetMaxLooked() == 0 {
+			step.matched = insight.Count(filter)
+			return
 		}
-	}
-	return manyStep{}, ctx.Err()
+		n, next := insight.CountPage(filter)
+		step.matched, step.next = n, uint64(next)
+	})
+	return step, err
 }
 
 // many runs a step or a dry run.
@@ -132,8 +141,10 @@ func checkMany(r manyRequest, done string, from []v1.JobState) error {
 	var f fields
 	filter := r.GetFilter()
 	f.check(proto.Size(filter) > 0, "filter", "empty, which would match every job", "set at least one of queue, user, kind, states, labels, "+
-		"enqueued_from_ms, enqueued_before_ms, id_prefix, schedule, worker, ids, idempotency_key, error_contains or retrying")
+		"enqueued_from_ms, enqueued_before_ms, finished_from_ms, finished_before_ms, id_prefix, schedule, worker, ids, idempotency_key, error_contains or retrying")
 	f.filter(filter)
+	f.check(!compat.ByFinishTime(filter) || slices.ContainsFunc(from, isFinal), "filter", "limited by finish time, but a finished job cannot be "+done,
+		"omit finished_from_ms and finished_before_ms")
 	names := make([]string, len(from))
 	for i, state := range from {
 		names[i] = state.String()

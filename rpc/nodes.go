@@ -11,6 +11,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/cluster"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/access"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/pace"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
@@ -255,6 +256,8 @@ func (s *server) lastNodes(ctx context.Context) []*v1.NodeReport {
 	if pending == nil || !old {
 		return nodes
 	}
+	pace.From(ctx).Pause()
+	defer func() { _ = pace.From(ctx).Resume(ctx) }() // if ctx has ended, the response is discarded
 	select {
 	case <-pending:
 	case <-ctx.Done():

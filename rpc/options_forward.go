@@ -21,6 +21,8 @@ func (s *server) checkForwardable(request any) (err error) {
 		needs = compat.ColdStartVersion
 	} else if r, ok := request.(*v1.SetSettingsRequest); ok && compat.SetsCertificates(r.GetSettings()) {
 		needs = compat.CertificatesVersion
+	} else if r, ok := request.(interface{ GetFilter() *v1.JobFilter }); ok && compat.ByFinishTime(r.GetFilter()) {
+		needs = compat.FinishTimeVersion
 	} else if !hasNewFields(request) {
 		return nil
 	}

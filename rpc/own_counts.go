@@ -2,6 +2,7 @@ package rpc
 
 import (
 	"context"
+	"slices"
 
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
@@ -10,7 +11,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/rpc/internal/convert"
 )
 
-// countsByKind reports whether the caller's own counts need a pass over the unfinished jobs: the
+// countsByKind reports whether the caller's own counts need a pass over its unfinished jobs: the
 // state counts them by queue and user, but not by kind.
 func countsByKind(ctx context.Context) bool {
 	c := access.From(ctx)
@@ -38,18 +39,26 @@ func ownCounts(ctx context.Context, m *fsm.Machine, queue string) *v1.QueueCount
 	return own
 }
 
-// countKinds sets the own counts that ownCounts leaves out under countsByKind.
+// countKinds sets the own counts that ownCounts leaves out under countsByKind. Call it within paced.
 func (s *server) countKinds(ctx context.Context, queues ...*v1.Queue) {
-	if !countsByKind(ctx) {
+	if !countsByKind(ctx) || len(queues) == 0 {
 		return
 	}
 	byQueue := make(map[string]*v1.QueueCounts, len(queues))
+	visible, within := visibleTo(ctx)
+	within.Queues = nil
 	for _, queue := range queues {
+		if allowed := access.From(ctx).Key.GetQueues(); len(allowed) == 0 || slices.Contains(allowed, queue.GetName()) {
+			within.Queues = append(within.Queues, queue.GetName())
+		}
 		queue.Own = &v1.QueueCounts{}
 		byQueue[queue.GetName()] = queue.Own
 	}
+	if len(within.Queues) == 0 {
+		return
+	}
 	unfinished := []logv1.State{logv1.State_STATE_SCHEDULED, logv1.State_STATE_PENDING, logv1.State_STATE_RUNNING}
-	s.node.Insight().Count(fsm.JobFilter{States: unfinished, Visible: access.From(ctx).Covers, Skip: func(job *logv1.Job) bool {
+	s.insight(ctx).Count(fsm.JobFilter{States: unfinished, Visible: visible, Within: within, Skip: func(job *logv1.Job) bool {
 		switch own := byQueue[job.GetQueue()]; {
 		case own == nil:
 		case job.GetState() == logv1.State_STATE_RUNNING:

@@ -36,6 +36,7 @@ var aboutItself = []string{
 // seen is what each read of a node's own state shows once the node has caught up with seed.
 var seen = map[string]string{
 	"JobService/List":                  `"id":"1"`,
+	"ExportService/ExportJobs":         `"id":"1"`,
 	"JobService/Get":                   `"id":"1"`,
 	"JobService/Why":                   `"id":"1"`,
 	"JobService/ListFailures":          `"index":`,

@@ -55,7 +55,7 @@ func TestPagesStaySmall(t *testing.T) {
 		node.note(t, "save_snapshot", long(i, 128))
 	}
 	const most = 1000
-	var jobsBefore, afterSession uint64
+	var jobsBefore, exportBefore, afterSession uint64
 	var afterQueue, afterUser, afterSchedule, afterCoordinator, afterKey, afterQuota string
 	var beforeAudit *v1.Position
 	admin := node.admin(t)
@@ -79,6 +79,11 @@ func TestPagesStaySmall(t *testing.T) {
 			r, err := node.jobs().List(ctx, &v1.ListRequest{Limit: most, BeforeId: jobsBefore})
 			jobsBefore = r.GetNextBeforeId()
 			return r, namesOf(r.GetJobs(), func(j *v1.Job) string { return number(j.GetId()) }), jobsBefore != 0, err
+		}},
+		"ExportService/ExportJobs": {queues + heavy, func() (proto.Message, []string, bool, error) {
+			r, err := fairlanev1connect.NewExportServiceClient(admin, node.url).ExportJobs(ctx, &v1.ExportJobsRequest{BeforeId: exportBefore})
+			exportBefore = r.GetNextBeforeId()
+			return r, namesOf(r.GetJobs(), func(j *v1.Job) string { return number(j.GetId()) }), exportBefore != 0, err
 		}},
 		"WorkerService/ListWorkers": {heavy, func() (proto.Message, []string, bool, error) {
 			r, err := node.workers().ListWorkers(ctx, &v1.ListWorkersRequest{Limit: most, AfterSession: afterSession})

@@ -196,16 +196,17 @@ func (s *server) listQueueUsers(ctx context.Context, r *v1.ListQueueUsersRequest
 
 // queueTurns lists users in the order of their turns, which tells no names.
 func (s *server) queueTurns(r *v1.ListQueueUsersRequest, named func(user string) bool) (*v1.ListQueueUsersResponse, error) {
-	var users []fsm.QueueUser
+	var turns func() []fsm.QueueUser
 	var known bool
 	var insight *fsm.Insight
 	s.node.Alone(func(m *fsm.Machine) {
-		users, known = m.QueueTurns(r.GetName(), cmp.Or(int(r.GetLimit()), usualPage))
+		turns, known = m.QueueTurnsLater(r.GetName(), cmp.Or(int(r.GetLimit()), usualPage))
 		insight = m.Insight()
 	})
 	if !known {
 		return nil, rpcerr.New(rpcerr.UnknownQueue, "queue", r.GetName())
 	}
+	users := turns()
 	insight.OldestOf(r.GetName(), users)
 	out := &v1.ListQueueUsersResponse{Index: insight.Index()}
 	for _, user := range users {

@@ -154,6 +154,7 @@ var aboutThings = map[string]string{
 	"JobService/Get":                      `{"id":"{held}"}`,
 	"JobService/Wait":                     `{"id":"{held}"}`,
 	"JobService/List":                     `{"filter":{"id_prefix":"{held}"}}`,
+	"ExportService/ExportJobs":            `{"filter":{"id_prefix":"{held}"}}`,
 	"JobService/Cancel":                   `{"id":"{job}"}`,
 	"JobService/Retry":                    `{"id":"{failed}"}`,
 	"JobService/CancelMany":               `{"filter":{"id_prefix":"{job}"},"dry_run":true}`,

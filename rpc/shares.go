@@ -32,17 +32,19 @@ func (s *server) listShares(ctx context.Context, r *v1.ListSharesRequest) (*v1.L
 		}
 	}
 	out := &v1.ListSharesResponse{WindowMs: fsm.ShareWindowMs}
-	var shares []fsm.UserShare
-	s.node.View(func(m *fsm.Machine) {
+	var rank func() ([]fsm.UserShare, int64)
+	s.node.Alone(func(m *fsm.Machine) {
 		if !known {
 			_, known = m.QueueStatus(line)
 		}
-		shares, out.Users = m.Shares(line, cmp.Or(int(r.GetLimit()), usualPage))
+		rank = m.SharesLater(line, cmp.Or(int(r.GetLimit()), usualPage))
 		out.Index = m.AppliedIndex()
 	})
 	if !known {
 		return nil, rpcerr.New(rpcerr.UnknownQueue, "queue", line)
 	}
+	shares, users := rank()
+	out.Users = users
 	for _, u := range shares {
 		out.Shares = append(out.Shares, &v1.UserShare{
 			User: u.User, Weight: u.Weight, Entitled: float64(u.Weight) / float64(u.AllWeights), Actual: float64(u.RunMs) / float64(max(u.AllRunMs, 1)), RunMs: u.RunMs, Pending: u.Pending, Running: u.Running,

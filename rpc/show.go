@@ -80,12 +80,18 @@ func (s *server) FindSchedule(name string) *logv1.Schedule {
 	return view.Record.GetSchedule()
 }
 
-// visibleTo returns the filter for the caller's jobs, or nil if all jobs are the caller's.
-func visibleTo(ctx context.Context) func(queue, user, kind string) bool {
-	if c := access.From(ctx); !c.SeesAll() {
-		return c.Covers
+// visibleTo returns the filter for the caller's jobs, or nil if all jobs are the caller's, and where
+// those jobs are.
+func visibleTo(ctx context.Context) (visible func(queue, user, kind string) bool, within fsm.Within) {
+	c := access.From(ctx)
+	if c.SeesAll() {
+		return nil, within
 	}
-	return nil
+	within.QueuePrefix, within.Queues = c.Prefix(), c.Key.GetQueues()
+	if !c.Key.GetAllUsers() {
+		within.Users = c.Key.GetUsers()
+	}
+	return c.Covers, within
 }
 
 // ownJob reports whether a job is the caller's.

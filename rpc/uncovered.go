@@ -15,7 +15,9 @@ func withUncovered(c *call[v1.SetQueueRequest, v1.SetQueueResponse]) *call[v1.Se
 	c.run = func(s *server, ctx context.Context, r *v1.SetQueueRequest) (*v1.SetQueueResponse, error) {
 		out, err := set(s, ctx, r)
 		if err == nil && r.GetRepeat().GetNumber() == 0 && len(r.GetSettings().GetOptions().GetLimitedBy()) > 0 {
-			out.Uncovered = uncovered(s.node.Insight(), r.GetName(), out.GetQueue().GetSettings().GetOptions().GetLimitedBy())
+			err = s.paced(ctx, func(ctx context.Context) {
+				out.Uncovered = uncovered(s.insight(ctx), r.GetName(), out.GetQueue().GetSettings().GetOptions().GetLimitedBy())
+			})
 		}
 		return out, err
 	}

@@ -20,20 +20,18 @@ func checkGetUsage(r *v1.GetUsageRequest) error {
 	return f.result()
 }
 
-func (s *server) getUsage(_ context.Context, r *v1.GetUsageRequest) (*v1.GetUsageResponse, error) {
+func (s *server) getUsage(ctx context.Context, r *v1.GetUsageRequest) (*v1.GetUsageResponse, error) {
 	out := &v1.GetUsageResponse{}
-	var insight *fsm.Insight
 	var usage []fsm.LimitUsage
 	top := cmp.Or(int(r.GetTop()), defaultHolders)
-	s.node.Alone(func(m *fsm.Machine) {
-		if out.Index = m.AppliedIndex(); m.Totals().Users > manyUsers {
-			insight = m.Insight()
-		} else {
+	s.node.View(func(m *fsm.Machine) {
+		if out.Index = m.AppliedIndex(); m.Totals().Users <= manyUsers {
 			usage = m.Usage(top)
 		}
 	})
-	if insight != nil { // a pass over a copy takes much longer, but does not delay writes
-		usage = insight.Usage(top)
+	if usage == nil { // a pass over a copy takes much longer, but does not delay writes
+		insight := s.insight(ctx)
+		usage, out.Index = insight.Usage(top), insight.Index()
 	}
 	for _, use := range usage {
 		out.Limits = append(out.Limits, &v1.LimitUsage{

@@ -10,6 +10,7 @@ var messages = []entry{
 	whole[v1.UpdateJobResponse](), whole[v1.UpdateManyResponse](), whole[v1.RetryWithPayloadResponse](),
 	whole[v1.DeleteJobResponse](), whole[v1.DeleteManyResponse](), whole[v1.SealBatchResponse](),
 	whole[v1.ListPrerequisitesResponse](), // its handler redacts, because that depends on the request
+	part(exportJobsResponse),
 	part(listFailuresResponse),
 	part(getResponse), part(waitResponse), part(listResponse), part(whyResponse), part(watchJobResponse),
 	whole[v1.StreamOutputResponse](), whole[v1.ListAttemptsResponse](), // refused for the jobs of others

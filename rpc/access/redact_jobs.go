@@ -44,6 +44,10 @@ func listResponse(s *sight, r *v1.ListResponse) *v1.ListResponse {
 	return &v1.ListResponse{Jobs: each(s, r.GetJobs(), job), NextBeforeId: r.GetNextBeforeId(), Index: r.GetIndex(), Partial: r.GetPartial()}
 }
 
+func exportJobsResponse(s *sight, r *v1.ExportJobsResponse) *v1.ExportJobsResponse {
+	return &v1.ExportJobsResponse{Jobs: each(s, r.GetJobs(), job), NextBeforeId: r.GetNextBeforeId(), Index: r.GetIndex()}
+}
+
 func watchJobResponse(s *sight, r *v1.WatchJobResponse) *v1.WatchJobResponse {
 	return &v1.WatchJobResponse{Job: job(s, r.GetJob()), EventId: r.GetEventId(), Reset_: r.GetReset_()}
 }

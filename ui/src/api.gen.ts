@@ -28,6 +28,7 @@ export interface Responses {
   "ClusterService/Verify": VerifyResponse;
   "DependencyService/ListPrerequisites": ListPrerequisitesResponse;
   "DependencyService/SealBatch": SealBatchResponse;
+  "ExportService/ExportJobs": ExportJobsResponse;
   "HistoryService/GetHistory": GetHistoryResponse;
   "JobControlService/DeleteJob": DeleteJobResponse;
   "JobControlService/DeleteMany": DeleteManyResponse;
@@ -453,6 +454,12 @@ export interface ExplainIndexResponse {
   appliedIndex?: string;
 }
 
+export interface ExportJobsResponse {
+  jobs?: Job[];
+  nextBeforeId?: string;
+  index?: string;
+}
+
 export interface FailureGroup {
   error?: string;
   queue?: string;
@@ -641,6 +648,8 @@ export interface JobFilter {
   errorContains?: string;
   retrying?: boolean;
   batch?: string;
+  finishedFromMs?: string;
+  finishedBeforeMs?: string;
 }
 
 export interface JobLimits {

@@ -76,7 +76,7 @@ func FilterFrom(f *v1.JobFilter) fsm.JobFilter {
 		EnqueuedFrom: f.GetEnqueuedFromMs(), EnqueuedBefore: f.GetEnqueuedBeforeMs(), IDPrefix: f.GetIdPrefix(),
 		Schedule: f.GetSchedule(), Worker: f.GetWorker(),
 		IDs: f.GetIds(), IdempotencyKey: f.GetIdempotencyKey(), ErrorContains: f.GetErrorContains(), Retrying: f.GetRetrying(),
-		Batch: fsm.JobID(f.GetBatch()),
+		Batch: fsm.JobID(f.GetBatch()), FinishedFrom: f.GetFinishedFromMs(), FinishedBefore: f.GetFinishedBeforeMs(),
 	}
 	for _, state := range f.GetStates() {
 		out.States = append(out.States, logv1.State(state))

@@ -2611,9 +2611,13 @@ type JobFilter struct {
 	// retrying matches scheduled jobs that have a failed attempt.
 	Retrying bool `protobuf:"varint,14,opt,name=retrying,proto3" json:"retrying,omitempty"`
 	// batch matches the members of this batch.
-	Batch         uint64 `protobuf:"varint,15,opt,name=batch,proto3" json:"batch,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Batch uint64 `protobuf:"varint,15,opt,name=batch,proto3" json:"batch,omitempty"`
+	// Matches finished jobs with finished_from_ms <= finish time < finished_before_ms. 0 means no
+	// limit. If either is set, unfinished jobs do not match.
+	FinishedFromMs   int64 `protobuf:"varint,16,opt,name=finished_from_ms,json=finishedFromMs,proto3" json:"finished_from_ms,omitempty"`
+	FinishedBeforeMs int64 `protobuf:"varint,17,opt,name=finished_before_ms,json=finishedBeforeMs,proto3" json:"finished_before_ms,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *JobFilter) Reset() {
@@ -2751,6 +2755,20 @@ func (x *JobFilter) GetBatch() uint64 {
 	return 0
 }
 
+func (x *JobFilter) GetFinishedFromMs() int64 {
+	if x != nil {
+		return x.FinishedFromMs
+	}
+	return 0
+}
+
+func (x *JobFilter) GetFinishedBeforeMs() int64 {
+	if x != nil {
+		return x.FinishedBeforeMs
+	}
+	return 0
+}
+
 type ListRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Filter *JobFilter             `protobuf:"bytes,7,opt,name=filter,proto3" json:"filter,omitempty"`
@@ -2834,7 +2852,7 @@ func (x *ListRequest) GetMaxLooked() int32 {
 
 type ListResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// jobs omit the payload and the result. Use Get to read those.
+	// jobs omit the payload and the result. Use Get or ExportJobs to read those.
 	Jobs []*Job `protobuf:"bytes,1,rep,name=jobs,proto3" json:"jobs,omitempty"`
 	// next_before_id is the before_id for the next page, or 0 on the last page. A request scans at
 	// most max_looked jobs (1,000,000 by default), so a page can be short or empty and still have a
@@ -5175,7 +5193,7 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\await_ms\x18\x02 \x01(\x03R\x06waitMs\"H\n" +
 	"\fWaitResponse\x12\"\n" +
 	"\x03job\x18\x01 \x01(\v2\x10.fairlane.v1.JobR\x03job\x12\x14\n" +
-	"\x05index\x18\x02 \x01(\x04R\x05index\"\xac\x04\n" +
+	"\x05index\x18\x02 \x01(\x04R\x05index\"\x84\x05\n" +
 	"\tJobFilter\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12\x12\n" +
 	"\x04user\x18\x02 \x01(\tR\x04user\x12\x12\n" +
@@ -5192,7 +5210,9 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\x0fidempotency_key\x18\f \x01(\tR\x0eidempotencyKey\x12%\n" +
 	"\x0eerror_contains\x18\r \x01(\tR\rerrorContains\x12\x1a\n" +
 	"\bretrying\x18\x0e \x01(\bR\bretrying\x12\x14\n" +
-	"\x05batch\x18\x0f \x01(\x04R\x05batch\x1a9\n" +
+	"\x05batch\x18\x0f \x01(\x04R\x05batch\x12(\n" +
+	"\x10finished_from_ms\x18\x10 \x01(\x03R\x0efinishedFromMs\x12,\n" +
+	"\x12finished_before_ms\x18\x11 \x01(\x03R\x10finishedBeforeMs\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xaf\x01\n" +
