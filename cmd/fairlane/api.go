@@ -43,6 +43,7 @@ var (
 	usageOf     = fairlanev1connect.NewUsageServiceClient
 
 	jobControlOf   = fairlanev1connect.NewJobControlServiceClient
+	exportsOf      = fairlanev1connect.NewExportServiceClient
 	dependenciesOf = fairlanev1connect.NewDependencyServiceClient
 )
 
@@ -284,6 +285,15 @@ func (a *app) checkSupported(ctx context.Context, settings proto.Message) error 
 
 // checkFilter names the cause when an older cluster would reject a filter.
 func (a *app) checkFilter(ctx context.Context, filter *fairlanev1.JobFilter) error {
+	rejects, err := compat.RejectsFinishTime(ctx, filter, func() (*fairlanev1.StatusResponse, error) {
+		return call(ctx, a, clusterOf, fairlanev1connect.ClusterServiceClient.Status, &fairlanev1.StatusRequest{})
+	})
+	if err != nil {
+		return err
+	}
+	if rejects {
+		return &fairlane.Error{Reason: fairlane.ErrClusterTooOld, Code: "FL1109", Message: compat.FinishTimeTooOld}
+	}
 	return a.requireCurrent(ctx, "the filter", compat.NewFilter(filter))
 }
 

@@ -31,7 +31,8 @@ func newJobListCmd(a *app) *cobra.Command {
 		Example: `  fairlane job list --state failed,timed_out --since 2h
   fairlane job list --queue manual --label team=voice --limit 5000
   fairlane job list --retrying --error timeout
-  fairlane job list --state succeeded --export csv`}
+  fairlane job list --state succeeded --export csv
+  fairlane job list --finished-since 2h --finished-until 1h --export jsonl`}
 	filter := filterFlags(list)
 	limit := list.Flags().Int("limit", 100, "maximum number of jobs to show, 1 to 100000")
 	before := list.Flags().Uint64("before", 0, "show only jobs with an ID lower than this, to get the next page")

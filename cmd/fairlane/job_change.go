@@ -303,7 +303,8 @@ func jobsText(n uint64) string {
 }
 
 // filterNames are the flags of filterFlags.
-var filterNames = []string{"queue", "user", "kind", "state", "label", "since", "until", "id-prefix", "schedule", "id", "idempotency-key", "worker", "error", "retrying", "batch"}
+var filterNames = []string{"queue", "user", "kind", "state", "label", "since", "until", "finished-since", "finished-until",
+	"id-prefix", "schedule", "id", "idempotency-key", "worker", "error", "retrying", "batch"}
 
 // filterFlags adds the flags that select jobs. The function given back makes the filter of them.
 func filterFlags(cmd *cobra.Command) func() (*fairlanev1.JobFilter, error) {
@@ -318,6 +319,8 @@ func filterFlags(cmd *cobra.Command) func() (*fairlanev1.JobFilter, error) {
 	f.StringToStringVar(&filter.Labels, "label", nil, "select only jobs with this `name=value` label; if repeated, all labels must match")
 	since := f.String("since", "", "select only jobs enqueued since this `time`: a duration ago (2h), 2026-11-24T18:00:00Z, or \"2026-11-24T18:00 Europe/Berlin\"")
 	until := f.String("until", "", "select only jobs enqueued before this `time`, in the same formats as --since")
+	finishedSince := f.String("finished-since", "", "select only jobs that finished at or after this `time`, in the same formats as --since")
+	finishedUntil := f.String("finished-until", "", "select only jobs that finished before this `time`, in the same formats as --since")
 	ids := f.StringSlice("id", nil, "select only jobs with these `IDs`, at most 1000")
 	f.StringVar(&filter.IdempotencyKey, "idempotency-key", "", "select only jobs that currently hold this idempotency `key`")
 	f.StringVar(&filter.Worker, "worker", "", "select only jobs that the worker with this `name` is running or ran last")
@@ -346,6 +349,12 @@ func filterFlags(cmd *cobra.Command) func() (*fairlanev1.JobFilter, error) {
 			return nil, err
 		}
 		if filter.EnqueuedBeforeMs, err = agoMilli("until", *until); err != nil {
+			return nil, err
+		}
+		if filter.FinishedFromMs, err = finishMilli("finished-since", *finishedSince); err != nil {
+			return nil, err
+		}
+		if filter.FinishedBeforeMs, err = finishMilli("finished-until", *finishedUntil); err != nil {
 			return nil, err
 		}
 		for _, c := range filter.IdPrefix {
@@ -391,6 +400,16 @@ func agoMilli(flag, text string) (int64, error) {
 		return 0, usagef("--%s %q: %w", flag, text, err)
 	}
 	return at.UnixMilli(), nil
+}
+
+// finishMilli is agoMilli for a limit on the finish time. It never turns a time into 0, which the
+// cluster reads as no limit.
+func finishMilli(flag, text string) (int64, error) {
+	ms, err := agoMilli(flag, text)
+	if err != nil || text == "" {
+		return 0, err
+	}
+	return max(ms, 1), nil
 }
 
 // refuseEmpty refuses a flag of a bulk change that was given an empty value, as an unset

@@ -18,13 +18,15 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/fairlane-scheduler/fairlane/client"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/clierr"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/terminal"
+	"github.com/fairlane-scheduler/fairlane/internal/compat"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
 )
 
-// exportReads is the number of jobs that are read concurrently and held in memory.
+// exportReads is the number of jobs that are read concurrently from a node without ExportJobs.
 const exportReads = 16
 
 var exportColumns = []string{"id", "kind", "queue", "user", "state", "priority", "attempt", "worker", "enqueued", "started", "finished",
@@ -55,12 +57,28 @@ func exportBytes(data []byte) (encoding string, value any) {
 	return "text", string(data)
 }
 
+// exportKeys are the keys of a JSON line, in their order.
+var exportKeys = slices.Sorted(slices.Values(exportColumns))
+
+// exportJSON writes what terminal.PrintJSONLine would for a map of the columns, several times faster.
 func exportJSON(out io.Writer, values []any) error {
-	object := make(map[string]any, len(values))
-	for i, value := range values {
-		object[exportColumns[i]] = value
+	line := bytes.NewBuffer(make([]byte, 0, 1024))
+	encoder := json.NewEncoder(line)
+	encoder.SetEscapeHTML(false)
+	start := `{"`
+	for _, key := range exportKeys {
+		line.WriteString(start)
+		line.WriteString(key)
+		line.WriteString(`":`)
+		if err := encoder.Encode(values[slices.Index(exportColumns, key)]); err != nil {
+			return err
+		}
+		line.Truncate(line.Len() - 1) // the encoder's newline
+		start = `,"`
 	}
-	return terminal.PrintJSONLine(out, object)
+	line.WriteString("}\n")
+	_, err := out.Write(terminal.JSON(line.Bytes()))
+	return err
 }
 
 var (
@@ -113,7 +131,7 @@ func beginExport(out *bufio.Writer, format string) (func(io.Writer, []any) error
 // exportJobs writes up to limit jobs with their payloads and results, newest first.
 func (a *app) exportJobs(ctx context.Context, format string, req *fairlanev1.ListRequest, limit int) (err error) {
 	stdout, flush := a.streamOut()
-	e := &exporter{app: a, out: bufio.NewWriter(stdout)}
+	e := &exporter{app: a, out: bufio.NewWriterSize(stdout, 64<<10)}
 	if e.write, err = beginExport(e.out, format); err != nil {
 		return err
 	}
@@ -130,45 +148,101 @@ func (a *app) exportJobs(ctx context.Context, format string, req *fairlanev1.Lis
 }
 
 type exporter struct {
-	app              *app
-	out              *bufio.Writer
-	write            func(io.Writer, []any) error
-	written, omitted int
+	app   *app
+	out   *bufio.Writer
+	write func(io.Writer, []any) error
+
+	// Of the goroutine that reads.
+	pages         chan []*fairlanev1.Job
+	read, omitted int
+	oldNode       bool // a node did not know ExportJobs
 }
 
+// run reads the next page while it writes the current one.
 func (e *exporter) run(ctx context.Context, req *fairlanev1.ListRequest, limit int) error {
-	for e.written < limit {
-		before := req.GetBeforeId()
-		page, err := withinRateLimit(ctx, e.app.timeout, func() (*fairlanev1.ListResponse, error) {
-			req.BeforeId = before // listJobs advances it
-			return e.app.listJobs(ctx, req, min(pageSize, limit-e.written))
-		})
-		if err != nil {
-			return err
-		}
-		for jobs := range slices.Chunk(page.GetJobs(), exportReads) {
-			if err := e.export(ctx, jobs); err != nil {
-				return err
+	e.pages = make(chan []*fairlanev1.Job)
+	group, ctx := errgroup.WithContext(ctx)
+	group.Go(func() error {
+		defer close(e.pages)
+		return e.readAll(ctx, req, limit)
+	})
+	group.Go(func() error {
+		for jobs := range e.pages {
+			for _, job := range jobs {
+				if err := e.write(e.out, exportValues(job)); err != nil {
+					return err
+				}
 			}
 		}
-		if req.BeforeId = page.GetNextBeforeId(); req.BeforeId == 0 || before != 0 && req.BeforeId >= before {
-			break
+		return nil
+	})
+	return group.Wait()
+}
+
+func (e *exporter) readAll(ctx context.Context, req *fairlanev1.ListRequest, limit int) error {
+	_, err := withinRateLimit(ctx, e.app.timeout, func() (any, error) { return nil, e.app.checkFilter(ctx, req.GetFilter()) })
+	if err != nil {
+		return err
+	}
+	for before := req.GetBeforeId(); e.read < limit; {
+		next, err := e.readPage(ctx, req.GetFilter(), before, min(pageSize, limit-e.read))
+		if err != nil || next == 0 || before != 0 && next >= before {
+			return err
 		}
+		before = next
 	}
 	return nil
 }
 
-// export reads each job again, because a list has neither payloads nor results.
-func (e *exporter) export(ctx context.Context, listed []*fairlanev1.Job) error {
+// readPage returns where the next page starts.
+func (e *exporter) readPage(ctx context.Context, filter *fairlanev1.JobFilter, before uint64, limit int) (next uint64, err error) {
+	if e.oldNode {
+		return e.readPageByJob(ctx, filter, before, limit)
+	}
+	page, err := withinRateLimit(ctx, e.app.timeout, func() (*fairlanev1.ExportJobsResponse, error) {
+		return call(ctx, e.app, exportsOf, fairlanev1connect.ExportServiceClient.ExportJobs,
+			&fairlanev1.ExportJobsRequest{Filter: filter, BeforeId: before, Limit: int32(limit)})
+	})
+	if page, err = ifSupported(page, err); err != nil {
+		return 0, err
+	}
+	if page != nil {
+		return page.GetNextBeforeId(), e.send(ctx, page.GetJobs())
+	}
+	if compat.ByFinishTime(filter) { // a list can be stale, which would leave a gap in an archive
+		return 0, &fairlane.Error{Reason: fairlane.ErrClusterTooOld, Code: "FL1109", Message: compat.FinishTimeTooOld}
+	}
+	e.oldNode = true
+	return e.readPageByJob(ctx, filter, before, limit)
+}
+
+// readPageByJob is readPage for a node without ExportJobs.
+func (e *exporter) readPageByJob(ctx context.Context, filter *fairlanev1.JobFilter, before uint64, limit int) (next uint64, err error) {
+	page, err := withinRateLimit(ctx, e.app.timeout, func() (*fairlanev1.ListResponse, error) {
+		return e.app.listJobs(ctx, &fairlanev1.ListRequest{Filter: filter, BeforeId: before}, limit)
+	})
+	if err != nil {
+		return 0, err
+	}
+	for jobs := range slices.Chunk(page.GetJobs(), exportReads) {
+		if err := e.readEach(ctx, jobs); err != nil {
+			return 0, err
+		}
+	}
+	return page.GetNextBeforeId(), nil
+}
+
+// readEach reads each job again, because a list has neither payloads nor results.
+func (e *exporter) readEach(ctx context.Context, listed []*fairlanev1.Job) error {
 	jobs := make([]*fairlanev1.Job, len(listed))
-	group, ctx := errgroup.WithContext(ctx)
+	group, reads := errgroup.WithContext(ctx)
 	for i, job := range listed {
 		if job.GetRedacted() {
 			continue
 		}
 		group.Go(func() error {
-			res, err := withinRateLimit(ctx, e.app.timeout, func() (*fairlanev1.GetResponse, error) {
-				return call(ctx, e.app, jobsOf, fairlanev1connect.JobServiceClient.Get, &fairlanev1.GetRequest{Id: job.GetId()})
+			res, err := withinRateLimit(reads, e.app.timeout, func() (*fairlanev1.GetResponse, error) {
+				return call(reads, e.app, jobsOf, fairlanev1connect.JobServiceClient.Get, &fairlanev1.GetRequest{Id: job.GetId()})
 			})
 			if jobs[i] = res.GetJob(); describe(err).Reason == "UNKNOWN_JOB" {
 				return nil
@@ -179,17 +253,19 @@ func (e *exporter) export(ctx context.Context, listed []*fairlanev1.Job) error {
 	if err := group.Wait(); err != nil {
 		return err
 	}
-	for _, job := range jobs {
-		if job == nil || job.GetRedacted() {
-			e.omitted++
-			continue
-		}
-		e.written++
-		if err := e.write(e.out, exportValues(job)); err != nil {
-			return err
-		}
+	return e.send(ctx, jobs)
+}
+
+// send passes jobs to the writer, except those that are hidden or deleted.
+func (e *exporter) send(ctx context.Context, jobs []*fairlanev1.Job) error {
+	whole := slices.DeleteFunc(jobs, func(job *fairlanev1.Job) bool { return job == nil || job.GetRedacted() })
+	e.read, e.omitted = e.read+len(whole), e.omitted+len(jobs)-len(whole)
+	select {
+	case e.pages <- whole:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
 	}
-	return nil
 }
 
 // withinRateLimit retries a read that the API key's rate limit rejects. The concurrent reads share

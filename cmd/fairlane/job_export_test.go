@@ -2,10 +2,12 @@ package main
 
 import (
 	"encoding/csv"
+	"errors"
 	"math/rand/v2"
 	"strings"
 	"testing"
 
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/terminal"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -31,6 +33,19 @@ func TestExportResults(t *testing.T) {
 		if err != nil || len(cells) != len(exportColumns) || cells[len(cells)-1] != c.cell {
 			t.Errorf("%q as CSV: %q, %v", c.result, cells, err)
 		}
+	}
+}
+
+func TestExportedLineIsLikeOtherJSONOutput(t *testing.T) {
+	const odd = "<a>\x1b\u009b\u2028\"\\\n"
+	values := exportValues(&fairlanev1.Job{Id: 1, Kind: odd, Error: odd, Labels: map[string]string{odd: odd}, Result: []byte("[1,\n\"<\u009b\"]")})
+	object := map[string]any{}
+	for i, value := range values {
+		object[exportColumns[i]] = value
+	}
+	var got, want strings.Builder
+	if err := errors.Join(exportJSON(&got, values), terminal.PrintJSONLine(&want, object)); err != nil || got.String() != want.String() {
+		t.Errorf("got %s, want %s: %v", &got, &want, err)
 	}
 }
 
