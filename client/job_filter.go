@@ -75,6 +75,16 @@ func (f JobFilter) EnqueuedBefore(t time.Time) JobFilter {
 	return f.with("enqueued_before_ms", t.UnixMilli() <= 0, func(m *fairlanev1.JobFilter) { m.EnqueuedBeforeMs = t.UnixMilli() })
 }
 
+// FinishedFrom selects the jobs that finished at or after t.
+func (f JobFilter) FinishedFrom(t time.Time) JobFilter {
+	return f.with("finished_from_ms", t.UnixMilli() <= 0, func(m *fairlanev1.JobFilter) { m.FinishedFromMs = t.UnixMilli() })
+}
+
+// FinishedBefore selects the jobs that finished before t.
+func (f JobFilter) FinishedBefore(t time.Time) JobFilter {
+	return f.with("finished_before_ms", t.UnixMilli() <= 0, func(m *fairlanev1.JobFilter) { m.FinishedBeforeMs = t.UnixMilli() })
+}
+
 // IDs selects up to 1,000 jobs by ID.
 func (f JobFilter) IDs(ids ...JobID) JobFilter {
 	return f.with("ids", len(ids) == 0, func(m *fairlanev1.JobFilter) {
@@ -113,6 +123,15 @@ func (f JobFilter) Batch(id JobID) JobFilter {
 func (c *Client) checkFilter(ctx context.Context, f JobFilter) error {
 	if err := cmp.Or(f.err, checkEncodes("filter", f.filter)); err != nil {
 		return err
+	}
+	rejects, err := compat.RejectsFinishTime(ctx, f.filter, func() (*fairlanev1.StatusResponse, error) {
+		return read(ctx, c, attemptLimit, (*node).Status, &fairlanev1.StatusRequest{})
+	})
+	if err != nil {
+		return err
+	}
+	if rejects {
+		return &Error{Reason: ErrClusterTooOld, Code: "FL1109", Message: compat.FinishTimeTooOld, Metadata: map[string]string{"code": "FL1109"}}
 	}
 	if name := compat.NewFilter(f.filter); name != "" {
 		return c.requireCurrent(ctx, "the filter "+name)

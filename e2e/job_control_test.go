@@ -65,7 +65,8 @@ func TestJobControlInTheGoSDK(t *testing.T) {
 			t.Errorf("filter %d finds %v", i, ids)
 		}
 	}
-	for i, filter := range []fairlane.JobFilter{{}, all.IDs(), all.User("").Kind("k"), all.EnqueuedBefore(time.Time{}), all.ErrorContains("\xff")} {
+	for i, filter := range []fairlane.JobFilter{{}, all.IDs(), all.User("").Kind("k"), all.EnqueuedBefore(time.Time{}), all.FinishedFrom(time.Time{}),
+		all.FinishedBefore(time.Time{}), all.ErrorContains("\xff")} {
 		if n, err := client.CancelMany(ctx, filter); !errors.Is(err, fairlane.ErrInvalidArgument) {
 			t.Errorf("bad filter %d cancelled %d jobs: %v", i, n, err)
 		}
@@ -140,6 +141,10 @@ func TestJobControlDuringAnUpgrade(t *testing.T) {
 	pending, cancelled := checked(client.Enqueue(ctx, "k", nil))(t), checked(client.Enqueue(ctx, "k", nil))(t)
 	checked(cancelled.Cancel(ctx))(t)
 	refuseNewFiltersInClients(ctx, t, cluster, client)
+	export := commandAs(t, cluster, harness.RoleClient, "job", "list", "--export", "jsonl")
+	if lines, err := export.Output(); err != nil || bytes.Count(lines, []byte(`"kind":"k"`)) != 2 {
+		t.Errorf("an export from an old node: %v: %s %s", err, lines, export.Stderr)
+	}
 
 	upgraded := cluster.Nodes[0]
 	if err := upgraded.Stop(15 * time.Second); err != nil {
@@ -180,7 +185,8 @@ func refuseNewFiltersInClients(ctx context.Context, t *testing.T, cluster *harne
 	_, listErr := foundIDs(ctx, client, filter)
 	_, cancelErr := client.CancelMany(ctx, filter)
 	_, retryErr := client.RetryMany(ctx, filter)
-	for _, err := range []error{listErr, cancelErr, retryErr} {
+	_, finishedErr := client.RetryMany(ctx, fairlane.JobFilter{}.Kind("k").FinishedBefore(time.UnixMilli(1)))
+	for _, err := range []error{listErr, cancelErr, retryErr, finishedErr} {
 		if !errors.Is(err, fairlane.ErrClusterTooOld) {
 			t.Errorf("the Go SDK: %v", err)
 		}
@@ -190,10 +196,12 @@ func refuseNewFiltersInClients(ctx context.Context, t *testing.T, cluster *harne
 	for _, args := range []string{
 		"list --retrying", "cancel --all-matching --id 99 --yes", "retry --all-matching --kind k --error x --yes", "retry 2 --payload 1",
 		"run-now 1", "update --all-matching --kind k --priority 1 --yes", "delete 2 --yes", "delete --all-matching --kind k --yes", "attempts 1",
+		"retry --all-matching --kind k --finished-until 1d --yes", "list --finished-since 1h --export jsonl",
 	} {
 		commands = append(commands, cli.command(ctx, secret, strings.Fields("job "+args)...))
 	}
-	for _, call := range []string{"list(fl.find_jobs(retrying=True))", "fl.cancel_jobs(ids=[99])", "fl.retry_jobs(error_contains='x')", "fl.job(2).delete()"} {
+	for _, call := range []string{"list(fl.find_jobs(retrying=True))", "fl.cancel_jobs(ids=[99])", "fl.retry_jobs(error_contains='x')", "fl.job(2).delete()",
+		"from datetime import *; fl.retry_jobs(kind='k', finished_before=datetime(2020, 1, 1, tzinfo=timezone.utc))"} {
 		command := example{t, cluster, "python3"}.command(ctx, secret, "-Bc", "import fairlane; fl = fairlane.Client(); "+call)
 		command.Dir = "../sdk/python"
 		commands = append(commands, command)

@@ -84,7 +84,16 @@ export function attemptOf(m: Json): AttemptInfo {
   };
 }
 
-const newFilters = ["ids", "idempotencyKey", "errorContains", "retrying", "worker", "batch"];
+const newFilters = [
+  "ids",
+  "idempotencyKey",
+  "errorContains",
+  "retrying",
+  "worker",
+  "batch",
+  "finishedFromMs",
+  "finishedBeforeMs",
+];
 
 /** explainOldNode rethrows an error, and names its cause if an older node did not know a method or a filter. */
 export function explainOldNode(cause: unknown): never {

@@ -17,6 +17,10 @@ export interface JobFilter {
   schedule?: string;
   enqueuedFrom?: Date;
   enqueuedBefore?: Date;
+  /** Only jobs that finished at or after this time. */
+  finishedFrom?: Date;
+  /** Only jobs that finished before this time. */
+  finishedBefore?: Date;
   /** 1 to 1,000 job IDs. */
   ids?: readonly (string | bigint)[];
   idempotencyKey?: string;
@@ -32,7 +36,9 @@ export interface JobFilter {
 
 const texts = ["queue", "user", "kind", "schedule"] as const;
 const searches = ["ids", "idempotencyKey", "worker", "errorContains", "retrying", "batch"] as const;
-export const filterNames = [...texts, ...searches, "states", "labels", "enqueuedFrom", "enqueuedBefore"];
+const finishTimes = ["finishedFrom", "finishedBefore"] as const;
+const times = ["enqueuedFrom", "enqueuedBefore", ...finishTimes];
+export const filterNames = [...texts, ...searches, "states", "labels", ...times];
 const states = ["scheduled", "pending", "running", "succeeded", "failed", "timed_out", "cancelled"];
 
 const shown = (value: unknown): string =>
@@ -61,6 +67,12 @@ export function wireFilter(filter: JobFilter): Json {
   }
   if (enqueuedFrom) out["enqueuedFromMs"] = millis(enqueuedFrom, "enqueuedFrom");
   if (enqueuedBefore) out["enqueuedBeforeMs"] = millis(enqueuedBefore, "enqueuedBefore");
+  for (const name of finishTimes) {
+    const time = filter[name];
+    if (time === undefined) continue;
+    if (isEmpty(name, time)) throw unrestricted(name, time);
+    out[name + "Ms"] = millis(time, name);
+  }
   for (const name of searches) if (filter[name] !== undefined) out[name] = search(name, filter[name]);
   return out;
 }
@@ -112,6 +124,6 @@ function unrestricted(name: string, value: unknown): Error {
 
 function isEmpty(name: string, value: unknown): boolean {
   // The cluster reads 0 as no limit.
-  if (tagOf(value) === "Date") return name === "enqueuedBefore" && (value as Date).getTime() <= 0;
+  if (tagOf(value) === "Date") return name !== "enqueuedFrom" && (value as Date).getTime() <= 0;
   return !value || (["Object", "Array"].includes(tagOf(value)) && Object.keys(value).length === 0);
 }

@@ -98,6 +98,9 @@ test("searches, counts and bulk changes", async (t) => {
   for (const filter of filters) assert.deepEqual(await found(client, { queue, ...filter }), [job.id]);
   assert.equal(await client.updateMany({ queue, retrying: true }, { runNow: true }), 1);
   await job.ended();
+  const { finishedAt } = await job.get();
+  assert.deepEqual(await found(client, { queue, finishedFrom: finishedAt! }), [job.id]);
+  assert.equal(await client.deleteMany({ queue, finishedBefore: finishedAt! }), 0);
   assert.equal(await client.deleteMany({ queue }), 1);
   await client.limits.set(queue, { maxRunning: 1 });
   assert.equal(await client.updateMany({ queue }, { addLimit: queue }), 1);
@@ -130,6 +133,8 @@ test("values that would widen a selection or be ignored are rejected", async (t)
     { retrying: false },
     { errorContains: "" },
     { worker: null },
+    { finishedFrom: null },
+    { finishedBefore: new Date(0) },
   ]) {
     await assert.rejects(found(client, { queue, ...bad } as JobFilter), fails("INVALID_ARGUMENT"));
     await assert.rejects(client.deleteMany({ queue, ...bad } as JobFilter), fails("INVALID_ARGUMENT"));
@@ -151,6 +156,7 @@ test("an older node's refusals name their cause", async (t) => {
   const client = connect(t, { fetch: older });
   await assert.rejects(found(client, { retrying: true }), fails("CLUSTER_TOO_OLD"));
   await assert.rejects(client.cancelMany({ errorContains: "x" }), fails("CLUSTER_TOO_OLD"));
+  await assert.rejects(client.retryMany({ finishedBefore: new Date() }), fails("CLUSTER_TOO_OLD"));
   await assert.rejects(found(client, { batch: "1" }), fails("CLUSTER_TOO_OLD"));
   await assert.rejects(client.job("1").seal(), fails("CLUSTER_TOO_OLD"));
   await assert.rejects(client.job("1").results().next(), fails("CLUSTER_TOO_OLD"));

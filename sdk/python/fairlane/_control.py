@@ -13,7 +13,7 @@ from ._messages import _json, enum_word
 from ._options import encode, moment
 from ._options_gen import JOB, Duration
 
-_NEW_FILTERS = ("ids", "idempotencyKey", "errorContains", "retrying", "worker", "batch")
+_NEW_FILTERS = ("ids", "idempotencyKey", "errorContains", "retrying", "worker", "batch", "finishedFromMs", "finishedBeforeMs")
 
 
 @dataclass(frozen=True)

@@ -22,6 +22,10 @@ class JobFilter(TypedDict, total=False):
     schedule: str
     enqueued_from: datetime
     enqueued_before: datetime
+    finished_from: datetime
+    """Only jobs that finished at or after this time."""
+    finished_before: datetime
+    """Only jobs that finished before this time."""
     ids: Sequence[int]
     """1 to 1,000 job IDs."""
     idempotency_key: str
@@ -57,6 +61,17 @@ def _search_value(name: str, value: Any) -> Any:
     return [str(job_id(one)) for one in value] if name == "ids" else value
 
 
+_FINISH_TIMES = {"finished_from": "finishedFromMs", "finished_before": "finishedBeforeMs"}
+
+
+def _finish_time(name: str, value: Any) -> Any:
+    """Validate a limit on the finish time. The cluster reads 0 as no limit."""
+    encoded = None if value is None else encode_value(name, value, Option("", _FINISH_TIMES[name], "time"))
+    if encoded in (None, "0"):
+        raise InvalidArgument(f"{name} is {value!r}; pass a datetime after 1970-01-01, or omit {name} to match every job")
+    return encoded
+
+
 def filter_message(selected: JobFilter) -> dict[str, Any]:
     """Turn a filter into what the cluster takes."""
     message: dict[str, Any] = {}
@@ -68,6 +83,8 @@ def filter_message(selected: JobFilter) -> dict[str, Any]:
         elif name.startswith("enqueued"):
             time = Option("", "enqueuedFromMs" if name == "enqueued_from" else "enqueuedBeforeMs", "time")
             message[time.json] = encode_value(name, value, time)
+        elif name in _FINISH_TIMES:
+            message[_FINISH_TIMES[name]] = _finish_time(name, value)
         elif name == "batch":
             message[name] = str(job_reference(name, value))
         elif name in _SEARCHES:

@@ -113,6 +113,9 @@ class ControlTest(unittest.TestCase):
         self.assertEqual(await done(operator.update_jobs(queue=queue, priority=3)), 2)
         self.assertEqual(await done(operator.run_jobs_now(queue=queue, retrying=True)), 1)
         self.assertRaises(JobFailed, job.wait, 60)
+        finished = job.get().finished
+        self.eventually(lambda: [info.id for info in fl.find_jobs(queue=queue, finished_from=finished)], [job.id])
+        self.assertEqual(await done(operator.delete_jobs(queue=queue, finished_before=finished)), 0)
         self.assertEqual(await done(operator.delete_jobs(queue=queue)), 1)
         self.assertEqual((delayed.get().state, delayed.get().priority), ("scheduled", 3))
         fl.set_limit(queue, max_running=1)
@@ -143,5 +146,8 @@ class ControlTest(unittest.TestCase):
         for bad in ({"ids": []}, {"ids": "12"}, {"ids": [0]}, {"retrying": False}, {"error_contains": ""}, {"worker": None}):
             self.assertRaises(InvalidArgument, list, fl.find_jobs(**bad))
             self.assertRaises(InvalidArgument, fl.delete_jobs, queue="q", **bad)
+        for unset in (None, datetime.fromtimestamp(0, timezone.utc)):
+            self.assertRaises(InvalidArgument, fl.delete_jobs, queue="q", finished_before=unset)
+            self.assertRaises(InvalidArgument, list, fl.find_jobs(finished_from=unset))
         for bad in ({}, {"delay": -1}, {"delay": 0, "run_at": datetime.now(timezone.utc)}, {"run_at": datetime.now()}):
             self.assertRaises(InvalidArgument, fl.update_jobs, queue="q", **bad)
