@@ -162,6 +162,11 @@ export type Auth =
   | "AUTH_WARN"
   | "AUTH_ON";
 
+export interface AutomaticBackups {
+  lastMs?: string;
+  intervalMs?: string;
+}
+
 export interface BackfillScheduleResponse {
   ticks?: string;
   position?: Position;
@@ -711,10 +716,12 @@ export interface Key {
   group?: string;
   prefix?: string;
   quota?: KeyQuota;
+  allowPause?: boolean;
   secrets?: KeySecret[];
   createdMs?: string;
   createdBy?: string;
   lastUsedMs?: string;
+  usage?: KeyQuota;
 }
 
 export interface KeyQuota {
@@ -964,6 +971,7 @@ export interface ListQueuesResponse {
   index?: string;
   nextAfterName?: string;
   total?: string;
+  counts?: QueueCounts;
 }
 
 export interface ListResponse {
@@ -1201,6 +1209,7 @@ export interface Queue {
   stuck?: boolean;
   demand?: string;
   withinColdStart?: boolean;
+  pausedByTeam?: boolean;
 }
 
 export interface QueueCounts {
@@ -1486,6 +1495,7 @@ export interface StatusResponse {
   clockOffsetMs?: string;
   clockKnown?: boolean;
   disk?: Disk;
+  backups?: AutomaticBackups;
   certificate?: Certificate;
   startedMs?: string;
   notLeading?: string;
@@ -1524,6 +1534,7 @@ export interface Tick {
   job?: string;
   index?: string;
   text?: string;
+  jobState?: JobState;
 }
 
 export interface Totals {

@@ -252,6 +252,8 @@ type StatusResponse struct {
 	ClockOffsetMs int64 `protobuf:"varint,23,opt,name=clock_offset_ms,json=clockOffsetMs,proto3" json:"clock_offset_ms,omitempty"`
 	ClockKnown    bool  `protobuf:"varint,24,opt,name=clock_known,json=clockKnown,proto3" json:"clock_known,omitempty"`
 	Disk          *Disk `protobuf:"bytes,25,opt,name=disk,proto3" json:"disk,omitempty"`
+	// backups describes this node's automatic backups. It is unset without --backup-dir.
+	Backups *AutomaticBackups `protobuf:"bytes,35,opt,name=backups,proto3" json:"backups,omitempty"`
 	// certificate is the certificate of the Raft port. It is unset without TLS.
 	Certificate *Certificate `protobuf:"bytes,26,opt,name=certificate,proto3" json:"certificate,omitempty"`
 	StartedMs   int64        `protobuf:"varint,27,opt,name=started_ms,json=startedMs,proto3" json:"started_ms,omitempty"`
@@ -479,6 +481,13 @@ func (x *StatusResponse) GetClockKnown() bool {
 func (x *StatusResponse) GetDisk() *Disk {
 	if x != nil {
 		return x.Disk
+	}
+	return nil
+}
+
+func (x *StatusResponse) GetBackups() *AutomaticBackups {
+	if x != nil {
+		return x.Backups
 	}
 	return nil
 }
@@ -804,14 +813,69 @@ func (x *Member) GetRules() uint32 {
 	return 0
 }
 
+type AutomaticBackups struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// last_ms is when the latest backup succeeded, in Unix milliseconds, or 0 if there is none.
+	LastMs        int64 `protobuf:"varint,1,opt,name=last_ms,json=lastMs,proto3" json:"last_ms,omitempty"`
+	IntervalMs    int64 `protobuf:"varint,2,opt,name=interval_ms,json=intervalMs,proto3" json:"interval_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AutomaticBackups) Reset() {
+	*x = AutomaticBackups{}
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AutomaticBackups) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AutomaticBackups) ProtoMessage() {}
+
+func (x *AutomaticBackups) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AutomaticBackups.ProtoReflect.Descriptor instead.
+func (*AutomaticBackups) Descriptor() ([]byte, []int) {
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *AutomaticBackups) GetLastMs() int64 {
+	if x != nil {
+		return x.LastMs
+	}
+	return 0
+}
+
+func (x *AutomaticBackups) GetIntervalMs() int64 {
+	if x != nil {
+		return x.IntervalMs
+	}
+	return 0
+}
+
 type Totals struct {
-	state      protoimpl.MessageState `protogen:"open.v1"`
-	Jobs       *QueueCounts           `protobuf:"bytes,1,opt,name=jobs,proto3" json:"jobs,omitempty"`
-	Sessions   uint64                 `protobuf:"varint,2,opt,name=sessions,proto3" json:"sessions,omitempty"`
-	Workers    uint64                 `protobuf:"varint,3,opt,name=workers,proto3" json:"workers,omitempty"`
-	Claims     uint64                 `protobuf:"varint,4,opt,name=claims,proto3" json:"claims,omitempty"`
-	Users      uint64                 `protobuf:"varint,5,opt,name=users,proto3" json:"users,omitempty"`
-	StateBytes uint64                 `protobuf:"varint,6,opt,name=state_bytes,json=stateBytes,proto3" json:"state_bytes,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// jobs counts the jobs of all queues that the caller sees: for an API key with a prefix, those
+	// with that prefix.
+	Jobs       *QueueCounts `protobuf:"bytes,1,opt,name=jobs,proto3" json:"jobs,omitempty"`
+	Sessions   uint64       `protobuf:"varint,2,opt,name=sessions,proto3" json:"sessions,omitempty"`
+	Workers    uint64       `protobuf:"varint,3,opt,name=workers,proto3" json:"workers,omitempty"`
+	Claims     uint64       `protobuf:"varint,4,opt,name=claims,proto3" json:"claims,omitempty"`
+	Users      uint64       `protobuf:"varint,5,opt,name=users,proto3" json:"users,omitempty"`
+	StateBytes uint64       `protobuf:"varint,6,opt,name=state_bytes,json=stateBytes,proto3" json:"state_bytes,omitempty"`
 	// enqueued, claimed and finished are totals since the cluster was created.
 	Enqueued uint64 `protobuf:"varint,7,opt,name=enqueued,proto3" json:"enqueued,omitempty"`
 	Claimed  uint64 `protobuf:"varint,8,opt,name=claimed,proto3" json:"claimed,omitempty"`
@@ -825,7 +889,7 @@ type Totals struct {
 
 func (x *Totals) Reset() {
 	*x = Totals{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[5]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -837,7 +901,7 @@ func (x *Totals) String() string {
 func (*Totals) ProtoMessage() {}
 
 func (x *Totals) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[5]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -850,7 +914,7 @@ func (x *Totals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Totals.ProtoReflect.Descriptor instead.
 func (*Totals) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{5}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Totals) GetJobs() *QueueCounts {
@@ -972,7 +1036,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[6]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -984,7 +1048,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[6]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -997,7 +1061,7 @@ func (x *Settings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settings.ProtoReflect.Descriptor instead.
 func (*Settings) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{6}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Settings) GetDefaultMode() QueueMode {
@@ -1176,7 +1240,7 @@ type GetSettingsRequest struct {
 
 func (x *GetSettingsRequest) Reset() {
 	*x = GetSettingsRequest{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[7]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1188,7 +1252,7 @@ func (x *GetSettingsRequest) String() string {
 func (*GetSettingsRequest) ProtoMessage() {}
 
 func (x *GetSettingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[7]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1201,7 +1265,7 @@ func (x *GetSettingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSettingsRequest.ProtoReflect.Descriptor instead.
 func (*GetSettingsRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{7}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{8}
 }
 
 type GetSettingsResponse struct {
@@ -1214,7 +1278,7 @@ type GetSettingsResponse struct {
 
 func (x *GetSettingsResponse) Reset() {
 	*x = GetSettingsResponse{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[8]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1226,7 +1290,7 @@ func (x *GetSettingsResponse) String() string {
 func (*GetSettingsResponse) ProtoMessage() {}
 
 func (x *GetSettingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[8]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1239,7 +1303,7 @@ func (x *GetSettingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSettingsResponse.ProtoReflect.Descriptor instead.
 func (*GetSettingsResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{8}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *GetSettingsResponse) GetSettings() *Settings {
@@ -1265,7 +1329,7 @@ type SetSettingsRequest struct {
 
 func (x *SetSettingsRequest) Reset() {
 	*x = SetSettingsRequest{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[9]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1277,7 +1341,7 @@ func (x *SetSettingsRequest) String() string {
 func (*SetSettingsRequest) ProtoMessage() {}
 
 func (x *SetSettingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[9]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1290,7 +1354,7 @@ func (x *SetSettingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSettingsRequest.ProtoReflect.Descriptor instead.
 func (*SetSettingsRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{9}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *SetSettingsRequest) GetSettings() *Settings {
@@ -1312,7 +1376,7 @@ type SetSettingsResponse struct {
 
 func (x *SetSettingsResponse) Reset() {
 	*x = SetSettingsResponse{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[10]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1324,7 +1388,7 @@ func (x *SetSettingsResponse) String() string {
 func (*SetSettingsResponse) ProtoMessage() {}
 
 func (x *SetSettingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[10]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1337,7 +1401,7 @@ func (x *SetSettingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSettingsResponse.ProtoReflect.Descriptor instead.
 func (*SetSettingsResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{10}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *SetSettingsResponse) GetSettings() *Settings {
@@ -1369,7 +1433,7 @@ type CheckpointRequest struct {
 
 func (x *CheckpointRequest) Reset() {
 	*x = CheckpointRequest{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[11]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1381,7 +1445,7 @@ func (x *CheckpointRequest) String() string {
 func (*CheckpointRequest) ProtoMessage() {}
 
 func (x *CheckpointRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[11]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1394,7 +1458,7 @@ func (x *CheckpointRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointRequest.ProtoReflect.Descriptor instead.
 func (*CheckpointRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{11}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{12}
 }
 
 type CheckpointResponse struct {
@@ -1406,7 +1470,7 @@ type CheckpointResponse struct {
 
 func (x *CheckpointResponse) Reset() {
 	*x = CheckpointResponse{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[12]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1418,7 +1482,7 @@ func (x *CheckpointResponse) String() string {
 func (*CheckpointResponse) ProtoMessage() {}
 
 func (x *CheckpointResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[12]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1431,7 +1495,7 @@ func (x *CheckpointResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckpointResponse.ProtoReflect.Descriptor instead.
 func (*CheckpointResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{12}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *CheckpointResponse) GetIndex() uint64 {
@@ -1451,7 +1515,7 @@ type DigestRequest struct {
 
 func (x *DigestRequest) Reset() {
 	*x = DigestRequest{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[13]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1463,7 +1527,7 @@ func (x *DigestRequest) String() string {
 func (*DigestRequest) ProtoMessage() {}
 
 func (x *DigestRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[13]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1476,7 +1540,7 @@ func (x *DigestRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DigestRequest.ProtoReflect.Descriptor instead.
 func (*DigestRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{13}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *DigestRequest) GetIndex() uint64 {
@@ -1505,7 +1569,7 @@ type DigestResponse struct {
 
 func (x *DigestResponse) Reset() {
 	*x = DigestResponse{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[14]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1517,7 +1581,7 @@ func (x *DigestResponse) String() string {
 func (*DigestResponse) ProtoMessage() {}
 
 func (x *DigestResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[14]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1530,7 +1594,7 @@ func (x *DigestResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DigestResponse.ProtoReflect.Descriptor instead.
 func (*DigestResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{14}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *DigestResponse) GetIndex() uint64 {
@@ -1577,7 +1641,7 @@ type JoinRequest struct {
 
 func (x *JoinRequest) Reset() {
 	*x = JoinRequest{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[15]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1589,7 +1653,7 @@ func (x *JoinRequest) String() string {
 func (*JoinRequest) ProtoMessage() {}
 
 func (x *JoinRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[15]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1602,7 +1666,7 @@ func (x *JoinRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinRequest.ProtoReflect.Descriptor instead.
 func (*JoinRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{15}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *JoinRequest) GetNodeId() string {
@@ -1671,7 +1735,7 @@ type JoinResponse struct {
 
 func (x *JoinResponse) Reset() {
 	*x = JoinResponse{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[16]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1683,7 +1747,7 @@ func (x *JoinResponse) String() string {
 func (*JoinResponse) ProtoMessage() {}
 
 func (x *JoinResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[16]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1696,7 +1760,7 @@ func (x *JoinResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinResponse.ProtoReflect.Descriptor instead.
 func (*JoinResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{16}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *JoinResponse) GetLeaderId() string {
@@ -1724,7 +1788,7 @@ type IntroduceRequest struct {
 
 func (x *IntroduceRequest) Reset() {
 	*x = IntroduceRequest{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[17]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1736,7 +1800,7 @@ func (x *IntroduceRequest) String() string {
 func (*IntroduceRequest) ProtoMessage() {}
 
 func (x *IntroduceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[17]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1749,7 +1813,7 @@ func (x *IntroduceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IntroduceRequest.ProtoReflect.Descriptor instead.
 func (*IntroduceRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{17}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *IntroduceRequest) GetNodeId() string {
@@ -1805,7 +1869,7 @@ type IntroduceResponse struct {
 
 func (x *IntroduceResponse) Reset() {
 	*x = IntroduceResponse{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[18]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1817,7 +1881,7 @@ func (x *IntroduceResponse) String() string {
 func (*IntroduceResponse) ProtoMessage() {}
 
 func (x *IntroduceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[18]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1830,7 +1894,7 @@ func (x *IntroduceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IntroduceResponse.ProtoReflect.Descriptor instead.
 func (*IntroduceResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{18}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *IntroduceResponse) GetNodeId() string {
@@ -1964,7 +2028,7 @@ type ConfirmBootstrapRequest struct {
 
 func (x *ConfirmBootstrapRequest) Reset() {
 	*x = ConfirmBootstrapRequest{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[19]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1976,7 +2040,7 @@ func (x *ConfirmBootstrapRequest) String() string {
 func (*ConfirmBootstrapRequest) ProtoMessage() {}
 
 func (x *ConfirmBootstrapRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[19]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1989,7 +2053,7 @@ func (x *ConfirmBootstrapRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmBootstrapRequest.ProtoReflect.Descriptor instead.
 func (*ConfirmBootstrapRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{19}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *ConfirmBootstrapRequest) GetNodeIds() []string {
@@ -2024,7 +2088,7 @@ type ConfirmBootstrapResponse struct {
 
 func (x *ConfirmBootstrapResponse) Reset() {
 	*x = ConfirmBootstrapResponse{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[20]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2036,7 +2100,7 @@ func (x *ConfirmBootstrapResponse) String() string {
 func (*ConfirmBootstrapResponse) ProtoMessage() {}
 
 func (x *ConfirmBootstrapResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[20]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2049,7 +2113,7 @@ func (x *ConfirmBootstrapResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmBootstrapResponse.ProtoReflect.Descriptor instead.
 func (*ConfirmBootstrapResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{20}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *ConfirmBootstrapResponse) GetConfirmed() bool {
@@ -2074,7 +2138,7 @@ type ListNodesRequest struct {
 
 func (x *ListNodesRequest) Reset() {
 	*x = ListNodesRequest{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[21]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2086,7 +2150,7 @@ func (x *ListNodesRequest) String() string {
 func (*ListNodesRequest) ProtoMessage() {}
 
 func (x *ListNodesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[21]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2099,7 +2163,7 @@ func (x *ListNodesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNodesRequest.ProtoReflect.Descriptor instead.
 func (*ListNodesRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{21}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{22}
 }
 
 type ListNodesResponse struct {
@@ -2111,7 +2175,7 @@ type ListNodesResponse struct {
 
 func (x *ListNodesResponse) Reset() {
 	*x = ListNodesResponse{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[22]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2123,7 +2187,7 @@ func (x *ListNodesResponse) String() string {
 func (*ListNodesResponse) ProtoMessage() {}
 
 func (x *ListNodesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[22]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2136,7 +2200,7 @@ func (x *ListNodesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListNodesResponse.ProtoReflect.Descriptor instead.
 func (*ListNodesResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{22}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ListNodesResponse) GetNodes() []*NodeReport {
@@ -2158,7 +2222,7 @@ type NodeReport struct {
 
 func (x *NodeReport) Reset() {
 	*x = NodeReport{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[23]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2170,7 +2234,7 @@ func (x *NodeReport) String() string {
 func (*NodeReport) ProtoMessage() {}
 
 func (x *NodeReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[23]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2183,7 +2247,7 @@ func (x *NodeReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeReport.ProtoReflect.Descriptor instead.
 func (*NodeReport) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{23}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *NodeReport) GetMember() *Member {
@@ -2217,7 +2281,7 @@ type VerifyRequest struct {
 
 func (x *VerifyRequest) Reset() {
 	*x = VerifyRequest{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[24]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2229,7 +2293,7 @@ func (x *VerifyRequest) String() string {
 func (*VerifyRequest) ProtoMessage() {}
 
 func (x *VerifyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[24]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2242,7 +2306,7 @@ func (x *VerifyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyRequest.ProtoReflect.Descriptor instead.
 func (*VerifyRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{24}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *VerifyRequest) GetWaitMs() int64 {
@@ -2264,7 +2328,7 @@ type VerifyResponse struct {
 
 func (x *VerifyResponse) Reset() {
 	*x = VerifyResponse{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[25]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2276,7 +2340,7 @@ func (x *VerifyResponse) String() string {
 func (*VerifyResponse) ProtoMessage() {}
 
 func (x *VerifyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[25]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2289,7 +2353,7 @@ func (x *VerifyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VerifyResponse.ProtoReflect.Descriptor instead.
 func (*VerifyResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{25}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *VerifyResponse) GetIndex() uint64 {
@@ -2325,7 +2389,7 @@ type NodeDigest struct {
 
 func (x *NodeDigest) Reset() {
 	*x = NodeDigest{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[26]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2337,7 +2401,7 @@ func (x *NodeDigest) String() string {
 func (*NodeDigest) ProtoMessage() {}
 
 func (x *NodeDigest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[26]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2350,7 +2414,7 @@ func (x *NodeDigest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeDigest.ProtoReflect.Descriptor instead.
 func (*NodeDigest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{26}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *NodeDigest) GetNodeId() string {
@@ -2386,7 +2450,7 @@ type RemoveNodeRequest struct {
 
 func (x *RemoveNodeRequest) Reset() {
 	*x = RemoveNodeRequest{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[27]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2398,7 +2462,7 @@ func (x *RemoveNodeRequest) String() string {
 func (*RemoveNodeRequest) ProtoMessage() {}
 
 func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[27]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2411,7 +2475,7 @@ func (x *RemoveNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeRequest.ProtoReflect.Descriptor instead.
 func (*RemoveNodeRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{27}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *RemoveNodeRequest) GetNodeId() string {
@@ -2437,7 +2501,7 @@ type RemoveNodeResponse struct {
 
 func (x *RemoveNodeResponse) Reset() {
 	*x = RemoveNodeResponse{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[28]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2449,7 +2513,7 @@ func (x *RemoveNodeResponse) String() string {
 func (*RemoveNodeResponse) ProtoMessage() {}
 
 func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[28]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2462,7 +2526,7 @@ func (x *RemoveNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveNodeResponse.ProtoReflect.Descriptor instead.
 func (*RemoveNodeResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{28}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RemoveNodeResponse) GetConfigurationIndex() uint64 {
@@ -2482,7 +2546,7 @@ type PromoteNodeRequest struct {
 
 func (x *PromoteNodeRequest) Reset() {
 	*x = PromoteNodeRequest{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[29]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2494,7 +2558,7 @@ func (x *PromoteNodeRequest) String() string {
 func (*PromoteNodeRequest) ProtoMessage() {}
 
 func (x *PromoteNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[29]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2507,7 +2571,7 @@ func (x *PromoteNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteNodeRequest.ProtoReflect.Descriptor instead.
 func (*PromoteNodeRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{29}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *PromoteNodeRequest) GetNodeId() string {
@@ -2533,7 +2597,7 @@ type PromoteNodeResponse struct {
 
 func (x *PromoteNodeResponse) Reset() {
 	*x = PromoteNodeResponse{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[30]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2545,7 +2609,7 @@ func (x *PromoteNodeResponse) String() string {
 func (*PromoteNodeResponse) ProtoMessage() {}
 
 func (x *PromoteNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[30]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2558,7 +2622,7 @@ func (x *PromoteNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PromoteNodeResponse.ProtoReflect.Descriptor instead.
 func (*PromoteNodeResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{30}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *PromoteNodeResponse) GetConfigurationIndex() uint64 {
@@ -2578,7 +2642,7 @@ type DemoteNodeRequest struct {
 
 func (x *DemoteNodeRequest) Reset() {
 	*x = DemoteNodeRequest{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[31]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2590,7 +2654,7 @@ func (x *DemoteNodeRequest) String() string {
 func (*DemoteNodeRequest) ProtoMessage() {}
 
 func (x *DemoteNodeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[31]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2603,7 +2667,7 @@ func (x *DemoteNodeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DemoteNodeRequest.ProtoReflect.Descriptor instead.
 func (*DemoteNodeRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{31}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *DemoteNodeRequest) GetNodeId() string {
@@ -2629,7 +2693,7 @@ type DemoteNodeResponse struct {
 
 func (x *DemoteNodeResponse) Reset() {
 	*x = DemoteNodeResponse{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[32]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2641,7 +2705,7 @@ func (x *DemoteNodeResponse) String() string {
 func (*DemoteNodeResponse) ProtoMessage() {}
 
 func (x *DemoteNodeResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[32]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2654,7 +2718,7 @@ func (x *DemoteNodeResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DemoteNodeResponse.ProtoReflect.Descriptor instead.
 func (*DemoteNodeResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{32}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *DemoteNodeResponse) GetConfigurationIndex() uint64 {
@@ -2674,7 +2738,7 @@ type TransferLeadershipRequest struct {
 
 func (x *TransferLeadershipRequest) Reset() {
 	*x = TransferLeadershipRequest{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[33]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2686,7 +2750,7 @@ func (x *TransferLeadershipRequest) String() string {
 func (*TransferLeadershipRequest) ProtoMessage() {}
 
 func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[33]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2699,7 +2763,7 @@ func (x *TransferLeadershipRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{33}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *TransferLeadershipRequest) GetNodeId() string {
@@ -2718,7 +2782,7 @@ type TransferLeadershipResponse struct {
 
 func (x *TransferLeadershipResponse) Reset() {
 	*x = TransferLeadershipResponse{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[34]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2730,7 +2794,7 @@ func (x *TransferLeadershipResponse) String() string {
 func (*TransferLeadershipResponse) ProtoMessage() {}
 
 func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[34]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2743,7 +2807,7 @@ func (x *TransferLeadershipResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeadershipResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeadershipResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{34}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *TransferLeadershipResponse) GetLeaderId() string {
@@ -2761,7 +2825,7 @@ type LeaveRequest struct {
 
 func (x *LeaveRequest) Reset() {
 	*x = LeaveRequest{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[35]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2773,7 +2837,7 @@ func (x *LeaveRequest) String() string {
 func (*LeaveRequest) ProtoMessage() {}
 
 func (x *LeaveRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[35]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2786,7 +2850,7 @@ func (x *LeaveRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveRequest.ProtoReflect.Descriptor instead.
 func (*LeaveRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{35}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{36}
 }
 
 type LeaveResponse struct {
@@ -2797,7 +2861,7 @@ type LeaveResponse struct {
 
 func (x *LeaveResponse) Reset() {
 	*x = LeaveResponse{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[36]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2809,7 +2873,7 @@ func (x *LeaveResponse) String() string {
 func (*LeaveResponse) ProtoMessage() {}
 
 func (x *LeaveResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[36]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2822,7 +2886,7 @@ func (x *LeaveResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaveResponse.ProtoReflect.Descriptor instead.
 func (*LeaveResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{36}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{37}
 }
 
 type SetClockRequest struct {
@@ -2833,7 +2897,7 @@ type SetClockRequest struct {
 
 func (x *SetClockRequest) Reset() {
 	*x = SetClockRequest{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[37]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2845,7 +2909,7 @@ func (x *SetClockRequest) String() string {
 func (*SetClockRequest) ProtoMessage() {}
 
 func (x *SetClockRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[37]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2858,7 +2922,7 @@ func (x *SetClockRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetClockRequest.ProtoReflect.Descriptor instead.
 func (*SetClockRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{37}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{38}
 }
 
 type SetClockResponse struct {
@@ -2871,7 +2935,7 @@ type SetClockResponse struct {
 
 func (x *SetClockResponse) Reset() {
 	*x = SetClockResponse{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[38]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2883,7 +2947,7 @@ func (x *SetClockResponse) String() string {
 func (*SetClockResponse) ProtoMessage() {}
 
 func (x *SetClockResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[38]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2896,7 +2960,7 @@ func (x *SetClockResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetClockResponse.ProtoReflect.Descriptor instead.
 func (*SetClockResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{38}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *SetClockResponse) GetBeforeMs() int64 {
@@ -2923,7 +2987,7 @@ type SetLogLevelRequest struct {
 
 func (x *SetLogLevelRequest) Reset() {
 	*x = SetLogLevelRequest{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[39]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2935,7 +2999,7 @@ func (x *SetLogLevelRequest) String() string {
 func (*SetLogLevelRequest) ProtoMessage() {}
 
 func (x *SetLogLevelRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[39]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2948,7 +3012,7 @@ func (x *SetLogLevelRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLogLevelRequest.ProtoReflect.Descriptor instead.
 func (*SetLogLevelRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{39}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *SetLogLevelRequest) GetLevel() string {
@@ -2967,7 +3031,7 @@ type SetLogLevelResponse struct {
 
 func (x *SetLogLevelResponse) Reset() {
 	*x = SetLogLevelResponse{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[40]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2979,7 +3043,7 @@ func (x *SetLogLevelResponse) String() string {
 func (*SetLogLevelResponse) ProtoMessage() {}
 
 func (x *SetLogLevelResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[40]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2992,7 +3056,7 @@ func (x *SetLogLevelResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLogLevelResponse.ProtoReflect.Descriptor instead.
 func (*SetLogLevelResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{40}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *SetLogLevelResponse) GetBefore() string {
@@ -3016,7 +3080,7 @@ type ReadLogRequest struct {
 
 func (x *ReadLogRequest) Reset() {
 	*x = ReadLogRequest{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[41]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3028,7 +3092,7 @@ func (x *ReadLogRequest) String() string {
 func (*ReadLogRequest) ProtoMessage() {}
 
 func (x *ReadLogRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[41]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3041,7 +3105,7 @@ func (x *ReadLogRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadLogRequest.ProtoReflect.Descriptor instead.
 func (*ReadLogRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{41}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ReadLogRequest) GetFrom() uint64 {
@@ -3078,7 +3142,7 @@ type ReadLogResponse struct {
 
 func (x *ReadLogResponse) Reset() {
 	*x = ReadLogResponse{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[42]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3090,7 +3154,7 @@ func (x *ReadLogResponse) String() string {
 func (*ReadLogResponse) ProtoMessage() {}
 
 func (x *ReadLogResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[42]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3103,7 +3167,7 @@ func (x *ReadLogResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadLogResponse.ProtoReflect.Descriptor instead.
 func (*ReadLogResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{42}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ReadLogResponse) GetEntries() []*LogEntry {
@@ -3152,7 +3216,7 @@ type LogEntry struct {
 
 func (x *LogEntry) Reset() {
 	*x = LogEntry{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[43]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3164,7 +3228,7 @@ func (x *LogEntry) String() string {
 func (*LogEntry) ProtoMessage() {}
 
 func (x *LogEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[43]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3177,7 +3241,7 @@ func (x *LogEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LogEntry.ProtoReflect.Descriptor instead.
 func (*LogEntry) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{43}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *LogEntry) GetIndex() uint64 {
@@ -3244,7 +3308,7 @@ type ReadIndexRequest struct {
 
 func (x *ReadIndexRequest) Reset() {
 	*x = ReadIndexRequest{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[44]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3256,7 +3320,7 @@ func (x *ReadIndexRequest) String() string {
 func (*ReadIndexRequest) ProtoMessage() {}
 
 func (x *ReadIndexRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[44]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3269,7 +3333,7 @@ func (x *ReadIndexRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadIndexRequest.ProtoReflect.Descriptor instead.
 func (*ReadIndexRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{44}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{45}
 }
 
 type ReadIndexResponse struct {
@@ -3281,7 +3345,7 @@ type ReadIndexResponse struct {
 
 func (x *ReadIndexResponse) Reset() {
 	*x = ReadIndexResponse{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[45]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3293,7 +3357,7 @@ func (x *ReadIndexResponse) String() string {
 func (*ReadIndexResponse) ProtoMessage() {}
 
 func (x *ReadIndexResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[45]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3306,7 +3370,7 @@ func (x *ReadIndexResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadIndexResponse.ProtoReflect.Descriptor instead.
 func (*ReadIndexResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{45}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ReadIndexResponse) GetIndex() uint64 {
@@ -3325,7 +3389,7 @@ type ExplainIndexRequest struct {
 
 func (x *ExplainIndexRequest) Reset() {
 	*x = ExplainIndexRequest{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[46]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3337,7 +3401,7 @@ func (x *ExplainIndexRequest) String() string {
 func (*ExplainIndexRequest) ProtoMessage() {}
 
 func (x *ExplainIndexRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[46]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3350,7 +3414,7 @@ func (x *ExplainIndexRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainIndexRequest.ProtoReflect.Descriptor instead.
 func (*ExplainIndexRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{46}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ExplainIndexRequest) GetIndex() uint64 {
@@ -3373,7 +3437,7 @@ type ExplainIndexResponse struct {
 
 func (x *ExplainIndexResponse) Reset() {
 	*x = ExplainIndexResponse{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[47]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3385,7 +3449,7 @@ func (x *ExplainIndexResponse) String() string {
 func (*ExplainIndexResponse) ProtoMessage() {}
 
 func (x *ExplainIndexResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[47]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3398,7 +3462,7 @@ func (x *ExplainIndexResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainIndexResponse.ProtoReflect.Descriptor instead.
 func (*ExplainIndexResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{47}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ExplainIndexResponse) GetDecisions() []*Decision {
@@ -3470,7 +3534,7 @@ type Decision struct {
 
 func (x *Decision) Reset() {
 	*x = Decision{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[48]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3482,7 +3546,7 @@ func (x *Decision) String() string {
 func (*Decision) ProtoMessage() {}
 
 func (x *Decision) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[48]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3495,7 +3559,7 @@ func (x *Decision) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Decision.ProtoReflect.Descriptor instead.
 func (*Decision) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{48}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *Decision) GetIndex() uint64 {
@@ -3683,7 +3747,7 @@ type RecordTraceRequest struct {
 
 func (x *RecordTraceRequest) Reset() {
 	*x = RecordTraceRequest{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[49]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3695,7 +3759,7 @@ func (x *RecordTraceRequest) String() string {
 func (*RecordTraceRequest) ProtoMessage() {}
 
 func (x *RecordTraceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[49]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3708,7 +3772,7 @@ func (x *RecordTraceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordTraceRequest.ProtoReflect.Descriptor instead.
 func (*RecordTraceRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{49}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *RecordTraceRequest) GetForMs() int64 {
@@ -3732,7 +3796,7 @@ type RecordTraceResponse struct {
 
 func (x *RecordTraceResponse) Reset() {
 	*x = RecordTraceResponse{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[50]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3744,7 +3808,7 @@ func (x *RecordTraceResponse) String() string {
 func (*RecordTraceResponse) ProtoMessage() {}
 
 func (x *RecordTraceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[50]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3757,7 +3821,7 @@ func (x *RecordTraceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordTraceResponse.ProtoReflect.Descriptor instead.
 func (*RecordTraceResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{50}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *RecordTraceResponse) GetPart() isRecordTraceResponse_Part {
@@ -3828,7 +3892,7 @@ type TraceEntry struct {
 
 func (x *TraceEntry) Reset() {
 	*x = TraceEntry{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[51]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3840,7 +3904,7 @@ func (x *TraceEntry) String() string {
 func (*TraceEntry) ProtoMessage() {}
 
 func (x *TraceEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[51]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3853,7 +3917,7 @@ func (x *TraceEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceEntry.ProtoReflect.Descriptor instead.
 func (*TraceEntry) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{51}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *TraceEntry) GetIndex() uint64 {
@@ -3881,7 +3945,7 @@ type TraceEnd struct {
 
 func (x *TraceEnd) Reset() {
 	*x = TraceEnd{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[52]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3893,7 +3957,7 @@ func (x *TraceEnd) String() string {
 func (*TraceEnd) ProtoMessage() {}
 
 func (x *TraceEnd) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[52]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3906,7 +3970,7 @@ func (x *TraceEnd) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceEnd.ProtoReflect.Descriptor instead.
 func (*TraceEnd) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{52}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *TraceEnd) GetIndex() uint64 {
@@ -3933,7 +3997,7 @@ type ListLeaderChangesRequest struct {
 
 func (x *ListLeaderChangesRequest) Reset() {
 	*x = ListLeaderChangesRequest{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[53]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3945,7 +4009,7 @@ func (x *ListLeaderChangesRequest) String() string {
 func (*ListLeaderChangesRequest) ProtoMessage() {}
 
 func (x *ListLeaderChangesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[53]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3958,7 +4022,7 @@ func (x *ListLeaderChangesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLeaderChangesRequest.ProtoReflect.Descriptor instead.
 func (*ListLeaderChangesRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{53}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ListLeaderChangesRequest) GetLimit() int32 {
@@ -3978,7 +4042,7 @@ type ListLeaderChangesResponse struct {
 
 func (x *ListLeaderChangesResponse) Reset() {
 	*x = ListLeaderChangesResponse{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[54]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3990,7 +4054,7 @@ func (x *ListLeaderChangesResponse) String() string {
 func (*ListLeaderChangesResponse) ProtoMessage() {}
 
 func (x *ListLeaderChangesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[54]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4003,7 +4067,7 @@ func (x *ListLeaderChangesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListLeaderChangesResponse.ProtoReflect.Descriptor instead.
 func (*ListLeaderChangesResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{54}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ListLeaderChangesResponse) GetChanges() []*LeaderChange {
@@ -4043,7 +4107,7 @@ type LeaderChange struct {
 
 func (x *LeaderChange) Reset() {
 	*x = LeaderChange{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[55]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4055,7 +4119,7 @@ func (x *LeaderChange) String() string {
 func (*LeaderChange) ProtoMessage() {}
 
 func (x *LeaderChange) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[55]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4068,7 +4132,7 @@ func (x *LeaderChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaderChange.ProtoReflect.Descriptor instead.
 func (*LeaderChange) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{55}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *LeaderChange) GetTerm() uint64 {
@@ -4167,7 +4231,7 @@ type LateFire struct {
 
 func (x *LateFire) Reset() {
 	*x = LateFire{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[56]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4179,7 +4243,7 @@ func (x *LateFire) String() string {
 func (*LateFire) ProtoMessage() {}
 
 func (x *LateFire) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[56]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4192,7 +4256,7 @@ func (x *LateFire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LateFire.ProtoReflect.Descriptor instead.
 func (*LateFire) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{56}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *LateFire) GetSchedule() string {
@@ -4229,14 +4293,16 @@ type ListAlertsRequest struct {
 	// queue selects the alerts about one queue. Empty means all.
 	Queue string `protobuf:"bytes,1,opt,name=queue,proto3" json:"queue,omitempty"`
 	// kinds selects the alerts of these kinds. Empty means all.
-	Kinds         []string `protobuf:"bytes,2,rep,name=kinds,proto3" json:"kinds,omitempty"`
+	Kinds []string `protobuf:"bytes,2,rep,name=kinds,proto3" json:"kinds,omitempty"`
+	// prefix omits the alerts about queues, schedules, workers, users and keys outside this prefix.
+	Prefix        string `protobuf:"bytes,3,opt,name=prefix,proto3" json:"prefix,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListAlertsRequest) Reset() {
 	*x = ListAlertsRequest{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[57]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4248,7 +4314,7 @@ func (x *ListAlertsRequest) String() string {
 func (*ListAlertsRequest) ProtoMessage() {}
 
 func (x *ListAlertsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[57]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4261,7 +4327,7 @@ func (x *ListAlertsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAlertsRequest.ProtoReflect.Descriptor instead.
 func (*ListAlertsRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{57}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *ListAlertsRequest) GetQueue() string {
@@ -4278,6 +4344,13 @@ func (x *ListAlertsRequest) GetKinds() []string {
 	return nil
 }
 
+func (x *ListAlertsRequest) GetPrefix() string {
+	if x != nil {
+		return x.Prefix
+	}
+	return ""
+}
+
 type ListAlertsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// alerts holds at most 20 alerts.
@@ -4291,7 +4364,7 @@ type ListAlertsResponse struct {
 
 func (x *ListAlertsResponse) Reset() {
 	*x = ListAlertsResponse{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[58]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4303,7 +4376,7 @@ func (x *ListAlertsResponse) String() string {
 func (*ListAlertsResponse) ProtoMessage() {}
 
 func (x *ListAlertsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[58]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4316,7 +4389,7 @@ func (x *ListAlertsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAlertsResponse.ProtoReflect.Descriptor instead.
 func (*ListAlertsResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{58}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ListAlertsResponse) GetAlerts() []*Alert {
@@ -4366,7 +4439,7 @@ type Alert struct {
 
 func (x *Alert) Reset() {
 	*x = Alert{}
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[59]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4378,7 +4451,7 @@ func (x *Alert) String() string {
 func (*Alert) ProtoMessage() {}
 
 func (x *Alert) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_cluster_proto_msgTypes[59]
+	mi := &file_fairlane_v1_cluster_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4391,7 +4464,7 @@ func (x *Alert) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alert.ProtoReflect.Descriptor instead.
 func (*Alert) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{59}
+	return file_fairlane_v1_cluster_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Alert) GetLevel() AlertLevel {
@@ -4490,7 +4563,7 @@ var File_fairlane_v1_cluster_proto protoreflect.FileDescriptor
 const file_fairlane_v1_cluster_proto_rawDesc = "" +
 	"\n" +
 	"\x19fairlane/v1/cluster.proto\x12\vfairlane.v1\x1a\x15fairlane/v1/job.proto\x1a\x17fairlane/v1/queue.proto\"\x0f\n" +
-	"\rStatusRequest\"\xaf\t\n" +
+	"\rStatusRequest\"\xe8\t\n" +
 	"\x0eStatusResponse\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\tR\x06nodeId\x12\x12\n" +
 	"\x04role\x18\x02 \x01(\tR\x04role\x12\x12\n" +
@@ -4521,7 +4594,8 @@ const file_fairlane_v1_cluster_proto_rawDesc = "" +
 	"\x0fclock_offset_ms\x18\x17 \x01(\x03R\rclockOffsetMs\x12\x1f\n" +
 	"\vclock_known\x18\x18 \x01(\bR\n" +
 	"clockKnown\x12%\n" +
-	"\x04disk\x18\x19 \x01(\v2\x11.fairlane.v1.DiskR\x04disk\x12:\n" +
+	"\x04disk\x18\x19 \x01(\v2\x11.fairlane.v1.DiskR\x04disk\x127\n" +
+	"\abackups\x18# \x01(\v2\x1d.fairlane.v1.AutomaticBackupsR\abackups\x12:\n" +
 	"\vcertificate\x18\x1a \x01(\v2\x18.fairlane.v1.CertificateR\vcertificate\x12\x1d\n" +
 	"\n" +
 	"started_ms\x18\x1b \x01(\x03R\tstartedMs\x12\x1f\n" +
@@ -4559,7 +4633,11 @@ const file_fairlane_v1_cluster_proto_rawDesc = "" +
 	"apiAddress\x12\x14\n" +
 	"\x05voter\x18\x04 \x01(\bR\x05voter\x12\x16\n" +
 	"\x06leader\x18\x05 \x01(\bR\x06leader\x12\x14\n" +
-	"\x05rules\x18\x06 \x01(\rR\x05rules\"\xb9\x02\n" +
+	"\x05rules\x18\x06 \x01(\rR\x05rules\"L\n" +
+	"\x10AutomaticBackups\x12\x17\n" +
+	"\alast_ms\x18\x01 \x01(\x03R\x06lastMs\x12\x1f\n" +
+	"\vinterval_ms\x18\x02 \x01(\x03R\n" +
+	"intervalMs\"\xb9\x02\n" +
 	"\x06Totals\x12,\n" +
 	"\x04jobs\x18\x01 \x01(\v2\x18.fairlane.v1.QueueCountsR\x04jobs\x12\x1a\n" +
 	"\bsessions\x18\x02 \x01(\x04R\bsessions\x12\x18\n" +
@@ -4837,10 +4915,11 @@ const file_fairlane_v1_cluster_proto_rawDesc = "" +
 	"\bschedule\x18\x01 \x01(\tR\bschedule\x12\x17\n" +
 	"\afire_ms\x18\x02 \x01(\x03R\x06fireMs\x12\x13\n" +
 	"\x05at_ms\x18\x03 \x01(\x03R\x04atMs\x12\x10\n" +
-	"\x03job\x18\x04 \x01(\x04R\x03job\"?\n" +
+	"\x03job\x18\x04 \x01(\x04R\x03job\"W\n" +
 	"\x11ListAlertsRequest\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12\x14\n" +
-	"\x05kinds\x18\x02 \x03(\tR\x05kinds\"j\n" +
+	"\x05kinds\x18\x02 \x03(\tR\x05kinds\x12\x16\n" +
+	"\x06prefix\x18\x03 \x01(\tR\x06prefix\"j\n" +
 	"\x12ListAlertsResponse\x12*\n" +
 	"\x06alerts\x18\x01 \x03(\v2\x12.fairlane.v1.AlertR\x06alerts\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x12\n" +
@@ -4916,7 +4995,7 @@ func file_fairlane_v1_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_fairlane_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_fairlane_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 60)
+var file_fairlane_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 61)
 var file_fairlane_v1_cluster_proto_goTypes = []any{
 	(Auth)(0),                          // 0: fairlane.v1.Auth
 	(LeaderChangeCause)(0),             // 1: fairlane.v1.LeaderChangeCause
@@ -4926,146 +5005,148 @@ var file_fairlane_v1_cluster_proto_goTypes = []any{
 	(*Disk)(nil),                       // 5: fairlane.v1.Disk
 	(*Certificate)(nil),                // 6: fairlane.v1.Certificate
 	(*Member)(nil),                     // 7: fairlane.v1.Member
-	(*Totals)(nil),                     // 8: fairlane.v1.Totals
-	(*Settings)(nil),                   // 9: fairlane.v1.Settings
-	(*GetSettingsRequest)(nil),         // 10: fairlane.v1.GetSettingsRequest
-	(*GetSettingsResponse)(nil),        // 11: fairlane.v1.GetSettingsResponse
-	(*SetSettingsRequest)(nil),         // 12: fairlane.v1.SetSettingsRequest
-	(*SetSettingsResponse)(nil),        // 13: fairlane.v1.SetSettingsResponse
-	(*CheckpointRequest)(nil),          // 14: fairlane.v1.CheckpointRequest
-	(*CheckpointResponse)(nil),         // 15: fairlane.v1.CheckpointResponse
-	(*DigestRequest)(nil),              // 16: fairlane.v1.DigestRequest
-	(*DigestResponse)(nil),             // 17: fairlane.v1.DigestResponse
-	(*JoinRequest)(nil),                // 18: fairlane.v1.JoinRequest
-	(*JoinResponse)(nil),               // 19: fairlane.v1.JoinResponse
-	(*IntroduceRequest)(nil),           // 20: fairlane.v1.IntroduceRequest
-	(*IntroduceResponse)(nil),          // 21: fairlane.v1.IntroduceResponse
-	(*ConfirmBootstrapRequest)(nil),    // 22: fairlane.v1.ConfirmBootstrapRequest
-	(*ConfirmBootstrapResponse)(nil),   // 23: fairlane.v1.ConfirmBootstrapResponse
-	(*ListNodesRequest)(nil),           // 24: fairlane.v1.ListNodesRequest
-	(*ListNodesResponse)(nil),          // 25: fairlane.v1.ListNodesResponse
-	(*NodeReport)(nil),                 // 26: fairlane.v1.NodeReport
-	(*VerifyRequest)(nil),              // 27: fairlane.v1.VerifyRequest
-	(*VerifyResponse)(nil),             // 28: fairlane.v1.VerifyResponse
-	(*NodeDigest)(nil),                 // 29: fairlane.v1.NodeDigest
-	(*RemoveNodeRequest)(nil),          // 30: fairlane.v1.RemoveNodeRequest
-	(*RemoveNodeResponse)(nil),         // 31: fairlane.v1.RemoveNodeResponse
-	(*PromoteNodeRequest)(nil),         // 32: fairlane.v1.PromoteNodeRequest
-	(*PromoteNodeResponse)(nil),        // 33: fairlane.v1.PromoteNodeResponse
-	(*DemoteNodeRequest)(nil),          // 34: fairlane.v1.DemoteNodeRequest
-	(*DemoteNodeResponse)(nil),         // 35: fairlane.v1.DemoteNodeResponse
-	(*TransferLeadershipRequest)(nil),  // 36: fairlane.v1.TransferLeadershipRequest
-	(*TransferLeadershipResponse)(nil), // 37: fairlane.v1.TransferLeadershipResponse
-	(*LeaveRequest)(nil),               // 38: fairlane.v1.LeaveRequest
-	(*LeaveResponse)(nil),              // 39: fairlane.v1.LeaveResponse
-	(*SetClockRequest)(nil),            // 40: fairlane.v1.SetClockRequest
-	(*SetClockResponse)(nil),           // 41: fairlane.v1.SetClockResponse
-	(*SetLogLevelRequest)(nil),         // 42: fairlane.v1.SetLogLevelRequest
-	(*SetLogLevelResponse)(nil),        // 43: fairlane.v1.SetLogLevelResponse
-	(*ReadLogRequest)(nil),             // 44: fairlane.v1.ReadLogRequest
-	(*ReadLogResponse)(nil),            // 45: fairlane.v1.ReadLogResponse
-	(*LogEntry)(nil),                   // 46: fairlane.v1.LogEntry
-	(*ReadIndexRequest)(nil),           // 47: fairlane.v1.ReadIndexRequest
-	(*ReadIndexResponse)(nil),          // 48: fairlane.v1.ReadIndexResponse
-	(*ExplainIndexRequest)(nil),        // 49: fairlane.v1.ExplainIndexRequest
-	(*ExplainIndexResponse)(nil),       // 50: fairlane.v1.ExplainIndexResponse
-	(*Decision)(nil),                   // 51: fairlane.v1.Decision
-	(*RecordTraceRequest)(nil),         // 52: fairlane.v1.RecordTraceRequest
-	(*RecordTraceResponse)(nil),        // 53: fairlane.v1.RecordTraceResponse
-	(*TraceEntry)(nil),                 // 54: fairlane.v1.TraceEntry
-	(*TraceEnd)(nil),                   // 55: fairlane.v1.TraceEnd
-	(*ListLeaderChangesRequest)(nil),   // 56: fairlane.v1.ListLeaderChangesRequest
-	(*ListLeaderChangesResponse)(nil),  // 57: fairlane.v1.ListLeaderChangesResponse
-	(*LeaderChange)(nil),               // 58: fairlane.v1.LeaderChange
-	(*LateFire)(nil),                   // 59: fairlane.v1.LateFire
-	(*ListAlertsRequest)(nil),          // 60: fairlane.v1.ListAlertsRequest
-	(*ListAlertsResponse)(nil),         // 61: fairlane.v1.ListAlertsResponse
-	(*Alert)(nil),                      // 62: fairlane.v1.Alert
-	(*QueueCounts)(nil),                // 63: fairlane.v1.QueueCounts
-	(QueueMode)(0),                     // 64: fairlane.v1.QueueMode
-	(*JobLimits)(nil),                  // 65: fairlane.v1.JobLimits
-	(*JobOptions)(nil),                 // 66: fairlane.v1.JobOptions
-	(*Position)(nil),                   // 67: fairlane.v1.Position
+	(*AutomaticBackups)(nil),           // 8: fairlane.v1.AutomaticBackups
+	(*Totals)(nil),                     // 9: fairlane.v1.Totals
+	(*Settings)(nil),                   // 10: fairlane.v1.Settings
+	(*GetSettingsRequest)(nil),         // 11: fairlane.v1.GetSettingsRequest
+	(*GetSettingsResponse)(nil),        // 12: fairlane.v1.GetSettingsResponse
+	(*SetSettingsRequest)(nil),         // 13: fairlane.v1.SetSettingsRequest
+	(*SetSettingsResponse)(nil),        // 14: fairlane.v1.SetSettingsResponse
+	(*CheckpointRequest)(nil),          // 15: fairlane.v1.CheckpointRequest
+	(*CheckpointResponse)(nil),         // 16: fairlane.v1.CheckpointResponse
+	(*DigestRequest)(nil),              // 17: fairlane.v1.DigestRequest
+	(*DigestResponse)(nil),             // 18: fairlane.v1.DigestResponse
+	(*JoinRequest)(nil),                // 19: fairlane.v1.JoinRequest
+	(*JoinResponse)(nil),               // 20: fairlane.v1.JoinResponse
+	(*IntroduceRequest)(nil),           // 21: fairlane.v1.IntroduceRequest
+	(*IntroduceResponse)(nil),          // 22: fairlane.v1.IntroduceResponse
+	(*ConfirmBootstrapRequest)(nil),    // 23: fairlane.v1.ConfirmBootstrapRequest
+	(*ConfirmBootstrapResponse)(nil),   // 24: fairlane.v1.ConfirmBootstrapResponse
+	(*ListNodesRequest)(nil),           // 25: fairlane.v1.ListNodesRequest
+	(*ListNodesResponse)(nil),          // 26: fairlane.v1.ListNodesResponse
+	(*NodeReport)(nil),                 // 27: fairlane.v1.NodeReport
+	(*VerifyRequest)(nil),              // 28: fairlane.v1.VerifyRequest
+	(*VerifyResponse)(nil),             // 29: fairlane.v1.VerifyResponse
+	(*NodeDigest)(nil),                 // 30: fairlane.v1.NodeDigest
+	(*RemoveNodeRequest)(nil),          // 31: fairlane.v1.RemoveNodeRequest
+	(*RemoveNodeResponse)(nil),         // 32: fairlane.v1.RemoveNodeResponse
+	(*PromoteNodeRequest)(nil),         // 33: fairlane.v1.PromoteNodeRequest
+	(*PromoteNodeResponse)(nil),        // 34: fairlane.v1.PromoteNodeResponse
+	(*DemoteNodeRequest)(nil),          // 35: fairlane.v1.DemoteNodeRequest
+	(*DemoteNodeResponse)(nil),         // 36: fairlane.v1.DemoteNodeResponse
+	(*TransferLeadershipRequest)(nil),  // 37: fairlane.v1.TransferLeadershipRequest
+	(*TransferLeadershipResponse)(nil), // 38: fairlane.v1.TransferLeadershipResponse
+	(*LeaveRequest)(nil),               // 39: fairlane.v1.LeaveRequest
+	(*LeaveResponse)(nil),              // 40: fairlane.v1.LeaveResponse
+	(*SetClockRequest)(nil),            // 41: fairlane.v1.SetClockRequest
+	(*SetClockResponse)(nil),           // 42: fairlane.v1.SetClockResponse
+	(*SetLogLevelRequest)(nil),         // 43: fairlane.v1.SetLogLevelRequest
+	(*SetLogLevelResponse)(nil),        // 44: fairlane.v1.SetLogLevelResponse
+	(*ReadLogRequest)(nil),             // 45: fairlane.v1.ReadLogRequest
+	(*ReadLogResponse)(nil),            // 46: fairlane.v1.ReadLogResponse
+	(*LogEntry)(nil),                   // 47: fairlane.v1.LogEntry
+	(*ReadIndexRequest)(nil),           // 48: fairlane.v1.ReadIndexRequest
+	(*ReadIndexResponse)(nil),          // 49: fairlane.v1.ReadIndexResponse
+	(*ExplainIndexRequest)(nil),        // 50: fairlane.v1.ExplainIndexRequest
+	(*ExplainIndexResponse)(nil),       // 51: fairlane.v1.ExplainIndexResponse
+	(*Decision)(nil),                   // 52: fairlane.v1.Decision
+	(*RecordTraceRequest)(nil),         // 53: fairlane.v1.RecordTraceRequest
+	(*RecordTraceResponse)(nil),        // 54: fairlane.v1.RecordTraceResponse
+	(*TraceEntry)(nil),                 // 55: fairlane.v1.TraceEntry
+	(*TraceEnd)(nil),                   // 56: fairlane.v1.TraceEnd
+	(*ListLeaderChangesRequest)(nil),   // 57: fairlane.v1.ListLeaderChangesRequest
+	(*ListLeaderChangesResponse)(nil),  // 58: fairlane.v1.ListLeaderChangesResponse
+	(*LeaderChange)(nil),               // 59: fairlane.v1.LeaderChange
+	(*LateFire)(nil),                   // 60: fairlane.v1.LateFire
+	(*ListAlertsRequest)(nil),          // 61: fairlane.v1.ListAlertsRequest
+	(*ListAlertsResponse)(nil),         // 62: fairlane.v1.ListAlertsResponse
+	(*Alert)(nil),                      // 63: fairlane.v1.Alert
+	(*QueueCounts)(nil),                // 64: fairlane.v1.QueueCounts
+	(QueueMode)(0),                     // 65: fairlane.v1.QueueMode
+	(*JobLimits)(nil),                  // 66: fairlane.v1.JobLimits
+	(*JobOptions)(nil),                 // 67: fairlane.v1.JobOptions
+	(*Position)(nil),                   // 68: fairlane.v1.Position
 }
 var file_fairlane_v1_cluster_proto_depIdxs = []int32{
 	7,  // 0: fairlane.v1.StatusResponse.members:type_name -> fairlane.v1.Member
-	8,  // 1: fairlane.v1.StatusResponse.totals:type_name -> fairlane.v1.Totals
+	9,  // 1: fairlane.v1.StatusResponse.totals:type_name -> fairlane.v1.Totals
 	5,  // 2: fairlane.v1.StatusResponse.disk:type_name -> fairlane.v1.Disk
-	6,  // 3: fairlane.v1.StatusResponse.certificate:type_name -> fairlane.v1.Certificate
-	63, // 4: fairlane.v1.Totals.jobs:type_name -> fairlane.v1.QueueCounts
-	63, // 5: fairlane.v1.Totals.own:type_name -> fairlane.v1.QueueCounts
-	64, // 6: fairlane.v1.Settings.default_mode:type_name -> fairlane.v1.QueueMode
-	65, // 7: fairlane.v1.Settings.limits:type_name -> fairlane.v1.JobLimits
-	0,  // 8: fairlane.v1.Settings.auth:type_name -> fairlane.v1.Auth
-	66, // 9: fairlane.v1.Settings.options:type_name -> fairlane.v1.JobOptions
-	9,  // 10: fairlane.v1.GetSettingsResponse.settings:type_name -> fairlane.v1.Settings
-	9,  // 11: fairlane.v1.SetSettingsRequest.settings:type_name -> fairlane.v1.Settings
-	9,  // 12: fairlane.v1.SetSettingsResponse.settings:type_name -> fairlane.v1.Settings
-	67, // 13: fairlane.v1.SetSettingsResponse.position:type_name -> fairlane.v1.Position
-	26, // 14: fairlane.v1.ListNodesResponse.nodes:type_name -> fairlane.v1.NodeReport
-	7,  // 15: fairlane.v1.NodeReport.member:type_name -> fairlane.v1.Member
-	4,  // 16: fairlane.v1.NodeReport.status:type_name -> fairlane.v1.StatusResponse
-	29, // 17: fairlane.v1.VerifyResponse.digests:type_name -> fairlane.v1.NodeDigest
-	46, // 18: fairlane.v1.ReadLogResponse.entries:type_name -> fairlane.v1.LogEntry
-	51, // 19: fairlane.v1.ExplainIndexResponse.decisions:type_name -> fairlane.v1.Decision
-	54, // 20: fairlane.v1.RecordTraceResponse.entry:type_name -> fairlane.v1.TraceEntry
-	55, // 21: fairlane.v1.RecordTraceResponse.end:type_name -> fairlane.v1.TraceEnd
-	58, // 22: fairlane.v1.ListLeaderChangesResponse.changes:type_name -> fairlane.v1.LeaderChange
-	59, // 23: fairlane.v1.LeaderChange.late:type_name -> fairlane.v1.LateFire
-	1,  // 24: fairlane.v1.LeaderChange.cause:type_name -> fairlane.v1.LeaderChangeCause
-	62, // 25: fairlane.v1.ListAlertsResponse.alerts:type_name -> fairlane.v1.Alert
-	2,  // 26: fairlane.v1.Alert.level:type_name -> fairlane.v1.AlertLevel
-	3,  // 27: fairlane.v1.ClusterService.Status:input_type -> fairlane.v1.StatusRequest
-	10, // 28: fairlane.v1.ClusterService.GetSettings:input_type -> fairlane.v1.GetSettingsRequest
-	12, // 29: fairlane.v1.ClusterService.SetSettings:input_type -> fairlane.v1.SetSettingsRequest
-	14, // 30: fairlane.v1.ClusterService.Checkpoint:input_type -> fairlane.v1.CheckpointRequest
-	16, // 31: fairlane.v1.ClusterService.Digest:input_type -> fairlane.v1.DigestRequest
-	18, // 32: fairlane.v1.ClusterService.Join:input_type -> fairlane.v1.JoinRequest
-	20, // 33: fairlane.v1.ClusterService.Introduce:input_type -> fairlane.v1.IntroduceRequest
-	22, // 34: fairlane.v1.ClusterService.ConfirmBootstrap:input_type -> fairlane.v1.ConfirmBootstrapRequest
-	24, // 35: fairlane.v1.ClusterService.ListNodes:input_type -> fairlane.v1.ListNodesRequest
-	27, // 36: fairlane.v1.ClusterService.Verify:input_type -> fairlane.v1.VerifyRequest
-	30, // 37: fairlane.v1.ClusterService.RemoveNode:input_type -> fairlane.v1.RemoveNodeRequest
-	32, // 38: fairlane.v1.ClusterService.PromoteNode:input_type -> fairlane.v1.PromoteNodeRequest
-	34, // 39: fairlane.v1.ClusterService.DemoteNode:input_type -> fairlane.v1.DemoteNodeRequest
-	36, // 40: fairlane.v1.ClusterService.TransferLeadership:input_type -> fairlane.v1.TransferLeadershipRequest
-	38, // 41: fairlane.v1.ClusterService.Leave:input_type -> fairlane.v1.LeaveRequest
-	40, // 42: fairlane.v1.ClusterService.SetClock:input_type -> fairlane.v1.SetClockRequest
-	42, // 43: fairlane.v1.ClusterService.SetLogLevel:input_type -> fairlane.v1.SetLogLevelRequest
-	44, // 44: fairlane.v1.ClusterService.ReadLog:input_type -> fairlane.v1.ReadLogRequest
-	47, // 45: fairlane.v1.ClusterService.ReadIndex:input_type -> fairlane.v1.ReadIndexRequest
-	49, // 46: fairlane.v1.ClusterService.ExplainIndex:input_type -> fairlane.v1.ExplainIndexRequest
-	56, // 47: fairlane.v1.ClusterService.ListLeaderChanges:input_type -> fairlane.v1.ListLeaderChangesRequest
-	60, // 48: fairlane.v1.ClusterService.ListAlerts:input_type -> fairlane.v1.ListAlertsRequest
-	52, // 49: fairlane.v1.ClusterService.RecordTrace:input_type -> fairlane.v1.RecordTraceRequest
-	4,  // 50: fairlane.v1.ClusterService.Status:output_type -> fairlane.v1.StatusResponse
-	11, // 51: fairlane.v1.ClusterService.GetSettings:output_type -> fairlane.v1.GetSettingsResponse
-	13, // 52: fairlane.v1.ClusterService.SetSettings:output_type -> fairlane.v1.SetSettingsResponse
-	15, // 53: fairlane.v1.ClusterService.Checkpoint:output_type -> fairlane.v1.CheckpointResponse
-	17, // 54: fairlane.v1.ClusterService.Digest:output_type -> fairlane.v1.DigestResponse
-	19, // 55: fairlane.v1.ClusterService.Join:output_type -> fairlane.v1.JoinResponse
-	21, // 56: fairlane.v1.ClusterService.Introduce:output_type -> fairlane.v1.IntroduceResponse
-	23, // 57: fairlane.v1.ClusterService.ConfirmBootstrap:output_type -> fairlane.v1.ConfirmBootstrapResponse
-	25, // 58: fairlane.v1.ClusterService.ListNodes:output_type -> fairlane.v1.ListNodesResponse
-	28, // 59: fairlane.v1.ClusterService.Verify:output_type -> fairlane.v1.VerifyResponse
-	31, // 60: fairlane.v1.ClusterService.RemoveNode:output_type -> fairlane.v1.RemoveNodeResponse
-	33, // 61: fairlane.v1.ClusterService.PromoteNode:output_type -> fairlane.v1.PromoteNodeResponse
-	35, // 62: fairlane.v1.ClusterService.DemoteNode:output_type -> fairlane.v1.DemoteNodeResponse
-	37, // 63: fairlane.v1.ClusterService.TransferLeadership:output_type -> fairlane.v1.TransferLeadershipResponse
-	39, // 64: fairlane.v1.ClusterService.Leave:output_type -> fairlane.v1.LeaveResponse
-	41, // 65: fairlane.v1.ClusterService.SetClock:output_type -> fairlane.v1.SetClockResponse
-	43, // 66: fairlane.v1.ClusterService.SetLogLevel:output_type -> fairlane.v1.SetLogLevelResponse
-	45, // 67: fairlane.v1.ClusterService.ReadLog:output_type -> fairlane.v1.ReadLogResponse
-	48, // 68: fairlane.v1.ClusterService.ReadIndex:output_type -> fairlane.v1.ReadIndexResponse
-	50, // 69: fairlane.v1.ClusterService.ExplainIndex:output_type -> fairlane.v1.ExplainIndexResponse
-	57, // 70: fairlane.v1.ClusterService.ListLeaderChanges:output_type -> fairlane.v1.ListLeaderChangesResponse
-	61, // 71: fairlane.v1.ClusterService.ListAlerts:output_type -> fairlane.v1.ListAlertsResponse
-	53, // 72: fairlane.v1.ClusterService.RecordTrace:output_type -> fairlane.v1.RecordTraceResponse
-	50, // [50:73] is the sub-list for method output_type
-	27, // [27:50] is the sub-list for method input_type
-	27, // [27:27] is the sub-list for extension type_name
-	27, // [27:27] is the sub-list for extension extendee
-	0,  // [0:27] is the sub-list for field type_name
+	8,  // 3: fairlane.v1.StatusResponse.backups:type_name -> fairlane.v1.AutomaticBackups
+	6,  // 4: fairlane.v1.StatusResponse.certificate:type_name -> fairlane.v1.Certificate
+	64, // 5: fairlane.v1.Totals.jobs:type_name -> fairlane.v1.QueueCounts
+	64, // 6: fairlane.v1.Totals.own:type_name -> fairlane.v1.QueueCounts
+	65, // 7: fairlane.v1.Settings.default_mode:type_name -> fairlane.v1.QueueMode
+	66, // 8: fairlane.v1.Settings.limits:type_name -> fairlane.v1.JobLimits
+	0,  // 9: fairlane.v1.Settings.auth:type_name -> fairlane.v1.Auth
+	67, // 10: fairlane.v1.Settings.options:type_name -> fairlane.v1.JobOptions
+	10, // 11: fairlane.v1.GetSettingsResponse.settings:type_name -> fairlane.v1.Settings
+	10, // 12: fairlane.v1.SetSettingsRequest.settings:type_name -> fairlane.v1.Settings
+	10, // 13: fairlane.v1.SetSettingsResponse.settings:type_name -> fairlane.v1.Settings
+	68, // 14: fairlane.v1.SetSettingsResponse.position:type_name -> fairlane.v1.Position
+	27, // 15: fairlane.v1.ListNodesResponse.nodes:type_name -> fairlane.v1.NodeReport
+	7,  // 16: fairlane.v1.NodeReport.member:type_name -> fairlane.v1.Member
+	4,  // 17: fairlane.v1.NodeReport.status:type_name -> fairlane.v1.StatusResponse
+	30, // 18: fairlane.v1.VerifyResponse.digests:type_name -> fairlane.v1.NodeDigest
+	47, // 19: fairlane.v1.ReadLogResponse.entries:type_name -> fairlane.v1.LogEntry
+	52, // 20: fairlane.v1.ExplainIndexResponse.decisions:type_name -> fairlane.v1.Decision
+	55, // 21: fairlane.v1.RecordTraceResponse.entry:type_name -> fairlane.v1.TraceEntry
+	56, // 22: fairlane.v1.RecordTraceResponse.end:type_name -> fairlane.v1.TraceEnd
+	59, // 23: fairlane.v1.ListLeaderChangesResponse.changes:type_name -> fairlane.v1.LeaderChange
+	60, // 24: fairlane.v1.LeaderChange.late:type_name -> fairlane.v1.LateFire
+	1,  // 25: fairlane.v1.LeaderChange.cause:type_name -> fairlane.v1.LeaderChangeCause
+	63, // 26: fairlane.v1.ListAlertsResponse.alerts:type_name -> fairlane.v1.Alert
+	2,  // 27: fairlane.v1.Alert.level:type_name -> fairlane.v1.AlertLevel
+	3,  // 28: fairlane.v1.ClusterService.Status:input_type -> fairlane.v1.StatusRequest
+	11, // 29: fairlane.v1.ClusterService.GetSettings:input_type -> fairlane.v1.GetSettingsRequest
+	13, // 30: fairlane.v1.ClusterService.SetSettings:input_type -> fairlane.v1.SetSettingsRequest
+	15, // 31: fairlane.v1.ClusterService.Checkpoint:input_type -> fairlane.v1.CheckpointRequest
+	17, // 32: fairlane.v1.ClusterService.Digest:input_type -> fairlane.v1.DigestRequest
+	19, // 33: fairlane.v1.ClusterService.Join:input_type -> fairlane.v1.JoinRequest
+	21, // 34: fairlane.v1.ClusterService.Introduce:input_type -> fairlane.v1.IntroduceRequest
+	23, // 35: fairlane.v1.ClusterService.ConfirmBootstrap:input_type -> fairlane.v1.ConfirmBootstrapRequest
+	25, // 36: fairlane.v1.ClusterService.ListNodes:input_type -> fairlane.v1.ListNodesRequest
+	28, // 37: fairlane.v1.ClusterService.Verify:input_type -> fairlane.v1.VerifyRequest
+	31, // 38: fairlane.v1.ClusterService.RemoveNode:input_type -> fairlane.v1.RemoveNodeRequest
+	33, // 39: fairlane.v1.ClusterService.PromoteNode:input_type -> fairlane.v1.PromoteNodeRequest
+	35, // 40: fairlane.v1.ClusterService.DemoteNode:input_type -> fairlane.v1.DemoteNodeRequest
+	37, // 41: fairlane.v1.ClusterService.TransferLeadership:input_type -> fairlane.v1.TransferLeadershipRequest
+	39, // 42: fairlane.v1.ClusterService.Leave:input_type -> fairlane.v1.LeaveRequest
+	41, // 43: fairlane.v1.ClusterService.SetClock:input_type -> fairlane.v1.SetClockRequest
+	43, // 44: fairlane.v1.ClusterService.SetLogLevel:input_type -> fairlane.v1.SetLogLevelRequest
+	45, // 45: fairlane.v1.ClusterService.ReadLog:input_type -> fairlane.v1.ReadLogRequest
+	48, // 46: fairlane.v1.ClusterService.ReadIndex:input_type -> fairlane.v1.ReadIndexRequest
+	50, // 47: fairlane.v1.ClusterService.ExplainIndex:input_type -> fairlane.v1.ExplainIndexRequest
+	57, // 48: fairlane.v1.ClusterService.ListLeaderChanges:input_type -> fairlane.v1.ListLeaderChangesRequest
+	61, // 49: fairlane.v1.ClusterService.ListAlerts:input_type -> fairlane.v1.ListAlertsRequest
+	53, // 50: fairlane.v1.ClusterService.RecordTrace:input_type -> fairlane.v1.RecordTraceRequest
+	4,  // 51: fairlane.v1.ClusterService.Status:output_type -> fairlane.v1.StatusResponse
+	12, // 52: fairlane.v1.ClusterService.GetSettings:output_type -> fairlane.v1.GetSettingsResponse
+	14, // 53: fairlane.v1.ClusterService.SetSettings:output_type -> fairlane.v1.SetSettingsResponse
+	16, // 54: fairlane.v1.ClusterService.Checkpoint:output_type -> fairlane.v1.CheckpointResponse
+	18, // 55: fairlane.v1.ClusterService.Digest:output_type -> fairlane.v1.DigestResponse
+	20, // 56: fairlane.v1.ClusterService.Join:output_type -> fairlane.v1.JoinResponse
+	22, // 57: fairlane.v1.ClusterService.Introduce:output_type -> fairlane.v1.IntroduceResponse
+	24, // 58: fairlane.v1.ClusterService.ConfirmBootstrap:output_type -> fairlane.v1.ConfirmBootstrapResponse
+	26, // 59: fairlane.v1.ClusterService.ListNodes:output_type -> fairlane.v1.ListNodesResponse
+	29, // 60: fairlane.v1.ClusterService.Verify:output_type -> fairlane.v1.VerifyResponse
+	32, // 61: fairlane.v1.ClusterService.RemoveNode:output_type -> fairlane.v1.RemoveNodeResponse
+	34, // 62: fairlane.v1.ClusterService.PromoteNode:output_type -> fairlane.v1.PromoteNodeResponse
+	36, // 63: fairlane.v1.ClusterService.DemoteNode:output_type -> fairlane.v1.DemoteNodeResponse
+	38, // 64: fairlane.v1.ClusterService.TransferLeadership:output_type -> fairlane.v1.TransferLeadershipResponse
+	40, // 65: fairlane.v1.ClusterService.Leave:output_type -> fairlane.v1.LeaveResponse
+	42, // 66: fairlane.v1.ClusterService.SetClock:output_type -> fairlane.v1.SetClockResponse
+	44, // 67: fairlane.v1.ClusterService.SetLogLevel:output_type -> fairlane.v1.SetLogLevelResponse
+	46, // 68: fairlane.v1.ClusterService.ReadLog:output_type -> fairlane.v1.ReadLogResponse
+	49, // 69: fairlane.v1.ClusterService.ReadIndex:output_type -> fairlane.v1.ReadIndexResponse
+	51, // 70: fairlane.v1.ClusterService.ExplainIndex:output_type -> fairlane.v1.ExplainIndexResponse
+	58, // 71: fairlane.v1.ClusterService.ListLeaderChanges:output_type -> fairlane.v1.ListLeaderChangesResponse
+	62, // 72: fairlane.v1.ClusterService.ListAlerts:output_type -> fairlane.v1.ListAlertsResponse
+	54, // 73: fairlane.v1.ClusterService.RecordTrace:output_type -> fairlane.v1.RecordTraceResponse
+	51, // [51:74] is the sub-list for method output_type
+	28, // [28:51] is the sub-list for method input_type
+	28, // [28:28] is the sub-list for extension type_name
+	28, // [28:28] is the sub-list for extension extendee
+	0,  // [0:28] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_v1_cluster_proto_init() }
@@ -5075,8 +5156,8 @@ func file_fairlane_v1_cluster_proto_init() {
 	}
 	file_fairlane_v1_job_proto_init()
 	file_fairlane_v1_queue_proto_init()
-	file_fairlane_v1_cluster_proto_msgTypes[6].OneofWrappers = []any{}
-	file_fairlane_v1_cluster_proto_msgTypes[50].OneofWrappers = []any{
+	file_fairlane_v1_cluster_proto_msgTypes[7].OneofWrappers = []any{}
+	file_fairlane_v1_cluster_proto_msgTypes[51].OneofWrappers = []any{
 		(*RecordTraceResponse_Snapshot)(nil),
 		(*RecordTraceResponse_Entry)(nil),
 		(*RecordTraceResponse_End)(nil),
@@ -5087,7 +5168,7 @@ func file_fairlane_v1_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fairlane_v1_cluster_proto_rawDesc), len(file_fairlane_v1_cluster_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   60,
+			NumMessages:   61,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

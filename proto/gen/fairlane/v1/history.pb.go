@@ -76,8 +76,10 @@ func (HistoryRange) EnumDescriptor() ([]byte, []int) {
 type GetHistoryRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// queue selects one queue. Empty means all queues that the caller can see.
-	Queue         string       `protobuf:"bytes,1,opt,name=queue,proto3" json:"queue,omitempty"`
-	Range         HistoryRange `protobuf:"varint,2,opt,name=range,proto3,enum=fairlane.v1.HistoryRange" json:"range,omitempty"`
+	Queue string       `protobuf:"bytes,1,opt,name=queue,proto3" json:"queue,omitempty"`
+	Range HistoryRange `protobuf:"varint,2,opt,name=range,proto3,enum=fairlane.v1.HistoryRange" json:"range,omitempty"`
+	// prefix selects the queues that start with it, if queue is empty.
+	Prefix        string `protobuf:"bytes,3,opt,name=prefix,proto3" json:"prefix,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -124,6 +126,13 @@ func (x *GetHistoryRequest) GetRange() HistoryRange {
 		return x.Range
 	}
 	return HistoryRange_HISTORY_RANGE_UNSPECIFIED
+}
+
+func (x *GetHistoryRequest) GetPrefix() string {
+	if x != nil {
+		return x.Prefix
+	}
+	return ""
 }
 
 type GetHistoryResponse struct {
@@ -485,10 +494,11 @@ var File_fairlane_v1_history_proto protoreflect.FileDescriptor
 
 const file_fairlane_v1_history_proto_rawDesc = "" +
 	"\n" +
-	"\x19fairlane/v1/history.proto\x12\vfairlane.v1\"Z\n" +
+	"\x19fairlane/v1/history.proto\x12\vfairlane.v1\"r\n" +
 	"\x11GetHistoryRequest\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12/\n" +
-	"\x05range\x18\x02 \x01(\x0e2\x19.fairlane.v1.HistoryRangeR\x05range\"\xd3\x01\n" +
+	"\x05range\x18\x02 \x01(\x0e2\x19.fairlane.v1.HistoryRangeR\x05range\x12\x16\n" +
+	"\x06prefix\x18\x03 \x01(\tR\x06prefix\"\xd3\x01\n" +
 	"\x12GetHistoryResponse\x12\x17\n" +
 	"\afrom_ms\x18\x01 \x01(\x03R\x06fromMs\x12\x13\n" +
 	"\x05to_ms\x18\x02 \x01(\x03R\x04toMs\x12\x17\n" +

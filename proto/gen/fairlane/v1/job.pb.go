@@ -2772,6 +2772,8 @@ func (x *JobFilter) GetFinishedBeforeMs() int64 {
 type ListRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Filter *JobFilter             `protobuf:"bytes,7,opt,name=filter,proto3" json:"filter,omitempty"`
+	// queue_prefix returns only jobs whose queue starts with it. Servers of earlier releases ignore it.
+	QueuePrefix string `protobuf:"bytes,20,opt,name=queue_prefix,json=queuePrefix,proto3" json:"queue_prefix,omitempty"`
 	// limit is the page size: default 100, at most 1000.
 	Limit int32 `protobuf:"varint,5,opt,name=limit,proto3" json:"limit,omitempty"`
 	// before_id returns only jobs with a lower ID. Use it for pagination.
@@ -2820,6 +2822,13 @@ func (x *ListRequest) GetFilter() *JobFilter {
 		return x.Filter
 	}
 	return nil
+}
+
+func (x *ListRequest) GetQueuePrefix() string {
+	if x != nil {
+		return x.QueuePrefix
+	}
+	return ""
 }
 
 func (x *ListRequest) GetLimit() int32 {
@@ -4682,7 +4691,9 @@ type ListFailuresRequest struct {
 	// Counts go back at most 24 hours.
 	SinceMs int64 `protobuf:"varint,2,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`
 	// limit is the maximum number of errors, most frequent first: default 20, at most 100.
-	Limit         int32 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
+	Limit int32 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
+	// queue_prefix counts only the queues that start with it. Servers of earlier releases ignore it.
+	QueuePrefix   string `protobuf:"bytes,4,opt,name=queue_prefix,json=queuePrefix,proto3" json:"queue_prefix,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4738,10 +4749,17 @@ func (x *ListFailuresRequest) GetLimit() int32 {
 	return 0
 }
 
+func (x *ListFailuresRequest) GetQueuePrefix() string {
+	if x != nil {
+		return x.QueuePrefix
+	}
+	return ""
+}
+
 type ListFailuresResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// ended is the number of jobs that finished in the period. failed counts those that failed or
-	// timed out.
+	// timed out. All counts cover only the prefix, queues and kinds of the caller's API key.
 	Ended    int64           `protobuf:"varint,1,opt,name=ended,proto3" json:"ended,omitempty"`
 	Failed   int64           `protobuf:"varint,2,opt,name=failed,proto3" json:"failed,omitempty"`
 	Failures []*FailureGroup `protobuf:"bytes,3,rep,name=failures,proto3" json:"failures,omitempty"`
@@ -5215,9 +5233,10 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\x12finished_before_ms\x18\x11 \x01(\x03R\x10finishedBeforeMs\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xaf\x01\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd2\x01\n" +
 	"\vListRequest\x12.\n" +
-	"\x06filter\x18\a \x01(\v2\x16.fairlane.v1.JobFilterR\x06filter\x12\x14\n" +
+	"\x06filter\x18\a \x01(\v2\x16.fairlane.v1.JobFilterR\x06filter\x12!\n" +
+	"\fqueue_prefix\x18\x14 \x01(\tR\vqueuePrefix\x12\x14\n" +
 	"\x05limit\x18\x05 \x01(\x05R\x05limit\x12\x1b\n" +
 	"\tbefore_id\x18\x06 \x01(\x04R\bbeforeId\x12\x18\n" +
 	"\areasons\x18\b \x01(\bR\areasons\x12\x1d\n" +
@@ -5375,11 +5394,12 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\askipped\x18\x04 \x01(\x04R\askipped\x121\n" +
 	"\bprogress\x18\x05 \x01(\v2\x15.fairlane.v1.ProgressR\bprogress\x12+\n" +
 	"\x05state\x18\x06 \x01(\x0e2\x15.fairlane.v1.JobStateR\x05state\x12\x12\n" +
-	"\x04last\x18\a \x01(\bR\x04last\"\\\n" +
+	"\x04last\x18\a \x01(\bR\x04last\"\x7f\n" +
 	"\x13ListFailuresRequest\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12\x19\n" +
 	"\bsince_ms\x18\x02 \x01(\x03R\asinceMs\x12\x14\n" +
-	"\x05limit\x18\x03 \x01(\x05R\x05limit\"\xc1\x01\n" +
+	"\x05limit\x18\x03 \x01(\x05R\x05limit\x12!\n" +
+	"\fqueue_prefix\x18\x04 \x01(\tR\vqueuePrefix\"\xc1\x01\n" +
 	"\x14ListFailuresResponse\x12\x14\n" +
 	"\x05ended\x18\x01 \x01(\x03R\x05ended\x12\x16\n" +
 	"\x06failed\x18\x02 \x01(\x03R\x06failed\x125\n" +

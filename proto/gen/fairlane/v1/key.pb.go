@@ -114,12 +114,19 @@ type Key struct {
 	// and workers whose names start with it. It is at most 32 letters, digits and underscores.
 	Prefix string    `protobuf:"bytes,15,opt,name=prefix,proto3" json:"prefix,omitempty"`
 	Quota  *KeyQuota `protobuf:"bytes,16,opt,name=quota,proto3" json:"quota,omitempty"`
+	// allow_pause lets a client key with a prefix pause and resume its queues. It cannot resume a
+	// queue that an operator paused. It requires format version 9.
+	AllowPause bool `protobuf:"varint,17,opt,name=allow_pause,json=allowPause,proto3" json:"allow_pause,omitempty"`
 	// The remaining fields are set by the cluster.
 	Secrets   []*KeySecret `protobuf:"bytes,11,rep,name=secrets,proto3" json:"secrets,omitempty"`
 	CreatedMs int64        `protobuf:"varint,12,opt,name=created_ms,json=createdMs,proto3" json:"created_ms,omitempty"`
 	CreatedBy string       `protobuf:"bytes,13,opt,name=created_by,json=createdBy,proto3" json:"created_by,omitempty"`
 	// last_used_ms is when the key was last used, or 0 if never. It can lag by a few minutes.
-	LastUsedMs    int64 `protobuf:"varint,14,opt,name=last_used_ms,json=lastUsedMs,proto3" json:"last_used_ms,omitempty"`
+	LastUsedMs int64 `protobuf:"varint,14,opt,name=last_used_ms,json=lastUsedMs,proto3" json:"last_used_ms,omitempty"`
+	// usage is how much of each quota the key uses now, whether or not that quota is set. Only
+	// ListKeys and WhoAmI return it, and not for operator or admin keys. max_new_users_per_minute is
+	// counted only while that quota is set.
+	Usage         *KeyQuota `protobuf:"bytes,18,opt,name=usage,proto3" json:"usage,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -238,6 +245,13 @@ func (x *Key) GetQuota() *KeyQuota {
 	return nil
 }
 
+func (x *Key) GetAllowPause() bool {
+	if x != nil {
+		return x.AllowPause
+	}
+	return false
+}
+
 func (x *Key) GetSecrets() []*KeySecret {
 	if x != nil {
 		return x.Secrets
@@ -264,6 +278,13 @@ func (x *Key) GetLastUsedMs() int64 {
 		return x.LastUsedMs
 	}
 	return 0
+}
+
+func (x *Key) GetUsage() *KeyQuota {
+	if x != nil {
+		return x.Usage
+	}
+	return nil
 }
 
 // KeyQuota limits what a viewer, client or worker key can hold, across all of its users. 0 means no
@@ -1668,7 +1689,7 @@ var File_fairlane_v1_key_proto protoreflect.FileDescriptor
 
 const file_fairlane_v1_key_proto_rawDesc = "" +
 	"\n" +
-	"\x15fairlane/v1/key.proto\x12\vfairlane.v1\x1a\x15fairlane/v1/job.proto\"\xfb\x03\n" +
+	"\x15fairlane/v1/key.proto\x12\vfairlane.v1\x1a\x15fairlane/v1/job.proto\"\xc9\x04\n" +
 	"\x03Key\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12'\n" +
 	"\x05roles\x18\x02 \x03(\x0e2\x11.fairlane.v1.RoleR\x05roles\x12\x14\n" +
@@ -1683,14 +1704,17 @@ const file_fairlane_v1_key_proto_rawDesc = "" +
 	"\x05group\x18\n" +
 	" \x01(\tR\x05group\x12\x16\n" +
 	"\x06prefix\x18\x0f \x01(\tR\x06prefix\x12+\n" +
-	"\x05quota\x18\x10 \x01(\v2\x15.fairlane.v1.KeyQuotaR\x05quota\x120\n" +
+	"\x05quota\x18\x10 \x01(\v2\x15.fairlane.v1.KeyQuotaR\x05quota\x12\x1f\n" +
+	"\vallow_pause\x18\x11 \x01(\bR\n" +
+	"allowPause\x120\n" +
 	"\asecrets\x18\v \x03(\v2\x16.fairlane.v1.KeySecretR\asecrets\x12\x1d\n" +
 	"\n" +
 	"created_ms\x18\f \x01(\x03R\tcreatedMs\x12\x1d\n" +
 	"\n" +
 	"created_by\x18\r \x01(\tR\tcreatedBy\x12 \n" +
 	"\flast_used_ms\x18\x0e \x01(\x03R\n" +
-	"lastUsedMs\"\xb0\x02\n" +
+	"lastUsedMs\x12+\n" +
+	"\x05usage\x18\x12 \x01(\v2\x15.fairlane.v1.KeyQuotaR\x05usage\"\xb0\x02\n" +
 	"\bKeyQuota\x12\x19\n" +
 	"\bmax_jobs\x18\x01 \x01(\x03R\amaxJobs\x12\x1b\n" +
 	"\tmax_bytes\x18\x02 \x01(\x03R\bmaxBytes\x120\n" +
@@ -1860,43 +1884,44 @@ var file_fairlane_v1_key_proto_depIdxs = []int32{
 	0,  // 0: fairlane.v1.Key.roles:type_name -> fairlane.v1.Role
 	2,  // 1: fairlane.v1.Key.quota:type_name -> fairlane.v1.KeyQuota
 	3,  // 2: fairlane.v1.Key.secrets:type_name -> fairlane.v1.KeySecret
-	1,  // 3: fairlane.v1.PutKeyRequest.key:type_name -> fairlane.v1.Key
-	1,  // 4: fairlane.v1.PutKeyResponse.key:type_name -> fairlane.v1.Key
-	26, // 5: fairlane.v1.PutKeyResponse.position:type_name -> fairlane.v1.Position
-	1,  // 6: fairlane.v1.RotateKeyResponse.key:type_name -> fairlane.v1.Key
-	26, // 7: fairlane.v1.RotateKeyResponse.position:type_name -> fairlane.v1.Position
-	26, // 8: fairlane.v1.RevokeKeyResponse.position:type_name -> fairlane.v1.Position
-	1,  // 9: fairlane.v1.ListKeysResponse.keys:type_name -> fairlane.v1.Key
-	1,  // 10: fairlane.v1.WhoAmIResponse.key:type_name -> fairlane.v1.Key
-	0,  // 11: fairlane.v1.WhoAmIResponse.roles:type_name -> fairlane.v1.Role
-	16, // 12: fairlane.v1.ListKeylessResponse.callers:type_name -> fairlane.v1.KeylessCaller
-	19, // 13: fairlane.v1.ListAuditResponse.entries:type_name -> fairlane.v1.AuditEntry
-	26, // 14: fairlane.v1.AuditEntry.position:type_name -> fairlane.v1.Position
-	25, // 15: fairlane.v1.AuditEntry.about:type_name -> fairlane.v1.AuditEntry.AboutEntry
-	21, // 16: fairlane.v1.UseKeysRequest.uses:type_name -> fairlane.v1.KeyUse
-	4,  // 17: fairlane.v1.KeyService.PutKey:input_type -> fairlane.v1.PutKeyRequest
-	6,  // 18: fairlane.v1.KeyService.RotateKey:input_type -> fairlane.v1.RotateKeyRequest
-	8,  // 19: fairlane.v1.KeyService.RevokeKey:input_type -> fairlane.v1.RevokeKeyRequest
-	10, // 20: fairlane.v1.KeyService.ListKeys:input_type -> fairlane.v1.ListKeysRequest
-	12, // 21: fairlane.v1.KeyService.WhoAmI:input_type -> fairlane.v1.WhoAmIRequest
-	14, // 22: fairlane.v1.KeyService.ListKeyless:input_type -> fairlane.v1.ListKeylessRequest
-	17, // 23: fairlane.v1.KeyService.ListAudit:input_type -> fairlane.v1.ListAuditRequest
-	20, // 24: fairlane.v1.KeyService.UseKeys:input_type -> fairlane.v1.UseKeysRequest
-	23, // 25: fairlane.v1.KeyService.KeepSession:input_type -> fairlane.v1.KeepSessionRequest
-	5,  // 26: fairlane.v1.KeyService.PutKey:output_type -> fairlane.v1.PutKeyResponse
-	7,  // 27: fairlane.v1.KeyService.RotateKey:output_type -> fairlane.v1.RotateKeyResponse
-	9,  // 28: fairlane.v1.KeyService.RevokeKey:output_type -> fairlane.v1.RevokeKeyResponse
-	11, // 29: fairlane.v1.KeyService.ListKeys:output_type -> fairlane.v1.ListKeysResponse
-	13, // 30: fairlane.v1.KeyService.WhoAmI:output_type -> fairlane.v1.WhoAmIResponse
-	15, // 31: fairlane.v1.KeyService.ListKeyless:output_type -> fairlane.v1.ListKeylessResponse
-	18, // 32: fairlane.v1.KeyService.ListAudit:output_type -> fairlane.v1.ListAuditResponse
-	22, // 33: fairlane.v1.KeyService.UseKeys:output_type -> fairlane.v1.UseKeysResponse
-	24, // 34: fairlane.v1.KeyService.KeepSession:output_type -> fairlane.v1.KeepSessionResponse
-	26, // [26:35] is the sub-list for method output_type
-	17, // [17:26] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	2,  // 3: fairlane.v1.Key.usage:type_name -> fairlane.v1.KeyQuota
+	1,  // 4: fairlane.v1.PutKeyRequest.key:type_name -> fairlane.v1.Key
+	1,  // 5: fairlane.v1.PutKeyResponse.key:type_name -> fairlane.v1.Key
+	26, // 6: fairlane.v1.PutKeyResponse.position:type_name -> fairlane.v1.Position
+	1,  // 7: fairlane.v1.RotateKeyResponse.key:type_name -> fairlane.v1.Key
+	26, // 8: fairlane.v1.RotateKeyResponse.position:type_name -> fairlane.v1.Position
+	26, // 9: fairlane.v1.RevokeKeyResponse.position:type_name -> fairlane.v1.Position
+	1,  // 10: fairlane.v1.ListKeysResponse.keys:type_name -> fairlane.v1.Key
+	1,  // 11: fairlane.v1.WhoAmIResponse.key:type_name -> fairlane.v1.Key
+	0,  // 12: fairlane.v1.WhoAmIResponse.roles:type_name -> fairlane.v1.Role
+	16, // 13: fairlane.v1.ListKeylessResponse.callers:type_name -> fairlane.v1.KeylessCaller
+	19, // 14: fairlane.v1.ListAuditResponse.entries:type_name -> fairlane.v1.AuditEntry
+	26, // 15: fairlane.v1.AuditEntry.position:type_name -> fairlane.v1.Position
+	25, // 16: fairlane.v1.AuditEntry.about:type_name -> fairlane.v1.AuditEntry.AboutEntry
+	21, // 17: fairlane.v1.UseKeysRequest.uses:type_name -> fairlane.v1.KeyUse
+	4,  // 18: fairlane.v1.KeyService.PutKey:input_type -> fairlane.v1.PutKeyRequest
+	6,  // 19: fairlane.v1.KeyService.RotateKey:input_type -> fairlane.v1.RotateKeyRequest
+	8,  // 20: fairlane.v1.KeyService.RevokeKey:input_type -> fairlane.v1.RevokeKeyRequest
+	10, // 21: fairlane.v1.KeyService.ListKeys:input_type -> fairlane.v1.ListKeysRequest
+	12, // 22: fairlane.v1.KeyService.WhoAmI:input_type -> fairlane.v1.WhoAmIRequest
+	14, // 23: fairlane.v1.KeyService.ListKeyless:input_type -> fairlane.v1.ListKeylessRequest
+	17, // 24: fairlane.v1.KeyService.ListAudit:input_type -> fairlane.v1.ListAuditRequest
+	20, // 25: fairlane.v1.KeyService.UseKeys:input_type -> fairlane.v1.UseKeysRequest
+	23, // 26: fairlane.v1.KeyService.KeepSession:input_type -> fairlane.v1.KeepSessionRequest
+	5,  // 27: fairlane.v1.KeyService.PutKey:output_type -> fairlane.v1.PutKeyResponse
+	7,  // 28: fairlane.v1.KeyService.RotateKey:output_type -> fairlane.v1.RotateKeyResponse
+	9,  // 29: fairlane.v1.KeyService.RevokeKey:output_type -> fairlane.v1.RevokeKeyResponse
+	11, // 30: fairlane.v1.KeyService.ListKeys:output_type -> fairlane.v1.ListKeysResponse
+	13, // 31: fairlane.v1.KeyService.WhoAmI:output_type -> fairlane.v1.WhoAmIResponse
+	15, // 32: fairlane.v1.KeyService.ListKeyless:output_type -> fairlane.v1.ListKeylessResponse
+	18, // 33: fairlane.v1.KeyService.ListAudit:output_type -> fairlane.v1.ListAuditResponse
+	22, // 34: fairlane.v1.KeyService.UseKeys:output_type -> fairlane.v1.UseKeysResponse
+	24, // 35: fairlane.v1.KeyService.KeepSession:output_type -> fairlane.v1.KeepSessionResponse
+	27, // [27:36] is the sub-list for method output_type
+	18, // [18:27] is the sub-list for method input_type
+	18, // [18:18] is the sub-list for extension type_name
+	18, // [18:18] is the sub-list for extension extendee
+	0,  // [0:18] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_v1_key_proto_init() }

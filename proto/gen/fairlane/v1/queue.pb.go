@@ -293,8 +293,11 @@ type Queue struct {
 	// within_cold_start is true if the queue has a cold start and no worker is overdue: the queue
 	// needs none, has them, or has lacked one for less than its cold start. It is set like demand.
 	WithinColdStart bool `protobuf:"varint,12,opt,name=within_cold_start,json=withinColdStart,proto3" json:"within_cold_start,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// paused_by_team is true if a key with allow_pause paused the queue, so that such a key can
+	// resume it. It is false for an operator's pause.
+	PausedByTeam  bool `protobuf:"varint,13,opt,name=paused_by_team,json=pausedByTeam,proto3" json:"paused_by_team,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Queue) Reset() {
@@ -411,6 +414,13 @@ func (x *Queue) GetWithinColdStart() bool {
 	return false
 }
 
+func (x *Queue) GetPausedByTeam() bool {
+	if x != nil {
+		return x.PausedByTeam
+	}
+	return false
+}
+
 type QueueCounts struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	Scheduled int64                  `protobuf:"varint,1,opt,name=scheduled,proto3" json:"scheduled,omitempty"`
@@ -522,7 +532,11 @@ type ListQueuesRequest struct {
 	// reasons requests the wait reason of each queue's oldest job, for at most 200 queues.
 	Reasons bool `protobuf:"varint,3,opt,name=reasons,proto3" json:"reasons,omitempty"`
 	// by_wait sorts by the longest wait first, and returns a single page.
-	ByWait        bool `protobuf:"varint,4,opt,name=by_wait,json=byWait,proto3" json:"by_wait,omitempty"`
+	ByWait bool `protobuf:"varint,4,opt,name=by_wait,json=byWait,proto3" json:"by_wait,omitempty"`
+	// prefix returns only queues whose names start with it, and search only those whose names contain
+	// it, ignoring case. Servers of earlier releases ignore both.
+	Prefix        string `protobuf:"bytes,5,opt,name=prefix,proto3" json:"prefix,omitempty"`
+	Search        string `protobuf:"bytes,6,opt,name=search,proto3" json:"search,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -585,6 +599,20 @@ func (x *ListQueuesRequest) GetByWait() bool {
 	return false
 }
 
+func (x *ListQueuesRequest) GetPrefix() string {
+	if x != nil {
+		return x.Prefix
+	}
+	return ""
+}
+
+func (x *ListQueuesRequest) GetSearch() string {
+	if x != nil {
+		return x.Search
+	}
+	return ""
+}
+
 type ListQueuesResponse struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Queues []*Queue               `protobuf:"bytes,1,rep,name=queues,proto3" json:"queues,omitempty"`
@@ -592,7 +620,9 @@ type ListQueuesResponse struct {
 	// next_after_name is the after_name for the next page. It is empty on the last page.
 	NextAfterName string `protobuf:"bytes,3,opt,name=next_after_name,json=nextAfterName,proto3" json:"next_after_name,omitempty"`
 	// total is the number of queues on all pages.
-	Total         uint64 `protobuf:"varint,4,opt,name=total,proto3" json:"total,omitempty"`
+	Total uint64 `protobuf:"varint,4,opt,name=total,proto3" json:"total,omitempty"`
+	// counts is the sum of the job counts of the queues on all pages.
+	Counts        *QueueCounts `protobuf:"bytes,5,opt,name=counts,proto3" json:"counts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -653,6 +683,13 @@ func (x *ListQueuesResponse) GetTotal() uint64 {
 		return x.Total
 	}
 	return 0
+}
+
+func (x *ListQueuesResponse) GetCounts() *QueueCounts {
+	if x != nil {
+		return x.Counts
+	}
+	return nil
 }
 
 type GetQueueRequest struct {
@@ -1962,7 +1999,7 @@ const file_fairlane_v1_queue_proto_rawDesc = "" +
 	"\x15_max_attempts_ceilingB\x13\n" +
 	"\x11_priority_ceilingB\x13\n" +
 	"\x11_affinity_wait_msB\x10\n" +
-	"\x0e_cold_start_ms\"\xb1\x03\n" +
+	"\x0e_cold_start_ms\"\xd7\x03\n" +
 	"\x05Queue\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x126\n" +
 	"\bsettings\x18\x02 \x01(\v2\x1a.fairlane.v1.QueueSettingsR\bsettings\x12\x16\n" +
@@ -1978,7 +2015,8 @@ const file_fairlane_v1_queue_proto_rawDesc = "" +
 	"\x05stuck\x18\n" +
 	" \x01(\bR\x05stuck\x12\x1b\n" +
 	"\x06demand\x18\v \x01(\x03H\x00R\x06demand\x88\x01\x01\x12*\n" +
-	"\x11within_cold_start\x18\f \x01(\bR\x0fwithinColdStartB\t\n" +
+	"\x11within_cold_start\x18\f \x01(\bR\x0fwithinColdStart\x12$\n" +
+	"\x0epaused_by_team\x18\r \x01(\bR\fpausedByTeamB\t\n" +
 	"\a_demand\"\xec\x01\n" +
 	"\vQueueCounts\x12\x1c\n" +
 	"\tscheduled\x18\x01 \x01(\x03R\tscheduled\x12\x18\n" +
@@ -1988,18 +2026,21 @@ const file_fairlane_v1_queue_proto_rawDesc = "" +
 	"\x06failed\x18\x05 \x01(\x03R\x06failed\x12\x1b\n" +
 	"\ttimed_out\x18\x06 \x01(\x03R\btimedOut\x12\x1c\n" +
 	"\tcancelled\x18\a \x01(\x03R\tcancelled\x12\x1a\n" +
-	"\bretrying\x18\b \x01(\x03R\bretrying\"{\n" +
+	"\bretrying\x18\b \x01(\x03R\bretrying\"\xab\x01\n" +
 	"\x11ListQueuesRequest\x12\x1d\n" +
 	"\n" +
 	"after_name\x18\x01 \x01(\tR\tafterName\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\x05R\x05limit\x12\x18\n" +
 	"\areasons\x18\x03 \x01(\bR\areasons\x12\x17\n" +
-	"\aby_wait\x18\x04 \x01(\bR\x06byWait\"\x94\x01\n" +
+	"\aby_wait\x18\x04 \x01(\bR\x06byWait\x12\x16\n" +
+	"\x06prefix\x18\x05 \x01(\tR\x06prefix\x12\x16\n" +
+	"\x06search\x18\x06 \x01(\tR\x06search\"\xc6\x01\n" +
 	"\x12ListQueuesResponse\x12*\n" +
 	"\x06queues\x18\x01 \x03(\v2\x12.fairlane.v1.QueueR\x06queues\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12&\n" +
 	"\x0fnext_after_name\x18\x03 \x01(\tR\rnextAfterName\x12\x14\n" +
-	"\x05total\x18\x04 \x01(\x04R\x05total\"%\n" +
+	"\x05total\x18\x04 \x01(\x04R\x05total\x120\n" +
+	"\x06counts\x18\x05 \x01(\v2\x18.fairlane.v1.QueueCountsR\x06counts\"%\n" +
 	"\x0fGetQueueRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\"R\n" +
 	"\x10GetQueueResponse\x12(\n" +
@@ -2159,42 +2200,43 @@ var file_fairlane_v1_queue_proto_depIdxs = []int32{
 	3,  // 4: fairlane.v1.Queue.counts:type_name -> fairlane.v1.QueueCounts
 	3,  // 5: fairlane.v1.Queue.own:type_name -> fairlane.v1.QueueCounts
 	2,  // 6: fairlane.v1.ListQueuesResponse.queues:type_name -> fairlane.v1.Queue
-	2,  // 7: fairlane.v1.GetQueueResponse.queue:type_name -> fairlane.v1.Queue
-	1,  // 8: fairlane.v1.SetQueueRequest.settings:type_name -> fairlane.v1.QueueSettings
-	28, // 9: fairlane.v1.SetQueueRequest.repeat:type_name -> fairlane.v1.Repeat
-	2,  // 10: fairlane.v1.SetQueueResponse.queue:type_name -> fairlane.v1.Queue
-	29, // 11: fairlane.v1.SetQueueResponse.position:type_name -> fairlane.v1.Position
-	10, // 12: fairlane.v1.SetQueueResponse.uncovered:type_name -> fairlane.v1.UncoveredJobs
-	29, // 13: fairlane.v1.PauseQueueResponse.position:type_name -> fairlane.v1.Position
-	29, // 14: fairlane.v1.ResumeQueueResponse.position:type_name -> fairlane.v1.Position
-	29, // 15: fairlane.v1.DeleteQueueResponse.position:type_name -> fairlane.v1.Position
-	19, // 16: fairlane.v1.ListQueueUsersResponse.users:type_name -> fairlane.v1.QueueUser
-	23, // 17: fairlane.v1.PreviewOrderResponse.jobs:type_name -> fairlane.v1.PreviewedJob
-	22, // 18: fairlane.v1.PreviewOrderResponse.past:type_name -> fairlane.v1.PastTurn
-	2,  // 19: fairlane.v1.WatchQueueResponse.queue:type_name -> fairlane.v1.Queue
-	4,  // 20: fairlane.v1.QueueService.ListQueues:input_type -> fairlane.v1.ListQueuesRequest
-	6,  // 21: fairlane.v1.QueueService.GetQueue:input_type -> fairlane.v1.GetQueueRequest
-	8,  // 22: fairlane.v1.QueueService.SetQueue:input_type -> fairlane.v1.SetQueueRequest
-	11, // 23: fairlane.v1.QueueService.PauseQueue:input_type -> fairlane.v1.PauseQueueRequest
-	13, // 24: fairlane.v1.QueueService.ResumeQueue:input_type -> fairlane.v1.ResumeQueueRequest
-	17, // 25: fairlane.v1.QueueService.ListQueueUsers:input_type -> fairlane.v1.ListQueueUsersRequest
-	20, // 26: fairlane.v1.QueueService.PreviewOrder:input_type -> fairlane.v1.PreviewOrderRequest
-	24, // 27: fairlane.v1.QueueService.WatchQueue:input_type -> fairlane.v1.WatchQueueRequest
-	15, // 28: fairlane.v1.QueueService.DeleteQueue:input_type -> fairlane.v1.DeleteQueueRequest
-	5,  // 29: fairlane.v1.QueueService.ListQueues:output_type -> fairlane.v1.ListQueuesResponse
-	7,  // 30: fairlane.v1.QueueService.GetQueue:output_type -> fairlane.v1.GetQueueResponse
-	9,  // 31: fairlane.v1.QueueService.SetQueue:output_type -> fairlane.v1.SetQueueResponse
-	12, // 32: fairlane.v1.QueueService.PauseQueue:output_type -> fairlane.v1.PauseQueueResponse
-	14, // 33: fairlane.v1.QueueService.ResumeQueue:output_type -> fairlane.v1.ResumeQueueResponse
-	18, // 34: fairlane.v1.QueueService.ListQueueUsers:output_type -> fairlane.v1.ListQueueUsersResponse
-	21, // 35: fairlane.v1.QueueService.PreviewOrder:output_type -> fairlane.v1.PreviewOrderResponse
-	25, // 36: fairlane.v1.QueueService.WatchQueue:output_type -> fairlane.v1.WatchQueueResponse
-	16, // 37: fairlane.v1.QueueService.DeleteQueue:output_type -> fairlane.v1.DeleteQueueResponse
-	29, // [29:38] is the sub-list for method output_type
-	20, // [20:29] is the sub-list for method input_type
-	20, // [20:20] is the sub-list for extension type_name
-	20, // [20:20] is the sub-list for extension extendee
-	0,  // [0:20] is the sub-list for field type_name
+	3,  // 7: fairlane.v1.ListQueuesResponse.counts:type_name -> fairlane.v1.QueueCounts
+	2,  // 8: fairlane.v1.GetQueueResponse.queue:type_name -> fairlane.v1.Queue
+	1,  // 9: fairlane.v1.SetQueueRequest.settings:type_name -> fairlane.v1.QueueSettings
+	28, // 10: fairlane.v1.SetQueueRequest.repeat:type_name -> fairlane.v1.Repeat
+	2,  // 11: fairlane.v1.SetQueueResponse.queue:type_name -> fairlane.v1.Queue
+	29, // 12: fairlane.v1.SetQueueResponse.position:type_name -> fairlane.v1.Position
+	10, // 13: fairlane.v1.SetQueueResponse.uncovered:type_name -> fairlane.v1.UncoveredJobs
+	29, // 14: fairlane.v1.PauseQueueResponse.position:type_name -> fairlane.v1.Position
+	29, // 15: fairlane.v1.ResumeQueueResponse.position:type_name -> fairlane.v1.Position
+	29, // 16: fairlane.v1.DeleteQueueResponse.position:type_name -> fairlane.v1.Position
+	19, // 17: fairlane.v1.ListQueueUsersResponse.users:type_name -> fairlane.v1.QueueUser
+	23, // 18: fairlane.v1.PreviewOrderResponse.jobs:type_name -> fairlane.v1.PreviewedJob
+	22, // 19: fairlane.v1.PreviewOrderResponse.past:type_name -> fairlane.v1.PastTurn
+	2,  // 20: fairlane.v1.WatchQueueResponse.queue:type_name -> fairlane.v1.Queue
+	4,  // 21: fairlane.v1.QueueService.ListQueues:input_type -> fairlane.v1.ListQueuesRequest
+	6,  // 22: fairlane.v1.QueueService.GetQueue:input_type -> fairlane.v1.GetQueueRequest
+	8,  // 23: fairlane.v1.QueueService.SetQueue:input_type -> fairlane.v1.SetQueueRequest
+	11, // 24: fairlane.v1.QueueService.PauseQueue:input_type -> fairlane.v1.PauseQueueRequest
+	13, // 25: fairlane.v1.QueueService.ResumeQueue:input_type -> fairlane.v1.ResumeQueueRequest
+	17, // 26: fairlane.v1.QueueService.ListQueueUsers:input_type -> fairlane.v1.ListQueueUsersRequest
+	20, // 27: fairlane.v1.QueueService.PreviewOrder:input_type -> fairlane.v1.PreviewOrderRequest
+	24, // 28: fairlane.v1.QueueService.WatchQueue:input_type -> fairlane.v1.WatchQueueRequest
+	15, // 29: fairlane.v1.QueueService.DeleteQueue:input_type -> fairlane.v1.DeleteQueueRequest
+	5,  // 30: fairlane.v1.QueueService.ListQueues:output_type -> fairlane.v1.ListQueuesResponse
+	7,  // 31: fairlane.v1.QueueService.GetQueue:output_type -> fairlane.v1.GetQueueResponse
+	9,  // 32: fairlane.v1.QueueService.SetQueue:output_type -> fairlane.v1.SetQueueResponse
+	12, // 33: fairlane.v1.QueueService.PauseQueue:output_type -> fairlane.v1.PauseQueueResponse
+	14, // 34: fairlane.v1.QueueService.ResumeQueue:output_type -> fairlane.v1.ResumeQueueResponse
+	18, // 35: fairlane.v1.QueueService.ListQueueUsers:output_type -> fairlane.v1.ListQueueUsersResponse
+	21, // 36: fairlane.v1.QueueService.PreviewOrder:output_type -> fairlane.v1.PreviewOrderResponse
+	25, // 37: fairlane.v1.QueueService.WatchQueue:output_type -> fairlane.v1.WatchQueueResponse
+	16, // 38: fairlane.v1.QueueService.DeleteQueue:output_type -> fairlane.v1.DeleteQueueResponse
+	30, // [30:39] is the sub-list for method output_type
+	21, // [21:30] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_v1_queue_proto_init() }

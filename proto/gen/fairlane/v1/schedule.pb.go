@@ -1846,7 +1846,10 @@ type Tick struct {
 	Job    uint64 `protobuf:"varint,10,opt,name=job,proto3" json:"job,omitempty"`
 	Index  uint64 `protobuf:"varint,11,opt,name=index,proto3" json:"index,omitempty"`
 	// text is a readable description.
-	Text          string `protobuf:"bytes,12,opt,name=text,proto3" json:"text,omitempty"`
+	Text string `protobuf:"bytes,12,opt,name=text,proto3" json:"text,omitempty"`
+	// job_state is the current state of the tick's job. It is unset if there is no job, or if it has
+	// been deleted.
+	JobState      JobState `protobuf:"varint,13,opt,name=job_state,json=jobState,proto3,enum=fairlane.v1.JobState" json:"job_state,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1963,6 +1966,13 @@ func (x *Tick) GetText() string {
 		return x.Text
 	}
 	return ""
+}
+
+func (x *Tick) GetJobState() JobState {
+	if x != nil {
+		return x.JobState
+	}
+	return JobState_JOB_STATE_UNSPECIFIED
 }
 
 type WaitingTick struct {
@@ -2677,7 +2687,7 @@ const file_fairlane_v1_schedule_proto_rawDesc = "" +
 	"\x05ticks\x18\x01 \x03(\v2\x11.fairlane.v1.TickR\x05ticks\x12,\n" +
 	"\x12next_before_number\x18\x02 \x01(\x04R\x10nextBeforeNumber\x122\n" +
 	"\awaiting\x18\x03 \x03(\v2\x18.fairlane.v1.WaitingTickR\awaiting\x12\x14\n" +
-	"\x05index\x18\x04 \x01(\x04R\x05index\"\xa8\x02\n" +
+	"\x05index\x18\x04 \x01(\x04R\x05index\"\xdc\x02\n" +
 	"\x04Tick\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x16\n" +
 	"\x06result\x18\x02 \x01(\tR\x06result\x12\x16\n" +
@@ -2692,7 +2702,8 @@ const file_fairlane_v1_schedule_proto_rawDesc = "" +
 	"\x03job\x18\n" +
 	" \x01(\x04R\x03job\x12\x14\n" +
 	"\x05index\x18\v \x01(\x04R\x05index\x12\x12\n" +
-	"\x04text\x18\f \x01(\tR\x04text\"]\n" +
+	"\x04text\x18\f \x01(\tR\x04text\x122\n" +
+	"\tjob_state\x18\r \x01(\x0e2\x15.fairlane.v1.JobStateR\bjobState\"]\n" +
 	"\vWaitingTick\x12\x17\n" +
 	"\afire_ms\x18\x01 \x01(\x03R\x06fireMs\x12\x14\n" +
 	"\x05cause\x18\x02 \x01(\tR\x05cause\x12\x1f\n" +
@@ -2849,42 +2860,43 @@ var file_fairlane_v1_schedule_proto_depIdxs = []int32{
 	4,  // 28: fairlane.v1.ListSchedulesResponse.schedules:type_name -> fairlane.v1.ScheduleStatus
 	25, // 29: fairlane.v1.ListTicksResponse.ticks:type_name -> fairlane.v1.Tick
 	26, // 30: fairlane.v1.ListTicksResponse.waiting:type_name -> fairlane.v1.WaitingTick
-	3,  // 31: fairlane.v1.PreviewScheduleRequest.schedule:type_name -> fairlane.v1.Schedule
-	29, // 32: fairlane.v1.PreviewScheduleResponse.ticks:type_name -> fairlane.v1.PreviewedTick
-	32, // 33: fairlane.v1.ListCoordinatorsResponse.coordinators:type_name -> fairlane.v1.Coordinator
-	4,  // 34: fairlane.v1.Coordinator.members:type_name -> fairlane.v1.ScheduleStatus
-	39, // 35: fairlane.v1.Coordinator.line:type_name -> fairlane.v1.Job
-	39, // 36: fairlane.v1.Coordinator.running:type_name -> fairlane.v1.Job
-	32, // 37: fairlane.v1.GetCoordinatorResponse.coordinator:type_name -> fairlane.v1.Coordinator
-	6,  // 38: fairlane.v1.ScheduleService.PutSchedule:input_type -> fairlane.v1.PutScheduleRequest
-	9,  // 39: fairlane.v1.ScheduleService.DeleteSchedule:input_type -> fairlane.v1.DeleteScheduleRequest
-	11, // 40: fairlane.v1.ScheduleService.PauseSchedule:input_type -> fairlane.v1.PauseScheduleRequest
-	13, // 41: fairlane.v1.ScheduleService.ResumeSchedule:input_type -> fairlane.v1.ResumeScheduleRequest
-	15, // 42: fairlane.v1.ScheduleService.TriggerSchedule:input_type -> fairlane.v1.TriggerScheduleRequest
-	17, // 43: fairlane.v1.ScheduleService.BackfillSchedule:input_type -> fairlane.v1.BackfillScheduleRequest
-	19, // 44: fairlane.v1.ScheduleService.GetSchedule:input_type -> fairlane.v1.GetScheduleRequest
-	21, // 45: fairlane.v1.ScheduleService.ListSchedules:input_type -> fairlane.v1.ListSchedulesRequest
-	23, // 46: fairlane.v1.ScheduleService.ListTicks:input_type -> fairlane.v1.ListTicksRequest
-	27, // 47: fairlane.v1.ScheduleService.PreviewSchedule:input_type -> fairlane.v1.PreviewScheduleRequest
-	30, // 48: fairlane.v1.ScheduleService.ListCoordinators:input_type -> fairlane.v1.ListCoordinatorsRequest
-	33, // 49: fairlane.v1.ScheduleService.GetCoordinator:input_type -> fairlane.v1.GetCoordinatorRequest
-	7,  // 50: fairlane.v1.ScheduleService.PutSchedule:output_type -> fairlane.v1.PutScheduleResponse
-	10, // 51: fairlane.v1.ScheduleService.DeleteSchedule:output_type -> fairlane.v1.DeleteScheduleResponse
-	12, // 52: fairlane.v1.ScheduleService.PauseSchedule:output_type -> fairlane.v1.PauseScheduleResponse
-	14, // 53: fairlane.v1.ScheduleService.ResumeSchedule:output_type -> fairlane.v1.ResumeScheduleResponse
-	16, // 54: fairlane.v1.ScheduleService.TriggerSchedule:output_type -> fairlane.v1.TriggerScheduleResponse
-	18, // 55: fairlane.v1.ScheduleService.BackfillSchedule:output_type -> fairlane.v1.BackfillScheduleResponse
-	20, // 56: fairlane.v1.ScheduleService.GetSchedule:output_type -> fairlane.v1.GetScheduleResponse
-	22, // 57: fairlane.v1.ScheduleService.ListSchedules:output_type -> fairlane.v1.ListSchedulesResponse
-	24, // 58: fairlane.v1.ScheduleService.ListTicks:output_type -> fairlane.v1.ListTicksResponse
-	28, // 59: fairlane.v1.ScheduleService.PreviewSchedule:output_type -> fairlane.v1.PreviewScheduleResponse
-	31, // 60: fairlane.v1.ScheduleService.ListCoordinators:output_type -> fairlane.v1.ListCoordinatorsResponse
-	34, // 61: fairlane.v1.ScheduleService.GetCoordinator:output_type -> fairlane.v1.GetCoordinatorResponse
-	50, // [50:62] is the sub-list for method output_type
-	38, // [38:50] is the sub-list for method input_type
-	38, // [38:38] is the sub-list for extension type_name
-	38, // [38:38] is the sub-list for extension extendee
-	0,  // [0:38] is the sub-list for field type_name
+	36, // 31: fairlane.v1.Tick.job_state:type_name -> fairlane.v1.JobState
+	3,  // 32: fairlane.v1.PreviewScheduleRequest.schedule:type_name -> fairlane.v1.Schedule
+	29, // 33: fairlane.v1.PreviewScheduleResponse.ticks:type_name -> fairlane.v1.PreviewedTick
+	32, // 34: fairlane.v1.ListCoordinatorsResponse.coordinators:type_name -> fairlane.v1.Coordinator
+	4,  // 35: fairlane.v1.Coordinator.members:type_name -> fairlane.v1.ScheduleStatus
+	39, // 36: fairlane.v1.Coordinator.line:type_name -> fairlane.v1.Job
+	39, // 37: fairlane.v1.Coordinator.running:type_name -> fairlane.v1.Job
+	32, // 38: fairlane.v1.GetCoordinatorResponse.coordinator:type_name -> fairlane.v1.Coordinator
+	6,  // 39: fairlane.v1.ScheduleService.PutSchedule:input_type -> fairlane.v1.PutScheduleRequest
+	9,  // 40: fairlane.v1.ScheduleService.DeleteSchedule:input_type -> fairlane.v1.DeleteScheduleRequest
+	11, // 41: fairlane.v1.ScheduleService.PauseSchedule:input_type -> fairlane.v1.PauseScheduleRequest
+	13, // 42: fairlane.v1.ScheduleService.ResumeSchedule:input_type -> fairlane.v1.ResumeScheduleRequest
+	15, // 43: fairlane.v1.ScheduleService.TriggerSchedule:input_type -> fairlane.v1.TriggerScheduleRequest
+	17, // 44: fairlane.v1.ScheduleService.BackfillSchedule:input_type -> fairlane.v1.BackfillScheduleRequest
+	19, // 45: fairlane.v1.ScheduleService.GetSchedule:input_type -> fairlane.v1.GetScheduleRequest
+	21, // 46: fairlane.v1.ScheduleService.ListSchedules:input_type -> fairlane.v1.ListSchedulesRequest
+	23, // 47: fairlane.v1.ScheduleService.ListTicks:input_type -> fairlane.v1.ListTicksRequest
+	27, // 48: fairlane.v1.ScheduleService.PreviewSchedule:input_type -> fairlane.v1.PreviewScheduleRequest
+	30, // 49: fairlane.v1.ScheduleService.ListCoordinators:input_type -> fairlane.v1.ListCoordinatorsRequest
+	33, // 50: fairlane.v1.ScheduleService.GetCoordinator:input_type -> fairlane.v1.GetCoordinatorRequest
+	7,  // 51: fairlane.v1.ScheduleService.PutSchedule:output_type -> fairlane.v1.PutScheduleResponse
+	10, // 52: fairlane.v1.ScheduleService.DeleteSchedule:output_type -> fairlane.v1.DeleteScheduleResponse
+	12, // 53: fairlane.v1.ScheduleService.PauseSchedule:output_type -> fairlane.v1.PauseScheduleResponse
+	14, // 54: fairlane.v1.ScheduleService.ResumeSchedule:output_type -> fairlane.v1.ResumeScheduleResponse
+	16, // 55: fairlane.v1.ScheduleService.TriggerSchedule:output_type -> fairlane.v1.TriggerScheduleResponse
+	18, // 56: fairlane.v1.ScheduleService.BackfillSchedule:output_type -> fairlane.v1.BackfillScheduleResponse
+	20, // 57: fairlane.v1.ScheduleService.GetSchedule:output_type -> fairlane.v1.GetScheduleResponse
+	22, // 58: fairlane.v1.ScheduleService.ListSchedules:output_type -> fairlane.v1.ListSchedulesResponse
+	24, // 59: fairlane.v1.ScheduleService.ListTicks:output_type -> fairlane.v1.ListTicksResponse
+	28, // 60: fairlane.v1.ScheduleService.PreviewSchedule:output_type -> fairlane.v1.PreviewScheduleResponse
+	31, // 61: fairlane.v1.ScheduleService.ListCoordinators:output_type -> fairlane.v1.ListCoordinatorsResponse
+	34, // 62: fairlane.v1.ScheduleService.GetCoordinator:output_type -> fairlane.v1.GetCoordinatorResponse
+	51, // [51:63] is the sub-list for method output_type
+	39, // [39:51] is the sub-list for method input_type
+	39, // [39:39] is the sub-list for extension type_name
+	39, // [39:39] is the sub-list for extension extendee
+	0,  // [0:39] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_v1_schedule_proto_init() }

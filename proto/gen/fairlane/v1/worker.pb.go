@@ -1733,7 +1733,12 @@ type ListWorkersRequest struct {
 	// next requests the job that each lane would receive next.
 	Next bool `protobuf:"varint,3,opt,name=next,proto3" json:"next,omitempty"`
 	// jobs requests the running jobs of each lane, and the totals across all workers.
-	Jobs          bool `protobuf:"varint,4,opt,name=jobs,proto3" json:"jobs,omitempty"`
+	Jobs bool `protobuf:"varint,4,opt,name=jobs,proto3" json:"jobs,omitempty"`
+	// prefix returns only workers whose names start with it, and the other workers' lanes that serve
+	// queues with that prefix. search returns only workers whose names contain it, ignoring case.
+	// Servers of earlier releases ignore both.
+	Prefix        string `protobuf:"bytes,5,opt,name=prefix,proto3" json:"prefix,omitempty"`
+	Search        string `protobuf:"bytes,6,opt,name=search,proto3" json:"search,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1794,6 +1799,20 @@ func (x *ListWorkersRequest) GetJobs() bool {
 		return x.Jobs
 	}
 	return false
+}
+
+func (x *ListWorkersRequest) GetPrefix() string {
+	if x != nil {
+		return x.Prefix
+	}
+	return ""
+}
+
+func (x *ListWorkersRequest) GetSearch() string {
+	if x != nil {
+		return x.Search
+	}
+	return ""
 }
 
 type ListWorkersResponse struct {
@@ -3166,12 +3185,14 @@ const file_fairlane_v1_worker_proto_rawDesc = "" +
 	"\asession\x18\x01 \x01(\x04R\asession\"c\n" +
 	"\x12DeregisterResponse\x12\x1a\n" +
 	"\breleased\x18\x01 \x01(\rR\breleased\x121\n" +
-	"\bposition\x18\x02 \x01(\v2\x15.fairlane.v1.PositionR\bposition\"w\n" +
+	"\bposition\x18\x02 \x01(\v2\x15.fairlane.v1.PositionR\bposition\"\xa7\x01\n" +
 	"\x12ListWorkersRequest\x12\x14\n" +
 	"\x05limit\x18\x01 \x01(\x05R\x05limit\x12#\n" +
 	"\rafter_session\x18\x02 \x01(\x04R\fafterSession\x12\x12\n" +
 	"\x04next\x18\x03 \x01(\bR\x04next\x12\x12\n" +
-	"\x04jobs\x18\x04 \x01(\bR\x04jobs\"\xbb\x01\n" +
+	"\x04jobs\x18\x04 \x01(\bR\x04jobs\x12\x16\n" +
+	"\x06prefix\x18\x05 \x01(\tR\x06prefix\x12\x16\n" +
+	"\x06search\x18\x06 \x01(\tR\x06search\"\xbb\x01\n" +
 	"\x13ListWorkersResponse\x12-\n" +
 	"\aworkers\x18\x01 \x03(\v2\x13.fairlane.v1.WorkerR\aworkers\x12,\n" +
 	"\x12next_after_session\x18\x02 \x01(\x04R\x10nextAfterSession\x12\x14\n" +

@@ -6640,8 +6640,10 @@ type ApiKey struct {
 	// new_users were introduced in the minute that began at new_users_since_ms. Counted only under max_new_users_per_minute.
 	NewUsers        int64 `protobuf:"varint,19,opt,name=new_users,json=newUsers,proto3" json:"new_users,omitempty"`
 	NewUsersSinceMs int64 `protobuf:"varint,20,opt,name=new_users_since_ms,json=newUsersSinceMs,proto3" json:"new_users_since_ms,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// allow_pause lets a client key with a prefix pause and resume its queues. Since format version 9.
+	AllowPause    bool `protobuf:"varint,21,opt,name=allow_pause,json=allowPause,proto3" json:"allow_pause,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ApiKey) Reset() {
@@ -6812,6 +6814,13 @@ func (x *ApiKey) GetNewUsersSinceMs() int64 {
 		return x.NewUsersSinceMs
 	}
 	return 0
+}
+
+func (x *ApiKey) GetAllowPause() bool {
+	if x != nil {
+		return x.AllowPause
+	}
+	return false
 }
 
 // KeyQuota has the fields of the API's KeyQuota; 0: no limit.
@@ -9318,6 +9327,7 @@ type Queue struct {
 	Settings      *QueueSettings         `protobuf:"bytes,2,opt,name=settings,proto3" json:"settings,omitempty"`
 	Paused        bool                   `protobuf:"varint,3,opt,name=paused,proto3" json:"paused,omitempty"`
 	Counts        *Counts                `protobuf:"bytes,4,opt,name=counts,proto3" json:"counts,omitempty"`
+	PausedByTeam  bool                   `protobuf:"varint,5,opt,name=paused_by_team,json=pausedByTeam,proto3" json:"paused_by_team,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9378,6 +9388,13 @@ func (x *Queue) GetCounts() *Counts {
 		return x.Counts
 	}
 	return nil
+}
+
+func (x *Queue) GetPausedByTeam() bool {
+	if x != nil {
+		return x.PausedByTeam
+	}
+	return false
 }
 
 type Counts struct {
@@ -9998,7 +10015,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"created_ms\x18\x03 \x01(\x03R\tcreatedMs\x12\x1d\n" +
 	"\n" +
 	"expires_ms\x18\x04 \x01(\x03R\texpiresMs\x12\x18\n" +
-	"\asession\x18\x05 \x01(\bR\asession\"\x8a\x05\n" +
+	"\asession\x18\x05 \x01(\bR\asession\"\xab\x05\n" +
 	"\x06ApiKey\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12+\n" +
 	"\x05roles\x18\x02 \x03(\x0e2\x15.fairlane.log.v1.RoleR\x05roles\x12\x14\n" +
@@ -10024,7 +10041,9 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x06prefix\x18\x11 \x01(\tR\x06prefix\x12/\n" +
 	"\x05quota\x18\x12 \x01(\v2\x19.fairlane.log.v1.KeyQuotaR\x05quota\x12\x1b\n" +
 	"\tnew_users\x18\x13 \x01(\x03R\bnewUsers\x12+\n" +
-	"\x12new_users_since_ms\x18\x14 \x01(\x03R\x0fnewUsersSinceMs\"\xb0\x02\n" +
+	"\x12new_users_since_ms\x18\x14 \x01(\x03R\x0fnewUsersSinceMs\x12\x1f\n" +
+	"\vallow_pause\x18\x15 \x01(\bR\n" +
+	"allowPause\"\xb0\x02\n" +
 	"\bKeyQuota\x12\x19\n" +
 	"\bmax_jobs\x18\x01 \x01(\x03R\amaxJobs\x12\x1b\n" +
 	"\tmax_bytes\x18\x02 \x01(\x03R\bmaxBytes\x120\n" +
@@ -10220,12 +10239,13 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\vstart_by_ms\x18& \x01(\x03R\tstartByMs\x123\n" +
 	"\x05trace\x18' \x01(\v2\x1d.fairlane.log.v1.TraceContextR\x05trace\x12)\n" +
 	"\x10affinity_ignored\x18( \x01(\bR\x0faffinityIgnored\x12D\n" +
-	"\rprerequisites\x18) \x01(\v2\x1e.fairlane.log.v1.PrerequisitesR\rprerequisites\"\xa0\x01\n" +
+	"\rprerequisites\x18) \x01(\v2\x1e.fairlane.log.v1.PrerequisitesR\rprerequisites\"\xc6\x01\n" +
 	"\x05Queue\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12:\n" +
 	"\bsettings\x18\x02 \x01(\v2\x1e.fairlane.log.v1.QueueSettingsR\bsettings\x12\x16\n" +
 	"\x06paused\x18\x03 \x01(\bR\x06paused\x12/\n" +
-	"\x06counts\x18\x04 \x01(\v2\x17.fairlane.log.v1.CountsR\x06counts\"\xcb\x01\n" +
+	"\x06counts\x18\x04 \x01(\v2\x17.fairlane.log.v1.CountsR\x06counts\x12$\n" +
+	"\x0epaused_by_team\x18\x05 \x01(\bR\fpausedByTeam\"\xcb\x01\n" +
 	"\x06Counts\x12\x1c\n" +
 	"\tscheduled\x18\x01 \x01(\x03R\tscheduled\x12\x18\n" +
 	"\apending\x18\x02 \x01(\x03R\apending\x12\x18\n" +

@@ -628,7 +628,9 @@ type QueueRecord struct {
 	// deleted: there is no such queue any more. The record says how long the jobs are kept that ended in it, and goes with the last of them.
 	Deleted bool `protobuf:"varint,4,opt,name=deleted,proto3" json:"deleted,omitempty"`
 	// creator is set for a queue that an enqueue made. Since rules 8.
-	Creator       *Owner `protobuf:"bytes,5,opt,name=creator,proto3" json:"creator,omitempty"`
+	Creator *Owner `protobuf:"bytes,5,opt,name=creator,proto3" json:"creator,omitempty"`
+	// paused_by_team is true if a key with allow_pause set the pause. Since format version 9.
+	PausedByTeam  bool `protobuf:"varint,6,opt,name=paused_by_team,json=pausedByTeam,proto3" json:"paused_by_team,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -696,6 +698,13 @@ func (x *QueueRecord) GetCreator() *Owner {
 		return x.Creator
 	}
 	return nil
+}
+
+func (x *QueueRecord) GetPausedByTeam() bool {
+	if x != nil {
+		return x.PausedByTeam
+	}
+	return false
 }
 
 // Owner is the user and the API key (empty: none) against which something counts.
@@ -4140,13 +4149,14 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x10deleted_revision\x18\x15 \x01(\x04R\x0fdeletedRevision\x12!\n" +
 	"\fskipped_jobs\x18\x16 \x01(\x04R\vskippedJobs\x12 \n" +
 	"\fclock_set_ms\x18\x17 \x01(\x03R\n" +
-	"clockSetMs\"\xc1\x01\n" +
+	"clockSetMs\"\xe7\x01\n" +
 	"\vQueueRecord\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12:\n" +
 	"\bsettings\x18\x02 \x01(\v2\x1e.fairlane.log.v1.QueueSettingsR\bsettings\x12\x16\n" +
 	"\x06paused\x18\x03 \x01(\bR\x06paused\x12\x18\n" +
 	"\adeleted\x18\x04 \x01(\bR\adeleted\x120\n" +
-	"\acreator\x18\x05 \x01(\v2\x16.fairlane.log.v1.OwnerR\acreator\"-\n" +
+	"\acreator\x18\x05 \x01(\v2\x16.fairlane.log.v1.OwnerR\acreator\x12$\n" +
+	"\x0epaused_by_team\x18\x06 \x01(\bR\fpausedByTeam\"-\n" +
 	"\x05Owner\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\"V\n" +
