@@ -5,6 +5,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/fairlane-scheduler/fairlane/fsm"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
@@ -171,5 +172,6 @@ func (h *history) quotaKey() *logv1.Command {
 			MaxJobs: some(12), MaxBytes: some(7_000), MaxIdempotencyKeys: some(2), MaxQueues: count(h.one(2)), MaxSchedules: some(1), MaxSessions: some(1),
 			MaxUsers: some(1), MaxNewUsersPerMinute: some(1),
 		}}
+	k.AllowPause = h.now >= fsm.TeamPauseRules && k.Prefix != ""
 	return &logv1.Command{Op: &logv1.Command_PutKey{PutKey: &logv1.PutKey{Key: k}}}
 }

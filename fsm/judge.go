@@ -69,6 +69,8 @@ func (m *Machine) judgeLimits(k *logv1.ApiKey, c *logv1.Command) *logv1.Refusal 
 		return m.ownsJob(k, op.DeleteJob.GetJob())
 	case *logv1.Command_SealBatch:
 		return m.ownsJob(k, op.SealBatch.GetJob())
+	case *logv1.Command_SetQueue:
+		return m.mayPause(k, op.SetQueue)
 	case *logv1.Command_PutSchedule:
 		if refusal := m.ownsSchedule(k, op.PutSchedule.GetSchedule().GetName()); refusal != nil {
 			return refusal
@@ -107,6 +109,10 @@ func (m *Machine) rolesFor(k *logv1.ApiKey, c *logv1.Command) []logv1.Role {
 	case *logv1.Command_Deregister:
 		if m.rules < formatFlow { // a client could not yet end its own session
 			return workers
+		}
+	case *logv1.Command_SetQueue:
+		if k.GetAllowPause() && op.SetQueue != nil && op.SetQueue.Paused != nil && op.SetQueue.Settings == nil {
+			return clients
 		}
 	case *logv1.Command_SetSettings:
 		if s := op.SetSettings.GetSettings(); s != nil && (s.Auth != nil || s.CertificatesNeedKey != nil) {

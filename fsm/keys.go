@@ -66,6 +66,7 @@ func (m *Machine) putKey(p *logv1.PutKey, res *logv1.Result) {
 		next.Roles, next.Users, next.AllUsers, next.Queues, next.Kinds = asked.GetRoles(), sorted(asked.GetUsers()), asked.GetAllUsers(), sorted(asked.GetQueues()), sorted(asked.GetKinds())
 		next.MaxSlots, next.CallsPerSecond, next.ExpiresMs = asked.GetMaxSlots(), asked.GetCallsPerSecond(), asked.GetExpiresMs()
 		next.Description, next.Group, next.Prefix, next.Quota = asked.GetDescription(), asked.GetGroup(), asked.GetPrefix(), asked.GetQuota()
+		next.AllowPause = asked.GetAllowPause()
 		if grows := apiKeyBytes(next) - apiKeyBytes(old); grows > 0 && m.bytes+grows > m.settings.GetMaxStateBytes() {
 			res.Refusal = refuse(logv1.Reason_REASON_STATE_FULL, "limit", "max_state_bytes", "value", decimal(m.bytes), "most", decimal(m.settings.GetMaxStateBytes()))
 			return
@@ -101,6 +102,9 @@ func (m *Machine) recordKey(p *logv1.PutKey, k *logv1.ApiKey) {
 		}
 		if k.GetPrefix() != "" {
 			about = append(about, "prefix", k.GetPrefix())
+		}
+		if k.GetAllowPause() {
+			about = append(about, "allow_pause", "true")
 		}
 		about = append(about, settingsOf(k.GetQuota().ProtoReflect(), "")...)
 		m.record("put_key", about...)
@@ -353,7 +357,7 @@ func copyKey(k *logv1.ApiKey) *logv1.ApiKey {
 	return &logv1.ApiKey{Name: k.Name, Roles: k.Roles, Users: k.Users, AllUsers: k.AllUsers, Queues: k.Queues, Kinds: k.Kinds, MaxSlots: k.MaxSlots,
 		CallsPerSecond: k.CallsPerSecond, ExpiresMs: k.ExpiresMs, Description: k.Description, Group: k.Group, Secrets: k.Secrets, CreatedMs: k.CreatedMs,
 		CreatedBy: k.CreatedBy, LastUsedMs: k.LastUsedMs, Revision: k.Revision, Prefix: k.Prefix, Quota: k.Quota, NewUsers: k.NewUsers,
-		NewUsersSinceMs: k.NewUsersSinceMs}
+		NewUsersSinceMs: k.NewUsersSinceMs, AllowPause: k.AllowPause}
 }
 
 // sorted names, each once. The list of the command stays as it is.
@@ -401,7 +405,7 @@ func checkAPIKey(k *logv1.ApiKey) *logv1.Refusal {
 	}
 	return firstOf(within("max_slots", &k.MaxSlots, 0, mostMillis), within("calls_per_second", &k.CallsPerSecond, -1, mostMillis),
 		within("expires_ms", &k.ExpiresMs, 0, mostMillis), checkText("description", k.GetDescription(), 0, MaxDescriptionBytes),
-		checkText("group", k.GetGroup(), 0, mostName), checkPrefix(k), keyQuotaBounds.check(k.GetQuota().ProtoReflect()))
+		checkText("group", k.GetGroup(), 0, mostName), checkPrefix(k), checkAllowPause(k), keyQuotaBounds.check(k.GetQuota().ProtoReflect()))
 }
 
 func checkPrefix(k *logv1.ApiKey) *logv1.Refusal {
@@ -460,6 +464,20 @@ func (m *Machine) KeyOf(hash [32]byte) (*logv1.ApiKey, *logv1.Secret) {
 // Keys visits the API keys after a name (empty: all) in order, until visit returns false. The messages must not be changed.
 func (m *Machine) Keys(after string, visit func(*logv1.ApiKey) bool) {
 	m.apiKeys.Ascend(after, func(name string, k *logv1.ApiKey) bool { return name == after || visit(k) })
+}
+
+// KeyUsage returns how much of each of its quotas an API key uses. It returns nil for an unknown key
+// and for an operator's, to which no quota applies.
+func (m *Machine) KeyUsage(name string) *logv1.KeyQuota {
+	if k, _ := m.apiKeys.Get(name); k == nil || hasRole(k, logv1.Role_ROLE_OPERATOR) {
+		return nil
+	}
+	held := m.ledger.keys.get(name)
+	newUsers, _ := m.newUsersOf(name)
+	return &logv1.KeyQuota{
+		MaxJobs: held[heldJobs], MaxBytes: held[heldJobBytes], MaxIdempotencyKeys: held[heldIdempotencyKeys], MaxQueues: held[heldQueues],
+		MaxSchedules: held[heldSchedules], MaxSessions: held[heldSessions], MaxUsers: held[heldUsers], MaxNewUsersPerMinute: newUsers,
+	}
 }
 
 // Auth says whether callers need a key. A cluster that was never told needs none; unspecified is the answer only before a new cluster has rules 7.

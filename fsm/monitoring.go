@@ -171,6 +171,14 @@ func (i *Insight) FailingSchedules(n uint64) (list []FailingSchedule) {
 	return list
 }
 
+// JobState returns the state of a job, or STATE_UNSPECIFIED if there is no such job.
+func (m *Machine) JobState(id JobID) logv1.State {
+	if rec, ok := m.jobs.Look(uint64(id), jobstore.NewRecord()); ok {
+		return rec.Job.GetState()
+	}
+	return logv1.State_STATE_UNSPECIFIED
+}
+
 // JobWithoutPayload is Job without reading a payload file. It returns nil if there is no such job.
 func (i *Insight) JobWithoutPayload(id JobID) *logv1.Job {
 	if rec, ok := i.jobs.Find(uint64(id)); ok {

@@ -334,6 +334,7 @@ func (n *naive) setQueue(c *logv1.SetQueue) string {
 	}
 	if c.Paused != nil {
 		q.paused = c.GetPaused()
+		q.operatorPaused = q.paused && (q.operatorPaused || n.key == nil)
 	}
 	counts := map[logv1.State]int64{}
 	for _, j := range n.jobs {

@@ -144,6 +144,14 @@ func (n *naive) judge(c *logv1.Command) string {
 	if !n.mayChange(cmp.Or(c.GetCancel().GetJob(), c.GetRetry().GetJob(), c.GetUpdateJob().GetJob(), c.GetDeleteJob().GetJob(), c.GetSealBatch().GetJob())) {
 		return "refused not_yours"
 	}
+	if set := c.GetSetQueue(); set != nil {
+		if !strings.HasPrefix(set.GetName(), k.GetPrefix()) || len(k.GetQueues()) > 0 && !slices.Contains(k.GetQueues(), set.GetName()) {
+			return "refused outside_key"
+		}
+		if q := n.queues[set.GetName()]; q != nil && q.operatorPaused && !set.GetPaused() {
+			return "refused not_yours"
+		}
+	}
 	name, template, is := aboutSchedule(c)
 	s := n.schedules[name]
 	switch {
@@ -197,6 +205,8 @@ func (n *naive) hasRole(k *logv1.ApiKey, c *logv1.Command) bool {
 	case *logv1.Command_Enqueue, *logv1.Command_Cancel, *logv1.Command_Retry, *logv1.Command_CancelMany, *logv1.Command_RetryMany,
 		*logv1.Command_UpdateJob, *logv1.Command_UpdateMany, *logv1.Command_DeleteJob, *logv1.Command_DeleteMany, *logv1.Command_SealBatch:
 		return isOperator(k) || hasAny(k, logv1.Role_ROLE_CLIENT)
+	case *logv1.Command_SetQueue:
+		return isOperator(k) || k.GetAllowPause() && op.SetQueue.Paused != nil && op.SetQueue.Settings == nil
 	case *logv1.Command_Register:
 		return isOperator(k) || hasAny(k, logv1.Role_ROLE_WORKER)
 	case *logv1.Command_PutKey:

@@ -131,6 +131,8 @@ type naiveQueue struct {
 	settings *logv1.QueueSettings
 	paused   bool
 	creator  *naiveOwner
+
+	operatorPaused bool
 }
 
 type naiveSession struct {

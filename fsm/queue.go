@@ -33,6 +33,10 @@ func (m *Machine) setQueue(c *logv1.SetQueue, res *logv1.Result) {
 		}
 		old = &logv1.QueueRecord{Name: c.GetName(), Settings: &logv1.QueueSettings{}}
 	}
+	if m.batch.key != nil && old.GetPaused() == c.GetPaused() { // so an operator's pause stays the operator's
+		res.Value = &logv1.Result_Queue{Queue: &logv1.QueueResult{Queue: m.queueView(old)}}
+		return
+	}
 	settings := proto.CloneOf(old.GetSettings())
 	if c.GetSettings() != nil {
 		proto.Merge(settings, c.GetSettings())
@@ -41,9 +45,9 @@ func (m *Machine) setQueue(c *logv1.SetQueue, res *logv1.Result) {
 		res.Refusal = lim
 		return
 	}
-	rec := &logv1.QueueRecord{Name: old.GetName(), Settings: settings, Paused: old.GetPaused(), Creator: old.GetCreator()}
+	rec := &logv1.QueueRecord{Name: old.GetName(), Settings: settings, Paused: old.GetPaused(), PausedByTeam: old.GetPausedByTeam(), Creator: old.GetCreator()}
 	if c.Paused != nil {
-		rec.Paused = c.GetPaused()
+		rec.Paused, rec.PausedByTeam = c.GetPaused(), c.GetPaused() && m.batch.key != nil
 	}
 	if ok {
 		m.queues.Set(rec.GetName(), rec)
@@ -57,6 +61,9 @@ func (m *Machine) setQueue(c *logv1.SetQueue, res *logv1.Result) {
 }
 
 func (m *Machine) recordQueue(c *logv1.SetQueue) {
+	if m.batch.key != nil {
+		m.trimPauseRecords()
+	}
 	switch {
 	case m.batch.rules < 7:
 	case c.Paused == nil:
@@ -212,7 +219,7 @@ func (m *Machine) dropQueue(name string) {
 }
 
 func (m *Machine) queueView(rec *logv1.QueueRecord) *logv1.Queue {
-	return &logv1.Queue{Name: rec.GetName(), Settings: rec.GetSettings(), Paused: rec.GetPaused(), Counts: m.countsOf(rec.GetName())}
+	return &logv1.Queue{Name: rec.GetName(), Settings: rec.GetSettings(), Paused: rec.GetPaused(), PausedByTeam: rec.GetPausedByTeam(), Counts: m.countsOf(rec.GetName())}
 }
 
 // QueueStatus is a queue with what waits and runs in it. All of it is kept, so the cost does not grow with the jobs.

@@ -74,6 +74,9 @@ func fieldsNeed(c *logv1.Command) (format uint32) {
 			return formatFlow
 		}
 	case *logv1.Command_PutKey:
+		if op.PutKey.GetKey().GetAllowPause() {
+			return formatBounds
+		}
 		if k := op.PutKey.GetKey(); k.GetPrefix() != "" || k.GetQuota() != nil {
 			return formatFlow
 		}
