@@ -244,6 +244,12 @@ func (e *Entry) sentence(values map[string]string) string {
 	if e.Reason == UnknownJob && values["option"] != "" {
 		rest = referenceTemplate
 	}
+	if e.Reason == NotPermitted && values["team_key"] != "" {
+		rest = allowPauseTemplate
+	}
+	if e.Reason == NotYours && values["what"] == "pause" {
+		rest = operatorPauseTemplate
+	}
 	if e.Reason == TooLarge && values["field"] == AfterLists {
 		rest = afterListsTemplate
 	}

@@ -206,7 +206,7 @@ func (g *Guard) permits(c *access.Caller, need Right) bool {
 	case c == nil, need.Roles == access.Everybody:
 		return true
 	case !c.Trusted:
-		return c.Roles&need.Roles != 0
+		return c.Roles&need.Roles != 0 || need.Pause && c.Key.GetAllowPause()
 	case need.Known:
 		return false
 	}
@@ -225,6 +225,9 @@ func (g *Guard) forbid(w http.ResponseWriter, r *http.Request, c *access.Caller,
 	values := []string{"method", r.URL.Path, "role", role.String()}
 	if c.Roles != 0 {
 		values = append(values, "roles", c.Roles.String())
+	}
+	if need.Pause && c.Prefix() != "" && c.Roles&access.Client != 0 {
+		values = append(values, "team_key", c.Key.GetName())
 	}
 	err := rpcerr.New(rpcerr.NotPermitted, values...)
 	g.Gate.Refuse(w, r, err)
@@ -258,6 +261,8 @@ type Right struct {
 	Needs string // certificate role of a trusted caller; empty: none
 	// Known: it takes who has shown who he is, in each mode: it is about keys.
 	Known bool
+	// Pause methods are also open to a key with allow_pause.
+	Pause bool
 	// Diagnostic methods describe the node itself, and must work while it cannot catch up.
 	Diagnostic bool
 	// BeforeRestore methods work while the cluster waits for a restore.
