@@ -12,6 +12,7 @@ import (
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/access"
 	"github.com/fairlane-scheduler/fairlane/rpc/explain"
+	"github.com/fairlane-scheduler/fairlane/rpc/failures"
 )
 
 const (
@@ -26,6 +27,7 @@ const (
 func checkListAlerts(r *v1.ListAlertsRequest) error {
 	var f fields
 	f.queue("queue", r.GetQueue())
+	f.prefix("prefix", r.GetPrefix())
 	f.between("kinds", int64(len(r.GetKinds())), 0, maxAlertKinds, "kinds")
 	for _, kind := range r.GetKinds() {
 		f.text("kinds", kind, maxAlertKindBytes)
@@ -37,6 +39,9 @@ func (s *server) listAlerts(ctx context.Context, r *v1.ListAlertsRequest) (*v1.L
 	out := s.alerts(ctx, s.queueLoads(), r.GetQueue())
 	if kinds := r.GetKinds(); len(kinds) > 0 {
 		out.Alerts = slices.DeleteFunc(out.Alerts, func(a *v1.Alert) bool { return !slices.Contains(kinds, a.GetKind()) })
+	}
+	if prefix := r.GetPrefix(); prefix != "" {
+		out.Alerts = slices.DeleteFunc(out.Alerts, func(a *v1.Alert) bool { return !alertWithin(a, prefix, s.lookKey) })
 	}
 	if more := len(out.Alerts) - maxAlerts; more > 0 {
 		out.Alerts, out.More = out.Alerts[:maxAlerts], int32(more)
@@ -82,7 +87,7 @@ func (s *server) alerts(ctx context.Context, loads []fsm.QueueLoad, queue string
 		now.Queues[i].WithinColdStart = within[now.Queues[i].Queue.GetName()]
 		now.Queues[i].Why = hideQueues(ctx, reasons.Of(fsm.JobID(now.Queues[i].Oldest.GetId())))
 	}
-	now.Failures = s.failures.Since(now.ClockMs-time.Hour.Milliseconds(), queue)
+	now.Failures = s.failures.Since(now.ClockMs-time.Hour.Milliseconds(), func(k failures.Kind) bool { return selected(k.Queue) && c.SeesName(k.Queue) })
 	now.Attempts = s.failingAttempts(ctx, insight, loads, now.ClockMs)
 	now.Missed = slices.DeleteFunc(insight.Missed(now.ClockMs-explain.MissedForMs, c.Owns), func(m fsm.MissedTimes) bool { return !c.CoversSchedule(m.Schedule) })
 	failing := insight.FailingSchedules(explain.MinFailedRuns)

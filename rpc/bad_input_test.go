@@ -93,11 +93,11 @@ var goodCalls = map[string]goodCall{
 	"JobService/EnqueueMany":      {`{"jobs":[{"kind":"k"}]}`, []string{"jobs", "jobs.kind"}, under("jobs.", newJobMost)},
 	"JobService/Get":              {`{"id":"1"}`, []string{"id"}, nil},
 	"JobService/Wait":             {`{"id":"1"}`, []string{"id"}, nil},
-	"JobService/List":             {`{}`, nil, under("filter.", filterMost)},
+	"JobService/List":             {`{}`, nil, merged(under("filter.", filterMost), map[string]int{"queue_prefix": 128})},
 	"JobService/CancelMany":       {`{"filter":{"queue":"q"}}`, []string{"filter"}, under("filter.", filterMost)},
 	"JobService/RetryMany":        {`{"filter":{"queue":"q"}}`, []string{"filter"}, under("filter.", filterMost)},
 	"JobService/Why":              {`{"id":"1"}`, []string{"id"}, nil},
-	"JobService/ListFailures":     {`{}`, nil, map[string]int{"queue": 64}},
+	"JobService/ListFailures":     {`{}`, nil, map[string]int{"queue": 64, "queue_prefix": 128}},
 	"JobService/Cancel":           {`{"id":"1"}`, []string{"id"}, nil},
 	"JobService/Retry":            {`{"id":"1"}`, []string{"id"}, nil},
 	"WorkerService/Register":      {`{"name":"w","nonce":"7","lanes":"*:1"}`, []string{"name", "nonce", "lanes"}, map[string]int{"name": 128, "lanes": 64 << 10, "user": 128, "kinds": 128, "resources.key": 64}},
@@ -108,8 +108,8 @@ var goodCalls = map[string]goodCall{
 	"WorkerService/Drain":         {`{"session":"1"}`, []string{"session"}, map[string]int{"name": 128}},
 	"WorkerService/WatchClaims":   {`{"session":"1"}`, []string{"session"}, nil},
 	"WorkerService/Deregister":    {`{"session":"1"}`, []string{"session"}, nil},
-	"WorkerService/ListWorkers":   {`{}`, nil, nil},
-	"QueueService/ListQueues":     {`{}`, nil, map[string]int{"after_name": 64}},
+	"WorkerService/ListWorkers":   {`{}`, nil, map[string]int{"prefix": 128, "search": 128}},
+	"QueueService/ListQueues":     {`{}`, nil, map[string]int{"after_name": 64, "prefix": 128, "search": 128}},
 	"QueueService/GetQueue":       {`{"name":"q"}`, []string{"name"}, name64},
 	"QueueService/SetQueue":       {`{"name":"q"}`, []string{"name"}, map[string]int{"name": 64, "settings.options.limited_by": 128, "settings.options.affinity": notHere, "settings.options.unique": notHere}},
 	"UserService/ListShares":      {`{"line":"*"}`, []string{"line"}, map[string]int{"line": 64}},
@@ -138,8 +138,8 @@ var goodCalls = map[string]goodCall{
 	"ClusterService/Introduce":          {`{}`, nil, map[string]int{"node_id": 128, "cluster_name": 128}},
 	"ClusterService/ConfirmBootstrap":   {`{"node_ids":["n"]}`, []string{"node_ids"}, map[string]int{"node_ids": 128, "cluster_name": 128, "cluster_id": 128}},
 	"ClusterService/ListNodes":          {`{}`, nil, nil},
-	"HistoryService/GetHistory":         {`{}`, nil, map[string]int{"queue": 64}},
-	"ClusterService/ListAlerts":         {`{}`, nil, map[string]int{"queue": 64, "kinds": 64}},
+	"HistoryService/GetHistory":         {`{}`, nil, map[string]int{"queue": 64, "prefix": 128}},
+	"ClusterService/ListAlerts":         {`{}`, nil, map[string]int{"queue": 64, "kinds": 64, "prefix": 128}},
 	"ClusterService/ListLeaderChanges":  {`{}`, nil, nil},
 	"ClusterService/Verify":             {`{}`, nil, nil},
 	"ClusterService/RemoveNode":         {`{"node_id":"n"}`, []string{"node_id"}, map[string]int{"node_id": 128}},
@@ -360,7 +360,7 @@ func badCalls(t *testing.T, method protoreflect.MethodDescriptor, good goodCall)
 		return out[1:] // a stream without messages is none that is bad
 	}
 	for _, leaf := range leavesOf(method.Input(), nil) {
-		if toldByCluster[leaf.path()] || leaf.field.Parent().Name() == "TraceContext" { // an invalid trace context is dropped
+		if toldByCluster[leaf.path()] || strings.HasPrefix(leaf.path(), "key.usage.") || leaf.field.Parent().Name() == "TraceContext" { // an invalid trace context is dropped
 			continue
 		}
 		out = append(out, leaf.spoiled(t, request, good)...)

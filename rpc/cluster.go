@@ -39,6 +39,9 @@ func (s *server) status(ctx context.Context, _ *v1.StatusRequest) (*v1.StatusRes
 		ConfigurationIndex: status.ConfigurationIndex, SnapshotIndex: status.SnapshotIndex,
 		LogLevel: levelWord(s.log.GetLevel()), AwaitingRestore: s.awaitsRestore(),
 	}
+	if backups, automatic := s.node.Backups(); automatic {
+		out.Backups = &v1.AutomaticBackups{LastMs: instantMillis(backups.LastSuccess), IntervalMs: s.node.BackupInterval().Milliseconds()}
+	}
 	if s.certs != nil {
 		info := s.certs.Info()
 		out.Certificate = &v1.Certificate{Subject: info.Subject, Roles: info.Roles, NotAfterMs: info.NotAfter.UnixMilli(), ExpiringCa: info.ExpiringCA}
@@ -56,6 +59,9 @@ func (s *server) status(ctx context.Context, _ *v1.StatusRequest) (*v1.StatusRes
 		if caughtUp { // else they would be those of long ago
 			out.Totals = totalsAnswer(m.Totals(), m.Queues())
 			out.Totals.Jobs.Retrying = m.Backlog(func(string) bool { return true }).Retrying
+			if c := access.From(ctx); c.Prefix() != "" {
+				out.Totals.Jobs = sumOfLoads(slices.DeleteFunc(m.QueueLoads(), func(q fsm.QueueLoad) bool { return !c.SeesName(q.Name) }))
+			}
 			out.Totals.Own = ownCounts(ctx, m, "")
 		}
 	})

@@ -6,12 +6,12 @@ import (
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	"github.com/fairlane-scheduler/fairlane/internal/history"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
-	"github.com/fairlane-scheduler/fairlane/rpc/access"
 )
 
 func checkGetHistory(r *v1.GetHistoryRequest) error {
 	var f fields
 	f.queue("queue", r.GetQueue())
+	f.prefix("prefix", r.GetPrefix())
 	_, known := v1.HistoryRange_name[int32(r.GetRange())]
 	f.check(known, "range", r.GetRange().String(), "specify HISTORY_RANGE_HOUR or HISTORY_RANGE_DAY")
 	return f.result()
@@ -24,8 +24,12 @@ func (s *server) getHistory(ctx context.Context, r *v1.GetHistoryRequest) (*v1.G
 			return nil, err
 		}
 	}
+	prefix, err := selectedPrefix(ctx, r.GetPrefix())
+	if err != nil {
+		return nil, err
+	}
 	_, _, led := s.node.Leader()
-	query := history.Query{Queue: r.GetQueue(), Prefix: access.From(ctx).Prefix(), NowMs: s.node.Now(), Current: led && s.node.CaughtUp()}
+	query := history.Query{Queue: r.GetQueue(), Prefix: prefix, NowMs: s.node.Now(), Current: led && s.node.CaughtUp()}
 	if r.GetRange() == v1.HistoryRange_HISTORY_RANGE_DAY {
 		query.Range = history.Day
 	}

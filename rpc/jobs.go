@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/fairlane-scheduler/fairlane/cluster"
@@ -16,6 +17,7 @@ import (
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/access"
 	"github.com/fairlane-scheduler/fairlane/rpc/explain"
+	"github.com/fairlane-scheduler/fairlane/rpc/failures"
 	"github.com/fairlane-scheduler/fairlane/rpc/internal/convert"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
@@ -259,6 +261,7 @@ func isFinal(state v1.JobState) bool { return state >= v1.JobState_JOB_STATE_SUC
 func checkList(r *v1.ListRequest) error {
 	var f fields
 	f.filter(r.GetFilter())
+	f.prefix("queue_prefix", r.GetQueuePrefix())
 	f.page(r.GetLimit(), "jobs")
 	f.maxLooked(r.GetMaxLooked())
 	return f.result()
@@ -285,6 +288,14 @@ func listFilter(ctx context.Context, f *v1.JobFilter, beforeID uint64) fsm.JobFi
 func (s *server) listJobs(ctx context.Context, r *v1.ListRequest) (*v1.ListResponse, error) {
 	filter := listFilter(ctx, r.GetFilter(), r.GetBeforeId())
 	filter.Limit, filter.MaxLooked = cmp.Or(int(r.GetLimit()), usualPage), int(r.GetMaxLooked())
+	if prefix, visible := r.GetQueuePrefix(), filter.Visible; prefix != "" {
+		filter.Visible = func(queue, user, kind string) bool {
+			return strings.HasPrefix(queue, prefix) && (visible == nil || visible(queue, user, kind))
+		}
+		if strings.HasPrefix(prefix, filter.Within.QueuePrefix) {
+			filter.Within.QueuePrefix = prefix
+		}
+	}
 	insight := s.insight(ctx)
 	page := insight.Search(filter)
 	out := &v1.ListResponse{NextBeforeId: uint64(page.Next), Index: insight.Index(), Partial: page.Partial}
@@ -319,6 +330,7 @@ func (s *server) why(ctx context.Context, r *v1.WhyRequest) (*v1.WhyResponse, er
 func checkListFailures(r *v1.ListFailuresRequest) error {
 	var f fields
 	f.queue("queue", r.GetQueue())
+	f.prefix("queue_prefix", r.GetQueuePrefix())
 	f.between("since_ms", r.GetSinceMs(), 0, fsm.MaxInstantMs, "ms since 1970 (0 means an hour ago)")
 	f.between("limit", int64(r.GetLimit()), 0, maxFailures, "errors (0 means 20)")
 	return f.result()
@@ -331,7 +343,10 @@ func (s *server) listFailures(ctx context.Context, r *v1.ListFailuresRequest) (*
 	if err := withinPrefix(ctx, "queue", r.GetQueue()); err != nil {
 		return nil, err
 	}
-	found := s.failures.Since(cmp.Or(r.GetSinceMs(), s.node.Now()-time.Hour.Milliseconds()), r.GetQueue())
+	c := access.From(ctx)
+	found := s.failures.Since(cmp.Or(r.GetSinceMs(), s.node.Now()-time.Hour.Milliseconds()), func(k failures.Kind) bool {
+		return (r.GetQueue() == "" || k.Queue == r.GetQueue()) && strings.HasPrefix(k.Queue, r.GetQueuePrefix()) && c.CoversQueueAndKind(k.Queue, k.Kind)
+	})
 	out := &v1.ListFailuresResponse{Ended: found.Ended, Failed: found.Failed, Index: found.Index}
 	for _, g := range found.Groups {
 		out.Failures = append(out.Failures, &v1.FailureGroup{

@@ -44,6 +44,8 @@ func checkPutKey(r *v1.PutKeyRequest) error {
 	has := func(role v1.Role) bool { return slices.Contains(key.GetRoles(), role) }
 	f.keyPrefix(key)
 	f.keyQuota(key.GetQuota())
+	f.check(!key.GetAllowPause() || key.GetPrefix() != "" && has(v1.Role_ROLE_CLIENT), "key.allow_pause", "set on a key without a prefix or without the role client",
+		"give the key both, or turn allow_pause off; an operator or admin key can pause every queue without it")
 	f.check(len(key.GetUsers()) != 0 || key.GetPrefix() != "" || !has(v1.Role_ROLE_WORKER) || !has(v1.Role_ROLE_VIEWER) && !has(v1.Role_ROLE_CLIENT), "key.users", "missing",
 		`list the users, or "*" for all users: without any, a worker would get every job, and a client or viewer would see almost none`)
 	f.between("key.max_slots", key.GetMaxSlots(), 0, math.MaxInt32, "slots (0 means no limit)")
@@ -231,10 +233,20 @@ func (s *server) listKeys(_ context.Context, r *v1.ListKeysRequest) (*v1.ListKey
 	for _, key := range keys {
 		out.Keys = append(out.Keys, s.keyAnswer(key))
 	}
+	s.addUsage(out.Keys...)
 	if n := min(limit, fitting(out.Keys, sizeInJSON)); n < len(out.Keys) {
 		out.Keys, out.NextAfterName = out.Keys[:n], out.Keys[n-1].GetName()
 	}
 	return out, nil
+}
+
+// addUsage adds to each key how much of its quotas it uses.
+func (s *server) addUsage(keys ...*v1.Key) {
+	s.node.View(func(m *fsm.Machine) {
+		for _, key := range keys {
+			key.Usage = quotaAnswer(m.KeyUsage(key.GetName()))
+		}
+	})
 }
 
 func (s *server) whoAmI(ctx context.Context, _ *v1.WhoAmIRequest) (*v1.WhoAmIResponse, error) {
@@ -254,6 +266,7 @@ func (s *server) whoAmI(ctx context.Context, _ *v1.WhoAmIRequest) (*v1.WhoAmIRes
 	}
 	if caller.Key != nil {
 		out.Key = s.keyAnswer(caller.Key)
+		s.addUsage(out.Key)
 	}
 	return out, nil
 }
@@ -330,7 +343,7 @@ func keyFrom(key *v1.Key) *logv1.ApiKey {
 	out := &logv1.ApiKey{
 		Name: key.GetName(), Queues: namesFrom(key.GetQueues()), Kinds: namesFrom(key.GetKinds()), MaxSlots: key.GetMaxSlots(),
 		CallsPerSecond: key.GetCallsPerSecond(), ExpiresMs: key.GetExpiresMs(), Description: key.GetDescription(), Group: key.GetGroup(),
-		Prefix: key.GetPrefix(), Quota: quotaFrom(key.GetQuota()),
+		Prefix: key.GetPrefix(), Quota: quotaFrom(key.GetQuota()), AllowPause: key.GetAllowPause(),
 	}
 	var roles access.Role
 	for _, role := range key.GetRoles() {
@@ -364,7 +377,7 @@ func (s *server) keyAnswer(key *logv1.ApiKey) *v1.Key {
 		Name: key.GetName(), Users: key.GetUsers(), Queues: key.GetQueues(), Kinds: key.GetKinds(), MaxSlots: key.GetMaxSlots(),
 		CallsPerSecond: key.GetCallsPerSecond(), ExpiresMs: key.GetExpiresMs(), Description: key.GetDescription(), Group: key.GetGroup(),
 		CreatedMs: key.GetCreatedMs(), CreatedBy: key.GetCreatedBy(), LastUsedMs: key.GetLastUsedMs(),
-		Prefix: key.GetPrefix(), Quota: quotaAnswer(key.GetQuota()),
+		Prefix: key.GetPrefix(), Quota: quotaAnswer(key.GetQuota()), AllowPause: key.GetAllowPause(),
 	}
 	if key.GetAllUsers() {
 		out.Users = []string{everyUser}

@@ -269,7 +269,8 @@ func rights() map[string]auth.Right {
 		path := row.route.path()
 		known := row.roles == access.Admins || row.roles == access.Node && strings.HasPrefix(path, "/fairlane.v1.KeyService/") ||
 			row.route == addAuditEntry
-		out[path] = auth.Right{Roles: row.roles, Needs: string(row.needs), Known: known, Diagnostic: diagnostics[path], BeforeRestore: servedBeforeRestore(path)}
+		out[path] = auth.Right{Roles: row.roles, Needs: string(row.needs), Known: known, Diagnostic: diagnostics[path], BeforeRestore: servedBeforeRestore(path),
+			Pause: pauses(path)}
 	}
 	return out
 }

@@ -23,6 +23,8 @@ func (s *server) checkForwardable(request any) (err error) {
 		needs = compat.CertificatesVersion
 	} else if r, ok := request.(interface{ GetFilter() *v1.JobFilter }); ok && compat.ByFinishTime(r.GetFilter()) {
 		needs = compat.FinishTimeVersion
+	} else if r, ok := request.(*v1.PutKeyRequest); ok && r.GetKey().GetAllowPause() {
+		needs = fsm.TeamPauseRules
 	} else if !hasNewFields(request) {
 		return nil
 	}

@@ -55,6 +55,7 @@ func TestNewFieldsAreNotForwardedToAnOldLeader(t *testing.T) {
 	wantReason(t, s.checkForwardable(&v1.SetSettingsRequest{Settings: &v1.Settings{CertificatesNeedKey: new(true)}}), rpcerr.ClusterTooOld)
 	wantReason(t, s.checkForwardable(&v1.UpdateManyRequest{Update: &v1.JobUpdate{AddLimit: new("api")}}), rpcerr.ClusterTooOld)
 	wantReason(t, s.checkForwardable(&v1.DeleteManyRequest{Filter: &v1.JobFilter{FinishedBeforeMs: 1}}), rpcerr.ClusterTooOld)
+	wantReason(t, s.checkForwardable(&v1.PutKeyRequest{Key: &v1.Key{Prefix: "p", AllowPause: true}}), rpcerr.ClusterTooOld)
 	if err := s.checkForwardable(&v1.UpdateJobRequest{Update: &v1.JobUpdate{Priority: new(int32)}}); err != nil {
 		t.Errorf("an update that format version 8 knows: %v", err)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/internal/options"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
+	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
 	"github.com/fairlane-scheduler/fairlane/rpc/access"
 	"github.com/fairlane-scheduler/fairlane/rpc/explain"
 	"github.com/fairlane-scheduler/fairlane/rpc/internal/convert"
@@ -31,18 +32,24 @@ func aboutQueue[R interface{ GetName() string }](r R) []string { return []string
 func checkListQueues(r *v1.ListQueuesRequest) error {
 	var f fields
 	f.queue("after_name", r.GetAfterName())
+	f.prefix("prefix", r.GetPrefix())
+	f.text("search", r.GetSearch(), fsm.MaxTextBytes)
 	f.between("limit", int64(r.GetLimit()), 0, maxPage, "queues (0 means as many as fit)")
 	f.check(!r.GetByWait() || r.GetAfterName() == "", "after_name", "set together with by_wait", "omit it: that sort order returns a single page")
 	return f.result()
 }
 
 func (s *server) listQueues(ctx context.Context, r *v1.ListQueuesRequest) (*v1.ListQueuesResponse, error) {
+	prefix, err := selectedPrefix(ctx, r.GetPrefix())
+	if err != nil {
+		return nil, err
+	}
 	out := &v1.ListQueuesResponse{}
 	var found []fsm.QueueStatus
-	c, now := access.From(ctx), s.node.Now()
+	matches, now := nameSearch(r.GetSearch()), s.node.Now()
 	s.node.View(func(m *fsm.Machine) {
-		loads := slices.DeleteFunc(m.QueueLoads(), func(q fsm.QueueLoad) bool { return !c.SeesName(q.Name) })
-		out.Total, out.Index = uint64(len(loads)), m.AppliedIndex()
+		loads := slices.DeleteFunc(m.QueueLoads(), func(q fsm.QueueLoad) bool { return !strings.HasPrefix(q.Name, prefix) || !matches(q.Name) })
+		out.Total, out.Counts, out.Index = uint64(len(loads)), sumOfLoads(loads), m.AppliedIndex()
 		if r.GetByWait() {
 			slices.SortFunc(loads, longestWaitFirst)
 		}
@@ -127,6 +134,12 @@ func setQueueCommand(r *v1.SetQueueRequest) *logv1.Command {
 
 func setQueueResponse(_ *v1.SetQueueRequest, result *logv1.Result) (*v1.SetQueueResponse, error) {
 	return &v1.SetQueueResponse{Queue: convert.QueueAnswer(result.GetQueue().GetQueue()), Position: convert.PositionOf(result)}, nil
+}
+
+// pauses reports whether a path is one of the two that a key with allow_pause can call besides
+// those of its roles. The state machine decides for which queues.
+func pauses(path string) bool {
+	return path == fairlanev1connect.QueueServicePauseQueueProcedure || path == fairlanev1connect.QueueServiceResumeQueueProcedure
 }
 
 func pauseCommand(name string, paused bool) *logv1.Command {

@@ -445,6 +445,7 @@ func (s *server) listSchedules(ctx context.Context, r *v1.ListSchedulesRequest) 
 			for _, tick := range ticks[i] {
 				status.Ticks = append(status.Ticks, convert.TickAnswer(tick, texts))
 			}
+			s.addJobStates(status.Ticks)
 		}
 		out.Schedules = append(out.Schedules, status)
 	}

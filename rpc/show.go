@@ -2,8 +2,6 @@ package rpc
 
 import (
 	"context"
-	"math"
-	"slices"
 
 	"connectrpc.com/connect"
 	"google.golang.org/protobuf/proto"
@@ -152,16 +150,6 @@ func (s *server) confine(ctx context.Context, command *logv1.Command) error {
 		return notYours(ctx, "job")
 	}
 	return nil
-}
-
-// visibleWorkers is Machine.Workers without those whose names lack the caller's prefix.
-func visibleWorkers(ctx context.Context, m *fsm.Machine, after fsm.SessionID, limit int) []fsm.WorkerView {
-	c := access.From(ctx)
-	if c.Prefix() == "" {
-		return m.Workers(after, limit)
-	}
-	views := slices.DeleteFunc(m.Workers(after, math.MaxInt), func(w fsm.WorkerView) bool { return !c.SeesName(w.Name) })
-	return views[:min(len(views), limit)]
 }
 
 // hideQueues removes the queues without the caller's prefix from the lanes that an explanation

@@ -51,10 +51,20 @@ func (s *server) listTicks(ctx context.Context, r *v1.ListTicksRequest) (*v1.Lis
 	for _, tick := range ticks {
 		out.Ticks = append(out.Ticks, convert.TickAnswer(tick, texts))
 	}
+	s.addJobStates(out.Ticks)
 	for _, tick := range waiting {
 		out.Waiting = append(out.Waiting, convert.WaitingTickAnswer(tick))
 	}
 	return out, nil
+}
+
+// addJobStates adds to each tick the state of its job, if that is still retained.
+func (s *server) addJobStates(ticks []*v1.Tick) {
+	s.node.View(func(m *fsm.Machine) {
+		for _, tick := range ticks {
+			tick.JobState = v1.JobState(m.JobState(fsm.JobID(tick.GetJob())))
+		}
+	})
 }
 
 func checkBackfill(r *v1.BackfillScheduleRequest) error {

@@ -421,20 +421,27 @@ func deregisterResponse(_ *v1.DeregisterRequest, result *logv1.Result) (*v1.Dere
 func checkListWorkers(r *v1.ListWorkersRequest) error {
 	var f fields
 	f.page(r.GetLimit(), "workers")
+	f.prefix("prefix", r.GetPrefix())
+	f.text("search", r.GetSearch(), fsm.MaxTextBytes)
 	return f.result()
 }
 
 func (s *server) listWorkers(ctx context.Context, r *v1.ListWorkersRequest) (*v1.ListWorkersResponse, error) {
+	prefix, err := selectedPrefix(ctx, r.GetPrefix())
+	if err != nil {
+		return nil, err
+	}
+	selected := workerSelection{access.From(ctx), prefix, r.GetSearch()}
 	limit := cmp.Or(int(r.GetLimit()), usualPage)
 	out := &v1.ListWorkersResponse{}
 	var views []fsm.WorkerView
 	var insight *fsm.Insight
 	next := make(map[fsm.LaneRef]*v1.PreviewedJob)
 	read := func(m *fsm.Machine) {
-		views = visibleWorkers(ctx, m, fsm.SessionID(r.GetAfterSession()), limit+1)
+		views = selected.workers(m, fsm.SessionID(r.GetAfterSession()), limit+1)
 		out.Index = m.AppliedIndex()
 		if r.GetJobs() {
-			out.Totals, insight = workerTotals(visibleWorkers(ctx, m, 0, math.MaxInt)), m.Insight()
+			out.Totals, insight = workerTotals(selected, selected.workers(m, 0, math.MaxInt)), m.Insight()
 		}
 	}
 	switch {
@@ -462,6 +469,13 @@ func (s *server) listWorkers(ctx context.Context, r *v1.ListWorkersRequest) (*v1
 	if insight != nil {
 		jobsOfLanes(insight, out.Workers)
 	}
+	for _, worker := range out.Workers {
+		all := len(worker.Lanes)
+		worker.Lanes = slices.DeleteFunc(worker.Lanes, func(l *v1.LaneStatus) bool { return !selected.hasLane(worker.GetName(), l.GetLane().GetChain()) })
+		if len(worker.Lanes) < all { // the remaining lanes do not tell how much of it is free
+			worker.MemoryBytes = 0
+		}
+	}
 	out = show(ctx, s, out)
 	if n := fitting(out.Workers, func(w *v1.Worker) int { return sizeInJSON(w) + len(w.GetLanes())*fieldNameBytes/4 }); n < len(out.Workers) {
 		out.Workers, out.NextAfterSession = out.Workers[:n], out.Workers[n-1].GetSession()
@@ -469,10 +483,13 @@ func (s *server) listWorkers(ctx context.Context, r *v1.ListWorkersRequest) (*v1
 	return out, nil
 }
 
-func workerTotals(views []fsm.WorkerView) *v1.WorkerTotals {
+func workerTotals(selected workerSelection, views []fsm.WorkerView) *v1.WorkerTotals {
 	out := &v1.WorkerTotals{Workers: uint64(len(views))}
 	for _, view := range views {
 		for _, lane := range view.Lanes {
+			if !selected.hasLane(view.Name, lane.Lane.GetChain()) {
+				continue
+			}
 			slots, taken := uint64(lane.Lane.GetSlots()), uint64(lane.Running)
 			out.Slots += slots
 			out.Taken += taken

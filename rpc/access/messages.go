@@ -23,7 +23,8 @@ var messages = []entry{
 	// Queues. Their names, settings and counts are everybody's; the handlers leave out those without the caller's prefix.
 	whole[v1.ListQueuesResponse](), whole[v1.GetQueueResponse](), whole[v1.WatchQueueResponse](),
 	part(listQueueUsersResponse), part(previewOrderResponse), part(listSharesResponse),
-	unseen[v1.SetQueueResponse](), unseen[v1.PauseQueueResponse](), unseen[v1.ResumeQueueResponse](), unseen[v1.DeleteQueueResponse](),
+	whole[v1.PauseQueueResponse](), whole[v1.ResumeQueueResponse](), // for a key with allow_pause
+	unseen[v1.SetQueueResponse](), unseen[v1.DeleteQueueResponse](),
 
 	// Schedules and coordinators.
 	whole[v1.PutScheduleResponse](), whole[v1.DeleteScheduleResponse](), whole[v1.PauseScheduleResponse](), whole[v1.ResumeScheduleResponse](),

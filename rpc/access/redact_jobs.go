@@ -107,10 +107,10 @@ func worker(s *sight, w *v1.Worker) *v1.Worker {
 	if w.GetRedacted() || s.SeesAll() {
 		return w
 	}
-	if !s.SeesName(w.GetName()) {
-		return nil
-	}
 	lanes := each(s, w.GetLanes(), lane)
+	if !s.SeesName(w.GetName()) { // a shared worker; the handler omits those that cannot serve the prefix
+		return &v1.Worker{Session: w.GetSession(), Draining: w.GetDraining(), Lanes: lanes, Redacted: true}
+	}
 	if !s.SeesWorker(w.GetBy(), w.GetPrefix()) {
 		return &v1.Worker{Session: w.GetSession(), Draining: w.GetDraining(), Lanes: lanes, MemoryBytes: w.GetMemoryBytes(), Redacted: true}
 	}

@@ -78,6 +78,25 @@ func (c *Caller) SeesWorker(by, prefix string) bool {
 	return c.Prefix() != "" && c.SeesName(prefix) && c.reads() && c.Key.GetAllUsers() && len(c.Key.GetQueues())+len(c.Key.GetKinds()) == 0
 }
 
+// CoversQueueAndKind reports whether jobs of a queue and kind are within the prefix, queues and kinds
+// of the caller's key, whoever their user is.
+func (c *Caller) CoversQueueAndKind(queue, kind string) bool {
+	listed := func(names []string, name string) bool { return len(names) == 0 || slices.Contains(names, name) }
+	return c.Unlimited() || c.SeesName(queue) && listed(c.Key.GetQueues(), queue) && listed(c.Key.GetKinds(), kind)
+}
+
+// LaneServes reports whether a lane's chain reaches a queue with a prefix.
+func LaneServes(chain []string, prefix string) bool {
+	return slices.ContainsFunc(chain, func(queue string) bool { return queue == "*" || strings.HasPrefix(queue, prefix) })
+}
+
+// WorkerServes reports whether a worker's restrictions admit jobs whose queue and user have a prefix.
+func WorkerServes(w *fsm.WorkerView, prefix string) bool {
+	within := func(name string) bool { return strings.HasPrefix(name, prefix) }
+	admits := func(names []string) bool { return len(names) == 0 || slices.ContainsFunc(names, within) }
+	return (within(w.Prefix) || strings.HasPrefix(prefix, w.Prefix)) && admits(w.Queues) && admits(w.Users) && (w.User == "" || within(w.User))
+}
+
 // SeenQueues returns the names in a lane's chain that the caller sees. It does not change chain.
 func (c *Caller) SeenQueues(chain []string) []string {
 	return slices.DeleteFunc(slices.Clone(chain), func(queue string) bool { return queue != "*" && !c.SeesName(queue) })

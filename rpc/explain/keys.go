@@ -46,6 +46,9 @@ func putKey(p *logv1.PutKey) string {
 		if key.GetPrefix() != "" {
 			line += "; prefix " + name(key.GetPrefix())
 		}
+		if key.GetAllowPause() {
+			line += "; can pause its queues"
+		}
 		quota := key.GetQuota().ProtoReflect()
 		for i, fields := 0, quota.Descriptor().Fields(); i < fields.Len(); i++ {
 			if field := fields.Get(i); quota.Has(field) {

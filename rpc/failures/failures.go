@@ -22,6 +22,9 @@ const (
 	KeptHours = 24
 	// maxGroups of one hour have their error counted; beyond them a queue's and kind's errors are counted as one.
 	maxGroups = 500
+	// reservedGroups are counted for the jobs of each API key even beyond maxGroups, so that one
+	// team's many kinds or errors do not hide another's.
+	reservedGroups = 20
 	// maxErrorBytes of an error tell it from others.
 	maxErrorBytes = errtext.MaxBytes
 	// lookTime between two looks: less than the 10 s for which every job that ended is kept.
@@ -41,6 +44,8 @@ type Counts struct {
 type hour struct {
 	kinds  map[Kind]*Ends
 	groups map[groupKey]*Group
+	// kindsBy and groupsBy count the entries that the jobs of each caller added.
+	kindsBy, groupsBy map[string]int
 }
 
 // Kind of job in a queue.
@@ -119,19 +124,20 @@ func (c *Counts) count(j *logv1.Job) {
 	at := j.GetFinishedMs()
 	h := c.hours[at-at%hourMs]
 	if h == nil {
-		h = &hour{kinds: make(map[Kind]*Ends), groups: make(map[groupKey]*Group)}
+		h = &hour{kinds: make(map[Kind]*Ends), groups: make(map[groupKey]*Group), kindsBy: make(map[string]int), groupsBy: make(map[string]int)}
 		c.hours[at-at%hourMs] = h
 	}
 	kind := Kind{j.GetQueue(), j.GetKind()}
 	ends := h.kinds[kind]
 	if ends == nil {
-		if len(h.kinds) >= maxGroups {
+		if len(h.kinds) >= maxGroups && h.kindsBy[j.GetBy()] >= reservedGroups {
 			kind.Kind = ""
 			ends = h.kinds[kind]
 		}
 		if ends == nil {
 			ends = &Ends{}
 			h.kinds[kind] = ends
+			h.kindsBy[j.GetBy()]++
 		}
 	}
 	ends.Ended++
@@ -142,13 +148,14 @@ func (c *Counts) count(j *logv1.Job) {
 	ends.Failed++
 	key := groupKey{kind, sortOf(j)}
 	g := h.groups[key]
-	if g == nil && len(h.groups) >= maxGroups {
+	if g == nil && len(h.groups) >= maxGroups && h.groupsBy[j.GetBy()] >= reservedGroups {
 		key.error = "other errors"
 		g = h.groups[key]
 	}
 	if g == nil {
 		g = &Group{Kind: kind, Error: key.error, Worker: j.GetWorker(), FirstMs: at}
 		h.groups[key] = g
+		h.groupsBy[j.GetBy()]++
 	}
 	g.Count++
 	g.Job, g.LastMs, g.Last = j.GetId(), at, strings.Clone(errtext.Summary(j.GetError()))
@@ -192,8 +199,9 @@ type Report struct {
 // Hour that begins at an instant.
 type Hour struct{ FromMs, Ended, Failed int64 }
 
-// Since the hour in which an instant lies, in one queue or in all (empty). It looks at the counts alone.
-func (c *Counts) Since(ms int64, queue string) Report {
+// Since reports the selected queues and kinds from the start of the hour that contains ms. It reads
+// only the counts.
+func (c *Counts) Since(ms int64, selected func(Kind) bool) Report {
 	out := Report{Index: c.catchUp(), Kinds: make(map[Kind]Ends)}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -204,7 +212,7 @@ func (c *Counts) Since(ms int64, queue string) Report {
 		}
 		sum := Hour{FromMs: from}
 		for kind, ends := range h.kinds {
-			if queue == "" || kind.Queue == queue {
+			if selected(kind) {
 				sum.Ended += ends.Ended
 				sum.Failed += ends.Failed
 				all := out.Kinds[kind]
@@ -212,7 +220,7 @@ func (c *Counts) Since(ms int64, queue string) Report {
 			}
 		}
 		for key, g := range h.groups {
-			if queue == "" || key.Queue == queue {
+			if selected(key.Kind) {
 				groups[key] = groups[key].with(g)
 			}
 		}

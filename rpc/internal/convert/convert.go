@@ -150,6 +150,7 @@ func LaneAnswer(lane *logv1.Lane) *v1.Lane {
 func QueueAnswer(q *logv1.Queue) *v1.Queue {
 	return &v1.Queue{
 		Name: q.GetName(), Paused: q.GetPaused(), Settings: queueSettingsAnswer(q.GetSettings()), Counts: CountsAnswer(q.GetCounts()),
+		PausedByTeam: q.GetPausedByTeam(),
 	}
 }
 
