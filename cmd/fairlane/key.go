@@ -46,6 +46,7 @@ var keyFields = slices.Concat([]keyField{
 	{"users", func(k *fairlanev1.Key) string { return strings.Join(k.GetUsers(), ", ") }},
 	{"queues", func(k *fairlanev1.Key) string { return strings.Join(k.GetQueues(), ", ") }},
 	{"kinds", func(k *fairlanev1.Key) string { return strings.Join(k.GetKinds(), ", ") }},
+	{"allow_pause", func(k *fairlanev1.Key) string { return map[bool]string{true: "true"}[k.GetAllowPause()] }},
 	{"max_slots", func(k *fairlanev1.Key) string { return numberOrNone(k.GetMaxSlots()) }},
 }, quotaFields(), []keyField{
 	{"calls_per_second", func(k *fairlanev1.Key) string { return numberOrNone(k.GetCallsPerSecond()) }},
@@ -111,6 +112,7 @@ type keyFlags struct {
 	roles, users, queues, kinds  []string
 	maxSlots, callsPerSecond     int64
 	prefix, expires, description string
+	allowPause                   bool
 }
 
 func (f *keyFlags) add(cmd *cobra.Command) {
@@ -120,6 +122,7 @@ func (f *keyFlags) add(cmd *cobra.Command) {
 	flags.StringVar(&f.prefix, "prefix", "", "limit the key to the queues, users, schedules, coordinators and workers whose names start with this `text`, such as shop_")
 	flags.StringSliceVar(&f.queues, "queue", nil, "`queues` whose jobs the key may enqueue, see, change or run (a new key defaults to all)")
 	flags.StringSliceVar(&f.kinds, "kind", nil, "`kinds` of jobs that the key may enqueue, see, change or run (a new key defaults to all)")
+	flags.BoolVar(&f.allowPause, "allow-pause", false, "let a client key with a prefix pause and resume its queues; --allow-pause=false removes the permission")
 	flags.Int64Var(&f.maxSlots, "max-slots", 0, "maximum total slots across the key's workers; 0 means no limit")
 	for _, q := range keyQuotas {
 		flags.String(q.flag(), "", q.usage+"; 0 means no limit")
@@ -132,7 +135,7 @@ func (f *keyFlags) add(cmd *cobra.Command) {
 // anyGiven reports whether a flag that describes a key is set.
 func (f *keyFlags) anyGiven(cmd *cobra.Command) bool {
 	given := cmd.Flags().Changed
-	return slices.ContainsFunc([]string{"role", "prefix", "user", "queue", "kind", "max-slots", "calls-per-second", "expires", "description"}, given) ||
+	return slices.ContainsFunc([]string{"role", "prefix", "user", "queue", "kind", "allow-pause", "max-slots", "calls-per-second", "expires", "description"}, given) ||
 		slices.ContainsFunc(keyQuotas, func(q keyQuota) bool { return given(q.flag()) })
 }
 
@@ -183,6 +186,7 @@ func (f *keyFlags) apply(cmd *cobra.Command, k *fairlanev1.Key) (err error) {
 		{"user", func() { k.Users = list(f.users) }},
 		{"queue", func() { k.Queues = list(f.queues) }},
 		{"kind", func() { k.Kinds = list(f.kinds) }},
+		{"allow-pause", func() { k.AllowPause = f.allowPause }},
 		{"max-slots", func() { k.MaxSlots = f.maxSlots }},
 		{"calls-per-second", func() { k.CallsPerSecond = f.callsPerSecond }},
 		{"description", func() { k.Description = f.description }},
@@ -212,12 +216,15 @@ for all users that have it. Quotas such as --max-jobs limit what the key can hol
 users. Restrictions and quotas have no effect on an operator or admin key. An empty value, such as
 --queue "", is refused.
 
+With --allow-pause, a client key with a prefix can pause and resume its own queues. It cannot change
+their settings, or resume a queue that an operator paused.
+
 To create a cluster's first admin key, or to replace a lost one, run this command with --data on a
 node's machine.`,
 		Example: `  fairlane key create ops --role admin --data /var/lib/fairlane
   FAIRLANE_API_KEY=$(fairlane key create web --role client --user '*') ./web
   fairlane key create volunteer-7 --role worker --queue images --max-slots 2 --expires 90d
-  fairlane key create shop --role client --prefix shop_ --max-jobs 10000 --max-bytes 64MiB`,
+  fairlane key create shop --role client --prefix shop_ --allow-pause --max-jobs 10000 --max-bytes 64MiB`,
 	}
 	f.add(create)
 	create.RunE = func(cmd *cobra.Command, args []string) error {
@@ -367,6 +374,7 @@ func keyDetails(w io.Writer, k *fairlanev1.Key) {
 	}
 	row(w, "created", created)
 	row(w, "last_used", instant(k.GetLastUsedMs()))
+	usageRow(w, k)
 	for _, s := range k.GetSecrets() {
 		text := "..." + s.GetEnding() + " created " + instant(s.GetCreatedMs())
 		if s.GetExpiresMs() != 0 {
@@ -484,6 +492,7 @@ func newKeyWhoamiCmd(a *app) *cobra.Command {
 						row(w, field.name, text)
 					}
 				}
+				usageRow(w, res.GetKey())
 				row(w, "auth", res.GetAuth())
 			})
 		},

@@ -1,9 +1,11 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"strconv"
 	"strings"
@@ -12,6 +14,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/input"
+	"github.com/fairlane-scheduler/fairlane/internal/compat"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -86,6 +89,19 @@ func quotaText(k *fairlanev1.Key) string {
 	return strings.Join(parts, ", ")
 }
 
+// usageRow prints how much of each of its quotas a key uses, if it has any and the node reports it.
+func usageRow(w io.Writer, k *fairlanev1.Key) {
+	var parts []string
+	for _, q := range keyQuotas {
+		if limit := q.text(k); limit != "" && k.GetUsage() != nil {
+			parts = append(parts, q.name+" "+cmp.Or(q.text(&fairlanev1.Key{Quota: k.GetUsage()}), "0")+" of "+limit)
+		}
+	}
+	if len(parts) > 0 {
+		row(w, "usage", strings.Join(parts, ", "))
+	}
+}
+
 // whenOmitted says what a key gets without a field. An empty value, as from an unset environment
 // variable, would mean the same, so it is refused.
 var whenOmitted = map[string]string{
@@ -127,12 +143,15 @@ func (a *app) tryKey(ctx context.Context, put *fairlanev1.PutKeyRequest) (*fairl
 	if err == nil && (res.GetKey().GetPrefix() != put.GetKey().GetPrefix() || quotaText(res.GetKey()) != quotaText(put.GetKey())) {
 		return nil, errors.New("the cluster runs an older release, which does not support a prefix or quotas on API keys. Nothing was changed. Upgrade every node first")
 	}
+	if err == nil && res.GetKey().GetAllowPause() != put.GetKey().GetAllowPause() {
+		return nil, errors.New(compat.AllowPauseTooOld)
+	}
 	return res, err
 }
 
 // checkKeySupported returns an error if the cluster would ignore a part of the key.
 func (a *app) checkKeySupported(ctx context.Context, put *fairlanev1.PutKeyRequest) (err error) {
-	if put.GetKey().GetPrefix() != "" || put.GetKey().GetQuota() != nil {
+	if put.GetKey().GetPrefix() != "" || put.GetKey().GetQuota() != nil || put.GetKey().GetAllowPause() {
 		_, err = a.tryKey(ctx, put)
 	}
 	return err

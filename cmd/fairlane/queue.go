@@ -129,6 +129,11 @@ func (a *app) noteIgnoredMode(ctx context.Context, mode fairlanev1.QueueMode) {
 func newQueuePauseCmd(a *app) *cobra.Command {
 	return &cobra.Command{
 		Use: "pause QUEUE", Short: "Stop dispatching a queue's jobs; running jobs continue", Args: cobra.ExactArgs(1),
+		Long: `Stop dispatching a queue's jobs. Running jobs continue, and new jobs are still accepted.
+
+An operator can pause any queue. A client key with a prefix can pause its own queues if an admin
+gave it --allow-pause. When an operator pauses a queue, even one that is already paused, only an
+operator can resume it.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return show(cmd, a, queuesOf, fairlanev1connect.QueueServiceClient.PauseQueue, &fairlanev1.PauseQueueRequest{Name: args[0]},
 				func(w io.Writer, res *fairlanev1.PauseQueueResponse) { row(w, "paused "+args[0]) })

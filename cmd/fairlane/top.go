@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -69,8 +70,10 @@ type overview struct {
 	status  *fairlanev1.StatusResponse
 	alerts  *fairlanev1.ListAlertsResponse
 	queues  *fairlanev1.ListQueuesResponse
-	workers *fairlanev1.ListWorkersResponse
-	limits  *fairlanev1.ListLimitsResponse // nil: the node is of an older release
+	workers *fairlanev1.ListWorkersResponse // the first page
+	// workerCount covers all pages. For a key with a prefix it is less than the cluster's total.
+	workerCount int
+	limits      *fairlanev1.ListLimitsResponse // nil: the node is of an older release
 }
 
 func (a *app) overview(ctx context.Context) (o overview, err error) {
@@ -87,6 +90,11 @@ func (a *app) overview(ctx context.Context) (o overview, err error) {
 		return o, err
 	}
 	o.workers, err = call(ctx, a, workersOf, fairlanev1connect.WorkerServiceClient.ListWorkers, &fairlanev1.ListWorkersRequest{})
+	if o.workerCount = len(o.workers.GetWorkers()); o.workers.GetNextAfterSession() == 0 {
+		return o, err
+	}
+	counted, err := call(ctx, a, workersOf, fairlanev1connect.WorkerServiceClient.ListWorkers, &fairlanev1.ListWorkersRequest{Limit: 1, Jobs: true})
+	o.workerCount = int(cmp.Or(counted.GetTotals().GetWorkers(), o.status.GetTotals().GetWorkers()))
 	return o, err
 }
 
@@ -109,7 +117,7 @@ func (o overview) printJSON(out io.Writer) error {
 func (o overview) table(w io.Writer) {
 	jobs := o.status.GetTotals().GetJobs()
 	fmt.Fprintf(w, "%d waiting, %d running, %d retrying, %d failed; %d workers; log index %d\n\n", jobs.GetPending()+jobs.GetScheduled()-jobs.GetRetrying(),
-		jobs.GetRunning(), jobs.GetRetrying(), jobs.GetFailed()+jobs.GetTimedOut(), o.status.GetTotals().GetWorkers(), o.alerts.GetIndex())
+		jobs.GetRunning(), jobs.GetRetrying(), jobs.GetFailed()+jobs.GetTimedOut(), o.workerCount, o.alerts.GetIndex())
 	if len(o.alerts.GetAlerts()) == 0 {
 		fmt.Fprint(w, "No alerts.\n")
 	}
@@ -150,9 +158,9 @@ func (o overview) table(w io.Writer) {
 		if worker.GetDraining() {
 			lanes = append(lanes, "draining")
 		}
-		row(w, worker.GetName(), strings.Join(lanes, ", "))
+		row(w, cmp.Or(worker.GetName(), somebodyElse), strings.Join(lanes, ", "))
 	}
-	if more := int(o.status.GetTotals().GetWorkers()) - min(len(workers), topRows); more > 0 {
+	if more := o.workerCount - min(len(workers), topRows); more > 0 {
 		fmt.Fprintf(w, "and %d more: fairlane worker list\n", more)
 	}
 }

@@ -109,6 +109,9 @@ func tooOld(feature string, version uint32) string {
 const AddLimitTooOld = "adding a limit to a job requires format version 9, but a node of the cluster runs an older release. Nothing was changed. " +
 	"Upgrade every node. fairlane cluster status shows the format version of each node."
 
+// AllowPauseTooOld is the message for a node that does not know Key.allow_pause.
+var AllowPauseTooOld = tooOld("allow_pause on an API key", 9)
+
 // RejectsUpdate reports whether the metadata of an error say that a node does not know a field of a JobUpdate.
 func RejectsUpdate(metadata map[string]string) bool {
 	return metadata["field"] == "update" && metadata["value"] == "using a field that this node does not support"
