@@ -4,6 +4,7 @@ import { live, useLive, useReading } from "./live.js";
 import { Needs } from "./needs.js";
 import { Act, ask, Command, may, Panel, Yes } from "./parts.js";
 import { go, to, usePlace } from "./route.js";
+import { VersionsAndBackups } from "./versions.js";
 import { bytes, clock, count, num, seconds, some, span } from "./words.js";
 
 // The nodes, and each change of the leader as an event with its proofs.
@@ -86,6 +87,7 @@ export function Cluster() {
             </Panel>
           )}
           <Nodes nodes={data.nodes} />
+          <VersionsAndBackups nodes={data.nodes} name={(node) => nameOf(data.nodes, node.member.nodeId)} />
           {!change && data.nodes.some((node) => node.status?.role === "leader") && (
             <p class="sub">
               The leader has not changed yet. After a failover, this view shows how long writes were paused
@@ -346,6 +348,7 @@ function Nodes({ nodes }: { nodes: NodeReport[] }) {
             <tr>
               <th>Node</th>
               <th>Role</th>
+              <th class="hide">Version</th>
               <th class="num">Entries behind</th>
               <th class="num hide">Applied index</th>
               <th class="num hide">Log write p99</th>
@@ -372,6 +375,7 @@ function Nodes({ nodes }: { nodes: NodeReport[] }) {
                   {status ? (
                     <>
                       <td>{member.voter ? status.role : "non-voter"}</td>
+                      <td class="hide wrap">{status.version}</td>
                       <td class="num">{count(Math.max(0, last - num(status.appliedIndex)))}</td>
                       <td class="num hide">{count(status.appliedIndex)}</td>
                       <td class="num hide">
@@ -388,7 +392,7 @@ function Nodes({ nodes }: { nodes: NodeReport[] }) {
                       </td>
                     </>
                   ) : (
-                    <td colSpan={7} class="failed text">
+                    <td colSpan={8} class="failed text">
                       <b>unreachable:</b> {unreachable}
                     </td>
                   )}

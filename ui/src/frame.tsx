@@ -4,6 +4,7 @@ import { base, isStalled, lastProxyProblem, signIn, signOut } from "./api.js";
 import { live, useLive, type Reading } from "./live.js";
 import { Act, ask, At, Boundary, Command, Commands, Panel, Problem } from "./parts.js";
 import { to, usePlace } from "./route.js";
+import { PrefixFilter } from "./search.js";
 import { store } from "./storage.js";
 import { count, num, some } from "./words.js";
 
@@ -47,6 +48,9 @@ export function Frame({ page, children }: { page: string; children: ComponentChi
           </i>
           Fairlane
         </a>
+        <Boundary>
+          <PrefixFilter />
+        </Boundary>
         <nav aria-label="Views" ref={nav}>
           {pages.map(([path, name]) => (
             <a key={path} href={to(path)} aria-current={path === page ? "page" : undefined}>
@@ -340,12 +344,24 @@ const empty = {
 } as const;
 
 /** Empty teaches how to end the emptiness. */
-export const Empty = ({ of }: { of: keyof typeof empty }) => (
-  <Panel label="Getting started">
-    <div class="empty">
-      <b>{empty[of][0]}</b>
-      <span class="sub">{empty[of][1]}</span>
-      <Command text={empty[of][2]} />
-    </div>
-  </Panel>
-);
+export function Empty({ of }: { of: keyof typeof empty }) {
+  const prefix = useLive().me?.key?.prefix;
+  return (
+    <Panel label="Getting started">
+      <div class="empty">
+        <b>{empty[of][0]}</b>
+        {prefix ? (
+          // The example's names lack the prefix, so its command would be refused.
+          <span class="sub">
+            Your API key sees only the {of} of the team with the prefix {prefix}.
+          </span>
+        ) : (
+          <>
+            <span class="sub">{empty[of][1]}</span>
+            <Command text={empty[of][2]} />
+          </>
+        )}
+      </div>
+    </Panel>
+  );
+}

@@ -6,7 +6,7 @@ import { type Figure, figures } from "./figures.js";
 import "./history.css";
 import { live, timerOnly, useReading } from "./live.js";
 import { Boundary } from "./parts.js";
-import { go, usePlace } from "./route.js";
+import { go, prefixFilter, usePlace } from "./route.js";
 import { gaps, type Step, type Timeline, timeline } from "./series.js";
 import { minute, some } from "./words.js";
 
@@ -17,7 +17,11 @@ type Range = keyof typeof ranges;
 
 /** readHistory returns null if the node's version has no history. */
 async function readHistory(queue: string, range: Range, signal: AbortSignal): Promise<Timeline | null> {
-  const request = { queue, range: `HISTORY_RANGE_${range.toUpperCase()}` };
+  const request = {
+    queue,
+    prefix: queue ? "" : prefixFilter(),
+    range: `HISTORY_RANGE_${range.toUpperCase()}`,
+  };
   try {
     return timeline(await read("HistoryService/GetHistory", request, signal));
   } catch (error) {

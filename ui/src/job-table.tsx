@@ -75,6 +75,7 @@ export function JobTable(p: {
             <th>User</th>
             <th class="hide">Queue</th>
             <th class="num hide">Priority</th>
+            <th class="num hide">Enqueued</th>
             <th class="num">Duration</th>
             <th class="hide">Details</th>
           </tr>
@@ -109,6 +110,9 @@ export function JobTable(p: {
                 <td class="hide">{job.queue}</td>
                 <td class={`num hide ${job.priority ? "" : "dim"}`}>
                   {!job.redacted && (job.priority ?? 0)}
+                </td>
+                <td class="num nw hide sub">
+                  <At ms={job.enqueuedMs} />
                 </td>
                 <td class="num nw">{!gone && <Lasts job={job} />}</td>
                 <td class="hide cut sub">{!gone && <Details job={job} />}</td>

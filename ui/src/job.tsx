@@ -10,7 +10,7 @@ import { JobState, shownState } from "./job-table.js";
 import { live, type Reading, useReading } from "./live.js";
 import { queueFields } from "./options.gen.js";
 import { At, JobLink, Lasts, LimitedBy, Panel, Said, stateOf, User } from "./parts.js";
-import { decodeText } from "./payload.js";
+import { decodeText, indentJson } from "./payload.js";
 import { PrerequisitesPanel, readRelated, type Related } from "./prerequisites.js";
 import { place, to } from "./route.js";
 import { amount, bytes, count, num, term } from "./words.js";
@@ -525,16 +525,16 @@ function Facts({ job, effective }: { job: Job; effective: Effective }) {
         {payload && (
           <>
             <dt>Payload</dt>
-            <dd>
-              <Preformatted text={payload} />
+            <dd class="whole">
+              <Preformatted text={indentJson(payload)} />
             </dd>
           </>
         )}
         {job.result && (
           <>
             <dt>Result</dt>
-            <dd>
-              <Preformatted text={textOf(job.result)} />
+            <dd class="whole">
+              <Preformatted text={indentJson(textOf(job.result))} />
             </dd>
           </>
         )}

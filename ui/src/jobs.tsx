@@ -9,7 +9,8 @@ import { JobState, JobTable } from "./job-table.js";
 import { live, useLive, useReading } from "./live.js";
 import { Needs } from "./needs.js";
 import { Panel, stateOf, useSteady } from "./parts.js";
-import { go, to, usePlace } from "./route.js";
+import { go, prefixFilter, to, usePlace } from "./route.js";
+import { NoMatches } from "./search.js";
 import {
   count,
   counted,
@@ -47,6 +48,7 @@ async function list(filter: JobFilter, before: string, signal: AbortSignal): Pro
       beforeId: found.older || undefined,
       reasons: true,
       maxLooked,
+      queuePrefix: prefixFilter(),
     };
     const page = await read("JobService/List", request, signal);
     found.jobs.push(...(page.jobs ?? []));
@@ -59,19 +61,25 @@ async function list(filter: JobFilter, before: string, signal: AbortSignal): Pro
 const statesOf = (filter: JobFilter): string[] =>
   filter.retrying ? ["retrying"] : (filter.states ?? []).map((state) => stateOf({ state }));
 
+async function readTotals(signal: AbortSignal): Promise<QueueCounts> {
+  const prefix = prefixFilter();
+  if (!prefix) return (await read("ClusterService/Status", {}, signal)).totals?.jobs ?? {};
+  return (await read("QueueService/ListQueues", { prefix, limit: 1 }, signal)).counts ?? {};
+}
+
 async function find(filter: JobFilter, before: string, signal: AbortSignal): Promise<Found> {
   const rest = Object.keys(filter).filter((name) => name !== "states" && name !== "retrying");
   const byQueue = rest.length === 1 && filter.queue;
   const [page, counts] = await Promise.all([
     list(filter, before, signal),
-    byQueue
+    byQueue && byQueue.startsWith(prefixFilter())
       ? read("QueueService/GetQueue", { name: filter.queue }, signal).then(
           (answer) => answer.queue.counts ?? {},
           () => undefined, // there is no such queue
         )
       : rest.length
         ? undefined
-        : read("ClusterService/Status", {}, signal).then((status) => status.totals?.jobs ?? {}),
+        : readTotals(signal),
   ]);
   // The two answers are some milliseconds apart: where the list is whole, its own number is shown.
   const [state, another] = statesOf(filter);
@@ -95,7 +103,7 @@ export function Jobs() {
   const { filter, wrong } = parse(line, live.now());
   const reading = useReading(`jobs ${line} ${before}`, (signal) => find(filter, before, signal)),
     { data } = reading;
-  const view = `${line} ${before}`,
+  const view = `${prefixFilter()} ${line} ${before}`,
     [outcome, setOutcome] = useState("");
   useEffect(() => setOutcome(""), [view]);
   const done = (text: string): void => {
@@ -137,11 +145,11 @@ export function Jobs() {
       <p class="job-outcome text" role="status">
         {outcome || undefined}
       </p>
-      {nothing && !line && <Empty of="jobs" />}
+      {nothing && !line && (prefixFilter() ? <NoMatches of="jobs" /> : <Empty of="jobs" />)}
       {nothing && line && (
         <Panel label="No results">
           <div class="empty">
-            <b>No jobs match the filter.</b>
+            <b>No jobs match the filter{prefixFilter() && ` and the prefix ${prefixFilter()}`}.</b>
             <span class="sub">
               You can enter a job ID, or filter by {filterNames}. Payloads are not searched.
             </span>
@@ -185,7 +193,9 @@ function Results(p: { found: Found; line: string; before: string; done: (outcome
     { rows, gone, hold, waiting, show, selected, select } = useRows(found.jobs);
   const older = to("jobs", { f: line, before: found.older }),
     hasNextPage = found.older && !found.partial,
-    canChangeAll = Object.keys(filter).length > 0 && !wrong.length && canWrite(filter.user);
+    // A bulk change knows no prefix, so it would also reach other teams' jobs unless it names a queue.
+    withinPrefix = (filter.queue ?? "").startsWith(prefixFilter()),
+    canChangeAll = withinPrefix && Object.keys(filter).length > 0 && !wrong.length && canWrite(filter.user);
   const done = (outcome: string): void => {
     select([]);
     show();

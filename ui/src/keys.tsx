@@ -1,11 +1,13 @@
 import { useState } from "preact/hooks";
-import { isTaken, type Key, type NodeReport, read, set } from "./api.js";
+import { isTaken, type Key, type KeyQuota, type NodeReport, read, set } from "./api.js";
 import { Page } from "./frame.js";
-import { live, timerOnly, useReading } from "./live.js";
+import { live, timerOnly, useLive, useReading } from "./live.js";
 import { Needs } from "./needs.js";
-import { Act, ask, At, Command, may, Panel } from "./parts.js";
+import { Act, ask, At, Command, may, Meter, Panel } from "./parts.js";
+import { prefixFilter } from "./route.js";
+import { NoMatches, Search, useSearch } from "./search.js";
 import { newSecret, sha256 } from "./secret.js";
-import { bytes, count, num, shell, span } from "./words.js";
+import { bytes, count, num, shell, some, span } from "./words.js";
 
 // Who may do what, and until when.
 
@@ -25,19 +27,27 @@ async function allKeys(signal: AbortSignal): Promise<Key[]> {
 }
 
 async function readKeys(signal: AbortSignal) {
-  const [keys, nodes] = await Promise.all([
+  const [keys, me, nodes] = await Promise.all([
     may("manage keys") ? undefined : allKeys(signal),
+    read("KeyService/WhoAmI", {}, signal), // live.me has the usage at the time of the sign-in
     read("ClusterService/ListNodes", {}, signal),
   ]);
-  return { keys: keys ?? [], nodes: nodes.nodes ?? [] };
+  return { keys: keys ?? [], own: me.key, nodes: nodes.nodes ?? [] };
 }
 
 const ending = (key: Key): number => num(key.expiresMs) || Infinity;
 
+/** isShown applies the prefix filter, to a key's prefix or name, and the search. */
+const isShown = ({ name, prefix = "" }: Key, search: string): boolean =>
+  [prefix, name].some((text) => text.startsWith(prefixFilter())) && name.includes(search.toLowerCase());
+
 export function Keys() {
+  useLive();
   const reading = useReading(`keys ${live.me?.name ?? ""}`, readKeys, timerOnly, 30_000),
     { data } = reading,
-    why = may("manage keys");
+    why = may("manage keys"),
+    search = useSearch(),
+    keys = data?.keys.filter((key) => isShown(key, search)) ?? [];
   return (
     <Page
       title="Keys"
@@ -50,7 +60,7 @@ export function Keys() {
       }
     >
       <Needs about={(one) => !!one.key || one.kind === "certificate_ends"} />
-      {live.me?.auth !== "on" && (
+      {live.me && live.me.auth !== "on" && (
         <>
           <p class="lead">
             <b>This cluster does not require an API key.</b>{" "}
@@ -72,7 +82,25 @@ export function Keys() {
         </>
       )}
       {why && live.me?.auth === "on" && <p class="lead">{why}.</p>}
-      {data && !why && (
+      {why && data?.own && (
+        <Panel title="Your API key">
+          <dl class="pad text">
+            <dt>Name</dt>
+            <dd>{data.own.name}</dd>
+            <dt>Roles</dt>
+            <dd>{rolesText(data.own)}</dd>
+            <dt>Prefix</dt>
+            <dd>{data.own.prefix ? <code>{data.own.prefix}</code> : "none"}</dd>
+            <dt>Use and quotas</dt>
+            <dd>
+              <Quotas of={data.own} />
+            </dd>
+          </dl>
+        </Panel>
+      )}
+      {!why && <Search of="keys" />}
+      {!!data?.keys.length && !keys.length && <NoMatches of="keys" />}
+      {data && !why && (keys.length > 0 || !data.keys.length) && (
         <Panel title="API keys" note="a secret is shown only once, when its key is created">
           {data.keys.length ? (
             <div class="scroll" tabIndex={0} role="group" aria-label="Table">
@@ -84,7 +112,7 @@ export function Keys() {
                     <th class="hide">Users</th>
                     <th class="hide">Queues</th>
                     <th class="hide">Prefix</th>
-                    <th class="hide">Quotas</th>
+                    <th class="hide">Use and quotas</th>
                     <th class="hide">Last used</th>
                     <th>Expires</th>
                     <th>
@@ -93,7 +121,7 @@ export function Keys() {
                   </tr>
                 </thead>
                 <tbody>
-                  {data.keys
+                  {keys
                     .toSorted((a, b) => ending(a) - ending(b))
                     .map((key) => (
                       <One key={key.name} of={key} done={reading.again} />
@@ -112,6 +140,32 @@ export function Keys() {
       {/* Users' keys are not told. */}
       {data?.nodes.some((node) => node.status?.disk) && <Certificates nodes={data.nodes} />}
     </Page>
+  );
+}
+
+const rolesText = ({ roles = [], allowPause }: Key): string =>
+  roles.map((role) => role.replace("ROLE_", "").toLowerCase()).join(", ") + (allowPause ? ", can pause" : "");
+
+/** Quotas shows how much of each of its quotas a key uses. Quotas do not apply to a key without usage. */
+function Quotas({ of: { name, quota, usage } }: { of: Key }) {
+  if (!usage) return <span class="dim">no quotas apply</span>;
+  if (!quota) return <span class="sub">{some(num(usage.maxJobs), "unfinished job")}, no quota</span>;
+  return (
+    <>
+      {(Object.keys(quota) as (keyof KeyQuota)[]).map((field) => {
+        const label = field.replace(/[A-Z]/g, "_$&").toLowerCase(),
+          format = field === "maxBytes" ? bytes : count;
+        return (
+          <div key={field} class="quota">
+            <span class="sub">{label}</span>{" "}
+            <span class="nw">
+              {format(usage[field])} of {format(quota[field])}
+            </span>
+            <Meter label={`${label} of ${name}`} value={num(usage[field])} most={num(quota[field])} />
+          </div>
+        );
+      })}
+    </>
   );
 }
 
@@ -138,16 +192,12 @@ function One({ of: key, done }: { of: Key; done: () => void }) {
         <b>{key.name}</b>
         {key.description && <div class="small sub">{key.description}</div>}
       </td>
-      <td>{(key.roles ?? []).map((role) => role.replace("ROLE_", "").toLowerCase()).join(", ")}</td>
+      <td>{rolesText(key)}</td>
       <td class="hide wrap">{key.users?.join(", ")}</td>
       <td class="hide wrap">{key.queues?.join(", ") || (key.prefix ? "all with the prefix" : "all")}</td>
       <td class="hide">{key.prefix && <code>{key.prefix}</code>}</td>
       <td class="hide small">
-        {Object.entries({ ...key.quota }).map(([name, most]) => (
-          <div key={name} class="nw">
-            {name.replace(/[A-Z]/g, "_$&").toLowerCase()} {name === "maxBytes" ? bytes(most) : count(most)}
-          </div>
-        ))}
+        <Quotas of={key} />
       </td>
       <td class="hide">{num(key.lastUsedMs) ? <At ms={key.lastUsedMs} /> : "never"}</td>
       <td>
@@ -172,11 +222,17 @@ function NewKey({ done }: { done: () => void }) {
   const [name, setName] = useState(""),
     [role, setRole] = useState("viewer"),
     [users, setUsers] = useState(""),
+    [prefixText, setPrefix] = useState(prefixFilter),
+    [wantsPause, setPause] = useState(false),
     [secret, setSecret] = useState("");
+  const canHavePrefix = role !== "operator" && role !== "admin",
+    prefix = canHavePrefix ? prefixText.trim() : "",
+    canPause = role === "client" && !!prefix,
+    allowPause = canPause && wantsPause;
   const named = users.split(/[\s,]+/).filter(Boolean);
   const make = async (): Promise<void> => {
     // The secret is made here: if the answer is lost, it is still known, and tells whether the key was made.
-    const key = { name, roles: ["ROLE_" + role.toUpperCase()], users: named },
+    const key = { name, roles: ["ROLE_" + role.toUpperCase()], users: named, prefix, allowPause },
       fresh = newSecret();
     try {
       await set("KeyService/PutKey", { key, createOnly: true, secretSha256: sha256(fresh) });
@@ -213,10 +269,24 @@ function NewKey({ done }: { done: () => void }) {
         <span>Users, separated by spaces (* for all users)</span>
         <input value={users} onInput={(event) => setUsers(event.currentTarget.value)} />
       </label>
+      {canHavePrefix && (
+        <label>
+          <span>Prefix, such as shop_ (empty for all names)</span>
+          <input value={prefixText} onInput={(event) => setPrefix(event.currentTarget.value)} />
+        </label>
+      )}
+      {canPause && (
+        <label class="check">
+          <input type="checkbox" checked={wantsPause} onChange={() => setPause(!wantsPause)} />
+          <span>Allow it to pause and resume its queues</span>
+        </label>
+      )}
       <Command
         text={[
           `fairlane key create ${shell(name || "NAME")} --role ${role}`,
           ...named.map((user) => `--user ${shell(user)}`),
+          ...(prefix ? [`--prefix ${shell(prefix)}`] : []),
+          ...(allowPause ? ["--allow-pause"] : []),
         ].join(" ")}
       />
       <div>

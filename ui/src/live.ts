@@ -18,6 +18,7 @@ import {
 } from "./api.js";
 import { type Mode, pollMs, watchMode } from "./connections.js";
 import type { Alerts } from "./needs.js";
+import { prefixFilter } from "./route.js";
 import { num } from "./words.js";
 
 // What changes while somebody looks: one stream of events for the whole page says when a view is
@@ -177,11 +178,12 @@ export const timerOnly = (): boolean => false;
  * `every` ms. The pause between two readings grows with what one costs.
  */
 export function useReading<T>(
-  key: string,
+  view: string,
   get: (signal: AbortSignal) => Promise<T>,
   concerns: (event: Event) => boolean = () => true,
   every = 5000,
 ): Reading<T> {
+  const key = `${prefixFilter()} ${view}`;
   const [state, setState] = useState<{ key: string; data?: T; error?: FairlaneError }>({ key: "" });
   const again = useRef(() => {});
   const latest = useRef({ get, concerns, every });

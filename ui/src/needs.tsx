@@ -1,9 +1,11 @@
 import type { ComponentChildren } from "preact";
+import { useState } from "preact/hooks";
 import { type Alert, read, see } from "./api.js";
 import { live, useLive, useReading } from "./live.js";
 import { Glyph, Said } from "./parts.js";
-import { to } from "./route.js";
-import { count, term } from "./words.js";
+import { prefixFilter, to } from "./route.js";
+import { store, stored } from "./storage.js";
+import { count, some, term } from "./words.js";
 
 // What needs somebody. The server judges it; the overview tells all of it, other pages what concerns them.
 
@@ -56,7 +58,7 @@ async function listAlerts(signal: AbortSignal): Promise<Alerts> {
   try {
     const { alerts = [], more = 0 } = await read(
       "ClusterService/ListAlerts",
-      {},
+      { prefix: prefixFilter() },
       AbortSignal.any([signal, timeout]),
     );
     return { list: alerts, more };
@@ -86,6 +88,20 @@ export const useAlerts = (): void =>
     live.leaderless ? 1000 : 5000,
   );
 
+/** maxUncollapsed is the longest list of alerts that cannot be collapsed: that would save no space. */
+const maxUncollapsed = 2;
+
+/** useCollapsed remembers whether alerts are collapsed. By default they are, except on the overview. */
+function useCollapsed(overview: boolean): [collapsed: boolean, toggle: () => void] {
+  const name = overview ? "fairlane-alerts-overview" : "fairlane-alerts",
+    [collapsed, set] = useState(() => (stored(name) ?? String(!overview)) === "true");
+  const toggle = (): void => {
+    store(name, String(!collapsed));
+    set(!collapsed);
+  };
+  return [collapsed, toggle];
+}
+
 /**
  * Needs lists the alerts that concern a page. Without alerts it shows notice, if something is still
  * worth a look. It shows its reassuring children only when it knows that all is well.
@@ -96,6 +112,7 @@ export function Needs(p: {
   children?: ComponentChildren;
 }) {
   const { alerts, leaderless, oldSince } = useLive();
+  const [wantsCollapsed, toggle] = useCollapsed(!p.about);
   if (!alerts) return null;
   const list = p.about ? alerts.list.filter(p.about) : alerts.list;
   if (!list.length && !alerts.error) {
@@ -104,6 +121,10 @@ export function Needs(p: {
       <section class="panel calm">{p.children}</section>
     ) : null;
   }
+  const collapsible = list.length > maxUncollapsed,
+    collapsed = collapsible && wantsCollapsed,
+    more = p.about ? 0 : alerts.more,
+    critical = list.slice(1).filter((one) => one.level === "ALERT_LEVEL_BAD").length;
   return (
     <section class="panel needs" aria-label="Alerts">
       <ul>
@@ -116,7 +137,7 @@ export function Needs(p: {
             </div>
           </li>
         )}
-        {list.map((one) => {
+        {(collapsed ? list.slice(0, 1) : list).map((one) => {
           const bad = one.level === "ALERT_LEVEL_BAD",
             [path, word] = way(one);
           return (
@@ -138,8 +159,14 @@ export function Needs(p: {
             </li>
           );
         })}
-        {!p.about && alerts.more > 0 && (
-          <li class="more sub">and {count(alerts.more)} more with lower priority</li>
+        {!collapsed && more > 0 && <li class="more sub">and {count(more)} more with lower priority</li>}
+        {collapsible && (
+          <li key="toggle" class="toggle">
+            <button type="button" class="quiet" aria-expanded={!collapsed} onClick={toggle}>
+              {collapsed ? `Show ${some(list.length - 1 + more, "more alert")}` : "Collapse alerts"}
+              {collapsed && critical > 0 && <span class="failed"> ({critical} critical)</span>}
+            </button>
+          </li>
         )}
       </ul>
     </section>

@@ -15,9 +15,9 @@ import { Needs, readAlerts, retryingJobs } from "./needs.js";
 import "./overview.css";
 import { Act, At, Command, may, Panel, Said } from "./parts.js";
 import { Board, listQueues, type QueueList, QueueRows, readTurns, type Turns } from "./queues.js";
-import { go, to } from "./route.js";
+import { go, prefixFilter, to } from "./route.js";
 import { count, deedsOf, hour, num, seconds, some, span } from "./words.js";
-import { readSlots, type Slots, SmallSlots } from "./workers.js";
+import { hasShared, readSlots, type Slots, SmallSlots } from "./workers.js";
 
 // Is something wrong, and where do I go?
 
@@ -37,7 +37,7 @@ async function readOverview(signal: AbortSignal): Promise<Data> {
     readSlots(signal, mostWorkers),
     read("ClusterService/ListNodes", {}, signal),
     soon<LeaderChange[]>(signal, [], readChanges),
-    read("JobService/ListFailures", { limit: 1 }, signal),
+    read("JobService/ListFailures", { limit: 1, queuePrefix: prefixFilter() }, signal),
     live.me && may("operate")
       ? []
       : soon<AuditEntry[]>(signal, [], (own) =>
@@ -99,6 +99,8 @@ export function Overview() {
     { data } = reading;
   const fresh =
     data &&
+    !prefixFilter() &&
+    !live.me?.key?.prefix &&
     !data.slots.workers.length &&
     !data.queues.queues.some((queue) => Object.keys(queue.counts ?? {}).length);
   return (
@@ -126,20 +128,19 @@ const First = () => (
   </Panel>
 );
 
+const isWithinPrefix = ({ about = {} }: AuditEntry): boolean =>
+  !prefixFilter() || Object.values(about).some((name) => name.startsWith(prefixFilter()));
+
 function Body({ data }: { data: Data }) {
   const { queues, slots, nodes, turns } = data,
     n = slots.totals;
-  // The sums of the very rows below, unless there are too many queues for one answer.
-  const jobs = (state: "pending" | "retrying" | "running"): number =>
-    queues.total > queues.queues.length
-      ? num(live.status?.totals?.jobs?.[state])
-      : queues.queues.reduce((sum, queue) => sum + num(queue.counts?.[state]), 0);
+  const jobs = (state: "pending" | "retrying" | "running"): number => num(queues.counts[state]);
   const retrying = jobs("retrying");
   const here = nodes.filter((node) => node.status).length,
     leader = nodes.find((node) => node.status?.role === "leader");
   const longest = num(queues.queues[0]?.oldestWaitMs ?? -1);
   const news = [
-    ...deedsOf(data.audit).map((one) => ({ at: one.atMs, text: one.text, go: "" })),
+    ...deedsOf(data.audit.filter(isWithinPrefix)).map((one) => ({ at: one.atMs, text: one.text, go: "" })),
     ...data.changes.slice(0, 2).map((one) => ({
       at: one.atMs,
       text: `${nameOf(nodes, one.leaderId)} became the leader${one.formerMs ? ` after ${seconds(num(one.atMs) - num(one.formerMs))}` : ""}`,
@@ -158,7 +159,7 @@ function Body({ data }: { data: Data }) {
           )
         }
       >
-        <b>No alerts.</b>{" "}
+        <b>No alerts{prefixFilter() && ` for the prefix ${prefixFilter()}`}.</b>{" "}
         <span class="sub">
           {nodes.length === 1 ? "The node is up" : `${here} of ${nodes.length} nodes are up`}
           {longest >= 0 && `, and no pending job has waited longer than ${span(longest)}`}.
@@ -180,6 +181,7 @@ function Body({ data }: { data: Data }) {
           <b>{count(jobs("running"))}</b>
           <span>
             of {some(n.slots, "slot")}
+            {hasShared(slots) && ", including shared"}
             {n.closed > 0 && `, ${count(n.closed)} draining`}
           </span>
         </a>
@@ -245,7 +247,11 @@ function Body({ data }: { data: Data }) {
                 )}
               </>
             ) : (
-              <p class="pad sub">No worker is connected, so nothing can run.</p>
+              <p class="pad sub">
+                {prefixFilter() || live.me?.key?.prefix
+                  ? "No worker serves this team's queues, so its jobs cannot run."
+                  : "No worker is connected, so nothing can run."}
+              </p>
             )}
           </Panel>
           {news.length > 0 && (

@@ -1,7 +1,7 @@
 import { type ComponentChildren, Fragment, type VNode } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { stripAnsi } from "./ansi.js";
-import type { FairlaneError, Job } from "./api.js";
+import type { FairlaneError, Job, Queue } from "./api.js";
 import { Boundary } from "./boundary.js";
 import { live, useNow } from "./live.js";
 import { to } from "./route.js";
@@ -209,6 +209,20 @@ export function may(what: "operate" | "manage keys" | { user?: string; redacted?
     if (me.key?.users?.includes("*") || own(what.user ?? "")) return "";
   }
   return `Your key "${me.name ?? ""}" is not allowed to do this. It requires the operator role`;
+}
+
+/** mayPause tells why the caller may not pause a queue, or resume it if it is paused; empty: it may. */
+export function mayPause(queue: Pick<Queue, "name" | "paused" | "pausedByTeam">): string {
+  const why = may("operate"),
+    key = live.me?.key;
+  if (!why || !key?.prefix || !key.roles?.includes("ROLE_CLIENT")) return why;
+  if (!key.allowPause)
+    return `Your key "${key.name}" is not allowed to pause or resume queues. An admin can allow it: fairlane key set ${key.name} --allow-pause`;
+  if (key.queues && !key.queues.includes(queue.name))
+    return `Your key "${key.name}" is limited to other queues`;
+  return queue.paused && !queue.pausedByTeam
+    ? "An operator paused this queue, so only an operator can resume it"
+    : "";
 }
 
 /**

@@ -27,6 +27,38 @@ export function decodeText(base64: string): string | undefined {
   }
 }
 
+/** Beyond these, indentation would make a text too large to display. */
+const maxDepth = 32,
+  maxTokens = 40_000;
+
+const jsonTokens = /"[^"\\]*(?:\\.[^"\\]*)*"|\{\s*\}|\[\s*\]|[{}[\],:]|[^\s{}[\],:]+/g;
+
+/**
+ * indentJson indents a JSON object or array, and returns any other text unchanged. It changes only
+ * whitespace, so numbers, escapes and duplicate keys stay as they were written.
+ */
+export function indentJson(text: string): string {
+  if (!/^\s*[{[]/.test(text)) return text;
+  try {
+    JSON.parse(text);
+  } catch {
+    return text;
+  }
+  let out = "",
+    depth = 0,
+    tokens = 0;
+  const newline = (change: number): string => "\n" + "  ".repeat((depth += change));
+  for (const [token] of text.matchAll(jsonTokens)) {
+    if (token === "{" || token === "[") out += token + newline(1);
+    else if (token === "}" || token === "]") out += newline(-1) + token;
+    else if (token === ",") out += token + newline(0);
+    else if (token === ":") out += ": ";
+    else out += /^[{[]/.test(token) ? token.replace(/\s/g, "") : token;
+    if (depth > maxDepth || ++tokens > maxTokens) return text;
+  }
+  return out;
+}
+
 /** payloadTexts returns the initial contents of the payload editor. */
 export function payloadTexts({ json, data }: Payload): Texts {
   if (!data) return { format: "json", payload: json ?? "" };

@@ -1,6 +1,7 @@
 import {
   type PreviewedJob,
   type Queue,
+  type QueueCounts,
   type QueueSettings,
   type QueueUser,
   read,
@@ -21,6 +22,7 @@ import {
   JobLink,
   LimitedBy,
   may,
+  mayPause,
   Name,
   Panel,
   Said,
@@ -29,7 +31,8 @@ import {
   userName,
 } from "./parts.js";
 import { editQueue } from "./queue-form.js";
-import { go, to, usePlace } from "./route.js";
+import { prefixFilter, to, usePlace } from "./route.js";
+import { NoMatches, Search, useSearch } from "./search.js";
 import { Shares } from "./shares.js";
 import { bytes, count, counted, num, shell, shownStates, some, span } from "./words.js";
 
@@ -39,30 +42,52 @@ export interface QueueList {
   queues: Queue[];
   /** total of all queues. */
   total: number;
+  /** counts is the sum over all queues. */
+  counts: QueueCounts;
   /** next is where the next page of a list by name begins. */
   next: string;
 }
 
 /** listQueues with the longest wait first, or by name from one on. */
-export async function listQueues(signal: AbortSignal, limit = 100, after?: string): Promise<QueueList> {
+export async function listQueues(
+  signal: AbortSignal,
+  limit = 100,
+  after?: string,
+  search = "",
+): Promise<QueueList> {
   const order = after === undefined ? { byWait: true } : { afterName: after };
-  const answer = await read("QueueService/ListQueues", { limit, reasons: true, ...order }, signal);
-  return { queues: answer.queues ?? [], total: num(answer.total), next: answer.nextAfterName ?? "" };
+  const answer = await read(
+    "QueueService/ListQueues",
+    { limit, reasons: true, prefix: prefixFilter(), search, ...order },
+    signal,
+  );
+  return {
+    queues: answer.queues ?? [],
+    total: num(answer.total),
+    counts: answer.counts ?? {},
+    next: answer.nextAfterName ?? "",
+  };
 }
 
 export function Queues() {
   const { query } = usePlace(),
-    after = query.get("after") ?? undefined;
-  const reading = useReading(`queues ${after ?? "by wait"}`, (signal) => listQueues(signal, 100, after)),
+    after = query.get("after") ?? undefined,
+    q = useSearch(),
+    narrowed = !!(q || prefixFilter()),
+    byWait = to("queues", { q });
+  const reading = useReading(`queues ${after ?? "by wait"} ${q}`, (signal) =>
+      listQueues(signal, 100, after, q),
+    ),
     { data } = reading,
     byName = after !== undefined,
-    retrying = data?.queues.reduce((sum, queue) => sum + num(queue.counts?.retrying), 0) ?? 0;
+    retrying = num(data?.counts.retrying);
   return (
     <Page title="Queues" of={reading} command="fairlane queue list">
-      {data?.total === 0 && <Empty of="queues" />}
+      <Search of="queues" />
+      {data?.total === 0 && (narrowed ? <NoMatches of="queues" /> : <Empty of="queues" />)}
       {!!data?.total && (
         <Needs
-          about={(one) => !!one.queue && !one.schedule}
+          about={(one) => !!one.queue?.toLowerCase().includes(q.toLowerCase()) && !one.schedule}
           notice={retrying > 0 && <Retrying jobs={retrying} />}
         >
           <Moves queues={data.queues} byName={byName} total={data.total} />
@@ -78,24 +103,22 @@ export function Queues() {
                   : `The ${data.queues.length} with the longest wait`}{" "}
                 of <b>{some(data.total, "queue")}</b>
               </span>
-              <a href={byName ? to("queues") : "queues?after="}>
+              <a href={byName ? byWait : `${byWait}${narrowed ? "&" : "?"}after=`}>
                 {byName ? "Longest wait first" : "All, by name"}
               </a>
-              <span class="grow" />
-              <Find />
             </header>
           )}
-          <QueueRows key={String(byName)} queues={data.queues} view={after} />
+          <QueueRows key={String(byName)} queues={data.queues} view={`${after} ${q}`} />
           {data.next && (
             <p class="pad">
-              <a class="btn" href={to("queues", { after: data.next })}>
+              <a class="btn" href={to("queues", { after: data.next, q })}>
                 More
               </a>
             </p>
           )}
         </Panel>
       )}
-      <Shares line="*" />
+      {!narrowed && <Shares line="*" />}
     </Page>
   );
 }
@@ -122,21 +145,6 @@ function Moves({ queues, byName, total }: { queues: Queue[]; byName: boolean; to
   );
 }
 
-/** Find goes to a queue whose name somebody knows. */
-const Find = () => (
-  <form
-    class="row"
-    onSubmit={(event) => {
-      event.preventDefault();
-      const name = new FormData(event.currentTarget).get("name") as string;
-      if (name.trim()) go(to(["queues", name.trim()]));
-    }}
-  >
-    <input name="name" aria-label="Queue name" placeholder="name" autocomplete="off" />
-    <button>Open</button>
-  </form>
-);
-
 /** holds is what keeps the jobs of a queue waiting, as far as its own numbers tell. */
 function holds(queue: Queue): string {
   const running = num(queue.liveClaims),
@@ -152,7 +160,7 @@ function holds(queue: Queue): string {
 const demandHelp = "Running jobs, plus those that would start on added workers";
 
 export function QueueRows({ queues, view }: { queues: Queue[]; view?: string }) {
-  const steady = useSteady(queues, (queue) => queue.name, view),
+  const steady = useSteady(queues, (queue) => queue.name, `${prefixFilter()} ${view}`),
     now = new Map(queues.map((queue) => [queue.name, queue])),
     { alerts } = useLive();
   /** isBad: an alert is about it too. One of a job that has just come would say more than the first line of the page. */
@@ -407,6 +415,7 @@ function Who({ turns }: { turns: Turns }) {
     return (
       <p class="lead">
         <b>{queue.name} is paused.</b>{" "}
+        {queue.pausedByTeam ? "Its team paused it. " : "An operator paused it. "}
         {waiting ? `${some(waiting, "job")} will stay pending until it is resumed.` : ""}
       </p>
     );
@@ -719,7 +728,11 @@ function QueueActs({ queue, done }: { queue: Queue; done: () => void }) {
   };
   return (
     <span class="job-actions">
-      <Act why={why} act={turn} command={`fairlane queue ${paused ? "resume" : "pause"} ${shell(name)}`}>
+      <Act
+        why={mayPause(queue)}
+        act={turn}
+        command={`fairlane queue ${paused ? "resume" : "pause"} ${shell(name)}`}
+      >
         {paused ? "Resume" : "Pause"}
       </Act>
       {!why && (

@@ -24,10 +24,14 @@ export function place(): Place {
   return { path: path.split("/").filter(Boolean).map(decode), query: new URLSearchParams(location.search) };
 }
 
-/** to is the address of a view, to be put into a link. */
+/** prefixFilter is the prefix of the team that the views are narrowed to, or "" for all. */
+export const prefixFilter = (): string => new URLSearchParams(location.search).get("prefix") ?? "";
+
+/** to is the address of a view, to be put into a link. It keeps the prefix filter. */
 export function to(path: string | string[], query: Record<string, string> = {}): string {
   const parts = typeof path === "string" ? [path] : path;
-  const text = new URLSearchParams(Object.entries(query).filter(([, value]) => value)).toString();
+  const pairs = Object.entries({ ...query, prefix: prefixFilter() });
+  const text = new URLSearchParams(pairs.filter(([, value]) => value)).toString();
   return (parts.map(encodeURIComponent).join("/") || ".") + (text && "?" + text);
 }
 

@@ -3,8 +3,9 @@ import { Empty, Page } from "./frame.js";
 import { useLive, useNow, useReading } from "./live.js";
 import { Needs } from "./needs.js";
 import { Act, JobLink, may, Name, Panel, Said } from "./parts.js";
-import { to } from "./route.js";
+import { prefixFilter, to } from "./route.js";
 import { editSchedule } from "./schedule-form.js";
+import { NoMatches } from "./search.js";
 import { minute, minuteIn, num, shell, span, some, term } from "./words.js";
 
 // Schedules: did it run, and when next?
@@ -15,7 +16,7 @@ async function readSchedules(
 ): Promise<{ rows: ScheduleStatus[]; next: string }> {
   const list = await read(
     "ScheduleService/ListSchedules",
-    { limit: 50, afterName: after, ticks: 10 },
+    { limit: 50, prefix: prefixFilter(), afterName: after, ticks: 10 },
     signal,
   );
   return { rows: list.schedules ?? [], next: list.nextAfterName ?? "" };
@@ -27,6 +28,23 @@ const fires = (row: ScheduleStatus): Tick[] =>
     .flatMap((tick) => Array.from({ length: Math.min(10, num(tick.count) || 1) }, () => tick))
     .slice(0, 10)
     .reverse();
+
+/**
+ * outcomes returns the result of each fire time, or "failed" if its job failed or timed out. For a
+ * job that has been deleted, only the schedule's count of consecutive failures tells.
+ */
+function outcomes(row: ScheduleStatus, ticks: Tick[]): string[] {
+  let streak = num(row.failedInARow);
+  return ticks
+    .toReversed()
+    .map(({ result = "", jobState }) => {
+      if (result !== "fired") return result;
+      const failed = jobState ? ["JOB_STATE_FAILED", "JOB_STATE_TIMED_OUT"].includes(jobState) : streak > 0;
+      if (failed) streak--;
+      return failed ? "failed" : result;
+    })
+    .reverse();
+}
 
 export function Schedules({ after }: { after: string }) {
   const reading = useReading(
@@ -41,7 +59,9 @@ export function Schedules({ after }: { after: string }) {
   const failing = data?.rows.filter((row) => num(row.failedInARow)).length ?? 0;
   return (
     <Page title="Schedules" of={reading} command="fairlane schedule list">
-      {data?.rows.length === 0 && !after && <Empty of="schedules" />}
+      {data?.rows.length === 0 &&
+        !after &&
+        (prefixFilter() ? <NoMatches of="schedules" /> : <Empty of="schedules" />)}
       {!!data?.rows.length && (
         <>
           <Needs
@@ -58,6 +78,7 @@ export function Schedules({ after }: { after: string }) {
           <div class="key">
             {[
               ["fired", "fired"],
+              ["failed", "failed or timed out"],
               ["skipped", "skipped"],
               ["coalesced", "coalesced into a later run"],
               ["missed", "missed"],
@@ -118,7 +139,8 @@ function One({ row, done }: { row: ScheduleStatus; done: () => void }) {
     { name } = schedule,
     canChange = !may({ user: schedule.job?.user }),
     failing = num(row.failedInARow) > 0,
-    ticks = fires(row);
+    ticks = fires(row),
+    results = outcomes(row, ticks);
   const act = (method: "Trigger" | "Pause" | "Resume", word: string) => (
     <Act
       label={`${word}: ${name}`}
@@ -163,9 +185,13 @@ function One({ row, done }: { row: ScheduleStatus; done: () => void }) {
         )}
       </td>
       <td class="nw">
-        <span class="fires" role="img" aria-label={ticks.map((tick) => tick.result).join(", ") || "none yet"}>
+        <span class="fires" role="img" aria-label={results.join(", ") || "none yet"}>
           {ticks.map((tick, i) => (
-            <i key={i} class={tick.result} title={tick.text ?? tick.result} />
+            <i
+              key={i}
+              class={results[i]}
+              title={`${tick.text ?? tick.result}${results[i] === "failed" ? " (the job failed)" : ""}`}
+            />
           ))}
         </span>
       </td>

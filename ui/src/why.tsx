@@ -13,7 +13,7 @@ import {
 } from "./api.js";
 import { limitCommand } from "./flow.js";
 import { live } from "./live.js";
-import { Act, At, Command, JobLink, may, No, Panel, Said, userName, Yes } from "./parts.js";
+import { Act, At, Command, JobLink, may, mayPause, No, Panel, Said, userName, Yes } from "./parts.js";
 import { JobLinks, membersAddress } from "./prerequisites.js";
 import { to } from "./route.js";
 import { amount, bytes, count, laneMemory, laneSize, num, shell, some, span } from "./words.js";
@@ -388,7 +388,7 @@ function Needed(p: {
           "The queue is paused. Pending jobs keep their place in line.",
           <Act
             go
-            why={may("operate")}
+            why={mayPause({ name: queue })} // the server refuses it if an operator paused the queue
             command={`fairlane queue resume ${shell(queue)}`}
             act={async () => {
               await set("QueueService/ResumeQueue", { name: queue });

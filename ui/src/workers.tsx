@@ -10,11 +10,12 @@ import {
   type WorkerBackoff,
 } from "./api.js";
 import { Empty, Page } from "./frame.js";
-import { useReading } from "./live.js";
+import { live, useReading } from "./live.js";
 import { Needs } from "./needs.js";
 import { Act, At, JobLink, may, Name, Panel, Said, Since, userName } from "./parts.js";
 import { listQueues } from "./queues.js";
-import { go, to, usePlace } from "./route.js";
+import { go, prefixFilter, to, usePlace } from "./route.js";
+import { NoMatches, Search, useSearch } from "./search.js";
 import { bytes, count, laneSize, num, shell, some } from "./words.js";
 
 // Workers, their lanes, and one cell for each slot.
@@ -36,15 +37,17 @@ export interface Slots {
 }
 
 /** readSlots of the workers that have been here longest, or of those after a session. */
-export async function readSlots(signal: AbortSignal, limit = 100, after = ""): Promise<Slots> {
+export async function readSlots(signal: AbortSignal, limit = 100, after = "", search = ""): Promise<Slots> {
   const list = await read(
     "WorkerService/ListWorkers",
-    { limit, afterSession: after || undefined, next: true, jobs: true },
+    { limit, afterSession: after || undefined, next: true, jobs: true, prefix: prefixFilter(), search },
     signal,
   );
   const { workers, slots, taken, closed } = list.totals ?? {};
   return {
-    workers: (list.workers ?? []).sort((a, b) => ((a.name ?? "") < (b.name ?? "") ? -1 : 1)),
+    workers: (list.workers ?? []).sort(
+      (a, b) => Number(!a.name) - Number(!b.name) || Number(a.name! > b.name!) - Number(a.name! < b.name!),
+    ),
     totals: { workers: num(workers), slots: num(slots), taken: num(taken), closed: num(closed) },
     next: num(list.nextAfterSession) ? list.nextAfterSession! : "",
   };
@@ -59,7 +62,14 @@ export function laneText({ lane }: LaneStatus): string {
 }
 
 /** workerName, or its place in the list: the server leaves out the names of others' workers. */
-const workerName = ({ name }: Worker, i: number): string => name ?? `worker ${i + 1}`;
+const workerName = ({ name }: Worker, i: number): string =>
+  name ?? `${teamPrefix() && "shared "}worker ${i + 1}`;
+
+const teamPrefix = (): string => prefixFilter() || (live.me?.key?.prefix ?? "");
+
+/** hasShared reports whether a team's view includes workers that also run other teams' jobs. */
+export const hasShared = ({ workers }: Slots): boolean =>
+  workers.some(({ name = "" }) => !name.startsWith(teamPrefix()));
 
 /** isGuest: the lane does not name the job's queue; it came through "*". */
 const isGuest = (lane: LaneStatus, job: Job): boolean =>
@@ -268,9 +278,10 @@ function story(slots: Slots, queues: Queue[]): string {
 
 export function Workers() {
   const { query } = usePlace(),
-    after = query.get("after") ?? "";
-  const reading = useReading(`workers ${after}`, async (signal) => {
-    const [slots, { queues }] = await Promise.all([readSlots(signal, 100, after), listQueues(signal)]);
+    after = query.get("after") ?? "",
+    q = useSearch();
+  const reading = useReading(`workers ${after} ${q}`, async (signal) => {
+    const [slots, { queues }] = await Promise.all([readSlots(signal, 100, after, q), listQueues(signal)]);
     return { slots, queues };
   });
   const { data } = reading,
@@ -278,7 +289,7 @@ export function Workers() {
     free = n ? n.slots - n.taken - n.closed : 0;
   const small = query.has("small") ? query.get("small") === "yes" : !!n && n.slots > 120;
   const view = (o: { small?: string; after?: string }): string =>
-    to("workers", { small: query.get("small") ?? "", after, ...o });
+    to("workers", { small: query.get("small") ?? "", after, q, ...o });
   return (
     <Page
       title="Workers"
@@ -296,7 +307,8 @@ export function Workers() {
         )
       }
     >
-      {n?.workers === 0 && <Empty of="workers" />}
+      <Search of="workers" />
+      {n?.workers === 0 && (q || prefixFilter() ? <NoMatches of="workers" /> : <Empty of="workers" />)}
       {data && !!n?.workers && (
         <>
           <Needs
@@ -311,7 +323,8 @@ export function Workers() {
             {n.closed > 0 && `, ${count(n.closed)} draining`}
             {free > 0 && `${n.closed ? " and" : ","} ${count(free)} free`}.{" "}
             <span class="sub">
-              <Said text={story(data.slots, data.queues)} />
+              {hasShared(data.slots) && "Shared workers also run other teams' jobs. "}
+              <Said text={q ? "" : story(data.slots, data.queues)} />
             </span>
           </p>
           <Key />

@@ -111,7 +111,7 @@ test("usage shows each limit with its reserve and holders, to operators only", a
     quota: { maxJobs: 5000 },
   };
   const { secret } = await call<{ secret: string }>("KeyService/PutKey", { key });
-  await shows("keys", /shop_ max_jobs 5,000/);
+  await shows("keys", /shop_ max_jobs 0 of 5,000/);
   await call("ClusterService/SetSettings", { settings: { maxJobs: 1000, reservePercent: 10 } });
   const shop = new Client({ endpoints: signed.cluster.endpoints, key: secret }),
     job = { task: "flood", options: { queue: "shop_mail", user: "shop_eve" } };

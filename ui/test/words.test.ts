@@ -6,7 +6,7 @@ import { newSecret, sha256 } from "../src/secret.js";
 import { stripAnsi } from "../src/ansi.js";
 import { applyEdits, formatField, parseField, queuePatch } from "../src/fields.js";
 import { jobFields, queueFields, scheduleFields } from "../src/options.gen.js";
-import { parsePayload, payloadTexts } from "../src/payload.js";
+import { indentJson, parsePayload, payloadTexts } from "../src/payload.js";
 import {
   errorLine,
   flagsOf,
@@ -276,4 +276,18 @@ test("the payload editor keeps every byte", () => {
     assert.equal(texts["format"], format);
     assert.deepEqual(parsePayload(texts), { data: btoa(bytes) });
   }
+});
+
+test("indenting JSON changes only whitespace", () => {
+  const plain = { a: [1, { b: null }, [], {}], 'c: "{,\\': " [ ] ", d: true };
+  for (const text of [JSON.stringify(plain), JSON.stringify(plain, null, 7).replace("{}", "{\n}")])
+    assert.equal(indentJson(text), JSON.stringify(plain, null, 2));
+  assert.equal(
+    indentJson('{"n":12345678901234567891,"n":1.10e2,"1":"\\u0041"}'),
+    '{\n  "n": 12345678901234567891,\n  "n": 1.10e2,\n  "1": "\\u0041"\n}',
+  );
+  const deep = "[".repeat(100_000) + "]".repeat(100_000),
+    long = JSON.stringify(Array.from({ length: 100_000 }, () => 0));
+  for (const text of ["", "[INFO] a, b", '{"a":1}\n{"a":2}', '"a, b"', deep, long])
+    assert(indentJson(text) === text, text.slice(0, 20));
 });
