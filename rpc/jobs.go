@@ -344,7 +344,7 @@ func (s *server) listFailures(ctx context.Context, r *v1.ListFailuresRequest) (*
 		return nil, err
 	}
 	c := access.From(ctx)
-	found := s.failures.Since(cmp.Or(r.GetSinceMs(), s.node.Now()-time.Hour.Milliseconds()), func(k failures.Kind) bool {
+	found := s.failures.Select(cmp.Or(r.GetSinceMs(), s.node.Now()-time.Hour.Milliseconds()), func(k failures.Kind) bool {
 		return (r.GetQueue() == "" || k.Queue == r.GetQueue()) && strings.HasPrefix(k.Queue, r.GetQueuePrefix()) && c.CoversQueueAndKind(k.Queue, k.Kind)
 	})
 	out := &v1.ListFailuresResponse{Ended: found.Ended, Failed: found.Failed, Index: found.Index}

@@ -199,9 +199,14 @@ type Report struct {
 // Hour that begins at an instant.
 type Hour struct{ FromMs, Ended, Failed int64 }
 
-// Since reports the selected queues and kinds from the start of the hour that contains ms. It reads
+// Since is Select for one queue, or for all if queue is empty.
+func (c *Counts) Since(ms int64, queue string) Report {
+	return c.Select(ms, func(k Kind) bool { return queue == "" || k.Queue == queue })
+}
+
+// Select reports the selected queues and kinds from the start of the hour that contains ms. It reads
 // only the counts.
-func (c *Counts) Since(ms int64, selected func(Kind) bool) Report {
+func (c *Counts) Select(ms int64, selected func(Kind) bool) Report {
 	out := Report{Index: c.catchUp(), Kinds: make(map[Kind]Ends)}
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -63,32 +63,28 @@ func TestCounts(t *testing.T) {
 	m.end(day+hour, "paint", "no colour")
 	m.do(day+hour+1, &logv1.Command{Op: &logv1.Command_Checkpoint{Checkpoint: &logv1.Checkpoint{}}})
 
-	got := counts.Since(day, inQueue(""))
+	got := counts.Since(day, "")
 	if got.Ended != 6 || got.Failed != 5 || len(got.Hours) != 2 || got.Hours[0] != (Hour{day, 4, 3}) {
 		t.Errorf("%+v", got)
 	}
 	if len(got.Groups) != 2 || got.Groups[0].Error != "server # did not answer" || got.Groups[0].Count != 4 || got.Groups[0].Worker != "w1" || got.Groups[0].Job != 5 {
 		t.Errorf("%+v", got.Groups)
 	}
-	if again := counts.Since(day, inQueue("")); again.Ended != 6 {
+	if again := counts.Since(day, ""); again.Ended != 6 {
 		t.Errorf("the same jobs were counted twice: %+v", again)
 	}
-	if late := counts.Since(day+hour+5, inQueue("q")); late.Ended != 2 || late.Failed != 2 {
+	if late := counts.Since(day+hour+5, "q"); late.Ended != 2 || late.Failed != 2 {
 		t.Errorf("since the second hour: %+v", late)
 	}
-	if none := counts.Since(day, inQueue("other")); none.Ended != 0 || len(none.Groups) != 0 {
+	if none := counts.Since(day, "other"); none.Ended != 0 || len(none.Groups) != 0 {
 		t.Errorf("another queue: %+v", none)
 	}
 	// A day later nothing of it is left, and what comes is counted.
 	m.end(day+30*hour, "mail", "full")
 	m.do(day+30*hour+1, &logv1.Command{Op: &logv1.Command_Checkpoint{Checkpoint: &logv1.Checkpoint{}}})
-	if got := counts.Since(0, inQueue("")); got.Ended != 1 || len(got.Groups) != 1 || got.Groups[0].Error != "full" {
+	if got := counts.Since(0, ""); got.Ended != 1 || len(got.Groups) != 1 || got.Groups[0].Error != "full" {
 		t.Errorf("a day later: %+v", got)
 	}
-}
-
-func inQueue(queue string) func(Kind) bool {
-	return func(k Kind) bool { return queue == "" || k.Queue == queue }
 }
 
 func TestOneCallerCannotUseUpTheGroups(t *testing.T) {
@@ -102,10 +98,10 @@ func TestOneCallerCannotUseUpTheGroups(t *testing.T) {
 	m.by = "certificate:quiet"
 	m.end(day, "mail", "refused")
 	m.do(day+1, &logv1.Command{Op: &logv1.Command_Checkpoint{Checkpoint: &logv1.Checkpoint{}}})
-	if got := counts.Since(day, func(k Kind) bool { return k.Kind == "mail" }); len(got.Groups) != 1 || got.Groups[0].Error != "refused" || got.Failed != 1 {
+	if got := counts.Select(day, func(k Kind) bool { return k.Kind == "mail" }); len(got.Groups) != 1 || got.Groups[0].Error != "refused" || got.Failed != 1 {
 		t.Errorf("the quiet caller's failure: %+v", got)
 	}
-	if all := counts.Since(day, inQueue("")); len(all.Groups) != maxGroups+2 {
+	if all := counts.Since(day, ""); len(all.Groups) != maxGroups+2 {
 		t.Errorf("%d groups, want the limit, one for the rest and the quiet caller's", len(all.Groups))
 	}
 }
