@@ -1330,6 +1330,8 @@ export interface RetryWithPayloadResponse {
 
 export interface RevokeKeyResponse {
   position?: Position;
+  schedules?: string[];
+  scheduleCount?: string;
 }
 
 // prettier-ignore
