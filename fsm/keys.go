@@ -475,7 +475,8 @@ func (m *Machine) KeyUsage(name string) *logv1.KeyQuota {
 	held := m.ledger.keys.get(name)
 	newUsers, _ := m.newUsersOf(name)
 	return &logv1.KeyQuota{
-		MaxJobs: held[heldJobs], MaxBytes: held[heldJobBytes], MaxIdempotencyKeys: held[heldIdempotencyKeys], MaxQueues: held[heldQueues],
+		MaxJobs: held[heldJobs], MaxBytes: held[heldJobBytes] + m.extras.held[extrasHolder{byKey, name}],
+		MaxIdempotencyKeys: held[heldIdempotencyKeys], MaxQueues: held[heldQueues],
 		MaxSchedules: held[heldSchedules], MaxSessions: held[heldSessions], MaxUsers: held[heldUsers], MaxNewUsersPerMinute: newUsers,
 	}
 }

@@ -177,9 +177,6 @@ func (m *Machine) dropExtras(id uint64, over int64) {
 	m.indexExtras(j)
 }
 
-// OutputBytes returns the output and long errors that the unfinished jobs of an API key hold.
-func (m *Machine) OutputBytes(key string) int64 { return m.extras.held[extrasHolder{byKey, key}] }
-
 func (c *check) checkExtras() error {
 	have := c.m.extras
 	if !maps.Equal(c.extras.jobs, have.jobs) || !maps.Equal(c.extras.held, have.held) || c.extras.order.Len() != have.order.Len() {

@@ -74,6 +74,7 @@ func TestStreamingBesideAFullQuota(t *testing.T) {
 	for refusal := (*logv1.Refusal)(nil); refusal == nil; {
 		_, refusal = video.try(&logv1.NewJob{Payload: make([]byte, 4*kib)})
 	}
+	backlog := cluster.m.KeyUsage("video").GetMaxBytes()
 	quiet, loud := video.claim(), video.claim()
 	for range 100 {
 		video.write(quiet, 100)
@@ -81,8 +82,9 @@ func TestStreamingBesideAFullQuota(t *testing.T) {
 	}
 	cluster.reboot()
 	little, much := cluster.keptOutput(quiet.GetJob().GetId()), cluster.keptOutput(loud.GetJob().GetId())
-	if little != 100*100 || much < 20*kib || little+much > quota/4 || cluster.m.OutputBytes("video") != int64(little+much) {
-		t.Errorf("the jobs keep %d and %d bytes, and %d are counted", little, much, cluster.m.OutputBytes("video"))
+	counted := cluster.m.KeyUsage("video").GetMaxBytes() - backlog
+	if little != 100*100 || much < 20*kib || little+much > quota/4 || counted != int64(little+much) {
+		t.Errorf("the jobs keep %d and %d bytes, and %d are counted", little, much, counted)
 	}
 }
 
