@@ -415,6 +415,9 @@ func (s *server) watch(ctx context.Context, name events.Topic, kind events.Watch
 	if err := s.caughtUp(ctx); err != nil {
 		return nil, err
 	}
+	if c := access.From(ctx); c != nil {
+		name.Prefix, name.Owner = c.Prefix(), cmp.Or(c.Prefix(), c.Name)
+	}
 	w, err := s.node.Watch(name, kind)
 	return w, s.failure(err)
 }

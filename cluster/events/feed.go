@@ -50,7 +50,7 @@ type Feed struct {
 	// watches is the number of them all; Apply pokes nobody while it is 0.
 	watches atomic.Int64
 	// kinds counts them by kind, for their pace.
-	kinds [watchKinds]atomic.Int64
+	kinds [watchKinds]watchers
 
 	// outputs are the jobs whose output grew since the dispatcher looked.
 	outputs struct {
@@ -69,6 +69,7 @@ type Feed struct {
 	all        *topic
 	jobs       map[fsm.JobID]*topic
 	queues     map[string]*topic
+	prefixes   map[string]*topic
 	seen       uint64   // number of the first event that was not dispatched
 	dispatched Position // of the last one that was
 	restores   uint64
@@ -80,7 +81,7 @@ func New(c Config, start Position) *Feed {
 	c.MaxWatches = cmp.Or(c.MaxWatches, maxWatches)
 	f := &Feed{
 		config: c, ring: newRing(c.KeepEvents, c.KeepBytes, start), poke: make(chan struct{}, 1),
-		all: &topic{}, jobs: make(map[fsm.JobID]*topic), queues: make(map[string]*topic),
+		all: &topic{}, jobs: make(map[fsm.JobID]*topic), queues: make(map[string]*topic), prefixes: make(map[string]*topic),
 	}
 	f.outputs.jobs = make(map[fsm.JobID]struct{})
 	f.workers.bySession = make(map[fsm.SessionID][]chan<- struct{})
@@ -176,13 +177,17 @@ func (f *Feed) dispatchRound() (more bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.round++
-	everyQueue := false
+	everyQueue, lastName := false, "\x00"
 	next, to, lost, more := f.ring.touched(f.seen, dispatchStep, func(e *Event) {
 		if t := f.jobs[e.Job]; t != nil {
 			t.touch(f.round)
 		}
 		if t := f.queues[e.Queue]; t != nil && e.Queue != "" {
 			t.touch(f.round)
+		}
+		if name := cmp.Or(e.Queue, e.Schedule, e.Worker); len(f.prefixes) > 0 && name != lastName {
+			lastName = name
+			f.touchPrefixes(name)
 		}
 		everyQueue = everyQueue || e.Kind == fsm.SettingsChanged
 	})
@@ -191,6 +196,10 @@ func (f *Feed) dispatchRound() (more bool) {
 	}
 	if next != f.seen || lost {
 		f.all.touch(f.round)
+	}
+	// Now and then a watch of a prefix reads past the others' events, before the ring drops them.
+	if step := uint64(max(cmp.Or(f.config.KeepEvents, defaultEvents)/8, 1)); lost || next/step != f.seen/step {
+		f.touchPrefixes("")
 	}
 	f.seen, f.dispatched = next, to
 	if lost || everyJob {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"math/rand/v2"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -33,6 +34,10 @@ const leastGap = time.Millisecond
 type Topic struct {
 	Job   fsm.JobID
 	Queue string
+	// Prefix narrows everything to the events whose queue, schedule or worker has it, or that have none.
+	Prefix string
+	// Owner names the team or API key whose share of the budget the watch uses.
+	Owner string
 }
 
 // Watch signals that something changed in its topic. It is used by one goroutine, which reads what changed from the feed: a signal
@@ -42,7 +47,8 @@ type Watch struct {
 	name    Topic
 	topic   *topic
 	kind    WatchKind
-	at      int // in topic.watches; guarded by Feed.mu
+	share   *atomic.Int64 // watches of its owner and kind
+	at      int           // in topic.watches; guarded by Feed.mu
 	changed chan struct{}
 	// soonest is when the pace of the watch allows its next message.
 	soonest time.Time
@@ -63,13 +69,14 @@ func (f *Feed) Watch(name Topic, kind WatchKind) (*Watch, bool) {
 		_, f.restores = f.ring.now()
 	}
 	f.watches.Add(1)
-	f.kinds[kind].Add(1)
-	w := &Watch{feed: f, name: name, kind: kind, changed: make(chan struct{}, 1)}
+	w := &Watch{feed: f, name: name, kind: kind, share: f.kinds[kind].add(name.Owner, 1), changed: make(chan struct{}, 1)}
 	switch {
 	case name.Job != 0:
 		w.topic = topicOf(f.jobs, name.Job, "")
 	case name.Queue != "":
 		w.topic = topicOf(f.queues, name.Queue, name.Queue)
+	case name.Prefix != "":
+		w.topic = topicOf(f.prefixes, name.Prefix, "")
 	default:
 		w.topic = f.all
 	}
@@ -90,7 +97,7 @@ func (w *Watch) Stop() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.watches.Add(-1)
-	f.kinds[w.kind].Add(-1)
+	f.kinds[w.kind].add(w.name.Owner, -1)
 	if !w.topic.remove(w) {
 		return
 	}
@@ -99,6 +106,8 @@ func (w *Watch) Stop() {
 		delete(f.jobs, w.name.Job)
 	case w.name.Queue != "":
 		delete(f.queues, w.name.Queue)
+	case w.name.Prefix != "":
+		delete(f.prefixes, w.name.Prefix)
 	}
 }
 
@@ -121,7 +130,7 @@ func (f *Feed) WatchSession(session fsm.SessionID, news chan<- struct{}) (stop f
 
 // gap between two messages of one watch: the budget of its kind, shared by all of them.
 func (w *Watch) gap() time.Duration {
-	gap := time.Duration(w.feed.kinds[w.kind].Load()) * time.Second / time.Duration(budgets[w.kind])
+	gap := time.Duration(w.feed.kinds[w.kind].rivals(w.share)) * time.Second / time.Duration(budgets[w.kind])
 	if gap < leastGap {
 		return 0
 	}
