@@ -182,8 +182,19 @@ function One({ of: key, done }: { of: Key; done: () => void }) {
       ),
       yes: "Revoke",
       act: async () => {
-        await set("KeyService/RevokeKey", { name: key.name });
+        const { schedules = [], scheduleCount } = await set("KeyService/RevokeKey", { name: key.name });
         done();
+        const more = num(scheduleCount) - schedules.length;
+        if (schedules.length)
+          ask({
+            title: `Revoked ${key.name}`,
+            body: (
+              <p>
+                Its schedules keep firing, and its quotas still apply to them: {schedules.join(", ")}
+                {more > 0 && ` and ${more} more`}.
+              </p>
+            ),
+          });
       },
     });
   return (

@@ -329,7 +329,10 @@ export function Dialog() {
   const [question, set] = useState<Question>(),
     dialog = useRef<HTMLDialogElement>(null),
     open = useRef(new AbortController());
-  asked = set;
+  asked = (next) => {
+    open.current.abort(); // so that an act that asks again does not close the new dialog
+    set(next);
+  };
   useEffect(() => {
     if (!question) return;
     open.current = new AbortController();

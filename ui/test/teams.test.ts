@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { join } from "node:path";
 import { test } from "node:test";
 import { Client } from "@fairlane/client";
-import { button, call, dialog, enqueue, inspect, markup, sees, signed } from "./driver.js";
+import { button, call, dialog, enqueue, inspect, markup, sees, signed, signInAs } from "./driver.js";
 import { Hands } from "./town.js";
 
 // Two teams on a shared worker, as an operator and as one of the teams sees them.
@@ -194,4 +194,18 @@ test("a team pauses and resumes its queue, but does not lift an operator's pause
   await call("QueueService/PauseQueue", { name: "wiki_pages" });
   await sees("An operator paused it.");
   assert.match((await button("Resume").getAttribute("title"))!, /only an operator can resume it/);
+});
+
+test("revoking a key names its schedules", async () => {
+  await signInAs("admin");
+  const team = new Client({ endpoints: signed.cluster.endpoints, key: wiki }),
+    schedule = { name: "wiki_weekly", spec: "@weekly", job: { kind: "index", queue: "wiki_pages" } };
+  await team.read("ScheduleService/PutSchedule", { schedule });
+  await team.close();
+  await shows("keys", /wiki client/);
+  await button("Revoke… wiki").click();
+  await button("Revoke").click();
+  await sees(/schedules keep firing.*wiki_weekly/);
+  await inspect("operator-revoked-key");
+  await button("Close").click();
 });
