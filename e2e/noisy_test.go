@@ -31,11 +31,24 @@ const (
 	failoverMargin = time.Second
 )
 
+// neighbours is how the last three teams behave.
+type neighbours int
+
+const (
+	calmNeighbours neighbours = iota
+	// One team without quotas floods every limit, one has a broken worker beside a healthy one, and
+	// one has workers that fell asleep.
+	floodingNeighbours
+	// One team stays within its quotas, and sends output, large results, shapes, lists, searches and
+	// streams without a pause.
+	greedyNeighbours
+)
+
 // TestNoisyNeighbours: ten teams share three nodes, each with keys for its own prefix, and the leader
-// is killed. One team floods every limit, one has a broken worker beside a healthy one, and one has
-// workers that fell asleep. The other seven get no refusal, failed job or missed schedule run, and
-// see nothing of another team. Their start latency is logged beside that of a calm run.
-// -chaos.full runs each for a minute.
+// is killed. Whatever the last three do, the other seven get no refusal, failed job, rounded size or
+// missed schedule run, and see nothing of another team. Beside a team with quotas they also lose no
+// finished job. Their start latency is logged beside that of a calm run.
+// -chaos.full runs each for a minute, alone on the machine, and then also allows no further election.
 func TestNoisyNeighbours(t *testing.T) {
 	testenv.Long(t)
 	length := 4 * time.Second
@@ -44,15 +57,21 @@ func TestNoisyNeighbours(t *testing.T) {
 	} else {
 		t.Parallel()
 	}
-	var calm, noisy startLatencies
-	t.Run("calm", func(t *testing.T) { calm = shareCluster(t, false, length) })
-	t.Run("noisy", func(t *testing.T) { noisy = shareCluster(t, true, length) })
-	report := func(what string, calm, noisy []time.Duration) {
-		t.Logf("start latency %s: calm %s; noisy %s; ratio of the p99 %.1f", what, percentiles(calm), percentiles(noisy),
-			float64(quantile(noisy, 99))/float64(max(quantile(calm, 99), time.Millisecond)))
+	var calm startLatencies
+	t.Run("calm", func(t *testing.T) { calm = shareCluster(t, calmNeighbours, length) })
+	beside := func(others neighbours) func(*testing.T) {
+		return func(t *testing.T) {
+			noisy := shareCluster(t, others, length)
+			report := func(what string, calm, noisy []time.Duration) {
+				t.Logf("start latency %s: calm %s; noisy %s; ratio of the p99 %.1f", what, percentiles(calm), percentiles(noisy),
+					float64(quantile(noisy, 99))/float64(max(quantile(calm, 99), time.Millisecond)))
+			}
+			report("of all jobs", calm.all, noisy.all)
+			report("outside the failover", calm.steady, noisy.steady)
+		}
 	}
-	report("of all jobs", calm.all, noisy.all)
-	report("outside the failover", calm.steady, noisy.steady)
+	t.Run("flooding", beside(floodingNeighbours))
+	t.Run("greedy", beside(greedyNeighbours))
 }
 
 // startLatencies are the sorted times from an enqueue call to the first claim of its job.
@@ -76,7 +95,8 @@ type jobRun struct {
 	sent time.Time
 }
 
-func shareCluster(t *testing.T, noisy bool, length time.Duration) (latencies startLatencies) {
+func shareCluster(t *testing.T, others neighbours, length time.Duration) (latencies startLatencies) {
+	noisy := others == floodingNeighbours
 	cluster := harness.Start(t, harness.Options{Plain: true})
 	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)
 	defer cancel()
@@ -104,6 +124,12 @@ func shareCluster(t *testing.T, noisy bool, length time.Duration) (latencies sta
 			background.Go(func() { flooder.persist(flooding, grabs) })
 		}
 	}
+	var hoarder *greedy
+	if others == greedyNeighbours {
+		active, hoarder = teams[:floodTeam], newGreedy(ctx, t, cluster, teams[floodTeam].prefix)
+		hoarder.hoard(ctx)
+		hoarder.start(flooding, &background)
+	}
 	for _, team := range active {
 		team.work(ctx, "worker", "true")
 	}
@@ -122,14 +148,20 @@ func shareCluster(t *testing.T, noisy bool, length time.Duration) (latencies sta
 	for i, team := range active {
 		team.putSchedule(ctx)
 		waiting := ctx
-		if i == sleepingTeam { // A job on a sleeping worker waits for its lease.
+		if noisy && i == sleepingTeam { // A job on a sleeping worker waits for its lease.
 			waiting = loading
 		}
 		load.Go(func() { team.produce(ctx, loading, waiting, enqueueEvery*time.Duration(i)/time.Duration(len(teams))) })
 	}
-	_ = sleep(ctx, length/2)
+	withoutElection(ctx, t, cluster, func() { _ = sleep(ctx, length/2) })
 	killed, recovered := killLeaderOnce(ctx, t, cluster)
-	_ = sleep(ctx, failoverMargin+length/2)
+	withoutElection(ctx, t, cluster, func() {
+		_ = sleep(ctx, failoverMargin+length/2)
+		if hoarder != nil {
+			hoarder.awaitHarm(ctx)
+			teams[0].keepsJobsFor(ctx, 11*time.Second)
+		}
+	})
 	stopLoad()
 	load.Wait()
 
@@ -138,6 +170,9 @@ func shareCluster(t *testing.T, noisy bool, length time.Duration) (latencies sta
 			id, sent := job.GetId(), job.sent
 			if job.GetState() != fairlanev1.JobState_JOB_STATE_SUCCEEDED || job.GetCharged() > 0 {
 				t.Errorf("job %d of %s: %v with %d failed attempts", id, team.prefix, job.GetState(), job.GetCharged())
+			}
+			if job.GetReservedBytes() != 0 || job.GetAffinityIgnored() {
+				t.Errorf("job %d of %s was rounded up to %d, or lost its affinity", id, team.prefix, job.GetReservedBytes())
 			}
 			started := time.UnixMilli(job.GetStartedMs())
 			waited := max(0, started.Sub(sent.Truncate(time.Millisecond)))
@@ -150,6 +185,9 @@ func shareCluster(t *testing.T, noisy bool, length time.Duration) (latencies sta
 	for _, team := range teams[:quietTeams] {
 		team.checkSchedule(ctx)
 		team.checkView(ctx)
+		if !noisy {
+			team.checkHistory(ctx)
+		}
 	}
 	if noisy {
 		t.Logf("the flood sent %d more requests, and %d of them were refused", flooder.sent.Load(), flooder.refused.Load())
@@ -160,6 +198,26 @@ func shareCluster(t *testing.T, noisy bool, length time.Duration) (latencies sta
 	slices.Sort(latencies.all)
 	slices.Sort(latencies.steady)
 	return latencies
+}
+
+// withoutElection checks that the leader stays while wait runs. On a shared machine a stall can cause
+// an election, so it is an error only with -chaos.full.
+func withoutElection(ctx context.Context, t *testing.T, cluster *harness.Cluster, wait func()) {
+	t.Helper()
+	_, before, err := cluster.Leader(ctx)
+	if err != nil {
+		t.Fatal(err)
+	}
+	wait()
+	_, after, err := cluster.Leader(ctx)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if before.GetTerm() != after.GetTerm() {
+		if t.Logf("the term rose from %d to %d", before.GetTerm(), after.GetTerm()); *full {
+			t.Fail()
+		}
+	}
 }
 
 // killLeaderOnce kills the leader, and returns when another node leads. The node stays down.
@@ -248,7 +306,8 @@ func (n *tenant) produce(ctx, loading, waiting context.Context, offset time.Dura
 	defer calls.Wait()
 	_ = sleep(loading, offset)
 	for i := 0; sleep(loading, enqueueEvery) == nil; i++ {
-		options := []fairlane.EnqueueOption{fairlane.To(n.prefix + "jobs"), fairlane.AsUser(fmt.Sprint(n.prefix, "user", i%3))}
+		options := []fairlane.EnqueueOption{fairlane.To(n.prefix + "jobs"), fairlane.AsUser(fmt.Sprint(n.prefix, "user", i%3)),
+			fairlane.Memory(1<<30 + 1), fairlane.Affinity(n.prefix + "model")}
 		if i < 10 { // The cluster keeps these for a day, and the reserve is for those who hold little.
 			options = append(options, fairlane.IdempotencyKey(fmt.Sprint(n.prefix, i)))
 		}
@@ -272,6 +331,27 @@ func (n *tenant) produce(ctx, loading, waiting context.Context, offset time.Dura
 			defer n.mu.Unlock()
 			n.runs = append(n.runs, jobRun{info, sent})
 		})
+	}
+}
+
+// keepsJobsFor waits until one of the team's jobs has been finished for this long.
+func (n *tenant) keepsJobsFor(ctx context.Context, age time.Duration) {
+	n.t.Helper()
+	await(ctx, n.t, "a job of "+n.prefix+" is old enough to be evicted", func() bool {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		return len(n.runs) > 0 && time.Since(time.UnixMilli(n.runs[0].GetFinishedMs())) > age
+	})
+}
+
+// checkHistory checks that none of the team's finished jobs was evicted.
+func (n *tenant) checkHistory(ctx context.Context) {
+	n.t.Helper()
+	for _, run := range n.runs {
+		if _, err := n.api.Get(ctx, run.GetId()); err != nil {
+			n.t.Errorf("job %d of %s: %v", run.GetId(), n.prefix, err)
+			return
+		}
 	}
 }
 

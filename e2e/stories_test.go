@@ -65,6 +65,7 @@ func (e example) start(ctx context.Context, secret string, args ...string) (out 
 	out = new(printed)
 	c := e.command(ctx, secret, args...)
 	c.Stdout, c.Stderr = out, out
+	harness.KillWithParent(c)
 	if err := c.Start(); err != nil {
 		e.t.Fatal(err)
 	}
