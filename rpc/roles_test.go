@@ -104,7 +104,8 @@ a key and callers with a client certificate can do.
 - **own**: access is limited to the jobs, schedules and coordinators of the key's users, and to the sessions and claims
   of its own workers. For other users' jobs, the key sees only the ID, queue, state and times. A key's queues, kinds
   and prefix limit this further; see [what a key sees](security.md#what-a-key-sees).
-- **no**: the request fails with ` + "`NOT_PERMITTED`" + `.
+- **no**: the request fails with ` + "`NOT_PERMITTED`" + `. The exception is a client key that is
+  [allowed to pause its own queues](operations.md#let-a-team-pause-its-queues).
 
 A key can have several roles. Changing the settings ` + "`auth` and `certificates_need_key`" + ` requires the admin role, although
 operators can change the others. Methods that only nodes call are not listed.
