@@ -81,6 +81,7 @@ type startLatencies struct{ all, steady []time.Duration }
 type tenant struct {
 	t                    *testing.T
 	prefix               string
+	isQuiet              bool
 	clientKey, workerKey string
 	api                  *harness.Cluster
 	cli                  example
@@ -110,6 +111,7 @@ func shareCluster(t *testing.T, others neighbours, length time.Duration) (latenc
 	var teams []*tenant
 	for i := range floodTeam + 1 {
 		teams = append(teams, newTenant(ctx, t, cluster, fmt.Sprintf("team%d_", i)))
+		teams[i].isQuiet = i < quietTeams
 	}
 
 	var background sync.WaitGroup
@@ -164,6 +166,7 @@ func shareCluster(t *testing.T, others neighbours, length time.Duration) (latenc
 	})
 	stopLoad()
 	load.Wait()
+	stopFlood()
 
 	for _, team := range teams[:quietTeams] {
 		for _, job := range team.runs {
@@ -306,8 +309,10 @@ func (n *tenant) produce(ctx, loading, waiting context.Context, offset time.Dura
 	defer calls.Wait()
 	_ = sleep(loading, offset)
 	for i := 0; sleep(loading, enqueueEvery) == nil; i++ {
-		options := []fairlane.EnqueueOption{fairlane.To(n.prefix + "jobs"), fairlane.AsUser(fmt.Sprint(n.prefix, "user", i%3)),
-			fairlane.Memory(1<<30 + 1), fairlane.Affinity(n.prefix + "model")}
+		options := []fairlane.EnqueueOption{fairlane.To(n.prefix + "jobs"), fairlane.AsUser(fmt.Sprint(n.prefix, "user", i%3))}
+		if n.isQuiet { // An affinity would keep jobs from the broken worker.
+			options = append(options, fairlane.Memory(1<<30+1), fairlane.Affinity(n.prefix+"model"))
+		}
 		if i < 10 { // The cluster keeps these for a day, and the reserve is for those who hold little.
 			options = append(options, fairlane.IdempotencyKey(fmt.Sprint(n.prefix, i)))
 		}
