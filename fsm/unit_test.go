@@ -60,7 +60,7 @@ func TestCopyJob(t *testing.T) {
 func TestCopyKey(t *testing.T) {
 	k := &logv1.ApiKey{Name: "n", Roles: []logv1.Role{1}, Users: []string{"u"}, AllUsers: true, Queues: []string{"q"}, Kinds: []string{"k"}, MaxSlots: 1,
 		CallsPerSecond: 2, ExpiresMs: 3, Description: "d", Group: "g", Secrets: []*logv1.Secret{{}}, CreatedMs: 4, CreatedBy: "c", LastUsedMs: 5, Revision: 6,
-		Prefix: "p", Quota: &logv1.KeyQuota{}, NewUsers: 7, NewUsersSinceMs: 8}
+		Prefix: "p", Quota: &logv1.KeyQuota{}, NewUsers: 7, NewUsersSinceMs: 8, AllowPause: true}
 	fields := k.ProtoReflect().Descriptor().Fields()
 	for i := range fields.Len() {
 		if !k.ProtoReflect().Has(fields.Get(i)) {
@@ -248,7 +248,7 @@ func TestPageLooksAtSoMany(t *testing.T) {
 		before, next JobID
 		most         int
 	}{{0, 5, 3}, {5, 2, 3}, {2, 0, 3}, {0, 2, 6}, {0, 0, 7}} {
-		if list, next := m.Insight().Jobs(JobFilter{User: "nobody", Limit: 1, Before: c.before, MaxLooked: c.most}); len(list) > 0 || next != c.next {
+		if list, next := m.Insight().Jobs(JobFilter{Kind: "none", Limit: 1, Before: c.before, MaxLooked: c.most}); len(list) > 0 || next != c.next {
 			t.Errorf("%+v: %d jobs, next %d", c, len(list), next)
 		}
 	}

@@ -256,7 +256,7 @@ func TestPrefixPages(t *testing.T) {
 			r, err := schedules.ListCoordinators(ctx, &v1.ListCoordinatorsRequest{AfterName: after, Limit: 2})
 			return eachName(r.GetCoordinators(), (*v1.Coordinator).GetName), r.GetNextAfterName(), err
 		}},
-		{"workers, of which the shared ones have no name", "[  ][shop_a ][shop_b ][shop_c ]", func(string) ([]string, string, error) {
+		{"workers, of which the shared ones have no name", "[ shop_a][ shop_b][ shop_c][]", func(string) ([]string, string, error) {
 			r, err := fairlanev1connect.NewWorkerServiceClient(shop, w.url).ListWorkers(ctx, &v1.ListWorkersRequest{AfterSession: session, Limit: 2})
 			session = r.GetNextAfterSession()
 			return eachName(r.GetWorkers(), (*v1.Worker).GetName), strings.TrimPrefix(number(session), "0"), err

@@ -19,7 +19,7 @@ func TestEveryResponseIsShown(t *testing.T) {
 			t.Fatal(err)
 		}
 		known, seen := access.Shown(kind.New().Interface())
-		limited := rights[pathOf(method)].Roles&^access.Operators != 0
+		limited := rights[pathOf(method)].Roles&^access.Operators != 0 || rights[pathOf(method)].Pause
 		if !known || seen != limited {
 			t.Errorf("%s: %s is known %v and seen %v; limited callers may call it: %v", name, strings.TrimPrefix(string(method.Output().Name()), "fairlane.v1."), known, seen, limited)
 		}
