@@ -41,13 +41,11 @@ func (m *Machine) setSettings(s *logv1.Settings, res *logv1.Result) {
 	if merged.GetLimits().GetOnTimeout() == logv1.OnTimeout_ON_TIMEOUT_UNSPECIFIED {
 		merged.Limits.OnTimeout = logv1.OnTimeout_ON_TIMEOUT_RETRY.Enum()
 	}
-	before := m.settings
+	if merged.GetAuth() != m.settings.GetAuth() || merged.GetCertificatesNeedKey() != m.CertificatesNeedKey() {
+		m.batch.out.KeysChanged = true
+	}
 	m.settings = merged
 	m.applySettings()
-	if merged.GetAuth() != before.GetAuth() || merged.GetCertificatesNeedKey() != before.GetCertificatesNeedKey() {
-		m.batch.out.KeysChanged = true
-		m.endLockedOutWorkers(before)
-	}
 	m.event(Event{Kind: SettingsChanged})
 	if m.batch.rules >= 7 {
 		m.record("set_settings", settingsOf(s.ProtoReflect(), "")...)

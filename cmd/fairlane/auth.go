@@ -27,7 +27,7 @@ an API key or certificate. With an argument, change the mode.
 
 In mode "off", no key is required. In mode "warn", no key is required, but the nodes record the
 clients that call without one. In mode "on", requests without a key or certificate are rejected,
-starting immediately: their open streams are closed, and their workers' jobs are requeued. In every
+starting immediately: their open streams are closed, and their workers lose their jobs. In every
 mode, a client that sends a key is limited to that key's permissions.
 
 To enable authentication without downtime, switch to "warn", give a key to each client that is
