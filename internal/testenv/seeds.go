@@ -13,8 +13,8 @@ var failedSeeds = map[string][]uint64{
 	"TestRandomHistories": {4936059951932590145}, // in package simulate: no worker named "u" registers
 
 	// In package fsm: a user waits beside an idle limit; a user's own warm or limited jobs
-	// overtake their oldest.
-	"TestPromises": {119, 1404, 231, 687, 68},
+	// overtake their oldest; a rate is closed at each of a user's turns, which the bound excludes.
+	"TestPromises": {119, 1404, 231, 687, 68, 46001779},
 
 	// In package raftstore.
 	"TestMissingSegments":                 {680948332}, // the snapshot covers two segments
