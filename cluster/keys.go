@@ -73,7 +73,7 @@ func (n *Node) CertificatesNeedKey(m *fsm.Machine) bool {
 	return n.strictCertificates.Load() || m.CertificatesNeedKey()
 }
 
-// strictFile lies in the data directory while callers need a key. It has strictCertificatesLine
+// strictFile is in the data directory while callers need a key. It has strictCertificatesLine
 // while callers with a certificate do too.
 const (
 	strictFile             = "auth-on"

@@ -54,7 +54,7 @@ func TestEvictionTakesFromTheLargest(t *testing.T) {
 				flooder.finish(flooder.claim().GetFence(), succeeds(100*kib))
 			}
 			if _, refusal := flooder.try(&logv1.NewJob{User: "u0"}); refusal.GetReason() != logv1.Reason_REASON_STATE_FULL {
-				t.Errorf("the flood goes on: %v", refusal)
+				t.Errorf("the flood was not refused: %v", refusal)
 			}
 			kept = append(kept, victim.run("ana", succeeds(10*kib)))
 			cluster.reboot()
