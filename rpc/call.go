@@ -38,6 +38,8 @@ type call[Req, Resp any] struct {
 	forward func(*peer, context.Context, *Req) (*Resp, error)
 	// repeatable requests do no harm when they are sent twice, so a broken connection is no reason to give up; nil: none is.
 	repeatable func(*Req) bool
+	// deposes: the call can make the leader step down, so a new leader does not mean that its response is lost.
+	deposes bool
 	// look answers from the state of whichever node it runs on; nil: the call needs the leader.
 	look func(*server, context.Context, *Req) (*Resp, error)
 	// own: a node that has caught up looks for itself, unasked. See indexHeader.
@@ -72,6 +74,15 @@ func onLeader[Req, Resp any](check func(*Req) error, run func(*server, context.C
 	if len(repeatable) > 0 {
 		c.repeatable = repeatable[0]
 	}
+	return c
+}
+
+// deposing is onLeader for a call that can make the leader step down.
+func deposing[Req, Resp any](check func(*Req) error, run func(*server, context.Context, *Req) (*Resp, error),
+	forward func(*peer, context.Context, *Req) (*Resp, error), repeatable ...func(*Req) bool,
+) *call[Req, Resp] {
+	c := onLeader(check, run, forward, repeatable...)
+	c.deposes = true
 	return c
 }
 
@@ -404,7 +415,10 @@ func (c *call[Req, Resp]) attempt(ctx context.Context, s *server, r *Req) (*Resp
 	}
 	ctx, cancel := context.WithTimeout(ctx, waitOf(r)+forwardTime)
 	defer cancel()
-	defer context.AfterFunc(leader.gone, cancel)()
+	repeatable := c.repeatable != nil && c.repeatable(r)
+	if repeatable || !c.deposes {
+		defer context.AfterFunc(leader.gone, cancel)()
+	}
 
 	var sent atomic.Bool
 	traced := httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{WroteHeaders: func() { sent.Store(true) }})
@@ -419,7 +433,7 @@ func (c *call[Req, Resp]) attempt(ctx context.Context, s *server, r *Req) (*Resp
 		}
 		s.nameLeader(ctx)
 		return nil, answered, err
-	case !sent.Load() || c.repeatable != nil && c.repeatable(r):
+	case !sent.Load() || repeatable:
 		return nil, notExecuted, err
 	}
 	return nil, lost, err

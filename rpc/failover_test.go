@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -82,6 +83,58 @@ func TestCallForwardedToADeposedLeader(t *testing.T) {
 			}
 			if got := successor.calls.Load(); got != c.retries {
 				t.Errorf("the successor got %d calls, want %d", got, c.retries)
+			}
+		})
+	}
+}
+
+// steppingDown is a leader that responds to a membership change only after it was replaced.
+type steppingDown struct {
+	fairlanev1connect.UnimplementedClusterServiceHandler
+	replace func()
+}
+
+func (l *steppingDown) TransferLeadership(context.Context, *v1.TransferLeadershipRequest) (*v1.TransferLeadershipResponse, error) {
+	l.replace()
+	return &v1.TransferLeadershipResponse{}, nil
+}
+
+func (l *steppingDown) RemoveNode(context.Context, *v1.RemoveNodeRequest) (*v1.RemoveNodeResponse, error) {
+	l.replace()
+	return &v1.RemoveNodeResponse{}, nil
+}
+
+func (l *steppingDown) DemoteNode(context.Context, *v1.DemoteNodeRequest) (*v1.DemoteNodeResponse, error) {
+	l.replace()
+	return &v1.DemoteNodeResponse{}, nil
+}
+
+func TestCallThatDeposesTheLeaderGetsItsResponse(t *testing.T) {
+	t.Parallel()
+	for method, request := range map[string]string{
+		"TransferLeadership": `{}`,
+		"RemoveNode":         `{"nodeId": "n1"}`,
+		"DemoteNode":         `{"nodeId": "n1", "configurationIndex": 3}`,
+	} {
+		t.Run(method, func(t *testing.T) {
+			t.Parallel()
+			lead, s, _ := forwarding(t, time.Minute)
+			leader := &steppingDown{}
+			path, handler := fairlanev1connect.NewClusterServiceHandler(leader)
+			address := strings.TrimPrefix(serve(t, handler), "http://")
+			leader.replace = func() {
+				s.peers.leave(door{address: address})
+				time.Sleep(50 * time.Millisecond) // an abandoned call would end now
+			}
+			lead.follow(address)
+			abandoned := s.peers.at(address).gone
+			response, err := http.Post(serve(t, s.procedures())+path+method, "application/json", strings.NewReader(request))
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer response.Body.Close()
+			if response.StatusCode != http.StatusOK || abandoned.Err() == nil {
+				t.Errorf("got %s; the leader was abandoned: %v", response.Status, abandoned.Err() != nil)
 			}
 		})
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
 )
 
-var removeNode = onLeader(checkNodeID, (*server).removeNode, (*peer).RemoveNode)
+var removeNode = deposing(checkNodeID, (*server).removeNode, (*peer).RemoveNode)
 
 func checkNodeID[R interface{ GetNodeId() string }](r R) error {
 	var f fields

@@ -150,8 +150,8 @@ var api = []struct {
 	{access.Operators, operator, small, here(checkVerify, (*server).verify)},
 	{access.Operators, operator, small, removeNode},
 	{access.Operators, operator, small, onLeader(checkNodeID, (*server).promoteNode, (*peer).PromoteNode, ofAnyMembers)},
-	{access.Operators, operator, small, onLeader(checkNodeID, (*server).demoteNode, (*peer).DemoteNode, ofAnyMembers)},
-	{access.Operators, operator, small, onLeader(checkTransfer, (*server).transferLeadership, (*peer).TransferLeadership)}, // a second one would hand it over once more
+	{access.Operators, operator, small, deposing(checkNodeID, (*server).demoteNode, (*peer).DemoteNode, ofAnyMembers)},
+	{access.Operators, operator, small, deposing(checkTransfer, (*server).transferLeadership, (*peer).TransferLeadership)}, // a second one would hand it over once more
 	{access.Operators, operator, small, here(nil, (*server).leave)},
 	{access.Operators, operator, small, onLeader(nil, (*server).setClock, (*peer).SetClock)},
 	{access.Operators, operator, small, here(checkSetLogLevel, (*server).setLogLevel)},
