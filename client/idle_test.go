@@ -98,9 +98,10 @@ func TestExitWhenIdleRunsAJobGrantedAtTheDecision(t *testing.T) {
 	})
 }
 
-// While one lane gets no valid response, the worker stays and its other lane keeps claiming.
+// While one lane gets no valid response, the worker stays and its other lane keeps claiming. The
+// errors are those that affect one request: NO_LEADER ends the stream, with the other lane's requests.
 func TestExitWhenIdleNeedsEveryLane(t *testing.T) {
-	for _, reason := range []Reason{ErrTooManyCalls, ErrNoLeader, ErrInvalidArgument} {
+	for _, reason := range []Reason{ErrTooManyCalls, ErrBusy, ErrInvalidArgument} {
 		t.Run(string(reason), func(t *testing.T) {
 			inWorld(t, func(t *testing.T, w *world) {
 				var healed atomic.Bool
@@ -125,16 +126,20 @@ func TestExitWhenIdleNeedsEveryLane(t *testing.T) {
 }
 
 func TestExitWhenIdleBacksOffInAnOutage(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
-		exited := w.untilIdle("a:1", time.Second, quick, WorkerLogger(slog.New(slog.DiscardHandler)))
-		w.faults(func(seen) fault { return fault{dial: true} })
-		advance(30 * time.Second)
-		if claims := len(w.requests("Claim")); len(exited) > 0 || claims > 300 {
-			t.Errorf("exited: %v, after %d claims", len(exited) > 0, claims)
-		}
-		w.faults(func(seen) fault { return fault{} })
-		wantErr(t, <-exited, nil)
-	})
+	for name, outage := range map[string]fault{"unreachable": {dial: true}, "no leader": {refuse: ErrNoLeader}} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, func(t *testing.T, w *world) {
+				exited := w.untilIdle("a:1", time.Second, quick, WorkerLogger(slog.New(slog.DiscardHandler)))
+				w.faults(func(seen) fault { return outage })
+				advance(30 * time.Second)
+				if claims := len(w.requests("Claim")); len(exited) > 0 || claims > 300 {
+					t.Errorf("exited: %v, after %d claims", len(exited) > 0, claims)
+				}
+				w.faults(func(seen) fault { return fault{} })
+				wantErr(t, <-exited, nil)
+			})
+		})
+	}
 }
 
 func TestExitWhenIdleWithSlowResponses(t *testing.T) {
