@@ -107,9 +107,16 @@ func (k *kubelet) runPod(ctx context.Context, p pod) error {
 			}
 		}
 	}
-	binding := object{"metadata": object{"name": name}, "target": object{"name": "machine"}}
+	// The UID keeps a pod that was deleted while pending from binding its replacement.
+	binding := object{"metadata": object{"name": name, "uid": p.Metadata.UID}, "target": object{"name": "machine"}}
+	if err := api("POST", p.Metadata.path("pods", name)+"/binding", binding, nil); err != nil {
+		if !pause(ctx, patience) { // the next sync notices the deletion
+			return nil
+		}
+		return err
+	}
 	ip, err := k.attach()
-	if err = errors.Join(err, api("POST", p.Metadata.path("pods", name)+"/binding", binding, nil)); err != nil {
+	if err != nil {
 		return err
 	}
 	defer detach(ip)
