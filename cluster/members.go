@@ -115,6 +115,7 @@ func membershipError(ctx context.Context, err error) error {
 
 // recordNode writes a node's addresses and rules into the replicated state, unless they are there.
 func (n *Node) recordNode(ctx context.Context, node *logv1.SetNode) error {
+	node = proto.CloneOf(node) // after an unknown outcome, the proposer may still be reading the previous attempt
 	if known := n.record(node.GetId()); known != nil {
 		if known.GetRaftAddress() == node.GetRaftAddress() && known.GetApiAddress() == node.GetApiAddress() && known.GetRules() == node.GetRules() {
 			return nil
