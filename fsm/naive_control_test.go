@@ -228,7 +228,12 @@ func sameAttempts(m *fsm.Machine, j *naiveJob) error {
 		}
 		expired := j.state == logv1.State_STATE_TIMED_OUT && want.Error == ""
 		switch {
-		case want.Outcome != "failed" || int(got.Number) == j.attempt && !expired:
+		case want.Outcome != "failed":
+		case int(got.Number) == j.attempt && !expired:
+			// A byte quota can shorten the last error. The model leaves it to the quota tests to check when.
+			if mark := "\n[truncated]"; m.Rules() >= 9 && got.ErrorTruncated && len(want.Error) > 1024 {
+				want.Error, want.ErrorTruncated = want.Error[:1024-len(mark)]+mark, true
+			}
 		case !slices.Contains(j.errors, int(got.Number)):
 			want.Error, want.ErrorTruncated = "", true
 		case len(want.Error) > 1024:
