@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"context"
+	"errors"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -91,11 +92,13 @@ func TestLostClusterGuide(t *testing.T) {
 	const socket = ` --endpoints "unix:$DATA/admin.sock"`
 	run("fairlane key create first --role admin"+socket+" && fairlane auth on --yes"+socket, 0) // as beyond loopback
 	run("until fairlane cluster status"+socket+" | grep '3 voting'; do sleep 0.2; done", 0)
-	enqueued := make(chan error, 1)
-	go func() {
-		_, err := producer.Enqueue(ctx, "during_wait", nil)
+	enqueued := make(chan error, 2)
+	enqueue := func(kind string, options ...fairlane.EnqueueOption) {
+		_, err := producer.Enqueue(ctx, kind, nil, options...)
 		enqueued <- err
-	}()
+	}
+	// The kills below can cut off an attempt, and the restore ends its session. Only a key makes the next one safe.
+	go enqueue("through_restart", fairlane.IdempotencyKey("once"))
 
 	// The wait outlasts a failed restore and a restart of every node.
 	run("head -c 600 latest.backup | fairlane snapshot restore - --yes"+socket+" 2>&1 | grep BAD_ARCHIVE", 0)
@@ -112,6 +115,7 @@ func TestLostClusterGuide(t *testing.T) {
 		run("curl -sf '"+node.URL()+"/readyz?voter' | grep '\"awaiting_restore\":true'", 0)
 		await(ctx, t, "the log reports the wait", func() bool { return strings.Contains(node.Log(), "until a backup is restored") })
 	}
+	go enqueue("during_wait")
 	o.must(o.Admin(ctx, func(ctx context.Context, api harness.API) error {
 		status, err := api.Cluster.Status(ctx, &fairlanev1.StatusRequest{})
 		for _, member := range status.GetMembers() {
@@ -133,9 +137,9 @@ func TestLostClusterGuide(t *testing.T) {
 
 	follow("Restore the backup", follower)
 	follow("Verify the cluster", follower)
-	o.must(<-enqueued)
+	o.must(errors.Join(<-enqueued, <-enqueued))
 	run(bothWork, 0)
-	run("fairlane job list > jobs && grep before_backup jobs && grep during_wait jobs", 0)
+	run("fairlane job list > jobs && grep before_backup jobs && grep through_restart jobs && grep during_wait jobs", 0)
 	run("systemctl restart fairlane && fairlane enqueue k --endpoints "+follower.API, 0) // with the setting still on
 	for _, book := range books {
 		if len(book.commands) > 0 {
