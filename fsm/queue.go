@@ -232,7 +232,7 @@ type QueueStatus struct {
 	// OldestWaitMs is how long the job has waited that is in the lines for longest, held back or not; -1: none waits. Oldest is that job, without its payload.
 	OldestWaitMs int64
 	Oldest       *logv1.Job
-	// HasWork: a lane that takes this queue alone, without limits of its own, would find a job now.
+	// HasWork: a lane that takes this queue alone, without limits of its own, would find a job now, or would start a hold on its limit.
 	HasWork bool
 	// Retrying counts the scheduled jobs that have a failed attempt.
 	Retrying int64

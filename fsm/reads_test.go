@@ -270,7 +270,7 @@ func statusIsRight(m *fsm.Machine, s fsm.QueueStatus, page int) error {
 	if s.Users < int64(len(users)) || s.OldestWaitMs != longest || s.LiveClaims < claims {
 		return fmt.Errorf("%+v, want %d users, %d claims, oldest %d", s, len(users), claims, longest)
 	}
-	if order, _ := m.OrderOfQueue(name, 1); s.HasWork != (len(order) > 0) {
+	if order, _ := m.OrderOfQueue(name, 1); s.HasWork != (len(order) > 0 || m.ClaimStartsHold(name)) {
 		return fmt.Errorf("has work %v, but next is %v", s.HasWork, order)
 	}
 	if s.LiveClaims > claims {

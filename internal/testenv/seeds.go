@@ -15,7 +15,7 @@ var failedSeeds = map[string][]uint64{
 	// In package fsm: a user waits beside an idle limit; a user's own warm or limited jobs
 	// overtake their oldest; a rate is closed at each of a user's turns, which the bound excludes.
 	"TestPromises": {119, 1404, 231, 687, 68, 46001779},
-	"TestNaive":    {36200115}, // a byte quota shortens an error
+	"TestNaive":    {36200115, 36201030}, // a byte quota shortens an error; a claim starts a hold
 
 	// In package raftstore.
 	"TestMissingSegments":                 {680948332}, // the snapshot covers two segments
