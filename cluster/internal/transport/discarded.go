@@ -47,6 +47,7 @@ type discarded struct {
 
 	mu       sync.Mutex
 	ended    bool
+	closed   bool      // the stores may be closed, so the restriction stays
 	waiting  time.Time // since when; zero: no election was held up
 	reported map[raft.ServerID]bool
 	newest   logEnd // of the reported logs
@@ -93,7 +94,7 @@ func (t *Transport) CountVote(voter raft.ServerID) bool {
 // such reason.
 func (t *Transport) VoteRestriction() string {
 	d, r := t.discarded, t.raft.Load()
-	if d == nil || r == nil || r.State() == raft.Shutdown { // The stores close next, and applies may write to them.
+	if d == nil || r == nil {
 		return ""
 	}
 	d.mu.Lock()
@@ -154,7 +155,7 @@ func (d *discarded) applies(r *raft.Raft) bool {
 }
 
 func (d *discarded) end(level hclog.Level, reason string) {
-	if !d.ended && d.log.ClearDiscarded() == nil { // An error stops the node.
+	if !d.ended && !d.closed && d.log.ClearDiscarded() == nil { // An error stops the node.
 		d.ended = true
 		d.logger.Log(level, "this node's vote is no longer restricted", "reason", reason)
 	}
@@ -172,4 +173,13 @@ func (d *discarded) caughtUp() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.end(hclog.Info, "it has caught up with the leader")
+}
+
+// close waits for a write to the stores that has begun, and prevents later ones.
+func (d *discarded) close() {
+	if d != nil {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		d.closed = true
+	}
 }

@@ -70,7 +70,7 @@ func hasVote(c raft.Configuration, id raft.ServerID) bool {
 
 // Consumer gives raft the requests of other nodes, corrected.
 func (t *Transport) Consumer() <-chan raft.RPC {
-	t.consume.Do(func() { go t.receive() })
+	t.consume.Do(func() { t.receiving.Go(t.receive) })
 	return t.received
 }
 

@@ -40,12 +40,13 @@ type Transport struct {
 	fatal  func(error)               // ends this node; set with log
 	raft   atomic.Pointer[raft.Raft] // nil while raft starts
 
-	consume  sync.Once
-	requests <-chan raft.RPC // of other nodes, as they come
-	received chan raft.RPC   // corrected, for raft
-	later    []raft.RPC      // requests that came while raft was busy
-	closing  chan struct{}
-	closed   sync.Once
+	consume   sync.Once
+	receiving sync.WaitGroup
+	requests  <-chan raft.RPC // of other nodes, as they come
+	received  chan raft.RPC   // corrected, for raft
+	later     []raft.RPC      // requests that came while raft was busy
+	closing   chan struct{}
+	closed    sync.Once
 
 	Sending    atomic.Int32 // snapshots to other nodes
 	silences   silences
@@ -326,11 +327,14 @@ func (t *Transport) sleep(d time.Duration) bool {
 }
 
 // Close ends connections in both directions; raft's own waits for the other nodes to close theirs. May be repeated.
+// When it returns, the transport no longer uses the log's stores, so they can be closed.
 func (t *Transport) Close() error {
 	t.closed.Do(func() { close(t.closing) })
 	err := t.NetworkTransport.Close()
 	t.CloseStreams()
 	t.port.hangUp()
+	t.receiving.Wait()
+	t.discarded.close()
 	return err
 }
 
