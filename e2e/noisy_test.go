@@ -48,14 +48,13 @@ const (
 // is killed. Whatever the last three do, the other seven get no refusal, failed job, rounded size or
 // missed schedule run, and see nothing of another team. Beside a team with quotas they also lose no
 // finished job. Their start latency is logged beside that of a calm run.
-// -chaos.full runs each for a minute, alone on the machine, and then also allows no further election.
+// It is not parallel, because its load would starve other tests. -chaos.full runs each for a minute,
+// and then also allows no further election.
 func TestNoisyNeighbours(t *testing.T) {
 	testenv.Long(t)
 	length := 4 * time.Second
 	if *full {
 		length = time.Minute
-	} else {
-		t.Parallel()
 	}
 	var calm startLatencies
 	t.Run("calm", func(t *testing.T) { calm = shareCluster(t, calmNeighbours, length) })
