@@ -43,6 +43,7 @@ from ._run import (
     Run,
     Snooze,
     Stopped,
+    TimedOut,
     WorkerEvent,
     current_run,
 )
@@ -113,6 +114,7 @@ __all__ = [
     "Task",
     "TaskCall",
     "Tick",
+    "TimedOut",
     "UniqueConflict",
     "UnknownOutcome",
     "UpdatedJob",

@@ -79,6 +79,11 @@ class Attempts:
 
 
 def _stack(claim: Claim) -> str:
+    calls = claim.executor_work.running() if claim.executor_work else []
+    return _frames(claim) + (f"\nIts executor work is still running: {', '.join(calls)}" if calls else "")
+
+
+def _frames(claim: Claim) -> str:
     stack = awaiting(task) if (task := claim.task) else None
     if not stack and (frame := sys._current_frames().get(claim.thread) or getattr(claim.greenlet, "gr_frame", None)):
         stack = traceback.extract_stack(frame)

@@ -21,21 +21,24 @@ import threading
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from multiprocessing.connection import Connection
-from typing import Any
+from typing import Any, NamedTuple
 
 from . import _child_logging, _programs, _signals
 from ._core import logger
-from ._execute import Outcome, execute
+from ._execute import ATTEMPTS, execute
+from ._executors import POLL, ExecutorWork, is_stopped, track_executors
 from ._failure import Failure, failure, free_locals, pack
 from ._forks import exit_forked
+from ._interrupt import Interrupter
+from ._leftovers import Leftovers
 from ._lifespan import Around, JobContexts, Lifespan
-from ._loop import drive, result_of, start
+from ._loop import drive, replace_closed_loop, result_of, shared_loop, start
 from ._messages import JobInfo, read
 from ._middleware import Middleware
-from ._run import Cancelled, ClaimLost, Discard, Draining, GiveBack, RateLimited, RetryAfter, Run, Snooze, Stopped
+from ._run import Cancelled, ClaimLost, Discard, Draining, GiveBack, RateLimited, RetryAfter, Run, Snooze, Stopped, TimedOut
 from ._task import Task
 
-_REASONS: dict[str, type[Stopped]] = {why.reason: why for why in (ClaimLost, Cancelled, Draining)}
+_REASONS: dict[str, type[Stopped]] = {why.reason: why for why in (ClaimLost, TimedOut, Cancelled, Draining)}
 _HEAD = struct.Struct("<IQ?")  # of a piece of a note: the process, the note's number, and whether this is the last piece
 _PIECE = getattr(select, "PIPE_BUF", 512) - _HEAD.size - 4  # Connection adds 4 bytes
 
@@ -48,8 +51,20 @@ class Setup:
     middleware: bytes
     lifespan: bytes
     tasks: dict[str, bytes]  # by kind
+    stop_within: float
     send_exceptions: bool  # the worker has an observer
     send_memory: bool
+
+
+class Ended(NamedTuple):
+    """What a process reports at the end of an attempt."""
+
+    result: bytes = b""
+    error: BaseException | None = None
+    original: bytes = b""  # the handler's exception, pickled
+    captured: bool = False  # by an error tracker
+    left: Sequence[str] = ()  # the attempt's work that is still running
+    memory: int = 0
 
 
 class Notes:
@@ -78,8 +93,9 @@ class Notes:
 class PipeSink:
     """The output of a run, on its way to the worker."""
 
-    def __init__(self, pipe: Connection, fence: int) -> None:
+    def __init__(self, pipe: Connection, fence: int, stop_within: float = 0.0) -> None:
         self.fence = fence
+        self.work = ExecutorWork(stop_within)
         self.reason: type[Stopped] | None = None
         self.when_stopped: Callable[[], object] | None = None
         self._stopped = threading.Event()
@@ -111,7 +127,7 @@ class PipeSink:
 
     def write(self, data: bytes, wait: bool) -> None:
         """Append to the output."""
-        if self.reason in (ClaimLost, Cancelled):
+        if self.reason in (ClaimLost, TimedOut, Cancelled):
             raise self.reason
         self.send("write", data)
 
@@ -152,7 +168,7 @@ class _Loop:
     """The process's event loop. While a ``def`` handler occupies the main thread, another thread runs it."""
 
     def __init__(self) -> None:
-        self.loop = asyncio.new_event_loop()
+        self.loop = shared_loop()
         self.used = False  # so it may have background tasks
         self._lent: tuple[threading.Thread, asyncio.Future[None]] | None = None
         asyncio.set_event_loop(self.loop)
@@ -207,6 +223,8 @@ class _Process:
         self._tasks: dict[str, Task[Any, Any]] = {}
         self._around: Around | None = None
         self._lifespan_error: BaseException | None = None
+        self._interrupter = Interrupter(inside=ATTEMPTS, outside=[PipeSink.send])  # half a message would break the pipe
+        self._left_tasks: list[asyncio.Task[Any]] = []
 
     def live(self) -> None:
         threading.Thread(target=self._listen, name="fairlane worker", daemon=True).start()
@@ -218,6 +236,8 @@ class _Process:
         self._notes.send("ready", missing)
         while self._run_next():
             pass
+        if self._left_tasks:
+            self._loop.run(_cancel(self._left_tasks))
         if self._around:
             self._loop.run(self._around.leave())
 
@@ -230,12 +250,18 @@ class _Process:
                     if sink and sink.fence == rest[0]:
                         sink.stop(_REASONS.get(rest[1], ClaimLost))
                     continue
+                if word == "interrupt":
+                    if sink and sink.fence == rest[0]:
+                        sink.work.overdue = True
+                        sink.stop(_REASONS[rest[1]])  # this cancels a coroutine again
+                        self._interrupter.pending = sink.reason
+                    continue
                 if word == "prerequisites":
                     if sink and sink.fence == rest[0]:
                         sink.pages.put(rest.pop())
                     continue
                 if word == "run":
-                    sink = PipeSink(self._pipe, rest[0])
+                    sink = PipeSink(self._pipe, rest[0], self._setup.stop_within)
                     self._jobs.put((sink, rest[1], rest[2]))
                 else:
                     self._jobs.put(None)
@@ -260,6 +286,7 @@ class _Process:
                 raise self._lifespan_error
         missing = {kind: why for kind in self._setup.tasks if (why := context.run(self._import, kind))}
         self._contexts = JobContexts(context)
+        track_executors()
         return missing
 
     def _lifespan_failed(self, error: BaseException) -> None:
@@ -287,29 +314,42 @@ class _Process:
         job = self._jobs.get()
         if not job:
             return False
-        result, error = self._contexts.new().run(self._run, *job)
-        original = pack(error.__cause__) if error and self._setup.send_exceptions else b""
-        reported = error and portable(error)
-        free_locals(error)
-        del error
-        job[0].send("end", result, reported, original, resident_bytes() if self._setup.send_memory else 0)
+        job[0].send("end", *self._contexts.new().run(self._run, *job))
         return True
 
-    def _run(self, sink: PipeSink, kind: str, message: dict[str, Any]) -> Outcome:
+    def _run(self, sink: PipeSink, kind: str, message: dict[str, Any]) -> Ended:
         if why := self._import(kind):
-            return b"", Failure(why)
+            return Ended(error=Failure(why))
         task, pid = self._tasks[kind], os.getpid()
+        run = Run(read(JobInfo, {**message, "fence": sink.fence}), sink)
+        run._executor_work = sink.work
+        leftovers = Leftovers(self._loop.loop, run)
+        replace_closed_loop(self._loop.loop)
         if not inspect.iscoroutinefunction(task.handler):
             self._loop.lend()
-        run = Run(read(JobInfo, {**message, "fence": sink.fence}), sink)
         result, error = execute(task, message, run, self._middleware, lambda awaitable: self._loop.run(awaitable, sink), sink.warn)
         if os.getpid() != pid:
             exit_forked(error and (error.__cause__ or error))
         self._loop.reclaim()
-        try:
-            return result, error
-        finally:
-            del error  # its traceback refers to this frame
+        left: list[str] = []
+        if is_stopped(run, error is not None):
+            left = leftovers.wait(lambda: self._loop.run(asyncio.sleep(POLL)), lambda: sink.work.overdue) + sink.work.running()
+            self._left_tasks = leftovers.tasks()
+        elif error:
+            left = sink.work.running(only_abandoned=True)
+        # The worker logs the exception of a job that fails permanently.
+        wanted = error and (self._setup.send_exceptions or run.last_attempt or isinstance(error, Discard))
+        original = pack(error.__cause__) if error and wanted else b""
+        reported = error and portable(error)
+        free_locals(error)
+        del error, wanted  # the traceback refers to this frame
+        return Ended(result, reported, original, run._captured, left, resident_bytes() if self._setup.send_memory else 0)
+
+
+async def _cancel(tasks: list[asyncio.Task[Any]]) -> None:
+    for task in tasks:
+        task.cancel()
+    await asyncio.wait(tasks, timeout=1)
 
 
 def _wake(idle: asyncio.Future[None]) -> None:

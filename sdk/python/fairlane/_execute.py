@@ -66,8 +66,18 @@ def _attempt(
     with ExitStack() as stack:
         for one in middleware:
             stack.enter_context(one.around_handler(run))
-        result = _call(task, message, run)
-        return _encoded(task, wait_for(result) if inspect.isawaitable(result) else result)
+        # Inside the middleware, because executor work may still use what that closes, such as a database session.
+        work = run._executor_work
+        try:
+            result = _call(task, message, run)
+            result = wait_for(result) if inspect.isawaitable(result) else result
+        except BaseException:
+            if work:
+                work.wait(run, raised=True)
+            raise
+        if work:
+            work.wait(run, raised=False)
+        return _encoded(task, result)
     return b""  # middleware suppressed an exception
 
 
@@ -75,8 +85,20 @@ async def _attempt_async(task: Task[Any, Any], message: Mapping[str, Any], run: 
     async with AsyncExitStack() as stack:
         for one in middleware:
             await stack.enter_async_context(one.around_async_handler(run))
-        return _encoded(task, await _call(task, message, run))
+        work = run._executor_work
+        try:
+            result = await _call(task, message, run)
+        except (Exception, SystemExit, Stopped, asyncio.CancelledError):
+            if work:
+                await work.wait_async(run, raised=True)
+            raise
+        if work:
+            await work.wait_async(run, raised=False)
+        return _encoded(task, result)
     return b""
+
+
+ATTEMPTS = (_attempt, _attempt_async)  # an exception that is raised below these becomes the outcome
 
 
 def _call(task: Task[Any, Any], message: Mapping[str, Any], run: Run) -> Any:

@@ -6,11 +6,13 @@ import contextlib
 import dis
 import gc
 import inspect
+import io
 import os
 import pickle
 import sys
 import traceback
 from types import FrameType, TracebackType
+from typing import Any
 
 from ._run import Discard, GiveBack, RetryAfter, Snooze
 
@@ -74,10 +76,17 @@ def pack(error: BaseException | None) -> bytes:
     return b""
 
 
-def unpack(data: bytes, stack: str) -> BaseException | None:
+class _WithoutImports(pickle.Unpickler):
+    def find_class(self, module: str, name: str, /) -> Any:
+        if module not in sys.modules:
+            raise ImportError(module)
+        return super().find_class(module, name)
+
+
+def unpack(data: bytes, stack: str, *, may_import: bool = True) -> BaseException | None:
     """Restore what ``pack`` made, if possible. A traceback cannot be pickled, so its text becomes the cause."""
     with contextlib.suppress(Exception):
-        if isinstance(error := pickle.loads(data), BaseException):
+        if isinstance(error := (pickle.Unpickler if may_import else _WithoutImports)(io.BytesIO(data)).load(), BaseException):
             error.__cause__ = Failure(stack)
             return error
     return None

@@ -36,7 +36,7 @@ from ._options_gen import Duration
 from ._outcome import outcome, too_large
 from ._payloads import MAX_PAYLOAD
 from ._results import LIST_PREREQUISITES, decode_page, page_request
-from ._run import ClaimLost, Discard, GiveBack, Run
+from ._run import Discard, GiveBack, Run, TimedOut
 from ._store import Store
 from ._task import Task, without_relations
 
@@ -340,7 +340,7 @@ class FakeCore:
                 result, error = await self._attempt(task, job, sink)
                 if error and isinstance(error.__cause__, KeyboardInterrupt):
                     raise error.__cause__
-                if sink.why(0) is ClaimLost:
+                if sink.why(0) is TimedOut:
                     ended = {"timeout": {}}
                 elif not isinstance(error, GiveBack) or sink.stop:
                     ended, cost = outcome(result, error), sink.cost

@@ -20,7 +20,7 @@ from ._execute import Outcome, execute, execute_async
 from ._middleware import Middleware
 from ._output import MESSAGE, cut
 from ._recording import Recorder
-from ._run import ClaimLost, Run, Stopped, _on_loop
+from ._run import Run, Stopped, TimedOut, _on_loop
 from ._task import Task
 
 T = TypeVar("T")
@@ -50,7 +50,7 @@ class Attempt(Recorder):
         if self.max_run_ms:  # otherwise, a test has no reason to spend this time
             self._halted.wait(min(within, self._deadline - time.monotonic()))
         if time.monotonic() >= self._deadline:
-            self.halt(ClaimLost)
+            self.halt(TimedOut)
         return self.stop
 
     def write(self, data: bytes, wait: bool) -> None:
@@ -67,7 +67,7 @@ class Attempt(Recorder):
         task, loop = asyncio.current_task(), asyncio.get_running_loop()
         assert task
         self._cancel_task = lambda: loop.call_soon_threadsafe(task.cancel)
-        timer = self.max_run_ms and loop.call_later(self._deadline - time.monotonic(), self.halt, ClaimLost)
+        timer = self.max_run_ms and loop.call_later(self._deadline - time.monotonic(), self.halt, TimedOut)
         try:
             return await awaitable
         finally:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import threading
 from typing import TYPE_CHECKING
 
@@ -10,10 +11,10 @@ from ._errors import FairlaneError, UnknownOutcome, body_error, is_unknown_field
 from ._failure import free_locals
 from ._http import clock, run
 from ._lease import Claim, State
-from ._outcome import log_error, outcome, rejected, too_large
+from ._outcome import log_error, log_timeout, outcome, rejected, too_large
 from ._output import FINISH, UNACKNOWLEDGED, Output
 from ._payloads import MAX_PAYLOAD
-from ._run import Cancelled, Draining, GiveBack
+from ._run import Cancelled, Draining, GiveBack, TimedOut
 
 if TYPE_CHECKING:
     from ._session import Session
@@ -215,7 +216,7 @@ class Lane:
             if pause is not None:
                 logger.warning("releasing job %d: %s", claim.id, str(error))
             elif not claim.why:
-                log_error(claim.job, error)
+                log_error(claim, error)
             free_locals(error)
             del error  # its traceback refers to this frame
         return len(result), report, pause
@@ -227,6 +228,8 @@ class Lane:
         self.runner.tell("lost" if state is State.LOST else "released", claim)
         if state is not State.LOST:
             self.session.release([claim.fence])
+        elif claim.why is TimedOut:
+            log_timeout(claim)
         else:
             logger.warning("the claim on job %d was lost while it was running; its result is not stored", claim.id)
         self.session.claims.remove(claim)
@@ -246,11 +249,14 @@ class Lane:
         self.session.claims.remove(claim)
         if refused and refused.reason == "CANCELLED":
             logger.info("job %d was cancelled", claim.id)
+        elif refused and refused.reason == "LOST_CLAIM" and claim.is_overdue():
+            log_timeout(claim)
         elif refused:
             logger.warning("the outcome of job %d was rejected: %s", claim.id, refused)
         elif replaced:
             what = "result" if size else "outcome"
-            logger.warning("job %d %s failed because its %s was rejected: %s", claim.id, claim.kind, what, replaced)
+            level = logging.ERROR if "success" in report else logging.WARNING  # a job is not retried for its result
+            logger.log(level, "job %d %s failed because its %s was rejected: %s", claim.id, claim.kind, what, replaced)
         elif "success" in report:
             logger.info("job %d %s succeeded in %.3g s", claim.id, claim.kind, seconds)
         self.runner.tell("refused" if refused or replaced else "finished", claim, refused or replaced)

@@ -11,11 +11,12 @@ from typing import TYPE_CHECKING, Any
 from ._core import logger
 from ._http import clock
 from ._messages import JobInfo, read
-from ._run import ClaimLost, Run, Sink, Stopped
+from ._run import Cancelled, ClaimLost, Run, Sink, Stopped, TimedOut
 
 if TYPE_CHECKING:
     import asyncio
 
+    from ._executors import ExecutorWork
     from ._output import Output
 
 LOOK = 1.0  # seconds between two looks at the leases, at most; three quarters of the shortest lease are 2.25 s
@@ -48,6 +49,7 @@ class Claim:
         self.beat = int(message.get("heartbeatMs", 0)) / 1000 or self.lease / 3
         self.max_run = int(message.get("maxRunMs", 0)) / 1000  # 0: no limit
         self.granted = granted  # from when the lease counts
+        self._began = granted
         self.state = State.HELD
         self.started = False
         self.why: type[Stopped] | None = None  # the handler should end
@@ -60,6 +62,8 @@ class Claim:
         self.thread = 0
         self.greenlet: object = None
         self.task: asyncio.Task[Any] | None = None
+        self.executor_work: ExecutorWork | None = None
+        self.captured = False  # an error tracker already has the handler's exception
 
     @property
     def job(self) -> JobInfo:
@@ -70,6 +74,10 @@ class Claim:
     def replace(self, message: dict[str, Any]) -> None:
         """Replace the job with one whose arguments are decoded."""
         self.message, self._job = message, None
+
+    def is_overdue(self) -> bool:
+        """Report whether ``max_run`` has passed, which tells a timeout from other losses. The margin allows for the cluster's clock."""
+        return bool(self.max_run) and self.why is not Cancelled and clock() - self._began >= self.max_run * 0.999 - 0.05
 
     def left(self) -> float:
         """Seconds until the handler must stop: three quarters of the lease, less what has passed."""
@@ -168,6 +176,8 @@ class Claims:
                 if claim.state is not State.HELD:
                     return False
                 claim.state = state
+                if state is State.LOST and claim.is_overdue():
+                    why = TimedOut
             elif claim.why:
                 return False
             claim.told = claim.told or clock()

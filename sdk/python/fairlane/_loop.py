@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import concurrent.futures
+import contextlib
 import contextvars
 import dis
 import inspect
@@ -40,6 +41,29 @@ def drive(loop: asyncio.AbstractEventLoop, future: asyncio.Future[Any]) -> None:
                 exit_forked(error)
             # The task has stored the exception too, so whoever awaits it gets it.
             logger.warning("a task on the handlers' event loop raised %r; the loop keeps running", error)
+
+
+def shared_loop() -> asyncio.AbstractEventLoop:
+    """Create a loop that all jobs use. Handlers that were written to own their loop cannot shut it down."""
+
+    async def skip(*_: object, **__: object) -> None:
+        pass
+
+    loop: Any = asyncio.new_event_loop()
+    with contextlib.suppress(AttributeError):  # a loop that is written in C
+        loop.close, loop.shutdown_asyncgens, loop.shutdown_default_executor = lambda: None, skip, skip
+    return loop
+
+
+def replace_closed_loop(default: asyncio.AbstractEventLoop | None) -> None:
+    """Set the calling thread's event loop to ``default`` if an earlier job has closed or unset it."""
+    try:
+        if not asyncio.get_event_loop().is_closed():
+            return
+    except RuntimeError:
+        if not default:
+            return
+    asyncio.set_event_loop(default)
 
 
 def start(loop: asyncio.AbstractEventLoop, awaitable: Awaitable[Any]) -> asyncio.Task[_Ended]:
@@ -118,7 +142,7 @@ class HandlerLoop:
     """One event loop for all ``async def`` handlers of a worker: the application's, or else one in a thread."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop | None) -> None:
-        self._loop = loop or asyncio.new_event_loop()
+        self._loop = loop or shared_loop()
         self._around: Around | None = None
         self._thread: threading.Thread | None = None
         if loop:
@@ -164,7 +188,7 @@ class HandlerLoop:
                 self._loop.call_soon_threadsafe(self._over.set_result, None)
                 self._thread.join(5)
                 if not self._loop.is_running():
-                    self._loop.close()
+                    type(self._loop).close(self._loop)
             elif self._loop.get_task_factory() is self._factory:
                 self._loop.set_task_factory(self._factory.previous)
 

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import base64
+import logging
 from datetime import timedelta
 
 from ._core import Message, logger
 from ._errors import FairlaneError, is_proxy_limit
-from ._messages import JobInfo
+from ._lease import Claim
 from ._options import millis
 from ._output import cut
 from ._payloads import MAX_PAYLOAD
@@ -15,6 +16,7 @@ from ._run import Discard, GiveBack, RateLimited, RetryAfter, Snooze
 
 ERROR = 16 << 10  # bytes of a reported error
 SHORT_ERROR = 300  # bytes of an error whose first report was rejected
+CAPTURED = "fairlane_captured"  # marks the log record of an exception that an error tracker already has
 
 
 def outcome(result: bytes, error: BaseException | None) -> Message:
@@ -59,12 +61,27 @@ def rejected(report: Message, size: int, why: FairlaneError) -> Message:
     return {"failure": {"error": text, "discard": failure.get("discard", False)}}
 
 
-def log_error(job: JobInfo, error: BaseException) -> None:
-    """Log how a handler ended without a result."""
+def log_error(claim: Claim, error: BaseException) -> None:
+    """Log how a handler ended without a result. Error trackers report the level ERROR, so only a permanent failure has it."""
+    job = claim.job
     if isinstance(error, RateLimited):
         logger.info("job %d %s was %s", job.id, job.kind, str(error))
     elif isinstance(error, Snooze):
         logger.info("job %d %s was snoozed for %s", job.id, job.kind, error.delay)
     elif not isinstance(error, GiveBack):
         words = "was discarded" if isinstance(error, Discard) else "failed"
-        logger.warning("job %d %s %s on attempt %d: %s", job.id, job.kind, words, job.attempt, str(error))
+        message = "job %d %s %s on attempt %d: %s"
+        if isinstance(error, Discard) or job.charged + 1 >= job.max_attempts:
+            summary = str(error).partition("\n\nTraceback (most recent call last):")[0]
+            extra = {CAPTURED: True} if claim.captured else None
+            logger.error(message, job.id, job.kind, words, job.attempt, summary, exc_info=error.__cause__ or error, extra=extra)
+        else:
+            logger.warning(message, job.id, job.kind, words, job.attempt, str(error))
+
+
+def log_timeout(claim: Claim) -> None:
+    """Log that an attempt exceeded ``max_run``."""
+    job = claim.job
+    last = job.charged + 1 >= job.max_attempts or job.options.get("on_timeout") == "fail"
+    message = "job %d %s timed out on attempt %d: it exceeded max_run (%g s)"
+    logger.log(logging.ERROR if last else logging.WARNING, message, job.id, job.kind, job.attempt, claim.max_run)

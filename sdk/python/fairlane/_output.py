@@ -14,7 +14,7 @@ from ._errors import FairlaneError, body_error
 from ._http import clock, run
 from ._lease import Claim, State
 from ._results import LIST_PREREQUISITES, decode_page, page_request
-from ._run import Cancelled, ClaimLost, Stopped
+from ._run import Cancelled, ClaimLost, Stopped, TimedOut
 
 if TYPE_CHECKING:
     from ._session import Session
@@ -59,7 +59,7 @@ class Output:
 
     def _unwanted(self) -> bool:
         # While the worker drains, a handler may still write.
-        return self.claim.why in (ClaimLost, Cancelled)
+        return self.claim.why in (ClaimLost, TimedOut, Cancelled)
 
     def _check(self) -> None:
         if self.claim.why and self._unwanted():

@@ -17,7 +17,7 @@ import threading
 from collections.abc import Callable
 from typing import Any
 
-from . import _child, _child_logging, _programs
+from . import _child, _child_logging, _interrupt, _programs
 from ._core import logger
 from ._errors import FairlaneError, InvalidArgument
 from ._execute import Outcome
@@ -31,6 +31,7 @@ PROCESS = "fairlane handler"  # the name of handler processes
 STARTUP = 600.0  # seconds in which a process must have entered the lifespan and imported the tasks
 GOODBYE = 5.0  # seconds for an idle process to exit by itself
 POLL = 0.5  # seconds between two checks of a process
+SIGNAL_GAP = 0.05  # seconds between two attempts to interrupt a handler
 MAX_PAUSE = 30.0  # seconds between two attempts to start a process
 
 
@@ -65,6 +66,8 @@ class _Child:
         self.started = False  # it has been ready
         self.usable = False  # it is ready, and gets further jobs
         self.jobs = 0  # so far
+        self.interrupted = False  # its handler, after which its state cannot be trusted
+        self.kill_at = math.inf  # an interrupted one
         self.lifespan_programs: set[_programs.Program] | None = None
         self.doomed: set[_programs.Program] = set()  # to kill with it, even if they have left its session
         self.cut_programs_short = False  # it exited normally, but programs of finished jobs were still running
@@ -87,6 +90,17 @@ class _Child:
         self.process.kill()
         _programs.kill(self.pid, self.doomed)
 
+    def how_it_ended(self) -> str:
+        """Describe its exit, as the predicate of a sentence."""
+        status = self.process.exitcode
+        if status is None or status >= 0:
+            return f"exited with status {status}"
+        try:
+            name = signal.Signals(-status).name
+        except ValueError:
+            name = f"signal {-status}"
+        return f"was killed by {name}" + (", possibly because the system ran out of memory" if name == "SIGKILL" else "")
+
     def has_job_programs(self) -> bool:
         """Report whether programs other than the lifespan's may be running, and doom them."""
         programs = _programs.started_by(self.pid, self.lifespan_programs)
@@ -104,7 +118,6 @@ class Pool:
         self,
         setup: _child.Setup,
         *,
-        stop_within: float,
         max_jobs: int | None,
         max_memory: int | None,
         changed: Callable[[], object],
@@ -114,7 +127,7 @@ class Pool:
         self.usable = 0  # processes, idle or not
         self.problem = ""  # why the latest process did not start
         self._setup = setup
-        self._stop_within = stop_within
+        self._stop_within = setup.stop_within
         self._max_jobs = max_jobs or math.inf
         self._max_memory = max_memory or math.inf
         self._tell_changed = changed
@@ -177,9 +190,9 @@ class Pool:
                 if child.jobs:
                     pause = 0.0
                 else:
-                    logger.warning("an idle handler process exited with status %s; starting another one in %g s", status, pause)
+                    logger.warning("an idle handler process %s; starting another one in %g s", child.how_it_ended(), pause)
             elif error or status not in (-signal.SIGTERM, -signal.SIGINT):  # a signal for the worker can hit a process that is starting
-                error = error or _not_started(f"it exited with status {status}; its own error is on stderr")
+                error = error or _not_started(f"it {child and child.how_it_ended()}; its own error, if any, is on stderr")
                 if first:
                     self._tell_failed(error)
                     return
@@ -298,21 +311,23 @@ class Pool:
         child.send("run", claim.fence, kind, claim.message)
         on_stop(lambda: child.send("stop", claim.fence, claim.why.reason if claim.why else ""))
         try:
-            result, error, original, memory = self._listen(child, claim)
+            ended = self._listen(child, claim)
         except Exception as broken:
             return b"", self._abort(child, claim, broken)
-        if original:
-            error.__cause__ = unpack(original, str(error))
-        self._reuse(child, claim, memory)
-        return result, error
+        if ended.error and ended.original:
+            # Only an observer is worth importing a library that the handler alone has loaded.
+            ended.error.__cause__ = unpack(ended.original, str(ended.error), may_import=self._setup.send_exceptions)
+        claim.captured = ended.captured
+        self._reuse(child, claim, ended)
+        return ended.result, ended.error
 
-    def _listen(self, child: _Child, claim: Claim) -> list[Any]:
+    def _listen(self, child: _Child, claim: Claim) -> _child.Ended:
         assert claim.output
         while True:
-            if child.pipe.poll(POLL):
+            if child.pipe.poll(SIGNAL_GAP if claim.why else POLL):
                 word, *rest = child.pipe.recv()
                 if word == "end":
-                    return rest
+                    return _child.Ended(*rest)
                 if word == "progress":
                     claim.output.progress(*rest)
                 elif word == "warn":
@@ -331,7 +346,21 @@ class Pool:
                 raise EOFError
             # After each message too: a handler that reports progress all the time must also end.
             if claim.why and clock() - claim.told > self._stop_within:
-                raise _TooLate
+                self._interrupt(child, claim, claim.why)
+
+    def _interrupt(self, child: _Child, claim: Claim, why: type[Stopped]) -> None:
+        if not child.interrupted:
+            child.interrupted, child.kill_at = True, clock() + _interrupt.CLEANUP
+            child.has_job_programs()  # now, because the handler's cleanup may orphan them
+            child.send("interrupt", claim.fence, why.reason)
+            logger.warning(
+                "job %d was still running %g s after it was told to stop; interrupting it and replacing its process",
+                claim.id,
+                self._stop_within,
+            )
+        if clock() >= child.kill_at:
+            raise _TooLate
+        _interrupt.send(child.pid)
 
     def _abort(self, child: _Child, claim: Claim, broken: Exception) -> Failure:
         """End a process whose job has no outcome, and return the job's error."""
@@ -339,30 +368,38 @@ class Pool:
         if isinstance(broken, (EOFError, OSError)):
             child.quit()
             child.gone.wait()
-            return Failure(f"the handler process exited with status {child.process.exitcode}")
+            return Failure(f"the handler process {child.how_it_ended()}")
         child.has_job_programs()
         child.kill()
         child.gone.wait()
         if isinstance(broken, _TooLate):
-            logger.warning("job %d was still running %g s after it was told to stop; killed its process", claim.id, self._stop_within)
+            logger.warning("job %d did not stop when it was interrupted; killed its process", claim.id)
             return Failure("the handler did not stop when asked to and was killed")
         return Failure(f"cannot process the handler's output: {broken}")
 
-    def _reuse(self, child: _Child, claim: Claim, memory: int) -> None:
+    def _reuse(self, child: _Child, claim: Claim, ended: _child.Ended) -> None:
         """Keep a process for the next job, or replace it."""
         # Killing only the programs could break the next job, if they belong to a pool that jobs share.
-        left_programs = claim.why is not None and child.has_job_programs()
-        if memory > self._max_memory:
-            logger.info("replacing a handler process that uses %d MiB after job %d", memory >> 20, claim.id)
-        elif child.jobs < self._max_jobs and not left_programs:
+        unclean = bool(claim.why or ended.left) and (child.has_job_programs() or bool(ended.left) or child.interrupted)
+        if ended.left and not child.interrupted:
+            self._warn(
+                f"left {claim.kind}",
+                f"replacing a handler process because job {claim.id} {claim.kind} left work running: {', '.join(ended.left)}. End it "
+                "in the handler or, if all jobs share it, start it in the lifespan",
+            )
+        if ended.memory > self._max_memory:
+            logger.info("replacing a handler process that uses %d MiB after job %d", ended.memory >> 20, claim.id)
+        elif child.jobs < self._max_jobs and not unclean:
             with self._changed:
                 if child.usable:
                     self._idle.append(child)
                     return
         self._withdraw(child)
         child.quit()
-        if left_programs:
-            child.gone.wait()  # a retry must not overlap with them
+        if child.interrupted and not child.gone.wait(max(child.kill_at - clock(), 0)):
+            child.kill()
+        if unclean:
+            child.gone.wait()  # a retry must not overlap with what is left
 
 
 class _TooLate(Exception):

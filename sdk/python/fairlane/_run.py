@@ -19,6 +19,7 @@ from ._options_gen import Duration
 from ._results import Cursor, Results
 
 if TYPE_CHECKING:
+    from ._executors import ExecutorWork
     from ._task import Task
 
 T = TypeVar("T")
@@ -37,6 +38,12 @@ class ClaimLost(Stopped):
     """The worker lost its claim, so the job may run on another worker. This attempt's result will not be stored."""
 
     reason = "LOST_CLAIM"
+
+
+class TimedOut(ClaimLost):
+    """The attempt exceeded ``max_run``, so the cluster has ended its claim."""
+
+    reason = "TIMED_OUT"
 
 
 class Cancelled(Stopped):
@@ -141,6 +148,8 @@ class Run:
     """One attempt of a job, passed to the handler. Its methods are thread-safe."""
 
     _retries: Callable[[BaseException], bool] | None = None  # the task's retry_on and discard_on
+    _executor_work: ExecutorWork | None = None  # only workers track it
+    _captured = False  # an error tracker already has the handler's exception
 
     def __init__(self, job: JobInfo, sink: Sink) -> None:
         self.job = job
@@ -237,6 +246,8 @@ class Run:
             return True
         if isinstance(error, (Discard, Cancelled)) or self.last_attempt:
             return False
+        if isinstance(error, ClaimLost):
+            return self.job.options.get("on_timeout") != "fail"
         return self._retries is None or self._retries(error)
 
     def write(self, text: str | bytes) -> None:
@@ -278,7 +289,7 @@ class Run:
         return self._sink.why(duration(within, "within").total_seconds()) is not None
 
     def check(self) -> None:
-        """Raise ClaimLost, Cancelled or Draining if the handler should stop."""
+        """Raise TimedOut, ClaimLost, Cancelled or Draining if the handler should stop."""
         if why := self._sink.why(0):
             raise why
 

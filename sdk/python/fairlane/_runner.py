@@ -15,11 +15,12 @@ from ._attempts import Attempts
 from ._core import logger
 from ._errors import FairlaneError, InvalidArgument
 from ._execute import Outcome, execute
+from ._executors import ExecutorWork, track_executors
 from ._failure import Failure
 from ._forks import exit_forked
 from ._lease import Claim, ClaimedRun, Claims
 from ._lifespan import JobContexts, Lifespan
-from ._loop import HandlerLoop
+from ._loop import HandlerLoop, replace_closed_loop
 from ._middleware import Middleware
 from ._once import Once
 from ._payloads import Payloads
@@ -38,9 +39,11 @@ class Runner:
         middleware: Sequence[Middleware],
         payloads: Payloads,
         observe: Callable[[WorkerEvent], object] | None,
-        attempts: Attempts,
+        stop_within: float,
+        killable: bool,
     ) -> None:
-        self.attempts = attempts
+        self.attempts = Attempts(stop_within, killable)
+        self._stop_within = stop_within
         self.warn = Once().warn
         self.pool: Pool | None = None
         self.program_loop: asyncio.AbstractEventLoop | None = None
@@ -61,6 +64,8 @@ class Runner:
         elif not pool and any(inspect.iscoroutinefunction(task.handler) for task in self._tasks.values()):
             self._handler_loop()
         self.contexts = JobContexts(context)
+        if not pool:
+            track_executors()
 
     def close(self) -> None:
         """End the processes, or the lifespan and the loop."""
@@ -101,7 +106,10 @@ class Runner:
             else:
                 assert claim.output
                 run = ClaimedRun(claim, claim.output)
+                run._executor_work = claim.executor_work = ExecutorWork(self._stop_within)
+                replace_closed_loop(None)
                 result, error = execute(task, message, run, self._middleware, functools.partial(self._wait_for, claim, claims), self.warn)
+                claim.captured = run._captured
                 if os.getpid() != self._pid:
                     exit_forked(error and (error.__cause__ or error))
             return (result, error) if error is not None else (self._payloads.encode_result(result), None)

@@ -14,7 +14,6 @@ from types import TracebackType
 from typing import Any
 
 from . import _fixups
-from ._attempts import Attempts
 from ._child import Setup
 from ._client import Client, seconds
 from ._core import Core, logger
@@ -60,8 +59,9 @@ class Worker:
     for it. ``run`` and ``join`` then return. With 0, it runs until nothing is ready. This never interrupts a job.
 
     ``processes=True`` runs handlers in child processes. Use it for code that holds the GIL, can crash, or must be
-    killed on cancellation or timeout, together with the programs that it started. Each process runs one job at a time.
-    It is replaced after ``jobs_per_process`` jobs, or when a job leaves its resident memory above
+    killed on cancellation or timeout, together with the threads and programs that it started. A handler that is still
+    running after ``stop_within`` is interrupted with an exception, and killed 3 seconds later. Each process runs one job
+    at a time. It is replaced after ``jobs_per_process`` jobs, or when a job leaves its resident memory above
     ``max_memory_per_process`` bytes. A slot claims a job only when a process is ready for it.
 
     ``lifespan`` returns an async context manager that is entered before the first job (in each child process, if any),
@@ -143,8 +143,7 @@ class Worker:
         self._max_memory_per_process = max_memory_per_process
         self._lifespan = lifespan
         self._observed = observe is not None
-        attempts = Attempts(self._stop_within, killable=processes)
-        self._runner = Runner(self._tasks, rest, self._middleware, client._config.payloads, observe, attempts)
+        self._runner = Runner(self._tasks, rest, self._middleware, client._config.payloads, observe, self._stop_within, processes)
         self._reachability = Reachability()
         self._former: list[Session] = []  # ended sessions whose handlers are still running
         self._thread: threading.Thread | None = None
@@ -284,12 +283,12 @@ class Worker:
             middleware=pickled(self._middleware, "the middleware"),
             lifespan=pickled(self._lifespan, "the lifespan"),
             tasks={kind: pickled(task, f"the task {kind}") for kind, task in self._tasks.items()},
+            stop_within=self._stop_within,
             send_exceptions=self._observed,
             send_memory=self._max_memory_per_process is not None,
         )
         return Pool(
             setup,
-            stop_within=self._stop_within,
             max_jobs=self._jobs_per_process,
             max_memory=self._max_memory_per_process,
             changed=self._notify,
@@ -367,7 +366,7 @@ class Worker:
         return True
 
     def _time_to_stop(self) -> float:
-        # A process is killed only after stop_within, or asked to exit if its handler returned and left programs behind.
+        # After stop_within, a handler in a process is interrupted and has some more time to clean up.
         return self._stop_within + (GOODBYE + 2 if self._processes else 0)
 
     def _drain(self, session: Session) -> None:
