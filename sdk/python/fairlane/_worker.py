@@ -131,7 +131,8 @@ class Worker:
             raise InvalidArgument(f"jobs_per_process is {jobs_per_process}; it must be at least 1 and requires processes=True")
         if max_memory_per_process is not None:
             _check_max_memory(max_memory_per_process, processes)
-        self._middleware = (*_fixups.middleware(), *client._config.middleware, *checked_middleware(middleware))
+        own = (*client._config.middleware, *checked_middleware(middleware))
+        self._middleware = (*_fixups.middleware(own), *own)
         if processes:
             pickled(lifespan, "the lifespan")
             for one in self._middleware:

@@ -1,4 +1,4 @@
-"""The Django and FastAPI examples on three nodes with authentication, through a database restart and a leader kill."""
+"""The Django, Flask and FastAPI examples on three nodes with authentication, through a database restart and a leader kill."""
 
 import http.client
 import json
@@ -16,8 +16,9 @@ from cluster import Cluster, free_ports
 from optional import needs
 from programs import DOCS, PATIENCE, SDK, ProgramTest, fetch, until
 from proxies import Nginx, needs_nginx
+from sentry_server import SentryServer
 
-from fairlane import Client, FairlaneError, Task, Worker, task
+from fairlane import Client, FairlaneError, JobFailed, Task, Worker, task
 
 EXAMPLES = SDK / "examples"
 SHOP = EXAMPLES / "django_shop"
@@ -139,6 +140,74 @@ class ApplicationTest(ProgramTest):
         settle()
         self.assertEqual([worker.stop() for worker in workers], [0, 0])
         self.assertEqual(len(self.jobs(kind)), len(placed))
+
+    @needs("flask_sqlalchemy", "psycopg", "sentry_sdk")
+    @unittest.skipUnless(postgres.binaries() or os.environ.get("CI"), "PostgreSQL is not installed")
+    def test_flask_blog(self):
+        database = postgres.Postgres("blog")
+        self.addCleanup(database.close)
+        sentry = SentryServer()
+        self.addCleanup(sentry.close)
+        self.environment.update(database.environment, SENTRY_DSN=sentry.dsn)
+        scope = ("--queue=exports", "--kind=blog.export_posts")
+        worker_key, web_key = self.key("worker", "--role=worker", *scope), self.key("web", "--role=client", "--user=*", *scope)
+        flask = ("-m", "flask", "--app=flask_blog")
+        self.succeed(*flask, "init", directory=EXAMPLES)
+        self.start(*flask, "run", f"--port={self.port}", directory=EXAMPLES, FAIRLANE_API_KEY=web_key)
+        until(lambda: fetch(self.port, "/users/ana/exports")[0], "the web server")
+        exported, failed = [], []
+
+        def export(user):
+            status, text = fetch(self.port, f"/users/{user}/exports", b"")
+            self.assertEqual(status, 202, text)
+            return self.admin.job(int(json.loads(text)["job"]))
+
+        def export_all():
+            """Mix jobs that commit with jobs that roll back: ben has no posts, and eve is unknown."""
+            jobs = [(user, export(user)) for user in ["ana", "ben", "ana", "eve"] * 3]
+            for user, job in jobs:
+                if user == "ana":
+                    exported.append(job.wait(PATIENCE))
+                else:
+                    self.assertRaises(JobFailed, job.wait, PATIENCE)
+                    failed.append((str(job.id), "ben@example.com" if user == "ben" else None))
+                self.assertEqual(job.get().attempt, 1, worker.output)
+            self.assertCountEqual(json.loads(fetch(self.port, "/users/ana/exports")[1])["exports"], exported)
+            self.assertEqual(json.loads(fetch(self.port, "/users/ben/exports")[1])["exports"], [])
+
+        def restart():
+            database.stop()
+            database.start()
+            until(lambda: fetch(self.port, "/users/ana/exports")[0] == 200, "the web server to reconnect")
+
+        for flags in ((), ("--processes",)):
+            command = ("-m", "fairlane", "worker", "flask_worker", "--lanes=exports:2", *flags)
+            worker = self.start(*command, directory=EXAMPLES, FAIRLANE_API_KEY=worker_key)
+            worker.expect("is handling")
+            export_all()
+
+            # Pooled connections break while they are idle, and no attempt fails.
+            restart()
+            export_all()
+
+            # A job that starts while the database is down is retried.
+            self.admin.pause_queue("exports")
+            job = export("ana")
+            database.stop()
+            self.admin.resume_queue("exports")
+            until(lambda job=job: job.get().charged, "a failed attempt")
+            database.start()
+            exported.append(job.wait(PATIENCE))
+            self.assertEqual(worker.stop(), 0, worker.output)
+            until(lambda: fetch(self.port, "/users/ana/exports")[0] == 200, "the web server to reconnect")
+
+        # Each permanent failure is one event, with its own user or none. Retried attempts are not events.
+        events = [event for event in sentry.events if "request" not in event]
+        seen = [(event["contexts"]["fairlane"]["id"], event.get("user", {}).get("email")) for event in events]
+        self.assertCountEqual(seen, failed)
+        for event in events:
+            self.assertNotIn("ana@", json.dumps(event.get("breadcrumbs")))
+            self.assertIn("export_posts", [frame["function"] for frame in event["exception"]["values"][-1]["stacktrace"]["frames"]])
 
     @needs("fastapi", "uvicorn")
     def test_fastapi_app(self):

@@ -148,7 +148,7 @@ if __name__ == "__main__":
                     continue
                 for node in ast.walk(statement):
                     if isinstance(node, ast.ImportFrom) and node.level:
-                        if node is not statement and (node.module or "").split(".")[0] in ("django", "opentelemetry"):
+                        if node is not statement and (node.module or "").split(".")[0] in ("django", "opentelemetry", "sentry", "_flask"):
                             continue  # an integration needs an optional package, so it is imported on demand
                         self.assertIs(node, statement, f"{path.name}:{node.lineno} hides an import")
                         graph[path.stem] |= {node.module} if node.module else {name.name for name in node.names}
