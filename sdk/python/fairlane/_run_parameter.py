@@ -37,6 +37,9 @@ _DOUBTFUL_NAME = re.compile(r"_*(context|job|task|attempt|handle|r|c)_*")
 _AS_CONTAINER = re.compile(
     r"LOAD_CONST BINARY_|GET_ITER|CONTAINS_OP|DICT_|(JUMP_IF_TRUE_OR_POP|COPY (TO_BOOL )?\w+_TRUE (NOT_TAKEN )?POP_TOP) BUILD_(MAP|LIST)"
 )
+_REMEDY = "Annotate it as {0}: Run if it is meant for the Run, and otherwise with the type of its argument"
+_NO_VALUE = "{0} receives the Run, because the job has no value for it. " + _REMEDY
+_KEEPS_DEFAULT = "{0} keeps its default and does not receive the Run. " + _REMEDY
 
 
 class Receiver(NamedTuple):
@@ -79,9 +82,21 @@ def receiver(parameters: Sequence[Parameter], hints: Mapping[str, Any], handler:
         return Receiver(second.name)
     if members != [Any]:
         return Receiver()
-    if second.name == "run" or len(places) == 2 and second.name not in hints and second.default is second.empty:
+    if second.name == "run":
         return Receiver(second.name)
-    return _infer(second, handler) if len(places) == 2 else Receiver()
+    if len(places) > 2:
+        return Receiver()
+    return _infer(second, handler) if second.name in hints or second.default is not second.empty else _bare(second, handler)
+
+
+def _bare(parameter: Parameter, handler: Callable[..., Any] | None) -> Receiver:
+    """Judge a last parameter without an annotation or a default: ``def f(args, ctx)`` and ``def add(x, y)`` look the same."""
+    name = parameter.name
+    if parameter.kind is Parameter.VAR_POSITIONAL:
+        return Receiver(name)
+    attributes = uses(handler, name) - {"", "="}
+    certain = _RUN_NAME.fullmatch(name) or attributes and attributes <= _RUN_ATTRIBUTES or _decorates_run_handler(handler)
+    return Receiver(name, unless_passed=True, doubt="" if certain else _NO_VALUE.format(name))
 
 
 def _infer(parameter: Parameter, handler: Callable[..., Any] | None) -> Receiver:
@@ -99,10 +114,9 @@ def _infer(parameter: Parameter, handler: Callable[..., Any] | None) -> Receiver
         return Receiver(name if certain else "")
     if certain or named and (default is parameter.empty or not used):
         return Receiver(name, unless_passed=True)
-    remedy = f"Annotate it as {name}: Run if it is meant for the Run, and otherwise with the type of its argument"
     if named or default is parameter.empty:
-        return Receiver(name, True, not named, f"{name} receives the Run, because the job has no value for it. {remedy}")
-    return Receiver(doubt=f"{name} keeps its default and does not receive the Run. {remedy}" if _DOUBTFUL_NAME.fullmatch(name) else "")
+        return Receiver(name, True, not named, _NO_VALUE.format(name))
+    return Receiver(doubt=_KEEPS_DEFAULT.format(name) if _DOUBTFUL_NAME.fullmatch(name) else "")
 
 
 def uses(handler: Callable[..., Any] | None, name: str) -> set[str]:

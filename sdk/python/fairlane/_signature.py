@@ -88,6 +88,15 @@ class Signature:
         """Like ``bind``, for a call in which one argument is always enough for a handler of one argument and the Run."""
         return {self.first: args[0]} if self.takes_one and len(args) == 1 and not kwargs else self.bind(args, kwargs)
 
+    def bind_value(self, value: Any) -> Arguments:
+        """Bind the one value of ``enqueue(task, value)``. A dict has the arguments by name if it has to, or if it names both of two."""
+        if isinstance(value, dict) and not self._only_one and all(isinstance(key, str) for key in value):
+            places = {name for name, one in self._named.items() if one.kind in POSITIONAL}
+            both = len(places) == 2 and places <= value.keys() <= self._named.keys()
+            if not self.takes_one or both and not self._fits_only_whole(value):
+                return self.bind((), value)
+        return self.bind_direct((value,), {})
+
     def doubt(self, arguments: Arguments) -> str:
         """Return a warning if earlier releases disagree about what the handler receives for these arguments."""
         if list(arguments) != [self.first]:
@@ -104,6 +113,8 @@ class Signature:
         for name in (self.run, "run"):
             if name in kwargs and name not in self._named:
                 return args, kwargs, kwargs.pop(name)
+        if len(args) == 2 and args[1] is None and self._spare and not self._receiver.doubt:
+            return args[:1], kwargs, None
         at = next((i for i, one in enumerate(args) if isinstance(one, Run)), None)
         if at is None and len(args) == 1 + sum(one.kind in POSITIONAL for one in self._named.values()):
             at = next((i for i, one in enumerate(self._all) if one.name == self.run), 1 if self.takes_one else None)
@@ -206,19 +217,18 @@ class Signature:
         if raw and self._only_one:
             return {self.first: job["json"].encode()}
         value = parse(job["json"], "args")
-        named = not self._only_one and isinstance(value, dict) and not self._mismatch(value)
         if not self._only_one and isinstance(value, dict) and (self.first in value or self._receiver.guessed and self._spare in value):
             if self.first in value and value.get(_NAMED, "") is None:
                 del value[_NAMED]
                 if len(value) == 1:
                     return {self.first: reader.read(value[self.first], annotation, "args")}
                 return self._read_object(reader, value)
-            if self._receiver.guessed or named and len(value) > 1 and not self._is_one_value(value):
+            if self._receiver.guessed or len(value) > 1 and not self._mismatch(value) and not self._is_one_value(value):
                 return self._read_object(reader, value)
         try:
             return {self.first: job["json"].encode() if raw else reader.read(value, annotation, "args")}
         except ValueError:
-            if not isinstance(value, dict) or not (named and value or self.first in value):
+            if not isinstance(value, dict) or not (self.first in value or value and not self._only_one and not self._mismatch(value)):
                 raise
         return self._read_object(reader, value)
 
@@ -226,10 +236,14 @@ class Signature:
         """Report whether an object that could name the parameters is rather the first argument, as fc34218 read it."""
         if self._ignores_rest and not value.keys() <= self._named.keys():
             return True
-        inner, annotation = value[self.first], self.type_of(self.first)
-        if inner is None or any(one.kind in POSITIONAL and name not in (self.first, self._spare) for name, one in self._named.items()):
+        if any(one.kind in POSITIONAL and name not in (self.first, self._spare) for name, one in self._named.items()):
             return False
-        return _fits(value, annotation) and not _fits(inner, annotation)
+        return self._fits_only_whole(value)
+
+    def _fits_only_whole(self, value: dict[str, Any]) -> bool:
+        """Report whether the first parameter accepts an object, but not the field of it that has the parameter's name."""
+        inner, annotation = value[self.first], self.type_of(self.first)
+        return inner is not None and not _fits(inner, annotation) and _fits(value, annotation)
 
     def _read_object(self, reader: Reader, value: Any) -> Arguments:
         if not isinstance(value, dict) and value is not None:

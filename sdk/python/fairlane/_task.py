@@ -150,7 +150,7 @@ class Task(Generic[A, R]):
         signature = self._signature
         if args is NO_ARGS or args is None and not signature.first:
             return self._with_args((), {}).payload
-        return self._accept(signature.write(signature.bind_direct((args,), {})), "args")
+        return self._accept(signature.write(signature.bind_value(args)), "args")
 
     def _accept(self, chosen: Chosen, what: str) -> Any:
         """Allow a change of form with a warning, because programs written for earlier releases can depend on it."""

@@ -119,6 +119,12 @@ _246FB86 = [
         "a value whose keys are parameters is no longer an error, as in fc34218",
     ),
     Difference(
+        "test_signatures.py",
+        'self.assertRaisesRegex(InvalidArgument, "y receives the Run, so annotate it", received, lambda x, y: 0, 1, 2)',
+        "self.assertEqual(received(lambda x, y: (x, y), 1, 2), [1, 2])",
+        "two arguments for two unannotated parameters are no longer an error",
+    ),
+    Difference(
         "test_conversions.py",
         'self.assertLogs("fairlane"), self.assertRaisesRegex(JobFailed, "result is a PartRefund',
         'self.assertWarnsRegex(ValueChangedWarning, "result is a PartRefund',

@@ -41,6 +41,22 @@ def tick() -> str:
     return "tock"
 
 
+@task("mail", queue="signatures")
+def mail(to, subject):
+    return [to, subject]
+
+
+def enqueued(handler, value):
+    """Like received, for enqueue(task, value) on a fake."""
+
+    @functools.wraps(handler)
+    def recorded(*args, **kwargs):
+        return ["run" if isinstance(one, Run) else one for one in handler(*args, **kwargs)]
+
+    one = task("k", max_attempts=1)(recorded)
+    return FakeClient([one]).enqueue(one, value).wait()
+
+
 def received(handler, *args, **kwargs):
     """Return what a handler returns, with any Run replaced by the word."""
     one = task("k")(handler)
@@ -71,7 +87,40 @@ class SignaturesTest(unittest.TestCase):
             self.assertEqual(received(handler, 1, 2), [1, 2])
         self.assertEqual(received(lambda a, b, c: (a, b, c), 1, 2, 3), [1, 2, 3])
         self.assertEqual(received(lambda run: [run], 1), [1])
-        self.assertRaisesRegex(InvalidArgument, "y receives the Run, so annotate it", received, lambda x, y: 0, 1, 2)
+
+    def test_two_unannotated_parameters_are_bound_by_name(self):
+        fl, both = FakeClient([mail]), {"subject": "Hi", "to": "ana"}
+        with self.assertNoLogs("fairlane"):
+            jobs = [fl.enqueue(mail.with_args("ana", "Hi")), fl.enqueue(mail, both), fl.enqueue(Task("mail"), both)]
+            self.assertEqual([job.wait() for job in jobs], [["ana", "Hi"]] * 3)
+        self.assertEqual([mail("ana", "Hi"), mail(**both), mail("ana", None)], [["ana", "Hi"], ["ana", "Hi"], ["ana", None]])
+        self.assertEqual(received(lambda x, y: (x, y), "a", None), ["a", None])
+        self.assertEqual(received(lambda x, y, *, z=0: (x, y, z), 1, 2, z=3), [1, 2, 3])
+        self.assertEqual(received(lambda x, y: (x, y), {"x": 1, "y": 2}), [{"x": 1, "y": 2}, "run"])
+        value = {"first": 1, "second": 2}
+        for handler in (annotated(""), annotated("int"), annotated("Any"), annotated("", default="=None"), annotated("int", default="=0")):
+            self.assertEqual(enqueued(handler, value), [1, 2])
+        self.assertRaisesRegex(InvalidArgument, "is missing y", NewJob.of, add, {"x": 1})
+
+    def test_any_other_payload_is_the_first_argument(self):
+        def typed(args: dict, ctx):
+            return args, ctx
+
+        for handler, value in (
+            (lambda args, ctx: (args, ctx), {"args": 1}),
+            (lambda args, ctx: (args, ctx), {"args": 1, "ctx": 2, "more": 3}),
+            (lambda args, ctx: (args, ctx), [1, 2]),
+            (typed, {"args": 1, "ctx": 2}),  # 1 is not a dict
+            (annotated("", "run"), {"first": 1, "run": 2}),
+            (annotated("Run"), {"first": 1, "second": 2}),
+        ):
+            with self.subTest(value), self.assertNoLogs("fairlane"):
+                self.assertEqual(NewJob.of(task("k")(handler), value).message, NewJob.of(Task("k"), value).message)
+                self.assertEqual(enqueued(handler, value), [value, "run"])
+        self.assertEqual(task("k")(lambda args, ctx: ctx.attempt)("a", None), 1)
+        with self.assertLogs("fairlane") as logs:
+            self.assertEqual(enqueued(lambda to, subject: (to, subject), {"to": "ana"}), [{"to": "ana"}, "run"])
+        self.assertIn("subject receives the Run, because the job has no value for it", logs.output[0])
 
     def test_kinds_of_parameters(self):
         self.assertEqual(received(lambda a=1, b=2, /, c=3, *, d=4: (a, b, c, d), d=0), [1, 2, 3, 0])
@@ -135,11 +184,14 @@ class SignaturesTest(unittest.TestCase):
         self.assertIs(pickle.loads(pickle.dumps(crop)), crop)
         with Client(*shared().endpoints) as fl:
             for processes in (False, True):
-                with self.subTest(processes=processes), Worker(fl, "signatures:1", [crop, add, tick], processes=processes):
+                with self.subTest(processes=processes), Worker(fl, "signatures:1", [crop, add, tick, mail], processes=processes):
                     jobs = [fl.enqueue(crop.with_args("u", by=Person("Ana"))), fl.enqueue(add.with_args(1, y=2)), fl.enqueue(tick)]
                     fl.put_schedule("sum", "@yearly", add.with_args(3, 4))
                     jobs.append(fl.trigger_schedule("sum"))
                     self.assertEqual([job.wait(60) for job in jobs], ["u 640 Person(name='Ana')", 4, "tock", 8])
+                    fl.put_schedule("sum", "@yearly", mail, {"to": "ana", "subject": "Hi"})
+                    jobs = [fl.trigger_schedule("sum"), fl.enqueue(Task("mail"), {"subject": "Hi", "to": "ana"}, queue="signatures")]
+                    self.assertEqual([job.wait(60) for job in jobs], [["ana", "Hi"]] * 2)
             fl.delete_schedule("sum")
 
     def test_a_schedule_can_precede_a_type(self):
