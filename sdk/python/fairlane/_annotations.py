@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import dataclasses
-import inspect
 import types
 import typing
 from collections.abc import Mapping
 from typing import Any, NamedTuple, TypeVar
 
 from ._converters import by_identity
+from ._hints import own_annotations, resolve
 
 NoneType = type(None)
 UNIONS = (typing.Union, types.UnionType)
@@ -72,7 +72,7 @@ def fields(annotation: Any) -> Fields | None:
         required = [f.name for f in declared if f.default is dataclasses.MISSING and f.default_factory is dataclasses.MISSING]
     elif isinstance(cls, type) and hasattr(cls, "__required_keys__"):
         # With postponed annotations, __required_keys__ does not reflect NotRequired.
-        marked = typing.get_type_hints(cls, include_extras=True)
+        marked, _ = resolve(cls)
         names = list(marked)
         required = [name for name in vars(cls)["__required_keys__"] if _marker(marked[name]) != "NotRequired"]
     elif isinstance(cls, type) and issubclass(cls, tuple) and hasattr(cls, "_fields"):
@@ -80,8 +80,8 @@ def fields(annotation: Any) -> Fields | None:
         required = [name for name in names if name not in typing.cast(Any, cls)._field_defaults]
     else:
         return None
-    hints = typing.get_type_hints(cls, include_extras=True)
-    own = inspect.get_annotations(typing.cast(type, cls))
+    hints, _ = resolve(cls, names)
+    own = own_annotations(typing.cast(type, cls))
     for base in vars(cls).get("__orig_bases__", ()):
         if inherited := fields(base):
             hints.update({name: kind for name, kind in inherited.types.items() if name not in own})

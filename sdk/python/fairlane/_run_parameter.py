@@ -11,7 +11,6 @@ import dis
 import functools
 import inspect
 import re
-import sys
 import typing
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from inspect import Parameter
@@ -19,14 +18,8 @@ from types import CodeType
 from typing import Any, NamedTuple
 
 from ._annotations import UNIONS, NoneType, form
+from ._parameters import Supplied, parameters_of
 from ._run import Run
-
-if sys.version_info >= (3, 14):
-    import annotationlib
-
-    _LAZY: dict[str, Any] = {"annotation_format": annotationlib.Format.FORWARDREF}
-else:
-    _LAZY: dict[str, Any] = {}
 
 POSITIONAL = (Parameter.POSITIONAL_ONLY, Parameter.POSITIONAL_OR_KEYWORD, Parameter.VAR_POSITIONAL)
 
@@ -51,12 +44,6 @@ class Receiver(NamedTuple):
     doubt: str = ""  # a warning for a job that passes only the first argument
 
 
-def parameters_of(handler: Callable[..., Any]) -> list[Parameter]:
-    """List a function's parameters without evaluating their annotations. A job cannot replace what a partial has bound."""
-    bound = handler.keywords if isinstance(handler, functools.partial) and not hasattr(handler, "__wrapped__") else {}
-    return [one for one in inspect.signature(handler, **_LAZY).parameters.values() if one.name not in bound]
-
-
 def function_of(handler: Any) -> Any:
     """Return the function that has the code and annotations of a wrapper, partial, method or callable object."""
     handler = inspect.unwrap(handler)
@@ -68,13 +55,20 @@ def function_of(handler: Any) -> Any:
     return function_of(call) if inspect.isfunction(call) and not isinstance(handler, type) else handler
 
 
+def is_async(handler: Any) -> bool:
+    """Report whether a handler is an ``async def`` function, or a method, partial or callable object with one."""
+    if isinstance(handler, functools.partial):
+        return is_async(handler.func)
+    return inspect.iscoroutinefunction(handler) or inspect.iscoroutinefunction(type(handler).__call__)
+
+
 def receiver(parameters: Sequence[Parameter], hints: Mapping[str, Any], handler: Callable[..., Any] | None) -> Receiver:
     """Choose among a handler's parameters. ``hints`` has their annotations."""
     for one in parameters:
         if one.kind is not Parameter.VAR_KEYWORD and any(map(_is_run, _members(hints.get(one.name)))):
             return Receiver(one.name)
     places = [one for one in parameters if one.kind in POSITIONAL]
-    if len(places) < 2:
+    if len(places) < 2 or isinstance(places[1], Supplied):
         return Receiver()
     second = places[1]
     members = _members(hints.get(second.name, Any))

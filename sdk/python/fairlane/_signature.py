@@ -17,6 +17,7 @@ from ._annotations import NoneType, admits, form
 from ._decoding import Reader, parse
 from ._encoding import encode, to_text
 from ._errors import InvalidArgument
+from ._parameters import ByKeyword
 from ._run import Run
 from ._run_parameter import POSITIONAL, receiver, uses
 from ._values import STYLES, Chosen, Style, choose, texts
@@ -133,7 +134,7 @@ class Signature:
         for one in self._all:
             if one.kind is Parameter.POSITIONAL_ONLY:
                 positional.append(keywords.pop(one.name, one.default))
-            elif one.kind is Parameter.POSITIONAL_OR_KEYWORD and one.name in keywords:
+            elif one.kind is Parameter.POSITIONAL_OR_KEYWORD and one.name in keywords and not isinstance(one, ByKeyword):
                 positional.append(keywords.pop(one.name))
             else:
                 break

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import importlib
 import inspect
 import re
 import sys
-import typing
 import warnings
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field
@@ -14,12 +12,15 @@ from inspect import Parameter
 from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Protocol, TypeVar, cast, overload
 
 from ._errors import InvalidArgument
+from ._hints import resolve
 from ._once import Once
 from ._options import RELATIONS, current_names, encode
 from ._options_gen import JOB, SCHEDULE, Options, ScheduleOptions
+from ._parameters import parameters_of
+from ._pickling import loader, running_module
 from ._recording import RecordingRun
 from ._run import Run
-from ._run_parameter import function_of, parameters_of
+from ._run_parameter import function_of, is_async
 from ._signature import Arguments, Payload, Signature, untyped_payload
 from ._values import Chosen, ValueChangedWarning, read_result, write_result
 
@@ -53,6 +54,7 @@ class Task(Generic[A, R]):
         self.retry_on: tuple[type[BaseException], ...] | None = None
         self.discard_on: tuple[type[BaseException], ...] = ()
         self._declared = args, result
+        self._home = ""  # the module that created the task
         self._resolved: Signature | None = None
         self._warned: set[str] = set()
         self._once = Once()
@@ -70,17 +72,24 @@ class Task(Generic[A, R]):
     def __reduce__(self) -> Any:
         if self.handler is None:
             return Task, (self.kind, *self._declared)
-        if not hasattr(self.handler, "__qualname__"):  # a partial or a callable object
-            return _make, (self.handler, self.kind, self.retry_on, self.discard_on)
-        # As functions travel: by the name under which the module has it.
-        return _find, (self.handler.__module__, self.handler.__qualname__, self.kind, self.retry_on, self.discard_on)
+        return _restore, (loader(self, self._callable, self._home), self.kind, self.retry_on, self.discard_on)
+
+    @property
+    def _callable(self) -> Callable[..., Any]:
+        """The handler as it was given."""
+        return vars(self).get("__wrapped__") or cast(Any, self.handler)
 
     def _handle(self, handler: Callable[..., Any]) -> None:
-        self.handler = handler
+        async def coroutine(*args: Any, **kwargs: Any) -> Any:
+            return await handler(*args, **kwargs)
+
+        # Workers ask inspect, which does not look at an object's __call__.
+        self.handler = coroutine if is_async(handler) and not inspect.iscoroutinefunction(handler) else handler
+        self._home = running_module()
         self._resolved = None
         self.__doc__ = handler.__doc__
         self.__name__ = getattr(handler, "__name__", self.kind)
-        self.__module__ = handler.__module__
+        self.__module__ = getattr(handler, "__module__", self._home)
         self.__wrapped__ = handler
 
     @property
@@ -91,14 +100,18 @@ class Task(Generic[A, R]):
         if not self.handler:
             hints = {name: kind for name, kind in zip(("args", "return"), self._declared, strict=True) if kind is not None}
             return self._remember(Signature(self.kind, [Parameter("args", Parameter.POSITIONAL_OR_KEYWORD)], hints))
-        annotated = self.handler if inspect.isroutine(self.handler) else function_of(self.handler)
+        handler = self._callable
+        parameters = parameters_of(handler)
         try:
-            hints = typing.get_type_hints(annotated, include_extras=True)
+            names = ["return", *(one.name for one in parameters)]
+            hints, known = resolve(handler if inspect.isfunction(handler) or inspect.ismethod(handler) else function_of(handler), names)
         except NameError as error:
             raise InvalidArgument(
                 f"cannot resolve the annotations of {self.kind} ({error}); define the types at the top level of a module"
             ) from None
-        return self._remember(Signature(self.kind, parameters_of(self.handler), hints, self.handler))
+        signature = Signature(self.kind, parameters, hints, handler)
+        # An import under TYPE_CHECKING that is circular now succeeds once the module has been imported.
+        return self._remember(signature) if known or running_module() in ("", "__main__") else signature
 
     def _remember(self, signature: Signature) -> Signature:
         self._resolved = signature
@@ -120,10 +133,10 @@ class Task(Generic[A, R]):
         try:
             signature = self._signature
         except InvalidArgument:  # a test can use local types, and a direct call converts nothing
-            parameters = parameters_of(self.handler)
+            parameters = parameters_of(self._callable)
             names = {one.name: str(one.annotation) for one in parameters if one.annotation is not one.empty}
             hints = {name: Run if "Run" in re.split(r"\W", text) else Any for name, text in names.items()}
-            signature = Signature(self.kind, parameters, hints, self.handler)
+            signature = Signature(self.kind, parameters, hints, self._callable)
         args, kwargs, run = signature.without_run(args, kwargs)
         return signature.call(self.handler, signature.bind_direct(args, kwargs), RecordingRun() if run is None else run)
 
@@ -167,7 +180,7 @@ class Task(Generic[A, R]):
     def message(self, args: Any, options: Mapping[str, Any], *, check_only: bool = False) -> dict[str, Any]:
         """Build the API message for a job."""
         values = self.merged_options(options)
-        if self.handler and (unknown := values.keys() - JOB.keys()) and unknown <= {one.name for one in parameters_of(self.handler)}:
+        if self.handler and (unknown := values.keys() - JOB.keys()) and unknown <= {one.name for one in parameters_of(self._callable)}:
             raise InvalidArgument(f"{min(unknown)} is a parameter of {self.kind}, not an option; pass task.with_args({min(unknown)}=...)")
         if "backoff" in values:
             values.setdefault("backoff_factor_percent", 200)
@@ -298,17 +311,6 @@ def _caller_level() -> int:
     return level
 
 
-def _find(module: str, name: str, kind: str, retry_on: Exceptions | None = None, discard_on: Exceptions = ()) -> Any:
-    value: Any = importlib.import_module(module)
-    for part in name.split("."):
-        value = getattr(value, part)
-    return value if isinstance(value, Task) else _make(value, kind, retry_on, discard_on)
-
-
-def _make(handler: Any, kind: str, retry_on: Exceptions | None, discard_on: Exceptions) -> Any:
-    return task(kind, retry_on=retry_on, discard_on=discard_on)(handler)
-
-
 class _Unannotated:
     """Only a parameter that accepts anything accepts this, which tells it from one that is annotated Run."""
 
@@ -339,22 +341,72 @@ class TaskMaker(Protocol):
     def __call__(self, handler: Callable[P, R], /) -> FunctionTask[P, R]: ...
 
 
-def task(kind: str, *, retry_on: Exceptions | None = None, discard_on: Exceptions = (), **defaults: Unpack[Options]) -> TaskMaker:
-    """Turn a function into a task: ``@task("image.resize", queue="manual")``.
+class _TaskOptions(Options, total=False):
+    retry_on: Exceptions | None
+    discard_on: Exceptions | None
 
-    The kind is explicit so that you can rename or move the function without stranding pending jobs. An exception in
-    ``discard_on`` fails the job permanently, and so does one that is not in ``retry_on``, if that is given. The other
-    keyword arguments are defaults for the task's jobs.
+
+@overload
+def task(kind: str | None = None, **options: Unpack[_TaskOptions]) -> TaskMaker: ...
+@overload
+def task(
+    handler: Callable[Concatenate[A, _Unannotated, P], Awaitable[R]], /, **options: Unpack[_TaskOptions]
+) -> FunctionTask[Concatenate[A, ...], R]: ...
+@overload
+def task(
+    handler: Callable[Concatenate[A, _Unannotated, P], R], /, **options: Unpack[_TaskOptions]
+) -> FunctionTask[Concatenate[A, ...], R]: ...
+@overload
+def task(
+    handler: Callable[Concatenate[A, Run, P], Awaitable[R]], /, **options: Unpack[_TaskOptions]
+) -> FunctionTask[Concatenate[A, P], R]: ...
+@overload
+def task(handler: Callable[Concatenate[A, Run, P], R], /, **options: Unpack[_TaskOptions]) -> FunctionTask[Concatenate[A, P], R]: ...
+@overload
+def task(handler: Callable[Concatenate[_Unannotated, P], Awaitable[R]], /, **options: Unpack[_TaskOptions]) -> FunctionTask[..., R]: ...
+@overload
+def task(handler: Callable[Concatenate[_Unannotated, P], R], /, **options: Unpack[_TaskOptions]) -> FunctionTask[..., R]: ...
+@overload
+def task(handler: Callable[Concatenate[Run, P], Awaitable[R]], /, **options: Unpack[_TaskOptions]) -> FunctionTask[P, R]: ...
+@overload
+def task(handler: Callable[Concatenate[Run, P], R], /, **options: Unpack[_TaskOptions]) -> FunctionTask[P, R]: ...
+@overload
+def task(handler: Callable[P, Awaitable[R]], /, **options: Unpack[_TaskOptions]) -> FunctionTask[P, R]: ...
+@overload
+def task(handler: Callable[P, R], /, **options: Unpack[_TaskOptions]) -> FunctionTask[P, R]: ...
+def task(kind: Any = None, *, retry_on: Exceptions | None = None, discard_on: Exceptions | None = (), **defaults: Any) -> Any:
+    """Turn a function into a task: ``@task("image.resize", queue="manual")``, or just ``@task``.
+
+    The kind is stored with each job. It defaults to the function's name without its module, so give one if you may rename
+    the function while jobs are pending. An exception in ``discard_on`` fails the job permanently, and so does one that is
+    not in ``retry_on``, if that is given. The other keyword arguments are defaults for the task's jobs.
     """
-    made: FunctionTask[..., Any] = FunctionTask(kind, **defaults)
-    made.retry_on = None if retry_on is None else _exception_classes(retry_on, "retry_on")
-    made.discard_on = _exception_classes(discard_on, "discard_on")
+    if callable(kind):
+        return task(retry_on=retry_on, discard_on=discard_on, **defaults)(kind)
+    Task("task" if kind is None else kind, **defaults)  # a mistake is reported on its own line
+    retried = None if retry_on is None else _exception_classes(retry_on, "retry_on")
+    discarded = () if discard_on is None else _exception_classes(discard_on, "discard_on")
 
     def decorate(handler: Callable[..., Any], /) -> Task[Any, Any]:
+        made: FunctionTask[..., Any] = FunctionTask(kind or _default_kind(handler), **defaults)
+        made.retry_on, made.discard_on = retried, discarded
         made._handle(handler)
         return made
 
-    return cast(TaskMaker, decorate)
+    return decorate
+
+
+def _default_kind(handler: Callable[..., Any]) -> str:
+    """Leave out the module, whose name depends on how a process was started: app.tasks, tasks, __main__ or __mp_main__."""
+    name = getattr(handler, "__qualname__", "").rpartition("<locals>.")[2]
+    if not name or "<lambda>" in name:
+        raise InvalidArgument(f'{handler!r} has no name that could be the kind of its jobs; give one, as in task("image.resize")(handler)')
+    return name
+
+
+def _restore(load: Callable[[], Any], kind: str, retry_on: Exceptions | None, discard_on: Exceptions) -> Any:
+    found = load()
+    return found if isinstance(found, Task) else task(kind, retry_on=retry_on, discard_on=discard_on)(found)
 
 
 def _exception_classes(given: Exceptions, name: str) -> tuple[type[BaseException], ...]:
