@@ -10,6 +10,7 @@ from collections.abc import Callable
 from typing import Any, NamedTuple, TypeVar
 
 from ._errors import InvalidArgument
+from ._native import native
 
 T = TypeVar("T")
 
@@ -78,9 +79,19 @@ def dump_model(model: Any, *, by_name: bool) -> Any:
     """Serialize a model with its aliases, or else so that pydantic can read it back."""
     if not hasattr(model, "model_dump"):
         return json.loads(model.json(by_alias=not by_name))
-    if by_name:
-        return model.model_dump(mode="json", by_alias=False, round_trip=True)
-    return model.model_dump(mode="json", by_alias=True)
+    options = {"by_alias": False, "round_trip": True} if by_name else {"by_alias": True}
+    try:
+        return model.model_dump(mode="json", **options)
+    except (TypeError, ValueError):
+        if "fallback" not in inspect.signature(model.model_dump).parameters:  # since pydantic 2.11
+            raise
+    return model.model_dump(mode="json", fallback=_for_pydantic, **options)
+
+
+def _for_pydantic(value: Any) -> Any:
+    if (builtin := native(value)) is value:
+        raise InvalidArgument(f"a model has a {type(value).__name__}, which JSON cannot represent; give its field a serializer")
+    return builtin
 
 
 def load_model(cls: Any, value: Any) -> Any:

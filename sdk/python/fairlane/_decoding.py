@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import base64
+import contextlib
 import json
+import math
 import re
 import typing
 import uuid
@@ -17,6 +19,7 @@ from ._annotations import UNIONS, Fields, NoneType, fields, form
 from ._converters import adapter, converter, is_model, load_model
 from ._encoding import encode, item_type
 from ._errors import InvalidArgument
+from ._native import is_scalar_type, native
 
 _EXPECTED: dict[type, str] = {
     bool: "true or false",
@@ -93,6 +96,8 @@ class Reader:
                 return _choice(value, tuple(cls), where)
         if declared := fields(kind):
             return self._fields(value, declared, cls, where)
+        if is_scalar_type(cls):
+            return _numpy(value, cls, where)
         if cls is tuple:
             return self._tuple(value, arguments, where)
         if issubclass(cls, abc.Mapping):
@@ -177,6 +182,16 @@ def _scalar(value: Any, cls: type, where: str) -> Any:
     raise _expected(where, _EXPECTED.get(cls, "a number"), value)
 
 
+def _numpy(value: Any, cls: Any, where: str) -> Any:
+    """Read a scalar of numpy, whose constructors also truncate, wrap around and parse strings."""
+    if isinstance(value, (int, float, str)):
+        with contextlib.suppress(ArithmeticError, TypeError, ValueError):
+            scalar = cls(value)
+            if native(scalar) == value or type(value) is float and scalar.dtype.kind == "f" and math.isfinite(scalar):
+                return scalar
+    raise _expected(where, f"a value of the type {cls.__name__}", value)
+
+
 def _choice(value: Any, choices: tuple[Any, ...], where: str) -> Any:
     for choice in choices:
         plain = encode(choice, where)
@@ -214,7 +229,8 @@ def _by_pydantic(value: Any, annotation: Any, where: str) -> Any:
         return pydantic.validate_json(json.dumps(value))
     name = annotation.__name__ if type(annotation) is type else repr(annotation)
     raise InvalidArgument(
-        f"{where} has the type {name}, which cannot be read from JSON; use a dataclass or JSON types, or call fairlane.register_converter"
+        f"{where} has the type {name}, which cannot be read from JSON; use a dataclass or JSON types, or call "
+        f"fairlane.register_converter({getattr(form(annotation).origin, '__name__', name)}, encode, decode)"
     )
 
 

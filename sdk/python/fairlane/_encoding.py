@@ -16,6 +16,7 @@ from typing import Any
 
 from ._converters import adapter, converter, dump_model, is_model
 from ._errors import InvalidArgument
+from ._native import native
 
 Plain = bool | int | float | str | list[Any] | dict[str, Any] | None
 
@@ -33,20 +34,20 @@ def to_text(plain: Plain, where: str) -> str:
     return text
 
 
-def encode(value: Any, where: str, extended: bool = False, masks: bool = False) -> Plain:
+def encode(value: Any, where: str, extended: bool = False, lenient: bool = False) -> Plain:
     """Convert a value to JSON's types.
 
     ``extended`` leaves unknown types to pydantic, and writes models by field name. Only a reader with a matching
-    annotation can undo that. ``masks`` accepts the asterisks that a model writes for a secret.
+    annotation can undo that. ``lenient`` accepts the asterisks that a model writes for a secret, and numbers as keys.
     """
     cls = type(value)
     if value is None or cls is str or cls is int or cls is bool:
         return value
     if registered := converter(cls):
-        plain = encode(registered.encode(value), where, extended, masks)
+        plain = encode(registered.encode(value), where, extended, lenient)
         return _in_order(plain) if isinstance(value, AbstractSet) else plain
     if isinstance(value, Enum):
-        return encode(value.value, where, extended, masks)
+        return encode(value.value, where, extended, lenient)
     if isinstance(value, str):
         return value
     if isinstance(value, int):
@@ -56,11 +57,11 @@ def encode(value: Any, where: str, extended: bool = False, masks: bool = False) 
             raise InvalidArgument(f"{where} is {value}, which JSON cannot represent; send None or a string")
         return float(value)
     if cls is not dict and cls is not list:
-        return _encode_object(value, where, extended, masks)
-    return _encode_container(value, where, extended, masks)
+        return _encode_object(value, where, extended, lenient)
+    return _encode_container(value, where, extended, lenient)
 
 
-def _encode_object(value: Any, where: str, extended: bool, masks: bool) -> Plain:
+def _encode_object(value: Any, where: str, extended: bool, lenient: bool) -> Plain:
     if isinstance(value, datetime) and value.tzinfo is None:
         raise InvalidArgument(f"{where} is a naive datetime, which is ambiguous; add a time zone, as in datetime.now(timezone.utc)")
     if isinstance(value, (date, time)):
@@ -71,18 +72,20 @@ def _encode_object(value: Any, where: str, extended: bool, masks: bool) -> Plain
         return base64.b64encode(value).decode("ascii")
     if hasattr(value, "model_dump") or is_model(value):
         plain = dump_model(value, by_name=extended)
-        if not masks and _MASK in str(plain):
+        if not lenient and _MASK in str(plain):
             _refuse_secrets(value, where)
         return encode(_with_sets_in_order(value, plain), where)
     if dataclasses.is_dataclass(value) and not isinstance(value, type):
-        return {f.name: encode(getattr(value, f.name), f"{where}.{f.name}", extended, masks) for f in dataclasses.fields(value)}
+        return {f.name: encode(getattr(value, f.name), f"{where}.{f.name}", extended, lenient) for f in dataclasses.fields(value)}
     if isinstance(value, (Mapping, Sequence)):
-        return _encode_container(value, where, extended, masks)
+        return _encode_container(value, where, extended, lenient)
+    if (builtin := native(value)) is not value:
+        return encode(builtin, where, extended, lenient)
     _refuse_secrets(value, where)
     cls = type(value)
     if extended and (pydantic := adapter(cls)):
         if isinstance(value, AbstractSet):
-            return _in_order([encode(one, f"{where}[]", extended, masks) for one in value])
+            return _in_order([encode(one, f"{where}[]", extended, lenient) for one in value])
         return encode(pydantic.dump_python(value, mode="json"), where)
     raise InvalidArgument(
         f"{where} is a {cls.__name__}, which JSON cannot represent; use a dataclass, dict, list, str, number, datetime or bytes, "
@@ -90,18 +93,22 @@ def _encode_object(value: Any, where: str, extended: bool, masks: bool) -> Plain
     )
 
 
-def _encode_container(value: Any, where: str, extended: bool, masks: bool) -> Plain:
+def _encode_container(value: Any, where: str, extended: bool, lenient: bool) -> Plain:
     if type(value) is list and (only := item_type(value)) and (only is not float or all(map(math.isfinite, value))):
         return value
     if type(value) is not dict and not isinstance(value, Mapping):
-        return [encode(one, f"{where}[{i}]", extended, masks) for i, one in enumerate(value)]
+        return [encode(one, f"{where}[{i}]", extended, lenient) for i, one in enumerate(value)]
     out = {}
     for key, one in value.items():
         if not isinstance(key, str) or isinstance(key, Enum):
-            if not extended or not (pydantic := adapter(dict)):
+            key = native(key)
+            if extended and (pydantic := adapter(dict)):
+                (key,) = pydantic.dump_python({key: None}, mode="json")
+            elif lenient and type(key) in (int, float, bool) and _to_text(key) not in value:
+                key = _to_text(key)
+            else:
                 raise InvalidArgument(f"{where} has the key {key!r}; JSON keys must be strings")
-            (key,) = pydantic.dump_python({key: None}, mode="json")
-        out[key] = encode(one, f"{where}.{key}", extended, masks)
+        out[key] = encode(one, f"{where}.{key}", extended, lenient)
     return out
 
 

@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 from ._annotations import has_choice
 from ._converters import adapter, converter, is_model
 from ._encoding import encode, item_type
+from ._native import native
 
 
 class Difference(NamedTuple):
@@ -51,7 +52,10 @@ def difference(sent: Any, got: Any) -> Difference | None:
         if isinstance(sent, type(got)) and (type(got) is cls or not hasattr(sent, "_fields")) or inner and not inner.mild:
             return inner
         return _changed(sent, got)._replace(mild=not (hasattr(sent, "_fields") and hasattr(got, "_fields")))
-    return None if _equal(sent, got) else _changed(sent, got)
+    if (builtin := native(sent)) is not sent:
+        is_array = isinstance(builtin, list)  # which loses its dtype
+        return difference(builtin, native(got)) or (_changed(sent, got)._replace(mild=True) if is_array and cls is not type(got) else None)
+    return None if _equal(sent, native(got)) else _changed(sent, got)
 
 
 def _first(parts: Iterable[tuple[str, Any, Any, bool | None]]) -> Difference | None:

@@ -7,6 +7,7 @@ from datetime import datetime
 from typing import Any, Literal, TypedDict, cast
 
 from ._errors import InvalidArgument
+from ._native import native
 from ._options import encode_value, job_id, job_reference, unknown_option
 from ._options_gen import JobRef, Option
 
@@ -88,7 +89,7 @@ def filter_message(selected: JobFilter) -> dict[str, Any]:
         elif name == "batch":
             message[name] = str(job_reference(name, value))
         elif name in _SEARCHES:
-            message[_SEARCHES[name]] = _search_value(name, value)
+            message[_SEARCHES[name]] = _search_value(name, native(value))
         else:
             message[name] = value
     return message

@@ -9,6 +9,7 @@ from datetime import datetime, timedelta, timezone
 from typing import Any
 
 from ._errors import InvalidArgument
+from ._native import native
 from ._options_gen import ALIASES, OLD_NAMES, Option
 
 _TYPES: dict[str, type] = {"count": int, "size": int, "bool": bool, "text": str, "labels": Mapping}
@@ -43,7 +44,7 @@ def millis(what: datetime | timedelta) -> str:
 
 def duration(value: object, name: str) -> timedelta:
     """Convert a timedelta or a number of seconds to a timedelta."""
-    if isinstance(value, timedelta):
+    if isinstance(value, timedelta) or isinstance(value := native(value), timedelta):
         return value
     if isinstance(value, (int, float)) and not isinstance(value, bool):
         with contextlib.suppress(OverflowError, ValueError):  # infinity or NaN
@@ -53,7 +54,7 @@ def duration(value: object, name: str) -> timedelta:
 
 def job_id(job: object) -> int:
     """Check the number of a job."""
-    if isinstance(job, str) and job.isdigit():
+    if isinstance(job := native(job), str) and job.isdigit():
         job = int(job)
     if not isinstance(job, int) or isinstance(job, bool) or not 0 < job < 1 << 64:
         raise InvalidArgument(f"{job!r} is not a job ID; expected a positive integer, such as job.id of an enqueued job")
@@ -93,6 +94,7 @@ def encode(table: Mapping[str, Option], values: Mapping[str, Any]) -> dict[str, 
 
 def encode_value(name: str, value: Any, option: Option) -> Any:
     """Turn an option into what the cluster takes, and refuse what would lose its meaning on the way."""
+    value = native(value)
     if option.unit == "time":
         if not isinstance(value, datetime) or value.tzinfo is None:
             raise InvalidArgument(f"{name} is {value!r}; expected a datetime with a time zone, such as datetime.now(timezone.utc)")
@@ -136,10 +138,10 @@ def _entries(name: str, value: Any) -> list[str]:
 def _rate(name: str, value: Any) -> dict[str, Any]:
     if value is None:
         return {}
-    if isinstance(value, (tuple, list)) and len(value) == 2 and isinstance(value[0], int):
+    if isinstance(value, (tuple, list)) and len(value) == 2 and isinstance(amount := native(value[0]), int):
         period = duration(value[1], f"the period of {name}")
         if period >= timedelta(milliseconds=1):
-            return {"amount": value[0], "periodMs": millis(period)}
+            return {"amount": amount, "periodMs": millis(period)}
     raise InvalidArgument(f"{name} is {value!r}; expected an amount and a period of at least 1 ms, such as (500, timedelta(minutes=1))")
 
 
@@ -147,10 +149,11 @@ def amounts(name: str, value: Any) -> dict[str, int]:
     """Validate a map of resource names to counts. The cluster validates the names."""
     if not isinstance(value, Mapping):
         raise InvalidArgument(f'{name} is {value!r}; expected a dict of resource names and counts, such as {{"gpu": 1}}')
-    for resource, count in value.items():
+    counts = {resource: native(count) for resource, count in value.items()}
+    for resource, count in counts.items():
         if not isinstance(resource, str) or not isinstance(count, int) or isinstance(count, bool) or not 0 < count < 1 << 31:
             raise InvalidArgument(f'{name} has {resource!r}: {count!r}; expected a name and a count from 1 to 2147483647, such as "gpu": 1')
-    return dict(value)
+    return counts
 
 
 def decode(table: Mapping[str, Option], message: Mapping[str, Any]) -> Any:

@@ -99,7 +99,7 @@ def write_result(result: Any, annotation: Any) -> Chosen:
         if form(annotation).origin is NoneType:  # readers get None anyway
             return Chosen(b"null", f"the result is not stored, because {error.message}")
         with contextlib.suppress(Exception):
-            return Chosen(to_text(encode(result, "result", masks=True), "result").encode(), error.message)
+            return Chosen(to_text(encode(result, "result", lenient=True), "result").encode(), error.message)
         raise
 
 

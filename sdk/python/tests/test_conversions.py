@@ -1,5 +1,7 @@
 """Particular types that must arrive equal or be refused; test_round_trip generates many more."""
 
+import json
+import numbers
 import os
 import subprocess
 import sys
@@ -165,6 +167,73 @@ class StandardTypesTest(Conversions):
 
 
 class LibraryTypesTest(Conversions):
+    @needs("numpy")
+    def test_numpy_scalars(self):
+        import numpy as np
+
+        pairs = [
+            *((cls(7), 7) for cls in (np.int8, np.int64, np.uint16)),
+            *((cls(0.5), 0.5) for cls in (np.float16, np.float32, np.float64, np.longdouble)),
+            (np.uint64(2**64 - 1), 2**64 - 1),
+            (np.float32(0.1), 0.10000000149011612),
+            (np.True_, True),
+            (np.str_("a"), "a"),
+            (np.array(3), 3),
+        ]
+        for sent, want in [*pairs, (np.datetime64("2027-01-31"), NOW.date())]:
+            for annotation, value, expected in (
+                (type(want), sent, want),
+                (dict[str, list[type(want) | None]], {np.str_("k"): [sent, None]}, {"k": [want, None]}),
+                (Page[type(want)], Page([sent]), Page([want])),
+            ):
+                with self.subTest(value), warnings.catch_warnings():
+                    warnings.simplefilter("error")
+                    one = Task("k", annotation, annotation)
+                    got = one.read_args(one.with_args(value).payload), one.read_result(one.write_result(value))
+                    self.assertEqual(repr(got), repr((expected, expected)))
+        for sent, want in pairs:
+            self.assertEqual(Task("k").with_args([sent]).payload, Task("k").with_args([want]).payload)
+        for value in (np.float32(0.1), np.int8(3), np.False_):
+            self.arrives(type(value), value)
+        self.refused(np.int8, 300, "expected a value of the type int8")
+        self.refused(int, np.float32(0.5), "expected a number")
+        self.refused(int, np.True_, "expected a number")
+        self.refused(float, np.float32("nan"), "is nan")
+        self.refused(datetime, np.datetime64("2027-01-31T09:00:00", "ns"), "naive datetime")
+        lossy = [np.complex64(1j), np.timedelta64(1, "ns"), np.timedelta64(1), np.datetime64("NaT", "s"), np.ma.array([1], mask=[True])]
+        for value in lossy + [np.longdouble(1) / 3] * (np.finfo(np.longdouble).nmant > 52):
+            self.refused(typing.Any, value, "JSON cannot represent")
+
+    @needs("numpy")
+    @needs("pydantic")
+    def test_numpy_in_results_and_options(self):
+        import numpy as np
+        import pydantic
+
+        report = pydantic.create_model("Report", details=(dict, ...))
+        self.assertEqual(Task("k", None, report).write_result(report(details={"n": np.int64(1)})), b'{"details":{"n":1}}')
+        self.assertRaisesRegex(InvalidArgument, "JSON cannot represent", Task("k").write_result, report(details={"n": object()}))
+        for result, stored in (
+            ({"mean": np.array([[0.5, 2]], np.float32)}, b'{"mean":[[0.5,2.0]]}'),
+            (dict(zip(*np.unique([7, 7, 8], return_counts=True), strict=True)), b'{"7":2,"8":1}'),
+        ):
+            with self.assertWarns(ValueChangedWarning):
+                self.assertEqual(Task("k").write_result(result), stored)
+        self.assertRaises(InvalidArgument, Task("k").write_result, {np.int64(7): 1, "7": 2})
+        self.assertRaisesRegex(InvalidArgument, "would arrive as a list", echo(list[float]).with_args, np.zeros(2))
+
+        def options(integer, real, ids, minute):
+            given = {"priority": integer(3), "cost": integer(9), "needs": {"gpu": integer(1)}, "batch": integer(5)}
+            return json.dumps(NewJob.of(Task("k"), delay=real(1.5), max_run=minute, after=ids([1, 2]), **given).message)
+
+        self.assertEqual(options(np.int64, np.float32, np.array, np.timedelta64(60 * 10**9, "ns")), options(int, float, list, 60))
+        progress = task("progress")(lambda args, run: (run.progress(np.float32(0.5)), run.stopped(np.int64(0)))[1])
+        self.assertIs(FakeClient([progress]).enqueue(progress, 1).wait(), False)
+
+    def test_integers_of_other_libraries(self):
+        integer = numbers.Integral.register(type("Integer", (), {"__int__": lambda _: 7}))
+        self.assertEqual(NewJob.of(Task("k", int), integer(), priority=integer()).message, {"kind": "k", "json": "7", "priority": 7})
+
     @needs("numpy")
     @mock.patch.dict(_converters._registered)
     def test_numpy(self):
