@@ -44,9 +44,11 @@ class Option(NamedTuple):
     unlimited: bool = False`, notice)
 
 	job, schedule, queue := options.In(options.Job), where(options.Schedule, own), options.In(options.Queue)
-	pythonType(&f, "Options(TypedDict", "Options for a job. Retry and timeout options that you omit are inherited from the queue, then from the cluster.", job)
-	pythonType(&f, "ScheduleOptions(Options", "Options for a schedule and for the jobs that it enqueues.", schedule)
-	pythonType(&f, "QueueSettings(TypedDict", "Settings for a queue, including the defaults for its jobs.", queue)
+	pythonType(&f, "Options(TypedDict", "Options for a job. Retry and timeout options that you omit are inherited from the queue, then from the cluster.", job, false)
+	// A second type, so that code which reads options does not have to expect None.
+	pythonType(&f, "OptionArguments(TypedDict", "Options as keyword arguments, where None is the same as omitting one.", job, true)
+	pythonType(&f, "ScheduleOptions(OptionArguments", "Options for a schedule and for the jobs that it enqueues.", schedule, true)
+	pythonType(&f, "QueueSettings(TypedDict", "Settings for a queue, including the defaults for its jobs.", queue, false)
 	f.line("")
 	pythonTable(&f, "JOB", job)
 	pythonTable(&f, "SCHEDULE", schedule)
@@ -73,7 +75,7 @@ class Option(NamedTuple):
 	return f.String()
 }
 
-func pythonType(f *file, head, doc string, list []options.Option) {
+func pythonType(f *file, head, doc string, list []options.Option, takesNone bool) {
 	f.line("\n\nclass %s, total=False):\n    \"\"\"%s\"\"\"\n", head, doc)
 	for _, o := range list {
 		kind, doc := map[options.Unit]string{
@@ -88,8 +90,10 @@ func pythonType(f *file, head, doc string, list []options.Option) {
 		case o.Unit == options.Word:
 			kind = "Literal[" + quoted(o.Words(), ", ") + "]"
 		case o.Unlimited:
-			kind += " | None"
 			doc += " None means unlimited."
+		}
+		if takesNone || o.Unlimited {
+			kind += " | None"
 		}
 		f.line("    %s: %s\n    \"\"\"%s\"\"\"", o.Name, kind, doc)
 		if renamed(&o) {

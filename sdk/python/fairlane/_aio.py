@@ -23,7 +23,7 @@ from ._messages import Chunk, CoordinatorInfo, Event, JobInfo, QueueInfo, Schedu
 from ._middleware import Middleware
 from ._operations import EventReader, Operations, OutputReader, QueueReader
 from ._options import job_id
-from ._options_gen import Duration, Options, QueueSettings, ScheduleOptions
+from ._options_gen import Duration, OptionArguments, QueueSettings, ScheduleOptions
 from ._results import Cursor, JobResult
 from ._store import Store
 from ._task import NO_ARGS, TakesNone, TakesOne, Task, TaskCall, task_and_args
@@ -180,10 +180,10 @@ class AsyncClient:
             await self._cores.close()
 
     @overload
-    async def enqueue(self, task: TaskCall[R] | TakesNone[R], **options: Unpack[Options]) -> AsyncJob[R]: ...
+    async def enqueue(self, task: TaskCall[R] | TakesNone[R], **options: Unpack[OptionArguments]) -> AsyncJob[R]: ...
     @overload
-    async def enqueue(self, task: TakesOne[A, R], args: A, **options: Unpack[Options]) -> AsyncJob[R]: ...
-    async def enqueue(self, task: Any, args: Any = NO_ARGS, **options: Unpack[Options]) -> AsyncJob[Any]:
+    async def enqueue(self, task: TakesOne[A, R], args: A, **options: Unpack[OptionArguments]) -> AsyncJob[R]: ...
+    async def enqueue(self, task: Any, args: Any = NO_ARGS, **options: Unpack[OptionArguments]) -> AsyncJob[Any]:
         """Enqueue a job: ``enqueue(resize.with_args(url, width=640))``, ``enqueue(greet, person)`` or ``enqueue(cleanup)``.
 
         When this returns, the job is stored on disk on a majority of nodes.
@@ -198,10 +198,10 @@ class AsyncClient:
         return AsyncJob(self, id, job.task.types[1], deduplicated), call.messages[0].get("user", "")
 
     @overload
-    def batch(self, task: TaskCall[R] | TakesNone[R], **options: Unpack[Options]) -> OpeningBatch[R]: ...
+    def batch(self, task: TaskCall[R] | TakesNone[R], **options: Unpack[OptionArguments]) -> OpeningBatch[R]: ...
     @overload
-    def batch(self, task: TakesOne[A, R], args: A, **options: Unpack[Options]) -> OpeningBatch[R]: ...
-    def batch(self, task: Any, args: Any = NO_ARGS, **options: Unpack[Options]) -> OpeningBatch[Any]:
+    def batch(self, task: TakesOne[A, R], args: A, **options: Unpack[OptionArguments]) -> OpeningBatch[R]: ...
+    def batch(self, task: Any, args: Any = NO_ARGS, **options: Unpack[OptionArguments]) -> OpeningBatch[Any]:
         """Open a batch: ``async with client.batch(make_zip, name) as batch: await batch.enqueue(draw, prompt)``.
 
         The arguments are those of ``enqueue``, and describe the completion job. It becomes pending once the batch is

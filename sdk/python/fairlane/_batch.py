@@ -11,7 +11,7 @@ from ._core import logger
 from ._enqueue import NewJob, with_options
 from ._errors import FairlaneError, InvalidArgument
 from ._options import job_reference
-from ._options_gen import Options
+from ._options_gen import OptionArguments
 from ._task import NO_ARGS, TakesNone, TakesOne, TaskCall
 
 if TYPE_CHECKING:
@@ -25,11 +25,11 @@ R = TypeVar("R")
 T = TypeVar("T")
 
 
-def completion_job(task: Any, args: Any, options: Options) -> NewJob[Any]:
+def completion_job(task: Any, args: Any, options: OptionArguments) -> NewJob[Any]:
     """Build the job that opens a batch."""
-    if options.get("open", True) is not True:
+    if options.get("open") not in (None, True):
         raise InvalidArgument("a batch is always open until it is sealed; omit open")
-    return NewJob.of(task, args, **cast(Options, {**options, "open": True}))
+    return NewJob.of(task, args, **cast(OptionArguments, {**options, "open": True}))
 
 
 class BatchBase:
@@ -46,11 +46,11 @@ class BatchBase:
     def __repr__(self) -> str:
         return f"<fairlane batch {self.id}>"
 
-    def _member(self, options: Mapping[str, Any]) -> Options:
-        if job_reference("batch", options.get("batch", self)) != self.id:
+    def _member(self, options: Mapping[str, Any]) -> OptionArguments:
+        if options.get("batch") is not None and job_reference("batch", options["batch"]) != self.id:
             raise InvalidArgument(f"a member of batch {self.id} cannot also join {options['batch']!r}; omit batch")
         self._used = True
-        return cast(Options, {**options, "batch": self})
+        return cast(OptionArguments, {**options, "batch": self})
 
     def _members(self, jobs: Iterable[NewJob[Any]]) -> list[NewJob[Any]]:
         # enqueue_many explains what is wrong with anything else.
@@ -113,10 +113,10 @@ class Batch(BatchBase, Generic[R]):
                 self.cancel()
 
     @overload
-    def enqueue(self, task: TaskCall[T] | TakesNone[T], **options: Unpack[Options]) -> Job[T]: ...
+    def enqueue(self, task: TaskCall[T] | TakesNone[T], **options: Unpack[OptionArguments]) -> Job[T]: ...
     @overload
-    def enqueue(self, task: TakesOne[A, T], args: A, **options: Unpack[Options]) -> Job[T]: ...
-    def enqueue(self, task: Any, args: Any = NO_ARGS, **options: Unpack[Options]) -> Job[Any]:
+    def enqueue(self, task: TakesOne[A, T], args: A, **options: Unpack[OptionArguments]) -> Job[T]: ...
+    def enqueue(self, task: Any, args: Any = NO_ARGS, **options: Unpack[OptionArguments]) -> Job[Any]:
         """Add a member, as ``Client.enqueue`` does. It has the batch's user, and can start immediately."""
         return self.job._client.enqueue(task, args, **self._member(options))
 
@@ -125,10 +125,10 @@ class Batch(BatchBase, Generic[R]):
         return _added(self.job._client.enqueue_many(self._members(jobs), all_or_nothing=all_or_nothing))
 
     @overload
-    def batch(self, task: TaskCall[T] | TakesNone[T], **options: Unpack[Options]) -> Batch[T]: ...
+    def batch(self, task: TaskCall[T] | TakesNone[T], **options: Unpack[OptionArguments]) -> Batch[T]: ...
     @overload
-    def batch(self, task: TakesOne[A, T], args: A, **options: Unpack[Options]) -> Batch[T]: ...
-    def batch(self, task: Any, args: Any = NO_ARGS, **options: Unpack[Options]) -> Batch[Any]:
+    def batch(self, task: TakesOne[A, T], args: A, **options: Unpack[OptionArguments]) -> Batch[T]: ...
+    def batch(self, task: Any, args: Any = NO_ARGS, **options: Unpack[OptionArguments]) -> Batch[Any]:
         """Add a member that is itself a batch."""
         return self.job._client.batch(task, args, **self._member(options))
 
@@ -170,10 +170,10 @@ class AsyncBatch(BatchBase, Generic[R]):
                 await self.cancel()
 
     @overload
-    async def enqueue(self, task: TaskCall[T] | TakesNone[T], **options: Unpack[Options]) -> AsyncJob[T]: ...
+    async def enqueue(self, task: TaskCall[T] | TakesNone[T], **options: Unpack[OptionArguments]) -> AsyncJob[T]: ...
     @overload
-    async def enqueue(self, task: TakesOne[A, T], args: A, **options: Unpack[Options]) -> AsyncJob[T]: ...
-    async def enqueue(self, task: Any, args: Any = NO_ARGS, **options: Unpack[Options]) -> AsyncJob[Any]:
+    async def enqueue(self, task: TakesOne[A, T], args: A, **options: Unpack[OptionArguments]) -> AsyncJob[T]: ...
+    async def enqueue(self, task: Any, args: Any = NO_ARGS, **options: Unpack[OptionArguments]) -> AsyncJob[Any]:
         """Add a member, as ``AsyncClient.enqueue`` does. It has the batch's user, and can start immediately."""
         return await self.job._client.enqueue(task, args, **self._member(options))
 
@@ -182,10 +182,10 @@ class AsyncBatch(BatchBase, Generic[R]):
         return _added(await self.job._client.enqueue_many(self._members(jobs), all_or_nothing=all_or_nothing))
 
     @overload
-    def batch(self, task: TaskCall[T] | TakesNone[T], **options: Unpack[Options]) -> OpeningBatch[T]: ...
+    def batch(self, task: TaskCall[T] | TakesNone[T], **options: Unpack[OptionArguments]) -> OpeningBatch[T]: ...
     @overload
-    def batch(self, task: TakesOne[A, T], args: A, **options: Unpack[Options]) -> OpeningBatch[T]: ...
-    def batch(self, task: Any, args: Any = NO_ARGS, **options: Unpack[Options]) -> OpeningBatch[Any]:
+    def batch(self, task: TakesOne[A, T], args: A, **options: Unpack[OptionArguments]) -> OpeningBatch[T]: ...
+    def batch(self, task: Any, args: Any = NO_ARGS, **options: Unpack[OptionArguments]) -> OpeningBatch[Any]:
         """Add a member that is itself a batch."""
         return self.job._client.batch(task, args, **self._member(options))
 

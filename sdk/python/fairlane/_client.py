@@ -17,14 +17,14 @@ from ._control import AttemptInfo, UpdatedJob, update_message
 from ._core import Core, forget
 from ._enqueue import NewJob, enqueuing
 from ._errors import FairlaneError
-from ._filters import JobFilter, bulk_filter_message, filter_message
+from ._filters import JobFilter, bulk_filter_message, filter_message, warn_of_none
 from ._http import BlockingIO, run
 from ._limits import LimitInfo, LimitSettings, UserSettings, UserShare
 from ._messages import Chunk, CoordinatorInfo, Event, JobInfo, QueueInfo, ScheduleInfo, Tick, Why
 from ._middleware import Middleware
 from ._operations import EventReader, Operations, OutputReader, QueueReader
 from ._options import duration, job_id
-from ._options_gen import Duration, Options, QueueSettings, ScheduleOptions
+from ._options_gen import Duration, OptionArguments, QueueSettings, ScheduleOptions
 from ._results import Cursor, JobResult
 from ._store import Store
 from ._task import NO_ARGS, TakesNone, TakesOne, Task, TaskCall, task_and_args
@@ -46,11 +46,12 @@ def seconds(timeout: Duration | None, name: str = "timeout") -> float | None:
 
 def event_filters(job: int | None, queue: str, user: str, states: Sequence[str], schedule: str) -> dict[str, Any]:
     """Make the filters of a stream of events."""
+    warn_of_none(queue=queue, user=user, schedule=schedule)
     wanted = {
         "job": str(job_id(job)) if job is not None else "",
         "queue": queue,
         "user": user,
-        "states": [f"JOB_STATE_{state.upper()}" for state in states],
+        **filter_message({"states": states}),
         "schedule": schedule,
     }
     return {name: value for name, value in wanted.items() if value}
@@ -218,10 +219,10 @@ class Client:
                     core.close()
 
     @overload
-    def enqueue(self, task: TaskCall[R] | TakesNone[R], **options: Unpack[Options]) -> Job[R]: ...
+    def enqueue(self, task: TaskCall[R] | TakesNone[R], **options: Unpack[OptionArguments]) -> Job[R]: ...
     @overload
-    def enqueue(self, task: TakesOne[A, R], args: A, **options: Unpack[Options]) -> Job[R]: ...
-    def enqueue(self, task: Any, args: Any = NO_ARGS, **options: Unpack[Options]) -> Job[Any]:
+    def enqueue(self, task: TakesOne[A, R], args: A, **options: Unpack[OptionArguments]) -> Job[R]: ...
+    def enqueue(self, task: Any, args: Any = NO_ARGS, **options: Unpack[OptionArguments]) -> Job[Any]:
         """Enqueue a job: ``enqueue(resize.with_args(url, width=640))``, ``enqueue(greet, person)`` or ``enqueue(cleanup)``.
 
         When this returns, the job is stored on disk on a majority of nodes.
@@ -236,10 +237,10 @@ class Client:
         return Job(self, id, job.task.types[1], deduplicated), call.messages[0].get("user", "")
 
     @overload
-    def batch(self, task: TaskCall[R] | TakesNone[R], **options: Unpack[Options]) -> Batch[R]: ...
+    def batch(self, task: TaskCall[R] | TakesNone[R], **options: Unpack[OptionArguments]) -> Batch[R]: ...
     @overload
-    def batch(self, task: TakesOne[A, R], args: A, **options: Unpack[Options]) -> Batch[R]: ...
-    def batch(self, task: Any, args: Any = NO_ARGS, **options: Unpack[Options]) -> Batch[Any]:
+    def batch(self, task: TakesOne[A, R], args: A, **options: Unpack[OptionArguments]) -> Batch[R]: ...
+    def batch(self, task: Any, args: Any = NO_ARGS, **options: Unpack[OptionArguments]) -> Batch[Any]:
         """Open a batch: ``with client.batch(make_zip, name) as batch: batch.enqueue(draw, prompt)``.
 
         The arguments are those of ``enqueue``, and describe the completion job. It becomes pending once the batch is

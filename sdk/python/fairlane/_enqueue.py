@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast, overload
 
 from ._errors import FairlaneError, InvalidArgument
 from ._middleware import Middleware, OutgoingJob
-from ._options_gen import Options
+from ._options_gen import OptionArguments, Options
 from ._task import NO_ARGS, TakesNone, TakesOne, Task, TaskCall, task_and_args
 
 if TYPE_CHECKING:
@@ -30,12 +30,12 @@ class NewJob(Generic[R]):
 
     @overload
     @staticmethod
-    def of(task: TaskCall[T] | TakesNone[T], **options: Unpack[Options]) -> NewJob[T]: ...
+    def of(task: TaskCall[T] | TakesNone[T], **options: Unpack[OptionArguments]) -> NewJob[T]: ...
     @overload
     @staticmethod
-    def of(task: TakesOne[A, T], args: A, **options: Unpack[Options]) -> NewJob[T]: ...
+    def of(task: TakesOne[A, T], args: A, **options: Unpack[OptionArguments]) -> NewJob[T]: ...
     @staticmethod
-    def of(task: Any, args: Any = NO_ARGS, **options: Unpack[Options]) -> NewJob[Any]:
+    def of(task: Any, args: Any = NO_ARGS, **options: Unpack[OptionArguments]) -> NewJob[Any]:
         """Build a job from the same arguments and options as ``enqueue``, and validate it."""
         checked, args = task_and_args(task, args)
         return NewJob(checked, checked.message(args, options), options)

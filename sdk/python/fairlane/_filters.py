@@ -8,6 +8,7 @@ from typing import Any, Literal, TypedDict, cast
 
 from ._errors import InvalidArgument
 from ._native import native
+from ._once import warn_once
 from ._options import encode_value, job_id, job_reference, unknown_option
 from ._options_gen import JobRef, Option
 
@@ -80,6 +81,8 @@ def filter_message(selected: JobFilter) -> dict[str, Any]:
         if name not in JobFilter.__annotations__:
             raise unknown_option(name, JobFilter.__annotations__)
         if name == "states":
+            if value is None:
+                raise InvalidArgument("states is None; pass a list of states, or omit states to match every job")
             message[name] = [f"JOB_STATE_{state.upper()}" for state in cast(Sequence[str], value)]
         elif name.startswith("enqueued"):
             time = Option("", "enqueuedFromMs" if name == "enqueued_from" else "enqueuedBeforeMs", "time")
@@ -91,8 +94,16 @@ def filter_message(selected: JobFilter) -> dict[str, Any]:
         elif name in _SEARCHES:
             message[_SEARCHES[name]] = _search_value(name, native(value))
         else:
+            warn_of_none(**{name: value})
             message[name] = value
     return message
+
+
+def warn_of_none(**filters: object) -> None:
+    """Report a read that a None widens. It is not an error, because programs for earlier releases pass optional filters so."""
+    for name, value in filters.items():
+        if value is None:
+            warn_once(f"filter {name}", f"the filter {name} is None, so it matches everything; pass a value, or omit {name}")
 
 
 def bulk_filter_message(selected: JobFilter) -> dict[str, Any]:

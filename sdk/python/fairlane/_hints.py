@@ -50,7 +50,7 @@ _UNKNOWN = object()
 def _evaluate(annotation: Any, owner: Any) -> Any:
     module = getattr(annotation, "__forward_module__", None) or owner.__module__  # a TypedDict has the fields of its bases
     namespace = getattr(owner, "__globals__", None) or getattr(sys.modules.get(module), "__dict__", {})
-    found = {name: value for name, value in vars(owner).items() if isinstance(value, type) and name not in namespace}
+    found: dict[str, Any] = {name: value for name, value in vars(owner).items() if isinstance(value, type) and name not in namespace}
     found.update({one.__name__: one for one in getattr(owner, "__type_params__", ())})
     holder = type("Holder", (), {"__annotations__": {"it": annotation}})
     while True:

@@ -13,6 +13,7 @@ from ._annotations import NoneType, form
 from ._control import AttemptInfo, UpdatedJob, explaining_old_nodes
 from ._core import Call, Core, Follower, Message, from_bytes, logger
 from ._errors import FairlaneError, InvalidArgument, NoAnswer, body_error, is_unknown_field, job_error
+from ._filters import warn_of_none
 from ._gaps import Gaps
 from ._http import LoopIO, clock
 from ._limits import LimitCalls
@@ -300,6 +301,7 @@ class Operations:
 
     async def schedules(self, prefix: str, group: str) -> list[ScheduleInfo]:
         """Read schedules."""
+        warn_of_none(prefix=prefix, group=group)
         message = {"prefix": prefix, "group": group}
         return await self.pages("ScheduleService/ListSchedules", message, "schedules", "afterName", ScheduleInfo)
 

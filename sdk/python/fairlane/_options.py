@@ -10,7 +10,7 @@ from typing import Any
 
 from ._errors import InvalidArgument
 from ._native import native
-from ._options_gen import ALIASES, OLD_NAMES, Option
+from ._options_gen import ALIASES, JOB, OLD_NAMES, Option
 
 _TYPES: dict[str, type] = {"count": int, "size": int, "bool": bool, "text": str, "labels": Mapping}
 
@@ -67,6 +67,15 @@ def job_reference(name: str, job: object) -> int:
         return job_id(getattr(job, "id", job))
     except ValueError:
         raise InvalidArgument(f"{name} has {job!r}; expected an enqueued job or its ID") from None
+
+
+def without_none(values: Mapping[str, Any], table: Mapping[str, Option] = JOB) -> dict[str, Any]:
+    """Drop the options that are None, which means that they were not given. An unknown one stays, so that it is reported."""
+    return {
+        name: value
+        for name, value in values.items()
+        if value is not None or (option := table.get(OLD_NAMES.get(name, name))) is None or option.unlimited
+    }
 
 
 def current_names(values: Mapping[str, Any]) -> dict[str, Any]:

@@ -105,32 +105,103 @@ class Options(TypedDict, total=False):
     """Make the job a batch, which runs after it is sealed and all of its members have finished."""
 
 
-class ScheduleOptions(Options, total=False):
+class OptionArguments(TypedDict, total=False):
+    """Options as keyword arguments, where None is the same as omitting one."""
+
+    coordinator: str | None
+    """Coordinator name; jobs and schedules with the same coordinator run one at a time, across all queues."""
+    queue: str | None
+    """Queue to add the job to; the name can contain letters, digits and underscores. Default: default."""
+    user: str | None
+    """User or tenant that the job belongs to, for fair scheduling and per-user limits."""
+    priority: int | None
+    """Jobs with a higher priority run first among the same user's jobs, or among all jobs in a fifo queue. Default: 0."""
+    delay: Duration | None
+    """How long to wait before the job can run."""
+    run_at: datetime | None
+    """Earliest time at which the job can run; cannot be combined with a delay."""
+    idempotency_key: str | None
+    """Deduplication key: for 24 hours, enqueueing the same job again with this key and user returns the original job, and a different job is rejected."""
+    insert_front: bool | None
+    """Put the job ahead of the user's other jobs in the queue, or ahead of all jobs in a fifo queue."""
+    memory: int | None
+    """Memory that the job reserves in its lane and worker. The unit is bytes."""
+    labels: Mapping[str, str] | None
+    """Labels for filtering jobs."""
+    max_attempts: int | None
+    """Maximum number of attempts, including the first. Inherited if not set; a new cluster uses 4."""
+    lease: Duration | None
+    """How long a claim stays valid without a heartbeat; at least 3s and at least three heartbeat intervals. Inherited if not set; a new cluster uses 1m."""
+    heartbeat: Duration | None
+    """Interval between heartbeats; at least 1s and at most a third of the lease. Inherited if not set; a new cluster uses 20s."""
+    max_run: Duration | None
+    """Timeout for each attempt, measured from when the job is claimed; 0 means no limit. Inherited if not set; a new cluster uses 0s."""
+    backoff: Duration | None
+    """Delay before the first retry of a failed job. Inherited if not set; a new cluster uses 1s."""
+    backoff_factor_percent: int | None
+    """Exponential backoff factor: each retry delay as a percentage of the previous one, so 200 doubles it. Inherited if not set; a new cluster uses 200."""
+    max_backoff: Duration | None
+    """Maximum delay between attempts; an inherited or default value never shortens a more specific backoff. Inherited if not set; a new cluster uses 10m."""
+    backoff_most: Duration | None
+    """Older name of ``max_backoff``."""
+    on_timeout: Literal["retry", "fail"] | None
+    """What to do when the lease expires or an attempt times out. Inherited if not set; a new cluster uses retry."""
+    exclusion_window: Duration | None
+    """How long a retry avoids the worker that failed or lost the job, if another worker can run it; 0 means no exclusion. Inherited if not set; a new cluster uses 1m."""
+    needs: Mapping[str, int] | None
+    """Counted resources that the job uses while it runs; only a worker that declares them can run it."""
+    start_within: Duration | None
+    """How long after the job first becomes pending an attempt can still start; after that the job expires as timed_out; 0 means no deadline."""
+    limited_by: str | Sequence[str] | None
+    """Concurrency and rate limits that must admit a job before it starts, each as name or, for a limit per key, name:key; a queue's limits apply to every job that is added to it. On a queue, a single empty string removes them."""
+    cost: int | None
+    """Estimated cost of an attempt, such as a number of tokens, which is charged to the cost rates of the job's limits. Default: 1."""
+    affinity: str | None
+    """What the job needs loaded, such as a model; workers prefer jobs with the affinities that they ran last."""
+    unique: str | None
+    """Key that only one job of the same user, queue and kind can hold at a time; enqueueing a duplicate returns the job that holds it."""
+    unique_until: Literal["claimed", "ended"] | None
+    """Whether the job holds its unique key until its first claim or until it has finished. Default: claimed."""
+    debounce: Duration | None
+    """How long a unique job waits for a duplicate; each duplicate replaces the payload and restarts the wait; 0 means no debouncing."""
+    max_debounce: Duration | None
+    """Longest time that debouncing delays a job, measured from its first enqueue; defaults to ten times the debounce time."""
+    after: JobRef | Sequence[JobRef] | None
+    """Jobs of the same user that must finish before this job can run."""
+    when: Literal["succeeded", "ended"] | None
+    """Whether the job runs only if all jobs that it waits for succeed, and is cancelled otherwise, or runs after any outcome. Default: succeeded."""
+    batch: JobRef | None
+    """Batch that the job joins as a member."""
+    open: bool | None
+    """Make the job a batch, which runs after it is sealed and all of its members have finished."""
+
+
+class ScheduleOptions(OptionArguments, total=False):
     """Options for a schedule and for the jobs that it enqueues."""
 
-    zone: str
+    zone: str | None
     """IANA time zone, for example Europe/Berlin. Default: UTC."""
-    start: datetime
+    start: datetime | None
     """Earliest fire time; @every intervals are counted from it."""
-    end: datetime
+    end: datetime | None
     """Latest fire time, inclusive."""
-    jitter: Duration
+    jitter: Duration | None
     """Maximum offset by which runs are delayed; the offset is chosen once and is the same for every run."""
-    spread: bool
+    spread: bool | None
     """Derive the offset from the schedule's name, so that schedules with the same spec do not fire at the same time."""
     misfire_grace: Duration | None
     """How late a run can be before it is recorded as missed; defaults to the longer of one minute and one period. None means unlimited."""
-    catch_up: Literal["latest", "all", "skip"]
+    catch_up: Literal["latest", "all", "skip"] | None
     """Which runs to start when several fire times are overdue. Default: latest."""
-    max_instances: int
+    max_instances: int | None
     """Maximum number of unfinished jobs that the schedule can have at a time. Default: 1."""
-    overlap: Literal["skip", "queue"]
+    overlap: Literal["skip", "queue"] | None
     """What to do with a run that is due while the schedule is at its maximum number of instances. Default: skip."""
-    min_interval: Duration
+    min_interval: Duration | None
     """Minimum time since the previous run started; a run that is due sooner is skipped."""
-    group: str
+    group: str | None
     """Name of a group of schedules that one file or application manages."""
-    description: str
+    description: str | None
     """Free-form description of the schedule."""
 
 

@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Protocol
 from ._errors import InvalidArgument
 from ._hints import resolve
 from ._once import Once
-from ._options import RELATIONS, current_names, encode
-from ._options_gen import JOB, SCHEDULE, Options, ScheduleOptions
+from ._options import RELATIONS, current_names, encode, without_none
+from ._options_gen import JOB, SCHEDULE, OptionArguments, Options, ScheduleOptions
 from ._parameters import parameters_of
 from ._pickling import loader, running_module
 from ._recording import RecordingRun
@@ -44,11 +44,11 @@ class Task(Generic[A, R]):
     defines a task without a handler, for a producer that does not have the handler's code.
     """
 
-    def __init__(self, kind: str, args: type[A] | None = None, result: type[R] | None = None, **defaults: Unpack[Options]) -> None:
+    def __init__(self, kind: str, args: type[A] | None = None, result: type[R] | None = None, **defaults: Unpack[OptionArguments]) -> None:
         if not isinstance(kind, str) or not kind:
             raise InvalidArgument(f'the task kind is {kind!r}; expected a name, as in @task("image.resize")')
         self.kind = kind
-        self.defaults = defaults
+        self.defaults = cast(Options, without_none(defaults))
         self.handler: Callable[..., Any] | None = None
         self.schedules: list[dict[str, Any]] = []
         self.retry_on: tuple[type[BaseException], ...] | None = None
@@ -175,7 +175,7 @@ class Task(Generic[A, R]):
     def merged_options(self, options: Mapping[str, Any]) -> dict[str, Any]:
         """Return the task's defaults, overridden by ``options``."""
         user = getattr(options.get("batch"), "_members_user", "")  # a member must have its batch's user
-        return {**current_names(self.defaults), **({"user": user} if user else {}), **current_names(options)}
+        return {**current_names(self.defaults), **({"user": user} if user else {}), **current_names(without_none(options))}
 
     def message(self, args: Any, options: Mapping[str, Any], *, check_only: bool = False) -> dict[str, Any]:
         """Build the API message for a job."""
@@ -202,11 +202,11 @@ class Task(Generic[A, R]):
         """Build the API message for a schedule."""
         if not isinstance(spec, str):
             raise InvalidArgument(f'the spec of the schedule {name} is {spec!r}; expected a string, such as "0 2 * * *" or "@every 90s"')
-        if given := [key for key in RELATIONS if key in options]:
+        if given := [key for key in RELATIONS if options.get(key) is not None]:
             raise InvalidArgument(f"the schedule {name} cannot have {given[0]}; omit it, or let the schedule's handler enqueue such a job")
         own = {key: value for key, value in options.items() if key in SCHEDULE}
         job = self.message(args, {key: value for key, value in options.items() if key not in SCHEDULE})
-        return {"name": name, "spec": spec, "job": without_relations(job), **encode(SCHEDULE, own)}
+        return {"name": name, "spec": spec, "job": without_relations(job), **encode(SCHEDULE, without_none(own, SCHEDULE))}
 
     def read_args(self, job: Mapping[str, Any]) -> Any:
         """Decode the first argument of a claimed job."""
@@ -341,7 +341,7 @@ class TaskMaker(Protocol):
     def __call__(self, handler: Callable[P, R], /) -> FunctionTask[P, R]: ...
 
 
-class _TaskOptions(Options, total=False):
+class _TaskOptions(OptionArguments, total=False):
     retry_on: Exceptions | None
     discard_on: Exceptions | None
 

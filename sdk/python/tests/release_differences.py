@@ -124,6 +124,7 @@ _246FB86 = [
         "self.assertEqual(received(lambda x, y: (x, y), 1, 2), [1, 2])",
         "two arguments for two unannotated parameters are no longer an error",
     ),
+    Difference("test_signatures.py", '"60", None, float', '"60", float', "None for a job option is no longer an error"),
     Difference(
         "test_conversions.py",
         'self.assertLogs("fairlane"), self.assertRaisesRegex(JobFailed, "result is a PartRefund',

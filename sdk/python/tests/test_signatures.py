@@ -13,7 +13,10 @@ from unittest import mock
 
 from cluster import shared
 
-from fairlane import Client, InvalidArgument, JobFailed, NewJob, RetryAfter, Run, Snooze, Task, Worker, task
+from fairlane import Client, FairlaneError, InvalidArgument, JobFailed, NewJob, RetryAfter, Run, Snooze, Task, Worker, task
+from fairlane._filters import JobFilter
+from fairlane._once import Once
+from fairlane._options_gen import JOB, SCHEDULE
 from fairlane.testing import FakeClient, FakeRun
 
 
@@ -206,8 +209,38 @@ class SignaturesTest(unittest.TestCase):
         self.assertEqual(NewJob.of(tick, **seconds).message, NewJob.of(tick, **deltas).message)
         self.assertEqual(NewJob.of(tick, max_run=1e-5).message["limits"], {"maxRunMs": "1"})  # 0 would mean no limit
         self.assertEqual((RetryAfter(2).delay, Snooze(0.5).delay), (timedelta(seconds=2), timedelta(seconds=0.5)))
-        for bad in (True, "60", None, float("nan"), float("inf"), -1):
+        for bad in (True, "60", float("nan"), float("inf"), -1):
             self.assertRaises(InvalidArgument, NewJob.of, tick, delay=bad)
+
+    def test_none_is_an_option_that_was_not_given(self):
+        nothing = dict.fromkeys([*JOB, "backoff_most"])
+        one = task("k", **{**nothing, "queue": "mail", "max_backoff": 5}, retry_on=None, discard_on=None)(lambda: 0)
+        self.assertEqual(NewJob.of(one, **nothing).message, {"kind": "k", "queue": "mail", "limits": {"backoffMostMs": "5000"}})
+        one.schedule("s", "@daily", **nothing, **dict.fromkeys(SCHEDULE))
+        self.assertEqual(one.schedules, [{"name": "s", "spec": "@daily", "job": NewJob.of(one).message, "misfireGraceMs": "-1"}])
+        fl = FakeClient([one])
+        with fl.batch(one, **{**nothing, "user": "ana"}) as batch:
+            members = [batch.enqueue(one, **nothing), *batch.enqueue_many([NewJob.of(one, **nothing)])]
+        self.assertEqual([(job.get().user, job.get().batch) for job in members], [("ana", batch.id)] * 2)
+        self.assertRaisesRegex(InvalidArgument, "did you mean user", NewJob.of, one, usr=None)
+
+    def test_none_never_widens_a_filter_silently(self):
+        with Client(*shared().endpoints) as fl:
+            fl.enqueue(tick, queue="unserved").cancel()
+            for name in JobFilter.__annotations__:
+                self.assertRaises(InvalidArgument, fl.cancel_jobs, **{name: None})
+            reads = [(fl.find_jobs, name) for name in JobFilter.__annotations__] + [(fl.schedules, "prefix"), (fl.schedules, "group")]
+            reads += [(functools.partial(fl.events, "0"), name) for name in ("queue", "user", "schedule", "states")]
+            for read, name in reads:
+                with self.subTest(name), mock.patch("fairlane._filters.warn_once", Once().warn):
+                    if name in ("queue", "user", "kind", "labels", "schedule", "prefix", "group"):  # the releases accept these
+                        with self.assertLogs("fairlane") as logs:
+                            next(iter(read(**{name: None})), None)
+                        self.assertIn(f"the filter {name} is None", logs.output[0])
+                    else:
+                        self.assertRaises(InvalidArgument, next, read(**{name: None}))
+            self.assertRaises(FairlaneError, fl.cancel_jobs, labels={"team": None})
+            self.assertRaises(InvalidArgument, fl.set_queue, "unserved", max_running=None)
 
     def test_celery_habits_get_a_hint(self):
         for words, call in (

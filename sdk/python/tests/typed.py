@@ -163,6 +163,34 @@ def several_arguments(client: Client) -> None:
     client.enqueue(cleanup, 1)  # type: ignore  # pyright: ignore
 
 
+@task
+def bare(url: str, run: Run) -> Thumb:
+    return Thumb(url)
+
+
+@task(queue="manual", priority=None, retry_on=OSError)
+async def unnamed(x: int, y: int) -> int:
+    return x + y
+
+
+class Model:
+    async def __call__(self, text: str) -> float:
+        return 0
+
+
+def ordinary_code(client: Client, user: str | None, job: OutgoingJob) -> None:
+    assert_type(client.enqueue(bare, "u", user=user, delay=None, after=None).wait(), Thumb)
+    assert_type(client.enqueue(unnamed.with_args(1, 2), **job.options).wait(), int)
+    assert_type(client.enqueue(task("model")(Model()), "a").wait(), float)
+    assert_type(job.options.get("user", ""), str)
+    NewJob.of(bare, "u", run_at=None)
+    bare.schedule("name", "@daily", "u", zone=None, user=user)
+    client.enqueue(bare, 1)  # type: ignore  # pyright: ignore
+    task(queu="manual")  # type: ignore  # pyright: ignore
+    client.find_jobs(user=user)  # type: ignore  # pyright: ignore
+    client.set_queue("manual", max_running=None)  # type: ignore  # pyright: ignore
+
+
 def batches(client: Client, run: Run) -> None:
     with client.batch(plain, 1, when="ended") as batch:
         member = batch.enqueue(resize, Resize("u"))

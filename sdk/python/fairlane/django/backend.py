@@ -22,7 +22,7 @@ from .._enqueue import NewJob
 from .._errors import FairlaneError, InvalidArgument
 from .._messages import JobInfo
 from .._options import job_id
-from .._options_gen import Options
+from .._options_gen import OptionArguments
 from .._task import Task, TaskCall
 from ._adapter import Adapter, adapters, declare, payload, signature
 from ._clients import get_client
@@ -44,7 +44,7 @@ class _TaskWithOptions(DjangoTask):
     fairlane_options: Mapping[str, Any] = dataclasses.field(default_factory=dict, hash=False)
 
 
-def with_options(task: Any, /, **options: Unpack[Options]) -> DjangoTask:
+def with_options(task: Any, /, **options: Unpack[OptionArguments]) -> DjangoTask:
     """Return a copy of a task with Fairlane's job options: ``with_options(send, user="ana").enqueue(7)``. Other backends ignore them."""
     if not isinstance(task, DjangoTask):
         raise InvalidArgument(
@@ -55,7 +55,7 @@ def with_options(task: Any, /, **options: Unpack[Options]) -> DjangoTask:
     return _TaskWithOptions(**fields, fairlane_options={**getattr(task, "fairlane_options", {}), **options})
 
 
-def defaults(**options: Unpack[Options]) -> Callable[[Any], DjangoTask]:
+def defaults(**options: Unpack[OptionArguments]) -> Callable[[Any], DjangoTask]:
     """Set Fairlane's job options for every job of a task: ``@defaults(max_attempts=1)``, above Django's ``@task``."""
     return functools.partial(with_options, **options)
 
@@ -97,12 +97,12 @@ class FairlaneBackend(BaseTaskBackend):
             problems.append(f"OPTIONS: {error.message}")
         return [checks.Error(f'TASKS["{self.alias}"]: {problem}', id="fairlane.E002") for problem in problems]
 
-    def _job(self, task: DjangoTask, arguments: Mapping[str, Any]) -> tuple[TaskCall[Any], Options]:
+    def _job(self, task: DjangoTask, arguments: Mapping[str, Any]) -> tuple[TaskCall[Any], OptionArguments]:
         self.validate_task(task)
         options = {**self.options, **getattr(task, "fairlane_options", {}), "queue": task.queue_name, "priority": int(task.priority)}
         if task.run_after:
             options["run_at"] = task.run_after if timezone.is_aware(task.run_after) else timezone.make_aware(task.run_after)
-        return declare(task).with_args(arguments), cast(Options, options)
+        return declare(task).with_args(arguments), cast(OptionArguments, options)
 
     def enqueue(self, task: DjangoTask, args: Sequence[Any], kwargs: Mapping[str, Any]) -> TaskResult:  # pyright: ignore[reportIncompatibleMethodOverride]
         arguments = payload(task, args, kwargs)
