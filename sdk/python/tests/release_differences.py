@@ -111,6 +111,11 @@ _FC34218 = [
 ]
 
 _246FB86 = [
+    *_private("django_project/builtin_tasks.py", {"_results import _exception_path": "_errors import exception_path as _exception_path"}),
+    *(
+        Difference("django_project/builtin_tasks.py", old, old.replace("-", "/"), "a queue name can now contain a hyphen")
+        for old in ('queue_name="my-queue"', '["a-b"]')
+    ),
     *_private("test_failover.py", {"ssl.create_default_context())": "ssl.create_default_context)"}),
     Difference(
         "test_signatures.py",

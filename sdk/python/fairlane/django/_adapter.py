@@ -2,26 +2,24 @@
 
 from __future__ import annotations
 
-import copy
 import importlib
 import inspect
 import json
 import sys
 from collections.abc import Mapping, Sequence
-from traceback import format_exception
 from typing import Any
 
 from django.tasks import Task as DjangoTask
 from django.tasks import TaskContext, TaskResult, TaskResultStatus, task_backends
-from django.tasks.base import TaskError
 from django.tasks.signals import task_finished, task_started
 from django.utils import timezone
 from django.utils.json import normalize_json
 
-from .._messages import JobInfo
-from .._run import Discard, GiveBack, Run, Snooze
+from .._native import native
+from .._run import Cancelled, ClaimLost, Discard, Run, Stopped
 from .._task import Task
-from ._results import is_payload, task_result, update
+from . import _errors
+from ._results import is_payload, running_result, update
 
 adapters: dict[str, Adapter] = {}
 """The tasks that this process has declared, by kind. A job can select one of these, and nothing else."""
@@ -60,7 +58,7 @@ def payload(task: DjangoTask, args: Sequence[Any], kwargs: Mapping[str, Any]) ->
         signature(task).bind(*([None] if task.takes_context else []), *args, **kwargs)
     except TypeError as error:
         raise TypeError(f"{task.module_path}: {error}") from None
-    return {"args": normalize_json(args), "kwargs": normalize_json(kwargs)}
+    return {"args": _normalized(args), "kwargs": _normalized(kwargs)}
 
 
 class Adapter(Task[Any, Any]):
@@ -72,26 +70,28 @@ class Adapter(Task[Any, Any]):
 
         def handle(arguments: Any, run: Run) -> Any:
             result = self._result(arguments, run)
-            task_started.send(self._sender(), task_result=result)
             try:
-                value = _succeed(result, self._call_function(result))
-            except Exception as error:
+                task_started.send(self._sender(), task_result=result)
+                value = _return_value(result, self._call_function(result))
+            except BaseException as error:
                 if _fail(result, error, run):
                     task_finished.send_robust(self._sender(), task_result=result)
                 raise
-            task_finished.send_robust(self._sender(), task_result=result)  # a broken receiver must not repeat finished work
+            if _succeed(result, value, run):
+                task_finished.send_robust(self._sender(), task_result=result)  # a broken receiver must not repeat finished work
             return value
 
         async def handle_async(arguments: Any, run: Run) -> Any:
             result = self._result(arguments, run)
-            await task_started.asend(self._sender(), task_result=result)
             try:
-                value = _succeed(result, await self._call_function(result))
-            except Exception as error:
+                await task_started.asend(self._sender(), task_result=result)
+                value = _return_value(result, await self._call_function(result))
+            except BaseException as error:
                 if _fail(result, error, run):
                     await task_finished.asend_robust(self._sender(), task_result=result)
                 raise
-            await task_finished.asend_robust(self._sender(), task_result=result)
+            if _succeed(result, value, run):
+                await task_finished.asend_robust(self._sender(), task_result=result)
             return value
 
         self._handle(handle_async if inspect.iscoroutinefunction(task.func) else handle)
@@ -100,12 +100,6 @@ class Adapter(Task[Any, Any]):
     def __reduce__(self) -> Any:
         return _find, (self.task.func.__module__, self.kind)
 
-    def task_for(self, job: JobInfo, backend: str) -> DjangoTask:
-        """Return the task with a job's settings. ``using()`` would reject those of a job that another producer enqueued."""
-        task = copy.copy(self.task)
-        update(task, queue_name=job.queue, priority=job.priority, backend=backend)
-        return task
-
     def _sender(self) -> type:
         return type(task_backends[self.task.backend])
 
@@ -113,32 +107,60 @@ class Adapter(Task[Any, Any]):
         if not is_payload(arguments):
             raise Discard(f'the payload of {self.kind} must be {{"args": [...], "kwargs": {{...}}}}')
         try:
-            arguments = payload(self.task, arguments["args"], arguments["kwargs"])
+            arguments = {**arguments, **payload(self.task, arguments["args"], arguments["kwargs"])}
         except TypeError as error:
             raise Discard(f"arguments of {error}") from None
-        result = task_result(self.task_for(run.job, self.task.backend), run.job, arguments)
-        update(result, status=TaskResultStatus.RUNNING)
-        return result
+        return running_result(self.task, run.job, arguments)
 
     def _call_function(self, result: TaskResult) -> Any:
         context = [TaskContext(task_result=result)] if self.task.takes_context else []
         return self.task.func(*context, *result.args, **result.kwargs)
 
 
-def _succeed(result: TaskResult, value: Any) -> Any:
+def _normalized(value: Any) -> Any:
+    """Apply Django's ``normalize_json``, which does not know numpy's values."""
     try:
-        value = json.loads(json.dumps(normalize_json(value), allow_nan=False))
+        return normalize_json(value)
+    except TypeError:
+        if isinstance(value, Mapping):
+            return {_normalized(key): _normalized(one) for key, one in value.items()}
+        if isinstance(value, Sequence):
+            return [_normalized(one) for one in value]
+        if (builtin := native(value)) is value:
+            raise
+    return _normalized(builtin)
+
+
+def _return_value(result: TaskResult, value: Any) -> Any:
+    try:
+        return json.loads(json.dumps(_normalized(value), allow_nan=False))
     except (TypeError, ValueError) as error:
         raise Discard(f"the return value of {result.task.module_path} is not JSON: {error}") from error
+
+
+def _stop_reason(run: Run) -> Stopped | None:
+    try:
+        run.check()
+    except Stopped as reason:
+        return reason
+    return None
+
+
+def _succeed(result: TaskResult, value: Any, run: Run) -> bool:
+    """Record a return value, and report whether the job has finished. After a cancellation or a timeout, the value is not stored."""
+    if isinstance(reason := _stop_reason(run), (Cancelled, ClaimLost)):
+        return _fail(result, reason, run)
     update(result, status=TaskResultStatus.SUCCESSFUL, finished_at=timezone.now(), _return_value=value)
-    return value
-
-
-def _fail(result: TaskResult, error: Exception, run: Run) -> bool:
-    """Record an exception if it ends the job, and report whether it does."""
-    if isinstance(error, (Snooze, GiveBack)) or not (run.last_attempt or isinstance(error, Discard)):
-        return False
-    path = f"{type(error).__module__}.{type(error).__qualname__}"
-    result.errors.append(TaskError(exception_class_path=path, traceback="".join(format_exception(error))))
-    update(result, status=TaskResultStatus.FAILED, finished_at=timezone.now())
     return True
+
+
+def _fail(result: TaskResult, error: BaseException, run: Run) -> bool:
+    """Record an exception if it ends the job, and report whether it does. Once the handler is told to stop, that reason decides."""
+    reason = _stop_reason(run)
+    finished = not isinstance(error, GeneratorExit) and not run.will_retry(reason or error)  # a closed coroutine cannot await
+    if finished:
+        state = "cancelled" if isinstance(reason, Cancelled) else "timed_out" if reason else ""
+        result.errors.append(_errors.raised(error, _errors.STATE_ERRORS.get(state)))
+        update(result, status=TaskResultStatus.FAILED, finished_at=timezone.now())
+    _errors.add_traceback(error)
+    return finished

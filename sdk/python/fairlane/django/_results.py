@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
+import dataclasses
 import json
-import sys
 from collections.abc import Mapping
 from datetime import datetime
 from typing import Any
@@ -11,13 +12,12 @@ from typing import Any
 from django.conf import settings
 from django.tasks import Task as DjangoTask
 from django.tasks import TaskResult, TaskResultStatus
-from django.tasks.base import TaskError
 from django.utils import timezone
 
 from .._messages import JobInfo
+from . import _errors
 
 _UNFINISHED = {"scheduled": TaskResultStatus.READY, "pending": TaskResultStatus.READY, "running": TaskResultStatus.RUNNING}
-_ERRORS = {"cancelled": "fairlane.JobCancelled", "timed_out": "fairlane.JobTimedOut"}
 
 
 def update(frozen: object, **values: Any) -> None:
@@ -31,9 +31,30 @@ def is_payload(value: Any) -> bool:
     return isinstance(value, dict) and isinstance(value.get("args"), list) and isinstance(value.get("kwargs"), dict)
 
 
+def _for_job(task: DjangoTask, job: JobInfo, backend: str, arguments: Mapping[str, Any]) -> DjangoTask:
+    """Return a task with a job's settings.
+
+    ``using()`` would reject those of a job that another producer enqueued. Since Django 6.1, ``copy.copy`` imports the
+    function's path and expects a task there.
+    """
+    copy = object.__new__(type(task))
+    update(copy, **{field.name: getattr(task, field.name) for field in dataclasses.fields(task)})
+    update(copy, queue_name=job.queue, priority=job.priority, backend=backend, run_after=None)
+    with contextlib.suppress(KeyError, TypeError, ValueError):
+        update(copy, run_after=datetime.fromisoformat(arguments["run_after"]))
+    return copy
+
+
+def running_result(task: DjangoTask, job: JobInfo, arguments: Mapping[str, Any]) -> TaskResult:
+    """Describe the job that a worker has claimed."""
+    result = task_result(_for_job(task, job, task.backend, arguments), job, arguments)
+    update(result, status=TaskResultStatus.RUNNING)
+    return result
+
+
 def task_result(task: DjangoTask, job: JobInfo, arguments: Mapping[str, Any]) -> TaskResult:
     """Describe a job. The cluster keeps only the latest attempt's start time, worker and error."""
-    failed = job.state in _ERRORS or (job.error and job.state != "succeeded")
+    failed = job.state in _errors.STATE_ERRORS or (job.error and job.state != "succeeded")
     return TaskResult(
         task=task,
         id=str(job.id),
@@ -45,12 +66,12 @@ def task_result(task: DjangoTask, job: JobInfo, arguments: Mapping[str, Any]) ->
         args=arguments["args"],
         kwargs=arguments["kwargs"],
         backend=task.backend,
-        errors=[_error(job)] if failed else [],
+        errors=[_errors.stored(job)] if failed else [],
         worker_ids=[""] * (job.attempt - 1) + [job.worker] if job.attempt else [],  # Django counts them as attempts
     )
 
 
-def stored_result(task: DjangoTask, job: JobInfo) -> TaskResult:
+def stored_result(task: DjangoTask, job: JobInfo, backend: str) -> TaskResult:
     """Describe a job that was read from the cluster, with its arguments and return value."""
     try:
         arguments = json.loads(job.json or "null")
@@ -58,7 +79,8 @@ def stored_result(task: DjangoTask, job: JobInfo) -> TaskResult:
         arguments = None
     if job.data is not None:
         raise ValueError(f'cannot decode job {job.id}; use the FAIRLANE["CODEC"] and FAIRLANE["STORE"] that it was enqueued with')
-    result = task_result(task, job, arguments if arguments and is_payload(arguments) else {"args": [], "kwargs": {}})
+    arguments = arguments if arguments and is_payload(arguments) else {"args": [], "kwargs": {}}
+    result = task_result(_for_job(task, job, backend, arguments), job, arguments)
     if job.result:
         update(result, _return_value=json.loads(job.result))
     return result
@@ -66,16 +88,3 @@ def stored_result(task: DjangoTask, job: JobInfo) -> TaskResult:
 
 def _time(moment: datetime | None) -> datetime | None:
     return timezone.make_naive(moment) if moment and not settings.USE_TZ and timezone.is_aware(moment) else moment
-
-
-def _error(job: JobInfo) -> TaskError:
-    path = _ERRORS.get(job.state) or _exception_path(job.error) or "fairlane.JobFailed"
-    return TaskError(exception_class_path=path, traceback=job.error or f"the job's state is {job.state}")
-
-
-def _exception_path(error: str) -> str | None:
-    """Return the exception class that an error starts with, if it is loaded: Django imports the path, and a job can influence the text."""
-    module, _, name = error.partition("\n")[0].partition(":")[0].rpartition(".")
-    module = module or "builtins"
-    cls = getattr(sys.modules.get(module), "__dict__", {}).get(name)
-    return f"{module}.{name}" if isinstance(cls, type) and issubclass(cls, BaseException) else None

@@ -20,8 +20,9 @@ from django.utils import timezone
 from .._discovery import members
 from .._enqueue import NewJob
 from .._errors import FairlaneError, InvalidArgument
+from .._fake import FakeClient
 from .._messages import JobInfo
-from .._options import job_id
+from .._options import job_id, without_none
 from .._options_gen import OptionArguments
 from .._task import Task, TaskCall
 from ._adapter import Adapter, adapters, declare, payload, signature
@@ -35,13 +36,34 @@ if TYPE_CHECKING:
 __all__ = ["FairlaneBackend", "defaults", "with_options"]
 
 _MAX_KIND_BYTES = 128
-_QUEUE_NAME = re.compile(r"[A-Za-z0-9_]{1,64}")
+_QUEUE_NAME = re.compile(r"(?![.-])[A-Za-z0-9_.-]{1,64}(?<![.-])")
+_QUEUE_RULE = "use up to 64 letters, digits and underscores, and hyphens or dots between them"
 _DJANGO_NAMES = {"queue": "queue_name", "priority": "priority", "run_at": "run_after"}
 
 
-@dataclasses.dataclass(frozen=True, slots=True, kw_only=True)
+@dataclasses.dataclass(frozen=True, slots=True, kw_only=True, eq=False)
 class _TaskWithOptions(DjangoTask):
-    fairlane_options: Mapping[str, Any] = dataclasses.field(default_factory=dict, hash=False)
+    """It equals the task without options, which is the one that ``get_result`` knows."""
+
+    fairlane_options: Mapping[str, Any] = dataclasses.field(default_factory=dict)
+
+    def __eq__(self, other: object) -> bool:
+        same_options = getattr(other, "fairlane_options", self.fairlane_options) == self.fairlane_options
+        return isinstance(other, DjangoTask) and _fields(self) == _fields(other) and same_options
+
+    def __hash__(self) -> int:
+        return hash(tuple(_fields(self).values()))
+
+    def __reduce__(self) -> Any:
+        return _add_options, (DjangoTask(**_fields(self)), self.fairlane_options)  # since 6.1, Django's own would not know this class
+
+
+def _fields(task: DjangoTask) -> dict[str, Any]:
+    return {field.name: getattr(task, field.name) for field in dataclasses.fields(DjangoTask)}
+
+
+def _add_options(task: DjangoTask, options: Mapping[str, Any]) -> DjangoTask:
+    return _TaskWithOptions(**_fields(task), fairlane_options={**getattr(task, "fairlane_options", {}), **options})
 
 
 def with_options(task: Any, /, **options: Unpack[OptionArguments]) -> DjangoTask:
@@ -51,8 +73,7 @@ def with_options(task: Any, /, **options: Unpack[OptionArguments]) -> DjangoTask
             f"{task!r} is not a django.tasks task; put @defaults above @task, and pass a Fairlane task's options to enqueue"
         )
     _check_options(options)
-    fields = {field.name: getattr(task, field.name) for field in dataclasses.fields(DjangoTask)}
-    return _TaskWithOptions(**fields, fairlane_options={**getattr(task, "fairlane_options", {}), **options})
+    return _add_options(task, without_none(options))
 
 
 def defaults(**options: Unpack[OptionArguments]) -> Callable[[Any], DjangoTask]:
@@ -62,7 +83,7 @@ def defaults(**options: Unpack[OptionArguments]) -> Callable[[Any], DjangoTask]:
 
 def _check_options(options: Mapping[str, Any]) -> None:
     for ours, theirs in _DJANGO_NAMES.items():
-        if ours in options:
+        if options.get(ours) is not None:
             raise InvalidArgument(f"django.tasks has its own option for {ours}; use task.using({theirs}=...)")
     Task("check", **options)
 
@@ -82,14 +103,12 @@ class FairlaneBackend(BaseTaskBackend):
         if len(task.module_path.encode()) > _MAX_KIND_BYTES:
             raise InvalidTask(f"The path {task.module_path} is longer than {_MAX_KIND_BYTES} bytes; use a shorter name.")
         if not _QUEUE_NAME.fullmatch(task.queue_name):
-            raise InvalidTask(f"Queue {task.queue_name!r} is not valid for Fairlane; use up to 64 letters, digits and underscores.")
+            raise InvalidTask(f"Queue {task.queue_name!r} is not valid for Fairlane; {_QUEUE_RULE}.")
         declare(task)  # Django calls this method whenever it creates a task
 
     def check(self, **kwargs: Any) -> list[checks.CheckMessage]:
         problems = [
-            f"the queue name {name!r} is not valid; use up to 64 letters, digits and underscores"
-            for name in sorted(self.queues)
-            if not _QUEUE_NAME.fullmatch(name)
+            f"the queue name {name!r} is not valid; {_QUEUE_RULE}" for name in sorted(self.queues) if not _QUEUE_NAME.fullmatch(name)
         ]
         try:
             _check_options(self.options)
@@ -102,14 +121,27 @@ class FairlaneBackend(BaseTaskBackend):
         options = {**self.options, **getattr(task, "fairlane_options", {}), "queue": task.queue_name, "priority": int(task.priority)}
         if task.run_after:
             options["run_at"] = task.run_after if timezone.is_aware(task.run_after) else timezone.make_aware(task.run_after)
+            arguments = {**arguments, "run_after": task.run_after.isoformat()}  # the cluster forgets run_at once the job has started
         return declare(task).with_args(arguments), cast(OptionArguments, options)
 
     def enqueue(self, task: DjangoTask, args: Sequence[Any], kwargs: Mapping[str, Any]) -> TaskResult:  # pyright: ignore[reportIncompatibleMethodOverride]
         arguments = payload(task, args, kwargs)
         call, options = self._job(task, arguments)
-        job = get_client().enqueue(call, **options)
-        result = task_result(task, JobInfo(id=job.id, state="pending", enqueued=timezone.now()), arguments)
+        client = get_client()
+        try:
+            job = client.enqueue(call, **options)
+        except FairlaneError as error:
+            if error.reason != "KEY_REUSED" or not task.run_after:
+                raise
+            job = client.enqueue(declare(task).with_args(arguments), **options)  # earlier releases wrote the same job without run_after
+        try:
+            stored = job.get()  # for the cluster's time of the enqueue, which get_result reports
+        except FairlaneError:  # the job exists, so the caller must not see a failure
+            stored = None
+        result = task_result(task, JobInfo(id=job.id, state="pending", enqueued=stored.enqueued if stored else timezone.now()), arguments)
         task_enqueued.send(type(self), task_result=result)
+        if stored and stored.json and (job.deduplicated or isinstance(client, FakeClient) and stored.attempt):
+            return stored_result(task, stored, self.alias)
         return result
 
     def get_result(self, result_id: str) -> TaskResult:
@@ -127,7 +159,7 @@ class FairlaneBackend(BaseTaskBackend):
             discover()  # never import the kind itself: any producer can choose it
         if job.kind not in adapters:
             raise TaskResultDoesNotExist(f"job {number} is not a django.tasks task of this project, or the API key may not read it")
-        return stored_result(adapters[job.kind].task_for(job, self.alias), job)
+        return stored_result(adapters[job.kind].task, job, self.alias)
 
 
 def declared_tasks(modules: Iterable[ModuleType]) -> list[Adapter]:

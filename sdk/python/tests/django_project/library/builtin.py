@@ -1,13 +1,15 @@
 """Tasks of django.tasks."""
 
+import asyncio
 import os
+import sys
 import time
 
 from django.dispatch import receiver
 from django.tasks import task
 from django.tasks.signals import task_enqueued, task_finished, task_started
 
-from fairlane import current_run
+from fairlane import Discard, RetryAfter, current_run
 from fairlane.django.backend import defaults
 
 from .models import Book
@@ -48,6 +50,48 @@ def block():
 @task(queue_name=QUEUE, backend="immediate")
 def elsewhere(using=None):
     return os.getpid()
+
+
+def plain(number):
+    return number + 1
+
+
+later = task(plain, queue_name=QUEUE)
+
+
+@task(queue_name=QUEUE, takes_context=True)
+def start_time(context):
+    return context.task_result.task.run_after.isoformat()
+
+
+@task(queue_name=QUEUE)
+def total(numbers):
+    import numpy
+
+    return {"total": numpy.array(numbers).sum()}
+
+
+@task(queue_name=QUEUE)
+def end(how):
+    if how == "exit":
+        sys.exit(1)
+    if how == "nested":
+        Book.objects.get(title="missing")
+    if how == "syntax":
+        compile("a b", "<text>", "exec")
+    if how == "unloaded":
+        import wave
+
+        raise wave.Error("bad header")
+    if how == "check":
+        current_run.get().stopped(60)
+        current_run.get().check()
+    raise Discard("KeyError: not really") if how == "discard" else RetryAfter(0)
+
+
+@task(queue_name=QUEUE)
+async def sleep():
+    await asyncio.sleep(60)
 
 
 def undeclared():
