@@ -70,6 +70,8 @@ def _for_type_checkers(name: str, namespace: dict[str, Any], missing: NameError)
     """Run the imports of a name that are under TYPE_CHECKING, without changing the module."""
     source = nodes(namespace.get("__file__") or "", namespace)
     if source is None:
+        if "TYPE_CHECKING" not in namespace and "typing" not in namespace:
+            raise missing
         package = importlib.import_module(__name__.rpartition(".")[0])
         return {"fairlane": package, "Run": package.Run}.get(name, _UNKNOWN)
     blocks = [node for node in source if isinstance(node, ast.If) and "TYPE_CHECKING" in ast.unparse(node.test)]
@@ -77,7 +79,8 @@ def _for_type_checkers(name: str, namespace: dict[str, Any], missing: NameError)
     declared = False
     for node in (node for block in blocks for node in ast.walk(block)):
         if not isinstance(node, (ast.Import, ast.ImportFrom)):
-            declared |= isinstance(node, ast.ClassDef) and node.name == name or isinstance(node, ast.Name) and node.id == name
+            assigned = isinstance(node, ast.Name) and isinstance(node.ctx, ast.Store) and node.id == name
+            declared |= assigned or isinstance(node, ast.ClassDef) and node.name == name
             continue
         origin = f"from {'.' * node.level}{node.module or ''} " if isinstance(node, ast.ImportFrom) else ""
         for alias in node.names:

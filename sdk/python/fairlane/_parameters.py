@@ -26,6 +26,8 @@ else:
     _LAZY: dict[str, Any] = {}
 
 _PLACES = (Parameter.POSITIONAL_ONLY, Parameter.POSITIONAL_OR_KEYWORD)
+# These pass on every argument after the function. Another one, such as retry(function, attempts, *args), may keep some.
+_FORWARDERS = ("partial", "run_in_executor", "submit", "to_thread")
 
 
 class ByKeyword(Parameter):
@@ -69,6 +71,7 @@ class _Call(NamedTuple):
     leading: Sequence[str] = ()  # before *args, or all positional arguments
     trailing: int = 0  # how many follow *args
     keywords: Sequence[str] = ()  # the names that the wrapper adds
+    renamed: Sequence[tuple[str, str]] = ()  # the wrapper's parameters that it passes by keyword, each with that keyword
 
 
 def _unsupplied(parameters: list[Parameter], wrapper: FunctionType, handler: Any) -> list[Parameter]:
@@ -115,6 +118,7 @@ def _as_declared(parameters: list[Parameter], own: list[Parameter], call: _Call 
     inner = {one.name: one for one in parameters}
     places = [one for one in parameters if one.kind in _PLACES]
     passed = dict(zip(call.leading if call else (), places, strict=False))
+    passed.update({name: inner[keyword] for name, keyword in (call.renamed if call else ()) if keyword in inner})
     kept = [one for one in own if one.kind is Parameter.KEYWORD_ONLY]
     named = [one for one in own if one.kind in _PLACES]
     in_order = sum(one.default is one.empty for one in places) <= len(named) < len(places)  # it only leaves out optional ones
@@ -147,6 +151,8 @@ def _read_call(wrapper: FunctionType, handler: Any, own: list[Parameter]) -> _Ca
     args, kwargs = (next((one.name for one in own if one.kind is kind), "") for kind in (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD))
     shapes: set[tuple[tuple[str, ...], int]] = set()
     keywords: list[str] = []
+    renamed: list[tuple[str, str]] = []
+    names = {one.name for one in own} - {args, kwargs}
     for node in body:
         if isinstance(node, ast.Name) and node.id == args and isinstance(node.ctx, ast.Store):
             return None
@@ -154,24 +160,24 @@ def _read_call(wrapper: FunctionType, handler: Any, own: list[Parameter]) -> _Ca
             continue
         # The function is called directly, or as in asyncio.to_thread(function, session, *args).
         at = next((i for i, one in enumerate([node.func, *node.args]) if values.get(ast.unparse(one)) is handler.__wrapped__), None)
-        if at is None:
+        if at is None or at and ast.unparse(node.func).rpartition(".")[2] not in _FORWARDERS:
             continue
         texts = [ast.unparse(one) for one in node.args[at:]]
         stars = [i for i, text in enumerate(texts) if text.startswith("*")]
-        if at and not stars:
-            continue
         if [texts[i] for i in stars] != ([f"*{args}"] if args else []):
             return None
         split = stars[0] if stars else len(texts)
-        shapes.add((tuple(text if any(text == one.name for one in own) else "" for text in texts[:split]), len(texts[split + 1 :])))
-        keywords += [
-            key for key, value in _keywords(node.keywords, values) if not _mentions(value, {one.name for one in own} - {args, kwargs})
-        ]
+        shapes.add((tuple(text if text in names else "" for text in texts[:split]), len(texts[split + 1 :])))
+        for key, value in _keywords(node.keywords, values):
+            if isinstance(value, ast.Name) and value.id in names:
+                renamed.append((value.id, key))
+            elif not (args and _mentions(value, names)):
+                keywords.append(key)
     if len(shapes) != 1:
         return None
     if any(isinstance(node, ast.Call) and ast.unparse(node) == f"len({args})" for node in body):
         return _Call(*shapes.pop())  # it lets callers pass those by position
-    return _Call(*shapes.pop(), [*keywords, *_stored(body, kwargs, values)])
+    return _Call(*shapes.pop(), [*keywords, *_stored(body, kwargs, values)], renamed)
 
 
 def _constants(wrapper: FunctionType, handler: Any) -> dict[str, Any]:

@@ -175,6 +175,12 @@ class DecoratorsTest(unittest.TestCase):
 
             return wrapper
 
+        def by_keyword(handler):
+            return functools.wraps(handler)(lambda args, run, **options: handler(args, ctx=run, **options))
+
+        def with_context(args, ctx: Run):
+            return args + ctx.attempt
+
         def with_session(args, db: Session):
             return args
 
@@ -184,6 +190,7 @@ class DecoratorsTest(unittest.TestCase):
             last(lambda args, run, db: args + run.attempt),
             keyword(lambda args, db=None: args + isinstance(db, Session)),
             renamed(with_session),
+            by_keyword(with_context),
         ):
             self.assertEqual([result(task("k")(handler), 1), task("k")(handler)(1)], [2, 2])
         self.assertEqual([result(task("k")(decorate(lambda db: repr(db)))) for decorate in (first, last, keyword, named)], ["db"] * 4)
@@ -209,6 +216,12 @@ class DecoratorsTest(unittest.TestCase):
 
             return wrapper
 
+        def retry(function, attempts, *args, **kwargs):
+            return function(*args, **kwargs)
+
+        def retrying(handler):
+            return functools.wraps(handler)(lambda *args, **kwargs: retry(handler, 3, *args, **kwargs))
+
         def upper(handler):
             return functools.wraps(handler)(lambda name, *args: handler(name.upper(), *args))
 
@@ -216,6 +229,7 @@ class DecoratorsTest(unittest.TestCase):
             [task("k")(decorate(lambda name: name)).with_args("a").payload for decorate in (lower, upper)], [{"json": '"a"'}] * 2
         )
         self.assertEqual(result(task("k")(named(db_last, "count")), DAY, 2, "mine"), "mine 2027 2")
+        self.assertEqual(result(task("k")(retrying(db_last)), DAY), "None 2027 1")
         shorter = functools.wraps(db_last)(lambda value: db_last(value.replace(year=2030)))
         self.assertEqual(result(task("k")(shorter), day=DAY), "None 2030 1")
 
@@ -298,6 +312,12 @@ TASKS = """
     def configure(settings: Settings | None, context: fairlane.Run, more: Alias = {}) -> list[Settings]:
         return [settings, context.attempt]
 
+    class Store:
+        def __call__(self, order: Order) -> int:
+            return order.number
+
+    by_object, by_method = task("by_object")(Store()), task("by_method")(Store().__call__)
+
     @task
     def weekly(order: Order) -> int:
         return order.number
@@ -333,6 +353,7 @@ class TypeCheckingTest(HostingTest):
                 self.assertEqual(self.result(tasks.configure, {"a": 1}), [{"a": 1}, 1])
                 self.assertEqual(self.result(tasks.weekly, order(7)), 7)
         self.client.delete_schedule("weekly")
+        self.assertEqual([result(one, order(7)) for one in (tasks.by_object, tasks.by_method)], [7, 7])
         self.assertNotIn("Order", vars(tasks))
         self.assertRaisesRegex(InvalidArgument, "cannot resolve .*Ordr", tasks.mistyped.with_args, 1)
 
@@ -344,6 +365,6 @@ class TypeCheckingTest(HostingTest):
         self.check("lazy", "")
 
     def test_without_source(self):
-        scope = {}
+        scope = {"TYPE_CHECKING": False}
         exec("def handler(run: 'Run', order: 'Order', count: 'int'): return [run.attempt, order, count]", scope)
         self.assertEqual(result(task(scope["handler"]), {"number": 1}, 2), [1, {"number": 1}, 2])
