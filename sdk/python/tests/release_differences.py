@@ -129,7 +129,10 @@ _246FB86 = [
         "self.assertEqual(received(lambda x, y: (x, y), 1, 2), [1, 2])",
         "two arguments for two unannotated parameters are no longer an error",
     ),
-    Difference("test_signatures.py", '"60", None, float', '"60", float', "None for a job option is no longer an error"),
+    *(
+        Difference(file, old, old.replace("None", "[None]"), "None for a job option is no longer an error")
+        for file, old in (("test_signatures.py", '"60", None,'), ("test_batches.py", "1.0, None,"), ("test_flow.py", "(None, 7, [7]"))
+    ),
     Difference(
         "test_conversions.py",
         'self.assertLogs("fairlane"), self.assertRaisesRegex(JobFailed, "result is a PartRefund',

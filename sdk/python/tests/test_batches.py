@@ -400,7 +400,7 @@ class FakeTest(Cases, unittest.TestCase):
             self.assertEqual(job.get().state, outcome)
 
     def test_bad_references_are_rejected_before_they_are_sent(self):
-        for bad in (0, -1, True, 1.0, None, "seven", draw, [[1]], iter([1]), [FairlaneError("BUSY", "")]):
+        for bad in (0, -1, True, 1.0, [None], "seven", draw, [[1]], iter([1]), [FairlaneError("BUSY", "")]):
             self.assertRaisesRegex(InvalidArgument, "an enqueued job or its ID", NewJob.of, draw, "a", after=bad)
             self.assertRaisesRegex(InvalidArgument, "an enqueued job or its ID", NewJob.of, draw, "a", batch=bad)
             self.assertRaises(InvalidArgument, self.fl.cancel_jobs, batch=bad)

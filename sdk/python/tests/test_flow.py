@@ -38,7 +38,7 @@ class ValuesTest(unittest.TestCase):
     def test_a_string_is_one_limit(self):
         for given in ("llm", ["llm"], ("llm",), {"llm"}):
             self.assertEqual(NewJob.of(ask, limited_by=given).message["options"], {"limitedBy": ["llm"]})
-        for bad in (None, 7, [7], b"llm", {"site": "a"}):
+        for bad in ([None], 7, [7], b"llm", {"site": "a"}):
             self.assertRaisesRegex(InvalidArgument, "a string or a list", NewJob.of, ask, limited_by=bad)
 
     def test_bad_values_are_rejected_where_they_are_given(self):
