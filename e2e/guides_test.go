@@ -18,6 +18,7 @@ import (
 var testedElsewhere = []string{
 	"../docs/howto/dashboard.md",       // a browser test in ui/test
 	"../docs/howto/django.md",          // sdk/python/tests/test_django.py
+	"../docs/howto/flask.md",           // sdk/python/tests/test_frameworks.py
 	"../docs/howto/lost-cluster.md",    // TestLostClusterGuide
 	"../docs/howto/reverse-proxy.md",   // TestBehindAProxy
 	"../docs/howto/rolling-upgrade.md", // TestRollingUpgradeGuide

@@ -18,6 +18,7 @@ from ._child import Setup
 from ._client import Client, seconds
 from ._core import Core, logger
 from ._errors import FairlaneError, InvalidArgument
+from ._filters import warn_of_none
 from ._health import Health
 from ._http import BlockingIO, clock, run
 from ._lifespan import Lifespan
@@ -121,6 +122,7 @@ class Worker:
         self._exit_when_idle = seconds(exit_when_idle, "exit_when_idle")
         if self._exit_when_idle is not None and self._exit_when_idle < 0:
             raise InvalidArgument(f"exit_when_idle is {exit_when_idle!r}; expected 0 or more, or None to keep an idle worker running")
+        warn_of_none(user=user)
         self._default_name = not name
         name = name or f"{client._config.name}-{os.getpid()}-{random.randrange(1 << 32):08x}"
         self._registration: dict[str, Any] = {"name": name, "lanes": lanes, "user": user, "formerGone": former_gone}

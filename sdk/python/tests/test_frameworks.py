@@ -2,12 +2,16 @@
 
 import json
 import os
+import re
+import sqlite3
 import unittest
+from contextlib import closing
 from unittest import mock
 
 import postgres
 from hosting import PATIENCE, HostingTest, first_output, until
 from optional import needs
+from programs import DOCS
 from sentry_server import SentryServer
 
 from fairlane import JobError, Task
@@ -65,6 +69,25 @@ def plain(name):
 
 if __name__ == "__main__":
     Worker(Client(), os.environ["LANES"], [plain, coroutine, report, read], processes="processes" in sys.argv).run()
+"""
+
+BLOG = """
+import os
+from flask import Flask
+from flask_sqlalchemy import SQLAlchemy
+
+app = Flask("blog")
+app.config["SQLALCHEMY_DATABASE_URI"] = "sqlite:///" + os.environ["HOSTING"] + "/blog.db"
+db = SQLAlchemy(app)
+
+class Post(db.Model):
+    id = db.Column(db.Integer, primary_key=True)
+    published = db.Column(db.Boolean)
+
+with app.app_context():
+    db.create_all()
+    db.session.add(Post(id=1))
+    db.session.commit()
 """
 
 SENTRY = """
@@ -127,6 +150,16 @@ class FlaskTest(FrameworkTest):
         self.program(FLASK, "unpushed")
         self.assertEqual([self.result(Task("plain"), "push") for _ in range(2)], [[None, None]] * 2)
         self.assertEqual(self.result(Task("report")), [False, [["push", None]] * 2])
+
+    def test_the_guide(self):
+        [jobs] = re.findall(r"```python\n# jobs.py\n(.*?)```", (DOCS / "flask.md").read_text(), re.S)
+        (self.directory / "jobs.py").write_text(jobs)
+        (self.directory / "blog.py").write_text(BLOG)
+        program = self.program("import runpy; runpy.run_module('fairlane', run_name='__main__')", "worker", "jobs", "--lanes=posts:4")
+        self.client.enqueue(Task("publish"), 1, queue="posts").wait(PATIENCE)
+        self.stop(program)
+        with closing(sqlite3.connect(self.directory / "blog.db")) as database:
+            self.assertEqual(database.execute("select published from post").fetchall(), [(1,)])
 
     @needs("psycopg")
     @unittest.skipUnless(postgres.binaries() or os.environ.get("CI"), "PostgreSQL is not installed")
