@@ -32,6 +32,8 @@ class Endings(ProxiedTest):
         seed = int(os.environ.get("SEED", 1))
         self.random, self.processes = random.Random(seed), processes
         self.enter(mock.patch.object(_interrupt, "CLEANUP", 0.2))
+        # Hundreds of processes start, and compiling the SDK would take most of their time.
+        self.enter(mock.patch.dict(os.environ, PYTHONDONTWRITEBYTECODE="", PYTHONPYCACHEPREFIX=str(self.directory / "bytecode")))
         self.proxied = self.behind_proxy(1 << 20)
         self.lines, self.started = [], collections.Counter()  # attempts by job ID
         open(journal(), "x").close()

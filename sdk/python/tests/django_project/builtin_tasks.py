@@ -126,6 +126,8 @@ class ClusterTest(TransactionTestCase):
 
         task_finished.connect(record)
         task_started.connect(record_start)
+        self.addCleanup(task_finished.disconnect, record)
+        self.addCleanup(task_started.disconnect, record_start)
         calls = [(block, ()), (end, ("check",)), (sleep, ())]  # they return, raise, and are cancelled
         with Worker(get_client(), f"{queue}:6", [adapters[one.module_path] for one, _ in calls], grace=0):
             timed = [with_options(one.using(queue_name=queue), max_run=2).enqueue(*args) for one, args in calls]
