@@ -11,6 +11,7 @@ from fairlane import Run, task
 
 POOL = ThreadPoolExecutor(64)
 TICK = 0.01  # seconds
+ENTRY = "%-5s %12d %12d\n"  # 32 bytes never straddle two pages, so neither a reader nor a kill can split an entry
 kept = []
 
 
@@ -20,7 +21,7 @@ def journal():
 
 def note(word, job):
     with open(journal(), "ab", buffering=0) as file:
-        file.write(f"{word} {job.id} {job.fence}\n".encode())
+        file.write((ENTRY % (word, job.id, job.fence)).encode())
 
 
 def ticks(run, linger):
@@ -43,7 +44,7 @@ async def work_async(run, linger):
 
 
 def command(run):
-    return ["sh", "-c", 'while :; do echo "tick $1 $2" >>"$0"; sleep 0.05; done & wait', journal(), str(run.id), str(run.fence)]
+    return ["sh", "-c", 'while :; do printf %s "$1" >>"$0"; sleep 0.05; done & wait', journal(), ENTRY % ("tick", run.id, run.fence)]
 
 
 def is_retry(run, attempts):
