@@ -72,10 +72,10 @@ def _attempt(
             result = _call(task, message, run)
             result = wait_for(result) if inspect.isawaitable(result) else result
         except BaseException:
-            if work:
+            if work and work.calls:
                 work.wait(run, raised=True)
             raise
-        if work:
+        if work and work.calls:
             work.wait(run, raised=False)
         return _encoded(task, result)
     return b""  # middleware suppressed an exception
@@ -89,10 +89,10 @@ async def _attempt_async(task: Task[Any, Any], message: Mapping[str, Any], run: 
         try:
             result = await _call(task, message, run)
         except (Exception, SystemExit, Stopped, asyncio.CancelledError):
-            if work:
+            if work and work.calls:
                 await work.wait_async(run, raised=True)
             raise
-        if work:
+        if work and work.calls:
             await work.wait_async(run, raised=False)
         return _encoded(task, result)
     return b""

@@ -25,7 +25,7 @@ class ExecutorWork:
 
     def __init__(self, stop_within: float) -> None:
         self._stop_within = stop_within
-        self._calls: dict[Future[Any], object] = {}  # with their functions
+        self.calls: dict[Future[Any], object] = {}  # with their functions
         self._abandoned: set[Future[Any]] = set()  # cancelled after they had started
 
     def add(self, future: Future[Any], function: object) -> None:
@@ -37,34 +37,32 @@ class ExecutorWork:
 
         def forget(_: object) -> None:
             vars(future).pop("cancel", None)  # a reference cycle would keep the result
-            self._calls.pop(future, None)
+            self.calls.pop(future, None)
             self._abandoned.discard(future)
 
-        self._calls[future] = function
+        self.calls[future] = function
         future.cancel = cancel
         future.add_done_callback(forget)
 
     def running(self, *, only_abandoned: bool = False) -> list[str]:
         """Name the functions that have not returned."""
-        calls = self._calls.copy().items()
+        calls = self.calls.copy().items()
         return sorted({_name(function) for one, function in calls if not one.done() and (one in self._abandoned or not only_abandoned)})
 
     def wait(self, run: Run, *, raised: bool) -> None:
         """Wait for the calls that must not outlive the handler."""
-        if self._calls:
-            for _ in self._pauses(run, raised):
-                time.sleep(POLL)
+        for _ in self._pauses(run, raised):
+            time.sleep(POLL)
 
     async def wait_async(self, run: Run, *, raised: bool) -> None:
         """Like ``wait``. A cancellation does not end it."""
-        if self._calls:
-            for _ in self._pauses(run, raised):
-                with contextlib.suppress(asyncio.CancelledError):
-                    await asyncio.sleep(POLL)
+        for _ in self._pauses(run, raised):
+            with contextlib.suppress(asyncio.CancelledError):
+                await asyncio.sleep(POLL)
 
     def _pauses(self, run: Run, raised: bool) -> Iterator[None]:
         # Not the calls that come later: a library's background task that this job happened to start would never stop making them.
-        calls, end = list(self._calls.copy()), clock() + self._stop_within
+        calls, end = list(self.calls.copy()), clock() + self._stop_within
         while not self.overdue and not all(one.done() for one in calls):
             if not is_stopped(run, raised) and (not raised or clock() >= end):
                 if raised:

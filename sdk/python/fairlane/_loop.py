@@ -57,6 +57,10 @@ def shared_loop() -> asyncio.AbstractEventLoop:
 
 def replace_closed_loop(default: asyncio.AbstractEventLoop | None) -> None:
     """Set the calling thread's event loop to ``default`` if an earlier job has closed or unset it."""
+    # Most threads never have a loop, and the public function's exception for that would add 3% to the cost of a job.
+    policy = getattr(asyncio.events, "_event_loop_policy", False)
+    if not default and (policy is None or getattr(getattr(policy, "_local", None), "_loop", False) is None):
+        return
     try:
         if not asyncio.get_event_loop().is_closed():
             return
