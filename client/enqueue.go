@@ -18,8 +18,8 @@ const maxMany = 1000
 // set are inherited from the queue, then from the cluster. docs/options.md lists the defaults.
 type EnqueueOption func(*fairlanev1.NewJob)
 
-// To sets the queue. A queue name has up to 64 letters, digits and underscores. The default queue
-// is "default".
+// To sets the queue. A queue name has up to 64 letters, digits and underscores, and hyphens
+// or dots between them. The default queue is "default".
 func To(queue string) EnqueueOption { return func(j *fairlanev1.NewJob) { j.Queue = queue } }
 
 // AsUser sets the user that the job belongs to, for fair scheduling. The name is at most 128 bytes.

@@ -123,7 +123,7 @@ func (m *Machine) retryJob(id uint64, payload *logv1.Payload) (made uint64, refu
 // checkNewPayload checks a retry with another payload as admit checks a new job.
 func (m *Machine) checkNewPayload(j *logv1.Job, payload *logv1.Payload) *logv1.Refusal {
 	n := &logv1.NewJob{Kind: j.Kind, Queue: j.Queue, User: j.User, Coordinator: j.Coordinator, Payload: payload.GetData()}
-	if refusal := checkNewJob(n); refusal != nil || m.batch.key == nil {
+	if refusal := m.checkNewJob(n); refusal != nil || m.batch.key == nil {
 		return refusal
 	}
 	return mayEnqueue(m.batch.key, n)

@@ -7,7 +7,6 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/fsm/internal/jobstore"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
-	"github.com/fairlane-scheduler/fairlane/scheduler"
 )
 
 // enqueue adds jobs: each has its own outcome, or none is added unless all can be.
@@ -209,7 +208,7 @@ type admission struct {
 // admit checks one job of a sender, beside those that the plan holds, and adds it to the plan; nil: it is alone. It changes nothing of
 // the machine.
 func (m *Machine) admit(p *plan, by string, n *logv1.NewJob, a *admission) *logv1.Refusal {
-	if refusal := firstOf(checkNewJob(n), checkCoordinator(n.GetCoordinator())); refusal != nil {
+	if refusal := firstOf(m.checkNewJob(n), checkCoordinator(n.GetCoordinator())); refusal != nil {
 		return refusal
 	}
 	if m.batch.key != nil {
@@ -332,9 +331,9 @@ func newJobBytes(n *logv1.NewJob) int64 {
 		jobstore.OptionBytes(n.GetLimits()) + jobstore.TraceBytes(n.GetTrace())
 }
 
-func checkNewJob(n *logv1.NewJob) *logv1.Refusal {
+func (m *Machine) checkNewJob(n *logv1.NewJob) *logv1.Refusal {
 	switch {
-	case n.GetQueue() != "" && (n.GetQueue() == scheduler.Any || !scheduler.ValidName(n.GetQueue())):
+	case n.GetQueue() != "" && !validQueue(m.rules, n.GetQueue()):
 		return invalid("queue", n.GetQueue(), "name")
 	case len(n.GetPayload()) > MaxPayloadBytes:
 		return invalid("payload", number(uint64(len(n.GetPayload()))), "at most 1048576 bytes")

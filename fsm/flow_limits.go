@@ -78,7 +78,7 @@ func (m *Machine) storeLimit(def *logv1.LimitRecord) {
 // setLimit changes the settings that are present. New numbers apply at once, and end no claim.
 func (m *Machine) setLimit(c *logv1.SetLimit, res *logv1.Result) {
 	name, s := c.GetName(), c.GetSettings()
-	if res.Refusal = firstOf(checkLimitName(name), checkLimitSettings(s)); res.Refusal != nil {
+	if res.Refusal = firstOf(checkLimitName(name), m.checkLimitSettings(s)); res.Refusal != nil {
 		return
 	}
 	if c.Target != nil {
@@ -288,7 +288,7 @@ func checkLimitKey(field, key string) *logv1.Refusal {
 	return checkText(field, key, 0, MaxLimitKeyBytes)
 }
 
-func checkLimitSettings(s *logv1.LimitSettings) *logv1.Refusal {
+func (m *Machine) checkLimitSettings(s *logv1.LimitSettings) *logv1.Refusal {
 	if s == nil {
 		return nil
 	}
@@ -296,7 +296,7 @@ func checkLimitSettings(s *logv1.LimitSettings) *logv1.Refusal {
 	if len(names) > MaxLimitQueues {
 		return invalid("queues", decimal(int64(len(names))), "at most "+decimal(MaxLimitQueues))
 	}
-	if at := slices.IndexFunc(names, func(name string) bool { return !scheduler.ValidName(name) }); at >= 0 {
+	if at := slices.IndexFunc(names, func(name string) bool { return !validQueue(m.rules, name) }); at >= 0 {
 		return invalid("queues", names[at], "name")
 	}
 	if s.GetPer() < 0 || s.GetPer() > perKey {

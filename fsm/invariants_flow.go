@@ -21,7 +21,7 @@ func (c *check) checkLimitRecords() (err error) {
 	}
 	for _, def := range m.limitDefs.Values() {
 		name, s := def.GetName(), def.GetSettings()
-		if firstOf(checkLimitName(name), checkLimitSettings(s)) != nil || s.GetPer() < perCluster || s.Numbers == nil || s.GetMaxKeys() == 0 ||
+		if firstOf(checkLimitName(name), c.m.checkLimitSettings(s)) != nil || s.GetPer() < perCluster || s.Numbers == nil || s.GetMaxKeys() == 0 ||
 			m.gateLive[wholeGate(name)] == nil || m.staleLimits.Contains(name) != (def.Stale != nil) {
 			return fmt.Errorf("the limit %q has impossible settings, or no state", name)
 		}

@@ -21,7 +21,7 @@ func (m *Machine) rebuildKeys() (err error) {
 
 // checkStoredKey before its secrets are in the index.
 func (m *Machine) checkStoredKey(k *logv1.ApiKey) error {
-	if r := checkAPIKey(k); r != nil || len(k.GetRoles()) == 0 {
+	if r := m.checkAPIKey(k); r != nil || len(k.GetRoles()) == 0 {
 		return fmt.Errorf("the API key %q has a value that none can have: %v", k.GetName(), r)
 	}
 	lasting := 0

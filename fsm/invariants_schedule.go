@@ -31,7 +31,7 @@ func (c *check) checkScheduleRecords() (err error) {
 	m.schedules.Scan(func(name string, r *scheduleRec) bool {
 		p := &logv1.PutSchedule{Schedule: r.def, OffsetMs: r.offset, AnchorMs: r.anchor, NextMs: r.next}
 		t := &r.totals
-		refusal := checkPut(p)
+		refusal := m.checkPut(p)
 		switch {
 		case refusal != nil || name != r.name() || r.id == 0 || r.id > m.lastSchedule || r.revision == 0 || c.schedules[r.id] != nil:
 			err = fmt.Errorf("schedule %q with number %d, revision %d: %v", name, r.id, r.revision, refusal)

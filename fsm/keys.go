@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
-	"github.com/fairlane-scheduler/fairlane/scheduler"
 )
 
 // API keys: who may call, and what he may do. See judge.go for what their limits mean. The keys of enqueue.go are idempotency keys.
@@ -41,7 +40,7 @@ func ValidKeyName(name string) bool {
 // putKey makes a key or changes what it may do, and may give it another secret.
 func (m *Machine) putKey(p *logv1.PutKey, res *logv1.Result) {
 	asked := p.GetKey()
-	if res.Refusal = firstOf(checkAPIKey(asked), checkSecret(p.GetSecret()), within("former_expires_ms", &p.FormerExpiresMs, 0, mostMillis)); res.Refusal != nil {
+	if res.Refusal = firstOf(m.checkAPIKey(asked), checkSecret(p.GetSecret()), within("former_expires_ms", &p.FormerExpiresMs, 0, mostMillis)); res.Refusal != nil {
 		return
 	}
 	old, known := m.apiKeys.Get(asked.GetName())
@@ -380,7 +379,7 @@ func apiKeyBytes(k *logv1.ApiKey) int64 {
 	return int64(n)
 }
 
-func checkAPIKey(k *logv1.ApiKey) *logv1.Refusal {
+func (m *Machine) checkAPIKey(k *logv1.ApiKey) *logv1.Refusal {
 	if !ValidKeyName(k.GetName()) {
 		return invalid("name", k.GetName(), "1 to 64 of a-z 0-9 . _ -")
 	}
@@ -405,13 +404,13 @@ func checkAPIKey(k *logv1.ApiKey) *logv1.Refusal {
 	}
 	return firstOf(within("max_slots", &k.MaxSlots, 0, mostMillis), within("calls_per_second", &k.CallsPerSecond, -1, mostMillis),
 		within("expires_ms", &k.ExpiresMs, 0, mostMillis), checkText("description", k.GetDescription(), 0, MaxDescriptionBytes),
-		checkText("group", k.GetGroup(), 0, mostName), checkPrefix(k), checkAllowPause(k), keyQuotaBounds.check(k.GetQuota().ProtoReflect()))
+		checkText("group", k.GetGroup(), 0, mostName), m.checkPrefix(k), checkAllowPause(k), keyQuotaBounds.check(k.GetQuota().ProtoReflect()))
 }
 
-func checkPrefix(k *logv1.ApiKey) *logv1.Refusal {
+func (m *Machine) checkPrefix(k *logv1.ApiKey) *logv1.Refusal {
 	switch prefix := k.GetPrefix(); {
 	case prefix == "":
-	case len(prefix) > MaxPrefixBytes || !scheduler.ValidName(prefix):
+	case !validPrefix(m.rules, prefix):
 		return invalid("prefix", prefix, "at most 32 letters, digits and underscores")
 	case hasRole(k, logv1.Role_ROLE_OPERATOR):
 		return invalid("prefix", prefix, "none on an operator or admin key")

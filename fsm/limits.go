@@ -159,7 +159,7 @@ func (m *Machine) checkRegister(r *logv1.Register) *logv1.Refusal {
 			if name == scheduler.Any && i == len(l.GetChain())-1 {
 				continue
 			}
-			if name == scheduler.Any || !scheduler.ValidName(name) {
+			if !validQueue(m.rules, name) {
 				return invalid("chain", name, "names, * only last")
 			}
 		}

@@ -15,7 +15,7 @@ import (
 
 // setQueue changes the settings that are present, and pauses or resumes. It makes the queue unless it pauses or resumes.
 func (m *Machine) setQueue(c *logv1.SetQueue, res *logv1.Result) {
-	if c.GetName() == scheduler.Any || !scheduler.ValidName(c.GetName()) {
+	if !validQueue(m.rules, c.GetName()) {
 		res.Refusal = invalid("name", c.GetName(), "name")
 		return
 	}

@@ -40,7 +40,7 @@ func (m *Machine) afterRevocation(k *logv1.ApiKey, out *logv1.KeyResult) {
 
 func (c *check) checkRevoked() (err error) {
 	c.m.revoked.Scan(func(name string, k *logv1.ApiKey) bool {
-		if c.m.rules < formatBounds || checkAPIKey(k) != nil || len(k.GetSecrets()) > 0 {
+		if c.m.rules < formatBounds || c.m.checkAPIKey(k) != nil || len(k.GetSecrets()) > 0 {
 			err = fmt.Errorf("the revoked API key %q has an impossible record", name)
 		}
 		return err == nil

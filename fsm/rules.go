@@ -41,7 +41,11 @@ func KnownRules(most uint32) uint32 {
 }
 
 // Needs is the lowest rules that know a command and all that it says.
-func Needs(c *logv1.Command) uint32 { return max(rowOf(c).format, fieldsNeed(c)) }
+func Needs(c *logv1.Command) uint32 { return max(syntaxNeeds(c), namesNeed(c)) }
+
+// syntaxNeeds returns the lowest format version whose log can hold a command. It ignores the queue
+// names, because an earlier version can apply a command with a newer name: it refuses it.
+func syntaxNeeds(c *logv1.Command) uint32 { return max(rowOf(c).format, fieldsNeed(c)) }
 
 // fieldsNeed returns the format version that the fields of a command need, or 0. Only a command
 // that can carry a field newer than the command itself has a case.
@@ -117,7 +121,7 @@ func (m *Machine) checkKnown(index uint64, b *logv1.Batch) {
 		panic(&UnknownCommandError{Index: index, Rules: b.GetRules()})
 	}
 	for i, c := range b.GetCommands() {
-		if c.GetOp() == nil || b.GetRules() < Needs(c) {
+		if c.GetOp() == nil || b.GetRules() < syntaxNeeds(c) {
 			panic(&UnknownCommandError{Index: index, Place: i, Rules: b.GetRules()})
 		}
 	}

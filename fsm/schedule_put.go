@@ -12,7 +12,7 @@ import (
 // putSchedule makes a schedule or changes what it was put as. A change keeps pause, instances, waiting ticks, records and totals, and goes
 // on where the leader says; its offset stays as long as what it was drawn for.
 func (m *Machine) putSchedule(p *logv1.PutSchedule, res *logv1.Result) {
-	if res.Refusal = checkPut(p); res.Refusal != nil {
+	if res.Refusal = m.checkPut(p); res.Refusal != nil {
 		return
 	}
 	def := m.ownTemplate(p.GetSchedule())
@@ -241,15 +241,15 @@ func onlyOf(s, chars string) bool {
 	return true
 }
 
-// checkPut is everything about a PutSchedule that does not depend on the state.
-func checkPut(p *logv1.PutSchedule) *logv1.Refusal {
+// checkPut is everything about a PutSchedule that depends on no state but the format version.
+func (m *Machine) checkPut(p *logv1.PutSchedule) *logv1.Refusal {
 	s := p.GetSchedule()
 	if s == nil {
 		return invalid("schedule", "none", "a schedule")
 	}
 	return firstOf(checkScheduleName("name", s.GetName(), 1), checkText("spec", s.GetSpec(), 1, MaxSpecBytes), checkText("zone", s.GetZone(), 0, MaxZoneBytes),
 		checkBounds(s), checkScheduleEnums(s), checkScheduleName("group", s.GetGroup(), 0),
-		checkText("description", s.GetDescription(), 0, MaxDescriptionBytes), checkTemplate(s.GetTemplate()), checkGrid(p))
+		checkText("description", s.GetDescription(), 0, MaxDescriptionBytes), m.checkTemplate(s.GetTemplate()), checkGrid(p))
 }
 
 func checkBounds(s *logv1.Schedule) *logv1.Refusal {
@@ -281,7 +281,7 @@ func checkScheduleEnums(s *logv1.Schedule) *logv1.Refusal {
 }
 
 // checkTemplate: a new job, without what a schedule decides itself.
-func checkTemplate(n *logv1.NewJob) *logv1.Refusal {
+func (m *Machine) checkTemplate(n *logv1.NewJob) *logv1.Refusal {
 	const want = "nothing in a schedule"
 	switch {
 	case n.GetDelayMs() != 0:
@@ -297,7 +297,7 @@ func checkTemplate(n *logv1.NewJob) *logv1.Refusal {
 	case oneJobOption(n.GetLimits()) != "":
 		return invalid(oneJobOption(n.GetLimits()), "set", want)
 	}
-	return firstOf(checkNewJob(n), checkScheduleName("coordinator", n.GetCoordinator(), 0))
+	return firstOf(m.checkNewJob(n), checkScheduleName("coordinator", n.GetCoordinator(), 0))
 }
 
 // checkGrid checks what the leader computed. The offset of a spread schedule is below its period, which only the leader knows.

@@ -97,14 +97,15 @@ func (f *fields) requiredText(field, value string, most int, why string) {
 
 // queue name; empty is allowed.
 func (f *fields) queue(field, value string) {
-	if value == "" || scheduler.ValidName(value) {
+	if value == "" || scheduler.ValidQueueName(value) {
 		return
 	}
 	if len(value) > scheduler.MaxNameBytes {
 		f.tooLarge(field, len(value), scheduler.MaxNameBytes)
 		return
 	}
-	f.wrong(field, strconv.Quote(value), "specify a name of 1 to "+strconv.Itoa(scheduler.MaxNameBytes)+" characters from A-Z, a-z, 0-9 and _")
+	f.wrong(field, strconv.Quote(value), "specify a name of 1 to "+strconv.Itoa(scheduler.MaxNameBytes)+
+		" characters from A-Z, a-z, 0-9 and _ - . that neither starts nor ends with a hyphen or dot")
 }
 
 func (f *fields) requiredQueue(field, value string) {

@@ -11,7 +11,6 @@ import (
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
-	"github.com/fairlane-scheduler/fairlane/scheduler"
 )
 
 // isOperatorKey reports whether a key has a role to which restrictions do not apply.
@@ -27,7 +26,8 @@ func (f *fields) keyPrefix(key *v1.Key) {
 	}
 	quoted := strconv.Quote(rpcerr.Shorten(prefix))
 	f.text("key.prefix", prefix, fsm.MaxPrefixBytes)
-	f.check(scheduler.ValidName(prefix), "key.prefix", quoted, "specify 1 to "+strconv.Itoa(fsm.MaxPrefixBytes)+" characters from A-Z, a-z, 0-9 and _")
+	f.check(fsm.ValidPrefix(prefix), "key.prefix", quoted, "specify 1 to "+strconv.Itoa(fsm.MaxPrefixBytes)+
+		" characters from A-Z, a-z, 0-9 and _ - . that do not start with a hyphen or dot")
 	f.check(!isOperatorKey(key), "key.prefix", quoted+" on an operator or admin key, which can see and change everything",
 		"omit the prefix, or use only the roles viewer, client and worker")
 	want := "specify only names that start with the key's prefix " + quoted

@@ -79,7 +79,7 @@ func (t laneToken) emptyQueueName() *LaneError {
 
 func (t laneToken) invalidQueueName(name string) *LaneError {
 	return t.fail(LaneInvalidQueueName, "rename it, or write "+quoted(Any)+" for all queues",
-		"the queue name %s must be 1 to %d ASCII letters, digits or underscores", quoted(name), MaxNameBytes)
+		"the queue name %s must be 1 to %d ASCII letters, digits, underscores, hyphens or dots, with no hyphen or dot at either end", quoted(name), MaxNameBytes)
 }
 
 func (t laneToken) wildcardNotLast() *LaneError {

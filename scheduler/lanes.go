@@ -121,14 +121,24 @@ func formatMemory(bytes uint64) string {
 	return strconv.FormatUint(bytes>>10, 10) + "KiB"
 }
 
-// ValidName reports whether s can name a queue: 1 to 64 ASCII letters, digits or underscores.
-func ValidName(s string) bool {
+// ValidName reports whether s is 1 to 64 ASCII letters, digits or underscores, as the name of a
+// resource must be. Before format version 9, so must the name of a queue.
+func ValidName(s string) bool { return validName(s, false) }
+
+// ValidQueueName reports whether s can name a queue: 1 to 64 ASCII letters, digits, underscores,
+// hyphens or dots, with no hyphen or dot at either end. So a name is never mistaken for a flag or
+// for the path "..", a leading "--" is not part of a lane, and "a->b:1" stays an error.
+func ValidQueueName(s string) bool { return validName(s, true) }
+
+func validName(s string, punctuated bool) bool {
 	if s == "" || len(s) > MaxNameBytes {
 		return false
 	}
 	for i := range len(s) {
-		c := s[i]
-		if (c < 'a' || c > 'z') && (c < 'A' || c > 'Z') && (c < '0' || c > '9') && c != '_' {
+		switch c := s[i]; {
+		case 'a' <= c && c <= 'z', 'A' <= c && c <= 'Z', '0' <= c && c <= '9', c == '_':
+		case punctuated && (c == '-' || c == '.') && 0 < i && i < len(s)-1:
+		default:
 			return false
 		}
 	}
@@ -235,7 +245,7 @@ func (t laneToken) checkNames(names []string) *LaneError {
 		}
 	}
 	for _, name := range names {
-		if name != Any && !ValidName(name) {
+		if name != Any && !ValidQueueName(name) {
 			return t.invalidQueueName(name)
 		}
 	}

@@ -93,7 +93,11 @@ func TestLaneErrors(t *testing.T) {
 		{">a:5", LaneEmptyQueueName, ">a:5", 0},
 		{"a>>b:5", LaneEmptyQueueName, "a>>b:5", 0},
 
-		{"a-b:5", LaneInvalidQueueName, "a-b:5", 0},
+		{"a/b:5", LaneInvalidQueueName, "a/b:5", 0},
+		{"-a:5", LaneInvalidQueueName, "-a:5", 0},
+		{"b:1 --a:5", LaneInvalidQueueName, "--a:5", 4},
+		{"a.:5", LaneInvalidQueueName, "a.:5", 0},
+		{"..:5", LaneInvalidQueueName, "..:5", 0},
 		{"a,b:5", LaneInvalidQueueName, "a,b:5", 0},
 		{"a:b:5", LaneInvalidQueueName, "a:b:5", 0},
 		{"a@1GiB:5", LaneInvalidQueueName, "a@1GiB:5", 0},
@@ -108,11 +112,11 @@ func TestLaneErrors(t *testing.T) {
 		{"*>*:5", LaneWildcardNotLast, "*>*:5", 0},
 
 		// The order of the checks inside one token.
-		{"*>>a-b:0@x", LaneCountBelowOne, "*>>a-b:0@x", 0},
-		{"*>>a-b:05@x", LaneInvalidCount, "*>>a-b:05@x", 0},
-		{"*>>a-b:1@x", LaneInvalidMemory, "*>>a-b:1@x", 0},
-		{"*>a-b>>c:1", LaneEmptyQueueName, "*>a-b>>c:1", 0},
-		{"*>a-b:1", LaneInvalidQueueName, "*>a-b:1", 0},
+		{"*>>a/b:0@x", LaneCountBelowOne, "*>>a/b:0@x", 0},
+		{"*>>a/b:05@x", LaneInvalidCount, "*>>a/b:05@x", 0},
+		{"*>>a/b:1@x", LaneInvalidMemory, "*>>a/b:1@x", 0},
+		{"*>a/b>>c:1", LaneEmptyQueueName, "*>a/b>>c:1", 0},
+		{"*>a/b:1", LaneInvalidQueueName, "*>a/b:1", 0},
 
 		// The leftmost bad token, with its offset in bytes.
 		{"ok:1  *>a:1 b", LaneWildcardNotLast, "*>a:1", 6},
@@ -171,7 +175,8 @@ func TestLaneAdvice(t *testing.T) {
 		{"a:1@2GB", LaneInvalidMemory, 0, `write "a:1@2GiB"`},
 		{"a:1@512m", LaneInvalidMemory, 0, `write "a:1@512MiB"`},
 		{"a:1@ 2GiB", LaneInvalidMemory, 0, `write "a:1@2GiB"`},
-		{"a-b:1", LaneInvalidQueueName, 0, `rename it, or write "*" for all queues`},
+		{"a-b->c.d:1", LaneInvalidQueueName, 0, `write "a-b>c.d:1"`},
+		{"a/b:1", LaneInvalidQueueName, 0, `rename it, or write "*" for all queues`},
 		{"größe:1", LaneInvalidQueueName, 0, `rename it, or write "*" for all queues`},
 	} {
 		_, _, err := ParseLanes(c.in)
@@ -228,10 +233,22 @@ func TestValidName(t *testing.T) {
 	}
 }
 
+func TestValidQueueName(t *testing.T) {
+	for name, want := range map[string]bool{
+		"a": true, "_": true, "high-priority": true, "mail.outbound": true, "a--b..c": true, "_-_": true, strings.Repeat("x.", 31) + "xx": true,
+		"": false, "*": false, "-": false, ".": false, "..": false, "-a": false, "a-": false, ".a": false, "a.": false, "a/b": false, "a:b": false,
+		strings.Repeat("x.", 32) + "x": false,
+	} {
+		if ValidQueueName(name) != want {
+			t.Errorf("ValidQueueName(%q) is not %v", name, want)
+		}
+	}
+}
+
 // FuzzParseLanes proves that no input panics, that errors and warnings point
 // into the input, and that format and parse are each other's inverse.
 func FuzzParseLanes(f *testing.F) {
-	for _, s := range []string{"", "--", "manual>*:5", "-- a:1@2GiB b>c>*:3", "a>b>a:1 a>b:2", "*>a:05@x", ":::", "a:1@1025KiB\t*:2147483647"} {
+	for _, s := range []string{"", "--", "manual>*:5", "-- a:1@2GiB b>c>*:3", "a>b>a:1 a>b:2", "*>a:05@x", ":::", "a:1@1025KiB\t*:2147483647", "--a-b>c.d:1@1KiB..2KiB"} {
 		f.Add(s)
 	}
 	f.Fuzz(func(t *testing.T, s string) {

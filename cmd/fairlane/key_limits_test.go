@@ -92,7 +92,7 @@ func TestKeyRefusesWhatWidens(t *testing.T) {
 	}
 	for args, want := range map[string]string{
 		"--role operator --prefix a_":            "omit the prefix",
-		"--role client --prefix a-":              "characters from",
+		"--role client --prefix .a":              "characters from",
 		"--role client --prefix a_ --queue b":    "start with the key's prefix",
 		"--role client --prefix a_ --user a_b,c": "start with the key's prefix",
 	} {

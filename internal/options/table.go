@@ -95,7 +95,7 @@ var table = []Option{
 	{Name: "description", Scopes: Schedule, Unit: Text, Max: fsm.MaxDescriptionBytes,
 		Help: "free-form description of the schedule"},
 	{Name: "queue", Scopes: Job | Schedule, Unit: Text, Max: scheduler.MaxNameBytes, Default: fsm.DefaultQueue,
-		Help: "queue to add the job to; the name can contain letters, digits and underscores"},
+		Help: "queue to add the job to; the name can contain letters, digits, underscores, and hyphens or dots between them"},
 	{Name: "user", Scopes: Job | Schedule, Unit: Text, Max: fsm.MaxTextBytes,
 		Help: "user or tenant that the job belongs to, for fair scheduling and per-user limits"},
 	{Name: "priority", Scopes: Job | Schedule, Min: math.MinInt32, Max: math.MaxInt32, Default: "0",

@@ -5,7 +5,7 @@ import type { Field } from "./fields.js";
 // prettier-ignore
 export const jobFields: Field[] = [
   { name: "coordinator", path: ["coordinator"], unit: "text", min: 0n, max: 128n, help: "Coordinator name; jobs and schedules with the same coordinator run one at a time, across all queues." },
-  { name: "queue", path: ["queue"], unit: "text", min: 0n, max: 64n, default: "default", help: "Queue to add the job to; the name can contain letters, digits and underscores." },
+  { name: "queue", path: ["queue"], unit: "text", min: 0n, max: 64n, default: "default", help: "Queue to add the job to; the name can contain letters, digits, underscores, and hyphens or dots between them." },
   { name: "user", path: ["user"], unit: "text", min: 0n, max: 128n, help: "User or tenant that the job belongs to, for fair scheduling and per-user limits." },
   { name: "priority", path: ["priority"], unit: "count", min: -2147483648n, max: 2147483647n, default: "0", help: "Jobs with a higher priority run first among the same user's jobs, or among all jobs in a fifo queue." },
   { name: "delay", path: ["delayMs"], unit: "duration", min: 0n, max: 316224000000n, help: "How long to wait before the job can run." },
@@ -53,7 +53,7 @@ export const scheduleFields: Field[] = [
   { name: "group", path: ["group"], unit: "text", min: 0n, max: 128n, help: "Name of a group of schedules that one file or application manages." },
   { name: "coordinator", path: ["job", "coordinator"], unit: "text", min: 0n, max: 128n, help: "Coordinator name; jobs and schedules with the same coordinator run one at a time, across all queues." },
   { name: "description", path: ["description"], unit: "text", min: 0n, max: 1024n, help: "Free-form description of the schedule." },
-  { name: "queue", path: ["job", "queue"], unit: "text", min: 0n, max: 64n, default: "default", help: "Queue to add the job to; the name can contain letters, digits and underscores." },
+  { name: "queue", path: ["job", "queue"], unit: "text", min: 0n, max: 64n, default: "default", help: "Queue to add the job to; the name can contain letters, digits, underscores, and hyphens or dots between them." },
   { name: "user", path: ["job", "user"], unit: "text", min: 0n, max: 128n, help: "User or tenant that the job belongs to, for fair scheduling and per-user limits." },
   { name: "priority", path: ["job", "priority"], unit: "count", min: -2147483648n, max: 2147483647n, default: "0", help: "Jobs with a higher priority run first among the same user's jobs, or among all jobs in a fifo queue." },
   { name: "memory", path: ["job", "memoryBytes"], unit: "size", min: 0n, max: 4611686018427387904n, help: "Memory that the job reserves in its lane and worker." },

@@ -16,7 +16,7 @@ export interface Option {
 export interface EnqueueOptions {
   /** Coordinator name; jobs and schedules with the same coordinator run one at a time, across all queues. */
   coordinator?: string;
-  /** Queue to add the job to; the name can contain letters, digits and underscores. Default: default. */
+  /** Queue to add the job to; the name can contain letters, digits, underscores, and hyphens or dots between them. Default: default. */
   queue?: string;
   /** User or tenant that the job belongs to, for fair scheduling and per-user limits. */
   user?: string;

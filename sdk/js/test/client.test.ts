@@ -106,7 +106,7 @@ test("jobs that are added at the same time share calls; a bad one is told alone"
   });
   const queue = "shared",
     all = Array.from({ length: 200 }, (_, i) =>
-      own.enqueue(greet, { name: String(i) }, { queue: i === 77 ? "a-b" : queue }).then(
+      own.enqueue(greet, { name: String(i) }, { queue: i === 77 ? "a/b" : queue }).then(
         (job) => job.id,
         (error: FairlaneError) => error.metadata["field"],
       ),

@@ -209,7 +209,7 @@ test("an invalid job in a later request is named by its own index, and affects n
   const client = connect(t, { logger: { debug() {}, info() {}, warn() {} } });
   const jobs = Array.from({ length: 1005 }, (_, i) => ({
     task: "k",
-    options: { queue: i === 1002 ? "a-b" : "later" },
+    options: { queue: i === 1002 ? "a/b" : "later" },
   }));
   const failed = (await client.enqueueMany(jobs)).flatMap((one, i) =>
     reasonOf(one) ? [`${i} ${(one as Error).message}`] : [],

@@ -107,7 +107,7 @@ both("the limits of a job", async (start) => {
       { labels: Object.fromEntries(Array.from({ length: 17 }, (_, i) => [`k${i}`, "v"])) },
       "INVALID_ARGUMENT",
     ],
-    [{ queue: "a-b" }, "INVALID_ARGUMENT"],
+    [{ queue: "a/b" }, "INVALID_ARGUMENT"],
     [{ maxAttempts: 0 }, "INVALID_ARGUMENT"],
     [{ delayMs: -1 }, "INVALID_ARGUMENT"],
     [{ delayMs: 1, runAt: new Date() }, "INVALID_ARGUMENT"],

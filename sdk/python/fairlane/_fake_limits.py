@@ -11,6 +11,7 @@ from ._options_gen import JOB, RANGES
 
 _TEXT = 128  # bytes of a kind, a label's key or its value
 _NAME = re.compile(r"[A-Za-z0-9_]{1,64}")
+_QUEUE_NAME = re.compile(r"(?![.-])[A-Za-z0-9_.-]{1,64}(?<![.-])")
 LIMIT_NAME = re.compile(r"[A-Za-z0-9_./-]{1,128}")
 _CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f]")
 _LONG_NAME = re.compile(r"[A-Za-z0-9_./-]*")
@@ -35,7 +36,10 @@ def check_job(job: Mapping[str, Any]) -> None:
         _holds(isinstance(key, str) and isinstance(value, str) and key, "each label needs a key and a value that are strings")
         _fits("a label's key", key.encode(), _TEXT)
         _fits("a label's value", value.encode(), _TEXT)
-    _holds(_NAME.fullmatch(values["queue"] or "default"), "a queue's name can contain only letters, digits and underscores")
+    _holds(
+        _QUEUE_NAME.fullmatch(values["queue"] or "default"),
+        "a queue's name can contain only letters, digits and underscores, and hyphens or dots between them",
+    )
     _holds(_LONG_NAME.fullmatch(values["coordinator"] or ""), "a coordinator's name can contain only letters, digits and _-./")
     for resource in values["needs"] or ():
         _holds(

@@ -40,7 +40,7 @@ class Options(TypedDict, total=False):
     coordinator: str
     """Coordinator name; jobs and schedules with the same coordinator run one at a time, across all queues."""
     queue: str
-    """Queue to add the job to; the name can contain letters, digits and underscores. Default: default."""
+    """Queue to add the job to; the name can contain letters, digits, underscores, and hyphens or dots between them. Default: default."""
     user: str
     """User or tenant that the job belongs to, for fair scheduling and per-user limits."""
     priority: int

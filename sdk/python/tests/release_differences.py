@@ -23,7 +23,14 @@ def _private(file: str, edits: dict[str, str]) -> list[Difference]:
     return [Difference(file, old, new, "the test uses a private name") for old, new in edits.items()]
 
 
+def _hyphens(*files: str) -> list[Difference]:
+    return [Difference(file, 'queue="a-b"', 'queue="a/b"', _HYPHENS) for file in files]
+
+
+_HYPHENS = "a queue name can now contain a hyphen"
+
 _FC34218 = [
+    *_hyphens("test_client.py"),
     *_wording(
         "test_client.py",
         {
@@ -113,9 +120,11 @@ _FC34218 = [
 _246FB86 = [
     *_private("django_project/builtin_tasks.py", {"_results import _exception_path": "_errors import exception_path as _exception_path"}),
     *(
-        Difference("django_project/builtin_tasks.py", old, old.replace("-", "/"), "a queue name can now contain a hyphen")
+        Difference("django_project/builtin_tasks.py", old, old.replace("-", "/"), _HYPHENS)
         for old in ('queue_name="my-queue"', '["a-b"]')
     ),
+    *_hyphens("test_client.py", "test_fake.py", "test_isolation.py", "test_middleware.py"),
+    Difference("test_fake.py", '{"queue": "a-b"}', '{"queue": "a/b"}', _HYPHENS),
     *_private("test_failover.py", {"ssl.create_default_context())": "ssl.create_default_context)"}),
     Difference(
         "test_signatures.py",

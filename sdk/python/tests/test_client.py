@@ -154,7 +154,7 @@ class ClientTest(unittest.TestCase):
             ("args.born is a naive datetime", lambda: self.client.enqueue(greet, Person("Ana", datetime(2030, 1, 1)))),
             ("unpaired surrogate", lambda: self.client.enqueue(greet, Person("\ud83d"))),
             ("unpaired surrogate", lambda: self.client.enqueue(greet, Person("Ana"), user="\ud83d")),
-            ("specify a name of 1 to 64", lambda: self.client.enqueue(greet, Person("Ana"), queue="a-b")),
+            ("specify a name of 1 to 64", lambda: self.client.enqueue(greet, Person("Ana"), queue="a/b")),
             ("limit for a payload is 1048", lambda: self.client.enqueue(greet, Person("a" * (1 << 20)))),
             ("job 18446744073709551615 was not found", lambda: self.client.job((1 << 64) - 1).get()),
             ("is not a job ID", lambda: self.client.job(-1)),

@@ -132,7 +132,7 @@ class FakeTest(unittest.TestCase):
 
     def test_all_or_nothing(self):
         fl = FakeClient()
-        jobs = [NewJob.of(where, idempotency_key="k"), NewJob.of(where, queue="a-b")]
+        jobs = [NewJob.of(where, idempotency_key="k"), NewJob.of(where, queue="a/b")]
         self.assertRaises(FairlaneError, fl.enqueue_many, jobs, all_or_nothing=True)
         self.assertRaises(FairlaneError, fl.enqueue_many, jobs)
         self.assertEqual(fl.jobs, [])
@@ -182,7 +182,7 @@ class FakeTest(unittest.TestCase):
         cases += [
             ("k", None, options)
             for options in (
-                {"queue": "a-b"},
+                {"queue": "a/b"},
                 {"queue": "é"},
                 {"user": "é" * 65},
                 {"user": "\ud83d"},

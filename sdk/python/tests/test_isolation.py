@@ -85,7 +85,7 @@ class IsolationTest(unittest.TestCase):
             self.client("other", "client").job(job.id).wait(MINUTE)
 
     def test_an_invalid_job_in_a_later_request_affects_only_itself(self) -> None:
-        jobs = [NewJob.of(size, None, queue="a-b" if place == 1002 else "later") for place in range(1005)]
+        jobs = [NewJob.of(size, None, queue="a/b" if place == 1002 else "later") for place in range(1005)]
         outcomes = self.client("later", "client").enqueue_many(jobs)
         self.assertEqual([place for place, one in enumerate(outcomes) if isinstance(one, FairlaneError)], [1002])
         self.assertRegex(str(outcomes[1002]), r"^jobs\[1002\]\.queue .* This job was not enqueued")

@@ -117,7 +117,7 @@ class MiddlewareTest(unittest.TestCase):
         fl = FakeClient(middleware=[Forbids()])
         self.assertRaises(PermissionError, fl.enqueue, pay, 0)
         self.assertEqual(fl.jobs, [])
-        self.assertRaisesRegex(RuntimeError, "suppressed", FakeClient(middleware=[Hides()]).enqueue, pay, 0, queue="a-b")
+        self.assertRaisesRegex(RuntimeError, "suppressed", FakeClient(middleware=[Hides()]).enqueue, pay, 0, queue="a/b")
         for bad in (Hides(), [Hides]):
             self.assertRaises(InvalidArgument, FakeClient, middleware=bad)
 

@@ -166,7 +166,7 @@ func (c *Changes) SetResources(worker, amounts string) error {
 
 // SetQueue changes one setting of a queue; the key paused pauses or resumes it.
 func (c *Changes) SetQueue(queue, key, value string) error {
-	if !scheduler.ValidName(queue) {
+	if !scheduler.ValidQueueName(queue) {
 		return fmt.Errorf("%q is not a valid queue name", queue)
 	}
 	if key == "paused" {

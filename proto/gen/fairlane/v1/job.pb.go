@@ -562,7 +562,8 @@ type NewJob struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// kind selects the handler. It is 1 to 128 bytes of UTF-8. Required.
 	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
-	// queue is a name of at most 64 letters, digits and underscores. The default is "default".
+	// queue is a name of at most 64 letters, digits, underscores, hyphens and dots, with no hyphen
+	// or dot at either end. The default is "default".
 	Queue string `protobuf:"bytes,2,opt,name=queue,proto3" json:"queue,omitempty"`
 	// user is the job's owner for fair scheduling, at most 128 bytes of UTF-8. Empty means the
 	// default user.

@@ -111,7 +111,8 @@ type Key struct {
 	// group marks the keys that one key file manages.
 	Group string `protobuf:"bytes,10,opt,name=group,proto3" json:"group,omitempty"`
 	// prefix restricts a viewer, client or worker key to the queues, users, schedules, coordinators
-	// and workers whose names start with it. It is at most 32 letters, digits and underscores.
+	// and workers whose names start with it. It is at most 32 letters, digits, underscores, hyphens
+	// and dots, and does not start with a hyphen or dot.
 	Prefix string    `protobuf:"bytes,15,opt,name=prefix,proto3" json:"prefix,omitempty"`
 	Quota  *KeyQuota `protobuf:"bytes,16,opt,name=quota,proto3" json:"quota,omitempty"`
 	// allow_pause lets a client key with a prefix pause and resume its queues. It cannot resume a

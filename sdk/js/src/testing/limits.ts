@@ -8,6 +8,7 @@ import type { Json } from "../wire.js";
 /** maxTextBytes of a kind, a label's key or its value. */
 const maxTextBytes = 128;
 const name = /^\w{1,64}$/;
+const queueName = /^\w([\w.-]{0,62}\w)?$/;
 export const limitName = /^[\w./-]{1,128}$/;
 
 /** checkJob throws the error with which the cluster would reject a job. The client checks the payload's size. */
@@ -35,7 +36,11 @@ export function checkJob(job: Json): void {
     fits("a label's value", value, maxTextBytes);
   }
   const { queue, coordinator = "" } = values as { queue?: string; coordinator?: string };
-  holds(!queue || name.test(queue), "queue", "use only letters, digits and underscores");
+  holds(
+    !queue || queueName.test(queue),
+    "queue",
+    "use only letters, digits and underscores, and hyphens or dots between them",
+  );
   holds(/^[\w./-]*$/.test(coordinator), "coordinator", "use only letters, digits and _-./");
   for (const resource of Object.keys(values["needs"] ?? {}))
     holds(

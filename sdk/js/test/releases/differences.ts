@@ -11,7 +11,11 @@ export interface Difference {
 const wording = (file: string, ...pairs: [was: string, now: string][]): Difference[] =>
   pairs.map(([was, now]) => ({ file, why: "the wording of a message", was, now }));
 
+const hyphens = (...files: string[]): Difference[] =>
+  files.map((file) => ({ file, why: "a queue name can now contain a hyphen", was: '"a-b"', now: '"a/b"' }));
+
 const fc34218: Difference[] = [
+  ...hyphens("client.test.ts"),
   ...wording(
     "client.test.ts",
     ["number of a job/", "expected a job ID/"],
@@ -90,4 +94,7 @@ const r246fb86: Difference[] = [
   },
 ];
 
-export const differences: Record<string, Difference[]> = { fc34218, "246fb86": r246fb86 };
+export const differences: Record<string, Difference[]> = {
+  fc34218,
+  "246fb86": [...r246fb86, ...hyphens("client.test.ts", "enqueue.test.ts", "fake.test.ts")],
+};
