@@ -8,7 +8,7 @@ import (
 // It then returns no job, and the next batch continues. It belongs to Rules.
 const maxExpiredInClaim = 16
 
-// expiredError is the error of an expired job that never failed.
+// expiredError is the error of an expired job, unless a handler has left one.
 const expiredError = "expired: no attempt started before the deadline of start_within"
 
 // setDeadline fixes the deadline of a job that becomes pending for the first time.
@@ -34,7 +34,7 @@ func (m *Machine) isOverdue(id JobID) bool {
 func (m *Machine) expire(id uint64) {
 	old, _ := m.jobs.FindActive(id)
 	rec := old.Edit()
-	if rec.Job.Error == "" {
+	if rec.Job.Error == "" || m.rules >= formatBounds && isLossError(rec.Job.Error) {
 		rec.Job.Error = expiredError
 	}
 	by := m.batch.by

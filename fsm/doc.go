@@ -112,7 +112,7 @@
 //	   quotas; shapes and scopes of its own for each API key; a revoked key's quotas remain; a key's
 //	   share of stored answers; certificates_need_key; who paused a limit; audit records of
 //	   schedules run by hand and of deregistered workers; hyphens and dots in queue names and key
-//	   prefixes
+//	   prefixes; a lost attempt sets the job's error
 //
 // No other number stands in data that commit e439b8b or a later one wrote. Needs says which one a
 // command needs: the version in its row in commands.go, or a later one if it sets a newer field. A

@@ -79,12 +79,25 @@ func (m *Machine) renew(fence uint64, c claim, rec *jobRec) logv1.ClaimStatus {
 type loss struct {
 	event       EventKind
 	retry, last logv1.StepKind
+	text        string
+}
+
+// The errors of lost attempts, since format version 9. They belong to Rules, and name no worker or
+// duration, so that equal causes are found and grouped together.
+const (
+	leaseError    = "the worker was lost: it sent no heartbeat before the lease expired"
+	runLimitError = "the attempt exceeded max_run and timed out"
+	goneError     = "the worker was lost: another process took over its name"
+)
+
+func isLossError(text string) bool {
+	return text == leaseError || text == runLimitError || text == goneError
 }
 
 var (
-	byLease    = loss{LeaseEnded, logv1.StepKind_STEP_KIND_LEASE_ENDED_RETRY, logv1.StepKind_STEP_KIND_LEASE_ENDED}
-	byRunLimit = loss{RunLimit, logv1.StepKind_STEP_KIND_RUN_LIMIT_RETRY, logv1.StepKind_STEP_KIND_RUN_LIMIT}
-	byGone     = loss{LeaseEnded, logv1.StepKind_STEP_KIND_WORKER_GONE_RETRY, logv1.StepKind_STEP_KIND_WORKER_GONE}
+	byLease    = loss{LeaseEnded, logv1.StepKind_STEP_KIND_LEASE_ENDED_RETRY, logv1.StepKind_STEP_KIND_LEASE_ENDED, leaseError}
+	byRunLimit = loss{RunLimit, logv1.StepKind_STEP_KIND_RUN_LIMIT_RETRY, logv1.StepKind_STEP_KIND_RUN_LIMIT, runLimitError}
+	byGone     = loss{LeaseEnded, logv1.StepKind_STEP_KIND_WORKER_GONE_RETRY, logv1.StepKind_STEP_KIND_WORKER_GONE, goneError}
 )
 
 // lose ends a claim whose lease or run limit ended, or whose worker is gone.
@@ -101,6 +114,9 @@ func (m *Machine) lose(fence uint64, why loss) {
 	m.trackFailure(c.session, old.Job)
 	rec := old.Edit()
 	rec.Job.Charged++
+	if m.rules >= formatBounds {
+		rec.Job.Error = why.text
+	}
 	never := m.onTimeout(rec.Job) == logv1.OnTimeout_ON_TIMEOUT_FAIL
 	m.again(old, rec, 0, ending{state: timedOut, never: never, retry: why.retry, last: why.last})
 	m.claimEvent(why.event, fence, c, old.Job, rec.Job.State)

@@ -312,6 +312,7 @@ func (n *naive) outcome(f *logv1.Finish, c *naiveClaim) {
 		if !o.Failure.GetDiscard() || n.highest < 9 {
 			n.track(c, false)
 		}
+		c.job.loss = ""
 		defer n.keepError(c, o.Failure.GetError())
 		n.again(c, func() int64 {
 			if o.Failure.RetryAfterMs != nil {
@@ -320,6 +321,11 @@ func (n *naive) outcome(f *logv1.Finish, c *naiveClaim) {
 			return n.backoff(c.job)
 		}, logv1.State_STATE_FAILED, o.Failure.GetDiscard(), "failed_retry", map[bool]string{true: "discarded", false: "failed"}[o.Failure.GetDiscard()])
 	case *logv1.Finish_Snooze:
+		name, _, _ := strings.Cut(o.Snooze.GetLimit(), ":")
+		named := func(entry string) bool { return strings.Split(entry, ":")[0] == name }
+		if o.Snooze.GetLimit() != "" && !slices.ContainsFunc(strings.Fields(c.job.spec.GetLimits().GetLimitedBy()), named) {
+			c.job.loss = "" // the error now says that the limit is not the job's
+		}
 		if delay := cmp.Or(o.Snooze.GetDelayMs(), 1000*count(o.Snooze.GetLimit() != "")); delay > 0 {
 			n.step(c.job, c, "snoozed", n.wall+delay)
 			c.job.state, c.job.due = logv1.State_STATE_SCHEDULED, n.wall+delay
@@ -328,6 +334,7 @@ func (n *naive) outcome(f *logv1.Finish, c *naiveClaim) {
 		n.step(c.job, c, "snoozed", 0)
 		n.pend(c.job, true)
 	default:
+		c.job.loss = ""
 		n.track(c, true)
 		n.step(c.job, c, "succeeded", 0)
 		n.final(c.job, logv1.State_STATE_SUCCEEDED)

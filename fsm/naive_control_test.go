@@ -3,6 +3,7 @@ package fsm_test
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -185,6 +186,20 @@ var naiveOutcomes = map[string]string{
 	"released": "released", "snoozed": "snoozed", "rate_limited": "snoozed", "cancelled": "cancelled", "batch_cancelled": "cancelled",
 }
 
+var lossErrors = map[string]string{
+	"lease_ended": "the worker was lost: it sent no heartbeat before the lease expired",
+	"run_limit":   "the attempt exceeded max_run and timed out",
+	"worker_gone": "the worker was lost: another process took over its name",
+}
+
+// lossOf returns the job's error if it is that of a lost attempt.
+func lossOf(j *logv1.Job) string {
+	if slices.Contains(slices.Collect(maps.Values(lossErrors)), j.GetError()) {
+		return j.GetError()
+	}
+	return ""
+}
+
 // noteAttempt is told each step of a claim.
 func (n *naive) noteAttempt(c *naiveClaim, kind string) {
 	j := c.job
@@ -217,6 +232,9 @@ func (j *naiveJob) errorBytes() (n int64) {
 
 // sameAttempts compares the attempts that are kept, which must be all unless steps were dropped.
 func sameAttempts(m *fsm.Machine, j *naiveJob) error {
+	if stored, _ := m.Job(fsm.JobID(j.id)); lossOf(stored) != j.loss {
+		return fmt.Errorf("job %d has the error %q, and its loss should be %q", j.id, stored.GetError(), j.loss)
+	}
 	list := m.Attempts(fsm.JobID(j.id))
 	if j.dropped == 0 && len(list) != len(j.attempts) {
 		return fmt.Errorf("job %d has %d attempts, should have %d", j.id, len(list), len(j.attempts))

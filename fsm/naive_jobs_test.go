@@ -474,6 +474,9 @@ func (n *naive) lose(c *naiveClaim, why string) {
 	if why != "worker_gone" {
 		n.track(c, false)
 	}
+	if n.highest >= 9 {
+		c.job.loss = lossErrors[why]
+	}
 	fail := n.limits(c.job).GetOnTimeout() == logv1.OnTimeout_ON_TIMEOUT_FAIL
 	n.again(c, func() int64 { return 0 }, logv1.State_STATE_TIMED_OUT, fail, why+"_retry", why)
 }

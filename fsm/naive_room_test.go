@@ -325,6 +325,7 @@ func (n *naive) expire(j *naiveJob) {
 	by := n.by
 	n.by = ""
 	n.step(j, nil, "expired", 0)
+	j.loss = ""
 	n.final(j, logv1.State_STATE_TIMED_OUT)
 	n.by = by
 }

@@ -115,6 +115,7 @@ type naiveJob struct {
 
 	attempts []fsm.Attempt // all of them, with their whole errors
 	errors   []int         // the attempts whose errors are kept
+	loss     string        // the job's error, if a lost attempt set it
 
 	naiveLinks
 }

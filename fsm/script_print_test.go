@@ -200,7 +200,7 @@ func jobText(j *logv1.Job) string {
 	if len(j.GetResult()) > 0 {
 		out += fmt.Sprintf(" result=%q", j.GetResult())
 	}
-	if j.GetError() != "" {
+	if j.GetError() != lossOf(j) { // a loss depends on the format version, so only "error JOB" prints it
 		out += fmt.Sprintf(" error=%q", j.GetError())
 	}
 	number("retry_of", int64(j.GetRetryOf()))
@@ -285,6 +285,9 @@ func (r *scriptRun) query(verb string, w words) {
 				r.printf("no job %s", s)
 			}
 		}
+	case "error":
+		j, _ := r.m.Job(fsm.JobID(mustUint(w.bare[0])))
+		r.printf("%s error=%q", j.GetState(), j.GetError())
 	case "attempts":
 		for _, a := range r.m.Attempts(fsm.JobID(mustUint(w.bare[0]))) {
 			r.printf("%s", attemptText(a))

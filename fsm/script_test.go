@@ -159,7 +159,7 @@ func splitScript(text string) ([]block, error) {
 //	schedule NAME..., schedules [prefix= group= after= limit=], ticks NAME [before= limit=] [count], waiting NAME, due NOW, sums, made JOB...,
 //	read JOB [ATTEMPT [OFFSET [MOST]]], coordinator NAME..., coordinators (all), order NAME LANE, identity,
 //	keys, audit [before=INDEX/PLACE limit=N], own [queue=] USER..., auth, why JOB, backoffs, passed, reserved JOB..., usage LIMIT,
-//	links JOB..., payload JOB...
+//	links JOB..., payload JOB..., error JOB
 type scriptRun struct {
 	t     *testing.T
 	m     *fsm.Machine

@@ -71,7 +71,7 @@ def end_attempt(job: Message, ended: Message, now: int) -> None:
         job.update(result=ended["success"]["result"], error="")
     elif "timeout" in ended:
         attempt["outcome"] = "timed_out"
-        job["charged"] += 1
+        job.update(error="the attempt exceeded max_run and timed out", charged=job["charged"] + 1)
         if limits.get("onTimeout") == "ON_TIMEOUT_FAIL" or job["charged"] >= job["maxAttempts"]:
             state = "JOB_STATE_TIMED_OUT"
     elif failure := ended.get("failure"):

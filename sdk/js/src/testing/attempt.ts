@@ -76,6 +76,7 @@ export function endAttempt(entry: Entry, outcome: Outcome | undefined): void {
   if (!isUnfinished(entry)) record("cancelled");
   else if (!outcome) {
     record("timed_out");
+    job.error = "the attempt exceeded max_run and timed out";
     entry.timedOut = isLast() || limitsOf(entry).onTimeout === "ON_TIMEOUT_FAIL";
     if (entry.timedOut) entry.end("FAILED", endedMs);
   } else if ("result" in outcome) {
