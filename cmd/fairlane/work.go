@@ -193,8 +193,8 @@ func runWork(cmd *cobra.Command, a *app, f workFlags, argv []string) error {
 	if !f.passKey {
 		environment = apikey.WithoutKeys(environment)
 	}
-	options := []fairlane.WorkerOption{fairlane.Lanes(lanes), fairlane.Grace(f.grace), fairlane.WorkerLogger(log),
-		fairlane.WorkerMemory(uint64(memory)), fairlane.WorkerResources(f.resources), fairlane.WorkerWarm(f.warm)}
+	options := []fairlane.WorkerOption{fairlane.Lanes(lanes), fairlane.Grace(f.grace), fairlane.StopWithin(f.killWait + killLimit),
+		fairlane.WorkerLogger(log), fairlane.WorkerMemory(uint64(memory)), fairlane.WorkerResources(f.resources), fairlane.WorkerWarm(f.warm)}
 	if f.name != "" {
 		options = append(options, fairlane.WorkerName(f.name))
 	}
@@ -258,6 +258,9 @@ func workKinds(cmd *cobra.Command, given []string) ([]string, error) {
 	slices.Sort(kinds)
 	return slices.Compact(kinds), nil
 }
+
+// killLimit is how long a shutdown waits for commands after SIGKILL, before it releases their jobs.
+const killLimit = 5 * time.Second
 
 // abortLimit is how long a second signal waits for the cluster to take the jobs back.
 const abortLimit = 2 * time.Second

@@ -9,11 +9,14 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"syscall"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/fairlane-scheduler/fairlane/fsm"
 )
@@ -48,7 +51,7 @@ type Command struct {
 type ExitError struct {
 	Code   int
 	Signal syscall.Signal // 0: none ended it
-	Status string         // "exit status 3", "signal: killed"
+	Status string         // "exit status 3", "signal: aborted (SIGABRT)"
 	Tail   string         // the end of the error output
 }
 
@@ -107,16 +110,12 @@ func (c Command) Run(ctx context.Context, env []string, payload []byte) ([]byte,
 	})
 	copying.Go(func() { _, _ = io.Copy(io.MultiWriter(&tail, careless{c.Stderr}), stderr) })
 
-	end, grace := c.await(ctx, tree)
 	read := make(chan struct{})
 	go func() {
 		copying.Wait()
 		close(read)
 	}()
-	select { // what the command left running may still write
-	case <-read:
-	case <-grace:
-	}
+	end := c.await(ctx, tree, read)
 	succeeded := end.failed == nil && end.status.Exited() && end.status.ExitStatus() == 0 && ctx.Err() == nil
 	if left := tree.close(succeeded); left > 0 {
 		fmt.Fprintf(careless{c.Stderr}, "fairlane: %d processes of %q survived SIGKILL: they are blocked in the kernel or belong to another user\n", left, c.Argv)
@@ -140,36 +139,71 @@ func (c Command) Run(ctx context.Context, env []string, payload []byte) ([]byte,
 	return result.kept.Bytes(), nil
 }
 
-// await the end of the command. grace gives a value when what it left running has had its time.
-func (c Command) await(ctx context.Context, tree *tree) (last end, grace <-chan time.Time) {
+// await the end of the command, and for up to Grace the end of its output, which closes read: what
+// it left running may still write.
+func (c Command) await(ctx context.Context, tree *tree, read <-chan struct{}) end {
 	select {
-	case last = <-tree.ended:
-		return last, time.After(c.Grace)
+	case last := <-tree.ended:
+		select {
+		case <-read:
+		case <-time.After(c.Grace):
+		case <-ctx.Done():
+			c.stop(tree, read)
+		}
+		return last
 	case <-ctx.Done():
+		c.stop(tree, read)
+		return <-tree.ended
 	}
-	tree.terminate()
-	grace = time.After(c.Grace)
-	select {
-	case last = <-tree.ended:
-		return last, grace
-	case <-grace:
-	}
-	tree.kill()
-	return <-tree.ended, time.After(0)
 }
 
-// exitError in the words of os/exec.
+// stop sends SIGTERM, and SIGKILL to what is left after Grace. It waits for every process, because
+// one that holds no pipe may have to clean up too.
+func (c Command) stop(tree *tree, read <-chan struct{}) {
+	tree.terminate()
+	grace := time.After(c.Grace)
+	for _, done := range []<-chan struct{}{tree.read, read} {
+		select {
+		case <-done:
+		case <-grace:
+			tree.kill()
+			return
+		}
+	}
+}
+
+// exitError in the words of os/exec, and with the name of the signal.
 func exitError(s syscall.WaitStatus, tail string) *ExitError {
 	e := &ExitError{Code: -1, Status: "exit status " + strconv.Itoa(s.ExitStatus()), Tail: tail}
 	if s.Exited() {
 		e.Code = s.ExitStatus()
+		if signal := syscall.Signal(e.Code - shellSignalBase); slices.Contains(crashes, signal) {
+			e.Status += " (probably " + signalText(signal) + ")"
+		}
 		return e
 	}
 	e.Signal = s.Signal()
 	if e.Status = "signal: " + s.Signal().String(); s.CoreDump() {
 		e.Status += " (core dumped)"
 	}
+	if text := signalText(e.Signal); text != "" {
+		e.Status += " (" + text + ")"
+	}
 	return e
+}
+
+// A shell whose command was killed exits with shellSignalBase plus the signal's number. Only
+// crashes are read that way, because scripts also choose such statuses themselves.
+const shellSignalBase = 128
+
+var crashes = []syscall.Signal{syscall.SIGKILL, syscall.SIGSEGV, syscall.SIGABRT, syscall.SIGBUS, syscall.SIGILL, syscall.SIGFPE}
+
+// signalText is empty for a signal without a name.
+func signalText(signal syscall.Signal) string {
+	if signal == syscall.SIGKILL {
+		return "SIGKILL, which the OOM killer sends when memory runs out"
+	}
+	return unix.SignalName(signal)
 }
 
 // careless writes what it can: that a worker's log can't be written, because its disk is full or its terminal closed, is no failure of a job.

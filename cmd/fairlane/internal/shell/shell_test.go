@@ -97,7 +97,11 @@ func TestRunExitCodes(t *testing.T) {
 		{"echo broken >&2; exit 3", 3, "exit status 3: broken"},
 		{"exit 100", ExitDiscard, "exit status 100"},
 		{"exit 75", ExitSnooze, "exit status 75"},
-		{"kill -9 $$", -1, "signal: killed"},
+		{"kill -9 $$", -1, "signal: killed (SIGKILL, which the OOM killer sends when memory runs out)"},
+		{"echo bye >&2; kill -USR1 $$", -1, "signal: user defined signal 1 (SIGUSR1): bye"},
+		{"exit 137", 137, "exit status 137 (probably SIGKILL, which the OOM killer sends when memory runs out)"},
+		{"exit 139", 139, "exit status 139 (probably SIGSEGV)"},
+		{"exit 150", 150, "exit status 150"},
 	} {
 		_, err := sh(c.script).Run(t.Context(), os.Environ(), nil)
 		var exit *ExitError
@@ -154,6 +158,42 @@ func TestRunKillsTheGroup(t *testing.T) {
 				t.Errorf("got %v, want the cause", err)
 			}
 			waitGone(t, child)
+		})
+	}
+}
+
+// TestRunLetsChildrenCleanUp: a child has the grace period for its trap, even if it holds no pipe
+// and the command has exited.
+func TestRunLetsChildrenCleanUp(t *testing.T) {
+	const child = `trap 'sleep 0.2; touch "$PIDFILE.clean"; exit' TERM; echo $PPID >"$PIDFILE.new"; mv "$PIDFILE.new" "$PIDFILE"; while :; do sleep 0.05; done`
+	for name, c := range map[string]struct {
+		script     string
+		exitsFirst bool
+	}{
+		"no pipe":         {script: `sh -c "$CHILD" >/dev/null 2>&1 & wait`},
+		"command is gone": {script: `sh -c "$CHILD" & until [ -e "$PIDFILE" ]; do sleep 0.01; done`, exitsFirst: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			pidFile := filepath.Join(t.TempDir(), "pid")
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			command := sh(c.script)
+			command.Grace = time.Minute
+			ended := make(chan error, 1)
+			go func() {
+				_, err := command.Run(ctx, append(os.Environ(), "PIDFILE="+pidFile, "CHILD="+child), nil)
+				ended <- err
+			}()
+			if parent := readPID(t, pidFile); c.exitsFirst {
+				waitGone(t, parent)
+			}
+			cancel()
+			if err := <-ended; !errors.Is(err, context.Canceled) {
+				t.Errorf("got %v, want the cause", err)
+			}
+			if _, err := os.Stat(pidFile + ".clean"); err != nil {
+				t.Errorf("the trap did not finish: %v", err)
+			}
 		})
 	}
 }
