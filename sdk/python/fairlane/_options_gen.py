@@ -111,7 +111,7 @@ class OptionArguments(TypedDict, total=False):
     coordinator: str | None
     """Coordinator name; jobs and schedules with the same coordinator run one at a time, across all queues."""
     queue: str | None
-    """Queue to add the job to; the name can contain letters, digits and underscores. Default: default."""
+    """Queue to add the job to; the name can contain letters, digits, underscores, and hyphens or dots between them. Default: default."""
     user: str | None
     """User or tenant that the job belongs to, for fair scheduling and per-user limits."""
     priority: int | None
