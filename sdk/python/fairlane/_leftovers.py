@@ -31,7 +31,7 @@ class Leftovers:
             pause()
 
     def _threads(self) -> list[threading.Thread]:
-        return [one for one in threading.enumerate() if one not in self._before[0] and not _is_pooled(one)]
+        return [one for one in threading.enumerate() if one not in self._before[0] and not _is_shared(one)]
 
     def tasks(self) -> list[asyncio.Task[Any]]:
         """List the unfinished tasks. Before Python 3.12, this includes new ones of the lifespan."""
@@ -39,10 +39,10 @@ class Leftovers:
         return [one for one in new if not hasattr(one, "get_context") or one.get_context().get(current_run) is self._run]
 
 
-def _is_pooled(thread: threading.Thread) -> bool:
-    """Report whether a thread belongs to a pool whose calls _executors tracks."""
+def _is_shared(thread: threading.Thread) -> bool:
+    """Report whether a thread belongs to a client of ours, or to a pool whose calls _executors tracks."""
     owner = getattr(getattr(thread, "_target", None), "__module__", None) or type(thread).__module__
-    return owner in ("concurrent.futures.thread", "anyio._backends._asyncio")
+    return owner in ("concurrent.futures.thread", "anyio._backends._asyncio", "fairlane._failover")
 
 
 def _name(task: asyncio.Task[Any]) -> str:
