@@ -102,6 +102,7 @@ func Lease(lease, heartbeat time.Duration) EnqueueOption {
 }
 
 // MaxRun sets the timeout for each attempt. Heartbeats do not extend it. Zero means no timeout.
+// A handler's context reports it as its deadline, and is cancelled with [ErrAttemptTimedOut].
 func MaxRun(d time.Duration) EnqueueOption {
 	return limit(func(l *fairlanev1.JobLimits) { l.MaxRunMs = millis(d) })
 }

@@ -57,6 +57,9 @@ func (f *fake) put(n *fairlanev1.NewJob) uint64 {
 	case *fairlanev1.NewJob_Data:
 		j.Payload = &fairlanev1.Job_Data{Data: p.Data}
 	}
+	if j.Limits = n.GetLimits(); j.GetLimits().GetMaxAttempts() > 0 {
+		j.MaxAttempts = j.GetLimits().GetMaxAttempts()
+	}
 	f.jobs[j.Id] = &fakeJob{Job: j}
 	f.signal()
 	return j.Id

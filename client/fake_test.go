@@ -63,6 +63,7 @@ type fakeJob struct {
 	*fairlanev1.Job
 	session, fence uint64
 	ends           time.Time
+	runEnds        time.Time // zero without a max_run
 	released       int
 	outputs        map[int32][]byte // by attempt
 	gaps           int              // pieces of output that left one
@@ -268,6 +269,12 @@ func serve[Res proto.Message](f *fake, ctx context.Context, method string, req p
 // tick ends leases that are over; f.mu is held.
 func (f *fake) tick() {
 	for _, j := range f.jobs {
+		if j.fence != 0 && !j.runEnds.IsZero() && !time.Now().Before(j.runEnds) {
+			f.letGo(j)
+			if j.State == StateRunning {
+				j.State = StateTimedOut
+			}
+		}
 		if j.fence != 0 && !time.Now().Before(j.ends) {
 			f.letGo(j)
 			if j.State == StateRunning {
@@ -314,7 +321,11 @@ func (f *fake) take(s *fakeSession, index uint32) *fairlanev1.ClaimResponse {
 		j.State, j.fence, j.session, j.Lane = StateRunning, f.fence, s.id, index
 		j.Attempt++
 		j.ends = time.Now().Add(f.lease)
-		return &fairlanev1.ClaimResponse{Claim: &fairlanev1.Claim{Fence: f.fence, Job: proto.CloneOf(j.Job), Lane: index,
+		maxRun := j.GetLimits().GetMaxRunMs()
+		if maxRun > 0 {
+			j.runEnds = time.Now().Add(time.Duration(maxRun) * time.Millisecond)
+		}
+		return &fairlanev1.ClaimResponse{Claim: &fairlanev1.Claim{Fence: f.fence, Job: proto.CloneOf(j.Job), Lane: index, MaxRunMs: maxRun,
 			LeaseMs: f.lease.Milliseconds(), HeartbeatMs: (f.lease / 3).Milliseconds()}}
 	}
 	return &fairlanev1.ClaimResponse{Reason: fairlanev1.EmptyReason_EMPTY_REASON_NOTHING}

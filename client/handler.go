@@ -78,7 +78,7 @@ const (
 func (l *workerSession) awaitEarlierAttempt(c *claim) error {
 	earlier, late := l.claims.earlierAttempt(c)
 	for waited := time.Duration(0); earlier != nil && waited < retryLinger; waited += retryLingerStep {
-		l.lost(earlier, ErrClaimLost) // a job has one live claim
+		l.lost(earlier, l.lossOf(earlier)) // a job has one live claim
 		time.Sleep(retryLingerStep)
 		earlier, late = l.claims.earlierAttempt(c)
 	}
@@ -92,7 +92,7 @@ func (l *workerSession) awaitEarlierAttempt(c *claim) error {
 	err := fmt.Errorf("attempt %d is still running on this worker, %v after its context was cancelled; make the handler return when its context is done",
 		earlier.raw.Attempt, late.Round(time.Second))
 	l.logger.Warn("a handler ignores its context and keeps its slot; this worker does not run the job again until it returns", "job", c.raw.ID, "kind", c.raw.Kind, "err", err)
-	if !earlier.timeLimited {
+	if earlier.timed == nil {
 		return Snooze(delay) // it only lost its lease, and may take as long as it needs
 	}
 	// A release would bring the job straight back. A failure makes it avoid this worker, and end

@@ -407,6 +407,7 @@ func (s *slotRunner) runOne(c *claim) *claim {
 func (s *slotRunner) returned(c *claim, result []byte, err error) *claim {
 	l := s.lane.session
 	l.tell(EventReturned, c, err)
+	c.awaitTimeout(err)
 	l.logFailure(c, err)
 	switch l.claims.returned(c) {
 	case claimLost:
@@ -476,7 +477,10 @@ func (s *slotRunner) finish(c *claim, result []byte, outcome error) *claim {
 		l.tell(EventFinished, c, nil)
 		return next
 	}
-	if l.ctx.Err() == nil {
+	if errors.Is(err, ErrClaimLost) && errors.Is(l.lossOf(c), ErrAttemptTimedOut) {
+		l.logTimeout(c)
+		err = fmt.Errorf("%w: %w", ErrAttemptTimedOut, err)
+	} else if l.ctx.Err() == nil {
 		l.logger.Warn("job outcome rejected", "job", c.raw.ID, "fence", c.fence, "err", err)
 	}
 	l.tell(EventRefused, c, err)

@@ -30,15 +30,15 @@ const (
 
 // claim is one job in our hands. The fields below mu are guarded by the table's lock.
 type claim struct {
-	fence       uint64
-	job         JobID
-	raw         RawJob
-	lane        *lane
-	lease       time.Duration
-	beat        time.Duration // between heartbeats
-	out         output
-	actual      actualCost
-	timeLimited bool // the attempt has a max_run
+	fence  uint64
+	job    JobID
+	raw    RawJob
+	lane   *lane
+	lease  time.Duration
+	beat   time.Duration // between heartbeats
+	out    output
+	actual actualCost
+	timed  *timedContext // nil without a max_run
 
 	ctx    context.Context // the handler's
 	cancel context.CancelCauseFunc
@@ -82,7 +82,7 @@ func poke(c chan struct{}) {
 // when the session ended before.
 func (t *claims) add(n *lane, m *fairlanev1.Claim, granted instant) *claim {
 	c := &claim{
-		fence: m.GetFence(), job: JobID(m.GetJob().GetId()), lane: n, granted: granted, timeLimited: m.GetMaxRunMs() > 0,
+		fence: m.GetFence(), job: JobID(m.GetJob().GetId()), lane: n, granted: granted,
 		lease: time.Duration(m.GetLeaseMs()) * time.Millisecond,
 		beat:  time.Duration(m.GetHeartbeatMs()) * time.Millisecond,
 	}
@@ -91,6 +91,14 @@ func (t *claims) add(n *lane, m *fairlanev1.Claim, granted instant) *claim {
 		c.beat = c.lease / 3
 	}
 	c.ctx, c.cancel = context.WithCancelCause(n.session.values)
+	if m.GetMaxRunMs() > 0 {
+		maxRun := time.Duration(m.GetMaxRunMs()) * time.Millisecond
+		c.timed = &timedContext{
+			Context: c.ctx, maxRun: maxRun, earliest: granted, deadline: time.Now().Add(maxRun),
+			final: c.raw.LastAttempt || m.GetJob().GetLimits().GetOnTimeout() == fairlanev1.OnTimeout_ON_TIMEOUT_FAIL,
+		}
+		c.ctx = c.timed
+	}
 	c.out.sender, c.out.claim = n.session.sender, c
 	c.raw.output, c.raw.actual = &c.out, &c.actual
 	t.mu.Lock()
@@ -456,7 +464,7 @@ func (p *pulse) take(part []*claim, res *fairlanev1.HeartbeatResponse, sent inst
 			l.claims.renew(c, sent)
 			c.cancel(ErrCancelled)
 		case fairlanev1.ClaimStatus_CLAIM_STATUS_LOST:
-			l.lost(c, ErrClaimLost)
+			l.lost(c, l.lossOf(c))
 		}
 	}
 }

@@ -547,8 +547,8 @@ func (s *sender) settle(f flight, status *fairlanev1.OutputStatus, sent instant)
 		c.cancel(ErrCancelled)
 		over = ErrCancelled
 	case fairlanev1.ClaimStatus_CLAIM_STATUS_LOST:
-		l.lost(c, ErrClaimLost)
-		over = ErrClaimLost
+		over = l.lossOf(c)
+		l.lost(c, over)
 	}
 	refused := fromBody(status.GetError())
 	if refused == nil && status.GetStatus() == fairlanev1.ClaimStatus_CLAIM_STATUS_UNSPECIFIED {

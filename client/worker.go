@@ -20,7 +20,9 @@ const DefaultLanes = "manual>*:5"
 //
 // A handler's context is cancelled when the claim is lost (with the cause [ErrClaimLost]), the job
 // is cancelled ([ErrCancelled]) or the shutdown grace period expires ([ErrDraining]). The handler
-// should then return promptly.
+// should then return promptly. If the attempt exceeded [MaxRun], the cause is [ErrAttemptTimedOut],
+// which also matches ErrClaimLost. The context's Deadline reports MaxRun, but the cluster decides
+// when it has passed, and Err is context.Canceled in every case.
 //
 // The handler's error determines the outcome. nil is a success. [Discard], [RetryAfter], [Snooze],
 // [RateLimited] and [GiveBack] have their documented effects. Any other error, or a panic, is a
@@ -231,8 +233,8 @@ const (
 	EventRefused
 	// EventReleased means that the job was released without an outcome.
 	EventReleased
-	// EventLost means that the claim was lost. Err says whether the cluster reported it or the
-	// local lease timer expired.
+	// EventLost means that the claim was lost. Err is [ErrAttemptTimedOut] after a timeout, and
+	// otherwise [ErrClaimLost] or the reason that the session ended.
 	EventLost
 	// EventRegistered means that the worker has a new session.
 	EventRegistered

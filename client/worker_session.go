@@ -220,9 +220,17 @@ func (l *workerSession) sessionEnd(err error) {
 
 // lost ends a claim for its handler; why is for the observer.
 func (l *workerSession) lost(c *claim, why error) {
-	if l.claims.lose(c, claimLost, ErrClaimLost) {
-		l.tell(EventLost, c, why)
+	cause, timedOut := error(ErrClaimLost), errors.Is(why, ErrAttemptTimedOut)
+	if timedOut {
+		cause = why
 	}
+	if !l.claims.lose(c, claimLost, cause) {
+		return
+	}
+	if timedOut {
+		l.logTimeout(c)
+	}
+	l.tell(EventLost, c, why)
 }
 
 // tell reports an event of a claim.
