@@ -44,5 +44,5 @@ func RateLimited(limit string, d time.Duration) error {
 	if d <= 0 {
 		d = time.Second // an older cluster would retry immediately
 	}
-	return &snooze{delay: max(d, time.Millisecond), limit: cut(limit, maxErrorBytes)}
+	return &SnoozeError{Delay: max(d, time.Millisecond), Limit: cut(limit, maxErrorBytes)}
 }

@@ -83,7 +83,7 @@ const (
 	ErrFailed Reason = "JOB_FAILED"
 	// ErrTimedOut is returned by [TaskHandle.Wait] for a job whose last attempt lost its lease or
 	// timed out, or that expired before it could start ([StartWithin]), and for a batch that was
-	// not sealed in time.
+	// not sealed in time. A handler's own timeout is [ErrAttemptTimedOut].
 	ErrTimedOut Reason = "JOB_TIMED_OUT"
 	// ErrDraining is the cause of a handler's context when the worker's shutdown grace period
 	// expires.
@@ -105,6 +105,10 @@ const (
 	ErrRateLimited Reason = "RATE_LIMITED"
 	// ErrGivenBack matches the error of [GiveBack].
 	ErrGivenBack Reason = "GIVEN_BACK"
+	// ErrDiscarded matches the error of [Discard].
+	ErrDiscarded Reason = "DISCARDED"
+	// ErrRetryAfter matches the error of [RetryAfter].
+	ErrRetryAfter Reason = "RETRY_AFTER"
 )
 
 // errCallTimedOut is a server that ran out of the time of one attempt; its word that nothing happened is not relied on.

@@ -421,12 +421,12 @@ func (s *slotRunner) returned(c *claim, result []byte, err error) *claim {
 		s.giveBack(c)
 		return nil
 	}
-	if g, ok := errors.AsType[*giveBack](err); ok {
+	if g, ok := errors.AsType[*GiveBackError](err); ok {
 		if c.actual.Load() != nil && errors.Is(context.Cause(c.ctx), ErrCancelled) {
 			return s.finish(c, nil, err) // a release cannot report the cost
 		}
 		s.giveBack(c)
-		sleep(s.taking, g.pause)
+		sleep(s.taking, g.Pause)
 		return nil
 	}
 	return s.finish(c, result, err)
@@ -500,7 +500,7 @@ func (s *slotRunner) report(c *claim, result []byte, outcome error) (res *fairla
 			outcome = Discard(fmt.Errorf("result rejected: %w", why))
 			return
 		}
-		_, permanent := errors.AsType[*discard](outcome)
+		_, permanent := errors.AsType[*DiscardError](outcome)
 		outcome = fmt.Errorf("%s\n\nthe full outcome was rejected: %w", cut(outcome.Error(), shortErrorBytes), why)
 		if permanent {
 			outcome = Discard(outcome)

@@ -42,7 +42,7 @@ func (l *workerSession) logFailure(c *claim, err error) {
 		level, message = slog.LevelError, "handler panicked"
 	} else if errors.Is(err, ErrSnoozed) || errors.Is(err, ErrGivenBack) || c.ctx.Err() != nil {
 		return
-	} else if _, permanent := errors.AsType[*discard](err); permanent {
+	} else if _, permanent := errors.AsType[*DiscardError](err); permanent {
 		message = "job failed permanently"
 	}
 	l.logger.Log(c.ctx, level, message, "job", c.raw.ID, "kind", c.raw.Kind, "attempt", c.raw.Attempt, "err", cut(err.Error(), maxErrorBytes))

@@ -120,7 +120,7 @@ func (m JobMeta) WillRetry(err error) bool {
 	if errors.Is(err, ErrSnoozed) || errors.Is(err, ErrGivenBack) || errors.Is(err, ErrDraining) {
 		return true
 	}
-	_, permanent := errors.AsType[*discard](err)
+	_, permanent := errors.AsType[*DiscardError](err)
 	return err != nil && !permanent && !m.LastAttempt
 }
 
@@ -207,62 +207,6 @@ func fillRaw(out *RawJob, c *fairlanev1.Claim, laneText string) {
 // maxErrorBytes of a reported error; the cluster takes no more.
 const maxErrorBytes = 16 << 10
 
-// retryAfter, discard and snooze are what a handler can say beside an error.
-type (
-	retryAfter struct {
-		delay time.Duration
-		err   error
-	}
-	discard struct{ err error }
-	snooze  struct {
-		delay time.Duration
-		limit string // paused for the delay; empty: none
-	}
-	giveBack struct {
-		pause time.Duration
-		err   error
-	}
-)
-
-// RetryAfter returns an error that fails the attempt and retries the job after d instead of the
-// usual backoff. The attempt counts toward max_attempts. d is rounded down to milliseconds and can
-// be 0.
-func RetryAfter(d time.Duration, err error) error { return &retryAfter{max(d, 0), err} }
-
-// Discard returns an error that fails the job permanently, without further retries.
-func Discard(err error) error { return &discard{err} }
-
-// Snooze returns an error that reschedules the job to run after d. The attempt does not count
-// toward max_attempts.
-func Snooze(d time.Duration) error { return &snooze{delay: max(d, 0)} }
-
-// GiveBack returns an error that releases the job. The job immediately becomes pending again in its
-// previous position, for any worker, and the attempt does not count toward max_attempts. This slot
-// claims no job until pause has passed.
-//
-// Use it when the worker itself is at fault, for example because a binary or a disk is missing. err
-// is passed to [Observe].
-func GiveBack(pause time.Duration, err error) error { return &giveBack{max(pause, 0), err} }
-
-func (e *giveBack) Error() string   { return textOf(e.err) }
-func (e *giveBack) Unwrap() error   { return e.err }
-func (e *retryAfter) Error() string { return textOf(e.err) }
-func (e *retryAfter) Unwrap() error { return e.err }
-func (e *discard) Error() string    { return textOf(e.err) }
-func (e *discard) Unwrap() error    { return e.err }
-
-func (e *snooze) Error() string {
-	if e.limit != "" {
-		return "rate limited by " + e.limit + " for " + e.delay.String()
-	}
-	return "snoozed for " + e.delay.String()
-}
-
-func (e *giveBack) Is(target error) bool { return target == ErrGivenBack }
-func (e *snooze) Is(target error) bool {
-	return target == ErrSnoozed || target == ErrRateLimited && e.limit != ""
-}
-
 // PanicError is the failure of a handler or middleware that panicked.
 type PanicError struct {
 	Value any
@@ -271,28 +215,21 @@ type PanicError struct {
 
 func (e *PanicError) Error() string { return fmt.Sprintf("panic: %v\n\n%s", e.Value, e.Stack) }
 
-func textOf(err error) string {
-	if err == nil {
-		return "no reason given"
-	}
-	return err.Error()
-}
-
 // setOutcome writes what a handler returned into the request.
 func setOutcome(req *fairlanev1.FinishRequest, result []byte, err error) {
 	if err == nil {
 		req.Outcome = &fairlanev1.FinishRequest_Success{Success: &fairlanev1.Success{Result: result}}
 		return
 	}
-	if s, ok := errors.AsType[*snooze](err); ok {
-		req.Outcome = &fairlanev1.FinishRequest_Snooze{Snooze: &fairlanev1.Snooze{DelayMs: s.delay.Milliseconds(), Limit: s.limit}}
+	if s, ok := errors.AsType[*SnoozeError](err); ok {
+		req.Outcome = &fairlanev1.FinishRequest_Snooze{Snooze: &fairlanev1.Snooze{DelayMs: max(s.Delay, 0).Milliseconds(), Limit: cut(s.Limit, maxErrorBytes)}}
 		return
 	}
 	failure := &fairlanev1.Failure{Error: cut(err.Error(), maxErrorBytes)}
-	if _, ok := errors.AsType[*discard](err); ok {
+	if _, ok := errors.AsType[*DiscardError](err); ok {
 		failure.Discard = true
-	} else if r, ok := errors.AsType[*retryAfter](err); ok {
-		ms := r.delay.Milliseconds()
+	} else if r, ok := errors.AsType[*RetryAfterError](err); ok {
+		ms := max(r.Delay, 0).Milliseconds()
 		failure.RetryAfterMs = &ms
 	}
 	req.Outcome = &fairlanev1.FinishRequest_Failure{Failure: failure}
