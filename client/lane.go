@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"sync"
 	"time"
 
@@ -462,6 +463,10 @@ func (s *slotRunner) giveBack(c *claim) {
 func (s *slotRunner) finish(c *claim, result []byte, outcome error) *claim {
 	l := s.lane.session
 	res, next, replaced, err := s.report(c, result, outcome)
+	level := slog.LevelWarn
+	if err == nil && outcome == nil && replaced != nil && (c.raw.LastAttempt || s.ending.GetFailure().GetDiscard()) {
+		level = slog.LevelError // the handler succeeded, so no other line says that the job has failed
+	}
 	if l.ctx.Err() == nil { // otherwise the stream may still be writing the request
 		s.success.Result, s.ending.Outcome, s.ending.Rest = nil, nil, nil // an idle slot must not keep them
 	}
@@ -481,7 +486,7 @@ func (s *slotRunner) finish(c *claim, result []byte, outcome error) *claim {
 		l.logTimeout(c)
 		err = fmt.Errorf("%w: %w", ErrAttemptTimedOut, err)
 	} else if l.ctx.Err() == nil {
-		l.logger.Warn("job outcome rejected", "job", c.raw.ID, "fence", c.fence, "err", err)
+		l.logger.Log(c.ctx, level, "job outcome rejected", "job", c.raw.ID, "fence", c.fence, "err", err)
 	}
 	l.tell(EventRefused, c, err)
 	return next

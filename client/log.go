@@ -42,11 +42,20 @@ func (l *workerSession) logFailure(c *claim, err error) {
 		level, message = slog.LevelError, "handler panicked"
 	} else if errors.Is(err, ErrSnoozed) || errors.Is(err, ErrGivenBack) || c.ctx.Err() != nil {
 		return
-	} else if _, permanent := errors.AsType[*DiscardError](err); permanent {
-		message = "job failed permanently"
+	} else if c.raw.LastAttempt || errors.Is(err, ErrDiscarded) {
+		level, message = slog.LevelError, "job failed permanently"
 	}
-	l.logger.Log(c.ctx, level, message, "job", c.raw.ID, "kind", c.raw.Kind, "attempt", c.raw.Attempt, "err", cut(err.Error(), maxErrorBytes))
+	if len(err.Error()) > maxErrorBytes {
+		err = longError{err}
+	}
+	l.logger.Log(c.ctx, level, message, "job", c.raw.ID, "kind", c.raw.Kind, "attempt", c.raw.Attempt, "err", err)
 }
+
+// longError limits the text of a handler's error, and still lets error trackers unwrap it.
+type longError struct{ err error }
+
+func (e longError) Error() string { return cut(e.err.Error(), maxErrorBytes) }
+func (e longError) Unwrap() error { return e.err }
 
 // progressSlack is how far rounding may take a fraction beyond 0 or 1 without a warning.
 const progressSlack = 0.01

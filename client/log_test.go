@@ -4,6 +4,8 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"io"
+	"log/slog"
 	"strings"
 	"testing"
 	"time"
@@ -37,7 +39,7 @@ func TestDefaultLogHasFailuresAndPanics(t *testing.T) {
 		text := out.String()
 		for _, want := range []string{
 			`ERROR handler panicked worker=w job=1 kind=k attempt=1 err="panic: out of range`, "log_test.go",
-			`WARN attempt failed worker=w job=2 kind=k attempt=1 err="no\ninput"`, "WARN job failed permanently worker=w job=3", "job=5 kind=k value=42",
+			`WARN attempt failed worker=w job=2 kind=k attempt=1 err="no\ninput"`, "ERROR job failed permanently worker=w job=3", "job=5 kind=k value=42",
 		} {
 			if !strings.Contains(text, want) {
 				t.Errorf("%s is missing:\n%s", want, text)
@@ -46,6 +48,37 @@ func TestDefaultLogHasFailuresAndPanics(t *testing.T) {
 		for _, unwanted := range []string{"job=4", "job=6", "INFO"} {
 			if strings.Contains(text, unwanted) {
 				t.Errorf("%s is logged:\n%s", unwanted, text)
+			}
+		}
+	})
+}
+
+func TestPermanentFailuresAreLoggedAsErrors(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		var out lockedBuffer
+		tracker := func(_ []string, a slog.Attr) slog.Attr {
+			if err, ok := a.Value.Any().(error); ok && errors.Is(err, io.EOF) {
+				return slog.Int("tracked", len(err.Error()))
+			}
+			return a
+		}
+		w.start("*:1", func(_ context.Context, job *RawJob) ([]byte, error) {
+			if job.Queue == "large" {
+				return make([]byte, 2<<20), nil
+			}
+			return nil, errors.Join(io.EOF, errors.New(strings.Repeat("x", 2*maxErrorBytes)))
+		}, WorkerLogger(slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{ReplaceAttr: tracker}))))
+		w.enqueueWith(MaxAttempts(2))
+		w.enqueueWith(MaxAttempts(1))
+		w.enqueueWith(To("large"))
+		advance(time.Millisecond)
+		for _, want := range []string{
+			`level=WARN msg="attempt failed" worker=w job=1 kind=k attempt=1 tracked=16384`,
+			`level=ERROR msg="job failed permanently" worker=w job=2 kind=k attempt=1 tracked=16384`,
+			`level=ERROR msg="job outcome rejected" worker=w job=3`,
+		} {
+			if !strings.Contains(out.String(), want) {
+				t.Errorf("%s is missing:\n%.2000s", want, &out)
 			}
 		}
 	})
