@@ -15,7 +15,8 @@ import (
 const maxMany = 1000
 
 // EnqueueOption configures where, when and how a job runs. Retry and timeout options that are not
-// set are inherited from the queue, then from the cluster. docs/options.md lists the defaults.
+// set are inherited from the queue, then from the cluster. docs/options.md lists the defaults. A
+// nil option is ignored.
 type EnqueueOption func(*fairlanev1.NewJob)
 
 // To sets the queue. A queue name has up to 64 letters, digits and underscores, and hyphens
@@ -40,8 +41,11 @@ func Delay(d time.Duration) EnqueueOption {
 }
 
 // RunAt keeps the job from running until t, according to the cluster's clock and with millisecond
-// precision.
+// precision. The zero time has no effect.
 func RunAt(t time.Time) EnqueueOption {
+	if t.IsZero() {
+		return noOption
+	}
 	return func(j *fairlanev1.NewJob) { j.RunAtMs = t.UnixMilli() }
 }
 
@@ -88,16 +92,24 @@ func Trace(t TraceContext) EnqueueOption {
 	}
 }
 
-// MaxAttempts sets the maximum number of attempts, including the first. It must be at least 1.
+// MaxAttempts sets the maximum number of attempts, including the first. Zero has no effect.
 func MaxAttempts(n int32) EnqueueOption {
+	if n == 0 {
+		return noOption
+	}
 	return limit(func(l *fairlanev1.JobLimits) { l.MaxAttempts = &n })
 }
 
 // Lease sets how long a claim stays valid without a heartbeat (at least 3s) and the interval
-// between heartbeats (at least 1s and at most a third of the lease).
+// between heartbeats (at least 1s and at most a third of the lease). A zero value has no effect.
 func Lease(lease, heartbeat time.Duration) EnqueueOption {
 	return limit(func(l *fairlanev1.JobLimits) {
-		l.LeaseMs, l.HeartbeatMs = millis(lease), millis(heartbeat)
+		if lease != 0 {
+			l.LeaseMs = millis(lease)
+		}
+		if heartbeat != 0 {
+			l.HeartbeatMs = millis(heartbeat)
+		}
 	})
 }
 
@@ -109,7 +121,11 @@ func MaxRun(d time.Duration) EnqueueOption {
 
 // Backoff configures exponential backoff between failed attempts: the delay before the first retry,
 // each further delay as a percentage of the previous one (200 doubles it), and the maximum delay.
+// If all three are zero, it has no effect.
 func Backoff(first time.Duration, factorPercent int32, most time.Duration) EnqueueOption {
+	if first == 0 && factorPercent == 0 && most == 0 {
+		return noOption
+	}
 	return limit(func(l *fairlanev1.JobLimits) {
 		l.BackoffFirstMs, l.BackoffFactorPercent, l.BackoffMostMs = millis(first), &factorPercent, millis(most)
 	})
@@ -131,6 +147,16 @@ func FailOnTimeout() EnqueueOption {
 // worker can run it. Zero disables the exclusion.
 func ExclusionWindow(d time.Duration) EnqueueOption {
 	return limit(func(l *fairlanev1.JobLimits) { l.ExclusionWindowMs = millis(d) })
+}
+
+func noOption(*fairlanev1.NewJob) {}
+
+func applyOptions(m *fairlanev1.NewJob, options []EnqueueOption) {
+	for _, option := range options {
+		if option != nil {
+			option(m)
+		}
+	}
 }
 
 func limit(set func(*fairlanev1.JobLimits)) EnqueueOption {
@@ -172,9 +198,7 @@ func (j NewJob) message() (*fairlanev1.NewJob, error) {
 		}
 		m.Payload = &fairlanev1.NewJob_Json{Json: string(text)}
 	}
-	for _, option := range j.Options {
-		option(m)
-	}
+	applyOptions(m, j.Options)
 	return m, checkText(m)
 }
 

@@ -57,9 +57,7 @@ func (j *OutgoingJob) Labels() map[string]string { return j.applied().GetLabels(
 
 func (j *OutgoingJob) applied() *newJobMessage {
 	m := &newJobMessage{}
-	for _, option := range j.Options {
-		option(m)
-	}
+	applyOptions(m, j.Options)
 	return m
 }
 

@@ -30,6 +30,9 @@ func (set queueOption) setQueue(s *fairlanev1.QueueSettings) error {
 }
 
 func (set EnqueueOption) setQueue(s *fairlanev1.QueueSettings) error {
+	if set == nil {
+		return nil
+	}
 	job := &fairlanev1.NewJob{Limits: s.Limits, Options: s.Options}
 	set(job)
 	// LimitedBy() leaves no trace in a message, and the cluster removes a queue's limits for [""].
