@@ -2,9 +2,11 @@ package fairlane
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 	"unicode/utf8"
 
@@ -16,22 +18,56 @@ import (
 // and workers so that they agree on the types. Both types are encoded as JSON, except [Raw].
 // Strings must be valid UTF-8. In a value of type any, an integer beyond 2^53 arrives as a
 // json.Number, and every other number as a float64.
-type Task[A, R any] struct{ kind string }
+type Task[A, R any] struct {
+	kind     string
+	defaults *[]EnqueueOption // a pointer keeps tasks comparable; nil: none
+}
 
 // Define returns the task for a job kind. The kind is 1 to 128 bytes of UTF-8.
-func Define[A, R any](kind string) Task[A, R] { return Task[A, R]{kind} }
+// [Task.WithDefaults] adds default options.
+func Define[A, R any](kind string) Task[A, R] { return Task[A, R]{kind: kind} }
+
+// WithDefaults returns a copy of the task whose jobs have these options, whether they are enqueued,
+// built with New or scheduled. The options of a call override them, except that labels are merged
+// and an empty queue or user counts as not given.
+//
+//	var Resize = fairlane.Define[Args, Thumb]("resize").WithDefaults(fairlane.To("images"))
+func (t Task[A, R]) WithDefaults(options ...EnqueueOption) Task[A, R] {
+	t.defaults = new(slices.Clone(t.options(options)))
+	return t
+}
+
+// options combines the task's defaults with the options of one call.
+func (t Task[A, R]) options(given []EnqueueOption) []EnqueueOption {
+	if t.defaults == nil {
+		return given
+	}
+	defaults, given := *t.defaults, slices.Clone(given)
+	return []EnqueueOption{func(j *fairlanev1.NewJob) {
+		applyOptions(j, defaults)
+		queue, user, delay, runAt := j.GetQueue(), j.GetUser(), j.GetDelayMs(), j.GetRunAtMs()
+		applyOptions(j, given)
+		j.Queue, j.User = cmp.Or(j.GetQueue(), queue), cmp.Or(j.GetUser(), user)
+		// Delay and RunAt exclude each other, so each overrides the other's default.
+		if runAt == 0 && j.GetRunAtMs() != 0 && j.GetDelayMs() == delay {
+			j.DelayMs = 0
+		} else if delay == 0 && j.GetDelayMs() != 0 && j.GetRunAtMs() == runAt {
+			j.RunAtMs = 0
+		}
+	}}
+}
 
 // Kind returns the task's job kind.
 func (t Task[A, R]) Kind() string { return t.kind }
 
 // New builds a job for [Client.EnqueueMany] or [Producer.Send].
 func (t Task[A, R]) New(args A, options ...EnqueueOption) NewJob {
-	return NewJob{Kind: t.kind, Args: args, Options: options}
+	return NewJob{Kind: t.kind, Args: args, Options: t.options(options)}
 }
 
 // Enqueue adds one job of this task through a [Client] or a [Producer].
 func (t Task[A, R]) Enqueue(ctx context.Context, c Enqueuer, args A, options ...EnqueueOption) (*TaskHandle[R], error) {
-	h, err := c.Enqueue(ctx, t.kind, args, options...)
+	h, err := c.Enqueue(ctx, t.kind, args, t.options(options)...)
 	if err != nil {
 		return nil, err
 	}
