@@ -56,11 +56,21 @@ export interface ErrorParts {
   cause?: unknown;
 }
 
-/**
- * A rejected request, or a request that received no response. Match on `reason` rather than with
- * `instanceof`, which fails if an application loads two copies of this package.
- */
+const brand = Symbol.for("fairlane.error");
+
+/** A rejected request, or a request that received no response. Match on its `reason`. */
 export class FairlaneError extends Error {
+  /** @internal A handler thread has two copies of this class: its program's, and the one that the handler imports. */
+  static override [Symbol.hasInstance](value: unknown): boolean {
+    if (this === FairlaneError) return typeof value === "object" && value !== null && brand in value;
+    return super[Symbol.hasInstance](value);
+  }
+
+  /** @internal */
+  get [brand](): true {
+    return true;
+  }
+
   override readonly name: string = "FairlaneError";
   readonly reason: Reason;
   /** A stable code such as FL1202. It is empty for most errors that originate in the SDK. */
@@ -93,6 +103,22 @@ export class JobError extends FairlaneError {
     this.job = job;
     this.state = state;
     this.error = error;
+  }
+}
+
+/** The reason of `run.signal` when the attempt has exceeded `maxRunMs`. Its `reason` is LOST_CLAIM. */
+export class TimedOut extends FairlaneError {
+  /** @internal This also matches the copy of a handler thread's error that middleware sees. */
+  static override [Symbol.hasInstance](value: unknown): boolean {
+    return reasonOf(value) === "LOST_CLAIM" && (value as Partial<TimedOut>).timedOut === true;
+  }
+
+  readonly timedOut = true;
+
+  constructor() {
+    super("LOST_CLAIM", "the attempt timed out: it exceeded maxRunMs, and this result will not be stored", {
+      code: "FL1201",
+    });
   }
 }
 

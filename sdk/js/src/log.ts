@@ -5,6 +5,8 @@ export interface Logger {
   debug(message: string, details?: object): void;
   info(message: string, details?: object): void;
   warn(message: string, details?: object): void;
+  /** Receives permanent failures, with the thrown error in `details.err`. Without it, they go to `warn`. */
+  error?(message: string, details?: object): void;
 }
 
 export type Level = keyof Logger;
@@ -16,17 +18,20 @@ export const strayMessage = "fairlane: unhandled error from a handler; the worke
 
 /** Returns a Log that passes details and errors in the form that the logger's library expects. */
 export function logTo(given: Logger | undefined): Log {
-  const logger = given ?? {
+  const logger: Logger = given ?? {
     debug: () => {},
     info: () => {},
     warn: (message, details = {}) => console.warn(message, ...(Object.keys(details).length ? [details] : [])),
+    error: (message, details) => console.error(message, details),
   };
   const { bindings, transports, log } = logger as { bindings?: unknown; transports?: unknown; log?: unknown };
   const isPino = typeof bindings === "function",
     isWinston = Array.isArray(transports) && typeof log === "function";
-  return (level, message, details = {}, error) => {
+  return (wanted, message, details = {}, error) => {
     try {
-      const failed = error !== undefined;
+      const level = wanted === "error" && typeof logger.error !== "function" ? "warn" : wanted,
+        failed = error !== undefined,
+        tracked = wanted === "error" && isError(error); // error trackers need the object
       if (isPino) {
         // Its serializer for `err` adds causes and inner errors, but not the inner errors of a cause.
         const stack = isError(error) && error.cause !== undefined && { stack: describe(error) };
@@ -36,12 +41,22 @@ export function logTo(given: Logger | undefined): Log {
         (logger[level] as (details: unknown, message: unknown) => void).call(logger, all, message);
       } else if (isWinston) {
         // As one object, because it drops the details of a message that contains a token such as %d.
-        log.call(logger, { ...details, ...(failed && { stack: describe(error) }), level, message });
+        log.call(logger, {
+          ...details,
+          ...(failed && { stack: describe(error) }),
+          ...(tracked && { err: error }),
+          level,
+          message,
+        });
+      } else if (tracked && (!given || given === console)) {
+        console.error(message, details, error);
       } else if (given && message === strayMessage) {
-        logger[level](message, { ...details, error, stack: describe(error) }); // loggers expect the object here
+        logger[level]!(message, { ...details, error, stack: describe(error) }); // loggers expect the object here
       } else {
         // As text, because an Error in a field becomes {} in JSON.
-        logger[level](message, failed ? { ...details, error: describe(error) } : details);
+        const all = failed ? { ...details, error: describe(error) } : details;
+        // Not enumerable, because its fields can have cycles that JSON.stringify rejects.
+        logger[level]!(message, tracked ? Object.defineProperty(all, "err", { value: error }) : all);
       }
     } catch (broken) {
       console.warn(message, details, "The logger failed:", broken);

@@ -86,7 +86,12 @@ export class Attempts {
     const { outcome, error } = executed;
     if ("error" in outcome && running.stoppedAt === undefined) {
       const message = `fairlane: attempt ${charged + 1} of ${maxAttempts} of ${kind} ${id} failed${outcome.discard ? " permanently" : ""}`;
-      this.o.log("warn", message, { job: id }, error ?? outcome.error);
+      this.o.log(
+        outcome.discard || running.run.lastAttempt ? "error" : "warn",
+        message,
+        { job: id },
+        error ?? outcome.error,
+      );
     }
     if (running.cost !== undefined) outcome.cost = running.cost;
     running.end();

@@ -11,6 +11,8 @@ export interface Claim {
   readonly job: ClaimedJob;
   /** timed: the attempt has a timeout. */
   readonly timed: boolean;
+  /** limit is that timeout, and the earliest moment at which the cluster can enforce it. */
+  readonly limit?: { maxRunMs: number; ends: number };
   readonly leaseMs: number;
   readonly beatMs: number;
   /**
@@ -34,6 +36,14 @@ export interface Claim {
  */
 export function left(claim: Claim, now: number): number {
   return claim.leaseMs * 0.75 - (now - claim.granted);
+}
+
+/**
+ * timedOut reports whether a claim that the cluster calls lost has exceeded its timeout. The protocol
+ * does not say whether that or the lease expired.
+ */
+export function timedOut({ limit, stopped }: Claim): boolean {
+  return limit !== undefined && stopped !== "CANCELLED" && performance.now() >= limit.ends;
 }
 
 /** Poke is a pause that others can end. A poke that comes before the pause ends it at once. */
@@ -100,7 +110,7 @@ export class Claims {
     private readonly o: {
       send: (fences: string[], limitMs: number) => Promise<HeartbeatAnswer>;
       stop: (claim: Claim, reason: Stop) => void;
-      lost: (claim: Claim, why: string) => void;
+      lost: (claim: Claim, why: string, reason: Stop) => void;
       release: (fences: string[]) => void;
       draining: (draining: boolean) => void;
       end: (error: unknown) => void;
@@ -147,6 +157,8 @@ export class Claims {
   status(fence: string, status: string, sent: number): void {
     const claim = this.held.get(fence);
     if (!claim) return;
+    if (status === "CLAIM_STATUS_LOST" && timedOut(claim))
+      return this.lose(claim, "lost", "the attempt exceeded maxRunMs", "TIMED_OUT");
     if (status === "CLAIM_STATUS_LOST")
       return this.lose(claim, "lost", "the cluster reported that the claim is no longer valid");
     if (status !== "CLAIM_STATUS_OK" && status !== "CLAIM_STATUS_CANCELLED") return;
@@ -160,11 +172,11 @@ export class Claims {
     this.o.stop(claim, reason);
   }
 
-  lose(claim: Claim, state: "cut" | "lost", why: string): void {
+  lose(claim: Claim, state: "cut" | "lost", why: string, reason: Stop = "LOST_CLAIM"): void {
     if (claim.state !== "held") return;
     claim.state = state;
-    this.o.lost(claim, why);
-    this.stop(claim, "LOST_CLAIM");
+    this.o.lost(claim, why, reason);
+    this.stop(claim, reason);
   }
 
   loseAll(why: string): void {

@@ -18,6 +18,7 @@ import type { Config, ToMain, WorkerEvent } from "./messages.js";
 import { Rooms } from "./rooms.js";
 import type { Run } from "./run.js";
 
+export { TimedOut } from "../errors.js";
 export { currentRun } from "./current.js";
 export type { WorkerEvent } from "./messages.js";
 export type { Run } from "./run.js";

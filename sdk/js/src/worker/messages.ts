@@ -1,3 +1,4 @@
+import type { Level } from "../log.js";
 import type { Loaded } from "../node.js";
 import type { Prerequisite, ResultsQuery } from "../prerequisites.js";
 import type { Json } from "../wire.js";
@@ -42,7 +43,8 @@ export type Outcome = { cost?: number } & (
   | { giveBackMs: number }
 );
 
-export type Stop = "LOST_CLAIM" | "CANCELLED" | "DRAINING";
+/** Stop is why a handler should stop. It sees TIMED_OUT as a TimedOut, whose reason is LOST_CLAIM. */
+export type Stop = "LOST_CLAIM" | "TIMED_OUT" | "CANCELLED" | "DRAINING";
 
 /** @internal Node's own types stay out of the declarations, which must compile without them. */
 type MessagePort = import("node:worker_threads").MessagePort;
@@ -77,7 +79,7 @@ export type ToMain =
   | { t: "taken"; fence: string; bytes: number }
   /** rejected: the rest of the output cannot be stored. */
   | { t: "rejected"; fence: string; why: string }
-  | { t: "log"; level: "debug" | "info" | "warn"; message: string; details?: object }
+  | { t: "log"; level: Level; message: string; details?: object }
   | { t: "event"; event: WorkerEvent }
   | { t: "end"; error?: { reason: string; message: string; code: string; metadata: Record<string, string> } };
 

@@ -12,14 +12,14 @@ const shortError = 300;
 
 /**
  * Sends an outcome with the rest of the output. If the cluster or a proxy rejects either, it sends a
- * failure instead, so that the job does not keep its slot. Returns the response and that failure's error.
+ * failure instead, so that the job does not keep its slot. Returns the response and that failure.
  */
 export async function report<T>(
   fence: string,
   outcome: Outcome,
   sender: Sender,
   finish: (fields: Json) => Promise<T>,
-): Promise<[T, string | undefined]> {
+): Promise<[T, Failure | undefined]> {
   let room = Math.min(finishBytes - ("result" in outcome ? outcome.result.length : 0), restBytes),
     replacement: Failure | undefined;
   for (;;) {
@@ -27,10 +27,7 @@ export async function report<T>(
       lost = sender.rejected(fence);
     if (lost && "result" in outcome) replacement ??= { error: lost };
     try {
-      return [
-        await finish({ ...wire(replacement ?? outcome), rest, cost: outcome.cost }),
-        replacement?.error,
-      ];
+      return [await finish({ ...wire(replacement ?? outcome), rest, cost: outcome.cost }), replacement];
     } catch (error) {
       const why = rejectionOf(error);
       if (!["TOO_LARGE", "INVALID_ARGUMENT", "MALFORMED"].includes(reasonOf(why) ?? "")) throw error;
@@ -47,7 +44,7 @@ export async function report<T>(
   }
 }
 
-type Failure = Extract<Outcome, { error: string }>;
+export type Failure = Extract<Outcome, { error: string }>;
 
 function rejected(outcome: Outcome, why: Error): Failure {
   if ("result" in outcome) {

@@ -10,7 +10,7 @@ import { longest, onAbort } from "../time.js";
 import { isError } from "../values.js";
 import { current } from "./current.js";
 import type { Handling } from "./execute.js";
-import type { FromJob, FromRoom, RoomData, Stop, ToJob, ToRoom } from "./messages.js";
+import type { FromJob, FromRoom, RoomData, ToJob, ToRoom } from "./messages.js";
 import { firstInstance, pack, unpack } from "./portable.js";
 import { room as program } from "./programs.js";
 import type { Results, Running } from "./run.js";
@@ -161,7 +161,7 @@ class Room {
     let timer: NodeJS.Timeout | undefined;
     this.started = false;
     const leave = onAbort(run.signal, () => {
-      send({ t: "stop", reason: (run.signal.reason as { reason: Stop }).reason });
+      send({ t: "stop", reason: running.stoppedBy! });
       const terminate = (): void => {
         this.why = new Error("the handler did not stop when asked to, so its thread was terminated");
         this.retired = true;

@@ -1,4 +1,4 @@
-import { FairlaneError, invalid } from "../errors.js";
+import { FairlaneError, invalid, TimedOut } from "../errors.js";
 import { logTo, warnOnceTo, type Warn } from "../log.js";
 import { resultsQuery, type Prerequisite, type ResultsOptions, type ResultsQuery } from "../prerequisites.js";
 import { orAbort } from "../time.js";
@@ -56,7 +56,8 @@ export interface Run {
   /**
    * Aborts when the handler should stop. Pass it to `fetch` and other cancellable calls. Its reason
    * is a FairlaneError: LOST_CLAIM (the job may run elsewhere, and this result will not be stored),
-   * CANCELLED, or DRAINING (the shutdown grace period has expired).
+   * CANCELLED, or DRAINING (the shutdown grace period has expired). After a timeout, it is a TimedOut,
+   * whose reason is also LOST_CLAIM.
    */
   readonly signal: AbortSignal;
   /**
@@ -89,7 +90,7 @@ const maxAhead = 1 << 20;
 const maxMessage = 1 << 10;
 const utf8 = new TextEncoder();
 
-const reasons: Record<Stop, string> = {
+const reasons: Record<Exclude<Stop, "TIMED_OUT">, string> = {
   LOST_CLAIM: "the claim was lost: the job may run on another worker, and this result will not be stored",
   CANCELLED: "the job was cancelled",
   DRAINING: "the worker's shutdown grace period has expired",
@@ -128,6 +129,7 @@ export class Running {
   readonly args: () => unknown;
   /** stoppedAt is when the handler was first told to stop. */
   stoppedAt: number | undefined;
+  stoppedBy: Stop | undefined;
   /** cost is the last value of setCost. */
   cost: number | undefined;
   /** warnings is the worker's log. A handler that a test calls directly warns on the console. */
@@ -324,9 +326,13 @@ export class Running {
 
   stop(reason: Stop): void {
     this.stoppedAt ??= performance.now();
-    this.stopped ??= new FairlaneError(reason, reasons[reason], {
-      code: reason === "LOST_CLAIM" ? "FL1201" : undefined,
-    });
+    this.stoppedBy ??= reason;
+    this.stopped ??=
+      reason === "TIMED_OUT"
+        ? new TimedOut()
+        : new FairlaneError(reason, reasons[reason], {
+            code: reason === "LOST_CLAIM" ? "FL1201" : undefined,
+          });
     this.stopping?.abort(this.stopped);
     this.wake();
   }

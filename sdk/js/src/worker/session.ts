@@ -4,13 +4,14 @@ import { Book, type Ticket } from "../session.js";
 import { onAbort, sleep, span } from "../time.js";
 import type { Json } from "../wire.js";
 import { Calls } from "./calls.js";
-import { Claims, type Claim, type HeartbeatAnswer } from "./claims.js";
+import { Claims, timedOut, type Claim, type HeartbeatAnswer } from "./claims.js";
 import { IdleWatch } from "./idle.js";
+import { rejectionLine, timeoutLine } from "./lines.js";
 import type { Assigned, ClaimedJob, Config, Outcome, ToMain, WorkerEvent } from "./messages.js";
 import { Sender, type Answer } from "./output.js";
 import { heartbeatPatienceMs, prober, type Reachability } from "./reachability.js";
 import type { Registered } from "./register.js";
-import { report } from "./report.js";
+import { report, type Failure } from "./report.js";
 import { jobOf } from "./work.js";
 
 interface ClaimAnswer {
@@ -108,7 +109,10 @@ export class WorkerSession {
         this.sendAssigned();
         this.tell({ t: "stop", fence: claim.fence, reason });
       },
-      lost: (claim, why) => this.event("lost", claim, why),
+      lost: (claim, why, reason) => {
+        if (reason === "TIMED_OUT") this.tell(timeoutLine(claim));
+        this.event("lost", claim, why);
+      },
       release: (fences) => void this.release(fences).catch(() => undefined),
       draining: (draining) => {
         const changed = this.paused && !draining;
@@ -337,15 +341,18 @@ export class WorkerSession {
     // stopped waiting.
     const parked = attempts.unknown ? 0 : Number(answer.parkedMs ?? 0);
     const leaseMs = Number(m.leaseMs ?? 60_000);
+    const granted = Math.min(attempts.first + parked, performance.now()),
+      maxRunMs = Number(m.maxRunMs ?? 0);
     const claim: Claim = {
       fence: m.fence,
       lane: lane.index,
       job: m.job,
       timed: m.maxRunMs !== undefined,
+      limit: maxRunMs ? { maxRunMs, ends: granted + maxRunMs } : undefined,
       leaseMs,
       beatMs: Number(m.heartbeatMs ?? 0) || leaseMs / 3,
       state: "held",
-      granted: Math.min(attempts.first + parked, performance.now()),
+      granted,
       started: false,
       stopped: undefined,
       done: undefined,
@@ -414,7 +421,7 @@ export class WorkerSession {
   }
 
   private async finish(lane: Lane, claim: Claim, outcome: Outcome): Promise<Claim | undefined> {
-    let next: Claim | undefined, refused: FairlaneError | undefined, replaced: string | undefined;
+    let next: Claim | undefined, refused: FairlaneError | undefined, replaced: Failure | undefined;
     try {
       [[refused, next], replaced] = await report(claim.fence, outcome, this.sender, (fields) =>
         this.sendFinish(lane, claim, fields),
@@ -425,7 +432,8 @@ export class WorkerSession {
     } finally {
       this.forget(claim); // only now: until the answer, heartbeats keep the claim alive
     }
-    if (refused && !this.ending.signal.aborted) {
+    if (refused?.reason === "LOST_CLAIM" && timedOut(claim)) this.tell(timeoutLine(claim));
+    else if (refused && !this.ending.signal.aborted) {
       this.tell({
         t: "log",
         level: refused.reason === "CANCELLED" ? "debug" : "warn",
@@ -433,16 +441,8 @@ export class WorkerSession {
         details: { job: jobOf(claim.job)["id"], fence: claim.fence, why: refused.message },
       });
     }
-    if (replaced && !refused) {
-      const { id, kind } = jobOf(claim.job) as { id: string; kind: string };
-      this.tell({
-        t: "log",
-        level: "warn",
-        message: `${kind} ${id} failed: ${replaced}`,
-        details: { job: id },
-      });
-    }
-    this.event(refused || replaced ? "refused" : "finished", claim, refused?.message ?? replaced);
+    if (replaced && !refused) this.tell(rejectionLine(claim, replaced));
+    this.event(refused || replaced ? "refused" : "finished", claim, refused?.message ?? replaced?.error);
     return next;
   }
 

@@ -7,6 +7,7 @@ import { decode, Message, type Type } from "./protobuf.js";
 
 const entry = (value: Type): Message => new Message({ key: [1, "string"], value: [2, value] });
 const statuses = ["UNSPECIFIED", "OK", "LOST", "CANCELLED"].map((name) => "CLAIM_STATUS_" + name);
+const onTimeouts = ["UNSPECIFIED", "RETRY", "FAIL"].map((name) => "ON_TIMEOUT_" + name);
 const emptyReasons = ["UNSPECIFIED", "NOTHING", "AT_CAPACITY", "DRAINING"].map(
   (name) => "EMPTY_REASON_" + name,
 );
@@ -75,7 +76,7 @@ export const workResponse = new Message({
   heartbeatNow: [3, "bool"],
 });
 
-/** job has the fields that a Run shows. */
+/** job has the fields that a Run or the log shows. */
 const job = new Message({
   id: [1, "uint64"],
   kind: [2, "string"],
@@ -93,6 +94,7 @@ const job = new Message({
   schedule: [29, "string"],
   fireMs: [30, "int64"],
   fireCause: [31, "string"],
+  limits: [37, new Message({ onTimeout: [7, onTimeouts] })],
   options: [
     38,
     new Message({
