@@ -5,7 +5,7 @@ import { strayMessage, type Log, type Warn } from "../log.js";
 import type { Middleware } from "../middleware.js";
 import { readResults } from "../prerequisites.js";
 import { sleep } from "../time.js";
-import { current } from "./current.js";
+import { within } from "./current.js";
 import { execute, type Executed, type Handling } from "./execute.js";
 import type { Assigned, Outcome, Stop, ToThread } from "./messages.js";
 import { Running } from "./run.js";
@@ -65,7 +65,7 @@ export class Attempts {
       stray: (error) => log("warn", strayMessage, { job: running.run.id }, error),
     });
     this.running.set(fence, running);
-    return () => void current.run(running, () => this.attempt(running, timed));
+    return () => void within(running, () => this.attempt(running, timed));
   }
 
   private async attempt(running: Running, timed: boolean): Promise<void> {
@@ -107,7 +107,7 @@ export class Attempts {
   /** stop runs the signal's listeners in their attempt's context, so that an error in one is contained. */
   stop(fence: string, reason: Stop): void {
     const running = this.running.get(fence);
-    if (running) current.run(running, () => running.stop(reason));
+    if (running) within(running, () => running.stop(reason));
   }
 
   private report(): void {

@@ -1,4 +1,4 @@
-import { AsyncLocalStorage } from "node:async_hooks";
+import { AsyncLocalStorage, AsyncResource } from "node:async_hooks";
 import type { Run, Running } from "./run.js";
 
 // Which attempt the calling code belongs to, and what happens to errors that nobody awaits.
@@ -18,6 +18,16 @@ const shared = ((globalThis as Record<symbol, unknown>)[Symbol.for("fairlane.cur
 
 /** @internal */
 export const current = shared.storage;
+
+/**
+ * Calls `f` as a part of an attempt, in an async resource of its own. Otherwise the application's `enterWith`
+ * would store its value on the port that delivers all jobs, and every later job would inherit it.
+ *
+ * @internal
+ */
+export function within<T>(running: Running, f: () => T): T {
+  return new AsyncResource("fairlane.attempt").runInAsyncScope(() => current.run(running, f));
+}
 
 /** Returns the run that the calling code belongs to, for example to add the job ID to log lines. */
 export function currentRun(): Run | undefined {

@@ -2,7 +2,7 @@ import { workerData, type MessagePort } from "node:worker_threads";
 import type { ResultsQuery } from "../prerequisites.js";
 import { longest } from "../time.js";
 import type { Json } from "../wire.js";
-import { current } from "./current.js";
+import { current, within } from "./current.js";
 import { execute } from "./execute.js";
 import { load, type HandlerFile } from "./load.js";
 import type { FromJob, FromRoom, RoomData, ToJob, ToRoom } from "./messages.js";
@@ -50,7 +50,7 @@ class Attempt {
       results: (query) => this.results(query),
     }));
     port.on("message", (m: ToJob) => {
-      if (m.t === "stop") current.run(running, () => running.stop(m.reason));
+      if (m.t === "stop") within(running, () => running.stop(m.reason));
       else if (m.t === "has") running.has((this.taken += m.bytes));
       else if (m.t === "result") this.reading.get(m.pass)?.(m);
       else running.fail(unpack(m.error));
