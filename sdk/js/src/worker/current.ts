@@ -4,7 +4,7 @@ import type { Run, Running } from "./run.js";
 // Which attempt the calling code belongs to, and what happens to errors that nobody awaits.
 
 interface Shared {
-  storage: AsyncLocalStorage<Pick<Running, "run" | "stray">>;
+  storage: AsyncLocalStorage<Pick<Running, "run" | "stray" | "fence">>;
   /** guards has one entry for each running worker: where it logs an error of unknown origin. */
   guards: Set<(error: unknown) => void>;
   unguard?: () => void;

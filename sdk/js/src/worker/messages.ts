@@ -100,6 +100,9 @@ export type FromRoom =
   | { t: "loaded" }
   | { t: "broken"; error: Thrown }
   | { t: "stray"; job: string | undefined; error: Thrown }
+  /** spawned: `fence` is the attempt that started the child process, if any. */
+  | { t: "spawned"; pid: number; fence: string | undefined }
+  | { t: "reaped"; pid: number }
   /** retire: code that a finished job left behind wants the thread to exit. */
   | { t: "retire" };
 
@@ -118,6 +121,9 @@ export type FromJob =
   | { t: "warn"; cause: string; message: string }
   /** result asks for the next prerequisite of one pass. The main thread has the client, the codec and the store. */
   | { t: "result"; pass: number; query: ResultsQuery }
+  /** lingers: the attempt was stopped, so its outcome counts only after `quiet` or the thread's exit. */
+  | { t: "lingers" }
+  | { t: "quiet" }
   | { t: "returned"; result: Uint8Array }
   | { t: "threw"; error: Thrown }
   /** stuck: a stray error has kept the handler from returning, so the thread exits. */

@@ -1,7 +1,8 @@
-import { workerData, type MessagePort } from "node:worker_threads";
+import { receiveMessageOnPort, workerData, type MessagePort } from "node:worker_threads";
 import type { ResultsQuery } from "../prerequisites.js";
 import { longest } from "../time.js";
 import type { Json } from "../wire.js";
+import { hasChildren, stopChildren, watchChildren } from "./children.js";
 import { current, within } from "./current.js";
 import { execute } from "./execute.js";
 import { load, type HandlerFile } from "./load.js";
@@ -20,6 +21,9 @@ const tell = (m: FromRoom): void => control.postMessage(m);
 
 const exit = process.exit.bind(process);
 
+/** lingerMs is how long the work that a stopped handler leaves behind has to end before the thread is replaced. */
+const lingerMs = 1000;
+
 /**
  * Attempt is the job that runs now. A stray error of its own does not fail it, unless the error seems to have
  * taken the place of its result: the thread runs out of work, or an exception is followed by no result in stopMs.
@@ -29,6 +33,7 @@ class Attempt {
   private written = 0;
   private taken = 0;
   private passes = 0;
+  private over = false;
   /** reading has the passes over the results that wait for the main thread. */
   private readonly reading = new Map<number, (m: Extract<ToJob, { t: "result" }>) => void>();
   private stray: { error: unknown } | undefined;
@@ -39,7 +44,7 @@ class Attempt {
     fence: string,
     job: Json,
   ) {
-    const running = (this.running = new Running(fence, job, {
+    this.running = new Running(fence, job, {
       write: (data) => {
         this.written += data.length;
         this.send({ t: "write", data });
@@ -48,13 +53,38 @@ class Attempt {
       progress: (fraction, message) => this.send({ t: "progress", fraction, message }),
       cost: (cost) => this.send({ t: "cost", cost }),
       results: (query) => this.results(query),
-    }));
-    port.on("message", (m: ToJob) => {
-      if (m.t === "stop") within(running, () => running.stop(m.reason));
-      else if (m.t === "has") running.has((this.taken += m.bytes));
-      else if (m.t === "result") this.reading.get(m.pass)?.(m);
-      else running.fail(unpack(m.error));
-      this.hold();
+      watch: (signal) => this.watch(signal),
+    });
+    port.on("message", (m: ToJob) => this.take(m));
+  }
+
+  private take(m: ToJob): void {
+    const { running } = this;
+    if (m.t === "stop") within(running, () => running.stop(m.reason));
+    else if (m.t === "has") running.has((this.taken += m.bytes));
+    else if (m.t === "result") this.reading.get(m.pass)?.(m);
+    else running.fail(unpack(m.error));
+    this.hold();
+  }
+
+  /** poll takes the messages that wait because the handler blocks the loop. */
+  poll(): void {
+    for (let next; !this.over && (next = receiveMessageOnPort(this.port));) this.take(next.message as ToJob);
+  }
+
+  /** watch lets a handler that never yields see its signal abort, so that it can run its `finally` blocks. */
+  private watch(signal: AbortSignal): void {
+    const inherited = Object.getPrototypeOf(signal) as AbortSignal;
+    const aborted = (): boolean => {
+      this.poll();
+      return Reflect.get(inherited, "aborted", signal);
+    };
+    const throwIfAborted = (): void => {
+      if (aborted()) throw signal.reason;
+    };
+    Object.defineProperties(signal, {
+      aborted: { get: aborted, configurable: true },
+      throwIfAborted: { value: throwIfAborted, configurable: true, writable: true },
     });
   }
 
@@ -87,7 +117,7 @@ class Attempt {
 
   /** hold keeps the thread alive unless there was a stray error and no write or read waits. */
   private hold(): void {
-    if (this.stray && this.taken >= this.written && !this.reading.size) this.port.unref();
+    if (this.over || (this.stray && this.taken >= this.written && !this.reading.size)) this.port.unref();
     else this.port.ref();
   }
 
@@ -97,12 +127,36 @@ class Attempt {
     exit(1);
   }
 
-  end(last: FromJob): void {
+  async end(last: FromJob): Promise<void> {
+    this.poll();
+    const stopped = this.running.stoppedBy !== undefined;
+    this.over = true;
     clearTimeout(this.timer);
-    control.ref();
     this.running.end();
+    if (stopped) this.send({ t: "lingers" });
     this.send(last);
+    if (stopped) await this.linger();
+    control.ref();
     this.port.close();
+  }
+
+  /**
+   * linger keeps the thread only if its event loop runs out of work. Nothing else shows that the attempt has left
+   * no timer, request or nested thread behind.
+   */
+  private async linger(): Promise<void> {
+    const { fence } = this.running;
+    const idle = await new Promise<boolean>((resolve) => {
+      this.timer = setTimeout(resolve, Math.min(lingerMs, stopMs / 2), false).unref();
+      // A library that listens too has now shut down, so the thread cannot run more jobs.
+      process.once("beforeExit", () => resolve(process.listenerCount("beforeExit") === 1));
+      control.unref();
+      this.hold();
+    });
+    clearTimeout(this.timer);
+    if (idle && !hasChildren(fence)) return this.send({ t: "quiet" });
+    await stopChildren(fence);
+    exit(0);
   }
 }
 
@@ -113,6 +167,7 @@ function stray(error: unknown, isException: boolean): void {
   tell({ t: "stray", job: owner?.run.id, error: pack(error) });
   if (!owner || owner === active?.running) active?.suspect(error, isException);
 }
+watchChildren(tell);
 process.on("unhandledRejection", (error) => stray(error, false));
 process.on("uncaughtException", (error) => stray(error, true));
 process.on("beforeExit", () => active?.giveUp());
@@ -156,7 +211,7 @@ async function begin({ port, fence, job, checked, result }: Extract<ToRoom, { t:
   };
   const { outcome, error } = await current.run(running, execute, running, handling, { middleware, warn });
   active = undefined;
-  attempt.end(
+  await attempt.end(
     "result" in outcome ? { t: "returned", result: outcome.result } : { t: "threw", error: pack(error) },
   );
 }

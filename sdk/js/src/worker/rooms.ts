@@ -99,11 +99,13 @@ class Room {
   /** why is the error of a job whose thread exits. */
   private why: unknown;
   private gone: (() => void) | undefined;
+  /** children has the fencing token of the attempt that started each live child process, by pid. */
+  private readonly children = new Map<number, string | undefined>();
 
   constructor(
     file: string,
     private readonly stopMs: number,
-    log: Log,
+    private readonly log: Log,
   ) {
     const { port1, port2 } = new MessageChannel();
     const options = {
@@ -120,28 +122,35 @@ class Room {
     this.thread.on("error", (error: Error) => (this.why ??= error));
     this.exited = new Promise((resolve) => {
       this.thread.once("exit", (code) => {
+        // The exit can overtake the thread's last messages.
+        for (let last; (last = receiveMessageOnPort(port1));) take(last.message as FromRoom);
         this.why ??= new Error(`the handler thread exited with status ${code}`);
         this.retired = true;
         this.gone?.();
         resolve();
       });
     });
+    let loaded: () => void;
     this.loaded = new Promise((resolve, reject) => {
+      loaded = resolve;
       void this.exited.then(() => reject(this.why));
-      port1.on("message", (m: FromRoom) => {
-        if (m.t === "loaded") resolve();
-        else if (m.t === "stray") log("warn", strayMessage, { job: m.job }, unpack(m.error));
-        else {
-          if (m.t === "broken") this.why = cannotLoad(file, unpack(m.error));
-          this.retired = true;
-          if (m.t === "broken" || !this.gone) void this.close();
-        }
-      });
     });
+    const take = (m: FromRoom): void => {
+      if (m.t === "loaded") loaded();
+      else if (m.t === "spawned") this.children.set(m.pid, m.fence);
+      else if (m.t === "reaped") this.children.delete(m.pid);
+      else if (m.t === "stray") log("warn", strayMessage, { job: m.job }, unpack(m.error));
+      else {
+        if (m.t === "broken") this.why = cannotLoad(file, unpack(m.error));
+        this.retired = true;
+        if (m.t === "broken" || !this.gone) void this.close();
+      }
+    };
+    port1.on("message", take);
     this.loaded.catch(() => undefined); // the job that waits for it gets the error
   }
 
-  /** run settles when the handler has returned or the thread has exited, so the slot is never freed early. */
+  /** run settles when the attempt's work has ended or the thread has exited, so the slot is never freed early. */
   async run(
     running: Running,
     request: Pick<Extract<ToRoom, { t: "run" }>, "job" | "checked" | "result">,
@@ -165,6 +174,9 @@ class Room {
       const terminate = (): void => {
         this.why = new Error("the handler did not stop when asked to, so its thread was terminated");
         this.retired = true;
+        const message = `fairlane: ${run.kind} ${run.id} was still running ${this.stopMs} ms after it was told to stop, so its thread is terminated`;
+        this.log("warn", message, { job: run.id });
+        this.killChildren(running.fence); // a thread that waits in native code exits only later
         void this.thread.terminate();
       };
       timer = setTimeout(terminate, Math.min(this.stopMs, longest));
@@ -172,10 +184,15 @@ class Room {
     try {
       if (this.retired) throw this.why ?? new Error("the handler thread is exiting");
       return await new Promise<Uint8Array>((resolve, reject) => {
+        let lingers = false,
+          settle = (): void => reject(this.why);
+        const ended = (outcome: () => void): void => (lingers ? void (settle = outcome) : outcome());
         const take = (m: FromJob): void => {
           if (m.t === "started") this.started = true;
-          else if (m.t === "returned") resolve(m.result);
-          else if (m.t === "threw") reject(unpack(m.error));
+          else if (m.t === "returned") ended(() => resolve(m.result));
+          else if (m.t === "threw") ended(() => reject(unpack(m.error)));
+          else if (m.t === "lingers") lingers = true;
+          else if (m.t === "quiet") settle();
           else if (m.t === "stuck") this.why = unpack(m.error);
           else if (m.t === "progress") run.progress(m.fraction, m.message);
           else if (m.t === "cost") run.setCost(m.cost);
@@ -192,7 +209,8 @@ class Room {
         this.gone = () => {
           // The exit can overtake the thread's last messages.
           for (let last; (last = receiveMessageOnPort(port));) take(last.message as FromJob);
-          reject(this.why);
+          this.killChildren(running.fence);
+          settle();
         };
         const message: ToRoom = { t: "run", port: port2, fence: running.fence, ...request };
         try {
@@ -208,6 +226,19 @@ class Room {
       clearTimeout(timer);
       leave();
       port.close();
+    }
+  }
+
+  /** killChildren spares those of earlier attempts, which ended by themselves. */
+  private killChildren(fence: string): void {
+    for (const [pid, owner] of this.children) {
+      if (owner !== undefined && owner !== fence) continue;
+      this.children.delete(pid);
+      try {
+        process.kill(pid, "SIGKILL");
+      } catch {
+        // It has exited, or runs as another user.
+      }
     }
   }
 

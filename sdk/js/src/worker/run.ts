@@ -109,6 +109,8 @@ export interface RunPort {
   progress(fraction: number, message: string): void;
   /** cost passes the actual cost on immediately, so that it counts even if the thread is terminated. */
   cost?(cost: number): void;
+  /** watch is given the signal when it is created. */
+  watch?(signal: AbortSignal): void;
   /** stray reports an error of the attempt that nobody awaits. */
   stray?(error: unknown): void;
 }
@@ -320,6 +322,7 @@ export class Running {
     if (!this.stopping) {
       this.stopping = new AbortController();
       if (this.stopped) this.stopping.abort(this.stopped);
+      else this.port.watch?.(this.stopping.signal);
     }
     return this.stopping.signal;
   }
