@@ -18,7 +18,7 @@ export interface Loss {
 export function encode(value: unknown, field: string, lost?: (loss: Loss) => void): string {
   if (value === undefined) return "null";
   if (isPlain(value, 0)) return JSON.stringify(value);
-  const writer = new Writer(lost);
+  const writer = new Writer(lost, field === "result" && lost !== undefined);
   return writer.write(value, "", field, false) ?? writer.absent(field);
 }
 
@@ -58,7 +58,11 @@ function isPlain(value: unknown, depth: number): boolean {
 class Writer {
   private readonly above = new Set<unknown>();
 
-  constructor(private readonly lost: ((loss: Loss) => void) | undefined) {}
+  constructor(
+    private readonly lost: ((loss: Loss) => void) | undefined,
+    /** A result is not rejected if it can be converted, because the job's work is done. */
+    private readonly isResult: boolean,
+  ) {}
 
   /**
    * write returns the JSON of a value, or undefined for one that an object omits. `custom` is set
@@ -74,6 +78,10 @@ class Writer {
       const remedy = 'it arrives as { type: "Buffer", data }, so restore it with Buffer.from, or send base64';
       this.report(path, "a Buffer", remedy, false);
       return JSON.stringify(value);
+    }
+    if (this.isResult && !custom && isNumbers(value)) {
+      this.report(path, `a typed array (${tag})`, "it arrives as an array, so return Array.from(x)", false);
+      return this.array(Array.from(value), path, custom);
     }
     switch (typeof value) {
       case "undefined":
@@ -171,6 +179,8 @@ function converted(value: unknown, key: string): unknown {
 }
 
 const isSequence = (value: object) => Symbol.iterator in value || Symbol.asyncIterator in value;
+const isNumbers = (value: unknown): value is Iterable<number | bigint> =>
+  ArrayBuffer.isView(value) && Symbol.iterator in value && !isBytes(value);
 const isBinary = (value: object) => ArrayBuffer.isView(value) || tagOf(value).endsWith("ArrayBuffer");
 
 /** remedyFor returns advice for an object whose content is not in its enumerable properties. */

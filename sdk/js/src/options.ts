@@ -49,12 +49,18 @@ export function defined<T extends object>(values: T): T {
   return Object.fromEntries(Object.entries(values).filter(([, value]) => value !== undefined)) as T;
 }
 
+/** withoutNull returns job options without those that are null, as they are in JSON and in database rows. */
+function withoutNull<T extends object>(values: T): T {
+  if (!Object.values(values).includes(null)) return values;
+  return Object.fromEntries(Object.entries(values).filter(([, value]) => value !== null)) as T;
+}
+
 /** mergeOptions returns a task's defaults, overridden by the options that are given. */
 export function mergeOptions<T extends object>(defaults: T | undefined, given: T): T {
   checkObject(given);
   const out: Json = {};
   for (const values of [defaults ?? {}, given])
-    for (const [name, value] of Object.entries(currentNames(values)))
+    for (const [name, value] of Object.entries(currentNames(withoutNull(values))))
       if (value !== undefined && name !== "signal") out[name] = value;
   return out as T;
 }
@@ -81,7 +87,7 @@ export function flag(value: unknown, name: string): boolean {
 
 /** encodeJobOptions is encodeOptions for a job. It refuses what it can before the call is made. */
 export function encodeJobOptions({ signal: _signal, ...given }: object & { signal?: unknown }): Json {
-  const values = currentNames(given);
+  const values = currentNames(withoutNull(given));
   for (const name of Object.keys(values)) {
     if (jobOptions.has(name) || (values as Json)[name] === undefined) continue;
     const here = aliases.get(name);

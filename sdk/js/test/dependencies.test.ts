@@ -395,7 +395,7 @@ test("references are checked, keep their digits, and reach middleware as IDs", a
     [2 ** 53, /cannot hold it exactly/],
     [Promise.resolve(job), /await the enqueue/],
     [new Error("quota"), /was not enqueued: quota/],
-    [null, /expected a job or its ID/],
+    [[null], /expected a job or its ID/],
     ["", /expected a job ID/],
   ] as const)
     for (const options of [{ batch: bad }, { after: [bad] }])

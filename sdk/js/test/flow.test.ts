@@ -40,7 +40,7 @@ test("bad values are rejected where they are given", async () => {
   assert.throws(() => new RateLimited(30 as never), /expected a name/);
   assert.deepEqual(outcomeOf(new RateLimited("llm", NaN)), { snoozeMs: 1000, limit: "llm" });
   assert("error" in outcomeOf(Object.assign(new Error("another library's"), { name: "RateLimited" })));
-  for (const bad of [null, 7, [7], new Set(["llm"])])
+  for (const bad of [7, [7], new Set(["llm"])])
     await assert.rejects(client.enqueue(ask, {}, { limitedBy: bad as never }), /a string or an array/);
   for (const bad of [500, "500/1m", { amount: 5 }, { amount: NaN, periodMs: 1 }])
     await assert.rejects(client.limits.set("llm", { rate: bad as never }), /positive period/);
