@@ -63,8 +63,8 @@ const defaultMaxAttempts = 4 // of a new cluster
 //
 // Zero fields of the job get the values of a first attempt with default options. To test a retry,
 // set Attempt: the earlier attempts count as failed unless Charged is set, and LastAttempt follows
-// from MaxAttempts. To test a cancellation or a timeout, cancel ctx with the cause
-// [fairlane.ErrCancelled] or [fairlane.ErrClaimLost].
+// from MaxAttempts. To test a cancellation, a timeout or a lost lease, cancel ctx with the cause
+// [fairlane.ErrCancelled], [fairlane.ErrAttemptTimedOut] or [fairlane.ErrClaimLost].
 func Run[A, R any](ctx context.Context, handler func(context.Context, *fairlane.Job[A]) (R, error), job fairlane.Job[A]) Recording[R] {
 	meta := withDefaults(job.JobMeta)
 	r := &recorder{ctx: ctx, job: meta}

@@ -14,7 +14,7 @@ import {
   task,
 } from "../src/index.js";
 import { FakeCluster, FakeRun } from "../src/testing.js";
-import { currentRun, Snooze, type Worker } from "../src/worker/index.js";
+import { currentRun, Snooze, type Worker, TimedOut } from "../src/worker/index.js";
 import { fails, handle, quiet, useCluster, work } from "./setup.js";
 
 const connect = useCluster();
@@ -198,6 +198,19 @@ test("the timer of maxRunMs keeps the process alive only for a wait", async () =
   assert.equal(
     (await promisify(execFile)(process.execPath, args, { timeout: 60_000 })).stdout,
     "timed_out\n",
+  );
+});
+
+test("the fakes stop a handler with TimedOut", async () => {
+  let signal: AbortSignal | undefined;
+  const { client } = new FakeCluster({ hang: (_, run) => new Promise(() => (signal = run.signal)) });
+  await (await client.enqueue("hang", null, { maxRunMs: 1, maxAttempts: 1 })).ended();
+  const [timed, lost] = [new FakeRun(), new FakeRun()];
+  timed.stop("TIMED_OUT");
+  lost.stop("LOST_CLAIM");
+  assert.deepEqual(
+    [signal!, timed.run.signal, lost.run.signal].map(({ reason }) => reason instanceof TimedOut),
+    [true, true, false],
   );
 });
 

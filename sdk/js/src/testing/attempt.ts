@@ -37,7 +37,7 @@ export async function attempt(
     running.end();
     return done.outcome;
   }
-  current.run(running, () => running.stop("LOST_CLAIM"));
+  current.run(running, () => running.stop("TIMED_OUT"));
   void executed.then(() => running.end());
   return undefined;
 }
