@@ -42,8 +42,10 @@ func (l *workerSession) logFailure(c *claim, err error) {
 		level, message = slog.LevelError, "handler panicked"
 	} else if errors.Is(err, ErrSnoozed) || errors.Is(err, ErrGivenBack) || c.ctx.Err() != nil {
 		return
-	} else if c.raw.LastAttempt || errors.Is(err, ErrDiscarded) {
+	} else if errors.Is(err, ErrDiscarded) {
 		level, message = slog.LevelError, "job failed permanently"
+	} else if c.raw.LastAttempt {
+		level = slog.LevelError
 	}
 	if len(err.Error()) > maxErrorBytes {
 		err = longError{err}

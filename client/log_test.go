@@ -74,7 +74,7 @@ func TestPermanentFailuresAreLoggedAsErrors(t *testing.T) {
 		advance(time.Millisecond)
 		for _, want := range []string{
 			`level=WARN msg="attempt failed" worker=w job=1 kind=k attempt=1 tracked=16384`,
-			`level=ERROR msg="job failed permanently" worker=w job=2 kind=k attempt=1 tracked=16384`,
+			`level=ERROR msg="attempt failed" worker=w job=2 kind=k attempt=1 tracked=16384`,
 			`level=ERROR msg="job outcome rejected" worker=w job=3`,
 		} {
 			if !strings.Contains(out.String(), want) {
