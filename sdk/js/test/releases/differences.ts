@@ -60,8 +60,20 @@ const fc34218: Difference[] = [
   },
 ];
 
-/** These tests expect an error for something that worked in fc34218. It works again, with a warning. */
+/** These tests expect an error for something that is now accepted. Most of it worked in fc34218, and now warns. */
 const r246fb86: Difference[] = [
+  {
+    file: "flow.test.ts",
+    why: "a job option that is null counts as not given",
+    was: "[null, 7, [7],",
+    now: "[7, [7],",
+  },
+  {
+    file: "dependencies.test.ts",
+    why: "a job option that is null counts as not given",
+    was: "[null, /expected a job or its ID/]",
+    now: "[[null], /expected a job or its ID/]",
+  },
   {
     file: "enqueue.test.ts",
     why: "a priority of NaN is ignored",
