@@ -20,6 +20,7 @@ export function checkContext(warn: Warn, o: object, use: Use, names: readonly st
     want = `expected one of ${known.join(", ")}`;
   const ignored: string[] = [];
   for (const [name, value] of Object.entries(o)) {
+    if (value === null && use === "filter" && names.includes(name)) warnOfNull(warn, name);
     if (value === undefined || known.includes(name)) continue;
     const mistaken =
       (hasSignal ? names : known).some((one) => resembles(name, one)) ||
@@ -31,6 +32,11 @@ export function checkContext(warn: Warn, o: object, use: Use, names: readonly st
   if (ignored.length === 0 || (hasSignal && use !== "filter")) return;
   const message = `unknown options are ignored: ${JSON.stringify(ignored).slice(0, 200)}; ${want}`;
   warn(message, message);
+}
+
+/** warnOfNull reports a restriction that has no effect. Programs for earlier releases rely on it not being an error. */
+export function warnOfNull(warn: Warn, name: string): void {
+  warn(`null ${name}`, `${name} is null, so it restricts nothing; pass a value, or omit ${name}`);
 }
 
 /** resembles reports that two names differ only in case, underscores and one typing error. */

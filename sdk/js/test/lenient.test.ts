@@ -8,6 +8,7 @@ import { z } from "zod";
 import { type Cancel, type Chunk, DirectoryStore, task } from "../src/index.js";
 import { warnOnceTo } from "../src/log.js";
 import { FakeCluster, FakeRun } from "../src/testing.js";
+import { Worker } from "../src/worker/index.js";
 import { fails, handle, quiet, useCluster, work } from "./setup.js";
 
 const connect = useCluster();
@@ -91,6 +92,16 @@ test("the jobs of enqueueMany can have fields of the caller's own", async (t) =>
   const { user, args, priority } = await handle((await client.enqueueMany(jobs))[0]!).get();
   assert.deepEqual([user, args, priority], ["ana", 1, 0]);
   assert.match(warnings.join("\n"), /^[^\n]*ignores the field priority[^\n]*$/);
+});
+
+test("null as a filter or as a worker's user logs a warning", async (t) => {
+  const { client, warnings } = logging(t);
+  await client.jobs({ queue: null as never }).next();
+  new Worker(client, { lanes: "default:1", user: null as never });
+  assert.deepEqual(
+    warnings.map((text) => /(\w+) is null, so it restricts nothing/.exec(text)?.[1]),
+    ["queue", "user"],
+  );
 });
 
 test("NaN or Infinity in an option is ignored with a warning", async (t) => {

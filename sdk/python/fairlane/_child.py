@@ -38,7 +38,7 @@ from ._middleware import Middleware
 from ._run import Cancelled, ClaimLost, Discard, Draining, GiveBack, RateLimited, RetryAfter, Run, Snooze, Stopped, TimedOut
 from ._task import Task
 
-_REASONS: dict[str, type[Stopped]] = {why.reason: why for why in (ClaimLost, TimedOut, Cancelled, Draining)}
+_REASONS: dict[str, type[Stopped]] = {why.__name__: why for why in (ClaimLost, TimedOut, Cancelled, Draining)}
 _HEAD = struct.Struct("<IQ?")  # of a piece of a note: the process, the note's number, and whether this is the last piece
 _PIECE = getattr(select, "PIPE_BUF", 512) - _HEAD.size - 4  # Connection adds 4 bytes
 

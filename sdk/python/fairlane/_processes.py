@@ -309,7 +309,7 @@ class Pool:
             return b"", GiveBack(0, "its handler process exited before the job started")
         child.jobs += 1
         child.send("run", claim.fence, kind, claim.message)
-        on_stop(lambda: child.send("stop", claim.fence, claim.why.reason if claim.why else ""))
+        on_stop(lambda: child.send("stop", claim.fence, claim.why.__name__ if claim.why else ""))
         try:
             ended = self._listen(child, claim)
         except Exception as broken:
@@ -352,7 +352,7 @@ class Pool:
         if not child.interrupted:
             child.interrupted, child.kill_at = True, clock() + _interrupt.CLEANUP
             child.has_job_programs()  # now, because the handler's cleanup may orphan them
-            child.send("interrupt", claim.fence, why.reason)
+            child.send("interrupt", claim.fence, why.__name__)
             logger.warning(
                 "job %d was still running %g s after it was told to stop; interrupting it and replacing its process",
                 claim.id,

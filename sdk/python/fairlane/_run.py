@@ -43,8 +43,6 @@ class ClaimLost(Stopped):
 class TimedOut(ClaimLost):
     """The attempt exceeded ``max_run``, so the cluster has ended its claim."""
 
-    reason = "TIMED_OUT"
-
 
 class Cancelled(Stopped):
     """The job was cancelled."""

@@ -423,7 +423,7 @@ class ReasonTest(HostingTest):
                 records = self.records_of(job, 2)
                 self.assertEqual([one.levelname for one in records], ["WARNING", "ERROR"])
                 self.assertEqual(records[1].getMessage(), f"job {job.id} end timed out on attempt 2: it exceeded max_run (1 s)")
-                self.assertEqual(path(f"{job.id}").read_text(), "TimedOut TIMED_OUT")
+                self.assertEqual(path(f"{job.id}").read_text(), "TimedOut LOST_CLAIM")
         self.assertEqual(self.logged("was lost"), [])
 
     def test_other_losses_are_not_timeouts(self):
@@ -437,7 +437,7 @@ class ReasonTest(HostingTest):
     def test_the_fake_times_out_in_the_same_way(self):
         job = testing.FakeClient([end]).enqueue(end, "check", max_run=0.05, max_attempts=1)
         self.assertRaises(JobTimedOut, job.wait)
-        self.assertEqual(path(f"{job.id}").read_text(), f"{TimedOut.__name__} TIMED_OUT")
+        self.assertEqual(path(f"{job.id}").read_text(), f"{TimedOut.__name__} LOST_CLAIM")
 
     def test_the_signal_that_killed_a_process_is_named(self):
         with self.worker(end, processes=True):

@@ -1,6 +1,7 @@
 import { hostname } from "node:os";
 import { pathToFileURL } from "node:url";
 import type { Client } from "../client.js";
+import { warnOfNull } from "../context.js";
 import { FairlaneError, invalid, reasonOf } from "../errors.js";
 import type { Cancel } from "../job.js";
 import { logTo, warnOnceTo, type Log } from "../log.js";
@@ -146,6 +147,7 @@ export class Worker {
     this.middleware = [...client.middleware, ...checkMiddleware(options.middleware)];
     this.stopMs = options.stopMs ?? 10_000;
     this.log = logTo(client.options.logger);
+    if ((options.user as unknown) === null) warnOfNull(client.warn, "user");
   }
 
   /**
