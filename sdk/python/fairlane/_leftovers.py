@@ -11,6 +11,7 @@ from ._http import clock
 from ._run import Run, current_run
 
 SETTLE = 0.25  # seconds for daemon threads and tasks to finish. Libraries keep such ones forever, so a slot must not wait for them.
+_HAS_CONTEXT = hasattr(asyncio.Task, "get_context")  # since Python 3.12
 
 
 class Leftovers:
@@ -19,7 +20,8 @@ class Leftovers:
     def __init__(self, loop: asyncio.AbstractEventLoop, run: Run) -> None:
         self._loop = loop
         self._run = run
-        self._before = threading.enumerate(), asyncio.all_tasks(loop)
+        self._earlier_threads = threading.enumerate()
+        self._earlier_tasks = () if _HAS_CONTEXT else asyncio.all_tasks(loop)
 
     def wait(self, pause: Callable[[], object], overdue: Callable[[], bool]) -> list[str]:
         """Let them finish, and name those that do not."""
@@ -31,11 +33,11 @@ class Leftovers:
             pause()
 
     def _threads(self) -> list[threading.Thread]:
-        return [one for one in threading.enumerate() if one not in self._before[0] and not _is_shared(one)]
+        return [one for one in threading.enumerate() if one not in self._earlier_threads and not _is_shared(one)]
 
     def tasks(self) -> list[asyncio.Task[Any]]:
         """List the unfinished tasks. Before Python 3.12, this includes new ones of the lifespan."""
-        new: set[Any] = asyncio.all_tasks(self._loop) - self._before[1]
+        new: set[Any] = asyncio.all_tasks(self._loop).difference(self._earlier_tasks)
         return [one for one in new if not hasattr(one, "get_context") or one.get_context().get(current_run) is self._run]
 
 

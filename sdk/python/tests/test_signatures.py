@@ -240,6 +240,9 @@ class SignaturesTest(unittest.TestCase):
                     else:
                         self.assertRaises(InvalidArgument, next, read(**{name: None}))
             self.assertRaises(FairlaneError, fl.cancel_jobs, labels={"team": None})
+            with mock.patch("fairlane._filters.warn_once", Once().warn), self.assertLogs("fairlane") as logs:
+                Worker(fl, "unserved:1", [tick], user=None)
+            self.assertIn("user is None", logs.output[0])
             self.assertRaises(InvalidArgument, fl.set_queue, "unserved", max_running=None)
 
     def test_celery_habits_get_a_hint(self):
