@@ -30,12 +30,12 @@ from ._executors import POLL, ExecutorWork, is_stopped, track_executors
 from ._failure import Failure, failure, free_locals, pack
 from ._forks import exit_forked
 from ._interrupt import Interrupter
+from ._lease import Claim, ClaimedRun
 from ._leftovers import Leftovers
 from ._lifespan import Around, JobContexts, Lifespan
 from ._loop import drive, replace_closed_loop, result_of, shared_loop, start
-from ._messages import JobInfo, read
 from ._middleware import Middleware
-from ._run import Cancelled, ClaimLost, Discard, Draining, GiveBack, RateLimited, RetryAfter, Run, Snooze, Stopped, TimedOut
+from ._run import Cancelled, ClaimLost, Discard, Draining, GiveBack, RateLimited, RetryAfter, Snooze, Stopped, TimedOut
 from ._task import Task
 
 _REASONS: dict[str, type[Stopped]] = {why.__name__: why for why in (ClaimLost, TimedOut, Cancelled, Draining)}
@@ -321,7 +321,7 @@ class _Process:
         if why := self._import(kind):
             return Ended(error=Failure(why))
         task, pid = self._tasks[kind], os.getpid()
-        run = Run(read(JobInfo, {**message, "fence": sink.fence}), sink)
+        run = ClaimedRun(Claim({"fence": sink.fence, "job": message}, 0), sink)
         run._executor_work = sink.work
         leftovers = Leftovers(self._loop.loop, run)
         replace_closed_loop(self._loop.loop)

@@ -119,10 +119,7 @@ _FC34218 = [
 
 _246FB86 = [
     *_private("django_project/builtin_tasks.py", {"_results import _exception_path": "_errors import exception_path as _exception_path"}),
-    *(
-        Difference("django_project/builtin_tasks.py", old, old.replace("-", "/"), _HYPHENS)
-        for old in ('queue_name="my-queue"', '["a-b"]')
-    ),
+    *(Difference("django_project/builtin_tasks.py", old, old.replace("-", "/"), _HYPHENS) for old in ('queue_name="my-queue"', '["a-b"]')),
     *_hyphens("test_client.py", "test_fake.py", "test_isolation.py", "test_middleware.py"),
     Difference("test_fake.py", '{"queue": "a-b"}', '{"queue": "a/b"}', _HYPHENS),
     *_private("test_failover.py", {"ssl.create_default_context())": "ssl.create_default_context)"}),
