@@ -38,13 +38,15 @@ func (l *workerSession) logFailure(c *claim, err error) {
 		return
 	}
 	level, message := slog.LevelWarn, "attempt failed"
-	if _, panicked := errors.AsType[*PanicError](err); panicked {
+	_, panicked := errors.AsType[*PanicError](err)
+	switch {
+	case panicked:
 		level, message = slog.LevelError, "handler panicked"
-	} else if errors.Is(err, ErrSnoozed) || errors.Is(err, ErrGivenBack) || c.ctx.Err() != nil {
+	case errors.Is(err, ErrSnoozed) || errors.Is(err, ErrGivenBack) || c.ctx.Err() != nil:
 		return
-	} else if errors.Is(err, ErrDiscarded) {
+	case errors.Is(err, ErrDiscarded):
 		level, message = slog.LevelError, "job failed permanently"
-	} else if c.raw.LastAttempt {
+	case c.raw.LastAttempt:
 		level = slog.LevelError
 	}
 	if len(err.Error()) > maxErrorBytes {

@@ -14,11 +14,12 @@ import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from unittest import mock
 
 from hosting import PATIENCE, HostingTest, first_output, is_running, until
 from optional import needs
 
-from fairlane import ClaimLost, Discard, FairlaneError, JobTimedOut, Middleware, RetryAfter, Run, TimedOut, task, testing
+from fairlane import ClaimLost, Discard, FairlaneError, JobTimedOut, Middleware, RetryAfter, Run, TimedOut, _interrupt, task, testing
 
 FOREVER = 3600  # seconds
 POOL = ThreadPoolExecutor(2)
@@ -29,10 +30,15 @@ def path(name):
     return Path(os.environ["HOSTING"]) / name
 
 
+def note_start():
+    path("starting").write_text(str(os.getpid()))
+    path("starting").replace(path("started"))
+
+
 def render():
     """Work until the test allows it to finish."""
     directory = path("")
-    path("started").write_text(str(os.getpid()))
+    note_start()
     while directory.exists() and not (directory / "finish").exists():
         time.sleep(0.01)
     with contextlib.suppress(OSError):
@@ -96,7 +102,7 @@ class AttemptTest(HostingTest):
         for name in ("started", "finish", "finished", "closed"):
             path(name).unlink(missing_ok=True)
         job = self.enqueue(one, args, **options)
-        return job, int(until(lambda: path("started").exists() and path("started").read_text()))
+        return job, int(until(path("started").exists) and path("started").read_text())
 
     def told(self, worker):
         until(lambda: any(claim.why for claim in worker._runner.attempts._running.copy().values()))
@@ -215,7 +221,7 @@ async def library(how: str) -> None:
         state["task"] = asyncio.create_task(tidy())
     elif how == "end":
         state["library"].cancel()
-    await asyncio.to_thread(path("started").write_text, str(os.getpid()))
+    await asyncio.to_thread(note_start)
     if how not in ("first", "end"):
         await asyncio.sleep(FOREVER)
 
@@ -259,7 +265,7 @@ class LeftoverTest(AttemptTest):
 def block(how, run):
     with tempfile.TemporaryDirectory(prefix="scratch", dir=path("")):
         try:
-            path("started").write_text(str(os.getpid()))
+            note_start()
             if how == "program":
                 subprocess.run(["sleep", str(FOREVER)])
             elif how == "regex":
@@ -267,7 +273,7 @@ def block(how, run):
             elif how == "queue":
                 queue.Queue().get()
             elif how == "executor":
-                POOL.submit(time.sleep, FOREVER).result()
+                POOL.submit(render).result()
             elif how == "polite":
                 run.stopped(FOREVER)
                 time.sleep(0.5)
@@ -292,6 +298,7 @@ async def block_async(how: str, run: Run):
 
 
 class InterruptTest(AttemptTest):
+    @mock.patch.object(_interrupt, "CLEANUP", FOREVER)
     def test_a_blocked_handler_cleans_up(self):
         with self.worker(block_def, block_async, following, processes=True, stop_within=0):
             cases = [(block_def, how) for how in ("program", "regex", "queue", "executor", "chatty")]
@@ -299,6 +306,8 @@ class InterruptTest(AttemptTest):
                 with self.subTest(how):
                     job, pid = self.start(one, how)
                     job.cancel()
+                    until(path("finished").exists)
+                    path("finish").touch()
                     self.result(following)
                     self.assertEqual((path("finished").read_text(), list(self.directory.glob("scratch*"))), ("Cancelled", []))
                     self.assertFalse(is_running(pid))
