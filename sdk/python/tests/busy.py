@@ -11,7 +11,7 @@ from fairlane import Run, task
 
 POOL = ThreadPoolExecutor(64)
 TICK = 0.01  # seconds
-ENTRY = "%-5s %12d %12d\n"  # 32 bytes never straddle two pages, so neither a reader nor a kill can split an entry
+ENTRY = "%-5s %9d %15d\n"  # 32 bytes never straddle two pages, so neither a reader nor a kill can split an entry
 kept = []
 
 

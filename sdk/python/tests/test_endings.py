@@ -7,6 +7,8 @@ import collections
 import itertools
 import os
 import random
+import subprocess
+import sys
 import unittest
 from unittest import mock
 
@@ -34,6 +36,7 @@ class Endings(ProxiedTest):
         self.enter(mock.patch.object(_interrupt, "CLEANUP", 0.2))
         # Hundreds of processes start, and compiling the SDK would take most of their time.
         self.enter(mock.patch.dict(os.environ, PYTHONDONTWRITEBYTECODE="", PYTHONPYCACHEPREFIX=str(self.directory / "bytecode")))
+        subprocess.run([sys.executable, "-c", "import busy, multiprocessing.popen_spawn_posix, multiprocessing.connection"], check=True)
         self.proxied = self.behind_proxy(1 << 20)
         self.lines, self.started = [], collections.Counter()  # attempts by job ID
         open(journal(), "x").close()
@@ -62,6 +65,7 @@ class Endings(ProxiedTest):
 
     def read(self):
         for line in self.reader.readlines():
+            self.assertEqual(len(line), 32)
             word, job, fence = line.split()
             self.lines.append((word, int(job), int(fence)))
             self.started[int(job)] += word == "start"
