@@ -157,6 +157,7 @@ _246FB86 = [
         "self.assertRaises(FairlaneError, fl.enqueue_many, jobs)",
         "corrected: like a node, the fake rejects the whole request if one job has an invalid queue name",
     ),
+    *_private("test_package.py", {'in ("django", "opentelemetry"):': 'in ("django", "opentelemetry", "sentry", "_flask"):'}),
 ]
 
 DIFFERENCES = {"fc34218": _FC34218, "246fb86": _246FB86}
