@@ -635,6 +635,8 @@ export interface Job {
   trace?: TraceContext;
   affinityIgnored?: boolean;
   prerequisites?: Prerequisites;
+  origin?: string;
+  supersededBy?: string;
 }
 
 export interface JobFilter {
@@ -683,6 +685,8 @@ export interface JobOptions {
   when?: When;
   batch?: string;
   open?: boolean;
+  afterPositions?: number[];
+  callback?: boolean;
 }
 
 // prettier-ignore
@@ -1296,6 +1300,13 @@ export interface RemoveNodeResponse {
   configurationIndex?: string;
 }
 
+export interface RepairReport {
+  retried?: string;
+  inProgress?: boolean;
+  refused?: ErrorBody;
+  jobs?: Job[];
+}
+
 export interface ResumeLimitResponse {
   position?: Position;
 }
@@ -1316,11 +1327,14 @@ export interface RetryManyResponse {
   index?: string;
   position?: Position;
   refused?: ErrorBody;
+  repair?: RepairReport;
 }
 
 export interface RetryResponse {
   id?: string;
   position?: Position;
+  deduplicated?: boolean;
+  repair?: RepairReport;
 }
 
 export interface RetryWithPayloadResponse {
@@ -1679,6 +1693,8 @@ export interface WhyResponse {
   user?: string;
   redacted?: boolean;
   estimated?: boolean;
+  blockedBy?: string;
+  needsRetry?: string[];
 }
 
 export interface Worker {

@@ -76,7 +76,7 @@ func (x *SealBatchRequest) GetRepeat() *Repeat {
 type SealBatchResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// sealed is true if this request sealed the batch. If it is false, the batch was already sealed
-	// or has finished; see state.
+	// or has finished; see state. The seal of a finished batch is recorded for its retry.
 	Sealed        bool      `protobuf:"varint,1,opt,name=sealed,proto3" json:"sealed,omitempty"`
 	State         JobState  `protobuf:"varint,2,opt,name=state,proto3,enum=fairlane.v1.JobState" json:"state,omitempty"`
 	Position      *Position `protobuf:"bytes,3,opt,name=position,proto3" json:"position,omitempty"`
@@ -138,12 +138,15 @@ func (x *SealBatchResponse) GetPosition() *Position {
 type ListPrerequisitesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	// after_id returns only jobs with a higher ID. Use it for pagination.
+	// after_id is next_after_id of the previous page.
 	AfterId uint64 `protobuf:"varint,2,opt,name=after_id,json=afterId,proto3" json:"after_id,omitempty"`
 	// limit is the page size: default 100, at most 1000. A page with large results is shorter.
 	Limit int32 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
 	// results requests the result of each succeeded job.
-	Results       bool `protobuf:"varint,4,opt,name=results,proto3" json:"results,omitempty"`
+	Results bool `protobuf:"varint,4,opt,name=results,proto3" json:"results,omitempty"`
+	// dependents lists the current jobs that have this one in options.after instead. Nodes before format
+	// version 9 ignore it.
+	Dependents    bool `protobuf:"varint,5,opt,name=dependents,proto3" json:"dependents,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -206,6 +209,13 @@ func (x *ListPrerequisitesRequest) GetResults() bool {
 	return false
 }
 
+func (x *ListPrerequisitesRequest) GetDependents() bool {
+	if x != nil {
+		return x.Dependents
+	}
+	return false
+}
+
 type ListPrerequisitesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// jobs omit the payload. A job that the caller may not see is redacted, unless the caller holds
@@ -213,9 +223,8 @@ type ListPrerequisitesResponse struct {
 	Jobs []*Job `protobuf:"bytes,1,rep,name=jobs,proto3" json:"jobs,omitempty"`
 	// next_after_id is the after_id for the next page, or 0 on the last page.
 	NextAfterId uint64 `protobuf:"varint,2,opt,name=next_after_id,json=nextAfterId,proto3" json:"next_after_id,omitempty"`
-	// missing is the number of prerequisites, on all pages, that have been deleted. A batch's members
-	// are kept until it finishes, unless the cluster runs out of space. The jobs in options.after are
-	// kept for their queue's retention.
+	// missing is the number of prerequisites, on all pages, that have been deleted; see
+	// docs/dependencies.md#kept-results.
 	Missing       uint64 `protobuf:"varint,3,opt,name=missing,proto3" json:"missing,omitempty"`
 	Index         uint64 `protobuf:"varint,4,opt,name=index,proto3" json:"index,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -291,12 +300,15 @@ const file_fairlane_v1_dependency_proto_rawDesc = "" +
 	"\x11SealBatchResponse\x12\x16\n" +
 	"\x06sealed\x18\x01 \x01(\bR\x06sealed\x12+\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x15.fairlane.v1.JobStateR\x05state\x121\n" +
-	"\bposition\x18\x03 \x01(\v2\x15.fairlane.v1.PositionR\bposition\"u\n" +
+	"\bposition\x18\x03 \x01(\v2\x15.fairlane.v1.PositionR\bposition\"\x95\x01\n" +
 	"\x18ListPrerequisitesRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x19\n" +
 	"\bafter_id\x18\x02 \x01(\x04R\aafterId\x12\x14\n" +
 	"\x05limit\x18\x03 \x01(\x05R\x05limit\x12\x18\n" +
-	"\aresults\x18\x04 \x01(\bR\aresults\"\x95\x01\n" +
+	"\aresults\x18\x04 \x01(\bR\aresults\x12\x1e\n" +
+	"\n" +
+	"dependents\x18\x05 \x01(\bR\n" +
+	"dependents\"\x95\x01\n" +
 	"\x19ListPrerequisitesResponse\x12$\n" +
 	"\x04jobs\x18\x01 \x03(\v2\x10.fairlane.v1.JobR\x04jobs\x12\"\n" +
 	"\rnext_after_id\x18\x02 \x01(\x04R\vnextAfterId\x12\x18\n" +

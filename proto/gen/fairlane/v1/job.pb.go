@@ -866,7 +866,8 @@ type JobOptions struct {
 	// unique_until says how long the job holds its unique key. The default is until its first claim.
 	UniqueUntil *UniqueUntil `protobuf:"varint,7,opt,name=unique_until,json=uniqueUntil,proto3,enum=fairlane.v1.UniqueUntil,oneof" json:"unique_until,omitempty"`
 	// debounce_ms delays a unique job until no duplicate has arrived for this long. Each duplicate
-	// replaces the payload. It cannot be combined with a delay, a start time or UNIQUE_UNTIL_ENDED.
+	// replaces the payload and options. It cannot be combined with a delay, a start time or
+	// UNIQUE_UNTIL_ENDED.
 	DebounceMs *int64 `protobuf:"varint,8,opt,name=debounce_ms,json=debounceMs,proto3,oneof" json:"debounce_ms,omitempty"`
 	// max_debounce_ms is how long after the first enqueue a debounced job becomes pending at the
 	// latest. The default is ten times debounce_ms.
@@ -881,7 +882,14 @@ type JobOptions struct {
 	Batch *uint64 `protobuf:"varint,12,opt,name=batch,proto3,oneof" json:"batch,omitempty"`
 	// open makes the job a batch: it waits until it is sealed and all of its members have finished.
 	// See DependencyService.SealBatch.
-	Open          *bool `protobuf:"varint,13,opt,name=open,proto3,oneof" json:"open,omitempty"`
+	Open *bool `protobuf:"varint,13,opt,name=open,proto3,oneof" json:"open,omitempty"`
+	// after_positions adds earlier jobs of the same all-or-nothing EnqueueMany to after, by their
+	// index from 0. A job without an idempotency key derives one from that of the first job listed
+	// here. It needs format version 9, as does the next field.
+	AfterPositions []uint32 `protobuf:"varint,14,rep,packed,name=after_positions,json=afterPositions,proto3" json:"after_positions,omitempty"`
+	// callback makes the job the callback of its only prerequisite: a retry of that job gets a new
+	// copy of it. It needs WHEN_ENDED, and cannot be combined with unique, batch or open.
+	Callback      *bool `protobuf:"varint,15,opt,name=callback,proto3,oneof" json:"callback,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1007,8 +1015,24 @@ func (x *JobOptions) GetOpen() bool {
 	return false
 }
 
+func (x *JobOptions) GetAfterPositions() []uint32 {
+	if x != nil {
+		return x.AfterPositions
+	}
+	return nil
+}
+
+func (x *JobOptions) GetCallback() bool {
+	if x != nil && x.Callback != nil {
+		return *x.Callback
+	}
+	return false
+}
+
 // Prerequisites counts the jobs that a job waits for: those in options.after and, for a batch, its
-// members. A prerequisite is counted by its outcome once it has finished and its claim has ended.
+// members. A prerequisite is counted by its outcome once it has finished, its claim has ended and,
+// for a batch, the same is true of its members. Until the job becomes pending, a retry of a
+// prerequisite is counted in its place.
 type Prerequisites struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// total is the sum of the next five fields.
@@ -1024,12 +1048,13 @@ type Prerequisites struct {
 	// sealed or has finished.
 	Open     bool  `protobuf:"varint,8,opt,name=open,proto3" json:"open,omitempty"`
 	SealByMs int64 `protobuf:"varint,9,opt,name=seal_by_ms,json=sealByMs,proto3" json:"seal_by_ms,omitempty"`
-	// blocked is true while the job is scheduled and waits for a prerequisite or for its seal.
+	// blocked is true while the job is scheduled and waits for a prerequisite, for its seal, or for the
+	// repair that created it.
 	Blocked bool `protobuf:"varint,10,opt,name=blocked,proto3" json:"blocked,omitempty"`
 	// cause is the prerequisite whose outcome cancelled the job, or 0.
 	Cause uint64 `protobuf:"varint,11,opt,name=cause,proto3" json:"cause,omitempty"`
-	// source is set in a manual retry, which waits for nothing. It is the original job, whose counts
-	// these are and whose prerequisites ListPrerequisites returns.
+	// source is set in a manual retry that did not take the original's place, and waits for nothing.
+	// It is the original job, whose counts these are and whose prerequisites ListPrerequisites returns.
 	Source        uint64 `protobuf:"varint,12,opt,name=source,proto3" json:"source,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1345,6 +1370,12 @@ type Job struct {
 	AffinityIgnored bool `protobuf:"varint,42,opt,name=affinity_ignored,json=affinityIgnored,proto3" json:"affinity_ignored,omitempty"`
 	// prerequisites is set for a batch, and for a job that was enqueued with options.after.
 	Prerequisites *Prerequisites `protobuf:"bytes,43,opt,name=prerequisites,proto3" json:"prerequisites,omitempty"`
+	// origin is set in a retry that took the place of another job. It is the ID of the first job in that
+	// place, which options.after and options.batch of other jobs use.
+	Origin uint64 `protobuf:"varint,44,opt,name=origin,proto3" json:"origin,omitempty"`
+	// superseded_by is the newer debounced job with the same unique key, or 0. A superseded job starts
+	// no further attempt.
+	SupersededBy  uint64 `protobuf:"varint,45,opt,name=superseded_by,json=supersededBy,proto3" json:"superseded_by,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1689,6 +1720,20 @@ func (x *Job) GetPrerequisites() *Prerequisites {
 		return x.Prerequisites
 	}
 	return nil
+}
+
+func (x *Job) GetOrigin() uint64 {
+	if x != nil {
+		return x.Origin
+	}
+	return 0
+}
+
+func (x *Job) GetSupersededBy() uint64 {
+	if x != nil {
+		return x.SupersededBy
+	}
+	return 0
 }
 
 type isJob_Payload interface {
@@ -3049,9 +3094,15 @@ func (x *CancelResponse) GetPosition() *Position {
 }
 
 type RetryRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	Repeat        *Repeat                `protobuf:"bytes,2,opt,name=repeat,proto3" json:"repeat,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Id     uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Repeat *Repeat                `protobuf:"bytes,2,opt,name=repeat,proto3" json:"repeat,omitempty"`
+	// repair also retries the unsuccessful jobs that the job needs, and those that its failure
+	// cancelled. It needs format version 9. Older nodes ignore this field and the next, so check
+	// StatusResponse.cluster_rules first.
+	Repair bool `protobuf:"varint,3,opt,name=repair,proto3" json:"repair,omitempty"`
+	// dry_run reports what a repair would retry, and changes nothing. It needs repair.
+	DryRun        bool `protobuf:"varint,4,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3100,11 +3151,30 @@ func (x *RetryRequest) GetRepeat() *Repeat {
 	return nil
 }
 
+func (x *RetryRequest) GetRepair() bool {
+	if x != nil {
+		return x.Repair
+	}
+	return false
+}
+
+func (x *RetryRequest) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
+}
+
 type RetryResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// id is the ID of the new job.
-	Id            uint64    `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	Position      *Position `protobuf:"bytes,2,opt,name=position,proto3" json:"position,omitempty"`
+	// id is the ID of the new job, or of the current one if deduplicated is true. It is 0 in a dry run.
+	Id       uint64    `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Position *Position `protobuf:"bytes,2,opt,name=position,proto3" json:"position,omitempty"`
+	// deduplicated is true if the job needed no retry: it, or the retry in its place, is unfinished or
+	// has succeeded.
+	Deduplicated bool `protobuf:"varint,3,opt,name=deduplicated,proto3" json:"deduplicated,omitempty"`
+	// repair is set for a repair.
+	Repair        *RepairReport `protobuf:"bytes,4,opt,name=repair,proto3" json:"repair,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3153,6 +3223,95 @@ func (x *RetryResponse) GetPosition() *Position {
 	return nil
 }
 
+func (x *RetryResponse) GetDeduplicated() bool {
+	if x != nil {
+		return x.Deduplicated
+	}
+	return false
+}
+
+func (x *RetryResponse) GetRepair() *RepairReport {
+	if x != nil {
+		return x.Repair
+	}
+	return nil
+}
+
+// RepairReport says what a repair has done, or what it would do.
+type RepairReport struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// retried is the number of new jobs, including copies of callbacks.
+	Retried uint64 `protobuf:"varint,1,opt,name=retried,proto3" json:"retried,omitempty"`
+	// in_progress is true if the repair was too large to finish before the response. It continues, and
+	// the other fields cover only the part that is done.
+	InProgress bool `protobuf:"varint,2,opt,name=in_progress,json=inProgress,proto3" json:"in_progress,omitempty"`
+	// refused is the error for the first job that could not be retried, whose ID is its metadata "job".
+	// The other jobs are still retried. A dry run does not check quotas.
+	Refused *ErrorBody `protobuf:"bytes,3,opt,name=refused,proto3" json:"refused,omitempty"`
+	// jobs is set in a dry run: up to 100 of the jobs that would be retried, without payloads and results.
+	Jobs          []*Job `protobuf:"bytes,4,rep,name=jobs,proto3" json:"jobs,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RepairReport) Reset() {
+	*x = RepairReport{}
+	mi := &file_fairlane_v1_job_proto_msgTypes[29]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RepairReport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RepairReport) ProtoMessage() {}
+
+func (x *RepairReport) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_v1_job_proto_msgTypes[29]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RepairReport.ProtoReflect.Descriptor instead.
+func (*RepairReport) Descriptor() ([]byte, []int) {
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{29}
+}
+
+func (x *RepairReport) GetRetried() uint64 {
+	if x != nil {
+		return x.Retried
+	}
+	return 0
+}
+
+func (x *RepairReport) GetInProgress() bool {
+	if x != nil {
+		return x.InProgress
+	}
+	return false
+}
+
+func (x *RepairReport) GetRefused() *ErrorBody {
+	if x != nil {
+		return x.Refused
+	}
+	return nil
+}
+
+func (x *RepairReport) GetJobs() []*Job {
+	if x != nil {
+		return x.Jobs
+	}
+	return nil
+}
+
 type CancelManyRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// filter must have at least one field set.
@@ -3172,7 +3331,7 @@ type CancelManyRequest struct {
 
 func (x *CancelManyRequest) Reset() {
 	*x = CancelManyRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[29]
+	mi := &file_fairlane_v1_job_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3184,7 +3343,7 @@ func (x *CancelManyRequest) String() string {
 func (*CancelManyRequest) ProtoMessage() {}
 
 func (x *CancelManyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[29]
+	mi := &file_fairlane_v1_job_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3197,7 +3356,7 @@ func (x *CancelManyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelManyRequest.ProtoReflect.Descriptor instead.
 func (*CancelManyRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{29}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *CancelManyRequest) GetFilter() *JobFilter {
@@ -3252,7 +3411,7 @@ type CancelManyResponse struct {
 
 func (x *CancelManyResponse) Reset() {
 	*x = CancelManyResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[30]
+	mi := &file_fairlane_v1_job_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3264,7 +3423,7 @@ func (x *CancelManyResponse) String() string {
 func (*CancelManyResponse) ProtoMessage() {}
 
 func (x *CancelManyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[30]
+	mi := &file_fairlane_v1_job_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3277,7 +3436,7 @@ func (x *CancelManyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelManyResponse.ProtoReflect.Descriptor instead.
 func (*CancelManyResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{30}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *CancelManyResponse) GetMatched() uint64 {
@@ -3316,19 +3475,22 @@ func (x *CancelManyResponse) GetPosition() *Position {
 }
 
 type RetryManyRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Filter        *JobFilter             `protobuf:"bytes,1,opt,name=filter,proto3" json:"filter,omitempty"`
-	DryRun        bool                   `protobuf:"varint,2,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
-	BeforeId      uint64                 `protobuf:"varint,3,opt,name=before_id,json=beforeId,proto3" json:"before_id,omitempty"`
-	Limit         int32                  `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
-	MaxLooked     int32                  `protobuf:"varint,5,opt,name=max_looked,json=maxLooked,proto3" json:"max_looked,omitempty"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Filter    *JobFilter             `protobuf:"bytes,1,opt,name=filter,proto3" json:"filter,omitempty"`
+	DryRun    bool                   `protobuf:"varint,2,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	BeforeId  uint64                 `protobuf:"varint,3,opt,name=before_id,json=beforeId,proto3" json:"before_id,omitempty"`
+	Limit     int32                  `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
+	MaxLooked int32                  `protobuf:"varint,5,opt,name=max_looked,json=maxLooked,proto3" json:"max_looked,omitempty"`
+	// repair is as in RetryRequest. A job that was cancelled on purpose matches only if filter.ids
+	// lists it.
+	Repair        bool `protobuf:"varint,6,opt,name=repair,proto3" json:"repair,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RetryManyRequest) Reset() {
 	*x = RetryManyRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[31]
+	mi := &file_fairlane_v1_job_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3340,7 +3502,7 @@ func (x *RetryManyRequest) String() string {
 func (*RetryManyRequest) ProtoMessage() {}
 
 func (x *RetryManyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[31]
+	mi := &file_fairlane_v1_job_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3353,7 +3515,7 @@ func (x *RetryManyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryManyRequest.ProtoReflect.Descriptor instead.
 func (*RetryManyRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{31}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *RetryManyRequest) GetFilter() *JobFilter {
@@ -3391,6 +3553,13 @@ func (x *RetryManyRequest) GetMaxLooked() int32 {
 	return 0
 }
 
+func (x *RetryManyRequest) GetRepair() bool {
+	if x != nil {
+		return x.Repair
+	}
+	return false
+}
+
 type RetryManyResponse struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	Matched      uint64                 `protobuf:"varint,1,opt,name=matched,proto3" json:"matched,omitempty"`
@@ -3399,14 +3568,16 @@ type RetryManyResponse struct {
 	Index        uint64                 `protobuf:"varint,4,opt,name=index,proto3" json:"index,omitempty"`
 	Position     *Position              `protobuf:"bytes,5,opt,name=position,proto3" json:"position,omitempty"`
 	// refused is the first error for a job in this batch, for example STATE_FULL.
-	Refused       *ErrorBody `protobuf:"bytes,6,opt,name=refused,proto3" json:"refused,omitempty"`
+	Refused *ErrorBody `protobuf:"bytes,6,opt,name=refused,proto3" json:"refused,omitempty"`
+	// repair is set for a repair. changed and refused are then the same as its retried and refused.
+	Repair        *RepairReport `protobuf:"bytes,7,opt,name=repair,proto3" json:"repair,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RetryManyResponse) Reset() {
 	*x = RetryManyResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[32]
+	mi := &file_fairlane_v1_job_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3418,7 +3589,7 @@ func (x *RetryManyResponse) String() string {
 func (*RetryManyResponse) ProtoMessage() {}
 
 func (x *RetryManyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[32]
+	mi := &file_fairlane_v1_job_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3431,7 +3602,7 @@ func (x *RetryManyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryManyResponse.ProtoReflect.Descriptor instead.
 func (*RetryManyResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{32}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *RetryManyResponse) GetMatched() uint64 {
@@ -3476,6 +3647,13 @@ func (x *RetryManyResponse) GetRefused() *ErrorBody {
 	return nil
 }
 
+func (x *RetryManyResponse) GetRepair() *RepairReport {
+	if x != nil {
+		return x.Repair
+	}
+	return nil
+}
+
 type WhyRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -3485,7 +3663,7 @@ type WhyRequest struct {
 
 func (x *WhyRequest) Reset() {
 	*x = WhyRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[33]
+	mi := &file_fairlane_v1_job_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3497,7 +3675,7 @@ func (x *WhyRequest) String() string {
 func (*WhyRequest) ProtoMessage() {}
 
 func (x *WhyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[33]
+	mi := &file_fairlane_v1_job_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3510,7 +3688,7 @@ func (x *WhyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhyRequest.ProtoReflect.Descriptor instead.
 func (*WhyRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{33}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *WhyRequest) GetId() uint64 {
@@ -3553,14 +3731,20 @@ type WhyResponse struct {
 	// estimated is true if a hold, a worker back-off, a limit, an affinity, a prerequisite or the
 	// mode share can change the number of claims ahead, or the changes in start. The other
 	// constraints are always exact.
-	Estimated     bool `protobuf:"varint,14,opt,name=estimated,proto3" json:"estimated,omitempty"`
+	Estimated bool `protobuf:"varint,14,opt,name=estimated,proto3" json:"estimated,omitempty"`
+	// blocked_by is set for a job that waits for prerequisites: the unfinished job or unsealed batch
+	// that holds it up, at any depth.
+	BlockedBy uint64 `protobuf:"varint,15,opt,name=blocked_by,json=blockedBy,proto3" json:"blocked_by,omitempty"`
+	// needs_retry is set for a job that a prerequisite's outcome cancelled: up to 10 unsuccessful jobs,
+	// at any depth, that must be retried before it can run.
+	NeedsRetry    []uint64 `protobuf:"varint,16,rep,packed,name=needs_retry,json=needsRetry,proto3" json:"needs_retry,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *WhyResponse) Reset() {
 	*x = WhyResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[34]
+	mi := &file_fairlane_v1_job_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3572,7 +3756,7 @@ func (x *WhyResponse) String() string {
 func (*WhyResponse) ProtoMessage() {}
 
 func (x *WhyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[34]
+	mi := &file_fairlane_v1_job_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3585,7 +3769,7 @@ func (x *WhyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhyResponse.ProtoReflect.Descriptor instead.
 func (*WhyResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{34}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *WhyResponse) GetId() uint64 {
@@ -3686,6 +3870,20 @@ func (x *WhyResponse) GetEstimated() bool {
 	return false
 }
 
+func (x *WhyResponse) GetBlockedBy() uint64 {
+	if x != nil {
+		return x.BlockedBy
+	}
+	return 0
+}
+
+func (x *WhyResponse) GetNeedsRetry() []uint64 {
+	if x != nil {
+		return x.NeedsRetry
+	}
+	return nil
+}
+
 type LaneRef struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Worker  string                 `protobuf:"bytes,1,opt,name=worker,proto3" json:"worker,omitempty"`
@@ -3699,7 +3897,7 @@ type LaneRef struct {
 
 func (x *LaneRef) Reset() {
 	*x = LaneRef{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[35]
+	mi := &file_fairlane_v1_job_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3711,7 +3909,7 @@ func (x *LaneRef) String() string {
 func (*LaneRef) ProtoMessage() {}
 
 func (x *LaneRef) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[35]
+	mi := &file_fairlane_v1_job_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3724,7 +3922,7 @@ func (x *LaneRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneRef.ProtoReflect.Descriptor instead.
 func (*LaneRef) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{35}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *LaneRef) GetWorker() string {
@@ -3784,7 +3982,7 @@ type LinePlace struct {
 
 func (x *LinePlace) Reset() {
 	*x = LinePlace{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[36]
+	mi := &file_fairlane_v1_job_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3796,7 +3994,7 @@ func (x *LinePlace) String() string {
 func (*LinePlace) ProtoMessage() {}
 
 func (x *LinePlace) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[36]
+	mi := &file_fairlane_v1_job_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3809,7 +4007,7 @@ func (x *LinePlace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinePlace.ProtoReflect.Descriptor instead.
 func (*LinePlace) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{36}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *LinePlace) GetLine() string {
@@ -3886,7 +4084,7 @@ type UserAhead struct {
 
 func (x *UserAhead) Reset() {
 	*x = UserAhead{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[37]
+	mi := &file_fairlane_v1_job_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3898,7 +4096,7 @@ func (x *UserAhead) String() string {
 func (*UserAhead) ProtoMessage() {}
 
 func (x *UserAhead) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[37]
+	mi := &file_fairlane_v1_job_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3911,7 +4109,7 @@ func (x *UserAhead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserAhead.ProtoReflect.Descriptor instead.
 func (*UserAhead) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{37}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *UserAhead) GetUser() string {
@@ -3964,7 +4162,7 @@ type Constraint struct {
 
 func (x *Constraint) Reset() {
 	*x = Constraint{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[38]
+	mi := &file_fairlane_v1_job_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3976,7 +4174,7 @@ func (x *Constraint) String() string {
 func (*Constraint) ProtoMessage() {}
 
 func (x *Constraint) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[38]
+	mi := &file_fairlane_v1_job_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3989,7 +4187,7 @@ func (x *Constraint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Constraint.ProtoReflect.Descriptor instead.
 func (*Constraint) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{38}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Constraint) GetKind() ConstraintKind {
@@ -4156,7 +4354,7 @@ type Change struct {
 
 func (x *Change) Reset() {
 	*x = Change{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[39]
+	mi := &file_fairlane_v1_job_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4168,7 +4366,7 @@ func (x *Change) String() string {
 func (*Change) ProtoMessage() {}
 
 func (x *Change) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[39]
+	mi := &file_fairlane_v1_job_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4181,7 +4379,7 @@ func (x *Change) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Change.ProtoReflect.Descriptor instead.
 func (*Change) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{39}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Change) GetKind() ChangeKind {
@@ -4299,7 +4497,7 @@ type Step struct {
 
 func (x *Step) Reset() {
 	*x = Step{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[40]
+	mi := &file_fairlane_v1_job_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4311,7 +4509,7 @@ func (x *Step) String() string {
 func (*Step) ProtoMessage() {}
 
 func (x *Step) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[40]
+	mi := &file_fairlane_v1_job_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4324,7 +4522,7 @@ func (x *Step) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Step.ProtoReflect.Descriptor instead.
 func (*Step) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{40}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Step) GetRule() string {
@@ -4409,7 +4607,7 @@ type WatchJobRequest struct {
 
 func (x *WatchJobRequest) Reset() {
 	*x = WatchJobRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[41]
+	mi := &file_fairlane_v1_job_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4421,7 +4619,7 @@ func (x *WatchJobRequest) String() string {
 func (*WatchJobRequest) ProtoMessage() {}
 
 func (x *WatchJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[41]
+	mi := &file_fairlane_v1_job_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4434,7 +4632,7 @@ func (x *WatchJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchJobRequest.ProtoReflect.Descriptor instead.
 func (*WatchJobRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{41}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *WatchJobRequest) GetId() uint64 {
@@ -4464,7 +4662,7 @@ type WatchJobResponse struct {
 
 func (x *WatchJobResponse) Reset() {
 	*x = WatchJobResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[42]
+	mi := &file_fairlane_v1_job_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4476,7 +4674,7 @@ func (x *WatchJobResponse) String() string {
 func (*WatchJobResponse) ProtoMessage() {}
 
 func (x *WatchJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[42]
+	mi := &file_fairlane_v1_job_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4489,7 +4687,7 @@ func (x *WatchJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchJobResponse.ProtoReflect.Descriptor instead.
 func (*WatchJobResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{42}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *WatchJobResponse) GetJob() *Job {
@@ -4529,7 +4727,7 @@ type StreamOutputRequest struct {
 
 func (x *StreamOutputRequest) Reset() {
 	*x = StreamOutputRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[43]
+	mi := &file_fairlane_v1_job_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4541,7 +4739,7 @@ func (x *StreamOutputRequest) String() string {
 func (*StreamOutputRequest) ProtoMessage() {}
 
 func (x *StreamOutputRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[43]
+	mi := &file_fairlane_v1_job_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4554,7 +4752,7 @@ func (x *StreamOutputRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamOutputRequest.ProtoReflect.Descriptor instead.
 func (*StreamOutputRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{43}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *StreamOutputRequest) GetId() uint64 {
@@ -4607,7 +4805,7 @@ type StreamOutputResponse struct {
 
 func (x *StreamOutputResponse) Reset() {
 	*x = StreamOutputResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[44]
+	mi := &file_fairlane_v1_job_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4619,7 +4817,7 @@ func (x *StreamOutputResponse) String() string {
 func (*StreamOutputResponse) ProtoMessage() {}
 
 func (x *StreamOutputResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[44]
+	mi := &file_fairlane_v1_job_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4632,7 +4830,7 @@ func (x *StreamOutputResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamOutputResponse.ProtoReflect.Descriptor instead.
 func (*StreamOutputResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{44}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *StreamOutputResponse) GetAttempt() int32 {
@@ -4701,7 +4899,7 @@ type ListFailuresRequest struct {
 
 func (x *ListFailuresRequest) Reset() {
 	*x = ListFailuresRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[45]
+	mi := &file_fairlane_v1_job_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4713,7 +4911,7 @@ func (x *ListFailuresRequest) String() string {
 func (*ListFailuresRequest) ProtoMessage() {}
 
 func (x *ListFailuresRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[45]
+	mi := &file_fairlane_v1_job_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4726,7 +4924,7 @@ func (x *ListFailuresRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFailuresRequest.ProtoReflect.Descriptor instead.
 func (*ListFailuresRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{45}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ListFailuresRequest) GetQueue() string {
@@ -4773,7 +4971,7 @@ type ListFailuresResponse struct {
 
 func (x *ListFailuresResponse) Reset() {
 	*x = ListFailuresResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[46]
+	mi := &file_fairlane_v1_job_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4785,7 +4983,7 @@ func (x *ListFailuresResponse) String() string {
 func (*ListFailuresResponse) ProtoMessage() {}
 
 func (x *ListFailuresResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[46]
+	mi := &file_fairlane_v1_job_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4798,7 +4996,7 @@ func (x *ListFailuresResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFailuresResponse.ProtoReflect.Descriptor instead.
 func (*ListFailuresResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{46}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ListFailuresResponse) GetEnded() int64 {
@@ -4855,7 +5053,7 @@ type FailureGroup struct {
 
 func (x *FailureGroup) Reset() {
 	*x = FailureGroup{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[47]
+	mi := &file_fairlane_v1_job_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4867,7 +5065,7 @@ func (x *FailureGroup) String() string {
 func (*FailureGroup) ProtoMessage() {}
 
 func (x *FailureGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[47]
+	mi := &file_fairlane_v1_job_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4880,7 +5078,7 @@ func (x *FailureGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailureGroup.ProtoReflect.Descriptor instead.
 func (*FailureGroup) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{47}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *FailureGroup) GetError() string {
@@ -4943,7 +5141,7 @@ type FailureHour struct {
 
 func (x *FailureHour) Reset() {
 	*x = FailureHour{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[48]
+	mi := &file_fairlane_v1_job_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4955,7 +5153,7 @@ func (x *FailureHour) String() string {
 func (*FailureHour) ProtoMessage() {}
 
 func (x *FailureHour) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[48]
+	mi := &file_fairlane_v1_job_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4968,7 +5166,7 @@ func (x *FailureHour) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailureHour.ProtoReflect.Descriptor instead.
 func (*FailureHour) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{48}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *FailureHour) GetFromMs() int64 {
@@ -5028,7 +5226,7 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\vtraceparent\x18\x01 \x01(\tR\vtraceparent\x12\x1e\n" +
 	"\n" +
 	"tracestate\x18\x02 \x01(\tR\n" +
-	"tracestate\"\xb4\x05\n" +
+	"tracestate\"\x8b\x06\n" +
 	"\n" +
 	"JobOptions\x128\n" +
 	"\x05needs\x18\x01 \x03(\v2\".fairlane.v1.JobOptions.NeedsEntryR\x05needs\x12+\n" +
@@ -5046,7 +5244,10 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	" \x03(\x04R\x05after\x12*\n" +
 	"\x04when\x18\v \x01(\x0e2\x11.fairlane.v1.WhenH\aR\x04when\x88\x01\x01\x12\x19\n" +
 	"\x05batch\x18\f \x01(\x04H\bR\x05batch\x88\x01\x01\x12\x17\n" +
-	"\x04open\x18\r \x01(\bH\tR\x04open\x88\x01\x01\x1a8\n" +
+	"\x04open\x18\r \x01(\bH\tR\x04open\x88\x01\x01\x12'\n" +
+	"\x0fafter_positions\x18\x0e \x03(\rR\x0eafterPositions\x12\x1f\n" +
+	"\bcallback\x18\x0f \x01(\bH\n" +
+	"R\bcallback\x88\x01\x01\x1a8\n" +
 	"\n" +
 	"NeedsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
@@ -5060,7 +5261,8 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\x10_max_debounce_msB\a\n" +
 	"\x05_whenB\b\n" +
 	"\x06_batchB\a\n" +
-	"\x05_open\"\xcb\x02\n" +
+	"\x05_openB\v\n" +
+	"\t_callback\"\xcb\x02\n" +
 	"\rPrerequisites\x12\x14\n" +
 	"\x05total\x18\x01 \x01(\x04R\x05total\x12\x1e\n" +
 	"\n" +
@@ -5098,7 +5300,7 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\x10_backoff_most_msB\r\n" +
 	"\v_on_timeoutB\r\n" +
 	"\v_max_run_msB\x16\n" +
-	"\x14_exclusion_window_ms\"\x88\v\n" +
+	"\x14_exclusion_window_ms\"\xc5\v\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x14\n" +
@@ -5149,7 +5351,9 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\vstart_by_ms\x18( \x01(\x03R\tstartByMs\x12/\n" +
 	"\x05trace\x18) \x01(\v2\x19.fairlane.v1.TraceContextR\x05trace\x12)\n" +
 	"\x10affinity_ignored\x18* \x01(\bR\x0faffinityIgnored\x12@\n" +
-	"\rprerequisites\x18+ \x01(\v2\x1a.fairlane.v1.PrerequisitesR\rprerequisites\x1a9\n" +
+	"\rprerequisites\x18+ \x01(\v2\x1a.fairlane.v1.PrerequisitesR\rprerequisites\x12\x16\n" +
+	"\x06origin\x18, \x01(\x04R\x06origin\x12#\n" +
+	"\rsuperseded_by\x18- \x01(\x04R\fsupersededBy\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\t\n" +
@@ -5254,13 +5458,23 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\x0eCancelResponse\x12\x1c\n" +
 	"\tcancelled\x18\x01 \x01(\bR\tcancelled\x12+\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x15.fairlane.v1.JobStateR\x05state\x121\n" +
-	"\bposition\x18\x03 \x01(\v2\x15.fairlane.v1.PositionR\bposition\"K\n" +
+	"\bposition\x18\x03 \x01(\v2\x15.fairlane.v1.PositionR\bposition\"|\n" +
 	"\fRetryRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12+\n" +
-	"\x06repeat\x18\x02 \x01(\v2\x13.fairlane.v1.RepeatR\x06repeat\"R\n" +
+	"\x06repeat\x18\x02 \x01(\v2\x13.fairlane.v1.RepeatR\x06repeat\x12\x16\n" +
+	"\x06repair\x18\x03 \x01(\bR\x06repair\x12\x17\n" +
+	"\adry_run\x18\x04 \x01(\bR\x06dryRun\"\xa9\x01\n" +
 	"\rRetryResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x121\n" +
-	"\bposition\x18\x02 \x01(\v2\x15.fairlane.v1.PositionR\bposition\"\xae\x01\n" +
+	"\bposition\x18\x02 \x01(\v2\x15.fairlane.v1.PositionR\bposition\x12\"\n" +
+	"\fdeduplicated\x18\x03 \x01(\bR\fdeduplicated\x121\n" +
+	"\x06repair\x18\x04 \x01(\v2\x19.fairlane.v1.RepairReportR\x06repair\"\xa1\x01\n" +
+	"\fRepairReport\x12\x18\n" +
+	"\aretried\x18\x01 \x01(\x04R\aretried\x12\x1f\n" +
+	"\vin_progress\x18\x02 \x01(\bR\n" +
+	"inProgress\x120\n" +
+	"\arefused\x18\x03 \x01(\v2\x16.fairlane.v1.ErrorBodyR\arefused\x12$\n" +
+	"\x04jobs\x18\x04 \x03(\v2\x10.fairlane.v1.JobR\x04jobs\"\xae\x01\n" +
 	"\x11CancelManyRequest\x12.\n" +
 	"\x06filter\x18\x01 \x01(\v2\x16.fairlane.v1.JobFilterR\x06filter\x12\x17\n" +
 	"\adry_run\x18\x02 \x01(\bR\x06dryRun\x12\x1b\n" +
@@ -5273,24 +5487,26 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\achanged\x18\x02 \x01(\x04R\achanged\x12$\n" +
 	"\x0enext_before_id\x18\x03 \x01(\x04R\fnextBeforeId\x12\x14\n" +
 	"\x05index\x18\x04 \x01(\x04R\x05index\x121\n" +
-	"\bposition\x18\x05 \x01(\v2\x15.fairlane.v1.PositionR\bposition\"\xad\x01\n" +
+	"\bposition\x18\x05 \x01(\v2\x15.fairlane.v1.PositionR\bposition\"\xc5\x01\n" +
 	"\x10RetryManyRequest\x12.\n" +
 	"\x06filter\x18\x01 \x01(\v2\x16.fairlane.v1.JobFilterR\x06filter\x12\x17\n" +
 	"\adry_run\x18\x02 \x01(\bR\x06dryRun\x12\x1b\n" +
 	"\tbefore_id\x18\x03 \x01(\x04R\bbeforeId\x12\x14\n" +
 	"\x05limit\x18\x04 \x01(\x05R\x05limit\x12\x1d\n" +
 	"\n" +
-	"max_looked\x18\x05 \x01(\x05R\tmaxLooked\"\xe8\x01\n" +
+	"max_looked\x18\x05 \x01(\x05R\tmaxLooked\x12\x16\n" +
+	"\x06repair\x18\x06 \x01(\bR\x06repair\"\x9b\x02\n" +
 	"\x11RetryManyResponse\x12\x18\n" +
 	"\amatched\x18\x01 \x01(\x04R\amatched\x12\x18\n" +
 	"\achanged\x18\x02 \x01(\x04R\achanged\x12$\n" +
 	"\x0enext_before_id\x18\x03 \x01(\x04R\fnextBeforeId\x12\x14\n" +
 	"\x05index\x18\x04 \x01(\x04R\x05index\x121\n" +
 	"\bposition\x18\x05 \x01(\v2\x15.fairlane.v1.PositionR\bposition\x120\n" +
-	"\arefused\x18\x06 \x01(\v2\x16.fairlane.v1.ErrorBodyR\arefused\"\x1c\n" +
+	"\arefused\x18\x06 \x01(\v2\x16.fairlane.v1.ErrorBodyR\arefused\x121\n" +
+	"\x06repair\x18\a \x01(\v2\x19.fairlane.v1.RepairReportR\x06repair\"\x1c\n" +
 	"\n" +
 	"WhyRequest\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\x04R\x02id\"\xef\x03\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\"\xaf\x04\n" +
 	"\vWhyResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12+\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x15.fairlane.v1.JobStateR\x05state\x12\x14\n" +
@@ -5306,7 +5522,11 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\rsteps_dropped\x18\v \x01(\rR\fstepsDropped\x12\x12\n" +
 	"\x04user\x18\f \x01(\tR\x04user\x12\x1a\n" +
 	"\bredacted\x18\r \x01(\bR\bredacted\x12\x1c\n" +
-	"\testimated\x18\x0e \x01(\bR\testimated\"c\n" +
+	"\testimated\x18\x0e \x01(\bR\testimated\x12\x1d\n" +
+	"\n" +
+	"blocked_by\x18\x0f \x01(\x04R\tblockedBy\x12\x1f\n" +
+	"\vneeds_retry\x18\x10 \x03(\x04R\n" +
+	"needsRetry\"c\n" +
 	"\aLaneRef\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\tR\x06worker\x12\x18\n" +
 	"\asession\x18\x02 \x01(\x04R\asession\x12\x12\n" +
@@ -5519,7 +5739,7 @@ func file_fairlane_v1_job_proto_rawDescGZIP() []byte {
 }
 
 var file_fairlane_v1_job_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_fairlane_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 54)
+var file_fairlane_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 55)
 var file_fairlane_v1_job_proto_goTypes = []any{
 	(JobState)(0),                // 0: fairlane.v1.JobState
 	(OnTimeout)(0),               // 1: fairlane.v1.OnTimeout
@@ -5556,43 +5776,44 @@ var file_fairlane_v1_job_proto_goTypes = []any{
 	(*CancelResponse)(nil),       // 32: fairlane.v1.CancelResponse
 	(*RetryRequest)(nil),         // 33: fairlane.v1.RetryRequest
 	(*RetryResponse)(nil),        // 34: fairlane.v1.RetryResponse
-	(*CancelManyRequest)(nil),    // 35: fairlane.v1.CancelManyRequest
-	(*CancelManyResponse)(nil),   // 36: fairlane.v1.CancelManyResponse
-	(*RetryManyRequest)(nil),     // 37: fairlane.v1.RetryManyRequest
-	(*RetryManyResponse)(nil),    // 38: fairlane.v1.RetryManyResponse
-	(*WhyRequest)(nil),           // 39: fairlane.v1.WhyRequest
-	(*WhyResponse)(nil),          // 40: fairlane.v1.WhyResponse
-	(*LaneRef)(nil),              // 41: fairlane.v1.LaneRef
-	(*LinePlace)(nil),            // 42: fairlane.v1.LinePlace
-	(*UserAhead)(nil),            // 43: fairlane.v1.UserAhead
-	(*Constraint)(nil),           // 44: fairlane.v1.Constraint
-	(*Change)(nil),               // 45: fairlane.v1.Change
-	(*Step)(nil),                 // 46: fairlane.v1.Step
-	(*WatchJobRequest)(nil),      // 47: fairlane.v1.WatchJobRequest
-	(*WatchJobResponse)(nil),     // 48: fairlane.v1.WatchJobResponse
-	(*StreamOutputRequest)(nil),  // 49: fairlane.v1.StreamOutputRequest
-	(*StreamOutputResponse)(nil), // 50: fairlane.v1.StreamOutputResponse
-	(*ListFailuresRequest)(nil),  // 51: fairlane.v1.ListFailuresRequest
-	(*ListFailuresResponse)(nil), // 52: fairlane.v1.ListFailuresResponse
-	(*FailureGroup)(nil),         // 53: fairlane.v1.FailureGroup
-	(*FailureHour)(nil),          // 54: fairlane.v1.FailureHour
-	nil,                          // 55: fairlane.v1.NewJob.LabelsEntry
-	nil,                          // 56: fairlane.v1.JobOptions.NeedsEntry
-	nil,                          // 57: fairlane.v1.Job.LabelsEntry
-	nil,                          // 58: fairlane.v1.ErrorBody.MetadataEntry
-	nil,                          // 59: fairlane.v1.JobFilter.LabelsEntry
+	(*RepairReport)(nil),         // 35: fairlane.v1.RepairReport
+	(*CancelManyRequest)(nil),    // 36: fairlane.v1.CancelManyRequest
+	(*CancelManyResponse)(nil),   // 37: fairlane.v1.CancelManyResponse
+	(*RetryManyRequest)(nil),     // 38: fairlane.v1.RetryManyRequest
+	(*RetryManyResponse)(nil),    // 39: fairlane.v1.RetryManyResponse
+	(*WhyRequest)(nil),           // 40: fairlane.v1.WhyRequest
+	(*WhyResponse)(nil),          // 41: fairlane.v1.WhyResponse
+	(*LaneRef)(nil),              // 42: fairlane.v1.LaneRef
+	(*LinePlace)(nil),            // 43: fairlane.v1.LinePlace
+	(*UserAhead)(nil),            // 44: fairlane.v1.UserAhead
+	(*Constraint)(nil),           // 45: fairlane.v1.Constraint
+	(*Change)(nil),               // 46: fairlane.v1.Change
+	(*Step)(nil),                 // 47: fairlane.v1.Step
+	(*WatchJobRequest)(nil),      // 48: fairlane.v1.WatchJobRequest
+	(*WatchJobResponse)(nil),     // 49: fairlane.v1.WatchJobResponse
+	(*StreamOutputRequest)(nil),  // 50: fairlane.v1.StreamOutputRequest
+	(*StreamOutputResponse)(nil), // 51: fairlane.v1.StreamOutputResponse
+	(*ListFailuresRequest)(nil),  // 52: fairlane.v1.ListFailuresRequest
+	(*ListFailuresResponse)(nil), // 53: fairlane.v1.ListFailuresResponse
+	(*FailureGroup)(nil),         // 54: fairlane.v1.FailureGroup
+	(*FailureHour)(nil),          // 55: fairlane.v1.FailureHour
+	nil,                          // 56: fairlane.v1.NewJob.LabelsEntry
+	nil,                          // 57: fairlane.v1.JobOptions.NeedsEntry
+	nil,                          // 58: fairlane.v1.Job.LabelsEntry
+	nil,                          // 59: fairlane.v1.ErrorBody.MetadataEntry
+	nil,                          // 60: fairlane.v1.JobFilter.LabelsEntry
 }
 var file_fairlane_v1_job_proto_depIdxs = []int32{
 	11, // 0: fairlane.v1.NewJob.limits:type_name -> fairlane.v1.JobLimits
-	55, // 1: fairlane.v1.NewJob.labels:type_name -> fairlane.v1.NewJob.LabelsEntry
+	56, // 1: fairlane.v1.NewJob.labels:type_name -> fairlane.v1.NewJob.LabelsEntry
 	9,  // 2: fairlane.v1.NewJob.options:type_name -> fairlane.v1.JobOptions
 	8,  // 3: fairlane.v1.NewJob.trace:type_name -> fairlane.v1.TraceContext
-	56, // 4: fairlane.v1.JobOptions.needs:type_name -> fairlane.v1.JobOptions.NeedsEntry
+	57, // 4: fairlane.v1.JobOptions.needs:type_name -> fairlane.v1.JobOptions.NeedsEntry
 	2,  // 5: fairlane.v1.JobOptions.unique_until:type_name -> fairlane.v1.UniqueUntil
 	3,  // 6: fairlane.v1.JobOptions.when:type_name -> fairlane.v1.When
 	1,  // 7: fairlane.v1.JobLimits.on_timeout:type_name -> fairlane.v1.OnTimeout
 	0,  // 8: fairlane.v1.Job.state:type_name -> fairlane.v1.JobState
-	57, // 9: fairlane.v1.Job.labels:type_name -> fairlane.v1.Job.LabelsEntry
+	58, // 9: fairlane.v1.Job.labels:type_name -> fairlane.v1.Job.LabelsEntry
 	13, // 10: fairlane.v1.Job.progress:type_name -> fairlane.v1.Progress
 	11, // 11: fairlane.v1.Job.limits:type_name -> fairlane.v1.JobLimits
 	9,  // 12: fairlane.v1.Job.options:type_name -> fairlane.v1.JobOptions
@@ -5606,13 +5827,13 @@ var file_fairlane_v1_job_proto_depIdxs = []int32{
 	20, // 20: fairlane.v1.EnqueueManyResponse.results:type_name -> fairlane.v1.EnqueueOutcome
 	22, // 21: fairlane.v1.EnqueueManyResponse.position:type_name -> fairlane.v1.Position
 	21, // 22: fairlane.v1.EnqueueOutcome.error:type_name -> fairlane.v1.ErrorBody
-	58, // 23: fairlane.v1.ErrorBody.metadata:type_name -> fairlane.v1.ErrorBody.MetadataEntry
+	59, // 23: fairlane.v1.ErrorBody.metadata:type_name -> fairlane.v1.ErrorBody.MetadataEntry
 	12, // 24: fairlane.v1.GetResponse.job:type_name -> fairlane.v1.Job
 	11, // 25: fairlane.v1.GetResponse.effective_limits:type_name -> fairlane.v1.JobLimits
 	25, // 26: fairlane.v1.GetResponse.adjustments:type_name -> fairlane.v1.Adjustment
 	12, // 27: fairlane.v1.WaitResponse.job:type_name -> fairlane.v1.Job
 	0,  // 28: fairlane.v1.JobFilter.states:type_name -> fairlane.v1.JobState
-	59, // 29: fairlane.v1.JobFilter.labels:type_name -> fairlane.v1.JobFilter.LabelsEntry
+	60, // 29: fairlane.v1.JobFilter.labels:type_name -> fairlane.v1.JobFilter.LabelsEntry
 	28, // 30: fairlane.v1.ListRequest.filter:type_name -> fairlane.v1.JobFilter
 	12, // 31: fairlane.v1.ListResponse.jobs:type_name -> fairlane.v1.Job
 	6,  // 32: fairlane.v1.CancelRequest.repeat:type_name -> fairlane.v1.Repeat
@@ -5620,59 +5841,63 @@ var file_fairlane_v1_job_proto_depIdxs = []int32{
 	22, // 34: fairlane.v1.CancelResponse.position:type_name -> fairlane.v1.Position
 	6,  // 35: fairlane.v1.RetryRequest.repeat:type_name -> fairlane.v1.Repeat
 	22, // 36: fairlane.v1.RetryResponse.position:type_name -> fairlane.v1.Position
-	28, // 37: fairlane.v1.CancelManyRequest.filter:type_name -> fairlane.v1.JobFilter
-	22, // 38: fairlane.v1.CancelManyResponse.position:type_name -> fairlane.v1.Position
-	28, // 39: fairlane.v1.RetryManyRequest.filter:type_name -> fairlane.v1.JobFilter
-	22, // 40: fairlane.v1.RetryManyResponse.position:type_name -> fairlane.v1.Position
-	21, // 41: fairlane.v1.RetryManyResponse.refused:type_name -> fairlane.v1.ErrorBody
-	0,  // 42: fairlane.v1.WhyResponse.state:type_name -> fairlane.v1.JobState
-	42, // 43: fairlane.v1.WhyResponse.lines:type_name -> fairlane.v1.LinePlace
-	44, // 44: fairlane.v1.WhyResponse.constraints:type_name -> fairlane.v1.Constraint
-	45, // 45: fairlane.v1.WhyResponse.start:type_name -> fairlane.v1.Change
-	41, // 46: fairlane.v1.WhyResponse.lane:type_name -> fairlane.v1.LaneRef
-	46, // 47: fairlane.v1.WhyResponse.steps:type_name -> fairlane.v1.Step
-	43, // 48: fairlane.v1.LinePlace.users:type_name -> fairlane.v1.UserAhead
-	4,  // 49: fairlane.v1.Constraint.kind:type_name -> fairlane.v1.ConstraintKind
-	41, // 50: fairlane.v1.Constraint.lane:type_name -> fairlane.v1.LaneRef
-	5,  // 51: fairlane.v1.Change.kind:type_name -> fairlane.v1.ChangeKind
-	12, // 52: fairlane.v1.WatchJobResponse.job:type_name -> fairlane.v1.Job
-	13, // 53: fairlane.v1.StreamOutputResponse.progress:type_name -> fairlane.v1.Progress
-	0,  // 54: fairlane.v1.StreamOutputResponse.state:type_name -> fairlane.v1.JobState
-	53, // 55: fairlane.v1.ListFailuresResponse.failures:type_name -> fairlane.v1.FailureGroup
-	54, // 56: fairlane.v1.ListFailuresResponse.hours:type_name -> fairlane.v1.FailureHour
-	14, // 57: fairlane.v1.JobService.OpenSession:input_type -> fairlane.v1.OpenSessionRequest
-	16, // 58: fairlane.v1.JobService.Enqueue:input_type -> fairlane.v1.EnqueueRequest
-	18, // 59: fairlane.v1.JobService.EnqueueMany:input_type -> fairlane.v1.EnqueueManyRequest
-	23, // 60: fairlane.v1.JobService.Get:input_type -> fairlane.v1.GetRequest
-	26, // 61: fairlane.v1.JobService.Wait:input_type -> fairlane.v1.WaitRequest
-	29, // 62: fairlane.v1.JobService.List:input_type -> fairlane.v1.ListRequest
-	31, // 63: fairlane.v1.JobService.Cancel:input_type -> fairlane.v1.CancelRequest
-	33, // 64: fairlane.v1.JobService.Retry:input_type -> fairlane.v1.RetryRequest
-	35, // 65: fairlane.v1.JobService.CancelMany:input_type -> fairlane.v1.CancelManyRequest
-	37, // 66: fairlane.v1.JobService.RetryMany:input_type -> fairlane.v1.RetryManyRequest
-	39, // 67: fairlane.v1.JobService.Why:input_type -> fairlane.v1.WhyRequest
-	51, // 68: fairlane.v1.JobService.ListFailures:input_type -> fairlane.v1.ListFailuresRequest
-	47, // 69: fairlane.v1.JobService.WatchJob:input_type -> fairlane.v1.WatchJobRequest
-	49, // 70: fairlane.v1.JobService.StreamOutput:input_type -> fairlane.v1.StreamOutputRequest
-	15, // 71: fairlane.v1.JobService.OpenSession:output_type -> fairlane.v1.OpenSessionResponse
-	17, // 72: fairlane.v1.JobService.Enqueue:output_type -> fairlane.v1.EnqueueResponse
-	19, // 73: fairlane.v1.JobService.EnqueueMany:output_type -> fairlane.v1.EnqueueManyResponse
-	24, // 74: fairlane.v1.JobService.Get:output_type -> fairlane.v1.GetResponse
-	27, // 75: fairlane.v1.JobService.Wait:output_type -> fairlane.v1.WaitResponse
-	30, // 76: fairlane.v1.JobService.List:output_type -> fairlane.v1.ListResponse
-	32, // 77: fairlane.v1.JobService.Cancel:output_type -> fairlane.v1.CancelResponse
-	34, // 78: fairlane.v1.JobService.Retry:output_type -> fairlane.v1.RetryResponse
-	36, // 79: fairlane.v1.JobService.CancelMany:output_type -> fairlane.v1.CancelManyResponse
-	38, // 80: fairlane.v1.JobService.RetryMany:output_type -> fairlane.v1.RetryManyResponse
-	40, // 81: fairlane.v1.JobService.Why:output_type -> fairlane.v1.WhyResponse
-	52, // 82: fairlane.v1.JobService.ListFailures:output_type -> fairlane.v1.ListFailuresResponse
-	48, // 83: fairlane.v1.JobService.WatchJob:output_type -> fairlane.v1.WatchJobResponse
-	50, // 84: fairlane.v1.JobService.StreamOutput:output_type -> fairlane.v1.StreamOutputResponse
-	71, // [71:85] is the sub-list for method output_type
-	57, // [57:71] is the sub-list for method input_type
-	57, // [57:57] is the sub-list for extension type_name
-	57, // [57:57] is the sub-list for extension extendee
-	0,  // [0:57] is the sub-list for field type_name
+	35, // 37: fairlane.v1.RetryResponse.repair:type_name -> fairlane.v1.RepairReport
+	21, // 38: fairlane.v1.RepairReport.refused:type_name -> fairlane.v1.ErrorBody
+	12, // 39: fairlane.v1.RepairReport.jobs:type_name -> fairlane.v1.Job
+	28, // 40: fairlane.v1.CancelManyRequest.filter:type_name -> fairlane.v1.JobFilter
+	22, // 41: fairlane.v1.CancelManyResponse.position:type_name -> fairlane.v1.Position
+	28, // 42: fairlane.v1.RetryManyRequest.filter:type_name -> fairlane.v1.JobFilter
+	22, // 43: fairlane.v1.RetryManyResponse.position:type_name -> fairlane.v1.Position
+	21, // 44: fairlane.v1.RetryManyResponse.refused:type_name -> fairlane.v1.ErrorBody
+	35, // 45: fairlane.v1.RetryManyResponse.repair:type_name -> fairlane.v1.RepairReport
+	0,  // 46: fairlane.v1.WhyResponse.state:type_name -> fairlane.v1.JobState
+	43, // 47: fairlane.v1.WhyResponse.lines:type_name -> fairlane.v1.LinePlace
+	45, // 48: fairlane.v1.WhyResponse.constraints:type_name -> fairlane.v1.Constraint
+	46, // 49: fairlane.v1.WhyResponse.start:type_name -> fairlane.v1.Change
+	42, // 50: fairlane.v1.WhyResponse.lane:type_name -> fairlane.v1.LaneRef
+	47, // 51: fairlane.v1.WhyResponse.steps:type_name -> fairlane.v1.Step
+	44, // 52: fairlane.v1.LinePlace.users:type_name -> fairlane.v1.UserAhead
+	4,  // 53: fairlane.v1.Constraint.kind:type_name -> fairlane.v1.ConstraintKind
+	42, // 54: fairlane.v1.Constraint.lane:type_name -> fairlane.v1.LaneRef
+	5,  // 55: fairlane.v1.Change.kind:type_name -> fairlane.v1.ChangeKind
+	12, // 56: fairlane.v1.WatchJobResponse.job:type_name -> fairlane.v1.Job
+	13, // 57: fairlane.v1.StreamOutputResponse.progress:type_name -> fairlane.v1.Progress
+	0,  // 58: fairlane.v1.StreamOutputResponse.state:type_name -> fairlane.v1.JobState
+	54, // 59: fairlane.v1.ListFailuresResponse.failures:type_name -> fairlane.v1.FailureGroup
+	55, // 60: fairlane.v1.ListFailuresResponse.hours:type_name -> fairlane.v1.FailureHour
+	14, // 61: fairlane.v1.JobService.OpenSession:input_type -> fairlane.v1.OpenSessionRequest
+	16, // 62: fairlane.v1.JobService.Enqueue:input_type -> fairlane.v1.EnqueueRequest
+	18, // 63: fairlane.v1.JobService.EnqueueMany:input_type -> fairlane.v1.EnqueueManyRequest
+	23, // 64: fairlane.v1.JobService.Get:input_type -> fairlane.v1.GetRequest
+	26, // 65: fairlane.v1.JobService.Wait:input_type -> fairlane.v1.WaitRequest
+	29, // 66: fairlane.v1.JobService.List:input_type -> fairlane.v1.ListRequest
+	31, // 67: fairlane.v1.JobService.Cancel:input_type -> fairlane.v1.CancelRequest
+	33, // 68: fairlane.v1.JobService.Retry:input_type -> fairlane.v1.RetryRequest
+	36, // 69: fairlane.v1.JobService.CancelMany:input_type -> fairlane.v1.CancelManyRequest
+	38, // 70: fairlane.v1.JobService.RetryMany:input_type -> fairlane.v1.RetryManyRequest
+	40, // 71: fairlane.v1.JobService.Why:input_type -> fairlane.v1.WhyRequest
+	52, // 72: fairlane.v1.JobService.ListFailures:input_type -> fairlane.v1.ListFailuresRequest
+	48, // 73: fairlane.v1.JobService.WatchJob:input_type -> fairlane.v1.WatchJobRequest
+	50, // 74: fairlane.v1.JobService.StreamOutput:input_type -> fairlane.v1.StreamOutputRequest
+	15, // 75: fairlane.v1.JobService.OpenSession:output_type -> fairlane.v1.OpenSessionResponse
+	17, // 76: fairlane.v1.JobService.Enqueue:output_type -> fairlane.v1.EnqueueResponse
+	19, // 77: fairlane.v1.JobService.EnqueueMany:output_type -> fairlane.v1.EnqueueManyResponse
+	24, // 78: fairlane.v1.JobService.Get:output_type -> fairlane.v1.GetResponse
+	27, // 79: fairlane.v1.JobService.Wait:output_type -> fairlane.v1.WaitResponse
+	30, // 80: fairlane.v1.JobService.List:output_type -> fairlane.v1.ListResponse
+	32, // 81: fairlane.v1.JobService.Cancel:output_type -> fairlane.v1.CancelResponse
+	34, // 82: fairlane.v1.JobService.Retry:output_type -> fairlane.v1.RetryResponse
+	37, // 83: fairlane.v1.JobService.CancelMany:output_type -> fairlane.v1.CancelManyResponse
+	39, // 84: fairlane.v1.JobService.RetryMany:output_type -> fairlane.v1.RetryManyResponse
+	41, // 85: fairlane.v1.JobService.Why:output_type -> fairlane.v1.WhyResponse
+	53, // 86: fairlane.v1.JobService.ListFailures:output_type -> fairlane.v1.ListFailuresResponse
+	49, // 87: fairlane.v1.JobService.WatchJob:output_type -> fairlane.v1.WatchJobResponse
+	51, // 88: fairlane.v1.JobService.StreamOutput:output_type -> fairlane.v1.StreamOutputResponse
+	75, // [75:89] is the sub-list for method output_type
+	61, // [61:75] is the sub-list for method input_type
+	61, // [61:61] is the sub-list for extension type_name
+	61, // [61:61] is the sub-list for extension extendee
+	0,  // [0:61] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_v1_job_proto_init() }
@@ -5696,7 +5921,7 @@ func file_fairlane_v1_job_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fairlane_v1_job_proto_rawDesc), len(file_fairlane_v1_job_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   54,
+			NumMessages:   55,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -2311,12 +2311,16 @@ type Limits struct {
 	DebounceMs    *int64       `protobuf:"varint,17,opt,name=debounce_ms,json=debounceMs,proto3,oneof" json:"debounce_ms,omitempty"`
 	MaxDebounceMs *int64       `protobuf:"varint,18,opt,name=max_debounce_ms,json=maxDebounceMs,proto3,oneof" json:"max_debounce_ms,omitempty"`
 	// after is in ascending order, without duplicates.
-	After         []uint64 `protobuf:"varint,19,rep,packed,name=after,proto3" json:"after,omitempty"`
-	When          *When    `protobuf:"varint,20,opt,name=when,proto3,enum=fairlane.log.v1.When,oneof" json:"when,omitempty"`
-	Batch         *uint64  `protobuf:"varint,21,opt,name=batch,proto3,oneof" json:"batch,omitempty"`
-	Open          *bool    `protobuf:"varint,22,opt,name=open,proto3,oneof" json:"open,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	After []uint64 `protobuf:"varint,19,rep,packed,name=after,proto3" json:"after,omitempty"`
+	When  *When    `protobuf:"varint,20,opt,name=when,proto3,enum=fairlane.log.v1.When,oneof" json:"when,omitempty"`
+	Batch *uint64  `protobuf:"varint,21,opt,name=batch,proto3,oneof" json:"batch,omitempty"`
+	Open  *bool    `protobuf:"varint,22,opt,name=open,proto3,oneof" json:"open,omitempty"`
+	// after_positions are indexes of earlier jobs in an all-or-nothing Enqueue. A stored job has them in
+	// after instead. Since rules 9, as is callback.
+	AfterPositions []uint32 `protobuf:"varint,23,rep,packed,name=after_positions,json=afterPositions,proto3" json:"after_positions,omitempty"`
+	Callback       *bool    `protobuf:"varint,24,opt,name=callback,proto3,oneof" json:"callback,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Limits) Reset() {
@@ -2503,6 +2507,20 @@ func (x *Limits) GetOpen() bool {
 	return false
 }
 
+func (x *Limits) GetAfterPositions() []uint32 {
+	if x != nil {
+		return x.AfterPositions
+	}
+	return nil
+}
+
+func (x *Limits) GetCallback() bool {
+	if x != nil && x.Callback != nil {
+		return *x.Callback
+	}
+	return false
+}
+
 // Prerequisites counts the jobs in a job's Limits.after, and its members. Since rules 8.
 type Prerequisites struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
@@ -2624,6 +2642,156 @@ func (x *Prerequisites) GetCancelsMembers() bool {
 	return false
 }
 
+// Lineage is a job's part in retries in place, repairs and debouncing. Since rules 9.
+type Lineage struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// origin is the first job in this job's place, and first_state its outcome. 0: this is that job.
+	Origin     uint64 `protobuf:"varint,1,opt,name=origin,proto3" json:"origin,omitempty"`
+	FirstState State  `protobuf:"varint,2,opt,name=first_state,json=firstState,proto3,enum=fairlane.log.v1.State" json:"first_state,omitempty"`
+	// replaced: Job.retried_as took this job's place.
+	Replaced bool `protobuf:"varint,3,opt,name=replaced,proto3" json:"replaced,omitempty"`
+	// A retry stays scheduled while any of the next three is set. recounting: a follow-up is updating its counts. repairing: a repair may still
+	// retry its prerequisites. prior_fence is the live claim of a job that it replaced.
+	Recounting bool   `protobuf:"varint,4,opt,name=recounting,proto3" json:"recounting,omitempty"`
+	Repairing  bool   `protobuf:"varint,5,opt,name=repairing,proto3" json:"repairing,omitempty"`
+	PriorFence uint64 `protobuf:"varint,6,opt,name=prior_fence,json=priorFence,proto3" json:"prior_fence,omitempty"`
+	// recoverable: it was cancelled by a prerequisite or with its batch, and never individually.
+	Recoverable bool `protobuf:"varint,7,opt,name=recoverable,proto3" json:"recoverable,omitempty"`
+	// The newest repairs that have visited its prerequisites and its dependents.
+	NeedsRepair      uint64 `protobuf:"varint,8,opt,name=needs_repair,json=needsRepair,proto3" json:"needs_repair,omitempty"`
+	DependentsRepair uint64 `protobuf:"varint,9,opt,name=dependents_repair,json=dependentsRepair,proto3" json:"dependents_repair,omitempty"`
+	// newest: it is the debounced job that the next one for its unique key supersedes.
+	Newest       bool   `protobuf:"varint,10,opt,name=newest,proto3" json:"newest,omitempty"`
+	SupersededBy uint64 `protobuf:"varint,11,opt,name=superseded_by,json=supersededBy,proto3" json:"superseded_by,omitempty"`
+	// renewable: it is a finished callback whose job can still be retried.
+	Renewable bool `protobuf:"varint,12,opt,name=renewable,proto3" json:"renewable,omitempty"`
+	// keeps: it has finished, and its prerequisites in Limits.after have not been released yet.
+	Keeps         bool `protobuf:"varint,13,opt,name=keeps,proto3" json:"keeps,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Lineage) Reset() {
+	*x = Lineage{}
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Lineage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Lineage) ProtoMessage() {}
+
+func (x *Lineage) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Lineage.ProtoReflect.Descriptor instead.
+func (*Lineage) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *Lineage) GetOrigin() uint64 {
+	if x != nil {
+		return x.Origin
+	}
+	return 0
+}
+
+func (x *Lineage) GetFirstState() State {
+	if x != nil {
+		return x.FirstState
+	}
+	return State_STATE_UNSPECIFIED
+}
+
+func (x *Lineage) GetReplaced() bool {
+	if x != nil {
+		return x.Replaced
+	}
+	return false
+}
+
+func (x *Lineage) GetRecounting() bool {
+	if x != nil {
+		return x.Recounting
+	}
+	return false
+}
+
+func (x *Lineage) GetRepairing() bool {
+	if x != nil {
+		return x.Repairing
+	}
+	return false
+}
+
+func (x *Lineage) GetPriorFence() uint64 {
+	if x != nil {
+		return x.PriorFence
+	}
+	return 0
+}
+
+func (x *Lineage) GetRecoverable() bool {
+	if x != nil {
+		return x.Recoverable
+	}
+	return false
+}
+
+func (x *Lineage) GetNeedsRepair() uint64 {
+	if x != nil {
+		return x.NeedsRepair
+	}
+	return 0
+}
+
+func (x *Lineage) GetDependentsRepair() uint64 {
+	if x != nil {
+		return x.DependentsRepair
+	}
+	return 0
+}
+
+func (x *Lineage) GetNewest() bool {
+	if x != nil {
+		return x.Newest
+	}
+	return false
+}
+
+func (x *Lineage) GetSupersededBy() uint64 {
+	if x != nil {
+		return x.SupersededBy
+	}
+	return 0
+}
+
+func (x *Lineage) GetRenewable() bool {
+	if x != nil {
+		return x.Renewable
+	}
+	return false
+}
+
+func (x *Lineage) GetKeeps() bool {
+	if x != nil {
+		return x.Keeps
+	}
+	return false
+}
+
 // SealBatch is since rules 8.
 type SealBatch struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2634,7 +2802,7 @@ type SealBatch struct {
 
 func (x *SealBatch) Reset() {
 	*x = SealBatch{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[10]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2646,7 +2814,7 @@ func (x *SealBatch) String() string {
 func (*SealBatch) ProtoMessage() {}
 
 func (x *SealBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[10]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2659,7 +2827,7 @@ func (x *SealBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SealBatch.ProtoReflect.Descriptor instead.
 func (*SealBatch) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{10}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *SealBatch) GetJob() uint64 {
@@ -2679,7 +2847,7 @@ type Label struct {
 
 func (x *Label) Reset() {
 	*x = Label{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[11]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2691,7 +2859,7 @@ func (x *Label) String() string {
 func (*Label) ProtoMessage() {}
 
 func (x *Label) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[11]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2704,7 +2872,7 @@ func (x *Label) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Label.ProtoReflect.Descriptor instead.
 func (*Label) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{11}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Label) GetKey() string {
@@ -2749,7 +2917,7 @@ type NewJob struct {
 
 func (x *NewJob) Reset() {
 	*x = NewJob{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[12]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2761,7 +2929,7 @@ func (x *NewJob) String() string {
 func (*NewJob) ProtoMessage() {}
 
 func (x *NewJob) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[12]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2774,7 +2942,7 @@ func (x *NewJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewJob.ProtoReflect.Descriptor instead.
 func (*NewJob) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{12}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *NewJob) GetKind() string {
@@ -2893,7 +3061,7 @@ type TraceContext struct {
 
 func (x *TraceContext) Reset() {
 	*x = TraceContext{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[13]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2905,7 +3073,7 @@ func (x *TraceContext) String() string {
 func (*TraceContext) ProtoMessage() {}
 
 func (x *TraceContext) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[13]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2918,7 +3086,7 @@ func (x *TraceContext) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceContext.ProtoReflect.Descriptor instead.
 func (*TraceContext) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{13}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *TraceContext) GetTraceparent() string {
@@ -2945,7 +3113,7 @@ type Enqueue struct {
 
 func (x *Enqueue) Reset() {
 	*x = Enqueue{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[14]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2957,7 +3125,7 @@ func (x *Enqueue) String() string {
 func (*Enqueue) ProtoMessage() {}
 
 func (x *Enqueue) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[14]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2970,7 +3138,7 @@ func (x *Enqueue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enqueue.ProtoReflect.Descriptor instead.
 func (*Enqueue) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{14}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Enqueue) GetJobs() []*NewJob {
@@ -2997,7 +3165,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[15]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3009,7 +3177,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[15]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3022,7 +3190,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{15}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Claim) GetSession() uint64 {
@@ -3049,7 +3217,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[16]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3061,7 +3229,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[16]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3074,7 +3242,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{16}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Heartbeat) GetSession() uint64 {
@@ -3113,7 +3281,7 @@ type Finish struct {
 
 func (x *Finish) Reset() {
 	*x = Finish{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[17]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3125,7 +3293,7 @@ func (x *Finish) String() string {
 func (*Finish) ProtoMessage() {}
 
 func (x *Finish) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[17]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3138,7 +3306,7 @@ func (x *Finish) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finish.ProtoReflect.Descriptor instead.
 func (*Finish) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{17}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Finish) GetSession() uint64 {
@@ -3242,7 +3410,7 @@ type OutputRest struct {
 
 func (x *OutputRest) Reset() {
 	*x = OutputRest{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[18]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3254,7 +3422,7 @@ func (x *OutputRest) String() string {
 func (*OutputRest) ProtoMessage() {}
 
 func (x *OutputRest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[18]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3267,7 +3435,7 @@ func (x *OutputRest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputRest.ProtoReflect.Descriptor instead.
 func (*OutputRest) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{18}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *OutputRest) GetOffset() uint64 {
@@ -3295,7 +3463,7 @@ type Output struct {
 
 func (x *Output) Reset() {
 	*x = Output{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[19]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3307,7 +3475,7 @@ func (x *Output) String() string {
 func (*Output) ProtoMessage() {}
 
 func (x *Output) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[19]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3320,7 +3488,7 @@ func (x *Output) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Output.ProtoReflect.Descriptor instead.
 func (*Output) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{19}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Output) GetSession() uint64 {
@@ -3351,7 +3519,7 @@ type OutputPart struct {
 
 func (x *OutputPart) Reset() {
 	*x = OutputPart{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[20]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3363,7 +3531,7 @@ func (x *OutputPart) String() string {
 func (*OutputPart) ProtoMessage() {}
 
 func (x *OutputPart) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[20]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3376,7 +3544,7 @@ func (x *OutputPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputPart.ProtoReflect.Descriptor instead.
 func (*OutputPart) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{20}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *OutputPart) GetFence() uint64 {
@@ -3420,7 +3588,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[21]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3432,7 +3600,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[21]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3445,7 +3613,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{21}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Progress) GetPpm() uint32 {
@@ -3478,7 +3646,7 @@ type Success struct {
 
 func (x *Success) Reset() {
 	*x = Success{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[22]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3490,7 +3658,7 @@ func (x *Success) String() string {
 func (*Success) ProtoMessage() {}
 
 func (x *Success) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[22]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3503,7 +3671,7 @@ func (x *Success) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Success.ProtoReflect.Descriptor instead.
 func (*Success) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{22}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Success) GetResult() []byte {
@@ -3524,7 +3692,7 @@ type Failure struct {
 
 func (x *Failure) Reset() {
 	*x = Failure{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[23]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3536,7 +3704,7 @@ func (x *Failure) String() string {
 func (*Failure) ProtoMessage() {}
 
 func (x *Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[23]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3549,7 +3717,7 @@ func (x *Failure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Failure.ProtoReflect.Descriptor instead.
 func (*Failure) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{23}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Failure) GetError() string {
@@ -3584,7 +3752,7 @@ type Snooze struct {
 
 func (x *Snooze) Reset() {
 	*x = Snooze{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[24]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3596,7 +3764,7 @@ func (x *Snooze) String() string {
 func (*Snooze) ProtoMessage() {}
 
 func (x *Snooze) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[24]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3609,7 +3777,7 @@ func (x *Snooze) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snooze.ProtoReflect.Descriptor instead.
 func (*Snooze) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{24}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Snooze) GetDelayMs() int64 {
@@ -3635,7 +3803,7 @@ type NextClaim struct {
 
 func (x *NextClaim) Reset() {
 	*x = NextClaim{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[25]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3647,7 +3815,7 @@ func (x *NextClaim) String() string {
 func (*NextClaim) ProtoMessage() {}
 
 func (x *NextClaim) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[25]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3660,7 +3828,7 @@ func (x *NextClaim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NextClaim.ProtoReflect.Descriptor instead.
 func (*NextClaim) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{25}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *NextClaim) GetLane() uint32 {
@@ -3680,7 +3848,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[26]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3692,7 +3860,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[26]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3705,7 +3873,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{26}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Release) GetSession() uint64 {
@@ -3731,7 +3899,7 @@ type Cancel struct {
 
 func (x *Cancel) Reset() {
 	*x = Cancel{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[27]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3743,7 +3911,7 @@ func (x *Cancel) String() string {
 func (*Cancel) ProtoMessage() {}
 
 func (x *Cancel) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[27]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3756,7 +3924,7 @@ func (x *Cancel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cancel.ProtoReflect.Descriptor instead.
 func (*Cancel) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{27}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Cancel) GetJob() uint64 {
@@ -3770,14 +3938,16 @@ type Retry struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Job   uint64                 `protobuf:"varint,1,opt,name=job,proto3" json:"job,omitempty"`
 	// payload replaces that of the original job; unset: it is kept. Since rules 8.
-	Payload       *Payload `protobuf:"bytes,2,opt,name=payload,proto3" json:"payload,omitempty"`
+	Payload *Payload `protobuf:"bytes,2,opt,name=payload,proto3" json:"payload,omitempty"`
+	// repair is since rules 9. It cannot be combined with payload.
+	Repair        bool `protobuf:"varint,3,opt,name=repair,proto3" json:"repair,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Retry) Reset() {
 	*x = Retry{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[28]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3789,7 +3959,7 @@ func (x *Retry) String() string {
 func (*Retry) ProtoMessage() {}
 
 func (x *Retry) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[28]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3802,7 +3972,7 @@ func (x *Retry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retry.ProtoReflect.Descriptor instead.
 func (*Retry) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{28}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Retry) GetJob() uint64 {
@@ -3819,6 +3989,13 @@ func (x *Retry) GetPayload() *Payload {
 	return nil
 }
 
+func (x *Retry) GetRepair() bool {
+	if x != nil {
+		return x.Repair
+	}
+	return false
+}
+
 type Payload struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Data          []byte                 `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`
@@ -3829,7 +4006,7 @@ type Payload struct {
 
 func (x *Payload) Reset() {
 	*x = Payload{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[29]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3841,7 +4018,7 @@ func (x *Payload) String() string {
 func (*Payload) ProtoMessage() {}
 
 func (x *Payload) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[29]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3854,7 +4031,7 @@ func (x *Payload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Payload.ProtoReflect.Descriptor instead.
 func (*Payload) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{29}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Payload) GetData() []byte {
@@ -3891,7 +4068,7 @@ type JobUpdate struct {
 
 func (x *JobUpdate) Reset() {
 	*x = JobUpdate{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[30]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3903,7 +4080,7 @@ func (x *JobUpdate) String() string {
 func (*JobUpdate) ProtoMessage() {}
 
 func (x *JobUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[30]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3916,7 +4093,7 @@ func (x *JobUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobUpdate.ProtoReflect.Descriptor instead.
 func (*JobUpdate) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{30}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *JobUpdate) GetPriority() int32 {
@@ -3985,7 +4162,7 @@ type UpdateJob struct {
 
 func (x *UpdateJob) Reset() {
 	*x = UpdateJob{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[31]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3997,7 +4174,7 @@ func (x *UpdateJob) String() string {
 func (*UpdateJob) ProtoMessage() {}
 
 func (x *UpdateJob) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[31]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4010,7 +4187,7 @@ func (x *UpdateJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateJob.ProtoReflect.Descriptor instead.
 func (*UpdateJob) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{31}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *UpdateJob) GetJob() uint64 {
@@ -4037,7 +4214,7 @@ type UpdateMany struct {
 
 func (x *UpdateMany) Reset() {
 	*x = UpdateMany{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[32]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4049,7 +4226,7 @@ func (x *UpdateMany) String() string {
 func (*UpdateMany) ProtoMessage() {}
 
 func (x *UpdateMany) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[32]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4062,7 +4239,7 @@ func (x *UpdateMany) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateMany.ProtoReflect.Descriptor instead.
 func (*UpdateMany) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{32}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *UpdateMany) GetJobs() []uint64 {
@@ -4088,7 +4265,7 @@ type DeleteJob struct {
 
 func (x *DeleteJob) Reset() {
 	*x = DeleteJob{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[33]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4100,7 +4277,7 @@ func (x *DeleteJob) String() string {
 func (*DeleteJob) ProtoMessage() {}
 
 func (x *DeleteJob) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[33]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4113,7 +4290,7 @@ func (x *DeleteJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteJob.ProtoReflect.Descriptor instead.
 func (*DeleteJob) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{33}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *DeleteJob) GetJob() uint64 {
@@ -4133,7 +4310,7 @@ type DeleteMany struct {
 
 func (x *DeleteMany) Reset() {
 	*x = DeleteMany{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[34]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4145,7 +4322,7 @@ func (x *DeleteMany) String() string {
 func (*DeleteMany) ProtoMessage() {}
 
 func (x *DeleteMany) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[34]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4158,7 +4335,7 @@ func (x *DeleteMany) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteMany.ProtoReflect.Descriptor instead.
 func (*DeleteMany) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{34}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *DeleteMany) GetJobs() []uint64 {
@@ -4178,7 +4355,7 @@ type CancelMany struct {
 
 func (x *CancelMany) Reset() {
 	*x = CancelMany{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[35]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4190,7 +4367,7 @@ func (x *CancelMany) String() string {
 func (*CancelMany) ProtoMessage() {}
 
 func (x *CancelMany) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[35]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4203,7 +4380,7 @@ func (x *CancelMany) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelMany.ProtoReflect.Descriptor instead.
 func (*CancelMany) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{35}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *CancelMany) GetJobs() []uint64 {
@@ -4214,15 +4391,18 @@ func (x *CancelMany) GetJobs() []uint64 {
 }
 
 type RetryMany struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Jobs          []uint64               `protobuf:"varint,1,rep,packed,name=jobs,proto3" json:"jobs,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Jobs  []uint64               `protobuf:"varint,1,rep,packed,name=jobs,proto3" json:"jobs,omitempty"`
+	// repair is since rules 9, as is named: the caller listed the jobs, instead of selecting them with a filter.
+	Repair        bool `protobuf:"varint,2,opt,name=repair,proto3" json:"repair,omitempty"`
+	Named         bool `protobuf:"varint,3,opt,name=named,proto3" json:"named,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RetryMany) Reset() {
 	*x = RetryMany{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[36]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4234,7 +4414,7 @@ func (x *RetryMany) String() string {
 func (*RetryMany) ProtoMessage() {}
 
 func (x *RetryMany) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[36]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4247,7 +4427,7 @@ func (x *RetryMany) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryMany.ProtoReflect.Descriptor instead.
 func (*RetryMany) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{36}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *RetryMany) GetJobs() []uint64 {
@@ -4255,6 +4435,20 @@ func (x *RetryMany) GetJobs() []uint64 {
 		return x.Jobs
 	}
 	return nil
+}
+
+func (x *RetryMany) GetRepair() bool {
+	if x != nil {
+		return x.Repair
+	}
+	return false
+}
+
+func (x *RetryMany) GetNamed() bool {
+	if x != nil {
+		return x.Named
+	}
+	return false
 }
 
 type QueueSettings struct {
@@ -4284,7 +4478,7 @@ type QueueSettings struct {
 
 func (x *QueueSettings) Reset() {
 	*x = QueueSettings{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[37]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4296,7 +4490,7 @@ func (x *QueueSettings) String() string {
 func (*QueueSettings) ProtoMessage() {}
 
 func (x *QueueSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[37]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4309,7 +4503,7 @@ func (x *QueueSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueSettings.ProtoReflect.Descriptor instead.
 func (*QueueSettings) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{37}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *QueueSettings) GetMode() Mode {
@@ -4434,7 +4628,7 @@ type Rate struct {
 
 func (x *Rate) Reset() {
 	*x = Rate{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[38]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4446,7 +4640,7 @@ func (x *Rate) String() string {
 func (*Rate) ProtoMessage() {}
 
 func (x *Rate) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[38]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4459,7 +4653,7 @@ func (x *Rate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rate.ProtoReflect.Descriptor instead.
 func (*Rate) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{38}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Rate) GetAmount() int64 {
@@ -4489,7 +4683,7 @@ type LimitNumbers struct {
 
 func (x *LimitNumbers) Reset() {
 	*x = LimitNumbers{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[39]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4501,7 +4695,7 @@ func (x *LimitNumbers) String() string {
 func (*LimitNumbers) ProtoMessage() {}
 
 func (x *LimitNumbers) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[39]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4514,7 +4708,7 @@ func (x *LimitNumbers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitNumbers.ProtoReflect.Descriptor instead.
 func (*LimitNumbers) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{39}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *LimitNumbers) GetMaxRunning() int64 {
@@ -4561,7 +4755,7 @@ type LimitQueues struct {
 
 func (x *LimitQueues) Reset() {
 	*x = LimitQueues{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[40]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4573,7 +4767,7 @@ func (x *LimitQueues) String() string {
 func (*LimitQueues) ProtoMessage() {}
 
 func (x *LimitQueues) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[40]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4586,7 +4780,7 @@ func (x *LimitQueues) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitQueues.ProtoReflect.Descriptor instead.
 func (*LimitQueues) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{40}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *LimitQueues) GetNames() []string {
@@ -4610,7 +4804,7 @@ type LimitSettings struct {
 
 func (x *LimitSettings) Reset() {
 	*x = LimitSettings{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[41]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4622,7 +4816,7 @@ func (x *LimitSettings) String() string {
 func (*LimitSettings) ProtoMessage() {}
 
 func (x *LimitSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[41]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4635,7 +4829,7 @@ func (x *LimitSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitSettings.ProtoReflect.Descriptor instead.
 func (*LimitSettings) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{41}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *LimitSettings) GetPer() LimitPer {
@@ -4690,7 +4884,7 @@ type LimitTarget struct {
 
 func (x *LimitTarget) Reset() {
 	*x = LimitTarget{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[42]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4702,7 +4896,7 @@ func (x *LimitTarget) String() string {
 func (*LimitTarget) ProtoMessage() {}
 
 func (x *LimitTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[42]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4715,7 +4909,7 @@ func (x *LimitTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitTarget.ProtoReflect.Descriptor instead.
 func (*LimitTarget) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{42}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *LimitTarget) GetUser() string {
@@ -4744,7 +4938,7 @@ type SetLimit struct {
 
 func (x *SetLimit) Reset() {
 	*x = SetLimit{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[43]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4756,7 +4950,7 @@ func (x *SetLimit) String() string {
 func (*SetLimit) ProtoMessage() {}
 
 func (x *SetLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[43]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4769,7 +4963,7 @@ func (x *SetLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLimit.ProtoReflect.Descriptor instead.
 func (*SetLimit) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{43}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *SetLimit) GetName() string {
@@ -4804,7 +4998,7 @@ type DeleteLimit struct {
 
 func (x *DeleteLimit) Reset() {
 	*x = DeleteLimit{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[44]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4816,7 +5010,7 @@ func (x *DeleteLimit) String() string {
 func (*DeleteLimit) ProtoMessage() {}
 
 func (x *DeleteLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[44]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4829,7 +5023,7 @@ func (x *DeleteLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteLimit.ProtoReflect.Descriptor instead.
 func (*DeleteLimit) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{44}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *DeleteLimit) GetName() string {
@@ -4858,7 +5052,7 @@ type PauseLimit struct {
 
 func (x *PauseLimit) Reset() {
 	*x = PauseLimit{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[45]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4870,7 +5064,7 @@ func (x *PauseLimit) String() string {
 func (*PauseLimit) ProtoMessage() {}
 
 func (x *PauseLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[45]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4883,7 +5077,7 @@ func (x *PauseLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseLimit.ProtoReflect.Descriptor instead.
 func (*PauseLimit) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{45}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *PauseLimit) GetName() string {
@@ -4918,7 +5112,7 @@ type ResumeLimit struct {
 
 func (x *ResumeLimit) Reset() {
 	*x = ResumeLimit{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[46]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4930,7 +5124,7 @@ func (x *ResumeLimit) String() string {
 func (*ResumeLimit) ProtoMessage() {}
 
 func (x *ResumeLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[46]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4943,7 +5137,7 @@ func (x *ResumeLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeLimit.ProtoReflect.Descriptor instead.
 func (*ResumeLimit) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{46}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *ResumeLimit) GetName() string {
@@ -4980,7 +5174,7 @@ type SetUser struct {
 
 func (x *SetUser) Reset() {
 	*x = SetUser{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[47]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4992,7 +5186,7 @@ func (x *SetUser) String() string {
 func (*SetUser) ProtoMessage() {}
 
 func (x *SetUser) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[47]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5005,7 +5199,7 @@ func (x *SetUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetUser.ProtoReflect.Descriptor instead.
 func (*SetUser) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{47}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *SetUser) GetName() string {
@@ -5042,7 +5236,7 @@ type UserSettings struct {
 
 func (x *UserSettings) Reset() {
 	*x = UserSettings{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[48]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5054,7 +5248,7 @@ func (x *UserSettings) String() string {
 func (*UserSettings) ProtoMessage() {}
 
 func (x *UserSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[48]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5067,7 +5261,7 @@ func (x *UserSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserSettings.ProtoReflect.Descriptor instead.
 func (*UserSettings) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{48}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *UserSettings) GetMaxJobs() int64 {
@@ -5104,7 +5298,7 @@ type SetQueue struct {
 
 func (x *SetQueue) Reset() {
 	*x = SetQueue{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[49]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5116,7 +5310,7 @@ func (x *SetQueue) String() string {
 func (*SetQueue) ProtoMessage() {}
 
 func (x *SetQueue) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[49]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5129,7 +5323,7 @@ func (x *SetQueue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQueue.ProtoReflect.Descriptor instead.
 func (*SetQueue) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{49}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *SetQueue) GetName() string {
@@ -5162,7 +5356,7 @@ type DeleteQueue struct {
 
 func (x *DeleteQueue) Reset() {
 	*x = DeleteQueue{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[50]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5174,7 +5368,7 @@ func (x *DeleteQueue) String() string {
 func (*DeleteQueue) ProtoMessage() {}
 
 func (x *DeleteQueue) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[50]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5187,7 +5381,7 @@ func (x *DeleteQueue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteQueue.ProtoReflect.Descriptor instead.
 func (*DeleteQueue) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{50}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *DeleteQueue) GetName() string {
@@ -5235,7 +5429,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[51]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5247,7 +5441,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[51]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5260,7 +5454,7 @@ func (x *Settings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settings.ProtoReflect.Descriptor instead.
 func (*Settings) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{51}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Settings) GetDefaultMode() Mode {
@@ -5433,7 +5627,7 @@ type SetSettings struct {
 
 func (x *SetSettings) Reset() {
 	*x = SetSettings{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[52]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5445,7 +5639,7 @@ func (x *SetSettings) String() string {
 func (*SetSettings) ProtoMessage() {}
 
 func (x *SetSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[52]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5458,7 +5652,7 @@ func (x *SetSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSettings.ProtoReflect.Descriptor instead.
 func (*SetSettings) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{52}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *SetSettings) GetSettings() *Settings {
@@ -5486,7 +5680,7 @@ type SetNode struct {
 
 func (x *SetNode) Reset() {
 	*x = SetNode{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[53]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5498,7 +5692,7 @@ func (x *SetNode) String() string {
 func (*SetNode) ProtoMessage() {}
 
 func (x *SetNode) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[53]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5511,7 +5705,7 @@ func (x *SetNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNode.ProtoReflect.Descriptor instead.
 func (*SetNode) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{53}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *SetNode) GetId() string {
@@ -5566,7 +5760,7 @@ type SetClock struct {
 
 func (x *SetClock) Reset() {
 	*x = SetClock{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[54]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5578,7 +5772,7 @@ func (x *SetClock) String() string {
 func (*SetClock) ProtoMessage() {}
 
 func (x *SetClock) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[54]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5591,7 +5785,7 @@ func (x *SetClock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetClock.ProtoReflect.Descriptor instead.
 func (*SetClock) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{54}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *SetClock) GetNowMs() int64 {
@@ -5619,7 +5813,7 @@ type NameCluster struct {
 
 func (x *NameCluster) Reset() {
 	*x = NameCluster{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[55]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5631,7 +5825,7 @@ func (x *NameCluster) String() string {
 func (*NameCluster) ProtoMessage() {}
 
 func (x *NameCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[55]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5644,7 +5838,7 @@ func (x *NameCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NameCluster.ProtoReflect.Descriptor instead.
 func (*NameCluster) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{55}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *NameCluster) GetId() string {
@@ -5693,7 +5887,7 @@ type ForgetNode struct {
 
 func (x *ForgetNode) Reset() {
 	*x = ForgetNode{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[56]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5705,7 +5899,7 @@ func (x *ForgetNode) String() string {
 func (*ForgetNode) ProtoMessage() {}
 
 func (x *ForgetNode) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[56]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5718,7 +5912,7 @@ func (x *ForgetNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetNode.ProtoReflect.Descriptor instead.
 func (*ForgetNode) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{56}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ForgetNode) GetId() string {
@@ -5758,7 +5952,7 @@ type Schedule struct {
 
 func (x *Schedule) Reset() {
 	*x = Schedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[57]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5770,7 +5964,7 @@ func (x *Schedule) String() string {
 func (*Schedule) ProtoMessage() {}
 
 func (x *Schedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[57]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5783,7 +5977,7 @@ func (x *Schedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Schedule.ProtoReflect.Descriptor instead.
 func (*Schedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{57}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Schedule) GetName() string {
@@ -5905,7 +6099,7 @@ type Passed struct {
 
 func (x *Passed) Reset() {
 	*x = Passed{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[58]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5917,7 +6111,7 @@ func (x *Passed) String() string {
 func (*Passed) ProtoMessage() {}
 
 func (x *Passed) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[58]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5930,7 +6124,7 @@ func (x *Passed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Passed.ProtoReflect.Descriptor instead.
 func (*Passed) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{58}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Passed) GetCount() int64 {
@@ -5984,7 +6178,7 @@ type PutSchedule struct {
 
 func (x *PutSchedule) Reset() {
 	*x = PutSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[59]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5996,7 +6190,7 @@ func (x *PutSchedule) String() string {
 func (*PutSchedule) ProtoMessage() {}
 
 func (x *PutSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[59]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6009,7 +6203,7 @@ func (x *PutSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutSchedule.ProtoReflect.Descriptor instead.
 func (*PutSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{59}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *PutSchedule) GetSchedule() *Schedule {
@@ -6078,7 +6272,7 @@ type DeleteSchedule struct {
 
 func (x *DeleteSchedule) Reset() {
 	*x = DeleteSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[60]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6090,7 +6284,7 @@ func (x *DeleteSchedule) String() string {
 func (*DeleteSchedule) ProtoMessage() {}
 
 func (x *DeleteSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[60]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6103,7 +6297,7 @@ func (x *DeleteSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSchedule.ProtoReflect.Descriptor instead.
 func (*DeleteSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{60}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *DeleteSchedule) GetName() string {
@@ -6129,7 +6323,7 @@ type PauseSchedule struct {
 
 func (x *PauseSchedule) Reset() {
 	*x = PauseSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[61]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6141,7 +6335,7 @@ func (x *PauseSchedule) String() string {
 func (*PauseSchedule) ProtoMessage() {}
 
 func (x *PauseSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[61]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6154,7 +6348,7 @@ func (x *PauseSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseSchedule.ProtoReflect.Descriptor instead.
 func (*PauseSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{61}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *PauseSchedule) GetName() string {
@@ -6178,7 +6372,7 @@ type ResumeSchedule struct {
 
 func (x *ResumeSchedule) Reset() {
 	*x = ResumeSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[62]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6190,7 +6384,7 @@ func (x *ResumeSchedule) String() string {
 func (*ResumeSchedule) ProtoMessage() {}
 
 func (x *ResumeSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[62]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6203,7 +6397,7 @@ func (x *ResumeSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeSchedule.ProtoReflect.Descriptor instead.
 func (*ResumeSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{62}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *ResumeSchedule) GetName() string {
@@ -6251,7 +6445,7 @@ type TriggerSchedule struct {
 
 func (x *TriggerSchedule) Reset() {
 	*x = TriggerSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[63]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6263,7 +6457,7 @@ func (x *TriggerSchedule) String() string {
 func (*TriggerSchedule) ProtoMessage() {}
 
 func (x *TriggerSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[63]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6276,7 +6470,7 @@ func (x *TriggerSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TriggerSchedule.ProtoReflect.Descriptor instead.
 func (*TriggerSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{63}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *TriggerSchedule) GetName() string {
@@ -6301,7 +6495,7 @@ type BackfillSchedule struct {
 
 func (x *BackfillSchedule) Reset() {
 	*x = BackfillSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[64]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6313,7 +6507,7 @@ func (x *BackfillSchedule) String() string {
 func (*BackfillSchedule) ProtoMessage() {}
 
 func (x *BackfillSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[64]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6326,7 +6520,7 @@ func (x *BackfillSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackfillSchedule.ProtoReflect.Descriptor instead.
 func (*BackfillSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{64}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *BackfillSchedule) GetName() string {
@@ -6374,7 +6568,7 @@ type Fire struct {
 
 func (x *Fire) Reset() {
 	*x = Fire{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[65]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6386,7 +6580,7 @@ func (x *Fire) String() string {
 func (*Fire) ProtoMessage() {}
 
 func (x *Fire) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[65]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6399,7 +6593,7 @@ func (x *Fire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fire.ProtoReflect.Descriptor instead.
 func (*Fire) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{65}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Fire) GetDues() []*Due {
@@ -6432,7 +6626,7 @@ type Due struct {
 
 func (x *Due) Reset() {
 	*x = Due{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[66]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6444,7 +6638,7 @@ func (x *Due) String() string {
 func (*Due) ProtoMessage() {}
 
 func (x *Due) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[66]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6457,7 +6651,7 @@ func (x *Due) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Due.ProtoReflect.Descriptor instead.
 func (*Due) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{66}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Due) GetSchedule() uint64 {
@@ -6541,7 +6735,7 @@ type Secret struct {
 
 func (x *Secret) Reset() {
 	*x = Secret{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[67]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6553,7 +6747,7 @@ func (x *Secret) String() string {
 func (*Secret) ProtoMessage() {}
 
 func (x *Secret) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[67]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6566,7 +6760,7 @@ func (x *Secret) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Secret.ProtoReflect.Descriptor instead.
 func (*Secret) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{67}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Secret) GetHash() []byte {
@@ -6648,7 +6842,7 @@ type ApiKey struct {
 
 func (x *ApiKey) Reset() {
 	*x = ApiKey{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[68]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6660,7 +6854,7 @@ func (x *ApiKey) String() string {
 func (*ApiKey) ProtoMessage() {}
 
 func (x *ApiKey) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[68]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6673,7 +6867,7 @@ func (x *ApiKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApiKey.ProtoReflect.Descriptor instead.
 func (*ApiKey) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{68}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ApiKey) GetName() string {
@@ -6840,7 +7034,7 @@ type KeyQuota struct {
 
 func (x *KeyQuota) Reset() {
 	*x = KeyQuota{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[69]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6852,7 +7046,7 @@ func (x *KeyQuota) String() string {
 func (*KeyQuota) ProtoMessage() {}
 
 func (x *KeyQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[69]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6865,7 +7059,7 @@ func (x *KeyQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyQuota.ProtoReflect.Descriptor instead.
 func (*KeyQuota) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{69}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *KeyQuota) GetMaxJobs() int64 {
@@ -6942,7 +7136,7 @@ type PutKey struct {
 
 func (x *PutKey) Reset() {
 	*x = PutKey{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[70]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6954,7 +7148,7 @@ func (x *PutKey) String() string {
 func (*PutKey) ProtoMessage() {}
 
 func (x *PutKey) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[70]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6967,7 +7161,7 @@ func (x *PutKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutKey.ProtoReflect.Descriptor instead.
 func (*PutKey) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{70}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *PutKey) GetKey() *ApiKey {
@@ -7017,7 +7211,7 @@ type RevokeKey struct {
 
 func (x *RevokeKey) Reset() {
 	*x = RevokeKey{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[71]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7029,7 +7223,7 @@ func (x *RevokeKey) String() string {
 func (*RevokeKey) ProtoMessage() {}
 
 func (x *RevokeKey) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[71]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7042,7 +7236,7 @@ func (x *RevokeKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeKey.ProtoReflect.Descriptor instead.
 func (*RevokeKey) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{71}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *RevokeKey) GetName() string {
@@ -7069,7 +7263,7 @@ type UseKeys struct {
 
 func (x *UseKeys) Reset() {
 	*x = UseKeys{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[72]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7081,7 +7275,7 @@ func (x *UseKeys) String() string {
 func (*UseKeys) ProtoMessage() {}
 
 func (x *UseKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[72]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7094,7 +7288,7 @@ func (x *UseKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UseKeys.ProtoReflect.Descriptor instead.
 func (*UseKeys) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{72}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *UseKeys) GetUses() []*KeyUse {
@@ -7114,7 +7308,7 @@ type KeyUse struct {
 
 func (x *KeyUse) Reset() {
 	*x = KeyUse{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[73]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7126,7 +7320,7 @@ func (x *KeyUse) String() string {
 func (*KeyUse) ProtoMessage() {}
 
 func (x *KeyUse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[73]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7139,7 +7333,7 @@ func (x *KeyUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyUse.ProtoReflect.Descriptor instead.
 func (*KeyUse) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{73}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *KeyUse) GetName() string {
@@ -7167,7 +7361,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[74]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7179,7 +7373,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[74]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7192,7 +7386,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{74}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Note) GetAction() string {
@@ -7218,7 +7412,7 @@ type Checkpoint struct {
 
 func (x *Checkpoint) Reset() {
 	*x = Checkpoint{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[75]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7230,7 +7424,7 @@ func (x *Checkpoint) String() string {
 func (*Checkpoint) ProtoMessage() {}
 
 func (x *Checkpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[75]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7243,7 +7437,7 @@ func (x *Checkpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Checkpoint.ProtoReflect.Descriptor instead.
 func (*Checkpoint) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{75}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{76}
 }
 
 // Result is the machine's answer to one command. It is stored as it is and given again to a repeated call, so
@@ -7283,7 +7477,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[76]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7295,7 +7489,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[76]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7308,7 +7502,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{76}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Result) GetRefusal() *Refusal {
@@ -7641,7 +7835,7 @@ type Refusal struct {
 
 func (x *Refusal) Reset() {
 	*x = Refusal{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[77]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7653,7 +7847,7 @@ func (x *Refusal) String() string {
 func (*Refusal) ProtoMessage() {}
 
 func (x *Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[77]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7666,7 +7860,7 @@ func (x *Refusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
 func (*Refusal) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{77}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *Refusal) GetReason() Reason {
@@ -7693,7 +7887,7 @@ type Param struct {
 
 func (x *Param) Reset() {
 	*x = Param{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[78]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7705,7 +7899,7 @@ func (x *Param) String() string {
 func (*Param) ProtoMessage() {}
 
 func (x *Param) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[78]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7718,7 +7912,7 @@ func (x *Param) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Param.ProtoReflect.Descriptor instead.
 func (*Param) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{78}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *Param) GetKey() string {
@@ -7753,7 +7947,7 @@ type SessionResult struct {
 
 func (x *SessionResult) Reset() {
 	*x = SessionResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[79]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7765,7 +7959,7 @@ func (x *SessionResult) String() string {
 func (*SessionResult) ProtoMessage() {}
 
 func (x *SessionResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[79]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7778,7 +7972,7 @@ func (x *SessionResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionResult.ProtoReflect.Descriptor instead.
 func (*SessionResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{79}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *SessionResult) GetSession() uint64 {
@@ -7846,7 +8040,7 @@ type EnqueueResult struct {
 
 func (x *EnqueueResult) Reset() {
 	*x = EnqueueResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[80]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7858,7 +8052,7 @@ func (x *EnqueueResult) String() string {
 func (*EnqueueResult) ProtoMessage() {}
 
 func (x *EnqueueResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[80]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7871,7 +8065,7 @@ func (x *EnqueueResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueResult.ProtoReflect.Descriptor instead.
 func (*EnqueueResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{80}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *EnqueueResult) GetOutcomes() []*EnqueueOutcome {
@@ -7892,7 +8086,7 @@ type EnqueueOutcome struct {
 
 func (x *EnqueueOutcome) Reset() {
 	*x = EnqueueOutcome{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[81]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7904,7 +8098,7 @@ func (x *EnqueueOutcome) String() string {
 func (*EnqueueOutcome) ProtoMessage() {}
 
 func (x *EnqueueOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[81]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7917,7 +8111,7 @@ func (x *EnqueueOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueOutcome.ProtoReflect.Descriptor instead.
 func (*EnqueueOutcome) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{81}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *EnqueueOutcome) GetJob() uint64 {
@@ -7958,7 +8152,7 @@ type ClaimResult struct {
 
 func (x *ClaimResult) Reset() {
 	*x = ClaimResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[82]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7970,7 +8164,7 @@ func (x *ClaimResult) String() string {
 func (*ClaimResult) ProtoMessage() {}
 
 func (x *ClaimResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[82]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7983,7 +8177,7 @@ func (x *ClaimResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimResult.ProtoReflect.Descriptor instead.
 func (*ClaimResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{82}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ClaimResult) GetRefusal() *Refusal {
@@ -8053,7 +8247,7 @@ type HeartbeatResult struct {
 
 func (x *HeartbeatResult) Reset() {
 	*x = HeartbeatResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[83]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8065,7 +8259,7 @@ func (x *HeartbeatResult) String() string {
 func (*HeartbeatResult) ProtoMessage() {}
 
 func (x *HeartbeatResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[83]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8078,7 +8272,7 @@ func (x *HeartbeatResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatResult.ProtoReflect.Descriptor instead.
 func (*HeartbeatResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{83}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *HeartbeatResult) GetStatuses() []ClaimStatus {
@@ -8114,7 +8308,7 @@ type FinishResult struct {
 
 func (x *FinishResult) Reset() {
 	*x = FinishResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[84]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8126,7 +8320,7 @@ func (x *FinishResult) String() string {
 func (*FinishResult) ProtoMessage() {}
 
 func (x *FinishResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[84]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8139,7 +8333,7 @@ func (x *FinishResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishResult.ProtoReflect.Descriptor instead.
 func (*FinishResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{84}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *FinishResult) GetRefusal() *Refusal {
@@ -8179,7 +8373,7 @@ type ReleaseResult struct {
 
 func (x *ReleaseResult) Reset() {
 	*x = ReleaseResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[85]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8191,7 +8385,7 @@ func (x *ReleaseResult) String() string {
 func (*ReleaseResult) ProtoMessage() {}
 
 func (x *ReleaseResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[85]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8204,7 +8398,7 @@ func (x *ReleaseResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseResult.ProtoReflect.Descriptor instead.
 func (*ReleaseResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{85}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *ReleaseResult) GetStatuses() []ClaimStatus {
@@ -8224,7 +8418,7 @@ type CancelResult struct {
 
 func (x *CancelResult) Reset() {
 	*x = CancelResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[86]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8236,7 +8430,7 @@ func (x *CancelResult) String() string {
 func (*CancelResult) ProtoMessage() {}
 
 func (x *CancelResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[86]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8249,7 +8443,7 @@ func (x *CancelResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelResult.ProtoReflect.Descriptor instead.
 func (*CancelResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{86}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *CancelResult) GetCancelled() bool {
@@ -8280,7 +8474,7 @@ type UpdateResult struct {
 
 func (x *UpdateResult) Reset() {
 	*x = UpdateResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[87]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8292,7 +8486,7 @@ func (x *UpdateResult) String() string {
 func (*UpdateResult) ProtoMessage() {}
 
 func (x *UpdateResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[87]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8305,7 +8499,7 @@ func (x *UpdateResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateResult.ProtoReflect.Descriptor instead.
 func (*UpdateResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{87}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *UpdateResult) GetChanged() bool {
@@ -8337,15 +8531,18 @@ func (x *UpdateResult) GetDueMs() int64 {
 }
 
 type RetryResult struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Job           uint64                 `protobuf:"varint,1,opt,name=job,proto3" json:"job,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Job   uint64                 `protobuf:"varint,1,opt,name=job,proto3" json:"job,omitempty"`
+	// deduplicated: the job is not new. Since rules 9, as is repair, the number of a RepairRecord.
+	Deduplicated  bool   `protobuf:"varint,2,opt,name=deduplicated,proto3" json:"deduplicated,omitempty"`
+	Repair        uint64 `protobuf:"varint,3,opt,name=repair,proto3" json:"repair,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RetryResult) Reset() {
 	*x = RetryResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[88]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8357,7 +8554,7 @@ func (x *RetryResult) String() string {
 func (*RetryResult) ProtoMessage() {}
 
 func (x *RetryResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[88]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8370,12 +8567,26 @@ func (x *RetryResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryResult.ProtoReflect.Descriptor instead.
 func (*RetryResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{88}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *RetryResult) GetJob() uint64 {
 	if x != nil {
 		return x.Job
+	}
+	return 0
+}
+
+func (x *RetryResult) GetDeduplicated() bool {
+	if x != nil {
+		return x.Deduplicated
+	}
+	return false
+}
+
+func (x *RetryResult) GetRepair() uint64 {
+	if x != nil {
+		return x.Repair
 	}
 	return 0
 }
@@ -8389,7 +8600,7 @@ type OutputResult struct {
 
 func (x *OutputResult) Reset() {
 	*x = OutputResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[89]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8401,7 +8612,7 @@ func (x *OutputResult) String() string {
 func (*OutputResult) ProtoMessage() {}
 
 func (x *OutputResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[89]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8414,7 +8625,7 @@ func (x *OutputResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputResult.ProtoReflect.Descriptor instead.
 func (*OutputResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{89}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *OutputResult) GetStatuses() []*OutputStatus {
@@ -8437,7 +8648,7 @@ type OutputStatus struct {
 
 func (x *OutputStatus) Reset() {
 	*x = OutputStatus{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[90]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8449,7 +8660,7 @@ func (x *OutputStatus) String() string {
 func (*OutputStatus) ProtoMessage() {}
 
 func (x *OutputStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[90]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8462,7 +8673,7 @@ func (x *OutputStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputStatus.ProtoReflect.Descriptor instead.
 func (*OutputStatus) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{90}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *OutputStatus) GetStatus() ClaimStatus {
@@ -8487,15 +8698,17 @@ func (x *OutputStatus) GetRefusal() *Refusal {
 }
 
 type ManyResult struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Outcomes      []*ManyOutcome         `protobuf:"bytes,1,rep,name=outcomes,proto3" json:"outcomes,omitempty"`
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Outcomes []*ManyOutcome         `protobuf:"bytes,1,rep,name=outcomes,proto3" json:"outcomes,omitempty"`
+	// repair is as in RetryResult.
+	Repair        uint64 `protobuf:"varint,2,opt,name=repair,proto3" json:"repair,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ManyResult) Reset() {
 	*x = ManyResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[91]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8507,7 +8720,7 @@ func (x *ManyResult) String() string {
 func (*ManyResult) ProtoMessage() {}
 
 func (x *ManyResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[91]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8520,7 +8733,7 @@ func (x *ManyResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManyResult.ProtoReflect.Descriptor instead.
 func (*ManyResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{91}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *ManyResult) GetOutcomes() []*ManyOutcome {
@@ -8528,6 +8741,13 @@ func (x *ManyResult) GetOutcomes() []*ManyOutcome {
 		return x.Outcomes
 	}
 	return nil
+}
+
+func (x *ManyResult) GetRepair() uint64 {
+	if x != nil {
+		return x.Repair
+	}
+	return 0
 }
 
 type ManyOutcome struct {
@@ -8545,7 +8765,7 @@ type ManyOutcome struct {
 
 func (x *ManyOutcome) Reset() {
 	*x = ManyOutcome{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[92]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8557,7 +8777,7 @@ func (x *ManyOutcome) String() string {
 func (*ManyOutcome) ProtoMessage() {}
 
 func (x *ManyOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[92]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8570,7 +8790,7 @@ func (x *ManyOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManyOutcome.ProtoReflect.Descriptor instead.
 func (*ManyOutcome) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{92}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *ManyOutcome) GetJob() uint64 {
@@ -8626,7 +8846,7 @@ type ScheduleResult struct {
 
 func (x *ScheduleResult) Reset() {
 	*x = ScheduleResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[93]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8638,7 +8858,7 @@ func (x *ScheduleResult) String() string {
 func (*ScheduleResult) ProtoMessage() {}
 
 func (x *ScheduleResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[93]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8651,7 +8871,7 @@ func (x *ScheduleResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleResult.ProtoReflect.Descriptor instead.
 func (*ScheduleResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{93}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *ScheduleResult) GetSchedule() uint64 {
@@ -8712,7 +8932,7 @@ type FireResult struct {
 
 func (x *FireResult) Reset() {
 	*x = FireResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[94]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8724,7 +8944,7 @@ func (x *FireResult) String() string {
 func (*FireResult) ProtoMessage() {}
 
 func (x *FireResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[94]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8737,7 +8957,7 @@ func (x *FireResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FireResult.ProtoReflect.Descriptor instead.
 func (*FireResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{94}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *FireResult) GetStatuses() []FireStatus {
@@ -8761,7 +8981,7 @@ type KeyResult struct {
 
 func (x *KeyResult) Reset() {
 	*x = KeyResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[95]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8773,7 +8993,7 @@ func (x *KeyResult) String() string {
 func (*KeyResult) ProtoMessage() {}
 
 func (x *KeyResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[95]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8786,7 +9006,7 @@ func (x *KeyResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyResult.ProtoReflect.Descriptor instead.
 func (*KeyResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{95}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *KeyResult) GetKey() *ApiKey {
@@ -8826,7 +9046,7 @@ type QueueResult struct {
 
 func (x *QueueResult) Reset() {
 	*x = QueueResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[96]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8838,7 +9058,7 @@ func (x *QueueResult) String() string {
 func (*QueueResult) ProtoMessage() {}
 
 func (x *QueueResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[96]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8851,7 +9071,7 @@ func (x *QueueResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueResult.ProtoReflect.Descriptor instead.
 func (*QueueResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{96}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *QueueResult) GetQueue() *Queue {
@@ -8870,7 +9090,7 @@ type SettingsResult struct {
 
 func (x *SettingsResult) Reset() {
 	*x = SettingsResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[97]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8882,7 +9102,7 @@ func (x *SettingsResult) String() string {
 func (*SettingsResult) ProtoMessage() {}
 
 func (x *SettingsResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[97]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8895,7 +9115,7 @@ func (x *SettingsResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingsResult.ProtoReflect.Descriptor instead.
 func (*SettingsResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{97}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *SettingsResult) GetSettings() *Settings {
@@ -8914,7 +9134,7 @@ type DrainResult struct {
 
 func (x *DrainResult) Reset() {
 	*x = DrainResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[98]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8926,7 +9146,7 @@ func (x *DrainResult) String() string {
 func (*DrainResult) ProtoMessage() {}
 
 func (x *DrainResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[98]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8939,7 +9159,7 @@ func (x *DrainResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainResult.ProtoReflect.Descriptor instead.
 func (*DrainResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{98}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *DrainResult) GetRunning() uint32 {
@@ -9000,13 +9220,15 @@ type Job struct {
 	// affinity_ignored: there were too many shapes when the job was enqueued.
 	AffinityIgnored bool           `protobuf:"varint,40,opt,name=affinity_ignored,json=affinityIgnored,proto3" json:"affinity_ignored,omitempty"`
 	Prerequisites   *Prerequisites `protobuf:"bytes,41,opt,name=prerequisites,proto3" json:"prerequisites,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Since rules 9.
+	Lineage       *Lineage `protobuf:"bytes,42,opt,name=lineage,proto3" json:"lineage,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[99]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9018,7 +9240,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[99]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9031,7 +9253,7 @@ func (x *Job) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job.ProtoReflect.Descriptor instead.
 func (*Job) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{99}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *Job) GetId() uint64 {
@@ -9321,6 +9543,13 @@ func (x *Job) GetPrerequisites() *Prerequisites {
 	return nil
 }
 
+func (x *Job) GetLineage() *Lineage {
+	if x != nil {
+		return x.Lineage
+	}
+	return nil
+}
+
 type Queue struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -9334,7 +9563,7 @@ type Queue struct {
 
 func (x *Queue) Reset() {
 	*x = Queue{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[100]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9346,7 +9575,7 @@ func (x *Queue) String() string {
 func (*Queue) ProtoMessage() {}
 
 func (x *Queue) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[100]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9359,7 +9588,7 @@ func (x *Queue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Queue.ProtoReflect.Descriptor instead.
 func (*Queue) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{100}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *Queue) GetName() string {
@@ -9412,7 +9641,7 @@ type Counts struct {
 
 func (x *Counts) Reset() {
 	*x = Counts{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[101]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9424,7 +9653,7 @@ func (x *Counts) String() string {
 func (*Counts) ProtoMessage() {}
 
 func (x *Counts) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[101]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9437,7 +9666,7 @@ func (x *Counts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Counts.ProtoReflect.Descriptor instead.
 func (*Counts) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{101}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *Counts) GetScheduled() int64 {
@@ -9593,7 +9822,8 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x04undo\x18\x03 \x01(\bR\x04undo\"&\n" +
 	"\n" +
 	"Deregister\x12\x18\n" +
-	"\asession\x18\x01 \x01(\x04R\asession\"\xc5\t\n" +
+	"\asession\x18\x01 \x01(\x04R\asession\"\x9c\n" +
+	"\n" +
 	"\x06Limits\x12\x1e\n" +
 	"\blease_ms\x18\x01 \x01(\x03H\x00R\aleaseMs\x88\x01\x01\x12&\n" +
 	"\fheartbeat_ms\x18\x02 \x01(\x03H\x01R\vheartbeatMs\x88\x01\x01\x12&\n" +
@@ -9622,7 +9852,9 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x05after\x18\x13 \x03(\x04R\x05after\x12.\n" +
 	"\x04when\x18\x14 \x01(\x0e2\x15.fairlane.log.v1.WhenH\x12R\x04when\x88\x01\x01\x12\x19\n" +
 	"\x05batch\x18\x15 \x01(\x04H\x13R\x05batch\x88\x01\x01\x12\x17\n" +
-	"\x04open\x18\x16 \x01(\bH\x14R\x04open\x88\x01\x01B\v\n" +
+	"\x04open\x18\x16 \x01(\bH\x14R\x04open\x88\x01\x01\x12'\n" +
+	"\x0fafter_positions\x18\x17 \x03(\rR\x0eafterPositions\x12\x1f\n" +
+	"\bcallback\x18\x18 \x01(\bH\x15R\bcallback\x88\x01\x01B\v\n" +
 	"\t_lease_msB\x0f\n" +
 	"\r_heartbeat_msB\x0f\n" +
 	"\r_max_attemptsB\x13\n" +
@@ -9643,7 +9875,8 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x10_max_debounce_msB\a\n" +
 	"\x05_whenB\b\n" +
 	"\x06_batchB\a\n" +
-	"\x05_open\"\xa6\x02\n" +
+	"\x05_openB\v\n" +
+	"\t_callback\"\xa6\x02\n" +
 	"\rPrerequisites\x12\x1e\n" +
 	"\n" +
 	"unfinished\x18\x01 \x01(\x04R\n" +
@@ -9657,7 +9890,26 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x05cause\x18\b \x01(\x04R\x05cause\x12\x16\n" +
 	"\x06source\x18\t \x01(\x04R\x06source\x12'\n" +
 	"\x0fcancels_members\x18\n" +
-	" \x01(\bR\x0ecancelsMembers\"\x1d\n" +
+	" \x01(\bR\x0ecancelsMembers\"\xb8\x03\n" +
+	"\aLineage\x12\x16\n" +
+	"\x06origin\x18\x01 \x01(\x04R\x06origin\x127\n" +
+	"\vfirst_state\x18\x02 \x01(\x0e2\x16.fairlane.log.v1.StateR\n" +
+	"firstState\x12\x1a\n" +
+	"\breplaced\x18\x03 \x01(\bR\breplaced\x12\x1e\n" +
+	"\n" +
+	"recounting\x18\x04 \x01(\bR\n" +
+	"recounting\x12\x1c\n" +
+	"\trepairing\x18\x05 \x01(\bR\trepairing\x12\x1f\n" +
+	"\vprior_fence\x18\x06 \x01(\x04R\n" +
+	"priorFence\x12 \n" +
+	"\vrecoverable\x18\a \x01(\bR\vrecoverable\x12!\n" +
+	"\fneeds_repair\x18\b \x01(\x04R\vneedsRepair\x12+\n" +
+	"\x11dependents_repair\x18\t \x01(\x04R\x10dependentsRepair\x12\x16\n" +
+	"\x06newest\x18\n" +
+	" \x01(\bR\x06newest\x12#\n" +
+	"\rsuperseded_by\x18\v \x01(\x04R\fsupersededBy\x12\x1c\n" +
+	"\trenewable\x18\f \x01(\bR\trenewable\x12\x14\n" +
+	"\x05keeps\x18\r \x01(\bR\x05keeps\"\x1d\n" +
 	"\tSealBatch\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\x04R\x03job\"/\n" +
 	"\x05Label\x12\x10\n" +
@@ -9738,10 +9990,11 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x16\n" +
 	"\x06fences\x18\x02 \x03(\x04R\x06fences\"\x1a\n" +
 	"\x06Cancel\x12\x10\n" +
-	"\x03job\x18\x01 \x01(\x04R\x03job\"M\n" +
+	"\x03job\x18\x01 \x01(\x04R\x03job\"e\n" +
 	"\x05Retry\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\x04R\x03job\x122\n" +
-	"\apayload\x18\x02 \x01(\v2\x18.fairlane.log.v1.PayloadR\apayload\"6\n" +
+	"\apayload\x18\x02 \x01(\v2\x18.fairlane.log.v1.PayloadR\apayload\x12\x16\n" +
+	"\x06repair\x18\x03 \x01(\bR\x06repair\"6\n" +
 	"\aPayload\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12\x17\n" +
 	"\ais_json\x18\x02 \x01(\bR\x06isJson\"\xad\x01\n" +
@@ -9768,9 +10021,11 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x04jobs\x18\x01 \x03(\x04R\x04jobs\" \n" +
 	"\n" +
 	"CancelMany\x12\x12\n" +
-	"\x04jobs\x18\x01 \x03(\x04R\x04jobs\"\x1f\n" +
+	"\x04jobs\x18\x01 \x03(\x04R\x04jobs\"M\n" +
 	"\tRetryMany\x12\x12\n" +
-	"\x04jobs\x18\x01 \x03(\x04R\x04jobs\"\xf6\a\n" +
+	"\x04jobs\x18\x01 \x03(\x04R\x04jobs\x12\x16\n" +
+	"\x06repair\x18\x02 \x01(\bR\x06repair\x12\x14\n" +
+	"\x05named\x18\x03 \x01(\bR\x05named\"\xf6\a\n" +
 	"\rQueueSettings\x12.\n" +
 	"\x04mode\x18\x01 \x01(\x0e2\x15.fairlane.log.v1.ModeH\x00R\x04mode\x88\x01\x01\x12/\n" +
 	"\x06limits\x18\x02 \x01(\v2\x17.fairlane.log.v1.LimitsR\x06limits\x12$\n" +
@@ -10149,18 +10404,21 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\achanged\x18\x01 \x01(\bR\achanged\x12,\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x16.fairlane.log.v1.StateR\x05state\x12\x1a\n" +
 	"\bpriority\x18\x03 \x01(\x05R\bpriority\x12\x15\n" +
-	"\x06due_ms\x18\x04 \x01(\x03R\x05dueMs\"\x1f\n" +
+	"\x06due_ms\x18\x04 \x01(\x03R\x05dueMs\"[\n" +
 	"\vRetryResult\x12\x10\n" +
-	"\x03job\x18\x01 \x01(\x04R\x03job\"I\n" +
+	"\x03job\x18\x01 \x01(\x04R\x03job\x12\"\n" +
+	"\fdeduplicated\x18\x02 \x01(\bR\fdeduplicated\x12\x16\n" +
+	"\x06repair\x18\x03 \x01(\x04R\x06repair\"I\n" +
 	"\fOutputResult\x129\n" +
 	"\bstatuses\x18\x01 \x03(\v2\x1d.fairlane.log.v1.OutputStatusR\bstatuses\"\x8a\x01\n" +
 	"\fOutputStatus\x124\n" +
 	"\x06status\x18\x01 \x01(\x0e2\x1c.fairlane.log.v1.ClaimStatusR\x06status\x12\x10\n" +
 	"\x03end\x18\x02 \x01(\x04R\x03end\x122\n" +
-	"\arefusal\x18\x03 \x01(\v2\x18.fairlane.log.v1.RefusalR\arefusal\"F\n" +
+	"\arefusal\x18\x03 \x01(\v2\x18.fairlane.log.v1.RefusalR\arefusal\"^\n" +
 	"\n" +
 	"ManyResult\x128\n" +
-	"\boutcomes\x18\x01 \x03(\v2\x1c.fairlane.log.v1.ManyOutcomeR\boutcomes\"\xb4\x01\n" +
+	"\boutcomes\x18\x01 \x03(\v2\x1c.fairlane.log.v1.ManyOutcomeR\boutcomes\x12\x16\n" +
+	"\x06repair\x18\x02 \x01(\x04R\x06repair\"\xb4\x01\n" +
 	"\vManyOutcome\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\x04R\x03job\x12\x18\n" +
 	"\achanged\x18\x02 \x01(\bR\achanged\x12,\n" +
@@ -10188,7 +10446,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x0eSettingsResult\x125\n" +
 	"\bsettings\x18\x01 \x01(\v2\x19.fairlane.log.v1.SettingsR\bsettings\"'\n" +
 	"\vDrainResult\x12\x18\n" +
-	"\arunning\x18\x01 \x01(\rR\arunning\"\xcb\n" +
+	"\arunning\x18\x01 \x01(\rR\arunning\"\xff\n" +
 	"\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
@@ -10239,7 +10497,8 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\vstart_by_ms\x18& \x01(\x03R\tstartByMs\x123\n" +
 	"\x05trace\x18' \x01(\v2\x1d.fairlane.log.v1.TraceContextR\x05trace\x12)\n" +
 	"\x10affinity_ignored\x18( \x01(\bR\x0faffinityIgnored\x12D\n" +
-	"\rprerequisites\x18) \x01(\v2\x1e.fairlane.log.v1.PrerequisitesR\rprerequisites\"\xc6\x01\n" +
+	"\rprerequisites\x18) \x01(\v2\x1e.fairlane.log.v1.PrerequisitesR\rprerequisites\x122\n" +
+	"\alineage\x18* \x01(\v2\x18.fairlane.log.v1.LineageR\alineage\"\xc6\x01\n" +
 	"\x05Queue\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12:\n" +
 	"\bsettings\x18\x02 \x01(\v2\x1e.fairlane.log.v1.QueueSettingsR\bsettings\x12\x16\n" +
@@ -10389,7 +10648,7 @@ func file_fairlane_log_v1_batch_proto_rawDescGZIP() []byte {
 }
 
 var file_fairlane_log_v1_batch_proto_enumTypes = make([]protoimpl.EnumInfo, 17)
-var file_fairlane_log_v1_batch_proto_msgTypes = make([]protoimpl.MessageInfo, 102)
+var file_fairlane_log_v1_batch_proto_msgTypes = make([]protoimpl.MessageInfo, 103)
 var file_fairlane_log_v1_batch_proto_goTypes = []any{
 	(OnTimeout)(0),           // 0: fairlane.log.v1.OnTimeout
 	(UniqueUntil)(0),         // 1: fairlane.log.v1.UniqueUntil
@@ -10418,98 +10677,99 @@ var file_fairlane_log_v1_batch_proto_goTypes = []any{
 	(*Deregister)(nil),       // 24: fairlane.log.v1.Deregister
 	(*Limits)(nil),           // 25: fairlane.log.v1.Limits
 	(*Prerequisites)(nil),    // 26: fairlane.log.v1.Prerequisites
-	(*SealBatch)(nil),        // 27: fairlane.log.v1.SealBatch
-	(*Label)(nil),            // 28: fairlane.log.v1.Label
-	(*NewJob)(nil),           // 29: fairlane.log.v1.NewJob
-	(*TraceContext)(nil),     // 30: fairlane.log.v1.TraceContext
-	(*Enqueue)(nil),          // 31: fairlane.log.v1.Enqueue
-	(*Claim)(nil),            // 32: fairlane.log.v1.Claim
-	(*Heartbeat)(nil),        // 33: fairlane.log.v1.Heartbeat
-	(*Finish)(nil),           // 34: fairlane.log.v1.Finish
-	(*OutputRest)(nil),       // 35: fairlane.log.v1.OutputRest
-	(*Output)(nil),           // 36: fairlane.log.v1.Output
-	(*OutputPart)(nil),       // 37: fairlane.log.v1.OutputPart
-	(*Progress)(nil),         // 38: fairlane.log.v1.Progress
-	(*Success)(nil),          // 39: fairlane.log.v1.Success
-	(*Failure)(nil),          // 40: fairlane.log.v1.Failure
-	(*Snooze)(nil),           // 41: fairlane.log.v1.Snooze
-	(*NextClaim)(nil),        // 42: fairlane.log.v1.NextClaim
-	(*Release)(nil),          // 43: fairlane.log.v1.Release
-	(*Cancel)(nil),           // 44: fairlane.log.v1.Cancel
-	(*Retry)(nil),            // 45: fairlane.log.v1.Retry
-	(*Payload)(nil),          // 46: fairlane.log.v1.Payload
-	(*JobUpdate)(nil),        // 47: fairlane.log.v1.JobUpdate
-	(*UpdateJob)(nil),        // 48: fairlane.log.v1.UpdateJob
-	(*UpdateMany)(nil),       // 49: fairlane.log.v1.UpdateMany
-	(*DeleteJob)(nil),        // 50: fairlane.log.v1.DeleteJob
-	(*DeleteMany)(nil),       // 51: fairlane.log.v1.DeleteMany
-	(*CancelMany)(nil),       // 52: fairlane.log.v1.CancelMany
-	(*RetryMany)(nil),        // 53: fairlane.log.v1.RetryMany
-	(*QueueSettings)(nil),    // 54: fairlane.log.v1.QueueSettings
-	(*Rate)(nil),             // 55: fairlane.log.v1.Rate
-	(*LimitNumbers)(nil),     // 56: fairlane.log.v1.LimitNumbers
-	(*LimitQueues)(nil),      // 57: fairlane.log.v1.LimitQueues
-	(*LimitSettings)(nil),    // 58: fairlane.log.v1.LimitSettings
-	(*LimitTarget)(nil),      // 59: fairlane.log.v1.LimitTarget
-	(*SetLimit)(nil),         // 60: fairlane.log.v1.SetLimit
-	(*DeleteLimit)(nil),      // 61: fairlane.log.v1.DeleteLimit
-	(*PauseLimit)(nil),       // 62: fairlane.log.v1.PauseLimit
-	(*ResumeLimit)(nil),      // 63: fairlane.log.v1.ResumeLimit
-	(*SetUser)(nil),          // 64: fairlane.log.v1.SetUser
-	(*UserSettings)(nil),     // 65: fairlane.log.v1.UserSettings
-	(*SetQueue)(nil),         // 66: fairlane.log.v1.SetQueue
-	(*DeleteQueue)(nil),      // 67: fairlane.log.v1.DeleteQueue
-	(*Settings)(nil),         // 68: fairlane.log.v1.Settings
-	(*SetSettings)(nil),      // 69: fairlane.log.v1.SetSettings
-	(*SetNode)(nil),          // 70: fairlane.log.v1.SetNode
-	(*SetClock)(nil),         // 71: fairlane.log.v1.SetClock
-	(*NameCluster)(nil),      // 72: fairlane.log.v1.NameCluster
-	(*ForgetNode)(nil),       // 73: fairlane.log.v1.ForgetNode
-	(*Schedule)(nil),         // 74: fairlane.log.v1.Schedule
-	(*Passed)(nil),           // 75: fairlane.log.v1.Passed
-	(*PutSchedule)(nil),      // 76: fairlane.log.v1.PutSchedule
-	(*DeleteSchedule)(nil),   // 77: fairlane.log.v1.DeleteSchedule
-	(*PauseSchedule)(nil),    // 78: fairlane.log.v1.PauseSchedule
-	(*ResumeSchedule)(nil),   // 79: fairlane.log.v1.ResumeSchedule
-	(*TriggerSchedule)(nil),  // 80: fairlane.log.v1.TriggerSchedule
-	(*BackfillSchedule)(nil), // 81: fairlane.log.v1.BackfillSchedule
-	(*Fire)(nil),             // 82: fairlane.log.v1.Fire
-	(*Due)(nil),              // 83: fairlane.log.v1.Due
-	(*Secret)(nil),           // 84: fairlane.log.v1.Secret
-	(*ApiKey)(nil),           // 85: fairlane.log.v1.ApiKey
-	(*KeyQuota)(nil),         // 86: fairlane.log.v1.KeyQuota
-	(*PutKey)(nil),           // 87: fairlane.log.v1.PutKey
-	(*RevokeKey)(nil),        // 88: fairlane.log.v1.RevokeKey
-	(*UseKeys)(nil),          // 89: fairlane.log.v1.UseKeys
-	(*KeyUse)(nil),           // 90: fairlane.log.v1.KeyUse
-	(*Note)(nil),             // 91: fairlane.log.v1.Note
-	(*Checkpoint)(nil),       // 92: fairlane.log.v1.Checkpoint
-	(*Result)(nil),           // 93: fairlane.log.v1.Result
-	(*Refusal)(nil),          // 94: fairlane.log.v1.Refusal
-	(*Param)(nil),            // 95: fairlane.log.v1.Param
-	(*SessionResult)(nil),    // 96: fairlane.log.v1.SessionResult
-	(*EnqueueResult)(nil),    // 97: fairlane.log.v1.EnqueueResult
-	(*EnqueueOutcome)(nil),   // 98: fairlane.log.v1.EnqueueOutcome
-	(*ClaimResult)(nil),      // 99: fairlane.log.v1.ClaimResult
-	(*HeartbeatResult)(nil),  // 100: fairlane.log.v1.HeartbeatResult
-	(*FinishResult)(nil),     // 101: fairlane.log.v1.FinishResult
-	(*ReleaseResult)(nil),    // 102: fairlane.log.v1.ReleaseResult
-	(*CancelResult)(nil),     // 103: fairlane.log.v1.CancelResult
-	(*UpdateResult)(nil),     // 104: fairlane.log.v1.UpdateResult
-	(*RetryResult)(nil),      // 105: fairlane.log.v1.RetryResult
-	(*OutputResult)(nil),     // 106: fairlane.log.v1.OutputResult
-	(*OutputStatus)(nil),     // 107: fairlane.log.v1.OutputStatus
-	(*ManyResult)(nil),       // 108: fairlane.log.v1.ManyResult
-	(*ManyOutcome)(nil),      // 109: fairlane.log.v1.ManyOutcome
-	(*ScheduleResult)(nil),   // 110: fairlane.log.v1.ScheduleResult
-	(*FireResult)(nil),       // 111: fairlane.log.v1.FireResult
-	(*KeyResult)(nil),        // 112: fairlane.log.v1.KeyResult
-	(*QueueResult)(nil),      // 113: fairlane.log.v1.QueueResult
-	(*SettingsResult)(nil),   // 114: fairlane.log.v1.SettingsResult
-	(*DrainResult)(nil),      // 115: fairlane.log.v1.DrainResult
-	(*Job)(nil),              // 116: fairlane.log.v1.Job
-	(*Queue)(nil),            // 117: fairlane.log.v1.Queue
-	(*Counts)(nil),           // 118: fairlane.log.v1.Counts
+	(*Lineage)(nil),          // 27: fairlane.log.v1.Lineage
+	(*SealBatch)(nil),        // 28: fairlane.log.v1.SealBatch
+	(*Label)(nil),            // 29: fairlane.log.v1.Label
+	(*NewJob)(nil),           // 30: fairlane.log.v1.NewJob
+	(*TraceContext)(nil),     // 31: fairlane.log.v1.TraceContext
+	(*Enqueue)(nil),          // 32: fairlane.log.v1.Enqueue
+	(*Claim)(nil),            // 33: fairlane.log.v1.Claim
+	(*Heartbeat)(nil),        // 34: fairlane.log.v1.Heartbeat
+	(*Finish)(nil),           // 35: fairlane.log.v1.Finish
+	(*OutputRest)(nil),       // 36: fairlane.log.v1.OutputRest
+	(*Output)(nil),           // 37: fairlane.log.v1.Output
+	(*OutputPart)(nil),       // 38: fairlane.log.v1.OutputPart
+	(*Progress)(nil),         // 39: fairlane.log.v1.Progress
+	(*Success)(nil),          // 40: fairlane.log.v1.Success
+	(*Failure)(nil),          // 41: fairlane.log.v1.Failure
+	(*Snooze)(nil),           // 42: fairlane.log.v1.Snooze
+	(*NextClaim)(nil),        // 43: fairlane.log.v1.NextClaim
+	(*Release)(nil),          // 44: fairlane.log.v1.Release
+	(*Cancel)(nil),           // 45: fairlane.log.v1.Cancel
+	(*Retry)(nil),            // 46: fairlane.log.v1.Retry
+	(*Payload)(nil),          // 47: fairlane.log.v1.Payload
+	(*JobUpdate)(nil),        // 48: fairlane.log.v1.JobUpdate
+	(*UpdateJob)(nil),        // 49: fairlane.log.v1.UpdateJob
+	(*UpdateMany)(nil),       // 50: fairlane.log.v1.UpdateMany
+	(*DeleteJob)(nil),        // 51: fairlane.log.v1.DeleteJob
+	(*DeleteMany)(nil),       // 52: fairlane.log.v1.DeleteMany
+	(*CancelMany)(nil),       // 53: fairlane.log.v1.CancelMany
+	(*RetryMany)(nil),        // 54: fairlane.log.v1.RetryMany
+	(*QueueSettings)(nil),    // 55: fairlane.log.v1.QueueSettings
+	(*Rate)(nil),             // 56: fairlane.log.v1.Rate
+	(*LimitNumbers)(nil),     // 57: fairlane.log.v1.LimitNumbers
+	(*LimitQueues)(nil),      // 58: fairlane.log.v1.LimitQueues
+	(*LimitSettings)(nil),    // 59: fairlane.log.v1.LimitSettings
+	(*LimitTarget)(nil),      // 60: fairlane.log.v1.LimitTarget
+	(*SetLimit)(nil),         // 61: fairlane.log.v1.SetLimit
+	(*DeleteLimit)(nil),      // 62: fairlane.log.v1.DeleteLimit
+	(*PauseLimit)(nil),       // 63: fairlane.log.v1.PauseLimit
+	(*ResumeLimit)(nil),      // 64: fairlane.log.v1.ResumeLimit
+	(*SetUser)(nil),          // 65: fairlane.log.v1.SetUser
+	(*UserSettings)(nil),     // 66: fairlane.log.v1.UserSettings
+	(*SetQueue)(nil),         // 67: fairlane.log.v1.SetQueue
+	(*DeleteQueue)(nil),      // 68: fairlane.log.v1.DeleteQueue
+	(*Settings)(nil),         // 69: fairlane.log.v1.Settings
+	(*SetSettings)(nil),      // 70: fairlane.log.v1.SetSettings
+	(*SetNode)(nil),          // 71: fairlane.log.v1.SetNode
+	(*SetClock)(nil),         // 72: fairlane.log.v1.SetClock
+	(*NameCluster)(nil),      // 73: fairlane.log.v1.NameCluster
+	(*ForgetNode)(nil),       // 74: fairlane.log.v1.ForgetNode
+	(*Schedule)(nil),         // 75: fairlane.log.v1.Schedule
+	(*Passed)(nil),           // 76: fairlane.log.v1.Passed
+	(*PutSchedule)(nil),      // 77: fairlane.log.v1.PutSchedule
+	(*DeleteSchedule)(nil),   // 78: fairlane.log.v1.DeleteSchedule
+	(*PauseSchedule)(nil),    // 79: fairlane.log.v1.PauseSchedule
+	(*ResumeSchedule)(nil),   // 80: fairlane.log.v1.ResumeSchedule
+	(*TriggerSchedule)(nil),  // 81: fairlane.log.v1.TriggerSchedule
+	(*BackfillSchedule)(nil), // 82: fairlane.log.v1.BackfillSchedule
+	(*Fire)(nil),             // 83: fairlane.log.v1.Fire
+	(*Due)(nil),              // 84: fairlane.log.v1.Due
+	(*Secret)(nil),           // 85: fairlane.log.v1.Secret
+	(*ApiKey)(nil),           // 86: fairlane.log.v1.ApiKey
+	(*KeyQuota)(nil),         // 87: fairlane.log.v1.KeyQuota
+	(*PutKey)(nil),           // 88: fairlane.log.v1.PutKey
+	(*RevokeKey)(nil),        // 89: fairlane.log.v1.RevokeKey
+	(*UseKeys)(nil),          // 90: fairlane.log.v1.UseKeys
+	(*KeyUse)(nil),           // 91: fairlane.log.v1.KeyUse
+	(*Note)(nil),             // 92: fairlane.log.v1.Note
+	(*Checkpoint)(nil),       // 93: fairlane.log.v1.Checkpoint
+	(*Result)(nil),           // 94: fairlane.log.v1.Result
+	(*Refusal)(nil),          // 95: fairlane.log.v1.Refusal
+	(*Param)(nil),            // 96: fairlane.log.v1.Param
+	(*SessionResult)(nil),    // 97: fairlane.log.v1.SessionResult
+	(*EnqueueResult)(nil),    // 98: fairlane.log.v1.EnqueueResult
+	(*EnqueueOutcome)(nil),   // 99: fairlane.log.v1.EnqueueOutcome
+	(*ClaimResult)(nil),      // 100: fairlane.log.v1.ClaimResult
+	(*HeartbeatResult)(nil),  // 101: fairlane.log.v1.HeartbeatResult
+	(*FinishResult)(nil),     // 102: fairlane.log.v1.FinishResult
+	(*ReleaseResult)(nil),    // 103: fairlane.log.v1.ReleaseResult
+	(*CancelResult)(nil),     // 104: fairlane.log.v1.CancelResult
+	(*UpdateResult)(nil),     // 105: fairlane.log.v1.UpdateResult
+	(*RetryResult)(nil),      // 106: fairlane.log.v1.RetryResult
+	(*OutputResult)(nil),     // 107: fairlane.log.v1.OutputResult
+	(*OutputStatus)(nil),     // 108: fairlane.log.v1.OutputStatus
+	(*ManyResult)(nil),       // 109: fairlane.log.v1.ManyResult
+	(*ManyOutcome)(nil),      // 110: fairlane.log.v1.ManyOutcome
+	(*ScheduleResult)(nil),   // 111: fairlane.log.v1.ScheduleResult
+	(*FireResult)(nil),       // 112: fairlane.log.v1.FireResult
+	(*KeyResult)(nil),        // 113: fairlane.log.v1.KeyResult
+	(*QueueResult)(nil),      // 114: fairlane.log.v1.QueueResult
+	(*SettingsResult)(nil),   // 115: fairlane.log.v1.SettingsResult
+	(*DrainResult)(nil),      // 116: fairlane.log.v1.DrainResult
+	(*Job)(nil),              // 117: fairlane.log.v1.Job
+	(*Queue)(nil),            // 118: fairlane.log.v1.Queue
+	(*Counts)(nil),           // 119: fairlane.log.v1.Counts
 }
 var file_fairlane_log_v1_batch_proto_depIdxs = []int32{
 	18,  // 0: fairlane.log.v1.Batch.commands:type_name -> fairlane.log.v1.Command
@@ -10518,157 +10778,159 @@ var file_fairlane_log_v1_batch_proto_depIdxs = []int32{
 	22,  // 3: fairlane.log.v1.Command.open_session:type_name -> fairlane.log.v1.OpenSession
 	23,  // 4: fairlane.log.v1.Command.drain:type_name -> fairlane.log.v1.Drain
 	24,  // 5: fairlane.log.v1.Command.deregister:type_name -> fairlane.log.v1.Deregister
-	31,  // 6: fairlane.log.v1.Command.enqueue:type_name -> fairlane.log.v1.Enqueue
-	32,  // 7: fairlane.log.v1.Command.claim:type_name -> fairlane.log.v1.Claim
-	33,  // 8: fairlane.log.v1.Command.heartbeat:type_name -> fairlane.log.v1.Heartbeat
-	34,  // 9: fairlane.log.v1.Command.finish:type_name -> fairlane.log.v1.Finish
-	43,  // 10: fairlane.log.v1.Command.release:type_name -> fairlane.log.v1.Release
-	44,  // 11: fairlane.log.v1.Command.cancel:type_name -> fairlane.log.v1.Cancel
-	45,  // 12: fairlane.log.v1.Command.retry:type_name -> fairlane.log.v1.Retry
-	66,  // 13: fairlane.log.v1.Command.set_queue:type_name -> fairlane.log.v1.SetQueue
-	67,  // 14: fairlane.log.v1.Command.delete_queue:type_name -> fairlane.log.v1.DeleteQueue
-	69,  // 15: fairlane.log.v1.Command.set_settings:type_name -> fairlane.log.v1.SetSettings
-	70,  // 16: fairlane.log.v1.Command.set_node:type_name -> fairlane.log.v1.SetNode
-	92,  // 17: fairlane.log.v1.Command.checkpoint:type_name -> fairlane.log.v1.Checkpoint
-	36,  // 18: fairlane.log.v1.Command.output:type_name -> fairlane.log.v1.Output
-	52,  // 19: fairlane.log.v1.Command.cancel_many:type_name -> fairlane.log.v1.CancelMany
-	53,  // 20: fairlane.log.v1.Command.retry_many:type_name -> fairlane.log.v1.RetryMany
-	76,  // 21: fairlane.log.v1.Command.put_schedule:type_name -> fairlane.log.v1.PutSchedule
-	77,  // 22: fairlane.log.v1.Command.delete_schedule:type_name -> fairlane.log.v1.DeleteSchedule
-	78,  // 23: fairlane.log.v1.Command.pause_schedule:type_name -> fairlane.log.v1.PauseSchedule
-	79,  // 24: fairlane.log.v1.Command.resume_schedule:type_name -> fairlane.log.v1.ResumeSchedule
-	80,  // 25: fairlane.log.v1.Command.trigger_schedule:type_name -> fairlane.log.v1.TriggerSchedule
-	81,  // 26: fairlane.log.v1.Command.backfill_schedule:type_name -> fairlane.log.v1.BackfillSchedule
-	82,  // 27: fairlane.log.v1.Command.fire:type_name -> fairlane.log.v1.Fire
-	71,  // 28: fairlane.log.v1.Command.set_clock:type_name -> fairlane.log.v1.SetClock
-	72,  // 29: fairlane.log.v1.Command.name_cluster:type_name -> fairlane.log.v1.NameCluster
-	73,  // 30: fairlane.log.v1.Command.forget_node:type_name -> fairlane.log.v1.ForgetNode
-	87,  // 31: fairlane.log.v1.Command.put_key:type_name -> fairlane.log.v1.PutKey
-	88,  // 32: fairlane.log.v1.Command.revoke_key:type_name -> fairlane.log.v1.RevokeKey
-	89,  // 33: fairlane.log.v1.Command.use_keys:type_name -> fairlane.log.v1.UseKeys
-	91,  // 34: fairlane.log.v1.Command.note:type_name -> fairlane.log.v1.Note
-	64,  // 35: fairlane.log.v1.Command.set_user:type_name -> fairlane.log.v1.SetUser
-	60,  // 36: fairlane.log.v1.Command.set_limit:type_name -> fairlane.log.v1.SetLimit
-	61,  // 37: fairlane.log.v1.Command.delete_limit:type_name -> fairlane.log.v1.DeleteLimit
-	62,  // 38: fairlane.log.v1.Command.pause_limit:type_name -> fairlane.log.v1.PauseLimit
-	63,  // 39: fairlane.log.v1.Command.resume_limit:type_name -> fairlane.log.v1.ResumeLimit
-	48,  // 40: fairlane.log.v1.Command.update_job:type_name -> fairlane.log.v1.UpdateJob
-	49,  // 41: fairlane.log.v1.Command.update_many:type_name -> fairlane.log.v1.UpdateMany
-	50,  // 42: fairlane.log.v1.Command.delete_job:type_name -> fairlane.log.v1.DeleteJob
-	51,  // 43: fairlane.log.v1.Command.delete_many:type_name -> fairlane.log.v1.DeleteMany
-	27,  // 44: fairlane.log.v1.Command.seal_batch:type_name -> fairlane.log.v1.SealBatch
+	32,  // 6: fairlane.log.v1.Command.enqueue:type_name -> fairlane.log.v1.Enqueue
+	33,  // 7: fairlane.log.v1.Command.claim:type_name -> fairlane.log.v1.Claim
+	34,  // 8: fairlane.log.v1.Command.heartbeat:type_name -> fairlane.log.v1.Heartbeat
+	35,  // 9: fairlane.log.v1.Command.finish:type_name -> fairlane.log.v1.Finish
+	44,  // 10: fairlane.log.v1.Command.release:type_name -> fairlane.log.v1.Release
+	45,  // 11: fairlane.log.v1.Command.cancel:type_name -> fairlane.log.v1.Cancel
+	46,  // 12: fairlane.log.v1.Command.retry:type_name -> fairlane.log.v1.Retry
+	67,  // 13: fairlane.log.v1.Command.set_queue:type_name -> fairlane.log.v1.SetQueue
+	68,  // 14: fairlane.log.v1.Command.delete_queue:type_name -> fairlane.log.v1.DeleteQueue
+	70,  // 15: fairlane.log.v1.Command.set_settings:type_name -> fairlane.log.v1.SetSettings
+	71,  // 16: fairlane.log.v1.Command.set_node:type_name -> fairlane.log.v1.SetNode
+	93,  // 17: fairlane.log.v1.Command.checkpoint:type_name -> fairlane.log.v1.Checkpoint
+	37,  // 18: fairlane.log.v1.Command.output:type_name -> fairlane.log.v1.Output
+	53,  // 19: fairlane.log.v1.Command.cancel_many:type_name -> fairlane.log.v1.CancelMany
+	54,  // 20: fairlane.log.v1.Command.retry_many:type_name -> fairlane.log.v1.RetryMany
+	77,  // 21: fairlane.log.v1.Command.put_schedule:type_name -> fairlane.log.v1.PutSchedule
+	78,  // 22: fairlane.log.v1.Command.delete_schedule:type_name -> fairlane.log.v1.DeleteSchedule
+	79,  // 23: fairlane.log.v1.Command.pause_schedule:type_name -> fairlane.log.v1.PauseSchedule
+	80,  // 24: fairlane.log.v1.Command.resume_schedule:type_name -> fairlane.log.v1.ResumeSchedule
+	81,  // 25: fairlane.log.v1.Command.trigger_schedule:type_name -> fairlane.log.v1.TriggerSchedule
+	82,  // 26: fairlane.log.v1.Command.backfill_schedule:type_name -> fairlane.log.v1.BackfillSchedule
+	83,  // 27: fairlane.log.v1.Command.fire:type_name -> fairlane.log.v1.Fire
+	72,  // 28: fairlane.log.v1.Command.set_clock:type_name -> fairlane.log.v1.SetClock
+	73,  // 29: fairlane.log.v1.Command.name_cluster:type_name -> fairlane.log.v1.NameCluster
+	74,  // 30: fairlane.log.v1.Command.forget_node:type_name -> fairlane.log.v1.ForgetNode
+	88,  // 31: fairlane.log.v1.Command.put_key:type_name -> fairlane.log.v1.PutKey
+	89,  // 32: fairlane.log.v1.Command.revoke_key:type_name -> fairlane.log.v1.RevokeKey
+	90,  // 33: fairlane.log.v1.Command.use_keys:type_name -> fairlane.log.v1.UseKeys
+	92,  // 34: fairlane.log.v1.Command.note:type_name -> fairlane.log.v1.Note
+	65,  // 35: fairlane.log.v1.Command.set_user:type_name -> fairlane.log.v1.SetUser
+	61,  // 36: fairlane.log.v1.Command.set_limit:type_name -> fairlane.log.v1.SetLimit
+	62,  // 37: fairlane.log.v1.Command.delete_limit:type_name -> fairlane.log.v1.DeleteLimit
+	63,  // 38: fairlane.log.v1.Command.pause_limit:type_name -> fairlane.log.v1.PauseLimit
+	64,  // 39: fairlane.log.v1.Command.resume_limit:type_name -> fairlane.log.v1.ResumeLimit
+	49,  // 40: fairlane.log.v1.Command.update_job:type_name -> fairlane.log.v1.UpdateJob
+	50,  // 41: fairlane.log.v1.Command.update_many:type_name -> fairlane.log.v1.UpdateMany
+	51,  // 42: fairlane.log.v1.Command.delete_job:type_name -> fairlane.log.v1.DeleteJob
+	52,  // 43: fairlane.log.v1.Command.delete_many:type_name -> fairlane.log.v1.DeleteMany
+	28,  // 44: fairlane.log.v1.Command.seal_batch:type_name -> fairlane.log.v1.SealBatch
 	20,  // 45: fairlane.log.v1.Register.lanes:type_name -> fairlane.log.v1.Lane
 	0,   // 46: fairlane.log.v1.Limits.on_timeout:type_name -> fairlane.log.v1.OnTimeout
 	1,   // 47: fairlane.log.v1.Limits.unique_until:type_name -> fairlane.log.v1.UniqueUntil
 	2,   // 48: fairlane.log.v1.Limits.when:type_name -> fairlane.log.v1.When
-	25,  // 49: fairlane.log.v1.NewJob.limits:type_name -> fairlane.log.v1.Limits
-	28,  // 50: fairlane.log.v1.NewJob.labels:type_name -> fairlane.log.v1.Label
-	30,  // 51: fairlane.log.v1.NewJob.trace:type_name -> fairlane.log.v1.TraceContext
-	29,  // 52: fairlane.log.v1.Enqueue.jobs:type_name -> fairlane.log.v1.NewJob
-	39,  // 53: fairlane.log.v1.Finish.success:type_name -> fairlane.log.v1.Success
-	40,  // 54: fairlane.log.v1.Finish.failure:type_name -> fairlane.log.v1.Failure
-	41,  // 55: fairlane.log.v1.Finish.snooze:type_name -> fairlane.log.v1.Snooze
-	42,  // 56: fairlane.log.v1.Finish.next:type_name -> fairlane.log.v1.NextClaim
-	35,  // 57: fairlane.log.v1.Finish.rest:type_name -> fairlane.log.v1.OutputRest
-	37,  // 58: fairlane.log.v1.Output.parts:type_name -> fairlane.log.v1.OutputPart
-	38,  // 59: fairlane.log.v1.OutputPart.progress:type_name -> fairlane.log.v1.Progress
-	46,  // 60: fairlane.log.v1.Retry.payload:type_name -> fairlane.log.v1.Payload
-	47,  // 61: fairlane.log.v1.UpdateJob.update:type_name -> fairlane.log.v1.JobUpdate
-	47,  // 62: fairlane.log.v1.UpdateMany.update:type_name -> fairlane.log.v1.JobUpdate
-	3,   // 63: fairlane.log.v1.QueueSettings.mode:type_name -> fairlane.log.v1.Mode
-	25,  // 64: fairlane.log.v1.QueueSettings.limits:type_name -> fairlane.log.v1.Limits
-	55,  // 65: fairlane.log.v1.LimitNumbers.rate:type_name -> fairlane.log.v1.Rate
-	55,  // 66: fairlane.log.v1.LimitNumbers.cost_rate:type_name -> fairlane.log.v1.Rate
-	4,   // 67: fairlane.log.v1.LimitSettings.per:type_name -> fairlane.log.v1.LimitPer
-	56,  // 68: fairlane.log.v1.LimitSettings.numbers:type_name -> fairlane.log.v1.LimitNumbers
-	57,  // 69: fairlane.log.v1.LimitSettings.queues:type_name -> fairlane.log.v1.LimitQueues
-	58,  // 70: fairlane.log.v1.SetLimit.settings:type_name -> fairlane.log.v1.LimitSettings
-	59,  // 71: fairlane.log.v1.SetLimit.target:type_name -> fairlane.log.v1.LimitTarget
-	59,  // 72: fairlane.log.v1.DeleteLimit.target:type_name -> fairlane.log.v1.LimitTarget
-	59,  // 73: fairlane.log.v1.PauseLimit.target:type_name -> fairlane.log.v1.LimitTarget
-	59,  // 74: fairlane.log.v1.ResumeLimit.target:type_name -> fairlane.log.v1.LimitTarget
-	65,  // 75: fairlane.log.v1.SetUser.settings:type_name -> fairlane.log.v1.UserSettings
-	54,  // 76: fairlane.log.v1.SetQueue.settings:type_name -> fairlane.log.v1.QueueSettings
-	3,   // 77: fairlane.log.v1.Settings.default_mode:type_name -> fairlane.log.v1.Mode
-	25,  // 78: fairlane.log.v1.Settings.limits:type_name -> fairlane.log.v1.Limits
-	8,   // 79: fairlane.log.v1.Settings.auth:type_name -> fairlane.log.v1.Auth
-	68,  // 80: fairlane.log.v1.SetSettings.settings:type_name -> fairlane.log.v1.Settings
-	8,   // 81: fairlane.log.v1.NameCluster.auth:type_name -> fairlane.log.v1.Auth
-	5,   // 82: fairlane.log.v1.Schedule.catch_up:type_name -> fairlane.log.v1.CatchUp
-	6,   // 83: fairlane.log.v1.Schedule.overlap:type_name -> fairlane.log.v1.Overlap
-	29,  // 84: fairlane.log.v1.Schedule.template:type_name -> fairlane.log.v1.NewJob
-	74,  // 85: fairlane.log.v1.PutSchedule.schedule:type_name -> fairlane.log.v1.Schedule
-	75,  // 86: fairlane.log.v1.PutSchedule.passed:type_name -> fairlane.log.v1.Passed
-	75,  // 87: fairlane.log.v1.ResumeSchedule.passed:type_name -> fairlane.log.v1.Passed
-	83,  // 88: fairlane.log.v1.Fire.dues:type_name -> fairlane.log.v1.Due
-	7,   // 89: fairlane.log.v1.ApiKey.roles:type_name -> fairlane.log.v1.Role
-	84,  // 90: fairlane.log.v1.ApiKey.secrets:type_name -> fairlane.log.v1.Secret
-	86,  // 91: fairlane.log.v1.ApiKey.quota:type_name -> fairlane.log.v1.KeyQuota
-	85,  // 92: fairlane.log.v1.PutKey.key:type_name -> fairlane.log.v1.ApiKey
-	84,  // 93: fairlane.log.v1.PutKey.secret:type_name -> fairlane.log.v1.Secret
-	90,  // 94: fairlane.log.v1.UseKeys.uses:type_name -> fairlane.log.v1.KeyUse
-	95,  // 95: fairlane.log.v1.Note.about:type_name -> fairlane.log.v1.Param
-	94,  // 96: fairlane.log.v1.Result.refusal:type_name -> fairlane.log.v1.Refusal
-	96,  // 97: fairlane.log.v1.Result.session:type_name -> fairlane.log.v1.SessionResult
-	97,  // 98: fairlane.log.v1.Result.enqueue:type_name -> fairlane.log.v1.EnqueueResult
-	99,  // 99: fairlane.log.v1.Result.claim:type_name -> fairlane.log.v1.ClaimResult
-	100, // 100: fairlane.log.v1.Result.heartbeat:type_name -> fairlane.log.v1.HeartbeatResult
-	101, // 101: fairlane.log.v1.Result.finish:type_name -> fairlane.log.v1.FinishResult
-	102, // 102: fairlane.log.v1.Result.release:type_name -> fairlane.log.v1.ReleaseResult
-	103, // 103: fairlane.log.v1.Result.cancel:type_name -> fairlane.log.v1.CancelResult
-	105, // 104: fairlane.log.v1.Result.retry:type_name -> fairlane.log.v1.RetryResult
-	113, // 105: fairlane.log.v1.Result.queue:type_name -> fairlane.log.v1.QueueResult
-	114, // 106: fairlane.log.v1.Result.settings:type_name -> fairlane.log.v1.SettingsResult
-	115, // 107: fairlane.log.v1.Result.drain:type_name -> fairlane.log.v1.DrainResult
-	106, // 108: fairlane.log.v1.Result.output:type_name -> fairlane.log.v1.OutputResult
-	108, // 109: fairlane.log.v1.Result.many:type_name -> fairlane.log.v1.ManyResult
-	110, // 110: fairlane.log.v1.Result.schedule:type_name -> fairlane.log.v1.ScheduleResult
-	111, // 111: fairlane.log.v1.Result.fire:type_name -> fairlane.log.v1.FireResult
-	112, // 112: fairlane.log.v1.Result.key:type_name -> fairlane.log.v1.KeyResult
-	65,  // 113: fairlane.log.v1.Result.user:type_name -> fairlane.log.v1.UserSettings
-	58,  // 114: fairlane.log.v1.Result.limit:type_name -> fairlane.log.v1.LimitSettings
-	104, // 115: fairlane.log.v1.Result.update:type_name -> fairlane.log.v1.UpdateResult
-	9,   // 116: fairlane.log.v1.Refusal.reason:type_name -> fairlane.log.v1.Reason
-	95,  // 117: fairlane.log.v1.Refusal.params:type_name -> fairlane.log.v1.Param
-	20,  // 118: fairlane.log.v1.SessionResult.lanes:type_name -> fairlane.log.v1.Lane
-	98,  // 119: fairlane.log.v1.EnqueueResult.outcomes:type_name -> fairlane.log.v1.EnqueueOutcome
-	94,  // 120: fairlane.log.v1.EnqueueOutcome.refusal:type_name -> fairlane.log.v1.Refusal
-	94,  // 121: fairlane.log.v1.ClaimResult.refusal:type_name -> fairlane.log.v1.Refusal
-	10,  // 122: fairlane.log.v1.ClaimResult.empty:type_name -> fairlane.log.v1.Empty
-	116, // 123: fairlane.log.v1.ClaimResult.job:type_name -> fairlane.log.v1.Job
-	11,  // 124: fairlane.log.v1.HeartbeatResult.statuses:type_name -> fairlane.log.v1.ClaimStatus
-	94,  // 125: fairlane.log.v1.FinishResult.refusal:type_name -> fairlane.log.v1.Refusal
-	14,  // 126: fairlane.log.v1.FinishResult.state:type_name -> fairlane.log.v1.State
-	99,  // 127: fairlane.log.v1.FinishResult.next:type_name -> fairlane.log.v1.ClaimResult
-	11,  // 128: fairlane.log.v1.ReleaseResult.statuses:type_name -> fairlane.log.v1.ClaimStatus
-	14,  // 129: fairlane.log.v1.CancelResult.state:type_name -> fairlane.log.v1.State
-	14,  // 130: fairlane.log.v1.UpdateResult.state:type_name -> fairlane.log.v1.State
-	107, // 131: fairlane.log.v1.OutputResult.statuses:type_name -> fairlane.log.v1.OutputStatus
-	11,  // 132: fairlane.log.v1.OutputStatus.status:type_name -> fairlane.log.v1.ClaimStatus
-	94,  // 133: fairlane.log.v1.OutputStatus.refusal:type_name -> fairlane.log.v1.Refusal
-	109, // 134: fairlane.log.v1.ManyResult.outcomes:type_name -> fairlane.log.v1.ManyOutcome
-	14,  // 135: fairlane.log.v1.ManyOutcome.state:type_name -> fairlane.log.v1.State
-	94,  // 136: fairlane.log.v1.ManyOutcome.refusal:type_name -> fairlane.log.v1.Refusal
-	12,  // 137: fairlane.log.v1.ScheduleResult.change:type_name -> fairlane.log.v1.ScheduleChange
-	13,  // 138: fairlane.log.v1.FireResult.statuses:type_name -> fairlane.log.v1.FireStatus
-	85,  // 139: fairlane.log.v1.KeyResult.key:type_name -> fairlane.log.v1.ApiKey
-	117, // 140: fairlane.log.v1.QueueResult.queue:type_name -> fairlane.log.v1.Queue
-	68,  // 141: fairlane.log.v1.SettingsResult.settings:type_name -> fairlane.log.v1.Settings
-	14,  // 142: fairlane.log.v1.Job.state:type_name -> fairlane.log.v1.State
-	28,  // 143: fairlane.log.v1.Job.labels:type_name -> fairlane.log.v1.Label
-	25,  // 144: fairlane.log.v1.Job.limits:type_name -> fairlane.log.v1.Limits
-	38,  // 145: fairlane.log.v1.Job.progress:type_name -> fairlane.log.v1.Progress
-	16,  // 146: fairlane.log.v1.Job.fire_cause:type_name -> fairlane.log.v1.FireCause
-	15,  // 147: fairlane.log.v1.Job.rounding:type_name -> fairlane.log.v1.Rounding
-	30,  // 148: fairlane.log.v1.Job.trace:type_name -> fairlane.log.v1.TraceContext
-	26,  // 149: fairlane.log.v1.Job.prerequisites:type_name -> fairlane.log.v1.Prerequisites
-	54,  // 150: fairlane.log.v1.Queue.settings:type_name -> fairlane.log.v1.QueueSettings
-	118, // 151: fairlane.log.v1.Queue.counts:type_name -> fairlane.log.v1.Counts
-	152, // [152:152] is the sub-list for method output_type
-	152, // [152:152] is the sub-list for method input_type
-	152, // [152:152] is the sub-list for extension type_name
-	152, // [152:152] is the sub-list for extension extendee
-	0,   // [0:152] is the sub-list for field type_name
+	14,  // 49: fairlane.log.v1.Lineage.first_state:type_name -> fairlane.log.v1.State
+	25,  // 50: fairlane.log.v1.NewJob.limits:type_name -> fairlane.log.v1.Limits
+	29,  // 51: fairlane.log.v1.NewJob.labels:type_name -> fairlane.log.v1.Label
+	31,  // 52: fairlane.log.v1.NewJob.trace:type_name -> fairlane.log.v1.TraceContext
+	30,  // 53: fairlane.log.v1.Enqueue.jobs:type_name -> fairlane.log.v1.NewJob
+	40,  // 54: fairlane.log.v1.Finish.success:type_name -> fairlane.log.v1.Success
+	41,  // 55: fairlane.log.v1.Finish.failure:type_name -> fairlane.log.v1.Failure
+	42,  // 56: fairlane.log.v1.Finish.snooze:type_name -> fairlane.log.v1.Snooze
+	43,  // 57: fairlane.log.v1.Finish.next:type_name -> fairlane.log.v1.NextClaim
+	36,  // 58: fairlane.log.v1.Finish.rest:type_name -> fairlane.log.v1.OutputRest
+	38,  // 59: fairlane.log.v1.Output.parts:type_name -> fairlane.log.v1.OutputPart
+	39,  // 60: fairlane.log.v1.OutputPart.progress:type_name -> fairlane.log.v1.Progress
+	47,  // 61: fairlane.log.v1.Retry.payload:type_name -> fairlane.log.v1.Payload
+	48,  // 62: fairlane.log.v1.UpdateJob.update:type_name -> fairlane.log.v1.JobUpdate
+	48,  // 63: fairlane.log.v1.UpdateMany.update:type_name -> fairlane.log.v1.JobUpdate
+	3,   // 64: fairlane.log.v1.QueueSettings.mode:type_name -> fairlane.log.v1.Mode
+	25,  // 65: fairlane.log.v1.QueueSettings.limits:type_name -> fairlane.log.v1.Limits
+	56,  // 66: fairlane.log.v1.LimitNumbers.rate:type_name -> fairlane.log.v1.Rate
+	56,  // 67: fairlane.log.v1.LimitNumbers.cost_rate:type_name -> fairlane.log.v1.Rate
+	4,   // 68: fairlane.log.v1.LimitSettings.per:type_name -> fairlane.log.v1.LimitPer
+	57,  // 69: fairlane.log.v1.LimitSettings.numbers:type_name -> fairlane.log.v1.LimitNumbers
+	58,  // 70: fairlane.log.v1.LimitSettings.queues:type_name -> fairlane.log.v1.LimitQueues
+	59,  // 71: fairlane.log.v1.SetLimit.settings:type_name -> fairlane.log.v1.LimitSettings
+	60,  // 72: fairlane.log.v1.SetLimit.target:type_name -> fairlane.log.v1.LimitTarget
+	60,  // 73: fairlane.log.v1.DeleteLimit.target:type_name -> fairlane.log.v1.LimitTarget
+	60,  // 74: fairlane.log.v1.PauseLimit.target:type_name -> fairlane.log.v1.LimitTarget
+	60,  // 75: fairlane.log.v1.ResumeLimit.target:type_name -> fairlane.log.v1.LimitTarget
+	66,  // 76: fairlane.log.v1.SetUser.settings:type_name -> fairlane.log.v1.UserSettings
+	55,  // 77: fairlane.log.v1.SetQueue.settings:type_name -> fairlane.log.v1.QueueSettings
+	3,   // 78: fairlane.log.v1.Settings.default_mode:type_name -> fairlane.log.v1.Mode
+	25,  // 79: fairlane.log.v1.Settings.limits:type_name -> fairlane.log.v1.Limits
+	8,   // 80: fairlane.log.v1.Settings.auth:type_name -> fairlane.log.v1.Auth
+	69,  // 81: fairlane.log.v1.SetSettings.settings:type_name -> fairlane.log.v1.Settings
+	8,   // 82: fairlane.log.v1.NameCluster.auth:type_name -> fairlane.log.v1.Auth
+	5,   // 83: fairlane.log.v1.Schedule.catch_up:type_name -> fairlane.log.v1.CatchUp
+	6,   // 84: fairlane.log.v1.Schedule.overlap:type_name -> fairlane.log.v1.Overlap
+	30,  // 85: fairlane.log.v1.Schedule.template:type_name -> fairlane.log.v1.NewJob
+	75,  // 86: fairlane.log.v1.PutSchedule.schedule:type_name -> fairlane.log.v1.Schedule
+	76,  // 87: fairlane.log.v1.PutSchedule.passed:type_name -> fairlane.log.v1.Passed
+	76,  // 88: fairlane.log.v1.ResumeSchedule.passed:type_name -> fairlane.log.v1.Passed
+	84,  // 89: fairlane.log.v1.Fire.dues:type_name -> fairlane.log.v1.Due
+	7,   // 90: fairlane.log.v1.ApiKey.roles:type_name -> fairlane.log.v1.Role
+	85,  // 91: fairlane.log.v1.ApiKey.secrets:type_name -> fairlane.log.v1.Secret
+	87,  // 92: fairlane.log.v1.ApiKey.quota:type_name -> fairlane.log.v1.KeyQuota
+	86,  // 93: fairlane.log.v1.PutKey.key:type_name -> fairlane.log.v1.ApiKey
+	85,  // 94: fairlane.log.v1.PutKey.secret:type_name -> fairlane.log.v1.Secret
+	91,  // 95: fairlane.log.v1.UseKeys.uses:type_name -> fairlane.log.v1.KeyUse
+	96,  // 96: fairlane.log.v1.Note.about:type_name -> fairlane.log.v1.Param
+	95,  // 97: fairlane.log.v1.Result.refusal:type_name -> fairlane.log.v1.Refusal
+	97,  // 98: fairlane.log.v1.Result.session:type_name -> fairlane.log.v1.SessionResult
+	98,  // 99: fairlane.log.v1.Result.enqueue:type_name -> fairlane.log.v1.EnqueueResult
+	100, // 100: fairlane.log.v1.Result.claim:type_name -> fairlane.log.v1.ClaimResult
+	101, // 101: fairlane.log.v1.Result.heartbeat:type_name -> fairlane.log.v1.HeartbeatResult
+	102, // 102: fairlane.log.v1.Result.finish:type_name -> fairlane.log.v1.FinishResult
+	103, // 103: fairlane.log.v1.Result.release:type_name -> fairlane.log.v1.ReleaseResult
+	104, // 104: fairlane.log.v1.Result.cancel:type_name -> fairlane.log.v1.CancelResult
+	106, // 105: fairlane.log.v1.Result.retry:type_name -> fairlane.log.v1.RetryResult
+	114, // 106: fairlane.log.v1.Result.queue:type_name -> fairlane.log.v1.QueueResult
+	115, // 107: fairlane.log.v1.Result.settings:type_name -> fairlane.log.v1.SettingsResult
+	116, // 108: fairlane.log.v1.Result.drain:type_name -> fairlane.log.v1.DrainResult
+	107, // 109: fairlane.log.v1.Result.output:type_name -> fairlane.log.v1.OutputResult
+	109, // 110: fairlane.log.v1.Result.many:type_name -> fairlane.log.v1.ManyResult
+	111, // 111: fairlane.log.v1.Result.schedule:type_name -> fairlane.log.v1.ScheduleResult
+	112, // 112: fairlane.log.v1.Result.fire:type_name -> fairlane.log.v1.FireResult
+	113, // 113: fairlane.log.v1.Result.key:type_name -> fairlane.log.v1.KeyResult
+	66,  // 114: fairlane.log.v1.Result.user:type_name -> fairlane.log.v1.UserSettings
+	59,  // 115: fairlane.log.v1.Result.limit:type_name -> fairlane.log.v1.LimitSettings
+	105, // 116: fairlane.log.v1.Result.update:type_name -> fairlane.log.v1.UpdateResult
+	9,   // 117: fairlane.log.v1.Refusal.reason:type_name -> fairlane.log.v1.Reason
+	96,  // 118: fairlane.log.v1.Refusal.params:type_name -> fairlane.log.v1.Param
+	20,  // 119: fairlane.log.v1.SessionResult.lanes:type_name -> fairlane.log.v1.Lane
+	99,  // 120: fairlane.log.v1.EnqueueResult.outcomes:type_name -> fairlane.log.v1.EnqueueOutcome
+	95,  // 121: fairlane.log.v1.EnqueueOutcome.refusal:type_name -> fairlane.log.v1.Refusal
+	95,  // 122: fairlane.log.v1.ClaimResult.refusal:type_name -> fairlane.log.v1.Refusal
+	10,  // 123: fairlane.log.v1.ClaimResult.empty:type_name -> fairlane.log.v1.Empty
+	117, // 124: fairlane.log.v1.ClaimResult.job:type_name -> fairlane.log.v1.Job
+	11,  // 125: fairlane.log.v1.HeartbeatResult.statuses:type_name -> fairlane.log.v1.ClaimStatus
+	95,  // 126: fairlane.log.v1.FinishResult.refusal:type_name -> fairlane.log.v1.Refusal
+	14,  // 127: fairlane.log.v1.FinishResult.state:type_name -> fairlane.log.v1.State
+	100, // 128: fairlane.log.v1.FinishResult.next:type_name -> fairlane.log.v1.ClaimResult
+	11,  // 129: fairlane.log.v1.ReleaseResult.statuses:type_name -> fairlane.log.v1.ClaimStatus
+	14,  // 130: fairlane.log.v1.CancelResult.state:type_name -> fairlane.log.v1.State
+	14,  // 131: fairlane.log.v1.UpdateResult.state:type_name -> fairlane.log.v1.State
+	108, // 132: fairlane.log.v1.OutputResult.statuses:type_name -> fairlane.log.v1.OutputStatus
+	11,  // 133: fairlane.log.v1.OutputStatus.status:type_name -> fairlane.log.v1.ClaimStatus
+	95,  // 134: fairlane.log.v1.OutputStatus.refusal:type_name -> fairlane.log.v1.Refusal
+	110, // 135: fairlane.log.v1.ManyResult.outcomes:type_name -> fairlane.log.v1.ManyOutcome
+	14,  // 136: fairlane.log.v1.ManyOutcome.state:type_name -> fairlane.log.v1.State
+	95,  // 137: fairlane.log.v1.ManyOutcome.refusal:type_name -> fairlane.log.v1.Refusal
+	12,  // 138: fairlane.log.v1.ScheduleResult.change:type_name -> fairlane.log.v1.ScheduleChange
+	13,  // 139: fairlane.log.v1.FireResult.statuses:type_name -> fairlane.log.v1.FireStatus
+	86,  // 140: fairlane.log.v1.KeyResult.key:type_name -> fairlane.log.v1.ApiKey
+	118, // 141: fairlane.log.v1.QueueResult.queue:type_name -> fairlane.log.v1.Queue
+	69,  // 142: fairlane.log.v1.SettingsResult.settings:type_name -> fairlane.log.v1.Settings
+	14,  // 143: fairlane.log.v1.Job.state:type_name -> fairlane.log.v1.State
+	29,  // 144: fairlane.log.v1.Job.labels:type_name -> fairlane.log.v1.Label
+	25,  // 145: fairlane.log.v1.Job.limits:type_name -> fairlane.log.v1.Limits
+	39,  // 146: fairlane.log.v1.Job.progress:type_name -> fairlane.log.v1.Progress
+	16,  // 147: fairlane.log.v1.Job.fire_cause:type_name -> fairlane.log.v1.FireCause
+	15,  // 148: fairlane.log.v1.Job.rounding:type_name -> fairlane.log.v1.Rounding
+	31,  // 149: fairlane.log.v1.Job.trace:type_name -> fairlane.log.v1.TraceContext
+	26,  // 150: fairlane.log.v1.Job.prerequisites:type_name -> fairlane.log.v1.Prerequisites
+	27,  // 151: fairlane.log.v1.Job.lineage:type_name -> fairlane.log.v1.Lineage
+	55,  // 152: fairlane.log.v1.Queue.settings:type_name -> fairlane.log.v1.QueueSettings
+	119, // 153: fairlane.log.v1.Queue.counts:type_name -> fairlane.log.v1.Counts
+	154, // [154:154] is the sub-list for method output_type
+	154, // [154:154] is the sub-list for method input_type
+	154, // [154:154] is the sub-list for extension type_name
+	154, // [154:154] is the sub-list for extension extendee
+	0,   // [0:154] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_log_v1_batch_proto_init() }
@@ -10722,24 +10984,24 @@ func file_fairlane_log_v1_batch_proto_init() {
 		(*Command_SealBatch)(nil),
 	}
 	file_fairlane_log_v1_batch_proto_msgTypes[8].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[17].OneofWrappers = []any{
+	file_fairlane_log_v1_batch_proto_msgTypes[18].OneofWrappers = []any{
 		(*Finish_Success)(nil),
 		(*Finish_Failure)(nil),
 		(*Finish_Snooze)(nil),
 	}
-	file_fairlane_log_v1_batch_proto_msgTypes[23].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[30].OneofWrappers = []any{
+	file_fairlane_log_v1_batch_proto_msgTypes[24].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[31].OneofWrappers = []any{
 		(*JobUpdate_DelayMs)(nil),
 		(*JobUpdate_RunAtMs)(nil),
 	}
-	file_fairlane_log_v1_batch_proto_msgTypes[37].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[39].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[41].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[48].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[38].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[40].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[42].OneofWrappers = []any{}
 	file_fairlane_log_v1_batch_proto_msgTypes[49].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[51].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[57].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[76].OneofWrappers = []any{
+	file_fairlane_log_v1_batch_proto_msgTypes[50].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[52].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[58].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[77].OneofWrappers = []any{
 		(*Result_Session)(nil),
 		(*Result_Enqueue)(nil),
 		(*Result_Claim)(nil),
@@ -10766,7 +11028,7 @@ func file_fairlane_log_v1_batch_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fairlane_log_v1_batch_proto_rawDesc), len(file_fairlane_log_v1_batch_proto_rawDesc)),
 			NumEnums:      17,
-			NumMessages:   102,
+			NumMessages:   103,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

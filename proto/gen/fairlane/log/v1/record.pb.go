@@ -80,6 +80,20 @@ const (
 	StepKind_STEP_KIND_DEBOUNCED StepKind = 31
 	// Cancelled because its batch was cancelled or expired.
 	StepKind_STEP_KIND_BATCH_CANCELLED StepKind = 32
+	// A repair retried the job. Since rules 9, as what follows.
+	StepKind_STEP_KIND_REPAIRED StepKind = 33
+	// The job's automatic retry, or the copy of a callback, was refused for the step's reason.
+	StepKind_STEP_KIND_RETRY_REFUSED StepKind = 34
+	// The callback was copied for a retry of its job.
+	StepKind_STEP_KIND_CALLBACK_RENEWED StepKind = 35
+	// The job had only its start time to wait for, and now waits for the retry of a prerequisite.
+	StepKind_STEP_KIND_BLOCKED_AGAIN StepKind = 36
+	// A caller cancelled a job that a prerequisite or its batch had cancelled, so no repair brings it back.
+	StepKind_STEP_KIND_CANCEL_CONFIRMED StepKind = 37
+	// A newer debounced job took over the unique key.
+	StepKind_STEP_KIND_SUPERSEDED StepKind = 38
+	// Cancelled instead of starting another attempt, because it was superseded.
+	StepKind_STEP_KIND_SUPERSEDED_CANCELLED StepKind = 39
 )
 
 // Enum value maps for StepKind.
@@ -118,41 +132,55 @@ var (
 		30: "STEP_KIND_NEVER_SEALED",
 		31: "STEP_KIND_DEBOUNCED",
 		32: "STEP_KIND_BATCH_CANCELLED",
+		33: "STEP_KIND_REPAIRED",
+		34: "STEP_KIND_RETRY_REFUSED",
+		35: "STEP_KIND_CALLBACK_RENEWED",
+		36: "STEP_KIND_BLOCKED_AGAIN",
+		37: "STEP_KIND_CANCEL_CONFIRMED",
+		38: "STEP_KIND_SUPERSEDED",
+		39: "STEP_KIND_SUPERSEDED_CANCELLED",
 	}
 	StepKind_value = map[string]int32{
-		"STEP_KIND_UNSPECIFIED":         0,
-		"STEP_KIND_ENQUEUED":            1,
-		"STEP_KIND_DELAYED":             2,
-		"STEP_KIND_DUE":                 3,
-		"STEP_KIND_CLAIMED":             4,
-		"STEP_KIND_SUCCEEDED":           5,
-		"STEP_KIND_FAILED_RETRY":        6,
-		"STEP_KIND_FAILED":              7,
-		"STEP_KIND_DISCARDED":           8,
-		"STEP_KIND_SNOOZED":             9,
-		"STEP_KIND_RELEASED":            10,
-		"STEP_KIND_LEASE_ENDED_RETRY":   11,
-		"STEP_KIND_LEASE_ENDED":         12,
-		"STEP_KIND_RUN_LIMIT_RETRY":     13,
-		"STEP_KIND_RUN_LIMIT":           14,
-		"STEP_KIND_WORKER_GONE_RETRY":   15,
-		"STEP_KIND_WORKER_GONE":         16,
-		"STEP_KIND_CANCELLED":           17,
-		"STEP_KIND_LET_GO":              18,
-		"STEP_KIND_RETRIED_BY_HAND":     19,
-		"STEP_KIND_FIRED":               20,
-		"STEP_KIND_EXPIRED":             21,
-		"STEP_KIND_RATE_LIMITED":        22,
-		"STEP_KIND_RUN_NOW":             23,
-		"STEP_KIND_RESCHEDULED":         24,
-		"STEP_KIND_PRIORITY_CHANGED":    25,
-		"STEP_KIND_BLOCKED":             26,
-		"STEP_KIND_SEALED":              27,
-		"STEP_KIND_UNBLOCKED":           28,
-		"STEP_KIND_PREREQUISITE_FAILED": 29,
-		"STEP_KIND_NEVER_SEALED":        30,
-		"STEP_KIND_DEBOUNCED":           31,
-		"STEP_KIND_BATCH_CANCELLED":     32,
+		"STEP_KIND_UNSPECIFIED":          0,
+		"STEP_KIND_ENQUEUED":             1,
+		"STEP_KIND_DELAYED":              2,
+		"STEP_KIND_DUE":                  3,
+		"STEP_KIND_CLAIMED":              4,
+		"STEP_KIND_SUCCEEDED":            5,
+		"STEP_KIND_FAILED_RETRY":         6,
+		"STEP_KIND_FAILED":               7,
+		"STEP_KIND_DISCARDED":            8,
+		"STEP_KIND_SNOOZED":              9,
+		"STEP_KIND_RELEASED":             10,
+		"STEP_KIND_LEASE_ENDED_RETRY":    11,
+		"STEP_KIND_LEASE_ENDED":          12,
+		"STEP_KIND_RUN_LIMIT_RETRY":      13,
+		"STEP_KIND_RUN_LIMIT":            14,
+		"STEP_KIND_WORKER_GONE_RETRY":    15,
+		"STEP_KIND_WORKER_GONE":          16,
+		"STEP_KIND_CANCELLED":            17,
+		"STEP_KIND_LET_GO":               18,
+		"STEP_KIND_RETRIED_BY_HAND":      19,
+		"STEP_KIND_FIRED":                20,
+		"STEP_KIND_EXPIRED":              21,
+		"STEP_KIND_RATE_LIMITED":         22,
+		"STEP_KIND_RUN_NOW":              23,
+		"STEP_KIND_RESCHEDULED":          24,
+		"STEP_KIND_PRIORITY_CHANGED":     25,
+		"STEP_KIND_BLOCKED":              26,
+		"STEP_KIND_SEALED":               27,
+		"STEP_KIND_UNBLOCKED":            28,
+		"STEP_KIND_PREREQUISITE_FAILED":  29,
+		"STEP_KIND_NEVER_SEALED":         30,
+		"STEP_KIND_DEBOUNCED":            31,
+		"STEP_KIND_BATCH_CANCELLED":      32,
+		"STEP_KIND_REPAIRED":             33,
+		"STEP_KIND_RETRY_REFUSED":        34,
+		"STEP_KIND_CALLBACK_RENEWED":     35,
+		"STEP_KIND_BLOCKED_AGAIN":        36,
+		"STEP_KIND_CANCEL_CONFIRMED":     37,
+		"STEP_KIND_SUPERSEDED":           38,
+		"STEP_KIND_SUPERSEDED_CANCELLED": 39,
 	}
 )
 
@@ -390,6 +418,119 @@ func (x TickReason) Number() protoreflect.EnumNumber {
 // Deprecated: Use TickReason.Descriptor instead.
 func (TickReason) EnumDescriptor() ([]byte, []int) {
 	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{3}
+}
+
+type VisitKind int32
+
+const (
+	VisitKind_VISIT_KIND_UNSPECIFIED VisitKind = 0
+	VisitKind_VISIT_KIND_ANNOUNCE    VisitKind = 1
+	VisitKind_VISIT_KIND_RELEASE     VisitKind = 2
+	VisitKind_VISIT_KIND_CANCEL      VisitKind = 3
+	VisitKind_VISIT_KIND_NEEDS       VisitKind = 4
+	VisitKind_VISIT_KIND_DEPENDENTS  VisitKind = 5
+	VisitKind_VISIT_KIND_CONCLUDE    VisitKind = 6
+)
+
+// Enum value maps for VisitKind.
+var (
+	VisitKind_name = map[int32]string{
+		0: "VISIT_KIND_UNSPECIFIED",
+		1: "VISIT_KIND_ANNOUNCE",
+		2: "VISIT_KIND_RELEASE",
+		3: "VISIT_KIND_CANCEL",
+		4: "VISIT_KIND_NEEDS",
+		5: "VISIT_KIND_DEPENDENTS",
+		6: "VISIT_KIND_CONCLUDE",
+	}
+	VisitKind_value = map[string]int32{
+		"VISIT_KIND_UNSPECIFIED": 0,
+		"VISIT_KIND_ANNOUNCE":    1,
+		"VISIT_KIND_RELEASE":     2,
+		"VISIT_KIND_CANCEL":      3,
+		"VISIT_KIND_NEEDS":       4,
+		"VISIT_KIND_DEPENDENTS":  5,
+		"VISIT_KIND_CONCLUDE":    6,
+	}
+)
+
+func (x VisitKind) Enum() *VisitKind {
+	p := new(VisitKind)
+	*p = x
+	return p
+}
+
+func (x VisitKind) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (VisitKind) Descriptor() protoreflect.EnumDescriptor {
+	return file_fairlane_log_v1_record_proto_enumTypes[4].Descriptor()
+}
+
+func (VisitKind) Type() protoreflect.EnumType {
+	return &file_fairlane_log_v1_record_proto_enumTypes[4]
+}
+
+func (x VisitKind) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use VisitKind.Descriptor instead.
+func (VisitKind) EnumDescriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{4}
+}
+
+// RetryScope says which unsuccessful prerequisites a VISIT_KIND_NEEDS retries.
+type RetryScope int32
+
+const (
+	// None.
+	RetryScope_RETRY_SCOPE_UNSPECIFIED RetryScope = 0
+	// The members that were cancelled with their batch.
+	RetryScope_RETRY_SCOPE_CANCELLED_MEMBERS RetryScope = 1
+	RetryScope_RETRY_SCOPE_ALL               RetryScope = 2
+)
+
+// Enum value maps for RetryScope.
+var (
+	RetryScope_name = map[int32]string{
+		0: "RETRY_SCOPE_UNSPECIFIED",
+		1: "RETRY_SCOPE_CANCELLED_MEMBERS",
+		2: "RETRY_SCOPE_ALL",
+	}
+	RetryScope_value = map[string]int32{
+		"RETRY_SCOPE_UNSPECIFIED":       0,
+		"RETRY_SCOPE_CANCELLED_MEMBERS": 1,
+		"RETRY_SCOPE_ALL":               2,
+	}
+)
+
+func (x RetryScope) Enum() *RetryScope {
+	p := new(RetryScope)
+	*p = x
+	return p
+}
+
+func (x RetryScope) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (RetryScope) Descriptor() protoreflect.EnumDescriptor {
+	return file_fairlane_log_v1_record_proto_enumTypes[5].Descriptor()
+}
+
+func (RetryScope) Type() protoreflect.EnumType {
+	return &file_fairlane_log_v1_record_proto_enumTypes[5]
+}
+
+func (x RetryScope) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use RetryScope.Descriptor instead.
+func (RetryScope) EnumDescriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{5}
 }
 
 type HeaderRecord struct {
@@ -1823,8 +1964,10 @@ type Step struct {
 	// of insert_front if that is set, else because of the queue's ceiling. Since rules 9.
 	RequestedPriority *int32 `protobuf:"varint,11,opt,name=requested_priority,json=requestedPriority,proto3,oneof" json:"requested_priority,omitempty"`
 	InsertFront       bool   `protobuf:"varint,12,opt,name=insert_front,json=insertFront,proto3" json:"insert_front,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// reason of STEP_KIND_RETRY_REFUSED.
+	Reason        Reason `protobuf:"varint,13,opt,name=reason,proto3,enum=fairlane.log.v1.Reason" json:"reason,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Step) Reset() {
@@ -1939,6 +2082,13 @@ func (x *Step) GetInsertFront() bool {
 		return x.InsertFront
 	}
 	return false
+}
+
+func (x *Step) GetReason() Reason {
+	if x != nil {
+		return x.Reason
+	}
+	return Reason_REASON_UNSPECIFIED
 }
 
 // DecisionRecord says why a claim got its job. The last 16,384 claims have one. Since rules 2.
@@ -3912,11 +4062,14 @@ func (x *LimitHoldRecord) GetDueMs() int64 {
 	return 0
 }
 
-// EdgeRecord says that a job has not yet been told the outcome of a job in its Limits.after.
+// EdgeRecord says that a job has not yet been told the outcome of a job in its Limits.after. Since rules 9 both are origins, the prerequisite
+// can be a member, and with job the record says that the dependent counts the state of that retry.
 type EdgeRecord struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Prerequisite  uint64                 `protobuf:"varint,1,opt,name=prerequisite,proto3" json:"prerequisite,omitempty"`
 	Dependent     uint64                 `protobuf:"varint,2,opt,name=dependent,proto3" json:"dependent,omitempty"`
+	Job           uint64                 `protobuf:"varint,3,opt,name=job,proto3" json:"job,omitempty"`
+	State         State                  `protobuf:"varint,4,opt,name=state,proto3,enum=fairlane.log.v1.State" json:"state,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3963,6 +4116,20 @@ func (x *EdgeRecord) GetDependent() uint64 {
 		return x.Dependent
 	}
 	return 0
+}
+
+func (x *EdgeRecord) GetJob() uint64 {
+	if x != nil {
+		return x.Job
+	}
+	return 0
+}
+
+func (x *EdgeRecord) GetState() State {
+	if x != nil {
+		return x.State
+	}
+	return State_STATE_UNSPECIFIED
 }
 
 // FollowUpRecord is work that a finished job causes: its outcome is delivered or, with members_from, its members are visited. The lowest
@@ -4062,6 +4229,225 @@ func (x *FollowUpRecord) GetBy() string {
 	return ""
 }
 
+// VisitRecord takes the place of FollowUpRecord since rules 9. The fields are those of type visit in package fsm.
+type VisitRecord struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Number        uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
+	Kind          VisitKind              `protobuf:"varint,2,opt,name=kind,proto3,enum=fairlane.log.v1.VisitKind" json:"kind,omitempty"`
+	Origin        uint64                 `protobuf:"varint,3,opt,name=origin,proto3" json:"origin,omitempty"`
+	From          uint64                 `protobuf:"varint,4,opt,name=from,proto3" json:"from,omitempty"`
+	Batch         uint64                 `protobuf:"varint,5,opt,name=batch,proto3" json:"batch,omitempty"`
+	Job           uint64                 `protobuf:"varint,6,opt,name=job,proto3" json:"job,omitempty"`
+	State         State                  `protobuf:"varint,7,opt,name=state,proto3,enum=fairlane.log.v1.State" json:"state,omitempty"`
+	FirstState    State                  `protobuf:"varint,8,opt,name=first_state,json=firstState,proto3,enum=fairlane.log.v1.State" json:"first_state,omitempty"`
+	By            string                 `protobuf:"bytes,9,opt,name=by,proto3" json:"by,omitempty"`
+	User          string                 `protobuf:"bytes,10,opt,name=user,proto3" json:"user,omitempty"`
+	Repair        uint64                 `protobuf:"varint,11,opt,name=repair,proto3" json:"repair,omitempty"`
+	Root          uint64                 `protobuf:"varint,12,opt,name=root,proto3" json:"root,omitempty"`
+	Scope         RetryScope             `protobuf:"varint,13,opt,name=scope,proto3,enum=fairlane.log.v1.RetryScope" json:"scope,omitempty"`
+	Renews        bool                   `protobuf:"varint,14,opt,name=renews,proto3" json:"renews,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *VisitRecord) Reset() {
+	*x = VisitRecord{}
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[38]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *VisitRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*VisitRecord) ProtoMessage() {}
+
+func (x *VisitRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[38]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use VisitRecord.ProtoReflect.Descriptor instead.
+func (*VisitRecord) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{38}
+}
+
+func (x *VisitRecord) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *VisitRecord) GetKind() VisitKind {
+	if x != nil {
+		return x.Kind
+	}
+	return VisitKind_VISIT_KIND_UNSPECIFIED
+}
+
+func (x *VisitRecord) GetOrigin() uint64 {
+	if x != nil {
+		return x.Origin
+	}
+	return 0
+}
+
+func (x *VisitRecord) GetFrom() uint64 {
+	if x != nil {
+		return x.From
+	}
+	return 0
+}
+
+func (x *VisitRecord) GetBatch() uint64 {
+	if x != nil {
+		return x.Batch
+	}
+	return 0
+}
+
+func (x *VisitRecord) GetJob() uint64 {
+	if x != nil {
+		return x.Job
+	}
+	return 0
+}
+
+func (x *VisitRecord) GetState() State {
+	if x != nil {
+		return x.State
+	}
+	return State_STATE_UNSPECIFIED
+}
+
+func (x *VisitRecord) GetFirstState() State {
+	if x != nil {
+		return x.FirstState
+	}
+	return State_STATE_UNSPECIFIED
+}
+
+func (x *VisitRecord) GetBy() string {
+	if x != nil {
+		return x.By
+	}
+	return ""
+}
+
+func (x *VisitRecord) GetUser() string {
+	if x != nil {
+		return x.User
+	}
+	return ""
+}
+
+func (x *VisitRecord) GetRepair() uint64 {
+	if x != nil {
+		return x.Repair
+	}
+	return 0
+}
+
+func (x *VisitRecord) GetRoot() uint64 {
+	if x != nil {
+		return x.Root
+	}
+	return 0
+}
+
+func (x *VisitRecord) GetScope() RetryScope {
+	if x != nil {
+		return x.Scope
+	}
+	return RetryScope_RETRY_SCOPE_UNSPECIFIED
+}
+
+func (x *VisitRecord) GetRenews() bool {
+	if x != nil {
+		return x.Renews
+	}
+	return false
+}
+
+// RepairRecord says what one repair has done. The newest are kept. Since rules 9.
+type RepairRecord struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Number  uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
+	Retried uint64                 `protobuf:"varint,2,opt,name=retried,proto3" json:"retried,omitempty"`
+	// refusal is that of refused_job, the first job that could not be retried.
+	RefusedJob    uint64   `protobuf:"varint,3,opt,name=refused_job,json=refusedJob,proto3" json:"refused_job,omitempty"`
+	Refusal       *Refusal `protobuf:"bytes,4,opt,name=refusal,proto3" json:"refusal,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RepairRecord) Reset() {
+	*x = RepairRecord{}
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[39]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RepairRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RepairRecord) ProtoMessage() {}
+
+func (x *RepairRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[39]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RepairRecord.ProtoReflect.Descriptor instead.
+func (*RepairRecord) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{39}
+}
+
+func (x *RepairRecord) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *RepairRecord) GetRetried() uint64 {
+	if x != nil {
+		return x.Retried
+	}
+	return 0
+}
+
+func (x *RepairRecord) GetRefusedJob() uint64 {
+	if x != nil {
+		return x.RefusedJob
+	}
+	return 0
+}
+
+func (x *RepairRecord) GetRefusal() *Refusal {
+	if x != nil {
+		return x.Refusal
+	}
+	return nil
+}
+
 type EndRecord struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Records       uint64                 `protobuf:"varint,1,opt,name=records,proto3" json:"records,omitempty"`
@@ -4072,7 +4458,7 @@ type EndRecord struct {
 
 func (x *EndRecord) Reset() {
 	*x = EndRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[38]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4084,7 +4470,7 @@ func (x *EndRecord) String() string {
 func (*EndRecord) ProtoMessage() {}
 
 func (x *EndRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[38]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4097,7 +4483,7 @@ func (x *EndRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndRecord.ProtoReflect.Descriptor instead.
 func (*EndRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{38}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *EndRecord) GetRecords() uint64 {
@@ -4248,7 +4634,7 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x02by\x18\x03 \x01(\tR\x02by\"N\n" +
 	"\x05Steps\x12+\n" +
 	"\x05steps\x18\x01 \x03(\v2\x15.fairlane.log.v1.StepR\x05steps\x12\x18\n" +
-	"\adropped\x18\x02 \x01(\rR\adropped\"\xf1\x02\n" +
+	"\adropped\x18\x02 \x01(\rR\adropped\"\xa2\x03\n" +
 	"\x04Step\x12-\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x19.fairlane.log.v1.StepKindR\x04kind\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x13\n" +
@@ -4262,7 +4648,8 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\bpriority\x18\n" +
 	" \x01(\x05R\bpriority\x122\n" +
 	"\x12requested_priority\x18\v \x01(\x05H\x00R\x11requestedPriority\x88\x01\x01\x12!\n" +
-	"\finsert_front\x18\f \x01(\bR\vinsertFrontB\x15\n" +
+	"\finsert_front\x18\f \x01(\bR\vinsertFront\x12/\n" +
+	"\x06reason\x18\r \x01(\x0e2\x17.fairlane.log.v1.ReasonR\x06reasonB\x15\n" +
 	"\x13_requested_priority\"\x88\x05\n" +
 	"\x0eDecisionRecord\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\rR\x05epoch\x12\x14\n" +
@@ -4465,11 +4852,13 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x05stops\x18\n" +
 	" \x01(\bR\x05stops\x12\x12\n" +
 	"\x04cost\x18\v \x01(\x03R\x04cost\x12\x15\n" +
-	"\x06due_ms\x18\f \x01(\x03R\x05dueMs\"N\n" +
+	"\x06due_ms\x18\f \x01(\x03R\x05dueMs\"\x8e\x01\n" +
 	"\n" +
 	"EdgeRecord\x12\"\n" +
 	"\fprerequisite\x18\x01 \x01(\x04R\fprerequisite\x12\x1c\n" +
-	"\tdependent\x18\x02 \x01(\x04R\tdependent\"\xcb\x01\n" +
+	"\tdependent\x18\x02 \x01(\x04R\tdependent\x12\x10\n" +
+	"\x03job\x18\x03 \x01(\x04R\x03job\x12,\n" +
+	"\x05state\x18\x04 \x01(\x0e2\x16.fairlane.log.v1.StateR\x05state\"\xcb\x01\n" +
 	"\x0eFollowUpRecord\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x10\n" +
 	"\x03job\x18\x02 \x01(\x04R\x03job\x12,\n" +
@@ -4477,10 +4866,33 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x05batch\x18\x04 \x01(\x04R\x05batch\x12!\n" +
 	"\fmembers_from\x18\x05 \x01(\x04R\vmembersFrom\x12\x18\n" +
 	"\acancels\x18\x06 \x01(\bR\acancels\x12\x0e\n" +
-	"\x02by\x18\a \x01(\tR\x02by\"=\n" +
+	"\x02by\x18\a \x01(\tR\x02by\"\xab\x03\n" +
+	"\vVisitRecord\x12\x16\n" +
+	"\x06number\x18\x01 \x01(\x04R\x06number\x12.\n" +
+	"\x04kind\x18\x02 \x01(\x0e2\x1a.fairlane.log.v1.VisitKindR\x04kind\x12\x16\n" +
+	"\x06origin\x18\x03 \x01(\x04R\x06origin\x12\x12\n" +
+	"\x04from\x18\x04 \x01(\x04R\x04from\x12\x14\n" +
+	"\x05batch\x18\x05 \x01(\x04R\x05batch\x12\x10\n" +
+	"\x03job\x18\x06 \x01(\x04R\x03job\x12,\n" +
+	"\x05state\x18\a \x01(\x0e2\x16.fairlane.log.v1.StateR\x05state\x127\n" +
+	"\vfirst_state\x18\b \x01(\x0e2\x16.fairlane.log.v1.StateR\n" +
+	"firstState\x12\x0e\n" +
+	"\x02by\x18\t \x01(\tR\x02by\x12\x12\n" +
+	"\x04user\x18\n" +
+	" \x01(\tR\x04user\x12\x16\n" +
+	"\x06repair\x18\v \x01(\x04R\x06repair\x12\x12\n" +
+	"\x04root\x18\f \x01(\x04R\x04root\x121\n" +
+	"\x05scope\x18\r \x01(\x0e2\x1b.fairlane.log.v1.RetryScopeR\x05scope\x12\x16\n" +
+	"\x06renews\x18\x0e \x01(\bR\x06renews\"\x95\x01\n" +
+	"\fRepairRecord\x12\x16\n" +
+	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x18\n" +
+	"\aretried\x18\x02 \x01(\x04R\aretried\x12\x1f\n" +
+	"\vrefused_job\x18\x03 \x01(\x04R\n" +
+	"refusedJob\x122\n" +
+	"\arefusal\x18\x04 \x01(\v2\x18.fairlane.log.v1.RefusalR\arefusal\"=\n" +
 	"\tEndRecord\x12\x18\n" +
 	"\arecords\x18\x01 \x01(\x04R\arecords\x12\x16\n" +
-	"\x06sha256\x18\x02 \x01(\fR\x06sha256*\xe6\x06\n" +
+	"\x06sha256\x18\x02 \x01(\fR\x06sha256*\xb6\b\n" +
 	"\bStepKind\x12\x19\n" +
 	"\x15STEP_KIND_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12STEP_KIND_ENQUEUED\x10\x01\x12\x15\n" +
@@ -4515,7 +4927,14 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x1dSTEP_KIND_PREREQUISITE_FAILED\x10\x1d\x12\x1a\n" +
 	"\x16STEP_KIND_NEVER_SEALED\x10\x1e\x12\x17\n" +
 	"\x13STEP_KIND_DEBOUNCED\x10\x1f\x12\x1d\n" +
-	"\x19STEP_KIND_BATCH_CANCELLED\x10 *l\n" +
+	"\x19STEP_KIND_BATCH_CANCELLED\x10 \x12\x16\n" +
+	"\x12STEP_KIND_REPAIRED\x10!\x12\x1b\n" +
+	"\x17STEP_KIND_RETRY_REFUSED\x10\"\x12\x1e\n" +
+	"\x1aSTEP_KIND_CALLBACK_RENEWED\x10#\x12\x1b\n" +
+	"\x17STEP_KIND_BLOCKED_AGAIN\x10$\x12\x1e\n" +
+	"\x1aSTEP_KIND_CANCEL_CONFIRMED\x10%\x12\x18\n" +
+	"\x14STEP_KIND_SUPERSEDED\x10&\x12\"\n" +
+	"\x1eSTEP_KIND_SUPERSEDED_CANCELLED\x10'*l\n" +
 	"\x06Bypass\x12\x16\n" +
 	"\x12BYPASS_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vBYPASS_HOLD\x10\x01\x12\x10\n" +
@@ -4546,7 +4965,20 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x12TICK_REASON_EDITED\x10\v\x12\x1c\n" +
 	"\x18TICK_REASON_MIN_INTERVAL\x10\f\x12\x17\n" +
 	"\x13TICK_REASON_REFUSED\x10\r\x12\x15\n" +
-	"\x11TICK_REASON_NEWER\x10\x0eBHZFgithub.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1;logv1b\x06proto3"
+	"\x11TICK_REASON_NEWER\x10\x0e*\xb9\x01\n" +
+	"\tVisitKind\x12\x1a\n" +
+	"\x16VISIT_KIND_UNSPECIFIED\x10\x00\x12\x17\n" +
+	"\x13VISIT_KIND_ANNOUNCE\x10\x01\x12\x16\n" +
+	"\x12VISIT_KIND_RELEASE\x10\x02\x12\x15\n" +
+	"\x11VISIT_KIND_CANCEL\x10\x03\x12\x14\n" +
+	"\x10VISIT_KIND_NEEDS\x10\x04\x12\x19\n" +
+	"\x15VISIT_KIND_DEPENDENTS\x10\x05\x12\x17\n" +
+	"\x13VISIT_KIND_CONCLUDE\x10\x06*a\n" +
+	"\n" +
+	"RetryScope\x12\x1b\n" +
+	"\x17RETRY_SCOPE_UNSPECIFIED\x10\x00\x12!\n" +
+	"\x1dRETRY_SCOPE_CANCELLED_MEMBERS\x10\x01\x12\x13\n" +
+	"\x0fRETRY_SCOPE_ALL\x10\x02BHZFgithub.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1;logv1b\x06proto3"
 
 var (
 	file_fairlane_log_v1_record_proto_rawDescOnce sync.Once
@@ -4560,108 +4992,120 @@ func file_fairlane_log_v1_record_proto_rawDescGZIP() []byte {
 	return file_fairlane_log_v1_record_proto_rawDescData
 }
 
-var file_fairlane_log_v1_record_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_fairlane_log_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 39)
+var file_fairlane_log_v1_record_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
+var file_fairlane_log_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 41)
 var file_fairlane_log_v1_record_proto_goTypes = []any{
 	(StepKind)(0),              // 0: fairlane.log.v1.StepKind
 	(Bypass)(0),                // 1: fairlane.log.v1.Bypass
 	(TickResult)(0),            // 2: fairlane.log.v1.TickResult
 	(TickReason)(0),            // 3: fairlane.log.v1.TickReason
-	(*HeaderRecord)(nil),       // 4: fairlane.log.v1.HeaderRecord
-	(*QueueRecord)(nil),        // 5: fairlane.log.v1.QueueRecord
-	(*Owner)(nil),              // 6: fairlane.log.v1.Owner
-	(*ExclusionRecord)(nil),    // 7: fairlane.log.v1.ExclusionRecord
-	(*FinishRecord)(nil),       // 8: fairlane.log.v1.FinishRecord
-	(*JobRecord)(nil),          // 9: fairlane.log.v1.JobRecord
-	(*AttemptErrors)(nil),      // 10: fairlane.log.v1.AttemptErrors
-	(*AttemptError)(nil),       // 11: fairlane.log.v1.AttemptError
-	(*ClaimRecord)(nil),        // 12: fairlane.log.v1.ClaimRecord
-	(*Charges)(nil),            // 13: fairlane.log.v1.Charges
-	(*SessionRecord)(nil),      // 14: fairlane.log.v1.SessionRecord
-	(*AnswerRecord)(nil),       // 15: fairlane.log.v1.AnswerRecord
-	(*KeyRecord)(nil),          // 16: fairlane.log.v1.KeyRecord
-	(*TurnRecord)(nil),         // 17: fairlane.log.v1.TurnRecord
-	(*UserRecord)(nil),         // 18: fairlane.log.v1.UserRecord
-	(*Steps)(nil),              // 19: fairlane.log.v1.Steps
-	(*Step)(nil),               // 20: fairlane.log.v1.Step
-	(*DecisionRecord)(nil),     // 21: fairlane.log.v1.DecisionRecord
-	(*ChunkRecord)(nil),        // 22: fairlane.log.v1.ChunkRecord
-	(*ScheduleRecord)(nil),     // 23: fairlane.log.v1.ScheduleRecord
-	(*ScheduleTotals)(nil),     // 24: fairlane.log.v1.ScheduleTotals
-	(*WaitingTickRecord)(nil),  // 25: fairlane.log.v1.WaitingTickRecord
-	(*TickRecord)(nil),         // 26: fairlane.log.v1.TickRecord
-	(*AuditRecord)(nil),        // 27: fairlane.log.v1.AuditRecord
-	(*BypassRecord)(nil),       // 28: fairlane.log.v1.BypassRecord
-	(*TrackRecord)(nil),        // 29: fairlane.log.v1.TrackRecord
-	(*UserSettingsRecord)(nil), // 30: fairlane.log.v1.UserSettingsRecord
-	(*LimitRecord)(nil),        // 31: fairlane.log.v1.LimitRecord
-	(*OverrideRecord)(nil),     // 32: fairlane.log.v1.OverrideRecord
-	(*GateRecord)(nil),         // 33: fairlane.log.v1.GateRecord
-	(*BucketRecord)(nil),       // 34: fairlane.log.v1.BucketRecord
-	(*LineRecord)(nil),         // 35: fairlane.log.v1.LineRecord
-	(*AccountRecord)(nil),      // 36: fairlane.log.v1.AccountRecord
-	(*WarmRecord)(nil),         // 37: fairlane.log.v1.WarmRecord
-	(*OvertakenRecord)(nil),    // 38: fairlane.log.v1.OvertakenRecord
-	(*LimitHoldRecord)(nil),    // 39: fairlane.log.v1.LimitHoldRecord
-	(*EdgeRecord)(nil),         // 40: fairlane.log.v1.EdgeRecord
-	(*FollowUpRecord)(nil),     // 41: fairlane.log.v1.FollowUpRecord
-	(*EndRecord)(nil),          // 42: fairlane.log.v1.EndRecord
-	(*Settings)(nil),           // 43: fairlane.log.v1.Settings
-	(*QueueSettings)(nil),      // 44: fairlane.log.v1.QueueSettings
-	(State)(0),                 // 45: fairlane.log.v1.State
-	(*Job)(nil),                // 46: fairlane.log.v1.Job
-	(*Lane)(nil),               // 47: fairlane.log.v1.Lane
-	(*Result)(nil),             // 48: fairlane.log.v1.Result
-	(Mode)(0),                  // 49: fairlane.log.v1.Mode
-	(*Schedule)(nil),           // 50: fairlane.log.v1.Schedule
-	(FireCause)(0),             // 51: fairlane.log.v1.FireCause
-	(*Refusal)(nil),            // 52: fairlane.log.v1.Refusal
-	(*Param)(nil),              // 53: fairlane.log.v1.Param
-	(*UserSettings)(nil),       // 54: fairlane.log.v1.UserSettings
-	(*LimitSettings)(nil),      // 55: fairlane.log.v1.LimitSettings
-	(*LimitTarget)(nil),        // 56: fairlane.log.v1.LimitTarget
-	(*LimitNumbers)(nil),       // 57: fairlane.log.v1.LimitNumbers
+	(VisitKind)(0),             // 4: fairlane.log.v1.VisitKind
+	(RetryScope)(0),            // 5: fairlane.log.v1.RetryScope
+	(*HeaderRecord)(nil),       // 6: fairlane.log.v1.HeaderRecord
+	(*QueueRecord)(nil),        // 7: fairlane.log.v1.QueueRecord
+	(*Owner)(nil),              // 8: fairlane.log.v1.Owner
+	(*ExclusionRecord)(nil),    // 9: fairlane.log.v1.ExclusionRecord
+	(*FinishRecord)(nil),       // 10: fairlane.log.v1.FinishRecord
+	(*JobRecord)(nil),          // 11: fairlane.log.v1.JobRecord
+	(*AttemptErrors)(nil),      // 12: fairlane.log.v1.AttemptErrors
+	(*AttemptError)(nil),       // 13: fairlane.log.v1.AttemptError
+	(*ClaimRecord)(nil),        // 14: fairlane.log.v1.ClaimRecord
+	(*Charges)(nil),            // 15: fairlane.log.v1.Charges
+	(*SessionRecord)(nil),      // 16: fairlane.log.v1.SessionRecord
+	(*AnswerRecord)(nil),       // 17: fairlane.log.v1.AnswerRecord
+	(*KeyRecord)(nil),          // 18: fairlane.log.v1.KeyRecord
+	(*TurnRecord)(nil),         // 19: fairlane.log.v1.TurnRecord
+	(*UserRecord)(nil),         // 20: fairlane.log.v1.UserRecord
+	(*Steps)(nil),              // 21: fairlane.log.v1.Steps
+	(*Step)(nil),               // 22: fairlane.log.v1.Step
+	(*DecisionRecord)(nil),     // 23: fairlane.log.v1.DecisionRecord
+	(*ChunkRecord)(nil),        // 24: fairlane.log.v1.ChunkRecord
+	(*ScheduleRecord)(nil),     // 25: fairlane.log.v1.ScheduleRecord
+	(*ScheduleTotals)(nil),     // 26: fairlane.log.v1.ScheduleTotals
+	(*WaitingTickRecord)(nil),  // 27: fairlane.log.v1.WaitingTickRecord
+	(*TickRecord)(nil),         // 28: fairlane.log.v1.TickRecord
+	(*AuditRecord)(nil),        // 29: fairlane.log.v1.AuditRecord
+	(*BypassRecord)(nil),       // 30: fairlane.log.v1.BypassRecord
+	(*TrackRecord)(nil),        // 31: fairlane.log.v1.TrackRecord
+	(*UserSettingsRecord)(nil), // 32: fairlane.log.v1.UserSettingsRecord
+	(*LimitRecord)(nil),        // 33: fairlane.log.v1.LimitRecord
+	(*OverrideRecord)(nil),     // 34: fairlane.log.v1.OverrideRecord
+	(*GateRecord)(nil),         // 35: fairlane.log.v1.GateRecord
+	(*BucketRecord)(nil),       // 36: fairlane.log.v1.BucketRecord
+	(*LineRecord)(nil),         // 37: fairlane.log.v1.LineRecord
+	(*AccountRecord)(nil),      // 38: fairlane.log.v1.AccountRecord
+	(*WarmRecord)(nil),         // 39: fairlane.log.v1.WarmRecord
+	(*OvertakenRecord)(nil),    // 40: fairlane.log.v1.OvertakenRecord
+	(*LimitHoldRecord)(nil),    // 41: fairlane.log.v1.LimitHoldRecord
+	(*EdgeRecord)(nil),         // 42: fairlane.log.v1.EdgeRecord
+	(*FollowUpRecord)(nil),     // 43: fairlane.log.v1.FollowUpRecord
+	(*VisitRecord)(nil),        // 44: fairlane.log.v1.VisitRecord
+	(*RepairRecord)(nil),       // 45: fairlane.log.v1.RepairRecord
+	(*EndRecord)(nil),          // 46: fairlane.log.v1.EndRecord
+	(*Settings)(nil),           // 47: fairlane.log.v1.Settings
+	(*QueueSettings)(nil),      // 48: fairlane.log.v1.QueueSettings
+	(State)(0),                 // 49: fairlane.log.v1.State
+	(*Job)(nil),                // 50: fairlane.log.v1.Job
+	(*Lane)(nil),               // 51: fairlane.log.v1.Lane
+	(*Result)(nil),             // 52: fairlane.log.v1.Result
+	(Reason)(0),                // 53: fairlane.log.v1.Reason
+	(Mode)(0),                  // 54: fairlane.log.v1.Mode
+	(*Schedule)(nil),           // 55: fairlane.log.v1.Schedule
+	(FireCause)(0),             // 56: fairlane.log.v1.FireCause
+	(*Refusal)(nil),            // 57: fairlane.log.v1.Refusal
+	(*Param)(nil),              // 58: fairlane.log.v1.Param
+	(*UserSettings)(nil),       // 59: fairlane.log.v1.UserSettings
+	(*LimitSettings)(nil),      // 60: fairlane.log.v1.LimitSettings
+	(*LimitTarget)(nil),        // 61: fairlane.log.v1.LimitTarget
+	(*LimitNumbers)(nil),       // 62: fairlane.log.v1.LimitNumbers
 }
 var file_fairlane_log_v1_record_proto_depIdxs = []int32{
-	43, // 0: fairlane.log.v1.HeaderRecord.settings:type_name -> fairlane.log.v1.Settings
-	44, // 1: fairlane.log.v1.QueueRecord.settings:type_name -> fairlane.log.v1.QueueSettings
-	6,  // 2: fairlane.log.v1.QueueRecord.creator:type_name -> fairlane.log.v1.Owner
-	45, // 3: fairlane.log.v1.FinishRecord.state:type_name -> fairlane.log.v1.State
-	46, // 4: fairlane.log.v1.JobRecord.job:type_name -> fairlane.log.v1.Job
-	7,  // 5: fairlane.log.v1.JobRecord.exclusions:type_name -> fairlane.log.v1.ExclusionRecord
-	8,  // 6: fairlane.log.v1.JobRecord.finish:type_name -> fairlane.log.v1.FinishRecord
-	8,  // 7: fairlane.log.v1.JobRecord.earlier:type_name -> fairlane.log.v1.FinishRecord
-	10, // 8: fairlane.log.v1.JobRecord.errors:type_name -> fairlane.log.v1.AttemptErrors
-	11, // 9: fairlane.log.v1.AttemptErrors.list:type_name -> fairlane.log.v1.AttemptError
-	13, // 10: fairlane.log.v1.ClaimRecord.charges:type_name -> fairlane.log.v1.Charges
-	47, // 11: fairlane.log.v1.SessionRecord.lanes:type_name -> fairlane.log.v1.Lane
-	48, // 12: fairlane.log.v1.AnswerRecord.result:type_name -> fairlane.log.v1.Result
-	20, // 13: fairlane.log.v1.Steps.steps:type_name -> fairlane.log.v1.Step
+	47, // 0: fairlane.log.v1.HeaderRecord.settings:type_name -> fairlane.log.v1.Settings
+	48, // 1: fairlane.log.v1.QueueRecord.settings:type_name -> fairlane.log.v1.QueueSettings
+	8,  // 2: fairlane.log.v1.QueueRecord.creator:type_name -> fairlane.log.v1.Owner
+	49, // 3: fairlane.log.v1.FinishRecord.state:type_name -> fairlane.log.v1.State
+	50, // 4: fairlane.log.v1.JobRecord.job:type_name -> fairlane.log.v1.Job
+	9,  // 5: fairlane.log.v1.JobRecord.exclusions:type_name -> fairlane.log.v1.ExclusionRecord
+	10, // 6: fairlane.log.v1.JobRecord.finish:type_name -> fairlane.log.v1.FinishRecord
+	10, // 7: fairlane.log.v1.JobRecord.earlier:type_name -> fairlane.log.v1.FinishRecord
+	12, // 8: fairlane.log.v1.JobRecord.errors:type_name -> fairlane.log.v1.AttemptErrors
+	13, // 9: fairlane.log.v1.AttemptErrors.list:type_name -> fairlane.log.v1.AttemptError
+	15, // 10: fairlane.log.v1.ClaimRecord.charges:type_name -> fairlane.log.v1.Charges
+	51, // 11: fairlane.log.v1.SessionRecord.lanes:type_name -> fairlane.log.v1.Lane
+	52, // 12: fairlane.log.v1.AnswerRecord.result:type_name -> fairlane.log.v1.Result
+	22, // 13: fairlane.log.v1.Steps.steps:type_name -> fairlane.log.v1.Step
 	0,  // 14: fairlane.log.v1.Step.kind:type_name -> fairlane.log.v1.StepKind
-	49, // 15: fairlane.log.v1.DecisionRecord.mode:type_name -> fairlane.log.v1.Mode
-	1,  // 16: fairlane.log.v1.DecisionRecord.bypass:type_name -> fairlane.log.v1.Bypass
-	50, // 17: fairlane.log.v1.ScheduleRecord.schedule:type_name -> fairlane.log.v1.Schedule
-	24, // 18: fairlane.log.v1.ScheduleRecord.totals:type_name -> fairlane.log.v1.ScheduleTotals
-	45, // 19: fairlane.log.v1.ScheduleRecord.last_state:type_name -> fairlane.log.v1.State
-	51, // 20: fairlane.log.v1.WaitingTickRecord.cause:type_name -> fairlane.log.v1.FireCause
-	2,  // 21: fairlane.log.v1.TickRecord.result:type_name -> fairlane.log.v1.TickResult
-	3,  // 22: fairlane.log.v1.TickRecord.reason:type_name -> fairlane.log.v1.TickReason
-	52, // 23: fairlane.log.v1.TickRecord.refusal:type_name -> fairlane.log.v1.Refusal
-	53, // 24: fairlane.log.v1.AuditRecord.about:type_name -> fairlane.log.v1.Param
-	54, // 25: fairlane.log.v1.UserSettingsRecord.settings:type_name -> fairlane.log.v1.UserSettings
-	55, // 26: fairlane.log.v1.LimitRecord.settings:type_name -> fairlane.log.v1.LimitSettings
-	56, // 27: fairlane.log.v1.LimitRecord.stale:type_name -> fairlane.log.v1.LimitTarget
-	56, // 28: fairlane.log.v1.OverrideRecord.target:type_name -> fairlane.log.v1.LimitTarget
-	57, // 29: fairlane.log.v1.OverrideRecord.numbers:type_name -> fairlane.log.v1.LimitNumbers
-	56, // 30: fairlane.log.v1.GateRecord.target:type_name -> fairlane.log.v1.LimitTarget
-	34, // 31: fairlane.log.v1.GateRecord.starts:type_name -> fairlane.log.v1.BucketRecord
-	34, // 32: fairlane.log.v1.GateRecord.cost:type_name -> fairlane.log.v1.BucketRecord
-	45, // 33: fairlane.log.v1.FollowUpRecord.state:type_name -> fairlane.log.v1.State
-	34, // [34:34] is the sub-list for method output_type
-	34, // [34:34] is the sub-list for method input_type
-	34, // [34:34] is the sub-list for extension type_name
-	34, // [34:34] is the sub-list for extension extendee
-	0,  // [0:34] is the sub-list for field type_name
+	53, // 15: fairlane.log.v1.Step.reason:type_name -> fairlane.log.v1.Reason
+	54, // 16: fairlane.log.v1.DecisionRecord.mode:type_name -> fairlane.log.v1.Mode
+	1,  // 17: fairlane.log.v1.DecisionRecord.bypass:type_name -> fairlane.log.v1.Bypass
+	55, // 18: fairlane.log.v1.ScheduleRecord.schedule:type_name -> fairlane.log.v1.Schedule
+	26, // 19: fairlane.log.v1.ScheduleRecord.totals:type_name -> fairlane.log.v1.ScheduleTotals
+	49, // 20: fairlane.log.v1.ScheduleRecord.last_state:type_name -> fairlane.log.v1.State
+	56, // 21: fairlane.log.v1.WaitingTickRecord.cause:type_name -> fairlane.log.v1.FireCause
+	2,  // 22: fairlane.log.v1.TickRecord.result:type_name -> fairlane.log.v1.TickResult
+	3,  // 23: fairlane.log.v1.TickRecord.reason:type_name -> fairlane.log.v1.TickReason
+	57, // 24: fairlane.log.v1.TickRecord.refusal:type_name -> fairlane.log.v1.Refusal
+	58, // 25: fairlane.log.v1.AuditRecord.about:type_name -> fairlane.log.v1.Param
+	59, // 26: fairlane.log.v1.UserSettingsRecord.settings:type_name -> fairlane.log.v1.UserSettings
+	60, // 27: fairlane.log.v1.LimitRecord.settings:type_name -> fairlane.log.v1.LimitSettings
+	61, // 28: fairlane.log.v1.LimitRecord.stale:type_name -> fairlane.log.v1.LimitTarget
+	61, // 29: fairlane.log.v1.OverrideRecord.target:type_name -> fairlane.log.v1.LimitTarget
+	62, // 30: fairlane.log.v1.OverrideRecord.numbers:type_name -> fairlane.log.v1.LimitNumbers
+	61, // 31: fairlane.log.v1.GateRecord.target:type_name -> fairlane.log.v1.LimitTarget
+	36, // 32: fairlane.log.v1.GateRecord.starts:type_name -> fairlane.log.v1.BucketRecord
+	36, // 33: fairlane.log.v1.GateRecord.cost:type_name -> fairlane.log.v1.BucketRecord
+	49, // 34: fairlane.log.v1.EdgeRecord.state:type_name -> fairlane.log.v1.State
+	49, // 35: fairlane.log.v1.FollowUpRecord.state:type_name -> fairlane.log.v1.State
+	4,  // 36: fairlane.log.v1.VisitRecord.kind:type_name -> fairlane.log.v1.VisitKind
+	49, // 37: fairlane.log.v1.VisitRecord.state:type_name -> fairlane.log.v1.State
+	49, // 38: fairlane.log.v1.VisitRecord.first_state:type_name -> fairlane.log.v1.State
+	5,  // 39: fairlane.log.v1.VisitRecord.scope:type_name -> fairlane.log.v1.RetryScope
+	57, // 40: fairlane.log.v1.RepairRecord.refusal:type_name -> fairlane.log.v1.Refusal
+	41, // [41:41] is the sub-list for method output_type
+	41, // [41:41] is the sub-list for method input_type
+	41, // [41:41] is the sub-list for extension type_name
+	41, // [41:41] is the sub-list for extension extendee
+	0,  // [0:41] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_log_v1_record_proto_init() }
@@ -4676,8 +5120,8 @@ func file_fairlane_log_v1_record_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fairlane_log_v1_record_proto_rawDesc), len(file_fairlane_log_v1_record_proto_rawDesc)),
-			NumEnums:      4,
-			NumMessages:   39,
+			NumEnums:      6,
+			NumMessages:   41,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -47,7 +47,8 @@ type DependencyServiceClient interface {
 	// have finished, or at once if it has none. Sealing a batch again changes nothing.
 	SealBatch(context.Context, *v1.SealBatchRequest) (*v1.SealBatchResponse, error)
 	// ListPrerequisites lists the jobs in a job's options.after and then its members, by ascending
-	// ID. The caller must own the job or hold its claim. The read is linearizable.
+	// origin. In place of a retried job it lists the retry that the job counts. The caller must own the
+	// job or hold its claim. The read is linearizable.
 	ListPrerequisites(context.Context, *v1.ListPrerequisitesRequest) (*v1.ListPrerequisitesResponse, error)
 }
 
@@ -108,7 +109,8 @@ type DependencyServiceHandler interface {
 	// have finished, or at once if it has none. Sealing a batch again changes nothing.
 	SealBatch(context.Context, *v1.SealBatchRequest) (*v1.SealBatchResponse, error)
 	// ListPrerequisites lists the jobs in a job's options.after and then its members, by ascending
-	// ID. The caller must own the job or hold its claim. The read is linearizable.
+	// origin. In place of a retried job it lists the retry that the job counts. The caller must own the
+	// job or hold its claim. The read is linearizable.
 	ListPrerequisites(context.Context, *v1.ListPrerequisitesRequest) (*v1.ListPrerequisitesResponse, error)
 }
 

@@ -87,13 +87,14 @@ type JobServiceClient interface {
 	// Cancel cancels a scheduled, pending or running job. If two requests race, exactly one returns
 	// cancelled = true. Cancelling a batch also cancels its members.
 	Cancel(context.Context, *v1.CancelRequest) (*v1.CancelResponse, error)
-	// Retry runs a failed, timed-out or cancelled job again, as a new job that links to the original.
+	// Retry runs a failed, timed-out or cancelled job again, as a new job that links to the original
+	// and takes its place in a chain or batch. It can also repair the pipeline; see docs/repair.md.
 	Retry(context.Context, *v1.RetryRequest) (*v1.RetryResponse, error)
 	// CancelMany cancels the matching jobs in batches, newest first. Call it again with
 	// next_before_id for the next batch. A dry run only counts them.
 	CancelMany(context.Context, *v1.CancelManyRequest) (*v1.CancelManyResponse, error)
-	// RetryMany retries the matching failed, timed-out and cancelled jobs, in batches like
-	// CancelMany.
+	// RetryMany retries or repairs the matching failed, timed-out and cancelled jobs, in batches like
+	// CancelMany. A batch also includes the matching prerequisites of its jobs, which go first.
 	RetryMany(context.Context, *v1.RetryManyRequest) (*v1.RetryManyResponse, error)
 	// Why explains a job's state: what blocks it if it is waiting, and each step of its history.
 	Why(context.Context, *v1.WhyRequest) (*v1.WhyResponse, error)
@@ -367,13 +368,14 @@ type JobServiceHandler interface {
 	// Cancel cancels a scheduled, pending or running job. If two requests race, exactly one returns
 	// cancelled = true. Cancelling a batch also cancels its members.
 	Cancel(context.Context, *v1.CancelRequest) (*v1.CancelResponse, error)
-	// Retry runs a failed, timed-out or cancelled job again, as a new job that links to the original.
+	// Retry runs a failed, timed-out or cancelled job again, as a new job that links to the original
+	// and takes its place in a chain or batch. It can also repair the pipeline; see docs/repair.md.
 	Retry(context.Context, *v1.RetryRequest) (*v1.RetryResponse, error)
 	// CancelMany cancels the matching jobs in batches, newest first. Call it again with
 	// next_before_id for the next batch. A dry run only counts them.
 	CancelMany(context.Context, *v1.CancelManyRequest) (*v1.CancelManyResponse, error)
-	// RetryMany retries the matching failed, timed-out and cancelled jobs, in batches like
-	// CancelMany.
+	// RetryMany retries or repairs the matching failed, timed-out and cancelled jobs, in batches like
+	// CancelMany. A batch also includes the matching prerequisites of its jobs, which go first.
 	RetryMany(context.Context, *v1.RetryManyRequest) (*v1.RetryManyResponse, error)
 	// Why explains a job's state: what blocks it if it is waiting, and each step of its history.
 	Why(context.Context, *v1.WhyRequest) (*v1.WhyResponse, error)
