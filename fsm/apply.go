@@ -29,6 +29,9 @@ func (m *Machine) apply(index uint64, b *logv1.Batch) Outcome {
 		if before < 8 && m.rules >= 8 {
 			m.countExactly()
 		}
+		if before < RepairRules && m.rules >= RepairRules {
+			m.adoptLinks()
+		}
 	}
 	leaseBefore := m.lease
 	m.advanceClocks(b)
@@ -60,7 +63,7 @@ func (m *Machine) apply(index uint64, b *logv1.Batch) Outcome {
 	}
 	clear(parts)
 	m.batch.by, m.batch.key = "", nil
-	if m.runFollowUps(); m.followUps.Len() > 0 {
+	if m.runFollowUps(); m.hasFollowUps() {
 		m.batch.out.More = true
 	}
 	m.pumpSchedules()
@@ -219,7 +222,7 @@ func (m *Machine) executeRare(c *logv1.Command, res *logv1.Result) {
 	case *logv1.Command_CancelMany:
 		m.many("cancel_many", op.CancelMany.GetJobs(), res, m.cancelOfMany)
 	case *logv1.Command_RetryMany:
-		m.many("retry_many", op.RetryMany.GetJobs(), res, m.retryOfMany)
+		m.retryMany(op.RetryMany, res)
 	case *logv1.Command_SetQueue:
 		m.setQueue(op.SetQueue, res)
 	case *logv1.Command_DeleteQueue:

@@ -20,7 +20,7 @@ func (m *Machine) cancel(id uint64, res *logv1.Result) {
 // cancelJob ends a waiting job for good. A running one is cancelled at once too, but its claim lives on, and holds its slot, until the
 // worker lets go or the lease or run limit ends. Of two racing cancels exactly one says that it did it.
 func (m *Machine) cancelJob(id uint64) (did bool, state logv1.State, refusal *logv1.Refusal) {
-	old, ok := m.jobs.Find(id)
+	old, ok := m.currentOrSelf(id)
 	if !ok {
 		return false, none, refuse(logv1.Reason_REASON_UNKNOWN_JOB, "job", number(id))
 	}
@@ -30,15 +30,27 @@ func (m *Machine) cancelJob(id uint64) (did bool, state logv1.State, refusal *lo
 
 // cancelRecord also cancels the members of a batch, even of one that a failure has cancelled already.
 func (m *Machine) cancelRecord(old *jobRec, why logv1.StepKind) (did bool, state logv1.State) {
-	if isFinal(old.Job.State) {
-		if old.Job.State == cancelled && old.Job.Attempt == 0 {
+	withBatch := why == logv1.StepKind_STEP_KIND_BATCH_CANCELLED
+	if j := old.Job; isFinal(j.State) {
+		switch {
+		case m.rules < RepairRules:
+			if j.State == cancelled && j.Attempt == 0 {
+				m.cancelMembers(old)
+			}
+		case j.State != succeeded && !j.Lineage.GetReplaced():
+			if !withBatch && j.Lineage.GetRecoverable() {
+				old = m.annotate(old, logv1.StepKind_STEP_KIND_CANCEL_CONFIRMED, func(l *logv1.Lineage) { l.Recoverable = false })
+			}
 			m.cancelMembers(old)
 		}
-		return false, old.Job.State
+		return false, j.State
 	}
 	rec := old.Edit()
+	if m.stopRepairing(rec.Job); withBatch && m.rules >= RepairRules {
+		editLineage(rec.Job).Recoverable = true
+	}
 	rec.Job.CancelledBy = m.batch.by
-	if why == logv1.StepKind_STEP_KIND_BATCH_CANCELLED && rec.Job.Attempt == 0 {
+	if withBatch && rec.Job.Attempt == 0 {
 		rec.Job.Error = "cancelled with batch " + number(rec.Job.Limits.GetBatch())
 	}
 	m.note(rec, why, 0)
@@ -48,43 +60,77 @@ func (m *Machine) cancelRecord(old *jobRec, why logv1.StepKind) (did bool, state
 	}
 	m.end(old, rec, cancelled, old.Job.State == running)
 	m.jobEvent(JobCancelled, rec.Job)
-	if rec.Job.Attempt == 0 { // the members of a batch that has run have all finished
+	if rec.Job.Attempt == 0 || m.rules >= RepairRules { // before, the members of a batch that had run had all finished
 		m.cancelMembers(rec)
 	}
 	return true, cancelled
 }
 
 func (m *Machine) retry(r *logv1.Retry, res *logv1.Result) {
-	made, refusal := m.retryJob(r.GetJob(), r.GetPayload())
+	if r.GetRepair() {
+		m.repair(r, res)
+		return
+	}
+	made, deduplicated, refusal := m.retryJob(r.GetJob(), r.GetPayload(), false)
 	if res.Refusal = refusal; refusal != nil {
 		return
 	}
-	res.Value = &logv1.Result_Retry{Retry: &logv1.RetryResult{Job: made}}
+	res.Value = &logv1.Result_Retry{Retry: &logv1.RetryResult{Job: made, Deduplicated: deduplicated}}
 	if r.GetPayload() != nil && m.byOperator() {
 		m.record("retry_with_payload", "job", number(r.GetJob()), "new_job", number(made))
 	}
 }
 
-// retryJob enqueues a failed, timed out or cancelled job once more, as a new job. Both link to each other. It keeps its coordinator, where it
-// is due now, and is of no schedule. With a payload, the sender must be allowed to enqueue such a job.
-func (m *Machine) retryJob(id uint64, payload *logv1.Payload) (made uint64, refusal *logv1.Refusal) {
-	old, ok := m.jobs.Find(id)
-	if !ok {
-		return 0, refuse(logv1.Reason_REASON_UNKNOWN_JOB, "job", number(id))
+// retryJob enqueues a failed, timed out or cancelled job once more, as a new job. Both link to each other. It is deduplicated if a retry in
+// the job's place is unfinished or has succeeded.
+func (m *Machine) retryJob(id uint64, payload *logv1.Payload, bulk bool) (made uint64, deduplicated bool, refusal *logv1.Refusal) {
+	old, refusal := m.retried(id)
+	if refusal != nil {
+		return 0, false, refusal
 	}
-	switch old.Job.State {
-	case failed, timedOut, cancelled:
-	default:
-		return 0, refuse(logv1.Reason_REASON_WRONG_STATE, "job", number(id), "state", stateName(old.Job.State))
+	j := old.Job
+	switch {
+	case !isUnsuccessful(j.State) && isRetryInPlace(j) && payload == nil:
+		return j.Id, true, nil
+	case !isUnsuccessful(j.State):
+		return 0, false, wrongState(j.Id, stateName(j.State))
+	case isSuperseded(j):
+		return 0, false, supersededRefusal(j)
+	case m.rules >= RepairRules && m.hasPlace(j):
+		made, refusal = m.retryInPlace(old, payload, bulk)
+		return made, false, refusal
 	}
-	rec := jobstore.NewRecord()
+	rec, refusal := m.draftRetry(old, payload, func(retry *logv1.Job) { detach(retry, j.Id) })
+	if refusal != nil {
+		return 0, false, refusal
+	}
+	m.addJob(rec, 0, 0)
+	link := old.Edit()
+	link.Job.RetriedAs = rec.Job.Id
+	m.note(link, logv1.StepKind_STEP_KIND_RETRIED_BY_HAND, 0)
+	m.put(old, link)
+	return rec.Job.Id, false, nil
+}
+
+func wrongState(id uint64, state string) *logv1.Refusal {
+	return refuse(logv1.Reason_REASON_WRONG_STATE, "job", number(id), "state", state)
+}
+
+func alreadyRetried(j *logv1.Job) *logv1.Refusal {
+	return wrongState(j.Id, "retried_as_"+number(j.RetriedAs))
+}
+
+// draftRetry admits a copy of a job, which the caller must pass to addJob. relink sets the copy's dependencies. The copy keeps its coordinator,
+// where it is due now, and is of no schedule. With a payload, the sender must be allowed to enqueue such a job.
+func (m *Machine) draftRetry(old *jobRec, payload *logv1.Payload, relink func(*logv1.Job)) (rec *jobRec, refusal *logv1.Refusal) {
+	rec = jobstore.NewRecord()
 	j := rec.Job
 	var key *logv1.ApiKey // that must be allowed to name the job's limits
 	if payload == nil {
 		jobstore.CopyJob(j, m.jobs.Whole(old))
 	} else {
 		if refusal = m.checkNewPayload(old.Job, payload); refusal != nil {
-			return 0, refusal
+			return nil, refusal
 		}
 		jobstore.CopyJob(j, old.Job)
 		j.Payload, j.PayloadIsJson, key = payload.GetData(), payload.GetIsJson(), m.batch.key
@@ -92,19 +138,19 @@ func (m *Machine) retryJob(id uint64, payload *logv1.Payload) (made uint64, refu
 	rec.Payload = len(j.Payload)
 	j.Attempt, j.Charged, j.StartedMs, j.FinishedMs, j.Fence, j.Worker, j.Lane = 0, 0, 0, 0, 0, "", 0
 	j.Result, j.Error, j.RetriedAs, j.DueMs, j.Progress = nil, "", 0, 0, nil
-	j.RetryOf, j.EnqueuedMs, j.By, j.CancelledBy = id, m.wall, m.batch.by, ""
+	j.RetryOf, j.EnqueuedMs, j.By, j.CancelledBy = old.Job.Id, m.wall, m.batch.by, ""
 	j.Schedule, j.ScheduleId, j.FireMs, j.FireCause = "", 0, 0, 0 // a run by hand is no instance
-	detach(j, id)
+	relink(j)
 	if j.Coordinator != "" || j.FirstDueMs != 0 {
 		j.FirstDueMs = m.wall
 	}
 	if j.Limits, refusal = m.withLimits(j.Limits, j.Queue, key, true); refusal != nil {
-		return 0, refusal
+		return nil, refusal
 	}
 	d := m.newDemand(nil, j.By, j.User, j.Queue, enqueuedBytes(rec))
 	m.demandLimits(&d, j.Kind, j.MemoryBytes, j.Limits)
 	if refusal = m.roomForJob(&d, jobstore.JobBytes(j)+d.adds[heldOtherBytes]); refusal != nil {
-		return 0, refusal
+		return nil, refusal
 	}
 	m.prepare(&d)
 	j.Rounding, j.AffinityIgnored, j.StartByMs = d.rounding, d.affinityIgnored, 0
@@ -112,12 +158,7 @@ func (m *Machine) retryJob(id uint64, payload *logv1.Payload) (made uint64, refu
 		j.Limits = proto.CloneOf(cmp.Or(j.Limits, &logv1.Limits{}))
 		j.Limits.StartWithinMs = proto.Int64(0)
 	}
-	m.addJob(rec, 0, 0)
-	link := old.Edit()
-	link.Job.RetriedAs = j.Id
-	m.note(link, logv1.StepKind_STEP_KIND_RETRIED_BY_HAND, 0)
-	m.put(old, link)
-	return j.Id, nil
+	return rec, nil
 }
 
 // checkNewPayload checks a retry with another payload as admit checks a new job.
@@ -168,20 +209,4 @@ func (m *Machine) cancelOfMany(id uint64, out *logv1.ManyOutcome) {
 	if out.Refusal = m.mayChange(id); out.Refusal == nil {
 		out.Changed, out.State, out.Refusal = m.cancelJob(id)
 	}
-}
-
-// retryOfMany runs a job again at most once: two who select the same jobs at the same time do not double them.
-func (m *Machine) retryOfMany(id uint64, out *logv1.ManyOutcome) {
-	if out.Refusal = m.mayChange(id); out.Refusal != nil {
-		return
-	}
-	if old, ok := m.jobs.Find(id); ok {
-		out.State = old.Job.State
-		if next := old.Job.RetriedAs; next != 0 {
-			out.Refusal = refuse(logv1.Reason_REASON_WRONG_STATE, "job", number(id), "state", "retried_as_"+number(next))
-			return
-		}
-	}
-	out.NewJob, out.Refusal = m.retryJob(id, nil)
-	out.Changed = out.Refusal == nil
 }

@@ -137,7 +137,7 @@ func (m *Machine) NextTimers() (wallMs, leaseMs int64, hasWall, hasLease bool) {
 		note(&wallMs, &hasWall, at, true)
 	}
 	note(&wallMs, &hasWall, m.wall, m.stalled.Len() > 0) // waiting ticks that a bounded pump left over
-	note(&wallMs, &hasWall, m.wall, m.staleLimits.Len() > 0 || m.followUps.Len() > 0)
+	note(&wallMs, &hasWall, m.wall, m.staleLimits.Len() > 0 || m.hasFollowUps())
 	if g, ok := m.gateDues.Min(); ok {
 		note(&wallMs, &hasWall, g.due, true)
 	}

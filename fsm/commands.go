@@ -165,7 +165,7 @@ func outputWeight(c *logv1.Command) int { return len(c.GetOutput().GetParts()) /
 func enqueueWeight(c *logv1.Command) int {
 	jobs, prerequisites := c.GetEnqueue().GetJobs(), 0
 	for _, job := range jobs {
-		prerequisites += len(job.GetLimits().GetAfter())
+		prerequisites += len(job.GetLimits().GetAfter()) + len(job.GetLimits().GetAfterPositions())
 	}
 	return max(len(jobs), prerequisites*MaxJobsAtOnce/MaxAfterAtOnce)
 }

@@ -45,7 +45,7 @@ func (m *Machine) deleteFinished(id uint64) (work int, refusal *logv1.Refusal) {
 	if _, claimed := m.claims.Get(j.Fence); claimed {
 		return 0, refuse(logv1.Reason_REASON_WRONG_STATE, "job", number(id), "state", "cancelled_with_claim")
 	}
-	if m.isKeptForBatch(j) {
+	if m.isKeptForUnfinishedBatch(j) {
 		return 0, refuse(logv1.Reason_REASON_WRONG_STATE, "job", number(id), "state", "kept_for_"+number(j.Limits.GetBatch()))
 	}
 	m.event(Event{Kind: JobDeleted, Job: JobID(id), Queue: j.Queue, User: j.User, State: j.State, Schedule: j.Schedule})

@@ -1,6 +1,9 @@
 package fsm
 
 import (
+	"cmp"
+	"slices"
+
 	"google.golang.org/protobuf/proto"
 
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
@@ -10,7 +13,8 @@ import (
 // scheduled, without a timer, until it has counted all of them and is sealed.
 //
 // There are no cycles. A job can only name older jobs in after, and only a batch waits for newer
-// ones. Those are its members, which can name nothing but each other.
+// ones. Those are its members, which can name nothing but each other. A retry adds no edge; see
+// lineage.go.
 
 const (
 	// MaxAfter is how many jobs one job can name in its option after. It belongs to Rules.
@@ -24,9 +28,13 @@ const (
 	neverSealedError = "expired: the batch was not sealed within 24 hours"
 )
 
-// IsBlocked reports whether a job waits for a prerequisite or for its seal.
-func IsBlocked(j *logv1.Job) bool {
-	return awaits(j.GetPrerequisites()) && j.State == scheduled
+// IsBlocked reports whether a job waits for a prerequisite, for its seal, or as a retry in place for
+// its follow-ups or the claim of the original.
+func IsBlocked(j *logv1.Job) bool { return mustWait(j) && j.State == scheduled }
+
+func mustWait(j *logv1.Job) bool {
+	l := j.GetLineage()
+	return awaits(j.GetPrerequisites()) || l != nil && (l.Recounting || l.Repairing || l.PriorFence != 0)
 }
 
 func awaits(p *logv1.Prerequisites) bool {
@@ -35,7 +43,7 @@ func awaits(p *logv1.Prerequisites) bool {
 
 // SealBy returns when a batch expires unless it is sealed, or 0 if the job does not wait for a seal.
 func SealBy(j *logv1.Job) int64 {
-	if !IsBlocked(j) || !j.Prerequisites.Open {
+	if !IsBlocked(j) || !j.Prerequisites.GetOpen() {
 		return 0
 	}
 	return later(j.EnqueuedMs, SealWithinMs)
@@ -51,17 +59,24 @@ func accepts(l *logv1.Limits, outcome logv1.State) bool {
 	return outcome == succeeded || l.GetWhen() == logv1.When_WHEN_ENDED
 }
 
-func countOutcome(p *logv1.Prerequisites, outcome logv1.State) {
+func countOutcome(p *logv1.Prerequisites, outcome logv1.State) { *counterOf(p, outcome)++ }
+
+func counterOf(p *logv1.Prerequisites, outcome logv1.State) *uint64 {
 	switch outcome {
+	case none:
+		return &p.Unfinished
 	case succeeded:
-		p.Succeeded++
+		return &p.Succeeded
 	case failed:
-		p.Failed++
+		return &p.Failed
 	case timedOut:
-		p.TimedOut++
-	default:
-		p.Cancelled++
+		return &p.TimedOut
 	}
+	return &p.Cancelled
+}
+
+func unsuccessfulOf(p *logv1.Prerequisites) uint64 {
+	return p.GetFailed() + p.GetTimedOut() + p.GetCancelled()
 }
 
 // editPrerequisites returns an edit of a record whose counts may be changed too.
@@ -91,6 +106,10 @@ func oneJobOption(l *logv1.Limits) string {
 		return "batch"
 	case l.Open != nil:
 		return "open"
+	case len(l.AfterPositions) > 0:
+		return "after_positions"
+	case l.Callback != nil:
+		return "callback"
 	}
 	return ""
 }
@@ -101,9 +120,10 @@ func detach(j *logv1.Job, id uint64) {
 	if oneJobOption(j.Limits) != "" {
 		l := proto.CloneOf(j.Limits)
 		l.Unique, l.UniqueUntil, l.DebounceMs, l.MaxDebounceMs = nil, nil, nil, nil
-		l.After, l.When, l.Batch, l.Open = nil, nil, nil, nil
+		l.After, l.When, l.Batch, l.Open, l.Callback = nil, nil, nil, nil, nil
 		j.Limits = l
 	}
+	j.Lineage = nil
 	if p := j.Prerequisites; p != nil && p.Source == 0 {
 		p = proto.CloneOf(p)
 		p.Source, p.Open, p.Cause, p.CancelsMembers = id, false, 0, false
@@ -122,47 +142,67 @@ func checkAfter(ids []uint64) *logv1.Refusal {
 
 // prerequisite is what an enqueue needs to know about a job in after.
 type prerequisite struct {
-	id      uint64
-	outcome logv1.State // none until the job has settled
+	status
+	debounced bool
 }
 
 // referenced finds a job that a new job names. One of another user, or outside the sender's key, is
 // refused like one that does not exist. The job is valid until the next use of m.looked.
 func (m *Machine) referenced(option string, id uint64, user string) (*logv1.Job, *logv1.Refusal) {
-	rec, ok := m.jobs.Look(id, m.looked.Room())
+	rec, ok := m.lookCurrent(id, m.looked.Room())
 	if !ok || rec.Job.User != user || m.batch.key != nil && !KeyCovers(m.batch.key, rec.Job.Queue, user, rec.Job.Kind) {
 		return nil, refuse(logv1.Reason_REASON_UNKNOWN_JOB, "job", number(id), "option", option)
 	}
 	return rec.Job, nil
 }
 
-// checkReferences checks the batch and the prerequisites that a new job names, and returns the latter.
-func (m *Machine) checkReferences(n *logv1.NewJob) ([]prerequisite, *logv1.Refusal) {
+// checkReferences checks the batch and the prerequisites that a new job names. It returns the origin
+// of the batch, and the prerequisites in the order of their origins.
+func (m *Machine) checkReferences(p *plan, n *logv1.NewJob) (batch uint64, after []prerequisite, refusal *logv1.Refusal) {
 	l := n.GetLimits()
-	batch := l.GetBatch()
-	if batch != 0 {
-		j, refusal := m.referenced("batch", batch, n.GetUser())
+	if l.GetBatch() != 0 {
+		j, refusal := m.referenced("batch", l.GetBatch(), n.GetUser())
+		if refusal == nil {
+			refusal = checkJoin(j)
+		}
 		if refusal != nil {
-			return nil, refusal
+			return 0, nil, refusal
 		}
-		if refusal = checkJoin(j); refusal != nil {
-			return nil, refusal
-		}
+		batch = originOf(j)
 	}
-	after := make([]prerequisite, len(l.GetAfter()))
+	after = make([]prerequisite, len(l.GetAfter()))
 	for i, id := range l.GetAfter() {
-		j, refusal := m.referenced("after", id, n.GetUser())
-		if refusal != nil {
-			return nil, refusal
+		j := p.job(id)
+		if j == nil {
+			if j, refusal = m.referenced("after", id, n.GetUser()); refusal != nil {
+				return 0, nil, refusal
+			}
+		} else if j.User != n.GetUser() {
+			return 0, nil, invalid("user", shown(n.GetUser()), "the user of the job that it waits for, "+shown(j.User))
 		}
 		if batch != 0 && j.Limits.GetBatch() != batch {
-			return nil, invalid("after", number(id), "another member of batch "+number(batch)+", because a member can wait only for those")
+			return 0, nil, invalid("after", number(id), "another member of batch "+number(batch)+", because a member can wait only for those")
 		}
-		if after[i].id = id; m.isSettled(j) {
-			after[i].outcome = j.State
-		}
+		after[i] = prerequisite{m.placeStatus(j), j.Limits.GetDebounceMs() > 0}
 	}
-	return after, nil
+	slices.SortFunc(after, func(a, b prerequisite) int { return cmp.Compare(a.origin, b.origin) })
+	return batch, slices.Compact(after), nil
+}
+
+// withOrigins returns a new job that names the origins which checkReferences returned.
+func withOrigins(n *logv1.NewJob, batch uint64, after []prerequisite) *logv1.NewJob {
+	l := n.GetLimits()
+	if batch == l.GetBatch() && slices.EqualFunc(l.GetAfter(), after, func(id uint64, one prerequisite) bool { return id == one.origin }) {
+		return n
+	}
+	n, l = copyNewJob(n), proto.CloneOf(l)
+	if n.Limits, l.After = l, nil; batch != 0 {
+		l.Batch = &batch
+	}
+	for _, one := range after {
+		l.After = append(l.After, one.origin)
+	}
+	return n
 }
 
 func checkIsBatch(field string, j *logv1.Job) *logv1.Refusal {
@@ -194,26 +234,37 @@ func (m *Machine) link(j *logv1.Job, after []prerequisite) {
 	}
 	doomed := false
 	for _, one := range after {
+		m.dependents.Set(edge{one.origin, id})
 		if one.outcome != none && (doomed || accepts(j.Limits, one.outcome)) {
 			countOutcome(j.Prerequisites, one.outcome)
+			m.setCounted(edge{one.origin, id}, one.counted())
 			continue
 		}
 		j.Prerequisites.Unfinished++
-		m.edges.Set(edge{one.id, id})
+		m.edges.Set(edge{one.origin, id})
 		// Cancelling the job here would free its unique key in the middle of an all-or-nothing
 		// command, which was checked with the key held.
 		if one.outcome != none {
 			doomed = true
-			m.pushFollowUp(followUp{job: one.id, outcome: one.outcome})
+			m.announceTo(id, one.status)
+		}
+	}
+	if m.rules >= RepairRules && len(after) > 0 {
+		m.batch.deferred = append(m.batch.deferred, func() {
+			rec, _ := m.jobs.Find(id)
+			m.keepPrerequisites(rec.Job, 1)
+		})
+		if j.Limits.GetCallback() && isUnsuccessful(after[0].outcome) {
+			editLineage(j).Renewable = true
 		}
 	}
 	if batch := j.Limits.GetBatch(); batch != 0 {
 		m.indexMember(batch, id)
-		old, _ := m.jobs.FindActive(batch)
+		old, _ := m.current(batch)
 		rec, p := editPrerequisites(old)
 		p.Unfinished++
 		m.put(old, rec)
-		m.noteCounts(batch)
+		m.noteCounts(rec.Job.Id)
 	}
 }
 
@@ -241,7 +292,7 @@ func (m *Machine) unblock(old, rec *jobRec) {
 }
 
 func (m *Machine) sealBatch(id uint64, res *logv1.Result) {
-	old, ok := m.jobs.Find(id)
+	old, ok := m.currentOrSelf(id)
 	if !ok {
 		res.Refusal = refuse(logv1.Reason_REASON_UNKNOWN_JOB, "job", number(id))
 		return
@@ -251,17 +302,18 @@ func (m *Machine) sealBatch(id uint64, res *logv1.Result) {
 	}
 	out := &logv1.UpdateResult{Changed: SealBy(old.Job) != 0, State: old.Job.State}
 	res.Value = &logv1.Result_Update{Update: out}
-	if !out.Changed {
+	if !out.Changed && (m.rules < RepairRules || !old.Job.Prerequisites.GetOpen() || old.Job.Lineage.GetReplaced()) {
 		return
 	}
 	rec, p := editPrerequisites(old)
 	p.Open = false
 	m.note(rec, logv1.StepKind_STEP_KIND_SEALED, 0)
-	if IsBlocked(rec.Job) {
-		m.reindex(old, rec)
+	if isFinal(rec.Job.State) { // so that its retry is sealed
+		m.put(old, rec)
+		return
+	}
+	if m.advance(old, rec, counted{}); IsBlocked(rec.Job) {
 		m.jobEvent(JobUpdated, rec.Job)
-	} else {
-		m.unblock(old, rec)
 	}
 	out.State = rec.Job.State
 }
@@ -277,31 +329,43 @@ func (m *Machine) expireUnsealed(id uint64) {
 	m.cancelMembers(rec)
 }
 
-// cancelMembers starts to cancel the members of a finished batch, once.
+// cancelMembers starts to cancel the members of a finished batch. Before format version 9 it does so
+// once, because no member could be retried in the batch.
 func (m *Machine) cancelMembers(old *jobRec) {
 	j := old.Job
-	if m.memberCount[j.Id] == 0 || j.Prerequisites.GetCancelsMembers() {
+	if m.memberCount[originOf(j)] == 0 || j.Prerequisites.GetCancelsMembers() && m.rules < RepairRules {
 		return
 	}
 	rec, p := editPrerequisites(old)
 	p.CancelsMembers = true
 	m.put(old, rec)
-	m.pushFollowUp(followUp{job: j.Id, membersFrom: firstMember, cancels: true, by: m.batch.by})
+	if m.rules < RepairRules {
+		m.pushFollowUp(followUp{job: j.Id, membersFrom: firstMember, cancels: true, by: m.batch.by})
+		return
+	}
+	m.pushVisit(visit{kind: cancelsMembers, status: status{origin: originOf(j), job: j.Id}, walk: walk{by: m.batch.by}})
 }
 
 // unlink removes a job that is deleted from the indexes, and returns how much work that was.
 func (m *Machine) unlink(j *logv1.Job) (work int) {
-	if batch := j.Limits.GetBatch(); batch != 0 {
-		m.memberIndex.Delete(edge{batch, j.Id})
-		tally(m.memberCount, batch, -1)
-	}
-	if j.Prerequisites.GetUnfinished() == 0 {
+	if j.Lineage.GetReplaced() || j.Limits == nil && j.Lineage == nil && m.dependents.Len() == 0 {
 		return 0
 	}
-	for _, id := range j.Limits.GetAfter() {
-		m.edges.Delete(edge{id, j.Id})
+	origin, after := originOf(j), j.Limits.GetAfter()
+	if batch := j.Limits.GetBatch(); batch != 0 {
+		m.memberIndex.Delete(edge{batch, origin})
+		tally(m.memberCount, batch, -1)
 	}
-	return len(j.Limits.GetAfter())
+	if m.rules >= RepairRules {
+		work = m.dropOrigin(j)
+	} else if j.Prerequisites.GetUnfinished() > 0 {
+		work = len(after)
+	}
+	for _, id := range after {
+		m.dependents.Delete(edge{id, origin})
+		m.forgetCounted(edge{id, origin})
+	}
+	return work
 }
 
 func (m *Machine) indexMember(batch, id uint64) {

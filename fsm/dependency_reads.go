@@ -6,53 +6,159 @@ import (
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
-// Prerequisites visits the stored prerequisites of a job whose IDs are above after, in ascending
-// order, until visit returns false. The jobs may lack their payloads, and must not be changed.
-// missing counts all prerequisites that were deleted. A manual retry has those of its original.
+// OriginOf returns the ID of the first job in a job's place, which is its own unless it is a retry in place.
+func OriginOf(j *logv1.Job) JobID { return JobID(originOf(j)) }
+
+// Current returns the job that a retry, cancel or seal of this ID is about. It may lack its payload,
+// and must not be changed.
+func (i *Insight) Current(id JobID) (*logv1.Job, bool) {
+	rec, ok := i.currentOrSelf(uint64(id))
+	if !ok {
+		return nil, false
+	}
+	return rec.Job, true
+}
+
+// Prerequisites visits the stored prerequisites of a job whose origins are above after, in ascending
+// order, until visit returns false. For one that was retried, it visits the job that is counted. The
+// jobs may lack their payloads, and must not be changed. missing counts all prerequisites that were
+// deleted. A manual retry has those of its original.
 func (m *Machine) Prerequisites(id, after JobID, visit func(*logv1.Job) bool) (missing uint64) {
-	of, ok := m.jobs.Find(uint64(id))
+	of, ok := m.currentOrSelf(uint64(id))
 	if !ok {
 		return 0
 	}
-	source := cmp.Or(of.Job.Prerequisites.GetSource(), uint64(id))
+	source := originOf(of.Job)
+	named := of.Job.Limits.GetAfter()
+	if !hasNeeds(of.Job) && of.Job.Prerequisites != nil {
+		source, named = of.Job.Prerequisites.Source, nil
+		if rec, ok := m.jobs.Find(source); ok {
+			source, named = originOf(rec.Job), rec.Job.Limits.GetAfter()
+		}
+	}
 	stored, more := uint64(m.memberCount[source]), true
-	one := func(id uint64) {
-		if more && id > uint64(after) {
-			rec, _ := m.jobs.Find(id)
+	find := func(origin uint64) (*jobRec, bool) {
+		if !follows(of.Job) {
+			if rec, ok := m.jobs.Find(m.countedJob(edge{origin, source})); ok {
+				return rec, true
+			}
+		}
+		return m.current(origin)
+	}
+	for _, origin := range named {
+		if rec, ok := find(origin); ok {
+			stored++
+			more = more && (origin <= uint64(after) || visit(rec.Job))
+		}
+	}
+	for origin := range edgesFrom(m.memberIndex, source, uint64(after)) {
+		if !more {
+			break
+		}
+		if origin != uint64(after) {
+			rec, _ := find(origin)
 			more = visit(rec.Job)
 		}
 	}
-	if rec, ok := m.jobs.Find(source); ok {
-		for _, id := range rec.Job.Limits.GetAfter() {
-			if m.jobs.Has(id) {
-				stored++
-				one(id)
-			}
+	return max(TotalOf(of.Job.Prerequisites), stored) - stored
+}
+
+// Dependents is Prerequisites for the current jobs that have this one in their option after.
+func (m *Machine) Dependents(id, after JobID, visit func(*logv1.Job) bool) {
+	of, ok := m.jobs.Find(uint64(id))
+	if !ok {
+		return
+	}
+	for origin := range edgesFrom(m.dependents, originOf(of.Job), uint64(after)) {
+		if rec, _ := m.current(origin); origin != uint64(after) && !visit(rec.Job) {
+			return
 		}
 	}
-	m.memberIndex.Ascend(edge{source, uint64(after)}, func(e edge) bool {
-		if e.from == source {
-			one(e.to)
-		}
-		return e.from == source && more
-	})
-	return TotalOf(of.Job.Prerequisites) - stored
 }
 
 // bindPrerequisites notes what a blocked job waits for.
 func (q *inquiry) bindPrerequisites() {
 	j, p := q.job, q.job.Prerequisites
-	c := Constraint{Kind: BoundDependency, Value: int64(p.Unfinished), Most: int64(TotalOf(p)), UntilMs: SealBy(j)}
+	if !hasNeeds(j) {
+		p = nil
+	}
+	c := Constraint{Kind: BoundDependency, Value: int64(p.GetUnfinished()), Most: int64(TotalOf(p)), UntilMs: SealBy(j)}
 	for _, id := range j.Limits.GetAfter() {
-		if _, waits := q.edges.Get(edge{id, j.Id}); waits {
-			q.answer.Awaited = append(q.answer.Awaited, JobID(id))
+		if contained(q.edges, edge{id, originOf(j)}) {
+			retry, _ := q.currents.Get(id)
+			q.answer.Awaited = append(q.answer.Awaited, JobID(cmp.Or(retry, id)))
 		}
 	}
 	q.bind(c)
-	if p.Open {
+	if p.GetOpen() {
 		q.start(Change{Kind: ChangeSealBatch, UntilMs: c.UntilMs})
 	}
-	if p.Unfinished > 0 {
+	if c.Value > 0 || !p.GetOpen() {
 		q.start(Change{Kind: ChangePrerequisites, Value: c.Value})
 	}
+}
+
+// What Why reads at most to follow a job's prerequisites.
+const (
+	maxWhyLooks    = 20_000
+	maxWhyCauses   = 10
+	maxWhySiblings = 1000 // unfinished ones of one job, among which it looks for a missing seal
+)
+
+// followPrerequisites says which job holds up a blocked one, or which jobs a cancelled one needs.
+func (i *Insight) followPrerequisites(a *WhyAnswer) {
+	if j := a.Job; IsBlocked(j) {
+		a.BlockedBy = i.blockerOf(j)
+	} else if j.Prerequisites.GetCause() != 0 && j.RetriedAs == 0 {
+		causes, _ := i.causesOf(j, maxWhyCauses, maxWhyLooks)
+		for _, id := range causes {
+			a.NeedsRetry = append(a.NeedsRetry, JobID(id))
+		}
+	}
+}
+
+// blockerOf descends through unfinished prerequisites. It returns nil if j waits for no other job.
+func (f *facts) blockerOf(j *logv1.Job) (blocker *logv1.Job) {
+	for looks := 0; looks < maxWhyLooks; j = blocker {
+		if c, claimed := f.claims.Get(j.Lineage.GetPriorFence()); claimed {
+			rec, _ := f.jobs.Find(c.job)
+			return rec.Job
+		}
+		next := f.unfinishedNeed(j, &looks)
+		if next == nil {
+			break
+		}
+		if blocker = next; SealBy(blocker) != 0 {
+			break
+		}
+	}
+	return blocker
+}
+
+// unfinishedNeed returns a prerequisite that has not ended, or nil. It prefers an unsealed batch,
+// because that may wait for a producer that is gone. Finished members cost a hundredth of a look.
+func (f *facts) unfinishedNeed(j *logv1.Job, looks *int) (first *logv1.Job) {
+	if !hasNeeds(j) || j.Prerequisites.Unfinished == 0 {
+		return nil
+	}
+	found, passed := uint64(0), 0
+	for origin := range f.needsOf(j) {
+		id, _ := f.currents.Get(origin)
+		rec, ok := f.jobs.FindActive(cmp.Or(id, origin))
+		if !ok && contained(f.edges, edge{origin, originOf(j)}) {
+			rec, ok = f.current(origin) // it has finished, but its tree or its claim has not
+		}
+		if isMember := origin > originOf(j); ok && (isMember || !isFinal(j.State)) {
+			if SealBy(rec.Job) != 0 {
+				return rec.Job
+			}
+			first, found, *looks = cmp.Or(first, rec.Job), found+1, *looks+1
+		} else if passed++; passed%100 == 0 {
+			*looks++
+		}
+		if found == min(j.Prerequisites.Unfinished, maxWhySiblings) || *looks >= maxWhyLooks {
+			break
+		}
+	}
+	return first
 }

@@ -16,33 +16,46 @@ func (m *Machine) enqueue(e *logv1.Enqueue, r *enqueueReply) {
 		return
 	}
 	outcomes := r.outcomes(len(e.GetJobs()))
-	if e.GetAllOrNothing() && !m.allFit(e.GetJobs(), outcomes) {
-		return
+	jobs := e.GetJobs()
+	if e.GetAllOrNothing() {
+		if jobs = m.allFit(jobs, outcomes); jobs == nil {
+			return
+		}
 	}
-	for i, n := range e.GetJobs() {
+	for i, n := range jobs {
 		m.enqueueOne(m.asUser(n), outcomes[i])
 	}
+	for _, run := range m.batch.deferred {
+		run()
+	}
+	m.batch.deferred = nil
 }
 
-// allFit tries all jobs without adding one. When one is refused it fills in the outcomes and returns false.
-func (m *Machine) allFit(jobs []*logv1.NewJob, outcomes []*logv1.EnqueueOutcome) bool {
-	p, fits := &plan{held: newLedger(), byQueue: holdings{}}, true
+// allFit tries all jobs without adding one, and returns them with their positions resolved. When one is refused it fills in the outcomes and
+// returns nil.
+func (m *Machine) allFit(jobs []*logv1.NewJob, outcomes []*logv1.EnqueueOutcome) []*logv1.NewJob {
+	p, fits := &plan{held: newLedger(), byQueue: holdings{}, positions: newPositions(jobs)}, true
 	for i, n := range jobs {
-		refusal := m.admit(p, m.batch.by, m.asUser(n), new(admission))
+		var a admission
+		n, refusal := p.positions.resolve(i, m.asUser(n))
+		if refusal == nil {
+			refusal = m.admit(p, m.batch.by, n, &a)
+		}
 		outcomes[i].Refusal = refusal
 		if fits = fits && refusal == nil; refusal == nil && m.rules >= 8 {
 			p.bytes += uncheckedBytes(n, m.batch.by, m.batch.rules)
+			p.positions.admitted(i, n, &a, m.lastJob+uint64(p.jobs))
 		}
 	}
 	if fits {
-		return true
+		return p.positions.resolvedOr(jobs)
 	}
 	for _, o := range outcomes {
 		if o.Refusal == nil {
 			o.Refusal = refuse(logv1.Reason_REASON_NOT_ALL)
 		}
 	}
-	return false
+	return nil
 }
 
 func (m *Machine) enqueueOne(n *logv1.NewJob, out *logv1.EnqueueOutcome) {
@@ -57,7 +70,7 @@ func (m *Machine) enqueueOne(n *logv1.NewJob, out *logv1.EnqueueOutcome) {
 	if out.Job, out.Deduplicated = a.holder, a.holder != 0; !out.Deduplicated {
 		out.Job = m.create(n, &a)
 	} else if a.replaces {
-		m.debounce(a.holder, n)
+		m.debounce(a.holder, n, &a.demand)
 	}
 	if n.GetIdempotencyKey() != "" {
 		m.addKey(n, a.hash, out.Job)
@@ -70,10 +83,7 @@ func (m *Machine) create(n *logv1.NewJob, a *admission) uint64 {
 	j := rec.Job
 	var replaced int32
 	if n.GetInsertFront() {
-		replaced, j.Priority = j.Priority, 1
-		if top, found := m.frontPriority(j.Queue, j.User); found {
-			j.Priority = int32(min(int64(top)+1, math.MaxInt32))
-		}
+		replaced, j.Priority = j.Priority, m.priorityAtFront(j)
 	}
 	due := n.GetRunAtMs()
 	if delay := max(n.GetDelayMs(), j.Limits.GetDebounceMs()); delay > 0 {
@@ -89,11 +99,19 @@ func (m *Machine) create(n *logv1.NewJob, a *admission) uint64 {
 	}
 	if j.Limits != nil {
 		m.link(j, a.after)
+		m.becomeNewest(j)
 	}
 	if m.addJob(rec, due, replaced); holdsKey(j) {
 		m.uniques[uniqueOf(j)] = j.Id
 	}
 	return j.Id
+}
+
+func (m *Machine) priorityAtFront(j *logv1.Job) int32 {
+	if top, found := m.frontPriority(j.Queue, j.User); found {
+		return int32(min(int64(top)+1, math.MaxInt32))
+	}
+	return 1
 }
 
 // frontPriority is the highest of the jobs behind which a job at the front must not stand. Before rules 6 those that a coordinator holds back do
@@ -161,7 +179,7 @@ func (m *Machine) addJob(rec *jobRec, due int64, replaced int32) {
 		m.enterLimits(j)
 	}
 	j.PlacedMs = 0
-	enters, blocked := pending, awaits(j.Prerequisites)
+	enters, blocked := pending, mustWait(j)
 	if due > m.wall || blocked {
 		enters = scheduled
 	}
@@ -203,6 +221,8 @@ type admission struct {
 	// holder has the job's unique key; 0: the job is new. replaces: the holder takes the job's payload.
 	holder   uint64
 	replaces bool
+	// plannedHolder is the ID that the holder will get, if it is an earlier job of the plan.
+	plannedHolder uint64
 }
 
 // admit checks one job of a sender, beside those that the plan holds, and adds it to the plan; nil: it is alone. It changes nothing of
@@ -238,10 +258,14 @@ func (m *Machine) admit(p *plan, by string, n *logv1.NewJob, a *admission) *logv
 	}
 	var unique uniqueID
 	if l := n.GetLimits(); l != nil {
-		var refusal *logv1.Refusal
-		if a.after, refusal = m.checkReferences(n); refusal != nil {
+		batch, after, refusal := m.checkReferences(p, n)
+		if refusal == nil {
+			refusal = checkCallback(l, after)
+		}
+		if refusal != nil {
 			return refusal
 		}
+		n, a.after = withOrigins(n, batch, after), after
 		if l.GetUnique() != "" {
 			unique = uniqueID{n.GetUser(), queueName(n), n.GetKind(), l.GetUnique()}
 			if h, held := m.holderOf(p, unique); held {
@@ -270,7 +294,8 @@ func (m *Machine) admit(p *plan, by string, n *logv1.NewJob, a *admission) *logv
 		p.add(m.ledger, d, size, plannedKey{key, a.hash})
 		p.addGates(m.keyUse, d)
 		if unique.key != "" {
-			p.hold(unique, keyHolder{limits: limits, by: by, payload: len(n.GetPayload())})
+			p.hold(unique, keyHolder{planned: m.lastJob + uint64(p.jobs), limits: limits, by: by, payload: len(n.GetPayload()),
+				bytes: d.adds[heldJobBytes], coordinator: n.GetCoordinator()})
 		}
 	}
 	return nil

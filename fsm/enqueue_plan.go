@@ -15,6 +15,15 @@ type plan struct {
 	byQueue       holdings
 	limited       plannedGates
 	uniques       map[uniqueID]keyHolder
+	positions     *positions
+}
+
+// job returns the planned job that will get this ID, or nil. Only a command with positions has any.
+func (p *plan) job(id uint64) *logv1.Job {
+	if p == nil || p.positions == nil {
+		return nil
+	}
+	return p.positions.planned[id]
 }
 
 // plannedGates are the gates and backlogs of a plan that the machine does not have.
@@ -111,6 +120,10 @@ func (p *plan) add(held *ledger, d *demand, size int64, key plannedKey) {
 	p.addKey(key)
 	p.held.charge(d.user, d.by, &adds, 1)
 	p.byQueue.add(d.queue, &adds, 1)
+	p.addShape(held, d)
+}
+
+func (p *plan) addShape(held *ledger, d *demand) {
 	s := d.stored()
 	if s.isPlain() {
 		return

@@ -153,6 +153,9 @@ type current struct {
 	pumped int
 	// followed counts the dependents and members that follow-ups have visited.
 	followed int
+	// deferred is what an enqueue does to other jobs after it has added all of its own. Any earlier, it
+	// could change how full the state counts, and refuse a job that the plan has admitted.
+	deferred []func()
 }
 
 // mostKept is how many entries of a list that a batch fills are kept as room for the next batch.

@@ -42,7 +42,10 @@ func (m *Machine) nextOwnedEviction() (id uint64, atMillis int64, ok bool) {
 	if s.excess <= 0 {
 		s = shortage{inJobs, m.excess(int64(m.jobs.Len()), m.settings.GetMaxJobs())}
 	}
-	kept, keptAt, anyKept := m.nextKeptEviction()
+	if v := m.keptBeyondAllowance(); v != noVictim {
+		return v.job, v.at, true
+	}
+	kept, keptAt, anyKept := m.nextKeptEviction(s.of)
 	if anyKept && m.isKeptBeyondQuota(kept, s) {
 		return kept, keptAt, true
 	}

@@ -147,8 +147,7 @@ func (m *Machine) outcome(f *logv1.Finish, old, rec *jobRec) {
 		}
 		due := later(m.wall, snoozeDelay(o.Snooze))
 		m.note(rec, logv1.StepKind_STEP_KIND_SNOOZED, due)
-		m.schedule(old, rec, due)
-		m.jobEvent(JobRetry, j)
+		m.retryAt(old, rec, due)
 	}
 }
 
@@ -179,10 +178,15 @@ func (m *Machine) again(old, rec *jobRec, delay int64, how ending) {
 	} else {
 		due := later(m.wall, delay)
 		m.note(rec, how.retry, due)
-		m.schedule(old, rec, due)
-		m.jobEvent(JobRetry, j)
+		m.retryAt(old, rec, due)
 	}
 	m.liftOldest(worker)
+}
+
+func (m *Machine) retryAt(old, rec *jobRec, due int64) {
+	if m.schedule(old, rec, due); rec.Job.State == scheduled { // else it was superseded
+		m.jobEvent(JobRetry, rec.Job)
+	}
 }
 
 // endCancelled is the end of the claim of a job that was cancelled while it ran.
@@ -231,7 +235,7 @@ func (m *Machine) giveBack(fence uint64) logv1.ClaimStatus {
 	rec := old.Edit()
 	m.note(rec, logv1.StepKind_STEP_KIND_RELEASED, 0)
 	m.pend(old, rec, false)
-	m.claimEvent(JobReleased, fence, c, old.Job, pending)
+	m.claimEvent(JobReleased, fence, c, old.Job, rec.Job.State)
 	return logv1.ClaimStatus_CLAIM_STATUS_OK
 }
 

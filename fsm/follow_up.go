@@ -9,6 +9,8 @@ import (
 // The end of one job can concern a million others. What it causes is therefore stored in a list of
 // follow-ups, of which each log entry processes a bounded part. A follow-up carries all that it
 // needs, so it does not matter if the job is deleted meanwhile.
+//
+// This file has the follow-ups of format version 8. visit.go has those of later versions.
 
 // These belong to Rules.
 const (
@@ -42,8 +44,16 @@ func (m *Machine) pushFollowUp(f followUp) {
 	m.bytes += followUpBytes
 }
 
+func (m *Machine) hasFollowUps() bool { return m.followUps.Len()+m.visits.Len() > 0 }
+
 // startFollowUps is called when a job settles.
 func (m *Machine) startFollowUps(j *logv1.Job) {
+	if m.rules >= RepairRules {
+		if j.Limits != nil || j.Lineage != nil || m.dependents.Len() > 0 {
+			m.startVisits(j)
+		}
+		return
+	}
 	batch := j.Limits.GetBatch()
 	if _, awaited := nextEdge(m.edges, j.Id, 0); awaited || batch != 0 {
 		m.pushFollowUp(followUp{job: j.Id, outcome: j.State, batch: batch})
@@ -59,6 +69,9 @@ func (m *Machine) startFollowUps(j *logv1.Job) {
 
 // runFollowUps processes follow-ups until the log entry reaches maxFollowUpWork.
 func (m *Machine) runFollowUps() {
+	if m.visits.Len() > 0 {
+		m.runVisits()
+	}
 	var unstored recount
 	for m.followUps.Len() > 0 && m.batch.followed < maxFollowUpWork {
 		_, f, _ := m.followUps.PopMin()

@@ -11,6 +11,7 @@ import (
 // dependencyCheck is what the jobs say about unique keys, dependencies and batches.
 type dependencyCheck struct {
 	uniques, seals, members, kept int
+	repairCheck
 	// owed is, by job, its unfinished prerequisites less those that have been found.
 	owed        map[uint64]int64
 	memberCount map[uint64]int64
@@ -19,18 +20,28 @@ type dependencyCheck struct {
 }
 
 func newDependencyCheck() dependencyCheck {
-	return dependencyCheck{owed: map[uint64]int64{}, memberCount: map[uint64]int64{}, keepsFrom: map[uint64]uint64{}, keepers: map[string]keeper{}}
+	return dependencyCheck{owed: map[uint64]int64{}, memberCount: map[uint64]int64{}, keepsFrom: map[uint64]uint64{}, keepers: map[string]keeper{},
+		repairCheck: newRepairCheck()}
 }
 
 // dependentJob checks one job, and counts it for checkDependencies.
 func (c *check) dependentJob(r *jobRec, settled bool) error {
 	m, j, d := c.m, r.Job, &c.dependencies
 	l, p := j.Limits, j.Prerequisites
-	if p == nil && oneJobOption(l) == "" {
+	if p == nil && j.Lineage == nil && oneJobOption(l) == "" && len(m.keptFor) == 0 {
 		return nil
 	}
+	if settled && m.isKept(j) {
+		if err := c.keptJob(r); err != nil {
+			return err
+		}
+	}
+	if err := c.lineageOf(j, settled); err != nil || j.Lineage.GetReplaced() || p == nil && oneJobOption(l) == "" {
+		return err
+	}
+	origin := originOf(j)
 	waits := l.GetOpen() || len(l.GetAfter()) > 0
-	if m.rules < 8 || firstOf(checkLimits(l), checkUnique(&logv1.NewJob{Limits: l})) != nil || l.GetBatch() >= j.Id ||
+	if m.rules < max(8, jobNeeds(&logv1.NewJob{Limits: l})) || len(l.GetAfterPositions()) > 0 || firstOf(checkLimits(l), checkUnique(&logv1.NewJob{Limits: l})) != nil || l.GetBatch() >= origin ||
 		waits != (p != nil && p.Source == 0) || waits && p.IsBatch != l.GetOpen() || p.GetOpen() && !l.GetOpen() {
 		return fmt.Errorf("job %d has an impossible unique key or impossible dependencies", j.Id)
 	}
@@ -38,10 +49,10 @@ func (c *check) dependentJob(r *jobRec, settled bool) error {
 		if (p.Open || p.Unfinished > 0) && (j.Attempt > 0 || j.State != scheduled && !isFinal(j.State)) {
 			return fmt.Errorf("job %d is %v after %d attempts, and waits for %v", j.Id, j.State, j.Attempt, p)
 		}
-		if !accepts(l, failed) && p.Failed+p.TimedOut+p.Cancelled > 0 && p.Unfinished == 0 && !isFinal(j.State) {
+		if !accepts(l, failed) && unsuccessfulOf(p) > 0 && p.Unfinished == 0 && !isFinal(j.State) && !isRetryInPlace(j) {
 			return fmt.Errorf("job %d outlived the failure of a prerequisite", j.Id)
 		}
-		tally(d.owed, j.Id, int64(p.Unfinished))
+		tally(d.owed, origin, int64(p.Unfinished))
 	}
 	if at := SealBy(j); at != 0 {
 		d.seals++
@@ -54,13 +65,8 @@ func (c *check) dependentJob(r *jobRec, settled bool) error {
 			return fmt.Errorf("the unique key of job %d belongs to job %d", j.Id, m.uniques[uniqueOf(j)])
 		}
 	}
-	if !settled && l.GetOpen() {
-		d.keepsFrom[j.Id] = firstMember
-	}
-	if settled && m.isKept(j) {
-		if err := c.keptJob(r); err != nil {
-			return err
-		}
+	if m.keepsMembers(j) {
+		d.keepsFrom[origin] = firstMember
 	}
 	return c.memberJob(j, settled)
 }
@@ -73,10 +79,10 @@ func (c *check) memberJob(j *logv1.Job, settled bool) error {
 	}
 	d.members++
 	d.memberCount[batch]++
-	if _, ok := m.memberIndex.Get(edge{batch, j.Id}); !ok {
+	if _, ok := m.memberIndex.Get(edge{batch, originOf(j)}); !ok {
 		return fmt.Errorf("member %d of batch %d is not indexed", j.Id, batch)
 	}
-	if !settled && m.jobs.Has(batch) {
+	if !settled && !isRetryInPlace(j) && m.hasOrigin(batch) {
 		tally(d.owed, batch, -1)
 	}
 	return nil
@@ -87,7 +93,7 @@ func (c *check) keptJob(r *jobRec) error {
 	d.kept++
 	c.queue(j.Queue).keptResults++
 	k := d.keepers[j.User]
-	d.keepers[j.User] = keeper{k.jobs + 1, k.bytes + m.keptBytes(r)}
+	d.keepers[j.User] = keeper{k[inJobs] + 1, k[inBytes] + m.keptBytes(r)}
 	_, byTime := m.keptByTime.Get(stamp{j.FinishedMs, j.Id})
 	if _, byUser := m.keptByUser.Get(keptResult{j.User, stamp{j.FinishedMs, j.Id}}); !byTime || !byUser {
 		return fmt.Errorf("the kept result of job %d is not indexed", j.Id)
@@ -103,6 +109,9 @@ func (c *check) checkDependencies() error {
 	if err != nil {
 		return err
 	}
+	if err := c.checkVisits(delivering); err != nil {
+		return err
+	}
 	if err := c.checkEdges(delivering); err != nil {
 		return err
 	}
@@ -114,11 +123,19 @@ func (c *check) checkDependencies() error {
 		return fmt.Errorf("%d unique keys, %d indexed; %d unsealed batches, %d timers; %d members, %d indexed",
 			d.uniques, len(m.uniques), d.seals, m.sealEnds.Len(), d.members, m.memberIndex.Len())
 	}
-	ranked := m.keeperRanks.Len() == len(d.keepers)
-	m.keeperRanks.Scan(func(s nameStamp) bool {
-		ranked = ranked && d.keepers[s.name].bytes == s.at
-		return ranked
-	})
+	ranked := true
+	for of, ranks := range m.keeperRanks {
+		ranked = ranked && ranks.Len() == len(d.keepers)
+		ranks.Scan(func(s nameStamp) bool {
+			ranked = ranked && d.keepers[s.name][of] == s.at
+			return ranked
+		})
+	}
+	for batch := range d.keepsFrom { // an upgrade leaves out the batches that have nothing to keep
+		if _, keeps := m.keepsFrom[batch]; !keeps && m.memberCount[batch] == 0 && m.rules >= RepairRules {
+			delete(d.keepsFrom, batch)
+		}
+	}
 	if !ranked || d.kept != m.keptByTime.Len() || d.kept != m.keptByUser.Len() || !maps.Equal(d.keepers, m.keepers) || !maps.Equal(d.keepsFrom, m.keepsFrom) {
 		return fmt.Errorf("%d batches keep %d results, but %d keep %d in the indexes", len(d.keepsFrom), d.kept, len(m.keepsFrom), m.keptByTime.Len())
 	}
@@ -153,17 +170,17 @@ func (c *check) checkFollowUps() (delivering map[uint64]bool, err error) {
 
 func (c *check) checkEdges(delivering map[uint64]bool) (err error) {
 	m := c.m
-	var last uint64
 	m.edges.Scan(func(e edge) bool {
-		tally(c.dependencies.owed, e.to, -1)
-		if rec, ok := m.jobs.Find(e.to); !ok || !slices.Contains(rec.Job.Limits.GetAfter(), e.from) || e.from >= e.to {
+		if m.hasOrigin(e.to) {
+			tally(c.dependencies.owed, e.to, -1)
+		}
+		if isMember := e.from > e.to && m.rules >= RepairRules; !isMember && !contained(m.dependents, e) {
 			err = fmt.Errorf("an edge leads from job %d to job %d, which does not name it", e.from, e.to)
-		} else if e.from != last && !delivering[e.from] {
-			if rec, ok := m.jobs.Find(e.from); !ok || m.isSettled(rec.Job) {
+		} else if !delivering[e.from] && !m.isQueued(e.to, visitsNeeds) {
+			if rec, ok := m.current(e.from); !ok || m.placeStatus(rec.Job).outcome != none {
 				err = fmt.Errorf("job %d waits for job %d, whose outcome nothing delivers", e.to, e.from)
 			}
 		}
-		last = e.from
 		return err == nil
 	})
 	return err

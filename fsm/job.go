@@ -155,6 +155,10 @@ func boardJob(j *logv1.Job) scheduler.Job {
 
 // pend makes a job pending. rec is an edit of old that is not stored yet.
 func (m *Machine) pend(old, rec *jobRec, newPlace bool) {
+	if isSuperseded(rec.Job) {
+		m.cancelSuperseded(old, rec)
+		return
+	}
 	if newPlace {
 		m.lastPlace++
 		rec.Job.Place, rec.Job.PlacedMs = m.lastPlace, m.wall
@@ -170,6 +174,10 @@ func (m *Machine) pend(old, rec *jobRec, newPlace bool) {
 
 // schedule makes a job wait for an instant.
 func (m *Machine) schedule(old, rec *jobRec, due int64) {
+	if isSuperseded(rec.Job) {
+		m.cancelSuperseded(old, rec)
+		return
+	}
 	rec.Job.State, rec.Job.DueMs = scheduled, due
 	letGo(rec.Job)
 	m.put(old, rec)
@@ -217,6 +225,15 @@ func (m *Machine) addToHistory(rec *jobRec) {
 	m.history.SetHint(stamp{j.FinishedMs, j.Id}, &m.hints.history)
 	q := m.queueLive[j.Queue]
 	q.history.SetHint(stamp{j.FinishedMs, j.Id}, &m.hints.queueHistory)
+	m.indexRetention(j.Queue, q)
+}
+
+// takeFromHistory is the inverse of addToHistory.
+func (m *Machine) takeFromHistory(rec *jobRec) {
+	j, q := rec.Job, m.queueLive[rec.Job.Queue]
+	m.owners.count(j, m.keptBytes(rec), -1)
+	m.history.Delete(stamp{j.FinishedMs, j.Id})
+	q.history.Delete(stamp{j.FinishedMs, j.Id})
 	m.indexRetention(j.Queue, q)
 }
 

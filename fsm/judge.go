@@ -250,7 +250,11 @@ func (m *Machine) ownsSession(k *logv1.ApiKey, id uint64) *logv1.Refusal {
 }
 
 func (m *Machine) ownsJob(k *logv1.ApiKey, id uint64) *logv1.Refusal {
-	if rec, ok := m.jobs.Find(id); ok && !m.mayTouch(k, rec.Job.Queue, rec.Job.User, rec.Job.Kind) {
+	rec, ok := m.jobs.Find(id)
+	if !ok { // the ID of a deleted job can still lead to its retry
+		rec, ok = m.current(id)
+	}
+	if ok && !m.mayTouch(k, rec.Job.Queue, rec.Job.User, rec.Job.Kind) {
 		return notYours(k, "job")
 	}
 	return nil

@@ -1,6 +1,8 @@
 package fsm
 
 import (
+	"github.com/tidwall/btree"
+
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
@@ -11,6 +13,10 @@ import (
 // A batch that was cancelled or has expired is kept in the same way until its members have finished.
 // Otherwise those members would push it out of the history, and the rest could not be cancelled
 // through it.
+//
+// Since format version 9, a job keeps all of its prerequisites until it has succeeded or is deleted,
+// so that a retry finds their results. A callback keeps its job only while it runs, and an
+// unsuccessful job keeps its callback: otherwise the two would keep each other forever.
 
 // keptResult is a settled job that is kept out of the history.
 type keptResult struct {
@@ -25,12 +31,132 @@ func keptResultLess(a, b keptResult) bool {
 	return stampLess(a.stamp, b.stamp)
 }
 
-// keeper is how much the batches of one user keep.
-type keeper struct{ jobs, bytes int64 }
+// keeper is how much one user keeps, by measure.
+type keeper [byAge]int64
+
+// maxInlineReleases is how many prerequisites a job releases without a follow-up. It belongs to Rules.
+const maxInlineReleases = 4
 
 // isKept reports whether a job, once it has settled, is kept out of the history.
 func (m *Machine) isKept(j *logv1.Job) bool {
-	return j.Limits.GetOpen() && j.Prerequisites.GetUnfinished() > 0 || m.isKeptForBatch(j)
+	if len(m.keptFor) > 0 && m.keptFor[j.Id] > 0 {
+		return true
+	}
+	if j.Limits == nil && j.Lineage == nil {
+		return false
+	}
+	origin := originOf(j)
+	if j.Lineage.GetReplaced() { // for a batch that has started with this outcome
+		batch := j.Limits.GetBatch()
+		return m.isKeptForBatch(j) && contained(m.memberIndex, edge{batch, origin}) && m.countedJob(edge{origin, batch}) == j.Id
+	}
+	return j.Limits.GetOpen() && j.Prerequisites.GetUnfinished() > 0 || m.isKeptForBatch(j) || m.keptFor[origin] > 0 ||
+		j.Lineage.GetRenewable() && j.RetriedAs == 0
+}
+
+// isKeptForUnfinishedBatch reports whether a caller may not delete a job. Other kept jobs can be
+// deleted, as they could before they were kept.
+func (m *Machine) isKeptForUnfinishedBatch(j *logv1.Job) bool {
+	if !m.isKeptForBatch(j) || m.rules < RepairRules {
+		return m.isKeptForBatch(j)
+	}
+	batch, ok := m.current(j.Limits.GetBatch())
+	return ok && !m.isSettled(batch.Job) && !j.Lineage.GetReplaced()
+}
+
+// keepsMembers reports whether a current job is a batch that has not begun to release its members.
+func (m *Machine) keepsMembers(j *logv1.Job) bool {
+	return j.Limits.GetOpen() && (!m.isSettled(j) || j.State != succeeded && m.rules >= RepairRules)
+}
+
+// keepsPrerequisites reports whether a current job keeps those in its option after.
+func (m *Machine) keepsPrerequisites(j *logv1.Job) bool {
+	return len(j.Limits.GetAfter()) > 0 && m.rules >= RepairRules &&
+		(!m.isSettled(j) || j.State != succeeded && !j.Limits.GetCallback() || m.isQueued(originOf(j), releases))
+}
+
+// eachKeptBy calls keep with the origin of each job in after, and with each retry that j counts.
+func (m *Machine) eachKeptBy(j *logv1.Job, keep func(id uint64)) {
+	for _, origin := range j.Limits.GetAfter() {
+		keep(origin)
+		if c, ok := m.countedRetries.Get(countedRetry{edge: edge{origin, originOf(j)}}); ok {
+			keep(c.job)
+		}
+	}
+}
+
+// keepPrerequisites starts (by 1) or stops (by -1) keeping the jobs in a job's option after.
+func (m *Machine) keepPrerequisites(j *logv1.Job, by int64) {
+	m.eachKeptBy(j, func(id uint64) { m.keepFor(id, by) })
+}
+
+func (m *Machine) keepFor(id uint64, by int64) {
+	if n := tally(m.keptFor, id, by); n == 0 || n == by {
+		m.reshelveOrigin(id)
+	}
+}
+
+// reshelveOrigin is reshelve for a job and, if it is an origin, for the current job in its place.
+func (m *Machine) reshelveOrigin(id uint64) {
+	m.reshelve(id)
+	if current, retried := m.currents.Get(id); retried {
+		m.reshelve(current)
+	}
+}
+
+// reshelve moves a job between the history and the kept results, if it has settled and isKept has changed.
+func (m *Machine) reshelve(id uint64) {
+	rec, ok := m.jobs.FindFinal(id)
+	if !ok {
+		return
+	}
+	at := stamp{rec.Job.FinishedMs, id}
+	if m.isKept(rec.Job) {
+		if contained(m.history, at) {
+			m.countKept(rec, 1)
+			m.takeFromHistory(rec)
+		}
+	} else if contained(m.keptByTime, at) {
+		m.countKept(rec, -1)
+		m.addToHistory(rec)
+	}
+}
+
+// reshelveLinked is reshelve for every job that another one may keep.
+func (m *Machine) reshelveLinked() {
+	for id := range m.keptFor { // each alone, so the order does not show
+		m.reshelveOrigin(id)
+	}
+	m.memberIndex.Scan(func(e edge) bool {
+		if _, keeps := m.keepsFrom[e.from]; keeps {
+			m.reshelveMember(e.from, e.to)
+		}
+		return true
+	})
+}
+
+func (m *Machine) reshelveMember(batch, origin uint64) {
+	m.reshelveOrigin(origin)
+	if job := m.countedJob(edge{origin, batch}); job != origin {
+		m.reshelve(job)
+	}
+}
+
+// releaseMembers starts to release the members of a batch that has succeeded or was deleted.
+func (m *Machine) releaseMembers(batch uint64) {
+	if _, keeps := m.keepsFrom[batch]; m.isQueued(batch, releasesMembers) || !keeps {
+		return
+	}
+	if m.memberCount[batch] == 0 {
+		delete(m.keepsFrom, batch)
+		return
+	}
+	m.pushVisit(visit{kind: releasesMembers, status: status{origin: batch}, from: firstMember})
+}
+
+func contained[T any](tree *btree.BTreeG[T], item T) bool {
+	_, ok := tree.Get(item)
+	return ok
 }
 
 func (m *Machine) isKeptForBatch(j *logv1.Job) bool {
@@ -39,7 +165,7 @@ func (m *Machine) isKeptForBatch(j *logv1.Job) bool {
 		return false
 	}
 	from, keeps := m.keepsFrom[batch]
-	return keeps && j.Id >= from
+	return keeps && originOf(j) >= from
 }
 
 func (m *Machine) keptBytes(rec *jobRec) int64 {
@@ -68,34 +194,60 @@ func (m *Machine) countKept(rec *jobRec, by int64) {
 	m.queueLive[j.Queue].keptResults += by
 
 	before := m.keepers[j.User]
-	now := keeper{before.jobs + by, before.bytes + by*m.keptBytes(rec)}
-	if m.keepers[j.User] = now; now.jobs == 0 {
+	now := keeper{before[inJobs] + by, before[inBytes] + by*m.keptBytes(rec)}
+	if m.keepers[j.User] = now; now[inJobs] == 0 {
 		delete(m.keepers, j.User)
-	} else {
-		m.keeperRanks.Set(nameStamp{now.bytes, j.User})
 	}
-	m.keeperRanks.Delete(nameStamp{before.bytes, j.User})
+	for of, ranks := range m.keeperRanks {
+		if now[inJobs] != 0 {
+			ranks.Set(nameStamp{now[of], j.User})
+		}
+		ranks.Delete(nameStamp{before[of], j.User})
+	}
 }
 
 // nextKeptEviction is nextEviction for kept results. A user who keeps only a little loses them when
 // the state is full, and not already when others have crowded it.
-func (m *Machine) nextKeptEviction() (id uint64, atMillis int64, ok bool) {
-	largest, any := m.keeperRanks.Max()
+func (m *Machine) nextKeptEviction(of measure) (id uint64, atMillis int64, ok bool) {
+	largest, any := m.keeperRanks[of].Max()
 	if !any {
 		return 0, 0, false
 	}
 	k, maxJobs, maxBytes := m.keepers[largest.name], m.settings.GetMaxJobs(), m.settings.GetMaxStateBytes()
-	isLittle := k.jobs <= littleOf(m.reserveOf(maxJobs)) && k.bytes <= littleOf(m.reserveOf(maxBytes))
+	isLittle := k[inJobs] <= littleOf(m.reserveOf(maxJobs)) && k[inBytes] <= littleOf(m.reserveOf(maxBytes))
 	if isLittle && int64(m.jobs.Len()) < maxJobs && m.bytes < maxBytes {
 		return 0, 0, false
 	}
+	v := m.oldestKept(largest.name)
+	return v.job, v.at, true
+}
+
+// keptBeyondAllowance returns the oldest kept job of a user who keeps more than their quota allows
+// them in unfinished jobs. It considers only the users who keep the most.
+func (m *Machine) keptBeyondAllowance() victim {
+	best := noVictim
+	for of, ranks := range m.keeperRanks {
+		looks := 0
+		ranks.Reverse(func(k nameStamp) bool {
+			var allowance keeper
+			if allowance[inJobs], allowance[inBytes] = m.userQuota(k.name); allowance[of] > 0 && k.at > allowance[of] {
+				best = best.orEarlier(m.oldestKept(k.name))
+			}
+			looks++
+			return looks < maxOwnerLooks && best.at > m.wall
+		})
+	}
+	return best
+}
+
+func (m *Machine) oldestKept(user string) victim {
 	var oldest stamp
-	m.keptByUser.Ascend(keptResult{user: largest.name}, func(r keptResult) bool {
+	m.keptByUser.Ascend(keptResult{user: user}, func(r keptResult) bool {
 		oldest = r.stamp
 		return false
 	})
 	if oldest.at > m.wall { // the clock was set back since; see nextHistoryEviction
 		oldest.at = m.clockSet
 	}
-	return oldest.id, later(oldest.at, leastKept), true
+	return victim{oldest.id, later(oldest.at, leastKept)}
 }

@@ -36,6 +36,8 @@ var (
 		{name: "when", most: int64(logv1.When_WHEN_ENDED), words: "succeeded or ended", since: 8},
 		{name: "batch", since: 8},
 		{name: "open", since: 8},
+		{name: "after_positions", most: MaxAfter, since: formatBounds},
+		{name: "callback", since: formatBounds},
 	})
 	queueBounds = boundsOf(&logv1.QueueSettings{}, []bound{
 		{name: "mode", most: int64(logv1.Mode_MODE_SHARE), words: "round_robin, fifo or share"},

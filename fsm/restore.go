@@ -163,7 +163,7 @@ func (m *Machine) loadMore(k kind, body []byte) error {
 
 // rebuild makes everything derived from the facts: queues, sessions, jobs, then claims, so that gates close as they did.
 func (m *Machine) rebuild() error {
-	m.derived = m.emptyDerived()
+	m.derived, m.links = m.emptyDerived(), emptyLinks()
 	m.queues.Scan(func(_ string, q *logv1.QueueRecord) bool { m.enlistQueue(q); return true })
 	m.users.Scan(func(name string, since int64) bool {
 		if since != 0 {
@@ -231,6 +231,7 @@ func (m *Machine) rebuildJobs() (err error) {
 			return err
 		}
 	}
+	m.reshelveLinked()
 	return nil
 }
 
@@ -253,7 +254,7 @@ func (r *restoring) enlist(rec *jobRec) error {
 		m.excluded.Set(lapse{x.GetWorker(), x.GetAge(), j.Id})
 	}
 	settled := isFinal(j.State) && !r.claimed[j.Id]
-	if j.Limits != nil {
+	if j.Limits != nil || j.Lineage != nil {
 		if err := m.enlistDependencies(j, settled); err != nil {
 			return err
 		}
@@ -356,6 +357,8 @@ func (m *Machine) loadSchedules(k kind, body []byte) error {
 		return err
 	case kindEdge, kindFollowUp:
 		return m.loadDependency(k, body)
+	case kindCountedRetry, kindVisit, kindRepair:
+		return m.loadRepair(k, body)
 	}
 	return m.loadFlow(k, body)
 }
@@ -468,6 +471,9 @@ func Reopen(m *Machine, o Reopening) (*Machine, error) {
 	}
 	if err := n.carryOver(o); err != nil {
 		return nil, fmt.Errorf("the state cannot be reopened: %w", err)
+	}
+	if m.rules < RepairRules && n.rules >= RepairRules {
+		n.adoptLinks()
 	}
 	if err := n.rebuild(); err != nil { // instances may have ended: what waits behind them is found
 		return nil, fmt.Errorf("the state cannot be reopened: %w", err)

@@ -46,7 +46,7 @@ func (m *Machine) nextEviction() (id uint64, atMillis int64, ok bool) {
 	if id, atMillis, ok = m.nextHistoryEviction(); ok && atMillis <= m.wall {
 		return id, atMillis, true
 	}
-	if kept, at, any := m.nextKeptEviction(); any && (!ok || at < atMillis) {
+	if kept, at, any := m.nextKeptEviction(inBytes); any && (!ok || at < atMillis) {
 		return kept, at, true
 	}
 	return id, atMillis, ok
@@ -125,10 +125,7 @@ func (m *Machine) deleteJob(id uint64) (work int) {
 	if m.isKept(j) {
 		m.countKept(rec, -1)
 	} else {
-		m.owners.count(j, m.keptBytes(rec), -1)
-		m.history.Delete(stamp{j.FinishedMs, id})
-		q.history.Delete(stamp{j.FinishedMs, id})
-		m.indexRetention(j.Queue, q)
+		m.takeFromHistory(rec)
 	}
 	if q.rec.GetDeleted() && q.settledJobs() == 0 {
 		m.dropQueue(j.Queue)

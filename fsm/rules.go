@@ -59,7 +59,14 @@ func fieldsNeed(c *logv1.Command) (format uint32) {
 		return jobNeeds(op.PutSchedule.GetSchedule().GetTemplate())
 	case *logv1.Command_SetQueue:
 		return max(modeNeeds(op.SetQueue.GetSettings().GetMode()), queueBounds.needs(op.SetQueue.GetSettings().ProtoReflect()))
+	case *logv1.Command_RetryMany:
+		if op.RetryMany.GetRepair() || op.RetryMany.GetNamed() {
+			return RepairRules
+		}
 	case *logv1.Command_Retry:
+		if op.Retry.GetRepair() {
+			return RepairRules
+		}
 		if op.Retry.GetPayload() != nil {
 			return formatFlow
 		}

@@ -255,6 +255,7 @@ func (i *Insight) Count(f JobFilter) (total uint64) {
 func (i *Insight) scan(f *JobFilter, full func() bool, found func(*logv1.Job)) (next JobID) {
 	budget, stopped := min(cmp.Or(f.MaxLooked, mostScanned), mostScanned), false
 	key, text := f.IdempotencyKey, strings.ToLower(f.ErrorContains)
+	i.resolveBatch(f)
 	ids, direct := i.candidates(f)
 	if direct {
 		key = "" // every candidate holds it
@@ -296,6 +297,13 @@ func (i *Insight) scan(f *JobFilter, full func() bool, found func(*logv1.Job)) (
 		return 0
 	}
 	return next
+}
+
+// resolveBatch lets a filter name a batch by the ID of its retry.
+func (i *Insight) resolveBatch(f *JobFilter) {
+	if rec, ok := i.jobs.Find(uint64(f.Batch)); ok {
+		f.Batch = OriginOf(rec.Job)
+	}
 }
 
 // matchesCostly tests the conditions that cost extra, and returns that cost. text is in lower case.

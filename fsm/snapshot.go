@@ -115,6 +115,7 @@ func (s *Snapshot) write(e *encoder) {
 	s.dependencyFacts.write(e)
 	s.writeWaits(e)
 	s.revoked.Scan(func(_ string, k *logv1.ApiKey) bool { return e.frame(kindRevokedKey, k) })
+	s.writeRepairs(e)
 }
 
 // headerRules: 1 is not written.
@@ -178,6 +179,9 @@ const (
 	kindOvertaken // this and what follows: since version 9
 	kindLimitHold
 	kindRevokedKey
+	kindCountedRetry
+	kindVisit
+	kindRepair
 	kindEnd kind = 255
 )
 

@@ -39,6 +39,7 @@ const (
 
 	stepRequestedPriority = protowire.Number(11)
 	stepInsertFront       = protowire.Number(12)
+	stepReason            = protowire.Number(13)
 )
 
 // note appends a step to an edit, before what its claim was is cleared. until: the instant that the job waits for; 0: none.
@@ -48,7 +49,7 @@ func (m *Machine) note(rec *jobRec, kind logv1.StepKind, until int64, more ...by
 	one := wire.AppendNumber(space[:0], stepKind, uint64(kind))
 	one = wire.AppendNumber(one, stepIndex, m.index)
 	one = wire.AppendNumber(one, stepAt, uint64(m.wall))
-	if j := rec.Job; j.Fence != 0 && kind != logv1.StepKind_STEP_KIND_RETRIED_BY_HAND {
+	if j := rec.Job; j.Fence != 0 && kind != logv1.StepKind_STEP_KIND_RETRIED_BY_HAND && kind < logv1.StepKind_STEP_KIND_REPAIRED {
 		if j.Worker != "" {
 			one = protowire.AppendString(protowire.AppendTag(one, stepWorker, protowire.BytesType), j.Worker)
 		}

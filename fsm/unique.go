@@ -23,7 +23,7 @@ func untilEnded(l *logv1.Limits) bool {
 
 // holdsKey reports whether a job that has not settled holds a unique key.
 func holdsKey(j *logv1.Job) bool {
-	return j.Limits.GetUnique() != "" && (j.Attempt == 0 || untilEnded(j.Limits))
+	return j.Limits.GetUnique() != "" && j.RetryOf == 0 && (j.Attempt == 0 || untilEnded(j.Limits))
 }
 
 func maxDebounce(l *logv1.Limits) int64 {
@@ -52,11 +52,13 @@ func checkUnique(n *logv1.NewJob) *logv1.Refusal {
 
 // keyHolder is the job that holds a unique key, in the machine or in a plan.
 type keyHolder struct {
-	id      uint64 // 0: an earlier job of the plan
-	limits  *logv1.Limits
-	by      string
-	payload int // bytes
-	claimed bool
+	id              uint64 // 0: an earlier job of the plan
+	planned         uint64 // the ID that such a job will get
+	limits          *logv1.Limits
+	by, coordinator string
+	payload         int   // bytes
+	bytes           int64 // as enqueuedBytes
+	claimed         bool
 }
 
 func (m *Machine) holderOf(p *plan, key uniqueID) (keyHolder, bool) {
@@ -68,7 +70,7 @@ func (m *Machine) holderOf(p *plan, key uniqueID) (keyHolder, bool) {
 		return keyHolder{}, false
 	}
 	rec, _ := m.jobs.Look(id, m.looked.Room())
-	return keyHolder{id, rec.Job.Limits, rec.Job.By, rec.Payload, rec.Job.Attempt > 0}, true
+	return keyHolder{id, 0, rec.Job.Limits, rec.Job.By, rec.Job.Coordinator, rec.Payload, enqueuedBytes(rec), rec.Job.Attempt > 0}, true
 }
 
 // unmetOption returns the option of a duplicate that the holder does not satisfy, or "". Returning
@@ -82,7 +84,7 @@ func (h *keyHolder) unmetOption(asked *logv1.Limits, after []prerequisite) strin
 	}
 	asStrict := !accepts(h.limits, failed) || accepts(asked, failed)
 	for _, one := range after {
-		_, waits := slices.BinarySearch(h.limits.GetAfter(), one.id)
+		_, waits := slices.BinarySearch(h.limits.GetAfter(), one.origin)
 		if met := one.outcome != none && accepts(asked, one.outcome); !met && (!waits || !asStrict) {
 			return "after"
 		}
@@ -91,7 +93,7 @@ func (h *keyHolder) unmetOption(asked *logv1.Limits, after []prerequisite) strin
 }
 
 // admitDuplicate is the rest of admit for a job whose unique key is held. It checks only what the
-// duplicate adds: its idempotency key, and the growth of a debounced payload.
+// duplicate adds: its idempotency key, and what it changes in a debounced job.
 func (m *Machine) admitDuplicate(p *plan, by string, n *logv1.NewJob, key uniqueID, h keyHolder, a *admission) *logv1.Refusal {
 	if option := h.unmetOption(n.GetLimits(), a.after); option != "" {
 		params := []string{"unique", key.key, "option", option}
@@ -100,51 +102,39 @@ func (m *Machine) admitDuplicate(p *plan, by string, n *logv1.NewJob, key unique
 		}
 		return refuse(logv1.Reason_REASON_UNIQUE_CONFLICT, params...)
 	}
-	a.holder, a.replaces = h.id, n.GetLimits().GetDebounceMs() > 0 && !h.claimed
+	a.holder, a.plannedHolder, a.replaces = h.id, h.planned, n.GetLimits().GetDebounceMs() > 0 && !h.claimed
 
 	// The payload stays charged to the API key that enqueued the job.
-	growth := demand{party: m.partyOf(p, h.by, key.user), queue: key.queue}
-	if a.replaces {
+	growth := &a.demand
+	*growth = demand{party: m.partyOf(p, h.by, key.user), queue: key.queue}
+	replacesOptions := a.replaces && m.rules >= RepairRules
+	if replacesOptions {
+		if refusal := m.admitOptions(n, &h, growth); refusal != nil {
+			return refusal
+		}
+	} else if a.replaces {
 		growth.adds[heldJobBytes], h.payload = int64(len(n.GetPayload())-h.payload), len(n.GetPayload())
 	}
 	record, idempotencyKey := demand{party: m.partyOf(p, by, key.user), queue: key.queue}, keyOf(n)
 	if idempotencyKey != "" {
 		record.adds[heldIdempotencyKeys], record.adds[heldOtherBytes] = 1, keyBytes(idempotencyKey)
 	}
-	size := growth.adds[heldJobBytes] + record.adds[heldOtherBytes]
+	size := growth.adds[heldJobBytes] + growth.adds[heldOtherBytes] + record.adds[heldOtherBytes]
 	var refusal *logv1.Refusal
 	if size > 0 {
 		refusal = m.roomForBytes(record.party, size)
 	}
-	if refusal == nil && growth.adds[heldJobBytes] > 0 {
-		refusal = firstOf(m.checkUserQuota(&growth), m.checkQueueQuota(&growth), m.checkGrowth(growth.party, &growth.adds))
+	if refusal == nil && growth.adds[heldJobBytes] > 0 && !replacesOptions {
+		refusal = firstOf(m.checkUserQuota(growth), m.checkQueueQuota(growth), m.checkGrowth(growth.party, &growth.adds))
 	}
 	if refusal == nil && idempotencyKey != "" {
 		refusal = m.checkGrowth(record.party, &record.adds)
 	}
 	if refusal == nil && p != nil {
-		p.addDuplicate(size, plannedKey{idempotencyKey, a.hash}, &growth, &record)
+		p.addDuplicate(size, plannedKey{idempotencyKey, a.hash}, growth, &record)
+		p.addShape(m.ledger, growth)
+		p.addGates(m.keyUse, growth)
 		p.hold(key, h)
 	}
 	return refusal
-}
-
-// debounce gives an unclaimed job the payload of its duplicate, and postpones it if it is scheduled.
-func (m *Machine) debounce(id uint64, n *logv1.NewJob) {
-	old, _ := m.jobs.FindActive(id)
-	rec := old.Edit()
-	j := rec.Job
-	j.Payload, j.PayloadIsJson, rec.Payload = n.GetPayload(), n.GetPayloadIsJson(), len(n.GetPayload())
-	m.jobs.ReplacePayload(id, j.Payload)
-	m.countGrowth(j, int64(rec.Payload-old.Payload))
-	if j.State == scheduled {
-		most := cmp.Or(maxDebounce(j.Limits), maxDebounce(n.GetLimits()))
-		start := max(m.wall, min(later(m.wall, n.GetLimits().GetDebounceMs()), later(j.EnqueuedMs, most)))
-		m.note(rec, logv1.StepKind_STEP_KIND_DEBOUNCED, start)
-		m.moveStart(old, rec, start)
-	} else {
-		m.note(rec, logv1.StepKind_STEP_KIND_DEBOUNCED, 0)
-		m.put(old, rec)
-	}
-	m.jobEvent(JobUpdated, j)
 }

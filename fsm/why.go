@@ -24,6 +24,10 @@ type WhyAnswer struct {
 	Estimated bool
 	// Awaited are the jobs in the option after for which a blocked job still waits.
 	Awaited []JobID
+	// BlockedBy is the job that holds up a blocked one, at any depth, without its payload; nil: none does.
+	BlockedBy *logv1.Job
+	// NeedsRetry are some of the jobs, at any depth, that must be retried before a job that a prerequisite cancelled can run.
+	NeedsRetry []JobID
 }
 
 // LaneName names a lane of a live worker.
@@ -167,6 +171,7 @@ func (i *Insight) Why(id JobID) (*WhyAnswer, bool) {
 		return nil, false
 	}
 	a := &WhyAnswer{Job: i.jobs.Whole(rec), Index: i.index, ClockMs: i.wall, Steps: i.Steps(id)}
+	i.followPrerequisites(a)
 	if rec.Job.State != pending && rec.Job.State != scheduled {
 		return a, true
 	}

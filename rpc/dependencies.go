@@ -3,7 +3,9 @@ package rpc
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
+	"strconv"
 
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
@@ -22,6 +24,15 @@ func sealBatchResponse(_ *v1.SealBatchRequest, result *logv1.Result) (*v1.SealBa
 	return &v1.SealBatchResponse{Sealed: u.GetChanged(), State: v1.JobState(u.GetState()), Position: convert.PositionOf(result)}, nil
 }
 
+// positions checks after_positions of the job with this index in an EnqueueMany.
+func (f *fields) positions(index int, o *v1.JobOptions, allOrNothing bool) {
+	field, named := fmt.Sprintf("jobs[%d].options.after_positions", index), o.GetAfterPositions()
+	f.check(allOrNothing, field, "set without all_or_nothing", "set all_or_nothing, so that no job is added without those that it waits for")
+	total := len(o.GetAfter()) + len(named)
+	f.check(total <= fsm.MaxAfter, field, strconv.Itoa(total)+" jobs, including those in after", "specify at most "+strconv.Itoa(fsm.MaxAfter)+", or use a batch")
+	f.check(int64(slices.Max(named)) < int64(index), field, number(uint64(slices.Max(named))), "specify the indexes of earlier jobs in the request, counted from 0")
+}
+
 func checkListPrerequisites(r *v1.ListPrerequisitesRequest) error {
 	var f fields
 	f.requiredID("id", r.GetId())
@@ -36,12 +47,12 @@ func (s *server) listPrerequisites(ctx context.Context, r *v1.ListPrerequisitesR
 	}
 	// A worker needs the results to run the job, even if its key covers none of the jobs that made them.
 	caller := access.From(ctx)
-	seesAll := caller.Unlimited() || slices.Contains(s.Held(caller.Name), r.GetId())
+	seesAll := caller.Unlimited() || !r.GetDependents() && slices.Contains(s.Held(caller.Name), r.GetId())
 	if !seesAll && !ownJob(ctx, job) {
 		return nil, notYours(ctx, "job")
 	}
 	out := &v1.ListPrerequisitesResponse{}
-	limit, bytes := cmp.Or(int(r.GetLimit()), usualPage), 0
+	limit, bytes, last := cmp.Or(int(r.GetLimit()), usualPage), 0, fsm.JobID(0)
 	add := func(one *logv1.Job) bool {
 		listed := convert.JobSummary(one)
 		if !seesAll && !ownJob(ctx, one) { // before it is measured: the page's length tells nothing of what is hidden
@@ -50,15 +61,18 @@ func (s *server) listPrerequisites(ctx context.Context, r *v1.ListPrerequisitesR
 			listed.Result = one.GetResult()
 		}
 		if bytes += sizeInJSON(listed); len(out.Jobs) == limit || len(out.Jobs) > 0 && bytes > maxPageBytes {
-			out.NextAfterId = out.Jobs[len(out.Jobs)-1].GetId()
+			out.NextAfterId = uint64(last)
 			return false
 		}
-		out.Jobs = append(out.Jobs, listed)
+		out.Jobs, last = append(out.Jobs, listed), fsm.OriginOf(one)
 		return true
 	}
 	s.node.View(func(m *fsm.Machine) {
-		out.Missing = m.Prerequisites(fsm.JobID(r.GetId()), fsm.JobID(r.GetAfterId()), add)
-		out.Index = m.AppliedIndex()
+		if out.Index = m.AppliedIndex(); r.GetDependents() {
+			m.Dependents(fsm.JobID(r.GetId()), fsm.JobID(r.GetAfterId()), add)
+		} else {
+			out.Missing = m.Prerequisites(fsm.JobID(r.GetId()), fsm.JobID(r.GetAfterId()), add)
+		}
 	})
 	return out, nil
 }

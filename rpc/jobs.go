@@ -43,6 +43,7 @@ func checkEnqueue(r *v1.EnqueueRequest) error {
 	if !goodJob(r.GetJob()) {
 		f.newJob("job", r.GetJob())
 	}
+	f.check(len(r.GetJob().GetOptions().GetAfterPositions()) == 0, "job.options.after_positions", "set", "use it in an all-or-nothing EnqueueMany")
 	f.repeat("repeat", r.GetRepeat())
 	return f.result()
 }
@@ -78,7 +79,10 @@ func checkEnqueueMany(r *v1.EnqueueManyRequest) error {
 			break
 		}
 		total += len(job.GetJson()) + len(job.GetData())
-		named += len(job.GetOptions().GetAfter())
+		named += len(job.GetOptions().GetAfter()) + len(job.GetOptions().GetAfterPositions())
+		if len(job.GetOptions().GetAfterPositions()) > 0 {
+			f.positions(i, job.GetOptions(), r.GetAllOrNothing())
+		}
 	}
 	if named > fsm.MaxAfterAtOnce { // TOO_LARGE, because the SDKs then split the request
 		f.tooLarge(rpcerr.AfterLists, named, fsm.MaxAfterAtOnce)
@@ -148,17 +152,11 @@ func cancelResponse(_ *v1.CancelRequest, result *logv1.Result) (*v1.CancelRespon
 }
 
 func retryCommand(r *v1.RetryRequest) *logv1.Command {
-	return &logv1.Command{Repeat: convert.RepeatFrom(r.GetRepeat()), Op: &logv1.Command_Retry{Retry: &logv1.Retry{Job: r.GetId()}}}
+	return &logv1.Command{Repeat: convert.RepeatFrom(r.GetRepeat()), Op: &logv1.Command_Retry{Retry: &logv1.Retry{Job: r.GetId(), Repair: r.GetRepair()}}}
 }
-
-func aboutRetry(r *v1.RetryRequest) []string { return aboutRetried(r.GetId()) }
 
 func aboutRetried(id uint64) []string {
 	return []string{"job", number(id), "want", "failed, timed_out or cancelled"}
-}
-
-func retryResponse(_ *v1.RetryRequest, result *logv1.Result) (*v1.RetryResponse, error) {
-	return &v1.RetryResponse{Id: result.GetRetry().GetJob(), Position: convert.PositionOf(result)}, nil
 }
 
 var getJob = lookup(checkJobID, (*server).getJob, (*peer).Get)

@@ -1,6 +1,7 @@
 package rpc
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -62,29 +63,33 @@ func (c *manyCall) jobFilter(ctx context.Context) fsm.JobFilter {
 	return filter
 }
 
+// selectMany finds the jobs of one step on this node, which leads. more, unless it is nil, continues
+// with the same state as part of the same read.
+func (s *server) selectMany(ctx context.Context, c manyCall, more func(*fsm.Insight, fsm.JobFilter, []uint64)) (ids []uint64, step manyStep, err error) {
+	if err := s.freshen(ctx); err != nil {
+		return nil, manyStep{}, err
+	}
+	err = s.paced(ctx, func(ctx context.Context) {
+		insight, filter := s.insight(ctx), c.jobFilter(ctx)
+		page := insight.Search(filter)
+		for _, job := range page.Jobs { // skipped jobs fill the page too, so a repeated step covers the same ones
+			if c.skips == nil || !c.skips(job) {
+				ids = append(ids, job.GetId())
+			}
+		}
+		step = manyStep{matched: uint64(len(ids)), next: uint64(page.Next), index: insight.Index()}
+		if filter.Skip = c.skips; more != nil {
+			more(insight, filter, ids)
+		}
+	})
+	return ids, step, err
+}
+
 // changeMany makes one step on this node, which leads.
 func (s *server) changeMany(ctx context.Context, c manyCall) (manyStep, error) {
-	if err := s.freshen(ctx); err != nil {
-		return manyStep{}, err
-	}
-	var page fsm.Page
-	var step manyStep
-	err := s.paced(ctx, func(ctx context.Context) {
-		insight := s.insight(ctx)
-		page = insight.Search(c.jobFilter(ctx))
-		step = manyStep{next: uint64(page.Next), index: insight.Index()}
-	})
-	if err != nil {
-		return manyStep{}, err
-	}
-	ids := make([]uint64, 0, len(page.Jobs))
-	for _, job := range page.Jobs { // skipped jobs fill the page too, so a repeated step covers the same ones
-		if c.skips == nil || !c.skips(job) {
-			ids = append(ids, job.GetId())
-		}
-	}
-	if step.matched = uint64(len(ids)); len(ids) == 0 {
-		return step, nil
+	ids, step, err := s.selectMany(ctx, c, nil)
+	if err != nil || len(ids) == 0 {
+		return step, err
 	}
 	result, err := s.propose(ctx, c.command(ids))
 	if err != nil {
@@ -94,12 +99,17 @@ func (s *server) changeMany(ctx context.Context, c manyCall) (manyStep, error) {
 	if done := len(step.outcomes); 0 < done && done < len(ids) { // the machine left the rest for the next step
 		step.matched, step.next = uint64(done), ids[done-1]
 	}
-	for _, outcome := range step.outcomes {
+	step.changed = countChanged(step.outcomes)
+	return step, nil
+}
+
+func countChanged(outcomes []*logv1.ManyOutcome) (n uint64) {
+	for _, outcome := range outcomes {
 		if outcome.GetChanged() {
-			step.changed++
+			n++
 		}
 	}
-	return step, nil
+	return n
 }
 
 // countMany counts what all steps together would change, on this node, which leads. All of it is of one index.
@@ -189,20 +199,36 @@ func checkRetryMany(r *v1.RetryManyRequest) error {
 // retryMany runs the jobs that match again, one step of them. Those that were run again already are left out, so that a step which is
 // repeated, because its outcome was not known, runs nothing twice.
 func (s *server) retryMany(ctx context.Context, r *v1.RetryManyRequest) (*v1.RetryManyResponse, error) {
-	step, err := s.many(ctx, manyCall{
-		manyRequest: r, from: canRetry,
-		skips: func(job *logv1.Job) bool { return job.GetRetriedAs() != 0 },
-		command: func(ids []uint64) *logv1.Command {
-			return &logv1.Command{Op: &logv1.Command_RetryMany{RetryMany: &logv1.RetryMany{Jobs: ids}}}
-		},
+	if r.GetRepair() {
+		return s.repairMany(ctx, r)
+	}
+	c := manyCall{manyRequest: r, from: canRetry, skips: func(job *logv1.Job) bool {
+		return job.GetRetriedAs() != 0 || job.GetLineage().GetSupersededBy() != 0
+	}}
+	if r.GetDryRun() {
+		step, err := s.countMany(ctx, c)
+		return &v1.RetryManyResponse{Matched: step.matched, NextBeforeId: step.next, Index: step.index}, err
+	}
+	var order *fsm.RetryOrder
+	_, step, err := s.selectMany(ctx, c, func(insight *fsm.Insight, filter fsm.JobFilter, page []uint64) {
+		order = insight.RetryOrder(filter, page)
 	})
 	if err != nil {
 		return nil, err
 	}
-	return &v1.RetryManyResponse{
-		Matched: step.matched, Changed: step.changed, NextBeforeId: step.next, Index: step.index, Position: step.position,
-		Refused: firstRefused(step.outcomes, aboutRetried),
-	}, nil
+	out := &v1.RetryManyResponse{Matched: uint64(order.Len()), NextBeforeId: step.next, Index: step.index}
+	for ids := order.Next(nil); len(ids) > 0; ids = order.Next(step.outcomes) {
+		result, err := s.propose(ctx, &logv1.Command{Op: &logv1.Command_RetryMany{RetryMany: &logv1.RetryMany{Jobs: ids}}})
+		if err != nil && out.Position != nil { // the error would say that nothing was changed
+			return nil, rpcerr.New(rpcerr.UnknownOutcome, "why", "the bulk retry was interrupted after it had retried some jobs")
+		} else if err != nil {
+			return nil, err
+		}
+		step.outcomes, out.Position = result.GetMany().GetOutcomes(), convert.PositionOf(result)
+		out.Changed += countChanged(step.outcomes)
+		out.Refused = cmp.Or(out.Refused, firstRefused(step.outcomes, aboutRetried))
+	}
+	return out, nil
 }
 
 // firstRefused returns the first refusal of a step that has none of the ignored reasons, or nil.

@@ -47,7 +47,7 @@ var api = []struct {
 	{access.Clients, everybody, large, logged(checkEnqueue, enqueueCommand, aboutEnqueue, enqueueResponse, (*peer).Enqueue)},
 	{access.Clients, everybody, large, logged(checkEnqueueMany, enqueueManyCommand, nil, enqueueManyResponse, (*peer).EnqueueMany)},
 	{access.Clients, everybody, small, logged(checkJobChange, cancelCommand, aboutCancel, cancelResponse, (*peer).Cancel)},
-	{access.Clients, everybody, small, logged(checkJobChange, retryCommand, aboutRetry, retryResponse, (*peer).Retry)},
+	{access.Clients, everybody, small, onLeader(checkRetry, (*server).retry, (*peer).Retry, dryRun)},
 	{access.Clients, everybody, small, onLeader(checkCancelMany, (*server).cancelMany, (*peer).CancelMany, dryRun)},
 	{access.Clients, everybody, small, onLeader(checkRetryMany, (*server).retryMany, (*peer).RetryMany, dryRun)},
 	{access.Clients, everybody, small, logged(checkUpdateJob, updateJobCommand, aboutUpdate, updateJobResponse, (*peer).UpdateJob)},

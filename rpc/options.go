@@ -59,7 +59,9 @@ func (f *fields) nestedOptions(at string, scope options.Scope, m convert.WithOpt
 func (f *fields) inScope(at string, scope options.Scope, m *v1.JobOptions) {
 	f.check(len(m.ProtoReflect().GetUnknown()) == 0, at, "using an option that this node does not support", "omit the option, or upgrade the cluster")
 	for field := range m.ProtoReflect().Range {
-		if _, known := options.Find(scope, func(o options.Option) bool { return o.Descriptor() == field }); !known {
+		// These two connect the jobs of a request, so users reach them through chains and on_finish.
+		links := scope == options.Job && (field.Name() == "after_positions" || field.Name() == "callback")
+		if _, known := options.Find(scope, func(o options.Option) bool { return o.Descriptor() == field }); !known && !links {
 			f.wrong(at+"."+string(field.Name()), "set", "omit it here; docs/options.md lists where it applies")
 		}
 	}

@@ -25,6 +25,8 @@ func (s *server) checkForwardable(request any) (err error) {
 		needs = compat.FinishTimeVersion
 	} else if r, ok := request.(*v1.PutKeyRequest); ok && r.GetKey().GetAllowPause() {
 		needs = fsm.TeamPauseRules
+	} else if usesRepair(request) {
+		needs = fsm.RepairRules
 	} else if !hasNewFields(request) {
 		return nil
 	}
@@ -42,6 +44,25 @@ func (s *server) checkForwardable(request any) (err error) {
 func addsLimit(request any) bool {
 	r, ok := request.(interface{ GetUpdate() *v1.JobUpdate })
 	return ok && r.GetUpdate().GetAddLimit() != ""
+}
+
+// usesRepair reports whether a request uses a field that came with fsm.RepairRules.
+func usesRepair(request any) bool {
+	links := func(job *v1.NewJob) bool {
+		o := job.GetOptions()
+		return o != nil && (len(o.AfterPositions) > 0 || o.Callback != nil)
+	}
+	switch r := request.(type) {
+	case *v1.EnqueueRequest:
+		return links(r.GetJob())
+	case *v1.EnqueueManyRequest:
+		return slices.ContainsFunc(r.GetJobs(), links)
+	case *v1.ListPrerequisitesRequest:
+		return r.GetDependents()
+	case interface{ GetRepair() bool }:
+		return r.GetRepair()
+	}
+	return false
 }
 
 // hasNewFields reports whether a request uses a field that came with compat.Version.

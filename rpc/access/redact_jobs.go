@@ -70,7 +70,7 @@ func whyResponse(s *sight, r *v1.WhyResponse) *v1.WhyResponse {
 	return &v1.WhyResponse{
 		Id: r.GetId(), State: r.GetState(), Index: r.GetIndex(), ClockMs: r.GetClockMs(), User: r.GetUser(), Summary: r.GetSummary(),
 		Lines: each(s, r.GetLines(), linePlace), Constraints: r.GetConstraints(), Start: r.GetStart(), Lane: r.GetLane(), Steps: r.GetSteps(),
-		StepsDropped: r.GetStepsDropped(), Estimated: r.GetEstimated(),
+		StepsDropped: r.GetStepsDropped(), Estimated: r.GetEstimated(), BlockedBy: r.GetBlockedBy(), NeedsRetry: r.GetNeedsRetry(),
 	}
 }
 

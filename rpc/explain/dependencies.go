@@ -9,11 +9,15 @@ import (
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
-func awaitedJobs(a *fsm.WhyAnswer, c fsm.Constraint) (ids []uint64) {
+func awaitedJobs(a *fsm.WhyAnswer, c fsm.Constraint) []uint64 {
 	if c.Kind != fsm.BoundDependency {
 		return nil
 	}
-	for _, id := range a.Awaited {
+	return idsOf(a.Awaited)
+}
+
+func idsOf(jobs []fsm.JobID) (ids []uint64) {
+	for _, id := range jobs {
 		ids = append(ids, uint64(id))
 	}
 	return ids
@@ -36,7 +40,50 @@ func dependencyText(a *fsm.WhyAnswer, c fsm.Constraint) string {
 	if c.UntilMs != 0 {
 		parts = append(parts, "to be sealed, or it expires at "+instantText(c.UntilMs, a.ClockMs))
 	}
+	if len(parts) == 0 {
+		return "it waits " + holdText(a)
+	}
 	return "it waits " + strings.Join(parts, " and ")
+}
+
+// holdText says what a retry waits for that has no unfinished prerequisite.
+func holdText(a *fsm.WhyAnswer) string {
+	if a.Job.GetLineage().GetPriorFence() != 0 {
+		return "for the worker of the cancelled job that it replaces to stop"
+	}
+	return "for the cluster to go through its prerequisites"
+}
+
+// blockerText names the job that holds up a blocked one. It says only what anybody may see of that job.
+func blockerText(a *fsm.WhyAnswer) string {
+	b := a.BlockedBy
+	switch {
+	case b == nil:
+		return ""
+	case fsm.SealBy(b) != 0:
+		return fmt.Sprintf(" It is held up by batch %d, which is not sealed and expires at %s; seal it (fairlane job seal %[1]d), or cancel it.",
+			b.GetId(), instantText(fsm.SealBy(b), a.ClockMs))
+	case b.GetState() == logv1.State_STATE_CANCELLED:
+		return fmt.Sprintf(" It is held up by job %d, which was cancelled but has not stopped yet.", b.GetId())
+	}
+	return fmt.Sprintf(" It is held up by job %d, which is %s (fairlane job why %[1]d).", b.GetId(),
+		strings.ReplaceAll(strings.ToLower(strings.TrimPrefix(b.GetState().String(), "STATE_")), "_", " "))
+}
+
+// nextStepText follows the summary of an unsuccessful job that is part of a pipeline.
+func nextStepText(a *fsm.WhyAnswer) string {
+	j, repair := a.Job, fmt.Sprintf("fairlane job repair %d", a.Job.GetId())
+	switch ids := idsOf(a.NeedsRetry); {
+	case j.GetLineage().GetReplaced():
+		return fmt.Sprintf(" Job %d took its place.", j.GetRetriedAs())
+	case len(ids) == 1:
+		return fmt.Sprintf(" Job %s must be retried before it can run (%s).", numbers(ids), repair)
+	case len(ids) > 1:
+		return fmt.Sprintf(" Jobs %s must be retried before it can run (%s).", numbers(ids), repair)
+	case j.GetLineage().GetRecoverable() && j.GetPrerequisites().GetCause() != 0:
+		return fmt.Sprintf(" A repair brings it back (%s).", repair)
+	}
+	return ""
 }
 
 func blockedText(a *fsm.WhyAnswer) string {
@@ -46,7 +93,7 @@ func blockedText(a *fsm.WhyAnswer) string {
 			parts = append(parts, constraintText(a, c))
 		}
 	}
-	return fmt.Sprintf("Job %d is scheduled: %s.", a.Job.GetId(), strings.Join(parts, ", and "))
+	return fmt.Sprintf("Job %d is scheduled: %s.%s", a.Job.GetId(), strings.Join(parts, ", and "), blockerText(a))
 }
 
 // cancelledText ends the summary of a job that another job's end cancelled; otherwise it is empty.
@@ -54,6 +101,9 @@ func cancelledText(a *fsm.WhyAnswer) string {
 	for _, step := range a.Steps.GetSteps() {
 		if step.GetKind() == logv1.StepKind_STEP_KIND_BATCH_CANCELLED {
 			return fmt.Sprintf(", together with batch %d", a.Job.GetLimits().GetBatch())
+		}
+		if step.GetKind() == logv1.StepKind_STEP_KIND_SUPERSEDED_CANCELLED {
+			return fmt.Sprintf(", because job %d superseded it", a.Job.GetLineage().GetSupersededBy())
 		}
 	}
 	if cause := a.Job.GetPrerequisites().GetCause(); cause != 0 {
@@ -64,6 +114,8 @@ func cancelledText(a *fsm.WhyAnswer) string {
 
 func briefDependency(a *fsm.WhyAnswer, c fsm.Constraint) string {
 	switch {
+	case c.Value == 0 && c.UntilMs == 0:
+		return "retry is being prepared"
 	case c.Value == 0:
 		return "batch is not sealed"
 	case c.Value == 1 && len(a.Awaited) == 1:
@@ -89,6 +141,9 @@ func dependencyStepText(a *fsm.WhyAnswer, step *logv1.Step) (text string, known 
 	}
 	switch step.GetKind() {
 	case logv1.StepKind_STEP_KIND_BLOCKED:
+		if a.Job.GetLineage().GetOrigin() != 0 {
+			return fmt.Sprintf("enqueued%s in the place of job %d%s", by, a.Job.GetRetryOf(), start), true
+		}
 		if a.Job.GetLimits().GetOpen() {
 			return "enqueued" + by + " as an open batch" + start, true
 		}
@@ -101,6 +156,9 @@ func dependencyStepText(a *fsm.WhyAnswer, step *logv1.Step) (text string, known 
 		}
 		return "no prerequisite is left" + start, true
 	case logv1.StepKind_STEP_KIND_PREREQUISITE_FAILED:
+		if a.Job.GetPrerequisites().GetCause() == 0 {
+			return "cancelled, because a member that did not succeed was deleted", true
+		}
 		return fmt.Sprintf("cancelled, because its prerequisite job %d did not succeed", a.Job.GetPrerequisites().GetCause()), true
 	case logv1.StepKind_STEP_KIND_BATCH_CANCELLED:
 		return fmt.Sprintf("cancelled%s together with batch %d", by, a.Job.GetLimits().GetBatch()), true
@@ -108,6 +166,21 @@ func dependencyStepText(a *fsm.WhyAnswer, step *logv1.Step) (text string, known 
 		return "expired, because the batch was not sealed within 24 hours", true
 	case logv1.StepKind_STEP_KIND_DEBOUNCED:
 		return "a duplicate" + by + " replaced the payload" + start, true
+	case logv1.StepKind_STEP_KIND_REPAIRED:
+		return fmt.Sprintf("retried as job %d in a repair%s", a.Job.GetRetriedAs(), by), true
+	case logv1.StepKind_STEP_KIND_RETRY_REFUSED:
+		return fmt.Sprintf("an automatic retry%s was rejected with %s; repair the job again once that is resolved", by,
+			strings.TrimPrefix(step.GetReason().String(), "REASON_")), true
+	case logv1.StepKind_STEP_KIND_CALLBACK_RENEWED:
+		return fmt.Sprintf("copied as job %d, because its job was retried%s", a.Job.GetRetriedAs(), by), true
+	case logv1.StepKind_STEP_KIND_BLOCKED_AGAIN:
+		return "waits again, because a prerequisite was retried", true
+	case logv1.StepKind_STEP_KIND_CANCEL_CONFIRMED:
+		return "cancelled on purpose" + by + ", so a repair does not bring it back", true
+	case logv1.StepKind_STEP_KIND_SUPERSEDED:
+		return fmt.Sprintf("superseded by job %d, which has a newer payload", a.Job.GetLineage().GetSupersededBy()), true
+	case logv1.StepKind_STEP_KIND_SUPERSEDED_CANCELLED:
+		return "cancelled instead of starting another attempt, because it was superseded", true
 	}
 	return "", false
 }
@@ -122,6 +195,12 @@ func dependencyWords(l *logv1.Limits) (line string) {
 	}
 	if after := l.GetAfter(); len(after) > 0 {
 		line += " after=" + strings.ReplaceAll(numbers(after), ", ", ",")
+	}
+	if positions := l.GetAfterPositions(); len(positions) > 0 {
+		line += " after_positions=" + strings.ReplaceAll(strings.Trim(fmt.Sprint(positions), "[]"), " ", ",")
+	}
+	if l.GetCallback() {
+		line += " as a callback"
 	}
 	if batch := l.GetBatch(); batch != 0 {
 		line += fmt.Sprintf(" batch=%d", batch)

@@ -314,6 +314,9 @@ func jobWords(c *logv1.Command, names logNames) (string, bool) {
 		if payload := op.Retry.GetPayload(); payload != nil {
 			return fmt.Sprintf("retry job %d with a new payload=%dB", op.Retry.GetJob(), len(payload.GetData())), true
 		}
+		if op.Retry.GetRepair() {
+			return fmt.Sprintf("repair job %d", op.Retry.GetJob()), true
+		}
 		return fmt.Sprintf("retry job %d", op.Retry.GetJob()), true
 	case *logv1.Command_UpdateJob:
 		return fmt.Sprintf("update job %d:%s", op.UpdateJob.GetJob(), updateWords(op.UpdateJob.GetUpdate())), true
@@ -330,6 +333,9 @@ func jobWords(c *logv1.Command, names logNames) (string, bool) {
 	case *logv1.Command_CancelMany:
 		return "cancel jobs " + numbers(op.CancelMany.GetJobs()), true
 	case *logv1.Command_RetryMany:
+		if op.RetryMany.GetRepair() {
+			return "repair jobs " + numbers(op.RetryMany.GetJobs()), true
+		}
 		return "retry jobs " + numbers(op.RetryMany.GetJobs()), true
 	}
 	return "", false

@@ -15,6 +15,7 @@ func Why(a *fsm.WhyAnswer) *v1.WhyResponse {
 	out := &v1.WhyResponse{
 		Id: a.Job.GetId(), User: a.Job.GetUser(), State: v1.JobState(a.Job.GetState()), Index: a.Index, ClockMs: a.ClockMs,
 		Summary: summaryText(a), Lane: laneAnswer(a.Lane), StepsDropped: a.Steps.GetDropped(), Estimated: a.Estimated,
+		BlockedBy: a.BlockedBy.GetId(), NeedsRetry: idsOf(a.NeedsRetry),
 	}
 	for _, line := range a.Lines {
 		out.Lines = append(out.Lines, lineAnswer(line))
@@ -77,9 +78,9 @@ func summaryText(a *fsm.WhyAnswer) string {
 		if job.GetState() == logv1.State_STATE_TIMED_OUT {
 			verb = "timed out"
 		}
-		return fmt.Sprintf("Job %d %s at %s%s.", job.GetId(), verb, at, endText(a))
+		return fmt.Sprintf("Job %d %s at %s%s.%s", job.GetId(), verb, at, endText(a), nextStepText(a))
 	case logv1.State_STATE_CANCELLED:
-		return fmt.Sprintf("Job %d was cancelled at %s%s.", job.GetId(), at, cancelledText(a))
+		return fmt.Sprintf("Job %d was cancelled at %s%s.%s", job.GetId(), at, cancelledText(a), nextStepText(a))
 	}
 	return fmt.Sprintf("Job %d is in a state that this version does not recognize (%d).", job.GetId(), job.GetState())
 }
@@ -356,6 +357,9 @@ func changeText(a *fsm.WhyAnswer, c fsm.Change) string {
 		}
 		return "wait " + untilText(c.UntilMs, a.ClockMs)
 	case fsm.ChangePrerequisites:
+		if c.Value == 0 {
+			return "wait " + holdText(a)
+		}
 		return countText(c.Value, "prerequisite", "prerequisites") + " must finish"
 	case fsm.ChangeSealBatch:
 		return fmt.Sprintf("seal the batch (fairlane job seal %d)", a.Job.GetId())

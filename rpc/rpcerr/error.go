@@ -215,7 +215,21 @@ func stateWords(state string) string {
 	if batch, kept := strings.CutPrefix(state, "kept_for_"); kept {
 		return "is kept until its batch, job " + batch + ", has finished"
 	}
+	if newer, superseded := strings.CutPrefix(state, "superseded_by_"); superseded {
+		return "was superseded by job " + newer + ", which has a newer payload for its unique key"
+	}
+	if batch, cancelled := strings.CutPrefix(state, "cancelled_batch_"); cancelled {
+		return "is a member of the cancelled batch " + batch + ", which must be repaired first"
+	}
 	switch state {
+	case "cancelled_on_purpose":
+		return "was cancelled on purpose, so only a retry or repair that names it runs it again"
+	case "deleted":
+		return "did not succeed and has been deleted; a plain retry runs the jobs after it without it"
+	case "member_deleted":
+		return "has a member that did not succeed and has been deleted; a plain retry runs it without that member"
+	case "prerequisite_refused":
+		return "waits for a job whose retry was rejected"
 	case "succeeded", "failed":
 		return "has " + state
 	case "timed_out":

@@ -52,6 +52,7 @@ const (
 const (
 	withLimits = 1 << iota
 	withPrerequisites
+	withLineage
 	withRare // a logv1.JobRecord with the remaining fields
 )
 
@@ -206,13 +207,13 @@ func (w *recordWriter) finish(f *logv1.FinishRecord) {
 	w.data = append(binary.AppendUvarint(w.data, uint64(len(f.GetHash()))), f.GetHash()...)
 }
 
-// others appends a byte that says which of its three messages follow. The options and the counts
+// others appends a byte that says which of its four messages follow. The options and the counts
 // have their own, because a JobRecord around them would triple the cost of every read.
 func (w *recordWriter) others(r *Record) {
 	j := r.Job
 	strange := len(j.Labels) > 0 && w.has>>hasLabels&1 == 0
 	rare := j.Progress != nil || j.Trace != nil || r.Earlier != nil || r.Errors != nil || j.AffinityIgnored || strange
-	if j.Limits == nil && j.Prerequisites == nil && !rare {
+	if j.Limits == nil && j.Prerequisites == nil && j.Lineage == nil && !rare {
 		return
 	}
 	w.has |= 1 << hasOthers
@@ -223,6 +224,9 @@ func (w *recordWriter) others(r *Record) {
 	}
 	if j.Prerequisites != nil {
 		w.message(at, withPrerequisites, j.Prerequisites)
+	}
+	if j.Lineage != nil {
+		w.message(at, withLineage, j.Lineage)
 	}
 	if !rare {
 		return
@@ -351,7 +355,7 @@ func (p *jobPage) decode(data []byte, into *Record) {
 	into.Steps = r.bytes(hasSteps)
 	into.Finish = r.finish()
 	into.Exclusions, into.Earlier, j.Limits, j.Progress, j.Trace, j.AffinityIgnored = nil, nil, nil, nil, nil, false
-	if into.Errors, j.Prerequisites = nil, nil; r.is(hasOthers) {
+	if into.Errors, j.Prerequisites, j.Lineage = nil, nil, nil; r.is(hasOthers) {
 		r.others(into)
 	}
 }
@@ -388,6 +392,10 @@ func (r *recordReader) others(into *Record) {
 	if with&withPrerequisites != 0 {
 		j.Prerequisites = &logv1.Prerequisites{}
 		r.message(j.Prerequisites)
+	}
+	if with&withLineage != 0 {
+		j.Lineage = &logv1.Lineage{}
+		r.message(j.Lineage)
 	}
 	if with&withRare == 0 {
 		return

@@ -135,6 +135,16 @@ func (t *Table) FindActive(id uint64) (*Record, bool) {
 	return p.read(id, slot, nil), true
 }
 
+// FindFinal is Find for a job that is final.
+func (t *Table) FindFinal(id uint64) (*Record, bool) {
+	page, slot := placeOf(id)
+	p := t.on(page)
+	if p.final>>slot&1 == 0 {
+		return nil, false
+	}
+	return p.read(id, slot, nil), true
+}
+
 var noPage jobPage
 
 func (t *Table) on(page uint64) *jobPage {

@@ -130,7 +130,7 @@ func CopyJob(to, j *logv1.Job) {
 	to.Limits, to.PlacedMs, to.Progress, to.Coordinator = j.Limits, j.PlacedMs, j.Progress, j.Coordinator
 	to.FirstDueMs, to.Schedule, to.ScheduleId, to.FireMs, to.FireCause = j.FirstDueMs, j.Schedule, j.ScheduleId, j.FireMs, j.FireCause
 	to.By, to.CancelledBy, to.Rounding, to.StartByMs, to.Trace = j.By, j.CancelledBy, j.Rounding, j.StartByMs, j.Trace
-	to.AffinityIgnored, to.Prerequisites = j.AffinityIgnored, j.Prerequisites
+	to.AffinityIgnored, to.Prerequisites, to.Lineage = j.AffinityIgnored, j.Prerequisites, j.Lineage
 }
 
 // OwnRecord is a record and its job in one allocation.

@@ -120,7 +120,7 @@ func JobSummary(job *logv1.Job) *v1.Job {
 		Progress: ProgressAnswer(job.GetProgress()), PlacedMs: job.GetPlacedMs(),
 		Coordinator: job.GetCoordinator(), Schedule: job.GetSchedule(), FireMs: job.GetFireMs(), FireCause: explain.FireCause(job.GetFireCause()),
 		By: job.GetBy(), CancelledBy: job.GetCancelledBy(), StartByMs: job.GetStartByMs(), AffinityIgnored: job.GetAffinityIgnored(),
-		Prerequisites: prerequisitesAnswer(job),
+		Prerequisites: prerequisitesAnswer(job), Origin: job.GetLineage().GetOrigin(), SupersededBy: job.GetLineage().GetSupersededBy(),
 	}
 	out.Limits, out.Options = LimitsAnswer(job.GetLimits())
 	if reserved := fsm.ReservedBytes(job); reserved != job.GetMemoryBytes() {

@@ -68,6 +68,7 @@ func LimitsFrom(m WithOptions) *logv1.Limits {
 	if after := more.GetAfter(); len(after) > 0 {
 		out.After = slices.Compact(slices.Sorted(slices.Values(after)))
 	}
+	out.AfterPositions = more.GetAfterPositions()
 	return out
 }
 

@@ -2663,10 +2663,8 @@ type Lineage struct {
 	// newest: it is the debounced job that the next one for its unique key supersedes.
 	Newest       bool   `protobuf:"varint,10,opt,name=newest,proto3" json:"newest,omitempty"`
 	SupersededBy uint64 `protobuf:"varint,11,opt,name=superseded_by,json=supersededBy,proto3" json:"superseded_by,omitempty"`
-	// renewable: it is a finished callback whose job can still be retried.
-	Renewable bool `protobuf:"varint,12,opt,name=renewable,proto3" json:"renewable,omitempty"`
-	// keeps: it has finished, and its prerequisites in Limits.after have not been released yet.
-	Keeps         bool `protobuf:"varint,13,opt,name=keeps,proto3" json:"keeps,omitempty"`
+	// renewable: it is a callback whose job has ended unsuccessfully, and may still be retried.
+	Renewable     bool `protobuf:"varint,12,opt,name=renewable,proto3" json:"renewable,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2781,13 +2779,6 @@ func (x *Lineage) GetSupersededBy() uint64 {
 func (x *Lineage) GetRenewable() bool {
 	if x != nil {
 		return x.Renewable
-	}
-	return false
-}
-
-func (x *Lineage) GetKeeps() bool {
-	if x != nil {
-		return x.Keeps
 	}
 	return false
 }
@@ -9890,7 +9881,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x05cause\x18\b \x01(\x04R\x05cause\x12\x16\n" +
 	"\x06source\x18\t \x01(\x04R\x06source\x12'\n" +
 	"\x0fcancels_members\x18\n" +
-	" \x01(\bR\x0ecancelsMembers\"\xb8\x03\n" +
+	" \x01(\bR\x0ecancelsMembers\"\xa2\x03\n" +
 	"\aLineage\x12\x16\n" +
 	"\x06origin\x18\x01 \x01(\x04R\x06origin\x127\n" +
 	"\vfirst_state\x18\x02 \x01(\x0e2\x16.fairlane.log.v1.StateR\n" +
@@ -9908,8 +9899,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x06newest\x18\n" +
 	" \x01(\bR\x06newest\x12#\n" +
 	"\rsuperseded_by\x18\v \x01(\x04R\fsupersededBy\x12\x1c\n" +
-	"\trenewable\x18\f \x01(\bR\trenewable\x12\x14\n" +
-	"\x05keeps\x18\r \x01(\bR\x05keeps\"\x1d\n" +
+	"\trenewable\x18\f \x01(\bR\trenewable\"\x1d\n" +
 	"\tSealBatch\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\x04R\x03job\"/\n" +
 	"\x05Label\x12\x10\n" +

@@ -423,13 +423,14 @@ func (TickReason) EnumDescriptor() ([]byte, []int) {
 type VisitKind int32
 
 const (
-	VisitKind_VISIT_KIND_UNSPECIFIED VisitKind = 0
-	VisitKind_VISIT_KIND_ANNOUNCE    VisitKind = 1
-	VisitKind_VISIT_KIND_RELEASE     VisitKind = 2
-	VisitKind_VISIT_KIND_CANCEL      VisitKind = 3
-	VisitKind_VISIT_KIND_NEEDS       VisitKind = 4
-	VisitKind_VISIT_KIND_DEPENDENTS  VisitKind = 5
-	VisitKind_VISIT_KIND_CONCLUDE    VisitKind = 6
+	VisitKind_VISIT_KIND_UNSPECIFIED     VisitKind = 0
+	VisitKind_VISIT_KIND_ANNOUNCE        VisitKind = 1
+	VisitKind_VISIT_KIND_RELEASE         VisitKind = 2
+	VisitKind_VISIT_KIND_CANCEL          VisitKind = 3
+	VisitKind_VISIT_KIND_NEEDS           VisitKind = 4
+	VisitKind_VISIT_KIND_DEPENDENTS      VisitKind = 5
+	VisitKind_VISIT_KIND_CONCLUDE        VisitKind = 6
+	VisitKind_VISIT_KIND_RELEASE_MEMBERS VisitKind = 7
 )
 
 // Enum value maps for VisitKind.
@@ -442,15 +443,17 @@ var (
 		4: "VISIT_KIND_NEEDS",
 		5: "VISIT_KIND_DEPENDENTS",
 		6: "VISIT_KIND_CONCLUDE",
+		7: "VISIT_KIND_RELEASE_MEMBERS",
 	}
 	VisitKind_value = map[string]int32{
-		"VISIT_KIND_UNSPECIFIED": 0,
-		"VISIT_KIND_ANNOUNCE":    1,
-		"VISIT_KIND_RELEASE":     2,
-		"VISIT_KIND_CANCEL":      3,
-		"VISIT_KIND_NEEDS":       4,
-		"VISIT_KIND_DEPENDENTS":  5,
-		"VISIT_KIND_CONCLUDE":    6,
+		"VISIT_KIND_UNSPECIFIED":     0,
+		"VISIT_KIND_ANNOUNCE":        1,
+		"VISIT_KIND_RELEASE":         2,
+		"VISIT_KIND_CANCEL":          3,
+		"VISIT_KIND_NEEDS":           4,
+		"VISIT_KIND_DEPENDENTS":      5,
+		"VISIT_KIND_CONCLUDE":        6,
+		"VISIT_KIND_RELEASE_MEMBERS": 7,
 	}
 )
 
@@ -4965,7 +4968,7 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x12TICK_REASON_EDITED\x10\v\x12\x1c\n" +
 	"\x18TICK_REASON_MIN_INTERVAL\x10\f\x12\x17\n" +
 	"\x13TICK_REASON_REFUSED\x10\r\x12\x15\n" +
-	"\x11TICK_REASON_NEWER\x10\x0e*\xb9\x01\n" +
+	"\x11TICK_REASON_NEWER\x10\x0e*\xd9\x01\n" +
 	"\tVisitKind\x12\x1a\n" +
 	"\x16VISIT_KIND_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13VISIT_KIND_ANNOUNCE\x10\x01\x12\x16\n" +
@@ -4973,7 +4976,8 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x11VISIT_KIND_CANCEL\x10\x03\x12\x14\n" +
 	"\x10VISIT_KIND_NEEDS\x10\x04\x12\x19\n" +
 	"\x15VISIT_KIND_DEPENDENTS\x10\x05\x12\x17\n" +
-	"\x13VISIT_KIND_CONCLUDE\x10\x06*a\n" +
+	"\x13VISIT_KIND_CONCLUDE\x10\x06\x12\x1e\n" +
+	"\x1aVISIT_KIND_RELEASE_MEMBERS\x10\a*a\n" +
 	"\n" +
 	"RetryScope\x12\x1b\n" +
 	"\x17RETRY_SCOPE_UNSPECIFIED\x10\x00\x12!\n" +
