@@ -124,7 +124,7 @@ func (m *Machine) Attempts(id JobID) (list []Attempt) {
 // errorOf returns what is kept of the error of a failed attempt.
 func errorOf(rec *jobRec, attempt int32) (text string, truncated bool) {
 	j := rec.Job
-	if attempt == j.Attempt && j.Error != expiredError { // no later attempt has replaced it
+	if attempt == j.Attempt && j.Error != expiredError && (!isSuperseded(j) || j.Error != supersededError(j)) { // no later attempt has replaced it
 		return j.Error, strings.HasSuffix(j.Error, shortenedMark)
 	}
 	for _, e := range rec.Errors.GetList() {

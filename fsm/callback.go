@@ -28,6 +28,12 @@ func (f *facts) needsCopy(callback *logv1.Job, s *status) bool {
 	return !follows(callback) && callback.State != cancelled && callback.RetriedAs == 0 && f.countedBy(originOf(callback), s).job != s.job
 }
 
+// mayRenew reports whether a visit that copies the callbacks of a retry has not finished yet.
+func (m *Machine) mayRenew(origin uint64) bool {
+	v, _ := m.queuedVisit(origin, announces)
+	return v.renews || m.isQueued(origin, visitsDependents)
+}
+
 // tellCallback is what a visit does for a callback after telling it the status.
 func (m *Machine) tellCallback(v *visit, origin uint64) {
 	rec, _ := m.current(origin)
@@ -36,7 +42,7 @@ func (m *Machine) tellCallback(v *visit, origin uint64) {
 		m.onBehalf(v.walk, rec, func() *logv1.Refusal { return m.renewCallback(rec, v.status) })
 		rec, _ = m.current(origin)
 	}
-	renewable := stored && v.outcome != succeeded && (v.outcome != none || v.job != v.origin)
+	renewable := stored && isUnsuccessful(v.first) && v.outcome != succeeded
 	if renewable != rec.Job.Lineage.GetRenewable() {
 		m.annotate(rec, 0, func(l *logv1.Lineage) { l.Renewable = renewable })
 		m.reshelve(rec.Job.Id)

@@ -46,7 +46,7 @@ func (m *Machine) cancelRecord(old *jobRec, why logv1.StepKind) (did bool, state
 		return false, j.State
 	}
 	rec := old.Edit()
-	if m.stopRepairing(rec.Job); withBatch && m.rules >= RepairRules {
+	if withBatch && m.rules >= RepairRules {
 		editLineage(rec.Job).Recoverable = true
 	}
 	rec.Job.CancelledBy = m.batch.by

@@ -81,6 +81,7 @@ func (m *Machine) takeOptions(old, j *logv1.Job, n *logv1.NewJob, d *demand) (mo
 	m.ledger.countShape(j.User, j.By, shapeOf(old), -1)
 	m.ledger.countShape(j.User, j.By, shapeOf(j), 1)
 	m.enterLimits(j)
+	m.batch.reshaped = true
 	return true
 }
 
@@ -91,6 +92,10 @@ func isSuperseded(j *logv1.Job) bool { return j.Lineage.GetSupersededBy() != 0 }
 
 func supersededRefusal(j *logv1.Job) *logv1.Refusal {
 	return wrongState(j.Id, "superseded_by_"+number(j.Lineage.GetSupersededBy()))
+}
+
+func supersededError(j *logv1.Job) string {
+	return "cancelled: superseded by job " + number(j.Lineage.GetSupersededBy())
 }
 
 // becomeNewest is for the job that addJob stores next.
@@ -124,8 +129,7 @@ func (m *Machine) supersede(id, by uint64) {
 // cancelSuperseded stores an edit without a live claim as cancelled, instead of letting it wait.
 func (m *Machine) cancelSuperseded(old, rec *jobRec) {
 	j := rec.Job
-	m.stopRepairing(j)
-	j.Error = "cancelled: superseded by job " + number(j.Lineage.GetSupersededBy())
+	j.Error = supersededError(j)
 	m.note(rec, logv1.StepKind_STEP_KIND_SUPERSEDED_CANCELLED, 0)
 	m.end(old, rec, cancelled, false)
 	m.jobEvent(JobCancelled, j)

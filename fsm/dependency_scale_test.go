@@ -17,12 +17,12 @@ import (
 // linked is a machine with default settings whose job 1 is a batch, the head of a chain, or the
 // prerequisite of all other jobs.
 type linked struct {
-	tb         testing.TB
-	m          *fsm.Machine
-	index      uint64
-	nowMs      int64
-	slowest    time.Duration
-	mostEvents int
+	tb                  testing.TB
+	m                   *fsm.Machine
+	index               uint64
+	nowMs               int64
+	slowest, repairTime time.Duration
+	mostEvents          int
 }
 
 func (l *linked) apply(commands ...*logv1.Command) fsm.Outcome {
@@ -108,7 +108,12 @@ func (l *linked) cancel() { l.drain(cancelCommand(1)) }
 // expire lets retention delete everything, which proves that all jobs have finished.
 func (l *linked) expire() {
 	l.nowMs += dayMillis
-	if l.drain(); l.m.Totals().Jobs+l.m.Totals().Final != 0 {
+	for due := true; due; {
+		l.drain()
+		at, _, has, _ := l.m.NextTimers()
+		due = has && at <= l.nowMs
+	}
+	if l.m.Totals().Jobs+l.m.Totals().Final != 0 {
 		l.tb.Fatalf("jobs are left: %+v", l.m.Totals())
 	}
 }
@@ -193,9 +198,9 @@ func TestRestoreChecksDependencies(t *testing.T) {
 	}
 	for name, bad := range map[string][][]byte{
 		"a missing edge":            without(frameEdge),
-		"a missing follow-up":       without(frameFollowUp),
+		"a missing follow-up":       without(frameVisit),
 		"an edge to an unknown job": changed(t, frames, frameEdge, &logv1.EdgeRecord{}, func(r *logv1.EdgeRecord) { r.Dependent = 9_999 }),
-		"a missing outcome":         changed(t, frames, frameFollowUp, &logv1.FollowUpRecord{}, func(r *logv1.FollowUpRecord) { r.State = 0 }),
+		"a missing outcome":         changed(t, frames, frameVisit, &logv1.VisitRecord{}, func(r *logv1.VisitRecord) { r.State = 0 }),
 		"a wrong count":             job(func(j *logv1.Job) { j.Prerequisites.Unfinished++ }),
 		"no counts":                 job(func(j *logv1.Job) { j.Prerequisites = nil }),
 		"a pending job that waits":  job(func(j *logv1.Job) { j.State = logv1.State_STATE_PENDING }),
@@ -256,5 +261,63 @@ func BenchmarkWidestEnqueue(b *testing.B) {
 	}
 	for b.Loop() {
 		l.apply(&logv1.Command{Op: &logv1.Command_Enqueue{Enqueue: e}})
+	}
+}
+
+// repair lets job 1 fail, and repairs it or the last job. It returns the number of further entries.
+func (l *linked) repair(last bool) (entries int) {
+	fence := l.apply(claimCommand()).Results[0].GetClaim().GetFence()
+	l.drain(&logv1.Command{Op: &logv1.Command_Finish{Finish: &logv1.Finish{Session: 1, Fence: fence,
+		Outcome: &logv1.Finish_Failure{Failure: &logv1.Failure{Discard: true}}}}})
+	named, jobs := uint64(1), l.m.Totals().Enqueued
+	if last {
+		named = jobs
+	}
+	l.slowest, l.mostEvents = 0, 0
+	start := time.Now()
+	entries = l.drain(retryCommand(named, true))
+	if l.repairTime = time.Since(start); l.m.Totals().Enqueued != 2*jobs {
+		l.tb.Fatalf("%d of %d jobs were retried", l.m.Totals().Enqueued-jobs, jobs)
+	}
+	return entries
+}
+
+// The entries that a repair takes grow with the jobs, and each does a bounded part.
+func TestRepairIsLinear(t *testing.T) {
+	t.Parallel()
+	const jobs = 3_000
+	ladder := func(id uint64) *logv1.Limits {
+		return &logv1.Limits{After: slices.Compact([]uint64{max(id, 3) - 2, id - 1})}
+	}
+	for _, shape := range []func(uint64) *logv1.Limits{linkedShapes["chain"], ladder} {
+		for _, last := range []bool{false, true} {
+			l := newLinked(t, "chain", 0)
+			l.enqueue(jobs, shape)
+			if entries := l.repair(last); entries > jobs/40 || l.mostEvents > 256 {
+				t.Errorf("%d entries, with up to %d events", entries, l.mostEvents)
+			}
+			if l.complete(); l.m.Totals().Finished != jobs+2 {
+				t.Errorf("%d attempts finished", l.m.Totals().Finished)
+			}
+			l.expire()
+		}
+	}
+}
+
+// BenchmarkRepair repairs a chain whose first job failed, from either end.
+func BenchmarkRepair(b *testing.B) {
+	for _, jobs := range []int{10_000, 100_000} {
+		for _, last := range []bool{false, true} {
+			b.Run(fmt.Sprintf("chain=%d/last=%v", jobs, last), func(b *testing.B) {
+				var slowest, total time.Duration
+				for b.Loop() {
+					l := newLinked(b, "chain", jobs)
+					l.repair(last)
+					slowest, total = max(slowest, l.slowest), total+l.repairTime
+				}
+				b.ReportMetric(total.Seconds()*1e6/float64(b.N*jobs), "µs/job")
+				b.ReportMetric(slowest.Seconds()*1e3, "slowest-entry-ms")
+			})
+		}
 	}
 }

@@ -142,6 +142,7 @@ type current struct {
 	key        *logv1.ApiKey // whose limits hold for it; nil: it has none
 	review     bool          // something changed on which back-offs depend
 	ready      []readyJob
+	reshaped   bool     // a job in ready may have another size or affinity by now
 	room       []string // queues with a limit in which a claim ended, once for each
 	opened     []gateID
 	renumbered int      // stale gates that were updated
@@ -275,7 +276,7 @@ func (m *Machine) gatherReady() {
 		if !m.board.Admits(JobID(r.id)) || seen.again(m.batch.ready, i) { // what stands is pending
 			continue
 		}
-		if !r.known {
+		if !r.known || m.batch.reshaped {
 			rec, _ := m.jobs.FindActive(r.id)
 			r.kind = readyKindOf(rec.Job)
 		}

@@ -50,10 +50,29 @@ func (m *Machine) nextOwnedEviction() (id uint64, atMillis int64, ok bool) {
 		return kept, keptAt, true
 	}
 	v := m.victimAmong(&m.owners.all, s)
+	if anyKept && v != noVictim {
+		v = m.spareOthers(v, victim{kept, keptAt}, s)
+	}
 	if anyKept && v.at > m.wall && m.owners.all.held[s.of] < s.excess {
 		v = v.orEarlier(victim{kept, keptAt})
 	}
 	return v.job, v.at, v != noVictim
+}
+
+// spareOthers returns what goes instead of a victim in the history, if another user keeps more results
+// than its owner has there: that user's own history, or else their oldest kept result.
+func (m *Machine) spareOthers(v, kept victim, s shortage) victim {
+	of, _ := m.jobs.Find(v.job)
+	keeper, _ := m.jobs.Find(kept.job)
+	if of.Job.User == keeper.Job.User || m.keepers[keeper.Job.User][s.of] <= m.owners.of(of.Job).held[s.of] {
+		return v
+	}
+	if own := m.owners.of(keeper.Job); own != nil {
+		if v = m.victimOfUser(own, s); v.at <= m.wall {
+			return v
+		}
+	}
+	return kept
 }
 
 // victimAmong chooses among the keys of the cluster or the users of a key.

@@ -103,6 +103,14 @@ func (t *owners) child(parent *owner, name string) *owner {
 	return o
 }
 
+// of returns the user within an API key to whom a job belongs, or nil if they have no history.
+func (t *owners) of(j *logv1.Job) *owner {
+	if key := t.all.children[keyName(j.By)]; key != nil {
+		return key.children[j.User]
+	}
+	return nil
+}
+
 // count adds a job of this size to the history (by 1) or removes it (by -1).
 func (t *owners) count(j *logv1.Job, bytes, by int64) {
 	user, failure := t.child(t.child(&t.all, keyName(j.By)), j.User), isFailure(j.State)
@@ -196,10 +204,7 @@ func (t *owners) newest(shelf uint64) (newest stamp) {
 // ownedJob checks the entry of a job of the history, and counts the job for checkOwners.
 func (c *check) ownedJob(r *jobRec) error {
 	j, t := r.Job, c.m.owners
-	var user *owner
-	if key := t.all.children[keyName(j.By)]; key != nil {
-		user = key.children[j.User]
-	}
+	user := t.of(j)
 	if user == nil {
 		return fmt.Errorf("finished job %d has no owner", j.Id)
 	}

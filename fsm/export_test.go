@@ -12,3 +12,9 @@ func (m *Machine) ClaimStartsHold(queue string) bool {
 	holds := m.holdsAgainst(&pick)
 	return len(holds) > 0 && holds[len(holds)-1].stops
 }
+
+// LimitFollowUps leaves the next log entry only this much work for follow-ups, as a backlog would.
+func (m *Machine) LimitFollowUps(work int) { m.batch.followed = maxFollowUpWork - work }
+
+// HasFollowUps reports whether follow-ups are left.
+func (m *Machine) HasFollowUps() bool { return m.hasFollowUps() }

@@ -27,6 +27,11 @@ func (h *history) addDependencies(b *logv1.Batch) {
 	if h.links == nil || h.now < 8 {
 		return
 	}
+	for h.now >= fsm.RepairRules && !h.noRepairs && !h.one(3) {
+		c := pick(&h.dice, (*history).retryLinked, (*history).retryLinked, (*history).enqueueChain)(h)
+		h.sign(c)
+		b.Commands = append(b.Commands, c)
+	}
 	if h.one(100) && len(h.schedules) == 0 {
 		h.wall += dayMillis
 	}
@@ -37,6 +42,30 @@ func (h *history) addDependencies(b *logv1.Batch) {
 			b.Commands = append(b.Commands, c)
 		}
 	}
+}
+
+// retryLinked retries or repairs recent jobs, which may be retries themselves.
+func (h *history) retryLinked() *logv1.Command {
+	id := func() uint64 { return pick(&h.dice, h.recent(h.links.jobs).id, h.recent(h.links.batches).id, h.job()) }
+	if h.one(4) {
+		many := &logv1.RetryMany{Jobs: []uint64{id(), id(), id()}, Repair: h.one(2), Named: h.one(3)}
+		return &logv1.Command{Op: &logv1.Command_RetryMany{RetryMany: many}}
+	}
+	return h.numbered(h.session(), &logv1.Command{Op: &logv1.Command_Retry{Retry: &logv1.Retry{Job: id(), Repair: !h.one(3)}}})
+}
+
+// enqueueChain is enqueueLinked with positions and callbacks, of which some are invalid.
+func (h *history) enqueueChain() *logv1.Command {
+	c := h.enqueueLinked()
+	e := c.GetEnqueue()
+	e.AllOrNothing = !h.one(20)
+	for i, j := range e.Jobs[1:] {
+		if j.User = e.Jobs[0].User; h.one(3) {
+			j.Limits = &logv1.Limits{When: logv1.When_WHEN_ENDED.Enum(), Callback: proto.Bool(true)}
+		}
+		j.Limits.AfterPositions = []uint32{uint32(h.below(i+1)) + uint32(count(h.one(30)))}
+	}
+	return c
 }
 
 func (h *history) recent(list []drawnJob) drawnJob {
@@ -140,9 +169,10 @@ func (h *history) observeLinks(c *logv1.Command, result *logv1.EnqueueResult) {
 }
 
 var wantedOfDependencies = []string{
-	"a completion job ran", "a prerequisite is missing", "a dependent was retried", "a unique duplicate",
+	"a completion job ran", "a prerequisite is missing", "a unique duplicate",
 	"linked batch_closed", "linked unique_conflict", "linked unknown_job", "linked invalid", "linked quota_exceeded", "linked not_all",
 	"step sealed", "step unblocked", "step prerequisite_failed", "step never_sealed", "step debounced", "step batch_cancelled",
+	"step superseded",
 }
 
 func countDependencies(seen map[string]int, h *history, m *fsm.Machine, b *logv1.Batch, out fsm.Outcome) {

@@ -60,6 +60,7 @@ type history struct {
 	hasLimits  bool
 	controls   bool        // jobs are updated and deleted
 	links      *drawnLinks // nil: no unique jobs, dependencies or batches
+	noRepairs  bool        // a history with links has no retries, positions or callbacks
 }
 
 type drawnSession struct {
@@ -171,7 +172,9 @@ func (h *history) batch() *logv1.Batch {
 	b.Commands = slices.DeleteFunc(append(b.Commands, h.themedCommands()...), func(c *logv1.Command) bool { return c == nil })
 	h.addFlow(b)
 	h.addDependencies(b)
-	h.addControl(b)
+	if h.addControl(b); h.links != nil && h.noRepairs {
+		b.Commands = slices.DeleteFunc(b.Commands, func(c *logv1.Command) bool { return c.GetRetry() != nil || c.GetRetryMany() != nil })
+	}
 	return b
 }
 

@@ -186,6 +186,7 @@ func (m *Machine) schedule(old, rec *jobRec, due int64) {
 // end makes a job final. What excluded workers from it is dropped. With no claim alive it settles at once.
 func (m *Machine) end(old, rec *jobRec, s logv1.State, claimLives bool) {
 	rec.Job.State, rec.Job.FinishedMs = s, m.wall
+	m.stopRepairing(rec.Job)
 	m.dropExclusions(rec)
 	m.put(old, rec)
 	if !claimLives {

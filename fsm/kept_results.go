@@ -51,7 +51,7 @@ func (m *Machine) isKept(j *logv1.Job) bool {
 		return m.isKeptForBatch(j) && contained(m.memberIndex, edge{batch, origin}) && m.countedJob(edge{origin, batch}) == j.Id
 	}
 	return j.Limits.GetOpen() && j.Prerequisites.GetUnfinished() > 0 || m.isKeptForBatch(j) || m.keptFor[origin] > 0 ||
-		j.Lineage.GetRenewable() && j.RetriedAs == 0
+		j.Lineage.GetRenewable() && j.RetriedAs == 0 || isRetryInPlace(j) && m.mayRenew(origin)
 }
 
 // isKeptForUnfinishedBatch reports whether a caller may not delete a job. Other kept jobs can be

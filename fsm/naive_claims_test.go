@@ -328,7 +328,9 @@ func (n *naive) outcome(f *logv1.Finish, c *naiveClaim) {
 		}
 		if delay := cmp.Or(o.Snooze.GetDelayMs(), 1000*count(o.Snooze.GetLimit() != "")); delay > 0 {
 			n.step(c.job, c, "snoozed", n.wall+delay)
-			c.job.state, c.job.due = logv1.State_STATE_SCHEDULED, n.wall+delay
+			if !n.endsSuperseded(c.job) {
+				c.job.state, c.job.due = logv1.State_STATE_SCHEDULED, n.wall+delay
+			}
 			return
 		}
 		n.step(c.job, c, "snoozed", 0)

@@ -174,10 +174,12 @@ func (n *naive) delete(id uint64) (refusal string) {
 		return "not_yours"
 	case j == nil:
 		return "unknown_job"
-	case !isFinal(j.state) || n.claimOf(j) != nil || n.keeping[j.spec.GetLimits().GetBatch()]:
+	case !isFinal(j.state) || n.claimOf(j) != nil:
+		return "wrong_state"
+	case n.jobs[j.spec.GetLimits().GetBatch()] != nil && !n.isSettled(n.jobs[j.spec.GetLimits().GetBatch()]):
 		return "wrong_state"
 	}
-	delete(n.jobs, id)
+	n.remove(n.jobs[id])
 	return ""
 }
 
@@ -214,7 +216,7 @@ func (n *naive) noteAttempt(c *naiveClaim, kind string) {
 func (n *naive) keepError(c *naiveClaim, text string) {
 	j := c.job
 	j.attempts[c.attempt-1].Error = text
-	if isFinal(j.state) || n.highest < 8 {
+	if isFinal(j.state) && !j.replacedByNewer || n.highest < 8 {
 		return
 	}
 	j.errors = append(j.errors, c.attempt)
@@ -247,7 +249,7 @@ func sameAttempts(m *fsm.Machine, j *naiveJob) error {
 		expired := j.state == logv1.State_STATE_TIMED_OUT && want.Error == ""
 		switch {
 		case want.Outcome != "failed":
-		case int(got.Number) == j.attempt && !expired:
+		case int(got.Number) == j.attempt && !expired && !j.replacedByNewer:
 			// A byte quota can shorten the last error. The model leaves it to the quota tests to check when.
 			if mark := "\n[truncated]"; m.Rules() >= 9 && got.ErrorTruncated && len(want.Error) > 1024 {
 				want.Error, want.ErrorTruncated = want.Error[:1024-len(mark)]+mark, true

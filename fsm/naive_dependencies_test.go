@@ -13,24 +13,26 @@ import (
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
-// This file has the naive machine's unique jobs, dependencies and batches.
+// This file has the naive machine's unique jobs, dependencies and batches. It has no retries in
+// place, which TestPipelinePromises covers.
 
 // naiveLinks is what a job knows about other jobs.
 type naiveLinks struct {
 	// outcomes has every prerequisite, and the state that was counted for it.
-	outcomes map[uint64]logv1.State
-	open     bool
-	blamed   uint64 // the prerequisite that cancelled it
-	source   uint64 // of a manual retry
-	ownsKey  bool
-	cascaded bool // its members were cancelled
+	outcomes           map[uint64]logv1.State
+	open               bool
+	blamed             uint64 // the prerequisite that cancelled it
+	replacedByNewer    bool   // it was cancelled because it was superseded
+	ownsKey            bool
+	recoverable        bool // a prerequisite or its batch cancelled it
+	newest, superseded bool
 }
 
 const dayMillis = 86_400_000
 
 func (j *naiveJob) awaits(id uint64) bool {
 	outcome, named := j.outcomes[id]
-	return named && outcome == 0 && j.source == 0
+	return named && outcome == 0
 }
 
 func (j *naiveJob) isBlocked() bool {
@@ -40,11 +42,27 @@ func (j *naiveJob) isBlocked() bool {
 // isKept reports whether retention spares a finished job.
 func (n *naive) isKept(j *naiveJob) bool {
 	l := j.spec.GetLimits()
-	return n.keeping[l.GetBatch()] || l.GetOpen() && slices.ContainsFunc(sortedKeys(j.outcomes), j.awaits)
+	return n.keeping[l.GetBatch()] || l.GetOpen() && slices.ContainsFunc(sortedKeys(j.outcomes), j.awaits) ||
+		slices.ContainsFunc(n.dependentsOf(j.id), func(other *naiveJob) bool { return other.state != logv1.State_STATE_SUCCEEDED })
+}
+
+func (n *naive) dependentsOf(id uint64) (list []*naiveJob) {
+	for _, other := range n.jobs {
+		if slices.Contains(other.spec.GetLimits().GetAfter(), id) {
+			list = append(list, other)
+		}
+	}
+	return list
+}
+
+func (n *naive) isSettled(j *naiveJob) bool { return isFinal(j.state) && n.claimOf(j) == nil }
+
+func (j *naiveJob) awaitsMembers() bool {
+	return slices.ContainsFunc(sortedKeys(j.outcomes), func(id uint64) bool { return id > j.id && j.awaits(id) })
 }
 
 func (n *naive) outcomeOf(id uint64) logv1.State {
-	if j := n.jobs[id]; isFinal(j.state) && n.claimOf(j) == nil {
+	if j := n.jobs[id]; n.isSettled(j) && !j.awaitsMembers() {
 		return j.state
 	}
 	return 0
@@ -108,8 +126,15 @@ func (n *naive) duplicate(j *naiveJob, spec *logv1.NewJob) (refusal string) {
 		return "unique_conflict"
 	}
 	replaces, keyed := asked.GetDebounceMs() > 0 && j.attempt == 0, spec.GetIdempotencyKey() != ""
-	switch growth := int64(len(spec.GetPayload()) - len(j.spec.GetPayload())); {
-	case replaces && growth > 0 && n.exceedsJobQuotas(j.spec, j.by, 0, growth),
+	next := proto.CloneOf(spec)
+	next.Coordinator, next.IdempotencyKey = j.spec.GetCoordinator(), j.spec.GetIdempotencyKey()
+	l := next.Limits
+	l.UniqueUntil, l.DebounceMs, l.MaxDebounceMs, l.After, l.When, l.Batch, l.Open = has.UniqueUntil, has.DebounceMs, has.MaxDebounceMs, has.After, has.When, has.Batch, has.Open
+	if refusal := n.limit(next, n.limited(n.by), false); refusal != "" && replaces {
+		return refusal
+	}
+	switch growth := bytesOf(next) - bytesOf(j.spec); {
+	case replaces && (growth > 0 && n.exceedsJobQuotas(j.spec, j.by, 0, growth) || n.hasTooManyKeys(next)),
 		keyed && n.overQuota("max_idempotency_keys", n.by, n.key.GetQuota().GetMaxIdempotencyKeys()):
 		return "quota_exceeded"
 	case keyed && n.inReserve("max_idempotency_keys", n.settings.MaxIdempotencyKeys, naiveOwner{spec.GetUser(), n.by}):
@@ -117,8 +142,8 @@ func (n *naive) duplicate(j *naiveJob, spec *logv1.NewJob) (refusal string) {
 	case !replaces:
 		return ""
 	}
-	j.spec = proto.CloneOf(j.spec)
-	if j.spec.Payload = spec.GetPayload(); j.state == logv1.State_STATE_PENDING {
+	if n.takeOptions(j, next); j.state == logv1.State_STATE_PENDING {
+		n.begin(j)
 		n.step(j, nil, "debounced", 0)
 		return ""
 	}
@@ -131,6 +156,53 @@ func (n *naive) duplicate(j *naiveJob, spec *logv1.NewJob) (refusal string) {
 	return ""
 }
 
+func (n *naive) takeOptions(j *naiveJob, next *logv1.NewJob) {
+	prio, shape, before := n.priorityOf(next, next.GetInsertFront()), j.shape(), j.spec
+	probe := *j
+	probe.spec = next
+	n.keepAffinity(&probe)
+	if j.state == logv1.State_STATE_PENDING && (prio != j.prio || probe.shape() != shape || !proto.Equal(before.GetLimits(), next.GetLimits())) {
+		if n.leftLine(j); prio < j.prio || probe.shape() != shape {
+			j.passed, j.holder = false, nil
+		}
+	}
+	j.spec, j.prio, j.affinity, j.startBy = next, prio, probe.affinity, 0
+	n.review(n.gatesOf(next)...)
+	n.deferred = append(n.deferred, func() { n.reviewUnused(before) })
+}
+
+// supersede is called for a new debounced job.
+func (n *naive) supersede(by *naiveJob) {
+	for _, j := range n.jobs {
+		o, l := j.spec, j.spec.GetLimits()
+		if !j.newest || j.state == logv1.State_STATE_SUCCEEDED || l.GetUnique() != by.spec.GetLimits().GetUnique() ||
+			o.GetUser() != by.spec.GetUser() || o.GetQueue() != by.spec.GetQueue() || o.GetKind() != by.spec.GetKind() {
+			continue
+		}
+		j.newest = false
+		n.deferred = append(n.deferred, func() {
+			if l.GetBatch() != 0 || l.GetOpen() || len(n.dependentsOf(j.id)) > 0 {
+				return
+			}
+			n.step(j, nil, "superseded", 0)
+			if j.superseded, j.recoverable = true, false; j.state != logv1.State_STATE_RUNNING && !isFinal(j.state) {
+				n.endsSuperseded(j)
+			}
+		})
+	}
+	by.newest = true
+}
+
+// endsSuperseded cancels a superseded job that would wait again, and reports whether it did.
+func (n *naive) endsSuperseded(j *naiveJob) bool {
+	if j.superseded {
+		n.step(j, nil, "superseded_cancelled", 0)
+		j.loss, j.replacedByNewer = "", true
+		n.final(j, logv1.State_STATE_CANCELLED)
+	}
+	return j.superseded
+}
+
 // link reports whether a new job has to wait for others.
 func (n *naive) link(j *naiveJob) (waits bool) {
 	l := j.spec.GetLimits()
@@ -138,11 +210,16 @@ func (n *naive) link(j *naiveJob) (waits bool) {
 	if j.open || len(l.GetAfter()) > 0 {
 		j.outcomes, n.keeping[j.id] = map[uint64]logv1.State{}, j.open
 	}
+	if l.GetDebounceMs() > 0 {
+		n.supersede(j)
+	}
 	doomed := false
 	for _, id := range l.GetAfter() {
 		outcome := n.outcomeOf(id)
 		if outcome != 0 && !doomed && !runsAfter(l, outcome) {
-			n.deliver(id, outcome)
+			if !slices.ContainsFunc(n.todo, func(t naiveTask) bool { return t.what == "deliver" && t.job == id }) {
+				n.deliver(id, outcome)
+			}
 			doomed, outcome = true, 0
 		}
 		j.outcomes[id], waits = outcome, waits || outcome == 0
@@ -153,41 +230,64 @@ func (n *naive) link(j *naiveJob) (waits bool) {
 	return waits || j.open
 }
 
-// detach is link for the manual retry of a job.
-func (j *naiveJob) detach(original *naiveJob) {
-	if original.outcomes != nil {
-		j.outcomes, j.source = maps.Clone(original.outcomes), cmp.Or(original.source, original.id)
-	}
+// naiveTask is a follow-up. A job has at most one of each sort.
+type naiveTask struct {
+	what string
+	job  uint64
+	run  func()
+}
+
+func (n *naive) later(what string, job uint64, run func()) {
+	n.todo = append(slices.DeleteFunc(slices.Clone(n.todo), func(t naiveTask) bool { return t.what == what && t.job == job }), naiveTask{what, job, run})
 }
 
 // settleLinks is called when a job is final and its claim has ended.
 func (n *naive) settleLinks(j *naiveJob) {
-	j.ownsKey = false
-	if slices.ContainsFunc(slices.Collect(maps.Values(n.jobs)), func(other *naiveJob) bool { return other.awaits(j.id) }) {
+	if j.ownsKey = false; !j.awaitsMembers() {
 		n.deliver(j.id, j.state)
 	}
-	n.todo = append(n.todo, func() { delete(n.keeping, j.id) })
+	if j.state == logv1.State_STATE_SUCCEEDED {
+		n.later("release", j.id, func() { delete(n.keeping, j.id) })
+	}
+}
+
+// remove deletes a finished job.
+func (n *naive) remove(j *naiveJob) {
+	delete(n.jobs, j.id)
+	n.later("release", j.id, func() { delete(n.keeping, j.id) })
+	if batch := n.jobs[j.spec.GetLimits().GetBatch()]; j.state != logv1.State_STATE_SUCCEEDED && len(n.dependentsOf(j.id)) > 0 || batch != nil && batch.awaits(j.id) {
+		n.deliver(j.id, j.state)
+	}
 }
 
 func (n *naive) deliver(id uint64, outcome logv1.State) {
-	n.todo = append(n.todo, func() {
+	n.later("deliver", id, func() {
 		for _, other := range sortedKeys(n.jobs) {
 			j := n.jobs[other]
 			if !j.awaits(id) {
 				continue
 			}
-			switch j.outcomes[id] = outcome; {
-			case !isFinal(j.state) && !runsAfter(j.spec.GetLimits(), outcome):
-				j.blamed = id
-				n.step(j, nil, "prerequisite_failed", 0)
-				n.final(j, logv1.State_STATE_CANCELLED)
-			case isFinal(j.state) || j.isBlocked():
-				n.grown[j.id] = true
-			default:
-				n.unblock(j)
+			j.outcomes[id] = outcome
+			if isFinal(j.state) && id > j.id && !j.awaitsMembers() {
+				n.deliver(j.id, j.state)
 			}
+			n.advance(j, id)
 		}
 	})
+}
+
+// advance is called when a job has counted a prerequisite, or with 0 when it was sealed.
+func (n *naive) advance(j *naiveJob, counted uint64) {
+	switch {
+	case !isFinal(j.state) && counted != 0 && !runsAfter(j.spec.GetLimits(), j.outcomes[counted]):
+		j.blamed, j.recoverable = counted, true
+		n.step(j, nil, "prerequisite_failed", 0)
+		n.final(j, logv1.State_STATE_CANCELLED)
+	case !isFinal(j.state) && !j.isBlocked():
+		n.unblock(j)
+	case counted != 0:
+		n.grown[j.id] = true
+	}
 }
 
 func (n *naive) unblock(j *naiveJob) {
@@ -201,8 +301,10 @@ func (n *naive) unblock(j *naiveJob) {
 }
 
 func (n *naive) followUp() {
-	for ; len(n.todo) > 0; n.todo = n.todo[1:] {
-		n.todo[0]()
+	for len(n.todo) > 0 {
+		next := n.todo[0]
+		n.todo = n.todo[1:]
+		next.run()
 	}
 }
 
@@ -212,20 +314,20 @@ func (n *naive) cancelJob(j *naiveJob, step string) bool {
 	if did {
 		n.step(j, n.claimOf(j), step, 0)
 		n.final(j, logv1.State_STATE_CANCELLED)
+		j.recoverable = step == "batch_cancelled"
+	} else if j.recoverable && step == "cancelled" {
+		j.recoverable = false
+		n.step(j, nil, "cancel_confirmed", 0)
 	}
-	if j.state == logv1.State_STATE_CANCELLED && j.attempt == 0 {
+	if j.state != logv1.State_STATE_SUCCEEDED {
 		n.cascade(j)
 	}
 	return did
 }
 
 func (n *naive) cascade(batch *naiveJob) {
-	if batch.cascaded {
-		return
-	}
-	batch.cascaded = true
 	by := n.by
-	n.todo = append(n.todo, func() {
+	n.later("cancel", batch.id, func() {
 		n.by = by
 		for _, id := range sortedKeys(n.jobs) {
 			if n.jobs[id].spec.GetLimits().GetBatch() == batch.id {
@@ -245,11 +347,10 @@ func (n *naive) seal(id uint64) string {
 		return "refused invalid"
 	}
 	changed := j.open && !isFinal(j.state)
-	if changed {
+	if j.open {
 		n.step(j, nil, "sealed", 0)
-		if j.open = false; !j.isBlocked() {
-			n.unblock(j)
-		}
+		j.open = false
+		n.advance(j, 0)
 	}
 	return describeUpdate(&logv1.UpdateResult{Changed: changed, State: j.state})
 }
@@ -267,7 +368,7 @@ func (n *naive) expireUnsealed() {
 
 // forkLinks is fork for what an enqueue does to other jobs.
 func (n *naive) forkLinks() func() {
-	saved, todo, grown := map[*naiveJob]naiveJob{}, len(n.todo), maps.Clone(n.grown)
+	saved, todo, grown := map[*naiveJob]naiveJob{}, n.todo, maps.Clone(n.grown)
 	for _, j := range n.jobs {
 		before := *j
 		before.outcomes, before.steps = maps.Clone(j.outcomes), slices.Clone(j.steps)
@@ -277,7 +378,7 @@ func (n *naive) forkLinks() func() {
 		for j, before := range saved {
 			*j = before
 		}
-		n.todo, n.grown = n.todo[:todo], grown
+		n.todo, n.grown, n.deferred = todo, grown, nil
 	}
 }
 
@@ -297,22 +398,21 @@ func sameLinks(m *fsm.Machine, n *naive, seen map[string]int) error {
 		var stored, listed []uint64
 		for _, other := range sortedKeys(want.outcomes) {
 			counts[want.outcomes[other]]++
-			isAfter := other < cmp.Or(want.source, id)
-			if n.jobs[other] != nil && (!isAfter || n.jobs[cmp.Or(want.source, id)] != nil) {
+			if n.jobs[other] != nil {
 				stored = append(stored, other)
-			} else if !isAfter && want.source == 0 && n.outcomeOf(id) == 0 {
+			} else if other > id && !n.isSettled(want) {
 				return fmt.Errorf("member %d was deleted before its batch %d finished", other, id)
 			}
 		}
 		missing := m.Prerequisites(fsm.JobID(id), 0, func(one *logv1.Job) bool { listed = append(listed, one.GetId()); return true })
 		got := fmt.Sprint(p.GetUnfinished(), p.GetSucceeded(), p.GetFailed(), p.GetTimedOut(), p.GetCancelled(), p.GetOpen(), p.GetCause(),
-			p.GetSource(), fsm.IsBlocked(j), listed, missing)
-		text := fmt.Sprint(counts[0], counts[4], counts[5], counts[6], counts[7], want.open, want.blamed, want.source, want.isBlocked(), stored,
+			fsm.IsBlocked(j), listed, missing)
+		text := fmt.Sprint(counts[0], counts[4], counts[5], counts[6], counts[7], want.open, want.blamed, want.isBlocked(), stored,
 			len(want.outcomes)-len(stored))
 		if got != text {
 			return fmt.Errorf("job %d has the prerequisites %s, should have %s", id, got, text)
 		}
-		if released := strings.Count("\n"+strings.Join(want.steps, "\n"), "\nunblocked "); released > 1 || want.attempt > 0 && want.source == 0 && counts[0] > 0 {
+		if released := strings.Count("\n"+strings.Join(want.steps, "\n"), "\nunblocked "); released > 1 || want.attempt > 0 && counts[0] > 0 {
 			return fmt.Errorf("job %d was unblocked %d times, and ran with %d unfinished prerequisites", id, released, counts[0])
 		}
 		if want.isBlocked() && n.index%5 == 0 {
@@ -324,7 +424,6 @@ func sameLinks(m *fsm.Machine, n *naive, seen map[string]int) error {
 		}
 		seen["a completion job ran"] += int(count(p.GetIsBatch() && want.attempt > 0 && len(stored) > 0))
 		seen["a prerequisite is missing"] += int(count(missing > 0))
-		seen["a dependent was retried"] += int(count(want.source != 0))
 	}
 	return nil
 }

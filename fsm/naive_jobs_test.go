@@ -55,6 +55,9 @@ func (n *naive) enqueue(e *logv1.Enqueue) string {
 			}
 		}
 	}
+	for ; len(n.deferred) > 0; n.deferred = n.deferred[1:] {
+		n.deferred[0]()
+	}
 	return "jobs " + strings.Join(out, " ")
 }
 
@@ -162,9 +165,9 @@ func (n *naive) create(spec *logv1.NewJob) (j *naiveJob, refusal string) {
 	return j, ""
 }
 
-func (n *naive) newJob(spec *logv1.NewJob, retryOf uint64, by string) *naiveJob {
+func (n *naive) priorityOf(spec *logv1.NewJob, atFront bool) int32 {
 	prio := spec.GetPriority()
-	if spec.GetInsertFront() && retryOf == 0 {
+	if atFront {
 		top, found := n.frontPriority(spec.GetQueue(), spec.GetUser())
 		if !found {
 			top = 0
@@ -174,6 +177,11 @@ func (n *naive) newJob(spec *logv1.NewJob, retryOf uint64, by string) *naiveJob 
 	if most := n.queues[spec.GetQueue()].settings.PriorityCeiling; most != nil {
 		prio = min(prio, *most)
 	}
+	return prio
+}
+
+func (n *naive) newJob(spec *logv1.NewJob, retryOf uint64, by string) *naiveJob {
+	prio := n.priorityOf(spec, spec.GetInsertFront() && retryOf == 0)
 	n.nextJob++
 	n.place++
 	j := &naiveJob{id: n.nextJob, spec: spec, prio: prio, place: n.place, state: logv1.State_STATE_PENDING, excl: map[string]*naiveExclusion{}, retryOf: retryOf,
@@ -198,6 +206,9 @@ func (n *naive) frontPriority(queue, user string) (top int32, found bool) {
 
 // pend puts the job into its line again; every exclusion of it counts anew.
 func (n *naive) pend(j *naiveJob, newPlace bool) {
+	if n.endsSuperseded(j) {
+		return
+	}
 	if newPlace {
 		n.place++
 		j.place, j.placed = n.place, n.wall
@@ -248,7 +259,9 @@ func (n *naive) again(c *naiveClaim, delay func() int64, last logv1.State, never
 	d := delay()
 	if d > 0 {
 		n.step(j, c, retry, n.wall+d)
-		j.state, j.due = logv1.State_STATE_SCHEDULED, n.wall+d
+		if !n.endsSuperseded(j) {
+			j.state, j.due = logv1.State_STATE_SCHEDULED, n.wall+d
+		}
 		return
 	}
 	n.step(j, c, retry, 0)
@@ -286,9 +299,6 @@ func (n *naive) retry(id uint64, payload *logv1.Payload) string {
 	spec := proto.Clone(j.spec).(*logv1.NewJob)
 	spec.Priority = j.prio
 	spec.IdempotencyKey = ""
-	if l := spec.Limits; l != nil {
-		l.Unique, l.UniqueUntil, l.DebounceMs, l.MaxDebounceMs, l.After, l.When, l.Batch, l.Open = nil, nil, nil, nil, nil, nil, nil, nil
-	}
 	if payload != nil {
 		spec.Payload = payload.GetData()
 		if !n.mayEnqueue(spec) {
@@ -302,7 +312,7 @@ func (n *naive) retry(id uint64, payload *logv1.Payload) string {
 		return "refused " + refusal
 	}
 	made := n.newJob(spec, j.id, n.by)
-	if made.detach(j); made.startBy != 0 {
+	if made.startBy != 0 {
 		made.startBy, spec.Limits = 0, cmp.Or(spec.Limits, &logv1.Limits{})
 		spec.Limits.StartWithinMs = proto.Int64(0)
 	}
@@ -549,6 +559,12 @@ func (n *naive) timers() {
 
 // retain deletes final jobs without a live claim by age, then the oldest beyond the number of their queue.
 func (n *naive) retain() {
+	for before := -1; before != len(n.jobs); n.retainOnce() { // a deleted job releases its prerequisites
+		before = len(n.jobs)
+	}
+}
+
+func (n *naive) retainOnce() {
 	live := map[uint64]bool{}
 	for _, c := range n.claims {
 		live[c.job.id] = true
@@ -579,7 +595,7 @@ func (n *naive) retain() {
 		for i, j := range final {
 			old := j.finished+age <= n.wall || int64(len(final)-i) > number
 			if old && (n.highest < 6 || j.finished+10_000 <= n.wall) {
-				delete(n.jobs, j.id)
+				n.remove(j)
 			}
 		}
 	}

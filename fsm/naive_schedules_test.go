@@ -448,13 +448,18 @@ func (n *naive) jobEnded(j *naiveJob) {
 	}
 }
 
-func (n *naive) jobSettled(j *naiveJob) {
-	n.settleLinks(j)
-	for _, id := range n.gatesOf(j.spec) {
+// reviewUnused reviews the gates that a job has left, if no other job has them.
+func (n *naive) reviewUnused(spec *logv1.NewJob) {
+	for _, id := range n.gatesOf(spec) {
 		if jobs, _, _ := n.under(id); jobs == 0 && id.user != "-" {
 			n.review(id)
 		}
 	}
+}
+
+func (n *naive) jobSettled(j *naiveJob) {
+	n.settleLinks(j)
+	n.reviewUnused(j.spec)
 	s := n.scheduleByID(j.scheduleID)
 	if s == nil {
 		return

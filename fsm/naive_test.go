@@ -68,9 +68,10 @@ type naive struct {
 	overtaken  map[*naiveJob]int64 // when that first happened
 	limitHolds map[naiveHoldID]*naiveHold
 
-	todo    []func()        // follow-ups
-	keeping map[uint64]bool // batches that keep their members
-	unborn  uint64          // during an all-or-nothing enqueue, the first of its own jobs
+	todo     []naiveTask     // follow-ups
+	deferred []func()        // until the end of an enqueue
+	keeping  map[uint64]bool // batches that keep their members
+	unborn   uint64          // during an all-or-nothing enqueue, the first of its own jobs
 }
 
 type naiveJob struct {

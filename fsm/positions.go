@@ -17,13 +17,21 @@ type positions struct {
 	ids     []uint64
 	planned map[uint64]*logv1.Job // the new ones, by ID, with what checkReferences reads
 	byKey   map[string]uint64
+	derived map[follower]uint64 // how many keys were derived
+}
+
+// follower is a sort of job that derives its idempotency key from that of the job at a position.
+type follower struct {
+	position uint32
+	callback bool
 }
 
 func newPositions(jobs []*logv1.NewJob) *positions {
 	if !slices.ContainsFunc(jobs, func(n *logv1.NewJob) bool { return len(n.GetLimits().GetAfterPositions()) > 0 }) {
 		return nil
 	}
-	return &positions{make([]*logv1.NewJob, len(jobs)), make([]uint64, len(jobs)), map[uint64]*logv1.Job{}, map[string]uint64{}}
+	return &positions{make([]*logv1.NewJob, len(jobs)), make([]uint64, len(jobs)), map[uint64]*logv1.Job{}, map[string]uint64{},
+		map[follower]uint64{}}
 }
 
 // resolve returns the job at a position with IDs in place of its positions.
@@ -50,16 +58,21 @@ func (p *positions) resolve(at int, n *logv1.NewJob) (*logv1.NewJob, *logv1.Refu
 	slices.Sort(l.After)
 	l.After, l.AfterPositions = slices.Compact(l.After), nil
 	if key := p.jobs[named[0]].GetIdempotencyKey(); key != "" && n.IdempotencyKey == "" {
-		n.IdempotencyKey = derivedKey(key, at-int(named[0]))
+		f := follower{named[0], l.GetCallback()}
+		p.derived[f]++
+		n.IdempotencyKey = derivedKey(key, f.callback, p.derived[f])
 	}
 	return n, nil
 }
 
-// derivedKey is the idempotency key of a job that follows one with this key at a distance. It has a
-// fixed length, however long the chain is. It belongs to Rules.
-func derivedKey(key string, distance int) string {
-	sum := sha256.Sum256([]byte(key))
-	return "after:" + hex.EncodeToString(sum[:16]) + ":" + number(uint64(distance))
+// derivedKey is the idempotency key of the nth dependent or callback of a job with this key. It depends
+// neither on the other jobs of the request nor on the length of the chain. It belongs to Rules.
+func derivedKey(key string, callback bool, nth uint64) string {
+	sum, sort := sha256.Sum256([]byte(key)), "after:"
+	if callback {
+		sort = "callback:"
+	}
+	return sort + hex.EncodeToString(sum[:16]) + ":" + number(nth)
 }
 
 // admitted records the job at a position. last is the ID of the newest job of the plan.

@@ -58,7 +58,7 @@ func (f *facts) placeStatus(j *logv1.Job) status {
 	if s.origin == j.Id {
 		s.first = j.State
 	}
-	if f.rules < RepairRules || j.Lineage.GetPriorFence() == 0 && !f.hasUnfinishedMembers(j) {
+	if f.rules < RepairRules || j.Lineage.GetPriorFence() == 0 && !j.Lineage.GetRecounting() && !f.hasUnfinishedMembers(j) {
 		s.outcome = j.State
 	}
 	return s
@@ -202,7 +202,6 @@ func (m *Machine) tell(r *recount, s status, cancels bool) (changed bool) {
 	if cancels && isUnsuccessful(s.outcome) && !accepts(j.Limits, s.outcome) {
 		cause = s.counted()
 	}
-	m.noteCounts(j.Id)
 	switch {
 	case isFinal(j.State):
 		changed = lingered != m.hasUnfinishedMembers(j)
@@ -215,8 +214,11 @@ func (m *Machine) tell(r *recount, s status, cancels bool) (changed bool) {
 		}
 	case cause.outcome != none || j.Lineage.GetRepairing() || !IsBlocked(j) || !IsBlocked(old.Job):
 		*r = recount{}
-		m.advance(old, rec, cause)
+		if m.advance(old, rec, cause); !IsBlocked(j) { // it has had an event
+			return false
+		}
 	}
+	m.noteCounts(j.Id)
 	return changed
 }
 
@@ -266,7 +268,7 @@ func (m *Machine) advance(old, rec *jobRec, cause counted) {
 	j := rec.Job
 	if l := j.Lineage; l.GetRepairing() {
 		if cause = (counted{}); !l.Recounting && unsuccessfulOf(j.Prerequisites) == 0 {
-			m.stopRepairing(j)
+			m.decideToRun(j)
 		}
 	}
 	if cause.outcome == none && !IsBlocked(j) {
@@ -290,7 +292,6 @@ func (m *Machine) advance(old, rec *jobRec, cause counted) {
 // cancelFor stores an edit of a scheduled job as cancelled by what happened to a prerequisite.
 func (m *Machine) cancelFor(old, rec *jobRec, prerequisite uint64, happened string) {
 	j := rec.Job
-	m.stopRepairing(j)
 	j.Prerequisites.Cause, j.Error = prerequisite, "cancelled: prerequisite job "+number(prerequisite)+" "+happened
 	if prerequisite == 0 {
 		j.Error = "cancelled: a member that did not succeed " + happened

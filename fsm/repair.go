@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"cmp"
+	"slices"
 
 	"github.com/fairlane-scheduler/fairlane/fsm/internal/wire"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
@@ -183,6 +184,7 @@ func (m *Machine) ascend(w walk, old *jobRec) {
 	if j := old.Job; isRetryInPlace(j) && !isUnsuccessful(j.State) && j.Lineage.DependentsRepair < w.repair {
 		m.annotate(old, 0, func(l *logv1.Lineage) { l.DependentsRepair = w.repair })
 		if m.pushDependents(w, j); j.State == succeeded {
+			m.reshelve(j.Id)
 			m.tellBatches(m.placeStatus(j))
 		}
 	}
@@ -226,6 +228,7 @@ func (m *Machine) visitNeeds(v *visit, until int) (done bool) {
 		rec, _ = editPrerequisites(old)
 		if editLineage(rec.Job).Recounting = false; isFinal(rec.Job.State) {
 			m.put(old, rec)
+			m.announce(m.placeStatus(rec.Job))
 		} else {
 			m.advance(old, rec, counted{})
 		}
@@ -290,23 +293,30 @@ func (m *Machine) need(w walk, rec *jobRec) (obstacle *logv1.Refusal) {
 // visitDependents is one turn of visitsDependents.
 func (m *Machine) visitDependents(v *visit, until int) (done bool) {
 	rec, _ := m.current(v.origin)
-	if m.batch.followed++; isUnsuccessful(rec.Job.State) || m.isStopped(v.walk) {
-		return true
+	m.batch.followed++
+	continues := !isUnsuccessful(rec.Job.State) && !mayBeCancelled(rec.Job) && !m.isStopped(v.walk) // callbacks are copied in any case
+	next := func(origin uint64) {
+		if !continues {
+			return
+		}
+		if dependent, ok := m.current(origin); ok {
+			m.bringBack(v.walk, dependent)
+			m.ascend(v.walk, dependent)
+		}
 	}
-	if batch, ok := m.current(v.batch); ok {
-		m.bringBack(v.walk, batch)
-		m.ascend(v.walk, batch)
-	}
+	next(v.batch)
 	v.batch = 0
 	told := *v
 	told.status = m.placeStatus(rec.Job)
 	return m.eachEdge(m.dependents, v, max(until, m.batch.followed+1), func(origin uint64) {
 		m.tellDependent(new(recount), &told, origin)
-		dependent, _ := m.current(origin)
-		m.bringBack(v.walk, dependent)
-		m.ascend(v.walk, dependent)
+		next(origin)
 	})
 }
+
+// mayBeCancelled reports whether a retry's dependents must stay cancelled until it is decided. They
+// could otherwise use up the quota that its prerequisites need.
+func mayBeCancelled(j *logv1.Job) bool { return j.Lineage.GetRepairing() && !accepts(j.Limits, failed) }
 
 // bringBack retries a job that a failure cancelled, once it has no unsuccessful prerequisite left.
 func (m *Machine) bringBack(w walk, old *jobRec) {
@@ -320,12 +330,24 @@ func (m *Machine) bringBack(w walk, old *jobRec) {
 		m.put(old, rec)
 		m.reshelve(rec.Job.Id)
 	}
-	if unsuccessfulOf(rec.Job.Prerequisites) == 0 && m.obstacleOf(rec.Job, false) == nil {
+	if unsuccessfulOf(rec.Job.Prerequisites) == 0 && m.obstacleOf(rec.Job, false) == nil && !m.awaitsUnsuccessful(rec.Job) {
 		m.onBehalf(w, rec, func() (refusal *logv1.Refusal) {
 			_, refusal = m.replaceForRepair(w, rec, func(*logv1.Lineage) {})
 			return refusal
 		})
 	}
+}
+
+// awaitsUnsuccessful reports whether a job in after is counted as unfinished only because its tree is.
+func (m *Machine) awaitsUnsuccessful(j *logv1.Job) bool {
+	return slices.ContainsFunc(j.Limits.GetAfter(), func(origin uint64) bool {
+		retry, _ := m.currents.Get(origin)
+		if !contained(m.edges, edge{origin, originOf(j)}) {
+			return false
+		}
+		rec, final := m.jobs.FindFinal(cmp.Or(retry, origin))
+		return final && rec.Job.State != succeeded
+	})
 }
 
 // onBehalf runs the automatic retry of a job with the rights and quotas that the caller has now.
@@ -363,6 +385,18 @@ func (m *Machine) countUndecided(j *logv1.Job, by int64) {
 	}
 }
 
+// decideToRun is for the edit of an undecided retry that its prerequisites no longer stop.
+func (m *Machine) decideToRun(j *logv1.Job) {
+	if mayBeCancelled(j) {
+		w := walk{by: j.By, repair: j.Lineage.NeedsRepair, user: j.User, root: originOf(j)}
+		if v, pending := m.queuedVisit(originOf(j), visitsDependents); pending {
+			w = v.walk
+		}
+		m.pushDependents(w, j)
+	}
+	m.stopRepairing(j)
+}
+
 // stopRepairing is for an edit that is decided, in either way.
 func (m *Machine) stopRepairing(j *logv1.Job) {
 	if j.Lineage.GetRepairing() {
@@ -393,7 +427,7 @@ func (m *Machine) conclude(v *visit) {
 	rec, p := editPrerequisites(old)
 	j := rec.Job
 	if m.catchUp(j); unsuccessfulOf(p) == 0 || accepts(j.Limits, failed) {
-		m.stopRepairing(j)
+		m.decideToRun(j)
 		m.advance(old, rec, counted{})
 		return
 	}

@@ -25,7 +25,7 @@ const (
 	frameWaiting  = 17
 	frameTick     = 18
 	frameEdge     = 30
-	frameFollowUp = 31
+	frameVisit    = 36
 )
 
 // changed gives the frames with the message of the first frame of a kind changed.

@@ -177,6 +177,9 @@ func (m *Machine) takeTurn(v *visit, until int, unstored *recount) (done bool) {
 
 // endVisit does what must wait until a visit has left the list.
 func (m *Machine) endVisit(v *visit) {
+	if v.renews {
+		m.reshelveOrigin(v.origin)
+	}
 	switch v.kind {
 	case releasesMembers:
 		delete(m.keepsFrom, v.origin)
