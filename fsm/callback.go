@@ -42,7 +42,7 @@ func (m *Machine) tellCallback(v *visit, origin uint64) {
 		m.onBehalf(v.walk, rec, func() *logv1.Refusal { return m.renewCallback(rec, v.status) })
 		rec, _ = m.current(origin)
 	}
-	renewable := stored && isUnsuccessful(v.first) && v.outcome != succeeded
+	renewable := stored && isUnsuccessful(v.first) && (v.outcome != succeeded || m.needsCopy(rec.Job, &v.status))
 	if renewable != rec.Job.Lineage.GetRenewable() {
 		m.annotate(rec, 0, func(l *logv1.Lineage) { l.Renewable = renewable })
 		m.reshelve(rec.Job.Id)

@@ -208,7 +208,7 @@ func (m *Machine) dropOrigin(j *logv1.Job) (work int) {
 		m.reshelveMember(s.batch, s.origin)
 	}
 	// Nothing follows the job's tree any longer, and its callbacks are no longer kept.
-	if e := (edge{s.origin, s.batch}); j.State != succeeded && m.hasDependents(s.origin) || s.batch != 0 && m.hasCounted(e) {
+	if isUnsuccessful(s.first) && m.hasDependents(s.origin) || s.batch != 0 && m.hasCounted(edge{s.origin, s.batch}) {
 		s.outcome = j.State
 		m.announce(s)
 	}
