@@ -30,6 +30,7 @@ from ._limits import LimitInfo, LimitOverride, LimitSettings, LimitState, LimitU
 from ._messages import Chunk, CoordinatorInfo, Counts, Event, JobInfo, Prerequisites, Progress, QueueInfo, ScheduleInfo, Tick, Why
 from ._middleware import Middleware, OutgoingJob
 from ._options_gen import Duration, Options, QueueSettings, ScheduleOptions
+from ._repair import RepairReport
 from ._results import JobResult, Results
 from ._run import (
     Cancelled,
@@ -102,6 +103,7 @@ __all__ = [
     "QueueSettings",
     "QuotaExceeded",
     "RateLimited",
+    "RepairReport",
     "Results",
     "ResultsMissing",
     "RetryAfter",

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import ssl
 from collections.abc import AsyncGenerator, Iterable, Sequence
+from contextlib import AbstractContextManager
 from datetime import datetime
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
@@ -14,16 +15,19 @@ from ._client import TIMEOUT, event_filters, seconds
 from ._codec import Codec
 from ._config import settings
 from ._control import AttemptInfo, UpdatedJob, update_message
-from ._enqueue import NewJob, enqueuing
+from ._enqueue import EnqueueOptions, NewJob, enqueuing
 from ._errors import FairlaneError
 from ._filters import JobFilter, bulk_filter_message, filter_message
 from ._limits import LimitInfo, LimitSettings, UserSettings, UserShare
+from ._links import raise_cause
 from ._loops import LoopCores
+from ._members import send_job, send_jobs
 from ._messages import Chunk, CoordinatorInfo, Event, JobInfo, QueueInfo, ScheduleInfo, Tick, Why
 from ._middleware import Middleware
-from ._operations import EventReader, Operations, OutputReader, QueueReader
+from ._operations import STEP, EventReader, Operations, OutputReader, QueueReader, detached
 from ._options import job_id
-from ._options_gen import Duration, OptionArguments, QueueSettings, ScheduleOptions
+from ._options_gen import Duration, QueueSettings, ScheduleOptions
+from ._repair import RepairReport, plan_repair, repair, repair_jobs
 from ._results import Cursor, JobResult
 from ._store import Store
 from ._task import NO_ARGS, TakesNone, TakesOne, Task, TaskCall, task_and_args
@@ -101,10 +105,24 @@ class AsyncJob(Generic[R]):
         """Enqueue a failed, timed-out or cancelled job again, as a new job.
 
         ``job.retry(resize.with_args(url, width=320))`` replaces the arguments. They pass the client's codec and store.
-        The job keeps its options, so enqueue middleware does not run. It has no unique key, joins no batch and waits for
-        no prerequisite, but can read the original's ``results``.
+        The job keeps its options, so enqueue middleware does not run. In a chain or batch, the new job takes this one's
+        place. If a retry is already there, and is unfinished or has succeeded, it is returned as ``deduplicated``.
         """
-        return AsyncJob(self._client, await self._client._operations.retry(self.id, call), self._result)
+        current = await self._client._operations.retry(self.id, call)
+        return AsyncJob(self._client, current.id, self._result, current.deduplicated)
+
+    async def repair(self) -> AsyncJob[R]:
+        """Retry this job, the unsuccessful jobs that it needs, and those that its failure cancelled. Return the current job.
+
+        Nothing that succeeded runs again, and the job can be in any state. If one job cannot be retried, this retries
+        the others and then raises that job's error. Repeating the repair continues it. See docs/repair.md.
+        """
+        current = await repair(self._client._operations, self.id)
+        return AsyncJob(self._client, current.id, self._result, current.deduplicated)
+
+    async def plan_repair(self) -> RepairReport:
+        """Report what ``repair`` would retry, without changing anything."""
+        return await plan_repair(self._client._operations, self.id)
 
     async def run_now(self) -> UpdatedJob:
         """End the job's delay or backoff. It still waits for its prerequisites, a worker, its limits and its coordinator."""
@@ -164,6 +182,9 @@ class AsyncClient:
             live = self._live = Operations(core, self._timeout, self._config.payloads)
         return live
 
+    def _detached(self) -> AbstractContextManager[Operations]:
+        return detached(self._config, self._timeout)
+
     async def __aenter__(self) -> AsyncClient:
         return self
 
@@ -180,28 +201,28 @@ class AsyncClient:
             await self._cores.close()
 
     @overload
-    async def enqueue(self, task: TaskCall[R] | TakesNone[R], **options: Unpack[OptionArguments]) -> AsyncJob[R]: ...
+    async def enqueue(self, task: TaskCall[R] | TakesNone[R], **options: Unpack[EnqueueOptions]) -> AsyncJob[R]: ...
     @overload
-    async def enqueue(self, task: TakesOne[A, R], args: A, **options: Unpack[OptionArguments]) -> AsyncJob[R]: ...
-    async def enqueue(self, task: Any, args: Any = NO_ARGS, **options: Unpack[OptionArguments]) -> AsyncJob[Any]:
+    async def enqueue(self, task: TakesOne[A, R], args: A, **options: Unpack[EnqueueOptions]) -> AsyncJob[R]: ...
+    async def enqueue(self, task: Any, args: Any = NO_ARGS, **options: Unpack[EnqueueOptions]) -> AsyncJob[Any]:
         """Enqueue a job: ``enqueue(resize.with_args(url, width=640))``, ``enqueue(greet, person)`` or ``enqueue(cleanup)``.
 
         When this returns, the job is stored on disk on a majority of nodes.
         """
         return (await self._enqueue(NewJob.of(task, args, **options)))[0]
 
-    async def _enqueue(self, job: NewJob[R]) -> tuple[AsyncJob[R], str]:
-        """Return the handle, and the user that the job was sent with after the middleware."""
+    async def _enqueue(self, job: NewJob[R]) -> tuple[AsyncJob[R], dict[str, Any]]:
+        """Return the handle, and the job as it was sent after the middleware."""
         with enqueuing(self._config.middleware, [job]) as call:
-            id, deduplicated = await self._operations.enqueue(call.messages[0])
-            call.outcomes = [(id, deduplicated)]
-        return AsyncJob(self, id, job.task.types[1], deduplicated), call.messages[0].get("user", "")
+            added = await send_job(self._operations, job, call.messages[0])
+            call.outcomes = [added]
+        return AsyncJob(self, added.id, job.task.types[1], added.deduplicated), call.messages[0]
 
     @overload
-    def batch(self, task: TaskCall[R] | TakesNone[R], **options: Unpack[OptionArguments]) -> OpeningBatch[R]: ...
+    def batch(self, task: TaskCall[R] | TakesNone[R], **options: Unpack[EnqueueOptions]) -> OpeningBatch[R]: ...
     @overload
-    def batch(self, task: TakesOne[A, R], args: A, **options: Unpack[OptionArguments]) -> OpeningBatch[R]: ...
-    def batch(self, task: Any, args: Any = NO_ARGS, **options: Unpack[OptionArguments]) -> OpeningBatch[Any]:
+    def batch(self, task: TakesOne[A, R], args: A, **options: Unpack[EnqueueOptions]) -> OpeningBatch[R]: ...
+    def batch(self, task: Any, args: Any = NO_ARGS, **options: Unpack[EnqueueOptions]) -> OpeningBatch[Any]:
         """Open a batch: ``async with client.batch(make_zip, name) as batch: await batch.enqueue(draw, prompt)``.
 
         The arguments are those of ``enqueue``, and describe the completion job. It becomes pending once the batch is
@@ -211,18 +232,28 @@ class AsyncClient:
         job = completion_job(task, args, options)
 
         async def open_batch() -> AsyncBatch[Any]:
-            return AsyncBatch(*await self._enqueue(job))
+            return AsyncBatch(*await self._enqueue(job), options.get("batch"))
 
         return OpeningBatch(open_batch())
 
     async def enqueue_many(self, jobs: Iterable[NewJob[Any]], *, all_or_nothing: bool = False) -> list[AsyncJob[Any] | FairlaneError]:
         """Enqueue many jobs in few requests. Return one entry per job, in order: its handle, or the error that rejected it."""
-        listed = list(jobs)
-        with enqueuing(self._config.middleware, listed) as call:
-            call.outcomes = await self._operations.enqueue_many(call.messages, all_or_nothing)
+        return await self._enqueue_many(list(jobs), all_or_nothing)
+
+    async def chain(self, jobs: Iterable[NewJob[Any]]) -> list[AsyncJob[Any]]:
+        """Enqueue jobs that each wait for the previous one, all or none, and return their handles.
+
+        The later jobs default to the first one's user, and an idempotency key on the first covers them all. A chain is
+        one request, so it has at most 1,000 jobs and 1 MiB of arguments, including callbacks.
+        """
+        return raise_cause(await self._enqueue_many(list(jobs), True, chained=True))
+
+    async def _enqueue_many(self, jobs: list[NewJob[Any]], atomic: bool, chained: bool = False) -> list[AsyncJob[Any] | FairlaneError]:
+        with enqueuing(self._config.middleware, jobs, chained) as call:
+            call.outcomes = await send_jobs(self._operations, jobs, call.messages, atomic, chained=chained)
         return [
-            outcome if isinstance(outcome, FairlaneError) else AsyncJob(self, outcome[0], one.task.types[1], outcome[1])
-            for one, outcome in zip(listed, call.outcomes, strict=True)
+            outcome if isinstance(outcome, FairlaneError) else AsyncJob(self, outcome.id, one.task.types[1], outcome.deduplicated)
+            for one, outcome in zip(jobs, call.outcomes, strict=True)
         ]
 
     def job(self, id: int, task: Task[Any, R] | None = None) -> AsyncJob[R]:
@@ -246,6 +277,13 @@ class AsyncClient:
     async def retry_jobs(self, **selected: Unpack[JobFilter]) -> int:
         """Retry all matching jobs that did not succeed and have not been retried yet, and return their number."""
         return await self._operations.change_jobs("Retry", bulk_filter_message(selected))
+
+    async def repair_jobs(self, *, dry_run: bool = False, **selected: Unpack[JobFilter]) -> int:
+        """Repair all matching jobs that did not succeed, as ``job.repair()`` does, and return the number of new jobs.
+
+        ``dry_run`` only counts them. A job that was cancelled on purpose matches only if ``ids`` lists it.
+        """
+        return await repair_jobs(self._operations, bulk_filter_message(selected), dry_run, STEP)
 
     async def run_jobs_now(self, **selected: Unpack[JobFilter]) -> int:
         """End the delay or backoff of all matching scheduled jobs, and return their number."""

@@ -7,11 +7,15 @@ from contextlib import contextmanager
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast, overload
 
-from ._core import logger
-from ._enqueue import NewJob, with_options
+from ._abandoned import leave_to_attempt
+from ._core import Message, logger
+from ._enqueue import EnqueueOptions, NewJob, with_options
 from ._errors import FairlaneError, InvalidArgument
+from ._http import run
+from ._links import raise_cause
+from ._members import ExistingBatch
 from ._options import job_reference
-from ._options_gen import OptionArguments
+from ._run import Run, current_run
 from ._task import NO_ARGS, TakesNone, TakesOne, TaskCall
 
 if TYPE_CHECKING:
@@ -25,20 +29,26 @@ R = TypeVar("R")
 T = TypeVar("T")
 
 
-def completion_job(task: Any, args: Any, options: OptionArguments) -> NewJob[Any]:
+def completion_job(task: Any, args: Any, options: EnqueueOptions) -> NewJob[Any]:
     """Build the job that opens a batch."""
     if options.get("open") not in (None, True):
         raise InvalidArgument("a batch is always open until it is sealed; omit open")
-    return NewJob.of(task, args, **cast(OptionArguments, {**options, "open": True}))
+    return NewJob.of(task, args, **cast(EnqueueOptions, {**options, "open": True}))
 
 
 class BatchBase:
     """What both kinds of batch know without the cluster."""
 
-    def __init__(self, id: int, deduplicated: bool, user: str) -> None:
-        self.id = id
-        self._members_user = user  # Task.merged_options reads it
-        self._existed = deduplicated
+    def __init__(self, job: Job[Any] | AsyncJob[Any], sent: Message, parent: object) -> None:
+        self.id = job.id
+        self._client = job._client
+        self._members_user = sent.get("user", "")  # Task.merged_options reads it
+        self._parent = parent if isinstance(parent, BatchBase) else None
+        self._run: Run | None = current_run.get() or (self._parent and self._parent._run)
+        # The next attempt finds this batch again: by its key, or as a member of a batch that it finds.
+        self._resumable: bool = bool(sent.get("idempotencyKey") or (self._parent and self._parent._resumable))
+        self._existing = ExistingBatch(job.id, self._is_repeated(), job._client._operations) if job.deduplicated else None
+        self._abandoned: list[int] = []  # nested batches that were left open
         self._used = False
         self._closed = False  # the caller has sealed or cancelled it
         self._deferred: list[Callable[[], bool]] = []  # each reports whether a member still waits for a database commit
@@ -46,11 +56,15 @@ class BatchBase:
     def __repr__(self) -> str:
         return f"<fairlane batch {self.id}>"
 
-    def _member(self, options: Mapping[str, Any]) -> OptionArguments:
+    def _is_repeated(self) -> bool:
+        """Report whether the calling handler may have run this block before."""
+        return bool((attempt := self._run) and (attempt.attempt > 1 or attempt.job.retry_of or self.id in attempt._abandoned))
+
+    def _member(self, options: Mapping[str, Any]) -> EnqueueOptions:
         if options.get("batch") is not None and job_reference("batch", options["batch"]) != self.id:
             raise InvalidArgument(f"a member of batch {self.id} cannot also join {options['batch']!r}; omit batch")
         self._used = True
-        return cast(OptionArguments, {**options, "batch": self})
+        return cast(EnqueueOptions, {**options, "batch": self})
 
     def _members(self, jobs: Iterable[NewJob[Any]]) -> list[NewJob[Any]]:
         # enqueue_many explains what is wrong with anything else.
@@ -65,7 +79,33 @@ class BatchBase:
 
     def _seals_on_exit(self) -> bool:
         # Another producer may still be filling a batch that this block only looked at.
-        return not self._closed and (self._used or not self._existed)
+        if self._closed or self._used or not self._existing:
+            return not self._closed
+        # An earlier attempt may have opened it, unless it is older than the handler's job.
+        attempt = self._run
+        return bool(attempt and self._existing.resumed and self.id > min(attempt.origin, attempt.job.retry_of or attempt.id))
+
+    def _cancels_now(self, error: BaseException) -> bool:
+        """Decide what happens to the batch after its block has failed."""
+        if self._closed or self._existing:
+            return False
+        if not (self._resumable and self._run and leave_to_attempt(self._run, self.id, error, self._cancel_later)):
+            return True
+        if self._parent:
+            self._parent._abandoned.append(self.id)
+        return False
+
+    def _cancel_later(self) -> None:
+        with self._cancelling(), self._client._detached() as operations:  # the handler may have closed its client
+            run(operations.cancel_unsealed(self.id))
+
+    async def _seal(self) -> bool:
+        self._check_complete()
+        operations = self._client._operations
+        while self._abandoned:  # the block has handled their errors, and the batch must not wait for them
+            await operations.cancel_unsealed(self._abandoned.pop())
+        sealed, self._closed = await operations.seal(self.id), True
+        return sealed
 
     @contextmanager
     def _cancelling(self) -> Generator[None, None, None]:
@@ -76,22 +116,17 @@ class BatchBase:
             logger.warning("cannot cancel batch %d after an exception; it expires unless it is sealed: %s", self.id, error)
 
 
-def _added(outcomes: list[T | FairlaneError]) -> list[T]:
-    if errors := [outcome for outcome in outcomes if isinstance(outcome, FairlaneError)]:
-        raise min(errors, key=lambda error: error.reason == "NOT_ALL")  # the cause, not a job that was only rejected with it
-    return cast("list[T]", outcomes)
-
-
 class Batch(BatchBase, Generic[R]):
     """A batch that accepts members, from ``Client.batch``. ``job`` is its completion job. It is thread-safe.
 
     A ``with`` block seals it at the end. If the block raises before the batch is sealed, the batch and its members are
-    cancelled. If ``job.deduplicated`` is true, the batch is another call's: the block never cancels it, and seals it
-    only if the block has enqueued a member.
+    cancelled. In a handler, a batch with an idempotency key instead stays open if the job runs again, and the next
+    attempt gets the existing members. If ``job.deduplicated`` is true, the block never cancels the batch. See
+    docs/dependencies.md#batch-helpers.
     """
 
-    def __init__(self, job: Job[R], user: str) -> None:
-        super().__init__(job.id, job.deduplicated, user)
+    def __init__(self, job: Job[R], sent: Message, parent: object = None) -> None:
+        super().__init__(job, sent, parent)
         self.job = job
 
     def __enter__(self) -> Batch[R]:
@@ -99,44 +134,46 @@ class Batch(BatchBase, Generic[R]):
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
         if kind is not None:
-            self._abandon()
+            self._abandon(error or kind())
         elif self._seals_on_exit():
             try:
                 self.seal()
-            except InvalidArgument:
-                self._abandon()
+            except InvalidArgument as invalid:
+                self._abandon(invalid)
                 raise
 
-    def _abandon(self) -> None:
-        if not (self._closed or self._existed):
+    def _abandon(self, error: BaseException) -> None:
+        if self._cancels_now(error):
             with self._cancelling():
                 self.cancel()
 
     @overload
-    def enqueue(self, task: TaskCall[T] | TakesNone[T], **options: Unpack[OptionArguments]) -> Job[T]: ...
+    def enqueue(self, task: TaskCall[T] | TakesNone[T], **options: Unpack[EnqueueOptions]) -> Job[T]: ...
     @overload
-    def enqueue(self, task: TakesOne[A, T], args: A, **options: Unpack[OptionArguments]) -> Job[T]: ...
-    def enqueue(self, task: Any, args: Any = NO_ARGS, **options: Unpack[OptionArguments]) -> Job[Any]:
+    def enqueue(self, task: TakesOne[A, T], args: A, **options: Unpack[EnqueueOptions]) -> Job[T]: ...
+    def enqueue(self, task: Any, args: Any = NO_ARGS, **options: Unpack[EnqueueOptions]) -> Job[Any]:
         """Add a member, as ``Client.enqueue`` does. It has the batch's user, and can start immediately."""
         return self.job._client.enqueue(task, args, **self._member(options))
 
     def enqueue_many(self, jobs: Iterable[NewJob[Any]], *, all_or_nothing: bool = False) -> list[Job[Any]]:
         """Add many members. Unlike ``Client.enqueue_many``, this raises the first error, so that no incomplete batch is sealed."""
-        return _added(self.job._client.enqueue_many(self._members(jobs), all_or_nothing=all_or_nothing))
+        return raise_cause(self.job._client.enqueue_many(self._members(jobs), all_or_nothing=all_or_nothing))
+
+    def chain(self, jobs: Iterable[NewJob[Any]]) -> list[Job[Any]]:
+        """Add members that each wait for the previous one, as ``Client.chain`` does."""
+        return self.job._client.chain(self._members(jobs))
 
     @overload
-    def batch(self, task: TaskCall[T] | TakesNone[T], **options: Unpack[OptionArguments]) -> Batch[T]: ...
+    def batch(self, task: TaskCall[T] | TakesNone[T], **options: Unpack[EnqueueOptions]) -> Batch[T]: ...
     @overload
-    def batch(self, task: TakesOne[A, T], args: A, **options: Unpack[OptionArguments]) -> Batch[T]: ...
-    def batch(self, task: Any, args: Any = NO_ARGS, **options: Unpack[OptionArguments]) -> Batch[Any]:
+    def batch(self, task: TakesOne[A, T], args: A, **options: Unpack[EnqueueOptions]) -> Batch[T]: ...
+    def batch(self, task: Any, args: Any = NO_ARGS, **options: Unpack[EnqueueOptions]) -> Batch[Any]:
         """Add a member that is itself a batch."""
         return self.job._client.batch(task, args, **self._member(options))
 
     def seal(self) -> bool:
         """Say that all members have been added. Return False if the batch was already sealed or has finished."""
-        self._check_complete()
-        sealed, self._closed = self.job.seal(), True
-        return sealed
+        return run(self._seal())
 
     def cancel(self) -> bool:
         """Cancel the batch and its members. Return False if it had already finished."""
@@ -147,8 +184,8 @@ class Batch(BatchBase, Generic[R]):
 class AsyncBatch(BatchBase, Generic[R]):
     """The asyncio version of Batch, from ``AsyncClient.batch``."""
 
-    def __init__(self, job: AsyncJob[R], user: str) -> None:
-        super().__init__(job.id, job.deduplicated, user)
+    def __init__(self, job: AsyncJob[R], sent: Message, parent: object = None) -> None:
+        super().__init__(job, sent, parent)
         self.job = job
 
     async def __aenter__(self) -> AsyncBatch[R]:
@@ -156,44 +193,46 @@ class AsyncBatch(BatchBase, Generic[R]):
 
     async def __aexit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
         if kind is not None:
-            await self._abandon()
+            await self._abandon(error or kind())
         elif self._seals_on_exit():
             try:
                 await self.seal()
-            except InvalidArgument:
-                await self._abandon()
+            except InvalidArgument as invalid:
+                await self._abandon(invalid)
                 raise
 
-    async def _abandon(self) -> None:
-        if not (self._closed or self._existed):
+    async def _abandon(self, error: BaseException) -> None:
+        if self._cancels_now(error):
             with self._cancelling():
                 await self.cancel()
 
     @overload
-    async def enqueue(self, task: TaskCall[T] | TakesNone[T], **options: Unpack[OptionArguments]) -> AsyncJob[T]: ...
+    async def enqueue(self, task: TaskCall[T] | TakesNone[T], **options: Unpack[EnqueueOptions]) -> AsyncJob[T]: ...
     @overload
-    async def enqueue(self, task: TakesOne[A, T], args: A, **options: Unpack[OptionArguments]) -> AsyncJob[T]: ...
-    async def enqueue(self, task: Any, args: Any = NO_ARGS, **options: Unpack[OptionArguments]) -> AsyncJob[Any]:
+    async def enqueue(self, task: TakesOne[A, T], args: A, **options: Unpack[EnqueueOptions]) -> AsyncJob[T]: ...
+    async def enqueue(self, task: Any, args: Any = NO_ARGS, **options: Unpack[EnqueueOptions]) -> AsyncJob[Any]:
         """Add a member, as ``AsyncClient.enqueue`` does. It has the batch's user, and can start immediately."""
         return await self.job._client.enqueue(task, args, **self._member(options))
 
     async def enqueue_many(self, jobs: Iterable[NewJob[Any]], *, all_or_nothing: bool = False) -> list[AsyncJob[Any]]:
         """Add many members. Unlike ``AsyncClient.enqueue_many``, this raises the first error, so that no incomplete batch is sealed."""
-        return _added(await self.job._client.enqueue_many(self._members(jobs), all_or_nothing=all_or_nothing))
+        return raise_cause(await self.job._client.enqueue_many(self._members(jobs), all_or_nothing=all_or_nothing))
+
+    async def chain(self, jobs: Iterable[NewJob[Any]]) -> list[AsyncJob[Any]]:
+        """Add members that each wait for the previous one, as ``AsyncClient.chain`` does."""
+        return await self.job._client.chain(self._members(jobs))
 
     @overload
-    def batch(self, task: TaskCall[T] | TakesNone[T], **options: Unpack[OptionArguments]) -> OpeningBatch[T]: ...
+    def batch(self, task: TaskCall[T] | TakesNone[T], **options: Unpack[EnqueueOptions]) -> OpeningBatch[T]: ...
     @overload
-    def batch(self, task: TakesOne[A, T], args: A, **options: Unpack[OptionArguments]) -> OpeningBatch[T]: ...
-    def batch(self, task: Any, args: Any = NO_ARGS, **options: Unpack[OptionArguments]) -> OpeningBatch[Any]:
+    def batch(self, task: TakesOne[A, T], args: A, **options: Unpack[EnqueueOptions]) -> OpeningBatch[T]: ...
+    def batch(self, task: Any, args: Any = NO_ARGS, **options: Unpack[EnqueueOptions]) -> OpeningBatch[Any]:
         """Add a member that is itself a batch."""
         return self.job._client.batch(task, args, **self._member(options))
 
     async def seal(self) -> bool:
         """Say that all members have been added. Return False if the batch was already sealed or has finished."""
-        self._check_complete()
-        sealed, self._closed = await self.job.seal(), True
-        return sealed
+        return await self._seal()
 
     async def cancel(self) -> bool:
         """Cancel the batch and its members. Return False if it had already finished."""

@@ -6,6 +6,7 @@ import math
 import os
 import ssl
 from collections.abc import Generator, Iterable, Sequence
+from contextlib import AbstractContextManager
 from datetime import datetime, timedelta
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
@@ -15,16 +16,19 @@ from ._codec import Codec
 from ._config import settings
 from ._control import AttemptInfo, UpdatedJob, update_message
 from ._core import Core, forget
-from ._enqueue import NewJob, enqueuing
+from ._enqueue import EnqueueOptions, NewJob, enqueuing
 from ._errors import FairlaneError
 from ._filters import JobFilter, bulk_filter_message, filter_message, warn_of_none
 from ._http import BlockingIO, run
 from ._limits import LimitInfo, LimitSettings, UserSettings, UserShare
+from ._links import raise_cause
+from ._members import send_job, send_jobs
 from ._messages import Chunk, CoordinatorInfo, Event, JobInfo, QueueInfo, ScheduleInfo, Tick, Why
 from ._middleware import Middleware
-from ._operations import EventReader, Operations, OutputReader, QueueReader
+from ._operations import STEP, EventReader, Operations, OutputReader, QueueReader, detached
 from ._options import duration, job_id
-from ._options_gen import Duration, OptionArguments, QueueSettings, ScheduleOptions
+from ._options_gen import Duration, QueueSettings, ScheduleOptions
+from ._repair import RepairReport, plan_repair, repair, repair_jobs
 from ._results import Cursor, JobResult
 from ._store import Store
 from ._task import NO_ARGS, TakesNone, TakesOne, Task, TaskCall, task_and_args
@@ -121,10 +125,24 @@ class Job(Generic[R]):
         """Enqueue a failed, timed-out or cancelled job again, as a new job.
 
         ``job.retry(resize.with_args(url, width=320))`` replaces the arguments. They pass the client's codec and store.
-        The job keeps its options, so enqueue middleware does not run. It has no unique key, joins no batch and waits for
-        no prerequisite, but can read the original's ``results``.
+        The job keeps its options, so enqueue middleware does not run. In a chain or batch, the new job takes this one's
+        place. If a retry is already there, and is unfinished or has succeeded, it is returned as ``deduplicated``.
         """
-        return Job(self._client, run(self._client._operations.retry(self.id, call)), self._result)
+        current = run(self._client._operations.retry(self.id, call))
+        return Job(self._client, current.id, self._result, current.deduplicated)
+
+    def repair(self) -> Job[R]:
+        """Retry this job, the unsuccessful jobs that it needs, and those that its failure cancelled. Return the current job.
+
+        Nothing that succeeded runs again, and the job can be in any state. If one job cannot be retried, this retries
+        the others and then raises that job's error. Repeating the repair continues it. See docs/repair.md.
+        """
+        current = run(repair(self._client._operations, self.id))
+        return Job(self._client, current.id, self._result, current.deduplicated)
+
+    def plan_repair(self) -> RepairReport:
+        """Report what ``repair`` would retry, without changing anything."""
+        return run(plan_repair(self._client._operations, self.id))
 
     def run_now(self) -> UpdatedJob:
         """End the job's delay or backoff. It still waits for its prerequisites, a worker, its limits and its coordinator."""
@@ -197,6 +215,9 @@ class Client:
             forget(old.core)
         return self._live
 
+    def _detached(self) -> AbstractContextManager[Operations]:
+        return detached(self._config, self._timeout)
+
     def _check_for_worker(self) -> None:
         """Raise if a worker cannot use this client, which is the case for the fakes."""
 
@@ -219,44 +240,54 @@ class Client:
                     core.close()
 
     @overload
-    def enqueue(self, task: TaskCall[R] | TakesNone[R], **options: Unpack[OptionArguments]) -> Job[R]: ...
+    def enqueue(self, task: TaskCall[R] | TakesNone[R], **options: Unpack[EnqueueOptions]) -> Job[R]: ...
     @overload
-    def enqueue(self, task: TakesOne[A, R], args: A, **options: Unpack[OptionArguments]) -> Job[R]: ...
-    def enqueue(self, task: Any, args: Any = NO_ARGS, **options: Unpack[OptionArguments]) -> Job[Any]:
+    def enqueue(self, task: TakesOne[A, R], args: A, **options: Unpack[EnqueueOptions]) -> Job[R]: ...
+    def enqueue(self, task: Any, args: Any = NO_ARGS, **options: Unpack[EnqueueOptions]) -> Job[Any]:
         """Enqueue a job: ``enqueue(resize.with_args(url, width=640))``, ``enqueue(greet, person)`` or ``enqueue(cleanup)``.
 
         When this returns, the job is stored on disk on a majority of nodes.
         """
         return self._enqueue(NewJob.of(task, args, **options))[0]
 
-    def _enqueue(self, job: NewJob[R]) -> tuple[Job[R], str]:
-        """Return the handle, and the user that the job was sent with after the middleware."""
+    def _enqueue(self, job: NewJob[R]) -> tuple[Job[R], dict[str, Any]]:
+        """Return the handle, and the job as it was sent after the middleware."""
         with enqueuing(self._config.middleware, [job]) as call:
-            id, deduplicated = run(self._operations.enqueue(call.messages[0]))
-            call.outcomes = [(id, deduplicated)]
-        return Job(self, id, job.task.types[1], deduplicated), call.messages[0].get("user", "")
+            added = run(send_job(self._operations, job, call.messages[0]))
+            call.outcomes = [added]
+        return Job(self, added.id, job.task.types[1], added.deduplicated), call.messages[0]
 
     @overload
-    def batch(self, task: TaskCall[R] | TakesNone[R], **options: Unpack[OptionArguments]) -> Batch[R]: ...
+    def batch(self, task: TaskCall[R] | TakesNone[R], **options: Unpack[EnqueueOptions]) -> Batch[R]: ...
     @overload
-    def batch(self, task: TakesOne[A, R], args: A, **options: Unpack[OptionArguments]) -> Batch[R]: ...
-    def batch(self, task: Any, args: Any = NO_ARGS, **options: Unpack[OptionArguments]) -> Batch[Any]:
+    def batch(self, task: TakesOne[A, R], args: A, **options: Unpack[EnqueueOptions]) -> Batch[R]: ...
+    def batch(self, task: Any, args: Any = NO_ARGS, **options: Unpack[EnqueueOptions]) -> Batch[Any]:
         """Open a batch: ``with client.batch(make_zip, name) as batch: batch.enqueue(draw, prompt)``.
 
         The arguments are those of ``enqueue``, and describe the completion job. It becomes pending once the batch is
         sealed and all members have succeeded or, with ``when="ended"``, have finished. A batch expires unless it is
         sealed within 24 hours.
         """
-        return Batch(*self._enqueue(completion_job(task, args, options)))
+        return Batch(*self._enqueue(completion_job(task, args, options)), options.get("batch"))
 
     def enqueue_many(self, jobs: Iterable[NewJob[Any]], *, all_or_nothing: bool = False) -> list[Job[Any] | FairlaneError]:
         """Enqueue many jobs in few requests. Return one entry per job, in order: its handle, or the error that rejected it."""
-        listed = list(jobs)
-        with enqueuing(self._config.middleware, listed) as call:
-            call.outcomes = run(self._operations.enqueue_many(call.messages, all_or_nothing))
+        return self._enqueue_many(list(jobs), all_or_nothing)
+
+    def chain(self, jobs: Iterable[NewJob[Any]]) -> list[Job[Any]]:
+        """Enqueue jobs that each wait for the previous one, all or none, and return their handles.
+
+        The later jobs default to the first one's user, and an idempotency key on the first covers them all. A chain is
+        one request, so it has at most 1,000 jobs and 1 MiB of arguments, including callbacks.
+        """
+        return raise_cause(self._enqueue_many(list(jobs), True, chained=True))
+
+    def _enqueue_many(self, jobs: list[NewJob[Any]], atomic: bool, chained: bool = False) -> list[Job[Any] | FairlaneError]:
+        with enqueuing(self._config.middleware, jobs, chained) as call:
+            call.outcomes = run(send_jobs(self._operations, jobs, call.messages, atomic, chained=chained))
         return [
-            outcome if isinstance(outcome, FairlaneError) else Job(self, outcome[0], one.task.types[1], outcome[1])
-            for one, outcome in zip(listed, call.outcomes, strict=True)
+            outcome if isinstance(outcome, FairlaneError) else Job(self, outcome.id, one.task.types[1], outcome.deduplicated)
+            for one, outcome in zip(jobs, call.outcomes, strict=True)
         ]
 
     def job(self, id: int, task: Task[Any, R] | None = None) -> Job[R]:
@@ -279,6 +310,13 @@ class Client:
     def retry_jobs(self, **selected: Unpack[JobFilter]) -> int:
         """Retry all matching jobs that did not succeed and have not been retried yet, and return their number."""
         return run(self._operations.change_jobs("Retry", bulk_filter_message(selected)))
+
+    def repair_jobs(self, *, dry_run: bool = False, **selected: Unpack[JobFilter]) -> int:
+        """Repair all matching jobs that did not succeed, as ``job.repair()`` does, and return the number of new jobs.
+
+        ``dry_run`` only counts them. A job that was cancelled on purpose matches only if ``ids`` lists it.
+        """
+        return run(repair_jobs(self._operations, bulk_filter_message(selected), dry_run, STEP))
 
     def run_jobs_now(self, **selected: Unpack[JobFilter]) -> int:
         """End the delay or backoff of all matching scheduled jobs, and return their number."""

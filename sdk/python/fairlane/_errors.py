@@ -78,7 +78,7 @@ class UniqueConflict(FairlaneError):
 
 
 class BatchClosed(FairlaneError):
-    """The batch has finished, or it is sealed and all of its members have finished, so no member can join."""
+    """The batch accepts no more members, or a repeated ``with`` block found it cancelled or sealed."""
 
 
 class ResultsMissing(FairlaneError):
@@ -87,8 +87,8 @@ class ResultsMissing(FairlaneError):
     def __init__(self, job: int, missing: int) -> None:
         super().__init__(
             "RESULTS_MISSING",
-            f"{missing} of the prerequisites of job {job} were deleted or outlived their queue's retention. Raise the retention, use "
-            "a batch, which keeps its members until it finishes, or read the rest with results(allow_missing=True)",
+            f"{missing} of the prerequisites of job {job} were deleted, so their results are gone (see "
+            "docs/dependencies.md#kept-results). Read the rest with results(allow_missing=True)",
             metadata={"job": str(job), "missing": str(missing)},
         )
         self.missing = missing

@@ -6,10 +6,12 @@ import asyncio
 import builtins
 import functools
 import inspect
+import os
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, ExitStack
 from typing import Any
 
+from ._abandoned import end_attempt
 from ._core import logger
 from ._failure import failure
 from ._middleware import Middleware
@@ -37,13 +39,19 @@ def execute(
     ``wait_for`` runs an awaitable on an event loop. ``warn`` is the worker's; without one, each task warns once.
     """
     run._retries, run._warn = functools.partial(_is_retried, task), warn or task._once.warn
+    run._pid = os.getpid()
     token = current_run.set(run)
     try:
         if inspect.iscoroutinefunction(task.handler):
-            return wait_for(_attempt_async(task, message, run, middleware)), None
-        return _attempt(task, message, run, middleware, wait_for), None
+            result = wait_for(_attempt_async(task, message, run, middleware))
+        else:
+            result = _attempt(task, message, run, middleware, wait_for)
     except BaseException as error:
+        end_attempt(run, error)
         return b"", _reported(task, error)
+    else:
+        end_attempt(run, None)
+        return result, None
     finally:
         current_run.reset(token)
 
@@ -51,11 +59,19 @@ def execute(
 async def execute_async(task: Task[Any, Any], message: Mapping[str, Any], run: Run, middleware: Sequence[Middleware]) -> Outcome:
     """Like ``execute``, for an ``async def`` handler on the caller's event loop. Cancellation propagates."""
     run._retries, run._warn = functools.partial(_is_retried, task), task._once.warn
+    run._pid = os.getpid()
     token = current_run.set(run)
     try:
-        return await _attempt_async(task, message, run, middleware), None
+        result = await _attempt_async(task, message, run, middleware)
     except (Exception, SystemExit, Stopped) as error:
+        end_attempt(run, error)
         return b"", _reported(task, error)
+    except asyncio.CancelledError as error:
+        end_attempt(run, error)
+        raise
+    else:
+        end_attempt(run, None)
+        return result, None
     finally:
         current_run.reset(token)
 

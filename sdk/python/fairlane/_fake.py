@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import copy
 import itertools
 import math
 import time
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import replace
 from datetime import timedelta
+from types import SimpleNamespace
 from typing import Any, NoReturn
 
 from ._aio import AsyncClient
@@ -25,12 +27,12 @@ from ._fake_control import FINAL, begin_attempt, check_deletable, end_attempt, i
 from ._fake_dependencies import FakeDependencies
 from ._fake_flow import FakeLimits
 from ._fake_limits import check_job
-from ._fake_unique import FakeUniqueKeys, Undo
+from ._fake_unique import FakeUniqueKeys, Undo, job_fields
 from ._fake_unsupported import REMEDY, Differences, unsupported
 from ._http import clock, run
 from ._messages import JobInfo, read
 from ._middleware import Middleware
-from ._operations import Operations
+from ._operations import REPAIRS, Operations
 from ._options import duration
 from ._options_gen import Duration
 from ._outcome import outcome, too_large
@@ -64,6 +66,7 @@ class FakeCore:
     """Has jobs and no workers. A job runs when somebody waits for it, or when it is enqueued, without its delays."""
 
     io = None
+    nodes = SimpleNamespace(format_version=REPAIRS)
 
     def __init__(self, tasks: Sequence[Task[Any, Any]], config: Config, *, eager: bool, on_loop: bool) -> None:
         self.tasks = {task.kind: task for task in tasks}
@@ -88,6 +91,8 @@ class FakeCore:
             return (await self._enqueue([message["job"]], single=True))[0]
         if method == "JobService/EnqueueMany":
             return {"results": await self._enqueue(message["jobs"], all_or_nothing=message.get("allOrNothing", False))}
+        if message.get("repair"):
+            raise unsupported("repairs")
         job = self._job(message["id"]) if "id" in message else {}
         if method.endswith(("/Cancel", "/UpdateJob")) and self._clock.is_early(job, 0):
             raise unsupported(f"changing job {job['id']}, which it ran without its delay")
@@ -114,6 +119,12 @@ class FakeCore:
 
     def _retry(self, job: Message, payload: Message) -> Message:
         require_state(job, "failed", "timed_out", "cancelled")
+        if newer := job.get("supersededBy"):
+            raise FairlaneError("WRONG_STATE", f"job {job['id']} was superseded by job {newer}; retry that job instead", code="FL1203")
+        debounced = int(job.get("options", {}).get("debounceMs", 0))
+        in_place = debounced or "origin" in job or "prerequisites" in job or self._dependencies.is_linked(job)
+        if in_place and ("retriedAs" in job or self._dependencies.retry_differs(job)):
+            self.differences.warn("does not put a retry in the original's place in a chain or batch")
         message = {name: value for name, value in job["new"].items() if name not in ("json", "data", "delayMs", "runAtMs")}
         message = without_relations({**message, **{name: payload[name] for name in ("json", "data") if payload.get(name)}})
         if "startWithinMs" in message.get("options", {}):
@@ -123,6 +134,8 @@ class FakeCore:
         if counts := job.get("prerequisites"):
             kept = {name: value for name, value in counts.items() if name not in ("blocked", "open", "sealByMs", "cause")}
             new["prerequisites"] = {"source": job["id"], **kept}
+        if in_place:
+            new["origin"] = job.get("origin", job["id"])
         job["retriedAs"] = new["id"]
         self._run_later(new)
         return {"id": new["id"]}
@@ -135,7 +148,13 @@ class FakeCore:
             check_job(job)
             if self._eager and all_or_nothing:
                 self._task(job)
-        for job in jobs:
+        jobs = list(jobs)
+        for place, job in enumerate(jobs):
+            if positions := job.get("options", {}).get("afterPositions"):
+                if "id" not in results[positions[0]]:
+                    results.append(_NOT_ALL)
+                    continue
+                job = jobs[place] = _following(job, jobs[positions[0]], results[positions[0]]["id"])
             try:
                 if self._eager:
                     self._task(job)
@@ -152,10 +171,21 @@ class FakeCore:
         added = [self.jobs[result["id"]] for result in results if result.get("id") in self.jobs]
         for job in added:
             self._dependencies.start(job)
+            self._supersede(job)
         for job in added if self._eager else ():
             await self._run(job)
         await self._run_admitted()
         return results
+
+    def _supersede(self, new: Message) -> None:
+        for job in new.pop("supersedes", ()):
+            job["supersededBy"] = new["id"]
+            self._cancel_if_superseded(job)
+
+    def _cancel_if_superseded(self, job: Message) -> None:
+        if job.get("supersededBy") and job["state"] not in (*FINAL, "JOB_STATE_RUNNING"):
+            self._dependencies.cancel(job)
+            job["error"] = f"cancelled: superseded by job {job['supersededBy']}"
 
     async def read(self, method: str, message: Message, deadline: float) -> Message:
         """Answer a call that changes nothing."""
@@ -165,10 +195,13 @@ class FakeCore:
             return {"attempts": self._seen(self._job(message["id"])).get("attempts", [])}
         if method == LIST_PREREQUISITES:
             return self._dependencies.page(self._job(message["id"]), message)
+        if method == "ExportService/ExportJobs":  # only a batch's block asks, for its members
+            members = [job for job in list(self.jobs.values()) if job.get("options", {}).get("batch") == message["filter"]["batch"]]
+            return {"jobs": members[::-1]}
         if method == "JobService/Why":
             self.differences.warn(summary := "does not explain why a job waits")
             return {"state": self._job(message["id"])["state"], "summary": f"the fake client {summary}"}
-        raise unsupported(method)
+        raise unsupported("repairs" if message.get("repair") else method)
 
     def _seen(self, job: Message) -> Message:
         """Note that the test reads a job."""
@@ -216,7 +249,8 @@ class FakeCore:
         """Run a job after its prerequisites. The caller asks again if it has not ended."""
         path = [job]  # a chain can be longer than the interpreter's stack
         while path:
-            if is_blocked(path[-1]) and (prerequisite := self._dependencies.next_prerequisite(path[-1])):
+            awaits_members = len(path) > 1 and path[-1]["state"] in FINAL
+            if (is_blocked(path[-1]) or awaits_members) and (prerequisite := self._dependencies.next_prerequisite(path[-1])):
                 path.append(prerequisite)
                 continue
             await self._run_past_limits(path[-1])
@@ -296,14 +330,15 @@ class FakeCore:
             return {"id": id, "deduplicated": True}
         if (previous := self._unique.latest(new)) and self._clock.is_early(previous):
             self.differences.warn("frees the unique key of a job that it ran without its delay")
-        most, now = new.get("limits", {}).get("maxAttempts", 4), self._clock.now()
-        job = {"queue": "default", "priority": 0, **new, "id": id, "maxAttempts": most, "charged": 0, "retryOf": retry_of, "new": new}
+        job, now = {**job_fields(new), "id": id, "charged": 0, "retryOf": retry_of}, self._clock.now()
+        if (older := self._unique.superseded(new)) and not self._dependencies.is_linked(older[0]):
+            job["supersedes"] = older  # once the request is accepted
         self.differences.check_order(job, self.jobs)
         job["enqueuedMs"] = now
         set_start(job, new, now)
         self.jobs[id] = job
         undo.append(lambda: self.jobs.pop(id))
-        self._unique.take(job)
+        self._unique.take(job, undo)
         self._dependencies.add(job, undo)
         if job["state"] == "JOB_STATE_PENDING" and _start_within(job):
             job["startByMs"] = now + _start_within(job)
@@ -348,6 +383,7 @@ class FakeCore:
                 if self.limits.drop(job, cost, ended.get("snooze", {})):
                     ended = {"snooze": {}}  # the limit's pause replaces the job's own delay
                 end_attempt(job, ended, job["startedMs"] + sink.max_run_ms if "timeout" in ended else self._clock.now(job))
+                self._cancel_if_superseded(job)
                 self._dependencies.settle(job)
         return job.get("attempt", 0) > before
 
@@ -370,6 +406,13 @@ class FakeCore:
 
 def _start_within(job: Message) -> int:
     return int(job.get("options", {}).get("startWithinMs", 0))
+
+
+def _following(job: Message, previous: Message, id: str) -> Message:
+    """Replace a job's position of an earlier job with that job's ID, and derive an idempotency key as the cluster does."""
+    options = {name: value for name, value in job["options"].items() if name != "afterPositions"}
+    derived = {"idempotencyKey": f"{key}\0{bool(options.get('callback'))}"} if (key := previous.get("idempotencyKey")) else {}
+    return {**derived, **job, "options": {**options, "after": [*options.get("after", ()), id]}}
 
 
 def _meaning(job: Message) -> Message:
@@ -401,6 +444,11 @@ class _Fake:
         if self._closed:
             self._core.differences.warn("keeps working after it was closed")
         return Operations(self._core, 1, self._config.payloads)  # pyright: ignore[reportArgumentType]
+
+    def _detached(self) -> contextlib.AbstractContextManager[Operations]:
+        core = copy.copy(self._core)
+        core._on_loop = False
+        return contextlib.nullcontext(Operations(core, 1, self._config.payloads))  # pyright: ignore[reportArgumentType]
 
     def _check_for_worker(self) -> NoReturn:
         raise unsupported("workers, because it runs the handlers itself")

@@ -14,6 +14,11 @@ def is_settled(job: Message) -> bool:
     return job["state"] in FINAL and not any(attempt["outcome"] == "running" for attempt in job.get("attempts", ()))
 
 
+def has_ended(job: Message) -> bool:
+    """Report whether a job is settled, and so is every member of it, at any depth."""
+    return is_settled(job) and not job.get("membersLeft")
+
+
 def is_blocked(job: Message) -> bool:
     """Report whether a job waits for a prerequisite or for its seal."""
     return job.get("prerequisites", {}).get("blocked", False)

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 from ._core import Message
 from ._errors import BatchClosed, FairlaneError, NoAnswer
 from ._fake_clock import Clock
-from ._fake_control import FINAL, is_blocked, is_settled
+from ._fake_control import FINAL, has_ended, is_blocked, is_settled
 from ._fake_limits import _holds
 from ._fake_unique import Undo, replace_job
 from ._messages import enum_word
@@ -22,6 +22,10 @@ _VERBS = {"failed": "failed", "timed_out": "timed out", "cancelled": "was cancel
 
 def _counted(counts: Message, **changes: int) -> Message:
     return {**counts, **{name: counts.get(name, 0) + change for name, change in changes.items()}}
+
+
+def _is_member(prerequisite: str, dependent: Message) -> bool:
+    return int(prerequisite) > int(dependent["id"])
 
 
 class FakeDependencies:
@@ -68,6 +72,7 @@ class FakeDependencies:
             undo.append(lambda: job["prerequisites"].update(sealByMs=0))
         for id in sorted(set(options.get("after", ())), key=int):
             self._link(id, job, undo)
+            replace_job(self._jobs[id], {**self._jobs[id], "awaited": True}, undo)
         if options.get("batch"):
             self._link(job["id"], self._jobs[options["batch"]], undo)
 
@@ -80,7 +85,8 @@ class FakeDependencies:
             ):
                 edges.append(item)
                 undo.append(edges.pop)
-            replace_job(dependent, {**dependent, "prerequisites": _counted(dependent["prerequisites"], total=1, unfinished=1)}, undo)
+            changed = _counted(dependent, membersLeft=_is_member(id, dependent))
+            replace_job(dependent, {**changed, "prerequisites": _counted(dependent["prerequisites"], total=1, unfinished=1)}, undo)
 
     def start(self, job: Message) -> None:
         """Count the prerequisites of a new job that have already finished."""
@@ -89,26 +95,28 @@ class FakeDependencies:
                 self.settle(self._jobs[id])
 
     def settle(self, job: Message) -> None:
-        """Tell a job's dependents its outcome, if it has finished and its handler has returned."""
+        """Tell a job's dependents its outcome, if it and its members have finished and their handlers have returned."""
         with self._lock:
             work = [job]
             while work:
                 job = work.pop()
-                for id in self._dependents.pop(job["id"], ()) if is_settled(job) else ():
+                for id in self._dependents.pop(job["id"], ()) if has_ended(job) else ():
                     if (dependent := self._jobs.get(id)) and self._count(dependent, job):
                         work.append(dependent)
 
     def _count(self, dependent: Message, job: Message) -> bool:
-        """Count one outcome, and report whether it cancelled the dependent."""
+        """Count one outcome, and report whether the dependent has finished."""
         outcome = enum_word(job["state"])
-        self._clock.skip(dependent, job["finishedMs"])
+        self._clock.skip(dependent, max(job["finishedMs"], job.get("lastMemberMs", 0)))
+        if _is_member(job["id"], dependent):
+            dependent["membersLeft"] -= 1
+            dependent["lastMemberMs"] = max(dependent.get("lastMemberMs", 0), job["finishedMs"], job.get("lastMemberMs", 0))
         dependent["prerequisites"] = _counted(dependent["prerequisites"], unfinished=-1, **{outcome.replace("timed_out", "timedOut"): 1})
         if is_blocked(dependent) and outcome != "succeeded" and dependent["options"].get("when") != "WHEN_ENDED":
             self._cancel(dependent, cause=job["id"])
             dependent["error"] = f"cancelled: prerequisite job {job['id']} {_VERBS[outcome]}"
-            return True
         self._release(dependent)
-        return False
+        return dependent["state"] in FINAL
 
     def _release(self, job: Message) -> None:
         counts = job["prerequisites"]
@@ -164,20 +172,34 @@ class FakeDependencies:
         with self._lock:
             _holds(job.get("options", {}).get("open"), f"job {job['id']} is not a batch; create one with Client.batch")
             sealed = job["prerequisites"]["open"] and job["state"] not in FINAL
-            if sealed:
+            if sealed or job["prerequisites"].get("cause"):
                 job["prerequisites"] = {**job["prerequisites"], "open": False, "sealByMs": 0}
                 self._release(job)
             return {"sealed": sealed, "state": job["state"]}
 
     def next_prerequisite(self, job: Message) -> Message | None:
-        """Return the prerequisite to run for a blocked job. None means that another thread is about to unblock it."""
+        """Return the prerequisite to run for a blocked job, or the member for a finished batch. None: another thread runs it."""
         with self._lock:
             unfinished = self._unfinished[job["id"]]
-            while unfinished and (unfinished[0] not in self._jobs or is_settled(self._jobs[unfinished[0]])):
+            while unfinished and (
+                unfinished[0] not in self._jobs
+                or has_ended(self._jobs[unfinished[0]])
+                or (job["state"] in FINAL and not _is_member(unfinished[0], job))
+            ):
                 unfinished.popleft()
             if not unfinished and is_blocked(job) and job["prerequisites"].get("open"):
                 raise NoAnswer(f"batch {job['id']} cannot start, because it is not sealed; wait after its with block, or call seal first")
             return self._jobs[unfinished[0]] if unfinished else None
+
+    def is_linked(self, job: Message) -> bool:
+        """Report whether a job is a member or a prerequisite."""
+        return bool(job.get("options", {}).get("batch") or job.get("awaited"))
+
+    def retry_differs(self, job: Message) -> bool:
+        """Report whether a retry in the job's place would wait for another job, or another job for it."""
+        prerequisites = (self._jobs.get(id) for id in self._prerequisites.get(job.get("origin", job["id"]), ()))
+        waits = job.get("prerequisites", {}).get("open") or any(one and (not has_ended(one) or "retriedAs" in one) for one in prerequisites)
+        return bool(waits) or self.is_linked(self._jobs.get(job.get("origin", ""), job))
 
     def check_deletable(self, job: Message) -> None:
         """Raise the cluster's error for a member whose batch may still read its result."""

@@ -6,10 +6,15 @@ from collections.abc import Callable, Mapping
 
 from ._core import Message
 from ._errors import UniqueConflict
-from ._fake_control import FINAL, is_settled, set_start
+from ._fake_control import FINAL, has_ended, is_settled, set_start
 
 Undo = list[Callable[[], object]]
 """The steps that take back a request with ``all_or_nothing``, to be run in reverse."""
+
+
+# A debounced duplicate replaces everything else.
+_KEPT_FIELDS = ("coordinator", "idempotencyKey")
+_KEPT_OPTIONS = ("after", "when", "batch", "open", "maxDebounceMs")
 
 
 def replace_job(job: Message, changed: Message, undo: Undo) -> None:
@@ -23,6 +28,15 @@ def replace_job(job: Message, changed: Message, undo: Undo) -> None:
     before = dict(job)
     undo.append(lambda: become(before))
     become(changed)
+
+
+def job_fields(new: Message) -> Message:
+    """Return the fields of a job's record that come from its request."""
+    return {"queue": "default", "priority": 0, **new, "maxAttempts": new.get("limits", {}).get("maxAttempts", 4), "new": new}
+
+
+def _replaced(old: Message, new: Message, kept: tuple[str, ...]) -> Message:
+    return {**{name: value for name, value in new.items() if name not in kept}, **{name: old[name] for name in kept if name in old}}
 
 
 def _key(job: Message) -> tuple[str, ...] | None:
@@ -53,9 +67,20 @@ class FakeUniqueKeys:
             return None
         return job if job["options"].get("uniqueUntil") == "UNIQUE_UNTIL_ENDED" or not job.get("attempt") else None
 
-    def take(self, job: Message) -> None:
+    def superseded(self, new: Message) -> list[Message]:
+        """Return the debounced job that a new one replaces, followed by its retries."""
+        previous, jobs = self.latest(new), []
+        if previous and all(int(job["options"].get("debounceMs", 0)) for job in (previous, new)):
+            while previous and self._jobs.get(previous["id"]) is previous:
+                jobs.append(previous)
+                previous = self._jobs.get(previous.get("retriedAs", ""))
+        return jobs
+
+    def take(self, job: Message, undo: Undo) -> None:
         """Give a new job its key, and start its debounce time."""
         if key := _key(job):
+            if previous := self._latest.get(key):
+                undo.append(lambda: self._latest.update({key: previous}))
             self._latest[key] = job
             job["heldSinceMs"] = self._now()
             if debounce := int(job["options"].get("debounceMs", 0)):
@@ -81,7 +106,7 @@ class FakeUniqueKeys:
         lenient = asked.get("when") == "WHEN_ENDED"
         awaited = held.get("after", ()) if lenient or held.get("when") != "WHEN_ENDED" else ()
         others = [self._jobs[id] for id in asked.get("after", ()) if id not in awaited]
-        met = all(is_settled(job) and (lenient or job["state"] == "JOB_STATE_SUCCEEDED") for job in others)
+        met = all(has_ended(job) and (lenient or job["state"] == "JOB_STATE_SUCCEEDED") for job in others)
         if not met or any(asked.get(name) and asked[name] != held.get(name) for name in ("batch", "open")):
             problem = f"job {holder['id']} holds the unique key, but has another batch or other prerequisites; use a different key"
             raise UniqueConflict("UNIQUE_CONFLICT", problem, code="FL1217")
@@ -89,12 +114,11 @@ class FakeUniqueKeys:
         if not debounce or holder.get("attempt"):
             return
 
-        def with_payload(job: Message) -> Message:
-            rest = {name: value for name, value in job.items() if name not in ("json", "data")}
-            return {**rest, **{name: new[name] for name in ("json", "data") if name in new}}
-
-        changed = {**with_payload(holder), "new": with_payload(holder["new"])}
+        old, most = holder["new"], _max_debounce(held) or _max_debounce(asked)
+        merged = {**_replaced(old, new, _KEPT_FIELDS), "options": _replaced(held, asked, _KEPT_OPTIONS)}
+        state = {name: value for name, value in holder.items() if name not in (*old, "startByMs", "deadlineMs")}
+        changed = {**state, **job_fields(merged), "maxWaitMs": holder.get("maxWaitMs", most)}
         if holder["state"] == "JOB_STATE_SCHEDULED":
-            latest = holder["heldSinceMs"] + (_max_debounce(held) or _max_debounce(asked))
+            latest = holder["heldSinceMs"] + changed["maxWaitMs"]
             self._debounce(changed, min(debounce, latest - self._now()))
         replace_job(holder, changed, undo)

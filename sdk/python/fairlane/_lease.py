@@ -90,6 +90,7 @@ class ClaimedRun(Run):
     def __init__(self, claim: Claim, sink: Sink) -> None:
         self._claim = claim
         self._sink = sink
+        self._abandoned = {}
 
     def __getattr__(self, name: str) -> JobInfo:
         if name != "job":

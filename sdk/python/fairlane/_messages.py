@@ -50,6 +50,8 @@ def read(cls: type[T], message: Mapping[str, Any]) -> T:
     known = _fields(cls)
     values = {known[name][0]: known[name][1](value) for name, value in message.items() if name in known}
     is_job = bool(cls is JobInfo)
+    if is_job and not values.get("origin"):
+        values["origin"] = values.get("id", 0)
     if is_job and ("limits" in message or "options" in message):
         values["options"] = decode(_NESTED, message)
         values.update({name: values["options"][name] for name in _JOB_FIELDS if name in values["options"]})
@@ -102,7 +104,7 @@ class Prerequisites:
     cause: int = _json("cause", int, 0)
     """The prerequisite whose outcome cancelled the job, or 0."""
     source: int = _json("source", int, 0)
-    """In a manual retry, which waits for nothing: the original job, whose prerequisites these are."""
+    """In a manual retry that did not take the original's place: the original job, whose prerequisites these are."""
 
 
 @dataclass(frozen=True)
@@ -172,6 +174,10 @@ class JobInfo:
     """The counts of a batch, or of a job that was enqueued with ``after``."""
     value: Any = None
     """The decoded ``result``: JSON's types, or bytes if it is not JSON. None if there is none, or the codec or store fails."""
+    origin: int = _json("origin", int, 0)
+    """The first job's ID if this job is a retry that took its place in a chain or batch, and otherwise ``id``."""
+    superseded_by: int = _json("supersededBy", int, 0)
+    """The newer debounced job with the same unique key, or 0. A superseded job starts no further attempt."""
 
     @property
     def final(self) -> bool:
@@ -194,6 +200,10 @@ class Why:
     steps: tuple[str, ...] = _json("steps", _texts, ())
     estimated: bool = _json("estimated", bool, False)
     """Whether a hold, a back-off, a limit, an affinity, a prerequisite or the mode share can change the claims ahead, or ``start``."""
+    blocked_by_job: int = _json("blockedBy", int, 0)
+    """For a job that waits for prerequisites: the unfinished job or unsealed batch that holds it up, at any depth."""
+    needs_retry: tuple[int, ...] = _json("needsRetry", lambda ids: tuple(map(int, ids)), ())
+    """For a job that a prerequisite's outcome cancelled: up to 10 jobs that must be retried before it can run."""
 
     def __str__(self) -> str:
         return "\n".join([self.summary, *(f"To start it: {text}" for text in self.start)])

@@ -39,7 +39,7 @@ class Middleware:
     """
 
     def around_enqueue(self, jobs: Sequence[OutgoingJob]) -> AbstractContextManager[object]:
-        """Wrap one call of ``enqueue`` or ``enqueue_many``. An exception before the block prevents the enqueue."""
+        """Wrap one call that enqueues jobs. Each callback follows its job. An exception before the block prevents the enqueue."""
         return nullcontext()
 
     def around_handler(self, run: Run) -> AbstractContextManager[object]:

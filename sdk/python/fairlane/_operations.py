@@ -5,23 +5,26 @@ from __future__ import annotations
 import asyncio
 import base64
 import math
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Callable, Generator, Mapping, Sequence
+from contextlib import contextmanager
 from datetime import datetime
 from typing import Any, TypeVar
 
 from ._annotations import NoneType, form
+from ._config import Config
 from ._control import AttemptInfo, UpdatedJob, explaining_old_nodes
 from ._core import Call, Core, Follower, Message, from_bytes, logger
 from ._errors import FairlaneError, InvalidArgument, NoAnswer, body_error, is_unknown_field, job_error
 from ._filters import warn_of_none
 from ._gaps import Gaps
-from ._http import LoopIO, clock
+from ._http import BlockingIO, LoopIO, clock, run
 from ._limits import LimitCalls
+from ._links import CALLBACK, Added, Outcome, added, flatten, name_field, raise_cause, read_outcomes
 from ._messages import Chunk, CoordinatorInfo, Event, JobInfo, Progress, QueueInfo, ScheduleInfo, Tick, Why, enum_word, read
 from ._options import encode, millis
 from ._options_gen import QUEUE, QueueSettings
 from ._payloads import Payloads
-from ._requests import MAX_JOBS, check_atomic, oversized, send_in_batches
+from ._requests import check_atomic, check_count, oversized, send_in_batches
 from ._results import LIST_PREREQUISITES, decode_page, page_request
 from ._task import TaskCall
 from ._values import read_result
@@ -32,6 +35,8 @@ STEP = 1000  # jobs that one call cancels or runs again
 WAIT = 20.0  # seconds that one call waits for the end of a job
 HINT = 3.0  # seconds after which a job that nobody can run is worth a word
 HINTS = 60.0  # seconds between two such words
+REPAIRS = 9  # the format version that has repairs, chains and callbacks
+FORMING = 3.0  # seconds that a new or just upgraded cluster gets to raise its format version
 # What does not pass by itself.
 _STUCK = {"CONSTRAINT_KIND_NO_LANE", "CONSTRAINT_KIND_NO_HANDLER", "CONSTRAINT_KIND_QUEUE_PAUSED"}
 _UNDECODED = "cannot decode job %d; returning the value as stored: %s"
@@ -56,30 +61,76 @@ class Operations:
             return await asyncio.to_thread(transform, value)
         return transform(value)
 
-    async def enqueue(self, job: Message) -> tuple[int, bool]:
+    async def require_repairs(self, feature: str) -> None:
+        """Raise unless the cluster has repairs, chains and callbacks. An older node would ignore a dry run, and really retry."""
+        nodes, end = self.core.nodes, clock() + min(FORMING, self.timeout)
+        while nodes.format_version < REPAIRS:
+            status = await self.core.read("ClusterService/Status", {}, self._deadline())
+            nodes.format_version = max(nodes.format_version, version := int(status.get("clusterRules", 0)))
+            if version >= REPAIRS:
+                return
+            if int(status.get("rules", 0)) < REPAIRS or clock() >= end:
+                raise FairlaneError(
+                    "CLUSTER_TOO_OLD",
+                    f"{feature} needs format version {REPAIRS}, but the cluster is at format version {version}. Nothing was changed. "
+                    "Upgrade every node; fairlane cluster status shows their versions",
+                    code="FL1109",
+                )
+            await self.core.scope.sleep(0.1)
+
+    def _encoded(self, job: Message) -> Message:
+        job = self.payloads.encode_job(job)
+        return {**job, CALLBACK: self.payloads.encode_job(job[CALLBACK])} if CALLBACK in job else job
+
+    async def enqueue(self, job: Message) -> Added:
         """Add a job; give its number, and whether an idempotency key or a unique key made it an older one."""
+        if CALLBACK in job:
+            return raise_cause(await self.enqueue_many([job], True))[0]
         job = await self._transformed(self.payloads.encode_job, job)
         if error := oversized(job):
             raise error
         answer = await self.core.numbered("JobService/Enqueue", {"job": job}, self._deadline(), keyed="idempotencyKey" in job)
-        return _added(answer)
+        return added(answer)
 
-    async def enqueue_many(self, jobs: Sequence[Message], all_or_nothing: bool) -> list[tuple[int, bool] | FairlaneError]:
-        """Add jobs; each has its own outcome."""
-        if all_or_nothing and len(jobs) > MAX_JOBS:
-            raise InvalidArgument(f"{len(jobs)} jobs were given, but all_or_nothing supports at most {MAX_JOBS}")
+    async def enqueue_many(self, jobs: Sequence[Message], all_or_nothing: bool, *, chained: bool = False) -> list[Outcome]:
+        """Add jobs; each has its own outcome. A chain must be all-or-nothing."""
+        if all_or_nothing:
+            check_count(jobs, chained)
+        if chained and len(jobs) > 1 or any(CALLBACK in job for job in jobs):
+            await self.require_repairs("a chain" if chained else "on_finish")
 
-        async def send(batch: Sequence[Message]) -> list[tuple[int, bool] | FairlaneError]:
-            message = {"jobs": batch, "allOrNothing": all_or_nothing}
-            keyed = all("idempotencyKey" in job for job in batch)
-            answer = await self.core.numbered("JobService/EnqueueMany", message, self._deadline(), keyed=keyed)
-            return [body_error(one["error"]) if one.get("error") else _added(one) for one in answer["results"]]
+        async def send(batch: Sequence[Message]) -> list[Outcome]:
+            flat = flatten(batch, chained)
+            message = {"jobs": flat, "allOrNothing": all_or_nothing or len(flat) > len(batch)}
+            keyed = all("idempotencyKey" in job or "afterPositions" in job.get("options", ()) for job in flat)  # those derive a key
+            try:
+                answer = await self.core.numbered("JobService/EnqueueMany", message, self._deadline(), keyed=keyed)
+            except FairlaneError as error:
+                name_field(error, batch)
+                raise
+            return read_outcomes(batch, answer["results"])
 
-        jobs = await self._transformed(lambda given: [self.payloads.encode_job(job) for job in given], list(jobs))
+        jobs = await self._transformed(lambda given: [self._encoded(job) for job in given], list(jobs))
         if all_or_nothing and jobs:
-            check_atomic(jobs)
+            check_atomic(jobs, chained)
             return await send(jobs)
         return await send_in_batches(jobs, send)
+
+    async def summary(self, job: int) -> JobInfo:
+        """Read a job without decoding its arguments and result."""
+        answer = await self.core.read("JobService/Get", {"id": str(job)}, self._deadline())
+        return read(JobInfo, {**answer["job"], "unreadable": True})
+
+    async def export(self, selected: Message) -> AsyncGenerator[Message, None]:
+        """Yield the matching jobs with their decoded arguments, newest first."""
+        before = "0"
+        while True:
+            with explaining_old_nodes():
+                page = await self.core.read("ExportService/ExportJobs", {"filter": selected, "beforeId": before}, self._deadline())
+            for job in page.get("jobs", ()):
+                yield await self._transformed(self.payloads.decode_job, job) if self.payloads.active else job
+            if (before := page.get("nextBeforeId", "0")) == "0":
+                return
 
     async def get(self, job: int) -> JobInfo:
         """Read a job. Arguments or a result that cannot be decoded, or are missing from the store, are returned as stored."""
@@ -171,6 +222,11 @@ class Operations:
         answer = await self.core.numbered("JobService/Cancel", {"id": str(job)}, self._deadline(), keyed=True)
         return bool(answer.get("cancelled"))
 
+    async def cancel_unsealed(self, batch: int) -> None:
+        """Cancel a batch, unless it has been sealed."""
+        if (counts := (await self.summary(batch)).prerequisites) and counts.open:
+            await self.cancel(batch)
+
     async def seal(self, job: int) -> bool:
         """Seal a batch, and report whether this call did it."""
         with explaining_old_nodes():
@@ -183,10 +239,10 @@ class Operations:
             page = await self.core.read(LIST_PREREQUISITES, page_request(job, after), self._deadline())
         return await self._transformed(lambda stored: decode_page(self.payloads, stored), page)
 
-    async def retry(self, job: int, call: TaskCall[Any] | None = None) -> int:
-        """Run a job again that did not succeed, and give the number of the new one."""
+    async def retry(self, job: int, call: TaskCall[Any] | None = None) -> Added:
+        """Run a job again that did not succeed, and return the new job, or the retry that already has its place."""
         if call is None:
-            return int((await self.core.numbered("JobService/Retry", {"id": str(job)}, self._deadline()))["id"])
+            return added(await self.core.numbered("JobService/Retry", {"id": str(job)}, self._deadline()))
         if not isinstance(call, TaskCall):
             raise InvalidArgument(f"retry was given a {type(call).__name__}; pass the new arguments as task.with_args(...)")
         kind = (await self.core.read("JobService/Get", {"id": str(job)}, self._deadline()))["job"].get("kind")
@@ -196,7 +252,7 @@ class Operations:
         if error := oversized(new):
             raise error
         payload = {"json": new["json"]} if "json" in new else {"data": new.get("data", "")}
-        return int((await self._control("RetryWithPayload", job, payload))["id"])
+        return added(await self._control("RetryWithPayload", job, payload))
 
     async def _control(self, method: str, job: int, fields: Message) -> Message:
         with explaining_old_nodes():
@@ -322,6 +378,17 @@ class Operations:
         """Read one coordinator."""
         answer = await self.core.read("ScheduleService/GetCoordinator", {"name": name}, self._deadline())
         return read(CoordinatorInfo, answer["coordinator"])
+
+
+@contextmanager
+def detached(config: Config, timeout: float) -> Generator[Operations, None, None]:
+    """Make blocking calls with a client's settings, even if that client is closed or belongs to an event loop."""
+    core = Core(config, BlockingIO())
+    try:
+        yield Operations(core, timeout, config.payloads)
+    finally:
+        run(core.end_session(core.take_session()))
+        core.close()
 
 
 class OutputReader:
@@ -462,10 +529,6 @@ class EventReader:
     def close(self) -> None:
         """End the stream."""
         self._stream.close()
-
-
-def _added(answer: Message) -> tuple[int, bool]:
-    return int(answer["id"]), bool(answer.get("deduplicated"))
 
 
 def _place(event: str) -> tuple[int, ...]:

@@ -16,13 +16,13 @@ _TYPES: dict[str, type] = {"count": int, "size": int, "bool": bool, "text": str,
 
 
 RELATIONS = ("unique", "unique_until", "debounce", "max_debounce", "after", "when", "batch", "open")
-"""The options that relate a job to other jobs. Schedules and manual retries do not have them."""
+"""The options that relate a job to other jobs. Schedules do not have them."""
 
 _CELERY = {
     "autoretry_for": "use retry_on= in @task",
     "bind": "give the handler a first parameter run: Run",
     "expires": "did you mean start_within?",
-    "link": "enqueue the next job with after=job",
+    "link": "use Client.chain, or on_finish for a callback after any outcome",
     "rate_limit": 'create a limit with set_limit("name", rate=(10, 60)), and pass limited_by="name"',
     "retry_backoff": "did you mean backoff?",
     "soft_time_limit": "did you mean max_run?",

@@ -25,7 +25,7 @@ MAX_PAGE_BYTES = 8 << 20  # of decoded results; a page ends with the result that
 
 
 def page_request(job: int, after: int) -> Message:
-    """Build the request for the prerequisites whose IDs are above ``after``."""
+    """Build the request for the prerequisites whose origins are above ``after``."""
     return {"id": str(job), "afterId": str(after), "limit": PAGE, "results": True}
 
 
@@ -38,7 +38,7 @@ def decode_page(payloads: Payloads, page: Message) -> Message:
     size = 0
     for job in page.get("jobs", ()):
         if size > MAX_PAGE_BYTES:
-            return {**page, "jobs": jobs, "nextAfterId": jobs[-1]["id"]}
+            return {**page, "jobs": jobs, "nextAfterId": jobs[-1].get("origin") or jobs[-1]["id"]}
         if "result" in job:
             try:
                 result = payloads.decode_result(base64.b64decode(job["result"]))

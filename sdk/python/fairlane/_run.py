@@ -148,16 +148,24 @@ class Run:
     _retries: Callable[[BaseException], bool] | None = None  # the task's retry_on and discard_on
     _executor_work: ExecutorWork | None = None  # only workers track it
     _captured = False  # an error tracker already has the handler's exception
+    _pid = 0  # of the process that runs the attempt
+    _retried: bool | None = None  # whether the handler's exception leads to another attempt; None until the handler has ended
 
     def __init__(self, job: JobInfo, sink: Sink) -> None:
         self.job = job
         self._sink = sink
+        self._abandoned: dict[int, Callable[[], None]] = {}  # the batches whose block failed, each with a call that cancels it
         self._warn: Warn = Once().warn  # execute replaces it with one that outlives the attempt
 
     @property
     def id(self) -> int:
         """The job ID."""
         return self.job.id
+
+    @property
+    def origin(self) -> int:
+        """The ID of the first job in this job's place in a chain or batch. Unlike ``id``, it stays the same in a retry in place."""
+        return self.job.origin or self.job.id
 
     @property
     def attempt(self) -> int:
@@ -229,7 +237,7 @@ class Run:
     @overload
     def results(self, task: Task[Any, T], *, allow_missing: bool = False) -> Results[T]: ...
     def results(self, task: Task[Any, Any] | None = None, *, allow_missing: bool = False) -> Results[Any]:
-        """Iterate over the jobs in ``after`` and then the batch's members, by ascending ID, with ``for`` or ``async for``.
+        """Iterate over the jobs in ``after`` and then the batch's members, in enqueue order, with ``for`` or ``async for``.
 
         Each has a ``state``, and a ``result`` or an ``error``. With ``task``, results are decoded into its return type.
         Pages are read as needed. Raises ResultsMissing if some of the jobs have been deleted, unless ``allow_missing``

@@ -180,6 +180,11 @@ class Task(Generic[A, R]):
     def message(self, args: Any, options: Mapping[str, Any], *, check_only: bool = False) -> dict[str, Any]:
         """Build the API message for a job."""
         values = self.merged_options(options)
+        if values.pop("on_finish", None) is not None:  # NewJob.of has removed its own
+            raise InvalidArgument(
+                "on_finish cannot be a task's default or an option of a schedule, and middleware cannot set it; pass it to enqueue, "
+                "batch or NewJob.of, for example in the schedule's handler"
+            )
         if self.handler and (unknown := values.keys() - JOB.keys()) and unknown <= {one.name for one in parameters_of(self._callable)}:
             raise InvalidArgument(f"{min(unknown)} is a parameter of {self.kind}, not an option; pass task.with_args({min(unknown)}=...)")
         if "backoff" in values:

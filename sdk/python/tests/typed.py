@@ -205,6 +205,14 @@ def batches(client: Client, run: Run) -> None:
         len(untyped.result)
 
 
+def pipelines(client: Client) -> None:
+    job = client.enqueue(plain, 1, on_finish=NewJob.of(cleanup))
+    client.enqueue(plain, 1, on_finish=cleanup)  # type: ignore  # pyright: ignore
+    assert_type(job.repair().wait(), str)
+    assert_type(job.plan_repair().retried + client.repair_jobs(queue="q", dry_run=True), int)
+    assert_type(client.chain([NewJob.of(plain, 1, on_finish=None), NewJob.of(cleanup)])[0].id, int)
+
+
 async def async_batches(client: AsyncClient, run: Run) -> None:
     async with client.batch(cleanup) as batch:
         assert_type(await (await batch.enqueue(plain, 1)).wait(), str)

@@ -18,12 +18,11 @@ from django.tasks.signals import task_enqueued
 from django.utils import timezone
 
 from .._discovery import members
-from .._enqueue import NewJob
+from .._enqueue import EnqueueOptions, NewJob
 from .._errors import FairlaneError, InvalidArgument
 from .._fake import FakeClient
 from .._messages import JobInfo
 from .._options import job_id, without_none
-from .._options_gen import OptionArguments
 from .._task import Task, TaskCall
 from ._adapter import Adapter, adapters, declare, payload, signature
 from ._clients import get_client
@@ -66,7 +65,7 @@ def _add_options(task: DjangoTask, options: Mapping[str, Any]) -> DjangoTask:
     return _TaskWithOptions(**_fields(task), fairlane_options={**getattr(task, "fairlane_options", {}), **options})
 
 
-def with_options(task: Any, /, **options: Unpack[OptionArguments]) -> DjangoTask:
+def with_options(task: Any, /, **options: Unpack[EnqueueOptions]) -> DjangoTask:
     """Return a copy of a task with Fairlane's job options: ``with_options(send, user="ana").enqueue(7)``. Other backends ignore them."""
     if not isinstance(task, DjangoTask):
         raise InvalidArgument(
@@ -76,7 +75,7 @@ def with_options(task: Any, /, **options: Unpack[OptionArguments]) -> DjangoTask
     return _add_options(task, without_none(options))
 
 
-def defaults(**options: Unpack[OptionArguments]) -> Callable[[Any], DjangoTask]:
+def defaults(**options: Unpack[EnqueueOptions]) -> Callable[[Any], DjangoTask]:
     """Set Fairlane's job options for every job of a task: ``@defaults(max_attempts=1)``, above Django's ``@task``."""
     return functools.partial(with_options, **options)
 
@@ -85,7 +84,7 @@ def _check_options(options: Mapping[str, Any]) -> None:
     for ours, theirs in _DJANGO_NAMES.items():
         if options.get(ours) is not None:
             raise InvalidArgument(f"django.tasks has its own option for {ours}; use task.using({theirs}=...)")
-    Task("check", **options)
+    NewJob.of(Task("check"), **options)
 
 
 class FairlaneBackend(BaseTaskBackend):
@@ -116,13 +115,13 @@ class FairlaneBackend(BaseTaskBackend):
             problems.append(f"OPTIONS: {error.message}")
         return [checks.Error(f'TASKS["{self.alias}"]: {problem}', id="fairlane.E002") for problem in problems]
 
-    def _job(self, task: DjangoTask, arguments: Mapping[str, Any]) -> tuple[TaskCall[Any], OptionArguments]:
+    def _job(self, task: DjangoTask, arguments: Mapping[str, Any]) -> tuple[TaskCall[Any], EnqueueOptions]:
         self.validate_task(task)
         options = {**self.options, **getattr(task, "fairlane_options", {}), "queue": task.queue_name, "priority": int(task.priority)}
         if task.run_after:
             options["run_at"] = task.run_after if timezone.is_aware(task.run_after) else timezone.make_aware(task.run_after)
             arguments = {**arguments, "run_after": task.run_after.isoformat()}  # the cluster forgets run_at once the job has started
-        return declare(task).with_args(arguments), cast(OptionArguments, options)
+        return declare(task).with_args(arguments), cast(EnqueueOptions, options)
 
     def enqueue(self, task: DjangoTask, args: Sequence[Any], kwargs: Mapping[str, Any]) -> TaskResult:  # pyright: ignore[reportIncompatibleMethodOverride]
         arguments = payload(task, args, kwargs)

@@ -7,7 +7,7 @@ from django.test import SimpleTestCase, TestCase, TransactionTestCase, override_
 from library.models import Book
 from library.tasks import QUEUE, add, count, count_async
 
-from fairlane import FairlaneError, InvalidArgument, Worker
+from fairlane import FairlaneError, InvalidArgument, NewJob, Worker
 from fairlane.django import enqueue_on_commit, get_async_client, get_client
 
 
@@ -45,6 +45,14 @@ class WorkerTest(TransactionTestCase):
             enqueue_on_commit(add, ["b"], idempotency_key="once")
             with self.assertRaisesRegex(FairlaneError, "FL1216"):
                 enqueue_on_commit(add, ["c"], idempotency_key="once")
+
+    def test_on_commit_with_a_callback(self):
+        with override_settings(FAIRLANE={"EAGER": True}):
+            with transaction.atomic():
+                enqueue_on_commit(add, ["a"], user="ana", on_finish=NewJob.of(count, ""))
+                self.assertEqual(get_client().jobs, [])
+            job, callback = get_client().jobs
+            self.assertEqual((callback.after, callback.user, callback.value), ((job.id,), "ana", 1))
 
     def test_on_commit_with_batches(self):
         with override_settings(FAIRLANE={"FAKE": True}):
