@@ -232,7 +232,8 @@ class AsyncClient:
         job = completion_job(task, args, options)
 
         async def open_batch() -> AsyncBatch[Any]:
-            return AsyncBatch(*await self._enqueue(job), options.get("batch"))
+            opened, sent = await self._enqueue(job)
+            return AsyncBatch(opened, sent.get("user", ""), bool(sent.get("idempotencyKey")), options.get("batch"))
 
         return OpeningBatch(open_batch())
 

@@ -8,7 +8,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast, overload
 
 from ._abandoned import leave_to_attempt
-from ._core import Message, logger
+from ._core import logger
 from ._enqueue import EnqueueOptions, NewJob, with_options
 from ._errors import FairlaneError, InvalidArgument
 from ._http import run
@@ -39,14 +39,14 @@ def completion_job(task: Any, args: Any, options: EnqueueOptions) -> NewJob[Any]
 class BatchBase:
     """What both kinds of batch know without the cluster."""
 
-    def __init__(self, job: Job[Any] | AsyncJob[Any], sent: Message, parent: object) -> None:
+    def __init__(self, job: Job[Any] | AsyncJob[Any], user: str, keyed: bool, parent: object) -> None:
         self.id = job.id
         self._client = job._client
-        self._members_user = sent.get("user", "")  # Task.merged_options reads it
+        self._members_user = user  # Task.merged_options reads it
         self._parent = parent if isinstance(parent, BatchBase) else None
         self._run: Run | None = current_run.get() or (self._parent and self._parent._run)
         # The next attempt finds this batch again: by its key, or as a member of a batch that it finds.
-        self._resumable: bool = bool(sent.get("idempotencyKey") or (self._parent and self._parent._resumable))
+        self._resumable: bool = keyed or bool(self._parent and self._parent._resumable)
         self._existing = ExistingBatch(job.id, self._is_repeated(), job._client._operations) if job.deduplicated else None
         self._abandoned: list[int] = []  # nested batches that were left open
         self._used = False
@@ -125,8 +125,8 @@ class Batch(BatchBase, Generic[R]):
     docs/dependencies.md#batch-helpers.
     """
 
-    def __init__(self, job: Job[R], sent: Message, parent: object = None) -> None:
-        super().__init__(job, sent, parent)
+    def __init__(self, job: Job[R], user: str, keyed: bool = False, parent: object = None) -> None:
+        super().__init__(job, user, keyed, parent)
         self.job = job
 
     def __enter__(self) -> Batch[R]:
@@ -184,8 +184,8 @@ class Batch(BatchBase, Generic[R]):
 class AsyncBatch(BatchBase, Generic[R]):
     """The asyncio version of Batch, from ``AsyncClient.batch``."""
 
-    def __init__(self, job: AsyncJob[R], sent: Message, parent: object = None) -> None:
-        super().__init__(job, sent, parent)
+    def __init__(self, job: AsyncJob[R], user: str, keyed: bool = False, parent: object = None) -> None:
+        super().__init__(job, user, keyed, parent)
         self.job = job
 
     async def __aenter__(self) -> AsyncBatch[R]:

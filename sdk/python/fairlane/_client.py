@@ -268,7 +268,8 @@ class Client:
         sealed and all members have succeeded or, with ``when="ended"``, have finished. A batch expires unless it is
         sealed within 24 hours.
         """
-        return Batch(*self._enqueue(completion_job(task, args, options)), options.get("batch"))
+        job, sent = self._enqueue(completion_job(task, args, options))
+        return Batch(job, sent.get("user", ""), bool(sent.get("idempotencyKey")), options.get("batch"))
 
     def enqueue_many(self, jobs: Iterable[NewJob[Any]], *, all_or_nothing: bool = False) -> list[Job[Any] | FairlaneError]:
         """Enqueue many jobs in few requests. Return one entry per job, in order: its handle, or the error that rejected it."""

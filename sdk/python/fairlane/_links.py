@@ -18,11 +18,16 @@ CALLBACK = "onFinish"
 
 
 class Added(NamedTuple):
-    """An enqueued job. ``callback`` is the ID of its callback, if one was sent."""
+    """An enqueued job."""
 
     id: int
     deduplicated: bool
-    callback: int | None = None
+
+
+class AddedWithCallback(Added):
+    """An enqueued job, and the ID of its callback."""
+
+    callback = 0
 
 
 Outcome = Added | FairlaneError
@@ -72,9 +77,10 @@ def read_outcomes(jobs: Sequence[Message], results: Iterable[Message]) -> list[O
         outcome = next(flat)
         if CALLBACK in job:
             callback = next(flat)
-            if isinstance(outcome, Added):
-                outcome = outcome._replace(callback=callback.id) if isinstance(callback, Added) else callback
-            elif outcome.reason == "NOT_ALL" and isinstance(callback, FairlaneError) and callback.reason != "NOT_ALL":
+            if isinstance(outcome, Added) and isinstance(callback, Added):
+                outcome = AddedWithCallback(*outcome)
+                outcome.callback = callback.id
+            elif isinstance(callback, FairlaneError) and (isinstance(outcome, Added) or outcome.reason == "NOT_ALL" != callback.reason):
                 outcome = callback
                 outcome.message = f"on_finish: {outcome.message}"
         outcomes.append(outcome)

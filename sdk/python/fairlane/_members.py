@@ -6,7 +6,7 @@ import contextlib
 import hashlib
 import json
 from collections import defaultdict, deque
-from collections.abc import Sequence
+from collections.abc import AsyncGenerator, Sequence
 from typing import Any, NamedTuple
 
 from ._core import Message
@@ -15,6 +15,7 @@ from ._errors import BatchClosed, FairlaneError
 from ._links import Added, Outcome, not_all
 from ._messages import JobInfo, read
 from ._operations import Operations
+from ._results import LIST_PREREQUISITES
 
 
 class _Member(NamedTuple):
@@ -78,7 +79,9 @@ class ExistingBatch:
 
     async def _read_members(self, operations: Operations, batch: int) -> dict[bytes, deque[_Member]]:
         oldest: dict[int, tuple[bytes, _Member]] = {}  # by origin: a retried member counts once, with its original arguments
-        async for job in operations.export({"batch": str(batch)}):  # newest first
+        async for job in _stored_members(operations, str(batch)):
+            if operations.payloads.active:
+                job = await operations._transformed(operations.payloads.decode_job, job)
             info = read(JobInfo, {name: job[name] for name in ("id", "origin", "options") if name in job})
             oldest[info.origin] = _digest(job), _Member(info.id, info.after, bool(info.unique))
         members: dict[bytes, deque[_Member]] = defaultdict(deque)
@@ -103,6 +106,29 @@ class ExistingBatch:
                     self.taken.update(paths[one.id])
                     return paths[one.id]
         return []
+
+
+async def _stored_members(operations: Operations, batch: str) -> AsyncGenerator[Message, None]:
+    """Yield a batch's members with their arguments, each retry before its original. All reads are linearizable."""
+
+    async def pages(method: str, request: Message, cursor: str, following: str) -> AsyncGenerator[Message, None]:
+        page: Message = {following: "0"}
+        while True:
+            page = await operations.core.read(method, {**request, cursor: page[following]}, operations._deadline())
+            for job in page.get("jobs", ()):
+                yield job
+            if page.get(following, "0") == "0":
+                return
+
+    try:
+        async for job in pages("ExportService/ExportJobs", {"filter": {"batch": batch}}, "beforeId", "nextBeforeId"):
+            yield job
+    except FairlaneError as error:
+        if error.reason != "UNKNOWN_METHOD":
+            raise
+        async for job in pages(LIST_PREREQUISITES, {"id": batch}, "afterId", "nextAfterId"):  # an older node has no export
+            if job.get("options", {}).get("batch") == batch:
+                yield (await operations.core.read("JobService/Get", {"id": job["id"]}, operations._deadline()))["job"]
 
 
 def _digest(job: Message) -> bytes:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import math
-from collections.abc import AsyncGenerator, Callable, Generator, Mapping, Sequence
+from collections.abc import Callable, Generator, Mapping, Sequence
 from contextlib import contextmanager
 from datetime import datetime
 from typing import Any, TypeVar
@@ -120,17 +120,6 @@ class Operations:
         """Read a job without decoding its arguments and result."""
         answer = await self.core.read("JobService/Get", {"id": str(job)}, self._deadline())
         return read(JobInfo, {**answer["job"], "unreadable": True})
-
-    async def export(self, selected: Message) -> AsyncGenerator[Message, None]:
-        """Yield the matching jobs with their decoded arguments, newest first."""
-        before = "0"
-        while True:
-            with explaining_old_nodes():
-                page = await self.core.read("ExportService/ExportJobs", {"filter": selected, "beforeId": before}, self._deadline())
-            for job in page.get("jobs", ()):
-                yield await self._transformed(self.payloads.decode_job, job) if self.payloads.active else job
-            if (before := page.get("nextBeforeId", "0")) == "0":
-                return
 
     async def get(self, job: int) -> JobInfo:
         """Read a job. Arguments or a result that cannot be decoded, or are missing from the store, are returned as stored."""

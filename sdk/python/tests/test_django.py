@@ -28,12 +28,12 @@ class DjangoTest(ProgramTest):
         return self.start("manage.py", "fairlane_worker", "--lanes", f"{self.queue}:1", *flags, **environment)
 
     def test_own_tasks(self):
-        self.assertIn("Ran 7 tests", self.succeed("manage.py", "test", "own_tasks"))
+        self.assertIn("Ran 8 tests", self.succeed("manage.py", "test", "own_tasks"))
 
     def test_builtin_tasks(self):
         self.needs_django_6()
         worker = self.worker("--processes")
-        self.assertIn("Ran 17 tests", self.succeed("manage.py", "test", "builtin_tasks"))
+        self.assertIn("Ran 18 tests", self.succeed("manage.py", "test", "builtin_tasks"))
         self.assertEqual(worker.stop(), 0, worker.output)
         self.assertIn("path=library.builtin.second_try state=SUCCESSFUL", worker.output)
 

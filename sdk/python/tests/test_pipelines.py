@@ -524,6 +524,14 @@ class ClusterTest(Cases, unittest.TestCase):
         self.assertEqual([one.id - outcomes[0].id for one in outcomes[1:601]], list(range(1, 1201, 2)))
         self.assertEqual([type(one) for one in outcomes[601:]], [QuotaExceeded] * 2)
 
+    def test_a_retried_block_finds_its_members_without_the_export(self):
+        async def read(core, method, message, deadline):
+            return await original(core, method.replace("ExportJobs", "Missing"), message, deadline)
+
+        original = Core.read
+        with mock.patch.object(Core, "read", read):
+            self.test_a_retried_block_matches_whole_chains()
+
     def test_an_old_cluster_gets_no_request(self):
         async def read(core, method, message, deadline):
             return {"rules": 8, "clusterRules": 8} if method == "ClusterService/Status" else await original(core, method, message, deadline)

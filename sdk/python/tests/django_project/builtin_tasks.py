@@ -19,7 +19,20 @@ from django.utils import timezone
 from library.builtin import QUEUE, block, elsewhere, end, fail, join, later, second_try, signals, sleep, start_time, total
 from library.models import Book
 
-from fairlane import Discard, FairlaneError, InvalidArgument, Job, JobCancelled, JobFailed, JobTimedOut, NoAnswer, RetryAfter, Task, Worker
+from fairlane import (
+    Discard,
+    FairlaneError,
+    InvalidArgument,
+    Job,
+    JobCancelled,
+    JobFailed,
+    JobTimedOut,
+    NewJob,
+    NoAnswer,
+    RetryAfter,
+    Task,
+    Worker,
+)
 from fairlane.django import enqueue_on_commit, get_client
 from fairlane.django._adapter import adapters
 from fairlane.django._errors import exception_path
@@ -202,6 +215,13 @@ class FakeTest(TestCase):
         self.assertEqual(one.fairlane_options, {"max_attempts": 3, "user": "ana"})
         self.assertEqual(len({join, with_options(join, user="ana")}), 1)
         self.assertNotEqual(with_options(join, user="ana"), with_options(join, user="ben"))
+
+    def test_a_callback(self):
+        callback = NewJob.of(adapters[join.module_path], {"args": ["b"], "kwargs": {}})
+        with self.captureOnCommitCallbacks(execute=True):
+            enqueue_on_commit(with_options(join, user="ana", on_finish=callback), "a")
+        first, second = get_client().jobs
+        self.assertEqual((second.after, second.user, second.state), ((first.id,), "ana", "succeeded"))
 
     def test_on_commit(self):
         with self.captureOnCommitCallbacks(execute=True):
