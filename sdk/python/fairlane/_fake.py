@@ -133,9 +133,10 @@ class FakeCore:
         new = self.jobs[self._add(message, [], retry_of=job["id"])["id"]]
         if counts := job.get("prerequisites"):
             kept = {name: value for name, value in counts.items() if name not in ("blocked", "open", "sealByMs", "cause")}
-            new["prerequisites"] = {"source": job["id"], **kept}
+            new["prerequisites"] = kept
         if in_place:
-            new["origin"] = job.get("origin", job["id"])
+            links = {name: value for name, value in job.get("options", {}).items() if name in ("after", "when", "batch")}
+            new.update(origin=job.get("origin", job["id"]), options={**new.get("options", {}), **links})
         job["retriedAs"] = new["id"]
         self._run_later(new)
         return {"id": new["id"]}

@@ -209,7 +209,7 @@ class FakeDependencies:
 
     def page(self, job: Message, request: Message) -> Message:
         """Answer ListPrerequisites."""
-        ids = self._prerequisites.get(job.get("prerequisites", {}).get("source") or job["id"], [])
+        ids = self._prerequisites.get(job.get("origin", job["id"]), [])
         kept = [id for id in ids if id in self._jobs]
         rest = [id for id in kept if int(id) > int(request["afterId"])]
         listed = rest[: request["limit"]]

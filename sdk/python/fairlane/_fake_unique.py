@@ -14,7 +14,7 @@ Undo = list[Callable[[], object]]
 
 # A debounced duplicate replaces everything else.
 _KEPT_FIELDS = ("coordinator", "idempotencyKey")
-_KEPT_OPTIONS = ("after", "when", "batch", "open", "maxDebounceMs")
+_KEPT_OPTIONS = ("after", "when", "batch", "open", "uniqueUntil", "debounceMs", "maxDebounceMs")
 
 
 def replace_job(job: Message, changed: Message, undo: Undo) -> None:
@@ -70,7 +70,7 @@ class FakeUniqueKeys:
     def superseded(self, new: Message) -> list[Message]:
         """Return the debounced job that a new one replaces, followed by its retries."""
         previous, jobs = self.latest(new), []
-        if previous and all(int(job["options"].get("debounceMs", 0)) for job in (previous, new)):
+        if previous and not previous["options"].get("open") and all(int(job["options"].get("debounceMs", 0)) for job in (previous, new)):
             while previous and self._jobs.get(previous["id"]) is previous:
                 jobs.append(previous)
                 previous = self._jobs.get(previous.get("retriedAs", ""))
@@ -114,11 +114,11 @@ class FakeUniqueKeys:
         if not debounce or holder.get("attempt"):
             return
 
-        old, most = holder["new"], _max_debounce(held) or _max_debounce(asked)
+        old = holder["new"]
         merged = {**_replaced(old, new, _KEPT_FIELDS), "options": _replaced(held, asked, _KEPT_OPTIONS)}
         state = {name: value for name, value in holder.items() if name not in (*old, "startByMs", "deadlineMs")}
-        changed = {**state, **job_fields(merged), "maxWaitMs": holder.get("maxWaitMs", most)}
+        changed = {**state, **job_fields(merged)}
         if holder["state"] == "JOB_STATE_SCHEDULED":
-            latest = holder["heldSinceMs"] + changed["maxWaitMs"]
+            latest = holder["heldSinceMs"] + (_max_debounce(held) or _max_debounce(asked))
             self._debounce(changed, min(debounce, latest - self._now()))
         replace_job(holder, changed, undo)

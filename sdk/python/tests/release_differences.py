@@ -157,6 +157,12 @@ _246FB86 = [
         "self.assertRaises(FairlaneError, fl.enqueue_many, jobs)",
         "corrected: like a node, the fake rejects the whole request if one job has an invalid queue name",
     ),
+    Difference(
+        "test_batches.py",
+        "(retry.get().prerequisites.source, retry.get().after), (doomed.id, ())",
+        "(retry.get().origin, retry.get().after), (doomed.id, (a.id, bad.id))",
+        "corrected: a retry takes the original's place, so it keeps its prerequisites",
+    ),
     *_private("test_package.py", {'in ("django", "opentelemetry"):': 'in ("django", "opentelemetry", "sentry", "_flask"):'}),
 ]
 

@@ -197,7 +197,7 @@ class Cases:
         self.assertEqual([job.get().prerequisites.cause for job in (doomed, indirect)], [bad.id, doomed.id])
         self.assertEqual([fl.enqueue(make_zip, after=one).get().state == "cancelled" for one in (a, bad)], [False, True])
         retry = doomed.retry()
-        self.assertEqual((retry.get().prerequisites.source, retry.get().after), (doomed.id, ()))
+        self.assertEqual((retry.get().origin, retry.get().after), (doomed.id, (a.id, bad.id)))
         self.assertRegex(retry.wait(PATIENCE), "/1/0 a,failed")
 
     def test_missing_results_are_an_error_unless_allowed(self):
