@@ -272,6 +272,17 @@ class Cases:
                 if state == "cancelled":
                     self.assertRaises(JobCancelled, jobs[1].wait, PATIENCE)
 
+    def test_a_timeout_keeps_the_batch_although_the_handler_returns(self):
+        def plan(run):
+            with suppress(OSError), self.fl.batch(collect, idempotency_key=self.key) as batch:
+                batch.enqueue(step, "a")
+                if run.attempt == 1 and run.stopped(PATIENCE):
+                    raise OSError
+            return batch.id
+
+        self.work()
+        self.assertEqual(self.fl.job(self.attempt(plan, max_run=0.5, max_attempts=99).wait()).wait(PATIENCE), "a")
+
     def test_a_handler_can_catch_the_error_and_continue(self):
         def plan(run):
             for first in (True, False):
