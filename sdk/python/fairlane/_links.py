@@ -35,7 +35,7 @@ Outcome = Added | FairlaneError
 
 def added(answer: Message) -> Added:
     """Read the response for one job."""
-    return Added(int(answer["id"]), bool(answer.get("deduplicated")))
+    return tuple.__new__(Added, (int(answer["id"]), bool(answer.get("deduplicated"))))  # faster than Added(...)
 
 
 def not_all() -> FairlaneError:
@@ -69,9 +69,12 @@ def _with(job: Message, **options: object) -> Message:
     return {**job, "options": {**job.get("options", {}), **options}}
 
 
-def read_outcomes(jobs: Sequence[Message], results: Iterable[Message]) -> list[Outcome]:
+def read_outcomes(jobs: Sequence[Message], results: Sequence[Message]) -> list[Outcome]:
     """Reverse ``flatten`` for a response. A job whose callback was rejected gets the callback's error."""
-    flat = (body_error(one["error"]) if one.get("error") else added(one) for one in results)
+    listed: list[Outcome] = [body_error(one["error"]) if one.get("error") else added(one) for one in results]
+    if len(listed) == len(jobs):
+        return listed
+    flat = iter(listed)
     outcomes: list[Outcome] = []
     for job in jobs:
         outcome = next(flat)

@@ -147,7 +147,7 @@ def _existing(job: NewJob[Any], message: Message) -> ExistingBatch | None:
 
 async def send_job(operations: Operations, job: NewJob[Any], message: Message) -> Added:
     """Enqueue one job with its callback, or raise the cause."""
-    if not (batch := _existing(job, message)):
+    if "batch" not in job.options or not (batch := _existing(job, message)):
         return await operations.enqueue(message)
     known = await batch.resolve(operations, [message])
     outcome = known[0] if known else await operations.enqueue(message)
@@ -161,7 +161,7 @@ async def send_jobs(
     operations: Operations, jobs: Sequence[NewJob[Any]], messages: Sequence[Message], all_or_nothing: bool, *, chained: bool = False
 ) -> Sequence[Outcome]:
     """Enqueue many jobs, or one chain, and return the outcome of each."""
-    batches = [_existing(job, message) for job, message in zip(jobs, messages, strict=True)]
+    batches = [_existing(job, messages[place]) if "batch" in job.options else None for place, job in enumerate(jobs)]
     if not any(batches):
         return await operations.enqueue_many(messages, all_or_nothing, chained=chained)
     outcomes: dict[int, Outcome] = {}

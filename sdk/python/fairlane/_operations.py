@@ -96,11 +96,11 @@ class Operations:
         """Add jobs; each has its own outcome. A chain must be all-or-nothing."""
         if all_or_nothing:
             check_count(jobs, chained)
-        if chained and len(jobs) > 1 or any(CALLBACK in job for job in jobs):
+        if linked := (chained and len(jobs) > 1) or any(CALLBACK in job for job in jobs):
             await self.require_repairs("a chain" if chained else "on_finish")
 
         async def send(batch: Sequence[Message]) -> list[Outcome]:
-            flat = flatten(batch, chained)
+            flat = flatten(batch, chained) if linked else batch
             message = {"jobs": flat, "allOrNothing": all_or_nothing or len(flat) > len(batch)}
             keyed = all("idempotencyKey" in job or "afterPositions" in job.get("options", ()) for job in flat)  # those derive a key
             try:
@@ -110,7 +110,8 @@ class Operations:
                 raise
             return read_outcomes(batch, answer["results"])
 
-        jobs = await self._transformed(lambda given: [self._encoded(job) for job in given], list(jobs))
+        transform = self._encoded if linked else self.payloads.encode_job
+        jobs = await self._transformed(lambda given: [transform(job) for job in given], list(jobs))
         if all_or_nothing and jobs:
             check_atomic(jobs, chained)
             return await send(jobs)

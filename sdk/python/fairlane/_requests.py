@@ -79,6 +79,8 @@ def _renumbered(error: FairlaneError, name: str, place: int) -> FairlaneError:
 
 def _cause(outcomes: Sequence[object]) -> int | None:
     """Return the index of the first job that caused others to be rejected with it."""
+    if not (outcomes and isinstance(outcomes[0], FairlaneError)):  # an all-or-nothing request rejects every job
+        return None
     errors = {index: one.reason for index, one in enumerate(outcomes) if isinstance(one, FairlaneError)}
     return next((index for index, reason in errors.items() if reason != "NOT_ALL"), None) if "NOT_ALL" in errors.values() else None
 
