@@ -1,6 +1,7 @@
 package fairlane
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -25,23 +26,46 @@ type Batch struct {
 
 	user string
 	used atomic.Bool // Member was called
+	// refillable is true if a later attempt of the calling handler would find this batch again.
+	refillable bool
+	refill     *refill // nil unless Client.Batch found that the batch already existed
 }
 
 // Batch creates a batch, calls fill to add its members, and seals it. It returns the completion job,
-// which becomes pending when all members have finished; see [When].
+// which becomes pending when all members have finished; see [When]. The handle is returned with any
+// error after the batch was created.
 //
 // If fill returns an error or panics, the batch and its members are cancelled, even if ctx is done.
+// The exception is a batch with an [IdempotencyKey], or one nested in it, if ctx is derived from a
+// handler's context. It is cancelled when that handler returns, and only if its job will not be retried.
+//
 // A batch that already existed ([Handle.Deduplicated]) is never cancelled, and is sealed only if fill
-// adds a member. fill still runs for it, so give the members idempotency keys too. The handle is
-// returned with any error after the batch was created.
+// adds a member. fill still runs for it. In a handler's later attempt, a member without a key of its
+// own returns the existing member with the same kind, queue and arguments. Any other such member fails
+// with [ErrBatchClosed] if the batch is sealed, as does every member if the batch was cancelled on
+// purpose or has expired. See docs/dependencies.md#batch-helpers.
 func (c *Client) Batch(ctx context.Context, completion NewJob, fill func(*Batch) error) (job *Handle, err error) {
 	b, err := c.OpenBatch(ctx, completion)
 	if err != nil {
 		return nil, err
 	}
+	attempt := attemptOf(ctx)
+	repeated := false
+	if attempt != nil {
+		m, attached := completion.inspect()
+		outer := cmp.Or(attached.batch, &Batch{})
+		b.refillable = m.GetIdempotencyKey() != "" || outer.refillable
+		repeated = attempt.repeated || outer.refill != nil && outer.refill.match
+	}
+	own := !b.Job.Deduplicated || attempt.keeps(b.Job.ID)
+	if b.Job.Deduplicated {
+		if b.refill, err = c.newRefill(ctx, b.Job.ID, own || repeated); err != nil {
+			return b.Job, err
+		}
+	}
 	filled := false
 	defer func() {
-		if !filled && !b.Job.Deduplicated {
+		if !filled && !b.Job.Deduplicated && (!b.refillable || !attempt.keep(b)) {
 			err = b.abandon(ctx, err)
 		}
 	}()
@@ -49,8 +73,14 @@ func (c *Client) Batch(ctx context.Context, completion NewJob, fill func(*Batch)
 		return b.Job, err
 	}
 	filled = true
-	if b.used.Load() || !b.Job.Deduplicated { // otherwise its creator may still be adding members
-		_, err = b.Seal(ctx)
+	if !b.used.Load() && !own { // its creator may still be adding members
+		return b.Job, nil
+	}
+	if b.refill != nil && b.refill.dead != nil {
+		return b.Job, b.refill.dead
+	}
+	if _, err = b.Seal(ctx); err == nil {
+		attempt.sealed(b.Job.ID)
 	}
 	return b.Job, err
 }
@@ -94,7 +124,19 @@ func (b *Batch) Member() EnqueueOption {
 		if j.GetUser() == "" {
 			j.User = b.user
 		}
+		if b.refillable || b.refill != nil {
+			attach(j, func(a *attachments) { a.batch = b })
+		}
 	}
+}
+
+// members returns copies of the jobs that join the batch.
+func (b *Batch) members(jobs []NewJob) []NewJob {
+	jobs, member := slices.Clone(jobs), b.Member()
+	for i := range jobs {
+		jobs[i] = jobs[i].with(member)
+	}
+	return jobs
 }
 
 // Enqueue adds one member; see [Client.Enqueue].
@@ -105,11 +147,7 @@ func (b *Batch) Enqueue(ctx context.Context, kind string, args any, options ...E
 // EnqueueMany adds any number of members. Unlike [Client.EnqueueMany], it also returns the first
 // error among the outcomes, so that an incomplete batch is not sealed by accident.
 func (b *Batch) EnqueueMany(ctx context.Context, jobs []NewJob) ([]Enqueued, error) {
-	jobs, member := slices.Clone(jobs), b.Member()
-	for i := range jobs {
-		jobs[i].Options = append(slices.Clip(jobs[i].Options), member)
-	}
-	outcomes, err := b.Job.client.EnqueueMany(ctx, jobs)
+	outcomes, err := b.Job.client.EnqueueMany(ctx, b.members(jobs))
 	if i := slices.IndexFunc(outcomes, func(e Enqueued) bool { return e.Err != nil }); err == nil && i >= 0 {
 		err = fmt.Errorf("jobs[%d]: %w", i, outcomes[i].Err)
 	}
@@ -125,7 +163,8 @@ func (b *Batch) Seal(ctx context.Context) (*SealedBatch, error) {
 type SealedBatch = fairlanev1.SealBatchResponse
 
 // SealBatch lets a batch run once its members have finished, or immediately if it has none. Sealing
-// a sealed or finished batch changes nothing. It returns [ErrInvalidArgument] for any other job.
+// a batch again changes nothing, and the seal of a finished batch is recorded for its retry. It returns
+// [ErrInvalidArgument] for any other job.
 func (c *Client) SealBatch(ctx context.Context, id JobID) (*SealedBatch, error) {
 	if err := c.requireCurrent(ctx, "sealing a batch"); err != nil {
 		return nil, err

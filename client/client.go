@@ -30,6 +30,7 @@ type Client struct {
 	session *session
 	streams *streams
 	current atomic.Bool // the cluster is known to support the options of this release
+	repairs atomic.Bool // it is known to support repairs, callbacks and chains
 	shared  *Producer   // of Enqueue; nil: each job has a call of its own
 	outages outages
 

@@ -54,6 +54,28 @@ func (c *Client) requireCurrent(ctx context.Context, feature string) error {
 	return nil
 }
 
+func (c *Client) supportsRepair(ctx context.Context) (bool, error) {
+	if c.repairs.Load() {
+		return true, nil
+	}
+	ok, err := compat.SupportsRepair(ctx, func() (*fairlanev1.StatusResponse, error) {
+		return read(ctx, c, attemptLimit, (*node).Status, &fairlanev1.StatusRequest{})
+	})
+	if ok {
+		c.repairs.Store(true)
+		c.current.Store(true)
+	}
+	return ok, err
+}
+
+// requireRepair is requireCurrent for a feature of format version 9.
+func (c *Client) requireRepair(ctx context.Context, feature string) error {
+	if ok, err := c.supportsRepair(ctx); ok || err != nil {
+		return err
+	}
+	return &Error{Reason: ErrClusterTooOld, Code: "FL1109", Message: compat.RepairTooOld(feature), Metadata: map[string]string{"code": "FL1109"}}
+}
+
 func clusterTooOld(feature string) error {
 	return &Error{Reason: ErrClusterTooOld, Code: "FL1109", Message: compat.TooOld(feature), Metadata: map[string]string{"code": "FL1109"}}
 }

@@ -51,7 +51,8 @@ type resultsConfig struct{ allowMissing bool }
 func AllowMissing() ResultsOption { return func(c *resultsConfig) { c.allowMissing = true } }
 
 // Results yields a job's prerequisites, oldest first, with their states, results and errors but
-// without their payloads. [ResultOf] decodes a result. Pages are requested as they are needed.
+// without their payloads. A retry that the job counts appears in the place of its original.
+// [ResultOf] decodes a result. Pages are requested as they are needed.
 //
 // If a request fails, the last element carries the error. That is [ErrResultsMissing] if some
 // prerequisites have been deleted. If the [Codec] or the [Store] fails for one result, its job comes

@@ -205,19 +205,31 @@ func (j NewJob) message() (*fairlanev1.NewJob, error) {
 // message is the job as it is sent.
 func (c *Client) message(ctx context.Context, j NewJob) (*fairlanev1.NewJob, error) {
 	m, err := j.message()
-	if err == nil && m.GetOptions() != nil {
-		err = c.checkSupported(ctx, m.GetOptions())
-	}
-	if err == nil {
-		err = c.sealJob(ctx, m, c.store)
-	}
 	if err != nil {
 		return nil, err
 	}
-	if m.GetJson() != "" {
-		return m, checkSize("job.json", len(m.GetJson()))
+	return m, c.seal(ctx, m)
+}
+
+// seal checks that the cluster can take a job, and passes its payload through the codec and the store.
+func (c *Client) seal(ctx context.Context, m *newJobMessage) error {
+	if len(m.GetOptions().GetAfterPositions()) > 0 {
+		if err := c.requireRepair(ctx, "a chain"); err != nil {
+			return err
+		}
 	}
-	return m, checkSize("job.data", len(m.GetData()))
+	if m.GetOptions() != nil {
+		if err := c.checkSupported(ctx, m.GetOptions()); err != nil {
+			return err
+		}
+	}
+	if err := c.sealJob(ctx, m, c.store); err != nil {
+		return err
+	}
+	if m.GetJson() != "" {
+		return checkSize("job.json", len(m.GetJson()))
+	}
+	return checkSize("job.data", len(m.GetData()))
 }
 
 // checkText refuses what cannot be sent at all: the encoder takes no text that is not UTF-8, and its error would look like a
@@ -255,14 +267,25 @@ func (c *Client) Enqueue(ctx context.Context, kind string, args any, options ...
 }
 
 func (c *Client) enqueueOne(ctx context.Context, j NewJob) (*Handle, error) {
-	job, err := c.message(ctx, j)
-	if err != nil {
+	job, err := c.prepare(ctx, j, nil)
+	switch {
+	case err != nil:
 		return nil, err
+	case job.settled != nil:
+		return job.settled.Handle, job.settled.Err
+	case job.callback != nil || job.refill != nil:
+		outcomes, err := c.sendList(ctx, []prepared{job}, false)
+		if _, bad := badJob(err, 1); bad {
+			err = aboutOneJob(err, 0)
+		}
+		if err != nil {
+			return nil, err
+		}
+		return outcomes[0].Handle, outcomes[0].Err
+	case c.shared == nil || payloadBytes(job.message) > mostSharedBytes:
+		return c.enqueueAlone(ctx, job.message, false)
 	}
-	if c.shared == nil || payloadBytes(job) > mostSharedBytes {
-		return c.enqueueAlone(ctx, job, false)
-	}
-	return c.enqueueShared(ctx, job)
+	return c.enqueueShared(ctx, job.message)
 }
 
 // enqueueAlone makes a call for one job. unknown: a former call may have added it, which its key then tells.

@@ -28,8 +28,9 @@ func (c *Client) EnqueueMany(ctx context.Context, jobs []NewJob) ([]Enqueued, er
 }
 
 // EnqueueAll is like [Client.EnqueueMany] but atomic, and therefore limited to one request: 1,000
-// jobs and 1 MiB of payloads. If any job is rejected, none is added, and the outcomes of the others
-// have the error [ErrNotAll]. The returned error is still nil in that case, so check the outcomes.
+// jobs, including callbacks, and 1 MiB of payloads. If any job is rejected, none is added, and the
+// outcomes of the others have the error [ErrNotAll]. The returned error is still nil in that case, so
+// check the outcomes.
 func (c *Client) EnqueueAll(ctx context.Context, jobs []NewJob) ([]Enqueued, error) {
 	return c.enqueueList(ctx, jobs, c.enqueueAtomically)
 }
@@ -44,49 +45,60 @@ func (c *Client) enqueueList(ctx context.Context, jobs []NewJob, send func(conte
 	return send(ctx, jobs)
 }
 
-func (c *Client) messages(ctx context.Context, jobs []NewJob) ([]*newJobMessage, error) {
-	messages := make([]*newJobMessage, len(jobs))
+func (c *Client) prepareAll(ctx context.Context, jobs []NewJob) ([]prepared, error) {
+	list := make([]prepared, len(jobs))
 	for i, job := range jobs {
 		var err error
-		if messages[i], err = c.message(ctx, job); err != nil {
+		if list[i], err = c.prepare(ctx, job, list[:i]); err != nil {
 			return nil, fmt.Errorf("jobs[%d]: %w", i, err)
 		}
 	}
-	return messages, nil
+	return list, nil
 }
 
 func (c *Client) enqueueAtomically(ctx context.Context, jobs []NewJob) ([]Enqueued, error) {
 	if len(jobs) > maxMany {
 		return nil, invalidArgument("jobs", fmt.Sprintf("has %d jobs, and the limit of EnqueueAll is %d; send fewer, or use EnqueueMany, which is not atomic", len(jobs), maxMany))
 	}
-	messages, err := c.messages(ctx, jobs)
+	list, err := c.prepareAll(ctx, jobs)
 	if err != nil {
 		return nil, err
 	}
-	total := 0
-	for _, m := range messages {
-		total += payloadBytes(m)
-	}
-	if err := checkSize("the total size of the payloads", total); err != nil {
-		return nil, err
-	}
-	return c.sendList(ctx, messages, true)
+	return sendUnsettled(list, true, func(list []prepared) ([]Enqueued, error) {
+		count, total := 0, 0
+		for _, job := range list {
+			count, total = count+job.count(), total+job.payloadBytes()
+		}
+		if count > maxMany {
+			return nil, invalidArgument("jobs", fmt.Sprintf("has %d jobs including callbacks, and the limit of an atomic request is %d; send fewer", count, maxMany))
+		}
+		if err := checkSize("the total size of the payloads", total); err != nil {
+			return nil, err
+		}
+		return c.sendList(ctx, list, true)
+	})
 }
 
 func (c *Client) enqueueInBatches(ctx context.Context, jobs []NewJob) ([]Enqueued, error) {
-	messages, err := c.messages(ctx, jobs)
+	list, err := c.prepareAll(ctx, jobs)
 	if err != nil {
 		return nil, err
 	}
+	return sendUnsettled(list, false, func(list []prepared) ([]Enqueued, error) { return c.sendInBatches(ctx, list) })
+}
+
+func (c *Client) sendInBatches(ctx context.Context, jobs []prepared) ([]Enqueued, error) {
 	out := make([]Enqueued, 0, len(jobs))
 	maxJobs, maxBytes := maxMany, maxManyBytes
 	for len(out) < len(jobs) {
-		batch, size := firstBatch(messages[len(out):], maxJobs, maxBytes)
+		batch, size := firstBatch(jobs[len(out):], maxJobs, maxBytes)
 		maxJobs = min(2*maxJobs, maxMany)
 		outcomes, err := c.sendList(ctx, batch, false)
 		bad, oneIsBad := badJob(err, len(batch))
 		tooLarge := ReasonOf(err) == ErrTooLarge && !oneIsBad // typically a proxy's limit
 		switch {
+		case err == nil && heldBack(outcomes): // callbacks made the request atomic
+			maxJobs = max(firstCause(outcomes), 1)
 		case err == nil:
 			out = append(out, outcomes...)
 		case tooLarge && len(batch) > 1:
@@ -109,15 +121,16 @@ func (c *Client) enqueueInBatches(ctx context.Context, jobs []NewJob) ([]Enqueue
 }
 
 // firstBatch returns the jobs that fit into one request, at least one, and their encoded size.
-func firstBatch(messages []*newJobMessage, maxJobs, maxBytes int) (batch []*newJobMessage, size int) {
-	for i, m := range messages {
-		next := size + encodedBytes(m)
-		if i == maxJobs || i > 0 && next > maxBytes {
-			return messages[:i], size
+func firstBatch(jobs []prepared, maxJobs, maxBytes int) (batch []prepared, size int) {
+	count := 0
+	for i, job := range jobs {
+		next := size + job.encodedBytes()
+		if count += job.count(); i == maxJobs || count > maxMany || i > 0 && next > maxBytes {
+			return jobs[:i], size
 		}
 		size = next
 	}
-	return messages, size
+	return jobs, size
 }
 
 // encodedBytes is the size of a job in a request, with its field's tag and length.
@@ -134,22 +147,27 @@ func notSent(why error) error {
 	return fmt.Errorf("fairlane: the job was not sent, because an earlier request failed: %w", why)
 }
 
-func (c *Client) sendList(ctx context.Context, messages []*newJobMessage, all bool) ([]Enqueued, error) {
-	keyed := !slices.ContainsFunc(messages, func(m *newJobMessage) bool { return m.GetIdempotencyKey() == "" })
-	return c.sendMany(ctx, change{keyed: keyed}, all, func() []*newJobMessage { return messages })
+func (c *Client) sendList(ctx context.Context, jobs []prepared, all bool) ([]Enqueued, error) {
+	keyed := !slices.ContainsFunc(jobs, func(job prepared) bool { return !job.keyed() })
+	return c.sendMany(ctx, change{keyed: keyed}, all, func() []prepared { return jobs })
 }
 
 // sendMany makes one call. jobs is called before each attempt; the outcomes are those of the last one.
-func (c *Client) sendMany(ctx context.Context, how change, all bool, jobs func() []*newJobMessage) ([]Enqueued, error) {
-	sent := 0
+// A callback makes the call atomic, even if all is false.
+func (c *Client) sendMany(ctx context.Context, how change, all bool, jobs func() []prepared) ([]Enqueued, error) {
+	var list []prepared
+	var owners []int
 	res, err := sendChange(ctx, c, how, (*node).EnqueueMany, func(r *fairlanev1.Repeat) *fairlanev1.EnqueueManyRequest {
-		list := jobs()
-		sent = len(list)
-		return &fairlanev1.EnqueueManyRequest{Jobs: list, AllOrNothing: all, Repeat: r}
+		req := &fairlanev1.EnqueueManyRequest{Repeat: r}
+		list = jobs()
+		req.Jobs, owners = withCallbacks(list)
+		req.AllOrNothing = all || len(owners) > 0
+		return req
 	})
 	if err != nil {
-		return nil, err
+		return nil, blameOwner(err, len(list), owners)
 	}
+	sent := len(list) + len(owners)
 	if len(res.GetResults()) != sent {
 		return nil, unknownOutcome(fmt.Errorf("received %d results for %d jobs", len(res.GetResults()), sent))
 	}
@@ -158,7 +176,10 @@ func (c *Client) sendMany(ctx context.Context, how change, all bool, jobs func()
 		if out[i].Err = fromBody(r.GetError()); out[i].Err == nil {
 			handles[i] = Handle{ID: JobID(r.GetId()), Deduplicated: r.GetDeduplicated(), client: c}
 			out[i].Handle = &handles[i]
+			if i < len(list) && list[i].refill != nil {
+				list[i].refill.take(handles[i].ID)
+			}
 		}
 	}
-	return out, nil
+	return foldCallbacks(out, owners), nil
 }

@@ -38,10 +38,14 @@ func Final(s State) bool { return s >= StateSucceeded }
 type Handle struct {
 	ID JobID
 	// Deduplicated reports that an existing job has the idempotency key or holds the unique key.
-	// This handle refers to that job.
+	// This handle refers to that job. After a retry or a repair, it reports that the job, or an
+	// earlier retry in its place, is unfinished or has succeeded.
 	Deduplicated bool
+	// Repaired is set by [Client.Repair], and is nil otherwise.
+	Repaired *RepairReport
 
-	client *Client
+	client   *Client
+	callback JobID // that was enqueued with the job, or 0
 }
 
 // Get returns the job's current state.
@@ -93,7 +97,9 @@ func (c *Client) Cancel(ctx context.Context, id JobID) (bool, error) {
 }
 
 // Retry enqueues a failed, timed-out or cancelled job again, as a new job that links to the
-// original.
+// original. In a chain or batch, the new job takes the original's place, and retrying again returns
+// it with [Handle.Deduplicated] set; see docs/repair.md#retry-in-place. [Client.Repair] also retries
+// the jobs that the failure cancelled.
 func (c *Client) Retry(ctx context.Context, id JobID) (*Handle, error) {
 	res, err := numbered(ctx, c, false, (*node).Retry, func(r *fairlanev1.Repeat) *fairlanev1.RetryRequest {
 		return &fairlanev1.RetryRequest{Id: uint64(id), Repeat: r}
@@ -101,7 +107,7 @@ func (c *Client) Retry(ctx context.Context, id JobID) (*Handle, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Handle{ID: JobID(res.GetId()), client: c}, nil
+	return &Handle{ID: JobID(res.GetId()), Deduplicated: res.GetDeduplicated(), client: c}, nil
 }
 
 // ResultOf decodes the result of a finished job into R. It returns a [*JobError] if the job did not

@@ -410,7 +410,11 @@ func (s *slotRunner) returned(c *claim, result []byte, err error) *claim {
 	l.tell(EventReturned, c, err)
 	c.awaitTimeout(err)
 	l.logFailure(c, err)
-	switch l.claims.returned(c) {
+	state := l.claims.returned(c)
+	if err := c.attempt.end(c.runsAgain(state, err)); err != nil {
+		l.logger.Warn("a batch that the handler failed to fill is still open", "job", c.raw.ID, "err", err)
+	}
+	switch state {
 	case claimLost:
 		l.claims.remove(c)
 		return nil

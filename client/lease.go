@@ -40,8 +40,9 @@ type claim struct {
 	actual actualCost
 	timed  *timedContext // nil without a max_run
 
-	ctx    context.Context // the handler's
-	cancel context.CancelCauseFunc
+	ctx     context.Context // the handler's
+	cancel  context.CancelCauseFunc
+	attempt attemptContext // the parent of ctx
 
 	state    claimState
 	granted  instant       // the lease is counted from here
@@ -90,7 +91,8 @@ func (t *claims) add(n *lane, m *fairlanev1.Claim, granted instant) *claim {
 	if c.beat <= 0 {
 		c.beat = c.lease / 3
 	}
-	c.ctx, c.cancel = context.WithCancelCause(n.session.values)
+	c.attempt.Context, c.attempt.repeated = n.session.values, c.raw.Attempt > 1 || m.GetJob().GetRetryOf() != 0
+	c.ctx, c.cancel = context.WithCancelCause(&c.attempt)
 	if m.GetMaxRunMs() > 0 {
 		maxRun := time.Duration(m.GetMaxRunMs()) * time.Millisecond
 		c.timed = &timedContext{

@@ -14,8 +14,9 @@ import (
 // Each function must call next once, with ctx or a context derived from it, or return an error. It
 // can return another error than next did. Both must be safe for concurrent use.
 type Middleware struct {
-	// Enqueue wraps one call of Enqueue, EnqueueMany, EnqueueAll or [Producer.Send]. It does not
-	// apply to schedules and manual retries. An error without a call of next prevents the enqueue.
+	// Enqueue wraps one call of Enqueue, EnqueueMany, EnqueueAll, Chain or [Producer.Send]. The jobs
+	// are followed by their callbacks ([OnFinish]). It does not apply to schedules, manual retries
+	// and repairs. An error without a call of next prevents the enqueue.
 	// When next returns, each job has its ID or its error. Returning nil does not hide a failed
 	// enqueue from the caller, and returning an error does not undo a successful one.
 	//
@@ -129,19 +130,34 @@ func (c *Client) aroundEnqueue(ctx context.Context, jobs []NewJob, send func(con
 		job.Options = slices.Clone(job.Options) // jobs can share one slice
 		outgoing[i] = &OutgoingJob{NewJob: job}
 	}
+	var owners []int // of the callbacks
+	for i, job := range jobs {
+		if m, attached := job.inspect(); attached.callback != nil {
+			outgoing, owners = append(outgoing, &OutgoingJob{NewJob: attached.callback.with(defaultUser(m.GetUser()))}), append(owners, i)
+		}
+	}
+	callbacks := outgoing[len(jobs):]
 	var outcomes []Enqueued
 	var sendErr error
 	err := around(ctx, c.enqueueLayers, slices.Clone(outgoing), func(ctx context.Context) error {
-		changed := make([]NewJob, len(outgoing))
-		for i, job := range outgoing {
-			changed[i] = job.NewJob
+		changed := make([]NewJob, len(jobs))
+		for i := range changed {
+			changed[i] = outgoing[i].NewJob
+		}
+		for i, owner := range owners {
+			changed[owner] = changed[owner].with(OnFinish(callbacks[i].NewJob))
 		}
 		outcomes, sendErr = send(ctx, changed)
-		for i, job := range outgoing {
+		for i, job := range outgoing[:len(jobs)] {
 			if sendErr != nil {
 				job.Err = sendErr
 			} else if job.Err = outcomes[i].Err; job.Err == nil {
 				job.ID = outcomes[i].Handle.ID
+			}
+		}
+		for i, owner := range owners {
+			if callbacks[i].Err = outgoing[owner].Err; callbacks[i].Err == nil {
+				callbacks[i].ID = outcomes[owner].Handle.callback
 			}
 		}
 		return sendErr

@@ -40,6 +40,7 @@ type node struct {
 	fairlanev1connect.LimitServiceClient
 	fairlanev1connect.UserServiceClient
 	fairlanev1connect.DependencyServiceClient
+	fairlanev1connect.ExportServiceClient
 	// silent is closed and replaced when the node gave no sign of life in time; nodes.mu guards the field.
 	silent chan struct{}
 	// abandoned is the time of the last failover away from the node; nodes.mu guards it.
@@ -153,6 +154,7 @@ func (n *nodes) newNode(base string) *node {
 	one.ClusterServiceClient = fairlanev1connect.NewClusterServiceClient(client, base, wireOptions)
 	one.LimitServiceClient = fairlanev1connect.NewLimitServiceClient(client, base, wireOptions)
 	one.UserServiceClient = fairlanev1connect.NewUserServiceClient(client, base, wireOptions)
+	one.ExportServiceClient = fairlanev1connect.NewExportServiceClient(client, base, wireOptions)
 	one.DependencyServiceClient = fairlanev1connect.NewDependencyServiceClient(client, base, wireOptions)
 	one.LeaderServiceClient = fairlanev1connect.NewLeaderServiceClient(client, base, wireOptions)
 	return one

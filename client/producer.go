@@ -85,6 +85,7 @@ func NewProducer(c *Client, options ...ProducerOption) *Producer {
 // batch is what goes out in one call, or has gone. Producer.mu guards the fields.
 type batch struct {
 	jobs  []*Pending // in the order of their ids; complete from take-off on
+	count int        // of the jobs and their callbacks
 	bytes int
 	// ctx of the call and its end, from take-off on; live jobs are those for whose answer somebody may still wait. With the last one the
 	// call ends.
@@ -107,7 +108,7 @@ func (b *batch) drop() {
 type Pending struct {
 	producer *Producer
 	ctx      context.Context // of the job, until its answer
-	message  *newJobMessage
+	job      prepared
 	size     int // encoded, in bytes
 
 	// joined is closed when a job that had to wait for room is in a batch, or answered. Nil: it had not to wait.
@@ -141,8 +142,8 @@ func (p *Producer) Enqueue(ctx context.Context, kind string, args any, options .
 
 // Send buffers a job without waiting for the response. It blocks only while the buffer is full. The
 // arguments, including a [Raw] payload, are copied before it returns. The client's first job with
-// [Needs] or [StartWithin] also waits for the cluster to confirm that it supports them, and a job
-// for the [Store] waits until it is written.
+// [Needs], [StartWithin] or [OnFinish] also waits for the cluster to confirm that it supports them,
+// and a job for the [Store] waits until it is written.
 //
 // ctx applies to the job until its response arrives, as in Enqueue, so it must outlive the caller.
 // All errors, including invalid arguments and a closed producer, are returned by [Pending.Wait].
@@ -155,23 +156,28 @@ func (p *Producer) Send(ctx context.Context, job NewJob) *Pending {
 
 // buffer is Send without middleware.
 func (p *Producer) buffer(ctx context.Context, job NewJob) *Pending {
-	message, err := p.client.message(ctx, job)
+	ready, err := p.client.prepare(ctx, job, nil)
 	if err != nil {
 		return (&Pending{producer: p, ctx: ctx}).refuse(err)
 	}
-	return p.add(ctx, message)
+	if ready.settled != nil {
+		return &Pending{producer: p, ctx: ctx, batch: refusedAtOnce, answer: *ready.settled}
+	}
+	return p.add(ctx, ready)
 }
 
 // add is Send for a message that nobody else uses.
-func (p *Producer) add(ctx context.Context, message *newJobMessage) *Pending {
-	j := &Pending{producer: p, ctx: ctx, message: message}
+func (p *Producer) add(ctx context.Context, job prepared) *Pending {
+	j := &Pending{producer: p, ctx: ctx, job: job}
 	if ctx.Err() != nil {
 		return j.refuse(context.Cause(ctx))
 	}
-	if raw, ok := message.GetPayload().(*fairlanev1.NewJob_Data); ok {
-		raw.Data = bytes.Clone(raw.Data) // the call may outlive the caller's wait
+	for _, message := range [...]*newJobMessage{job.message, job.callback} {
+		if raw, ok := message.GetPayload().(*fairlanev1.NewJob_Data); ok {
+			raw.Data = bytes.Clone(raw.Data) // the call may outlive the caller's wait
+		}
 	}
-	j.size = encodedBytes(j.message)
+	j.size = job.encodedBytes()
 	p.mu.Lock()
 	switch {
 	case p.closed:
@@ -211,12 +217,13 @@ func (p *Producer) join(j *Pending) {
 	if n := len(p.queue); n > 0 {
 		b = p.queue[n-1]
 	}
-	if b == nil || len(b.jobs) == maxMany || len(b.jobs) > 0 && b.bytes+j.size > maxManyBytes {
+	if b == nil || b.count+j.job.count() > maxMany || len(b.jobs) > 0 && b.bytes+j.size > maxManyBytes {
 		b = &batch{done: make(chan struct{})}
 		p.queue = append(p.queue, b)
 	}
 	j.batch = b
 	b.jobs = append(b.jobs, j)
+	b.count += j.job.count()
 	b.bytes += j.size
 	p.jobs++
 	p.bytes += j.size
@@ -324,6 +331,7 @@ func (p *Producer) takeOut(j *Pending) {
 	b := j.batch
 	i := slices.Index(b.jobs, j)
 	b.jobs = slices.Delete(b.jobs, i, i+1)
+	b.count -= j.job.count()
 	b.bytes -= j.size
 	p.jobs--
 	p.bytes -= j.size
@@ -428,10 +436,13 @@ func (p *Producer) send(ctx context.Context, g group) (again []group) {
 			p.notSent(jobs, why)
 		}
 	}}
-	outcomes, err := p.client.sendMany(ctx, how, false, func() (messages []*newJobMessage) {
-		jobs, messages = p.attempt(jobs)
-		return messages
+	outcomes, err := p.client.sendMany(ctx, how, false, func() (list []prepared) {
+		jobs, list = p.attempt(jobs)
+		return list
 	})
+	if err == nil && heldBack(outcomes) {
+		return p.isolate(jobs, firstCause(outcomes), g.unknown)
+	}
 	if err == nil {
 		p.answer(jobs, func(i int) Enqueued { return outcomes[i] })
 		return nil
@@ -473,6 +484,16 @@ func (p *Producer) send(ctx context.Context, g group) (again []group) {
 	return nil
 }
 
+// isolate splits a call that callbacks made atomic around the job that was rejected. The rest is
+// halved, so that many rejections do not resend it many times.
+func (p *Producer) isolate(jobs []*Pending, bad int, unknown bool) []group {
+	if !unknown {
+		p.notSent(jobs, nil)
+	}
+	half := (bad + 1 + len(jobs)) / 2
+	return []group{{jobs[:bad], unknown}, {jobs[bad : bad+1], unknown}, {jobs[bad+1 : half], unknown}, {jobs[half:], unknown}}
+}
+
 // unanswered gives those of the jobs whose answers are not final; p.mu is held.
 func unanswered(jobs []*Pending) []*Pending {
 	return slices.DeleteFunc(jobs, func(j *Pending) bool { return j.answered })
@@ -480,15 +501,15 @@ func unanswered(jobs []*Pending) []*Pending {
 
 // attempt gives what the next attempt of a call carries. A job whose former attempt may have taken place stays in it, so that a
 // number always brings the same jobs then.
-func (p *Producer) attempt(jobs []*Pending) ([]*Pending, []*newJobMessage) {
+func (p *Producer) attempt(jobs []*Pending) ([]*Pending, []prepared) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	jobs = unanswered(jobs)
-	messages := make([]*newJobMessage, len(jobs))
+	list := make([]prepared, len(jobs))
 	for i, j := range jobs {
-		j.sent, messages[i] = true, j.message
+		j.sent, list[i] = true, j.job
 	}
-	return jobs, messages
+	return jobs, list
 }
 
 // notSent says that no attempt for the jobs did anything; why is that of the last one, if it may interest who leaves.
@@ -522,7 +543,7 @@ func (p *Producer) refuse(jobs []*Pending, err error) {
 	p.answer(jobs, func(int) Enqueued { return Enqueued{Err: err} })
 }
 
-func (j *Pending) keyed() bool { return j.message.GetIdempotencyKey() != "" }
+func (j *Pending) keyed() bool { return j.job.keyed() }
 
 // badJob finds the one job for which a whole call was refused, before anything was done.
 func badJob(err error, jobs int) (index int, found bool) {

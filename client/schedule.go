@@ -92,6 +92,9 @@ func (s Schedule) message(job NewJob) (*fairlanev1.Schedule, error) {
 	if err != nil {
 		return nil, err
 	}
+	if job.takeAttachments(template).callback != nil {
+		return nil, invalidArgument("OnFinish", "cannot be used in a schedule; let the scheduled job enqueue the job that needs the callback")
+	}
 	switch {
 	case s.Coordinator == "":
 	case template.Coordinator == "":

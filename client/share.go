@@ -105,7 +105,7 @@ func (c *Client) enqueueShared(ctx context.Context, job *newJobMessage) (*Handle
 		defer c.shared.cameBack()
 		return c.enqueueAlone(ctx, job, false)
 	}
-	h, err := c.shared.add(ctx, job).wait(nil)
+	h, err := c.shared.add(ctx, prepared{message: job}).wait(nil)
 	if errors.Is(err, errGoAlone) {
 		return c.enqueueAlone(ctx, job, errors.Is(err, ErrUnknownOutcome))
 	}

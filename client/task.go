@@ -97,6 +97,8 @@ type JobMeta struct {
 	Kind  string
 	Queue string
 	User  string
+	// Origin is the ID of the first job in this job's place in a chain or batch; see [OriginOf].
+	Origin JobID
 	// Fence is this attempt's fencing token. Pass it to external systems so that they can reject
 	// writes with a lower token.
 	Fence Fence
@@ -216,7 +218,7 @@ func (t Task[A, R]) Handle(w *Worker, f func(ctx context.Context, job *Job[A]) (
 func fillRaw(out *RawJob, c *fairlanev1.Claim, laneText string) {
 	j := c.GetJob()
 	out.JobMeta = JobMeta{
-		ID: JobID(j.GetId()), Kind: j.GetKind(), Queue: j.GetQueue(), User: j.GetUser(),
+		ID: JobID(j.GetId()), Origin: OriginOf(j), Kind: j.GetKind(), Queue: j.GetQueue(), User: j.GetUser(),
 		Fence: Fence(c.GetFence()), Attempt: int(j.GetAttempt()), MaxAttempts: int(j.GetMaxAttempts()),
 		Charged: int(j.GetCharged()), LastAttempt: j.GetCharged()+1 >= j.GetMaxAttempts(),
 		Priority: j.GetPriority(), MemoryBytes: j.GetMemoryBytes(), Needs: j.GetOptions().GetNeeds(), Labels: j.GetLabels(),

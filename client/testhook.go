@@ -13,7 +13,11 @@ func init() { testhook.Run = runRecorded }
 func runRecorded(ctx context.Context, attempt testhook.Attempt) (*fairlanev1.FinishRequest, error) {
 	job := &RawJob{JobMeta: attempt.Meta.(JobMeta)}
 	job.recorder, job.actual = attempt.Recorder, new(actualCost)
-	result, err := callRecorded(ctx, attempt, job)
+	running := &attemptContext{Context: ctx, repeated: job.Attempt > 1}
+	result, err := callRecorded(running, attempt, job)
+	if err := running.end(job.WillRetry(err)); err != nil {
+		defaultLogger.Warn("a batch that the handler failed to fill is still open", "err", err)
+	}
 	report := &fairlanev1.FinishRequest{Cost: job.actual.Load()}
 	setOutcome(report, result, err)
 	return report, err

@@ -88,6 +88,7 @@ func Run[A, R any](ctx context.Context, handler func(context.Context, *fairlane.
 
 func withDefaults(m fairlane.JobMeta) fairlane.JobMeta {
 	m.ID, m.Kind, m.Queue, m.Cost = cmp.Or(m.ID, 1), cmp.Or(m.Kind, "test"), cmp.Or(m.Queue, "default"), cmp.Or(m.Cost, 1)
+	m.Origin = cmp.Or(m.Origin, m.ID)
 	if m.LastAttempt && m.Attempt == 0 {
 		m.Attempt = m.MaxAttempts
 	}
