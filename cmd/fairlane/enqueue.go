@@ -24,6 +24,7 @@ import (
 type enqueueFlags struct {
 	wait, raw bool
 	from      *load.Flags
+	callback  callbackFlags
 }
 
 func newEnqueueCmd(a *app) *cobra.Command {
@@ -43,32 +44,38 @@ docs/options.md lists every default.
 With --unique, a duplicate prints the ID of the job that holds the key. With --after, the job waits for
 other jobs. --open creates a batch: add its members with --batch, then run "fairlane job seal".
 
+--on-finish adds a callback: a second job that runs after any outcome of this one. Both are enqueued
+atomically, and only the first job's ID is printed. See docs/repair.md#callbacks.
+
 With --wait, the command waits for the job to finish, prints it, and exits with the same status as
 "fairlane job wait".
 
 With --from, each row of a CSV, TSV or JSON Lines file, each element of a JSON array or, with
 --format lines, each line becomes the payload of one job. The whole input is validated first. The
 job IDs go to stdout in the order of the rows, and stderr says how to resume after an interruption.
-See docs/howto/jobs-from-files.md.`,
+--on-finish then gives each job a callback, and --chain enqueues up to 1,000 jobs atomically, each
+after the previous one. See docs/howto/jobs-from-files.md.`,
 		Example: `  fairlane enqueue hello '{"name":"world"}' --user ana
   fairlane enqueue report @parameters.json --queue manual --delay 10m --idempotency-key report:2026-11
   fairlane enqueue index '{"doc":7}' --unique doc:7 --debounce 5s --max-debounce 1m
-  fairlane enqueue publish --after 11 --after 12`,
+  fairlane enqueue publish --after 11 --after 12
+  fairlane enqueue book @parameters.json --on-finish report`,
 		RunE: func(cmd *cobra.Command, args []string) error { return runEnqueue(cmd, a, f, args) },
 	}
 	flags := cmd.Flags()
 	input.AddOptionFlags(flags, options.Job)
 	flags.BoolVar(&f.raw, "raw", false, "send the payload as raw bytes, without checking for JSON")
 	flags.BoolVar(&f.wait, "wait", false, "wait for the job to finish")
+	f.callback.add(flags)
 	f.from = load.AddFlags(cmd)
 	groupFlags(cmd,
 		flagGroup{"Basics", "queue user label raw wait"},
 		flagGroup{"When the job starts", "delay at start-within priority front"},
 		flagGroup{"Retries and timeouts", "max-attempts backoff backoff-factor-percent max-backoff exclusion-window max-run on-timeout lease heartbeat"},
 		flagGroup{"Duplicates", "idempotency-key unique unique-until debounce max-debounce"},
-		flagGroup{"Dependencies and batches", "after when open batch"},
+		flagGroup{"Dependencies and batches", "after when open batch on-finish on-finish-payload on-finish-queue"},
 		flagGroup{"Resources and limits", "memory need affinity limit cost coordinator"},
-		flagGroup{"Jobs from a file", "from format delimiter header-line columns types dry-run resume skip"},
+		flagGroup{"Jobs from a file", "from chain format delimiter header-line columns types dry-run resume skip"},
 		flagGroup{"Options from each row of a file", "user-field idempotency-key-field unique-field after-field batch-field"})
 	return cmd
 }
@@ -85,6 +92,10 @@ func runEnqueue(cmd *cobra.Command, a *app, f enqueueFlags, args []string) error
 	if given.GetDelayMs() != 0 && given.GetRunAtMs() != 0 {
 		return usagef("--delay and --at cannot be used together")
 	}
+	callback, err := f.callback.job(a, cmd.Flags(), given, f.raw)
+	if err != nil {
+		return err
+	}
 	if cmd.Flags().Changed("from") {
 		if len(args) > 1 {
 			return usagef("unexpected argument %q: --from takes one file, and its rows are the payloads", args[1])
@@ -95,7 +106,7 @@ func runEnqueue(cmd *cobra.Command, a *app, f enqueueFlags, args []string) error
 			In: a.in, Out: a.out, Err: a.err, JSON: a.output == outputJSON, Timeout: a.timeout,
 			Connect: a.connect, Note: a.note, DrawBar: bar.draw, EraseBar: bar.erase,
 		}
-		return host.Enqueue(cmd, f.from, given)
+		return host.Enqueue(cmd, f.from, given, callback)
 	}
 	if err := f.from.CheckUnused(); err != nil {
 		return err
@@ -108,7 +119,7 @@ func runEnqueue(cmd *cobra.Command, a *app, f enqueueFlags, args []string) error
 	}
 	var job *fairlane.Handle
 	err = a.change(cmd, func(ctx context.Context, c *fairlane.Client) (err error) {
-		job, err = c.Enqueue(ctx, args[0], payload, func(j *fairlanev1.NewJob) { proto.Merge(j, given) })
+		job, err = c.Enqueue(ctx, args[0], payload, func(j *fairlanev1.NewJob) { proto.Merge(j, given) }, load.OnFinish(callback))
 		return err
 	})
 	if err != nil {
@@ -146,7 +157,7 @@ func duplicateText(given *fairlanev1.NewJob) string {
 	case given.GetIdempotencyKey() != "":
 		return "already has this idempotency key or holds this unique key; no new job was enqueued"
 	case o.GetDebounceMs() > 0:
-		return "holds this unique key, and gets the new payload unless it has already started; no new job was enqueued"
+		return "holds this unique key, and gets the new payload and options unless it has already started; no new job was enqueued"
 	}
 	return "holds this unique key; no new job was enqueued, and its payload is unchanged"
 }

@@ -21,7 +21,7 @@ import (
 
 func newJobCmd(a *app) *cobra.Command {
 	job := &cobra.Command{Use: "job", Short: "Inspect, change, retry and delete jobs"}
-	job.AddCommand(newJobListCmd(a), newJobGetCmd(a), newJobWhyCmd(a), newJobLogsCmd(a), newJobWaitCmd(a), newJobCancelCmd(a), newJobRetryCmd(a), newJobFailuresCmd(a))
+	job.AddCommand(newJobListCmd(a), newJobGetCmd(a), newJobWhyCmd(a), newJobLogsCmd(a), newJobWaitCmd(a), newJobCancelCmd(a), newJobRetryCmd(a), newJobRepairCmd(a), newJobFailuresCmd(a))
 	job.AddCommand(newJobAttemptsCmd(a), newJobRunNowCmd(a), newJobUpdateCmd(a), newJobDeleteCmd(a), newJobSealCmd(a), newJobResultsCmd(a))
 	return job
 }
@@ -192,6 +192,12 @@ func jobDetails(w io.Writer, res *fairlanev1.GetResponse) {
 	if j.GetRetriedAs() != 0 {
 		row(w, "retried as", j.GetRetriedAs())
 	}
+	if j.GetOrigin() != 0 {
+		row(w, "origin", j.GetOrigin())
+	}
+	if j.GetSupersededBy() != 0 {
+		row(w, "superseded by", j.GetSupersededBy())
+	}
 	names := make([]string, 0, len(j.GetLabels()))
 	for name := range j.GetLabels() {
 		names = append(names, name)
@@ -243,7 +249,8 @@ func newJobWaitCmd(a *app) *cobra.Command {
 	wait := &cobra.Command{
 		Use: "wait ID", Short: "Wait for a job to finish", Args: cobra.ExactArgs(1),
 		Long: `Wait for a job to finish, then print it. The exit status is 0 if the job succeeded, 4 if it failed,
-5 if it was cancelled, 6 if it timed out, and 1 if it did not finish within --for.
+5 if it was cancelled, 6 if it timed out, and 1 if it did not finish within --for. A retry or repair
+creates a new job, so wait for the ID that it printed.
 
 While a batch or another job waits for its prerequisites, stderr shows how many have finished: as a
 progress bar on a terminal, and otherwise as at most one line every 10 seconds.`,

@@ -25,7 +25,7 @@ of its members have finished, or immediately if it has none. Until then, jobs ca
 batch that is not sealed within 24 hours times out, and its members are cancelled.
 
 Sealing a batch again is not an error. If a batch has failed, timed out or been cancelled, the
-command still seals the others and exits with status 1.`,
+command records the seal for a later repair, still seals the others, and exits with status 1.`,
 		Example: `  id=$(fairlane enqueue zip --open) && fairlane enqueue draw --batch "$id" && fairlane job seal "$id"`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			ids, err := parseIDs(args)
@@ -45,7 +45,7 @@ func (a *app) seal(ctx context.Context, c *fairlane.Client, id uint64) error {
 	state := stateName(res.GetState())
 	if !res.GetSealed() && fairlane.Final(res.GetState()) && res.GetState() != fairlane.StateSucceeded {
 		return &fairlane.Error{Reason: fairlane.ErrWrongState, Code: "FL1203", Message: fmt.Sprintf(
-			"batch %d has already finished in the state %s. Nothing was changed. For the cause, run fairlane job get %d.", id, state, id)}
+			"batch %[1]d has already finished in the state %[2]s, so it does not run unless you repair it. For the cause, run fairlane job why %[1]d.", id, state)}
 	}
 	return a.print(res, func(w io.Writer) {
 		if !res.GetSealed() {
@@ -60,8 +60,11 @@ func newJobResultsCmd(a *app) *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "results ID", Short: "List a job's prerequisites or a batch's members, with their results", Args: cobra.ExactArgs(1),
 		Long: `List the jobs that a job waits for, oldest first, with their results and errors: those in its --after
-option and, for a batch, its members. The table shortens long values; --export prints them in full.
-The job's owner can run this command, and so can the worker that is running the job.
+option and, for a batch, its members. A retry that the job counts is listed in the place of its
+original. The table shortens long values; --export prints them in full.
+
+The job's owner can run this command, and so can the worker that is running the job. A callback under
+"fairlane work" reads its job's outcome with: fairlane job results "$FAIRLANE_JOB_ID" --export jsonl
 
 If some of the jobs have been deleted, the command prints the others and exits with status 1, unless
 you pass --allow-missing.`,
@@ -69,7 +72,7 @@ you pass --allow-missing.`,
 	}
 	f := cmd.Flags()
 	limit := f.Int("limit", 100, "maximum number of jobs to show, 1 to 100000")
-	from := f.Uint64("after", 0, "show only jobs with an ID higher than this, to get the next page")
+	from := f.Uint64("after", 0, "show the next page: pass the `number` that the previous page printed")
 	export := f.String("export", "", "print the jobs as job list --export does, but without payloads, in this `format`: csv or jsonl; exports all jobs unless you pass --limit")
 	allowMissing := f.Bool("allow-missing", false, "exit with status 0 even if some of the jobs have been deleted")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -175,6 +178,9 @@ func (r *resultReader) export(ctx context.Context, format string) error {
 func prerequisiteRows(w io.Writer, j *fairlanev1.Job) {
 	if batch := j.GetOptions().GetBatch(); batch != 0 {
 		row(w, "member of", fmt.Sprintf("batch %d", batch))
+	}
+	if o := j.GetOptions(); o.GetCallback() && len(o.GetAfter()) > 0 {
+		row(w, "callback of", fmt.Sprintf("job %d", o.GetAfter()[0]))
 	}
 	p := j.GetPrerequisites()
 	if p == nil {

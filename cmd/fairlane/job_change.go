@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -56,12 +57,15 @@ func newJobRetryCmd(a *app) *cobra.Command {
 	retry := &cobra.Command{
 		Use: "retry ID... | --all-matching", Short: "Retry failed, timed-out or cancelled jobs as new jobs", Args: cobra.ArbitraryArgs,
 		Long: `Retry failed, timed-out or cancelled jobs, either by ID or, with --all-matching, by filter. Each
-retry is a new job. The command prints the new job IDs or, with --all-matching, their number. A
-retry does not join the original's batch, wait for prerequisites or take a unique key.
+retry is a new job. The command prints the new job IDs or, with --all-matching, their number.
 
-With --all-matching, jobs that were already retried are skipped. The command shows the number of
-matching jobs and asks for confirmation. If stdin is not a terminal, --yes is required. --dry-run
-only counts the jobs. A filter flag with an empty value is rejected.`,
+In a chain or batch, the retry takes the original's place, and retrying again prints the same ID
+unless that job is unsuccessful too. To also retry the jobs that it needs, and those that its failure
+cancelled, use "fairlane job repair". See docs/repair.md.
+
+With --all-matching, jobs that were already retried are skipped, and prerequisites go first. The
+command shows the number of matching jobs and asks for confirmation. If stdin is not a terminal,
+--yes is required. --dry-run only counts the jobs. A filter flag with an empty value is rejected.`,
 		Example: `  fairlane job retry 12
   fairlane job retry 13 --payload @parameters.json
   fairlane job retry --all-matching --state failed --since 2h --yes`,
@@ -92,7 +96,10 @@ only counts the jobs. A filter flag with an empty value is rejected.`,
 		if err != nil {
 			return err
 		}
-		return a.print(&fairlanev1.RetryResponse{Id: uint64(job.ID)}, func(w io.Writer) { row(w, uint64(job.ID)) })
+		if job.Deduplicated {
+			a.note("job %d was already retried as job %d; no new job was enqueued", id, job.ID)
+		}
+		return a.print(&fairlanev1.RetryResponse{Id: uint64(job.ID), Deduplicated: job.Deduplicated}, func(w io.Writer) { row(w, uint64(job.ID)) })
 	}
 	return jobChange{verb: "retry", done: "retried", one: one, step: retryStep, prepare: readPayload}.on(retry, a)
 }
@@ -159,6 +166,8 @@ const bulkProgressEvery = 2 * time.Second
 type jobChange struct {
 	verb, done string // "cancel", "cancelled"
 	one        func(ctx context.Context, c *fairlane.Client, id uint64) error
+	// plan, if set, replaces one with --dry-run.
+	plan func(ctx context.Context, c *fairlane.Client, id uint64) error
 	// step changes as many of all as the cluster changes at once. It may be repeated: what was
 	// changed before does not match any longer.
 	step func(ctx context.Context, a *app, filter *fairlanev1.JobFilter, dryRun bool, before uint64) (*fairlanev1.RetryManyResponse, error)
@@ -192,6 +201,8 @@ func (b jobChange) on(cmd *cobra.Command, a *app) *cobra.Command {
 			return err
 		case ids == nil:
 			return b.run(cmd, a)
+		case b.dryRun:
+			return a.changeEach(cmd, ids, b.plan)
 		}
 		return a.changeEach(cmd, ids, b.one)
 	}
@@ -207,7 +218,7 @@ func (b *jobChange) ids(cmd *cobra.Command, args []string) ([]uint64, error) {
 		return nil, usagef("%s --all-matching: select jobs with at least one of --%s", cmd.CommandPath(), strings.Join(filterNames, ", --"))
 	case b.all:
 		return nil, refuseEmpty(cmd, filterNames...)
-	case anyFilter(cmd) || b.dryRun || b.yes && !b.alwaysAsks:
+	case anyFilter(cmd) || b.dryRun && b.plan == nil || b.yes && !b.alwaysAsks:
 		return nil, usagef("%s: pass --all-matching to change all jobs that match a filter", cmd.CommandPath())
 	case len(args) == 0:
 		return nil, usagef("%s: specify at least one job ID, or pass --all-matching", cmd.CommandPath())
@@ -227,15 +238,8 @@ func (b *jobChange) run(cmd *cobra.Command, a *app) error {
 		return err
 	}
 	if b.dryRun || !b.yes {
-		count, err := b.step(cmd.Context(), a, filter, true, 0)
-		if err != nil {
+		if err := b.preview(cmd.Context(), a, filter); err != nil || b.dryRun {
 			return err
-		}
-		if b.dryRun {
-			return a.print(count, func(w io.Writer) { row(w, jobsText(count.GetMatched())+" would be "+b.done) })
-		}
-		if !a.ask(fmt.Sprintf("%s %s?", b.verb, jobsText(count.GetMatched()))) {
-			return &exitError{exitFailed, fmt.Errorf("nothing was %s", b.done)}
 		}
 	}
 	total, atLeast, err := b.steps(cmd.Context(), a, filter)
@@ -245,11 +249,33 @@ func (b *jobChange) run(cmd *cobra.Command, a *app) error {
 	if err := a.print(total, func(w io.Writer) { row(w, fmt.Sprintf("%s%s %s", atLeast, jobsText(total.GetChanged()), b.done)) }); err != nil {
 		return err
 	}
+	a.noteInProgress(total.GetRepair())
 	if b.finish != nil {
 		b.finish(cmd.Context(), filter)
 	}
 	if refused := total.GetRefused(); refused != nil {
 		return &exitError{exitFailed, fmt.Errorf("not all jobs were %s: %s (%s %s)", b.done, refused.GetMessage(), refused.GetReason(), refused.GetCode())}
+	}
+	return nil
+}
+
+// preview prints the result of a dry run, or asks for confirmation.
+func (b *jobChange) preview(ctx context.Context, a *app, filter *fairlanev1.JobFilter) error {
+	count, err := b.step(ctx, a, filter, true, 0)
+	if err != nil {
+		return err
+	}
+	question := fmt.Sprintf("%s %s?", b.verb, jobsText(count.GetMatched()))
+	switch plan := count.GetRepair(); {
+	case b.dryRun && plan != nil:
+		return cmp.Or(a.print(count, func(w io.Writer) { planTable(w, plan) }), planRefusal(plan))
+	case b.dryRun:
+		return a.print(count, func(w io.Writer) { row(w, jobsText(count.GetMatched())+" would be "+b.done) })
+	case plan != nil:
+		question = fmt.Sprintf("repair %s, which retries %s?", jobsText(count.GetMatched()), plannedText(plan))
+	}
+	if !a.ask(question) {
+		return &exitError{exitFailed, fmt.Errorf("nothing was %s", b.done)}
 	}
 	return nil
 }
@@ -286,6 +312,7 @@ func (b *jobChange) steps(ctx context.Context, a *app, filter *fairlanev1.JobFil
 		if total.Refused == nil {
 			total.Refused = step.GetRefused()
 		}
+		addReport(total, step.GetRepair())
 		former := total.GetNextBeforeId()
 		total.NextBeforeId = step.GetNextBeforeId()
 		// The id only falls, so that a confused node cannot keep us here.

@@ -62,6 +62,9 @@ none), and FAIRLANE_NEEDS lists its counted resources, as in gpu=1,nic=2. Fairla
 these: it is up to the command to stay within them, for example with ulimit. For a job with a
 W3C trace context, TRACEPARENT and TRACESTATE are set too. FAIRLANE_AFFINITY and FAIRLANE_COST are
 the job's affinity and estimated cost, and FAIRLANE_LIMITED_BY lists its limits, one per line.
+FAIRLANE_ORIGIN is the job's ID or, for a retry in a chain or batch, the ID of the first job in its
+place. A callback reads its job's outcome with "fairlane job results", which can use the worker's API
+key if you pass --pass-api-key.
 
 FAIRLANE_REPORT names a file to which the command can append lines. cost=1250 reports the actual
 cost of the attempt. rate_limited=llm and retry_after=30s pause that limit of the job for all
@@ -374,6 +377,7 @@ func jobEnv(env []string, job *fairlane.RawJob) []string {
 	}
 	own := []string{
 		"FAIRLANE_JOB_ID=" + strconv.FormatUint(uint64(job.ID), 10),
+		"FAIRLANE_ORIGIN=" + strconv.FormatUint(uint64(job.Origin), 10),
 		"FAIRLANE_FENCE=" + strconv.FormatUint(uint64(job.Fence), 10),
 		"FAIRLANE_KIND=" + job.Kind,
 		"FAIRLANE_QUEUE=" + job.Queue,

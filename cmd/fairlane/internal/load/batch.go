@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -16,6 +17,7 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/client"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/clierr"
+	"github.com/fairlane-scheduler/fairlane/fsm"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -27,7 +29,7 @@ import (
 // unique to the request. If any other request has a batch from the same row, one of the markers
 // differs, and the cluster rejects the whole batch with KEY_REUSED. That also holds for a delayed
 // request of a killed process. Resending the first marker with the right size then returns its ID,
-// and the IDs in an atomic batch are consecutive.
+// and the IDs in an atomic batch are consecutive. The SDK puts callbacks after all of the jobs.
 //
 // Rows with unique keys get no markers: a duplicate creates no job, so a marker could be lost and
 // the IDs are not consecutive.
@@ -69,6 +71,8 @@ type loader struct {
 	client   *fairlane.Client
 	timeout  time.Duration
 	template *fairlanev1.NewJob
+	callback *fairlanev1.NewJob // of each job, or nil
+	chain    bool               // all rows are one batch
 	spool    *spool
 	token    string // empty if the rows have their own keys
 	digest   []byte // of the rows and the template
@@ -82,6 +86,12 @@ type loader struct {
 type rowOutcome struct {
 	id       uint64
 	existing bool
+	rejected bool // for a reason of its own
+}
+
+// culprit returns the index of the first row that made a batch fail, or 0.
+func culprit(outcomes []rowOutcome) int {
+	return max(0, slices.IndexFunc(outcomes, func(o rowOutcome) bool { return o.rejected }))
 }
 
 // run calls report after each batch. When ctx is done it completes the current batch, so that the
@@ -99,12 +109,12 @@ func (l *loader) run(ctx context.Context, report func([]jobRow, []rowOutcome) er
 			outcomes, err = l.findBatch(ctx, fit)
 			rejected = false
 		}
-		if rejected && size > 1 { // a part may fit the quota or the proxy, and the error gets its line
+		if rejected && size > 1 && !l.chain { // a part may fit the quota or the proxy, and the error gets its line
 			halvings, accepted = halvings+1, 0
 			continue
 		}
 		if err != nil {
-			return clierr.After(fmt.Sprintf("line %d: ", l.window[0].line), err, false)
+			return clierr.After(fmt.Sprintf("line %d: ", l.window[culprit(outcomes)].line), err, false)
 		}
 		l.done += len(outcomes)
 		if err := report(l.window, outcomes); err != nil {
@@ -122,7 +132,10 @@ func (l *loader) run(ctx context.Context, report func([]jobRow, []rowOutcome) er
 func (l *loader) fill() (fit int, err error) {
 	const framingBytes = 16
 	overhead := proto.Size(l.template) + framingBytes
-	for size := 0; fit < min(maxBatchRows, l.spool.rows-l.done); fit++ {
+	if l.callback != nil {
+		overhead += proto.Size(l.callback) + 2*framingBytes + fsm.MaxTextBytes // it also has the job's user
+	}
+	for size := 0; fit < min(l.maxRows(), l.spool.rows-l.done); fit++ {
 		if fit == len(l.window) {
 			r, err := l.spool.next()
 			if err != nil {
@@ -130,7 +143,7 @@ func (l *loader) fill() (fit int, err error) {
 			}
 			l.window = append(l.window, r)
 		}
-		if size += overhead + l.window[fit].size(); size > maxBatchBytes && fit > 0 {
+		if size += overhead + l.window[fit].size(); size > maxBatchBytes && fit > 0 && !l.chain {
 			break
 		}
 	}
@@ -152,7 +165,7 @@ func (l *loader) findBatch(ctx context.Context, fit int) ([]rowOutcome, error) {
 			break
 		}
 		for i := 1; i < size; i++ {
-			outcomes = append(outcomes, rowOutcome{outcomes[0].id + uint64(i), true})
+			outcomes = append(outcomes, rowOutcome{id: outcomes[0].id + uint64(i), existing: true})
 		}
 		return outcomes, nil
 	}
@@ -166,7 +179,7 @@ func (l *loader) send(ctx context.Context, count, size int) (outcomes []rowOutco
 	defer cancel()
 	jobs := make([]fairlane.NewJob, count)
 	for i := range jobs {
-		jobs[i].Options = []fairlane.EnqueueOption{func(j *fairlanev1.NewJob) { l.build(j, i, size) }}
+		jobs[i].Options = []fairlane.EnqueueOption{func(j *fairlanev1.NewJob) { l.build(j, i, size) }, OnFinish(l.callback)}
 	}
 	results, err := l.client.EnqueueAll(ctx, jobs)
 	if errors.Is(err, fairlane.ErrUnknownOutcome) {
@@ -179,9 +192,9 @@ func (l *loader) send(ctx context.Context, count, size int) (outcomes []rowOutco
 	outcomes = make([]rowOutcome, count)
 	for i, r := range results {
 		if r.Err == nil {
-			outcomes[i] = rowOutcome{uint64(r.Handle.ID), r.Handle.Deduplicated}
+			outcomes[i] = rowOutcome{id: uint64(r.Handle.ID), existing: r.Handle.Deduplicated}
 		} else if err == nil || errors.Is(err, fairlane.ErrNotAll) {
-			err = r.Err
+			err, outcomes[i].rejected = r.Err, !errors.Is(r.Err, fairlane.ErrNotAll)
 		}
 	}
 	return outcomes, err != nil, err
@@ -193,6 +206,10 @@ func (l *loader) build(j *fairlanev1.NewJob, i, size int) {
 	j.User, j.IdempotencyKey, j.Payload = cmp.Or(r.user, j.GetUser()), r.key, &fairlanev1.NewJob_Json{Json: r.payload}
 	if r.options != "" {
 		j.Options = r.jobOptions(l.template)
+	}
+	if l.chain && i > 0 {
+		j.Options = cmp.Or(j.GetOptions(), &fairlanev1.JobOptions{})
+		j.Options.AfterPositions = []uint32{uint32(i - 1)}
 	}
 	if l.token != "" && i < 2 {
 		j.IdempotencyKey = fmt.Sprintf("load:%s:%d:%d", l.token, l.done, i)

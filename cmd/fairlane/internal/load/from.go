@@ -51,7 +51,7 @@ type Flags struct {
 	delimiter, resume string
 	types             []string
 	skip              int
-	dryRun            bool
+	dryRun, chain     bool
 }
 
 // AddFlags defines the flags on cmd.
@@ -71,6 +71,7 @@ func AddFlags(cmd *cobra.Command) *Flags {
 	f.set.StringVar(&f.resume, "resume", "", "with --from, continue the interrupted run that printed this `token`")
 	f.set.IntVar(&f.skip, "skip", 0, "with --from, skip this `number` of rows, not counting the header and empty rows")
 	f.set.BoolVar(&f.dryRun, "dry-run", false, "with --from, validate the input and print the jobs as JSON Lines, without contacting the cluster")
+	f.set.BoolVar(&f.chain, "chain", false, "with --from, enqueue all rows atomically, and run each job after the previous one; at most 1000 jobs and 1 MiB")
 	cmd.Flags().AddFlagSet(f.set)
 	return f
 }
@@ -88,7 +89,7 @@ func (f *Flags) CheckUnused() (err error) {
 func (f *Flags) check(cmd *cobra.Command) error {
 	for _, pair := range [][2]string{
 		{"from", "wait"}, {"from", "raw"}, {"user-field", "user"}, {"after-field", "after"}, {"batch-field", "batch"}, {"columns", "header-line"},
-		{"resume", "idempotency-key-field"}, {"resume", "unique-field"}, {"resume", "dry-run"},
+		{"resume", "idempotency-key-field"}, {"resume", "unique-field"}, {"resume", "dry-run"}, {"chain", "user-field"},
 	} {
 		if cmd.Flags().Changed(pair[0]) && cmd.Flags().Changed(pair[1]) {
 			return clierr.Usagef("--%s and --%s cannot be used together", pair[0], pair[1])
@@ -142,8 +143,9 @@ func (f *Flags) checkTemplate(job *fairlanev1.NewJob) error {
 	return nil
 }
 
-// Enqueue adds one job per row of the input. template has what the jobs have in common.
-func (a *Host) Enqueue(cmd *cobra.Command, f *Flags, template *fairlanev1.NewJob) error {
+// Enqueue adds one job per row of the input. template has what the jobs have in common, and
+// callback is the callback of each, or nil.
+func (a *Host) Enqueue(cmd *cobra.Command, f *Flags, template, callback *fairlanev1.NewJob) error {
 	if err := cmp.Or(f.check(cmd), f.checkTemplate(template)); err != nil {
 		return err
 	}
@@ -161,6 +163,10 @@ func (a *Host) Enqueue(cmd *cobra.Command, f *Flags, template *fairlanev1.NewJob
 	case <-cmd.Context().Done():
 		return fmt.Errorf("%w. No job was enqueued", context.Cause(cmd.Context()))
 	}
+	l := &loader{timeout: a.Timeout, template: template, callback: callback, chain: f.chain, spool: s}
+	if err == nil {
+		err = l.checkChain()
+	}
 	if err != nil {
 		return clierr.Usagef("--from %s: %w. No job was enqueued", f.input.Name, err)
 	}
@@ -170,9 +176,9 @@ func (a *Host) Enqueue(cmd *cobra.Command, f *Flags, template *fairlanev1.NewJob
 		}
 	}
 	if f.dryRun {
-		return a.printRows(cmd.Context(), s, template)
+		return a.printRows(cmd.Context(), l)
 	}
-	return a.load(cmd.Context(), f, &loader{timeout: a.Timeout, template: template, spool: s})
+	return a.load(cmd.Context(), f, l)
 }
 
 // read validates the input and copies it to s.
@@ -210,8 +216,9 @@ func (f *Flags) read(in io.Reader, s *spool) error {
 	return s.finish()
 }
 
-func (a *Host) printRows(ctx context.Context, s *spool, template *fairlanev1.NewJob) error {
-	out := bufio.NewWriter(a.Out)
+func (a *Host) printRows(ctx context.Context, l *loader) error {
+	out, s, template := bufio.NewWriter(a.Out), l.spool, l.template
+	var previous uint32 // in a chain
 	for range s.rows {
 		r, err := s.next()
 		if err = cmp.Or(err, ctx.Err()); err != nil {
@@ -219,21 +226,26 @@ func (a *Host) printRows(ctx context.Context, s *spool, template *fairlanev1.New
 		}
 		o := r.jobOptions(template)
 		err = terminal.PrintJSONLine(out, struct {
-			Line    uint32          `json:"line"`
-			Kind    string          `json:"kind"`
-			Queue   string          `json:"queue"`
-			User    string          `json:"user,omitempty"`
-			Key     string          `json:"idempotency_key,omitempty"`
-			Unique  string          `json:"unique,omitempty"`
-			After   string          `json:"after,omitempty"`
-			Batch   uint64          `json:"batch,omitempty,string"`
-			Payload json.RawMessage `json:"payload"`
+			Line      uint32          `json:"line"`
+			Kind      string          `json:"kind"`
+			Queue     string          `json:"queue"`
+			User      string          `json:"user,omitempty"`
+			Key       string          `json:"idempotency_key,omitempty"`
+			Unique    string          `json:"unique,omitempty"`
+			After     string          `json:"after,omitempty"`
+			Batch     uint64          `json:"batch,omitempty,string"`
+			AfterLine uint32          `json:"after_line,omitempty"`
+			OnFinish  string          `json:"on_finish,omitempty"`
+			Payload   json.RawMessage `json:"payload"`
 		}{
 			r.line, template.GetKind(), cmp.Or(template.GetQueue(), fsm.DefaultQueue), cmp.Or(r.user, template.GetUser()), r.key,
-			o.GetUnique(), input.IDs(o.GetAfter()).String(), o.GetBatch(), json.RawMessage(r.payload),
+			o.GetUnique(), input.IDs(o.GetAfter()).String(), o.GetBatch(), previous, l.callback.GetKind(), json.RawMessage(r.payload),
 		})
 		if err != nil {
 			return err
+		}
+		if l.chain {
+			previous = r.line
 		}
 	}
 	defer a.Note("dry run: %d rows are valid; no job was enqueued", s.rows)
@@ -245,7 +257,13 @@ func (f *Flags) setToken(l *loader) (err error) {
 	if !f.needsMarkers() {
 		return nil
 	}
-	l.digest, err = proto.MarshalOptions{Deterministic: true}.MarshalAppend(l.spool.digest.Sum(nil), l.template)
+	encoder := proto.MarshalOptions{Deterministic: true}
+	if l.digest, err = encoder.MarshalAppend(l.spool.digest.Sum(nil), l.template); err == nil {
+		l.digest, err = encoder.MarshalAppend(l.digest, l.callback)
+	}
+	if l.chain {
+		l.digest = append(l.digest, "chain"...)
+	}
 	if err != nil {
 		return clierr.Usagef("%w", err)
 	}

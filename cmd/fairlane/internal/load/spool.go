@@ -42,6 +42,7 @@ type spool struct {
 	reader      *bufio.Reader
 	digest      stdhash.Hash // of the rows, without their line numbers
 	rows, bytes int
+	payloads    int // total bytes
 	buffer      []byte
 	keyed       bool
 }
@@ -72,6 +73,7 @@ func (s *spool) add(r jobRow) error {
 		return fmt.Errorf("the payload is %d bytes, and the limit is 1 MiB: store large data elsewhere, and put a reference to it in the row", len(r.payload))
 	}
 	s.rows++
+	s.payloads += len(r.payload)
 	if s.bytes += r.size(); s.rows > maxLoadRows || s.bytes > maxLoadBytes {
 		return errLoadTooLarge
 	}
