@@ -28,6 +28,9 @@ var releases = map[string]uint32{firstRelease: 5, format7Release: 7, "246fb86": 
 // risenRules are those of this version.
 const risenRules = 9
 
+// batchRules is the format version that introduced dependencies and batches.
+const batchRules = 8
+
 // TestRollingUpgrade: a cluster of the former version is upgraded node by node under load, with a rollback of one node in between, and then lets in nobody without an
 // API key. Nothing is lost, a schedule goes on, all nodes have one digest at every stage, and the rules rise when the last node is upgraded, not before.
 func TestRollingUpgrade(t *testing.T) {
@@ -50,6 +53,10 @@ func upgradeRolling(t *testing.T, commit, store string) {
 	stop := jobs.start(ctx, t)
 	ticking := startTicking(ctx, t, cluster)
 	kinds := startKinds(ctx, t, cluster)
+	var pipelines *upgradePipelines
+	if releases[commit] >= batchRules {
+		pipelines = startUpgradePipelines(ctx, t, cluster)
+	}
 	for _, step := range []struct {
 		node  int
 		to    string
@@ -69,6 +76,9 @@ func upgradeRolling(t *testing.T, commit, store string) {
 		acknowledged := jobs.count.Load()
 		await(ctx, t, "the cluster takes jobs", func() bool { return jobs.count.Load() >= acknowledged+50 })
 		cluster.CheckDigests(t)
+		if pipelines != nil && step.node == 2 && step.to == "" { // once as the leader, and once as a follower
+			pipelines.checkRefused(ctx, t, node)
+		}
 		// With the last node the rules may have risen already.
 		if _, status, err := cluster.Leader(ctx); err != nil || step.node != 1 && status.GetClusterRules() > releases[commit] {
 			t.Errorf("rules %d in a mixed cluster: %v", status.GetClusterRules(), err)
@@ -86,6 +96,9 @@ func upgradeRolling(t *testing.T, commit, store string) {
 	t.Logf("%v after the last node was ready the rules had risen", time.Since(raised).Round(10*time.Millisecond))
 	ticking(t)
 	kinds(t)
+	if pipelines != nil {
+		pipelines.checkEndings(ctx, t)
+	}
 	letInByKey(ctx, t, jobs, former)
 	stop()
 	jobs.check(ctx, t)
