@@ -129,7 +129,7 @@ func isTruncated(res any) bool {
 	case *fairlanev1.EnqueueResponse:
 		return res.GetId() == 0
 	case *fairlanev1.RetryResponse:
-		return res.GetId() == 0
+		return res.GetId() == 0 && res.GetRepair() == nil // a dry run has no ID
 	}
 	return false
 }

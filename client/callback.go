@@ -57,45 +57,62 @@ func (c *Client) callbackMessage(ctx context.Context, job *newJobMessage, callba
 	return m, nil
 }
 
-// withCallbacks returns the messages of a request: the jobs, and then their callbacks. owners has
-// the index of each callback's job.
-func withCallbacks(jobs []prepared) (messages []*newJobMessage, owners []int) {
-	messages = make([]*newJobMessage, len(jobs))
+// layOut returns the messages of a request. Each callback directly follows its job, because the
+// idempotency key that the cluster derives for it depends on that distance.
+func layOut(jobs []prepared) []*newJobMessage {
+	messages, positions := make([]*newJobMessage, 0, len(jobs)), make([]uint32, len(jobs))
 	for i, job := range jobs {
-		messages[i] = job.message
-		if job.callback != nil {
-			// An earlier request, with other positions, may still be reading the message.
+		message := job.message
+		if positions[i] = uint32(len(messages)); len(messages) > i && len(message.GetOptions().GetAfterPositions()) > 0 {
+			message = proto.CloneOf(message) // the request may be built again
+			for k, named := range message.Options.AfterPositions {
+				message.Options.AfterPositions[k] = positions[min(int(named), i)] // the cluster rejects its own position
+			}
+		}
+		if messages = append(messages, message); job.callback != nil {
 			callback := proto.CloneOf(job.callback)
-			callback.Options.AfterPositions = []uint32{uint32(i)}
-			messages, owners = append(messages, callback), append(owners, i)
+			callback.Options.AfterPositions = []uint32{positions[i]}
+			messages = append(messages, callback)
 		}
 	}
-	return messages, owners
+	return messages
 }
 
-// foldCallbacks merges the outcomes of the callbacks into those of their jobs.
-func foldCallbacks(outcomes []Enqueued, owners []int) []Enqueued {
-	jobs := len(outcomes) - len(owners)
-	for i, owner := range owners {
-		switch job, callback := &outcomes[owner], outcomes[jobs+i]; {
-		case job.Err == nil && callback.Err == nil:
-			job.Handle.callback = callback.Handle.ID
-		case isCause(callback.Err) && !isCause(job.Err):
-			*job = Enqueued{Err: fmt.Errorf("OnFinish: %w", callback.Err)}
+// foldCallbacks turns the outcomes of a request's messages into one for each job.
+func foldCallbacks(jobs []prepared, outcomes []Enqueued) []Enqueued {
+	at := 0
+	for i, job := range jobs {
+		outcome := outcomes[at]
+		if at += job.count(); job.callback != nil {
+			switch callback := outcomes[at-1]; {
+			case outcome.Err == nil && callback.Err == nil:
+				outcome.Handle.callback = callback.Handle.ID
+			case isCause(callback.Err) && !isCause(outcome.Err):
+				outcome = Enqueued{Err: fmt.Errorf("OnFinish: %w", callback.Err)}
+			}
 		}
+		outcomes[i] = outcome
 	}
-	return outcomes[:jobs]
+	return outcomes[:len(jobs)]
 }
 
-// blameOwner turns an error about the position of a callback into one about its job.
-func blameOwner(err error, jobs int, owners []int) error {
-	index, found := badJob(err, jobs+len(owners))
-	if !found || index < jobs {
+// blameJob turns an error about a message of a request into one about its job.
+func blameJob(jobs []prepared, err error) error {
+	index, found := badJob(err, 2*len(jobs))
+	if !found {
 		return err
 	}
-	e, _ := errors.AsType[*Error](err)
-	out, from, to := *e, "jobs["+strconv.Itoa(index)+"]", "jobs["+strconv.Itoa(owners[index-jobs])+"].on_finish"
-	out.Message, out.Metadata = strings.Replace(e.Message, from, to, 1), maps.Clone(e.Metadata)
-	out.Metadata["field"] = strings.Replace(e.Metadata["field"], from, to, 1)
-	return &out
+	from := "jobs[" + strconv.Itoa(index) + "]"
+	for i, job := range jobs {
+		if index >= job.count() {
+			index -= job.count()
+			continue
+		}
+		e, _ := errors.AsType[*Error](err)
+		out, to := *e, "jobs["+strconv.Itoa(i)+"]"+strings.Repeat(".on_finish", index)
+		out.Message, out.Metadata = strings.Replace(e.Message, from, to, 1), maps.Clone(e.Metadata)
+		out.Metadata["field"] = strings.Replace(e.Metadata["field"], from, to, 1)
+		return &out
+	}
+	return err
 }

@@ -156,18 +156,16 @@ func (c *Client) sendList(ctx context.Context, jobs []prepared, all bool) ([]Enq
 // A callback makes the call atomic, even if all is false.
 func (c *Client) sendMany(ctx context.Context, how change, all bool, jobs func() []prepared) ([]Enqueued, error) {
 	var list []prepared
-	var owners []int
+	sent := 0
 	res, err := sendChange(ctx, c, how, (*node).EnqueueMany, func(r *fairlanev1.Repeat) *fairlanev1.EnqueueManyRequest {
-		req := &fairlanev1.EnqueueManyRequest{Repeat: r}
 		list = jobs()
-		req.Jobs, owners = withCallbacks(list)
-		req.AllOrNothing = all || len(owners) > 0
-		return req
+		messages := layOut(list)
+		sent = len(messages)
+		return &fairlanev1.EnqueueManyRequest{Jobs: messages, AllOrNothing: all || sent > len(list), Repeat: r}
 	})
 	if err != nil {
-		return nil, blameOwner(err, len(list), owners)
+		return nil, blameJob(list, err)
 	}
-	sent := len(list) + len(owners)
 	if len(res.GetResults()) != sent {
 		return nil, unknownOutcome(fmt.Errorf("received %d results for %d jobs", len(res.GetResults()), sent))
 	}
@@ -176,10 +174,13 @@ func (c *Client) sendMany(ctx context.Context, how change, all bool, jobs func()
 		if out[i].Err = fromBody(r.GetError()); out[i].Err == nil {
 			handles[i] = Handle{ID: JobID(r.GetId()), Deduplicated: r.GetDeduplicated(), client: c}
 			out[i].Handle = &handles[i]
-			if i < len(list) && list[i].refill != nil {
-				list[i].refill.take(handles[i].ID)
-			}
 		}
 	}
-	return foldCallbacks(out, owners), nil
+	out = foldCallbacks(list, out)
+	for i, job := range list {
+		if job.refill != nil && out[i].Err == nil {
+			job.refill.take(out[i].Handle.ID)
+		}
+	}
+	return out, nil
 }

@@ -31,6 +31,9 @@ func (c *Client) Repair(ctx context.Context, id JobID) (*Handle, error) {
 	if err != nil {
 		return nil, err
 	}
+	if res.GetRepair() == nil { // it could hide a refusal
+		return nil, unknownOutcome(errTruncated)
+	}
 	job := &Handle{ID: JobID(res.GetId()), Deduplicated: res.GetDeduplicated(), Repaired: res.GetRepair(), client: c}
 	if refused := res.GetRepair().GetRefused(); refused != nil {
 		e := refusalOf(refused)

@@ -154,8 +154,16 @@ func (s *sdkWorld) testChain(ctx context.Context, t *testing.T) {
 			}
 		}
 	}
-	if jobs := s.list(ctx, t, fairlane.JobFilter{}.User("chain")); len(jobs) != 5 {
-		t.Errorf("want three jobs and two callbacks, got %v", jobs)
+	// The job gets no second callback in another kind of request.
+	checked(s.client.EnqueueMany(ctx, []fairlane.NewJob{idleTask.New(0, callback), first, idleTask.New(0)}))(t)
+	jobs := s.list(ctx, t, fairlane.JobFilter{}.User("chain"))
+	if len(jobs) != 5 {
+		t.Fatalf("want three jobs and two callbacks, got %v", jobs)
+	}
+	for i, prerequisite := range []int{0, 0, 2, 3} {
+		if job := jobs[i+1]; !slices.Equal(job.GetOptions().GetAfter(), []uint64{jobs[prerequisite].GetId()}) {
+			t.Errorf("want %v to wait for job %d", job, jobs[prerequisite].GetId())
+		}
 	}
 }
 
