@@ -17,12 +17,12 @@ func (e *engine) renumbered(job *logv1.NewJob) (*logv1.NewJob, bool) {
 	job = proto.CloneOf(job)
 	l := job.GetLimits()
 	for i, id := range l.GetAfter() {
-		l.After[i] = e.numberNow(id)
+		l.After[i] = e.placeNow(id)
 	}
 	slices.Sort(l.GetAfter())
 	l.After = slices.Compact(l.GetAfter())
 	if l.GetBatch() != 0 {
-		if l.Batch = proto.Uint64(e.numberNow(l.GetBatch())); l.GetBatch() == 0 {
+		if l.Batch = proto.Uint64(e.placeNow(l.GetBatch())); l.GetBatch() == 0 {
 			return nil, false
 		}
 	}
@@ -30,7 +30,7 @@ func (e *engine) renumbered(job *logv1.NewJob) (*logv1.NewJob, bool) {
 }
 
 func (e *engine) seal(recorded uint64) error {
-	return e.apply([]*logv1.Command{{Op: &logv1.Command_SealBatch{SealBatch: &logv1.SealBatch{Job: e.numberNow(recorded)}}}})
+	return e.apply([]*logv1.Command{{Op: &logv1.Command_SealBatch{SealBatch: &logv1.SealBatch{Job: e.placeNow(recorded)}}}})
 }
 
 // stalls reports whether the scheduled jobs wait only for prerequisites that nobody runs, or for a

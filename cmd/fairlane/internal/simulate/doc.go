@@ -12,6 +12,8 @@
 //
 //   - Jobs come at the recorded instants, with their payloads, priorities, delays and limits. Jobs that were retried by hand come as new
 //     ones. Jobs that were refused in the recording don't come.
+//   - A retry in place, or a repair, is requested when it was, or once its job has finished if that is later. Its jobs and the copies of
+//     callbacks run as the recorded ones did.
 //   - A job waits for the same prerequisites, and is refused if one of them was. Batches are sealed when they were. Duplicates of unique
 //     jobs come too, so faster workers can run more jobs than the recorded ones did.
 //   - A run takes as long as that run of that job took, and ends as it did. A run whose lease ended is a failed one of the same length. A

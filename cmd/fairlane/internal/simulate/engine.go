@@ -44,9 +44,11 @@ type engine struct {
 	done    map[uint64]int    // runs of a recorded job that ended, given-back ones not
 	live    map[uint64]*task  // by fence
 	due     tasks
-	workers map[uint64]*worker // by simulated session
-	byOld   map[uint64]*worker // by recorded session
-	nonce   uint64             // of the last one that registered
+	early   map[uint64][]*retry // by the recorded job that has yet to finish
+	overdue []*retry            // those whose job has finished since
+	workers map[uint64]*worker  // by simulated session
+	byOld   map[uint64]*worker  // by recorded session
+	nonce   uint64              // of the last one that registered
 	leaving []*worker
 	touched []*lane // by the batch that is applied
 	parked  []*lane // oldest first
@@ -250,6 +252,9 @@ func (e *engine) instant() error {
 			return err
 		}
 	}
+	if err := e.retryOverdue(); err != nil {
+		return err
+	}
 	return e.depart()
 }
 
@@ -291,6 +296,7 @@ func (e *engine) applied(commands []*logv1.Command) ([]*logv1.Result, error) {
 		if len(commands) > 0 {
 			results = out.Results
 		}
+		e.followRetries(out.Events)
 		began, ended := e.obs.observe(e.m, b, &out)
 		for _, r := range ended {
 			e.ended(r)

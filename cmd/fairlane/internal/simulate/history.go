@@ -21,6 +21,9 @@ type history struct {
 	steps []step // by time
 	plans map[uint64]*plan
 	means map[meanKey]*mean
+	// retries has the retry in place, or the copy of a callback, by the job that it follows. origins has
+	// the origin of each retry in place.
+	retries, origins map[uint64]uint64
 	// limits has the name of each limit that existed at some time.
 	limits        map[string]bool
 	queues, users nameSet
@@ -34,6 +37,7 @@ type step struct {
 	jobs    []arrival
 	cancel  uint64
 	seal    uint64
+	retry   *retry
 	update  *logv1.UpdateJob
 	operate *logv1.Command // settings of queues, users, limits and the cluster
 	opens   *workerLife
@@ -69,7 +73,8 @@ type mean struct{ sum, count int64 }
 
 // read replays the trace and gives its history and what was observed.
 func read(ctx context.Context, path string, mostOrder int) (*history, *observer, trace.Summary, error) {
-	h := &history{plans: map[uint64]*plan{}, means: map[meanKey]*mean{}, limits: map[string]bool{}, queues: nameSet{"default": true}, users: nameSet{}}
+	h := &history{plans: map[uint64]*plan{}, means: map[meanKey]*mean{}, limits: map[string]bool{}, queues: nameSet{"default": true}, users: nameSet{},
+		retries: map[uint64]uint64{}, origins: map[uint64]uint64{}}
 	o := newObserver(mostOrder)
 	summary, err := trace.Replay(path, trace.Visitor{
 		Begin: func(m *fsm.Machine) {
@@ -174,14 +179,18 @@ func outcomeOf(f *logv1.Finish) *logv1.Finish {
 
 // gather what came from outside in this batch.
 func (h *history) gather(m *fsm.Machine, b *logv1.Batch, out *fsm.Outcome, o *observer) {
-	add := func(s step) {
-		s.at = out.WallMs
-		h.steps = append(h.steps, s)
+	add := func(steps ...step) {
+		for _, s := range steps {
+			s.at = out.WallMs
+			h.steps = append(h.steps, s)
+		}
 	}
 	for i := range out.Events {
 		e := &out.Events[i]
 		h.queues[e.Queue], h.users[e.User] = true, true
 		switch e.Kind {
+		case fsm.JobEnqueued:
+			h.noteRetry(m, e.Job)
 		case fsm.SessionOpened:
 			if w := o.workers[uint64(e.Session)]; w != nil {
 				copied := *w
@@ -203,22 +212,16 @@ func (h *history) gather(m *fsm.Machine, b *logv1.Batch, out *fsm.Outcome, o *ob
 		}
 		switch op := c.GetOp().(type) {
 		case *logv1.Command_Enqueue:
-			if jobs := arrivals(op.Enqueue, res.GetEnqueue()); len(jobs) > 0 {
-				add(step{jobs: jobs})
-			}
+			add(enqueueSteps(op.Enqueue, res.GetEnqueue())...)
 		case *logv1.Command_SealBatch:
 			add(step{seal: op.SealBatch.GetJob()})
 		case *logv1.Command_Retry:
-			add(step{jobs: again(m, res.GetRetry().GetJob())})
+			add(h.retrySteps(m, op.Retry, res.GetRetry())...)
 		case *logv1.Command_RetryMany:
-			for _, one := range res.GetMany().GetOutcomes() {
-				if one.GetChanged() {
-					add(step{jobs: again(m, one.GetNewJob())})
-				}
-			}
+			add(h.retryManySteps(m, op.RetryMany, res.GetMany())...)
 		case *logv1.Command_Cancel:
 			if res.GetCancel().GetCancelled() {
-				add(step{cancel: op.Cancel.GetJob()})
+				add(step{cancel: h.currentOf(op.Cancel.GetJob())})
 			}
 		case *logv1.Command_CancelMany:
 			for _, one := range res.GetMany().GetOutcomes() {
@@ -251,6 +254,20 @@ func updatesOf(c *logv1.Command, res *logv1.Result) (updates []*logv1.UpdateJob)
 	return updates
 }
 
+// enqueueSteps returns a step for each job of a command with positions, so that a job's prerequisites
+// have their simulated IDs when it arrives. Any other command is one step.
+func enqueueSteps(e *logv1.Enqueue, res *logv1.EnqueueResult) (steps []step) {
+	jobs := arrivals(e, res)
+	size := max(len(jobs), 1)
+	if slices.ContainsFunc(e.GetJobs(), func(j *logv1.NewJob) bool { return len(j.GetLimits().GetAfterPositions()) > 0 }) {
+		size = 1
+	}
+	for part := range slices.Chunk(jobs, size) {
+		steps = append(steps, step{jobs: part})
+	}
+	return steps
+}
+
 // arrivals of an enqueue: the jobs that it made. Keys that guard against repeats have done their work.
 // Duplicates of unique jobs come again too, because they extend a debounce or may find the key free.
 // Only their idempotency keys tell them from repeats, so unique jobs keep those.
@@ -260,6 +277,12 @@ func arrivals(e *logv1.Enqueue, res *logv1.EnqueueResult) (jobs []arrival) {
 			continue
 		}
 		job := proto.CloneOf(e.GetJobs()[k])
+		if l := job.GetLimits(); l != nil {
+			for _, position := range l.GetAfterPositions() {
+				l.After = append(l.After, res.GetOutcomes()[position].GetJob())
+			}
+			l.AfterPositions = nil
+		}
 		unique := job.GetLimits().GetUnique() != ""
 		if !unique {
 			job.IdempotencyKey = ""

@@ -85,6 +85,8 @@ func (e *engine) outside(s *step) error {
 		return e.cancel(s.cancel)
 	case s.seal != 0:
 		return e.seal(s.seal)
+	case s.retry != nil:
+		return e.retry(s.retry)
 	case s.update != nil:
 		update := &logv1.UpdateJob{Job: e.numberNow(s.update.GetJob()), Update: s.update.GetUpdate()}
 		return e.apply([]*logv1.Command{{Op: &logv1.Command_UpdateJob{UpdateJob: update}}})
