@@ -56,6 +56,16 @@ func TestRefusedRepair(t *testing.T) {
 	web(exitOK, "job repair 1", "3 1 job retried")
 }
 
+func TestSupersededJob(t *testing.T) {
+	t.Parallel()
+	_, web := startBatchWorld(t)
+	web(exitOK, "enqueue index 1 --unique doc --debounce 1h", "1")
+	web(exitOK, "job cancel 1")
+	web(exitOK, "enqueue index 2 --unique doc --debounce 1h", "2")
+	web(exitOK, "job get 1", "superseded by 2")
+	web(exitFailed, "job retry 1", "job 2", "WRONG_STATE")
+}
+
 func TestCallbackUnderWork(t *testing.T) {
 	t.Parallel()
 	k, web := startBatchWorld(t)
@@ -66,11 +76,11 @@ func TestCallbackUnderWork(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	k.work("gpu", "--lanes", "books:1", "--kind", "report", "--", "sh", "-c", `"$0" job results "$FAIRLANE_JOB_ID" -e "$1" --api-key-file "$2" --export csv`,
+	k.work("gpu", "--lanes", "books:1", "--kind", "report", "--", "sh", "-c", `"$0" job results "$FAIRLANE_JOB_ID" -e "$1" --api-key-file "$2" --export jsonl`,
 		program, k.api, file(t, "key", k.keys["gpu"]))
-	web(exitOK, "job wait 2", `\n1,book,`, ",failed,")
+	web(exitOK, "job wait 2", `\"id\":\"1\"`, `\"state\":\"failed\"`)
 	web(exitOK, "job repair 1", "3 2 jobs retried")
-	web(exitOK, "job wait 4", `\n3,book,`, ",succeeded,")
+	web(exitOK, "job wait 4", `\"id\":\"3\"`, `\"state\":\"succeeded\"`)
 
 	for flags, want := range map[string]string{
 		"--on-finish=": "expected the callback's kind", `--on-finish {"a":1}`: "--on-finish-payload", "--on-finish-queue q": "require --on-finish",
@@ -95,7 +105,7 @@ func TestPipelinesFromFiles(t *testing.T) {
 	}
 	web(exitOK, "job cancel --all-matching --kind ra --queue reports --dry-run", "501 jobs")
 	web(exitOK, "job cancel --all-matching --kind rb --dry-run", "3 jobs")
-	web(exitOK, "job get 1005", "kind b", "after 1004")
+	web(exitOK, "job get 1007", "kind b", "after 1005")
 
 	web(exitOK, "enqueue c --chain --on-finish r --dry-run"+rows(2), `"after_line":1,"on_finish":"r"`)
 	web(exitUsage, "enqueue c --chain"+rows(1001), "at most 1000 rows")

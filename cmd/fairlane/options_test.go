@@ -105,8 +105,9 @@ type optionCase struct {
 	settings *v1.QueueSettings
 }
 
-// admissionOptions apply to one enqueue, so a retry does not have them.
-var admissionOptions = []string{"unique", "unique_until", "debounce", "max_debounce", "after", "when", "batch", "open"}
+// droppedByRetry has the options that the retry of each job in a case lacks. The second keeps its
+// place in a batch, and the third remains the newest debounced job.
+var droppedByRetry = [][]string{{"unique", "unique_until", "when"}, {"unique", "unique_until"}, {}}
 
 func (w optionWorld) newCase(t *testing.T, name string) optionCase {
 	enqueue := func(o *v1.JobOptions) uint64 {
@@ -173,7 +174,7 @@ func TestEveryOption(t *testing.T) {
 // checks that can be repeated.
 func (w optionWorld) checkCase(t *testing.T, c optionCase) func(*testing.T) {
 	made := map[uint64]*v1.NewJob{}
-	for _, want := range c.jobs {
+	for i, want := range c.jobs {
 		// An idempotency key deduplicates only a job that is equal in every field.
 		res := callOK(t, w.jobs.Enqueue, &v1.EnqueueRequest{Job: want})
 		if !res.GetDeduplicated() {
@@ -186,7 +187,7 @@ func (w optionWorld) checkCase(t *testing.T, c optionCase) func(*testing.T) {
 		callOK(t, w.jobs.Cancel, &v1.CancelRequest{Id: job.GetId()})
 		retried := proto.CloneOf(want)
 		retried.Options.StartWithinMs = proto.Int64(0) // a retry has no deadline
-		for _, name := range admissionOptions {
+		for _, name := range droppedByRetry[i] {
 			o, _ := options.Find(options.Job, func(o options.Option) bool { return o.Name == name })
 			retried.GetOptions().ProtoReflect().Clear(o.Descriptor())
 		}

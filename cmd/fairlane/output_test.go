@@ -51,6 +51,7 @@ var printed = []struct {
 	{"job cancel 1", word, 0},
 	{"job wait 1", details, 5},
 	{"job retry 1", word, 0},
+	{"job repair 1", word, 0},
 	{"job cancel --all-matching --user nobody --yes", word, 0},
 	{"job cancel --all-matching --state pending --dry-run", word, 0},
 	{"job retry --all-matching --user nobody --yes", word, 0},

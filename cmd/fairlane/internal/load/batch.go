@@ -29,7 +29,7 @@ import (
 // unique to the request. If any other request has a batch from the same row, one of the markers
 // differs, and the cluster rejects the whole batch with KEY_REUSED. That also holds for a delayed
 // request of a killed process. Resending the first marker with the right size then returns its ID,
-// and the IDs in an atomic batch are consecutive. The SDK puts callbacks after all of the jobs.
+// and the IDs in an atomic batch are consecutive. Each callback follows its job.
 //
 // Rows with unique keys get no markers: a duplicate creates no job, so a marker could be lost and
 // the IDs are not consecutive.
@@ -135,7 +135,7 @@ func (l *loader) fill() (fit int, err error) {
 	if l.callback != nil {
 		overhead += proto.Size(l.callback) + 2*framingBytes + fsm.MaxTextBytes // it also has the job's user
 	}
-	for size := 0; fit < min(l.maxRows(), l.spool.rows-l.done); fit++ {
+	for size := 0; fit < min(maxBatchRows/l.jobsPerRow(), l.spool.rows-l.done); fit++ {
 		if fit == len(l.window) {
 			r, err := l.spool.next()
 			if err != nil {
@@ -165,7 +165,7 @@ func (l *loader) findBatch(ctx context.Context, fit int) ([]rowOutcome, error) {
 			break
 		}
 		for i := 1; i < size; i++ {
-			outcomes = append(outcomes, rowOutcome{id: outcomes[0].id + uint64(i), existing: true})
+			outcomes = append(outcomes, rowOutcome{id: outcomes[0].id + uint64(i*l.jobsPerRow()), existing: true})
 		}
 		return outcomes, nil
 	}

@@ -18,12 +18,11 @@ func OnFinish(callback *fairlanev1.NewJob) fairlane.EnqueueOption {
 	return fairlane.OnFinish(fairlane.NewJob{Kind: callback.GetKind(), Options: []fairlane.EnqueueOption{func(j *fairlanev1.NewJob) { proto.Merge(j, callback) }}})
 }
 
-// maxRows is the number of rows that fit into one request.
-func (l *loader) maxRows() int {
+func (l *loader) jobsPerRow() int {
 	if l.callback != nil {
-		return maxBatchRows / 2
+		return 2
 	}
-	return maxBatchRows
+	return 1
 }
 
 // checkChain rejects a chain that does not fit into one request.
@@ -32,7 +31,7 @@ func (l *loader) checkChain() error {
 	payloads := l.spool.payloads + l.spool.rows*(len(l.callback.GetJson())+len(l.callback.GetData()))
 	switch {
 	case !l.chain:
-	case l.spool.rows > l.maxRows():
+	case l.spool.rows*l.jobsPerRow() > maxBatchRows:
 		return fmt.Errorf("--chain takes at most %d rows, or half as many with --on-finish, and the input has %d: %s", maxBatchRows, l.spool.rows, remedy)
 	case payloads > fsm.MaxPayloadBytes:
 		return fmt.Errorf("--chain takes at most 1 MiB of payloads, and the input has %d bytes: %s", payloads, remedy)
