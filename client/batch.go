@@ -77,7 +77,7 @@ func (c *Client) Batch(ctx context.Context, completion NewJob, fill func(*Batch)
 		return b.Job, nil
 	}
 	if b.refill != nil && b.refill.dead != nil {
-		return b.Job, b.refill.dead
+		return b.Job, b.refill.dead.Err
 	}
 	if _, err = b.Seal(ctx); err == nil {
 		attempt.sealed(b.Job.ID)

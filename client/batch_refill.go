@@ -20,9 +20,10 @@ import (
 type refill struct {
 	client *Client
 	batch  JobID
-	match  bool  // the caller is a handler that may have added members before
-	sealed bool  // when the helper found it
-	dead   error // set if it was cancelled on purpose or has expired
+	match  bool // the caller is a handler that may have added members before
+	sealed bool // when the helper found it
+	// dead is the outcome of every member if the batch was cancelled on purpose or has expired.
+	dead *Enqueued
 
 	mu      sync.Mutex
 	members map[memberHash][]existingMember // oldest first; nil until one is needed
@@ -71,16 +72,16 @@ func (c *Client) currentJob(ctx context.Context, id JobID) (*JobInfo, error) {
 	return job, err
 }
 
-func (r *refill) closed(format string) error {
-	return &Error{Reason: ErrBatchClosed, Code: "FL1206", Message: fmt.Sprintf(format, r.batch),
-		Metadata: map[string]string{"code": "FL1206", "job": strconv.FormatUint(uint64(r.batch), 10)}}
+func (r *refill) closed(format string) *Enqueued {
+	return &Enqueued{Err: &Error{Reason: ErrBatchClosed, Code: "FL1206", Message: fmt.Sprintf(format, r.batch),
+		Metadata: map[string]string{"code": "FL1206", "job": strconv.FormatUint(uint64(r.batch), 10)}}}
 }
 
 // settle returns the outcome of a member that must not be sent, or nil. m has not passed the codec
 // yet. earlier are the jobs before it in the same call.
 func (r *refill) settle(ctx context.Context, m *newJobMessage, earlier []prepared) (*Enqueued, error) {
 	if r.dead != nil {
-		return &Enqueued{Err: r.dead}, nil
+		return r.dead, nil
 	}
 	if m.GetIdempotencyKey() != "" || m.GetOptions().GetUnique() != "" {
 		return nil, nil
@@ -88,7 +89,7 @@ func (r *refill) settle(ctx context.Context, m *newJobMessage, earlier []prepare
 	var previous JobID // in its chain
 	if positions := m.GetOptions().GetAfterPositions(); len(positions) > 0 && int(positions[0]) < len(earlier) {
 		settled := earlier[positions[0]].settled
-		if settled == nil || settled.Err != nil {
+		if settled == nil || settled.Handle == nil {
 			return nil, nil // it shares the fate of that job, and derives a key if that has one
 		}
 		previous = settled.Handle.ID
@@ -100,8 +101,8 @@ func (r *refill) settle(ctx context.Context, m *newJobMessage, earlier []prepare
 		}
 	}
 	if r.sealed {
-		return &Enqueued{Err: r.closed("batch %d already exists and is sealed, so this member might run twice; " +
-			"give each member an idempotency key, skip them if the batch is Deduplicated, or use JoinBatch to add new members")}, nil
+		return r.closed("batch %d already exists and is sealed, so this member might run twice; " +
+			"give each member an idempotency key, skip them if the batch is Deduplicated, or use JoinBatch to add new members"), nil
 	}
 	return nil, nil
 }
