@@ -21,11 +21,11 @@ import (
 )
 
 func TestJobEnv(t *testing.T) {
-	job := &fairlane.RawJob{JobMeta: fairlane.JobMeta{ID: 7, Fence: 1 << 40, Kind: "k", Queue: "q", User: "", Attempt: 2, Lane: 1,
+	job := &fairlane.RawJob{JobMeta: fairlane.JobMeta{ID: 7, Origin: 5, Fence: 1 << 40, Kind: "k", Queue: "q", User: "", Attempt: 2, Lane: 1,
 		MemoryBytes: 600, Needs: map[string]uint32{"nic": 2, "gpu": 1}, LimitedBy: []string{"llm", "site:a,b"}, Cost: 40, Affinity: "sdxl"}}
 	got := jobEnv([]string{"PATH=/bin", "FAIRLANE_USER=outer"}, job)
 	want := []string{
-		"PATH=/bin", "FAIRLANE_USER=outer", "FAIRLANE_JOB_ID=7", "FAIRLANE_FENCE=1099511627776", "FAIRLANE_KIND=k", "FAIRLANE_QUEUE=q",
+		"PATH=/bin", "FAIRLANE_USER=outer", "FAIRLANE_JOB_ID=7", "FAIRLANE_ORIGIN=5", "FAIRLANE_FENCE=1099511627776", "FAIRLANE_KIND=k", "FAIRLANE_QUEUE=q",
 		"FAIRLANE_USER=", "FAIRLANE_ATTEMPT=2", "FAIRLANE_LANE=1", "FAIRLANE_MEMORY_BYTES=600", "FAIRLANE_NEEDS=gpu=1,nic=2",
 		"FAIRLANE_LIMITED_BY=llm\nsite:a,b", "FAIRLANE_COST=40", "FAIRLANE_AFFINITY=sdxl",
 		"FAIRLANE_COORDINATOR=", "FAIRLANE_SCHEDULE=", "FAIRLANE_FIRE_TIME=", "FAIRLANE_FIRE_CAUSE=",
