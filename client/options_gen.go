@@ -178,7 +178,7 @@ func UniqueUntil(value fairlanev1.UniqueUntil) EnqueueOption {
 }
 
 // Debounce sets the debounce option.
-// How long a unique job waits for a duplicate; each duplicate replaces the payload and restarts the wait; 0 means no debouncing.
+// How long a unique job waits for a duplicate; each duplicate replaces the payload and options, and restarts the wait; 0 means no debouncing.
 func Debounce(value time.Duration) EnqueueOption {
 	return func(j *fairlanev1.NewJob) {
 		if j.Options == nil {

@@ -17,10 +17,13 @@
 //	apply.go          the order in which a batch is run, and which function runs a command
 //	enqueue, claim, finish, cancel_retry, update, delete, lease, session, queue, settings, output,
 //	schedule_*, keys  one file for each family of commands
-//	unique.go         unique keys and debouncing
+//	unique, debounce  unique keys; how the newest debounced change wins
 //	dependency*.go    jobs that wait for other jobs. There, "batch" is a job with members
-//	follow_up.go      how the end of a job reaches its dependents and members, in bounded steps
-//	kept_results.go   which finished members and batches are kept beyond retention
+//	visit, follow_up  how the end of a job reaches its dependents and members, in bounded steps
+//	recount.go        what a job counts of a prerequisite that can be retried
+//	lineage, repair*  retries that take the place of the original, and repairs
+//	positions, callback  jobs that wait for others of the same request
+//	kept_results.go   which finished jobs are kept beyond retention
 //	job.go            the states of a job and the moves between them
 //	internal/jobstore how jobs and their payloads are stored; the hand-written codecs
 //	finish.go         how a run ends, and how long a retry waits
@@ -112,7 +115,9 @@
 //	   quotas; shapes and scopes of its own for each API key; a revoked key's quotas remain; a key's
 //	   share of stored answers; certificates_need_key; who paused a limit; audit records of
 //	   schedules run by hand and of deregistered workers; hyphens and dots in queue names and key
-//	   prefixes; a lost attempt sets the job's error
+//	   prefixes; a lost attempt sets the job's error; retries in place, repairs, positions and
+//	   callbacks; a batch ends with its tree; kept prerequisites; a debounced duplicate replaces the
+//	   options, and a new debounced job supersedes the previous one
 //
 // No other number stands in data that commit e439b8b or a later one wrote. Needs says which one a
 // command needs: the version in its row in commands.go, or a later one if it sets a newer field. A

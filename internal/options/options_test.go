@@ -23,7 +23,7 @@ func leaves(message protoreflect.MessageDescriptor) (out []protoreflect.FieldDes
 }
 
 func TestTableCoversTheAPI(t *testing.T) {
-	notOptions := []protoreflect.Name{"kind", "json", "data", "name", "spec", "traceparent", "tracestate"}
+	notOptions := []protoreflect.Name{"kind", "json", "data", "name", "spec", "traceparent", "tracestate", "after_positions", "callback"}
 	described := map[protoreflect.FieldDescriptor]bool{}
 	for _, scope := range []Scope{Job, Schedule, Queue, Cluster} {
 		seen := map[string]bool{}

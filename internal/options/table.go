@@ -149,7 +149,7 @@ var table = []Option{
 	{Name: "unique_until", Scopes: Job, Unit: Word, Default: "claimed",
 		Help: "whether the job holds its unique key until its first claim or until it has finished"},
 	{Name: "debounce", Scopes: Job, Unit: Duration, Max: tenYears, Zero: "no debouncing", Default: "0s",
-		Help: "how long a unique job waits for a duplicate; each duplicate replaces the payload and restarts the wait"},
+		Help: "how long a unique job waits for a duplicate; each duplicate replaces the payload and options, and restarts the wait"},
 	{Name: "max_debounce", Scopes: Job, Unit: Duration, Max: tenYears,
 		Help: "longest time that debouncing delays a job, measured from its first enqueue; defaults to ten times the debounce time"},
 	{Name: "after", Scopes: Job, Unit: JobIDs, Max: fsm.MaxAfter,

@@ -68,7 +68,7 @@ export interface EnqueueOptions {
   unique?: string;
   /** Whether the job holds its unique key until its first claim or until it has finished. Default: claimed. */
   uniqueUntil?: "claimed" | "ended";
-  /** How long a unique job waits for a duplicate; each duplicate replaces the payload and restarts the wait; 0 means no debouncing. */
+  /** How long a unique job waits for a duplicate; each duplicate replaces the payload and options, and restarts the wait; 0 means no debouncing. */
   debounceMs?: number;
   /** Longest time that debouncing delays a job, measured from its first enqueue; defaults to ten times the debounce time. */
   maxDebounceMs?: number;

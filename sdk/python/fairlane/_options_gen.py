@@ -92,7 +92,7 @@ class Options(TypedDict, total=False):
     unique_until: Literal["claimed", "ended"]
     """Whether the job holds its unique key until its first claim or until it has finished. Default: claimed."""
     debounce: Duration
-    """How long a unique job waits for a duplicate; each duplicate replaces the payload and restarts the wait; 0 means no debouncing."""
+    """How long a unique job waits for a duplicate; each duplicate replaces the payload and options, and restarts the wait; 0 means no debouncing."""
     max_debounce: Duration
     """Longest time that debouncing delays a job, measured from its first enqueue; defaults to ten times the debounce time."""
     after: JobRef | Sequence[JobRef]
@@ -163,7 +163,7 @@ class OptionArguments(TypedDict, total=False):
     unique_until: Literal["claimed", "ended"] | None
     """Whether the job holds its unique key until its first claim or until it has finished. Default: claimed."""
     debounce: Duration | None
-    """How long a unique job waits for a duplicate; each duplicate replaces the payload and restarts the wait; 0 means no debouncing."""
+    """How long a unique job waits for a duplicate; each duplicate replaces the payload and options, and restarts the wait; 0 means no debouncing."""
     max_debounce: Duration | None
     """Longest time that debouncing delays a job, measured from its first enqueue; defaults to ten times the debounce time."""
     after: JobRef | Sequence[JobRef] | None
