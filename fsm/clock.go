@@ -78,6 +78,9 @@ func (m *Machine) runTimers() {
 	runDue(m, m.sealEnds, m.wall, func(s stamp) int64 { return s.at }, func(s stamp) { m.expireUnsealed(s.id) })
 	runDue(m, m.dues, m.wall, func(s stamp) int64 { return s.at }, func(s stamp) {
 		old, _ := m.jobs.FindActive(s.id)
+		if old = m.caughtUp(old); old == nil {
+			return
+		}
 		rec := old.Edit()
 		m.note(rec, logv1.StepKind_STEP_KIND_DUE, 0)
 		m.pend(old, rec, true)

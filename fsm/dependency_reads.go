@@ -36,6 +36,9 @@ func (m *Machine) Prerequisites(id, after JobID, visit func(*logv1.Job) bool) (m
 			source, named = originOf(rec.Job), rec.Job.Limits.GetAfter()
 		}
 	}
+	if rec, ok := m.jobs.Find(uint64(after)); ok { // a caller may continue after the last job that it got
+		after = OriginOf(rec.Job)
+	}
 	stored, more := uint64(m.memberCount[source]), true
 	find := func(origin uint64) (*jobRec, bool) {
 		if !follows(of.Job) {

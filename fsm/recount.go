@@ -262,6 +262,19 @@ func (m *Machine) catchUp(j *logv1.Job) (cause counted) {
 	return cause
 }
 
+// caughtUp is catchUp for a job whose start time has come. It returns the job's record, or nil if the
+// job waits again or was cancelled.
+func (m *Machine) caughtUp(old *jobRec) *jobRec {
+	if len(m.queued) == 0 || !follows(old.Job) {
+		return old
+	}
+	rec, _ := editPrerequisites(old)
+	if m.advance(old, rec, counted{}); IsBlocked(rec.Job) || isFinal(rec.Job.State) {
+		return nil
+	}
+	return rec
+}
+
 // advance stores an edit of a scheduled job with its own copy of the counts. It cancels the job for a
 // cause, or lets it run if it has nothing left to wait for.
 func (m *Machine) advance(old, rec *jobRec, cause counted) {

@@ -99,7 +99,10 @@ func (p *plannedJobs) add(job *logv1.Job) {
 
 func (p *plannedJobs) answer(plan *fsm.RepairPlan) *v1.RepairReport {
 	out := reportAnswer(plan.RepairReport, true)
-	out.Jobs = p.jobs
+	if out.Jobs = p.jobs; p.foreign != 0 && out.Refused == nil {
+		out.Refused = refusedInRepair(p.foreign, &logv1.Refusal{Reason: logv1.Reason_REASON_NOT_YOURS,
+			Params: []*logv1.Param{{Key: "key", Value: access.From(p.ctx).Name}, {Key: "what", Value: "job"}}})
+	}
 	return out
 }
 
@@ -124,15 +127,18 @@ func (s *server) awaitRepair(ctx context.Context, number uint64, deadline time.T
 
 func reportAnswer(report fsm.RepairReport, ended bool) *v1.RepairReport {
 	out := &v1.RepairReport{Retried: report.Retried, InProgress: !ended}
-	if report.Refusal == nil {
-		return out
+	if report.Refusal != nil {
+		out.Refused = refusedInRepair(report.RefusedJob, report.Refusal)
 	}
-	job := number(report.RefusedJob)
-	out.Refused = rpcerr.RefusedBody(report.Refusal, "job", job)
-	out.Refused.Metadata["job"] = job
-	// The error is about one job, and the repair may have retried others.
-	out.Refused.Message = "the repair cannot retry job " + job + ": " + strings.Replace(out.Refused.Message, " Nothing was changed.", "", 1)
 	return out
+}
+
+// refusedInRepair is the error for one job of a repair, which may have retried others.
+func refusedInRepair(job uint64, why *logv1.Refusal) *v1.ErrorBody {
+	body := rpcerr.RefusedBody(why, "job", number(job))
+	body.Metadata["job"] = number(job)
+	body.Message = "the repair cannot retry job " + number(job) + ": " + strings.Replace(body.Message, " Nothing was changed.", "", 1)
+	return body
 }
 
 // repairMany repairs one page of the jobs that match, or plans that.

@@ -138,7 +138,7 @@ func (x *SealBatchResponse) GetPosition() *Position {
 type ListPrerequisitesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Id    uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	// after_id is next_after_id of the previous page.
+	// after_id is next_after_id of the previous page, or the ID of its last job.
 	AfterId uint64 `protobuf:"varint,2,opt,name=after_id,json=afterId,proto3" json:"after_id,omitempty"`
 	// limit is the page size: default 100, at most 1000. A page with large results is shorter.
 	Limit int32 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
