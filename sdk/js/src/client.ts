@@ -10,16 +10,19 @@ import {
   validate,
   type Draft,
   type Enqueued,
+  type Members,
   type NewJob,
   type NewJobs,
 } from "./enqueue.js";
-import { FairlaneError, fromBody, invalid, reasonOf, type ErrorBody } from "./errors.js";
+import { FairlaneError, fromBody, reasonOf, type ErrorBody } from "./errors.js";
 import { bulkFilter, filterNames, wireFilter, wireStates, type JobFilter } from "./filter.js";
+import { Format } from "./format.js";
 import { jobId } from "./ids.js";
 import { Job, type Cancel } from "./job.js";
 import { Limits } from "./limits.js";
 import { Link, type CallOptions } from "./link.js";
 import { logTo, warnOnceTo, type Log, type Logger, type Warn } from "./log.js";
+import { existingMembers, type Resuming } from "./members.js";
 import type { TLS } from "./node.js";
 import { Queues } from "./queues.js";
 import { Schedules } from "./schedules.js";
@@ -27,16 +30,9 @@ import { Session } from "./session.js";
 import { checkMiddleware, type Middleware } from "./middleware.js";
 import { checkNames, defined, flag } from "./options.js";
 import { Payloads } from "./payloads.js";
-import {
-  checkAtomic,
-  isFailure,
-  maxJobs,
-  outcomeOf,
-  oversized,
-  sendInOrder,
-  type Added,
-  type Outcome,
-} from "./split.js";
+import { repairMany } from "./repair.js";
+import { firstFailure, isFailure, oversized, type Added, type Outcome } from "./split.js";
+import { isKeyed, submit } from "./submit.js";
 import type { Store } from "./store.js";
 import type { AnyTask, EnqueueOptions, Input, Returns, Task } from "./task.js";
 import { orAbort, span } from "./time.js";
@@ -79,8 +75,8 @@ export interface ClientOptions {
   fetch?: typeof fetch;
   /** Receives log messages from the client and its workers. By default, warnings go to the console. */
   logger?: Logger;
-  /** @internal The fake cluster ignores FAIRLANE_* variables, learns the schemas of tasks, and rejects workers. */
-  fake?: { learn(task: AnyTask): void; checkWorker(): void };
+  /** @internal The fake cluster ignores FAIRLANE_* variables, learns the schemas of tasks, and rejects what needs a cluster. */
+  fake?: { learn(task: AnyTask): void; checkWorker(): void; reject(feature: string): void };
 }
 
 const optionNames = [
@@ -128,6 +124,7 @@ export class Client implements AsyncDisposable {
   /** @internal */ readonly warn: Warn;
   /** @internal */ readonly payloads: Payloads;
   /** @internal */ readonly middleware: readonly Middleware[];
+  /** @internal */ readonly format = new Format(this);
   readonly queues: Queues;
   readonly schedules: Schedules;
   readonly limits: Limits;
@@ -184,18 +181,25 @@ export class Client implements AsyncDisposable {
   }
 
   /** Enqueues a job. When this resolves, the job is stored on disk on a majority of nodes. */
-  async enqueue<A, R, I = A>(
+  async enqueue<A, R, I = A, C extends AnyTask | string = AnyTask | string>(
     task: Task<A, R, I>,
     args: NoInfer<Input<A, I>>,
-    options?: EnqueueOptions & Cancel,
+    options?: EnqueueOptions<C> & Cancel,
   ): Promise<Job<R>>;
   async enqueue(kind: string, args?: unknown, options?: EnqueueOptions & Cancel): Promise<Job>;
-  async enqueue(task: AnyTask | string, args?: unknown, o: EnqueueOptions & Cancel = {}): Promise<Job> {
+  async enqueue(
+    task: AnyTask | string,
+    args?: unknown,
+    o: EnqueueOptions & Cancel & Resuming = {},
+  ): Promise<Job> {
     const job = draft(this.warn, task, args, o),
       validating = validate(this.warn, job);
     this.notice(job);
     if (validating) await this.unlessAborted(validating, o);
+    if (job.callback) return this.handles([job], await submit(this, [job], "one", o))[0]!;
     const [added] = (await through(this.middleware, [job], async (jobs) => {
+      const existing = o[existingMembers] && (await o[existingMembers].take(jobs, false))[0];
+      if (existing) return [existing];
       const message = this.payloads.active
         ? (await this.seal(jobs, o))[0]!
         : this.payloads.plainJob(jobs[0]!);
@@ -235,25 +239,35 @@ export class Client implements AsyncDisposable {
     const drafts = await this.unlessAborted(draftAll(this.warn, jobs as NewJob[]), o);
     if (drafts.length === 0) return [];
     for (const job of drafts) this.notice(job);
-    if (allOrNothing && drafts.length > maxJobs) {
-      const want = "allOrNothing supports at most 1,000, so send fewer jobs or omit it";
-      throw invalid("jobs", `an array of ${drafts.length} jobs`, want);
-    }
-    const send = async (jobs: Json[]) => {
-      const request = { jobs, allOrNothing };
-      return (
-        await this.change<{ results: Added[] }>("JobService/EnqueueMany", request, o, jobs.every(isKeyed))
-      ).results;
-    };
-    const outcomes = await through(this.middleware, drafts, async (jobs) => {
-      const messages = await this.seal(jobs, o);
-      if (!allOrNothing) return await sendInOrder(messages, send);
-      checkAtomic(messages);
-      return (await send(messages)).map(outcomeOf);
-    });
+    const outcomes = await submit(this, drafts, allOrNothing ? "allOrNothing" : "each", o);
     this.warnOfMissing(outcomes);
     return outcomes.map((one, i) =>
       isFailure(one) ? one : new Job(this, one.id!, one.deduplicated, drafts[i]!.task.result),
+    );
+  }
+
+  /**
+   * Enqueues jobs that run one after another, and returns their handles. A job that does not succeed cancels
+   * the next one, unless that has `when: "ended"`. Later jobs default to the first one's user.
+   *
+   * The chain is one atomic request, so it can have 1,000 jobs with 1 MiB of arguments in total. An
+   * `idempotencyKey` on the first job makes the whole chain safe to enqueue again.
+   */
+  async chain<T extends readonly (AnyTask | string)[]>(jobs: NewJobs<T>, o?: Cancel): Promise<Members<T>>;
+  async chain(jobs: unknown, o: Cancel = {}): Promise<unknown> {
+    checkContext(this.warn, o, "write");
+    const drafts = await this.unlessAborted(draftAll(this.warn, jobs as NewJob[], true), o);
+    if (drafts.length === 0) return [];
+    for (const job of drafts) this.notice(job);
+    return this.handles(drafts, await submit(this, drafts, "chain", o));
+  }
+
+  /** handles returns the jobs of an atomic request, or throws the reason why it was rejected. */
+  private handles(drafts: Draft[], outcomes: Outcome[]): Job[] {
+    const error = firstFailure(outcomes);
+    if (error) throw error;
+    return (outcomes as Added[]).map(
+      (one, i) => new Job(this, one.id!, one.deduplicated, drafts[i]!.task.result),
     );
   }
 
@@ -265,14 +279,17 @@ export class Client implements AsyncDisposable {
    *       for (const prompt of prompts) await batch.enqueue(draw, prompt);
    *     });
    *
-   * If `idempotencyKey` or `unique` matches an existing batch, `fill` runs only if that batch is still
-   * open. It is then sealed only if `fill` enqueues a member, and an error does not cancel it. Give the
-   * members idempotency keys too, so that they are added once.
+   * If `idempotencyKey` or `unique` matches an existing batch that is sealed, `fill` does not run. Otherwise
+   * that batch is sealed only if `fill` enqueues a member, and an error does not cancel it. If it was cancelled
+   * on purpose or has expired, enqueueing a member throws BATCH_CLOSED.
+   *
+   * In a handler, a batch with an `idempotencyKey` is cancelled only if the job does not run again, and the next
+   * attempt gets the existing members instead of adding them twice.
    */
-  async batch<A, R, I = A>(
+  async batch<A, R, I = A, C extends AnyTask | string = AnyTask | string>(
     task: Task<A, R, I>,
     args: NoInfer<Input<A, I>>,
-    options: EnqueueOptions & Cancel,
+    options: EnqueueOptions<C> & Cancel,
     fill: Fill<R>,
   ): Promise<Job<R>>;
   async batch(kind: string, args: unknown, options: EnqueueOptions & Cancel, fill: Fill): Promise<Job>;
@@ -291,7 +308,8 @@ export class Client implements AsyncDisposable {
     return json === undefined ? { data } : { json };
   }
 
-  private notice({ task, args }: Draft): void {
+  private notice({ task, args, callback }: Draft): void {
+    if (callback) this.notice(callback);
     this.options.fake?.learn(task);
     if (!isBytes(args) || args.length > 0) return;
     this.warn(
@@ -314,7 +332,8 @@ export class Client implements AsyncDisposable {
       );
   }
 
-  private async seal(jobs: Json[], o: Cancel): Promise<Json[]> {
+  /** @internal seal applies the codec and the store. */
+  async seal(jobs: Json[], o: Cancel): Promise<Json[]> {
     if (!this.payloads.active) return jobs.map((job) => this.payloads.plainJob(job));
     const out: Json[] = [];
     for (let at = 0; at < jobs.length; at += maxSealing) {
@@ -365,6 +384,15 @@ export class Client implements AsyncDisposable {
   /** Retries the matching failed, timed-out and cancelled jobs and returns their number. */
   async retryMany(filter: JobFilter & Cancel): Promise<number> {
     return await this.many("JobService/RetryMany", filter);
+  }
+
+  /**
+   * Repairs the matching failed, timed-out and cancelled jobs, as `job.repair()` does, and returns the number of
+   * new jobs. With `dryRun`, it only counts them. If a job is refused, it throws that error.
+   */
+  async repairMany(filter: JobFilter & Cancel, o: { dryRun?: boolean } = {}): Promise<number> {
+    checkNames(o, ["dryRun"]);
+    return await repairMany(this, bulkFilter(filter), flag(o.dryRun, "dryRun"), filter);
   }
 
   /**
@@ -449,6 +477,11 @@ export class Client implements AsyncDisposable {
     await (this.closing ??= this.link.close(this.session.id));
   }
 
+  /** @internal reopened returns a new client with the same options if this one was closed. */
+  reopened(): Client | undefined {
+    return this.closing && new Client(this.options);
+  }
+
   async [Symbol.asyncDispose](): Promise<void> {
     await this.close();
   }
@@ -520,6 +553,3 @@ export class Client implements AsyncDisposable {
 }
 
 type ManyOptions = Cancel & { allOrNothing?: boolean };
-
-/** isKeyed reports that a job protects itself, so that it may be sent again in another session. */
-const isKeyed = (job: Json) => job["idempotencyKey"] !== undefined;

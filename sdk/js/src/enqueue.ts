@@ -8,7 +8,15 @@ import { aliases, jobOptions } from "./options.gen.js";
 import { isNonFinite, mergeOptions, warnNonFinite } from "./options.js";
 import { checkArgs } from "./schema.js";
 import { isFailure, type Outcome } from "./split.js";
-import { newJob, payloadOf, type AnyTask, type EnqueueOptions, type Input, type Task } from "./task.js";
+import {
+  newJob,
+  payloadOf,
+  type AnyTask,
+  type EnqueueOptions,
+  type Input,
+  type InputOf,
+  type Task,
+} from "./task.js";
 import { argsOf } from "./types.js";
 import { tagOf } from "./values.js";
 import type { Json } from "./wire.js";
@@ -26,8 +34,6 @@ export interface NewJob<A = unknown, R = unknown, I = NoInfer<A>> {
 export type NewJobs<T> = {
   readonly [K in keyof T]: { task: T[K]; args?: NoInfer<InputOf<T[K]>>; options?: EnqueueOptions };
 };
-type InputOf<T> = [Exclude<T, string>] extends [never] ? unknown : InputOfTask<T>;
-type InputOfTask<T> = T extends Task<infer A, unknown, infer I> ? Input<A, I> : never;
 
 /** The outcomes for a list of tasks. */
 export type Enqueued<T> = { -readonly [K in keyof T]: Job<ResultOf<T[K]>> | FairlaneError };
@@ -42,6 +48,8 @@ export interface Draft {
   options: EnqueueOptions;
   payload: Json;
   message: Json;
+  /** callback is the job of the option onFinish, which `options` no longer has. */
+  callback?: Draft;
 }
 
 export function draft(warn: Warn, named: AnyTask | string, args: unknown, given: EnqueueOptions = {}): Draft {
@@ -51,14 +59,63 @@ export function draft(warn: Warn, named: AnyTask | string, args: unknown, given:
   const options = mergeOptions(task.options, given),
     payload = payloadOf(args, (loss) => warn(...describeLoss(task.kind, loss)));
   if (isNonFinite(options.priority)) warnNonFinite(warn, task.kind, "priority", options.priority);
-  return { task, args, options, payload, message: newJob(task.kind, payload, options) };
+  if (options.onFinish === undefined)
+    return { task, args, options, payload, message: newJob(task.kind, payload, options) };
+  const { onFinish, ...own } = options;
+  if (own.debounceMs)
+    throw invalid(
+      "option onFinish",
+      "combined with debounceMs",
+      "omit one of them, because a duplicate replaces the job",
+    );
+  const message = newJob(task.kind, payload, own);
+  return { task, args, options: own, payload, message, callback: draftCallback(warn, onFinish, own.user) };
+}
+
+function draftCallback(warn: Warn, given: NonNullable<EnqueueOptions["onFinish"]>, user?: string): Draft {
+  try {
+    if (tagOf(given) !== "Object" || !given.task)
+      throw invalid("the callback", "not a job", "expected { task, args, options }");
+    checkFields(warn, given);
+    const own = mergeOptions<EnqueueOptions>({ user }, given.options ?? {}),
+      all = mergeOptions(typeof given.task === "string" ? {} : given.task.options, own);
+    for (const name of ["onFinish", "after", "batch", "open", "unique"] as const)
+      if (all[name])
+        throw invalid("option " + name, "set on a callback", "omit it, also from the defaults of its task");
+    if (all.when === "succeeded")
+      throw invalid("option when", '"succeeded"', "a callback runs after any outcome, so use chain instead");
+    return draft(warn, given.task, given.args, own);
+  } catch (error) {
+    throw within("onFinish", error);
+  }
+}
+
+/** within says which job an invalid argument belongs to. */
+function within(job: string, error: unknown, more?: Record<string, string>): unknown {
+  if (reasonOf(error) !== "INVALID_ARGUMENT") return error;
+  const { message, code, metadata } = error as FairlaneError;
+  return new FairlaneError("INVALID_ARGUMENT", `${job}: ${message}`, {
+    code,
+    metadata: { ...metadata, ...more },
+  });
 }
 
 /**
  * validate checks the arguments as the worker will see them. It returns no promise if the schema accepts
  * them synchronously, so that concurrent calls stay in order and in one batch.
  */
-export function validate(warn: Warn, { task, args, payload }: Draft): Promise<unknown> | undefined {
+export function validate(warn: Warn, job: Draft): Promise<unknown> | undefined {
+  const own = validateArgs(warn, job),
+    { callback } = job;
+  if (!callback) return own;
+  return Promise.resolve(own).then(() =>
+    validateArgs(warn, callback)?.catch((error: unknown) => {
+      throw within("onFinish", error);
+    }),
+  );
+}
+
+function validateArgs(warn: Warn, { task, args, payload }: Draft): Promise<unknown> | undefined {
   if (!task.args) return undefined;
   const checked = task.args["~standard"].validate(argsOf(payload));
   if (!("then" in checked) && !checked.issues) return undefined;
@@ -75,10 +132,11 @@ export function validate(warn: Warn, { task, args, payload }: Draft): Promise<un
   });
 }
 
-/** draftAll encodes and validates the jobs of enqueueMany. An error names the job's index. */
+/** draftAll encodes and validates the jobs of a list or a chain. An error names the job's index. */
 export async function draftAll(
   warn: Warn,
   jobs: readonly { task: AnyTask | string; args?: unknown; options?: EnqueueOptions }[],
+  isChain = false,
 ): Promise<Draft[]> {
   if (tagOf(jobs) !== "Array") throw invalid("jobs", "not an array", "expected [{ task, args, options }]");
   let index = 0;
@@ -89,7 +147,10 @@ export async function draftAll(
       if (typeof job !== "object" || !job)
         throw invalid("job", "not an object", "expected { task, args, options }");
       checkFields(warn, job);
-      drafts.push(draft(warn, job.task, job.args, job.options));
+      const user = isChain ? drafts[0]?.options.user : undefined,
+        options =
+          user === undefined ? job.options : mergeOptions<EnqueueOptions>({ user }, job.options ?? {});
+      drafts.push(draft(warn, job.task, job.args, options));
     }
     for (index = 0; index < drafts.length; index++) {
       const pending = validate(warn, drafts[index]!);
@@ -97,12 +158,7 @@ export async function draftAll(
     }
     return drafts;
   } catch (error) {
-    if (reasonOf(error) !== "INVALID_ARGUMENT") throw error;
-    const { message, code, metadata } = error as FairlaneError;
-    throw new FairlaneError("INVALID_ARGUMENT", `jobs[${index}]: ${message}`, {
-      code,
-      metadata: { ...metadata, index: String(index) },
-    });
+    throw within(`jobs[${index}]`, error, { index: String(index) });
   }
 }
 
@@ -119,7 +175,10 @@ function checkFields(warn: Warn, job: { args?: unknown; options?: EnqueueOptions
       (!("options" in job) && /^(opts?|option)$/.test(name))
     )
       throw invalid("field " + name, "unknown", want);
-    if ((jobOptions.has(name) || aliases.has(name) || name === "trace") && !(name in (job.options ?? {})))
+    if (
+      (jobOptions.has(name) || aliases.has(name) || name === "trace" || name === "onFinish") &&
+      !(name in (job.options ?? {}))
+    )
       warn(`field ${name}`, `enqueueMany ignores the field ${name} of a job; ${want}`);
   }
 }

@@ -21,6 +21,7 @@ export type { TLS } from "./node.js";
 export type { JobRef } from "./options.gen.js";
 export type { Prerequisite, ResultsOptions } from "./prerequisites.js";
 export type { QueueCounts, QueueInfo, Queues, QueueSettings, UserShare } from "./queues.js";
+export type { RepairPlan } from "./repair.js";
 export type {
   Coordinator,
   FireTime,
@@ -32,7 +33,7 @@ export type {
   Tick,
 } from "./schedules.js";
 export { DirectoryStore, type Store } from "./store.js";
-export { task, type EnqueueOptions, type Schema, type Task } from "./task.js";
+export { task, type Callback, type EnqueueOptions, type Schema, type Task } from "./task.js";
 export type { TraceContext } from "./trace.js";
 export {
   type Event,

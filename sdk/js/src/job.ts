@@ -16,6 +16,7 @@ import { guardGaps } from "./gaps.js";
 import { isFinal, resultOf, stateOf, type JobInfo, type Why, whyOf } from "./types.js";
 import { flag } from "./options.js";
 import { readResults, resultsQuery, type Prerequisite, type ResultsOptions } from "./prerequisites.js";
+import { planRepair, repairJob, type RepairPlan } from "./repair.js";
 import { response, serverSentEvents } from "./sse.js";
 import type { AnyTask, Input, Task } from "./task.js";
 import { fromBase64, type Json } from "./wire.js";
@@ -32,7 +33,7 @@ export class Job<R = unknown> {
   constructor(
     /** @internal */ private readonly client: Client,
     readonly id: string,
-    /** Whether `idempotencyKey` or `unique` matched an existing job, which this handle refers to. */
+    /** Whether `idempotencyKey` or `unique` matched an existing job, or a retry was not needed. The handle refers to that job. */
     readonly deduplicated = false,
     /** @internal */ private readonly result?: "bytes",
   ) {}
@@ -143,7 +144,7 @@ export class Job<R = unknown> {
   }
 
   /**
-   * Yields the jobs that this job waits for, by ascending ID, with their current states and results. It
+   * Yields the jobs that this job waits for, by ascending origin, with their current states and results. It
    * does not wait for them. If some were deleted, it throws RESULTS_MISSING unless you pass `allowMissing`.
    */
   async *results<T = unknown>(o: ResultsOptions<T> = {}): AsyncGenerator<Prerequisite<T>, void, void> {
@@ -169,11 +170,34 @@ export class Job<R = unknown> {
     return answer.cancelled === true;
   }
 
-  /** Enqueues a failed, timed-out or cancelled job again, as a new job that is not unique, is in no batch and waits for nothing. */
+  /**
+   * Runs a failed, timed-out or cancelled job again as a new job, which takes its place in a chain or batch. If
+   * a retry in that place is unfinished or has succeeded, it returns that one, with `deduplicated` set.
+   */
   async retry(o: Cancel = {}): Promise<Job<R>> {
     checkContext(this.client.warn, o, "write");
-    const answer = await this.client.change<{ id: string }>("JobService/Retry", { id: this.id }, o);
-    return new Job<R>(this.client, answer.id, false, this.result);
+    const { id, deduplicated } = await this.client.change<{ id: string; deduplicated?: boolean }>(
+      "JobService/Retry",
+      { id: this.id },
+      o,
+    );
+    return new Job<R>(this.client, id, deduplicated, this.result);
+  }
+
+  /**
+   * Retries the job, the unsuccessful jobs that it needs, and those that its failure cancelled. Returns the
+   * current job, as `retry` does. If a job is refused, it retries the others and then throws that error.
+   */
+  async repair(o: Cancel = {}): Promise<Job<R>> {
+    checkContext(this.client.warn, o, "write");
+    const { id, deduplicated } = await repairJob(this.client, this.id, o);
+    return new Job<R>(this.client, id, deduplicated, this.result);
+  }
+
+  /** Reports what `repair` would retry, and changes nothing. */
+  async planRepair(o: Cancel = {}): Promise<RepairPlan> {
+    checkContext(this.client.warn, o, "read");
+    return await planRepair(this.client, this.id, o);
   }
 
   /**

@@ -177,7 +177,7 @@ function fieldsOf(reference: Bytes): Json {
   }
 }
 
-async function checksum(bytes: Bytes): Promise<string> {
+export async function checksum(bytes: Bytes): Promise<string> {
   const digest = new Uint8Array(await crypto.subtle.digest("SHA-256", bytes));
   return Array.from(digest, (byte) => byte.toString(16).padStart(2, "0")).join("");
 }

@@ -10,6 +10,8 @@ import { fromBase64, type Json } from "./wire.js";
 /** A job that another job waits for: one in its option `after`, or a member of its batch. */
 export interface Prerequisite<R = unknown> {
   id: string;
+  /** The ID of the first job in this place. It differs from `id` if the prerequisite was retried. */
+  origin: string;
   kind: string;
   queue: string;
   state: State;
@@ -68,6 +70,7 @@ export async function* readResults(
           state === "succeeded" ? await client.payloads.openResult(fromBase64(text("result"))) : undefined;
       yield {
         id: text("id"),
+        origin: text("origin") || text("id"),
         kind: text("kind"),
         queue: text("queue"),
         state,

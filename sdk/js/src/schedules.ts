@@ -2,6 +2,7 @@ import type { Client } from "./client.js";
 import { checkContext } from "./context.js";
 import { draft, validate } from "./enqueue.js";
 import type { Cancel } from "./job.js";
+import { invalid } from "./errors.js";
 import { Job } from "./job.js";
 import type { Warn } from "./log.js";
 import { scheduleOptions, type ScheduleOptions } from "./options.gen.js";
@@ -98,6 +99,12 @@ export class Schedules {
     const { dryRun, expectRevision, createOnly, ...options } = o;
     const job = draft(this.client.warn, task, args, options),
       definition = wire(this.client.warn, schedule);
+    if (job.callback)
+      throw invalid(
+        "option onFinish",
+        "not supported in a schedule",
+        "omit it, also from the defaults of the task, or let the scheduled job enqueue a job that has it",
+      );
     await validate(this.client.warn, job);
     const { trace: _trace, ...untraced } = job.message;
     const message = { ...definition, job: await this.client.payloads.sealJob(untraced, false) };

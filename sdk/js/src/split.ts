@@ -11,6 +11,8 @@ export interface Added {
   id?: string;
   deduplicated?: boolean;
   error?: ErrorBody;
+  /** callback is the response for the job's onFinish. */
+  callback?: Added;
 }
 
 export type Outcome = Added | FairlaneError;
@@ -18,12 +20,21 @@ export type Outcome = Added | FairlaneError;
 export const isFailure = (outcome: Outcome): outcome is FairlaneError => isError(outcome);
 export const outcomeOf = (added: Added): Outcome => (added.error ? fromBody(added.error) : added);
 
+/** firstFailure returns the first error, or rather the cause of those that are NOT_ALL. */
+export function firstFailure(outcomes: readonly unknown[]): FairlaneError | undefined {
+  const errors = outcomes.filter(isError) as FairlaneError[];
+  return errors.find(({ reason }) => reason !== "NOT_ALL") ?? errors[0];
+}
+
 export const maxJobs = 1000;
 /** maxBytes of JSON in a request meets the cluster's limits, and also nginx's default limit of 1 MiB. */
 export const maxBytes = 1_000_000;
 
 /** requestBytes is what a job adds to the body of a request. */
 export const requestBytes = (job: Json): number => utf8Length(JSON.stringify(job)) + ",".length;
+
+/** callbackOf returns the message of a job's callback; see submit.ts. */
+export const callbackOf = (job: Json): Json | undefined => job["onFinish"] as Json | undefined;
 
 /** payloadBytes is the size of a job's arguments as the cluster counts it. */
 function payloadBytes(job: Json): number {
@@ -34,6 +45,7 @@ function payloadBytes(job: Json): number {
 
 /** oversized returns the error for arguments beyond the limit, with a remedy that the cluster cannot know. */
 export function oversized(job: Json): FairlaneError | undefined {
+  if (callbackOf(job)) return beyondOneRequest([job], "one");
   const size = payloadBytes(job);
   if (size <= maxPayloadBytes) return undefined;
   const field = job["json"] === undefined ? "data" : "json";
@@ -45,15 +57,27 @@ export function oversized(job: Json): FairlaneError | undefined {
   );
 }
 
+const atomicWords = {
+  allOrNothing: ["these jobs", "with allOrNothing", "Send fewer jobs, omit allOrNothing"],
+  chain: ["these jobs", "for a chain", "Enqueue the rest as another chain with the option after"],
+  one: ["the job and its onFinish", "for both", "Send less data"],
+} as const;
+
 /** checkAtomic throws unless the payloads fit in one request. */
-export function checkAtomic(jobs: readonly Json[]): void {
-  const size = jobs.reduce((sum, job) => sum + payloadBytes(job), 0);
-  if (size <= maxPayloadBytes) return;
-  throw tooLarge(
+export function checkAtomic(jobs: readonly Json[], mode: keyof typeof atomicWords): void {
+  const error = beyondOneRequest(jobs, mode);
+  if (error) throw error;
+}
+
+function beyondOneRequest(jobs: readonly Json[], mode: keyof typeof atomicWords): FairlaneError | undefined {
+  const size = jobs.reduce((sum, job) => sum + payloadBytes(job) + payloadBytes(callbackOf(job) ?? {}), 0);
+  if (size <= maxPayloadBytes) return undefined;
+  const [which, when, remedy] = atomicWords[mode];
+  return tooLarge(
     "jobs",
     size,
-    `the arguments of these jobs total ${size} bytes, and the limit with allOrNothing is 1 MiB. No job was ` +
-      "enqueued. Send fewer jobs, omit allOrNothing, or use new Client({ store }) with a low threshold",
+    `the arguments of ${which} total ${size} bytes, and the limit ${when} is 1 MiB. No job was ` +
+      `enqueued. ${remedy}, or use new Client({ store }) with a low threshold`,
   );
 }
 
@@ -73,19 +97,29 @@ export async function sendInOrder(
   send: (jobs: Json[]) => Promise<Added[]>,
 ): Promise<Outcome[]> {
   const outcomes: (Outcome | undefined)[] = jobs.map(oversized);
-  const rest = jobs.flatMap((job, at) => (outcomes[at] ? [] : [{ job, at, bytes: requestBytes(job) }]));
+  const rest = jobs.flatMap((job, at) =>
+    outcomes[at] ? [] : [{ job, at, bytes: requestBytes(job), count: callbackOf(job) ? 2 : 1 }],
+  );
   const max = { jobs: maxJobs, bytes: maxBytes };
   let succeeded = false;
   for (let start = 0; start < rest.length;) {
     let end = start + 1,
-      bytes = rest[start]!.bytes;
-    while (end < rest.length && end - start < max.jobs && bytes + rest[end]!.bytes <= max.bytes)
-      bytes += rest[end++]!.bytes;
+      { bytes, count } = rest[start]!;
+    for (; end < rest.length && end - start < max.jobs; end++) {
+      const next = rest[end]!;
+      if (count + next.count > maxJobs || bytes + next.bytes > max.bytes) break;
+      count += next.count;
+      bytes += next.bytes;
+    }
     const batch = rest.slice(start, end);
     try {
       const added = await send(batch.map(({ job }) => job));
+      // A request with a callback is all-or-nothing, so it settles a rejection only if it has no other job.
+      const rejected =
+        count > batch.length ? added.findIndex(({ error }) => error && error.reason !== "NOT_ALL") : -1;
+      max.jobs = rejected < 0 ? Math.min(2 * max.jobs, maxJobs) : Math.max(rejected, 1);
+      if (rejected >= 0 && batch.length > 1) continue;
       batch.forEach(({ at }, i) => (outcomes[at] = outcomeOf(added[i]!)));
-      max.jobs = Math.min(2 * max.jobs, maxJobs);
       succeeded = true;
     } catch (error) {
       const named = invalidJob(error, batch);

@@ -7,7 +7,12 @@ import { isBytes, tagOf } from "./values.js";
 import type { Json } from "./wire.js";
 
 /** Options for a job. Retry and timeout options that you omit are inherited from the queue, then from the cluster. */
-export interface EnqueueOptions extends JobOptions {
+export interface EnqueueOptions<C = AnyTask | string> extends JobOptions {
+  /**
+   * A job that runs after any outcome of this one, and reads it with `run.results()`. The two are enqueued
+   * atomically. It gets this job's user, and does not join its batch.
+   */
+  onFinish?: Callback<C>;
   /**
    * The caller's trace context, which the handler finds in `run.trace`. It does not affect
    * `idempotencyKey`. An invalid value is dropped, and so is any value in a schedule or on a cluster
@@ -15,6 +20,17 @@ export interface EnqueueOptions extends JobOptions {
    */
   trace?: Partial<TraceContext>;
 }
+
+/** The job of the option `onFinish`. */
+export interface Callback<C = AnyTask | string> {
+  task: C;
+  args?: NoInfer<InputOf<C>>;
+  options?: Omit<EnqueueOptions, "onFinish" | "after" | "batch" | "open" | "unique">;
+}
+
+/** InputOf is the type of the arguments for a task or a kind. */
+export type InputOf<T> = [Exclude<T, string>] extends [never] ? unknown : InputOfTask<T>;
+type InputOfTask<T> = T extends Task<infer A, unknown, infer I> ? Input<A, I> : never;
 
 /**
  * Binds a job kind to the types of its arguments and result. It contains no handler code. The handler
@@ -91,7 +107,7 @@ export function task<A = unknown, R = void, I = A>(
     throw invalid("args", "not a schema", "expected a Standard Schema, such as one from zod 3.24 or later");
   if (result !== undefined && result !== "bytes")
     throw invalid("result", "not supported", 'expected "bytes", or omit it for a JSON result');
-  newJob(kind, {}, rest); // reports a misspelled option where the task is defined
+  newJob(kind, {}, { ...rest, onFinish: undefined }); // reports a misspelled option where the task is defined
   return { kind, options: rest, args, ...(result && { result }) };
 }
 
@@ -108,6 +124,12 @@ export function payloadOf(args: unknown, lost: (loss: Loss) => void): Json {
 
 /** newJob is the message of a job, before the codec and the store. */
 export function newJob(kind: string, payload: Json, { trace, ...o }: EnqueueOptions): Json {
+  if (o.onFinish)
+    throw invalid(
+      "option onFinish",
+      "set by a middleware",
+      "set it in the call, or as a default of the task",
+    );
   const out: Json = { kind, ...encodeJobOptions(o), ...payload },
     context = traceMessage(trace);
   if (context) out["trace"] = context;

@@ -44,13 +44,15 @@ export interface Prerequisites {
   blocked: boolean;
   /** The ID of the prerequisite whose outcome cancelled the job. */
   cause?: string;
-  /** In a manual retry, the ID of the original job, whose prerequisites these are. */
+  /** In a manual retry that did not take the original's place, the ID of the original job, whose prerequisites these are. */
   source?: string;
 }
 
 /** The cluster's record of a job. 64-bit IDs are strings. */
 export interface JobInfo {
   id: string;
+  /** The ID of the first job in this place of a chain or batch. It differs from `id` only in a retry that took that place. */
+  origin: string;
   kind: string;
   queue: string;
   user: string;
@@ -116,6 +118,8 @@ export interface JobInfo {
   fireTime?: Date;
   retryOf?: string;
   retriedAs?: string;
+  /** The ID of the newer debounced job with the same unique key. This job starts no further attempt. */
+  supersededBy?: string;
   by?: string;
   cancelledBy?: string;
   /** The job belongs to someone else, so only its ID, queue, state and times are included. */
@@ -175,6 +179,7 @@ export function jobInfo(m: Json): JobInfo {
   const { unique, after, batch } = (options ?? {}) as Pick<JobInfo, "unique" | "after" | "batch">;
   return {
     id: text["id"] ?? "0",
+    origin: text["origin"] ?? text["id"] ?? "0",
     kind: text["kind"] ?? "",
     queue: text["queue"] ?? "",
     user: text["user"] ?? "",
@@ -213,6 +218,7 @@ export function jobInfo(m: Json): JobInfo {
     fireTime: time(m["fireMs"]),
     retryOf: text["retryOf"],
     retriedAs: text["retriedAs"],
+    supersededBy: text["supersededBy"],
     by: text["by"],
     cancelledBy: text["cancelledBy"],
     redacted: m["redacted"] === true,
@@ -266,6 +272,10 @@ export interface Why {
   steps: { rule: string; at: Date; text: string; worker?: string; attempt?: number }[];
   /** Whether a hold, a back-off, a limit, an affinity or a share can change the claims ahead, or `start`. */
   estimated: boolean;
+  /** For a job that waits for prerequisites, the unfinished job or unsealed batch that holds it up, at any depth. */
+  blockedBy?: string;
+  /** For a job that a prerequisite's outcome cancelled, up to 10 unsuccessful jobs that must be retried first. */
+  needsRetry?: string[];
 }
 
 export function whyOf(m: Json): Why {
@@ -288,6 +298,10 @@ export function whyOf(m: Json): Why {
       attempt: attempt === undefined ? undefined : Number(attempt),
     })),
     estimated: m["estimated"] === true,
+    ...defined({
+      blockedBy: m["blockedBy"] as string | undefined,
+      needsRetry: m["needsRetry"] as string[] | undefined,
+    }),
   };
 }
 

@@ -8,7 +8,7 @@ import { FakeCluster, FakeRun } from "../src/testing.js";
 import { Discard, Worker, type Run } from "../src/worker/index.js";
 import { Cluster, signal } from "./cluster.js";
 import { collect } from "./results-handler.js";
-import { fails, quiet } from "./setup.js";
+import { all, fails, quiet } from "./setup.js";
 
 const hour = 3_600_000;
 let cluster: Cluster, producerKey: string, workerKey: string;
@@ -62,12 +62,6 @@ function setting(t: TestContext, real: boolean, options: ClientOptions = {}): Se
 function both(name: string, body: (setting: Setting) => Promise<void>, options?: ClientOptions): void {
   for (const real of [false, true])
     test(`${real ? "real" : "fake"}: ${name}`, (t) => body(setting(t, real, options)));
-}
-
-async function all<T>(items: AsyncIterable<T>): Promise<T[]> {
-  const out = [];
-  for await (const item of items) out.push(item);
-  return out;
 }
 
 /** gate is a handler that runs until the test opens it. */
@@ -142,6 +136,45 @@ both("a debounced job runs once, with the last arguments", async ({ add, serve }
   assert.equal(Number((await job.get()).dueAt) - Number(dueAt), hour);
   await job.runNow();
   assert.equal(await job.wait(), "b");
+});
+
+both(
+  "a debounced duplicate replaces the options, and a newer job supersedes an older one",
+  async ({ add, serve }) => {
+    const options = { unique: "k", debounceMs: hour },
+      { began, open, handler } = gate();
+    const first = await add("gate", 1, { ...options, priority: 1, labels: { a: "1" } });
+    await add("gate", 2, { ...options, labels: { b: "2" }, maxAttempts: 7, backoffFirstMs: 1 });
+    const { priority, labels, maxAttempts } = await first.get();
+    assert.deepEqual([priority, labels, maxAttempts], [0, { b: "2" }, 7]);
+    await first.runNow();
+    serve({ gate: (args, run) => handler(args, run).then(() => Promise.reject(new Error("broken"))) });
+    await began;
+    const second = await add("gate", 3, options);
+    open();
+    const { state, attempt, supersededBy } = await first.ended();
+    assert.deepEqual([state, attempt, supersededBy], ["cancelled", 1, second.id]);
+    await assert.rejects(first.retry(), fails("WRONG_STATE", new RegExp(`job ${second.id}`)));
+  },
+);
+
+both("a batch has ended only when its whole tree has", async ({ client, at, add, serve }) => {
+  const { queue } = at,
+    { began, open, handler } = gate();
+  const batch = await client.batch("collect", {}, at, (outer) =>
+    outer.batch("collect", {}, { queue }, async (inner) => {
+      await inner.enqueue("gate", null, { queue });
+      await inner.enqueue("echo", "fail", { queue });
+    }),
+  );
+  const cleanup = await add("echo", 1, { after: batch, when: "ended" });
+  serve({ gate: handler });
+  await began;
+  const [inner] = await all(client.jobs({ batch }));
+  assert.equal((await client.job(inner!.id).ended()).state, "cancelled");
+  assert.equal(await stateOf(cleanup), "scheduled");
+  open();
+  await cleanup.wait();
 });
 
 both("invalid options and references create nothing", async ({ client, at, add }) => {

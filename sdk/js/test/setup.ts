@@ -41,6 +41,12 @@ export function work(client: Client, queue: string, register: (worker: Worker) =
   stops.set(client, () => (stop.abort(), running));
 }
 
+export async function all<T>(items: AsyncIterable<T>): Promise<T[]> {
+  const out = [];
+  for await (const item of items) out.push(item);
+  return out;
+}
+
 /** handle returns an outcome of enqueueMany that must be a job. */
 export function handle<J>(outcome: J | FairlaneError): J {
   if (reasonOf(outcome)) throw outcome;

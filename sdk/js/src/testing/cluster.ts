@@ -6,7 +6,6 @@ import { checkNames, defined } from "../options.js";
 import type { AnyTask, Task } from "../task.js";
 import { orAbort } from "../time.js";
 import type { TraceContext } from "../trace.js";
-import { flowOf, needsOf } from "../types.js";
 import { fromBase64, toBase64, type Json } from "../wire.js";
 import type { Handler, Handling } from "../worker/execute.js";
 import type { Run } from "../worker/run.js";
@@ -18,7 +17,7 @@ import { FakeDependencies, listPrerequisites, unlinked, withPrerequisites } from
 import { isBlocked, limitsOf, linksOf, setStart, wire, wireState, type Entry } from "./entry.js";
 import { FakeLimits } from "./flow.js";
 import { checkJob } from "./limits.js";
-import { checkDuplicate, debounce, holdsKey, uniqueKey } from "./unique.js";
+import { checkDuplicate, debounce, holdsKey, optionsOf, supersede, uniqueKey } from "./unique.js";
 import { Differences, expiry, isOverdue, Unsupported } from "./unsupported.js";
 
 export interface FakeJob {
@@ -79,8 +78,8 @@ const pollMs = 20;
  * Limits that the test creates with `client.limits.set` apply, on a clock that only `advance` and waiting
  * for a job move: a wait skips the time for which a rate or a pause delays the job.
  *
- * Unique jobs, dependencies and batches work as in a cluster. Debouncing and the expiry of an unsealed batch
- * use the same clock.
+ * Unique jobs, dependencies and batches work as in a cluster, except for retries in place, repairs, chains and
+ * `onFinish`. Debouncing and the expiry of an unsealed batch use the same clock.
  *
  *     const fake = new FakeCluster().handle(resize, () => ({ path: "x" }));
  *     await myRoute(fake.client);
@@ -140,6 +139,12 @@ export class FakeCluster {
           this.jobs.map((job) => this.entries.get(job)!),
           filter as Json,
         ),
+      ExportJobs: ({ filter = {} }) =>
+        list(
+          this.jobs.map((job) => this.entries.get(job)!),
+          filter as Json,
+          wire,
+        ),
       SealBatch: (request) => this.dependencies.seal(this.find(request)),
       ListPrerequisites: (request) => listPrerequisites(this.find(request), request),
       Retry: (request) => this.retry(this.seen(request)),
@@ -152,7 +157,12 @@ export class FakeCluster {
       StreamOutput: async (request, signal) => output(await this.ended(this.find(request), signal)),
     });
     const learn = (task: AnyTask) => void (task.args && this.enqueued.set(task.kind, task));
-    this.client = new Client({ ...options, endpoints: "http://fake", fetch, fake: { learn, checkWorker } });
+    this.client = new Client({
+      ...options,
+      endpoints: "http://fake",
+      fetch,
+      fake: { learn, checkWorker, reject },
+    });
   }
 
   /** Registers a handler, as `Worker.handle` does. Pending jobs of its kind start to run. */
@@ -352,7 +362,13 @@ export class FakeCluster {
       const text = `job ${job.id} is ${job.state.toLowerCase()}; only a failed or cancelled job can be retried`;
       throw new FairlaneError("WRONG_STATE", text, { code: "FL1203" });
     }
+    if (original.supersededBy) {
+      const text = `job ${job.id} was superseded by job ${original.supersededBy}, so retry that job instead`;
+      throw new FairlaneError("WRONG_STATE", text, { code: "FL1203" });
+    }
     this.limits.check(message);
+    if (waits ?? original.wasAwaited ?? Number(linksOf(message).debounceMs))
+      this.differences.warn("does not retry a job in its place in a chain, a batch or a debounce");
     const copy = {
       ...message,
       ...payload,
@@ -382,7 +398,12 @@ export class FakeCluster {
     if (holder) debounce(holder, message, this.limits.now);
     else this.dependencies.link(entry);
     if (holder?.dueMs) this.limited.add(holder);
+    if (holder) this.noteTimes(holder);
     const previous = this.holders.get(unique);
+    if (previous && !holder) {
+      supersede(previous, entry);
+      this.cancelSuperseded(previous);
+    }
     if (previous && this.clock.isEarly(previous))
       this.differences.warn("frees the unique key of a job that it ran without its delay");
     if (unique) this.holders.set(unique, entry);
@@ -403,12 +424,9 @@ export class FakeCluster {
       output: "",
     };
     if (text("data") !== undefined) job.data = fromBase64(text("data")!);
-    if (Number(message["memoryBytes"])) job.memoryBytes = Number(message["memoryBytes"]);
-    if (needsOf(message)) job.needs = needsOf(message);
     const { unique, after, batch, debounceMs } = linksOf(message),
       { now } = this.limits;
-    Object.assign(job, flowOf(message), defined({ unique, after, batch }));
-    if (message["trace"]) job.trace = message["trace"] as TraceContext;
+    Object.assign(job, optionsOf(message), defined({ unique, after, batch }));
     let wake!: () => void;
     const ended = new Promise<void>((resolve) => (wake = resolve));
     const end = (state: FakeJob["state"], atMs = this.clock.now(entry)) => {
@@ -435,11 +453,21 @@ export class FakeCluster {
       end,
     };
     setStart(entry, entry.dueMs ? { delayMs: debounceMs } : message, entry.times.enqueuedMs!);
-    this.timed ||= Boolean(limitsOf(entry).maxRunMs ?? linksOf(message).startWithinMs);
+    this.noteTimes(entry);
     this.differences.checkOrder(entry, this.unfinished);
     this.jobs.push(job);
     this.entries.set(job, entry);
     return entry;
+  }
+
+  private noteTimes(entry: Entry): void {
+    this.timed ||= Boolean(limitsOf(entry).maxRunMs ?? linksOf(entry.message).startWithinMs);
+  }
+
+  private cancelSuperseded(entry: Entry): void {
+    if (!entry.supersededBy || entry.active || entry.job.state !== "PENDING") return;
+    entry.job.error = `cancelled: superseded by job ${entry.supersededBy}`;
+    this.dependencies.stop(entry, "CANCELLED");
   }
 
   private async run(entry: Entry): Promise<void> {
@@ -470,6 +498,7 @@ export class FakeCluster {
       const reported = outcome && !("giveBackMs" in outcome && job.state === "PENDING");
       const paused = this.limits.drop(entry, reported ? entry.running!.cost : undefined, outcome);
       endAttempt(entry, paused ? { snoozeMs: 0 } : outcome); // a limit's pause replaces the job's own delay
+      this.cancelSuperseded(entry);
       if (job.limitedBy) this.admit();
       if (job.state === "PENDING")
         await setImmediate(); // other jobs get a turn between attempts
@@ -481,6 +510,10 @@ export class FakeCluster {
     this.limited.add(entry);
     this.skip();
   }
+}
+
+function reject(feature: string): never {
+  throw new Unsupported(feature);
 }
 
 function checkWorker(): never {

@@ -36,7 +36,7 @@ export function checkDeletable(entry: Entry, batch: Entry | undefined): void {
 }
 
 /** list returns all matches in one page, newest first. */
-export function list(entries: Entry[], filter: Json): Json {
+export function list(entries: Entry[], filter: Json, show: (entry: Entry) => Json = summary): Json {
   const supported = ["queue", "user", "kind", "batch"],
     given = Object.entries(filter).filter(([, value]) => value);
   for (const [name] of given)
@@ -46,5 +46,5 @@ export function list(entries: Entry[], filter: Json): Json {
     const values: Json = { ...job, batch: linksOf(message).batch };
     return given.every(([name, value]) => values[name] === value);
   });
-  return { jobs: matches.reverse().map((entry) => summary(entry)) };
+  return { jobs: matches.reverse().map((entry) => show(entry)) };
 }

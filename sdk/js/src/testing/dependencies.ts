@@ -1,8 +1,8 @@
 import { FairlaneError } from "../errors.js";
 import type { Json } from "../wire.js";
 import {
+  hasEnded,
   isBlocked,
-  isSettled,
   isUnfinished,
   linksOf,
   sealWithinMs,
@@ -50,7 +50,10 @@ export class FakeDependencies {
   link(entry: Entry): void {
     const { after, batch } = this.named(entry.message),
       open = linksOf(entry.message).open === true;
-    if (batch) connect(entry, batch);
+    if (batch) {
+      connect(entry, batch);
+      batch.liveMembers = (batch.liveMembers ?? 0) + 1;
+    }
     if (!open && !after.length) return;
     const counts = { unfinished: 0, succeeded: 0, failed: 0, timedOut: 0, cancelled: 0 };
     entry.waits = { jobs: [], counts, isBatch: open, open };
@@ -59,19 +62,23 @@ export class FakeDependencies {
     this.report(after, () => {});
   }
 
-  /** report tells the dependents of the settled ones among these jobs, and then the dependents of those it cancels. */
+  /** report tells the dependents of those of these jobs that have ended, and then the dependents of those it cancels. */
   report(entries: Entry[], start = this.start): void {
     const todo = [...entries];
     for (const entry of todo) {
-      if (!isSettled(entry)) continue;
-      this.unsealed.delete(entry);
+      if (!isUnfinished(entry)) this.unsealed.delete(entry);
+      if (!hasEnded(entry)) continue;
       const outcome = entry.timedOut ? "timedOut" : outcomes[entry.job.state as keyof typeof outcomes];
       for (const dependent of entry.dependents.splice(0)) {
         const waits = dependent.waits!;
         dependent.clock.skip(dependent, entry.times.finishedMs);
         waits.counts.unfinished--;
         waits.counts[outcome]++;
-        if (!isUnfinished(dependent)) continue;
+        if (entry.job.batch === dependent.job.id) dependent.liveMembers!--;
+        if (!isUnfinished(dependent)) {
+          todo.push(dependent); // its tree may have ended now
+          continue;
+        }
         if (outcome === "succeeded" || linksOf(dependent.message).when === "WHEN_ENDED") {
           if (!isBlocked(dependent)) start(dependent);
           continue;
@@ -87,10 +94,8 @@ export class FakeDependencies {
   seal(entry: Entry): Json {
     holds(isBatch(entry), "id", `job ${entry.job.id} is not a batch; create one with the option open`);
     const sealed = this.unsealed.delete(entry);
-    if (sealed) {
-      entry.waits!.open = false;
-      this.start(entry);
-    }
+    entry.waits!.open = false;
+    if (sealed) this.start(entry);
     return { sealed, state: wireState(entry) };
   }
 
@@ -98,10 +103,12 @@ export class FakeDependencies {
   stop(entry: Entry, state: "CANCELLED" | "FAILED"): void {
     const stopped = [entry];
     for (const one of stopped) {
-      if (one !== entry && !one.job.attempt) one.job.error = `cancelled with batch ${one.job.batch}`;
+      if (one !== entry && isUnfinished(one) && !one.job.attempt)
+        one.job.error = `cancelled with batch ${one.job.batch}`;
       if (isUnfinished(one)) one.end(one === entry ? state : "CANCELLED");
       one.running?.stop("CANCELLED");
-      for (const member of membersOf(one)) if (isUnfinished(member)) stopped.push(member);
+      for (const member of membersOf(one))
+        if (isUnfinished(member) || member.liveMembers) stopped.push(member);
     }
     this.report(stopped);
   }
@@ -125,6 +132,7 @@ export class FakeDependencies {
 const isBatch = ({ message }: Entry): boolean => linksOf(message).open === true;
 
 function connect(prerequisite: Entry, dependent: Entry): void {
+  prerequisite.wasAwaited = true;
   prerequisite.dependents.push(dependent);
   dependent.waits!.jobs.push(prerequisite);
   dependent.waits!.counts.unfinished++;
@@ -137,7 +145,8 @@ const membersOf = ({ waits, job }: Entry): Entry[] =>
 export function withPrerequisites(entries: Iterable<Entry>): Set<Entry> {
   const all = new Set(entries);
   for (const entry of all)
-    if (isBlocked(entry)) for (const one of entry.waits!.jobs) if (isUnfinished(one)) all.add(one);
+    if (isBlocked(entry) || entry.liveMembers)
+      for (const one of entry.waits!.jobs) if (isUnfinished(one) || one.liveMembers) all.add(one);
   return all;
 }
 

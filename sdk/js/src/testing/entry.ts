@@ -18,6 +18,11 @@ export interface Entry {
   aheadMs: number;
   fence?: string;
   retriedAs?: string;
+  supersededBy?: string;
+  /** wasAwaited: the job is or was a prerequisite or a member. */
+  wasAwaited?: boolean;
+  /** liveMembers is the number of members whose tree has not ended. */
+  liveMembers?: number;
   /** enqueuedMs and dueMs are on the clock of limits. dueMs is set only while the job is debounced. */
   enqueuedMs: number;
   dueMs?: number;
@@ -78,6 +83,9 @@ export const isUnfinished = ({ job }: Entry): boolean => job.state === "PENDING"
 /** isSettled reports whether a job has finished and its handler has returned. */
 export const isSettled = (entry: Entry): boolean => !isUnfinished(entry) && !entry.active;
 
+/** hasEnded reports whether a job and all of its members, at any depth, are settled. */
+export const hasEnded = (entry: Entry): boolean => isSettled(entry) && !entry.liveMembers;
+
 export function isBlocked(entry: Entry): boolean {
   const { waits } = entry;
   return isUnfinished(entry) && !!waits && !waits.source && (waits.open || waits.counts.unfinished > 0);
@@ -100,13 +108,13 @@ export function wireState(entry: Entry): string {
 
 /** wire is a job as the API returns it. */
 export function wire(entry: Entry): Json {
-  const { job, message, charged, result, progress, times, fence, retriedAs } = entry;
+  const { job, message, charged, result, progress, times, fence, retriedAs, supersededBy } = entry;
   const { id, queue, attempt } = job,
     state = wireState(entry);
   return {
     ...message,
     ...times,
-    ...{ id, queue, attempt, state, charged, progress, fence, retriedAs },
+    ...{ id, queue, attempt, state, charged, progress, fence, retriedAs, supersededBy },
     dueMs: state === "JOB_STATE_PENDING" ? undefined : times.dueMs,
     error: job.state === "SUCCEEDED" ? undefined : job.error,
     maxAttempts: maxAttemptsOf(entry),

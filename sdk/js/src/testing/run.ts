@@ -31,6 +31,8 @@ export class FakeRun {
     ...given
   }: {
     id?: string;
+    /** Defaults to `id`. */
+    origin?: string;
     kind?: string;
     queue?: string;
     user?: string;
@@ -107,6 +109,7 @@ export class FakeRun {
 function prerequisite(given: Partial<Prerequisite>, i: number): Prerequisite {
   const defaults = {
     id: String(i + 2),
+    origin: given.id ?? String(i + 2),
     kind: "test",
     queue: "default",
     labels: {},

@@ -1,6 +1,9 @@
 import { FairlaneError } from "../errors.js";
+import { defined } from "../options.js";
+import { flowOf, needsOf } from "../types.js";
 import { fromBase64, type Json } from "../wire.js";
-import { isBlocked, isSettled, isUnfinished, linksOf, type Entry } from "./entry.js";
+import type { FakeJob } from "./cluster.js";
+import { hasEnded, isBlocked, isSettled, isUnfinished, linksOf, type Entry } from "./entry.js";
 
 // Unique keys and debouncing in the fake cluster.
 
@@ -22,7 +25,7 @@ export function checkDuplicate(duplicate: Json, holder: Json, after: Entry[]): v
   const wanted = linksOf(duplicate),
     held = linksOf(holder);
   const matters = (one: Entry) =>
-    !isSettled(one) || (wanted.when !== "WHEN_ENDED" && one.job.state !== "SUCCEEDED");
+    !hasEnded(one) || (wanted.when !== "WHEN_ENDED" && one.job.state !== "SUCCEEDED");
   const asStrict = held.when !== "WHEN_ENDED" || wanted.when === "WHEN_ENDED";
   if (
     (wanted.batch && wanted.batch !== held.batch) ||
@@ -40,13 +43,45 @@ function maxDebounce(message: Json): number {
   return Number(maxDebounceMs) || 10 * Number(debounceMs);
 }
 
+const optionFields = ["memoryBytes", "needs", "limitedBy", "cost", "affinity", "trace"] as const;
+
+/** optionsOf returns the fields of a FakeJob that a duplicate replaces. */
+export function optionsOf(message: Json): Pick<FakeJob, (typeof optionFields)[number]> {
+  return defined({
+    memoryBytes: Number(message["memoryBytes"]) || undefined,
+    needs: needsOf(message),
+    ...flowOf(message),
+    trace: message["trace"] as FakeJob["trace"],
+  });
+}
+
+/** supersede marks the previous job of a key. It then starts no further attempt. */
+export function supersede(previous: Entry, next: Entry): void {
+  const debounced = ({ message }: Entry): boolean => Number(linksOf(message).debounceMs ?? 0) > 0;
+  if (debounced(previous) && debounced(next) && !previous.wasAwaited && previous.job.state !== "SUCCEEDED")
+    previous.supersededBy = next.job.id;
+}
+
 /** debounce applies a duplicate to the job that holds its key. */
 export function debounce(holder: Entry, duplicate: Json, now: number): void {
   const ms = Number(linksOf(duplicate).debounceMs ?? 0);
   if (!ms || holder.job.attempt) return;
   const { json, data } = duplicate as { json?: string; data?: string };
-  Object.assign(holder.message, { json, data });
-  holder.job.json = json;
+  const {
+      after,
+      when,
+      batch,
+      open,
+      maxDebounceMs = String(maxDebounce(holder.message)),
+    } = linksOf(holder.message),
+    { coordinator, idempotencyKey } = holder.message;
+  const options = defined({ ...linksOf(duplicate), after, when, batch, open, maxDebounceMs });
+  holder.message = { ...duplicate, coordinator, idempotencyKey, options };
+  for (const name of optionFields) delete holder.job[name];
+  Object.assign(holder.job, optionsOf(holder.message), { json });
+  const within = Number(linksOf(duplicate).startWithinMs ?? 0);
+  holder.times.startByMs =
+    within && !holder.dueMs && !isBlocked(holder) ? holder.clock.now() + within : undefined;
   if (data === undefined) delete holder.job.data;
   else holder.job.data = fromBase64(data);
   if (!holder.dueMs && !isBlocked(holder)) return;

@@ -1,4 +1,5 @@
 import { AsyncLocalStorage, AsyncResource } from "node:async_hooks";
+import { currentKey } from "../attempt.js";
 import type { Run, Running } from "./run.js";
 
 // Which attempt the calling code belongs to, and what happens to errors that nobody awaits.
@@ -11,7 +12,7 @@ interface Shared {
 }
 
 // Shared by all copies of the package. A handler thread always has two: its program, and the handler's import.
-const shared = ((globalThis as Record<symbol, unknown>)[Symbol.for("fairlane.current")] ??= {
+const shared = ((globalThis as Record<symbol, unknown>)[currentKey] ??= {
   storage: new AsyncLocalStorage(),
   guards: new Set(),
 }) as Shared;

@@ -63,12 +63,17 @@ export async function execute(
   };
   const layers: Layer[] = [];
   for (const one of middleware) if (one.aroundHandler) layers.push((next) => one.aroundHandler!(run, next));
+  let executed: Executed;
   try {
     await (layers.length ? around(layers, attempt) : attempt());
-    return { outcome: { result } };
+    executed = { outcome: { result } };
   } catch (error) {
-    return { outcome: outcomeOf(error), error };
+    executed = { outcome: outcomeOf(error), error };
   }
+  running.isDecided = true;
+  if (running.incomplete && !running.runsAgain(executed.outcome))
+    for (const cancel of running.incomplete.values()) await cancel();
+  return executed;
 }
 
 /** Another attempt would meet the same invalid value. */

@@ -1,3 +1,4 @@
+import type { Attempt } from "../attempt.js";
 import { FairlaneError, invalid, TimedOut } from "../errors.js";
 import { logTo, warnOnceTo, type Warn } from "../log.js";
 import { resultsQuery, type Prerequisite, type ResultsOptions, type ResultsQuery } from "../prerequisites.js";
@@ -6,12 +7,14 @@ import type { TraceContext } from "../trace.js";
 import { argsOf, flowOf, needsOf, prerequisitesOf, time, type Prerequisites } from "../types.js";
 import { isBytes, tagOf } from "../values.js";
 import type { Json } from "../wire.js";
-import type { Stop } from "./messages.js";
+import type { Outcome, Stop } from "./messages.js";
 import { outcomeOf, truncate } from "./steer.js";
 
 /** One attempt of a job, passed to the handler. */
 export interface Run {
   readonly id: string;
+  /** The ID of the first job in this place of a chain or batch. It differs from `id` only in a retry that took that place. */
+  readonly origin: string;
   readonly kind: string;
   readonly queue: string;
   readonly user: string;
@@ -76,7 +79,7 @@ export interface Run {
    */
   setCost(cost: number): void;
   /**
-   * Yields the jobs that this job waited for, by ascending ID, with their states, results and errors. It reads
+   * Yields the jobs that this job waited for, by ascending origin, with their states, results and errors. It reads
    * them page by page, and needs only the worker role. If some were deleted, it throws RESULTS_MISSING unless
    * you pass `allowMissing`. It throws the reason of `signal` once that has aborted.
    */
@@ -126,7 +129,7 @@ const lazySignal = {
 };
 
 /** Running is the run of one handler, seen from the worker. */
-export class Running {
+export class Running implements Attempt {
   readonly run: Run;
   readonly args: () => unknown;
   /** stoppedAt is when the handler was first told to stop. */
@@ -136,6 +139,8 @@ export class Running {
   cost: number | undefined;
   /** warnings is the worker's log. A handler that a test calls directly warns on the console. */
   warnings: Warn | undefined;
+  isDecided = false;
+  incomplete: Attempt["incomplete"];
   /** stopping is made for the first one who asks for the signal: most handlers never do. */
   private stopping: AbortController | undefined;
   private stopped: FairlaneError | undefined;
@@ -161,6 +166,7 @@ export class Running {
     this.args = () => argsOf(this.job);
     const run: Omit<Run, "signal"> = {
       id: text("id"),
+      origin: text("origin") || text("id"),
       kind: text("kind"),
       queue: text("queue"),
       user: text("user"),
@@ -207,6 +213,23 @@ export class Running {
     };
     Object.defineProperty(run, owner, { value: this });
     this.run = Object.defineProperty(run, "signal", lazySignal) as Run;
+  }
+
+  get isRepeat(): boolean {
+    return this.run.attempt > 1 || this.job["retryOf"] !== undefined;
+  }
+
+  /** runsAgain reports whether the job can have another attempt after this outcome. */
+  runsAgain(outcome: Outcome): boolean {
+    const { stoppedBy, run } = this;
+    if (stoppedBy === "CANCELLED") return false;
+    if (stoppedBy === "LOST_CLAIM") return true;
+    if (stoppedBy === "TIMED_OUT")
+      return (
+        !run.lastAttempt && (this.job["limits"] as Json | undefined)?.["onTimeout"] !== "ON_TIMEOUT_FAIL"
+      );
+    if ("result" in outcome) return false;
+    return stoppedBy === "DRAINING" || !("error" in outcome) || !(outcome.discard || run.lastAttempt);
   }
 
   private clamped(fraction: number): number {

@@ -90,6 +90,7 @@ const job = new Message({
   charged: [11, "int32"],
   maxAttempts: [12, "int32"],
   labels: [22, entry("string"), "map"],
+  retryOf: [23, "uint64"],
   coordinator: [28, "string"],
   schedule: [29, "string"],
   fireMs: [30, "int64"],
@@ -121,6 +122,7 @@ const job = new Message({
       source: [12, "uint64"],
     }),
   ],
+  origin: [44, "uint64"],
 });
 
 export function jobOf(claimed: ClaimedJob): Json {
