@@ -28,8 +28,8 @@ export async function submit(
   mode: Mode,
   o: Cancel & Resuming,
 ): Promise<Outcome[]> {
-  const flat = drafts.flatMap((job) => (job.callback ? [job, job.callback] : [job])),
-    hasCallbacks = flat.length > drafts.length;
+  const hasCallbacks = drafts.some(({ callback }) => callback),
+    flat = hasCallbacks ? drafts.flatMap((job) => (job.callback ? [job, job.callback] : [job])) : drafts;
   if (mode !== "each" && flat.length > maxJobs) {
     const want =
       mode === "chain"
@@ -63,6 +63,7 @@ export async function submit(
     );
     const added = (await deliver(client, rest, mode, o)).values();
     outcomes = jobs.map((_, i) => found[i] ?? added.next().value!);
+    if (!hasCallbacks) return outcomes;
     return outcomes.flatMap((one, i) =>
       drafts[i]!.callback ? [one, isFailure(one) ? one : (one.callback ?? {})] : [one],
     );
