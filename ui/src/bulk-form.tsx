@@ -2,8 +2,9 @@ import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import type { Target } from "./bulk.js";
 import type { Texts } from "./fields.js";
 import { Form, Inputs, openForm } from "./form.js";
-import { type Action, actions, runNow } from "./job-actions.js";
+import { type Action, actions, hasRepairs, repair, runNow } from "./job-actions.js";
 import { Act, Command } from "./parts.js";
+import { type Repair, RepairForm, repairsOf } from "./repair-form.js";
 import { count, some } from "./words.js";
 
 /** BulkButtons has a button for each action that has a target. done receives a summary of the outcome. */
@@ -13,18 +14,35 @@ export const BulkButtons = (p: {
   done: (outcome: string) => void;
 }) => (
   <>
-    {actions.filter(p.target).map((action) => (
-      <Act
-        key={action.label}
-        label={action === runNow ? `${action.label}: ${p.jobs}` : action.phrase(p.jobs)}
-        command={p.target(action)!.command}
-        act={() => openForm(<BulkForm action={action} target={p.target(action)!} done={p.done} />)}
-      >
-        {action.label}…
-      </Act>
-    ))}
+    {actions
+      .filter((action) => (action !== repair || hasRepairs()) && p.target(action))
+      .map((action) => (
+        <Act
+          key={action.label}
+          label={action === runNow ? `${action.label}: ${p.jobs}` : action.phrase(p.jobs)}
+          command={p.target(action)!.command}
+          act={() =>
+            openForm(
+              action === repair ? (
+                <RepairForm of={repairOf(p.target(action)!, p.jobs)} done={p.done} />
+              ) : (
+                <BulkForm action={action} target={p.target(action)!} done={p.done} />
+              ),
+            )
+          }
+        >
+          {action.label}…
+        </Act>
+      ))}
   </>
 );
+
+const repairOf = ({ filter, command, skipped }: Target, jobs: string): Repair => ({
+  title: repair.phrase(jobs),
+  command,
+  skipped,
+  run: (dryRun) => repairsOf(filter, dryRun),
+});
 
 /** useCount counts a target's jobs by state. closed.current becomes true when the dialog closes. */
 function useCount(target: Target) {

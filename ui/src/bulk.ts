@@ -22,6 +22,8 @@ export interface Target {
   /** skipped says which jobs the action leaves out. */
   skipped?: string;
   command: string;
+  /** filter selects the same jobs. */
+  filter: JobFilter;
   count(): AsyncIterable<[state: string, jobs: number]> | Iterable<[state: string, jobs: number]>;
   change(update?: Message): AsyncIterable<Step>;
 }
@@ -34,6 +36,7 @@ export function selectedJobs(action: Action, selected: Job[]): Target | undefine
   return {
     skipped: others ? `This action does not apply to ${others} of the ${selected.length} selected jobs.` : "",
     command: `fairlane job ${action.command} ${jobs.map((job) => job.id).join(" ")}`,
+    filter: { ids: jobs.map((job) => job.id) },
     count: () => jobs.map((job): [string, number] => [stateOf(job), 1]),
     // Unlike the bulk methods, a request per job reports why a job was skipped.
     async *change(update) {
@@ -84,6 +87,7 @@ export function matchingJobs(
     line,
     skipped: others && `Jobs that were ${others} are skipped unless the filter includes state:${others}.`,
     command: `fairlane job ${action.command} --all-matching ${flags}`,
+    filter: inStates(states),
     async *count() {
       // A dry run needs an update, but its values are not known yet and do not affect the count.
       const update = action.update && { priority: 0 };

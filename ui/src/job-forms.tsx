@@ -11,6 +11,7 @@ import {
   changeJob,
   changePriority,
   changeStart,
+  hasRepairs,
   remove,
   retry,
   runNow,
@@ -19,6 +20,7 @@ import { useLive } from "./live.js";
 import { jobFields } from "./options.gen.js";
 import { Act } from "./parts.js";
 import { parsePayload, payloadTexts } from "./payload.js";
+import { RepairButton } from "./repair-form.js";
 import { go, to } from "./route.js";
 
 // The buttons and dialogs that create or change one job.
@@ -58,7 +60,7 @@ export const JobInputs = ({ fields }: { fields: Field[] }) => (
 /** createJob calls a method that returns a job's ID, and opens that job. */
 async function createJob(method: Method, request: object): Promise<void> {
   const { id, deduplicated } = (await change(method, request)) as EnqueueResponse;
-  go(to(["jobs", id], { deduplicated: deduplicated ? "true" : "" }));
+  go(to(["jobs", id], { deduplicated: deduplicated ? (method === retry.method ? "retry" : "true") : "" }));
 }
 
 /** NewJob is the button that creates a job. */
@@ -91,15 +93,20 @@ export function NewJob({ queue }: { queue?: string }) {
   return <Act act={open}>New job…</Act>;
 }
 
-/** isLinked reports whether a job has options that its retry does not get. */
+/** isLinked reports whether a job has options whose effect on a retry needs an explanation. */
 const isLinked = ({ options: o }: Job): boolean => !!(o?.unique ?? o?.after ?? o?.batch ?? o?.open);
 
-const Unlinked = () => (
-  <p>
-    The new job does not wait for the original's prerequisites, does not join its batch, and has no unique
-    key.
-  </p>
-);
+function RetryNote({ job: { options: o } }: { job: Job }) {
+  return (
+    <p>
+      {(o?.after ?? o?.batch ?? o?.open) &&
+        (hasRepairs()
+          ? "The new job takes this job's place in its chain or batch, and waits for the prerequisites and members that are unfinished. It does not retry the unsuccessful ones, or the jobs that this failure cancelled; Repair does. "
+          : "The new job does not wait for the original's prerequisites, and does not join its batch. ")}
+      {o?.unique && "The new job does not hold the unique key."}
+    </p>
+  );
+}
 
 const EditAndRetry = ({ job }: { job: Job }) => (
   <Form
@@ -112,13 +119,13 @@ const EditAndRetry = ({ job }: { job: Job }) => (
     }
   >
     <p>This creates a new job with the same options and the payload below. Job {job.id} keeps its payload.</p>
-    {isLinked(job) && <Unlinked />}
+    {isLinked(job) && <RetryNote job={job} />}
     <PayloadInput rows={12} />
   </Form>
 );
 
-/** JobButtons shows the actions that the job's state and the caller's key allow. */
-export function JobButtons({ job, done }: { job: Job; done: () => void }) {
+/** JobButtons shows the actions that the job's state and the caller's key allow. `broken` is the job of its pipeline to repair. */
+export function JobButtons({ job, broken, done }: { job: Job; broken?: Job; done: () => void }) {
   useLive();
   const { id } = job;
   const apply = (action: Action, edits: Texts = {}) =>
@@ -154,6 +161,13 @@ export function JobButtons({ job, done }: { job: Job; done: () => void }) {
     retryJob = () => createJob(retry.method, { id });
   return (
     <span class="job-actions">
+      {broken && (
+        <RepairButton
+          job={broken}
+          label={broken.id === id ? "Repair…" : `Repair job ${broken.id}…`}
+          done={done}
+        />
+      )}
       <SealButton job={job} done={done} />
       {button(runNow, undefined, blocked ? "End delay" : runNow.label)}
       {withDialog(changePriority, { priority: String(job.priority ?? 0) })}
@@ -165,7 +179,7 @@ export function JobButtons({ job, done }: { job: Job; done: () => void }) {
         ? confirmed(
             retry,
             <Form title={`Retry job ${id}?`} confirm="Retry" submit={retryJob}>
-              <Unlinked />
+              <RetryNote job={job} />
             </Form>,
           )
         : button(retry, retryJob)}

@@ -11,7 +11,8 @@ import { live, type Reading, useReading } from "./live.js";
 import { queueFields } from "./options.gen.js";
 import { At, JobLink, Lasts, LimitedBy, Panel, Said, stateOf, User } from "./parts.js";
 import { decodeText, indentJson } from "./payload.js";
-import { PrerequisitesPanel, readRelated, type Related } from "./prerequisites.js";
+import { repairTarget } from "./pipeline-tree.js";
+import { JobLinks, PipelinePanel, type PipelineReading, usePipeline } from "./pipeline.js";
 import { place, to } from "./route.js";
 import { amount, bytes, count, num, term } from "./words.js";
 import { readWhy, type Waiting, WhyWaiting } from "./why.js";
@@ -26,19 +27,18 @@ interface Data {
   steps: Step[];
   waiting?: Waiting;
   attempts?: AttemptList;
-  related: Related;
+  needsRetry?: string[];
 }
 
 async function readJob(id: string, signal: AbortSignal): Promise<Data> {
   const { job, ...effective } = await read("JobService/Get", { id }, signal);
   const attempts = job.attempt && !job.redacted ? await readAttempts(id, signal) : undefined;
-  const related = await readRelated(job, signal);
   if (["pending", "scheduled"].includes(stateOf(job))) {
     const waiting = await readWhy(job, signal);
-    return { job, steps: waiting.why.steps ?? [], waiting, attempts, related, effective };
+    return { job, steps: waiting.why.steps ?? [], waiting, attempts, effective };
   }
   const why = await read("JobService/Why", { id }, signal);
-  return { job, steps: why.steps ?? [], attempts, related, effective };
+  return { job, steps: why.steps ?? [], attempts, needsRetry: why.needsRetry, effective };
 }
 
 export function JobView({ id }: { id: string }) {
@@ -46,12 +46,14 @@ export function JobView({ id }: { id: string }) {
     "job " + id,
     (signal) => readJob(id, signal),
     // A job that waits depends on all others; another one on its own events alone.
-    (event) =>
-      event.job === id ||
-      reading.data?.waiting !== undefined ||
-      !!reading.data?.job.prerequisites?.unfinished,
+    (event) => event.job === id || reading.data?.waiting !== undefined || !!reading.data?.needsRetry,
   );
-  const { data, error } = reading;
+  const { data, error } = reading,
+    pipeline = usePipeline(id);
+  const done = (): void => {
+    reading.again();
+    pipeline.again();
+  };
   if (error && ["UNKNOWN_JOB", "INVALID_ARGUMENT", "MALFORMED"].includes(reasonOf(error) ?? ""))
     return (
       <Page title={id} parent={["Jobs", "jobs"]}>
@@ -77,21 +79,33 @@ export function JobView({ id }: { id: string }) {
       parent={["Jobs", "jobs"]}
       of={reading}
       command={`fairlane job why ${id}`}
-      acts={data && <JobButtons job={data.job} done={reading.again} />}
+      acts={
+        data && (
+          <JobButtons
+            job={data.job}
+            broken={pipeline.data ? repairTarget(pipeline.data) : undefined}
+            done={done}
+          />
+        )
+      }
     >
-      {data && <Body data={data} done={reading.again} />}
+      {data && <Body data={data} pipeline={pipeline} done={done} />}
     </Page>
   );
 }
 
-function Body({ data, done }: { data: Data; done: () => void }) {
-  const { job, steps, waiting, attempts, related } = data,
+function Body({ data, pipeline, done }: { data: Data; pipeline: PipelineReading; done: () => void }) {
+  const { job, steps, waiting, attempts, needsRetry } = data,
     state = stateOf(job);
   const failed = state === "failed" || state === "timed_out",
-    prerequisites = <PrerequisitesPanel job={job} related={related} />;
+    panel = <PipelinePanel id={job.id} reading={pipeline} />,
+    deduplicated = place().query.get("deduplicated");
   return (
     <>
-      {place().query.has("deduplicated") && (
+      {deduplicated === "retry" && (
+        <p role="status">No new job was created, because this job is already the retry.</p>
+      )}
+      {deduplicated && deduplicated !== "retry" && (
         <p role="status">
           No new job was created, because this job already has that idempotency key
           {job.options?.unique && " or unique key"}.
@@ -131,15 +145,30 @@ function Body({ data, done }: { data: Data; done: () => void }) {
           <b>
             This job was cancelled because its prerequisite, job <JobLink id={job.prerequisites.cause} />, did
             not succeed.
-          </b>
+          </b>{" "}
+          {needsRetry && (
+            <>
+              Before it can run, {needsRetry.length > 1 ? "jobs" : "job"} <JobLinks ids={needsRetry} /> must
+              be retried.
+            </>
+          )}
+        </p>
+      )}
+      {job.supersededBy && (
+        <p class="lead">
+          <b>
+            This job was superseded by job <JobLink id={job.supersededBy} />, a newer change with the same
+            unique key.
+          </b>{" "}
+          It starts no further attempt, and cannot be retried.
         </p>
       )}
       {waiting ? (
         <WhyWaiting job={job} waiting={waiting} done={done}>
-          {prerequisites}
+          {panel}
         </WhyWaiting>
       ) : (
-        prerequisites
+        panel
       )}
       <div class="cols">
         <div>
@@ -214,19 +243,22 @@ function Output({ job }: { job: Job }) {
   );
 }
 
+/** duringAttempt are the rules of steps that can occur without ending an attempt. */
+const duringAttempt = ["superseded", "repaired", "retry_refused", "callback_renewed"];
+
 /** attempts as bars over the time of the job. */
 function bars(job: Job, steps: Step[]): { from: number; to: number; state: string }[] {
   const now = num(job.finishedMs) || live.now(),
     out: { from: number; to: number; state: string }[] = [];
   steps.forEach((step, i) => {
     if (step.rule !== "claimed") return;
-    const end = steps[i + 1],
+    const end = steps.slice(i + 1).find(({ rule }) => !duringAttempt.includes(rule)),
       over = end?.rule ?? "running";
     const state = over.startsWith("succeeded")
       ? "succeeded"
       : over === "running"
         ? "running"
-        : /^(snoozed|rate_limited|released|cancelled|let_go)/.test(over)
+        : /^(snoozed|rate_limited|released|cancelled|superseded_cancelled|let_go)/.test(over)
           ? "cancelled"
           : "failed";
     out.push({ from: num(step.atMs), to: end ? num(end.atMs) : now, state });
@@ -248,6 +280,7 @@ function stepWords({ rule, text, worker, lane = 0, attempt, by }: Step): [what: 
       return ["enqueued", text.replace(/^enqueued /, "")];
     case "batch_cancelled":
     case "prerequisite_failed":
+    case "superseded_cancelled":
       return ["cancelled", text.replace(/^cancelled,? /, "")];
     case "delayed":
       return ["enqueued", text.replace(/^enqueued( by .*?)?, /, "") + (name && `, ${name}`)];
@@ -488,6 +521,15 @@ function Facts({ job, effective }: { job: Job; effective: Effective }) {
             <dd>
               <a href={to("jobs", { f: term("schedule", job.schedule) })}>{job.schedule}</a>, for{" "}
               <At ms={job.fireMs} />
+            </dd>
+          </>
+        )}
+        {job.origin && (
+          <>
+            <dt>Origin</dt>
+            <dd>
+              <JobLink id={job.origin} />
+              <span class="sub">, whose place this job took</span>
             </dd>
           </>
         )}

@@ -14,7 +14,7 @@ import {
 import { limitCommand } from "./flow.js";
 import { live } from "./live.js";
 import { Act, At, Command, JobLink, may, mayPause, No, Panel, Said, userName, Yes } from "./parts.js";
-import { JobLinks, membersAddress } from "./prerequisites.js";
+import { JobLinks, membersAddress } from "./pipeline.js";
 import { to } from "./route.js";
 import { amount, bytes, count, laneMemory, laneSize, num, shell, some, span } from "./words.js";
 
@@ -144,7 +144,8 @@ function reason(why: WhyResponse, job: Job, lanes: LaneState[]): string {
 /** awaited names what a blocked job waits for. */
 function awaited({ value, most, untilMs }: Constraint): string {
   const jobs = num(value) && `${count(value)} of its ${some(num(most), "prerequisite")} to finish`;
-  return [jobs, num(untilMs) && "the batch to be sealed"].filter(Boolean).join(", and for ");
+  const awaited = [jobs, num(untilMs) && "the batch to be sealed"].filter(Boolean).join(", and for ");
+  return awaited || "the repair that created it, or for the job that it replaces to stop";
 }
 
 /** limitState says after a limit's name why it admits no job. */
@@ -208,6 +209,11 @@ export function WhyWaiting(p: {
     <>
       <p class="lead">
         <b>{reason(why, job, lanes)}</b> {!never && then(start)}{" "}
+        {why.blockedBy && why.blockedBy !== job.id && (
+          <>
+            It is held up by job <JobLink id={why.blockedBy} />.{" "}
+          </>
+        )}
         {why.estimated && !job.prerequisites?.blocked && (
           <span class="sub">
             The order is an estimate, because run times, limits, affinities, holds, exclusions or back-offs
@@ -336,7 +342,9 @@ function Needed(p: {
               </>
             )}
             {job.options?.open && value > after.length && (
-              <a href={membersAddress(job.id, "scheduled,pending,running")}>List the unfinished members</a>
+              <a href={membersAddress(job.origin ?? job.id, "scheduled,pending,running")}>
+                List the unfinished members
+              </a>
             )}
           </>,
           comes,

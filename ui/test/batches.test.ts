@@ -30,7 +30,7 @@ test("a batch shows its progress and members, and can be sealed and cancelled", 
   await failNext(worker, markup, true);
 
   await signInAs("viewer", { users: ["ana"] });
-  await signed.shows(`jobs/${batch}`, /open, 4 of 12 finished/, /Newest members/);
+  await signed.shows(`jobs/${batch}`, /open, 4 of 12 finished/, /2 not shown/);
   assert.equal(await button(/Seal|Cancel/).count(), 0);
 
   await signInAs("client", { users: ["ana"] });
@@ -96,7 +96,8 @@ test("a job from the form waits for other jobs, and links to the one that cancel
   await signed.shows(`jobs/${id}`, new RegExp(`because its prerequisite, job ${first}, did not succeed`));
   await inspect("dependency-cancelled");
   await button("Retry…").click();
-  assert.match(await dialog().innerText(), /does not wait for the original's prerequisites/);
+  assert.match(await dialog().innerText(), /takes this job's place/);
   await confirm("Retry");
-  await sees("This job is a manual retry and waits for nothing");
+  await sees("whose place this job took");
+  await sees("1 of 2 finished");
 });
