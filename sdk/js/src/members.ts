@@ -1,5 +1,5 @@
 import type { Client } from "./client.js";
-import { explainOldNode } from "./control.js";
+import { reasonOf } from "./errors.js";
 import { bytesOf, checksum, type Payload } from "./payloads.js";
 import type { Added } from "./split.js";
 import type { Json } from "./wire.js";
@@ -93,25 +93,14 @@ export class ExistingMembers {
   }
 
   private async read(): Promise<Index> {
-    const { client, batch, signal } = this,
-      members = new Map<string, Member>();
-    for (let beforeId: string | undefined = "0"; beforeId;) {
-      const page: { jobs?: Json[]; nextBeforeId?: string } = await client
-        .read<Json>("ExportService/ExportJobs", { filter: { batch }, beforeId }, { signal })
-        .catch(explainOldNode);
-      // Newest first, so a retry comes before the job that it replaced.
-      for (const job of page.jobs ?? []) {
-        const {
-            id,
-            origin = id,
-            retriedAs = id,
-          } = job as { id: string; origin?: string; retriedAs?: string },
-          hash = await hashOf(await client.payloads.openJob(job)),
-          current = members.get(origin)?.id ?? retriedAs;
-        members.delete(origin);
-        members.set(origin, { origin, id: current, hash, after: linksOf(job).after ?? [] });
-      }
-      beforeId = page.nextBeforeId;
+    const members = new Map<string, Member>();
+    // Newest first, so a retry comes before the job that it replaced.
+    for await (const job of this.stored()) {
+      const { id, origin = id, retriedAs = id } = job as { id: string; origin?: string; retriedAs?: string },
+        hash = await hashOf(await this.client.payloads.openJob(job)),
+        current = members.get(origin)?.id ?? retriedAs;
+      members.delete(origin);
+      members.set(origin, { origin, id: current, hash, after: linksOf(job).after ?? [] });
     }
     const index: Index = { byHash: new Map(), byPrevious: new Map() };
     for (const member of members.values()) {
@@ -119,6 +108,26 @@ export class ExistingMembers {
       for (const previous of member.after) append(index.byPrevious, previous, member);
     }
     return index;
+  }
+
+  /** stored yields the members with their payloads. */
+  private async *stored(): AsyncGenerator<Json, void, void> {
+    const read = <T>(method: string, request: object) =>
+      this.client.read<T>(method, request, { signal: this.signal });
+    for (let beforeId: string | undefined = "0"; beforeId;) {
+      const request = { filter: { batch: this.batch }, beforeId, limit: 1000 };
+      let page: { jobs?: Json[]; nextBeforeId?: string };
+      try {
+        page = await read("ExportService/ExportJobs", request);
+        yield* page.jobs ?? [];
+      } catch (error) {
+        if (reasonOf(error) !== "UNKNOWN_METHOD") throw error;
+        // Release 246fb86 has batches, but no export.
+        page = await read("JobService/List", request);
+        for (const { id } of page.jobs ?? []) yield (await read<{ job: Json }>("JobService/Get", { id })).job;
+      }
+      beforeId = page.nextBeforeId;
+    }
   }
 }
 

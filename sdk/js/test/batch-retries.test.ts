@@ -131,8 +131,12 @@ test("a later attempt finds the existing members in the fake", async () => {
   });
 });
 
-test("a chain is found only as a whole, and a failed callback adds nothing later", async (t) => {
-  const client = connect(t),
+/** withoutExport makes a node respond as those of release 246fb86 do. */
+const withoutExport: typeof fetch = (url, init) =>
+  fetch((url as string).replace("ExportJobs", "Unknown"), init);
+
+test("a chain is found only as a whole, even without an export, and a failed callback adds nothing later", async (t) => {
+  const client = connect(t, { fetch: withoutExport }),
     queue = `q${++queues}`,
     late = signal<unknown>(),
     options = { queue: "idle" };
