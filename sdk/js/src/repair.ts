@@ -77,8 +77,6 @@ export async function repairMany(client: Client, filter: Json, dryRun: boolean, 
 }
 
 function incomplete({ reason, message, code, metadata }: FairlaneError, retried: number): FairlaneError {
-  const text =
-    `the repair retried ${retried} ${retried === 1 ? "job" : "jobs"}, but not job ${metadata["job"]}: ` +
-    `${message.replace(/[.;,]? Nothing was changed\.?/i, ".").replace(/\.*$/, ".")} Repeating the repair continues it.`;
+  const text = `${message} The repair retried ${retried} ${retried === 1 ? "job" : "jobs"}, and repeating it continues where it stopped.`;
   return new FairlaneError(reason, text, { code, metadata: { ...metadata, retried: String(retried) } });
 }

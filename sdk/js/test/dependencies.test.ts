@@ -237,7 +237,8 @@ both("a job waits for its prerequisites, and a failure cancels the chain", async
 
   const retried = await next.retry();
   assert.deepEqual(((await retried.wait()) as typeof outcome).results, outcome.results);
-  assert.equal((await retried.get()).prerequisites?.source, next.id);
+  const { origin, prerequisites } = await retried.get();
+  assert.equal(prerequisites?.source ?? origin, next.id); // only a cluster retries it in place
   await good.delete();
   await assert.rejects(all(always.results()), fails("RESULTS_MISSING", /1 of the .* was deleted/));
   assert.deepEqual(

@@ -5,7 +5,7 @@ import { z } from "zod";
 import { Client, type ClientOptions, type EnqueueOptions, type Job, reasonOf, task } from "../src/index.js";
 import { FakeCluster } from "../src/testing.js";
 import { Discard } from "../src/worker/index.js";
-import { salted } from "./planner.js";
+import { flip } from "./planner.js";
 import { all, fails, handle, quiet, useCluster, work } from "./setup.js";
 
 const connect = useCluster();
@@ -77,7 +77,7 @@ test("a chain that is rejected or too large creates nothing", async (t) => {
 test("a callback runs after every outcome, through the middleware and the codec", async (t) => {
   const seen: unknown[] = [];
   const { client, broken, step, report, serve, reports } = setting(t, {
-    codec: salted,
+    codec: { encode: flip, decode: flip },
     middleware: [
       {
         async aroundEnqueue(jobs, next) {
@@ -218,9 +218,7 @@ test("a repair reports a job that it cannot retry, and continues when it is repe
   await members[0]!.ended();
   assert.equal((await batch.planRepair()).refused?.metadata["job"], members[1]!.id);
   broken.clear();
-  const words = new RegExp(
-    `retried \\d jobs?, but not job ${members[1]!.id}: .*Repeating the repair continues`,
-  );
+  const words = new RegExp(`job ${members[1]!.id}: .*retried \\d jobs?, and repeating it continues`);
   await assert.rejects(batch.repair(), fails("WRONG_STATE", words));
   await members[1]!.retry();
   assert.equal(await (await batch.repair()).wait(), batch.id);

@@ -58,7 +58,8 @@ export function optionsOf(message: Json): Pick<FakeJob, (typeof optionFields)[nu
 /** supersede marks the previous job of a key. It then starts no further attempt. */
 export function supersede(previous: Entry, next: Entry): void {
   const debounced = ({ message }: Entry): boolean => Number(linksOf(message).debounceMs ?? 0) > 0;
-  if (debounced(previous) && debounced(next) && !previous.wasAwaited && previous.job.state !== "SUCCEEDED")
+  const isSpared = previous.wasAwaited ?? linksOf(previous.message).open;
+  if (debounced(previous) && debounced(next) && !isSpared && previous.job.state !== "SUCCEEDED")
     previous.supersededBy = next.job.id;
 }
 
@@ -67,15 +68,18 @@ export function debounce(holder: Entry, duplicate: Json, now: number): void {
   const ms = Number(linksOf(duplicate).debounceMs ?? 0);
   if (!ms || holder.job.attempt) return;
   const { json, data } = duplicate as { json?: string; data?: string };
-  const {
-      after,
-      when,
-      batch,
-      open,
-      maxDebounceMs = String(maxDebounce(holder.message)),
-    } = linksOf(holder.message),
+  const { uniqueUntil, debounceMs, maxDebounceMs, after, when, batch, open } = linksOf(holder.message),
     { coordinator, idempotencyKey } = holder.message;
-  const options = defined({ ...linksOf(duplicate), after, when, batch, open, maxDebounceMs });
+  const options = defined({
+    ...linksOf(duplicate),
+    uniqueUntil,
+    debounceMs,
+    maxDebounceMs,
+    after,
+    when,
+    batch,
+    open,
+  });
   holder.message = { ...duplicate, coordinator, idempotencyKey, options };
   for (const name of optionFields) delete holder.job[name];
   Object.assign(holder.job, optionsOf(holder.message), { json });
