@@ -116,7 +116,7 @@ export const repair: Action = {
   label: "Repair",
   phrase: (jobs) => `Repair ${jobs}`,
   explanation:
-    "A repair also retries the unsuccessful jobs that a job needs, and those that its failure cancelled. Each waits for its prerequisites, and only a callback runs again after it has succeeded.",
+    "A repair also retries the unsuccessful jobs that a job needs, and those that its failure cancelled. Each waits for its prerequisites. Jobs that succeeded do not run again, except for callbacks.",
   command: "repair",
 };
 

@@ -114,8 +114,12 @@ class Reader {
     if (earlier.more) rows.push(this.more("earlier", earlier.jobs[0] ?? focus, depth));
     for (const job of earlier.jobs) rows.push(...(await this.tree(job, depth)));
     rows.push(...own);
-    for (const job of later.jobs) rows.push(...(await this.tree(job, depth)));
-    if (later.more) rows.push(this.more("later", later.jobs.at(-1) ?? focus, depth));
+    // Any job can wait for a member. One that is not in the same batch, such as a callback, comes after the batch.
+    const depthOf = (job: Job): number => (job.options?.batch === focus.options?.batch ? depth : 0),
+      last = later.jobs.at(-1) ?? focus;
+    for (const job of later.jobs.toSorted((a, b) => depthOf(b) - depthOf(a)))
+      rows.push(...(await this.tree(job, depthOf(job))));
+    if (later.more) rows.push(this.more("later", last, depthOf(last)));
     return rows;
   }
 

@@ -145,7 +145,10 @@ export function PipelinePanel({ id, reading }: { id: string; reading: PipelineRe
   if (!data && !error) return null;
   const { focus, rows = [] } = data ?? {},
     of = focus?.prerequisites,
-    members = focus ? memberCount(focus) : 0;
+    members = focus ? memberCount(focus) : 0,
+    current = new Map(
+      rows.flatMap((row) => ("job" in row ? [[originOf(row.job), row.job.id] as const] : [])),
+    );
   return (
     <Panel
       title="Pipeline"
@@ -153,7 +156,9 @@ export function PipelinePanel({ id, reading }: { id: string; reading: PipelineRe
       note={
         of && (
           <>
-            <span class="sub">{summary(focus, of)}</span>
+            <span class="sub">
+              {focus.options?.open ? "Batch" : "Prerequisites"}: {summary(focus, of)}
+            </span>
             <span class="grow" />
             {members > 0 && <a href={membersAddress(originOf(focus))}>List {some(members, "member")}</a>}
           </>
@@ -184,6 +189,7 @@ export function PipelinePanel({ id, reading }: { id: string; reading: PipelineRe
               <TreeJob
                 row={row}
                 pageId={id}
+                current={current}
                 isFocus={row.job === focus}
                 toggle={() => {
                   view.open.set(originOf(row.job), !row.open);
@@ -206,10 +212,20 @@ export function PipelinePanel({ id, reading }: { id: string; reading: PipelineRe
   );
 }
 
-function TreeJob(p: { row: JobRow; pageId: string; isFocus: boolean; toggle: () => void }) {
+/** TreeJob is the row of a job. `current` has the ID that is shown for each origin. */
+function TreeJob(p: {
+  row: JobRow;
+  pageId: string;
+  current: Map<string, string>;
+  isFocus: boolean;
+  toggle: () => void;
+}) {
   const { job, open } = p.row,
     { id, options, prerequisites: of } = job,
-    after = [...new Set(options?.after)],
+    // A callback that no longer waits belongs to the outcome before a retry.
+    after = [...new Set(options?.after)].map((one) =>
+      options?.callback && !of?.blocked ? one : (p.current.get(one) ?? one),
+    ),
     failures = num(of?.failed) + num(of?.timedOut);
   return (
     <>
@@ -252,7 +268,14 @@ function TreeJob(p: { row: JobRow; pageId: string; isFocus: boolean; toggle: () 
             <Bar of={of} label={`Finished members of batch ${id}`} />
             <span>
               {summary(job, of)}
-              {failures > 0 && <span class="failed">, {count(failures)} failed</span>}
+              {failures > 0 && (
+                <>
+                  ,{" "}
+                  <a class="failed" href={membersAddress(originOf(job), "failed,timed_out")}>
+                    {count(failures)} failed
+                  </a>
+                </>
+              )}
             </span>
           </div>
         )}

@@ -47,7 +47,8 @@ export async function* repairsOf(
   dryRun: boolean,
 ): AsyncGenerator<RepairReport | undefined> {
   for (let beforeId: string | undefined = "0"; beforeId;) {
-    const request = { filter, beforeId, maxLooked, repair: true, dryRun },
+    // A dry run in several requests would count a job twice if matches on different pages need it.
+    const request = { filter, beforeId, maxLooked: dryRun ? 0 : maxLooked, repair: true, dryRun },
       page: RetryManyResponse = await read("JobService/RetryMany", request);
     yield page.repair;
     // A full cluster or quota refuses the rest too.
@@ -142,6 +143,9 @@ function Plan({ of, plan }: { of: Repair; plan: RepairReport }) {
       )}
       {of.skipped && <p class="sub">{of.skipped}</p>}
       <Refusal report={plan} words="cannot be retried" />
+      {plan.refused && retried > 0 && (
+        <p class="sub">A job below that needs it to succeed is cancelled again.</p>
+      )}
       {jobs.length > 0 && (
         <div class="scroll repair-jobs" tabIndex={0} role="group" aria-label="Jobs that will run">
           <table>
@@ -178,20 +182,13 @@ function Plan({ of, plan }: { of: Repair; plan: RepairReport }) {
 
 function Refusal({ report: { refused }, words }: { report: RepairReport; words: string }) {
   if (!refused) return null;
-  const id = refused.metadata?.["job"];
+  const id = refused.metadata!["job"]!;
   return (
     <p class="failed text" role="alert">
       <b>
-        {id ? (
-          <>
-            Job <JobLink id={id} />
-          </>
-        ) : (
-          "A job"
-        )}{" "}
-        {words}:
+        Job <JobLink id={id} /> {words}:
       </b>{" "}
-      <Said text={refused.message} />
+      <Said text={refused.message?.replace(/^the repair cannot retry job \d+: /, "")} />
     </p>
   );
 }

@@ -89,7 +89,7 @@ test("a job from the form waits for other jobs, and links to the one that cancel
   await signed.shows(
     `jobs/${id}`,
     /2 prerequisites must finish/,
-    new RegExp(`${first} pending .* ${second} pending`),
+    new RegExp(`pending ${first} .* pending ${second}`),
   );
 
   await failNext(await startWorker("steps"), "broken", true);

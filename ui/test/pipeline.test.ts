@@ -75,7 +75,7 @@ test("a pipeline shows its failure in context, and a repair first says what will
     `2 ${book}`,
     ...[2, 0, 1].map((i) => `3 ${pages[i]}`),
     `2 ${publish}`,
-    `2 ${report}`,
+    `1 ${report}`,
   ]);
   assert.match(await row(book).innerText(), /sealed, 4 of 4 finished, 1 failed/);
   await inspect("pipeline");
@@ -110,7 +110,7 @@ test("a pipeline shows its failure in context, and a repair first says what will
   await inspect("pipeline-repaired");
 });
 
-test("an old failure in a large batch comes first, and a refusal is reported", async () => {
+test("an old failure in a large batch comes first, and is repaired while the batch runs", async () => {
   const size = Number(process.env["MEMBERS"] ?? 2000),
     batch = await enqueue("zips", { kind: "zip", options: { open: true, when: "WHEN_ENDED" } });
   const [bad, unwanted] = [
@@ -125,18 +125,32 @@ test("an old failure in a large batch comes first, and a refusal is reported", a
   await signed.shows(`jobs/${batch}`, /no ink/);
   assert.deepEqual((await tree()).slice(0, 3), [`1 ${batch}`, `2 ${bad}`, `2 ${unwanted}`]);
   assert.equal(await rows().count(), 12);
+  await inspect("large-batch");
   await button("Show more members").click();
   await rows().nth(41).waitFor();
 
   await button("Repair…").click();
   await dialog().getByText("1 job will run again").waitFor();
+  await dialog().getByRole("button", { name: "Repair", exact: true }).click();
+  await sees("The repair retried 1 job.");
+  await confirm("Close");
+  await row(bad).waitFor({ state: "detached" });
+});
+
+test("a repair says which job it cannot retry, before and afterwards", async () => {
+  const batch = await enqueue("zips", { kind: "zip", options: { open: true } });
+  await enqueue("refused", { options: { batch } });
+  const unwanted = await enqueue("idle", { options: { batch } });
+  await failNext(await startWorker("refused"), "no ink", true);
+  await signed.client.job(unwanted).cancel();
+  await signed.shows(`jobs/${batch}`, /no ink/);
+  await button("Repair…").click();
   await dialog().getByText(`Job ${unwanted} cannot be retried`).waitFor();
   await inspect("repair-refused");
   await dialog().getByRole("button", { name: "Repair", exact: true }).click();
   await dialog().getByText(`Job ${unwanted} was not retried`).waitFor();
-  await sees("The repair retried 1 job.");
+  await inspect("repair-result");
   await confirm("Close");
-  await row(bad).waitFor({ state: "detached" });
 });
 
 test("a long chain is loaded in parts and is not indented, and all matches can be repaired", async () => {
@@ -183,7 +197,7 @@ test("a repair that continues says so, and an older cluster gets no new field", 
   await page.route("**/fairlane.v1.JobService/Retry", (route) =>
     route.fulfill({ json: { repair: { retried: "70000", inProgress: true } } }),
   );
-  await signed.shows(`jobs/${first.id}`, /Repair…/);
+  await signed.shows(`jobs/${first.id}`, /Pipeline/);
   await button("Repair…").click();
   await dialog().getByText("At least 70,000 jobs will run again").waitFor();
   await dialog().getByRole("button", { name: "Repair", exact: true }).click();
@@ -197,7 +211,8 @@ test("a repair that continues says so, and an older cluster gets no new field", 
   page.on("request", (request) => sent.push(request.postData() ?? ""));
   await button("Retry all matching jobs").waitFor();
   assert.equal(await button(/Repair/).count(), 0);
-  await signed.shows(`jobs/${second.id}`, /Pipeline/, /Retry…/);
+  await signed.shows(`jobs/${second.id}`, /Pipeline/);
+  await button("Retry…").waitFor();
   assert.equal(await button(/Repair/).count(), 0);
   assert.doesNotMatch(sent.join(), /dependents|repair/);
 });
