@@ -156,7 +156,7 @@ function closedError({ id, closed }: Filling): FairlaneError {
   return new FairlaneError("BATCH_CLOSED", text, { code: "FL1206", metadata: { job: id } });
 }
 
-/** createBatch implements `client.batch`. */
+/** @internal createBatch implements `client.batch`. */
 export async function createBatch(
   client: Client,
   task: AnyTask | string,

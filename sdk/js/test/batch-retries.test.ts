@@ -1,9 +1,10 @@
 // A batch whose callback is retried or repeated neither cancels nor doubles its members.
 import assert from "node:assert/strict";
+import { once } from "node:events";
 import { test, type TestContext } from "node:test";
-import { type Batch, type Client, type EnqueueOptions, type Job } from "../src/index.js";
+import { type Batch, type Client, type EnqueueOptions, type Job, reasonOf } from "../src/index.js";
 import { FakeCluster } from "../src/testing.js";
-import { Discard } from "../src/worker/index.js";
+import { Discard, Worker } from "../src/worker/index.js";
 import { signal } from "./cluster.js";
 import { plan, salted, type Plan } from "./planner.js";
 import { collect } from "./results-handler.js";
@@ -98,6 +99,32 @@ for (const inThread of [false, true]) {
     await assertComplete(client, queue, await (await job.retry()).wait());
   });
 }
+
+test("a shutdown keeps the batch, a cancellation cancels it, and a timed-out attempt adds nothing", async (t) => {
+  const client = connect(t);
+  for (const how of ["shutdown", "cancel", "timeout"]) {
+    const queue = `q${++queues}`,
+      began = signal<Job>(),
+      late = signal<string | undefined>();
+    const worker = new Worker(client, { lanes: `${queue}:1`, graceMs: 1 }).handle("plan", (_, run) =>
+      client.batch("zip", null, { queue: "idle", idempotencyKey: queue }, async (batch) => {
+        began.tell(batch.job);
+        if (!run.signal.aborted) await once(run.signal, "abort");
+        late.tell(await batch.enqueue("late", null, { queue: "idle" }).then(() => "added", reasonOf));
+        throw run.signal.reason;
+      }),
+    );
+    const running = worker.run({ signal: new AbortController().signal }),
+      limits = how === "timeout" ? { maxRunMs: 1000, backoffFirstMs: 3_600_000 } : { maxAttempts: 1 },
+      job = await client.enqueue("plan", null, { queue, ...limits }),
+      batch = await began.wait;
+    if (how === "cancel") await job.cancel();
+    if (how === "shutdown") await worker.stop();
+    assert.equal(await late.wait, how === "timeout" ? "LOST_CLAIM" : "added");
+    await Promise.all([worker.stop(), running]);
+    assert.equal((await batch.get()).state, how === "cancel" ? "cancelled" : "scheduled", how);
+  }
+});
 
 test("a later attempt seals a batch for which it finds no members, also in the fake", async () => {
   const fake = new FakeCluster({ collect }, { logger: quiet });

@@ -403,6 +403,25 @@ test("fake: a batch is not sealed before an enqueue that its callback did not aw
   assert.deepEqual(await job.wait(), { total: 1, succeeded: 1, failed: 0, results: [1] });
 });
 
+test("fake: it warns once that a retry does not take the job's place", async () => {
+  const warnings: string[] = [];
+  const { client } = new FakeCluster(
+    { echo },
+    { logger: { ...quiet, warn: (text: string) => warnings.push(text) } },
+  );
+  const first = await client.enqueue("echo", "fail"),
+    second = await client.enqueue("echo", 1, { after: first });
+  await second.ended();
+  await (await second.retry()).wait();
+  assert.equal(warnings.length, 0);
+  await first.retry();
+  await second.retry();
+  assert.deepEqual(
+    warnings.map((text) => /in its place.*use a test cluster/.test(text)),
+    [true],
+  );
+});
+
 test("FakeRun supplies results and their counts", async () => {
   const { run } = new FakeRun({ results: [{ result: 1 }, { state: "failed", error: "broken" }] });
   assert.deepEqual(await collect({}, run), {

@@ -91,7 +91,7 @@ test("a run is the same over the binary stream and over unary JSON", async () =>
     await client.schedules.delete("s");
     assert.deepEqual([runs[0]!.batch, runs[0]!.prerequisites.cancelled], [batch.id, 1]);
     const data = ([name, value]: [string, unknown]) =>
-      typeof value !== "function" && !["id", "batch", "fence", "signal"].includes(name);
+      typeof value !== "function" && !["id", "origin", "batch", "fence", "signal"].includes(name);
     seen.push(runs.map((run) => Object.fromEntries(Object.entries(run).filter(data))));
   }
   assert.deepEqual(seen[0], seen[1]);

@@ -13,7 +13,13 @@ import { serve } from "./api.js";
 import { attempt, endAttempt } from "./attempt.js";
 import { Clock } from "./clock.js";
 import { checkDeletable, list, update } from "./control.js";
-import { FakeDependencies, listPrerequisites, unlinked, withPrerequisites } from "./dependencies.js";
+import {
+  FakeDependencies,
+  listPrerequisites,
+  retryDiffers,
+  unlinked,
+  withPrerequisites,
+} from "./dependencies.js";
 import { isBlocked, limitsOf, linksOf, setStart, wire, wireState, type Entry } from "./entry.js";
 import { FakeLimits } from "./flow.js";
 import { checkJob } from "./limits.js";
@@ -367,7 +373,7 @@ export class FakeCluster {
       throw new FairlaneError("WRONG_STATE", text, { code: "FL1203" });
     }
     this.limits.check(message);
-    if (waits ?? original.wasAwaited ?? Number(linksOf(message).debounceMs))
+    if (retryDiffers(original))
       this.differences.warn("does not retry a job in its place in a chain, a batch or a debounce");
     const copy = {
       ...message,

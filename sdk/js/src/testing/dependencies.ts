@@ -163,6 +163,12 @@ export function listPrerequisites({ waits }: Entry, { afterId = 0, limit, result
   };
 }
 
+/** retryDiffers reports whether a retry in the job's place would wait, be waited for, be superseded, or exist already. */
+export function retryDiffers({ message, waits, wasAwaited, retriedAs }: Entry): boolean {
+  if (wasAwaited || Number(linksOf(message).debounceMs ?? 0)) return true;
+  return !!waits && (waits.open || !!retriedAs || waits.jobs.some((one) => !hasEnded(one) || one.retriedAs));
+}
+
 /** unlinked returns a job's options for a manual retry, which is not unique, waits for nothing and never expires. */
 export function unlinked(message: Json): Json | undefined {
   const links = ["unique", "uniqueUntil", "debounceMs", "maxDebounceMs", "after", "when", "batch", "open"];

@@ -106,7 +106,27 @@ const r246fb86: Difference[] = [
   },
 ];
 
+/** These tests of 246fb86 expect a retry that does not take the original's place. */
+const retriesInPlace: Difference[] = [
+  {
+    file: "dependencies.test.ts",
+    why: "corrected: on a cluster, a retry takes the original's place and has its own prerequisites",
+    was: "assert.equal((await retried.get()).prerequisites?.source, next.id);",
+    now: "assert.equal((await retried.get()).prerequisites?.source ?? (await retried.get()).origin, next.id);",
+  },
+  {
+    file: "protobuf.test.ts",
+    why: "a run has the new field origin, which differs between jobs as id does",
+    was: '["id", ',
+    now: '["id", "origin", ',
+  },
+];
+
 export const differences: Record<string, Difference[]> = {
   fc34218,
-  "246fb86": [...r246fb86, ...hyphens("client.test.ts", "enqueue.test.ts", "fake.test.ts")],
+  "246fb86": [
+    ...r246fb86,
+    ...retriesInPlace,
+    ...hyphens("client.test.ts", "enqueue.test.ts", "fake.test.ts"),
+  ],
 };
