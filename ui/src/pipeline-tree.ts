@@ -86,7 +86,7 @@ export function repairTarget({ focus, rows }: Pipeline): Job | undefined {
       "job" in row && row.open === undefined && row.job.options?.open ? row.job : [],
     );
   return [focus, ...batches.reverse(), ...jobs].find((job) => {
-    if (job.supersededBy || job.redacted) return false;
+    if (job.supersededBy || job.retriedAs || job.redacted) return false;
     // A repair that names a job brings it back even if it was cancelled on purpose.
     if (stateOf(job) === "cancelled") return job === focus || !!job.prerequisites?.cause;
     return hasFailed(job) || (!!job.options?.open && countsFailures(job));
@@ -123,7 +123,7 @@ class Reader {
     return rows;
   }
 
-  private more(list: MoreRow["list"], of: Job, depth: number): MoreRow {
+  private more(list: "earlier" | "later", of: Job, depth: number): MoreRow {
     return { list, of, depth, canGrow: this.view.limit({ list, of }) < maxRows };
   }
 
@@ -173,10 +173,13 @@ class Reader {
       (isFocus || (countsFailures(job) && this.autoOpened++ < maxAutoOpen));
     const rows: Row[] = [{ job, depth, open }];
     if (!open) return rows;
-    const members = await this.members(job, this.view.limit({ list: "members", of: job }));
+    const limit = this.view.limit({ list: "members", of: job }),
+      members = await this.members(job, limit),
+      left = total - members.length;
     for (const member of members) rows.push(...(await this.tree(member, depth + 1)));
-    if (members.length < total)
-      rows.push({ ...this.more("members", job, depth + 1), left: total - members.length });
+    // A list that is not full lacks only members that were deleted, or that the search did not reach.
+    const canGrow = members.length === limit && limit < maxRows;
+    if (left > 0) rows.push({ list: "members", of: job, depth: depth + 1, left, canGrow });
     return rows;
   }
 

@@ -144,7 +144,7 @@ function Plan({ of, plan }: { of: Repair; plan: RepairReport }) {
       {of.skipped && <p class="sub">{of.skipped}</p>}
       <Refusal report={plan} words="cannot be retried" />
       {plan.refused && retried > 0 && (
-        <p class="sub">A job below that needs it to succeed is cancelled again.</p>
+        <p class="sub">Jobs that require its success will be cancelled again.</p>
       )}
       {jobs.length > 0 && (
         <div class="scroll repair-jobs" tabIndex={0} role="group" aria-label="Jobs that will run">

@@ -145,7 +145,7 @@ function reason(why: WhyResponse, job: Job, lanes: LaneState[]): string {
 function awaited({ value, most, untilMs }: Constraint): string {
   const jobs = num(value) && `${count(value)} of its ${some(num(most), "prerequisite")} to finish`;
   const awaited = [jobs, num(untilMs) && "the batch to be sealed"].filter(Boolean).join(", and for ");
-  return awaited || "the repair that created it, or for the job that it replaces to stop";
+  return awaited || "the cluster to prepare this retry";
 }
 
 /** limitState says after a limit's name why it admits no job. */
@@ -332,6 +332,7 @@ function Needed(p: {
           comes,
         ];
       case "PREREQUISITES": {
+        if (!value) return [<Said text={one.text.replace(/^w/, "W")} />, "", comes];
         const after = why.constraints?.find((other) => kindOf(other) === "DEPENDENCY")?.jobs ?? [];
         return [
           `${some(value, "prerequisite")} must finish`,
@@ -607,7 +608,7 @@ function Gates(p: { why: WhyResponse; job: Job; lanes: LaneState[]; never: boole
     const left = num(dependency.value) && `${count(dependency.value)} unfinished`;
     gates.unshift([
       "Prerequisites",
-      [left, num(dependency.untilMs) && "not sealed"].filter(Boolean).join(", "),
+      [left, num(dependency.untilMs) && "not sealed"].filter(Boolean).join(", ") || "being prepared",
       "",
     ]);
   }

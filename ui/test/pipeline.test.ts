@@ -111,7 +111,7 @@ test("a pipeline shows its failure in context, and a repair first says what will
 });
 
 test("an old failure in a large batch comes first, and is repaired while the batch runs", async () => {
-  const size = Number(process.env["MEMBERS"] ?? 2000),
+  const size = 2000,
     batch = await enqueue("zips", { kind: "zip", options: { open: true, when: "WHEN_ENDED" } });
   const [bad, unwanted] = [
     await enqueue("large", { options: { batch } }),
