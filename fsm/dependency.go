@@ -355,6 +355,7 @@ func (m *Machine) unlink(j *logv1.Job) (work int) {
 	if batch := j.Limits.GetBatch(); batch != 0 {
 		m.memberIndex.Delete(edge{batch, origin})
 		tally(m.memberCount, batch, -1)
+		m.countFailedMember(j, -1)
 	}
 	if m.rules >= RepairRules {
 		work = m.dropOrigin(j)

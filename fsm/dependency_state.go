@@ -44,10 +44,11 @@ func (f *dependencyFacts) copy() dependencyFacts {
 }
 
 type dependencyDerived struct {
-	uniques     map[uniqueID]uint64
-	sealEnds    *btree.BTreeG[stamp] // (expiry, job) of batches that wait for their seal
-	memberCount map[uint64]int64     // of those in memberIndex, by batch
-	newest      map[uniqueID]uint64  // the debounced job that the next one supersedes
+	uniques       map[uniqueID]uint64
+	sealEnds      *btree.BTreeG[stamp] // (expiry, job) of batches that wait for their seal
+	memberCount   map[uint64]int64     // of those in memberIndex, by batch
+	failedMembers map[uint64]int64     // those whose current job is unsuccessful
+	newest        map[uniqueID]uint64  // the debounced job that the next one supersedes
 
 	queued     map[visitKey]uint64 // the number of each visit
 	walks      map[string]int64    // by user: the visits of repairs
@@ -64,7 +65,8 @@ type dependencyDerived struct {
 
 func emptyDependencyDerived() dependencyDerived {
 	return dependencyDerived{
-		uniques: map[uniqueID]uint64{}, sealEnds: newTree(stampLess), memberCount: map[uint64]int64{}, newest: map[uniqueID]uint64{},
+		uniques: map[uniqueID]uint64{}, sealEnds: newTree(stampLess), memberCount: map[uint64]int64{}, failedMembers: map[uint64]int64{},
+		newest: map[uniqueID]uint64{},
 		queued: map[visitKey]uint64{}, walks: map[string]int64{}, repairWork: map[uint64]int64{}, undecided: newTree(undecidedLess),
 		keepsFrom: map[uint64]uint64{}, keptByTime: newTree(stampLess), keptByUser: newTree(keptResultLess), keepers: map[string]keeper{},
 		keptFor: map[uint64]int64{}, keeperRanks: [...]*btree.BTreeG[nameStamp]{newTree(nameStampLess), newTree(nameStampLess)},
@@ -156,6 +158,7 @@ func (m *Machine) enlistDependencies(j *logv1.Job, settled bool) error {
 	}
 	if batch := j.Limits.GetBatch(); batch != 0 {
 		m.indexMember(batch, origin)
+		m.countFailedMember(j, 1)
 	}
 	for _, id := range j.Limits.GetAfter() {
 		m.dependents.Load(edge{id, origin})

@@ -10,11 +10,11 @@ import (
 // repairCheck is what the jobs say about retries in place, repairs, debouncing and kept prerequisites.
 type repairCheck struct {
 	currents, dependents, newest, undecided int
-	keptFor, repairWork                     map[uint64]int64
+	keptFor, repairWork, failedMembers      map[uint64]int64
 }
 
 func newRepairCheck() repairCheck {
-	return repairCheck{keptFor: map[uint64]int64{}, repairWork: map[uint64]int64{}}
+	return repairCheck{keptFor: map[uint64]int64{}, repairWork: map[uint64]int64{}, failedMembers: map[uint64]int64{}}
 }
 
 // hasOrigin reports whether the current job of an origin is stored.
@@ -41,6 +41,9 @@ func (c *check) lineageOf(j *logv1.Job, settled bool) error {
 	}
 	if isRetryInPlace(j) {
 		d.currents++
+	}
+	if batch := j.Limits.GetBatch(); batch != 0 && isUnsuccessful(j.State) {
+		d.failedMembers[batch]++
 	}
 	for _, id := range j.Limits.GetAfter() {
 		if d.dependents++; id >= origin || !contained(m.dependents, edge{id, origin}) {
@@ -108,7 +111,8 @@ func (c *check) checkVisits(delivering map[uint64]bool) (err error) {
 	})
 	if err == nil && (m.rules >= RepairRules && m.followUps.Len() > 0 || len(m.queued) != m.visits.Len() || d.currents != m.currents.Len() ||
 		d.dependents != m.dependents.Len() || d.newest != len(m.newest) || d.undecided != m.undecided.Len() ||
-		!maps.Equal(walks, m.walks) || !maps.Equal(d.repairWork, m.repairWork) || !maps.Equal(d.keptFor, m.keptFor)) {
+		!maps.Equal(walks, m.walks) || !maps.Equal(d.repairWork, m.repairWork) || !maps.Equal(d.keptFor, m.keptFor) ||
+		!maps.Equal(d.failedMembers, m.failedMembers)) {
 		err = fmt.Errorf("the indexes of %d retries, %d dependents, %d visits and %d kept prerequisites differ from the jobs",
 			d.currents, d.dependents, m.visits.Len(), len(d.keptFor))
 	}

@@ -187,6 +187,7 @@ func (m *Machine) schedule(old, rec *jobRec, due int64) {
 func (m *Machine) end(old, rec *jobRec, s logv1.State, claimLives bool) {
 	rec.Job.State, rec.Job.FinishedMs = s, m.wall
 	m.stopRepairing(rec.Job)
+	m.countFailedMember(rec.Job, 1)
 	m.dropExclusions(rec)
 	m.put(old, rec)
 	if !claimLives {

@@ -144,6 +144,7 @@ func (m *Machine) replace(old *jobRec, payload *logv1.Payload, step logv1.StepKi
 	j := rec.Job
 	m.addJob(rec, j.DueMs, 0)
 	m.currents.Set(origin, j.Id)
+	m.countFailedMember(was, -1)
 	link := old.Edit()
 	link.Job.RetriedAs = j.Id
 	l := editLineage(link.Job)

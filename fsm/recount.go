@@ -280,7 +280,7 @@ func (m *Machine) caughtUp(old *jobRec) *jobRec {
 func (m *Machine) advance(old, rec *jobRec, cause counted) {
 	j := rec.Job
 	if l := j.Lineage; l.GetRepairing() {
-		if cause = (counted{}); !l.Recounting && unsuccessfulOf(j.Prerequisites) == 0 {
+		if cause = (counted{}); !l.Recounting && !m.lacksNeed(j) {
 			m.decideToRun(j)
 		}
 	}

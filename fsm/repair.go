@@ -299,7 +299,11 @@ func (m *Machine) visitDependents(v *visit, until int) (done bool) {
 		if !continues {
 			return
 		}
-		if dependent, ok := m.current(origin); ok {
+		dependent, ok := m.current(origin)
+		if ok && dependent.Job.Lineage.GetRepairing() { // its counts do not change for a tree that had not ended
+			edit, _ := editPrerequisites(dependent)
+			m.advance(dependent, edit, counted{})
+		} else if ok {
 			m.bringBack(v.walk, dependent)
 			m.ascend(v.walk, dependent)
 		}
@@ -330,7 +334,7 @@ func (m *Machine) bringBack(w walk, old *jobRec) {
 		m.put(old, rec)
 		m.reshelve(rec.Job.Id)
 	}
-	if unsuccessfulOf(rec.Job.Prerequisites) == 0 && m.obstacleOf(rec.Job, false) == nil && !m.awaitsUnsuccessful(rec.Job) {
+	if !m.lacksNeed(rec.Job) && m.obstacleOf(rec.Job, false) == nil {
 		m.onBehalf(w, rec, func() (refusal *logv1.Refusal) {
 			_, refusal = m.replaceForRepair(w, rec, func(*logv1.Lineage) {})
 			return refusal
@@ -338,9 +342,10 @@ func (m *Machine) bringBack(w walk, old *jobRec) {
 	}
 }
 
-// awaitsUnsuccessful reports whether a job in after is counted as unfinished only because its tree is.
-func (m *Machine) awaitsUnsuccessful(j *logv1.Job) bool {
-	return slices.ContainsFunc(j.Limits.GetAfter(), func(origin uint64) bool {
+// lacksNeed reports whether a job has an unsuccessful prerequisite. The counts do not suffice, because
+// they have such a job as unfinished until its tree and its claim have ended.
+func (m *Machine) lacksNeed(j *logv1.Job) bool {
+	return unsuccessfulOf(j.Prerequisites) > 0 || m.failedMembers[originOf(j)] > 0 || slices.ContainsFunc(j.Limits.GetAfter(), func(origin uint64) bool {
 		retry, _ := m.currents.Get(origin)
 		if !contained(m.edges, edge{origin, originOf(j)}) {
 			return false
@@ -348,6 +353,13 @@ func (m *Machine) awaitsUnsuccessful(j *logv1.Job) bool {
 		rec, final := m.jobs.FindFinal(cmp.Or(retry, origin))
 		return final && rec.Job.State != succeeded
 	})
+}
+
+// countFailedMember counts a current job that has become unsuccessful (by 1), or was replaced or deleted (by -1).
+func (m *Machine) countFailedMember(j *logv1.Job, by int64) {
+	if isUnsuccessful(j.State) && j.Limits.GetBatch() != 0 {
+		tally(m.failedMembers, j.Limits.GetBatch(), by)
+	}
 }
 
 // onBehalf runs the automatic retry of a job with the rights and quotas that the caller has now.
@@ -424,9 +436,9 @@ func (m *Machine) conclude(v *visit) {
 	if !ok || !old.Job.Lineage.GetRepairing() || m.walks[v.user] > 0 {
 		return
 	}
-	rec, p := editPrerequisites(old)
+	rec, _ := editPrerequisites(old)
 	j := rec.Job
-	if m.catchUp(j); unsuccessfulOf(p) == 0 || accepts(j.Limits, failed) {
+	if m.catchUp(j); !m.lacksNeed(j) || accepts(j.Limits, failed) {
 		m.decideToRun(j)
 		m.advance(old, rec, counted{})
 		return

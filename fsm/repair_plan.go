@@ -156,8 +156,17 @@ func (p *RepairPlan) visitDependents(j *logv1.Job) {
 }
 
 func (p *RepairPlan) bringBack(j *logv1.Job) {
-	if isCancelledByFailure(j) && p.fixed[originOf(j)] >= unsuccessfulOf(j.Prerequisites) &&
-		p.insight.obstacleOf(j, p.retried[j.Limits.GetBatch()]) == nil {
-		p.retry(j)
+	if !isCancelledByFailure(j) || p.retried[originOf(j)] || p.fixed[originOf(j)] < unsuccessfulOf(j.Prerequisites) ||
+		p.insight.obstacleOf(j, p.retried[j.Limits.GetBatch()]) != nil {
+		return
 	}
+	for id := range p.insight.needsOf(j) { // as Machine.lacksNeed
+		if j.Prerequisites.Unfinished == 0 {
+			break
+		}
+		if rec, ok := p.insight.current(id); !p.insight.spend(1) || ok && isUnsuccessful(rec.Job.State) && !p.retried[id] {
+			return
+		}
+	}
+	p.retry(j)
 }

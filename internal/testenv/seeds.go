@@ -17,8 +17,9 @@ var failedSeeds = map[string][]uint64{
 	"TestPromises": {119, 1404, 231, 687, 68, 46001779},
 	"TestNaive":    {36200115, 36201030}, // a byte quota shortens an error; a claim starts a hold
 	// A retry ends, or succeeds, before a late follow-up has copied its callback; a start time
-	// comes before a late follow-up has reported a retry.
-	"TestPipelinePromises": {361, 450, 609},
+	// comes before a late follow-up has reported a retry; a batch returns without a cancelled member
+	// whose tree runs again.
+	"TestPipelinePromises": {361, 450, 609, 779},
 
 	// In package raftstore.
 	"TestMissingSegments":                 {680948332}, // the snapshot covers two segments
