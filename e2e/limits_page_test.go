@@ -104,7 +104,7 @@ func TestLimitsPage(t *testing.T) {
 		"Idempotency key":                      func(n int) string { return enqueue("idempotencyKey", text(n)) },
 		"Unique key":                           func(n int) string { return enqueue("options", object{"unique": text(n)}) },
 		"Jobs that it waits for with `after`":  func(n int) string { return many(waiting(n)) },
-		"All job IDs in the `after` options of one `EnqueueMany`": func(n int) string {
+		"All entries in the `after` and `after_positions` options of one `EnqueueMany`": func(n int) string {
 			return many(append(slices.Repeat([]object{waiting(100)}, n/100), waiting(n%100))...)
 		},
 		"Lanes":                               func(n int) string { return register(strings.Join(names(n, ":1"), " "), nil) },

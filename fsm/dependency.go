@@ -170,6 +170,9 @@ func (m *Machine) checkReferences(p *plan, n *logv1.NewJob) (batch uint64, after
 		}
 		batch = originOf(j)
 	}
+	if len(l.GetAfter()) == 0 {
+		return batch, nil, nil
+	}
 	after = make([]prerequisite, len(l.GetAfter()))
 	for i, id := range l.GetAfter() {
 		j := p.job(id)
@@ -197,7 +200,7 @@ func withOrigins(n *logv1.NewJob, batch uint64, after []prerequisite) *logv1.New
 	}
 	n, l = copyNewJob(n), proto.CloneOf(l)
 	if n.Limits, l.After = l, nil; batch != 0 {
-		l.Batch = &batch
+		l.Batch = proto.Uint64(batch)
 	}
 	for _, one := range after {
 		l.After = append(l.After, one.origin)
@@ -245,7 +248,7 @@ func (m *Machine) link(j *logv1.Job, after []prerequisite) {
 		// Cancelling the job here would free its unique key in the middle of an all-or-nothing
 		// command, which was checked with the key held.
 		if one.outcome != none {
-			doomed = true
+			doomed = m.rules < RepairRules // since then, this outcome can be withdrawn before it is delivered
 			m.announceTo(id, one.status)
 		}
 	}

@@ -170,14 +170,15 @@ func (p *plan) hold(key uniqueID, h keyHolder) {
 }
 
 // uncheckedBytes is the most that an enqueue adds to the state beyond what admit checks: a step, and
-// perhaps a follow-up. A plan must count it, or a later job could pass the plan and then be refused.
+// perhaps follow-ups. A plan must count it, or a later job could pass the plan and then be refused.
 func uncheckedBytes(n *logv1.NewJob, by string, rules uint32) int64 {
 	stepBytes := int64(48)
 	if rules >= formatBounds {
 		stepBytes += 24 // see requestedPriority
 	}
-	if len(n.GetLimits().GetAfter()) > 0 {
-		return stepBytes + int64(len(by)) + followUpBytes
+	followUps := int64(len(n.GetLimits().GetAfter()))
+	if rules < RepairRules {
+		followUps = min(followUps, 1)
 	}
-	return stepBytes + int64(len(by))
+	return stepBytes + int64(len(by)) + followUps*followUpBytes
 }

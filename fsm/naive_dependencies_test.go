@@ -213,14 +213,13 @@ func (n *naive) link(j *naiveJob) (waits bool) {
 	if l.GetDebounceMs() > 0 {
 		n.supersede(j)
 	}
-	doomed := false
 	for _, id := range l.GetAfter() {
 		outcome := n.outcomeOf(id)
-		if outcome != 0 && !doomed && !runsAfter(l, outcome) {
+		if outcome != 0 && !runsAfter(l, outcome) {
 			if !slices.ContainsFunc(n.todo, func(t naiveTask) bool { return t.what == "deliver" && t.job == id }) {
 				n.deliver(id, outcome)
 			}
-			doomed, outcome = true, 0
+			outcome = 0
 		}
 		j.outcomes[id], waits = outcome, waits || outcome == 0
 	}

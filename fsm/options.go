@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"math"
+	"slices"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -176,11 +177,31 @@ func (rows bounds) needs(m protoreflect.Message) (rules uint32) {
 	return rules
 }
 
+// commonBounds is limitBounds without the options of oneJobOption.
+var commonBounds = slices.DeleteFunc(slices.Clone(limitBounds), func(b bound) bool {
+	l := &logv1.Limits{}
+	if m := l.ProtoReflect(); b.field.IsList() {
+		list := m.Mutable(b.field).List()
+		list.Append(list.NewElement())
+	} else {
+		m.Set(b.field, b.field.Default())
+	}
+	return oneJobOption(l) != ""
+})
+
+// boundsFor leaves out the rows that most jobs do not need, because each costs a lookup by reflection.
+func boundsFor(l *logv1.Limits) bounds {
+	if oneJobOption(l) == "" {
+		return commonBounds
+	}
+	return limitBounds
+}
+
 func checkLimits(l *logv1.Limits) *logv1.Refusal {
 	if l == nil {
 		return nil
 	}
-	return firstOf(limitBounds.check(l.ProtoReflect()), checkAmounts("needs", l.GetNeeds(), MaxNeeds), checkAfter(l.GetAfter()))
+	return firstOf(boundsFor(l).check(l.ProtoReflect()), checkAmounts("needs", l.GetNeeds(), MaxNeeds), checkAfter(l.GetAfter()))
 }
 
 // checkQueueSettings checks what the table cannot express.
@@ -228,7 +249,7 @@ func jobNeeds(n *logv1.NewJob) uint32 {
 		rules = TraceRules
 	}
 	if l := n.GetLimits(); l != nil {
-		rules = max(rules, limitBounds.needs(l.ProtoReflect()))
+		rules = max(rules, boundsFor(l).needs(l.ProtoReflect()))
 	}
 	return rules
 }

@@ -141,13 +141,13 @@ func (w *pipelines) isOld(s *pipelineStep) bool {
 }
 
 // busyIn returns a step in a tree that has been unfinished since before this entry, or nil. A batch
-// whose completion job has started is no longer concerned with its members.
+// that has started, or was deleted, is no longer concerned with its members.
 func (w *pipelines) busyIn(s *pipelineStep) *pipelineStep {
 	if s.claims > 0 || !isFinal(s.state) && s.busySince < w.index {
 		return s
 	}
 	for _, id := range s.members {
-		if busy := w.busyIn(w.steps[id]); busy != nil && !s.started && s.busySince < w.index && !w.isOld(s) {
+		if busy := w.busyIn(w.steps[id]); busy != nil && s.stored && !s.started && s.busySince < w.index && !w.isOld(s) {
 			return busy
 		}
 	}

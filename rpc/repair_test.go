@@ -41,7 +41,6 @@ func (w *controlWorld) runsInOrder(ids []uint64) {
 		w.claim(0)
 		w.finish(fence, `"success":{}`)
 	}
-	w.claim(0)
 }
 
 func TestBulkRetryRunsAChainInOrderAcrossPages(t *testing.T) {
@@ -51,8 +50,8 @@ func TestBulkRetryRunsAChainInOrderAcrossPages(t *testing.T) {
 	for page := 0; page == 0 || before != 0; page++ {
 		step := ask[v1.RetryManyResponse](t, w.world, w.ana, retryManyMethod, fmt.Sprintf(`{"filter":{"user":"ana"},"limit":70,"before_id":%d}`, before))
 		changed, before = changed+step.GetChanged(), step.GetNextBeforeId()
-		if page == 0 {
-			w.runsInOrder(chain)
+		if page == 0 { // a worker does not wait for the other pages
+			w.runsInOrder(chain[:5])
 		}
 	}
 	if changed != 300 {

@@ -18,8 +18,8 @@ var failedSeeds = map[string][]uint64{
 	"TestNaive":    {36200115, 36201030}, // a byte quota shortens an error; a claim starts a hold
 	// A retry ends, or succeeds, before a late follow-up has copied its callback; a start time
 	// comes before a late follow-up has reported a retry; a batch returns without a cancelled member
-	// whose tree runs again.
-	"TestPipelinePromises": {361, 450, 609, 779},
+	// whose tree runs again; one of a new job's two failed prerequisites is retried.
+	"TestPipelinePromises": {361, 450, 609, 779, 794},
 
 	// In package raftstore.
 	"TestMissingSegments":                 {680948332}, // the snapshot covers two segments
