@@ -39,11 +39,12 @@ type Batch struct {
 // The exception is a batch with an [IdempotencyKey], or one nested in it, if ctx is derived from a
 // handler's context. It is cancelled when that handler returns, and only if its job will not be retried.
 //
-// A batch that already existed ([Handle.Deduplicated]) is never cancelled, and is sealed only if fill
-// adds a member. fill still runs for it. In a handler's later attempt, a member without a key of its
-// own returns the existing member with the same kind, queue and arguments. Any other such member fails
-// with [ErrBatchClosed] if the batch is sealed, as does every member if the batch was cancelled on
-// purpose or has expired. See docs/dependencies.md#batch-helpers.
+// A batch that already existed ([Handle.Deduplicated]) is never cancelled, and is sealed only if
+// fill adds a member, or if it is empty in a handler's later attempt. fill still runs for it. In a
+// handler's later attempt, a member without a key of its own returns the existing member with the
+// same kind, queue and arguments. Any other such member fails with [ErrBatchClosed] if the batch is
+// sealed, as does every member if the batch was cancelled on purpose or has expired. See
+// docs/dependencies.md#batch-helpers.
 func (c *Client) Batch(ctx context.Context, completion NewJob, fill func(*Batch) error) (job *Handle, err error) {
 	b, err := c.OpenBatch(ctx, completion)
 	if err != nil {
@@ -62,6 +63,7 @@ func (c *Client) Batch(ctx context.Context, completion NewJob, fill func(*Batch)
 		if b.refill, err = c.newRefill(ctx, b.Job.ID, own || repeated); err != nil {
 			return b.Job, err
 		}
+		own = own || repeated && b.refill.empty // or a batch without members would wait for 24 hours
 	}
 	filled := false
 	defer func() {

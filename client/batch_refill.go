@@ -18,10 +18,10 @@ import (
 // them instead of deriving idempotency keys, which would count toward max_idempotency_keys. It is safe
 // for concurrent use.
 type refill struct {
-	client *Client
-	batch  JobID
-	match  bool // the caller is a handler that may have added members before
-	sealed bool // when the helper found it
+	client        *Client
+	batch         JobID
+	match         bool // the caller is a handler that may have added members before
+	sealed, empty bool // when the helper found it
 	// dead is the outcome of every member if the batch was cancelled on purpose or has expired.
 	dead *Enqueued
 
@@ -47,7 +47,7 @@ func (c *Client) newRefill(ctx context.Context, id JobID, match bool) (*refill, 
 		return nil, err
 	}
 	p := job.GetPrerequisites()
-	r.sealed = p.GetIsBatch() && !p.GetOpen()
+	r.sealed, r.empty = p.GetIsBatch() && !p.GetOpen(), p.GetTotal() == 0 && job.GetState() == StateScheduled
 	const remedy = "repair it (fairlane job repair %[1]d), or use another idempotency key to create a new batch"
 	switch state := job.GetState(); {
 	case !p.GetIsBatch() || p.GetCause() != 0:

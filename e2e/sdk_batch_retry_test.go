@@ -113,6 +113,25 @@ func TestGoSDKRetriedBatchHelper(t *testing.T) {
 	t.Run("repeated", func(t *testing.T) { s.testRepeatedBatchHelper(ctx, t) })
 }
 
+func TestGoSDKRetriedHandlerSealsAnEmptyBatch(t *testing.T) {
+	t.Parallel()
+	ctx, s := startSDKWorld(t, func(s *sdkWorld, w *fairlane.Worker) {
+		fillerTask.Handle(w, func(ctx context.Context, job *fairlane.Job[string]) (int, error) {
+			_, err := s.client.Batch(ctx, idleTask.New(0, fairlane.AsUser("ana"), fairlane.IdempotencyKey("empty")), func(*fairlane.Batch) error {
+				if job.Attempt == 1 {
+					return errPlanned
+				}
+				return nil
+			})
+			return 0, err
+		})
+	})
+	checked(checked(fillerTask.Enqueue(ctx, s.client, ""))(t).Handle.Wait(ctx))(t)
+	if jobs := s.list(ctx, t, fairlane.JobFilter{}.User("ana")); len(jobs) != 1 || jobs[0].GetState() != fairlane.StatePending {
+		t.Errorf("the handler left %v", jobs)
+	}
+}
+
 func (s *sdkWorld) testRepeatedBatchHelper(ctx context.Context, t *testing.T) {
 	fill := func(options ...fairlane.EnqueueOption) (*fairlane.Handle, error) {
 		return s.client.Batch(ctx, idleTask.New(0, fairlane.IdempotencyKey("repeated")), func(b *fairlane.Batch) error {

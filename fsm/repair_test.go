@@ -333,6 +333,19 @@ func TestRetryStopsACancellationInProgress(t *testing.T) {
 	w.runs("zip")
 }
 
+func TestMemberThatFailsAfterARetryCancelsIt(t *testing.T) {
+	w := newWorkshop(t)
+	w.add("zip open", "a batch=1", "b batch=1")
+	w.do(sealCommand(1))
+	w.starts("a", "b")
+	w.fail("a")
+	w.work = 0
+	w.retry(1)
+	w.fail("b") // before the retry's follow-up has read it
+	w.catchUp()
+	w.is(w.current(1).GetError(), "cancelled: prerequisite job 3 failed")
+}
+
 func TestBatchComesBackSealedOnlyIfItWasSealed(t *testing.T) {
 	w := newWorkshop(t)
 	w.add("sealed open", "a batch=1", "unsealed open", "b batch=3 delay=48h")
