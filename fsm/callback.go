@@ -51,7 +51,7 @@ func (m *Machine) tellCallback(v *visit, origin uint64) {
 
 func (m *Machine) renewCallback(old *jobRec, s status) *logv1.Refusal {
 	rec, refusal := m.draftRetry(old, nil, func(j *logv1.Job) {
-		j.Prerequisites, j.Lineage = &logv1.Prerequisites{}, nil
+		j.Prerequisites, j.Lineage = &logv1.Prerequisites{}, &logv1.Lineage{Renewable: s.outcome != succeeded}
 		countOutcome(j.Prerequisites, s.outcome)
 	})
 	if refusal != nil {
@@ -59,7 +59,7 @@ func (m *Machine) renewCallback(old *jobRec, s status) *logv1.Refusal {
 	}
 	m.addJob(rec, 0, 0)
 	j := rec.Job
-	m.dependents.Set(edge{s.origin, j.Id}) // so the visit reaches the copy too
+	m.dependents.Set(edge{s.origin, j.Id})
 	m.setCounted(edge{s.origin, j.Id}, s.counted())
 	m.keepPrerequisites(j, 1)
 	link := old.Edit()

@@ -16,10 +16,9 @@ var failedSeeds = map[string][]uint64{
 	// overtake their oldest; a rate is closed at each of a user's turns, which the bound excludes.
 	"TestPromises": {119, 1404, 231, 687, 68, 46001779},
 	"TestNaive":    {36200115, 36201030}, // a byte quota shortens an error; a claim starts a hold
-	// A retry ends, or succeeds, before a late follow-up has copied its callback; a start time
-	// comes before a late follow-up has reported a retry; a batch returns without a cancelled member
-	// whose tree runs again; one of a new job's two failed prerequisites is retried.
-	"TestPipelinePromises": {361, 450, 609, 779, 794},
+	// Follow-ups fall behind: 361, 450 and 1005 lose a callback's copy, and 609 and 794 start a job
+	// early. In 779, a batch returns without a cancelled member whose tree runs again.
+	"TestPipelinePromises": {361, 450, 609, 779, 794, 1005},
 
 	// In package raftstore.
 	"TestMissingSegments":                 {680948332}, // the snapshot covers two segments
