@@ -62,7 +62,10 @@ func (w *pipelines) observe(c *logv1.Command, res *logv1.Result, out fsm.Outcome
 		}
 	}
 	if res.GetCancel().GetState() == logv1.State_STATE_CANCELLED {
-		w.ofJob[c.GetCancel().GetJob()].stopped = true
+		s := w.ofJob[c.GetCancel().GetJob()]
+		if s.stopped = true; s.callbackOf != 0 {
+			w.steps[s.callbackOf].muted = true
+		}
 	}
 	for _, e := range out.Events {
 		if s := w.ofJob[uint64(e.Job)]; e.Kind == fsm.JobReady && s.job == uint64(e.Job) && !s.started {
@@ -202,8 +205,7 @@ func (w *pipelines) repairTheRest() {
 		w.repairAndCheck(s)
 	}
 	for _, s := range w.steps {
-		cancelled := slices.ContainsFunc(sortedKeys(w.steps), func(id uint64) bool { return w.steps[id].callbackOf == s.origin && w.steps[id].stopped })
-		if s.hasCallback && s.calledBackOn != s.job && !cancelled && !w.lossy {
+		if s.hasCallback && s.calledBackOn != s.job && !s.muted && !w.lossy {
 			w.failf("no callback saw the outcome of job %d", s.job)
 		}
 	}

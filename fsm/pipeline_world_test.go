@@ -33,6 +33,7 @@ type pipelineStep struct {
 	successes    int
 	calledBackOn uint64 // the newest job of this step that a callback has seen
 	hasCallback  bool
+	muted        bool // one of its callbacks was cancelled
 }
 
 type pipelines struct {
