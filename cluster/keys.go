@@ -142,11 +142,7 @@ func (n *Node) HasKeys() bool {
 // AwaitKeyRules returns the error that storing this key would get because of the cluster's format
 // version: a *RulesError, or ErrNotLeader.
 func (n *Node) AwaitKeyRules(ctx context.Context, key *logv1.ApiKey) error {
-	l := n.leading.Load()
-	if l == nil {
-		return ErrNotLeader
-	}
-	return l.awaitRules(ctx, fsm.Needs(&logv1.Command{Op: &logv1.Command_PutKey{PutKey: &logv1.PutKey{Key: key}}}))
+	return n.AwaitRules(ctx, fsm.Needs(&logv1.Command{Op: &logv1.Command_PutKey{PutKey: &logv1.PutKey{Key: key}}}))
 }
 
 // youngIndex is above what the log of a cluster has when it gets its id, and below that of one that lived before clusters had ids.

@@ -82,6 +82,16 @@ func (l *leadership) awaitRules(ctx context.Context, needs uint32) error {
 	}
 }
 
+// AwaitRules returns the error that a command of this format version would get: a *RulesError, or
+// ErrNotLeader. It is for dry runs.
+func (n *Node) AwaitRules(ctx context.Context, needs uint32) error {
+	l := n.leading.Load()
+	if l == nil {
+		return ErrNotLeader
+	}
+	return l.awaitRules(ctx, needs)
+}
+
 // awaitFormed gives a cluster that was just formed a moment to raise its rules and to get its id.
 func (n *Node) awaitFormed(ctx context.Context, rules uint32) {
 	l := n.leading.Load()

@@ -119,6 +119,10 @@ func (p *upgradePipelines) checkRefused(ctx context.Context, t *testing.T, upgra
 	if harness.Reason(repair) != "CLUSTER_TOO_OLD" || harness.Reason(enqueue) != "CLUSTER_TOO_OLD" {
 		t.Errorf("an upgraded node responded to a repair with %v, and to a callback with %v", repair, enqueue)
 	}
+	_, plan := api.Jobs.Retry(ctx, &fairlanev1.RetryRequest{Id: uint64(p.failed.ID), Repair: true, DryRun: true})
+	if harness.Reason(plan) != "CLUSTER_TOO_OLD" {
+		t.Errorf("an upgraded node responded to a dry run with %v", plan)
+	}
 	p.cluster.CheckDigests(t)
 	for _, f := range []fairlane.JobFilter{filter, fairlane.JobFilter{}.Kind(job.Kind)} {
 		for found, err := range p.client.Jobs(ctx, f) {

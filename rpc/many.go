@@ -219,16 +219,22 @@ func (s *server) retryMany(ctx context.Context, r *v1.RetryManyRequest) (*v1.Ret
 	out := &v1.RetryManyResponse{Matched: uint64(order.Len()), NextBeforeId: step.next, Index: step.index}
 	for ids := order.Next(nil); len(ids) > 0; ids = order.Next(step.outcomes) {
 		result, err := s.propose(ctx, &logv1.Command{Op: &logv1.Command_RetryMany{RetryMany: &logv1.RetryMany{Jobs: ids}}})
-		if err != nil && out.Position != nil { // the error would say that nothing was changed
-			return nil, rpcerr.New(rpcerr.UnknownOutcome, "why", "the bulk retry was interrupted after it had retried some jobs")
-		} else if err != nil {
-			return nil, err
+		if err != nil {
+			return nil, afterPart(err, out.Position != nil)
 		}
 		step.outcomes, out.Position = result.GetMany().GetOutcomes(), convert.PositionOf(result)
 		out.Changed += countChanged(step.outcomes)
 		out.Refused = cmp.Or(out.Refused, firstRefused(step.outcomes, aboutRetried))
 	}
 	return out, nil
+}
+
+// afterPart is the error of a step with several commands. After the first, err would wrongly say that nothing was changed.
+func afterPart(err error, committed bool) error {
+	if committed {
+		return rpcerr.New(rpcerr.UnknownOutcome, "why", "the request was interrupted after it had retried some jobs")
+	}
+	return err
 }
 
 // firstRefused returns the first refusal of a step that has none of the ignored reasons, or nil.

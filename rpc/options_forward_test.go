@@ -56,6 +56,10 @@ func TestNewFieldsAreNotForwardedToAnOldLeader(t *testing.T) {
 	wantReason(t, s.checkForwardable(&v1.UpdateManyRequest{Update: &v1.JobUpdate{AddLimit: new("api")}}), rpcerr.ClusterTooOld)
 	wantReason(t, s.checkForwardable(&v1.DeleteManyRequest{Filter: &v1.JobFilter{FinishedBeforeMs: 1}}), rpcerr.ClusterTooOld)
 	wantReason(t, s.checkForwardable(&v1.PutKeyRequest{Key: &v1.Key{Prefix: "p", AllowPause: true}}), rpcerr.ClusterTooOld)
+	for _, request := range []any{&v1.RetryRequest{Repair: true}, &v1.RetryManyRequest{Repair: true}, &v1.ListPrerequisitesRequest{Dependents: true},
+		&v1.EnqueueManyRequest{Jobs: []*v1.NewJob{{}, {Options: &v1.JobOptions{AfterPositions: []uint32{0}}}}}} {
+		wantReason(t, s.checkForwardable(request), rpcerr.ClusterTooOld)
+	}
 	if err := s.checkForwardable(&v1.UpdateJobRequest{Update: &v1.JobUpdate{Priority: new(int32)}}); err != nil {
 		t.Errorf("an update that format version 8 knows: %v", err)
 	}

@@ -53,6 +53,9 @@ func (s *server) retry(ctx context.Context, r *v1.RetryRequest) (*v1.RetryRespon
 
 // planRepair is the dry run of one job's repair. It fails if the caller's key does not cover every job.
 func (s *server) planRepair(ctx context.Context, id uint64) (report *v1.RepairReport, err error) {
+	if err := s.node.AwaitRules(ctx, fsm.RepairRules); err != nil {
+		return nil, err
+	}
 	if err := s.freshen(ctx); err != nil {
 		return nil, err
 	}
@@ -143,6 +146,9 @@ func refusedInRepair(job uint64, why *logv1.Refusal) *v1.ErrorBody {
 
 // repairMany repairs one page of the jobs that match, or plans that.
 func (s *server) repairMany(ctx context.Context, r *v1.RetryManyRequest) (*v1.RetryManyResponse, error) {
+	if err := s.node.AwaitRules(ctx, fsm.RepairRules); err != nil {
+		return nil, err
+	}
 	named := len(r.GetFilter().GetIds()) > 0
 	c := manyCall{manyRequest: r, from: canRetry, skips: func(job *logv1.Job) bool {
 		// A failed job that has been retried may have left cancelled jobs behind.
@@ -161,7 +167,7 @@ func (s *server) repairMany(ctx context.Context, r *v1.RetryManyRequest) (*v1.Re
 	for chunk := range slices.Chunk(ids, fsm.MaxRetriesInPlace) {
 		result, err := s.propose(ctx, &logv1.Command{Op: &logv1.Command_RetryMany{RetryMany: &logv1.RetryMany{Jobs: chunk, Repair: true, Named: named}}})
 		if err != nil {
-			return nil, err
+			return nil, afterPart(err, out.position != nil)
 		}
 		out.position = convert.PositionOf(result)
 		report, done := s.awaitRepair(ctx, result.GetMany().GetRepair(), deadline)
