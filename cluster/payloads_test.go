@@ -136,7 +136,7 @@ func TestPayloadCorruptionSweep(t *testing.T) {
 	files := newPayloadFiles(Config{DataDir: t.TempDir(), Logger: hclog.NewNullLogger()}, func(err error) { reason = err })
 	m := fsm.NewWith(files)
 	want := make(map[fsm.JobID][]byte)
-	for range jobs {
+	for len(want) < jobs || files.last == nil { // with some seeds, the first jobs all fit in memory
 		payload := make([]byte, 1+rng.IntN(70<<10)>>rng.IntN(10))
 		if rng.IntN(8) > 0 { // Zeroing a sector of the others is harmless.
 			for i := range payload {

@@ -20,6 +20,8 @@ var failedSeeds = map[string][]uint64{
 	// early. In 779, a batch returns without a cancelled member whose tree runs again.
 	"TestPipelinePromises": {361, 450, 609, 779, 794, 1005},
 
+	"TestPayloadCorruptionSweep": {152948525}, // in package cluster: 400 payloads fit in memory
+
 	// In package raftstore.
 	"TestMissingSegments":                 {680948332}, // the snapshot covers two segments
 	"TestCorruptionAfterTheStart":         {2},         // the log starts right after the snapshot
