@@ -23,6 +23,9 @@ func TestPagesStaySmall(t *testing.T) {
 	t.Parallel()
 	node := startNode(t)
 	ctx := t.Context() // thousands of calls, which take minutes on a busy machine
+	// The workers send no heartbeats, and a session expires after three leases.
+	hour := &logv1.Settings{Limits: &logv1.Limits{LeaseMs: proto.Int64(3_600_000)}}
+	node.command(t, &logv1.Command{Op: &logv1.Command_SetSettings{SetSettings: &logv1.SetSettings{Settings: hour}}})
 	long := func(i, size int) string { return fmt.Sprintf("%05d_%s", i, strings.Repeat("x", size-6)) }
 	labels := make(map[string]string)
 	for i := range 16 {
