@@ -57,10 +57,12 @@ func TestNeedsFollowsNestedOptions(t *testing.T) {
 			t.Errorf("%v needs rules %d, want any", c.message, got)
 		}
 	}
-	// No parallel test runs beside this one, so it may change the table.
-	row := &limitBounds[slices.IndexFunc(limitBounds, func(b bound) bool { return b.name == "max_run_ms" })]
-	row.since = Rules
-	defer func() { row.since = 0 }()
+	// No parallel test runs beside this one, so it may change the tables.
+	for _, rows := range []bounds{limitBounds, commonBounds} {
+		row := &rows[slices.IndexFunc(rows, func(b bound) bool { return b.name == "max_run_ms" })]
+		row.since = Rules
+		t.Cleanup(func() { row.since = 0 })
+	}
 	for _, c := range []*logv1.Command{
 		{Op: &logv1.Command_Enqueue{Enqueue: &logv1.Enqueue{Jobs: []*logv1.NewJob{{Coordinator: "c"}, job, {}}}}},
 		{Op: &logv1.Command_PutSchedule{PutSchedule: &logv1.PutSchedule{Schedule: &logv1.Schedule{Template: job}}}},

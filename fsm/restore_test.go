@@ -349,11 +349,15 @@ func sameButClaims(m, n *fsm.Machine) error {
 		if ok != still {
 			return fmt.Errorf("job %d was there %v, is %v", id, ok, still)
 		}
-		want := old.GetState()
+		want, place := old.GetState(), old.GetPlace()
 		if want == logv1.State_STATE_RUNNING {
 			want = logv1.State_STATE_PENDING
 		}
-		if j.GetState() != want || j.GetCharged() != old.GetCharged() || j.GetPlace() != old.GetPlace() || j.GetAttempt() != old.GetAttempt() {
+		// A retry that only waited for the claim of its former run joins the queue, because that claim has ended.
+		if want == logv1.State_STATE_SCHEDULED && old.GetLineage().GetPriorFence() != 0 && j.GetPlace() > place {
+			want, place = logv1.State_STATE_PENDING, j.GetPlace()
+		}
+		if j.GetState() != want || j.GetCharged() != old.GetCharged() || j.GetPlace() != place || j.GetAttempt() != old.GetAttempt() {
 			return fmt.Errorf("%v became %v", old, j)
 		}
 	}

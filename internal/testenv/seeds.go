@@ -26,6 +26,7 @@ var failedSeeds = map[string][]uint64{
 	"TestMissingSegments":                 {680948332}, // the snapshot covers two segments
 	"TestCorruptionAfterTheStart":         {2},         // the log starts right after the snapshot
 	"TestCorruptSegmentBeforeTheSnapshot": {92},        // the workload leaves only two segments
+	"TestReopenRandom":                    {152948587}, // a retry waits for the claim of its former run
 }
 
 // Seeds returns count consecutive seeds for a randomized test. They start at the environment
