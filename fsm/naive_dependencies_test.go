@@ -242,7 +242,9 @@ func (n *naive) later(what string, job uint64, run func()) {
 
 // settleLinks is called when a job is final and its claim has ended.
 func (n *naive) settleLinks(j *naiveJob) {
-	if j.ownsKey = false; !j.awaitsMembers() {
+	// An outcome that nothing waits for is not queued. This decides which of two failed prerequisites a later job names.
+	awaited := j.spec.GetLimits().GetBatch() != 0 || len(n.dependentsOf(j.id)) > 0
+	if j.ownsKey = false; awaited && !j.awaitsMembers() {
 		n.deliver(j.id, j.state)
 	}
 	if j.state == logv1.State_STATE_SUCCEEDED {
