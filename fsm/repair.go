@@ -36,7 +36,7 @@ const (
 type RepairReport struct {
 	// Retried counts the new jobs.
 	Retried uint64
-	// Refusal says why RefusedJob, the first job that could not be retried, was not. It is nil if there is none.
+	// Refusal is the error for RefusedJob, the first job that could not be retried. It is nil if no job was refused.
 	RefusedJob uint64
 	Refusal    *logv1.Refusal
 }
