@@ -19,7 +19,7 @@ func TestLongChainRepairSurvivesLeaderKill(t *testing.T) {
 	const length, part = 100_000, 1000
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 	defer cancel()
-	cluster := harness.Start(t, harness.Options{})
+	cluster := harness.Start(t, harness.Options{Plain: true})
 	checked(quietClient(t, cluster, harness.RoleOperator).SetQueue(ctx, "default", fairlane.QueueRetentionJobs(2*length)))(t)
 	client := quietClient(t, cluster, harness.RoleClient)
 	var chain []*fairlane.Handle
