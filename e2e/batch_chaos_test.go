@@ -115,15 +115,7 @@ func TestBatchesUnderChaos(t *testing.T) {
 		}
 		progress := 1 + random.Int64N(int64(4*perKill)) // a round has over 7 members per batch
 		await(ctx, t, "members run", func() bool { return attempts.Load() >= before+progress })
-		leader, _, err := cluster.Leader(ctx)
-		if err != nil {
-			t.Fatal(err)
-		}
-		leader.Kill()
-		atKills = append(atKills, unfinished.Load())
-		if err := cluster.Restart(ctx, leader); err != nil {
-			t.Fatal(err)
-		}
+		atKills = append(atKills, restartLeader(ctx, t, cluster, &unfinished))
 	}
 	if producers.Wait(); t.Failed() {
 		return
@@ -132,6 +124,31 @@ func TestBatchesUnderChaos(t *testing.T) {
 	checkBatches(ctx, t, cluster, batches)
 	t.Logf("%d attempts of members", attempts.Load())
 	cluster.CheckDigests(t)
+}
+
+// restartLeader kills and restarts the leader. It returns what was unfinished at the kill.
+func restartLeader(ctx context.Context, t *testing.T, cluster *harness.Cluster, unfinished *atomic.Int64) int64 {
+	leader, _, err := cluster.Leader(ctx)
+	if err != nil {
+		t.Fatal(err)
+	}
+	leader.Kill()
+	atKill := unfinished.Load()
+	if err := cluster.Restart(ctx, leader); err != nil {
+		t.Fatal(err)
+	}
+	return atKill
+}
+
+func runUntilCleanup(ctx context.Context, t *testing.T, w *fairlane.Worker) {
+	ctx, stop := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	running.Go(func() {
+		if err := w.Run(ctx); err != nil {
+			t.Errorf("a worker stopped: %v", err)
+		}
+	})
+	t.Cleanup(func() { stop(); running.Wait() })
 }
 
 func quietClient(t *testing.T, cluster *harness.Cluster, role harness.Role) *fairlane.Client {
@@ -146,8 +163,6 @@ func quietClient(t *testing.T, cluster *harness.Cluster, role harness.Role) *fai
 // startBatchWorkers returns the number of members' attempts so far.
 func startBatchWorkers(ctx context.Context, t *testing.T, cluster *harness.Cluster, batches []*batchRecord) *atomic.Int64 {
 	var attempts atomic.Int64
-	var workers sync.WaitGroup
-	ctx, stop := context.WithCancel(ctx)
 	for i := range 4 {
 		w := fairlane.NewWorker(quietClient(t, cluster, harness.RoleWorker), fairlane.WorkerName(fmt.Sprint("w", i)), fairlane.Lanes("members:4 default:2"))
 		memberTask.Handle(w, func(ctx context.Context, job *fairlane.Job[memberPlan]) (fairlane.JobID, error) {
@@ -176,13 +191,8 @@ func startBatchWorkers(ctx context.Context, t *testing.T, cluster *harness.Clust
 			b.completion = append(b.completion, run)
 			return 0, nil
 		})
-		workers.Go(func() {
-			if err := w.Run(ctx); err != nil {
-				t.Errorf("worker %d: %v", i, err)
-			}
-		})
+		runUntilCleanup(ctx, t, w)
 	}
-	t.Cleanup(func() { stop(); workers.Wait() })
 	return &attempts
 }
 

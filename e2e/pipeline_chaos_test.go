@@ -58,15 +58,7 @@ func TestPipelinesUnderChaos(t *testing.T) {
 		}
 		progress := 1 + random.Int64N(int64(perKill))
 		await(ctx, t, "repairs begin", func() bool { return repairs.Load() >= before+progress || unfinished.Load() == 0 })
-		leader, _, err := cluster.Leader(ctx)
-		if err != nil {
-			t.Fatal(err)
-		}
-		leader.Kill()
-		atKills = append(atKills, unfinished.Load())
-		if err := cluster.Restart(ctx, leader); err != nil {
-			t.Fatal(err)
-		}
+		atKills = append(atKills, restartLeader(ctx, t, cluster, &unfinished))
 	}
 	if owners.Wait(); t.Failed() {
 		return
@@ -77,8 +69,6 @@ func TestPipelinesUnderChaos(t *testing.T) {
 }
 
 func startPipelineWorkers(ctx context.Context, t *testing.T, cluster *harness.Cluster, pipelines []*pipeline) {
-	var workers sync.WaitGroup
-	ctx, stop := context.WithCancel(ctx)
 	for i := range 4 {
 		w := fairlane.NewWorker(quietClient(t, cluster, harness.RoleWorker), fairlane.WorkerName(fmt.Sprint("w", i)), fairlane.Lanes("members:4 default:4"))
 		pipelineStepTask.Handle(w, func(ctx context.Context, job *fairlane.Job[stepRef]) (int, error) {
@@ -96,13 +86,8 @@ func startPipelineWorkers(ctx context.Context, t *testing.T, cluster *harness.Cl
 			}
 			return 0, nil
 		})
-		workers.Go(func() {
-			if err := w.Run(ctx); err != nil {
-				t.Errorf("worker %d: %v", i, err)
-			}
-		})
+		runUntilCleanup(ctx, t, w)
 	}
-	t.Cleanup(func() { stop(); workers.Wait() })
 }
 
 // run is the handler of a step.
