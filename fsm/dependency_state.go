@@ -149,7 +149,13 @@ func (m *Machine) rebuildFollowUps() {
 // enlistDependencies indexes a restored job that has options or a lineage. Whether another job is
 // kept for it is decided afterwards, by reshelveLinked.
 func (m *Machine) enlistDependencies(j *logv1.Job, settled bool) error {
-	if j.Lineage.GetReplaced() {
+	if !settled && holdsKey(j) {
+		if other, held := m.uniques[uniqueOf(j)]; held {
+			return fmt.Errorf("jobs %d and %d hold the same unique key", other, j.Id)
+		}
+		m.uniques[uniqueOf(j)] = j.Id
+	}
+	if j.Lineage.GetReplaced() { // its retry has inherited everything but the unique key
 		return nil
 	}
 	origin := originOf(j)
@@ -174,12 +180,6 @@ func (m *Machine) enlistDependencies(j *logv1.Job, settled bool) error {
 	}
 	if j.Lineage.GetRepairing() {
 		m.countUndecided(j, 1)
-	}
-	if !settled && holdsKey(j) {
-		if other, held := m.uniques[uniqueOf(j)]; held {
-			return fmt.Errorf("jobs %d and %d hold the same unique key", other, j.Id)
-		}
-		m.uniques[uniqueOf(j)] = j.Id
 	}
 	return nil
 }

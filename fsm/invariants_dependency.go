@@ -36,6 +36,11 @@ func (c *check) dependentJob(r *jobRec, settled bool) error {
 			return err
 		}
 	}
+	if !settled && holdsKey(j) {
+		if d.uniques++; m.uniques[uniqueOf(j)] != j.Id {
+			return fmt.Errorf("the unique key of job %d belongs to job %d", j.Id, m.uniques[uniqueOf(j)])
+		}
+	}
 	if err := c.lineageOf(j, settled); err != nil || j.Lineage.GetReplaced() || p == nil && oneJobOption(l) == "" {
 		return err
 	}
@@ -58,11 +63,6 @@ func (c *check) dependentJob(r *jobRec, settled bool) error {
 		d.seals++
 		if _, ok := m.sealEnds.Get(stamp{at, j.Id}); !ok {
 			return fmt.Errorf("the unsealed batch %d has no timer", j.Id)
-		}
-	}
-	if !settled && holdsKey(j) {
-		if d.uniques++; m.uniques[uniqueOf(j)] != j.Id {
-			return fmt.Errorf("the unique key of job %d belongs to job %d", j.Id, m.uniques[uniqueOf(j)])
 		}
 	}
 	if m.keepsMembers(j) {

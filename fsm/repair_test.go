@@ -377,6 +377,19 @@ func TestRetryWaitsForTheClaimOfTheOriginal(t *testing.T) {
 	w.runs("a", "cleanup")
 }
 
+func TestReplacedJobHoldsItsUniqueKeyUntilItsClaimEnds(t *testing.T) {
+	w := newWorkshop(t)
+	const unique = "a unique=k until=ended"
+	enqueued := func() uint64 { return w.do(enqueueCommand(unique)).GetEnqueue().GetOutcomes()[0].GetJob() }
+	w.add(unique, "b after=1")
+	w.starts("a")
+	w.do(cancelCommand(1))
+	w.retry(1)
+	w.is(enqueued(), "1")
+	w.fail("a")
+	w.is(enqueued(), "4")
+}
+
 func TestRightsApplyToTheCurrentJobAndToEachAutomaticRetry(t *testing.T) {
 	w := newWorkshop(t)
 	w.settings(&logv1.Settings{RetentionJobs: proto.Int64(0)})

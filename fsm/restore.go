@@ -448,7 +448,7 @@ type Reopening struct {
 
 // Reopen is the state in which a cluster goes on after a restore from a backup or a recovery: the same facts in a higher
 // epoch. All claims and sessions end, with the stored answers: what they hold may be done by others since, or never was. Jobs that ran wait
-// again in their old place, not charged; those that were cancelled are history. Numbers of claims begin anew below the new epoch, and those of
+// again in their old place, not charged; those that were cancelled or superseded are history. Numbers of claims begin anew below the new epoch, and those of
 // sessions above it, so no former one comes again. m stays as it is; it must not Apply meanwhile. An error says which value is wrong.
 func Reopen(m *Machine, o Reopening) (*Machine, error) {
 	if o.Epoch <= m.epoch || o.Epoch > MostEpoch {

@@ -339,7 +339,7 @@ func TestReopenRandom(t *testing.T) {
 
 func sameButClaims(m, n *fsm.Machine) error {
 	was, is := m.Totals(), n.Totals()
-	if is.Claims != 0 || is.Sessions != 0 || is.Jobs != was.Jobs || is.Final != was.Final || is.Keys != was.Keys || is.Queues != was.Queues ||
+	if is.Claims != 0 || is.Sessions != 0 || is.Jobs+is.Final != was.Jobs+was.Final || is.Keys != was.Keys || is.Queues != was.Queues ||
 		is.Users != was.Users || is.Enqueued != was.Enqueued || n.AppliedIndex() != m.AppliedIndex() || n.Epoch() != 99 || n.Removed("n1") || !n.Removed("n2") {
 		return fmt.Errorf("%+v became %+v", was, is)
 	}
@@ -356,6 +356,10 @@ func sameButClaims(m, n *fsm.Machine) error {
 		// A retry that only waited for the claim of its former run joins the queue, because that claim has ended.
 		if want == logv1.State_STATE_SCHEDULED && old.GetLineage().GetPriorFence() != 0 && j.GetPlace() > place {
 			want, place = logv1.State_STATE_PENDING, j.GetPlace()
+		}
+		// A superseded job is cancelled instead of starting an attempt.
+		if old.GetState() == logv1.State_STATE_RUNNING && old.GetLineage().GetSupersededBy() != 0 {
+			want = logv1.State_STATE_CANCELLED
 		}
 		if j.GetState() != want || j.GetCharged() != old.GetCharged() || j.GetPlace() != place || j.GetAttempt() != old.GetAttempt() {
 			return fmt.Errorf("%v became %v", old, j)

@@ -19,6 +19,8 @@ var failedSeeds = map[string][]uint64{
 	// Follow-ups fall behind: 361, 450 and 1005 lose a callback's copy, and 609 and 794 start a job
 	// early. In 779, a batch returns without a cancelled member whose tree runs again.
 	"TestPipelinePromises": {361, 450, 609, 779, 794, 1005},
+	"TestReopenRandom":     {152948587, 892401657}, // a retry waits for the claim of its former run; a superseded job runs
+	"TestTwins":            {892401637},            // a replaced job holds a unique key
 
 	"TestPayloadCorruptionSweep": {152948525}, // in package cluster: 400 payloads fit in memory
 
@@ -26,7 +28,6 @@ var failedSeeds = map[string][]uint64{
 	"TestMissingSegments":                 {680948332}, // the snapshot covers two segments
 	"TestCorruptionAfterTheStart":         {2},         // the log starts right after the snapshot
 	"TestCorruptSegmentBeforeTheSnapshot": {92},        // the workload leaves only two segments
-	"TestReopenRandom":                    {152948587}, // a retry waits for the claim of its former run
 }
 
 // Seeds returns count consecutive seeds for a randomized test. They start at the environment
