@@ -451,7 +451,7 @@ class ReasonTest(HostingTest):
     def test_the_signal_that_killed_a_process_is_named(self):
         with self.worker(end, processes=True):
             self.assertRegex(self.error(end, "SIGKILL"), "^the handler process was killed by SIGKILL, .* memory$")
-            self.assertEqual(self.error(end, "SIGHUP"), "the handler process was killed by SIGHUP")
+            self.assertEqual(self.error(end, "SIGUSR2"), "the handler process was killed by SIGUSR2")
         self.assertEqual(len(self.logged("was killed by SIG", logging.ERROR)), 2)
 
 
