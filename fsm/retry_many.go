@@ -12,7 +12,7 @@ func (m *Machine) retryMany(c *logv1.RetryMany, res *logv1.Result) {
 		m.repairMany(c, res)
 		return
 	}
-	skipped := leftBehind{}
+	skipped := newLeftBehind()
 	m.many("retry_many", c.GetJobs(), res, func(id uint64, out *logv1.ManyOutcome) { m.retryOfMany(id, out, skipped) })
 }
 
@@ -43,17 +43,19 @@ func (m *Machine) retryOfMany(id uint64, out *logv1.ManyOutcome, skipped leftBeh
 
 // leftBehind has the origins that a bulk retry could not retry, and their batches. It skips what waits
 // for those, which would otherwise run without them.
-type leftBehind map[uint64]bool
+type leftBehind struct{ origins, batches map[uint64]bool }
+
+func newLeftBehind() leftBehind { return leftBehind{map[uint64]bool{}, map[uint64]bool{}} }
 
 func (l leftBehind) add(j *logv1.Job) {
-	if l[originOf(j)] = true; j.Limits.GetBatch() != 0 {
-		l[j.Limits.GetBatch()] = true
+	if l.origins[originOf(j)] = true; j.Limits.GetBatch() != 0 {
+		l.batches[j.Limits.GetBatch()] = true
 	}
 }
 
 // holds reports whether a job must be skipped, and then adds it.
 func (l leftBehind) holds(j *logv1.Job) bool {
-	skips := len(l) > 0 && (l[originOf(j)] || slices.ContainsFunc(j.Limits.GetAfter(), func(id uint64) bool { return l[id] }))
+	skips := l.batches[originOf(j)] || slices.ContainsFunc(j.Limits.GetAfter(), func(id uint64) bool { return l.origins[id] || l.batches[id] })
 	if skips {
 		l.add(j)
 	}
@@ -108,7 +110,7 @@ const MaxRetriesInPlace = 250
 
 // RetryOrder returns the order for a page that the filter has found. f.Skip must exclude retried jobs.
 func (i *Insight) RetryOrder(f JobFilter, page []uint64) *RetryOrder {
-	o := &RetryOrder{insight: i, skipped: leftBehind{}}
+	o := &RetryOrder{insight: i, skipped: newLeftBehind()}
 	if i.rules < RepairRules {
 		o.ids = page
 		return o

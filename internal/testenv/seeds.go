@@ -15,7 +15,8 @@ var failedSeeds = map[string][]uint64{
 	// In package fsm: a user waits beside an idle limit; a user's own warm or limited jobs
 	// overtake their oldest; a rate is closed at each of a user's turns, which the bound excludes.
 	"TestPromises": {119, 1404, 231, 687, 68, 46001779},
-	"TestNaive":    {36200115, 36201030}, // a byte quota shortens an error; a claim starts a hold
+	// A byte quota shortens an error; a claim starts a hold; a bulk retry lists a refused job twice.
+	"TestNaive": {36200115, 36201030, 700307},
 	// Follow-ups fall behind: 361, 450 and 1005 lose a callback's copy, and 609 and 794 start a job
 	// early. In 779, a batch returns without a cancelled member whose tree runs again.
 	"TestPipelinePromises": {361, 450, 609, 779, 794, 1005},
