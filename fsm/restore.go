@@ -446,10 +446,10 @@ type Reopening struct {
 	By   string
 }
 
-// Reopen is the state in which a cluster goes on after a restore from a backup or a recovery: the same facts in a higher
-// epoch. All claims and sessions end, with the stored answers: what they hold may be done by others since, or never was. Jobs that ran wait
-// again in their old place, not charged; those that were cancelled or superseded are history. Numbers of claims begin anew below the new epoch, and those of
-// sessions above it, so no former one comes again. m stays as it is; it must not Apply meanwhile. An error says which value is wrong.
+// Reopen returns the state with which a cluster continues after a restore or a recovery: the same data in a higher epoch.
+// All claims, sessions and stored responses end, because their work may have been repeated since, or never done. Running jobs
+// become pending in their old position without using an attempt, unless they were cancelled or superseded. Fences and session
+// IDs include the new epoch, so none is reused. m is not changed, and must not Apply meanwhile. An error names the invalid value.
 func Reopen(m *Machine, o Reopening) (*Machine, error) {
 	if o.Epoch <= m.epoch || o.Epoch > MostEpoch {
 		return nil, fmt.Errorf("the state's epoch cannot change from %d to %d: it must increase, up to %d", m.epoch, o.Epoch, MostEpoch)
