@@ -72,6 +72,10 @@ export interface Responses {
   "QueueService/PreviewOrder": PreviewOrderResponse;
   "QueueService/ResumeQueue": ResumeQueueResponse;
   "QueueService/SetQueue": SetQueueResponse;
+  "ResumeService/EnqueueChildren": EnqueueChildrenResponse;
+  "ResumeService/ListCheckpoints": ListCheckpointsResponse;
+  "ResumeService/SaveCheckpoints": SaveCheckpointsResponse;
+  "ResumeService/SignalJob": SignalJobResponse;
   "ScheduleService/BackfillSchedule": BackfillScheduleResponse;
   "ScheduleService/DeleteSchedule": DeleteScheduleResponse;
   "ScheduleService/GetCoordinator": GetCoordinatorResponse;
@@ -144,6 +148,7 @@ export interface Attempt {
   outcome: string;
   error?: string;
   errorTruncated?: boolean;
+  cost?: string;
 }
 
 export interface AuditEntry {
@@ -221,6 +226,7 @@ export interface Change {
   limit?: string;
   perUser?: boolean;
   limitKey?: string;
+  signal?: string;
 }
 
 // prettier-ignore
@@ -242,10 +248,30 @@ export type ChangeKind =
   | "CHANGE_KIND_RAISE_LIMIT"
   | "CHANGE_KIND_RESUME_LIMIT"
   | "CHANGE_KIND_PREREQUISITES"
-  | "CHANGE_KIND_SEAL_BATCH";
+  | "CHANGE_KIND_SEAL_BATCH"
+  | "CHANGE_KIND_CHILDREN"
+  | "CHANGE_KIND_SIGNAL"
+  | "CHANGE_KIND_ADD_RESUMING_WORKER";
 
 export interface CheckpointResponse {
   index?: string;
+}
+
+// prettier-ignore
+export type CheckpointType =
+  | "CHECKPOINT_TYPE_UNSPECIFIED"
+  | "CHECKPOINT_TYPE_STEP"
+  | "CHECKPOINT_TYPE_CURSOR"
+  | "CHECKPOINT_TYPE_CHILD"
+  | "CHECKPOINT_TYPE_SIGNAL";
+
+export interface Children {
+  total?: string;
+  unfinished?: string;
+  succeeded?: string;
+  failed?: string;
+  timedOut?: string;
+  cancelled?: string;
 }
 
 export interface Claim {
@@ -298,6 +324,7 @@ export interface Constraint {
   periodMs?: string;
   affinity?: string;
   jobs?: string[];
+  signal?: string;
 }
 
 // prettier-ignore
@@ -325,7 +352,10 @@ export type ConstraintKind =
   | "CONSTRAINT_KIND_LIMIT_PAUSED"
   | "CONSTRAINT_KIND_AFFINITY"
   | "CONSTRAINT_KIND_DEPENDENCY"
-  | "CONSTRAINT_KIND_LIMIT_HELD";
+  | "CONSTRAINT_KIND_LIMIT_HELD"
+  | "CONSTRAINT_KIND_CHILDREN"
+  | "CONSTRAINT_KIND_SIGNAL"
+  | "CONSTRAINT_KIND_NO_RESUMING_WORKER";
 
 export interface Coordinator {
   name?: string;
@@ -427,6 +457,13 @@ export type EmptyReason =
   | "EMPTY_REASON_NOTHING"
   | "EMPTY_REASON_AT_CAPACITY"
   | "EMPTY_REASON_DRAINING";
+
+export interface EnqueueChildrenResponse {
+  ids?: string[];
+  error?: ErrorBody;
+  unfinished?: string;
+  position?: Position;
+}
 
 export interface EnqueueManyResponse {
   results?: EnqueueOutcome[];
@@ -637,6 +674,31 @@ export interface Job {
   prerequisites?: Prerequisites;
   origin?: string;
   supersededBy?: string;
+  parent?: string;
+  childName?: string;
+  checkpoints?: number;
+  checkpointOwner?: string;
+  children?: Children;
+  suspension?: Suspension;
+  failedChild?: string;
+  totalCost?: string;
+  attemptCosts?: Record<string, string>;
+}
+
+export interface JobCheckpoint {
+  type?: CheckpointType;
+  name?: string;
+  value?: string;
+  sizeBytes?: number;
+  savedMs?: string;
+  job?: string;
+  attempt?: number;
+  durationMs?: string;
+  child?: string;
+  kind?: string;
+  needsRetry?: boolean;
+  timedOut?: boolean;
+  by?: string;
 }
 
 export interface JobFilter {
@@ -657,6 +719,7 @@ export interface JobFilter {
   batch?: string;
   finishedFromMs?: string;
   finishedBeforeMs?: string;
+  parent?: string;
 }
 
 export interface JobLimits {
@@ -914,6 +977,12 @@ export interface ListAttemptsResponse {
 export interface ListAuditResponse {
   entries?: AuditEntry[];
   more?: boolean;
+  index?: string;
+}
+
+export interface ListCheckpointsResponse {
+  checkpoints?: JobCheckpoint[];
+  nextAfter?: string;
   index?: string;
 }
 
@@ -1363,6 +1432,11 @@ export interface RotateKeyResponse {
   position?: Position;
 }
 
+export interface SaveCheckpointsResponse {
+  cancelled?: boolean;
+  position?: Position;
+}
+
 export interface Schedule {
   name: string;
   spec: string;
@@ -1485,6 +1559,13 @@ export interface Settings {
   certificatesNeedKey?: boolean;
 }
 
+export interface SignalJobResponse {
+  stored?: boolean;
+  id?: string;
+  state?: JobState;
+  position?: Position;
+}
+
 export interface StatusResponse {
   nodeId?: string;
   role?: string;
@@ -1535,6 +1616,11 @@ export interface Step {
   untilMs?: string;
   text: string;
   by?: string;
+}
+
+export interface Suspension {
+  signal?: string;
+  sinceMs?: string;
 }
 
 export interface Tick {
@@ -1714,6 +1800,7 @@ export interface Worker {
   prefix?: string;
   warm?: number;
   affinities?: string[];
+  resumable?: boolean;
 }
 
 export interface WorkerBackoff {

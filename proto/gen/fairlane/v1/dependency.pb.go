@@ -146,7 +146,12 @@ type ListPrerequisitesRequest struct {
 	Results bool `protobuf:"varint,4,opt,name=results,proto3" json:"results,omitempty"`
 	// dependents lists the current jobs that have this one in options.after instead. Nodes before format
 	// version 9 ignore it.
-	Dependents    bool `protobuf:"varint,5,opt,name=dependents,proto3" json:"dependents,omitempty"`
+	Dependents bool `protobuf:"varint,5,opt,name=dependents,proto3" json:"dependents,omitempty"`
+	// children lists the job's children instead, by ascending origin, each as its current job. With
+	// child_ids it lists only the children with these first IDs, at most 1000; one that is not returned
+	// on any page has been deleted. Nodes before format version 9 ignore both.
+	Children      bool     `protobuf:"varint,6,opt,name=children,proto3" json:"children,omitempty"`
+	ChildIds      []uint64 `protobuf:"varint,7,rep,packed,name=child_ids,json=childIds,proto3" json:"child_ids,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -214,6 +219,20 @@ func (x *ListPrerequisitesRequest) GetDependents() bool {
 		return x.Dependents
 	}
 	return false
+}
+
+func (x *ListPrerequisitesRequest) GetChildren() bool {
+	if x != nil {
+		return x.Children
+	}
+	return false
+}
+
+func (x *ListPrerequisitesRequest) GetChildIds() []uint64 {
+	if x != nil {
+		return x.ChildIds
+	}
+	return nil
 }
 
 type ListPrerequisitesResponse struct {
@@ -300,7 +319,7 @@ const file_fairlane_v1_dependency_proto_rawDesc = "" +
 	"\x11SealBatchResponse\x12\x16\n" +
 	"\x06sealed\x18\x01 \x01(\bR\x06sealed\x12+\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x15.fairlane.v1.JobStateR\x05state\x121\n" +
-	"\bposition\x18\x03 \x01(\v2\x15.fairlane.v1.PositionR\bposition\"\x95\x01\n" +
+	"\bposition\x18\x03 \x01(\v2\x15.fairlane.v1.PositionR\bposition\"\xce\x01\n" +
 	"\x18ListPrerequisitesRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x19\n" +
 	"\bafter_id\x18\x02 \x01(\x04R\aafterId\x12\x14\n" +
@@ -308,7 +327,9 @@ const file_fairlane_v1_dependency_proto_rawDesc = "" +
 	"\aresults\x18\x04 \x01(\bR\aresults\x12\x1e\n" +
 	"\n" +
 	"dependents\x18\x05 \x01(\bR\n" +
-	"dependents\"\x95\x01\n" +
+	"dependents\x12\x1a\n" +
+	"\bchildren\x18\x06 \x01(\bR\bchildren\x12\x1b\n" +
+	"\tchild_ids\x18\a \x03(\x04R\bchildIds\"\x95\x01\n" +
 	"\x19ListPrerequisitesResponse\x12$\n" +
 	"\x04jobs\x18\x01 \x03(\v2\x10.fairlane.v1.JobR\x04jobs\x12\"\n" +
 	"\rnext_after_id\x18\x02 \x01(\x04R\vnextAfterId\x12\x18\n" +

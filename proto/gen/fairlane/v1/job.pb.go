@@ -29,7 +29,8 @@ type JobState int32
 
 const (
 	JobState_JOB_STATE_UNSPECIFIED JobState = 0
-	// The job is waiting for its delay, its prerequisites, or the backoff before its next attempt.
+	// The job is waiting for its delay, its prerequisites, its children, a signal, or the backoff before
+	// its next attempt.
 	JobState_JOB_STATE_SCHEDULED JobState = 1
 	JobState_JOB_STATE_PENDING   JobState = 2
 	JobState_JOB_STATE_RUNNING   JobState = 3
@@ -296,6 +297,12 @@ const (
 	// waits for another limit. If limit is empty, it holds the user's last place under
 	// max_running_per_user: that of queue, or of the cluster.
 	ConstraintKind_CONSTRAINT_KIND_LIMIT_HELD ConstraintKind = 23
+	// The job is suspended, and value of its most children have not ended.
+	ConstraintKind_CONSTRAINT_KIND_CHILDREN ConstraintKind = 24
+	// The job is suspended until it gets the signal, or until that times out at until_ms.
+	ConstraintKind_CONSTRAINT_KIND_SIGNAL ConstraintKind = 25
+	// The job has checkpoints, and none of the live workers that could run it can resume jobs.
+	ConstraintKind_CONSTRAINT_KIND_NO_RESUMING_WORKER ConstraintKind = 26
 )
 
 // Enum value maps for ConstraintKind.
@@ -325,32 +332,38 @@ var (
 		21: "CONSTRAINT_KIND_AFFINITY",
 		22: "CONSTRAINT_KIND_DEPENDENCY",
 		23: "CONSTRAINT_KIND_LIMIT_HELD",
+		24: "CONSTRAINT_KIND_CHILDREN",
+		25: "CONSTRAINT_KIND_SIGNAL",
+		26: "CONSTRAINT_KIND_NO_RESUMING_WORKER",
 	}
 	ConstraintKind_value = map[string]int32{
-		"CONSTRAINT_KIND_UNSPECIFIED":      0,
-		"CONSTRAINT_KIND_SCHEDULED":        1,
-		"CONSTRAINT_KIND_QUEUE_PAUSED":     2,
-		"CONSTRAINT_KIND_QUEUE_LIMIT":      3,
-		"CONSTRAINT_KIND_USER_QUEUE_LIMIT": 4,
-		"CONSTRAINT_KIND_USER_LIMIT":       5,
-		"CONSTRAINT_KIND_NO_LANE":          6,
-		"CONSTRAINT_KIND_LANE_FULL":        7,
-		"CONSTRAINT_KIND_LANE_MEMORY":      8,
-		"CONSTRAINT_KIND_WORKER_EXCLUDED":  9,
-		"CONSTRAINT_KIND_WORKER_DRAINING":  10,
-		"CONSTRAINT_KIND_BEHIND":           11,
-		"CONSTRAINT_KIND_COORDINATOR":      12,
-		"CONSTRAINT_KIND_NO_HANDLER":       13,
-		"CONSTRAINT_KIND_WORKER_RESOURCE":  14,
-		"CONSTRAINT_KIND_HELD_FOR_OTHER":   15,
-		"CONSTRAINT_KIND_WORKER_BACKOFF":   16,
-		"CONSTRAINT_KIND_HOLD":             17,
-		"CONSTRAINT_KIND_LIMIT_RUNNING":    18,
-		"CONSTRAINT_KIND_LIMIT_RATE":       19,
-		"CONSTRAINT_KIND_LIMIT_PAUSED":     20,
-		"CONSTRAINT_KIND_AFFINITY":         21,
-		"CONSTRAINT_KIND_DEPENDENCY":       22,
-		"CONSTRAINT_KIND_LIMIT_HELD":       23,
+		"CONSTRAINT_KIND_UNSPECIFIED":        0,
+		"CONSTRAINT_KIND_SCHEDULED":          1,
+		"CONSTRAINT_KIND_QUEUE_PAUSED":       2,
+		"CONSTRAINT_KIND_QUEUE_LIMIT":        3,
+		"CONSTRAINT_KIND_USER_QUEUE_LIMIT":   4,
+		"CONSTRAINT_KIND_USER_LIMIT":         5,
+		"CONSTRAINT_KIND_NO_LANE":            6,
+		"CONSTRAINT_KIND_LANE_FULL":          7,
+		"CONSTRAINT_KIND_LANE_MEMORY":        8,
+		"CONSTRAINT_KIND_WORKER_EXCLUDED":    9,
+		"CONSTRAINT_KIND_WORKER_DRAINING":    10,
+		"CONSTRAINT_KIND_BEHIND":             11,
+		"CONSTRAINT_KIND_COORDINATOR":        12,
+		"CONSTRAINT_KIND_NO_HANDLER":         13,
+		"CONSTRAINT_KIND_WORKER_RESOURCE":    14,
+		"CONSTRAINT_KIND_HELD_FOR_OTHER":     15,
+		"CONSTRAINT_KIND_WORKER_BACKOFF":     16,
+		"CONSTRAINT_KIND_HOLD":               17,
+		"CONSTRAINT_KIND_LIMIT_RUNNING":      18,
+		"CONSTRAINT_KIND_LIMIT_RATE":         19,
+		"CONSTRAINT_KIND_LIMIT_PAUSED":       20,
+		"CONSTRAINT_KIND_AFFINITY":           21,
+		"CONSTRAINT_KIND_DEPENDENCY":         22,
+		"CONSTRAINT_KIND_LIMIT_HELD":         23,
+		"CONSTRAINT_KIND_CHILDREN":           24,
+		"CONSTRAINT_KIND_SIGNAL":             25,
+		"CONSTRAINT_KIND_NO_RESUMING_WORKER": 26,
 	}
 )
 
@@ -417,6 +430,12 @@ const (
 	ChangeKind_CHANGE_KIND_PREREQUISITES ChangeKind = 16
 	// The batch must be sealed.
 	ChangeKind_CHANGE_KIND_SEAL_BATCH ChangeKind = 17
+	// value children must end.
+	ChangeKind_CHANGE_KIND_CHILDREN ChangeKind = 18
+	// Send the signal, or wait until it times out at until_ms.
+	ChangeKind_CHANGE_KIND_SIGNAL ChangeKind = 19
+	// Start a worker that can resume jobs, handles job_kind, and has a lane for this queue and user.
+	ChangeKind_CHANGE_KIND_ADD_RESUMING_WORKER ChangeKind = 20
 )
 
 // Enum value maps for ChangeKind.
@@ -440,6 +459,9 @@ var (
 		15: "CHANGE_KIND_RESUME_LIMIT",
 		16: "CHANGE_KIND_PREREQUISITES",
 		17: "CHANGE_KIND_SEAL_BATCH",
+		18: "CHANGE_KIND_CHILDREN",
+		19: "CHANGE_KIND_SIGNAL",
+		20: "CHANGE_KIND_ADD_RESUMING_WORKER",
 	}
 	ChangeKind_value = map[string]int32{
 		"CHANGE_KIND_UNSPECIFIED":            0,
@@ -460,6 +482,9 @@ var (
 		"CHANGE_KIND_RESUME_LIMIT":           15,
 		"CHANGE_KIND_PREREQUISITES":          16,
 		"CHANGE_KIND_SEAL_BATCH":             17,
+		"CHANGE_KIND_CHILDREN":               18,
+		"CHANGE_KIND_SIGNAL":                 19,
+		"CHANGE_KIND_ADD_RESUMING_WORKER":    20,
 	}
 )
 
@@ -1375,7 +1400,26 @@ type Job struct {
 	Origin uint64 `protobuf:"varint,44,opt,name=origin,proto3" json:"origin,omitempty"`
 	// superseded_by is the newer debounced job with the same unique key, or 0. A superseded job starts
 	// no further attempt.
-	SupersededBy  uint64 `protobuf:"varint,45,opt,name=superseded_by,json=supersededBy,proto3" json:"superseded_by,omitempty"`
+	SupersededBy uint64 `protobuf:"varint,45,opt,name=superseded_by,json=supersededBy,proto3" json:"superseded_by,omitempty"`
+	// parent is set in a child. It is the first ID of the job that enqueued it, under the name child_name.
+	Parent    uint64 `protobuf:"varint,46,opt,name=parent,proto3" json:"parent,omitempty"`
+	ChildName string `protobuf:"bytes,47,opt,name=child_name,json=childName,proto3" json:"child_name,omitempty"`
+	// checkpoints is the number of stored steps, cursors, children and signals. See ResumeService.
+	Checkpoints uint32 `protobuf:"varint,48,opt,name=checkpoints,proto3" json:"checkpoints,omitempty"`
+	// checkpoint_owner is the latest retry in the job's place that started without checkpoints. If it is
+	// 0, the owner is the job's origin, or the job itself. The owner and a step's name identify the step
+	// across attempts and manual retries.
+	CheckpointOwner uint64 `protobuf:"varint,49,opt,name=checkpoint_owner,json=checkpointOwner,proto3" json:"checkpoint_owner,omitempty"`
+	// children is set for a job that has enqueued a child.
+	Children *Children `protobuf:"bytes,50,opt,name=children,proto3" json:"children,omitempty"`
+	// suspension is set while the job is scheduled because it waits for its children or a signal.
+	Suspension *Suspension `protobuf:"bytes,51,opt,name=suspension,proto3" json:"suspension,omitempty"`
+	// failed_child is the child whose outcome failed the job, or 0.
+	FailedChild uint64 `protobuf:"varint,52,opt,name=failed_child,json=failedChild,proto3" json:"failed_child,omitempty"`
+	// total_cost is the sum of the costs that the job's attempts reported. It is unset if none did.
+	// attempt_costs has the latest 32 of them, by attempt number.
+	TotalCost     *int64          `protobuf:"varint,53,opt,name=total_cost,json=totalCost,proto3,oneof" json:"total_cost,omitempty"`
+	AttemptCosts  map[int32]int64 `protobuf:"bytes,54,rep,name=attempt_costs,json=attemptCosts,proto3" json:"attempt_costs,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1736,6 +1780,69 @@ func (x *Job) GetSupersededBy() uint64 {
 	return 0
 }
 
+func (x *Job) GetParent() uint64 {
+	if x != nil {
+		return x.Parent
+	}
+	return 0
+}
+
+func (x *Job) GetChildName() string {
+	if x != nil {
+		return x.ChildName
+	}
+	return ""
+}
+
+func (x *Job) GetCheckpoints() uint32 {
+	if x != nil {
+		return x.Checkpoints
+	}
+	return 0
+}
+
+func (x *Job) GetCheckpointOwner() uint64 {
+	if x != nil {
+		return x.CheckpointOwner
+	}
+	return 0
+}
+
+func (x *Job) GetChildren() *Children {
+	if x != nil {
+		return x.Children
+	}
+	return nil
+}
+
+func (x *Job) GetSuspension() *Suspension {
+	if x != nil {
+		return x.Suspension
+	}
+	return nil
+}
+
+func (x *Job) GetFailedChild() uint64 {
+	if x != nil {
+		return x.FailedChild
+	}
+	return 0
+}
+
+func (x *Job) GetTotalCost() int64 {
+	if x != nil && x.TotalCost != nil {
+		return *x.TotalCost
+	}
+	return 0
+}
+
+func (x *Job) GetAttemptCosts() map[int32]int64 {
+	if x != nil {
+		return x.AttemptCosts
+	}
+	return nil
+}
+
 type isJob_Payload interface {
 	isJob_Payload()
 }
@@ -1752,6 +1859,147 @@ func (*Job_Json) isJob_Payload() {}
 
 func (*Job_Data) isJob_Payload() {}
 
+// Children counts a job's children, as Prerequisites counts a batch's members.
+type Children struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// total is the sum of the other fields.
+	Total         uint64 `protobuf:"varint,1,opt,name=total,proto3" json:"total,omitempty"`
+	Unfinished    uint64 `protobuf:"varint,2,opt,name=unfinished,proto3" json:"unfinished,omitempty"`
+	Succeeded     uint64 `protobuf:"varint,3,opt,name=succeeded,proto3" json:"succeeded,omitempty"`
+	Failed        uint64 `protobuf:"varint,4,opt,name=failed,proto3" json:"failed,omitempty"`
+	TimedOut      uint64 `protobuf:"varint,5,opt,name=timed_out,json=timedOut,proto3" json:"timed_out,omitempty"`
+	Cancelled     uint64 `protobuf:"varint,6,opt,name=cancelled,proto3" json:"cancelled,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Children) Reset() {
+	*x = Children{}
+	mi := &file_fairlane_v1_job_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Children) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Children) ProtoMessage() {}
+
+func (x *Children) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_v1_job_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Children.ProtoReflect.Descriptor instead.
+func (*Children) Descriptor() ([]byte, []int) {
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *Children) GetTotal() uint64 {
+	if x != nil {
+		return x.Total
+	}
+	return 0
+}
+
+func (x *Children) GetUnfinished() uint64 {
+	if x != nil {
+		return x.Unfinished
+	}
+	return 0
+}
+
+func (x *Children) GetSucceeded() uint64 {
+	if x != nil {
+		return x.Succeeded
+	}
+	return 0
+}
+
+func (x *Children) GetFailed() uint64 {
+	if x != nil {
+		return x.Failed
+	}
+	return 0
+}
+
+func (x *Children) GetTimedOut() uint64 {
+	if x != nil {
+		return x.TimedOut
+	}
+	return 0
+}
+
+func (x *Children) GetCancelled() uint64 {
+	if x != nil {
+		return x.Cancelled
+	}
+	return 0
+}
+
+// Suspension says what a suspended job waits for.
+type Suspension struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// signal is the name of a signal, which times out at the job's due_ms. If it is empty, the job waits
+	// for all of its children.
+	Signal        string `protobuf:"bytes,1,opt,name=signal,proto3" json:"signal,omitempty"`
+	SinceMs       int64  `protobuf:"varint,2,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Suspension) Reset() {
+	*x = Suspension{}
+	mi := &file_fairlane_v1_job_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Suspension) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Suspension) ProtoMessage() {}
+
+func (x *Suspension) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_v1_job_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Suspension.ProtoReflect.Descriptor instead.
+func (*Suspension) Descriptor() ([]byte, []int) {
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *Suspension) GetSignal() string {
+	if x != nil {
+		return x.Signal
+	}
+	return ""
+}
+
+func (x *Suspension) GetSinceMs() int64 {
+	if x != nil {
+		return x.SinceMs
+	}
+	return 0
+}
+
 type Progress struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// fraction is the completed part of the work, from 0 to 1.
@@ -1765,7 +2013,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[7]
+	mi := &file_fairlane_v1_job_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1777,7 +2025,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[7]
+	mi := &file_fairlane_v1_job_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1790,7 +2038,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{7}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Progress) GetFraction() float64 {
@@ -1827,7 +2075,7 @@ type OpenSessionRequest struct {
 
 func (x *OpenSessionRequest) Reset() {
 	*x = OpenSessionRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[8]
+	mi := &file_fairlane_v1_job_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1839,7 +2087,7 @@ func (x *OpenSessionRequest) String() string {
 func (*OpenSessionRequest) ProtoMessage() {}
 
 func (x *OpenSessionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[8]
+	mi := &file_fairlane_v1_job_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1852,7 +2100,7 @@ func (x *OpenSessionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenSessionRequest.ProtoReflect.Descriptor instead.
 func (*OpenSessionRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{8}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *OpenSessionRequest) GetNonce() uint64 {
@@ -1878,7 +2126,7 @@ type OpenSessionResponse struct {
 
 func (x *OpenSessionResponse) Reset() {
 	*x = OpenSessionResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[9]
+	mi := &file_fairlane_v1_job_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1890,7 +2138,7 @@ func (x *OpenSessionResponse) String() string {
 func (*OpenSessionResponse) ProtoMessage() {}
 
 func (x *OpenSessionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[9]
+	mi := &file_fairlane_v1_job_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1903,7 +2151,7 @@ func (x *OpenSessionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenSessionResponse.ProtoReflect.Descriptor instead.
 func (*OpenSessionResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{9}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *OpenSessionResponse) GetSession() uint64 {
@@ -1923,7 +2171,7 @@ type EnqueueRequest struct {
 
 func (x *EnqueueRequest) Reset() {
 	*x = EnqueueRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[10]
+	mi := &file_fairlane_v1_job_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1935,7 +2183,7 @@ func (x *EnqueueRequest) String() string {
 func (*EnqueueRequest) ProtoMessage() {}
 
 func (x *EnqueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[10]
+	mi := &file_fairlane_v1_job_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1948,7 +2196,7 @@ func (x *EnqueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueRequest.ProtoReflect.Descriptor instead.
 func (*EnqueueRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{10}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *EnqueueRequest) GetJob() *NewJob {
@@ -1978,7 +2226,7 @@ type EnqueueResponse struct {
 
 func (x *EnqueueResponse) Reset() {
 	*x = EnqueueResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[11]
+	mi := &file_fairlane_v1_job_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1990,7 +2238,7 @@ func (x *EnqueueResponse) String() string {
 func (*EnqueueResponse) ProtoMessage() {}
 
 func (x *EnqueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[11]
+	mi := &file_fairlane_v1_job_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2003,7 +2251,7 @@ func (x *EnqueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueResponse.ProtoReflect.Descriptor instead.
 func (*EnqueueResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{11}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *EnqueueResponse) GetId() uint64 {
@@ -2038,7 +2286,7 @@ type EnqueueManyRequest struct {
 
 func (x *EnqueueManyRequest) Reset() {
 	*x = EnqueueManyRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[12]
+	mi := &file_fairlane_v1_job_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2050,7 +2298,7 @@ func (x *EnqueueManyRequest) String() string {
 func (*EnqueueManyRequest) ProtoMessage() {}
 
 func (x *EnqueueManyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[12]
+	mi := &file_fairlane_v1_job_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2063,7 +2311,7 @@ func (x *EnqueueManyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueManyRequest.ProtoReflect.Descriptor instead.
 func (*EnqueueManyRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{12}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *EnqueueManyRequest) GetJobs() []*NewJob {
@@ -2098,7 +2346,7 @@ type EnqueueManyResponse struct {
 
 func (x *EnqueueManyResponse) Reset() {
 	*x = EnqueueManyResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[13]
+	mi := &file_fairlane_v1_job_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2110,7 +2358,7 @@ func (x *EnqueueManyResponse) String() string {
 func (*EnqueueManyResponse) ProtoMessage() {}
 
 func (x *EnqueueManyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[13]
+	mi := &file_fairlane_v1_job_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2123,7 +2371,7 @@ func (x *EnqueueManyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueManyResponse.ProtoReflect.Descriptor instead.
 func (*EnqueueManyResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{13}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *EnqueueManyResponse) GetResults() []*EnqueueOutcome {
@@ -2152,7 +2400,7 @@ type EnqueueOutcome struct {
 
 func (x *EnqueueOutcome) Reset() {
 	*x = EnqueueOutcome{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[14]
+	mi := &file_fairlane_v1_job_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2164,7 +2412,7 @@ func (x *EnqueueOutcome) String() string {
 func (*EnqueueOutcome) ProtoMessage() {}
 
 func (x *EnqueueOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[14]
+	mi := &file_fairlane_v1_job_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2177,7 +2425,7 @@ func (x *EnqueueOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueOutcome.ProtoReflect.Descriptor instead.
 func (*EnqueueOutcome) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{14}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *EnqueueOutcome) GetId() uint64 {
@@ -2217,7 +2465,7 @@ type ErrorBody struct {
 
 func (x *ErrorBody) Reset() {
 	*x = ErrorBody{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[15]
+	mi := &file_fairlane_v1_job_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2229,7 +2477,7 @@ func (x *ErrorBody) String() string {
 func (*ErrorBody) ProtoMessage() {}
 
 func (x *ErrorBody) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[15]
+	mi := &file_fairlane_v1_job_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2242,7 +2490,7 @@ func (x *ErrorBody) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ErrorBody.ProtoReflect.Descriptor instead.
 func (*ErrorBody) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{15}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ErrorBody) GetCode() string {
@@ -2284,7 +2532,7 @@ type Position struct {
 
 func (x *Position) Reset() {
 	*x = Position{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[16]
+	mi := &file_fairlane_v1_job_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2296,7 +2544,7 @@ func (x *Position) String() string {
 func (*Position) ProtoMessage() {}
 
 func (x *Position) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[16]
+	mi := &file_fairlane_v1_job_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2309,7 +2557,7 @@ func (x *Position) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Position.ProtoReflect.Descriptor instead.
 func (*Position) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{16}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Position) GetIndex() uint64 {
@@ -2335,7 +2583,7 @@ type GetRequest struct {
 
 func (x *GetRequest) Reset() {
 	*x = GetRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[17]
+	mi := &file_fairlane_v1_job_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2347,7 +2595,7 @@ func (x *GetRequest) String() string {
 func (*GetRequest) ProtoMessage() {}
 
 func (x *GetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[17]
+	mi := &file_fairlane_v1_job_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2360,7 +2608,7 @@ func (x *GetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetRequest.ProtoReflect.Descriptor instead.
 func (*GetRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{17}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *GetRequest) GetId() uint64 {
@@ -2386,7 +2634,7 @@ type GetResponse struct {
 
 func (x *GetResponse) Reset() {
 	*x = GetResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[18]
+	mi := &file_fairlane_v1_job_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2398,7 +2646,7 @@ func (x *GetResponse) String() string {
 func (*GetResponse) ProtoMessage() {}
 
 func (x *GetResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[18]
+	mi := &file_fairlane_v1_job_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2411,7 +2659,7 @@ func (x *GetResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetResponse.ProtoReflect.Descriptor instead.
 func (*GetResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{18}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *GetResponse) GetJob() *Job {
@@ -2460,7 +2708,7 @@ type Adjustment struct {
 
 func (x *Adjustment) Reset() {
 	*x = Adjustment{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[19]
+	mi := &file_fairlane_v1_job_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2472,7 +2720,7 @@ func (x *Adjustment) String() string {
 func (*Adjustment) ProtoMessage() {}
 
 func (x *Adjustment) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[19]
+	mi := &file_fairlane_v1_job_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2485,7 +2733,7 @@ func (x *Adjustment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Adjustment.ProtoReflect.Descriptor instead.
 func (*Adjustment) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{19}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Adjustment) GetOption() string {
@@ -2534,7 +2782,7 @@ type WaitRequest struct {
 
 func (x *WaitRequest) Reset() {
 	*x = WaitRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[20]
+	mi := &file_fairlane_v1_job_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2546,7 +2794,7 @@ func (x *WaitRequest) String() string {
 func (*WaitRequest) ProtoMessage() {}
 
 func (x *WaitRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[20]
+	mi := &file_fairlane_v1_job_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2559,7 +2807,7 @@ func (x *WaitRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitRequest.ProtoReflect.Descriptor instead.
 func (*WaitRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{20}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *WaitRequest) GetId() uint64 {
@@ -2586,7 +2834,7 @@ type WaitResponse struct {
 
 func (x *WaitResponse) Reset() {
 	*x = WaitResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[21]
+	mi := &file_fairlane_v1_job_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2598,7 +2846,7 @@ func (x *WaitResponse) String() string {
 func (*WaitResponse) ProtoMessage() {}
 
 func (x *WaitResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[21]
+	mi := &file_fairlane_v1_job_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2611,7 +2859,7 @@ func (x *WaitResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitResponse.ProtoReflect.Descriptor instead.
 func (*WaitResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{21}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *WaitResponse) GetJob() *Job {
@@ -2662,13 +2910,16 @@ type JobFilter struct {
 	// limit. If either is set, unfinished jobs do not match.
 	FinishedFromMs   int64 `protobuf:"varint,16,opt,name=finished_from_ms,json=finishedFromMs,proto3" json:"finished_from_ms,omitempty"`
 	FinishedBeforeMs int64 `protobuf:"varint,17,opt,name=finished_before_ms,json=finishedBeforeMs,proto3" json:"finished_before_ms,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// parent matches the children of this job. Nodes before format version 9 ignore it, so check
+	// StatusResponse.cluster_rules first.
+	Parent        uint64 `protobuf:"varint,18,opt,name=parent,proto3" json:"parent,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *JobFilter) Reset() {
 	*x = JobFilter{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[22]
+	mi := &file_fairlane_v1_job_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2680,7 +2931,7 @@ func (x *JobFilter) String() string {
 func (*JobFilter) ProtoMessage() {}
 
 func (x *JobFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[22]
+	mi := &file_fairlane_v1_job_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2693,7 +2944,7 @@ func (x *JobFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobFilter.ProtoReflect.Descriptor instead.
 func (*JobFilter) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{22}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *JobFilter) GetQueue() string {
@@ -2815,6 +3066,13 @@ func (x *JobFilter) GetFinishedBeforeMs() int64 {
 	return 0
 }
 
+func (x *JobFilter) GetParent() uint64 {
+	if x != nil {
+		return x.Parent
+	}
+	return 0
+}
+
 type ListRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Filter *JobFilter             `protobuf:"bytes,7,opt,name=filter,proto3" json:"filter,omitempty"`
@@ -2835,7 +3093,7 @@ type ListRequest struct {
 
 func (x *ListRequest) Reset() {
 	*x = ListRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[23]
+	mi := &file_fairlane_v1_job_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2847,7 +3105,7 @@ func (x *ListRequest) String() string {
 func (*ListRequest) ProtoMessage() {}
 
 func (x *ListRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[23]
+	mi := &file_fairlane_v1_job_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2860,7 +3118,7 @@ func (x *ListRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRequest.ProtoReflect.Descriptor instead.
 func (*ListRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{23}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ListRequest) GetFilter() *JobFilter {
@@ -2923,7 +3181,7 @@ type ListResponse struct {
 
 func (x *ListResponse) Reset() {
 	*x = ListResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[24]
+	mi := &file_fairlane_v1_job_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2935,7 +3193,7 @@ func (x *ListResponse) String() string {
 func (*ListResponse) ProtoMessage() {}
 
 func (x *ListResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[24]
+	mi := &file_fairlane_v1_job_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2948,7 +3206,7 @@ func (x *ListResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListResponse.ProtoReflect.Descriptor instead.
 func (*ListResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{24}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *ListResponse) GetJobs() []*Job {
@@ -2989,7 +3247,7 @@ type CancelRequest struct {
 
 func (x *CancelRequest) Reset() {
 	*x = CancelRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[25]
+	mi := &file_fairlane_v1_job_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3001,7 +3259,7 @@ func (x *CancelRequest) String() string {
 func (*CancelRequest) ProtoMessage() {}
 
 func (x *CancelRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[25]
+	mi := &file_fairlane_v1_job_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3014,7 +3272,7 @@ func (x *CancelRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelRequest.ProtoReflect.Descriptor instead.
 func (*CancelRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{25}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *CancelRequest) GetId() uint64 {
@@ -3044,7 +3302,7 @@ type CancelResponse struct {
 
 func (x *CancelResponse) Reset() {
 	*x = CancelResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[26]
+	mi := &file_fairlane_v1_job_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3056,7 +3314,7 @@ func (x *CancelResponse) String() string {
 func (*CancelResponse) ProtoMessage() {}
 
 func (x *CancelResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[26]
+	mi := &file_fairlane_v1_job_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3069,7 +3327,7 @@ func (x *CancelResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelResponse.ProtoReflect.Descriptor instead.
 func (*CancelResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{26}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *CancelResponse) GetCancelled() bool {
@@ -3102,14 +3360,17 @@ type RetryRequest struct {
 	// StatusResponse.cluster_rules first.
 	Repair bool `protobuf:"varint,3,opt,name=repair,proto3" json:"repair,omitempty"`
 	// dry_run reports what a repair would retry, and changes nothing. It needs repair.
-	DryRun        bool `protobuf:"varint,4,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	DryRun bool `protobuf:"varint,4,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	// fresh starts the retry without the job's checkpoints, and cancels its unfinished children. It
+	// cannot be combined with repair.
+	Fresh         bool `protobuf:"varint,5,opt,name=fresh,proto3" json:"fresh,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RetryRequest) Reset() {
 	*x = RetryRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[27]
+	mi := &file_fairlane_v1_job_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3121,7 +3382,7 @@ func (x *RetryRequest) String() string {
 func (*RetryRequest) ProtoMessage() {}
 
 func (x *RetryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[27]
+	mi := &file_fairlane_v1_job_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3134,7 +3395,7 @@ func (x *RetryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryRequest.ProtoReflect.Descriptor instead.
 func (*RetryRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{27}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *RetryRequest) GetId() uint64 {
@@ -3165,6 +3426,13 @@ func (x *RetryRequest) GetDryRun() bool {
 	return false
 }
 
+func (x *RetryRequest) GetFresh() bool {
+	if x != nil {
+		return x.Fresh
+	}
+	return false
+}
+
 type RetryResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// id is the ID of the new job, or of the current one if deduplicated is true. It is 0 in a dry run.
@@ -3181,7 +3449,7 @@ type RetryResponse struct {
 
 func (x *RetryResponse) Reset() {
 	*x = RetryResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[28]
+	mi := &file_fairlane_v1_job_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3193,7 +3461,7 @@ func (x *RetryResponse) String() string {
 func (*RetryResponse) ProtoMessage() {}
 
 func (x *RetryResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[28]
+	mi := &file_fairlane_v1_job_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3206,7 +3474,7 @@ func (x *RetryResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryResponse.ProtoReflect.Descriptor instead.
 func (*RetryResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{28}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *RetryResponse) GetId() uint64 {
@@ -3256,7 +3524,7 @@ type RepairReport struct {
 
 func (x *RepairReport) Reset() {
 	*x = RepairReport{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[29]
+	mi := &file_fairlane_v1_job_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3268,7 +3536,7 @@ func (x *RepairReport) String() string {
 func (*RepairReport) ProtoMessage() {}
 
 func (x *RepairReport) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[29]
+	mi := &file_fairlane_v1_job_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3281,7 +3549,7 @@ func (x *RepairReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RepairReport.ProtoReflect.Descriptor instead.
 func (*RepairReport) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{29}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *RepairReport) GetRetried() uint64 {
@@ -3331,7 +3599,7 @@ type CancelManyRequest struct {
 
 func (x *CancelManyRequest) Reset() {
 	*x = CancelManyRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[30]
+	mi := &file_fairlane_v1_job_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3343,7 +3611,7 @@ func (x *CancelManyRequest) String() string {
 func (*CancelManyRequest) ProtoMessage() {}
 
 func (x *CancelManyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[30]
+	mi := &file_fairlane_v1_job_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3356,7 +3624,7 @@ func (x *CancelManyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelManyRequest.ProtoReflect.Descriptor instead.
 func (*CancelManyRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{30}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *CancelManyRequest) GetFilter() *JobFilter {
@@ -3411,7 +3679,7 @@ type CancelManyResponse struct {
 
 func (x *CancelManyResponse) Reset() {
 	*x = CancelManyResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[31]
+	mi := &file_fairlane_v1_job_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3423,7 +3691,7 @@ func (x *CancelManyResponse) String() string {
 func (*CancelManyResponse) ProtoMessage() {}
 
 func (x *CancelManyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[31]
+	mi := &file_fairlane_v1_job_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3436,7 +3704,7 @@ func (x *CancelManyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelManyResponse.ProtoReflect.Descriptor instead.
 func (*CancelManyResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{31}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *CancelManyResponse) GetMatched() uint64 {
@@ -3483,14 +3751,16 @@ type RetryManyRequest struct {
 	MaxLooked int32                  `protobuf:"varint,5,opt,name=max_looked,json=maxLooked,proto3" json:"max_looked,omitempty"`
 	// repair is as in RetryRequest. A job that was cancelled on purpose matches only if filter.ids
 	// lists it.
-	Repair        bool `protobuf:"varint,6,opt,name=repair,proto3" json:"repair,omitempty"`
+	Repair bool `protobuf:"varint,6,opt,name=repair,proto3" json:"repair,omitempty"`
+	// fresh is as in RetryRequest.
+	Fresh         bool `protobuf:"varint,7,opt,name=fresh,proto3" json:"fresh,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RetryManyRequest) Reset() {
 	*x = RetryManyRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[32]
+	mi := &file_fairlane_v1_job_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3502,7 +3772,7 @@ func (x *RetryManyRequest) String() string {
 func (*RetryManyRequest) ProtoMessage() {}
 
 func (x *RetryManyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[32]
+	mi := &file_fairlane_v1_job_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3515,7 +3785,7 @@ func (x *RetryManyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryManyRequest.ProtoReflect.Descriptor instead.
 func (*RetryManyRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{32}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *RetryManyRequest) GetFilter() *JobFilter {
@@ -3560,6 +3830,13 @@ func (x *RetryManyRequest) GetRepair() bool {
 	return false
 }
 
+func (x *RetryManyRequest) GetFresh() bool {
+	if x != nil {
+		return x.Fresh
+	}
+	return false
+}
+
 type RetryManyResponse struct {
 	state        protoimpl.MessageState `protogen:"open.v1"`
 	Matched      uint64                 `protobuf:"varint,1,opt,name=matched,proto3" json:"matched,omitempty"`
@@ -3577,7 +3854,7 @@ type RetryManyResponse struct {
 
 func (x *RetryManyResponse) Reset() {
 	*x = RetryManyResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[33]
+	mi := &file_fairlane_v1_job_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3589,7 +3866,7 @@ func (x *RetryManyResponse) String() string {
 func (*RetryManyResponse) ProtoMessage() {}
 
 func (x *RetryManyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[33]
+	mi := &file_fairlane_v1_job_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3602,7 +3879,7 @@ func (x *RetryManyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryManyResponse.ProtoReflect.Descriptor instead.
 func (*RetryManyResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{33}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *RetryManyResponse) GetMatched() uint64 {
@@ -3663,7 +3940,7 @@ type WhyRequest struct {
 
 func (x *WhyRequest) Reset() {
 	*x = WhyRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[34]
+	mi := &file_fairlane_v1_job_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3675,7 +3952,7 @@ func (x *WhyRequest) String() string {
 func (*WhyRequest) ProtoMessage() {}
 
 func (x *WhyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[34]
+	mi := &file_fairlane_v1_job_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3688,7 +3965,7 @@ func (x *WhyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhyRequest.ProtoReflect.Descriptor instead.
 func (*WhyRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{34}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *WhyRequest) GetId() uint64 {
@@ -3732,8 +4009,8 @@ type WhyResponse struct {
 	// mode share can change the number of claims ahead, or the changes in start. The other
 	// constraints are always exact.
 	Estimated bool `protobuf:"varint,14,opt,name=estimated,proto3" json:"estimated,omitempty"`
-	// blocked_by is set for a job that waits for prerequisites: the unfinished job or unsealed batch
-	// that holds it up, at any depth.
+	// blocked_by is set for a job that waits for prerequisites or children: the unfinished job or
+	// unsealed batch that holds it up, at any depth.
 	BlockedBy uint64 `protobuf:"varint,15,opt,name=blocked_by,json=blockedBy,proto3" json:"blocked_by,omitempty"`
 	// needs_retry is set for a job that a prerequisite's outcome cancelled: up to 10 unsuccessful jobs,
 	// at any depth, that must be retried before it can run.
@@ -3744,7 +4021,7 @@ type WhyResponse struct {
 
 func (x *WhyResponse) Reset() {
 	*x = WhyResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[35]
+	mi := &file_fairlane_v1_job_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3756,7 +4033,7 @@ func (x *WhyResponse) String() string {
 func (*WhyResponse) ProtoMessage() {}
 
 func (x *WhyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[35]
+	mi := &file_fairlane_v1_job_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3769,7 +4046,7 @@ func (x *WhyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WhyResponse.ProtoReflect.Descriptor instead.
 func (*WhyResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{35}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *WhyResponse) GetId() uint64 {
@@ -3897,7 +4174,7 @@ type LaneRef struct {
 
 func (x *LaneRef) Reset() {
 	*x = LaneRef{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[36]
+	mi := &file_fairlane_v1_job_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3909,7 +4186,7 @@ func (x *LaneRef) String() string {
 func (*LaneRef) ProtoMessage() {}
 
 func (x *LaneRef) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[36]
+	mi := &file_fairlane_v1_job_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3922,7 +4199,7 @@ func (x *LaneRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneRef.ProtoReflect.Descriptor instead.
 func (*LaneRef) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{36}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *LaneRef) GetWorker() string {
@@ -3982,7 +4259,7 @@ type LinePlace struct {
 
 func (x *LinePlace) Reset() {
 	*x = LinePlace{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[37]
+	mi := &file_fairlane_v1_job_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3994,7 +4271,7 @@ func (x *LinePlace) String() string {
 func (*LinePlace) ProtoMessage() {}
 
 func (x *LinePlace) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[37]
+	mi := &file_fairlane_v1_job_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4007,7 +4284,7 @@ func (x *LinePlace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LinePlace.ProtoReflect.Descriptor instead.
 func (*LinePlace) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{37}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *LinePlace) GetLine() string {
@@ -4084,7 +4361,7 @@ type UserAhead struct {
 
 func (x *UserAhead) Reset() {
 	*x = UserAhead{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[38]
+	mi := &file_fairlane_v1_job_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4096,7 +4373,7 @@ func (x *UserAhead) String() string {
 func (*UserAhead) ProtoMessage() {}
 
 func (x *UserAhead) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[38]
+	mi := &file_fairlane_v1_job_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4109,7 +4386,7 @@ func (x *UserAhead) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserAhead.ProtoReflect.Descriptor instead.
 func (*UserAhead) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{38}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *UserAhead) GetUser() string {
@@ -4154,15 +4431,17 @@ type Constraint struct {
 	LimitKey string `protobuf:"bytes,17,opt,name=limit_key,json=limitKey,proto3" json:"limit_key,omitempty"`
 	PeriodMs int64  `protobuf:"varint,18,opt,name=period_ms,json=periodMs,proto3" json:"period_ms,omitempty"`
 	// affinity is the job's own affinity.
-	Affinity      string   `protobuf:"bytes,19,opt,name=affinity,proto3" json:"affinity,omitempty"`
-	Jobs          []uint64 `protobuf:"varint,20,rep,packed,name=jobs,proto3" json:"jobs,omitempty"`
+	Affinity string   `protobuf:"bytes,19,opt,name=affinity,proto3" json:"affinity,omitempty"`
+	Jobs     []uint64 `protobuf:"varint,20,rep,packed,name=jobs,proto3" json:"jobs,omitempty"`
+	// signal is the name of a signal.
+	Signal        string `protobuf:"bytes,21,opt,name=signal,proto3" json:"signal,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Constraint) Reset() {
 	*x = Constraint{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[39]
+	mi := &file_fairlane_v1_job_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4174,7 +4453,7 @@ func (x *Constraint) String() string {
 func (*Constraint) ProtoMessage() {}
 
 func (x *Constraint) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[39]
+	mi := &file_fairlane_v1_job_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4187,7 +4466,7 @@ func (x *Constraint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Constraint.ProtoReflect.Descriptor instead.
 func (*Constraint) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{39}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Constraint) GetKind() ConstraintKind {
@@ -4330,6 +4609,13 @@ func (x *Constraint) GetJobs() []uint64 {
 	return nil
 }
 
+func (x *Constraint) GetSignal() string {
+	if x != nil {
+		return x.Signal
+	}
+	return ""
+}
+
 type Change struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	Kind        ChangeKind             `protobuf:"varint,1,opt,name=kind,proto3,enum=fairlane.v1.ChangeKind" json:"kind,omitempty"`
@@ -4345,16 +4631,18 @@ type Change struct {
 	// resource is the name of a counted resource, or "memory".
 	Resource string `protobuf:"bytes,10,opt,name=resource,proto3" json:"resource,omitempty"`
 	// limit, per_user and limit_key are as in Constraint.
-	Limit         string `protobuf:"bytes,11,opt,name=limit,proto3" json:"limit,omitempty"`
-	PerUser       bool   `protobuf:"varint,12,opt,name=per_user,json=perUser,proto3" json:"per_user,omitempty"`
-	LimitKey      string `protobuf:"bytes,13,opt,name=limit_key,json=limitKey,proto3" json:"limit_key,omitempty"`
+	Limit    string `protobuf:"bytes,11,opt,name=limit,proto3" json:"limit,omitempty"`
+	PerUser  bool   `protobuf:"varint,12,opt,name=per_user,json=perUser,proto3" json:"per_user,omitempty"`
+	LimitKey string `protobuf:"bytes,13,opt,name=limit_key,json=limitKey,proto3" json:"limit_key,omitempty"`
+	// signal is the name of a signal.
+	Signal        string `protobuf:"bytes,14,opt,name=signal,proto3" json:"signal,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Change) Reset() {
 	*x = Change{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[40]
+	mi := &file_fairlane_v1_job_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4366,7 +4654,7 @@ func (x *Change) String() string {
 func (*Change) ProtoMessage() {}
 
 func (x *Change) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[40]
+	mi := &file_fairlane_v1_job_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4379,7 +4667,7 @@ func (x *Change) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Change.ProtoReflect.Descriptor instead.
 func (*Change) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{40}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Change) GetKind() ChangeKind {
@@ -4473,6 +4761,13 @@ func (x *Change) GetLimitKey() string {
 	return ""
 }
 
+func (x *Change) GetSignal() string {
+	if x != nil {
+		return x.Signal
+	}
+	return ""
+}
+
 // Step is one step in a job's history.
 type Step struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4497,7 +4792,7 @@ type Step struct {
 
 func (x *Step) Reset() {
 	*x = Step{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[41]
+	mi := &file_fairlane_v1_job_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4509,7 +4804,7 @@ func (x *Step) String() string {
 func (*Step) ProtoMessage() {}
 
 func (x *Step) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[41]
+	mi := &file_fairlane_v1_job_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4522,7 +4817,7 @@ func (x *Step) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Step.ProtoReflect.Descriptor instead.
 func (*Step) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{41}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Step) GetRule() string {
@@ -4607,7 +4902,7 @@ type WatchJobRequest struct {
 
 func (x *WatchJobRequest) Reset() {
 	*x = WatchJobRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[42]
+	mi := &file_fairlane_v1_job_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4619,7 +4914,7 @@ func (x *WatchJobRequest) String() string {
 func (*WatchJobRequest) ProtoMessage() {}
 
 func (x *WatchJobRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[42]
+	mi := &file_fairlane_v1_job_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4632,7 +4927,7 @@ func (x *WatchJobRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchJobRequest.ProtoReflect.Descriptor instead.
 func (*WatchJobRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{42}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *WatchJobRequest) GetId() uint64 {
@@ -4662,7 +4957,7 @@ type WatchJobResponse struct {
 
 func (x *WatchJobResponse) Reset() {
 	*x = WatchJobResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[43]
+	mi := &file_fairlane_v1_job_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4674,7 +4969,7 @@ func (x *WatchJobResponse) String() string {
 func (*WatchJobResponse) ProtoMessage() {}
 
 func (x *WatchJobResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[43]
+	mi := &file_fairlane_v1_job_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4687,7 +4982,7 @@ func (x *WatchJobResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchJobResponse.ProtoReflect.Descriptor instead.
 func (*WatchJobResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{43}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *WatchJobResponse) GetJob() *Job {
@@ -4727,7 +5022,7 @@ type StreamOutputRequest struct {
 
 func (x *StreamOutputRequest) Reset() {
 	*x = StreamOutputRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[44]
+	mi := &file_fairlane_v1_job_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4739,7 +5034,7 @@ func (x *StreamOutputRequest) String() string {
 func (*StreamOutputRequest) ProtoMessage() {}
 
 func (x *StreamOutputRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[44]
+	mi := &file_fairlane_v1_job_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4752,7 +5047,7 @@ func (x *StreamOutputRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamOutputRequest.ProtoReflect.Descriptor instead.
 func (*StreamOutputRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{44}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *StreamOutputRequest) GetId() uint64 {
@@ -4805,7 +5100,7 @@ type StreamOutputResponse struct {
 
 func (x *StreamOutputResponse) Reset() {
 	*x = StreamOutputResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[45]
+	mi := &file_fairlane_v1_job_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4817,7 +5112,7 @@ func (x *StreamOutputResponse) String() string {
 func (*StreamOutputResponse) ProtoMessage() {}
 
 func (x *StreamOutputResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[45]
+	mi := &file_fairlane_v1_job_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4830,7 +5125,7 @@ func (x *StreamOutputResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamOutputResponse.ProtoReflect.Descriptor instead.
 func (*StreamOutputResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{45}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *StreamOutputResponse) GetAttempt() int32 {
@@ -4899,7 +5194,7 @@ type ListFailuresRequest struct {
 
 func (x *ListFailuresRequest) Reset() {
 	*x = ListFailuresRequest{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[46]
+	mi := &file_fairlane_v1_job_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4911,7 +5206,7 @@ func (x *ListFailuresRequest) String() string {
 func (*ListFailuresRequest) ProtoMessage() {}
 
 func (x *ListFailuresRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[46]
+	mi := &file_fairlane_v1_job_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4924,7 +5219,7 @@ func (x *ListFailuresRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFailuresRequest.ProtoReflect.Descriptor instead.
 func (*ListFailuresRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{46}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *ListFailuresRequest) GetQueue() string {
@@ -4971,7 +5266,7 @@ type ListFailuresResponse struct {
 
 func (x *ListFailuresResponse) Reset() {
 	*x = ListFailuresResponse{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[47]
+	mi := &file_fairlane_v1_job_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4983,7 +5278,7 @@ func (x *ListFailuresResponse) String() string {
 func (*ListFailuresResponse) ProtoMessage() {}
 
 func (x *ListFailuresResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[47]
+	mi := &file_fairlane_v1_job_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4996,7 +5291,7 @@ func (x *ListFailuresResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListFailuresResponse.ProtoReflect.Descriptor instead.
 func (*ListFailuresResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{47}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ListFailuresResponse) GetEnded() int64 {
@@ -5053,7 +5348,7 @@ type FailureGroup struct {
 
 func (x *FailureGroup) Reset() {
 	*x = FailureGroup{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[48]
+	mi := &file_fairlane_v1_job_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5065,7 +5360,7 @@ func (x *FailureGroup) String() string {
 func (*FailureGroup) ProtoMessage() {}
 
 func (x *FailureGroup) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[48]
+	mi := &file_fairlane_v1_job_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5078,7 +5373,7 @@ func (x *FailureGroup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailureGroup.ProtoReflect.Descriptor instead.
 func (*FailureGroup) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{48}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *FailureGroup) GetError() string {
@@ -5141,7 +5436,7 @@ type FailureHour struct {
 
 func (x *FailureHour) Reset() {
 	*x = FailureHour{}
-	mi := &file_fairlane_v1_job_proto_msgTypes[49]
+	mi := &file_fairlane_v1_job_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5153,7 +5448,7 @@ func (x *FailureHour) String() string {
 func (*FailureHour) ProtoMessage() {}
 
 func (x *FailureHour) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_job_proto_msgTypes[49]
+	mi := &file_fairlane_v1_job_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5166,7 +5461,7 @@ func (x *FailureHour) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailureHour.ProtoReflect.Descriptor instead.
 func (*FailureHour) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{49}
+	return file_fairlane_v1_job_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *FailureHour) GetFromMs() int64 {
@@ -5300,7 +5595,7 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\x10_backoff_most_msB\r\n" +
 	"\v_on_timeoutB\r\n" +
 	"\v_max_run_msB\x16\n" +
-	"\x14_exclusion_window_ms\"\xc5\v\n" +
+	"\x14_exclusion_window_ms\"\x95\x0f\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x14\n" +
@@ -5353,11 +5648,41 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\x10affinity_ignored\x18* \x01(\bR\x0faffinityIgnored\x12@\n" +
 	"\rprerequisites\x18+ \x01(\v2\x1a.fairlane.v1.PrerequisitesR\rprerequisites\x12\x16\n" +
 	"\x06origin\x18, \x01(\x04R\x06origin\x12#\n" +
-	"\rsuperseded_by\x18- \x01(\x04R\fsupersededBy\x1a9\n" +
+	"\rsuperseded_by\x18- \x01(\x04R\fsupersededBy\x12\x16\n" +
+	"\x06parent\x18. \x01(\x04R\x06parent\x12\x1d\n" +
+	"\n" +
+	"child_name\x18/ \x01(\tR\tchildName\x12 \n" +
+	"\vcheckpoints\x180 \x01(\rR\vcheckpoints\x12)\n" +
+	"\x10checkpoint_owner\x181 \x01(\x04R\x0fcheckpointOwner\x121\n" +
+	"\bchildren\x182 \x01(\v2\x15.fairlane.v1.ChildrenR\bchildren\x127\n" +
+	"\n" +
+	"suspension\x183 \x01(\v2\x17.fairlane.v1.SuspensionR\n" +
+	"suspension\x12!\n" +
+	"\ffailed_child\x184 \x01(\x04R\vfailedChild\x12\"\n" +
+	"\n" +
+	"total_cost\x185 \x01(\x03H\x01R\ttotalCost\x88\x01\x01\x12G\n" +
+	"\rattempt_costs\x186 \x03(\v2\".fairlane.v1.Job.AttemptCostsEntryR\fattemptCosts\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01B\t\n" +
-	"\apayload\"U\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\x1a?\n" +
+	"\x11AttemptCostsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\x05R\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01B\t\n" +
+	"\apayloadB\r\n" +
+	"\v_total_cost\"\xb1\x01\n" +
+	"\bChildren\x12\x14\n" +
+	"\x05total\x18\x01 \x01(\x04R\x05total\x12\x1e\n" +
+	"\n" +
+	"unfinished\x18\x02 \x01(\x04R\n" +
+	"unfinished\x12\x1c\n" +
+	"\tsucceeded\x18\x03 \x01(\x04R\tsucceeded\x12\x16\n" +
+	"\x06failed\x18\x04 \x01(\x04R\x06failed\x12\x1b\n" +
+	"\ttimed_out\x18\x05 \x01(\x04R\btimedOut\x12\x1c\n" +
+	"\tcancelled\x18\x06 \x01(\x04R\tcancelled\"?\n" +
+	"\n" +
+	"Suspension\x12\x16\n" +
+	"\x06signal\x18\x01 \x01(\tR\x06signal\x12\x19\n" +
+	"\bsince_ms\x18\x02 \x01(\x03R\asinceMs\"U\n" +
 	"\bProgress\x12\x1a\n" +
 	"\bfraction\x18\x01 \x01(\x01R\bfraction\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x13\n" +
@@ -5416,7 +5741,7 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\await_ms\x18\x02 \x01(\x03R\x06waitMs\"H\n" +
 	"\fWaitResponse\x12\"\n" +
 	"\x03job\x18\x01 \x01(\v2\x10.fairlane.v1.JobR\x03job\x12\x14\n" +
-	"\x05index\x18\x02 \x01(\x04R\x05index\"\x84\x05\n" +
+	"\x05index\x18\x02 \x01(\x04R\x05index\"\x9c\x05\n" +
 	"\tJobFilter\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12\x12\n" +
 	"\x04user\x18\x02 \x01(\tR\x04user\x12\x12\n" +
@@ -5435,7 +5760,8 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\bretrying\x18\x0e \x01(\bR\bretrying\x12\x14\n" +
 	"\x05batch\x18\x0f \x01(\x04R\x05batch\x12(\n" +
 	"\x10finished_from_ms\x18\x10 \x01(\x03R\x0efinishedFromMs\x12,\n" +
-	"\x12finished_before_ms\x18\x11 \x01(\x03R\x10finishedBeforeMs\x1a9\n" +
+	"\x12finished_before_ms\x18\x11 \x01(\x03R\x10finishedBeforeMs\x12\x16\n" +
+	"\x06parent\x18\x12 \x01(\x04R\x06parent\x1a9\n" +
 	"\vLabelsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xd2\x01\n" +
@@ -5458,12 +5784,13 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\x0eCancelResponse\x12\x1c\n" +
 	"\tcancelled\x18\x01 \x01(\bR\tcancelled\x12+\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x15.fairlane.v1.JobStateR\x05state\x121\n" +
-	"\bposition\x18\x03 \x01(\v2\x15.fairlane.v1.PositionR\bposition\"|\n" +
+	"\bposition\x18\x03 \x01(\v2\x15.fairlane.v1.PositionR\bposition\"\x92\x01\n" +
 	"\fRetryRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12+\n" +
 	"\x06repeat\x18\x02 \x01(\v2\x13.fairlane.v1.RepeatR\x06repeat\x12\x16\n" +
 	"\x06repair\x18\x03 \x01(\bR\x06repair\x12\x17\n" +
-	"\adry_run\x18\x04 \x01(\bR\x06dryRun\"\xa9\x01\n" +
+	"\adry_run\x18\x04 \x01(\bR\x06dryRun\x12\x14\n" +
+	"\x05fresh\x18\x05 \x01(\bR\x05fresh\"\xa9\x01\n" +
 	"\rRetryResponse\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x121\n" +
 	"\bposition\x18\x02 \x01(\v2\x15.fairlane.v1.PositionR\bposition\x12\"\n" +
@@ -5487,7 +5814,7 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\achanged\x18\x02 \x01(\x04R\achanged\x12$\n" +
 	"\x0enext_before_id\x18\x03 \x01(\x04R\fnextBeforeId\x12\x14\n" +
 	"\x05index\x18\x04 \x01(\x04R\x05index\x121\n" +
-	"\bposition\x18\x05 \x01(\v2\x15.fairlane.v1.PositionR\bposition\"\xc5\x01\n" +
+	"\bposition\x18\x05 \x01(\v2\x15.fairlane.v1.PositionR\bposition\"\xdb\x01\n" +
 	"\x10RetryManyRequest\x12.\n" +
 	"\x06filter\x18\x01 \x01(\v2\x16.fairlane.v1.JobFilterR\x06filter\x12\x17\n" +
 	"\adry_run\x18\x02 \x01(\bR\x06dryRun\x12\x1b\n" +
@@ -5495,7 +5822,8 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\x05limit\x18\x04 \x01(\x05R\x05limit\x12\x1d\n" +
 	"\n" +
 	"max_looked\x18\x05 \x01(\x05R\tmaxLooked\x12\x16\n" +
-	"\x06repair\x18\x06 \x01(\bR\x06repair\"\x9b\x02\n" +
+	"\x06repair\x18\x06 \x01(\bR\x06repair\x12\x14\n" +
+	"\x05fresh\x18\a \x01(\bR\x05fresh\"\x9b\x02\n" +
 	"\x11RetryManyResponse\x12\x18\n" +
 	"\amatched\x18\x01 \x01(\x04R\amatched\x12\x18\n" +
 	"\achanged\x18\x02 \x01(\x04R\achanged\x12$\n" +
@@ -5545,7 +5873,7 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\testimated\x18\t \x01(\bR\testimated\"3\n" +
 	"\tUserAhead\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x12\n" +
-	"\x04jobs\x18\x02 \x01(\x04R\x04jobs\"\xa8\x04\n" +
+	"\x04jobs\x18\x02 \x01(\x04R\x04jobs\"\xc0\x04\n" +
 	"\n" +
 	"Constraint\x12/\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1b.fairlane.v1.ConstraintKindR\x04kind\x12\x14\n" +
@@ -5568,7 +5896,8 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\tlimit_key\x18\x11 \x01(\tR\blimitKey\x12\x1b\n" +
 	"\tperiod_ms\x18\x12 \x01(\x03R\bperiodMs\x12\x1a\n" +
 	"\baffinity\x18\x13 \x01(\tR\baffinity\x12\x12\n" +
-	"\x04jobs\x18\x14 \x03(\x04R\x04jobs\"\xdf\x02\n" +
+	"\x04jobs\x18\x14 \x03(\x04R\x04jobs\x12\x16\n" +
+	"\x06signal\x18\x15 \x01(\tR\x06signal\"\xf7\x02\n" +
 	"\x06Change\x12+\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x17.fairlane.v1.ChangeKindR\x04kind\x12\x14\n" +
 	"\x05queue\x18\x02 \x01(\tR\x05queue\x12\x12\n" +
@@ -5583,7 +5912,8 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	" \x01(\tR\bresource\x12\x14\n" +
 	"\x05limit\x18\v \x01(\tR\x05limit\x12\x19\n" +
 	"\bper_user\x18\f \x01(\bR\aperUser\x12\x1b\n" +
-	"\tlimit_key\x18\r \x01(\tR\blimitKey\"\xe0\x01\n" +
+	"\tlimit_key\x18\r \x01(\tR\blimitKey\x12\x16\n" +
+	"\x06signal\x18\x0e \x01(\tR\x06signal\"\xe0\x01\n" +
 	"\x04Step\x12\x12\n" +
 	"\x04rule\x18\x01 \x01(\tR\x04rule\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x13\n" +
@@ -5660,7 +5990,7 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\x10WHEN_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eWHEN_SUCCEEDED\x10\x01\x12\x0e\n" +
 	"\n" +
-	"WHEN_ENDED\x10\x02*\xa7\x06\n" +
+	"WHEN_ENDED\x10\x02*\x89\a\n" +
 	"\x0eConstraintKind\x12\x1f\n" +
 	"\x1bCONSTRAINT_KIND_UNSPECIFIED\x10\x00\x12\x1d\n" +
 	"\x19CONSTRAINT_KIND_SCHEDULED\x10\x01\x12 \n" +
@@ -5686,7 +6016,10 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\x1cCONSTRAINT_KIND_LIMIT_PAUSED\x10\x14\x12\x1c\n" +
 	"\x18CONSTRAINT_KIND_AFFINITY\x10\x15\x12\x1e\n" +
 	"\x1aCONSTRAINT_KIND_DEPENDENCY\x10\x16\x12\x1e\n" +
-	"\x1aCONSTRAINT_KIND_LIMIT_HELD\x10\x17*\xa4\x04\n" +
+	"\x1aCONSTRAINT_KIND_LIMIT_HELD\x10\x17\x12\x1c\n" +
+	"\x18CONSTRAINT_KIND_CHILDREN\x10\x18\x12\x1a\n" +
+	"\x16CONSTRAINT_KIND_SIGNAL\x10\x19\x12&\n" +
+	"\"CONSTRAINT_KIND_NO_RESUMING_WORKER\x10\x1a*\xfb\x04\n" +
 	"\n" +
 	"ChangeKind\x12\x1b\n" +
 	"\x17CHANGE_KIND_UNSPECIFIED\x10\x00\x12\x14\n" +
@@ -5707,7 +6040,10 @@ const file_fairlane_v1_job_proto_rawDesc = "" +
 	"\x17CHANGE_KIND_RAISE_LIMIT\x10\x0e\x12\x1c\n" +
 	"\x18CHANGE_KIND_RESUME_LIMIT\x10\x0f\x12\x1d\n" +
 	"\x19CHANGE_KIND_PREREQUISITES\x10\x10\x12\x1a\n" +
-	"\x16CHANGE_KIND_SEAL_BATCH\x10\x112\x8d\b\n" +
+	"\x16CHANGE_KIND_SEAL_BATCH\x10\x11\x12\x18\n" +
+	"\x14CHANGE_KIND_CHILDREN\x10\x12\x12\x16\n" +
+	"\x12CHANGE_KIND_SIGNAL\x10\x13\x12#\n" +
+	"\x1fCHANGE_KIND_ADD_RESUMING_WORKER\x10\x142\x8d\b\n" +
 	"\n" +
 	"JobService\x12P\n" +
 	"\vOpenSession\x12\x1f.fairlane.v1.OpenSessionRequest\x1a .fairlane.v1.OpenSessionResponse\x12D\n" +
@@ -5739,7 +6075,7 @@ func file_fairlane_v1_job_proto_rawDescGZIP() []byte {
 }
 
 var file_fairlane_v1_job_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_fairlane_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 55)
+var file_fairlane_v1_job_proto_msgTypes = make([]protoimpl.MessageInfo, 58)
 var file_fairlane_v1_job_proto_goTypes = []any{
 	(JobState)(0),                // 0: fairlane.v1.JobState
 	(OnTimeout)(0),               // 1: fairlane.v1.OnTimeout
@@ -5754,150 +6090,156 @@ var file_fairlane_v1_job_proto_goTypes = []any{
 	(*Prerequisites)(nil),        // 10: fairlane.v1.Prerequisites
 	(*JobLimits)(nil),            // 11: fairlane.v1.JobLimits
 	(*Job)(nil),                  // 12: fairlane.v1.Job
-	(*Progress)(nil),             // 13: fairlane.v1.Progress
-	(*OpenSessionRequest)(nil),   // 14: fairlane.v1.OpenSessionRequest
-	(*OpenSessionResponse)(nil),  // 15: fairlane.v1.OpenSessionResponse
-	(*EnqueueRequest)(nil),       // 16: fairlane.v1.EnqueueRequest
-	(*EnqueueResponse)(nil),      // 17: fairlane.v1.EnqueueResponse
-	(*EnqueueManyRequest)(nil),   // 18: fairlane.v1.EnqueueManyRequest
-	(*EnqueueManyResponse)(nil),  // 19: fairlane.v1.EnqueueManyResponse
-	(*EnqueueOutcome)(nil),       // 20: fairlane.v1.EnqueueOutcome
-	(*ErrorBody)(nil),            // 21: fairlane.v1.ErrorBody
-	(*Position)(nil),             // 22: fairlane.v1.Position
-	(*GetRequest)(nil),           // 23: fairlane.v1.GetRequest
-	(*GetResponse)(nil),          // 24: fairlane.v1.GetResponse
-	(*Adjustment)(nil),           // 25: fairlane.v1.Adjustment
-	(*WaitRequest)(nil),          // 26: fairlane.v1.WaitRequest
-	(*WaitResponse)(nil),         // 27: fairlane.v1.WaitResponse
-	(*JobFilter)(nil),            // 28: fairlane.v1.JobFilter
-	(*ListRequest)(nil),          // 29: fairlane.v1.ListRequest
-	(*ListResponse)(nil),         // 30: fairlane.v1.ListResponse
-	(*CancelRequest)(nil),        // 31: fairlane.v1.CancelRequest
-	(*CancelResponse)(nil),       // 32: fairlane.v1.CancelResponse
-	(*RetryRequest)(nil),         // 33: fairlane.v1.RetryRequest
-	(*RetryResponse)(nil),        // 34: fairlane.v1.RetryResponse
-	(*RepairReport)(nil),         // 35: fairlane.v1.RepairReport
-	(*CancelManyRequest)(nil),    // 36: fairlane.v1.CancelManyRequest
-	(*CancelManyResponse)(nil),   // 37: fairlane.v1.CancelManyResponse
-	(*RetryManyRequest)(nil),     // 38: fairlane.v1.RetryManyRequest
-	(*RetryManyResponse)(nil),    // 39: fairlane.v1.RetryManyResponse
-	(*WhyRequest)(nil),           // 40: fairlane.v1.WhyRequest
-	(*WhyResponse)(nil),          // 41: fairlane.v1.WhyResponse
-	(*LaneRef)(nil),              // 42: fairlane.v1.LaneRef
-	(*LinePlace)(nil),            // 43: fairlane.v1.LinePlace
-	(*UserAhead)(nil),            // 44: fairlane.v1.UserAhead
-	(*Constraint)(nil),           // 45: fairlane.v1.Constraint
-	(*Change)(nil),               // 46: fairlane.v1.Change
-	(*Step)(nil),                 // 47: fairlane.v1.Step
-	(*WatchJobRequest)(nil),      // 48: fairlane.v1.WatchJobRequest
-	(*WatchJobResponse)(nil),     // 49: fairlane.v1.WatchJobResponse
-	(*StreamOutputRequest)(nil),  // 50: fairlane.v1.StreamOutputRequest
-	(*StreamOutputResponse)(nil), // 51: fairlane.v1.StreamOutputResponse
-	(*ListFailuresRequest)(nil),  // 52: fairlane.v1.ListFailuresRequest
-	(*ListFailuresResponse)(nil), // 53: fairlane.v1.ListFailuresResponse
-	(*FailureGroup)(nil),         // 54: fairlane.v1.FailureGroup
-	(*FailureHour)(nil),          // 55: fairlane.v1.FailureHour
-	nil,                          // 56: fairlane.v1.NewJob.LabelsEntry
-	nil,                          // 57: fairlane.v1.JobOptions.NeedsEntry
-	nil,                          // 58: fairlane.v1.Job.LabelsEntry
-	nil,                          // 59: fairlane.v1.ErrorBody.MetadataEntry
-	nil,                          // 60: fairlane.v1.JobFilter.LabelsEntry
+	(*Children)(nil),             // 13: fairlane.v1.Children
+	(*Suspension)(nil),           // 14: fairlane.v1.Suspension
+	(*Progress)(nil),             // 15: fairlane.v1.Progress
+	(*OpenSessionRequest)(nil),   // 16: fairlane.v1.OpenSessionRequest
+	(*OpenSessionResponse)(nil),  // 17: fairlane.v1.OpenSessionResponse
+	(*EnqueueRequest)(nil),       // 18: fairlane.v1.EnqueueRequest
+	(*EnqueueResponse)(nil),      // 19: fairlane.v1.EnqueueResponse
+	(*EnqueueManyRequest)(nil),   // 20: fairlane.v1.EnqueueManyRequest
+	(*EnqueueManyResponse)(nil),  // 21: fairlane.v1.EnqueueManyResponse
+	(*EnqueueOutcome)(nil),       // 22: fairlane.v1.EnqueueOutcome
+	(*ErrorBody)(nil),            // 23: fairlane.v1.ErrorBody
+	(*Position)(nil),             // 24: fairlane.v1.Position
+	(*GetRequest)(nil),           // 25: fairlane.v1.GetRequest
+	(*GetResponse)(nil),          // 26: fairlane.v1.GetResponse
+	(*Adjustment)(nil),           // 27: fairlane.v1.Adjustment
+	(*WaitRequest)(nil),          // 28: fairlane.v1.WaitRequest
+	(*WaitResponse)(nil),         // 29: fairlane.v1.WaitResponse
+	(*JobFilter)(nil),            // 30: fairlane.v1.JobFilter
+	(*ListRequest)(nil),          // 31: fairlane.v1.ListRequest
+	(*ListResponse)(nil),         // 32: fairlane.v1.ListResponse
+	(*CancelRequest)(nil),        // 33: fairlane.v1.CancelRequest
+	(*CancelResponse)(nil),       // 34: fairlane.v1.CancelResponse
+	(*RetryRequest)(nil),         // 35: fairlane.v1.RetryRequest
+	(*RetryResponse)(nil),        // 36: fairlane.v1.RetryResponse
+	(*RepairReport)(nil),         // 37: fairlane.v1.RepairReport
+	(*CancelManyRequest)(nil),    // 38: fairlane.v1.CancelManyRequest
+	(*CancelManyResponse)(nil),   // 39: fairlane.v1.CancelManyResponse
+	(*RetryManyRequest)(nil),     // 40: fairlane.v1.RetryManyRequest
+	(*RetryManyResponse)(nil),    // 41: fairlane.v1.RetryManyResponse
+	(*WhyRequest)(nil),           // 42: fairlane.v1.WhyRequest
+	(*WhyResponse)(nil),          // 43: fairlane.v1.WhyResponse
+	(*LaneRef)(nil),              // 44: fairlane.v1.LaneRef
+	(*LinePlace)(nil),            // 45: fairlane.v1.LinePlace
+	(*UserAhead)(nil),            // 46: fairlane.v1.UserAhead
+	(*Constraint)(nil),           // 47: fairlane.v1.Constraint
+	(*Change)(nil),               // 48: fairlane.v1.Change
+	(*Step)(nil),                 // 49: fairlane.v1.Step
+	(*WatchJobRequest)(nil),      // 50: fairlane.v1.WatchJobRequest
+	(*WatchJobResponse)(nil),     // 51: fairlane.v1.WatchJobResponse
+	(*StreamOutputRequest)(nil),  // 52: fairlane.v1.StreamOutputRequest
+	(*StreamOutputResponse)(nil), // 53: fairlane.v1.StreamOutputResponse
+	(*ListFailuresRequest)(nil),  // 54: fairlane.v1.ListFailuresRequest
+	(*ListFailuresResponse)(nil), // 55: fairlane.v1.ListFailuresResponse
+	(*FailureGroup)(nil),         // 56: fairlane.v1.FailureGroup
+	(*FailureHour)(nil),          // 57: fairlane.v1.FailureHour
+	nil,                          // 58: fairlane.v1.NewJob.LabelsEntry
+	nil,                          // 59: fairlane.v1.JobOptions.NeedsEntry
+	nil,                          // 60: fairlane.v1.Job.LabelsEntry
+	nil,                          // 61: fairlane.v1.Job.AttemptCostsEntry
+	nil,                          // 62: fairlane.v1.ErrorBody.MetadataEntry
+	nil,                          // 63: fairlane.v1.JobFilter.LabelsEntry
 }
 var file_fairlane_v1_job_proto_depIdxs = []int32{
 	11, // 0: fairlane.v1.NewJob.limits:type_name -> fairlane.v1.JobLimits
-	56, // 1: fairlane.v1.NewJob.labels:type_name -> fairlane.v1.NewJob.LabelsEntry
+	58, // 1: fairlane.v1.NewJob.labels:type_name -> fairlane.v1.NewJob.LabelsEntry
 	9,  // 2: fairlane.v1.NewJob.options:type_name -> fairlane.v1.JobOptions
 	8,  // 3: fairlane.v1.NewJob.trace:type_name -> fairlane.v1.TraceContext
-	57, // 4: fairlane.v1.JobOptions.needs:type_name -> fairlane.v1.JobOptions.NeedsEntry
+	59, // 4: fairlane.v1.JobOptions.needs:type_name -> fairlane.v1.JobOptions.NeedsEntry
 	2,  // 5: fairlane.v1.JobOptions.unique_until:type_name -> fairlane.v1.UniqueUntil
 	3,  // 6: fairlane.v1.JobOptions.when:type_name -> fairlane.v1.When
 	1,  // 7: fairlane.v1.JobLimits.on_timeout:type_name -> fairlane.v1.OnTimeout
 	0,  // 8: fairlane.v1.Job.state:type_name -> fairlane.v1.JobState
-	58, // 9: fairlane.v1.Job.labels:type_name -> fairlane.v1.Job.LabelsEntry
-	13, // 10: fairlane.v1.Job.progress:type_name -> fairlane.v1.Progress
+	60, // 9: fairlane.v1.Job.labels:type_name -> fairlane.v1.Job.LabelsEntry
+	15, // 10: fairlane.v1.Job.progress:type_name -> fairlane.v1.Progress
 	11, // 11: fairlane.v1.Job.limits:type_name -> fairlane.v1.JobLimits
 	9,  // 12: fairlane.v1.Job.options:type_name -> fairlane.v1.JobOptions
 	8,  // 13: fairlane.v1.Job.trace:type_name -> fairlane.v1.TraceContext
 	10, // 14: fairlane.v1.Job.prerequisites:type_name -> fairlane.v1.Prerequisites
-	7,  // 15: fairlane.v1.EnqueueRequest.job:type_name -> fairlane.v1.NewJob
-	6,  // 16: fairlane.v1.EnqueueRequest.repeat:type_name -> fairlane.v1.Repeat
-	22, // 17: fairlane.v1.EnqueueResponse.position:type_name -> fairlane.v1.Position
-	7,  // 18: fairlane.v1.EnqueueManyRequest.jobs:type_name -> fairlane.v1.NewJob
-	6,  // 19: fairlane.v1.EnqueueManyRequest.repeat:type_name -> fairlane.v1.Repeat
-	20, // 20: fairlane.v1.EnqueueManyResponse.results:type_name -> fairlane.v1.EnqueueOutcome
-	22, // 21: fairlane.v1.EnqueueManyResponse.position:type_name -> fairlane.v1.Position
-	21, // 22: fairlane.v1.EnqueueOutcome.error:type_name -> fairlane.v1.ErrorBody
-	59, // 23: fairlane.v1.ErrorBody.metadata:type_name -> fairlane.v1.ErrorBody.MetadataEntry
-	12, // 24: fairlane.v1.GetResponse.job:type_name -> fairlane.v1.Job
-	11, // 25: fairlane.v1.GetResponse.effective_limits:type_name -> fairlane.v1.JobLimits
-	25, // 26: fairlane.v1.GetResponse.adjustments:type_name -> fairlane.v1.Adjustment
-	12, // 27: fairlane.v1.WaitResponse.job:type_name -> fairlane.v1.Job
-	0,  // 28: fairlane.v1.JobFilter.states:type_name -> fairlane.v1.JobState
-	60, // 29: fairlane.v1.JobFilter.labels:type_name -> fairlane.v1.JobFilter.LabelsEntry
-	28, // 30: fairlane.v1.ListRequest.filter:type_name -> fairlane.v1.JobFilter
-	12, // 31: fairlane.v1.ListResponse.jobs:type_name -> fairlane.v1.Job
-	6,  // 32: fairlane.v1.CancelRequest.repeat:type_name -> fairlane.v1.Repeat
-	0,  // 33: fairlane.v1.CancelResponse.state:type_name -> fairlane.v1.JobState
-	22, // 34: fairlane.v1.CancelResponse.position:type_name -> fairlane.v1.Position
-	6,  // 35: fairlane.v1.RetryRequest.repeat:type_name -> fairlane.v1.Repeat
-	22, // 36: fairlane.v1.RetryResponse.position:type_name -> fairlane.v1.Position
-	35, // 37: fairlane.v1.RetryResponse.repair:type_name -> fairlane.v1.RepairReport
-	21, // 38: fairlane.v1.RepairReport.refused:type_name -> fairlane.v1.ErrorBody
-	12, // 39: fairlane.v1.RepairReport.jobs:type_name -> fairlane.v1.Job
-	28, // 40: fairlane.v1.CancelManyRequest.filter:type_name -> fairlane.v1.JobFilter
-	22, // 41: fairlane.v1.CancelManyResponse.position:type_name -> fairlane.v1.Position
-	28, // 42: fairlane.v1.RetryManyRequest.filter:type_name -> fairlane.v1.JobFilter
-	22, // 43: fairlane.v1.RetryManyResponse.position:type_name -> fairlane.v1.Position
-	21, // 44: fairlane.v1.RetryManyResponse.refused:type_name -> fairlane.v1.ErrorBody
-	35, // 45: fairlane.v1.RetryManyResponse.repair:type_name -> fairlane.v1.RepairReport
-	0,  // 46: fairlane.v1.WhyResponse.state:type_name -> fairlane.v1.JobState
-	43, // 47: fairlane.v1.WhyResponse.lines:type_name -> fairlane.v1.LinePlace
-	45, // 48: fairlane.v1.WhyResponse.constraints:type_name -> fairlane.v1.Constraint
-	46, // 49: fairlane.v1.WhyResponse.start:type_name -> fairlane.v1.Change
-	42, // 50: fairlane.v1.WhyResponse.lane:type_name -> fairlane.v1.LaneRef
-	47, // 51: fairlane.v1.WhyResponse.steps:type_name -> fairlane.v1.Step
-	44, // 52: fairlane.v1.LinePlace.users:type_name -> fairlane.v1.UserAhead
-	4,  // 53: fairlane.v1.Constraint.kind:type_name -> fairlane.v1.ConstraintKind
-	42, // 54: fairlane.v1.Constraint.lane:type_name -> fairlane.v1.LaneRef
-	5,  // 55: fairlane.v1.Change.kind:type_name -> fairlane.v1.ChangeKind
-	12, // 56: fairlane.v1.WatchJobResponse.job:type_name -> fairlane.v1.Job
-	13, // 57: fairlane.v1.StreamOutputResponse.progress:type_name -> fairlane.v1.Progress
-	0,  // 58: fairlane.v1.StreamOutputResponse.state:type_name -> fairlane.v1.JobState
-	54, // 59: fairlane.v1.ListFailuresResponse.failures:type_name -> fairlane.v1.FailureGroup
-	55, // 60: fairlane.v1.ListFailuresResponse.hours:type_name -> fairlane.v1.FailureHour
-	14, // 61: fairlane.v1.JobService.OpenSession:input_type -> fairlane.v1.OpenSessionRequest
-	16, // 62: fairlane.v1.JobService.Enqueue:input_type -> fairlane.v1.EnqueueRequest
-	18, // 63: fairlane.v1.JobService.EnqueueMany:input_type -> fairlane.v1.EnqueueManyRequest
-	23, // 64: fairlane.v1.JobService.Get:input_type -> fairlane.v1.GetRequest
-	26, // 65: fairlane.v1.JobService.Wait:input_type -> fairlane.v1.WaitRequest
-	29, // 66: fairlane.v1.JobService.List:input_type -> fairlane.v1.ListRequest
-	31, // 67: fairlane.v1.JobService.Cancel:input_type -> fairlane.v1.CancelRequest
-	33, // 68: fairlane.v1.JobService.Retry:input_type -> fairlane.v1.RetryRequest
-	36, // 69: fairlane.v1.JobService.CancelMany:input_type -> fairlane.v1.CancelManyRequest
-	38, // 70: fairlane.v1.JobService.RetryMany:input_type -> fairlane.v1.RetryManyRequest
-	40, // 71: fairlane.v1.JobService.Why:input_type -> fairlane.v1.WhyRequest
-	52, // 72: fairlane.v1.JobService.ListFailures:input_type -> fairlane.v1.ListFailuresRequest
-	48, // 73: fairlane.v1.JobService.WatchJob:input_type -> fairlane.v1.WatchJobRequest
-	50, // 74: fairlane.v1.JobService.StreamOutput:input_type -> fairlane.v1.StreamOutputRequest
-	15, // 75: fairlane.v1.JobService.OpenSession:output_type -> fairlane.v1.OpenSessionResponse
-	17, // 76: fairlane.v1.JobService.Enqueue:output_type -> fairlane.v1.EnqueueResponse
-	19, // 77: fairlane.v1.JobService.EnqueueMany:output_type -> fairlane.v1.EnqueueManyResponse
-	24, // 78: fairlane.v1.JobService.Get:output_type -> fairlane.v1.GetResponse
-	27, // 79: fairlane.v1.JobService.Wait:output_type -> fairlane.v1.WaitResponse
-	30, // 80: fairlane.v1.JobService.List:output_type -> fairlane.v1.ListResponse
-	32, // 81: fairlane.v1.JobService.Cancel:output_type -> fairlane.v1.CancelResponse
-	34, // 82: fairlane.v1.JobService.Retry:output_type -> fairlane.v1.RetryResponse
-	37, // 83: fairlane.v1.JobService.CancelMany:output_type -> fairlane.v1.CancelManyResponse
-	39, // 84: fairlane.v1.JobService.RetryMany:output_type -> fairlane.v1.RetryManyResponse
-	41, // 85: fairlane.v1.JobService.Why:output_type -> fairlane.v1.WhyResponse
-	53, // 86: fairlane.v1.JobService.ListFailures:output_type -> fairlane.v1.ListFailuresResponse
-	49, // 87: fairlane.v1.JobService.WatchJob:output_type -> fairlane.v1.WatchJobResponse
-	51, // 88: fairlane.v1.JobService.StreamOutput:output_type -> fairlane.v1.StreamOutputResponse
-	75, // [75:89] is the sub-list for method output_type
-	61, // [61:75] is the sub-list for method input_type
-	61, // [61:61] is the sub-list for extension type_name
-	61, // [61:61] is the sub-list for extension extendee
-	0,  // [0:61] is the sub-list for field type_name
+	13, // 15: fairlane.v1.Job.children:type_name -> fairlane.v1.Children
+	14, // 16: fairlane.v1.Job.suspension:type_name -> fairlane.v1.Suspension
+	61, // 17: fairlane.v1.Job.attempt_costs:type_name -> fairlane.v1.Job.AttemptCostsEntry
+	7,  // 18: fairlane.v1.EnqueueRequest.job:type_name -> fairlane.v1.NewJob
+	6,  // 19: fairlane.v1.EnqueueRequest.repeat:type_name -> fairlane.v1.Repeat
+	24, // 20: fairlane.v1.EnqueueResponse.position:type_name -> fairlane.v1.Position
+	7,  // 21: fairlane.v1.EnqueueManyRequest.jobs:type_name -> fairlane.v1.NewJob
+	6,  // 22: fairlane.v1.EnqueueManyRequest.repeat:type_name -> fairlane.v1.Repeat
+	22, // 23: fairlane.v1.EnqueueManyResponse.results:type_name -> fairlane.v1.EnqueueOutcome
+	24, // 24: fairlane.v1.EnqueueManyResponse.position:type_name -> fairlane.v1.Position
+	23, // 25: fairlane.v1.EnqueueOutcome.error:type_name -> fairlane.v1.ErrorBody
+	62, // 26: fairlane.v1.ErrorBody.metadata:type_name -> fairlane.v1.ErrorBody.MetadataEntry
+	12, // 27: fairlane.v1.GetResponse.job:type_name -> fairlane.v1.Job
+	11, // 28: fairlane.v1.GetResponse.effective_limits:type_name -> fairlane.v1.JobLimits
+	27, // 29: fairlane.v1.GetResponse.adjustments:type_name -> fairlane.v1.Adjustment
+	12, // 30: fairlane.v1.WaitResponse.job:type_name -> fairlane.v1.Job
+	0,  // 31: fairlane.v1.JobFilter.states:type_name -> fairlane.v1.JobState
+	63, // 32: fairlane.v1.JobFilter.labels:type_name -> fairlane.v1.JobFilter.LabelsEntry
+	30, // 33: fairlane.v1.ListRequest.filter:type_name -> fairlane.v1.JobFilter
+	12, // 34: fairlane.v1.ListResponse.jobs:type_name -> fairlane.v1.Job
+	6,  // 35: fairlane.v1.CancelRequest.repeat:type_name -> fairlane.v1.Repeat
+	0,  // 36: fairlane.v1.CancelResponse.state:type_name -> fairlane.v1.JobState
+	24, // 37: fairlane.v1.CancelResponse.position:type_name -> fairlane.v1.Position
+	6,  // 38: fairlane.v1.RetryRequest.repeat:type_name -> fairlane.v1.Repeat
+	24, // 39: fairlane.v1.RetryResponse.position:type_name -> fairlane.v1.Position
+	37, // 40: fairlane.v1.RetryResponse.repair:type_name -> fairlane.v1.RepairReport
+	23, // 41: fairlane.v1.RepairReport.refused:type_name -> fairlane.v1.ErrorBody
+	12, // 42: fairlane.v1.RepairReport.jobs:type_name -> fairlane.v1.Job
+	30, // 43: fairlane.v1.CancelManyRequest.filter:type_name -> fairlane.v1.JobFilter
+	24, // 44: fairlane.v1.CancelManyResponse.position:type_name -> fairlane.v1.Position
+	30, // 45: fairlane.v1.RetryManyRequest.filter:type_name -> fairlane.v1.JobFilter
+	24, // 46: fairlane.v1.RetryManyResponse.position:type_name -> fairlane.v1.Position
+	23, // 47: fairlane.v1.RetryManyResponse.refused:type_name -> fairlane.v1.ErrorBody
+	37, // 48: fairlane.v1.RetryManyResponse.repair:type_name -> fairlane.v1.RepairReport
+	0,  // 49: fairlane.v1.WhyResponse.state:type_name -> fairlane.v1.JobState
+	45, // 50: fairlane.v1.WhyResponse.lines:type_name -> fairlane.v1.LinePlace
+	47, // 51: fairlane.v1.WhyResponse.constraints:type_name -> fairlane.v1.Constraint
+	48, // 52: fairlane.v1.WhyResponse.start:type_name -> fairlane.v1.Change
+	44, // 53: fairlane.v1.WhyResponse.lane:type_name -> fairlane.v1.LaneRef
+	49, // 54: fairlane.v1.WhyResponse.steps:type_name -> fairlane.v1.Step
+	46, // 55: fairlane.v1.LinePlace.users:type_name -> fairlane.v1.UserAhead
+	4,  // 56: fairlane.v1.Constraint.kind:type_name -> fairlane.v1.ConstraintKind
+	44, // 57: fairlane.v1.Constraint.lane:type_name -> fairlane.v1.LaneRef
+	5,  // 58: fairlane.v1.Change.kind:type_name -> fairlane.v1.ChangeKind
+	12, // 59: fairlane.v1.WatchJobResponse.job:type_name -> fairlane.v1.Job
+	15, // 60: fairlane.v1.StreamOutputResponse.progress:type_name -> fairlane.v1.Progress
+	0,  // 61: fairlane.v1.StreamOutputResponse.state:type_name -> fairlane.v1.JobState
+	56, // 62: fairlane.v1.ListFailuresResponse.failures:type_name -> fairlane.v1.FailureGroup
+	57, // 63: fairlane.v1.ListFailuresResponse.hours:type_name -> fairlane.v1.FailureHour
+	16, // 64: fairlane.v1.JobService.OpenSession:input_type -> fairlane.v1.OpenSessionRequest
+	18, // 65: fairlane.v1.JobService.Enqueue:input_type -> fairlane.v1.EnqueueRequest
+	20, // 66: fairlane.v1.JobService.EnqueueMany:input_type -> fairlane.v1.EnqueueManyRequest
+	25, // 67: fairlane.v1.JobService.Get:input_type -> fairlane.v1.GetRequest
+	28, // 68: fairlane.v1.JobService.Wait:input_type -> fairlane.v1.WaitRequest
+	31, // 69: fairlane.v1.JobService.List:input_type -> fairlane.v1.ListRequest
+	33, // 70: fairlane.v1.JobService.Cancel:input_type -> fairlane.v1.CancelRequest
+	35, // 71: fairlane.v1.JobService.Retry:input_type -> fairlane.v1.RetryRequest
+	38, // 72: fairlane.v1.JobService.CancelMany:input_type -> fairlane.v1.CancelManyRequest
+	40, // 73: fairlane.v1.JobService.RetryMany:input_type -> fairlane.v1.RetryManyRequest
+	42, // 74: fairlane.v1.JobService.Why:input_type -> fairlane.v1.WhyRequest
+	54, // 75: fairlane.v1.JobService.ListFailures:input_type -> fairlane.v1.ListFailuresRequest
+	50, // 76: fairlane.v1.JobService.WatchJob:input_type -> fairlane.v1.WatchJobRequest
+	52, // 77: fairlane.v1.JobService.StreamOutput:input_type -> fairlane.v1.StreamOutputRequest
+	17, // 78: fairlane.v1.JobService.OpenSession:output_type -> fairlane.v1.OpenSessionResponse
+	19, // 79: fairlane.v1.JobService.Enqueue:output_type -> fairlane.v1.EnqueueResponse
+	21, // 80: fairlane.v1.JobService.EnqueueMany:output_type -> fairlane.v1.EnqueueManyResponse
+	26, // 81: fairlane.v1.JobService.Get:output_type -> fairlane.v1.GetResponse
+	29, // 82: fairlane.v1.JobService.Wait:output_type -> fairlane.v1.WaitResponse
+	32, // 83: fairlane.v1.JobService.List:output_type -> fairlane.v1.ListResponse
+	34, // 84: fairlane.v1.JobService.Cancel:output_type -> fairlane.v1.CancelResponse
+	36, // 85: fairlane.v1.JobService.Retry:output_type -> fairlane.v1.RetryResponse
+	39, // 86: fairlane.v1.JobService.CancelMany:output_type -> fairlane.v1.CancelManyResponse
+	41, // 87: fairlane.v1.JobService.RetryMany:output_type -> fairlane.v1.RetryManyResponse
+	43, // 88: fairlane.v1.JobService.Why:output_type -> fairlane.v1.WhyResponse
+	55, // 89: fairlane.v1.JobService.ListFailures:output_type -> fairlane.v1.ListFailuresResponse
+	51, // 90: fairlane.v1.JobService.WatchJob:output_type -> fairlane.v1.WatchJobResponse
+	53, // 91: fairlane.v1.JobService.StreamOutput:output_type -> fairlane.v1.StreamOutputResponse
+	78, // [78:92] is the sub-list for method output_type
+	64, // [64:78] is the sub-list for method input_type
+	64, // [64:64] is the sub-list for extension type_name
+	64, // [64:64] is the sub-list for extension extendee
+	0,  // [0:64] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_v1_job_proto_init() }
@@ -5921,7 +6263,7 @@ func file_fairlane_v1_job_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fairlane_v1_job_proto_rawDesc), len(file_fairlane_v1_job_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   55,
+			NumMessages:   58,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

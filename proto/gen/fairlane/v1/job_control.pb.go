@@ -983,14 +983,16 @@ type Attempt struct {
 	// started_ms is 0 if it is no longer kept. ended_ms is 0 while the attempt is running.
 	StartedMs int64 `protobuf:"varint,3,opt,name=started_ms,json=startedMs,proto3" json:"started_ms,omitempty"`
 	EndedMs   int64 `protobuf:"varint,4,opt,name=ended_ms,json=endedMs,proto3" json:"ended_ms,omitempty"`
-	// outcome is running, succeeded, failed, timed_out, lost, released, snoozed or cancelled.
+	// outcome is running, succeeded, failed, timed_out, lost, released, snoozed, suspended or cancelled.
 	Outcome string `protobuf:"bytes,5,opt,name=outcome,proto3" json:"outcome,omitempty"`
 	// error is what the worker reported for a failed attempt. error_truncated is true if only its
 	// start is kept, or none of it; see docs/limits.md.
 	Error          string `protobuf:"bytes,6,opt,name=error,proto3" json:"error,omitempty"`
 	ErrorTruncated bool   `protobuf:"varint,7,opt,name=error_truncated,json=errorTruncated,proto3" json:"error_truncated,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// cost is what the attempt reported, if anything.
+	Cost          *int64 `protobuf:"varint,8,opt,name=cost,proto3,oneof" json:"cost,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Attempt) Reset() {
@@ -1072,6 +1074,13 @@ func (x *Attempt) GetErrorTruncated() bool {
 	return false
 }
 
+func (x *Attempt) GetCost() int64 {
+	if x != nil && x.Cost != nil {
+		return *x.Cost
+	}
+	return 0
+}
+
 var File_fairlane_v1_job_control_proto protoreflect.FileDescriptor
 
 const file_fairlane_v1_job_control_proto_rawDesc = "" +
@@ -1145,7 +1154,7 @@ const file_fairlane_v1_job_control_proto_rawDesc = "" +
 	"\x14ListAttemptsResponse\x120\n" +
 	"\battempts\x18\x01 \x03(\v2\x14.fairlane.v1.AttemptR\battempts\x12\x18\n" +
 	"\aomitted\x18\x02 \x01(\x05R\aomitted\x12\x14\n" +
-	"\x05index\x18\x03 \x01(\x04R\x05index\"\xcc\x01\n" +
+	"\x05index\x18\x03 \x01(\x04R\x05index\"\xee\x01\n" +
 	"\aAttempt\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x05R\x06number\x12\x16\n" +
 	"\x06worker\x18\x02 \x01(\tR\x06worker\x12\x1d\n" +
@@ -1154,7 +1163,9 @@ const file_fairlane_v1_job_control_proto_rawDesc = "" +
 	"\bended_ms\x18\x04 \x01(\x03R\aendedMs\x12\x18\n" +
 	"\aoutcome\x18\x05 \x01(\tR\aoutcome\x12\x14\n" +
 	"\x05error\x18\x06 \x01(\tR\x05error\x12'\n" +
-	"\x0ferror_truncated\x18\a \x01(\bR\x0eerrorTruncated2\x84\x04\n" +
+	"\x0ferror_truncated\x18\a \x01(\bR\x0eerrorTruncated\x12\x17\n" +
+	"\x04cost\x18\b \x01(\x03H\x00R\x04cost\x88\x01\x01B\a\n" +
+	"\x05_cost2\x84\x04\n" +
 	"\x11JobControlService\x12J\n" +
 	"\tUpdateJob\x12\x1d.fairlane.v1.UpdateJobRequest\x1a\x1e.fairlane.v1.UpdateJobResponse\x12M\n" +
 	"\n" +
@@ -1250,6 +1261,7 @@ func file_fairlane_v1_job_control_proto_init() {
 		(*RetryWithPayloadRequest_Json)(nil),
 		(*RetryWithPayloadRequest_Data)(nil),
 	}
+	file_fairlane_v1_job_control_proto_msgTypes[13].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

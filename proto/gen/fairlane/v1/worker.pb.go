@@ -153,7 +153,10 @@ type RegisterRequest struct {
 	// none that it does not list.
 	Resources map[string]uint32 `protobuf:"bytes,8,rep,name=resources,proto3" json:"resources,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	// warm is how many affinities the worker keeps loaded, at most 8. 0 means 1.
-	Warm          uint32 `protobuf:"varint,9,opt,name=warm,proto3" json:"warm,omitempty"`
+	Warm uint32 `protobuf:"varint,9,opt,name=warm,proto3" json:"warm,omitempty"`
+	// resumable declares that the worker can run jobs that have checkpoints. A cluster before format
+	// version 9 ignores it, so repeat it in every heartbeat.
+	Resumable     bool `protobuf:"varint,10,opt,name=resumable,proto3" json:"resumable,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -249,6 +252,13 @@ func (x *RegisterRequest) GetWarm() uint32 {
 		return x.Warm
 	}
 	return 0
+}
+
+func (x *RegisterRequest) GetResumable() bool {
+	if x != nil {
+		return x.Resumable
+	}
+	return false
 }
 
 type RegisterResponse struct {
@@ -679,7 +689,9 @@ type HeartbeatRequest struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Session uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
 	// fences are the fencing tokens of all claims that the worker holds.
-	Fences        []uint64 `protobuf:"varint,2,rep,packed,name=fences,proto3" json:"fences,omitempty"`
+	Fences []uint64 `protobuf:"varint,2,rep,packed,name=fences,proto3" json:"fences,omitempty"`
+	// resumable is as in RegisterRequest. Once it has been set, false changes nothing.
+	Resumable     bool `protobuf:"varint,3,opt,name=resumable,proto3" json:"resumable,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -726,6 +738,13 @@ func (x *HeartbeatRequest) GetFences() []uint64 {
 		return x.Fences
 	}
 	return nil
+}
+
+func (x *HeartbeatRequest) GetResumable() bool {
+	if x != nil {
+		return x.Resumable
+	}
+	return false
 }
 
 type HeartbeatResponse struct {
@@ -902,13 +921,14 @@ type FinishRequest struct {
 	//	*FinishRequest_Success
 	//	*FinishRequest_Failure
 	//	*FinishRequest_Snooze
+	//	*FinishRequest_Suspend
 	Outcome isFinishRequest_Outcome `protobuf_oneof:"outcome"`
 	// next claims the next job for a lane in the same request. It never waits.
 	Next *NextClaim `protobuf:"bytes,8,opt,name=next,proto3" json:"next,omitempty"`
 	// rest is the remaining output, starting at its offset. It is stored atomically with the outcome.
 	Rest *OutputRest `protobuf:"bytes,9,opt,name=rest,proto3" json:"rest,omitempty"`
-	// cost is the actual cost of the attempt. The job's limits are charged or refunded the difference
-	// from the estimate. If it is unset, the estimate stands.
+	// cost is the actual cost of the attempt, which is kept with the job. The job's limits are charged or
+	// refunded the difference from the estimate. If it is unset, the estimate stands.
 	Cost          *int64 `protobuf:"varint,10,opt,name=cost,proto3,oneof" json:"cost,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1006,6 +1026,15 @@ func (x *FinishRequest) GetSnooze() *Snooze {
 	return nil
 }
 
+func (x *FinishRequest) GetSuspend() *Suspend {
+	if x != nil {
+		if x, ok := x.Outcome.(*FinishRequest_Suspend); ok {
+			return x.Suspend
+		}
+	}
+	return nil
+}
+
 func (x *FinishRequest) GetNext() *NextClaim {
 	if x != nil {
 		return x.Next
@@ -1043,11 +1072,17 @@ type FinishRequest_Snooze struct {
 	Snooze *Snooze `protobuf:"bytes,7,opt,name=snooze,proto3,oneof"`
 }
 
+type FinishRequest_Suspend struct {
+	Suspend *Suspend `protobuf:"bytes,11,opt,name=suspend,proto3,oneof"`
+}
+
 func (*FinishRequest_Success) isFinishRequest_Outcome() {}
 
 func (*FinishRequest_Failure) isFinishRequest_Outcome() {}
 
 func (*FinishRequest_Snooze) isFinishRequest_Outcome() {}
+
+func (*FinishRequest_Suspend) isFinishRequest_Outcome() {}
 
 type OutputRest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1153,7 +1188,11 @@ type Failure struct {
 	// discard fails the job permanently, without further retries.
 	Discard bool `protobuf:"varint,2,opt,name=discard,proto3" json:"discard,omitempty"`
 	// retry_after_ms overrides the backoff for this failure.
-	RetryAfterMs  *int64 `protobuf:"varint,3,opt,name=retry_after_ms,json=retryAfterMs,proto3,oneof" json:"retry_after_ms,omitempty"`
+	RetryAfterMs *int64 `protobuf:"varint,3,opt,name=retry_after_ms,json=retryAfterMs,proto3,oneof" json:"retry_after_ms,omitempty"`
+	// cause is the ID of the unsuccessful child that failed the job, as ListPrerequisites returned it. A
+	// repair of a child then retries the job too. If that child has been retried meanwhile, the job is
+	// suspended for its children instead of failing.
+	Cause         uint64 `protobuf:"varint,4,opt,name=cause,proto3" json:"cause,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1209,6 +1248,69 @@ func (x *Failure) GetRetryAfterMs() int64 {
 	return 0
 }
 
+func (x *Failure) GetCause() uint64 {
+	if x != nil {
+		return x.Cause
+	}
+	return 0
+}
+
+// Suspend frees the slot until the job's children have ended, or until a signal arrives. The job is
+// pending immediately if that has already happened. A suspension does not count toward max_attempts.
+type Suspend struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// signal is the name of the signal. If it is empty, the job waits for all of its children.
+	Signal string `protobuf:"bytes,1,opt,name=signal,proto3" json:"signal,omitempty"`
+	// timeout_ms is how long to wait for the signal, from 1 ms to 30 days. It is required with signal.
+	TimeoutMs     int64 `protobuf:"varint,2,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Suspend) Reset() {
+	*x = Suspend{}
+	mi := &file_fairlane_v1_worker_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Suspend) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Suspend) ProtoMessage() {}
+
+func (x *Suspend) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_v1_worker_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Suspend.ProtoReflect.Descriptor instead.
+func (*Suspend) Descriptor() ([]byte, []int) {
+	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *Suspend) GetSignal() string {
+	if x != nil {
+		return x.Signal
+	}
+	return ""
+}
+
+func (x *Suspend) GetTimeoutMs() int64 {
+	if x != nil {
+		return x.TimeoutMs
+	}
+	return 0
+}
+
 type Snooze struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// delay_ms is the delay until the job is pending again. A snooze does not count toward
@@ -1224,7 +1326,7 @@ type Snooze struct {
 
 func (x *Snooze) Reset() {
 	*x = Snooze{}
-	mi := &file_fairlane_v1_worker_proto_msgTypes[14]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1236,7 +1338,7 @@ func (x *Snooze) String() string {
 func (*Snooze) ProtoMessage() {}
 
 func (x *Snooze) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_worker_proto_msgTypes[14]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1249,7 +1351,7 @@ func (x *Snooze) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snooze.ProtoReflect.Descriptor instead.
 func (*Snooze) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{14}
+	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Snooze) GetDelayMs() int64 {
@@ -1275,7 +1377,7 @@ type NextClaim struct {
 
 func (x *NextClaim) Reset() {
 	*x = NextClaim{}
-	mi := &file_fairlane_v1_worker_proto_msgTypes[15]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1287,7 +1389,7 @@ func (x *NextClaim) String() string {
 func (*NextClaim) ProtoMessage() {}
 
 func (x *NextClaim) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_worker_proto_msgTypes[15]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1300,7 +1402,7 @@ func (x *NextClaim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NextClaim.ProtoReflect.Descriptor instead.
 func (*NextClaim) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{15}
+	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *NextClaim) GetLane() uint32 {
@@ -1328,7 +1430,7 @@ type FinishResponse struct {
 
 func (x *FinishResponse) Reset() {
 	*x = FinishResponse{}
-	mi := &file_fairlane_v1_worker_proto_msgTypes[16]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1340,7 +1442,7 @@ func (x *FinishResponse) String() string {
 func (*FinishResponse) ProtoMessage() {}
 
 func (x *FinishResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_worker_proto_msgTypes[16]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1353,7 +1455,7 @@ func (x *FinishResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishResponse.ProtoReflect.Descriptor instead.
 func (*FinishResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{16}
+	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *FinishResponse) GetError() *ErrorBody {
@@ -1403,7 +1505,7 @@ type ReleaseRequest struct {
 
 func (x *ReleaseRequest) Reset() {
 	*x = ReleaseRequest{}
-	mi := &file_fairlane_v1_worker_proto_msgTypes[17]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1415,7 +1517,7 @@ func (x *ReleaseRequest) String() string {
 func (*ReleaseRequest) ProtoMessage() {}
 
 func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_worker_proto_msgTypes[17]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1428,7 +1530,7 @@ func (x *ReleaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseRequest.ProtoReflect.Descriptor instead.
 func (*ReleaseRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{17}
+	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *ReleaseRequest) GetSession() uint64 {
@@ -1471,7 +1573,7 @@ type ReleaseResponse struct {
 
 func (x *ReleaseResponse) Reset() {
 	*x = ReleaseResponse{}
-	mi := &file_fairlane_v1_worker_proto_msgTypes[18]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1483,7 +1585,7 @@ func (x *ReleaseResponse) String() string {
 func (*ReleaseResponse) ProtoMessage() {}
 
 func (x *ReleaseResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_worker_proto_msgTypes[18]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1496,7 +1598,7 @@ func (x *ReleaseResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseResponse.ProtoReflect.Descriptor instead.
 func (*ReleaseResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{18}
+	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *ReleaseResponse) GetStatuses() []ClaimStatus {
@@ -1526,7 +1628,7 @@ type DrainRequest struct {
 
 func (x *DrainRequest) Reset() {
 	*x = DrainRequest{}
-	mi := &file_fairlane_v1_worker_proto_msgTypes[19]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1538,7 +1640,7 @@ func (x *DrainRequest) String() string {
 func (*DrainRequest) ProtoMessage() {}
 
 func (x *DrainRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_worker_proto_msgTypes[19]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1551,7 +1653,7 @@ func (x *DrainRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainRequest.ProtoReflect.Descriptor instead.
 func (*DrainRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{19}
+	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *DrainRequest) GetSession() uint64 {
@@ -1586,7 +1688,7 @@ type DrainResponse struct {
 
 func (x *DrainResponse) Reset() {
 	*x = DrainResponse{}
-	mi := &file_fairlane_v1_worker_proto_msgTypes[20]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1598,7 +1700,7 @@ func (x *DrainResponse) String() string {
 func (*DrainResponse) ProtoMessage() {}
 
 func (x *DrainResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_worker_proto_msgTypes[20]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1611,7 +1713,7 @@ func (x *DrainResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainResponse.ProtoReflect.Descriptor instead.
 func (*DrainResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{20}
+	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *DrainResponse) GetRunning() uint32 {
@@ -1637,7 +1739,7 @@ type DeregisterRequest struct {
 
 func (x *DeregisterRequest) Reset() {
 	*x = DeregisterRequest{}
-	mi := &file_fairlane_v1_worker_proto_msgTypes[21]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1649,7 +1751,7 @@ func (x *DeregisterRequest) String() string {
 func (*DeregisterRequest) ProtoMessage() {}
 
 func (x *DeregisterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_worker_proto_msgTypes[21]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1662,7 +1764,7 @@ func (x *DeregisterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeregisterRequest.ProtoReflect.Descriptor instead.
 func (*DeregisterRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{21}
+	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *DeregisterRequest) GetSession() uint64 {
@@ -1683,7 +1785,7 @@ type DeregisterResponse struct {
 
 func (x *DeregisterResponse) Reset() {
 	*x = DeregisterResponse{}
-	mi := &file_fairlane_v1_worker_proto_msgTypes[22]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1695,7 +1797,7 @@ func (x *DeregisterResponse) String() string {
 func (*DeregisterResponse) ProtoMessage() {}
 
 func (x *DeregisterResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_worker_proto_msgTypes[22]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1708,7 +1810,7 @@ func (x *DeregisterResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeregisterResponse.ProtoReflect.Descriptor instead.
 func (*DeregisterResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{22}
+	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *DeregisterResponse) GetReleased() uint32 {
@@ -1745,7 +1847,7 @@ type ListWorkersRequest struct {
 
 func (x *ListWorkersRequest) Reset() {
 	*x = ListWorkersRequest{}
-	mi := &file_fairlane_v1_worker_proto_msgTypes[23]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1757,7 +1859,7 @@ func (x *ListWorkersRequest) String() string {
 func (*ListWorkersRequest) ProtoMessage() {}
 
 func (x *ListWorkersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_worker_proto_msgTypes[23]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1770,7 +1872,7 @@ func (x *ListWorkersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListWorkersRequest.ProtoReflect.Descriptor instead.
 func (*ListWorkersRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{23}
+	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *ListWorkersRequest) GetLimit() int32 {
@@ -1828,7 +1930,7 @@ type ListWorkersResponse struct {
 
 func (x *ListWorkersResponse) Reset() {
 	*x = ListWorkersResponse{}
-	mi := &file_fairlane_v1_worker_proto_msgTypes[24]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1840,7 +1942,7 @@ func (x *ListWorkersResponse) String() string {
 func (*ListWorkersResponse) ProtoMessage() {}
 
 func (x *ListWorkersResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_worker_proto_msgTypes[24]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1853,7 +1955,7 @@ func (x *ListWorkersResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListWorkersResponse.ProtoReflect.Descriptor instead.
 func (*ListWorkersResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{24}
+	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ListWorkersResponse) GetWorkers() []*Worker {
@@ -1898,7 +2000,7 @@ type WorkerTotals struct {
 
 func (x *WorkerTotals) Reset() {
 	*x = WorkerTotals{}
-	mi := &file_fairlane_v1_worker_proto_msgTypes[25]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1910,7 +2012,7 @@ func (x *WorkerTotals) String() string {
 func (*WorkerTotals) ProtoMessage() {}
 
 func (x *WorkerTotals) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_worker_proto_msgTypes[25]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1923,7 +2025,7 @@ func (x *WorkerTotals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerTotals.ProtoReflect.Descriptor instead.
 func (*WorkerTotals) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{25}
+	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *WorkerTotals) GetWorkers() uint64 {
@@ -1979,15 +2081,17 @@ type Worker struct {
 	// prefix is the name prefix of its API key, or empty if there is none.
 	Prefix string `protobuf:"bytes,14,opt,name=prefix,proto3" json:"prefix,omitempty"`
 	// warm is how many affinities the worker keeps loaded. affinities lists them, most recent first.
-	Warm          uint32   `protobuf:"varint,15,opt,name=warm,proto3" json:"warm,omitempty"`
-	Affinities    []string `protobuf:"bytes,16,rep,name=affinities,proto3" json:"affinities,omitempty"`
+	Warm       uint32   `protobuf:"varint,15,opt,name=warm,proto3" json:"warm,omitempty"`
+	Affinities []string `protobuf:"bytes,16,rep,name=affinities,proto3" json:"affinities,omitempty"`
+	// resumable is true if the worker can run jobs that have checkpoints.
+	Resumable     bool `protobuf:"varint,17,opt,name=resumable,proto3" json:"resumable,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Worker) Reset() {
 	*x = Worker{}
-	mi := &file_fairlane_v1_worker_proto_msgTypes[26]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1999,7 +2103,7 @@ func (x *Worker) String() string {
 func (*Worker) ProtoMessage() {}
 
 func (x *Worker) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_worker_proto_msgTypes[26]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2012,7 +2116,7 @@ func (x *Worker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Worker.ProtoReflect.Descriptor instead.
 func (*Worker) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{26}
+	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Worker) GetSession() uint64 {
@@ -2127,6 +2231,13 @@ func (x *Worker) GetAffinities() []string {
 	return nil
 }
 
+func (x *Worker) GetResumable() bool {
+	if x != nil {
+		return x.Resumable
+	}
+	return false
+}
+
 type WorkerResource struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Name  string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -2139,7 +2250,7 @@ type WorkerResource struct {
 
 func (x *WorkerResource) Reset() {
 	*x = WorkerResource{}
-	mi := &file_fairlane_v1_worker_proto_msgTypes[27]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2151,7 +2262,7 @@ func (x *WorkerResource) String() string {
 func (*WorkerResource) ProtoMessage() {}
 
 func (x *WorkerResource) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_worker_proto_msgTypes[27]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2164,7 +2275,7 @@ func (x *WorkerResource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerResource.ProtoReflect.Descriptor instead.
 func (*WorkerResource) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{27}
+	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *WorkerResource) GetName() string {
@@ -2206,7 +2317,7 @@ type WorkerBackoff struct {
 
 func (x *WorkerBackoff) Reset() {
 	*x = WorkerBackoff{}
-	mi := &file_fairlane_v1_worker_proto_msgTypes[28]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2218,7 +2329,7 @@ func (x *WorkerBackoff) String() string {
 func (*WorkerBackoff) ProtoMessage() {}
 
 func (x *WorkerBackoff) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_worker_proto_msgTypes[28]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2231,7 +2342,7 @@ func (x *WorkerBackoff) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerBackoff.ProtoReflect.Descriptor instead.
 func (*WorkerBackoff) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{28}
+	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *WorkerBackoff) GetQueue() string {
@@ -2296,7 +2407,7 @@ type LaneStatus struct {
 
 func (x *LaneStatus) Reset() {
 	*x = LaneStatus{}
-	mi := &file_fairlane_v1_worker_proto_msgTypes[29]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2308,7 +2419,7 @@ func (x *LaneStatus) String() string {
 func (*LaneStatus) ProtoMessage() {}
 
 func (x *LaneStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_worker_proto_msgTypes[29]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2321,7 +2432,7 @@ func (x *LaneStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LaneStatus.ProtoReflect.Descriptor instead.
 func (*LaneStatus) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{29}
+	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *LaneStatus) GetLane() *Lane {
@@ -2378,7 +2489,7 @@ type AppendOutputRequest struct {
 
 func (x *AppendOutputRequest) Reset() {
 	*x = AppendOutputRequest{}
-	mi := &file_fairlane_v1_worker_proto_msgTypes[30]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2390,7 +2501,7 @@ func (x *AppendOutputRequest) String() string {
 func (*AppendOutputRequest) ProtoMessage() {}
 
 func (x *AppendOutputRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_worker_proto_msgTypes[30]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2403,7 +2514,7 @@ func (x *AppendOutputRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppendOutputRequest.ProtoReflect.Descriptor instead.
 func (*AppendOutputRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{30}
+	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *AppendOutputRequest) GetSession() uint64 {
@@ -2435,7 +2546,7 @@ type OutputPart struct {
 
 func (x *OutputPart) Reset() {
 	*x = OutputPart{}
-	mi := &file_fairlane_v1_worker_proto_msgTypes[31]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2447,7 +2558,7 @@ func (x *OutputPart) String() string {
 func (*OutputPart) ProtoMessage() {}
 
 func (x *OutputPart) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_worker_proto_msgTypes[31]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2460,7 +2571,7 @@ func (x *OutputPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputPart.ProtoReflect.Descriptor instead.
 func (*OutputPart) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{31}
+	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *OutputPart) GetFence() uint64 {
@@ -2502,7 +2613,7 @@ type AppendOutputResponse struct {
 
 func (x *AppendOutputResponse) Reset() {
 	*x = AppendOutputResponse{}
-	mi := &file_fairlane_v1_worker_proto_msgTypes[32]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2514,7 +2625,7 @@ func (x *AppendOutputResponse) String() string {
 func (*AppendOutputResponse) ProtoMessage() {}
 
 func (x *AppendOutputResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_worker_proto_msgTypes[32]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2527,7 +2638,7 @@ func (x *AppendOutputResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppendOutputResponse.ProtoReflect.Descriptor instead.
 func (*AppendOutputResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{32}
+	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *AppendOutputResponse) GetStatuses() []*OutputStatus {
@@ -2557,7 +2668,7 @@ type OutputStatus struct {
 
 func (x *OutputStatus) Reset() {
 	*x = OutputStatus{}
-	mi := &file_fairlane_v1_worker_proto_msgTypes[33]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2569,7 +2680,7 @@ func (x *OutputStatus) String() string {
 func (*OutputStatus) ProtoMessage() {}
 
 func (x *OutputStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_worker_proto_msgTypes[33]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2582,7 +2693,7 @@ func (x *OutputStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputStatus.ProtoReflect.Descriptor instead.
 func (*OutputStatus) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{33}
+	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *OutputStatus) GetStatus() ClaimStatus {
@@ -2632,7 +2743,7 @@ type WorkRequest struct {
 
 func (x *WorkRequest) Reset() {
 	*x = WorkRequest{}
-	mi := &file_fairlane_v1_worker_proto_msgTypes[34]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2644,7 +2755,7 @@ func (x *WorkRequest) String() string {
 func (*WorkRequest) ProtoMessage() {}
 
 func (x *WorkRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_worker_proto_msgTypes[34]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2657,7 +2768,7 @@ func (x *WorkRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkRequest.ProtoReflect.Descriptor instead.
 func (*WorkRequest) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{34}
+	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *WorkRequest) GetSession() uint64 {
@@ -2716,7 +2827,7 @@ type WorkCall struct {
 
 func (x *WorkCall) Reset() {
 	*x = WorkCall{}
-	mi := &file_fairlane_v1_worker_proto_msgTypes[35]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2728,7 +2839,7 @@ func (x *WorkCall) String() string {
 func (*WorkCall) ProtoMessage() {}
 
 func (x *WorkCall) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_worker_proto_msgTypes[35]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2741,7 +2852,7 @@ func (x *WorkCall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkCall.ProtoReflect.Descriptor instead.
 func (*WorkCall) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{35}
+	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *WorkCall) GetId() uint64 {
@@ -2857,7 +2968,7 @@ type WorkResponse struct {
 
 func (x *WorkResponse) Reset() {
 	*x = WorkResponse{}
-	mi := &file_fairlane_v1_worker_proto_msgTypes[36]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2869,7 +2980,7 @@ func (x *WorkResponse) String() string {
 func (*WorkResponse) ProtoMessage() {}
 
 func (x *WorkResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_worker_proto_msgTypes[36]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2882,7 +2993,7 @@ func (x *WorkResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkResponse.ProtoReflect.Descriptor instead.
 func (*WorkResponse) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{36}
+	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *WorkResponse) GetLeaderUrl() string {
@@ -2925,7 +3036,7 @@ type WorkAnswer struct {
 
 func (x *WorkAnswer) Reset() {
 	*x = WorkAnswer{}
-	mi := &file_fairlane_v1_worker_proto_msgTypes[37]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2937,7 +3048,7 @@ func (x *WorkAnswer) String() string {
 func (*WorkAnswer) ProtoMessage() {}
 
 func (x *WorkAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_v1_worker_proto_msgTypes[37]
+	mi := &file_fairlane_v1_worker_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2950,7 +3061,7 @@ func (x *WorkAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkAnswer.ProtoReflect.Descriptor instead.
 func (*WorkAnswer) Descriptor() ([]byte, []int) {
-	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{37}
+	return file_fairlane_v1_worker_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *WorkAnswer) GetId() uint64 {
@@ -3066,7 +3177,7 @@ var File_fairlane_v1_worker_proto protoreflect.FileDescriptor
 
 const file_fairlane_v1_worker_proto_rawDesc = "" +
 	"\n" +
-	"\x18fairlane/v1/worker.proto\x12\vfairlane.v1\x1a\x15fairlane/v1/job.proto\x1a\x17fairlane/v1/queue.proto\"\xdc\x02\n" +
+	"\x18fairlane/v1/worker.proto\x12\vfairlane.v1\x1a\x15fairlane/v1/job.proto\x1a\x17fairlane/v1/queue.proto\"\xfa\x02\n" +
 	"\x0fRegisterRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\x06R\x05nonce\x12\x14\n" +
@@ -3077,7 +3188,9 @@ const file_fairlane_v1_worker_proto_rawDesc = "" +
 	"\x05kinds\x18\x06 \x03(\tR\x05kinds\x12!\n" +
 	"\fmemory_bytes\x18\a \x01(\x04R\vmemoryBytes\x12I\n" +
 	"\tresources\x18\b \x03(\v2+.fairlane.v1.RegisterRequest.ResourcesEntryR\tresources\x12\x12\n" +
-	"\x04warm\x18\t \x01(\rR\x04warm\x1a<\n" +
+	"\x04warm\x18\t \x01(\rR\x04warm\x12\x1c\n" +
+	"\tresumable\x18\n" +
+	" \x01(\bR\tresumable\x1a<\n" +
 	"\x0eResourcesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"\xf5\x02\n" +
@@ -3117,10 +3230,11 @@ const file_fairlane_v1_worker_proto_rawDesc = "" +
 	"\fheartbeat_ms\x18\x04 \x01(\x03R\vheartbeatMs\x12\x1c\n" +
 	"\n" +
 	"max_run_ms\x18\x05 \x01(\x03R\bmaxRunMs\x12\x12\n" +
-	"\x04lane\x18\x06 \x01(\rR\x04lane\"D\n" +
+	"\x04lane\x18\x06 \x01(\rR\x04lane\"b\n" +
 	"\x10HeartbeatRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x16\n" +
-	"\x06fences\x18\x02 \x03(\x04R\x06fences\"\xb4\x01\n" +
+	"\x06fences\x18\x02 \x03(\x04R\x06fences\x12\x1c\n" +
+	"\tresumable\x18\x03 \x01(\bR\tresumable\"\xb4\x01\n" +
 	"\x11HeartbeatResponse\x124\n" +
 	"\bstatuses\x18\x01 \x03(\x0e2\x18.fairlane.v1.ClaimStatusR\bstatuses\x12\x1a\n" +
 	"\bunlisted\x18\x02 \x03(\x04R\bunlisted\x12\x1a\n" +
@@ -3129,7 +3243,7 @@ const file_fairlane_v1_worker_proto_rawDesc = "" +
 	"\x12WatchClaimsRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\":\n" +
 	"\x13WatchClaimsResponse\x12#\n" +
-	"\rheartbeat_now\x18\x01 \x01(\bR\fheartbeatNow\"\x88\x03\n" +
+	"\rheartbeat_now\x18\x01 \x01(\bR\fheartbeatNow\"\xba\x03\n" +
 	"\rFinishRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
 	"\x05fence\x18\x02 \x01(\x04R\x05fence\x12\x16\n" +
@@ -3137,7 +3251,8 @@ const file_fairlane_v1_worker_proto_rawDesc = "" +
 	"\x06lowest\x18\x04 \x01(\x04R\x06lowest\x120\n" +
 	"\asuccess\x18\x05 \x01(\v2\x14.fairlane.v1.SuccessH\x00R\asuccess\x120\n" +
 	"\afailure\x18\x06 \x01(\v2\x14.fairlane.v1.FailureH\x00R\afailure\x12-\n" +
-	"\x06snooze\x18\a \x01(\v2\x13.fairlane.v1.SnoozeH\x00R\x06snooze\x12*\n" +
+	"\x06snooze\x18\a \x01(\v2\x13.fairlane.v1.SnoozeH\x00R\x06snooze\x120\n" +
+	"\asuspend\x18\v \x01(\v2\x14.fairlane.v1.SuspendH\x00R\asuspend\x12*\n" +
 	"\x04next\x18\b \x01(\v2\x16.fairlane.v1.NextClaimR\x04next\x12+\n" +
 	"\x04rest\x18\t \x01(\v2\x17.fairlane.v1.OutputRestR\x04rest\x12\x17\n" +
 	"\x04cost\x18\n" +
@@ -3149,12 +3264,17 @@ const file_fairlane_v1_worker_proto_rawDesc = "" +
 	"\x06offset\x18\x01 \x01(\x04R\x06offset\x12\x12\n" +
 	"\x04data\x18\x02 \x01(\fR\x04data\"!\n" +
 	"\aSuccess\x12\x16\n" +
-	"\x06result\x18\x01 \x01(\fR\x06result\"w\n" +
+	"\x06result\x18\x01 \x01(\fR\x06result\"\x8d\x01\n" +
 	"\aFailure\x12\x14\n" +
 	"\x05error\x18\x01 \x01(\tR\x05error\x12\x18\n" +
 	"\adiscard\x18\x02 \x01(\bR\adiscard\x12)\n" +
-	"\x0eretry_after_ms\x18\x03 \x01(\x03H\x00R\fretryAfterMs\x88\x01\x01B\x11\n" +
-	"\x0f_retry_after_ms\"9\n" +
+	"\x0eretry_after_ms\x18\x03 \x01(\x03H\x00R\fretryAfterMs\x88\x01\x01\x12\x14\n" +
+	"\x05cause\x18\x04 \x01(\x04R\x05causeB\x11\n" +
+	"\x0f_retry_after_ms\"@\n" +
+	"\aSuspend\x12\x16\n" +
+	"\x06signal\x18\x01 \x01(\tR\x06signal\x12\x1d\n" +
+	"\n" +
+	"timeout_ms\x18\x02 \x01(\x03R\ttimeoutMs\"9\n" +
 	"\x06Snooze\x12\x19\n" +
 	"\bdelay_ms\x18\x01 \x01(\x03R\adelayMs\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\tR\x05limit\"\x1f\n" +
@@ -3202,7 +3322,7 @@ const file_fairlane_v1_worker_proto_rawDesc = "" +
 	"\aworkers\x18\x01 \x01(\x04R\aworkers\x12\x14\n" +
 	"\x05slots\x18\x02 \x01(\x04R\x05slots\x12\x14\n" +
 	"\x05taken\x18\x03 \x01(\x04R\x05taken\x12\x16\n" +
-	"\x06closed\x18\x04 \x01(\x04R\x06closed\"\xe7\x03\n" +
+	"\x06closed\x18\x04 \x01(\x04R\x06closed\"\x85\x04\n" +
 	"\x06Worker\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1a\n" +
@@ -3222,7 +3342,8 @@ const file_fairlane_v1_worker_proto_rawDesc = "" +
 	"\x04warm\x18\x0f \x01(\rR\x04warm\x12\x1e\n" +
 	"\n" +
 	"affinities\x18\x10 \x03(\tR\n" +
-	"affinities\"N\n" +
+	"affinities\x12\x1c\n" +
+	"\tresumable\x18\x11 \x01(\bR\tresumable\"N\n" +
 	"\x0eWorkerResource\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05total\x18\x02 \x01(\rR\x05total\x12\x12\n" +
@@ -3325,7 +3446,7 @@ func file_fairlane_v1_worker_proto_rawDescGZIP() []byte {
 }
 
 var file_fairlane_v1_worker_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_fairlane_v1_worker_proto_msgTypes = make([]protoimpl.MessageInfo, 40)
+var file_fairlane_v1_worker_proto_msgTypes = make([]protoimpl.MessageInfo, 41)
 var file_fairlane_v1_worker_proto_goTypes = []any{
 	(EmptyReason)(0),             // 0: fairlane.v1.EmptyReason
 	(ClaimStatus)(0),             // 1: fairlane.v1.ClaimStatus
@@ -3343,117 +3464,119 @@ var file_fairlane_v1_worker_proto_goTypes = []any{
 	(*OutputRest)(nil),           // 13: fairlane.v1.OutputRest
 	(*Success)(nil),              // 14: fairlane.v1.Success
 	(*Failure)(nil),              // 15: fairlane.v1.Failure
-	(*Snooze)(nil),               // 16: fairlane.v1.Snooze
-	(*NextClaim)(nil),            // 17: fairlane.v1.NextClaim
-	(*FinishResponse)(nil),       // 18: fairlane.v1.FinishResponse
-	(*ReleaseRequest)(nil),       // 19: fairlane.v1.ReleaseRequest
-	(*ReleaseResponse)(nil),      // 20: fairlane.v1.ReleaseResponse
-	(*DrainRequest)(nil),         // 21: fairlane.v1.DrainRequest
-	(*DrainResponse)(nil),        // 22: fairlane.v1.DrainResponse
-	(*DeregisterRequest)(nil),    // 23: fairlane.v1.DeregisterRequest
-	(*DeregisterResponse)(nil),   // 24: fairlane.v1.DeregisterResponse
-	(*ListWorkersRequest)(nil),   // 25: fairlane.v1.ListWorkersRequest
-	(*ListWorkersResponse)(nil),  // 26: fairlane.v1.ListWorkersResponse
-	(*WorkerTotals)(nil),         // 27: fairlane.v1.WorkerTotals
-	(*Worker)(nil),               // 28: fairlane.v1.Worker
-	(*WorkerResource)(nil),       // 29: fairlane.v1.WorkerResource
-	(*WorkerBackoff)(nil),        // 30: fairlane.v1.WorkerBackoff
-	(*LaneStatus)(nil),           // 31: fairlane.v1.LaneStatus
-	(*AppendOutputRequest)(nil),  // 32: fairlane.v1.AppendOutputRequest
-	(*OutputPart)(nil),           // 33: fairlane.v1.OutputPart
-	(*AppendOutputResponse)(nil), // 34: fairlane.v1.AppendOutputResponse
-	(*OutputStatus)(nil),         // 35: fairlane.v1.OutputStatus
-	(*WorkRequest)(nil),          // 36: fairlane.v1.WorkRequest
-	(*WorkCall)(nil),             // 37: fairlane.v1.WorkCall
-	(*WorkResponse)(nil),         // 38: fairlane.v1.WorkResponse
-	(*WorkAnswer)(nil),           // 39: fairlane.v1.WorkAnswer
-	nil,                          // 40: fairlane.v1.RegisterRequest.ResourcesEntry
-	nil,                          // 41: fairlane.v1.RegisterResponse.ResourcesEntry
-	(*Position)(nil),             // 42: fairlane.v1.Position
-	(*ErrorBody)(nil),            // 43: fairlane.v1.ErrorBody
-	(*Job)(nil),                  // 44: fairlane.v1.Job
-	(JobState)(0),                // 45: fairlane.v1.JobState
-	(*PreviewedJob)(nil),         // 46: fairlane.v1.PreviewedJob
-	(*Progress)(nil),             // 47: fairlane.v1.Progress
+	(*Suspend)(nil),              // 16: fairlane.v1.Suspend
+	(*Snooze)(nil),               // 17: fairlane.v1.Snooze
+	(*NextClaim)(nil),            // 18: fairlane.v1.NextClaim
+	(*FinishResponse)(nil),       // 19: fairlane.v1.FinishResponse
+	(*ReleaseRequest)(nil),       // 20: fairlane.v1.ReleaseRequest
+	(*ReleaseResponse)(nil),      // 21: fairlane.v1.ReleaseResponse
+	(*DrainRequest)(nil),         // 22: fairlane.v1.DrainRequest
+	(*DrainResponse)(nil),        // 23: fairlane.v1.DrainResponse
+	(*DeregisterRequest)(nil),    // 24: fairlane.v1.DeregisterRequest
+	(*DeregisterResponse)(nil),   // 25: fairlane.v1.DeregisterResponse
+	(*ListWorkersRequest)(nil),   // 26: fairlane.v1.ListWorkersRequest
+	(*ListWorkersResponse)(nil),  // 27: fairlane.v1.ListWorkersResponse
+	(*WorkerTotals)(nil),         // 28: fairlane.v1.WorkerTotals
+	(*Worker)(nil),               // 29: fairlane.v1.Worker
+	(*WorkerResource)(nil),       // 30: fairlane.v1.WorkerResource
+	(*WorkerBackoff)(nil),        // 31: fairlane.v1.WorkerBackoff
+	(*LaneStatus)(nil),           // 32: fairlane.v1.LaneStatus
+	(*AppendOutputRequest)(nil),  // 33: fairlane.v1.AppendOutputRequest
+	(*OutputPart)(nil),           // 34: fairlane.v1.OutputPart
+	(*AppendOutputResponse)(nil), // 35: fairlane.v1.AppendOutputResponse
+	(*OutputStatus)(nil),         // 36: fairlane.v1.OutputStatus
+	(*WorkRequest)(nil),          // 37: fairlane.v1.WorkRequest
+	(*WorkCall)(nil),             // 38: fairlane.v1.WorkCall
+	(*WorkResponse)(nil),         // 39: fairlane.v1.WorkResponse
+	(*WorkAnswer)(nil),           // 40: fairlane.v1.WorkAnswer
+	nil,                          // 41: fairlane.v1.RegisterRequest.ResourcesEntry
+	nil,                          // 42: fairlane.v1.RegisterResponse.ResourcesEntry
+	(*Position)(nil),             // 43: fairlane.v1.Position
+	(*ErrorBody)(nil),            // 44: fairlane.v1.ErrorBody
+	(*Job)(nil),                  // 45: fairlane.v1.Job
+	(JobState)(0),                // 46: fairlane.v1.JobState
+	(*PreviewedJob)(nil),         // 47: fairlane.v1.PreviewedJob
+	(*Progress)(nil),             // 48: fairlane.v1.Progress
 }
 var file_fairlane_v1_worker_proto_depIdxs = []int32{
-	40, // 0: fairlane.v1.RegisterRequest.resources:type_name -> fairlane.v1.RegisterRequest.ResourcesEntry
+	41, // 0: fairlane.v1.RegisterRequest.resources:type_name -> fairlane.v1.RegisterRequest.ResourcesEntry
 	4,  // 1: fairlane.v1.RegisterResponse.lanes:type_name -> fairlane.v1.Lane
-	41, // 2: fairlane.v1.RegisterResponse.resources:type_name -> fairlane.v1.RegisterResponse.ResourcesEntry
+	42, // 2: fairlane.v1.RegisterResponse.resources:type_name -> fairlane.v1.RegisterResponse.ResourcesEntry
 	7,  // 3: fairlane.v1.ClaimResponse.claim:type_name -> fairlane.v1.Claim
 	0,  // 4: fairlane.v1.ClaimResponse.reason:type_name -> fairlane.v1.EmptyReason
-	42, // 5: fairlane.v1.ClaimResponse.position:type_name -> fairlane.v1.Position
-	43, // 6: fairlane.v1.ClaimResponse.error:type_name -> fairlane.v1.ErrorBody
-	44, // 7: fairlane.v1.Claim.job:type_name -> fairlane.v1.Job
+	43, // 5: fairlane.v1.ClaimResponse.position:type_name -> fairlane.v1.Position
+	44, // 6: fairlane.v1.ClaimResponse.error:type_name -> fairlane.v1.ErrorBody
+	45, // 7: fairlane.v1.Claim.job:type_name -> fairlane.v1.Job
 	1,  // 8: fairlane.v1.HeartbeatResponse.statuses:type_name -> fairlane.v1.ClaimStatus
-	42, // 9: fairlane.v1.HeartbeatResponse.position:type_name -> fairlane.v1.Position
+	43, // 9: fairlane.v1.HeartbeatResponse.position:type_name -> fairlane.v1.Position
 	14, // 10: fairlane.v1.FinishRequest.success:type_name -> fairlane.v1.Success
 	15, // 11: fairlane.v1.FinishRequest.failure:type_name -> fairlane.v1.Failure
-	16, // 12: fairlane.v1.FinishRequest.snooze:type_name -> fairlane.v1.Snooze
-	17, // 13: fairlane.v1.FinishRequest.next:type_name -> fairlane.v1.NextClaim
-	13, // 14: fairlane.v1.FinishRequest.rest:type_name -> fairlane.v1.OutputRest
-	43, // 15: fairlane.v1.FinishResponse.error:type_name -> fairlane.v1.ErrorBody
-	45, // 16: fairlane.v1.FinishResponse.state:type_name -> fairlane.v1.JobState
-	6,  // 17: fairlane.v1.FinishResponse.next:type_name -> fairlane.v1.ClaimResponse
-	42, // 18: fairlane.v1.FinishResponse.position:type_name -> fairlane.v1.Position
-	1,  // 19: fairlane.v1.ReleaseResponse.statuses:type_name -> fairlane.v1.ClaimStatus
-	42, // 20: fairlane.v1.ReleaseResponse.position:type_name -> fairlane.v1.Position
-	42, // 21: fairlane.v1.DrainResponse.position:type_name -> fairlane.v1.Position
-	42, // 22: fairlane.v1.DeregisterResponse.position:type_name -> fairlane.v1.Position
-	28, // 23: fairlane.v1.ListWorkersResponse.workers:type_name -> fairlane.v1.Worker
-	27, // 24: fairlane.v1.ListWorkersResponse.totals:type_name -> fairlane.v1.WorkerTotals
-	31, // 25: fairlane.v1.Worker.lanes:type_name -> fairlane.v1.LaneStatus
-	29, // 26: fairlane.v1.Worker.resources:type_name -> fairlane.v1.WorkerResource
-	30, // 27: fairlane.v1.Worker.backoffs:type_name -> fairlane.v1.WorkerBackoff
-	4,  // 28: fairlane.v1.LaneStatus.lane:type_name -> fairlane.v1.Lane
-	46, // 29: fairlane.v1.LaneStatus.next:type_name -> fairlane.v1.PreviewedJob
-	44, // 30: fairlane.v1.LaneStatus.jobs:type_name -> fairlane.v1.Job
-	33, // 31: fairlane.v1.AppendOutputRequest.parts:type_name -> fairlane.v1.OutputPart
-	47, // 32: fairlane.v1.OutputPart.progress:type_name -> fairlane.v1.Progress
-	35, // 33: fairlane.v1.AppendOutputResponse.statuses:type_name -> fairlane.v1.OutputStatus
-	42, // 34: fairlane.v1.AppendOutputResponse.position:type_name -> fairlane.v1.Position
-	1,  // 35: fairlane.v1.OutputStatus.status:type_name -> fairlane.v1.ClaimStatus
-	43, // 36: fairlane.v1.OutputStatus.error:type_name -> fairlane.v1.ErrorBody
-	37, // 37: fairlane.v1.WorkRequest.calls:type_name -> fairlane.v1.WorkCall
-	5,  // 38: fairlane.v1.WorkCall.claim:type_name -> fairlane.v1.ClaimRequest
-	12, // 39: fairlane.v1.WorkCall.finish:type_name -> fairlane.v1.FinishRequest
-	19, // 40: fairlane.v1.WorkCall.release:type_name -> fairlane.v1.ReleaseRequest
-	8,  // 41: fairlane.v1.WorkCall.heartbeat:type_name -> fairlane.v1.HeartbeatRequest
-	32, // 42: fairlane.v1.WorkCall.output:type_name -> fairlane.v1.AppendOutputRequest
-	39, // 43: fairlane.v1.WorkResponse.answers:type_name -> fairlane.v1.WorkAnswer
-	6,  // 44: fairlane.v1.WorkAnswer.claim:type_name -> fairlane.v1.ClaimResponse
-	18, // 45: fairlane.v1.WorkAnswer.finish:type_name -> fairlane.v1.FinishResponse
-	20, // 46: fairlane.v1.WorkAnswer.release:type_name -> fairlane.v1.ReleaseResponse
-	9,  // 47: fairlane.v1.WorkAnswer.heartbeat:type_name -> fairlane.v1.HeartbeatResponse
-	34, // 48: fairlane.v1.WorkAnswer.output:type_name -> fairlane.v1.AppendOutputResponse
-	43, // 49: fairlane.v1.WorkAnswer.error:type_name -> fairlane.v1.ErrorBody
-	2,  // 50: fairlane.v1.WorkerService.Register:input_type -> fairlane.v1.RegisterRequest
-	5,  // 51: fairlane.v1.WorkerService.Claim:input_type -> fairlane.v1.ClaimRequest
-	8,  // 52: fairlane.v1.WorkerService.Heartbeat:input_type -> fairlane.v1.HeartbeatRequest
-	12, // 53: fairlane.v1.WorkerService.Finish:input_type -> fairlane.v1.FinishRequest
-	19, // 54: fairlane.v1.WorkerService.Release:input_type -> fairlane.v1.ReleaseRequest
-	10, // 55: fairlane.v1.WorkerService.WatchClaims:input_type -> fairlane.v1.WatchClaimsRequest
-	32, // 56: fairlane.v1.WorkerService.AppendOutput:input_type -> fairlane.v1.AppendOutputRequest
-	36, // 57: fairlane.v1.WorkerService.Work:input_type -> fairlane.v1.WorkRequest
-	21, // 58: fairlane.v1.WorkerService.Drain:input_type -> fairlane.v1.DrainRequest
-	23, // 59: fairlane.v1.WorkerService.Deregister:input_type -> fairlane.v1.DeregisterRequest
-	25, // 60: fairlane.v1.WorkerService.ListWorkers:input_type -> fairlane.v1.ListWorkersRequest
-	3,  // 61: fairlane.v1.WorkerService.Register:output_type -> fairlane.v1.RegisterResponse
-	6,  // 62: fairlane.v1.WorkerService.Claim:output_type -> fairlane.v1.ClaimResponse
-	9,  // 63: fairlane.v1.WorkerService.Heartbeat:output_type -> fairlane.v1.HeartbeatResponse
-	18, // 64: fairlane.v1.WorkerService.Finish:output_type -> fairlane.v1.FinishResponse
-	20, // 65: fairlane.v1.WorkerService.Release:output_type -> fairlane.v1.ReleaseResponse
-	11, // 66: fairlane.v1.WorkerService.WatchClaims:output_type -> fairlane.v1.WatchClaimsResponse
-	34, // 67: fairlane.v1.WorkerService.AppendOutput:output_type -> fairlane.v1.AppendOutputResponse
-	38, // 68: fairlane.v1.WorkerService.Work:output_type -> fairlane.v1.WorkResponse
-	22, // 69: fairlane.v1.WorkerService.Drain:output_type -> fairlane.v1.DrainResponse
-	24, // 70: fairlane.v1.WorkerService.Deregister:output_type -> fairlane.v1.DeregisterResponse
-	26, // 71: fairlane.v1.WorkerService.ListWorkers:output_type -> fairlane.v1.ListWorkersResponse
-	61, // [61:72] is the sub-list for method output_type
-	50, // [50:61] is the sub-list for method input_type
-	50, // [50:50] is the sub-list for extension type_name
-	50, // [50:50] is the sub-list for extension extendee
-	0,  // [0:50] is the sub-list for field type_name
+	17, // 12: fairlane.v1.FinishRequest.snooze:type_name -> fairlane.v1.Snooze
+	16, // 13: fairlane.v1.FinishRequest.suspend:type_name -> fairlane.v1.Suspend
+	18, // 14: fairlane.v1.FinishRequest.next:type_name -> fairlane.v1.NextClaim
+	13, // 15: fairlane.v1.FinishRequest.rest:type_name -> fairlane.v1.OutputRest
+	44, // 16: fairlane.v1.FinishResponse.error:type_name -> fairlane.v1.ErrorBody
+	46, // 17: fairlane.v1.FinishResponse.state:type_name -> fairlane.v1.JobState
+	6,  // 18: fairlane.v1.FinishResponse.next:type_name -> fairlane.v1.ClaimResponse
+	43, // 19: fairlane.v1.FinishResponse.position:type_name -> fairlane.v1.Position
+	1,  // 20: fairlane.v1.ReleaseResponse.statuses:type_name -> fairlane.v1.ClaimStatus
+	43, // 21: fairlane.v1.ReleaseResponse.position:type_name -> fairlane.v1.Position
+	43, // 22: fairlane.v1.DrainResponse.position:type_name -> fairlane.v1.Position
+	43, // 23: fairlane.v1.DeregisterResponse.position:type_name -> fairlane.v1.Position
+	29, // 24: fairlane.v1.ListWorkersResponse.workers:type_name -> fairlane.v1.Worker
+	28, // 25: fairlane.v1.ListWorkersResponse.totals:type_name -> fairlane.v1.WorkerTotals
+	32, // 26: fairlane.v1.Worker.lanes:type_name -> fairlane.v1.LaneStatus
+	30, // 27: fairlane.v1.Worker.resources:type_name -> fairlane.v1.WorkerResource
+	31, // 28: fairlane.v1.Worker.backoffs:type_name -> fairlane.v1.WorkerBackoff
+	4,  // 29: fairlane.v1.LaneStatus.lane:type_name -> fairlane.v1.Lane
+	47, // 30: fairlane.v1.LaneStatus.next:type_name -> fairlane.v1.PreviewedJob
+	45, // 31: fairlane.v1.LaneStatus.jobs:type_name -> fairlane.v1.Job
+	34, // 32: fairlane.v1.AppendOutputRequest.parts:type_name -> fairlane.v1.OutputPart
+	48, // 33: fairlane.v1.OutputPart.progress:type_name -> fairlane.v1.Progress
+	36, // 34: fairlane.v1.AppendOutputResponse.statuses:type_name -> fairlane.v1.OutputStatus
+	43, // 35: fairlane.v1.AppendOutputResponse.position:type_name -> fairlane.v1.Position
+	1,  // 36: fairlane.v1.OutputStatus.status:type_name -> fairlane.v1.ClaimStatus
+	44, // 37: fairlane.v1.OutputStatus.error:type_name -> fairlane.v1.ErrorBody
+	38, // 38: fairlane.v1.WorkRequest.calls:type_name -> fairlane.v1.WorkCall
+	5,  // 39: fairlane.v1.WorkCall.claim:type_name -> fairlane.v1.ClaimRequest
+	12, // 40: fairlane.v1.WorkCall.finish:type_name -> fairlane.v1.FinishRequest
+	20, // 41: fairlane.v1.WorkCall.release:type_name -> fairlane.v1.ReleaseRequest
+	8,  // 42: fairlane.v1.WorkCall.heartbeat:type_name -> fairlane.v1.HeartbeatRequest
+	33, // 43: fairlane.v1.WorkCall.output:type_name -> fairlane.v1.AppendOutputRequest
+	40, // 44: fairlane.v1.WorkResponse.answers:type_name -> fairlane.v1.WorkAnswer
+	6,  // 45: fairlane.v1.WorkAnswer.claim:type_name -> fairlane.v1.ClaimResponse
+	19, // 46: fairlane.v1.WorkAnswer.finish:type_name -> fairlane.v1.FinishResponse
+	21, // 47: fairlane.v1.WorkAnswer.release:type_name -> fairlane.v1.ReleaseResponse
+	9,  // 48: fairlane.v1.WorkAnswer.heartbeat:type_name -> fairlane.v1.HeartbeatResponse
+	35, // 49: fairlane.v1.WorkAnswer.output:type_name -> fairlane.v1.AppendOutputResponse
+	44, // 50: fairlane.v1.WorkAnswer.error:type_name -> fairlane.v1.ErrorBody
+	2,  // 51: fairlane.v1.WorkerService.Register:input_type -> fairlane.v1.RegisterRequest
+	5,  // 52: fairlane.v1.WorkerService.Claim:input_type -> fairlane.v1.ClaimRequest
+	8,  // 53: fairlane.v1.WorkerService.Heartbeat:input_type -> fairlane.v1.HeartbeatRequest
+	12, // 54: fairlane.v1.WorkerService.Finish:input_type -> fairlane.v1.FinishRequest
+	20, // 55: fairlane.v1.WorkerService.Release:input_type -> fairlane.v1.ReleaseRequest
+	10, // 56: fairlane.v1.WorkerService.WatchClaims:input_type -> fairlane.v1.WatchClaimsRequest
+	33, // 57: fairlane.v1.WorkerService.AppendOutput:input_type -> fairlane.v1.AppendOutputRequest
+	37, // 58: fairlane.v1.WorkerService.Work:input_type -> fairlane.v1.WorkRequest
+	22, // 59: fairlane.v1.WorkerService.Drain:input_type -> fairlane.v1.DrainRequest
+	24, // 60: fairlane.v1.WorkerService.Deregister:input_type -> fairlane.v1.DeregisterRequest
+	26, // 61: fairlane.v1.WorkerService.ListWorkers:input_type -> fairlane.v1.ListWorkersRequest
+	3,  // 62: fairlane.v1.WorkerService.Register:output_type -> fairlane.v1.RegisterResponse
+	6,  // 63: fairlane.v1.WorkerService.Claim:output_type -> fairlane.v1.ClaimResponse
+	9,  // 64: fairlane.v1.WorkerService.Heartbeat:output_type -> fairlane.v1.HeartbeatResponse
+	19, // 65: fairlane.v1.WorkerService.Finish:output_type -> fairlane.v1.FinishResponse
+	21, // 66: fairlane.v1.WorkerService.Release:output_type -> fairlane.v1.ReleaseResponse
+	11, // 67: fairlane.v1.WorkerService.WatchClaims:output_type -> fairlane.v1.WatchClaimsResponse
+	35, // 68: fairlane.v1.WorkerService.AppendOutput:output_type -> fairlane.v1.AppendOutputResponse
+	39, // 69: fairlane.v1.WorkerService.Work:output_type -> fairlane.v1.WorkResponse
+	23, // 70: fairlane.v1.WorkerService.Drain:output_type -> fairlane.v1.DrainResponse
+	25, // 71: fairlane.v1.WorkerService.Deregister:output_type -> fairlane.v1.DeregisterResponse
+	27, // 72: fairlane.v1.WorkerService.ListWorkers:output_type -> fairlane.v1.ListWorkersResponse
+	62, // [62:73] is the sub-list for method output_type
+	51, // [51:62] is the sub-list for method input_type
+	51, // [51:51] is the sub-list for extension type_name
+	51, // [51:51] is the sub-list for extension extendee
+	0,  // [0:51] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_v1_worker_proto_init() }
@@ -3467,16 +3590,17 @@ func file_fairlane_v1_worker_proto_init() {
 		(*FinishRequest_Success)(nil),
 		(*FinishRequest_Failure)(nil),
 		(*FinishRequest_Snooze)(nil),
+		(*FinishRequest_Suspend)(nil),
 	}
 	file_fairlane_v1_worker_proto_msgTypes[13].OneofWrappers = []any{}
-	file_fairlane_v1_worker_proto_msgTypes[35].OneofWrappers = []any{
+	file_fairlane_v1_worker_proto_msgTypes[36].OneofWrappers = []any{
 		(*WorkCall_Claim)(nil),
 		(*WorkCall_Finish)(nil),
 		(*WorkCall_Release)(nil),
 		(*WorkCall_Heartbeat)(nil),
 		(*WorkCall_Output)(nil),
 	}
-	file_fairlane_v1_worker_proto_msgTypes[37].OneofWrappers = []any{
+	file_fairlane_v1_worker_proto_msgTypes[38].OneofWrappers = []any{
 		(*WorkAnswer_Claim)(nil),
 		(*WorkAnswer_Finish)(nil),
 		(*WorkAnswer_Release)(nil),
@@ -3490,7 +3614,7 @@ func file_fairlane_v1_worker_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fairlane_v1_worker_proto_rawDesc), len(file_fairlane_v1_worker_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   40,
+			NumMessages:   41,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -170,6 +170,61 @@ func (When) EnumDescriptor() ([]byte, []int) {
 	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{2}
 }
 
+type CheckpointType int32
+
+const (
+	CheckpointType_CHECKPOINT_TYPE_UNSPECIFIED CheckpointType = 0
+	CheckpointType_CHECKPOINT_TYPE_STEP        CheckpointType = 1
+	CheckpointType_CHECKPOINT_TYPE_CURSOR      CheckpointType = 2
+	CheckpointType_CHECKPOINT_TYPE_CHILD       CheckpointType = 3
+	CheckpointType_CHECKPOINT_TYPE_SIGNAL      CheckpointType = 4
+)
+
+// Enum value maps for CheckpointType.
+var (
+	CheckpointType_name = map[int32]string{
+		0: "CHECKPOINT_TYPE_UNSPECIFIED",
+		1: "CHECKPOINT_TYPE_STEP",
+		2: "CHECKPOINT_TYPE_CURSOR",
+		3: "CHECKPOINT_TYPE_CHILD",
+		4: "CHECKPOINT_TYPE_SIGNAL",
+	}
+	CheckpointType_value = map[string]int32{
+		"CHECKPOINT_TYPE_UNSPECIFIED": 0,
+		"CHECKPOINT_TYPE_STEP":        1,
+		"CHECKPOINT_TYPE_CURSOR":      2,
+		"CHECKPOINT_TYPE_CHILD":       3,
+		"CHECKPOINT_TYPE_SIGNAL":      4,
+	}
+)
+
+func (x CheckpointType) Enum() *CheckpointType {
+	p := new(CheckpointType)
+	*p = x
+	return p
+}
+
+func (x CheckpointType) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (CheckpointType) Descriptor() protoreflect.EnumDescriptor {
+	return file_fairlane_log_v1_batch_proto_enumTypes[3].Descriptor()
+}
+
+func (CheckpointType) Type() protoreflect.EnumType {
+	return &file_fairlane_log_v1_batch_proto_enumTypes[3]
+}
+
+func (x CheckpointType) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use CheckpointType.Descriptor instead.
+func (CheckpointType) EnumDescriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{3}
+}
+
 type Mode int32
 
 const (
@@ -207,11 +262,11 @@ func (x Mode) String() string {
 }
 
 func (Mode) Descriptor() protoreflect.EnumDescriptor {
-	return file_fairlane_log_v1_batch_proto_enumTypes[3].Descriptor()
+	return file_fairlane_log_v1_batch_proto_enumTypes[4].Descriptor()
 }
 
 func (Mode) Type() protoreflect.EnumType {
-	return &file_fairlane_log_v1_batch_proto_enumTypes[3]
+	return &file_fairlane_log_v1_batch_proto_enumTypes[4]
 }
 
 func (x Mode) Number() protoreflect.EnumNumber {
@@ -220,7 +275,7 @@ func (x Mode) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Mode.Descriptor instead.
 func (Mode) EnumDescriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{3}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{4}
 }
 
 // LimitPer says what a limit counts separately. The limit messages have the fields of the API's, and all are since rules 8.
@@ -260,11 +315,11 @@ func (x LimitPer) String() string {
 }
 
 func (LimitPer) Descriptor() protoreflect.EnumDescriptor {
-	return file_fairlane_log_v1_batch_proto_enumTypes[4].Descriptor()
+	return file_fairlane_log_v1_batch_proto_enumTypes[5].Descriptor()
 }
 
 func (LimitPer) Type() protoreflect.EnumType {
-	return &file_fairlane_log_v1_batch_proto_enumTypes[4]
+	return &file_fairlane_log_v1_batch_proto_enumTypes[5]
 }
 
 func (x LimitPer) Number() protoreflect.EnumNumber {
@@ -273,7 +328,7 @@ func (x LimitPer) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use LimitPer.Descriptor instead.
 func (LimitPer) EnumDescriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{4}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{5}
 }
 
 // CatchUp says what becomes of several fire times that are due at once.
@@ -316,11 +371,11 @@ func (x CatchUp) String() string {
 }
 
 func (CatchUp) Descriptor() protoreflect.EnumDescriptor {
-	return file_fairlane_log_v1_batch_proto_enumTypes[5].Descriptor()
+	return file_fairlane_log_v1_batch_proto_enumTypes[6].Descriptor()
 }
 
 func (CatchUp) Type() protoreflect.EnumType {
-	return &file_fairlane_log_v1_batch_proto_enumTypes[5]
+	return &file_fairlane_log_v1_batch_proto_enumTypes[6]
 }
 
 func (x CatchUp) Number() protoreflect.EnumNumber {
@@ -329,7 +384,7 @@ func (x CatchUp) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use CatchUp.Descriptor instead.
 func (CatchUp) EnumDescriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{5}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{6}
 }
 
 // Overlap says what becomes of a fire time that comes while max_instances run.
@@ -367,11 +422,11 @@ func (x Overlap) String() string {
 }
 
 func (Overlap) Descriptor() protoreflect.EnumDescriptor {
-	return file_fairlane_log_v1_batch_proto_enumTypes[6].Descriptor()
+	return file_fairlane_log_v1_batch_proto_enumTypes[7].Descriptor()
 }
 
 func (Overlap) Type() protoreflect.EnumType {
-	return &file_fairlane_log_v1_batch_proto_enumTypes[6]
+	return &file_fairlane_log_v1_batch_proto_enumTypes[7]
 }
 
 func (x Overlap) Number() protoreflect.EnumNumber {
@@ -380,7 +435,7 @@ func (x Overlap) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Overlap.Descriptor instead.
 func (Overlap) EnumDescriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{6}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{7}
 }
 
 // Role of an API key. A key may have several.
@@ -426,11 +481,11 @@ func (x Role) String() string {
 }
 
 func (Role) Descriptor() protoreflect.EnumDescriptor {
-	return file_fairlane_log_v1_batch_proto_enumTypes[7].Descriptor()
+	return file_fairlane_log_v1_batch_proto_enumTypes[8].Descriptor()
 }
 
 func (Role) Type() protoreflect.EnumType {
-	return &file_fairlane_log_v1_batch_proto_enumTypes[7]
+	return &file_fairlane_log_v1_batch_proto_enumTypes[8]
 }
 
 func (x Role) Number() protoreflect.EnumNumber {
@@ -439,7 +494,7 @@ func (x Role) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Role.Descriptor instead.
 func (Role) EnumDescriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{7}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{8}
 }
 
 // Auth says whether callers need a key or certificate.
@@ -482,11 +537,11 @@ func (x Auth) String() string {
 }
 
 func (Auth) Descriptor() protoreflect.EnumDescriptor {
-	return file_fairlane_log_v1_batch_proto_enumTypes[8].Descriptor()
+	return file_fairlane_log_v1_batch_proto_enumTypes[9].Descriptor()
 }
 
 func (Auth) Type() protoreflect.EnumType {
-	return &file_fairlane_log_v1_batch_proto_enumTypes[8]
+	return &file_fairlane_log_v1_batch_proto_enumTypes[9]
 }
 
 func (x Auth) Number() protoreflect.EnumNumber {
@@ -495,7 +550,7 @@ func (x Auth) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Auth.Descriptor instead.
 func (Auth) EnumDescriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{8}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{9}
 }
 
 type Reason int32
@@ -558,6 +613,10 @@ const (
 	// The holder of a unique key lacks a dependency that its duplicate asks for: params unique, option, and job unless the holder is in the
 	// same command.
 	Reason_REASON_UNIQUE_CONFLICT Reason = 32
+	// A job would exceed a limit of its checkpoints: params job, limit (count, bytes or depth), value, most. Since rules 9, as what follows.
+	Reason_REASON_CHECKPOINT_LIMIT Reason = 33
+	// The job of the claim was cancelled: params fence.
+	Reason_REASON_JOB_CANCELLED Reason = 34
 )
 
 // Enum value maps for Reason.
@@ -596,6 +655,8 @@ var (
 		30: "REASON_LIMIT_IN_USE",
 		31: "REASON_BATCH_CLOSED",
 		32: "REASON_UNIQUE_CONFLICT",
+		33: "REASON_CHECKPOINT_LIMIT",
+		34: "REASON_JOB_CANCELLED",
 	}
 	Reason_value = map[string]int32{
 		"REASON_UNSPECIFIED":      0,
@@ -631,6 +692,8 @@ var (
 		"REASON_LIMIT_IN_USE":     30,
 		"REASON_BATCH_CLOSED":     31,
 		"REASON_UNIQUE_CONFLICT":  32,
+		"REASON_CHECKPOINT_LIMIT": 33,
+		"REASON_JOB_CANCELLED":    34,
 	}
 )
 
@@ -645,11 +708,11 @@ func (x Reason) String() string {
 }
 
 func (Reason) Descriptor() protoreflect.EnumDescriptor {
-	return file_fairlane_log_v1_batch_proto_enumTypes[9].Descriptor()
+	return file_fairlane_log_v1_batch_proto_enumTypes[10].Descriptor()
 }
 
 func (Reason) Type() protoreflect.EnumType {
-	return &file_fairlane_log_v1_batch_proto_enumTypes[9]
+	return &file_fairlane_log_v1_batch_proto_enumTypes[10]
 }
 
 func (x Reason) Number() protoreflect.EnumNumber {
@@ -658,7 +721,7 @@ func (x Reason) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Reason.Descriptor instead.
 func (Reason) EnumDescriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{9}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{10}
 }
 
 type Empty int32
@@ -697,11 +760,11 @@ func (x Empty) String() string {
 }
 
 func (Empty) Descriptor() protoreflect.EnumDescriptor {
-	return file_fairlane_log_v1_batch_proto_enumTypes[10].Descriptor()
+	return file_fairlane_log_v1_batch_proto_enumTypes[11].Descriptor()
 }
 
 func (Empty) Type() protoreflect.EnumType {
-	return &file_fairlane_log_v1_batch_proto_enumTypes[10]
+	return &file_fairlane_log_v1_batch_proto_enumTypes[11]
 }
 
 func (x Empty) Number() protoreflect.EnumNumber {
@@ -710,7 +773,7 @@ func (x Empty) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Empty.Descriptor instead.
 func (Empty) EnumDescriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{10}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{11}
 }
 
 type ClaimStatus int32
@@ -749,11 +812,11 @@ func (x ClaimStatus) String() string {
 }
 
 func (ClaimStatus) Descriptor() protoreflect.EnumDescriptor {
-	return file_fairlane_log_v1_batch_proto_enumTypes[11].Descriptor()
+	return file_fairlane_log_v1_batch_proto_enumTypes[12].Descriptor()
 }
 
 func (ClaimStatus) Type() protoreflect.EnumType {
-	return &file_fairlane_log_v1_batch_proto_enumTypes[11]
+	return &file_fairlane_log_v1_batch_proto_enumTypes[12]
 }
 
 func (x ClaimStatus) Number() protoreflect.EnumNumber {
@@ -762,7 +825,7 @@ func (x ClaimStatus) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ClaimStatus.Descriptor instead.
 func (ClaimStatus) EnumDescriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{11}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{12}
 }
 
 type ScheduleChange int32
@@ -801,11 +864,11 @@ func (x ScheduleChange) String() string {
 }
 
 func (ScheduleChange) Descriptor() protoreflect.EnumDescriptor {
-	return file_fairlane_log_v1_batch_proto_enumTypes[12].Descriptor()
+	return file_fairlane_log_v1_batch_proto_enumTypes[13].Descriptor()
 }
 
 func (ScheduleChange) Type() protoreflect.EnumType {
-	return &file_fairlane_log_v1_batch_proto_enumTypes[12]
+	return &file_fairlane_log_v1_batch_proto_enumTypes[13]
 }
 
 func (x ScheduleChange) Number() protoreflect.EnumNumber {
@@ -814,7 +877,7 @@ func (x ScheduleChange) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ScheduleChange.Descriptor instead.
 func (ScheduleChange) EnumDescriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{12}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{13}
 }
 
 // FireStatus says whether the machine took what was said to be due.
@@ -856,11 +919,11 @@ func (x FireStatus) String() string {
 }
 
 func (FireStatus) Descriptor() protoreflect.EnumDescriptor {
-	return file_fairlane_log_v1_batch_proto_enumTypes[13].Descriptor()
+	return file_fairlane_log_v1_batch_proto_enumTypes[14].Descriptor()
 }
 
 func (FireStatus) Type() protoreflect.EnumType {
-	return &file_fairlane_log_v1_batch_proto_enumTypes[13]
+	return &file_fairlane_log_v1_batch_proto_enumTypes[14]
 }
 
 func (x FireStatus) Number() protoreflect.EnumNumber {
@@ -869,7 +932,7 @@ func (x FireStatus) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use FireStatus.Descriptor instead.
 func (FireStatus) EnumDescriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{13}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{14}
 }
 
 type State int32
@@ -920,11 +983,11 @@ func (x State) String() string {
 }
 
 func (State) Descriptor() protoreflect.EnumDescriptor {
-	return file_fairlane_log_v1_batch_proto_enumTypes[14].Descriptor()
+	return file_fairlane_log_v1_batch_proto_enumTypes[15].Descriptor()
 }
 
 func (State) Type() protoreflect.EnumType {
-	return &file_fairlane_log_v1_batch_proto_enumTypes[14]
+	return &file_fairlane_log_v1_batch_proto_enumTypes[15]
 }
 
 func (x State) Number() protoreflect.EnumNumber {
@@ -933,7 +996,7 @@ func (x State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use State.Descriptor instead.
 func (State) EnumDescriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{14}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{15}
 }
 
 type Rounding int32
@@ -971,11 +1034,11 @@ func (x Rounding) String() string {
 }
 
 func (Rounding) Descriptor() protoreflect.EnumDescriptor {
-	return file_fairlane_log_v1_batch_proto_enumTypes[15].Descriptor()
+	return file_fairlane_log_v1_batch_proto_enumTypes[16].Descriptor()
 }
 
 func (Rounding) Type() protoreflect.EnumType {
-	return &file_fairlane_log_v1_batch_proto_enumTypes[15]
+	return &file_fairlane_log_v1_batch_proto_enumTypes[16]
 }
 
 func (x Rounding) Number() protoreflect.EnumNumber {
@@ -984,7 +1047,7 @@ func (x Rounding) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Rounding.Descriptor instead.
 func (Rounding) EnumDescriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{15}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{16}
 }
 
 type FireCause int32
@@ -1028,11 +1091,11 @@ func (x FireCause) String() string {
 }
 
 func (FireCause) Descriptor() protoreflect.EnumDescriptor {
-	return file_fairlane_log_v1_batch_proto_enumTypes[16].Descriptor()
+	return file_fairlane_log_v1_batch_proto_enumTypes[17].Descriptor()
 }
 
 func (FireCause) Type() protoreflect.EnumType {
-	return &file_fairlane_log_v1_batch_proto_enumTypes[16]
+	return &file_fairlane_log_v1_batch_proto_enumTypes[17]
 }
 
 func (x FireCause) Number() protoreflect.EnumNumber {
@@ -1041,7 +1104,7 @@ func (x FireCause) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use FireCause.Descriptor instead.
 func (FireCause) EnumDescriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{16}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{17}
 }
 
 // Batch is what one log entry carries.
@@ -1174,6 +1237,9 @@ type Command struct {
 	//	*Command_DeleteJob
 	//	*Command_DeleteMany
 	//	*Command_SealBatch
+	//	*Command_SaveCheckpoints
+	//	*Command_EnqueueChildren
+	//	*Command_SignalJob
 	Op isCommand_Op `protobuf_oneof:"op"`
 	// by says who sent the command: the name of an API key, whose limits then hold, or "certificate:NAME" or "socket:USER", which have none. Empty:
 	// a caller without a key, or the cluster itself. Since rules 7.
@@ -1613,6 +1679,33 @@ func (x *Command) GetSealBatch() *SealBatch {
 	return nil
 }
 
+func (x *Command) GetSaveCheckpoints() *SaveCheckpoints {
+	if x != nil {
+		if x, ok := x.Op.(*Command_SaveCheckpoints); ok {
+			return x.SaveCheckpoints
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetEnqueueChildren() *EnqueueChildren {
+	if x != nil {
+		if x, ok := x.Op.(*Command_EnqueueChildren); ok {
+			return x.EnqueueChildren
+		}
+	}
+	return nil
+}
+
+func (x *Command) GetSignalJob() *SignalJob {
+	if x != nil {
+		if x, ok := x.Op.(*Command_SignalJob); ok {
+			return x.SignalJob
+		}
+	}
+	return nil
+}
+
 func (x *Command) GetBy() string {
 	if x != nil {
 		return x.By
@@ -1801,6 +1894,19 @@ type Command_SealBatch struct {
 	SealBatch *SealBatch `protobuf:"bytes,45,opt,name=seal_batch,json=sealBatch,proto3,oneof"`
 }
 
+type Command_SaveCheckpoints struct {
+	// Since rules 9.
+	SaveCheckpoints *SaveCheckpoints `protobuf:"bytes,46,opt,name=save_checkpoints,json=saveCheckpoints,proto3,oneof"`
+}
+
+type Command_EnqueueChildren struct {
+	EnqueueChildren *EnqueueChildren `protobuf:"bytes,47,opt,name=enqueue_children,json=enqueueChildren,proto3,oneof"`
+}
+
+type Command_SignalJob struct {
+	SignalJob *SignalJob `protobuf:"bytes,48,opt,name=signal_job,json=signalJob,proto3,oneof"`
+}
+
 func (*Command_Register) isCommand_Op() {}
 
 func (*Command_OpenSession) isCommand_Op() {}
@@ -1886,6 +1992,12 @@ func (*Command_DeleteJob) isCommand_Op() {}
 func (*Command_DeleteMany) isCommand_Op() {}
 
 func (*Command_SealBatch) isCommand_Op() {}
+
+func (*Command_SaveCheckpoints) isCommand_Op() {}
+
+func (*Command_EnqueueChildren) isCommand_Op() {}
+
+func (*Command_SignalJob) isCommand_Op() {}
 
 type Repeat struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2031,7 +2143,9 @@ type Register struct {
 	// resources are the worker's counted resources, in the form of Limits.needs.
 	Resources string `protobuf:"bytes,8,opt,name=resources,proto3" json:"resources,omitempty"`
 	// warm is how many affinities the worker keeps; 0: one.
-	Warm          uint32 `protobuf:"varint,9,opt,name=warm,proto3" json:"warm,omitempty"`
+	Warm uint32 `protobuf:"varint,9,opt,name=warm,proto3" json:"warm,omitempty"`
+	// resumable: the worker can run jobs that have checkpoints. Since rules 9.
+	Resumable     bool `protobuf:"varint,10,opt,name=resumable,proto3" json:"resumable,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2127,6 +2241,13 @@ func (x *Register) GetWarm() uint32 {
 		return x.Warm
 	}
 	return 0
+}
+
+func (x *Register) GetResumable() bool {
+	if x != nil {
+		return x.Resumable
+	}
+	return false
 }
 
 type OpenSession struct {
@@ -2783,6 +2904,628 @@ func (x *Lineage) GetRenewable() bool {
 	return false
 }
 
+// Resume is what a job knows about its checkpoints, its parent and its costs. It and the following messages
+// are since rules 9.
+type Resume struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// owner is the latest fresh retry in the job's place. 0: the origin owns the checkpoints.
+	Owner uint64 `protobuf:"varint,1,opt,name=owner,proto3" json:"owner,omitempty"`
+	// checkpoints and bytes measure what the owner has. They are 0 once the job has succeeded or was replaced.
+	Checkpoints uint32 `protobuf:"varint,2,opt,name=checkpoints,proto3" json:"checkpoints,omitempty"`
+	Bytes       int64  `protobuf:"varint,3,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	// resumes: only a resumable worker gets the job.
+	Resumes bool `protobuf:"varint,4,opt,name=resumes,proto3" json:"resumes,omitempty"`
+	// children uses only the counts by outcome.
+	Children    *Prerequisites `protobuf:"bytes,5,opt,name=children,proto3" json:"children,omitempty"`
+	Suspension  *Suspension    `protobuf:"bytes,6,opt,name=suspension,proto3" json:"suspension,omitempty"`
+	FailedChild uint64         `protobuf:"varint,7,opt,name=failed_child,json=failedChild,proto3" json:"failed_child,omitempty"`
+	// parent is an origin. depth is the number of the job's ancestors.
+	Parent uint64 `protobuf:"varint,8,opt,name=parent,proto3" json:"parent,omitempty"`
+	Name   string `protobuf:"bytes,9,opt,name=name,proto3" json:"name,omitempty"`
+	Depth  uint32 `protobuf:"varint,10,opt,name=depth,proto3" json:"depth,omitempty"`
+	// attached: the parent has not released the job.
+	Attached bool `protobuf:"varint,11,opt,name=attached,proto3" json:"attached,omitempty"`
+	// costs has the latest attempts that reported one, oldest first.
+	Costs         []*AttemptCost `protobuf:"bytes,12,rep,name=costs,proto3" json:"costs,omitempty"`
+	TotalCost     int64          `protobuf:"varint,13,opt,name=total_cost,json=totalCost,proto3" json:"total_cost,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Resume) Reset() {
+	*x = Resume{}
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Resume) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Resume) ProtoMessage() {}
+
+func (x *Resume) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Resume.ProtoReflect.Descriptor instead.
+func (*Resume) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *Resume) GetOwner() uint64 {
+	if x != nil {
+		return x.Owner
+	}
+	return 0
+}
+
+func (x *Resume) GetCheckpoints() uint32 {
+	if x != nil {
+		return x.Checkpoints
+	}
+	return 0
+}
+
+func (x *Resume) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *Resume) GetResumes() bool {
+	if x != nil {
+		return x.Resumes
+	}
+	return false
+}
+
+func (x *Resume) GetChildren() *Prerequisites {
+	if x != nil {
+		return x.Children
+	}
+	return nil
+}
+
+func (x *Resume) GetSuspension() *Suspension {
+	if x != nil {
+		return x.Suspension
+	}
+	return nil
+}
+
+func (x *Resume) GetFailedChild() uint64 {
+	if x != nil {
+		return x.FailedChild
+	}
+	return 0
+}
+
+func (x *Resume) GetParent() uint64 {
+	if x != nil {
+		return x.Parent
+	}
+	return 0
+}
+
+func (x *Resume) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *Resume) GetDepth() uint32 {
+	if x != nil {
+		return x.Depth
+	}
+	return 0
+}
+
+func (x *Resume) GetAttached() bool {
+	if x != nil {
+		return x.Attached
+	}
+	return false
+}
+
+func (x *Resume) GetCosts() []*AttemptCost {
+	if x != nil {
+		return x.Costs
+	}
+	return nil
+}
+
+func (x *Resume) GetTotalCost() int64 {
+	if x != nil {
+		return x.TotalCost
+	}
+	return 0
+}
+
+type Suspension struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// signal times out at the job's due_ms. Empty: the job waits for its children.
+	Signal        string `protobuf:"bytes,1,opt,name=signal,proto3" json:"signal,omitempty"`
+	SinceMs       int64  `protobuf:"varint,2,opt,name=since_ms,json=sinceMs,proto3" json:"since_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Suspension) Reset() {
+	*x = Suspension{}
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Suspension) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Suspension) ProtoMessage() {}
+
+func (x *Suspension) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Suspension.ProtoReflect.Descriptor instead.
+func (*Suspension) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *Suspension) GetSignal() string {
+	if x != nil {
+		return x.Signal
+	}
+	return ""
+}
+
+func (x *Suspension) GetSinceMs() int64 {
+	if x != nil {
+		return x.SinceMs
+	}
+	return 0
+}
+
+type AttemptCost struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Attempt       int32                  `protobuf:"varint,1,opt,name=attempt,proto3" json:"attempt,omitempty"`
+	Cost          int64                  `protobuf:"varint,2,opt,name=cost,proto3" json:"cost,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AttemptCost) Reset() {
+	*x = AttemptCost{}
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AttemptCost) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AttemptCost) ProtoMessage() {}
+
+func (x *AttemptCost) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AttemptCost.ProtoReflect.Descriptor instead.
+func (*AttemptCost) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *AttemptCost) GetAttempt() int32 {
+	if x != nil {
+		return x.Attempt
+	}
+	return 0
+}
+
+func (x *AttemptCost) GetCost() int64 {
+	if x != nil {
+		return x.Cost
+	}
+	return 0
+}
+
+type SaveCheckpoints struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Session       uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
+	Fence         uint64                 `protobuf:"varint,2,opt,name=fence,proto3" json:"fence,omitempty"`
+	Sequence      uint64                 `protobuf:"varint,3,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	Checkpoints   []*NewCheckpoint       `protobuf:"bytes,4,rep,name=checkpoints,proto3" json:"checkpoints,omitempty"`
+	Cost          *int64                 `protobuf:"varint,5,opt,name=cost,proto3,oneof" json:"cost,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SaveCheckpoints) Reset() {
+	*x = SaveCheckpoints{}
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SaveCheckpoints) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SaveCheckpoints) ProtoMessage() {}
+
+func (x *SaveCheckpoints) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SaveCheckpoints.ProtoReflect.Descriptor instead.
+func (*SaveCheckpoints) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *SaveCheckpoints) GetSession() uint64 {
+	if x != nil {
+		return x.Session
+	}
+	return 0
+}
+
+func (x *SaveCheckpoints) GetFence() uint64 {
+	if x != nil {
+		return x.Fence
+	}
+	return 0
+}
+
+func (x *SaveCheckpoints) GetSequence() uint64 {
+	if x != nil {
+		return x.Sequence
+	}
+	return 0
+}
+
+func (x *SaveCheckpoints) GetCheckpoints() []*NewCheckpoint {
+	if x != nil {
+		return x.Checkpoints
+	}
+	return nil
+}
+
+func (x *SaveCheckpoints) GetCost() int64 {
+	if x != nil && x.Cost != nil {
+		return *x.Cost
+	}
+	return 0
+}
+
+type NewCheckpoint struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Type          CheckpointType         `protobuf:"varint,1,opt,name=type,proto3,enum=fairlane.log.v1.CheckpointType" json:"type,omitempty"`
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Value         []byte                 `protobuf:"bytes,3,opt,name=value,proto3" json:"value,omitempty"`
+	DurationMs    int64                  `protobuf:"varint,4,opt,name=duration_ms,json=durationMs,proto3" json:"duration_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NewCheckpoint) Reset() {
+	*x = NewCheckpoint{}
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NewCheckpoint) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NewCheckpoint) ProtoMessage() {}
+
+func (x *NewCheckpoint) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NewCheckpoint.ProtoReflect.Descriptor instead.
+func (*NewCheckpoint) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *NewCheckpoint) GetType() CheckpointType {
+	if x != nil {
+		return x.Type
+	}
+	return CheckpointType_CHECKPOINT_TYPE_UNSPECIFIED
+}
+
+func (x *NewCheckpoint) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *NewCheckpoint) GetValue() []byte {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
+func (x *NewCheckpoint) GetDurationMs() int64 {
+	if x != nil {
+		return x.DurationMs
+	}
+	return 0
+}
+
+type EnqueueChildren struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Session       uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
+	Fence         uint64                 `protobuf:"varint,2,opt,name=fence,proto3" json:"fence,omitempty"`
+	Children      []*NewChild            `protobuf:"bytes,3,rep,name=children,proto3" json:"children,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EnqueueChildren) Reset() {
+	*x = EnqueueChildren{}
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EnqueueChildren) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EnqueueChildren) ProtoMessage() {}
+
+func (x *EnqueueChildren) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EnqueueChildren.ProtoReflect.Descriptor instead.
+func (*EnqueueChildren) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *EnqueueChildren) GetSession() uint64 {
+	if x != nil {
+		return x.Session
+	}
+	return 0
+}
+
+func (x *EnqueueChildren) GetFence() uint64 {
+	if x != nil {
+		return x.Fence
+	}
+	return 0
+}
+
+func (x *EnqueueChildren) GetChildren() []*NewChild {
+	if x != nil {
+		return x.Children
+	}
+	return nil
+}
+
+type NewChild struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Job           *NewJob                `protobuf:"bytes,2,opt,name=job,proto3" json:"job,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NewChild) Reset() {
+	*x = NewChild{}
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NewChild) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NewChild) ProtoMessage() {}
+
+func (x *NewChild) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NewChild.ProtoReflect.Descriptor instead.
+func (*NewChild) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *NewChild) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *NewChild) GetJob() *NewJob {
+	if x != nil {
+		return x.Job
+	}
+	return nil
+}
+
+type SignalJob struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Job           uint64                 `protobuf:"varint,1,opt,name=job,proto3" json:"job,omitempty"`
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Value         []byte                 `protobuf:"bytes,3,opt,name=value,proto3" json:"value,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SignalJob) Reset() {
+	*x = SignalJob{}
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SignalJob) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SignalJob) ProtoMessage() {}
+
+func (x *SignalJob) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SignalJob.ProtoReflect.Descriptor instead.
+func (*SignalJob) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *SignalJob) GetJob() uint64 {
+	if x != nil {
+		return x.Job
+	}
+	return 0
+}
+
+func (x *SignalJob) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *SignalJob) GetValue() []byte {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
+type Suspend struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Signal        string                 `protobuf:"bytes,1,opt,name=signal,proto3" json:"signal,omitempty"`
+	TimeoutMs     int64                  `protobuf:"varint,2,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Suspend) Reset() {
+	*x = Suspend{}
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Suspend) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Suspend) ProtoMessage() {}
+
+func (x *Suspend) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Suspend.ProtoReflect.Descriptor instead.
+func (*Suspend) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *Suspend) GetSignal() string {
+	if x != nil {
+		return x.Signal
+	}
+	return ""
+}
+
+func (x *Suspend) GetTimeoutMs() int64 {
+	if x != nil {
+		return x.TimeoutMs
+	}
+	return 0
+}
+
 // SealBatch is since rules 8.
 type SealBatch struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -2793,7 +3536,7 @@ type SealBatch struct {
 
 func (x *SealBatch) Reset() {
 	*x = SealBatch{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[11]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2805,7 +3548,7 @@ func (x *SealBatch) String() string {
 func (*SealBatch) ProtoMessage() {}
 
 func (x *SealBatch) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[11]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2818,7 +3561,7 @@ func (x *SealBatch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SealBatch.ProtoReflect.Descriptor instead.
 func (*SealBatch) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{11}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *SealBatch) GetJob() uint64 {
@@ -2838,7 +3581,7 @@ type Label struct {
 
 func (x *Label) Reset() {
 	*x = Label{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[12]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2850,7 +3593,7 @@ func (x *Label) String() string {
 func (*Label) ProtoMessage() {}
 
 func (x *Label) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[12]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2863,7 +3606,7 @@ func (x *Label) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Label.ProtoReflect.Descriptor instead.
 func (*Label) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{12}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Label) GetKey() string {
@@ -2908,7 +3651,7 @@ type NewJob struct {
 
 func (x *NewJob) Reset() {
 	*x = NewJob{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[13]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2920,7 +3663,7 @@ func (x *NewJob) String() string {
 func (*NewJob) ProtoMessage() {}
 
 func (x *NewJob) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[13]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2933,7 +3676,7 @@ func (x *NewJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NewJob.ProtoReflect.Descriptor instead.
 func (*NewJob) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{13}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *NewJob) GetKind() string {
@@ -3052,7 +3795,7 @@ type TraceContext struct {
 
 func (x *TraceContext) Reset() {
 	*x = TraceContext{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[14]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3064,7 +3807,7 @@ func (x *TraceContext) String() string {
 func (*TraceContext) ProtoMessage() {}
 
 func (x *TraceContext) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[14]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3077,7 +3820,7 @@ func (x *TraceContext) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TraceContext.ProtoReflect.Descriptor instead.
 func (*TraceContext) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{14}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *TraceContext) GetTraceparent() string {
@@ -3104,7 +3847,7 @@ type Enqueue struct {
 
 func (x *Enqueue) Reset() {
 	*x = Enqueue{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[15]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3116,7 +3859,7 @@ func (x *Enqueue) String() string {
 func (*Enqueue) ProtoMessage() {}
 
 func (x *Enqueue) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[15]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3129,7 +3872,7 @@ func (x *Enqueue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enqueue.ProtoReflect.Descriptor instead.
 func (*Enqueue) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{15}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Enqueue) GetJobs() []*NewJob {
@@ -3156,7 +3899,7 @@ type Claim struct {
 
 func (x *Claim) Reset() {
 	*x = Claim{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[16]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3168,7 +3911,7 @@ func (x *Claim) String() string {
 func (*Claim) ProtoMessage() {}
 
 func (x *Claim) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[16]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3181,7 +3924,7 @@ func (x *Claim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Claim.ProtoReflect.Descriptor instead.
 func (*Claim) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{16}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *Claim) GetSession() uint64 {
@@ -3199,16 +3942,18 @@ func (x *Claim) GetLane() uint32 {
 }
 
 type Heartbeat struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Session       uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
-	Fences        []uint64               `protobuf:"varint,2,rep,packed,name=fences,proto3" json:"fences,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Session uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
+	Fences  []uint64               `protobuf:"varint,2,rep,packed,name=fences,proto3" json:"fences,omitempty"`
+	// resumable is as in Register. Since rules 9.
+	Resumable     bool `protobuf:"varint,3,opt,name=resumable,proto3" json:"resumable,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[17]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3220,7 +3965,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[17]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3233,7 +3978,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{17}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Heartbeat) GetSession() uint64 {
@@ -3250,6 +3995,13 @@ func (x *Heartbeat) GetFences() []uint64 {
 	return nil
 }
 
+func (x *Heartbeat) GetResumable() bool {
+	if x != nil {
+		return x.Resumable
+	}
+	return false
+}
+
 type Finish struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Session uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
@@ -3259,6 +4011,7 @@ type Finish struct {
 	//	*Finish_Success
 	//	*Finish_Failure
 	//	*Finish_Snooze
+	//	*Finish_Suspend
 	Outcome isFinish_Outcome `protobuf_oneof:"outcome"`
 	// next claims for the freed slot in phase three of the same batch.
 	Next *NextClaim `protobuf:"bytes,6,opt,name=next,proto3" json:"next,omitempty"`
@@ -3272,7 +4025,7 @@ type Finish struct {
 
 func (x *Finish) Reset() {
 	*x = Finish{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[18]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3284,7 +4037,7 @@ func (x *Finish) String() string {
 func (*Finish) ProtoMessage() {}
 
 func (x *Finish) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[18]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3297,7 +4050,7 @@ func (x *Finish) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Finish.ProtoReflect.Descriptor instead.
 func (*Finish) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{18}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Finish) GetSession() uint64 {
@@ -3348,6 +4101,15 @@ func (x *Finish) GetSnooze() *Snooze {
 	return nil
 }
 
+func (x *Finish) GetSuspend() *Suspend {
+	if x != nil {
+		if x, ok := x.Outcome.(*Finish_Suspend); ok {
+			return x.Suspend
+		}
+	}
+	return nil
+}
+
 func (x *Finish) GetNext() *NextClaim {
 	if x != nil {
 		return x.Next
@@ -3385,11 +4147,18 @@ type Finish_Snooze struct {
 	Snooze *Snooze `protobuf:"bytes,5,opt,name=snooze,proto3,oneof"`
 }
 
+type Finish_Suspend struct {
+	// Since rules 9.
+	Suspend *Suspend `protobuf:"bytes,9,opt,name=suspend,proto3,oneof"`
+}
+
 func (*Finish_Success) isFinish_Outcome() {}
 
 func (*Finish_Failure) isFinish_Outcome() {}
 
 func (*Finish_Snooze) isFinish_Outcome() {}
+
+func (*Finish_Suspend) isFinish_Outcome() {}
 
 type OutputRest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3401,7 +4170,7 @@ type OutputRest struct {
 
 func (x *OutputRest) Reset() {
 	*x = OutputRest{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[19]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3413,7 +4182,7 @@ func (x *OutputRest) String() string {
 func (*OutputRest) ProtoMessage() {}
 
 func (x *OutputRest) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[19]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3426,7 +4195,7 @@ func (x *OutputRest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputRest.ProtoReflect.Descriptor instead.
 func (*OutputRest) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{19}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *OutputRest) GetOffset() uint64 {
@@ -3454,7 +4223,7 @@ type Output struct {
 
 func (x *Output) Reset() {
 	*x = Output{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[20]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3466,7 +4235,7 @@ func (x *Output) String() string {
 func (*Output) ProtoMessage() {}
 
 func (x *Output) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[20]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3479,7 +4248,7 @@ func (x *Output) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Output.ProtoReflect.Descriptor instead.
 func (*Output) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{20}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Output) GetSession() uint64 {
@@ -3510,7 +4279,7 @@ type OutputPart struct {
 
 func (x *OutputPart) Reset() {
 	*x = OutputPart{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[21]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3522,7 +4291,7 @@ func (x *OutputPart) String() string {
 func (*OutputPart) ProtoMessage() {}
 
 func (x *OutputPart) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[21]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3535,7 +4304,7 @@ func (x *OutputPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputPart.ProtoReflect.Descriptor instead.
 func (*OutputPart) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{21}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *OutputPart) GetFence() uint64 {
@@ -3579,7 +4348,7 @@ type Progress struct {
 
 func (x *Progress) Reset() {
 	*x = Progress{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[22]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3591,7 +4360,7 @@ func (x *Progress) String() string {
 func (*Progress) ProtoMessage() {}
 
 func (x *Progress) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[22]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3604,7 +4373,7 @@ func (x *Progress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Progress.ProtoReflect.Descriptor instead.
 func (*Progress) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{22}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Progress) GetPpm() uint32 {
@@ -3637,7 +4406,7 @@ type Success struct {
 
 func (x *Success) Reset() {
 	*x = Success{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[23]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3649,7 +4418,7 @@ func (x *Success) String() string {
 func (*Success) ProtoMessage() {}
 
 func (x *Success) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[23]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3662,7 +4431,7 @@ func (x *Success) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Success.ProtoReflect.Descriptor instead.
 func (*Success) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{23}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Success) GetResult() []byte {
@@ -3673,17 +4442,19 @@ func (x *Success) GetResult() []byte {
 }
 
 type Failure struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Error         string                 `protobuf:"bytes,1,opt,name=error,proto3" json:"error,omitempty"`
-	Discard       bool                   `protobuf:"varint,2,opt,name=discard,proto3" json:"discard,omitempty"`
-	RetryAfterMs  *int64                 `protobuf:"varint,3,opt,name=retry_after_ms,json=retryAfterMs,proto3,oneof" json:"retry_after_ms,omitempty"`
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Error        string                 `protobuf:"bytes,1,opt,name=error,proto3" json:"error,omitempty"`
+	Discard      bool                   `protobuf:"varint,2,opt,name=discard,proto3" json:"discard,omitempty"`
+	RetryAfterMs *int64                 `protobuf:"varint,3,opt,name=retry_after_ms,json=retryAfterMs,proto3,oneof" json:"retry_after_ms,omitempty"`
+	// cause is the child that failed the job. Since rules 9.
+	Cause         uint64 `protobuf:"varint,4,opt,name=cause,proto3" json:"cause,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Failure) Reset() {
 	*x = Failure{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[24]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3695,7 +4466,7 @@ func (x *Failure) String() string {
 func (*Failure) ProtoMessage() {}
 
 func (x *Failure) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[24]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3708,7 +4479,7 @@ func (x *Failure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Failure.ProtoReflect.Descriptor instead.
 func (*Failure) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{24}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Failure) GetError() string {
@@ -3732,6 +4503,13 @@ func (x *Failure) GetRetryAfterMs() int64 {
 	return 0
 }
 
+func (x *Failure) GetCause() uint64 {
+	if x != nil {
+		return x.Cause
+	}
+	return 0
+}
+
 type Snooze struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	DelayMs int64                  `protobuf:"varint,1,opt,name=delay_ms,json=delayMs,proto3" json:"delay_ms,omitempty"`
@@ -3743,7 +4521,7 @@ type Snooze struct {
 
 func (x *Snooze) Reset() {
 	*x = Snooze{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[25]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3755,7 +4533,7 @@ func (x *Snooze) String() string {
 func (*Snooze) ProtoMessage() {}
 
 func (x *Snooze) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[25]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3768,7 +4546,7 @@ func (x *Snooze) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snooze.ProtoReflect.Descriptor instead.
 func (*Snooze) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{25}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Snooze) GetDelayMs() int64 {
@@ -3794,7 +4572,7 @@ type NextClaim struct {
 
 func (x *NextClaim) Reset() {
 	*x = NextClaim{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[26]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3806,7 +4584,7 @@ func (x *NextClaim) String() string {
 func (*NextClaim) ProtoMessage() {}
 
 func (x *NextClaim) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[26]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3819,7 +4597,7 @@ func (x *NextClaim) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NextClaim.ProtoReflect.Descriptor instead.
 func (*NextClaim) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{26}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *NextClaim) GetLane() uint32 {
@@ -3839,7 +4617,7 @@ type Release struct {
 
 func (x *Release) Reset() {
 	*x = Release{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[27]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3851,7 +4629,7 @@ func (x *Release) String() string {
 func (*Release) ProtoMessage() {}
 
 func (x *Release) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[27]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3864,7 +4642,7 @@ func (x *Release) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Release.ProtoReflect.Descriptor instead.
 func (*Release) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{27}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Release) GetSession() uint64 {
@@ -3890,7 +4668,7 @@ type Cancel struct {
 
 func (x *Cancel) Reset() {
 	*x = Cancel{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[28]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3902,7 +4680,7 @@ func (x *Cancel) String() string {
 func (*Cancel) ProtoMessage() {}
 
 func (x *Cancel) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[28]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3915,7 +4693,7 @@ func (x *Cancel) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cancel.ProtoReflect.Descriptor instead.
 func (*Cancel) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{28}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Cancel) GetJob() uint64 {
@@ -3931,14 +4709,16 @@ type Retry struct {
 	// payload replaces that of the original job; unset: it is kept. Since rules 8.
 	Payload *Payload `protobuf:"bytes,2,opt,name=payload,proto3" json:"payload,omitempty"`
 	// repair is since rules 9. It cannot be combined with payload.
-	Repair        bool `protobuf:"varint,3,opt,name=repair,proto3" json:"repair,omitempty"`
+	Repair bool `protobuf:"varint,3,opt,name=repair,proto3" json:"repair,omitempty"`
+	// fresh: the retry inherits no checkpoints. Since rules 9.
+	Fresh         bool `protobuf:"varint,4,opt,name=fresh,proto3" json:"fresh,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Retry) Reset() {
 	*x = Retry{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[29]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3950,7 +4730,7 @@ func (x *Retry) String() string {
 func (*Retry) ProtoMessage() {}
 
 func (x *Retry) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[29]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3963,7 +4743,7 @@ func (x *Retry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Retry.ProtoReflect.Descriptor instead.
 func (*Retry) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{29}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Retry) GetJob() uint64 {
@@ -3987,6 +4767,13 @@ func (x *Retry) GetRepair() bool {
 	return false
 }
 
+func (x *Retry) GetFresh() bool {
+	if x != nil {
+		return x.Fresh
+	}
+	return false
+}
+
 type Payload struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Data          []byte                 `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`
@@ -3997,7 +4784,7 @@ type Payload struct {
 
 func (x *Payload) Reset() {
 	*x = Payload{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[30]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4009,7 +4796,7 @@ func (x *Payload) String() string {
 func (*Payload) ProtoMessage() {}
 
 func (x *Payload) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[30]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4022,7 +4809,7 @@ func (x *Payload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Payload.ProtoReflect.Descriptor instead.
 func (*Payload) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{30}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Payload) GetData() []byte {
@@ -4059,7 +4846,7 @@ type JobUpdate struct {
 
 func (x *JobUpdate) Reset() {
 	*x = JobUpdate{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[31]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4071,7 +4858,7 @@ func (x *JobUpdate) String() string {
 func (*JobUpdate) ProtoMessage() {}
 
 func (x *JobUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[31]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4084,7 +4871,7 @@ func (x *JobUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobUpdate.ProtoReflect.Descriptor instead.
 func (*JobUpdate) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{31}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *JobUpdate) GetPriority() int32 {
@@ -4153,7 +4940,7 @@ type UpdateJob struct {
 
 func (x *UpdateJob) Reset() {
 	*x = UpdateJob{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[32]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4165,7 +4952,7 @@ func (x *UpdateJob) String() string {
 func (*UpdateJob) ProtoMessage() {}
 
 func (x *UpdateJob) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[32]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4178,7 +4965,7 @@ func (x *UpdateJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateJob.ProtoReflect.Descriptor instead.
 func (*UpdateJob) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{32}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *UpdateJob) GetJob() uint64 {
@@ -4205,7 +4992,7 @@ type UpdateMany struct {
 
 func (x *UpdateMany) Reset() {
 	*x = UpdateMany{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[33]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4217,7 +5004,7 @@ func (x *UpdateMany) String() string {
 func (*UpdateMany) ProtoMessage() {}
 
 func (x *UpdateMany) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[33]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4230,7 +5017,7 @@ func (x *UpdateMany) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateMany.ProtoReflect.Descriptor instead.
 func (*UpdateMany) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{33}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *UpdateMany) GetJobs() []uint64 {
@@ -4256,7 +5043,7 @@ type DeleteJob struct {
 
 func (x *DeleteJob) Reset() {
 	*x = DeleteJob{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[34]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4268,7 +5055,7 @@ func (x *DeleteJob) String() string {
 func (*DeleteJob) ProtoMessage() {}
 
 func (x *DeleteJob) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[34]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4281,7 +5068,7 @@ func (x *DeleteJob) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteJob.ProtoReflect.Descriptor instead.
 func (*DeleteJob) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{34}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *DeleteJob) GetJob() uint64 {
@@ -4301,7 +5088,7 @@ type DeleteMany struct {
 
 func (x *DeleteMany) Reset() {
 	*x = DeleteMany{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[35]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4313,7 +5100,7 @@ func (x *DeleteMany) String() string {
 func (*DeleteMany) ProtoMessage() {}
 
 func (x *DeleteMany) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[35]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4326,7 +5113,7 @@ func (x *DeleteMany) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteMany.ProtoReflect.Descriptor instead.
 func (*DeleteMany) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{35}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *DeleteMany) GetJobs() []uint64 {
@@ -4346,7 +5133,7 @@ type CancelMany struct {
 
 func (x *CancelMany) Reset() {
 	*x = CancelMany{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[36]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4358,7 +5145,7 @@ func (x *CancelMany) String() string {
 func (*CancelMany) ProtoMessage() {}
 
 func (x *CancelMany) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[36]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4371,7 +5158,7 @@ func (x *CancelMany) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelMany.ProtoReflect.Descriptor instead.
 func (*CancelMany) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{36}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *CancelMany) GetJobs() []uint64 {
@@ -4385,15 +5172,17 @@ type RetryMany struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	Jobs  []uint64               `protobuf:"varint,1,rep,packed,name=jobs,proto3" json:"jobs,omitempty"`
 	// repair is since rules 9, as is named: the caller listed the jobs, instead of selecting them with a filter.
-	Repair        bool `protobuf:"varint,2,opt,name=repair,proto3" json:"repair,omitempty"`
-	Named         bool `protobuf:"varint,3,opt,name=named,proto3" json:"named,omitempty"`
+	Repair bool `protobuf:"varint,2,opt,name=repair,proto3" json:"repair,omitempty"`
+	Named  bool `protobuf:"varint,3,opt,name=named,proto3" json:"named,omitempty"`
+	// fresh is as in Retry.
+	Fresh         bool `protobuf:"varint,4,opt,name=fresh,proto3" json:"fresh,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *RetryMany) Reset() {
 	*x = RetryMany{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[37]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4405,7 +5194,7 @@ func (x *RetryMany) String() string {
 func (*RetryMany) ProtoMessage() {}
 
 func (x *RetryMany) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[37]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4418,7 +5207,7 @@ func (x *RetryMany) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryMany.ProtoReflect.Descriptor instead.
 func (*RetryMany) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{37}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *RetryMany) GetJobs() []uint64 {
@@ -4438,6 +5227,13 @@ func (x *RetryMany) GetRepair() bool {
 func (x *RetryMany) GetNamed() bool {
 	if x != nil {
 		return x.Named
+	}
+	return false
+}
+
+func (x *RetryMany) GetFresh() bool {
+	if x != nil {
+		return x.Fresh
 	}
 	return false
 }
@@ -4469,7 +5265,7 @@ type QueueSettings struct {
 
 func (x *QueueSettings) Reset() {
 	*x = QueueSettings{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[38]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4481,7 +5277,7 @@ func (x *QueueSettings) String() string {
 func (*QueueSettings) ProtoMessage() {}
 
 func (x *QueueSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[38]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4494,7 +5290,7 @@ func (x *QueueSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueSettings.ProtoReflect.Descriptor instead.
 func (*QueueSettings) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{38}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *QueueSettings) GetMode() Mode {
@@ -4619,7 +5415,7 @@ type Rate struct {
 
 func (x *Rate) Reset() {
 	*x = Rate{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[39]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4631,7 +5427,7 @@ func (x *Rate) String() string {
 func (*Rate) ProtoMessage() {}
 
 func (x *Rate) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[39]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4644,7 +5440,7 @@ func (x *Rate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rate.ProtoReflect.Descriptor instead.
 func (*Rate) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{39}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Rate) GetAmount() int64 {
@@ -4674,7 +5470,7 @@ type LimitNumbers struct {
 
 func (x *LimitNumbers) Reset() {
 	*x = LimitNumbers{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[40]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4686,7 +5482,7 @@ func (x *LimitNumbers) String() string {
 func (*LimitNumbers) ProtoMessage() {}
 
 func (x *LimitNumbers) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[40]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4699,7 +5495,7 @@ func (x *LimitNumbers) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitNumbers.ProtoReflect.Descriptor instead.
 func (*LimitNumbers) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{40}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *LimitNumbers) GetMaxRunning() int64 {
@@ -4746,7 +5542,7 @@ type LimitQueues struct {
 
 func (x *LimitQueues) Reset() {
 	*x = LimitQueues{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[41]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4758,7 +5554,7 @@ func (x *LimitQueues) String() string {
 func (*LimitQueues) ProtoMessage() {}
 
 func (x *LimitQueues) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[41]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4771,7 +5567,7 @@ func (x *LimitQueues) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitQueues.ProtoReflect.Descriptor instead.
 func (*LimitQueues) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{41}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *LimitQueues) GetNames() []string {
@@ -4795,7 +5591,7 @@ type LimitSettings struct {
 
 func (x *LimitSettings) Reset() {
 	*x = LimitSettings{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[42]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4807,7 +5603,7 @@ func (x *LimitSettings) String() string {
 func (*LimitSettings) ProtoMessage() {}
 
 func (x *LimitSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[42]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4820,7 +5616,7 @@ func (x *LimitSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitSettings.ProtoReflect.Descriptor instead.
 func (*LimitSettings) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{42}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *LimitSettings) GetPer() LimitPer {
@@ -4875,7 +5671,7 @@ type LimitTarget struct {
 
 func (x *LimitTarget) Reset() {
 	*x = LimitTarget{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[43]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4887,7 +5683,7 @@ func (x *LimitTarget) String() string {
 func (*LimitTarget) ProtoMessage() {}
 
 func (x *LimitTarget) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[43]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4900,7 +5696,7 @@ func (x *LimitTarget) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LimitTarget.ProtoReflect.Descriptor instead.
 func (*LimitTarget) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{43}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *LimitTarget) GetUser() string {
@@ -4929,7 +5725,7 @@ type SetLimit struct {
 
 func (x *SetLimit) Reset() {
 	*x = SetLimit{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[44]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4941,7 +5737,7 @@ func (x *SetLimit) String() string {
 func (*SetLimit) ProtoMessage() {}
 
 func (x *SetLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[44]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4954,7 +5750,7 @@ func (x *SetLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetLimit.ProtoReflect.Descriptor instead.
 func (*SetLimit) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{44}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *SetLimit) GetName() string {
@@ -4989,7 +5785,7 @@ type DeleteLimit struct {
 
 func (x *DeleteLimit) Reset() {
 	*x = DeleteLimit{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[45]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5001,7 +5797,7 @@ func (x *DeleteLimit) String() string {
 func (*DeleteLimit) ProtoMessage() {}
 
 func (x *DeleteLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[45]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5014,7 +5810,7 @@ func (x *DeleteLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteLimit.ProtoReflect.Descriptor instead.
 func (*DeleteLimit) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{45}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *DeleteLimit) GetName() string {
@@ -5043,7 +5839,7 @@ type PauseLimit struct {
 
 func (x *PauseLimit) Reset() {
 	*x = PauseLimit{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[46]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5055,7 +5851,7 @@ func (x *PauseLimit) String() string {
 func (*PauseLimit) ProtoMessage() {}
 
 func (x *PauseLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[46]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5068,7 +5864,7 @@ func (x *PauseLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseLimit.ProtoReflect.Descriptor instead.
 func (*PauseLimit) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{46}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *PauseLimit) GetName() string {
@@ -5103,7 +5899,7 @@ type ResumeLimit struct {
 
 func (x *ResumeLimit) Reset() {
 	*x = ResumeLimit{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[47]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5115,7 +5911,7 @@ func (x *ResumeLimit) String() string {
 func (*ResumeLimit) ProtoMessage() {}
 
 func (x *ResumeLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[47]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5128,7 +5924,7 @@ func (x *ResumeLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeLimit.ProtoReflect.Descriptor instead.
 func (*ResumeLimit) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{47}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ResumeLimit) GetName() string {
@@ -5165,7 +5961,7 @@ type SetUser struct {
 
 func (x *SetUser) Reset() {
 	*x = SetUser{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[48]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5177,7 +5973,7 @@ func (x *SetUser) String() string {
 func (*SetUser) ProtoMessage() {}
 
 func (x *SetUser) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[48]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5190,7 +5986,7 @@ func (x *SetUser) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetUser.ProtoReflect.Descriptor instead.
 func (*SetUser) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{48}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *SetUser) GetName() string {
@@ -5227,7 +6023,7 @@ type UserSettings struct {
 
 func (x *UserSettings) Reset() {
 	*x = UserSettings{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[49]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5239,7 +6035,7 @@ func (x *UserSettings) String() string {
 func (*UserSettings) ProtoMessage() {}
 
 func (x *UserSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[49]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5252,7 +6048,7 @@ func (x *UserSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UserSettings.ProtoReflect.Descriptor instead.
 func (*UserSettings) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{49}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *UserSettings) GetMaxJobs() int64 {
@@ -5289,7 +6085,7 @@ type SetQueue struct {
 
 func (x *SetQueue) Reset() {
 	*x = SetQueue{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[50]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5301,7 +6097,7 @@ func (x *SetQueue) String() string {
 func (*SetQueue) ProtoMessage() {}
 
 func (x *SetQueue) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[50]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5314,7 +6110,7 @@ func (x *SetQueue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetQueue.ProtoReflect.Descriptor instead.
 func (*SetQueue) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{50}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *SetQueue) GetName() string {
@@ -5347,7 +6143,7 @@ type DeleteQueue struct {
 
 func (x *DeleteQueue) Reset() {
 	*x = DeleteQueue{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[51]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5359,7 +6155,7 @@ func (x *DeleteQueue) String() string {
 func (*DeleteQueue) ProtoMessage() {}
 
 func (x *DeleteQueue) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[51]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5372,7 +6168,7 @@ func (x *DeleteQueue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteQueue.ProtoReflect.Descriptor instead.
 func (*DeleteQueue) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{51}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *DeleteQueue) GetName() string {
@@ -5420,7 +6216,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[52]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5432,7 +6228,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[52]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5445,7 +6241,7 @@ func (x *Settings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settings.ProtoReflect.Descriptor instead.
 func (*Settings) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{52}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Settings) GetDefaultMode() Mode {
@@ -5618,7 +6414,7 @@ type SetSettings struct {
 
 func (x *SetSettings) Reset() {
 	*x = SetSettings{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[53]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5630,7 +6426,7 @@ func (x *SetSettings) String() string {
 func (*SetSettings) ProtoMessage() {}
 
 func (x *SetSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[53]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5643,7 +6439,7 @@ func (x *SetSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSettings.ProtoReflect.Descriptor instead.
 func (*SetSettings) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{53}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *SetSettings) GetSettings() *Settings {
@@ -5671,7 +6467,7 @@ type SetNode struct {
 
 func (x *SetNode) Reset() {
 	*x = SetNode{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[54]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5683,7 +6479,7 @@ func (x *SetNode) String() string {
 func (*SetNode) ProtoMessage() {}
 
 func (x *SetNode) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[54]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5696,7 +6492,7 @@ func (x *SetNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetNode.ProtoReflect.Descriptor instead.
 func (*SetNode) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{54}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *SetNode) GetId() string {
@@ -5751,7 +6547,7 @@ type SetClock struct {
 
 func (x *SetClock) Reset() {
 	*x = SetClock{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[55]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5763,7 +6559,7 @@ func (x *SetClock) String() string {
 func (*SetClock) ProtoMessage() {}
 
 func (x *SetClock) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[55]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5776,7 +6572,7 @@ func (x *SetClock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetClock.ProtoReflect.Descriptor instead.
 func (*SetClock) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{55}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *SetClock) GetNowMs() int64 {
@@ -5804,7 +6600,7 @@ type NameCluster struct {
 
 func (x *NameCluster) Reset() {
 	*x = NameCluster{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[56]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5816,7 +6612,7 @@ func (x *NameCluster) String() string {
 func (*NameCluster) ProtoMessage() {}
 
 func (x *NameCluster) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[56]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5829,7 +6625,7 @@ func (x *NameCluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NameCluster.ProtoReflect.Descriptor instead.
 func (*NameCluster) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{56}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *NameCluster) GetId() string {
@@ -5878,7 +6674,7 @@ type ForgetNode struct {
 
 func (x *ForgetNode) Reset() {
 	*x = ForgetNode{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[57]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5890,7 +6686,7 @@ func (x *ForgetNode) String() string {
 func (*ForgetNode) ProtoMessage() {}
 
 func (x *ForgetNode) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[57]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5903,7 +6699,7 @@ func (x *ForgetNode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForgetNode.ProtoReflect.Descriptor instead.
 func (*ForgetNode) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{57}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ForgetNode) GetId() string {
@@ -5943,7 +6739,7 @@ type Schedule struct {
 
 func (x *Schedule) Reset() {
 	*x = Schedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[58]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5955,7 +6751,7 @@ func (x *Schedule) String() string {
 func (*Schedule) ProtoMessage() {}
 
 func (x *Schedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[58]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5968,7 +6764,7 @@ func (x *Schedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Schedule.ProtoReflect.Descriptor instead.
 func (*Schedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{58}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *Schedule) GetName() string {
@@ -6090,7 +6886,7 @@ type Passed struct {
 
 func (x *Passed) Reset() {
 	*x = Passed{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[59]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6102,7 +6898,7 @@ func (x *Passed) String() string {
 func (*Passed) ProtoMessage() {}
 
 func (x *Passed) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[59]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6115,7 +6911,7 @@ func (x *Passed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Passed.ProtoReflect.Descriptor instead.
 func (*Passed) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{59}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Passed) GetCount() int64 {
@@ -6169,7 +6965,7 @@ type PutSchedule struct {
 
 func (x *PutSchedule) Reset() {
 	*x = PutSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[60]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6181,7 +6977,7 @@ func (x *PutSchedule) String() string {
 func (*PutSchedule) ProtoMessage() {}
 
 func (x *PutSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[60]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6194,7 +6990,7 @@ func (x *PutSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutSchedule.ProtoReflect.Descriptor instead.
 func (*PutSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{60}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *PutSchedule) GetSchedule() *Schedule {
@@ -6263,7 +7059,7 @@ type DeleteSchedule struct {
 
 func (x *DeleteSchedule) Reset() {
 	*x = DeleteSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[61]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6275,7 +7071,7 @@ func (x *DeleteSchedule) String() string {
 func (*DeleteSchedule) ProtoMessage() {}
 
 func (x *DeleteSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[61]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6288,7 +7084,7 @@ func (x *DeleteSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteSchedule.ProtoReflect.Descriptor instead.
 func (*DeleteSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{61}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *DeleteSchedule) GetName() string {
@@ -6314,7 +7110,7 @@ type PauseSchedule struct {
 
 func (x *PauseSchedule) Reset() {
 	*x = PauseSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[62]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6326,7 +7122,7 @@ func (x *PauseSchedule) String() string {
 func (*PauseSchedule) ProtoMessage() {}
 
 func (x *PauseSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[62]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6339,7 +7135,7 @@ func (x *PauseSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PauseSchedule.ProtoReflect.Descriptor instead.
 func (*PauseSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{62}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *PauseSchedule) GetName() string {
@@ -6363,7 +7159,7 @@ type ResumeSchedule struct {
 
 func (x *ResumeSchedule) Reset() {
 	*x = ResumeSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[63]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6375,7 +7171,7 @@ func (x *ResumeSchedule) String() string {
 func (*ResumeSchedule) ProtoMessage() {}
 
 func (x *ResumeSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[63]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6388,7 +7184,7 @@ func (x *ResumeSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResumeSchedule.ProtoReflect.Descriptor instead.
 func (*ResumeSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{63}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *ResumeSchedule) GetName() string {
@@ -6436,7 +7232,7 @@ type TriggerSchedule struct {
 
 func (x *TriggerSchedule) Reset() {
 	*x = TriggerSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[64]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6448,7 +7244,7 @@ func (x *TriggerSchedule) String() string {
 func (*TriggerSchedule) ProtoMessage() {}
 
 func (x *TriggerSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[64]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6461,7 +7257,7 @@ func (x *TriggerSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TriggerSchedule.ProtoReflect.Descriptor instead.
 func (*TriggerSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{64}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *TriggerSchedule) GetName() string {
@@ -6486,7 +7282,7 @@ type BackfillSchedule struct {
 
 func (x *BackfillSchedule) Reset() {
 	*x = BackfillSchedule{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[65]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6498,7 +7294,7 @@ func (x *BackfillSchedule) String() string {
 func (*BackfillSchedule) ProtoMessage() {}
 
 func (x *BackfillSchedule) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[65]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6511,7 +7307,7 @@ func (x *BackfillSchedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackfillSchedule.ProtoReflect.Descriptor instead.
 func (*BackfillSchedule) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{65}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *BackfillSchedule) GetName() string {
@@ -6559,7 +7355,7 @@ type Fire struct {
 
 func (x *Fire) Reset() {
 	*x = Fire{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[66]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6571,7 +7367,7 @@ func (x *Fire) String() string {
 func (*Fire) ProtoMessage() {}
 
 func (x *Fire) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[66]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6584,7 +7380,7 @@ func (x *Fire) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fire.ProtoReflect.Descriptor instead.
 func (*Fire) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{66}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *Fire) GetDues() []*Due {
@@ -6617,7 +7413,7 @@ type Due struct {
 
 func (x *Due) Reset() {
 	*x = Due{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[67]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6629,7 +7425,7 @@ func (x *Due) String() string {
 func (*Due) ProtoMessage() {}
 
 func (x *Due) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[67]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6642,7 +7438,7 @@ func (x *Due) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Due.ProtoReflect.Descriptor instead.
 func (*Due) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{67}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *Due) GetSchedule() uint64 {
@@ -6726,7 +7522,7 @@ type Secret struct {
 
 func (x *Secret) Reset() {
 	*x = Secret{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[68]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6738,7 +7534,7 @@ func (x *Secret) String() string {
 func (*Secret) ProtoMessage() {}
 
 func (x *Secret) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[68]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6751,7 +7547,7 @@ func (x *Secret) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Secret.ProtoReflect.Descriptor instead.
 func (*Secret) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{68}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *Secret) GetHash() []byte {
@@ -6833,7 +7629,7 @@ type ApiKey struct {
 
 func (x *ApiKey) Reset() {
 	*x = ApiKey{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[69]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6845,7 +7641,7 @@ func (x *ApiKey) String() string {
 func (*ApiKey) ProtoMessage() {}
 
 func (x *ApiKey) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[69]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6858,7 +7654,7 @@ func (x *ApiKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ApiKey.ProtoReflect.Descriptor instead.
 func (*ApiKey) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{69}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *ApiKey) GetName() string {
@@ -7025,7 +7821,7 @@ type KeyQuota struct {
 
 func (x *KeyQuota) Reset() {
 	*x = KeyQuota{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[70]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7037,7 +7833,7 @@ func (x *KeyQuota) String() string {
 func (*KeyQuota) ProtoMessage() {}
 
 func (x *KeyQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[70]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7050,7 +7846,7 @@ func (x *KeyQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyQuota.ProtoReflect.Descriptor instead.
 func (*KeyQuota) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{70}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *KeyQuota) GetMaxJobs() int64 {
@@ -7127,7 +7923,7 @@ type PutKey struct {
 
 func (x *PutKey) Reset() {
 	*x = PutKey{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[71]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7139,7 +7935,7 @@ func (x *PutKey) String() string {
 func (*PutKey) ProtoMessage() {}
 
 func (x *PutKey) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[71]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7152,7 +7948,7 @@ func (x *PutKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutKey.ProtoReflect.Descriptor instead.
 func (*PutKey) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{71}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *PutKey) GetKey() *ApiKey {
@@ -7202,7 +7998,7 @@ type RevokeKey struct {
 
 func (x *RevokeKey) Reset() {
 	*x = RevokeKey{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[72]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7214,7 +8010,7 @@ func (x *RevokeKey) String() string {
 func (*RevokeKey) ProtoMessage() {}
 
 func (x *RevokeKey) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[72]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7227,7 +8023,7 @@ func (x *RevokeKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeKey.ProtoReflect.Descriptor instead.
 func (*RevokeKey) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{72}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *RevokeKey) GetName() string {
@@ -7254,7 +8050,7 @@ type UseKeys struct {
 
 func (x *UseKeys) Reset() {
 	*x = UseKeys{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[73]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7266,7 +8062,7 @@ func (x *UseKeys) String() string {
 func (*UseKeys) ProtoMessage() {}
 
 func (x *UseKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[73]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7279,7 +8075,7 @@ func (x *UseKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UseKeys.ProtoReflect.Descriptor instead.
 func (*UseKeys) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{73}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *UseKeys) GetUses() []*KeyUse {
@@ -7299,7 +8095,7 @@ type KeyUse struct {
 
 func (x *KeyUse) Reset() {
 	*x = KeyUse{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[74]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7311,7 +8107,7 @@ func (x *KeyUse) String() string {
 func (*KeyUse) ProtoMessage() {}
 
 func (x *KeyUse) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[74]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7324,7 +8120,7 @@ func (x *KeyUse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyUse.ProtoReflect.Descriptor instead.
 func (*KeyUse) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{74}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *KeyUse) GetName() string {
@@ -7352,7 +8148,7 @@ type Note struct {
 
 func (x *Note) Reset() {
 	*x = Note{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[75]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7364,7 +8160,7 @@ func (x *Note) String() string {
 func (*Note) ProtoMessage() {}
 
 func (x *Note) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[75]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7377,7 +8173,7 @@ func (x *Note) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Note.ProtoReflect.Descriptor instead.
 func (*Note) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{75}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *Note) GetAction() string {
@@ -7403,7 +8199,7 @@ type Checkpoint struct {
 
 func (x *Checkpoint) Reset() {
 	*x = Checkpoint{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[76]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7415,7 +8211,7 @@ func (x *Checkpoint) String() string {
 func (*Checkpoint) ProtoMessage() {}
 
 func (x *Checkpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[76]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7428,7 +8224,7 @@ func (x *Checkpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Checkpoint.ProtoReflect.Descriptor instead.
 func (*Checkpoint) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{76}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{85}
 }
 
 // Result is the machine's answer to one command. It is stored as it is and given again to a repeated call, so
@@ -7458,6 +8254,9 @@ type Result struct {
 	//	*Result_User
 	//	*Result_Limit
 	//	*Result_Update
+	//	*Result_Save
+	//	*Result_Children
+	//	*Result_Signal
 	Value isResult_Value `protobuf_oneof:"value"`
 	// index and place of the log entry that decided this answer; a repeated call gets those of the first.
 	Index         uint64 `protobuf:"varint,13,opt,name=index,proto3" json:"index,omitempty"`
@@ -7468,7 +8267,7 @@ type Result struct {
 
 func (x *Result) Reset() {
 	*x = Result{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[77]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7480,7 +8279,7 @@ func (x *Result) String() string {
 func (*Result) ProtoMessage() {}
 
 func (x *Result) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[77]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7493,7 +8292,7 @@ func (x *Result) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Result.ProtoReflect.Descriptor instead.
 func (*Result) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{77}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *Result) GetRefusal() *Refusal {
@@ -7681,6 +8480,33 @@ func (x *Result) GetUpdate() *UpdateResult {
 	return nil
 }
 
+func (x *Result) GetSave() *SaveResult {
+	if x != nil {
+		if x, ok := x.Value.(*Result_Save); ok {
+			return x.Save
+		}
+	}
+	return nil
+}
+
+func (x *Result) GetChildren() *ChildrenResult {
+	if x != nil {
+		if x, ok := x.Value.(*Result_Children); ok {
+			return x.Children
+		}
+	}
+	return nil
+}
+
+func (x *Result) GetSignal() *SignalResult {
+	if x != nil {
+		if x, ok := x.Value.(*Result_Signal); ok {
+			return x.Signal
+		}
+	}
+	return nil
+}
+
 func (x *Result) GetIndex() uint64 {
 	if x != nil {
 		return x.Index
@@ -7777,6 +8603,19 @@ type Result_Update struct {
 	Update *UpdateResult `protobuf:"bytes,22,opt,name=update,proto3,oneof"`
 }
 
+type Result_Save struct {
+	// Since rules 9.
+	Save *SaveResult `protobuf:"bytes,23,opt,name=save,proto3,oneof"`
+}
+
+type Result_Children struct {
+	Children *ChildrenResult `protobuf:"bytes,24,opt,name=children,proto3,oneof"`
+}
+
+type Result_Signal struct {
+	Signal *SignalResult `protobuf:"bytes,25,opt,name=signal,proto3,oneof"`
+}
+
 func (*Result_Session) isResult_Value() {}
 
 func (*Result_Enqueue) isResult_Value() {}
@@ -7815,6 +8654,12 @@ func (*Result_Limit) isResult_Value() {}
 
 func (*Result_Update) isResult_Value() {}
 
+func (*Result_Save) isResult_Value() {}
+
+func (*Result_Children) isResult_Value() {}
+
+func (*Result_Signal) isResult_Value() {}
+
 type Refusal struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Reason Reason                 `protobuf:"varint,1,opt,name=reason,proto3,enum=fairlane.log.v1.Reason" json:"reason,omitempty"`
@@ -7826,7 +8671,7 @@ type Refusal struct {
 
 func (x *Refusal) Reset() {
 	*x = Refusal{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[78]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7838,7 +8683,7 @@ func (x *Refusal) String() string {
 func (*Refusal) ProtoMessage() {}
 
 func (x *Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[78]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7851,7 +8696,7 @@ func (x *Refusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
 func (*Refusal) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{78}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *Refusal) GetReason() Reason {
@@ -7878,7 +8723,7 @@ type Param struct {
 
 func (x *Param) Reset() {
 	*x = Param{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[79]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7890,7 +8735,7 @@ func (x *Param) String() string {
 func (*Param) ProtoMessage() {}
 
 func (x *Param) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[79]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7903,7 +8748,7 @@ func (x *Param) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Param.ProtoReflect.Descriptor instead.
 func (*Param) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{79}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *Param) GetKey() string {
@@ -7938,7 +8783,7 @@ type SessionResult struct {
 
 func (x *SessionResult) Reset() {
 	*x = SessionResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[80]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7950,7 +8795,7 @@ func (x *SessionResult) String() string {
 func (*SessionResult) ProtoMessage() {}
 
 func (x *SessionResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[80]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7963,7 +8808,7 @@ func (x *SessionResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionResult.ProtoReflect.Descriptor instead.
 func (*SessionResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{80}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *SessionResult) GetSession() uint64 {
@@ -8031,7 +8876,7 @@ type EnqueueResult struct {
 
 func (x *EnqueueResult) Reset() {
 	*x = EnqueueResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[81]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8043,7 +8888,7 @@ func (x *EnqueueResult) String() string {
 func (*EnqueueResult) ProtoMessage() {}
 
 func (x *EnqueueResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[81]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8056,7 +8901,7 @@ func (x *EnqueueResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueResult.ProtoReflect.Descriptor instead.
 func (*EnqueueResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{81}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *EnqueueResult) GetOutcomes() []*EnqueueOutcome {
@@ -8077,7 +8922,7 @@ type EnqueueOutcome struct {
 
 func (x *EnqueueOutcome) Reset() {
 	*x = EnqueueOutcome{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[82]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8089,7 +8934,7 @@ func (x *EnqueueOutcome) String() string {
 func (*EnqueueOutcome) ProtoMessage() {}
 
 func (x *EnqueueOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[82]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8102,7 +8947,7 @@ func (x *EnqueueOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnqueueOutcome.ProtoReflect.Descriptor instead.
 func (*EnqueueOutcome) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{82}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *EnqueueOutcome) GetJob() uint64 {
@@ -8143,7 +8988,7 @@ type ClaimResult struct {
 
 func (x *ClaimResult) Reset() {
 	*x = ClaimResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[83]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8155,7 +9000,7 @@ func (x *ClaimResult) String() string {
 func (*ClaimResult) ProtoMessage() {}
 
 func (x *ClaimResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[83]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8168,7 +9013,7 @@ func (x *ClaimResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimResult.ProtoReflect.Descriptor instead.
 func (*ClaimResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{83}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *ClaimResult) GetRefusal() *Refusal {
@@ -8238,7 +9083,7 @@ type HeartbeatResult struct {
 
 func (x *HeartbeatResult) Reset() {
 	*x = HeartbeatResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[84]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8250,7 +9095,7 @@ func (x *HeartbeatResult) String() string {
 func (*HeartbeatResult) ProtoMessage() {}
 
 func (x *HeartbeatResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[84]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8263,7 +9108,7 @@ func (x *HeartbeatResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatResult.ProtoReflect.Descriptor instead.
 func (*HeartbeatResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{84}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *HeartbeatResult) GetStatuses() []ClaimStatus {
@@ -8299,7 +9144,7 @@ type FinishResult struct {
 
 func (x *FinishResult) Reset() {
 	*x = FinishResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[85]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8311,7 +9156,7 @@ func (x *FinishResult) String() string {
 func (*FinishResult) ProtoMessage() {}
 
 func (x *FinishResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[85]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8324,7 +9169,7 @@ func (x *FinishResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FinishResult.ProtoReflect.Descriptor instead.
 func (*FinishResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{85}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *FinishResult) GetRefusal() *Refusal {
@@ -8364,7 +9209,7 @@ type ReleaseResult struct {
 
 func (x *ReleaseResult) Reset() {
 	*x = ReleaseResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[86]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8376,7 +9221,7 @@ func (x *ReleaseResult) String() string {
 func (*ReleaseResult) ProtoMessage() {}
 
 func (x *ReleaseResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[86]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8389,7 +9234,7 @@ func (x *ReleaseResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReleaseResult.ProtoReflect.Descriptor instead.
 func (*ReleaseResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{86}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *ReleaseResult) GetStatuses() []ClaimStatus {
@@ -8409,7 +9254,7 @@ type CancelResult struct {
 
 func (x *CancelResult) Reset() {
 	*x = CancelResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[87]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8421,7 +9266,7 @@ func (x *CancelResult) String() string {
 func (*CancelResult) ProtoMessage() {}
 
 func (x *CancelResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[87]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8434,7 +9279,7 @@ func (x *CancelResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelResult.ProtoReflect.Descriptor instead.
 func (*CancelResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{87}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *CancelResult) GetCancelled() bool {
@@ -8465,7 +9310,7 @@ type UpdateResult struct {
 
 func (x *UpdateResult) Reset() {
 	*x = UpdateResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[88]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8477,7 +9322,7 @@ func (x *UpdateResult) String() string {
 func (*UpdateResult) ProtoMessage() {}
 
 func (x *UpdateResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[88]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8490,7 +9335,7 @@ func (x *UpdateResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateResult.ProtoReflect.Descriptor instead.
 func (*UpdateResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{88}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *UpdateResult) GetChanged() bool {
@@ -8533,7 +9378,7 @@ type RetryResult struct {
 
 func (x *RetryResult) Reset() {
 	*x = RetryResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[89]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8545,7 +9390,7 @@ func (x *RetryResult) String() string {
 func (*RetryResult) ProtoMessage() {}
 
 func (x *RetryResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[89]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8558,7 +9403,7 @@ func (x *RetryResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryResult.ProtoReflect.Descriptor instead.
 func (*RetryResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{89}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *RetryResult) GetJob() uint64 {
@@ -8582,6 +9427,171 @@ func (x *RetryResult) GetRepair() uint64 {
 	return 0
 }
 
+type SaveResult struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Cancelled     bool                   `protobuf:"varint,1,opt,name=cancelled,proto3" json:"cancelled,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SaveResult) Reset() {
+	*x = SaveResult{}
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[99]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SaveResult) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SaveResult) ProtoMessage() {}
+
+func (x *SaveResult) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[99]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SaveResult.ProtoReflect.Descriptor instead.
+func (*SaveResult) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{99}
+}
+
+func (x *SaveResult) GetCancelled() bool {
+	if x != nil {
+		return x.Cancelled
+	}
+	return false
+}
+
+// ChildrenResult has the origins of the children before the first one that was refused.
+type ChildrenResult struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Jobs          []uint64               `protobuf:"varint,1,rep,packed,name=jobs,proto3" json:"jobs,omitempty"`
+	Refusal       *Refusal               `protobuf:"bytes,2,opt,name=refusal,proto3" json:"refusal,omitempty"`
+	Unfinished    uint64                 `protobuf:"varint,3,opt,name=unfinished,proto3" json:"unfinished,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ChildrenResult) Reset() {
+	*x = ChildrenResult{}
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[100]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ChildrenResult) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ChildrenResult) ProtoMessage() {}
+
+func (x *ChildrenResult) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[100]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ChildrenResult.ProtoReflect.Descriptor instead.
+func (*ChildrenResult) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{100}
+}
+
+func (x *ChildrenResult) GetJobs() []uint64 {
+	if x != nil {
+		return x.Jobs
+	}
+	return nil
+}
+
+func (x *ChildrenResult) GetRefusal() *Refusal {
+	if x != nil {
+		return x.Refusal
+	}
+	return nil
+}
+
+func (x *ChildrenResult) GetUnfinished() uint64 {
+	if x != nil {
+		return x.Unfinished
+	}
+	return 0
+}
+
+type SignalResult struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Stored        bool                   `protobuf:"varint,1,opt,name=stored,proto3" json:"stored,omitempty"`
+	Job           uint64                 `protobuf:"varint,2,opt,name=job,proto3" json:"job,omitempty"`
+	State         State                  `protobuf:"varint,3,opt,name=state,proto3,enum=fairlane.log.v1.State" json:"state,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SignalResult) Reset() {
+	*x = SignalResult{}
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[101]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SignalResult) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SignalResult) ProtoMessage() {}
+
+func (x *SignalResult) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[101]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SignalResult.ProtoReflect.Descriptor instead.
+func (*SignalResult) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{101}
+}
+
+func (x *SignalResult) GetStored() bool {
+	if x != nil {
+		return x.Stored
+	}
+	return false
+}
+
+func (x *SignalResult) GetJob() uint64 {
+	if x != nil {
+		return x.Job
+	}
+	return 0
+}
+
+func (x *SignalResult) GetState() State {
+	if x != nil {
+		return x.State
+	}
+	return State_STATE_UNSPECIFIED
+}
+
 type OutputResult struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Statuses      []*OutputStatus        `protobuf:"bytes,1,rep,name=statuses,proto3" json:"statuses,omitempty"`
@@ -8591,7 +9601,7 @@ type OutputResult struct {
 
 func (x *OutputResult) Reset() {
 	*x = OutputResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[90]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8603,7 +9613,7 @@ func (x *OutputResult) String() string {
 func (*OutputResult) ProtoMessage() {}
 
 func (x *OutputResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[90]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8616,7 +9626,7 @@ func (x *OutputResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputResult.ProtoReflect.Descriptor instead.
 func (*OutputResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{90}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *OutputResult) GetStatuses() []*OutputStatus {
@@ -8639,7 +9649,7 @@ type OutputStatus struct {
 
 func (x *OutputStatus) Reset() {
 	*x = OutputStatus{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[91]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8651,7 +9661,7 @@ func (x *OutputStatus) String() string {
 func (*OutputStatus) ProtoMessage() {}
 
 func (x *OutputStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[91]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8664,7 +9674,7 @@ func (x *OutputStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OutputStatus.ProtoReflect.Descriptor instead.
 func (*OutputStatus) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{91}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *OutputStatus) GetStatus() ClaimStatus {
@@ -8699,7 +9709,7 @@ type ManyResult struct {
 
 func (x *ManyResult) Reset() {
 	*x = ManyResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[92]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8711,7 +9721,7 @@ func (x *ManyResult) String() string {
 func (*ManyResult) ProtoMessage() {}
 
 func (x *ManyResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[92]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8724,7 +9734,7 @@ func (x *ManyResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManyResult.ProtoReflect.Descriptor instead.
 func (*ManyResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{92}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *ManyResult) GetOutcomes() []*ManyOutcome {
@@ -8756,7 +9766,7 @@ type ManyOutcome struct {
 
 func (x *ManyOutcome) Reset() {
 	*x = ManyOutcome{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[93]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8768,7 +9778,7 @@ func (x *ManyOutcome) String() string {
 func (*ManyOutcome) ProtoMessage() {}
 
 func (x *ManyOutcome) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[93]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8781,7 +9791,7 @@ func (x *ManyOutcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ManyOutcome.ProtoReflect.Descriptor instead.
 func (*ManyOutcome) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{93}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *ManyOutcome) GetJob() uint64 {
@@ -8837,7 +9847,7 @@ type ScheduleResult struct {
 
 func (x *ScheduleResult) Reset() {
 	*x = ScheduleResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[94]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8849,7 +9859,7 @@ func (x *ScheduleResult) String() string {
 func (*ScheduleResult) ProtoMessage() {}
 
 func (x *ScheduleResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[94]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8862,7 +9872,7 @@ func (x *ScheduleResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleResult.ProtoReflect.Descriptor instead.
 func (*ScheduleResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{94}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *ScheduleResult) GetSchedule() uint64 {
@@ -8923,7 +9933,7 @@ type FireResult struct {
 
 func (x *FireResult) Reset() {
 	*x = FireResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[95]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8935,7 +9945,7 @@ func (x *FireResult) String() string {
 func (*FireResult) ProtoMessage() {}
 
 func (x *FireResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[95]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8948,7 +9958,7 @@ func (x *FireResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FireResult.ProtoReflect.Descriptor instead.
 func (*FireResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{95}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *FireResult) GetStatuses() []FireStatus {
@@ -8972,7 +9982,7 @@ type KeyResult struct {
 
 func (x *KeyResult) Reset() {
 	*x = KeyResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[96]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8984,7 +9994,7 @@ func (x *KeyResult) String() string {
 func (*KeyResult) ProtoMessage() {}
 
 func (x *KeyResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[96]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8997,7 +10007,7 @@ func (x *KeyResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyResult.ProtoReflect.Descriptor instead.
 func (*KeyResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{96}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *KeyResult) GetKey() *ApiKey {
@@ -9037,7 +10047,7 @@ type QueueResult struct {
 
 func (x *QueueResult) Reset() {
 	*x = QueueResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[97]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9049,7 +10059,7 @@ func (x *QueueResult) String() string {
 func (*QueueResult) ProtoMessage() {}
 
 func (x *QueueResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[97]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9062,7 +10072,7 @@ func (x *QueueResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueueResult.ProtoReflect.Descriptor instead.
 func (*QueueResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{97}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *QueueResult) GetQueue() *Queue {
@@ -9081,7 +10091,7 @@ type SettingsResult struct {
 
 func (x *SettingsResult) Reset() {
 	*x = SettingsResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[98]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9093,7 +10103,7 @@ func (x *SettingsResult) String() string {
 func (*SettingsResult) ProtoMessage() {}
 
 func (x *SettingsResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[98]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9106,7 +10116,7 @@ func (x *SettingsResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SettingsResult.ProtoReflect.Descriptor instead.
 func (*SettingsResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{98}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *SettingsResult) GetSettings() *Settings {
@@ -9125,7 +10135,7 @@ type DrainResult struct {
 
 func (x *DrainResult) Reset() {
 	*x = DrainResult{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[99]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9137,7 +10147,7 @@ func (x *DrainResult) String() string {
 func (*DrainResult) ProtoMessage() {}
 
 func (x *DrainResult) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[99]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9150,7 +10160,7 @@ func (x *DrainResult) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainResult.ProtoReflect.Descriptor instead.
 func (*DrainResult) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{99}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *DrainResult) GetRunning() uint32 {
@@ -9213,13 +10223,14 @@ type Job struct {
 	Prerequisites   *Prerequisites `protobuf:"bytes,41,opt,name=prerequisites,proto3" json:"prerequisites,omitempty"`
 	// Since rules 9.
 	Lineage       *Lineage `protobuf:"bytes,42,opt,name=lineage,proto3" json:"lineage,omitempty"`
+	Resume        *Resume  `protobuf:"bytes,43,opt,name=resume,proto3" json:"resume,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[100]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9231,7 +10242,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[100]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9244,7 +10255,7 @@ func (x *Job) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job.ProtoReflect.Descriptor instead.
 func (*Job) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{100}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *Job) GetId() uint64 {
@@ -9541,6 +10552,13 @@ func (x *Job) GetLineage() *Lineage {
 	return nil
 }
 
+func (x *Job) GetResume() *Resume {
+	if x != nil {
+		return x.Resume
+	}
+	return nil
+}
+
 type Queue struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -9554,7 +10572,7 @@ type Queue struct {
 
 func (x *Queue) Reset() {
 	*x = Queue{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[101]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9566,7 +10584,7 @@ func (x *Queue) String() string {
 func (*Queue) ProtoMessage() {}
 
 func (x *Queue) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[101]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9579,7 +10597,7 @@ func (x *Queue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Queue.ProtoReflect.Descriptor instead.
 func (*Queue) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{101}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *Queue) GetName() string {
@@ -9632,7 +10650,7 @@ type Counts struct {
 
 func (x *Counts) Reset() {
 	*x = Counts{}
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[102]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9644,7 +10662,7 @@ func (x *Counts) String() string {
 func (*Counts) ProtoMessage() {}
 
 func (x *Counts) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_batch_proto_msgTypes[102]
+	mi := &file_fairlane_log_v1_batch_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9657,7 +10675,7 @@ func (x *Counts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Counts.ProtoReflect.Descriptor instead.
 func (*Counts) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{102}
+	return file_fairlane_log_v1_batch_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *Counts) GetScheduled() int64 {
@@ -9721,7 +10739,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\n" +
 	"leadership\x18\x04 \x01(\x06R\n" +
 	"leadership\x124\n" +
-	"\bcommands\x18\x05 \x03(\v2\x18.fairlane.log.v1.CommandR\bcommands\"\x81\x15\n" +
+	"\bcommands\x18\x05 \x03(\v2\x18.fairlane.log.v1.CommandR\bcommands\"\xdc\x16\n" +
 	"\aCommand\x12/\n" +
 	"\x06repeat\x18\x01 \x01(\v2\x17.fairlane.log.v1.RepeatR\x06repeat\x127\n" +
 	"\bregister\x18\x02 \x01(\v2\x19.fairlane.log.v1.RegisterH\x00R\bregister\x12A\n" +
@@ -9781,7 +10799,11 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\vdelete_many\x18, \x01(\v2\x1b.fairlane.log.v1.DeleteManyH\x00R\n" +
 	"deleteMany\x12;\n" +
 	"\n" +
-	"seal_batch\x18- \x01(\v2\x1a.fairlane.log.v1.SealBatchH\x00R\tsealBatch\x12\x0e\n" +
+	"seal_batch\x18- \x01(\v2\x1a.fairlane.log.v1.SealBatchH\x00R\tsealBatch\x12M\n" +
+	"\x10save_checkpoints\x18. \x01(\v2 .fairlane.log.v1.SaveCheckpointsH\x00R\x0fsaveCheckpoints\x12M\n" +
+	"\x10enqueue_children\x18/ \x01(\v2 .fairlane.log.v1.EnqueueChildrenH\x00R\x0fenqueueChildren\x12;\n" +
+	"\n" +
+	"signal_job\x180 \x01(\v2\x1a.fairlane.log.v1.SignalJobH\x00R\tsignalJob\x12\x0e\n" +
 	"\x02by\x18\x1f \x01(\tR\x02byB\x04\n" +
 	"\x02op\"R\n" +
 	"\x06Repeat\x12\x18\n" +
@@ -9792,7 +10814,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x05chain\x18\x01 \x03(\tR\x05chain\x12\x14\n" +
 	"\x05slots\x18\x02 \x01(\rR\x05slots\x12!\n" +
 	"\fmemory_bytes\x18\x03 \x01(\x04R\vmemoryBytes\x12%\n" +
-	"\x0ereserved_bytes\x18\x04 \x01(\x04R\rreservedBytes\"\x81\x02\n" +
+	"\x0ereserved_bytes\x18\x04 \x01(\x04R\rreservedBytes\"\x9f\x02\n" +
 	"\bRegister\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05nonce\x18\x02 \x01(\x06R\x05nonce\x12+\n" +
@@ -9803,7 +10825,9 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x05kinds\x18\x06 \x03(\tR\x05kinds\x12!\n" +
 	"\fmemory_bytes\x18\a \x01(\x04R\vmemoryBytes\x12\x1c\n" +
 	"\tresources\x18\b \x01(\tR\tresources\x12\x12\n" +
-	"\x04warm\x18\t \x01(\rR\x04warm\"7\n" +
+	"\x04warm\x18\t \x01(\rR\x04warm\x12\x1c\n" +
+	"\tresumable\x18\n" +
+	" \x01(\bR\tresumable\"7\n" +
 	"\vOpenSession\x12\x14\n" +
 	"\x05nonce\x18\x01 \x01(\x06R\x05nonce\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\"I\n" +
@@ -9899,7 +10923,60 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x06newest\x18\n" +
 	" \x01(\bR\x06newest\x12#\n" +
 	"\rsuperseded_by\x18\v \x01(\x04R\fsupersededBy\x12\x1c\n" +
-	"\trenewable\x18\f \x01(\bR\trenewable\"\x1d\n" +
+	"\trenewable\x18\f \x01(\bR\trenewable\"\xbd\x03\n" +
+	"\x06Resume\x12\x14\n" +
+	"\x05owner\x18\x01 \x01(\x04R\x05owner\x12 \n" +
+	"\vcheckpoints\x18\x02 \x01(\rR\vcheckpoints\x12\x14\n" +
+	"\x05bytes\x18\x03 \x01(\x03R\x05bytes\x12\x18\n" +
+	"\aresumes\x18\x04 \x01(\bR\aresumes\x12:\n" +
+	"\bchildren\x18\x05 \x01(\v2\x1e.fairlane.log.v1.PrerequisitesR\bchildren\x12;\n" +
+	"\n" +
+	"suspension\x18\x06 \x01(\v2\x1b.fairlane.log.v1.SuspensionR\n" +
+	"suspension\x12!\n" +
+	"\ffailed_child\x18\a \x01(\x04R\vfailedChild\x12\x16\n" +
+	"\x06parent\x18\b \x01(\x04R\x06parent\x12\x12\n" +
+	"\x04name\x18\t \x01(\tR\x04name\x12\x14\n" +
+	"\x05depth\x18\n" +
+	" \x01(\rR\x05depth\x12\x1a\n" +
+	"\battached\x18\v \x01(\bR\battached\x122\n" +
+	"\x05costs\x18\f \x03(\v2\x1c.fairlane.log.v1.AttemptCostR\x05costs\x12\x1d\n" +
+	"\n" +
+	"total_cost\x18\r \x01(\x03R\ttotalCost\"?\n" +
+	"\n" +
+	"Suspension\x12\x16\n" +
+	"\x06signal\x18\x01 \x01(\tR\x06signal\x12\x19\n" +
+	"\bsince_ms\x18\x02 \x01(\x03R\asinceMs\";\n" +
+	"\vAttemptCost\x12\x18\n" +
+	"\aattempt\x18\x01 \x01(\x05R\aattempt\x12\x12\n" +
+	"\x04cost\x18\x02 \x01(\x03R\x04cost\"\xc1\x01\n" +
+	"\x0fSaveCheckpoints\x12\x18\n" +
+	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
+	"\x05fence\x18\x02 \x01(\x04R\x05fence\x12\x1a\n" +
+	"\bsequence\x18\x03 \x01(\x04R\bsequence\x12@\n" +
+	"\vcheckpoints\x18\x04 \x03(\v2\x1e.fairlane.log.v1.NewCheckpointR\vcheckpoints\x12\x17\n" +
+	"\x04cost\x18\x05 \x01(\x03H\x00R\x04cost\x88\x01\x01B\a\n" +
+	"\x05_cost\"\x8f\x01\n" +
+	"\rNewCheckpoint\x123\n" +
+	"\x04type\x18\x01 \x01(\x0e2\x1f.fairlane.log.v1.CheckpointTypeR\x04type\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
+	"\x05value\x18\x03 \x01(\fR\x05value\x12\x1f\n" +
+	"\vduration_ms\x18\x04 \x01(\x03R\n" +
+	"durationMs\"x\n" +
+	"\x0fEnqueueChildren\x12\x18\n" +
+	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
+	"\x05fence\x18\x02 \x01(\x04R\x05fence\x125\n" +
+	"\bchildren\x18\x03 \x03(\v2\x19.fairlane.log.v1.NewChildR\bchildren\"I\n" +
+	"\bNewChild\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12)\n" +
+	"\x03job\x18\x02 \x01(\v2\x17.fairlane.log.v1.NewJobR\x03job\"G\n" +
+	"\tSignalJob\x12\x10\n" +
+	"\x03job\x18\x01 \x01(\x04R\x03job\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
+	"\x05value\x18\x03 \x01(\fR\x05value\"@\n" +
+	"\aSuspend\x12\x16\n" +
+	"\x06signal\x18\x01 \x01(\tR\x06signal\x12\x1d\n" +
+	"\n" +
+	"timeout_ms\x18\x02 \x01(\x03R\ttimeoutMs\"\x1d\n" +
 	"\tSealBatch\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\x04R\x03job\"/\n" +
 	"\x05Label\x12\x10\n" +
@@ -9932,16 +11009,18 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x0eall_or_nothing\x18\x02 \x01(\bR\fallOrNothing\"5\n" +
 	"\x05Claim\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x12\n" +
-	"\x04lane\x18\x02 \x01(\rR\x04lane\"=\n" +
+	"\x04lane\x18\x02 \x01(\rR\x04lane\"[\n" +
 	"\tHeartbeat\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x16\n" +
-	"\x06fences\x18\x02 \x03(\x04R\x06fences\"\xe5\x02\n" +
+	"\x06fences\x18\x02 \x03(\x04R\x06fences\x12\x1c\n" +
+	"\tresumable\x18\x03 \x01(\bR\tresumable\"\x9b\x03\n" +
 	"\x06Finish\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
 	"\x05fence\x18\x02 \x01(\x04R\x05fence\x124\n" +
 	"\asuccess\x18\x03 \x01(\v2\x18.fairlane.log.v1.SuccessH\x00R\asuccess\x124\n" +
 	"\afailure\x18\x04 \x01(\v2\x18.fairlane.log.v1.FailureH\x00R\afailure\x121\n" +
-	"\x06snooze\x18\x05 \x01(\v2\x17.fairlane.log.v1.SnoozeH\x00R\x06snooze\x12.\n" +
+	"\x06snooze\x18\x05 \x01(\v2\x17.fairlane.log.v1.SnoozeH\x00R\x06snooze\x124\n" +
+	"\asuspend\x18\t \x01(\v2\x18.fairlane.log.v1.SuspendH\x00R\asuspend\x12.\n" +
 	"\x04next\x18\x06 \x01(\v2\x1a.fairlane.log.v1.NextClaimR\x04next\x12/\n" +
 	"\x04rest\x18\a \x01(\v2\x1b.fairlane.log.v1.OutputRestR\x04rest\x12\x17\n" +
 	"\x04cost\x18\b \x01(\x03H\x01R\x04cost\x88\x01\x01B\t\n" +
@@ -9965,11 +11044,12 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12\x13\n" +
 	"\x05at_ms\x18\x03 \x01(\x03R\x04atMs\"!\n" +
 	"\aSuccess\x12\x16\n" +
-	"\x06result\x18\x01 \x01(\fR\x06result\"w\n" +
+	"\x06result\x18\x01 \x01(\fR\x06result\"\x8d\x01\n" +
 	"\aFailure\x12\x14\n" +
 	"\x05error\x18\x01 \x01(\tR\x05error\x12\x18\n" +
 	"\adiscard\x18\x02 \x01(\bR\adiscard\x12)\n" +
-	"\x0eretry_after_ms\x18\x03 \x01(\x03H\x00R\fretryAfterMs\x88\x01\x01B\x11\n" +
+	"\x0eretry_after_ms\x18\x03 \x01(\x03H\x00R\fretryAfterMs\x88\x01\x01\x12\x14\n" +
+	"\x05cause\x18\x04 \x01(\x04R\x05causeB\x11\n" +
 	"\x0f_retry_after_ms\"9\n" +
 	"\x06Snooze\x12\x19\n" +
 	"\bdelay_ms\x18\x01 \x01(\x03R\adelayMs\x12\x14\n" +
@@ -9980,11 +11060,12 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x16\n" +
 	"\x06fences\x18\x02 \x03(\x04R\x06fences\"\x1a\n" +
 	"\x06Cancel\x12\x10\n" +
-	"\x03job\x18\x01 \x01(\x04R\x03job\"e\n" +
+	"\x03job\x18\x01 \x01(\x04R\x03job\"{\n" +
 	"\x05Retry\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\x04R\x03job\x122\n" +
 	"\apayload\x18\x02 \x01(\v2\x18.fairlane.log.v1.PayloadR\apayload\x12\x16\n" +
-	"\x06repair\x18\x03 \x01(\bR\x06repair\"6\n" +
+	"\x06repair\x18\x03 \x01(\bR\x06repair\x12\x14\n" +
+	"\x05fresh\x18\x04 \x01(\bR\x05fresh\"6\n" +
 	"\aPayload\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12\x17\n" +
 	"\ais_json\x18\x02 \x01(\bR\x06isJson\"\xad\x01\n" +
@@ -10011,11 +11092,12 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x04jobs\x18\x01 \x03(\x04R\x04jobs\" \n" +
 	"\n" +
 	"CancelMany\x12\x12\n" +
-	"\x04jobs\x18\x01 \x03(\x04R\x04jobs\"M\n" +
+	"\x04jobs\x18\x01 \x03(\x04R\x04jobs\"c\n" +
 	"\tRetryMany\x12\x12\n" +
 	"\x04jobs\x18\x01 \x03(\x04R\x04jobs\x12\x16\n" +
 	"\x06repair\x18\x02 \x01(\bR\x06repair\x12\x14\n" +
-	"\x05named\x18\x03 \x01(\bR\x05named\"\xf6\a\n" +
+	"\x05named\x18\x03 \x01(\bR\x05named\x12\x14\n" +
+	"\x05fresh\x18\x04 \x01(\bR\x05fresh\"\xf6\a\n" +
 	"\rQueueSettings\x12.\n" +
 	"\x04mode\x18\x01 \x01(\x0e2\x15.fairlane.log.v1.ModeH\x00R\x04mode\x88\x01\x01\x12/\n" +
 	"\x06limits\x18\x02 \x01(\v2\x17.fairlane.log.v1.LimitsR\x06limits\x12$\n" +
@@ -10319,7 +11401,8 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x06action\x18\x01 \x01(\tR\x06action\x12,\n" +
 	"\x05about\x18\x02 \x03(\v2\x16.fairlane.log.v1.ParamR\x05about\"\f\n" +
 	"\n" +
-	"Checkpoint\"\xa4\t\n" +
+	"Checkpoint\"\xcf\n" +
+	"\n" +
 	"\x06Result\x122\n" +
 	"\arefusal\x18\x01 \x01(\v2\x18.fairlane.log.v1.RefusalR\arefusal\x12:\n" +
 	"\asession\x18\x02 \x01(\v2\x1e.fairlane.log.v1.SessionResultH\x00R\asession\x12:\n" +
@@ -10341,7 +11424,10 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x03key\x18\x13 \x01(\v2\x1a.fairlane.log.v1.KeyResultH\x00R\x03key\x123\n" +
 	"\x04user\x18\x14 \x01(\v2\x1d.fairlane.log.v1.UserSettingsH\x00R\x04user\x126\n" +
 	"\x05limit\x18\x15 \x01(\v2\x1e.fairlane.log.v1.LimitSettingsH\x00R\x05limit\x127\n" +
-	"\x06update\x18\x16 \x01(\v2\x1d.fairlane.log.v1.UpdateResultH\x00R\x06update\x12\x14\n" +
+	"\x06update\x18\x16 \x01(\v2\x1d.fairlane.log.v1.UpdateResultH\x00R\x06update\x121\n" +
+	"\x04save\x18\x17 \x01(\v2\x1b.fairlane.log.v1.SaveResultH\x00R\x04save\x12=\n" +
+	"\bchildren\x18\x18 \x01(\v2\x1f.fairlane.log.v1.ChildrenResultH\x00R\bchildren\x127\n" +
+	"\x06signal\x18\x19 \x01(\v2\x1d.fairlane.log.v1.SignalResultH\x00R\x06signal\x12\x14\n" +
 	"\x05index\x18\r \x01(\x04R\x05index\x12\x14\n" +
 	"\x05place\x18\x0e \x01(\rR\x05placeB\a\n" +
 	"\x05value\"j\n" +
@@ -10398,7 +11484,20 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\vRetryResult\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\x04R\x03job\x12\"\n" +
 	"\fdeduplicated\x18\x02 \x01(\bR\fdeduplicated\x12\x16\n" +
-	"\x06repair\x18\x03 \x01(\x04R\x06repair\"I\n" +
+	"\x06repair\x18\x03 \x01(\x04R\x06repair\"*\n" +
+	"\n" +
+	"SaveResult\x12\x1c\n" +
+	"\tcancelled\x18\x01 \x01(\bR\tcancelled\"x\n" +
+	"\x0eChildrenResult\x12\x12\n" +
+	"\x04jobs\x18\x01 \x03(\x04R\x04jobs\x122\n" +
+	"\arefusal\x18\x02 \x01(\v2\x18.fairlane.log.v1.RefusalR\arefusal\x12\x1e\n" +
+	"\n" +
+	"unfinished\x18\x03 \x01(\x04R\n" +
+	"unfinished\"f\n" +
+	"\fSignalResult\x12\x16\n" +
+	"\x06stored\x18\x01 \x01(\bR\x06stored\x12\x10\n" +
+	"\x03job\x18\x02 \x01(\x04R\x03job\x12,\n" +
+	"\x05state\x18\x03 \x01(\x0e2\x16.fairlane.log.v1.StateR\x05state\"I\n" +
 	"\fOutputResult\x129\n" +
 	"\bstatuses\x18\x01 \x03(\v2\x1d.fairlane.log.v1.OutputStatusR\bstatuses\"\x8a\x01\n" +
 	"\fOutputStatus\x124\n" +
@@ -10436,8 +11535,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x0eSettingsResult\x125\n" +
 	"\bsettings\x18\x01 \x01(\v2\x19.fairlane.log.v1.SettingsR\bsettings\"'\n" +
 	"\vDrainResult\x12\x18\n" +
-	"\arunning\x18\x01 \x01(\rR\arunning\"\xff\n" +
-	"\n" +
+	"\arunning\x18\x01 \x01(\rR\arunning\"\xb0\v\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\tR\x04kind\x12\x14\n" +
@@ -10488,7 +11586,8 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x05trace\x18' \x01(\v2\x1d.fairlane.log.v1.TraceContextR\x05trace\x12)\n" +
 	"\x10affinity_ignored\x18( \x01(\bR\x0faffinityIgnored\x12D\n" +
 	"\rprerequisites\x18) \x01(\v2\x1e.fairlane.log.v1.PrerequisitesR\rprerequisites\x122\n" +
-	"\alineage\x18* \x01(\v2\x18.fairlane.log.v1.LineageR\alineage\"\xc6\x01\n" +
+	"\alineage\x18* \x01(\v2\x18.fairlane.log.v1.LineageR\alineage\x12/\n" +
+	"\x06resume\x18+ \x01(\v2\x17.fairlane.log.v1.ResumeR\x06resume\"\xc6\x01\n" +
 	"\x05Queue\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12:\n" +
 	"\bsettings\x18\x02 \x01(\v2\x1e.fairlane.log.v1.QueueSettingsR\bsettings\x12\x16\n" +
@@ -10515,7 +11614,13 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x10WHEN_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eWHEN_SUCCEEDED\x10\x01\x12\x0e\n" +
 	"\n" +
-	"WHEN_ENDED\x10\x02*Q\n" +
+	"WHEN_ENDED\x10\x02*\x9e\x01\n" +
+	"\x0eCheckpointType\x12\x1f\n" +
+	"\x1bCHECKPOINT_TYPE_UNSPECIFIED\x10\x00\x12\x18\n" +
+	"\x14CHECKPOINT_TYPE_STEP\x10\x01\x12\x1a\n" +
+	"\x16CHECKPOINT_TYPE_CURSOR\x10\x02\x12\x19\n" +
+	"\x15CHECKPOINT_TYPE_CHILD\x10\x03\x12\x1a\n" +
+	"\x16CHECKPOINT_TYPE_SIGNAL\x10\x04*Q\n" +
 	"\x04Mode\x12\x14\n" +
 	"\x10MODE_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10MODE_ROUND_ROBIN\x10\x01\x12\r\n" +
@@ -10548,7 +11653,7 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x10AUTH_UNSPECIFIED\x10\x00\x12\f\n" +
 	"\bAUTH_OFF\x10\x01\x12\r\n" +
 	"\tAUTH_WARN\x10\x02\x12\v\n" +
-	"\aAUTH_ON\x10\x03*\xb7\x06\n" +
+	"\aAUTH_ON\x10\x03*\xee\x06\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12REASON_UNKNOWN_JOB\x10\x01\x12\x15\n" +
@@ -10583,7 +11688,9 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\x14REASON_UNKNOWN_LIMIT\x10\x1d\x12\x17\n" +
 	"\x13REASON_LIMIT_IN_USE\x10\x1e\x12\x17\n" +
 	"\x13REASON_BATCH_CLOSED\x10\x1f\x12\x1a\n" +
-	"\x16REASON_UNIQUE_CONFLICT\x10 *\\\n" +
+	"\x16REASON_UNIQUE_CONFLICT\x10 \x12\x1b\n" +
+	"\x17REASON_CHECKPOINT_LIMIT\x10!\x12\x18\n" +
+	"\x14REASON_JOB_CANCELLED\x10\"*\\\n" +
 	"\x05Empty\x12\x15\n" +
 	"\x11EMPTY_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rEMPTY_NOTHING\x10\x01\x12\x15\n" +
@@ -10637,290 +11744,320 @@ func file_fairlane_log_v1_batch_proto_rawDescGZIP() []byte {
 	return file_fairlane_log_v1_batch_proto_rawDescData
 }
 
-var file_fairlane_log_v1_batch_proto_enumTypes = make([]protoimpl.EnumInfo, 17)
-var file_fairlane_log_v1_batch_proto_msgTypes = make([]protoimpl.MessageInfo, 103)
+var file_fairlane_log_v1_batch_proto_enumTypes = make([]protoimpl.EnumInfo, 18)
+var file_fairlane_log_v1_batch_proto_msgTypes = make([]protoimpl.MessageInfo, 115)
 var file_fairlane_log_v1_batch_proto_goTypes = []any{
 	(OnTimeout)(0),           // 0: fairlane.log.v1.OnTimeout
 	(UniqueUntil)(0),         // 1: fairlane.log.v1.UniqueUntil
 	(When)(0),                // 2: fairlane.log.v1.When
-	(Mode)(0),                // 3: fairlane.log.v1.Mode
-	(LimitPer)(0),            // 4: fairlane.log.v1.LimitPer
-	(CatchUp)(0),             // 5: fairlane.log.v1.CatchUp
-	(Overlap)(0),             // 6: fairlane.log.v1.Overlap
-	(Role)(0),                // 7: fairlane.log.v1.Role
-	(Auth)(0),                // 8: fairlane.log.v1.Auth
-	(Reason)(0),              // 9: fairlane.log.v1.Reason
-	(Empty)(0),               // 10: fairlane.log.v1.Empty
-	(ClaimStatus)(0),         // 11: fairlane.log.v1.ClaimStatus
-	(ScheduleChange)(0),      // 12: fairlane.log.v1.ScheduleChange
-	(FireStatus)(0),          // 13: fairlane.log.v1.FireStatus
-	(State)(0),               // 14: fairlane.log.v1.State
-	(Rounding)(0),            // 15: fairlane.log.v1.Rounding
-	(FireCause)(0),           // 16: fairlane.log.v1.FireCause
-	(*Batch)(nil),            // 17: fairlane.log.v1.Batch
-	(*Command)(nil),          // 18: fairlane.log.v1.Command
-	(*Repeat)(nil),           // 19: fairlane.log.v1.Repeat
-	(*Lane)(nil),             // 20: fairlane.log.v1.Lane
-	(*Register)(nil),         // 21: fairlane.log.v1.Register
-	(*OpenSession)(nil),      // 22: fairlane.log.v1.OpenSession
-	(*Drain)(nil),            // 23: fairlane.log.v1.Drain
-	(*Deregister)(nil),       // 24: fairlane.log.v1.Deregister
-	(*Limits)(nil),           // 25: fairlane.log.v1.Limits
-	(*Prerequisites)(nil),    // 26: fairlane.log.v1.Prerequisites
-	(*Lineage)(nil),          // 27: fairlane.log.v1.Lineage
-	(*SealBatch)(nil),        // 28: fairlane.log.v1.SealBatch
-	(*Label)(nil),            // 29: fairlane.log.v1.Label
-	(*NewJob)(nil),           // 30: fairlane.log.v1.NewJob
-	(*TraceContext)(nil),     // 31: fairlane.log.v1.TraceContext
-	(*Enqueue)(nil),          // 32: fairlane.log.v1.Enqueue
-	(*Claim)(nil),            // 33: fairlane.log.v1.Claim
-	(*Heartbeat)(nil),        // 34: fairlane.log.v1.Heartbeat
-	(*Finish)(nil),           // 35: fairlane.log.v1.Finish
-	(*OutputRest)(nil),       // 36: fairlane.log.v1.OutputRest
-	(*Output)(nil),           // 37: fairlane.log.v1.Output
-	(*OutputPart)(nil),       // 38: fairlane.log.v1.OutputPart
-	(*Progress)(nil),         // 39: fairlane.log.v1.Progress
-	(*Success)(nil),          // 40: fairlane.log.v1.Success
-	(*Failure)(nil),          // 41: fairlane.log.v1.Failure
-	(*Snooze)(nil),           // 42: fairlane.log.v1.Snooze
-	(*NextClaim)(nil),        // 43: fairlane.log.v1.NextClaim
-	(*Release)(nil),          // 44: fairlane.log.v1.Release
-	(*Cancel)(nil),           // 45: fairlane.log.v1.Cancel
-	(*Retry)(nil),            // 46: fairlane.log.v1.Retry
-	(*Payload)(nil),          // 47: fairlane.log.v1.Payload
-	(*JobUpdate)(nil),        // 48: fairlane.log.v1.JobUpdate
-	(*UpdateJob)(nil),        // 49: fairlane.log.v1.UpdateJob
-	(*UpdateMany)(nil),       // 50: fairlane.log.v1.UpdateMany
-	(*DeleteJob)(nil),        // 51: fairlane.log.v1.DeleteJob
-	(*DeleteMany)(nil),       // 52: fairlane.log.v1.DeleteMany
-	(*CancelMany)(nil),       // 53: fairlane.log.v1.CancelMany
-	(*RetryMany)(nil),        // 54: fairlane.log.v1.RetryMany
-	(*QueueSettings)(nil),    // 55: fairlane.log.v1.QueueSettings
-	(*Rate)(nil),             // 56: fairlane.log.v1.Rate
-	(*LimitNumbers)(nil),     // 57: fairlane.log.v1.LimitNumbers
-	(*LimitQueues)(nil),      // 58: fairlane.log.v1.LimitQueues
-	(*LimitSettings)(nil),    // 59: fairlane.log.v1.LimitSettings
-	(*LimitTarget)(nil),      // 60: fairlane.log.v1.LimitTarget
-	(*SetLimit)(nil),         // 61: fairlane.log.v1.SetLimit
-	(*DeleteLimit)(nil),      // 62: fairlane.log.v1.DeleteLimit
-	(*PauseLimit)(nil),       // 63: fairlane.log.v1.PauseLimit
-	(*ResumeLimit)(nil),      // 64: fairlane.log.v1.ResumeLimit
-	(*SetUser)(nil),          // 65: fairlane.log.v1.SetUser
-	(*UserSettings)(nil),     // 66: fairlane.log.v1.UserSettings
-	(*SetQueue)(nil),         // 67: fairlane.log.v1.SetQueue
-	(*DeleteQueue)(nil),      // 68: fairlane.log.v1.DeleteQueue
-	(*Settings)(nil),         // 69: fairlane.log.v1.Settings
-	(*SetSettings)(nil),      // 70: fairlane.log.v1.SetSettings
-	(*SetNode)(nil),          // 71: fairlane.log.v1.SetNode
-	(*SetClock)(nil),         // 72: fairlane.log.v1.SetClock
-	(*NameCluster)(nil),      // 73: fairlane.log.v1.NameCluster
-	(*ForgetNode)(nil),       // 74: fairlane.log.v1.ForgetNode
-	(*Schedule)(nil),         // 75: fairlane.log.v1.Schedule
-	(*Passed)(nil),           // 76: fairlane.log.v1.Passed
-	(*PutSchedule)(nil),      // 77: fairlane.log.v1.PutSchedule
-	(*DeleteSchedule)(nil),   // 78: fairlane.log.v1.DeleteSchedule
-	(*PauseSchedule)(nil),    // 79: fairlane.log.v1.PauseSchedule
-	(*ResumeSchedule)(nil),   // 80: fairlane.log.v1.ResumeSchedule
-	(*TriggerSchedule)(nil),  // 81: fairlane.log.v1.TriggerSchedule
-	(*BackfillSchedule)(nil), // 82: fairlane.log.v1.BackfillSchedule
-	(*Fire)(nil),             // 83: fairlane.log.v1.Fire
-	(*Due)(nil),              // 84: fairlane.log.v1.Due
-	(*Secret)(nil),           // 85: fairlane.log.v1.Secret
-	(*ApiKey)(nil),           // 86: fairlane.log.v1.ApiKey
-	(*KeyQuota)(nil),         // 87: fairlane.log.v1.KeyQuota
-	(*PutKey)(nil),           // 88: fairlane.log.v1.PutKey
-	(*RevokeKey)(nil),        // 89: fairlane.log.v1.RevokeKey
-	(*UseKeys)(nil),          // 90: fairlane.log.v1.UseKeys
-	(*KeyUse)(nil),           // 91: fairlane.log.v1.KeyUse
-	(*Note)(nil),             // 92: fairlane.log.v1.Note
-	(*Checkpoint)(nil),       // 93: fairlane.log.v1.Checkpoint
-	(*Result)(nil),           // 94: fairlane.log.v1.Result
-	(*Refusal)(nil),          // 95: fairlane.log.v1.Refusal
-	(*Param)(nil),            // 96: fairlane.log.v1.Param
-	(*SessionResult)(nil),    // 97: fairlane.log.v1.SessionResult
-	(*EnqueueResult)(nil),    // 98: fairlane.log.v1.EnqueueResult
-	(*EnqueueOutcome)(nil),   // 99: fairlane.log.v1.EnqueueOutcome
-	(*ClaimResult)(nil),      // 100: fairlane.log.v1.ClaimResult
-	(*HeartbeatResult)(nil),  // 101: fairlane.log.v1.HeartbeatResult
-	(*FinishResult)(nil),     // 102: fairlane.log.v1.FinishResult
-	(*ReleaseResult)(nil),    // 103: fairlane.log.v1.ReleaseResult
-	(*CancelResult)(nil),     // 104: fairlane.log.v1.CancelResult
-	(*UpdateResult)(nil),     // 105: fairlane.log.v1.UpdateResult
-	(*RetryResult)(nil),      // 106: fairlane.log.v1.RetryResult
-	(*OutputResult)(nil),     // 107: fairlane.log.v1.OutputResult
-	(*OutputStatus)(nil),     // 108: fairlane.log.v1.OutputStatus
-	(*ManyResult)(nil),       // 109: fairlane.log.v1.ManyResult
-	(*ManyOutcome)(nil),      // 110: fairlane.log.v1.ManyOutcome
-	(*ScheduleResult)(nil),   // 111: fairlane.log.v1.ScheduleResult
-	(*FireResult)(nil),       // 112: fairlane.log.v1.FireResult
-	(*KeyResult)(nil),        // 113: fairlane.log.v1.KeyResult
-	(*QueueResult)(nil),      // 114: fairlane.log.v1.QueueResult
-	(*SettingsResult)(nil),   // 115: fairlane.log.v1.SettingsResult
-	(*DrainResult)(nil),      // 116: fairlane.log.v1.DrainResult
-	(*Job)(nil),              // 117: fairlane.log.v1.Job
-	(*Queue)(nil),            // 118: fairlane.log.v1.Queue
-	(*Counts)(nil),           // 119: fairlane.log.v1.Counts
+	(CheckpointType)(0),      // 3: fairlane.log.v1.CheckpointType
+	(Mode)(0),                // 4: fairlane.log.v1.Mode
+	(LimitPer)(0),            // 5: fairlane.log.v1.LimitPer
+	(CatchUp)(0),             // 6: fairlane.log.v1.CatchUp
+	(Overlap)(0),             // 7: fairlane.log.v1.Overlap
+	(Role)(0),                // 8: fairlane.log.v1.Role
+	(Auth)(0),                // 9: fairlane.log.v1.Auth
+	(Reason)(0),              // 10: fairlane.log.v1.Reason
+	(Empty)(0),               // 11: fairlane.log.v1.Empty
+	(ClaimStatus)(0),         // 12: fairlane.log.v1.ClaimStatus
+	(ScheduleChange)(0),      // 13: fairlane.log.v1.ScheduleChange
+	(FireStatus)(0),          // 14: fairlane.log.v1.FireStatus
+	(State)(0),               // 15: fairlane.log.v1.State
+	(Rounding)(0),            // 16: fairlane.log.v1.Rounding
+	(FireCause)(0),           // 17: fairlane.log.v1.FireCause
+	(*Batch)(nil),            // 18: fairlane.log.v1.Batch
+	(*Command)(nil),          // 19: fairlane.log.v1.Command
+	(*Repeat)(nil),           // 20: fairlane.log.v1.Repeat
+	(*Lane)(nil),             // 21: fairlane.log.v1.Lane
+	(*Register)(nil),         // 22: fairlane.log.v1.Register
+	(*OpenSession)(nil),      // 23: fairlane.log.v1.OpenSession
+	(*Drain)(nil),            // 24: fairlane.log.v1.Drain
+	(*Deregister)(nil),       // 25: fairlane.log.v1.Deregister
+	(*Limits)(nil),           // 26: fairlane.log.v1.Limits
+	(*Prerequisites)(nil),    // 27: fairlane.log.v1.Prerequisites
+	(*Lineage)(nil),          // 28: fairlane.log.v1.Lineage
+	(*Resume)(nil),           // 29: fairlane.log.v1.Resume
+	(*Suspension)(nil),       // 30: fairlane.log.v1.Suspension
+	(*AttemptCost)(nil),      // 31: fairlane.log.v1.AttemptCost
+	(*SaveCheckpoints)(nil),  // 32: fairlane.log.v1.SaveCheckpoints
+	(*NewCheckpoint)(nil),    // 33: fairlane.log.v1.NewCheckpoint
+	(*EnqueueChildren)(nil),  // 34: fairlane.log.v1.EnqueueChildren
+	(*NewChild)(nil),         // 35: fairlane.log.v1.NewChild
+	(*SignalJob)(nil),        // 36: fairlane.log.v1.SignalJob
+	(*Suspend)(nil),          // 37: fairlane.log.v1.Suspend
+	(*SealBatch)(nil),        // 38: fairlane.log.v1.SealBatch
+	(*Label)(nil),            // 39: fairlane.log.v1.Label
+	(*NewJob)(nil),           // 40: fairlane.log.v1.NewJob
+	(*TraceContext)(nil),     // 41: fairlane.log.v1.TraceContext
+	(*Enqueue)(nil),          // 42: fairlane.log.v1.Enqueue
+	(*Claim)(nil),            // 43: fairlane.log.v1.Claim
+	(*Heartbeat)(nil),        // 44: fairlane.log.v1.Heartbeat
+	(*Finish)(nil),           // 45: fairlane.log.v1.Finish
+	(*OutputRest)(nil),       // 46: fairlane.log.v1.OutputRest
+	(*Output)(nil),           // 47: fairlane.log.v1.Output
+	(*OutputPart)(nil),       // 48: fairlane.log.v1.OutputPart
+	(*Progress)(nil),         // 49: fairlane.log.v1.Progress
+	(*Success)(nil),          // 50: fairlane.log.v1.Success
+	(*Failure)(nil),          // 51: fairlane.log.v1.Failure
+	(*Snooze)(nil),           // 52: fairlane.log.v1.Snooze
+	(*NextClaim)(nil),        // 53: fairlane.log.v1.NextClaim
+	(*Release)(nil),          // 54: fairlane.log.v1.Release
+	(*Cancel)(nil),           // 55: fairlane.log.v1.Cancel
+	(*Retry)(nil),            // 56: fairlane.log.v1.Retry
+	(*Payload)(nil),          // 57: fairlane.log.v1.Payload
+	(*JobUpdate)(nil),        // 58: fairlane.log.v1.JobUpdate
+	(*UpdateJob)(nil),        // 59: fairlane.log.v1.UpdateJob
+	(*UpdateMany)(nil),       // 60: fairlane.log.v1.UpdateMany
+	(*DeleteJob)(nil),        // 61: fairlane.log.v1.DeleteJob
+	(*DeleteMany)(nil),       // 62: fairlane.log.v1.DeleteMany
+	(*CancelMany)(nil),       // 63: fairlane.log.v1.CancelMany
+	(*RetryMany)(nil),        // 64: fairlane.log.v1.RetryMany
+	(*QueueSettings)(nil),    // 65: fairlane.log.v1.QueueSettings
+	(*Rate)(nil),             // 66: fairlane.log.v1.Rate
+	(*LimitNumbers)(nil),     // 67: fairlane.log.v1.LimitNumbers
+	(*LimitQueues)(nil),      // 68: fairlane.log.v1.LimitQueues
+	(*LimitSettings)(nil),    // 69: fairlane.log.v1.LimitSettings
+	(*LimitTarget)(nil),      // 70: fairlane.log.v1.LimitTarget
+	(*SetLimit)(nil),         // 71: fairlane.log.v1.SetLimit
+	(*DeleteLimit)(nil),      // 72: fairlane.log.v1.DeleteLimit
+	(*PauseLimit)(nil),       // 73: fairlane.log.v1.PauseLimit
+	(*ResumeLimit)(nil),      // 74: fairlane.log.v1.ResumeLimit
+	(*SetUser)(nil),          // 75: fairlane.log.v1.SetUser
+	(*UserSettings)(nil),     // 76: fairlane.log.v1.UserSettings
+	(*SetQueue)(nil),         // 77: fairlane.log.v1.SetQueue
+	(*DeleteQueue)(nil),      // 78: fairlane.log.v1.DeleteQueue
+	(*Settings)(nil),         // 79: fairlane.log.v1.Settings
+	(*SetSettings)(nil),      // 80: fairlane.log.v1.SetSettings
+	(*SetNode)(nil),          // 81: fairlane.log.v1.SetNode
+	(*SetClock)(nil),         // 82: fairlane.log.v1.SetClock
+	(*NameCluster)(nil),      // 83: fairlane.log.v1.NameCluster
+	(*ForgetNode)(nil),       // 84: fairlane.log.v1.ForgetNode
+	(*Schedule)(nil),         // 85: fairlane.log.v1.Schedule
+	(*Passed)(nil),           // 86: fairlane.log.v1.Passed
+	(*PutSchedule)(nil),      // 87: fairlane.log.v1.PutSchedule
+	(*DeleteSchedule)(nil),   // 88: fairlane.log.v1.DeleteSchedule
+	(*PauseSchedule)(nil),    // 89: fairlane.log.v1.PauseSchedule
+	(*ResumeSchedule)(nil),   // 90: fairlane.log.v1.ResumeSchedule
+	(*TriggerSchedule)(nil),  // 91: fairlane.log.v1.TriggerSchedule
+	(*BackfillSchedule)(nil), // 92: fairlane.log.v1.BackfillSchedule
+	(*Fire)(nil),             // 93: fairlane.log.v1.Fire
+	(*Due)(nil),              // 94: fairlane.log.v1.Due
+	(*Secret)(nil),           // 95: fairlane.log.v1.Secret
+	(*ApiKey)(nil),           // 96: fairlane.log.v1.ApiKey
+	(*KeyQuota)(nil),         // 97: fairlane.log.v1.KeyQuota
+	(*PutKey)(nil),           // 98: fairlane.log.v1.PutKey
+	(*RevokeKey)(nil),        // 99: fairlane.log.v1.RevokeKey
+	(*UseKeys)(nil),          // 100: fairlane.log.v1.UseKeys
+	(*KeyUse)(nil),           // 101: fairlane.log.v1.KeyUse
+	(*Note)(nil),             // 102: fairlane.log.v1.Note
+	(*Checkpoint)(nil),       // 103: fairlane.log.v1.Checkpoint
+	(*Result)(nil),           // 104: fairlane.log.v1.Result
+	(*Refusal)(nil),          // 105: fairlane.log.v1.Refusal
+	(*Param)(nil),            // 106: fairlane.log.v1.Param
+	(*SessionResult)(nil),    // 107: fairlane.log.v1.SessionResult
+	(*EnqueueResult)(nil),    // 108: fairlane.log.v1.EnqueueResult
+	(*EnqueueOutcome)(nil),   // 109: fairlane.log.v1.EnqueueOutcome
+	(*ClaimResult)(nil),      // 110: fairlane.log.v1.ClaimResult
+	(*HeartbeatResult)(nil),  // 111: fairlane.log.v1.HeartbeatResult
+	(*FinishResult)(nil),     // 112: fairlane.log.v1.FinishResult
+	(*ReleaseResult)(nil),    // 113: fairlane.log.v1.ReleaseResult
+	(*CancelResult)(nil),     // 114: fairlane.log.v1.CancelResult
+	(*UpdateResult)(nil),     // 115: fairlane.log.v1.UpdateResult
+	(*RetryResult)(nil),      // 116: fairlane.log.v1.RetryResult
+	(*SaveResult)(nil),       // 117: fairlane.log.v1.SaveResult
+	(*ChildrenResult)(nil),   // 118: fairlane.log.v1.ChildrenResult
+	(*SignalResult)(nil),     // 119: fairlane.log.v1.SignalResult
+	(*OutputResult)(nil),     // 120: fairlane.log.v1.OutputResult
+	(*OutputStatus)(nil),     // 121: fairlane.log.v1.OutputStatus
+	(*ManyResult)(nil),       // 122: fairlane.log.v1.ManyResult
+	(*ManyOutcome)(nil),      // 123: fairlane.log.v1.ManyOutcome
+	(*ScheduleResult)(nil),   // 124: fairlane.log.v1.ScheduleResult
+	(*FireResult)(nil),       // 125: fairlane.log.v1.FireResult
+	(*KeyResult)(nil),        // 126: fairlane.log.v1.KeyResult
+	(*QueueResult)(nil),      // 127: fairlane.log.v1.QueueResult
+	(*SettingsResult)(nil),   // 128: fairlane.log.v1.SettingsResult
+	(*DrainResult)(nil),      // 129: fairlane.log.v1.DrainResult
+	(*Job)(nil),              // 130: fairlane.log.v1.Job
+	(*Queue)(nil),            // 131: fairlane.log.v1.Queue
+	(*Counts)(nil),           // 132: fairlane.log.v1.Counts
 }
 var file_fairlane_log_v1_batch_proto_depIdxs = []int32{
-	18,  // 0: fairlane.log.v1.Batch.commands:type_name -> fairlane.log.v1.Command
-	19,  // 1: fairlane.log.v1.Command.repeat:type_name -> fairlane.log.v1.Repeat
-	21,  // 2: fairlane.log.v1.Command.register:type_name -> fairlane.log.v1.Register
-	22,  // 3: fairlane.log.v1.Command.open_session:type_name -> fairlane.log.v1.OpenSession
-	23,  // 4: fairlane.log.v1.Command.drain:type_name -> fairlane.log.v1.Drain
-	24,  // 5: fairlane.log.v1.Command.deregister:type_name -> fairlane.log.v1.Deregister
-	32,  // 6: fairlane.log.v1.Command.enqueue:type_name -> fairlane.log.v1.Enqueue
-	33,  // 7: fairlane.log.v1.Command.claim:type_name -> fairlane.log.v1.Claim
-	34,  // 8: fairlane.log.v1.Command.heartbeat:type_name -> fairlane.log.v1.Heartbeat
-	35,  // 9: fairlane.log.v1.Command.finish:type_name -> fairlane.log.v1.Finish
-	44,  // 10: fairlane.log.v1.Command.release:type_name -> fairlane.log.v1.Release
-	45,  // 11: fairlane.log.v1.Command.cancel:type_name -> fairlane.log.v1.Cancel
-	46,  // 12: fairlane.log.v1.Command.retry:type_name -> fairlane.log.v1.Retry
-	67,  // 13: fairlane.log.v1.Command.set_queue:type_name -> fairlane.log.v1.SetQueue
-	68,  // 14: fairlane.log.v1.Command.delete_queue:type_name -> fairlane.log.v1.DeleteQueue
-	70,  // 15: fairlane.log.v1.Command.set_settings:type_name -> fairlane.log.v1.SetSettings
-	71,  // 16: fairlane.log.v1.Command.set_node:type_name -> fairlane.log.v1.SetNode
-	93,  // 17: fairlane.log.v1.Command.checkpoint:type_name -> fairlane.log.v1.Checkpoint
-	37,  // 18: fairlane.log.v1.Command.output:type_name -> fairlane.log.v1.Output
-	53,  // 19: fairlane.log.v1.Command.cancel_many:type_name -> fairlane.log.v1.CancelMany
-	54,  // 20: fairlane.log.v1.Command.retry_many:type_name -> fairlane.log.v1.RetryMany
-	77,  // 21: fairlane.log.v1.Command.put_schedule:type_name -> fairlane.log.v1.PutSchedule
-	78,  // 22: fairlane.log.v1.Command.delete_schedule:type_name -> fairlane.log.v1.DeleteSchedule
-	79,  // 23: fairlane.log.v1.Command.pause_schedule:type_name -> fairlane.log.v1.PauseSchedule
-	80,  // 24: fairlane.log.v1.Command.resume_schedule:type_name -> fairlane.log.v1.ResumeSchedule
-	81,  // 25: fairlane.log.v1.Command.trigger_schedule:type_name -> fairlane.log.v1.TriggerSchedule
-	82,  // 26: fairlane.log.v1.Command.backfill_schedule:type_name -> fairlane.log.v1.BackfillSchedule
-	83,  // 27: fairlane.log.v1.Command.fire:type_name -> fairlane.log.v1.Fire
-	72,  // 28: fairlane.log.v1.Command.set_clock:type_name -> fairlane.log.v1.SetClock
-	73,  // 29: fairlane.log.v1.Command.name_cluster:type_name -> fairlane.log.v1.NameCluster
-	74,  // 30: fairlane.log.v1.Command.forget_node:type_name -> fairlane.log.v1.ForgetNode
-	88,  // 31: fairlane.log.v1.Command.put_key:type_name -> fairlane.log.v1.PutKey
-	89,  // 32: fairlane.log.v1.Command.revoke_key:type_name -> fairlane.log.v1.RevokeKey
-	90,  // 33: fairlane.log.v1.Command.use_keys:type_name -> fairlane.log.v1.UseKeys
-	92,  // 34: fairlane.log.v1.Command.note:type_name -> fairlane.log.v1.Note
-	65,  // 35: fairlane.log.v1.Command.set_user:type_name -> fairlane.log.v1.SetUser
-	61,  // 36: fairlane.log.v1.Command.set_limit:type_name -> fairlane.log.v1.SetLimit
-	62,  // 37: fairlane.log.v1.Command.delete_limit:type_name -> fairlane.log.v1.DeleteLimit
-	63,  // 38: fairlane.log.v1.Command.pause_limit:type_name -> fairlane.log.v1.PauseLimit
-	64,  // 39: fairlane.log.v1.Command.resume_limit:type_name -> fairlane.log.v1.ResumeLimit
-	49,  // 40: fairlane.log.v1.Command.update_job:type_name -> fairlane.log.v1.UpdateJob
-	50,  // 41: fairlane.log.v1.Command.update_many:type_name -> fairlane.log.v1.UpdateMany
-	51,  // 42: fairlane.log.v1.Command.delete_job:type_name -> fairlane.log.v1.DeleteJob
-	52,  // 43: fairlane.log.v1.Command.delete_many:type_name -> fairlane.log.v1.DeleteMany
-	28,  // 44: fairlane.log.v1.Command.seal_batch:type_name -> fairlane.log.v1.SealBatch
-	20,  // 45: fairlane.log.v1.Register.lanes:type_name -> fairlane.log.v1.Lane
-	0,   // 46: fairlane.log.v1.Limits.on_timeout:type_name -> fairlane.log.v1.OnTimeout
-	1,   // 47: fairlane.log.v1.Limits.unique_until:type_name -> fairlane.log.v1.UniqueUntil
-	2,   // 48: fairlane.log.v1.Limits.when:type_name -> fairlane.log.v1.When
-	14,  // 49: fairlane.log.v1.Lineage.first_state:type_name -> fairlane.log.v1.State
-	25,  // 50: fairlane.log.v1.NewJob.limits:type_name -> fairlane.log.v1.Limits
-	29,  // 51: fairlane.log.v1.NewJob.labels:type_name -> fairlane.log.v1.Label
-	31,  // 52: fairlane.log.v1.NewJob.trace:type_name -> fairlane.log.v1.TraceContext
-	30,  // 53: fairlane.log.v1.Enqueue.jobs:type_name -> fairlane.log.v1.NewJob
-	40,  // 54: fairlane.log.v1.Finish.success:type_name -> fairlane.log.v1.Success
-	41,  // 55: fairlane.log.v1.Finish.failure:type_name -> fairlane.log.v1.Failure
-	42,  // 56: fairlane.log.v1.Finish.snooze:type_name -> fairlane.log.v1.Snooze
-	43,  // 57: fairlane.log.v1.Finish.next:type_name -> fairlane.log.v1.NextClaim
-	36,  // 58: fairlane.log.v1.Finish.rest:type_name -> fairlane.log.v1.OutputRest
-	38,  // 59: fairlane.log.v1.Output.parts:type_name -> fairlane.log.v1.OutputPart
-	39,  // 60: fairlane.log.v1.OutputPart.progress:type_name -> fairlane.log.v1.Progress
-	47,  // 61: fairlane.log.v1.Retry.payload:type_name -> fairlane.log.v1.Payload
-	48,  // 62: fairlane.log.v1.UpdateJob.update:type_name -> fairlane.log.v1.JobUpdate
-	48,  // 63: fairlane.log.v1.UpdateMany.update:type_name -> fairlane.log.v1.JobUpdate
-	3,   // 64: fairlane.log.v1.QueueSettings.mode:type_name -> fairlane.log.v1.Mode
-	25,  // 65: fairlane.log.v1.QueueSettings.limits:type_name -> fairlane.log.v1.Limits
-	56,  // 66: fairlane.log.v1.LimitNumbers.rate:type_name -> fairlane.log.v1.Rate
-	56,  // 67: fairlane.log.v1.LimitNumbers.cost_rate:type_name -> fairlane.log.v1.Rate
-	4,   // 68: fairlane.log.v1.LimitSettings.per:type_name -> fairlane.log.v1.LimitPer
-	57,  // 69: fairlane.log.v1.LimitSettings.numbers:type_name -> fairlane.log.v1.LimitNumbers
-	58,  // 70: fairlane.log.v1.LimitSettings.queues:type_name -> fairlane.log.v1.LimitQueues
-	59,  // 71: fairlane.log.v1.SetLimit.settings:type_name -> fairlane.log.v1.LimitSettings
-	60,  // 72: fairlane.log.v1.SetLimit.target:type_name -> fairlane.log.v1.LimitTarget
-	60,  // 73: fairlane.log.v1.DeleteLimit.target:type_name -> fairlane.log.v1.LimitTarget
-	60,  // 74: fairlane.log.v1.PauseLimit.target:type_name -> fairlane.log.v1.LimitTarget
-	60,  // 75: fairlane.log.v1.ResumeLimit.target:type_name -> fairlane.log.v1.LimitTarget
-	66,  // 76: fairlane.log.v1.SetUser.settings:type_name -> fairlane.log.v1.UserSettings
-	55,  // 77: fairlane.log.v1.SetQueue.settings:type_name -> fairlane.log.v1.QueueSettings
-	3,   // 78: fairlane.log.v1.Settings.default_mode:type_name -> fairlane.log.v1.Mode
-	25,  // 79: fairlane.log.v1.Settings.limits:type_name -> fairlane.log.v1.Limits
-	8,   // 80: fairlane.log.v1.Settings.auth:type_name -> fairlane.log.v1.Auth
-	69,  // 81: fairlane.log.v1.SetSettings.settings:type_name -> fairlane.log.v1.Settings
-	8,   // 82: fairlane.log.v1.NameCluster.auth:type_name -> fairlane.log.v1.Auth
-	5,   // 83: fairlane.log.v1.Schedule.catch_up:type_name -> fairlane.log.v1.CatchUp
-	6,   // 84: fairlane.log.v1.Schedule.overlap:type_name -> fairlane.log.v1.Overlap
-	30,  // 85: fairlane.log.v1.Schedule.template:type_name -> fairlane.log.v1.NewJob
-	75,  // 86: fairlane.log.v1.PutSchedule.schedule:type_name -> fairlane.log.v1.Schedule
-	76,  // 87: fairlane.log.v1.PutSchedule.passed:type_name -> fairlane.log.v1.Passed
-	76,  // 88: fairlane.log.v1.ResumeSchedule.passed:type_name -> fairlane.log.v1.Passed
-	84,  // 89: fairlane.log.v1.Fire.dues:type_name -> fairlane.log.v1.Due
-	7,   // 90: fairlane.log.v1.ApiKey.roles:type_name -> fairlane.log.v1.Role
-	85,  // 91: fairlane.log.v1.ApiKey.secrets:type_name -> fairlane.log.v1.Secret
-	87,  // 92: fairlane.log.v1.ApiKey.quota:type_name -> fairlane.log.v1.KeyQuota
-	86,  // 93: fairlane.log.v1.PutKey.key:type_name -> fairlane.log.v1.ApiKey
-	85,  // 94: fairlane.log.v1.PutKey.secret:type_name -> fairlane.log.v1.Secret
-	91,  // 95: fairlane.log.v1.UseKeys.uses:type_name -> fairlane.log.v1.KeyUse
-	96,  // 96: fairlane.log.v1.Note.about:type_name -> fairlane.log.v1.Param
-	95,  // 97: fairlane.log.v1.Result.refusal:type_name -> fairlane.log.v1.Refusal
-	97,  // 98: fairlane.log.v1.Result.session:type_name -> fairlane.log.v1.SessionResult
-	98,  // 99: fairlane.log.v1.Result.enqueue:type_name -> fairlane.log.v1.EnqueueResult
-	100, // 100: fairlane.log.v1.Result.claim:type_name -> fairlane.log.v1.ClaimResult
-	101, // 101: fairlane.log.v1.Result.heartbeat:type_name -> fairlane.log.v1.HeartbeatResult
-	102, // 102: fairlane.log.v1.Result.finish:type_name -> fairlane.log.v1.FinishResult
-	103, // 103: fairlane.log.v1.Result.release:type_name -> fairlane.log.v1.ReleaseResult
-	104, // 104: fairlane.log.v1.Result.cancel:type_name -> fairlane.log.v1.CancelResult
-	106, // 105: fairlane.log.v1.Result.retry:type_name -> fairlane.log.v1.RetryResult
-	114, // 106: fairlane.log.v1.Result.queue:type_name -> fairlane.log.v1.QueueResult
-	115, // 107: fairlane.log.v1.Result.settings:type_name -> fairlane.log.v1.SettingsResult
-	116, // 108: fairlane.log.v1.Result.drain:type_name -> fairlane.log.v1.DrainResult
-	107, // 109: fairlane.log.v1.Result.output:type_name -> fairlane.log.v1.OutputResult
-	109, // 110: fairlane.log.v1.Result.many:type_name -> fairlane.log.v1.ManyResult
-	111, // 111: fairlane.log.v1.Result.schedule:type_name -> fairlane.log.v1.ScheduleResult
-	112, // 112: fairlane.log.v1.Result.fire:type_name -> fairlane.log.v1.FireResult
-	113, // 113: fairlane.log.v1.Result.key:type_name -> fairlane.log.v1.KeyResult
-	66,  // 114: fairlane.log.v1.Result.user:type_name -> fairlane.log.v1.UserSettings
-	59,  // 115: fairlane.log.v1.Result.limit:type_name -> fairlane.log.v1.LimitSettings
-	105, // 116: fairlane.log.v1.Result.update:type_name -> fairlane.log.v1.UpdateResult
-	9,   // 117: fairlane.log.v1.Refusal.reason:type_name -> fairlane.log.v1.Reason
-	96,  // 118: fairlane.log.v1.Refusal.params:type_name -> fairlane.log.v1.Param
-	20,  // 119: fairlane.log.v1.SessionResult.lanes:type_name -> fairlane.log.v1.Lane
-	99,  // 120: fairlane.log.v1.EnqueueResult.outcomes:type_name -> fairlane.log.v1.EnqueueOutcome
-	95,  // 121: fairlane.log.v1.EnqueueOutcome.refusal:type_name -> fairlane.log.v1.Refusal
-	95,  // 122: fairlane.log.v1.ClaimResult.refusal:type_name -> fairlane.log.v1.Refusal
-	10,  // 123: fairlane.log.v1.ClaimResult.empty:type_name -> fairlane.log.v1.Empty
-	117, // 124: fairlane.log.v1.ClaimResult.job:type_name -> fairlane.log.v1.Job
-	11,  // 125: fairlane.log.v1.HeartbeatResult.statuses:type_name -> fairlane.log.v1.ClaimStatus
-	95,  // 126: fairlane.log.v1.FinishResult.refusal:type_name -> fairlane.log.v1.Refusal
-	14,  // 127: fairlane.log.v1.FinishResult.state:type_name -> fairlane.log.v1.State
-	100, // 128: fairlane.log.v1.FinishResult.next:type_name -> fairlane.log.v1.ClaimResult
-	11,  // 129: fairlane.log.v1.ReleaseResult.statuses:type_name -> fairlane.log.v1.ClaimStatus
-	14,  // 130: fairlane.log.v1.CancelResult.state:type_name -> fairlane.log.v1.State
-	14,  // 131: fairlane.log.v1.UpdateResult.state:type_name -> fairlane.log.v1.State
-	108, // 132: fairlane.log.v1.OutputResult.statuses:type_name -> fairlane.log.v1.OutputStatus
-	11,  // 133: fairlane.log.v1.OutputStatus.status:type_name -> fairlane.log.v1.ClaimStatus
-	95,  // 134: fairlane.log.v1.OutputStatus.refusal:type_name -> fairlane.log.v1.Refusal
-	110, // 135: fairlane.log.v1.ManyResult.outcomes:type_name -> fairlane.log.v1.ManyOutcome
-	14,  // 136: fairlane.log.v1.ManyOutcome.state:type_name -> fairlane.log.v1.State
-	95,  // 137: fairlane.log.v1.ManyOutcome.refusal:type_name -> fairlane.log.v1.Refusal
-	12,  // 138: fairlane.log.v1.ScheduleResult.change:type_name -> fairlane.log.v1.ScheduleChange
-	13,  // 139: fairlane.log.v1.FireResult.statuses:type_name -> fairlane.log.v1.FireStatus
-	86,  // 140: fairlane.log.v1.KeyResult.key:type_name -> fairlane.log.v1.ApiKey
-	118, // 141: fairlane.log.v1.QueueResult.queue:type_name -> fairlane.log.v1.Queue
-	69,  // 142: fairlane.log.v1.SettingsResult.settings:type_name -> fairlane.log.v1.Settings
-	14,  // 143: fairlane.log.v1.Job.state:type_name -> fairlane.log.v1.State
-	29,  // 144: fairlane.log.v1.Job.labels:type_name -> fairlane.log.v1.Label
-	25,  // 145: fairlane.log.v1.Job.limits:type_name -> fairlane.log.v1.Limits
-	39,  // 146: fairlane.log.v1.Job.progress:type_name -> fairlane.log.v1.Progress
-	16,  // 147: fairlane.log.v1.Job.fire_cause:type_name -> fairlane.log.v1.FireCause
-	15,  // 148: fairlane.log.v1.Job.rounding:type_name -> fairlane.log.v1.Rounding
-	31,  // 149: fairlane.log.v1.Job.trace:type_name -> fairlane.log.v1.TraceContext
-	26,  // 150: fairlane.log.v1.Job.prerequisites:type_name -> fairlane.log.v1.Prerequisites
-	27,  // 151: fairlane.log.v1.Job.lineage:type_name -> fairlane.log.v1.Lineage
-	55,  // 152: fairlane.log.v1.Queue.settings:type_name -> fairlane.log.v1.QueueSettings
-	119, // 153: fairlane.log.v1.Queue.counts:type_name -> fairlane.log.v1.Counts
-	154, // [154:154] is the sub-list for method output_type
-	154, // [154:154] is the sub-list for method input_type
-	154, // [154:154] is the sub-list for extension type_name
-	154, // [154:154] is the sub-list for extension extendee
-	0,   // [0:154] is the sub-list for field type_name
+	19,  // 0: fairlane.log.v1.Batch.commands:type_name -> fairlane.log.v1.Command
+	20,  // 1: fairlane.log.v1.Command.repeat:type_name -> fairlane.log.v1.Repeat
+	22,  // 2: fairlane.log.v1.Command.register:type_name -> fairlane.log.v1.Register
+	23,  // 3: fairlane.log.v1.Command.open_session:type_name -> fairlane.log.v1.OpenSession
+	24,  // 4: fairlane.log.v1.Command.drain:type_name -> fairlane.log.v1.Drain
+	25,  // 5: fairlane.log.v1.Command.deregister:type_name -> fairlane.log.v1.Deregister
+	42,  // 6: fairlane.log.v1.Command.enqueue:type_name -> fairlane.log.v1.Enqueue
+	43,  // 7: fairlane.log.v1.Command.claim:type_name -> fairlane.log.v1.Claim
+	44,  // 8: fairlane.log.v1.Command.heartbeat:type_name -> fairlane.log.v1.Heartbeat
+	45,  // 9: fairlane.log.v1.Command.finish:type_name -> fairlane.log.v1.Finish
+	54,  // 10: fairlane.log.v1.Command.release:type_name -> fairlane.log.v1.Release
+	55,  // 11: fairlane.log.v1.Command.cancel:type_name -> fairlane.log.v1.Cancel
+	56,  // 12: fairlane.log.v1.Command.retry:type_name -> fairlane.log.v1.Retry
+	77,  // 13: fairlane.log.v1.Command.set_queue:type_name -> fairlane.log.v1.SetQueue
+	78,  // 14: fairlane.log.v1.Command.delete_queue:type_name -> fairlane.log.v1.DeleteQueue
+	80,  // 15: fairlane.log.v1.Command.set_settings:type_name -> fairlane.log.v1.SetSettings
+	81,  // 16: fairlane.log.v1.Command.set_node:type_name -> fairlane.log.v1.SetNode
+	103, // 17: fairlane.log.v1.Command.checkpoint:type_name -> fairlane.log.v1.Checkpoint
+	47,  // 18: fairlane.log.v1.Command.output:type_name -> fairlane.log.v1.Output
+	63,  // 19: fairlane.log.v1.Command.cancel_many:type_name -> fairlane.log.v1.CancelMany
+	64,  // 20: fairlane.log.v1.Command.retry_many:type_name -> fairlane.log.v1.RetryMany
+	87,  // 21: fairlane.log.v1.Command.put_schedule:type_name -> fairlane.log.v1.PutSchedule
+	88,  // 22: fairlane.log.v1.Command.delete_schedule:type_name -> fairlane.log.v1.DeleteSchedule
+	89,  // 23: fairlane.log.v1.Command.pause_schedule:type_name -> fairlane.log.v1.PauseSchedule
+	90,  // 24: fairlane.log.v1.Command.resume_schedule:type_name -> fairlane.log.v1.ResumeSchedule
+	91,  // 25: fairlane.log.v1.Command.trigger_schedule:type_name -> fairlane.log.v1.TriggerSchedule
+	92,  // 26: fairlane.log.v1.Command.backfill_schedule:type_name -> fairlane.log.v1.BackfillSchedule
+	93,  // 27: fairlane.log.v1.Command.fire:type_name -> fairlane.log.v1.Fire
+	82,  // 28: fairlane.log.v1.Command.set_clock:type_name -> fairlane.log.v1.SetClock
+	83,  // 29: fairlane.log.v1.Command.name_cluster:type_name -> fairlane.log.v1.NameCluster
+	84,  // 30: fairlane.log.v1.Command.forget_node:type_name -> fairlane.log.v1.ForgetNode
+	98,  // 31: fairlane.log.v1.Command.put_key:type_name -> fairlane.log.v1.PutKey
+	99,  // 32: fairlane.log.v1.Command.revoke_key:type_name -> fairlane.log.v1.RevokeKey
+	100, // 33: fairlane.log.v1.Command.use_keys:type_name -> fairlane.log.v1.UseKeys
+	102, // 34: fairlane.log.v1.Command.note:type_name -> fairlane.log.v1.Note
+	75,  // 35: fairlane.log.v1.Command.set_user:type_name -> fairlane.log.v1.SetUser
+	71,  // 36: fairlane.log.v1.Command.set_limit:type_name -> fairlane.log.v1.SetLimit
+	72,  // 37: fairlane.log.v1.Command.delete_limit:type_name -> fairlane.log.v1.DeleteLimit
+	73,  // 38: fairlane.log.v1.Command.pause_limit:type_name -> fairlane.log.v1.PauseLimit
+	74,  // 39: fairlane.log.v1.Command.resume_limit:type_name -> fairlane.log.v1.ResumeLimit
+	59,  // 40: fairlane.log.v1.Command.update_job:type_name -> fairlane.log.v1.UpdateJob
+	60,  // 41: fairlane.log.v1.Command.update_many:type_name -> fairlane.log.v1.UpdateMany
+	61,  // 42: fairlane.log.v1.Command.delete_job:type_name -> fairlane.log.v1.DeleteJob
+	62,  // 43: fairlane.log.v1.Command.delete_many:type_name -> fairlane.log.v1.DeleteMany
+	38,  // 44: fairlane.log.v1.Command.seal_batch:type_name -> fairlane.log.v1.SealBatch
+	32,  // 45: fairlane.log.v1.Command.save_checkpoints:type_name -> fairlane.log.v1.SaveCheckpoints
+	34,  // 46: fairlane.log.v1.Command.enqueue_children:type_name -> fairlane.log.v1.EnqueueChildren
+	36,  // 47: fairlane.log.v1.Command.signal_job:type_name -> fairlane.log.v1.SignalJob
+	21,  // 48: fairlane.log.v1.Register.lanes:type_name -> fairlane.log.v1.Lane
+	0,   // 49: fairlane.log.v1.Limits.on_timeout:type_name -> fairlane.log.v1.OnTimeout
+	1,   // 50: fairlane.log.v1.Limits.unique_until:type_name -> fairlane.log.v1.UniqueUntil
+	2,   // 51: fairlane.log.v1.Limits.when:type_name -> fairlane.log.v1.When
+	15,  // 52: fairlane.log.v1.Lineage.first_state:type_name -> fairlane.log.v1.State
+	27,  // 53: fairlane.log.v1.Resume.children:type_name -> fairlane.log.v1.Prerequisites
+	30,  // 54: fairlane.log.v1.Resume.suspension:type_name -> fairlane.log.v1.Suspension
+	31,  // 55: fairlane.log.v1.Resume.costs:type_name -> fairlane.log.v1.AttemptCost
+	33,  // 56: fairlane.log.v1.SaveCheckpoints.checkpoints:type_name -> fairlane.log.v1.NewCheckpoint
+	3,   // 57: fairlane.log.v1.NewCheckpoint.type:type_name -> fairlane.log.v1.CheckpointType
+	35,  // 58: fairlane.log.v1.EnqueueChildren.children:type_name -> fairlane.log.v1.NewChild
+	40,  // 59: fairlane.log.v1.NewChild.job:type_name -> fairlane.log.v1.NewJob
+	26,  // 60: fairlane.log.v1.NewJob.limits:type_name -> fairlane.log.v1.Limits
+	39,  // 61: fairlane.log.v1.NewJob.labels:type_name -> fairlane.log.v1.Label
+	41,  // 62: fairlane.log.v1.NewJob.trace:type_name -> fairlane.log.v1.TraceContext
+	40,  // 63: fairlane.log.v1.Enqueue.jobs:type_name -> fairlane.log.v1.NewJob
+	50,  // 64: fairlane.log.v1.Finish.success:type_name -> fairlane.log.v1.Success
+	51,  // 65: fairlane.log.v1.Finish.failure:type_name -> fairlane.log.v1.Failure
+	52,  // 66: fairlane.log.v1.Finish.snooze:type_name -> fairlane.log.v1.Snooze
+	37,  // 67: fairlane.log.v1.Finish.suspend:type_name -> fairlane.log.v1.Suspend
+	53,  // 68: fairlane.log.v1.Finish.next:type_name -> fairlane.log.v1.NextClaim
+	46,  // 69: fairlane.log.v1.Finish.rest:type_name -> fairlane.log.v1.OutputRest
+	48,  // 70: fairlane.log.v1.Output.parts:type_name -> fairlane.log.v1.OutputPart
+	49,  // 71: fairlane.log.v1.OutputPart.progress:type_name -> fairlane.log.v1.Progress
+	57,  // 72: fairlane.log.v1.Retry.payload:type_name -> fairlane.log.v1.Payload
+	58,  // 73: fairlane.log.v1.UpdateJob.update:type_name -> fairlane.log.v1.JobUpdate
+	58,  // 74: fairlane.log.v1.UpdateMany.update:type_name -> fairlane.log.v1.JobUpdate
+	4,   // 75: fairlane.log.v1.QueueSettings.mode:type_name -> fairlane.log.v1.Mode
+	26,  // 76: fairlane.log.v1.QueueSettings.limits:type_name -> fairlane.log.v1.Limits
+	66,  // 77: fairlane.log.v1.LimitNumbers.rate:type_name -> fairlane.log.v1.Rate
+	66,  // 78: fairlane.log.v1.LimitNumbers.cost_rate:type_name -> fairlane.log.v1.Rate
+	5,   // 79: fairlane.log.v1.LimitSettings.per:type_name -> fairlane.log.v1.LimitPer
+	67,  // 80: fairlane.log.v1.LimitSettings.numbers:type_name -> fairlane.log.v1.LimitNumbers
+	68,  // 81: fairlane.log.v1.LimitSettings.queues:type_name -> fairlane.log.v1.LimitQueues
+	69,  // 82: fairlane.log.v1.SetLimit.settings:type_name -> fairlane.log.v1.LimitSettings
+	70,  // 83: fairlane.log.v1.SetLimit.target:type_name -> fairlane.log.v1.LimitTarget
+	70,  // 84: fairlane.log.v1.DeleteLimit.target:type_name -> fairlane.log.v1.LimitTarget
+	70,  // 85: fairlane.log.v1.PauseLimit.target:type_name -> fairlane.log.v1.LimitTarget
+	70,  // 86: fairlane.log.v1.ResumeLimit.target:type_name -> fairlane.log.v1.LimitTarget
+	76,  // 87: fairlane.log.v1.SetUser.settings:type_name -> fairlane.log.v1.UserSettings
+	65,  // 88: fairlane.log.v1.SetQueue.settings:type_name -> fairlane.log.v1.QueueSettings
+	4,   // 89: fairlane.log.v1.Settings.default_mode:type_name -> fairlane.log.v1.Mode
+	26,  // 90: fairlane.log.v1.Settings.limits:type_name -> fairlane.log.v1.Limits
+	9,   // 91: fairlane.log.v1.Settings.auth:type_name -> fairlane.log.v1.Auth
+	79,  // 92: fairlane.log.v1.SetSettings.settings:type_name -> fairlane.log.v1.Settings
+	9,   // 93: fairlane.log.v1.NameCluster.auth:type_name -> fairlane.log.v1.Auth
+	6,   // 94: fairlane.log.v1.Schedule.catch_up:type_name -> fairlane.log.v1.CatchUp
+	7,   // 95: fairlane.log.v1.Schedule.overlap:type_name -> fairlane.log.v1.Overlap
+	40,  // 96: fairlane.log.v1.Schedule.template:type_name -> fairlane.log.v1.NewJob
+	85,  // 97: fairlane.log.v1.PutSchedule.schedule:type_name -> fairlane.log.v1.Schedule
+	86,  // 98: fairlane.log.v1.PutSchedule.passed:type_name -> fairlane.log.v1.Passed
+	86,  // 99: fairlane.log.v1.ResumeSchedule.passed:type_name -> fairlane.log.v1.Passed
+	94,  // 100: fairlane.log.v1.Fire.dues:type_name -> fairlane.log.v1.Due
+	8,   // 101: fairlane.log.v1.ApiKey.roles:type_name -> fairlane.log.v1.Role
+	95,  // 102: fairlane.log.v1.ApiKey.secrets:type_name -> fairlane.log.v1.Secret
+	97,  // 103: fairlane.log.v1.ApiKey.quota:type_name -> fairlane.log.v1.KeyQuota
+	96,  // 104: fairlane.log.v1.PutKey.key:type_name -> fairlane.log.v1.ApiKey
+	95,  // 105: fairlane.log.v1.PutKey.secret:type_name -> fairlane.log.v1.Secret
+	101, // 106: fairlane.log.v1.UseKeys.uses:type_name -> fairlane.log.v1.KeyUse
+	106, // 107: fairlane.log.v1.Note.about:type_name -> fairlane.log.v1.Param
+	105, // 108: fairlane.log.v1.Result.refusal:type_name -> fairlane.log.v1.Refusal
+	107, // 109: fairlane.log.v1.Result.session:type_name -> fairlane.log.v1.SessionResult
+	108, // 110: fairlane.log.v1.Result.enqueue:type_name -> fairlane.log.v1.EnqueueResult
+	110, // 111: fairlane.log.v1.Result.claim:type_name -> fairlane.log.v1.ClaimResult
+	111, // 112: fairlane.log.v1.Result.heartbeat:type_name -> fairlane.log.v1.HeartbeatResult
+	112, // 113: fairlane.log.v1.Result.finish:type_name -> fairlane.log.v1.FinishResult
+	113, // 114: fairlane.log.v1.Result.release:type_name -> fairlane.log.v1.ReleaseResult
+	114, // 115: fairlane.log.v1.Result.cancel:type_name -> fairlane.log.v1.CancelResult
+	116, // 116: fairlane.log.v1.Result.retry:type_name -> fairlane.log.v1.RetryResult
+	127, // 117: fairlane.log.v1.Result.queue:type_name -> fairlane.log.v1.QueueResult
+	128, // 118: fairlane.log.v1.Result.settings:type_name -> fairlane.log.v1.SettingsResult
+	129, // 119: fairlane.log.v1.Result.drain:type_name -> fairlane.log.v1.DrainResult
+	120, // 120: fairlane.log.v1.Result.output:type_name -> fairlane.log.v1.OutputResult
+	122, // 121: fairlane.log.v1.Result.many:type_name -> fairlane.log.v1.ManyResult
+	124, // 122: fairlane.log.v1.Result.schedule:type_name -> fairlane.log.v1.ScheduleResult
+	125, // 123: fairlane.log.v1.Result.fire:type_name -> fairlane.log.v1.FireResult
+	126, // 124: fairlane.log.v1.Result.key:type_name -> fairlane.log.v1.KeyResult
+	76,  // 125: fairlane.log.v1.Result.user:type_name -> fairlane.log.v1.UserSettings
+	69,  // 126: fairlane.log.v1.Result.limit:type_name -> fairlane.log.v1.LimitSettings
+	115, // 127: fairlane.log.v1.Result.update:type_name -> fairlane.log.v1.UpdateResult
+	117, // 128: fairlane.log.v1.Result.save:type_name -> fairlane.log.v1.SaveResult
+	118, // 129: fairlane.log.v1.Result.children:type_name -> fairlane.log.v1.ChildrenResult
+	119, // 130: fairlane.log.v1.Result.signal:type_name -> fairlane.log.v1.SignalResult
+	10,  // 131: fairlane.log.v1.Refusal.reason:type_name -> fairlane.log.v1.Reason
+	106, // 132: fairlane.log.v1.Refusal.params:type_name -> fairlane.log.v1.Param
+	21,  // 133: fairlane.log.v1.SessionResult.lanes:type_name -> fairlane.log.v1.Lane
+	109, // 134: fairlane.log.v1.EnqueueResult.outcomes:type_name -> fairlane.log.v1.EnqueueOutcome
+	105, // 135: fairlane.log.v1.EnqueueOutcome.refusal:type_name -> fairlane.log.v1.Refusal
+	105, // 136: fairlane.log.v1.ClaimResult.refusal:type_name -> fairlane.log.v1.Refusal
+	11,  // 137: fairlane.log.v1.ClaimResult.empty:type_name -> fairlane.log.v1.Empty
+	130, // 138: fairlane.log.v1.ClaimResult.job:type_name -> fairlane.log.v1.Job
+	12,  // 139: fairlane.log.v1.HeartbeatResult.statuses:type_name -> fairlane.log.v1.ClaimStatus
+	105, // 140: fairlane.log.v1.FinishResult.refusal:type_name -> fairlane.log.v1.Refusal
+	15,  // 141: fairlane.log.v1.FinishResult.state:type_name -> fairlane.log.v1.State
+	110, // 142: fairlane.log.v1.FinishResult.next:type_name -> fairlane.log.v1.ClaimResult
+	12,  // 143: fairlane.log.v1.ReleaseResult.statuses:type_name -> fairlane.log.v1.ClaimStatus
+	15,  // 144: fairlane.log.v1.CancelResult.state:type_name -> fairlane.log.v1.State
+	15,  // 145: fairlane.log.v1.UpdateResult.state:type_name -> fairlane.log.v1.State
+	105, // 146: fairlane.log.v1.ChildrenResult.refusal:type_name -> fairlane.log.v1.Refusal
+	15,  // 147: fairlane.log.v1.SignalResult.state:type_name -> fairlane.log.v1.State
+	121, // 148: fairlane.log.v1.OutputResult.statuses:type_name -> fairlane.log.v1.OutputStatus
+	12,  // 149: fairlane.log.v1.OutputStatus.status:type_name -> fairlane.log.v1.ClaimStatus
+	105, // 150: fairlane.log.v1.OutputStatus.refusal:type_name -> fairlane.log.v1.Refusal
+	123, // 151: fairlane.log.v1.ManyResult.outcomes:type_name -> fairlane.log.v1.ManyOutcome
+	15,  // 152: fairlane.log.v1.ManyOutcome.state:type_name -> fairlane.log.v1.State
+	105, // 153: fairlane.log.v1.ManyOutcome.refusal:type_name -> fairlane.log.v1.Refusal
+	13,  // 154: fairlane.log.v1.ScheduleResult.change:type_name -> fairlane.log.v1.ScheduleChange
+	14,  // 155: fairlane.log.v1.FireResult.statuses:type_name -> fairlane.log.v1.FireStatus
+	96,  // 156: fairlane.log.v1.KeyResult.key:type_name -> fairlane.log.v1.ApiKey
+	131, // 157: fairlane.log.v1.QueueResult.queue:type_name -> fairlane.log.v1.Queue
+	79,  // 158: fairlane.log.v1.SettingsResult.settings:type_name -> fairlane.log.v1.Settings
+	15,  // 159: fairlane.log.v1.Job.state:type_name -> fairlane.log.v1.State
+	39,  // 160: fairlane.log.v1.Job.labels:type_name -> fairlane.log.v1.Label
+	26,  // 161: fairlane.log.v1.Job.limits:type_name -> fairlane.log.v1.Limits
+	49,  // 162: fairlane.log.v1.Job.progress:type_name -> fairlane.log.v1.Progress
+	17,  // 163: fairlane.log.v1.Job.fire_cause:type_name -> fairlane.log.v1.FireCause
+	16,  // 164: fairlane.log.v1.Job.rounding:type_name -> fairlane.log.v1.Rounding
+	41,  // 165: fairlane.log.v1.Job.trace:type_name -> fairlane.log.v1.TraceContext
+	27,  // 166: fairlane.log.v1.Job.prerequisites:type_name -> fairlane.log.v1.Prerequisites
+	28,  // 167: fairlane.log.v1.Job.lineage:type_name -> fairlane.log.v1.Lineage
+	29,  // 168: fairlane.log.v1.Job.resume:type_name -> fairlane.log.v1.Resume
+	65,  // 169: fairlane.log.v1.Queue.settings:type_name -> fairlane.log.v1.QueueSettings
+	132, // 170: fairlane.log.v1.Queue.counts:type_name -> fairlane.log.v1.Counts
+	171, // [171:171] is the sub-list for method output_type
+	171, // [171:171] is the sub-list for method input_type
+	171, // [171:171] is the sub-list for extension type_name
+	171, // [171:171] is the sub-list for extension extendee
+	0,   // [0:171] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_log_v1_batch_proto_init() }
@@ -10972,26 +12109,31 @@ func file_fairlane_log_v1_batch_proto_init() {
 		(*Command_DeleteJob)(nil),
 		(*Command_DeleteMany)(nil),
 		(*Command_SealBatch)(nil),
+		(*Command_SaveCheckpoints)(nil),
+		(*Command_EnqueueChildren)(nil),
+		(*Command_SignalJob)(nil),
 	}
 	file_fairlane_log_v1_batch_proto_msgTypes[8].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[18].OneofWrappers = []any{
+	file_fairlane_log_v1_batch_proto_msgTypes[14].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[27].OneofWrappers = []any{
 		(*Finish_Success)(nil),
 		(*Finish_Failure)(nil),
 		(*Finish_Snooze)(nil),
+		(*Finish_Suspend)(nil),
 	}
-	file_fairlane_log_v1_batch_proto_msgTypes[24].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[31].OneofWrappers = []any{
+	file_fairlane_log_v1_batch_proto_msgTypes[33].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[40].OneofWrappers = []any{
 		(*JobUpdate_DelayMs)(nil),
 		(*JobUpdate_RunAtMs)(nil),
 	}
-	file_fairlane_log_v1_batch_proto_msgTypes[38].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[40].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[42].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[47].OneofWrappers = []any{}
 	file_fairlane_log_v1_batch_proto_msgTypes[49].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[50].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[52].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[51].OneofWrappers = []any{}
 	file_fairlane_log_v1_batch_proto_msgTypes[58].OneofWrappers = []any{}
-	file_fairlane_log_v1_batch_proto_msgTypes[77].OneofWrappers = []any{
+	file_fairlane_log_v1_batch_proto_msgTypes[59].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[61].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[67].OneofWrappers = []any{}
+	file_fairlane_log_v1_batch_proto_msgTypes[86].OneofWrappers = []any{
 		(*Result_Session)(nil),
 		(*Result_Enqueue)(nil),
 		(*Result_Claim)(nil),
@@ -11011,14 +12153,17 @@ func file_fairlane_log_v1_batch_proto_init() {
 		(*Result_User)(nil),
 		(*Result_Limit)(nil),
 		(*Result_Update)(nil),
+		(*Result_Save)(nil),
+		(*Result_Children)(nil),
+		(*Result_Signal)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fairlane_log_v1_batch_proto_rawDesc), len(file_fairlane_log_v1_batch_proto_rawDesc)),
-			NumEnums:      17,
-			NumMessages:   103,
+			NumEnums:      18,
+			NumMessages:   115,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -94,6 +94,16 @@ const (
 	StepKind_STEP_KIND_SUPERSEDED StepKind = 38
 	// Cancelled instead of starting another attempt, because it was superseded.
 	StepKind_STEP_KIND_SUPERSEDED_CANCELLED StepKind = 39
+	// The attempt ended to wait for a signal until until_ms or, if that is 0, for the job's children.
+	StepKind_STEP_KIND_SUSPENDED StepKind = 40
+	// Cancelled because its parent was cancelled, or was retried without its checkpoints.
+	StepKind_STEP_KIND_PARENT_CANCELLED StepKind = 41
+	// The three ends of a suspension.
+	StepKind_STEP_KIND_CHILDREN_ENDED   StepKind = 42
+	StepKind_STEP_KIND_SIGNALED         StepKind = 43
+	StepKind_STEP_KIND_SIGNAL_TIMED_OUT StepKind = 44
+	// A manual retry of the job's parent retried the job.
+	StepKind_STEP_KIND_RETRIED_BY_PARENT StepKind = 45
 )
 
 // Enum value maps for StepKind.
@@ -139,6 +149,12 @@ var (
 		37: "STEP_KIND_CANCEL_CONFIRMED",
 		38: "STEP_KIND_SUPERSEDED",
 		39: "STEP_KIND_SUPERSEDED_CANCELLED",
+		40: "STEP_KIND_SUSPENDED",
+		41: "STEP_KIND_PARENT_CANCELLED",
+		42: "STEP_KIND_CHILDREN_ENDED",
+		43: "STEP_KIND_SIGNALED",
+		44: "STEP_KIND_SIGNAL_TIMED_OUT",
+		45: "STEP_KIND_RETRIED_BY_PARENT",
 	}
 	StepKind_value = map[string]int32{
 		"STEP_KIND_UNSPECIFIED":          0,
@@ -181,6 +197,12 @@ var (
 		"STEP_KIND_CANCEL_CONFIRMED":     37,
 		"STEP_KIND_SUPERSEDED":           38,
 		"STEP_KIND_SUPERSEDED_CANCELLED": 39,
+		"STEP_KIND_SUSPENDED":            40,
+		"STEP_KIND_PARENT_CANCELLED":     41,
+		"STEP_KIND_CHILDREN_ENDED":       42,
+		"STEP_KIND_SIGNALED":             43,
+		"STEP_KIND_SIGNAL_TIMED_OUT":     44,
+		"STEP_KIND_RETRIED_BY_PARENT":    45,
 	}
 )
 
@@ -423,37 +445,46 @@ func (TickReason) EnumDescriptor() ([]byte, []int) {
 type VisitKind int32
 
 const (
-	VisitKind_VISIT_KIND_UNSPECIFIED     VisitKind = 0
-	VisitKind_VISIT_KIND_ANNOUNCE        VisitKind = 1
-	VisitKind_VISIT_KIND_RELEASE         VisitKind = 2
-	VisitKind_VISIT_KIND_CANCEL          VisitKind = 3
-	VisitKind_VISIT_KIND_NEEDS           VisitKind = 4
-	VisitKind_VISIT_KIND_DEPENDENTS      VisitKind = 5
-	VisitKind_VISIT_KIND_CONCLUDE        VisitKind = 6
-	VisitKind_VISIT_KIND_RELEASE_MEMBERS VisitKind = 7
+	VisitKind_VISIT_KIND_UNSPECIFIED      VisitKind = 0
+	VisitKind_VISIT_KIND_ANNOUNCE         VisitKind = 1
+	VisitKind_VISIT_KIND_RELEASE          VisitKind = 2
+	VisitKind_VISIT_KIND_CANCEL           VisitKind = 3
+	VisitKind_VISIT_KIND_NEEDS            VisitKind = 4
+	VisitKind_VISIT_KIND_DEPENDENTS       VisitKind = 5
+	VisitKind_VISIT_KIND_CONCLUDE         VisitKind = 6
+	VisitKind_VISIT_KIND_RELEASE_MEMBERS  VisitKind = 7
+	VisitKind_VISIT_KIND_REVIEW_CHILDREN  VisitKind = 8
+	VisitKind_VISIT_KIND_REPAIR_CHILDREN  VisitKind = 9
+	VisitKind_VISIT_KIND_DROP_CHECKPOINTS VisitKind = 10
 )
 
 // Enum value maps for VisitKind.
 var (
 	VisitKind_name = map[int32]string{
-		0: "VISIT_KIND_UNSPECIFIED",
-		1: "VISIT_KIND_ANNOUNCE",
-		2: "VISIT_KIND_RELEASE",
-		3: "VISIT_KIND_CANCEL",
-		4: "VISIT_KIND_NEEDS",
-		5: "VISIT_KIND_DEPENDENTS",
-		6: "VISIT_KIND_CONCLUDE",
-		7: "VISIT_KIND_RELEASE_MEMBERS",
+		0:  "VISIT_KIND_UNSPECIFIED",
+		1:  "VISIT_KIND_ANNOUNCE",
+		2:  "VISIT_KIND_RELEASE",
+		3:  "VISIT_KIND_CANCEL",
+		4:  "VISIT_KIND_NEEDS",
+		5:  "VISIT_KIND_DEPENDENTS",
+		6:  "VISIT_KIND_CONCLUDE",
+		7:  "VISIT_KIND_RELEASE_MEMBERS",
+		8:  "VISIT_KIND_REVIEW_CHILDREN",
+		9:  "VISIT_KIND_REPAIR_CHILDREN",
+		10: "VISIT_KIND_DROP_CHECKPOINTS",
 	}
 	VisitKind_value = map[string]int32{
-		"VISIT_KIND_UNSPECIFIED":     0,
-		"VISIT_KIND_ANNOUNCE":        1,
-		"VISIT_KIND_RELEASE":         2,
-		"VISIT_KIND_CANCEL":          3,
-		"VISIT_KIND_NEEDS":           4,
-		"VISIT_KIND_DEPENDENTS":      5,
-		"VISIT_KIND_CONCLUDE":        6,
-		"VISIT_KIND_RELEASE_MEMBERS": 7,
+		"VISIT_KIND_UNSPECIFIED":      0,
+		"VISIT_KIND_ANNOUNCE":         1,
+		"VISIT_KIND_RELEASE":          2,
+		"VISIT_KIND_CANCEL":           3,
+		"VISIT_KIND_NEEDS":            4,
+		"VISIT_KIND_DEPENDENTS":       5,
+		"VISIT_KIND_CONCLUDE":         6,
+		"VISIT_KIND_RELEASE_MEMBERS":  7,
+		"VISIT_KIND_REVIEW_CHILDREN":  8,
+		"VISIT_KIND_REPAIR_CHILDREN":  9,
+		"VISIT_KIND_DROP_CHECKPOINTS": 10,
 	}
 )
 
@@ -1447,10 +1478,12 @@ type SessionRecord struct {
 	Queues []string `protobuf:"bytes,14,rep,name=queues,proto3" json:"queues,omitempty"`
 	Users  []string `protobuf:"bytes,15,rep,name=users,proto3" json:"users,omitempty"`
 	// memory_bytes and resources are those of the Register, and prefix is that of its key. Since rules 8.
-	MemoryBytes   uint64 `protobuf:"varint,16,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
-	Resources     string `protobuf:"bytes,17,opt,name=resources,proto3" json:"resources,omitempty"`
-	Prefix        string `protobuf:"bytes,18,opt,name=prefix,proto3" json:"prefix,omitempty"`
-	Warm          uint32 `protobuf:"varint,19,opt,name=warm,proto3" json:"warm,omitempty"`
+	MemoryBytes uint64 `protobuf:"varint,16,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
+	Resources   string `protobuf:"bytes,17,opt,name=resources,proto3" json:"resources,omitempty"`
+	Prefix      string `protobuf:"bytes,18,opt,name=prefix,proto3" json:"prefix,omitempty"`
+	Warm        uint32 `protobuf:"varint,19,opt,name=warm,proto3" json:"warm,omitempty"`
+	// Since rules 9.
+	Resumable     bool `protobuf:"varint,20,opt,name=resumable,proto3" json:"resumable,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1616,6 +1649,13 @@ func (x *SessionRecord) GetWarm() uint32 {
 		return x.Warm
 	}
 	return 0
+}
+
+func (x *SessionRecord) GetResumable() bool {
+	if x != nil {
+		return x.Resumable
+	}
+	return false
 }
 
 type AnswerRecord struct {
@@ -4451,6 +4491,144 @@ func (x *RepairRecord) GetRefusal() *Refusal {
 	return nil
 }
 
+// CheckpointRecord is a step, a cursor, a child or a signal of a job. Since rules 9.
+type CheckpointRecord struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Owner uint64                 `protobuf:"varint,1,opt,name=owner,proto3" json:"owner,omitempty"`
+	Type  CheckpointType         `protobuf:"varint,2,opt,name=type,proto3,enum=fairlane.log.v1.CheckpointType" json:"type,omitempty"`
+	Name  string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	// value is the kind of a child.
+	Value   []byte `protobuf:"bytes,4,opt,name=value,proto3" json:"value,omitempty"`
+	SavedMs int64  `protobuf:"varint,5,opt,name=saved_ms,json=savedMs,proto3" json:"saved_ms,omitempty"`
+	// job and attempt saved it. sequence orders the saves of that attempt.
+	Job        uint64 `protobuf:"varint,6,opt,name=job,proto3" json:"job,omitempty"`
+	Attempt    int32  `protobuf:"varint,7,opt,name=attempt,proto3" json:"attempt,omitempty"`
+	Sequence   uint64 `protobuf:"varint,8,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	DurationMs int64  `protobuf:"varint,9,opt,name=duration_ms,json=durationMs,proto3" json:"duration_ms,omitempty"`
+	// child is an origin.
+	Child uint64 `protobuf:"varint,10,opt,name=child,proto3" json:"child,omitempty"`
+	// timed_out: the signal did not arrive. That counts only for job, and not for its retry.
+	TimedOut bool `protobuf:"varint,11,opt,name=timed_out,json=timedOut,proto3" json:"timed_out,omitempty"`
+	// by sent the signal, as Command.by.
+	By            string `protobuf:"bytes,12,opt,name=by,proto3" json:"by,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CheckpointRecord) Reset() {
+	*x = CheckpointRecord{}
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[40]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CheckpointRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CheckpointRecord) ProtoMessage() {}
+
+func (x *CheckpointRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[40]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CheckpointRecord.ProtoReflect.Descriptor instead.
+func (*CheckpointRecord) Descriptor() ([]byte, []int) {
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{40}
+}
+
+func (x *CheckpointRecord) GetOwner() uint64 {
+	if x != nil {
+		return x.Owner
+	}
+	return 0
+}
+
+func (x *CheckpointRecord) GetType() CheckpointType {
+	if x != nil {
+		return x.Type
+	}
+	return CheckpointType_CHECKPOINT_TYPE_UNSPECIFIED
+}
+
+func (x *CheckpointRecord) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *CheckpointRecord) GetValue() []byte {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
+func (x *CheckpointRecord) GetSavedMs() int64 {
+	if x != nil {
+		return x.SavedMs
+	}
+	return 0
+}
+
+func (x *CheckpointRecord) GetJob() uint64 {
+	if x != nil {
+		return x.Job
+	}
+	return 0
+}
+
+func (x *CheckpointRecord) GetAttempt() int32 {
+	if x != nil {
+		return x.Attempt
+	}
+	return 0
+}
+
+func (x *CheckpointRecord) GetSequence() uint64 {
+	if x != nil {
+		return x.Sequence
+	}
+	return 0
+}
+
+func (x *CheckpointRecord) GetDurationMs() int64 {
+	if x != nil {
+		return x.DurationMs
+	}
+	return 0
+}
+
+func (x *CheckpointRecord) GetChild() uint64 {
+	if x != nil {
+		return x.Child
+	}
+	return 0
+}
+
+func (x *CheckpointRecord) GetTimedOut() bool {
+	if x != nil {
+		return x.TimedOut
+	}
+	return false
+}
+
+func (x *CheckpointRecord) GetBy() string {
+	if x != nil {
+		return x.By
+	}
+	return ""
+}
+
 type EndRecord struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Records       uint64                 `protobuf:"varint,1,opt,name=records,proto3" json:"records,omitempty"`
@@ -4461,7 +4639,7 @@ type EndRecord struct {
 
 func (x *EndRecord) Reset() {
 	*x = EndRecord{}
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[40]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4473,7 +4651,7 @@ func (x *EndRecord) String() string {
 func (*EndRecord) ProtoMessage() {}
 
 func (x *EndRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_fairlane_log_v1_record_proto_msgTypes[40]
+	mi := &file_fairlane_log_v1_record_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4486,7 +4664,7 @@ func (x *EndRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndRecord.ProtoReflect.Descriptor instead.
 func (*EndRecord) Descriptor() ([]byte, []int) {
-	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{40}
+	return file_fairlane_log_v1_record_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *EndRecord) GetRecords() uint64 {
@@ -4591,7 +4769,7 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"charged_ms\x18\x04 \x01(\x03R\tchargedMs\x12\x18\n" +
 	"\apending\x18\x05 \x01(\x03R\apending\x12!\n" +
 	"\flimit_charge\x18\x06 \x01(\x03R\vlimitCharge\x12$\n" +
-	"\x0elimit_since_ms\x18\a \x01(\x03R\flimitSinceMs\"\xe4\x03\n" +
+	"\x0elimit_since_ms\x18\a \x01(\x03R\flimitSinceMs\"\x82\x04\n" +
 	"\rSessionRecord\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -4612,7 +4790,8 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\fmemory_bytes\x18\x10 \x01(\x04R\vmemoryBytes\x12\x1c\n" +
 	"\tresources\x18\x11 \x01(\tR\tresources\x12\x16\n" +
 	"\x06prefix\x18\x12 \x01(\tR\x06prefix\x12\x12\n" +
-	"\x04warm\x18\x13 \x01(\rR\x04warm\"\x85\x01\n" +
+	"\x04warm\x18\x13 \x01(\rR\x04warm\x12\x1c\n" +
+	"\tresumable\x18\x14 \x01(\bR\tresumable\"\x85\x01\n" +
 	"\fAnswerRecord\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\x12\x12\n" +
@@ -4892,10 +5071,25 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\aretried\x18\x02 \x01(\x04R\aretried\x12\x1f\n" +
 	"\vrefused_job\x18\x03 \x01(\x04R\n" +
 	"refusedJob\x122\n" +
-	"\arefusal\x18\x04 \x01(\v2\x18.fairlane.log.v1.RefusalR\arefusal\"=\n" +
+	"\arefusal\x18\x04 \x01(\v2\x18.fairlane.log.v1.RefusalR\arefusal\"\xce\x02\n" +
+	"\x10CheckpointRecord\x12\x14\n" +
+	"\x05owner\x18\x01 \x01(\x04R\x05owner\x123\n" +
+	"\x04type\x18\x02 \x01(\x0e2\x1f.fairlane.log.v1.CheckpointTypeR\x04type\x12\x12\n" +
+	"\x04name\x18\x03 \x01(\tR\x04name\x12\x14\n" +
+	"\x05value\x18\x04 \x01(\fR\x05value\x12\x19\n" +
+	"\bsaved_ms\x18\x05 \x01(\x03R\asavedMs\x12\x10\n" +
+	"\x03job\x18\x06 \x01(\x04R\x03job\x12\x18\n" +
+	"\aattempt\x18\a \x01(\x05R\aattempt\x12\x1a\n" +
+	"\bsequence\x18\b \x01(\x04R\bsequence\x12\x1f\n" +
+	"\vduration_ms\x18\t \x01(\x03R\n" +
+	"durationMs\x12\x14\n" +
+	"\x05child\x18\n" +
+	" \x01(\x04R\x05child\x12\x1b\n" +
+	"\ttimed_out\x18\v \x01(\bR\btimedOut\x12\x0e\n" +
+	"\x02by\x18\f \x01(\tR\x02by\"=\n" +
 	"\tEndRecord\x12\x18\n" +
 	"\arecords\x18\x01 \x01(\x04R\arecords\x12\x16\n" +
-	"\x06sha256\x18\x02 \x01(\fR\x06sha256*\xb6\b\n" +
+	"\x06sha256\x18\x02 \x01(\fR\x06sha256*\xe6\t\n" +
 	"\bStepKind\x12\x19\n" +
 	"\x15STEP_KIND_UNSPECIFIED\x10\x00\x12\x16\n" +
 	"\x12STEP_KIND_ENQUEUED\x10\x01\x12\x15\n" +
@@ -4937,7 +5131,13 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x17STEP_KIND_BLOCKED_AGAIN\x10$\x12\x1e\n" +
 	"\x1aSTEP_KIND_CANCEL_CONFIRMED\x10%\x12\x18\n" +
 	"\x14STEP_KIND_SUPERSEDED\x10&\x12\"\n" +
-	"\x1eSTEP_KIND_SUPERSEDED_CANCELLED\x10'*l\n" +
+	"\x1eSTEP_KIND_SUPERSEDED_CANCELLED\x10'\x12\x17\n" +
+	"\x13STEP_KIND_SUSPENDED\x10(\x12\x1e\n" +
+	"\x1aSTEP_KIND_PARENT_CANCELLED\x10)\x12\x1c\n" +
+	"\x18STEP_KIND_CHILDREN_ENDED\x10*\x12\x16\n" +
+	"\x12STEP_KIND_SIGNALED\x10+\x12\x1e\n" +
+	"\x1aSTEP_KIND_SIGNAL_TIMED_OUT\x10,\x12\x1f\n" +
+	"\x1bSTEP_KIND_RETRIED_BY_PARENT\x10-*l\n" +
 	"\x06Bypass\x12\x16\n" +
 	"\x12BYPASS_UNSPECIFIED\x10\x00\x12\x0f\n" +
 	"\vBYPASS_HOLD\x10\x01\x12\x10\n" +
@@ -4968,7 +5168,7 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x12TICK_REASON_EDITED\x10\v\x12\x1c\n" +
 	"\x18TICK_REASON_MIN_INTERVAL\x10\f\x12\x17\n" +
 	"\x13TICK_REASON_REFUSED\x10\r\x12\x15\n" +
-	"\x11TICK_REASON_NEWER\x10\x0e*\xd9\x01\n" +
+	"\x11TICK_REASON_NEWER\x10\x0e*\xba\x02\n" +
 	"\tVisitKind\x12\x1a\n" +
 	"\x16VISIT_KIND_UNSPECIFIED\x10\x00\x12\x17\n" +
 	"\x13VISIT_KIND_ANNOUNCE\x10\x01\x12\x16\n" +
@@ -4977,7 +5177,11 @@ const file_fairlane_log_v1_record_proto_rawDesc = "" +
 	"\x10VISIT_KIND_NEEDS\x10\x04\x12\x19\n" +
 	"\x15VISIT_KIND_DEPENDENTS\x10\x05\x12\x17\n" +
 	"\x13VISIT_KIND_CONCLUDE\x10\x06\x12\x1e\n" +
-	"\x1aVISIT_KIND_RELEASE_MEMBERS\x10\a*a\n" +
+	"\x1aVISIT_KIND_RELEASE_MEMBERS\x10\a\x12\x1e\n" +
+	"\x1aVISIT_KIND_REVIEW_CHILDREN\x10\b\x12\x1e\n" +
+	"\x1aVISIT_KIND_REPAIR_CHILDREN\x10\t\x12\x1f\n" +
+	"\x1bVISIT_KIND_DROP_CHECKPOINTS\x10\n" +
+	"*a\n" +
 	"\n" +
 	"RetryScope\x12\x1b\n" +
 	"\x17RETRY_SCOPE_UNSPECIFIED\x10\x00\x12!\n" +
@@ -4997,7 +5201,7 @@ func file_fairlane_log_v1_record_proto_rawDescGZIP() []byte {
 }
 
 var file_fairlane_log_v1_record_proto_enumTypes = make([]protoimpl.EnumInfo, 6)
-var file_fairlane_log_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 41)
+var file_fairlane_log_v1_record_proto_msgTypes = make([]protoimpl.MessageInfo, 42)
 var file_fairlane_log_v1_record_proto_goTypes = []any{
 	(StepKind)(0),              // 0: fairlane.log.v1.StepKind
 	(Bypass)(0),                // 1: fairlane.log.v1.Bypass
@@ -5045,71 +5249,74 @@ var file_fairlane_log_v1_record_proto_goTypes = []any{
 	(*FollowUpRecord)(nil),     // 43: fairlane.log.v1.FollowUpRecord
 	(*VisitRecord)(nil),        // 44: fairlane.log.v1.VisitRecord
 	(*RepairRecord)(nil),       // 45: fairlane.log.v1.RepairRecord
-	(*EndRecord)(nil),          // 46: fairlane.log.v1.EndRecord
-	(*Settings)(nil),           // 47: fairlane.log.v1.Settings
-	(*QueueSettings)(nil),      // 48: fairlane.log.v1.QueueSettings
-	(State)(0),                 // 49: fairlane.log.v1.State
-	(*Job)(nil),                // 50: fairlane.log.v1.Job
-	(*Lane)(nil),               // 51: fairlane.log.v1.Lane
-	(*Result)(nil),             // 52: fairlane.log.v1.Result
-	(Reason)(0),                // 53: fairlane.log.v1.Reason
-	(Mode)(0),                  // 54: fairlane.log.v1.Mode
-	(*Schedule)(nil),           // 55: fairlane.log.v1.Schedule
-	(FireCause)(0),             // 56: fairlane.log.v1.FireCause
-	(*Refusal)(nil),            // 57: fairlane.log.v1.Refusal
-	(*Param)(nil),              // 58: fairlane.log.v1.Param
-	(*UserSettings)(nil),       // 59: fairlane.log.v1.UserSettings
-	(*LimitSettings)(nil),      // 60: fairlane.log.v1.LimitSettings
-	(*LimitTarget)(nil),        // 61: fairlane.log.v1.LimitTarget
-	(*LimitNumbers)(nil),       // 62: fairlane.log.v1.LimitNumbers
+	(*CheckpointRecord)(nil),   // 46: fairlane.log.v1.CheckpointRecord
+	(*EndRecord)(nil),          // 47: fairlane.log.v1.EndRecord
+	(*Settings)(nil),           // 48: fairlane.log.v1.Settings
+	(*QueueSettings)(nil),      // 49: fairlane.log.v1.QueueSettings
+	(State)(0),                 // 50: fairlane.log.v1.State
+	(*Job)(nil),                // 51: fairlane.log.v1.Job
+	(*Lane)(nil),               // 52: fairlane.log.v1.Lane
+	(*Result)(nil),             // 53: fairlane.log.v1.Result
+	(Reason)(0),                // 54: fairlane.log.v1.Reason
+	(Mode)(0),                  // 55: fairlane.log.v1.Mode
+	(*Schedule)(nil),           // 56: fairlane.log.v1.Schedule
+	(FireCause)(0),             // 57: fairlane.log.v1.FireCause
+	(*Refusal)(nil),            // 58: fairlane.log.v1.Refusal
+	(*Param)(nil),              // 59: fairlane.log.v1.Param
+	(*UserSettings)(nil),       // 60: fairlane.log.v1.UserSettings
+	(*LimitSettings)(nil),      // 61: fairlane.log.v1.LimitSettings
+	(*LimitTarget)(nil),        // 62: fairlane.log.v1.LimitTarget
+	(*LimitNumbers)(nil),       // 63: fairlane.log.v1.LimitNumbers
+	(CheckpointType)(0),        // 64: fairlane.log.v1.CheckpointType
 }
 var file_fairlane_log_v1_record_proto_depIdxs = []int32{
-	47, // 0: fairlane.log.v1.HeaderRecord.settings:type_name -> fairlane.log.v1.Settings
-	48, // 1: fairlane.log.v1.QueueRecord.settings:type_name -> fairlane.log.v1.QueueSettings
+	48, // 0: fairlane.log.v1.HeaderRecord.settings:type_name -> fairlane.log.v1.Settings
+	49, // 1: fairlane.log.v1.QueueRecord.settings:type_name -> fairlane.log.v1.QueueSettings
 	8,  // 2: fairlane.log.v1.QueueRecord.creator:type_name -> fairlane.log.v1.Owner
-	49, // 3: fairlane.log.v1.FinishRecord.state:type_name -> fairlane.log.v1.State
-	50, // 4: fairlane.log.v1.JobRecord.job:type_name -> fairlane.log.v1.Job
+	50, // 3: fairlane.log.v1.FinishRecord.state:type_name -> fairlane.log.v1.State
+	51, // 4: fairlane.log.v1.JobRecord.job:type_name -> fairlane.log.v1.Job
 	9,  // 5: fairlane.log.v1.JobRecord.exclusions:type_name -> fairlane.log.v1.ExclusionRecord
 	10, // 6: fairlane.log.v1.JobRecord.finish:type_name -> fairlane.log.v1.FinishRecord
 	10, // 7: fairlane.log.v1.JobRecord.earlier:type_name -> fairlane.log.v1.FinishRecord
 	12, // 8: fairlane.log.v1.JobRecord.errors:type_name -> fairlane.log.v1.AttemptErrors
 	13, // 9: fairlane.log.v1.AttemptErrors.list:type_name -> fairlane.log.v1.AttemptError
 	15, // 10: fairlane.log.v1.ClaimRecord.charges:type_name -> fairlane.log.v1.Charges
-	51, // 11: fairlane.log.v1.SessionRecord.lanes:type_name -> fairlane.log.v1.Lane
-	52, // 12: fairlane.log.v1.AnswerRecord.result:type_name -> fairlane.log.v1.Result
+	52, // 11: fairlane.log.v1.SessionRecord.lanes:type_name -> fairlane.log.v1.Lane
+	53, // 12: fairlane.log.v1.AnswerRecord.result:type_name -> fairlane.log.v1.Result
 	22, // 13: fairlane.log.v1.Steps.steps:type_name -> fairlane.log.v1.Step
 	0,  // 14: fairlane.log.v1.Step.kind:type_name -> fairlane.log.v1.StepKind
-	53, // 15: fairlane.log.v1.Step.reason:type_name -> fairlane.log.v1.Reason
-	54, // 16: fairlane.log.v1.DecisionRecord.mode:type_name -> fairlane.log.v1.Mode
+	54, // 15: fairlane.log.v1.Step.reason:type_name -> fairlane.log.v1.Reason
+	55, // 16: fairlane.log.v1.DecisionRecord.mode:type_name -> fairlane.log.v1.Mode
 	1,  // 17: fairlane.log.v1.DecisionRecord.bypass:type_name -> fairlane.log.v1.Bypass
-	55, // 18: fairlane.log.v1.ScheduleRecord.schedule:type_name -> fairlane.log.v1.Schedule
+	56, // 18: fairlane.log.v1.ScheduleRecord.schedule:type_name -> fairlane.log.v1.Schedule
 	26, // 19: fairlane.log.v1.ScheduleRecord.totals:type_name -> fairlane.log.v1.ScheduleTotals
-	49, // 20: fairlane.log.v1.ScheduleRecord.last_state:type_name -> fairlane.log.v1.State
-	56, // 21: fairlane.log.v1.WaitingTickRecord.cause:type_name -> fairlane.log.v1.FireCause
+	50, // 20: fairlane.log.v1.ScheduleRecord.last_state:type_name -> fairlane.log.v1.State
+	57, // 21: fairlane.log.v1.WaitingTickRecord.cause:type_name -> fairlane.log.v1.FireCause
 	2,  // 22: fairlane.log.v1.TickRecord.result:type_name -> fairlane.log.v1.TickResult
 	3,  // 23: fairlane.log.v1.TickRecord.reason:type_name -> fairlane.log.v1.TickReason
-	57, // 24: fairlane.log.v1.TickRecord.refusal:type_name -> fairlane.log.v1.Refusal
-	58, // 25: fairlane.log.v1.AuditRecord.about:type_name -> fairlane.log.v1.Param
-	59, // 26: fairlane.log.v1.UserSettingsRecord.settings:type_name -> fairlane.log.v1.UserSettings
-	60, // 27: fairlane.log.v1.LimitRecord.settings:type_name -> fairlane.log.v1.LimitSettings
-	61, // 28: fairlane.log.v1.LimitRecord.stale:type_name -> fairlane.log.v1.LimitTarget
-	61, // 29: fairlane.log.v1.OverrideRecord.target:type_name -> fairlane.log.v1.LimitTarget
-	62, // 30: fairlane.log.v1.OverrideRecord.numbers:type_name -> fairlane.log.v1.LimitNumbers
-	61, // 31: fairlane.log.v1.GateRecord.target:type_name -> fairlane.log.v1.LimitTarget
+	58, // 24: fairlane.log.v1.TickRecord.refusal:type_name -> fairlane.log.v1.Refusal
+	59, // 25: fairlane.log.v1.AuditRecord.about:type_name -> fairlane.log.v1.Param
+	60, // 26: fairlane.log.v1.UserSettingsRecord.settings:type_name -> fairlane.log.v1.UserSettings
+	61, // 27: fairlane.log.v1.LimitRecord.settings:type_name -> fairlane.log.v1.LimitSettings
+	62, // 28: fairlane.log.v1.LimitRecord.stale:type_name -> fairlane.log.v1.LimitTarget
+	62, // 29: fairlane.log.v1.OverrideRecord.target:type_name -> fairlane.log.v1.LimitTarget
+	63, // 30: fairlane.log.v1.OverrideRecord.numbers:type_name -> fairlane.log.v1.LimitNumbers
+	62, // 31: fairlane.log.v1.GateRecord.target:type_name -> fairlane.log.v1.LimitTarget
 	36, // 32: fairlane.log.v1.GateRecord.starts:type_name -> fairlane.log.v1.BucketRecord
 	36, // 33: fairlane.log.v1.GateRecord.cost:type_name -> fairlane.log.v1.BucketRecord
-	49, // 34: fairlane.log.v1.EdgeRecord.state:type_name -> fairlane.log.v1.State
-	49, // 35: fairlane.log.v1.FollowUpRecord.state:type_name -> fairlane.log.v1.State
+	50, // 34: fairlane.log.v1.EdgeRecord.state:type_name -> fairlane.log.v1.State
+	50, // 35: fairlane.log.v1.FollowUpRecord.state:type_name -> fairlane.log.v1.State
 	4,  // 36: fairlane.log.v1.VisitRecord.kind:type_name -> fairlane.log.v1.VisitKind
-	49, // 37: fairlane.log.v1.VisitRecord.state:type_name -> fairlane.log.v1.State
-	49, // 38: fairlane.log.v1.VisitRecord.first_state:type_name -> fairlane.log.v1.State
+	50, // 37: fairlane.log.v1.VisitRecord.state:type_name -> fairlane.log.v1.State
+	50, // 38: fairlane.log.v1.VisitRecord.first_state:type_name -> fairlane.log.v1.State
 	5,  // 39: fairlane.log.v1.VisitRecord.scope:type_name -> fairlane.log.v1.RetryScope
-	57, // 40: fairlane.log.v1.RepairRecord.refusal:type_name -> fairlane.log.v1.Refusal
-	41, // [41:41] is the sub-list for method output_type
-	41, // [41:41] is the sub-list for method input_type
-	41, // [41:41] is the sub-list for extension type_name
-	41, // [41:41] is the sub-list for extension extendee
-	0,  // [0:41] is the sub-list for field type_name
+	58, // 40: fairlane.log.v1.RepairRecord.refusal:type_name -> fairlane.log.v1.Refusal
+	64, // 41: fairlane.log.v1.CheckpointRecord.type:type_name -> fairlane.log.v1.CheckpointType
+	42, // [42:42] is the sub-list for method output_type
+	42, // [42:42] is the sub-list for method input_type
+	42, // [42:42] is the sub-list for extension type_name
+	42, // [42:42] is the sub-list for extension extendee
+	0,  // [0:42] is the sub-list for field type_name
 }
 
 func init() { file_fairlane_log_v1_record_proto_init() }
@@ -5125,7 +5332,7 @@ func file_fairlane_log_v1_record_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_fairlane_log_v1_record_proto_rawDesc), len(file_fairlane_log_v1_record_proto_rawDesc)),
 			NumEnums:      6,
-			NumMessages:   41,
+			NumMessages:   42,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

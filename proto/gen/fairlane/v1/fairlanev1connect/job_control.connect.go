@@ -60,7 +60,7 @@ type JobControlServiceClient interface {
 	UpdateJob(context.Context, *v1.UpdateJobRequest) (*v1.UpdateJobResponse, error)
 	// UpdateMany updates the matching scheduled and pending jobs, in batches like CancelMany.
 	UpdateMany(context.Context, *v1.UpdateManyRequest) (*v1.UpdateManyResponse, error)
-	// RetryWithPayload is JobService.Retry with a different payload.
+	// RetryWithPayload is JobService.Retry with a different payload, and without the job's checkpoints.
 	RetryWithPayload(context.Context, *v1.RetryWithPayloadRequest) (*v1.RetryWithPayloadResponse, error)
 	// DeleteJob deletes a finished job with its payload, result and output. It is refused while a
 	// claim of the job is live. The job's idempotency key stays in use until it expires. It does not
@@ -195,7 +195,7 @@ type JobControlServiceHandler interface {
 	UpdateJob(context.Context, *v1.UpdateJobRequest) (*v1.UpdateJobResponse, error)
 	// UpdateMany updates the matching scheduled and pending jobs, in batches like CancelMany.
 	UpdateMany(context.Context, *v1.UpdateManyRequest) (*v1.UpdateManyResponse, error)
-	// RetryWithPayload is JobService.Retry with a different payload.
+	// RetryWithPayload is JobService.Retry with a different payload, and without the job's checkpoints.
 	RetryWithPayload(context.Context, *v1.RetryWithPayloadRequest) (*v1.RetryWithPayloadResponse, error)
 	// DeleteJob deletes a finished job with its payload, result and output. It is refused while a
 	// claim of the job is live. The job's idempotency key stays in use until it expires. It does not
