@@ -102,6 +102,8 @@ type Offer struct {
 	Resources []Amount   // what is left of them; read only if Counted
 	Filter    *Filter    // nil: no job is skipped
 	Only      *Narrowing // nil: any job; read only by Next
+
+	CannotResume bool // the worker gets no job whose Shape has Resumes
 }
 
 // TakesJob reports whether a job may go to the offer. Exclusions and the filter are by job and

@@ -150,7 +150,7 @@ func (b *Board) partOf(q *queue, job *Job) *part {
 		return q.parts[at]
 	}
 	p := &part{board: b, queue: q, size: SizeOf(uses.MemoryBytes), uses: uses, starAt: gone}
-	if len(uses.Needs) > 0 || uses.Flow != nil || uses.MemoryBytes != p.size.Bytes() {
+	if len(uses.Needs) > 0 || uses.Flow != nil || uses.Resumes || uses.MemoryBytes != p.size.Bytes() {
 		p.shape = &p.uses
 	}
 	p.own.order = byTurn{board: b, mode: &q.mode}

@@ -67,6 +67,7 @@ type Shape struct {
 	MemoryBytes uint64
 	Needs       []Amount // sorted by name
 	Flow        *Flow    // nil: it has no limit and no affinity
+	Resumes     bool     // it has checkpoints, so its worker must be able to resume it
 }
 
 // Uses returns the shape of a job, also if that is only its Size.
@@ -82,6 +83,12 @@ func (s *Shape) compare(other *Shape) int {
 	if s.MemoryBytes != other.MemoryBytes {
 		return cmp.Compare(s.MemoryBytes, other.MemoryBytes)
 	}
+	if s.Resumes != other.Resumes {
+		if s.Resumes {
+			return 1
+		}
+		return -1
+	}
 	order := slices.CompareFunc(s.Needs, other.Needs, func(a, b Amount) int {
 		return cmp.Or(strings.Compare(a.Name, b.Name), cmp.Compare(a.Count, b.Count))
 	})
@@ -94,9 +101,9 @@ func (s *Shape) compare(other *Shape) int {
 
 var noFlow Flow
 
-// Fits reports whether the offer has the memory and the resources for a job of this shape.
+// Fits reports whether the offer has the memory, the resources and the ability for a job of this shape.
 func (o *Offer) Fits(s *Shape) bool {
-	return o.hasMemory(s.MemoryBytes) && (len(s.Needs) == 0 || o.hasResources(s.Needs))
+	return o.hasMemory(s.MemoryBytes) && (len(s.Needs) == 0 || o.hasResources(s.Needs)) && (!s.Resumes || !o.CannotResume)
 }
 
 func (o *Offer) hasMemory(bytes uint64) bool { return !o.Limited || bytes <= o.FreeBytes }
