@@ -215,6 +215,12 @@ func (m *Machine) executeRare(c *logv1.Command, res *logv1.Result) {
 		m.updateMany(op.UpdateMany, res)
 	case *logv1.Command_SealBatch:
 		m.sealBatch(op.SealBatch.GetJob(), res)
+	case *logv1.Command_SaveCheckpoints:
+		m.saveCheckpoints(op.SaveCheckpoints, res)
+	case *logv1.Command_EnqueueChildren:
+		m.enqueueChildren(op.EnqueueChildren, res)
+	case *logv1.Command_SignalJob:
+		m.signalJob(op.SignalJob, res)
 	case *logv1.Command_DeleteJob:
 		m.delete(op.DeleteJob.GetJob(), res)
 	case *logv1.Command_DeleteMany:

@@ -59,12 +59,15 @@ type Attempt struct {
 	Worker string
 	// StartedMs is 0 if it is no longer kept. EndedMs is 0 while the attempt runs.
 	StartedMs, EndedMs int64
-	// Outcome is running, succeeded, failed, timed_out, lost, released, snoozed or cancelled.
+	// Outcome is running, succeeded, failed, timed_out, lost, released, snoozed, suspended or cancelled.
 	Outcome string
 	// Error is set for a failed attempt. ErrorTruncated is true if only its start, or none of it,
 	// is kept.
 	Error          string
 	ErrorTruncated bool
+	// Cost is what the attempt reported, if HasCost is true.
+	Cost    int64
+	HasCost bool
 }
 
 const (
@@ -87,7 +90,10 @@ func attemptOutcome(kind logv1.StepKind) string {
 		return "released"
 	case logv1.StepKind_STEP_KIND_SNOOZED, logv1.StepKind_STEP_KIND_RATE_LIMITED:
 		return "snoozed"
-	case logv1.StepKind_STEP_KIND_CANCELLED, logv1.StepKind_STEP_KIND_BATCH_CANCELLED, logv1.StepKind_STEP_KIND_LET_GO:
+	case logv1.StepKind_STEP_KIND_SUSPENDED:
+		return "suspended"
+	case logv1.StepKind_STEP_KIND_CANCELLED, logv1.StepKind_STEP_KIND_BATCH_CANCELLED, logv1.StepKind_STEP_KIND_PARENT_CANCELLED,
+		logv1.StepKind_STEP_KIND_LET_GO:
 		return "cancelled"
 	}
 	return "lost"
@@ -105,7 +111,8 @@ func (m *Machine) Attempts(id JobID) (list []Attempt) {
 			continue
 		}
 		if len(list) == 0 || list[len(list)-1].Number != step.GetAttempt() {
-			list = append(list, Attempt{Number: step.GetAttempt(), Worker: step.GetWorker(), Outcome: attemptRunning})
+			cost, reported := costOf(rec.Job, step.GetAttempt())
+			list = append(list, Attempt{Number: step.GetAttempt(), Worker: step.GetWorker(), Outcome: attemptRunning, Cost: cost, HasCost: reported})
 		}
 		a := &list[len(list)-1]
 		switch outcome := attemptOutcome(step.GetKind()); {

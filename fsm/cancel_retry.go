@@ -28,7 +28,7 @@ func (m *Machine) cancelJob(id uint64) (did bool, state logv1.State, refusal *lo
 	return did, state, nil
 }
 
-// cancelRecord also cancels the members of a batch, even of one that a failure has cancelled already.
+// cancelRecord also cancels a job's members and children, even if the job has finished already.
 func (m *Machine) cancelRecord(old *jobRec, why logv1.StepKind) (did bool, state logv1.State) {
 	withBatch := why == logv1.StepKind_STEP_KIND_BATCH_CANCELLED
 	if j := old.Job; isFinal(j.State) {
@@ -43,6 +43,9 @@ func (m *Machine) cancelRecord(old *jobRec, why logv1.StepKind) (did bool, state
 			}
 			m.cancelMembers(old)
 		}
+		if !j.Lineage.GetReplaced() {
+			m.cancelChildren(j)
+		}
 		return false, j.State
 	}
 	rec := old.Edit()
@@ -52,6 +55,9 @@ func (m *Machine) cancelRecord(old *jobRec, why logv1.StepKind) (did bool, state
 	rec.Job.CancelledBy = m.batch.by
 	if withBatch && rec.Job.Attempt == 0 {
 		rec.Job.Error = "cancelled with batch " + number(rec.Job.Limits.GetBatch())
+	}
+	if why == logv1.StepKind_STEP_KIND_PARENT_CANCELLED && rec.Job.Attempt == 0 {
+		rec.Job.Error = "cancelled with its parent, job " + number(rec.Job.Resume.Parent)
 	}
 	m.note(rec, why, 0)
 	if old.Job.State == running {
@@ -63,6 +69,7 @@ func (m *Machine) cancelRecord(old *jobRec, why logv1.StepKind) (did bool, state
 	if rec.Job.Attempt == 0 || m.rules >= RepairRules { // before, the members of a batch that had run had all finished
 		m.cancelMembers(rec)
 	}
+	m.cancelChildren(rec.Job)
 	return true, cancelled
 }
 
@@ -71,7 +78,7 @@ func (m *Machine) retry(r *logv1.Retry, res *logv1.Result) {
 		m.repair(r, res)
 		return
 	}
-	made, deduplicated, refusal := m.retryJob(r.GetJob(), r.GetPayload(), false)
+	made, deduplicated, refusal := m.retryJob(r.GetJob(), retryRequest{payload: r.GetPayload(), fresh: r.GetFresh()})
 	if res.Refusal = refusal; refusal != nil {
 		return
 	}
@@ -81,26 +88,34 @@ func (m *Machine) retry(r *logv1.Retry, res *logv1.Result) {
 	}
 }
 
+// retryRequest says how a job is retried.
+type retryRequest struct {
+	payload  *logv1.Payload // nil: it keeps its own
+	fresh    bool           // it inherits no checkpoints, as with a payload
+	bulk     bool
+	byParent bool
+}
+
 // retryJob enqueues a failed, timed out or cancelled job once more, as a new job. Both link to each other. It is deduplicated if a retry in
 // the job's place is unfinished or has succeeded.
-func (m *Machine) retryJob(id uint64, payload *logv1.Payload, bulk bool) (made uint64, deduplicated bool, refusal *logv1.Refusal) {
+func (m *Machine) retryJob(id uint64, r retryRequest) (made uint64, deduplicated bool, refusal *logv1.Refusal) {
 	old, refusal := m.retried(id)
 	if refusal != nil {
 		return 0, false, refusal
 	}
 	j := old.Job
 	switch {
-	case !isUnsuccessful(j.State) && isRetryInPlace(j) && payload == nil:
+	case !isUnsuccessful(j.State) && isRetryInPlace(j) && r.payload == nil && (!r.fresh || ownerOf(j) == j.Id):
 		return j.Id, true, nil
 	case !isUnsuccessful(j.State):
 		return 0, false, wrongState(j.Id, stateName(j.State))
 	case isSuperseded(j):
 		return 0, false, supersededRefusal(j)
 	case m.rules >= RepairRules && m.hasPlace(j):
-		made, refusal = m.retryInPlace(old, payload, bulk)
+		made, refusal = m.retryInPlace(old, r)
 		return made, false, refusal
 	}
-	rec, refusal := m.draftRetry(old, payload, func(retry *logv1.Job) { detach(retry, j.Id) })
+	rec, refusal := m.draftRetry(old, r.payload, func(retry *logv1.Job) { detach(retry, j.Id) })
 	if refusal != nil {
 		return 0, false, refusal
 	}
@@ -137,7 +152,7 @@ func (m *Machine) draftRetry(old *jobRec, payload *logv1.Payload, relink func(*l
 	}
 	rec.Payload = len(j.Payload)
 	j.Attempt, j.Charged, j.StartedMs, j.FinishedMs, j.Fence, j.Worker, j.Lane = 0, 0, 0, 0, 0, "", 0
-	j.Result, j.Error, j.RetriedAs, j.DueMs, j.Progress = nil, "", 0, 0, nil
+	j.Result, j.Error, j.RetriedAs, j.DueMs, j.Progress, j.Resume = nil, "", 0, 0, nil, nil
 	j.RetryOf, j.EnqueuedMs, j.By, j.CancelledBy = old.Job.Id, m.wall, m.batch.by, ""
 	j.Schedule, j.ScheduleId, j.FireMs, j.FireCause = "", 0, 0, 0 // a run by hand is no instance
 	relink(j)

@@ -78,6 +78,10 @@ func (m *Machine) runTimers() {
 	runDue(m, m.sealEnds, m.wall, func(s stamp) int64 { return s.at }, func(s stamp) { m.expireUnsealed(s.id) })
 	runDue(m, m.dues, m.wall, func(s stamp) int64 { return s.at }, func(s stamp) {
 		old, _ := m.jobs.FindActive(s.id)
+		if IsSuspended(old.Job) {
+			m.timeOutSignal(old)
+			return
+		}
 		if old = m.caughtUp(old); old == nil {
 			return
 		}

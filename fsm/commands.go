@@ -51,8 +51,8 @@ const (
 // rowOf is the table of log commands. It is a type switch because every job needs several lookups,
 // and a map is slower. It panics for a command without a row, which TestEveryCommandHasRow finds.
 //
-// Fire counts as addsNone because a delayed one would miss runs, and Output because running jobs
-// could not finish without it.
+// Fire counts as addsNone because a delayed one would miss runs, and Output and SaveCheckpoints
+// because running jobs could not finish without them.
 func rowOf(c *logv1.Command) commandRow {
 	switch c.GetOp().(type) {
 	case *logv1.Command_Register:
@@ -141,6 +141,12 @@ func rowOf(c *logv1.Command) commandRow {
 		return commandRow{formatFlow, &clients, bulkWeight, handling{late, normal, addsNone, once}}
 	case *logv1.Command_SealBatch:
 		return commandRow{formatFlow, &clients, unitWeight, handling{late, normal, addsNone, once}}
+	case *logv1.Command_SaveCheckpoints:
+		return commandRow{ResumeRules, &workers, saveWeight, handling{early, normal, addsNone, rerun}}
+	case *logv1.Command_EnqueueChildren:
+		return commandRow{ResumeRules, &clients, childrenWeight, handling{late, normal, addsJobs, rerun}}
+	case *logv1.Command_SignalJob:
+		return commandRow{ResumeRules, &clients, unitWeight, handling{late, normal, addsNone, once}}
 	case nil: // an empty command, which Apply rejects
 		return commandRow{formatBase, &operators, unitWeight, handling{late, normal, addsNone, once}}
 	}
@@ -158,6 +164,9 @@ func Queueing(c *logv1.Command) (weight int, isUrgent, isLazy, addsNewJobs bool)
 // itemsPerWeight is how many output parts or fire times cost as much as one simple command.
 const itemsPerWeight = 16
 
+// checkpointsPerWeight is the same for saving or deleting checkpoints.
+const checkpointsPerWeight = 4
+
 func unitWeight(*logv1.Command) int { return 1 }
 
 func outputWeight(c *logv1.Command) int { return len(c.GetOutput().GetParts()) / itemsPerWeight }
@@ -168,6 +177,19 @@ func enqueueWeight(c *logv1.Command) int {
 		prerequisites += len(job.GetLimits().GetAfter()) + len(job.GetLimits().GetAfterPositions())
 	}
 	return max(len(jobs), prerequisites*MaxJobsAtOnce/MaxAfterAtOnce)
+}
+
+func saveWeight(c *logv1.Command) int {
+	return len(c.GetSaveCheckpoints().GetCheckpoints()) / checkpointsPerWeight
+}
+
+// childrenWeight counts a child as two jobs, because it also changes its parent.
+func childrenWeight(c *logv1.Command) int {
+	children, prerequisites := c.GetEnqueueChildren().GetChildren(), 0
+	for _, child := range children {
+		prerequisites += len(child.GetJob().GetLimits().GetAfter())
+	}
+	return max(2*len(children), prerequisites*MaxJobsAtOnce/MaxAfterAtOnce)
 }
 
 func bulkWeight(c *logv1.Command) int {

@@ -200,8 +200,10 @@ func (m *Machine) gated(queue, user string) bool {
 	return in != nil && in.shut
 }
 
-// IsRetrying reports whether a job is scheduled and has a failed attempt.
-func IsRetrying(j *logv1.Job) bool { return j.GetState() == scheduled && j.GetCharged() > 0 }
+// IsRetrying reports whether a job is scheduled, has a failed attempt and is not suspended.
+func IsRetrying(j *logv1.Job) bool {
+	return j.GetState() == scheduled && j.GetCharged() > 0 && !IsSuspended(j)
+}
 
 // delay counts a scheduled job that came or went.
 func (q *queueLive) delay(j *logv1.Job, by int64) {

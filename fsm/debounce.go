@@ -133,4 +133,5 @@ func (m *Machine) cancelSuperseded(old, rec *jobRec) {
 	m.note(rec, logv1.StepKind_STEP_KIND_SUPERSEDED_CANCELLED, 0)
 	m.end(old, rec, cancelled, false)
 	m.jobEvent(JobCancelled, j)
+	m.cancelChildren(j)
 }

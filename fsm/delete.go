@@ -48,6 +48,9 @@ func (m *Machine) deleteFinished(id uint64) (work int, refusal *logv1.Refusal) {
 	if m.isKeptForUnfinishedBatch(j) {
 		return 0, refuse(logv1.Reason_REASON_WRONG_STATE, "job", number(id), "state", "kept_for_"+number(j.Limits.GetBatch()))
 	}
+	if parent, ok := m.parentOf(j); ok && j.Resume.Attached && !m.isSettled(parent.Job) {
+		return 0, wrongState(id, "child_of_"+number(parent.Job.Id))
+	}
 	m.event(Event{Kind: JobDeleted, Job: JobID(id), Queue: j.Queue, User: j.User, State: j.State, Schedule: j.Schedule})
 	return m.deleteJob(id), nil
 }

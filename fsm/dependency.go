@@ -351,7 +351,7 @@ func (m *Machine) cancelMembers(old *jobRec) {
 
 // unlink removes a job that is deleted from the indexes, and returns how much work that was.
 func (m *Machine) unlink(j *logv1.Job) (work int) {
-	if j.Lineage.GetReplaced() || j.Limits == nil && j.Lineage == nil && m.dependents.Len() == 0 {
+	if j.Lineage.GetReplaced() || j.Limits == nil && j.Lineage == nil && j.Resume == nil && m.dependents.Len() == 0 {
 		return 0
 	}
 	origin, after := originOf(j), j.Limits.GetAfter()
@@ -364,6 +364,9 @@ func (m *Machine) unlink(j *logv1.Job) (work int) {
 		work = m.dropOrigin(j)
 	} else if j.Prerequisites.GetUnfinished() > 0 {
 		work = len(after)
+	}
+	if j.Resume != nil {
+		work += m.unlinkResume(j)
 	}
 	for _, id := range after {
 		m.dependents.Delete(edge{id, origin})

@@ -110,7 +110,7 @@ const (
 
 // followPrerequisites says which job holds up a blocked one, or which jobs a cancelled one needs.
 func (i *Insight) followPrerequisites(a *WhyAnswer) {
-	if j := a.Job; IsBlocked(j) {
+	if j := a.Job; IsBlocked(j) || awaitsChildren(j) {
 		a.BlockedBy = i.blockerOf(j)
 	} else if j.Prerequisites.GetCause() != 0 && j.RetriedAs == 0 {
 		causes, _ := i.causesOf(j, maxWhyCauses, maxWhyLooks)
@@ -120,7 +120,7 @@ func (i *Insight) followPrerequisites(a *WhyAnswer) {
 	}
 }
 
-// blockerOf descends through unfinished prerequisites. It returns nil if j waits for no other job.
+// blockerOf descends through unfinished prerequisites and children. It returns nil if j waits for no other job.
 func (f *facts) blockerOf(j *logv1.Job) (blocker *logv1.Job) {
 	for looks := 0; looks < maxWhyLooks; j = blocker {
 		if c, claimed := f.claims.Get(j.Lineage.GetPriorFence()); claimed {
@@ -128,6 +128,9 @@ func (f *facts) blockerOf(j *logv1.Job) (blocker *logv1.Job) {
 			return rec.Job
 		}
 		next := f.unfinishedNeed(j, &looks)
+		if next == nil {
+			next = f.unfinishedChild(j, &looks)
+		}
 		if next == nil {
 			break
 		}

@@ -27,10 +27,11 @@ type links struct {
 	currents    *btree.Map[uint64, uint64] // by origin, if the current job is a retry
 	memberIndex *btree.BTreeG[edge]        // to every stored member, even of a batch that was deleted
 	dependents  *btree.BTreeG[edge]        // to every stored job that names the first in after
+	childIndex  *btree.BTreeG[edge]        // to every stored child, even of a parent that was deleted
 }
 
 func emptyLinks() links {
-	return links{new(btree.Map[uint64, uint64]), newTree(edgeLess), newTree(edgeLess)}
+	return links{new(btree.Map[uint64, uint64]), newTree(edgeLess), newTree(edgeLess), newTree(edgeLess)}
 }
 
 func emptyDependencyFacts() dependencyFacts {
@@ -40,15 +41,16 @@ func emptyDependencyFacts() dependencyFacts {
 
 func (f *dependencyFacts) copy() dependencyFacts {
 	return dependencyFacts{f.edges.Copy(), f.followUps.Copy(), f.countedRetries.Copy(), f.visits.Copy(), f.repairs.Copy(),
-		links{f.currents.Copy(), f.memberIndex.Copy(), f.dependents.Copy()}}
+		links{f.currents.Copy(), f.memberIndex.Copy(), f.dependents.Copy(), f.childIndex.Copy()}}
 }
 
 type dependencyDerived struct {
 	uniques       map[uniqueID]uint64
-	sealEnds      *btree.BTreeG[stamp] // (expiry, job) of batches that wait for their seal
-	memberCount   map[uint64]int64     // of those in memberIndex, by batch
-	failedMembers map[uint64]int64     // those whose current job is unsuccessful
-	newest        map[uniqueID]uint64  // the debounced job that the next one supersedes
+	sealEnds      *btree.BTreeG[stamp]  // (expiry, job) of batches that wait for their seal
+	memberCount   map[uint64]int64      // of those in memberIndex, by batch
+	failedMembers map[uint64]int64      // those whose current job is unsuccessful
+	newest        map[uniqueID]uint64   // the debounced job that the next one supersedes
+	attached      map[uint64]attachment // by the origin of a child
 
 	queued     map[visitKey]uint64 // the number of each visit
 	walks      map[string]int64    // by user: the visits of repairs
@@ -66,7 +68,7 @@ type dependencyDerived struct {
 func emptyDependencyDerived() dependencyDerived {
 	return dependencyDerived{
 		uniques: map[uniqueID]uint64{}, sealEnds: newTree(stampLess), memberCount: map[uint64]int64{}, failedMembers: map[uint64]int64{},
-		newest: map[uniqueID]uint64{},
+		newest: map[uniqueID]uint64{}, attached: map[uint64]attachment{},
 		queued: map[visitKey]uint64{}, walks: map[string]int64{}, repairWork: map[uint64]int64{}, undecided: newTree(undecidedLess),
 		keepsFrom: map[uint64]uint64{}, keptByTime: newTree(stampLess), keptByUser: newTree(keptResultLess), keepers: map[string]keeper{},
 		keptFor: map[uint64]int64{}, keeperRanks: [...]*btree.BTreeG[nameStamp]{newTree(nameStampLess), newTree(nameStampLess)},
@@ -146,8 +148,8 @@ func (m *Machine) rebuildFollowUps() {
 	})
 }
 
-// enlistDependencies indexes a restored job that has options or a lineage. Whether another job is
-// kept for it is decided afterwards, by reshelveLinked.
+// enlistDependencies indexes a restored job that has options, a lineage or a parent. Whether another
+// job is kept for it is decided afterwards, by reshelveLinked.
 func (m *Machine) enlistDependencies(j *logv1.Job, settled bool) error {
 	if !settled && holdsKey(j) {
 		if other, held := m.uniques[uniqueOf(j)]; held {
@@ -181,5 +183,6 @@ func (m *Machine) enlistDependencies(j *logv1.Job, settled bool) error {
 	if j.Lineage.GetRepairing() {
 		m.countUndecided(j, 1)
 	}
+	m.enlistChild(j)
 	return nil
 }

@@ -25,6 +25,10 @@ func (m *Machine) enqueue(e *logv1.Enqueue, r *enqueueReply) {
 	for i, n := range jobs {
 		m.enqueueOne(m.asUser(n), outcomes[i])
 	}
+	m.runDeferred()
+}
+
+func (m *Machine) runDeferred() {
 	for _, run := range m.batch.deferred {
 		run()
 	}
@@ -81,6 +85,7 @@ func (m *Machine) enqueueOne(n *logv1.NewJob, out *logv1.EnqueueOutcome) {
 func (m *Machine) create(n *logv1.NewJob, a *admission) uint64 {
 	rec := m.jobOf(n, &a.demand)
 	j := rec.Job
+	j.Resume = a.resume
 	var replaced int32
 	if n.GetInsertFront() {
 		replaced, j.Priority = j.Priority, m.priorityAtFront(j)
@@ -223,6 +228,7 @@ type admission struct {
 	replaces bool
 	// plannedHolder is the ID that the holder will get, if it is an earlier job of the plan.
 	plannedHolder uint64
+	resume        *logv1.Resume // of a child
 }
 
 // admit checks one job of a sender, beside those that the plan holds, and adds it to the plan; nil: it is alone. It changes nothing of

@@ -35,11 +35,13 @@ const (
 	ScheduleCoalesced
 	JobUpdated
 	JobDeleted
+	JobSuspended
 )
 
 var eventNames = [...]string{"", "JobEnqueued", "JobReady", "JobClaimed", "JobFinished", "JobRetry", "JobReleased", "JobCancelled", "LeaseEnded",
 	"RunLimit", "SessionOpened", "SessionReplaced", "SessionEnded", "WorkerDraining", "QueueChanged", "SettingsChanged", "NodeChanged",
-	"ScheduleChanged", "ScheduleFired", "ScheduleMissed", "ScheduleSkipped", "ScheduleCoalesced", "JobUpdated", "JobDeleted"}
+	"ScheduleChanged", "ScheduleFired", "ScheduleMissed", "ScheduleSkipped", "ScheduleCoalesced", "JobUpdated", "JobDeleted",
+	"JobSuspended"}
 
 // String is the kind's name.
 func (k EventKind) String() string {
@@ -119,7 +121,7 @@ type Outcome struct {
 	News []SessionID
 	// WallMs is the machine's wall clock during the batch: the time of all its events.
 	WallMs int64
-	// Outputs lists the jobs whose output, progress or counts of prerequisites changed, once each, rising.
+	// Outputs lists the jobs whose output, progress, checkpoints or counts of prerequisites or children changed, once each, rising.
 	Outputs []JobID
 	// KeysChanged: an API key, one of its secrets or the setting auth changed, or a key or secret expired.
 	KeysChanged bool

@@ -49,6 +49,9 @@ func (m *Machine) finish(f *logv1.Finish, r *finishReply) {
 	}
 	rec := old.EditFinish(room)
 	rec.Finish.Fence, rec.Finish.Hash, rec.Finish.Cancelled = f.GetFence(), hash, old.Job.State == cancelled
+	if f.Cost != nil && m.rules >= ResumeRules {
+		recordCost(rec.Job, f.GetCost())
+	}
 	switch {
 	case rec.Finish.Cancelled:
 		m.note(rec, logv1.StepKind_STEP_KIND_LET_GO, 0)
@@ -123,7 +126,14 @@ func (m *Machine) outcome(f *logv1.Finish, old, rec *jobRec) {
 		m.note(rec, logv1.StepKind_STEP_KIND_SUCCEEDED, 0)
 		m.end(old, rec, succeeded, false)
 		m.jobEvent(JobFinished, j)
+	case *logv1.Finish_Suspend:
+		m.trackSuccess(f.GetSession(), j)
+		m.suspend(old, rec, o.Suspend)
 	case *logv1.Finish_Failure:
+		if cause := o.Failure.GetCause(); cause != 0 && !m.failedByChild(j, cause) {
+			m.suspend(old, rec, nil)
+			return
+		}
 		if !o.Failure.GetDiscard() || m.rules < formatBounds { // a discard is the handler's verdict on the job
 			m.trackFailure(f.GetSession(), j)
 		}

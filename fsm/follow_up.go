@@ -49,7 +49,7 @@ func (m *Machine) hasFollowUps() bool { return m.followUps.Len()+m.visits.Len() 
 // startFollowUps is called when a job settles.
 func (m *Machine) startFollowUps(j *logv1.Job) {
 	if m.rules >= RepairRules {
-		if j.Prerequisites != nil || j.Limits.GetBatch() != 0 || j.Lineage != nil || m.dependents.Len() > 0 {
+		if j.Prerequisites != nil || j.Limits.GetBatch() != 0 || j.Lineage != nil || j.Resume != nil || m.dependents.Len() > 0 {
 			m.startVisits(j)
 		}
 		return

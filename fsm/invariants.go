@@ -17,10 +17,10 @@ import (
 func (m *Machine) CheckInvariants() error {
 	c := &check{m: m, claims: map[uint64]uint64{}, queues: map[string]*queueLive{}, users: make(map[string]*userLive, len(m.userLive)), oldest: map[string]scheduler.Job{},
 		numbers: map[uint64]bool{}, coordinators: map[string]*coordinatorCheck{}, ledger: newLedger(), dependencies: newDependencyCheck(),
-		owned: map[*owner][byAge]int64{}, extras: newExtrasIndex()}
+		owned: map[*owner][byAge]int64{}, extras: newExtrasIndex(), resume: newResumeCheck()}
 	for _, step := range []func() error{c.checkClaims, c.checkScheduleRecords, c.checkLimitRecords, c.checkJobs, c.checkQueues, c.checkUsers, c.checkSessions, c.checkCoordinators,
 		c.checkDecisions, c.checkOutput, c.checkSchedules, c.checkKeys, c.checkHolds, c.checkTracks, c.checkGates, c.checkAccounts, c.checkWarmths,
-		c.checkWaits, c.checkDependencies, c.checkLedger, c.checkOwners, c.checkExtras, c.checkRevoked, c.checkBytes, c.checkIdentity} {
+		c.checkWaits, c.checkDependencies, c.checkResume, c.checkLedger, c.checkOwners, c.checkExtras, c.checkRevoked, c.checkBytes, c.checkIdentity} {
 		if err := step(); err != nil {
 			return fmt.Errorf("broken invariant: %w", err)
 		}
@@ -54,6 +54,7 @@ type check struct {
 	numbers      map[uint64]bool // of waiting ticks and tick records
 	coordinators map[string]*coordinatorCheck
 	dependencies dependencyCheck
+	resume       resumeCheck
 }
 
 func (c *check) queue(name string) *queueLive {
@@ -159,11 +160,11 @@ func (c *check) checkJob(id uint64, r *jobRec, final bool) error {
 	if onBoard != (j.State == pending) || (j.State == running) != (claimed && !final) {
 		return fmt.Errorf("job %d is %v, claimed %v, on the board %v", id, j.State, claimed, onBoard)
 	}
-	if _, due := m.dues.Get(stamp{j.DueMs, id}); due != (j.State == scheduled && !IsBlocked(j)) {
+	if _, due := m.dues.Get(stamp{j.DueMs, id}); due != isDelayed(j) {
 		return fmt.Errorf("job %d is %v, with a due time %v", id, j.State, due)
 	}
 	if j.State == scheduled {
-		if !IsBlocked(j) {
+		if isDelayed(j) {
 			c.dues++
 		}
 		q.delay(j, 1)
@@ -187,7 +188,7 @@ func (c *check) checkJob(id uint64, r *jobRec, final bool) error {
 	if err := checkSteps(r); err != nil {
 		return err
 	}
-	if err := cmp.Or(c.checkInstance(j), c.checkShape(j), c.checkErrors(r), c.dependentJob(r, final && !claimed)); err != nil {
+	if err := cmp.Or(c.checkInstance(j), c.checkShape(j), c.checkErrors(r), c.resumableJob(j), c.dependentJob(r, final && !claimed)); err != nil {
 		return err
 	}
 	bytes := enqueuedBytes(r)

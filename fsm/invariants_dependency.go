@@ -28,7 +28,7 @@ func newDependencyCheck() dependencyCheck {
 func (c *check) dependentJob(r *jobRec, settled bool) error {
 	m, j, d := c.m, r.Job, &c.dependencies
 	l, p := j.Limits, j.Prerequisites
-	if p == nil && j.Lineage == nil && oneJobOption(l) == "" && len(m.keptFor) == 0 {
+	if p == nil && j.Lineage == nil && j.Resume == nil && oneJobOption(l) == "" && len(m.keptFor) == 0 {
 		return nil
 	}
 	if settled && m.isKept(j) {

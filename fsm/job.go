@@ -127,7 +127,7 @@ func (m *Machine) enterState(rec *jobRec) {
 
 // timerOf returns the timer of a scheduled job and its tree; nil: the job waits only for other jobs.
 func (m *Machine) timerOf(j *logv1.Job) (*btree.BTreeG[stamp], stamp) {
-	if !IsBlocked(j) {
+	if isDelayed(j) {
 		return m.dues, stamp{j.DueMs, j.Id}
 	}
 	if at := SealBy(j); at != 0 {
@@ -136,14 +136,18 @@ func (m *Machine) timerOf(j *logv1.Job) (*btree.BTreeG[stamp], stamp) {
 	return nil, stamp{}
 }
 
+// isDelayed reports whether a job becomes pending at its due time.
+func isDelayed(j *logv1.Job) bool { return j.State == scheduled && !mustWait(j) && !awaitsChildren(j) }
+
 func boardJob(j *logv1.Job) scheduler.Job {
 	job := scheduler.Job{ID: JobID(j.Id), Queue: j.Queue, User: j.User, Priority: j.Priority, Place: scheduler.Place(j.Place),
 		Size: scheduler.SizeOf(j.MemoryBytes), Coordinator: j.Coordinator, Due: j.FirstDueMs, Kind: j.Kind}
-	if j.MemoryBytes == 0 && j.Limits == nil {
+	if j.MemoryBytes == 0 && j.Limits == nil && j.Resume == nil {
 		return job
 	}
-	if s := shapeOf(j); !s.isPlain() {
+	if s := shapeOf(j); !s.isPlain() || j.Resume.GetResumes() {
 		uses := s.uses()
+		uses.Resumes = j.Resume.GetResumes()
 		if s.limits != "" || s.affinity != "" {
 			n := namedIn(j)
 			uses.Flow, job.Key = &scheduler.Flow{Limits: n.limits, Affinity: s.affinity}, n.key
@@ -186,6 +190,9 @@ func (m *Machine) schedule(old, rec *jobRec, due int64) {
 // end makes a job final. What excluded workers from it is dropped. With no claim alive it settles at once.
 func (m *Machine) end(old, rec *jobRec, s logv1.State, claimLives bool) {
 	rec.Job.State, rec.Job.FinishedMs = s, m.wall
+	if rec.Job.Resume != nil {
+		m.endResume(rec.Job)
+	}
 	m.stopRepairing(rec.Job)
 	m.countFailedMember(rec.Job, 1)
 	m.dropExclusions(rec)

@@ -52,6 +52,12 @@ func (m *Machine) judgeLimits(k *logv1.ApiKey, c *logv1.Command) *logv1.Refusal 
 		return m.ownsSession(k, op.Release.GetSession())
 	case *logv1.Command_Output:
 		return m.ownsSession(k, op.Output.GetSession())
+	case *logv1.Command_SaveCheckpoints:
+		return m.ownsSession(k, op.SaveCheckpoints.GetSession())
+	case *logv1.Command_EnqueueChildren:
+		return m.ownsSession(k, op.EnqueueChildren.GetSession())
+	case *logv1.Command_SignalJob:
+		return m.ownsJob(k, op.SignalJob.GetJob())
 	case *logv1.Command_Deregister:
 		return m.ownsSession(k, op.Deregister.GetSession())
 	case *logv1.Command_Drain:
@@ -108,6 +114,10 @@ func (m *Machine) rolesFor(k *logv1.ApiKey, c *logv1.Command) []logv1.Role {
 	switch op := c.GetOp().(type) {
 	case *logv1.Command_Deregister:
 		if m.rules < formatFlow { // a client could not yet end its own session
+			return workers
+		}
+	case *logv1.Command_EnqueueChildren:
+		if !hasRole(k, workers...) { // it needs both roles
 			return workers
 		}
 	case *logv1.Command_SetQueue:

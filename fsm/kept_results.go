@@ -42,6 +42,9 @@ func (m *Machine) isKept(j *logv1.Job) bool {
 	if len(m.keptFor) > 0 && m.keptFor[j.Id] > 0 {
 		return true
 	}
+	if r := j.Resume; r != nil && (r.Attached || hasUnfinishedChildren(j) && !j.Lineage.GetReplaced()) {
+		return true
+	}
 	if j.Limits == nil && j.Lineage == nil {
 		return false
 	}
@@ -169,7 +172,7 @@ func (m *Machine) isKeptForBatch(j *logv1.Job) bool {
 }
 
 func (m *Machine) keptBytes(rec *jobRec) int64 {
-	return enqueuedBytes(rec) + int64(len(rec.Job.Result)+len(rec.Job.Error)) + m.kept[rec.Job.Id]
+	return enqueuedBytes(rec) + int64(len(rec.Job.Result)+len(rec.Job.Error)) + m.kept[rec.Job.Id] + rec.Job.Resume.GetBytes()
 }
 
 // releaseKept moves a job that was kept into the history, unless it is kept for another reason too.

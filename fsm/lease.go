@@ -18,6 +18,9 @@ func (m *Machine) heartbeat(h *logv1.Heartbeat, r *heartbeatReply) {
 	if res.Refusal = refusal; refusal != nil {
 		return
 	}
+	if h.GetResumable() {
+		m.markResumable(s)
+	}
 	out := &r.out
 	out.Draining = s.draining
 	if out.Statuses = r.statuses[:0]; len(h.GetFences()) > len(r.statuses) {

@@ -14,7 +14,7 @@ const (
 	heldJobs        = iota // unfinished jobs: not final, or with a live claim
 	heldJobBytes           // of those, as they were enqueued, and the errors of their attempts
 	heldFinished           // jobs in the history
-	heldOtherBytes         // of those, and of output, schedules and idempotency keys
+	heldOtherBytes         // of those, and of output, checkpoints, schedules and idempotency keys
 	heldAnswerBytes        // of the stored answers of its sessions
 	heldIdempotencyKeys
 	heldQueues
@@ -101,6 +101,7 @@ type ledger struct {
 	users, keys holdings
 	shapes      map[heldShape]int64 // unfinished jobs
 	allShapes   int64
+	checkpoints map[extrasHolder]int64 // bytes of those of unfinished jobs
 }
 
 type heldShape struct {
@@ -117,13 +118,13 @@ const (
 )
 
 func newLedger() *ledger {
-	return &ledger{users: holdings{}, keys: holdings{}, shapes: map[heldShape]int64{}}
+	return &ledger{users: holdings{}, keys: holdings{}, shapes: map[heldShape]int64{}, checkpoints: map[extrasHolder]int64{}}
 }
 
 func (l *ledger) equal(other *ledger) bool {
 	same := func(a, b *holding) bool { return *a == *b }
 	return maps.EqualFunc(l.users, other.users, same) && maps.EqualFunc(l.keys, other.keys, same) &&
-		maps.Equal(l.shapes, other.shapes) && l.allShapes == other.allShapes
+		maps.Equal(l.shapes, other.shapes) && l.allShapes == other.allShapes && maps.Equal(l.checkpoints, other.checkpoints)
 }
 
 // charge counts something for a user, and for the sender if that is an API key.
@@ -153,10 +154,24 @@ func (l *ledger) countUnfinished(j *logv1.Job, bytes, by int64) {
 	if j.MemoryBytes != 0 || j.Limits != nil {
 		l.countShape(j.User, j.By, shapeOf(j), by)
 	}
+	if j.Resume != nil {
+		l.countCheckpoints(j, by*j.Resume.Bytes)
+	}
+}
+
+// countCheckpoints counts a change in the bytes of an unfinished job's checkpoints.
+func (l *ledger) countCheckpoints(j *logv1.Job, grown int64) {
+	if grown == 0 {
+		return
+	}
+	l.countOutput(j, grown)
+	for _, h := range [...]extrasHolder{{byUser, j.User}, {byQueue, j.Queue}, {byKey, keyName(j.By)}} {
+		tally(l.checkpoints, h, grown)
+	}
 }
 
 func (l *ledger) countFinished(j *logv1.Job, bytes, by int64) {
-	l.charge(j.User, j.By, &holding{heldFinished: 1, heldOtherBytes: bytes + int64(len(j.Result)+len(j.Error))}, by)
+	l.charge(j.User, j.By, &holding{heldFinished: 1, heldOtherBytes: bytes + int64(len(j.Result)+len(j.Error)) + j.Resume.GetBytes()}, by)
 }
 
 func (l *ledger) countShape(user, sender string, s shape, by int64) {

@@ -195,10 +195,15 @@ func checkFinish(f *logv1.Finish) *logv1.Refusal {
 		if !utf8.ValidString(o.Failure.GetError()) {
 			return invalid("error", o.Failure.GetError(), "text")
 		}
+		if o.Failure.GetCause() != 0 && !o.Failure.GetDiscard() {
+			return invalid("cause", number(o.Failure.GetCause()), "a cause only together with discard")
+		}
 		return within("retry_after_ms", o.Failure.RetryAfterMs, 0, mostMillis)
 	case *logv1.Finish_Snooze:
 		delay := o.Snooze.GetDelayMs()
 		return firstOf(within("delay_ms", &delay, 0, mostMillis), checkText("limit", o.Snooze.GetLimit(), 0, MaxScheduleNameBytes+1+MaxLimitKeyBytes))
+	case *logv1.Finish_Suspend:
+		return checkSuspend(o.Suspend)
 	default:
 		return invalid("outcome", "none", "success, failure or snooze")
 	}

@@ -85,7 +85,8 @@ func (f *facts) retried(id uint64) (*jobRec, *logv1.Refusal) {
 // hasPlace reports whether a plain retry replaces a current job. A job that has a separate retry has
 // given its work to that one, and stays where it is.
 func (f *facts) hasPlace(j *logv1.Job) bool {
-	return j.RetriedAs == 0 && (isRetryInPlace(j) || hasNeeds(j) || j.Limits.GetBatch() != 0 || isNewest(j) || f.hasDependents(j.Id))
+	return j.RetriedAs == 0 && (isRetryInPlace(j) || hasNeeds(j) || j.Limits.GetBatch() != 0 || isNewest(j) || f.hasDependents(j.Id) ||
+		j.Resume.GetResumes() || j.Resume.GetParent() != 0)
 }
 
 func (f *facts) hasDependents(origin uint64) bool {
@@ -94,9 +95,15 @@ func (f *facts) hasDependents(origin uint64) bool {
 }
 
 // retryInPlace is a plain retry of a job that has a place.
-func (m *Machine) retryInPlace(old *jobRec, payload *logv1.Payload, bulk bool) (uint64, *logv1.Refusal) {
-	j, refusal := m.replace(old, payload, logv1.StepKind_STEP_KIND_RETRIED_BY_HAND, func(retry *logv1.Job) {
-		retry.Lineage.Recounting = hasNeeds(retry)
+func (m *Machine) retryInPlace(old *jobRec, r retryRequest) (uint64, *logv1.Refusal) {
+	step := logv1.StepKind_STEP_KIND_RETRIED_BY_HAND
+	if r.byParent {
+		step = logv1.StepKind_STEP_KIND_RETRIED_BY_PARENT
+	}
+	j, refusal := m.replace(old, r, step, func(retry *logv1.Job) {
+		if retry.Lineage.Recounting = hasNeeds(retry); r.byParent {
+			retry.DueMs = m.futureStart(old.Job)
+		}
 	})
 	if refusal != nil {
 		return 0, refusal
@@ -106,7 +113,7 @@ func (m *Machine) retryInPlace(old *jobRec, payload *logv1.Payload, bulk bool) (
 		if pending, ok := m.queuedVisit(v.origin, visitsNeeds); ok { // a repair that is under way continues
 			v.walk, v.scope = pending.walk, pending.scope
 		}
-		if bulk {
+		if r.bulk {
 			v.job = old.Job.Id
 		}
 		m.pushVisit(v)
@@ -118,12 +125,22 @@ func (m *Machine) retryInPlace(old *jobRec, payload *logv1.Payload, bulk bool) (
 	return j.Id, nil
 }
 
+// futureStart returns the due time that an automatic retry keeps, of a job that was not meant to run yet, or 0.
+func (m *Machine) futureStart(j *logv1.Job) int64 {
+	if j.Attempt == 0 && j.DueMs > m.wall {
+		return j.DueMs
+	}
+	return 0
+}
+
 // replace adds a retry in the place of an unsuccessful current job, and notes a step in the latter.
 // adjust can set the retry's start and what it waits for, in a lineage of its own.
-func (m *Machine) replace(old *jobRec, payload *logv1.Payload, step logv1.StepKind, adjust func(retry *logv1.Job)) (*logv1.Job, *logv1.Refusal) {
+func (m *Machine) replace(old *jobRec, r retryRequest, step logv1.StepKind, adjust func(retry *logv1.Job)) (*logv1.Job, *logv1.Refusal) {
 	was := old.Job
 	origin, settled, kept := originOf(was), m.isSettled(was), m.keepsPrerequisites(was)
-	rec, refusal := m.draftRetry(old, payload, func(j *logv1.Job) {
+	fresh := r.fresh || r.payload != nil
+	rec, refusal := m.draftRetry(old, r.payload, func(j *logv1.Job) {
+		j.Resume = inheritedResume(was, m.lastJob+1, fresh)
 		if j.Limits.GetUnique() != "" && !isNewest(was) {
 			j.Limits = proto.CloneOf(j.Limits)
 			j.Limits.Unique, j.Limits.UniqueUntil, j.Limits.DebounceMs, j.Limits.MaxDebounceMs = nil, nil, nil, nil
@@ -150,8 +167,12 @@ func (m *Machine) replace(old *jobRec, payload *logv1.Payload, step logv1.StepKi
 	l := editLineage(link.Job)
 	l.Replaced, l.Newest, l.Recounting = true, false, false
 	m.note(link, step, 0)
-	m.put(old, link)
+	m.putReplaced(old, link)
 
+	if fresh {
+		m.dropCheckpoints(was)
+		m.reviewChildren(origin, 0)
+	}
 	if isNewest(j) {
 		m.newest[uniqueOf(j)] = j.Id
 	}
@@ -209,7 +230,7 @@ func (m *Machine) dropOrigin(j *logv1.Job) (work int) {
 		m.reshelveMember(s.batch, s.origin)
 	}
 	// Nothing follows the job's tree any longer, and its callbacks are no longer kept.
-	if isUnsuccessful(s.first) && m.hasDependents(s.origin) || s.batch != 0 && m.hasCounted(edge{s.origin, s.batch}) {
+	if (isUnsuccessful(s.first) || s.outcome == none) && m.hasDependents(s.origin) || s.batch != 0 && m.hasCounted(edge{s.origin, s.batch}) {
 		s.outcome = j.State
 		m.announce(s)
 	}

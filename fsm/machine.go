@@ -95,6 +95,8 @@ type facts struct {
 	userSettings *btree.Map[string, *logv1.UserSettings] // by user; none is empty
 	introduced   *btree.Map[string, string]              // the API key that chose the name, by user
 
+	checkpoints *btree.BTreeG[*checkpoint] // (owner, type, name)
+
 	flowFacts
 	dependencyFacts
 
@@ -201,6 +203,7 @@ func emptyFacts(epoch uint32, store PayloadStore) facts {
 		apiKeys: new(btree.Map[string, *logv1.ApiKey]), revoked: new(btree.Map[string, *logv1.ApiKey]), audit: newTree(auditLess),
 		passed: new(btree.Map[uint64, bypass]), tracks: newTree(trackLess), userSettings: new(btree.Map[string, *logv1.UserSettings]),
 		introduced: new(btree.Map[string, string]), flowFacts: emptyFlowFacts(), dependencyFacts: emptyDependencyFacts(),
+		checkpoints: newTree(checkpointLess),
 	}
 }
 

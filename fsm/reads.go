@@ -205,6 +205,8 @@ type WorkerView struct {
 	// Warm is how many affinities it keeps; Affinities are those, the most recent first. The list must not be changed.
 	Warm       int
 	Affinities []string
+	// Resumable is true if it gets jobs that have checkpoints.
+	Resumable bool
 }
 
 // Workers lists live workers with session numbers above after.
@@ -222,7 +224,7 @@ func (m *Machine) Workers(after SessionID, limit int) []WorkerView {
 		v := WorkerView{Session: SessionID(id), Name: s.name, User: s.user, Kinds: s.scope.Kinds(), Draining: s.draining, Running: len(live.fences), HeardMs: p.heard,
 			Fences: slices.Clone(live.fences), By: s.by, Queues: s.scope.Queues(), Users: s.scope.Users(), Prefix: s.scope.Prefix(),
 			MemoryBytes: s.memory, Resources: s.resourceViews(&live.workerUse), Backoffs: m.backoffViews(live),
-			Warm: s.keepsWarm(), Affinities: live.warmth.GetAffinities()}
+			Warm: s.keepsWarm(), Affinities: live.warmth.GetAffinities(), Resumable: s.resumable}
 		for i, l := range s.lanes {
 			v.Lanes = append(v.Lanes, LaneView{Lane: l, Running: live.lanes[i].slots, UsedMemory: live.lanes[i].memory, MemoryBudget: l.GetMemoryBytes()})
 		}

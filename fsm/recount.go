@@ -58,7 +58,7 @@ func (f *facts) placeStatus(j *logv1.Job) status {
 	if s.origin == j.Id {
 		s.first = j.State
 	}
-	if f.rules < RepairRules || j.Lineage.GetPriorFence() == 0 && !j.Lineage.GetRecounting() && !f.hasUnfinishedMembers(j) {
+	if f.rules < RepairRules || j.Lineage.GetPriorFence() == 0 && !j.Lineage.GetRecounting() && !f.hasUnfinishedMembers(j) && !hasUnfinishedChildren(j) {
 		s.outcome = j.State
 	}
 	return s
@@ -125,6 +125,9 @@ func (m *Machine) announce(s status) {
 	v, pending := m.queuedVisit(s.origin, announces)
 	if pending || s.batch != 0 || m.hasDependents(s.origin) {
 		m.pushVisit(visit{kind: announces, status: s, renews: v.renews, walk: v.walk})
+	}
+	if len(m.attached) > 0 {
+		m.tellParent(s.origin, s.outcome)
 	}
 }
 

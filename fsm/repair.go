@@ -84,6 +84,9 @@ func (m *Machine) repair(r *logv1.Retry, res *logv1.Result) {
 		res.Refusal = invalid("payload", "set", "no payload in a repair; retry the job with it first")
 		return
 	}
+	if res.Refusal = checkNotFresh(r.GetFresh()); res.Refusal != nil {
+		return
+	}
 	out := &logv1.RetryResult{Repair: m.nextRepair()}
 	if out.Job, out.Deduplicated, res.Refusal = m.repairNamed(out.Repair, r.GetJob()); res.Refusal != nil {
 		return
@@ -94,6 +97,13 @@ func (m *Machine) repair(r *logv1.Retry, res *logv1.Result) {
 		report.Retried++
 	}
 	m.keepReport(out.Repair, report)
+}
+
+func checkNotFresh(fresh bool) *logv1.Refusal {
+	if fresh {
+		return invalid("fresh", "set", "no fresh start in a repair; retry the job with it first")
+	}
+	return nil
 }
 
 // repaired returns the job that a repair of this ID is about. A job that was retried outside of its
@@ -148,11 +158,8 @@ func (m *Machine) retryForRepair(w walk, old *jobRec, scope logv1.RetryScope) (u
 }
 
 func (m *Machine) replaceForRepair(w walk, old *jobRec, hold func(*logv1.Lineage)) (*logv1.Job, *logv1.Refusal) {
-	j, refusal := m.replace(old, nil, logv1.StepKind_STEP_KIND_REPAIRED, func(retry *logv1.Job) {
-		if old.Job.Attempt == 0 && old.Job.DueMs > m.wall { // it was not meant to run yet
-			retry.DueMs = old.Job.DueMs
-		}
-		retry.Lineage.DependentsRepair = w.repair
+	j, refusal := m.replace(old, retryRequest{}, logv1.StepKind_STEP_KIND_REPAIRED, func(retry *logv1.Job) {
+		retry.DueMs, retry.Lineage.DependentsRepair = m.futureStart(old.Job), w.repair
 		hold(retry.Lineage)
 	})
 	if refusal == nil {
@@ -186,7 +193,7 @@ func (m *Machine) ascend(w walk, old *jobRec) {
 }
 
 func (m *Machine) pushDependents(w walk, j *logv1.Job) {
-	if s := (status{origin: originOf(j), batch: j.Limits.GetBatch()}); s.batch != 0 || m.hasDependents(s.origin) {
+	if s := (status{origin: originOf(j), batch: j.Limits.GetBatch()}); s.batch != 0 || m.hasDependents(s.origin) || j.Resume.GetAttached() {
 		m.pushVisit(visit{kind: visitsDependents, status: s, walk: w, renews: true})
 	}
 }
@@ -304,7 +311,9 @@ func (m *Machine) visitDependents(v *visit, until int) (done bool) {
 		}
 	}
 	next(v.batch)
-	v.batch = 0
+	if v.batch = 0; continues && v.from == 0 {
+		m.repairParent(v.walk, rec.Job)
+	}
 	told := *v
 	told.status = m.placeStatus(rec.Job)
 	return m.eachEdge(m.dependents, v, max(until, m.batch.followed+1), func(origin uint64) {

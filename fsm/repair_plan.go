@@ -152,6 +152,11 @@ func (p *RepairPlan) visitDependents(j *logv1.Job) {
 		return p.insight.spend(1)
 	}
 	one(s.batch)
+	if parent, ok := p.insight.parentOf(j); ok && !isFailedByChild(parent.Job) {
+		p.ascend(parent.Job)
+	} else if ok && p.insight.obstacleOf(parent.Job, p.retried[parent.Job.Limits.GetBatch()]) == nil {
+		p.retry(parent.Job)
+	}
 	edgesFrom(p.insight.dependents, s.origin, 0)(one)
 }
 

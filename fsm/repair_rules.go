@@ -55,6 +55,11 @@ func (f *facts) obstacleOf(j *logv1.Job, batchRetried bool) *logv1.Refusal {
 		return alreadyRetried(j)
 	case IsCancelledOnPurpose(j):
 		return wrongState(j.Id, "cancelled_on_purpose")
+	case j.Resume.GetParent() != 0:
+		if parent, stored := f.current(j.Resume.Parent); stored && (parent.Job.State == cancelled || originOf(j) < ownerOf(parent.Job)) {
+			return wrongState(j.Id, "abandoned_by_"+number(parent.Job.Id))
+		}
+		return nil
 	case j.Limits.GetBatch() == 0 || batchRetried:
 		return nil
 	}

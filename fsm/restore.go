@@ -106,7 +106,7 @@ func (m *Machine) load(k kind, body []byte, names *jobstore.RecentNames) error {
 		r, err := decode(body, &logv1.SessionRecord{})
 		s := &session{id: r.GetId(), name: r.GetName(), nonce: r.GetNonce(), worker: r.GetWorker(), user: r.GetUser(), lanes: r.GetLanes(),
 			scope: scheduler.NewPrefixScope(r.GetPrefix(), r.GetKinds(), r.GetQueues(), r.GetUsers()), capacity: capacityOf(r.GetMemoryBytes(), r.GetResources()),
-			draining: r.GetDraining(), ended: r.GetEnded(), replaced: r.GetReplaced(), by: r.GetBy(), warm: r.GetWarm()}
+			draining: r.GetDraining(), ended: r.GetEnded(), replaced: r.GetReplaced(), by: r.GetBy(), warm: r.GetWarm(), resumable: r.GetResumable()}
 		if k == kindEnded {
 			m.ended.Load(s.id, s)
 			return err
@@ -183,6 +183,7 @@ func (m *Machine) rebuild() error {
 		return err
 	}
 	m.rebuildOutput()
+	m.rebuildCheckpoints()
 	m.rebuildFollowUps()
 	if err := m.rebuildJobs(); err != nil {
 		return err
@@ -254,7 +255,7 @@ func (r *restoring) enlist(rec *jobRec) error {
 		m.excluded.Set(lapse{x.GetWorker(), x.GetAge(), j.Id})
 	}
 	settled := isFinal(j.State) && !r.claimed[j.Id]
-	if j.Limits != nil || j.Lineage != nil {
+	if j.Limits != nil || j.Lineage != nil || j.Resume != nil {
 		if err := m.enlistDependencies(j, settled); err != nil {
 			return err
 		}
@@ -359,6 +360,8 @@ func (m *Machine) loadSchedules(k kind, body []byte) error {
 		return m.loadDependency(k, body)
 	case kindCountedRetry, kindVisit, kindRepair:
 		return m.loadRepair(k, body)
+	case kindCheckpoint:
+		return m.loadCheckpoint(body)
 	}
 	return m.loadFlow(k, body)
 }

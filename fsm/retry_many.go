@@ -13,11 +13,11 @@ func (m *Machine) retryMany(c *logv1.RetryMany, res *logv1.Result) {
 		return
 	}
 	skipped := newLeftBehind()
-	m.many("retry_many", c.GetJobs(), res, func(id uint64, out *logv1.ManyOutcome) { m.retryOfMany(id, out, skipped) })
+	m.many("retry_many", c.GetJobs(), res, func(id uint64, out *logv1.ManyOutcome) { m.retryOfMany(id, c.GetFresh(), out, skipped) })
 }
 
 // retryOfMany runs a job again at most once: two who select the same jobs at the same time do not double them.
-func (m *Machine) retryOfMany(id uint64, out *logv1.ManyOutcome, skipped leftBehind) {
+func (m *Machine) retryOfMany(id uint64, fresh bool, out *logv1.ManyOutcome, skipped leftBehind) {
 	if out.Refusal = m.mayChange(id); out.Refusal != nil {
 		return
 	}
@@ -34,7 +34,7 @@ func (m *Machine) retryOfMany(id uint64, out *logv1.ManyOutcome, skipped leftBeh
 	case skipped.holds(old.Job):
 		out.Refusal = wrongState(id, "prerequisite_refused")
 	default:
-		out.NewJob, _, out.Refusal = m.retryJob(id, nil, true)
+		out.NewJob, _, out.Refusal = m.retryJob(id, retryRequest{fresh: fresh, bulk: true})
 		if out.Changed = out.Refusal == nil; !out.Changed && m.rules >= RepairRules {
 			skipped.add(old.Job)
 		}
@@ -64,7 +64,7 @@ func (l leftBehind) holds(j *logv1.Job) bool {
 
 // repairMany treats the jobs that a filter selected as a repair treats those that it needs.
 func (m *Machine) repairMany(c *logv1.RetryMany, res *logv1.Result) {
-	if res.Refusal = checkJobCount(c.GetJobs()); res.Refusal != nil {
+	if res.Refusal = firstOf(checkJobCount(c.GetJobs()), checkNotFresh(c.GetFresh())); res.Refusal != nil {
 		return
 	}
 	repair := m.nextRepair()
@@ -144,7 +144,7 @@ func (i *Insight) RetryOrder(f JobFilter, page []uint64) *RetryOrder {
 
 // matcher returns a test of single jobs against a filter.
 func (i *Insight) matcher(f JobFilter) func(*jobRec) bool {
-	i.resolveBatch(&f)
+	i.resolveOrigins(&f)
 	ranges, text, ids := f.ranges(i.lastJob), strings.ToLower(f.ErrorContains), slices.Sorted(slices.Values(f.IDs))
 	return func(rec *jobRec) bool {
 		id := rec.Job.Id

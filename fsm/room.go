@@ -97,7 +97,7 @@ func (s *session) hasSlot(u *workerUse, lane uint32) bool {
 //	min(cap, total - sum over the other lanes of max(used, reserved)) - used
 func (s *session) measure(o *scheduler.Offer, u *workerUse, lane uint32) {
 	limit := s.lanes[lane].GetMemoryBytes()
-	o.Limited, o.Counted = limit > 0 || s.memory > 0, true
+	o.Limited, o.Counted, o.CannotResume = limit > 0 || s.memory > 0, true, !s.resumable
 	if s.memory > 0 {
 		left := s.memory
 		for i, other := range s.lanes {

@@ -60,11 +60,11 @@ func fieldsNeed(c *logv1.Command) (format uint32) {
 	case *logv1.Command_SetQueue:
 		return max(modeNeeds(op.SetQueue.GetSettings().GetMode()), queueBounds.needs(op.SetQueue.GetSettings().ProtoReflect()))
 	case *logv1.Command_RetryMany:
-		if op.RetryMany.GetRepair() || op.RetryMany.GetNamed() {
+		if op.RetryMany.GetRepair() || op.RetryMany.GetNamed() || op.RetryMany.GetFresh() {
 			return RepairRules
 		}
 	case *logv1.Command_Retry:
-		if op.Retry.GetRepair() {
+		if op.Retry.GetRepair() || op.Retry.GetFresh() {
 			return RepairRules
 		}
 		if op.Retry.GetPayload() != nil {
@@ -75,11 +75,16 @@ func fieldsNeed(c *logv1.Command) (format uint32) {
 	case *logv1.Command_UpdateMany:
 		return updateNeeds(op.UpdateMany.GetUpdate())
 	case *logv1.Command_Finish:
-		if f := op.Finish; f != nil && (f.Cost != nil || f.GetSnooze().GetLimit() != "") {
-			return formatFlow
+		return finishNeeds(op.Finish)
+	case *logv1.Command_Heartbeat:
+		if op.Heartbeat.GetResumable() {
+			return ResumeRules
 		}
 	case *logv1.Command_Register:
 		r := op.Register
+		if r.GetResumable() {
+			return ResumeRules
+		}
 		reserves := func(l *logv1.Lane) bool { return l.GetReservedBytes() > 0 }
 		if r.GetMemoryBytes() > 0 || r.GetResources() != "" || r.GetWarm() > 0 || slices.ContainsFunc(r.GetLanes(), reserves) {
 			return formatFlow
@@ -106,6 +111,25 @@ func fieldsNeed(c *logv1.Command) (format uint32) {
 		}
 	}
 	return format
+}
+
+func finishNeeds(f *logv1.Finish) uint32 {
+	switch o := f.GetOutcome().(type) {
+	case *logv1.Finish_Suspend:
+		return ResumeRules
+	case *logv1.Finish_Failure:
+		if o.Failure.GetCause() != 0 {
+			return ResumeRules
+		}
+	case *logv1.Finish_Snooze:
+		if o.Snooze.GetLimit() != "" {
+			return formatFlow
+		}
+	}
+	if f != nil && f.Cost != nil {
+		return formatFlow
+	}
+	return 0
 }
 
 func modeNeeds(mode logv1.Mode) uint32 {

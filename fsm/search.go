@@ -39,6 +39,8 @@ type JobFilter struct {
 	Retrying bool
 	// Batch selects the members of this batch.
 	Batch JobID
+	// Parent selects the children of this job.
+	Parent JobID
 	// Skip leaves out the jobs for which it is true; nil: none.
 	Skip func(*logv1.Job) bool
 
@@ -132,6 +134,9 @@ func (f *JobFilter) matches(j *logv1.Job) bool {
 	if f.Retrying && !IsRetrying(j) || f.Batch != 0 && uint64(f.Batch) != j.Limits.GetBatch() || f.Skip != nil && f.Skip(j) {
 		return false
 	}
+	if f.Parent != 0 && uint64(f.Parent) != j.Resume.GetParent() {
+		return false
+	}
 	for _, want := range f.Labels {
 		if !slices.ContainsFunc(j.Labels, func(l *logv1.Label) bool { return l.GetKey() == want.GetKey() && l.GetValue() == want.GetValue() }) {
 			return false
@@ -159,7 +164,7 @@ func (f *JobFilter) ranges(last uint64) []idRange {
 		top = min(top, uint64(f.Before)-1)
 	}
 	if f.IDPrefix == "" {
-		return []idRange{{uint64(f.Batch), top}} // members are newer than their batch
+		return []idRange{{uint64(max(f.Batch, f.Parent)), top}} // members and children are newer than these
 	}
 	least, err := strconv.ParseUint(f.IDPrefix, 10, 64)
 	if err != nil || strings.Trim(f.IDPrefix, "0123456789") != "" || f.IDPrefix[0] == '0' {
@@ -255,7 +260,7 @@ func (i *Insight) Count(f JobFilter) (total uint64) {
 func (i *Insight) scan(f *JobFilter, full func() bool, found func(*logv1.Job)) (next JobID) {
 	budget, stopped := min(cmp.Or(f.MaxLooked, mostScanned), mostScanned), false
 	key, text := f.IdempotencyKey, strings.ToLower(f.ErrorContains)
-	i.resolveBatch(f)
+	i.resolveOrigins(f)
 	ids, direct := i.candidates(f)
 	if direct {
 		key = "" // every candidate holds it
@@ -299,10 +304,12 @@ func (i *Insight) scan(f *JobFilter, full func() bool, found func(*logv1.Job)) (
 	return next
 }
 
-// resolveBatch lets a filter name a batch by the ID of its retry.
-func (i *Insight) resolveBatch(f *JobFilter) {
-	if rec, ok := i.jobs.Find(uint64(f.Batch)); ok {
-		f.Batch = OriginOf(rec.Job)
+// resolveOrigins lets a filter name a batch or a parent by the ID of its retry.
+func (i *Insight) resolveOrigins(f *JobFilter) {
+	for _, id := range [...]*JobID{&f.Batch, &f.Parent} {
+		if rec, ok := i.jobs.Find(uint64(*id)); ok {
+			*id = OriginOf(rec.Job)
+		}
 	}
 }
 

@@ -22,6 +22,7 @@ type session struct {
 	ended, replaced bool   // replaced => ended
 	by              string // who opened it, as Command.by
 	warm            uint32 // affinities that it keeps; 0: one
+	resumable       bool   // it gets jobs that have checkpoints
 }
 
 // pulse is what changes with nearly every call.
@@ -105,7 +106,9 @@ func (m *Machine) register(r *logv1.Register, res *logv1.Result) {
 			return
 		}
 		if former.nonce == r.GetNonce() && (k == nil || former.by == k.GetName()) {
-			m.existing(former, res)
+			if m.existing(former, res); r.GetResumable() {
+				m.markResumable(former)
+			}
 			return
 		}
 	}
@@ -124,7 +127,7 @@ func (m *Machine) register(r *logv1.Register, res *logv1.Result) {
 		}
 	}
 	next := &session{name: r.GetName(), nonce: r.GetNonce(), worker: true, user: r.GetUser(), lanes: r.GetLanes(),
-		capacity: capacityOf(r.GetMemoryBytes(), r.GetResources()), warm: r.GetWarm()}
+		capacity: capacityOf(r.GetMemoryBytes(), r.GetResources()), warm: r.GetWarm(), resumable: r.GetResumable()}
 	if k != nil {
 		if next.user, next.scope, res.Refusal = m.bind(k, r); res.Refusal != nil {
 			return

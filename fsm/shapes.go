@@ -87,10 +87,10 @@ func (s shape) uses() scheduler.Shape {
 // usesOf is what a job takes of its worker.
 func usesOf(j *logv1.Job) scheduler.Shape {
 	if j.MemoryBytes == 0 && j.Limits == nil {
-		return scheduler.Shape{}
+		return scheduler.Shape{Resumes: j.Resume.GetResumes()}
 	}
 	needs, _ := scheduler.ParseAmounts(j.Limits.GetNeeds())
-	return scheduler.Shape{MemoryBytes: ReservedBytes(j), Needs: needs}
+	return scheduler.Shape{MemoryBytes: ReservedBytes(j), Needs: needs, Resumes: j.Resume.GetResumes()}
 }
 
 func checkAmounts(field, text string, most int) *logv1.Refusal {

@@ -33,7 +33,7 @@ func (m *Machine) Snapshot() *Snapshot {
 	f.schedules, f.waiting, f.ticks = m.schedules.Copy(), m.waiting.Copy(), m.ticks.Copy()
 	f.apiKeys, f.revoked, f.audit = m.apiKeys.Copy(), m.revoked.Copy(), m.audit.Copy()
 	f.passed, f.tracks, f.userSettings, f.introduced = m.passed.Copy(), m.tracks.Copy(), m.userSettings.Copy(), m.introduced.Copy()
-	f.flowFacts, f.dependencyFacts = m.flowFacts.copy(), m.dependencyFacts.copy()
+	f.flowFacts, f.dependencyFacts, f.checkpoints = m.flowFacts.copy(), m.dependencyFacts.copy(), m.checkpoints.Copy()
 	return &Snapshot{f}
 }
 
@@ -116,6 +116,7 @@ func (s *Snapshot) write(e *encoder) {
 	s.writeWaits(e)
 	s.revoked.Scan(func(_ string, k *logv1.ApiKey) bool { return e.frame(kindRevokedKey, k) })
 	s.writeRepairs(e)
+	s.checkpoints.Scan(func(c *checkpoint) bool { return e.frame(kindCheckpoint, c) })
 }
 
 // headerRules: 1 is not written.
@@ -129,7 +130,7 @@ func headerRules(rules uint32) uint32 {
 func (s *session) record(p pulse) proto.Message {
 	return &logv1.SessionRecord{Id: s.id, Name: s.name, Nonce: s.nonce, Worker: s.worker, User: s.user, Lanes: s.lanes, Draining: s.draining,
 		Ended: s.ended, Replaced: s.replaced, HeardMs: p.heard, Lowest: p.lowest, Kinds: s.scope.Kinds(), By: s.by, Queues: s.scope.Queues(), Users: s.scope.Users(),
-		MemoryBytes: s.memory, Resources: s.declared, Prefix: s.scope.Prefix(), Warm: s.warm}
+		MemoryBytes: s.memory, Resources: s.declared, Prefix: s.scope.Prefix(), Warm: s.warm, Resumable: s.resumable}
 }
 
 // A snapshot is: magic of 8 bytes, version as 4 bytes, frames. The version is that of the highest rules of all batches, so a binary that does not
@@ -182,6 +183,7 @@ const (
 	kindCountedRetry
 	kindVisit
 	kindRepair
+	kindCheckpoint
 	kindEnd kind = 255
 )
 

@@ -49,7 +49,7 @@ func (m *Machine) note(rec *jobRec, kind logv1.StepKind, until int64, more ...by
 	one := wire.AppendNumber(space[:0], stepKind, uint64(kind))
 	one = wire.AppendNumber(one, stepIndex, m.index)
 	one = wire.AppendNumber(one, stepAt, uint64(m.wall))
-	if j := rec.Job; j.Fence != 0 && kind != logv1.StepKind_STEP_KIND_RETRIED_BY_HAND && kind < logv1.StepKind_STEP_KIND_REPAIRED {
+	if j := rec.Job; j.Fence != 0 && isOfAttempt(kind) {
 		if j.Worker != "" {
 			one = protowire.AppendString(protowire.AppendTag(one, stepWorker, protowire.BytesType), j.Worker)
 		}
@@ -71,6 +71,12 @@ func (m *Machine) note(rec *jobRec, kind logv1.StepKind, until int64, more ...by
 	if m.steps = rec.Steps[:0]; cap(m.steps) > wire.MaxScratch {
 		m.steps = nil
 	}
+}
+
+// isOfAttempt reports whether a step names the job's latest claim, if there is one.
+func isOfAttempt(kind logv1.StepKind) bool {
+	return kind < logv1.StepKind_STEP_KIND_REPAIRED && kind != logv1.StepKind_STEP_KIND_RETRIED_BY_HAND ||
+		kind == logv1.StepKind_STEP_KIND_SUSPENDED || kind == logv1.StepKind_STEP_KIND_PARENT_CANCELLED
 }
 
 // appendStep returns a slice in the room, or a new one: the old one belongs to a record that others may read.

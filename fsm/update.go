@@ -62,6 +62,9 @@ func (m *Machine) updateJob(id uint64, u *logv1.JobUpdate) (*logv1.UpdateResult,
 	if j.State != scheduled && j.State != pending && (j.State != running || !m.mayLimitRunning(u)) {
 		return nil, refuse(logv1.Reason_REASON_WRONG_STATE, "job", number(id), "state", stateName(j.State))
 	}
+	if u.Start != nil && IsSuspended(j) {
+		return nil, wrongState(id, "suspended")
+	}
 	// A start in the past counts as now, or it would put the job ahead in its coordinator.
 	start := max(later(m.wall, u.GetDelayMs()), min(u.GetRunAtMs(), far))
 	if start > m.wall && isOver(j.StartByMs, start) {

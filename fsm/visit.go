@@ -15,13 +15,15 @@ const (
 	visitsNeeds      = logv1.VisitKind_VISIT_KIND_NEEDS      // recounts a retry's prerequisites, and repairs those in scope
 	visitsDependents = logv1.VisitKind_VISIT_KIND_DEPENDENTS // brings back what a failure cancelled
 	concludes        = logv1.VisitKind_VISIT_KIND_CONCLUDE   // decides a retry that its repair could not complete
+	reviewsChildren  = logv1.VisitKind_VISIT_KIND_REVIEW_CHILDREN
+	dropsCheckpoints = logv1.VisitKind_VISIT_KIND_DROP_CHECKPOINTS // its origin is an owner
 )
 
 type visit struct {
 	kind logv1.VisitKind
 	// status is complete only in an announcement, where batch is 0 once that has been told. In
-	// cancelsMembers, job is the batch that was cancelled. In visitsNeeds it is the job that a bulk
-	// retry replaced.
+	// cancelsMembers and reviewsChildren, job is the one that was cancelled. In visitsNeeds it is the
+	// job that a bulk retry replaced.
 	status
 	from uint64 // the lowest origin that has not been visited
 	walk
@@ -98,6 +100,7 @@ func (m *Machine) startVisits(j *logv1.Job) {
 		m.edges.Set(edge{origin, batch})
 	}
 	m.announce(m.placeStatus(j))
+	m.releaseChildren(j)
 	switch n := len(j.Limits.GetAfter()); {
 	case n == 0 || j.State != succeeded && !j.Limits.GetCallback():
 	case n <= maxInlineReleases:
@@ -171,6 +174,12 @@ func (m *Machine) takeTurn(v *visit, until int, unstored *recount) (done bool) {
 		return m.visitDependents(v, until)
 	case concludes:
 		m.conclude(v)
+	case reviewsChildren:
+		return m.eachEdge(m.childIndex, v, until, func(child uint64) { m.reviewChild(v, child) })
+	case dropsCheckpoints:
+		deleted, done := m.deleteCheckpoints(v.origin, (until-m.batch.followed)*checkpointsPerWeight)
+		m.batch.followed += deleted / checkpointsPerWeight
+		return done
 	}
 	return true
 }

@@ -24,7 +24,7 @@ type WhyAnswer struct {
 	Estimated bool
 	// Awaited are the jobs in the option after for which a blocked job still waits.
 	Awaited []JobID
-	// BlockedBy is the job that holds up a blocked one, at any depth, without its payload; nil: none does.
+	// BlockedBy is the job that holds up one that is blocked or waits for its children, at any depth, without its payload; nil: none does.
 	BlockedBy *logv1.Job
 	// NeedsRetry are some of the jobs, at any depth, that must be retried before a job that a prerequisite cancelled can run.
 	NeedsRetry []JobID
@@ -87,6 +87,9 @@ const (
 	BoundAffinity
 	BoundDependency
 	BoundLimitHeld
+	BoundChildren
+	BoundSignal
+	BoundNoResumingWorker
 )
 
 // Constraint binds a waiting job now. Value and Most are the numbers of a limit: live claims of the limit, taken slots of the slots, needed
@@ -109,6 +112,7 @@ type Constraint struct {
 	PerUser         bool
 	PeriodMs        int64
 	Affinity        string // of the job
+	Signal          string // that it waits for until UntilMs
 }
 
 // ChangeKind says what would have to change. The numbers are those of the API.
@@ -133,6 +137,9 @@ const (
 	ChangeResumeLimit
 	ChangePrerequisites
 	ChangeSealBatch
+	ChangeChildren
+	ChangeSignal
+	ChangeAddResumingWorker
 )
 
 // Change is a part of the smallest change that would start a job. Value is the new limit, the slots or bytes to free, the claims ahead, or the
@@ -149,6 +156,7 @@ type Change struct {
 	// Limit, LimitKey and PerUser are as in Constraint. A ChangeWait for a limit has them too.
 	Limit, LimitKey string
 	PerUser         bool
+	Signal          string
 }
 
 // Why explains the state of a job: where a waiting job stands, what binds it, and the smallest change that would start it; and the past of
@@ -180,7 +188,7 @@ func (i *Insight) Why(id JobID) (*WhyAnswer, bool) {
 	q.bindGates()
 	q.lookAtLanes()
 	q.compareLanes()
-	if IsBlocked(rec.Job) || i.mayHoldPlaces() { // the claims of its prerequisites take turns too
+	if IsBlocked(rec.Job) || IsSuspended(rec.Job) || i.mayHoldPlaces() { // the claims of its prerequisites and children take turns too
 		a.Estimated = true
 	}
 	return a, true
@@ -203,9 +211,10 @@ type inquiry struct {
 	uses   scheduler.Shape
 	due    int64 // wall clock from which on the job is pending
 	*fleet
-	strange bool         // workers have lanes for the job, but none handles its kind
-	brief   bool         // only what binds is asked for
-	lanes   []*candidate // that could take the job, by session and lane
+	strange  bool         // workers have lanes for the job, but none handles its kind
+	outdated bool         // workers handle its kind, but none of them can resume it
+	brief    bool         // only what binds is asked for
+	lanes    []*candidate // that could take the job, by session and lane
 }
 
 // bindGates notes what keeps the job out of the lines.
@@ -216,7 +225,9 @@ func (q *inquiry) bindGates() {
 	if IsBlocked(j) {
 		q.bindPrerequisites()
 	}
-	if j.State == scheduled && (!IsBlocked(j) || j.DueMs > q.wall) {
+	if IsSuspended(j) {
+		q.bindSuspension()
+	} else if j.State == scheduled && (!IsBlocked(j) || j.DueMs > q.wall) {
 		q.due = max(q.wall, j.DueMs)
 		q.bind(Constraint{Kind: BoundScheduled, UntilMs: j.DueMs})
 		q.start(Change{Kind: ChangeWait, UntilMs: j.DueMs})
@@ -322,6 +333,9 @@ func (q *inquiry) compareLanes() {
 	best := &candidate{offer: suggested, changes: []Change{{Kind: ChangeAddLane, Queue: q.job.Queue, User: q.job.User}}}
 	if q.strange {
 		best.changes = []Change{{Kind: ChangeAddHandler, Queue: q.job.Queue, User: q.job.User, JobKind: q.job.Kind}}
+	}
+	if q.outdated {
+		best.changes = []Change{{Kind: ChangeAddResumingWorker, Queue: q.job.Queue, User: q.job.User, JobKind: q.job.Kind}}
 	}
 	if len(list) == 0 {
 		list = append(list, best)

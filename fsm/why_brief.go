@@ -18,6 +18,7 @@ type likeness struct {
 	shape             shape
 	limitKey          string
 	spare             bool // it can be a probe
+	resumes           bool
 }
 
 // Reasons of this insight. It costs a pass over the live claims and one over the sessions, and then one over the workers for each sort of job.
@@ -33,7 +34,8 @@ func (r *Reasons) Of(id JobID) *WhyAnswer {
 		return nil
 	}
 	j := rec.Job
-	key := likeness{j.Queue, j.User, j.Kind, shapeOf(j), namedIn(j).key, len(r.fleet.backoffs) > 0 && r.insight.reader().hasSpareAttempt(j)}
+	key := likeness{j.Queue, j.User, j.Kind, shapeOf(j), namedIn(j).key, len(r.fleet.backoffs) > 0 && r.insight.reader().hasSpareAttempt(j),
+		j.Resume.GetResumes()}
 	_, passed := r.insight.passed.Get(j.Id)
 	alike := j.State == pending && !passed && !has(r.insight.overtaken, j.Id) && j.Coordinator == "" && len(rec.Exclusions) == 0
 	if found := r.known[key]; alike && found != nil {

@@ -52,6 +52,10 @@ func (q *inquiry) lookAtLanes() {
 				q.strange = true
 				continue
 			}
+			if q.uses.Resumes && !s.resumable {
+				q.outdated = true
+				continue
+			}
 			served = true
 			name := &LaneName{Session: SessionID(s.id), Worker: s.name, Lane: uint32(at), Spec: l}
 			if list := q.bindsLane(name, s, until); len(list) > 0 && bound < mostLanesNamed {
@@ -64,7 +68,9 @@ func (q *inquiry) lookAtLanes() {
 			}
 		}
 	}
-	switch q.strange = q.strange && !served; {
+	switch q.strange, q.outdated = q.strange && !served, q.outdated && !served; {
+	case q.outdated:
+		q.bind(Constraint{Kind: BoundNoResumingWorker, Queue: q.job.Queue, User: q.job.User, JobKind: q.job.Kind})
 	case q.strange:
 		q.bind(Constraint{Kind: BoundNoHandler, Queue: q.job.Queue, User: q.job.User, JobKind: q.job.Kind})
 	case !served:
@@ -212,6 +218,7 @@ type alike struct {
 	memory      uint64 // of the worker
 	resources   string
 	holds       bool
+	resumable   bool
 }
 
 // shortList returns the lanes with the fewest changes, the first of those that are alike, at most eight.
@@ -229,7 +236,7 @@ func (q *inquiry) shortList() (list []*candidate) {
 		c.offer = scheduler.Offer{Chain: c.name.Spec.GetChain(), User: c.session.user, OnlyUser: c.session.user != "",
 			Excluded: q.excludedFrom(c.session, c.from), Scope: c.session.scope}
 		kind := alike{chain: strings.Join(c.offer.Chain, ">"), user: c.offer.User, budget: c.name.Spec.GetMemoryBytes(), scope: c.offer.Scope.ID(),
-			memory: c.session.memory, resources: c.session.declared, holds: c.holds}
+			memory: c.session.memory, resources: c.session.declared, holds: c.holds, resumable: c.session.resumable}
 		if len(c.offer.Excluded) > 0 {
 			kind.exclusions = c.session.name
 		}

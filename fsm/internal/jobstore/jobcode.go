@@ -53,6 +53,7 @@ const (
 	withLimits = 1 << iota
 	withPrerequisites
 	withLineage
+	withResume
 	withRare // a logv1.JobRecord with the remaining fields
 )
 
@@ -207,13 +208,13 @@ func (w *recordWriter) finish(f *logv1.FinishRecord) {
 	w.data = append(binary.AppendUvarint(w.data, uint64(len(f.GetHash()))), f.GetHash()...)
 }
 
-// others appends a byte that says which of its four messages follow. The options and the counts
+// others appends a byte that says which of its five messages follow. The options and the counts
 // have their own, because a JobRecord around them would triple the cost of every read.
 func (w *recordWriter) others(r *Record) {
 	j := r.Job
 	strange := len(j.Labels) > 0 && w.has>>hasLabels&1 == 0
 	rare := j.Progress != nil || j.Trace != nil || r.Earlier != nil || r.Errors != nil || j.AffinityIgnored || strange
-	if j.Limits == nil && j.Prerequisites == nil && j.Lineage == nil && !rare {
+	if j.Limits == nil && j.Prerequisites == nil && j.Lineage == nil && j.Resume == nil && !rare {
 		return
 	}
 	w.has |= 1 << hasOthers
@@ -227,6 +228,9 @@ func (w *recordWriter) others(r *Record) {
 	}
 	if j.Lineage != nil {
 		w.message(at, withLineage, j.Lineage)
+	}
+	if j.Resume != nil {
+		w.message(at, withResume, j.Resume)
 	}
 	if !rare {
 		return
@@ -355,7 +359,7 @@ func (p *jobPage) decode(data []byte, into *Record) {
 	into.Steps = r.bytes(hasSteps)
 	into.Finish = r.finish()
 	into.Exclusions, into.Earlier, j.Limits, j.Progress, j.Trace, j.AffinityIgnored = nil, nil, nil, nil, nil, false
-	if into.Errors, j.Prerequisites, j.Lineage = nil, nil, nil; r.is(hasOthers) {
+	if into.Errors, j.Prerequisites, j.Lineage, j.Resume = nil, nil, nil, nil; r.is(hasOthers) {
 		r.others(into)
 	}
 }
@@ -396,6 +400,10 @@ func (r *recordReader) others(into *Record) {
 	if with&withLineage != 0 {
 		j.Lineage = &logv1.Lineage{}
 		r.message(j.Lineage)
+	}
+	if with&withResume != 0 {
+		j.Resume = &logv1.Resume{}
+		r.message(j.Resume)
 	}
 	if with&withRare == 0 {
 		return

@@ -11,7 +11,7 @@ import (
 // keeps decoded can have fields of a later version.
 func IsPlainRecord(r *Record) bool {
 	return !KeepsDecoded(r) && r.Earlier == nil && len(r.Job.Labels) == 0 && r.Job.Limits == nil && r.Job.Progress == nil && r.Job.Trace == nil &&
-		!r.Job.AffinityIgnored && r.Errors == nil && r.Job.Prerequisites == nil && r.Job.Lineage == nil
+		!r.Job.AffinityIgnored && r.Errors == nil && r.Job.Prerequisites == nil && r.Job.Lineage == nil && r.Job.Resume == nil
 }
 
 // AppendJobRecord encodes a plain record faster than protobuf does. The bytes must be the same, because nodes

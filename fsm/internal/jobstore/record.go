@@ -57,8 +57,17 @@ func JobBytes(j *logv1.Job) int64 {
 	if p := j.Progress; p != nil {
 		n += 64 + len(p.GetMessage())
 	}
+	if r := j.Resume; r != nil {
+		n += resumeOverhead + len(r.Name) + len(r.Suspension.GetSignal()) + costOverhead*len(r.Costs)
+	}
 	return int64(n) + LabelBytes(j.Labels) + OptionBytes(j.Limits) + TraceBytes(j.Trace)
 }
+
+// What a job's part in resuming, and the cost of one attempt, count in the bytes of the state.
+const (
+	resumeOverhead = 64
+	costOverhead   = 16
+)
 
 // TraceBytes is what a job's trace context counts in the bytes of the state.
 func TraceBytes(t *logv1.TraceContext) int64 {
@@ -130,7 +139,7 @@ func CopyJob(to, j *logv1.Job) {
 	to.Limits, to.PlacedMs, to.Progress, to.Coordinator = j.Limits, j.PlacedMs, j.Progress, j.Coordinator
 	to.FirstDueMs, to.Schedule, to.ScheduleId, to.FireMs, to.FireCause = j.FirstDueMs, j.Schedule, j.ScheduleId, j.FireMs, j.FireCause
 	to.By, to.CancelledBy, to.Rounding, to.StartByMs, to.Trace = j.By, j.CancelledBy, j.Rounding, j.StartByMs, j.Trace
-	to.AffinityIgnored, to.Prerequisites, to.Lineage = j.AffinityIgnored, j.Prerequisites, j.Lineage
+	to.AffinityIgnored, to.Prerequisites, to.Lineage, to.Resume = j.AffinityIgnored, j.Prerequisites, j.Lineage, j.Resume
 }
 
 // OwnRecord is a record and its job in one allocation.

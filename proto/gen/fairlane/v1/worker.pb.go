@@ -1189,9 +1189,9 @@ type Failure struct {
 	Discard bool `protobuf:"varint,2,opt,name=discard,proto3" json:"discard,omitempty"`
 	// retry_after_ms overrides the backoff for this failure.
 	RetryAfterMs *int64 `protobuf:"varint,3,opt,name=retry_after_ms,json=retryAfterMs,proto3,oneof" json:"retry_after_ms,omitempty"`
-	// cause is the ID of the unsuccessful child that failed the job, as ListPrerequisites returned it. A
-	// repair of a child then retries the job too. If that child has been retried meanwhile, the job is
-	// suspended for its children instead of failing.
+	// cause is the ID of the unsuccessful child that failed the job, as ListPrerequisites returned it. It
+	// needs discard. A repair of a child then retries the job too. If that child has been retried
+	// meanwhile, the job is suspended for its children instead of failing.
 	Cause         uint64 `protobuf:"varint,4,opt,name=cause,proto3" json:"cause,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

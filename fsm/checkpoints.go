@@ -1,0 +1,325 @@
+package fsm
+
+import (
+	"cmp"
+	"strconv"
+	"strings"
+
+	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
+)
+
+// A checkpoint is a step, a cursor, a child or a signal. Checkpoints are stored apart from their job,
+// under an owner: the job's origin, or its latest fresh retry. A retry in place therefore inherits them
+// without a copy, and only the current job of the place counts them.
+
+// ResumeRules is the first format version with checkpoints, children, signals and recorded costs.
+const ResumeRules = formatBounds
+
+// The limits of checkpoints. They belong to Rules.
+const (
+	MaxCheckpointNameBytes  = 128
+	MaxCheckpointValueBytes = 256 << 10
+	// MaxCheckpoints and MaxCheckpointBytes bound one job. The latter includes names and CheckpointOverhead.
+	MaxCheckpoints     = 10_000
+	MaxCheckpointBytes = 2 << 20
+	CheckpointOverhead = 64
+
+	// checkpointRecordBytes is what a checkpoint counts in the bytes of the state, beyond its size.
+	checkpointRecordBytes = 128
+	// maxInlineDrops is how many checkpoints are deleted without a follow-up.
+	maxInlineDrops = 16
+)
+
+const (
+	stepCheckpoint   = logv1.CheckpointType_CHECKPOINT_TYPE_STEP
+	cursorCheckpoint = logv1.CheckpointType_CHECKPOINT_TYPE_CURSOR
+	childCheckpoint  = logv1.CheckpointType_CHECKPOINT_TYPE_CHILD
+	signalCheckpoint = logv1.CheckpointType_CHECKPOINT_TYPE_SIGNAL
+)
+
+// checkpoint is immutable once it is stored.
+type checkpoint = logv1.CheckpointRecord
+
+func checkpointLess(a, b *checkpoint) bool {
+	if a.Owner != b.Owner {
+		return a.Owner < b.Owner
+	}
+	return a.Type < b.Type || a.Type == b.Type && strings.Compare(a.Name, b.Name) < 0
+}
+
+// sizeOf is what a checkpoint counts toward the limit of its job and toward quotas. It is 0 for nil.
+func sizeOf(c *checkpoint) int64 {
+	if c == nil {
+		return 0
+	}
+	return int64(CheckpointOverhead + len(c.Name) + len(c.Value))
+}
+
+func ownerOf(j *logv1.Job) uint64 { return cmp.Or(j.Resume.GetOwner(), originOf(j)) }
+
+// editResume gives an edit its own copy of the field, which may then be changed. The messages that
+// the copy refers to are still shared.
+func editResume(j *logv1.Job) *logv1.Resume {
+	r := j.Resume
+	j.Resume = &logv1.Resume{Owner: r.GetOwner(), Checkpoints: r.GetCheckpoints(), Bytes: r.GetBytes(), Resumes: r.GetResumes(),
+		Children: r.GetChildren(), Suspension: r.GetSuspension(), FailedChild: r.GetFailedChild(), Parent: r.GetParent(), Name: r.GetName(),
+		Depth: r.GetDepth(), Attached: r.GetAttached(), Costs: r.GetCosts(), TotalCost: r.GetTotalCost()}
+	return j.Resume
+}
+
+// checkpointOf returns nil if the job has no such checkpoint.
+func (f *facts) checkpointOf(j *logv1.Job, of logv1.CheckpointType, name string) *checkpoint {
+	c, _ := f.checkpoints.Get(&checkpoint{Owner: ownerOf(j), Type: of, Name: name})
+	return c
+}
+
+func checkCheckpoint(name string, value []byte) *logv1.Refusal {
+	if len(value) > MaxCheckpointValueBytes {
+		return invalid("value", strconv.Itoa(len(value)), "at most 262144 bytes")
+	}
+	return checkText("name", name, 1, MaxCheckpointNameBytes)
+}
+
+func checkSave(s *logv1.SaveCheckpoints) *logv1.Refusal {
+	if n := len(s.GetCheckpoints()); n > MaxJobsAtOnce {
+		return invalid("checkpoints", strconv.Itoa(n), "at most 1000")
+	}
+	type key struct {
+		of   logv1.CheckpointType
+		name string
+	}
+	seen := map[key]bool{}
+	for _, c := range s.GetCheckpoints() {
+		k := key{c.GetType(), c.GetName()}
+		switch {
+		case k.of != stepCheckpoint && k.of != cursorCheckpoint:
+			return invalid("type", k.of.String(), "a step or a cursor")
+		case seen[k]:
+			return invalid("name", k.name, "each name once in a request")
+		}
+		duration := c.GetDurationMs()
+		if refusal := firstOf(checkCheckpoint(k.name, c.GetValue()), within("duration_ms", &duration, 0, mostMillis)); refusal != nil {
+			return refusal
+		}
+		seen[k] = true
+	}
+	return within("cost", s.Cost, 0, MaxAmount)
+}
+
+// resumingClaim finds a live claim of a session, which has thereby shown that it can resume jobs.
+func (m *Machine) resumingClaim(session, fence uint64) (claim, *jobRec, *logv1.Refusal) {
+	s, refusal := m.touch(session)
+	if refusal != nil {
+		return claim{}, nil, refusal
+	}
+	c, rec, ok := m.held(s.id, fence)
+	if !ok {
+		return claim{}, nil, refuse(logv1.Reason_REASON_LOST_CLAIM, "fence", number(fence))
+	}
+	m.markResumable(s)
+	return c, rec, nil
+}
+
+// markResumable lets a live worker get jobs that have checkpoints.
+func (m *Machine) markResumable(s *session) {
+	if s.resumable || !s.worker {
+		return
+	}
+	changed := *s
+	changed.resumable = true
+	m.covers(s, -1)
+	m.sessions.Set(s.id, &changed)
+	m.covers(&changed, 1)
+	m.batch.out.Rescan = true
+}
+
+// DropResumable removes a worker's declaration from a command, for a log before ResumeRules. The
+// worker repeats it in each heartbeat, so it need not restart after an upgrade.
+func DropResumable(c *logv1.Command) {
+	if r := c.GetRegister(); r.GetResumable() {
+		r.Resumable = false
+	} else if h := c.GetHeartbeat(); h.GetResumable() {
+		h.Resumable = false
+	}
+}
+
+func (m *Machine) saveCheckpoints(s *logv1.SaveCheckpoints, res *logv1.Result) {
+	if res.Refusal = checkSave(s); res.Refusal != nil {
+		return
+	}
+	c, old, refusal := m.resumingClaim(s.GetSession(), s.GetFence())
+	if res.Refusal = refusal; refusal != nil {
+		return
+	}
+	m.renew(s.GetFence(), c, old)
+	if cost, reported := costOf(old.Job, old.Job.Attempt); s.Cost != nil && (!reported || s.GetCost() > cost) {
+		rec := old.Edit()
+		recordCost(rec.Job, s.GetCost())
+		m.put(old, rec)
+		old = rec
+	}
+	// A cancelled attempt can outlive its job's place, and then saves for the retry that waits for it.
+	if heir, ok := m.current(c.job); ok && (heir.Job.Id == c.job || !isFinal(heir.Job.State) && ownerOf(heir.Job) == ownerOf(old.Job)) {
+		if res.Refusal = m.saveFor(heir, old.Job, s); res.Refusal != nil {
+			return
+		}
+	}
+	res.Value = &logv1.Result_Save{Save: &logv1.SaveResult{Cancelled: old.Job.State == cancelled}}
+}
+
+// saveFor stores all checkpoints of a command for a current job, or none. saver is the job of the claim.
+func (m *Machine) saveFor(old *jobRec, saver *logv1.Job, s *logv1.SaveCheckpoints) *logv1.Refusal {
+	var list []*checkpoint
+	var added uint32
+	var grown int64
+	for _, n := range s.GetCheckpoints() {
+		was := m.checkpointOf(old.Job, n.GetType(), n.GetName())
+		if was == nil {
+			added++
+		} else if was.Job == saver.Id && was.Attempt == saver.Attempt && was.Sequence > s.GetSequence() {
+			continue
+		}
+		c := &checkpoint{Type: n.GetType(), Name: n.GetName(), Value: n.GetValue(), Job: saver.Id, Attempt: saver.Attempt,
+			Sequence: s.GetSequence(), DurationMs: n.GetDurationMs()}
+		list, grown = append(list, c), grown+sizeOf(c)-sizeOf(was)
+	}
+	if refusal := m.roomForCheckpoints(old.Job, added, grown); refusal != nil || len(list) == 0 {
+		return refusal
+	}
+	rec := old.Edit()
+	m.storeCheckpoints(rec.Job, list...)
+	m.put(old, rec)
+	return nil
+}
+
+// withinCheckpointLimits checks more checkpoints against the limits of one job.
+func withinCheckpointLimits(j *logv1.Job, added uint32, grown int64) *logv1.Refusal {
+	switch count, bytes := j.Resume.GetCheckpoints(), j.Resume.GetBytes(); {
+	case added > 0 && count+added > MaxCheckpoints:
+		return checkpointLimit(j, "count", int64(count+added), MaxCheckpoints)
+	case grown > 0 && bytes+grown > MaxCheckpointBytes:
+		return checkpointLimit(j, "bytes", bytes+grown, MaxCheckpointBytes)
+	}
+	return nil
+}
+
+func checkpointLimit(j *logv1.Job, limit string, value, most int64) *logv1.Refusal {
+	return refuse(logv1.Reason_REASON_CHECKPOINT_LIMIT, "job", number(j.Id), "limit", limit, "value", decimal(value), "most", decimal(most))
+}
+
+// roomForCheckpoints checks more checkpoints against every limit. Quotas and the reserve count only
+// other checkpoints against them, so that a backlog cannot block the jobs that would drain it.
+func (m *Machine) roomForCheckpoints(j *logv1.Job, added uint32, grown int64) *logv1.Refusal {
+	if refusal := withinCheckpointLimits(j, added, grown); refusal != nil || grown <= 0 {
+		return refusal
+	}
+	const quota = "max_bytes_for_checkpoints"
+	who, held, size := m.partyOf(nil, j.By, j.User), m.ledger.checkpoints, grown+int64(added)*checkpointRecordBytes
+	ofUser, ofKey := held[extrasHolder{byUser, j.User}], held[extrasHolder{byKey, keyName(j.By)}]
+	_, userQuota := m.userQuota(j.User)
+	refusal := firstOf(exceeds("user", j.User, quota, ofUser, grown, userQuota),
+		exceeds("queue", j.Queue, quota, held[extrasHolder{byQueue, j.Queue}], grown, m.queueLive[j.Queue].rec.GetSettings().GetMaxBytes()),
+		exceeds("key", who.key.GetName(), quota, ofKey, grown, who.key.GetQuota().GetMaxBytes()), m.roomForBytes(who, size))
+	used, most := m.usedFor(who, inBytes), m.settings.GetMaxStateBytes()
+	if refusal != nil || !m.reachesReserve(used, size, most) {
+		return refusal
+	}
+	if refusal = m.keepReserve(limitBytes, used, most, "user", j.User, ofUser, grown); refusal != nil || who.key == nil {
+		return refusal
+	}
+	return m.keepReserve(limitBytes, used, most, "key", who.key.GetName(), ofKey, grown)
+}
+
+// storeCheckpoints completes and stores checkpoints for the edit of a current job that has not settled.
+func (m *Machine) storeCheckpoints(j *logv1.Job, list ...*checkpoint) {
+	r := editResume(j)
+	r.Resumes = true
+	var grown int64
+	for _, c := range list {
+		c.Owner, c.SavedMs = ownerOf(j), m.wall
+		was, replaced := m.checkpoints.Set(c)
+		if grown += sizeOf(c) - sizeOf(was); !replaced {
+			r.Checkpoints++
+			m.bytes += checkpointRecordBytes
+		}
+	}
+	r.Bytes += grown
+	m.bytes += grown
+	m.ledger.countCheckpoints(j, grown)
+	m.noteCounts(j.Id)
+}
+
+// dropCheckpoints deletes the checkpoints that a job counts, or starts to.
+func (m *Machine) dropCheckpoints(j *logv1.Job) (work int) {
+	switch n := int(j.Resume.GetCheckpoints()); {
+	case n > maxInlineDrops:
+		m.pushVisit(visit{kind: dropsCheckpoints, status: status{origin: ownerOf(j)}})
+	case n > 0:
+		work, _ = m.deleteCheckpoints(ownerOf(j), n)
+	}
+	return work
+}
+
+// deleteCheckpoints deletes up to most checkpoints of an owner, and reports whether none is left.
+func (m *Machine) deleteCheckpoints(owner uint64, most int) (deleted int, done bool) {
+	for from := (&checkpoint{Owner: owner}); ; deleted++ {
+		var first *checkpoint
+		m.checkpoints.Ascend(from, func(c *checkpoint) bool {
+			first = c
+			return false
+		})
+		if done = first.GetOwner() != owner; done || deleted == most {
+			return deleted, done
+		}
+		m.checkpoints.Delete(first)
+		m.bytes -= sizeOf(first) + checkpointRecordBytes
+	}
+}
+
+// endResume is for the edit of a job that becomes final. An unsuccessful job keeps its checkpoints.
+func (m *Machine) endResume(j *logv1.Job) {
+	r := editResume(j)
+	if r.Suspension = nil; j.State == succeeded {
+		m.dropCheckpoints(j)
+		m.ledger.countCheckpoints(j, -r.Bytes)
+		r.Checkpoints, r.Bytes = 0, 0
+	}
+}
+
+// inheritedResume returns what the retry with this ID takes over from the job that it replaces, or nil.
+func inheritedResume(was *logv1.Job, id uint64, fresh bool) *logv1.Resume {
+	r := was.Resume
+	next := &logv1.Resume{Parent: r.GetParent(), Name: r.GetName(), Depth: r.GetDepth(), Attached: r.GetAttached()}
+	switch {
+	case fresh:
+		next.Owner = id
+	case r.GetOwner() != 0 || r.GetResumes() || r.GetParent() != 0:
+		next.Owner, next.Checkpoints, next.Bytes, next.Resumes, next.Children = r.Owner, r.Checkpoints, r.Bytes, r.Resumes, r.Children
+	default:
+		return nil
+	}
+	return next
+}
+
+// putReplaced stores the edit of a job that a retry has replaced. It no longer counts its checkpoints.
+func (m *Machine) putReplaced(old, rec *jobRec) {
+	j, bytes := rec.Job, old.Job.Resume.GetBytes()
+	if j.Resume != nil {
+		r := editResume(j)
+		r.Checkpoints, r.Bytes, r.Attached = 0, 0, false
+	}
+	m.put(old, rec)
+	switch {
+	case bytes == 0:
+	case !m.isSettled(j):
+		m.ledger.countCheckpoints(j, -bytes)
+	case contained(m.keptByTime, stamp{j.FinishedMs, j.Id}):
+		m.ledger.countOutput(j, -bytes)
+		m.countKept(old, -1)
+		m.countKept(rec, 1)
+	default:
+		m.ledger.countOutput(j, -bytes)
+		m.takeFromHistory(old)
+		m.addToHistory(rec)
+	}
+}

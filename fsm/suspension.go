@@ -1,0 +1,130 @@
+package fsm
+
+import (
+	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
+)
+
+// A suspended job is scheduled. It waits for its children without a timer, or for a signal until its
+// due time. What it waits for is state and not an event, so it does not matter which comes first.
+
+// MaxSignalTimeoutMs belongs to Rules.
+const MaxSignalTimeoutMs = 30 * 24 * 60 * 60 * 1000
+
+const signalLimitError = "the job cannot wait for a signal, because it has reached the limit of its checkpoints"
+
+// IsSuspended reports whether a job waits for its children or for a signal.
+func IsSuspended(j *logv1.Job) bool { return j.GetResume().GetSuspension() != nil }
+
+func awaitsChildren(j *logv1.Job) bool { return IsSuspended(j) && j.Resume.Suspension.Signal == "" }
+
+func checkSuspend(s *logv1.Suspend) *logv1.Refusal {
+	timeout := s.GetTimeoutMs()
+	if s.GetSignal() == "" {
+		return within("timeout_ms", &timeout, 0, 0)
+	}
+	return firstOf(checkText("signal", s.GetSignal(), 1, MaxCheckpointNameBytes), within("timeout_ms", &timeout, 1, MaxSignalTimeoutMs))
+}
+
+// isSet reports whether a stored signal, which may be nil, ends a job's wait. A retry forgets timeouts.
+func isSet(signal *checkpoint, j *logv1.Job) bool {
+	return signal != nil && (!signal.TimedOut || signal.Job == j.Id)
+}
+
+// suspend stores the edit of a job whose claim has just ended.
+func (m *Machine) suspend(old, rec *jobRec, s *logv1.Suspend) {
+	j := rec.Job
+	due, resumed := int64(0), logv1.StepKind_STEP_KIND_CHILDREN_ENDED
+	waits := hasUnfinishedChildren(j)
+	if s.GetSignal() != "" {
+		signal := m.checkpointOf(j, signalCheckpoint, s.GetSignal())
+		if signal == nil && withinCheckpointLimits(j, 1, sizeOf(&checkpoint{Name: s.GetSignal()})) != nil { // the timeout could not be stored
+			j.Error = signalLimitError
+			j.Charged++
+			m.again(old, rec, 0, ending{state: failed, never: true, last: logv1.StepKind_STEP_KIND_DISCARDED})
+			return
+		}
+		due, resumed, waits = later(m.wall, s.GetTimeoutMs()), logv1.StepKind_STEP_KIND_SIGNALED, !isSet(signal, j)
+		if signal.GetTimedOut() {
+			resumed = logv1.StepKind_STEP_KIND_SIGNAL_TIMED_OUT
+		}
+	}
+	r := editResume(j)
+	r.Resumes, j.StartByMs = true, 0
+	m.note(rec, logv1.StepKind_STEP_KIND_SUSPENDED, due)
+	if !waits {
+		m.resume(old, rec, resumed)
+		return
+	}
+	r.Suspension = &logv1.Suspension{Signal: s.GetSignal(), SinceMs: m.wall}
+	if m.schedule(old, rec, due); j.State == scheduled { // else it was superseded
+		m.jobEvent(JobSuspended, j)
+	}
+}
+
+// resume stores an edit whose suspension has ended.
+func (m *Machine) resume(old, rec *jobRec, why logv1.StepKind) {
+	editResume(rec.Job).Suspension, rec.Job.DueMs = nil, 0
+	m.note(rec, why, 0)
+	m.pend(old, rec, true)
+}
+
+// timeOutSignal stores the timeout in the signal's place, so that every later attempt sees it.
+func (m *Machine) timeOutSignal(old *jobRec) {
+	rec := old.Edit()
+	j := rec.Job
+	m.storeCheckpoints(j, &checkpoint{Type: signalCheckpoint, Name: j.Resume.Suspension.Signal, Job: j.Id, Attempt: j.Attempt, TimedOut: true})
+	m.resume(old, rec, logv1.StepKind_STEP_KIND_SIGNAL_TIMED_OUT)
+}
+
+func (m *Machine) signalJob(s *logv1.SignalJob, res *logv1.Result) {
+	if res.Refusal = checkCheckpoint(s.GetName(), s.GetValue()); res.Refusal != nil {
+		return
+	}
+	old, ok := m.currentOrSelf(s.GetJob())
+	if !ok {
+		res.Refusal = refuse(logv1.Reason_REASON_UNKNOWN_JOB, "job", number(s.GetJob()))
+		return
+	}
+	j := old.Job
+	out := &logv1.SignalResult{Job: j.Id, State: j.State}
+	switch was := m.checkpointOf(j, signalCheckpoint, s.GetName()); {
+	case isFinal(j.State):
+		res.Refusal = wrongState(j.Id, stateName(j.State))
+	case !isSet(was, j):
+		out.State, res.Refusal = m.storeSignal(old, was, s)
+		out.Stored = true
+	case was.TimedOut:
+		res.Refusal = wrongState(j.Id, "signal_timed_out")
+	}
+	if res.Refusal == nil {
+		res.Value = &logv1.Result_Signal{Signal: out}
+	}
+}
+
+// storeSignal returns the job's new state. was is nil, or the timeout of a job that this one replaced.
+func (m *Machine) storeSignal(old *jobRec, was *checkpoint, s *logv1.SignalJob) (logv1.State, *logv1.Refusal) {
+	c := &checkpoint{Type: signalCheckpoint, Name: s.GetName(), Value: s.GetValue(), Job: old.Job.Id, Attempt: old.Job.Attempt, By: m.batch.by}
+	var added uint32
+	if was == nil {
+		added = 1
+	}
+	if refusal := m.roomForCheckpoints(old.Job, added, sizeOf(c)-sizeOf(was)); refusal != nil {
+		return none, refusal
+	}
+	rec := old.Edit()
+	j := rec.Job
+	if m.storeCheckpoints(j, c); m.byOperator() {
+		m.record("signal_job", "job", number(j.Id), "signal", c.Name)
+	}
+	switch {
+	case j.Resume.Suspension.GetSignal() == c.Name:
+		m.resume(old, rec, logv1.StepKind_STEP_KIND_SIGNALED)
+		return j.State, nil
+	case j.State == pending && !old.Job.Resume.GetResumes():
+		m.reindexPending(old, rec, false)
+	default:
+		m.put(old, rec)
+	}
+	m.jobEvent(JobUpdated, j)
+	return j.State, nil
+}
