@@ -143,6 +143,9 @@ func (l *leadership) admit(ctx context.Context, p *pending) error {
 	if l.rules.Load() < fsm.TraceRules { // tracing must not fail an enqueue during a rolling upgrade
 		p.command = fsm.WithoutTraces(p.command)
 	}
+	if l.rules.Load() < fsm.ResumeRules {
+		fsm.DropResumable(p.command)
+	}
 	needs := fsm.Needs(p.command)
 	if put := p.command.GetPutSchedule(); put != nil && l.rules.Load() < fsm.FlowRules { // the machine never reads a spec, but every leader does
 		needs = max(needs, calendar.FormatVersion(put.GetSchedule().GetSpec()))

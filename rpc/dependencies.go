@@ -37,6 +37,9 @@ func checkListPrerequisites(r *v1.ListPrerequisitesRequest) error {
 	var f fields
 	f.requiredID("id", r.GetId())
 	f.page(r.GetLimit(), "jobs")
+	f.check(!r.GetChildren() || !r.GetDependents(), "children", "set together with dependents", "specify only one of them")
+	f.check(len(r.GetChildIds()) == 0 || r.GetChildren(), "child_ids", "set without children", "set children too, or omit child_ids")
+	f.atMost("child_ids", len(r.GetChildIds()), fsm.MaxJobsAtOnce, "IDs", " per request")
 	return f.result()
 }
 
@@ -68,9 +71,12 @@ func (s *server) listPrerequisites(ctx context.Context, r *v1.ListPrerequisitesR
 		return true
 	}
 	s.node.View(func(m *fsm.Machine) {
-		if out.Index = m.AppliedIndex(); r.GetDependents() {
+		switch out.Index = m.AppliedIndex(); {
+		case r.GetDependents():
 			m.Dependents(fsm.JobID(r.GetId()), fsm.JobID(r.GetAfterId()), add)
-		} else {
+		case r.GetChildren():
+			out.Missing = m.Children(fsm.JobID(r.GetId()), fsm.JobID(r.GetAfterId()), r.GetChildIds(), add)
+		default:
 			out.Missing = m.Prerequisites(fsm.JobID(r.GetId()), fsm.JobID(r.GetAfterId()), add)
 		}
 	})

@@ -148,7 +148,7 @@ func deleteJobCommand(r *v1.DeleteJobRequest) *logv1.Command {
 func aboutDelete(r *v1.DeleteJobRequest) []string { return aboutDeleted(r.GetId()) }
 
 func aboutDeleted(id uint64) []string {
-	return []string{"job", number(id), "want", "finished, and no longer claimed or needed: wait for that, or cancel the job or its batch"}
+	return []string{"job", number(id), "want", "finished, and no longer claimed or needed: wait for that, or cancel the job, its batch or its parent"}
 }
 
 func deleteJobResponse(_ *v1.DeleteJobRequest, result *logv1.Result) (*v1.DeleteJobResponse, error) {
@@ -187,9 +187,13 @@ func (s *server) listAttempts(ctx context.Context, r *v1.ListAttemptsRequest) (*
 	}
 	out.Omitted = job.GetAttempt() - int32(len(attempts))
 	for _, a := range attempts {
+		var cost *int64
+		if a.HasCost {
+			cost = new(a.Cost)
+		}
 		out.Attempts = append(out.Attempts, &v1.Attempt{
 			Number: a.Number, Worker: a.Worker, StartedMs: a.StartedMs, EndedMs: a.EndedMs, Outcome: a.Outcome,
-			Error: a.Error, ErrorTruncated: a.ErrorTruncated,
+			Error: a.Error, ErrorTruncated: a.ErrorTruncated, Cost: cost,
 		})
 	}
 	return out, nil

@@ -152,7 +152,8 @@ func cancelResponse(_ *v1.CancelRequest, result *logv1.Result) (*v1.CancelRespon
 }
 
 func retryCommand(r *v1.RetryRequest) *logv1.Command {
-	return &logv1.Command{Repeat: convert.RepeatFrom(r.GetRepeat()), Op: &logv1.Command_Retry{Retry: &logv1.Retry{Job: r.GetId(), Repair: r.GetRepair()}}}
+	retry := &logv1.Retry{Job: r.GetId(), Repair: r.GetRepair(), Fresh: r.GetFresh()}
+	return &logv1.Command{Repeat: convert.RepeatFrom(r.GetRepeat()), Op: &logv1.Command_Retry{Retry: retry}}
 }
 
 func aboutRetried(id uint64) []string {
@@ -268,7 +269,7 @@ func checkList(r *v1.ListRequest) error {
 // searchesHidden reports whether a filter selects by something that others' jobs do not show.
 func searchesHidden(f *fsm.JobFilter) bool {
 	return f.User != "" || f.Kind != "" || f.Schedule != "" || f.Worker != "" || len(f.Labels) > 0 ||
-		f.IdempotencyKey != "" || f.ErrorContains != "" || f.Retrying || f.Batch != 0
+		f.IdempotencyKey != "" || f.ErrorContains != "" || f.Retrying || f.Batch != 0 || f.Parent != 0
 }
 
 // listFilter selects what a list or an export shows the caller, which can include redacted jobs.

@@ -193,7 +193,7 @@ func (s *server) cancelMany(ctx context.Context, r *v1.CancelManyRequest) (*v1.C
 }
 
 func checkRetryMany(r *v1.RetryManyRequest) error {
-	return checkMany(r, "retried", canRetry)
+	return cmp.Or(checkMany(r, "retried", canRetry), checkFresh(r))
 }
 
 // retryMany runs the jobs that match again, one step of them. Those that were run again already are left out, so that a step which is
@@ -218,7 +218,7 @@ func (s *server) retryMany(ctx context.Context, r *v1.RetryManyRequest) (*v1.Ret
 	}
 	out := &v1.RetryManyResponse{Matched: uint64(order.Len()), NextBeforeId: step.next, Index: step.index}
 	for ids := order.Next(nil); len(ids) > 0; ids = order.Next(step.outcomes) {
-		result, err := s.propose(ctx, &logv1.Command{Op: &logv1.Command_RetryMany{RetryMany: &logv1.RetryMany{Jobs: ids}}})
+		result, err := s.propose(ctx, &logv1.Command{Op: &logv1.Command_RetryMany{RetryMany: &logv1.RetryMany{Jobs: ids, Fresh: r.GetFresh()}}})
 		if err != nil {
 			return nil, afterPart(err, out.Position != nil)
 		}

@@ -25,6 +25,8 @@ func (s *server) checkForwardable(request any) (err error) {
 		needs = compat.FinishTimeVersion
 	} else if r, ok := request.(*v1.PutKeyRequest); ok && r.GetKey().GetAllowPause() {
 		needs = fsm.TeamPauseRules
+	} else if usesResume(request) {
+		needs = fsm.ResumeRules
 	} else if usesRepair(request) {
 		needs = fsm.RepairRules
 	} else if !hasNewFields(request) {
@@ -44,6 +46,21 @@ func (s *server) checkForwardable(request any) (err error) {
 func addsLimit(request any) bool {
 	r, ok := request.(interface{ GetUpdate() *v1.JobUpdate })
 	return ok && r.GetUpdate().GetAddLimit() != ""
+}
+
+// usesResume reports whether a request uses a method or a field that came with fsm.ResumeRules.
+func usesResume(request any) bool {
+	switch r := request.(type) {
+	case *v1.SaveCheckpointsRequest, *v1.EnqueueChildrenRequest, *v1.SignalJobRequest, *v1.ListCheckpointsRequest:
+		return true
+	case *v1.ListPrerequisitesRequest:
+		return r.GetChildren()
+	case *v1.FinishRequest:
+		return r.GetSuspend() != nil
+	}
+	retry, isRetry := request.(retryRequest)
+	selects, hasFilter := request.(interface{ GetFilter() *v1.JobFilter })
+	return isRetry && retry.GetFresh() || hasFilter && selects.GetFilter().GetParent() != 0
 }
 
 // usesRepair reports whether a request uses a field that came with fsm.RepairRules.

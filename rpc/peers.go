@@ -36,6 +36,7 @@ type peer struct {
 	fairlanev1connect.JobServiceClient
 	fairlanev1connect.JobControlServiceClient
 	fairlanev1connect.DependencyServiceClient
+	fairlanev1connect.ResumeServiceClient
 	fairlanev1connect.ExportServiceClient
 	fairlanev1connect.WorkerServiceClient
 	fairlanev1connect.QueueServiceClient
@@ -180,6 +181,7 @@ func dial(client connect.HTTPClient, base string, options ...connect.ClientOptio
 		LimitServiceClient:    fairlanev1connect.NewLimitServiceClient(client, base, options...),
 
 		DependencyServiceClient: fairlanev1connect.NewDependencyServiceClient(client, base, options...),
+		ResumeServiceClient:     fairlanev1connect.NewResumeServiceClient(client, base, options...),
 		ExportServiceClient:     fairlanev1connect.NewExportServiceClient(client, base, options...),
 		JobControlServiceClient: fairlanev1connect.NewJobControlServiceClient(client, base, options...),
 	}

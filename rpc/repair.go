@@ -1,6 +1,7 @@
 package rpc
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -24,10 +25,22 @@ const (
 func checkRetry(r *v1.RetryRequest) error {
 	var f fields
 	f.check(r.GetRepair() || !r.GetDryRun(), "dry_run", "set without repair", "set repair too, or omit dry_run")
-	if err := f.result(); err != nil {
+	if err := cmp.Or(f.result(), checkFresh(r)); err != nil {
 		return err
 	}
 	return checkJobChange(r)
+}
+
+// retryRequest is a request that retries one job or many.
+type retryRequest interface {
+	GetRepair() bool
+	GetFresh() bool
+}
+
+func checkFresh(r retryRequest) error {
+	var f fields
+	f.check(!r.GetFresh() || !r.GetRepair(), "fresh", "set together with repair", "retry the job with fresh first, and then repair it")
+	return f.result()
 }
 
 // retry adds to a repair's response what has happened since its command, so a resend can report more.

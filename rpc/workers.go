@@ -83,7 +83,7 @@ func registerCommand(r *v1.RegisterRequest) *logv1.Command {
 	}
 	return &logv1.Command{Op: &logv1.Command_Register{Register: &logv1.Register{
 		Name: r.GetName(), Nonce: r.GetNonce(), Lanes: convert.LanesFrom(lanes), FormerGone: r.GetFormerGone(), User: r.GetUser(), Kinds: r.GetKinds(),
-		MemoryBytes: r.GetMemoryBytes(), Resources: scheduler.FormatAmounts(r.GetResources()), Warm: warm,
+		MemoryBytes: r.GetMemoryBytes(), Resources: scheduler.FormatAmounts(r.GetResources()), Warm: warm, Resumable: r.GetResumable(),
 	}}}
 }
 
@@ -159,7 +159,8 @@ func (f *fields) fences(fences []uint64) {
 }
 
 func heartbeatCommand(r *v1.HeartbeatRequest) *logv1.Command {
-	return &logv1.Command{Op: &logv1.Command_Heartbeat{Heartbeat: &logv1.Heartbeat{Session: r.GetSession(), Fences: r.GetFences()}}}
+	beat := &logv1.Heartbeat{Session: r.GetSession(), Fences: r.GetFences(), Resumable: r.GetResumable()}
+	return &logv1.Command{Op: &logv1.Command_Heartbeat{Heartbeat: beat}}
 }
 
 func heartbeatResponse(_ *v1.HeartbeatRequest, result *logv1.Result) (*v1.HeartbeatResponse, error) {
@@ -176,13 +177,17 @@ func checkFinish(r *v1.FinishRequest) error {
 	f.numbers("", r.GetSession(), r.GetNumber(), r.GetLowest())
 	switch outcome := r.GetOutcome().(type) {
 	case nil:
-		f.wrong("outcome", "missing", `specify one of success, failure or snooze, for example "success":{}`)
+		f.wrong("outcome", "missing", `specify one of success, failure, snooze or suspend, for example "success":{}`)
 	case *v1.FinishRequest_Success:
 		f.bytes("success.result", len(outcome.Success.GetResult()), fsm.MaxPayloadBytes)
 	case *v1.FinishRequest_Failure:
 		// NUL bytes may stand here: the words are whatever a program wrote before it died.
 		f.bytes("failure.error", len(outcome.Failure.GetError()), fsm.MaxErrorBytes)
 		f.optional("failure.retry_after_ms", outcome.Failure.RetryAfterMs, fsm.MaxDurationMs, "ms")
+		f.check(outcome.Failure.GetCause() == 0 || outcome.Failure.GetDiscard(), "failure.cause", "set without discard",
+			"set discard too, because another attempt would get the same outcome of the child")
+	case *v1.FinishRequest_Suspend:
+		f.suspend(outcome.Suspend)
 	case *v1.FinishRequest_Snooze:
 		f.between("snooze.delay_ms", outcome.Snooze.GetDelayMs(), 0, fsm.MaxDurationMs, "ms")
 		// A wrong name must not lose the outcome: the job is delayed, and its error says so.
@@ -200,8 +205,10 @@ func finishCommand(r *v1.FinishRequest) *logv1.Command {
 		finish.Outcome = &logv1.Finish_Success{Success: &logv1.Success{Result: outcome.Success.GetResult()}}
 	case *v1.FinishRequest_Failure:
 		finish.Outcome = &logv1.Finish_Failure{Failure: &logv1.Failure{
-			Error: outcome.Failure.GetError(), Discard: outcome.Failure.GetDiscard(), RetryAfterMs: outcome.Failure.RetryAfterMs,
+			Error: outcome.Failure.GetError(), Discard: outcome.Failure.GetDiscard(), RetryAfterMs: outcome.Failure.RetryAfterMs, Cause: outcome.Failure.GetCause(),
 		}}
+	case *v1.FinishRequest_Suspend:
+		finish.Outcome = &logv1.Finish_Suspend{Suspend: &logv1.Suspend{Signal: outcome.Suspend.GetSignal(), TimeoutMs: outcome.Suspend.GetTimeoutMs()}}
 	case *v1.FinishRequest_Snooze:
 		finish.Outcome = &logv1.Finish_Snooze{Snooze: snoozeFrom(outcome.Snooze)}
 	}
@@ -309,6 +316,8 @@ func checkStrict(request any) error {
 		f.check(len(r.GetFences()) <= 1, "fences", strconv.Itoa(len(r.GetFences()))+" claims", only)
 	case *v1.AppendOutputRequest:
 		f.check(len(r.GetParts()) <= 1, "parts", strconv.Itoa(len(r.GetParts()))+" claims", only)
+	case *v1.EnqueueChildrenRequest:
+		f.check(len(r.GetChildren()) <= 1, "children", strconv.Itoa(len(r.GetChildren()))+" children", only)
 	case *v1.FinishRequest:
 		f.check(r.GetNext() == nil, "next", "set", "claim the next job in a separate request, or omit the header "+gate.StrictHeader)
 	}
@@ -334,6 +343,12 @@ func badNews(request, response any) error {
 		if fence, refused = request.(*v1.FinishRequest).GetFence(), answer.GetError(); answer.GetCancelled() {
 			status = v1.ClaimStatus_CLAIM_STATUS_CANCELLED
 		}
+	case *v1.SaveCheckpointsResponse:
+		if fence = request.(*v1.SaveCheckpointsRequest).GetFence(); answer.GetCancelled() {
+			status = v1.ClaimStatus_CLAIM_STATUS_CANCELLED
+		}
+	case *v1.EnqueueChildrenResponse:
+		refused = answer.GetError()
 	}
 	switch {
 	case refused != nil:
@@ -545,7 +560,7 @@ func workerAnswer(view fsm.WorkerView) *v1.Worker {
 	out := &v1.Worker{
 		Session: uint64(view.Session), Name: view.Name, Draining: view.Draining, User: view.User, Kinds: view.Kinds,
 		By: view.By, Queues: view.Queues, Users: view.Users, MemoryBytes: view.MemoryBytes, Prefix: view.Prefix,
-		Warm: uint32(view.Warm), Affinities: view.Affinities,
+		Warm: uint32(view.Warm), Affinities: view.Affinities, Resumable: view.Resumable,
 	}
 	for _, r := range view.Resources {
 		out.Resources = append(out.Resources, &v1.WorkerResource{Name: r.Name, Total: uint32(r.Total), Used: uint32(r.Used)})

@@ -9,7 +9,8 @@ var messages = []entry{
 	whole[v1.CancelManyResponse](), whole[v1.RetryManyResponse](),
 	whole[v1.UpdateJobResponse](), whole[v1.UpdateManyResponse](), whole[v1.RetryWithPayloadResponse](),
 	whole[v1.DeleteJobResponse](), whole[v1.DeleteManyResponse](), whole[v1.SealBatchResponse](),
-	whole[v1.ListPrerequisitesResponse](), // its handler redacts, because that depends on the request
+	whole[v1.ListPrerequisitesResponse](),                              // its handler redacts, because that depends on the request
+	whole[v1.SignalJobResponse](), whole[v1.ListCheckpointsResponse](), // refused for the jobs of others
 	part(exportJobsResponse),
 	part(listFailuresResponse),
 	part(getResponse), part(waitResponse), part(listResponse), part(whyResponse), part(watchJobResponse),
@@ -18,6 +19,7 @@ var messages = []entry{
 	// Workers. What a worker gets is its own.
 	whole[v1.RegisterResponse](), whole[v1.WorkResponse](), whole[v1.ClaimResponse](), whole[v1.FinishResponse](), whole[v1.ReleaseResponse](),
 	whole[v1.HeartbeatResponse](), whole[v1.AppendOutputResponse](), whole[v1.WatchClaimsResponse](), whole[v1.DrainResponse](), whole[v1.DeregisterResponse](),
+	whole[v1.SaveCheckpointsResponse](), whole[v1.EnqueueChildrenResponse](),
 	part(listWorkersResponse),
 
 	// Queues. Their names, settings and counts are everybody's; the handlers leave out those without the caller's prefix.

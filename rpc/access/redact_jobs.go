@@ -117,7 +117,7 @@ func worker(s *sight, w *v1.Worker) *v1.Worker {
 	return &v1.Worker{
 		Session: w.GetSession(), Name: w.GetName(), Draining: w.GetDraining(), User: w.GetUser(), Lanes: lanes, Kinds: w.GetKinds(), By: w.GetBy(),
 		Queues: w.GetQueues(), Users: w.GetUsers(), MemoryBytes: w.GetMemoryBytes(), Resources: w.GetResources(), Backoffs: w.GetBackoffs(), Prefix: w.GetPrefix(),
-		Warm: w.GetWarm(), Affinities: w.GetAffinities(),
+		Warm: w.GetWarm(), Affinities: w.GetAffinities(), Resumable: w.GetResumable(),
 	}
 }
 

@@ -54,7 +54,8 @@ func IsPaused(a *fsm.WhyAnswer) bool {
 
 // briefFirst are the constraints that hold a job whatever the lanes do, in the order in which they matter.
 var briefFirst = []fsm.ConstraintKind{
-	fsm.BoundQueuePaused, fsm.BoundDependency, fsm.BoundScheduled, fsm.BoundNoLane, fsm.BoundNoHandler, fsm.BoundLimitPaused, fsm.BoundCoordinator, fsm.BoundQueueLimit,
+	fsm.BoundQueuePaused, fsm.BoundDependency, fsm.BoundChildren, fsm.BoundSignal, fsm.BoundScheduled, fsm.BoundNoLane, fsm.BoundNoHandler,
+	fsm.BoundNoResumingWorker, fsm.BoundLimitPaused, fsm.BoundCoordinator, fsm.BoundQueueLimit,
 	fsm.BoundUserQueueLimit, fsm.BoundUserLimit, fsm.BoundLimitRunning, fsm.BoundLimitRate, fsm.BoundLimitHeld, fsm.BoundHold,
 }
 
@@ -64,6 +65,12 @@ func briefText(a *fsm.WhyAnswer, c fsm.Constraint) string {
 		return "queue is paused"
 	case fsm.BoundDependency:
 		return briefDependency(a, c)
+	case fsm.BoundChildren:
+		return fmt.Sprintf("waiting for %d of %s", c.Value, countText(c.Most, "child", "children"))
+	case fsm.BoundSignal:
+		return fmt.Sprintf("waiting for signal %q", c.Signal)
+	case fsm.BoundNoResumingWorker:
+		return "no worker can resume it"
 	case fsm.BoundScheduled:
 		return "due at " + instantText(c.UntilMs, a.ClockMs)
 	case fsm.BoundNoLane:

@@ -63,6 +63,8 @@ func blockerText(a *fsm.WhyAnswer) string {
 	case fsm.SealBy(b) != 0:
 		return fmt.Sprintf(" It is held up by batch %d, which is not sealed and expires at %s; seal it (fairlane job seal %[1]d), or cancel it.",
 			b.GetId(), instantText(fsm.SealBy(b), a.ClockMs))
+	case b.GetResume().GetSuspension().GetSignal() != "":
+		return fmt.Sprintf(" It is held up by job %d, which is suspended (fairlane job why %[1]d).", b.GetId())
 	case b.GetState() == logv1.State_STATE_CANCELLED:
 		return fmt.Sprintf(" It is held up by job %d, which was cancelled but has not stopped yet.", b.GetId())
 	}
@@ -76,6 +78,9 @@ func nextStepText(a *fsm.WhyAnswer) string {
 	switch ids := idsOf(a.NeedsRetry); {
 	case j.GetLineage().GetReplaced():
 		return fmt.Sprintf(" Job %d took its place.", j.GetRetriedAs())
+	case j.GetResume().GetFailedChild() != 0:
+		return fmt.Sprintf(" Its child, job %d, did not succeed. A retry continues from the job's checkpoints, and retries that child (%s).",
+			j.GetResume().GetFailedChild(), repair)
 	case len(ids) == 1:
 		return fmt.Sprintf(" Job %s must be retried before it can run (%s).", numbers(ids), repair)
 	case len(ids) > 1:
@@ -101,6 +106,9 @@ func cancelledText(a *fsm.WhyAnswer) string {
 	for _, step := range a.Steps.GetSteps() {
 		if step.GetKind() == logv1.StepKind_STEP_KIND_BATCH_CANCELLED {
 			return fmt.Sprintf(", together with batch %d", a.Job.GetLimits().GetBatch())
+		}
+		if step.GetKind() == logv1.StepKind_STEP_KIND_PARENT_CANCELLED {
+			return parentCancelledText(a)
 		}
 		if step.GetKind() == logv1.StepKind_STEP_KIND_SUPERSEDED_CANCELLED {
 			return fmt.Sprintf(", because job %d superseded it", a.Job.GetLineage().GetSupersededBy())

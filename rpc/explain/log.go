@@ -130,6 +130,9 @@ func words(c *logv1.Command, names logNames) string {
 	if line, ok := jobWords(c, names); ok {
 		return line
 	}
+	if line, ok := resumeWords(c, names); ok {
+		return line
+	}
 	if line, ok := scheduleWords(c); ok {
 		return line
 	}
@@ -317,7 +320,7 @@ func jobWords(c *logv1.Command, names logNames) (string, bool) {
 		if op.Retry.GetRepair() {
 			return fmt.Sprintf("repair job %d", op.Retry.GetJob()), true
 		}
-		return fmt.Sprintf("retry job %d", op.Retry.GetJob()), true
+		return fmt.Sprintf("retry job %d", op.Retry.GetJob()) + freshWords(op.Retry.GetFresh()), true
 	case *logv1.Command_UpdateJob:
 		return fmt.Sprintf("update job %d:%s", op.UpdateJob.GetJob(), updateWords(op.UpdateJob.GetUpdate())), true
 	case *logv1.Command_UpdateMany:
@@ -336,7 +339,7 @@ func jobWords(c *logv1.Command, names logNames) (string, bool) {
 		if op.RetryMany.GetRepair() {
 			return "repair jobs " + numbers(op.RetryMany.GetJobs()), true
 		}
-		return "retry jobs " + numbers(op.RetryMany.GetJobs()), true
+		return "retry jobs " + numbers(op.RetryMany.GetJobs()) + freshWords(op.RetryMany.GetFresh()), true
 	}
 	return "", false
 }
@@ -416,6 +419,15 @@ func finish(f *logv1.Finish, names logNames) string {
 		}
 		if o.Failure.RetryAfterMs != nil {
 			line += fmt.Sprintf(", retry after %dms", o.Failure.GetRetryAfterMs())
+		}
+		if cause := o.Failure.GetCause(); cause != 0 {
+			line += fmt.Sprintf(", because of child %d", cause)
+		}
+	case *logv1.Finish_Suspend:
+		if o.Suspend.GetSignal() == "" {
+			line += "suspended for its children"
+		} else {
+			line += fmt.Sprintf("suspended for a signal, timeout=%dms", o.Suspend.GetTimeoutMs())
 		}
 	case *logv1.Finish_Snooze:
 		line += fmt.Sprintf("snoozed for %dms", o.Snooze.GetDelayMs()) + about(", pausing limit ", o.Snooze.GetLimit())

@@ -25,13 +25,14 @@ func Why(a *fsm.WhyAnswer) *v1.WhyResponse {
 			Kind: v1.ConstraintKind(c.Kind), Queue: c.Queue, User: c.User, Lane: laneAnswer(c.Lane), Value: c.Value, Most: c.Most, UntilMs: c.UntilMs,
 			Text: constraintText(a, c), Coordinator: c.Coordinator, BusyJob: uint64(c.Busy), HeadJob: uint64(c.Head), More: c.More,
 			JobKind: c.JobKind, Resource: c.Resource, Limit: c.Limit, PerUser: c.PerUser, LimitKey: c.LimitKey, PeriodMs: c.PeriodMs, Affinity: c.Affinity,
-			Jobs: awaitedJobs(a, c),
+			Jobs: awaitedJobs(a, c), Signal: c.Signal,
 		})
 	}
 	for _, c := range a.Start {
 		out.Start = append(out.Start, &v1.Change{
 			Kind: v1.ChangeKind(c.Kind), Queue: c.Queue, User: c.User, Value: c.Value, UntilMs: c.UntilMs, Text: changeText(a, c),
 			Coordinator: c.Coordinator, More: c.More, JobKind: c.JobKind, Resource: c.Resource, Limit: c.Limit, PerUser: c.PerUser, LimitKey: c.LimitKey,
+			Signal: c.Signal,
 		})
 	}
 	for i, step := range a.Steps.GetSteps() {
@@ -88,6 +89,9 @@ func summaryText(a *fsm.WhyAnswer) string {
 func scheduledText(a *fsm.WhyAnswer) string {
 	if fsm.IsBlocked(a.Job) {
 		return blockedText(a)
+	}
+	if fsm.IsSuspended(a.Job) {
+		return suspendedText(a)
 	}
 	why := ""
 	steps := a.Steps.GetSteps()
@@ -152,6 +156,9 @@ func stepText(a *fsm.WhyAnswer, i int, step *logv1.Step) string {
 	const again, last = "; the job will be retried", "; the job is not retried"
 	switch step.GetKind() {
 	case logv1.StepKind_STEP_KIND_ENQUEUED:
+		if parent := a.Job.GetResume().GetParent(); parent != 0 && a.Job.GetRetryOf() == 0 {
+			return fmt.Sprintf("enqueued%s as the child %q of job %d", byText(step.GetBy()), a.Job.GetResume().GetName(), parent)
+		}
 		return "enqueued" + byText(step.GetBy())
 	case logv1.StepKind_STEP_KIND_DELAYED:
 		return "enqueued" + byText(step.GetBy()) + ", delayed until " + instantText(step.GetUntilMs(), a.ClockMs)
@@ -213,6 +220,9 @@ func stepText(a *fsm.WhyAnswer, i int, step *logv1.Step) string {
 	if text, known := dependencyStepText(a, step); known {
 		return text
 	}
+	if text, known := resumeStepText(a, step); known {
+		return text
+	}
 	return "a step that this version does not recognize (" + ruleName(step.GetKind()) + ")"
 }
 
@@ -256,6 +266,12 @@ func constraintText(a *fsm.WhyAnswer, c fsm.Constraint) string {
 		return "it is delayed " + untilText(c.UntilMs, a.ClockMs)
 	case fsm.BoundDependency:
 		return dependencyText(a, c)
+	case fsm.BoundChildren:
+		return childrenText(c)
+	case fsm.BoundSignal:
+		return signalText(a, c)
+	case fsm.BoundNoResumingWorker:
+		return fmt.Sprintf("it has checkpoints, and no live worker that handles kind %q in queue %s can resume jobs", c.JobKind, c.Queue)
 	case fsm.BoundQueuePaused:
 		return "queue " + c.Queue + " is paused"
 	case fsm.BoundQueueLimit:
@@ -361,6 +377,12 @@ func changeText(a *fsm.WhyAnswer, c fsm.Change) string {
 			return "wait " + holdText(a)
 		}
 		return countText(c.Value, "prerequisite", "prerequisites") + " must finish"
+	case fsm.ChangeChildren:
+		return countText(c.Value, "child", "children") + " must finish"
+	case fsm.ChangeSignal:
+		return fmt.Sprintf("send the signal (%s), or wait until it times out at %s", signalCommand(a, c.Signal), instantText(c.UntilMs, a.ClockMs))
+	case fsm.ChangeAddResumingWorker:
+		return fmt.Sprintf("upgrade or start a worker that handles kind %q in queue %s, with an SDK that supports resumable jobs", c.JobKind, c.Queue)
 	case fsm.ChangeSealBatch:
 		return fmt.Sprintf("seal the batch (fairlane job seal %d)", a.Job.GetId())
 	case fsm.ChangeRaiseLimit:

@@ -19,7 +19,7 @@ type params map[string]string
 // capacityWords returns the metadata that explains a refusal at a limit or a quota: what there is
 // too much of, who holds it, and what makes room.
 func capacityWords(reason Reason, refusal *logv1.Refusal) (words []string) {
-	if reason != StateFull && reason != QuotaExceeded && reason != OutsideKey {
+	if reason != StateFull && reason != QuotaExceeded && reason != OutsideKey && reason != CheckpointLimit {
 		return nil
 	}
 	p := params{}
@@ -41,6 +41,9 @@ func capacityWords(reason Reason, refusal *logv1.Refusal) (words []string) {
 		return append(words, "things", things, "todo", todo)
 	case QuotaExceeded:
 		things, todo := p.quota()
+		return append(words, "things", things, "todo", todo)
+	case CheckpointLimit:
+		things, todo := p.checkpoints()
 		return append(words, "things", things, "todo", todo)
 	}
 	return words
@@ -131,6 +134,17 @@ func (p params) full() (things, todo string) {
 	return things, "Retry later. docs/limits.md describes this limit."
 }
 
+// checkpoints explains CHECKPOINT_LIMIT.
+func (p params) checkpoints() (things, todo string) {
+	switch p["limit"] {
+	case "depth":
+		return "levels of parents above its child", "Enqueue the work from a job nearer to the root, or as an independent job."
+	case "bytes":
+		return "bytes of checkpoints", "Save smaller values, for example references to the SDK's store for large values, or divide the work among children."
+	}
+	return "steps, cursors, children and signals", "Use one cursor instead of a step for each item, or divide the work among children."
+}
+
 // quota explains QUOTA_EXCEEDED.
 func (p params) quota() (things, todo string) {
 	quota := p["quota"]
@@ -146,6 +160,9 @@ func (p params) quota() (things, todo string) {
 	case "max_bytes":
 		things, todo = "bytes of unfinished jobs", "Wait for jobs to finish, cancel some, or send a smaller payload."
 		value = "SIZE" // the refused job can be larger than any multiple of the quota
+	case "max_bytes_for_checkpoints": // an allowance beside max_bytes, and of the same size
+		things, todo = "bytes in the checkpoints of unfinished jobs", "Wait for such jobs to finish, cancel some, or save smaller values."
+		quota, value = "max_bytes", "SIZE"
 	case "max_idempotency_keys":
 		todo = "Idempotency keys are kept for 24 hours, so enqueue without one."
 	case "max_queues":

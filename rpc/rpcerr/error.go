@@ -221,7 +221,17 @@ func stateWords(state string) string {
 	if batch, cancelled := strings.CutPrefix(state, "cancelled_batch_"); cancelled {
 		return "is a member of the cancelled batch " + batch + ", which must be repaired first"
 	}
+	if parent, kept := strings.CutPrefix(state, "child_of_"); kept {
+		return "is kept until its parent, job " + parent + ", has finished"
+	}
+	if parent, abandoned := strings.CutPrefix(state, "abandoned_by_"); abandoned {
+		return "is a child of job " + parent + ", which was cancelled or restarted without its checkpoints"
+	}
 	switch state {
+	case "suspended":
+		return "is suspended, and only its signal or the end of its children resumes it"
+	case "signal_timed_out":
+		return "no longer accepts this signal, because its wait for it timed out"
 	case "cancelled_on_purpose":
 		return "was cancelled on purpose, so only a retry or repair that names it runs it again"
 	case "deleted":
@@ -266,6 +276,9 @@ func (e *Entry) sentence(values map[string]string) string {
 	}
 	if e.Reason == TooLarge && values["field"] == AfterLists {
 		rest = afterListsTemplate
+	}
+	if field := values["field"]; e.Reason == TooLarge && (field == "value" || strings.HasPrefix(field, "checkpoints[") && strings.HasSuffix(field, ".value")) {
+		rest = checkpointValueTemplate
 	}
 	if e.Reason == NotPermitted && strings.Contains(values["role"], ",") {
 		rest = strings.Replace(rest, "the role {role}", "one of the roles {role}", 1)

@@ -27,6 +27,7 @@ const (
 	OutputGap          Reason = "OUTPUT_GAP"
 	JobCancelled       Reason = "JOB_CANCELLED"
 	BatchClosed        Reason = "BATCH_CLOSED"
+	CheckpointLimit    Reason = "CHECKPOINT_LIMIT"
 	SessionEnded       Reason = "SESSION_ENDED"
 	SessionReplaced    Reason = "SESSION_REPLACED"
 	TooOld             Reason = "TOO_OLD"
@@ -122,6 +123,10 @@ const AfterLists = "the total length of options.after"
 
 const afterListsTemplate = "{field} is {value} job IDs, and the limit for one request is {most}. Nothing was changed. Send fewer jobs in each request, or use a batch."
 
+// checkpointValueTemplate is the sentence of TooLarge for the value of a checkpoint.
+const checkpointValueTemplate = "{field} is {value} bytes, and the limit for a step, cursor or signal is {most}. Nothing was changed. " +
+	"Store larger data elsewhere, such as in the SDK's store for large values, and save a reference to it."
+
 // Table is every error that a call can get, ordered by code.
 var Table = []Entry{
 	{NotLeader, "FL1101", connect.CodeUnavailable, true,
@@ -156,6 +161,8 @@ var Table = []Entry{
 		"the job of claim {fence} was cancelled, so its result is discarded. Stop the handler, and release the claim unless this request finished it."},
 	{BatchClosed, "FL1206", connect.CodeFailedPrecondition, false,
 		"batch {job} takes no more members, because it {is}[ after its prerequisite job {cause} did not succeed]. Nothing was enqueued. Members can join until a batch is sealed and all of its members have finished. Open a new batch."},
+	{CheckpointLimit, "FL1207", connect.CodeFailedPrecondition, false,
+		"job {job} would have {value} {things}, and the limit is {most}. Nothing was stored, and the job keeps its other checkpoints. {todo}"},
 	{SessionEnded, "FL1211", connect.CodeFailedPrecondition, false,
 		"session[ {session}] has expired after a period of inactivity, was closed, or never existed. Nothing was changed. Register again (workers) or open a new session (clients)."},
 	{SessionReplaced, "FL1212", connect.CodeFailedPrecondition, false,

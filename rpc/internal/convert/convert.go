@@ -76,7 +76,7 @@ func FilterFrom(f *v1.JobFilter) fsm.JobFilter {
 		EnqueuedFrom: f.GetEnqueuedFromMs(), EnqueuedBefore: f.GetEnqueuedBeforeMs(), IDPrefix: f.GetIdPrefix(),
 		Schedule: f.GetSchedule(), Worker: f.GetWorker(),
 		IDs: f.GetIds(), IdempotencyKey: f.GetIdempotencyKey(), ErrorContains: f.GetErrorContains(), Retrying: f.GetRetrying(),
-		Batch: fsm.JobID(f.GetBatch()), FinishedFrom: f.GetFinishedFromMs(), FinishedBefore: f.GetFinishedBeforeMs(),
+		Batch: fsm.JobID(f.GetBatch()), Parent: fsm.JobID(f.GetParent()), FinishedFrom: f.GetFinishedFromMs(), FinishedBefore: f.GetFinishedBeforeMs(),
 	}
 	for _, state := range f.GetStates() {
 		out.States = append(out.States, logv1.State(state))
@@ -123,6 +123,9 @@ func JobSummary(job *logv1.Job) *v1.Job {
 		Prerequisites: prerequisitesAnswer(job), Origin: job.GetLineage().GetOrigin(), SupersededBy: job.GetLineage().GetSupersededBy(),
 	}
 	out.Limits, out.Options = LimitsAnswer(job.GetLimits())
+	if r := job.GetResume(); r != nil {
+		addResume(out, r)
+	}
 	if reserved := fsm.ReservedBytes(job); reserved != job.GetMemoryBytes() {
 		out.ReservedBytes = reserved
 	}

@@ -1,0 +1,103 @@
+package explain
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/fairlane-scheduler/fairlane/fsm"
+	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/shell"
+)
+
+func suspendedText(a *fsm.WhyAnswer) string {
+	text := fmt.Sprintf("Job %d has been suspended for %s and holds no slot", a.Job.GetId(),
+		spanText(a.ClockMs-a.Job.GetResume().GetSuspension().GetSinceMs()))
+	for _, c := range a.Constraints {
+		switch c.Kind {
+		case fsm.BoundChildren:
+			return text + ": " + childrenText(c) + "." + blockerText(a)
+		case fsm.BoundSignal:
+			return fmt.Sprintf("%s: %s. Send it with %s.", text, signalText(a, c), signalCommand(a, c.Signal))
+		}
+	}
+	return text + "."
+}
+
+func childrenText(c fsm.Constraint) string {
+	if c.Most == 1 {
+		return "it waits for its child"
+	}
+	return fmt.Sprintf("it waits for %d of its %d children", c.Value, c.Most)
+}
+
+func signalText(a *fsm.WhyAnswer, c fsm.Constraint) string {
+	return "it waits for the signal " + strconv.Quote(c.Signal) + " " + untilText(c.UntilMs, a.ClockMs)
+}
+
+// signalCommand can be pasted into a shell. A name with control characters is left for the reader to fill in.
+func signalCommand(a *fsm.WhyAnswer, signal string) string {
+	if strings.ContainsFunc(signal, func(r rune) bool { return !strconv.IsPrint(r) }) {
+		signal = "NAME"
+	}
+	return fmt.Sprintf("fairlane job signal %d %s", a.Job.GetId(), shell.Args(signal))
+}
+
+// resumeStepText is stepText for the steps of resumable jobs.
+func resumeStepText(a *fsm.WhyAnswer, step *logv1.Step) (text string, known bool) {
+	switch by := byText(step.GetBy()); step.GetKind() {
+	case logv1.StepKind_STEP_KIND_SUSPENDED:
+		wait := "its children"
+		if step.GetUntilMs() != 0 {
+			wait = "a signal until " + instantText(step.GetUntilMs(), a.ClockMs)
+		}
+		return fmt.Sprintf("attempt %d suspended the job to wait for %s; this does not count toward max_attempts", step.GetAttempt(), wait), true
+	case logv1.StepKind_STEP_KIND_CHILDREN_ENDED:
+		return "all of its children have ended, and the job is now pending", true
+	case logv1.StepKind_STEP_KIND_SIGNALED:
+		return "its signal has arrived, and the job is now pending", true
+	case logv1.StepKind_STEP_KIND_SIGNAL_TIMED_OUT:
+		return "its wait for a signal timed out, and the job is now pending", true
+	case logv1.StepKind_STEP_KIND_PARENT_CANCELLED:
+		return "cancelled" + by + parentCancelledText(a), true
+	case logv1.StepKind_STEP_KIND_RETRIED_BY_PARENT:
+		return fmt.Sprintf("retried as job %d, because its parent was retried and enqueued it again", a.Job.GetRetriedAs()), true
+	}
+	return "", false
+}
+
+func parentCancelledText(a *fsm.WhyAnswer) string {
+	return fmt.Sprintf(", because its parent, job %d, was cancelled or restarted without its checkpoints", a.Job.GetResume().GetParent())
+}
+
+// resumeWords describes the log commands of resumable jobs. Names and values of checkpoints are user data.
+func resumeWords(c *logv1.Command, names logNames) (string, bool) {
+	switch op := c.GetOp().(type) {
+	case *logv1.Command_SaveCheckpoints:
+		s, bytes := op.SaveCheckpoints, 0
+		for _, one := range s.GetCheckpoints() {
+			bytes += len(one.GetValue())
+		}
+		line := fmt.Sprintf("%s saves %s for %s: %dB", names.session(s.GetSession()), countText(len(s.GetCheckpoints()), "checkpoint", "checkpoints"),
+			names.claim(s.GetFence()), bytes)
+		if s.Cost != nil {
+			line += fmt.Sprintf(", cost=%d", s.GetCost())
+		}
+		return line, true
+	case *logv1.Command_EnqueueChildren:
+		e := op.EnqueueChildren
+		jobs := list(texts(e.GetChildren(), func(child *logv1.NewChild) string { return newJob(child.GetJob()) }))
+		return fmt.Sprintf("%s enqueues %s for %s: %s", names.session(e.GetSession()), countText(len(e.GetChildren()), "child", "children"),
+			names.claim(e.GetFence()), strings.ReplaceAll(jobs, ", ", "; ")), true
+	case *logv1.Command_SignalJob:
+		return fmt.Sprintf("signal job %d: value=%dB", op.SignalJob.GetJob(), len(op.SignalJob.GetValue())), true
+	}
+	return "", false
+}
+
+func freshWords(fresh bool) string {
+	if fresh {
+		return " without checkpoints"
+	}
+	return ""
+}

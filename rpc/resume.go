@@ -1,0 +1,218 @@
+package rpc
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/fairlane-scheduler/fairlane/fsm"
+	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
+	v1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
+	"github.com/fairlane-scheduler/fairlane/rpc/access"
+	"github.com/fairlane-scheduler/fairlane/rpc/internal/convert"
+	"github.com/fairlane-scheduler/fairlane/rpc/rpcerr"
+)
+
+// claimRequest is a request of a live claim.
+type claimRequest interface {
+	GetSession() uint64
+	GetFence() uint64
+}
+
+func aboutFence[R claimRequest](r R) []string {
+	return []string{"session", number(r.GetSession()), "fence", number(r.GetFence())}
+}
+
+func (f *fields) checkpointName(field, name string) {
+	f.requiredText(field, name, fsm.MaxCheckpointNameBytes, "the name identifies it in every attempt of the job")
+}
+
+func (f *fields) suspend(s *v1.Suspend) {
+	if s.GetSignal() == "" {
+		f.check(s.GetTimeoutMs() == 0, "suspend.timeout_ms", "set without a signal", "name the signal, or omit timeout_ms to wait for the job's children")
+		return
+	}
+	f.checkpointName("suspend.signal", s.GetSignal())
+	f.between("suspend.timeout_ms", s.GetTimeoutMs(), 1, fsm.MaxSignalTimeoutMs, "ms")
+}
+
+func checkSaveCheckpoints(r *v1.SaveCheckpointsRequest) error {
+	var f fields
+	f.requiredID("session", r.GetSession())
+	f.requiredID("fence", r.GetFence())
+	f.atMost("checkpoints", len(r.GetCheckpoints()), fsm.MaxJobsAtOnce, "checkpoints", " per request")
+	total := 0
+	for i, c := range r.GetCheckpoints() {
+		at := "checkpoints[" + strconv.Itoa(i) + "]"
+		f.check(c.GetType() == v1.CheckpointType_CHECKPOINT_TYPE_STEP || c.GetType() == v1.CheckpointType_CHECKPOINT_TYPE_CURSOR,
+			at+".type", c.GetType().String(), "specify CHECKPOINT_TYPE_STEP or CHECKPOINT_TYPE_CURSOR")
+		f.checkpointName(at+".name", c.GetName())
+		f.bytes(at+".value", len(c.GetValue()), fsm.MaxCheckpointValueBytes)
+		f.between(at+".duration_ms", c.GetDurationMs(), 0, fsm.MaxDurationMs, "ms")
+		if total += len(c.GetValue()); f.err != nil {
+			break
+		}
+	}
+	f.bytes("the total size of the values", total, fsm.MaxPayloadBytes)
+	f.optional("cost", r.Cost, fsm.MaxAmount, "cost units")
+	return f.result()
+}
+
+func saveCheckpointsCommand(r *v1.SaveCheckpointsRequest) *logv1.Command {
+	save := &logv1.SaveCheckpoints{Session: r.GetSession(), Fence: r.GetFence(), Sequence: r.GetSequence(), Cost: r.Cost}
+	for _, c := range r.GetCheckpoints() {
+		save.Checkpoints = append(save.Checkpoints,
+			&logv1.NewCheckpoint{Type: logv1.CheckpointType(c.GetType()), Name: c.GetName(), Value: c.GetValue(), DurationMs: c.GetDurationMs()})
+	}
+	return &logv1.Command{Op: &logv1.Command_SaveCheckpoints{SaveCheckpoints: save}}
+}
+
+func saveCheckpointsResponse(_ *v1.SaveCheckpointsRequest, result *logv1.Result) (*v1.SaveCheckpointsResponse, error) {
+	return &v1.SaveCheckpointsResponse{Cancelled: result.GetSave().GetCancelled(), Position: convert.PositionOf(result)}, nil
+}
+
+func checkEnqueueChildren(r *v1.EnqueueChildrenRequest) error {
+	var f fields
+	f.requiredID("session", r.GetSession())
+	f.requiredID("fence", r.GetFence())
+	f.check(len(r.GetChildren()) != 0, "children", "missing", "specify 1 to "+strconv.Itoa(fsm.MaxJobsAtOnce)+" children")
+	f.atMost("children", len(r.GetChildren()), fsm.MaxJobsAtOnce, "children", " per request")
+	total, named := 0, 0
+	for i, child := range r.GetChildren() {
+		at, job := fmt.Sprintf("children[%d]", i), child.GetJob()
+		f.checkpointName(at+".name", child.GetName())
+		f.check(job != nil, at+".job", "missing", `specify the job, at least {"kind":"..."}`)
+		if !goodJob(job) {
+			f.newJob(at+".job", job)
+		}
+		f.check(len(job.GetOptions().GetAfterPositions()) == 0, at+".job.options.after_positions", "set", "name siblings by their IDs in after")
+		if f.err != nil {
+			break
+		}
+		total, named = total+len(job.GetJson())+len(job.GetData()), named+len(job.GetOptions().GetAfter())
+	}
+	if named > fsm.MaxAfterAtOnce {
+		f.tooLarge(rpcerr.AfterLists, named, fsm.MaxAfterAtOnce)
+	}
+	f.bytes("the total size of the payloads", total, fsm.MaxPayloadBytes)
+	return f.result()
+}
+
+func enqueueChildrenCommand(r *v1.EnqueueChildrenRequest) *logv1.Command {
+	enqueue := &logv1.EnqueueChildren{Session: r.GetSession(), Fence: r.GetFence()}
+	for _, child := range r.GetChildren() {
+		enqueue.Children = append(enqueue.Children, &logv1.NewChild{Name: child.GetName(), Job: convert.NewJobFrom(child.GetJob())})
+	}
+	return &logv1.Command{Op: &logv1.Command_EnqueueChildren{EnqueueChildren: enqueue}}
+}
+
+func enqueueChildrenResponse(r *v1.EnqueueChildrenRequest, result *logv1.Result) (*v1.EnqueueChildrenResponse, error) {
+	done := result.GetChildren()
+	out := &v1.EnqueueChildrenResponse{Ids: done.GetJobs(), Unfinished: done.GetUnfinished(), Position: convert.PositionOf(result)}
+	if done.GetRefusal() != nil {
+		out.Error = rpcerr.RefusedBody(done.GetRefusal(), aboutNewJob(r.GetChildren()[len(out.Ids)].GetJob())...)
+	}
+	return out, nil
+}
+
+func checkSignalJob(r *v1.SignalJobRequest) error {
+	if err := checkJobChange(r); err != nil {
+		return err
+	}
+	var f fields
+	f.checkpointName("name", r.GetName())
+	f.bytes("value", len(r.GetJson())+len(r.GetData()), fsm.MaxCheckpointValueBytes)
+	if text, isJSON := r.GetValue().(*v1.SignalJobRequest_Json); isJSON {
+		f.jsonPayload("json", text.Json)
+	}
+	return f.result()
+}
+
+func signalJobCommand(r *v1.SignalJobRequest) *logv1.Command {
+	signal := &logv1.SignalJob{Job: r.GetId(), Name: r.GetName(), Value: append([]byte(r.GetJson()), r.GetData()...)}
+	return &logv1.Command{Repeat: convert.RepeatFrom(r.GetRepeat()), Op: &logv1.Command_SignalJob{SignalJob: signal}}
+}
+
+func aboutSignal(r *v1.SignalJobRequest) []string { return []string{"job", number(r.GetId())} }
+
+func signalJobResponse(_ *v1.SignalJobRequest, result *logv1.Result) (*v1.SignalJobResponse, error) {
+	done := result.GetSignal()
+	return &v1.SignalJobResponse{Stored: done.GetStored(), Id: done.GetJob(), State: v1.JobState(done.GetState()), Position: convert.PositionOf(result)}, nil
+}
+
+func checkListCheckpoints(r *v1.ListCheckpointsRequest) error {
+	var f fields
+	f.requiredID("id", r.GetId())
+	f.enum("type", int32(r.GetType()), v1.CheckpointType_name)
+	f.text("name", r.GetName(), fsm.MaxCheckpointNameBytes)
+	f.check(r.GetName() == "" || r.GetType() != 0, "name", "set without type", "set type too, because each type has its own names")
+	_, readable := checkpointAfter(r.GetAfter())
+	f.check(readable, "after", strconv.Quote(rpcerr.Shorten(r.GetAfter())), "specify next_after of the previous page, or omit it")
+	f.page(r.GetLimit(), "checkpoints")
+	return f.result()
+}
+
+// checkpointAfter returns the first key after a page that ended at TYPE:NAME. Names have no NUL.
+func checkpointAfter(after string) (from fsm.CheckpointKey, readable bool) {
+	digits, name, found := strings.Cut(after, ":")
+	of, err := strconv.ParseUint(digits, 10, 8)
+	return fsm.CheckpointKey{Type: logv1.CheckpointType(of), Name: name + "\x00"}, after == "" || found && err == nil
+}
+
+// checkpointPage collects the checkpoints that a request selects.
+type checkpointPage struct {
+	request *v1.ListCheckpointsRequest
+	out     *v1.ListCheckpointsResponse
+	bytes   int
+}
+
+func (p *checkpointPage) start() fsm.CheckpointKey {
+	from, _ := checkpointAfter(p.request.GetAfter())
+	if of, name := logv1.CheckpointType(p.request.GetType()), p.request.GetName(); of > from.Type || of == from.Type && name > from.Name {
+		return fsm.CheckpointKey{Type: of, Name: name}
+	}
+	return from
+}
+
+func (p *checkpointPage) add(c *logv1.CheckpointRecord, needsRetry bool) (more bool) {
+	r, list := p.request, p.out.Checkpoints
+	listed := convert.CheckpointAnswer(c, r.GetValues())
+	if r.GetType() != 0 && r.GetType() != listed.Type || r.GetName() != "" && r.GetName() != listed.Name {
+		return false
+	}
+	if p.bytes += sizeInJSON(listed); len(list) == cmp.Or(int(r.GetLimit()), usualPage) || len(list) > 0 && p.bytes > maxPageBytes {
+		last := list[len(list)-1]
+		p.out.NextAfter = strconv.Itoa(int(last.Type)) + ":" + last.Name
+		return false
+	}
+	listed.NeedsRetry = needsRetry
+	p.out.Checkpoints = append(list, listed)
+	return true
+}
+
+// listCheckpoints checks the fence and reads the page in one state.
+func (s *server) listCheckpoints(ctx context.Context, r *v1.ListCheckpointsRequest) (out *v1.ListCheckpointsResponse, err error) {
+	if err := s.node.AwaitRules(ctx, fsm.ResumeRules); err != nil && s.lead.IsLeader() {
+		return nil, err
+	}
+	id, caller := fsm.JobID(r.GetId()), access.From(ctx)
+	page := checkpointPage{request: r, out: &v1.ListCheckpointsResponse{}}
+	s.node.View(func(m *fsm.Machine) {
+		job, stored := m.Current(id)
+		fence, holder := m.LiveClaim(id)
+		switch {
+		case r.GetFence() != 0 && r.GetFence() != uint64(fence):
+			err = rpcerr.New(rpcerr.LostClaim, "fence", number(r.GetFence()))
+		case !stored:
+			err = rpcerr.New(rpcerr.UnknownJob, "job", number(r.GetId()))
+		case !ownJob(ctx, job) && (holder == "" || holder != caller.Name):
+			err = notYours(ctx, "job")
+		default:
+			m.Checkpoints(id, page.start(), page.add)
+			out, page.out.Index = page.out, m.AppliedIndex()
+		}
+	})
+	return out, err
+}
