@@ -5,6 +5,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/fairlane-scheduler/fairlane/fsm"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
@@ -33,8 +34,8 @@ func (e *engine) seal(recorded uint64) error {
 	return e.apply([]*logv1.Command{{Op: &logv1.Command_SealBatch{SealBatch: &logv1.SealBatch{Job: e.placeNow(recorded)}}}})
 }
 
-// stalls reports whether the scheduled jobs wait only for prerequisites that nobody runs, or for a
-// seal that was not recorded. Going on would report such a batch as expired a day later.
+// stalls reports whether the scheduled jobs wait only for jobs that nobody runs, or for a seal or
+// a signal that was not recorded. Going on would report such a batch as expired a day later.
 func (e *engine) stalls(next int64) bool {
 	if len(e.live) > 0 || e.step < len(e.h.steps) || e.scheduled() == 0 {
 		e.stalled = 0
@@ -45,6 +46,6 @@ func (e *engine) stalls(next int64) bool {
 	}
 	e.stalled = 0
 	return !e.awaitsLimit() && !slices.ContainsFunc(jobsIn(e.m, logv1.State_STATE_SCHEDULED), func(j *logv1.Job) bool {
-		return j.GetPrerequisites().GetUnfinished() == 0 && !j.GetPrerequisites().GetOpen()
+		return j.GetPrerequisites().GetUnfinished() == 0 && !j.GetPrerequisites().GetOpen() && !fsm.IsSuspended(j)
 	})
 }

@@ -16,6 +16,7 @@
 //     callbacks run as the recorded ones did.
 //   - A job waits for the same prerequisites, and is refused if one of them was. Batches are sealed when they were. Duplicates of unique
 //     jobs come too, so faster workers can run more jobs than the recorded ones did.
+//   - A run enqueues its children when it ends, and suspends its job as it did. Signals arrive when they did. Every worker can resume jobs.
 //   - A run takes as long as that run of that job took, and ends as it did. A run whose lease ended is a failed one of the same length. A
 //     run that nobody saw end takes the mean of its kind in its queue, else of its kind, else Options.RunMs.
 //   - Workers come and go when the recorded ones did. Each keeps one claim waiting for each lane that has room, the oldest first, as real

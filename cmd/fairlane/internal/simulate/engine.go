@@ -46,6 +46,7 @@ type engine struct {
 	due     tasks
 	early   map[uint64][]*retry // by the recorded job that has yet to finish
 	overdue []*retry            // those whose job has finished since
+	signals map[uint64][]string // by the recorded child that has yet to be enqueued
 	workers map[uint64]*worker  // by simulated session
 	byOld   map[uint64]*worker  // by recorded session
 	nonce   uint64              // of the last one that registered
@@ -78,11 +79,12 @@ type lane struct {
 // task is a run that a virtual worker works on.
 type task struct {
 	*run
-	lane    *lane
-	ends    int64
-	index   int // in due
-	outcome *logv1.Finish
-	cost    *int64
+	lane     *lane
+	ends     int64
+	index    int // in due
+	outcome  *logv1.Finish
+	cost     *int64
+	children []child
 }
 
 // tasks in the order in which they end.
@@ -230,7 +232,7 @@ func (e *engine) heartbeats() (list []*logv1.Command) {
 			if part[len(part)-1] == 0 {
 				part = part[:len(part)-1]
 			}
-			list = append(list, &logv1.Command{Op: &logv1.Command_Heartbeat{Heartbeat: &logv1.Heartbeat{Session: session, Fences: part}}})
+			list = append(list, &logv1.Command{Op: &logv1.Command_Heartbeat{Heartbeat: &logv1.Heartbeat{Session: session, Fences: part, Resumable: true}}})
 		}
 	}
 	return list
@@ -240,7 +242,11 @@ func (e *engine) heartbeats() (list []*logv1.Command) {
 func (e *engine) instant() error {
 	list := e.heartbeats()
 	for len(e.due) > 0 && e.due[0].ends <= e.now {
-		list = append(list, e.finish(heap.Pop(&e.due).(*task)))
+		t := heap.Pop(&e.due).(*task)
+		if err := e.enqueueChildren(t); err != nil {
+			return err
+		}
+		list = append(list, e.finish(t))
 	}
 	if err := e.apply(list); err != nil {
 		return err
@@ -262,7 +268,7 @@ func (e *engine) instant() error {
 func (e *engine) finish(t *task) *logv1.Command {
 	f := &logv1.Finish{Session: t.session, Fence: t.fence, Cost: t.cost, Outcome: &logv1.Finish_Success{Success: &logv1.Success{}}}
 	if t.outcome != nil {
-		f.Outcome = t.outcome.GetOutcome()
+		f.Outcome = e.withCause(t.outcome).GetOutcome()
 	}
 	if !t.lane.of.drains && !e.contended(t) {
 		f.Next = &logv1.NextClaim{Lane: t.lane.at}
@@ -339,7 +345,7 @@ func (e *engine) began(r *run) error {
 	if r.cancelled > 0 { // it was already when the window began: all that is known is when its worker let go
 		is.ms = e.letGo(e.numberThen(r.job))
 	}
-	t := &task{run: r, lane: l, ends: e.now + is.ms, outcome: is.outcome, cost: is.cost}
+	t := &task{run: r, lane: l, ends: e.now + is.ms, outcome: is.outcome, cost: is.cost, children: is.children}
 	e.live[r.fence] = t
 	heap.Push(&e.due, t)
 	return nil
@@ -359,7 +365,7 @@ func (e *engine) service(old uint64, job *logv1.Job) (planned, error) {
 			return is, &NoServiceTimeError{job.GetKind()}
 		}
 	}
-	return planned{ms: max(ms, is.ms), cost: is.cost}, nil
+	return planned{ms: max(ms, is.ms), cost: is.cost, children: is.children}, nil
 }
 
 // letGo is how long the worker of a recorded job took to let go of it, once it was cancelled.

@@ -24,6 +24,9 @@ type history struct {
 	// retries has the retry in place, or the copy of a callback, by the job that it follows. origins has
 	// the origin of each retry in place.
 	retries, origins map[uint64]uint64
+	// children has the origins of those that were enqueued in the window, after the job lastBefore.
+	children   map[uint64]bool
+	lastBefore uint64
 	// limits has the name of each limit that existed at some time.
 	limits        map[string]bool
 	queues, users nameSet
@@ -38,6 +41,7 @@ type step struct {
 	cancel  uint64
 	seal    uint64
 	retry   *retry
+	signal  *logv1.SignalJob
 	update  *logv1.UpdateJob
 	operate *logv1.Command // settings of queues, users, limits and the cluster
 	opens   *workerLife
@@ -56,14 +60,17 @@ type plan struct {
 	runs []planned
 	// letGo is how long its worker took to let go after a cancel.
 	letGo int64
+	// children have been enqueued since the last of runs.
+	children []child
 }
 
 type planned struct {
 	ms int64
 	// atLeast: it ran so long, and nobody saw how long it would have taken.
-	atLeast bool
-	outcome *logv1.Finish // its outcome alone; nil: success
-	cost    *int64        // as its worker reported; nil: the estimate stands
+	atLeast  bool
+	outcome  *logv1.Finish // its outcome alone; nil: success
+	cost     *int64        // as its worker reported; nil: the estimate stands
+	children []child
 }
 
 // meanKey: an empty queue is the mean over all queues.
@@ -74,13 +81,16 @@ type mean struct{ sum, count int64 }
 // read replays the trace and gives its history and what was observed.
 func read(ctx context.Context, path string, mostOrder int) (*history, *observer, trace.Summary, error) {
 	h := &history{plans: map[uint64]*plan{}, means: map[meanKey]*mean{}, limits: map[string]bool{}, queues: nameSet{"default": true}, users: nameSet{},
-		retries: map[uint64]uint64{}, origins: map[uint64]uint64{}}
+		retries: map[uint64]uint64{}, origins: map[uint64]uint64{}, children: map[uint64]bool{}}
 	o := newObserver(mostOrder)
 	summary, err := trace.Replay(path, trace.Visitor{
 		Begin: func(m *fsm.Machine) {
 			at, _ := m.Clocks()
 			o.begin(m, at)
 			h.start = m.Snapshot()
+			if newest, _ := m.Insight().Jobs(fsm.JobFilter{Limit: 1}); len(newest) > 0 {
+				h.lastBefore = newest[0].GetId()
+			}
 			h.noteNames(m)
 			for _, l := range m.LimitStatuses(at) {
 				h.limits[l.Name] = true
@@ -131,7 +141,10 @@ func (h *history) planOf(job uint64) *plan {
 	return p
 }
 
-func (p *plan) add(r planned) { p.runs = append(p.runs, r) }
+func (p *plan) add(r planned) {
+	r.children, p.children = p.children, nil
+	p.runs = append(p.runs, r)
+}
 
 // ran notes a run that ended.
 func (h *history) ran(r *run) {
@@ -170,8 +183,8 @@ func failure(f *logv1.Failure) *logv1.Finish {
 func outcomeOf(f *logv1.Finish) *logv1.Finish {
 	switch o := f.GetOutcome().(type) {
 	case *logv1.Finish_Failure:
-		return failure(&logv1.Failure{Discard: o.Failure.GetDiscard(), RetryAfterMs: o.Failure.RetryAfterMs})
-	case *logv1.Finish_Snooze:
+		return failure(&logv1.Failure{Discard: o.Failure.GetDiscard(), RetryAfterMs: o.Failure.RetryAfterMs, Cause: o.Failure.GetCause()})
+	case *logv1.Finish_Snooze, *logv1.Finish_Suspend:
 		return &logv1.Finish{Outcome: o}
 	}
 	return nil
@@ -215,6 +228,12 @@ func (h *history) gather(m *fsm.Machine, b *logv1.Batch, out *fsm.Outcome, o *ob
 			add(enqueueSteps(op.Enqueue, res.GetEnqueue())...)
 		case *logv1.Command_SealBatch:
 			add(step{seal: op.SealBatch.GetJob()})
+		case *logv1.Command_EnqueueChildren:
+			h.noteChildren(o.byFence[op.EnqueueChildren.GetFence()], op.EnqueueChildren, res.GetChildren())
+		case *logv1.Command_SignalJob:
+			if res.GetSignal().GetStored() {
+				add(signalStep(m, op.SignalJob, res.GetSignal()))
+			}
 		case *logv1.Command_Retry:
 			add(h.retrySteps(m, op.Retry, res.GetRetry())...)
 		case *logv1.Command_RetryMany:

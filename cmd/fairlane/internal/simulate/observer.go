@@ -310,6 +310,8 @@ func sessionOf(c *logv1.Command) uint64 {
 		return op.Deregister.GetSession()
 	case *logv1.Command_Output:
 		return op.Output.GetSession()
+	case *logv1.Command_SaveCheckpoints:
+		return op.SaveCheckpoints.GetSession()
 	}
 	return 0
 }

@@ -87,6 +87,8 @@ func (e *engine) outside(s *step) error {
 		return e.seal(s.seal)
 	case s.retry != nil:
 		return e.retry(s.retry)
+	case s.signal != nil:
+		return e.signal(s.signal)
 	case s.update != nil:
 		update := &logv1.UpdateJob{Job: e.numberNow(s.update.GetJob()), Update: s.update.GetUpdate()}
 		return e.apply([]*logv1.Command{{Op: &logv1.Command_UpdateJob{UpdateJob: update}}})
@@ -148,7 +150,7 @@ func (e *engine) refuse(recorded uint64) {
 
 // numberNow of a recorded job. It is another one when a job before it was refused.
 func (e *engine) numberNow(recorded uint64) uint64 {
-	if id, ok := e.ids[recorded]; ok {
+	if id, ok := e.ids[recorded]; ok || e.h.children[recorded] { // 0 until the child is enqueued
 		return id
 	}
 	return recorded
@@ -199,7 +201,7 @@ func (e *engine) register(like *workerLife) error {
 	}
 	e.nonce++
 	results, err := e.applied([]*logv1.Command{{Op: &logv1.Command_Register{Register: &logv1.Register{Name: free, Nonce: e.nonce, User: like.user, Lanes: like.lanes,
-		Kinds: like.kinds, MemoryBytes: like.memory, Resources: like.resources.String(), Warm: uint32(like.warm)}}}})
+		Kinds: like.kinds, MemoryBytes: like.memory, Resources: like.resources.String(), Warm: uint32(like.warm), Resumable: true}}}})
 	if err != nil {
 		return err
 	}

@@ -10,8 +10,8 @@ import (
 // retry is a recorded retry in place, or a repair. Unlike other retries it is requested again, because
 // only the machine can put the new jobs in their places.
 type retry struct {
-	job                 uint64
-	repair, bulk, named bool
+	job                        uint64
+	repair, bulk, named, fresh bool
 	// waits is true if the job had finished, which can take longer in the simulation.
 	waits bool
 }
@@ -46,14 +46,14 @@ func (h *history) retrySteps(m *fsm.Machine, c *logv1.Retry, res *logv1.RetryRes
 		return []step{{jobs: again(m, res.GetJob())}}
 	}
 	j, _ := m.Job(fsm.JobID(res.GetJob()))
-	return []step{{retry: &retry{job: j.GetRetryOf(), repair: c.GetRepair(), waits: true}}}
+	return []step{{retry: &retry{job: j.GetRetryOf(), repair: c.GetRepair(), fresh: c.GetFresh() || c.GetPayload() != nil, waits: true}}}
 }
 
 func (h *history) retryManySteps(m *fsm.Machine, c *logv1.RetryMany, res *logv1.ManyResult) (steps []step) {
 	for _, one := range res.GetOutcomes() {
 		switch {
 		case c.GetRepair() && one.GetRefusal() == nil, one.GetChanged() && h.origins[one.GetNewJob()] != 0:
-			steps = append(steps, step{retry: &retry{job: one.GetJob(), repair: c.GetRepair(), bulk: true, named: c.GetNamed(), waits: true}})
+			steps = append(steps, step{retry: &retry{job: one.GetJob(), repair: c.GetRepair(), bulk: true, named: c.GetNamed(), fresh: c.GetFresh(), waits: true}})
 		case one.GetChanged():
 			steps = append(steps, step{jobs: again(m, one.GetNewJob())})
 		}
@@ -75,9 +75,9 @@ func (e *engine) retry(r *retry) error {
 			return nil
 		}
 	}
-	c := &logv1.Command{Op: &logv1.Command_Retry{Retry: &logv1.Retry{Job: id, Repair: r.repair}}}
+	c := &logv1.Command{Op: &logv1.Command_Retry{Retry: &logv1.Retry{Job: id, Repair: r.repair, Fresh: r.fresh}}}
 	if r.bulk {
-		c.Op = &logv1.Command_RetryMany{RetryMany: &logv1.RetryMany{Jobs: []uint64{id}, Repair: r.repair, Named: r.named}}
+		c.Op = &logv1.Command_RetryMany{RetryMany: &logv1.RetryMany{Jobs: []uint64{id}, Repair: r.repair, Named: r.named, Fresh: r.fresh}}
 	}
 	return e.apply([]*logv1.Command{c})
 }

@@ -72,7 +72,7 @@ func newEngine(h *history, o Options) (*engine, error) {
 	e := &engine{
 		m: m, h: h, changes: &o.Changes, run: o.RunMs, obs: newObserver(o.Order), beat: beatEvery, nonce: firstNonce,
 		ids: map[uint64]uint64{}, former: map[uint64]uint64{}, done: map[uint64]int{}, live: map[uint64]*task{},
-		workers: map[uint64]*worker{}, byOld: map[uint64]*worker{}, early: map[uint64][]*retry{},
+		workers: map[uint64]*worker{}, byOld: map[uint64]*worker{}, early: map[uint64][]*retry{}, signals: map[uint64][]string{},
 	}
 	for _, id := range h.retries {
 		e.ids[id] = 0 // until the simulation has created it

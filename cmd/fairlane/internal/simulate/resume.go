@@ -1,0 +1,81 @@
+package simulate
+
+import (
+	"slices"
+
+	"github.com/fairlane-scheduler/fairlane/fsm"
+	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
+)
+
+// child is one that a recorded run enqueued, with its recorded origin.
+type child struct {
+	id uint64
+	*logv1.NewChild
+}
+
+// noteChildren keeps the children of a command for the next planned run of their parent. A run that
+// is released has no plan, so the one after it enqueues them.
+func (h *history) noteChildren(parent *run, c *logv1.EnqueueChildren, res *logv1.ChildrenResult) {
+	if parent == nil {
+		return
+	}
+	p := h.planOf(parent.job)
+	for i, id := range res.GetJobs() {
+		p.children = append(p.children, child{id, c.GetChildren()[i]})
+		if id > h.lastBefore {
+			h.children[id] = true
+		}
+	}
+}
+
+// enqueueChildren is for a run that ends now. Each child has its own command, because it can name the one before it.
+func (e *engine) enqueueChildren(t *task) error {
+	for _, one := range t.children {
+		job, ok := e.renumbered(one.GetJob())
+		if !ok {
+			e.refuse(one.id)
+			continue
+		}
+		c := &logv1.EnqueueChildren{Session: t.session, Fence: t.fence, Children: []*logv1.NewChild{{Name: one.GetName(), Job: job}}}
+		results, err := e.applied([]*logv1.Command{{Op: &logv1.Command_EnqueueChildren{EnqueueChildren: c}}})
+		if err != nil {
+			return err
+		}
+		made := results[0].GetChildren().GetJobs()
+		if len(made) == 0 {
+			e.refuse(one.id)
+			continue
+		}
+		e.ids[one.id], e.former[made[0]] = made[0], one.id
+		for _, name := range slices.Clone(e.signals[one.id]) {
+			if err := e.signal(&logv1.SignalJob{Job: one.id, Name: name}); err != nil {
+				return err
+			}
+		}
+		delete(e.signals, one.id)
+	}
+	return nil
+}
+
+// signal sends a recorded signal, or keeps it for a child that its parent has not enqueued yet.
+func (e *engine) signal(s *logv1.SignalJob) error {
+	if _, made := e.ids[s.GetJob()]; !made && e.h.children[s.GetJob()] {
+		e.signals[s.GetJob()] = append(e.signals[s.GetJob()], s.GetName())
+		return nil
+	}
+	return e.apply([]*logv1.Command{{Op: &logv1.Command_SignalJob{SignalJob: &logv1.SignalJob{Job: e.numberNow(s.GetJob()), Name: s.GetName()}}}})
+}
+
+// signalStep returns the step for a signal that was stored. It names the job by its origin.
+func signalStep(m *fsm.Machine, s *logv1.SignalJob, res *logv1.SignalResult) step {
+	j, _ := m.Job(fsm.JobID(res.GetJob()))
+	return step{signal: &logv1.SignalJob{Job: uint64(fsm.OriginOf(j)), Name: s.GetName()}}
+}
+
+// withCause returns the outcome of a run with the simulated ID of the child that failed it, if one did.
+func (e *engine) withCause(outcome *logv1.Finish) *logv1.Finish {
+	if cause := outcome.GetFailure().GetCause(); cause != 0 {
+		return failure(&logv1.Failure{Discard: true, Cause: e.numberNow(cause)})
+	}
+	return outcome
+}

@@ -1,0 +1,33 @@
+package simulate
+
+import (
+	"testing"
+
+	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
+)
+
+// A parent runs for 100 ms, waits for two children of 200 ms each, and then for a signal at 1,000 ms.
+func TestChildrenAndSignalsAreReplayed(t *testing.T) {
+	s := newScene(t)
+	session := s.worker("w", "q:1")
+	start := func(ms int64) uint64 { return s.at(ms, claim(session, 0))[0].GetClaim().GetFence() }
+	suspend := func(ms int64, fence uint64, how *logv1.Suspend) {
+		s.at(ms, &logv1.Command{Op: &logv1.Command_Finish{Finish: &logv1.Finish{Session: session, Fence: fence, Outcome: &logv1.Finish_Suspend{Suspend: how}}}})
+	}
+	s.at(0, enqueue(job("ana", "q")))
+	fence := start(0)
+	s.at(100, &logv1.Command{Op: &logv1.Command_EnqueueChildren{EnqueueChildren: &logv1.EnqueueChildren{Session: session, Fence: fence,
+		Children: []*logv1.NewChild{{Name: "a", Job: job("", "q")}, {Name: "b", Job: job("", "q")}}}}})
+	suspend(100, fence, &logv1.Suspend{})
+	for _, ms := range []int64{100, 300} {
+		s.at(ms+200, failed(session, start(ms), &logv1.Failure{Discard: true}))
+	}
+	suspend(550, start(500), &logv1.Suspend{Signal: "approved", TimeoutMs: 86_400_000})
+	s.at(1000, &logv1.Command{Op: &logv1.Command_SignalJob{SignalJob: &logv1.SignalJob{Job: 1, Name: "approved"}}})
+	s.work(session, 50)
+	path := s.end()
+	wantStarts(t, "as recorded", whatIf(t, path, unchanged), 0, 100, 300, 500, 1000)
+
+	got := simulated(t, path, Options{Order: 100, Changes: Changes{WithoutRecorded: true, Workers: []Worker{{Name: "two", Lanes: lanesOf(t, "q:2")}}}})
+	wantStarts(t, "with two slots", got.Simulated, 0, 100, 100, 300, 1000)
+}
