@@ -155,8 +155,10 @@ func (m *Machine) retryChild(parent *logv1.Job, origin uint64) *logv1.Refusal {
 		return nil
 	}
 	if !accepts(old.Job.Limits, failed) && slices.ContainsFunc(old.Job.Limits.GetAfter(), func(id uint64) bool {
-		sibling, ok := m.current(id)
-		return ok && isUnsuccessful(sibling.Job.State)
+		if sibling, stored := m.current(id); stored {
+			return isUnsuccessful(sibling.Job.State)
+		}
+		return unsuccessfulOf(old.Job.Prerequisites) > 0
 	}) {
 		return nil
 	}

@@ -31,6 +31,7 @@ func TestEveryCommandHasRow(t *testing.T) {
 		7: `put_key revoke_key use_keys note`,
 		8: `set_user set_limit delete_limit pause_limit resume_limit update_job update_many delete_job
 			delete_many seal_batch`,
+		9: `save_checkpoints enqueue_children signal_job`,
 	}
 	forEveryCommand(t, func(t *testing.T, name string, c *logv1.Command, _ protoreflect.Message) {
 		row := rowOf(c)

@@ -161,7 +161,7 @@ type coordinated struct {
 
 func newCoordinated(seed uint64) *coordinated {
 	c := &coordinated{history: newHistory(seed), given: map[*logv1.NewJob]bool{}}
-	c.links = nil // previews and explanations assume that no other job becomes pending
+	c.links, c.resumes = nil, false // previews and explanations assume that no other job becomes pending
 	c.names = []string{"", "i", "j", "k", "team/l.1"}[:2+c.below(4)]
 	return c
 }

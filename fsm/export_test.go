@@ -18,3 +18,6 @@ func (m *Machine) LimitFollowUps(work int) { m.batch.followed = maxFollowUpWork 
 
 // HasFollowUps reports whether follow-ups are left.
 func (m *Machine) HasFollowUps() bool { return m.hasFollowUps() }
+
+// CheckpointsStored includes those that follow-ups have yet to delete.
+func (m *Machine) CheckpointsStored() int { return m.checkpoints.Len() }

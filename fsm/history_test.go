@@ -61,6 +61,7 @@ type history struct {
 	controls   bool        // jobs are updated and deleted
 	links      *drawnLinks // nil: no unique jobs, dependencies or batches
 	noRepairs  bool        // a history with links has no retries, positions or callbacks
+	resumes    bool        // jobs have checkpoints and children
 }
 
 type drawnSession struct {
@@ -111,7 +112,7 @@ func newHistoryOf(seed uint64, rules uint32) *history {
 		h.total += w
 	}
 	h.addTheme(seed)
-	h.controls = seed%5 < 2
+	h.controls, h.resumes = seed%5 < 2, seed%4 == 1
 	if rules >= 8 && seed%3 == 0 {
 		h.flavored = map[*logv1.Command]bool{}
 	}
@@ -172,6 +173,7 @@ func (h *history) batch() *logv1.Batch {
 	b.Commands = slices.DeleteFunc(append(b.Commands, h.themedCommands()...), func(c *logv1.Command) bool { return c == nil })
 	h.addFlow(b)
 	h.addDependencies(b)
+	h.addResume(b)
 	if h.addControl(b); h.links != nil && h.noRepairs {
 		b.Commands = slices.DeleteFunc(b.Commands, func(c *logv1.Command) bool { return c.GetRetry() != nil || c.GetRetryMany() != nil })
 	}

@@ -288,6 +288,9 @@ func (n *naive) finish(f *logv1.Finish, part func(func() string)) string {
 		return "refused lost_claim"
 	}
 	j := c.job
+	if a := &j.attempts[c.attempt-1]; f.Cost != nil && n.highest >= 9 {
+		a.Cost, a.HasCost = f.GetCost(), true
+	}
 	paused := n.report(f, c)
 	n.drop(c)
 	cancelled := j.state == logv1.State_STATE_CANCELLED

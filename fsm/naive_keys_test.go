@@ -93,6 +93,10 @@ func sessionOf(c *logv1.Command) uint64 {
 		return op.Drain.GetSession()
 	case *logv1.Command_Deregister:
 		return op.Deregister.GetSession()
+	case *logv1.Command_SaveCheckpoints:
+		return op.SaveCheckpoints.GetSession()
+	case *logv1.Command_EnqueueChildren:
+		return op.EnqueueChildren.GetSession()
 	}
 	return 0
 }

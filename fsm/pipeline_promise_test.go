@@ -15,7 +15,15 @@ import (
 // TestPipelinePromises builds random graphs of chains, nested batches and callbacks, with failures,
 // cancels, retries, repairs, retention, restores, an upgrade, and follow-ups that fall behind. It
 // checks only what docs/repair.md promises, and shares no rule with the machine.
-func TestPipelinePromises(t *testing.T) {
+func TestPipelinePromises(t *testing.T) { checkPipelinePromises(t, false) }
+
+// TestResumablePipelinePromises adds steps, children, suspensions and signals to the same graphs.
+func TestResumablePipelinePromises(t *testing.T) {
+	checkPipelinePromises(t, true, "a retry inherited checkpoints", "a retry was fresh", "children woke their parent", "a signal woke a job",
+		"a signal timed out", "a cancel reached a child", "a parent retried its child", "a child brought back its parent")
+}
+
+func checkPipelinePromises(t *testing.T, resumes bool, wanted ...string) {
 	seen := map[string]int{}
 	seeds := max(*histories/5, 1)
 	eachOfSeeds(t, seeds, func(seed uint64) (err error) {
@@ -28,15 +36,15 @@ func TestPipelinePromises(t *testing.T) {
 				err = fmt.Errorf("%v", why)
 			}
 		}()
-		w := newPipelines(seed, seen)
+		w := newPipelines(seed, resumes, seen)
 		for range 3 * *batches {
 			w.act()
 		}
 		w.repairTheRest()
 		return nil
 	})
-	for _, want := range []string{"a repaired job succeeded", "a job came back", "a callback was copied", "a repair needed a stopped job",
-		"a repair retried several jobs", "retention deleted a job"} {
+	for _, want := range append(wanted, "a repaired job succeeded", "a job came back", "a callback was copied", "a repair needed a stopped job",
+		"a repair retried several jobs", "retention deleted a job") {
 		if seen[want] == 0 && seeds >= 50 {
 			t.Errorf("never happened: %s", want)
 		}
@@ -48,9 +56,12 @@ func (w *pipelines) observe(c *logv1.Command, res *logv1.Result, out fsm.Outcome
 	for _, e := range out.Events {
 		if e.Kind == fsm.JobEnqueued {
 			w.added(uint64(e.Job), c.GetRetry() != nil && !c.GetRetry().GetRepair() || c.GetRetryMany() != nil && !c.GetRetryMany().GetRepair())
+			j, _ := w.m.Job(e.Job)
+			s := w.ofJob[j.GetId()]
+			w.addedResumable(s, j, c.GetRetry().GetFresh() && res.GetRetry().GetJob() == j.GetId())
 		}
 		if s := w.ofJob[uint64(e.Job)]; s != nil && s.job == uint64(e.Job) && e.State == logv1.State_STATE_SUCCEEDED && s.state != e.State {
-			if s.state, s.successes = e.State, s.successes+1; s.successes > 1 {
+			if s.state, s.successes, s.succeededAt = e.State, s.successes+1, w.index; s.successes > 1 {
 				w.failf("step %d succeeded twice", s.origin)
 			}
 		}
@@ -59,11 +70,12 @@ func (w *pipelines) observe(c *logv1.Command, res *logv1.Result, out fsm.Outcome
 		j, stored := w.m.Job(fsm.JobID(s.job))
 		if s.stored = stored; stored {
 			s.state, s.abandoned, s.byFailure = j.GetState(), j.GetPrerequisites().GetCancelsMembers(), j.GetPrerequisites().GetCause() != 0
+			s.stopped = s.stopped || s.parent != 0 && fsm.IsCancelledOnPurpose(j) // with its parent
 		}
 	}
 	if res.GetCancel().GetState() == logv1.State_STATE_CANCELLED {
 		s := w.ofJob[c.GetCancel().GetJob()]
-		if s.stopped = true; s.callbackOf != 0 {
+		if s.stopped, s.cancelling = true, true; s.callbackOf != 0 {
 			w.steps[s.callbackOf].muted = true
 		}
 	}
@@ -71,6 +83,8 @@ func (w *pipelines) observe(c *logv1.Command, res *logv1.Result, out fsm.Outcome
 		if s := w.ofJob[uint64(e.Job)]; e.Kind == fsm.JobReady && s.job == uint64(e.Job) && !s.started {
 			s.started = true
 			w.checkStart(s)
+		} else if e.Kind == fsm.JobReady && s.waits != nil {
+			w.checkResumption(s)
 		}
 	}
 	if claim := res.GetClaim(); claim.GetFence() != 0 {
@@ -149,6 +163,11 @@ func (w *pipelines) busyIn(s *pipelineStep) *pipelineStep {
 	if s.claims > 0 || !isFinal(s.state) && s.busySince < w.index {
 		return s
 	}
+	for _, id := range s.children {
+		if busy := w.busyIn(w.steps[id]); busy != nil && s.stored && s.busySince < w.index && (s.successes == 0 || busy.busySince < s.succeededAt) {
+			return busy
+		}
+	}
 	for _, id := range s.members {
 		if busy := w.busyIn(w.steps[id]); busy != nil && s.stored && !s.started && s.busySince < w.index && !w.isOld(s) {
 			return busy
@@ -162,7 +181,8 @@ func (w *pipelines) claimed(claim *logv1.ClaimResult) {
 	j := claim.GetJob()
 	s := w.ofJob[j.GetId()]
 	w.held[claim.GetFence()] = j.GetId()
-	s.claims++
+	s.claims, w.generations[claim.GetFence()] = s.claims+1, s.generation
+	w.checkCheckpoints(s)
 	var listed, succeeded uint64
 	missing := w.m.Prerequisites(fsm.JobID(j.GetId()), 0, func(one *logv1.Job) bool {
 		listed, succeeded = listed+1, succeeded+uint64(count(one.GetState() == logv1.State_STATE_SUCCEEDED))
@@ -215,6 +235,9 @@ func (w *pipelines) repairTheRest() {
 		if w.apply(nil); w.m.Totals().Final == 0 {
 			w.drain()
 			w.compareTwin()
+			if left := w.m.CheckpointsStored(); left > 0 {
+				w.failf("%d checkpoints outlived their jobs", left)
+			}
 			return
 		}
 	}
@@ -224,8 +247,11 @@ func (w *pipelines) repairTheRest() {
 func (w *pipelines) repairAndCheck(s *pipelineStep) {
 	doomed, first := w.needsStopped(s, map[uint64]bool{s.origin: true}), w.m.Totals().Enqueued+1
 	canReturn := w.all(func(d *pipelineStep) bool {
-		return d.state == logv1.State_STATE_CANCELLED && !d.stopped && !d.abandoned && !d.started && (d.batch == 0 || w.isOpenTo(d.batch)) && d.byFailure
+		return d.state == logv1.State_STATE_CANCELLED && !d.stopped && !d.abandoned && !w.isAbandoned(d) && !d.started && (d.batch == 0 || w.isOpenTo(d.batch)) && d.byFailure
 	})
+	parent := w.steps[s.parent]
+	bringsBack := parent != nil && parent.stored && parent.causedBy != 0 && !s.disowned && !doomed && (parent.batch == 0 || w.isOpenTo(parent.batch)) &&
+		!w.isAbandoned(parent)
 	plan := w.m.Insight().PlanRepair(func(*logv1.Job) {})
 	_ = plan.Add(fsm.JobID(s.job), true)
 	number := w.repair(s).GetRetry().GetRepair()
@@ -241,6 +267,10 @@ func (w *pipelines) repairAndCheck(s *pipelineStep) {
 	if doomed == (s.successes == 1) || doomed && report.Refusal == nil {
 		w.failf("step %d needs a job that was cancelled on purpose: %v; its repair ended as %v with %+v", s.origin, doomed, s.state, report)
 	}
+	if bringsBack && parent.successes == 0 {
+		w.failf("the repair of step %d did not bring back its parent, job %d", s.origin, parent.job)
+	}
+	w.seen["a child brought back its parent"] += int(count(bringsBack))
 	for _, d := range canReturn {
 		needs := slices.Concat(d.after, d.members)
 		fixed := slices.ContainsFunc(needs, func(id uint64) bool { return w.steps[id].job >= first })
@@ -271,7 +301,7 @@ func (w *pipelines) needsStopped(s *pipelineStep, repaired map[uint64]bool) bool
 		}
 		inCancelledBatch := need.batch != 0 && !repaired[need.batch] && !w.isOpenTo(need.batch) &&
 			(need.state == logv1.State_STATE_CANCELLED || w.steps[need.batch].abandoned && w.steps[need.batch].stored)
-		if repaired[id] = true; need.stopped || inCancelledBatch || w.needsStopped(need, repaired) {
+		if repaired[id] = true; need.stopped || inCancelledBatch || w.isAbandoned(need) && !repaired[need.parent] || w.needsStopped(need, repaired) {
 			return true
 		}
 	}

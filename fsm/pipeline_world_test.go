@@ -31,43 +31,49 @@ type pipelineStep struct {
 	abandoned    bool // job is a batch whose members were cancelled
 	byFailure    bool // a prerequisite cancelled job
 	successes    int
+	succeededAt  uint64 // index
 	calledBackOn uint64 // the newest job of this step that a callback has seen
 	hasCallback  bool
 	muted        bool // one of its callbacks was cancelled
+
+	resumableStep
 }
 
 type pipelines struct {
 	dice
-	m, twin    *fsm.Machine
-	rules      uint32
-	index      uint64
-	nowMs      int64
-	session    uint64
-	steps      map[uint64]*pipelineStep // by origin
-	ofJob      map[uint64]*pipelineStep
-	final      map[uint64]string // what each finished job said first
-	held       map[uint64]uint64 // jobs by fence
-	named      []uint64          // the origins that the command of this entry retries
-	lags       bool              // follow-ups get little time
-	lossy      bool              // a caller deleted a job, or a quota refused one
-	upgradedAt uint64
-	trail      []string
-	seen       map[string]int
+	m, twin     *fsm.Machine
+	rules       uint32
+	index       uint64
+	nowMs       int64
+	session     uint64
+	steps       map[uint64]*pipelineStep // by origin
+	ofJob       map[uint64]*pipelineStep
+	final       map[uint64]string // what each finished job said first
+	held        map[uint64]uint64 // jobs by fence
+	named       []uint64          // the origins that the command of this entry retries
+	lags        bool              // follow-ups get little time
+	lossy       bool              // a caller deleted a job, or a quota refused one
+	upgradedAt  uint64
+	resumes     bool           // handlers save, enqueue children and suspend
+	generations map[uint64]int // of each claim's step when it began
+	trail       []string
+	seen        map[string]int
 }
 
 func (w *pipelines) failf(format string, args ...any) {
 	text := fmt.Sprintf(format, args...) + "\n" + tail(w.trail)
 	for _, id := range sortedKeys(w.ofJob) {
 		if j, stored := w.m.Job(fsm.JobID(id)); stored && !j.GetLineage().GetReplaced() {
-			text += fmt.Sprintf("job %d %s {%v} {%v} {%v}\n", id, stateText(j.GetState()), j.GetLimits(), j.GetPrerequisites(), j.GetLineage())
+			text += fmt.Sprintf("job %d %s {%v} {%v} {%v} {%v}\n", id, stateText(j.GetState()), j.GetLimits(), j.GetPrerequisites(), j.GetLineage(), j.GetResume())
 		}
 	}
 	panic(text)
 }
 
-func newPipelines(seed uint64, seen map[string]int) *pipelines {
+func newPipelines(seed uint64, resumes bool, seen map[string]int) *pipelines {
 	w := &pipelines{dice: dice{seed}, m: fsm.New(), twin: fsm.New(), rules: fsm.Rules, nowMs: 1_700_000_000_000, seen: seen,
-		steps: map[uint64]*pipelineStep{}, ofJob: map[uint64]*pipelineStep{}, final: map[uint64]string{}, held: map[uint64]uint64{}}
+		steps: map[uint64]*pipelineStep{}, ofJob: map[uint64]*pipelineStep{}, final: map[uint64]string{}, held: map[uint64]uint64{},
+		generations: map[uint64]int{}, resumes: resumes}
 	if w.one(4) {
 		w.rules = 8
 	}
@@ -78,13 +84,15 @@ func newPipelines(seed uint64, seen map[string]int) *pipelines {
 }
 
 func (w *pipelines) register() {
-	w.session = w.apply(&logv1.Command{Op: &logv1.Command_Register{Register: &logv1.Register{Name: "w", Nonce: w.index,
+	w.session = w.apply(&logv1.Command{Op: &logv1.Command_Register{Register: &logv1.Register{Name: "w", Nonce: w.index, Resumable: w.rules >= 9,
 		Lanes: []*logv1.Lane{{Chain: []string{"*"}, Slots: 1000}}}}}).GetSession().GetSession()
 }
 
 // apply applies one entry, also to a twin that is restored now and then, and checks the promises.
 func (w *pipelines) apply(c *logv1.Command) (res *logv1.Result) {
-	w.index++
+	if w.index++; w.index > 10_000 {
+		w.failf("the jobs never come to rest")
+	}
 	b := &logv1.Batch{Rules: w.rules, NowMs: w.nowMs, MonotonicMs: 1, Leadership: 1}
 	if c != nil {
 		b.Commands = []*logv1.Command{c}
@@ -139,6 +147,7 @@ func (w *pipelines) drain() {
 		w.apply(nil)
 	}
 	w.lags = lags
+	w.checkSuspensions()
 }
 
 func (w *pipelines) all(keep func(*pipelineStep) bool) (list []*pipelineStep) {
@@ -213,9 +222,7 @@ func (w *pipelines) finish(fence uint64, succeeds bool) {
 	if succeeds {
 		f.Outcome = &logv1.Finish_Success{Success: &logv1.Success{Result: []byte("done")}}
 	}
-	w.ofJob[w.held[fence]].claims--
-	delete(w.held, fence)
-	w.apply(&logv1.Command{Op: &logv1.Command_Finish{Finish: f}})
+	w.endClaim(f)
 }
 
 func (w *pipelines) seal(s *pipelineStep) {
@@ -233,7 +240,7 @@ func (w *pipelines) repair(s *pipelineStep) *logv1.Result {
 
 // isLinked reports whether a plain retry of a step takes its place.
 func (w *pipelines) isLinked(s *pipelineStep) bool {
-	return s.callbackOf == 0 && (s.isBatch || s.batch != 0 || len(s.after) > 0 || s.job != s.origin ||
+	return s.callbackOf == 0 && (s.isBatch || s.batch != 0 || len(s.after) > 0 || s.job != s.origin || s.parent != 0 || len(s.saved) > 0 ||
 		len(w.all(func(other *pipelineStep) bool { return slices.Contains(other.after, s.origin) })) > 1)
 }
 
@@ -260,11 +267,20 @@ func (w *pipelines) restore() {
 	for _, s := range w.steps {
 		s.claims = 0
 	}
+	for _, s := range w.all(func(s *pipelineStep) bool { return s.waits != nil }) { // the claim of its last child may have ended
+		if j, _ := w.m.Job(fsm.JobID(s.job)); j.GetState() == logv1.State_STATE_PENDING {
+			w.checkResumption(s)
+		}
+	}
 	w.register()
 }
 
 // act does one random thing.
 func (w *pipelines) act() {
+	if w.resumes && w.rules >= 9 && w.one(3) {
+		w.resume()
+		return
+	}
 	unsuccessful, repairs := w.some(isUnsuccessful), w.rules >= 9
 	switch n := w.below(100); {
 	case n < 16 && len(w.steps) < 60:
@@ -316,7 +332,7 @@ func (w *pipelines) upgrade() {
 		s.stopped = s.state == logv1.State_STATE_CANCELLED
 	}
 	w.rules, w.upgradedAt = fsm.Rules, w.index+1
-	w.apply(nil)
+	w.apply(&logv1.Command{Op: &logv1.Command_Heartbeat{Heartbeat: &logv1.Heartbeat{Session: w.session, Resumable: true}}})
 }
 
 // work lets every job succeed that can run.
@@ -330,7 +346,7 @@ func (w *pipelines) work() {
 			}
 		}
 		for _, fence := range sortedKeys(w.held) {
-			w.finish(fence, true)
+			w.handle(fence)
 		}
 		for w.drain(); w.claim(); {
 			busy = true

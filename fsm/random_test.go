@@ -60,7 +60,7 @@ func TestNaive(t *testing.T) {
 	eachCoveringSeed(t, func(seed uint64) error {
 		h, m, n := newHistory(seed), fsm.New(), newNaive()
 		trail, parked := []string{}, parkedLanes{}
-		h.noRepairs = true
+		h.noRepairs, h.resumes = true, false
 		for range *batches {
 			b := h.batch()
 			before := countBefore(seen, m, b)

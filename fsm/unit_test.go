@@ -43,7 +43,7 @@ func TestCopyJob(t *testing.T) {
 		Result: []byte("r"), Error: "e", Labels: []*logv1.Label{{Key: "a"}}, RetryOf: 13, RetriedAs: 14, Place: 15, Limits: &logv1.Limits{}, PlacedMs: 16,
 		Progress: &logv1.Progress{Ppm: 1}, Coordinator: "c", FirstDueMs: 17, Schedule: "s", ScheduleId: 18, FireMs: 19,
 		FireCause: logv1.FireCause_FIRE_CAUSE_TICK, By: "b", CancelledBy: "c", Rounding: exact, StartByMs: 20, Trace: &logv1.TraceContext{},
-		AffinityIgnored: true, Prerequisites: &logv1.Prerequisites{}, Lineage: &logv1.Lineage{}}
+		AffinityIgnored: true, Prerequisites: &logv1.Prerequisites{}, Lineage: &logv1.Lineage{}, Resume: &logv1.Resume{}}
 	fields := j.ProtoReflect().Descriptor().Fields()
 	for i := range fields.Len() {
 		if !j.ProtoReflect().Has(fields.Get(i)) {
@@ -379,7 +379,7 @@ func TestEncodedByHandKnowsAllFields(t *testing.T) {
 	for _, c := range []struct {
 		msg    proto.Message
 		fields int
-	}{{&logv1.Enqueue{}, 2}, {&logv1.NewJob{}, 15}, {&logv1.Claim{}, 2}, {&logv1.Finish{}, 8}, {&logv1.Success{}, 1}, {&logv1.NextClaim{}, 1}} {
+	}{{&logv1.Enqueue{}, 2}, {&logv1.NewJob{}, 15}, {&logv1.Claim{}, 2}, {&logv1.Finish{}, 9}, {&logv1.Success{}, 1}, {&logv1.NextClaim{}, 1}} {
 		if n := c.msg.ProtoReflect().Descriptor().Fields().Len(); n != c.fields {
 			t.Errorf("%T has %d fields, %d are known", c.msg, n, c.fields)
 		}

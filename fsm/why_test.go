@@ -197,8 +197,8 @@ func TestWhyIsTrue(t *testing.T) {
 	asked, left := 0, 0
 	eachCoveringSeed(t, func(seed uint64) error {
 		h, m := newCoordinated(seed), fsm.New()
-		h.links = nil          // an answer assumes that no other job becomes due; see sameLinks for blocked jobs
-		if h.theme == ofRoom { // coordinators would hold most jobs back
+		h.links, h.resumes = nil, false // an answer assumes that no other job becomes due; see sameLinks for blocked jobs
+		if h.theme == ofRoom {          // coordinators would hold most jobs back
 			h.names = h.names[:1]
 		}
 		for range 20 + h.below(*batches) {

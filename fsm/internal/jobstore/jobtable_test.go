@@ -343,7 +343,7 @@ func TestJobFrames(t *testing.T) {
 	for id := uint64(1); id <= 40_000; id++ {
 		r := d.draw(id, make([]byte, d.rng.IntN(20_000)>>d.rng.IntN(16)))
 		if id%2 == 0 { // or too few records would lack all of the rare fields
-			r.Job.Prerequisites, r.Job.Limits, r.Job.Lineage = nil, nil, nil
+			r.Job.Prerequisites, r.Job.Limits, r.Job.Lineage, r.Job.Resume = nil, nil, nil, nil
 		}
 		d.set(r)
 	}
