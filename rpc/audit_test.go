@@ -21,6 +21,7 @@ var audited = []struct{ method, body, action string }{
 	{"JobService/RetryMany", `{"filter":{"ids":["{failed}"]}}`, "retry_many"},
 	{"JobControlService/UpdateJob", "", "update_job"},
 	{"JobControlService/UpdateMany", `{"filter":{"ids":["{job}"]},"update":{"priority":1}}`, "update_many"},
+	{"ResumeService/SignalJob", "", "signal_job"},
 	{"JobControlService/RetryWithPayload", "", "retry_with_payload"},
 	{"JobControlService/DeleteJob", "", "delete_job"},
 	{"JobControlService/DeleteMany", `{"filter":{"ids":["{failed}"]}}`, "delete_many"},
@@ -61,7 +62,8 @@ var audited = []struct{ method, body, action string }{
 var unaudited = map[string]string{
 	"the job's history names the caller": `JobService/Enqueue JobService/EnqueueMany JobService/Cancel JobService/Retry DependencyService/SealBatch`,
 	"a session's routine work": `JobService/OpenSession WorkerService/Register WorkerService/Work WorkerService/Claim WorkerService/Finish
-		WorkerService/Release WorkerService/Heartbeat WorkerService/AppendOutput WorkerService/WatchClaims`,
+		WorkerService/Release WorkerService/Heartbeat WorkerService/AppendOutput WorkerService/WatchClaims
+		ResumeService/SaveCheckpoints ResumeService/EnqueueChildren`,
 	"it changes nothing, and exports no state": `UserService/ListUsers UsageService/GetUsage KeyService/ListKeys KeyService/ListKeyless
 		KeyService/ListAudit ClusterService/Checkpoint ClusterService/Digest ClusterService/Verify ClusterService/ReadLog /metrics`,
 }

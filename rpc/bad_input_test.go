@@ -88,6 +88,13 @@ var goodCalls = map[string]goodCall{
 	"DependencyService/ListPrerequisites": {`{"id":"1"}`, []string{"id"}, nil},
 	"JobControlService/ListAttempts":      {`{"id":"1"}`, []string{"id"}, nil},
 
+	"ResumeService/SaveCheckpoints": {`{"session":"1","fence":"1","checkpoints":[{"type":"CHECKPOINT_TYPE_STEP","name":"n"}]}`,
+		[]string{"session", "fence", "checkpoints.type", "checkpoints.name"}, map[string]int{"checkpoints.name": 128, "checkpoints.value": 256 << 10}},
+	"ResumeService/EnqueueChildren": {`{"session":"1","fence":"1","children":[{"name":"n","job":{"kind":"k"}}]}`,
+		[]string{"session", "fence", "children", "children.name", "children.job", "children.job.kind"}, under("children.", merged(name128, under("job.", newJobMost)))},
+	"ResumeService/SignalJob":       {`{"id":"1","name":"n"}`, []string{"id", "name"}, map[string]int{"name": 128, "json": 256 << 10, "data": 256 << 10}},
+	"ResumeService/ListCheckpoints": {`{"id":"1","type":"CHECKPOINT_TYPE_STEP"}`, []string{"id"}, map[string]int{"name": 128, "after": 130}},
+
 	"JobService/OpenSession":      {`{"nonce":"7"}`, []string{"nonce"}, map[string]int{"name": 128}},
 	"JobService/Enqueue":          {`{"job":{"kind":"k"}}`, []string{"job", "job.kind"}, under("job.", newJobMost)},
 	"JobService/EnqueueMany":      {`{"jobs":[{"kind":"k"}]}`, []string{"jobs", "jobs.kind"}, under("jobs.", newJobMost)},
@@ -125,7 +132,7 @@ var goodCalls = map[string]goodCall{
 	"ClusterService/SetClock":     {`{}`, nil, nil},
 	"ClusterService/Digest":       {`{"index":"1"}`, []string{"index"}, nil},
 	"WorkerService/Finish": {`{"session":"1","fence":"1","success":{}}`, []string{"session", "fence", "outcome"},
-		map[string]int{"success.result": 1 << 20, "failure.error": 16 << 10, "rest.data": 1 << 20, "snooze.limit": 385}},
+		map[string]int{"success.result": 1 << 20, "failure.error": 16 << 10, "rest.data": 1 << 20, "snooze.limit": 385, "suspend.signal": 128}},
 	"WorkerService/AppendOutput": {`{"session":"1","parts":[{"fence":"1"}]}`, []string{"session", "parts", "parts.fence"},
 		map[string]int{"parts.data": 1 << 20, "parts.progress.message": 1 << 10}},
 	"JobService/WatchJob":        {`{"id":"1"}`, []string{"id"}, map[string]int{"after": 64}},

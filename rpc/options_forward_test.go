@@ -57,6 +57,8 @@ func TestNewFieldsAreNotForwardedToAnOldLeader(t *testing.T) {
 	wantReason(t, s.checkForwardable(&v1.DeleteManyRequest{Filter: &v1.JobFilter{FinishedBeforeMs: 1}}), rpcerr.ClusterTooOld)
 	wantReason(t, s.checkForwardable(&v1.PutKeyRequest{Key: &v1.Key{Prefix: "p", AllowPause: true}}), rpcerr.ClusterTooOld)
 	for _, request := range []any{&v1.RetryRequest{Repair: true}, &v1.RetryManyRequest{Repair: true}, &v1.ListPrerequisitesRequest{Dependents: true},
+		&v1.RetryRequest{Fresh: true}, &v1.RetryManyRequest{Fresh: true}, &v1.ListPrerequisitesRequest{Children: true}, &v1.SignalJobRequest{},
+		&v1.CancelManyRequest{Filter: &v1.JobFilter{Parent: 1}}, &v1.SaveCheckpointsRequest{}, &v1.EnqueueChildrenRequest{}, &v1.ListCheckpointsRequest{},
 		&v1.EnqueueManyRequest{Jobs: []*v1.NewJob{{}, {Options: &v1.JobOptions{AfterPositions: []uint32{0}}}}}} {
 		wantReason(t, s.checkForwardable(request), rpcerr.ClusterTooOld)
 	}

@@ -144,6 +144,7 @@ func TestPagesStaySmall(t *testing.T) {
 	small = append(small, "UserService/ListShares", "LimitService/ListLimits") // at most 1,000 users or limits, without paging
 	small = append(small, "JobControlService/ListAttempts")                    // 64 steps and 24 KiB of errors
 	small = append(small, "DependencyService/ListPrerequisites")               // see TestCompletionJobPagesThroughResults
+	small = append(small, "ResumeService/ListCheckpoints")                     // see TestCheckpointsArePagedAndPrivate
 	eachMethod(func(name string, _ protoreflect.MethodDescriptor) {
 		if _, known := lists[name]; !known && strings.Contains(name, "/List") && !slices.Contains(small, name) {
 			t.Errorf("%s is not tried", name)

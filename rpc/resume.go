@@ -123,7 +123,8 @@ func checkSignalJob(r *v1.SignalJobRequest) error {
 	}
 	var f fields
 	f.checkpointName("name", r.GetName())
-	f.bytes("value", len(r.GetJson())+len(r.GetData()), fsm.MaxCheckpointValueBytes)
+	f.bytes("json", len(r.GetJson()), fsm.MaxCheckpointValueBytes)
+	f.bytes("data", len(r.GetData()), fsm.MaxCheckpointValueBytes)
 	if text, isJSON := r.GetValue().(*v1.SignalJobRequest_Json); isJSON {
 		f.jsonPayload("json", text.Json)
 	}
@@ -148,6 +149,7 @@ func checkListCheckpoints(r *v1.ListCheckpointsRequest) error {
 	f.enum("type", int32(r.GetType()), v1.CheckpointType_name)
 	f.text("name", r.GetName(), fsm.MaxCheckpointNameBytes)
 	f.check(r.GetName() == "" || r.GetType() != 0, "name", "set without type", "set type too, because each type has its own names")
+	f.text("after", r.GetAfter(), len("1:")+fsm.MaxCheckpointNameBytes)
 	_, readable := checkpointAfter(r.GetAfter())
 	f.check(readable, "after", strconv.Quote(rpcerr.Shorten(r.GetAfter())), "specify next_after of the previous page, or omit it")
 	f.page(r.GetLimit(), "checkpoints")

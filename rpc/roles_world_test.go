@@ -135,6 +135,9 @@ func (w *world) renew(t *testing.T, of *things) {
 		Fence: of.fence, Data: []byte("output-" + of.user), Progress: &v1.Progress{Fraction: 0.5, Message: "progress-" + of.user},
 	}}})
 	check("output", err)
+	_, err = fairlanev1connect.NewResumeServiceClient(home, w.url).SaveCheckpoints(ctx, &v1.SaveCheckpointsRequest{Session: of.session, Fence: of.fence,
+		Checkpoints: []*v1.NewCheckpoint{{Type: v1.CheckpointType_CHECKPOINT_TYPE_STEP, Name: "step-" + of.user, Value: []byte("saved-" + of.user)}}})
+	check("save", err)
 	waiting := of.newJob("spare")
 	waiting.Coordinator = of.coordinator
 	of.job = enqueue(waiting)
@@ -167,6 +170,10 @@ var aboutThings = map[string]string{
 	"JobControlService/ListAttempts":      `{"id":"{failed}"}`,
 	"DependencyService/SealBatch":         `{"id":"{job}"}`,
 	"DependencyService/ListPrerequisites": `{"id":"{held}"}`,
+	"ResumeService/SignalJob":             `{"id":"{held}","name":"signal-{user}"}`,
+	"ResumeService/ListCheckpoints":       `{"id":"{held}","values":true}`,
+	"ResumeService/SaveCheckpoints":       `{"session":"{session}","fence":"{fence}"}`,
+	"ResumeService/EnqueueChildren":       `{"session":"{session}","fence":"{fence}","children":[{"name":"n","job":{"kind":"k","queue":"spare"}}]}`,
 	"JobService/Why":                      `{"id":"{held}"}`,
 	"JobService/WatchJob":                 `{"id":"{held}"}`,
 	"JobService/StreamOutput":             `{"id":"{held}"}`,

@@ -17,7 +17,7 @@ func fill(m protoreflect.Message, user string) {
 		field := fields.Get(i)
 		switch {
 		case field.IsMap():
-			m.Mutable(field).Map().Set(protoreflect.ValueOfString("key").MapKey(), scalar(field.MapValue(), user))
+			m.Mutable(field).Map().Set(scalar(field.MapKey(), user).MapKey(), scalar(field.MapValue(), user))
 		case field.Name() == "redacted":
 		case field.IsList() && field.Message() != nil:
 			for range 2 {

@@ -52,6 +52,9 @@ var everyConstraint = []fsm.Constraint{
 	{Kind: fsm.BoundAffinity, Lane: oneLane, Affinity: "sdxl", UntilMs: noon + 12_000},
 	{Kind: fsm.BoundDependency, Value: 3, Most: 200, UntilMs: noon + 3600_000},
 	{Kind: fsm.BoundLimitHeld, Limit: "budget", PerUser: true, User: "ana", Head: 9, UntilMs: noon + 25_000},
+	{Kind: fsm.BoundChildren, Value: 3, Most: 20},
+	{Kind: fsm.BoundSignal, Signal: "approved", UntilMs: noon + 7200_000},
+	{Kind: fsm.BoundNoResumingWorker, Queue: "manual", User: "ana", JobKind: "resize"},
 }
 
 // everyChange has one of each kind.
@@ -73,6 +76,9 @@ var everyChange = []fsm.Change{
 	{Kind: fsm.ChangeResumeLimit, Limit: "-mail", PerUser: true},
 	{Kind: fsm.ChangePrerequisites, Value: 3},
 	{Kind: fsm.ChangeSealBatch},
+	{Kind: fsm.ChangeChildren, Value: 3},
+	{Kind: fsm.ChangeSignal, Signal: "line\nbreak", UntilMs: noon + 7200_000},
+	{Kind: fsm.ChangeAddResumingWorker, Queue: "manual", User: "ana", JobKind: "resize"},
 }
 
 // everyStep has one of each kind, in the order of their numbers.

@@ -277,7 +277,7 @@ func (e *Entry) sentence(values map[string]string) string {
 	if e.Reason == TooLarge && values["field"] == AfterLists {
 		rest = afterListsTemplate
 	}
-	if field := values["field"]; e.Reason == TooLarge && (field == "value" || strings.HasPrefix(field, "checkpoints[") && strings.HasSuffix(field, ".value")) {
+	if e.Reason == TooLarge && isCheckpointValue(values) {
 		rest = checkpointValueTemplate
 	}
 	if e.Reason == NotPermitted && strings.Contains(values["role"], ",") {
@@ -299,6 +299,12 @@ func (e *Entry) sentence(values map[string]string) string {
 		rest = rest[end+1:]
 	}
 	return out.String()
+}
+
+// isCheckpointValue tells the value of a checkpoint from a payload, whose fields have the same names, by its limit.
+func isCheckpointValue(values map[string]string) bool {
+	field := values["field"]
+	return values["most"] == "262144" && (field == "json" || field == "data" || strings.HasSuffix(field, ".value"))
 }
 
 // fill replaces each {key}; whole is false when one has no value, which then shows as "?".
