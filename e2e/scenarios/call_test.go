@@ -138,7 +138,7 @@ func (c *call) once(ctx context.Context, i int) (any, error) {
 }
 
 // authenticate gives a new client the key of its "role", and a worker a client with the worker's
-// key. The default role is client; "none" sends no key.
+// key. The default role is client; "none" sends no key. A worker that "enqueues" gets both roles.
 func (c *call) authenticate(ctx context.Context, with map[string]any) error {
 	switch {
 	case c.name == "client":
@@ -155,7 +155,12 @@ func (c *call) authenticate(ctx context.Context, with map[string]any) error {
 	case (c.name == "worker" || c.name == "run") && with["client"] == nil:
 		name := fmt.Sprint("worker ", with["name"])
 		with["client"] = name
-		_, err := c.process.call(ctx, "client", c.run.client(name, harness.RoleWorker))
+		client := c.run.client(name, harness.RoleWorker)
+		if with["enqueues"] == true {
+			client["key"] = c.run.via.parentKey
+		}
+		delete(with, "enqueues")
+		_, err := c.process.call(ctx, "client", client)
 		return err
 	}
 	return nil

@@ -88,6 +88,21 @@ func (r *run) runs() map[string]int {
 	return runs
 }
 
+// stepRuns counts how often the function of a step with this name ran, in any job and process.
+func (r *run) stepRuns(name string) int {
+	runs := 0
+	for _, p := range r.processes {
+		p.mu.Lock()
+		for _, e := range p.events {
+			if e.text("event") == "step" && e.text("name") == name {
+				runs++
+			}
+		}
+		p.mu.Unlock()
+	}
+	return runs
+}
+
 // listAll is list with everything that was answered before: a node lists its own state, which may lag behind.
 func (r *run) listAll(ctx context.Context, queue string) ([]map[string]any, error) {
 	var now *fairlanev1.CheckpointResponse

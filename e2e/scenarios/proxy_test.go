@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/fairlane-scheduler/fairlane/e2e/harness"
+	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
 var proxy = flag.String("proxy", "", "run TestScenarios through a reverse proxy: nginx or haproxy as configured in deploy/proxy, or nginx-default")
@@ -15,6 +16,7 @@ type route struct {
 	endpoints []string
 	toNode    map[*harness.Node]string // for scenarios that address one node
 	env       []string
+	parentKey string // has the roles worker and client, so that handlers can enqueue children
 }
 
 // startCluster starts a cluster. With -proxy, one proxy balances over all nodes, and each node has
@@ -23,6 +25,16 @@ func startCluster(t *testing.T, clock string) (*harness.Cluster, route) {
 	secure := *proxy != "" && *proxy != harness.DefaultNginx
 	cluster := harness.Start(t, harness.Options{Env: []string{"FAIRLANE_CLOCK_FILE=" + clock}, TLS: secure})
 	via := route{endpoints: cluster.Addresses(), toNode: map[*harness.Node]string{}}
+	var err error
+	via.parentKey, err = cluster.PutKey(t.Context(), &fairlanev1.Key{
+		Name: "parent", Roles: []fairlanev1.Role{fairlanev1.Role_ROLE_WORKER, fairlanev1.Role_ROLE_CLIENT}, Users: []string{"*"}, CallsPerSecond: -1,
+	})
+	if err == nil {
+		_, err = cluster.Digests(t.Context()) // Every node must know the key.
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
 	for _, node := range cluster.Nodes {
 		via.toNode[node] = node.API
 		if *proxy != "" {

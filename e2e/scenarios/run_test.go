@@ -109,6 +109,12 @@ func (r *run) step(ctx, life context.Context, s step) error {
 		return r.drain(ctx, word(0))
 	case "sessions":
 		return r.sessions(ctx, word(0), word(2))
+	case "steps":
+		name, err := r.fill(word(0), nil)
+		if err != nil {
+			return err
+		}
+		return r.save(word(2), json.Number(strconv.Itoa(r.stepRuns(fmt.Sprint(name)))))
 	case "every":
 		return r.everyJobRanOnce(ctx)
 	case "kill", "freeze", "thaw", "cut", "terminate":
