@@ -6,6 +6,7 @@ idempotent.
 
 from ._aio import AsyncClient, AsyncJob
 from ._batch import AsyncBatch, Batch
+from ._calls import TaskCall
 from ._client import Client, Job
 from ._codec import Codec
 from ._control import AttemptInfo, UpdatedJob
@@ -49,7 +50,7 @@ from ._run import (
     current_run,
 )
 from ._store import DirectoryStore, Store
-from ._task import FunctionTask, Task, TaskCall, task
+from ._task import FunctionTask, Task, task
 from ._values import ValueChangedWarning
 from ._worker import Worker
 

@@ -11,6 +11,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
 from ._batch import AsyncBatch, OpeningBatch, completion_job
+from ._calls import NO_ARGS, TakesNone, TakesOne, TaskCall, task_and_args
 from ._client import TIMEOUT, event_filters, seconds
 from ._codec import Codec
 from ._config import settings
@@ -30,7 +31,7 @@ from ._options_gen import Duration, QueueSettings, ScheduleOptions
 from ._repair import RepairReport, plan_repair, repair, repair_jobs
 from ._results import Cursor, JobResult
 from ._store import Store
-from ._task import NO_ARGS, TakesNone, TakesOne, Task, TaskCall, task_and_args
+from ._task import Task
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack

@@ -8,6 +8,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast, overload
 
 from ._abandoned import leave_to_attempt
+from ._calls import NO_ARGS, TakesNone, TakesOne, TaskCall
 from ._core import logger
 from ._enqueue import EnqueueOptions, NewJob, with_options
 from ._errors import FairlaneError, InvalidArgument
@@ -16,7 +17,6 @@ from ._links import raise_cause
 from ._members import ExistingBatch
 from ._options import job_reference
 from ._run import Run, current_run
-from ._task import NO_ARGS, TakesNone, TakesOne, TaskCall
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack

@@ -7,14 +7,16 @@ from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast, overload
 
+from ._calls import NO_ARGS, TakesNone, TakesOne, TaskCall, task_and_args
 from ._errors import FairlaneError, InvalidArgument
 from ._links import CALLBACK, Outcome
 from ._middleware import Middleware, OutgoingJob
 from ._options_gen import OptionArguments, Options
-from ._task import NO_ARGS, TakesNone, TakesOne, Task, TaskCall, task_and_args
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
+
+    from ._task import Task
 
 A = TypeVar("A")
 R = TypeVar("R")

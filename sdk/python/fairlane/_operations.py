@@ -11,6 +11,7 @@ from datetime import datetime
 from typing import Any, TypeVar
 
 from ._annotations import NoneType, form
+from ._calls import TaskCall
 from ._config import Config
 from ._control import AttemptInfo, UpdatedJob, explaining_old_nodes
 from ._core import Call, Core, Follower, Message, from_bytes, logger
@@ -26,7 +27,6 @@ from ._options_gen import QUEUE, QueueSettings
 from ._payloads import Payloads
 from ._requests import check_atomic, check_count, oversized, send_in_batches
 from ._results import LIST_PREREQUISITES, decode_page, page_request
-from ._task import TaskCall
 from ._values import read_result
 
 T = TypeVar("T")

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import inspect
 import re
-import sys
 import warnings
 from collections.abc import Awaitable, Callable, Mapping
-from dataclasses import dataclass, field
 from inspect import Parameter
 from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Protocol, TypeVar, cast, overload
 
+from ._calls import NO_ARGS, TakesNone, TakesOne, TaskBase, TaskCall
 from ._errors import InvalidArgument
 from ._hints import resolve
 from ._once import Once
@@ -22,7 +21,7 @@ from ._recording import RecordingRun
 from ._run import Run
 from ._run_parameter import function_of, is_async
 from ._signature import Arguments, Payload, Signature, untyped_payload
-from ._values import Chosen, ValueChangedWarning, read_result, write_result
+from ._values import Chosen, ValueChangedWarning, caller_level, read_result, write_result
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -30,14 +29,11 @@ if TYPE_CHECKING:
 A = TypeVar("A")
 R = TypeVar("R")
 P = ParamSpec("P")
-A_contra = TypeVar("A_contra", contravariant=True)
 
 Exceptions = type[BaseException] | tuple[type[BaseException], ...] | list[type[BaseException]]
 
-NO_ARGS: Any = object()  # the default of a parameter for which None is a value
 
-
-class Task(Generic[A, R]):
+class Task(TaskBase, Generic[A, R]):
     """A job kind with the types of its arguments and result.
 
     Producers and workers share it, and importing one opens no connection. ``Task("image.resize", Resize, Thumb)``
@@ -168,7 +164,7 @@ class Task(Generic[A, R]):
     def _accept(self, chosen: Chosen, what: str) -> Any:
         """Allow a change of form with a warning, because programs written for earlier releases can depend on it."""
         if chosen.change and what not in self._warned:
-            warnings.warn(f"{self.kind}: {chosen.change}", ValueChangedWarning, stacklevel=_caller_level())
+            warnings.warn(f"{self.kind}: {chosen.change}", ValueChangedWarning, stacklevel=caller_level())
             self._warned.add(what)
         return chosen.encoded
 
@@ -235,30 +231,6 @@ class Task(Generic[A, R]):
         return cast(R, read_result(data, self.types[1]))
 
 
-@dataclass(frozen=True)
-class TaskCall(Generic[R]):
-    """A task with its encoded arguments, from ``resize.with_args(url, width=640)``. Pass it wherever a task and arguments go."""
-
-    task: Task[Any, R]
-    payload: Payload = field(repr=False)
-
-    def schedule(self, name: str, spec: str, **options: Unpack[ScheduleOptions]) -> None:
-        """Declare a schedule with these arguments, as ``Task.schedule`` does."""
-        self.task.schedule(name, spec, self, **options)
-
-
-class TakesOne(Protocol[A_contra, R]):
-    """A task that can be called with one argument."""
-
-    def with_args(self, args: A_contra, /) -> TaskCall[R]: ...
-
-
-class TakesNone(Protocol[R]):
-    """A task that can be called without arguments."""
-
-    def with_args(self) -> TaskCall[R]: ...
-
-
 class FunctionTask(Task[Any, R], Generic[P, R]):
     """A task that ``@task`` made from a function. Type checkers know its parameters."""
 
@@ -292,28 +264,6 @@ def without_relations(job: Mapping[str, Any]) -> dict[str, Any]:
     dropped = {JOB[name].json for name in RELATIONS}
     options = {name: value for name, value in job.get("options", {}).items() if name not in dropped}
     return {**{name: value for name, value in job.items() if name != "options"}, **({"options": options} if options else {})}
-
-
-def task_and_args(given: Any, args: Any) -> tuple[Task[Any, Any], Any]:
-    """Check what ``enqueue`` was given: a task and its argument, or the result of ``with_args``."""
-    if isinstance(given, TaskCall):
-        if args is not NO_ARGS:
-            raise InvalidArgument(f"{given.task.kind} already has its arguments; pass all of them to with_args")
-        return given.task, given
-    if not isinstance(given, Task):
-        name = given if isinstance(given, str) else "image.resize"
-        raise InvalidArgument(
-            f'{given!r} is not a task; pass a function decorated with @task or, without the handler\'s code, Task("{name}", Args, Result)'
-        )
-    return given, args
-
-
-def _caller_level() -> int:
-    """Return the stack level of the nearest caller outside this package, for a warning."""
-    frame, level = sys._getframe(1), 1
-    while frame.f_back and frame.f_globals.get("__package__") == __package__:
-        frame, level = frame.f_back, level + 1
-    return level
 
 
 class _Unannotated:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import sys
 from collections.abc import Callable, Generator, Iterable
 from typing import Any, NamedTuple
 
@@ -19,6 +20,14 @@ _UNION = "the members of its union look the same in JSON, so use separate fields
 
 class ValueChangedWarning(UserWarning):
     """A value arrives in another form, such as a datetime as its string, because its annotation does not describe it."""
+
+
+def caller_level() -> int:
+    """Return the stack level of the nearest caller outside this package, for a warning."""
+    frame, level = sys._getframe(1), 1
+    while frame.f_back and frame.f_globals.get("__package__") == __package__:
+        frame, level = frame.f_back, level + 1
+    return level
 
 
 class Chosen(NamedTuple):
