@@ -7,6 +7,7 @@ idempotent.
 from ._aio import AsyncClient, AsyncJob
 from ._batch import AsyncBatch, Batch
 from ._calls import TaskCall
+from ._children import Child
 from ._client import Client, Job
 from ._codec import Codec
 from ._control import AttemptInfo, UpdatedJob
@@ -14,6 +15,7 @@ from ._converters import register_converter
 from ._enqueue import NewJob
 from ._errors import (
     BatchClosed,
+    ChildFailed,
     FairlaneError,
     InvalidArgument,
     JobCancelled,
@@ -23,16 +25,33 @@ from ._errors import (
     NoAnswer,
     QuotaExceeded,
     ResultsMissing,
+    SignalTimeout,
+    Suspended,
     UniqueConflict,
     UnknownOutcome,
 )
 from ._health import Health
 from ._limits import LimitInfo, LimitOverride, LimitSettings, LimitState, LimitUser, UserSettings, UserShare
-from ._messages import Chunk, CoordinatorInfo, Counts, Event, JobInfo, Prerequisites, Progress, QueueInfo, ScheduleInfo, Tick, Why
+from ._messages import (
+    Children,
+    Chunk,
+    CoordinatorInfo,
+    Counts,
+    Event,
+    JobInfo,
+    Prerequisites,
+    Progress,
+    QueueInfo,
+    ScheduleInfo,
+    Suspension,
+    Tick,
+    Why,
+)
 from ._middleware import Middleware, OutgoingJob
 from ._options_gen import Duration, Options, QueueSettings, ScheduleOptions
 from ._repair import RepairReport
 from ._results import JobResult, Results
+from ._resumable import AsyncRun
 from ._run import (
     Cancelled,
     ClaimLost,
@@ -49,6 +68,7 @@ from ._run import (
     WorkerEvent,
     current_run,
 )
+from ._signalling import CheckpointInfo
 from ._store import DirectoryStore, Store
 from ._task import FunctionTask, Task, task
 from ._values import ValueChangedWarning
@@ -60,10 +80,15 @@ __all__ = [
     "AsyncBatch",
     "AsyncClient",
     "AsyncJob",
+    "AsyncRun",
     "AttemptInfo",
     "Batch",
     "BatchClosed",
     "Cancelled",
+    "CheckpointInfo",
+    "Child",
+    "ChildFailed",
+    "Children",
     "Chunk",
     "ClaimLost",
     "Client",
@@ -111,9 +136,12 @@ __all__ = [
     "Run",
     "ScheduleInfo",
     "ScheduleOptions",
+    "SignalTimeout",
     "Snooze",
     "Stopped",
     "Store",
+    "Suspended",
+    "Suspension",
     "Task",
     "TaskCall",
     "Tick",

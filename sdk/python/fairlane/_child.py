@@ -21,10 +21,12 @@ import threading
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from multiprocessing.connection import Connection
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 
 from . import _child_logging, _programs, _signals
+from ._checkpoints import Checkpoints
 from ._core import logger
+from ._errors import Suspended
 from ._execute import ATTEMPTS, execute
 from ._executors import POLL, ExecutorWork, is_stopped, track_executors
 from ._failure import Failure, failure, free_locals, pack
@@ -35,6 +37,7 @@ from ._leftovers import Leftovers
 from ._lifespan import Around, JobContexts, Lifespan
 from ._loop import drive, replace_closed_loop, result_of, shared_loop, start
 from ._middleware import Middleware
+from ._pipe_checkpoints import CLOSED, PipeCheckpoints
 from ._run import Cancelled, ClaimLost, Discard, Draining, GiveBack, RateLimited, RetryAfter, Snooze, Stopped, TimedOut
 from ._task import Task
 
@@ -93,6 +96,8 @@ class Notes:
 class PipeSink:
     """The output of a run, on its way to the worker."""
 
+    remote: PipeCheckpoints | None = None
+
     def __init__(self, pipe: Connection, fence: int, stop_within: float = 0.0) -> None:
         self.fence = fence
         self.work = ExecutorWork(stop_within)
@@ -121,8 +126,12 @@ class PipeSink:
                     raise RuntimeError("the job's output is closed because the handler has returned")
                 if message[0] == "prerequisites":
                     raise RuntimeError("the results cannot be read because the handler has returned")
+                if message[0] == "checkpoints":
+                    raise RuntimeError(CLOSED)
                 return
             self._over = message[0] == "end"
+            if self._over and (remote := vars(self).pop("remote", None)):  # it refers back to this sink
+                remote.close()
             self._pipe.send(message)
 
     def write(self, data: bytes, wait: bool) -> None:
@@ -156,6 +165,10 @@ class PipeSink:
         if isinstance(page, BaseException):
             raise page
         return page
+
+    def checkpoints(self) -> Checkpoints:
+        """Return a proxy for the claim's checkpoints."""
+        return cast(Checkpoints, self.remote or vars(self).setdefault("remote", PipeCheckpoints(self.send)))
 
     def why(self, within: float) -> type[Stopped] | None:
         """Tell why the run should end."""
@@ -260,6 +273,10 @@ class _Process:
                     if sink and sink.fence == rest[0]:
                         sink.pages.put(rest.pop())
                     continue
+                if word == "checkpoints":
+                    if sink and sink.fence == rest[0] and (remote := sink.remote):
+                        remote.deliver(rest[1], rest.pop())
+                    continue
                 if word == "run":
                     sink = PipeSink(self._pipe, rest[0], self._setup.stop_within)
                     self._jobs.put((sink, rest[1], rest[2]))
@@ -361,7 +378,11 @@ def portable(error: BaseException) -> BaseException:
     """Return an equivalent of a reported error that the worker can unpickle, which a subclass may not be."""
     try:
         if isinstance(error, Discard):
-            return Discard(error.why)
+            plain = Discard(error.why)
+            plain._child = error._child
+            return plain
+        if isinstance(error, Suspended):
+            return Suspended(error.signal, error.timeout)
         if isinstance(error, RateLimited):
             return RateLimited(error.limit, error.delay)
         if isinstance(error, Snooze):

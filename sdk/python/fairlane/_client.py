@@ -26,11 +26,12 @@ from ._links import raise_cause
 from ._members import send_job, send_jobs
 from ._messages import Chunk, CoordinatorInfo, Event, JobInfo, QueueInfo, ScheduleInfo, Tick, Why
 from ._middleware import Middleware
-from ._operations import STEP, EventReader, Operations, OutputReader, QueueReader, detached
+from ._operations import STEP, EventReader, Operations, OutputReader, QueueReader, detached, fresh_field
 from ._options import duration, job_id
 from ._options_gen import Duration, QueueSettings, ScheduleOptions
 from ._repair import RepairReport, plan_repair, repair, repair_jobs
 from ._results import Cursor, JobResult
+from ._signalling import CheckpointInfo, checkpoints, signal
 from ._store import Store
 from ._task import Task
 
@@ -105,7 +106,7 @@ class Job(Generic[R]):
         return run(self._client._operations.why(self.id))
 
     def cancel(self) -> bool:
-        """Cancel the job and, if it is a batch, its members. Return False if it had already finished."""
+        """Cancel the job and, if it has any, its members and children. Return False if it had already finished."""
         return run(self._client._operations.cancel(self.id))
 
     def seal(self) -> bool:
@@ -122,14 +123,15 @@ class Job(Generic[R]):
         while cursor.after is not None:
             yield from cursor.take(run(self._client._operations.prerequisites(self.id, cursor.after)))
 
-    def retry(self, call: TaskCall[R] | None = None) -> Job[R]:
+    def retry(self, call: TaskCall[R] | None = None, *, fresh: bool = False) -> Job[R]:
         """Enqueue a failed, timed-out or cancelled job again, as a new job.
 
         ``job.retry(resize.with_args(url, width=320))`` replaces the arguments. They pass the client's codec and store.
         The job keeps its options, so enqueue middleware does not run. In a chain or batch, the new job takes this one's
         place. If a retry is already there, and is unfinished or has succeeded, it is returned as ``deduplicated``.
+        The new job keeps this one's checkpoints, unless ``fresh`` is true or the arguments are replaced.
         """
-        current = run(self._client._operations.retry(self.id, call))
+        current = run(self._client._operations.retry(self.id, call, fresh))
         return Job(self._client, current.id, self._result, current.deduplicated)
 
     def repair(self) -> Job[R]:
@@ -165,6 +167,17 @@ class Job(Generic[R]):
         use, and it is not erased from the Raft log, from backups or from a store.
         """
         run(self._client._operations.delete(self.id))
+
+    def signal(self, name: str, value: object = None) -> bool:
+        """Set a signal for ``run.wait_for_signal``, before or during the wait. Return False if it was already set.
+
+        The value passes the codec and the store. Raises WRONG_STATE if the job has finished or the signal has timed out.
+        """
+        return run(signal(self._client._operations, self.id, name, value))
+
+    def checkpoints(self, *, values: bool = False) -> list[CheckpointInfo]:
+        """Return the job's steps, cursors, children and signals, by type and name. A job that has succeeded has none."""
+        return run(checkpoints(self._client._operations, self.id, values))
 
     def attempts(self) -> list[AttemptInfo]:
         """Return the job's attempts, oldest first. The cluster keeps only the latest, so the first number can be above 1."""
@@ -309,9 +322,9 @@ class Client:
         """Cancel all matching unfinished jobs and return their number. An empty filter value raises InvalidArgument."""
         return run(self._operations.change_jobs("Cancel", bulk_filter_message(selected)))
 
-    def retry_jobs(self, **selected: Unpack[JobFilter]) -> int:
-        """Retry all matching jobs that did not succeed and have not been retried yet, and return their number."""
-        return run(self._operations.change_jobs("Retry", bulk_filter_message(selected)))
+    def retry_jobs(self, *, fresh: bool = False, **selected: Unpack[JobFilter]) -> int:
+        """Retry all matching jobs that did not succeed and have not been retried yet, as ``job.retry`` does. Return their number."""
+        return run(self._operations.change_jobs("Retry", bulk_filter_message(selected), **fresh_field(fresh)))
 
     def repair_jobs(self, *, dry_run: bool = False, **selected: Unpack[JobFilter]) -> int:
         """Repair all matching jobs that did not succeed, as ``job.repair()`` does, and return the number of new jobs.

@@ -59,13 +59,13 @@ def decode_job(codec: Codec | None, job: Mapping[str, Any]) -> dict[str, Any]:
     return {**rest, "data": base64.b64encode(plain).decode("ascii")}
 
 
-def encode_result(codec: Codec | None, result: bytes) -> bytes:
+def encode_result(codec: Codec | None, result: bytes, what: str = "result") -> bytes:
     """Change the result of a handler."""
-    return MARK + b"b" + _call(codec.encode, result, "result") if codec and result else result
+    return MARK + b"b" + _call(codec.encode, result, what) if codec and result else result
 
 
-def decode_result(codec: Codec | None, result: bytes) -> bytes:
+def decode_result(codec: Codec | None, result: bytes, what: str = "result") -> bytes:
     """Read the result of a job."""
     if not codec or not result.startswith(MARK) or len(result) <= len(MARK):
         return result
-    return _call(codec.decode, result[len(MARK) + 1 :], "result")
+    return _call(codec.decode, result[len(MARK) + 1 :], what)

@@ -13,7 +13,7 @@ from ._messages import _json, enum_word
 from ._options import encode, moment
 from ._options_gen import JOB, Duration
 
-_NEW_FILTERS = ("ids", "idempotencyKey", "errorContains", "retrying", "worker", "batch", "finishedFromMs", "finishedBeforeMs")
+_NEW_FILTERS = ("ids", "idempotencyKey", "errorContains", "retrying", "worker", "batch", "finishedFromMs", "finishedBeforeMs", "parent")
 
 
 @dataclass(frozen=True)
@@ -28,7 +28,7 @@ class UpdatedJob:
 
 @dataclass(frozen=True)
 class AttemptInfo:
-    """One attempt of a job. ``outcome`` is running, succeeded, failed, timed_out, lost, released, snoozed or cancelled."""
+    """One attempt of a job. ``outcome`` is running, succeeded, failed, timed_out, lost, released, snoozed, suspended or cancelled."""
 
     number: int = _json("number", int, 0)
     worker: str = _json("worker", str, "")
@@ -38,6 +38,8 @@ class AttemptInfo:
     error: str = _json("error", str, "")
     error_truncated: bool = _json("errorTruncated", bool, False)
     """The cluster keeps only the start of the error, or none of it."""
+    cost: int | None = _json("cost", int)
+    """What the attempt reported with ``set_cost``, if anything."""
 
     @property
     def duration(self) -> timedelta | None:

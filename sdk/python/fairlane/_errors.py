@@ -6,7 +6,9 @@ import base64
 import json
 from collections.abc import Iterator, Mapping
 from datetime import timedelta
-from typing import Any
+from typing import Any, TypeVar
+
+E = TypeVar("E", bound="FairlaneError")
 
 
 class FairlaneError(Exception):
@@ -14,6 +16,8 @@ class FairlaneError(Exception):
 
     Match on ``reason``, such as ``"UNKNOWN_JOB"``. Reasons and codes are stable; messages can change.
     """
+
+    _permanent = False  # a handler that lets it propagate is not retried
 
     def __init__(
         self,
@@ -42,6 +46,12 @@ def _restore(cls: type[FairlaneError], args: tuple[Any, ...], state: dict[str, A
     error = cls.__new__(cls, *args)
     error.args = args
     error.__dict__.update(state)
+    return error
+
+
+def permanent(error: E) -> E:
+    """Make an error fail the job permanently if the handler does not catch it."""
+    error._permanent = True
     return error
 
 
@@ -82,16 +92,68 @@ class BatchClosed(FairlaneError):
 
 
 class ResultsMissing(FairlaneError):
-    """Some of a job's prerequisites have been deleted, so their results are gone. ``missing`` is their number."""
+    """Some of a job's prerequisites or children have been deleted, so their results are gone. ``missing`` is their number."""
 
-    def __init__(self, job: int, missing: int) -> None:
-        super().__init__(
-            "RESULTS_MISSING",
-            f"{missing} of the prerequisites of job {job} were deleted, so their results are gone (see "
-            "docs/dependencies.md#kept-results). Read the rest with results(allow_missing=True)",
-            metadata={"job": str(job), "missing": str(missing)},
-        )
+    def __init__(self, job: int, missing: int, child: str = "") -> None:
+        if child:
+            message = (
+                f"{missing} of the children of job {job} were deleted, including {child!r}, so their results are gone. To run "
+                "everything again, retry the job with fresh=True"
+            )
+        else:
+            message = (
+                f"{missing} of the prerequisites of job {job} were deleted, so their results are gone (see "
+                "docs/dependencies.md#kept-results). Read the rest with results(allow_missing=True)"
+            )
+        super().__init__("RESULTS_MISSING", message, metadata={"job": str(job), "missing": str(missing)})
         self.missing = missing
+
+
+class ChildFailed(FairlaneError):
+    """A child did not succeed. ``job`` is its current ID, and ``state`` is failed, timed_out or cancelled.
+
+    If it is not caught, or is the cause of the handler's exception, the job fails permanently. Repairing the child then
+    retries the job too.
+    """
+
+    _permanent = True
+
+    def __init__(self, name: str, job: int, state: str, error: str = "") -> None:
+        verb = {"timed_out": "timed out", "cancelled": "was cancelled"}.get(state, "failed")
+        message = f"the child {name!r} (job {job}) {verb}" + (f": {error}" if error else "")
+        super().__init__("CHILD_FAILED", message, metadata={"job": str(job)})
+        self.name = name
+        self.job = job
+        self.state = state
+        self.error = error
+
+    def __str__(self) -> str:
+        return self.message  # it may end with a stack
+
+
+class SignalTimeout(FairlaneError):
+    """A signal did not arrive in time. If this is not caught, the job fails permanently."""
+
+    _permanent = True
+
+    def __init__(self, name: str) -> None:
+        super().__init__("SIGNAL_TIMEOUT", f"the signal {name!r} did not arrive before its timeout; retry the job to wait for it again")
+        self.name = name
+
+
+class Suspended(BaseException):
+    """Unwinds a handler whose job waits for ``signal`` or, if that is empty, for its children. It is not an error.
+
+    ``except Exception`` does not catch it, and catching it changes nothing: the job is suspended whatever the handler does next.
+    """
+
+    def __init__(self, signal: str = "", timeout: timedelta | None = None) -> None:
+        super().__init__(signal, timeout)
+        self.signal = signal
+        self.timeout = timeout
+
+    def __str__(self) -> str:
+        return f"waiting for the signal {self.signal!r}" if self.signal else "waiting for its children"
 
 
 class JobError(FairlaneError):

@@ -14,6 +14,7 @@ import traceback
 from types import FrameType, TracebackType
 from typing import Any
 
+from ._errors import Suspended
 from ._run import Discard, GiveBack, RetryAfter, Snooze
 
 _HERE = os.path.dirname(__file__)
@@ -27,7 +28,7 @@ class Failure(Exception):
 
 def failure(error: BaseException) -> BaseException:
     """Turn what a handler raised into what is reported."""
-    if isinstance(error, (Discard, GiveBack, RetryAfter, Snooze, Failure)):
+    if isinstance(error, (Discard, GiveBack, RetryAfter, Snooze, Suspended, Failure)):
         return error
     trace: TracebackType | None = error.__traceback__
     while trace and os.path.dirname(trace.tb_frame.f_code.co_filename) == _HERE:

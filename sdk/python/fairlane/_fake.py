@@ -15,6 +15,7 @@ from types import SimpleNamespace
 from typing import Any, NoReturn
 
 from ._aio import AsyncClient
+from ._checkpoints import LIST, SIGNAL_JOB
 from ._client import Client
 from ._codec import Codec
 from ._config import Config
@@ -23,10 +24,24 @@ from ._errors import FairlaneError, InvalidArgument, NoAnswer
 from ._execute import Outcome
 from ._fake_calls import Attempt, call_handler
 from ._fake_clock import Clock
-from ._fake_control import FINAL, begin_attempt, check_deletable, end_attempt, is_blocked, is_settled, require_state, set_start, update
+from ._fake_control import (
+    FINAL,
+    begin_attempt,
+    can_start,
+    check_deletable,
+    end_attempt,
+    is_blocked,
+    is_settled,
+    record_cost,
+    require_state,
+    set_start,
+    update,
+)
 from ._fake_dependencies import FakeDependencies
+from ._fake_family import family_of
 from ._fake_flow import FakeLimits
 from ._fake_limits import check_job
+from ._fake_resume import FakeResume
 from ._fake_unique import FakeUniqueKeys, Undo, job_fields
 from ._fake_unsupported import REMEDY, Differences, unsupported
 from ._http import clock, run
@@ -80,6 +95,7 @@ class FakeCore:
         self._clock = Clock(lambda: self.limits.now - self.limits.began)
         self._unique = FakeUniqueKeys(self.jobs, lambda: self.limits.now)
         self._dependencies = FakeDependencies(self.jobs, lambda: self.limits.now, self._clock, self._run_later)
+        self._resume = FakeResume(self.jobs, lambda: self.limits.now, self._run_later, self._add_child, self._retry_child)
         self._fences = itertools.count(1)
         self.differences = Differences()
         self.few_waits = asyncio.Semaphore(1 << 30)
@@ -98,7 +114,9 @@ class FakeCore:
             raise unsupported(f"changing job {job['id']}, which it ran without its delay")
         self._seen(job)
         if method in ("JobService/Retry", "JobControlService/RetryWithPayload"):
-            answer = self._retry(job, message if method.endswith("Payload") else job["new"])
+            answer = self._retry(job, message if (replaced := method.endswith("Payload")) else job["new"], replaced or "fresh" in message)
+        elif method == SIGNAL_JOB:
+            answer = self._resume.signal(job, message)
         elif method == "JobService/Cancel":
             answer = {"cancelled": self._dependencies.cancel(job)}
         elif method == "DependencyService/SealBatch":
@@ -117,12 +135,33 @@ class FakeCore:
         await self._run_admitted()
         return answer
 
-    def _retry(self, job: Message, payload: Message) -> Message:
+    def _add_child(self, new: Message) -> Message:
+        dump(new)
+        check_job(new)
+        if self._eager:
+            self._task(new)
+        self.limits.check(new)
+        child = self.jobs[self._add(new, [])["id"]]
+        self._dependencies.start(child)
+        self._run_later(child)
+        return child
+
+    def _retry_child(self, child: Message) -> Message:
+        return self.jobs[self._retry(child, child["new"], False)["id"]]
+
+    def _retry(self, job: Message, payload: Message, fresh: bool) -> Message:
         require_state(job, "failed", "timed_out", "cancelled")
         if newer := job.get("supersededBy"):
             raise FairlaneError("WRONG_STATE", f"job {job['id']} was superseded by job {newer}; retry that job instead", code="FL1203")
         debounced = int(job.get("options", {}).get("debounceMs", 0))
-        in_place = debounced or "origin" in job or "prerequisites" in job or self._dependencies.is_linked(job)
+        in_place = (
+            debounced
+            or "origin" in job
+            or "prerequisites" in job
+            or "parent" in job
+            or job.get("checkpoints")
+            or self._dependencies.is_linked(job)
+        )
         if in_place and ("retriedAs" in job or self._dependencies.retry_differs(job)):
             self.differences.warn("does not put a retry in the original's place in a chain or batch")
         message = {name: value for name, value in job["new"].items() if name not in ("json", "data", "delayMs", "runAtMs")}
@@ -137,6 +176,8 @@ class FakeCore:
         if in_place:
             links = {name: value for name, value in job.get("options", {}).items() if name in ("after", "when", "batch")}
             new.update(origin=job.get("origin", job["id"]), options={**new.get("options", {}), **links})
+            for child in self._resume.retried(job, new, fresh=fresh):
+                self._dependencies.cancel(child)
         job["retriedAs"] = new["id"]
         self._run_later(new)
         return {"id": new["id"]}
@@ -194,6 +235,8 @@ class FakeCore:
             return {"job": self._seen(self._job(message["id"]))}
         if method == "JobControlService/ListAttempts":
             return {"attempts": self._seen(self._job(message["id"])).get("attempts", [])}
+        if method == LIST:
+            return family_of(self._seen(self._job(message["id"]))).ledger.page(message)
         if method == LIST_PREREQUISITES:
             return self._dependencies.page(self._job(message["id"]), message)
         if method == "ExportService/ExportJobs":  # only a batch's block asks, for its members
@@ -236,10 +279,11 @@ class FakeCore:
         end = self.limits.now + ms
         while self.limits.now < end:
             delays = (self._delay(job) for job in list(self._limited.values()) if job["state"] not in FINAL)
-            stop = min(end, self._dependencies.next_expiry())
+            stop = min(end, self._dependencies.next_expiry(), self._resume.next_timeout())
             self.limits.now += int(min([stop - self.limits.now, *filter(None, delays)]))
             self._unique.expire()
             self._dependencies.expire()
+            self._resume.expire()
             await self._run_admitted()
 
     def _delay(self, job: Message) -> float:
@@ -254,17 +298,28 @@ class FakeCore:
             if (is_blocked(path[-1]) or awaits_members) and (prerequisite := self._dependencies.next_prerequisite(path[-1])):
                 path.append(prerequisite)
                 continue
+            if (awaits_members or "suspension" in path[-1]) and (child := self._next_child(path[-1])):
+                path.append(child)
+                continue
             await self._run_past_limits(path[-1])
+            if "suspension" in path[-1] and (path[-1]["suspension"]["signal"] or self._next_child(path[-1])):
+                continue
             if not is_settled(path.pop()):  # another thread or task runs it, or holds its limit
                 if job["state"] not in FINAL:
                     await asyncio.sleep(_POLL) if self._on_loop else time.sleep(_POLL)
                 break
         self._clock.follow(job)
 
+    def _next_child(self, job: Message) -> Message | None:
+        """Return the child to run for a suspended or finished job. Raises NoAnswer if the job waits for a signal."""
+        if signal := job.get("suspension", {}).get("signal"):
+            raise NoAnswer(f"job {job['id']} waits for the signal {signal!r}; send it with job.signal, or call advance to pass its timeout")
+        return job["family"].next_child() if "children" in job else None
+
     async def _run_past_limits(self, job: Message) -> None:
         """Run a job, and skip the time for which its debounce and its limits would delay it."""
         await self._run(job)
-        while job["state"] not in (*FINAL, "JOB_STATE_RUNNING") and not is_blocked(job) and (delay := self._delay(job)):
+        while can_start(job) and (delay := self._delay(job)):
             if delay == math.inf:
                 raise NoAnswer(f"job {job['id']} cannot start, because one of its limits is paused; call resume_limit first")
             await self.advance(timedelta(milliseconds=delay))
@@ -303,9 +358,11 @@ class FakeCore:
         if id not in self.jobs:
             raise FairlaneError("UNKNOWN_JOB", f"job {id} does not exist", code="FL1202")
         job, now = self.jobs[id], self._clock.now()
-        if job["state"] == "JOB_STATE_SCHEDULED" and 0 < job["dueMs"] <= now and not self._unique.delay(job):
+        if job["state"] == "JOB_STATE_SCHEDULED" and 0 < job["dueMs"] <= now and "suspension" not in job and not self._unique.delay(job):
             set_start(job, {}, now)
-        if job["state"] == "JOB_STATE_PENDING":
+        if "family" in job:
+            job["family"].publish()
+        if job["state"] == "JOB_STATE_PENDING" and _start_within(job):
             self._check_deadline(job, job.get("deadlineMs" if job["kind"] in self.tasks else "startByMs", 0))
         return job
 
@@ -353,9 +410,9 @@ class FakeCore:
     async def _run(self, job: Message) -> bool:
         """Run a job until it ends or a debounce or a limit keeps it from starting, and report whether it started."""
         before = job.get("attempt", 0)
-        while job["state"] not in (*FINAL, "JOB_STATE_RUNNING") and not is_blocked(job):
+        while can_start(job):
             task = self._task(job)
-            if job.get("attempt", 0) - job.get("charged", 0) >= _MAX_UNCOUNTED:
+            if job.get("attempt", 0) - job.get("charged", 0) - job.get("checkpoints", 0) >= _MAX_UNCOUNTED:
                 raise unsupported(f"waiting for job {job['id']}, which was snoozed or released {_MAX_UNCOUNTED} times")
             if not self._unique.delay(job):
                 self._clock.skip(job, job["dueMs"])
@@ -383,7 +440,10 @@ class FakeCore:
             finally:
                 if self.limits.drop(job, cost, ended.get("snooze", {})):
                     ended = {"snooze": {}}  # the limit's pause replaces the job's own delay
+                if sink.cost is not None and "timeout" not in ended:
+                    record_cost(job, sink.cost)
                 end_attempt(job, ended, job["startedMs"] + sink.max_run_ms if "timeout" in ended else self._clock.now(job))
+                self._resume.attempt_ended(job, ended)
                 self._cancel_if_superseded(job)
                 self._dependencies.settle(job)
         return job.get("attempt", 0) > before
@@ -391,6 +451,7 @@ class FakeCore:
     async def _attempt(self, task: Task[Any, Any], job: Message, sink: Attempt) -> Outcome:
         payloads = self._config.payloads
         sink.read_page = lambda after: decode_page(payloads, self._dependencies.page(job, page_request(job["id"], after)))
+        sink.open_checkpoints = lambda: self._resume.checkpoints(job, payloads)
         try:
             message = payloads.decode_job(job)
             attempt = Run(read(JobInfo, message), sink)
@@ -406,7 +467,7 @@ class FakeCore:
 
 
 def _start_within(job: Message) -> int:
-    return int(job.get("options", {}).get("startWithinMs", 0))
+    return 0 if job.get("resumed") else int(job.get("options", {}).get("startWithinMs", 0))
 
 
 def _following(job: Message, previous: Message, id: str) -> Message:
@@ -479,7 +540,8 @@ class FakeClient(_Fake, Client):
     enqueued. A failure is logged and stored in the job. Delays and backoffs take no real time, but show in the job's
     times; ``max_run`` counts real time. Any ``memory`` and ``needs`` fit. ``jobs`` lists all enqueued jobs.
 
-    Waiting for a job runs its prerequisites first, and raises NoAnswer for a batch that is not sealed.
+    Waiting for a job runs its prerequisites and children too. It raises NoAnswer for a batch that is not sealed, and for
+    a job that waits for a signal: send the signal, or ``advance`` past its timeout, and wait again.
 
     Limits that the test creates with ``set_limit``, debounce times and the expiry of unsealed batches apply, on a clock
     that only ``advance`` and waiting for a job move: a wait skips the time for which a debounce, a rate or a pause delays

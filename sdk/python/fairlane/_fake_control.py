@@ -15,13 +15,18 @@ def is_settled(job: Message) -> bool:
 
 
 def has_ended(job: Message) -> bool:
-    """Report whether a job is settled, and so is every member of it, at any depth."""
-    return is_settled(job) and not job.get("membersLeft")
+    """Report whether a job is settled, and so is every member and child of it, at any depth."""
+    return is_settled(job) and not job.get("membersLeft") and not job.get("children", {}).get("unfinished")
 
 
 def is_blocked(job: Message) -> bool:
     """Report whether a job waits for a prerequisite or for its seal."""
     return job.get("prerequisites", {}).get("blocked", False)
+
+
+def can_start(job: Message) -> bool:
+    """Report whether a job is neither running nor finished, and waits for no other job and no signal."""
+    return job["state"] not in (*FINAL, "JOB_STATE_RUNNING") and not is_blocked(job) and "suspension" not in job
 
 
 def require_state(job: Message, *states: str) -> None:
@@ -46,6 +51,8 @@ def set_start(job: Message, start: Message, now: int) -> None:
 def update(job: Message, changes: Message, now: int) -> Message:
     """Apply an update. A new start time ends a debounce."""
     require_state(job, "scheduled", "pending")
+    if "suspension" in job and changes.keys() - {"priority"}:
+        raise FairlaneError("WRONG_STATE", f"job {job['id']} is suspended, so its start time cannot be changed", code="FL1203")
     before = {name: job[name] for name in ("state", "priority", "dueMs")}
     job["priority"] = changes.get("priority", job["priority"])
     job["new"] = {**job["new"], "priority": job["priority"]}
@@ -63,6 +70,12 @@ def begin_attempt(job: Message, fence: int, now: int) -> None:
     job.setdefault("attempts", []).append({"number": job["attempt"], "worker": "fake", "startedMs": now, "outcome": "running"})
 
 
+def record_cost(job: Message, cost: int) -> None:
+    """Keep what the running attempt has reported."""
+    job["attempts"][-1]["cost"] = cost
+    job.update(totalCost=job.get("totalCost", 0) + cost, attemptCosts={**job.get("attemptCosts", {}), job["attempt"]: cost})
+
+
 def end_attempt(job: Message, ended: Message, now: int) -> None:
     """Record the outcome of the running attempt: the fields of a Finish request, a timeout, or nothing for a release."""
     attempt, limits = job["attempts"][-1], job.get("limits", {})
@@ -71,6 +84,11 @@ def end_attempt(job: Message, ended: Message, now: int) -> None:
         attempt["outcome"] = "cancelled"
         return
     state, delay = "", 0
+    if "suspend" in ended:
+        attempt["outcome"], timeout = "suspended", int(ended["suspend"].get("timeoutMs", 0))
+        job.update(state="JOB_STATE_SCHEDULED", fence=0, worker="", startedMs=0, dueMs=timeout and now + timeout, startByMs=0, resumed=True)
+        job["suspension"] = {"signal": ended["suspend"].get("signal", ""), "sinceMs": now}
+        return
     if "success" in ended:
         attempt["outcome"], state = "succeeded", "JOB_STATE_SUCCEEDED"
         job.update(result=ended["success"]["result"], error="")
@@ -85,6 +103,7 @@ def end_attempt(job: Message, ended: Message, now: int) -> None:
         logger.warning("job %s %s failed on attempt %d: %s", job["id"], job["kind"], job["attempt"], job["error"])
         if failure.get("discard") or job["charged"] >= job["maxAttempts"]:
             state = "JOB_STATE_FAILED"
+            job["failedChild"] = failure.get("cause", 0)
         delay = int(failure.get("retryAfterMs", _backoff(limits, job["charged"])))
     else:
         attempt["outcome"] = "snoozed" if "snooze" in ended else "released"

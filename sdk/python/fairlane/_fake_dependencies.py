@@ -103,6 +103,12 @@ class FakeDependencies:
                 for id in self._dependents.pop(job["id"], ()) if has_ended(job) else ():
                     if (dependent := self._jobs.get(id)) and self._count(dependent, job):
                         work.append(dependent)
+                if (family := job.get("siblings")) and has_ended(job):
+                    family.child_ended(job)
+                    self._clock.skip(family.job, job["finishedMs"])
+                    if family.wake():
+                        self._unblocked(family.job)
+                    work.append(family.job)
 
     def _count(self, dependent: Message, job: Message) -> bool:
         """Count one outcome, and report whether the dependent has finished."""
@@ -127,21 +133,25 @@ class FakeDependencies:
 
     def _cancel(self, job: Message, **fields: str) -> None:
         job.update(state="JOB_STATE_CANCELLED", finishedMs=self._clock.now(job))
+        job.pop("suspension", None)
         if sink := job.get("sink"):
             sink.halt(Cancelled)
         if "prerequisites" in job:
             job["prerequisites"] = {**job["prerequisites"], "blocked": False, "sealByMs": 0, **fields}
 
     def cancel(self, job: Message) -> bool:
-        """Cancel a job and its members, even if a failure has already cancelled the job. Report whether it was unfinished."""
+        """Cancel a job and its members and children, even if a failure has already cancelled the job. Report whether it was unfinished."""
         with self._lock:
             unfinished, tree = job["state"] not in FINAL, [job]
-            for one in tree:  # it grows by the members of each batch
+            for one in tree:  # it grows by the members of each batch and the children of each parent
                 if one["state"] not in FINAL:
                     self._cancel(one)
                     if one is not job and not one.get("attempt"):
-                        one["error"] = f"cancelled with batch {one['options']['batch']}"
+                        owner = f"parent job {one['parent']}" if "parent" in one else f"batch {one['options']['batch']}"
+                        one["error"] = f"cancelled with {owner}"
                 tree += self._members(one["id"])
+                if (family := one.get("family")) and family.job is one:
+                    tree += family.children.values()
             for one in tree:
                 self.settle(one)
             return unfinished

@@ -39,6 +39,8 @@ class JobFilter(TypedDict, total=False):
     """Only scheduled jobs that have a failed attempt."""
     batch: JobRef
     """Only the members of this batch."""
+    parent: JobRef
+    """Only the children of this job."""
 
 
 _SEARCHES = {
@@ -89,7 +91,7 @@ def filter_message(selected: JobFilter) -> dict[str, Any]:
             message[time.json] = encode_value(name, value, time)
         elif name in _FINISH_TIMES:
             message[_FINISH_TIMES[name]] = _finish_time(name, value)
-        elif name == "batch":
+        elif name in ("batch", "parent"):
             message[name] = str(job_reference(name, value))
         elif name in _SEARCHES:
             message[_SEARCHES[name]] = _search_value(name, native(value))

@@ -6,6 +6,7 @@ Such a name is imported when it is first needed, because a handler that is annot
 from __future__ import annotations
 
 import ast
+import functools
 import importlib
 import inspect
 import sys
@@ -24,6 +25,17 @@ if sys.version_info >= (3, 14):
 
 else:
     own_annotations = inspect.get_annotations
+
+
+def function_of(handler: Any) -> Any:
+    """Return the function that has the code and annotations of a wrapper, partial, method or callable object."""
+    handler = inspect.unwrap(handler)
+    if isinstance(handler, functools.partial):
+        return function_of(handler.func)
+    if inspect.ismethod(handler):
+        return function_of(handler.__func__)
+    call = type(handler).__call__
+    return function_of(call) if inspect.isfunction(call) and not isinstance(handler, type) else handler
 
 
 def resolve(owner: Any, names: Collection[str] | None = None) -> tuple[dict[str, Any], bool]:

@@ -192,7 +192,7 @@ class Lane:
         before = claims.returned(claim)
         if before is not State.HELD or ("success" not in report and claim.why is Draining):
             return self._leave(claim, before)
-        if pause is not None and (claim.cost is None or claim.why is not Cancelled):  # a release cannot report the cost
+        if pause is not None and (claim.cost is None or claim.why is not Cancelled):  # a release does not charge limits the cost
             self._leave(claim, before)
             self.runner.unreserve()
             run(session.taking.sleep(pause))
@@ -227,6 +227,8 @@ class Lane:
             claim.output.close()
         self.runner.tell("lost" if state is State.LOST else "released", claim)
         if state is not State.LOST:
+            if claim.output and claim.cost is not None:
+                claim.output.checkpoints().report_cost()
             self.session.release([claim.fence])
         elif claim.why is TimedOut:
             log_timeout(claim)

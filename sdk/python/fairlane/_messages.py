@@ -108,6 +108,30 @@ class Prerequisites:
 
 
 @dataclass(frozen=True)
+class Children:
+    """Counts a job's children. ``total`` is the sum of the other fields."""
+
+    total: int = _json("total", int, 0)
+    unfinished: int = _json("unfinished", int, 0)
+    succeeded: int = _json("succeeded", int, 0)
+    failed: int = _json("failed", int, 0)
+    timed_out: int = _json("timedOut", int, 0)
+    cancelled: int = _json("cancelled", int, 0)
+
+
+@dataclass(frozen=True)
+class Suspension:
+    """What a suspended job waits for: a signal, which times out at the job's ``due``, or its children if ``signal`` is empty."""
+
+    signal: str = _json("signal", str, "")
+    since: datetime | None = _json("sinceMs", moment)
+
+
+def _costs(message: Mapping[str, Any]) -> dict[int, int]:
+    return dict(sorted((int(attempt), int(cost)) for attempt, cost in message.items()))
+
+
+@dataclass(frozen=True)
 class JobInfo:
     """A job's current state. ``state`` is scheduled, pending, running, succeeded, failed, timed_out or cancelled.
 
@@ -178,6 +202,23 @@ class JobInfo:
     """The first job's ID if this job is a retry that took its place in a chain or batch, and otherwise ``id``."""
     superseded_by: int = _json("supersededBy", int, 0)
     """The newer debounced job with the same unique key, or 0. A superseded job starts no further attempt."""
+    parent: int = _json("parent", int, 0)
+    """In a child, the first ID of the job that enqueued it under the name ``child_name``. Otherwise 0."""
+    child_name: str = _json("childName", str, "")
+    checkpoints: int = _json("checkpoints", int, 0)
+    """The number of stored steps, cursors, children and signals."""
+    checkpoint_owner: int = _json("checkpointOwner", int, 0)
+    """The latest retry in the job's place that started without checkpoints, or 0."""
+    children: Children | None = _json("children", lambda message: read(Children, message))
+    """The counts of a job that has enqueued a child."""
+    suspension: Suspension | None = _json("suspension", lambda message: read(Suspension, message))
+    """Set while the job is scheduled because it waits for its children or a signal."""
+    failed_child: int = _json("failedChild", int, 0)
+    """The child whose outcome failed the job, or 0."""
+    total_cost: int | None = _json("totalCost", int)
+    """The sum of the costs that the job's attempts reported, or None if none did."""
+    attempt_costs: Mapping[int, int] = field(default_factory=dict, metadata={"json": "attemptCosts", "read": _costs})
+    """The latest 32 reported costs, by attempt number."""
 
     @property
     def final(self) -> bool:
@@ -201,7 +242,7 @@ class Why:
     estimated: bool = _json("estimated", bool, False)
     """Whether a hold, a back-off, a limit, an affinity, a prerequisite or the mode share can change the claims ahead, or ``start``."""
     blocked_by_job: int = _json("blockedBy", int, 0)
-    """For a job that waits for prerequisites: the unfinished job or unsealed batch that holds it up, at any depth."""
+    """For a job that waits for prerequisites or children: the unfinished job or unsealed batch that holds it up, at any depth."""
     needs_retry: tuple[int, ...] = _json("needsRetry", lambda ids: tuple(map(int, ids)), ())
     """For a job that a prerequisite's outcome cancelled: up to 10 jobs that must be retried before it can run."""
 

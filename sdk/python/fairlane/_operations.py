@@ -30,16 +30,22 @@ from ._results import LIST_PREREQUISITES, decode_page, page_request
 from ._values import read_result
 
 T = TypeVar("T")
+V = TypeVar("V")
 
 STEP = 1000  # jobs that one call cancels or runs again
 WAIT = 20.0  # seconds that one call waits for the end of a job
 HINT = 3.0  # seconds after which a job that nobody can run is worth a word
 HINTS = 60.0  # seconds between two such words
-REPAIRS = 9  # the format version that has repairs, chains and callbacks
+REPAIRS = 9  # the format version that has repairs, chains, callbacks and resumable jobs
 FORMING = 3.0  # seconds that a new or just upgraded cluster gets to raise its format version
 # What does not pass by itself.
 _STUCK = {"CONSTRAINT_KIND_NO_LANE", "CONSTRAINT_KIND_NO_HANDLER", "CONSTRAINT_KIND_QUEUE_PAUSED"}
 _UNDECODED = "cannot decode job %d; returning the value as stored: %s"
+
+
+def fresh_field(fresh: bool) -> Message:
+    """Return the field of a fresh retry. An older node would reject it even if it is false."""
+    return {"fresh": True} if fresh else {}
 
 
 class Operations:
@@ -55,7 +61,7 @@ class Operations:
     def _deadline(self) -> float:
         return clock() + self.timeout
 
-    async def _transformed(self, transform: Callable[[T], T], value: T) -> T:
+    async def _transformed(self, transform: Callable[[V], T], value: V) -> T:
         """Apply a method of ``payloads``. A store blocks, so on an event loop it runs in a thread."""
         if self.payloads.store is not None and isinstance(self.core.io, LoopIO):
             return await asyncio.to_thread(transform, value)
@@ -229,10 +235,12 @@ class Operations:
             page = await self.core.read(LIST_PREREQUISITES, page_request(job, after), self._deadline())
         return await self._transformed(lambda stored: decode_page(self.payloads, stored), page)
 
-    async def retry(self, job: int, call: TaskCall[Any] | None = None) -> Added:
+    async def retry(self, job: int, call: TaskCall[Any] | None = None, fresh: bool = False) -> Added:
         """Run a job again that did not succeed, and return the new job, or the retry that already has its place."""
         if call is None:
-            return added(await self.core.numbered("JobService/Retry", {"id": str(job)}, self._deadline()))
+            if fresh:
+                await self.require_repairs("a fresh retry")
+            return added(await self.core.numbered("JobService/Retry", {"id": str(job), **fresh_field(fresh)}, self._deadline()))
         if not isinstance(call, TaskCall):
             raise InvalidArgument(f"retry was given a {type(call).__name__}; pass the new arguments as task.with_args(...)")
         kind = (await self.core.read("JobService/Get", {"id": str(job)}, self._deadline()))["job"].get("kind")
@@ -264,13 +272,17 @@ class Operations:
 
     async def jobs(self, selected: Message, before: int) -> tuple[list[JobInfo], int]:
         """Read a page of jobs, newest first, and where the next one begins; 0: nowhere."""
+        if "parent" in selected:
+            await self.require_repairs("the filter parent")
         with explaining_old_nodes():
             answer = await self.core.read("JobService/List", {"filter": selected, "beforeId": str(before)}, self._deadline())
         return [read(JobInfo, one) for one in answer.get("jobs", [])], int(answer.get("nextBeforeId", 0))
 
-    async def change_jobs(self, verb: str, selected: Message, **fields: Message) -> int:
+    async def change_jobs(self, verb: str, selected: Message, **fields: Any) -> int:
         """Cancel, retry, update or delete many jobs, step by step, and give how many were changed."""
         service = "JobService" if verb in ("Cancel", "Retry") else "JobControlService"
+        if "parent" in selected or "fresh" in fields:
+            await self.require_repairs("a fresh retry" if "fresh" in fields else "the filter parent")
         changed, before, refused = 0, "0", None
         while True:
             # A step that is repeated passes over what it has changed.

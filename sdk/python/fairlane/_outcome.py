@@ -7,7 +7,7 @@ import logging
 from datetime import timedelta
 
 from ._core import Message, logger
-from ._errors import FairlaneError, is_proxy_limit
+from ._errors import FairlaneError, Suspended, is_proxy_limit
 from ._lease import Claim
 from ._options import millis
 from ._output import cut
@@ -27,8 +27,11 @@ def outcome(result: bytes, error: BaseException | None) -> Message:
         return {"snooze": {"delayMs": millis(error.delay), "limit": cut(error.limit, ERROR)}}
     if isinstance(error, Snooze):
         return {"snooze": {"delayMs": millis(max(error.delay, timedelta(0)))}}
+    if isinstance(error, Suspended):
+        return {"suspend": {"signal": error.signal, "timeoutMs": millis(error.timeout)} if error.timeout else {}}
     if isinstance(error, Discard):
-        return {"failure": {"error": cut(error.why or "discarded", ERROR), "discard": True}}
+        cause = {"cause": str(error._child)} if error._child else {}
+        return {"failure": {"error": cut(error.why or "discarded", ERROR), "discard": True, **cause}}
     if isinstance(error, RetryAfter):
         return {
             "failure": {
@@ -57,8 +60,10 @@ def rejected(report: Message, size: int, why: FairlaneError) -> Message:
         what = f"result of {size} bytes (a third more in a request)" if is_proxy_limit(why) else "result"
         return outcome(b"", Discard(f"{what} rejected: {why}"))
     failure = report.get("failure", {})
-    text = f"{cut(failure.get('error', 'Snooze'), SHORT_ERROR)}\n\nthe full outcome was rejected: {why}"
-    return {"failure": {"error": text, "discard": failure.get("discard", False)}}
+    summary = failure.get("error", "Suspended" if "suspend" in report else "Snooze")
+    text = f"{cut(summary, SHORT_ERROR)}\n\nthe full outcome was rejected: {why}"
+    cause = {"cause": failure["cause"]} if "cause" in failure else {}
+    return {"failure": {"error": text, "discard": failure.get("discard", False), **cause}}
 
 
 def log_error(claim: Claim, error: BaseException) -> None:
@@ -68,6 +73,8 @@ def log_error(claim: Claim, error: BaseException) -> None:
         logger.info("job %d %s was %s", job.id, job.kind, str(error))
     elif isinstance(error, Snooze):
         logger.info("job %d %s was snoozed for %s", job.id, job.kind, error.delay)
+    elif isinstance(error, Suspended):
+        logger.info("job %d %s is suspended, %s", job.id, job.kind, str(error))
     elif not isinstance(error, GiveBack):
         words = "was discarded" if isinstance(error, Discard) else "failed"
         message = "job %d %s %s on attempt %d: %s"

@@ -9,6 +9,7 @@ import re
 import threading
 from typing import TYPE_CHECKING, Any
 
+from ._claim_checkpoints import ClaimCheckpoints
 from ._core import Call, from_bytes, logger
 from ._errors import FairlaneError, body_error
 from ._http import clock, run
@@ -44,6 +45,8 @@ def cut(text: str, most: int) -> str:
 
 class Output:
     """What one run has written and the cluster has not acknowledged: the ``Sink`` of its Run. The sender's lock guards it."""
+
+    _checkpoints: ClaimCheckpoints | None = None
 
     def __init__(self, sender: Sender, claim: Claim) -> None:
         self._sender = sender
@@ -125,6 +128,10 @@ class Output:
                 raise claim.why from None
             raise
         return decode_page(session.core.config.payloads, page)
+
+    def checkpoints(self) -> ClaimCheckpoints:
+        """Return the claim's checkpoints."""
+        return self._checkpoints or vars(self).setdefault("_checkpoints", ClaimCheckpoints(self._sender.session, self.claim))
 
     def why(self, within: float) -> type[Stopped] | None:
         """Tell why the run should end."""

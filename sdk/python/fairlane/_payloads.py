@@ -17,6 +17,8 @@ from ._errors import FairlaneError, InvalidArgument
 from ._store import KEY, Store
 
 MAX_PAYLOAD = 1 << 20  # bytes that the cluster accepts as arguments or as a result
+MAX_CHECKPOINT = 256 << 10  # bytes that the cluster accepts as the value of a step, a cursor or a signal
+CHECKPOINT_THRESHOLD = 4 << 10  # larger values go into the store, because all checkpoints of a job share 2 MiB
 MARK = b"\0fls"
 _REFERENCE = MARK + b"{"
 _MAX_REFERENCE = 1024
@@ -57,11 +59,25 @@ class Payloads:
         result = _codec.encode_result(self.codec, result)
         return _put(self.store, result, "bytes", "result") or result
 
-    def decode_result(self, result: bytes) -> bytes:
-        """Restore a job's result."""
+    def encode_checkpoint(self, value: bytes, what: str) -> bytes:
+        """Transform the value of a step, a cursor or a signal. ``what`` names it in errors."""
+        value = _codec.encode_result(self.codec, value, what)
+        value = _put(self.store, value, "bytes", what, CHECKPOINT_THRESHOLD) or value
+        if len(value) > MAX_CHECKPOINT:
+            raise FairlaneError(
+                "TOO_LARGE",
+                f"the value of the {what} is {len(value)} bytes, and the limit is {MAX_CHECKPOINT} (256 KiB). Save less data, or give "
+                'the client a store for large values: Client(store=DirectoryStore("/mnt/jobs"))',
+                code="FL1502",
+                metadata={"value": str(len(value)), "most": str(MAX_CHECKPOINT)},
+            )
+        return value
+
+    def decode_result(self, result: bytes, what: str = "result") -> bytes:
+        """Restore a job's result, or the value of a checkpoint."""
         if result.startswith(_REFERENCE):
-            result, _ = self._get(result, "result")
-        return _codec.decode_result(self.codec, result)
+            result, _ = self._get(result, what)
+        return _codec.decode_result(self.codec, result, what)
 
     def _get(self, reference: bytes, what: str) -> tuple[bytes, str]:
         """Load a value. The reference can come from an untrusted producer, so only a valid key reaches the store."""
@@ -86,7 +102,7 @@ class Payloads:
         return data, form
 
 
-def _put(store: Store | None, data: bytes, form: str, what: str) -> bytes | None:
+def _put(store: Store | None, data: bytes, form: str, what: str, threshold: int = MAX_PAYLOAD) -> bytes | None:
     """Store a value if it needs to be, and return its reference."""
     # Bytes that only look like a reference, such as a user's upload, must not be followed by the reader.
     lookalike = data.startswith(_REFERENCE)
@@ -94,7 +110,7 @@ def _put(store: Store | None, data: bytes, form: str, what: str) -> bytes | None
         if lookalike:
             raise InvalidArgument(f"{what} starts with {_REFERENCE!r}, which marks a stored value; wrap the bytes in a dataclass")
         return None
-    if len(data) <= store.threshold and not lookalike:
+    if len(data) <= min(store.threshold, threshold) and not lookalike:
         return None
     if len(data) > store.max_size:
         raise InvalidArgument(f"{what} has {len(data)} bytes; send less, or raise the store's max_size, which is {store.max_size}")

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import atexit
 import contextlib
+import functools
 import math
 import multiprocessing
 import os
@@ -25,6 +26,7 @@ from ._failure import Failure, unpack
 from ._http import clock
 from ._lease import Claim
 from ._once import Warn
+from ._pipe_checkpoints import serve
 from ._run import GiveBack, Stopped
 
 PROCESS = "fairlane handler"  # the name of handler processes
@@ -334,6 +336,8 @@ class Pool:
                     self._warn(*rest)
                 elif word == "cost":
                     claim.output.set_cost(*rest)
+                elif word == "checkpoints":
+                    serve(claim.output.checkpoints(), functools.partial(child.send, word, claim.fence), *rest)
                 elif word == "prerequisites":
                     try:
                         child.send(word, claim.fence, claim.output.prerequisites(*rest))

@@ -5,12 +5,19 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+from ._checkpoints import Checkpoints
+from ._core import Message
+from ._memory_checkpoints import Ledger, MemoryCheckpoints
 from ._messages import JobInfo
+from ._payloads import Payloads
 from ._run import Cancelled, Run, Stopped
 
 
 class Recorder:
     """Keeps what a handler writes and reports."""
+
+    open_checkpoints: Callable[[], Checkpoints]
+    _checkpoints: Checkpoints | None = None
 
     def __init__(self) -> None:
         self.read_page: Callable[[int], dict[str, Any]] = lambda _: {}
@@ -38,6 +45,9 @@ class Recorder:
             raise self.stop
         return self.read_page(after)
 
+    def checkpoints(self) -> Checkpoints:
+        return self._checkpoints or vars(self).setdefault("_checkpoints", self.open_checkpoints())
+
     def why(self, within: float) -> type[Stopped] | None:
         return self.stop
 
@@ -48,6 +58,20 @@ class RecordingRun(Run):
     def __init__(self, job: JobInfo | None = None) -> None:
         self._recorder = Recorder()
         super().__init__(job or JobInfo(id=1, kind="test", attempt=1, fence=1, max_attempts=4), self._recorder)
+        self._ledger = Ledger()
+        self._children: dict[str, Message] = {}  # by ID
+        self._recorder.open_checkpoints = lambda: MemoryCheckpoints(
+            self.id, self.attempt, self._ledger, Payloads(), self._add_child, self._child
+        )
+
+    def _add_child(self, name: str, new: Message) -> str:
+        id = str(self.id + self.prerequisites.total + len(self._children) + 1)
+        fields = {"id": id, "state": "JOB_STATE_PENDING", "user": self.user, "parent": self.origin, "childName": name}
+        self._children[id] = {"queue": "default", **new, **fields}
+        return id
+
+    def _child(self, id: str) -> Message | None:
+        return self._children.get(id)
 
     @property
     def output(self) -> bytes:

@@ -50,6 +50,8 @@ def register(core: Core, message: Message, reachability: Reachability, *, defaul
                     )
                 waiting = True
                 run(core.scope.sleep(RETRY))
+            elif is_unknown_field(error) and error.metadata.get("field") == "resumable":  # heartbeats declare it after an upgrade
+                message = {field: value for field, value in message.items() if field != "resumable"}
             elif is_unknown_field(error) and "warm" in message:  # no job of an older cluster has an affinity
                 message = {field: value for field, value in message.items() if field != "warm"}
             elif is_unknown_field(error) and error.metadata.get("field") in _CAPACITY:

@@ -11,14 +11,16 @@ from datetime import datetime, timedelta
 from numbers import Integral
 from typing import TYPE_CHECKING, Any, Literal, Protocol, TypeVar, overload
 
-from ._errors import InvalidArgument
+from ._errors import InvalidArgument, Suspended
 from ._messages import JobInfo, Prerequisites
 from ._once import Once, Warn
 from ._options import duration
 from ._options_gen import Duration
 from ._results import Cursor, Results
+from ._resumable import Resumable
 
 if TYPE_CHECKING:
+    from ._checkpoints import Checkpoints
     from ._executors import ExecutorWork
     from ._task import Task
 
@@ -78,6 +80,8 @@ class RetryAfter(Exception):
 
 class Discard(Exception):
     """Raise to fail the job permanently, without further retries. ``why`` is a message or an exception."""
+
+    _child = 0  # the ID of the unsuccessful child that caused it
 
     def __init__(self, why: str | Exception = "") -> None:
         self.why = str(why)
@@ -140,15 +144,15 @@ class Sink(Protocol):
     def why(self, within: float) -> type[Stopped] | None: ...
     def set_cost(self, cost: int) -> None: ...
     def prerequisites(self, after: int) -> dict[str, Any]: ...
+    def checkpoints(self) -> Checkpoints: ...
 
 
-class Run:
+class Run(Resumable):
     """One attempt of a job, passed to the handler. Its methods are thread-safe."""
 
     _retries: Callable[[BaseException], bool] | None = None  # the task's retry_on and discard_on
     _executor_work: ExecutorWork | None = None  # only workers track it
     _captured = False  # an error tracker already has the handler's exception
-    _pid = 0  # of the process that runs the attempt
     _retried: bool | None = None  # whether the handler's exception leads to another attempt; None until the handler has ended
 
     def __init__(self, job: JobInfo, sink: Sink) -> None:
@@ -248,7 +252,9 @@ class Run:
 
     def will_retry(self, error: BaseException) -> bool:
         """Return whether the job runs again if the handler raises ``error``, unless it is cancelled or expires first."""
-        if isinstance(error, (Snooze, GiveBack, Draining)):
+        if isinstance(error, (Snooze, GiveBack, Draining, Suspended)):
+            return True
+        if self._resume and self._resume.suspension and not isinstance(error, Stopped):
             return True
         if isinstance(error, (Discard, Cancelled)) or self.last_attempt:
             return False
@@ -283,8 +289,8 @@ class Run:
         """Report what this attempt actually cost, such as the tokens that it used: an int from 0 to 10**12.
 
         The job's limits are charged or refunded the difference from the estimate. The last value is sent with the
-        outcome, also if the attempt fails, snoozes or is cancelled. If the job is released or its claim is lost, the
-        estimate stands.
+        outcome, also if the attempt fails, snoozes, is suspended or is cancelled. If the job is released or its claim is
+        lost, the estimate stands for the limits. The job keeps each attempt's cost, which every checkpoint also carries.
         """
         if not isinstance(cost, Integral) or isinstance(cost, bool) or not 0 <= int(cost) <= 10**12:
             raise InvalidArgument(f"the cost is {cost!r}; set_cost expects an int from 0 to 10**12")

@@ -18,12 +18,14 @@ from types import CodeType
 from typing import Any, NamedTuple
 
 from ._annotations import UNIONS, NoneType, form
+from ._hints import function_of
 from ._parameters import Supplied, parameters_of
 from ._run import Run
 
 POSITIONAL = (Parameter.POSITIONAL_ONLY, Parameter.POSITIONAL_OR_KEYWORD, Parameter.VAR_POSITIONAL)
 
-_RUN_ATTRIBUTES = {"job", *(name for name in dir(Run) if not name.startswith("_"))}
+# Without the methods for checkpoints, which Run inherits: in an existing handler, model.save() does not ask for the Run.
+_RUN_ATTRIBUTES = {"job", *(name for name in vars(Run) if not name.startswith("_"))}
 _RUN_NAME = re.compile(r"_+|_*((\w+_)?ctx|(job_|task_|fairlane_|fl_)?run|(job|task|run)_context)_*|_+context")
 _DOUBTFUL_NAME = re.compile(r"_*(context|job|task|attempt|handle|r|c)_*")
 # The instructions that follow a variable in x["key"], for y in x, y in x, f(**x) and x or {}.
@@ -42,17 +44,6 @@ class Receiver(NamedTuple):
     unless_passed: bool = False  # it is also an argument, and receives the Run only from a job that has no value for it
     guessed: bool = False  # nothing but its position suggests that it wants the Run
     doubt: str = ""  # a warning for a job that passes only the first argument
-
-
-def function_of(handler: Any) -> Any:
-    """Return the function that has the code and annotations of a wrapper, partial, method or callable object."""
-    handler = inspect.unwrap(handler)
-    if isinstance(handler, functools.partial):
-        return function_of(handler.func)
-    if inspect.ismethod(handler):
-        return function_of(handler.__func__)
-    call = type(handler).__call__
-    return function_of(call) if inspect.isfunction(call) and not isinstance(handler, type) else handler
 
 
 def is_async(handler: Any) -> bool:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 from ._book import Book, Ticket
 from ._core import Call, Core, Message, Scope, logger
-from ._errors import FairlaneError
+from ._errors import FairlaneError, is_unknown_field
 from ._forks import disown_at_fork
 from ._http import clock, run
 from ._idle import IdleWatch
@@ -29,6 +29,7 @@ if TYPE_CHECKING:
 
 BEAT_GAP = 0.1  # seconds between two heartbeats, whatever is urgent
 FENCES = 1024  # in one heartbeat
+UNDECLARED = 30.0  # seconds for which heartbeats omit "resumable" after a node of an older release rejected it
 GOODBYE = 5.0  # seconds for each of the last calls: a cluster that does not answer must not hold up a shutdown
 
 
@@ -58,6 +59,7 @@ class Session:
         self._news = False
         self.lanes = [Lane(self, index, int(lane["slots"])) for index, lane in enumerate(answer["lanes"])]
         self.idle_watch = IdleWatch(self)
+        self._undeclared_until = 0.0
         self._ghosts: dict[int, int] = {}
         self._threads: weakref.WeakSet[threading.Thread] = weakref.WeakSet()
 
@@ -244,7 +246,7 @@ class Session:
         for start in range(0, len(listed), FENCES) or (0,):
             part = listed[start : start + FENCES]
             message = {"session": self.id, "fences": [str(claim.fence) for claim in part]}
-            answer, sent = run(self.core.once("WorkerService/Heartbeat", message, self.beat_limit, self.scope))
+            answer, sent = self._send_beat(message)
             self.paused = answer.get("draining", False)
             for claim, status in zip(part, answer.get("statuses", []), strict=True):
                 if status == "CLAIM_STATUS_LOST":
@@ -255,6 +257,17 @@ class Session:
                     self.claims.stop(claim, Cancelled)
             unlisted.update(int(fence) for fence in answer.get("unlisted", []))
         self._settle_ghosts(unlisted)
+
+    def _send_beat(self, message: Message) -> tuple[Message, float]:
+        """Declare that the worker can resume jobs, so that a cluster learns it after an upgrade without a restart of the worker."""
+        if clock() >= self._undeclared_until:
+            try:
+                return run(self.core.once("WorkerService/Heartbeat", {**message, "resumable": True}, self.beat_limit, self.scope))
+            except FairlaneError as error:
+                if not is_unknown_field(error):
+                    raise
+                self._undeclared_until = clock() + UNDECLARED
+        return run(self.core.once("WorkerService/Heartbeat", message, self.beat_limit, self.scope))
 
     def _settle_ghosts(self, unlisted: set[int]) -> None:
         """Release claims that the cluster counts as ours although we do not hold them, once no unanswered call can still bring them.

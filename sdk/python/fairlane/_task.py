@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Protocol
 
 from ._calls import NO_ARGS, TakesNone, TakesOne, TaskBase, TaskCall
 from ._errors import InvalidArgument
-from ._hints import resolve
+from ._hints import function_of, resolve
 from ._once import Once
 from ._options import RELATIONS, current_names, encode, without_none
 from ._options_gen import JOB, SCHEDULE, OptionArguments, Options, ScheduleOptions
@@ -19,7 +19,7 @@ from ._parameters import parameters_of
 from ._pickling import loader, running_module
 from ._recording import RecordingRun
 from ._run import Run
-from ._run_parameter import function_of, is_async
+from ._run_parameter import is_async
 from ._signature import Arguments, Payload, Signature, untyped_payload
 from ._values import Chosen, ValueChangedWarning, caller_level, read_result, write_result
 

@@ -125,7 +125,7 @@ class Worker:
         warn_of_none(user=user)
         self._default_name = not name
         name = name or f"{client._config.name}-{os.getpid()}-{random.randrange(1 << 32):08x}"
-        self._registration: dict[str, Any] = {"name": name, "lanes": lanes, "user": user, "formerGone": former_gone}
+        self._registration: dict[str, Any] = {"name": name, "lanes": lanes, "user": user, "formerGone": former_gone, "resumable": True}
         self._registration.update(capacity(memory, resources, warm))
         if not rest and len(tasks) <= KINDS:
             self._registration["kinds"] = list(self._tasks)

@@ -11,13 +11,13 @@ from opentelemetry import trace
 from opentelemetry.context import Context
 from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
-from . import Cancelled, Draining, GiveBack, Middleware, OutgoingJob, Run, Snooze, __version__
+from . import Cancelled, Draining, GiveBack, Middleware, OutgoingJob, Run, Snooze, Suspended, __version__
 
 __all__ = ["Tracing"]
 
 # Not the global propagator, which would also store baggage in the job, where other users of the cluster might read it.
 _PROPAGATOR = TraceContextTextMapPropagator()
-_NOT_ERRORS = (Snooze, GiveBack, Cancelled, Draining, asyncio.CancelledError)
+_NOT_ERRORS = (Snooze, Suspended, GiveBack, Cancelled, Draining, asyncio.CancelledError)
 
 
 class Tracing(Middleware):

@@ -2,21 +2,24 @@
 
 from __future__ import annotations
 
+import base64
 import os
 import random
 import shutil
 import subprocess
 import tempfile
-from collections.abc import Generator, Sequence
+from collections.abc import Generator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
 from typing import Any
 
-from ._core import from_bytes
+from ._checkpoints import CURSOR, STEP
+from ._core import Message, from_bytes
+from ._errors import SignalTimeout
 from ._fake import FakeAsyncClient, FakeClient
-from ._messages import JobInfo, Prerequisites
+from ._messages import JobInfo, Prerequisites, Suspension, read
 from ._recording import RecordingRun
-from ._values import write_result
+from ._values import read_result, write_result
 
 __all__ = ["FakeAsyncClient", "FakeClient", "FakeRun", "cluster"]
 
@@ -27,21 +30,80 @@ class FakeRun(RecordingRun):
     ``output`` and ``reports`` record the handler's output and progress reports, and ``actual_cost`` its ``set_cost``.
     ``results`` are the outcomes of the job's prerequisites: a return value for each job that succeeded, and an
     exception for each that failed.
+
+    ``children`` has such outcomes by the children's names. ``signals`` has values by name, where the class SignalTimeout
+    stands for a timeout. Waiting for anything else raises Suspended. ``next_attempt`` continues with the checkpoints.
     """
 
-    def __init__(self, job: JobInfo | None = None, *, results: Sequence[object] = ()) -> None:
+    def __init__(
+        self,
+        job: JobInfo | None = None,
+        *,
+        results: Sequence[object] = (),
+        children: Mapping[str, object] | None = None,
+        signals: Mapping[str, object] | None = None,
+    ) -> None:
         super().__init__(job)
+        self._outcomes: dict[str, Message] = {}  # of children, by name
+        self._supply(children, signals)
         if results:
             jobs = [{"id": self.id + place, **_prerequisite(outcome)} for place, outcome in enumerate(results, 1)]
             failed = sum("error" in one for one in jobs)
             self.job = replace(self.job, prerequisites=Prerequisites(total=len(jobs), succeeded=len(jobs) - failed, failed=failed))
             self._recorder.read_page = lambda _: {"jobs": jobs}
 
+    def _supply(self, children: Mapping[str, object] | None, signals: Mapping[str, object] | None) -> None:
+        self._outcomes.update({name: _prerequisite(outcome) for name, outcome in (children or {}).items()})
+        for name, value in (signals or {}).items():
+            timed_out = value is SignalTimeout or isinstance(value, SignalTimeout)
+            self._ledger.set_signal(name, {"timedOut": True} if timed_out else {"value": _encoded(value)})
+
+    def _child(self, id: str) -> Message | None:
+        child = self._children.get(id)
+        return child and {**child, **self._outcomes.get(child["childName"], {})}
+
+    def next_attempt(self, *, children: Mapping[str, object] | None = None, signals: Mapping[str, object] | None = None) -> FakeRun:
+        """Return the job's next attempt, which shares this one's checkpoints, with further outcomes of children and signals."""
+        charged = self.job.charged + (not self.suspension)
+        run = FakeRun(replace(self.job, attempt=self.attempt + 1, fence=self.fence + 1, charged=charged))
+        run._ledger, run._children, run._outcomes = self._ledger, self._children, self._outcomes
+        run._recorder.read_page = self._recorder.read_page
+        run._supply(children, signals)
+        return run
+
+    def _saved(self, type: str) -> dict[str, Any]:
+        entries = self._ledger.entries.copy().values()
+        return {one["name"]: read_result(base64.b64decode(one["value"]), Any) for one in entries if one["type"] == type}
+
+    @property
+    def steps(self) -> dict[str, Any]:
+        """The job's saved steps by name, as JSON's types."""
+        return self._saved(STEP)
+
+    @property
+    def cursors(self) -> dict[str, Any]:
+        """The job's saved cursors by name, as JSON's types."""
+        return self._saved(CURSOR)
+
+    @property
+    def children(self) -> dict[str, JobInfo]:
+        """The job's children by name."""
+        return {child["childName"]: read(JobInfo, self._child(id) or child) for id, child in self._children.copy().items()}
+
+    @property
+    def suspension(self) -> Suspension | None:
+        """What this attempt has suspended the job for, even if the handler caught Suspended."""
+        return Suspension(self._resume.suspension[0]) if self._resume and self._resume.suspension else None
+
+
+def _encoded(value: object) -> str:
+    return from_bytes(write_result(value, type(value)).encoded)
+
 
 def _prerequisite(outcome: object) -> dict[str, Any]:
     if isinstance(outcome, BaseException):
         return {"state": "JOB_STATE_FAILED", "error": f"{type(outcome).__name__}: {outcome}"}
-    return {"state": "JOB_STATE_SUCCEEDED", "result": from_bytes(write_result(outcome, type(outcome)).encoded)}
+    return {"state": "JOB_STATE_SUCCEEDED", "result": _encoded(outcome)}
 
 
 @contextmanager

@@ -16,12 +16,30 @@ import re
 import sys
 import threading
 import time
-from collections.abc import Generator
+from collections.abc import Callable, Generator
 from contextlib import contextmanager
 from datetime import datetime, timedelta, timezone
 from typing import Any
 
-from fairlane import Client, Discard, FairlaneError, JobInfo, NewJob, RateLimited, RetryAfter, Run, Snooze, Stopped, Task, Worker, task
+from fairlane import (
+    Child,
+    ChildFailed,
+    Client,
+    Discard,
+    FairlaneError,
+    JobInfo,
+    NewJob,
+    RateLimited,
+    RetryAfter,
+    Run,
+    SignalTimeout,
+    Snooze,
+    Stopped,
+    Suspended,
+    Task,
+    Worker,
+    task,
+)
 
 Steps = dict[str, Any]
 
@@ -31,11 +49,11 @@ def tell(message: dict[str, Any]) -> None:
     os.write(1, json.dumps(message).encode() + b"\n")
 
 
-def event(name: str, run: Run, why: str = "") -> None:
+def event(kind: str, run: Run, why: str = "", **fields: str) -> None:
     fire = int(run.fire_time.timestamp() * 1000) if run.fire_time else 0
     about = {"job": str(run.id), "attempt": run.attempt, "fence": str(run.fence), "queue": run.queue, "fireMs": fire}
     flow = {"limitedBy": run.limited_by, "cost": run.cost, "affinity": run.affinity}
-    tell({"event": name, **about, **flow, "why": why, "at": time.time()})
+    tell({"event": kind, **about, **flow, **fields, "why": why, "at": time.time()})
 
 
 def ms(value: Any) -> timedelta:
@@ -52,8 +70,9 @@ def step(run: Run, word: str, rest: list[Any]) -> None:
         run.write(rest[0])
     elif word == "progress":
         run.progress(*rest)
-    elif word == "fail":
-        raise RuntimeError(rest[0])
+    elif word in ("fail", "fail_once"):
+        if word == "fail" or run.attempt == 1:
+            raise RuntimeError(rest[0])
     elif word == "retry_after":
         raise RetryAfter(ms(rest[0]), "again later")
     elif word == "discard":
@@ -77,36 +96,104 @@ let_go: set[str] = set()  # jobs whose handlers need not hold any longer
 
 def in_thread(args: Steps, run: Run) -> Any:
     with told(run):
-        for word, *rest in args["do"]:
-            if word.startswith("return"):
-                return result(word, rest[0])
-            if word == "sleep":
-                run.stopped(ms(rest[0]))
-                run.check()
-            elif word in ("until_stopped", "hold"):
-                while not (word == "hold" and str(run.id) in let_go) and not run.stopped(timedelta(milliseconds=20)):
-                    pass
-                run.check()
-            else:
-                step(run, word, rest)
+        return perform(args["do"], run, {})
+
+
+def perform(steps: list[Any], run: Run, children: dict[str, Child[Any]]) -> Any:
+    values: list[Any] = []
+    for word, *rest in steps:
+        if word.startswith("return"):
+            return values if word == "return_all" else result(word, rest[0])
+        if word == "sleep":
+            run.stopped(ms(rest[0]))
+            run.check()
+        elif word in ("until_stopped", "hold"):
+            while not (word == "hold" and str(run.id) in let_go) and not run.stopped(timedelta(milliseconds=20)):
+                pass
+            run.check()
+        elif word == "step":
+            values.append(run.step(rest[0], announced, rest[0], perform, rest[1], run, children))
+        elif word == "count":
+            values.append(run.load(rest[0], 0) + 1)
+            run.save(rest[0], values[-1])
+        elif word == "child":
+            made, args, options = child_of(run, rest[1])
+            children[rest[0]] = run.enqueue(rest[0], made, args, **options)
+        elif word == "wait_for":
+            values.append(run.wait_for(children[name] for name in rest[0]))
+        elif word == "wait_ended":
+            values.append([one.state for one in run.wait_for((children[name] for name in rest[0]), when="ended")])
+        elif word == "signal":
+            values.append(run.wait_for_signal(rest[0], ms(rest[1])))
+        elif word == "try":
+            with trying(values):
+                perform(rest[0], run, children)
+        else:
+            step(run, word, rest)
 
 
 async def on_loop(args: Steps, run: Run) -> Any:
     with told(run):
-        for word, *rest in args["do"]:
-            if word.startswith("return"):
-                return result(word, rest[0])
-            if word in ("sleep", "until_stopped", "hold"):
-                try:
-                    while word == "hold" and str(run.id) not in let_go:
-                        await asyncio.sleep(0.02)
-                    if word != "hold":
-                        await asyncio.sleep(int(rest[0]) / 1000 if rest else 1e6)
-                except asyncio.CancelledError:
-                    run.check()
-                    raise
-            else:
-                step(run, word, rest)
+        return await perform_async(args["do"], run, {})
+
+
+async def perform_async(steps: list[Any], run: Run, children: dict[str, Child[Any]]) -> Any:
+    values: list[Any] = []
+    for word, *rest in steps:
+        if word.startswith("return"):
+            return values if word == "return_all" else result(word, rest[0])
+        if word in ("sleep", "until_stopped", "hold"):
+            try:
+                while word == "hold" and str(run.id) not in let_go:
+                    await asyncio.sleep(0.02)
+                if word != "hold":
+                    await asyncio.sleep(int(rest[0]) / 1000 if rest else 1e6)
+            except asyncio.CancelledError:
+                run.check()
+                raise
+        elif word == "step":
+            values.append(await run.aio.step(rest[0], announced, rest[0], perform_async, rest[1], run, children))
+        elif word == "count":
+            values.append(await run.aio.load(rest[0], 0) + 1)
+            await run.aio.save(rest[0], values[-1])
+        elif word == "child":
+            made, args, options = child_of(run, rest[1])
+            children[rest[0]] = await run.aio.enqueue(rest[0], made, args, **options)
+        elif word == "wait_for":
+            values.append(await run.aio.wait_for(children[name] for name in rest[0]))
+        elif word == "wait_ended":
+            values.append([one.state for one in await run.aio.wait_for((children[name] for name in rest[0]), when="ended")])
+        elif word == "signal":
+            values.append(await run.aio.wait_for_signal(rest[0], ms(rest[1])))
+        elif word == "try":
+            with trying(values):
+                await perform_async(rest[0], run, children)
+        else:
+            step(run, word, rest)
+
+
+def announced(name: str, function: Callable[..., Any], steps: list[Any], run: Run, children: dict[str, Child[Any]]) -> Any:
+    event("step", run, name=name)
+    return function(steps, run, children)
+
+
+def child_of(run: Run, fields: dict[str, Any]) -> tuple[Task[Any, Any], Any, Any]:
+    fields = {"kind": run.job.kind, "queue": run.queue, **fields}
+    if "do" in fields:
+        fields["json"] = json.dumps({"do": fields.pop("do")})
+    return Adapter().new(fields)
+
+
+@contextmanager
+def trying(values: list[Any]) -> Generator[None, None, None]:
+    try:
+        yield
+    except (ChildFailed, SignalTimeout) as error:
+        values.append(error.reason)
+    except BaseException:
+        values.append("error")
+    else:
+        values.append("ok")
 
 
 @contextmanager
@@ -121,7 +208,7 @@ def told(run: Run) -> Generator[None, None, None]:
         event("stopped", run, why)
         raise
     except BaseException as error:
-        why = type(error).__name__
+        why = "suspended" if isinstance(error, Suspended) else type(error).__name__
         raise
     finally:
         event("ended", run, why)
@@ -213,7 +300,11 @@ class Adapter:
         if name == "cancel":
             return {"cancelled": job.cancel()}
         if name == "retry":
-            return {"id": str(job.retry().id)}
+            return {"id": str(job.retry(fresh=options.get("fresh", False)).id)}
+        if name == "signal":
+            return {"stored": job.signal(options["name"], options.get("value"))}
+        if name == "checkpoints":
+            return [{"type": one.type, "name": one.name} for one in job.checkpoints()]
         if name == "output":
             data, restarted = b"", False
             for chunk in job.stream():
@@ -288,6 +379,9 @@ def plain(info: JobInfo) -> dict[str, Any]:
         "worker": info.worker,
         "fence": str(info.fence),
         "result": json.loads(info.result) if info.result else None,
+        "totalCost": info.total_cost or 0,
+        "suspended": info.suspension is not None,
+        "parent": str(info.parent),
     }
 
 

@@ -213,6 +213,35 @@ def pipelines(client: Client) -> None:
     assert_type(client.chain([NewJob.of(plain, 1, on_finish=None), NewJob.of(cleanup)])[0].id, int)
 
 
+def thumbnail(url: str, *, width: int = 64) -> Thumb:
+    return Thumb(url)
+
+
+async def fetch_thumbnail(url: str) -> Thumb:
+    return Thumb(url)
+
+
+def resumable(run: Run) -> None:
+    assert_type(run.step("a", thumbnail, "u", width=1), Thumb)
+    run.step("a", thumbnail, 1)  # type: ignore  # pyright: ignore
+    assert_type(run.load("n", Thumb("u")), Thumb)
+    assert_type(run.load("n", type=list[Thumb]), list[Thumb] | None)
+    child = run.enqueue("a", resize, Resize("u"), queue="gpu")
+    run.enqueue("b", resize, "u", after=[child])  # type: ignore  # pyright: ignore
+    run.enqueue("c", cleanup, after=[child])
+    assert_type(run.wait_for([child]), list[Thumb])
+    assert_type(run.wait_for([child], when="ended")[0].result, Thumb)
+    run.wait_for(run.enqueue_many({"d": NewJob.of(plain, 1)}))
+    assert_type(run.wait_for_signal("s", timeout=60, type=Thumb), Thumb)
+    run.wait_for_signal("s")  # type: ignore  # pyright: ignore
+
+
+async def resumable_async(run: Run) -> None:
+    assert_type(await run.aio.step("a", fetch_thumbnail, "u"), Thumb)
+    assert_type(await run.aio.step("b", thumbnail, "u"), Thumb)
+    assert_type(await run.aio.wait_for([await run.aio.enqueue("c", plain, 1)]), list[str])
+
+
 async def async_batches(client: AsyncClient, run: Run) -> None:
     async with client.batch(cleanup) as batch:
         assert_type(await (await batch.enqueue(plain, 1)).wait(), str)
