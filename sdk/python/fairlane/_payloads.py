@@ -18,7 +18,7 @@ from ._store import KEY, Store
 
 MAX_PAYLOAD = 1 << 20  # bytes that the cluster accepts as arguments or as a result
 MAX_CHECKPOINT = 256 << 10  # bytes that the cluster accepts as the value of a step, a cursor or a signal
-CHECKPOINT_THRESHOLD = 4 << 10  # larger values go into the store, because all checkpoints of a job share 2 MiB
+CHECKPOINT_THRESHOLD = 16 << 10  # larger values go into the store, because all checkpoints of a job share 2 MiB
 MARK = b"\0fls"
 _REFERENCE = MARK + b"{"
 _MAX_REFERENCE = 1024

@@ -179,7 +179,7 @@ async def deployed(r, run, log):
 async def large_values(r, run, log):
     await r.step("small", str, "secret")
     await r.step("large", lambda: log.paid("large") * 100_000)
-    await r.save("bytes", b"\xff" * 5000)
+    await r.save("bytes", b"\xff" * 20_000)
     value = await r.wait_for_signal("go", HOUR)
     (echoed,) = await r.wait_for([await r.enqueue("echo", echo, value)])
     return [len(echoed), len(await r.load("bytes", b""))]

@@ -127,11 +127,11 @@ class Cases(Base):
         self.options.update(codec=Reversing(), store=store)
         self.work()
         job = self.suspended(self.play(resumable.large_values), "go")
-        self.assertEqual(self.saved(job), {"small": "secret", "large": "large" * 100_000, "bytes": b"\xff" * 5000})
+        self.assertEqual(self.saved(job), {"small": "secret", "large": "large" * 100_000, "bytes": b"\xff" * 20_000})
         sizes = {one.name: one.size for one in job.checkpoints()}
         self.assertEqual((sizes["small"], len(os.listdir(store.path))), (len('\0flcb"terces"'), 2))
         job.signal("go", "a" * 300_000)
-        self.assertEqual((job.wait(PATIENCE), self.log.calls), ([300_000, 5000], ["large"]))
+        self.assertEqual((job.wait(PATIENCE), self.log.calls), ([300_000, 20_000], ["large"]))
 
     def test_a_parent_and_its_children_share_one_slot_under_a_limit_of_one(self):
         self.options["middleware"].append(Watching(self.log.directory))
