@@ -107,6 +107,8 @@ if __name__ == "__main__":
     test_words()
     test_without_a_cluster()
     test_for_real()
+    test_each_attempt()
+    test_with_children()
 """
         self.pip("install", "--no-index", "--force-reinstall", ROOT)
         for name, text in files.items():
