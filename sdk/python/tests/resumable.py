@@ -14,7 +14,21 @@ from pathlib import Path
 
 from programs import until
 
-from fairlane import ChildFailed, Client, Discard, FairlaneError, Middleware, NewJob, Run, SignalTimeout, Suspended, Task, Worker, task
+from fairlane import (
+    ChildFailed,
+    Client,
+    Discard,
+    FairlaneError,
+    Middleware,
+    NewJob,
+    Run,
+    SignalTimeout,
+    Suspended,
+    Task,
+    TimedOut,
+    Worker,
+    task,
+)
 from fairlane._http import run as without_loop
 
 HOUR = 3600
@@ -375,16 +389,29 @@ async def counts_and_enqueues(r, run, log):
 
 @program
 async def stale(r, run, log):
-    await r.save("owner", run.attempt)
+    with suppress(TimedOut):
+        await r.save("owner", run.attempt)
     if run.attempt > 1:
         return await r.wait_for_signal("go", HOUR)
     log.set("running")
+    time.sleep(1)  # a third of the lease, after which that save no longer shows that the claim is live
     log.wait("thawed")
     for call in (r.step("paid", log.paid, "paid"), r.save("owner", "stale")):
         try:
             await call
         except BaseException as error:
             log.paid(type(error).__name__)
+
+
+@program
+async def enqueues_when_cancelled(r, run, log):
+    log.set("running")
+    log.wait("cancelled")
+    try:
+        await r.enqueue("child", echo, 1)
+    except BaseException as error:
+        log.paid(type(error).__name__)
+    await r.save("cleaned up", True)
 
 
 @program

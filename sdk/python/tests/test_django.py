@@ -33,7 +33,7 @@ class DjangoTest(ProgramTest):
     def test_builtin_tasks(self):
         self.needs_django_6()
         worker = self.worker("--processes")
-        self.assertIn("Ran 18 tests", self.succeed("manage.py", "test", "builtin_tasks"))
+        self.assertIn("Ran 19 tests", self.succeed("manage.py", "test", "builtin_tasks"))
         self.assertEqual(worker.stop(), 0, worker.output)
         self.assertIn("path=library.builtin.second_try state=SUCCESSFUL", worker.output)
 

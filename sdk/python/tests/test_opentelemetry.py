@@ -26,10 +26,14 @@ APPLICATION = """
     tracer = trace.get_tracer("app")
     client = Client(middleware=[Tracing()])
 
+    @task("leaf", queue=os.environ["QUEUE"])
+    def leaf() -> None: ...
+
     @task("nap", queue=os.environ["QUEUE"])
     async def nap(text: str, run: Run) -> list:
         if run.attempt == 1:
             raise Snooze(0)
+        await run.aio.wait_for([await run.aio.enqueue("child", leaf)])
         with tracer.start_as_current_span("inside"):
             return [sorted(run.job.trace), dict(baggage.get_all())]
 
@@ -81,13 +85,18 @@ class TracingTest(ProgramTest):
             return sorted(found, key=lambda span: span["attributes"].get("fairlane.job.attempt", 0))
 
         (send,) = children(next(span for span in spans if span["name"] == "request"))
-        snoozed, done = children(send)
+        snoozed, suspended, done = children(send)
         common = {"messaging.system": "fairlane", "messaging.destination.name": self.queue, "messaging.message.id": job}
         for span, operation, kind in ((send, "send", "PRODUCER"), (snoozed, "process", "CONSUMER"), (done, "process", "CONSUMER")):
             self.assertEqual((span["name"], span["kind"]), (f"{operation} {self.queue}", f"SpanKind.{kind}"))
             self.assertEqual((span["status"], span["events"]), ({"status_code": "UNSET"}, []))
             self.assertLessEqual({**common, "messaging.operation.type": operation}.items(), span["attributes"].items())
         self.assertEqual(snoozed["attributes"]["fairlane.job.interrupted_by"], "Snooze")
+        self.assertEqual(
+            (suspended["attributes"]["fairlane.job.interrupted_by"], suspended["status"]["status_code"]), ("Suspended", "UNSET")
+        )
+        (send_child,) = children(suspended)
+        self.assertEqual([span["attributes"]["fairlane.job.kind"] for span in children(send_child)], ["leaf"])
         self.assertEqual([span["name"] for span in children(done)], ["inside"])
 
         (batch,) = (span for span in spans if span["attributes"].get("messaging.batch.message_count") == 2)

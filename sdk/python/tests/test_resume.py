@@ -455,16 +455,28 @@ class WorkerTest(OnCluster, ProgramTest):
             heir.stop()
         self.assertEqual(self.log.calls, ["paid"] * 2)
 
-    def test_a_stale_attempt_runs_no_step_and_cannot_write(self):
-        async def hide_the_loss(method, message, send):
+    def hide_claim_statuses(self):
+        async def hide(method, message, send):
             response = await send(message)
             if method == "WorkerService/Heartbeat":
                 return {**response, "statuses": ["CLAIM_STATUS_LIVE"] * len(message["fences"])}
             return response
 
-        self.intercept(hide_the_loss)
+        self.intercept(hide)
+
+    def test_a_cancelled_attempt_can_save_but_not_enqueue(self):
+        self.hide_claim_statuses()
         self.work()
-        job = self.play(resumable.stale, max_run=1, lease=3, heartbeat=1)  # by the timeout, the last save is too old to vouch for it
+        job = self.play(resumable.enqueues_when_cancelled)
+        self.log.wait("running")
+        job.cancel()
+        self.log.set("cancelled")
+        self.assertEqual((until(lambda: self.saved(job), "the save"), self.log.calls), ({"cleaned up": True}, ["Cancelled"]))
+
+    def test_a_stale_attempt_runs_no_step_and_cannot_write(self):
+        self.hide_claim_statuses()
+        self.work()
+        job = self.play(resumable.stale, max_run=1, lease=3, heartbeat=1)
         self.log.wait("running")
         self.work()
         self.suspended(job, "go")

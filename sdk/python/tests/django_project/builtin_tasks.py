@@ -16,7 +16,7 @@ from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist, TaskRes
 from django.tasks.signals import task_finished, task_started
 from django.test import TestCase, TransactionTestCase, override_settings
 from django.utils import timezone
-from library.builtin import QUEUE, block, elsewhere, end, fail, join, later, second_try, signals, sleep, start_time, total
+from library.builtin import QUEUE, approval, block, elsewhere, end, fail, join, later, second_try, signals, sleep, start_time, total
 from library.models import Book
 
 from fairlane import (
@@ -127,6 +127,16 @@ class ClusterTest(TransactionTestCase):
         self.assertIs(error.exception_class, wave.Error)
         for text in ("timeout: the attempt exceeded max_run", "the worker was lost", ""):
             self.assertIsNone(exception_path(text))
+
+    def test_a_suspension_does_not_finish_a_task(self):
+        queue = f"{QUEUE}_suspended"
+        job = get_client().job(approval.using(queue_name=queue).enqueue().id)
+        signals.clear()
+        with Worker(get_client(), f"{queue}:1", [adapters[approval.module_path]]):
+            until(lambda: job.get().suspension)
+            job.signal("approved", "yes")
+            self.assertEqual(job.wait(90), "yes")
+        self.assertEqual(signals, [("RUNNING", 0), ("RUNNING", 0), ("SUCCESSFUL", 0)])
 
     def test_task_finished_after_a_stop(self):
         started, finished, queue = set(), {}, f"{QUEUE}_here"

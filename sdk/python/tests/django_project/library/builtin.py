@@ -1,6 +1,7 @@
 """Tasks of django.tasks."""
 
 import asyncio
+import contextlib
 import os
 import sys
 import time
@@ -87,6 +88,12 @@ def end(how):
         current_run.get().stopped(60)
         current_run.get().check()
     raise Discard("KeyError: not really") if how == "discard" else RetryAfter(0)
+
+
+@task(queue_name=QUEUE)
+def approval():
+    with contextlib.suppress(BaseException):
+        return current_run.get().wait_for_signal("approved", 3600)
 
 
 @task(queue_name=QUEUE)
