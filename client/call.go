@@ -128,6 +128,10 @@ func isTruncated(res any) bool {
 		return res.GetSession() == 0 || len(res.GetLanes()) == 0
 	case *fairlanev1.EnqueueResponse:
 		return res.GetId() == 0
+	case *fairlanev1.EnqueueChildrenResponse:
+		return len(res.GetIds()) == 0 && res.GetError() == nil
+	case *fairlanev1.SignalJobResponse:
+		return res.GetId() == 0
 	case *fairlanev1.RetryResponse:
 		return res.GetId() == 0 && res.GetRepair() == nil // a dry run has no ID
 	}

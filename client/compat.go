@@ -73,6 +73,10 @@ func (c *Client) requireRepair(ctx context.Context, feature string) error {
 	if ok, err := c.supportsRepair(ctx); ok || err != nil {
 		return err
 	}
+	return repairTooOld(feature)
+}
+
+func repairTooOld(feature string) error {
 	return &Error{Reason: ErrClusterTooOld, Code: "FL1109", Message: compat.RepairTooOld(feature), Metadata: map[string]string{"code": "FL1109"}}
 }
 

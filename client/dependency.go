@@ -22,7 +22,7 @@ const (
 	WhenEnded     = fairlanev1.When_WHEN_ENDED
 )
 
-// JobRef is a [JobID], a [*Handle], a [*TaskHandle] or a [*Batch].
+// JobRef is a [JobID], a [*Handle], a [*TaskHandle], a [*Batch] or a [Child].
 type JobRef interface{ jobID() JobID }
 
 func (id JobID) jobID() JobID  { return id }

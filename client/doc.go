@@ -38,6 +38,12 @@
 // [Client.Batch] runs a completion job when any number of members have finished; its handler finds
 // their counts in [JobMeta.Prerequisites] and reads their results with [JobMeta.Results].
 //
+// # Resumable jobs
+//
+// [Step] saves the value of a function, so that later attempts do not call it again, and [Save] and
+// [Load] keep a cursor. [Task.Child] enqueues a child once, however many attempts run. [WaitFor] and
+// [WaitForSignal] free the slot while the job waits, and its handler then runs again from the top.
+//
 // # Schedules
 //
 // [Task.Declare] declares a [Schedule] next to its handler, and [Worker.Run] creates or updates it

@@ -34,6 +34,7 @@ const (
 	ErrClaimLost          Reason = "LOST_CLAIM"
 	ErrUnknownJob         Reason = "UNKNOWN_JOB"
 	ErrWrongState         Reason = "WRONG_STATE"
+	ErrCheckpointLimit    Reason = "CHECKPOINT_LIMIT"
 	ErrOutputGap          Reason = "OUTPUT_GAP"
 	ErrSessionEnded       Reason = "SESSION_ENDED"
 	ErrSessionReplaced    Reason = "SESSION_REPLACED"
@@ -97,8 +98,16 @@ const (
 	ErrStore Reason = "STORE"
 	// ErrOutputDropped is returned by [Client.StreamAll] if output was dropped before it was read.
 	ErrOutputDropped Reason = "OUTPUT_DROPPED"
-	// ErrResultsMissing is returned by [Client.Results] if prerequisites have been deleted.
+	// ErrResultsMissing is returned by [Client.Results] if prerequisites have been deleted, and by
+	// [WaitFor] if a child has.
 	ErrResultsMissing Reason = "RESULTS_MISSING"
+	// ErrSuspended matches the error of a wait that suspends the job, which also matches ErrSnoozed.
+	// The handler should return it. The job is suspended whatever the handler returns.
+	ErrSuspended Reason = "SUSPENDED"
+	// ErrChildFailed matches a [*ChildError].
+	ErrChildFailed Reason = "CHILD_FAILED"
+	// ErrSignalTimeout is returned by [WaitForSignal] if the signal did not arrive in time.
+	ErrSignalTimeout Reason = "SIGNAL_TIMEOUT"
 	// ErrSnoozed matches the error of [Snooze], for example in middleware.
 	ErrSnoozed Reason = "SNOOZED"
 	// ErrRateLimited matches the error of [RateLimited], which also matches ErrSnoozed.

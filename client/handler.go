@@ -46,8 +46,8 @@ func (l *workerSession) runHandler(ctx context.Context, f RawHandler, c *claim) 
 		return nil, err
 	}
 	result, err := f(ctx, &c.raw)
-	if err != nil {
-		probeError(err)
+	probeError(err)
+	if err = c.resume.outcome(err); err != nil {
 		return nil, err
 	}
 	if l.client.store.store != nil && errors.Is(context.Cause(ctx), ErrDraining) {

@@ -60,6 +60,11 @@ func (h *Handle) Cancel(ctx context.Context) (bool, error) { return h.client.Can
 // Retry runs the job again as a new one; see [Client.Retry].
 func (h *Handle) Retry(ctx context.Context) (*Handle, error) { return h.client.Retry(ctx, h.ID) }
 
+// RetryFresh runs the job again without its checkpoints; see [Client.RetryFresh].
+func (h *Handle) RetryFresh(ctx context.Context) (*Handle, error) {
+	return h.client.RetryFresh(ctx, h.ID)
+}
+
 // Job returns a handle for an existing job ID without contacting the cluster.
 func (c *Client) Job(id JobID) *Handle { return &Handle{ID: id, client: c} }
 
@@ -101,8 +106,21 @@ func (c *Client) Cancel(ctx context.Context, id JobID) (bool, error) {
 // it with [Handle.Deduplicated] set; see docs/repair.md#retry-in-place. [Client.Repair] also retries
 // the jobs that the failure cancelled.
 func (c *Client) Retry(ctx context.Context, id JobID) (*Handle, error) {
+	return c.retry(ctx, id, false)
+}
+
+// RetryFresh is like [Client.Retry], but the new job starts without the checkpoints, and unfinished
+// children are cancelled; see docs/resumable-jobs.md#manual-retries.
+func (c *Client) RetryFresh(ctx context.Context, id JobID) (*Handle, error) {
+	if err := c.requireRepair(ctx, "a fresh retry"); err != nil {
+		return nil, err
+	}
+	return c.retry(ctx, id, true)
+}
+
+func (c *Client) retry(ctx context.Context, id JobID, fresh bool) (*Handle, error) {
 	res, err := numbered(ctx, c, false, (*node).Retry, func(r *fairlanev1.Repeat) *fairlanev1.RetryRequest {
-		return &fairlanev1.RetryRequest{Id: uint64(id), Repeat: r}
+		return &fairlanev1.RetryRequest{Id: uint64(id), Repeat: r, Fresh: fresh}
 	})
 	if err != nil {
 		return nil, err

@@ -23,9 +23,21 @@ func (c *Client) CancelMany(ctx context.Context, f JobFilter) (int, error) {
 // RetryMany retries the matching failed, timed-out and cancelled jobs that have not been retried
 // yet. If some are refused, it continues unless the cluster is full, and returns the first refusal.
 func (c *Client) RetryMany(ctx context.Context, f JobFilter) (int, error) {
+	return c.retryMany(ctx, f, false)
+}
+
+// RetryManyFresh is [Client.RetryMany] with a [Client.RetryFresh] of each job.
+func (c *Client) RetryManyFresh(ctx context.Context, f JobFilter) (int, error) {
+	if err := c.requireRepair(ctx, "a fresh retry"); err != nil {
+		return 0, err
+	}
+	return c.retryMany(ctx, f, true)
+}
+
+func (c *Client) retryMany(ctx context.Context, f JobFilter, fresh bool) (int, error) {
 	return c.changeMany(ctx, f, func(ctx context.Context, k *call, before uint64) (bulkResponse, error) {
 		return do(ctx, k, (*node).RetryMany, func(bool) *fairlanev1.RetryManyRequest {
-			return &fairlanev1.RetryManyRequest{Filter: f.filter, BeforeId: before}
+			return &fairlanev1.RetryManyRequest{Filter: f.filter, BeforeId: before, Fresh: fresh}
 		})
 	})
 }

@@ -78,7 +78,8 @@ func (c *Client) RunNow(ctx context.Context, id JobID) (*UpdatedJob, error) {
 }
 
 // RetryWith is [Client.Retry] with other arguments. They are encoded as in [Client.Enqueue], with
-// the client's [Codec] and [Store]. The job keeps its options, so enqueue middleware does not run.
+// the client's [Codec] and [Store]. The job keeps its options, so enqueue middleware does not run. It
+// starts without checkpoints.
 func (c *Client) RetryWith(ctx context.Context, id JobID, args any) (*Handle, error) {
 	if err := c.requireCurrent(ctx, "retrying a job with a new payload"); err != nil {
 		return nil, err

@@ -120,6 +120,11 @@ func (f JobFilter) Batch(id JobID) JobFilter {
 	return f.with("batch", id == 0, func(m *fairlanev1.JobFilter) { m.Batch = uint64(id) })
 }
 
+// Parent selects the children of a job.
+func (f JobFilter) Parent(id JobID) JobFilter {
+	return f.with("parent", id == 0, func(m *fairlanev1.JobFilter) { m.Parent = uint64(id) })
+}
+
 func (c *Client) checkFilter(ctx context.Context, f JobFilter) error {
 	if err := cmp.Or(f.err, checkEncodes("filter", f.filter)); err != nil {
 		return err
@@ -132,6 +137,9 @@ func (c *Client) checkFilter(ctx context.Context, f JobFilter) error {
 	}
 	if rejects {
 		return &Error{Reason: ErrClusterTooOld, Code: "FL1109", Message: compat.FinishTimeTooOld, Metadata: map[string]string{"code": "FL1109"}}
+	}
+	if f.filter.GetParent() != 0 {
+		return c.requireRepair(ctx, "the filter parent")
 	}
 	if name := compat.NewFilter(f.filter); name != "" {
 		return c.requireCurrent(ctx, "the filter "+name)

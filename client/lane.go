@@ -407,9 +407,14 @@ func (s *slotRunner) runOne(c *claim) *claim {
 // returned ends the claim of a handler that has returned.
 func (s *slotRunner) returned(c *claim, result []byte, err error) *claim {
 	l := s.lane.session
-	l.tell(EventReturned, c, err)
-	c.awaitTimeout(err)
-	l.logFailure(c, err)
+	outcome := c.resume.close(err)
+	l.tell(EventReturned, c, outcome)
+	c.awaitTimeout(outcome)
+	if _, panicked := errors.AsType[*PanicError](err); !panicked {
+		err = outcome
+	}
+	l.logFailure(c, err) // a suspension does not hide a panic from the log
+	err = outcome
 	state := l.claims.returned(c)
 	if err := c.attempt.end(c.runsAgain(state, err)); err != nil {
 		l.logger.Warn("a batch that the handler failed to fill is still open", "job", c.raw.ID, "err", err)
@@ -422,7 +427,7 @@ func (s *slotRunner) returned(c *claim, result []byte, err error) *claim {
 		s.giveBack(c)
 		return nil
 	}
-	if err != nil && errors.Is(context.Cause(c.ctx), ErrDraining) {
+	if err != nil && errors.Is(context.Cause(c.ctx), ErrDraining) && !errors.Is(err, ErrSuspended) {
 		s.giveBack(c)
 		return nil
 	}
@@ -455,6 +460,7 @@ const (
 // giveBack releases a claim that has no outcome.
 func (s *slotRunner) giveBack(c *claim) {
 	l := s.lane.session
+	l.saveCosts(c)
 	if err := l.release(l.ctx, []uint64{c.fence}); err == nil {
 		l.tell(EventReleased, c, nil)
 	} else if l.ctx.Err() == nil {

@@ -38,6 +38,7 @@ type claim struct {
 	beat   time.Duration // between heartbeats
 	out    output
 	actual actualCost
+	resume resumeSlot
 	timed  *timedContext // nil without a max_run
 
 	ctx     context.Context // the handler's
@@ -102,7 +103,9 @@ func (t *claims) add(n *lane, m *fairlanev1.Claim, granted instant) *claim {
 		c.ctx = c.timed
 	}
 	c.out.sender, c.out.claim = n.session.sender, c
-	c.raw.output, c.raw.actual = &c.out, &c.actual
+	c.raw.output, c.raw.actual, c.raw.resume = &c.out, &c.actual, &c.resume
+	c.resume.claim, c.resume.owner = c, JobID(m.GetJob().GetCheckpointOwner())
+	c.resume.stored, c.resume.unfinishedChildren = m.GetJob().GetCheckpoints() > 0, m.GetJob().GetChildren().GetUnfinished() > 0
 	t.mu.Lock()
 	t.held[c.fence] = c
 	over, early := t.over, c.granted.mono+c.beat < t.nextBeat
@@ -403,7 +406,7 @@ func (p *pulse) beat(ctx context.Context) error {
 // send makes one attempt. A heartbeat has no number and is never repeated: the next one says more.
 func (p *pulse) send(ctx context.Context, part []*claim) (*fairlanev1.HeartbeatResponse, instant, error) {
 	l := p.session
-	req := &fairlanev1.HeartbeatRequest{Session: l.id, Fences: make([]uint64, len(part))}
+	req := &fairlanev1.HeartbeatRequest{Session: l.id, Fences: make([]uint64, len(part)), Resumable: true}
 	for i, c := range part {
 		req.Fences[i] = c.fence
 	}

@@ -41,6 +41,7 @@ type node struct {
 	fairlanev1connect.UserServiceClient
 	fairlanev1connect.DependencyServiceClient
 	fairlanev1connect.ExportServiceClient
+	fairlanev1connect.ResumeServiceClient
 	// silent is closed and replaced when the node gave no sign of life in time; nodes.mu guards the field.
 	silent chan struct{}
 	// abandoned is the time of the last failover away from the node; nodes.mu guards it.
@@ -156,6 +157,7 @@ func (n *nodes) newNode(base string) *node {
 	one.UserServiceClient = fairlanev1connect.NewUserServiceClient(client, base, wireOptions)
 	one.ExportServiceClient = fairlanev1connect.NewExportServiceClient(client, base, wireOptions)
 	one.DependencyServiceClient = fairlanev1connect.NewDependencyServiceClient(client, base, wireOptions)
+	one.ResumeServiceClient = fairlanev1connect.NewResumeServiceClient(client, base, wireOptions)
 	one.LeaderServiceClient = fairlanev1connect.NewLeaderServiceClient(client, base, wireOptions)
 	return one
 }

@@ -148,6 +148,7 @@ type JobMeta struct {
 	results []*JobInfo  // set by WithResults
 	output  *output     // nil: made by hand
 	actual  *actualCost // nil: made by hand
+	resume  *resumeSlot // nil: made by hand
 
 	recorder testhook.Recorder // set only by fairlanetest.Run
 }
@@ -159,7 +160,7 @@ func (m JobMeta) WillRetry(err error) bool {
 		return true
 	}
 	_, permanent := errors.AsType[*DiscardError](err)
-	return err != nil && !permanent && !m.LastAttempt
+	return err != nil && !permanent && !errors.Is(err, ErrChildFailed) && !m.LastAttempt
 }
 
 // Job is the argument of a typed handler.
@@ -259,12 +260,18 @@ func setOutcome(req *fairlanev1.FinishRequest, result []byte, err error) {
 		req.Outcome = &fairlanev1.FinishRequest_Success{Success: &fairlanev1.Success{Result: result}}
 		return
 	}
+	if s, ok := errors.AsType[*suspension](err); ok {
+		req.Outcome = &fairlanev1.FinishRequest_Suspend{Suspend: &fairlanev1.Suspend{Signal: s.signal, TimeoutMs: s.timeout.Milliseconds()}}
+		return
+	}
 	if s, ok := errors.AsType[*SnoozeError](err); ok {
 		req.Outcome = &fairlanev1.FinishRequest_Snooze{Snooze: &fairlanev1.Snooze{DelayMs: max(s.Delay, 0).Milliseconds(), Limit: cut(s.Limit, maxErrorBytes)}}
 		return
 	}
 	failure := &fairlanev1.Failure{Error: cut(err.Error(), maxErrorBytes)}
-	if _, ok := errors.AsType[*DiscardError](err); ok {
+	if child, ok := errors.AsType[*ChildError](err); ok {
+		failure.Discard, failure.Cause = true, uint64(child.ID)
+	} else if _, ok := errors.AsType[*DiscardError](err); ok {
 		failure.Discard = true
 	} else if r, ok := errors.AsType[*RetryAfterError](err); ok {
 		ms := max(r.Delay, 0).Milliseconds()

@@ -14,7 +14,11 @@ func runRecorded(ctx context.Context, attempt testhook.Attempt) (*fairlanev1.Fin
 	job := &RawJob{JobMeta: attempt.Meta.(JobMeta)}
 	job.recorder, job.actual = attempt.Recorder, new(actualCost)
 	running := &attemptContext{Context: ctx, repeated: job.Attempt > 1}
+	resumed := newResumption(ctx, offlineClient(), attempt.Checkpoints, &job.JobMeta)
+	resumed.unread, job.resume = true, &resumeSlot{}
+	job.resume.state.Store(resumed)
 	result, err := callRecorded(running, attempt, job)
+	err = job.resume.close(err)
 	if err := running.end(job.WillRetry(err)); err != nil {
 		defaultLogger.Warn("a batch that the handler failed to fill is still open", "err", err)
 	}
@@ -35,8 +39,8 @@ func callRecorded(ctx context.Context, attempt testhook.Attempt, job *RawJob) (_
 	w := &Worker{unnamed: defaultLogger, handlers: map[string]RawHandler{}, warned: map[warning]bool{}}
 	attempt.Register.(func(*Worker))(w)
 	result, err := w.handler(job.Kind)(ctx, job)
-	if err != nil {
-		probeError(err)
+	probeError(err)
+	if err = job.resume.outcome(err); err != nil {
 		return nil, err
 	}
 	if err := checkSize("result", len(result)); err != nil {

@@ -25,8 +25,8 @@ const DefaultLanes = "manual>*:5"
 // when it has passed, and Err is context.Canceled in every case.
 //
 // The handler's error determines the outcome. nil is a success. [Discard], [RetryAfter], [Snooze],
-// [RateLimited] and [GiveBack] have their documented effects. Any other error, or a panic, is a
-// failed attempt.
+// [RateLimited], [GiveBack] and [ErrSuspended] have their documented effects. Any other error, or a
+// panic, is a failed attempt.
 //
 // A worker never runs two attempts of one job concurrently. It snoozes a retry that arrives beside
 // an earlier attempt. If that attempt has exceeded [MaxRun] and [StopWithin], the retry fails

@@ -20,7 +20,7 @@ func (w *Worker) admit(ctx context.Context) (*fairlanev1.RegisterResponse, error
 	// The nonce is new: the response to an old one would be about a session that is over.
 	req := &fairlanev1.RegisterRequest{
 		Name: w.config.name, Nonce: newNonce(), Lanes: w.config.lanes, FormerGone: w.config.formerGone, User: w.config.user,
-		Kinds: w.kinds(), MemoryBytes: w.config.memory, Resources: w.config.resources, Warm: w.config.warm,
+		Kinds: w.kinds(), MemoryBytes: w.config.memory, Resources: w.config.resources, Warm: w.config.warm, Resumable: true,
 	}
 	if err := checkEncodes("the worker's name, lanes, user or resources", req); err != nil {
 		return nil, err

@@ -273,6 +273,7 @@ func (l *workerSession) drain(stopTaking func()) error {
 		waitFor(done, cfg.stopTimeout)
 	}
 	left := l.busy.Load()
+	l.saveCosts(l.claims.listed()...)
 	l.deregister()
 	l.end(errDrained)
 	if left > 0 {

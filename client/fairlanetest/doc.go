@@ -4,6 +4,8 @@
 //
 //	got := fairlanetest.Run(t.Context(), handleResize, fairlane.Job[Resize]{Args: Resize{Width: 640}})
 //
+// [Resume] does the same for a handler with steps, children or signals, one attempt at a time.
+//
 // [Start] starts a real node for one test, and stops it when the test ends:
 //
 //	node := fairlanetest.Start(t)

@@ -27,6 +27,7 @@ const (
 	Discarded  Outcome = "discarded"   // fairlane.Discard, or arguments or a result that cannot be sent
 	Snoozed    Outcome = "snoozed"     // fairlane.Snooze or fairlane.RateLimited
 	GivenBack  Outcome = "given_back"  // fairlane.GiveBack
+	Suspended  Outcome = "suspended"   // the job waits for its children or a signal
 )
 
 // Progress is one progress report.
@@ -47,6 +48,9 @@ type Recording[R any] struct {
 	// Delay is the argument of RetryAfter, Snooze or RateLimited, and Limit that of RateLimited.
 	Delay time.Duration
 	Limit string
+	// Signal is the signal that a suspended job waits for, with Delay as its timeout. It is empty if
+	// the job waits for its children.
+	Signal string
 	// Output is everything that the handler wrote.
 	Output string
 	// Progress has every report, although a worker sends at most four per second.
@@ -65,16 +69,25 @@ const defaultMaxAttempts = 4 // of a new cluster
 // set Attempt: the earlier attempts count as failed unless Charged is set, and LastAttempt follows
 // from MaxAttempts. To test a cancellation, a timeout or a lost lease, cancel ctx with the cause
 // [fairlane.ErrCancelled], [fairlane.ErrAttemptTimedOut] or [fairlane.ErrClaimLost].
+//
+// The job starts without checkpoints; see [Resume].
 func Run[A, R any](ctx context.Context, handler func(context.Context, *fairlane.Job[A]) (R, error), job fairlane.Job[A]) Recording[R] {
-	meta := withDefaults(job.JobMeta)
+	return Resume(ctx, &Checkpoints{}, handler, job)
+}
+
+// Resume is like [Run], but the job reads and writes saved. Call it again to run the job's next
+// attempt. Unless the job says which attempt it is, the attempts are counted as in a cluster.
+func Resume[A, R any](ctx context.Context, saved *Checkpoints, handler func(context.Context, *fairlane.Job[A]) (R, error), job fairlane.Job[A]) Recording[R] {
+	meta := saved.nextAttempt(job.JobMeta)
 	r := &recorder{ctx: ctx, job: meta}
 	register := func(w *fairlane.Worker) { fairlane.Define[A, R](meta.Kind).Handle(w, handler) }
-	report, err := testhook.Run(ctx, testhook.Attempt{Register: register, Meta: meta, Args: job.Args, Recorder: r})
+	report, err := testhook.Run(ctx, testhook.Attempt{Register: register, Meta: meta, Args: job.Args, Recorder: r, Checkpoints: cluster{saved, meta}})
 
 	got := Recording[R]{Outcome: outcomeOf(report, err), Err: err, WillRetry: meta.WillRetry(err), Cost: meta.Cost}
 	got.Output, got.Progress = r.close()
-	got.Delay = time.Duration(report.GetSnooze().GetDelayMs()+report.GetFailure().GetRetryAfterMs()) * time.Millisecond
-	got.Limit = report.GetSnooze().GetLimit()
+	got.Delay = time.Duration(report.GetSnooze().GetDelayMs()+report.GetFailure().GetRetryAfterMs()+report.GetSuspend().GetTimeoutMs()) * time.Millisecond
+	got.Limit, got.Signal = report.GetSnooze().GetLimit(), report.GetSuspend().GetSignal()
+	saved.endAttempt(report.GetFailure() != nil && got.Outcome != GivenBack)
 	if report.Cost != nil {
 		got.Cost = report.GetCost()
 	}
@@ -110,6 +123,8 @@ func outcomeOf(report *fairlanev1.FinishRequest, err error) Outcome {
 		return Succeeded
 	case errors.Is(err, fairlane.ErrGivenBack):
 		return GivenBack
+	case report.GetSuspend() != nil:
+		return Suspended
 	case failure == nil:
 		return Snoozed
 	case failure.GetDiscard():

@@ -104,6 +104,8 @@ func interruption(ctx context.Context, err error) string {
 	switch {
 	case err == nil:
 		return ""
+	case errors.Is(err, fairlane.ErrSuspended):
+		return "Suspended"
 	case errors.Is(err, fairlane.ErrRateLimited):
 		return "RateLimited"
 	case errors.Is(err, fairlane.ErrSnoozed):
@@ -146,6 +148,9 @@ func messageID(id fairlane.JobID) attribute.KeyValue {
 }
 
 func record(span trace.Span, err error) {
+	if errors.Is(err, fairlane.ErrSuspended) { // a child has to wait for a quota
+		return
+	}
 	span.RecordError(err)
 	span.SetAttributes(attribute.String("error.type", fmt.Sprintf("%T", err)))
 	span.SetStatus(codes.Error, err.Error())
