@@ -45,6 +45,7 @@ var (
 	jobControlOf   = fairlanev1connect.NewJobControlServiceClient
 	exportsOf      = fairlanev1connect.NewExportServiceClient
 	dependenciesOf = fairlanev1connect.NewDependencyServiceClient
+	resumeOf       = fairlanev1connect.NewResumeServiceClient
 )
 
 // constructor of a service's client: one of those above.
@@ -294,7 +295,21 @@ func (a *app) checkFilter(ctx context.Context, filter *fairlanev1.JobFilter) err
 	if rejects {
 		return &fairlane.Error{Reason: fairlane.ErrClusterTooOld, Code: "FL1109", Message: compat.FinishTimeTooOld}
 	}
+	if filter.GetParent() != 0 {
+		return a.requireRepair(ctx, "the filter parent")
+	}
 	return a.requireCurrent(ctx, "the filter", compat.NewFilter(filter))
+}
+
+// requireRepair refuses a feature of format version 9 on an older cluster.
+func (a *app) requireRepair(ctx context.Context, feature string) error {
+	ok, err := compat.SupportsRepair(ctx, func() (*fairlanev1.StatusResponse, error) {
+		return call(ctx, a, clusterOf, fairlanev1connect.ClusterServiceClient.Status, &fairlanev1.StatusRequest{})
+	})
+	if err != nil || ok {
+		return err
+	}
+	return &fairlane.Error{Reason: fairlane.ErrClusterTooOld, Code: "FL1109", Message: compat.RepairTooOld(feature)}
 }
 
 // requireCurrent refuses the named feature on an older cluster. An empty name needs nothing.

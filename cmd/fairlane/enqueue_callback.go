@@ -2,11 +2,9 @@ package main
 
 import (
 	"cmp"
-	"encoding/json"
 
 	"github.com/spf13/pflag"
 
-	"github.com/fairlane-scheduler/fairlane/client"
 	"github.com/fairlane-scheduler/fairlane/fsm"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
@@ -40,11 +38,6 @@ func (f *callbackFlags) job(a *app, flags *pflag.FlagSet, of *fairlanev1.NewJob,
 		return callback, nil
 	}
 	payload, err := a.payload(f.payload, raw)
-	switch payload := payload.(type) {
-	case json.RawMessage:
-		callback.Payload = &fairlanev1.NewJob_Json{Json: string(payload)}
-	case fairlane.Raw:
-		callback.Payload = &fairlanev1.NewJob_Data{Data: payload}
-	}
+	setPayload(callback, payload)
 	return callback, err
 }

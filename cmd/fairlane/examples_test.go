@@ -22,6 +22,7 @@ var notHere = []string{
 	"fairlane cluster remove", "fairlane cluster promote", "fairlane cluster demote", "fairlane cluster transfer", "fairlane cluster leave",
 	"fairlane log level debug --node", "fairlane snapshot save - | ssh", "fairlane snapshot restore", "fairlane trace record", "fairlane gossip keygen", "curl",
 	"fairlane config show --origin -c /etc", "fairlane simulate friday.trace --without-recorded", "make",
+	"fairlane run", "outline=$(", "row=$(", "picture=$(", "approved=$(", // TestRunResumesAScript
 	"fairlane key", "fairlane auth", "fairlane audit", "FAIRLANE_API_KEY=", // TestKeys
 }
 

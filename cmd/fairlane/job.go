@@ -23,6 +23,7 @@ func newJobCmd(a *app) *cobra.Command {
 	job := &cobra.Command{Use: "job", Short: "Inspect, change, retry and delete jobs"}
 	job.AddCommand(newJobListCmd(a), newJobGetCmd(a), newJobWhyCmd(a), newJobLogsCmd(a), newJobWaitCmd(a), newJobCancelCmd(a), newJobRetryCmd(a), newJobRepairCmd(a), newJobFailuresCmd(a))
 	job.AddCommand(newJobAttemptsCmd(a), newJobRunNowCmd(a), newJobUpdateCmd(a), newJobDeleteCmd(a), newJobSealCmd(a), newJobResultsCmd(a))
+	job.AddCommand(newJobSignalCmd(a), newJobCheckpointsCmd(a))
 	return job
 }
 
@@ -169,6 +170,7 @@ func jobDetails(w io.Writer, res *fairlanev1.GetResponse) {
 		row(w, "fire time", fmt.Sprintf("%s (%s)", instant(j.GetFireMs()), j.GetFireCause()))
 	}
 	prerequisiteRows(w, j)
+	resumeRows(w, j)
 	if p := j.GetProgress(); p != nil {
 		row(w, "progress", progressText(p))
 	}

@@ -222,6 +222,9 @@ func countsText(p *fairlanev1.Prerequisites) string {
 
 // dueText says when a scheduled job becomes pending.
 func dueText(j *fairlanev1.Job) string {
+	if j.GetSuspension() != nil {
+		return resumesText(j)
+	}
 	p, due := j.GetPrerequisites(), instant(j.GetDueMs())
 	if !p.GetBlocked() {
 		return due

@@ -63,6 +63,9 @@ In a chain or batch, the retry takes the original's place, and retrying again pr
 unless that job is unsuccessful too. To also retry the jobs that it needs, and those that its failure
 cancelled, use "fairlane job repair". See docs/repair.md.
 
+A retry keeps the job's saved steps, cursors, children and signals, unless you pass --fresh or
+--payload. See docs/resumable-jobs.md#manual-retries.
+
 With --all-matching, jobs that were already retried are skipped, and prerequisites go first. The
 command shows the number of matching jobs and asks for confirmation. If stdin is not a terminal,
 --yes is required. --dry-run only counts the jobs. A filter flag with an empty value is rejected.`,
@@ -72,8 +75,12 @@ command shows the number of matching jobs and asks for confirmation. If stdin is
 	}
 	source := retry.Flags().String("payload", "", "retry one job with this payload instead of its own: `JSON`, @FILE or - for stdin, as in fairlane enqueue")
 	raw := retry.Flags().Bool("raw", false, "send --payload as raw bytes, without checking for JSON")
+	fresh := retry.Flags().Bool("fresh", false, "start without the job's checkpoints, and cancel its unfinished children")
 	send := (*fairlane.Client).Retry
 	readPayload := func(ids []uint64) error {
+		if *fresh {
+			send = (*fairlane.Client).RetryFresh
+		}
 		switch given := retry.Flags().Changed("payload"); {
 		case !given && !*raw:
 			return nil
@@ -101,7 +108,16 @@ command shows the number of matching jobs and asks for confirmation. If stdin is
 		}
 		return a.print(&fairlanev1.RetryResponse{Id: uint64(job.ID), Deduplicated: job.Deduplicated}, func(w io.Writer) { row(w, uint64(job.ID)) })
 	}
-	return jobChange{verb: "retry", done: "retried", one: one, step: retryStep, prepare: readPayload}.on(retry, a)
+	step := func(ctx context.Context, a *app, filter *fairlanev1.JobFilter, dryRun bool, before uint64) (*fairlanev1.RetryManyResponse, error) {
+		if *fresh && before == 0 { // the first step
+			if err := a.requireRepair(ctx, "a fresh retry"); err != nil {
+				return nil, err
+			}
+		}
+		return call(ctx, a, jobsOf, fairlanev1connect.JobServiceClient.RetryMany,
+			&fairlanev1.RetryManyRequest{Filter: filter, DryRun: dryRun, BeforeId: before, Fresh: *fresh})
+	}
+	return jobChange{verb: "retry", done: "retried", one: one, step: step, prepare: readPayload}.on(retry, a)
 }
 
 // changeEach changes the jobs one after the other. A job that is refused for what it is does not keep the others from being changed: the refusal
@@ -149,11 +165,6 @@ func asStep(r bulkResponse, err error) (*fairlanev1.RetryManyResponse, error) {
 		step.Refused = some.GetRefused()
 	}
 	return step, err
-}
-
-func retryStep(ctx context.Context, a *app, filter *fairlanev1.JobFilter, dryRun bool, before uint64) (*fairlanev1.RetryManyResponse, error) {
-	return call(ctx, a, jobsOf, fairlanev1connect.JobServiceClient.RetryMany,
-		&fairlanev1.RetryManyRequest{Filter: filter, DryRun: dryRun, BeforeId: before})
 }
 
 // mostUnknown is how often in a row a step is repeated whose outcome is not known.
@@ -331,7 +342,7 @@ func jobsText(n uint64) string {
 
 // filterNames are the flags of filterFlags.
 var filterNames = []string{"queue", "user", "kind", "state", "label", "since", "until", "finished-since", "finished-until",
-	"id-prefix", "schedule", "id", "idempotency-key", "worker", "error", "retrying", "batch"}
+	"id-prefix", "schedule", "id", "idempotency-key", "worker", "error", "retrying", "batch", "parent"}
 
 // filterFlags adds the flags that select jobs. The function given back makes the filter of them.
 func filterFlags(cmd *cobra.Command) func() (*fairlanev1.JobFilter, error) {
@@ -354,7 +365,13 @@ func filterFlags(cmd *cobra.Command) func() (*fairlanev1.JobFilter, error) {
 	f.StringVar(&filter.ErrorContains, "error", "", "select only jobs whose last error contains this `text`, ignoring case")
 	f.BoolVar(&filter.Retrying, "retrying", false, "select only scheduled jobs that have a failed attempt")
 	batch := f.String("batch", "", "select only the members of the batch with this `ID`")
+	parent := f.String("parent", "", "select only the children of the job with this `ID`")
 	return func() (_ *fairlanev1.JobFilter, err error) {
+		if *parent != "" {
+			if filter.Parent, err = parseID(*parent); err != nil {
+				return nil, err
+			}
+		}
 		if *batch != "" {
 			if filter.Batch, err = parseID(*batch); err != nil {
 				return nil, err

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -27,7 +28,8 @@ func newJobRunNowCmd(a *app) *cobra.Command {
 		Use: "run-now ID... | --all-matching", Short: "Run scheduled jobs without waiting for their delay or backoff", Args: cobra.ArbitraryArgs,
 		Long: `End the delay or backoff of scheduled jobs, so that they become pending. They still wait for a worker,
 their limits and their coordinator. A job that is already pending keeps its place. A job with
-unfinished prerequisites, or a batch that is not sealed, stays scheduled and keeps waiting.` + bulkHelp,
+unfinished prerequisites, or a batch that is not sealed, stays scheduled and keeps waiting. A job that
+is suspended for its children or a signal is rejected.` + bulkHelp,
 		Example: `  fairlane job run-now 11
   fairlane job run-now --all-matching --retrying --error "connection refused" --yes`,
 	}
@@ -211,7 +213,7 @@ The command asks for confirmation. If stdin is not a terminal, --yes is required
 
 func newJobAttemptsCmd(a *app) *cobra.Command {
 	return explainUnknown(&cobra.Command{
-		Use: "attempts ID", Short: "List a job's attempts with their workers, durations and errors", Args: cobra.ExactArgs(1),
+		Use: "attempts ID", Short: "List a job's attempts with their workers, durations, costs and errors", Args: cobra.ExactArgs(1),
 		Long: `List a job's attempts, oldest first. The table shortens long errors; -o json prints all that the
 cluster keeps of them. docs/limits.md says how many attempts and errors are kept.`,
 		Example: "  fairlane job attempts 12",
@@ -229,7 +231,14 @@ func (a *app) attemptTable(w io.Writer, res *fairlanev1.ListAttemptsResponse) {
 	if res.GetOmitted() > 0 {
 		a.note("attempts before number %d are no longer retained", res.GetOmitted()+1)
 	}
-	row(w, "ATTEMPT", "WORKER", "STARTED", "DURATION", "OUTCOME", "ERROR")
+	withCosts := slices.ContainsFunc(res.GetAttempts(), func(one *fairlanev1.Attempt) bool { return one.Cost != nil })
+	line := func(cost, text string, cells ...any) {
+		if withCosts {
+			cells = append(cells, cost)
+		}
+		row(w, append(cells, text)...)
+	}
+	line("COST", "ERROR", "ATTEMPT", "WORKER", "STARTED", "DURATION", "OUTCOME")
 	for _, one := range res.GetAttempts() {
 		duration, text := "", printable([]byte(one.GetError()))
 		if one.GetStartedMs() != 0 && one.GetEndedMs() != 0 {
@@ -240,6 +249,10 @@ func (a *app) attemptTable(w io.Writer, res *fairlanev1.ListAttemptsResponse) {
 		} else if one.GetErrorTruncated() {
 			text += " (truncated)"
 		}
-		row(w, one.GetNumber(), one.GetWorker(), instant(one.GetStartedMs()), duration, one.GetOutcome(), text)
+		cost := ""
+		if one.Cost != nil {
+			cost = strconv.FormatInt(one.GetCost(), 10)
+		}
+		line(cost, text, one.GetNumber(), one.GetWorker(), instant(one.GetStartedMs()), duration, one.GetOutcome())
 	}
 }

@@ -30,7 +30,7 @@ import (
 const exportReads = 16
 
 var exportColumns = []string{"id", "kind", "queue", "user", "state", "priority", "attempt", "worker", "enqueued", "started", "finished",
-	"labels", "error", "payload_encoding", "payload", "result_encoding", "result"}
+	"labels", "error", "payload_encoding", "payload", "result_encoding", "result", "total_cost", "attempt_costs", "parent", "child_name"}
 
 // exportValues returns the values of exportColumns.
 func exportValues(j *fairlanev1.Job) []any {
@@ -40,9 +40,20 @@ func exportValues(j *fairlanev1.Job) []any {
 	}
 	payloadEncoding, payload := exportBytes(append([]byte(j.GetJson()), j.GetData()...))
 	resultEncoding, result := exportBytes(j.GetResult())
+	var totalCost any
+	costs, parent := json.RawMessage("{}"), ""
+	if j.TotalCost != nil {
+		totalCost = j.GetTotalCost()
+	}
+	if len(j.GetAttemptCosts()) > 0 {
+		costs, _ = json.Marshal(j.GetAttemptCosts())
+	}
+	if j.GetParent() != 0 {
+		parent = strconv.FormatUint(j.GetParent(), 10)
+	}
 	return []any{strconv.FormatUint(j.GetId(), 10), j.GetKind(), j.GetQueue(), j.GetUser(), stateName(j.GetState()), j.GetPriority(), j.GetAttempt(),
 		j.GetWorker(), instant(j.GetEnqueuedMs()), instant(j.GetStartedMs()), instant(j.GetFinishedMs()),
-		labels, j.GetError(), payloadEncoding, payload, resultEncoding, result}
+		labels, j.GetError(), payloadEncoding, payload, resultEncoding, result, totalCost, costs, parent, j.GetChildName()}
 }
 
 func exportBytes(data []byte) (encoding string, value any) {

@@ -4,6 +4,7 @@ import (
 	"encoding/csv"
 	"errors"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"testing"
 
@@ -30,7 +31,7 @@ func TestExportResults(t *testing.T) {
 			t.Fatal(err)
 		}
 		cells, err := csv.NewReader(strings.NewReader(table.String())).Read()
-		if err != nil || len(cells) != len(exportColumns) || cells[len(cells)-1] != c.cell {
+		if err != nil || len(cells) != len(exportColumns) || cells[slices.Index(exportColumns, "result")] != c.cell {
 			t.Errorf("%q as CSV: %q, %v", c.result, cells, err)
 		}
 	}

@@ -8,7 +8,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/fairlane-scheduler/fairlane/client"
-	"github.com/fairlane-scheduler/fairlane/internal/compat"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 	"github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1/fairlanev1connect"
 )
@@ -62,14 +61,8 @@ filter. It shows how many jobs that retries, and asks for confirmation. If stdin
 
 func repairStep(ctx context.Context, a *app, filter *fairlanev1.JobFilter, dryRun bool, before uint64) (*fairlanev1.RetryManyResponse, error) {
 	if before == 0 { // the first step
-		ok, err := compat.SupportsRepair(ctx, func() (*fairlanev1.StatusResponse, error) {
-			return call(ctx, a, clusterOf, fairlanev1connect.ClusterServiceClient.Status, &fairlanev1.StatusRequest{})
-		})
-		if err != nil {
+		if err := a.requireRepair(ctx, "a repair"); err != nil {
 			return nil, err
-		}
-		if !ok {
-			return nil, &fairlane.Error{Reason: fairlane.ErrClusterTooOld, Code: "FL1109", Message: compat.RepairTooOld("a repair")}
 		}
 	}
 	return call(ctx, a, jobsOf, fairlanev1connect.JobServiceClient.RetryMany,

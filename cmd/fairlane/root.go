@@ -13,6 +13,7 @@ import (
 
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/config"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/input"
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/resume"
 	"github.com/fairlane-scheduler/fairlane/internal/apikey"
 )
 
@@ -20,7 +21,7 @@ import (
 var jobVariables = []string{
 	"FAIRLANE_JOB_ID", "FAIRLANE_FENCE", "FAIRLANE_KIND", "FAIRLANE_QUEUE", "FAIRLANE_USER", "FAIRLANE_ATTEMPT", "FAIRLANE_LANE",
 	"FAIRLANE_COORDINATOR", "FAIRLANE_SCHEDULE", "FAIRLANE_FIRE_TIME", "FAIRLANE_FIRE_CAUSE", "FAIRLANE_MEMORY_BYTES", "FAIRLANE_NEEDS",
-	"FAIRLANE_LIMITED_BY", "FAIRLANE_COST", "FAIRLANE_AFFINITY", reportVariable,
+	"FAIRLANE_LIMITED_BY", "FAIRLANE_COST", "FAIRLANE_AFFINITY", reportVariable, resume.Variable,
 }
 
 // otherSpellings of flags.
@@ -71,7 +72,7 @@ Exit statuses: 0 success, 1 failure, 2 usage error, 3 the cluster is unreachable
 	})
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usagef("%s", plainFlagError(err.Error())) })
 	addGroup(root, "Getting started", newDevCmd(a), newDemoCmd(a), newDemoWorkerCmd(a))
-	addGroup(root, "Run and manage jobs", newEnqueueCmd(a), newWorkCmd(a), newJobCmd(a), newQueueCmd(a), newScheduleCmd(a), newCoordinatorCmd(a), newWorkerCmd(a), newUserCmd(a), newLimitCmd(a))
+	addGroup(root, "Run and manage jobs", newEnqueueCmd(a), newWorkCmd(a), newRunCmd(a), newJobCmd(a), newQueueCmd(a), newScheduleCmd(a), newCoordinatorCmd(a), newWorkerCmd(a), newUserCmd(a), newLimitCmd(a))
 	addGroup(root, "Monitor", newTopCmd(a), newEventsCmd(a), newCheckCmd(a))
 	addGroup(root, "Operate a cluster", newServerCmd(a), newClusterCmd(a), newConfigCmd(a), newSnapshotCmd(a), newOfflineCmd(a))
 	addGroup(root, "Secure a cluster", newKeyCmd(a), newAuthCmd(a), newAuditCmd(a), newTLSCmd(a), newGossipCmd(a))

@@ -71,6 +71,9 @@ cost of the attempt. rate_limited=llm and retry_after=30s pause that limit of th
 workers, and requeue the job without counting toward max_attempts, whatever the exit status is.
 See docs/cli.md for the format.
 
+FAIRLANE_RUN names the socket through which "fairlane run" saves steps, enqueues children and waits for
+them or for a signal. A wait that suspends the job decides the outcome, whatever the command does next.
+
 Otherwise, the exit status decides the outcome. Status 0 means success. Status 100 fails the job
 permanently, as does a result larger than 1 MiB. Status 75 postpones the job for --snooze and does
 not count toward max_attempts. Any other status fails the attempt, and the job is retried if it has
@@ -110,7 +113,7 @@ key file, so run untrusted commands as a different user.`,
 	flags.DurationVar(&f.maxIdle, "exit-when-idle", 0, "exit after this long without a job; 0 exits as soon as no job is ready (default: never)")
 	flags.BoolVar(&f.formerGone, "take-over", false, "take over --worker-name from a previous process that you know is dead, without waiting for its leases to expire")
 	flags.BoolVar(&f.stream, "stream", false, "stream stdout as the job's output while the command runs; stdout is still also the result")
-	flags.BoolVar(&f.passKey, "pass-api-key", false, "keep the API key in the command's environment; do not use this with untrusted commands")
+	flags.BoolVar(&f.passKey, "pass-api-key", false, "keep the API key in the command's environment, and let the command enqueue children with it; do not use this with untrusted commands")
 	return cmd
 }
 
@@ -212,6 +215,9 @@ func runWork(cmd *cobra.Command, a *app, f workFlags, argv []string) error {
 	}
 	worker := fairlane.NewWorker(client, options...)
 	judge := &runJudge{flags: f, stopped: ctx.Done(), log: log}
+	if a.keys != nil && !f.passKey {
+		judge.noChildren = errKeyNotPassed
+	}
 	run := func(ctx context.Context, job *fairlane.RawJob) ([]byte, error) {
 		command := command
 		if f.stream {
@@ -300,8 +306,11 @@ type runJudge struct {
 	flags   workFlags
 	stopped <-chan struct{} // closed when the worker was told to stop
 	log     *slog.Logger
+	// noChildren is why commands may not enqueue children, or nil.
+	noChildren error
 
 	noReports sync.Once // warns that report files cannot be created
+	noSockets sync.Once // the same for sockets
 
 	mu     sync.Mutex
 	failed int // starts in a row

@@ -5,23 +5,28 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"sync"
 
 	"github.com/fairlane-scheduler/fairlane/client"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/report"
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/resume"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/shell"
 	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/supervise"
 )
 
 const reportVariable = supervise.FileVariable
 
+// errKeyNotPassed keeps a command that may not have the worker's API key from enqueueing with it.
+var errKeyNotPassed = errors.New("a child would be enqueued with the worker's API key; to allow that, start fairlane work with --pass-api-key")
+
 // run runs the command for a job, and returns the outcome that its report and exit status decide.
 func (e *runJudge) run(ctx context.Context, command shell.Command, env []string, job *fairlane.RawJob) ([]byte, error) {
 	file, err := report.Create()
 	if err != nil { // a worker on a read-only file system must still run jobs
 		e.noReports.Do(func() {
-			e.log.Warn("cannot create "+reportVariable+", so costs and rate limits that commands report are ignored; set TMPDIR to a writable directory", "err", err)
+			e.log.Warn("cannot create "+reportVariable+", so costs and rate limits that commands report are ignored, and fairlane run fails; set TMPDIR to a writable directory", "err", err)
 		})
-		result, err := command.Run(ctx, append(env, reportVariable+"="+os.DevNull), job.Payload)
+		result, err := command.Run(ctx, append(env, reportVariable+"="+os.DevNull, resume.Variable+"="), job.Payload)
 		return result, e.outcome(err)
 	}
 	defer func() {
@@ -29,7 +34,7 @@ func (e *runJudge) run(ctx context.Context, command shell.Command, env []string,
 			e.log.Warn("cannot remove "+reportVariable, "job", job.ID, "err", err)
 		}
 	}()
-	result, err := command.Run(ctx, append(env, reportVariable+"="+file.Path()), job.Payload)
+	result, err := e.runResumable(ctx, command, append(env, reportVariable+"="+file.Path()), job, file)
 	reported, invalid := file.Read()
 	if reported.Cost != nil {
 		invalid = errors.Join(invalid, job.SetCost(*reported.Cost))
@@ -44,4 +49,32 @@ func (e *runJudge) run(ctx context.Context, command shell.Command, env []string,
 		return nil, fairlane.RateLimited(reported.Limit, reported.RetryAfter)
 	}
 	return result, e.outcome(err)
+}
+
+// runResumable runs the command with a socket for "fairlane run".
+func (e *runJudge) runResumable(ctx context.Context, command shell.Command, env []string, job *fairlane.RawJob, file report.File) ([]byte, error) {
+	var reading sync.Mutex // an earlier read must not overwrite a later one
+	readCost := func() {
+		reading.Lock()
+		defer reading.Unlock()
+		if reported, _ := file.Read(); reported.Cost != nil { // the final read logs invalid lines
+			_ = job.SetCost(*reported.Cost)
+		}
+	}
+	server, err := resume.Listen(ctx, file.Dir, resume.Attempt{Job: job, ReadCost: readCost, NoChildren: e.noChildren})
+	if err != nil {
+		e.noSockets.Do(func() {
+			e.log.Warn("cannot create "+resume.Variable+", so fairlane run fails; set TMPDIR to a directory that supports Unix sockets", "err", err)
+		})
+		return command.Run(ctx, append(env, resume.Variable+"="), job.Payload)
+	}
+	command.Linger = server.AwaitSteps
+	result, err := command.Run(ctx, append(env, resume.Variable+"="+server.Path()), job.Payload)
+	if err := server.Close(); err != nil {
+		e.log.Warn("cannot remove "+resume.Variable, "job", job.ID, "err", err)
+	}
+	if exit, ok := errors.AsType[*shell.ExitError](err); ok && exit.Code == shell.ExitDiscard {
+		err = server.Blame(err)
+	}
+	return result, err
 }

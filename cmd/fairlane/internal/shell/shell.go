@@ -45,6 +45,9 @@ type Command struct {
 	Stderr io.Writer
 	// OnAbort registers what kills the run when this process is told to end at once, until the function given back is called; nil: nothing does.
 	OnAbort func(kill func()) (done func())
+	// Linger, if set, is called when the command has exited. The processes that it left keep running
+	// until Linger returns, which it must do when ctx is done.
+	Linger func(ctx context.Context, failed bool)
 }
 
 // ExitError is a command that ended with another code than 0, or by a signal (code -1).
@@ -144,6 +147,9 @@ func (c Command) Run(ctx context.Context, env []string, payload []byte) ([]byte,
 func (c Command) await(ctx context.Context, tree *tree, read <-chan struct{}) end {
 	select {
 	case last := <-tree.ended:
+		if c.Linger != nil {
+			c.Linger(ctx, last.status != 0)
+		}
 		select {
 		case <-read:
 		case <-time.After(c.Grace):
