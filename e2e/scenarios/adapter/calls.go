@@ -18,8 +18,10 @@ type options struct {
 	Key       string   `json:"key"`
 	TimeoutMs int64    `json:"timeoutMs"`
 
-	ID    string `json:"id"` // of a job
-	Bytes int    `json:"bytes"`
+	ID    string          `json:"id"` // of a job
+	Bytes int             `json:"bytes"`
+	Fresh bool            `json:"fresh"`
+	Value json.RawMessage `json:"value"`
 
 	newJob
 	Jobs         []newJob `json:"jobs"`
@@ -163,16 +165,26 @@ func aboutJob(ctx context.Context, c *client, call string, o options) (any, erro
 		return map[string]any{
 			"id": strconv.FormatUint(job.GetId(), 10), "state": stateOf(job.GetState()), "attempt": job.GetAttempt(), "charged": job.GetCharged(),
 			"error": job.GetError(), "worker": job.GetWorker(), "fence": strconv.FormatUint(job.GetFence(), 10), "result": orNull(job.GetResult()),
+			"totalCost": job.GetTotalCost(), "suspended": job.GetSuspension() != nil, "parent": strconv.FormatUint(job.GetParent(), 10),
 		}, nil
 	case "cancel":
 		did, err := c.Cancel(ctx, id)
 		return map[string]any{"cancelled": did}, err
 	case "retry":
-		job, err := c.Retry(ctx, id)
+		retry := c.Retry
+		if o.Fresh {
+			retry = c.RetryFresh
+		}
+		job, err := retry(ctx, id)
 		if err != nil {
 			return nil, err
 		}
 		return map[string]any{"id": idText(job.ID)}, nil
+	case "signal":
+		stored, err := c.Signal(ctx, id, o.Name, o.Value)
+		return map[string]any{"stored": stored}, err
+	case "checkpoints":
+		return checkpoints(ctx, c, id)
 	case "output":
 		return read(ctx, c, id, o.Bytes)
 	}

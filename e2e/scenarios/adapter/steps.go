@@ -18,7 +18,7 @@ func stateOf(s fairlane.State) string {
 
 // steps is the handler of all jobs: it does what their payload says.
 func (a *adapter) steps(ctx context.Context, job *fairlane.RawJob) (result []byte, err error) {
-	event := func(name, why string) {
+	event := func(name, why, step string) {
 		var fire int64
 		if !job.FireTime.IsZero() {
 			fire = job.FireTime.UnixMilli()
@@ -26,22 +26,25 @@ func (a *adapter) steps(ctx context.Context, job *fairlane.RawJob) (result []byt
 		tell(map[string]any{
 			"event": name, "job": idText(job.ID), "attempt": job.Attempt, "fence": strconv.FormatUint(uint64(job.Fence), 10), "queue": job.Queue,
 			"why": why, "fireMs": fire, "at": float64(time.Now().UnixMicro()) / 1e6,
-			"limitedBy": append([]string{}, job.LimitedBy...), "cost": job.Cost, "affinity": job.Affinity,
+			"limitedBy": append([]string{}, job.LimitedBy...), "cost": job.Cost, "affinity": job.Affinity, "name": step,
 		})
 	}
-	event("started", "")
+	event("started", "", "")
 	defer func() {
 		why := "returned"
 		if err != nil {
 			why = string(fairlane.ReasonOf(err))
 			if ctx.Err() != nil {
-				event("stopped", why)
+				event("stopped", why, "")
 			}
 			if why == "" {
 				why = fmt.Sprintf("%T", err)
 			}
 		}
-		event("ended", why)
+		if errors.Is(err, fairlane.ErrSuspended) {
+			why = "suspended"
+		}
+		event("ended", why, "")
 	}()
 	var args struct {
 		Do [][]json.RawMessage `json:"do"`
@@ -49,7 +52,14 @@ func (a *adapter) steps(ctx context.Context, job *fairlane.RawJob) (result []byt
 	if err := json.Unmarshal(job.Payload, &args); err != nil {
 		return nil, fairlane.Discard(err)
 	}
-	for _, step := range args.Do {
+	run := &attempt{adapter: a, job: job, children: map[string]fairlane.Child[fairlane.Raw]{}, ran: func(step string) { event("step", "", step) }}
+	return run.perform(ctx, args.Do)
+}
+
+// perform runs a list of steps, and returns the value of its "return".
+func (r *attempt) perform(ctx context.Context, steps [][]json.RawMessage) (json.RawMessage, error) {
+	values := []any{}
+	for _, step := range steps {
 		var word string
 		if len(step) == 0 || json.Unmarshal(step[0], &word) != nil {
 			return nil, fairlane.Discard(errors.New("a step is a list that begins with a word"))
@@ -61,8 +71,15 @@ func (a *adapter) steps(ctx context.Context, job *fairlane.RawJob) (result []byt
 			length, err := strconv.Atoi(string(step[1]))
 			return []byte(`"` + strings.Repeat("a", length) + `"`), err
 		}
-		if err := a.do(ctx, job, word, step[1:]); err != nil {
+		if word == "return_all" {
+			return json.Marshal(values)
+		}
+		value, err := r.resumable(ctx, word, step[1:])
+		if err != nil {
 			return nil, err
+		}
+		if value != nil {
+			values = append(values, value)
 		}
 	}
 	return []byte("null"), nil
@@ -108,6 +125,11 @@ func (a *adapter) do(ctx context.Context, job *fairlane.RawJob, word string, res
 		job.Progress(number, message)
 		return nil
 	case "fail":
+		return errors.New(text)
+	case "fail_once":
+		if job.Attempt > 1 {
+			return nil
+		}
 		return errors.New(text)
 	case "retry_after":
 		return fairlane.RetryAfter(wait, errors.New("again later"))
