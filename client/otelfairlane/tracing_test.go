@@ -42,6 +42,7 @@ func TestOutcomes(t *testing.T) {
 		{err: errors.New("failure"), status: codes.Error},
 		{err: context.Canceled, cause: fairlane.ErrClaimLost, status: codes.Error},
 		{err: fairlane.Snooze(0), interrupted: "Snooze"},
+		{err: fairlane.ErrSuspended, interrupted: "Suspended"},
 		{err: fairlane.GiveBack(0, nil), interrupted: "GiveBack"},
 		{err: context.Canceled, cause: fairlane.ErrCancelled, interrupted: "Cancelled"},
 		{err: context.Canceled, cause: fairlane.ErrDraining, interrupted: "Draining"},
