@@ -3,6 +3,7 @@
 //
 //	go run . paint "a red fox"        # enqueues a picture and prints its job ID
 //	go run . album pets.zip cat dog   # paints a batch of pictures and saves them as an archive
+//	go run . book moon sun            # orders a book, which waits for the signal "approved"
 //	go run . wall                     # shows the queue as this user may see it
 //	go run . print                    # runs the painter, a worker, until Ctrl-C
 package main
@@ -49,6 +50,12 @@ func run(ctx context.Context, args []string) error {
 		if len(args) > 1 {
 			return orderAlbum(ctx, cluster, args[1], args[2:])
 		}
+	case "book":
+		job, err := makeBook.Enqueue(ctx, cluster, args[1:])
+		if err == nil {
+			fmt.Println(job.ID)
+		}
+		return err
 	case "wall":
 		return wall(ctx, cluster)
 	case "print":
@@ -57,9 +64,10 @@ func run(ctx context.Context, args []string) error {
 			return "[" + job.Args.Text + "]", nil
 		})
 		makeZip.Handle(w, zipPictures)
+		makeBook.Handle(w, writeBook)
 		return w.Run(ctx)
 	}
-	return fmt.Errorf("usage: studio paint TEXT | album FILE TEXT... | wall | print")
+	return fmt.Errorf("usage: studio paint TEXT | album FILE TEXT... | book TEXT... | wall | print")
 }
 
 // wall prints the number of pending pictures, and how many of them belong to the caller.
