@@ -6,10 +6,14 @@
 // instead is a step that failed.
 package resume
 
-import "time"
+import (
+	"time"
+
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/supervise"
+)
 
 // Variable is the environment variable with the path of the attempt's socket.
-const Variable = "FAIRLANE_RUN"
+const Variable = supervise.SocketVariable
 
 // Op is the type of a request.
 type Op string

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/fairlane-scheduler/fairlane/client"
+	"github.com/fairlane-scheduler/fairlane/cmd/fairlane/internal/supervise"
 	fairlanev1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/v1"
 )
 
@@ -60,7 +61,7 @@ type Server struct {
 func Listen(ctx context.Context, dir string, attempt Attempt) (_ *Server, err error) {
 	s := &Server{attempt: attempt}
 	if len(dir+"/run") > maxSocketPath {
-		if s.ownDir, err = os.MkdirTemp("/tmp", "fairlane-run-"); err != nil {
+		if s.ownDir, err = os.MkdirTemp("/tmp", supervise.SocketDirPrefix); err != nil {
 			return nil, err
 		}
 		dir = s.ownDir

@@ -32,6 +32,13 @@ const (
 	FileDirPrefix = "fairlane-report-"
 )
 
+// SocketVariable is the environment variable with the path of the attempt's socket. The socket is
+// beside the report file, or else in a directory whose name starts with SocketDirPrefix.
+const (
+	SocketVariable  = "FAIRLANE_RUN"
+	SocketDirPrefix = "fairlane-run-"
+)
+
 // File descriptors of a supervisor, beside those of the command.
 const (
 	orderFile  = 3 // the worker writes orders; at its end the worker is dead
@@ -115,7 +122,8 @@ func supervise(path string, argv []string) {
 				s.sweep()
 			case workerDead:
 				s.kill()
-				removeReport()
+				removeDirOf(FileVariable, FileDirPrefix)
+				removeDirOf(SocketVariable, SocketDirPrefix)
 			default:
 				s.kill()
 			}
@@ -125,8 +133,8 @@ func supervise(path string, argv []string) {
 	}
 }
 
-func removeReport() {
-	if dir := path.Dir(os.Getenv(FileVariable)); strings.HasPrefix(path.Base(dir), FileDirPrefix) {
+func removeDirOf(variable, prefix string) {
+	if dir := path.Dir(os.Getenv(variable)); strings.HasPrefix(path.Base(dir), prefix) {
 		_ = os.RemoveAll(dir) // nobody is left to tell
 	}
 }
