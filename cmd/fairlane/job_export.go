@@ -42,7 +42,7 @@ func exportValues(j *fairlanev1.Job) []any {
 	resultEncoding, result := exportBytes(j.GetResult())
 	var totalCost any
 	costs, parent := json.RawMessage("{}"), ""
-	if j.TotalCost != nil {
+	if j != nil && j.TotalCost != nil {
 		totalCost = j.GetTotalCost()
 	}
 	if len(j.GetAttemptCosts()) > 0 {

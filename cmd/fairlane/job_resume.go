@@ -136,7 +136,7 @@ func resumeRows(w io.Writer, j *fairlanev1.Job) {
 	if j.GetCheckpoints() != 0 {
 		row(w, "checkpoints", j.GetCheckpoints())
 	}
-	if j.TotalCost != nil {
+	if j != nil && j.TotalCost != nil {
 		var attempts []string
 		for _, n := range slices.Sorted(maps.Keys(j.GetAttemptCosts())) {
 			attempts = append(attempts, fmt.Sprintf("attempt %d: %d", n, j.GetAttemptCosts()[n]))

@@ -18,7 +18,7 @@ import (
 
 func newRunCmd(a *app) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "run", Short: "Use steps, children and signals in a command under fairlane work",
+		Use: "run", Short: "Run steps and wait for children or signals, in a command under fairlane work",
 		Long: `Use steps, cursors, children and signals in a command that "fairlane work" runs, so that a failure costs
 only the step that failed. These commands reach the worker through the socket in FAIRLANE_RUN, and
 ignore the connection settings. See docs/cli.md#resumable-commands.

@@ -21,7 +21,7 @@ var notForChildren = strings.Fields("user idempotency-key unique unique-until de
 
 func newRunEnqueueCmd(a *app) *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "enqueue NAME KIND [JSON | @FILE | -]", Short: "Enqueue a child of the job, once", Args: cobra.RangeArgs(2, 3),
+		Use: "enqueue NAME KIND [JSON | @FILE | -]", Short: "Add a child to the job, once", Args: cobra.RangeArgs(2, 3),
 		Long: `Enqueue a child of the job, unless an earlier attempt has enqueued one with this NAME. The payload and
 the options are those of "fairlane enqueue", and the child belongs to the job's user. Nothing is
 printed. Every attempt must run this command, and then "fairlane run wait NAME" before it succeeds.

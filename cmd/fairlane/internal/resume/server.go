@@ -225,7 +225,7 @@ func (s *Server) do(req Request, run func(context.Context) (fairlane.Raw, error)
 		value, err := fairlane.WaitForSignal[fairlane.Raw](ctx, job, name, req.Timeout)
 		return [][]byte{value}, err
 	}
-	return nil, fmt.Errorf("the worker does not know the request %q; use the same release of fairlane for the worker and its command", req.Op)
+	return nil, fmt.Errorf("the worker does not know the request %q; the worker and its command must use the same release", req.Op)
 }
 
 func (s *Server) enqueue(name string, req Request) error {
