@@ -80,11 +80,12 @@ func (w *pipelines) observe(c *logv1.Command, res *logv1.Result, out fsm.Outcome
 		}
 	}
 	for _, e := range out.Events {
-		if s := w.ofJob[uint64(e.Job)]; e.Kind == fsm.JobReady && s.job == uint64(e.Job) && !s.started {
+		if s := w.ofJob[uint64(e.Job)]; e.Kind == fsm.JobReady && s.waits != nil {
+			s.started = true // a restore can start a job without an event
+			w.checkResumption(s)
+		} else if e.Kind == fsm.JobReady && s.job == uint64(e.Job) && !s.started {
 			s.started = true
 			w.checkStart(s)
-		} else if e.Kind == fsm.JobReady && s.waits != nil {
-			w.checkResumption(s)
 		}
 	}
 	if claim := res.GetClaim(); claim.GetFence() != 0 {
