@@ -78,9 +78,9 @@ func TestCallbackUnderWork(t *testing.T) {
 	}
 	k.work("gpu", "--lanes", "books:1", "--kind", "report", "--", "sh", "-c", `"$0" job results "$FAIRLANE_JOB_ID" -e "$1" --api-key-file "$2" --export jsonl`,
 		program, k.api, file(t, "key", k.keys["gpu"]))
-	web(exitOK, "job wait 2", `\"id\":\"1\"`, `\"state\":\"failed\"`)
+	web(exitOK, "job wait 2 -o json", `"id": "1"`, `"state": "failed"`)
 	web(exitOK, "job repair 1", "3 2 jobs retried")
-	web(exitOK, "job wait 4", `\"id\":\"3\"`, `\"state\":\"succeeded\"`)
+	web(exitOK, "job wait 4 -o json", `"id": "3"`, `"state": "succeeded"`)
 
 	for flags, want := range map[string]string{
 		"--on-finish=": "expected the callback's kind", `--on-finish {"a":1}`: "--on-finish-payload", "--on-finish-queue q": "require --on-finish",
