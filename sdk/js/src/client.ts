@@ -344,8 +344,8 @@ export class Client implements AsyncDisposable {
     return out;
   }
 
-  /** unlessAborted waits for the application's own code: a schema, a codec or a store. */
-  private async unlessAborted<T>(work: Promise<T>, o: Cancel): Promise<T> {
+  /** @internal unlessAborted waits for the application's own code: a schema, a codec or a store. */
+  async unlessAborted<T>(work: Promise<T>, o: Cancel): Promise<T> {
     const either = span([o.signal, this.link.closed]);
     try {
       return await orAbort(work, either.signal);
@@ -363,6 +363,7 @@ export class Client implements AsyncDisposable {
   async *jobs(filter: JobFilter & Cancel = {}): AsyncGenerator<JobInfo, void, void> {
     checkContext(this.warn, filter, "filter", filterNames);
     const selected = wireFilter(filter);
+    if (selected["parent"]) await this.format.require("the filter parent", filter);
     for (let beforeId = "0"; ;) {
       const request = { filter: selected, beforeId, limit: 1000 };
       const page = await this.read<{ jobs?: Json[]; nextBeforeId?: string }>(
@@ -381,9 +382,12 @@ export class Client implements AsyncDisposable {
     return await this.many("JobService/CancelMany", filter);
   }
 
-  /** Retries the matching failed, timed-out and cancelled jobs and returns their number. */
-  async retryMany(filter: JobFilter & Cancel): Promise<number> {
-    return await this.many("JobService/RetryMany", filter);
+  /** Retries the matching failed, timed-out and cancelled jobs, as `job.retry()` does, and returns their number. */
+  async retryMany(filter: JobFilter & Cancel, o: { fresh?: boolean } = {}): Promise<number> {
+    checkContext(this.warn, o, "write", ["fresh"]);
+    const fresh = flag(o.fresh, "fresh") || undefined;
+    if (fresh) await this.format.require("a fresh retry", filter);
+    return await this.many("JobService/RetryMany", filter, { fresh });
   }
 
   /**
@@ -400,7 +404,7 @@ export class Client implements AsyncDisposable {
    * updates the others and then throws the first refusal.
    */
   async updateMany(filter: JobFilter & Cancel, update: JobUpdate): Promise<number> {
-    return await this.many("JobControlService/UpdateMany", filter, wireUpdate(update));
+    return await this.many("JobControlService/UpdateMany", filter, { update: wireUpdate(update) });
   }
 
   /**
@@ -411,12 +415,13 @@ export class Client implements AsyncDisposable {
     return await this.many("JobControlService/DeleteMany", filter);
   }
 
-  private async many(method: string, filter: JobFilter & Cancel, update?: Json): Promise<number> {
+  private async many(method: string, filter: JobFilter & Cancel, fields?: Json): Promise<number> {
     const selected = bulkFilter(filter);
+    if (selected["parent"]) await this.format.require("the filter parent", filter);
     let changed = 0,
       refused: ErrorBody | undefined;
     for (let beforeId = "0"; ;) {
-      const request = { filter: selected, beforeId, update };
+      const request = { filter: selected, beforeId, ...fields };
       // Sent again it skips what it has changed, so it needs no number.
       const step = await this.read<{ changed?: string; nextBeforeId?: string; refused?: ErrorBody }>(
         method,

@@ -35,10 +35,21 @@ export interface AttemptInfo {
   /** Undefined while the attempt is running. */
   endedAt?: Date;
   durationMs?: number;
-  outcome: "running" | "succeeded" | "failed" | "timed_out" | "lost" | "released" | "snoozed" | "cancelled";
+  outcome:
+    | "running"
+    | "succeeded"
+    | "failed"
+    | "timed_out"
+    | "lost"
+    | "released"
+    | "snoozed"
+    | "suspended"
+    | "cancelled";
   error?: string;
   /** The cluster keeps only the start of the error, or none of it. */
   errorTruncated: boolean;
+  /** What the attempt reported with `run.setCost`, if anything. */
+  cost?: number;
 }
 
 export function wireUpdate(update: JobUpdate): Json {
@@ -81,6 +92,7 @@ export function attemptOf(m: Json): AttemptInfo {
     outcome: m["outcome"] as AttemptInfo["outcome"],
     error: m["error"] as string | undefined,
     errorTruncated: m["errorTruncated"] === true,
+    ...(m["cost"] !== undefined && { cost: Number(m["cost"]) }),
   };
 }
 

@@ -91,7 +91,7 @@ function draftCallback(warn: Warn, given: NonNullable<EnqueueOptions["onFinish"]
 }
 
 /** within says which job an invalid argument belongs to. */
-function within(job: string, error: unknown, more?: Record<string, string>): unknown {
+export function within(job: string, error: unknown, more?: Record<string, string>): unknown {
   if (reasonOf(error) !== "INVALID_ARGUMENT") return error;
   const { message, code, metadata } = error as FairlaneError;
   return new FairlaneError("INVALID_ARGUMENT", `${job}: ${message}`, {
@@ -193,7 +193,7 @@ export async function through(
   for (const one of middleware) if (one.aroundEnqueue) layers.push((next) => one.aroundEnqueue!(jobs, next));
   if (layers.length === 0) return await send(drafts.map(({ message }) => message));
   const jobs: readonly OutgoingJob[] = Object.freeze(
-    drafts.map(({ task, args, options }) => ({ kind: task.kind, args, options: copy(options) })),
+    drafts.map(({ task, args, options }) => ({ kind: task.kind, args, options: copyOptions(options) })),
   );
   let outcomes: Outcome[] | undefined, failure: unknown;
   await around(layers, async () => {
@@ -210,8 +210,8 @@ export async function through(
   return outcomes;
 }
 
-/** copy keeps middleware from changing the task's defaults or the caller's labels. It replaces handles with IDs. */
-function copy(given: EnqueueOptions): EnqueueOptions {
+/** copyOptions keeps middleware from changing the task's defaults or the caller's labels. It replaces handles with IDs. */
+export function copyOptions(given: EnqueueOptions): EnqueueOptions {
   const options = { ...given };
   if (given.after !== undefined) options.after = idsOf(given.after, "after");
   if (given.batch !== undefined) options.batch = idOf(given.batch, "batch");

@@ -11,6 +11,7 @@ export type Reason =
   | "KEY_REUSED"
   | "UNIQUE_CONFLICT"
   | "BATCH_CLOSED"
+  | "CHECKPOINT_LIMIT"
   | "UNKNOWN_QUEUE"
   | "BAD_LANES"
   | "SESSION_REPLACED"
@@ -47,6 +48,9 @@ export type Reason =
   | "NOT_SENT"
   | "OUTPUT_DROPPED"
   | "RESULTS_MISSING"
+  | "CHILD_FAILED"
+  | "SIGNAL_TIMEOUT"
+  | "SUSPENDED"
   | (string & {});
 
 export interface ErrorParts {

@@ -32,10 +32,12 @@ export interface JobFilter {
   retrying?: true;
   /** The members of this batch. */
   batch?: JobRef;
+  /** The children of this job. */
+  parent?: JobRef;
 }
 
 const texts = ["queue", "user", "kind", "schedule"] as const;
-const searches = ["ids", "idempotencyKey", "worker", "errorContains", "retrying", "batch"] as const;
+const searches = ["ids", "idempotencyKey", "worker", "errorContains", "retrying", "batch", "parent"] as const;
 const finishTimes = ["finishedFrom", "finishedBefore"] as const;
 const times = ["enqueuedFrom", "enqueuedBefore", ...finishTimes];
 export const filterNames = [...texts, ...searches, "states", "labels", ...times];
@@ -81,7 +83,7 @@ export function wireFilter(filter: JobFilter): Json {
 function search(name: (typeof searches)[number], value: unknown): unknown {
   if (isEmpty(name, value)) throw unrestricted(name, value);
   if (name === "retrying") return flag(value, name);
-  if (name === "batch") return idOf(value, name);
+  if (name === "batch" || name === "parent") return idOf(value, name);
   if (name !== "ids") return text(value, name);
   if (!Array.isArray(value)) throw invalid(name, `of type ${tagOf(value)}`, "expected an array of job IDs");
   return Array.from(value as string[], (id) => jobId(id));

@@ -3,7 +3,7 @@ import { FairlaneError } from "./errors.js";
 import type { Cancel } from "./job.js";
 import { orAbort, sleep } from "./time.js";
 
-/** pipelineFormat is the format version that introduced repairs, chains and callbacks. */
+/** pipelineFormat is the format version that introduced repairs, chains, callbacks and checkpoints. */
 export const pipelineFormat = 9;
 
 // A cluster that has just started reports its format version only after its nodes have.

@@ -1,4 +1,5 @@
 export type { Batch } from "./batch.js";
+export type { Checkpoint } from "./checkpoints.js";
 export { Client, type ClientOptions, type EventFilter } from "./client.js";
 export type { NewJob } from "./enqueue.js";
 export type { Codec } from "./codec.js";
@@ -36,6 +37,7 @@ export { DirectoryStore, type Store } from "./store.js";
 export { task, type Callback, type EnqueueOptions, type Schema, type Task } from "./task.js";
 export type { TraceContext } from "./trace.js";
 export {
+  type ChildCounts,
   type Event,
   isFinal,
   type JobInfo,

@@ -1,3 +1,4 @@
+import { listCheckpoints, sendSignal, type Checkpoint } from "./checkpoints.js";
 import { OutputReader, type Chunk } from "./chunks.js";
 import type { Client } from "./client.js";
 import {
@@ -163,7 +164,7 @@ export class Job<R = unknown> {
     return sealed === true;
   }
 
-  /** Cancels the job, and a batch's members too. Returns true if this call cancelled it, and false if it had already finished. */
+  /** Cancels the job, and its members and children too. Returns true if this call cancelled it, and false if it had already finished. */
   async cancel(o: Cancel = {}): Promise<boolean> {
     checkContext(this.client.warn, o, "write");
     const answer = await this.client.change<{ cancelled?: boolean }>("JobService/Cancel", { id: this.id }, o);
@@ -172,13 +173,16 @@ export class Job<R = unknown> {
 
   /**
    * Runs a failed, timed-out or cancelled job again as a new job, which takes its place in a chain or batch. If
-   * a retry in that place is unfinished or has succeeded, it returns that one, with `deduplicated` set.
+   * a retry in that place is unfinished or has succeeded, it returns that one, with `deduplicated` set. The
+   * retry inherits the job's checkpoints; `fresh` starts it without them, and cancels the unfinished children.
    */
-  async retry(o: Cancel = {}): Promise<Job<R>> {
-    checkContext(this.client.warn, o, "write");
+  async retry(o: Cancel & { fresh?: boolean } = {}): Promise<Job<R>> {
+    checkContext(this.client.warn, o, "write", ["fresh"]);
+    const fresh = flag(o.fresh, "fresh") || undefined;
+    if (fresh) await this.client.format.require("a fresh retry", o);
     const { id, deduplicated } = await this.client.change<{ id: string; deduplicated?: boolean }>(
       "JobService/Retry",
-      { id: this.id },
+      { id: this.id, fresh },
       o,
     );
     return new Job<R>(this.client, id, deduplicated, this.result);
@@ -214,6 +218,22 @@ export class Job<R = unknown> {
       throw invalid("task", job.task.kind, `job ${this.id} has the kind ${kind}, so pass that task`);
     const { id } = await this.control("RetryWithPayload", await this.client.sealedPayload(job, o), o);
     return new Job(this.client, id as string, false, job.task.result ?? this.result);
+  }
+
+  /**
+   * Sends a signal, which the handler gets from `run.waitForSignal`, even if it waits only later. Returns false if
+   * the signal had already been sent; its first value is kept. After the job has finished or the wait has timed
+   * out, it throws WRONG_STATE.
+   */
+  async signal(name: string, value?: unknown, o: Cancel = {}): Promise<boolean> {
+    checkContext(this.client.warn, o, "write");
+    return await sendSignal(this.client, this.id, name, value, o);
+  }
+
+  /** Lists the job's steps, cursors, children and signals, by type and name. They are deleted when it succeeds. */
+  async checkpoints(o: Cancel & { values?: boolean } = {}): Promise<Checkpoint[]> {
+    checkContext(this.client.warn, o, "read", ["values"]);
+    return await listCheckpoints(this.client, this.id, flag(o.values, "values"), o);
   }
 
   /** Changes the priority or start time of a scheduled or pending job. */

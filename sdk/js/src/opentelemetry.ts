@@ -88,6 +88,7 @@ async function inSpan(
 function interruption(error: unknown, signal: AbortSignal): string | undefined {
   if (!isError(error)) return undefined;
   if (["Snooze", "RateLimited", "GiveBack"].includes(error.name)) return error.name;
+  if (reasonOf(error) === "SUSPENDED") return "Suspended";
   // Node's own functions wrap the signal's reason in an AbortError.
   if (!signal.aborted || (error !== signal.reason && error.cause !== signal.reason)) return undefined;
   const reason = reasonOf(signal.reason);

@@ -51,10 +51,11 @@ export class Payloads {
   }
 
   /** sealJob returns a job as it is sent. A schedule outlives stored objects, so it passes `mayStore` false. */
-  async sealJob(job: Json, mayStore = true): Promise<Json> {
+  async sealJob(job: Json, mayStore = true, maxInline = Infinity): Promise<Json> {
     const store = mayStore ? this.store : undefined,
+      threshold = Math.min(this.threshold, maxInline),
       { json, data } = job as Payload;
-    const small = json !== undefined && (!store || utf8Length(json) <= this.threshold);
+    const small = json !== undefined && (!store || utf8Length(json) <= threshold);
     if ((json ?? data) === undefined || (small && !this.codec)) return job;
     let value: Value =
       json === undefined
@@ -62,7 +63,7 @@ export class Payloads {
         : { bytes: utf8.encode(json), type: "json" };
     if (this.codec && value.bytes.length)
       value = { bytes: await encodeWith(this.codec, value), type: "bytes" };
-    return { ...withoutPayload(job), data: toBase64(await this.put(store, value, "args")) };
+    return { ...withoutPayload(job), data: toBase64(await this.put(store, value, "args", threshold)) };
   }
 
   /** plainJob is sealJob for a client that is not `active`. It does not yield, which keeps calls in order. */
@@ -89,11 +90,12 @@ export class Payloads {
     }
   }
 
-  async sealResult(result: Uint8Array): Promise<Uint8Array> {
+  /** `maxInline` lowers the store's threshold. */
+  async sealResult(result: Uint8Array, maxInline = Infinity): Promise<Uint8Array> {
     // A copy, because the handler could change its array between the checksum and the write.
     const value: Value = { bytes: this.active ? new Uint8Array(result) : (result as Bytes), type: "bytes" };
     if (this.codec && result.length) value.bytes = await encodeWith(this.codec, value);
-    return await this.put(this.store, value, "result");
+    return await this.put(this.store, value, "result", Math.min(this.threshold, maxInline));
   }
 
   async openResult(result: Uint8Array): Promise<Uint8Array> {
@@ -107,9 +109,14 @@ export class Payloads {
   }
 
   /** put returns a value itself, or stores it and returns its reference. */
-  private async put(store: Store | undefined, { bytes, type }: Value, what: string): Promise<Bytes> {
+  private async put(
+    store: Store | undefined,
+    { bytes, type }: Value,
+    what: string,
+    threshold: number,
+  ): Promise<Bytes> {
     // Bytes that only look like a reference, such as a user's upload, must not be followed by the reader.
-    if (!isReference(bytes) && (!store || bytes.length <= this.threshold)) return bytes;
+    if (!isReference(bytes) && (!store || bytes.length <= threshold)) return bytes;
     if (!store) throw lookalike(what);
     if (bytes.length > this.maxSize)
       throw invalid(
@@ -166,7 +173,8 @@ export const bytesOf = (data: string | Uint8Array): Bytes =>
 
 const withoutPayload = ({ json: _json, data: _data, ...rest }: Json): Json => rest;
 
-const isReference = (bytes: Uint8Array) => referenceStart.every((byte, i) => bytes[i] === byte);
+export const isReference = (bytes: Uint8Array): boolean =>
+  referenceStart.every((byte, i) => bytes[i] === byte);
 
 function fieldsOf(reference: Bytes): Json {
   if (reference.length > maxReferenceBytes) return {};

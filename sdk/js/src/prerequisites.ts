@@ -3,6 +3,7 @@ import { explainOldNode } from "./control.js";
 import { FairlaneError } from "./errors.js";
 import type { Cancel } from "./job.js";
 import { checkNames, flag } from "./options.js";
+import type { Payloads } from "./payloads.js";
 import type { Returns } from "./task.js";
 import { resultOf, stateOf, type State } from "./types.js";
 import { fromBase64, type Json } from "./wire.js";
@@ -60,27 +61,27 @@ export async function* readResults(
       .catch(explainOldNode);
     if (page.missing && !allowMissing) throw missingResults(id, page.missing);
     for (const job of page.jobs ?? []) {
-      const text = (name: string) => (job[name] as string | undefined) ?? "";
-      if (job["redacted"]) {
-        if (allowMissing) continue;
-        throw unreadable(id, text("id"));
-      }
-      const state = stateOf(job["state"]),
-        data =
-          state === "succeeded" ? await client.payloads.openResult(fromBase64(text("result"))) : undefined;
-      yield {
-        id: text("id"),
-        origin: text("origin") || text("id"),
-        kind: text("kind"),
-        queue: text("queue"),
-        state,
-        labels: (job["labels"] as Record<string, string> | undefined) ?? {},
-        result: data && (bytes ? data : resultOf(data)),
-        error: text("error"),
-      };
+      if (!job["redacted"]) yield await prerequisiteOf(client.payloads, job, bytes);
+      else if (!allowMissing) throw unreadable(id, job["id"] as string);
     }
     afterId = page.nextAfterId;
   }
+}
+
+export async function prerequisiteOf(payloads: Payloads, job: Json, bytes: boolean): Promise<Prerequisite> {
+  const text = (name: string) => (job[name] as string | undefined) ?? "";
+  const state = stateOf(job["state"]),
+    data = state === "succeeded" ? await payloads.openResult(fromBase64(text("result"))) : undefined;
+  return {
+    id: text("id"),
+    origin: text("origin") || text("id"),
+    kind: text("kind"),
+    queue: text("queue"),
+    state,
+    labels: (job["labels"] as Record<string, string> | undefined) ?? {},
+    result: data && (bytes ? data : resultOf(data)),
+    error: text("error"),
+  };
 }
 
 function missingResults(id: string, missing: string): FairlaneError {

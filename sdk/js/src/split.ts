@@ -37,7 +37,7 @@ export const requestBytes = (job: Json): number => utf8Length(JSON.stringify(job
 export const callbackOf = (job: Json): Json | undefined => job["onFinish"] as Json | undefined;
 
 /** payloadBytes is the size of a job's arguments as the cluster counts it. */
-function payloadBytes(job: Json): number {
+export function payloadBytes(job: Json): number {
   const { json, data = "" } = job as { json?: string; data?: string };
   if (json !== undefined) return utf8Length(json);
   return (data.length / 4) * 3 - (data.endsWith("==") ? 2 : data.endsWith("=") ? 1 : 0);

@@ -57,7 +57,7 @@ export interface Returns<R> {
 
 /** What `enqueue` takes: the input type, and also the output type if its JSON form is valid input. */
 export type Input<A, I> = I | ([A] extends [I] ? never : [AsJSON<A>] extends [I] ? A : never);
-type AsJSON<T> = T extends { toJSON(): infer J }
+export type AsJSON<T> = T extends { toJSON(): infer J }
   ? J
   : T extends object
     ? { [K in keyof T]: AsJSON<T[K]> }
@@ -112,13 +112,13 @@ export function task<A = unknown, R = void, I = A>(
 }
 
 /** payloadOf encodes arguments. A Uint8Array is copied and sent as bytes, and everything else as JSON. */
-export function payloadOf(args: unknown, lost: (loss: Loss) => void): Json {
+export function payloadOf(args: unknown, lost: (loss: Loss) => void, field = "args"): Json {
   // The cluster does not distinguish empty bytes from no arguments.
   if (isBytes(args)) return args.length ? { data: new Uint8Array(args) } : {};
   if (args === undefined) return {};
-  const json = encode(args, "args", lost);
+  const json = encode(args, field, lost);
   // Nothing is left of a promise or a Response, so no handler can use it. Without `lost`, encode throws.
-  if (json === "{}" && tagOf(args) !== "Object") encode(args, "args");
+  if (json === "{}" && tagOf(args) !== "Object") encode(args, field);
   return { json };
 }
 

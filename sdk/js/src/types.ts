@@ -48,6 +48,12 @@ export interface Prerequisites {
   source?: string;
 }
 
+/** Counts a job's children by outcome. */
+export type ChildCounts = Pick<
+  Prerequisites,
+  "total" | "unfinished" | "succeeded" | "failed" | "timedOut" | "cancelled"
+>;
+
 /** The cluster's record of a job. 64-bit IDs are strings. */
 export interface JobInfo {
   id: string;
@@ -120,6 +126,20 @@ export interface JobInfo {
   retriedAs?: string;
   /** The ID of the newer debounced job with the same unique key. This job starts no further attempt. */
   supersededBy?: string;
+  /** In a child, the first ID of the job that enqueued it, and the name that it gave the child. */
+  parent?: string;
+  childName?: string;
+  /** Set for a job that has enqueued a child. */
+  children?: ChildCounts;
+  /** The ID of the child whose outcome failed the job. */
+  failedChild?: string;
+  /** The number of the job's steps, cursors, children and signals, if it has any. */
+  checkpoints?: number;
+  /** Set while the job waits for `signal`, which times out at `dueAt`, or without `signal` for its children. */
+  suspension?: { signal?: string; since: Date };
+  /** The sum of the costs that the attempts reported, and the latest 32 of them by attempt number. */
+  totalCost?: number;
+  attemptCosts?: Record<number, number>;
   by?: string;
   cancelledBy?: string;
   /** The job belongs to someone else, so only its ID, queue, state and times are included. */
@@ -154,15 +174,40 @@ export function flowOf(job: Json): Pick<JobInfo, "limitedBy" | "cost" | "affinit
   return defined({ limitedBy, cost: cost === undefined ? undefined : Number(cost), affinity });
 }
 
-export function prerequisitesOf(m: Json): Prerequisites {
+function countsOf(m: Json): ChildCounts {
   const count = (name: string) => Number(m[name] ?? 0);
-  return defined({
+  return {
     total: count("total"),
     unfinished: count("unfinished"),
     succeeded: count("succeeded"),
     failed: count("failed"),
     timedOut: count("timedOut"),
     cancelled: count("cancelled"),
+  };
+}
+
+/** resumeOf returns those of a job's fields about checkpoints and costs that are set. */
+function resumeOf(m: Json): Partial<JobInfo> {
+  const { parent, childName, failedChild, checkpoints } = m as Partial<JobInfo>,
+    { children, suspension, attemptCosts } = m as Record<string, Wire | undefined>;
+  return defined({
+    parent,
+    childName,
+    failedChild,
+    checkpoints,
+    children: children && countsOf(children),
+    suspension:
+      suspension &&
+      defined({ signal: suspension["signal"], since: new Date(Number(suspension["sinceMs"] ?? 0)) }),
+    totalCost: m["totalCost"] === undefined ? undefined : Number(m["totalCost"]),
+    attemptCosts:
+      attemptCosts && Object.fromEntries(Object.entries(attemptCosts).map(([n, cost]) => [n, Number(cost)])),
+  });
+}
+
+export function prerequisitesOf(m: Json): Prerequisites {
+  return defined({
+    ...countsOf(m),
     isBatch: m["isBatch"] === true,
     open: m["open"] === true,
     sealBy: time(m["sealByMs"]),
@@ -219,6 +264,7 @@ export function jobInfo(m: Json): JobInfo {
     retryOf: text["retryOf"],
     retriedAs: text["retriedAs"],
     supersededBy: text["supersededBy"],
+    ...resumeOf(m),
     by: text["by"],
     cancelledBy: text["cancelledBy"],
     redacted: m["redacted"] === true,
@@ -272,7 +318,7 @@ export interface Why {
   steps: { rule: string; at: Date; text: string; worker?: string; attempt?: number }[];
   /** Whether a hold, a back-off, a limit, an affinity or a share can change the claims ahead, or `start`. */
   estimated: boolean;
-  /** For a job that waits for prerequisites, the unfinished job or unsealed batch that holds it up, at any depth. */
+  /** For a job that waits for prerequisites or children, the unfinished job or unsealed batch that holds it up, at any depth. */
   blockedBy?: string;
   /** For a job that a prerequisite's outcome cancelled, up to 10 unsuccessful jobs that must be retried first. */
   needsRetry?: string[];

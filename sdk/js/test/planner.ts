@@ -1,7 +1,7 @@
 // Handlers of batch-retries.test.ts, which run both on the main thread and in a handler thread.
 import { setTimeout } from "node:timers/promises";
 import { Client, reasonOf, type Batch } from "../src/index.js";
-import { Discard, Snooze, type Run } from "../src/worker/index.js";
+import { Discard, Snooze, type ResumableRun } from "../src/worker/index.js";
 
 /** Plan says how `plan` fills its batch, and what goes wrong halfway in each attempt. */
 export interface Plan {
@@ -40,7 +40,7 @@ async function fill(batch: Batch, queue: string, halfway: () => unknown, catches
   await batch.enqueue("echo", 1, options);
 }
 
-async function planWith(client: Client, { key, faults }: Plan, run: Run): Promise<unknown> {
+async function planWith(client: Client, { key, faults }: Plan, run: ResumableRun): Promise<unknown> {
   const { queue } = run,
     fault = run.origin === run.id || !key ? faults[run.attempt - 1] : undefined;
   const build = (halfway: () => unknown) =>
@@ -63,7 +63,7 @@ async function planWith(client: Client, { key, faults }: Plan, run: Run): Promis
 }
 
 /** plan closes its client before the attempt's outcome is known. */
-export async function plan(args: Plan, run: Run): Promise<unknown> {
+export async function plan(args: Plan, run: ResumableRun): Promise<unknown> {
   await using client = new Client({ endpoints: args.endpoint, codec: salted });
   return await planWith(client, args, run);
 }

@@ -1,44 +1,16 @@
 // The adapter of this package for the scenarios of all SDKs; sdk/scenarios/README.md has the protocol.
 // After ./ci: node build/test/scenario.js
 import { createInterface } from "node:readline";
-import {
-  Client,
-  type EnqueueOptions,
-  type EventFilter,
-  type FairlaneError,
-  type Schedule,
-  task,
-} from "../src/index.js";
+import { Client, type EventFilter, type FairlaneError, type Schedule, task } from "../src/index.js";
 import { Worker, type WorkerEvent } from "../src/worker/index.js";
 import { decode } from "../src/json.js";
+import { made, word, type Options } from "./made.js";
 import { goOn, steps, tell } from "./steps.js";
-
-type Options = Record<string, unknown>;
 
 const clients = new Map<string, Client>();
 const workers = new Map<string, Worker>();
 const runs = new Map<string, Promise<void>>();
 
-/** made is a job of the API as this SDK takes it. */
-function made(job: Options) {
-  const { kind, json, limits, runAtMs, onTimeout, ...rest } = {
-    ...job,
-    ...(job["limits"] as Options | undefined),
-  };
-  const options: Options = { ...rest };
-  for (const [name, value] of Object.entries(rest))
-    if (/Ms$|Bytes$/.test(name)) options[name] = Number(value);
-  if (runAtMs !== undefined) options["runAt"] = new Date(Number(runAtMs));
-  if (onTimeout !== undefined) options["onTimeout"] = word(onTimeout);
-  void limits;
-  return {
-    task: kind as string,
-    args: decode((json as string | undefined) ?? "null"),
-    options: options as EnqueueOptions,
-  };
-}
-
-const word = (name: unknown) => (name as string).replace(/^(ON_TIMEOUT|CATCH_UP|OVERLAP)_/, "").toLowerCase();
 const problem = (error: unknown) => {
   const { reason, code, name, message } = error as FairlaneError;
   return { reason: reason ?? name, code: code ?? "", message };
@@ -137,11 +109,18 @@ async function aboutJob(name: string, client: Client, o: Options): Promise<unkno
   const signal = o["timeoutMs"] === undefined ? undefined : AbortSignal.timeout(Number(o["timeoutMs"]));
   if (name === "wait") return await job.wait({ signal });
   if (name === "cancel") return { cancelled: await job.cancel() };
-  if (name === "retry") return { id: (await job.retry()).id };
+  if (name === "retry") return { id: (await job.retry({ fresh: o["fresh"] === true })).id };
+  if (name === "signal") return { stored: await job.signal(o["name"] as string, o["value"]) };
+  if (name === "checkpoints") return (await job.checkpoints()).map(({ type, name }) => ({ type, name }));
   if (name === "get") {
-    const { id, state, attempt, charged, error, worker, fence, result } = await job.get();
+    const { id, state, attempt, charged, error, worker, fence, result, ...rest } = await job.get();
+    const resumed = {
+      totalCost: rest.totalCost ?? 0,
+      suspended: !!rest.suspension,
+      parent: rest.parent ?? "0",
+    };
     const value = result.length ? decode(Buffer.from(result).toString()) : null;
-    return { id, state, attempt, charged, error, worker, fence, result: value };
+    return { id, state, attempt, charged, error, worker, fence, result: value, ...resumed };
   }
   if (name !== "output") throw new Error(`no call is named ${name}`);
   let parts: Uint8Array[] = [],

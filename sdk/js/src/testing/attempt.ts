@@ -6,7 +6,9 @@ import type { Json } from "../wire.js";
 import { current } from "../worker/current.js";
 import { execute, type Handling } from "../worker/execute.js";
 import type { Outcome } from "../worker/messages.js";
+import type { Backend } from "../worker/resume/claim.js";
 import { Running } from "../worker/run.js";
+import { FakeCheckpoints } from "./checkpoints.js";
 import { isUnfinished, limitsOf, maxAttemptsOf, setStart, wire, type Entry } from "./entry.js";
 
 // One attempt of a job in the fake cluster.
@@ -22,8 +24,9 @@ export async function attempt(
   fence: string,
   handling: Handling,
   client: Client,
+  call: Backend["call"],
 ): Promise<Outcome | undefined> {
-  const running = begin(entry, fence, client),
+  const running = begin(entry, fence, client, call),
     maxRunMs = Number(limitsOf(entry).maxRunMs ?? 0),
     began = performance.now();
   const executed = current.run(running, () => execute(running, handling, client));
@@ -42,7 +45,7 @@ export async function attempt(
   return undefined;
 }
 
-function begin(entry: Entry, fence: string, client: Client): Running {
+function begin(entry: Entry, fence: string, client: Client, call: Backend["call"]): Running {
   const { job, times, clock } = entry,
     startedMs = clock.now(entry);
   let written = 0;
@@ -55,6 +58,11 @@ function begin(entry: Entry, fence: string, client: Client): Running {
       running.has((written += data.length));
     },
     results: (query) => readResults(client, job.id, query, running.signal()),
+    backend: () => {
+      const { payloads, middleware } = client,
+        stop = (status: string) => running.stop(status === "LOST" ? "LOST_CLAIM" : "CANCELLED");
+      return { session: "1", leaseMs: Infinity, payloads, middleware, call, stop };
+    },
     stray: (error) => client.log("warn", strayMessage, { job: job.id }, error),
     progress: (fraction, message) => {
       if (running.stoppedAt === undefined) entry.progress = { fraction, message, atMs: clock.now(entry) };
@@ -72,6 +80,7 @@ export function endAttempt(entry: Entry, outcome: Outcome | undefined): void {
   const isLast = () => ++entry.charged >= maxAttemptsOf(entry);
   entry.active = false;
   job.output = Buffer.concat(entry.output).toString();
+  if (outcome && entry.running!.cost !== undefined) entry.attempts.at(-1)!["cost"] = entry.running!.cost;
   let delayMs = 0;
   if (!isUnfinished(entry)) record("cancelled");
   else if (!outcome) {
@@ -83,13 +92,15 @@ export function endAttempt(entry: Entry, outcome: Outcome | undefined): void {
     record("succeeded");
     entry.result = new Uint8Array(outcome.result);
     job.result = Buffer.from(entry.result).toString();
+    if (entry.resume) entry.resume.checkpoints = new FakeCheckpoints();
     entry.end("SUCCEEDED", endedMs);
   } else if ("error" in outcome) {
     record("failed", { error: (job.error = outcome.error) });
+    if (outcome.cause) entry.message["failedChild"] = outcome.cause;
     if (isLast() || outcome.discard) entry.end("FAILED", endedMs);
     delayMs = outcome.retryAfterMs ?? backoff(entry);
   } else {
-    record("snoozeMs" in outcome ? "snoozed" : "released");
+    record("snoozeMs" in outcome ? "snoozed" : "suspend" in outcome ? "suspended" : "released");
     if ("snoozeMs" in outcome) delayMs = outcome.snoozeMs;
   }
   if (!isUnfinished(entry)) return;

@@ -2,13 +2,14 @@ import { clearInterval, setInterval } from "node:timers";
 import { setImmediate } from "node:timers/promises";
 import { Client, type ClientOptions } from "../client.js";
 import { FairlaneError, invalid } from "../errors.js";
+import { pipelineFormat } from "../format.js";
 import { checkNames, defined } from "../options.js";
 import type { AnyTask, Task } from "../task.js";
 import { orAbort } from "../time.js";
 import type { TraceContext } from "../trace.js";
 import { fromBase64, toBase64, type Json } from "../wire.js";
 import type { Handler, Handling } from "../worker/execute.js";
-import type { Run } from "../worker/run.js";
+import type { ResumableRun } from "../worker/resume/types.js";
 import { serve } from "./api.js";
 import { attempt, endAttempt } from "./attempt.js";
 import { Clock } from "./clock.js";
@@ -20,9 +21,20 @@ import {
   unlinked,
   withPrerequisites,
 } from "./dependencies.js";
-import { isBlocked, limitsOf, linksOf, setStart, wire, wireState, type Entry } from "./entry.js";
+import {
+  isBlocked,
+  isSuspended,
+  isUnfinished,
+  limitsOf,
+  linksOf,
+  setStart,
+  wire,
+  wireState,
+  type Entry,
+} from "./entry.js";
 import { FakeLimits } from "./flow.js";
 import { checkJob } from "./limits.js";
+import { currentOf, FakeResume, listChildren } from "./resume.js";
 import { checkDuplicate, debounce, holdsKey, optionsOf, supersede, uniqueKey } from "./unique.js";
 import { Differences, expiry, isOverdue, Unsupported } from "./unsupported.js";
 
@@ -87,6 +99,9 @@ const pollMs = 20;
  * Unique jobs, dependencies and batches work as in a cluster, except for retries in place, repairs, chains and
  * `onFinish`. Debouncing and the expiry of an unsealed batch use the same clock.
  *
+ * Handlers can use steps, children and signals. Waiting for a job does not skip to the timeout of a signal,
+ * so call `advance` for that.
+ *
  *     const fake = new FakeCluster().handle(resize, () => ({ path: "x" }));
  *     await myRoute(fake.client);
  *     assert.equal(fake.jobs[0].user, "ana");
@@ -105,6 +120,23 @@ export class FakeCluster {
     (id, user) => this.find({ id }, user),
     (entry) => void this.run(entry),
   );
+  private readonly resume = new FakeResume({
+    now: () => this.limits.now,
+    add: (message) => {
+      this.check(message, { keys: new Map(), holders: new Map() });
+      const entry = this.create(message);
+      this.dependencies.link(entry);
+      return entry;
+    },
+    // Later, so that a child does not run inside its parent's request.
+    start: (entry) => {
+      this.dependencies.report([entry]); // a failed sibling can have cancelled it
+      queueMicrotask(() => void this.run(entry));
+    },
+    cancel: (entry) => this.dependencies.stop(entry, "CANCELLED"),
+  });
+  /** watchers are called after each suspension. */
+  private readonly watchers = new Set<() => void>();
   /** awaited has a job once for each caller that waits for it to finish. */
   private readonly awaited: Entry[] = [];
   /** limited has the jobs that a limit or a debounce keeps from starting. */
@@ -121,7 +153,7 @@ export class FakeCluster {
 
   /** `handlers` maps kinds to handlers. Each gets the output of the schema that its job was enqueued with. */
   constructor(
-    private readonly handlers: Record<string, (args: never, run: Run) => unknown> = {},
+    private readonly handlers: Record<string, (args: never, run: ResumableRun) => unknown> = {},
     options: FakeOptions = {},
   ) {
     checkNames(options, optionNames);
@@ -152,10 +184,14 @@ export class FakeCluster {
           wire,
         ),
       SealBatch: (request) => this.dependencies.seal(this.find(request)),
-      ListPrerequisites: (request) => listPrerequisites(this.find(request), request),
-      Retry: (request) => this.retry(this.seen(request)),
+      ListPrerequisites: (request) =>
+        (request["children"] ? listChildren : listPrerequisites)(this.find(request), request),
+      ListCheckpoints: (request) => this.resume.list(this.find(request), request),
+      SignalJob: (request) => this.resume.signal(this.find(request), request),
+      Status: () => ({ clusterRules: pipelineFormat }),
+      Retry: (request) => this.retry(this.seen(request), request["fresh"] === true),
       RetryWithPayload: ({ id, json, data }) =>
-        this.retry(this.seen({ id }), { json, data: data || undefined }),
+        this.retry(this.seen({ id }), true, { json, data: data || undefined }),
       UpdateJob: (request) => this.update(this.changing(request), request["update"] as Json),
       DeleteJob: (request) => this.delete(this.seen(request)),
       ListAttempts: (request) => ({ attempts: this.seen(request).attempts }),
@@ -172,11 +208,32 @@ export class FakeCluster {
   }
 
   /** Registers a handler, as `Worker.handle` does. Pending jobs of its kind start to run. */
-  handle<A, R>(task: Task<A, R> | string, f: (args: A, run: Run) => R | Promise<R>): this {
+  handle<A, R>(task: Task<A, R> | string, f: (args: A, run: ResumableRun) => R | Promise<R>): this {
     if (typeof task === "string") this.handled.set(task, { handler: f as Handler });
     else this.handled.set(task.kind, { task, handler: f as Handler });
     for (const job of this.jobs) void this.run(this.entries.get(job)!);
     return this;
+  }
+
+  /** Waits until the job is suspended for this signal or, without one, for its children. It throws if the job finishes. */
+  async untilSuspended(job: { id: string }, signal?: string): Promise<void> {
+    const entry = this.find({ id: job.id }),
+      stop = new AbortController(),
+      check = () => void (isSuspended(entry) && entry.resume!.suspension!.signal === signal && stop.abort());
+    this.watchers.add(check);
+    check();
+    try {
+      await this.ended(entry, stop.signal);
+    } catch (error) {
+      if (stop.signal.aborted) return;
+      throw error;
+    } finally {
+      this.watchers.delete(check);
+    }
+    const { state, error } = entry.job;
+    throw new Error(
+      `job ${job.id} has finished as ${state} instead of being suspended${error ? ": " + error : ""}`,
+    );
   }
 
   /** How far the limits' clock has moved. */
@@ -204,7 +261,8 @@ export class FakeCluster {
   /** step moves the clock by at most ms. It stops when a job can start, so that no bucket overflows meanwhile. */
   private step(ms: number): void {
     for (const entry of this.limited) ms = Math.min(ms, this.delay(entry) || ms);
-    this.limits.now = Math.min(this.limits.now + ms, this.dependencies.nextExpiry);
+    this.limits.now = Math.min(this.limits.now + ms, this.dependencies.nextExpiry, this.resume.nextTimeout);
+    this.resume.expire();
     this.dependencies.expire(this.limits.now);
     this.admit();
   }
@@ -343,7 +401,7 @@ export class FakeCluster {
 
   private cancel(entry: Entry): Json {
     const cancelled = entry.job.state === "PENDING";
-    if (cancelled || (entry.job.state === "CANCELLED" && !entry.job.attempt))
+    if (cancelled || entry.resume?.live.size || (entry.job.state === "CANCELLED" && !entry.job.attempt))
       this.dependencies.stop(entry, "CANCELLED");
     return { cancelled, state: wireState(entry) };
   }
@@ -362,7 +420,10 @@ export class FakeCluster {
     return {};
   }
 
-  private retry(original: Entry, payload: Json = {}): Json {
+  private retry(given: Entry, fresh: boolean, payload: Json = {}): Json {
+    const original = currentOf(given);
+    if (original !== given && !fresh && !["FAILED", "CANCELLED"].includes(original.job.state))
+      return { id: original.job.id, deduplicated: true };
     const { job, message, waits } = original;
     if (job.state !== "FAILED" && job.state !== "CANCELLED") {
       const text = `job ${job.id} is ${job.state.toLowerCase()}; only a failed or cancelled job can be retried`;
@@ -383,9 +444,11 @@ export class FakeCluster {
       delayMs: undefined,
       runAtMs: undefined,
       retryOf: job.id,
+      failedChild: undefined,
     };
     return this.starting(() => {
       const entry = this.create(copy);
+      this.resume.inherit(original, entry, fresh);
       if (waits) {
         const { jobs, counts, isBatch, source = job.id } = waits;
         entry.waits = { jobs, counts: { ...counts }, isBatch, open: false, source };
@@ -481,7 +544,7 @@ export class FakeCluster {
     if (job.state !== "PENDING") return;
     if (entry.dueMs && entry.dueMs > this.limits.now) return this.hold(entry);
     entry.dueMs = undefined;
-    if (isBlocked(entry)) return;
+    if (isBlocked(entry) || isSuspended(entry)) return;
     const handler = Object.hasOwn(this.handlers, job.kind) ? (this.handlers[job.kind] as Handler) : undefined;
     const handling =
       this.handled.get(job.kind) ?? (handler && { task: this.enqueued.get(job.kind), handler });
@@ -500,12 +563,26 @@ export class FakeCluster {
         return this.hold(entry);
       }
       this.limited.delete(entry);
-      const outcome = await attempt(entry, String(++this.fences), handling, this.client);
+      const fence = String(++this.fences);
+      const outcome = await attempt(
+        entry,
+        fence,
+        handling,
+        this.client,
+        (method, request) =>
+          new Promise((resolve) => resolve(this.resume.call(entry, fence, method, request))),
+      );
       const reported = outcome && !("giveBackMs" in outcome && job.state === "PENDING");
       const paused = this.limits.drop(entry, reported ? entry.running!.cost : undefined, outcome);
       endAttempt(entry, paused ? { snoozeMs: 0 } : outcome); // a limit's pause replaces the job's own delay
       this.cancelSuperseded(entry);
+      if (outcome && "suspend" in outcome && isUnfinished(entry)) this.resume.suspend(entry, outcome.suspend);
       if (job.limitedBy) this.admit();
+      if (isSuspended(entry)) {
+        entry.started = false;
+        for (const check of this.watchers) check();
+        return this.skip();
+      }
       if (job.state === "PENDING")
         await setImmediate(); // other jobs get a turn between attempts
       else this.dependencies.report([entry]);
@@ -518,8 +595,8 @@ export class FakeCluster {
   }
 }
 
-function reject(feature: string): never {
-  throw new Unsupported(feature);
+function reject(feature: string): void {
+  if (feature !== "the filter parent" && feature !== "a fresh retry") throw new Unsupported(feature);
 }
 
 function checkWorker(): never {

@@ -1,6 +1,6 @@
 import { FairlaneError } from "../errors.js";
 import type { Json } from "../wire.js";
-import { isUnfinished, linksOf, setStart, summary, wire, type Entry } from "./entry.js";
+import { isSuspended, isUnfinished, linksOf, setStart, summary, wire, type Entry } from "./entry.js";
 import { Unsupported } from "./unsupported.js";
 
 // Lists, updates and deletes in the fake cluster.
@@ -14,6 +14,10 @@ function wrongState({ job, active }: Entry, want: string): FairlaneError {
 export function update(entry: Entry, { priority, ...start }: Json, limitsNow: number): Json {
   if ("addLimit" in start) throw new Unsupported("adding a limit to a job");
   if (entry.active || entry.job.state !== "PENDING") throw wrongState(entry, "pending");
+  if (isSuspended(entry) && Object.keys(start).length) {
+    const text = `job ${entry.job.id} is suspended, so only its children, its signal or its timeout can resume it`;
+    throw new FairlaneError("WRONG_STATE", text, { code: "FL1203" });
+  }
   const values = () => {
     const { state, priority = 0, dueMs } = wire(entry);
     return { state, priority, dueMs };
@@ -37,13 +41,13 @@ export function checkDeletable(entry: Entry, batch: Entry | undefined): void {
 
 /** list returns all matches in one page, newest first. */
 export function list(entries: Entry[], filter: Json, show: (entry: Entry) => Json = summary): Json {
-  const supported = ["queue", "user", "kind", "batch"],
+  const supported = ["queue", "user", "kind", "batch", "parent"],
     given = Object.entries(filter).filter(([, value]) => value);
   for (const [name] of given)
     if (!supported.includes(name))
       throw new Unsupported(`the filter ${name}, but only ${supported.join(", ")}`);
   const matches = entries.filter(({ job, message }) => {
-    const values: Json = { ...job, batch: linksOf(message).batch };
+    const values: Json = { ...job, batch: linksOf(message).batch, parent: message["parent"] };
     return given.every(([name, value]) => values[name] === value);
   });
   return { jobs: matches.reverse().map((entry) => show(entry)) };

@@ -3,6 +3,7 @@ import type { Json } from "../wire.js";
 import {
   hasEnded,
   isBlocked,
+  isSuspended,
   isUnfinished,
   linksOf,
   sealWithinMs,
@@ -69,6 +70,15 @@ export class FakeDependencies {
       if (!isUnfinished(entry)) this.unsealed.delete(entry);
       if (!hasEnded(entry)) continue;
       const outcome = entry.timedOut ? "timedOut" : outcomes[entry.job.state as keyof typeof outcomes];
+      if (entry.parent?.live.delete(entry)) {
+        const { entry: parent, live, suspension } = entry.parent;
+        parent.clock.skip(parent, entry.times.finishedMs);
+        if (!isUnfinished(parent)) todo.push(parent);
+        else if (!live.size && suspension && suspension.signal === undefined) {
+          entry.parent.suspension = undefined;
+          start(parent);
+        }
+      }
       for (const dependent of entry.dependents.splice(0)) {
         const waits = dependent.waits!;
         dependent.clock.skip(dependent, entry.times.finishedMs);
@@ -99,16 +109,19 @@ export class FakeDependencies {
     return { sealed, state: wireState(entry) };
   }
 
-  /** stop ends a job and cancels its members, even if a failure has already cancelled the job. */
+  /** stop ends a job and cancels its members and children, even if a failure has already cancelled the job. */
   stop(entry: Entry, state: "CANCELLED" | "FAILED"): void {
     const stopped = [entry];
     for (const one of stopped) {
       if (one !== entry && isUnfinished(one) && !one.job.attempt)
-        one.job.error = `cancelled with batch ${one.job.batch}`;
+        one.job.error = one.parent
+          ? `cancelled with parent ${one.parent.entry.job.id}`
+          : `cancelled with batch ${one.job.batch}`;
       if (isUnfinished(one)) one.end(one === entry ? state : "CANCELLED");
       one.running?.stop("CANCELLED");
       for (const member of membersOf(one))
-        if (isUnfinished(member) || member.liveMembers) stopped.push(member);
+        if (isUnfinished(member) || member.liveMembers || member.resume?.live.size) stopped.push(member);
+      for (const child of one.resume?.live ?? []) stopped.push(child);
     }
     this.report(stopped);
   }
@@ -144,9 +157,12 @@ const membersOf = ({ waits, job }: Entry): Entry[] =>
 /** withPrerequisites returns these jobs and all unfinished ones that they wait for, directly or not. */
 export function withPrerequisites(entries: Iterable<Entry>): Set<Entry> {
   const all = new Set(entries);
-  for (const entry of all)
+  for (const entry of all) {
     if (isBlocked(entry) || entry.liveMembers)
-      for (const one of entry.waits!.jobs) if (isUnfinished(one) || one.liveMembers) all.add(one);
+      for (const one of entry.waits!.jobs) if (!hasEnded(one)) all.add(one);
+    if (isSuspended(entry) || !isUnfinished(entry))
+      for (const child of entry.resume?.live ?? []) all.add(child);
+  }
   return all;
 }
 

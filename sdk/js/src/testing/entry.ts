@@ -1,5 +1,6 @@
 import { toBase64, type Json } from "../wire.js";
 import type { Running } from "../worker/run.js";
+import { FakeCheckpoints } from "./checkpoints.js";
 import type { Clock } from "./clock.js";
 import type { FakeJob } from "./cluster.js";
 
@@ -30,6 +31,11 @@ export interface Entry {
   waits?: Waits;
   /** dependents have not counted the job's outcome yet. */
   dependents: Entry[];
+  /** resume is set once the job has a checkpoint or is suspended. A retry takes it over, and becomes replacedBy. */
+  resume?: Resume;
+  replacedBy?: Entry;
+  /** parent is set in a child. */
+  parent?: Resume;
   timedOut?: boolean;
   deleted?: boolean;
   running?: Running;
@@ -38,6 +44,28 @@ export interface Entry {
   progress?: Json;
   ended: Promise<void>;
   end(state: FakeJob["state"], atMs?: number): void;
+}
+
+export interface Resume {
+  /** entry is the current job, and origin is the ID of the first. */
+  entry: Entry;
+  origin: string;
+  checkpoints: FakeCheckpoints;
+  /** children has the current job of each child, by its first ID. live has those that have not ended. */
+  children: Map<string, Entry>;
+  live: Set<Entry>;
+  suspension?: { signal?: string; sinceMs: number };
+}
+
+export function resumeOf(entry: Entry): Resume {
+  const origin = (entry.message["origin"] as string | undefined) ?? entry.job.id;
+  return (entry.resume ??= {
+    entry,
+    origin,
+    checkpoints: new FakeCheckpoints(),
+    children: new Map(),
+    live: new Set(),
+  });
 }
 
 export interface Waits {
@@ -83,8 +111,11 @@ export const isUnfinished = ({ job }: Entry): boolean => job.state === "PENDING"
 /** isSettled reports whether a job has finished and its handler has returned. */
 export const isSettled = (entry: Entry): boolean => !isUnfinished(entry) && !entry.active;
 
-/** hasEnded reports whether a job and all of its members, at any depth, are settled. */
-export const hasEnded = (entry: Entry): boolean => isSettled(entry) && !entry.liveMembers;
+/** hasEnded reports whether a job and all of its members and children, at any depth, are settled. */
+export const hasEnded = (entry: Entry): boolean =>
+  isSettled(entry) && !entry.liveMembers && !entry.resume?.live.size;
+
+export const isSuspended = (entry: Entry): boolean => isUnfinished(entry) && !!entry.resume?.suspension;
 
 export function isBlocked(entry: Entry): boolean {
   const { waits } = entry;
@@ -102,7 +133,8 @@ const isDelayed = (entry: Entry): boolean =>
 
 export function wireState(entry: Entry): string {
   if (isUnfinished(entry) && entry.active) return "JOB_STATE_RUNNING";
-  if (isBlocked(entry) || (isUnfinished(entry) && isDelayed(entry))) return "JOB_STATE_SCHEDULED";
+  if (isBlocked(entry) || isSuspended(entry) || (isUnfinished(entry) && isDelayed(entry)))
+    return "JOB_STATE_SCHEDULED";
   return "JOB_STATE_" + (entry.timedOut ? "TIMED_OUT" : entry.job.state);
 }
 
@@ -121,6 +153,27 @@ export function wire(entry: Entry): Json {
     prerequisites: wirePrerequisites(entry),
     result: result && toBase64(result),
     worker: fence && "fake",
+    ...wireResume(entry),
+  };
+}
+
+function wireResume(entry: Entry): Json {
+  const { resume, attempts } = entry,
+    costs = attempts.filter(({ cost }) => cost !== undefined);
+  const children: Record<string, number> = { total: resume?.children.size ?? 0 };
+  for (const child of resume?.children.values() ?? []) {
+    const outcome = child.timedOut ? "timedOut" : child.job.state.toLowerCase(),
+      name = resume!.live.has(child) ? "unfinished" : outcome;
+    children[name] = (children[name] ?? 0) + 1;
+  }
+  return {
+    checkpoints: resume?.checkpoints.size || undefined,
+    children: children["total"] ? children : undefined,
+    suspension: isSuspended(entry) ? resume!.suspension : undefined,
+    ...(costs.length && {
+      totalCost: costs.reduce((sum, { cost }) => sum + Number(cost), 0),
+      attemptCosts: Object.fromEntries<unknown>(costs.map(({ number, cost }) => [String(number), cost])),
+    }),
   };
 }
 

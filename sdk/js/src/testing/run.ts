@@ -4,7 +4,35 @@ import type { Prerequisite } from "../prerequisites.js";
 import type { TraceContext } from "../trace.js";
 import { isFinal } from "../types.js";
 import type { Stop } from "../worker/messages.js";
-import { Running, type Run } from "../worker/run.js";
+import type { Wait } from "../worker/resume/errors.js";
+import type { ResumableRun } from "../worker/resume/types.js";
+import { Running } from "../worker/run.js";
+import { History, type FakeChild, type FakeProgress } from "./history.js";
+
+export interface FakeRunOptions extends FakeProgress {
+  id?: string;
+  /** Defaults to `id`. */
+  origin?: string;
+  kind?: string;
+  queue?: string;
+  user?: string;
+  /** Defaults to 1. The earlier attempts count as failed. */
+  attempt?: number;
+  /** Defaults to 4, as in a new cluster. */
+  maxAttempts?: number;
+  /** Sets `run.lastAttempt`, which otherwise follows from `attempt` and `maxAttempts`. */
+  lastAttempt?: boolean;
+  labels?: Record<string, string>;
+  trace?: TraceContext;
+  memoryBytes?: number;
+  needs?: Record<string, number>;
+  limitedBy?: string | readonly string[];
+  cost?: number;
+  affinity?: string;
+  batch?: string;
+  /** The prerequisites, which also set the counts in `run.prerequisites`. Their state defaults to succeeded. */
+  results?: readonly Partial<Prerequisite>[];
+}
 
 /**
  * A run for calling a handler directly in a test:
@@ -14,45 +42,22 @@ import { Running, type Run } from "../worker/run.js";
  *     assert.match(fake.output, /done/);
  */
 export class FakeRun {
-  readonly run: Run;
+  readonly run: ResumableRun;
   /** The handler's progress reports. */
   readonly reports: { fraction: number; message: string }[] = [];
   private readonly running: Running;
   private readonly parts: Uint8Array[] = [];
 
-  constructor({
-    needs,
-    limitedBy = [],
-    cost,
-    affinity,
-    batch,
-    results,
-    lastAttempt,
-    ...given
-  }: {
-    id?: string;
-    /** Defaults to `id`. */
-    origin?: string;
-    kind?: string;
-    queue?: string;
-    user?: string;
-    /** Defaults to 1. The earlier attempts count as failed. */
-    attempt?: number;
-    /** Defaults to 4, as in a new cluster. */
-    maxAttempts?: number;
-    /** Sets `run.lastAttempt`, which otherwise follows from `attempt` and `maxAttempts`. */
-    lastAttempt?: boolean;
-    labels?: Record<string, string>;
-    trace?: TraceContext;
-    memoryBytes?: number;
-    needs?: Record<string, number>;
-    limitedBy?: string | readonly string[];
-    cost?: number;
-    affinity?: string;
-    batch?: string;
-    /** The prerequisites, which also set the counts in `run.prerequisites`. Their state defaults to succeeded. */
-    results?: readonly Partial<Prerequisite>[];
-  } = {}) {
+  private readonly history: History;
+
+  constructor(
+    private readonly options: FakeRunOptions = {},
+    /** @internal */ earlier?: { history: History; charged: number },
+  ) {
+    const { needs, limitedBy = [], cost, affinity, batch, results, lastAttempt, ...rest } = options,
+      { steps, cursors, children, signals, timedOut, ...given } = rest;
+    this.history = earlier?.history ?? new History();
+    this.history.add({ steps, cursors, children, signals, timedOut });
     const attempt = given.attempt ?? (lastAttempt ? (given.maxAttempts ?? 1) : 1);
     const maxAttempts =
       given.maxAttempts ?? (lastAttempt ? attempt : Math.max(4, attempt + (lastAttempt === false ? 1 : 0)));
@@ -62,7 +67,7 @@ export class FakeRun {
         String(lastAttempt),
         `that contradicts attempt ${attempt} of ${maxAttempts}`,
       );
-    const job = { ...defined(given), attempt, maxAttempts, charged: attempt - 1 };
+    const job = { ...defined(given), attempt, maxAttempts, charged: earlier?.charged ?? attempt - 1 };
     const prerequisites = results?.map(prerequisite);
     let written = 0;
     this.running = new Running(
@@ -71,6 +76,7 @@ export class FakeRun {
         id: "1",
         kind: "test",
         ...job,
+        checkpoints: this.history.checkpoints.size,
         options: { needs, limitedBy: entries(limitedBy, "limitedBy"), cost, affinity, batch },
         prerequisites: prerequisites && countsOf(prerequisites),
       },
@@ -79,6 +85,7 @@ export class FakeRun {
           this.parts.push(new Uint8Array(data));
           this.running.has((written += data.length));
         },
+        backend: () => this.history.backend({ job: this.run.id, attempt }),
         results: () => prerequisites!.values(),
         progress: (fraction, message) => this.reports.push({ fraction, message }),
       },
@@ -98,6 +105,51 @@ export class FakeRun {
   /** The last value that the handler passed to `setCost`. */
   get actualCost(): number | undefined {
     return this.running.cost;
+  }
+
+  /** The values of the job's saved steps, by name. They include those of earlier attempts. */
+  get steps(): Record<string, unknown> {
+    return this.history.values("step");
+  }
+
+  get cursors(): Record<string, unknown> {
+    return this.history.values("cursor");
+  }
+
+  /** The job's children, in the order in which they were enqueued. */
+  get children(): FakeChild[] {
+    return [...this.history.children.values()];
+  }
+
+  /** Set if this attempt is suspended: for `signal`, or without one for its children. */
+  get suspension(): Wait | undefined {
+    return this.running.state?.wait;
+  }
+
+  /**
+   * Calls a handler, and ends the attempt as a worker does: it lets running steps finish, throws Suspended even if
+   * the handler caught it, and throws if the handler did not wait for a child.
+   */
+  async call<A, R>(handler: (args: A, run: ResumableRun) => R, args: NoInfer<A>): Promise<Awaited<R>> {
+    let result: Awaited<R>;
+    try {
+      result = await handler(args, this.run);
+    } catch (error) {
+      await this.running.settle(true);
+      throw error;
+    }
+    await this.running.settle(false);
+    return result;
+  }
+
+  /** Returns the job's next attempt, which has its checkpoints and whatever has happened meanwhile. */
+  next(meanwhile: FakeProgress = {}): FakeRun {
+    const { steps: _s, cursors: _c, children: _ch, signals: _si, timedOut: _t, ...options } = this.options,
+      { attempt, maxAttempts, charged } = this.run;
+    return new FakeRun(
+      { ...options, ...meanwhile, attempt: attempt + 1, maxAttempts, lastAttempt: undefined },
+      { history: this.history, charged: charged + (this.suspension ? 0 : 1) },
+    );
   }
 
   /** Simulates telling the handler to stop, which aborts `run.signal`. */

@@ -8,6 +8,7 @@ import { sleep } from "../time.js";
 import { within } from "./current.js";
 import { execute, type Executed, type Handling } from "./execute.js";
 import type { Assigned, Outcome, Stop, ToThread } from "./messages.js";
+import type { Backend } from "./resume/claim.js";
 import { Running } from "./run.js";
 import { jobOf } from "./work.js";
 
@@ -49,23 +50,38 @@ export class Attempts {
    * start begins the jobs in order. Each waits until the previous one has returned or awaits I/O, so that
    * the outcome of a handler that blocks the loop is reported before the next one blocks it.
    */
-  start(all: readonly Assigned[]): void {
-    const [first, ...rest] = all.map((assigned) => this.prepare(assigned));
+  start(all: readonly Assigned[], session: string): void {
+    const [first, ...rest] = all.map((assigned) => this.prepare(assigned, session));
     for (const begin of rest) setImmediate(begin);
     first?.();
   }
 
   /** prepare returns the function that begins the attempt, which can already be told to stop. */
-  private prepare({ fence, job, lane, timed }: Assigned): () => void {
+  private prepare({ fence, job, lane, timed, leaseMs }: Assigned, session: string): () => void {
     const { send, log, client } = this.o;
     const running: Running = new Running(fence, Object.assign(jobOf(job), { lane }), {
       write: (data) => send({ t: "write", fence, data }),
       progress: (fraction, message) => send({ t: "progress", fence, fraction, message }),
       results: (query) => readResults(client, running.run.id, query, running.signal()),
+      backend: () => this.backend(session, fence, leaseMs),
       stray: (error) => log("warn", strayMessage, { job: running.run.id }, error),
     });
     this.running.set(fence, running);
     return () => void within(running, () => this.attempt(running, timed));
+  }
+
+  private backend(session: string, fence: string, leaseMs: number): Backend {
+    const { link, payloads, middleware } = this.o.client;
+    return {
+      session,
+      leaseMs,
+      payloads,
+      middleware,
+      // With `failed`, a client that has not reached a node yet keeps trying too.
+      call: (method, request, signal) =>
+        link.call(method, () => request, { signal, harmless: true, failed: () => {} }),
+      stop: (status) => this.o.send({ t: "status", fence, status }),
+    };
   }
 
   private async attempt(running: Running, timed: boolean): Promise<void> {
@@ -94,6 +110,7 @@ export class Attempts {
       );
     }
     if (running.cost !== undefined) outcome.cost = running.cost;
+    if (running.state) outcome.sequence = running.state.sequence;
     running.end();
     this.running.delete(running.fence);
     this.done.push({ fence: running.fence, outcome });

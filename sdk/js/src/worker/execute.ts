@@ -9,10 +9,11 @@ import type { Schema } from "../task.js";
 import { resultOf } from "../types.js";
 import { isBytes } from "../values.js";
 import type { Outcome } from "./messages.js";
-import type { Run, Running } from "./run.js";
+import type { ResumableRun } from "./resume/types.js";
+import type { Running } from "./run.js";
 import { Discard, outcomeOf } from "./steer.js";
 
-export type Handler = (args: unknown, run: Run) => unknown;
+export type Handler = (args: unknown, run: ResumableRun) => unknown;
 
 /** Handling is a handler, with its task if it was registered with one. */
 export type Handling = {
@@ -51,10 +52,17 @@ export async function execute(
   const attempt = async (): Promise<void> => {
     if (payloads && running.job["data"]) running.job = await payloads.openJob(running.job);
     const checked = task?.args && (await checkArgs(task, running.args()).catch(discard));
-    const bytes =
-      "handler" in handling
-        ? encoded(await handling.handler(task?.args ? checked : running.args(), run), task?.result, running)
-        : await handling.inThread(running, checked);
+    let returned: unknown;
+    try {
+      returned = await ("handler" in handling
+        ? handling.handler(task?.args ? checked : running.args(), run)
+        : handling.inThread(running, checked));
+    } catch (error) {
+      if (running.resumes) await running.settle(true);
+      throw error;
+    }
+    if (running.resumes) await running.settle(false);
+    const bytes = "handler" in handling ? encoded(returned, task?.result, running) : (returned as Uint8Array);
     running.checkOutput();
     // Without a codec or a store, sealResult only rejects bytes that look like a reference, which starts with NUL.
     const seal = payloads && (payloads.active || bytes[0] === 0);
@@ -70,6 +78,8 @@ export async function execute(
   } catch (error) {
     executed = { outcome: outcomeOf(error), error };
   }
+  // Middleware can catch or replace the error of a suspension too.
+  if (running.state?.wait) executed = { outcome: { suspend: running.state.wait } };
   running.isDecided = true;
   if (running.incomplete && !running.runsAgain(executed.outcome))
     for (const cancel of running.incomplete.values()) await cancel();

@@ -17,11 +17,13 @@ import { guardProcess } from "./current.js";
 import type { Handler, Handling } from "./execute.js";
 import type { Config, ToMain, WorkerEvent } from "./messages.js";
 import { Rooms } from "./rooms.js";
-import type { Run } from "./run.js";
+import type { ResumableRun } from "./resume/types.js";
 
 export { TimedOut } from "../errors.js";
 export { currentRun } from "./current.js";
 export type { WorkerEvent } from "./messages.js";
+export { ChildFailed, SignalTimeout, Suspended } from "./resume/errors.js";
+export type { Child, ChildOptions, ResumableRun, Saved } from "./resume/types.js";
 export type { Run } from "./run.js";
 export { Discard, GiveBack, RateLimited, RetryAfter, Snooze } from "./steer.js";
 
@@ -154,7 +156,7 @@ export class Worker {
    * Registers the handler for a task. Its return value is the job's result. The worker receives
    * only the kinds that it has handlers for.
    */
-  handle<A, R>(task: Task<A, R> | string, f: (args: A, run: Run) => R | Promise<R>): this {
+  handle<A, R>(task: Task<A, R> | string, f: (args: A, run: ResumableRun) => R | Promise<R>): this {
     if (typeof f !== "function") throw invalid("the handler", String(f), "expected a function");
     return this.add({ task: typeof task === "string" ? { kind: task } : task, handler: f as Handler });
   }
@@ -177,7 +179,7 @@ export class Worker {
   }
 
   /** Registers a fallback handler for all other kinds. `run.kind` is the actual kind. */
-  handleRest(f: (args: unknown, run: Run) => unknown): this {
+  handleRest(f: (args: unknown, run: ResumableRun) => unknown): this {
     if (this.began || this.rest) throw new Error("handleRest can be called only once, before run");
     this.rest = { handler: f };
     return this;
@@ -327,7 +329,7 @@ export class Worker {
   private take(m: Exclude<ToMain, { t: "end" }>, attempts: Attempts): void {
     switch (m.t) {
       case "run":
-        return attempts.start(m.all);
+        return attempts.start(m.all, m.session);
       case "stop":
         return attempts.stop(m.fence, m.reason);
       case "taken":

@@ -3,6 +3,8 @@ import type { Loaded } from "../node.js";
 import type { Prerequisite, ResultsQuery } from "../prerequisites.js";
 import type { Json } from "../wire.js";
 import type { Thrown } from "./portable.js";
+import type { Wait } from "./resume/errors.js";
+import type { Call, Reply } from "./resume/remote.js";
 
 // The messages between a worker's threads. The main thread runs handlers. The connection thread holds the
 // session and the claims, so that leases are renewed while a handler blocks. Handler threads serve handleIn.
@@ -35,10 +37,14 @@ export interface Config {
   turns: Int32Array;
 }
 
-/** Outcome of a run. `cost` is the actual cost, and `limit` is paused for the snooze. */
-export type Outcome = { cost?: number } & (
+/**
+ * Outcome of a run. `cost` is the actual cost, `sequence` is the number of the attempt's last save, `cause` is
+ * the child that failed the job, and `limit` is paused for the snooze.
+ */
+export type Outcome = { cost?: number; sequence?: number } & (
   | { result: Uint8Array }
-  | { error: string; discard?: boolean; retryAfterMs?: number }
+  | { error: string; discard?: boolean; retryAfterMs?: number; cause?: string }
+  | { suspend: Wait }
   | { snoozeMs: number; limit?: string }
   | { giveBackMs: number }
 );
@@ -64,16 +70,19 @@ export interface Assigned {
   job: ClaimedJob;
   lane: string;
   timed: boolean;
+  leaseMs: number;
 }
 
 export type ToThread =
   | { t: "done"; all: { fence: string; outcome: Outcome }[] }
   | { t: "write"; fence: string; data: Uint8Array }
   | { t: "progress"; fence: string; fraction: number; message: string }
+  /** status: the response to a request of the main thread has said this about a claim. */
+  | { t: "status"; fence: string; status: "LOST" | "CANCELLED" }
   | { t: "drain" };
 
 export type ToMain =
-  | { t: "run"; all: Assigned[] }
+  | { t: "run"; session: string; all: Assigned[] }
   | { t: "stop"; fence: string; reason: Stop }
   /** taken: the cluster has that many bytes of the output. */
   | { t: "taken"; fence: string; bytes: number }
@@ -107,6 +116,7 @@ export type FromRoom =
   | { t: "retire" };
 
 export type ToJob =
+  | Reply
   | { t: "stop"; reason: Stop }
   | { t: "has"; bytes: number }
   | { t: "failed"; error: Thrown }
@@ -114,6 +124,7 @@ export type ToJob =
   | { t: "result"; pass: number; error: Thrown };
 
 export type FromJob =
+  | Call
   | { t: "started" }
   | { t: "write"; data: Uint8Array }
   | { t: "progress"; fraction: number; message: string }

@@ -30,11 +30,12 @@ export async function register(
   reachability = new Reachability(warn),
 ): Promise<Registered> {
   let { name, warm } = config,
+    resumable: true | undefined = true,
     waiting = false,
     answer: Registered | undefined;
   while (!answer) {
     try {
-      answer = await send(link, { ...config, name, warm }, signal, reachability);
+      answer = await send(link, { ...config, name, warm, resumable }, signal, reachability);
       reachability.reached();
     } catch (error) {
       if (!(error instanceof FairlaneError)) throw error;
@@ -51,6 +52,8 @@ export async function register(
         }
         waiting = true;
         await sleep(retryMs, signal);
+      } else if (resumable && isUnknownField(error)) {
+        resumable = undefined; // heartbeats declare it once the cluster has been upgraded
       } else if (warm && isUnknownField(error)) {
         warm = undefined; // no job of an older cluster has an affinity
       } else throw isUnknownField(error) && ["memoryBytes", "resources"].includes(field) ? tooOld() : error;
@@ -69,12 +72,23 @@ export async function register(
 /** send retries Register until a node responds. */
 async function send(
   link: Link,
-  config: Config,
+  config: Config & { resumable?: true },
   signal: AbortSignal,
   reachability: Reachability,
 ): Promise<Registered> {
-  const { name, lanes, formerGone, user, kinds, memoryBytes, resources, warm } = config;
-  const request = { name, nonce: newNonce(), lanes, formerGone, user, kinds, memoryBytes, resources, warm };
+  const { name, lanes, formerGone, user, kinds, memoryBytes, resources, warm, resumable } = config;
+  const request = {
+    name,
+    nonce: newNonce(),
+    lanes,
+    formerGone,
+    user,
+    kinds,
+    memoryBytes,
+    resources,
+    warm,
+    resumable,
+  };
   return await link.call<Registered>("WorkerService/Register", () => request, {
     signal,
     harmless: true,

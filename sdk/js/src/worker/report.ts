@@ -51,9 +51,10 @@ function rejected(outcome: Outcome, why: Error): Failure {
     const size = isProxyLimit(why) ? ` of ${outcome.result.length} bytes (a third more in a request)` : "";
     return { error: `result${size} rejected: ${why.message}`, discard: true }; // another attempt would return it again
   }
-  const failure = "error" in outcome ? outcome : { error: "Snooze" };
+  const failure = "error" in outcome ? outcome : { error: "suspend" in outcome ? "Suspended" : "Snooze" };
   return {
     ...failure,
+    cause: undefined,
     error: `${truncate(failure.error, shortError)}\n\nthe full outcome was rejected: ${why.message}`,
   };
 }
@@ -61,7 +62,8 @@ function rejected(outcome: Outcome, why: Error): Failure {
 function wire(outcome: Outcome): Json {
   if ("result" in outcome) return { success: { result: toBase64(outcome.result) } };
   if ("snoozeMs" in outcome) return { snooze: { delayMs: String(outcome.snoozeMs), limit: outcome.limit } };
+  if ("suspend" in outcome) return { suspend: outcome.suspend };
   if ("giveBackMs" in outcome) return {};
-  const { error, discard, retryAfterMs } = outcome;
-  return { failure: { error, discard, retryAfterMs: retryAfterMs?.toString() } };
+  const { error, discard, retryAfterMs, cause } = outcome;
+  return { failure: { error, discard, retryAfterMs: retryAfterMs?.toString(), cause } };
 }

@@ -8,6 +8,7 @@ import { execute } from "./execute.js";
 import { load, type HandlerFile } from "./load.js";
 import type { FromJob, FromRoom, RoomData, ToJob, ToRoom } from "./messages.js";
 import { pack, unpack } from "./portable.js";
+import { Remote } from "./resume/remote.js";
 import { Running, type Results } from "./run.js";
 import { Discard } from "./steer.js";
 
@@ -36,6 +37,7 @@ class Attempt {
   private over = false;
   /** reading has the passes over the results that wait for the main thread. */
   private readonly reading = new Map<number, (m: Extract<ToJob, { t: "result" }>) => void>();
+  private remote: Remote | undefined;
   private stray: { error: unknown } | undefined;
   private timer: NodeJS.Timeout | undefined;
 
@@ -53,6 +55,13 @@ class Attempt {
       progress: (fraction, message) => this.send({ t: "progress", fraction, message }),
       cost: (cost) => this.send({ t: "cost", cost }),
       results: (query) => this.results(query),
+      operations: () => {
+        this.remote = new Remote((call) => {
+          this.send(call);
+          this.hold();
+        });
+        return this.remote.operations;
+      },
       watch: (signal) => this.watch(signal),
     });
     port.on("message", (m: ToJob) => this.take(m));
@@ -63,6 +72,7 @@ class Attempt {
     if (m.t === "stop") within(running, () => running.stop(m.reason));
     else if (m.t === "has") running.has((this.taken += m.bytes));
     else if (m.t === "result") this.reading.get(m.pass)?.(m);
+    else if (m.t === "resume") this.remote?.take(m);
     else running.fail(unpack(m.error));
     this.hold();
   }
@@ -117,7 +127,8 @@ class Attempt {
 
   /** hold keeps the thread alive unless there was a stray error and no write or read waits. */
   private hold(): void {
-    if (this.over || (this.stray && this.taken >= this.written && !this.reading.size)) this.port.unref();
+    const waits = this.taken < this.written || this.reading.size > 0 || this.remote?.waits;
+    if (this.over || (this.stray && !waits)) this.port.unref();
     else this.port.ref();
   }
 
@@ -133,6 +144,7 @@ class Attempt {
     this.over = true;
     clearTimeout(this.timer);
     this.running.end();
+    this.remote?.end();
     if (stopped) this.send({ t: "lingers" });
     this.send(last);
     if (stopped) await this.linger();

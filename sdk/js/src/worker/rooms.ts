@@ -13,6 +13,7 @@ import type { Handling } from "./execute.js";
 import type { FromJob, FromRoom, RoomData, ToJob, ToRoom } from "./messages.js";
 import { firstInstance, pack, unpack } from "./portable.js";
 import { room as program } from "./programs.js";
+import { answer } from "./resume/remote.js";
 import type { Results, Running } from "./run.js";
 import { Discard } from "./steer.js";
 
@@ -198,6 +199,7 @@ class Room {
           else if (m.t === "cost") run.setCost(m.cost);
           else if (m.t === "warn") running.warnings?.(m.cause, m.message, { job: run.id });
           else if (m.t === "result") void nextResult(m);
+          else if (m.t === "resume") void answer(running.resumeState(), m).then(send);
           else {
             run.write(m.data).then(
               () => send({ t: "has", bytes: m.data.length }),

@@ -8,13 +8,16 @@ import { argsOf, flowOf, needsOf, prerequisitesOf, time, type Prerequisites } fr
 import { isBytes, tagOf } from "../values.js";
 import type { Json } from "../wire.js";
 import type { Outcome, Stop } from "./messages.js";
+import type { Backend } from "./resume/claim.js";
+import { attemptOver, Suspended } from "./resume/errors.js";
+import { Methods, type NewChild } from "./resume/methods.js";
+import { ResumeState, type Operations } from "./resume/state.js";
+import type { Child, ResumableRun, ResumeMethods } from "./resume/types.js";
 import { outcomeOf, truncate } from "./steer.js";
 
 /** One attempt of a job, passed to the handler. */
 export interface Run {
   readonly id: string;
-  /** The ID of the first job in this place of a chain or batch. It differs from `id` only in a retry that took that place. */
-  readonly origin: string;
   readonly kind: string;
   readonly queue: string;
   readonly user: string;
@@ -22,7 +25,7 @@ export interface Run {
   readonly lane: string;
   /** The number of times that the job has been claimed, starting at 1. */
   readonly attempt: number;
-  /** The number of earlier attempts that failed or were lost. Snoozed and released ones do not count. */
+  /** The number of earlier attempts that failed or were lost. Snoozed, suspended and released ones do not count. */
   readonly charged: number;
   readonly maxAttempts: number;
   /** Whether the job fails permanently if this attempt fails. */
@@ -74,8 +77,7 @@ export interface Run {
   /**
    * Reports what this attempt actually cost, such as the tokens that it used: a whole number from 0 to 10^12.
    * The job's limits are charged or refunded the difference from the estimate. The last value is sent with
-   * the outcome, also if the attempt fails, snoozes or is cancelled. If the job is released or its claim is
-   * lost, the estimate stands.
+   * any outcome, and is kept with the job. If the claim is lost, the job keeps the value of its last checkpoint.
    */
   setCost(cost: number): void;
   /**
@@ -108,6 +110,9 @@ export interface Results {
 
 export interface RunPort {
   results(query: ResultsQuery): Results;
+  /** A run has a backend for its checkpoints or, in a handler thread, the operations of the main thread's run. */
+  backend?(): Backend;
+  operations?(): Operations;
   write(data: Uint8Array): void;
   progress(fraction: number, message: string): void;
   /** cost passes the actual cost on immediately, so that it counts even if the thread is terminated. */
@@ -130,11 +135,16 @@ const lazySignal = {
 
 /** Running is the run of one handler, seen from the worker. */
 export class Running implements Attempt {
-  readonly run: Run;
+  readonly run: ResumableRun;
   readonly args: () => unknown;
   /** stoppedAt is when the handler was first told to stop. */
   stoppedAt: number | undefined;
   stoppedBy: Stop | undefined;
+  /** stopped is the reason of the signal. */
+  stopped: FairlaneError | undefined;
+  isLost = false;
+  /** state is set on the main thread once the handler has used a checkpoint. */
+  state: ResumeState | undefined;
   /** cost is the last value of setCost. */
   cost: number | undefined;
   /** warnings is the worker's log. A handler that a test calls directly warns on the console. */
@@ -143,7 +153,7 @@ export class Running implements Attempt {
   incomplete: Attempt["incomplete"];
   /** stopping is made for the first one who asks for the signal: most handlers never do. */
   private stopping: AbortController | undefined;
-  private stopped: FairlaneError | undefined;
+  private methods: Methods | undefined;
   /** rejected is why the rest of the output cannot be stored. */
   private rejected: unknown;
   /** half is the first half of a surrogate pair that ended the last write, as a token of a model can. */
@@ -164,7 +174,7 @@ export class Running implements Attempt {
       lastAttempt = maxAttempts > 0 && charged + 1 >= maxAttempts;
     const { limitedBy = [], cost = 1, affinity = "" } = flowOf(job);
     this.args = () => argsOf(this.job);
-    const run: Omit<Run, "signal"> = {
+    const run: Omit<ResumableRun, "signal"> = {
       id: text("id"),
       origin: text("origin") || text("id"),
       kind: text("kind"),
@@ -192,6 +202,16 @@ export class Running implements Attempt {
       fireCause: job["fireCause"] as string | undefined,
       write: (data) => this.write(data),
       results: (options = {}) => this.results(options),
+      step: ((name, f) => this.resume().step(name, f)) as ResumeMethods["step"],
+      stepKey: (name) => `${text("checkpointOwner") || run.origin}:${name}`,
+      save: (name, value) => this.resume().save(name, value),
+      load: (name: string, fallback?: unknown) => this.resume().load(name, fallback),
+      enqueue: (async (name: string, task: NewChild["task"], args?: unknown, options?: NewChild["options"]) =>
+        (await this.resume().enqueueMany([{ name, task, args, options }]))[0]) as ResumeMethods["enqueue"],
+      enqueueMany: ((all: unknown): unknown =>
+        this.resume().enqueueMany(all as NewChild[])) as ResumeMethods["enqueueMany"],
+      waitFor: ((all: Child[], o?: object) => this.resume().waitFor(all, o)) as ResumeMethods["waitFor"],
+      waitForSignal: ((name, o) => this.resume().waitForSignal(name, o)) as ResumeMethods["waitForSignal"],
       setCost: (actual) => {
         if (!Number.isInteger(actual) || actual < 0 || actual > 1e12)
           throw invalid(
@@ -204,6 +224,7 @@ export class Running implements Attempt {
         port.cost?.(actual);
       },
       willRetry: (error) => {
+        if (this.state?.wait || error instanceof Suspended) return true;
         const outcome = outcomeOf(error);
         return !("error" in outcome) || !(outcome.discard || lastAttempt);
       },
@@ -212,7 +233,7 @@ export class Running implements Attempt {
       },
     };
     Object.defineProperty(run, owner, { value: this });
-    this.run = Object.defineProperty(run, "signal", lazySignal) as Run;
+    this.run = Object.defineProperty(run, "signal", lazySignal) as ResumableRun;
   }
 
   get isRepeat(): boolean {
@@ -230,6 +251,31 @@ export class Running implements Attempt {
       );
     if ("result" in outcome) return false;
     return stoppedBy === "DRAINING" || !("error" in outcome) || !(outcome.discard || run.lastAttempt);
+  }
+
+  /** resumes reports whether the handler has used a checkpoint. */
+  get resumes(): boolean {
+    return this.methods !== undefined || this.state !== undefined;
+  }
+
+  private resume(): Methods {
+    return (this.methods ??= new Methods(this, this.port.operations?.() ?? this.resumeState()));
+  }
+
+  resumeState(): ResumeState {
+    this.state ??= new ResumeState(this, this.port.backend!());
+    if (this.over) this.state.calls.end(attemptOver());
+    return this.state;
+  }
+
+  /**
+   * settle is called when a handler that `resumes` has ended. It waits for the steps that are still running, and
+   * throws if the attempt's outcome is not the handler's own.
+   */
+  async settle(threw: boolean): Promise<void> {
+    await this.methods?.close(threw);
+    if (this.state?.close()) this.state.whyClosed();
+    if (!threw) this.state?.children.checkAwaited();
   }
 
   private clamped(fraction: number): number {
@@ -360,6 +406,11 @@ export class Running implements Attempt {
             code: reason === "LOST_CLAIM" ? "FL1201" : undefined,
           });
     this.stopping?.abort(this.stopped);
+    if (reason === "LOST_CLAIM" || reason === "TIMED_OUT") {
+      this.isLost = true;
+      this.state?.calls.end(this.stopped);
+      this.methods?.lose();
+    }
     this.wake();
   }
 
@@ -371,6 +422,7 @@ export class Running implements Attempt {
 
   end(): void {
     this.over = true;
+    this.state?.calls.end(attemptOver());
     this.wake();
   }
 

@@ -1,4 +1,11 @@
-import { FairlaneError, fromBody, isSessionEnd, workerEnd, type ErrorBody } from "../errors.js";
+import {
+  FairlaneError,
+  fromBody,
+  isSessionEnd,
+  isUnknownField,
+  workerEnd,
+  type ErrorBody,
+} from "../errors.js";
 import type { Attempts, Link } from "../link.js";
 import { Book, type Ticket } from "../session.js";
 import { onAbort, sleep, span } from "../time.js";
@@ -168,6 +175,11 @@ export class WorkerSession {
 
   progress(fence: string, fraction: number, message: string): void {
     if (this.claims.held.has(fence)) this.sender.progress(fence, fraction, message);
+  }
+
+  /** status acts on what the cluster has told the main thread about a claim. It does not extend the lease. */
+  status(fence: string, status: "LOST" | "CANCELLED"): void {
+    this.claims.status(fence, "CLAIM_STATUS_" + status, -Infinity);
   }
 
   private end(why: unknown): void {
@@ -379,6 +391,7 @@ export class WorkerSession {
       outcome = { snoozeMs: 0, cost: outcome.cost };
     const stopped = claim.stopped === "DRAINING" && "error" in outcome;
     if (claim.state !== "held" || stopped || "giveBackMs" in outcome) {
+      await this.saveCost(claim, outcome);
       await this.giveBack(claim);
       if ("giveBackMs" in outcome) await sleep(outcome.giveBackMs, this.taking.signal);
       return undefined;
@@ -388,13 +401,25 @@ export class WorkerSession {
   }
 
   /** assign sends the jobs of one response to the main thread in one message. */
-  private assign({ fence, job, timed }: Claim, lane: string): void {
-    if (this.assigned.push({ fence, job, lane, timed }) === 1) process.nextTick(this.sendAssigned);
+  private assign({ fence, job, timed, leaseMs }: Claim, lane: string): void {
+    if (this.assigned.push({ fence, job, lane, timed, leaseMs }) === 1) process.nextTick(this.sendAssigned);
   }
 
   private readonly sendAssigned = (): void => {
-    if (this.assigned.length) this.tell({ t: "run", all: this.assigned.splice(0) });
+    if (this.assigned.length)
+      this.tell({ t: "run", session: this.book.session, all: this.assigned.splice(0) });
   };
+
+  /** saveCost keeps the cost of an attempt that is about to be released. It is best effort. */
+  private async saveCost({ fence, state }: Claim, { cost, sequence = 0 }: Outcome): Promise<void> {
+    if (cost === undefined || state !== "held") return;
+    const limit = span([this.ending.signal], settleMs, () => new Error("the request timed out")),
+      request = { session: this.book.session, fence, sequence: sequence + 1, cost };
+    await this.link
+      .call("ResumeService/SaveCheckpoints", () => request, { signal: limit.signal, harmless: true })
+      .catch(() => undefined);
+    limit.end();
+  }
 
   /** giveBack releases a claim without an outcome, unless it is lost. */
   private async giveBack(claim: Claim): Promise<void> {
@@ -492,11 +517,17 @@ export class WorkerSession {
     const failed = (error: Error) =>
       this.reachability.failed("cannot reach the cluster", heartbeatPatienceMs, (cause = error));
     try {
-      const answer = await this.calls.ask<HeartbeatAnswer>(
-        "heartbeat",
-        { fences },
-        { signal: limit.signal, attempts: fresh(), once: true, failed },
-      );
+      const send = (resumable?: true) =>
+        this.calls.ask<HeartbeatAnswer>(
+          "heartbeat",
+          { fences, resumable },
+          { signal: limit.signal, attempts: fresh(), once: true, failed },
+        );
+      // An older node rejects the unknown field in a unary RPC, which is JSON.
+      const answer = await send(true).catch((error: unknown) => {
+        if (error instanceof FairlaneError && isUnknownField(error)) return send();
+        throw error;
+      });
       this.reachability.reached();
       return answer;
     } catch (error) {

@@ -2,6 +2,7 @@ import { invalid } from "../errors.js";
 import { describe } from "../log.js";
 import { isError } from "../values.js";
 import type { Outcome } from "./messages.js";
+import { failedChild, isPermanent } from "./resume/errors.js";
 
 // Throw one of these to say what comes next. Any other error is a failed attempt.
 
@@ -85,13 +86,15 @@ export function outcomeOf(error: unknown): Outcome {
     const given = (error as { ms?: unknown }).ms,
       ms = Math.min(Math.max(0, Math.round(Number(given ?? 0))) || 0, mostMs);
     if (error.name === "RetryAfter") return { error: report(error), retryAfterMs: ms };
-    if (error.name === "Discard") return { error: report(error), discard: true };
     if (error.name === "Snooze") return { snoozeMs: ms };
     // Other libraries have errors of this name too.
     const { limit } = error as { limit?: unknown };
     if (error.name === "RateLimited" && typeof limit === "string" && given !== undefined)
       return { snoozeMs: ms, limit: truncate(limit, maxError) };
     if (error.name === "GiveBack") return { giveBackMs: ms };
+    const cause = failedChild(error);
+    if (cause) return { error: report(error), discard: true, cause };
+    if (error.name === "Discard" || isPermanent(error)) return { error: report(error), discard: true };
   }
   return { error: report(error) };
 }

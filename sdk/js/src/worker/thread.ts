@@ -26,6 +26,7 @@ port.on("message", (m: ToThread) => {
   else if (m.t === "done") {
     for (const one of m.all) session?.done(one.fence, one.outcome);
   } else if (m.t === "write") session?.write(m.fence, m.data);
+  else if (m.t === "status") session?.status(m.fence, m.status);
   else session?.progress(m.fence, m.fraction, m.message);
 });
 

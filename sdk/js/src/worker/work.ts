@@ -16,11 +16,20 @@ const finishRequest = new Message({
   fence: [2, "uint64"],
   number: [3, "uint64"],
   success: [5, new Message({ result: [1, "bytes"] })],
-  failure: [6, new Message({ error: [1, "string"], discard: [2, "bool"], retryAfterMs: [3, "int64"] })],
+  failure: [
+    6,
+    new Message({
+      error: [1, "string"],
+      discard: [2, "bool"],
+      retryAfterMs: [3, "int64"],
+      cause: [4, "uint64"],
+    }),
+  ],
   snooze: [7, new Message({ delayMs: [1, "int64"], limit: [2, "string"] })],
   next: [8, new Message({ lane: [1, "int32"] })],
   rest: [9, new Message({ offset: [1, "uint64"], data: [2, "bytes"] })],
   cost: [10, "int64"],
+  suspend: [11, new Message({ signal: [1, "string"], timeoutMs: [2, "int64"] })],
 });
 const outputPart = new Message({
   fence: [1, "uint64"],
@@ -33,7 +42,7 @@ const workCall = new Message({
   claim: [2, new Message({ lane: [2, "int32"], waitMs: [3, "int64"], number: [4, "uint64"] })],
   finish: [3, finishRequest],
   release: [4, new Message({ fences: [2, "uint64", "list"], number: [3, "uint64"] })],
-  heartbeat: [5, new Message({ fences: [2, "uint64", "list"] })],
+  heartbeat: [5, new Message({ fences: [2, "uint64", "list"], resumable: [3, "bool"] })],
   output: [6, new Message({ parts: [2, outputPart, "list"] })],
 });
 export const workRequest = new Message({
@@ -123,6 +132,9 @@ const job = new Message({
     }),
   ],
   origin: [44, "uint64"],
+  checkpoints: [48, "int32"],
+  checkpointOwner: [49, "uint64"],
+  children: [50, new Message({ unfinished: [2, "uint64"] })],
 });
 
 export function jobOf(claimed: ClaimedJob): Json {

@@ -1,0 +1,219 @@
+import type { Stored } from "../../checkpoints.js";
+import { through, within, type Draft } from "../../enqueue.js";
+import { FairlaneError, fromBody, isProxyLimit, reasonOf, type ErrorBody } from "../../errors.js";
+import { prerequisiteOf, type Prerequisite } from "../../prerequisites.js";
+import { maxBytes, maxJobs, oversized, requestBytes } from "../../split.js";
+import { newJob, type EnqueueOptions } from "../../task.js";
+import { argsOf, isFinal, stateOf } from "../../types.js";
+import type { Json } from "../../wire.js";
+import type { Running } from "../run.js";
+import { isQuota, type Backend, type ClaimCalls } from "./claim.js";
+import { misuse } from "./errors.js";
+
+/** ChildMessage is a validated child, before the middleware, the codec and the store. */
+export interface ChildMessage {
+  name: string;
+  kind: string;
+  options: EnqueueOptions;
+  payload: Json;
+}
+
+export interface ChildHandle {
+  id: string;
+  name: string;
+  bytes: boolean;
+}
+
+/** maxConcurrent values are in the codec or the store at a time. */
+const maxConcurrent = 32;
+
+/** ChildJobs enqueues the children of one attempt, and reads their outcomes. */
+export class ChildJobs {
+  /** stored has the children that exist, by name. */
+  readonly stored = new Map<string, Pick<Stored, "child" | "kind" | "needsRetry">>();
+  private readonly reserved = new Set<string>();
+  private readonly awaited = new Set<string>();
+  /** added has the names that this attempt has sent to the cluster. */
+  private readonly added = new Set<string>();
+  /** finished has the records with their results, by the child's first ID. */
+  private readonly finished = new Map<string, Json>();
+
+  constructor(
+    private readonly running: Running,
+    private readonly backend: Backend,
+    private readonly calls: ClaimCalls,
+    private readonly suspend: () => never,
+  ) {}
+
+  /** reserve takes all of the names or none. */
+  reserve(children: { name: string; kind: string }[]): (string | undefined)[] {
+    const names = new Set<string>();
+    const ids = children.map(({ name, kind }) => {
+      const known = this.stored.get(name),
+        child = `the child ${JSON.stringify(name)}`;
+      if (this.reserved.has(name) || names.has(name))
+        throw misuse(
+          `${child} is enqueued twice in one attempt. Give each child its own name, for example with the index of a loop`,
+        );
+      if (known && known.kind !== kind)
+        throw misuse(
+          `${child} already exists with the kind ${known.kind}, not ${kind}. Give the new child another name, or ` +
+            "start over with a fresh retry",
+        );
+      names.add(name);
+      return known?.needsRetry ? undefined : known?.child;
+    });
+    for (const name of names) this.reserved.add(name);
+    return ids;
+  }
+
+  /** release lets the handler repeat an enqueue that has failed. */
+  release(names: string[]): void {
+    for (const name of names) this.reserved.delete(name);
+  }
+
+  /** checkAwaited throws if the handler has returned without waiting for one of its children. */
+  checkAwaited(): void {
+    const names = [...new Set([...this.reserved, ...this.added])].filter((name) => !this.awaited.has(name));
+    if (!names.length) return;
+    throw misuse(
+      `the handler returned without waiting for its child ${JSON.stringify(names[0])}` +
+        `${names.length > 1 ? ` and ${names.length - 1} more` : ""}. Pass every child to run.waitFor, or use ` +
+        "client.enqueue for an independent job",
+    );
+  }
+
+  async enqueue(children: ChildMessage[]): Promise<string[]> {
+    const { middleware, payloads } = this.backend;
+    const drafts = children.map(({ kind, options, payload }): Draft => ({
+      task: { kind, options: {} },
+      args: middleware.length ? argsOf(payload) : undefined,
+      options,
+      payload,
+      message: newJob(kind, payload, options),
+    }));
+    const ids: string[] = [];
+    let rejected: Rejection | undefined;
+    await through(middleware, drafts, async (messages) => {
+      const sealed = await mapBounded(messages, async ({ user: _user, ...message }, i) => {
+        const job = await payloads.sealJob(message),
+          error = oversized(job);
+        if (error) throw error;
+        return { name: children[i]!.name, job };
+      });
+      rejected = await this.send(sealed, ids);
+      // Waiting for capacity is not an error, so the middleware sees only that some children have no ID.
+      if (rejected && !rejected.canWait) throw rejected.error;
+      return messages.map((_, i) => ({ id: ids[i] }));
+    });
+    return rejected ? this.suspend() : ids;
+  }
+
+  /** send appends to `ids` until a child is rejected. */
+  private async send(children: { name: string; job: Json }[], ids: string[]): Promise<Rejection | undefined> {
+    const sizes = children.map(requestBytes);
+    for (let limit = maxBytes; ids.length < children.length;) {
+      const start = ids.length;
+      let end = start + 1,
+        bytes = sizes[start]!;
+      while (end < children.length && end - start < maxJobs && bytes + sizes[end]! <= limit)
+        bytes += sizes[end++]!;
+      const some = children.slice(start, end);
+      let response: { ids?: string[]; error?: ErrorBody; unfinished?: string };
+      try {
+        response = await this.calls.call("ResumeService/EnqueueChildren", {
+          ...this.calls.claim,
+          children: some,
+        });
+      } catch (error) {
+        if (!isProxyLimit(error) || some.length === 1) throw named(error, some);
+        limit = bytes / 2;
+        continue;
+      }
+      for (const child of response.ids ?? []) {
+        const { name, job } = children[ids.push(child) - 1]!;
+        this.stored.set(name, { child, kind: job["kind"] as string });
+        this.added.add(name);
+        this.finished.delete(child);
+      }
+      if (ids.length === end) continue;
+      const error = about(children[ids.length]!.name, fromBody(response.error ?? {}));
+      return { error, canWait: isQuota(error) && Number(response.unfinished ?? 0) > 0 };
+    }
+    return undefined;
+  }
+
+  /** waitFor returns the outcomes. Results are decoded only if the caller will use them. */
+  async waitFor(children: ChildHandle[], anyOutcome: boolean): Promise<Prerequisite[]> {
+    const unread = [...new Set(children.map(({ id }) => id))].filter((id) => !this.finished.has(id)),
+      counts = this.running.job["children"] as { unfinished?: string } | undefined;
+    // Results can be large, so they are not read while a child is likely to be unfinished.
+    if (Number(counts?.unfinished ?? 0) > 0 || children.some(({ name }) => this.added.has(name)))
+      await this.read(unread, false);
+    await this.read(unread, true);
+    for (const { name } of children) this.awaited.add(name);
+    const missing = children.find(({ id }) => !this.finished.has(id));
+    if (missing)
+      throw new FairlaneError(
+        "RESULTS_MISSING",
+        `the child ${JSON.stringify(missing.name)} (job ${missing.id}) was deleted, or is not a child of this job, so ` +
+          "its result cannot be read. To run it again, start the parent over with a fresh retry",
+        { metadata: { job: missing.id } },
+      );
+    const jobs = children.map(({ id }) => this.finished.get(id)!),
+      decodes = anyOutcome || jobs.every((job) => stateOf(job["state"]) === "succeeded");
+    return await mapBounded(jobs, (job, i) =>
+      prerequisiteOf(this.backend.payloads, decodes ? job : { ...job, result: "" }, children[i]!.bytes),
+    );
+  }
+
+  /** read suspends the job at the first unfinished child. */
+  private async read(ids: string[], results: boolean): Promise<void> {
+    const { id } = this.running.run;
+    for (let at = 0; at < ids.length; at += maxJobs) {
+      const childIds = ids.slice(at, at + maxJobs);
+      for (let afterId: unknown = "0"; afterId;) {
+        const request = { id, children: true, childIds, results, afterId, limit: maxJobs },
+          page = await this.calls.call("DependencyService/ListPrerequisites", request);
+        for (const job of (page["jobs"] as Json[] | undefined) ?? []) {
+          if (job["redacted"]) await this.unreadable(job["id"] as string);
+          if (!isFinal(stateOf(job["state"]))) this.suspend();
+          if (results) this.finished.set((job["origin"] ?? job["id"]) as string, job);
+        }
+        afterId = page["nextAfterId"];
+      }
+    }
+  }
+
+  /** The holder of the parent's claim can read every child, so a redacted one means that the claim is lost. */
+  private async unreadable(child: string): Promise<never> {
+    const { run, fence } = this.running;
+    await this.calls.call("ResumeService/ListCheckpoints", { id: run.id, fence, limit: 1 });
+    const message = `this API key cannot read job ${child}, a child of job ${run.id}. Use a key that covers its queue and kind`;
+    throw new FairlaneError("NOT_YOURS", message, { code: "FL1515", metadata: { what: "job" } });
+  }
+}
+
+interface Rejection {
+  error: FairlaneError;
+  /** canWait: a quota is used up, and the job has unfinished children that will free some of it. */
+  canWait: boolean;
+}
+
+function about(name: string, { reason, message, code, metadata }: FairlaneError): FairlaneError {
+  return new FairlaneError(reason, `child ${JSON.stringify(name)}: ${message}`, { code, metadata });
+}
+
+/** named adds the name of the child for which the cluster rejected a whole request. */
+function named(error: unknown, children: { name: string }[]): unknown {
+  const field = reasonOf(error) ? (error as FairlaneError).metadata["field"] : undefined,
+    child = children[Number(/children\[(\d+)\]/.exec(field ?? "")?.[1])];
+  return child ? within(`child ${JSON.stringify(child.name)}`, error) : error;
+}
+
+async function mapBounded<T, R>(all: T[], f: (one: T, i: number) => Promise<R>): Promise<R[]> {
+  const out: R[] = [];
+  for (let at = 0; at < all.length; at += maxConcurrent)
+    out.push(...(await Promise.all(all.slice(at, at + maxConcurrent).map((one, i) => f(one, at + i)))));
+  return out;
+}

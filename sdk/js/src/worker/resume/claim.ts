@@ -1,0 +1,65 @@
+import type { Client } from "../../client.js";
+import { explainOldNode } from "../../control.js";
+import { isSessionEnd, reasonOf } from "../../errors.js";
+import { onAbort } from "../../time.js";
+import type { Json } from "../../wire.js";
+import type { Running } from "../run.js";
+
+/** Backend is the cluster, or a fake of it, as one attempt's checkpoints need it. */
+export interface Backend extends Pick<Client, "payloads" | "middleware"> {
+  session: string;
+  leaseMs: number;
+  /** call resends a request until it is answered or the signal aborts. */
+  call(method: string, request: Json, signal: AbortSignal): Promise<Json>;
+  /** stop makes the worker stop the handler, as if a heartbeat had returned this status. */
+  stop(status: "LOST" | "CANCELLED"): void;
+}
+
+export const isQuota = (error: unknown): boolean =>
+  reasonOf(error) === "QUOTA_EXCEEDED" || reasonOf(error) === "STATE_FULL";
+
+/** ClaimCalls makes the requests of one claim, for as long as that claim may be live. */
+export class ClaimCalls {
+  /** claim has the fields that identify the claim in a write. */
+  readonly claim: { session: string; fence: string };
+  private readonly ending = new AbortController();
+
+  constructor(
+    private readonly running: Running,
+    private readonly backend: Backend,
+  ) {
+    this.claim = { session: backend.session, fence: running.fence };
+    if (running.isLost) this.end(running.stopped);
+  }
+
+  /** signal aborts when the claim is lost or the attempt is over. A cancelled attempt can still save. */
+  get signal(): AbortSignal {
+    return this.ending.signal;
+  }
+
+  end(reason: unknown): void {
+    this.ending.abort(reason);
+  }
+
+  async call(method: string, request: Json): Promise<Json> {
+    this.signal.throwIfAborted();
+    try {
+      return await this.backend.call(method, request, this.signal);
+    } catch (error) {
+      if (this.signal.aborted) throw error;
+      if (reasonOf(error) === "JOB_CANCELLED") await this.stop("CANCELLED");
+      else if (reasonOf(error) === "LOST_CLAIM" || isSessionEnd(error)) await this.stop("LOST");
+      else explainOldNode(error);
+      throw this.running.stopped ?? error;
+    }
+  }
+
+  /** stop returns once the handler has been told. Only the worker knows whether a lost claim has timed out. */
+  async stop(status: "LOST" | "CANCELLED"): Promise<void> {
+    this.backend.stop(status);
+    await new Promise<void>((resolve) => {
+      onAbort(this.running.signal(), resolve);
+      onAbort(this.signal, resolve);
+    });
+  }
+}
