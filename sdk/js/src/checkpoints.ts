@@ -64,7 +64,7 @@ export const typeOf = ({ type }: Stored): CheckpointType =>
 const maxNameBytes = 128,
   maxValueBytes = 256 << 10;
 /** A larger value goes into the client's store, because all checkpoints of a job share 2 MiB. */
-export const inlineBytes = 4 << 10;
+export const inlineBytes = 16 << 10;
 
 export function checkName(name: unknown, type: CheckpointType): void {
   const field = `the name of a ${type}`;

@@ -105,8 +105,9 @@ for (const mode of ["handle", "handleIn"] as const) {
       env = { FAIRLANE_ENDPOINTS: cluster.endpoints.join(), FAIRLANE_API_KEY: keys.worker },
       program = new URL("./resume-worker.js", import.meta.url).pathname,
       child = owned(spawn(process.execPath, [program, w.queue, mode], { env, stdio: "inherit" })),
-      exited = once(child, "exit"),
-      job = await w.start("crash", "SIGKILL", { leaseMs: 2000, maxAttempts: 100 });
+      exited = once(child, "exit");
+    t.after(() => child.kill("SIGKILL"));
+    const job = await w.start("crash", "SIGKILL", { leaseMs: 3000, maxAttempts: 100 });
     assert.deepEqual(await exited, [null, "SIGKILL"]);
     assert.deepEqual(await names(job), ["step before"]);
     serve(t, w, mode, { key: keys.worker });
