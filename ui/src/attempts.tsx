@@ -2,7 +2,8 @@ import { stripAnsi } from "./ansi.js";
 import { type Attempt, read } from "./api.js";
 import { At, Glyph, Panel, Since } from "./parts.js";
 import { to } from "./route.js";
-import { errorLine, num, some, span, term } from "./words.js";
+import { looksLike } from "./timeline-rows.js";
+import { count, duration, errorLine, num, some, term } from "./words.js";
 
 export interface AttemptList {
   attempts?: Attempt[];
@@ -25,13 +26,9 @@ export const Preformatted = ({ text }: { text: string }) => (
   </pre>
 );
 
-/** looksLike maps the outcomes that are not job states to the state whose glyph and color they use. */
-const looksLike: Record<string, string> = { lost: "failed", released: "cancelled", snoozed: "scheduled" };
-
 function Duration({ startedMs, endedMs }: Attempt) {
   if (!endedMs) return <Since ms={startedMs} />;
-  const ms = num(endedMs) - num(startedMs);
-  return <>{ms < 1000 ? `${ms} ms` : span(ms)}</>;
+  return <>{duration(num(endedMs) - num(startedMs))}</>;
 }
 
 function AttemptRow({ attempt }: { attempt: Attempt }) {
@@ -53,6 +50,7 @@ function AttemptRow({ attempt }: { attempt: Attempt }) {
             </span>
           </span>
         )}
+        {attempt.cost && <span>cost {count(attempt.cost)}</span>}
         {worker && (
           <span class="sub one-line" title={worker}>
             on <a href={to("jobs", { f: term("worker", worker) })}>{worker}</a>

@@ -90,7 +90,7 @@ export const cancel: Action = {
   verb: "Cancel",
   past: "Cancelled",
   explanation:
-    "Workers are told to stop the jobs that are running. Cancelling a batch also cancels its members.",
+    "Workers are told to stop the jobs that are running. Cancelling a batch or a parent also cancels its members or children.",
   method: "JobService/Cancel",
   bulkMethod: "JobService/CancelMany",
   command: "cancel",
@@ -151,6 +151,7 @@ export const allows = (action: Action, job: Job): boolean =>
   action.states.includes(stateOf(job)) &&
   !(action === retry && job.retriedAs) &&
   !(action.method === retry.method && job.supersededBy) &&
+  !(job.suspension && (action === runNow || action === changeStart)) &&
   !(action === runNow && isOnlyBlocked(job));
 
 /** changeJob applies an action to one job, and returns whether that changed it. */

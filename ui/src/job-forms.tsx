@@ -22,6 +22,7 @@ import { Act } from "./parts.js";
 import { parsePayload, payloadTexts } from "./payload.js";
 import { RepairButton } from "./repair-form.js";
 import { go, to } from "./route.js";
+import { SignalButton } from "./signal-form.js";
 
 // The buttons and dialogs that create or change one job.
 
@@ -108,6 +109,22 @@ function RetryNote({ job: { options: o } }: { job: Job }) {
   );
 }
 
+const hasProgress = (job: Job): boolean => !!(job.checkpoints ?? job.children);
+
+const freshNote =
+  "The new job starts without this job's steps, children and signals, so all of its work runs again. Unfinished children are cancelled.";
+
+const RetryFresh = ({ job }: { job: Job }) => (
+  <Form
+    title={`Retry job ${job.id} from the start?`}
+    confirm="Retry fresh"
+    submit={() => createJob(retry.method, { id: job.id, fresh: true })}
+  >
+    <p>{freshNote} To keep what has succeeded, use Retry instead.</p>
+    {isLinked(job) && <RetryNote job={job} />}
+  </Form>
+);
+
 const EditAndRetry = ({ job }: { job: Job }) => (
   <Form
     wide
@@ -119,6 +136,7 @@ const EditAndRetry = ({ job }: { job: Job }) => (
     }
   >
     <p>This creates a new job with the same options and the payload below. Job {job.id} keeps its payload.</p>
+    {hasProgress(job) && <p>{freshNote}</p>}
     {isLinked(job) && <RetryNote job={job} />}
     <PayloadInput rows={12} />
   </Form>
@@ -168,6 +186,7 @@ export function JobButtons({ job, broken, done }: { job: Job; broken?: Job; done
           done={done}
         />
       )}
+      <SignalButton job={job} done={done} />
       <SealButton job={job} done={done} />
       {button(runNow, undefined, blocked ? "End delay" : runNow.label)}
       {withDialog(changePriority, { priority: String(job.priority ?? 0) })}
@@ -183,6 +202,11 @@ export function JobButtons({ job, broken, done }: { job: Job; broken?: Job; done
             </Form>,
           )
         : button(retry, retryJob)}
+      {allows(retry, job) && hasProgress(job) && (
+        <Act act={() => openForm(<RetryFresh job={job} />)} command={`fairlane job retry --fresh ${id}`}>
+          Retry fresh…
+        </Act>
+      )}
       {allows(retry, job) && <Act act={() => openForm(<EditAndRetry job={job} />)}>Edit and retry…</Act>}
       {job.retriedAs && (
         <a class="btn" href={to(["jobs", job.retriedAs])}>

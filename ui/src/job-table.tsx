@@ -4,9 +4,9 @@ import "./jobs.css";
 import { At, JobLink, Lasts, may, Name, Said, State, stateOf, User } from "./parts.js";
 import { errorLine } from "./words.js";
 
-/** shownState is a job's state, or "retrying" for a scheduled job that has a failed attempt. */
+/** shownState is a job's state, or for a scheduled job "suspended", or "retrying" if it has a failed attempt. */
 export const shownState = (job: Job): string =>
-  stateOf(job) === "scheduled" && job.charged ? "retrying" : stateOf(job);
+  job.suspension ? "suspended" : stateOf(job) === "scheduled" && job.charged ? "retrying" : stateOf(job);
 
 /** JobState is State with a glyph for retrying jobs. */
 export const JobState = ({ of }: { of: string }) =>

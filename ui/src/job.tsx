@@ -1,6 +1,6 @@
 import { useLayoutEffect, useRef } from "preact/hooks";
 import { stripAnsi } from "./ansi.js";
-import { type GetResponse, type Job, read, reasonOf, type Step } from "./api.js";
+import { type Attempt, type GetResponse, type Job, read, reasonOf, type Step } from "./api.js";
 import { type AttemptList, Attempts, Preformatted, readAttempts } from "./attempts.js";
 import { formatField } from "./fields.js";
 import { Page } from "./frame.js";
@@ -10,11 +10,12 @@ import { JobState, shownState } from "./job-table.js";
 import { live, type Reading, useReading } from "./live.js";
 import { queueFields } from "./options.gen.js";
 import { At, JobLink, Lasts, LimitedBy, Panel, Said, stateOf, User } from "./parts.js";
-import { decodeText, indentJson } from "./payload.js";
-import { repairTarget } from "./pipeline-tree.js";
+import { indentJson, textOf } from "./payload.js";
+import { hasFailed, repairTarget } from "./pipeline-tree.js";
 import { JobLinks, PipelinePanel, type PipelineReading, usePipeline } from "./pipeline.js";
 import { place, to } from "./route.js";
-import { amount, bytes, count, num, term } from "./words.js";
+import { childrenAddress, hasTimeline, Timeline } from "./timeline.js";
+import { amount, bytes, count, num, some, term } from "./words.js";
 import { readWhy, type Waiting, WhyWaiting } from "./why.js";
 
 // One job: why it waits, what it does, or how it ended.
@@ -29,6 +30,8 @@ interface Data {
   attempts?: AttemptList;
   needsRetry?: string[];
 }
+
+const noAttempts: Attempt[] = [];
 
 async function readJob(id: string, signal: AbortSignal): Promise<Data> {
   const { job, ...effective } = await read("JobService/Get", { id }, signal);
@@ -83,7 +86,7 @@ export function JobView({ id }: { id: string }) {
         data && (
           <JobButtons
             job={data.job}
-            broken={pipeline.data ? repairTarget(pipeline.data) : undefined}
+            broken={(pipeline.data && repairTarget(pipeline.data)) ?? brokenRelative(data.job)}
             done={done}
           />
         )
@@ -94,11 +97,25 @@ export function JobView({ id }: { id: string }) {
   );
 }
 
+/** brokenRelative returns a failed parent or child, whose repair also brings back the other. */
+const brokenRelative = (job: Job): Job | undefined =>
+  (job.parent ?? job.failedChild) && hasFailed(job) && !job.retriedAs ? job : undefined;
+
+/** attemptOf leaves out max_attempts once attempts that do not count toward it have exceeded it. */
+const attemptOf = ({ attempt = 0, maxAttempts = 0 }: Job): string =>
+  attempt > maxAttempts ? String(attempt) : `${attempt} of ${maxAttempts}`;
+
 function Body({ data, pipeline, done }: { data: Data; pipeline: PipelineReading; done: () => void }) {
   const { job, steps, waiting, attempts, needsRetry } = data,
     state = stateOf(job);
   const failed = state === "failed" || state === "timed_out",
-    panel = <PipelinePanel id={job.id} reading={pipeline} />,
+    listed = attempts?.attempts ?? noAttempts,
+    panel = (
+      <>
+        {hasTimeline(job, listed) && <Timeline key={job.id} job={job} attempts={listed} />}
+        <PipelinePanel id={job.id} reading={pipeline} />
+      </>
+    ),
     deduplicated = place().query.get("deduplicated");
   return (
     <>
@@ -118,8 +135,13 @@ function Body({ data, pipeline, done }: { data: Data; pipeline: PipelineReading;
           <Lasts job={job} />
         </span>
         {job.user && <span class="sub">for {job.user}</span>}
+        {job.parent && (
+          <span class="sub">
+            child <b>{job.childName}</b> of job <JobLink id={job.parent} />
+          </span>
+        )}
       </div>
-      {(failed || waiting) && job.error && (
+      {(failed || (waiting && listed.at(-1)?.outcome !== "suspended")) && job.error && (
         <section class="panel needs job-error" aria-label="Error">
           <div class={`pad ${failed ? "bad" : ""}`}>
             <Preformatted text={job.error} />
@@ -127,7 +149,7 @@ function Body({ data, pipeline, done }: { data: Data; pipeline: PipelineReading;
               {waiting
                 ? `Attempt ${job.attempt} ended with this error. The job will be retried (max_attempts is ${job.maxAttempts}).`
                 : job.attempt
-                  ? `Attempt ${job.attempt} of ${job.maxAttempts}${job.worker ? `, on ${job.worker}` : ""}.`
+                  ? `Attempt ${attemptOf(job)}${job.worker ? `, on ${job.worker}` : ""}.`
                   : "No attempt was started."}{" "}
               <a
                 href={to("jobs", {
@@ -152,6 +174,14 @@ function Body({ data, pipeline, done }: { data: Data; pipeline: PipelineReading;
               be retried.
             </>
           )}
+        </p>
+      )}
+      {failed && job.failedChild && (
+        <p class="lead">
+          <b>
+            This job failed because its child, job <JobLink id={job.failedChild} />, did not succeed.
+          </b>{" "}
+          A retry keeps its steps and successful children, and retries the others.
         </p>
       )}
       {job.supersededBy && (
@@ -258,9 +288,13 @@ function bars(job: Job, steps: Step[]): { from: number; to: number; state: strin
       ? "succeeded"
       : over === "running"
         ? "running"
-        : /^(snoozed|rate_limited|released|cancelled|superseded_cancelled|let_go)/.test(over)
-          ? "cancelled"
-          : "failed";
+        : over === "suspended"
+          ? "suspended"
+          : /^(snoozed|rate_limited|released|cancelled|superseded_cancelled|parent_cancelled|let_go)/.test(
+                over,
+              )
+            ? "cancelled"
+            : "failed";
     out.push({ from: num(step.atMs), to: end ? num(end.atMs) : now, state });
   });
   return out;
@@ -279,6 +313,7 @@ function stepWords({ rule, text, worker, lane = 0, attempt, by }: Step): [what: 
     case "blocked":
       return ["enqueued", text.replace(/^enqueued /, "")];
     case "batch_cancelled":
+    case "parent_cancelled":
     case "prerequisite_failed":
     case "superseded_cancelled":
       return ["cancelled", text.replace(/^cancelled,? /, "")];
@@ -298,6 +333,8 @@ function stepWords({ rule, text, worker, lane = 0, attempt, by }: Step): [what: 
       return [`${run} failed`, "marked as permanent by the worker"];
     case "snoozed":
       return ["snoozed", text.replace(/^.* snoozed the job /, "")];
+    case "suspended":
+      return [`${run} suspended`, text.replace(/^.* suspended the job /, "")];
     case "rate_limited":
       return ["rate limited", text.replace(" was rate limited and ", " ")];
     case "let_go":
@@ -379,10 +416,6 @@ function Steps({ job, steps }: { job: Job; steps: Step[] }) {
   );
 }
 
-/** textOf bytes that may be text. */
-const textOf = (base64: string): string =>
-  decodeText(base64) ?? `${bytes(atob(base64).length)} of binary data`;
-
 function EffectiveOptions({ effectiveLimits: limits, adjustments }: Effective) {
   if (!limits) return null;
   const values = queueFields
@@ -427,7 +460,7 @@ function Facts({ job, effective }: { job: Job; effective: Effective }) {
             <dd>{job.priority ?? 0}</dd>
             <dt>Attempt</dt>
             <dd>
-              {num(job.attempt)} of {job.maxAttempts}
+              {attemptOf(job)}
               {job.charged ? `, ${job.charged} failed` : ""}
             </dd>
           </>
@@ -460,6 +493,22 @@ function Facts({ job, effective }: { job: Job; effective: Effective }) {
           <>
             <dt>Estimated cost</dt>
             <dd>{count(job.options.cost)}</dd>
+          </>
+        )}
+        {job.totalCost && (
+          <>
+            <dt>Total cost</dt>
+            <dd>{count(job.totalCost)}</dd>
+          </>
+        )}
+        {job.children && (
+          <>
+            <dt>Children</dt>
+            <dd>
+              <a href={childrenAddress(job.origin ?? job.id)}>
+                {some(num(job.children.total), "child", "children")}
+              </a>
+            </dd>
           </>
         )}
         {job.options?.affinity && (

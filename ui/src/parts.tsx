@@ -18,6 +18,7 @@ const shapes: Record<string, VNode> = {
       <path d="M6 3.4V6l1.8 1.3" class="o" />
     </>
   ),
+  suspended: <path d="M4 2.2v7.6M8 2.2v7.6" class="o b" />,
   pending: <circle cx="6" cy="6" r="4.2" class="o" stroke-dasharray="2.2 2.2" />,
   running: <path d="M3 1.6 10.6 6 3 10.4z" class="f" />,
   succeeded: <path d="m1.8 6.4 2.9 2.8 5.5-6.4" class="o b" />,
@@ -416,6 +417,7 @@ export function Lasts({ job }: { job: Job }) {
   const state = stateOf(job);
   if (state === "running") return <Since ms={job.startedMs} />;
   if (state === "pending") return <Since ms={job.placedMs ?? job.enqueuedMs} />;
+  if (job.suspension) return <Since ms={job.suspension.sinceMs} />;
   if (job.prerequisites?.blocked) return <>blocked</>;
   if (state === "scheduled") return num(job.dueMs) ? <>in {span(num(job.dueMs) - live.now())}</> : <>–</>;
   if (!job.startedMs) return <>–</>;

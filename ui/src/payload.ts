@@ -1,4 +1,5 @@
 import { type Field, FieldError, type Texts } from "./fields.js";
+import { bytes } from "./words.js";
 
 // A payload is edited and sent as text. Re-encoding parsed JSON would round large integers.
 
@@ -26,6 +27,10 @@ export function decodeText(base64: string): string | undefined {
     return undefined;
   }
 }
+
+/** textOf returns base64 data as text, or else its size. */
+export const textOf = (base64: string): string =>
+  decodeText(base64) ?? `${bytes(atob(base64).length)} of binary data`;
 
 /** Beyond these, indentation would make a text too large to display. */
 const maxDepth = 32,

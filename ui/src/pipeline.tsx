@@ -86,11 +86,12 @@ const Bar = ({ of, label }: { of: Prerequisites; label: string }) => (
   </div>
 );
 
-/** Outcomes is a bar and its counts. With `batch`, each count links to those members. */
-function Outcomes({ of, batch }: { of: Prerequisites; batch?: string }) {
+/** Outcomes is a bar and its counts. With `address`, each count links to the jobs in those states. */
+export function Outcomes(p: { of: Prerequisites; label: string; address?: (states: string) => string }) {
+  const { of, address } = p;
   return (
     <>
-      <Bar of={of} label="Finished prerequisites" />
+      <Bar of={of} label={p.label} />
       <ul class="outcome-counts">
         {countsOf(of).map(([outcome, n]) => {
           const unfinished = outcome === "unfinished",
@@ -98,11 +99,8 @@ function Outcomes({ of, batch }: { of: Prerequisites; batch?: string }) {
           return (
             <li key={outcome}>
               {unfinished ? <span class="sub">unfinished</span> : <State of={outcome} />}{" "}
-              {batch ? (
-                <a
-                  href={membersAddress(batch, states)}
-                  aria-label={`${count(n)} ${outcome.replace("_", " ")}`}
-                >
+              {address ? (
+                <a href={address(states)} aria-label={`${count(n)} ${outcome.replace("_", " ")}`}>
                   {count(n)}
                 </a>
               ) : (
@@ -173,7 +171,15 @@ export function PipelinePanel({ id, reading }: { id: string; reading: PipelineRe
       {of && (
         <div class="pad">
           {/* A list of the members would not match counts that include other jobs. */}
-          <Outcomes of={of} batch={members && members === num(of.total) ? originOf(focus) : undefined} />
+          <Outcomes
+            of={of}
+            label="Finished prerequisites"
+            address={
+              members && members === num(of.total)
+                ? (states) => membersAddress(originOf(focus), states)
+                : undefined
+            }
+          />
           <Rule job={focus} of={of} />
         </div>
       )}

@@ -16,6 +16,8 @@ import { live } from "./live.js";
 import { Act, At, Command, JobLink, may, mayPause, No, Panel, Said, userName, Yes } from "./parts.js";
 import { JobLinks, membersAddress } from "./pipeline.js";
 import { to } from "./route.js";
+import { SignalButton } from "./signal-form.js";
+import { childrenAddress } from "./timeline.js";
 import { amount, bytes, count, laneMemory, laneSize, num, shell, some, span } from "./words.js";
 
 // Why a job waits, and the smallest change that starts it.
@@ -101,6 +103,13 @@ function reason(why: WhyResponse, job: Job, lanes: LaneState[]): string {
   const small = all.filter(tooSmall);
   const dependency = find("DEPENDENCY");
   if (dependency) return `The job is waiting for ${awaited(dependency)}.`;
+  const children = find("CHILDREN"),
+    signal = find("SIGNAL");
+  if (children)
+    return `The job is suspended until its children have finished, and holds no slot. ${count(children.value)} of ${count(children.most)} ${num(children.value) === 1 ? "is" : "are"} unfinished.`;
+  if (signal) return `The job is suspended until it gets the signal "${signal.signal}", and holds no slot.`;
+  if (find("NO_RESUMING_WORKER"))
+    return `The job has checkpoints, but no worker that serves queue ${job.queue} can resume jobs.`;
   if (find("NO_LANE"))
     return `No worker has a lane for queue ${job.queue}${job.user ? ` and user ${job.user}` : ""}.`;
   if (find("NO_HANDLER")) return `No worker that serves queue ${job.queue} handles jobs of kind ${job.kind}.`;
@@ -204,7 +213,7 @@ export function WhyWaiting(p: {
   const changes = start.filter(
     (one, i) => !(kindOf(one) === "FREE_MEMORY" && start[i - 1] && kindOf(start[i - 1]!) === "FREE_SLOT"),
   );
-  const never = start.some((one) => ["ADD_LANE", "ADD_HANDLER"].includes(kindOf(one)));
+  const never = start.some((one) => ["ADD_LANE", "ADD_HANDLER", "ADD_RESUMING_WORKER"].includes(kindOf(one)));
   return (
     <>
       <p class="lead">
@@ -214,7 +223,7 @@ export function WhyWaiting(p: {
             It is held up by job <JobLink id={why.blockedBy} />.{" "}
           </>
         )}
-        {why.estimated && !job.prerequisites?.blocked && (
+        {why.estimated && !job.prerequisites?.blocked && !job.suspension && (
           <span class="sub">
             The order is an estimate, because run times, limits, affinities, holds, exclusions or back-offs
             can change it.
@@ -351,6 +360,29 @@ function Needed(p: {
           comes,
         ];
       }
+      case "CHILDREN":
+        return [
+          `${some(value, "child", "children")} must finish`,
+          <a href={childrenAddress(job.origin ?? job.id, "scheduled,pending,running")}>
+            List the unfinished children
+          </a>,
+          comes,
+        ];
+      case "SIGNAL":
+        return [
+          `The signal "${one.signal}" must arrive`,
+          <>
+            Otherwise the wait times out at <At ms={one.untilMs} />, in {span(num(one.untilMs) - live.now())},
+            and the job continues without it.
+          </>,
+          <SignalButton go job={job} done={p.done} />,
+        ];
+      case "ADD_RESUMING_WORKER":
+        return [
+          `Start a worker that can resume jobs of kind ${job.kind}`,
+          "The connected workers use an older SDK or fairlane binary. Upgrade one of them.",
+          "",
+        ];
       case "SEAL_BATCH":
         return [
           "The batch must be sealed",
@@ -550,6 +582,8 @@ function refusal(one: Constraint): string {
   switch (kindOf(one)) {
     case "WORKER_EXCLUDED":
       return "recently failed this job";
+    case "NO_RESUMING_WORKER":
+      return "cannot resume jobs";
     case "WORKER_DRAINING":
       return "draining";
     case "WORKER_BACKOFF":
@@ -588,7 +622,9 @@ function Gates(p: { why: WhyResponse; job: Job; lanes: LaneState[]; never: boole
           ? "none serves the queue"
           : find("NO_HANDLER")
             ? "none handles the kind"
-            : "none is large enough"
+            : find("NO_RESUMING_WORKER")
+              ? "none can resume jobs"
+              : "none is large enough"
         : shut &&
           `${["it is", "both are"][lanes.length - 1] ?? `all ${lanes.length} are`} ${shutWord(blocked)}`,
       "a slot is free",
@@ -612,6 +648,9 @@ function Gates(p: { why: WhyResponse; job: Job; lanes: LaneState[]; never: boole
       "",
     ]);
   }
+  const children = find("CHILDREN");
+  if (children) gates.unshift(["Children", `${count(children.value)} unfinished`, ""]);
+  if (find("SIGNAL")) gates.unshift(["Signal", "not received", ""]);
   const cell = (bad: string, good: string) =>
     bad ? (
       <td class="no nw hide">

@@ -23,6 +23,9 @@ export function span(ms: number): string {
   return `${Math.floor(s / 86400)}d ${two((s / 3600) % 24)}h`;
 }
 
+/** duration is span with milliseconds for less than a second. */
+export const duration = (ms: number): string => (ms < 1000 ? `${Math.round(ms)} ms` : span(ms));
+
 export const seconds = (ms: number): string => (ms / 1000).toFixed(2) + " s";
 
 /**
@@ -205,7 +208,7 @@ function instant(text: string, now: number): number | undefined {
 }
 
 /** filterNames lists the names that a filter line can use. */
-export const filterNames = `state, ${Object.keys(fields).join(", ")}, batch, label, since or until`;
+export const filterNames = `state, ${Object.keys(fields).join(", ")}, batch, parent, label, since or until`;
 
 const quoted = /"((?:\\.|[^"\\])*)"/gs;
 const words = (line: string): string[] => line.match(/(?:"(?:\\.|[^"\\])*"|\S)+/gs) ?? [];
@@ -244,6 +247,8 @@ export function parse(line: string, now = Date.now()): { filter: JobFilter; wron
     else if (Object.hasOwn(fields, name) && value) filter[fields[name as keyof typeof fields]] = value;
     else if (name === "batch" && isJobId(value, "")) filter.batch = value;
     else if (name === "batch") wrong.push("batch: needs the ID of a batch, such as batch:40.");
+    else if (name === "parent" && isJobId(value, "")) filter.parent = value;
+    else if (name === "parent") wrong.push("parent: needs the ID of a job, such as parent:40.");
     else if (name === "state" && value) {
       for (const state of value.split(",")) {
         if (state === "retrying") filter.retrying = true;

@@ -10,6 +10,7 @@ import {
   type WorkerBackoff,
 } from "./api.js";
 import { Empty, Page } from "./frame.js";
+import { hasRepairs } from "./job-actions.js";
 import { live, useReading } from "./live.js";
 import { Needs } from "./needs.js";
 import { Act, At, JobLink, may, Name, Panel, Said, Since, userName } from "./parts.js";
@@ -353,6 +354,14 @@ export function Workers() {
                     {worker.draining && (
                       <div>
                         <span class="tag">draining</span>
+                      </div>
+                    )}
+                    {hasRepairs() && !worker.resumable && (
+                      <div
+                        class="small sub"
+                        title="Its SDK or fairlane binary is older, so it gets no job that has checkpoints."
+                      >
+                        cannot resume jobs
                       </div>
                     )}
                     {worker.user && <div class="small sub">only for {worker.user}</div>}

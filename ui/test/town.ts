@@ -28,6 +28,7 @@ export class Hands {
       name,
       nonce,
       lanes,
+      resumable: true,
       ...more,
     });
     return new Hands(name, call, session);
@@ -61,11 +62,21 @@ export class Hands {
 
   /** finish a claim: with a result, or with an error. */
   async finish(claim: Claim, error = "", discard = false): Promise<void> {
-    const number = String(++this.number);
     const outcome = error ? { failure: { error, discard } } : { success: { result: btoa('{"ok":true}') } };
-    const { session } = this,
-      { fence } = claim;
-    await this.call("WorkerService/Finish", { session, fence, number, lowest: number, ...outcome });
+    await this.end(claim, outcome);
+  }
+
+  /** end finishes a claim with any outcome of FinishRequest. */
+  async end(claim: Claim, outcome: object): Promise<void> {
+    const number = String(++this.number),
+      { session } = this;
+    await this.call("WorkerService/Finish", {
+      session,
+      fence: claim.fence,
+      number,
+      lowest: number,
+      ...outcome,
+    });
     this.claims.splice(this.claims.indexOf(claim), 1);
   }
 

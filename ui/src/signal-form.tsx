@@ -1,0 +1,65 @@
+import { change, type Job } from "./api.js";
+import { type Field, FieldError, type Texts } from "./fields.js";
+import { Form, Input, openForm } from "./form.js";
+import { Act, may } from "./parts.js";
+import { shell } from "./words.js";
+
+const nameField: Field = {
+  name: "name",
+  path: ["name"],
+  unit: "text",
+  required: true,
+  help: "The name that the handler waits for.",
+};
+
+const valueField: Field = {
+  name: "value",
+  path: ["json"],
+  unit: "text",
+  help: 'JSON, such as true or "approved", which is sent exactly as written. An empty value means null.',
+};
+
+function jsonOf(text = ""): string | undefined {
+  if (!text.trim()) return undefined;
+  try {
+    JSON.parse(text);
+    return text;
+  } catch (error) {
+    throw new FieldError(
+      "value",
+      `this is not valid JSON (${(error as Error).message}). Put text in double quotes.`,
+    );
+  }
+}
+
+/** SignalButton is shown for an unfinished job that uses checkpoints, if the caller may change it. */
+export function SignalButton({ job, go, done }: { job: Job; go?: boolean; done: () => void }) {
+  const { id, suspension } = job,
+    awaited = suspension?.signal;
+  if (may(job) || job.finishedMs || !(suspension ?? job.checkpoints)) return null;
+  const submit = async ({ name, value }: Texts): Promise<void> => {
+    const { stored } = await change("ResumeService/SignalJob", { id, name, json: jsonOf(value) });
+    done();
+    if (!stored) throw new FieldError("name", "this signal was already sent, and keeps its first value.");
+  };
+  const open = (): void =>
+    openForm(
+      <Form
+        title={`Send a signal to job ${id}`}
+        confirm="Send"
+        initialEdits={{ name: awaited ?? "" }}
+        submit={submit}
+      >
+        <p>A signal can be sent only once. If the job does not wait for it yet, it is kept until then.</p>
+        <Input field={nameField} />
+        <Input field={valueField} rows={4} />
+      </Form>,
+    );
+  // A command must be safe to paste, and a leading hyphen would make the name a flag.
+  const name = awaited && !/^-|\p{C}/u.test(awaited) ? shell(awaited) : "NAME";
+  return (
+    <Act go={go} act={open} command={`fairlane job signal ${id} ${name}`}>
+      Send signal…
+    </Act>
+  );
+}
