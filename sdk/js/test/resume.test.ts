@@ -296,8 +296,8 @@ test("a worker runs on an older node, fails before it pays for a step, and resum
   const job = await w.start("concurrent", undefined, { maxAttempts: 1 });
   assert.match((await job.ended()).error, /older release/);
   assert.deepEqual(w.calls(), []);
-  // A cancel makes the worker send a heartbeat.
-  const held = await w.start("hold");
+  // A cancel, or else the short lease, makes the worker send a heartbeat.
+  const held = await w.start("hold", undefined, { leaseMs: 6000 });
   await w.until(() => w.calls().length);
   await held.cancel();
   await beaten.wait;
