@@ -112,7 +112,7 @@ export interface Axis {
 /** At most maxGaps are shortened, and together they are gapShare as wide as the rest. */
 const maxGaps = 12,
   gapShare = 0.25,
-  minGapMs = 5000;
+  minGapMs = 1000;
 
 export function axisOf(rows: Row[]): Axis {
   const begin = rows[0]?.waited ?? 0,

@@ -373,7 +373,7 @@ function Needed(p: {
           `The signal "${one.signal}" must arrive`,
           <>
             Otherwise the wait times out at <At ms={one.untilMs} />, in {span(num(one.untilMs) - live.now())},
-            and the job continues without it.
+            and the handler gets a timeout error.
           </>,
           <SignalButton go job={job} done={p.done} />,
         ];

@@ -126,7 +126,8 @@ test("a parent names the child that failed it, and can be retried fresh", async 
   await (await attempt(worker)).end({ failure: { error: "child failed", discard: true, cause: child } });
 
   await signInAs("client", { users: ["ana"] });
-  await signed.shows(`jobs/${child}`, /no ink/, /Repair/);
+  await signed.shows(`jobs/${child}`, /no ink/);
+  await button("Repair…").waitFor();
   await inspect("child");
   await signed.shows(`jobs/${id}`, new RegExp(`its child, job ${child}, did not succeed`), /plan saved/);
   await inspect("timeline-failed");

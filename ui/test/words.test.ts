@@ -6,6 +6,7 @@ import { newSecret, sha256 } from "../src/secret.js";
 import { stripAnsi } from "../src/ansi.js";
 import { applyEdits, formatField, parseField, queuePatch } from "../src/fields.js";
 import { jobFields, queueFields, scheduleFields } from "../src/options.gen.js";
+import { axisOf, type Row } from "../src/timeline-rows.js";
 import { indentJson, parsePayload, payloadTexts } from "../src/payload.js";
 import {
   errorLine,
@@ -290,4 +291,16 @@ test("indenting JSON changes only whitespace", () => {
     long = JSON.stringify(Array.from({ length: 100_000 }, () => 0));
   for (const text of ["", "[INFO] a, b", '{"a":1}\n{"a":2}', '"a, b"', deep, long])
     assert(indentJson(text) === text, text.slice(0, 20));
+});
+
+test("a timeline shortens a long wait, and keeps the proportions of the work", () => {
+  const day = 864e5,
+    rows = [
+      [0, 1000],
+      [day, day + 3000],
+    ].map(([from, to]) => ({ waited: from, from, to }) as Row),
+    { gaps, place } = axisOf(rows);
+  assert.deepEqual(gaps, [{ from: 1000, to: day }]);
+  assert.deepEqual([0, 1000, day, day + 3000].map(place), [0, 0.2, 0.4, 1]);
+  assert.deepEqual(parse("parent:40").filter, { parent: "40" });
 });
