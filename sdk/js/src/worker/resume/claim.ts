@@ -1,12 +1,15 @@
-import type { Client } from "../../client.js";
 import { explainOldNode } from "../../control.js";
 import { isSessionEnd, reasonOf } from "../../errors.js";
+import type { Middleware } from "../../middleware.js";
+import type { Payloads } from "../../payloads.js";
 import { onAbort } from "../../time.js";
 import type { Json } from "../../wire.js";
 import type { Running } from "../run.js";
 
 /** Backend is the cluster, or a fake of it, as one attempt's checkpoints need it. */
-export interface Backend extends Pick<Client, "payloads" | "middleware"> {
+export interface Backend {
+  payloads: Payloads;
+  middleware: readonly Middleware[];
   session: string;
   leaseMs: number;
   /** call resends a request until it is answered or the signal aborts. */
