@@ -38,7 +38,7 @@ func newJobListCmd(a *app) *cobra.Command {
 	limit := list.Flags().Int("limit", 100, "maximum number of jobs to show, 1 to 100000")
 	before := list.Flags().Uint64("before", 0, "show only jobs with an ID lower than this, to get the next page")
 	maxScan := list.Flags().Int32("max-scan", 0, "stop with a partial result if a page is not full after scanning this many jobs, at most 1000000 (default: search all jobs)")
-	export := list.Flags().String("export", "", "print the jobs with their payloads and results in this `format`: csv or jsonl; exports all matching jobs unless you pass --limit")
+	export := list.Flags().String("export", "", "print the jobs with their payloads and results in this `format`: csv, csv-full (with costs and parents) or jsonl; exports all matching jobs unless you pass --limit")
 	list.RunE = func(cmd *cobra.Command, _ []string) error {
 		if *limit < 1 || *limit > mostListed {
 			return usagef("--limit %d: expected 1 to %d", *limit, mostListed)

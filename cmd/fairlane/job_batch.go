@@ -73,7 +73,7 @@ you pass --allow-missing.`,
 	f := cmd.Flags()
 	limit := f.Int("limit", 100, "maximum number of jobs to show, 1 to 100000")
 	from := f.Uint64("after", 0, "show the next page: pass the `number` that the previous page printed")
-	export := f.String("export", "", "print the jobs as job list --export does, but without payloads, in this `format`: csv or jsonl; exports all jobs unless you pass --limit")
+	export := f.String("export", "", "print the jobs as job list --export does, but without payloads, in this `format`: csv, csv-full or jsonl; exports all jobs unless you pass --limit")
 	allowMissing := f.Bool("allow-missing", false, "exit with status 0 even if some of the jobs have been deleted")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		id, err := parseID(args[0])

@@ -32,6 +32,9 @@ const exportReads = 16
 var exportColumns = []string{"id", "kind", "queue", "user", "state", "priority", "attempt", "worker", "enqueued", "started", "finished",
 	"labels", "error", "payload_encoding", "payload", "result_encoding", "result", "total_cost", "attempt_costs", "parent", "child_name"}
 
+// csvColumns is how many of exportColumns the format csv has. Programs load them by position.
+const csvColumns = 17
+
 // exportValues returns the values of exportColumns.
 func exportValues(j *fairlanev1.Job) []any {
 	labels := json.RawMessage("{}")
@@ -131,12 +134,16 @@ func beginExport(out *bufio.Writer, format string) (func(io.Writer, []any) error
 	switch format {
 	case "jsonl":
 		return exportJSON, nil
-	case "csv":
+	case "csv", "csv-full":
+		columns := exportColumns
+		if format == "csv" {
+			columns = columns[:csvColumns]
+		}
 		// Without the byte-order mark, Excel assumes a legacy code page.
-		_, err := out.WriteString("\uFEFF" + strings.Join(exportColumns, ",") + "\n")
-		return exportCSV, err
+		_, err := out.WriteString("\uFEFF" + strings.Join(columns, ",") + "\n")
+		return func(out io.Writer, values []any) error { return exportCSV(out, values[:len(columns)]) }, err
 	}
-	return nil, usagef("--export %q: expected csv or jsonl", format)
+	return nil, usagef("--export %q: expected csv or jsonl, or csv-full for CSV with costs and parents", format)
 }
 
 // exportJobs writes up to limit jobs with their payloads and results, newest first.

@@ -123,7 +123,8 @@ func TestRunResumesAScript(t *testing.T) {
 
 	s.want(s.fl(exitOK, "job", "attempts", id), `OUTCOME +COST +ERROR`, `suspended +30 `, `succeeded +5 `)
 	s.want(s.fl(exitOK, "job", "list", "--id", id, "--export", "jsonl"), `"attempt_costs":{"1":30,"3":5}`, `"total_cost":35`)
-	s.want(s.fl(exitOK, "job", "list", "--parent", id, "--export", "csv"), `(?s),parent,child_name\n"3".*,"1","back"\n"2".*part.*,"1","cover"\n$`)
+	s.want(s.fl(exitOK, "job", "list", "--parent", id, "--export", "csv-full"), `(?s),parent,child_name\n"3".*,"1","back"\n"2".*part.*,"1","cover"\n$`)
+	s.want(s.fl(exitOK, "job", "list", "--parent", id, "--export", "csv"), `(?s),result\n"3".*"2".*fox"\n$`)
 	s.want(s.fl(exitOK, "job", "get", "2"), `child of +job 1, as "cover"`)
 	if worker.stop(t, syscall.SIGTERM); strings.Contains(worker.err.String(), "WARN") || strings.Contains(worker.err.String(), "suspended") {
 		t.Errorf("the worker logged: %s", worker.err)
