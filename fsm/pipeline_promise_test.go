@@ -253,6 +253,10 @@ func (w *pipelines) repairAndCheck(s *pipelineStep) {
 	parent := w.steps[s.parent]
 	bringsBack := parent != nil && parent.stored && parent.causedBy != 0 && !s.disowned && !doomed && (parent.batch == 0 || w.isOpenTo(parent.batch)) &&
 		!w.isAbandoned(parent)
+	if bringsBack { // a callback that has been copied is represented by its copy
+		j, _ := w.m.Job(fsm.JobID(parent.job))
+		bringsBack = j.GetRetriedAs() == 0
+	}
 	plan := w.m.Insight().PlanRepair(func(*logv1.Job) {})
 	_ = plan.Add(fsm.JobID(s.job), true)
 	number := w.repair(s).GetRetry().GetRepair()
@@ -262,6 +266,7 @@ func (w *pipelines) repairAndCheck(s *pipelineStep) {
 		(plan.Refusal == nil) != (report.Refusal == nil) && !w.lossy {
 		w.failf("the repair made %d jobs, reports %+v, and planned %+v", made, report, plan.RepairReport)
 	}
+	last := w.m.Totals().Enqueued
 	if w.work(); w.lossy {
 		return
 	}
@@ -275,7 +280,12 @@ func (w *pipelines) repairAndCheck(s *pipelineStep) {
 	for _, d := range canReturn {
 		needs := slices.Concat(d.after, d.members)
 		fixed := slices.ContainsFunc(needs, func(id uint64) bool { return w.steps[id].job >= first })
-		if fixed && d.successes == 0 && !slices.ContainsFunc(needs, func(id uint64) bool { return w.steps[id].successes == 0 }) {
+		// A child that its parent retries later is no part of the repair.
+		lacked := slices.ContainsFunc(needs, func(id uint64) bool {
+			need := w.steps[id]
+			return need.successes == 0 || need.parent != 0 && need.job > last
+		})
+		if fixed && d.successes == 0 && !lacked {
 			w.failf("the repair of step %d did not bring back job %d", s.origin, d.job)
 		}
 	}

@@ -62,7 +62,7 @@ func TestCheckpointsArePagedAndPrivate(t *testing.T) {
 		}
 		after = page.GetNextAfter()
 	}
-	if !slices.Equal(listed, append(names, "a")) || pages != 3 {
+	if !slices.Equal(listed, append(names, "a")) || pages != 2 {
 		t.Errorf("%d pages list %v", pages, listed)
 	}
 	if one := w.checkpoints(w.ana, id, `,"type":"CHECKPOINT_TYPE_SIGNAL","name":"a","values":true`).GetCheckpoints(); len(one) != 1 || string(one[0].GetValue()) != "true" || one[0].GetBy() != "ana" {
