@@ -96,6 +96,7 @@ func TestLimitsPage(t *testing.T) {
 	many := func(jobs ...object) string { return call("JobService/EnqueueMany", object{"jobs": jobs}) }
 	waiting := func(n int) object { return object{"kind": "k", "options": object{"after": slices.Repeat([]int{1}, n)}} }
 
+	enqueue("queue", "first") // job 1, for the probes that name a job
 	for name, probe := range map[string]func(n int) string{
 		"Payload or result":                    func(n int) string { return enqueue("data", make([]byte, n)) },
 		"Kind, user, worker name or label key": func(n int) string { return enqueue("user", text(n)) },
@@ -117,8 +118,14 @@ func TestLimitsPage(t *testing.T) {
 		"All payloads of one `EnqueueMany`": func(n int) string {
 			return many(object{"kind": "k", "data": make([]byte, n/2)}, object{"kind": "k", "data": make([]byte, n-n/2)})
 		},
+		"Name of a [checkpoint](resumable-jobs.md)": func(n int) string {
+			return call("ResumeService/SignalJob", object{"id": 1, "name": text(n)})
+		},
+		"Value of a checkpoint": func(n int) string {
+			return call("ResumeService/SignalJob", object{"id": 1, "name": fmt.Sprint(n), "data": make([]byte, n)})
+		},
 		"Body of any other method": func(n int) string { return padded("JobService/List", "{}", n) },
-		"Body of `Enqueue`, `EnqueueMany`, `RetryWithPayload`, `Register`, `Finish`, `AppendOutput`, `PutSchedule` or `PreviewSchedule`": func(n int) string {
+		"Body of `Enqueue`, `EnqueueMany`, `RetryWithPayload`, `Register`, `Finish`, `AppendOutput`, `SaveCheckpoints`, `EnqueueChildren`, `SignalJob`, `PutSchedule` or `PreviewSchedule`": func(n int) string {
 			return padded("JobService/Enqueue", `{"job": {"kind": "k"}}`, n)
 		},
 	} {

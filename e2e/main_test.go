@@ -28,6 +28,9 @@ func target(limit time.Duration) time.Duration {
 }
 
 func TestMain(m *testing.M) {
+	if api := os.Getenv(paidAPIVariable); api != "" {
+		os.Exit(runPayingWorker(api))
+	}
 	flag.Parse()
 	// These tests wait for processes more than they compute: more of them at once than there are cores.
 	if f := flag.Lookup("test.parallel"); f.Value.String() == f.DefValue {
