@@ -24,6 +24,8 @@
 //	lineage, repair*  retries that take the place of the original, and repairs
 //	positions, callback  jobs that wait for others of the same request
 //	kept_results.go   which finished jobs are kept beyond retention
+//	checkpoints, children, suspension, resume_*  resumable jobs
+//	attempt_costs.go  the costs that a job's attempts reported
 //	job.go            the states of a job and the moves between them
 //	internal/jobstore how jobs and their payloads are stored; the hand-written codecs
 //	finish.go         how a run ends, and how long a retry waits
@@ -117,7 +119,8 @@
 //	   schedules run by hand and of deregistered workers; hyphens and dots in queue names and key
 //	   prefixes; a lost attempt sets the job's error; retries in place, repairs, positions and
 //	   callbacks; a batch ends with its tree; kept prerequisites; a debounced duplicate replaces the
-//	   options, and a new debounced job supersedes the previous one
+//	   options, and a new debounced job supersedes the previous one; checkpoints, children, signals
+//	   and suspension; reported costs are kept
 //
 // No other number stands in data that commit e439b8b or a later one wrote. Needs says which one a
 // command needs: the version in its row in commands.go, or a later one if it sets a newer field. A

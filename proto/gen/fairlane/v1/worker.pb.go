@@ -155,7 +155,7 @@ type RegisterRequest struct {
 	// warm is how many affinities the worker keeps loaded, at most 8. 0 means 1.
 	Warm uint32 `protobuf:"varint,9,opt,name=warm,proto3" json:"warm,omitempty"`
 	// resumable declares that the worker can run jobs that have checkpoints. A cluster before format
-	// version 9 ignores it, so repeat it in every heartbeat.
+	// version 9 ignores it, so repeat it in every heartbeat. In JSON, a node of such a release rejects it.
 	Resumable     bool `protobuf:"varint,10,opt,name=resumable,proto3" json:"resumable,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
