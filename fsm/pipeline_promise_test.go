@@ -131,7 +131,7 @@ func (w *pipelines) added(id uint64, plain bool) {
 	case !named && (s.stopped || s.batch != 0 && w.steps[s.batch].abandoned && s.state == logv1.State_STATE_CANCELLED):
 		w.failf("step %d was cancelled on purpose, and returned as job %d", origin, id)
 	default:
-		s.byHand = named && plain
+		s.byHand = named && plain || s.byHand && s.causedBy != 0 // a repaired child continues a parent that had started
 		w.seen["a job came back"] += int(count(!named && s.state == logv1.State_STATE_CANCELLED))
 	}
 	s.job, s.busySince, s.started, s.stopped, s.abandoned, w.ofJob[id] = id, w.index, false, false, false, s
