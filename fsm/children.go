@@ -197,7 +197,10 @@ func (m *Machine) tellParent(origin uint64, outcome logv1.State) {
 	if hasUnfinishedChildren(j) != hasUnfinishedChildren(old.Job) && m.isSettled(j) {
 		m.reshelve(j.Id)
 		m.releaseChildren(j)
-		m.announce(m.placeStatus(j))
+		s := m.placeStatus(j)
+		if m.announce(s); hasUnfinishedChildren(j) { // or an outer batch could end before the follow-up reaches it
+			m.tellBatches(s)
+		}
 	}
 }
 

@@ -20,8 +20,10 @@ var failedSeeds = map[string][]uint64{
 	// Follow-ups fall behind: 361, 450 and 1005 lose a callback's copy, and 609 and 794 start a job
 	// early. In 779, a batch returns without a cancelled member whose tree runs again.
 	"TestPipelinePromises": {361, 450, 609, 779, 794, 1005},
-	"TestReopenRandom":     {152948587, 892401657}, // a retry waits for the claim of its former run; a superseded job runs
-	"TestTwins":            {892401637},            // a replaced job holds a unique key
+	// A child is retried while follow-ups fall behind, and its parent's outer batch must not end.
+	"TestResumablePipelinePromises": {1574},
+	"TestReopenRandom":              {152948587, 892401657}, // a retry waits for the claim of its former run; a superseded job runs
+	"TestTwins":                     {892401637},            // a replaced job holds a unique key
 
 	"TestPayloadCorruptionSweep": {152948525}, // in package cluster: 400 payloads fit in memory
 
