@@ -84,8 +84,12 @@ func runPayingWorker(api string) (exitCode int) {
 		Logger: slog.New(slog.DiscardHandler)})
 	if err == nil {
 		w := fairlane.NewWorker(client, fairlane.WorkerName(fmt.Sprint("w", os.Getpid())), fairlane.Lanes("*:8"))
-		steppedTask.Handle(w, func(ctx context.Context, job *fairlane.Job[int]) ([]int, error) { return payTenTimes(ctx, job, api, true) })
-		steplessTask.Handle(w, func(ctx context.Context, job *fairlane.Job[int]) ([]int, error) { return payTenTimes(ctx, job, api, false) })
+		steppedTask.Handle(w, func(ctx context.Context, job *fairlane.Job[int]) ([]int, error) {
+			return payTenTimes(ctx, job, api, true)
+		})
+		steplessTask.Handle(w, func(ctx context.Context, job *fairlane.Job[int]) ([]int, error) {
+			return payTenTimes(ctx, job, api, false)
+		})
 		doubleTask.Handle(w, func(_ context.Context, job *fairlane.Job[int]) (int, error) { return 2 * job.Args, nil })
 		err = w.Run(context.Background())
 	}

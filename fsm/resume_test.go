@@ -42,7 +42,7 @@ func childrenCommand(fence uint64, lines ...string) *logv1.Command {
 
 // suspendCommand waits a minute for a signal, or for children if that is empty.
 func suspendCommand(fence uint64, signal string) *logv1.Command {
-	s := &logv1.Suspend{Signal: signal, TimeoutMs: 60_000 * int64(count(signal != ""))}
+	s := &logv1.Suspend{Signal: signal, TimeoutMs: 60_000 * count(signal != "")}
 	return &logv1.Command{Op: &logv1.Command_Finish{Finish: &logv1.Finish{Session: 1, Fence: fence, Outcome: &logv1.Finish_Suspend{Suspend: s}}}}
 }
 

@@ -25,10 +25,8 @@ func (s *server) checkForwardable(request any) (err error) {
 		needs = compat.FinishTimeVersion
 	} else if r, ok := request.(*v1.PutKeyRequest); ok && r.GetKey().GetAllowPause() {
 		needs = fsm.TeamPauseRules
-	} else if usesResume(request) {
-		needs = fsm.ResumeRules
-	} else if usesRepair(request) {
-		needs = fsm.RepairRules
+	} else if usesRepair(request) || usesResume(request) {
+		needs = max(fsm.RepairRules, fsm.ResumeRules)
 	} else if !hasNewFields(request) {
 		return nil
 	}

@@ -190,7 +190,7 @@ func (p *checkpointPage) add(c *logv1.CheckpointRecord, needsRetry bool) (more b
 		return false
 	}
 	listed.NeedsRetry = needsRetry
-	p.out.Checkpoints = append(list, listed)
+	p.out.Checkpoints = append(p.out.Checkpoints, listed)
 	return true
 }
 
