@@ -216,7 +216,7 @@ func (r *resumption) sendChildren(ctx context.Context, children []*wantedChild, 
 			children[i].id = JobID(id)
 		}
 		if added < len(batch) {
-			return r.rejected(children[added].name, res)
+			return r.rejected(ctx, children[added].name, res)
 		}
 		list, children = list[added:], children[added:]
 	}
@@ -239,13 +239,13 @@ func (r *resumption) childMessage(ctx context.Context, child *wantedChild, job N
 }
 
 // rejected returns the error of a response that ends before the child with this name.
-func (r *resumption) rejected(name string, res *fairlanev1.EnqueueChildrenResponse) error {
+func (r *resumption) rejected(ctx context.Context, name string, res *fairlanev1.EnqueueChildrenResponse) error {
 	err := fromBody(res.GetError())
 	switch {
 	case err == nil:
 		err = errTruncated
 	case isQuota(err) && res.GetUnfinished() > 0:
-		return r.suspend(suspension{})
+		return r.suspend(ctx, suspension{})
 	}
 	return fmt.Errorf("child %q: %w", name, err)
 }

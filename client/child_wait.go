@@ -133,7 +133,7 @@ func (r *resumption) readChildren(ctx context.Context, ids []uint64, results boo
 			case err != nil:
 				return err
 			case !Final(child.GetState()):
-				return r.suspend(suspension{})
+				return r.suspend(ctx, suspension{})
 			case results:
 				r.mu.Lock()
 				r.ended[OriginOf(child)] = child

@@ -103,7 +103,7 @@ var errHandlerReturned = errors.New("fairlane: the job's handler has returned; w
 func (r *resumption) refusal(ctx context.Context) error {
 	switch {
 	case r.suspended != nil:
-		return r.suspended
+		return r.interrupt(ctx)
 	case r.closed:
 		return errHandlerReturned
 	case r.attempt.Err() != nil:
@@ -195,7 +195,7 @@ func (s *suspension) Error() string {
 func (s *suspension) Unwrap() []error { return []error{ErrSuspended, ErrSnoozed} }
 
 // suspend records a suspension unless there is one, and returns the first.
-func (r *resumption) suspend(s suspension) error {
+func (r *resumption) suspend(ctx context.Context, s suspension) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.suspended == nil {
@@ -204,7 +204,7 @@ func (r *resumption) suspend(s suspension) error {
 		}
 		r.suspended = &s
 	}
-	return r.suspended
+	return r.interrupt(ctx)
 }
 
 var errNotSuspended = errors.New("fairlane: the handler returned ErrSuspended, but no wait of this attempt suspended the job; use Snooze to run it later")

@@ -35,7 +35,7 @@ func WaitForSignal[T any](ctx context.Context, job RunningJob, name string, time
 	}
 	signal := r.find(key)
 	if signal == nil {
-		return value, r.suspend(suspension{name, timeout})
+		return value, r.suspend(ctx, suspension{name, timeout})
 	}
 	if signal.GetTimedOut() {
 		return value, Discard(&Error{Reason: ErrSignalTimeout, Message: "the " + what + " did not arrive in time", Metadata: map[string]string{"signal": name}})

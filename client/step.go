@@ -25,7 +25,7 @@ import (
 // For a job that was built by hand, Step calls f and saves nothing.
 func Step[T any](ctx context.Context, job RunningJob, name string, f func(context.Context) (T, error)) (T, error) {
 	what := fmt.Sprintf("step %q", name)
-	data, err := job.resumption().step(ctx, name, what, func() ([]byte, error) {
+	data, err := job.resumption().step(ctx, name, what, func(ctx context.Context) ([]byte, error) {
 		value, err := f(ctx)
 		if err != nil {
 			return nil, err
@@ -49,7 +49,7 @@ func (m JobMeta) StepKey(name string) string {
 	return fmt.Sprintf("%d:%s", owner, name)
 }
 
-func (r *resumption) step(ctx context.Context, name, what string, run func() ([]byte, error)) ([]byte, error) {
+func (r *resumption) step(ctx context.Context, name, what string, run func(context.Context) ([]byte, error)) ([]byte, error) {
 	if err := checkName("step", name); err != nil {
 		return nil, Discard(err)
 	}
@@ -71,8 +71,13 @@ func (r *resumption) step(ctx context.Context, name, what string, run func() ([]
 		return nil, err
 	}
 	defer r.steps.Done()
-	began := time.Now()
-	data, err := run()
+	began, own := time.Now(), &runningStep{outer: r.enclosingStep(ctx)}
+	data, err := run(context.WithValue(ctx, r, own))
+	if err == nil {
+		r.mu.Lock()
+		err = own.interrupted
+		r.mu.Unlock()
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -81,6 +86,27 @@ func (r *resumption) step(ctx context.Context, name, what string, run func() ([]
 		_, err := r.save(ctx, what, step)
 		return err
 	})
+}
+
+// runningStep is in the context of a step's function, with the resumption as its key.
+type runningStep struct {
+	outer *runningStep
+	// interrupted is a suspension that the function has received. A value that it returns all the same
+	// is not the step's, and is not saved. The resumption's mutex guards it.
+	interrupted error
+}
+
+func (r *resumption) enclosingStep(ctx context.Context) *runningStep {
+	step, _ := ctx.Value(r).(*runningStep)
+	return step
+}
+
+// interrupt returns the suspension for a caller, and marks the steps that enclose it. r.mu is held.
+func (r *resumption) interrupt(ctx context.Context) error {
+	for step := r.enclosingStep(ctx); step != nil; step = step.outer {
+		step.interrupted = r.suspended
+	}
+	return r.suspended
 }
 
 func (r *resumption) startStep(ctx context.Context, key checkpointKey) error {

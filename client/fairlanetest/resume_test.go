@@ -195,6 +195,26 @@ func TestAStoppedHandlerSavesButStartsNoStep(t *testing.T) {
 	}
 }
 
+func TestAStepThatIgnoresASuspensionIsNotSaved(t *testing.T) {
+	var saved fairlanetest.Checkpoints
+	handler := func(ctx context.Context, job *plainJob) (string, error) {
+		return fairlane.Step(ctx, job, "outer", func(ctx context.Context) (string, error) {
+			by, _ := fairlane.Step(ctx, job, "inner", func(ctx context.Context) (string, error) {
+				by, _ := fairlane.WaitForSignal[string](ctx, job, "approved", time.Hour)
+				return by, nil
+			})
+			return "approved by " + by, nil
+		})
+	}
+	if got := fairlanetest.Resume(t.Context(), &saved, handler, plainJob{}); got.Outcome != fairlanetest.Suspended || len(saved.Steps()) > 0 {
+		t.Errorf("got %+v and the steps %q", got, saved.Steps())
+	}
+	saved.Signal("approved", "Ana")
+	if got := fairlanetest.Resume(t.Context(), &saved, handler, plainJob{}); got.Result != "approved by Ana" {
+		t.Errorf("got %+v", got)
+	}
+}
+
 func TestOnlyAWaitSuspends(t *testing.T) {
 	got := resume(t.Context(), &fairlanetest.Checkpoints{}, func(context.Context, *plainJob) error { return fairlane.ErrSuspended })
 	if got.Outcome != fairlanetest.Failed || !strings.Contains(got.Err.Error(), "use Snooze") {

@@ -39,6 +39,7 @@ func (a *app) askWorker(cmd *cobra.Command, req resume.Request, run func() ([]by
 		return nil, usagef(`%s: %s is not set. Use this in a command that "fairlane work" runs. If you do, upgrade the worker, or look for a warning in its log`,
 			cmd.CommandPath(), resume.Variable)
 	}
+	req.Within, _ = a.env(resume.StepVariable)
 	values, err := resume.Call(cmd.Context(), socket, req, run)
 	refusal, ok := errors.AsType[*resume.Error](err)
 	if !ok {
@@ -78,8 +79,8 @@ func newRunStepCmd(a *app) *cobra.Command {
 stdout (at most 256 KiB), and print it once the cluster has stored it. If the command fails, nothing is
 saved or printed, and its exit status is passed on.
 
-The command inherits stdin and stderr. A saved step does not read stdin, so read the job's payload
-before the first step.`,
+The command inherits stdin and stderr, and finds NAME in FAIRLANE_STEP. A saved step does not read
+stdin, so read the job's payload before the first step.`,
 		Example: `  outline=$(fairlane run step outline -- ./outline.sh "$topic")`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if cmd.ArgsLenAtDash() > 1 {
@@ -92,7 +93,7 @@ before the first step.`,
 			if cmd.ArgsLenAtDash() == 0 && len(argv) > 1 { // "-- NAME -- COMMAND", for a name that starts with a hyphen
 				argv = argv[1:]
 			}
-			return a.printValues(a.askWorker(cmd, resume.Request{Op: resume.Step, Name: []byte(args[0])}, func() ([]byte, error) { return a.runStep(argv) }))
+			return a.printValues(a.askWorker(cmd, resume.Request{Op: resume.Step, Name: []byte(args[0])}, func() ([]byte, error) { return a.runStep(args[0], argv) }))
 		},
 	}
 }
@@ -105,9 +106,10 @@ const (
 
 // runStep returns a command's stdout. It does not forward the first signal, because the worker sends
 // its SIGTERM to every process, and a step that still succeeds must be saved.
-func (a *app) runStep(argv []string) ([]byte, error) {
+func (a *app) runStep(name string, argv []string) ([]byte, error) {
 	command := exec.Command(argv[0], argv[1:]...)
 	command.Stdin, command.Stderr = a.in, a.err
+	command.Env = append(command.Environ(), resume.StepVariable+"="+name)
 	stdout, err := command.StdoutPipe()
 	if err == nil {
 		err = command.Start()

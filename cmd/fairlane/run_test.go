@@ -164,6 +164,17 @@ func TestRunRecordsASuspensionAndFinishesBackgroundSteps(t *testing.T) {
 	s.want(s.wait(id, exitOK)+s.file("calls"), `^saved\nran\n$`)
 }
 
+func TestRunStepThatIgnoresASuspensionIsNotSaved(t *testing.T) {
+	s := newScripts(t)
+	s.work("worker")
+	id := s.enqueue(`
+		echo 'echo "by $(fairlane run wait-signal approved --within 1h)"' > inner.sh
+		fairlane run step outer -- sh -c 'echo "approved $(fairlane run step inner -- sh inner.sh)"'`)
+	s.awaitSignalWait(id)
+	s.fl(exitOK, "job", "signal", id, "approved", `"ana"`)
+	s.want(s.wait(id, exitOK), `^approved by "ana"\n$`)
+}
+
 func TestRunErrors(t *testing.T) {
 	s := newScripts(t)
 	s.work("parent", "--snooze", "1ms")

@@ -28,6 +28,9 @@ PATIENCE = 60.0  # seconds for which the steps that are still running can delay 
 POLL = 0.01  # seconds
 THREADS = 16  # concurrent requests of one async handler
 
+# The steps whose functions enclose the caller. A fake cluster runs a child in its parent's context, so some can be another attempt's.
+_enclosing: contextvars.ContextVar[tuple[object, ...]] = contextvars.ContextVar("fairlane steps", default=())
+
 
 class Resume:
     """Created on an attempt's first use of checkpoints. Thread-safe."""
@@ -42,6 +45,7 @@ class Resume:
         self._lock = threading.Lock()
         self._names: set[tuple[str, str]] = set()  # of steps and children that are in progress or complete
         self._running: dict[object, asyncio.AbstractEventLoop | None] = {}  # operations, with the loops that they need
+        self._interrupted: set[object] = set()  # the steps whose functions have received the suspension
         self._closed = False
         self._give_up = math.inf
         self._executor: ThreadPoolExecutor | None = None
@@ -59,7 +63,7 @@ class Resume:
     ) -> Generator[None, None, None]:
         """Wrap a step, an enqueue or a wait, which the end of the attempt waits for. Unless it raises, it uses up ``names``."""
         if self.suspension:
-            raise Suspended(*self.suspension)
+            self.suspend()
         if why := self._sink.why(0):
             raise why
         for name in names:
@@ -85,7 +89,20 @@ class Resume:
         """Record a suspension, unless there already is one, and unwind the handler."""
         with self._lock:
             self.suspension = self.suspension or (signal, timeout)
+            self._interrupted.update(_enclosing.get())
         raise Suspended(*self.suspension)
+
+    @contextlib.contextmanager
+    def step_function(self) -> Generator[None, None, None]:
+        """Wrap the call of a step's function. If that catches a suspension, its value is not the step's, and must not be saved."""
+        step = object()
+        token = _enclosing.set((*_enclosing.get(), step))
+        try:
+            yield
+        finally:
+            _enclosing.reset(token)
+        if step in self._interrupted:
+            self.suspend()
 
     # ---- async handlers
 

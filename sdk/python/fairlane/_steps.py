@@ -82,7 +82,8 @@ class Step:
             data = self._resume.checkpoints.begin_step(self._name)
             if data is None:
                 began = clock()
-                value = self._call()
+                with self._resume.step_function():
+                    value = self._call()
                 if inspect.iscoroutine(value):
                     value.close()
                     raise permanent(InvalidArgument(f"the function of the step {self._name!r} is async; use await run.aio.step(...)"))
@@ -100,9 +101,10 @@ class Step:
 
     async def _call_and_save(self) -> bytes:
         began = clock()
-        value = self._call()
-        if inspect.isawaitable(value):
-            value = await value
+        with self._resume.step_function():
+            value = self._call()
+            if inspect.isawaitable(value):
+                value = await value
         return await self._resume.offload(self._save, value, clock() - began)
 
     def _save(self, value: Any, seconds: float) -> bytes:

@@ -328,6 +328,22 @@ async def swallows_the_suspension(r, run, log):
 
 
 @program
+async def swallows_it_in_a_step(r, run, log):
+    def inner():
+        with suppress(Suspended):
+            return run.wait_for_signal("approved", HOUR)
+
+    def outer():
+        with suppress(Suspended):
+            return run.step("inner", inner)
+
+    async def gathered():
+        return str(*await asyncio.gather(r.wait_for_signal("approved", HOUR), return_exceptions=True))
+
+    return await r.step("outer", outer if isinstance(r, Blocking) else gathered)
+
+
+@program
 async def concurrent(r, run, log):
     """A step is still running when another thread or task suspends the job, or fails."""
     started, ended = threading.Event(), threading.Event()

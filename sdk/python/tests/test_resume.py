@@ -195,6 +195,13 @@ class Cases(Base):
             self.assertEqual((job.checkpoints(), job.get().error), ([], ""))
         self.assertEqual(self.log.calls, ["suspended:True"] * 2)
 
+    def test_a_step_that_catches_the_suspension_is_not_saved(self):
+        self.work()
+        job = self.suspended(self.play(resumable.swallows_it_in_a_step), "approved")
+        self.assertEqual(job.checkpoints(), [])
+        job.signal("approved", "yes")
+        self.assertEqual(job.wait(PATIENCE), "yes")
+
     def test_a_concurrent_step_is_saved_before_a_suspension_or_a_failure(self):
         self.work()
         for flag in ("gather", "group"):

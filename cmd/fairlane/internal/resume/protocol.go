@@ -15,6 +15,9 @@ import (
 // Variable is the environment variable with the path of the attempt's socket.
 const Variable = supervise.SocketVariable
 
+// StepVariable is the environment variable that gives a step's command the name of its step.
+const StepVariable = "FAIRLANE_STEP"
+
 // Op is the type of a request.
 type Op string
 
@@ -35,6 +38,8 @@ const (
 type Request struct {
 	Op   Op     `json:"op"`
 	Name []byte `json:"name,omitempty"`
+	// Within is the step whose command sends the request, if there is one.
+	Within string `json:"within,omitempty"`
 	// Value is a step's or a cursor's value, or a child as an encoded NewJob.
 	Value []byte `json:"value,omitempty"`
 	// Children are the children to wait for, or the siblings that a new child runs after.

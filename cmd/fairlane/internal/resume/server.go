@@ -52,14 +52,17 @@ type Server struct {
 	children  map[string]fairlane.Child[fairlane.Raw]
 	failed    *fairlane.ChildError // of the latest wait that had one
 	suspended bool
-	steps     int           // that are running or being saved
-	idle      chan struct{} // closed when steps returns to 0
+	// interrupted has the steps whose commands were told of the suspension. If one succeeds all the
+	// same, its output is not the step's value.
+	interrupted map[string]bool
+	steps       int           // that are running or being saved
+	idle        chan struct{} // closed when steps returns to 0
 }
 
 // Listen creates the socket in dir, which no other user may be able to enter. ctx is the handler's.
 // The caller must Close the server.
 func Listen(ctx context.Context, dir string, attempt Attempt) (_ *Server, err error) {
-	s := &Server{attempt: attempt}
+	s := &Server{attempt: attempt, interrupted: map[string]bool{}}
 	if len(dir+"/run") > maxSocketPath {
 		if s.ownDir, err = os.MkdirTemp("/tmp", supervise.SocketDirPrefix); err != nil {
 			return nil, err
@@ -158,11 +161,16 @@ func (s *Server) serve(conn net.Conn) {
 			err = decoder.Decode(&done)
 		}
 		s.attempt.ReadCost()
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if s.interrupted[string(req.Name)] {
+			return nil, fairlane.ErrSuspended
+		}
 		return done.Value, err
 	})
 	res := Response{Values: values}
 	if err != nil {
-		res = Response{Error: s.record(err)}
+		res = Response{Error: s.record(req, err)}
 	}
 	_ = encoder.Encode(res) // the command may have been killed
 }
@@ -183,7 +191,7 @@ func (s *Server) countStep() (done func()) {
 }
 
 // record remembers what an error means for the attempt, and returns it as it is sent.
-func (s *Server) record(err error) *Error {
+func (s *Server) record(req Request, err error) *Error {
 	out := &Error{
 		Message: strings.TrimPrefix(err.Error(), "fairlane: "), Reason: string(fairlane.ReasonOf(err)),
 		Suspended: errors.Is(err, fairlane.ErrSuspended), Permanent: errors.Is(err, fairlane.ErrDiscarded),
@@ -193,7 +201,9 @@ func (s *Server) record(err error) *Error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.suspended = s.suspended || out.Suspended
+	if out.Suspended {
+		s.suspended, s.interrupted[req.Within] = true, true
+	}
 	if child, ok := errors.AsType[*fairlane.ChildError](err); ok {
 		s.failed = child
 	}
