@@ -11,6 +11,7 @@ import { all, fails } from "./setup.js";
 /** World has one queue, with one slot for the handlers of resume-handlers.ts. */
 export class World {
   readonly log: string;
+  private seen = 0;
 
   constructor(
     t: TestContext,
@@ -29,11 +30,11 @@ export class World {
     return this.client.enqueue(kind, { log, mode }, { queue, user: "ana", backoffFirstMs: 1, ...options });
   }
 
-  /** calls returns the paid calls since the last time. */
+  /** calls returns the paid calls since the last time. Deleting the file would lose a concurrent write. */
   calls(): string[] {
     if (!existsSync(this.log)) return [];
-    const lines = readFileSync(this.log, "utf8").split("\n").slice(0, -1);
-    rmSync(this.log);
+    const lines = readFileSync(this.log, "utf8").split("\n").slice(this.seen, -1);
+    this.seen += lines.length;
     return lines;
   }
 
