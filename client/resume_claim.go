@@ -89,7 +89,7 @@ func (l *workerSession) saveCosts(claims ...*claim) {
 		saves.Go(func() {
 			ctx, cancel := context.WithTimeout(l.ctx, goodbyeLimit)
 			defer cancel()
-			if _, err := c.raw.resumption().send(ctx); err != nil {
+			if _, err := c.raw.resumption().send(ctx, &fairlanev1.SaveCheckpointsRequest{}); err != nil {
 				l.logger.Debug("cannot report the cost of a released attempt", "job", c.raw.ID, "err", err)
 			}
 		})

@@ -163,18 +163,18 @@ func (r *resumption) confirm(ctx context.Context) error {
 		if sent != nil && (r.lease == 0 || r.client.clock.now().since(*sent) < r.lease/3) {
 			break
 		}
-		if _, err := r.send(ctx); err != nil {
+		if _, err := r.send(ctx, &fairlanev1.SaveCheckpointsRequest{StartsStep: true}); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// send makes one SaveCheckpoints request, and returns its sequence number.
-func (r *resumption) send(ctx context.Context, checkpoints ...*fairlanev1.NewCheckpoint) (uint64, error) {
+// send completes and sends a request, and returns its sequence number.
+func (r *resumption) send(ctx context.Context, req *fairlanev1.SaveCheckpointsRequest) (uint64, error) {
 	r.mu.Lock()
 	r.sequence++
-	req := &fairlanev1.SaveCheckpointsRequest{Sequence: r.sequence, Checkpoints: checkpoints}
+	req.Sequence = r.sequence
 	if r.cost != nil {
 		req.Cost = r.cost.Load()
 	}
@@ -204,7 +204,7 @@ func (r *resumption) save(ctx context.Context, what string, c *fairlanev1.NewChe
 		return 0, permanent(err)
 	}
 	for began, pause := time.Now(), pauseFirst; ; pause = min(2*pause, pauseMost) {
-		if sequence, err = r.send(ctx, c); err == nil {
+		if sequence, err = r.send(ctx, &fairlanev1.SaveCheckpointsRequest{Checkpoints: []*fairlanev1.NewCheckpoint{c}}); err == nil {
 			return sequence, nil
 		}
 		if !isQuota(err) || time.Since(began) >= quotaPatience || !sleep(r.attempt, jitter(pause)) {

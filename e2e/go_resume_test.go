@@ -32,6 +32,7 @@ func TestGoSDKResumes(t *testing.T) {
 		"DeletedChild":     (*goResume).runNowAndDeletedChild,
 		"Repair":           (*goResume).repairOfAChild,
 		"FreshRetry":       (*goResume).freshRetry,
+		"UnsavedStep":      (*goResume).keyOfAnUnsavedStep,
 		"Cancel":           (*goResume).cancelDuringAStep,
 		"Shutdown":         (*goResume).shutdownKeepsTheCost,
 		"Quota":            (*goResume).childrenAtAQuota,
@@ -303,6 +304,20 @@ func (g *goResume) freshRetry() {
 	g.must(err)
 	fresh = g.app.Job(fairlane.JobID(info.GetRetriedAs()))
 	want(fresh, fresh.ID)
+}
+
+func (g *goResume) keyOfAnUnsavedStep() {
+	g.work(func(ctx context.Context, job *resumingJob) (any, error) {
+		return fairlane.Step(ctx, job, "pay", func(context.Context) (any, error) {
+			return nil, fairlane.Discard(fmt.Errorf("<%s>", job.StepKey("pay")))
+		})
+	})
+	first := g.enqueue()
+	key := fmt.Sprintf("<%d:pay>", first.ID)
+	g.wantEnd(first, fairlane.StateFailed, key)
+	retry, err := first.Retry(g.ctx)
+	g.must(err)
+	g.wantEnd(retry, fairlane.StateFailed, key)
 }
 
 func (g *goResume) cancelDuringAStep() {

@@ -183,7 +183,8 @@ func (m *Machine) saveFor(old *jobRec, saver *logv1.Job, s *logv1.SaveCheckpoint
 			Sequence: s.GetSequence(), DurationMs: n.GetDurationMs()}
 		list, grown = append(list, c), grown+sizeOf(c)-sizeOf(was)
 	}
-	if refusal := m.roomForCheckpoints(old.Job, added, grown); refusal != nil || len(list) == 0 {
+	firstStep := s.GetStartsStep() && !old.Job.Resume.GetResumes()
+	if refusal := m.roomForCheckpoints(old.Job, added, grown); refusal != nil || len(list) == 0 && !firstStep {
 		return refusal
 	}
 	rec := old.Edit()

@@ -48,7 +48,7 @@ func (h *history) youngClaim() (session, fence uint64) {
 }
 
 func (h *history) save() *logv1.Command {
-	s := &logv1.SaveCheckpoints{Sequence: uint64(h.below(4))}
+	s := &logv1.SaveCheckpoints{Sequence: uint64(h.below(4)), StartsStep: h.one(2)}
 	if s.Session, s.Fence = h.youngClaim(); h.one(2) {
 		s.Cost = proto.Int64(int64(h.below(100)))
 	}

@@ -381,6 +381,35 @@ func TestFreshRetryStartsOverAndCancelsChildren(t *testing.T) {
 	}
 }
 
+func TestRetryDuringTheFirstStepInheritsItUnlessFresh(t *testing.T) {
+	for fresh, want := range map[bool]string{false: "1 [late=1] 1", true: "1 [] 0"} {
+		t.Run(fmt.Sprint("fresh=", fresh), func(t *testing.T) {
+			w := newResumingWorkshop(t)
+			w.add("book")
+			w.starts("book")
+			start := saveCommand(w.fences["book"], 1)
+			start.GetSaveCheckpoints().StartsStep = true
+			w.do(start)
+			w.do(cancelCommand(1))
+			w.do(&logv1.Command{Op: &logv1.Command_Retry{Retry: &logv1.Retry{Job: 1, Fresh: fresh}}})
+			w.save("book", "step late=1")
+			w.succeed("book")
+			w.starts("book")
+			w.is(fmt.Sprint(fsm.OriginOf(w.current(2)), w.checkpoints(2), w.m.CheckpointsStored()), want)
+		})
+	}
+}
+
+func TestReportedCostMakesNoJobResumable(t *testing.T) {
+	w := newResumingWorkshop(t)
+	w.add("book")
+	w.starts("book")
+	report := saveCommand(w.fences["book"], 1)
+	report.GetSaveCheckpoints().Cost = proto.Int64(5)
+	w.do(report)
+	w.is(fmt.Sprint(w.current(1).GetResume().GetTotalCost(), w.current(1).GetResume().GetResumes()), "5 false")
+}
+
 func TestRepairOfAChildBringsBackItsParents(t *testing.T) {
 	w := newResumingWorkshop(t)
 	w.add("book", "mail after=1")

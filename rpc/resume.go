@@ -61,7 +61,8 @@ func checkSaveCheckpoints(r *v1.SaveCheckpointsRequest) error {
 }
 
 func saveCheckpointsCommand(r *v1.SaveCheckpointsRequest) *logv1.Command {
-	save := &logv1.SaveCheckpoints{Session: r.GetSession(), Fence: r.GetFence(), Sequence: r.GetSequence(), Cost: r.Cost}
+	save := &logv1.SaveCheckpoints{Session: r.GetSession(), Fence: r.GetFence(), Sequence: r.GetSequence(), Cost: r.Cost,
+		StartsStep: r.GetStartsStep()}
 	for _, c := range r.GetCheckpoints() {
 		save.Checkpoints = append(save.Checkpoints,
 			&logv1.NewCheckpoint{Type: logv1.CheckpointType(c.GetType()), Name: c.GetName(), Value: c.GetValue(), DurationMs: c.GetDurationMs()})

@@ -67,7 +67,7 @@ type Shape struct {
 	MemoryBytes uint64
 	Needs       []Amount // sorted by name
 	Flow        *Flow    // nil: it has no limit and no affinity
-	Resumes     bool     // it has checkpoints, so its worker must be able to resume it
+	Resumes     bool     // it uses checkpoints, so its worker must be able to resume it
 }
 
 // Uses returns the shape of a job, also if that is only its Size.

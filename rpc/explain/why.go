@@ -271,7 +271,7 @@ func constraintText(a *fsm.WhyAnswer, c fsm.Constraint) string {
 	case fsm.BoundSignal:
 		return signalText(a, c)
 	case fsm.BoundNoResumingWorker:
-		return fmt.Sprintf("it has checkpoints, and no live worker that handles kind %q in queue %s can resume jobs", c.JobKind, c.Queue)
+		return fmt.Sprintf("it uses checkpoints, and no live worker that handles kind %q in queue %s can resume jobs", c.JobKind, c.Queue)
 	case fsm.BoundQueuePaused:
 		return "queue " + c.Queue + " is paused"
 	case fsm.BoundQueueLimit:

@@ -109,7 +109,7 @@ function reason(why: WhyResponse, job: Job, lanes: LaneState[]): string {
     return `The job is suspended until its children have finished, and holds no slot. ${count(children.value)} of ${count(children.most)} ${num(children.value) === 1 ? "is" : "are"} unfinished.`;
   if (signal) return `The job is suspended until it gets the signal "${signal.signal}", and holds no slot.`;
   if (find("NO_RESUMING_WORKER"))
-    return `The job has checkpoints, but no worker that serves queue ${job.queue} can resume jobs.`;
+    return `The job uses checkpoints, but no worker that serves queue ${job.queue} can resume jobs.`;
   if (find("NO_LANE"))
     return `No worker has a lane for queue ${job.queue}${job.user ? ` and user ${job.user}` : ""}.`;
   if (find("NO_HANDLER")) return `No worker that serves queue ${job.queue} handles jobs of kind ${job.kind}.`;

@@ -359,7 +359,7 @@ export function Workers() {
                     {hasRepairs() && !worker.resumable && (
                       <div
                         class="small sub"
-                        title="Its SDK or fairlane binary is older, so it gets no job that has checkpoints."
+                        title="Its SDK or fairlane binary is older, so it gets no job that uses checkpoints."
                       >
                         cannot resume jobs
                       </div>

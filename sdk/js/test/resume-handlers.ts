@@ -156,6 +156,9 @@ export default {
     throw new Error("deploy");
   },
 
+  unsaved: (args: Args, run: ResumableRun) =>
+    run.step("pay", () => Promise.reject(pay(args, run.stepKey("pay"), new Error("no response")))),
+
   async parent(args: Args, run: ResumableRun) {
     const key = await run.step("key", () => pay(args, "key", run.stepKey("key")));
     assert.equal(key, run.stepKey("key"));

@@ -146,6 +146,13 @@ export const programs: Record<string, (w: World) => Promise<void>> = {
     assert.deepEqual(w.calls(), ["draw bad"]);
   },
 
+  async "a retry keeps the key of a step that was never saved"(w) {
+    const job = await w.start("unsaved", undefined, { maxAttempts: 1 });
+    await job.ended();
+    await (await job.retry()).ended();
+    assert.deepEqual(w.calls(), [`${job.id}:pay`, `${job.id}:pay`]);
+  },
+
   async "a fresh retry starts over, with other step keys"(w) {
     const job = await w.start("parent");
     await job.ended();

@@ -40,7 +40,7 @@ class ClaimCheckpoints(Checkpoints):
             for _ in range(_CONFIRMATIONS):
                 if clock() - self._confirmed < self._claim.lease / 3:
                     break
-                self._send(SAVE, {"sequence": str(next(self._sequence))})
+                self._send(SAVE, {"sequence": str(next(self._sequence)), "startsStep": True})
         if why := self._claim.why:
             raise why
 

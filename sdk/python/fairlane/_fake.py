@@ -38,7 +38,6 @@ from ._fake_control import (
     update,
 )
 from ._fake_dependencies import FakeDependencies
-from ._fake_family import family_of
 from ._fake_flow import FakeLimits
 from ._fake_limits import check_job
 from ._fake_resume import FakeResume
@@ -159,7 +158,7 @@ class FakeCore:
             or "origin" in job
             or "prerequisites" in job
             or "parent" in job
-            or job.get("checkpoints")
+            or "family" in job
             or self._dependencies.is_linked(job)
         )
         if in_place and ("retriedAs" in job or self._dependencies.retry_differs(job)):
@@ -236,7 +235,8 @@ class FakeCore:
         if method == "JobControlService/ListAttempts":
             return {"attempts": self._seen(self._job(message["id"])).get("attempts", [])}
         if method == LIST:
-            return family_of(self._seen(self._job(message["id"]))).ledger.page(message)
+            family = self._seen(self._job(message["id"])).get("family")
+            return family.ledger.page(message) if family else {}
         if method == LIST_PREREQUISITES:
             return self._dependencies.page(self._job(message["id"]), message)
         if method == "ExportService/ExportJobs":  # only a batch's block asks, for its members

@@ -167,6 +167,15 @@ async def fails_midway(r, run, log):
 
 
 @program
+async def fails_in_its_first_step(r, run, log):
+    def pay():
+        log.paid(run.step_key("pay"))
+        raise Discard("no response")
+
+    await r.step("pay", pay)
+
+
+@program
 async def decodes_at_once(r, run, log):
     return repr(await r.step("pair", lambda: (1, 2)))
 

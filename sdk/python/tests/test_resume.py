@@ -102,6 +102,12 @@ class Cases(Base):
         third = second.retry(fresh=True)
         self.assertEqual((third.wait(PATIENCE), self.log.calls), ([2, None, f"{third.id}:page"], ["a", "b"] * 2))
 
+    def test_a_manual_retry_keeps_the_key_of_a_step_that_was_never_saved(self):
+        self.work()
+        self.failure(job := self.play(resumable.fails_in_its_first_step))
+        self.failure(job.retry())
+        self.assertEqual(self.log.calls, [f"{job.id}:pay"] * 2)
+
     def test_a_step_returns_the_decoded_value_in_the_first_attempt(self):
         self.work()
         self.assertEqual(self.play(resumable.decodes_at_once).wait(PATIENCE), "[1, 2]")

@@ -301,7 +301,7 @@ const (
 	ConstraintKind_CONSTRAINT_KIND_CHILDREN ConstraintKind = 24
 	// The job is suspended until it gets the signal, or until that times out at until_ms.
 	ConstraintKind_CONSTRAINT_KIND_SIGNAL ConstraintKind = 25
-	// The job has checkpoints, and none of the live workers that could run it can resume jobs.
+	// The job uses checkpoints, and none of the live workers that could run it can resume jobs.
 	ConstraintKind_CONSTRAINT_KIND_NO_RESUMING_WORKER ConstraintKind = 26
 )
 

@@ -236,7 +236,10 @@ type SaveCheckpointsRequest struct {
 	// checkpoints holds at most 1000, with values of at most 1 MiB in total.
 	Checkpoints []*NewCheckpoint `protobuf:"bytes,4,rep,name=checkpoints,proto3" json:"checkpoints,omitempty"`
 	// cost is the cost of the attempt so far. It is kept even if the attempt is lost.
-	Cost          *int64 `protobuf:"varint,5,opt,name=cost,proto3,oneof" json:"cost,omitempty"`
+	Cost *int64 `protobuf:"varint,5,opt,name=cost,proto3,oneof" json:"cost,omitempty"`
+	// starts_step announces a step, in the request that confirms the claim before it. The job is then
+	// treated like one with a checkpoint, so a manual retry keeps the step's key even if nothing is saved.
+	StartsStep    bool `protobuf:"varint,6,opt,name=starts_step,json=startsStep,proto3" json:"starts_step,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -304,6 +307,13 @@ func (x *SaveCheckpointsRequest) GetCost() int64 {
 		return *x.Cost
 	}
 	return 0
+}
+
+func (x *SaveCheckpointsRequest) GetStartsStep() bool {
+	if x != nil {
+		return x.StartsStep
+	}
+	return false
 }
 
 type NewCheckpoint struct {
@@ -982,13 +992,15 @@ const file_fairlane_v1_resume_proto_rawDesc = "" +
 	"\vneeds_retry\x18\v \x01(\bR\n" +
 	"needsRetry\x12\x1b\n" +
 	"\ttimed_out\x18\f \x01(\bR\btimedOut\x12\x0e\n" +
-	"\x02by\x18\r \x01(\tR\x02by\"\xc4\x01\n" +
+	"\x02by\x18\r \x01(\tR\x02by\"\xe5\x01\n" +
 	"\x16SaveCheckpointsRequest\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
 	"\x05fence\x18\x02 \x01(\x04R\x05fence\x12\x1a\n" +
 	"\bsequence\x18\x03 \x01(\x04R\bsequence\x12<\n" +
 	"\vcheckpoints\x18\x04 \x03(\v2\x1a.fairlane.v1.NewCheckpointR\vcheckpoints\x12\x17\n" +
-	"\x04cost\x18\x05 \x01(\x03H\x00R\x04cost\x88\x01\x01B\a\n" +
+	"\x04cost\x18\x05 \x01(\x03H\x00R\x04cost\x88\x01\x01\x12\x1f\n" +
+	"\vstarts_step\x18\x06 \x01(\bR\n" +
+	"startsStepB\a\n" +
 	"\x05_cost\"\x8b\x01\n" +
 	"\rNewCheckpoint\x12/\n" +
 	"\x04type\x18\x01 \x01(\x0e2\x1b.fairlane.v1.CheckpointTypeR\x04type\x12\x12\n" +

@@ -50,7 +50,7 @@ export class FakeCheckpoints {
   /** save implements SaveCheckpoints. */
   save(request: Json, by: Pick<Stored, "job" | "attempt" | "savedMs">): void {
     const sequence = Number(request["sequence"]);
-    for (const one of request["checkpoints"] as Stored[]) {
+    for (const one of (request["checkpoints"] ?? []) as Stored[]) {
       const old = this.all.get(keyOf(one)),
         isOwn = old?.job === by.job && old?.attempt === by.attempt;
       if (!(isOwn && (old?.sequence ?? 0) > sequence)) this.put({ ...one, ...by, sequence });

@@ -3165,6 +3165,7 @@ type SaveCheckpoints struct {
 	Sequence      uint64                 `protobuf:"varint,3,opt,name=sequence,proto3" json:"sequence,omitempty"`
 	Checkpoints   []*NewCheckpoint       `protobuf:"bytes,4,rep,name=checkpoints,proto3" json:"checkpoints,omitempty"`
 	Cost          *int64                 `protobuf:"varint,5,opt,name=cost,proto3,oneof" json:"cost,omitempty"`
+	StartsStep    bool                   `protobuf:"varint,6,opt,name=starts_step,json=startsStep,proto3" json:"starts_step,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3232,6 +3233,13 @@ func (x *SaveCheckpoints) GetCost() int64 {
 		return *x.Cost
 	}
 	return 0
+}
+
+func (x *SaveCheckpoints) GetStartsStep() bool {
+	if x != nil {
+		return x.StartsStep
+	}
+	return false
 }
 
 type NewCheckpoint struct {
@@ -10948,13 +10956,15 @@ const file_fairlane_log_v1_batch_proto_rawDesc = "" +
 	"\bsince_ms\x18\x02 \x01(\x03R\asinceMs\";\n" +
 	"\vAttemptCost\x12\x18\n" +
 	"\aattempt\x18\x01 \x01(\x05R\aattempt\x12\x12\n" +
-	"\x04cost\x18\x02 \x01(\x03R\x04cost\"\xc1\x01\n" +
+	"\x04cost\x18\x02 \x01(\x03R\x04cost\"\xe2\x01\n" +
 	"\x0fSaveCheckpoints\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
 	"\x05fence\x18\x02 \x01(\x04R\x05fence\x12\x1a\n" +
 	"\bsequence\x18\x03 \x01(\x04R\bsequence\x12@\n" +
 	"\vcheckpoints\x18\x04 \x03(\v2\x1e.fairlane.log.v1.NewCheckpointR\vcheckpoints\x12\x17\n" +
-	"\x04cost\x18\x05 \x01(\x03H\x00R\x04cost\x88\x01\x01B\a\n" +
+	"\x04cost\x18\x05 \x01(\x03H\x00R\x04cost\x88\x01\x01\x12\x1f\n" +
+	"\vstarts_step\x18\x06 \x01(\bR\n" +
+	"startsStepB\a\n" +
 	"\x05_cost\"\x8f\x01\n" +
 	"\rNewCheckpoint\x123\n" +
 	"\x04type\x18\x01 \x01(\x0e2\x1f.fairlane.log.v1.CheckpointTypeR\x04type\x12\x12\n" +

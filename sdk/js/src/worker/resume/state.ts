@@ -208,7 +208,9 @@ export class ResumeState {
   private async confirmClaim(): Promise<void> {
     const isRecent = () => performance.now() - this.confirmedAt < this.backend.leaseMs / 3;
     for (let tries = 0; tries < 2 && !isRecent(); tries++)
-      await (this.confirming ??= this.send([], ++this.sequence).finally(() => (this.confirming = undefined)));
+      await (this.confirming ??= this.send({ startsStep: true }, ++this.sequence).finally(
+        () => (this.confirming = undefined),
+      ));
   }
 
   private async store(
@@ -224,7 +226,7 @@ export class ResumeState {
     const until = performance.now() + quotaMs;
     for (let pause = 100; ; pause = Math.min(2 * pause, 5000)) {
       try {
-        return await this.send([checkpoint], sequence);
+        return await this.send({ checkpoints: [checkpoint] }, sequence);
       } catch (error) {
         if (isQuota(error) && performance.now() < until) await sleep(jitter(pause), this.calls.signal);
         else throw error === this.running.stopped ? error : notSaved(type, name, error);
@@ -232,9 +234,9 @@ export class ResumeState {
     }
   }
 
-  private async send(checkpoints: object[], sequence: number): Promise<void> {
+  private async send(fields: object, sequence: number): Promise<void> {
     const sent = performance.now(),
-      request = { ...this.calls.claim, sequence, checkpoints, cost: this.running.cost };
+      request = { ...this.calls.claim, ...fields, sequence, cost: this.running.cost };
     const { cancelled } = await this.calls.call("ResumeService/SaveCheckpoints", request);
     this.confirmedAt = Math.max(this.confirmedAt, sent);
     if (cancelled) await this.calls.stop("CANCELLED");
