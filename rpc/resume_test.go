@@ -85,6 +85,15 @@ func TestCheckpointsArePagedAndPrivate(t *testing.T) {
 	}
 }
 
+func TestOthersSeeWhetherAWorkerCanResume(t *testing.T) {
+	w := newResumeWorld(t, logv1.Role_ROLE_WORKER)
+	workers := ask[v1.ListWorkersResponse](t, w.world, w.ben, "WorkerService/ListWorkers", `{}`).GetWorkers()
+	i := slices.IndexFunc(workers, (*v1.Worker).GetResumable)
+	if i < 0 || workers[i].GetSession() != w.session || !workers[i].GetRedacted() {
+		t.Errorf("another user sees %v", workers)
+	}
+}
+
 func TestSuspendedJobThroughTheAPI(t *testing.T) {
 	w := newResumeWorld(t, logv1.Role_ROLE_CLIENT, logv1.Role_ROLE_WORKER)
 	why := func(id uint64, want string) {

@@ -109,10 +109,11 @@ func worker(s *sight, w *v1.Worker) *v1.Worker {
 	}
 	lanes := each(s, w.GetLanes(), lane)
 	if !s.SeesName(w.GetName()) { // a shared worker; the handler omits those that cannot serve the prefix
-		return &v1.Worker{Session: w.GetSession(), Draining: w.GetDraining(), Lanes: lanes, Redacted: true}
+		return &v1.Worker{Session: w.GetSession(), Draining: w.GetDraining(), Lanes: lanes, Resumable: w.GetResumable(), Redacted: true}
 	}
 	if !s.SeesWorker(w.GetBy(), w.GetPrefix()) {
-		return &v1.Worker{Session: w.GetSession(), Draining: w.GetDraining(), Lanes: lanes, MemoryBytes: w.GetMemoryBytes(), Redacted: true}
+		return &v1.Worker{Session: w.GetSession(), Draining: w.GetDraining(), Lanes: lanes, MemoryBytes: w.GetMemoryBytes(),
+			Resumable: w.GetResumable(), Redacted: true}
 	}
 	return &v1.Worker{
 		Session: w.GetSession(), Name: w.GetName(), Draining: w.GetDraining(), User: w.GetUser(), Lanes: lanes, Kinds: w.GetKinds(), By: w.GetBy(),

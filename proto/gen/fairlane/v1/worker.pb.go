@@ -2070,7 +2070,7 @@ type Worker struct {
 	By     string   `protobuf:"bytes,7,opt,name=by,proto3" json:"by,omitempty"`
 	Queues []string `protobuf:"bytes,8,rep,name=queues,proto3" json:"queues,omitempty"`
 	Users  []string `protobuf:"bytes,9,rep,name=users,proto3" json:"users,omitempty"`
-	// redacted is true for someone else's worker. Only its session and lanes are included.
+	// redacted is true for someone else's worker. It has its lanes and resumable, and nothing that names anyone.
 	Redacted bool `protobuf:"varint,10,opt,name=redacted,proto3" json:"redacted,omitempty"`
 	// memory_bytes is the worker's memory budget. 0 means no limit.
 	MemoryBytes uint64 `protobuf:"varint,11,opt,name=memory_bytes,json=memoryBytes,proto3" json:"memory_bytes,omitempty"`
