@@ -56,6 +56,10 @@ func (m JobMeta) Output() io.Writer {
 
 // Token writes a piece of text to Output, for example one token of a language model.
 func (m JobMeta) Token(s string) error {
+	if m.output != nil && m.recorder == nil {
+		_, err := m.output.Write([]byte(s)) // without the interface, the conversion does not allocate
+		return err
+	}
 	_, err := io.WriteString(m.Output(), s)
 	return err
 }
@@ -89,6 +93,8 @@ type output struct {
 
 	progress     *fairlanev1.Progress // to be sent; nil: nothing new
 	nextProgress time.Time            // not before
+
+	timer *time.Timer // calls expire; nil until something has had to wait
 
 	queued   bool          // in the sender's queue
 	returned bool          // the handler has: nothing more is taken
@@ -162,8 +168,9 @@ func (o *output) take(p []byte) {
 	if o.chars > flushChars || bytes.ContainsAny(p, flushMarks) {
 		o.flush()
 	} else if first {
-		o.due = time.Now().Add(flushAfter)
-		o.sender.wait(o)
+		now := time.Now()
+		o.due = now.Add(flushAfter)
+		o.schedule(now)
 	}
 }
 
@@ -188,11 +195,13 @@ func (o *output) report(fraction float64, message string) {
 		return
 	}
 	o.progress = p
-	s.wait(o)
+	o.schedule(time.Now())
 }
 
-// ripen queues what is due and gives how long until the rest is; 0: nothing is left that waits.
-func (o *output) ripen(now time.Time) (wait time.Duration) {
+// schedule queues the text and progress that are due, and sets the timer for the rest. Each output
+// has its own timer, so the sender never visits a run that has nothing to send.
+func (o *output) schedule(now time.Time) {
+	var wait time.Duration
 	if !o.due.IsZero() {
 		if wait = o.due.Sub(now); wait <= 0 {
 			o.flush()
@@ -206,7 +215,20 @@ func (o *output) ripen(now time.Time) (wait time.Duration) {
 			wait = until
 		}
 	}
-	return wait
+	switch {
+	case wait == 0:
+	case o.timer == nil:
+		o.timer = time.AfterFunc(wait, o.expire)
+	default:
+		o.timer.Reset(wait)
+	}
+}
+
+// expire runs when the timer fires. By then, nothing may be left to send.
+func (o *output) expire() {
+	o.sender.mu.Lock()
+	defer o.sender.mu.Unlock()
+	o.schedule(time.Now())
 }
 
 // part gives what is to be sent now, at most that many bytes; nil: nothing.
@@ -243,6 +265,9 @@ func (o *output) acknowledge(end uint64, p *fairlanev1.Progress) bool {
 func (o *output) fail(err error) {
 	if o.err == nil {
 		o.err, o.kept, o.ready, o.progress = err, nil, 0, nil
+		if o.timer != nil {
+			o.timer.Stop()
+		}
 		o.changed()
 	}
 }
@@ -335,25 +360,23 @@ const (
 	minAppendBytes = 1 << 10
 	// appendPatience is how long calls can be rejected for another reason before their output is given up.
 	appendPatience = time.Minute
-	// appendGap from the beginning of one call to that of the next: a worker never makes more than 100 in a second.
-	appendGap = 10 * time.Millisecond
 	// The pause after a refusal doubles from the first to the most.
 	appendPauseFirst = 250 * time.Millisecond
 	appendPauseMost  = 5 * time.Second
 )
 
-// sender carries the output and the progress of all runs of one session to the cluster. At most one call is in flight; what
-// becomes ready meanwhile goes with the next one. A call is repeated as it is until there is an answer, which is harmless: every part
-// says at which offset it begins. It has a goroutine of its own, so that neither heartbeats nor outcomes wait for it.
+// sender sends the output and progress of all runs of one session. It batches by load: when no call
+// is in flight it sends immediately, and whatever becomes ready during a call shares the next one. A
+// busy cluster responds later, which makes the batches larger.
 //
-// An output is in waiting while a part of it becomes ready by time alone, and in queue while a part is ready.
+// A call is retried unchanged until it gets a response, which is safe because every part has its
+// offset. The sender has its own goroutine, so that heartbeats and outcomes never wait for it.
 type sender struct {
 	session *workerSession
-	poke    chan struct{} // something new waits or is ready
+	poke    chan struct{} // the queue has grown
 
-	mu      sync.Mutex
-	waiting map[*output]struct{}
-	queue   []*output
+	mu    sync.Mutex
+	queue []*output // the outputs that have something ready, oldest first
 
 	// The sender's goroutine owns the rest. maxBytes of one call: minAppendBytes <= maxBytes <= appendBytes.
 	maxBytes int
@@ -368,7 +391,7 @@ type flight struct {
 }
 
 func newSender(l *workerSession) *sender {
-	return &sender{session: l, poke: make(chan struct{}, 1), waiting: map[*output]struct{}{}, maxBytes: appendBytes}
+	return &sender{session: l, poke: make(chan struct{}, 1), maxBytes: appendBytes}
 }
 
 // enqueue puts an output with a ready part in the queue. s.mu is held, as for all below that do not say otherwise.
@@ -380,59 +403,33 @@ func (s *sender) enqueue(o *output) {
 	}
 }
 
-// wait makes the sender look at the output when something of it becomes ready by time.
-func (s *sender) wait(o *output) {
-	s.waiting[o] = struct{}{}
-	poke(s.poke)
-}
-
 // run sends until ctx ends. s.mu is not held.
 func (s *sender) run(ctx context.Context) {
-	timer := time.NewTimer(flushAfter)
-	defer timer.Stop()
+	var flights []flight
 	pause := time.Duration(0)
 	for ctx.Err() == nil {
-		flights, next := s.gather()
-		if len(flights) == 0 {
-			var due <-chan time.Time
-			if next > 0 {
-				timer.Reset(next)
-				due = timer.C
-			}
+		clear(flights)
+		flights = s.gather(flights[:0])
+		switch {
+		case len(flights) == 0:
 			select {
-			case <-due:
 			case <-s.poke:
 			case <-ctx.Done():
 			}
-			continue
-		}
-		began := s.session.client.clock.now()
-		if s.deliver(ctx, flights) {
+		case s.deliver(ctx, flights):
 			pause = 0
-			sleep(ctx, appendGap-s.session.client.clock.now().since(began))
-			continue
+		default:
+			pause = min(max(2*pause, appendPauseFirst), appendPauseMost)
+			sleep(ctx, jitter(pause))
 		}
-		pause = min(max(2*pause, appendPauseFirst), appendPauseMost)
-		sleep(ctx, jitter(pause))
 	}
 }
 
-// gather takes from the queue what fits into one call. Without anything it gives how long until something is ready; 0: nothing
-// waits. s.mu is not held.
-func (s *sender) gather() (flights []flight, next time.Duration) {
+// gather moves as much from the queue to flights as fits into one call. s.mu is not held.
+func (s *sender) gather(flights []flight) []flight {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := time.Now()
-	for o := range s.waiting {
-		if s.dead(o) {
-			continue
-		}
-		if wait := o.ripen(now); wait == 0 {
-			delete(s.waiting, o)
-		} else if next == 0 || wait < next {
-			next = wait
-		}
-	}
 	room := s.maxBytes
 	for len(s.queue) > 0 && len(flights) < min(appendParts, s.maxBytes/smallCall) && room > 0 {
 		o := s.queue[0]
@@ -452,7 +449,7 @@ func (s *sender) gather() (flights []flight, next time.Duration) {
 			break
 		}
 	}
-	return flights, next
+	return flights
 }
 
 // dead ends an output that nobody wants any more.
@@ -460,7 +457,6 @@ func (s *sender) dead(o *output) bool {
 	err := o.over()
 	if err != nil {
 		o.fail(err)
-		delete(s.waiting, o)
 	}
 	return err != nil
 }
@@ -587,6 +583,6 @@ func (s *sender) again(o *output) {
 		s.enqueue(o)
 	}
 	if !o.due.IsZero() || o.progress != nil {
-		s.wait(o)
+		o.schedule(time.Now())
 	}
 }

@@ -547,21 +547,22 @@ func TestManyStreams(t *testing.T) {
 	})
 }
 
-// TestFastCluster: also when answers come at once, a worker makes at most a hundred calls in a second.
-func TestFastCluster(t *testing.T) {
+// TestIdleWorkerSendsImmediately: with no call in flight, ready text does not wait, however recent
+// the last call was.
+func TestIdleWorkerSendsImmediately(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
+		const tokens, gap = 20, 200 * time.Microsecond
 		w.start("a:1", func(_ context.Context, job *RawJob) ([]byte, error) {
-			for range 5000 {
+			for range tokens {
 				write(t, job.Output(), ".")
-				time.Sleep(200 * time.Microsecond)
+				time.Sleep(gap)
 			}
 			return nil, nil
 		})
 		id := w.enqueue("a")
-		advance(2 * time.Second)
-		w.wantOutput(id, strings.Repeat(".", 5000))
-		if n := len(w.requests("AppendOutput")); n > 101 {
-			t.Errorf("%d calls in a second", n)
+		for i := range tokens {
+			w.wantOutput(id, strings.Repeat(".", i+1))
+			advance(gap)
 		}
 	})
 }
