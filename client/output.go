@@ -15,10 +15,13 @@ import (
 )
 
 const (
-	// What was written is sent when it holds one of flushMarks or more than flushChars characters, or is flushAfter old.
+	// Buffered text is sent when it contains one of flushMarks or more than flushChars characters, or
+	// when the output interval has passed. That is flushAfter, unless the handler sets another.
 	flushMarks = "\n.?!,"
 	flushChars = 100
 	flushAfter = 250 * time.Millisecond
+	// maxOutputInterval is the same in all SDKs.
+	maxOutputInterval = time.Minute
 	// outputBytes of one run that the cluster has not acknowledged; a Write waits when there are that many.
 	outputBytes = 1 << 20
 	// finishBytes of result and output together in one finish. The cluster takes 2 MiB with everything around them.
@@ -34,9 +37,9 @@ var errReturned = errors.New("fairlane: the job's output is closed because the h
 
 // Output returns a writer for this attempt's output, which clients can read while the job runs; see
 // [Client.Stream]. Buffered text is sent when it contains a newline, period, question mark,
-// exclamation mark or comma, when it exceeds 100 characters, and after at most 250 ms. The
-// remainder is sent with the handler's outcome. Each attempt starts with empty output. The cluster
-// keeps only the end of long output (1 MiB by default).
+// exclamation mark or comma, when it exceeds 100 characters, and after at most 250 ms; see
+// [JobMeta.SetOutputInterval]. The remainder is sent with the handler's outcome. Each attempt starts
+// with empty output. The cluster keeps only the end of long output (1 MiB by default).
 //
 // Write blocks while 1 MiB is unacknowledged. It returns [ErrClaimLost] or [ErrCancelled] once the
 // claim is lost or the job is cancelled, the cause of the handler's context if that is done while
@@ -62,6 +65,23 @@ func (m JobMeta) Token(s string) error {
 	}
 	_, err := io.WriteString(m.Output(), s)
 	return err
+}
+
+// SetOutputInterval sets how long the text of this attempt's later writes can stay buffered, from 0
+// to one minute. The default is 250 ms, and 0 sends every write immediately. Punctuation and long
+// text are still sent early; see [JobMeta.Output]. No interval makes a write wait for the cluster.
+//
+// It returns [ErrInvalidArgument] for an interval that is out of range, and is safe for concurrent use.
+func (m JobMeta) SetOutputInterval(interval time.Duration) error {
+	if interval < 0 || interval > maxOutputInterval {
+		return invalidArgument("interval", fmt.Sprintf("must be from 0 to 1 minute, but SetOutputInterval got %v", interval))
+	}
+	if m.output != nil {
+		m.output.sender.mu.Lock()
+		defer m.output.sender.mu.Unlock()
+		m.output.interval = interval
+	}
+	return nil
 }
 
 // Progress reports a fraction from 0 to 1 and a message, which is truncated to 1 KiB. Any other
@@ -94,7 +114,8 @@ type output struct {
 	progress     *fairlanev1.Progress // to be sent; nil: nothing new
 	nextProgress time.Time            // not before
 
-	timer *time.Timer // calls expire; nil until something has had to wait
+	interval time.Duration // how long new text can stay buffered
+	timer    *time.Timer   // calls expire; nil until something has had to wait
 
 	queued   bool          // in the sender's queue
 	returned bool          // the handler has: nothing more is taken
@@ -158,18 +179,19 @@ func (o *output) take(p []byte) {
 	if len(p) == 0 {
 		return
 	}
-	first := o.ready == len(o.kept)
 	o.kept = append(o.kept, p...)
 	for _, b := range p {
 		if utf8.RuneStart(b) {
 			o.chars++
 		}
 	}
-	if o.chars > flushChars || bytes.ContainsAny(p, flushMarks) {
+	if o.interval == 0 || o.chars > flushChars || bytes.ContainsAny(p, flushMarks) {
 		o.flush()
-	} else if first {
-		now := time.Now()
-		o.due = now.Add(flushAfter)
+		return
+	}
+	now := time.Now()
+	if due := now.Add(o.interval); o.due.IsZero() || due.Before(o.due) {
+		o.due = due
 		o.schedule(now)
 	}
 }

@@ -114,6 +114,107 @@ func TestTimeCountsFromTheFirst(t *testing.T) {
 	})
 }
 
+// TestOutputInterval: text waits for the interval that was set when it was written, or goes earlier
+// with later text.
+func TestOutputInterval(t *testing.T) {
+	const ms = time.Millisecond
+	type piece struct {
+		interval time.Duration
+		text     string
+	}
+	for name, c := range map[string]struct {
+		pieces []piece
+		wait   time.Duration
+	}{
+		"every write":           {[]piece{{0, "a"}, {0, "b"}}, 0},
+		"shorter":               {[]piece{{20 * ms, "a"}}, 20 * ms},
+		"longer":                {[]piece{{time.Minute, "a"}}, time.Minute},
+		"punctuation":           {[]piece{{time.Minute, "a."}}, 0},
+		"long text":             {[]piece{{time.Minute, strings.Repeat("a", 101)}}, 0},
+		"shortened in a batch":  {[]piece{{time.Minute, "a"}, {20 * ms, "b"}}, 20 * ms},
+		"lengthened in a batch": {[]piece{{20 * ms, "a"}, {time.Minute, "b"}}, 20 * ms},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, func(t *testing.T, w *world) {
+				var all string
+				w.start("a:1", func(_ context.Context, job *RawJob) ([]byte, error) {
+					for _, p := range c.pieces {
+						wantErr(t, job.SetOutputInterval(p.interval), nil)
+						wantErr(t, job.SetOutputInterval(-1), ErrInvalidArgument)
+						wantErr(t, job.SetOutputInterval(time.Minute+1), ErrInvalidArgument)
+						write(t, job.Output(), p.text)
+						all += p.text
+					}
+					time.Sleep(2 * time.Minute)
+					return nil, nil
+				})
+				id := w.enqueue("a")
+				if c.wait > 0 {
+					advance(c.wait - 1)
+					w.wantOutput(id, "")
+					advance(1)
+				}
+				w.wantOutput(id, all)
+				advance(2 * time.Minute)
+			})
+		})
+	}
+}
+
+// TestOutputIntervalIsPerAttempt: the next job in the same slot has the default again.
+func TestOutputIntervalIsPerAttempt(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		first := true
+		w.start("a:1", func(_ context.Context, job *RawJob) ([]byte, error) {
+			if first {
+				first = false
+				return nil, job.SetOutputInterval(0)
+			}
+			write(t, job.Output(), "a")
+			time.Sleep(time.Second)
+			return nil, nil
+		})
+		w.enqueue("a")
+		id := w.enqueue("a")
+		w.wantOutput(id, "")
+		advance(flushAfter)
+		w.wantOutput(id, "a")
+		advance(time.Second)
+	})
+}
+
+// TestEveryTokenToASlowCluster: with the interval 0, writes do not wait for the call in flight, and
+// share the next one.
+func TestEveryTokenToASlowCluster(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		const tokens, gap, latency = 500, 20 * time.Millisecond, time.Second
+		w.faults(func(s seen) fault {
+			if s.method == "AppendOutput" {
+				return fault{wait: latency}
+			}
+			return fault{}
+		})
+		w.start("a:1", func(_ context.Context, job *RawJob) ([]byte, error) {
+			wantErr(t, job.SetOutputInterval(0), nil)
+			began := time.Now()
+			for range tokens {
+				wantErr(t, job.Token("a"), nil)
+				time.Sleep(gap)
+			}
+			if blocked := time.Since(began) - tokens*gap; blocked != 0 {
+				t.Errorf("the writes blocked for %v", blocked)
+			}
+			return nil, nil
+		})
+		id := w.enqueue("a")
+		advance(time.Minute)
+		w.wantOutput(id, strings.Repeat("a", tokens))
+		if calls, most := len(w.requests("AppendOutput")), int(tokens*gap/latency)+1; calls > most {
+			t.Errorf("%d calls, want at most %d", calls, most)
+		}
+	})
+}
+
 // TestRestGoesWithTheOutcome: what is left costs no call of its own, whatever the outcome is.
 func TestRestGoesWithTheOutcome(t *testing.T) {
 	for name, outcome := range map[string]error{"success": nil, "failure": errors.New("no"), "discard": Discard(errors.New("no")), "snooze": Snooze(time.Hour)} {
@@ -259,6 +360,8 @@ func TestOutputOfAJobMadeByHand(t *testing.T) {
 		t.Error(err)
 	}
 	job.Progress(1, "")
+	wantErr(t, job.SetOutputInterval(0), nil)
+	wantErr(t, job.SetOutputInterval(-1), ErrInvalidArgument)
 }
 
 // TestWritersTogether: concurrent writers of small texts never mix them.
