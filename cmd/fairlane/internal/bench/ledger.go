@@ -3,6 +3,7 @@ package bench
 import (
 	"encoding/binary"
 	"fmt"
+	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -80,11 +81,16 @@ func (l *ledger) record(seq uint64) *record {
 	return &l.chunks[seq>>chunkBits].Load()[seq&(1<<chunkBits-1)]
 }
 
-// payload of a job, of the size given.
+// payload returns a job's payload: the run, the job's number, and random bytes that can be neither
+// compressed nor deduplicated.
 func (l *ledger) payload(seq uint64, size int) []byte {
 	p := make([]byte, size)
 	binary.LittleEndian.PutUint64(p, l.run)
 	binary.LittleEndian.PutUint64(p[8:], seq)
+	random := rand.NewPCG(l.run, seq)
+	for rest := p[LeastPayload:]; len(rest) >= 8; rest = rest[8:] {
+		binary.LittleEndian.PutUint64(rest, random.Uint64())
+	}
 	return p
 }
 
