@@ -30,6 +30,23 @@ func fairlaneWith(store string) func(context.Context, options, string) (system, 
 	}
 }
 
+// findRunning returns the cluster of --endpoints. Its processes are unknown, so it has no figures
+// for CPU time and memory.
+func findRunning(_ context.Context, o options, _ string) (system, error) {
+	f := fairlane{load: o.fairlane}
+	return system{
+		version: "the running cluster at " + o.endpoints,
+		measure: func(ctx context.Context, s step, dir string, length time.Duration) (outcome, error) {
+			if s.idle || s.memory != "" || s.fault != 0 || s.fsync > 0 {
+				return outcome{}, errNotOffered
+			}
+			nodes := runningFairlane(strings.Split(o.endpoints, ","))
+			defer nodes.stop()
+			return f.measureOn(ctx, nodes, s, dir, length)
+		},
+	}, nil
+}
+
 func findFairlane(ctx context.Context, o options, server, store string) (system, error) {
 	server, err := filepath.Abs(server)
 	if err != nil {
@@ -69,7 +86,7 @@ func (f fairlane) measure(ctx context.Context, s step, dir string, length time.D
 	if s.sdk { // what a program gets from the SDK of that version
 		f.load = f.server
 	}
-	if !s.idle && s.memory == "" && s.fault == 0 {
+	if !s.idle && s.memory == "" && s.fault == 0 && !s.llm() {
 		args := []string{"--self", "--log-store", f.store}
 		if f.load != f.server {
 			args = append(args, "--server", f.server)
@@ -87,8 +104,8 @@ func (f fairlane) measure(ctx context.Context, s step, dir string, length time.D
 	if s.fault != 0 {
 		return measureFailover(ctx, nodes, s.fault)
 	}
-	out, err := fairlaneBench(ctx, f.load, s, dir, append([]string{"--keep", "--endpoints", nodes.addresses[0]}, fairlaneArgs(s, length)...))
-	if err != nil {
+	out, err := f.measureOn(ctx, nodes, s, dir, length)
+	if err != nil || s.memory == "" {
 		return out, err
 	}
 	if out.memoryMB, err = memoryOf(nodes.servers()); err != nil || s.restart == "" {
@@ -96,6 +113,31 @@ func (f fairlane) measure(ctx context.Context, s step, dir string, length time.D
 	}
 	err = nodes.measureRestarts(ctx, dir, &out)
 	return out, err
+}
+
+// measureOn runs the load of a step against nodes that are running.
+func (f fairlane) measureOn(ctx context.Context, nodes *fairlaneNodes, s step, dir string, length time.Duration) (outcome, error) {
+	command := func(ctx context.Context, s step, length time.Duration) (outcome, error) {
+		args := append(fairlaneArgs(s, length), "--endpoints", nodes.api(","))
+		if len(nodes.processes) > 0 { // their data is deleted anyway
+			args = append(args, "--keep")
+		}
+		return fairlaneBench(ctx, f.load, s, dir, args)
+	}
+	switch {
+	case s.peak != "":
+		return withPeak(ctx, nodes.servers(), func() (outcome, error) { return command(ctx, s, length) })
+	case s.answers == 0 && !s.behind():
+		return command(ctx, s, length)
+	}
+	q, err := newSDKQueue(ctx, nodes, s.follower)
+	if err != nil {
+		return outcome{}, err
+	}
+	if s.behind() {
+		return measureBehind(ctx, q, command, s, length)
+	}
+	return measureTokens(ctx, q, s.answers, length)
 }
 
 // fairlaneBench runs the load generator of the binary.
@@ -137,7 +179,7 @@ func fairlaneMode(s step) string {
 
 // fairlaneArgs of one step.
 func fairlaneArgs(s step, length time.Duration) []string {
-	args := []string{"--json", "--duration", length.String(), "--warmup", (2 * warmUp).String(), "--payload", fmt.Sprint(payloadBytes)}
+	args := []string{"--json", "--duration", length.String(), "--warmup", (2 * warmUp).String(), "--payload", fmt.Sprint(s.payloadSize())}
 	add := func(flag string, value int) {
 		if value > 0 {
 			args = append(args, flag, fmt.Sprint(value))

@@ -40,6 +40,11 @@ func startFairlane(ctx context.Context, binary, store, dir string) (*fairlaneNod
 	return n, n.form(ctx)
 }
 
+// runningFairlane returns a cluster that was started elsewhere, from the API addresses of all its nodes.
+func runningFairlane(addresses []string) *fairlaneNodes {
+	return &fairlaneNodes{count: len(addresses), addresses: addresses, http: &http.Client{}}
+}
+
 // form starts all nodes and waits until they are ready.
 func (n *fairlaneNodes) form(ctx context.Context) (err error) {
 	// With HTTP/1.1, a probe would open a connection for each enqueue that waits during an outage.
@@ -216,6 +221,16 @@ func (n *fairlaneNodes) leader(ctx context.Context) (int, error) {
 	return leaders[0], nil
 }
 
+// awaitLeader returns the leader once all nodes are voters and have caught up.
+func (n *fairlaneNodes) awaitLeader(ctx context.Context) (int, error) {
+	for limit := time.Now().Add(recoveryLimit); ; pause(ctx, 20*time.Millisecond) {
+		leader, err := n.leader(ctx)
+		if err == nil || ctx.Err() != nil || time.Now().After(limit) {
+			return leader, err
+		}
+	}
+}
+
 // elected polls the other nodes until one reports that it leads.
 func (n *fairlaneNodes) elected(ctx context.Context, previous int) error {
 	ctx, cancel := context.WithTimeout(ctx, recoveryLimit)
@@ -251,11 +266,7 @@ func (n *fairlaneNodes) put(ctx context.Context, via int, id time.Duration) erro
 }
 
 func (n *fairlaneNodes) read(ctx context.Context, found func(time.Duration)) error {
-	var leader int // a follower's list may be stale
-	err := n.processes[0].await(ctx, func(ctx context.Context) (err error) {
-		leader, err = n.leader(ctx)
-		return err
-	})
+	leader, err := n.awaitLeader(ctx) // a follower's list may be stale
 	for before := "0"; before != "" && err == nil; {
 		var page struct {
 			Jobs         []probeJob

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"math"
+	"math/rand/v2"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -43,6 +44,8 @@ func measureQueue(ctx context.Context, q queue, s step, length time.Duration) (o
 		return measureLatency(ctx, q, s, length)
 	case s.workers == 0:
 		return measureEnqueue(ctx, q, s, length)
+	case s.peak != "":
+		return withPeak(ctx, q.servers(), func() (outcome, error) { return measureCycle(ctx, q, s, length) })
 	}
 	return measureCycle(ctx, q, s, length)
 }
@@ -85,10 +88,15 @@ func (c *crew) end() error {
 	return c.err
 }
 
-// payload of a job: when its enqueue began.
-func payload(at time.Time) []byte {
-	p := make([]byte, payloadBytes)
+// payload returns a job's payload: when its enqueue began, and random bytes that can be neither
+// compressed nor deduplicated.
+func payload(at time.Time, size int) []byte {
+	p := make([]byte, size)
 	binary.LittleEndian.PutUint64(p, uint64(at.UnixNano()))
+	random := rand.NewPCG(rand.Uint64(), rand.Uint64())
+	for rest := p[8:]; len(rest) >= 8; rest = rest[8:] {
+		binary.LittleEndian.PutUint64(rest, random.Uint64())
+	}
 	return p
 }
 
@@ -126,7 +134,7 @@ func measureCycle(ctx context.Context, q queue, s step, length time.Duration) (o
 					case <-ctx.Done():
 						return nil
 					}
-					jobs[i] = payload(time.Now())
+					jobs[i] = payload(time.Now(), s.payloadSize())
 				}
 				if err := put(ctx, jobs); err != nil {
 					return err
@@ -167,7 +175,7 @@ func measureEnqueue(ctx context.Context, q queue, s step, length time.Duration) 
 			defer done()
 			for ctx.Err() == nil {
 				begin := time.Now()
-				if err := put(ctx, [][]byte{payload(begin)}); err != nil {
+				if err := put(ctx, [][]byte{payload(begin, s.payloadSize())}); err != nil {
 					return err
 				}
 				if begin.After(from) {
@@ -191,21 +199,16 @@ func measureLatency(ctx context.Context, q queue, s step, length time.Duration) 
 	defer c.end() //nolint:errcheck // a second time, on the way out of a failure
 	var mu sync.Mutex
 	var times, enqueues []time.Duration
-	first, gap := time.Now().Add(warmUp), time.Second/time.Duration(s.rate)
+	first, gap := time.Now().Add(warmUp).Round(0), time.Second/time.Duration(s.rate)
 	from, until := first.Add(warmUp), first.Add(warmUp+length)
-	counts := func(at time.Time) bool { return at.After(from) && at.Before(until) }
-	wanted := 0
-	for at := first; at.Before(until); at = at.Add(gap) {
-		if counts(at) {
-			wanted++
-		}
-	}
+	counts := func(at time.Time) bool { return !at.Before(from) && at.Before(until) }
+	started := make(map[time.Duration]bool) // by the job's position in the schedule
 	c.run(func(ctx context.Context) error {
 		return q.work(ctx, s.workers, s.batch, func(job []byte) {
 			at := began(job)
 			if counts(at) {
 				mu.Lock()
-				times = append(times, time.Since(at))
+				times, started[at.Sub(first)/gap] = append(times, time.Since(at)), true
 				mu.Unlock()
 			}
 		}, func(int) {})
@@ -231,7 +234,10 @@ func measureLatency(ctx context.Context, q queue, s step, length time.Duration) 
 			}
 			defer done()
 			for at := range due {
-				if err := put(ctx, [][]byte{payload(at)}); err != nil {
+				if s.behind() { // a late timer would inflate the time alone, and so improve the ratio
+					at = sentAt(at)
+				}
+				if err := put(ctx, [][]byte{payload(at, s.payloadSize())}); err != nil {
 					return err
 				}
 				if counts(at) {
@@ -244,14 +250,20 @@ func measureLatency(ctx context.Context, q queue, s step, length time.Duration) 
 		})
 	}
 	pause(c.ctx, time.Until(until)+warmUp) // the last jobs start
+	end := time.Now()
 	err := c.end()
-	if err == nil && float64(len(times)) < 0.9*float64(wanted) {
+	for at := first; at.Before(until); at = at.Add(gap) {
+		if counts(at) && !started[at.Sub(first)/gap] {
+			times = append(times, end.Sub(at))
+		}
+	}
+	if err == nil && !s.behind() && float64(len(started)) < 0.9*float64(len(times)) {
 		err = errors.New("it did not start 90 % of the jobs in time")
 	}
-	for len(times) < wanted {
-		times = append(times, warmUp)
-	}
-	return outcome{p50MS: positive(percentileMS(times, 0.5)), p99MS: positive(percentileMS(times, 0.99)), enqueueMS: positive(percentileMS(enqueues, 0.5))}, err
+	return outcome{
+		p50MS: positive(percentileMS(times, 0.5)), p90MS: positive(percentileMS(times, 0.9)), p99MS: positive(percentileMS(times, 0.99)),
+		enqueueMS: positive(percentileMS(enqueues, 0.5)),
+	}, err
 }
 
 // measureWaiting fills the queue and looks at the memory of its servers.
@@ -270,7 +282,7 @@ func measureWaiting(ctx context.Context, q queue, jobs int) (outcome, error) {
 			for given.Add(batch) <= int64(jobs) {
 				batchOf := make([][]byte, batch)
 				for i := range batchOf {
-					batchOf[i] = payload(time.Now())
+					batchOf[i] = payload(time.Now(), payloadBytes)
 				}
 				if err := put(ctx, batchOf); err != nil {
 					return err

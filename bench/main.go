@@ -39,6 +39,8 @@ type options struct {
 	rounds         int
 	seconds        time.Duration
 	limit          time.Duration // 0: none
+	slowFsync      time.Duration // added to every fsync of the run
+	endpoints      string        // of a running cluster, separated by commas; empty: start one for each measurement
 	quick, json    bool
 	aims           bool
 	systems, steps *regexp.Regexp
@@ -73,11 +75,33 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 	}
 	defer os.RemoveAll(dir)
 	r := &report{Rounds: o.rounds, Seconds: o.seconds.Seconds(), figures: make(figures)}
-	if r.Machine, err = lookAtMachine(dir); err != nil {
+	var noDisk error
+	if o.wantsSlowDisk() {
+		if o.disk, noDisk = newSlowDisk(); noDisk == nil {
+			defer o.disk.close()
+		}
+	}
+	prepare := func() {
+		if r.Machine, err = lookAtMachine(dir); err == nil {
+			r.Systems, r.Notes = findSystems(ctx, o, dir, stderr)
+		}
+	}
+	switch {
+	case o.slowFsync == 0:
+		prepare()
+	case noDisk != nil:
+		return fmt.Errorf("--slow-fsync needs Linux 5.19 or later: %w", noDisk)
+	default: // also delays the machine's fsync probe, and the servers that are kept between measurements
+		o.disk.run(o.slowFsync, prepare)
+		r.Notes = append(r.Notes, fmt.Sprintf("Every fsync was delayed by %v.", o.slowFsync))
+	}
+	if err != nil {
 		return err
 	}
+	if noDisk != nil {
+		r.Notes = append(r.Notes, fmt.Sprintf("Slow disks were left out: %v.", noDisk))
+	}
 	defer debug.SetGCPercent(debug.SetGCPercent(loadGC))
-	r.Systems, r.Notes = findSystems(ctx, o, dir, stderr)
 	defer func() {
 		for _, s := range r.Systems {
 			if s.close != nil {
@@ -85,13 +109,6 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) error {
 			}
 		}
 	}()
-	if o.wantsSlowDisk() {
-		if o.disk, err = newSlowDisk(); err != nil {
-			r.Notes = append(r.Notes, fmt.Sprintf("Slow disks were left out: %v.", err))
-		} else {
-			defer o.disk.close()
-		}
-	}
 	failed := measureAll(ctx, o, r, dir, stderr)
 	r.figures.derive()
 	write := r.writeMarkdown
@@ -123,6 +140,8 @@ func parse(args []string, stderr io.Writer) (options, error) {
 	flags.IntVar(&o.rounds, "rounds", 5, "how often everything is measured")
 	flags.DurationVar(&o.seconds, "seconds", 3*time.Second, "how long each measurement takes, beside starting and filling")
 	flags.DurationVar(&o.limit, "limit", 0, "begin nothing more after this time, and print what there is (default: no limit)")
+	flags.DurationVar(&o.slowFsync, "slow-fsync", 0, "delay every fsync of all servers by this `duration`, such as 2ms (Linux 5.19 or later)")
+	flags.StringVar(&o.endpoints, "endpoints", "", "measure only this running Fairlane cluster: the API `addresses` of all its nodes, as host:port separated by commas")
 	flags.BoolVar(&o.quick, "quick", false, "one round of a second each, without what needs many waiting jobs: does it run?")
 	flags.BoolVar(&o.json, "json", false, "print one JSON object with every round instead of the table")
 	flags.BoolVar(&o.aims, "aims", false, "only what the aims need: Fairlane, the peers that keep each job on several machines, and the references")
@@ -159,6 +178,15 @@ func parse(args []string, stderr io.Writer) (options, error) {
 		if *systems == "" {
 			*systems = "^" + fairlaneWAL + "$"
 		}
+	}
+	if o.slowFsync < 0 {
+		return o, errors.New("--slow-fsync is negative: give a delay such as 2ms")
+	}
+	if o.endpoints != "" {
+		if o.slowFsync > 0 || len(o.baselines) > 0 || *systems != "" {
+			return o, errors.New("--endpoints measures only a running cluster: omit --slow-fsync, --baseline and --systems")
+		}
+		*systems = "^" + fairlaneWAL + "$"
 	}
 	if o.aims && *systems == "" {
 		*systems = aimSystems

@@ -110,7 +110,7 @@ func (q *natsFaults) leader(ctx context.Context) (leader int, err error) {
 func (q *natsFaults) put(ctx context.Context, via int, id time.Duration) error {
 	js, err := q.via(via)
 	if err == nil {
-		_, err = js.Publish(ctx, "jobs", payload(time.Unix(0, int64(id))))
+		_, err = js.Publish(ctx, "jobs", payload(time.Unix(0, int64(id)), payloadBytes))
 	}
 	return err
 }
@@ -191,7 +191,7 @@ func (q *rabbitFaults) put(ctx context.Context, via int, id time.Duration) error
 	if err != nil {
 		return err
 	}
-	job := amqp.Publishing{DeliveryMode: amqp.Persistent, Body: payload(time.Unix(0, int64(id)))}
+	job := amqp.Publishing{DeliveryMode: amqp.Persistent, Body: payload(time.Unix(0, int64(id)), payloadBytes)}
 	confirm, err := channel.PublishWithDeferredConfirm("", q.name, true, false, job)
 	if err != nil {
 		q.channels.close(via)

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"fmt"
 	"os"
 	"os/exec"
@@ -10,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+
+	"golang.org/x/sys/unix"
 )
 
 // tie a process to this one: it dies when this one does.
@@ -46,29 +47,21 @@ func runAs(command *exec.Cmd, name, home, data string) error {
 	return os.Chown(data, int(uid), int(gid))
 }
 
-// ticksPerSecond of /proc/PID/stat; Linux has no other on the machines that Go runs on.
-const ticksPerSecond = 100
-
-// cpuSeconds that a process has used, in user and system mode together.
+// cpuSeconds returns the user and system time of a process. It reads the process's CPU clock, as
+// clock_getcpuclockid(3) does, because /proc/PID/stat has a resolution of only 10 ms.
 func cpuSeconds(pid int) (float64, error) {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-	if err != nil {
-		return 0, err
+	const schedulerClock = 2
+	var used unix.Timespec
+	if err := unix.ClockGettime(int32(^pid<<3|schedulerClock), &used); err != nil {
+		return 0, fmt.Errorf("CPU time of process %d: %w", pid, err)
 	}
-	// The name of the program stands in parentheses and may hold anything; utime and stime are the 12th and 13th field after it.
-	fields := strings.Fields(string(text[bytes.LastIndexByte(text, ')')+1:]))
-	if len(fields) < 13 {
-		return 0, fmt.Errorf("/proc/%d/stat has %d fields after the name, want 13 at least", pid, len(fields))
-	}
-	var ticks uint64
-	for _, field := range fields[11:13] {
-		value, err := strconv.ParseUint(field, 10, 64)
-		if err != nil {
-			return 0, err
-		}
-		ticks += value
-	}
-	return float64(ticks) / ticksPerSecond, nil
+	return float64(used.Nano()) / 1e9, nil
+}
+
+// rssMB returns the resident set size of a process. Unlike residentMB, it is cheap enough to poll.
+func rssMB(pid int) (float64, error) {
+	kib, err := field(pid, "status", "VmRSS:")
+	return kib * 1024 / 1e6, err
 }
 
 // residentMB is the memory that a process holds now, in units of 1,000,000 bytes; of what it shares with others its part.

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -31,9 +32,12 @@ type step struct {
 	fsync              time.Duration  // by which each fsync of the servers is slower
 	fault              syscall.Signal // that the leader gets
 	callers            int            // of a reference
+	payload            int            // bytes of each job; 0: payloadBytes
+	answers            int            // streamed concurrently, token by token
+	follower           bool           // the answers are read from a follower instead of the leader
 
 	// Rows that get these figures; empty: none.
-	throughput, cpu, p50, p99, enqueue, memory, written, archive, restart, reload string
+	throughput, cpu, p50, p99, enqueue, memory, written, archive, restart, reload, peak, alone, beside string
 
 	own    bool   // only Fairlane has it
 	slow   bool   // not with --quick
@@ -41,13 +45,21 @@ type step struct {
 	group  string // of the systems that it is for
 }
 
+func (s step) payloadSize() int { return cmp.Or(s.payload, payloadBytes) }
+
+// behind reports whether the step measures small jobs alone and beside largeLoad.
+func (s step) behind() bool { return s.beside != "" }
+
+// llm reports whether the step has the load of a language model application: tokens or large payloads.
+func (s step) llm() bool { return s.answers > 0 || s.payload > 0 || s.behind() }
+
 // slowRate is the load in jobs/s while disks are slow. It is so low that no job waits for another one.
 const slowRate = 20
 
 // steps in the order in which they are measured.
 var steps = []step{
 	{name: "cycle 1+1", producers: 1, workers: 1, batch: 1, throughput: jobs1, cpu: cpu1},
-	{name: "cycle 16+16", producers: 16, workers: 16, batch: 1, throughput: jobs16},
+	{name: "cycle 16+16", producers: 16, workers: 16, batch: 1, throughput: jobs16, cpu: cpu16},
 	{name: "cycle 128+128", producers: 128, workers: 128, batch: 1, throughput: jobs128, cpu: cpu128},
 	{name: "cycle batch", producers: 16, workers: 16, batch: 50, throughput: jobsBatch},
 	{name: "cycle stream", producers: 128, workers: 128, batch: 1, own: true, sdk: true, throughput: jobsStream},
@@ -56,6 +68,15 @@ var steps = []step{
 	{name: "enqueue 1", producers: 1, batch: 1, p50: enqueue1},
 	{name: "enqueue 16", producers: 16, batch: 1, p50: enqueue16},
 	{name: "enqueue 128", producers: 128, batch: 1, p50: enqueue128},
+	{name: "tokens 1 leader", answers: 1, p50: tokens1P50, p99: tokens1P99, cpu: tokensCPU},
+	{name: "tokens 1 follower", answers: 1, follower: true, own: true, p50: tokens1FollowerP50, p99: tokens1FollowerP99, cpu: tokensFollowerCPU},
+	{name: "tokens 100 leader", answers: 100, p50: tokens100P50, p99: tokens100P99},
+	{name: "tokens 100 follower", answers: 100, follower: true, own: true, p50: tokens100FollowerP50, p99: tokens100FollowerP99},
+	{name: "tokens 1000 leader", answers: 1000, p50: tokens1000P50, p99: tokens1000P99},
+	{name: "tokens 1000 follower", answers: 1000, follower: true, own: true, p50: tokens1000FollowerP50, p99: tokens1000FollowerP99},
+	{name: "payload 16k", producers: 16, workers: 16, batch: 1, payload: 16 << 10, throughput: payload16k},
+	{name: "payload 256k", producers: 16, workers: 16, batch: 1, payload: 256 << 10, throughput: payload256k, peak: payloadPeak},
+	{name: "behind", producers: 16, workers: 16, batch: 1, rate: 50, alone: smallAlone, beside: smallBeside, throughput: largeBeside},
 	{name: "claim 10k", waiting: 10_000, own: true, slow: true, p50: claim10k},
 	{name: "claim 200k", waiting: 200_000, slow: true, rounds: 1, p50: claim200k, memory: memory200k},
 	{name: "claim 1M", waiting: 1_000_000, users: 100_000, own: true, slow: true, rounds: 1, p50: claim1m, p99: claim1mP99,
@@ -88,17 +109,20 @@ func stepNames() string {
 	return strings.Join(names, ", ")
 }
 
-// payloadBytes of every job, everywhere.
+// payloadBytes is the size of a job, unless its step says otherwise.
 const payloadBytes = 256
 
 // outcome of one measurement; NaN and 0 mean that it does not apply.
 type outcome struct {
 	perSecond    float64
-	cpu          float64 // of all servers: seconds for 1,000 jobs; when idle % of one processor
+	cpu          float64 // of all servers: seconds per 1,000 jobs, or percent of one core if there are no jobs to count
 	p50MS, p99MS float64
 	enqueueMS    float64 // p50 of the enqueue, where p50MS is something else
 	memoryMB     float64 // of all servers
 	writtenKB    float64 // to disk, by all servers
+	peakMB       float64 // the highest resident memory of all servers
+
+	p90MS, aloneMS float64 // aloneMS is the p90 without the large jobs
 
 	// Seconds to write an archive of all jobs, and for a killed server to get ready: with the jobs in its log, and in a snapshot.
 	archiveS, restartS, reloadS float64
@@ -109,6 +133,7 @@ func (s step) figures(out outcome) map[string]float64 {
 	all := map[string]float64{
 		s.throughput: out.perSecond, s.cpu: out.cpu, s.p50: out.p50MS, s.p99: out.p99MS, s.enqueue: out.enqueueMS, s.memory: out.memoryMB,
 		s.written: out.writtenKB, s.archive: out.archiveS, s.restart: out.restartS, s.reload: out.reloadS,
+		s.peak: out.peakMB, s.alone: out.aloneMS, s.beside: out.p90MS,
 	}
 	delete(all, "")
 	return all
@@ -146,7 +171,7 @@ func (o options) wantsRow(s step) bool {
 
 // suits tells whether a system has its turn at the step.
 func (s step) suits(system, group string) bool {
-	if s.fault != 0 && !isFairlane(system) && !slices.Contains(replicatedPeers, system) {
+	if s.llm() && !isFairlane(system) || s.fault != 0 && !isFairlane(system) && !slices.Contains(replicatedPeers, system) {
 		return false
 	}
 	return s.group == group && (!s.own || isFairlane(system))
@@ -154,7 +179,7 @@ func (s step) suits(system, group string) bool {
 
 // wantsSlowDisk tells whether one of the measurements is with a slow disk.
 func (o options) wantsSlowDisk() bool {
-	return slices.ContainsFunc(steps, func(s step) bool { return s.fsync > 0 && o.wants(s) })
+	return o.slowFsync > 0 || slices.ContainsFunc(steps, func(s step) bool { return s.fsync > 0 && o.wants(s) })
 }
 
 // extra steps are not needed for an aim.
@@ -178,6 +203,9 @@ func findSystems(ctx context.Context, o options, dir string, progress io.Writer)
 		{raftWALName, groupReferences, raftWith(storeWAL)},
 		{raftBoltName, groupReferences, raftWith(storeBolt)},
 		{echoName, groupReferences, findEcho},
+	}
+	if o.endpoints != "" {
+		candidates[0].find = findRunning
 	}
 	for _, baseline := range o.baselines {
 		candidates = append(candidates, candidate{baselineName(baseline), groupQueues, fairlaneOf(baseline)})
@@ -276,12 +304,18 @@ func (t *turn) measure(ctx context.Context, o options, dir string) {
 	begin := time.Now()
 	measure := func() { t.out, t.err = t.system.measure(ctx, t.step, dir, o.seconds) }
 	switch {
-	case t.step.fsync == 0:
+	case t.step.fsync+o.slowFsync == 0:
 		measure()
 	case o.disk == nil:
 		t.err = errNotOffered
+	case t.step.idle: // these turns are concurrent, and a disk serves one at a time
+		var disk *slowDisk
+		if disk, t.err = newSlowDisk(); t.err == nil {
+			defer disk.close()
+			disk.run(o.slowFsync, measure)
+		}
 	default:
-		o.disk.run(t.step.fsync, measure)
+		o.disk.run(t.step.fsync+o.slowFsync, measure)
 	}
 	if t.err == nil {
 		t.err = ctx.Err() // cut off: its figures are of less than the whole time
@@ -321,6 +355,7 @@ func (o outcome) text(err error) string {
 		value  float64
 	}{
 		{"%.0f/s", o.perSecond}, {"CPU %.3f", o.cpu}, {"p50 %.2f ms", o.p50MS}, {"p99 %.2f ms", o.p99MS},
+		{"p90 %.2f ms", o.p90MS}, {"p90 alone %.2f ms", o.aloneMS}, {"peak %.0f MB", o.peakMB},
 		{"enqueue p50 %.2f ms", o.enqueueMS}, {"%.0f MB", o.memoryMB}, {"%.0f kB written", o.writtenKB},
 		{"archive %.1f s", o.archiveS}, {"ready by the log %.1f s", o.restartS}, {"ready by the snapshot %.1f s", o.reloadS},
 	} {

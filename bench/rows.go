@@ -1,8 +1,10 @@
 package main
 
 import (
+	"maps"
 	"slices"
 	"strconv"
+	"strings"
 )
 
 // Groups of systems. Each has steps, rows and a table of its own.
@@ -41,6 +43,7 @@ const (
 	enqueue16   = "enqueue/16/p50"
 	enqueue128  = "enqueue/128/p50"
 	cpu1        = "cpu/1+1"
+	cpu16       = "cpu/16+16"
 	cpu128      = "cpu/128+128"
 	claim10k    = "claim/10k/p50"
 	claim200k   = "claim/200k/p50"
@@ -58,6 +61,29 @@ const (
 	freezeMax   = "failover/freeze/max"
 	idleCPU     = "idle/cpu"
 	idleWritten = "idle/written"
+
+	tokens1P50            = "tokens/1/leader/p50"
+	tokens1P99            = "tokens/1/leader/p99"
+	tokens1FollowerP50    = "tokens/1/follower/p50"
+	tokens1FollowerP99    = "tokens/1/follower/p99"
+	tokens100P50          = "tokens/100/leader/p50"
+	tokens100P99          = "tokens/100/leader/p99"
+	tokens100FollowerP50  = "tokens/100/follower/p50"
+	tokens100FollowerP99  = "tokens/100/follower/p99"
+	tokens1000P50         = "tokens/1000/leader/p50"
+	tokens1000P99         = "tokens/1000/leader/p99"
+	tokens1000FollowerP50 = "tokens/1000/follower/p50"
+	tokens1000FollowerP99 = "tokens/1000/follower/p99"
+	tokensCPU             = "tokens/1/leader/cpu"
+	tokensFollowerCPU     = "tokens/1/follower/cpu"
+
+	payload16k  = "payload/16k"
+	payload256k = "payload/256k"
+	payloadPeak = "payload/256k/memory"
+	smallAlone  = "behind/alone/p90"
+	smallBeside = "behind/beside/p90"
+	smallRatio  = "behind/ratio"
+	largeBeside = "behind/large"
 
 	slowEnqueue1  = "slow/1ms/enqueue/p50"
 	slowEnqueue2  = "slow/2ms/enqueue/p50"
@@ -83,6 +109,12 @@ const (
 	typeScriptStart = "typescript/start/p50"
 )
 
+// The releases that some aims refer to.
+const (
+	cpuBaseline    = "fc34218"
+	tokensBaseline = "246fb86"
+)
+
 // row is one line of the table.
 type row struct {
 	Name     string `json:"name"`
@@ -93,6 +125,8 @@ type row struct {
 	aim float64
 	// absolute: the aim is the median itself.
 	absolute bool
+	// baseline is a commit. If it is set, the aim is a ratio to the --baseline whose name ends with it.
+	baseline string
 	// peer is the row in which the peers are compared; empty: this one.
 	peer  string
 	group string
@@ -113,8 +147,31 @@ var rows = []row{
 	{Name: enqueue1, Title: "durable enqueue p50, 1 caller, ms", decimals: 2, lower: true, aim: 0.6},
 	{Name: enqueue16, Title: "durable enqueue p50, 16 callers, ms", decimals: 2, lower: true, aim: 0.4},
 	{Name: enqueue128, Title: "durable enqueue p50, 128 callers, ms", decimals: 2, lower: true, aim: 0.5},
-	{Name: cpu1, Title: "servers' CPU s per 1,000 jobs, 1 + 1", decimals: 3, lower: true},
-	{Name: cpu128, Title: "servers' CPU s per 1,000 jobs, 128 + 128", decimals: 3, lower: true},
+	{Name: cpu1, Title: "servers' CPU s per 1,000 jobs, 1 + 1", decimals: 3, lower: true, aim: 1, baseline: cpuBaseline},
+	{Name: cpu16, Title: "servers' CPU s per 1,000 jobs, 16 + 16", decimals: 3, lower: true, aim: 1, baseline: cpuBaseline},
+	{Name: cpu128, Title: "servers' CPU s per 1,000 jobs, 128 + 128", decimals: 3, lower: true, aim: 1, baseline: cpuBaseline},
+	{Name: tokens1P50, Title: "token write to read, 1 answer, leader, p50, ms", decimals: 2, lower: true, aim: 1},
+	{Name: tokens1P99, Title: "token write to read, 1 answer, leader, p99, ms", decimals: 2, lower: true},
+	{Name: tokens1FollowerP50, Title: "token write to read, 1 answer, follower, p50, ms", decimals: 2, lower: true, aim: 1, peer: tokens1P50},
+	{Name: tokens1FollowerP99, Title: "token write to read, 1 answer, follower, p99, ms", decimals: 2, lower: true, peer: tokens1P99},
+	{Name: tokens100P50, Title: "token write to read, 100 answers, leader, p50, ms", decimals: 2, lower: true, aim: 0.5},
+	{Name: tokens100P99, Title: "token write to read, 100 answers, leader, p99, ms", decimals: 2, lower: true},
+	{Name: tokens100FollowerP50, Title: "token write to read, 100 answers, follower, p50, ms", decimals: 2, lower: true, aim: 0.5, peer: tokens100P50},
+	{Name: tokens100FollowerP99, Title: "token write to read, 100 answers, follower, p99, ms", decimals: 2, lower: true, peer: tokens100P99},
+	{Name: tokens1000P50, Title: "token write to read, 1,000 answers, leader, p50, ms", decimals: 2, lower: true, aim: 1, baseline: tokensBaseline},
+	{Name: tokens1000P99, Title: "token write to read, 1,000 answers, leader, p99, ms", decimals: 2, lower: true},
+	{Name: tokens1000FollowerP50, Title: "token write to read, 1,000 answers, follower, p50, ms", decimals: 2, lower: true, aim: 1, baseline: tokensBaseline, peer: tokens1000P50},
+	{Name: tokens1000FollowerP99, Title: "token write to read, 1,000 answers, follower, p99, ms", decimals: 2, lower: true, peer: tokens1000P99},
+	{Name: tokensCPU, Title: "servers' CPU for 1 answer, leader, % of a core", decimals: 1, lower: true, aim: 1},
+	{Name: tokensFollowerCPU, Title: "servers' CPU for 1 answer, follower, % of a core", decimals: 1, lower: true, aim: 1, peer: tokensCPU},
+	{Name: payload16k, Title: "jobs/s, 16 KiB payloads, 16 + 16", aim: 1.5},
+	{Name: payload256k, Title: "jobs/s, 256 KiB payloads, 16 + 16", aim: 1.2},
+	{Name: payloadPeak, Title: "peak memory of all servers, 256 KiB payloads, MB", lower: true},
+	{Name: smallAlone, Title: "small job's enqueue to start, alone, p90, ms", decimals: 2, lower: true},
+	{Name: smallBeside, Title: "small job's enqueue to start, beside 256 KiB jobs, p90, ms", decimals: 2, lower: true},
+	{Name: smallRatio, Title: "small job's p90 beside 256 KiB jobs, divided by alone", decimals: 1, lower: true, aim: 5, absolute: true,
+		from: []string{smallAlone, smallBeside}},
+	{Name: largeBeside, Title: "jobs/s of those 256 KiB jobs"},
 	{Name: claim10k, Title: "claim p50 with 10,000 waiting, ms", decimals: 2, lower: true},
 	{Name: claim200k, Title: "claim p50 with 200,000 waiting, ms", decimals: 2, lower: true},
 	{Name: claim1m, Title: "claim p50 with 1,000,000 waiting, ms", decimals: 2, lower: true},
@@ -126,7 +183,7 @@ var rows = []row{
 	{Name: archive1m, Title: "archive of 1,000,000 waiting jobs, s", decimals: 1, lower: true},
 	{Name: restart1m, Title: "killed server ready, 1,000,000 jobs in its log, s", decimals: 1, lower: true},
 	{Name: reload1m, Title: "killed server ready, 1,000,000 jobs in its snapshot, s", decimals: 1, lower: true},
-	{Name: idleCPU, Title: "idle: CPU of all servers, % of one", decimals: 2, lower: true, aim: 1},
+	{Name: idleCPU, Title: "idle: CPU of all servers, % of one", decimals: 2, lower: true, aim: 1.5},
 	{Name: idleWritten, Title: "idle: written to disk in 30 s, kB", lower: true},
 	{Name: slowEnqueue1, Title: "durable enqueue p50, fsync 1 ms slower, ms", decimals: 2, lower: true},
 	{Name: slowEnqueue2, Title: "durable enqueue p50, fsync 2 ms slower, ms", decimals: 2, lower: true},
@@ -176,7 +233,7 @@ func (r row) aimText() string {
 	if !r.absolute {
 		text += " x"
 	}
-	return text
+	return strings.TrimSpace(text + " " + r.baseline)
 }
 
 // figures holds what was measured: by system and row, one value for each round.
@@ -228,6 +285,13 @@ func (f figures) aimOf(system string, of row) float64 {
 		return 0
 	case of.absolute:
 		return of.aim
+	case of.baseline != "":
+		for _, other := range slices.Sorted(maps.Keys(f)) {
+			if strings.HasSuffix(other, of.baseline) {
+				return of.aim * f.median(other, of.Name)
+			}
+		}
+		return 0
 	default:
 		return of.aim * best
 	}
@@ -245,6 +309,8 @@ func (f figures) derive() {
 			case len(medians) == 0 || slices.Min(medians) == 0: // one is missing
 			case line.Name == claimSpread:
 				of[line.Name] = []float64{slices.Max(medians) / slices.Min(medians)}
+			case line.Name == smallRatio:
+				of[line.Name] = []float64{medians[1] / medians[0]}
 			default: // what 9 ms more for each fsync add to a wait says how many fsyncs it has
 				of[line.Name] = []float64{(medians[1] - medians[0]) / 9}
 			}

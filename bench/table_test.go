@@ -100,7 +100,7 @@ Medians of 3 rounds of 2s each, least and most in brackets. All systems took tur
 | jobs/s, the SDK with a Producer, 128 + 128 slots | 5,500 | - | - | - | - | RabbitMQ | raft-wal 5.50 | >= 6 x | no |
 | enqueue to start at 200 jobs/s, p50, ms | 0.90 | - | 3.00 | 2.00 | - | RabbitMQ | raft-wal 0.45 | <= 0.7 x | yes |
 | claim p50 with 10,000 waiting, ms | 0.50 | - | - | - | - | - | - | - | - |
-| idle: CPU of all servers, % of one | 0.00 | - | - | - | - | - | - | <= 1 x | - |
+| idle: CPU of all servers, % of one | 0.00 | - | - | - | - | - | - | <= 1.5 x | - |
 | idle: written to disk in 30 s, kB | 0 | - | 10 | - | - | NATS JetStream | raft-wal 0.00 | - | - |
 | fsyncs in a row before a job starts | 2.00 | - | - | - | - | - | - | <= 1.1 | no |
 

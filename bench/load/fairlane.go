@@ -1,8 +1,7 @@
 //go:build ignore
 
 // This is the load program of the Go SDK. It does the same as fairlane.js; load.py describes the
-// command line and the records. The benchmark builds it in the repository's main module, so that
-// its own module does not depend on Fairlane.
+// command line and the records. The benchmark builds it in the repository's main module.
 package main
 
 import (

@@ -45,7 +45,7 @@ var rules = map[string]rule{
 	"proto":     {ours: []string{"proto/gen"}},
 	"cmd":       {all: true},
 	"e2e":       {ours: []string{"client", "internal/endpoint", "internal/leak", "internal/testenv", publicGen}},
-	"bench":     {ours: []string{"internal/testenv"}},
+	"bench":     {ours: []string{"client", "internal/testenv"}},
 	"examples":  {ours: []string{"client"}},
 
 	"bench/load":          {ours: []string{"client"}}, // built in the main module
