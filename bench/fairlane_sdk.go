@@ -97,9 +97,12 @@ func (q *sdkQueue) stream(ctx context.Context, answers []*answer) error {
 			if _, err := fmt.Sscan(string(job.Payload), &number); err != nil {
 				return nil, err
 			}
+			if err := job.SetOutputInterval(0); err != nil {
+				return nil, err
+			}
 			output := job.Output()
 			err := answers[number].write(ctx, func(token []byte) error {
-				_, err := output.Write(token) // its newline makes the SDK send it immediately
+				_, err := output.Write(token)
 				return err
 			})
 			if err == nil {

@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -318,25 +317,14 @@ func (p *process) killGroup() {
 
 // startRedis with a log that is synced as the program says.
 func (p program) startRedis(ctx context.Context, server, dir string) (address string, stop func(), err error) {
-	stop = func() {}
-	addresses, err := freeAddresses(1)
+	redis, err := startRedis(ctx, server, dir, p.fsync)
 	if err != nil {
-		return "", stop, err
-	}
-	dirs, err := nodeDirs(dir, 1)
-	if err != nil {
-		return "", stop, err
-	}
-	host, port, _ := net.SplitHostPort(addresses[0])
-	redis, err := startProcess(filepath.Join(dir, "redis"),
-		exec.Command(server, "--bind", host, "--port", port, "--dir", dirs[0], "--appendonly", "yes", "--appendfsync", p.fsync))
-	if err != nil {
-		return "", stop, err
+		return "", func() {}, err
 	}
 	if p.group == groupPython {
-		addresses[0] = "redis://" + addresses[0]
+		return "redis://" + redis.address, redis.stop, nil
 	}
-	return addresses[0], redis.stop, redis.await(ctx, accepts(net.JoinHostPort(host, port)))
+	return redis.address, redis.stop, nil
 }
 
 // startNodes of Fairlane, with their defaults.

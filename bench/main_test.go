@@ -40,7 +40,7 @@ func TestQuick(t *testing.T) {
 	var stdout, stderr bytes.Buffer
 	err := run(t.Context(), []string{
 		"--quick", "--json", "--dir", t.TempDir(), "--fairlane", binary,
-		"--systems", "raft-wal|echo", "--steps", "^(cycle 1.1|enqueue 16|raft 128|echo 128)$",
+		"--systems", "raft-wal|echo", "--steps", "^(cycle 1.1|enqueue 16|tokens 1 follower|raft 128|echo 128)$",
 	}, &stdout, &stderr)
 	if err != nil {
 		t.Fatalf("%v\n%s", err, &stderr)
@@ -62,14 +62,17 @@ func TestQuick(t *testing.T) {
 		}
 		seen = append(seen, f.System+": "+f.Name)
 	}
-	want := "Fairlane raft-wal: jobs/1+1, Fairlane raft-wal: enqueue/16/p50, Fairlane raft-wal: cpu/1+1, raw raft, raft-wal: raft/128, Connect echo: echo/128"
+	want := "Fairlane raft-wal: jobs/1+1, Fairlane raft-wal: enqueue/16/p50, Fairlane raft-wal: cpu/1+1, " +
+		"Fairlane raft-wal: tokens/1/follower/p50, Fairlane raft-wal: tokens/1/follower/p99, Fairlane raft-wal: tokens/1/follower/cpu, " +
+		"raw raft, raft-wal: raft/128, Connect echo: echo/128"
 	if text := strings.Join(seen, ", "); text != want || len(got.Notes) > 0 {
 		t.Errorf("figures:\n%s, notes %q, want\n%s", text, got.Notes, want)
 	}
 }
 
 func TestFlags(t *testing.T) {
-	for _, wrong := range [][]string{{"--rounds", "0"}, {"--seconds", "0s"}, {"--steps", "("}, {"--systems", "("}, {"more"}} {
+	for _, wrong := range [][]string{{"--rounds", "0"}, {"--seconds", "0s"}, {"--steps", "("}, {"--systems", "("}, {"more"},
+		{"--slow-fsync", "-1ms"}, {"--endpoints", "127.0.0.1:1", "--slow-fsync", "2ms"}} {
 		if _, err := parse(wrong, &bytes.Buffer{}); err == nil {
 			t.Errorf("%q was taken", wrong)
 		}

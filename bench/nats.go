@@ -49,27 +49,24 @@ func findNATS(ctx context.Context, _ options, dir string) (system, error) {
 				return outcome{}, err
 			}
 			defer q.stop()
-			if s.fault != 0 {
-				faults := &natsFaults{natsQueue: q}
-				defer faults.streams.close(0, 1, 2)
-				return measureFailover(ctx, faults, s.fault)
-			}
-			return measureQueue(ctx, q, s, length)
+			return q.measure(ctx, s, length)
 		},
 	}, nil
 }
 
-// natsQueue is three servers with one stream and one pull consumer.
+// natsQueue is one stream on three servers. A stream of jobs also has one pull consumer.
 type natsQueue struct {
 	processes []*process
 	clients   []string // the address of each server
-	stream    string   // address of its leader, which producers talk to
-	consumer  string   // address of its leader, which workers talk to
 	control   *nats.Conn
+
+	name           string // of the stream
+	streamLeader   string // the address that producers connect to
+	consumerLeader string // the address that workers connect to
 }
 
 func startNATS(ctx context.Context, binary, dir string) (_ *natsQueue, err error) {
-	q := &natsQueue{}
+	q := &natsQueue{name: "JOBS"}
 	defer func() {
 		if err != nil {
 			q.stop()
@@ -102,31 +99,56 @@ func startNATS(ctx context.Context, binary, dir string) (_ *natsQueue, err error
 			return nil, err
 		}
 	}
-	if err := q.processes[0].await(ctx, func(ctx context.Context) error { return q.setUp(ctx, clients) }); err != nil {
-		return nil, err
-	}
-	return q, nil
+	q.control, err = nats.Connect(clients[0])
+	return q, err
 }
 
-// setUp the stream and the consumer, and find the leader. It may be repeated.
-func (q *natsQueue) setUp(ctx context.Context, clients []string) error {
+func (q *natsQueue) subject() string { return strings.ToLower(q.name) }
+
+// address returns the address of the server with this name, or an empty string.
+func (q *natsQueue) address(server string) string {
+	for i, address := range q.clients {
+		if server == fmt.Sprintf("n%d", i+1) {
+			return address
+		}
+	}
+	return ""
+}
+
+// create creates the stream and finds its leaders, as soon as the servers have formed a cluster.
+func (q *natsQueue) create(ctx context.Context, tokens bool) error {
+	return q.processes[0].await(ctx, func(ctx context.Context) error { return q.setUp(ctx, tokens) })
+}
+
+// setUp is one try of create.
+func (q *natsQueue) setUp(ctx context.Context, tokens bool) error {
 	ctx, cancel := context.WithTimeout(ctx, natsLimit)
 	defer cancel()
-	if q.control == nil {
-		conn, err := nats.Connect(clients[0])
-		if err != nil {
-			return err
-		}
-		q.control = conn
-	}
 	js, err := jetstream.New(q.control)
 	if err != nil {
 		return err
 	}
-	stream, err := js.CreateOrUpdateStream(ctx, jetstream.StreamConfig{
-		Name: "JOBS", Subjects: []string{"jobs"}, Retention: jetstream.WorkQueuePolicy, Storage: jetstream.FileStorage, Replicas: natsNodes,
-	})
+	// Until the servers have a leader, they drop requests without a response.
+	probe, cancelProbe := context.WithTimeout(ctx, 200*time.Millisecond)
+	defer cancelProbe()
+	if _, err := js.AccountInfo(probe); err != nil {
+		return err
+	}
+	config := jetstream.StreamConfig{
+		Name: q.name, Subjects: []string{q.subject()}, Retention: jetstream.WorkQueuePolicy, Storage: jetstream.FileStorage, Replicas: natsNodes,
+	}
+	if tokens {
+		config.Subjects, config.Retention = []string{q.subject() + ".*"}, jetstream.LimitsPolicy
+	}
+	stream, err := js.CreateOrUpdateStream(ctx, config)
 	if err != nil {
+		return err
+	}
+	info, err := stream.Info(ctx)
+	if err != nil {
+		return err
+	}
+	if q.streamLeader, err = q.leader(info.Cluster); err != nil || tokens {
 		return err
 	}
 	consumer, err := stream.CreateOrUpdateConsumer(ctx, jetstream.ConsumerConfig{
@@ -135,27 +157,43 @@ func (q *natsQueue) setUp(ctx context.Context, clients []string) error {
 	if err != nil {
 		return err
 	}
-	of, err := stream.Info(ctx)
-	if err != nil {
-		return err
-	}
 	work, err := consumer.Info(ctx)
 	if err != nil {
 		return err
 	}
-	for i, address := range clients {
-		name := fmt.Sprintf("n%d", i+1)
-		if of.Cluster != nil && of.Cluster.Leader == name {
-			q.stream = address
-		}
-		if work.Cluster != nil && work.Cluster.Leader == name {
-			q.consumer = address
-		}
+	q.consumerLeader, err = q.leader(work.Cluster)
+	return err
+}
+
+// leader returns the address of a Raft group's leader.
+func (q *natsQueue) leader(group *jetstream.ClusterInfo) (string, error) {
+	if group == nil || group.Leader == "" {
+		return "", errors.New("the stream or its consumer has no leader yet")
 	}
-	if q.stream == "" || q.consumer == "" {
-		return errors.New("the stream or its consumer has no leader yet")
+	return q.address(group.Leader), nil
+}
+
+// measure runs one step on servers that were just started.
+func (q *natsQueue) measure(ctx context.Context, s step, length time.Duration) (outcome, error) {
+	if err := q.create(ctx, s.answers > 0); err != nil {
+		return outcome{}, err
 	}
-	return nil
+	switch {
+	case s.fault != 0:
+		faults := &natsFaults{natsQueue: q}
+		defer faults.streams.close(0, 1, 2)
+		return measureFailover(ctx, faults, s.fault)
+	case s.answers > 0:
+		return measureTokens(ctx, q, s.answers, length)
+	case s.behind():
+		small := *q
+		small.name = "SMALL"
+		if err := small.create(ctx, false); err != nil {
+			return outcome{}, err
+		}
+		return measureBehind(ctx, &small, loadOn(q), s, length)
+	}
+	return measureQueue(ctx, q, s, length)
 }
 
 func (q *natsQueue) servers() []int { return pids(q.processes) }
@@ -171,7 +209,7 @@ func (q *natsQueue) stop() {
 
 // produce over a connection of its own to the stream's leader. Jobs of one call go out together; each has its own confirmation.
 func (q *natsQueue) produce(context.Context) (func(context.Context, [][]byte) error, func(), error) {
-	conn, err := nats.Connect(q.stream)
+	conn, err := nats.Connect(q.streamLeader)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -182,12 +220,12 @@ func (q *natsQueue) produce(context.Context) (func(context.Context, [][]byte) er
 	}
 	put := func(ctx context.Context, payloads [][]byte) error {
 		if len(payloads) == 1 {
-			_, err := js.Publish(ctx, "jobs", payloads[0])
+			_, err := js.Publish(ctx, q.subject(), payloads[0])
 			return err
 		}
 		futures := make([]jetstream.PubAckFuture, len(payloads))
 		for i, p := range payloads {
-			if futures[i], err = js.PublishAsync("jobs", p); err != nil {
+			if futures[i], err = js.PublishAsync(q.subject(), p); err != nil {
 				return err
 			}
 		}
@@ -226,7 +264,7 @@ type natsWorker struct {
 
 // workOne worker until ctx ends.
 func (q *natsQueue) workOne(ctx context.Context, batch int, started func([]byte), finished func(int)) error {
-	conn, err := nats.Connect(q.consumer)
+	conn, err := nats.Connect(q.consumerLeader)
 	if err != nil {
 		return err
 	}
@@ -236,7 +274,7 @@ func (q *natsQueue) workOne(ctx context.Context, batch int, started func([]byte)
 		return err
 	}
 	w := &natsWorker{conn: conn, inbox: conn.NewInbox(), started: started, finished: finished}
-	if w.consumer, err = js.Consumer(ctx, "JOBS", "workers"); err != nil {
+	if w.consumer, err = js.Consumer(ctx, q.name, "workers"); err != nil {
 		return err
 	}
 	if w.confirmed, err = conn.SubscribeSync(w.inbox); err != nil {

@@ -87,7 +87,7 @@ func (q *natsFaults) leader(ctx context.Context) (leader int, err error) {
 		if err != nil {
 			return 0, err
 		}
-		stream, err := js.Stream(ctx, "JOBS")
+		stream, err := js.Stream(ctx, q.name)
 		if err != nil {
 			return 0, err
 		}
@@ -110,15 +110,14 @@ func (q *natsFaults) leader(ctx context.Context) (leader int, err error) {
 func (q *natsFaults) put(ctx context.Context, via int, id time.Duration) error {
 	js, err := q.via(via)
 	if err == nil {
-		_, err = js.Publish(ctx, "jobs", payload(time.Unix(0, int64(id)), payloadBytes))
+		_, err = js.Publish(ctx, q.subject(), payload(time.Unix(0, int64(id)), payloadBytes))
 	}
 	return err
 }
 
 func (q *natsFaults) read(ctx context.Context, found func(time.Duration)) error {
 	// The consumer has its own Raft group, which may still be without a leader.
-	q.stream, q.consumer = "", ""
-	if err := q.processes[0].await(ctx, func(ctx context.Context) error { return q.setUp(ctx, q.clients) }); err != nil {
+	if err := q.create(ctx, false); err != nil {
 		return err
 	}
 	return readQueue(ctx, q, found)

@@ -192,14 +192,18 @@ func (c *rabbitCluster) measure(ctx context.Context, s step, length time.Duratio
 	if err != nil {
 		return outcome{}, err
 	}
-	c.queues++
-	q := &rabbitQueue{cluster: c, name: fmt.Sprintf("%03d", c.queues)}
-	if _, err := channel.QueueDeclare(q.name, true, false, false, false, amqp.Table{"x-queue-type": "quorum"}); err != nil {
+	q, err := c.declare(channel)
+	defer channel.QueueDelete(q.name, false, false, false) //nolint:errcheck // the next measurement has another queue
+	if err != nil {
 		return outcome{}, err
 	}
-	defer channel.QueueDelete(q.name, false, false, false) //nolint:errcheck // the next measurement has another queue
-	if copies, err := q.copies(); err != nil || copies != rabbitNodes {
-		return outcome{}, fmt.Errorf("the queue has %d copies, want %d (%w)", copies, rabbitNodes, err)
+	if s.behind() {
+		small, err := c.declare(channel)
+		defer channel.QueueDelete(small.name, false, false, false) //nolint:errcheck // as above
+		if err != nil {
+			return outcome{}, err
+		}
+		return measureBehind(ctx, small, loadOn(q), s, length)
 	}
 	if s.fault != 0 {
 		faults := &rabbitFaults{rabbitQueue: q}
@@ -207,6 +211,19 @@ func (c *rabbitCluster) measure(ctx context.Context, s step, length time.Duratio
 		return measureFailover(ctx, faults, s.fault)
 	}
 	return measureQueue(ctx, q, s, length)
+}
+
+// declare creates a queue. It returns the queue even with an error, so that the caller can delete it.
+func (c *rabbitCluster) declare(channel *amqp.Channel) (*rabbitQueue, error) {
+	c.queues++
+	q := &rabbitQueue{cluster: c, name: fmt.Sprintf("%03d", c.queues)}
+	if _, err := channel.QueueDeclare(q.name, true, false, false, false, amqp.Table{"x-queue-type": "quorum"}); err != nil {
+		return q, err
+	}
+	if copies, err := q.copies(); err != nil || copies != rabbitNodes {
+		return q, fmt.Errorf("the queue has %d copies, want %d (%w)", copies, rabbitNodes, err)
+	}
+	return q, nil
 }
 
 // rabbitQueue is one quorum queue.

@@ -171,10 +171,21 @@ func (o options) wantsRow(s step) bool {
 
 // suits tells whether a system has its turn at the step.
 func (s step) suits(system, group string) bool {
-	if s.llm() && !isFairlane(system) || s.fault != 0 && !isFairlane(system) && !slices.Contains(replicatedPeers, system) {
+	switch {
+	case s.group != group:
 		return false
+	case isFairlane(system):
+		return true
+	case s.own:
+		return false
+	case system == redisName:
+		return s.answers > 0 || s.payload > 0
+	case s.answers > 0:
+		return system == natsName
+	case s.fault != 0 || s.llm():
+		return slices.Contains(replicatedPeers, system)
 	}
-	return s.group == group && (!s.own || isFairlane(system))
+	return true
 }
 
 // wantsSlowDisk tells whether one of the measurements is with a slow disk.
@@ -198,6 +209,7 @@ func findSystems(ctx context.Context, o options, dir string, progress io.Writer)
 		{fairlaneBolt, groupQueues, fairlaneWith(storeBolt)},
 		{natsName, groupQueues, findNATS},
 		{rabbitName, groupQueues, findRabbit},
+		{redisName, groupQueues, findRedis},
 		{beanstalkName, groupQueues, findBeanstalk},
 		{riverName, groupQueues, findRiver},
 		{raftWALName, groupReferences, raftWith(storeWAL)},

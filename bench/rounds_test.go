@@ -106,6 +106,7 @@ func TestFairlaneArgs(t *testing.T) {
 		"cycle 1+1":   "cycle --json --duration 3s --warmup 1s --payload 256 --producers 1 --workers 1",
 		"cycle plain": "cycle --json --duration 3s --warmup 1s --payload 256 --producers 128 --workers 128 --sdk --plain",
 		"latency":     "latency --json --duration 3s --warmup 1s --payload 256 --producers 64 --workers 16 --rate 200 --arrivals uniform",
+		"payload 16k": "cycle --json --duration 3s --warmup 1s --payload 16384 --producers 16 --workers 16",
 		"enqueue 128": "enqueue --json --duration 3s --warmup 1s --payload 256 --producers 128",
 		"claim 200k":  "claim --json --duration 3s --warmup 1s --payload 256 --waiting 200000",
 		"claim 1M":    "claim --json --duration 3s --warmup 1s --payload 256 --waiting 1000000 --users 100000",
@@ -215,6 +216,23 @@ func TestAimsInEveryRound(t *testing.T) {
 		}
 		if got := len(plan(o, []system{{name: fairlaneWAL}, {name: echoName, group: groupReferences}})); got != want {
 			t.Errorf("%s: %d measurements, want %d", flag, got, want)
+		}
+	}
+}
+
+func TestPeersOfEachStep(t *testing.T) {
+	want := map[string][]string{
+		"cycle 16+16":       {natsName, rabbitName, riverName},
+		"tokens 1 leader":   {natsName, redisName},
+		"tokens 1 follower": nil,
+		"payload 16k":       {natsName, rabbitName, redisName},
+		"behind":            {natsName, rabbitName},
+	}
+	for name, want := range want {
+		s := steps[slices.IndexFunc(steps, func(s step) bool { return s.name == name })]
+		got := slices.DeleteFunc([]string{natsName, rabbitName, redisName, riverName}, func(peer string) bool { return !s.suits(peer, groupQueues) })
+		if !slices.Equal(got, want) {
+			t.Errorf("%s is measured with %q, want %q", name, got, want)
 		}
 	}
 }

@@ -19,7 +19,7 @@ const (
 var replicatedPeers = []string{natsName, rabbitName}
 
 // aimSystems are measured by --aims, beside the baselines. Raw raft and the echo server show the limits of Fairlane.
-const aimSystems = "^(" + fairlaneWAL + "|" + natsName + "|" + rabbitName + "|" + raftWALName + "|" + echoName + ")$"
+const aimSystems = "^(" + fairlaneWAL + "|" + natsName + "|" + rabbitName + "|" + redisName + "|" + raftWALName + "|" + echoName + ")$"
 
 // groups in the order of their tables, with what stands above each.
 var groups = []struct{ name, heading string }{

@@ -172,3 +172,15 @@ func TestTable(t *testing.T) {
 		t.Errorf("got\n%s\nwant\n%s", &got, wantMedians)
 	}
 }
+
+func TestAimOfBaseline(t *testing.T) {
+	of := row{Name: cpu16, aim: 1.5, lower: true, baseline: "abc"}
+	f := figures{fairlaneWAL: {cpu16: {1}}, natsName: {cpu16: {2}}, baselineName("def"): {cpu16: {3}}}
+	if aim := f.aimOf(fairlaneWAL, of); aim != 0 {
+		t.Errorf("the aim is %v without its baseline", aim)
+	}
+	f.add(baselineName("bin/fairlane-abc"), cpu16, 4)
+	if aim := f.aimOf(fairlaneWAL, of); aim != 6 || of.aimText() != "<= 1.5 x abc" {
+		t.Errorf("the aim is %v, shown as %q; want 6", aim, of.aimText())
+	}
+}

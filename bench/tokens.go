@@ -11,7 +11,7 @@ import (
 const (
 	// tokenGap is the time between two tokens of one answer: 50 tokens/s.
 	tokenGap = 20 * time.Millisecond
-	// A token is its number in tokenBytes-1 digits and a newline.
+	// A token is its number in tokenBytes-1 digits and a space.
 	tokenBytes   = 8
 	tokenNumbers = 10_000_000
 	// maxWriteLag is how long after the measurement a writer that is behind keeps writing.
@@ -60,7 +60,7 @@ func (a *answer) due(token int) time.Time {
 func (a *answer) appendToken(to []byte, token int) []byte {
 	start := len(to)
 	to = strconv.AppendInt(to, int64(tokenNumbers+(a.number*len(a.sent)+token)%tokenNumbers), 10)
-	return append(append(to[:start], to[start+1:]...), '\n') // the leading 1 only pads with zeros
+	return append(append(to[:start], to[start+1:]...), ' ') // the leading 1 only pads with zeros
 }
 
 // write passes each token to send when it is due. send must not keep the slice.

@@ -1,6 +1,8 @@
 package bench
 
 import (
+	"bytes"
+	"compress/flate"
 	"testing"
 
 	"github.com/fairlane-scheduler/fairlane/internal/leak"
@@ -104,5 +106,15 @@ func TestLedgerGrows(t *testing.T) {
 	l.each(func(*record) { count++ })
 	if count != n {
 		t.Errorf("%d jobs, want %d", count, n)
+	}
+}
+
+func TestPayloadsAreIncompressible(t *testing.T) {
+	l := newLedger(1)
+	two := append(l.payload(0, 8<<10), l.payload(1, 8<<10)...)
+	var packed bytes.Buffer
+	w, _ := flate.NewWriter(&packed, flate.BestCompression) // the level is valid
+	if _, err := w.Write(two); err != nil || w.Close() != nil || packed.Len() < len(two)*99/100 {
+		t.Errorf("two payloads shrink from %d to %d bytes (%v)", len(two), packed.Len(), err)
 	}
 }
