@@ -30,11 +30,13 @@ PROXY_FLAGS ?= -skip 'TestScenarios/.*/(deadlines|frozen_leader|leader_cut_off)'
 VULN_DB     ?= https://vuln.go.dev
 BENCH       ?= .
 BENCH_FLAGS ?=
+OLD         ?= main
+NEW         ?=
 
 .DEFAULT_GOAL := help
 SOAK := soak-engine soak-sdk soak-ui soak-deploy
 .PHONY: help build test test-all soak $(SOAK) vulnerabilities sdk sdk-python sdk-js scenarios ui
-.PHONY: lint lint-new cross generate check-generate tools kube-tools zones demo dev release e2e scale bench gobench clean
+.PHONY: lint lint-new cross generate check-generate tools kube-tools zones demo dev release e2e scale bench gobench fsm-cost clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -159,6 +161,9 @@ bench: build ## Fairlane beside raft alone, a bare echo and other queues, as a t
 
 gobench: ## Go benchmarks of all rooms; BENCH=pattern takes some
 	$(GO) test -run '^$$' -bench '$(BENCH)' -benchmem -timeout 60m ./...
+
+fsm-cost: ## the state machine's instructions and allocations in two commits: OLD=main, NEW=the working tree; needs valgrind
+	GO=$(GO) internal/fsmcost/compare $(OLD) $(NEW)
 
 clean: ## removes bin/
 	rm -rf $(BIN)

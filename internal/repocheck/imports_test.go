@@ -51,6 +51,7 @@ var rules = map[string]rule{
 	"bench/load":          {ours: []string{"client"}}, // built in the main module
 	"client/otelfairlane": {ours: []string{"client"}},
 	"internal/compat":     {ours: []string{publicGen}},
+	"internal/fsmcost":    {ours: []string{"fsm", "internal/history", logGen}},
 	"internal/headroom":   {ours: []string{logGen}},
 	"internal/history":    {ours: []string{"fsm", logGen}},
 	"internal/options":    {ours: []string{"fsm", "scheduler", "internal", "proto/gen"}},
