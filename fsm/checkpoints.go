@@ -314,7 +314,7 @@ func (m *Machine) putReplaced(old, rec *jobRec) {
 	case bytes == 0:
 	case !m.isSettled(j):
 		m.ledger.countCheckpoints(j, -bytes)
-	case contained(m.keptByTime, stamp{j.FinishedMs, j.Id}):
+	case m.keptByTime.Has(stamp{j.FinishedMs, j.Id}):
 		m.ledger.countOutput(j, -bytes)
 		m.countKept(old, -1)
 		m.countKept(rec, 1)

@@ -162,7 +162,7 @@ func (m *Machine) take(s *session, live *sessionLive, lane uint32, pick *choice,
 
 // enlistClaim builds the derived parts of a live claim: slot, memory, limits, timer, coordinator.
 func (m *Machine) enlistClaim(fence uint64, c claim, j *logv1.Job) {
-	m.leaseEnds.Load(stamp{c.end(), fence}) // most often the last one
+	m.leaseEnds.Set(stamp{c.end(), fence})
 	if live := m.live[c.session]; live != nil {
 		live.fences = append(live.fences, fence)
 		uses := usesOf(j)
@@ -179,7 +179,7 @@ func (m *Machine) enlistClaim(fence uint64, c claim, j *logv1.Job) {
 // drop ends a claim: slot, memory, limits and coordinator are free. The caller decides about the job.
 func (m *Machine) drop(fence uint64, c claim, j *logv1.Job) {
 	m.claims.Delete(fence)
-	m.leaseEnds.DeleteHint(stamp{c.end(), fence}, &m.hints.leaseEnd)
+	m.leaseEnds.Delete(stamp{c.end(), fence})
 	if live := m.live[c.session]; live != nil {
 		at, ok := slices.BinarySearch(live.fences, fence)
 		if !ok {

@@ -62,21 +62,21 @@ const mostTimers = 4096
 func (m *Machine) runTimers() {
 	m.runGateTimers()
 	runDue(m, m.limitHoldDues, m.lease, func(h limitHold) int64 { return h.due }, m.reviewLimitHold)
-	runDue(m, m.leaseEnds, m.lease, func(s stamp) int64 { return s.at }, func(s stamp) {
+	m.runStamps(&m.leaseEnds, m.lease, func(s stamp) {
 		why := byLease
 		if c, _ := m.claims.Get(s.id); c.runEnds > 0 && c.runEnds <= c.ends {
 			why = byRunLimit
 		}
 		m.lose(s.id, why)
 	})
-	runDue(m, m.sessionEnds, m.lease, func(s stamp) int64 { return s.at }, func(s stamp) {
+	m.runStamps(&m.sessionEnds, m.lease, func(s stamp) {
 		old, _ := m.sessions.Get(s.id)
 		m.close(old, false)
 		m.news(s.id)
 	})
-	runDue(m, m.deadlines, m.wall, func(s stamp) int64 { return s.at }, func(s stamp) { m.expire(s.id) })
-	runDue(m, m.sealEnds, m.wall, func(s stamp) int64 { return s.at }, func(s stamp) { m.expireUnsealed(s.id) })
-	runDue(m, m.dues, m.wall, func(s stamp) int64 { return s.at }, func(s stamp) {
+	m.runStamps(&m.deadlines, m.wall, func(s stamp) { m.expire(s.id) })
+	m.runStamps(&m.sealEnds, m.wall, func(s stamp) { m.expireUnsealed(s.id) })
+	m.runStamps(&m.dues, m.wall, func(s stamp) {
 		old, _ := m.jobs.FindActive(s.id)
 		if IsSuspended(old.Job) {
 			m.timeOutSignal(old)
@@ -113,6 +113,21 @@ func runDue[T any](m *Machine, tree *btree.BTreeG[T], clock int64, at func(T) in
 	}
 }
 
+// runStamps is runDue for a timeline.
+func (m *Machine) runStamps(timers *timeline, clock int64, run func(stamp)) {
+	for done := 0; ; done++ {
+		first, ok := timers.Min()
+		if !ok || first.at > clock {
+			return
+		}
+		if done == mostTimers {
+			m.batch.out.More = true
+			return
+		}
+		run(first)
+	}
+}
+
 // wakeExcluded lists the jobs whose exclusions ended. It changes no fact, so it needs no bound beside the number of exclusions.
 func (m *Machine) wakeExcluded() {
 	for {
@@ -132,7 +147,7 @@ func (m *Machine) NextTimers() (wallMs, leaseMs int64, hasWall, hasLease bool) {
 			*best, *has = at, true
 		}
 	}
-	for _, tree := range []*btree.BTreeG[stamp]{m.dues, m.exclEnds, m.deadlines, m.sealEnds} {
+	for _, tree := range []*timeline{&m.dues, &m.exclEnds, &m.deadlines, &m.sealEnds} {
 		first, ok := tree.Min()
 		note(&wallMs, &hasWall, first.at, ok)
 	}
@@ -148,7 +163,7 @@ func (m *Machine) NextTimers() (wallMs, leaseMs int64, hasWall, hasLease bool) {
 	if g, ok := m.gateDues.Min(); ok {
 		note(&wallMs, &hasWall, g.due, true)
 	}
-	for _, tree := range []*btree.BTreeG[stamp]{m.leaseEnds, m.sessionEnds} {
+	for _, tree := range []*timeline{&m.leaseEnds, &m.sessionEnds} {
 		first, ok := tree.Min()
 		note(&leaseMs, &hasLease, first.at, ok)
 	}

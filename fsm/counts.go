@@ -4,8 +4,6 @@ import (
 	"slices"
 	"sort"
 
-	"github.com/tidwall/btree"
-
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 )
 
@@ -21,9 +19,9 @@ type queueLive struct {
 	closed   bool               // paused, or running is at the limit
 	rec      *logv1.QueueRecord // as in queues
 
-	history  *btree.BTreeG[stamp] // (finished, job) of final jobs without a live claim
-	retain   int64                // its entry in retainEnds
-	retained bool                 // it has one
+	history  timeline // (finished, job) of final jobs without a live claim
+	retain   int64    // its entry in retainEnds
+	retained bool     // it has one
 
 	keptResults int64 // settled jobs that are not in history; see kept_results.go
 	evictions   Evictions

@@ -220,7 +220,7 @@ func (f *forecast) newGate(id gateID, waiting JobID) *gateForecast {
 // typicalRunMs returns the mean run time of a queue's latest finished jobs that have a limit.
 func (f *forecast) typicalRunMs(q *queueLive) int64 {
 	var looked, runs, sum int64
-	q.history.Reverse(func(s stamp) bool {
+	q.history.Backward(func(s stamp) bool {
 		if rec, ok := f.m.jobs.Look(s.id, f.record); ok && rec.Job.StartedMs > 0 && isLimited(rec.Job) {
 			runs, sum = runs+1, sum+max(rec.Job.FinishedMs-rec.Job.StartedMs, 1)
 		}

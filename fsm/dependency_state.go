@@ -46,7 +46,7 @@ func (f *dependencyFacts) copy() dependencyFacts {
 
 type dependencyDerived struct {
 	uniques       map[uniqueID]uint64
-	sealEnds      *btree.BTreeG[stamp]  // (expiry, job) of batches that wait for their seal
+	sealEnds      timeline              // (expiry, job) of batches that wait for their seal
 	memberCount   map[uint64]int64      // of those in memberIndex, by batch
 	failedMembers map[uint64]int64      // those whose current job is unsuccessful
 	newest        map[uniqueID]uint64   // the debounced job that the next one supersedes
@@ -59,7 +59,7 @@ type dependencyDerived struct {
 
 	keepsFrom   map[uint64]uint64 // by batch: the lowest member whose result it keeps
 	keptFor     map[uint64]int64  // by origin, and by the ID of a counted retry: the dependents that keep it
-	keptByTime  *btree.BTreeG[stamp]
+	keptByTime  timeline
 	keptByUser  *btree.BTreeG[keptResult]
 	keepers     map[string]keeper               // by user
 	keeperRanks [byAge]*btree.BTreeG[nameStamp] // (jobs or bytes, user)
@@ -67,10 +67,10 @@ type dependencyDerived struct {
 
 func emptyDependencyDerived() dependencyDerived {
 	return dependencyDerived{
-		uniques: map[uniqueID]uint64{}, sealEnds: newTree(stampLess), memberCount: map[uint64]int64{}, failedMembers: map[uint64]int64{},
+		uniques: map[uniqueID]uint64{}, memberCount: map[uint64]int64{}, failedMembers: map[uint64]int64{},
 		newest: map[uniqueID]uint64{}, attached: map[uint64]attachment{},
 		queued: map[visitKey]uint64{}, walks: map[string]int64{}, repairWork: map[uint64]int64{}, undecided: newTree(undecidedLess),
-		keepsFrom: map[uint64]uint64{}, keptByTime: newTree(stampLess), keptByUser: newTree(keptResultLess), keepers: map[string]keeper{},
+		keepsFrom: map[uint64]uint64{}, keptByUser: newTree(keptResultLess), keepers: map[string]keeper{},
 		keptFor: map[uint64]int64{}, keeperRanks: [...]*btree.BTreeG[nameStamp]{newTree(nameStampLess), newTree(nameStampLess)},
 	}
 }

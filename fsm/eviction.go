@@ -106,14 +106,14 @@ func (m *Machine) victimOfUser(o *owner, s shortage) victim {
 	return success.orEarlier(m.oldestOf(o.shelf(true)))
 }
 
-func (m *Machine) oldestOf(shelf uint64) victim {
-	oldest, any := m.owners.oldest(shelf)
+func (m *Machine) oldestOf(shelf *timeline) victim {
+	oldest, any := shelf.Min()
 	if !any {
 		return noVictim
 	}
 	v := victim{oldest.id, later(oldest.at, leastKept)}
 	if v.at > m.wall && m.clockSet != 0 {
-		if newest := m.owners.newest(shelf); newest.at > m.wall { // see nextHistoryEviction
+		if newest, _ := shelf.Max(); newest.at > m.wall { // see nextHistoryEviction
 			return v.orEarlier(victim{newest.id, later(m.clockSet, leastKept)})
 		}
 	}

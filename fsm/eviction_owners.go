@@ -32,30 +32,22 @@ type owner struct {
 	children map[string]*owner // nil for a user
 	serial   uint64            // differs between nodes, so it only groups the entries of trees
 
-	held, failures [byAge]int64 // of its jobs in the history; failures are part of held
+	held, failures        [byAge]int64 // of its jobs in the history; failures are part of held
+	failedJobs, otherJobs timeline     // (finished, job); empty unless it is a user
 
 	standing      [byAge + 1]int64 // its entries in owners.ranks
 	ranked, stale bool
 }
 
-// shelf names a user's failures, or their other finished jobs.
-func (o *owner) shelf(failures bool) uint64 {
+// shelf returns a user's failures, or their other finished jobs.
+func (o *owner) shelf(failures bool) *timeline {
 	if failures {
-		return 2*o.serial + 1
+		return &o.failedJobs
 	}
-	return 2 * o.serial
+	return &o.otherJobs
 }
 
 func isFailure(s logv1.State) bool { return s == failed || s == timedOut }
-
-type shelved struct {
-	shelf uint64
-	stamp
-}
-
-func shelvedLess(a, b shelved) bool {
-	return a.shelf < b.shelf || a.shelf == b.shelf && stampLess(a.stamp, b.stamp)
-}
 
 // ownerRank orders the children of one parent by one measure, the lowest standing first.
 type ownerRank struct {
@@ -80,14 +72,12 @@ func ownerRankLess(a, b ownerRank) bool {
 type owners struct {
 	all        owner
 	lastSerial uint64
-	jobs       *btree.BTreeG[shelved]
-	hint       btree.PathHint
 	ranks      *btree.BTreeG[ownerRank]
 	stale      []*owner // users whose jobs changed since they were ranked
 }
 
 func newOwners() *owners {
-	return &owners{all: owner{children: map[string]*owner{}}, jobs: newTree(shelvedLess), ranks: newTree(ownerRankLess)}
+	return &owners{all: owner{children: map[string]*owner{}}, ranks: newTree(ownerRankLess)}
 }
 
 func (t *owners) child(parent *owner, name string) *owner {
@@ -114,10 +104,10 @@ func (t *owners) of(j *logv1.Job) *owner {
 // count adds a job of this size to the history (by 1) or removes it (by -1).
 func (t *owners) count(j *logv1.Job, bytes, by int64) {
 	user, failure := t.child(t.child(&t.all, keyName(j.By)), j.User), isFailure(j.State)
-	if entry := (shelved{user.shelf(failure), stamp{j.FinishedMs, j.Id}}); by > 0 {
-		t.jobs.SetHint(entry, &t.hint)
+	if by > 0 {
+		user.shelf(failure).Set(stamp{j.FinishedMs, j.Id})
 	} else {
-		t.jobs.Delete(entry)
+		user.shelf(failure).Delete(stamp{j.FinishedMs, j.Id})
 	}
 	for o := user; o != nil; o = o.parent {
 		o.held[inJobs], o.held[inBytes] = o.held[inJobs]+by, o.held[inBytes]+by*bytes
@@ -137,7 +127,7 @@ func (t *owners) rank() {
 	for _, user := range t.stale {
 		age := int64(math.MaxInt64)
 		for _, failures := range [...]bool{false, true} {
-			if s, any := t.oldest(user.shelf(failures)); any {
+			if s, any := user.shelf(failures).Min(); any {
 				age = min(age, s.at)
 			}
 		}
@@ -184,31 +174,14 @@ func (t *owners) first(parent *owner, by measure) *owner {
 	return nil
 }
 
-func (t *owners) oldest(shelf uint64) (oldest stamp, any bool) {
-	t.jobs.Ascend(shelved{shelf, stamp{at: math.MinInt64}}, func(s shelved) bool {
-		oldest, any = s.stamp, s.shelf == shelf
-		return false
-	})
-	return oldest, any
-}
-
-// newest is for a shelf that is not empty.
-func (t *owners) newest(shelf uint64) (newest stamp) {
-	t.jobs.Descend(shelved{shelf, stamp{at: math.MaxInt64}}, func(s shelved) bool {
-		newest = s.stamp
-		return false
-	})
-	return newest
-}
-
 // ownedJob checks the entry of a job of the history, and counts the job for checkOwners.
 func (c *check) ownedJob(r *jobRec) error {
-	j, t := r.Job, c.m.owners
-	user := t.of(j)
+	j := r.Job
+	user := c.m.owners.of(j)
 	if user == nil {
 		return fmt.Errorf("finished job %d has no owner", j.Id)
 	}
-	if _, ok := t.jobs.Get(shelved{user.shelf(isFailure(j.State)), stamp{j.FinishedMs, j.Id}}); !ok {
+	if !user.shelf(isFailure(j.State)).Has(stamp{j.FinishedMs, j.Id}) {
 		return fmt.Errorf("finished job %d is not indexed under its owner", j.Id)
 	}
 	bytes := c.m.keptBytes(r)
@@ -219,7 +192,13 @@ func (c *check) ownedJob(r *jobRec) error {
 }
 
 func (c *check) checkOwners() error {
-	wrong := c.m.owners.jobs.Len() != c.past
+	shelved := 0
+	for _, key := range c.m.owners.all.children { // a sum, so the order does not show
+		for _, user := range key.children {
+			shelved += user.failedJobs.Len() + user.otherJobs.Len()
+		}
+	}
+	wrong := shelved != c.past
 	for o, held := range c.owned { // a disjunction, so the order does not show
 		wrong = wrong || o.held != held
 	}

@@ -6,8 +6,6 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/tidwall/btree"
-
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	"github.com/fairlane-scheduler/fairlane/scheduler"
 )
@@ -63,7 +61,7 @@ func (c *check) queue(name string) *queueLive {
 	}
 	q := c.queues[name]
 	if q == nil {
-		q = &queueLive{users: map[string]*queueUser{}, history: new(btree.BTreeG[stamp])}
+		q = &queueLive{users: map[string]*queueUser{}}
 		c.queues[name] = q
 	}
 	c.lastName, c.last = name, q
@@ -91,7 +89,7 @@ func (c *check) checkClaims() (err error) {
 		case rec.Job.Fence != fence || rec.Job.State != running && rec.Job.State != cancelled:
 			err = fmt.Errorf("claim %d of job %d, which is %v with fence %d", fence, cl.job, rec.Job.State, rec.Job.Fence)
 		default:
-			if _, ok := m.leaseEnds.Get(stamp{cl.end(), fence}); !ok {
+			if !m.leaseEnds.Has(stamp{cl.end(), fence}) {
 				err = fmt.Errorf("claim %d has no timer", fence)
 			}
 			c.claims[cl.job] = fence
@@ -160,7 +158,7 @@ func (c *check) checkJob(id uint64, r *jobRec, final bool) error {
 	if onBoard != (j.State == pending) || (j.State == running) != (claimed && !final) {
 		return fmt.Errorf("job %d is %v, claimed %v, on the board %v", id, j.State, claimed, onBoard)
 	}
-	if _, due := m.dues.Get(stamp{j.DueMs, id}); due != isDelayed(j) {
+	if due := m.dues.Has(stamp{j.DueMs, id}); due != isDelayed(j) {
 		return fmt.Errorf("job %d is %v, with a due time %v", id, j.State, due)
 	}
 	if j.State == scheduled {
@@ -198,7 +196,7 @@ func (c *check) checkJob(id uint64, r *jobRec, final bool) error {
 			return nil
 		}
 		c.past++
-		if _, ok := c.m.history.Get(stamp{j.FinishedMs, id}); !ok {
+		if !c.m.history.Has(stamp{j.FinishedMs, id}) {
 			return fmt.Errorf("final job %d is not in the history", id)
 		}
 		return c.ownedJob(r)

@@ -61,7 +61,7 @@ func (c *check) dependentJob(r *jobRec, settled bool) error {
 	}
 	if at := SealBy(j); at != 0 {
 		d.seals++
-		if _, ok := m.sealEnds.Get(stamp{at, j.Id}); !ok {
+		if !m.sealEnds.Has(stamp{at, j.Id}) {
 			return fmt.Errorf("the unsealed batch %d has no timer", j.Id)
 		}
 	}
@@ -94,7 +94,7 @@ func (c *check) keptJob(r *jobRec) error {
 	c.queue(j.Queue).keptResults++
 	k := d.keepers[j.User]
 	d.keepers[j.User] = keeper{k[inJobs] + 1, k[inBytes] + m.keptBytes(r)}
-	_, byTime := m.keptByTime.Get(stamp{j.FinishedMs, j.Id})
+	byTime := m.keptByTime.Has(stamp{j.FinishedMs, j.Id})
 	if _, byUser := m.keptByUser.Get(keptResult{j.User, stamp{j.FinishedMs, j.Id}}); !byTime || !byUser {
 		return fmt.Errorf("the kept result of job %d is not indexed", j.Id)
 	}

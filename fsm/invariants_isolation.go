@@ -57,7 +57,7 @@ func (c *check) checkShape(j *logv1.Job) error {
 	}
 	if j.StartByMs != 0 && (j.State == pending || j.State == scheduled) {
 		c.deadlines++
-		if _, ok := c.m.deadlines.Get(stamp{j.StartByMs, j.Id}); !ok {
+		if !c.m.deadlines.Has(stamp{j.StartByMs, j.Id}) {
 			return fmt.Errorf("the deadline of job %d has no timer", j.Id)
 		}
 	}

@@ -3,8 +3,6 @@ package fsm
 import (
 	"fmt"
 
-	"github.com/tidwall/btree"
-
 	"github.com/fairlane-scheduler/fairlane/fsm/internal/jobstore"
 	logv1 "github.com/fairlane-scheduler/fairlane/proto/gen/fairlane/log/v1"
 	"github.com/fairlane-scheduler/fairlane/scheduler"
@@ -125,13 +123,13 @@ func (m *Machine) enterState(rec *jobRec) {
 	}
 }
 
-// timerOf returns the timer of a scheduled job and its tree; nil: the job waits only for other jobs.
-func (m *Machine) timerOf(j *logv1.Job) (*btree.BTreeG[stamp], stamp) {
+// timerOf returns the timer of a scheduled job and its timeline; nil: the job waits only for other jobs.
+func (m *Machine) timerOf(j *logv1.Job) (*timeline, stamp) {
 	if isDelayed(j) {
-		return m.dues, stamp{j.DueMs, j.Id}
+		return &m.dues, stamp{j.DueMs, j.Id}
 	}
 	if at := SealBy(j); at != 0 {
-		return m.sealEnds, stamp{at, j.Id}
+		return &m.sealEnds, stamp{at, j.Id}
 	}
 	return nil, stamp{}
 }
@@ -230,10 +228,9 @@ func (m *Machine) settle(rec *jobRec) {
 func (m *Machine) addToHistory(rec *jobRec) {
 	j := rec.Job
 	m.owners.count(j, m.keptBytes(rec), 1)
-	// Load would rarely help: the jobs of one entry share a time, and finish in any order.
-	m.history.SetHint(stamp{j.FinishedMs, j.Id}, &m.hints.history)
+	m.history.Set(stamp{j.FinishedMs, j.Id})
 	q := m.queueLive[j.Queue]
-	q.history.SetHint(stamp{j.FinishedMs, j.Id}, &m.hints.queueHistory)
+	q.history.Set(stamp{j.FinishedMs, j.Id})
 	m.indexRetention(j.Queue, q)
 }
 

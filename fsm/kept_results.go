@@ -115,11 +115,11 @@ func (m *Machine) reshelve(id uint64) {
 	}
 	at := stamp{rec.Job.FinishedMs, id}
 	if m.isKept(rec.Job) {
-		if contained(m.history, at) {
+		if m.history.Has(at) {
 			m.countKept(rec, 1)
 			m.takeFromHistory(rec)
 		}
-	} else if contained(m.keptByTime, at) {
+	} else if m.keptByTime.Has(at) {
 		m.countKept(rec, -1)
 		m.addToHistory(rec)
 	}
@@ -188,7 +188,7 @@ func (m *Machine) countKept(rec *jobRec, by int64) {
 	j := rec.Job
 	finished := stamp{j.FinishedMs, j.Id}
 	if by > 0 {
-		m.keptByTime.Load(finished)
+		m.keptByTime.Set(finished)
 		m.keptByUser.Load(keptResult{j.User, finished})
 	} else {
 		m.keptByTime.Delete(finished)

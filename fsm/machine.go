@@ -41,7 +41,7 @@ type Machine struct {
 // hints remember where the last search of a tree ended, because the next one usually ends nearby.
 // They affect no result. A search changes its hint, so reads must not use them.
 type hints struct {
-	newAnswer, oldAnswer, leaseEnd, history, queueHistory btree.PathHint
+	newAnswer, oldAnswer btree.PathHint
 }
 
 // facts is what a snapshot holds. Values in the trees are immutable, and every tree copies in O(1).
@@ -128,11 +128,11 @@ type derived struct {
 	fires           *btree.BTreeG[nameStamp] // (next fire, name) of schedules that are not paused
 	stalled         *btree.Set[uint64]       // schedules whose waiting ticks could start: the bound of the last batch was reached
 
-	leaseEnds   *btree.BTreeG[stamp] // (end, fence)
-	sessionEnds *btree.BTreeG[stamp] // (end, session)
-	dues        *btree.BTreeG[stamp] // (due, job) of scheduled jobs that are not blocked
-	exclEnds    *btree.BTreeG[stamp] // (end, job) of pending jobs
-	history     *btree.BTreeG[stamp] // (finished, job) of final jobs without a live claim that no batch keeps
+	leaseEnds   timeline // (end, fence)
+	sessionEnds timeline // (end, session)
+	dues        timeline // (due, job) of scheduled jobs that are not blocked
+	exclEnds    timeline // (end, job) of pending jobs
+	history     timeline // (finished, job) of final jobs without a live claim that no batch keeps
 	keyEnds     *btree.BTreeG[nameStamp]
 	idleEnds    *btree.BTreeG[nameStamp]
 	retainEnds  *btree.BTreeG[nameStamp] // (when its oldest goes, queue)
@@ -150,23 +150,15 @@ type derived struct {
 	rounded   *btree.Set[uint64] // pending jobs that reserve more memory than they ask for
 
 	ledger    *ledger
-	deadlines *btree.BTreeG[stamp] // (start by, job) of scheduled and pending jobs
-	holders   *btree.Set[uint64]   // sessions with a hold
-	suspects  *btree.Set[uint64]   // sessions with a track that has a pause
-	shutGates int                  // closed queues, users, users in queues, and gates of limits
-	sharing   int                  // live workers whose lanes share memory or resources
+	deadlines timeline           // (start by, job) of scheduled and pending jobs
+	holders   *btree.Set[uint64] // sessions with a hold
+	suspects  *btree.Set[uint64] // sessions with a track that has a pause
+	shutGates int                // closed queues, users, users in queues, and gates of limits
+	sharing   int                // live workers whose lanes share memory or resources
 
 	flowDerived
 	dependencyDerived
 }
-
-// stamp orders by time, then by a unique number.
-type stamp struct {
-	at int64
-	id uint64
-}
-
-func stampLess(a, b stamp) bool { return a.at < b.at || a.at == b.at && a.id < b.id }
 
 // nameStamp orders by time, then by a unique name.
 type nameStamp struct {
@@ -215,13 +207,13 @@ func (m *Machine) emptyDerived() derived {
 		queueLive: map[string]*queueLive{}, userLive: map[string]*userLive{}, live: map[uint64]*sessionLive{}, byName: map[string]uint64{},
 		byClient: map[clientKey]uint64{}, endedName: map[string][]uint64{}, cover: map[coverKey]int{}, servers: newTree(serverLess),
 		excluded: newTree(lapseLess), finishes: newFences(), kept: map[uint64]int64{},
-		leaseEnds: newTree(stampLess), sessionEnds: newTree(stampLess), dues: newTree(stampLess), exclEnds: newTree(stampLess),
-		history: newTree(stampLess), keyEnds: newTree(nameStampLess), idleEnds: newTree(nameStampLess), retainEnds: newTree(nameStampLess),
+
+		keyEnds: newTree(nameStampLess), idleEnds: newTree(nameStampLess), retainEnds: newTree(nameStampLess),
 		scheduleLive: map[uint64]*scheduleLive{}, schedulesOf: map[string]int{}, fires: newTree(nameStampLess), stalled: new(btree.Set[uint64]),
 		secrets: map[digest]string{}, apiKeyLive: map[string]*apiKeyLive{}, apiKeyEnds: newTree(nameStampLess),
 		coordinators: new(btree.Map[string, coordination]), members: newTree(membershipLess),
 		owners: newOwners(), extras: newExtrasIndex(), rounded: new(btree.Set[uint64]),
-		ledger: newLedger(), deadlines: newTree(stampLess), holders: new(btree.Set[uint64]), suspects: new(btree.Set[uint64]),
+		ledger: newLedger(), holders: new(btree.Set[uint64]), suspects: new(btree.Set[uint64]),
 	}
 }
 

@@ -106,7 +106,7 @@ func (m *Machine) makeQueue(rec *logv1.QueueRecord) {
 
 // enlistQueue builds the derived parts of a queue.
 func (m *Machine) enlistQueue(rec *logv1.QueueRecord) {
-	m.queueLive[rec.GetName()] = &queueLive{users: map[string]*queueUser{}, history: newTree(stampLess)}
+	m.queueLive[rec.GetName()] = &queueLive{users: map[string]*queueUser{}}
 	if rec.GetDeleted() {
 		m.deletedQueues++
 	}

@@ -19,8 +19,8 @@ type Insight struct {
 	excluded     *btree.BTreeG[lapse]
 	servers      *btree.BTreeG[server]
 	coordinators *btree.Map[string, coordination]
-	history      *btree.BTreeG[stamp]
-	keptByTime   *btree.BTreeG[stamp]
+	history      timeline
+	keptByTime   timeline
 	limits       []LimitUsage
 
 	pace      func() bool // see Pace
@@ -47,8 +47,8 @@ func (i *Insight) spend(looks int) bool {
 	return !i.abandoned
 }
 
-// Insight copies every tree in O(1): a few microseconds, and afterwards each batch copies what it touches, once. It must not run at the
-// same time as Apply, Snapshot or another Insight.
+// Insight returns a copy-on-write view of the state, which takes microseconds. It must not run
+// concurrently with Apply, Snapshot or another Insight.
 func (m *Machine) Insight() *Insight {
 	return &Insight{facts: m.Snapshot().facts, roll: m.board.Roll(), excluded: m.excluded.Copy(), servers: m.servers.Copy(),
 		coordinators: m.coordinators.Copy(), history: m.history.Copy(), keptByTime: m.keptByTime.Copy(), limits: m.Limits()}
@@ -67,21 +67,15 @@ func (i *Insight) Epoch() uint32 { return i.epoch }
 // during the visit alone, and must not be changed.
 func (i *Insight) Ended(fromMs, beforeMs int64, visit func(*logv1.Job)) {
 	room := jobstore.NewRecord()
-	past, kept := i.history.Iter(), i.keptByTime.Iter()
-	defer past.Release()
-	defer kept.Release()
-	for morePast, moreKept := past.Seek(stamp{at: fromMs}), kept.Seek(stamp{at: fromMs}); morePast || moreKept; {
-		var s stamp
-		if !moreKept || morePast && stampLess(past.Item(), kept.Item()) {
-			s = past.Item()
-			morePast = past.Next()
-		} else {
-			s = kept.Item()
-			moreKept = kept.Next()
+	for from := (stamp{at: fromMs}); ; {
+		s, any := i.history.From(from)
+		if kept, anyKept := i.keptByTime.From(from); anyKept && (!any || stampLess(kept, s)) {
+			s, any = kept, true
 		}
-		if s.at >= beforeMs {
+		if !any || s.at >= beforeMs {
 			return
 		}
+		from = stamp{s.at, s.id + 1}
 		if rec, ok := i.jobs.Look(s.id, room); ok {
 			visit(rec.Job)
 		}
