@@ -21,7 +21,6 @@ type BatchReader struct {
 func (r *BatchReader) Read(data []byte) (*logv1.Batch, error) {
 	b := &logv1.Batch{}
 	f := fieldReader{data: data, repeated: batchCommands}
-	var rooms commandRooms
 	for f.next() {
 		switch f.tag {
 		case 1<<3 | varintField:
@@ -34,10 +33,9 @@ func (r *BatchReader) Read(data []byte) (*logv1.Batch, error) {
 			b.Leadership = f.number
 		case batchCommands:
 			if b.Commands == nil {
-				rooms.left = 1 + f.count()
-				b.Commands = make([]*logv1.Command, 0, rooms.left)
+				b.Commands = make([]*logv1.Command, 0, 1+f.count())
 			}
-			c := r.command(f.bytes, &rooms)
+			c := r.command(f.bytes)
 			if c == nil {
 				c = &logv1.Command{}
 				if err := proto.Unmarshal(f.bytes, c); err != nil {
@@ -45,7 +43,6 @@ func (r *BatchReader) Read(data []byte) (*logv1.Batch, error) {
 				}
 			}
 			b.Commands = append(b.Commands, c)
-			rooms.left--
 		default:
 			f.odd = true
 		}
@@ -65,6 +62,7 @@ const (
 
 	batchCommands = 5<<3 | bytesField
 	enqueueJobs   = 1<<3 | bytesField
+	outputParts   = 2<<3 | bytesField
 )
 
 // The messages of a command lie together.
@@ -92,28 +90,15 @@ type (
 		success logv1.Success
 		next    logv1.NextClaim
 	}
+	outputRoom struct {
+		commandRoom
+		op     logv1.Command_Output
+		output logv1.Output
+	}
 )
 
-// commandRooms of one entry are allocated a few at a time.
-type commandRooms struct {
-	left     int // commands that are still to be read
-	enqueues []enqueueRoom
-	claims   []claimRoom
-	finishes []finishRoom
-}
-
-func takeRoom[T any](rooms *[]T, left int) *T {
-	const most = 32
-	if len(*rooms) == 0 {
-		*rooms = make([]T, min(left, most))
-	}
-	one := &(*rooms)[0]
-	*rooms = (*rooms)[1:]
-	return one
-}
-
 // command is nil for what protobuf has to read.
-func (r *BatchReader) command(data []byte, rooms *commandRooms) *logv1.Command {
+func (r *BatchReader) command(data []byte) *logv1.Command {
 	var repeat, op []byte
 	var by string
 	var kind uint64
@@ -133,17 +118,21 @@ func (r *BatchReader) command(data []byte, rooms *commandRooms) *logv1.Command {
 	read := false
 	switch kind {
 	case 6<<3 | bytesField:
-		one := takeRoom(&rooms.enqueues, rooms.left)
+		one := new(enqueueRoom)
 		room, read = &one.commandRoom, r.enqueue(op, &one.enqueue)
 		one.op.Enqueue, one.Op = &one.enqueue, &one.op
 	case 7<<3 | bytesField:
-		one := takeRoom(&rooms.claims, rooms.left)
+		one := new(claimRoom)
 		room, read = &one.commandRoom, readClaim(op, &one.claim)
 		one.op.Claim, one.Op = &one.claim, &one.op
 	case 9<<3 | bytesField:
-		one := takeRoom(&rooms.finishes, rooms.left)
+		one := new(finishRoom)
 		room, read = &one.commandRoom, readFinish(op, one)
 		one.op.Finish, one.Op = &one.finish, &one.op
+	case 18<<3 | bytesField:
+		one := new(outputRoom)
+		room, read = &one.commandRoom, readOutput(op, &one.output)
+		one.op.Output, one.Op = &one.output, &one.op
 	}
 	if f.odd || !read {
 		return nil
@@ -204,6 +193,46 @@ func readFinish(data []byte, room *finishRoom) bool {
 		case 6<<3 | bytesField:
 			into.Next = &room.next
 			room.next.Lane = uint32(f.only(1<<3 | varintField).number)
+		default:
+			f.odd = true
+		}
+	}
+	return !f.odd
+}
+
+func readOutput(data []byte, into *logv1.Output) bool {
+	f := fieldReader{data: data, repeated: outputParts}
+	var room []logv1.OutputPart
+	for f.next() {
+		switch f.tag {
+		case 1<<3 | varintField:
+			into.Session = f.number
+		case outputParts:
+			if room == nil {
+				n := 1 + f.count()
+				room, into.Parts = make([]logv1.OutputPart, n), make([]*logv1.OutputPart, 0, n)
+			}
+			part := &room[len(into.Parts)]
+			f.odd = !readOutputPart(f.bytes, part)
+			into.Parts = append(into.Parts, part)
+		default:
+			f.odd = true
+		}
+	}
+	return !f.odd
+}
+
+// readOutputPart reads a part without progress.
+func readOutputPart(data []byte, into *logv1.OutputPart) bool {
+	f := fieldReader{data: data}
+	for f.next() {
+		switch f.tag {
+		case 1<<3 | varintField:
+			into.Fence = f.number
+		case 2<<3 | varintField:
+			into.Offset = f.number
+		case 3<<3 | bytesField:
+			into.Data = f.copied()
 		default:
 			f.odd = true
 		}
@@ -303,46 +332,41 @@ type fieldReader struct {
 	bytes       []byte
 }
 
-// next goes on to the next field; false: there is none, or the message is odd.
+// next advances to the next field. It returns false at the end, or if the message is odd.
 func (f *fieldReader) next() bool {
-	if len(f.data) == 0 || f.odd {
+	data := f.data
+	if len(data) == 0 || f.odd {
 		return false
 	}
-	f.tag = f.varint()
-	bit := uint64(1) << (f.tag >> 3 & 63)
-	f.odd = f.odd || f.seen&bit != 0 && f.tag != f.repeated || f.tag>>3 > 63 || f.tag>>3 == 0
-	f.seen |= bit
-	switch f.tag & 7 {
-	case varintField:
-		f.number = f.varint()
-	case bytesField:
-		n := f.varint()
-		if f.odd = f.odd || n > uint64(len(f.data)); !f.odd {
-			f.bytes, f.data = f.data[:n:n], f.data[n:]
+	f.odd = true // until the whole field is read
+	tag, at := uint64(data[0]), 1
+	if tag >= 0x80 {
+		tag, at = binary.Uvarint(data)
+	}
+	bit := uint64(1) << (tag >> 3 & 63)
+	if at <= 0 || at >= len(data) || tag>>3 > 63 || tag>>3 == 0 || f.seen&bit != 0 && tag != f.repeated {
+		return false
+	}
+	number, size := uint64(data[at]), 1
+	switch {
+	case tag&7 == fixedField && len(data)-at >= 8:
+		number, size = binary.LittleEndian.Uint64(data[at:]), 8
+	case tag&7 != varintField && tag&7 != bytesField:
+		return false
+	case number >= 0x80:
+		if number, size = binary.Uvarint(data[at:]); size <= 0 {
+			return false
 		}
-	case fixedField:
-		if f.odd = f.odd || len(f.data) < 8; !f.odd {
-			f.number, f.data = binary.LittleEndian.Uint64(f.data), f.data[8:]
+	}
+	data = data[at+size:]
+	if tag&7 == bytesField {
+		if number > uint64(len(data)) {
+			return false
 		}
-	default:
-		f.odd = true
+		f.bytes, data = data[:number:number], data[number:]
 	}
-	return !f.odd
-}
-
-func (f *fieldReader) varint() uint64 {
-	if len(f.data) > 0 && f.data[0] < 0x80 {
-		n := f.data[0]
-		f.data = f.data[1:]
-		return uint64(n)
-	}
-	n, size := binary.Uvarint(f.data)
-	if size <= 0 {
-		f.odd = true
-		return 0
-	}
-	f.data = f.data[size:]
-	return n
+	f.data, f.tag, f.number, f.seen, f.odd = data, tag, number, f.seen|bit, false
+	return true
 }
 
 // count the fields like the present one that follow.
